@@ -78,7 +78,7 @@ func (j *rejoin) run(ctx context.Context) error {
 // identify asks the node which server it is. It returns an error if that server cannot rejoin.
 func (j *rejoin) identify(ctx context.Context) (*musterv1.PeerWelcome, error) {
 	if j.name == j.n.cfg.Name {
-		return nil, errors.New("this node leads, so it is in the cluster")
+		return nil, errors.New("this node leads, so it is in the cluster: there is nothing to do")
 	}
 	w, err := j.n.network.Probe(ctx, j.name)
 	if err != nil {
