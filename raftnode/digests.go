@@ -55,7 +55,7 @@ func (l *digestLog) clear() {
 func (l *digestLog) encode() *musterv1.PeerDigests {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	out := &musterv1.PeerDigests{}
+	out := &musterv1.PeerDigests{Indexes: make([]uint64, 0, len(l.latest)), Digests: make([]byte, 0, len(l.latest)*digestBytes)}
 	for _, d := range l.latest {
 		out.Indexes = append(out.Indexes, d.index)
 		out.Digests = append(out.Digests, d.digest[:]...)
@@ -88,7 +88,7 @@ type divergence struct {
 func findDivergence(own map[uint64]digest, others map[string]map[uint64]digest, voters int) *divergence {
 	var first *divergence
 	for index, mine := range own {
-		if first != nil && first.index < index {
+		if first != nil && first.index < index || allAgree(others, index, mine) {
 			continue
 		}
 		d := &divergence{index: index}
@@ -105,12 +105,20 @@ func findDivergence(own map[uint64]digest, others map[string]map[uint64]digest, 
 			}
 		}
 		d.majority = votes[mine] > voters/2
-		if len(d.others) > 0 {
-			slices.Sort(d.others)
-			first = d
-		}
+		slices.Sort(d.others)
+		first = d
 	}
 	return first
+}
+
+// allAgree reports whether no voter has another digest for an index.
+func allAgree(voters map[string]map[uint64]digest, index uint64, with digest) bool {
+	for _, digests := range voters {
+		if d, known := digests[index]; known && d != with {
+			return false
+		}
+	}
+	return true
 }
 
 // compareDigests compares this node's state with that of the others until the node stops.
