@@ -25,17 +25,19 @@ type pipe struct {
 	readerClosed  bool
 	readDeadline  time.Time
 	writeDeadline time.Time
-	changed       chan struct{} // closed and replaced by each change
+	changed       chan struct{} // closed by the next change; nil while nothing waits
 }
 
 func newPipe(delay func() time.Duration) *pipe {
-	return &pipe{delay: delay, changed: make(chan struct{})}
+	return &pipe{delay: delay}
 }
 
 // notify wakes all readers and writers. Called with mu held.
 func (p *pipe) notify() {
-	close(p.changed)
-	p.changed = make(chan struct{})
+	if p.changed != nil {
+		close(p.changed)
+		p.changed = nil
+	}
 }
 
 func (p *pipe) closeReader() {
@@ -55,8 +57,11 @@ func (p *pipe) closeWriter() {
 func (p *pipe) setDeadline(deadline *time.Time, t time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	sooner := !t.IsZero() && (deadline.IsZero() || t.Before(*deadline))
 	*deadline = t
-	p.notify()
+	if sooner { // else a caller that waits finds the new deadline when the old one has passed
+		p.notify()
+	}
 }
 
 // send lets data arrive after the delay. Called with mu held.
@@ -82,7 +87,11 @@ func (p *pipe) arrive() {
 	}
 	b := p.sent[0]
 	p.sent, p.sentBytes = p.sent[1:], p.sentBytes-len(b)
-	p.arrived = append(p.arrived, b...)
+	if len(p.arrived) == 0 {
+		p.arrived = b
+	} else {
+		p.arrived = append(p.arrived, b...)
+	}
 	p.writerClosed = p.writerClosed || b == nil
 	p.notify()
 }
@@ -135,6 +144,9 @@ func hasPassed(deadline time.Time) bool { return !deadline.IsZero() && !time.Now
 
 // wait returns after a change or at the deadline. Called with mu held, which it releases meanwhile.
 func (p *pipe) wait(deadline time.Time) {
+	if p.changed == nil {
+		p.changed = make(chan struct{})
+	}
 	changed := p.changed
 	p.mu.Unlock()
 	defer p.mu.Lock()
