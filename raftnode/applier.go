@@ -37,6 +37,7 @@ type applier struct {
 	snapshotBytes int64         // of log between snapshots
 	snapshotDue   chan struct{} // capacity one
 	onPark        func()
+	onCommit      func(index, term uint64) // receives the last entry of each batch; may be nil
 
 	mu      sync.RWMutex // held for writing while the state changes
 	index   watermark    // of the last applied entry
@@ -55,6 +56,9 @@ func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 	results := make([]any, len(logs))
 	for i, l := range logs {
 		results[i] = a.Apply(l)
+	}
+	if n := len(logs); n > 0 && a.onCommit != nil {
+		a.onCommit(logs[n-1].Index, logs[n-1].Term)
 	}
 	return results
 }

@@ -17,8 +17,10 @@ import (
 
 const (
 	// commitTimeout is how often an idle leader sends its followers the commit index, within a factor
-	// of two. Watchers of a follower are that late. With 5 ms, three idle servers used twice the CPU.
-	commitTimeout = 20 * time.Millisecond
+	// of two. Usually announceCommit is sooner. It also paces a follower that catches up.
+	commitTimeout = 50 * time.Millisecond
+	// heartbeatsPerTimeout is how many heartbeats a follower must miss before it suspects the leader.
+	heartbeatsPerTimeout = 4
 	// maxAppendEntries limits one Raft message to 64 entries of 256 KiB.
 	maxAppendEntries = 64
 	// Raft also takes snapshots by itself, by time and number of entries. These limits are so high
@@ -95,7 +97,7 @@ func Start(cfg Config) (*Node, error) {
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.applier = &applier{machine: cfg.Machine, logger: n.logger, snapshotBytes: cfg.SnapshotBytes, snapshotDue: make(chan struct{}, 1),
-		onPark: func() { signal(n.parked) }}
+		onPark: func() { signal(n.parked) }, onCommit: n.announceCommit}
 	n.failover = &failover{n: n, disconnects: make(chan process, 16)}
 	n.fence = n.storage.Fence(cfg.DiskFence, storage.Events{
 		Changed:  func() { signal(n.fenceChanged) },
@@ -108,7 +110,7 @@ func Start(cfg Config) (*Node, error) {
 		Self: peers.Peer{Name: cfg.Name, Address: cfg.Advertise}, Peers: cfg.Peers, Storage: n.storage, Fence: n.fence,
 		Listener: cfg.Listener, Dial: cfg.Dial, Logger: n.logger.Named("peers"),
 		Indexes: n.indexes, Members: n.members, Digests: n.applier.digests.encode, Adopted: func() { signal(n.adopted) },
-		Disconnected: n.failover.disconnected, PreVote: n.failover.answerPreVote,
+		Disconnected: n.failover.disconnected, PreVote: n.failover.answerPreVote, Heartbeat: cfg.Timeout / heartbeatsPerTimeout,
 	})
 	n.network.Start()
 	go n.run()
@@ -176,6 +178,13 @@ func (n *Node) startRaft() error {
 	}
 	n.raft.Store(&engine{r, t})
 	return nil
+}
+
+// announceCommit passes a commit on to the followers, if this node has any.
+func (n *Node) announceCommit(index, term uint64) {
+	if e := n.raft.Load(); e != nil {
+		e.transport.Committed(index, term)
+	}
 }
 
 // stopRaft shuts Raft down. That may hang if Raft is taking a snapshot or changing its

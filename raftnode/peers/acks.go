@@ -11,6 +11,9 @@ type acks struct {
 	mu    sync.Mutex
 	round uint64
 	last  map[string]ack // by server id
+
+	began time.Time     // the latest round
+	next  chan struct{} // closed by the next round; nil while no heartbeat waits for that
 }
 
 type ack struct {
@@ -33,11 +36,39 @@ func (a *acks) record(server string, round uint64) {
 	a.last[server] = ack{max(a.last[server].round, round), time.Now()}
 }
 
+// paceHeartbeat delays a heartbeat until the next interval, if the follower has accepted a message
+// in this one. Raft sends more than are needed, each at a time of its own, and waking for them is
+// most of the work of idle servers. Reads wait for heartbeats, so a round suspends the delay.
+func (t *Transport) paceHeartbeat(server string) {
+	interval, now, a := t.network.cfg.Heartbeat, time.Now(), &t.acks
+	passed := now.Sub(now.Truncate(interval))
+	a.mu.Lock()
+	due := interval == 0 || now.Sub(a.last[server].at) > passed || now.Sub(a.began) < interval
+	if !due && a.next == nil {
+		a.next = make(chan struct{})
+	}
+	round := a.next
+	a.mu.Unlock()
+	if due {
+		return
+	}
+	select {
+	case <-time.After(interval - passed):
+	case <-round:
+	case <-t.closed:
+	}
+}
+
 // BeginRound begins a new round and returns its number.
 func (t *Transport) BeginRound() uint64 {
 	t.acks.mu.Lock()
 	defer t.acks.mu.Unlock()
 	t.acks.round++
+	t.acks.began = time.Now()
+	if t.acks.next != nil {
+		close(t.acks.next)
+		t.acks.next = nil
+	}
 	return t.acks.round
 }
 

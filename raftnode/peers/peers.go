@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
@@ -46,6 +47,9 @@ type Config struct {
 	Disconnected func(server string, process uint64)
 	// PreVote answers a request in place of Raft. If ok is false, Raft answers it.
 	PreVote func(*raft.RequestPreVoteRequest) (granted, ok bool)
+
+	// Heartbeat is the interval of heartbeats to followers that respond; 0: Raft's own.
+	Heartbeat time.Duration
 }
 
 // Network holds the connections with other nodes. Its methods may be called concurrently.

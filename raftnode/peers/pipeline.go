@@ -8,8 +8,11 @@ import (
 )
 
 // quietInterval is the least time between two messages that tell a follower nothing new. Raft wants
-// to send one every 20 to 40 ms, beside its heartbeats. They only find a broken connection.
+// to send one every 50 to 100 ms, beside its heartbeats. They only find a broken connection.
 const quietInterval = 100 * time.Millisecond
+
+// announceDelay is how long a new commit index waits for an entry that would carry it.
+const announceDelay = time.Millisecond
 
 // pipeline takes responses from Raft's own pipeline even while Raft does not read them. Raft reads
 // none while it sends. If a follower then rejects an entry, sender and reader would wait for each
@@ -20,9 +23,25 @@ type pipeline struct {
 	responses chan raft.AppendFuture
 	stop      func()
 	done      chan struct{}
+	announcer *time.Timer // calls announce
 
-	sent      time.Time // the last message
-	committed uint64    // the commit index in it
+	// sending is a lock for the fields below. A wait for a mutex would stop the virtual time of tests.
+	sending   chan struct{}
+	sent      time.Time                 // the last message
+	committed uint64                    // the greatest commit index that was sent
+	tail      raft.AppendEntriesRequest // a message without entries that follows the last entry
+}
+
+// position identifies an entry of the log.
+type position struct{ index, term uint64 }
+
+// Committed announces to idle followers that an entry is committed. Raft alone would wait for the
+// next entry or its commit timeout, and so would the watchers of those followers. It never blocks.
+func (t *Transport) Committed(index, term uint64) {
+	t.committed.Store(&position{index, term})
+	for p := range t.pipelines.Range {
+		p.(*pipeline).announcer.Reset(announceDelay)
+	}
 }
 
 func newPipeline(inner raft.AppendPipeline, t *Transport) *pipeline {
@@ -33,7 +52,10 @@ func newPipeline(inner raft.AppendPipeline, t *Transport) *pipeline {
 		responses:      make(chan raft.AppendFuture),
 		stop:           sync.OnceFunc(func() { close(stop) }),
 		done:           make(chan struct{}),
+		sending:        make(chan struct{}, 1),
 	}
+	p.announcer = time.AfterFunc(announceDelay, p.announce)
+	t.pipelines.Store(p, nil)
 	go p.drain(stop)
 	return p
 }
@@ -67,11 +89,33 @@ func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 	if p.transport.network.cfg.Fence.Closed() {
 		return nil, errFenced
 	}
-	if len(req.Entries) == 0 && req.LeaderCommitIndex == p.committed && time.Since(p.sent) < quietInterval {
+	p.sending <- struct{}{}
+	defer func() { <-p.sending }()
+	if len(req.Entries) == 0 && req.LeaderCommitIndex <= p.committed && time.Since(p.sent) < quietInterval {
 		return nil, nil
 	}
-	p.sent, p.committed = time.Now(), req.LeaderCommitIndex
+	p.sent, p.committed, p.tail = time.Now(), max(p.committed, req.LeaderCommitIndex), *req
+	if n := len(req.Entries); n > 0 {
+		p.tail.PrevLogEntry, p.tail.PrevLogTerm, p.tail.Entries = req.Entries[n-1].Index, req.Entries[n-1].Term, nil
+	}
 	return p.AppendPipeline.AppendEntries(req, resp)
+}
+
+// announce sends the commit index if the last entry that was sent is committed. The term must match
+// as well: a deposed leader may have applied another entry at that index.
+func (p *pipeline) announce() {
+	select {
+	case p.sending <- struct{}{}:
+		defer func() { <-p.sending }()
+	default:
+		return // the follower is not idle
+	}
+	at, req := p.transport.committed.Load(), p.tail
+	if at == nil || at.index <= p.committed || *at != (position{req.PrevLogEntry, req.PrevLogTerm}) || p.transport.network.cfg.Fence.Closed() {
+		return
+	}
+	p.sent, p.committed, req.LeaderCommitIndex = time.Now(), at.index, at.index
+	_, _ = p.AppendPipeline.AppendEntries(&req, &raft.AppendEntriesResponse{}) // Raft's next message fails, too
 }
 
 // Consumer returns the responses in order.
@@ -79,6 +123,8 @@ func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.responses }
 
 // Close closes the pipeline and waits for its goroutine.
 func (p *pipeline) Close() error {
+	p.transport.pipelines.Delete(p)
+	p.announcer.Stop()
 	p.stop()
 	<-p.done
 	return p.AppendPipeline.Close()

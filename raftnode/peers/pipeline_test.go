@@ -74,3 +74,32 @@ func TestPipeline_SendsWhatIsNew(t *testing.T) {
 		}
 	})
 }
+
+func TestPipeline_AnnouncesCommits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		inner, transport := &blocking{}, &Transport{network: newTestNetwork(t)}
+		p := newPipeline(inner, transport)
+		send := func(index, committed uint64) {
+			_, err := p.AppendEntries(&raft.AppendEntriesRequest{Term: 3, LeaderCommitIndex: committed, Entries: []*raft.Log{{Index: index, Term: 3}}}, nil)
+			require.NoError(t, err)
+		}
+		announced := func(index, term uint64) []*raft.AppendEntriesRequest {
+			before := len(inner.sent)
+			transport.Committed(index, term)
+			time.Sleep(announceDelay)
+			synctest.Wait()
+			return inner.sent[before:]
+		}
+		send(8, 6)
+		require.Empty(t, announced(7, 3), "a later entry is in flight")
+		require.Empty(t, announced(9, 3), "the follower lacks the entry")
+		require.Empty(t, announced(8, 4), "another leader has replaced the entry")
+		require.Equal(t, []*raft.AppendEntriesRequest{{Term: 3, PrevLogEntry: 8, PrevLogTerm: 3, LeaderCommitIndex: 8}}, announced(8, 3))
+		require.Empty(t, announced(8, 3), "it was announced before")
+		send(9, 9)
+		require.Empty(t, announced(9, 3), "the entry carried its commit index")
+		send(10, 9)
+		require.NoError(t, p.Close())
+		require.Empty(t, announced(10, 3), "the pipeline is closed")
+	})
+}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -31,6 +32,9 @@ type Transport struct {
 	*raft.NetworkTransport
 	network *Network
 	acks    acks
+
+	pipelines sync.Map                 // the keys are the open ones
+	committed atomic.Pointer[position] // see Committed
 
 	requests chan raft.RPC // for Raft
 	closed   chan struct{}
@@ -220,6 +224,9 @@ func (t *Transport) EndHeartbeats() {
 
 // AppendEntries sends entries or a heartbeat, and records the response of the follower.
 func (t *Transport) AppendEntries(id raft.ServerID, address raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if len(req.Entries) == 0 && req.PrevLogEntry == 0 && req.LeaderCommitIndex == 0 {
+		t.paceHeartbeat(string(id))
+	}
 	if t.network.cfg.Fence.Closed() {
 		return errFenced
 	}
