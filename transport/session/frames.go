@@ -14,6 +14,9 @@ import (
 const (
 	// frameInterval is the longest time without a message on a connection.
 	frameInterval = 250 * time.Millisecond
+	// frameStep divides frameInterval. Frames are sent at its multiples, so that the leader wakes once
+	// for many connections.
+	frameStep = 50 * time.Millisecond
 	// returnCost is the time per stream over which clients spread their return to the next leader.
 	// It is the CPU time that one return takes on client and nodes, measured by muster bench
 	// failover --sessions.
@@ -88,11 +91,17 @@ func (c *connection) sendFrame() {
 	if len(c.streams) == 0 {
 		return
 	}
-	left := frameInterval - (time.Since(c.began) - time.Duration(c.lastWrite.Load()))
+	now := time.Now()
+	left := roundToStep(now, frameInterval-(now.Sub(c.began)-time.Duration(c.lastWrite.Load())))
 	if left <= 0 {
 		c.turn++
 		c.streams[c.turn%len(c.streams)].out.requestFrame()
-		left = frameInterval
+		left = roundToStep(now, frameInterval)
 	}
 	c.due.Reset(left)
+}
+
+// roundToStep shortens a delay so that it ends at a multiple of frameStep.
+func roundToStep(now time.Time, delay time.Duration) time.Duration {
+	return now.Add(delay).Truncate(frameStep).Sub(now)
 }

@@ -80,6 +80,7 @@ func (s *stream) serve(ctx context.Context) error {
 	case <-ctx.Done():
 		ended = true
 	case <-s.session.Context().Done():
+		s.end()
 		ended = true
 	}
 	if ended {
@@ -103,19 +104,16 @@ var errEnded = errors.New("the leadership term has ended")
 
 // write sends messages until the stream should end.
 func (s *stream) write(ctx context.Context, broken <-chan error) error {
-	greet := time.NewTimer(helloTimeout)
-	defer greet.Stop()
+	greet, done := time.After(helloTimeout), ctx.Done()
 	for {
 		select {
-		case <-ctx.Done():
+		case <-done:
 			if s.grpc.Context().Err() == nil {
 				return errEnded
 			}
 			return ctx.Err()
-		case <-s.session.Context().Done():
-			return errEnded
 		case err := <-broken:
-			if errors.Is(err, system.ErrNotApplied) || errors.Is(err, system.ErrOutcomeUnknown) {
+			if errors.Is(err, system.ErrNotApplied) || errors.Is(err, system.ErrOutcomeUnknown) || s.session.Context().Err() != nil {
 				return errEnded
 			}
 			_ = s.flush() // verdicts may explain the error
@@ -124,7 +122,8 @@ func (s *stream) write(ctx context.Context, broken <-chan error) error {
 			if err := s.flush(); err != nil {
 				return err
 			}
-		case <-greet.C:
+		case <-greet:
+			greet = nil
 			if !s.greeted.Load() {
 				return form.Invalid("hello", "none was applied within %v: send a hello first", helloTimeout)
 			}
