@@ -61,11 +61,17 @@ func (h *hosting) exited(r *Rank, exit *musterv1.Exit) {
 
 // before returns the earlier runs that have not exited, of the same rank or with one of its
 // devices. r must not start until there are none. h.mu must be held.
-func (h *hosting) before(r *Rank) []*Rank {
-	return slices.DeleteFunc(h.sorted(), func(other *Rank) bool {
-		return other.Number >= r.Number || other.exit != nil || other.place() != r.place() && !other.shares(r.Order.GetDevices())
-	})
+func (h *hosting) before(r *Rank) (runs []*Rank) {
+	for _, other := range h.runs {
+		if other.Number < r.Number && other.exit == nil && (other.place() == r.place() || other.shares(r.Order.GetDevices())) {
+			runs = append(runs, other)
+		}
+	}
+	slices.SortFunc(runs, compareRuns)
+	return runs
 }
+
+func compareRuns(a, b *Rank) int { return cmp.Compare(a.Number, b.Number) }
 
 func (r *Rank) shares(devices []string) bool {
 	return slices.ContainsFunc(devices, func(d string) bool { return slices.Contains(r.Order.GetDevices(), d) })
@@ -73,7 +79,7 @@ func (r *Rank) shares(devices []string) bool {
 
 // sorted returns all runs by spawn order. h.mu must be held.
 func (h *hosting) sorted() []*Rank {
-	return slices.SortedFunc(maps.Values(h.runs), func(a, b *Rank) int { return cmp.Compare(a.Number, b.Number) })
+	return slices.SortedFunc(maps.Values(h.runs), compareRuns)
 }
 
 func (r *Rank) place() id.Place { return id.PlaceOf(r.Order.GetProc()) }
