@@ -190,8 +190,12 @@ func (s *State) fillPlaces() {
 		return
 	}
 	searched, missed := 0, map[*demand]int{} // the fewest places for which a search found too few hosts
-	holders, held := s.holders()
-	for _, w := range s.pool.waiting.Items() {
+	queue := s.pool.queue[:0] // a copy, since worlds leave the list
+	s.pool.waiting.Scan(func(w *world) bool { queue = append(queue, w); return true })
+	s.pool.queue = queue
+	defer clear(queue)
+	holders, held := holdersOf(queue)
+	for _, w := range queue {
 		s.leaveValue(w)
 		if searched < maxSearched {
 			searched += s.chooseAgain(w)
@@ -222,16 +226,15 @@ func (s *State) fillPlaces() {
 	}
 }
 
-// holders returns the worlds that have hosts and wait for more before they start, the last one
+// holdersOf returns the worlds that have hosts and wait for more before they start, the last one
 // first, and how many ranks their places have together.
-func (s *State) holders() (all []*world, ranks int) {
-	s.pool.waiting.Reverse(func(w *world) bool {
+func holdersOf(waiting []*world) (all []*world, ranks int) {
+	for _, w := range slices.Backward(waiting) {
 		if w.places.Len() > 0 && w.supervised == 0 && w.rec.Spec.GetExec() != nil {
 			all = append(all, w)
 			ranks += w.places.Len() * int(w.rec.Spec.ProcsPerHost)
 		}
-		return true
-	})
+	}
 	return all, ranks
 }
 
@@ -285,7 +288,7 @@ func (s *State) leaveHosts(w *world) {
 // leaveValue lets w leave its hosts if no other one with their value of the label `same` has room,
 // but there is another value with room for all places.
 func (s *State) leaveValue(w *world) {
-	if w.rec.Spec.GetSame() == "" || w.places.Len() == 0 || w.supervised > 0 || w.rec.Spec.GetExec() == nil {
+	if w.places.Len() == 0 || w.rec.Spec.GetSame() == "" || w.supervised > 0 || w.rec.Spec.GetExec() == nil {
 		return
 	}
 	s.countDemandFor(w)
@@ -302,7 +305,7 @@ func (s *State) mayFit(w *world) bool {
 // fits reports whether w fits, given how many places fit in the hosts that are not reserved.
 func (s *State) fits(w *world, unreserved *tally, of func(*host) room) bool {
 	if w.reserved.Len() == 0 && (w.places.Len() == 0 || w.rec.Spec.GetSame() == "") { // most worlds, and there may be thousands
-		return !onlyReserved(w.rec.Spec) && unreserved.most >= len(w.vacant)
+		return unreserved.most >= len(w.vacant) && !onlyReserved(w.rec.Spec)
 	}
 	_, ok := s.valueFor(w, unreserved, of)
 	return ok

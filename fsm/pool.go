@@ -29,6 +29,7 @@ type pool struct {
 	waiting *btree.BTreeG[*world]
 	demands []*demand // of those worlds
 	grown   bool      // a waiting world may fit since the last fillPlaces
+	queue   []*world  // a buffer of fillPlaces
 }
 
 func newPool() pool {

@@ -33,7 +33,7 @@ func sortedBy[K comparable, V any](m map[K]V, compare func(a, b K) int) iter.Seq
 // unsorted appends the values of a map to list. The caller must sort them, or not depend on their
 // order.
 func unsorted[K comparable, V any](list []V, m map[K]V) []V {
-	return slices.AppendSeq(list, maps.Values(m))
+	return slices.AppendSeq(slices.Grow(list, len(m)), maps.Values(m))
 }
 
 // unsortedKeys returns the keys of a map. The caller must not depend on their order.
