@@ -28,23 +28,56 @@ func table() []entry {
 	names, _ := dir.Readdirnames(-1)
 	var all []entry
 	for _, name := range names {
-		pid, err := strconv.Atoi(name)
-		if err != nil {
-			continue
+		if e, ok := readEntry(name); ok {
+			all = append(all, e)
 		}
-		stat, err := os.ReadFile("/proc/" + name + "/stat")
-		if err != nil {
-			continue
-		}
-		// The name in parentheses may hold anything; state and parent follow the last one.
-		fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
-		if len(fields) < 2 {
-			continue
-		}
-		parent, _ := strconv.Atoi(string(fields[1]))
-		all = append(all, entry{pid: pid, parent: parent, zombie: fields[0][0] == 'Z' || fields[0][0] == 'X'})
 	}
 	return all
+}
+
+// readEntry reads the process with a name in /proc.
+func readEntry(name string) (e entry, ok bool) {
+	pid, err := strconv.Atoi(name)
+	if err != nil {
+		return e, false
+	}
+	stat, _ := os.ReadFile("/proc/" + name + "/stat")
+	// The name in parentheses may hold anything; state and parent follow the last one.
+	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
+	if len(fields) < 2 {
+		return e, false
+	}
+	parent, _ := strconv.Atoi(string(fields[1]))
+	return entry{pid: pid, parent: parent, zombie: fields[0][0] == 'Z' || fields[0][0] == 'X'}, true
+}
+
+// ownDescendants returns the processes below this one. Where the kernel lists children, it does not
+// read the table, which all keepers of a machine would do at the same time. It may miss a process
+// while others end.
+func ownDescendants() []entry {
+	if _, err := os.Stat("/proc/thread-self/children"); err != nil {
+		return descendants(os.Getpid())[0]
+	}
+	all := childrenOf(os.Getpid())
+	for next := 0; next < len(all); next++ {
+		all = append(all, childrenOf(all[next].pid)...)
+	}
+	return slices.DeleteFunc(all, func(e entry) bool { return e.zombie })
+}
+
+// childrenOf returns the children of all threads of a process.
+func childrenOf(pid int) (children []entry) {
+	dir := fmt.Sprintf("/proc/%d/task/", pid)
+	threads, _ := os.ReadDir(dir)
+	for _, thread := range threads {
+		names, _ := os.ReadFile(dir + thread.Name() + "/children")
+		for name := range strings.FieldsSeq(string(names)) {
+			if e, ok := readEntry(name); ok && e.parent == pid {
+				children = append(children, e)
+			}
+		}
+	}
+	return children
 }
 
 // descendants returns the processes below each of some others, parents before their children.
@@ -84,7 +117,7 @@ func Processes(programs []*Program) [][]int {
 // killDescendants kills every process below this one, and names those that still run.
 func killDescendants() string {
 	var left []string
-	for _, e := range descendants(os.Getpid())[0] {
+	for _, e := range ownDescendants() {
 		if err := unix.Kill(e.pid, unix.SIGKILL); err != nil {
 			left = append(left, fmt.Sprintf("process %d: %v", e.pid, err))
 		} else {
