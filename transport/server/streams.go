@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	musterv1 "muster/proto/muster/v1"
+	"muster/proto/muster/v1/musterv1grpc"
 	"muster/transport/rpcstatus"
 )
 
@@ -23,10 +24,14 @@ const (
 
 // limitStream bounds the memory of a stream in both directions.
 func (s *Server) limitStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
-	return handle(srv, &limitedStream{
+	limited := &limitedStream{
 		ServerStream: stream, s: s, client: connOf(stream.Context()), single: !info.IsClientStream,
 		large: strings.HasPrefix(info.FullMethod, "/muster."),
-	})
+	}
+	if info.FullMethod == musterv1grpc.MemberService_Session_FullMethodName {
+		return serveSession(srv, limited, handle)
+	}
+	return handle(srv, limited)
 }
 
 // limitedStream is a stream whose client must read in time, and whose large messages take turns.
@@ -55,8 +60,39 @@ func (s *limitedStream) SendMsg(m any) error {
 		return err
 	case <-timeout.C:
 		s.s.cfg.Limited(LimitReading)
-		return rpcstatus.New(musterv1.Reason_REASON_FULL, "the client read nothing for %v: read faster, then call again", readTimeout)
+		return errUnread
 	}
+}
+
+var errUnread = rpcstatus.New(musterv1.Reason_REASON_FULL, "the client read nothing for %v: read faster, then call again", readTimeout)
+
+// sessionStream needs no goroutine for each message. The handler of a session returns when its
+// context ends, even while it sends.
+type sessionStream struct {
+	*limitedStream
+	ctx    context.Context
+	unread *time.Timer // ends ctx; runs while a message is sent
+}
+
+func serveSession(srv any, limited *limitedStream, handle grpc.StreamHandler) error {
+	ctx, cancel := context.WithCancelCause(limited.Context())
+	defer cancel(nil)
+	s := &sessionStream{limited, ctx, time.AfterFunc(readTimeout, func() { cancel(errUnread) })}
+	s.unread.Stop()
+	err := handle(srv, s)
+	if context.Cause(ctx) == errUnread {
+		s.s.cfg.Limited(LimitReading)
+		return errUnread
+	}
+	return err
+}
+
+func (s *sessionStream) Context() context.Context { return s.ctx }
+
+func (s *sessionStream) SendMsg(m any) error {
+	s.unread.Reset(readTimeout)
+	defer s.unread.Stop()
+	return s.ServerStream.SendMsg(&response{m, s.client})
 }
 
 // RecvMsg also ends the turn of the previous message.

@@ -73,7 +73,13 @@ func (s *stream) serve(ctx context.Context) error {
 	broken := make(chan error, 2)
 	written := make(chan error, 1)
 	go func() { broken <- s.read(ctx, &answerer{broken: broken}) }()
-	go func() { written <- s.write(ctx, broken) }()
+	go func() {
+		err := s.write(ctx, broken)
+		if errors.Is(err, errEnded) {
+			err = s.redirect() // here, since it blocks if the client does not read
+		}
+		written <- err
+	}()
 	err, ended := error(nil), false
 	select {
 	case err = <-written:
@@ -89,9 +95,6 @@ func (s *stream) serve(ctx context.Context) error {
 		case <-time.After(lastSendTimeout): // the client does not read
 			return rpcstatus.New(musterv1.Reason_REASON_NOT_SERVING, "the leader is stopping and the client does not read: connect to another node")
 		}
-	}
-	if errors.Is(err, errEnded) {
-		return s.redirect()
 	}
 	if err == io.EOF {
 		return nil
