@@ -9,7 +9,7 @@ import (
 
 // quietInterval is the least time between two messages that tell a follower nothing new. Raft wants
 // to send one every 50 to 100 ms, beside its heartbeats. They only find a broken connection.
-const quietInterval = 100 * time.Millisecond
+const quietInterval = 250 * time.Millisecond
 
 // announceDelay is how long a new commit index waits for an entry that would carry it.
 const announceDelay = time.Millisecond
