@@ -135,12 +135,13 @@ const (
 	maxReady = 16
 )
 
-// prepare keeps a keeper ready for each free slot of a host in the pool until ctx ends.
+// prepare keeps a keeper and a directory ready for each free slot of a pool host until ctx ends.
 func (a *Agent) prepare(ctx context.Context) {
 	defer a.keepers.Release()
 	if len(a.cfg.Offer.GetWorlds()) > 0 {
 		return // it gets all its ranks at once
 	}
+	_ = a.keepers.Prepare(0) // starts none, but lets those of the first ranks return
 	for {
 		select {
 		case <-ctx.Done():
@@ -150,6 +151,12 @@ func (a *Agent) prepare(ctx context.Context) {
 		free := int(a.cfg.Offer.GetSlots()) - len(a.all())
 		if err := a.keepers.Prepare(min(free, maxReady)); err != nil {
 			a.log.Debug("no keeper is ready", "error", err)
+		}
+		if !a.keepers.Quiet() {
+			continue
+		}
+		if err := a.cfg.State.prepareSpares(min(free, maxReady)); err != nil {
+			a.log.Debug("no directory is ready", "error", err)
 		}
 	}
 }

@@ -25,13 +25,15 @@ import (
 //
 //	key             the secret that proves to the cluster that the agent is the same one
 //	ranks/ORDER/    the order of a rank, where its keeper is found, and how far its program has come
+//	spare/          directories that are prepared for the next ranks
 type StateDir struct {
 	path string // empty = nothing is kept, and no agent follows
 	lock *os.File
 	key  string
 
-	mu   sync.Mutex
-	temp map[uint64]string // directories of ranks for their progress, by order, if there is no path
+	mu     sync.Mutex
+	temp   map[uint64]string // directories of ranks for their progress, by order, if there is no path
+	spares []string          // directories below spareDir
 }
 
 // DefaultStateDir returns the default directory of the current user.
@@ -66,6 +68,7 @@ func OpenStateDir(path string) (*StateDir, error) {
 	}
 	_ = lock.Truncate(0)
 	_, _ = lock.WriteAt([]byte(strconv.Itoa(os.Getpid())+"\n"), 0)
+	_ = os.RemoveAll(filepath.Join(path, spareDir))
 	d := &StateDir{path: path, lock: lock}
 	if d.key, err = d.readKey(); err != nil {
 		_ = lock.Close()
@@ -135,6 +138,7 @@ func (d *StateDir) rankDir(order uint64) string {
 const (
 	orderFile    = "order"
 	progressFile = "progress"
+	spareDir     = "spare"
 )
 
 // progressPath returns the file in which the program of a rank reports its progress.
@@ -170,6 +174,9 @@ func (d *StateDir) keep(rank *client.Rank) error {
 		return nil
 	}
 	text, err := proto.Marshal(&musterv1.Order{Id: rank.Number, What: &musterv1.Order_Spawn{Spawn: rank.Order}})
+	if err == nil && d.useSpare(dir, text) {
+		return nil
+	}
 	if err == nil {
 		err = os.MkdirAll(dir, 0o700)
 	}

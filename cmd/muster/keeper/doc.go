@@ -7,6 +7,9 @@
 // the program's status. The end of either says that the other side has gone. Nothing polls: a
 // keeper uses no processor time while nothing happens.
 //
+// On a host of the pool, a keeper whose program has left nothing waits for another one. So a world
+// that restarts needs no new keepers.
+//
 // With a directory the pipes are FIFOs in it, and the latest status is in a file beside them. An
 // agent that is started later adopts the keeper there, or reads how the program ended in the
 // meantime.

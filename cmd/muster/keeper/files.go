@@ -21,7 +21,7 @@ const specFD = 3
 const maxSpecFiles = 7
 
 // receive waits for the agent's Spec. It returns io.EOF if the agent has gone or needs no keeper.
-func receive() (spec Spec, files []*os.File, err error) {
+func receive(socket *os.File) (spec Spec, files []*os.File, err error) {
 	text, rights := make([]byte, 4<<10), make([]byte, unix.CmsgSpace(4*maxSpecFiles))
 	var n, control int
 	for err = unix.EINTR; errors.Is(err, unix.EINTR); {
@@ -33,8 +33,6 @@ func receive() (spec Spec, files []*os.File, err error) {
 	if n == 0 {
 		return spec, nil, io.EOF
 	}
-	socket := os.NewFile(specFD, "spec")
-	defer socket.Close()
 	if err := json.NewDecoder(io.MultiReader(bytes.NewReader(text[:n]), socket)).Decode(&spec); err != nil {
 		return spec, nil, err
 	}
@@ -59,6 +57,9 @@ type files struct {
 	log    *rotatingFile
 }
 
+// logBuffer is for the output of one program after the other.
+var logBuffer [64 << 10]byte
+
 // open opens the log, or takes the files that the agent has passed.
 func (f *files) open(s Spec, passed []*os.File) error {
 	if s.Log == "" {
@@ -79,7 +80,8 @@ func (f *files) open(s Spec, passed []*os.File) error {
 	f.stdout, f.stderr, f.log, f.copied = write, write, log, make(chan struct{})
 	go func() {
 		defer close(f.copied)
-		_, _ = io.CopyBuffer(struct{ io.Writer }{log}, struct{ io.Reader }{read}, make([]byte, 64<<10))
+		defer read.Close()
+		_, _ = io.CopyBuffer(struct{ io.Writer }{log}, struct{ io.Reader }{read}, logBuffer[:])
 	}()
 	return nil
 }

@@ -472,12 +472,12 @@ func TestStarter_Prepare(t *testing.T) {
 		defer p.Close()
 		status, err := p.Wait(nil)
 		require.NoError(t, err)
-		require.Equal(t, Status{Keeper: status.Keeper, Program: status.Program, Started: true, Ended: true}, status)
+		require.Equal(t, Status{Keeper: status.Keeper, Program: status.Program, Started: true, Ended: true, Reusable: s.reuse}, status)
 		return status.Keeper
 	}
 	require.Equal(t, all[1], start())
 	require.NoError(t, s.Prepare(3)) // not while programs start
-	require.Len(t, s.ready, 1)
+	require.Len(t, s.ready, 2, "one was not used, and one has returned")
 	s.Release()
 	require.Empty(t, ready())
 	require.NotContains(t, all, start())
@@ -492,4 +492,43 @@ func TestPipe(t *testing.T) {
 	for _, end := range []*os.File{read, write} {
 		require.ErrorIs(t, end.SetDeadline(time.Now()), os.ErrNoDeadline)
 	}
+}
+
+// A keeper runs one program after the other. No file, signal or deadline of one reaches the next.
+func TestStarter_ReusesKeepers(t *testing.T) {
+	var s Starter
+	require.NoError(t, s.Prepare(0))
+	defer s.Release()
+	run := func(text string, started func(*Program)) (Status, string) {
+		dir := t.TempDir()
+		spec := Spec{
+			Dir: filepath.Join(dir, "rank"), Program: "sh", Args: []string{"-c", text}, Env: os.Environ(), Log: filepath.Join(dir, "log"),
+			StopSignal: syscall.SIGTERM,
+		}
+		p, err := s.Start(spec, "MUSTER_RUN=reused", nil)
+		require.NoError(t, err)
+		defer p.Close()
+		status, err := p.Wait(func() { started(p) })
+		require.NoError(t, err)
+		log, err := os.ReadFile(spec.Log)
+		require.NoError(t, err)
+		return status, string(log)
+	}
+	first, files := run("ls /proc/self/fd; exit 3", func(*Program) {})
+	require.EqualValues(t, 3, first.Code)
+	stopped, _ := run("exec sleep 100", func(p *Program) { p.StopNow(200 * time.Millisecond) })
+	require.Equal(t, first.Keeper, stopped.Keeper)
+	require.NotZero(t, stopped.Signal)
+	last, log := run("sleep 0.4; ls /proc/self/fd", func(*Program) {}) // outlasts that grace
+	require.Equal(t, Status{Keeper: first.Keeper, Program: last.Program, Started: true, Ended: true, Reusable: true}, last)
+	require.Equal(t, files, log)
+	_, log = run("cat /proc/self/timerslack_ns", func(*Program) {})
+	require.Equal(t, fmt.Sprintln(timerSlack().Nanoseconds()), log)
+
+	require.NoError(t, s.Prepare(0))
+	require.Len(t, s.ready, 1)
+	surplus := s.ready[0]
+	s.used = time.Time{}
+	require.NoError(t, s.Prepare(0))
+	<-surplus.ended
 }

@@ -10,6 +10,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -36,6 +37,8 @@ const (
 	// killPatience bounds the wait for processes that were killed: some hang in the kernel, others
 	// belong to another user.
 	killPatience = 10 * time.Second
+	// runsWithoutGC is how many programs that end before startupTime may leave their garbage.
+	runsWithoutGC = 8
 )
 
 // errNotByHand is the answer to a person who calls the verb.
@@ -57,9 +60,10 @@ type process struct {
 	got      map[syscall.Signal]time.Time // by the keeper itself
 	deadline *time.Timer
 	until    time.Time
+	over     bool // nothing may be signalled, since the keeper may have another program
 }
 
-// Main is `muster keep`. It returns when nothing of the program is left.
+// Main is `muster keep`. It returns when nothing of a program is left, and no other one follows.
 func Main() error {
 	runtime.LockOSThread()                                        // the program dies with the thread that started it, if the keeper is killed
 	_ = os.WriteFile("/proc/self/comm", []byte("rank-keeper"), 0) // else ps shows a number
@@ -73,22 +77,31 @@ func Main() error {
 	// The first use of a type by json is slow. A keeper that is ready ahead of time has done that.
 	_ = json.Unmarshal([]byte("{}"), &Spec{})
 	_, _ = json.Marshal(Status{})
-	spec, passed, err := receive()
-	if errors.Is(err, io.EOF) {
-		return nil
+	socket := os.NewFile(specFD, "spec")
+	defer socket.Close()
+	for runs := 1; ; runs++ {
+		spec, passed, err := receive(socket)
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return fmt.Errorf("%w: %w", errNotByHand, err)
+		}
+		for len(signals) > 0 {
+			<-signals // there was no program yet
+		}
+		k := &process{
+			spec: spec, news: passed[0], control: passed[1], reaped: make(chan struct{}), status: Status{Keeper: os.Getpid()},
+			got: map[syscall.Signal]time.Time{},
+		}
+		if !k.run(signals, passed[2:]) {
+			return nil
+		}
+		_ = k.news.Close()
+		if runs == runsWithoutGC {
+			debug.SetGCPercent(gcPercent)
+		}
 	}
-	if err != nil {
-		return fmt.Errorf("%w: %w", errNotByHand, err)
-	}
-	for len(signals) > 0 {
-		<-signals // there was no program yet
-	}
-	k := &process{
-		spec: spec, news: passed[0], control: passed[1], reaped: make(chan struct{}), status: Status{Keeper: os.Getpid()},
-		got: map[syscall.Signal]time.Time{},
-	}
-	k.run(signals, passed[2:])
-	return nil
 }
 
 // closeOnExec keeps the files of the keeper from the program.
@@ -101,34 +114,38 @@ func closeOnExec() {
 	}
 }
 
-func (k *process) run(signals <-chan os.Signal, passed []*os.File) {
+// run runs the program, and reports whether the keeper can take another one.
+func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable bool) {
 	if err := k.files.open(k.spec, passed); err != nil {
 		k.publish(func(s *Status) { s.Ended, s.Code, s.Failure = true, CodeCannotRun, "its log: "+err.Error() })
-		return
+		return false
 	}
 	exception, err := newErrorFile()
 	if err == nil {
 		defer exception.file.Close()
 		k.spec.Env = append(k.spec.Env, exception.variable())
 	}
-	killsBefore := countOOMKills()
+	groups, killsBefore := controlGroups(), countOOMKills()
 	smallPages(0)
+	setTimerSlack(k.spec.TimerSlack)
 	pid, code, err := start(k.spec, k.files)
 	smallPages(1)
 	k.files.started()
 	if err != nil {
 		k.publish(func(s *Status) { s.Ended, s.Code, s.Failure = true, code, err.Error() })
-		return
+		return false
 	}
 	k.publish(func(s *Status) { s.Started, s.Program = true, pid })
 	go k.obey()
 	go k.notice(signals)
-	time.AfterFunc(startupTime, forgetStartup)
+	defer time.AfterFunc(startupTime, forgetStartup).Stop()
 	ended := k.reap(pid)
 	left := k.endRest(pid)
 	lost := k.files.close()
+	reusable = k.spec.Reuse && isClosed(k.reaped) && isClosed(k.files.copied) && controlGroups() == groups
 	k.publish(func(s *Status) {
-		s.Ended, s.Left = true, left
+		k.over = true
+		s.Ended, s.Left, s.Reusable = true, left, reusable
 		if ended.Signaled() {
 			s.Signal = uint32(ended.Signal())
 		} else {
@@ -145,7 +162,29 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) {
 			s.LogError = lost.Error()
 		}
 	})
+	return reusable
 }
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// unlessOver calls send, which signals processes, unless the end of the program was published.
+func (k *process) unlessOver(send func()) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if !k.over {
+		send()
+	}
+}
+
+// kill signals a process of the program, or a group of them.
+func (k *process) kill(pid int, s syscall.Signal) { k.unlessOver(func() { _ = unix.Kill(pid, s) }) }
 
 // publish changes the status and tells the agent.
 func (k *process) publish(change func(*Status)) {
@@ -195,7 +234,8 @@ func (k *process) endRest(program int) string {
 func (k *process) killAll() string {
 	over := time.After(killPatience)
 	for pause := time.Millisecond; ; pause = min(2*pause, time.Second) {
-		left := killDescendants()
+		var left string
+		k.unlessOver(func() { left = killDescendants() })
 		select {
 		case <-k.reaped:
 			return ""
@@ -224,6 +264,9 @@ func (k *process) obey() {
 			}
 		}
 		_ = control.Close()
+		if isClosed(k.reaped) {
+			return
+		}
 		k.files.agentGone()
 		alone := time.AfterFunc(k.spec.Keep, func() {
 			k.stop(k.spec.Grace, broadcastDelay, fmt.Sprintf("its agent was away for longer than --keep %v", k.spec.Keep))
@@ -241,10 +284,15 @@ func (k *process) obey() {
 
 // notice remembers that a signal went to the keeper's whole group, and so to the program.
 func (k *process) notice(signals <-chan os.Signal) {
-	for s := range signals {
-		k.mu.Lock()
-		k.got[s.(syscall.Signal)] = time.Now()
-		k.mu.Unlock()
+	for {
+		select {
+		case <-k.reaped:
+			return
+		case s := <-signals:
+			k.mu.Lock()
+			k.got[s.(syscall.Signal)] = time.Now()
+			k.mu.Unlock()
+		}
 	}
 }
 
@@ -289,9 +337,9 @@ func (k *process) ask() {
 		same = []syscall.Signal{k.spec.StopSignal}
 	}
 	if !k.hasGot(broadcastWindow, same...) {
-		_ = unix.Kill(k.status.Program, k.spec.StopSignal)
+		k.kill(k.status.Program, k.spec.StopSignal)
 	}
-	_ = unix.Kill(-k.status.Program, unix.SIGCONT) // one that is stopped would not notice
+	k.kill(-k.status.Program, unix.SIGCONT) // one that is stopped would not notice
 }
 
 // obeys reports whether a program that was asked to end has ended as such programs do. One that
@@ -306,7 +354,7 @@ func obeys(s Status, asked syscall.Signal) bool {
 // pass passes a signal on, unless its sender has reached the program, too.
 func (k *process) pass(s syscall.Signal) {
 	if !k.hasGot(echoWindow, s) {
-		_ = unix.Kill(k.status.Program, s)
+		k.kill(k.status.Program, s)
 	}
 }
 

@@ -14,10 +14,13 @@ import (
 // of 2 MiB: a keeper needs less than one. The program gets the kernel's default, see start.
 func smallPages(yes uintptr) { _ = unix.Prctl(unix.PR_SET_THP_DISABLE, yes, 0, 0, 0) }
 
+// gcPercent keeps the heap of a keeper below 1 MB.
+const gcPercent = 20
+
 // forgetStartup returns the memory that only starting the process needed: free heap, and the pages
 // of the binary, which the kernel maps again when they are used.
 func forgetStartup() {
-	debug.SetGCPercent(20)
+	debug.SetGCPercent(gcPercent)
 	debug.FreeOSMemory()
 	maps, err := os.Open("/proc/self/smaps")
 	if err != nil {

@@ -53,11 +53,16 @@ func memoryLimit() string {
 
 const cgroups = "/sys/fs/cgroup"
 
+// controlGroups lists the groups of this process, one in each line.
+func controlGroups() string {
+	text, _ := os.ReadFile("/proc/self/cgroup")
+	return string(text)
+}
+
 // memoryGroup is the directory of the control group that limits the memory of this process.
 func memoryGroup() string {
-	text, _ := os.ReadFile("/proc/self/cgroup")
 	group := cgroups
-	for line := range strings.Lines(string(text)) {
+	for line := range strings.Lines(controlGroups()) {
 		parts := strings.SplitN(strings.TrimSpace(line), ":", 3)
 		if len(parts) < 3 {
 			continue

@@ -47,6 +47,25 @@ type Program struct {
 	last    Status       // as of the adoption
 	news    *os.File
 	control *os.File
+
+	starter *Starter
+	lent    atomic.Pointer[idle] // the keeper, while it may return to starter
+}
+
+// MakeDir creates the files of a Spec.Dir. Start does that, too, and is quicker if they exist.
+func MakeDir(dir string) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	if err := writeStatus(dir, Status{}); err != nil { // without it a later agent would start the program again
+		return fmt.Errorf("write its status: %w", err)
+	}
+	for _, name := range []string{newsFile, controlFile} {
+		if err := unix.Mkfifo(filepath.Join(dir, name), 0o600); err != nil && !errors.Is(err, os.ErrExist) {
+			return fmt.Errorf("make a FIFO: %w", err)
+		}
+	}
+	return nil
 }
 
 // connect makes the pipes, and returns the keeper's ends.
@@ -58,16 +77,8 @@ func (p *Program) connect(dir string) (news, control *os.File, err error) {
 		control, p.control, err = os.Pipe()
 		return news, control, err
 	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := MakeDir(dir); err != nil {
 		return nil, nil, err
-	}
-	if err := writeStatus(dir, Status{}); err != nil { // without it a later agent would start the program again
-		return nil, nil, fmt.Errorf("write its status: %w", err)
-	}
-	for _, name := range []string{newsFile, controlFile} {
-		if err := unix.Mkfifo(filepath.Join(dir, name), 0o600); err != nil && !errors.Is(err, os.ErrExist) {
-			return nil, nil, fmt.Errorf("make a FIFO: %w", err)
-		}
 	}
 	// Opened for reading and writing, a FIFO waits for nobody.
 	if news, err = os.OpenFile(filepath.Join(dir, newsFile), os.O_RDWR, 0); err != nil {
@@ -134,6 +145,9 @@ func (p *Program) open(dir string) (err error) {
 func (p *Program) Close() {
 	_ = p.news.Close()
 	_ = p.control.Close()
+	if k := p.lent.Swap(nil); k != nil {
+		_ = k.socket.Close()
+	}
 }
 
 // Wait returns when nothing of the program is left, and how it ended. It calls started once the
@@ -148,6 +162,12 @@ func (p *Program) Wait(started func()) (Status, error) {
 		if s.Started && started != nil {
 			started()
 			started = nil
+		}
+		if s.Reusable {
+			p.keeper.Store(0)
+			if k := p.lent.Swap(nil); k != nil {
+				p.starter.takeBack(k)
+			}
 		}
 		if s.Ended {
 			return s, nil

@@ -30,6 +30,10 @@ type Spec struct {
 	LogBytes int64
 	// Terminal says that Files are one terminal, which becomes the program's own. Start sets it.
 	Terminal bool
+	// TimerSlack is the agent's, which the program inherits. Start sets it.
+	TimerSlack time.Duration
+	// Reuse lets the keeper wait for another Spec afterwards. Start sets it.
+	Reuse bool
 	// Keep is how long the program may run without an agent.
 	Keep time.Duration
 	// StopSignal asks the program to end; Grace is how long it has when no agent says otherwise.
@@ -84,6 +88,8 @@ type Status struct {
 	LogError string
 	// Left names processes that the keeper may not kill.
 	Left string
+	// Reusable is true if the keeper waits for another Spec.
+	Reusable bool `json:",omitempty"`
 }
 
 // Exit codes of programs that could not be started, as shells have them.

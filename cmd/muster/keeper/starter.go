@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"runtime"
 	"sync"
 	"syscall"
 	"time"
@@ -16,12 +17,16 @@ import (
 // compete with other programs that start.
 const quietTime = time.Second
 
+// surplusTime is how long keepers whose programs have ended wait for the restart of their world.
+const surplusTime = 10 * time.Second
+
 // Starter starts keepers, also ahead of time: a program starts sooner if its keeper waits for it.
 // The zero value has none ready. Safe for concurrent use.
 type Starter struct {
 	mu    sync.Mutex
 	ready []*idle
-	used  time.Time // when a program was started
+	used  time.Time // when a program was started, or a keeper has returned
+	reuse bool      // between Prepare and Release
 }
 
 // idle is a keeper without a program. It ends when its socket is closed.
@@ -30,8 +35,16 @@ type idle struct {
 	ended  chan struct{}
 }
 
-// Prepare makes sure that n keepers are ready, unless programs are starting.
+// Prepare makes sure that n keepers are ready, unless programs are starting. From then on,
+// keepers become ready again when their programs have ended. Later calls end those beyond n.
 func (s *Starter) Prepare(n int) error {
+	s.mu.Lock()
+	s.reuse = true
+	for len(s.ready) > max(n, 0) && time.Since(s.used) > surplusTime {
+		_ = s.ready[0].socket.Close()
+		s.ready = s.ready[1:]
+	}
+	s.mu.Unlock()
 	for {
 		s.mu.Lock()
 		enough := len(s.ready) >= n || time.Since(s.used) < quietTime
@@ -49,11 +62,18 @@ func (s *Starter) Prepare(n int) error {
 	}
 }
 
+// Quiet reports whether no program has started or ended lately.
+func (s *Starter) Quiet() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return time.Since(s.used) >= quietTime
+}
+
 // Release ends the keepers that are ready, and waits for them.
 func (s *Starter) Release() {
 	s.mu.Lock()
 	ready := s.ready
-	s.ready, s.used = nil, time.Now()
+	s.ready, s.used, s.reuse = nil, time.Now(), false
 	s.mu.Unlock()
 	for _, k := range ready {
 		_ = k.socket.Close()
@@ -76,6 +96,17 @@ func (s *Starter) take() *idle {
 	return k
 }
 
+// takeBack makes a keeper ready whose program has ended. After Release it ends the keeper.
+func (s *Starter) takeBack(k *idle) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.reuse {
+		_ = k.socket.Close()
+		return
+	}
+	s.ready, s.used = append(s.ready, k), time.Now()
+}
+
 // Start starts the program of spec below a keeper. mark is a variable of spec.Env that no other
 // program has. files may be nil if spec has a Log.
 func (s *Starter) Start(spec Spec, mark string, files *Files) (_ *Program, err error) {
@@ -83,7 +114,11 @@ func (s *Starter) Start(spec Spec, mark string, files *Files) (_ *Program, err e
 		defer files.close()
 		spec.Terminal = files.StdoutReader == nil
 	}
-	p := &Program{mark: mark}
+	s.mu.Lock()
+	spec.Reuse = s.reuse && files == nil
+	s.mu.Unlock()
+	spec.TimerSlack = timerSlack()
+	p := &Program{mark: mark, starter: s}
 	news, control, err := p.connect(spec.Dir)
 	if err != nil {
 		return nil, fmt.Errorf("connect to a keeper: %w", err)
@@ -100,8 +135,17 @@ func (s *Starter) Start(spec Spec, mark string, files *Files) (_ *Program, err e
 		return nil, err
 	}
 	passed := append([]*os.File{news, control}, files.all()...)
+	run := func(k *idle) error {
+		err := k.run(text, passed)
+		if err == nil && spec.Reuse {
+			p.lent.Store(k)
+		} else {
+			_ = k.socket.Close()
+		}
+		return err
+	}
 	for k := s.take(); k != nil; k = s.take() {
-		if k.run(text, passed) == nil {
+		if run(k) == nil {
 			return p, nil
 		}
 		// It was killed, and has not started the program.
@@ -110,7 +154,7 @@ func (s *Starter) Start(spec Spec, mark string, files *Files) (_ *Program, err e
 	if err != nil {
 		return nil, err
 	}
-	return p, k.run(text, passed)
+	return p, run(k)
 }
 
 // newIdle starts a keeper.
@@ -122,6 +166,10 @@ func newIdle() (*idle, error) {
 	ours, theirs := os.NewFile(uintptr(pair[0]), "keeper"), os.NewFile(uintptr(pair[1]), "agent")
 	defer theirs.Close()
 	smallPages(1)
+	runtime.LockOSThread() // the keeper inherits the slack of this thread
+	defer runtime.UnlockOSThread()
+	defer setTimerSlack(timerSlack())
+	setTimerSlack(keeperSlack)
 	for _, path := range executables() {
 		keeper := &exec.Cmd{
 			// Its name is not muster, so that `pkill muster` reaches agents alone.
@@ -144,7 +192,6 @@ func newIdle() (*idle, error) {
 // run passes a Spec and the files that the keeper needs for it. After an error the keeper does not
 // start the program.
 func (k *idle) run(spec []byte, files []*os.File) error {
-	defer k.socket.Close()
 	descriptors := make([]int, len(files))
 	for i, file := range files {
 		descriptors[i] = int(file.Fd())
