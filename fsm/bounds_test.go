@@ -126,6 +126,7 @@ func TestBounds_LargestMember(t *testing.T) {
 // TestBounds_StopOfAllWorlds checks that one operation can stop the greatest number of worlds, also
 // if a restored file has raised their numbers as far as possible.
 func TestBounds_StopOfAllWorlds(t *testing.T) {
+	t.Parallel()
 	f := filled{newRestoring(t), t}
 	f.changeCore(t, func(c *musterv1.CoreRecord) { c.Number, c.Generation = 1<<53, 1<<53 })
 	f.restore(t)
@@ -177,6 +178,7 @@ func TestEvents_ManyRanks(t *testing.T) {
 // TestRestore_Extremes sets every field of a state file to extreme values. The file must be refused
 // or leave a cluster that serves clients, and the original file must repair it.
 func TestRestore_Extremes(t *testing.T) {
+	t.Parallel()
 	accepted, seen := 0, map[string]bool{}
 	for seed := range uint64(4) { // a single state lacks some fields
 		g := newGenerator(seed)

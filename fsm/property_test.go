@@ -28,6 +28,7 @@ func TestEncode_RoundTrip(t *testing.T) {
 
 // TestDecode_Damage checks that a file is refused if it is cut off or altered anywhere.
 func TestDecode_Damage(t *testing.T) {
+	t.Parallel()
 	g := newGenerator(3)
 	for range 50 {
 		g.Step()

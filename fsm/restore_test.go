@@ -264,6 +264,7 @@ func TestRestore_EarlierJoinIsStale(t *testing.T) {
 // before the commit. The commit reports what they find. If more records follow, the check starts
 // again.
 func TestRestore_CheckedInSteps(t *testing.T) {
+	t.Parallel()
 	for _, stopping := range []bool{false, true} {
 		t.Run(fmt.Sprintf("stopping %t", stopping), func(t *testing.T) { restoreCheckedInSteps(t, stopping) })
 	}

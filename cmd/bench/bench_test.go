@@ -31,6 +31,7 @@ func run(t *testing.T, test func(ctx context.Context, c *cluster.Cluster, m *mem
 }
 
 func TestMembers_LeaveNothingBehind(t *testing.T) {
+	t.Parallel()
 	run(t, func(ctx context.Context, c *cluster.Cluster, m *members.Client) {
 		callers := load.Callers{Number: 8, Duration: 300 * time.Millisecond}
 		joins, err := m.Joins(ctx, callers)
@@ -84,6 +85,7 @@ func TestFleet_CountsTheDead(t *testing.T) {
 }
 
 func TestHosts_RunEveryRank(t *testing.T) {
+	t.Parallel()
 	cfg := &hostsConfig{hosts: 20, slots: 4, connections: 2, duration: time.Second}
 	run(t, func(ctx context.Context, c *cluster.Cluster, m *members.Client) {
 		used, err := cfg.measurePool(ctx, c, m)
@@ -101,6 +103,7 @@ func TestHosts_RunEveryRank(t *testing.T) {
 
 // Each function also fails if a rank is missing, runs twice, or if its world restarts once more.
 func TestHeal_MeasuresEachFailure(t *testing.T) {
+	t.Parallel()
 	for name, measure := range map[string]func(context.Context, string, int) (heal.Result, error){
 		"rank": heal.Rank, "host": heal.Host, "leader": heal.Leader, "stopped": heal.Stopped,
 	} {

@@ -170,7 +170,7 @@ func TestAddress_Simulated(t *testing.T) {
 // TestAddress_BackAfterExpiry: a member that expired and comes back at the same address can be
 // reached again, and members that know it learn its new incarnation.
 func TestAddress_BackAfterExpiry(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
 		CreateWorld(t, c.Client(), "w", 2)
 		a, b := joinPeer(t, c.Client(), "w", 0, nil), joinPeer(t, c.ClientAt("far"), "w", 1, address("tcp:b:1"))
 		a.say(t, "w[1].chat", "before")

@@ -158,7 +158,7 @@ func badSessions(me *musterv1.ProcRef) []badCall {
 // TestBadInput_EndsOnlyItsSession: a malformed message ends its session with an error that names
 // the field. The member keeps its own session.
 func TestBadInput_EndsOnlyItsSession(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		CreateWorld(t, cl, "old", 1)
 		m := Join(t, cl, "old", 0)

@@ -155,7 +155,7 @@ func TestFailedActor_MakesItsWorldUnhealthy(t *testing.T) {
 // have failed actors and leave, and nothing happens. If one expires, the system stops, once, and
 // every member is told.
 func TestManager_StopsTheSystemByItsDeath(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		worker := Join(t, cl, "work", 0)
 		detached := JoinWith(t, cl, client.MemberConfig{World: "tool", Mode: musterv1.Mode_MODE_DETACHED})

@@ -175,7 +175,7 @@ func TestGreedy_UnfinishedRequests(t *testing.T) {
 // TestGreedy_LateRequest: a request that never ends costs its client the connection, although the
 // client answers pings.
 func TestGreedy_LateRequest(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
 		leader := c.Leader()
 		g := newGreedy(t, c, leader)
 		require.NoError(t, g.begin(musterv1grpc.SystemService_View_FullMethodName, 0))
@@ -200,7 +200,7 @@ func TestGreedy_LargeRequest(t *testing.T) {
 // TestGreedy_UnreadAnswers: responses that a client does not read cost a node a bounded amount of
 // memory.
 func TestGreedy_UnreadAnswers(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
 		leader := c.Leader()
 		large(t, c)
 		g := newGreedy(t, c, leader)

@@ -26,6 +26,17 @@ func Bubble(t *testing.T, configure func(*node.Config), test func(t *testing.T, 
 	})
 }
 
+// LongBubble is Bubble for tests that let much time pass under one leader. The nodes exchange fewer
+// heartbeats, which would take most of the test's processor time.
+func LongBubble(t *testing.T, configure func(*node.Config), test func(t *testing.T, c *Cluster)) {
+	Bubble(t, func(cfg *node.Config) {
+		cfg.Timeout = time.Second
+		if configure != nil {
+			configure(cfg)
+		}
+	}, test)
+}
+
 // Within is a context that ends after d, and with the test.
 func Within(t *testing.T, d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), d)

@@ -386,7 +386,7 @@ func TestHost_ExitIsToldOverARestore(t *testing.T) {
 // TestHost_RunsOnOverRestores: each restore makes hosts join again. Their programs keep running,
 // whichever file is restored: from before, from between, or the same one twice.
 func TestHost_RunsOnOverRestores(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		agents := map[string]*Agent{"a": NewAgent().Join(t, c, "a"), "b": NewAgent().Join(t, c, "b")}
 		CreateGang(t, cl, "w", 4, 2, nil)

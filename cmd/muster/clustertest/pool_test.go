@@ -109,7 +109,7 @@ func TestPool_WorldThatNoHostFits(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			Bubble(t, soon, func(t *testing.T, c *Cluster) {
+			LongBubble(t, soon, func(t *testing.T, c *Cluster) {
 				cl := c.Client()
 				NewAgent().Join(t, c, "a")
 				CreateGang(t, cl, "w", 2, 2, func(u *musterv1.UpsertWorldRequest) { test.ask(u.Spec) })
@@ -129,7 +129,7 @@ func TestPool_WorldThatNoHostFits(t *testing.T) {
 // TestPool_Drain: a drain stops the worlds that run on a host, and no other. The host gets no work
 // until it is opened again, also if its agent leaves and returns.
 func TestPool_Drain(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		a := NewAgent().Join(t, c, "a")
 		CreateGang(t, cl, "w", 4, 8, nil)

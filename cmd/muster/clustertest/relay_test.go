@@ -196,7 +196,7 @@ func TestRelay_RepliesGoBack(t *testing.T) {
 // TestRelay_StuckHandlerIsBusy: the queue of a handler that does not return is bounded. Further
 // messages return to their sender, and the member keeps reporting.
 func TestRelay_StuckHandlerIsBusy(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		a := joinPeer(t, cl, "w", 0, nil)
 		b := joinPeer(t, cl, "w", 1, func(cfg *client.MemberConfig) {

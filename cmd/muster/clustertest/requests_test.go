@@ -28,7 +28,7 @@ func TestFirstCall_WithoutANumber(t *testing.T) {
 		cfg.Settings = fsm.DefaultSettings()
 		cfg.Settings.RequestWindowNs = int64(10 * time.Second)
 	}
-	Bubble(t, shortWindow, func(t *testing.T, c *Cluster) {
+	LongBubble(t, shortWindow, func(t *testing.T, c *Cluster) {
 		ctx := Within(t, time.Hour)
 		conn := c.Conn(c.Leader())
 		system, members, cluster := musterv1grpc.NewSystemServiceClient(conn), musterv1grpc.NewMemberServiceClient(conn), musterv1grpc.NewClusterServiceClient(conn)
@@ -131,7 +131,7 @@ func TestRequest_VeryLateStopIsRefused(t *testing.T) {
 		cfg.Settings = fsm.DefaultSettings()
 		cfg.Settings.RequestWindowNs = int64(window)
 	}
-	Bubble(t, shortWindow, func(t *testing.T, c *Cluster) {
+	LongBubble(t, shortWindow, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		system := musterv1grpc.NewSystemServiceClient(c.Conn(c.Leader()))
 		ctx := Within(t, time.Hour)

@@ -2,6 +2,7 @@ package clustertest
 
 import (
 	"fmt"
+	"runtime"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -18,6 +19,7 @@ import (
 // TestStatus_DigestIsOfItsIndex: operators compare digests of nodes at the same index, so status
 // must return a digest of exactly the index beside it.
 func TestStatus_DigestIsOfItsIndex(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2)) // it reads while an entry is applied
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		c.Leader()

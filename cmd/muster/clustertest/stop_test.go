@@ -215,7 +215,7 @@ func TestStop_RefusesJoins(t *testing.T) {
 // one of its name. A late answer to the earlier stop counts neither for the new world nor for its
 // stop, and an earlier deadline does not end it.
 func TestStop_NextWorldOfTheName(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		first := CreateWorld(t, cl, "w", 1)
 		old := JoinMute(t, c, &musterv1.JoinRequest{World: "w", Key: "old", Address: "tcp:old:1"})

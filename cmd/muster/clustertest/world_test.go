@@ -113,7 +113,7 @@ func TestWorld_LargestSize(t *testing.T) {
 // start timeout, is stopped once, and its condition says why. A world that is never evicted stays.
 // Afterwards nothing changes and the log grows only by the clock's entries.
 func TestEviction_HappensOnce(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		events := Watch(t, cl, &musterv1.WatchRequest{Kinds: []musterv1.Event_Kind{musterv1.Event_KIND_STOP_BEGUN}})
 		createWith(t, cl, "sick", 2, &musterv1.Timeouts{EvictionNs: int64(20 * time.Second)})

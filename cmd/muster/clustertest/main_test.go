@@ -1,0 +1,16 @@
+package clustertest
+
+import (
+	"os"
+	"runtime"
+	"testing"
+)
+
+// TestMain uses one processor, except in "make test-long". In virtual time goroutines mostly take
+// turns, and a second processor spins between them. The race detector does not need it.
+func TestMain(m *testing.M) {
+	if os.Getenv("MUSTER_LONG") == "" {
+		runtime.GOMAXPROCS(1)
+	}
+	os.Exit(m.Run())
+}
