@@ -190,7 +190,7 @@ func (s *State) fillPlaces() {
 		return
 	}
 	searched, missed := 0, map[*demand]int{} // the fewest places for which a search found too few hosts
-	queue := s.pool.queue[:0] // a copy, since worlds leave the list
+	queue := s.pool.queue[:0]                // a copy, since worlds leave the list
 	s.pool.waiting.Scan(func(w *world) bool { queue = append(queue, w); return true })
 	s.pool.queue = queue
 	defer clear(queue)
