@@ -37,6 +37,7 @@ func Torchrun(ctx context.Context, _ string, rounds int) (r Result, err error) {
 		for i := range hosts {
 			agent, err := g.Start(fmt.Sprint("torchrun-", i), exec.Command(python, "-m", torchrun, "--nnodes", fmt.Sprint(hosts), "--nproc_per_node", fmt.Sprint(perHost),
 				"--rdzv_backend", "c10d", "--rdzv_id", "heal", "--rdzv_endpoint", addresses[0], "--max_restarts", fmt.Sprint(2*rounds),
+				"--redirects", "1", "--tee", "1", // torch 1.13 fails on their defaults under Python 3.11
 				"--monitor_interval", "0.1", "--no_python", "sh", "-c", script, pipe.path))
 			if err != nil {
 				return err
