@@ -13,10 +13,10 @@ import (
 )
 
 // wallClockReaders are the files that may convert a time to a date or back. They show dates to
-// people, or choose the first number of an empty cluster.
+// people, write those of certificates, or choose the first number of an empty cluster.
 var wallClockReaders = []string{
 	"system/seal.go", "system/restore.go", "cmd/muster/node/node.go", "raftnode/raftnodetest/cluster.go",
-	"cmd/muster/format.go",
+	"cmd/muster/format.go", "cmd/muster/access.go", "cmd/muster/node/web.go", "transport/server/access.go", "transport/tlsconf/secret.go",
 }
 
 // TestWallClock: only wallClockReaders use the wall clock. Everything else measures differences of

@@ -65,13 +65,13 @@ var rules = []rule{
 
 	{
 		packages: []string{"transport/server/**", "transport/session/**"},
-		may:      []string{"system/**", "fsm", "fsm/id", "proto/**", "transport/form", "transport/rpcstatus", grpc, genproto, protobuf, xsync, hclog, "std"},
+		may:      []string{"system/**", "fsm", "fsm/id", "proto/**", "transport/form", "transport/mux", "transport/rpcstatus", "transport/tlsconf", grpc, genproto, protobuf, xsync, hclog, "std"},
 	},
 	{packages: []string{"transport/form"}, may: []string{"fsm", "fsm/id", "proto/**", "transport/rpcstatus", protobuf, "std"}},
 	// A client's binary contains no server code.
-	{packages: []string{"transport/client/**"}, may: []string{"proto/**", "fsm/id", "transport/rpcstatus", grpc, protobuf, xsync, "std"}},
+	{packages: []string{"transport/client/**"}, may: []string{"proto/**", "fsm/id", "transport/rpcstatus", "transport/tlsconf", grpc, protobuf, xsync, "std"}},
 	{packages: []string{"transport/rpcstatus"}, may: []string{"proto/muster/v1", grpc, genproto, protobuf, "std"}},
-	{packages: []string{"transport/mux", "transport/tlsconf"}, may: []string{"std"}},
+	{packages: []string{"transport/mux", "transport/tlsconf/**"}, may: []string{"transport/tlsconf", "std"}},
 }
 
 // TestImports checks every file of the tree against rules.

@@ -1,0 +1,100 @@
+package tlsconf
+
+import (
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"os"
+	"sync"
+	"time"
+)
+
+// Own has an operator's own certificate for external clients, and the authorities of their
+// certificates. The nil Own has neither. Safe for concurrent use.
+type Own struct {
+	certFile, keyFile, clientsFile string
+
+	mu      sync.Mutex
+	pair    *tls.Certificate
+	clients *x509.CertPool
+	problem error
+}
+
+// LoadOwn loads files in PEM. The names of the first two, or that of the last, may be empty.
+func LoadOwn(certFile, keyFile, clientsFile string) (*Own, error) {
+	o := &Own{certFile: certFile, keyFile: keyFile, clientsFile: clientsFile}
+	return o, o.Reload()
+}
+
+// Reload reads the files again. If one is unusable, its earlier content stays in use.
+func (o *Own) Reload() error {
+	if o == nil {
+		return nil
+	}
+	pair, clients := o.loaded()
+	var problem error
+	if o.certFile != "" {
+		if fresh, err := tls.LoadX509KeyPair(o.certFile, o.keyFile); err == nil {
+			pair = &fresh
+		} else {
+			problem = fmt.Errorf("cannot use %s with %s: %w", o.certFile, o.keyFile, err)
+		}
+	}
+	if o.clientsFile != "" {
+		fresh, _, err := loadAuthorities(o.clientsFile)
+		clients, problem = cmp.Or(fresh, clients), cmp.Or(problem, err)
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.pair, o.clients, o.problem = pair, clients, problem
+	return problem
+}
+
+// Status returns the end of the certificate, which is zero without one, and the error of the last
+// Reload.
+func (o *Own) Status() (notAfter time.Time, problem error) {
+	if o == nil {
+		return time.Time{}, nil
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.pair != nil {
+		notAfter = o.pair.Leaf.NotAfter
+	}
+	return notAfter, o.problem
+}
+
+func (o *Own) loaded() (*tls.Certificate, *x509.CertPool) {
+	if o == nil {
+		return nil, nil
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.pair, o.clients
+}
+
+// loadAuthorities reads a file that has only certificates of authorities.
+func loadAuthorities(path string) (pool *x509.CertPool, first *x509.Certificate, err error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, nil, err
+	}
+	pool = x509.NewCertPool()
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		c, err := x509.ParseCertificate(block.Bytes)
+		if err != nil {
+			return nil, nil, fmt.Errorf("cannot use %s: %w", path, err)
+		}
+		if !c.IsCA {
+			return nil, nil, fmt.Errorf("cannot use %s: %q is no certificate authority; give the certificate that has signed it", path, c.Subject)
+		}
+		pool.AddCert(c)
+		first = cmp.Or(first, c)
+	}
+	if first == nil {
+		return nil, nil, fmt.Errorf("cannot use %s: it has no certificate in PEM", path)
+	}
+	return pool, first, nil
+}

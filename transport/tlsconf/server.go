@@ -1,0 +1,110 @@
+package tlsconf
+
+import (
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"net"
+	"slices"
+	"time"
+)
+
+// protocols are in the order of the server's preference. Browsers offer the last two, clients of
+// gRPC only the last.
+var protocols = []string{ProtocolPeer, ProtocolCluster, ProtocolHTTP, ProtocolGRPC}
+
+// Server describes the answering side of a handshake.
+type Server struct {
+	// Keys must have a secret.
+	Keys *Keyring
+	// Node is the name of this node.
+	Node string
+	// Own may be nil.
+	Own *Own
+}
+
+// Handshake secures a connection. It calls greeted when the client's first message is complete,
+// before any expensive work, and fails with its error. isNode is a hint that strangers can only
+// give after they have intercepted a node.
+func (s Server) Handshake(raw net.Conn, greeted func(isNode bool) error) (*Conn, error) {
+	conn := &Conn{}
+	conn.Conn = tls.Server(raw, &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		if err := greeted(s.requested(hello) != nil); err != nil {
+			return nil, err
+		}
+		return s.config(hello, &conn.Peer), nil
+	}})
+	if err := conn.Handshake(); err != nil {
+		return nil, err
+	}
+	return conn, nil
+}
+
+// requested returns the secret that another node uses; nil for other clients. So a leader reaches a
+// node that has missed a rotation.
+func (s Server) requested(hello *tls.ClientHelloInfo) *Secret {
+	for _, secret := range s.Keys.Trusted() {
+		if secret.nodeServerName == hello.ServerName {
+			return secret
+		}
+	}
+	return nil
+}
+
+// config returns the configuration for one client. The handshake fills in peer.
+func (s Server) config(hello *tls.ClientHelloInfo, peer *Peer) *tls.Config {
+	peer.Protocol, peer.Since = ProtocolHTTP, time.Now()
+	if i := slices.IndexFunc(protocols, func(p string) bool { return slices.Contains(hello.SupportedProtos, p) }); i >= 0 {
+		peer.Protocol = protocols[i]
+	}
+	cfg := &tls.Config{
+		MinVersion: tls.VersionTLS13, NextProtos: []string{peer.Protocol}, SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
+	}
+	pair, clients := s.Own.loaded()
+	internal := peer.Protocol == ProtocolPeer || peer.Protocol == ProtocolCluster
+	if pair == nil || internal || hello.ServerName == ServerName {
+		secret := cmp.Or(s.requested(hello), s.Keys.Current())
+		pair, peer.Fingerprint = s.Keys.certificate(NodeName(s.Node), secret), secret.fingerprint
+	}
+	cfg.Certificates = []tls.Certificate{*pair}
+	switch {
+	case internal:
+		cfg.ClientAuth = tls.RequireAnyClientCert
+		cfg.VerifyConnection = func(state tls.ConnectionState) error { return s.verify(state.PeerCertificates[0], peer) }
+	case clients != nil:
+		// An invalid certificate counts as none, so that the client gets a refusal that it can read.
+		cfg.ClientAuth, cfg.ClientCAs = tls.RequestClientCert, clients
+		cfg.VerifyConnection = func(state tls.ConnectionState) error {
+			peer.URI, peer.NotAfter = verifyOwn(state.PeerCertificates, clients)
+			return nil
+		}
+	}
+	return cfg
+}
+
+// verify checks the certificate of a node or of root.
+func (s Server) verify(leaf *x509.Certificate, peer *Peer) error {
+	for _, secret := range s.Keys.Trusted() {
+		if name := nameOf(leaf, secret.authority); name.Node() != "" || name.Root() != "" && peer.Protocol == ProtocolCluster {
+			peer.Name, peer.Fingerprint = name, secret.fingerprint
+			return nil
+		}
+	}
+	return errors.New("the certificate is not one of this cluster for " + peer.Protocol)
+}
+
+// verifyOwn returns the only URI name of a valid client certificate and its end, or zeros.
+func verifyOwn(chain []*x509.Certificate, roots *x509.CertPool) (string, time.Time) {
+	if len(chain) == 0 || len(chain[0].URIs) != 1 {
+		return "", time.Time{}
+	}
+	options := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
+	for _, c := range chain[1:] {
+		options.Intermediates.AddCert(c)
+	}
+	if _, err := chain[0].Verify(options); err != nil {
+		return "", time.Time{}
+	}
+	return chain[0].URIs[0].String(), chain[0].NotAfter
+}

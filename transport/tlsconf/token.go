@@ -1,0 +1,106 @@
+package tlsconf
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+// Kind is the prefix of a Token.
+type Kind string
+
+// Kinds of tokens.
+const (
+	KindIdentity        Kind = "mt1-"
+	KindInvitation      Kind = "mi1-"
+	KindGroupInvitation Kind = "mg1-" // for many uses
+	KindPass            Kind = "mp1-"
+)
+
+const (
+	kindLength = len(KindIdentity)
+	keyDigits  = 52 // 256 bits
+	maxToken   = 1024
+)
+
+// Token is a credential that a caller sends with each call. The zero value is none. It prints
+// without its secret part.
+type Token struct {
+	Kind Kind
+	// Fingerprint is that of the servers to which it may be sent.
+	Fingerprint Fingerprint
+	key         string // random; of a pass, the MAC of run
+	run         string // of a pass: ".ORDER.RANK.PROOF.WORLD"
+}
+
+// NewToken draws a token or an invitation.
+func NewToken(kind Kind, f Fingerprint) Token {
+	return Token{Kind: kind, Fingerprint: f, key: digits.EncodeToString(random())}
+}
+
+// ErrToken is the error of a text that is no token.
+var ErrToken = errors.New("this is no token or invitation of Muster; copy all of it")
+
+// ParseToken parses a result of Text.
+func ParseToken(text string) (Token, error) {
+	const key, run = kindLength + fingerprintDigits, kindLength + fingerprintDigits + keyDigits
+	if len(text) < run || len(text) > maxToken ||
+		strings.ContainsFunc(text[kindLength:run], func(r rune) bool { return (r < '0' || r > '9') && (r < 'a' || r > 'v') }) {
+		return Token{}, ErrToken
+	}
+	t := Token{Kind(text[:kindLength]), text[kindLength:key], text[key:run], text[run:]}
+	if _, ok := t.Run(); ok || t.run == "" && (t.Kind == KindIdentity || t.IsInvitation()) {
+		return t, nil
+	}
+	return Token{}, ErrToken
+}
+
+// Text returns the whole token.
+func (t Token) Text() string { return string(t.Kind) + t.Fingerprint + t.key + t.run }
+
+func (t Token) String() string { return string(t.Kind) + Short(t.Fingerprint) + "…" }
+
+// IsInvitation reports whether t is an invitation for one use or for many.
+func (t Token) IsInvitation() bool { return t.Kind == KindInvitation || t.Kind == KindGroupInvitation }
+
+// Hash returns what the state stores of a token. It omits the fingerprint, which a rotation
+// changes.
+func (t Token) Hash() []byte {
+	sum := sha256.Sum256([]byte(string(t.Kind) + t.key))
+	return sum[:]
+}
+
+// Run is one run of a rank.
+type Run struct {
+	World string
+	Rank  uint32
+	Order uint64 // the spawn order
+	Proof string // with which the program joins; it has no dot
+}
+
+// Pass returns the pass of a run.
+func (s *Secret) Pass(r Run) Token {
+	// Names of worlds may have any letter, but the metadata of gRPC only ASCII.
+	run := fmt.Sprintf(".%d.%d.%s.%s", r.Order, r.Rank, r.Proof, digits.EncodeToString([]byte(r.World)))
+	return Token{KindPass, s.fingerprint, digits.EncodeToString(mac(s.passKey, run)), run}
+}
+
+// Run returns the run that a pass names. It does not verify the pass.
+func (t Token) Run() (r Run, ok bool) {
+	parts := strings.Split(t.run, ".")
+	if t.Kind != KindPass || len(parts) != 5 || parts[0] != "" {
+		return Run{}, false
+	}
+	order, err1 := strconv.ParseUint(parts[1], 10, 64)
+	rank, err2 := strconv.ParseUint(parts[2], 10, 32)
+	world, err3 := digits.DecodeString(parts[4])
+	return Run{World: string(world), Rank: uint32(rank), Order: order, Proof: parts[3]}, errors.Join(err1, err2, err3) == nil
+}
+
+// Issued reports whether a pass was made with this secret.
+func (s *Secret) Issued(pass Token) bool {
+	return pass.Kind == KindPass && hmac.Equal([]byte(pass.key), []byte(digits.EncodeToString(mac(s.passKey, pass.run))))
+}
