@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
 
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
@@ -50,13 +53,26 @@ func (h *hosting) exited(r *Rank, exit *musterv1.Exit) {
 	if r.exit != nil {
 		return
 	}
-	r.exit = exit
+	r.exit = bounded(exit)
 	for _, next := range h.sorted() {
 		if !next.spawned && len(h.before(next)) == 0 {
 			h.push(func() { h.spawn(next) })
 		}
 	}
 	h.poke()
+}
+
+// maxLastLines is what a leader accepts of a program's output, in bytes.
+const maxLastLines = 4096
+
+// bounded returns an exit that a leader accepts. It would refuse every session with another one,
+// and the host would be lost.
+func bounded(exit *musterv1.Exit) *musterv1.Exit {
+	if exit = proto.CloneOf(exit); exit != nil {
+		exit.Failure = strings.ToValidUTF8(exit.Failure[:min(len(exit.Failure), maxCause)], "")
+		exit.LastLines = strings.ToValidUTF8(exit.LastLines[max(len(exit.LastLines)-maxLastLines, 0):], "")
+	}
+	return exit
 }
 
 // before returns the earlier runs that have not exited, of the same rank or with one of its
