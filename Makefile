@@ -21,8 +21,8 @@ STATICCHECK := $(TOOLS)/staticcheck
 PLUGINS := $(TOOLS)/protoc-gen-go $(TOOLS)/protoc-gen-go-grpc
 GENERATED := .build/generated
 
-# These tests of clustertest and system check limits with much data. Only "make test-long" runs them with the race detector.
-BULK := ^Test(Greedy_(UnreadHellos|UnreadAnswers|UnfinishedRequests)|Explain_LargeWorld|View_LargePage|Forward_LargeAnswer
+# These tests of clustertest and system need much data or many connections. Only "make test-long" runs them with the race detector.
+BULK := ^Test(Attacks|Greedy_(UnreadHellos|UnreadAnswers|UnfinishedRequests)|Explain_LargeWorld|View_LargePage|Forward_LargeAnswer
 BULK := $(BULK)|Collector_(PacksInParts|AllocatesNothingPerRank)|Restore_ChunksInFlight)$$
 
 .PHONY: help build keeper test test-long lint generate check-generate regenerate demo torture failover heal bench bench-hosts bench-scale soak benchmarks cluster cluster-stop fuzz histories clean
@@ -41,13 +41,13 @@ keeper:
 # The state machine starts no goroutine and takes no lock, which lint checks. Its own tests and those of lint go without the race detector,
 # under which they would take ten times as long; the tests of raftnode, system and whole clusters watch the state machine there. Of the other
 # packages, the longest come first. By default, the race detector sleeps for a second at the end of each process.
-# Many tests wait for processes, so one package more runs than there are processors. Muster has no unsafe pointers to check, Raft's codec shares
-# nothing, and lint runs vet; "make test-long" leaves none of these out.
+# Many tests wait for processes, so one package more runs than there are processors. Muster has no unsafe pointers to check, Raft's codec and the
+# arithmetic of TLS share nothing, and lint runs vet; "make test-long" leaves none of these out.
 test: keeper ## run all tests, with the race detector where there are goroutines
 	GOGC=400 go test -vet=off -timeout 20m ./fsm ./cmd/lint
 	go test -vet=off -timeout 20m -run '$(BULK)' ./cmd/muster/clustertest ./system
 	GORACE=atexit_sleep_ms=0 go test -race -vet=off -timeout 20m -p $$(($$(nproc) + 1)) -skip '$(BULK)' \
-		-gcflags=all=-d=checkptr=0 -gcflags=github.com/hashicorp/go-msgpack/...=-race=false \
+		-gcflags=all=-d=checkptr=0 -gcflags=github.com/hashicorp/go-msgpack/...=-race=false -gcflags=crypto/internal/fips140/...=-race=false \
 		./cmd/muster/clustertest ./cmd/muster/clustertest/process ./cmd/muster ./raftnode ./cmd/bench ./system \
 		$$(go list ./... | grep -vx -e muster/fsm -e muster/cmd/lint)
 

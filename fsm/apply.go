@@ -65,6 +65,7 @@ func (s *State) Apply(index, raftTerm uint64, e *musterv1.Entry) (Applied, error
 		}
 	}
 	s.entry.wallMs, s.entry.effects, s.entry.broken = e.WallMs, Effects{}, nil
+	s.entry.rights, s.entry.caller = Rights{}, ""
 	s.entry.digest.begin(s.digest, index)
 
 	var outcomes []*musterv1.Outcome
@@ -121,13 +122,26 @@ func (s *State) applyGuarded(c *musterv1.Command) (out *musterv1.Outcome) {
 			out = refuse(musterv1.Reason_REASON_INTERNAL, "a rule broke while this was applied, at number %d: please report it with the log of a node", s.core.Number)
 		}
 	}()
-	s.entry.caller = clipTo(c.Caller, MaxName)
 	out = s.applyCommand(c)
 	s.settle()
 	return out
 }
 
+// namedCaller returns the caller that the events of a command name. Those of members name the
+// member already.
+func namedCaller(c *musterv1.Command) string {
+	switch c.Body.(type) {
+	case *musterv1.Command_Join, *musterv1.Command_Leave, *musterv1.Command_Hello, *musterv1.Command_Answers, *musterv1.Command_Take:
+		return ""
+	}
+	return CallerName(c.Caller)
+}
+
 func (s *State) applyCommand(c *musterv1.Command) *musterv1.Outcome {
+	rights, refusal := s.authorizeCommand(c) // first, so that no other path can avoid it
+	if s.entry.rights, s.entry.caller = rights, namedCaller(c); refusal != nil {
+		return &musterv1.Outcome{Body: &musterv1.Outcome_Refusal{Refusal: refusal}}
+	}
 	if s.staged != nil {
 		if out, handled := s.applyWhileStaged(c); handled {
 			return out
@@ -185,6 +199,20 @@ func (s *State) applyCommand(c *musterv1.Command) *musterv1.Outcome {
 		return s.applyBrake(c.Brake)
 	case *musterv1.Command_Notified:
 		return s.applyNotified(c.Notified)
+	case *musterv1.Command_Invite:
+		return s.applyInvite(c.Invite)
+	case *musterv1.Command_Take:
+		return s.applyTake(c.Take)
+	case *musterv1.Command_Revoke:
+		return s.applyRevoke(c.Revoke)
+	case *musterv1.Command_Secure:
+		return s.applySecure(c.Secure)
+	case *musterv1.Command_Rotate:
+		return s.applyRotate(c.Rotate)
+	case *musterv1.Command_Retire:
+		return s.applyRetire()
+	case *musterv1.Command_Reseal:
+		return s.applyReseal(c.Reseal)
 	default: // a TermStart with other commands
 		return refuse(musterv1.Reason_REASON_INVALID, "%T must be the only command of its entry", c)
 	}
@@ -202,7 +230,8 @@ func (s *State) applyTermStart(t *musterv1.TermStart) error {
 		return fmt.Errorf("the rules are at version %d, this binary knows %d: run a newer version", version, MachineVersion)
 	}
 	s.core.MachineVersion = version
-	if s.core.Epoch == 0 {
+	isNew := s.core.Epoch == 0
+	if isNew {
 		s.core.ClusterId = t.ClusterId
 		s.core.Epoch = max(seed(t.UnixMicros), 1) // 0 means that there is no cluster yet
 		s.core.Number = s.core.Epoch
@@ -212,6 +241,7 @@ func (s *State) applyTermStart(t *musterv1.TermStart) error {
 		}
 		s.core.Phase = musterv1.Phase_PHASE_RUNNING
 	}
+	s.adoptSecret(t, isNew)
 	s.beginGrace()
 	s.core.BareTermStarts++
 	s.staged = nil

@@ -86,7 +86,7 @@ func BenchmarkView(b *testing.B) {
 	var noting time.Duration
 	for b.Loop() {
 		began := time.Now()
-		p, err := s.Page(q)
+		p, err := s.Page(fsm.AllRights(), q)
 		if noting += time.Since(began); err != nil {
 			b.Fatal(err)
 		}
@@ -145,15 +145,15 @@ func benchmarkReaders(b *testing.B, s *fsm.State) {
 	}{
 		{"supervision", func() { s.Supervision("w", false) }},
 		{"supervision_all", func() { s.Supervision("w", true) }},
-		{"view_worlds", func() { _, _ = s.Page(&musterv1.ViewRequest{OmitProcs: true}) }},
+		{"view_worlds", func() { _, _ = s.Page(fsm.AllRights(), &musterv1.ViewRequest{OmitProcs: true}) }},
 		{"view_nobody", func() {
-			_, _ = s.Page(&musterv1.ViewRequest{ProcLabels: []*musterv1.Label{{Key: "no", Value: "body"}}})
+			_, _ = s.Page(fsm.AllRights(), &musterv1.ViewRequest{ProcLabels: []*musterv1.Label{{Key: "no", Value: "body"}}})
 		}},
-		{"explain", func() { s.Explain(&musterv1.ExplainRequest{World: "w"}) }},
-		{"history", func() { s.History("w") }},
+		{"explain", func() { s.Explain(fsm.AllRights(), &musterv1.ExplainRequest{World: "w"}) }},
+		{"history", func() { s.History(fsm.AllRights(), "w") }},
 		{"status", func() { s.Status(); s.Digest(); s.PendingOrders() }},
-		{"watch", func() { s.Watch(&musterv1.WatchRequest{From: behind}) }},
-		{"watch_many", func() { s.Watch(&musterv1.WatchRequest{From: behind, Worlds: many}) }},
+		{"watch", func() { s.Watch(fsm.AllRights(), &musterv1.WatchRequest{From: behind}) }},
+		{"watch_many", func() { s.Watch(fsm.AllRights(), &musterv1.WatchRequest{From: behind, Worlds: many}) }},
 	} {
 		b.Run(r.name, func(b *testing.B) {
 			for b.Loop() {

@@ -122,6 +122,7 @@ func (s *State) checkCore() error {
 	c := s.core
 	if c.Number > maxNumber || c.ClockNs < 0 || c.ClockNs > maxClock || !s.isDeadline(c.GraceUntilNs) || !s.arePast(c.Brake.GetSinceNs()) ||
 		!s.areDrawn(c.Epoch, c.Generation, c.LastWorldDropped, c.LastRequestDropped, c.SystemStop, c.LastDetachedRemoval, c.LastHostRemoval, c.RestoreEpoch, c.EventsDropped) ||
+		!s.areDrawn(c.AuditDropped, c.Security.GetNumber()) ||
 		!fits(c, 4*MaxName+maxReceiver) {
 		return fmt.Errorf("the core record: %w", errBounds)
 	}
@@ -140,7 +141,7 @@ func checkTimeouts(t *musterv1.Timeouts) error {
 // checkWorldRecord checks the record of a living or ended world.
 func (s *State) checkWorldRecord(w *musterv1.WorldRecord) error {
 	ok := fitsWorldName(w.World) && w.Generation != 0 && proto.Size(w.Spec) <= MaxRequest && fitLabels(w.Labels) && fits(w.Condition, maxText) && fits(w.End, maxText) &&
-		len(w.MasterAddress) <= MaxName && len(w.EarlierCauses) <= maxEarlierCauses && len(w.ProtoReflect().GetUnknown()) <= MaxName &&
+		max(len(w.MasterAddress), len(w.Team)) <= MaxName && len(w.EarlierCauses) <= maxEarlierCauses && len(w.ProtoReflect().GetUnknown()) <= MaxName &&
 		s.areDrawn(w.Generation, w.Created, w.LabelRevision, w.LastRemoval, w.Stop, w.Ended, w.MasterHost, w.AttemptNumber) &&
 		s.arePast(w.AttemptSinceNs, w.Condition.SinceNs, w.LostSinceNs, w.StepNs, w.CompletedSinceNs) && s.isDeadline(w.PausedUntilNs) &&
 		min(w.PauseNs, w.StepTimeNs) >= 0 && max(w.PauseNs, w.StepTimeNs) <= maxTimeout
@@ -162,7 +163,7 @@ func (s *State) checkWorldRecord(w *musterv1.WorldRecord) error {
 // checkMemberRecord checks the record of a member, except for its timeouts.
 func (s *State) checkMemberRecord(rec *record, lastReport int64) error {
 	x := rec.extras()
-	if max(len(rec.world()), len(rec.key()), len(rec.machine()), len(rec.address()), len(rec.nonce())) > MaxName || len(x.cause) > maxText ||
+	if max(len(rec.world()), len(rec.key()), len(rec.machine()), len(rec.address()), len(rec.nonce()), len(x.team)) > MaxName || len(x.cause) > maxText ||
 		!fitLabels(x.labels) || len(x.failedActors) > maxFailedActors || !fits(x.exit, 2*maxText) || !s.fitsProgress(x.progress) ||
 		slices.ContainsFunc(x.failedActors, func(f *musterv1.FailedActor) bool { return !fits(f, MaxName+maxText) }) ||
 		!s.areDrawn(rec.incarnation, rec.highestOrder(), rec.order, x.claimNumber) || !s.arePast(lastReport) {
@@ -174,7 +175,7 @@ func (s *State) checkMemberRecord(rec *record, lastReport int64) error {
 // checkHostRecord checks the record of a host, except for its member record.
 func (s *State) checkHostRecord(rec *musterv1.HostRecord) error {
 	ok := fits(rec.Scheduling, maxText+MaxName) && s.arePast(rec.Scheduling.GetSinceNs()) && len(rec.Failures) <= maxFailures && proto.Size(rec.Spec) <= MaxRequest/2 &&
-		len(rec.ProtoReflect().GetUnknown()) <= MaxName
+		max(len(rec.ProtoReflect().GetUnknown()), len(rec.Owner), len(rec.Team)) <= MaxName
 	for _, f := range rec.Failures {
 		ok = ok && fits(f, maxText+MaxName) && s.arePast(f.AtNs)
 	}

@@ -74,7 +74,7 @@ func TestBounds_LargestWorld(t *testing.T) {
 		return f.upsert(&musterv1.UpsertWorldRequest{Spec: &musterv1.WorldSpec{World: "labelled", Shape: &musterv1.Shape{Open: true}}, Labels: []*musterv1.Label{l}})
 	}
 	require.Equal(t, "labels", label(0, 100<<10).GetRefusal().GetField())
-	require.Nil(t, f.State.History("labelled"), "a refused creation creates nothing")
+	require.Nil(t, f.State.History(fsm.AllRights(), "labelled"), "a refused creation creates nothing")
 	added := 0
 	for label(added, 1).GetUpsertWorld() != nil {
 		added++
@@ -102,7 +102,7 @@ func TestBounds_LargestWorld(t *testing.T) {
 		restart := &musterv1.RestartRequest{Meta: f.meta(), World: name}
 		require.EqualValues(t, 1, f.apply(&musterv1.Command{Body: &musterv1.Command_Restart{Restart: restart}}).GetRestart().GetRanks())
 	}
-	require.Len(t, f.State.History(name).Generations[0].World.EarlierCauses, 16)
+	require.Len(t, f.State.History(fsm.AllRights(), name).Generations[0].World.EarlierCauses, 16)
 
 	// The ended world has the same parts.
 	f.apply(&musterv1.Command{Body: &musterv1.Command_Stop{Stop: &musterv1.StopRequest{Meta: f.meta(), Everything: true, Reason: long(100 << 10)}}})

@@ -523,7 +523,7 @@ func (s *State) checkRing(ring []*musterv1.Event, generation uint64) error {
 		if e.Number <= last || e.Number > s.core.Number || generation != 0 && e.Generation != generation {
 			return fmt.Errorf("event %d of generation %d follows %d, and the number is %d", e.Number, e.Generation, last, s.core.Number)
 		}
-		if !fits(e, MaxName+maxText+maxEventRanks) || !s.arePast(e.ClockNs) {
+		if !fits(e, 3*MaxName+maxText+maxEventRanks) || !s.arePast(e.ClockNs) {
 			return fmt.Errorf("event %d: %w", e.Number, errBounds)
 		}
 		last = e.Number

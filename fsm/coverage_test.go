@@ -24,6 +24,13 @@ func TestGenerator_DrawsEverything(t *testing.T) {
 		}
 		require.NoError(t, counted.History(g.Log))
 	}
+	for seed := range uint64(20) {
+		g := newTeamsGenerator(seed)
+		for range historyLength {
+			g.note(g.Append(g.Seal(g.next())))
+		}
+		require.NoError(t, counted.History(g.Log))
+	}
 	atLeast := func(name protoreflect.FullName, floor int) {
 		if n, ok := floors[name]; ok {
 			floor = n

@@ -10,6 +10,9 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
+// Authorize decides which members a caller may be. The rules here distinguish the processes of
+// callers with the same rights, also in an open cluster.
+//
 // Incarnations and spawn orders are public, so they prove nothing. A caller speaks for a member if
 // it has a secret that only the member received:
 //
@@ -21,7 +24,6 @@ import (
 //	reports, confirm, stop_result        a session whose hello was accepted for the member
 //	post, receipt, interest              likewise: the newest such session
 //	held ranks, started, exited          a session whose hello was accepted for the host that runs the rank
-//	Restart, Stop, Delete, Schedule      operators; they are not authenticated yet
 //
 // The first four are checked here alone. The leader checks the others against its sessions, and
 // their effects are checked again here. No answer, event or error contains a key, a nonce or a

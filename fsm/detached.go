@@ -27,10 +27,17 @@ func (s *State) joinDetached(j *musterv1.JoinRequest, m id.Place) *musterv1.Outc
 	if present == nil && len(s.detached) >= maxDetached {
 		return refuse(musterv1.Reason_REASON_FULL, "there are %d detached members: let some leave", len(s.detached))
 	}
+	if present == nil {
+		held := countOf(s.detached, func(rec *record) string { return rec.extras().team })
+		if out := s.checkShare("detached members", 1, len(s.detached), maxDetached, held); out != nil {
+			return out
+		}
+	}
 	if present != nil {
 		s.verdict(present.ref(), musterv1.Verdict_KIND_SUPERSEDED, 0)
 	}
 	rec := s.recordOfJoin(m, musterv1.Mode_MODE_DETACHED, j, s.core.Settings.GetTimeouts())
+	rec.setTeam(s.entry.rights.Team)
 	s.putDetached(rec)
 	return s.joined(0, rec)
 }

@@ -27,6 +27,8 @@
 //
 //	apply.go                          which function applies which command
 //	join.go, claim.go, detached.go    who becomes a member, and who leaves
+//	authorize.go, rights.go           which caller may make which request, and what it sees
+//	access.go, security.go, share.go  identities, the secret in use, and what teams may hold
 //	credentials.go                    who may speak for a member
 //	pool.go, placement.go             what room the hosts have, which worlds wait for it, and who gets it
 //	master.go                         where the processes of a world meet
@@ -55,8 +57,8 @@
 //
 //  1. Add its message to Command in entry.proto, and its answer to Outcome. Say there why a retry
 //     is harmless.
-//  2. Add a case to State.applyCommand, and write the rule in the file of its subject. Check
-//     first, refuse with a Reason, and write last.
+//  2. Add a row to State.permit and a case to State.applyCommand, and write the rule in the file
+//     of its subject. Check first, refuse with a Reason, and write last.
 //  3. Write only through the functions put…, update…, replace… and drop…, which keep indexes,
 //     counts and the digest up to date. They also note which worlds have changed. When the command
 //     is over, those get their status or end. Call settle before you return a status or the

@@ -19,7 +19,7 @@ func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 	s.tellHosts(w, status)
 	s.setCondition(w, status, reason)
 	rec := proto.CloneOf(w.rec)
-	rec.Ended = s.core.Number
+	rec.Ended, rec.Spec = s.core.Number, withoutSecrets(rec.Spec)
 	s.dropWorld(w)
 	s.movedWorld(rec)
 	s.ended = append(s.ended, rec)
@@ -48,7 +48,7 @@ func (s *State) EndOf(host *musterv1.ProcRef, r *musterv1.ReservedWorld) *muster
 	}
 	ended := &musterv1.WorldEnded{World: r.GetWorld(), Generation: r.GetGeneration()}
 	for _, rec := range slices.Backward(s.ended) {
-		if rec.World == r.GetWorld() && (r.GetGeneration() == 0 || r.GetGeneration() == rec.Generation) {
+		if h := s.hostAt(host.GetRank()); h != nil && h.serves(rec.Team) && rec.World == r.GetWorld() && (r.GetGeneration() == 0 || r.GetGeneration() == rec.Generation) {
 			ended.Generation, ended.Status, ended.BeforeJoin = rec.Generation, rec.Condition.Status, rec.Ended < host.GetIncarnation()
 			break
 		}
@@ -75,7 +75,7 @@ func (s *State) retentionTimer(rec *musterv1.WorldRecord) Timer {
 // allow.
 func (s *State) dropSurplusEnded() {
 	for len(s.ended) > int(s.core.Settings.GetEndedWorlds()) {
-		s.dropEnded(0)
+		s.dropEnded(s.surplusEnded())
 	}
 }
 
@@ -129,7 +129,7 @@ func (s *State) applyDeleteWorld(q *musterv1.DeleteWorldRequest) *musterv1.Outco
 		}
 		n := uint32(0)
 		for i := len(s.ended) - 1; i >= 0; i-- {
-			if s.ended[i].World == name {
+			if s.ended[i].World == name && s.entry.rights.covers(s.ended[i].Team) {
 				s.dropEnded(i)
 				n++
 			}

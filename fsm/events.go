@@ -123,7 +123,7 @@ func (s *State) emit(e *musterv1.Event) { s.emitOf(e, true) }
 // emitDropped emits an event about a world that no longer has a record, and so no ring.
 func (s *State) emitDropped(rec *musterv1.WorldRecord, what string) {
 	s.emitOf(&musterv1.Event{
-		Kind: musterv1.Event_KIND_WORLD_DROPPED, World: rec.World, Generation: rec.Generation, Text: "world " + rec.World + " " + what,
+		Kind: musterv1.Event_KIND_WORLD_DROPPED, World: rec.World, Generation: rec.Generation, Team: rec.Team, Text: "world " + rec.World + " " + what,
 	}, false)
 }
 
@@ -131,7 +131,12 @@ func (s *State) emitOf(e *musterv1.Event, known bool) {
 	e.Number = s.draw()
 	e.ClockNs = s.core.ClockNs
 	e.WallMs = s.entry.wallMs
-	e.Caller = s.entry.caller
+	if w := s.byGeneration[e.Generation]; w != nil {
+		e.Team = w.rec.Team
+	}
+	if e.World == "" || s.entry.rights.covers(e.Team) { // a stop can make room for the world of another team
+		e.Caller = s.entry.caller
+	}
 	e.Text = clip(e.Text)
 	e.Position = lastPosition(s.events.cluster, 0) + 1
 	if known && e.World != "" {
@@ -139,6 +144,13 @@ func (s *State) emitOf(e *musterv1.Event, known bool) {
 	}
 	s.noteDropped(s.events.cluster, len(s.events.cluster)+1-int(s.core.Settings.GetEvents()))
 	s.events.add(e, s.core.Settings, known)
+	switch e.Kind {
+	case musterv1.Event_KIND_ACCESS, musterv1.Event_KIND_SETTINGS, musterv1.Event_KIND_RESTORED:
+		if len(s.audit) == maxAudit {
+			s.core.AuditDropped = s.audit[0].Number
+		}
+		s.audit = ringAppend(s.audit, e, maxAudit)
+	}
 	s.notifyLater(e)
 	s.entry.digest.event(e)
 }
@@ -157,7 +169,7 @@ func (s *State) emitMembers(w *world, kind musterv1.Event_Kind, role musterv1.Ro
 func (s *State) emitRanks(w *musterv1.WorldRecord, kind musterv1.Event_Kind, role musterv1.Role, ranks []uint32, text string) {
 	first, more := id.CutRuns(id.AppendRuns(nil, ranks), maxEventRanks)
 	s.emit(&musterv1.Event{
-		Kind: kind, World: w.World, Generation: w.Generation,
+		Kind: kind, World: w.World, Generation: w.Generation, Team: w.Team,
 		Role: role, Ranks: first, MoreRanks: more, Text: text,
 	})
 }
@@ -165,3 +177,15 @@ func (s *State) emitRanks(w *musterv1.WorldRecord, kind musterv1.Event_Kind, rol
 // maxEventRanks limits the packed ranks of an event, in bytes. Thousands of ranks fit even if none
 // are adjacent.
 const maxEventRanks = 16 << 10
+
+// maxAudit is the size of the ring of audit events, which no world can flush and no restore
+// replaces.
+const maxAudit = 1000
+
+// AuditNumber returns the number of the last audit event. It changes whenever rights do.
+func (s *State) AuditNumber() uint64 {
+	if len(s.audit) == 0 {
+		return 0
+	}
+	return s.audit[len(s.audit)-1].Number
+}

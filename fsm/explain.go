@@ -22,7 +22,7 @@ const (
 // Explain reports why a world, or one of its members, has its present status, and what happens
 // next. The answer is nil if the world or member is unknown. If next is not 0, pass it to
 // ExplainMore to find more missing ranks.
-func (s *State) Explain(q *musterv1.ExplainRequest) (r *musterv1.ExplainResponse, next uint32) {
+func (s *State) Explain(rights Rights, q *musterv1.ExplainRequest) (r *musterv1.ExplainResponse, next uint32) {
 	w := s.worlds[q.GetWorld()]
 	rec := s.latestEnded(q.GetWorld())
 	if w != nil {
@@ -31,7 +31,7 @@ func (s *State) Explain(q *musterv1.ExplainRequest) (r *musterv1.ExplainResponse
 	if rec == nil {
 		return nil, 0
 	}
-	r = &musterv1.ExplainResponse{ClockNs: s.core.ClockNs, Number: s.core.Number, World: s.noted(rec).view(), Events: s.Events(rec.Generation, 0)}
+	r = &musterv1.ExplainResponse{ClockNs: s.core.ClockNs, Number: s.core.Number, World: s.noted(rights, rec).view(), Events: s.Events(rec.Generation, 0)}
 	r.Events = r.Events[max(0, len(r.Events)-maxExplainedEvents):]
 	if s.staged != nil {
 		note(r, "a restore is in progress: until it ends, nothing expires or is evicted, and changes are refused")
@@ -287,7 +287,7 @@ func (s *State) explainOrders(r *musterv1.ExplainResponse, o *oldestOrders) {
 }
 
 // ViewStop returns a page of a stop operation; nil if the operation is unknown.
-func (s *State) ViewStop(q *musterv1.ViewStopRequest) *musterv1.ViewStopResponse {
+func (s *State) ViewStop(rights Rights, q *musterv1.ViewStopRequest) *musterv1.ViewStopResponse {
 	op := s.stops[q.GetOperation()]
 	if op == nil {
 		return nil
@@ -295,6 +295,14 @@ func (s *State) ViewStop(q *musterv1.ViewStopRequest) *musterv1.ViewStopResponse
 	r := &musterv1.ViewStopResponse{
 		Reason: op.rec.Reason, Done: op.rec.Done, Total: uint32(len(op.targets)), ClockNs: s.core.ClockNs, DeadlineNs: op.rec.DeadlineNs,
 		Number: s.core.Number,
+	}
+	if !rights.has(roleReader) || !rights.covers(op.rec.Team) { // it learns only when its own world is done
+		own := func(rec *musterv1.WorldRecord) bool { return rec.Stop == op.rec.Operation && s.sees(rights, rec) }
+		if !slices.ContainsFunc(s.ended, own) && !slices.ContainsFunc(unsorted(nil, s.worlds), func(w *world) bool { return own(w.rec) }) {
+			return nil
+		}
+		r.Reason, r.Total = "", 0
+		return r
 	}
 	from := min(int(q.GetSkip()), len(op.targets))
 	for _, t := range op.targets[from:min(from+maxStopOutcomes, len(op.targets))] {

@@ -136,26 +136,26 @@ func query(t *testing.T, s *fsm.State) {
 	v, err := s.View(&musterv1.ViewRequest{IncludeEnded: true})
 	require.NoError(t, err)
 	for _, w := range v.Worlds {
-		if e, next := s.Explain(&musterv1.ExplainRequest{World: w.World}); next != 0 {
+		if e, next := s.Explain(fsm.AllRights(), &musterv1.ExplainRequest{World: w.World}); next != 0 {
 			s.ExplainMore(e, next)
 		}
 		s.Supervision(w.World, true).Answer()
-		s.History(w.World)
+		s.History(fsm.AllRights(), w.World)
 		for _, p := range w.Procs {
 			s.Orders(p.Proc)
-			s.Explain(&musterv1.ExplainRequest{World: w.World, Rank: p.Proc.Rank, OneRank: true})
+			s.Explain(fsm.AllRights(), &musterv1.ExplainRequest{World: w.World, Rank: p.Proc.Rank, OneRank: true})
 		}
-		s.ViewStop(&musterv1.ViewStopRequest{Operation: w.Stop})
+		s.ViewStop(fsm.AllRights(), &musterv1.ViewStopRequest{Operation: w.Stop})
 	}
 	for _, p := range s.DetachedMembers(nil) {
 		s.Orders(p)
 	}
-	hosts, err := s.Hosts(&musterv1.HostsRequest{})
+	hosts, err := s.Hosts(fsm.AllRights(), &musterv1.HostsRequest{})
 	require.NoError(t, err)
 	for _, h := range hosts.Hosts {
 		s.Orders(h.Proc)
 	}
-	s.Watch(&musterv1.WatchRequest{From: s.Epoch()})
+	s.Watch(fsm.AllRights(), &musterv1.WatchRequest{From: s.Epoch()})
 	s.Events(0, 0)
 	s.Status()
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"muster/fsm"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -42,7 +43,7 @@ func (g *generator) allReport() *musterv1.Command {
 }
 
 func (g *generator) hosts() []*musterv1.HostView {
-	r, err := g.State.Hosts(&musterv1.HostsRequest{})
+	r, err := g.State.Hosts(fsm.AllRights(), &musterv1.HostsRequest{})
 	if err != nil {
 		panic(err)
 	}

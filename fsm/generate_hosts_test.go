@@ -43,7 +43,7 @@ func (g *generator) schedule() *musterv1.Command {
 	if g.rng.IntN(3) == 0 {
 		q.State = musterv1.Scheduling_State(g.rng.IntN(3))
 	}
-	return &musterv1.Command{Body: &musterv1.Command_ScheduleHost{ScheduleHost: q}, Caller: []string{"", "ann"}[g.rng.IntN(2)]}
+	return &musterv1.Command{Body: &musterv1.Command_ScheduleHost{ScheduleHost: q}, Caller: []*musterv1.Caller{nil, {Name: "ann"}}[g.rng.IntN(2)]}
 }
 
 func (g *generator) hostName() string { return fmt.Sprint("h", g.rng.IntN(6)) }

@@ -58,7 +58,7 @@ func (g *generator) stopResult() *musterv1.StopResult {
 		r.Operation = orders[0].GetStop().GetOperation()
 	} else if g.rng.IntN(4) == 0 { // an earlier operation
 		for o := g.State.Number(); o > g.State.Number()-30; o-- {
-			if g.State.ViewStop(&musterv1.ViewStopRequest{Operation: o}) != nil {
+			if g.State.ViewStop(fsm.AllRights(), &musterv1.ViewStopRequest{Operation: o}) != nil {
 				r.Operation = o
 			}
 		}

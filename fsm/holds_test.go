@@ -70,15 +70,15 @@ func TestQueries_VisitFewMembers(t *testing.T) {
 		{"supervision of all", 0, MaxPage, func(s *State) { s.Supervision("w", true) }},
 		{"a page", 0, MaxPage, func(s *State) { _, _ = s.View(&musterv1.ViewRequest{PageSize: MaxPage}) }},
 		{"a page without a match", 0, pageCost / labelCost, func(s *State) { _, _ = s.View(&musterv1.ViewRequest{ProcLabels: nobody}) }},
-		{"explain", members - 1, explainStep, func(s *State) { s.Explain(&musterv1.ExplainRequest{World: "w"}) }},
+		{"explain", members - 1, explainStep, func(s *State) { s.Explain(AllRights(), &musterv1.ExplainRequest{World: "w"}) }},
 		{"stragglers", 0, explainStep, func(s *State) {
 			s.worlds["w"].rec.StepNs = 1
 			s.Stragglers("")
 		}},
 		{"programs", 0, explainStep, func(s *State) { s.Programs("w", 0) }},
 		{"status", members - 1, 0, func(s *State) { s.Status() }},
-		{"history", members - 1, 0, func(s *State) { s.History("w") }},
-		{"watch", members - 1, 0, func(s *State) { s.Watch(&musterv1.WatchRequest{From: s.Epoch()}) }},
+		{"history", members - 1, 0, func(s *State) { s.History(AllRights(), "w") }},
+		{"watch", members - 1, 0, func(s *State) { s.Watch(AllRights(), &musterv1.WatchRequest{From: s.Epoch()}) }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := large(t, spec, members, c.unhealthy)
@@ -132,7 +132,7 @@ func TestExplain_VisitsFewOrders(t *testing.T) {
 		s.setPending(m, []pendingOrder{{id: uint64(2 * (1e6 - rank))}, {id: uint64(2*(1e6-rank) + 1)}})
 		all += 2
 	}
-	r, _ := s.Explain(&musterv1.ExplainRequest{World: "w"})
+	r, _ := s.Explain(AllRights(), &musterv1.ExplainRequest{World: "w"})
 	require.Equal(t, all, s.PendingOrders())
 	require.EqualValues(t, 2*explainStep, r.OrderCount)
 	require.Len(t, r.Orders, maxExplained)
@@ -158,7 +158,7 @@ func TestExplainMore(t *testing.T) {
 			for _, rank := range gone {
 				leave(rank)
 			}
-			r, next := s.Explain(&musterv1.ExplainRequest{World: "w"})
+			r, next := s.Explain(AllRights(), &musterv1.ExplainRequest{World: "w"})
 			leave(ranks - 2) // after the count
 			for parts := 0; next != 0; parts++ {
 				require.Less(t, parts, 4)
@@ -209,7 +209,7 @@ func TestWatch_Parts(t *testing.T) {
 			})
 			var received []*musterv1.Event
 			for q.From = from; q.From < s.Number(); {
-				r := s.Watch(q)
+				r := s.Watch(AllRights(), q)
 				require.Greater(t, r.Number, q.From)
 				require.LessOrEqual(t, len(r.Events), maxWatched)
 				if len(r.Events) > 1 {

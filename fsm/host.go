@@ -82,7 +82,7 @@ func (s *State) checkHostJoin(h *host, j *musterv1.JoinRequest) *musterv1.Outcom
 		if len(s.pool.hosts) >= maxHosts {
 			return refuse(musterv1.Reason_REASON_FULL, "there are %d hosts: let some leave", len(s.pool.hosts))
 		}
-		return nil
+		return s.checkShare("hosts", 1, len(s.pool.hosts), maxHosts, countOf(s.pool.hosts, func(h *host) string { return h.rec.Team }))
 	}
 	present := s.hostRecord(h)
 	if present.incarnation > j.Issued {
@@ -127,6 +127,8 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 		s.withdraw(h)
 		s.dropHost(h)
 	}
+	hostRec.Owner, hostRec.Team = s.entry.rights.owner(), s.entry.rights.Team
+	s.bindHost(j.Machine)
 	rec := s.recordOfJoin(id.Host(hostRec.Number), musterv1.Mode_MODE_MANAGED_BY_SYSTEM, j, s.core.Settings.Timeouts)
 	if same {
 		rec.setHighestOrder(earlier.highestOrder())
@@ -168,7 +170,11 @@ func (s *State) freeHostNumber() uint32 {
 func (s *State) reserve(h *host, r *musterv1.ReservedWorld) {
 	name := r.World
 	w := s.worlds[name]
-	if w == nil && r.Generation == 0 && s.latestEnded(name) == nil && s.core.Phase == musterv1.Phase_PHASE_RUNNING && s.checkWorldCount() == nil {
+	if r.Generation == 0 {
+		s.own(w)
+	}
+	if w == nil && r.Generation == 0 && s.coversName(s.entry.rights, name) &&
+		s.latestEnded(name) == nil && s.core.Phase == musterv1.Phase_PHASE_RUNNING && s.checkWorldCount() == nil {
 		w = s.createWorld(name, s.core.Number, nil)
 	}
 	if w != nil && h.isReservedFor(w.rec) {
@@ -310,7 +316,7 @@ func (s *State) applyScheduleHost(q *musterv1.ScheduleHostRequest) *musterv1.Out
 	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
 		h := s.pool.byName[q.GetHost()]
 		if h == nil {
-			return refuseField(musterv1.Reason_REASON_NOT_FOUND, "host", "there is no host %.80q: `muster hosts` lists them", q.GetHost())
+			return refuseNoHost(q.GetHost())
 		}
 		if timeout := q.GetProcTimeoutNs(); timeout < 0 || timeout > maxTimeout || q.GetState() > musterv1.Scheduling_STATE_DRAINING {
 			return refuseField(musterv1.Reason_REASON_INVALID, "proc_timeout_ns", "%v, or state %v: must be 0 to %v, and a state that exists",
@@ -333,6 +339,10 @@ func (s *State) applyScheduleHost(q *musterv1.ScheduleHostRequest) *musterv1.Out
 		answer.Scheduling, answer.Number = h.rec.Scheduling, s.core.Number
 		return &musterv1.Outcome{Body: &musterv1.Outcome_ScheduleHost{ScheduleHost: answer}}
 	})
+}
+
+func refuseNoHost(name string) *musterv1.Outcome {
+	return refuseField(musterv1.Reason_REASON_NOT_FOUND, "host", "there is no host %.80q: `muster hosts` lists them", name)
 }
 
 // setScheduling opens or closes a host. caller is empty if a rule does that.

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 
+	"google.golang.org/protobuf/proto"
+
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -18,7 +20,7 @@ const (
 
 // Hosts returns a page of hosts, in order of their numbers. Its cost is bounded, since its caller
 // holds a lock.
-func (s *State) Hosts(q *musterv1.HostsRequest) (*musterv1.HostsResponse, error) {
+func (s *State) Hosts(rights Rights, q *musterv1.HostsRequest) (*musterv1.HostsResponse, error) {
 	r := &musterv1.HostsResponse{Number: s.core.Number, ClockNs: s.core.ClockNs}
 	from, err := strconv.ParseUint(cmp.Or(q.GetPageToken(), "0"), 10, 32)
 	if err != nil {
@@ -26,16 +28,16 @@ func (s *State) Hosts(q *musterv1.HostsRequest) (*musterv1.HostsResponse, error)
 	}
 	if len(q.GetHosts()) > 0 {
 		for _, name := range q.Hosts {
-			if h := s.pool.byName[name]; h != nil {
-				r.Hosts = append(r.Hosts, s.viewHost(h))
+			if h := s.pool.byName[name]; h != nil && rights.seesHost(h) {
+				r.Hosts = append(r.Hosts, s.viewHost(rights, h))
 			}
 		}
 		return r, nil
 	}
 	if q.GetWorld() != "" {
 		for _, h := range sorted(s.hostsOf(s.worlds[q.World])) {
-			if len(r.Hosts) < MaxPage {
-				r.Hosts = append(r.Hosts, s.viewHost(h))
+			if len(r.Hosts) < MaxPage && rights.seesHost(h) {
+				r.Hosts = append(r.Hosts, s.viewHost(rights, h))
 			}
 		}
 		return r, nil
@@ -46,7 +48,10 @@ func (s *State) Hosts(q *musterv1.HostsRequest) (*musterv1.HostsResponse, error)
 			r.NextPageToken = strconv.FormatUint(uint64(number), 10)
 			break
 		}
-		view := s.viewHost(s.hostAt(number))
+		if cost--; !rights.seesHost(s.hostAt(number)) {
+			continue
+		}
+		view := s.viewHost(rights, s.hostAt(number))
 		r.Hosts = append(r.Hosts, view)
 		left--
 		cost -= worldCost + worldCost*len(view.Places)
@@ -95,16 +100,29 @@ func (s *State) Programs(world string, from uint32) (programs []Program, next ui
 	return programs, 0
 }
 
-func (s *State) viewHost(h *host) *musterv1.HostView {
+// viewHost omits the places and failures of other teams' worlds.
+func (s *State) viewHost(r Rights, h *host) *musterv1.HostView {
 	rec := s.hostRecord(h)
 	v := &musterv1.HostView{
 		Proc: rec.ref(), Name: h.name, Health: rec.health, Cause: rec.cause(), Address: rec.address(), Labels: h.labels,
 		Spec: h.rec.Spec, Scheduling: h.rec.Scheduling, UsedSlots: h.used, ReportAgeNs: s.core.ClockNs - s.lastReport.at(h.slot),
-		Failures: s.recentFailures(h),
+		Failures: s.recentFailures(h), Team: h.rec.Team,
+	}
+	if !r.covers(h.rec.Team) {
+		for i, f := range v.Failures {
+			v.Failures[i] = &musterv1.HostFailure{AtNs: f.AtNs, AtUnixMs: f.AtUnixMs}
+		}
+		v.Spec = proto.CloneOf(v.Spec)
+		v.Spec.Worlds = slices.DeleteFunc(v.Spec.Worlds, func(w *musterv1.ReservedWorld) bool { return !s.coversName(r, w.World) })
+		if v.Scheduling = proto.CloneOf(v.Scheduling); v.Scheduling != nil && v.Scheduling.Caller == "" {
+			v.Scheduling.Reason = "" // a rule has written it, about any world
+		}
 	}
 	for _, p := range h.places[:min(len(h.places), maxListedPlaces)] {
 		from, to := ranksOf(s.worlds[p.World].rec.Spec, p.Place)
-		v.Places = append(v.Places, &musterv1.HostedPlace{World: p.World, FirstRank: from, Ranks: to - from, Devices: p.Devices})
+		if r.covers(s.worlds[p.World].rec.Team) {
+			v.Places = append(v.Places, &musterv1.HostedPlace{World: p.World, FirstRank: from, Ranks: to - from, Devices: p.Devices})
+		}
 		v.UsedDevices = append(v.UsedDevices, p.Devices...)
 	}
 	slices.Sort(v.UsedDevices)

@@ -1,13 +1,13 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 
-	musterv1 "muster/proto/muster/v1"
-
 	"muster/fsm/id"
+	musterv1 "muster/proto/muster/v1"
 )
 
 // applyJoin makes the caller a member. A repeated join, known by its nonce, gets the same answer
@@ -21,6 +21,11 @@ func (s *State) applyJoin(j *musterv1.JoinRequest) *musterv1.Outcome {
 	}
 	if out := checkJoiner(j); out != nil {
 		return out
+	}
+	if j.Issued == 0 {
+		if out := s.checkRequestShare(); out != nil {
+			return out
+		}
 	}
 	j = s.numbered(j, number)
 	if j.Role == musterv1.Role_ROLE_HOST {
@@ -48,7 +53,7 @@ func (s *State) applyJoin(j *musterv1.JoinRequest) *musterv1.Outcome {
 	if out := s.checkJoin(w, j, m); out != nil {
 		return out
 	}
-	if out := s.checkPlace(w, j, m); out != nil {
+	if out := cmp.Or(s.checkPlace(w, j, m), s.checkJoinShare(m)); out != nil {
 		return out
 	}
 	if w == nil {
@@ -57,6 +62,7 @@ func (s *State) applyJoin(j *musterv1.JoinRequest) *musterv1.Outcome {
 		}
 		w = s.createWorld(m.World, number, nil)
 	}
+	s.own(w)
 	return s.admit(w, m, j)
 }
 

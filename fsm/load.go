@@ -108,6 +108,8 @@ const (
 	eventKind
 	hostKind
 	placeKind
+	accessKind
+	auditKind
 )
 
 // recordKey identifies a record and orders a file. Kinds without a name or a number leave it empty.
@@ -150,6 +152,10 @@ func keyOf(r *musterv1.Record) recordKey {
 		return recordKey{kind: hostKind, first: uint64(b.Host.Number)}
 	case *musterv1.Record_Place:
 		return recordKey{kind: placeKind, name: b.Place.World, first: uint64(b.Place.Place)}
+	case *musterv1.Record_Access:
+		return recordKey{kind: accessKind, name: b.Access.Name}
+	case *musterv1.Record_Audit:
+		return recordKey{kind: auditKind, first: b.Audit.Number}
 	}
 	return recordKey{}
 }
@@ -218,6 +224,19 @@ func (l *loader) load(r *musterv1.Record) error {
 		return l.host(b.Host)
 	case *musterv1.Record_Place:
 		return l.place(b.Place)
+	case *musterv1.Record_Access:
+		if err := s.checkAccessRecord(b.Access); err != nil {
+			return fmt.Errorf("%w: %w", ErrStateFile, err)
+		}
+		if s.access.collides(b.Access) {
+			return fmt.Errorf("%w: two identities with one credential or host", ErrStateFile)
+		}
+		s.access.set(b.Access)
+	case *musterv1.Record_Audit:
+		if len(s.audit) == maxAudit || !s.areDrawn(b.Audit.Number) || !fits(b.Audit, MaxName+maxText) {
+			return fmt.Errorf("%w: an audit event: %w", ErrStateFile, errBounds)
+		}
+		s.audit = append(s.audit, b.Audit)
 	}
 	return nil
 }
@@ -236,8 +255,8 @@ func (l *loader) host(rec *musterv1.HostRecord) error {
 func (l *loader) place(rec *musterv1.PlaceRecord) error {
 	s := l.s
 	w, h := s.worlds[rec.World], s.hostAt(rec.Host)
-	if w == nil || h == nil || rec.Place >= placesOf(w.rec.Spec) {
-		return fmt.Errorf("%w: a place of a world or a host that is not in the file", ErrStateFile)
+	if w == nil || h == nil || rec.Place >= placesOf(w.rec.Spec) || !h.serves(w.rec.Team) {
+		return fmt.Errorf("%w: a place of a world or a host that is not in the file, or of different teams", ErrStateFile)
 	}
 	s.linkPlace(w, rec, h)
 	from, to := ranksOf(w.rec.Spec, rec.Place)

@@ -52,7 +52,7 @@ const mostChosen = 8
 // chooseProcsPerHost returns the greatest number of procs per host with which a new world fits now.
 // If there is none, it is one with which the world fits once all hosts are idle, or else one for
 // which a host is large enough.
-func (s *State) chooseProcsPerHost(spec *musterv1.WorldSpec) uint32 {
+func (s *State) chooseProcsPerHost(spec *musterv1.WorldSpec, team string) uint32 {
 	n, _ := wanted(spec)
 	highest := max(min(mostChosen, n), 1)
 	if onlyReserved(spec) {
@@ -63,7 +63,7 @@ func (s *State) chooseProcsPerHost(spec *musterv1.WorldSpec) uint32 {
 		room  room
 	}
 	now, idle := map[offer]int{}, map[offer]int{} // how many hosts have it
-	labels := &demand{on: spec.GetOn(), same: spec.GetSame()}
+	labels := &demand{on: spec.GetOn(), same: spec.GetSame(), team: team}
 	for _, h := range unsorted(nil, s.pool.hosts) {
 		if value, ok := labels.suits(h); ok && !h.isReserved() {
 			now[offer{value, h.free}]++
@@ -97,7 +97,7 @@ func (s *State) chooseAgain(w *world) (visited int) {
 	if !w.rec.ProcsPerHostChosen || w.places.Len() > 0 || w.supervised > 0 || !s.neverFits(w) {
 		return 0
 	}
-	if n := s.chooseProcsPerHost(w.rec.Spec); n != w.rec.Spec.ProcsPerHost {
+	if n := s.chooseProcsPerHost(w.rec.Spec, w.rec.Team); n != w.rec.Spec.ProcsPerHost {
 		s.endWait(w)
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Spec.ProcsPerHost = n })
 		s.wait(w)

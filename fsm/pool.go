@@ -77,10 +77,13 @@ func (h *host) isReserved() bool { return len(h.rec.Spec.GetWorlds()) > 0 }
 
 // isReservedFor reports whether the host runs the present generation of w, and not just any world.
 func (h *host) isReservedFor(w *musterv1.WorldRecord) bool {
-	return slices.ContainsFunc(h.rec.Spec.GetWorlds(), func(r *musterv1.ReservedWorld) bool {
+	return h.serves(w.Team) && slices.ContainsFunc(h.rec.Spec.GetWorlds(), func(r *musterv1.ReservedWorld) bool {
 		return r.World == w.World && (r.Generation == 0 || r.Generation == w.Generation)
 	})
 }
+
+// serves reports whether the host runs worlds of a team.
+func (h *host) serves(team string) bool { return h.rec.Team == "" || h.rec.Team == team }
 
 func (h *host) place() id.Place { return id.Host(h.rec.Number) }
 
@@ -183,7 +186,7 @@ func (s *State) account(h *host, by int) {
 type demand struct {
 	slots, devices uint32 // of one place
 	on             []*musterv1.Label
-	same           string
+	same, team     string
 
 	worlds int // that wait with it
 	// Places that hosts could take now, and could if all of them were idle, by the value of the label
@@ -196,11 +199,11 @@ func demandOf(w *world) *demand {
 	spec := w.rec.Spec
 	n, _ := wanted(spec)
 	slots := min(max(spec.GetProcsPerHost(), 1), n)
-	return &demand{slots: slots, devices: slots * spec.GetExec().GetDevicesPerProc(), on: spec.GetOn(), same: spec.GetSame()}
+	return &demand{slots: slots, devices: slots * spec.GetExec().GetDevicesPerProc(), on: spec.GetOn(), same: spec.GetSame(), team: w.rec.Team}
 }
 
 func (d *demand) equal(o *demand) bool {
-	return d.slots == o.slots && d.devices == o.devices && d.same == o.same &&
+	return d.slots == o.slots && d.devices == o.devices && d.same == o.same && d.team == o.team &&
 		slices.EqualFunc(d.on, o.on, func(a, b *musterv1.Label) bool { return a.Key == b.Key && a.Value == b.Value })
 }
 
@@ -213,9 +216,10 @@ func (d *demand) places(r room) int {
 	return int(n)
 }
 
-// suits reports whether a host has the labels, and returns the value of its label `same`.
+// suits reports whether a host serves the team and has the labels, and returns the value of its
+// label `same`.
 func (d *demand) suits(h *host) (value string, ok bool) {
-	if !hasLabels(h.labels, d.on) {
+	if !h.serves(d.team) || !hasLabels(h.labels, d.on) {
 		return "", false
 	}
 	if d.same == "" {

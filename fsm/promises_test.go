@@ -147,7 +147,7 @@ func metaOf(c *musterv1.Command) *musterv1.RequestMeta {
 // answer.
 func marshalBody(c *musterv1.Command) []byte {
 	c = proto.CloneOf(c)
-	c.Caller = ""
+	c.Caller = nil
 	c.ProtoReflect().SetUnknown(nil)
 	return marshal(c)
 }

@@ -34,6 +34,7 @@ type record struct {
 type extras struct {
 	labels           []*musterv1.Label
 	cause            string
+	team             string // of a Detached member
 	failedActors     []*musterv1.FailedActor
 	failedActorCount uint32
 	lastReportNs     int64          // of a Detached member that was loaded from a file; those do not report
@@ -44,7 +45,7 @@ type extras struct {
 }
 
 func (x *extras) empty() bool {
-	return len(x.labels) == 0 && x.cause == "" && len(x.failedActors) == 0 && x.failedActorCount == 0 &&
+	return len(x.labels) == 0 && x.cause == "" && x.team == "" && len(x.failedActors) == 0 && x.failedActorCount == 0 &&
 		x.lastReportNs == 0 && x.highestOrder == 0 && x.claimNumber == 0 && x.exit == nil && x.progress == nil
 }
 
@@ -184,6 +185,12 @@ func (r *record) setLabels(labels []*musterv1.Label) {
 	r.setExtras(x)
 }
 
+func (r *record) setTeam(team string) {
+	x := r.extras()
+	x.team = team
+	r.setExtras(x)
+}
+
 func (r *record) setHealth(health musterv1.Health, cause string) {
 	r.health = health
 	x := r.extras()
@@ -223,7 +230,7 @@ func (i *interner) recordOf(p *musterv1.ProcRecord) *record {
 		machineName: i.pointer(p.Machine), joinMode: uint8(p.Mode), health: p.Health, timeouts: p.Timeouts, greeted: p.Greeted,
 	}
 	r.setTexts(p.Key, p.Address, p.Nonce)
-	r.setExtras(extras{labels: p.Labels, cause: p.Cause, failedActors: p.FailedActors, failedActorCount: p.FailedActorCount, highestOrder: p.HighestOrder, progress: p.Progress})
+	r.setExtras(extras{labels: p.Labels, cause: p.Cause, team: p.Team, failedActors: p.FailedActors, failedActorCount: p.FailedActorCount, highestOrder: p.HighestOrder, progress: p.Progress})
 	r.setAssignment(p.Assignment)
 	return r
 }

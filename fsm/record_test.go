@@ -23,6 +23,7 @@ func TestRecord_Clone(t *testing.T) {
 	c.setFailedActors(nil, 0)
 	c.setAssignment(nil)
 	c.setProgress(nil)
+	c.setTeam("")
 	require.Equal(t, before, appendMember(nil, rec, 0, procKind))
 	require.NotEqual(t, before, appendMember(nil, c, 0, procKind))
 	require.True(t, c.joinedWith([]byte("another")))

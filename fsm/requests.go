@@ -24,19 +24,27 @@ type requestTable struct {
 	byID   map[string]*musterv1.RequestRecord
 	oldest []*musterv1.RequestRecord // in order of their numbers
 	bytes  int                       // total size of the outcomes
+
+	held, heldBytes map[string]int // records and bytes by team
 }
 
 // maxRequestBytes limits the total size of the outcomes, each of which can be as large as a record.
 const maxRequestBytes = 64 << 20
 
 func newRequestTable() requestTable {
-	return requestTable{byID: map[string]*musterv1.RequestRecord{}}
+	return requestTable{byID: map[string]*musterv1.RequestRecord{}, held: map[string]int{}, heldBytes: map[string]int{}}
 }
 
 func (t *requestTable) add(r *musterv1.RequestRecord) {
 	t.byID[string(r.Id)] = r
 	t.oldest = append(t.oldest, r)
-	t.bytes += len(r.Outcome)
+	t.count(r, +1)
+}
+
+func (t *requestTable) count(r *musterv1.RequestRecord, by int) {
+	t.bytes += by * len(r.Outcome)
+	addCount(t.held, r.Team, by)
+	addCount(t.heldBytes, r.Team, by*len(r.Outcome))
 }
 
 // dropOldRequests drops records that are too old or too many. It runs before the commands of an
@@ -47,7 +55,7 @@ func (s *State) dropOldRequests() {
 	for n < len(t.oldest) && (t.oldest[n].ClockNs+settings.GetRequestWindowNs() < s.core.ClockNs ||
 		len(t.oldest)-n > int(settings.GetRequestTableSize()) || t.bytes > maxRequestBytes) {
 		delete(t.byID, string(t.oldest[n].Id))
-		t.bytes -= len(t.oldest[n].Outcome)
+		t.count(t.oldest[n], -1)
 		s.entry.digest.dropped("request", t.oldest[n])
 		s.core.LastRequestDropped = max(s.core.LastRequestDropped, t.oldest[n].Number)
 		n++
@@ -63,15 +71,22 @@ func (s *State) once(meta *musterv1.RequestMeta, body proto.Message, apply func(
 	if out := checkRequest(meta.GetId(), proto.Size(body)); out != nil {
 		return out
 	}
-	sum := bodySum(body)
+	sum := append(bodySum(body), s.entry.rights.owner()...) // so that no other caller gets the answer
 	if r := s.requests.byID[string(meta.GetId())]; r != nil {
 		return s.repeated(r, sum)
 	}
 	if out := s.refuseOld(meta); out != nil {
 		return out
 	}
+	_, revokes := body.(*musterv1.RevokeRequest) // a team must be able to stop the thief who has used up its share
+	full := s.checkRequestShare()
+	if full != nil && !revokes {
+		return full
+	}
 	outcome := apply()
-	s.remember(meta.GetId(), sum, outcome, number)
+	if full == nil && outcome.GetRefusal().GetReason() != musterv1.Reason_REASON_DROPPED {
+		s.remember(meta.GetId(), sum, outcome, number)
+	}
 	return outcome
 }
 
@@ -115,7 +130,7 @@ func (s *State) repeated(r *musterv1.RequestRecord, sum []byte) *musterv1.Outcom
 }
 
 func (s *State) remember(id, sum []byte, outcome *musterv1.Outcome, number uint64) {
-	r := &musterv1.RequestRecord{Id: id, Body: sum, Outcome: encoded(outcome), Number: number, ClockNs: s.core.ClockNs}
+	r := &musterv1.RequestRecord{Id: id, Body: sum, Outcome: encoded(outcome), Number: number, ClockNs: s.core.ClockNs, Team: s.entry.rights.account()}
 	s.requests.add(r)
 	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Request{Request: r}})
 }

@@ -91,6 +91,9 @@ func (s *State) replaceProgram(w *world, q *musterv1.RestartRequest) *musterv1.O
 		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec.devices_per_proc",
 			"world %s has %s for each proc, not %d: create another world for that", w.rec.World, plural(have.DevicesPerProc, "device"), q.Exec.DevicesPerProc)
 	}
+	if out := s.checkSecrets(q.Exec); out != nil {
+		return out
+	}
 	exec := q.Exec
 	if exec.StopSignal == 0 {
 		exec = proto.CloneOf(exec)

@@ -21,17 +21,18 @@ type staged struct {
 	file   *chunkReader
 }
 
-// applyWhileStaged decides which commands apply during a restore: ticks, reports, hellos and the
-// steps of the restore. Expiries and other timeouts have no effect, and everything else is refused.
+// applyWhileStaged decides which commands apply during a restore: ticks, reports, hellos,
+// revocations and the steps of the restore. Expiries and other timeouts have no effect, and
+// everything else is refused.
 func (s *State) applyWhileStaged(c *musterv1.Command) (out *musterv1.Outcome, handled bool) {
 	switch c.Body.(type) {
-	case *musterv1.Command_Tick, *musterv1.Command_Report, *musterv1.Command_Hello,
+	case *musterv1.Command_Tick, *musterv1.Command_Report, *musterv1.Command_Hello, *musterv1.Command_Revoke,
 		*musterv1.Command_RestoreBegin, *musterv1.Command_RestoreChunk,
 		*musterv1.Command_RestoreCommit, *musterv1.Command_RestoreAbort:
 		return nil, false
 	case *musterv1.Command_Expire, *musterv1.Command_Due, *musterv1.Command_Undeliverable, *musterv1.Command_Brake:
 		return &musterv1.Outcome{}, true
-	case *musterv1.Command_NodeStart, *musterv1.Command_Answers, *musterv1.Command_Notified:
+	case *musterv1.Command_NodeStart, *musterv1.Command_Answers, *musterv1.Command_Notified, *musterv1.Command_Reseal:
 	default:
 		s.draw() // every client request draws a number
 	}
@@ -132,20 +133,26 @@ func (s *State) applyRestoreCommit(c *musterv1.RestoreCommit) *musterv1.Outcome 
 	if err != nil {
 		return refuseFile("%v", err)
 	}
+	var identities []string
+	if s.Unused() && s.core.Security.GetSecured() && s.core.Security.Fingerprint == file.core.Security.GetFingerprint() {
+		identities = s.restoreAccess(file.access, s.core.ClockNs-file.core.ClockNs)
+	}
 	s.adopt(file, t.begin.UnixMicros)
 	s.entry.digest.sum.Write(c.GetTrailer().GetSum())
 	s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_RESTORED, Text: "the state was restored from a file"})
+	s.removeRevokedHosts()
 	out := &musterv1.Outcome{Body: &musterv1.Outcome_Restore{Restore: &musterv1.RestoreStateResponse{
 		Number: s.core.Epoch, Worlds: uint32(len(s.worlds)), Procs: uint32(s.recs.len() - len(s.free) - len(s.pool.hosts)),
+		Identities: uint32(len(identities)), IdentityNames: identities[:min(len(identities), maxNotes)],
 	}}}
 	s.remember(t.begin.Meta.GetId(), restoreSum(t.begin), out, s.core.Number)
 	s.entry.effects.Restored = true
 	return out
 }
 
-// adopt replaces the state by that of a file. The cluster keeps its id, its nodes, the requests
-// that it has answered, and its clock. All times of the file move to that clock. adopt does not
-// visit every member.
+// adopt replaces the state by that of a file. The cluster keeps its id, its nodes, its identities,
+// the requests that it has answered, and its clock. All times of the file move to that clock. adopt
+// does not visit every member.
 func (s *State) adopt(file *State, unixMicros uint64) {
 	shift := s.core.ClockNs - file.core.ClockNs
 	core := file.core
@@ -161,6 +168,8 @@ func (s *State) adopt(file *State, unixMicros uint64) {
 	core.LastHostRemoval = max(file.core.LastHostRemoval, s.core.LastHostRemoval)
 	core.GraceUntilNs = core.ClockNs + core.Settings.GetGraceNs()
 	core.BareTermStarts = 0
+	core.Security, core.AuditDropped = s.core.Security, s.core.AuditDropped
+	file.access, file.audit = s.access, s.audit
 	core.Brake = nil // every member has a new lease, so none is silent
 	nodes, requests, entry, digest := s.nodes, s.requests, s.entry, s.digest
 	*s = *file

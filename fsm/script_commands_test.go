@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"muster/fsm"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -144,7 +145,7 @@ func (s *script) operation(args []string) uint64 {
 		return n
 	}
 	for n := s.State.Number(); n > 0; n-- {
-		if s.State.ViewStop(&musterv1.ViewStopRequest{Operation: n}) != nil {
+		if s.State.ViewStop(fsm.AllRights(), &musterv1.ViewStopRequest{Operation: n}) != nil {
 			return n
 		}
 	}

@@ -49,7 +49,7 @@ func (s *script) hostCommand(name string, args []string, o options) (*musterv1.C
 		return &musterv1.Command{Body: &musterv1.Command_Undeliverable{Undeliverable: u}}, nil
 	case "cordon", "drain", "open":
 		state := map[string]musterv1.Scheduling_State{"cordon": musterv1.Scheduling_STATE_CORDONED, "drain": musterv1.Scheduling_STATE_DRAINING}[name]
-		return &musterv1.Command{Caller: o["by"], Body: &musterv1.Command_ScheduleHost{ScheduleHost: &musterv1.ScheduleHostRequest{
+		return &musterv1.Command{Caller: &musterv1.Caller{Kind: musterv1.Caller_KIND_ROOT, Name: o["by"]}, Body: &musterv1.Command_ScheduleHost{ScheduleHost: &musterv1.ScheduleHostRequest{
 			Meta: s.meta(o), Host: args[0], State: state, Reason: o["reason"], ProcTimeoutNs: o.duration("timeout"),
 		}}}, nil
 	case "restart":
@@ -130,7 +130,7 @@ func (s *script) hello(args []string, o options) *musterv1.Hello {
 
 // hosts lists the hosts.
 func (s *script) hosts() string {
-	r, err := s.State.Hosts(&musterv1.HostsRequest{})
+	r, err := s.State.Hosts(fsm.AllRights(), &musterv1.HostsRequest{})
 	if err != nil {
 		return err.Error()
 	}
@@ -170,7 +170,7 @@ func (s *script) printOrder(o *musterv1.Order) string {
 
 func (s *script) explain(name string) string {
 	world, _, oneRank := strings.Cut(name, "/")
-	r, _ := s.State.Explain(&musterv1.ExplainRequest{World: world, Rank: s.ref(name + "@0").Rank, OneRank: oneRank})
+	r, _ := s.State.Explain(fsm.AllRights(), &musterv1.ExplainRequest{World: world, Rank: s.ref(name + "@0").Rank, OneRank: oneRank})
 	if r == nil {
 		return "unknown"
 	}

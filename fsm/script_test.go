@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -142,6 +143,7 @@ type script struct {
 	names   map[uint32]string // of hosts, by number
 	nonces  int
 	ids     int
+	hashes  [][]byte // of credentials
 	saved   map[string]*file
 }
 
@@ -173,8 +175,15 @@ func (s *script) line(line string) (string, error) {
 	words := strings.Fields(line)
 	switch words[0] {
 	case "term":
-		s.Start(nil)
+		t := fsmtest.TermStart(nil)
+		t.NewSecret = slices.Contains(words, "new")
+		t.Fingerprints = slices.DeleteFunc(words[1:], func(w string) bool { return w == "new" })
+		s.StartTerm(t)
 		return "", nil
+	case "sees":
+		return s.sees(words[1]), nil
+	case "audit":
+		return s.audit(), nil
 	case "at":
 		d, err := time.ParseDuration(words[1])
 		s.ClockNs = int64(d)
@@ -205,7 +214,7 @@ func (s *script) line(line string) (string, error) {
 	case "targets":
 		n := s.operation(words[1:])
 		var b strings.Builder
-		for _, t := range s.State.ViewStop(&musterv1.ViewStopRequest{Operation: n}).GetTargets() {
+		for _, t := range s.State.ViewStop(fsm.AllRights(), &musterv1.ViewStopRequest{Operation: n}).GetTargets() {
 			fmt.Fprintf(&b, "%s accepted %t done %t %s\n", s.printRef(t.Proc), t.Accepted, t.Done, t.Outcome)
 		}
 		return b.String(), nil
@@ -225,7 +234,7 @@ func (s *script) line(line string) (string, error) {
 	line = strings.TrimPrefix(strings.TrimPrefix(line, "stale "), "foreign ")
 	var commands []*musterv1.Command
 	for _, one := range strings.Split(line, " ; ") {
-		c, err := s.command(strings.Fields(one))
+		c, err := s.callersCommand(strings.Fields(one))
 		if err != nil {
 			return "", err
 		}
@@ -253,9 +262,9 @@ func (s *script) restore(name string) (string, error) {
 	}
 	id := []byte(name)
 	out := s.Apply(
-		&musterv1.Command{Body: &musterv1.Command_RestoreBegin{RestoreBegin: &musterv1.RestoreBegin{Meta: s.meta(nil), RestoreId: id, Header: f.header}}},
-		&musterv1.Command{Body: &musterv1.Command_RestoreChunk{RestoreChunk: &musterv1.RestoreChunk{RestoreId: id, Seq: 1, Packed: fsmtest.Pack(f.records)}}},
-		&musterv1.Command{Body: &musterv1.Command_RestoreCommit{RestoreCommit: &musterv1.RestoreCommit{RestoreId: id, Trailer: f.trailer}}})
+		&musterv1.Command{Caller: root, Body: &musterv1.Command_RestoreBegin{RestoreBegin: &musterv1.RestoreBegin{Meta: s.meta(nil), RestoreId: id, Header: f.header}}},
+		&musterv1.Command{Caller: root, Body: &musterv1.Command_RestoreChunk{RestoreChunk: &musterv1.RestoreChunk{RestoreId: id, Seq: 1, Packed: fsmtest.Pack(f.records)}}},
+		&musterv1.Command{Caller: root, Body: &musterv1.Command_RestoreCommit{RestoreCommit: &musterv1.RestoreCommit{RestoreId: id, Trailer: f.trailer}}})
 	restored := out[len(out)-1].GetRestore()
 	if restored == nil {
 		return "", fmt.Errorf("not restored: %v", out)
@@ -309,6 +318,14 @@ func (s *script) print(a fsm.Applied) string {
 			}
 		case *musterv1.Outcome_ReleaseAlarm:
 			fmt.Fprintf(&b, "brake %s\n", fsm.BrakeName(o.ReleaseAlarm.Brake.State))
+		case *musterv1.Outcome_Invite:
+			b.WriteString("invited\n")
+		case *musterv1.Outcome_Take:
+			fmt.Fprintf(&b, "%s is %s\n", o.Take.Name, fsm.GrantText(o.Take.Grant))
+		case *musterv1.Outcome_Revoke:
+			fmt.Fprintf(&b, "revoked %d\n%s\n", o.Revoke.Revoked, strings.Join(o.Revoke.Notes, "\n"))
+		case *musterv1.Outcome_Security:
+			fmt.Fprintf(&b, "secured %t by %s, previous %q\n", o.Security.Secured, o.Security.Fingerprint, o.Security.Previous)
 		case *musterv1.Outcome_Verdicts:
 			for _, v := range o.Verdicts.Verdicts {
 				fmt.Fprintf(&b, "verdict %s %s", s.printRef(v.Proc), strings.TrimPrefix(v.Kind.String(), "KIND_"))
@@ -337,7 +354,7 @@ func (s *script) print(a fsm.Applied) string {
 
 // noteHosts learns the names of the hosts. Those of hosts that have left are kept.
 func (s *script) noteHosts() {
-	if r, err := s.State.Hosts(&musterv1.HostsRequest{}); err == nil {
+	if r, err := s.State.Hosts(fsm.AllRights(), &musterv1.HostsRequest{}); err == nil {
 		for _, h := range r.Hosts {
 			s.names[h.Proc.Rank] = h.Name
 		}

@@ -51,6 +51,7 @@ func DefaultSettings() *musterv1.Settings {
 		BrakeMinimum:     5,
 		Events:           10000,
 		WorldEvents:      100,
+		SharedMembers:    4_000_000,
 		ReserveAfterNs:   600 * second,
 	}
 }
@@ -121,6 +122,7 @@ var settings = slices.Concat(timeouts, []settable{
 	{name: "stop-margin", most: hour, duration: func(s *musterv1.Settings) *int64 { return &s.StopMarginNs }},
 	{name: "reserve-after", most: year, duration: func(s *musterv1.Settings) *int64 { return &s.ReserveAfterNs }},
 	{name: "max-host-failures", most: maxFailures, count: func(s *musterv1.Settings) *uint32 { return &s.MaxHostFailures }},
+	{name: "shared-members", least: 2, most: 1 << 30, count: func(s *musterv1.Settings) *uint32 { return &s.SharedMembers }},
 	{name: "orphan-timeout", most: year, duration: func(s *musterv1.Settings) *int64 { return &s.OrphanNs }},
 	{name: orphanStop},
 	{name: "brake-percent", least: 1, most: 100, count: func(s *musterv1.Settings) *uint32 { return &s.BrakePercent }},

@@ -50,10 +50,12 @@ type Frozen struct {
 	targets    [][]*musterv1.StopTarget
 	ended      []*musterv1.WorldRecord
 	requests   []*musterv1.RequestRecord
-	events     []*musterv1.Event       // the ring of the cluster
-	rings      [][]*musterv1.Event     // the rings of worlds, unsorted
-	hosts      []*musterv1.HostRecord  // by number
-	places     []*musterv1.PlaceRecord // in order of (world, place)
+	events     []*musterv1.Event        // the ring of the cluster
+	rings      [][]*musterv1.Event      // the rings of worlds, unsorted
+	hosts      []*musterv1.HostRecord   // by number
+	places     []*musterv1.PlaceRecord  // in order of (world, place)
+	access     []*musterv1.AccessRecord // by name
+	audit      []*musterv1.Event
 }
 
 // Freeze returns the present state. It copies lists of worlds and pages, but neither members nor
@@ -66,6 +68,7 @@ func (s *State) Freeze() (*Frozen, error) {
 	f := &Frozen{
 		core: proto.CloneOf(s.core), recs: s.recs.freeze(), lastReport: s.lastReport.freeze(), detached: unsorted(nil, s.detached),
 		ended: slices.Clone(s.ended), requests: slices.Clone(s.requests.oldest), events: s.events.cluster, rings: unsorted(nil, s.events.worlds),
+		access: s.access.byName.Values(), audit: s.audit,
 	}
 	f.core.Digest = slices.Clone(s.digest[:])
 	f.header = &musterv1.SnapshotHeader{
@@ -157,6 +160,12 @@ func (f *Frozen) records(w *fileWriter) {
 	}
 	for _, p := range f.places {
 		w.record(&musterv1.Record{Body: &musterv1.Record_Place{Place: p}})
+	}
+	for _, a := range f.access {
+		w.record(&musterv1.Record{Body: &musterv1.Record_Access{Access: a}})
+	}
+	for _, e := range f.audit {
+		w.record(&musterv1.Record{Body: &musterv1.Record_Audit{Audit: e}})
 	}
 }
 

@@ -111,6 +111,8 @@ type State struct {
 	requests     requestTable
 	events       eventLog
 	staged       *staged
+	access       *accessTable
+	audit        []*musterv1.Event // oldest first
 
 	// Members, by slot. Records are replaced, never changed. Last reports are apart because they
 	// change all the time.
@@ -131,7 +133,8 @@ type State struct {
 type entryContext struct {
 	wallMs  int64
 	stampNs int64
-	caller  string // of the present command
+	rights  Rights // of the present command
+	caller  string // its caller, if events name it
 	effects Effects
 	broken  []string
 	digest  digester
@@ -151,6 +154,7 @@ func New() *State {
 		pool:         newPool(),
 		requests:     newRequestTable(),
 		events:       newEventLog(),
+		access:       newAccessTable(),
 		pending:      map[id.Place][]pendingOrder{},
 	}
 }

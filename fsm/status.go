@@ -147,3 +147,6 @@ func (s *State) ShortestLeaseNs() int64 {
 	}
 	return shortest
 }
+
+// HasNode reports whether a server has registered.
+func (s *State) HasNode(serverID string) bool { return s.nodes[serverID] != nil }

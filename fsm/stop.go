@@ -59,7 +59,9 @@ func (s *State) stopWorlds(names []string, generation uint64, timeout int64, rea
 			r.Result = musterv1.WorldStop_RESULT_UNKNOWN
 		case w.rec.Stop != 0:
 			s.endInstead(w, stopped(reason))
-			s.hasten(s.stops[w.rec.Stop], s.procTimeout(timeout, w))
+			if op := s.stops[w.rec.Stop]; s.entry.rights.covers(op.rec.Team) {
+				s.hasten(op, s.procTimeout(timeout, w))
+			}
 		case !slices.Contains(running, w):
 			running = append(running, w)
 		}
@@ -139,6 +141,9 @@ func (s *State) beginStop(endings []ending, everything bool, timeout int64, reas
 	rec := &musterv1.StopRecord{
 		Operation: s.draw(), Reason: clip(reason), Everything: everything, ProcTimeoutNs: timeout,
 		DeadlineNs: deadline + s.core.Settings.GetStopMarginNs(),
+	}
+	if len(endings) > 0 && !everything && !slices.ContainsFunc(endings, func(e ending) bool { return e.world.rec.Team != endings[0].world.rec.Team }) {
+		rec.Team = endings[0].world.rec.Team
 	}
 	s.stops[rec.Operation] = op
 	s.putStop(op, rec)

@@ -109,7 +109,7 @@ func (t *tally) members() {
 			}
 		}
 	}
-	hosts, err := t.state.Hosts(&musterv1.HostsRequest{})
+	hosts, err := t.state.Hosts(fsm.AllRights(), &musterv1.HostsRequest{})
 	if err != nil {
 		panic(err)
 	}

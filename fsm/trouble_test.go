@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/fsm"
 	"muster/fsm/fsmtest"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -41,7 +42,7 @@ func troubled(t *testing.T) (m *fsmtest.Machine, join func(rank uint32), fail fu
 }
 
 func head(m *fsmtest.Machine) *musterv1.WorldView {
-	return m.State.History("w").Generations[0].World
+	return m.State.History(fsm.AllRights(), "w").Generations[0].World
 }
 
 // The first cause of each trouble is kept when the trouble is over, whatever else fails meanwhile.
@@ -92,7 +93,7 @@ func procOf(t *testing.T, m *fsmtest.Machine, rank int) *musterv1.ProcRef {
 func TestExplain_ReportsTheBrake(t *testing.T) {
 	m, _, _ := troubled(t)
 	explain := func() *musterv1.ExplainResponse {
-		e, _ := m.State.Explain(&musterv1.ExplainRequest{World: "w", Rank: 1, OneRank: true})
+		e, _ := m.State.Explain(fsm.AllRights(), &musterv1.ExplainRequest{World: "w", Rank: 1, OneRank: true})
 		return e
 	}
 	require.Empty(t, explain().Notes)

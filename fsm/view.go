@@ -92,11 +92,12 @@ type pageWorld struct {
 type notedWorld struct {
 	rec             *musterv1.WorldRecord
 	joined, healthy uint32
+	hidesURL        bool
 }
 
-// View returns the Answer of a Page.
+// View returns the Answer of a Page with all rights.
 func (s *State) View(q *musterv1.ViewRequest) (*musterv1.ViewResponse, error) {
-	p, err := s.Page(q)
+	p, err := s.Page(AllRights(), q)
 	if err != nil {
 		return nil, err
 	}
@@ -105,7 +106,7 @@ func (s *State) View(q *musterv1.ViewRequest) (*musterv1.ViewResponse, error) {
 
 // Page collects one page of the state. It has at most MaxPage procs, and can be empty although more
 // pages follow.
-func (s *State) Page(q *musterv1.ViewRequest) (*Page, error) {
+func (s *State) Page(r Rights, q *musterv1.ViewRequest) (*Page, error) {
 	b := &budget{procs: min(cmp.Or(int(q.GetPageSize()), DefaultPage), MaxPage), cost: pageCost}
 	var from cursor
 	if q.GetPageToken() != "" {
@@ -119,6 +120,9 @@ func (s *State) Page(q *musterv1.ViewRequest) (*Page, error) {
 	}}
 	wants := worldFilter(q)
 	for c, rec := range s.viewOrder(q, from) {
+		if !s.sees(r, rec) { // before the budget, since the token of the next page names a world
+			continue
+		}
 		if b.spent() {
 			p.endAt(c)
 			break
@@ -127,7 +131,7 @@ func (s *State) Page(q *musterv1.ViewRequest) (*Page, error) {
 		if !wants(rec) {
 			continue
 		}
-		w := pageWorld{notedWorld: s.noted(rec), at: c}
+		w := pageWorld{notedWorld: s.noted(r, rec), at: c}
 		more, shown := s.noteMembers(q, &w, b)
 		if shown {
 			p.worlds = append(p.worlds, w)
@@ -238,8 +242,12 @@ func hasLabels(have, want []*musterv1.Label) bool {
 	return true
 }
 
-func (s *State) noted(rec *musterv1.WorldRecord) notedWorld {
-	n := notedWorld{rec: rec}
+// HiddenURL replaces the URL of a receiver of events, which may be secret, for callers that may not
+// change it.
+const HiddenURL = "(hidden)"
+
+func (s *State) noted(r Rights, rec *musterv1.WorldRecord) notedWorld {
+	n := notedWorld{rec: rec, hidesURL: rec.Spec.GetNotify() != "" && r.Role != roleOperator}
 	if w := s.byGeneration[rec.Generation]; w != nil {
 		n.joined, n.healthy = w.joined, w.healthy
 	}
@@ -249,11 +257,15 @@ func (s *State) noted(rec *musterv1.WorldRecord) notedWorld {
 // view returns the world without its members.
 func (n notedWorld) view() *musterv1.WorldView {
 	wv := &musterv1.WorldView{
-		World: n.rec.World, Generation: n.rec.Generation, Spec: n.rec.Spec, Labels: n.rec.Labels, LabelRevision: n.rec.LabelRevision,
+		World: n.rec.World, Generation: n.rec.Generation, Spec: withoutSecrets(n.rec.Spec), Labels: n.rec.Labels, LabelRevision: n.rec.LabelRevision,
 		Condition: n.rec.Condition, Timeouts: n.rec.Timeouts, FirstCause: n.rec.FirstCause, Stop: n.rec.Stop,
 		MasterAddress: n.rec.MasterAddress, MasterPort: n.rec.MasterPort, EarlierCauses: n.rec.EarlierCauses,
-		Joined: n.joined, Healthy: n.healthy,
+		Joined: n.joined, Healthy: n.healthy, Team: n.rec.Team,
 		Attempt: n.rec.Attempt, Restarts: n.rec.Restarts, PausedUntilNs: n.rec.PausedUntilNs, Step: n.rec.Step,
+	}
+	if n.hidesURL {
+		wv.Spec = proto.CloneOf(wv.Spec)
+		wv.Spec.Notify = HiddenURL
 	}
 	wv.Wanted, _ = wanted(n.rec.Spec)
 	return wv

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
+	"muster/fsm"
 	"muster/fsm/fsmtest"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -79,7 +80,7 @@ func TestPage_OfOneNumber(t *testing.T) {
 	q := &musterv1.ViewRequest{PageSize: 40}
 	want, err := m.State.View(q)
 	require.NoError(t, err)
-	page, err := m.State.Page(q)
+	page, err := m.State.Page(fsm.AllRights(), q)
 	require.NoError(t, err)
 
 	m.ClockNs += int64(time.Minute)
@@ -143,7 +144,7 @@ func TestHosts_Pages(t *testing.T) {
 	for _, size := range []uint32{0, 1, 3, 7} {
 		var seen []string
 		for q := (&musterv1.HostsRequest{PageSize: size}); ; {
-			page, err := m.State.Hosts(q)
+			page, err := m.State.Hosts(fsm.AllRights(), q)
 			require.NoError(t, err)
 			for _, h := range page.Hosts {
 				seen = append(seen, h.Name)
@@ -154,10 +155,10 @@ func TestHosts_Pages(t *testing.T) {
 		}
 		require.Equal(t, want, seen, "size %d", size)
 	}
-	named, err := m.State.Hosts(&musterv1.HostsRequest{Hosts: []string{"h3", "nobody", "h1"}})
+	named, err := m.State.Hosts(fsm.AllRights(), &musterv1.HostsRequest{Hosts: []string{"h3", "nobody", "h1"}})
 	require.NoError(t, err)
 	require.Len(t, named.Hosts, 2)
-	_, err = m.State.Hosts(&musterv1.HostsRequest{PageToken: "made up"})
+	_, err = m.State.Hosts(fsm.AllRights(), &musterv1.HostsRequest{PageToken: "made up"})
 	require.ErrorContains(t, err, "page_token")
 }
 

@@ -17,7 +17,7 @@ func (s *State) whyWaiting(w *world) string {
 	total, largest, obstacles := 0, uint32(0), map[obstacle]int{}
 	fit, idle := map[string]int{}, map[string]int{} // places, by the value of the label `same`
 	for _, h := range unsorted(nil, s.pool.hosts) {
-		if onlyReserved && !h.isReservedFor(w.rec) {
+		if !h.serves(w.rec.Team) || onlyReserved && !h.isReservedFor(w.rec) {
 			continue
 		}
 		total++

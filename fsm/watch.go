@@ -19,28 +19,32 @@ const (
 // Watch returns the next events after q.From, which may be none. The watcher continues from the
 // number in the answer: at once if the state's number is greater, otherwise when an entry has been
 // applied.
-func (s *State) Watch(q *musterv1.WatchRequest) *musterv1.WatchResponse {
+func (s *State) Watch(r Rights, q *musterv1.WatchRequest) *musterv1.WatchResponse {
 	out := &musterv1.WatchResponse{Number: q.GetFrom(), ClockNs: s.core.ClockNs}
+	ring, dropped := s.events.cluster, s.core.EventsDropped
+	if q.GetAccess() {
+		ring, dropped = s.audit, s.core.AuditDropped
+	}
 	switch from := q.GetFrom(); {
 	case from == 0:
 		out.Number = s.core.Number
 		return out
 	case from >= s.core.Number: // the number may be from a node that is ahead of this one
 		return out
-	case from < s.core.Epoch:
+	case from < s.core.Epoch && !q.GetAccess():
 		out.Restored = s.core.Epoch
 		return out
-	case from < s.core.EventsDropped:
-		out.Compacted = s.core.EventsDropped
+	case from < dropped:
+		out.Compacted = dropped
 		return out
 	}
 	worlds, kinds := setOf(q.Worlds), setOf(q.Kinds)
 	bytes := 0
-	for i, e := range eventsAfter(s.events.cluster, q.GetFrom()) {
+	for i, e := range eventsAfter(ring, q.GetFrom()) {
 		if i == maxScanned || len(out.Events) == maxWatched {
 			return out
 		}
-		if (len(worlds) == 0 || worlds[e.World]) && (len(kinds) == 0 || kinds[e.Kind]) {
+		if (len(worlds) == 0 || worlds[e.World]) && (len(kinds) == 0 || kinds[e.Kind]) && s.sees(r, e) {
 			if bytes += proto.Size(e); bytes > maxWatchedBytes && len(out.Events) > 0 {
 				return out
 			}
@@ -62,7 +66,7 @@ func setOf[T comparable](list []T) map[T]bool {
 
 // History returns the generations of a world that are still known, without the oldest ones if there
 // are too many; nil if there are none.
-func (s *State) History(world string) *musterv1.HistoryResponse {
+func (s *State) History(r Rights, world string) *musterv1.HistoryResponse {
 	var recs []*musterv1.WorldRecord
 	for _, rec := range s.ended {
 		if rec.World == world {
@@ -72,13 +76,14 @@ func (s *State) History(world string) *musterv1.HistoryResponse {
 	if w := s.worlds[world]; w != nil {
 		recs = append(recs, w.rec)
 	}
+	recs = slices.DeleteFunc(recs, func(rec *musterv1.WorldRecord) bool { return !s.sees(r, rec) })
 	if len(recs) == 0 {
 		return nil
 	}
 	out := &musterv1.HistoryResponse{Number: s.core.Number, ClockNs: s.core.ClockNs}
 	bytes := 0
 	for _, rec := range slices.Backward(recs[max(0, len(recs)-maxGenerations):]) {
-		g := &musterv1.HistoryResponse_Generation{World: s.noted(rec).view(), Events: slices.Clone(s.events.worlds[rec.Generation])}
+		g := &musterv1.HistoryResponse_Generation{World: s.noted(r, rec).view(), Events: slices.Clone(s.events.worlds[rec.Generation])}
 		if bytes += proto.Size(g); bytes > maxHistoryBytes && len(out.Generations) > 0 {
 			break
 		}

@@ -20,13 +20,13 @@ func (w *watching) read(s *fsm.State) error {
 		*w = watching{from: s.Number(), lateFrom: s.Number()}
 		return nil
 	}
-	r := s.Watch(&musterv1.WatchRequest{From: w.from})
+	r := s.Watch(fsm.AllRights(), &musterv1.WatchRequest{From: w.from})
 	if r.Restored != 0 {
 		if r.Restored != s.Epoch() || w.from >= r.Restored {
 			return fmt.Errorf("a watcher from number %d is told of a restore at %d, but the epoch is %d", w.from, r.Restored, s.Epoch())
 		}
 		*w = watching{from: r.Restored, lateFrom: r.Restored}
-		r = s.Watch(&musterv1.WatchRequest{From: w.from})
+		r = s.Watch(fsm.AllRights(), &musterv1.WatchRequest{From: w.from})
 	}
 	if r.Compacted != 0 {
 		return fmt.Errorf("one entry displaced its own events, up to %d", r.Compacted)
@@ -42,7 +42,7 @@ func (w *watching) read(s *fsm.State) error {
 }
 
 func (w *watching) readLate(s *fsm.State) error {
-	r := s.Watch(&musterv1.WatchRequest{From: w.lateFrom})
+	r := s.Watch(fsm.AllRights(), &musterv1.WatchRequest{From: w.lateFrom})
 	if r.Compacted == 0 {
 		if err := checkAscending(w.lateFrom, r, s); err != nil {
 			return err

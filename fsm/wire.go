@@ -51,6 +51,7 @@ func appendMember(b []byte, rec *record, lastReportNs int64, field kind) []byte 
 	if x.progress != nil {
 		w.message(17, x.progress)
 	}
+	w.text(18, x.team)
 	w.wrap(start, protowire.Number(field))
 	if w.fault {
 		panic("a member has text that is not UTF-8") // the checks of requests refuse it
@@ -131,6 +132,7 @@ func (r *memberReader) read(body []byte) (rec *record, lastReportNs int64) {
 		x.progress = &musterv1.Progress{}
 		proc.message(17, x.progress)
 	}
+	x.team = string(proc.text(18))
 	rec.setExtras(x)
 	if !whole.done() || !proc.done() || !ref.done() || !run.done() || mode > math.MaxUint8 || !isPlace(place, rec.incarnation) {
 		return nil, 0

@@ -31,7 +31,7 @@ const maxWorlds = 1 << 15
 
 func (s *State) checkWorldCount() *musterv1.Outcome {
 	if len(s.worlds) < maxWorlds {
-		return nil
+		return s.checkShare("worlds", 1, len(s.worlds), maxWorlds, countOf(s.worlds, func(w *world) string { return w.rec.Team }))
 	}
 	return refuse(musterv1.Reason_REASON_FULL, "there are %d worlds: stop some before you create more", len(s.worlds))
 }
@@ -42,7 +42,7 @@ func (s *State) createWorld(name string, created uint64, spec *musterv1.WorldSpe
 	w := newWorld()
 	s.addWorld(name, s.core.Generation, w)
 	s.putWorld(w, &musterv1.WorldRecord{
-		World: name, Generation: s.core.Generation, Created: created, LabelRevision: created,
+		World: name, Generation: s.core.Generation, Created: created, LabelRevision: created, Team: s.entry.rights.Team,
 		Timeouts: resolve(spec.GetTimeouts(), s.core.Settings.GetTimeouts()),
 		// Members of earlier worlds of this name had left by then. A join that is older is refused.
 		// Worlds whose records were dropped count with the last one of them.
@@ -52,11 +52,7 @@ func (s *State) createWorld(name string, created uint64, spec *musterv1.WorldSpe
 			Reason: "members have joined, but the world has not been created",
 		},
 	})
-	for _, h := range unsorted(nil, s.pool.hosts) {
-		if h.isReserved() && h.isReservedFor(w.rec) {
-			w.reserved.Set(h.name, h)
-		}
-	}
+	s.findReserved(w)
 	text := "by a member's join"
 	if spec != nil {
 		s.specify(w, spec)
@@ -67,6 +63,15 @@ func (s *State) createWorld(name string, created uint64, spec *musterv1.WorldSpe
 	}
 	s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_WORLD_CREATED, World: name, Generation: w.rec.Generation, Text: text})
 	return w
+}
+
+// findReserved notes the hosts that are reserved for w.
+func (s *State) findReserved(w *world) {
+	for _, h := range unsorted(nil, s.pool.hosts) {
+		if h.isReserved() && h.isReservedFor(w.rec) {
+			w.reserved.Set(h.name, h)
+		}
+	}
 }
 
 // specify sets the spec of w. Its start timeout begins now.
@@ -95,7 +100,7 @@ func (s *State) applyUpsertWorld(u *musterv1.UpsertWorldRequest) *musterv1.Outco
 		w := s.worlds[u.GetSpec().GetWorld()]
 		u, chosen := s.withProcsPerHost(w, u)
 		spec := u.GetSpec()
-		if out := s.checkSpec(spec); out != nil {
+		if out := cmp.Or(s.checkSpec(spec), s.checkSecrets(spec.GetExec())); out != nil {
 			return out
 		}
 		if out := s.checkUpsert(w, u); out != nil {
@@ -106,6 +111,12 @@ func (s *State) applyUpsertWorld(u *musterv1.UpsertWorldRequest) *musterv1.Outco
 			return out
 		}
 		specified := w == nil || w.rec.Spec == nil
+		if specified && spec.GetExec() != nil {
+			if out := s.checkMemberShare(hostedRanks(spec)); out != nil {
+				return out
+			}
+		}
+		s.own(w)
 		if w == nil {
 			w = s.createWorld(spec.GetWorld(), s.core.Number, spec)
 		} else if specified {
@@ -141,7 +152,7 @@ func (s *State) withProcsPerHost(w *world, u *musterv1.UpsertWorldRequest) (_ *m
 	if w != nil && w.rec.Spec != nil {
 		u.Spec.ProcsPerHost = w.rec.Spec.ProcsPerHost
 	} else {
-		u.Spec.ProcsPerHost = s.chooseProcsPerHost(u.Spec)
+		u.Spec.ProcsPerHost = s.chooseProcsPerHost(u.Spec, s.entry.rights.Team)
 	}
 	return u, true
 }

@@ -22,7 +22,9 @@ type Config struct {
 	Storage   *storage.Store // the node closes it
 	Listener  net.Listener   // for other nodes; the node closes it
 	Dial      func(ctx context.Context, address string) (net.Conn, error)
-	Machine   StateMachine
+	// Verify is that of peers.Config.
+	Verify  func(c net.Conn, node string) error
+	Machine StateMachine
 	// TermStart returns settings, wall clock and execution id for the first entry of a leadership
 	// term. The node adds server id, cluster id and voters.
 	TermStart func() *musterv1.TermStart

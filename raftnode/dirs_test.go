@@ -14,6 +14,7 @@ import (
 	"muster/raftnode"
 	"muster/raftnode/storage"
 	"muster/transport/mux"
+	"muster/transport/tlsconf"
 )
 
 // dirs are the data directories of nodes that use files and TCP over loopback, in real time.
@@ -51,7 +52,7 @@ func (d *dirs) cluster(t testing.TB, nodes int) *cluster {
 			require.NoError(t, rc.Listener.Close()) // replace the one in memory
 			l, err := net.Listen("tcp", d.addresses[rc.Name])
 			require.NoError(t, err)
-			m := mux.New(l, func(string) {})
+			m := mux.New(l, tlsconf.Server{}, func(string) {})
 			rc.Listener = &muxed{m.Peers(), m}
 			rc.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 				return (&net.Dialer{}).DialContext(ctx, "tcp", address)

@@ -108,7 +108,7 @@ func Start(cfg Config) (*Node, error) {
 	n.space = n.storage.MonitorSpace(cfg.MinFree, cfg.FreeBytes, n.logger)
 	n.network = peers.New(peers.Config{
 		Self: peers.Peer{Name: cfg.Name, Address: cfg.Advertise}, Peers: cfg.Peers, Storage: n.storage, Fence: n.fence,
-		Listener: cfg.Listener, Dial: cfg.Dial, Logger: n.logger.Named("peers"),
+		Listener: cfg.Listener, Dial: cfg.Dial, Verify: cfg.Verify, Logger: n.logger.Named("peers"),
 		Indexes: n.indexes, Members: n.members, Digests: n.applier.digests.encode, Adopted: func() { signal(n.adopted) },
 		Disconnected: n.failover.disconnected, PreVote: n.failover.answerPreVote, Heartbeat: cfg.Timeout / heartbeatsPerTimeout,
 	})

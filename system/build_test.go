@@ -64,9 +64,9 @@ func TestLead_BuildFails(t *testing.T) {
 		refused(sys.Unbuilt())
 		_, err := sys.Propose(t.Context(), &musterv1.Command{Body: &musterv1.Command_Set{Set: &musterv1.SetRequest{}}})
 		refused(err)
-		_, err = sys.Join(t.Context(), &musterv1.JoinRequest{}, "")
+		_, err = sys.Join(t.Context(), &musterv1.JoinRequest{}, nil)
 		refused(err)
-		_, err = sys.Attach(func(uint64) {}, func([]*musterv1.Verdict) {})
+		_, err = sys.Attach(nil, func(uint64) {}, func([]*musterv1.Verdict) {})
 		refused(err)
 		require.NoError(t, sys.Read(t.Context(), false, func(*fsm.State) {}))
 

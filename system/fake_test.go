@@ -216,3 +216,5 @@ func (f *fakeTerm) lead() *leadership {
 	f.sys.published.Store(l)
 	return l
 }
+
+func (*fakeSessions) Caller(*musterv1.ProcRef) *musterv1.Caller { return nil }

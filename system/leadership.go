@@ -16,6 +16,7 @@ import (
 	"muster/system/deliver"
 	"muster/system/health"
 	"muster/system/route"
+	"muster/system/share"
 	"muster/system/webhook"
 )
 
@@ -39,6 +40,7 @@ type leadership struct {
 	state    State
 	sessions Sessions
 	counts   *counts
+	keys     Keys
 	now      func() time.Time
 	epoch    uint64
 	number   uint64 // of the state when the term began
@@ -53,7 +55,9 @@ type leadership struct {
 	notifier  *webhook.Notifier
 	absent    *absentees
 	signals   signals
-	brake     brakeWatch // belongs to watch
+	waiting   share.Table // bytes of proposals
+	lanes     share.Lanes // by team
+	brake     brakeWatch  // belongs to watch
 
 	mu           sync.Mutex
 	observations []observation
@@ -66,7 +70,7 @@ type leadership struct {
 func newLeadership(t Term, s *System) *leadership {
 	l := &leadership{
 		term: t, state: s.state, sessions: s.sessions, counts: &s.counts, now: s.now, timers: health.NewIndex(), orders: deliver.NewQueue(),
-		absent: newAbsentees(), lastSeal: s.now(),
+		absent: newAbsentees(), keys: s.keys, lastSeal: s.now(),
 	}
 	l.collector = newCollector(s.state, t.Poke)
 	l.routes = route.NewTable(l.locate, s.sessions.SendAddress)
@@ -237,7 +241,11 @@ func (l *leadership) propose(commands []*musterv1.Command) {
 // tick requests a Tick if the log has been idle for tickInterval while deadlines depend on the
 // clock.
 func (l *leadership) tick() {
-	if l.timers.Len() == 0 {
+	needed := l.timers.Len() > 0
+	if !needed {
+		l.state.Read(func(s *fsm.State) { needed = s.AccessExpires() })
+	}
+	if !needed {
 		return
 	}
 	interval := min(max(tickInterval, l.collector.maxDelay), maxTickInterval)
@@ -265,7 +273,11 @@ func (l *leadership) recordBuilt() {
 // sendOrders sends a member all orders that it has not confirmed.
 func (l *leadership) sendOrders(p *musterv1.ProcRef) {
 	var orders []*musterv1.Order
-	l.state.Read(func(s *fsm.State) { orders = s.Orders(p) })
+	secured := false
+	l.state.Read(func(s *fsm.State) { orders, secured = s.Orders(p), s.Security().GetSecured() })
+	for _, o := range orders {
+		l.complete(o.GetSpawn(), o.Id, secured)
+	}
 	l.sessions.SendOrders(p, orders)
 }
 
@@ -284,9 +296,14 @@ func (l *leadership) confirmNotice(ctx context.Context, n *musterv1.Notified) er
 	return err
 }
 
-// locate reads the address of a member.
-func (l *leadership) locate(p *musterv1.ProcRef) (at *musterv1.Located) {
-	l.state.Read(func(s *fsm.State) { at = s.Locate(p) })
+// locate reads the address of a worker for a member. Those of other teams seem vacant.
+func (l *leadership) locate(member, p *musterv1.ProcRef) *musterv1.Located {
+	at, caller := &musterv1.Located{Proc: p}, l.sessions.Caller(member)
+	l.state.Read(func(s *fsm.State) {
+		if reaches(s, caller, p) {
+			at = s.Locate(p)
+		}
+	})
 	return at
 }
 

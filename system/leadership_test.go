@@ -51,7 +51,7 @@ func TestHolderGone(t *testing.T) {
 				World: "w", Role: musterv1.Role_ROLE_WORKER, Rank: 0, Key: "other", Machine: "o",
 				Nonce: []byte(fmt.Sprintf("other-%010d", f.machine.State.Number())), Issued: f.machine.State.Number(),
 				HolderGoneNs: 1, // a value from the client is ignored
-			}, "")
+			}, nil)
 			require.NoError(t, err)
 			return out
 		}
@@ -168,7 +168,7 @@ func TestHello_LargeIsSplit(t *testing.T) {
 		for rank := range uint32(20000) {
 			h.Members = append(h.Members, &musterv1.HelloMember{Proc: &musterv1.ProcRef{World: "w", Role: musterv1.Role_ROLE_WORKER, Rank: rank + 1, Incarnation: 7}})
 		}
-		s, err := f.sys.Attach(func(uint64) {}, func([]*musterv1.Verdict) {})
+		s, err := f.sys.Attach(nil, func(uint64) {}, func([]*musterv1.Verdict) {})
 		require.NoError(t, err)
 		before := len(f.machine.Log)
 		verdicts, speaksFor, _, err := s.Hello(t.Context(), h)

@@ -92,6 +92,8 @@ type Sessions interface {
 	SendReceipt(*musterv1.Receipt)
 	// SendAddress sends an address to the member that is interested in it.
 	SendAddress(*musterv1.AddressUpdate)
+	// Caller returns the caller of the stream that speaks for this incarnation, or nil.
+	Caller(*musterv1.ProcRef) *musterv1.Caller
 	// Attached reports whether a stream speaks for this incarnation.
 	Attached(*musterv1.ProcRef) bool
 }

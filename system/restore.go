@@ -29,7 +29,7 @@ const (
 // node stages them beside its state, and the last entry replaces the state on all nodes or on
 // none. Nothing has changed if the error wraps fsm.ErrStateFile, for an invalid file. The caller
 // bounds the concurrent restores.
-func (s *System) Restore(ctx context.Context, meta *musterv1.RequestMeta, adopt bool, r io.Reader) (*musterv1.Outcome, error) {
+func (s *System) Restore(ctx context.Context, caller *musterv1.Caller, meta *musterv1.RequestMeta, adopt bool, r io.Reader) (*musterv1.Outcome, error) {
 	l, err := s.admitted()
 	if err != nil {
 		return nil, err
@@ -46,15 +46,15 @@ func (s *System) Restore(ctx context.Context, meta *musterv1.RequestMeta, adopt 
 	}
 	begin.Header, begin.UnixMicros, begin.RestoreId = file.header, uint64(time.Now().UnixMicro()), make([]byte, 16)
 	_, _ = rand.Read(begin.RestoreId) // never fails
-	out, err := l.term.Propose(ctx, &musterv1.Command{Body: &musterv1.Command_RestoreBegin{RestoreBegin: begin}})
+	out, err := l.term.Propose(ctx, &musterv1.Command{Caller: caller, Body: &musterv1.Command_RestoreBegin{RestoreBegin: begin}})
 	if err != nil || out.GetBody() != nil { // refused, or the answer to a repeated request
 		return out, err
 	}
-	if out, err := stage(ctx, l.term, begin.RestoreId, file); err != nil || out.GetBody() != nil {
+	if out, err := stage(ctx, l.term, caller, begin.RestoreId, file); err != nil || out.GetBody() != nil {
 		s.abort(begin.RestoreId) // else the state refuses other changes until the restore times out
 		return out, err
 	}
-	return l.term.Propose(ctx, &musterv1.Command{Body: &musterv1.Command_RestoreCommit{RestoreCommit: &musterv1.RestoreCommit{
+	return l.term.Propose(ctx, &musterv1.Command{Caller: caller, Body: &musterv1.Command_RestoreCommit{RestoreCommit: &musterv1.RestoreCommit{
 		RestoreId: begin.RestoreId, Trailer: file.trailer,
 	}}})
 }
@@ -104,7 +104,7 @@ func receive(r io.Reader, maxUpload, maxPacked int) (*upload, error) {
 
 // stage proposes the chunks of a file, and then empty ones, during which the state checks the
 // records. It returns the first refusal, if any; the state refuses all later chunks, too.
-func stage(ctx context.Context, term Term, rid []byte, file *upload) (*musterv1.Outcome, error) {
+func stage(ctx context.Context, term Term, caller *musterv1.Caller, rid []byte, file *upload) (*musterv1.Outcome, error) {
 	var ahead []func() (*musterv1.Outcome, error)
 	count := len(file.chunks) + fsm.RestoreSteps(file.trailer.GetCount())
 	for sent := 0; sent < count || len(ahead) > 0; {
@@ -113,7 +113,7 @@ func stage(ctx context.Context, term Term, rid []byte, file *upload) (*musterv1.
 			if sent < len(file.chunks) {
 				next.Packed, file.chunks[sent] = file.chunks[sent], nil
 			}
-			ahead = append(ahead, term.Submit(ctx, &musterv1.Command{Body: &musterv1.Command_RestoreChunk{RestoreChunk: next}}))
+			ahead = append(ahead, term.Submit(ctx, &musterv1.Command{Caller: caller, Body: &musterv1.Command_RestoreChunk{RestoreChunk: next}}))
 			sent++
 			continue
 		}

@@ -60,7 +60,7 @@ func TestRestore_ChunksInFlight(t *testing.T) {
 					f.machine.Start(nil)
 				}
 			}
-			out, err := sys.Restore(t.Context(), restoreMeta(), true, bytes.NewReader(file))
+			out, err := sys.Restore(t.Context(), nil, restoreMeta(), true, bytes.NewReader(file))
 			require.NoError(t, err)
 			require.Equal(t, maxChunksAhead, f.inFlight)
 			if c.changesBefore != 0 {
@@ -112,7 +112,7 @@ func TestRestore_ChecksFileFirst(t *testing.T) {
 		"empty": nil, "cut off": file[:len(file)-1], "altered": append(bytes.Clone(file[:len(file)/2]), make([]byte, len(file))...),
 		"contradicts itself": contradicting(t, file),
 	} {
-		_, err := sys.Restore(t.Context(), restoreMeta(), true, bytes.NewReader(bad))
+		_, err := sys.Restore(t.Context(), nil, restoreMeta(), true, bytes.NewReader(bad))
 		require.ErrorIs(t, err, fsm.ErrStateFile, name)
 	}
 }

@@ -31,7 +31,7 @@ func alive(seq uint64, ranks ...uint32) *musterv1.SessionReport {
 func open(t *testing.T, f *fakeTerm, refs ...*musterv1.ProcRef) (s *Session, acked *uint64, verdicts *[]*musterv1.Verdict) {
 	t.Helper()
 	acked, verdicts = new(uint64), new([]*musterv1.Verdict)
-	s, err := f.sys.Attach(func(seq uint64) { *acked = seq }, func(v []*musterv1.Verdict) { *verdicts = append(*verdicts, v...) })
+	s, err := f.sys.Attach(nil, func(seq uint64) { *acked = seq }, func(v []*musterv1.Verdict) { *verdicts = append(*verdicts, v...) })
 	require.NoError(t, err)
 	_, _, _, err = s.Hello(t.Context(), f.hello(refs...))
 	require.NoError(t, err)

@@ -17,6 +17,7 @@ import (
 // called concurrently with the other methods, which must be called by one goroutine at a time.
 type Session struct {
 	l        *leadership
+	caller   *musterv1.Caller
 	acked    func(uint64)
 	verdicts func([]*musterv1.Verdict)
 
@@ -25,12 +26,12 @@ type Session struct {
 
 // Attach opens a session in the published term. The callbacks must not block. The error is
 // ErrNotLeading, or wraps ErrUnbuilt.
-func (s *System) Attach(acked func(seq uint64), verdicts func([]*musterv1.Verdict)) (*Session, error) {
+func (s *System) Attach(caller *musterv1.Caller, acked func(seq uint64), verdicts func([]*musterv1.Verdict)) (*Session, error) {
 	l, err := s.admitted()
 	if err != nil {
 		return nil, err
 	}
-	return &Session{l: l, acked: acked, verdicts: verdicts}, nil
+	return &Session{l: l, caller: caller, acked: acked, verdicts: verdicts}, nil
 }
 
 // Context ends with the term.
@@ -49,7 +50,7 @@ func (s *Session) Grace() (grace time.Duration) {
 // verdict, which Hello returns as speaksFor. number is the state's number after the hello.
 func (s *Session) Hello(ctx context.Context, h *musterv1.Hello) (verdicts []*musterv1.Verdict, speaksFor []*musterv1.HelloMember, number uint64, err error) {
 	for _, part := range splitHello(h) {
-		out, err := s.l.term.Propose(ctx, &musterv1.Command{Body: &musterv1.Command_Hello{Hello: part}})
+		out, err := s.hello(ctx, part)
 		if err != nil {
 			return nil, nil, 0, err
 		}
@@ -61,6 +62,19 @@ func (s *Session) Hello(ctx context.Context, h *musterv1.Hello) (verdicts []*mus
 	s.l.routes.Remove(speaksFor) // the client repeats its interests
 	s.reporter = s.l.collector.newReporter(speaksFor, s.acked, s.verdicts)
 	return verdicts, speaksFor, number, nil
+}
+
+// hello applies a part of a hello. A refusal is an error of type Refused.
+func (s *Session) hello(ctx context.Context, part *musterv1.Hello) (*musterv1.Outcome, error) {
+	var refusal *musterv1.Refusal
+	if s.l.state.Read(func(st *fsm.State) { _, refusal = st.Authorize(s.caller, part) }); refusal != nil {
+		return nil, Refused{refusal}
+	}
+	out, err := s.l.proposeInTurn(ctx, &musterv1.Command{Body: &musterv1.Command_Hello{Hello: part}, Caller: s.caller})
+	if refusal := out.GetRefusal(); refusal != nil {
+		return nil, Refused{refusal}
+	}
+	return out, err
 }
 
 // accepted returns the members of a hello without a verdict.
@@ -114,6 +128,9 @@ func splitHello(h *musterv1.Hello) []*musterv1.Hello {
 // Ended returns the worlds that have ended, of those that the hosts of a hello ask for.
 func (s *Session) Ended(hosts []*musterv1.HelloMember) (ended []*musterv1.WorldEnded) {
 	for _, m := range hosts {
+		if m.Proc.GetRole() != musterv1.Role_ROLE_HOST {
+			continue
+		}
 		for _, r := range m.GetWorlds() {
 			s.l.state.Read(func(st *fsm.State) { // for each world, so that the lock is held briefly
 				if e := st.EndOf(m.Proc, r); e != nil {
@@ -188,7 +205,7 @@ func (s *Session) checkRank(a *musterv1.Answer, p *musterv1.ProcRef, order uint6
 
 // Answer applies answers to orders, all or none of them. The outcome may contain verdicts.
 func (s *Session) Answer(ctx context.Context, a *musterv1.Answers) (*musterv1.Outcome, error) {
-	return s.l.term.Propose(ctx, &musterv1.Command{Body: &musterv1.Command_Answers{Answers: a}})
+	return s.l.proposeInTurn(ctx, &musterv1.Command{Body: &musterv1.Command_Answers{Answers: a}, Caller: s.caller})
 }
 
 // Post sends a post to its addressee's session. The sender, which this session speaks for, becomes
@@ -197,7 +214,13 @@ func (s *Session) Answer(ctx context.Context, a *musterv1.Answers) (*musterv1.Ou
 func (s *Session) Post(p *musterv1.Post) *musterv1.Receipt {
 	r := &musterv1.Receipt{From: p.From.Proc, Stream: p.Stream, Seq: p.Seq}
 	var to *musterv1.ProcRef
-	s.l.state.Read(func(st *fsm.State) { to, r.Delivery, r.Detail = st.Addressee(p.To.Proc) })
+	s.l.state.Read(func(st *fsm.State) {
+		if reaches(st, s.caller, p.To.Proc) {
+			to, r.Delivery, r.Detail = st.Addressee(p.To.Proc)
+		} else {
+			r.Delivery, r.Detail = musterv1.Delivery_DELIVERY_UNKNOWN_WORLD, "there is no world "+p.To.Proc.GetWorld()
+		}
+	})
 	if to == nil {
 		return r
 	}
@@ -212,7 +235,12 @@ func (s *Session) Post(p *musterv1.Post) *musterv1.Receipt {
 
 // Receipt sends the receipt of an addressee that this session speaks for to the sender of the
 // post.
-func (s *Session) Receipt(r *musterv1.Receipt) { s.l.sessions.SendReceipt(r) }
+func (s *Session) Receipt(r *musterv1.Receipt) {
+	sender, expected := s.l.sessions.Caller(r.From), false
+	if s.l.state.Read(func(st *fsm.State) { expected = reaches(st, sender, r.By) }); expected {
+		s.l.sessions.SendReceipt(r)
+	}
+}
 
 // Signalled passes on the answer of a host that this session speaks for.
 func (s *Session) Signalled(r *musterv1.Signalled) { s.l.signals.answer(r) }

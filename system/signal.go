@@ -20,7 +20,7 @@ const (
 
 // Signal sends a signal to the programs of a world that run on hosts, once. No log contains it: it
 // changes no state, and a program that starts later must not get it.
-func (s *System) Signal(ctx context.Context, q *musterv1.SignalRequest) (*musterv1.SignalResponse, error) {
+func (s *System) Signal(ctx context.Context, caller *musterv1.Caller, q *musterv1.SignalRequest) (*musterv1.SignalResponse, error) {
 	l, err := s.admitted()
 	if err != nil {
 		return nil, err
@@ -36,7 +36,14 @@ func (s *System) Signal(ctx context.Context, q *musterv1.SignalRequest) (*muster
 	}
 	for more := true; more; more = from != 0 && !q.GetOneRank() {
 		var programs []fsm.Program
-		l.state.Read(func(st *fsm.State) { programs, from = st.Programs(q.GetWorld(), from) })
+		var refusal *musterv1.Refusal
+		l.state.Read(func(st *fsm.State) {
+			_, refusal = st.Authorize(caller, q)
+			programs, from = st.Programs(q.GetWorld(), from)
+		})
+		if refusal != nil {
+			return nil, Refused{refusal}
+		}
 		for _, p := range programs {
 			if q.GetOneRank() && p.Rank != q.GetRank() {
 				continue
@@ -83,7 +90,13 @@ func (s *System) Signal(ctx context.Context, q *musterv1.SignalRequest) (*muster
 type signals struct {
 	mu      sync.Mutex
 	last    uint64
-	waiting map[uint64]chan<- *musterv1.Signalled
+	waiting map[signalKey]chan<- *musterv1.Signalled
+}
+
+// signalKey includes the host, so that no other one can answer.
+type signalKey struct {
+	number uint64
+	host   id.Member
 }
 
 // await gives a signal its id. The answer goes to a channel that must have room for it, until
@@ -92,15 +105,15 @@ func (s *signals) await(order *musterv1.RankSignal, answer chan<- *musterv1.Sign
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.waiting == nil {
-		s.waiting = map[uint64]chan<- *musterv1.Signalled{}
+		s.waiting = map[signalKey]chan<- *musterv1.Signalled{}
 	}
 	s.last++
-	number := s.last
-	order.Id, s.waiting[number] = number, answer
+	key := signalKey{s.last, id.MemberOf(order.Host)}
+	order.Id, s.waiting[key] = s.last, answer
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		delete(s.waiting, number)
+		delete(s.waiting, key)
 	}
 }
 
@@ -108,8 +121,9 @@ func (s *signals) await(order *musterv1.RankSignal, answer chan<- *musterv1.Sign
 func (s *signals) answer(r *musterv1.Signalled) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if answer := s.waiting[r.GetId()]; answer != nil {
-		delete(s.waiting, r.GetId())
+	key := signalKey{r.GetId(), id.MemberOf(r.GetHost())}
+	if answer := s.waiting[key]; answer != nil {
+		delete(s.waiting, key)
 		answer <- r
 	}
 }

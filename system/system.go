@@ -24,6 +24,7 @@ type System struct {
 
 	building  atomic.Pointer[leadership] // receives effects; set before published
 	published atomic.Pointer[leadership] // serves requests; nil if this node does not lead
+	keys      Keys                       // may be nil
 	onLeading func(bool)
 	onBuild   func() error
 	poster    http.RoundTripper // posts events
@@ -143,18 +144,18 @@ func (s *System) Propose(ctx context.Context, c *musterv1.Command) (*musterv1.Ou
 	if err != nil {
 		return nil, err
 	}
-	return l.term.Propose(ctx, c)
+	return l.proposeInTurn(ctx, c)
 }
 
 // Join makes the caller a member. The leader adds whether the session of the present member has
 // ended. caller is as in Command.caller.
-func (s *System) Join(ctx context.Context, j *musterv1.JoinRequest, caller string) (*musterv1.Outcome, error) {
+func (s *System) Join(ctx context.Context, j *musterv1.JoinRequest, caller *musterv1.Caller) (*musterv1.Outcome, error) {
 	l, err := s.admitted()
 	if err != nil {
 		return nil, err
 	}
 	j.HolderGoneNs = l.holderGone(j)
-	return l.term.Propose(ctx, &musterv1.Command{Body: &musterv1.Command_Join{Join: j}, Caller: caller})
+	return l.proposeInTurn(ctx, &musterv1.Command{Body: &musterv1.Command_Join{Join: j}, Caller: caller})
 }
 
 // Read calls f with the state. A stale read sees whatever this node has applied. Otherwise this

@@ -23,7 +23,7 @@ func TestMain(m *testing.M) { os.Exit(process.Main(m)) }
 func run(t *testing.T, test func(ctx context.Context, c *cluster.Cluster, m *members.Client)) {
 	require.NoError(t, cluster.Run(t.Context(), process.Binary(t), 2*time.Minute, func(ctx context.Context, c *cluster.Cluster) error {
 		require.NoError(t, c.Start(ctx))
-		m, err := members.Dial(ctx, c.Addresses)
+		m, err := members.Dial(ctx, c.Root())
 		require.NoError(t, err)
 		test(ctx, c, m)
 		return nil

@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"muster/cmd/bench/cluster"
@@ -26,14 +27,16 @@ type benchmark struct {
 	callers int
 	measure func(*members.Client, context.Context, load.Callers) (load.Result, error)
 	etcd    []string
+	// ofOpen is the goal for its rate as a part of that without TLS; empty = not compared.
+	ofOpen string
 }
 
 var benchmarks = []benchmark{
-	{"joins", 256, (*members.Client).Joins, []string{"grant", "grant-put"}},
-	{"lone join", 1, (*members.Client).Joins, []string{"put"}},
-	{"reports, 64 per message", 256, members.Reports(64, 64), []string{"keepalive"}},
-	{"reports, 1 per message", 256, members.Reports(16, 1), nil},
-	{"watch", 1, (*members.Client).Watch, []string{"watch"}},
+	{"joins", 256, (*members.Client).Joins, []string{"grant", "grant-put"}, "≥ 0.85"},
+	{"lone join", 1, (*members.Client).Joins, []string{"put"}, ""},
+	{"reports, 64 per message", 256, members.Reports(64, 64), []string{"keepalive"}, "≥ 0.9"},
+	{"reports, 1 per message", 256, members.Reports(16, 1), nil, ""},
+	{"watch", 1, (*members.Client).Watch, []string{"watch"}, ""},
 }
 
 // rate and latency are the figures that are compared.
@@ -56,6 +59,9 @@ var comparisons = []struct {
 
 var logStores = []string{"boltdb", "wal"}
 
+// openStore is the first of them in an open cluster.
+const openStore = "boltdb --insecure"
+
 // run measures all benchmarks in turn, round by round, and prints the medians.
 func (c *compareConfig) run(ctx context.Context) error {
 	results := map[string][]load.Result{} // by name, one per round
@@ -70,7 +76,11 @@ func (c *compareConfig) run(ctx context.Context) error {
 	}
 	for range c.rounds {
 		for _, b := range benchmarks {
-			for _, store := range logStores {
+			stores := logStores
+			if b.ofOpen != "" {
+				stores = append([]string{openStore}, stores...)
+			}
+			for _, store := range stores {
 				if err := measure(b.name+", "+store, func() (load.Result, error) { return c.muster(ctx, b, store) }); err != nil {
 					return err
 				}
@@ -90,24 +100,28 @@ func (c *compareConfig) run(ctx context.Context) error {
 	for _, row := range comparisons {
 		for _, store := range logStores {
 			ours, theirs := results[row.muster+", "+store], results["etcd "+row.etcd]
-			var ratios []float64
-			for i := range ours {
-				ratios = append(ratios, row.figure(ours[i])/row.figure(theirs[i]))
-			}
 			cpu := func(r load.Result) float64 { return r.CPU }
 			rows = append(rows, []string{
 				row.name, store, load.Number(median(ours, row.figure)), load.Number(median(theirs, row.figure)),
-				load.Number(median(ratios, func(v float64) float64 { return v })), load.Number(median(ours, cpu)), load.Number(median(theirs, cpu)), row.goal,
+				load.Number(medianRatio(ours, theirs, row.figure)), load.Number(median(ours, cpu)), load.Number(median(theirs, cpu)), row.goal,
 			})
 		}
 	}
+	load.Table(os.Stdout, rows)
+	rows = [][]string{{"PER SECOND", "TLS", "OPEN", "RATIO", "GOAL"}}
+	for _, b := range benchmarks {
+		if secured, open := results[b.name+", "+logStores[0]], results[b.name+", "+openStore]; len(open) > 0 {
+			rows = append(rows, []string{b.name, load.Number(median(secured, rate)), load.Number(median(open, rate)), load.Number(medianRatio(secured, open, rate)), b.ofOpen})
+		}
+	}
+	fmt.Println()
 	load.Table(os.Stdout, rows)
 	return nil
 }
 
 // muster runs a benchmark on three new servers.
 func (c *compareConfig) muster(ctx context.Context, b benchmark, store string) (result load.Result, err error) {
-	err = onCluster(ctx, 10*time.Minute, []string{"--log-store", store}, func(ctx context.Context, servers *cluster.Cluster, m *members.Client) error {
+	err = onCluster(ctx, 10*time.Minute, strings.Fields("--log-store "+store), func(ctx context.Context, servers *cluster.Cluster, m *members.Client) error {
 		result, err = b.measure(m, ctx, load.Callers{Number: b.callers, Duration: c.duration, CPU: func(ctx context.Context) (float64, error) {
 			usage, err := local.ReadUsage(ctx, servers.URLs()...)
 			return usage.CPU, err
@@ -125,4 +139,13 @@ func median[T any](values []T, figure func(T) float64) float64 {
 	}
 	slices.Sort(figures)
 	return figures[len(figures)/2]
+}
+
+// medianRatio returns the median of a figure's ratios in the same round.
+func medianRatio(a, b []load.Result, figure func(load.Result) float64) float64 {
+	var ratios []float64
+	for i := range a {
+		ratios = append(ratios, figure(a[i])/figure(b[i]))
+	}
+	return median(ratios, func(v float64) float64 { return v })
 }

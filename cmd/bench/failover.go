@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"strconv"
+	"strings"
 
 	"muster/cmd/bench/failover"
 	"muster/cmd/bench/load"
@@ -18,6 +19,7 @@ var trials = []struct {
 	goal   string
 }{
 	{"kill", 200, "p50 < 40, p99 < 300; 30x faster than etcd"},
+	{"kill --insecure", 100, "for comparison"},
 	{"pause", 20, "p50 < 600, p99 < 1200"},
 	{"partition", 20, "p50 < 600, p99 < 1200"},
 	{"transfer", 50, "p99 < 100"},
@@ -36,7 +38,7 @@ func failovers(ctx context.Context, percent int) error {
 	for _, t := range trials {
 		var r failover.Result
 		number := strconv.Itoa(max(1, t.number*percent/100))
-		if err := runJSON(ctx, &r, muster, "bench", "failover", "--mode", t.mode, "--trials", number, "--output", "json"); err != nil {
+		if err := runJSON(ctx, &r, muster, strings.Fields("bench failover --output json --trials "+number+" --mode "+t.mode)...); err != nil {
 			return err
 		}
 		row(t.mode, r.Changes, r.Summary, strconv.Itoa(r.SlowDisk), load.Number(r.LateExpiry), t.goal)

@@ -84,7 +84,7 @@ func (cfg *hostsConfig) measurePool(ctx context.Context, c *cluster.Cluster, m *
 		follower = c.Servers[1]
 	}
 	for range cfg.connections {
-		conn, err := client.New(client.Config{Servers: c.Addresses})
+		conn, err := client.New(c.Root())
 		if err != nil {
 			return used, err
 		}

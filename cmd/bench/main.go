@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"time"
 
 	"muster/cmd/bench/cluster"
@@ -76,11 +77,15 @@ func main() {
 // onCluster calls do with three new servers, which get more flags, and with a client of them.
 func onCluster(ctx context.Context, limit time.Duration, flags []string, do func(context.Context, *cluster.Cluster, *members.Client) error) error {
 	return cluster.Run(ctx, muster, limit, func(ctx context.Context, c *cluster.Cluster) error {
-		c.Flags = flags
+		c.Flags, c.Insecure = flags, slices.Contains(flags, "--insecure")
 		if err := c.Start(ctx); err != nil {
 			return err
 		}
-		m, err := members.Dial(ctx, c.Addresses)
+		operator, err := c.Operator(ctx)
+		if err != nil {
+			return err
+		}
+		m, err := members.Dial(ctx, operator)
 		if err != nil {
 			return err
 		}

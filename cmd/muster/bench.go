@@ -25,11 +25,14 @@ func (c *cli) benchCluster(cmd *cobra.Command, callers load.Callers, operations 
 	if callers.Number < 1 || callers.Duration < time.Millisecond {
 		return usagef("%d callers for %v: give at least 1, and a duration such as 10s", callers.Number, callers.Duration)
 	}
-	servers, err := c.serverList()
+	muster, err := c.newClient(c.access)
 	if err != nil {
 		return err
 	}
-	m, err := members.Dial(cmd.Context(), servers)
+	defer muster.Close()
+	cfg := c.access
+	cfg.Servers = muster.Servers()
+	m, err := members.Dial(cmd.Context(), cfg)
 	if err != nil {
 		return err
 	}

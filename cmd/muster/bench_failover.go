@@ -37,11 +37,11 @@ healthy member expired. Mode "partition" needs root, because it creates network 
 				return fmt.Errorf("find the muster binary: %w", err)
 			}
 			if cfg.Mode == "partition" && !failover.InNetwork() {
-				again := exec.Command(cfg.Muster, "bench", "failover", "--mode", cfg.Mode, "--trials", strconv.Itoa(cfg.Trials), "--output", c.output)
+				again := exec.Command(cfg.Muster, "bench", "failover", "--mode", cfg.Mode, "--trials", strconv.Itoa(cfg.Trials), "--output", c.output, fmt.Sprint("--insecure=", c.access.Insecure))
 				again.Stdout, again.Stderr = cmd.OutOrStdout(), cmd.ErrOrStderr()
 				return failover.Enter(cmd.Context(), again)
 			}
-			cfg.Progress = cmd.ErrOrStderr()
+			cfg.Progress, cfg.Insecure = cmd.ErrOrStderr(), c.access.Insecure
 			r, err := failover.Run(cmd.Context(), cfg)
 			if err != nil {
 				return err

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"muster/cmd/muster/hostagent"
+	"muster/cmd/muster/node"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -24,14 +25,15 @@ const (
 )
 
 type devFlags struct {
-	port     int
-	dataDir  string
-	logDir   string
-	logLevel string
-	settings settingFlags
+	port        int
+	dataDir     string
+	logDir      string
+	logLevel    string
+	openMetrics bool
+	settings    settingFlags
 }
 
-func newDev(*cli) *cobra.Command {
+func newDev(c *cli) *cobra.Command {
 	f := &devFlags{}
 	cmd := &cobra.Command{
 		Use:     "dev",
@@ -39,7 +41,11 @@ func newDev(*cli) *cobra.Command {
 		Example: "  muster dev",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return f.run(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr())
+			access, err := c.ownAccess()
+			if err != nil {
+				return err
+			}
+			return f.run(cmd.Context(), access, cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}
 	flags := cmd.Flags()
@@ -47,22 +53,24 @@ func newDev(*cli) *cobra.Command {
 	flags.StringVar(&f.dataDir, "data-dir", "", "data directory (default: none, data is kept in memory)")
 	flags.StringVar(&f.logDir, "log-dir", filepath.Join(hostagent.DefaultStateDir(), "logs"), "directory for the output of ranks")
 	flags.StringVar(&f.logLevel, "log-level", "error", logLevelUsage)
+	flags.BoolVar(&f.openMetrics, "open-metrics", false, openMetricsUsage)
 	f.settings.register(flags)
 	return cmd
 }
 
-func (f *devFlags) run(ctx context.Context, out, log io.Writer) error {
+func (f *devFlags) run(ctx context.Context, access client.Config, out, log io.Writer) error {
 	settings, err := f.settings.settings()
 	if err != nil {
 		return err
 	}
 	start := time.Now()
-	local, err := startLocal(devNodes, f.port, f.dataDir, settings, f.logLevel, log)
+	local, err := startLocal(devNodes, f.port, f.dataDir, node.Config{Settings: settings, Keys: access.Keys, OpenMetrics: f.openMetrics}, f.logLevel, log)
 	if err != nil {
 		return err
 	}
 	defer local.close()
-	c, err := client.New(client.Config{Servers: local.addresses})
+	access.Servers = local.addresses
+	c, err := client.New(access)
 	if err != nil {
 		return err
 	}

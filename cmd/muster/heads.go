@@ -18,13 +18,12 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"muster/cmd/muster/node"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
-	"muster/proto/muster/v1/musterv1grpc"
 	"muster/raftnode/peers"
+	"muster/transport/client"
 )
 
 const (
@@ -47,12 +46,13 @@ const (
 // jobCluster is the cluster that the nodes of one job share. Its servers run inside `muster run` on
 // some of the nodes, the heads, in memory. It ends with the job.
 type jobCluster struct {
-	heads []peers.Peer // the name differs in each job
-	hosts []string     // of the heads, as the user names them
-	nodes int
-	own   *node.Node // nil if this process is no head
-	ready bool
-	links []*grpc.ClientConn // to the heads, from before they may end
+	heads  []peers.Peer // the name differs in each job
+	hosts  []string     // of the heads, as the user names them
+	nodes  int
+	access client.Config // the credential of this process
+	own    *node.Node    // nil if this process is no head
+	ready  bool
+	links  []*grpc.ClientConn // to the heads, from before they may end
 }
 
 // newJobCluster returns the cluster of a world. Of the given nodes, the first three are heads, or
@@ -125,7 +125,7 @@ func (c *jobCluster) serve(slurm slurmJob, logLevel string, log io.Writer) error
 		if err != nil {
 			return fmt.Errorf("serve the job's cluster as head %s: %w", c.hosts[i], err)
 		}
-		c.own, err = startNode(head, c.heads, listener, "", nil, logLevel, log)
+		c.own, err = startNode(head, c.heads, listener, "", node.Config{Keys: c.access.Keys}, logLevel, log)
 		return err
 	}
 	return nil
@@ -159,9 +159,12 @@ func (c *jobCluster) await(ctx context.Context, limit time.Duration, log io.Writ
 	for pause := 50 * time.Millisecond; !c.ready; pause = min(2*pause, time.Second) {
 		var missing []string
 		for i, head := range c.heads {
-			status, err := headStatus(ctx, head.Address)
+			status, err := c.headStatus(ctx, head.Address)
 			foreign := status != nil && status.GetNodes()[0].GetName() != head.Name
 			switch {
+			case client.Unrecognized(err):
+				return fmt.Errorf("%s has another secret than this node: share your home directory, or set MUSTER_SECRET on all nodes to one output of "+
+					"'muster secret new'; if that port belongs to another user's job, give --head %s:PORT,…", head.Address, c.hosts[i])
 			case foreign || errors.Is(err, errNoServer) && time.Since(began) > foreignAfter:
 				return fmt.Errorf("%s does not belong to this job, but to another job or program: give each head a free port with "+
 					"--head %s:PORT,…, and the same --head and --world on all nodes", head.Address, c.hosts[i])
@@ -195,28 +198,26 @@ func (c *jobCluster) await(ctx context.Context, limit time.Duration, log io.Writ
 var errNoServer = errors.New("no Muster server")
 
 // headStatus asks the server at one address about itself.
-func headStatus(ctx context.Context, address string) (*musterv1.StatusResponse, error) {
+func (c *jobCluster) headStatus(ctx context.Context, address string) (*musterv1.StatusResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, headTimeout)
 	defer cancel()
-	conn, err := dialTCP(ctx, address)
+	conn, err := dialTCP(ctx, address) // a client would retry
 	if err != nil {
 		return nil, err
 	}
-	defer conn.Close()
-	server, err := newLink(address, func(context.Context, string) (net.Conn, error) { return conn, nil })
+	_ = conn.Close()
+	cfg := c.access
+	cfg.Servers = []string{address}
+	head, err := client.New(cfg)
 	if err != nil {
 		return nil, err
 	}
-	defer server.Close()
-	status, err := musterv1grpc.NewClusterServiceClient(server).Status(ctx, &musterv1.StatusRequest{Local: true})
-	if err != nil || len(status.GetNodes()) == 0 {
+	defer head.Close()
+	status, err := head.Cluster().Status(ctx, &musterv1.StatusRequest{Local: true})
+	if !client.Unrecognized(err) && len(status.GetNodes()) == 0 {
 		return nil, errNoServer
 	}
-	return status, nil
-}
-
-func newLink(address string, dial func(context.Context, string) (net.Conn, error)) (*grpc.ClientConn, error) {
-	return grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithContextDialer(dial))
+	return status, err
 }
 
 // link connects to all heads, so that close learns when they end.
@@ -224,7 +225,7 @@ func (c *jobCluster) link(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, headTimeout)
 	defer cancel()
 	for _, head := range c.heads {
-		link, err := newLink(head.Address, dialTCP)
+		link, err := c.access.NewConn(head.Address)
 		if err != nil {
 			continue
 		}

@@ -17,7 +17,6 @@ import (
 
 	"muster/cmd/muster/hostagent"
 	musterv1 "muster/proto/muster/v1"
-	"muster/transport/client"
 )
 
 type hostFlags struct {
@@ -31,6 +30,7 @@ type hostFlags struct {
 	logBytes      int64
 	keep          time.Duration
 	machine       string
+	login, user   string
 	labels        []string
 	takeOver      bool
 	orphan        string
@@ -59,11 +59,13 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 			if f.slots == 0 && cmd.Flags().Changed("slots") {
 				return usagef("--slots 0: give at least 1; 'muster cordon' keeps new ranks from a host")
 			}
-			return f.run(cmd.Context(), c, cmd.ErrOrStderr())
+			return f.run(cmd.Context(), c, cmd.InOrStdin(), cmd.ErrOrStderr())
 		},
 	}
 	flags := cmd.Flags()
 	flags.StringArrayVar(&f.worlds, "world", nil, "run ranks of this world only; may be repeated (default: all worlds)")
+	flags.StringVar(&f.login, "login", "", "invitation of 'muster access add', its file, or -; needed once, since the agent keeps its token in --state-dir")
+	flags.StringVar(&f.user, "user", "", "user that programs run as, by name or as UID:GID,GID…, for an agent of root (default: that of the agent)")
 	flags.Uint32Var(&f.slots, "slots", 0, "number of ranks to run at once (default: that of the devices, else of the processors; with --world, no limit)")
 	flags.StringVar(&f.devices, "devices", "auto", "devices to give to ranks, such as 0,1,2,3, or none; auto takes those in CUDA_VISIBLE_DEVICES, else all of NVIDIA's")
 	flags.StringVar(&f.check, "check", "", "shell command that must succeed before ranks are started; if it fails, the host is cordoned")
@@ -81,24 +83,29 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 	return cmd
 }
 
-func (f *hostFlags) run(ctx context.Context, c *cli, log io.Writer) error {
+func (f *hostFlags) run(ctx context.Context, c *cli, in io.Reader, log io.Writer) error {
 	hangups := catchHangups()
-	servers, err := c.serverList()
+	if _, err := f.config(nil, io.Discard); err != nil { // before an invitation is used up
+		return err
+	}
+	state, err := hostagent.OpenStateDir(f.stateDir)
 	if err != nil {
 		return err
 	}
-	cfg, err := f.config(servers, log)
+	defer state.Close()
+	muster, err := f.client(ctx, c, state.HasRanks(), in, log)
 	if err != nil {
 		return err
 	}
-	if cfg.State, err = hostagent.OpenStateDir(f.stateDir); err != nil {
+	defer muster.Close()
+	cfg, err := f.config(muster.Servers(), log)
+	if err != nil {
 		return err
 	}
-	defer cfg.State.Close()
-	if cfg.Client, err = client.New(client.Config{Servers: servers}); err != nil {
+	cfg.State, cfg.Client, cfg.Insecure = state, muster, c.access.Insecure
+	if err := f.separate(c, &cfg); err != nil {
 		return err
 	}
-	defer cfg.Client.Close()
 	agent, err := hostagent.New(cfg)
 	if err != nil {
 		return err

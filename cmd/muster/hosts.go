@@ -54,8 +54,12 @@ func hostTable(t *textBuffer, answer *musterv1.HostsResponse) {
 		if n := len(h.GetSpec().GetDevices()); n > 0 {
 			devices = fmt.Sprintf("%d/%d", len(h.GetUsedDevices()), n)
 		}
+		state := hostState(h)
+		if h.GetTeam() != "" {
+			state += " (team " + h.GetTeam() + ")"
+		}
 		rows = append(rows, []string{
-			h.GetName(), hostState(h), fmt.Sprintf("%d/%d", h.GetUsedSlots(), h.GetSpec().GetSlots()), devices, labelsText(h.GetLabels()),
+			h.GetName(), state, fmt.Sprintf("%d/%d", h.GetUsedSlots(), h.GetSpec().GetSlots()), devices, labelsText(h.GetLabels()),
 			hostWorlds(h), strconv.Itoa(len(h.GetFailures())), ageText(h.GetReportAgeNs()), hostReason(h),
 		})
 	}

@@ -7,12 +7,13 @@ import (
 	"net"
 	"path/filepath"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
 	"muster/cmd/muster/node"
-	musterv1 "muster/proto/muster/v1"
 	"muster/raftnode/peers"
 	"muster/raftnode/storage"
+	"muster/transport/client"
 )
 
 // localCluster is a cluster whose nodes run in this process, on loopback.
@@ -22,8 +23,8 @@ type localCluster struct {
 }
 
 // startLocal starts the nodes n1, n2, … on consecutive ports. Port 0 picks free ports; with an
-// empty dataDir the nodes keep their data in memory.
-func startLocal(count, port int, dataDir string, settings *musterv1.Settings, logLevel string, log io.Writer) (_ *localCluster, err error) {
+// empty dataDir the nodes keep their data in memory. cfg has what all nodes have in common.
+func startLocal(count, port int, dataDir string, cfg node.Config, logLevel string, log io.Writer) (_ *localCluster, err error) {
 	if _, err := newLogger("", logLevel, log); err != nil {
 		return nil, err
 	}
@@ -39,7 +40,7 @@ func startLocal(count, port int, dataDir string, settings *musterv1.Settings, lo
 	}
 	for i, p := range peers {
 		c.addresses = append(c.addresses, p.Address)
-		n, err := startNode(p, peers, listeners[i], dataDir, settings, logLevel, log)
+		n, err := startNode(p, peers, listeners[i], dataDir, cfg, logLevel, log)
 		if err != nil {
 			return nil, err
 		}
@@ -50,7 +51,7 @@ func startLocal(count, port int, dataDir string, settings *musterv1.Settings, lo
 
 // startNode starts one node of a cluster in this process.
 func startNode(
-	p peers.Peer, all []peers.Peer, listener net.Listener, dataDir string, settings *musterv1.Settings, logLevel string, log io.Writer,
+	p peers.Peer, all []peers.Peer, listener net.Listener, dataDir string, cfg node.Config, logLevel string, log io.Writer,
 ) (*node.Node, error) {
 	logger, err := newLogger(p.Name, logLevel, log)
 	if err != nil {
@@ -60,10 +61,9 @@ func startNode(
 	if err != nil {
 		return nil, err
 	}
-	return node.Start(node.Config{
-		Name: p.Name, Advertise: p.Address, Peers: all, Storage: store, Listener: listener, Dial: dialTCP,
-		Settings: settings, Version: version, Logger: logger,
-	})
+	cfg.Name, cfg.Advertise, cfg.Peers, cfg.Storage, cfg.Listener = p.Name, p.Address, all, store, listener
+	cfg.Dial, cfg.Version, cfg.Logger = dialTCP, version, logger
+	return node.Start(cfg)
 }
 
 func openStore(dataDir, name string) (*storage.Store, error) {
@@ -102,4 +102,11 @@ func (c *localCluster) close() {
 	for _, n := range c.nodes {
 		_ = n.Kill(ctx)
 	}
+}
+
+// ownAccess returns the credential of this process for a cluster that it runs itself, with the
+// user's secret.
+func (c *cli) ownAccess() (client.Config, error) {
+	keys, err := c.nodeKeys(storage.Identity{}, "", hclog.NewNullLogger())
+	return client.Config{Keys: keys, Insecure: keys == nil}, err
 }

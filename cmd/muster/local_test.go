@@ -7,19 +7,21 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/muster/node"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
+	"muster/transport/tlsconf"
 )
 
 // TestLocal_OtherPorts: a cluster of `muster dev --data-dir` keeps its worlds when its ports
 // change.
 func TestLocal_OtherPorts(t *testing.T) {
-	dir := t.TempDir()
+	dir, keys := t.TempDir(), tlsconf.NewKeyring(tlsconf.NewSecret())
 	for _, world := range []string{"first", "second"} {
-		local, err := startLocal(devNodes, 0, dir, nil, "error", io.Discard)
+		local, err := startLocal(devNodes, 0, dir, node.Config{Keys: keys}, "error", io.Discard)
 		require.NoError(t, err)
 		defer local.close()
-		c, err := client.New(client.Config{Servers: local.addresses})
+		c, err := client.New(client.Config{Servers: local.addresses, Keys: keys})
 		require.NoError(t, err)
 		defer c.Close()
 		ctx, cancel := context.WithTimeout(t.Context(), devReady)

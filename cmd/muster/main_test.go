@@ -22,7 +22,9 @@ import (
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
 	"muster/transport/client"
+	"muster/transport/mux"
 	"muster/transport/rpcstatus"
+	"muster/transport/tlsconf"
 )
 
 // fake is a server that records requests and returns examples.
@@ -184,14 +186,18 @@ func (f *fake) TransferLeader(_ context.Context, req *musterv1.TransferLeaderReq
 func (f *fake) serve(t *testing.T) (address string) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
+	keys := tlsconf.FileKeyring(tlsconf.UserSecretPath())
+	require.NoError(t, keys.Reload())
+	port := mux.New(listener, tlsconf.Server{Keys: keys, Node: "n1"}, func(string) {})
 	server := grpc.NewServer()
 	musterv1grpc.RegisterSystemServiceServer(server, f)
 	musterv1grpc.RegisterClusterServiceServer(server, f)
 	var serving sync.WaitGroup
-	serving.Go(func() { _ = server.Serve(listener) })
+	serving.Go(func() { _ = server.Serve(port.GRPC()) })
 	t.Cleanup(func() {
 		server.Stop()
 		serving.Wait()
+		_ = port.Close()
 	})
 	return listener.Addr().String()
 }
@@ -416,19 +422,22 @@ func TestRun_Commands(t *testing.T) {
 	require.Contains(t, out, "muster dev (go1.")
 }
 
-// The examples of all help texts are valid. Those of commands that start processes are only parsed.
+// The examples of all help texts are valid. Those of commands that start processes or change access
+// are only parsed.
 func TestExamples_AreValid(t *testing.T) {
 	f := &fake{ended: musterv1.Status_STATUS_COMPLETED}
 	address := f.serve(t)
 	t.Chdir(t.TempDir())
 	require.NoError(t, os.WriteFile("muster.state", []byte("MUSTER01"), 0o600))
 	for _, example := range examples(newRoot(&cli{})) {
+		example, _, _ = strings.Cut(example, " > ")
 		args := splitQuoted(example)[1:]
 		end := slices.Index(args, "--") // the rest belongs to a program
 		if end < 0 {
 			end = len(args)
 		}
-		if slices.Contains([]string{"bench", "dev", "server", "host", "run", "logs", "keep"}, args[0]) {
+		if slices.Contains([]string{"bench", "dev", "server", "host", "run", "logs", "keep", "access", "login", "logout", "whoami", "secret"}, args[0]) ||
+			slices.Contains(args, "secure") {
 			cmd, rest, err := newRoot(&cli{}).Find(args)
 			require.NoError(t, err)
 			require.NoError(t, cmd.ParseFlags(rest), example)

@@ -24,7 +24,7 @@ import (
 // a longer story.
 var playedPages = []string{
 	"README.md", "deploy/docs/concepts.md", "deploy/docs/jobs.md", "deploy/docs/sdk.md",
-	"deploy/docs/operations.md", "deploy/docs/failures.md",
+	"deploy/docs/operations.md", "deploy/docs/failures.md", "deploy/docs/security.md",
 }
 
 // block is a fenced block of a page, by what its info string says:
@@ -38,6 +38,7 @@ var block = regexp.MustCompile("(?ms)^ *```([^\n]*)\n(.*?)^ *```$")
 
 // prelude makes a scratch directory look like a checkout. CI runs the targets that make leaves out.
 const prelude = `set -eu
+export GOENV=$(go env GOENV) XDG_CONFIG_HOME=$PWD/.config # for logins
 make() {
 	for target; do
 		case $target in
@@ -127,7 +128,7 @@ func become(script string) error {
 	if err != nil {
 		return err
 	}
-	environment := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "MUSTER_") })
+	environment := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "MUSTER_") || strings.HasPrefix(v, "XDG_STATE_HOME=") })
 	// A second process, since the first of a namespace ignores signals that it does not handle.
 	return syscall.Exec(bash, []string{"bash", "-c", `bash -c "$1"; exit $?`, "bash", script}, environment)
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"os"
 	"path"
 	"regexp"
 	"strings"
@@ -13,14 +14,15 @@ import (
 
 // programFlags are the flags that describe how hosts run a program.
 type programFlags struct {
-	env        []string
-	cwd, ready string
-	devices    uint32
-	masterPort uint16
+	env, secrets []string
+	cwd, ready   string
+	devices      uint32
+	masterPort   uint16
 }
 
 func (f *programFlags) register(flags *pflag.FlagSet) {
 	flags.StringArrayVar(&f.env, "env", nil, "environment variable NAME=value for the program; may be repeated")
+	flags.StringArrayVar(&f.secrets, "secret-env", nil, "name of a variable of your environment that the program gets, and that is stored encrypted; may be repeated")
 	flags.StringVar(&f.cwd, "cwd", "", "working directory of the program (default: that of the host agent)")
 	flags.StringVar(&f.ready, "ready", "start", "event that makes a rank ready: start (of the program), or join (through the SDK)")
 	flags.Uint32Var(&f.devices, "devices", 0, "number of GPUs for each rank, set in CUDA_VISIBLE_DEVICES; 0 leaves that variable unchanged")
@@ -30,7 +32,7 @@ func (f *programFlags) register(flags *pflag.FlagSet) {
 // exec returns the program after --, or nil if there is none.
 func (f *programFlags) exec(cmd *cobra.Command, command []string) (*musterv1.Exec, error) {
 	if cmd.ArgsLenAtDash() < 0 {
-		for _, flag := range []string{"env", "cwd", "ready", "devices", "master-port"} {
+		for _, flag := range []string{"env", "secret-env", "cwd", "ready", "devices", "master-port"} {
 			if cmd.Flags().Changed(flag) {
 				return nil, usagef("--%s needs a program: give it after --, with its arguments", flag)
 			}
@@ -49,8 +51,20 @@ func (f *programFlags) exec(cmd *cobra.Command, command []string) (*musterv1.Exe
 	if err != nil {
 		return nil, err
 	}
+	var secrets []*musterv1.SecretVariable
+	for _, name := range f.secrets {
+		if name == "MUSTER_TOKEN" {
+			return nil, usagef("--secret-env %s: that variable has the pass of the rank; use another name", name)
+		}
+		value, ok := os.LookupEnv(name)
+		if !ok {
+			name, _, _ = strings.Cut(name, "=")
+			return nil, usagef("--secret-env %s: export the variable, and give only its name", name)
+		}
+		secrets = append(secrets, &musterv1.SecretVariable{Name: name, Value: append([]byte{}, value...)})
+	}
 	return &musterv1.Exec{
-		Program: command[0], Args: command[1:], Variables: variables, WorkingDirectory: f.cwd,
+		Program: command[0], Args: command[1:], Variables: variables, Secrets: secrets, WorkingDirectory: f.cwd,
 		ReadyJoin: f.ready == "join", DevicesPerProc: f.devices, MasterPort: uint32(f.masterPort),
 	}, nil
 }

@@ -54,6 +54,9 @@ var volatile = []struct {
 	{regexp.MustCompile(`\b[0-9.hmµ]+s ago\b`), "3s ago"},
 	{regexp.MustCompile(`\bready after [0-9.m]+s`), "ready after 800ms"},
 	{regexp.MustCompile(`\bnode n[123] leads\b`), "node n1 leads"},
+	{regexp.MustCompile(`[\w.-]+@[\w.-]*\w`), "root@n1"},
+	{regexp.MustCompile(`\bsecured by [0-9a-v]{4}\b`), "secured by 7c1e"},
+	{regexp.MustCompile(`\bthe secret [0-9a-v]{4}\b`), "the secret 91aa"},
 	{regexp.MustCompile(`\bterm \d+`), "term 2"},
 	{regexp.MustCompile(`\bport 29\d{3}\b`), "port 29500"},
 	{regexp.MustCompile(`"clock_ns":"\d+","wall_ms":"\d+"`), `"clock_ns":"9000000000","wall_ms":"1795426200000"`},
@@ -115,7 +118,7 @@ func roundUp(text string) string {
 }
 
 // columnValues replaces the cells of volatile columns.
-var columnValues = map[string]string{"TERM": "2", "CONTACT": "20ms", "APPLIED": "12", "SINCE": "3s", "REPORT": "500ms"}
+var columnValues = map[string]string{"TERM": "2", "SEEN": "3s", "CONTACT": "20ms", "APPLIED": "12", "SINCE": "3s", "REPORT": "500ms"}
 
 var (
 	tableHeader = regexp.MustCompile(`^[A-Z]+( {2,}[A-Z]+)+$`)

@@ -20,6 +20,7 @@ import (
 
 	"muster/cmd/bench/local"
 	"muster/cmd/muster/clustertest/process"
+	"muster/transport/tlsconf"
 )
 
 // page records a session in a shell as Markdown. It runs each line with the addresses and
@@ -36,12 +37,13 @@ type page struct {
 }
 
 // stateDir is shown as /var/lib/muster.
-const stateDir = "state"
+const stateDir = "muster"
 
 func newPage(t *testing.T) *page {
 	process.Binary(t) // builds it, which may take longer than the time limit of a line
 	dir := t.TempDir()
 	pairs := [][2]string{{"/var/lib/muster", filepath.Join(dir, stateDir)}, {"/srv", filepath.Join(dir, "srv")}}
+	require.NoError(t, tlsconf.WritePrivate(filepath.Join(dir, stateDir, "secret"), tlsconf.NewSecret().Text()))
 	base := freeRow(t, 3)
 	for i := range 3 {
 		pairs = append(pairs, [2]string{fmt.Sprintf("127.0.0.1:%d", 7380+i), fmt.Sprintf("127.0.0.1:%d", base+i)})
@@ -139,7 +141,7 @@ func (p *page) shell(line string) (code int, out string) {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "sh", "-c", p.normalizer.real.Replace(line))
 	cmd.Dir, cmd.WaitDelay = p.dir, time.Second
-	cmd.Env = []string{"PATH=" + filepath.Dir(process.Binary(p.t)) + ":" + os.Getenv("PATH"), "HOME=" + p.dir}
+	cmd.Env = []string{"PATH=" + filepath.Dir(process.Binary(p.t)) + ":" + os.Getenv("PATH"), "HOME=" + p.dir, "XDG_STATE_HOME=" + p.dir}
 	if p.servers != "" {
 		cmd.Env = append(cmd.Env, "MUSTER_SERVERS="+p.servers)
 	}
@@ -165,6 +167,7 @@ func (p *page) launch(line, pattern string, hidden ...string) (program *process.
 	if p.servers != "" {
 		args = append(args, "--servers", p.servers)
 	}
+	args = append(args, "--secret-file", filepath.Join(p.dir, stateDir, "secret"))
 	program = process.Start(p.t, args[0], args...)
 	wanted := regexp.MustCompile("(?m)" + pattern)
 	require.Eventually(p.t, func() bool { return wanted.MatchString(program.Log()) }, scriptTimeout, 20*time.Millisecond, line)

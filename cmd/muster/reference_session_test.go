@@ -45,7 +45,7 @@ func (s *session) run() {
 	s.write("srv/eval/eval.sh", eval)
 	for _, part := range []func(){
 		s.local, s.cluster, s.createWorlds, s.startHosts, s.read, s.watch, s.restart, s.closeHosts, s.stopWorld, s.saveAndRestore, s.settings, s.alarms,
-		s.rejoin, s.transfer, s.migrateLog, s.recover, s.bench, s.stopSystem,
+		s.rejoin, s.transfer, s.migrateLog, s.recover, s.bench, s.access, s.stopSystem,
 	} {
 		part()
 	}

@@ -23,7 +23,7 @@ const referenceHead = `# Commands
 
 Every command with an example. 'muster COMMAND --help' explains it and lists its flags.
 
-Commands that query the cluster accept '--servers' (default: 'MUSTER_SERVERS', else 127.0.0.1:7380), '--timeout' (default: 10s) and
+Commands that query the cluster accept '--servers' (default: 'MUSTER_SERVERS', else those of your login, else 127.0.0.1:7380), '--timeout' (default: 10s) and
 '-o json'. Exit codes:
 
 | code | meaning |

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"net"
 	"os"
 	"slices"
@@ -19,6 +20,7 @@ const defaultServer = "127.0.0.1:7380"
 // cli holds the global flags.
 type cli struct {
 	servers string
+	access  client.Config // only the credential
 	timeout time.Duration
 	output  string
 	parsed  bool // the command line was valid: later errors are not about usage
@@ -39,7 +41,13 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
-		PersistentPreRunE: func(*cobra.Command, []string) error {
+		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
+			if c.servers == "" && cmd.Flags().Changed("servers") {
+				return usagef("--servers is empty: give at least one host:port")
+			}
+			if (c.access.CertFile == "") != (c.access.KeyFile == "") {
+				return usagef("give --cert and --key together")
+			}
 			if !slices.Contains([]string{"table", "json"}, c.output) {
 				return usagef("--output %q: give table or json", c.output)
 			}
@@ -50,12 +58,13 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 			return nil
 		},
 	}
-	servers := os.Getenv("MUSTER_SERVERS")
-	if servers == "" {
-		servers = defaultServer
-	}
 	flags := root.PersistentFlags()
-	flags.StringVar(&c.servers, "servers", servers, "addresses (host:port) of some or all servers, separated by commas; or set MUSTER_SERVERS")
+	flags.StringVar(&c.servers, "servers", os.Getenv("MUSTER_SERVERS"), "addresses (host:port) of some or all servers, separated by commas; or set MUSTER_SERVERS (default: those of your login, or "+defaultServer+")")
+	flags.BoolVar(&c.access.Insecure, "insecure", false, "run or call an open cluster, without TLS, in which every caller is an operator")
+	flags.StringVar(&c.access.SecretFile, "secret-file", "", "file with the cluster's secret; or set MUSTER_SECRET_FILE (default: DATA-DIR/secret, or that of your user)")
+	flags.StringVar(&c.access.CertFile, "cert", "", "your certificate of the servers' --client-ca, instead of a login")
+	flags.StringVar(&c.access.KeyFile, "key", "", "key of --cert")
+	flags.StringVar(&c.access.CAFile, "ca", "", "with --cert, the authority of the servers (default: those of the system)")
 	flags.DurationVar(&c.timeout, "timeout", 10*time.Second, "time limit of the command")
 	flags.StringVarP(&c.output, "output", "o", "table", "output format: table or json")
 	root.CompletionOptions.HiddenDefaultCmd = true
@@ -63,6 +72,7 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 		newRun(c), newDev(c), newServer(c), newHost(c), newHosts(c), newSchedule(c, "cordon"), newSchedule(c, "uncordon"),
 		newSchedule(c, "drain"), newWorld(c), newPs(c), newView(c), newExplain(c), newLogs(c), newWatch(c),
 		newStatus(c), newAlarm(c), newStop(c), newStart(c), newState(c), newCluster(c), newBench(c), newKeep(), newVersion(c),
+		newAccess(c), newLogin(c), newLogout(c), newWhoAmI(c), newSecret(c),
 	)
 	return root
 }
@@ -77,7 +87,7 @@ func group(use, short string, commands ...*cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// serverList parses --servers.
+// serverList parses --servers; nil if it is not set.
 func (c *cli) serverList() ([]string, error) {
 	var servers []string
 	for _, address := range strings.Split(c.servers, ",") {
@@ -89,7 +99,7 @@ func (c *cli) serverList() ([]string, error) {
 		}
 		servers = append(servers, address)
 	}
-	if len(servers) == 0 {
+	if len(servers) == 0 && c.servers != "" {
 		return nil, usagef("--servers is empty: give at least one host:port")
 	}
 	return servers, nil
@@ -130,13 +140,22 @@ func (c *cli) wait(cmd *cobra.Command, do func(ctx, first context.Context, clust
 	})
 }
 
+// newClient returns a client with a credential, for the servers of the flags, else those of the
+// credential, else the default.
+func (c *cli) newClient(cfg client.Config) (muster *client.Client, err error) {
+	if cfg.Servers, err = c.serverList(); err != nil {
+		return nil, err
+	}
+	if muster, err = client.New(cfg); errors.Is(err, client.ErrNoServers) {
+		cfg.Servers = []string{defaultServer}
+		return client.New(cfg)
+	}
+	return muster, err
+}
+
 // connect calls do with a client of the cluster.
 func (c *cli) connect(do func(*client.Cluster) error) error {
-	servers, err := c.serverList()
-	if err != nil {
-		return err
-	}
-	muster, err := client.New(client.Config{Servers: servers})
+	muster, err := c.newClient(c.access)
 	if err != nil {
 		return err
 	}

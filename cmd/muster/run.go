@@ -16,8 +16,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"muster/cmd/muster/hostagent"
+	"muster/cmd/muster/node"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
+	"muster/transport/tlsconf"
 )
 
 type runFlags struct {
@@ -51,6 +53,8 @@ To use several machines, run the same command on each, with --nnodes and --head.
 serve the cluster of the job while it runs. With three of them, the job survives the loss of one.
 Under srun, neither flag is needed. With --servers, the job uses a permanent cluster; outside of
 Slurm it then needs --nnodes and --world. The ranks start once all machines have joined.
+Without --servers, all machines need your secret: a shared home directory has it, or else set
+MUSTER_SECRET to the output of 'muster secret new'.
 
 The exit code is 0 if every rank succeeded, else that of the first rank that failed, or 93 if a
 machine was lost: then the same job may succeed on other machines. Ctrl-C, SIGTERM
@@ -166,19 +170,25 @@ func (f *runFlags) run(ctx context.Context, c *cli, ownCluster bool, spec *muste
 	if err != nil {
 		return err
 	}
+	access := c.access
 	var shared *jobCluster
 	switch {
 	case f.heads != "":
 		if shared, err = newJobCluster(f.world, int(f.nodes), strings.Split(f.heads, ",")); err != nil {
 			return err
 		}
+		if access, err = c.ownAccess(); err != nil {
+			return err
+		}
+		shared.access = access
 		defer func() { awaitPosted(shared.own, log); shared.close() }()
 		if err := shared.start(ctx, f, log); err != nil {
 			return err
 		}
 		servers = shared.addresses()
 	case ownCluster:
-		local, err := startLocal(1, 0, "", nil, f.logLevel, log)
+		access = client.Config{Keys: tlsconf.NewKeyring(tlsconf.NewSecret())} // no other process needs it
+		local, err := startLocal(1, 0, "", node.Config{Keys: access.Keys}, f.logLevel, log)
 		if err != nil {
 			return err
 		}
@@ -195,7 +205,8 @@ func (f *runFlags) run(ctx context.Context, c *cli, ownCluster bool, spec *muste
 	cfg.State, cfg.Output, cfg.AnyName = hostagent.NoStateDir(), output, true
 	cfg.Offer = &musterv1.HostSpec{Slots: f.perNode, Devices: hostagent.Devices()}
 	cfg.Exec, spec.Exec = spec.Exec, abridged(spec.Exec)
-	if cfg.Client, err = client.New(client.Config{Servers: servers}); err != nil {
+	access.Servers, cfg.Insecure = servers, access.Insecure
+	if cfg.Client, err = client.New(access); err != nil {
 		return err
 	}
 	defer cfg.Client.Close()

@@ -54,7 +54,7 @@ func (o *runOutput) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, err
 	r := &rankOutput{read: make(chan struct{})}
 	var kept []io.Writer
 	if o.logDir != "" {
-		log, err := os.OpenFile(filepath.Join(o.logDir, strconv.Itoa(int(rank))+".log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+		log, err := os.OpenFile(filepath.Join(o.logDir, strconv.Itoa(int(rank))+".log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o640)
 		if err != nil {
 			return "", nil, err
 		}

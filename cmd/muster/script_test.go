@@ -67,6 +67,7 @@ func TestScripts(t *testing.T) {
 				"MUSTER_SERVERS": servers, "DEV": strings.Split(servers, ",")[0], "OWN": free[0], "OTHER": free[1], "THIRD": free[2],
 				"RUNES63": strings.Repeat("é", 63), "RUNES64": strings.Repeat("é", 64),
 				"VALUE4000": strings.Repeat("v", 4000), "VALUE4096": strings.Repeat("v", 4096),
+				"XDG_STATE_HOME": os.Getenv("XDG_STATE_HOME"), "XDG_CONFIG_HOME": filepath.Join(env.WorkDir, "config"),
 				"PATH": bin + string(os.PathListSeparator) + env.Getenv("PATH"),
 			} {
 				env.Setenv(name, value)
@@ -93,7 +94,7 @@ func dev(t *testing.T) (servers string) {
 	var out, errs lockedBuffer
 	var code int
 	var running sync.WaitGroup
-	args := []string{"dev", "--port", "0", "--log-dir", t.TempDir()}
+	args := []string{"dev", "--port", "0", "--log-dir", t.TempDir(), "--open-metrics"}
 	running.Go(func() { code = run(ctx, args, nil, &out, &errs) })
 	t.Cleanup(func() {
 		stop()

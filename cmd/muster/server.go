@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -17,11 +18,14 @@ import (
 	"muster/raftnode"
 	"muster/raftnode/peers"
 	"muster/raftnode/storage"
+	"muster/transport/tlsconf"
 )
 
 // closeTimeout limits the shutdown of a server. It is longer than storage.HangLimit, so that a
 // hanging disk is reported as such.
 const closeTimeout = storage.HangLimit + time.Second
+
+const openMetricsUsage = "serve /metrics without a credential, also over plain HTTP"
 
 type serverFlags struct {
 	node            string
@@ -30,7 +34,10 @@ type serverFlags struct {
 	advertise       string
 	dataDir         string
 	logStore        storage.LogKind
-	insecure        bool
+	tlsCert, tlsKey string
+	clientCA        string
+	openMetrics     bool
+	newSecret       bool
 	logLevel        string
 	profile         string
 	electionTimeout time.Duration
@@ -48,12 +55,15 @@ func newServer(c *cli) *cobra.Command {
 		Long: `Run one node of a cluster. Start every node with the same --peers; on their first start, with empty
 data directories, they form the cluster. Without flags, the server is a cluster of its own.
 
-The flags for timeouts and limits only seed a new cluster; later, use 'muster cluster set'. Metrics
-for Prometheus are at http://127.0.0.1:7380/metrics.`,
+All nodes need the same secret. The first one creates it in /var/lib/muster/secret, or for other
+users than root in ~/.local/state/muster/secret: copy that file to the other machines. A user who
+can read it has all rights; 'muster access add' invites others.
+
+The flags for timeouts and limits only seed a new cluster; later, use 'muster cluster set'.`,
 		Example: `  muster server
   muster server --node n1 --peers n1=127.0.0.1:7380,n2=127.0.0.1:7381,n3=127.0.0.1:7382 --data-dir /var/lib/muster/n1`,
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd.Context(), cmd.ErrOrStderr()) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd.Context(), c, cmd.ErrOrStderr()) },
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&f.node, "node", "n1", "name of this node, as in --peers")
@@ -62,7 +72,11 @@ for Prometheus are at http://127.0.0.1:7380/metrics.`,
 	flags.StringVar(&f.advertise, "advertise", "", "address at which other nodes reach this one (default: its address in --peers, or --listen)")
 	flags.StringVar(&f.dataDir, "data-dir", "", "directory for the log, votes and snapshots (default: NODE.muster)")
 	flags.StringVar((*string)(&f.logStore), "log-store", string(storage.Bolt), "log store: boltdb, or wal, which is faster but newer; 'muster server migrate-log' converts it")
-	flags.BoolVar(&f.insecure, "insecure", false, "allow connections from other machines although Muster has no TLS yet")
+	flags.StringVar(&f.tlsCert, "tls-cert", "", "your own certificate for browsers and other external clients; changes are loaded within a second")
+	flags.StringVar(&f.tlsKey, "tls-key", "", "key of --tls-cert")
+	flags.StringVar(&f.clientCA, "client-ca", "", "authority of client certificates; see 'muster access add --certificate'")
+	flags.BoolVar(&f.openMetrics, "open-metrics", false, openMetricsUsage)
+	flags.BoolVar(&f.newSecret, "new-secret", false, "accept another secret after all nodes have lost theirs; all callers must log in again")
 	flags.StringVar(&f.logLevel, "log-level", "info", logLevelUsage)
 	var profiles []string
 	for _, p := range raftnode.Profiles {
@@ -79,7 +93,7 @@ for Prometheus are at http://127.0.0.1:7380/metrics.`,
 	return cmd
 }
 
-func (f *serverFlags) run(ctx context.Context, log io.Writer) error {
+func (f *serverFlags) run(ctx context.Context, c *cli, log io.Writer) error {
 	cfg, err := f.config(log)
 	if err != nil {
 		return err
@@ -88,6 +102,9 @@ func (f *serverFlags) run(ctx context.Context, log io.Writer) error {
 	cfg.DiskHangs = func(problem string) { hangs <- problem }
 	if cfg.Storage, err = storage.Open(f.dataDir, f.node, f.logStore); err != nil {
 		return err
+	}
+	if cfg.Keys, err = c.nodeKeys(cfg.Storage.Identity(), f.dataDir, cfg.Logger); err != nil {
+		return errors.Join(err, cfg.Storage.Close())
 	}
 	if cfg.Listener, err = net.Listen("tcp", f.listen); err != nil {
 		_ = cfg.Storage.Close()
@@ -137,8 +154,17 @@ func (f *serverFlags) config(log io.Writer) (cfg node.Config, err error) {
 	}
 	f.listen = cmp.Or(f.listen, own, defaultServer)
 	f.advertise = cmp.Or(f.advertise, own, f.listen)
-	if err := checkExposure(f.listen, f.insecure); err != nil {
-		return cfg, err
+	if _, _, err := net.SplitHostPort(f.listen); err != nil {
+		return cfg, usagef("--listen %q: give host:port: %w", f.listen, err)
+	}
+	if (f.tlsCert == "") != (f.tlsKey == "") {
+		return cfg, usagef("give --tls-cert and --tls-key together")
+	}
+	var certificates *tlsconf.Own
+	if f.tlsCert != "" || f.clientCA != "" {
+		if certificates, err = tlsconf.LoadOwn(f.tlsCert, f.tlsKey, f.clientCA); err != nil {
+			return cfg, err
+		}
 	}
 	if f.logStore != storage.Bolt && f.logStore != storage.WAL {
 		return cfg, usagef("--log-store %q: give %s or %s", f.logStore, storage.Bolt, storage.WAL)
@@ -161,7 +187,7 @@ func (f *serverFlags) config(log io.Writer) (cfg node.Config, err error) {
 	return node.Config{
 		Name: f.node, Advertise: f.advertise, Peers: peers, Dial: dialTCP, Settings: settings, Version: version,
 		Timeout: cmp.Or(f.electionTimeout, profile.Timeout), SnapshotBytes: f.snapshotBytes, MinFree: f.minFree, AwaitRestore: f.awaitRestore,
-		Logger: logger,
+		Logger: logger, Own: certificates, OpenMetrics: f.openMetrics, NewSecret: f.newSecret,
 	}, nil
 }
 
@@ -189,22 +215,6 @@ func parsePeers(list string) ([]peers.Peer, error) {
 		nodes = append(nodes, peers.Peer{Name: name, Address: address})
 	}
 	return nodes, nil
-}
-
-// checkExposure refuses an address that other machines can reach, unless the user allows it.
-func checkExposure(listen string, insecure bool) error {
-	host, _, err := net.SplitHostPort(listen)
-	if err != nil {
-		return usagef("--listen %q: give host:port: %w", listen, err)
-	}
-	if insecure || host == "localhost" {
-		return nil
-	}
-	if ip := net.ParseIP(host); ip != nil && ip.IsLoopback() {
-		return nil
-	}
-	return usagef("--listen %s can be reached from other machines, and Muster has no TLS yet: anyone who can connect may stop all jobs; "+
-		"listen on 127.0.0.1, or give --insecure if you trust the network", listen)
 }
 
 func dialTCP(ctx context.Context, address string) (net.Conn, error) {

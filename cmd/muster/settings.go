@@ -26,6 +26,7 @@ var settingUsage = map[string]string{
 	"proc-timeout":      "time for a proc to exit after it was asked to stop",
 	"stop-margin":       "time after proc-timeout before a stop ends without the missing answers",
 	"reserve-after":     "time that a world waits for hosts before those that it could use are kept for it",
+	"shared-members":    "number of members that teams share; each team may have as many as are still free",
 	"max-host-failures": "failures of worlds within 24 hours that cordon the host on which they began, or 0 for none",
 	"orphan-timeout":    "time without a leader after which procs exit, with --orphan-stop",
 	"orphan-stop":       "stop procs that cannot reach a leader for --orphan-timeout",

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -86,6 +87,9 @@ func (c *cli) restoreState(cmd *cobra.Command, in io.Reader, adopt bool) error {
 		}
 		return c.printer(cmd).message(answer, func(t *textBuffer) {
 			t.line("Restored %s with %s.", plural(answer.GetWorlds(), "world"), plural(answer.GetProcs(), "proc"))
+			if names := strings.Join(answer.GetIdentityNames(), ", "); names != "" {
+				t.line("Identities that are valid again: %d (%s). Revoke those that were revoked after the file was saved.", answer.GetIdentities(), oneLine(names))
+			}
 		})
 	})
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -34,7 +35,7 @@ func writeStatus(t *textBuffer, status *musterv1.StatusResponse) {
 	if hint := status.GetLeader(); hint.GetAddress() != "" {
 		leader = fmt.Sprintf("%s at %s, term %d", hint.GetNode(), hint.GetAddress(), hint.GetRaftTerm())
 	}
-	pairs := [][2]string{{"Cluster", status.GetClusterId()}, {"Leader", leader}}
+	pairs := [][2]string{{"Cluster", status.GetClusterId()}, {"Leader", leader}, {"Access", accessText(status)}}
 	if state := status.GetState(); state != nil {
 		system := strings.ToLower(enumText(state.GetPhase(), "PHASE_"))
 		if state.GetRestoring() {
@@ -59,6 +60,20 @@ func writeStatus(t *textBuffer, status *musterv1.StatusResponse) {
 	for _, alarm := range status.GetAlarms() {
 		t.line("  %s", oneLine(alarm))
 	}
+}
+
+// accessText describes the least protected node that has answered.
+func accessText(status *musterv1.StatusResponse) string {
+	var least *musterv1.Security
+	for _, n := range status.GetNodes() {
+		if s := n.GetSecurity(); s != nil && (least == nil || !s.Secured) {
+			least = s
+		}
+	}
+	if least == nil {
+		return ""
+	}
+	return securityText(least) + "; you are " + cmp.Or(status.GetCaller(), "anonymous")
 }
 
 // poolText counts the hosts, and says what they have left.

@@ -19,6 +19,7 @@ import (
 func newWatch(c *cli) *cobra.Command {
 	var from, command string
 	var kinds []string
+	var access bool
 	cmd := &cobra.Command{
 		Use:   "watch [WORLD …]",
 		Short: "Print events as they happen",
@@ -36,7 +37,7 @@ MUSTER_TEXT and MUSTER_NUMBER. If it fails, the watch reports that and continues
   muster watch train --kind world-status --exec 'notify-send "$MUSTER_WORLD" "$MUSTER_TEXT"'`,
 		Args: checkWorlds,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			req := &musterv1.WatchRequest{Worlds: args}
+			req := &musterv1.WatchRequest{Worlds: args, Access: access}
 			var err error
 			if from != "now" {
 				if req.From, err = strconv.ParseUint(from, 10, 64); err != nil || req.From == 0 {
@@ -65,6 +66,7 @@ MUSTER_TEXT and MUSTER_NUMBER. If it fails, the watch reports that and continues
 	}
 	cmd.Flags().StringVar(&from, "from", "now", "number of the event after which to start, or now")
 	cmd.Flags().StringArrayVar(&kinds, "kind", nil, "kind of events to print, such as world-status; may be repeated (default: all)")
+	cmd.Flags().BoolVar(&access, "access", false, "print the audit events instead: changes of access and settings, and restores; --from 1 begins with the first")
 	cmd.Flags().StringVar(&command, "exec", "", "shell command to run for each event")
 	return cmd
 }

@@ -68,6 +68,9 @@ func worldDetails(t *textBuffer, view *musterv1.ViewResponse, world *musterv1.Wo
 		{"Since", since},
 		{"Reason", condition.GetReason()},
 	}
+	if world.GetTeam() != "" {
+		pairs = append(pairs, [2]string{"Team", world.GetTeam()})
+	}
 	if world.GetFirstCause() != nil {
 		pairs = append(pairs, [2]string{"First cause", causeSentence(world.GetFirstCause())})
 	}
@@ -78,6 +81,9 @@ func worldDetails(t *textBuffer, view *musterv1.ViewResponse, world *musterv1.Wo
 		[2]string{"On failure", onFailure},
 	)
 	pairs = append(pairs, programPairs(world)...)
+	for _, v := range spec.GetExec().GetSecrets() {
+		pairs = append(pairs, [2]string{"Secret variable", v.GetName()})
+	}
 	pairs = append(pairs,
 		[2]string{"Joined", outOf(world.GetJoined(), world.GetWanted())},
 		[2]string{"Healthy", outOf(world.GetHealthy(), world.GetWanted())},

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -40,7 +41,7 @@ func (d *demo) output(ctx context.Context, code int, args ...string) (string, er
 	}
 	d.say("$ %s", typed)
 	cmd := exec.CommandContext(ctx, d.Muster, args...)
-	cmd.Env, cmd.Dir = append(os.Environ(), "MUSTER_SERVERS="+strings.Join(d.Addresses, ",")), d.Dir
+	cmd.Env, cmd.Dir = append(slices.Concat(os.Environ(), d.Env), "MUSTER_SERVERS="+strings.Join(d.Addresses, ",")), d.Dir
 	out, err := cmd.CombinedOutput()
 	if exit := new(exec.ExitError); err != nil && !errors.As(err, &exit) {
 		return "", fmt.Errorf("%s: %w", typed, err)

@@ -52,6 +52,13 @@ func (n *Network) serve(c *conn) {
 		_ = c.Close()
 		return
 	}
+	if verify := n.cfg.Verify; verify != nil {
+		if err := cmp.Or(verify(c, hello.GetName()), verify(c, storage.NodeName(hello.GetServerId()))); err != nil {
+			_ = writeFrame(c, "", &musterv1.PeerWelcome{Error: err.Error()})
+			_ = c.Close()
+			return
+		}
+	}
 	welcome := n.welcome(hello)
 	accepted := welcome.GetError() == ""
 	if n.isAddressCredible(hello, accepted) {

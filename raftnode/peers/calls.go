@@ -97,7 +97,7 @@ func (n *Network) call(ctx context.Context, node string, hello *musterv1.PeerHel
 	var first error
 	for _, address := range n.addresses.of(node) {
 		c, w, err := greet(ctx, n.cfg.Dial, address, hello)
-		if w != nil && w.GetName() != node {
+		if w.GetName() != node && (err == nil || w.GetName() != "") {
 			if err == nil {
 				_ = c.Close()
 			}

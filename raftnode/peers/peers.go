@@ -25,7 +25,7 @@ type Peer struct {
 	Address string // host:port
 }
 
-// Config of a Network. All fields are required. The functions are called concurrently.
+// Config of a Network. All fields but Verify are required. The functions are called concurrently.
 type Config struct {
 	Self     Peer           // this node at the address that the others use
 	Peers    []Peer         // all nodes of the cluster, with or without Self
@@ -35,6 +35,8 @@ type Config struct {
 	Dial     func(ctx context.Context, address string) (net.Conn, error)
 	Logger   hclog.Logger
 
+	// Verify refuses an accepted connection that does not prove the name of a node. Nil accepts all.
+	Verify func(c net.Conn, node string) error
 	// Indexes returns the last log index and the last applied one.
 	Indexes func() (last, applied uint64)
 	// Members returns the server ids in the latest configuration; none if it is unknown.

@@ -30,6 +30,31 @@ type Identity struct {
 	ClusterID string `json:"cluster_id,omitempty"`
 	// Bootstrap lists the servers of the first configuration until the log contains it.
 	Bootstrap []string `json:"bootstrap,omitempty"`
+	// Security binds the node only once it is in a cluster.
+	Security Security `json:"security,omitzero"`
+}
+
+// Security has the fields of musterv1.Security that a node needs before it has read its log.
+type Security struct {
+	Secured     bool   `json:"secured,omitempty"`
+	Fingerprint string `json:"fingerprint,omitempty"`
+	Previous    string `json:"previous,omitempty"`
+	Number      uint64 `json:"number,omitempty"`
+}
+
+// IsSecured reports whether the node belongs to a cluster that refuses plain connections.
+func (id Identity) IsSecured() bool { return id.ClusterID != "" && id.Security.Secured }
+
+// SetSecurity stores the Security of the node, if it has changed.
+func (s *Store) SetSecurity(security Security) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	next := s.identity
+	if next.Security == security {
+		return nil
+	}
+	next.Security = security
+	return s.replaceIdentity(next)
 }
 
 var nodeName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`)

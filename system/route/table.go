@@ -35,7 +35,7 @@ func locationOf(l *musterv1.Located) location {
 // Table holds the interests of members. Moved may be called with the state's lock held; the other
 // methods read the state. Safe for concurrent use.
 type Table struct {
-	locate func(*musterv1.ProcRef) *musterv1.Located
+	locate func(member, worker *musterv1.ProcRef) *musterv1.Located
 	send   func(*musterv1.AddressUpdate)
 	wake   chan struct{} // capacity 1
 
@@ -53,7 +53,7 @@ type Table struct {
 
 // NewTable returns an empty Table. locate reads the state. send sends an update to its member and
 // does not block.
-func NewTable(locate func(*musterv1.ProcRef) *musterv1.Located, send func(*musterv1.AddressUpdate)) *Table {
+func NewTable(locate func(member, worker *musterv1.ProcRef) *musterv1.Located, send func(*musterv1.AddressUpdate)) *Table {
 	return &Table{
 		locate: locate, send: send, wake: make(chan struct{}, 1), room: maxAll,
 		interests: map[id.Member]map[id.Place]location{}, byWorker: map[id.Place]map[id.Member]struct{}{}, worlds: map[string]bool{},
@@ -186,7 +186,7 @@ func (t *Table) refresh(m id.Member, w id.Place) {
 
 // locateFor returns the location of w. A simulated address depends on the member that uses it.
 func (t *Table) locateFor(m id.Member, w id.Place) *musterv1.Located {
-	to, from := t.locate(w.Ref(0)), t.locate(m.Place.Ref(0))
+	to, from := t.locate(m.Ref(), w.Ref(0)), t.locate(m.Ref(), m.Place.Ref(0))
 	address := id.Address(to.GetAddress()).SeenFrom(id.Address(from.GetAddress()))
 	return &musterv1.Located{Proc: to.GetProc(), Address: string(address)}
 }

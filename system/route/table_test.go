@@ -31,7 +31,7 @@ func newFixture() *fixture {
 	return f
 }
 
-func (f *fixture) find(p *musterv1.ProcRef) *musterv1.Located {
+func (f *fixture) find(_, p *musterv1.ProcRef) *musterv1.Located {
 	if l := f.at[id.PlaceOf(p)]; l != nil {
 		return l
 	}

@@ -22,6 +22,9 @@ const (
 	// poll for it comes early.
 	firstPause, longestPause = 20 * time.Millisecond, 150 * time.Millisecond
 	firstPoll                = 2 * time.Millisecond
+	// maxUnrecognized is how often a call retries with a credential that is unknown. A follower may
+	// not have it yet.
+	maxUnrecognized = 4
 	// Pauses after a server reported that it is overloaded or not ready.
 	firstLongPause, longestLongPause = 100 * time.Millisecond, 2 * time.Second
 )
@@ -68,6 +71,7 @@ type attempts struct {
 	client           *Client
 	call             call
 	count            int
+	unrecognized     int
 	failed           time.Time // when the first attempt failed
 	limit            time.Duration
 	address          string // of the last attempt
@@ -148,7 +152,10 @@ func (a *attempts) afterFailure(ctx context.Context, err error) error {
 	renewable := a.call.issued != nil && refusal.GetNumber() > *a.call.issued
 	var last *final
 
-	switch {
+	switch rejection := a.client.servers.rejection(); {
+	case rejection != nil:
+		a.last, a.connected, a.count = rejection, true, 1
+		return a.error(nil)
 	case errors.As(err, &last):
 		a.last, a.unknown = last.err, a.unknown || last.unknown
 		return a.error(nil)
@@ -165,6 +172,12 @@ func (a *attempts) afterFailure(ctx context.Context, err error) error {
 		}
 	case reason == musterv1.Reason_REASON_REQUEST_TOO_OLD:
 		return a.error(nil)
+	case sent && Unrecognized(err) && a.unrecognized < maxUnrecognized:
+		a.unrecognized++
+		a.client.leader.setSuspect(a.address, true)
+		return a.wait(ctx, a.pause.take())
+	case reason == musterv1.Reason_REASON_UNKNOWN_CALLER, reason == musterv1.Reason_REASON_NOT_ALLOWED:
+		return a.error(nil) // an earlier attempt may still have had the right
 	case !rpcstatus.Transient(err) && sent:
 		// The request id was refused for good, so no earlier attempt was applied, either.
 		a.unknown = unknown

@@ -7,55 +7,84 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"strings"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/singleflight"
+
+	"muster/transport/tlsconf"
 )
 
+type dialFunc = func(ctx context.Context, address string) (net.Conn, error)
+
 // Config configures a Client.
+//
+// The credential is the first of CertFile, Token, TokenFile, Keys and SecretFile that is set. By
+// default it is the first of MUSTER_TOKEN, MUSTER_TOKEN_FILE, MUSTER_SECRET, MUSTER_SECRET_FILE,
+// the user's login for these servers, and the user's secret. So a program that a host has started
+// needs no configuration.
 type Config struct {
 	// Servers are the addresses, host:port, of at least one server. The client learns the others
-	// from it. If empty, MUSTER_SERVERS is used, which separates addresses by commas.
+	// from it. If empty, MUSTER_SERVERS is used, which separates addresses by commas, or else the
+	// servers of the login.
 	Servers []string
 	// Dial opens a connection to an address. The default is TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
+
+	// CertFile and KeyFile have a certificate of the servers' --client-ca. CAFile has the authority of
+	// the servers; the default is those of the system.
+	CertFile, KeyFile, CAFile string
+	// Token is a token, a pass or an invitation.
+	Token string
+	// TokenFile has a token. The client updates it when the cluster's secret is rotated.
+	TokenFile string
+	// Keys, or SecretFile, have the cluster's secret, which gives all rights.
+	Keys       *tlsconf.Keyring
+	SecretFile string
+	// Insecure allows connections without TLS, for an open cluster. So does MUSTER_INSECURE=1.
+	Insecure bool
 }
 
-func (cfg Config) withDefaults() (Config, error) {
+// ErrNoServers means that neither Config nor the environment nor a login names a server.
+var ErrNoServers = errors.New("client: Servers is empty; give at least one host:port")
+
+func (cfg Config) withDefaults() (Config, *identity, error) {
 	if len(cfg.Servers) == 0 {
-		for address := range strings.SplitSeq(os.Getenv("MUSTER_SERVERS"), ",") {
-			if address = strings.TrimSpace(address); address != "" {
-				cfg.Servers = append(cfg.Servers, address)
-			}
-		}
+		cfg.Servers = splitServers(os.Getenv("MUSTER_SERVERS"))
+	}
+	identity, err := cfg.identity()
+	if err != nil {
+		return cfg, nil, err
 	}
 	if len(cfg.Servers) == 0 {
-		return cfg, errors.New("client: Servers is empty; give at least one host:port")
+		cfg.Servers = identity.servers
 	}
-	for i, address := range cfg.Servers {
-		if address == "" {
-			return cfg, fmt.Errorf("client: Servers[%d] is empty; give host:port", i)
-		}
+	if len(cfg.Servers) == 0 {
+		return cfg, nil, ErrNoServers
+	}
+	if i := slices.Index(cfg.Servers, ""); i >= 0 {
+		return cfg, nil, fmt.Errorf("client: Servers[%d] is empty; give host:port", i)
 	}
 	if cfg.Dial == nil {
 		cfg.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 			return (&net.Dialer{}).DialContext(ctx, "tcp", address)
 		}
 	}
-	return cfg, nil
+	return cfg, identity, nil
 }
 
 // Client is connected to one cluster. New makes it and Close ends it.
 type Client struct {
-	servers   *servers
-	leader    leader
-	number    atomic.Uint64 // the greatest in any answer
-	reconnect spread
-	created   time.Time
-	searches  singleflight.Group
+	servers    *servers
+	configured []string
+	identity   *identity
+	leader     leader
+	number     atomic.Uint64 // the greatest in any answer
+	reconnect  spread
+	created    time.Time
+	searches   singleflight.Group
 
 	// ctx ends with Close. The goroutines of members run in it.
 	ctx    context.Context
@@ -68,16 +97,16 @@ type Client struct {
 
 // New returns a client. It connects when the first call is made.
 func New(cfg Config) (*Client, error) {
-	cfg, err := cfg.withDefaults()
+	cfg, identity, err := cfg.withDefaults()
 	if err != nil {
 		return nil, err
 	}
-	set, err := newServers(cfg)
+	set, err := newServers(cfg, identity)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	return &Client{servers: set, created: time.Now(), ctx: ctx, cancel: cancel}, nil
+	return &Client{servers: set, configured: cfg.Servers, identity: identity, created: time.Now(), ctx: ctx, cancel: cancel}, nil
 }
 
 // Close ends all members and pending calls of this client, and closes its connections. The members

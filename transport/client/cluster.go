@@ -295,6 +295,9 @@ func (c *Cluster) FindLeader(ctx context.Context) (*musterv1.LeaderHint, error) 
 		if leader, _ := c.client.findLeader(ctx, anyLeader); leader != nil {
 			return leader, nil
 		}
+		if err := c.client.servers.rejection(); err != nil {
+			return nil, &Error{Op: "find leader", causes: []error{err}}
+		}
 		if pause.wait(ctx) != nil {
 			return nil, &Error{Op: "find leader", Attempts: rounds, causes: []error{errNoLeader, contextError(ctx)}}
 		}

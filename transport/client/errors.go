@@ -38,6 +38,9 @@ type Error struct {
 
 // Error implements error.
 func (e *Error) Error() string {
+	if e.Refusal.GetReason() == musterv1.Reason_REASON_NOT_ALLOWED && !e.OutcomeUnknown {
+		return e.Refusal.GetMessage() // it names the action
+	}
 	text := e.Op
 	for _, cause := range e.causes {
 		text += ": " + causeText(cause)

@@ -92,7 +92,7 @@ func (f *fakes) dial(ctx context.Context, address string) (net.Conn, error) {
 
 // client returns a client with these servers. It is closed after the test.
 func (f *fakes) client(t *testing.T, servers ...string) *Client {
-	c, err := New(Config{Servers: servers, Dial: f.dial})
+	c, err := New(Config{Servers: servers, Dial: f.dial, Insecure: true})
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, c.Close()) })
 	return c

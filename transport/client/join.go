@@ -211,5 +211,8 @@ func (c *Client) join(ctx context.Context, call call, req *musterv1.JoinRequest)
 func (c *Client) leave(ctx context.Context, now membership) error {
 	req := &musterv1.LeaveRequest{Proc: now.GetProc(), Issued: c.issueNumber(), Nonce: now.nonce}
 	_, err := do(ctx, c, call{op: "leave", issued: &req.Issued}, rpc(newMembers, memberService.Leave, req))
+	if RefusalOf(err).GetFinal() {
+		return nil // the membership has ended with the credential
+	}
 	return err
 }

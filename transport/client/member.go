@@ -202,6 +202,9 @@ func (m *Member) runSessions() error {
 		if m.ctx.Err() != nil {
 			return m.ctx.Err()
 		}
+		if Denied(err) {
+			return &Error{Op: "session", Refusal: RefusalOf(err), causes: []error{err}}
+		}
 		if errors.Is(err, errRejoin) {
 			if err := m.rejoin(errors.Is(err, errExpired)); err != nil {
 				return err
@@ -261,6 +264,9 @@ func (m *Member) rejoin(expired bool) error {
 		// Another process took the rank meanwhile, or a state was restored that may know this member.
 		// The next session brings the verdict.
 		return nil
+	}
+	if Unrecognized(err) {
+		return nil // sessions retry until a leader has the credential
 	}
 	if err != nil {
 		return fmt.Errorf("joining again: %w", err)

@@ -59,6 +59,8 @@ func (s *session) welcome(welcome *musterv1.Welcome) error {
 	c.leader.observe(leader)
 	c.leader.setSuspect(s.address, false)
 	s.leader = leader
+	c.identity.renewPass(welcome.GetPass())
+	c.standBy(welcome.GetServers())
 	if s.epoch == leader.GetEpoch() {
 		// A state that was restored since the join ignores the hello, and makes the member join again.
 		m.extendLease(s.helloSent)

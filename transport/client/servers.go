@@ -14,7 +14,6 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
 )
@@ -23,6 +22,8 @@ const (
 	// An attempt waits this long for the first dial of a server. A dial after redialNow has less time,
 	// because the server was dead a moment ago.
 	connectTimeout, redialTimeout = time.Second, 100 * time.Millisecond
+	// handshakeTimeout is as long as a server lets a handshake wait for its turn.
+	handshakeTimeout = 3 * time.Second
 	// A page of 10,000 procs is a few MiB, and gRPC's default limit is 4 MiB.
 	maxAnswer = 64 << 20
 	// Pauses before a dead server is dialled again. Thousands of clients that dial a dead server
@@ -42,50 +43,86 @@ var errNotConnected = errors.New("cannot connect")
 
 // servers are the known servers, with one connection to each.
 type servers struct {
-	options []grpc.DialOption
+	options  []grpc.DialOption
+	redialMs atomic.Uint32 // as SessionResponse.redial_within_ms
 
-	mu        sync.Mutex
-	addresses []string // those of Config first
-	byAddress map[string]*server
-	turn      int // of next
+	mu         sync.Mutex
+	addresses  []string // those of Config first
+	byAddress  map[string]*server
+	turn       int  // of next
+	recognized bool // a server has been connected
 }
 
 type server struct {
 	received *activity // over all sessions of the connection
 
 	// Guarded by servers.mu.
-	conn    *grpc.ClientConn
-	timeout time.Duration // of a dial
-	failure error         // of the last dial
+	conn      *grpc.ClientConn
+	timeout   time.Duration // of a dial
+	failure   error         // of the last dial
+	notBefore time.Time     // of the next dial
+	standby   bool          // see Client.standBy
 }
 
-func newServers(cfg Config) (*servers, error) {
+func newServers(cfg Config, identity *identity) (*servers, error) {
 	s := &servers{byAddress: make(map[string]*server)}
-	s.options = []grpc.DialOption{
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
-			conn, err := cfg.Dial(ctx, address)
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			s.byAddress[address].failure = err
-			return conn, err
-		}),
+	dial := func(ctx context.Context, address string) (net.Conn, error) {
+		return s.dial(ctx, identity, cfg.Dial, address)
+	}
+	s.options = append(identity.options(dial),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: firstRedial, Multiplier: 1.6, Jitter: 0.2, MaxDelay: longestRedial},
-			MinConnectTimeout: connectTimeout,
+			MinConnectTimeout: handshakeTimeout,
 		}),
 		grpc.WithReadBufferSize(bufferBytes), grpc.WithWriteBufferSize(bufferBytes),
 		grpc.WithInitialWindowSize(streamWindow), grpc.WithInitialConnWindowSize(connWindow),
 		grpc.WithIdleTimeout(0),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 3 * time.Second}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer)),
-	}
+	)
 	for _, address := range cfg.Servers {
 		if err := s.add(address); err != nil {
 			return nil, errors.Join(err, s.close())
 		}
 	}
 	return s, nil
+}
+
+// dial connects to a server, unless a large fleet must wait longer after a failure than gRPC does.
+func (s *servers) dial(ctx context.Context, identity *identity, dial dialFunc, address string) (net.Conn, error) {
+	s.mu.Lock()
+	server := s.byAddress[address]
+	early, failure := time.Now().Before(server.notBefore), server.failure
+	s.mu.Unlock()
+	if early && failure != nil && !s.noneReachable() {
+		return nil, failure
+	}
+	conn, err := identity.dial(ctx, func(ctx context.Context, address string) (net.Conn, error) {
+		ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+		defer cancel()
+		return dial(ctx, address)
+	}, address)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	server.failure, server.notBefore, s.recognized = err, time.Now().Add(s.redialPause()), s.recognized || err == nil
+	return conn, err
+}
+
+// rejection returns why the client trusts none of its servers, once it has tried all. It returns
+// nil if it has ever trusted one.
+func (s *servers) rejection() (err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, address := range s.addresses {
+		failure := s.byAddress[address].failure
+		if failure == nil || s.recognized {
+			return nil
+		}
+		if err == nil && Unrecognized(failure) {
+			err = fmt.Errorf("did not connect to %s: %w", address, failure)
+		}
+	}
+	return err
 }
 
 // add stores a server. It ignores known servers, and new ones once there are maxServers.
@@ -147,7 +184,7 @@ func (s *servers) redialNow(address string) {
 	}
 	failed := server.conn
 	if conn, err := s.newConn(address); err == nil {
-		server.conn, server.timeout = conn, redialTimeout
+		server.conn, server.timeout, server.notBefore = conn, redialTimeout, time.Time{}
 	}
 	s.mu.Unlock()
 	_ = failed.Close()

@@ -100,6 +100,7 @@ func (s *session) receive(ctx context.Context) {
 		s.own.now()
 		if message.GetBody() == nil {
 			s.member.client.reconnect.setWindow(message.GetReturnWithinMs())
+			s.member.client.servers.redialMs.Store(message.GetRedialWithinMs())
 			continue
 		}
 		select {

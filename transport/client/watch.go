@@ -53,6 +53,9 @@ func (c *Cluster) Watch(ctx context.Context, req *musterv1.WatchRequest, each fu
 		if errors.As(err, &last) {
 			return last.err
 		}
+		if err := c.client.servers.rejection(); err != nil {
+			return &Error{Op: "watch", causes: []error{err}}
+		}
 		if received {
 			pause.reset()
 		}
@@ -90,7 +93,7 @@ func (c *Cluster) watch(
 	defer silence.Stop()
 	for {
 		answer, err := stream.Recv()
-		if refusal := rpcstatus.Refusal(err); refusal.GetReason() == musterv1.Reason_REASON_INVALID {
+		if refusal := rpcstatus.Refusal(err); refusal.GetReason() == musterv1.Reason_REASON_INVALID || Denied(err) {
 			return received, &final{err: &Error{Op: "watch", Refusal: refusal, causes: []error{err}}}
 		}
 		if err != nil {

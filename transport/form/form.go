@@ -73,6 +73,15 @@ func Check(m proto.Message) error {
 		return text("node", m.GetNode(), maxName)
 	case *musterv1.TransferLeaderRequest:
 		return text("node", m.GetNode(), maxName)
+	case *musterv1.InviteRequest:
+		if w := m.GetGrant().GetWorld(); w != "" {
+			return cmp.Or(write(m, m.GetMeta()), world("grant.world", w))
+		}
+		return write(m, m.GetMeta())
+	case *musterv1.TakeRequest:
+		return maxBytes("request", proto.Size(m), maxText)
+	case *musterv1.RevokeRequest:
+		return cmp.Or(write(m, m.GetMeta()), text("name", m.GetName(), maxName))
 	case *musterv1.SessionRequest:
 		return session(m)
 	}

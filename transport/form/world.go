@@ -110,7 +110,7 @@ func exec(spec *musterv1.WorldSpec) error {
 		path("spec.exec.program", program), path("spec.exec.working_directory", dir),
 		atMost("spec.exec.devices_per_proc", exec.GetDevicesPerProc(), maxDevices), atMost("spec.exec.master_port", exec.GetMasterPort(), maxPort),
 		atMost("spec.exec.stop_signal", exec.GetStopSignal(), maxSignal),
-		variables(exec.GetVariables()),
+		variables(exec.GetVariables()), secrets(exec.GetSecrets()),
 	)
 }
 
@@ -122,6 +122,23 @@ func path(field, p string) error {
 }
 
 func hasNUL(text string) bool { return strings.ContainsRune(text, 0) }
+
+const maxSecrets, maxSecretBytes = 64, 16 << 10
+
+// secrets sorts secret variables. Its errors contain no value.
+func secrets(vs []*musterv1.SecretVariable) error {
+	const field = "spec.exec.secrets"
+	slices.SortFunc(vs, func(a, b *musterv1.SecretVariable) int { return strings.Compare(a.GetName(), b.GetName()) })
+	for i, v := range vs {
+		switch {
+		case !variableName.MatchString(v.GetName()) || i > 0 && vs[i-1].GetName() == v.GetName():
+			return Invalid(field, "name %.80q: give each once, with a letter or _, then letters, digits and _", v.GetName())
+		case len(v.GetValue()) > maxSecretBytes || hasNUL(string(v.GetValue())):
+			return Invalid(field, "%.80s has a NUL byte, or more than %d bytes", v.GetName(), maxSecretBytes)
+		}
+	}
+	return atMost(field, len(vs), maxSecrets)
+}
 
 func variables(vs []*musterv1.Label) error {
 	for _, v := range vs {

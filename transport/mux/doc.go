@@ -1,10 +1,11 @@
-// Package mux lets one listening port serve gRPC, the connections between nodes, and plain HTTP.
-// The first byte of a connection selects the protocol: gRPC begins with 'P' (of "PRI * HTTP/2.0"),
-// nodes with 'M' (of "MUSTERP1"), HTTP/1 with 'G' (of "GET", the only method that is served). The
-// byte is put back, so each side reads the whole stream. A connection that sends another byte, or
-// nothing for 3 s, is closed.
+// Package mux lets one listening port serve gRPC, the connections between nodes, and HTTP.
 //
-// Connections that have not sent a byte, and those of nodes that have not been answered, have a
-// bounded number of slots each. So have all connections together, apart from those of nodes. When
-// these are taken, a new connection evicts another one (see Slots) and is never refused.
+// The first byte of a connection selects the protocol. After 0x16 the Mux does a TLS handshake, and
+// the ALPN name selects the service. Without TLS, gRPC begins with 'P' (of "PRI * HTTP/2.0"), nodes
+// with 'M' (of "MUSTERP1"), and HTTP with 'G' (of "GET"). RemoteOf returns what a connection has
+// proven. Each service refuses plain connections itself, so that its clients can read why.
+//
+// Each stage before a caller is identified has a deadline and a bounded number of slots. All
+// connections together have slots too, apart from those of nodes. When the slots are taken, a new
+// connection evicts another one (see Slots) and is never refused.
 package mux

@@ -1,17 +1,21 @@
 package mux
 
 import (
+	"container/list"
 	"context"
 	"errors"
 	"net"
+	"runtime"
 	"sync"
 	"time"
+
+	"muster/transport/tlsconf"
 )
 
 const (
-	// speakTimeout is how long a connection may stay silent.
+	// speakTimeout is how long a connection may take for its greeting, and then for its handshake.
 	speakTimeout = 3 * time.Second
-	// maxWaiting bounds the connections that have not sent a byte, and those of nodes that have not
+	// maxWaiting bounds the connections without a complete greeting, and those of nodes that have not
 	// been answered.
 	maxWaiting = 1024
 	// minSilence is the time that each connection has to send its first byte, so that many clients can
@@ -21,6 +25,12 @@ const (
 	// maxHTTP bounds the connections of plain HTTP: scrapes and probes need one each.
 	maxHTTP = 64
 
+	// maxHandshakes bounds the connections between their greeting and the end of their handshake.
+	maxHandshakes = 8192
+	// maxStrangers bounds the connections of gRPC that have shown no credential, for identifyTimeout.
+	maxStrangers, identifyTimeout = 4096, 5 * time.Second
+
+	tlsByte  = 0x16
 	grpcByte = 'P'
 	peerByte = 'M'
 	httpByte = 'G'
@@ -33,43 +43,57 @@ func maxOpen(files int) int { return files / 4 * 3 }
 
 // Names of the limits that New reports.
 const (
-	LimitOpen      = "open_connections"
-	LimitSilent    = "silent_connections"
-	LimitGreetings = "node_greetings"
-	LimitHTTP      = "http_connections"
+	LimitOpen       = "open_connections"
+	LimitSilent     = "silent_connections"
+	LimitGreetings  = "node_greetings"
+	LimitHTTP       = "http_connections"
+	LimitHandshakes = "handshakes"
+	LimitStrangers  = "unidentified_connections"
 )
 
 // Limits lists all of them.
-var Limits = []string{LimitOpen, LimitSilent, LimitGreetings, LimitHTTP}
+var Limits = []string{LimitOpen, LimitSilent, LimitGreetings, LimitHTTP, LimitHandshakes, LimitStrangers}
 
 // Mux sorts the connections of one listener. Its listeners may be used and closed concurrently.
 type Mux struct {
-	inner     net.Listener
-	grpc      *branch
-	peers     *branch
-	http      *branch
-	open      *Slots // all connections except for those of nodes that were answered
-	silent    *Slots
-	greetings *Slots
-	web       *Slots
-	ctx       context.Context
-	cancel    context.CancelFunc
-	tasks     sync.WaitGroup
+	inner      net.Listener
+	grpc       *branch
+	peers      *branch
+	http       *branch
+	open       *Slots // all connections except for those of nodes that were answered
+	silent     *Slots
+	greetings  *Slots
+	web        *Slots
+	handshakes *Slots
+	strangers  *Slots
+	turns      turns
+	tls        tlsconf.Server
+	limited    func(limit string)
+	conns      sync.Map // of *tracked
+	ctx        context.Context
+	cancel     context.CancelFunc
+	tasks      sync.WaitGroup
 }
 
 // New sorts the connections of a listener until Close. The Mux owns the listener. limited is called
 // with the name of a limit that has closed a connection, and must not block.
-func New(inner net.Listener, limited func(limit string)) *Mux {
-	return newMux(inner, maxOpen(maxFiles()), limited)
+// Without Keys in tls, the Mux refuses handshakes.
+func New(inner net.Listener, tls tlsconf.Server, limited func(limit string)) *Mux {
+	return newMux(inner, tls, maxOpen(maxFiles()), limited)
 }
 
-func newMux(inner net.Listener, maxOpen int, limited func(limit string)) *Mux {
+func newMux(inner net.Listener, tls tlsconf.Server, maxOpen int, limited func(limit string)) *Mux {
 	m := &Mux{
-		inner:     inner,
-		open:      NewSlots(maxOpen, 0, func() { limited(LimitOpen) }),
-		silent:    NewSlots(maxWaiting, minSilence, func() { limited(LimitSilent) }),
-		greetings: NewSlots(maxWaiting, 0, func() { limited(LimitGreetings) }),
-		web:       NewSlots(maxHTTP, 0, func() { limited(LimitHTTP) }),
+		inner:      inner,
+		open:       NewSlots(maxOpen, 0, func() { limited(LimitOpen) }),
+		silent:     NewSlots(maxWaiting, minSilence, func() { limited(LimitSilent) }),
+		greetings:  NewSlots(maxWaiting, 0, func() { limited(LimitGreetings) }),
+		web:        NewSlots(maxHTTP, 0, func() { limited(LimitHTTP) }),
+		handshakes: NewSlots(maxHandshakes, 0, func() { limited(LimitHandshakes) }),
+		strangers:  NewSlots(maxStrangers, 0, func() { limited(LimitStrangers) }),
+		turns:      turns{free: max(runtime.GOMAXPROCS(0)/4, 1), waiting: map[any]*list.List{}},
+		tls:        tls,
+		limited:    limited,
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.grpc, m.peers, m.http = newBranch(m), newBranch(m), newBranch(m)
@@ -77,16 +101,16 @@ func newMux(inner net.Listener, maxOpen int, limited func(limit string)) *Mux {
 	return m
 }
 
-// GRPC returns the listener of connections that begin with 'P'. After it is closed, new connections
-// of this kind are closed.
+// GRPC returns the listener for gRPC. Its server must call Remote.Identified. After it is closed,
+// new connections of this kind are closed.
 func (m *Mux) GRPC() net.Listener { return m.grpc }
 
-// Peers returns the listener of connections that begin with 'M'. The server must answer or close
+// Peers returns the listener for nodes. The server must answer or close
 // each of them. Until then a connection may be evicted by another one. After the listener is
 // closed, new connections of this kind are closed.
 func (m *Mux) Peers() net.Listener { return m.peers }
 
-// HTTP returns the listener of connections that begin with 'G'. After it is closed, new connections
+// HTTP returns the listener for HTTP/1. After it is closed, new connections
 // of this kind are closed.
 func (m *Mux) HTTP() net.Listener { return m.http }
 
@@ -127,63 +151,60 @@ func (m *Mux) accept() {
 	}
 }
 
-// sort reads the first byte, calls spoke, which releases the slot of silent connections, and hands
-// the connection to its branch, or closes it.
+// sort hands a connection to its branch, or closes it. spoke releases its slot of silent
+// connections.
 func (m *Mux) sort(c *held, spoke func()) {
 	stop := context.AfterFunc(m.ctx, func() { _ = c.Close() })
-	first := make([]byte, 1)
-	_ = c.SetReadDeadline(time.Now().Add(speakTimeout))
-	_, err := c.Read(first)
-	_ = c.SetReadDeadline(time.Time{})
+	_ = c.SetDeadline(time.Now().Add(speakTimeout))
+	sorted, peer, b := m.greet(c, spoke)
+	_ = c.SetDeadline(time.Time{})
 	spoke()
-	if !stop() {
-		return // the Mux was closed
-	}
-	b := m.branch(first[0])
-	if err != nil || b == nil {
+	if !stop() || b == nil {
 		_ = c.Close()
 		return
 	}
-	var sorted net.Conn = &replayed{Conn: c, first: first, remote: &remote{c.RemoteAddr()}}
-	switch b {
-	case m.peers:
+	var identified func()
+	switch {
+	case b == m.peers:
 		answered := m.greetings.Take(c)
 		sorted = &greeting{held{sorted, sync.OnceFunc(func() {
 			answered()
 			c.release()
 		})}}
-	case m.http:
+	case b == m.http:
 		sorted = &held{sorted, m.web.Take(c)}
+	case m.tls.Keys != nil && peer.Name == "":
+		identified = m.awaitCredential(c)
 	}
-	if !b.offer(sorted) {
+	if sorted = m.track(sorted, peer, identified); !b.offer(sorted) {
 		_ = sorted.Close()
 	}
 }
 
-func (m *Mux) branch(first byte) *branch {
-	switch first {
-	case grpcByte:
-		return m.grpc
-	case peerByte:
-		return m.peers
-	case httpByte:
-		return m.http
+// greet reads the first byte and does the handshake, if there is one. The branch is nil if the
+// connection is of no use.
+func (m *Mux) greet(c net.Conn, greeted func()) (net.Conn, tlsconf.Peer, *branch) {
+	first := make([]byte, 1)
+	_, _ = c.Read(first) // 0 selects no branch
+	c = &replayed{Conn: c, first: first}
+	if first[0] != tlsByte {
+		return c, tlsconf.Peer{}, map[byte]*branch{grpcByte: m.grpc, peerByte: m.peers, httpByte: m.http}[first[0]]
 	}
-	return nil
+	if m.tls.Keys == nil {
+		refuseTLS(c)
+	} else if secured, err := m.handshake(c, greeted); err == nil {
+		return secured, secured.Peer, map[string]*branch{
+			tlsconf.ProtocolPeer: m.peers, tlsconf.ProtocolCluster: m.grpc, tlsconf.ProtocolGRPC: m.grpc, tlsconf.ProtocolHTTP: m.http,
+		}[secured.Peer.Protocol]
+	}
+	return nil, tlsconf.Peer{}, nil
 }
 
 // replayed is a connection whose first bytes were already read. They are returned again.
 type replayed struct {
 	net.Conn
-	first  []byte
-	remote *remote
+	first []byte
 }
-
-// remote identifies one connection, even if another one has the same address.
-type remote struct{ net.Addr }
-
-// RemoteAddr returns the same pointer each time, and no other connection returns it.
-func (c *replayed) RemoteAddr() net.Addr { return c.remote }
 
 func (c *replayed) Read(b []byte) (int, error) {
 	if len(c.first) == 0 {

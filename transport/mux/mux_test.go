@@ -14,13 +14,14 @@ import (
 
 	"muster/raftnode/raftnodetest"
 	"muster/transport/mux"
+	"muster/transport/tlsconf"
 )
 
 // inBubble runs f with a Mux over an in-memory listener, in virtual time.
 func inBubble(t *testing.T, f func(t *testing.T, m *mux.Mux, dial func() net.Conn)) {
 	synctest.Test(t, func(t *testing.T) {
 		network := raftnodetest.NewNetwork()
-		m := mux.New(network.Listen("server"), func(string) {})
+		m := mux.New(network.Listen("server"), tlsconf.Server{}, func(string) {})
 		f(t, m, dialer(t, network))
 		require.NoError(t, m.Close())
 	})
@@ -124,7 +125,7 @@ func TestMux_MuteCrowdDelaysNobody(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				network := raftnodetest.NewNetwork()
 				var evicted atomic.Int64
-				m := mux.New(network.Listen("server"), func(limit string) {
+				m := mux.New(network.Listen("server"), tlsconf.Server{}, func(limit string) {
 					if limit == tt.limit {
 						evicted.Add(1)
 					}
@@ -242,7 +243,7 @@ func TestMux_CloseEndsEverything(t *testing.T) {
 func TestMux_OverTCP(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	m := mux.New(l, func(string) {})
+	m := mux.New(l, tlsconf.Server{}, func(string) {})
 	require.Equal(t, l.Addr(), m.Peers().Addr())
 	c, err := net.Dial("tcp", l.Addr().String())
 	require.NoError(t, err)

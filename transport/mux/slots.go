@@ -99,7 +99,7 @@ func (s *Slots) free(origin any, e *list.Element) {
 // originOf returns the key by which connections are counted: an IPv4 address, an IPv6 network of 64
 // bits (a machine may have all of its addresses), or the text of any other address.
 func originOf(a net.Addr) any {
-	if r, ok := a.(*remote); ok {
+	if r, ok := a.(*Remote); ok {
 		a = r.Addr
 	}
 	tcp, ok := a.(*net.TCPAddr)

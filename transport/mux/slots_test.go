@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/raftnode/raftnodetest"
+	"muster/transport/tlsconf"
 )
 
 // caller is a connection from an address that remembers whether it was closed.
@@ -93,7 +94,7 @@ func TestMux_OpenConnections(t *testing.T) {
 		const most = 8
 		network := raftnodetest.NewNetwork()
 		evictions := 0
-		m := newMux(network.Listen("server"), most, func(limit string) {
+		m := newMux(network.Listen("server"), tlsconf.Server{}, most, func(limit string) {
 			require.Equal(t, LimitOpen, limit)
 			evictions++
 		})

@@ -34,6 +34,9 @@ var table = map[musterv1.Reason]codes.Code{
 	musterv1.Reason_REASON_INVALID:           codes.InvalidArgument,
 	musterv1.Reason_REASON_REQUEST_ID_REUSED: codes.InvalidArgument,
 
+	musterv1.Reason_REASON_UNKNOWN_CALLER: codes.Unauthenticated,
+	musterv1.Reason_REASON_NOT_ALLOWED:    codes.PermissionDenied,
+
 	musterv1.Reason_REASON_INTERNAL:    codes.Internal,
 	musterv1.Reason_REASON_UNSUPPORTED: codes.Unimplemented,
 }

@@ -2,12 +2,14 @@ package server
 
 import (
 	"context"
+	"maps"
 	"slices"
-	"sync"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
 	"muster/transport/form"
@@ -25,16 +27,39 @@ func (v *clusterService) FindLeader(context.Context, *musterv1.FindLeaderRequest
 	return &musterv1.FindLeaderResponse{Leader: v.s.cfg.Node.Leader()}, nil
 }
 
-// Status combines the reports of all nodes, unless only this node is asked for. The summary of the
-// state is the leader's if it responds.
+// Status omits what the caller may not see: the alarms of nodes can name any world or caller, and
+// the URL for events may be secret.
 func (v *clusterService) Status(ctx context.Context, q *musterv1.StatusRequest) (*musterv1.StatusResponse, error) {
+	rights, refusal := v.s.authorize(ctx, q)
+	if refusal != nil {
+		return nil, rpcstatus.Error(refusal)
+	}
+	isNode := callerOf(ctx).GetKind() == musterv1.Caller_KIND_NODE
+	resp := v.status(ctx, q, rights.SeesAll() || isNode)
+	resp.Caller = fsm.CallerName(callerOf(ctx))
+	if settings := resp.State.GetSettings(); settings.GetNotify() != "" && !rights.IsAdmin() && !isNode {
+		resp.State.Settings = proto.CloneOf(settings)
+		resp.State.Settings.Notify = fsm.HiddenURL
+	}
+	if rights.IsAdmin() && !q.GetLocal() {
+		resp.Alarms = append(resp.Alarms, (&accessService{s: v.s}).rotationAlarm(ctx)...)
+	}
+	return resp, nil
+}
+
+// status combines the reports of all nodes, unless only this node is asked for. The summary of the
+// state is the leader's if it responds.
+func (v *clusterService) status(ctx context.Context, q *musterv1.StatusRequest, withAlarms bool) *musterv1.StatusResponse {
 	node := v.s.cfg.Node
 	self, state, alarms := node.Status()
+	if !withAlarms {
+		alarms = nil
+	}
 	resp := &musterv1.StatusResponse{ClusterId: node.ClusterID(), Leader: node.Leader(), State: state, Alarms: alarms, Nodes: []*musterv1.NodeStatus{self}}
 	if q.GetLocal() {
-		return resp, nil
+		return resp
 	}
-	others := v.peerStatuses(ctx, self.GetName())
+	others := v.s.peerStatuses(ctx)
 	led := reportsItselfLeader(resp)
 	resp.Nodes = resp.Nodes[:0]
 	for _, p := range node.Peers() {
@@ -47,7 +72,9 @@ func (v *clusterService) Status(ctx context.Context, q *musterv1.StatusRequest) 
 			resp.Alarms = append(resp.Alarms, "node "+p.GetName()+" at "+p.GetAddress()+" does not answer")
 		default:
 			resp.Nodes = append(resp.Nodes, o.Nodes...)
-			resp.Alarms = append(resp.Alarms, o.Alarms...)
+			if withAlarms {
+				resp.Alarms = append(resp.Alarms, o.Alarms...)
+			}
 			if resp.Leader == nil || older(resp.Leader, o.Leader) {
 				resp.Leader = o.Leader
 			}
@@ -61,7 +88,7 @@ func (v *clusterService) Status(ctx context.Context, q *musterv1.StatusRequest) 
 	}
 	slices.Sort(resp.Alarms)
 	resp.Alarms = slices.Compact(resp.Alarms)
-	return resp, nil
+	return resp
 }
 
 // reportsItselfLeader reports whether a node's own status names it as the leader.
@@ -73,43 +100,17 @@ func older(a, b *musterv1.LeaderHint) bool {
 	return a.GetEpoch() < b.GetEpoch() || a.GetEpoch() == b.GetEpoch() && a.GetRaftTerm() < b.GetRaftTerm()
 }
 
-// peerStatuses returns the status of each other node that responds, by name.
-func (v *clusterService) peerStatuses(ctx context.Context, self string) map[string]*musterv1.StatusResponse {
-	ctx, cancel := context.WithTimeout(ctx, peerStatusTimeout)
-	defer cancel()
-	var mu sync.Mutex
-	var wait sync.WaitGroup
-	out := map[string]*musterv1.StatusResponse{}
-	for _, p := range v.s.cfg.Node.Peers() {
-		if p.GetName() == self {
-			continue
-		}
-		wait.Go(func() {
-			if r := v.peerStatus(ctx, p); r != nil {
-				mu.Lock()
-				out[p.GetName()] = r
-				mu.Unlock()
-			}
-		})
-	}
-	wait.Wait()
-	return out
-}
-
-// peerStatus returns nil if no node of that name and of this cluster responds at its address.
-func (v *clusterService) peerStatus(ctx context.Context, p *musterv1.NodeStatus) *musterv1.StatusResponse {
-	conn, err := v.s.peers.get(p.GetName(), p.GetAddress())
-	if err != nil {
-		return nil
-	}
-	r, err := musterv1grpc.NewClusterServiceClient(conn).Status(ctx, &musterv1.StatusRequest{Local: true})
-	if err != nil || len(r.Nodes) == 0 || r.Nodes[0].GetName() != p.GetName() {
-		return nil
-	}
-	if own := v.s.cfg.Node.ClusterID(); own != "" && r.ClusterId != "" && r.ClusterId != own {
-		return nil
-	}
-	return r
+// peerStatuses returns the status of each other node, if a node of that name and of this cluster
+// responds at its address.
+func (s *Server) peerStatuses(ctx context.Context) map[string]*musterv1.StatusResponse {
+	statuses := queryPeers(ctx, s, func(ctx context.Context, conn *grpc.ClientConn) (*musterv1.StatusResponse, error) {
+		return musterv1grpc.NewClusterServiceClient(conn).Status(ctx, &musterv1.StatusRequest{Local: true})
+	})
+	own := s.cfg.Node.ClusterID()
+	maps.DeleteFunc(statuses, func(name string, r *musterv1.StatusResponse) bool {
+		return len(r.Nodes) == 0 || r.Nodes[0].GetName() != name || own != "" && r.ClusterId != "" && r.ClusterId != own
+	})
+	return statuses
 }
 
 func (v *clusterService) Set(ctx context.Context, q *musterv1.SetRequest) (*musterv1.SetResponse, error) {
@@ -120,9 +121,9 @@ func (v *clusterService) ReleaseAlarm(ctx context.Context, q *musterv1.ReleaseAl
 	return apply(ctx, v.s, &musterv1.Command{Body: &musterv1.Command_ReleaseAlarm{ReleaseAlarm: q}}, (*musterv1.Outcome).GetReleaseAlarm)
 }
 
-// RegisterNode stores what a node reports of itself. Any client can call it, and the rules depend
-// on the registered versions, so the leader queries the node and only stores a report that the node
-// confirms.
+// RegisterNode stores what a node reports of itself. In an open cluster any client can call it, and
+// the rules depend on the registered versions, so the leader queries the node and only stores a
+// report that the node confirms.
 func (v *clusterService) RegisterNode(ctx context.Context, q *musterv1.RegisterNodeRequest) (*musterv1.RegisterNodeResponse, error) {
 	if _, _, leads := v.s.cfg.System.Leading(); !leads {
 		return nil, errNotLeading
@@ -137,7 +138,7 @@ func (v *clusterService) RegisterNode(ctx context.Context, q *musterv1.RegisterN
 	}
 	actual, _, _ := v.s.cfg.Node.Status()
 	if actual.GetName() != n.GetName() {
-		r := v.peerStatus(ctx, peers[at])
+		r := v.s.peerStatuses(ctx)[n.GetName()]
 		if r == nil {
 			return nil, rpcstatus.New(musterv1.Reason_REASON_CONTRADICTS, "node %s does not answer at %s, so it cannot be registered: retry when it does",
 				n.GetName(), peers[at].GetAddress())
@@ -151,7 +152,8 @@ func (v *clusterService) RegisterNode(ctx context.Context, q *musterv1.RegisterN
 		return nil, rpcstatus.New(musterv1.Reason_REASON_CONTRADICTS, "node %s reports other values: only the node itself can register", n.GetName())
 	}
 	command := &musterv1.Command{Body: &musterv1.Command_NodeStart{NodeStart: &musterv1.NodeStart{Node: confirmed}}}
-	return apply(ctx, v.s, command, func(*musterv1.Outcome) *musterv1.RegisterNodeResponse { return &musterv1.RegisterNodeResponse{} })
+	out, err := v.s.cfg.System.Propose(ctx, command)
+	return result(out, err, func(*musterv1.Outcome) *musterv1.RegisterNodeResponse { return &musterv1.RegisterNodeResponse{} })
 }
 
 func (v *clusterService) RejoinNode(ctx context.Context, q *musterv1.RejoinNodeRequest) (*musterv1.RejoinNodeResponse, error) {

@@ -5,6 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"muster/transport/mux"
 )
 
 const (
@@ -42,6 +44,7 @@ type conn struct {
 	s      *Server
 	remote *remote
 	closed atomic.Bool
+	last   recognized
 
 	mu       sync.Mutex
 	uploads  map[uint32]*upload    // by number of the open HTTP/2 stream
@@ -54,13 +57,13 @@ type conn struct {
 
 func newConn(inner net.Conn, s *Server) *conn {
 	c := &conn{Conn: inner, s: s, uploads: map[uint32]*upload{}, requests: map[*request]struct{}{}, in: frames{left: prefaceSize}}
-	c.remote = &remote{inner.RemoteAddr(), c}
+	c.remote = &remote{mux.RemoteOf(inner), c}
 	return c
 }
 
 // remote is the client's address. It leads a handler to the connection of its call.
 type remote struct {
-	net.Addr
+	*mux.Remote
 	conn *conn
 }
 

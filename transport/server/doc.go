@@ -1,6 +1,10 @@
 // Package server serves the gRPC API on a node. It checks the form of requests, passes them to the
 // system, and turns outcomes into responses.
 //
+// Each call is identified before its body is read, and authorized before its handler runs
+// (caller.go). Reads authorize again under the lock of the state, and commands when they are
+// applied.
+//
 // A follower forwards calls that need the leader, one hop at most (forward.go); a session gets a
 // redirect instead. Errors are built from the reasons of the state machine and the sentinel errors
 // of the system (errors.go). The health service reports "muster.v1.leader" while this node leads

@@ -17,6 +17,9 @@ var errNotLeading = rpcstatus.New(musterv1.Reason_REASON_NOT_LEADER, "this node 
 // statusOf turns an error of the system into a gRPC status.
 func statusOf(err error) error {
 	const retry = "%v: retry with the same request id"
+	if refused, ok := errors.AsType[system.Refused](err); ok {
+		return rpcstatus.Error(refused.Refusal)
+	}
 	switch {
 	case errors.Is(err, system.ErrNotLeading):
 		return errNotLeading
@@ -38,8 +41,9 @@ func statusOf(err error) error {
 
 // apply applies a command and returns the part of its outcome that get selects.
 func apply[T any](ctx context.Context, s *Server, c *musterv1.Command, get func(*musterv1.Outcome) T) (T, error) {
-	c.Caller = s.callerOf(ctx)
+	c.Caller = callerOf(ctx)
 	out, err := s.cfg.System.Propose(ctx, c)
+	s.refused(c.Caller, fsm.Rights{}, out.GetRefusal())
 	return result(out, err, get)
 }
 

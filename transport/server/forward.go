@@ -22,7 +22,7 @@ const (
 	// forwardedKey is the metadata of a forwarded call, which is not forwarded again.
 	forwardedKey = "muster-forwarded"
 	// callerKey is the metadata that names the caller of a forwarded call.
-	callerKey = "muster-caller"
+	callerKey = "muster-caller-bin"
 	// publishTimeout is how long a call waits on a node that was just elected until its term is
 	// published, which takes a write on two disks.
 	publishTimeout = 100 * time.Millisecond
@@ -62,8 +62,8 @@ func (s *Server) forward(ctx context.Context, req any, info *grpc.UnaryServerInf
 	if err != nil {
 		return nil, rpcstatus.Error(refusal)
 	}
-	out := resp.(proto.Message).ProtoReflect().New().Interface() // resp is a nil pointer to the method's response type
-	err = conn.Invoke(metadata.AppendToOutgoingContext(ctx, forwardedKey, self, callerKey, s.callerOf(ctx)), info.FullMethod, req, out)
+	_, out := messagesOf(info.FullMethod)
+	err = conn.Invoke(s.forwarded(ctx), info.FullMethod, req, out)
 	if err != nil && rpcstatus.Refusal(err) == nil && !rpcstatus.Definite(err) {
 		return nil, rpcstatus.New(musterv1.Reason_REASON_OUTCOME_UNKNOWN,
 			"forwarded to node %s, which did not respond (%v): retry with the same request id", hint.Node, err)
@@ -74,14 +74,37 @@ func (s *Server) forward(ctx context.Context, req any, info *grpc.UnaryServerInf
 	return out, nil
 }
 
-// callerOf returns who made a call, as the first server established it; empty if nothing proves a
-// name.
-func (s *Server) callerOf(ctx context.Context) string {
-	name, isNode := s.cfg.Identify(ctx)
-	if md, ok := metadata.FromIncomingContext(ctx); ok && isNode && len(md.Get(callerKey)) > 0 {
-		return md.Get(callerKey)[0]
+// forwarded returns the context for a call to another node on behalf of the present caller.
+func (s *Server) forwarded(ctx context.Context) context.Context {
+	caller, _ := proto.Marshal(callerOf(ctx)) // its texts are UTF-8
+	return metadata.AppendToOutgoingContext(ctx, forwardedKey, s.cfg.Node.Name(), callerKey, string(caller))
+}
+
+// queryPeers calls all other nodes at once, and returns the answers that arrive in time, by name.
+func queryPeers[T any](ctx context.Context, s *Server, call func(context.Context, *grpc.ClientConn) (T, error)) map[string]T {
+	ctx, cancel := context.WithTimeout(ctx, peerStatusTimeout)
+	defer cancel()
+	var mu sync.Mutex
+	var wait sync.WaitGroup
+	answers := map[string]T{}
+	for _, p := range s.cfg.Node.Peers() {
+		if p.GetName() == s.cfg.Node.Name() {
+			continue
+		}
+		wait.Go(func() {
+			conn, err := s.peers.get(p.GetName(), p.GetAddress())
+			if err != nil {
+				return
+			}
+			if answer, err := call(ctx, conn); err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				answers[p.GetName()] = answer
+			}
+		})
 	}
-	return name
+	wait.Wait()
+	return answers
 }
 
 // awaitTerm reports whether this node publishes a term in time.
@@ -134,7 +157,7 @@ func (p *peers) get(node, address string) (*grpc.ClientConn, error) {
 		return old, nil
 	}
 	c, err := grpc.NewClient(target,
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithTransportCredentials(insecure.NewCredentials()), // dial does the handshake
 		grpc.WithContextDialer(p.dial),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer)),
 		grpc.WithConnectParams(grpc.ConnectParams{

@@ -20,8 +20,10 @@ import (
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
 	"muster/system"
+	"muster/system/share"
 	"muster/transport/form"
 	"muster/transport/rpcstatus"
+	"muster/transport/tlsconf"
 )
 
 // LeaderService is the name by which the health service reports whether this node leads with a
@@ -57,15 +59,19 @@ const (
 	LimitSaves      = "saves"
 	LimitRestores   = "restores"
 	LimitPages      = "pages"
+	LimitWrong      = "wrong_credentials"
+	LimitStreams    = "streams"
 )
 
 // Limits lists all of them.
-var Limits = []string{LimitUnfinished, LimitArrival, LimitUnread, LimitReading, LimitSaves, LimitRestores, LimitPages}
+var Limits = []string{LimitUnfinished, LimitArrival, LimitUnread, LimitReading, LimitSaves, LimitRestores, LimitPages, LimitWrong, LimitStreams}
 
 // Node is the node that the server runs on. Safe for concurrent use.
 type Node interface {
 	// Name returns the name of this node.
 	Name() string
+	// Accepts reports whether this node talks over a connection.
+	Accepts(tlsconf.Peer) bool
 	// Leader returns the leader that this node knows of, or nil.
 	Leader() *musterv1.LeaderHint
 	// Elected reports whether this node is Raft's leader. Its term may not be published yet.
@@ -89,7 +95,7 @@ type Node interface {
 
 // Sessions serves the session streams of members.
 type Sessions interface {
-	Serve(grpc.BidiStreamingServer[musterv1.SessionRequest, musterv1.SessionResponse]) error
+	Serve(*musterv1.Caller, grpc.BidiStreamingServer[musterv1.SessionRequest, musterv1.SessionResponse]) error
 }
 
 // Config of a Server. All fields are required.
@@ -99,9 +105,10 @@ type Config struct {
 	Node     Node
 	Dial     func(ctx context.Context, address string) (net.Conn, error) // connects to another node
 	Logger   hclog.Logger
-	// Identify returns the name that the connection of a call proves, if any, and whether it is
-	// that of a node of this cluster. Only nodes are believed about the callers of forwarded calls.
-	Identify func(context.Context) (name string, isNode bool)
+	// Keys are the secrets of this node; nil in an open cluster.
+	Keys *tlsconf.Keyring
+	// Refused is called for each refusal of access, with the role of the caller. It must not block.
+	Refused func(role string, reason musterv1.Reason)
 	// Handled is called after each call with its full method name and its gRPC code. It must not
 	// block.
 	Handled func(method, code string)
@@ -124,6 +131,11 @@ type Server struct {
 	large      chan struct{} // one element per large stream message that is being handled
 	pages      chan struct{} // one element per page that is being read
 
+	readers  share.Lanes // of pages, by caller
+	streams  openStreams
+	refusals refusals
+	uses     sync.Map // the last use of each identity, by name
+
 	freezing sync.Mutex // held while the state is frozen for a file
 
 	stopping context.Context // ends when the server begins to stop
@@ -136,14 +148,16 @@ func New(cfg Config) *Server {
 		cfg: cfg, health: health.NewServer(), peers: newPeers(cfg.Dial),
 		large: make(chan struct{}, maxLarge), pages: make(chan struct{}, maxPages),
 	}
+	s.streams.by = map[credential]map[*openStream]struct{}{}
 	s.unfinished = newBudget(maxUnfinished, func() { cfg.Limited(LimitUnfinished) })
 	s.unread = newBudget(maxUnread, func() { cfg.Limited(LimitUnread) })
 	s.saves = &turns{most: maxSaves, limited: func() { cfg.Limited(LimitSaves) }}
 	s.restores = &turns{most: maxRestores, limited: func() { cfg.Limited(LimitRestores) }}
 	s.stopping, s.stop = context.WithCancel(context.Background())
 	s.grpc = grpc.NewServer(
-		grpc.ChainUnaryInterceptor(s.countUnary, s.recoverUnary, checkForm, s.forward, s.limitPages),
-		grpc.ChainStreamInterceptor(s.countStream, s.limitStream, s.recoverStream),
+		grpc.ChainUnaryInterceptor(s.countUnary, s.recoverUnary, checkForm, s.hideSecrets, s.forward, s.authorizeUnary, s.limitPages),
+		grpc.ChainStreamInterceptor(s.countStream, s.limitStream, s.recoverStream, s.authorizeStream),
+		grpc.InTapHandle(s.tap),
 		grpc.ForceServerCodecV2(newCodec()),
 		grpc.MaxRecvMsgSize(maxMessage), grpc.MaxHeaderListSize(maxHeaders),
 		grpc.ConnectionTimeout(connectTimeout),
@@ -156,6 +170,7 @@ func New(cfg Config) *Server {
 	musterv1grpc.RegisterSystemServiceServer(limitedCalls{s.grpc}, &systemService{s: s})
 	musterv1grpc.RegisterMemberServiceServer(limitedCalls{s.grpc}, &memberService{s: s})
 	musterv1grpc.RegisterClusterServiceServer(limitedCalls{s.grpc}, &clusterService{s: s})
+	musterv1grpc.RegisterAccessServiceServer(limitedCalls{s.grpc}, &accessService{s: s})
 	healthgrpc.RegisterHealthServer(s.grpc, s.health)
 	reflection.Register(s.grpc)
 	s.SetLeading(false)
@@ -258,17 +273,4 @@ func (s *Server) recoverStream(srv any, stream grpc.ServerStream, info *grpc.Str
 func (s *Server) panicked(method string, r any) error {
 	s.cfg.Logger.Error("handler panicked; please report it", "method", method, "panic", r, "stack", string(debug.Stack()))
 	return rpcstatus.New(musterv1.Reason_REASON_INTERNAL, "%s failed on this node: see its log, and please report it", method)
-}
-
-// read calls f with the state. A stale read does not involve the leader; only then the staleness is
-// not nil.
-func (s *Server) read(ctx context.Context, stale bool, f func(*fsm.State)) (*musterv1.Staleness, error) {
-	var staleness *musterv1.Staleness
-	if stale {
-		staleness = s.cfg.Node.Staleness() // taken before the state, which can only be newer
-	}
-	if err := s.cfg.System.Read(ctx, stale, f); err != nil {
-		return nil, statusOf(err)
-	}
-	return staleness, nil
 }

@@ -30,7 +30,7 @@ func (v *systemService) Stop(ctx context.Context, q *musterv1.StopRequest) (*mus
 func (v *systemService) View(ctx context.Context, q *musterv1.ViewRequest) (*musterv1.ViewResponse, error) {
 	var page *fsm.Page
 	var badToken error
-	staleness, err := v.s.read(ctx, q.GetStale(), func(st *fsm.State) { page, badToken = st.Page(q) })
+	staleness, err := v.s.read(ctx, q, func(st *fsm.State, r fsm.Rights) { page, badToken = st.Page(r, q) })
 	if err != nil {
 		return nil, err
 	}
@@ -44,7 +44,7 @@ func (v *systemService) View(ctx context.Context, q *musterv1.ViewRequest) (*mus
 
 func (v *systemService) WorldSupervision(ctx context.Context, q *musterv1.WorldSupervisionRequest) (*musterv1.WorldSupervisionResponse, error) {
 	var supervision *fsm.Supervision
-	staleness, err := v.s.read(ctx, q.GetStale(), func(st *fsm.State) { supervision = st.Supervision(q.GetWorld(), q.GetAll()) })
+	staleness, err := v.s.read(ctx, q, func(st *fsm.State, _ fsm.Rights) { supervision = st.Supervision(q.GetWorld(), q.GetAll()) })
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +58,7 @@ func (v *systemService) Restart(ctx context.Context, q *musterv1.RestartRequest)
 }
 
 func (v *systemService) Signal(ctx context.Context, q *musterv1.SignalRequest) (*musterv1.SignalResponse, error) {
-	r, err := v.s.cfg.System.Signal(ctx, q)
+	r, err := v.s.cfg.System.Signal(ctx, callerOf(ctx), q)
 	switch {
 	case err != nil:
 		return nil, statusOf(err)
@@ -81,7 +81,9 @@ func (v *systemService) Start(ctx context.Context, q *musterv1.StartRequest) (*m
 func (v *systemService) ViewStop(ctx context.Context, q *musterv1.ViewStopRequest) (*musterv1.ViewStopResponse, error) {
 	var page *musterv1.ViewStopResponse
 	restored := false
-	staleness, err := v.s.read(ctx, q.GetStale(), func(st *fsm.State) { page, restored = st.ViewStop(q), q.GetOperation() < st.RestoreEpoch() })
+	staleness, err := v.s.read(ctx, q, func(st *fsm.State, r fsm.Rights) {
+		page, restored = st.ViewStop(r, q), q.GetOperation() < st.RestoreEpoch()
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -99,7 +101,7 @@ func (v *systemService) ViewStop(ctx context.Context, q *musterv1.ViewStopReques
 func (v *systemService) Explain(ctx context.Context, q *musterv1.ExplainRequest) (*musterv1.ExplainResponse, error) {
 	var resp *musterv1.ExplainResponse
 	var next uint32
-	staleness, err := v.s.read(ctx, q.GetStale(), func(st *fsm.State) { resp, next = st.Explain(q) })
+	staleness, err := v.s.read(ctx, q, func(st *fsm.State, r fsm.Rights) { resp, next = st.Explain(r, q) })
 	if err != nil {
 		return nil, err
 	}
@@ -109,8 +111,8 @@ func (v *systemService) Explain(ctx context.Context, q *musterv1.ExplainRequest)
 	if resp == nil {
 		return nil, notFound("world", "there is no world %s: `muster world list --ended` lists all", q.GetWorld())
 	}
-	for next != 0 {
-		if _, err := v.s.read(ctx, true, func(st *fsm.State) { next = st.ExplainMore(resp, next) }); err != nil {
+	for q.Stale = true; next != 0; {
+		if _, err := v.s.read(ctx, q, func(st *fsm.State, _ fsm.Rights) { next = st.ExplainMore(resp, next) }); err != nil {
 			return nil, err
 		}
 	}
@@ -139,7 +141,7 @@ func standstill(staleness *musterv1.Staleness, sys *system.System) []string {
 func (v *systemService) Hosts(ctx context.Context, q *musterv1.HostsRequest) (*musterv1.HostsResponse, error) {
 	var resp *musterv1.HostsResponse
 	var badToken error
-	staleness, err := v.s.read(ctx, q.GetStale(), func(st *fsm.State) { resp, badToken = st.Hosts(q) })
+	staleness, err := v.s.read(ctx, q, func(st *fsm.State, r fsm.Rights) { resp, badToken = st.Hosts(r, q) })
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +162,7 @@ type memberService struct {
 }
 
 func (v *memberService) Join(ctx context.Context, q *musterv1.JoinRequest) (*musterv1.JoinResponse, error) {
-	out, err := v.s.cfg.System.Join(ctx, q, v.s.callerOf(ctx))
+	out, err := v.s.cfg.System.Join(ctx, q, callerOf(ctx))
 	return result(out, err, (*musterv1.Outcome).GetJoin)
 }
 
@@ -169,5 +171,5 @@ func (v *memberService) Leave(ctx context.Context, q *musterv1.LeaveRequest) (*m
 }
 
 func (v *memberService) Session(stream grpc.BidiStreamingServer[musterv1.SessionRequest, musterv1.SessionResponse]) error {
-	return v.s.cfg.Sessions.Serve(stream)
+	return v.s.cfg.Sessions.Serve(callerOf(stream.Context()), stream)
 }

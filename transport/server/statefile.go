@@ -37,7 +37,7 @@ func (v *clusterService) SaveState(q *musterv1.SaveStateRequest, stream grpc.Ser
 	var frozen *fsm.Frozen
 	var declined error
 	var number uint64
-	staleness, err := v.s.read(ctx, q.GetStale(), func(st *fsm.State) {
+	staleness, err := v.s.read(ctx, q, func(st *fsm.State, _ fsm.Rights) {
 		v.s.freezing.Lock() // there may be other readers, but Freeze allows one at a time
 		defer v.s.freezing.Unlock()
 		frozen, declined = st.Freeze()
@@ -118,7 +118,7 @@ func (v *clusterService) RestoreState(stream grpc.ClientStreamingServer[musterv1
 	defer cancel()
 	file := &fileReader{ctx: receiving, term: term, rest: first.GetData(), messages: make(chan received)}
 	go file.receive(stream) // until this call has ended
-	out, err := v.s.cfg.System.Restore(ctx, first.GetMeta(), first.GetAdopt(), file)
+	out, err := v.s.cfg.System.Restore(ctx, callerOf(ctx), first.GetMeta(), first.GetAdopt(), file)
 	if errors.Is(err, system.ErrNotLeading) {
 		return v.notLeader()
 	}

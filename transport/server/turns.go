@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"errors"
-	"net"
 	"slices"
 	"sync"
 )
@@ -31,10 +30,7 @@ var errTurnTaken = errors.New("another host needs the turn of this call: try aga
 // take gives a turn to a call until release. The call must return soon after its new context ends.
 // If ok is false, there is no turn.
 func (t *turns) take(ctx context.Context) (turnContext context.Context, release func(), ok bool) {
-	host := connOf(ctx).remote.Addr.String()
-	if h, _, err := net.SplitHostPort(host); err == nil {
-		host = h
-	}
+	host := connOf(ctx).remote.Host()
 	ctx, end := context.WithCancelCause(ctx)
 	own := &turn{host: host, end: end, over: make(chan struct{})}
 	ended, ok := t.add(own)

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"fmt"
 
 	"google.golang.org/grpc"
 
@@ -13,6 +14,9 @@ import (
 // maxPages bounds the pages of members that are read at once. A page of 10,000 members uses 5 MB
 // until it is encoded.
 const maxPages = 64
+
+// maxOwnPages is the part of them that one identity gets. The ranks of a world count as one.
+const maxOwnPages = 8
 
 // limitedCalls registers services whose unary calls take a request of bounded size and count their
 // response until it is written.
@@ -43,6 +47,14 @@ func (s *Server) limitPages(ctx context.Context, q any, info *grpc.UnaryServerIn
 	case musterv1grpc.SystemService_View_FullMethodName, musterv1grpc.SystemService_WorldSupervision_FullMethodName:
 	default:
 		return handle(ctx, q)
+	}
+	if c := callerOf(ctx); c.GetKind() == musterv1.Caller_KIND_IDENTITY || c.GetKind() == musterv1.Caller_KIND_PASS {
+		leave, err := s.readers.Enter(ctx, fmt.Sprint(c.Kind, c.Name), 1, maxOwnPages)
+		if err != nil {
+			s.cfg.Limited(LimitPages)
+			return nil, rpcstatus.New(musterv1.Reason_REASON_FULL, "you are reading %d pages already: try again in a moment", maxOwnPages)
+		}
+		defer leave()
 	}
 	select {
 	case s.pages <- struct{}{}:

@@ -34,8 +34,8 @@ func (v *systemService) Watch(q *musterv1.WatchRequest, stream grpc.ServerStream
 		changed := v.s.cfg.System.Changed() // taken before the state is read, so that no change is missed in between
 		var next *musterv1.WatchResponse
 		var more bool
-		if _, err := v.s.read(ctx, true, func(st *fsm.State) {
-			next = st.Watch(q)
+		if _, err := v.s.read(ctx, q, func(st *fsm.State, r fsm.Rights) {
+			next = st.Watch(r, q)
 			more = next.Number < st.Number() && next.Number > q.From
 		}); err != nil {
 			return err
@@ -81,7 +81,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 
 func (v *systemService) History(ctx context.Context, q *musterv1.HistoryRequest) (*musterv1.HistoryResponse, error) {
 	var resp *musterv1.HistoryResponse
-	staleness, err := v.s.read(ctx, q.GetStale(), func(st *fsm.State) { resp = st.History(q.GetWorld()) })
+	staleness, err := v.s.read(ctx, q, func(st *fsm.State, r fsm.Rights) { resp = st.History(r, q.GetWorld()) })
 	if err != nil {
 		return nil, err
 	}

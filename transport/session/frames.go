@@ -21,6 +21,8 @@ const (
 	// It is the CPU time that one return takes on client and nodes, measured by muster bench
 	// failover --sessions.
 	returnCost = 150 * time.Microsecond
+	// redialCost is the time that a returning node gets for the handshake of each session.
+	redialCost = 600 * time.Microsecond
 	// minReturnLimit is the least upper bound of the return time, for clusters with a shorter grace.
 	minReturnLimit = time.Second
 )
@@ -30,7 +32,7 @@ const (
 // next leader expires absent members after the grace.
 func frame(streams int, grace time.Duration) *musterv1.SessionResponse {
 	within := min(time.Duration(streams)*returnCost, max(grace, minReturnLimit))
-	return &musterv1.SessionResponse{ReturnWithinMs: uint32(within.Milliseconds())}
+	return &musterv1.SessionResponse{ReturnWithinMs: uint32(within.Milliseconds()), RedialWithinMs: uint32((time.Duration(streams) * redialCost).Milliseconds())}
 }
 
 // connection sends frames on the streams that share a client connection. The client accepts a

@@ -82,7 +82,7 @@ func lead(t *testing.T, file []byte) (*oneTerm, *stream) {
 	o := &oneTerm{ctx: ctx, machine: fsmtest.NewMachine(), begun: make(chan struct{})}
 	o.machine.State = state
 	o.machine.Start(nil)
-	hub := NewHub("n1", func() *musterv1.LeaderHint { return nil })
+	hub := NewHub("n1", func() *musterv1.LeaderHint { return nil }, func() []string { return nil })
 	o.sys = system.New(o, hub, hclog.NewNullLogger())
 	hub.Bind(o.sys)
 	published, ended := make(chan struct{}), make(chan struct{})
@@ -95,7 +95,7 @@ func lead(t *testing.T, file []byte) (*oneTerm, *stream) {
 	t.Cleanup(func() { cancel(); <-ended })
 	<-published
 	s := &stream{hub: hub, out: newOutbox(&hub.relayed), end: func() {}}
-	s.session, err = o.sys.Attach(s.out.ackReports, s.out.verdicts)
+	s.session, err = o.sys.Attach(nil, s.out.ackReports, s.out.verdicts)
 	require.NoError(t, err)
 	s.apply = s.session.Answer
 	require.True(t, hub.enter(s))
@@ -223,7 +223,7 @@ func helloOfAll(m *fsmtest.Machine) *musterv1.Hello {
 			}
 		}
 	}
-	hosts, err := m.State.Hosts(&musterv1.HostsRequest{})
+	hosts, err := m.State.Hosts(fsm.AllRights(), &musterv1.HostsRequest{})
 	if err != nil {
 		panic(err)
 	}

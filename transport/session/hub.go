@@ -13,14 +13,15 @@ import (
 
 // System is the part of system.System that streams need.
 type System interface {
-	Attach(acked func(seq uint64), verdicts func([]*musterv1.Verdict)) (*system.Session, error)
+	Attach(caller *musterv1.Caller, acked func(seq uint64), verdicts func([]*musterv1.Verdict)) (*system.Session, error)
 }
 
 // Hub finds the stream that speaks for a member. Safe for concurrent use.
 type Hub struct {
-	sys    System
-	leader func() *musterv1.LeaderHint
-	node   string
+	sys     System
+	leader  func() *musterv1.LeaderHint
+	node    string
+	servers func() []string
 
 	relayed budget
 
@@ -34,10 +35,10 @@ type Hub struct {
 }
 
 // NewHub returns a Hub for the node of this name. leader returns the leader that this node knows,
-// or nil.
-func NewHub(node string, leader func() *musterv1.LeaderHint) *Hub {
+// or nil, and servers the addresses of all nodes.
+func NewHub(node string, leader func() *musterv1.LeaderHint, servers func() []string) *Hub {
 	return &Hub{
-		node: node, leader: leader,
+		node: node, leader: leader, servers: servers,
 		streams: map[*stream]struct{}{}, connections: map[any]*connection{}, speakers: map[id.Member]*stream{}, earlier: map[id.Member][]*stream{},
 	}
 }
@@ -99,6 +100,14 @@ func (h *Hub) SendAddress(u *musterv1.AddressUpdate) {
 	if s := h.speaker(u.Member); s != nil {
 		s.out.put(&musterv1.SessionResponse{Body: &musterv1.SessionResponse_Address{Address: u}})
 	}
+}
+
+// Caller implements system.Sessions.
+func (h *Hub) Caller(p *musterv1.ProcRef) *musterv1.Caller {
+	if s := h.speaker(p); s != nil {
+		return s.caller
+	}
+	return nil
 }
 
 // Attached reports whether a stream speaks for this incarnation.

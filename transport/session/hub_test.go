@@ -9,7 +9,7 @@ import (
 )
 
 func newTestHub() *Hub {
-	return NewHub("n1", func() *musterv1.LeaderHint { return nil })
+	return NewHub("n1", func() *musterv1.LeaderHint { return nil }, func() []string { return nil })
 }
 
 func members(ranks ...uint32) []*musterv1.HelloMember {

@@ -5,7 +5,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
+	"muster/system/share"
 )
 
 const (
@@ -22,12 +24,16 @@ const (
 )
 
 // budget counts the bytes of relayed messages that wait on the node.
-type budget struct{ bytes atomic.Int64 }
+type budget struct {
+	bytes atomic.Int64
+	teams share.Table // of the readers
+}
 
 // relayQueue holds the posts and receipts that wait for one stream. It is separate, so that
 // relayed messages never displace others.
 type relayQueue struct {
 	node   *budget
+	reader fsm.Rights
 	queue  []*musterv1.SessionResponse
 	bytes  int64
 	closed bool
@@ -43,7 +49,7 @@ func (r *relayQueue) add(m *musterv1.SessionResponse) bool {
 	if len(r.queue) > 0 {
 		limit /= 2
 	}
-	if r.node.bytes.Add(n) > limit {
+	if r.node.bytes.Add(n) > limit || !r.node.teams.Take(r.reader, int(n), maxRelayedNode/2) {
 		r.node.bytes.Add(-n)
 		return false
 	}
@@ -61,11 +67,13 @@ func (r *relayQueue) take() (some []*musterv1.SessionResponse, more bool) {
 	some, r.queue = r.queue[:n:n], r.queue[n:]
 	r.bytes -= taken
 	r.node.bytes.Add(-taken)
+	r.node.teams.Release(r.reader, int(taken))
 	return some, len(r.queue) > 0
 }
 
 func (r *relayQueue) close() {
 	r.node.bytes.Add(-r.bytes)
+	r.node.teams.Release(r.reader, int(r.bytes))
 	r.queue, r.bytes, r.closed = nil, 0, true
 }
 

@@ -27,6 +27,7 @@ const (
 // stream is the connection of one client process, which may have many members.
 type stream struct {
 	hub     *Hub
+	caller  *musterv1.Caller
 	grpc    grpc.BidiStreamingServer[musterv1.SessionRequest, musterv1.SessionResponse]
 	out     *outbox
 	conn    *connection // set by Hub.enter
@@ -40,17 +41,17 @@ type stream struct {
 
 // Serve serves one stream until the client closes it, the term ends or the Hub closes. If this
 // node does not lead, Serve redirects the client to the leader.
-func (h *Hub) Serve(g grpc.BidiStreamingServer[musterv1.SessionRequest, musterv1.SessionResponse]) error {
-	s := &stream{hub: h, grpc: g, out: newOutbox(&h.relayed)}
+func (h *Hub) Serve(caller *musterv1.Caller, g grpc.BidiStreamingServer[musterv1.SessionRequest, musterv1.SessionResponse]) error {
+	s := &stream{hub: h, caller: caller, grpc: g, out: newOutbox(&h.relayed)}
 	defer s.out.close()
-	session, err := h.sys.Attach(s.out.ackReports, s.out.verdicts)
+	session, err := h.sys.Attach(caller, s.out.ackReports, s.out.verdicts)
 	if errors.Is(err, system.ErrUnbuilt) {
 		return rpcstatus.New(musterv1.Reason_REASON_NOT_SERVING, "%v", err)
 	}
 	if err != nil {
 		return s.redirect()
 	}
-	s.session, s.apply = session, session.Answer
+	s.session, s.apply, s.out.relayed.reader = session, session.Answer, session.Rights()
 	ctx, cancel := context.WithCancel(g.Context())
 	defer cancel()
 	s.end = cancel
@@ -203,12 +204,15 @@ func (s *stream) hello(ctx context.Context, h *musterv1.Hello) error {
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
 	verdicts, speaksFor, number, err := s.session.Hello(ctx, h)
+	if refused, ok := errors.AsType[system.Refused](err); ok {
+		return rpcstatus.Error(refused.Refusal)
+	}
 	if err != nil {
 		return fmt.Errorf("hello: %w", err)
 	}
 	epoch, raftTerm := s.session.Term()
 	s.out.put(&musterv1.SessionResponse{Body: &musterv1.SessionResponse_Welcome{Welcome: &musterv1.Welcome{
-		Epoch: epoch, RaftTerm: raftTerm, Number: number, Node: s.hub.node,
+		Epoch: epoch, RaftTerm: raftTerm, Number: number, Node: s.hub.node, Servers: s.hub.servers(), Pass: s.session.Pass(speaksFor),
 	}}})
 	if len(verdicts) > 0 {
 		s.out.verdicts(verdicts)

@@ -15,6 +15,7 @@ import (
 	"muster/cmd/bench/local"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
+	"muster/transport/tlsconf"
 )
 
 // The timeouts of the servers are short, so that a demonstration is, too. The lease has room
@@ -34,6 +35,8 @@ type Cluster struct {
 	Servers []*Server
 	Client  *client.Client // connected while the servers run
 
+	// Insecure makes it an open cluster.
+	Insecure bool
 	// Flags are added to the command line of each server.
 	Flags []string
 	// Addresses are those of the servers; nil chooses free loopback ports.
@@ -41,6 +44,8 @@ type Cluster struct {
 	// Prefix, if not nil, returns a command line that runs the command of a server, such as "ip
 	// netns exec".
 	Prefix func(server string) []string
+
+	secret *tlsconf.Secret
 }
 
 // Server is one node, whether it runs or not.
@@ -59,7 +64,8 @@ func Run(ctx context.Context, muster string, limit time.Duration, do func(ctx co
 		return fmt.Errorf("find the muster binary: %w", err)
 	}
 	return local.Run(ctx, limit, func(ctx context.Context, g *local.Group) error {
-		c := &Cluster{Group: g, Muster: muster}
+		c := &Cluster{Group: g, Muster: muster, secret: tlsconf.NewSecret()}
+		g.Env = []string{"MUSTER_SECRET=" + c.secret.Text(), "MUSTER_TOKEN=", "MUSTER_TOKEN_FILE=", "MUSTER_INSECURE="}
 		return errors.Join(do(ctx, c), c.disconnect())
 	})
 }
@@ -81,10 +87,31 @@ func (c *Cluster) Start(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if c.Client, err = client.New(client.Config{Servers: c.Addresses}); err != nil {
+	if c.Client, err = client.New(c.Root()); err != nil {
 		return err
 	}
 	return c.AwaitHealthy(ctx)
+}
+
+// Root returns the configuration of a client with the cluster's secret.
+func (c *Cluster) Root() client.Config {
+	if c.Insecure {
+		return client.Config{Servers: c.Addresses, Insecure: true}
+	}
+	return client.Config{Servers: c.Addresses, Keys: tlsconf.NewKeyring(c.secret)}
+}
+
+// Operator returns the configuration of a client with a new token. That costs more than the secret,
+// since each call carries it.
+func (c *Cluster) Operator(ctx context.Context) (client.Config, error) {
+	if c.Insecure {
+		return c.Root(), nil
+	}
+	token := tlsconf.NewToken(tlsconf.KindIdentity, c.secret.Fingerprint())
+	_, err := c.Client.Cluster().Invite(ctx, &musterv1.InviteRequest{
+		Name: "bench", Grant: &musterv1.Grant{Role: musterv1.Grant_ROLE_OPERATOR}, TokenHash: token.Hash(),
+	})
+	return client.Config{Servers: c.Addresses, Token: token.Text()}, err
 }
 
 // StartServer starts a server, also again after a crash.
@@ -95,11 +122,11 @@ func (c *Cluster) StartServer(s *Server) (err error) {
 	}
 	line := []string{
 		c.Muster, "server", "--node", s.Name, "--peers", strings.Join(peers, ","), "--data-dir", s.data,
-		"--report-interval", reportInterval.String(), "--lease", Lease.String(), "--grace", Grace.String(),
+		"--report-interval", reportInterval.String(), "--lease", Lease.String(), "--grace", Grace.String(), "--open-metrics", fmt.Sprint("--insecure=", c.Insecure),
 	}
 	line = append(line, c.Flags...)
 	if c.Prefix != nil {
-		line = append(append(c.Prefix(s.Name), line...), "--insecure")
+		line = append(c.Prefix(s.Name), line...)
 	}
 	s.Process, err = c.Group.Start(s.Name, exec.Command(line[0], line[1:]...))
 	return err

@@ -36,6 +36,7 @@ const (
 
 // Config selects a measurement.
 type Config struct {
+	Insecure bool      // measure an open cluster
 	Muster   string    // the binary
 	Mode     string    // one of Modes
 	Trials   int       // "rolling" replaces three leaders in each
@@ -89,6 +90,7 @@ func Run(ctx context.Context, cfg Config) (Result, error) {
 	t := &trials{cfg: cfg, result: Result{Mode: cfg.Mode}}
 	limit := startLimit + time.Duration(cfg.Trials)*trialLimit
 	err := cluster.Run(ctx, cfg.Muster, limit, func(ctx context.Context, c *cluster.Cluster) (err error) {
+		c.Insecure = cfg.Insecure
 		t.Cluster = c
 		if cfg.Mode == "partition" {
 			if t.network, err = currentNetwork(); err != nil {
@@ -99,7 +101,7 @@ func Run(ctx context.Context, cfg Config) (Result, error) {
 		if err := c.Start(ctx); err != nil {
 			return err
 		}
-		if t.workload, err = startWorkload(ctx, c.Addresses, c.Dir, cfg.Progress); err != nil {
+		if t.workload, err = startWorkload(ctx, c.Root(), c.Dir, cfg.Progress); err != nil {
 			return err
 		}
 		for i := range cfg.Trials {

@@ -62,7 +62,7 @@ type victim struct {
 }
 
 func (w *workload) joinVictim(ctx context.Context, rank uint32) (*victim, error) {
-	c, err := client.New(client.Config{Servers: w.servers})
+	c, err := client.New(w.access)
 	if err != nil {
 		return nil, err
 	}

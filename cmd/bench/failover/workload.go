@@ -31,7 +31,7 @@ type workload struct {
 	writes, syncs load.Repeater
 
 	progress io.Writer
-	servers  []string
+	access   client.Config
 	clients  []*client.Client
 	cluster  *client.Cluster
 	cancel   context.CancelFunc
@@ -43,8 +43,8 @@ type workload struct {
 	spawned map[uint64]int // how often hosts have executed each start order
 }
 
-func startWorkload(ctx context.Context, servers []string, dir string, progress io.Writer) (*workload, error) {
-	w := &workload{progress: progress, servers: servers, spawned: map[uint64]int{}}
+func startWorkload(ctx context.Context, access client.Config, dir string, progress io.Writer) (*workload, error) {
+	w := &workload{progress: progress, access: access, spawned: map[uint64]int{}}
 	w.started = time.Now()
 	w.writes.Pause, w.syncs.Pause = 2*time.Millisecond, 100*time.Millisecond
 	ctx, w.cancel = context.WithCancel(ctx)
@@ -93,7 +93,7 @@ func startWorkload(ctx context.Context, servers []string, dir string, progress i
 
 // connect returns a client that stop closes.
 func (w *workload) connect() (*client.Client, error) {
-	c, err := client.New(client.Config{Servers: w.servers})
+	c, err := client.New(w.access)
 	if err == nil {
 		w.clients = append(w.clients, c)
 	}

@@ -40,6 +40,8 @@ func Main(name string, run func(ctx context.Context) error) {
 // Group is a set of processes with a temporary directory. Only the goroutine that got it from Run
 // may start processes.
 type Group struct {
+	// Env is added to the environment of each process.
+	Env []string
 	Dir string
 	all []*Process
 }
@@ -98,6 +100,7 @@ type Process struct {
 // Start starts a process of the group in its directory. It logs to NAME.log.
 func (g *Group) Start(name string, cmd *exec.Cmd) (*Process, error) {
 	cmd.Dir = g.Dir
+	cmd.Env = append(cmd.Environ(), g.Env...)
 	p, err := Start(filepath.Join(g.Dir, name+".log"), cmd)
 	if err == nil {
 		g.all = append(g.all, p)

@@ -15,7 +15,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
@@ -39,8 +38,8 @@ const (
 type Client struct {
 	Cluster *client.Cluster
 
-	servers []string
-	sdk     *client.Client
+	cfg client.Config
+	sdk *client.Client
 
 	mu     sync.Mutex
 	leader string // address
@@ -50,13 +49,13 @@ type Client struct {
 }
 
 // Dial connects to the leader of a cluster. Close the client to remove what it created.
-func Dial(ctx context.Context, servers []string) (*Client, error) {
+func Dial(ctx context.Context, cfg client.Config) (*Client, error) {
 	debug.SetGCPercent(800) // the servers may share this machine
-	sdk, err := client.New(client.Config{Servers: servers})
+	sdk, err := client.New(cfg)
 	if err != nil {
 		return nil, err
 	}
-	c := &Client{Cluster: sdk.Cluster(), servers: servers, sdk: sdk}
+	c := &Client{Cluster: sdk.Cluster(), cfg: cfg, sdk: sdk}
 	if err := c.findLeader(ctx); err != nil {
 		return nil, errors.Join(err, sdk.Close())
 	}
@@ -79,8 +78,7 @@ func (c *Client) findLeader(ctx context.Context) error {
 	}
 	c.conns, c.leader = nil, leader.GetAddress()
 	for range connections {
-		conn, err := grpc.NewClient("passthrough:///"+c.leader,
-			grpc.WithTransportCredentials(insecure.NewCredentials()),
+		conn, err := c.cfg.NewConn(c.leader,
 			// With windows that grow, gRPC sends a ping after nearly every message.
 			grpc.WithInitialWindowSize(1<<20), grpc.WithInitialConnWindowSize(4<<20))
 		if err != nil {

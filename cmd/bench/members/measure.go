@@ -83,10 +83,12 @@ func (c *Client) Watch(ctx context.Context, callers load.Callers) (load.Result, 
 	callers.Number = 1
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	events := make([]chan uint32, len(c.servers))
-	for i, server := range c.servers {
+	events := make([]chan uint32, len(c.cfg.Servers))
+	for i, server := range c.cfg.Servers {
 		events[i] = make(chan uint32, 1<<16) // the other watchers' turns stay in it
-		watcher, err := client.New(client.Config{Servers: []string{server}})
+		cfg := c.cfg
+		cfg.Servers = []string{server}
+		watcher, err := client.New(cfg)
 		if err != nil {
 			return load.Result{}, err
 		}

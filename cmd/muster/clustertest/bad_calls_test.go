@@ -84,7 +84,7 @@ func malformedCalls() []badCall {
 
 		malformed("restore without meta", restoreCall(&musterv1.RestoreStateRequest{Data: []byte("MUSTER01")}), "meta.id", "16"),
 		malformed("rejoin of a node with a name of 1 KiB", rejoinCall(strings.Repeat("n", 1<<10)), "node", "at most 256"),
-		malformed("register as somebody else", registerCall("n2", "n3-00000000"), "node.server_id", "n2"),
+		{"register as somebody else", registerCall("n2", "n3-00000000"), codes.PermissionDenied, notAllowed, "", "n2"},
 	}
 	for name, says := range badNames {
 		calls = append(calls,

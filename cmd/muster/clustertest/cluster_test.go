@@ -8,23 +8,30 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"muster/cmd/muster/node"
 	"muster/raftnode/peers"
 	"muster/raftnode/raftnodetest"
 	"muster/raftnode/storage"
 	"muster/transport/client"
+	"muster/transport/tlsconf"
 )
 
 // Patience is how long a cluster may take for what it should do; in a bubble it costs nothing.
 const Patience = 2 * time.Minute
+
+// Secret is that of all clusters here, unless a test configures another one.
+var Secret = tlsconf.NewSecret()
+
+// Root is the credential of clients, unless a test gives another one.
+var Root = client.Config{Keys: tlsconf.NewKeyring(Secret)}
 
 // Cluster is three nodes on a network in memory. Its methods are for the test's goroutine, and fail
 // the test.
 type Cluster struct {
 	Network *raftnodetest.Network
 	Members []*Member
+	Access  client.Config // the credential of Client and Conn
 
 	t         testing.TB
 	configure func(*node.Config)
@@ -46,7 +53,7 @@ type Member struct {
 // start. Close the cluster before the test ends.
 func New(t testing.TB, configure func(*node.Config)) *Cluster {
 	t.Helper()
-	c := &Cluster{Network: raftnodetest.NewNetwork(), t: t, configure: configure, away: map[string]bool{}}
+	c := &Cluster{Network: raftnodetest.NewNetwork(), Access: Root, t: t, configure: configure, away: map[string]bool{}}
 	for i := range 3 {
 		name := fmt.Sprintf("n%d", i+1)
 		c.Members = append(c.Members, &Member{Name: name, Address: name + ":7380", storage: raftnodetest.NewStorage(name)})
@@ -62,12 +69,16 @@ func (c *Cluster) Start(m *Member) {
 	c.t.Helper()
 	cfg := node.Config{
 		Name: m.Name, Advertise: m.Address, Storage: m.storage, Listener: c.Network.Listen(m.Address), Dial: c.Network.Dialer(m.Address), Version: "test",
+		Keys: tlsconf.NewKeyring(Secret), OpenMetrics: true,
 	}
 	for _, p := range c.Members {
 		cfg.Peers = append(cfg.Peers, peers.Peer{Name: p.Name, Address: p.Address})
 	}
 	if c.configure != nil {
 		c.configure(&cfg)
+	}
+	if cfg.Keys == nil {
+		c.Access = client.Config{Insecure: true}
 	}
 	n, err := node.Start(cfg)
 	if err != nil {
@@ -85,7 +96,15 @@ func (c *Cluster) Client() *client.Client {
 // ClientAt is Client at a network address of its own, so that it can be cut off.
 func (c *Cluster) ClientAt(address string) *client.Client {
 	c.t.Helper()
-	cfg := client.Config{Dial: c.Network.Dialer(address)}
+	return c.ClientAs(c.Access, address)
+}
+
+// ClientAs is ClientAt with another credential.
+func (c *Cluster) ClientAs(cfg client.Config, address string) *client.Client {
+	c.t.Helper()
+	if cfg.Dial == nil {
+		cfg.Dial = c.Network.Dialer(address)
+	}
 	for _, m := range c.Members {
 		cfg.Servers = append(cfg.Servers, m.Address)
 	}
@@ -208,8 +227,14 @@ func (c *Cluster) Close() {
 // Conn returns a bare connection to one node; the cluster closes it.
 func (c *Cluster) Conn(m *Member) *grpc.ClientConn {
 	c.t.Helper()
-	conn, err := grpc.NewClient("passthrough:///"+m.Address, grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(c.Network.Dialer("client")))
+	return c.ConnAs(c.Access, m)
+}
+
+// ConnAs is Conn with another credential.
+func (c *Cluster) ConnAs(cfg client.Config, m *Member) *grpc.ClientConn {
+	c.t.Helper()
+	cfg.Dial = c.Network.Dialer("client")
+	conn, err := cfg.NewConn(m.Address)
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -21,6 +21,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
 	"muster/transport/server"
+	"muster/transport/tlsconf"
 )
 
 // greedy is a gRPC client that leaves requests unfinished and accepts no responses.
@@ -37,12 +38,15 @@ type greedy struct {
 
 func newGreedy(t *testing.T, c *Cluster, m *Member) *greedy {
 	t.Helper()
-	conn, err := c.Network.Dialer("greedy")(Soon(t), m.Address)
-	require.NoError(t, err)
+	return greedyOver(t, c.Handshake(m, "greedy", tlsconf.Client{Protocol: tlsconf.ProtocolCluster, Keys: Root.Keys, Name: tlsconf.RootName("ann", "greedy")}))
+}
+
+func greedyOver(t *testing.T, conn net.Conn) *greedy {
+	t.Helper()
 	t.Cleanup(func() { conn.Close() })
 	g := &greedy{conn: conn, frames: http2.NewFramer(conn, conn), ended: make(chan struct{})}
 	g.headers = hpack.NewEncoder(&g.block)
-	_, err = conn.Write([]byte(http2.ClientPreface))
+	_, err := conn.Write([]byte(http2.ClientPreface))
 	require.NoError(t, err)
 	require.NoError(t, g.frames.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 0}))
 	go g.read()

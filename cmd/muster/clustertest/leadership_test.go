@@ -27,7 +27,7 @@ func TestLeadership_LostAndWon1000Times(t *testing.T) {
 	if os.Getenv("MUSTER_LONG") != "" {
 		rounds = 1000
 	}
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	Bubble(t, Open, func(t *testing.T, c *Cluster) { // an intruder starts the elections
 		cl := c.Client()
 		CreateWorld(t, cl, "w", 3)
 		var members []*client.Member

@@ -26,7 +26,7 @@ func TestMovedNode_IsFound(t *testing.T) {
 			_ = c.Leader().Node.TransferLeadership(Within(t, 10*time.Second), moved.Name)
 			return false
 		})
-		cl, err := client.New(client.Config{Servers: []string{asked.Address}, Dial: c.Network.Dialer("client")})
+		cl, err := client.New(client.Config{Servers: []string{asked.Address}, Keys: Root.Keys, Dial: c.Network.Dialer("client")})
 		require.NoError(t, err)
 		defer cl.Close()
 		CreateWorld(t, cl, "after", 1)

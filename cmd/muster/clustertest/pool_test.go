@@ -1,7 +1,6 @@
 package clustertest
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,7 +9,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/metadata"
-	grpcpeer "google.golang.org/grpc/peer"
 
 	"muster/cmd/muster/node"
 	"muster/fsm"
@@ -213,25 +211,20 @@ func TestPool_HostsPageByPage(t *testing.T) {
 // TestPool_ForwardedCallKeepsItsCaller: the state records who asked for a change, whichever node
 // the request was sent to. A client cannot claim another name.
 func TestPool_ForwardedCallKeepsItsCaller(t *testing.T) {
-	identify := func(cfg *node.Config) {
-		cfg.Identify = func(ctx context.Context) (name string, isNode bool) {
-			p, _ := grpcpeer.FromContext(ctx)
-			return p.Addr.String(), strings.HasSuffix(p.Addr.String(), ":7380")
-		}
-	}
-	Bubble(t, identify, func(t *testing.T, c *Cluster) {
+	Bubble(t, nil, func(t *testing.T, c *Cluster) {
 		events := Watch(t, c.Client(), &musterv1.WatchRequest{Kinds: []musterv1.Event_Kind{musterv1.Event_KIND_SCHEDULING}})
+		ann := c.Identity("ann", Operator, "")
 		NewAgent().Join(t, c, "a")
 		for i, m := range c.Members {
 			q := &musterv1.ScheduleHostRequest{
 				Meta: &musterv1.RequestMeta{Id: Sixteen(m.Name)}, Host: "a", State: musterv1.Scheduling_STATE_CORDONED, Reason: m.Name,
 			}
 			ctx := metadata.AppendToOutgoingContext(Soon(t), "muster-caller", "admin")
-			r, err := musterv1grpc.NewSystemServiceClient(c.Conn(m)).ScheduleHost(ctx, q)
+			r, err := musterv1grpc.NewSystemServiceClient(c.ConnAs(ann, m)).ScheduleHost(ctx, q)
 			require.NoError(t, err)
-			require.Equal(t, "client", r.Scheduling.Caller, "through %s, led by %s", m.Name, c.Leader().Name)
+			require.Equal(t, "ann", r.Scheduling.Caller, "through %s, led by %s", m.Name, c.Leader().Name)
 			c.Eventually("the event", func() bool { return len(events.Events()) == i+1 })
-			require.Equal(t, "client", events.Events()[i].Caller)
+			require.Equal(t, "ann", events.Events()[i].Caller)
 		}
 	})
 }

@@ -210,6 +210,7 @@ func restoreAndDie(t *testing.T, c *Cluster, commit bool) {
 	require.NoError(t, err)
 	ctx := Soon(t)
 	propose := func(cmd *musterv1.Command) {
+		cmd.Caller = rootCaller
 		out, err := system.Propose(ctx, cmd)
 		require.NoError(t, err)
 		require.Nil(t, out.GetRefusal())
@@ -230,7 +231,7 @@ func restoreAndDie(t *testing.T, c *Cluster, commit bool) {
 	if commit {
 		c.Isolate(leader) // it is in the leader's log, and nobody else's
 		sent, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
-		_, err := system.Propose(sent, &musterv1.Command{Body: &musterv1.Command_RestoreCommit{RestoreCommit: &musterv1.RestoreCommit{
+		_, err := system.Propose(sent, &musterv1.Command{Caller: rootCaller, Body: &musterv1.Command_RestoreCommit{RestoreCommit: &musterv1.RestoreCommit{
 			RestoreId: rid, Trailer: reader.Trailer(),
 		}}})
 		cancel()

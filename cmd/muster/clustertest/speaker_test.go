@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/muster/node"
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
 	"muster/transport/client"
@@ -43,11 +44,11 @@ func receive(s musterv1grpc.MemberService_SessionClient, d time.Duration) (all [
 // TestSession_SpeaksForItsMembersOnly: every client can read incarnations and spawn orders. They
 // let it neither end a job nor accept or receive an order for another member.
 func TestSession_SpeaksForItsMembersOnly(t *testing.T) {
-	exited := func(p *musterv1.ProcView) *musterv1.SessionRequest {
-		return &musterv1.SessionRequest{Body: &musterv1.SessionRequest_Exited{Exited: &musterv1.Exited{
-			Proc: p.Proc, Order: p.Assignment.Order, Exit: &musterv1.Exit{Code: 1},
-		}}}
-	}
+	t.Run("secured", func(t *testing.T) { speaksForItsMembersOnly(t, nil) })
+	t.Run("open", func(t *testing.T) { speaksForItsMembersOnly(t, Open) })
+}
+
+func speaksForItsMembersOnly(t *testing.T, configure func(*node.Config)) {
 	progress := func(host *musterv1.ProcRef) *musterv1.SessionRequest {
 		return &musterv1.SessionRequest{Body: &musterv1.SessionRequest_Progress{Progress: &musterv1.ProgressReport{Host: host}}}
 	}
@@ -56,7 +57,7 @@ func TestSession_SpeaksForItsMembersOnly(t *testing.T) {
 	}
 
 	t.Run("ends no running job", func(t *testing.T) {
-		Bubble(t, nil, func(t *testing.T, c *Cluster) {
+		Bubble(t, configure, func(t *testing.T, c *Cluster) {
 			cl := c.Client()
 			a, b := NewAgent().Join(t, c, "a"), NewAgent().Join(t, c, "b")
 			CreateGang(t, cl, "w", 2, 1, nil)
@@ -64,7 +65,7 @@ func TestSession_SpeaksForItsMembersOnly(t *testing.T) {
 			victim := c.Proc("w", 1)
 			member := Join(t, cl, "other", 0)
 			for name, speaker := range map[string]*musterv1.ProcRef{"a member of another world": member.Proc(), "the other host": a.Member.Proc()} {
-				for _, said := range []*musterv1.SessionRequest{exited(victim), progress(b.Member.Proc()), confirm(b.Member.Proc(), victim.Assignment.Order+100)} {
+				for _, said := range []*musterv1.SessionRequest{exitOf(victim), progress(b.Member.Proc()), confirm(b.Member.Proc(), victim.Assignment.Order+100)} {
 					s, end := bareSession(t, c, speaker, c.NonceOf(speaker))
 					require.NoError(t, s.Send(said))
 					_, err := receive(s, time.Minute)
@@ -83,7 +84,7 @@ func TestSession_SpeaksForItsMembersOnly(t *testing.T) {
 	})
 
 	t.Run("takes no orders of another host", func(t *testing.T) {
-		Bubble(t, nil, func(t *testing.T, c *Cluster) {
+		Bubble(t, configure, func(t *testing.T, c *Cluster) {
 			cl := c.Client()
 			a := NewAgent().Join(t, c, "a")
 			host := a.Member.Proc()
@@ -119,7 +120,7 @@ func TestSession_SpeaksForItsMembersOnly(t *testing.T) {
 	})
 
 	t.Run("nobody else leaves for it", func(t *testing.T) {
-		Bubble(t, nil, func(t *testing.T, c *Cluster) {
+		Bubble(t, configure, func(t *testing.T, c *Cluster) {
 			m := Join(t, c.Client(), "w", 0)
 			_, err := musterv1grpc.NewMemberServiceClient(c.Conn(c.Leader())).Leave(Soon(t), &musterv1.LeaveRequest{
 				Proc: m.Proc(), Nonce: Sixteen("guess"),

@@ -106,7 +106,7 @@ func TestStaleReads_TellTheirAge(t *testing.T) {
 
 // TestRegisterNode_OnlyAsItIs: no client can register a node with a newer version than it has.
 func TestRegisterNode_OnlyAsItIs(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	Bubble(t, Open, func(t *testing.T, c *Cluster) {
 		leader := c.Leader()
 		for _, asked := range c.Members {
 			cluster := musterv1grpc.NewClusterServiceClient(c.Conn(asked))
@@ -118,6 +118,7 @@ func TestRegisterNode_OnlyAsItIs(t *testing.T) {
 				is.MachineVersion = 99
 				_, err = cluster.RegisterNode(t.Context(), &musterv1.RegisterNodeRequest{Node: is})
 				require.Equal(t, musterv1.Reason_REASON_CONTRADICTS, Reason(err), "%v", err)
+				malformed("another id", registerCall(s.Name, "n3-00000000"), "node.server_id", s.Name).check(t, c.Conn(asked))
 			}
 		}
 		_, state, _ := leader.Node.Status()

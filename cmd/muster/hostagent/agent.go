@@ -41,6 +41,10 @@ type Output interface {
 type Config struct {
 	Client  *client.Client
 	Servers []string // for MUSTER_SERVERS
+	// Insecure lets programs connect without TLS.
+	Insecure bool
+	// User is that of the programs; nil = the agent's. It needs a State with a directory.
+	User *User
 	// Offer is what the host offers, and the worlds that it is reserved for.
 	Offer *musterv1.HostSpec
 	// Hosts is the number of hosts of the only world that this one is reserved for; another one is
@@ -172,6 +176,9 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 			a.abandon(hurry, stoppedByAgent)
 			return nil
 		}
+		if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_NOT_ALLOWED && len(a.adopted) > 0 {
+			return fmt.Errorf("%w; its programs go on for --keep: to keep them, start the agent with its earlier credential, and delete a newer token from --state-dir", err)
+		}
 		a.abandon(hurry, "the agent of its host could not join: "+err.Error())
 		return err
 	}
@@ -236,10 +243,11 @@ func (a *Agent) join(ctx context.Context) (*client.Member, error) {
 				return nil, errors.Join(cmp.Or(err, ErrSurplus), m.Leave(leaving))
 			}
 			return m, nil
-		case held && a.cfg.AnyName:
+		case a.cfg.AnyName && (held || client.Denied(err) && client.RefusalOf(err).GetField() == "machine"):
 			cfg.Machine = fmt.Sprintf("%s-%d", a.cfg.Name, attempt)
 			attempt++
 			continue
+		case ctx.Err() == nil && client.Unrecognized(err) && len(a.adopted) > 0: // a restore may bring its identity back
 		case ctx.Err() != nil || !mayRetry(err) && (!held || time.Since(began) > holdTimeout):
 			return nil, err
 		}

@@ -37,12 +37,15 @@ func environment(agents []string, servers []string, order *musterv1.SpawnOrder, 
 		env["OMP_NUM_THREADS"] = "1" // as torchrun does, since ranks would compete for processors
 	}
 	for _, v := range agents {
-		if name, value, ok := strings.Cut(v, "="); ok && name != "" {
+		if name, value, ok := strings.Cut(v, "="); ok && name != "" && !slices.Contains(credentialVariables, name) {
 			env[name] = value
 		}
 	}
 	for _, v := range order.GetExec().GetVariables() {
 		env[v.GetKey()] = v.GetValue()
+	}
+	for _, v := range order.GetExec().GetSecrets() {
+		env[v.GetName()] = string(v.GetValue())
 	}
 	if len(order.GetDevices()) > 0 {
 		env[devicesVariable] = strings.Join(order.GetDevices(), ",")

@@ -55,7 +55,7 @@ func startAgent(t testing.TB, state *StateDir, hang *musterv1.HangPolicy, script
 			WorldSize: uint32(len(scripts)), MasterPort: 1, Hang: hang,
 		}}})
 	}
-	c, err := client.New(client.Config{Servers: []string{l.address}})
+	c, err := client.New(client.Config{Servers: []string{l.address}, Insecure: true})
 	require.NoError(t, err)
 	agent, err = New(Config{
 		Client: c, Name: "a", Offer: &musterv1.HostSpec{Slots: 64}, State: state, Ports: &Ports{}, Output: Logs{Dir: t.TempDir()},

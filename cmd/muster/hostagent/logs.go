@@ -39,7 +39,7 @@ func (l Logs) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, error) {
 	world := filepath.Join(l.Dir, order.GetProc().GetWorld())
 	generation := fmt.Sprintf("%d.%s", order.GetGeneration(), order.GetClusterId())
 	path := l.Path(order.GetProc().GetWorld(), generation, order.GetProc().GetRank())
-	err := os.MkdirAll(filepath.Dir(path), 0o755)
+	err := os.MkdirAll(filepath.Dir(path), 0o750)
 	if latest, _ := os.ReadFile(filepath.Join(world, latestFile)); err == nil && string(latest) != generation {
 		err = writeFile(filepath.Join(world, latestFile), []byte(generation))
 	}

@@ -95,7 +95,7 @@ func (p *progress) measure(now time.Time, step uint64, phase string) {
 
 // readProgress returns the start of a file.
 func readProgress(path string) string {
-	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return ""
 	}

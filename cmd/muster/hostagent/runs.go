@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"syscall"
 	"time"
@@ -111,6 +110,18 @@ func (a *Agent) start(rank *client.Rank) (*keeper.Program, error) {
 	if exec == nil {
 		return nil, errors.New("the world has no program for a host to run: its procs join by themselves")
 	}
+	if err := checkSecrets(exec); err != nil {
+		return nil, err
+	}
+	var user *syscall.Credential
+	var shared string
+	if u := a.cfg.User; u != nil {
+		var err error
+		if shared, err = a.cfg.State.share(rank.Number, u); err != nil {
+			return nil, fmt.Errorf("a directory for user %s: %w", u.Name, err)
+		}
+		user = &u.Credential
+	}
 	mark := markOf(rank.Number, a.cfg.State.Key())
 	log, files, err := a.cfg.Output.Open(order)
 	if err != nil {
@@ -121,8 +132,8 @@ func (a *Agent) start(rank *client.Rank) (*keeper.Program, error) {
 		a.logOf(rank).Warn("rank cannot report its progress", "error", err)
 	}
 	spec := keeper.Spec{
-		Dir: a.cfg.State.rankDir(rank.Number), Program: exec.GetProgram(), Args: exec.GetArgs(),
-		Env: environment(os.Environ(), a.cfg.Servers, order, mark, progress), WorkingDirectory: exec.GetWorkingDirectory(),
+		Dir: a.cfg.State.rankDir(rank.Number), Program: exec.GetProgram(), Args: exec.GetArgs(), User: user, SharedDir: shared,
+		Env: environment(a.inherited(order), a.cfg.Servers, order, mark, progress), WorkingDirectory: exec.GetWorkingDirectory(),
 		Log: log, LogBytes: a.cfg.LogBytes, Keep: a.cfg.Keep, StopSignal: stopSignal(exec), Grace: time.Duration(order.GetProcTimeoutNs()),
 	}
 	return a.keepers.Start(spec, mark, files)
@@ -205,7 +216,7 @@ func (a *Agent) watch(rank *client.Rank, program *keeper.Program) {
 			lines = LastLines([]byte(lines+"\n"+status.Error), false)
 		}
 		a.monitor.readLast(one)
-		rank.Exited(&musterv1.Exit{Code: status.Code, Signal: status.Signal, Failure: status.Failure, LastLines: lines})
+		rank.Exited(&musterv1.Exit{Code: status.Code, Signal: status.Signal, Failure: status.Failure, LastLines: redact(lines, rank.Order.GetExec())})
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		delete(a.runs, rank.Number) // not earlier: stopAll waits for the runs that are here

@@ -24,6 +24,8 @@ import (
 // StateDir is what an agent keeps for the agent after it. Only one agent at a time has it.
 //
 //	key             the secret that proves to the cluster that the agent is the same one
+//	token           its credential, if it has logged in
+//	secret-path     else the name of the file with the cluster's secret, if it uses that
 //	ranks/ORDER/    the order of a rank, where its keeper is found, and how far its program has come
 //	spare/          directories that are prepared for the next ranks
 type StateDir struct {
@@ -85,6 +87,12 @@ func (d *StateDir) Close() error {
 	return d.lock.Close()
 }
 
+// HasRanks reports whether an earlier agent has left ranks.
+func (d *StateDir) HasRanks() bool {
+	orders, _ := d.orders()
+	return len(orders) > 0
+}
+
 // Key proves to the cluster that the agent is the same one as before.
 func (d *StateDir) Key() string { return d.key }
 
@@ -143,7 +151,7 @@ const (
 
 // progressPath returns the file in which the program of a rank reports its progress.
 func (d *StateDir) progressPath(order uint64) (path string, err error) {
-	dir := d.rankDir(order)
+	dir := cmp.Or(d.shared(order), d.rankDir(order))
 	if dir == "" {
 		d.mu.Lock()
 		defer d.mu.Unlock()
@@ -173,7 +181,7 @@ func (d *StateDir) keep(rank *client.Rank) error {
 	if dir == "" {
 		return nil
 	}
-	text, err := proto.Marshal(&musterv1.Order{Id: rank.Number, What: &musterv1.Order_Spawn{Spawn: rank.Order}})
+	text, err := proto.Marshal(&musterv1.Order{Id: rank.Number, What: &musterv1.Order_Spawn{Spawn: withoutValues(rank.Order)}})
 	if err == nil && d.useSpare(dir, text) {
 		return nil
 	}
@@ -191,6 +199,7 @@ func (d *StateDir) keep(rank *client.Rank) error {
 
 func (d *StateDir) forget(order uint64) {
 	if dir := d.rankDir(order); dir != "" {
+		_ = os.RemoveAll(d.shared(order))
 		_ = os.RemoveAll(dir)
 		return
 	}

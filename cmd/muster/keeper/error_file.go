@@ -10,16 +10,26 @@ import (
 )
 
 // errorFile is where programs that know torchrun leave the exception that ended them. It is in
-// memory.
-type errorFile struct{ file *os.File }
+// memory, unless the program has another user, who cannot open the files of the keeper.
+type errorFile struct {
+	file *os.File
+	path string
+}
 
-func newErrorFile() (errorFile, error) {
+func newErrorFile(s Spec) (errorFile, error) {
+	if s.User != nil {
+		file, err := os.CreateTemp(s.SharedDir, "error-")
+		if err != nil {
+			return errorFile{}, err
+		}
+		return errorFile{file, file.Name()}, file.Chown(int(s.User.Uid), -1)
+	}
 	fd, err := unix.MemfdCreate("error", unix.MFD_CLOEXEC)
-	return errorFile{os.NewFile(uintptr(fd), "error")}, err
+	return errorFile{os.NewFile(uintptr(fd), "error"), fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd)}, err
 }
 
 func (e errorFile) variable() string {
-	return fmt.Sprintf("TORCHELASTIC_ERROR_FILE=/proc/%d/fd/%d", os.Getpid(), e.file.Fd())
+	return "TORCHELASTIC_ERROR_FILE=" + e.path
 }
 
 // message returns the exception, or an empty text. Its form is that of torch.distributed.elastic.

@@ -77,6 +77,9 @@ func (f *files) open(s Spec, passed []*os.File) error {
 	if err != nil {
 		return err
 	}
+	if s.User != nil {
+		_ = write.Chown(int(s.User.Uid), -1) // else the program cannot open /dev/stdout
+	}
 	f.stdout, f.stderr, f.log, f.copied = write, write, log, make(chan struct{})
 	go func() {
 		defer close(f.copied)
@@ -147,7 +150,7 @@ func openRotating(path string, limit int64) (*rotatingFile, error) {
 }
 
 func (f *rotatingFile) reopen() (err error) {
-	f.file, err = os.OpenFile(f.path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+	f.file, err = os.OpenFile(f.path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o640)
 	if err != nil {
 		return err
 	}

@@ -120,7 +120,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 		k.publish(func(s *Status) { s.Ended, s.Code, s.Failure = true, CodeCannotRun, "its log: "+err.Error() })
 		return false
 	}
-	exception, err := newErrorFile()
+	exception, err := newErrorFile(k.spec)
 	if err == nil {
 		defer exception.file.Close()
 		k.spec.Env = append(k.spec.Env, exception.variable())
@@ -376,6 +376,7 @@ func start(s Spec, f files) (pid int, code uint32, err error) {
 	if f.terminal {
 		attributes.Sys = &syscall.SysProcAttr{Setsid: true, Setctty: true, Pdeathsig: syscall.SIGKILL}
 	}
+	attributes.Sys.Credential = s.User
 	line, _ := firstLine(path)
 	if interpreter, ok := strings.CutPrefix(line, "#!"); ok && strings.HasSuffix(line, "\r") && filepath.Base(strings.Fields(interpreter + " .")[0]) == "env" {
 		return 0, CodeCannotRun, errLineEnds(s.Program) // env would look for a program "python3\r"

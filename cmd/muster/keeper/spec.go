@@ -34,6 +34,9 @@ type Spec struct {
 	TimerSlack time.Duration
 	// Reuse lets the keeper wait for another Spec afterwards. Start sets it.
 	Reuse bool
+	// User is that of the program; nil = the keeper's. The program can write to SharedDir.
+	User      *syscall.Credential
+	SharedDir string
 	// Keep is how long the program may run without an agent.
 	Keep time.Duration
 	// StopSignal asks the program to end; Grace is how long it has when no agent says otherwise.

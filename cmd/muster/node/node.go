@@ -25,6 +25,7 @@ import (
 	"muster/transport/mux"
 	"muster/transport/server"
 	"muster/transport/session"
+	"muster/transport/tlsconf"
 )
 
 // Config of a Node.
@@ -60,8 +61,14 @@ type Config struct {
 	// DiskHangs is called when a write to the disk does not return. The process should exit; if it
 	// does not, the node stays passive.
 	DiskHangs func(what string)
-	// Identify is that of server.Config. Nil means that no connection proves a name.
-	Identify func(context.Context) (name string, isNode bool)
+	// Keys have the cluster's secret. Nil means an open cluster.
+	Keys *tlsconf.Keyring
+	// NewSecret accepts Keys although the cluster had another secret.
+	NewSecret bool
+	// Own has the operator's own certificates; may be nil.
+	Own *tlsconf.Own
+	// OpenMetrics serves metrics without a credential.
+	OpenMetrics bool
 	// Poster posts events to their receivers; nil means over the network.
 	Poster http.RoundTripper
 	// Build is called before this node starts to lead and can fail that. For tests; may be nil.
@@ -82,6 +89,7 @@ type Node struct {
 	mux     *mux.Mux
 	metrics *metrics.Metrics
 	web     *http.Server
+	guard   guard
 	ready   atomic.Bool // the node is in its cluster and knows the leader
 
 	cancel context.CancelFunc
@@ -102,33 +110,41 @@ func Start(cfg Config) (*Node, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
 	}
-	if cfg.Identify == nil {
-		cfg.Identify = func(context.Context) (string, bool) { return "", false }
+	security, err := initialSecurity(cfg)
+	if err == nil {
+		err = cfg.Storage.SetSecurity(security)
+	}
+	if err != nil {
+		return nil, errors.Join(err, cfg.Listener.Close(), cfg.Storage.Close())
 	}
 	n := &Node{cfg: cfg, log: cfg.Logger}
+	n.guard.now.Store(&security)
 	n.metrics = metrics.New(cfg.Version, n.sample, slices.Concat(mux.Limits, server.Limits)...)
 	n.web = n.newWeb()
-	n.hub = session.NewHub(cfg.Name, n.Leader)
+	n.hub = session.NewHub(cfg.Name, n.Leader, n.addresses)
 	n.system = system.New(reader{n}, n.hub, cfg.Logger.Named("system"))
 	n.hub.Bind(n.system)
 	n.machine = &machine{
 		state: fsm.New(), applied: n.system.Applied, restored: n.restored, broken: n.metrics.Broke, log: cfg.Logger.Named("state"),
 	}
-	n.mux = mux.New(cfg.Listener, n.metrics.Limited)
+	n.mux = mux.New(cfg.Listener, tlsconf.Server{Keys: cfg.Keys, Node: cfg.Name, Own: cfg.Own}, n.metrics.Limited)
 	n.server = server.New(server.Config{
-		System: n.system, Sessions: n.hub, Node: n, Dial: cfg.Dial, Logger: cfg.Logger.Named("server"), Handled: n.metrics.Handled,
-		Limited: n.metrics.Limited, Identify: cfg.Identify,
+		System: n.system, Sessions: n.hub, Node: n, Dial: n.dialer(tlsconf.ProtocolCluster), Logger: cfg.Logger.Named("server"), Handled: n.metrics.Handled,
+		Limited: n.metrics.Limited, Keys: cfg.Keys, Refused: n.metrics.Denied,
 	})
 	n.system.OnLeading(n.server.SetLeading)
+	if cfg.Keys != nil {
+		n.system.UseKeys(server.Keys{Keyring: cfg.Keys})
+	}
 	if cfg.Poster != nil {
 		n.system.PostThrough(cfg.Poster)
 	}
 	if cfg.Build != nil {
 		n.system.OnBuild(cfg.Build)
 	}
-	var err error
 	n.raft, err = raftnode.Start(raftnode.Config{
-		Name: cfg.Name, Advertise: cfg.Advertise, Peers: cfg.Peers, Storage: cfg.Storage, Listener: n.mux.Peers(), Dial: cfg.Dial,
+		Name: cfg.Name, Advertise: cfg.Advertise, Peers: cfg.Peers, Storage: cfg.Storage, Listener: n.mux.Peers(),
+		Dial: n.dialer(tlsconf.ProtocolPeer), Verify: n.verifyPeer,
 		Machine: n.machine, TermStart: n.termStart, Logger: cfg.Logger,
 		Timeout: cfg.Timeout, SnapshotBytes: cfg.SnapshotBytes,
 		Observer: n.metrics, DiskFence: fsm.DiskFence, DiskHangs: cfg.DiskHangs, MinFree: cfg.MinFree, FreeBytes: cfg.FreeBytes,
@@ -141,6 +157,8 @@ func Start(cfg Config) (*Node, error) {
 	n.cancel = cancel
 	n.wait.Go(func() { n.lead(ctx) })
 	n.wait.Go(func() { n.watch(ctx) })
+	n.wait.Go(func() { every(ctx, watchInterval, n.followState) })
+	n.wait.Go(func() { every(ctx, time.Second, n.followFiles) })
 	n.wait.Go(func() {
 		if err := n.server.Serve(n.mux.GRPC()); err != nil && ctx.Err() == nil {
 			n.log.Error("serving the API failed", "error", err)
@@ -156,7 +174,7 @@ func (n *Node) termStart() *musterv1.TermStart {
 	_, _ = rand.Read(execution) // never fails
 	return &musterv1.TermStart{
 		UnixMicros: uint64(time.Now().UnixMicro()), ExecutionId: hex.EncodeToString(execution), Settings: n.cfg.Settings,
-		MachineVersion: fsm.MachineVersion,
+		MachineVersion: fsm.MachineVersion, Fingerprints: n.cfg.Keys.Fingerprints(), NewSecret: n.cfg.NewSecret,
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/hex"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"muster/raftnode"
 	"muster/system"
 	"muster/system/webhook"
+	"muster/transport/tlsconf"
 )
 
 // Leader returns the leader that this node knows, or nil.
@@ -59,7 +61,7 @@ func (n *Node) Status() (*musterv1.NodeStatus, *musterv1.StateStatus, []string) 
 		Name: n.cfg.Name, ServerId: r.ServerID, Address: n.cfg.Advertise, Role: role(r), RaftTerm: r.Term,
 		LastIndex: r.LastIndex, CommitIndex: r.CommitIndex, SnapshotIndex: r.SnapshotIndex,
 		LastContactMs: r.LastContact.Milliseconds(), Version: n.cfg.Version, TermPublished: leading, Problem: r.Problem,
-		Sessions: uint32(n.hub.Open()), MachineVersion: fsm.MachineVersion,
+		Sessions: uint32(n.hub.Open()), MachineVersion: fsm.MachineVersion, Security: n.security(), Fingerprints: n.cfg.Keys.Fingerprints(),
 	}
 	if err := n.system.Unbuilt(); err != nil && s.Problem == "" {
 		s.Problem = err.Error()
@@ -87,7 +89,7 @@ func (n *Node) alarms(s *musterv1.NodeStatus, state *musterv1.StateStatus) []str
 	if s.Problem != "" {
 		out = append(out, fmt.Sprintf("node %s: %s", s.Name, s.Problem))
 	}
-	out = append(out, n.short()...)
+	out = slices.Concat(out, n.short(), n.securityAlarms())
 	if len(s.FlagsDiffer) > 0 {
 		out = append(out, fmt.Sprintf("node %s: its flags differ from the cluster settings, which apply: %s", s.Name, strings.Join(s.FlagsDiffer, "; ")))
 	}
@@ -167,6 +169,14 @@ func (n *Node) Peers() []*musterv1.NodeStatus {
 	return out
 }
 
+// addresses returns those of all nodes, for clients. A single node needs none.
+func (n *Node) addresses() (all []string) {
+	for _, p := range n.cfg.Peers {
+		all = append(all, p.Address)
+	}
+	return all
+}
+
 // Rejoin replaces the server id of a node whose data directory was lost.
 func (n *Node) Rejoin(ctx context.Context, name string) (removed, added string, err error) {
 	return n.raft.Rejoin(ctx, name)
@@ -232,7 +242,7 @@ func (n *Node) register(ctx context.Context, leader *musterv1.LeaderHint, server
 		}
 		return err
 	}
-	conn, err := grpc.NewClient("passthrough:///"+leader.Address, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithContextDialer(n.cfg.Dial))
+	conn, err := grpc.NewClient("passthrough:///"+leader.Address, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithContextDialer(n.dialer(tlsconf.ProtocolCluster)))
 	if err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"net"
 	"net/http"
 	"time"
 
@@ -9,6 +10,8 @@ import (
 
 	"muster/cmd/muster/node/metrics"
 	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/mux"
 )
 
 const (
@@ -21,7 +24,7 @@ const (
 // newWeb returns the HTTP server for metrics and health checks.
 func (n *Node) newWeb() *http.Server {
 	routes := http.NewServeMux()
-	routes.Handle("GET /metrics", n.metrics.Handler())
+	routes.Handle("GET /metrics", n.forReaders(n.metrics.Handler()))
 	routes.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("ok\n")) })
 	routes.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
 		if !n.ready.Load() {
@@ -31,10 +34,43 @@ func (n *Node) newWeb() *http.Server {
 		_, _ = w.Write([]byte("ok\n"))
 	})
 	return &http.Server{
-		Handler: routes, ReadHeaderTimeout: webHeaderTimeout, ReadTimeout: webTimeout, WriteTimeout: webTimeout, IdleTimeout: webIdleTimeout,
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
+			return context.WithValue(ctx, remoteKey{}, mux.RemoteOf(c))
+		},
+		Handler: sameOrigin(routes), ReadHeaderTimeout: webHeaderTimeout, ReadTimeout: webTimeout, WriteTimeout: webTimeout, IdleTimeout: webIdleTimeout,
 		MaxHeaderBytes: maxWebHeader,
 		ErrorLog:       n.log.Named("http").StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}),
 	}
+}
+
+type remoteKey struct{}
+
+// sameOrigin keeps pages of other sites from sending changes and from showing answers in a frame.
+func sameOrigin(next http.Handler) http.Handler {
+	protected := http.NewCrossOriginProtection().Handler(next)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Security-Policy", "default-src 'self'; frame-ancestors 'none'")
+		protected.ServeHTTP(w, r)
+	})
+}
+
+// forReaders serves callers that may read all worlds.
+func (n *Node) forReaders(next http.Handler) http.Handler {
+	if n.cfg.OpenMetrics {
+		return next
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch refusal := n.server.AuthorizeMetrics(r.Context().Value(remoteKey{}).(*mux.Remote), r.Header.Get("Authorization")); {
+		case refusal == nil:
+			next.ServeHTTP(w, r)
+		case refusal.Reason == musterv1.Reason_REASON_NOT_ALLOWED:
+			http.Error(w, refusal.Message, http.StatusForbidden)
+		default:
+			w.Header().Set("WWW-Authenticate", "Bearer")
+			w.Header().Set("Connection", "close")
+			http.Error(w, "metrics need HTTPS and a valid token from 'muster access add NAME --role reader --lasting', or a server with --open-metrics", http.StatusUnauthorized)
+		}
+	})
 }
 
 // stopWeb stops the HTTP server. Responses may finish until ctx ends.
@@ -50,6 +86,9 @@ func (n *Node) sample() *metrics.Sample {
 	var alarms []string
 	s.Node, s.State, alarms = n.Status()
 	s.Alarms = len(alarms)
+	if notAfter, _ := n.cfg.Own.Status(); !notAfter.IsZero() {
+		s.CertificateEnd = notAfter.Unix()
+	}
 	n.Read(func(at StateAt) { s.OrdersDue = at.State.PendingOrders() })
 	for from, more := "", true; more; more = from != "" { // so that the lock is held briefly
 		n.Read(func(at StateAt) {

@@ -176,6 +176,8 @@ type Settings struct {
 	// Number of times within 24 hours that the trouble of worlds may begin on a host before it is
 	// cordoned, at most 16; 0 = no limit.
 	MaxHostFailures uint32 `protobuf:"varint,15,opt,name=max_host_failures,json=maxHostFailures,proto3" json:"max_host_failures,omitempty"`
+	// Number of members that teams share: each may have as many as are still free.
+	SharedMembers uint32 `protobuf:"varint,16,opt,name=shared_members,json=sharedMembers,proto3" json:"shared_members,omitempty"`
 	// URL that gets all events by HTTP POST; empty = none. It begins with "http://" or "https://" and
 	// has at most 1024 bytes.
 	Notify        string `protobuf:"bytes,30,opt,name=notify,proto3" json:"notify,omitempty"`
@@ -314,6 +316,13 @@ func (x *Settings) GetReserveAfterNs() int64 {
 func (x *Settings) GetMaxHostFailures() uint32 {
 	if x != nil {
 		return x.MaxHostFailures
+	}
+	return 0
+}
+
+func (x *Settings) GetSharedMembers() uint32 {
+	if x != nil {
+		return x.SharedMembers
 	}
 	return 0
 }
@@ -467,7 +476,9 @@ type StatusResponse struct {
 	// Summary of the leader's state, or of this node's if the leader does not respond.
 	State *StateStatus `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
 	// Problems, and actions that are suspended on purpose, in sentences.
-	Alarms        []string `protobuf:"bytes,5,rep,name=alarms,proto3" json:"alarms,omitempty"`
+	Alarms []string `protobuf:"bytes,5,rep,name=alarms,proto3" json:"alarms,omitempty"`
+	// Name of the caller; empty without a credential.
+	Caller        string `protobuf:"bytes,6,opt,name=caller,proto3" json:"caller,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -537,6 +548,13 @@ func (x *StatusResponse) GetAlarms() []string {
 	return nil
 }
 
+func (x *StatusResponse) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
+}
+
 // NodeStatus is the status of one node.
 type NodeStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -575,7 +593,11 @@ type NodeStatus struct {
 	// Number of open sessions.
 	Sessions uint32 `protobuf:"varint,17,opt,name=sessions,proto3" json:"sessions,omitempty"`
 	// Flags whose values differ from the replicated settings. The settings apply.
-	FlagsDiffer   []string `protobuf:"bytes,18,rep,name=flags_differ,json=flagsDiffer,proto3" json:"flags_differ,omitempty"`
+	FlagsDiffer []string `protobuf:"bytes,18,rep,name=flags_differ,json=flagsDiffer,proto3" json:"flags_differ,omitempty"`
+	// How the node protects its connections. It follows the state within 100 ms.
+	Security *Security `protobuf:"bytes,19,opt,name=security,proto3" json:"security,omitempty"`
+	// Fingerprints of the secrets that the node has.
+	Fingerprints  []string `protobuf:"bytes,20,rep,name=fingerprints,proto3" json:"fingerprints,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -732,6 +754,20 @@ func (x *NodeStatus) GetSessions() uint32 {
 func (x *NodeStatus) GetFlagsDiffer() []string {
 	if x != nil {
 		return x.FlagsDiffer
+	}
+	return nil
+}
+
+func (x *NodeStatus) GetSecurity() *Security {
+	if x != nil {
+		return x.Security
+	}
+	return nil
+}
+
+func (x *NodeStatus) GetFingerprints() []string {
+	if x != nil {
+		return x.Fingerprints
 	}
 	return nil
 }
@@ -1155,7 +1191,7 @@ type SettingChange struct {
 	// "delivery-timeout", "start-timeout", "eviction-timeout", "proc-timeout", "orphan-timeout",
 	// "orphan-stop", "stop-margin", "brake-percent", "brake-minimum", "request-window",
 	// "request-table", "retention", "ended-worlds", "events", "world-events", "reserve-after",
-	// "max-host-failures" or "notify".
+	// "max-host-failures", "shared-members" or "notify".
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Nanoseconds for a duration, with -1 for no eviction; 0 or 1 for orphan-stop; otherwise a count.
 	Value int64 `protobuf:"varint,2,opt,name=value,proto3" json:"value,omitempty"`
@@ -1554,7 +1590,11 @@ type RestoreStateResponse struct {
 	// Number of worlds in the file.
 	Worlds uint32 `protobuf:"varint,2,opt,name=worlds,proto3" json:"worlds,omitempty"`
 	// Number of procs and hosts in the file.
-	Procs         uint32 `protobuf:"varint,3,opt,name=procs,proto3" json:"procs,omitempty"`
+	Procs uint32 `protobuf:"varint,3,opt,name=procs,proto3" json:"procs,omitempty"`
+	// Number of identities that were taken from the file.
+	Identities uint32 `protobuf:"varint,4,opt,name=identities,proto3" json:"identities,omitempty"`
+	// The first 20 of them.
+	IdentityNames []string `protobuf:"bytes,5,rep,name=identity_names,json=identityNames,proto3" json:"identity_names,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1608,6 +1648,20 @@ func (x *RestoreStateResponse) GetProcs() uint32 {
 		return x.Procs
 	}
 	return 0
+}
+
+func (x *RestoreStateResponse) GetIdentities() uint32 {
+	if x != nil {
+		return x.Identities
+	}
+	return 0
+}
+
+func (x *RestoreStateResponse) GetIdentityNames() []string {
+	if x != nil {
+		return x.IdentityNames
+	}
+	return nil
 }
 
 // RejoinNodeRequest adds a node to the cluster again that has lost its data.
@@ -1982,7 +2036,7 @@ var File_muster_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x17muster/v1/cluster.proto\x12\tmuster.v1\x1a\x16muster/v1/reason.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xcd\x04\n" +
+	"\x17muster/v1/cluster.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x16muster/v1/reason.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xf4\x04\n" +
 	"\bSettings\x12/\n" +
 	"\btimeouts\x18\x01 \x01(\v2\x13.muster.v1.TimeoutsR\btimeouts\x12\x19\n" +
 	"\bgrace_ns\x18\x02 \x01(\x03R\agraceNs\x12\x1f\n" +
@@ -2000,20 +2054,22 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\x06events\x18\f \x01(\rR\x06events\x12!\n" +
 	"\fworld_events\x18\r \x01(\rR\vworldEvents\x12(\n" +
 	"\x10reserve_after_ns\x18\x0e \x01(\x03R\x0ereserveAfterNs\x12*\n" +
-	"\x11max_host_failures\x18\x0f \x01(\rR\x0fmaxHostFailures\x12\x16\n" +
+	"\x11max_host_failures\x18\x0f \x01(\rR\x0fmaxHostFailures\x12%\n" +
+	"\x0eshared_members\x18\x10 \x01(\rR\rsharedMembers\x12\x16\n" +
 	"\x06notify\x18\x1e \x01(\tR\x06notify\"\x13\n" +
 	"\x11FindLeaderRequest\"C\n" +
 	"\x12FindLeaderResponse\x12-\n" +
 	"\x06leader\x18\x01 \x01(\v2\x15.muster.v1.LeaderHintR\x06leader\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
-	"\x05local\x18\x01 \x01(\bR\x05local\"\xd1\x01\n" +
+	"\x05local\x18\x01 \x01(\bR\x05local\"\xe9\x01\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12-\n" +
 	"\x06leader\x18\x02 \x01(\v2\x15.muster.v1.LeaderHintR\x06leader\x12+\n" +
 	"\x05nodes\x18\x03 \x03(\v2\x15.muster.v1.NodeStatusR\x05nodes\x12,\n" +
 	"\x05state\x18\x04 \x01(\v2\x16.muster.v1.StateStatusR\x05state\x12\x16\n" +
-	"\x06alarms\x18\x05 \x03(\tR\x06alarms\"\xef\x05\n" +
+	"\x06alarms\x18\x05 \x03(\tR\x06alarms\x12\x16\n" +
+	"\x06caller\x18\x06 \x01(\tR\x06caller\"\xc4\x06\n" +
 	"\n" +
 	"NodeStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
@@ -2035,7 +2091,9 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\x06number\x18\x0f \x01(\x04R\x06number\x12&\n" +
 	"\x0flast_contact_ms\x18\x10 \x01(\x03R\rlastContactMs\x12\x1a\n" +
 	"\bsessions\x18\x11 \x01(\rR\bsessions\x12!\n" +
-	"\fflags_differ\x18\x12 \x03(\tR\vflagsDiffer\"\x9b\x01\n" +
+	"\fflags_differ\x18\x12 \x03(\tR\vflagsDiffer\x12/\n" +
+	"\bsecurity\x18\x13 \x01(\v2\x13.muster.v1.SecurityR\bsecurity\x12\"\n" +
+	"\ffingerprints\x18\x14 \x03(\tR\ffingerprints\"\x9b\x01\n" +
 	"\bNodeRole\x12\x19\n" +
 	"\x15NODE_ROLE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10NODE_ROLE_LEADER\x10\x01\x12\x16\n" +
@@ -2106,11 +2164,15 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\x13RestoreStateRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x14\n" +
 	"\x05adopt\x18\x02 \x01(\bR\x05adopt\x12\x12\n" +
-	"\x04data\x18\x03 \x01(\fR\x04data\"\\\n" +
+	"\x04data\x18\x03 \x01(\fR\x04data\"\xa3\x01\n" +
 	"\x14RestoreStateResponse\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x16\n" +
 	"\x06worlds\x18\x02 \x01(\rR\x06worlds\x12\x14\n" +
-	"\x05procs\x18\x03 \x01(\rR\x05procs\"'\n" +
+	"\x05procs\x18\x03 \x01(\rR\x05procs\x12\x1e\n" +
+	"\n" +
+	"identities\x18\x04 \x01(\rR\n" +
+	"identities\x12%\n" +
+	"\x0eidentity_names\x18\x05 \x03(\tR\ridentityNames\"'\n" +
 	"\x11RejoinNodeRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\"]\n" +
 	"\x12RejoinNodeResponse\x12*\n" +
@@ -2176,9 +2238,10 @@ var file_muster_v1_cluster_proto_goTypes = []any{
 	(*RegisterNodeResponse)(nil),   // 26: muster.v1.RegisterNodeResponse
 	(*Timeouts)(nil),               // 27: muster.v1.Timeouts
 	(*LeaderHint)(nil),             // 28: muster.v1.LeaderHint
-	(Phase)(0),                     // 29: muster.v1.Phase
-	(*RequestMeta)(nil),            // 30: muster.v1.RequestMeta
-	(*Staleness)(nil),              // 31: muster.v1.Staleness
+	(*Security)(nil),               // 29: muster.v1.Security
+	(Phase)(0),                     // 30: muster.v1.Phase
+	(*RequestMeta)(nil),            // 31: muster.v1.RequestMeta
+	(*Staleness)(nil),              // 32: muster.v1.Staleness
 }
 var file_muster_v1_cluster_proto_depIdxs = []int32{
 	27, // 0: muster.v1.Settings.timeouts:type_name -> muster.v1.Timeouts
@@ -2187,24 +2250,25 @@ var file_muster_v1_cluster_proto_depIdxs = []int32{
 	7,  // 3: muster.v1.StatusResponse.nodes:type_name -> muster.v1.NodeStatus
 	8,  // 4: muster.v1.StatusResponse.state:type_name -> muster.v1.StateStatus
 	0,  // 5: muster.v1.NodeStatus.role:type_name -> muster.v1.NodeStatus.NodeRole
-	29, // 6: muster.v1.StateStatus.phase:type_name -> muster.v1.Phase
-	10, // 7: muster.v1.StateStatus.brake:type_name -> muster.v1.Brake
-	2,  // 8: muster.v1.StateStatus.settings:type_name -> muster.v1.Settings
-	9,  // 9: muster.v1.StateStatus.pool:type_name -> muster.v1.PoolStatus
-	1,  // 10: muster.v1.Brake.state:type_name -> muster.v1.Brake.State
-	30, // 11: muster.v1.SetRequest.meta:type_name -> muster.v1.RequestMeta
-	12, // 12: muster.v1.SetRequest.changes:type_name -> muster.v1.SettingChange
-	2,  // 13: muster.v1.SetResponse.settings:type_name -> muster.v1.Settings
-	30, // 14: muster.v1.ReleaseAlarmRequest.meta:type_name -> muster.v1.RequestMeta
-	10, // 15: muster.v1.ReleaseAlarmResponse.brake:type_name -> muster.v1.Brake
-	31, // 16: muster.v1.SaveStateResponse.staleness:type_name -> muster.v1.Staleness
-	30, // 17: muster.v1.RestoreStateRequest.meta:type_name -> muster.v1.RequestMeta
-	24, // 18: muster.v1.RegisterNodeRequest.node:type_name -> muster.v1.NodeRecord
-	19, // [19:19] is the sub-list for method output_type
-	19, // [19:19] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	29, // 6: muster.v1.NodeStatus.security:type_name -> muster.v1.Security
+	30, // 7: muster.v1.StateStatus.phase:type_name -> muster.v1.Phase
+	10, // 8: muster.v1.StateStatus.brake:type_name -> muster.v1.Brake
+	2,  // 9: muster.v1.StateStatus.settings:type_name -> muster.v1.Settings
+	9,  // 10: muster.v1.StateStatus.pool:type_name -> muster.v1.PoolStatus
+	1,  // 11: muster.v1.Brake.state:type_name -> muster.v1.Brake.State
+	31, // 12: muster.v1.SetRequest.meta:type_name -> muster.v1.RequestMeta
+	12, // 13: muster.v1.SetRequest.changes:type_name -> muster.v1.SettingChange
+	2,  // 14: muster.v1.SetResponse.settings:type_name -> muster.v1.Settings
+	31, // 15: muster.v1.ReleaseAlarmRequest.meta:type_name -> muster.v1.RequestMeta
+	10, // 16: muster.v1.ReleaseAlarmResponse.brake:type_name -> muster.v1.Brake
+	32, // 17: muster.v1.SaveStateResponse.staleness:type_name -> muster.v1.Staleness
+	31, // 18: muster.v1.RestoreStateRequest.meta:type_name -> muster.v1.RequestMeta
+	24, // 19: muster.v1.RegisterNodeRequest.node:type_name -> muster.v1.NodeRecord
+	20, // [20:20] is the sub-list for method output_type
+	20, // [20:20] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_cluster_proto_init() }
@@ -2212,6 +2276,7 @@ func file_muster_v1_cluster_proto_init() {
 	if File_muster_v1_cluster_proto != nil {
 		return
 	}
+	file_muster_v1_access_proto_init()
 	file_muster_v1_reason_proto_init()
 	file_muster_v1_system_proto_init()
 	file_muster_v1_world_proto_init()

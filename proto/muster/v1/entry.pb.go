@@ -159,10 +159,16 @@ type Command struct {
 	//	*Command_RestoreAbort
 	//	*Command_ScheduleHost
 	//	*Command_Notified
+	//	*Command_Invite
+	//	*Command_Take
+	//	*Command_Revoke
+	//	*Command_Secure
+	//	*Command_Rotate
+	//	*Command_Retire
+	//	*Command_Reseal
 	Body isCommand_Body `protobuf_oneof:"body"`
-	// Name of the caller, as the first server established it; empty if the cluster acts by itself, or
-	// knows no name.
-	Caller        string `protobuf:"bytes,25,opt,name=caller,proto3" json:"caller,omitempty"`
+	// Absent if the cluster acts by itself.
+	Caller        *Caller `protobuf:"bytes,25,opt,name=caller,proto3" json:"caller,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -429,11 +435,74 @@ func (x *Command) GetNotified() *Notified {
 	return nil
 }
 
-func (x *Command) GetCaller() string {
+func (x *Command) GetInvite() *InviteRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Command_Invite); ok {
+			return x.Invite
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetTake() *TakeRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Command_Take); ok {
+			return x.Take
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRevoke() *RevokeRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Command_Revoke); ok {
+			return x.Revoke
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetSecure() *SecureRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Command_Secure); ok {
+			return x.Secure
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRotate() *RotateRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Command_Rotate); ok {
+			return x.Rotate
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetRetire() *RetireRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Command_Retire); ok {
+			return x.Retire
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetReseal() *Reseal {
+	if x != nil {
+		if x, ok := x.Body.(*Command_Reseal); ok {
+			return x.Reseal
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetCaller() *Caller {
 	if x != nil {
 		return x.Caller
 	}
-	return ""
+	return nil
 }
 
 type isCommand_Body interface {
@@ -565,6 +634,41 @@ type Command_Notified struct {
 	Notified *Notified `protobuf:"bytes,30,opt,name=notified,proto3,oneof"`
 }
 
+type Command_Invite struct {
+	// See AccessService.
+	Invite *InviteRequest `protobuf:"bytes,31,opt,name=invite,proto3,oneof"`
+}
+
+type Command_Take struct {
+	// See AccessService.
+	Take *TakeRequest `protobuf:"bytes,32,opt,name=take,proto3,oneof"`
+}
+
+type Command_Revoke struct {
+	// See AccessService.
+	Revoke *RevokeRequest `protobuf:"bytes,33,opt,name=revoke,proto3,oneof"`
+}
+
+type Command_Secure struct {
+	// See AccessService.
+	Secure *SecureRequest `protobuf:"bytes,34,opt,name=secure,proto3,oneof"`
+}
+
+type Command_Rotate struct {
+	// See AccessService.
+	Rotate *RotateRequest `protobuf:"bytes,35,opt,name=rotate,proto3,oneof"`
+}
+
+type Command_Retire struct {
+	// See AccessService.
+	Retire *RetireRequest `protobuf:"bytes,36,opt,name=retire,proto3,oneof"`
+}
+
+type Command_Reseal struct {
+	// Encrypts a secret variable with the secret in use.
+	Reseal *Reseal `protobuf:"bytes,37,opt,name=reseal,proto3,oneof"`
+}
+
 func (*Command_TermStart) isCommand_Body() {}
 
 func (*Command_Tick) isCommand_Body() {}
@@ -615,6 +719,20 @@ func (*Command_ScheduleHost) isCommand_Body() {}
 
 func (*Command_Notified) isCommand_Body() {}
 
+func (*Command_Invite) isCommand_Body() {}
+
+func (*Command_Take) isCommand_Body() {}
+
+func (*Command_Revoke) isCommand_Body() {}
+
+func (*Command_Secure) isCommand_Body() {}
+
+func (*Command_Rotate) isCommand_Body() {}
+
+func (*Command_Retire) isCommand_Body() {}
+
+func (*Command_Reseal) isCommand_Body() {}
+
 // Outcome is the result of one command, or a refusal. The request table keeps it.
 type Outcome struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -635,6 +753,10 @@ type Outcome struct {
 	//	*Outcome_Verdicts
 	//	*Outcome_Restore
 	//	*Outcome_ScheduleHost
+	//	*Outcome_Invite
+	//	*Outcome_Take
+	//	*Outcome_Revoke
+	//	*Outcome_Security
 	Body          isOutcome_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -794,6 +916,42 @@ func (x *Outcome) GetScheduleHost() *ScheduleHostResponse {
 	return nil
 }
 
+func (x *Outcome) GetInvite() *InviteResponse {
+	if x != nil {
+		if x, ok := x.Body.(*Outcome_Invite); ok {
+			return x.Invite
+		}
+	}
+	return nil
+}
+
+func (x *Outcome) GetTake() *TakeResponse {
+	if x != nil {
+		if x, ok := x.Body.(*Outcome_Take); ok {
+			return x.Take
+		}
+	}
+	return nil
+}
+
+func (x *Outcome) GetRevoke() *RevokeResponse {
+	if x != nil {
+		if x, ok := x.Body.(*Outcome_Revoke); ok {
+			return x.Revoke
+		}
+	}
+	return nil
+}
+
+func (x *Outcome) GetSecurity() *Security {
+	if x != nil {
+		if x, ok := x.Body.(*Outcome_Security); ok {
+			return x.Security
+		}
+	}
+	return nil
+}
+
 type isOutcome_Body interface {
 	isOutcome_Body()
 }
@@ -863,6 +1021,26 @@ type Outcome_ScheduleHost struct {
 	ScheduleHost *ScheduleHostResponse `protobuf:"bytes,13,opt,name=schedule_host,json=scheduleHost,proto3,oneof"`
 }
 
+type Outcome_Invite struct {
+	// Of an InviteRequest.
+	Invite *InviteResponse `protobuf:"bytes,14,opt,name=invite,proto3,oneof"`
+}
+
+type Outcome_Take struct {
+	// Of a TakeRequest.
+	Take *TakeResponse `protobuf:"bytes,15,opt,name=take,proto3,oneof"`
+}
+
+type Outcome_Revoke struct {
+	// Of a RevokeRequest.
+	Revoke *RevokeResponse `protobuf:"bytes,16,opt,name=revoke,proto3,oneof"`
+}
+
+type Outcome_Security struct {
+	// Of a SecureRequest, RotateRequest or RetireRequest.
+	Security *Security `protobuf:"bytes,17,opt,name=security,proto3,oneof"`
+}
+
 func (*Outcome_Refusal) isOutcome_Body() {}
 
 func (*Outcome_Join) isOutcome_Body() {}
@@ -889,6 +1067,14 @@ func (*Outcome_Restore) isOutcome_Body() {}
 
 func (*Outcome_ScheduleHost) isOutcome_Body() {}
 
+func (*Outcome_Invite) isOutcome_Body() {}
+
+func (*Outcome_Take) isOutcome_Body() {}
+
+func (*Outcome_Revoke) isOutcome_Body() {}
+
+func (*Outcome_Security) isOutcome_Body() {}
+
 // TermStart is the first entry of a leadership term, and the first after a restore.
 type TermStart struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -905,7 +1091,12 @@ type TermStart struct {
 	// The newest version of the rules that the leader supports. An empty state begins with it.
 	MachineVersion uint32 `protobuf:"varint,6,opt,name=machine_version,json=machineVersion,proto3" json:"machine_version,omitempty"`
 	// From the leader's flags. An empty state takes them.
-	Settings      *Settings `protobuf:"bytes,7,opt,name=settings,proto3" json:"settings,omitempty"`
+	Settings *Settings `protobuf:"bytes,7,opt,name=settings,proto3" json:"settings,omitempty"`
+	// Fingerprints of the leader's secrets. A state without a secret takes the last one, and an empty
+	// state is then secured.
+	Fingerprints []string `protobuf:"bytes,8,rep,name=fingerprints,proto3" json:"fingerprints,omitempty"`
+	// The state takes the last one also if its own is not among them, and forgets all tokens.
+	NewSecret     bool `protobuf:"varint,9,opt,name=new_secret,json=newSecret,proto3" json:"new_secret,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -987,6 +1178,20 @@ func (x *TermStart) GetSettings() *Settings {
 		return x.Settings
 	}
 	return nil
+}
+
+func (x *TermStart) GetFingerprints() []string {
+	if x != nil {
+		return x.Fingerprints
+	}
+	return nil
+}
+
+func (x *TermStart) GetNewSecret() bool {
+	if x != nil {
+		return x.NewSecret
+	}
+	return false
 }
 
 // Tick moves the cluster clock.
@@ -1887,11 +2092,76 @@ func (x *NodeStart) GetNode() *NodeRecord {
 	return nil
 }
 
+// Reseal replaces the ciphertext of a secret variable. It changes nothing if the variable has
+// another one than `before`, so a retry is harmless.
+type Reseal struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// World id.
+	World string `protobuf:"bytes,1,opt,name=world,proto3" json:"world,omitempty"`
+	// The variable as the leader has read it.
+	Before *SecretVariable `protobuf:"bytes,2,opt,name=before,proto3" json:"before,omitempty"`
+	// The same value under the secret in use.
+	After         *SecretVariable `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Reseal) Reset() {
+	*x = Reseal{}
+	mi := &file_muster_v1_entry_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Reseal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Reseal) ProtoMessage() {}
+
+func (x *Reseal) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_entry_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Reseal.ProtoReflect.Descriptor instead.
+func (*Reseal) Descriptor() ([]byte, []int) {
+	return file_muster_v1_entry_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *Reseal) GetWorld() string {
+	if x != nil {
+		return x.World
+	}
+	return ""
+}
+
+func (x *Reseal) GetBefore() *SecretVariable {
+	if x != nil {
+		return x.Before
+	}
+	return nil
+}
+
+func (x *Reseal) GetAfter() *SecretVariable {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
 var File_muster_v1_entry_proto protoreflect.FileDescriptor
 
 const file_muster_v1_entry_proto_rawDesc = "" +
 	"\n" +
-	"\x15muster/v1/entry.proto\x12\tmuster.v1\x1a\x17muster/v1/cluster.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/member.proto\x1a\x16muster/v1/reason.proto\x1a\x18muster/v1/snapshot.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xd4\x01\n" +
+	"\x15muster/v1/entry.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x17muster/v1/cluster.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/member.proto\x1a\x16muster/v1/reason.proto\x1a\x18muster/v1/snapshot.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xd4\x01\n" +
 	"\x05Entry\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1b\n" +
 	"\traft_term\x18\x02 \x01(\x04R\braftTerm\x12\x14\n" +
@@ -1899,8 +2169,7 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\bstamp_ns\x18\x04 \x01(\x03R\astampNs\x12\x17\n" +
 	"\awall_ms\x18\x05 \x01(\x03R\x06wallMs\x12\x1c\n" +
 	"\tcommitted\x18\x06 \x01(\x04R\tcommitted\x12.\n" +
-	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\xf9\n" +
-	"\n" +
+	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\xeb\r\n" +
 	"\aCommand\x125\n" +
 	"\n" +
 	"term_start\x18\x01 \x01(\v2\x14.muster.v1.TermStartH\x00R\ttermStart\x12%\n" +
@@ -1929,9 +2198,16 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\x0erestore_commit\x18\x16 \x01(\v2\x18.muster.v1.RestoreCommitH\x00R\rrestoreCommit\x12>\n" +
 	"\rrestore_abort\x18\x17 \x01(\v2\x17.muster.v1.RestoreAbortH\x00R\frestoreAbort\x12E\n" +
 	"\rschedule_host\x18\x18 \x01(\v2\x1e.muster.v1.ScheduleHostRequestH\x00R\fscheduleHost\x121\n" +
-	"\bnotified\x18\x1e \x01(\v2\x13.muster.v1.NotifiedH\x00R\bnotified\x12\x16\n" +
-	"\x06caller\x18\x19 \x01(\tR\x06callerB\x06\n" +
-	"\x04body\"\xf1\x05\n" +
+	"\bnotified\x18\x1e \x01(\v2\x13.muster.v1.NotifiedH\x00R\bnotified\x122\n" +
+	"\x06invite\x18\x1f \x01(\v2\x18.muster.v1.InviteRequestH\x00R\x06invite\x12,\n" +
+	"\x04take\x18  \x01(\v2\x16.muster.v1.TakeRequestH\x00R\x04take\x122\n" +
+	"\x06revoke\x18! \x01(\v2\x18.muster.v1.RevokeRequestH\x00R\x06revoke\x122\n" +
+	"\x06secure\x18\" \x01(\v2\x18.muster.v1.SecureRequestH\x00R\x06secure\x122\n" +
+	"\x06rotate\x18# \x01(\v2\x18.muster.v1.RotateRequestH\x00R\x06rotate\x122\n" +
+	"\x06retire\x18$ \x01(\v2\x18.muster.v1.RetireRequestH\x00R\x06retire\x12+\n" +
+	"\x06reseal\x18% \x01(\v2\x11.muster.v1.ResealH\x00R\x06reseal\x12)\n" +
+	"\x06caller\x18\x19 \x01(\v2\x11.muster.v1.CallerR\x06callerB\x06\n" +
+	"\x04body\"\xbd\a\n" +
 	"\aOutcome\x12.\n" +
 	"\arefusal\x18\x01 \x01(\v2\x12.muster.v1.RefusalH\x00R\arefusal\x12-\n" +
 	"\x04join\x18\x02 \x01(\v2\x17.muster.v1.JoinResponseH\x00R\x04join\x120\n" +
@@ -1946,8 +2222,12 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	" \x01(\v2\x1f.muster.v1.ReleaseAlarmResponseH\x00R\freleaseAlarm\x121\n" +
 	"\bverdicts\x18\v \x01(\v2\x13.muster.v1.VerdictsH\x00R\bverdicts\x12;\n" +
 	"\arestore\x18\f \x01(\v2\x1f.muster.v1.RestoreStateResponseH\x00R\arestore\x12F\n" +
-	"\rschedule_host\x18\r \x01(\v2\x1f.muster.v1.ScheduleHostResponseH\x00R\fscheduleHostB\x06\n" +
-	"\x04body\"\xfd\x01\n" +
+	"\rschedule_host\x18\r \x01(\v2\x1f.muster.v1.ScheduleHostResponseH\x00R\fscheduleHost\x123\n" +
+	"\x06invite\x18\x0e \x01(\v2\x19.muster.v1.InviteResponseH\x00R\x06invite\x12-\n" +
+	"\x04take\x18\x0f \x01(\v2\x17.muster.v1.TakeResponseH\x00R\x04take\x123\n" +
+	"\x06revoke\x18\x10 \x01(\v2\x19.muster.v1.RevokeResponseH\x00R\x06revoke\x121\n" +
+	"\bsecurity\x18\x11 \x01(\v2\x13.muster.v1.SecurityH\x00R\bsecurityB\x06\n" +
+	"\x04body\"\xc0\x02\n" +
 	"\tTermStart\x12\x1b\n" +
 	"\tserver_id\x18\x01 \x01(\tR\bserverId\x12\x16\n" +
 	"\x06voters\x18\x02 \x03(\tR\x06voters\x12\x1f\n" +
@@ -1957,7 +2237,10 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"cluster_id\x18\x04 \x01(\tR\tclusterId\x12!\n" +
 	"\fexecution_id\x18\x05 \x01(\tR\vexecutionId\x12'\n" +
 	"\x0fmachine_version\x18\x06 \x01(\rR\x0emachineVersion\x12/\n" +
-	"\bsettings\x18\a \x01(\v2\x13.muster.v1.SettingsR\bsettings\"\x1e\n" +
+	"\bsettings\x18\a \x01(\v2\x13.muster.v1.SettingsR\bsettings\x12\"\n" +
+	"\ffingerprints\x18\b \x03(\tR\ffingerprints\x12\x1d\n" +
+	"\n" +
+	"new_secret\x18\t \x01(\bR\tnewSecret\"\x1e\n" +
 	"\x04Tick\x12\x16\n" +
 	"\x06paused\x18\x01 \x01(\bR\x06paused\"n\n" +
 	"\vReportBatch\x12.\n" +
@@ -2020,7 +2303,11 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\n" +
 	"restore_id\x18\x01 \x01(\fR\trestoreId\"6\n" +
 	"\tNodeStart\x12)\n" +
-	"\x04node\x18\x01 \x01(\v2\x15.muster.v1.NodeRecordR\x04nodeB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"\x04node\x18\x01 \x01(\v2\x15.muster.v1.NodeRecordR\x04node\"\x82\x01\n" +
+	"\x06Reseal\x12\x14\n" +
+	"\x05world\x18\x01 \x01(\tR\x05world\x121\n" +
+	"\x06before\x18\x02 \x01(\v2\x19.muster.v1.SecretVariableR\x06before\x12/\n" +
+	"\x05after\x18\x03 \x01(\v2\x19.muster.v1.SecretVariableR\x05afterB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_entry_proto_rawDescOnce sync.Once
@@ -2034,7 +2321,7 @@ func file_muster_v1_entry_proto_rawDescGZIP() []byte {
 	return file_muster_v1_entry_proto_rawDescData
 }
 
-var file_muster_v1_entry_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_muster_v1_entry_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_muster_v1_entry_proto_goTypes = []any{
 	(*Entry)(nil),                // 0: muster.v1.Entry
 	(*Command)(nil),              // 1: muster.v1.Command
@@ -2055,40 +2342,53 @@ var file_muster_v1_entry_proto_goTypes = []any{
 	(*RestoreCommit)(nil),        // 16: muster.v1.RestoreCommit
 	(*RestoreAbort)(nil),         // 17: muster.v1.RestoreAbort
 	(*NodeStart)(nil),            // 18: muster.v1.NodeStart
-	(*JoinRequest)(nil),          // 19: muster.v1.JoinRequest
-	(*LeaveRequest)(nil),         // 20: muster.v1.LeaveRequest
-	(*UpsertWorldRequest)(nil),   // 21: muster.v1.UpsertWorldRequest
-	(*StopRequest)(nil),          // 22: muster.v1.StopRequest
-	(*RestartRequest)(nil),       // 23: muster.v1.RestartRequest
-	(*DeleteWorldRequest)(nil),   // 24: muster.v1.DeleteWorldRequest
-	(*StartRequest)(nil),         // 25: muster.v1.StartRequest
-	(*SetRequest)(nil),           // 26: muster.v1.SetRequest
-	(*ReleaseAlarmRequest)(nil),  // 27: muster.v1.ReleaseAlarmRequest
-	(*Hello)(nil),                // 28: muster.v1.Hello
-	(*Answers)(nil),              // 29: muster.v1.Answers
-	(*ScheduleHostRequest)(nil),  // 30: muster.v1.ScheduleHostRequest
-	(*Refusal)(nil),              // 31: muster.v1.Refusal
-	(*JoinResponse)(nil),         // 32: muster.v1.JoinResponse
-	(*LeaveResponse)(nil),        // 33: muster.v1.LeaveResponse
-	(*UpsertWorldResponse)(nil),  // 34: muster.v1.UpsertWorldResponse
-	(*StopResponse)(nil),         // 35: muster.v1.StopResponse
-	(*RestartResponse)(nil),      // 36: muster.v1.RestartResponse
-	(*DeleteWorldResponse)(nil),  // 37: muster.v1.DeleteWorldResponse
-	(*StartResponse)(nil),        // 38: muster.v1.StartResponse
-	(*SetResponse)(nil),          // 39: muster.v1.SetResponse
-	(*ReleaseAlarmResponse)(nil), // 40: muster.v1.ReleaseAlarmResponse
-	(*Verdicts)(nil),             // 41: muster.v1.Verdicts
-	(*RestoreStateResponse)(nil), // 42: muster.v1.RestoreStateResponse
-	(*ScheduleHostResponse)(nil), // 43: muster.v1.ScheduleHostResponse
-	(*Settings)(nil),             // 44: muster.v1.Settings
-	(*ProcReport)(nil),           // 45: muster.v1.ProcReport
-	(*RankRuns)(nil),             // 46: muster.v1.RankRuns
-	(*ProcRef)(nil),              // 47: muster.v1.ProcRef
-	(Brake_State)(0),             // 48: muster.v1.Brake.State
-	(*RequestMeta)(nil),          // 49: muster.v1.RequestMeta
-	(*SnapshotHeader)(nil),       // 50: muster.v1.SnapshotHeader
-	(*SnapshotTrailer)(nil),      // 51: muster.v1.SnapshotTrailer
-	(*NodeRecord)(nil),           // 52: muster.v1.NodeRecord
+	(*Reseal)(nil),               // 19: muster.v1.Reseal
+	(*JoinRequest)(nil),          // 20: muster.v1.JoinRequest
+	(*LeaveRequest)(nil),         // 21: muster.v1.LeaveRequest
+	(*UpsertWorldRequest)(nil),   // 22: muster.v1.UpsertWorldRequest
+	(*StopRequest)(nil),          // 23: muster.v1.StopRequest
+	(*RestartRequest)(nil),       // 24: muster.v1.RestartRequest
+	(*DeleteWorldRequest)(nil),   // 25: muster.v1.DeleteWorldRequest
+	(*StartRequest)(nil),         // 26: muster.v1.StartRequest
+	(*SetRequest)(nil),           // 27: muster.v1.SetRequest
+	(*ReleaseAlarmRequest)(nil),  // 28: muster.v1.ReleaseAlarmRequest
+	(*Hello)(nil),                // 29: muster.v1.Hello
+	(*Answers)(nil),              // 30: muster.v1.Answers
+	(*ScheduleHostRequest)(nil),  // 31: muster.v1.ScheduleHostRequest
+	(*InviteRequest)(nil),        // 32: muster.v1.InviteRequest
+	(*TakeRequest)(nil),          // 33: muster.v1.TakeRequest
+	(*RevokeRequest)(nil),        // 34: muster.v1.RevokeRequest
+	(*SecureRequest)(nil),        // 35: muster.v1.SecureRequest
+	(*RotateRequest)(nil),        // 36: muster.v1.RotateRequest
+	(*RetireRequest)(nil),        // 37: muster.v1.RetireRequest
+	(*Caller)(nil),               // 38: muster.v1.Caller
+	(*Refusal)(nil),              // 39: muster.v1.Refusal
+	(*JoinResponse)(nil),         // 40: muster.v1.JoinResponse
+	(*LeaveResponse)(nil),        // 41: muster.v1.LeaveResponse
+	(*UpsertWorldResponse)(nil),  // 42: muster.v1.UpsertWorldResponse
+	(*StopResponse)(nil),         // 43: muster.v1.StopResponse
+	(*RestartResponse)(nil),      // 44: muster.v1.RestartResponse
+	(*DeleteWorldResponse)(nil),  // 45: muster.v1.DeleteWorldResponse
+	(*StartResponse)(nil),        // 46: muster.v1.StartResponse
+	(*SetResponse)(nil),          // 47: muster.v1.SetResponse
+	(*ReleaseAlarmResponse)(nil), // 48: muster.v1.ReleaseAlarmResponse
+	(*Verdicts)(nil),             // 49: muster.v1.Verdicts
+	(*RestoreStateResponse)(nil), // 50: muster.v1.RestoreStateResponse
+	(*ScheduleHostResponse)(nil), // 51: muster.v1.ScheduleHostResponse
+	(*InviteResponse)(nil),       // 52: muster.v1.InviteResponse
+	(*TakeResponse)(nil),         // 53: muster.v1.TakeResponse
+	(*RevokeResponse)(nil),       // 54: muster.v1.RevokeResponse
+	(*Security)(nil),             // 55: muster.v1.Security
+	(*Settings)(nil),             // 56: muster.v1.Settings
+	(*ProcReport)(nil),           // 57: muster.v1.ProcReport
+	(*RankRuns)(nil),             // 58: muster.v1.RankRuns
+	(*ProcRef)(nil),              // 59: muster.v1.ProcRef
+	(Brake_State)(0),             // 60: muster.v1.Brake.State
+	(*RequestMeta)(nil),          // 61: muster.v1.RequestMeta
+	(*SnapshotHeader)(nil),       // 62: muster.v1.SnapshotHeader
+	(*SnapshotTrailer)(nil),      // 63: muster.v1.SnapshotTrailer
+	(*NodeRecord)(nil),           // 64: muster.v1.NodeRecord
+	(*SecretVariable)(nil),       // 65: muster.v1.SecretVariable
 }
 var file_muster_v1_entry_proto_depIdxs = []int32{
 	1,  // 0: muster.v1.Entry.commands:type_name -> muster.v1.Command
@@ -2099,57 +2399,71 @@ var file_muster_v1_entry_proto_depIdxs = []int32{
 	7,  // 5: muster.v1.Command.undeliverable:type_name -> muster.v1.Undeliverable
 	10, // 6: muster.v1.Command.brake:type_name -> muster.v1.BrakeChange
 	18, // 7: muster.v1.Command.node_start:type_name -> muster.v1.NodeStart
-	19, // 8: muster.v1.Command.join:type_name -> muster.v1.JoinRequest
-	20, // 9: muster.v1.Command.leave:type_name -> muster.v1.LeaveRequest
-	21, // 10: muster.v1.Command.upsert_world:type_name -> muster.v1.UpsertWorldRequest
-	22, // 11: muster.v1.Command.stop:type_name -> muster.v1.StopRequest
-	23, // 12: muster.v1.Command.restart:type_name -> muster.v1.RestartRequest
-	24, // 13: muster.v1.Command.delete_world:type_name -> muster.v1.DeleteWorldRequest
-	25, // 14: muster.v1.Command.start:type_name -> muster.v1.StartRequest
-	26, // 15: muster.v1.Command.set:type_name -> muster.v1.SetRequest
-	27, // 16: muster.v1.Command.release_alarm:type_name -> muster.v1.ReleaseAlarmRequest
-	28, // 17: muster.v1.Command.hello:type_name -> muster.v1.Hello
+	20, // 8: muster.v1.Command.join:type_name -> muster.v1.JoinRequest
+	21, // 9: muster.v1.Command.leave:type_name -> muster.v1.LeaveRequest
+	22, // 10: muster.v1.Command.upsert_world:type_name -> muster.v1.UpsertWorldRequest
+	23, // 11: muster.v1.Command.stop:type_name -> muster.v1.StopRequest
+	24, // 12: muster.v1.Command.restart:type_name -> muster.v1.RestartRequest
+	25, // 13: muster.v1.Command.delete_world:type_name -> muster.v1.DeleteWorldRequest
+	26, // 14: muster.v1.Command.start:type_name -> muster.v1.StartRequest
+	27, // 15: muster.v1.Command.set:type_name -> muster.v1.SetRequest
+	28, // 16: muster.v1.Command.release_alarm:type_name -> muster.v1.ReleaseAlarmRequest
+	29, // 17: muster.v1.Command.hello:type_name -> muster.v1.Hello
 	5,  // 18: muster.v1.Command.report:type_name -> muster.v1.ReportBatch
-	29, // 19: muster.v1.Command.answers:type_name -> muster.v1.Answers
+	30, // 19: muster.v1.Command.answers:type_name -> muster.v1.Answers
 	14, // 20: muster.v1.Command.restore_begin:type_name -> muster.v1.RestoreBegin
 	15, // 21: muster.v1.Command.restore_chunk:type_name -> muster.v1.RestoreChunk
 	16, // 22: muster.v1.Command.restore_commit:type_name -> muster.v1.RestoreCommit
 	17, // 23: muster.v1.Command.restore_abort:type_name -> muster.v1.RestoreAbort
-	30, // 24: muster.v1.Command.schedule_host:type_name -> muster.v1.ScheduleHostRequest
+	31, // 24: muster.v1.Command.schedule_host:type_name -> muster.v1.ScheduleHostRequest
 	9,  // 25: muster.v1.Command.notified:type_name -> muster.v1.Notified
-	31, // 26: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
-	32, // 27: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
-	33, // 28: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
-	34, // 29: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
-	35, // 30: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
-	36, // 31: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
-	37, // 32: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
-	38, // 33: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
-	39, // 34: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
-	40, // 35: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
-	41, // 36: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
-	42, // 37: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
-	43, // 38: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
-	44, // 39: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
-	6,  // 40: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
-	45, // 41: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
-	46, // 42: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
-	8,  // 43: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
-	47, // 44: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
-	48, // 45: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
-	47, // 46: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
-	13, // 47: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
-	13, // 48: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
-	47, // 49: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
-	49, // 50: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
-	50, // 51: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
-	51, // 52: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
-	52, // 53: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
-	54, // [54:54] is the sub-list for method output_type
-	54, // [54:54] is the sub-list for method input_type
-	54, // [54:54] is the sub-list for extension type_name
-	54, // [54:54] is the sub-list for extension extendee
-	0,  // [0:54] is the sub-list for field type_name
+	32, // 26: muster.v1.Command.invite:type_name -> muster.v1.InviteRequest
+	33, // 27: muster.v1.Command.take:type_name -> muster.v1.TakeRequest
+	34, // 28: muster.v1.Command.revoke:type_name -> muster.v1.RevokeRequest
+	35, // 29: muster.v1.Command.secure:type_name -> muster.v1.SecureRequest
+	36, // 30: muster.v1.Command.rotate:type_name -> muster.v1.RotateRequest
+	37, // 31: muster.v1.Command.retire:type_name -> muster.v1.RetireRequest
+	19, // 32: muster.v1.Command.reseal:type_name -> muster.v1.Reseal
+	38, // 33: muster.v1.Command.caller:type_name -> muster.v1.Caller
+	39, // 34: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
+	40, // 35: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
+	41, // 36: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
+	42, // 37: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
+	43, // 38: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
+	44, // 39: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
+	45, // 40: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
+	46, // 41: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
+	47, // 42: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
+	48, // 43: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
+	49, // 44: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
+	50, // 45: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
+	51, // 46: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
+	52, // 47: muster.v1.Outcome.invite:type_name -> muster.v1.InviteResponse
+	53, // 48: muster.v1.Outcome.take:type_name -> muster.v1.TakeResponse
+	54, // 49: muster.v1.Outcome.revoke:type_name -> muster.v1.RevokeResponse
+	55, // 50: muster.v1.Outcome.security:type_name -> muster.v1.Security
+	56, // 51: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
+	6,  // 52: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
+	57, // 53: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
+	58, // 54: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
+	8,  // 55: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
+	59, // 56: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
+	60, // 57: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
+	59, // 58: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
+	13, // 59: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
+	13, // 60: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
+	59, // 61: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
+	61, // 62: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
+	62, // 63: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
+	63, // 64: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
+	64, // 65: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
+	65, // 66: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
+	65, // 67: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
+	68, // [68:68] is the sub-list for method output_type
+	68, // [68:68] is the sub-list for method input_type
+	68, // [68:68] is the sub-list for extension type_name
+	68, // [68:68] is the sub-list for extension extendee
+	0,  // [0:68] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_entry_proto_init() }
@@ -2157,6 +2471,7 @@ func file_muster_v1_entry_proto_init() {
 	if File_muster_v1_entry_proto != nil {
 		return
 	}
+	file_muster_v1_access_proto_init()
 	file_muster_v1_cluster_proto_init()
 	file_muster_v1_host_proto_init()
 	file_muster_v1_member_proto_init()
@@ -2190,6 +2505,13 @@ func file_muster_v1_entry_proto_init() {
 		(*Command_RestoreAbort)(nil),
 		(*Command_ScheduleHost)(nil),
 		(*Command_Notified)(nil),
+		(*Command_Invite)(nil),
+		(*Command_Take)(nil),
+		(*Command_Revoke)(nil),
+		(*Command_Secure)(nil),
+		(*Command_Rotate)(nil),
+		(*Command_Retire)(nil),
+		(*Command_Reseal)(nil),
 	}
 	file_muster_v1_entry_proto_msgTypes[2].OneofWrappers = []any{
 		(*Outcome_Refusal)(nil),
@@ -2205,6 +2527,10 @@ func file_muster_v1_entry_proto_init() {
 		(*Outcome_Verdicts)(nil),
 		(*Outcome_Restore)(nil),
 		(*Outcome_ScheduleHost)(nil),
+		(*Outcome_Invite)(nil),
+		(*Outcome_Take)(nil),
+		(*Outcome_Revoke)(nil),
+		(*Outcome_Security)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2212,7 +2538,7 @@ func file_muster_v1_entry_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_entry_proto_rawDesc), len(file_muster_v1_entry_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   19,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

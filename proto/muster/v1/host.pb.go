@@ -286,7 +286,11 @@ type HostRecord struct {
 	Scheduling *Scheduling `protobuf:"bytes,3,opt,name=scheduling,proto3" json:"scheduling,omitempty"`
 	// The last 16 times that the trouble of worlds began on this host, oldest first. A host that is
 	// opened again has none.
-	Failures      []*HostFailure `protobuf:"bytes,4,rep,name=failures,proto3" json:"failures,omitempty"`
+	Failures []*HostFailure `protobuf:"bytes,4,rep,name=failures,proto3" json:"failures,omitempty"`
+	// The identity of its agent; "root" for the cluster's secret, empty without a credential.
+	Owner string `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`
+	// The team whose worlds it runs; empty = those of all.
+	Team          string `protobuf:"bytes,6,opt,name=team,proto3" json:"team,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -347,6 +351,20 @@ func (x *HostRecord) GetFailures() []*HostFailure {
 		return x.Failures
 	}
 	return nil
+}
+
+func (x *HostRecord) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *HostRecord) GetTeam() string {
+	if x != nil {
+		return x.Team
+	}
+	return ""
 }
 
 // HostFailure is one time that a world's trouble began on a host.
@@ -615,7 +633,9 @@ type HostView struct {
 	// Failures of the last 24 hours, oldest first.
 	Failures []*HostFailure `protobuf:"bytes,12,rep,name=failures,proto3" json:"failures,omitempty"`
 	// Cluster time since the last report, nanoseconds.
-	ReportAgeNs   int64 `protobuf:"varint,13,opt,name=report_age_ns,json=reportAgeNs,proto3" json:"report_age_ns,omitempty"`
+	ReportAgeNs int64 `protobuf:"varint,13,opt,name=report_age_ns,json=reportAgeNs,proto3" json:"report_age_ns,omitempty"`
+	// As HostRecord.team.
+	Team          string `protobuf:"bytes,14,opt,name=team,proto3" json:"team,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -739,6 +759,13 @@ func (x *HostView) GetReportAgeNs() int64 {
 		return x.ReportAgeNs
 	}
 	return 0
+}
+
+func (x *HostView) GetTeam() string {
+	if x != nil {
+		return x.Team
+	}
+	return ""
 }
 
 // HostedPlace is a place of a world that a host has.
@@ -993,7 +1020,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eSTATE_CORDONED\x10\x01\x12\x12\n" +
-	"\x0eSTATE_DRAINING\x10\x02\"\xb8\x01\n" +
+	"\x0eSTATE_DRAINING\x10\x02\"\xe2\x01\n" +
 	"\n" +
 	"HostRecord\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12'\n" +
@@ -1001,7 +1028,9 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\n" +
 	"scheduling\x18\x03 \x01(\v2\x15.muster.v1.SchedulingR\n" +
 	"scheduling\x122\n" +
-	"\bfailures\x18\x04 \x03(\v2\x16.muster.v1.HostFailureR\bfailures\"j\n" +
+	"\bfailures\x18\x04 \x03(\v2\x16.muster.v1.HostFailureR\bfailures\x12\x14\n" +
+	"\x05owner\x18\x05 \x01(\tR\x05owner\x12\x12\n" +
+	"\x04team\x18\x06 \x01(\tR\x04team\"j\n" +
 	"\vHostFailure\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x13\n" +
@@ -1020,7 +1049,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x19\n" +
 	"\bclock_ns\x18\x04 \x01(\x03R\aclockNs\x122\n" +
-	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\xf5\x03\n" +
+	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\x89\x04\n" +
 	"\bHostView\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -1038,7 +1067,8 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	" \x03(\tR\vusedDevices\x12.\n" +
 	"\x06places\x18\v \x03(\v2\x16.muster.v1.HostedPlaceR\x06places\x122\n" +
 	"\bfailures\x18\f \x03(\v2\x16.muster.v1.HostFailureR\bfailures\x12\"\n" +
-	"\rreport_age_ns\x18\r \x01(\x03R\vreportAgeNs\"r\n" +
+	"\rreport_age_ns\x18\r \x01(\x03R\vreportAgeNs\x12\x12\n" +
+	"\x04team\x18\x0e \x01(\tR\x04team\"r\n" +
 	"\vHostedPlace\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1d\n" +
 	"\n" +

@@ -2703,6 +2703,9 @@ type SessionResponse struct {
 	// leader is lost. A client returns at a random moment within it, and within a quarter of its
 	// lease.
 	ReturnWithinMs uint32 `protobuf:"varint,11,opt,name=return_within_ms,json=returnWithinMs,proto3" json:"return_within_ms,omitempty"`
+	// Heartbeats only: the time in milliseconds over which clients spread their handshakes with a
+	// node that returns.
+	RedialWithinMs uint32 `protobuf:"varint,14,opt,name=redial_within_ms,json=redialWithinMs,proto3" json:"redial_within_ms,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -2859,6 +2862,13 @@ func (x *SessionResponse) GetReturnWithinMs() uint32 {
 	return 0
 }
 
+func (x *SessionResponse) GetRedialWithinMs() uint32 {
+	if x != nil {
+		return x.RedialWithinMs
+	}
+	return 0
+}
+
 type isSessionResponse_Body interface {
 	isSessionResponse_Body()
 }
@@ -3005,7 +3015,12 @@ type Welcome struct {
 	// The state's number.
 	Number uint64 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
 	// Name of the node, for display.
-	Node          string `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`
+	Node string `protobuf:"bytes,4,opt,name=node,proto3" json:"node,omitempty"`
+	// Addresses of all nodes. A client stays connected to each, so that a new leader needs no
+	// handshake.
+	Servers []string `protobuf:"bytes,5,rep,name=servers,proto3" json:"servers,omitempty"`
+	// For the program of a rank: its pass under the secret in use.
+	Pass          string `protobuf:"bytes,6,opt,name=pass,proto3" json:"pass,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3064,6 +3079,20 @@ func (x *Welcome) GetNumber() uint64 {
 func (x *Welcome) GetNode() string {
 	if x != nil {
 		return x.Node
+	}
+	return ""
+}
+
+func (x *Welcome) GetServers() []string {
+	if x != nil {
+		return x.Servers
+	}
+	return nil
+}
+
+func (x *Welcome) GetPass() string {
+	if x != nil {
+		return x.Pass
 	}
 	return ""
 }
@@ -3284,7 +3313,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\rSessionReport\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12)\n" +
 	"\x05alive\x18\x02 \x03(\v2\x13.muster.v1.RankRunsR\x05alive\x12/\n" +
-	"\areports\x18\x03 \x03(\v2\x15.muster.v1.ProcReportR\areports\"\xf7\x04\n" +
+	"\areports\x18\x03 \x03(\v2\x15.muster.v1.ProcReportR\areports\"\xa1\x05\n" +
 	"\x0fSessionResponse\x12.\n" +
 	"\awelcome\x18\x01 \x01(\v2\x12.muster.v1.WelcomeH\x00R\awelcome\x12\x1d\n" +
 	"\tacked_seq\x18\x02 \x01(\x04H\x00R\backedSeq\x121\n" +
@@ -3300,15 +3329,18 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\vworld_ended\x18\f \x01(\v2\x15.muster.v1.WorldEndedH\x00R\n" +
 	"worldEnded\x12/\n" +
 	"\x06signal\x18\r \x01(\v2\x15.muster.v1.RankSignalH\x00R\x06signal\x12(\n" +
-	"\x10return_within_ms\x18\v \x01(\rR\x0ereturnWithinMsB\x06\n" +
+	"\x10return_within_ms\x18\v \x01(\rR\x0ereturnWithinMs\x12(\n" +
+	"\x10redial_within_ms\x18\x0e \x01(\rR\x0eredialWithinMsB\x06\n" +
 	"\x04body\":\n" +
 	"\bVerdicts\x12.\n" +
-	"\bverdicts\x18\x01 \x03(\v2\x12.muster.v1.VerdictR\bverdicts\"h\n" +
+	"\bverdicts\x18\x01 \x03(\v2\x12.muster.v1.VerdictR\bverdicts\"\x96\x01\n" +
 	"\aWelcome\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1b\n" +
 	"\traft_term\x18\x02 \x01(\x04R\braftTerm\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x12\n" +
-	"\x04node\x18\x04 \x01(\tR\x04nodeB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"\x04node\x18\x04 \x01(\tR\x04node\x12\x18\n" +
+	"\aservers\x18\x05 \x03(\tR\aservers\x12\x12\n" +
+	"\x04pass\x18\x06 \x01(\tR\x04passB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_member_proto_rawDescOnce sync.Once

@@ -83,6 +83,10 @@ const (
 	Reason_REASON_INTERNAL Reason = 22
 	// This version does not support the request (UNIMPLEMENTED).
 	Reason_REASON_UNSUPPORTED Reason = 23
+	// The call has no valid credential (UNAUTHENTICATED).
+	Reason_REASON_UNKNOWN_CALLER Reason = 24
+	// The caller lacks the right (PERMISSION_DENIED).
+	Reason_REASON_NOT_ALLOWED Reason = 25
 )
 
 // Enum value maps for Reason.
@@ -112,6 +116,8 @@ var (
 		21: "REASON_BAD_STATE_FILE",
 		22: "REASON_INTERNAL",
 		23: "REASON_UNSUPPORTED",
+		24: "REASON_UNKNOWN_CALLER",
+		25: "REASON_NOT_ALLOWED",
 	}
 	Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":       0,
@@ -138,6 +144,8 @@ var (
 		"REASON_BAD_STATE_FILE":    21,
 		"REASON_INTERNAL":          22,
 		"REASON_UNSUPPORTED":       23,
+		"REASON_UNKNOWN_CALLER":    24,
+		"REASON_NOT_ALLOWED":       25,
 	}
 )
 
@@ -181,7 +189,9 @@ type Refusal struct {
 	// `issued` for a retry.
 	Number uint64 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`
 	// With REASON_NOT_LEADER: the leader that the node knows of.
-	Leader        *LeaderHint `protobuf:"bytes,5,opt,name=leader,proto3" json:"leader,omitempty"`
+	Leader *LeaderHint `protobuf:"bytes,5,opt,name=leader,proto3" json:"leader,omitempty"`
+	// With REASON_UNKNOWN_CALLER: the credential has ended. Otherwise this node may not have it yet.
+	Final         bool `protobuf:"varint,6,opt,name=final,proto3" json:"final,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -249,6 +259,13 @@ func (x *Refusal) GetLeader() *LeaderHint {
 		return x.Leader
 	}
 	return nil
+}
+
+func (x *Refusal) GetFinal() bool {
+	if x != nil {
+		return x.Final
+	}
+	return false
 }
 
 // LeaderHint names a leader. A client ignores a hint with a smaller (epoch, raft_term) than it has
@@ -329,19 +346,20 @@ var File_muster_v1_reason_proto protoreflect.FileDescriptor
 
 const file_muster_v1_reason_proto_rawDesc = "" +
 	"\n" +
-	"\x16muster/v1/reason.proto\x12\tmuster.v1\"\xab\x01\n" +
+	"\x16muster/v1/reason.proto\x12\tmuster.v1\"\xc1\x01\n" +
 	"\aRefusal\x12)\n" +
 	"\x06reason\x18\x01 \x01(\x0e2\x11.muster.v1.ReasonR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x14\n" +
 	"\x05field\x18\x03 \x01(\tR\x05field\x12\x16\n" +
 	"\x06number\x18\x04 \x01(\x04R\x06number\x12-\n" +
-	"\x06leader\x18\x05 \x01(\v2\x15.muster.v1.LeaderHintR\x06leader\"m\n" +
+	"\x06leader\x18\x05 \x01(\v2\x15.muster.v1.LeaderHintR\x06leader\x12\x14\n" +
+	"\x05final\x18\x06 \x01(\bR\x05final\"m\n" +
 	"\n" +
 	"LeaderHint\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x1b\n" +
-	"\traft_term\x18\x04 \x01(\x04R\braftTerm*\xc2\x04\n" +
+	"\traft_term\x18\x04 \x01(\x04R\braftTerm*\xf5\x04\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10REASON_NO_LEADER\x10\x01\x12\x15\n" +
@@ -367,7 +385,9 @@ const file_muster_v1_reason_proto_rawDesc = "" +
 	"\x10REASON_RESTORING\x10\x14\x12\x19\n" +
 	"\x15REASON_BAD_STATE_FILE\x10\x15\x12\x13\n" +
 	"\x0fREASON_INTERNAL\x10\x16\x12\x16\n" +
-	"\x12REASON_UNSUPPORTED\x10\x17B!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"\x12REASON_UNSUPPORTED\x10\x17\x12\x19\n" +
+	"\x15REASON_UNKNOWN_CALLER\x10\x18\x12\x16\n" +
+	"\x12REASON_NOT_ALLOWED\x10\x19B!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_reason_proto_rawDescOnce sync.Once

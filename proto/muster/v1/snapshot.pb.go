@@ -190,6 +190,8 @@ type Record struct {
 	//	*Record_Event
 	//	*Record_Host
 	//	*Record_Place
+	//	*Record_Access
+	//	*Record_Audit
 	Body          isRecord_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -340,6 +342,24 @@ func (x *Record) GetPlace() *PlaceRecord {
 	return nil
 }
 
+func (x *Record) GetAccess() *AccessRecord {
+	if x != nil {
+		if x, ok := x.Body.(*Record_Access); ok {
+			return x.Access
+		}
+	}
+	return nil
+}
+
+func (x *Record) GetAudit() *Event {
+	if x != nil {
+		if x, ok := x.Body.(*Record_Audit); ok {
+			return x.Audit
+		}
+	}
+	return nil
+}
+
 type isRecord_Body interface {
 	isRecord_Body()
 }
@@ -404,6 +424,16 @@ type Record_Place struct {
 	Place *PlaceRecord `protobuf:"bytes,12,opt,name=place,proto3,oneof"`
 }
 
+type Record_Access struct {
+	// Key: name.
+	Access *AccessRecord `protobuf:"bytes,13,opt,name=access,proto3,oneof"`
+}
+
+type Record_Audit struct {
+	// Audit events, oldest first.
+	Audit *Event `protobuf:"bytes,14,opt,name=audit,proto3,oneof"`
+}
+
 func (*Record_Core) isRecord_Body() {}
 
 func (*Record_Node) isRecord_Body() {}
@@ -427,6 +457,10 @@ func (*Record_Event) isRecord_Body() {}
 func (*Record_Host) isRecord_Body() {}
 
 func (*Record_Place) isRecord_Body() {}
+
+func (*Record_Access) isRecord_Body() {}
+
+func (*Record_Audit) isRecord_Body() {}
 
 // CoreRecord holds what exists once in a state.
 type CoreRecord struct {
@@ -473,6 +507,10 @@ type CoreRecord struct {
 	EventsDropped uint64 `protobuf:"varint,19,opt,name=events_dropped,json=eventsDropped,proto3" json:"events_dropped,omitempty"`
 	// Number of the last removal of a host.
 	LastHostRemoval uint64 `protobuf:"varint,20,opt,name=last_host_removal,json=lastHostRemoval,proto3" json:"last_host_removal,omitempty"`
+	// Absent = open, and without a secret.
+	Security *Security `protobuf:"bytes,21,opt,name=security,proto3" json:"security,omitempty"`
+	// Number of the last audit event that the cluster no longer keeps.
+	AuditDropped uint64 `protobuf:"varint,22,opt,name=audit_dropped,json=auditDropped,proto3" json:"audit_dropped,omitempty"`
 	// Position of the last event that the receiver of Settings.notify has confirmed.
 	Notified      uint64 `protobuf:"varint,31,opt,name=notified,proto3" json:"notified,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -649,6 +687,20 @@ func (x *CoreRecord) GetLastHostRemoval() uint64 {
 	return 0
 }
 
+func (x *CoreRecord) GetSecurity() *Security {
+	if x != nil {
+		return x.Security
+	}
+	return nil
+}
+
+func (x *CoreRecord) GetAuditDropped() uint64 {
+	if x != nil {
+		return x.AuditDropped
+	}
+	return 0
+}
+
 func (x *CoreRecord) GetNotified() uint64 {
 	if x != nil {
 		return x.Notified
@@ -731,8 +783,10 @@ type WorldRecord struct {
 	EndAsked bool `protobuf:"varint,33,opt,name=end_asked,json=endAsked,proto3" json:"end_asked,omitempty"`
 	// Whether the request left WorldSpec.procs_per_host open, so that the state has chosen it.
 	ProcsPerHostChosen bool `protobuf:"varint,34,opt,name=procs_per_host_chosen,json=procsPerHostChosen,proto3" json:"procs_per_host_chosen,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// The team that owns the world; empty = none.
+	Team          string `protobuf:"bytes,35,opt,name=team,proto3" json:"team,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WorldRecord) Reset() {
@@ -1003,6 +1057,13 @@ func (x *WorldRecord) GetProcsPerHostChosen() bool {
 	return false
 }
 
+func (x *WorldRecord) GetTeam() string {
+	if x != nil {
+		return x.Team
+	}
+	return ""
+}
+
 // Stalled is a rank of a world that makes no progress.
 type Stalled struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1259,7 +1320,9 @@ type ProcRecord struct {
 	// Number of actors known to have failed; 65 means that there are more than the 64 that are kept.
 	FailedActorCount uint32 `protobuf:"varint,16,opt,name=failed_actor_count,json=failedActorCount,proto3" json:"failed_actor_count,omitempty"`
 	// How far the program of a hosted rank has come, if it says so.
-	Progress      *Progress `protobuf:"bytes,17,opt,name=progress,proto3" json:"progress,omitempty"`
+	Progress *Progress `protobuf:"bytes,17,opt,name=progress,proto3" json:"progress,omitempty"`
+	// Detached members only: the team that owns the entry.
+	Team          string `protobuf:"bytes,18,opt,name=team,proto3" json:"team,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1413,6 +1476,13 @@ func (x *ProcRecord) GetProgress() *Progress {
 	return nil
 }
 
+func (x *ProcRecord) GetTeam() string {
+	if x != nil {
+		return x.Team
+	}
+	return ""
+}
+
 // StopRecord is a stop operation.
 type StopRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1429,7 +1499,9 @@ type StopRecord struct {
 	// Whether the operation is complete.
 	Done bool `protobuf:"varint,6,opt,name=done,proto3" json:"done,omitempty"`
 	// Clock at which the operation was complete, nanoseconds.
-	DoneNs        int64 `protobuf:"varint,7,opt,name=done_ns,json=doneNs,proto3" json:"done_ns,omitempty"`
+	DoneNs int64 `protobuf:"varint,7,opt,name=done_ns,json=doneNs,proto3" json:"done_ns,omitempty"`
+	// The team that owns all its worlds; empty if no team does.
+	Team          string `protobuf:"bytes,8,opt,name=team,proto3" json:"team,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1511,6 +1583,13 @@ func (x *StopRecord) GetDoneNs() int64 {
 		return x.DoneNs
 	}
 	return 0
+}
+
+func (x *StopRecord) GetTeam() string {
+	if x != nil {
+		return x.Team
+	}
+	return ""
 }
 
 // StopTarget is a member that a stop operation ends.
@@ -1664,14 +1743,16 @@ type RequestRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Request id.
 	Id []byte `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// SHA-256 of the request without its meta, first 16 bytes.
+	// SHA-256 of the request without its meta, first 16 bytes, then the name of its caller.
 	Body []byte `protobuf:"bytes,2,opt,name=body,proto3" json:"body,omitempty"`
 	// The encoded Outcome.
 	Outcome []byte `protobuf:"bytes,3,opt,name=outcome,proto3" json:"outcome,omitempty"`
 	// Number at which the request was applied.
 	Number uint64 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`
 	// Clock at which the request was applied, nanoseconds.
-	ClockNs       int64 `protobuf:"varint,5,opt,name=clock_ns,json=clockNs,proto3" json:"clock_ns,omitempty"`
+	ClockNs int64 `protobuf:"varint,5,opt,name=clock_ns,json=clockNs,proto3" json:"clock_ns,omitempty"`
+	// The team of the caller, with "/members" unless it is an operator.
+	Team          string `protobuf:"bytes,6,opt,name=team,proto3" json:"team,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1741,11 +1822,18 @@ func (x *RequestRecord) GetClockNs() int64 {
 	return 0
 }
 
+func (x *RequestRecord) GetTeam() string {
+	if x != nil {
+		return x.Team
+	}
+	return ""
+}
+
 var File_muster_v1_snapshot_proto protoreflect.FileDescriptor
 
 const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x18muster/v1/snapshot.proto\x12\tmuster.v1\x1a\x17muster/v1/cluster.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/member.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xa8\x01\n" +
+	"\x18muster/v1/snapshot.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x17muster/v1/cluster.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/member.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xa8\x01\n" +
 	"\x0eSnapshotHeader\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1d\n" +
 	"\n" +
@@ -1756,7 +1844,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bclock_ns\x18\x06 \x01(\x03R\aclockNs\"9\n" +
 	"\x0fSnapshotTrailer\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x10\n" +
-	"\x03sum\x18\x02 \x01(\fR\x03sum\"\xd0\x04\n" +
+	"\x03sum\x18\x02 \x01(\fR\x03sum\"\xad\x05\n" +
 	"\x06Record\x12+\n" +
 	"\x04core\x18\x01 \x01(\v2\x15.muster.v1.CoreRecordH\x00R\x04core\x12+\n" +
 	"\x04node\x18\x02 \x01(\v2\x15.muster.v1.NodeRecordH\x00R\x04node\x12.\n" +
@@ -1771,8 +1859,10 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x05event\x18\n" +
 	" \x01(\v2\x10.muster.v1.EventH\x00R\x05event\x12+\n" +
 	"\x04host\x18\v \x01(\v2\x15.muster.v1.HostRecordH\x00R\x04host\x12.\n" +
-	"\x05place\x18\f \x01(\v2\x16.muster.v1.PlaceRecordH\x00R\x05placeB\x06\n" +
-	"\x04body\"\x92\x06\n" +
+	"\x05place\x18\f \x01(\v2\x16.muster.v1.PlaceRecordH\x00R\x05place\x121\n" +
+	"\x06access\x18\r \x01(\v2\x17.muster.v1.AccessRecordH\x00R\x06access\x12(\n" +
+	"\x05audit\x18\x0e \x01(\v2\x10.muster.v1.EventH\x00R\x05auditB\x06\n" +
+	"\x04body\"\xe8\x06\n" +
 	"\n" +
 	"CoreRecord\x12\x1d\n" +
 	"\n" +
@@ -1799,8 +1889,11 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x15last_detached_removal\x18\x11 \x01(\x04R\x13lastDetachedRemoval\x120\n" +
 	"\x14last_request_dropped\x18\x12 \x01(\x04R\x12lastRequestDropped\x12%\n" +
 	"\x0eevents_dropped\x18\x13 \x01(\x04R\reventsDropped\x12*\n" +
-	"\x11last_host_removal\x18\x14 \x01(\x04R\x0flastHostRemoval\x12\x1a\n" +
-	"\bnotified\x18\x1f \x01(\x04R\bnotified\"\xef\t\n" +
+	"\x11last_host_removal\x18\x14 \x01(\x04R\x0flastHostRemoval\x12/\n" +
+	"\bsecurity\x18\x15 \x01(\v2\x13.muster.v1.SecurityR\bsecurity\x12#\n" +
+	"\raudit_dropped\x18\x16 \x01(\x04R\fauditDropped\x12\x1a\n" +
+	"\bnotified\x18\x1f \x01(\x04R\bnotified\"\x83\n" +
+	"\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -1844,7 +1937,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"restarting\x12,\n" +
 	"\x12completed_since_ns\x18  \x01(\x03R\x10completedSinceNs\x12\x1b\n" +
 	"\tend_asked\x18! \x01(\bR\bendAsked\x121\n" +
-	"\x15procs_per_host_chosen\x18\" \x01(\bR\x12procsPerHostChosen\"\x8a\x01\n" +
+	"\x15procs_per_host_chosen\x18\" \x01(\bR\x12procsPerHostChosen\x12\x12\n" +
+	"\x04team\x18# \x01(\tR\x04team\"\x8a\x01\n" +
 	"\aStalled\x123\n" +
 	"\bprogress\x18\x01 \x01(\v2\x17.muster.v1.RankProgressR\bprogress\x12\x19\n" +
 	"\bsince_ns\x18\x02 \x01(\x03R\asinceNs\x12\x19\n" +
@@ -1860,7 +1954,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x14\n" +
 	"\x05place\x18\x02 \x01(\rR\x05place\x12\x12\n" +
 	"\x04host\x18\x03 \x01(\rR\x04host\x12\x18\n" +
-	"\adevices\x18\x04 \x03(\tR\adevices\"\x89\x05\n" +
+	"\adevices\x18\x04 \x03(\tR\adevices\"\x9d\x05\n" +
 	"\n" +
 	"ProcRecord\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
@@ -1882,7 +1976,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"assignment\x12;\n" +
 	"\rfailed_actors\x18\x0f \x03(\v2\x16.muster.v1.FailedActorR\ffailedActors\x12,\n" +
 	"\x12failed_actor_count\x18\x10 \x01(\rR\x10failedActorCount\x12/\n" +
-	"\bprogress\x18\x11 \x01(\v2\x13.muster.v1.ProgressR\bprogress\"\xd8\x01\n" +
+	"\bprogress\x18\x11 \x01(\v2\x13.muster.v1.ProgressR\bprogress\x12\x12\n" +
+	"\x04team\x18\x12 \x01(\tR\x04team\"\xec\x01\n" +
 	"\n" +
 	"StopRecord\x12\x1c\n" +
 	"\toperation\x18\x01 \x01(\x04R\toperation\x12\x16\n" +
@@ -1894,7 +1989,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"deadlineNs\x12&\n" +
 	"\x0fproc_timeout_ns\x18\x05 \x01(\x03R\rprocTimeoutNs\x12\x12\n" +
 	"\x04done\x18\x06 \x01(\bR\x04done\x12\x17\n" +
-	"\adone_ns\x18\a \x01(\x03R\x06doneNs\"\xf3\x02\n" +
+	"\adone_ns\x18\a \x01(\x03R\x06doneNs\x12\x12\n" +
+	"\x04team\x18\b \x01(\tR\x04team\"\xf3\x02\n" +
 	"\n" +
 	"StopTarget\x12\x1c\n" +
 	"\toperation\x18\x01 \x01(\x04R\toperation\x12\x14\n" +
@@ -1911,13 +2007,14 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x0eactors_aborted\x18\v \x01(\rR\ractorsAborted\x12\x1e\n" +
 	"\n" +
 	"unreported\x18\f \x01(\x04R\n" +
-	"unreported\"\x80\x01\n" +
+	"unreported\"\x94\x01\n" +
 	"\rRequestRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04body\x18\x02 \x01(\fR\x04body\x12\x18\n" +
 	"\aoutcome\x18\x03 \x01(\fR\aoutcome\x12\x16\n" +
 	"\x06number\x18\x04 \x01(\x04R\x06number\x12\x19\n" +
-	"\bclock_ns\x18\x05 \x01(\x03R\aclockNsB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"\bclock_ns\x18\x05 \x01(\x03R\aclockNs\x12\x12\n" +
+	"\x04team\x18\x06 \x01(\tR\x04teamB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_snapshot_proto_rawDescOnce sync.Once
@@ -1948,21 +2045,23 @@ var file_muster_v1_snapshot_proto_goTypes = []any{
 	(*NodeRecord)(nil),       // 12: muster.v1.NodeRecord
 	(*Event)(nil),            // 13: muster.v1.Event
 	(*HostRecord)(nil),       // 14: muster.v1.HostRecord
-	(Phase)(0),               // 15: muster.v1.Phase
-	(*Settings)(nil),         // 16: muster.v1.Settings
-	(*Brake)(nil),            // 17: muster.v1.Brake
-	(*WorldSpec)(nil),        // 18: muster.v1.WorldSpec
-	(*Timeouts)(nil),         // 19: muster.v1.Timeouts
-	(*Label)(nil),            // 20: muster.v1.Label
-	(*Condition)(nil),        // 21: muster.v1.Condition
-	(*Cause)(nil),            // 22: muster.v1.Cause
-	(RestartPolicy_Ranks)(0), // 23: muster.v1.RestartPolicy.Ranks
-	(*RankProgress)(nil),     // 24: muster.v1.RankProgress
-	(*ProcRef)(nil),          // 25: muster.v1.ProcRef
-	(Mode)(0),                // 26: muster.v1.Mode
-	(Health)(0),              // 27: muster.v1.Health
-	(*Assignment)(nil),       // 28: muster.v1.Assignment
-	(*FailedActor)(nil),      // 29: muster.v1.FailedActor
+	(*AccessRecord)(nil),     // 15: muster.v1.AccessRecord
+	(Phase)(0),               // 16: muster.v1.Phase
+	(*Settings)(nil),         // 17: muster.v1.Settings
+	(*Brake)(nil),            // 18: muster.v1.Brake
+	(*Security)(nil),         // 19: muster.v1.Security
+	(*WorldSpec)(nil),        // 20: muster.v1.WorldSpec
+	(*Timeouts)(nil),         // 21: muster.v1.Timeouts
+	(*Label)(nil),            // 22: muster.v1.Label
+	(*Condition)(nil),        // 23: muster.v1.Condition
+	(*Cause)(nil),            // 24: muster.v1.Cause
+	(RestartPolicy_Ranks)(0), // 25: muster.v1.RestartPolicy.Ranks
+	(*RankProgress)(nil),     // 26: muster.v1.RankProgress
+	(*ProcRef)(nil),          // 27: muster.v1.ProcRef
+	(Mode)(0),                // 28: muster.v1.Mode
+	(Health)(0),              // 29: muster.v1.Health
+	(*Assignment)(nil),       // 30: muster.v1.Assignment
+	(*FailedActor)(nil),      // 31: muster.v1.FailedActor
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	3,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
@@ -1977,34 +2076,37 @@ var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	13, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
 	14, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
 	7,  // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
-	15, // 12: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	16, // 13: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	17, // 14: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	18, // 15: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	19, // 16: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	20, // 17: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	21, // 18: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	22, // 19: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	22, // 20: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	21, // 21: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	5,  // 22: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	23, // 23: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	24, // 24: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	25, // 25: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	20, // 26: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	26, // 27: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	27, // 28: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	19, // 29: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	28, // 30: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	29, // 31: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	6,  // 32: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	25, // 33: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	25, // 34: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	35, // [35:35] is the sub-list for method output_type
-	35, // [35:35] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	15, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
+	13, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
+	16, // 14: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	17, // 15: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	18, // 16: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	19, // 17: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	20, // 18: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	21, // 19: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	22, // 20: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	23, // 21: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	24, // 22: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	24, // 23: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	23, // 24: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	5,  // 25: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	25, // 26: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	26, // 27: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	27, // 28: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	22, // 29: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	28, // 30: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	29, // 31: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	21, // 32: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	30, // 33: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	31, // 34: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	6,  // 35: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	27, // 36: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	27, // 37: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	38, // [38:38] is the sub-list for method output_type
+	38, // [38:38] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
@@ -2012,6 +2114,7 @@ func file_muster_v1_snapshot_proto_init() {
 	if File_muster_v1_snapshot_proto != nil {
 		return
 	}
+	file_muster_v1_access_proto_init()
 	file_muster_v1_cluster_proto_init()
 	file_muster_v1_host_proto_init()
 	file_muster_v1_member_proto_init()
@@ -2030,6 +2133,8 @@ func file_muster_v1_snapshot_proto_init() {
 		(*Record_Event)(nil),
 		(*Record_Host)(nil),
 		(*Record_Place)(nil),
+		(*Record_Access)(nil),
+		(*Record_Audit)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -916,7 +916,9 @@ type WorldView struct {
 	// Clock at which the pause before the present attempt ends, nanoseconds; 0 if it is over.
 	PausedUntilNs int64 `protobuf:"varint,19,opt,name=paused_until_ns,json=pausedUntilNs,proto3" json:"paused_until_ns,omitempty"`
 	// The furthest step that a rank has reported in this attempt.
-	Step          uint64 `protobuf:"varint,20,opt,name=step,proto3" json:"step,omitempty"`
+	Step uint64 `protobuf:"varint,20,opt,name=step,proto3" json:"step,omitempty"`
+	// The team that owns the world; empty = none.
+	Team          string `protobuf:"bytes,21,opt,name=team,proto3" json:"team,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1089,6 +1091,13 @@ func (x *WorldView) GetStep() uint64 {
 		return x.Step
 	}
 	return 0
+}
+
+func (x *WorldView) GetTeam() string {
+	if x != nil {
+		return x.Team
+	}
+	return ""
 }
 
 // ProcView describes a member.
@@ -1944,7 +1953,9 @@ type WatchRequest struct {
 	// Only these worlds, at most 1,000.
 	Worlds []string `protobuf:"bytes,2,rep,name=worlds,proto3" json:"worlds,omitempty"`
 	// Only these kinds, at most 64.
-	Kinds         []Event_Kind `protobuf:"varint,3,rep,packed,name=kinds,proto3,enum=muster.v1.Event_Kind" json:"kinds,omitempty"`
+	Kinds []Event_Kind `protobuf:"varint,3,rep,packed,name=kinds,proto3,enum=muster.v1.Event_Kind" json:"kinds,omitempty"`
+	// Read the audit events instead: the last 1,000 changes of access and settings, and restores.
+	Access        bool `protobuf:"varint,4,opt,name=access,proto3" json:"access,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1998,6 +2009,13 @@ func (x *WatchRequest) GetKinds() []Event_Kind {
 		return x.Kinds
 	}
 	return nil
+}
+
+func (x *WatchRequest) GetAccess() bool {
+	if x != nil {
+		return x.Access
+	}
+	return false
 }
 
 // WatchResponse has the events since the previous one. At least one arrives every 250 ms, even
@@ -2979,7 +2997,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\bclock_ns\x18\x04 \x01(\x03R\aclockNs\x12,\n" +
 	"\x06worlds\x18\x05 \x03(\v2\x14.muster.v1.WorldViewR\x06worlds\x12&\n" +
 	"\x0fnext_page_token\x18\x06 \x01(\tR\rnextPageToken\x122\n" +
-	"\tstaleness\x18\a \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\xd0\x05\n" +
+	"\tstaleness\x18\a \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\xe4\x05\n" +
 	"\tWorldView\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -3005,7 +3023,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\aattempt\x18\x11 \x01(\rR\aattempt\x12\x1a\n" +
 	"\brestarts\x18\x12 \x01(\rR\brestarts\x12&\n" +
 	"\x0fpaused_until_ns\x18\x13 \x01(\x03R\rpausedUntilNs\x12\x12\n" +
-	"\x04step\x18\x14 \x01(\x04R\x04step\"\xbc\x03\n" +
+	"\x04step\x18\x14 \x01(\x04R\x04step\x12\x12\n" +
+	"\x04team\x18\x15 \x01(\tR\x04team\"\xbc\x03\n" +
 	"\bProcView\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12)\n" +
 	"\x06health\x18\x02 \x01(\x0e2\x11.muster.v1.HealthR\x06health\x12\x14\n" +
@@ -3070,11 +3089,12 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\fexecution_id\x18\x02 \x01(\tR\vexecutionId\"J\n" +
 	"\rStartResponse\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x16\n" +
-	"\x06number\x18\x02 \x01(\x04R\x06number\"g\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\"\x7f\n" +
 	"\fWatchRequest\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x04R\x04from\x12\x16\n" +
 	"\x06worlds\x18\x02 \x03(\tR\x06worlds\x12+\n" +
-	"\x05kinds\x18\x03 \x03(\x0e2\x15.muster.v1.Event.KindR\x05kinds\"\xa6\x01\n" +
+	"\x05kinds\x18\x03 \x03(\x0e2\x15.muster.v1.Event.KindR\x05kinds\x12\x16\n" +
+	"\x06access\x18\x04 \x01(\bR\x06access\"\xa6\x01\n" +
 	"\rWatchResponse\x12(\n" +
 	"\x06events\x18\x01 \x03(\v2\x10.muster.v1.EventR\x06events\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x19\n" +

@@ -442,7 +442,7 @@ func (x RestartPolicy_Ranks) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RestartPolicy_Ranks.Descriptor instead.
 func (RestartPolicy_Ranks) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{4, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{5, 0}
 }
 
 // State of the run.
@@ -503,7 +503,7 @@ func (x Assignment_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Assignment_State.Descriptor instead.
 func (Assignment_State) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{7, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{8, 0}
 }
 
 // Fault determines whether the restart that follows is counted.
@@ -560,7 +560,7 @@ func (x Cause_Fault) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Cause_Fault.Descriptor instead.
 func (Cause_Fault) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{9, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{10, 0}
 }
 
 // Kind of the event.
@@ -613,6 +613,8 @@ const (
 	Event_KIND_SCHEDULING Event_Kind = 21
 	// A rank makes no progress, or does so again.
 	Event_KIND_STALLED Event_Kind = 22
+	// An identity or the security of the cluster has changed.
+	Event_KIND_ACCESS Event_Kind = 23
 )
 
 // Enum value maps for Event_Kind.
@@ -641,6 +643,7 @@ var (
 		20: "KIND_SETTINGS",
 		21: "KIND_SCHEDULING",
 		22: "KIND_STALLED",
+		23: "KIND_ACCESS",
 	}
 	Event_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":     0,
@@ -666,6 +669,7 @@ var (
 		"KIND_SETTINGS":        20,
 		"KIND_SCHEDULING":      21,
 		"KIND_STALLED":         22,
+		"KIND_ACCESS":          23,
 	}
 )
 
@@ -693,7 +697,7 @@ func (x Event_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Kind.Descriptor instead.
 func (Event_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{13, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{14, 0}
 }
 
 // Label is a key with its value. A list of labels is sorted by key and has each key once. It has at
@@ -902,7 +906,9 @@ type Exec struct {
 	// Port at which rank 0 listens for its peers; 0 = the first free port in the range of its host.
 	MasterPort uint32 `protobuf:"varint,7,opt,name=master_port,json=masterPort,proto3" json:"master_port,omitempty"`
 	// Signal that asks the program to end, 1 to 64; 0 = SIGTERM.
-	StopSignal    uint32 `protobuf:"varint,8,opt,name=stop_signal,json=stopSignal,proto3" json:"stop_signal,omitempty"`
+	StopSignal uint32 `protobuf:"varint,8,opt,name=stop_signal,json=stopSignal,proto3" json:"stop_signal,omitempty"`
+	// Variables whose values only the hosts of the ranks receive, sorted by name; at most 64.
+	Secrets       []*SecretVariable `protobuf:"bytes,9,rep,name=secrets,proto3" json:"secrets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -993,6 +999,87 @@ func (x *Exec) GetStopSignal() uint32 {
 	return 0
 }
 
+func (x *Exec) GetSecrets() []*SecretVariable {
+	if x != nil {
+		return x.Secrets
+	}
+	return nil
+}
+
+// SecretVariable is an environment variable that is stored encrypted. Answers contain only its
+// name.
+type SecretVariable struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the variable.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Set in requests and spawn orders; at most 16 KiB. Absent in an order: it cannot be decrypted.
+	Value []byte `protobuf:"bytes,2,opt,name=value,proto3,oneof" json:"value,omitempty"`
+	// The ciphertext. Only nodes may send it.
+	Sealed []byte `protobuf:"bytes,3,opt,name=sealed,proto3" json:"sealed,omitempty"`
+	// Fingerprint of the secret that it was made with.
+	Fingerprint   string `protobuf:"bytes,4,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SecretVariable) Reset() {
+	*x = SecretVariable{}
+	mi := &file_muster_v1_world_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SecretVariable) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SecretVariable) ProtoMessage() {}
+
+func (x *SecretVariable) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_world_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SecretVariable.ProtoReflect.Descriptor instead.
+func (*SecretVariable) Descriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *SecretVariable) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SecretVariable) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *SecretVariable) GetSealed() []byte {
+	if x != nil {
+		return x.Sealed
+	}
+	return nil
+}
+
+func (x *SecretVariable) GetFingerprint() string {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return ""
+}
+
 // RestartPolicy determines which ranks start again after a failure, and how often.
 type RestartPolicy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1013,7 +1100,7 @@ type RestartPolicy struct {
 
 func (x *RestartPolicy) Reset() {
 	*x = RestartPolicy{}
-	mi := &file_muster_v1_world_proto_msgTypes[4]
+	mi := &file_muster_v1_world_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1025,7 +1112,7 @@ func (x *RestartPolicy) String() string {
 func (*RestartPolicy) ProtoMessage() {}
 
 func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[4]
+	mi := &file_muster_v1_world_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1038,7 +1125,7 @@ func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartPolicy.ProtoReflect.Descriptor instead.
 func (*RestartPolicy) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{4}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RestartPolicy) GetRanks() RestartPolicy_Ranks {
@@ -1092,7 +1179,7 @@ type HangPolicy struct {
 
 func (x *HangPolicy) Reset() {
 	*x = HangPolicy{}
-	mi := &file_muster_v1_world_proto_msgTypes[5]
+	mi := &file_muster_v1_world_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1104,7 +1191,7 @@ func (x *HangPolicy) String() string {
 func (*HangPolicy) ProtoMessage() {}
 
 func (x *HangPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[5]
+	mi := &file_muster_v1_world_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1117,7 +1204,7 @@ func (x *HangPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HangPolicy.ProtoReflect.Descriptor instead.
 func (*HangPolicy) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{5}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *HangPolicy) GetAfterNs() int64 {
@@ -1154,7 +1241,7 @@ type PhaseLimit struct {
 
 func (x *PhaseLimit) Reset() {
 	*x = PhaseLimit{}
-	mi := &file_muster_v1_world_proto_msgTypes[6]
+	mi := &file_muster_v1_world_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1166,7 +1253,7 @@ func (x *PhaseLimit) String() string {
 func (*PhaseLimit) ProtoMessage() {}
 
 func (x *PhaseLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[6]
+	mi := &file_muster_v1_world_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1179,7 +1266,7 @@ func (x *PhaseLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PhaseLimit.ProtoReflect.Descriptor instead.
 func (*PhaseLimit) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{6}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PhaseLimit) GetPhase() string {
@@ -1217,7 +1304,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_muster_v1_world_proto_msgTypes[7]
+	mi := &file_muster_v1_world_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1229,7 +1316,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[7]
+	mi := &file_muster_v1_world_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1242,7 +1329,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{7}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Assignment) GetState() Assignment_State {
@@ -1302,7 +1389,7 @@ type Exit struct {
 
 func (x *Exit) Reset() {
 	*x = Exit{}
-	mi := &file_muster_v1_world_proto_msgTypes[8]
+	mi := &file_muster_v1_world_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1314,7 +1401,7 @@ func (x *Exit) String() string {
 func (*Exit) ProtoMessage() {}
 
 func (x *Exit) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[8]
+	mi := &file_muster_v1_world_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1327,7 +1414,7 @@ func (x *Exit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Exit.ProtoReflect.Descriptor instead.
 func (*Exit) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{8}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Exit) GetCode() uint32 {
@@ -1395,7 +1482,7 @@ type Cause struct {
 
 func (x *Cause) Reset() {
 	*x = Cause{}
-	mi := &file_muster_v1_world_proto_msgTypes[9]
+	mi := &file_muster_v1_world_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1407,7 +1494,7 @@ func (x *Cause) String() string {
 func (*Cause) ProtoMessage() {}
 
 func (x *Cause) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[9]
+	mi := &file_muster_v1_world_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1420,7 +1507,7 @@ func (x *Cause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cause.ProtoReflect.Descriptor instead.
 func (*Cause) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{9}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Cause) GetRank() uint32 {
@@ -1494,7 +1581,7 @@ type Timeouts struct {
 
 func (x *Timeouts) Reset() {
 	*x = Timeouts{}
-	mi := &file_muster_v1_world_proto_msgTypes[10]
+	mi := &file_muster_v1_world_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1506,7 +1593,7 @@ func (x *Timeouts) String() string {
 func (*Timeouts) ProtoMessage() {}
 
 func (x *Timeouts) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[10]
+	mi := &file_muster_v1_world_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1519,7 +1606,7 @@ func (x *Timeouts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timeouts.ProtoReflect.Descriptor instead.
 func (*Timeouts) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{10}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Timeouts) GetReportIntervalNs() int64 {
@@ -1609,7 +1696,7 @@ type WorldSpec struct {
 
 func (x *WorldSpec) Reset() {
 	*x = WorldSpec{}
-	mi := &file_muster_v1_world_proto_msgTypes[11]
+	mi := &file_muster_v1_world_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1621,7 +1708,7 @@ func (x *WorldSpec) String() string {
 func (*WorldSpec) ProtoMessage() {}
 
 func (x *WorldSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[11]
+	mi := &file_muster_v1_world_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1634,7 +1721,7 @@ func (x *WorldSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldSpec.ProtoReflect.Descriptor instead.
 func (*WorldSpec) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *WorldSpec) GetWorld() string {
@@ -1769,7 +1856,7 @@ type Condition struct {
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_muster_v1_world_proto_msgTypes[12]
+	mi := &file_muster_v1_world_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1781,7 +1868,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[12]
+	mi := &file_muster_v1_world_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1794,7 +1881,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Condition) GetStatus() Status {
@@ -1860,6 +1947,8 @@ type Event struct {
 	Text string `protobuf:"bytes,11,opt,name=text,proto3" json:"text,omitempty"`
 	// The caller that asked for it; empty if the cluster acted by itself, or knows no name.
 	Caller string `protobuf:"bytes,12,opt,name=caller,proto3" json:"caller,omitempty"`
+	// The team of the world.
+	Team string `protobuf:"bytes,13,opt,name=team,proto3" json:"team,omitempty"`
 	// 1, 2, 3 … among all events of the cluster.
 	Position uint64 `protobuf:"varint,30,opt,name=position,proto3" json:"position,omitempty"`
 	// 1, 2, 3 … among the events of the world; 0 if the cluster no longer has a record of the world.
@@ -1870,7 +1959,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_muster_v1_world_proto_msgTypes[13]
+	mi := &file_muster_v1_world_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1882,7 +1971,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[13]
+	mi := &file_muster_v1_world_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1895,7 +1984,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -1982,6 +2071,13 @@ func (x *Event) GetCaller() string {
 	return ""
 }
 
+func (x *Event) GetTeam() string {
+	if x != nil {
+		return x.Team
+	}
+	return ""
+}
+
 func (x *Event) GetPosition() uint64 {
 	if x != nil {
 		return x.Position
@@ -2011,7 +2107,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\vincarnation\x18\x04 \x01(\x04R\vincarnation\"/\n" +
 	"\x05Shape\x12\x12\n" +
 	"\x04dims\x18\x01 \x03(\rR\x04dims\x12\x12\n" +
-	"\x04open\x18\x02 \x01(\bR\x04open\"\x9c\x02\n" +
+	"\x04open\x18\x02 \x01(\bR\x04open\"\xd1\x02\n" +
 	"\x04Exec\x12\x18\n" +
 	"\aprogram\x18\x01 \x01(\tR\aprogram\x12\x12\n" +
 	"\x04args\x18\x02 \x03(\tR\x04args\x12.\n" +
@@ -2023,7 +2119,14 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\vmaster_port\x18\a \x01(\rR\n" +
 	"masterPort\x12\x1f\n" +
 	"\vstop_signal\x18\b \x01(\rR\n" +
-	"stopSignal\"\x84\x02\n" +
+	"stopSignal\x123\n" +
+	"\asecrets\x18\t \x03(\v2\x19.muster.v1.SecretVariableR\asecrets\"\x83\x01\n" +
+	"\x0eSecretVariable\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
+	"\x05value\x18\x02 \x01(\fH\x00R\x05value\x88\x01\x01\x12\x16\n" +
+	"\x06sealed\x18\x03 \x01(\fR\x06sealed\x12 \n" +
+	"\vfingerprint\x18\x04 \x01(\tR\vfingerprintB\b\n" +
+	"\x06_value\"\x84\x02\n" +
 	"\rRestartPolicy\x124\n" +
 	"\x05ranks\x18\x01 \x01(\x0e2\x1e.muster.v1.RestartPolicy.RanksR\x05ranks\x12!\n" +
 	"\fmax_restarts\x18\x02 \x01(\rR\vmaxRestarts\x12\x19\n" +
@@ -2115,7 +2218,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\bsince_ns\x18\x02 \x01(\x03R\asinceNs\x12\"\n" +
 	"\rsince_unix_ms\x18\x03 \x01(\x03R\vsinceUnixMs\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x19\n" +
-	"\bwas_live\x18\x05 \x01(\bR\awasLive\"\x8d\a\n" +
+	"\bwas_live\x18\x05 \x01(\bR\awasLive\"\xb2\a\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12)\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x15.muster.v1.Event.KindR\x04kind\x12\x19\n" +
@@ -2132,9 +2235,10 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x06status\x18\n" +
 	" \x01(\x0e2\x11.muster.v1.StatusR\x06status\x12\x12\n" +
 	"\x04text\x18\v \x01(\tR\x04text\x12\x16\n" +
-	"\x06caller\x18\f \x01(\tR\x06caller\x12\x1a\n" +
+	"\x06caller\x18\f \x01(\tR\x06caller\x12\x12\n" +
+	"\x04team\x18\r \x01(\tR\x04team\x12\x1a\n" +
 	"\bposition\x18\x1e \x01(\x04R\bposition\x12%\n" +
-	"\x0eworld_position\x18\x1f \x01(\x04R\rworldPosition\"\xe2\x03\n" +
+	"\x0eworld_position\x18\x1f \x01(\x04R\rworldPosition\"\xf3\x03\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12KIND_WORLD_CREATED\x10\x01\x12\x15\n" +
@@ -2162,7 +2266,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"KIND_BRAKE\x10\x13\x12\x11\n" +
 	"\rKIND_SETTINGS\x10\x14\x12\x13\n" +
 	"\x0fKIND_SCHEDULING\x10\x15\x12\x10\n" +
-	"\fKIND_STALLED\x10\x16*<\n" +
+	"\fKIND_STALLED\x10\x16\x12\x0f\n" +
+	"\vKIND_ACCESS\x10\x17*<\n" +
 	"\x04Role\x12\x14\n" +
 	"\x10ROLE_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vROLE_WORKER\x10\x01\x12\r\n" +
@@ -2214,7 +2319,7 @@ func file_muster_v1_world_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_muster_v1_world_proto_goTypes = []any{
 	(Role)(0),                // 0: muster.v1.Role
 	(Mode)(0),                // 1: muster.v1.Mode
@@ -2230,42 +2335,44 @@ var file_muster_v1_world_proto_goTypes = []any{
 	(*ProcRef)(nil),          // 11: muster.v1.ProcRef
 	(*Shape)(nil),            // 12: muster.v1.Shape
 	(*Exec)(nil),             // 13: muster.v1.Exec
-	(*RestartPolicy)(nil),    // 14: muster.v1.RestartPolicy
-	(*HangPolicy)(nil),       // 15: muster.v1.HangPolicy
-	(*PhaseLimit)(nil),       // 16: muster.v1.PhaseLimit
-	(*Assignment)(nil),       // 17: muster.v1.Assignment
-	(*Exit)(nil),             // 18: muster.v1.Exit
-	(*Cause)(nil),            // 19: muster.v1.Cause
-	(*Timeouts)(nil),         // 20: muster.v1.Timeouts
-	(*WorldSpec)(nil),        // 21: muster.v1.WorldSpec
-	(*Condition)(nil),        // 22: muster.v1.Condition
-	(*Event)(nil),            // 23: muster.v1.Event
+	(*SecretVariable)(nil),   // 14: muster.v1.SecretVariable
+	(*RestartPolicy)(nil),    // 15: muster.v1.RestartPolicy
+	(*HangPolicy)(nil),       // 16: muster.v1.HangPolicy
+	(*PhaseLimit)(nil),       // 17: muster.v1.PhaseLimit
+	(*Assignment)(nil),       // 18: muster.v1.Assignment
+	(*Exit)(nil),             // 19: muster.v1.Exit
+	(*Cause)(nil),            // 20: muster.v1.Cause
+	(*Timeouts)(nil),         // 21: muster.v1.Timeouts
+	(*WorldSpec)(nil),        // 22: muster.v1.WorldSpec
+	(*Condition)(nil),        // 23: muster.v1.Condition
+	(*Event)(nil),            // 24: muster.v1.Event
 }
 var file_muster_v1_world_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.ProcRef.role:type_name -> muster.v1.Role
 	10, // 1: muster.v1.Exec.variables:type_name -> muster.v1.Label
-	6,  // 2: muster.v1.RestartPolicy.ranks:type_name -> muster.v1.RestartPolicy.Ranks
-	16, // 3: muster.v1.HangPolicy.phases:type_name -> muster.v1.PhaseLimit
-	7,  // 4: muster.v1.Assignment.state:type_name -> muster.v1.Assignment.State
-	18, // 5: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
-	18, // 6: muster.v1.Cause.exit:type_name -> muster.v1.Exit
-	8,  // 7: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
-	12, // 8: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
-	13, // 9: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
-	5,  // 10: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
-	20, // 11: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
-	10, // 12: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
-	14, // 13: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
-	15, // 14: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
-	3,  // 15: muster.v1.Condition.status:type_name -> muster.v1.Status
-	9,  // 16: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
-	0,  // 17: muster.v1.Event.role:type_name -> muster.v1.Role
-	3,  // 18: muster.v1.Event.status:type_name -> muster.v1.Status
-	19, // [19:19] is the sub-list for method output_type
-	19, // [19:19] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	14, // 2: muster.v1.Exec.secrets:type_name -> muster.v1.SecretVariable
+	6,  // 3: muster.v1.RestartPolicy.ranks:type_name -> muster.v1.RestartPolicy.Ranks
+	17, // 4: muster.v1.HangPolicy.phases:type_name -> muster.v1.PhaseLimit
+	7,  // 5: muster.v1.Assignment.state:type_name -> muster.v1.Assignment.State
+	19, // 6: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
+	19, // 7: muster.v1.Cause.exit:type_name -> muster.v1.Exit
+	8,  // 8: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
+	12, // 9: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
+	13, // 10: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
+	5,  // 11: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
+	21, // 12: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
+	10, // 13: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
+	15, // 14: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
+	16, // 15: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
+	3,  // 16: muster.v1.Condition.status:type_name -> muster.v1.Status
+	9,  // 17: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
+	0,  // 18: muster.v1.Event.role:type_name -> muster.v1.Role
+	3,  // 19: muster.v1.Event.status:type_name -> muster.v1.Status
+	20, // [20:20] is the sub-list for method output_type
+	20, // [20:20] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_world_proto_init() }
@@ -2273,14 +2380,15 @@ func file_muster_v1_world_proto_init() {
 	if File_muster_v1_world_proto != nil {
 		return
 	}
-	file_muster_v1_world_proto_msgTypes[11].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[4].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[12].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_world_proto_rawDesc), len(file_muster_v1_world_proto_rawDesc)),
 			NumEnums:      10,
-			NumMessages:   14,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"muster/cmd/bench/local"
+	"muster/transport/tlsconf"
 )
 
 // built builds the program once per test process. The flags are those of "make build", so that both
@@ -67,6 +68,15 @@ func muster(t testing.TB, servers string, args []string) (code int, out, errs st
 
 // Main runs a package's tests, removes what Binary built, and gives the exit code.
 func Main(m interface{ Run() int }) int {
+	state, err := os.MkdirTemp("", "muster-state-") // so that tests do not touch the user's secret
+	if err == nil {
+		defer os.RemoveAll(state)
+		err = errors.Join(os.Setenv("XDG_STATE_HOME", state), tlsconf.WritePrivate(tlsconf.UserSecretPath(), tlsconf.NewSecret().Text()))
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
 	code := m.Run()
 	if binaryDir != "" {
 		_ = os.RemoveAll(binaryDir)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,7 +15,7 @@ import (
 )
 
 // settings are short, for tests: a lease is as short as may be with some room for a busy machine.
-var settings = []string{"--report-interval", "500ms", "--lease", "4s", "--grace", "2s", "--proc-timeout", "2s", "--stop-margin", "1s"}
+var settings = []string{"--report-interval", "500ms", "--lease", "4s", "--grace", "2s", "--proc-timeout", "2s", "--stop-margin", "1s", "--open-metrics"}
 
 // Cluster is three nodes on a network in memory. Its methods are for the test's goroutine, and fail
 // the test.
@@ -22,6 +23,7 @@ type Cluster struct {
 	Servers []*Server
 
 	t      testing.TB
+	access client.Config  // the credential of Client
 	client *client.Client // for the cluster's own questions
 }
 
@@ -35,7 +37,7 @@ func New(t testing.TB, flags ...string) *Cluster {
 // NewIn is New with the data of all servers below dir.
 func NewIn(t testing.TB, dir string, flags ...string) *Cluster {
 	t.Helper()
-	c := &Cluster{t: t}
+	c := &Cluster{t: t, access: client.Config{Insecure: slices.Contains(flags, "--insecure")}}
 	addresses, err := local.FreeAddresses(3)
 	if err != nil {
 		t.Fatal(err)
@@ -71,7 +73,8 @@ func (c *Cluster) Addresses() string {
 // Client is an SDK client that knows all servers. The test closes it.
 func (c *Cluster) Client() *client.Client {
 	c.t.Helper()
-	cl, err := client.New(client.Config{Servers: strings.Split(c.Addresses(), ",")})
+	c.access.Servers = strings.Split(c.Addresses(), ",")
+	cl, err := client.New(c.access)
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -3,7 +3,9 @@ package process
 import (
 	"context"
 	"fmt"
+	"net"
 	"os"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -43,15 +45,25 @@ func TestReconnectStorm_10000Sessions(t *testing.T) {
 		Timeouts: &musterv1.Timeouts{ReportIntervalNs: int64(2 * time.Second), LeaseNs: int64(stormLease), DeliveryNs: int64(stormLease), EvictionNs: -1},
 	}})
 	require.NoError(t, err)
+	leader := c.Leader()
+	var connections atomic.Int64 // to the followers
+	c.access.Token = c.must("access", "add", "storm", "--role", "proc", "--lasting")
+	c.access.Dial = func(ctx context.Context, address string) (net.Conn, error) {
+		conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
+		if err == nil && address != leader.Address {
+			connections.Add(1)
+		}
+		return conn, err
+	}
 	members := joinStorm(ctx, t, c, sessions)
 	before := make([]uint64, sessions)
 	for i, m := range members {
 		before[i] = m.Incarnation()
 	}
 	c.Eventually("all sessions at the leader", func() bool { return attached(c) == sessions })
-	term := c.leadingTerm()
+	c.Eventually("connections to all nodes", func() bool { return int(connections.Load()) >= 2*sessions/stormPerClient })
+	term, handshakes := c.leadingTerm(), connections.Load()
 
-	leader := c.Leader()
 	leader.Kill()
 	killed := time.Now()
 	away := members
@@ -66,7 +78,7 @@ func TestReconnectStorm_10000Sessions(t *testing.T) {
 		away = still
 		return len(away) == 0
 	})
-	t.Logf("all of %d were back %v after the kill", sessions, time.Since(killed).Round(time.Millisecond))
+	t.Logf("all of %d were back %v after the kill, with %d handshakes", sessions, time.Since(killed).Round(time.Millisecond), connections.Load()-handshakes)
 	c.Eventually("all sessions at the next leader", func() bool { return attached(c) == sessions })
 	require.Equal(t, term+1, c.leadingTerm(), "there was another election")
 

@@ -30,6 +30,7 @@ type Metrics struct {
 	committed       prometheus.Histogram
 	stored          prometheus.Histogram
 	refused         *prometheus.CounterVec
+	denied          *prometheus.CounterVec
 	requests        *prometheus.CounterVec
 	broken          prometheus.Counter
 	limited         *prometheus.CounterVec
@@ -51,6 +52,9 @@ func New(version string, take func() *Sample, limits ...string) *Metrics {
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "muster_proposals_refused_total", Help: "Commands proposed on this node that were refused, by reason.",
 		}, []string{"reason"}),
+		denied: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "muster_refused_total", Help: "Calls without a valid credential or the right, by role and reason.",
+		}, []string{"role", "reason"}),
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "muster_grpc_requests_total", Help: "Completed gRPC calls, by method and code.",
 		}, []string{"method", "code"}),
@@ -71,10 +75,11 @@ func New(version string, take func() *Sample, limits ...string) *Metrics {
 			m.refused.WithLabelValues(reasonName(reason))
 		}
 	}
+	m.denied.WithLabelValues(fsm.RoleName(0), reasonName(musterv1.Reason_REASON_UNKNOWN_CALLER))
 	for _, limit := range limits {
 		m.limited.WithLabelValues(limit)
 	}
-	m.own.MustRegister(info, m.commands, m.bytes, m.committed, m.stored, m.refused, m.requests, m.broken, m.limited, newCollector(take))
+	m.own.MustRegister(info, m.commands, m.bytes, m.committed, m.stored, m.refused, m.denied, m.requests, m.broken, m.limited, newCollector(take))
 	// go_gc_heap_live_bytes is the heap without garbage.
 	live := collectors.WithGoCollectorRuntimeMetrics(collectors.GoRuntimeMetricsRule{Matcher: regexp.MustCompile(`^/gc/heap/live:bytes$`)})
 	m.runtime.MustRegister(collectors.NewGoCollector(live), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
@@ -105,6 +110,11 @@ func (m *Metrics) Stored(d time.Duration) { m.stored.Observe(d.Seconds()) }
 // Refused counts a refused proposal.
 func (m *Metrics) Refused(reason musterv1.Reason) {
 	m.refused.WithLabelValues(reasonName(reason)).Inc()
+}
+
+// Denied counts a refusal of access.
+func (m *Metrics) Denied(role string, reason musterv1.Reason) {
+	m.denied.WithLabelValues(role, reasonName(reason)).Inc()
 }
 
 // Handled counts a completed call with its gRPC code.

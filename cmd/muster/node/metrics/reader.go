@@ -22,6 +22,8 @@ type Sample struct {
 	Stragglers []fsm.Straggler
 	// Alarms is the number of alarms that `muster status` shows for this node.
 	Alarms int
+	// CertificateEnd is the Unix time at which the operator's own certificate expires; 0 without one.
+	CertificateEnd int64
 }
 
 // emit sets the value of one series. Labels are in the order of the metric's definition.

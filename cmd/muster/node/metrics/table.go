@@ -38,6 +38,10 @@ var ofNode = []metric{
 		"Free space on the disk of the data directory; 0 if unknown.", value(func(s *Sample) int64 { return s.Log.FreeBytes })},
 	{"muster_node_alarms", gauge, nil,
 		"Alarms that muster status shows for this node.", value(func(s *Sample) int { return s.Alarms })},
+	{"muster_node_secured", gauge, nil,
+		"1 while the node refuses callers without a credential.", flag(func(s *Sample) bool { return s.Node.GetSecurity().GetSecured() })},
+	{"muster_node_certificate_expiry_timestamp_seconds", gauge, nil,
+		"Unix time at which --tls-cert expires; 0 without one.", value(func(s *Sample) int64 { return s.CertificateEnd })},
 	{"muster_sessions", gauge, nil,
 		"Open sessions of members on this node.", value(func(s *Sample) uint32 { return s.Node.GetSessions() })},
 }

@@ -1,0 +1,237 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/raftnode/storage"
+	"muster/transport/mux"
+	"muster/transport/server"
+	"muster/transport/tlsconf"
+)
+
+// maxRenewed is the number of connections that a node closes in each watchInterval after a
+// rotation. Their clients learn the new secret in the next handshake.
+const maxRenewed = 150
+
+// guard is how a node protects its connections. It follows the state, but is also stored apart,
+// since connections come before the state.
+type guard struct {
+	now atomic.Pointer[storage.Security]
+	// rejected has the error of the last handshake with other nodes, by address, while this node does
+	// not trust them.
+	rejected sync.Map
+
+	// Only Node.followState uses these.
+	audit    uint64 // fsm.State.AuditNumber at the last check of streams
+	checked  time.Time
+	expiring bool      // identities could still expire at that check
+	changed  time.Time // when the rules did
+	renewing bool      // connections with the previous secret may be left
+}
+
+// initialSecurity checks the secrets of a node against its data directory.
+func initialSecurity(cfg Config) (storage.Security, error) {
+	id := cfg.Storage.Identity()
+	stored, own := id.Security, cfg.Keys.Current()
+	switch {
+	case own == nil && id.IsSecured():
+		return stored, fmt.Errorf("the cluster is secured: give this node the secret %s", tlsconf.Short(stored.Fingerprint))
+	case own == nil && id.ClusterID == "":
+		return storage.Security{}, nil
+	case own == nil:
+		return stored, nil
+	case id.ClusterID == "":
+		return storage.Security{Secured: true, Fingerprint: own.Fingerprint()}, nil
+	case stored.Fingerprint == "":
+		return stored, nil
+	case cfg.Keys.Use(stored.Fingerprint, stored.Previous):
+		return stored, nil
+	case cfg.NewSecret:
+		stored.Fingerprint, stored.Previous = own.Fingerprint(), ""
+		return stored, nil
+	}
+	return stored, fmt.Errorf("this node belongs to a cluster with the secret %s, but has %v; copy the secret from another node, "+
+		"or give --new-secret if all nodes have lost it", tlsconf.Short(stored.Fingerprint), own)
+}
+
+// Accepts reports whether this node talks over a connection.
+func (n *Node) Accepts(p tlsconf.Peer) bool {
+	if p.Plain() {
+		return !n.guard.now.Load().Secured
+	}
+	return (p.Fingerprint == "" || n.cfg.Keys.Find(p.Fingerprint) != nil) && (p.URI == "" || time.Now().Before(p.NotAfter))
+}
+
+// verifyPeer refuses a connection that does not prove the name of a node.
+func (n *Node) verifyPeer(c net.Conn, name string) error {
+	switch p := mux.RemoteOf(c).Peer; {
+	case !n.Accepts(p):
+		return errors.New("this cluster speaks TLS: start the node with the cluster's secret, and without --insecure")
+	case !p.Plain() && p.Name.Node() != name:
+		return fmt.Errorf("the certificate is that of node %s, not %.80q", p.Name.Node(), name)
+	}
+	return nil
+}
+
+// dialer returns a function that connects to a service of another node. While the cluster is open,
+// a node without a secret costs a second dial.
+func (n *Node) dialer(protocol string) func(context.Context, string) (net.Conn, error) {
+	client := tlsconf.Client{Protocol: protocol, Keys: n.cfg.Keys, Name: tlsconf.NodeName(n.cfg.Name)}
+	return func(ctx context.Context, address string) (net.Conn, error) {
+		c, err := n.cfg.Dial(ctx, address)
+		if err != nil || n.cfg.Keys == nil {
+			return c, err
+		}
+		var peer tlsconf.Peer
+		secured, err := client.Handshake(ctx, c, address)
+		switch {
+		case err == nil:
+			c, peer = secured, secured.Peer
+		case errors.Is(err, tlsconf.ErrNoTLS) && n.Accepts(peer):
+			c, err = n.cfg.Dial(ctx, address)
+		}
+		if n.noteRejection(address, err); err != nil {
+			return nil, err
+		}
+		if c = n.mux.Track(c, peer); !n.Accepts(peer) { // the rules have changed during the dial
+			return nil, errors.Join(net.ErrClosed, c.Close())
+		}
+		return c, nil
+	}
+}
+
+// noteRejection keeps the result of a handshake for the status, and logs a new rejection.
+func (n *Node) noteRejection(address string, err error) {
+	if _, ok := errors.AsType[*tlsconf.Rejection](err); !ok {
+		n.guard.rejected.Delete(address)
+		return
+	}
+	why := err.Error()
+	if errors.Is(err, tlsconf.ErrNoTLS) {
+		why = "it speaks no TLS; start it with the cluster's secret, and without --insecure"
+	}
+	if before, _ := n.guard.rejected.Swap(address, why); before != why {
+		n.log.Warn("not connecting to another node", "address", address, "reason", why)
+	}
+}
+
+// followState applies changes of access to the connections and streams of this node.
+func (n *Node) followState() {
+	var wanted *musterv1.Security
+	var audit uint64
+	var expires, registered bool
+	self := n.cfg.Storage.Identity().ServerID
+	n.raft.Read(func() {
+		s := n.machine.state
+		wanted, audit, expires, registered = s.Security(), s.AuditNumber(), s.AccessExpires(), s.HasNode(self)
+	})
+	g := &n.guard
+	now := g.now.Load()
+	// A node that replays the log passes through earlier rules. It must not return to them. With a new
+	// disk it has no number to compare, so until it finds its own registration it takes only stricter
+	// ones.
+	isNew := wanted.GetNumber() > now.Number && (registered || wanted.Secured && wanted.Fingerprint == now.Fingerprint)
+	if isNew && (n.cfg.Keys.Use(wanted.Fingerprint, wanted.Previous) || wanted.Secured && !now.Secured) {
+		now = &storage.Security{
+			Secured: wanted.Secured || now.Secured && !wanted.Reopened, Fingerprint: wanted.Fingerprint, Previous: wanted.Previous, Number: wanted.Number,
+		}
+		g.now.Store(now)
+		g.renewing, g.changed = now.Previous != "", time.Now()
+		n.dropUnaccepted()
+		n.storeSecurity()
+	}
+	if g.renewing {
+		g.renewing = n.mux.Drop(maxRenewed, func(p tlsconf.Peer) bool {
+			return p.Fingerprint == now.Previous && p.Name.Node() == "" && p.Since.Before(g.changed)
+		}) > 0
+	}
+	if audit != g.audit || (expires || g.expiring) && time.Since(g.checked) >= time.Second {
+		g.audit, g.checked, g.expiring = audit, time.Now(), expires
+		n.server.Reauthorize()
+	}
+}
+
+func (n *Node) dropUnaccepted() {
+	n.mux.Drop(math.MaxInt, func(p tlsconf.Peer) bool { return !n.Accepts(p) })
+}
+
+func (n *Node) storeSecurity() {
+	if err := n.cfg.Storage.SetSecurity(*n.guard.now.Load()); err != nil {
+		n.log.Error("cannot store the fingerprint of the secret", "error", err)
+	}
+}
+
+// followFiles loads changed secrets and certificates. The status reports errors.
+func (n *Node) followFiles() {
+	_, _ = n.cfg.Keys.Reload(), n.cfg.Own.Reload()
+	if n.cfg.Own != nil {
+		n.dropUnaccepted() // a client's certificate may have expired
+	}
+}
+
+// every calls f at an interval until ctx ends.
+func every(ctx context.Context, interval time.Duration, f func()) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(interval):
+			f()
+		}
+	}
+}
+
+// security returns the rules that this node applies to connections.
+func (n *Node) security() *musterv1.Security {
+	now := n.guard.now.Load()
+	return &musterv1.Security{Secured: now.Secured, Fingerprint: now.Fingerprint, Previous: now.Previous, Number: now.Number}
+}
+
+// securityAlarms describes what weakens the protection of this node, or will soon.
+func (n *Node) securityAlarms() []string {
+	alarms := n.server.Alarms()
+	add := func(format string, args ...any) {
+		alarms = append(alarms, "node "+n.cfg.Name+" "+fmt.Sprintf(format, args...))
+	}
+	var wanted string
+	n.raft.Read(func() { wanted = n.machine.state.Security().GetFingerprint() })
+	if !n.guard.now.Load().Secured {
+		alarms = append(alarms, "the cluster is open: any caller that reaches it can run programs on its hosts; see 'muster cluster secure --help'")
+		if _, _, leads := n.system.Leading(); leads && n.cfg.Keys != nil {
+			if names := n.server.Anonymous(); len(names) > 0 {
+				alarms = append(alarms, "still without an identity: "+server.Names(names))
+			}
+		}
+	}
+	if wanted != "" && n.cfg.Keys.Find(wanted) == nil {
+		add("does not have the cluster's secret %s; copy it from another node", tlsconf.Short(wanted))
+	}
+	n.guard.rejected.Range(func(address, why any) bool {
+		add("does not connect to %s: %s", address, why)
+		return true
+	})
+	notAfter, problem := n.cfg.Own.Status()
+	if problem = cmp.Or(problem, n.cfg.Keys.Problem()); problem != nil {
+		add("ignores a changed file: %v", problem)
+	}
+	const day = 24 * time.Hour
+	for _, limit := range []struct {
+		left time.Duration
+		text string
+	}{{0, "has expired"}, {day, "expires within a day"}, {7 * day, "expires within 7 days"}, {30 * day, "expires within 30 days"}} {
+		if !notAfter.IsZero() && time.Until(notAfter) <= limit.left {
+			add("has a --tls-cert that %s; replace the file", limit.text)
+			break
+		}
+	}
+	return alarms
+}

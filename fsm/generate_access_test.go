@@ -1,0 +1,112 @@
+package fsm_test
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
+
+	"muster/fsm"
+	"muster/fsm/fsmtest"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// teamsGenerator draws histories of a secured cluster, in which two teams send the commands of a
+// generator and manage identities.
+type teamsGenerator struct {
+	*generator
+	teams  map[string]*musterv1.Caller
+	hashes [][]byte // of credentials, also those that were refused
+}
+
+func newTeamsGenerator(seed uint64) *teamsGenerator {
+	g := &teamsGenerator{generator: newGenerator(seed), hashes: [][]byte{nil}}
+	settings := g.State.Settings()
+	settings.EndedWorlds = 1000
+	g.Machine, g.teams = secured(settings, "red", "blue")
+	return g
+}
+
+// next draws a command with its caller.
+func (g *teamsGenerator) next() *musterv1.Command {
+	g.ClockNs += g.rng.Int64N(int64(2 * time.Second))
+	caller := g.teams[[]string{"red", "blue"}[g.rng.IntN(2)]]
+	other := g.State.Identify(g.hashes[max(0, len(g.hashes)-1-g.rng.IntN(4))])
+	name, hash := fmt.Sprint("user", g.rng.IntN(4)), hashOf(string(g.bytes()))
+	switch n := g.rng.IntN(100); {
+	case n < 5:
+		g.hashes = append(g.hashes, hash)
+		return commandOf(caller, &musterv1.InviteRequest{
+			Meta: g.meta(), Name: name, InvitationHash: hash, Uses: g.rng.Uint32N(3), TtlNs: g.rng.Int64N(2) * int64(time.Minute),
+			Grant: &musterv1.Grant{Role: musterv1.Grant_Role(1 + g.rng.IntN(4))},
+		})
+	case n < 10:
+		g.hashes = append(g.hashes, hash)
+		return commandOf(other, &musterv1.TakeRequest{TokenHash: hash, Machine: name})
+	case n < 12:
+		return commandOf(caller, &musterv1.RevokeRequest{Meta: g.meta(), Name: name, AllBelow: n == 10})
+	case n < 15:
+		return commandOf(root, []proto.Message{&musterv1.SecureRequest{}, &musterv1.RotateRequest{Fingerprint: name}, &musterv1.RetireRequest{}}[n-12])
+	case n < 16:
+		return commandOf(nil, &musterv1.Reseal{World: g.world()})
+	case n < 40:
+		caller = other
+	}
+	c := g.command()
+	m := c.ProtoReflect()
+	if c.Caller = caller; slices.Contains(leadersOwn, string(m.WhichOneof(m.Descriptor().Oneofs().Get(0)).Message().Name())) {
+		c.Caller = nil
+	}
+	if c.GetAnswers() != nil {
+		c.Caller = root // the leader checks them against the session
+	}
+	return c
+}
+
+// possessions returns all worlds, hosts and identities of a team.
+func (g *teamsGenerator) possessions(t *testing.T, team string) []byte {
+	r, _ := g.State.RightsOf(g.teams[team])
+	page, _ := g.State.Page(r, &musterv1.ViewRequest{IncludeEnded: true})
+	hosts, _ := g.State.Hosts(r, &musterv1.HostsRequest{})
+	view := page.Answer()
+	for _, w := range view.Worlds {
+		require.Equal(t, team, w.Team)
+	}
+	view.Number, hosts.Number = 0, 0
+	return slices.Concat(marshal(view), marshal(hosts), marshal(g.State.Identities(r, &musterv1.ListRequest{})))
+}
+
+// TestHistories_Teams: no command of a team, or of a stranger, changes what another team has. A
+// replica that is saved and loaded stays equal.
+func TestHistories_Teams(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(max(*histories/20, 50)) {
+		g, mirror, applied := newTeamsGenerator(seed), fsm.New(), 0
+		for step := range 2 * historyLength {
+			c := g.next()
+			g.Apply(commandOf(nil, &musterv1.Tick{})) // so that the command does not move the clock
+			rights, _ := g.State.RightsOf(c.Caller)
+			victim := map[bool]string{true: "blue", false: "red"}[rights.Team == "red"]
+			before := g.possessions(t, victim)
+			require.Empty(t, g.note(g.Append(g.Seal(c))).Broken, "seed %d", seed)
+			if c.Caller != nil && c.Caller != root && c.GetTake() == nil {
+				require.True(t, bytes.Equal(before, g.possessions(t, victim)), "seed %d: %v", seed, c)
+			}
+			for ; applied < len(g.Log); applied++ {
+				_, err := g.Log[applied].Apply(mirror)
+				require.NoError(t, err)
+			}
+			require.Equal(t, g.State.Digest(), mirror.Digest(), "seed %d", seed)
+			if step%50 == 0 {
+				file, err := fsmtest.Encode(mirror)
+				require.NoError(t, err)
+				mirror, err = fsm.Decode(bytes.NewReader(file))
+				require.NoError(t, err, "seed %d", seed)
+			}
+		}
+	}
+}

@@ -1,0 +1,247 @@
+package fsm
+
+import (
+	"cmp"
+	"fmt"
+
+	"muster/fsm/id"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// Short names for the rules about access.
+const (
+	roleOperator = musterv1.Grant_ROLE_OPERATOR
+	roleReader   = musterv1.Grant_ROLE_READER
+	roleHost     = musterv1.Grant_ROLE_HOST
+	roleProc     = musterv1.Grant_ROLE_PROC
+
+	// rootOwner stands for all callers that have the cluster's secret.
+	rootOwner = "root"
+)
+
+// Rights are what a caller may do in the present state. Authorize returns them, and reads take them
+// to omit what the caller may not see. The zero value has none.
+type Rights struct {
+	// Role is unspecified for nodes and invitations. That of a pass is ROLE_PROC.
+	Role musterv1.Grant_Role
+	// Team and World restrict the role, as in a Grant.
+	Team, World string
+	// Shares reports whether WithinShare applies to the caller.
+	Shares bool
+	// Single reports whether the credential belongs to one process: a pass, or the own token of a
+	// host.
+	Single bool
+
+	caller *musterv1.Caller
+	record *musterv1.AccessRecord // of an identity or invitation
+}
+
+// AllRights returns the rights of a process that reads its own state.
+func AllRights() Rights { return Rights{Role: roleOperator} }
+
+// IsAdmin reports whether the caller is an operator without a team.
+func (r Rights) IsAdmin() bool { return r.Role == roleOperator && r.Team == "" }
+
+// SeesAll reports whether the caller may read all worlds and hosts.
+func (r Rights) SeesAll() bool { return r.has(roleReader) && r.Team == "" }
+
+// has reports whether the caller has the rights of a role.
+func (r Rights) has(role musterv1.Grant_Role) bool { return r.Role == role || r.Role == roleOperator }
+
+func (r Rights) is(kind musterv1.Caller_Kind) bool { return r.caller.GetKind() == kind }
+
+// covers reports whether the role applies to what a team owns. The pass of a world without a team
+// covers no team.
+func (r Rights) covers(team string) bool {
+	return r.Team == team || r.Team == "" && !r.is(musterv1.Caller_KIND_PASS)
+}
+
+// owner returns the name under which the state notes what belongs to the caller.
+func (r Rights) owner() string {
+	if r.is(musterv1.Caller_KIND_ROOT) {
+		return rootOwner
+	}
+	return r.record.GetName()
+}
+
+// CallerName returns the name of a caller for people; empty if it has none.
+func CallerName(c *musterv1.Caller) string {
+	switch name := clipTo(c.GetName(), MaxName); c.GetKind() {
+	case musterv1.Caller_KIND_NODE:
+		return "node " + name
+	case musterv1.Caller_KIND_PASS:
+		return fmt.Sprintf("rank %d of %s", c.Rank, name)
+	default:
+		return name
+	}
+}
+
+// RoleName returns a role as the command line shows it.
+func RoleName(role musterv1.Grant_Role) string {
+	return cmp.Or(map[musterv1.Grant_Role]string{roleOperator: "operator", roleReader: "reader", roleHost: "host", roleProc: "proc"}[role], "none")
+}
+
+// GrantText describes a grant, for example "a reader of team vision".
+func GrantText(g *musterv1.Grant) string {
+	text := "a " + RoleName(g.GetRole())
+	if g.GetRole() == roleOperator {
+		text = "an operator"
+	}
+	if g.GetWorld() != "" {
+		text += " of world " + g.World
+	}
+	if g.GetTeam() != "" {
+		text += " of team " + g.Team
+	}
+	return text
+}
+
+// Grant returns the role and its restrictions.
+func (r Rights) Grant() *musterv1.Grant {
+	return &musterv1.Grant{Role: r.Role, Team: r.Team, World: r.World}
+}
+
+// RightsOf returns the rights of a caller, or why its credential is not valid.
+func (s *State) RightsOf(c *musterv1.Caller) (Rights, *musterv1.Refusal) {
+	r := Rights{caller: c}
+	switch c.GetKind() {
+	case musterv1.Caller_KIND_NODE:
+		return r, nil
+	case musterv1.Caller_KIND_ROOT:
+		r.Role = roleOperator
+	case musterv1.Caller_KIND_IDENTITY, musterv1.Caller_KIND_INVITATION:
+		r.record = s.access.get(c.Name)
+		if refusal := s.checkCredential(c, r.record); refusal != nil {
+			return Rights{}, refusal
+		}
+		if g := r.record.Grant; c.Kind == musterv1.Caller_KIND_IDENTITY {
+			r.Role, r.Team, r.World, r.Single = g.Role, g.Team, g.World, isSingleHost(r.record)
+		}
+	case musterv1.Caller_KIND_PASS:
+		_, rec := s.lookup(id.Worker(c.Name, c.Rank))
+		switch {
+		case c.Serial == 0 || c.Serial > s.core.Number || s.Unused():
+			return Rights{}, unknownCaller(false, "this node does not have the run of %s yet; try again", CallerName(c))
+		case rec.spawnedBy() != c.Serial || rec.assigned() == musterv1.Assignment_STATE_ENDED:
+			return Rights{}, unknownCaller(true, "the pass of %s is no longer valid: that run is over", CallerName(c))
+		}
+		r.Role, r.Team, r.World, r.Single = roleProc, s.worlds[c.Name].rec.Team, c.Name, true
+	default:
+		if s.core.Security.GetSecured() {
+			return Rights{}, unknownCaller(false, "this cluster is secured; ask an operator to run 'muster access add YOU', then run 'muster login'")
+		}
+		r.Role = roleOperator
+	}
+	r.Shares = s.hasTeams() && !r.IsAdmin()
+	return r, nil
+}
+
+// isSingleHost reports whether an identity is that of one machine.
+func isSingleHost(rec *musterv1.AccessRecord) bool {
+	return rec.Grant.Role == roleHost && !rec.Lasting && rec.Certificate == ""
+}
+
+// checkCredential refuses a caller whose record, which may be nil, no longer has its credential.
+func (s *State) checkCredential(c *musterv1.Caller, rec *musterv1.AccessRecord) *musterv1.Refusal {
+	const remedy = "; ask an operator for a new invitation"
+	shown := rec.GetCredential()
+	if c.Kind == musterv1.Caller_KIND_INVITATION {
+		shown = rec.GetInvitation().GetCredential()
+	}
+	switch {
+	case shown == nil || shown.Serial != c.Serial:
+		return unknownCaller(false, "%s no longer has this credential"+remedy, c.Name)
+	case rec.RevokedBy != "":
+		return unknownCaller(true, "%s was revoked by %s"+remedy, c.Name, rec.RevokedBy)
+	case !s.isValid(rec):
+		return unknownCaller(true, "the access of %s has expired"+remedy, c.Name)
+	}
+	return nil
+}
+
+func unknownCaller(final bool, format string, args ...any) *musterv1.Refusal {
+	r := refuse(musterv1.Reason_REASON_UNKNOWN_CALLER, format, args...).GetRefusal()
+	r.Final = final
+	return r
+}
+
+// ownerOf returns the team that has a name. That is the team of the living world, else of the last
+// ended one, else of the first Detached member.
+func (s *State) ownerOf(name string) (team string, taken bool) {
+	if w := s.worlds[name]; w != nil {
+		return w.rec.Team, !w.isUnowned()
+	}
+	if old := s.latestEnded(name); old != nil {
+		return old.Team, true
+	}
+	s.inOrder.Ascend(id.Worker(name, 0), func(m id.Place) bool {
+		if taken = m.World == name; taken {
+			team = s.detached[m].extras().team
+		}
+		return false
+	})
+	return team, taken
+}
+
+// isUnowned reports whether w exists only because shared hosts are reserved for it.
+func (w *world) isUnowned() bool {
+	return w.rec.Team == "" && w.rec.Spec == nil && w.members.len() == 0
+}
+
+// own gives an unowned world, which may be nil, to the caller's team.
+func (s *State) own(w *world) {
+	if team := s.entry.rights.Team; w != nil && team != "" && w.isUnowned() {
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Team = team })
+		s.findReserved(w)
+	}
+}
+
+// coversName reports whether the name of a world is free, or belongs to a team that the caller
+// covers.
+func (s *State) coversName(r Rights, name string) bool {
+	if r.Team == "" && !r.is(musterv1.Caller_KIND_PASS) {
+		return true
+	}
+	team, taken := s.ownerOf(name)
+	return !taken || r.covers(team)
+}
+
+// coversPlace is coversName for a rank, which a Detached member of another team may hold.
+func (s *State) coversPlace(r Rights, m id.Place) bool {
+	rec := s.detached[m]
+	return s.coversName(r, m.World) && (rec == nil || r.covers(rec.extras().team))
+}
+
+// readable is a world, or an event of one.
+type readable interface {
+	GetWorld() string
+	GetGeneration() uint64
+	GetTeam() string
+}
+
+// sees reports whether the caller may read a generation of a world.
+func (s *State) sees(r Rights, of readable) bool {
+	switch {
+	case r.SeesAll():
+		return true
+	case of.GetWorld() == "" || !r.covers(of.GetTeam()) || r.World != "" && r.World != of.GetWorld():
+		return false
+	}
+	w := s.byGeneration[of.GetGeneration()]
+	switch {
+	case r.is(musterv1.Caller_KIND_PASS):
+		return w != nil
+	case r.Role == roleHost:
+		h := s.pool.byName[r.record.Host]
+		return w != nil && h != nil && h.rec.Owner == r.owner() && s.hasPlaceOf(h, w)
+	}
+	return r.has(roleReader) || r.Role == roleProc
+}
+
+// seesHost reports whether the caller may read a host.
+func (r Rights) seesHost(h *host) bool {
+	if r.Role == roleHost {
+		return h.rec.Owner == r.owner()
+	}
+	return r.has(roleReader) && (h.rec.Team == "" || r.covers(h.rec.Team))
+}

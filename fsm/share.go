@@ -1,0 +1,113 @@
+package fsm
+
+import (
+	"cmp"
+	"slices"
+
+	"muster/fsm/id"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// WithinShare is the rule by which teams share a table: a team may hold at most as much as is still
+// free. held is what the team would have, and total what all would have together. One team alone
+// gets half, and each further team finds room.
+func WithinShare(held, total, capacity int) bool { return held <= capacity-total }
+
+// hasTeams reports whether there are teams to share among.
+func (s *State) hasTeams() bool { return len(s.access.teams) > 1 }
+
+// addCount changes a count, and drops one that becomes 0.
+func addCount(counts map[string]int, team string, by int) {
+	if counts[team] += by; counts[team] == 0 {
+		delete(counts, team)
+	}
+}
+
+// checkShare refuses more of a table if the caller's team would exceed its share. held may be slow:
+// no team can exceed its share before the table is half full.
+func (s *State) checkShare(table string, more, total, capacity int, held func(team string) int) *musterv1.Outcome {
+	r := s.entry.rights
+	if total += more; !r.Shares || WithinShare(total, total, capacity) || WithinShare(held(r.Team)+more, total, capacity) {
+		return nil
+	}
+	return refuse(musterv1.Reason_REASON_FULL, "your team would have more %s than remain free for others: end some, or wait", table)
+}
+
+// countOf returns a function that counts the values of a map that belong to a team.
+func countOf[K comparable, V any](m map[K]V, teamOf func(V) string) func(string) int {
+	return func(team string) (n int) {
+		for _, v := range unsorted(nil, m) {
+			if teamOf(v) == team {
+				n++
+			}
+		}
+		return n
+	}
+}
+
+// checkMemberShare refuses more members. It visits all worlds, and counts those that hosts will run
+// as complete.
+func (s *State) checkMemberShare(more int) *musterv1.Outcome {
+	if !s.entry.rights.Shares {
+		return nil
+	}
+	total, held := 0, 0
+	for _, w := range unsorted(nil, s.worlds) {
+		n := max(w.members.len(), hostedRanks(w.rec.Spec))
+		if total += n; w.rec.Team == s.entry.rights.Team {
+			held += n
+		}
+	}
+	return s.checkShare("members", more, total, int(s.core.Settings.GetSharedMembers()), func(string) int { return held })
+}
+
+// checkJoinShare is checkMemberShare for one that joins. Joins are frequent, so it only begins to
+// count when half of the members are there.
+func (s *State) checkJoinShare(m id.Place) *musterv1.Outcome {
+	if _, present := s.lookup(m); present != nil || 2*(s.recs.len()-len(s.free)+1) <= int(s.core.Settings.GetSharedMembers()) {
+		return nil
+	}
+	return s.checkMemberShare(1)
+}
+
+// hostedRanks returns the number of ranks of a world with a program; 0 for other worlds.
+func hostedRanks(spec *musterv1.WorldSpec) int {
+	if spec.GetExec() == nil {
+		return 0
+	}
+	n, _ := wanted(spec)
+	return int(n)
+}
+
+// account returns the name under which the caller's requests count. The members of a team have
+// their own, so that a program cannot keep its operators from stopping it.
+func (r Rights) account() string {
+	if r.Role == roleOperator {
+		return r.Team
+	}
+	return r.Team + "/members"
+}
+
+// checkRequestShare refuses a request whose record would let the caller's team displace those of
+// others.
+func (s *State) checkRequestShare() *musterv1.Outcome {
+	t, account := &s.requests, s.entry.rights.account()
+	return cmp.Or(
+		s.checkShare("recent requests", 1, len(t.oldest), int(s.core.Settings.GetRequestTableSize()), func(string) int { return t.held[account] }),
+		s.checkShare("bytes of answers", 1, t.bytes, maxRequestBytes, func(string) int { return t.heldBytes[account] }),
+	)
+}
+
+// surplusEnded returns the index of the ended world to forget first: the oldest of the team that
+// has the most.
+func (s *State) surplusEnded() int {
+	if !s.hasTeams() {
+		return 0
+	}
+	held := map[string]int{}
+	for _, rec := range s.ended {
+		held[rec.Team]++
+	}
+	greatest := most(held)
+	return slices.IndexFunc(s.ended, func(rec *musterv1.WorldRecord) bool { return held[rec.Team] == greatest })
+}

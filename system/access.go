@@ -1,0 +1,103 @@
+package system
+
+import (
+	"context"
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+)
+
+const (
+	// A team has at most about one entry in the term's queue, so that teams are served in turn. Each
+	// proposal counts at least minProposal bytes.
+	teamLane, minProposal = 192 << 10, 512
+	// maxWaitingBytes is shared by the proposals of teams, also those that wait for their lane.
+	maxWaitingBytes = 16 << 20
+)
+
+// Keys make what the state cannot, since it has no secret. Safe for concurrent use.
+type Keys interface {
+	// Pass returns the credential of a run whose pass in the state is proof.
+	Pass(rank *musterv1.ProcRef, order uint64, proof string) string
+	// Open decrypts a secret variable of a world; nil if it cannot.
+	Open(world string, v *musterv1.SecretVariable) []byte
+}
+
+// UseKeys sets the keys of this node. Without them, orders are sent as the state has them. Call it
+// before Lead.
+func (s *System) UseKeys(k Keys) { s.keys = k }
+
+// complete adds the pass and the values of secret variables to a spawn order, which may be nil.
+func (l *leadership) complete(o *musterv1.SpawnOrder, order uint64, secured bool) {
+	if o == nil || l.keys == nil {
+		return
+	}
+	o.Pass = l.keys.Pass(o.Proc, order, o.Pass)
+	if len(o.Exec.GetSecrets()) == 0 {
+		return
+	}
+	o.Exec = proto.CloneOf(o.Exec)
+	for i, v := range o.Exec.Secrets {
+		o.Exec.Secrets[i] = &musterv1.SecretVariable{Name: v.Name}
+		if secured {
+			o.Exec.Secrets[i].Value = l.keys.Open(o.Proc.World, v)
+		}
+	}
+}
+
+// proposeInTurn proposes a command within the share of its caller's team.
+func (l *leadership) proposeInTurn(ctx context.Context, c *musterv1.Command) (*musterv1.Outcome, error) {
+	var rights fsm.Rights
+	if kind := c.Caller.GetKind(); kind != musterv1.Caller_KIND_UNSPECIFIED && kind != musterv1.Caller_KIND_ROOT {
+		l.state.Read(func(s *fsm.State) { rights, _ = s.RightsOf(c.Caller) })
+	}
+	if !rights.Shares {
+		return l.term.Propose(ctx, c)
+	}
+	size := max(proto.Size(c), minProposal)
+	if !l.waiting.Take(rights, size, maxWaitingBytes) {
+		return nil, fmt.Errorf("%w: %w: your team has its share of waiting requests", ErrNotApplied, ErrFull)
+	}
+	defer l.waiting.Release(rights, size)
+	leave, err := l.lanes.Enter(ctx, rights.Team, size, teamLane)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrNotApplied, err)
+	}
+	defer leave()
+	return l.term.Propose(ctx, c)
+}
+
+// Refused is the error of a request that the state does not authorize.
+type Refused struct{ *musterv1.Refusal }
+
+func (r Refused) Error() string { return r.Message }
+
+// reaches reports whether a caller may post to a worker and learn its address.
+func reaches(s *fsm.State, caller *musterv1.Caller, worker *musterv1.ProcRef) bool {
+	_, refusal := s.Authorize(caller, &musterv1.Endpoint{Proc: worker})
+	return refusal == nil
+}
+
+// Rights returns those of the session's caller.
+func (s *Session) Rights() (r fsm.Rights) {
+	s.l.state.Read(func(st *fsm.State) { r, _ = st.RightsOf(s.caller) })
+	return r
+}
+
+// Pass returns the present pass if the session speaks only for the program of a rank. So programs
+// outlast a change of the secret.
+func (s *Session) Pass(speaksFor []*musterv1.HelloMember) string {
+	kind := s.caller.GetKind()
+	if len(speaksFor) != 1 || s.l.keys == nil || kind != musterv1.Caller_KIND_PASS && kind != musterv1.Caller_KIND_UNSPECIFIED {
+		return ""
+	}
+	var order uint64
+	var proof string
+	if s.l.state.Read(func(st *fsm.State) { order, proof = st.RunOf(speaksFor[0].Proc) }); order == 0 {
+		return ""
+	}
+	return s.l.keys.Pass(speaksFor[0].Proc, order, proof)
+}

@@ -1,0 +1,272 @@
+package client
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"os/user"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"muster/transport/tlsconf"
+)
+
+// identity is how a client proves itself and recognises its servers. It implements gRPC's
+// PerRPCCredentials. Safe for concurrent use.
+type identity struct {
+	insecure bool
+	file     string   // that has the token; may be empty
+	servers  []string // of the login
+
+	mu    sync.Mutex
+	tls   tlsconf.Client
+	token tlsconf.Token
+	plain map[string]net.Conn // the last connection without TLS, by address
+}
+
+// identity finds the credential of a client, in the order that Config describes.
+func (cfg Config) identity() (i *identity, err error) {
+	i = &identity{
+		insecure: cfg.Insecure || os.Getenv("MUSTER_INSECURE") == "1",
+		plain:    map[string]net.Conn{},
+	}
+	if cfg.Keys == nil && cfg.CertFile+cfg.Token+cfg.TokenFile+cfg.SecretFile == "" {
+		cfg.Token, cfg.TokenFile = os.Getenv("MUSTER_TOKEN"), os.Getenv("MUSTER_TOKEN_FILE")
+		if cfg.TokenFile != "" && strings.HasPrefix(cfg.Token, string(tlsconf.KindPass)) {
+			cfg.Token = "" // every program has a pass, so the file is its own choice
+		}
+	}
+	switch {
+	case cfg.CertFile != "":
+		i.tls, err = tlsconf.LoadClient(cfg.CertFile, cfg.KeyFile, cfg.CAFile)
+	case cfg.Token != "":
+		var l Login
+		if l, err = ParseLogin(cfg.Token); err == nil {
+			i.useLogin(l, "")
+		} else if i.insecure {
+			err = nil // the pass of an open cluster is no token
+		} else {
+			err = fmt.Errorf("token (MUSTER_TOKEN): %w", err)
+		}
+	case cfg.TokenFile != "":
+		var logins []Login
+		if logins, err = ReadLogins(cfg.TokenFile); len(logins) == 0 {
+			return nil, cmp.Or(err, fmt.Errorf("there is no token in %s", cfg.TokenFile))
+		}
+		i.useLogin(logins[len(logins)-1], cfg.TokenFile)
+	case cfg.Keys != nil:
+		i.useSecret(cfg.Keys)
+	case !i.insecure:
+		err = i.useFiles(cfg)
+	}
+	return i, err
+}
+
+// useFiles chooses between the logins of the user and a secret.
+func (i *identity) useFiles(cfg Config) error {
+	keys, explicit, err := tlsconf.FindKeyring(cfg.SecretFile)
+	if err != nil {
+		return err
+	}
+	unusable := keys.Reload()
+	if i.useSecret(keys); explicit {
+		return unusable
+	}
+	logins, err := ReadLogins(LoginsPath())
+	if err != nil && !errors.Is(err, fs.ErrPermission) {
+		return err
+	}
+	for _, l := range slices.Backward(logins) {
+		if len(cfg.Servers) == 0 || l.Serves(cfg.Servers) {
+			i.useLogin(l, LoginsPath())
+			return nil
+		}
+	}
+	switch {
+	case keys.Current() == nil && len(logins) > 0: // its servers may have other names here
+		i.useLogin(logins[len(logins)-1], LoginsPath())
+	case !errors.Is(unusable, fs.ErrNotExist) && !errors.Is(unusable, fs.ErrPermission):
+		return unusable
+	}
+	return nil // a server that is starting may still create the secret
+}
+
+func (i *identity) useLogin(l Login, file string) {
+	i.token, i.servers, i.file = l.Token, l.Servers, file
+	i.tls = tlsconf.Client{Protocol: tlsconf.ProtocolGRPC, Pin: l.Token.Fingerprint}
+}
+
+func (i *identity) useSecret(keys *tlsconf.Keyring) {
+	name := strconv.Itoa(os.Getuid())
+	if u, err := user.Current(); err == nil {
+		name = u.Username
+	}
+	machine, _ := os.Hostname()
+	i.tls = tlsconf.Client{Protocol: tlsconf.ProtocolCluster, Keys: keys, Name: tlsconf.RootName(name, machine)}
+}
+
+// dial connects to a server. An insecure client with a token dials a second time if the server has
+// no TLS.
+func (i *identity) dial(ctx context.Context, dial dialFunc, address string) (net.Conn, error) {
+	i.reread()
+	i.mu.Lock()
+	handshake := i.tls
+	i.mu.Unlock()
+	if handshake.Protocol != "" {
+		raw, err := dial(ctx, address)
+		if err != nil {
+			return nil, err
+		}
+		_ = handshake.Keys.Reload() // without the secret, the handshake fails
+		conn, err := handshake.Handshake(ctx, raw, address)
+		if err == nil {
+			i.follow(handshake.Pin, conn.Peer.Fingerprint)
+			return conn, nil
+		}
+		if !i.insecure || !errors.Is(err, tlsconf.ErrNoTLS) {
+			return nil, err
+		}
+	}
+	conn, err := dial(ctx, address)
+	if err == nil {
+		i.mu.Lock()
+		defer i.mu.Unlock()
+		i.plain[address] = conn
+	}
+	return conn, err
+}
+
+// reread takes the fingerprint that another process has stored with the same token after a
+// rotation.
+func (i *identity) reread() {
+	if i.file == "" {
+		return
+	}
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	logins, _ := ReadLogins(i.file)
+	for _, l := range logins {
+		if l.Token != i.token && bytes.Equal(l.Token.Hash(), i.token.Hash()) {
+			i.token, i.tls.Pin = l.Token, l.Token.Fingerprint
+		}
+	}
+}
+
+// follow moves the pin to its successor after a rotation. The token changes only if that is stored,
+// so that servers can tell which callers would start with the old one.
+func (i *identity) follow(pin, successor tlsconf.Fingerprint) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if pin == "" || pin == successor || pin != i.tls.Pin {
+		return
+	}
+	next := i.token
+	i.tls.Pin, next.Fingerprint = successor, successor
+	if next.Kind == tlsconf.KindIdentity && i.file != "" && replaceToken(i.file, i.token, next) {
+		i.token = next
+	}
+}
+
+// renewPass takes the pass that a leader has sent, which may be empty. With its first one, the
+// client moves to TLS.
+func (i *identity) renewPass(text string) {
+	pass, err := tlsconf.ParseToken(text)
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	switch {
+	case err != nil:
+	case i.token.Kind == tlsconf.KindPass:
+		i.token = pass
+	case i.tls.Protocol == "":
+		i.useLogin(Login{Token: pass}, "")
+		for _, conn := range i.plain {
+			_ = conn.Close()
+		}
+	}
+}
+
+// GetRequestMetadata adds the token to a call, unless its connection is plain.
+func (i *identity) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if info, _ := credentials.RequestInfoFromContext(ctx); i.token.Kind == "" || info.AuthInfo != verified(true) {
+		return nil, nil
+	}
+	return map[string]string{"authorization": "Bearer " + i.token.Text()}, nil
+}
+
+func (*identity) RequireTransportSecurity() bool { return false }
+
+// verified reports to calls whether dial has verified the server.
+type verified bool
+
+func (verified) AuthType() string { return "muster" }
+
+// dialled is gRPC's view of connections that have had their handshake.
+type dialled struct {
+	credentials.TransportCredentials
+}
+
+func (dialled) ClientHandshake(_ context.Context, _ string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	_, secured := conn.(*tlsconf.Conn)
+	return conn, verified(secured), nil
+}
+
+func (d dialled) Clone() credentials.TransportCredentials { return d }
+
+// options returns the options of connections whose dialer calls dial.
+func (i *identity) options(dial dialFunc) []grpc.DialOption {
+	options := []grpc.DialOption{grpc.WithTransportCredentials(dialled{insecure.NewCredentials()}), grpc.WithContextDialer(dial)}
+	if i.tls.Keys == nil {
+		options = append(options, grpc.WithPerRPCCredentials(i))
+	}
+	return options
+}
+
+// NewConn returns a gRPC connection to one server with the credential of cfg, for calls without
+// retries. The caller closes it.
+func (cfg Config) NewConn(address string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
+	cfg.Servers = append(slices.Clone(cfg.Servers), address)
+	cfg, i, err := cfg.withDefaults()
+	if err != nil {
+		return nil, err
+	}
+	dial := func(ctx context.Context, address string) (net.Conn, error) { return i.dial(ctx, cfg.Dial, address) }
+	return grpc.NewClient("passthrough:///"+address, append(i.options(dial), options...)...)
+}
+
+// Servers returns the addresses that the client was given, or has found in its login.
+func (c *Client) Servers() []string { return slices.Clone(c.configured) }
+
+// SecretFile returns the file of the secret that is the client's credential; empty if it has
+// another one.
+func (c *Client) SecretFile() string {
+	c.identity.mu.Lock()
+	defer c.identity.mu.Unlock()
+	if keys := c.identity.tls.Keys; keys != nil {
+		return keys.Path()
+	}
+	return ""
+}
+
+// Fingerprint returns that of the secret that the client expects of its servers; empty if it
+// expects none.
+func (c *Client) Fingerprint() tlsconf.Fingerprint {
+	c.identity.mu.Lock()
+	defer c.identity.mu.Unlock()
+	if secret := c.identity.tls.Keys.Current(); secret != nil {
+		return secret.Fingerprint()
+	}
+	return c.identity.tls.Pin
+}

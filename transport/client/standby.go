@@ -1,0 +1,58 @@
+package client
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+
+	"google.golang.org/grpc/connectivity"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// maxRedialWindow limits the time that a leader can announce for redials.
+const maxRedialWindow = time.Minute
+
+// standBy keeps a connection to each server until the client is closed, so that a new leader costs
+// no handshake.
+func (c *Client) standBy(addresses []string) {
+	for _, address := range addresses {
+		if c.servers.add(address) == nil && c.servers.beginStandby(address) && c.addMember() {
+			go func() {
+				defer c.members.Done()
+				c.keepConnected(address)
+			}()
+		}
+	}
+}
+
+func (c *Client) keepConnected(address string) {
+	for sleep(c.ctx, jitter(firstRedial)+c.servers.redialPause()) == nil {
+		conn, err := c.servers.connect(c.ctx, address)
+		if err != nil {
+			continue
+		}
+		// A server closes a connection that shows no credential.
+		ctx, cancel := context.WithTimeout(c.ctx, firstAttempt)
+		_, err = newCluster(conn).FindLeader(ctx, &musterv1.FindLeaderRequest{})
+		if cancel(); Denied(err) {
+			return
+		}
+		conn.WaitForStateChange(c.ctx, connectivity.Ready)
+	}
+}
+
+// beginStandby returns true once for each known server.
+func (s *servers) beginStandby(address string) (first bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if server := s.byAddress[address]; server != nil {
+		first, server.standby = !server.standby, true
+	}
+	return first
+}
+
+// redialPause returns a random part of the time over which all clients spread their handshakes.
+func (s *servers) redialPause() time.Duration {
+	return rand.N(1 + min(time.Duration(s.redialMs.Load())*time.Millisecond, maxRedialWindow))
+}

@@ -1,0 +1,152 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/system/share"
+	"muster/transport/rpcstatus"
+)
+
+const (
+	// Teams share so many sessions, and so many other streams, on each node.
+	sharedSessions, sharedWatches = 1 << 20, 1 << 13
+	// maxOwnSessions is for a host or a pass. It needs a second session while the first has not ended
+	// yet.
+	maxOwnSessions = 2
+)
+
+// credential identifies a caller regardless of its address.
+type credential struct {
+	kind   musterv1.Caller_Kind
+	name   string
+	serial uint64
+}
+
+// openStream is a stream that was authorized when it began.
+type openStream struct {
+	grpc.ServerStream
+	ctx     context.Context
+	end     context.CancelCauseFunc
+	caller  *musterv1.Caller
+	request proto.Message                  // an empty one
+	number  uint64                         // ascending
+	grant   atomic.Pointer[musterv1.Grant] // when it began
+}
+
+func (o *openStream) Context() context.Context { return o.ctx }
+
+func (o *openStream) isSession() bool {
+	_, ok := o.request.(*musterv1.SessionRequest)
+	return ok
+}
+
+// openStreams are those of a node. Safe for concurrent use.
+type openStreams struct {
+	sessions, watches share.Table
+
+	mu     sync.Mutex
+	by     map[credential]map[*openStream]struct{}
+	opened uint64
+}
+
+// authorizeStream checks that the caller may use a method, and ends the stream when that changes.
+func (s *Server) authorizeStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
+	o := &openStream{ServerStream: stream, caller: callerOf(stream.Context())}
+	o.request, _ = messagesOf(info.FullMethod)
+	o.ctx, o.end = context.WithCancelCause(stream.Context())
+	defer o.end(nil)
+	key := credential{o.caller.GetKind(), o.caller.GetName(), o.caller.GetSerial()}
+	defer s.streams.add(key, o)() // before the check, so that no revocation falls in between
+
+	rights, refusal := s.authorize(o.ctx, o.request)
+	if refusal != nil {
+		s.refused(o.caller, rights, refusal)
+		return rpcstatus.Error(refusal)
+	}
+	o.grant.Store(rights.Grant())
+	table, capacity := &s.streams.watches, sharedWatches
+	if o.isSession() {
+		table, capacity = &s.streams.sessions, sharedSessions
+	}
+	if !table.Take(rights, 1, capacity) {
+		s.cfg.Limited(LimitStreams)
+		return rpcstatus.New(musterv1.Reason_REASON_FULL, "your team has its share of the streams of this node: close some")
+	}
+	defer table.Release(rights, 1)
+	if rights.Single && o.isSession() && s.streams.endSurplus(key) {
+		s.cfg.Limited(LimitStreams)
+	}
+	err := handle(srv, o)
+	if cause := context.Cause(o.ctx); rpcstatus.Refusal(cause) != nil {
+		return cause
+	}
+	if o.isSession() { // other streams read, which records refusals
+		s.refused(o.caller, rights, rpcstatus.Refusal(err))
+	}
+	return err
+}
+
+func (all *openStreams) add(key credential, o *openStream) (remove func()) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if all.by[key] == nil {
+		all.by[key] = map[*openStream]struct{}{}
+	}
+	all.opened++
+	all.by[key][o], o.number = struct{}{}, all.opened
+	return func() {
+		all.mu.Lock()
+		defer all.mu.Unlock()
+		if delete(all.by[key], o); len(all.by[key]) == 0 {
+			delete(all.by, key)
+		}
+	}
+}
+
+// endSurplus ends the oldest sessions of a credential that has too many: their connections may be
+// dead.
+func (all *openStreams) endSurplus(key credential) (ended bool) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	sessions := slices.DeleteFunc(slices.Collect(maps.Keys(all.by[key])), func(o *openStream) bool { return !o.isSession() })
+	slices.SortFunc(sessions, func(a, b *openStream) int { return cmp.Compare(b.number, a.number) })
+	for _, o := range sessions[min(len(sessions), maxOwnSessions):] {
+		o.end(rpcstatus.New(musterv1.Reason_REASON_FULL, "this credential has %d newer sessions: give each process its own", maxOwnSessions))
+	}
+	return len(sessions) > maxOwnSessions
+}
+
+// of returns the streams of a kind of callers.
+func (all *openStreams) of(kind musterv1.Caller_Kind) (found []*openStream) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	for key, streams := range all.by {
+		if key.kind == kind {
+			found = slices.AppendSeq(found, maps.Keys(streams))
+		}
+	}
+	return found
+}
+
+// Reauthorize ends the streams of identities whose rights have ended or changed. Streams of passes
+// need no such check: each of their messages is checked against the run.
+func (s *Server) Reauthorize() {
+	for _, o := range s.streams.of(musterv1.Caller_KIND_IDENTITY) {
+		rights, refusal := s.authorize(o.ctx, o.request)
+		if began := o.grant.Load(); refusal == nil && began != nil && (began.Role != rights.Role || began.World != rights.World) {
+			refusal = &musterv1.Refusal{Reason: musterv1.Reason_REASON_DROPPED, Message: "your rights have changed: call again"}
+		}
+		if refusal != nil {
+			o.end(rpcstatus.Error(refusal))
+		}
+	}
+}
