@@ -93,6 +93,20 @@ func TestMux_ClosesStrangers(t *testing.T) {
 	}
 }
 
+func TestMux_DropSparesProbes(t *testing.T) {
+	for first, want := range map[byte]int{httpByte: 0, grpcByte: 1, peerByte: 1} {
+		secured(t, func(m *Mux, dial func(string) net.Conn) {
+			_, err := dial("client").Write([]byte{first})
+			require.NoError(t, err)
+			accepted, err := map[byte]net.Listener{httpByte: m.HTTP(), grpcByte: m.GRPC(), peerByte: m.Peers()}[first].Accept()
+			require.NoError(t, err)
+			defer accepted.Close()
+			require.True(t, RemoteOf(accepted).Plain())
+			require.Equal(t, want, m.Drop(1, tlsconf.Peer.Plain))
+		})
+	}
+}
+
 func TestTurns_AlternateBetweenAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		all, served := &turns{waiting: map[any]*list.List{}}, ""

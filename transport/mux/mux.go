@@ -176,7 +176,10 @@ func (m *Mux) sort(c *held, spoke func()) {
 	case m.tls.Keys != nil && peer.Name == "":
 		identified = m.awaitCredential(c)
 	}
-	if sorted = m.track(sorted, peer, identified); !b.offer(sorted) {
+	if b != m.http || !peer.Plain() {
+		sorted = m.track(sorted, peer, identified)
+	}
+	if !b.offer(sorted) {
 		_ = sorted.Close()
 	}
 }

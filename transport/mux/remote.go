@@ -9,7 +9,7 @@ import (
 )
 
 // Remote is the other end of one connection. RemoteAddr returns the same pointer each time, and no
-// other connection returns it.
+// other connection returns it. Plain HTTP has none; use RemoteOf.
 type Remote struct {
 	net.Addr
 	tlsconf.Peer
@@ -63,7 +63,8 @@ func (m *Mux) track(c net.Conn, peer tlsconf.Peer, identified func()) net.Conn {
 	return t
 }
 
-// Drop closes up to most connections that match, and returns their number.
+// Drop closes up to most connections that match, and returns their number. It spares plain HTTP,
+// which probes use in every cluster.
 func (m *Mux) Drop(most int, match func(tlsconf.Peer) bool) (closed int) {
 	m.conns.Range(func(key, _ any) bool {
 		if c := key.(*tracked); match(c.remote.Peer) {
