@@ -43,7 +43,9 @@ func (d *digester) message(m proto.Message) {
 
 // event does what message does, but faster: most entries have many events.
 func (d *digester) event(e *musterv1.Event) {
-	d.message(&musterv1.Record{Body: &musterv1.Record_Event{Event: e}})
+	if d.sum != nil {
+		d.encoded(appendEvent(d.buf[:0], e), nil)
+	}
 }
 
 // member hashes a member of a world.

@@ -104,7 +104,7 @@ func (f *Frozen) Counts() (worlds, procs int) {
 
 // WriteTo writes the state file. Equal states have equal files on every replica.
 func (f *Frozen) WriteTo(w io.Writer) (int64, error) {
-	fw := &fileWriter{w: bufio.NewWriterSize(w, 256<<10), sum: newRecordSum()}
+	fw := &fileWriter{w: bufio.NewWriterSize(w, 32<<10), sum: newRecordSum()}
 	fw.raw([]byte(fileMagic))
 	fw.frame(f.header)
 	f.records(fw)
@@ -280,7 +280,7 @@ type FileReader struct {
 
 // NewFileReader reads the header.
 func NewFileReader(r io.Reader) (*FileReader, error) {
-	f := &FileReader{r: bufio.NewReaderSize(r, 64<<10), sum: newRecordSum()}
+	f := &FileReader{r: bufio.NewReaderSize(r, 32<<10), sum: newRecordSum()}
 	magic := make([]byte, len(fileMagic))
 	if _, err := io.ReadFull(f.r, magic); err != nil && err != io.EOF && err != io.ErrUnexpectedEOF {
 		return nil, fmt.Errorf("%w: cut off: %w", ErrStateFile, err)

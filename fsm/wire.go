@@ -59,6 +59,31 @@ func appendMember(b []byte, rec *record, lastReportNs int64, field kind) []byte 
 	return w.buf
 }
 
+// appendEvent appends a Record with its field event.
+func appendEvent(b []byte, e *musterv1.Event) []byte {
+	w := fieldWriter{buf: b}
+	w.number(1, e.Number)
+	w.number(2, uint64(e.Kind))
+	w.number(3, uint64(e.ClockNs))
+	w.number(4, uint64(e.WallMs))
+	w.text(5, e.World)
+	w.number(6, e.Generation)
+	w.number(7, uint64(e.Role))
+	w.bytes(8, e.Ranks)
+	w.number(9, uint64(e.MoreRanks))
+	w.number(10, uint64(e.Status))
+	w.text(11, e.Text)
+	w.text(12, e.Caller)
+	w.text(13, e.Team)
+	w.number(30, e.Position)
+	w.number(31, e.WorldPosition)
+	w.wrap(len(b), protowire.Number(eventKind))
+	if w.fault {
+		panic("an event has text that is not UTF-8") // the checks of requests refuse it
+	}
+	return w.buf
+}
+
 // assignment writes what message would write for rec.assignment, but faster.
 func (w *fieldWriter) assignment(number protowire.Number, rec *record) {
 	if !rec.isHosted() {

@@ -153,3 +153,10 @@ func FuzzMemberReader(f *testing.F) {
 		require.Equal(t, appendMember(nil, shared.recordOf(r.GetProc()), r.GetProc().GetLastReportNs(), procKind), appendMember(nil, rec, lastReportNs, procKind))
 	})
 }
+
+func TestAppendEvent_EncodesLikeProtobuf(t *testing.T) {
+	for _, e := range []*musterv1.Event{{}, fillMessage(t, &musterv1.Event{})} {
+		want := marshal(t, &musterv1.Record{Body: &musterv1.Record_Event{Event: e}})
+		require.Equal(t, append([]byte("before"), want...), appendEvent([]byte("before"), e))
+	}
+}

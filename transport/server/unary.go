@@ -29,6 +29,7 @@ func (r limitedCalls) RegisterService(desc *grpc.ServiceDesc, service any) {
 		limited.Methods[i] = grpc.MethodDesc{
 			MethodName: m.MethodName,
 			Handler: func(srv any, ctx context.Context, next func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error) {
+				growStack(0)
 				client := connOf(ctx)
 				resp, err := m.Handler(srv, ctx, func(m any) error { return client.receive(next, m) }, interceptor)
 				if err != nil {
@@ -39,6 +40,15 @@ func (r limitedCalls) RegisterService(desc *grpc.ServiceDesc, service any) {
 		}
 	}
 	r.ServiceRegistrar.RegisterService(&limited, service)
+}
+
+// growStack grows the stack of a call to its final size at once. The copy is cheap while the stack
+// has few frames.
+//
+//go:noinline
+func growStack(i int) byte {
+	var frame [4 << 10]byte
+	return frame[i]
 }
 
 // limitPages makes calls that return pages take turns.
