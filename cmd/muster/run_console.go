@@ -102,6 +102,15 @@ func isSameFile(a, b io.Writer) bool {
 	return err1 == nil && err2 == nil && os.SameFile(info1, info2)
 }
 
+func isDevNull(w io.Writer) bool {
+	null, err := os.Open(os.DevNull)
+	if err != nil {
+		return false
+	}
+	defer null.Close()
+	return isSameFile(w, null)
+}
+
 func (s *screen) stream(rank uint32) *stream {
 	one := &stream{screen: s, tag: s.console.tag(rank)}
 	one.timer = time.AfterFunc(time.Hour, one.showPartial)

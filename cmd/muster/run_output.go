@@ -118,14 +118,31 @@ func (o *runOutput) openPipes(rank uint32, r *rankOutput, kept []io.Writer) (*ke
 func (o *runOutput) copy(rank uint32, r *rankOutput, from *os.File, to *screen, kept []io.Writer) {
 	_, _ = unix.FcntlInt(from.Fd(), unix.F_SETPIPE_SZ, pipeBytes)
 	s := to.stream(rank)
-	if !o.quiet(rank) {
+	if !o.quiet(rank) && !isDevNull(to.file) {
 		kept = append(kept, s)
 	}
 	r.reading.Go(func() {
 		defer from.Close()
 		defer s.close()
-		_, _ = io.CopyBuffer(io.MultiWriter(kept...), struct{ io.Reader }{from}, make([]byte, pipeBytes))
+		_, _ = io.CopyBuffer(io.MultiWriter(kept...), &batchReader{pipe: from}, make([]byte, pipeBytes))
 	})
+}
+
+// batchReader reads a pipe that a program floods in large pieces. A reader that waits in the kernel
+// is woken by each write, and the program pays for that.
+type batchReader struct {
+	pipe *os.File
+	last int // bytes of the previous read
+}
+
+func (r *batchReader) Read(p []byte) (n int, err error) {
+	const flood, pause = 4 << 10, 50 * time.Microsecond
+	if r.last >= flood && r.last < len(p)/4 {
+		short := unix.NsecToTimespec(int64(pause))
+		_ = unix.Nanosleep(&short, nil) // time.Sleep would take a millisecond
+	}
+	r.last, err = r.pipe.Read(p)
+	return r.last, err
 }
 
 // Close implements hostagent.Output.
