@@ -5,6 +5,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"golang.org/x/sys/unix"
+
 	"muster/cmd/muster/keeper"
 )
 
@@ -15,8 +17,12 @@ func (d *StateDir) prepareSpares(n int) error {
 		return nil
 	}
 	d.mu.Lock()
-	missing := n - len(d.spares)
+	missing, used := n-len(d.spares), d.used
+	d.used = nil
 	d.mu.Unlock()
+	for _, dir := range used {
+		_ = os.RemoveAll(dir)
+	}
 	for range missing {
 		dir := filepath.Join(d.path, spareDir, randomHex(8))
 		if err := errors.Join(keeper.MakeDir(dir), os.WriteFile(filepath.Join(dir, orderFile), nil, 0o600)); err != nil {
@@ -45,6 +51,19 @@ func (d *StateDir) useSpare(dir string, order []byte) bool {
 		return false
 	}
 	return true
+}
+
+// discard removes the directory of a rank. Other ranks may be starting, so it leaves the files of a
+// few directories to prepareSpares.
+func (d *StateDir) discard(dir string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	aside := filepath.Join(d.path, spareDir, randomHex(8))
+	if len(d.used) < maxReady && unix.Rename(dir, aside) == nil {
+		d.used = append(d.used, aside)
+	} else {
+		_ = os.RemoveAll(dir)
+	}
 }
 
 // takeSpare returns an empty text if there is none.

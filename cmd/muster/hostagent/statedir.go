@@ -36,6 +36,7 @@ type StateDir struct {
 	mu     sync.Mutex
 	temp   map[uint64]string // directories of ranks for their progress, by order, if there is no path
 	spares []string          // directories below spareDir
+	used   []string          // directories below spareDir that wait for their removal
 }
 
 // DefaultStateDir returns the default directory of the current user.
@@ -200,7 +201,7 @@ func (d *StateDir) keep(rank *client.Rank) error {
 func (d *StateDir) forget(order uint64) {
 	if dir := d.rankDir(order); dir != "" {
 		_ = os.RemoveAll(d.shared(order))
-		_ = os.RemoveAll(dir)
+		d.discard(dir)
 		return
 	}
 	d.mu.Lock()

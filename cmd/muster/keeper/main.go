@@ -50,6 +50,8 @@ type process struct {
 	news    *os.File
 	control *os.File
 	files   files
+	groups  string        // controlGroups at the start of the keeper
+	memory  string        // memoryGroup at that time
 	reaped  chan struct{} // closed when no child is left
 
 	mu       sync.Mutex
@@ -79,6 +81,7 @@ func Main() error {
 	_, _ = json.Marshal(Status{})
 	socket := os.NewFile(specFD, "spec")
 	defer socket.Close()
+	groups, memory := controlGroups(), memoryGroup() // a keeper whose groups change takes no other program
 	for runs := 1; ; runs++ {
 		spec, passed, err := receive(socket)
 		if errors.Is(err, io.EOF) {
@@ -92,7 +95,7 @@ func Main() error {
 		}
 		k := &process{
 			spec: spec, news: passed[0], control: passed[1], reaped: make(chan struct{}), status: Status{Keeper: os.Getpid()},
-			got: map[syscall.Signal]time.Time{},
+			got: map[syscall.Signal]time.Time{}, groups: groups, memory: memory,
 		}
 		if !k.run(signals, passed[2:]) {
 			return nil
@@ -125,7 +128,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 		defer exception.file.Close()
 		k.spec.Env = append(k.spec.Env, exception.variable())
 	}
-	groups, killsBefore := controlGroups(), countOOMKills()
+	killsBefore := countOOMKills(k.memory)
 	smallPages(0)
 	setTimerSlack(k.spec.TimerSlack)
 	pid, code, err := start(k.spec, k.files)
@@ -142,7 +145,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	ended := k.reap(pid)
 	left := k.endRest(pid)
 	lost := k.files.close()
-	reusable = k.spec.Reuse && isClosed(k.reaped) && isClosed(k.files.copied) && controlGroups() == groups
+	reusable = k.spec.Reuse && isClosed(k.reaped) && isClosed(k.files.copied) && controlGroups() == k.groups
 	k.publish(func(s *Status) {
 		k.over = true
 		s.Ended, s.Left, s.Reusable = true, left, reusable
@@ -151,7 +154,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 		} else {
 			s.Code = uint32(ended.ExitStatus())
 		}
-		if killed := ended.Signal() == syscall.SIGKILL || s.Code == 128+uint32(syscall.SIGKILL); killed && countOOMKills().since(killsBefore) {
+		if killed := ended.Signal() == syscall.SIGKILL || s.Code == 128+uint32(syscall.SIGKILL); killed && countOOMKills(memoryGroup()).since(killsBefore) {
 			s.Failure = "out of memory: " + memoryLimit()
 		}
 		if k.sent && s.Failure == "" && obeys(*s, k.spec.StopSignal) {

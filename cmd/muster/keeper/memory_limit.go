@@ -22,8 +22,7 @@ func (k oomKills) since(earlier oomKills) bool {
 	return k.group != earlier.group && k.count > 0 || k.count > earlier.count
 }
 
-func countOOMKills() oomKills {
-	group := memoryGroup()
+func countOOMKills(group string) oomKills {
 	for _, file := range []string{"memory.events", "memory.oom_control"} { // of cgroup 2 and 1
 		if n, ok := readCounter(filepath.Join(group, file), "oom_kill"); ok {
 			return oomKills{group, n}

@@ -54,6 +54,9 @@ type Program struct {
 
 // MakeDir creates the files of a Spec.Dir. Start does that, too, and is quicker if they exist.
 func MakeDir(dir string) error {
+	if unix.Access(filepath.Join(dir, controlFile), unix.F_OK) == nil {
+		return nil // it is created last
+	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
