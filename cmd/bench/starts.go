@@ -24,7 +24,7 @@ const (
 )
 
 // measureStarts returns how long it takes from the creation of a world on an idle pool until the
-// cluster knows that all its programs have started, on real agents.
+// leader has received the reports that all its programs have started, on real agents.
 func measureStarts(ctx context.Context, c *cluster.Cluster, m *members.Client, starts int) (took []time.Duration, err error) {
 	for i := range startingAgents {
 		name := fmt.Sprint("agent-", i)
@@ -39,14 +39,14 @@ func measureStarts(ctx context.Context, c *cluster.Cluster, m *members.Client, s
 	}); err != nil {
 		return nil, err
 	}
-	started := make(chan struct{}, startingAgents*procsPerAgent)
+	started := make(chan time.Time, startingAgents*procsPerAgent)
 	watching, stop := context.WithCancel(ctx)
 	defer stop()
 	go func() { // it ends with an error when watching ends, or the benchmark waits until its limit
 		_ = m.Cluster.Watch(watching, &musterv1.WatchRequest{Kinds: []musterv1.Event_Kind{musterv1.Event_KIND_STARTED}}, func(r *musterv1.WatchResponse) error {
 			for _, e := range r.GetEvents() {
 				for range id.Ranks(e.GetRanks()) {
-					started <- struct{}{}
+					started <- time.UnixMilli(e.GetWallMs() + 1)
 				}
 			}
 			return nil
@@ -60,14 +60,15 @@ func measureStarts(ctx context.Context, c *cluster.Cluster, m *members.Client, s
 		if err := createWorld(ctx, m.Cluster, world, startingAgents*procsPerAgent, procsPerAgent); err != nil {
 			return nil, err
 		}
+		var last time.Time
 		for range startingAgents * procsPerAgent {
 			select {
-			case <-started:
+			case last = <-started:
 			case <-ctx.Done():
 				return nil, context.Cause(ctx)
 			}
 		}
-		took = append(took, time.Since(start))
+		took = append(took, last.Sub(start))
 		if _, err := m.Cluster.WaitWorld(ctx, world, 0, client.UntilEnded); err != nil {
 			return nil, err
 		}

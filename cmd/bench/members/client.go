@@ -117,8 +117,8 @@ func (c *Client) NewWorld(ctx context.Context, interval, lease time.Duration) (s
 
 // Join adds a member to a world. It retries while the cluster has no leader.
 func (c *Client) Join(ctx context.Context, world string, rank int) (*musterv1.JoinResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, joinLimit)
-	defer cancel()
+	// Like the calls to etcd in the comparison, this one carries no deadline. The server has its own.
+	deadline := time.Now().Add(joinLimit)
 	req := &musterv1.JoinRequest{
 		World: world, Rank: uint32(rank), Key: "bench", Machine: "bench", Address: "tcp:bench:1", Nonce: nonce(world, uint32(rank)), Issued: c.sdk.Number(),
 	}
@@ -136,7 +136,10 @@ func (c *Client) Join(ctx context.Context, world string, rank int) (*musterv1.Jo
 			return nil, fmt.Errorf("join of rank %d: %w", rank, err)
 		}
 		time.Sleep(retryPause)
-		if c.findLeader(ctx) != nil {
+		finding, cancel := context.WithDeadline(ctx, deadline)
+		lost := c.findLeader(finding)
+		cancel()
+		if lost != nil {
 			return nil, fmt.Errorf("join of rank %d: %w", rank, err)
 		}
 	}
