@@ -120,6 +120,19 @@ func (c Config) withDefaults() Config {
 
 // Validate returns an error that names the invalid field.
 func (c Config) Validate() error {
+	switch err := c.ValidateOptions(); {
+	case err != nil:
+		return err
+	case c.Storage == nil || c.Listener == nil || c.Dial == nil || c.Machine == nil || c.TermStart == nil:
+		return errors.New("storage, listener, dial, machine and term start are required")
+	case c.Storage.Identity().Name != c.Name:
+		return fmt.Errorf("the storage belongs to node %s, this node is %s", c.Storage.Identity().Name, c.Name)
+	}
+	return nil
+}
+
+// ValidateOptions is Validate for only the fields that a user chooses.
+func (c Config) ValidateOptions() error {
 	c = c.withDefaults()
 	if err := storage.CheckName(c.Name); err != nil {
 		return err
@@ -127,10 +140,6 @@ func (c Config) Validate() error {
 	switch {
 	case c.Advertise == "":
 		return errors.New("no address to advertise: give the host:port that other nodes use for this one")
-	case c.Storage == nil || c.Listener == nil || c.Dial == nil || c.Machine == nil || c.TermStart == nil:
-		return errors.New("storage, listener, dial, machine and term start are required")
-	case c.Storage.Identity().Name != c.Name:
-		return fmt.Errorf("the storage belongs to node %s, this node is %s", c.Storage.Identity().Name, c.Name)
 	case c.Timeout < minTimeout:
 		return fmt.Errorf("timeout %v is below %v: every pause of a machine would cause an election", c.Timeout, minTimeout)
 	case c.DiskFence < 0 || c.DiskFence >= storage.HangLimit:

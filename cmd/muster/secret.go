@@ -137,11 +137,7 @@ func (c *cli) nodeKeys(id storage.Identity, dataDir string, log hclog.Logger) (*
 		}
 		log.Warn("ignoring --insecure, since the cluster is secured")
 	}
-	path := cmp.Or(c.access.SecretFile, os.Getenv("MUSTER_SECRET_FILE"))
-	if _, err := os.Lstat(filepath.Join(dataDir, "secret")); err == nil && dataDir != "" {
-		path = cmp.Or(path, filepath.Join(dataDir, "secret"))
-	}
-	keys, explicit, err := tlsconf.FindKeyring(path)
+	keys, explicit, err := c.findNodeKeys(dataDir)
 	if err != nil {
 		return nil, err
 	}
@@ -159,4 +155,13 @@ func (c *cli) nodeKeys(id storage.Identity, dataDir string, log hclog.Logger) (*
 			cmp.Or(err, errors.New("there is no home directory")))
 	}
 	return keys, err
+}
+
+// findNodeKeys is tlsconf.FindKeyring for a node, which may have a secret in its data directory.
+func (c *cli) findNodeKeys(dataDir string) (keys *tlsconf.Keyring, explicit bool, err error) {
+	path := cmp.Or(c.access.SecretFile, os.Getenv("MUSTER_SECRET_FILE"))
+	if _, err := os.Lstat(filepath.Join(dataDir, "secret")); err == nil && dataDir != "" {
+		path = cmp.Or(path, filepath.Join(dataDir, "secret"))
+	}
+	return tlsconf.FindKeyring(path)
 }

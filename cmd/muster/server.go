@@ -89,6 +89,7 @@ The flags for timeouts and limits only seed a new cluster; later, use 'muster cl
 	flags.Int64Var(&f.minFree, "min-free", 0, fmt.Sprintf("free disk space, in bytes, below which a leader refuses new members and worlds "+
 		"(default: 4 times --snapshot-bytes, at least %d; -1 = no limit)", raftnode.DefaultMinFree))
 	f.settings.register(flags)
+	f.configurable(c, cmd)
 	cmd.AddCommand(newMigrateLog(c), newRecover(c))
 	return cmd
 }

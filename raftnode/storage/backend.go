@@ -51,6 +51,8 @@ type logFiles interface {
 	io.Closer
 }
 
+var errHeld = errors.New("held by another process")
+
 // openBolt opens the bbolt file, whose lock keeps other processes out.
 func openBolt(dir string, readOnly bool) (*raftboltdb.BoltStore, error) {
 	path := filepath.Join(dir, boltFile)
@@ -66,7 +68,7 @@ func openBolt(dir string, readOnly bool) (*raftboltdb.BoltStore, error) {
 		},
 	})
 	if errors.Is(err, bolterrors.ErrTimeout) {
-		return nil, fmt.Errorf("%s is held by another process: is this node running already?", path)
+		return nil, fmt.Errorf("%s is %w: is this node running already?", path, errHeld)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", path, err)
@@ -84,28 +86,36 @@ func openExistingBolt(dir string, readOnly bool) (*raftboltdb.BoltStore, error) 
 
 // openLog opens a log of the given kind. It refuses a directory with a log of the other kind.
 func openLog(dir string, kind LogKind, bolt *raftboltdb.BoltStore) (logFiles, error) {
+	if err := checkLogKind(dir, kind, bolt); err != nil {
+		return nil, err
+	}
+	if kind == WAL {
+		return openWAL(filepath.Join(dir, walDir))
+	}
+	return bolt, nil
+}
+
+func checkLogKind(dir string, kind LogKind, bolt *raftboltdb.BoltStore) error {
 	inWAL, err := exists(filepath.Join(dir, walDir))
 	if err != nil {
-		return nil, err
+		return err
 	}
 	last, err := bolt.LastIndex()
 	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", filepath.Join(dir, boltFile), err)
+		return fmt.Errorf("read %s: %w", filepath.Join(dir, boltFile), err)
 	}
 	inBolt := last > 0
 	const remedy = "the log of %s is in the store %s: start the server with --log-store %s, " +
 		"or run `muster server migrate-log --data-dir %s --to %s` first"
 	switch {
 	case inWAL && inBolt:
-		return nil, fmt.Errorf("a migration of the log in %s was interrupted: run `muster server migrate-log --data-dir %s --to %s` again", dir, dir, kind)
+		return fmt.Errorf("a migration of the log in %s was interrupted: run `muster server migrate-log --data-dir %s --to %s` again", dir, dir, kind)
 	case kind == Bolt && inWAL:
-		return nil, fmt.Errorf(remedy, dir, WAL, WAL, dir, Bolt)
+		return fmt.Errorf(remedy, dir, WAL, WAL, dir, Bolt)
 	case kind == WAL && inBolt:
-		return nil, fmt.Errorf(remedy, dir, Bolt, Bolt, dir, WAL)
-	case kind == WAL:
-		return openWAL(filepath.Join(dir, walDir))
+		return fmt.Errorf(remedy, dir, Bolt, Bolt, dir, WAL)
 	}
-	return bolt, nil
+	return nil
 }
 
 func openWAL(dir string) (*wal.WAL, error) {

@@ -110,7 +110,7 @@ func Start(cfg Config) (*Node, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
 	}
-	security, err := initialSecurity(cfg)
+	security, err := initialSecurity(cfg, cfg.Storage.Identity())
 	if err == nil {
 		err = cfg.Storage.SetSecurity(security)
 	}

@@ -39,8 +39,7 @@ type guard struct {
 }
 
 // initialSecurity checks the secrets of a node against its data directory.
-func initialSecurity(cfg Config) (storage.Security, error) {
-	id := cfg.Storage.Identity()
+func initialSecurity(cfg Config, id storage.Identity) (storage.Security, error) {
 	stored, own := id.Security, cfg.Keys.Current()
 	switch {
 	case own == nil && id.IsSecured():
