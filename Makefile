@@ -20,6 +20,9 @@ BUF := $(TOOLS)/buf
 STATICCHECK := $(TOOLS)/staticcheck
 PLUGINS := $(TOOLS)/protoc-gen-go $(TOOLS)/protoc-gen-go-grpc
 GENERATED := .build/generated
+PYTHON_PACKAGE := deploy/python/muster
+# The Python of "make wheel". It needs setuptools and wheel.
+PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 
 # These tests of clustertest and system need much data or many connections. Only "make test-long" runs them with the race detector.
 BULK := ^Test(Attacks|Greedy_(UnreadHellos|UnreadAnswers|UnfinishedRequests)|Explain_LargeWorld|View_LargePage|Forward_LargeAnswer
@@ -64,19 +67,32 @@ lint: $(STATICCHECK) ## check formatting, vet, staticcheck, imports, purity and 
 	$(STATICCHECK) ./...
 	go test -count=1 ./cmd/lint
 
-generate: regenerate ## generate the Go files below proto/ from the .proto files
+generate: regenerate ## generate the Go files below proto/ and the Python API from the .proto files
 	find proto -name '*.pb.go' -delete
 	cp -R $(GENERATED)/proto .
+	cp $(GENERATED)/api.* $(PYTHON_PACKAGE)
 
-check-generate: regenerate ## check that the Go files below proto/ are up to date
+check-generate: regenerate ## check that the generated files are up to date
 	@diff -ru --exclude='*.proto' --exclude=buf.yaml proto $(GENERATED)/proto || \
 		{ echo "proto/ (-) differs from what its .proto files make (+); run make generate"; exit 1; }
+	@for file in api.binpb api.pyi; do cmp $(PYTHON_PACKAGE)/$$file $(GENERATED)/$$file || \
+		{ echo "the Python API differs from what the .proto files make; run make generate"; exit 1; }; done
 
 # The output goes to a separate directory, so that a failure does not change the tree.
 regenerate: $(BUF) $(PLUGINS)
 	$(BUF) lint proto
 	rm -rf $(GENERATED)
 	PATH="$(TOOLS):$$PATH" $(BUF) generate proto --template .ci/tools/buf.gen.yaml --output $(GENERATED)
+	$(BUF) build proto $(addprefix --path ,$(sort $(wildcard proto/muster/v1/*_service.proto))) \
+		--as-file-descriptor-set --exclude-source-info --output $(GENERATED)/api.binpb
+	go run ./deploy/python/stubs <$(GENERATED)/api.binpb >$(GENERATED)/api.pyi
+
+# setuptools writes beside its sources, so it gets a copy.
+.PHONY: wheel
+wheel: ## build the Python package in .build/dist
+	rm -rf .build/wheel && mkdir -p .build/wheel .build/dist
+	cp -R $(PYTHON_PACKAGE) deploy/python/pyproject.toml LICENSE .build/wheel
+	cd .build/wheel && $(PYTHON) -c 'from setuptools import build_meta; build_meta.build_wheel("$(CURDIR)/.build/dist")' >build.log
 
 demo: build ## show a job, a killed leader, a job that heals itself and a restore, with real processes: half a minute
 	go build -o .build/ ./deploy/demo ./deploy/wordcount ./deploy/member ./deploy/examples/train

@@ -78,8 +78,8 @@ await printed 8 'of 8 is done after step 3' job.out
 await idle 4
 report job.sh
 
-export CHECKPOINTS=requeue
-job=$(STEPS=1000 sbatch --parsable --output requeue.out requeue.sh)
+export CHECKPOINTS=$PWD/requeue
+job=$(cd .. && STEPS=1000 sbatch --parsable --output "$PWD/jobs/requeue.out" -D deploy/examples/slurm deploy/examples/slurm/requeue.sh)
 await printed 8 '^[1-9]' 'requeue/?'
 pkill -KILL --oldest -f '^/bin/sh ./train.sh' # one rank fails
 again "$job"

@@ -6,6 +6,7 @@ notices a rank that hangs.
 
 import argparse
 import os
+import signal
 import time
 
 import torch
@@ -17,6 +18,7 @@ parser.add_argument("-steps", type=int, default=600, help="number of steps")
 parser.add_argument("-pause", type=float, default=0.1, help="seconds that a step takes")
 parser.add_argument("-checkpoint", default="checkpoint.pt", help="file that all hosts share")
 parser.add_argument("-every", type=int, default=50, help="number of steps between checkpoints")
+parser.add_argument("-crash", type=int, help="step at which rank 1 dies in the first attempt, to show a restart")
 args = parser.parse_args()
 
 dist.init_process_group("gloo")  # "nccl" for GPUs
@@ -44,6 +46,8 @@ while step < args.steps:
     loss.backward()  # adds up the gradients of all ranks; fails if one of them has gone
     optimizer.step()
     step += 1
+    if step == args.crash and rank == 1 and os.environ.get("MUSTER_ATTEMPT") == "1":
+        os.kill(os.getpid(), signal.SIGKILL)
     if "MUSTER_PROGRESS" in os.environ:
         with open(os.environ["MUSTER_PROGRESS"], "w") as progress:
             progress.write(str(step))

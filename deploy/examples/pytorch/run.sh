@@ -1,0 +1,11 @@
+#!/usr/bin/env bash
+# Trains on two ranks of this machine, and kills one of them after the first checkpoint. Muster starts
+# both again, and they continue from there. PYTHON selects a Python that has torch.
+set -euo pipefail
+here=$(cd "$(dirname "$0")" && pwd)
+PATH=${here%/deploy/*}:$PATH
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+
+env -u MUSTER_SERVERS muster run -n 2 --restart all --hang-after 2m --on-hang restart -- \
+	"${PYTHON:-python3}" "$here/train.py" -steps 100 -every 20 -pause 0.03 -checkpoint "$scratch/checkpoint.pt" -crash 30

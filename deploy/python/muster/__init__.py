@@ -1,0 +1,35 @@
+"""Muster starts, supervises and stops fleets of ranked processes.
+
+A program that Muster has started uses rank(), progress() and on_stop(). They need only the standard
+library. join() makes any program a member of a world, and Client has the calls of operators.
+"""
+
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+from ._errors import ConfigError, Denied, Ended, Error, EventsLost, NotFound, Refused, Timeout, Unavailable, Untrusted, WorldEnded
+from ._program import (
+    attempt, generation, hosted, incarnation, local_rank, local_world_size, master, node_rank, phase, progress, rank, world, world_size,
+)
+from ._stop import Stop, on_stop, stopping
+
+if TYPE_CHECKING:
+    from . import api
+    from ._client import Client
+    from ._member import Member, join
+else:
+
+    def __getattr__(name):
+        """Import grpc only in programs that call a cluster."""
+        if name == "api":
+            return import_module(".api", __name__)
+        if name in ("Client", "Member", "join"):
+            return getattr(import_module("._client" if name == "Client" else "._member", __name__), name)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
+
+__all__ = [
+    "attempt", "generation", "hosted", "incarnation", "local_rank", "local_world_size", "master", "node_rank", "rank", "world", "world_size",
+    "phase", "progress", "Stop", "on_stop", "stopping", "api", "Client", "Member", "join",
+    "ConfigError", "Denied", "Ended", "Error", "EventsLost", "NotFound", "Refused", "Timeout", "Unavailable", "Untrusted", "WorldEnded",
+]

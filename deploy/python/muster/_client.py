@@ -1,0 +1,241 @@
+"""The calls of operators."""
+
+from __future__ import annotations
+
+import math
+import os
+import threading
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Literal, TypeVar, cast
+
+from . import api
+from ._errors import EventsLost, NotFound, Timeout, Unavailable, WorldEnded
+from ._identity import Identity, split
+from ._transport import FAILURES, FIRST_ATTEMPT, Transport, pauses
+
+_R = TypeVar("_R")
+_ENDED = {api.STATUS_COMPLETED, api.STATUS_FAILED, api.STATUS_STOPPED}
+_UNTIL = {"live": {api.STATUS_LIVE, api.STATUS_COMPLETED}, "completed": {api.STATUS_COMPLETED}, "ended": _ENDED}
+# Seconds that a watch stays with a server that is silent, or whose clock stands still.
+_STANDSTILL = 3.0
+
+
+def to_labels(labels: Mapping[str, str] | None) -> list[api.Label]:
+    return [api.Label(key=key, value=value) for key, value in sorted((labels or {}).items())]
+
+
+def _ns(seconds: float) -> int:
+    return round(seconds * 1e9)
+
+
+class Client:
+    """A client of one cluster. It connects at its first call. Threads can share it, processes cannot.
+
+    servers has at least one host:port; by default those of MUSTER_SERVERS or of the login. The
+    credential is the first of cert (with key and ca), token, token_file, MUSTER_TOKEN,
+    MUSTER_TOKEN_FILE and the user's login. insecure allows an open cluster, as MUSTER_INSECURE=1
+    does. A call retries for timeout seconds, and then raises Unavailable. All times are seconds.
+    """
+
+    def __init__(
+        self, servers: str | Sequence[str] = (), *, token: str = "", token_file: str = "",
+        cert: str = "", key: str = "", ca: str = "", insecure: bool = False, timeout: float = 30,
+    ) -> None:
+        servers = servers or os.environ.get("MUSTER_SERVERS", "")
+        addresses = split(servers) if isinstance(servers, str) else list(servers)
+        identity = Identity(addresses, token, token_file, cert, key, ca, insecure)
+        self._transport = Transport(addresses or split(identity.login.servers if identity.login else ""), identity)
+        self.timeout = timeout
+
+    def __enter__(self) -> Client:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """End all calls, watches and members of this client. The members do not leave: they expire."""
+        self._transport.close()
+
+    @property
+    def servers(self) -> list[str]:
+        """The addresses that the client was given or has learned."""
+        return self._transport.servers()
+
+    def call(self, request: api.Request[_R]) -> _R:
+        """Call any unary method of the API; the type of the request selects it. meta is filled in."""
+        if hasattr(request, "meta") and not self._transport.number:
+            # With a recent number, servers can tell a retry from a request whose id they have forgotten.
+            self.call(api.ViewRequest(worlds=["_"], omit_procs=True))
+        return cast(_R, self._transport.call(request, self.timeout))
+
+    def _pages(self, request: api.ViewRequest | api.HostsRequest) -> Iterator[Any]:
+        while True:
+            yield (page := self._transport.call(request, self.timeout))
+            if not page.next_page_token:
+                return
+            request.page_token = page.next_page_token
+
+    def status(self) -> api.StatusResponse:
+        """Return the nodes, the leader and the settings."""
+        return self.call(api.StatusRequest())
+
+    def create_world(
+        self, world: str, command: Sequence[str] = (), *, procs: int = 1, procs_per_host: int = 0, devices: int = 0,
+        env: Mapping[str, str] | None = None, secret_env: Mapping[str, str] | None = None, cwd: str = "",
+        labels: Mapping[str, str] | None = None, on: Mapping[str, str] | None = None, priority: int = 0,
+        restart: Literal["never", "rank", "all"] = "never", max_restarts: int = 3, grace: float = 0,
+        replace: bool = False, spec: api.WorldSpec | None = None,
+    ) -> api.UpsertWorldResponse:
+        """Create a world, or confirm that it exists as requested. Without a command, its ranks join by themselves.
+
+        The arguments are the flags of `muster world create`. spec is merged in, for all other fields.
+        """
+        if isinstance(command, str):
+            raise TypeError("cannot create the world: command is a string; give a list of the program and its arguments")
+        if not command and (env or secret_env or cwd or devices):
+            raise ValueError("cannot create the world: env, secret_env, cwd and devices need a program; give a command")
+        wanted = api.WorldSpec(
+            world=world, shape=api.Shape(dims=[procs]), procs_per_host=procs_per_host, on=to_labels(on), priority=priority,
+            timeouts=api.Timeouts(proc_timeout_ns=_ns(grace)) if grace else None,
+        )
+        if command:
+            wanted.exec.CopyFrom(api.Exec(
+                program=command[0], args=command[1:], variables=to_labels(env), working_directory=cwd, devices_per_proc=devices,
+                secrets=[api.SecretVariable(name=v.key, value=v.value.encode()) for v in to_labels(secret_env)],
+            ))
+        if restart != "never":
+            ranks = {"rank": api.RestartPolicy.RANKS_FAILED, "all": api.RestartPolicy.RANKS_ALL}[restart]
+            wanted.restart.CopyFrom(api.RestartPolicy(ranks=ranks, max_restarts=max_restarts, pause_ns=_ns(1), max_pause_ns=_ns(300)))
+        if spec is not None:
+            if spec.HasField("shape"):
+                wanted.ClearField("shape")
+            wanted.MergeFrom(spec)
+        return self.call(api.UpsertWorldRequest(spec=wanted, labels=to_labels(labels), replace_ended=replace))
+
+    def worlds(self, *, labels: Mapping[str, str] | None = None, ended: bool = False) -> list[api.WorldView]:
+        """Return the worlds that have all the labels, without their members. ended includes ended ones."""
+        request = api.ViewRequest(world_labels=to_labels(labels), include_ended=ended, omit_procs=True)
+        return [view for page in self._pages(request) for view in page.worlds]
+
+    def world(self, world: str) -> api.WorldView:
+        """Return the newest generation of a world, without its members."""
+        request = api.ViewRequest(worlds=[world], include_ended=True, omit_procs=True)
+        views: list[api.WorldView] = [view for page in self._pages(request) for view in page.worlds]
+        if not views:
+            raise NotFound(f"there is no world {world}: it was never created, or was deleted", api.REASON_NOT_FOUND)
+        return max(views, key=lambda view: view.generation)
+
+    def procs(self, world: str) -> list[api.ProcView]:
+        """Return the members of a world by rank, with their addresses; none if it has ended."""
+        return [proc for page in self._pages(api.ViewRequest(worlds=[world])) for view in page.worlds for proc in view.procs]
+
+    def wait(self, world: str, until: Literal["live", "completed", "ended"] = "completed", *, timeout: float = math.inf) -> api.WorldView:
+        """Wait for a status, also through outages. Raise WorldEnded if it can no longer come, or Timeout.
+
+        "live" also works before the world exists, and accepts a completed world.
+        """
+        wanted, deadline, pause = _UNTIL[until], time.monotonic() + timeout, pauses(0.05, 0.5)
+        while True:
+            try:
+                view = self.world(world)
+            except (NotFound, Unavailable) as error:
+                if self._transport.closed.is_set() or isinstance(error, NotFound) and until != "live":
+                    raise
+                why = str(error)
+            else:
+                if view.condition.status in wanted:
+                    return view
+                why = f"it is {api.Status.Name(view.condition.status).removeprefix('STATUS_').lower()} ({view.condition.reason})"
+                if view.condition.status in _ENDED:
+                    ended = WorldEnded(f"world {world} will not be {until}: {why}")
+                    ended.world = view
+                    raise ended
+            if time.monotonic() >= deadline:
+                raise Timeout(f"world {world} is not {until} after {timeout} s: {why}")
+            time.sleep(next(pause))
+
+    def explain(self, world: str, rank: int | None = None) -> api.ExplainResponse:
+        """Return why a world or a rank has its status, and what happens next."""
+        return self.call(api.ExplainRequest(world=world, rank=rank, one_rank=rank is not None))
+
+    def stop(self, world: str, *, reason: str = "", grace: float = 0) -> api.StopResponse:
+        """Begin to stop a world. wait(world, "ended") waits for the end."""
+        answer = self.call(api.StopRequest(worlds=[world], reason=reason, proc_timeout_ns=_ns(grace)))
+        if answer.worlds[0].result == api.WorldStop.RESULT_UNKNOWN:
+            raise NotFound(f"cannot stop {world}: there is no such world", api.REASON_NOT_FOUND)
+        return answer
+
+    def restart(self, world: str, ranks: Sequence[int] = (), *, all: bool = False) -> api.RestartResponse:
+        """Restart some ranks, or all; by default those that have failed."""
+        return self.call(api.RestartRequest(world=world, ranks=sorted(ranks), all=all))
+
+    def signal(self, world: str, signal: int, rank: int | None = None) -> api.SignalResponse:
+        """Send a signal, by its number on Linux, to all programs or to one. It is never repeated."""
+        return self.call(api.SignalRequest(world=world, signal=signal, rank=rank, one_rank=rank is not None))
+
+    def delete_world(self, world: str) -> api.DeleteWorldResponse:
+        """Delete an ended world."""
+        return self.call(api.DeleteWorldRequest(world=world))
+
+    def hosts(self) -> list[api.HostView]:
+        """Return the hosts of the pool."""
+        return [host for page in self._pages(api.HostsRequest()) for host in page.hosts]
+
+    def cordon(self, host: str, *, reason: str = "") -> api.ScheduleHostResponse:
+        """Give a host no new work."""
+        return self.call(api.ScheduleHostRequest(host=host, state=api.Scheduling.STATE_CORDONED, reason=reason))
+
+    def drain(self, host: str, *, reason: str = "", grace: float = 0) -> api.ScheduleHostResponse:
+        """Cordon a host, and stop or move the ranks that run there."""
+        return self.call(api.ScheduleHostRequest(host=host, state=api.Scheduling.STATE_DRAINING, reason=reason, proc_timeout_ns=_ns(grace)))
+
+    def uncordon(self, host: str) -> api.ScheduleHostResponse:
+        """Give a host new work again."""
+        return self.call(api.ScheduleHostRequest(host=host))
+
+    def watch(self, *worlds: str, after: int = 0) -> Iterator[api.Event]:
+        """Return the events of some worlds or of all, after a number or from now on.
+
+        If a server fails, the watch continues at another one and neither misses nor repeats an
+        event. If that is impossible, it raises EventsLost.
+        """
+        now = self.call(api.ViewRequest(worlds=worlds, omit_procs=True, page_size=1)).number
+        return self._watch(api.WatchRequest(worlds=worlds), after or now)
+
+    def _watch(self, request: api.WatchRequest, after: int) -> Iterator[api.Event]:
+        transport = self._transport
+        for address, pause in zip(transport.route(), pauses()):
+            setattr(request, "from", after)
+            try:
+                for answer in self._answers(address, request):
+                    if answer.compacted or answer.restored:
+                        why = "the state was restored" if answer.restored else "they are no longer stored"
+                        raise EventsLost(f"cannot watch the events after {after}: {why}; watch from now, and read the worlds again")
+                    yield from (event for event in answer.events if event.number > after)
+                    after = max(after, answer.number)
+            except FAILURES as cause:
+                failure = transport.failed(address, cause)
+                if failure.denied or failure.reason == api.REASON_INVALID:
+                    raise failure.error("Watch") from None
+            if transport.closed.wait(pause):
+                return
+
+    def _answers(self, address: str, request: api.WatchRequest) -> Iterator[api.WatchResponse]:
+        """Yield the answers of one server while its state advances."""
+        connection = self._transport.connect(address, FIRST_ATTEMPT, fresh=True)
+        stream = connection.stream(api.WatchRequest, iter([request]))
+        last = None
+        try:
+            while not self._transport.closed.is_set():
+                watchdog = threading.Timer(_STANDSTILL, stream.cancel)
+                watchdog.daemon = True
+                watchdog.start()
+                last = next((answer for answer in stream if answer != last), None)
+                watchdog.cancel()
+                if last is None:
+                    return
+                yield last
+        finally:
+            stream.cancel()

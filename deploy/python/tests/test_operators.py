@@ -1,0 +1,80 @@
+"""The calls of Client, and their errors."""
+
+import gc
+import os
+import unittest
+from unittest import mock
+
+import muster
+from harness import PATIENCE, SERVERS, eventually, operator, token
+from muster import api
+from muster._transport import Connection
+
+
+def lose_answer(kind):
+    """Lose the answer to the first request of a kind."""
+    real, lost = Connection.call, []
+
+    def call(connection, request, timeout):
+        answer = real(connection, request, timeout)
+        if isinstance(request, kind) and not lost:
+            lost.append(answer)
+            raise ConnectionResetError
+        return answer
+
+    return mock.patch.object(Connection, "call", call)
+
+
+class Operators(unittest.TestCase):
+    def test_life_of_a_world(self):
+        operator.cordon("a", reason="repair")
+        self.assertEqual([(h.name, h.scheduling.reason) for h in operator.hosts()], [("a", "repair")])
+        with lose_answer(api.UpsertWorldRequest):
+            self.assertTrue(operator.create_world("life", ["sleep", "100"], labels={"b": "1", "a": "2"}, restart="all").changed)
+        self.assertEqual([w.world for w in operator.worlds(labels={"a": "2"})], ["life"])
+        self.assertEqual(operator.explain("life").missing_count, 1)
+        with self.assertRaisesRegex(muster.Timeout, "pending"):
+            operator.wait("life", "live", timeout=0)
+        operator.uncordon("a")
+        operator.wait("life", "live", timeout=PATIENCE)
+        with lose_answer(api.SignalRequest), self.assertRaises(muster.Unavailable) as caught:
+            operator.signal("life", 18)
+        self.assertTrue(caught.exception.outcome_unknown)
+        operator.restart("life", all=True)
+        eventually(lambda: operator.world("life").attempt == 2)
+        operator.stop("life")
+        operator.wait("life", "ended", timeout=PATIENCE)
+        self.assertEqual(operator.delete_world("life").generations, 1)
+
+    def test_close_releases_connections(self):
+        before = len(os.listdir("/proc/self/fd"))
+        for _ in range(20):
+            with muster.Client() as client:
+                client.hosts()
+        gc.collect()
+        eventually(lambda: len(os.listdir("/proc/self/fd")) < before + 10)
+        self.assertRaisesRegex(muster.Unavailable, "closed", client.hosts)
+
+    def test_errors(self):
+        reader = token("bob", "reader")
+        operator.create_world("one")
+        for kind, reason, call in [
+            (muster.NotFound, api.REASON_NOT_FOUND, lambda: operator.explain("none")),
+            (muster.NotFound, api.REASON_NOT_FOUND, lambda: operator.stop("none")),
+            (muster.NotFound, api.REASON_NOT_FOUND, lambda: operator.wait("none")),
+            (muster.Refused, api.REASON_CONTRADICTS, lambda: operator.create_world("one", procs=2)),
+            (muster.Refused, api.REASON_INVALID, lambda: operator.create_world("a b")),
+            (muster.Denied, api.REASON_NOT_ALLOWED, lambda: muster.Client(token=reader).stop("one")),
+            (muster.Denied, api.REASON_UNKNOWN_CALLER, muster.Client(SERVERS, token=reader[:30] + "0" * 52).status),
+            (muster.Untrusted, None, muster.Client(SERVERS, token="mt1-" + "0" * 78).status),
+            (muster.Unavailable, None, lambda: muster.Client("127.0.0.1:1", timeout=0.1).stop("one")),
+            (muster.ConfigError, None, lambda: muster.Client(token="mi1-" + reader[4:])),
+            (muster.ConfigError, None, lambda: muster.Client("no-port")),
+            (muster.ConfigError, None, muster.join),
+        ]:
+            with self.subTest(kind=kind, reason=reason):
+                with self.assertRaises(kind) as caught:
+                    call()
+                self.assertEqual(getattr(caught.exception, "reason", None), reason)
+                self.assertFalse(caught.exception.outcome_unknown)
+                self.assertNotIn(reader[30:82], str(caught.exception))
