@@ -83,7 +83,8 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		}
 		return nil
 
-	case *musterv1.StartRequest, *musterv1.SetRequest, *musterv1.ReleaseAlarmRequest, *musterv1.TransferLeaderRequest, *musterv1.RejoinNodeRequest:
+	case *musterv1.StartRequest, *musterv1.SetRequest, *musterv1.ReleaseAlarmRequest, *musterv1.TransferLeaderRequest, *musterv1.RejoinNodeRequest,
+		*musterv1.RemoveNodeRequest:
 		return r.need(r.IsAdmin(), "change the cluster", roleOperator)
 	case *musterv1.SaveStateRequest, *musterv1.RestoreStateRequest, *musterv1.RestoreBegin, *musterv1.RestoreChunk, *musterv1.RestoreCommit:
 		return r.need(r.IsAdmin(), "save or restore the state", roleOperator)

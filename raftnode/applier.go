@@ -37,6 +37,7 @@ type applier struct {
 	snapshotBytes int64         // of log between snapshots
 	snapshotDue   chan struct{} // capacity one
 	onPark        func()
+	onMembers     func()                   // called after a configuration
 	onCommit      func(index, term uint64) // receives the last entry of each batch; may be nil
 
 	mu      sync.RWMutex // held for writing while the state changes
@@ -70,6 +71,7 @@ func (a *applier) Apply(l *raft.Log) any {
 	}
 	if l.Type == raft.LogConfiguration {
 		a.configIndex.Store(l.Index)
+		a.onMembers()
 		a.index.advance(l.Index)
 		return &applied{term: l.Term}
 	}

@@ -22,11 +22,15 @@ const (
 // they are all empty too, the node with the lowest name bootstraps a cluster. If any of them has a
 // cluster, this node waits until an operator lets it rejoin.
 func (n *Node) findCluster() error {
+	try := n.tryBootstrap
+	if len(n.cfg.Join) > 0 {
+		try = n.tryJoin
+	}
 	for pause := minFindPause; ; pause = min(2*pause, maxFindPause) {
 		if found, err := n.hasCluster(); found || err != nil {
 			return err
 		}
-		if err := n.tryBootstrap(); err != nil {
+		if err := try(); err != nil {
 			return err
 		}
 		if found, err := n.hasCluster(); found || err != nil {

@@ -18,7 +18,8 @@ import (
 type Config struct {
 	Name      string         // letters, digits, '.', '_' and '-', at most 63
 	Advertise string         // the address that other nodes use for this one, host:port
-	Peers     []peers.Peer   // all nodes, including this one; empty: a cluster of one
+	Peers     []peers.Peer   // the nodes that bootstrap the cluster, including this one; empty: only this one
+	Join      []string       // addresses of nodes whose cluster an empty node joins instead
 	Storage   *storage.Store // the node closes it
 	Listener  net.Listener   // for other nodes; the node closes it
 	Dial      func(ctx context.Context, address string) (net.Conn, error)
@@ -33,6 +34,10 @@ type Config struct {
 	// leader follows after about twice the timeout, or four times at worst. A timeout that is shorter
 	// than the pauses of a machine causes needless elections.
 	Timeout time.Duration
+
+	// CleanupDeadAfter is how long a server may be silent before this node, as leader, removes it. 0:
+	// forever.
+	CleanupDeadAfter time.Duration
 
 	// SnapshotBytes is how much log is applied between snapshots.
 	SnapshotBytes int64
@@ -163,6 +168,9 @@ func (c Config) validatePeers() error {
 			return fmt.Errorf("peers %s and %s have the same address %s", other, p.Name, p.Address)
 		}
 		names[p.Name], addresses[p.Address] = true, p.Name
+	}
+	if len(c.Join) > 0 {
+		return nil // the peers are only hints
 	}
 	if !names[c.Name] {
 		return fmt.Errorf("node %s is not among its peers: list all nodes of the cluster, including this one", c.Name)

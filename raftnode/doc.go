@@ -1,7 +1,7 @@
 // Package raftnode runs one Raft node. It replicates a state machine and yields leadership terms.
 //
 // A node first finds out whether its cluster exists. So a node whose disk was lost neither votes
-// under its old name nor creates a second cluster.
+// under its old name nor creates a second cluster. With Config.Join it asks the leader to add it.
 //
 // When Raft elects the node and its TermStart entry has been applied, Node.Terms yields a Term. Its
 // context ends with the leadership. Term.Propose applies commands, and sends many in one log entry
@@ -17,6 +17,7 @@
 //   - At most one per Term proves leadership for all readers.
 //   - failover detects a crashed leader before Raft's timers do.
 //   - compareDigests finds nodes whose states diverge.
+//   - runAutopilot checks the health of the servers during a Term, and adjusts their votes.
 //   - takeSnapshots triggers snapshots by the size of the log.
 //
 // Raft applies entries on a goroutine of its own, under the lock that Node.Read shares.

@@ -10,6 +10,8 @@ var (
 	ErrNotApplied = errors.New("not applied")
 	// ErrOutcomeUnknown: the command may have been applied. Retry only with the same request id.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
+	// ErrUnknownNode: this node knows no other one of that name.
+	ErrUnknownNode = errors.New("the node is not in the list of peers")
 	// ErrFull: too many commands wait.
 	ErrFull = errors.New("too many requests wait")
 	// ErrTooLarge: the command is larger than an entry may be.

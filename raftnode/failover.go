@@ -136,7 +136,7 @@ func (f *failover) hasExited(p process) bool {
 	ctx, cancel := context.WithTimeout(f.n.ctx, exitTimeout)
 	defer cancel()
 	for ctx.Err() == nil {
-		w, err := f.n.network.Probe(ctx, storage.NodeName(p.server))
+		w, err := f.n.network.ProbeLatest(ctx, storage.NodeName(p.server))
 		switch {
 		case errors.Is(err, syscall.ECONNREFUSED):
 			return true

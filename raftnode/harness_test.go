@@ -54,6 +54,7 @@ type member struct {
 	// Machine is the state machine of Node. Use it inside Node.Read only.
 	Machine raftnode.StateMachine
 
+	join     []string // instead of peers
 	memory   *storage.Store
 	term     atomic.Pointer[raftnode.Term] // the latest
 	stop     context.CancelFunc            // ends the goroutine that follows the terms
@@ -94,7 +95,12 @@ func (c *cluster) start(m *member) {
 		},
 	}
 	for _, p := range c.Members {
-		cfg.Peers = append(cfg.Peers, peers.Peer{Name: p.Name, Address: p.Address})
+		if p.join == nil {
+			cfg.Peers = append(cfg.Peers, peers.Peer{Name: p.Name, Address: p.Address})
+		}
+	}
+	if m.join != nil {
+		cfg.Peers, cfg.Join = nil, m.join
 	}
 	if c.cfg.Configure != nil {
 		c.cfg.Configure(&cfg)

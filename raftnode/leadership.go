@@ -181,6 +181,8 @@ func (k *termKeeper) publish(res termStartResult) {
 		k.term = newTerm(k.n, res.number)
 		k.n.term.Store(k.term)
 		replace(k.n.terms, k.term)
+		t := k.term
+		k.n.spawn(func() { k.n.runAutopilot(t, k.r) })
 	case errors.Is(res.err, raft.ErrLeadershipLost), errors.Is(res.err, ErrNotLeader):
 		// LeaderCh reports this, too, and the next election.
 		k.retry = time.After(minResignPause)

@@ -62,7 +62,7 @@ type Node struct {
 	outdated     chan struct{} // Raft must be restarted
 	fenceChanged chan struct{}
 
-	rejoining sync.Mutex // held by Rejoin
+	reconfiguring chan struct{} // capacity one: full during a change of the members
 
 	stateMu sync.Mutex
 	role    Role // while raft is nil
@@ -93,7 +93,7 @@ func Start(cfg Config) (*Node, error) {
 		cfg: cfg, logger: cfg.Logger, storage: cfg.Storage, done: make(chan struct{}),
 		terms: make(chan *Term, 1), renewals: make(chan *Term, 1), resignations: make(chan resignation, 1),
 		parked: make(chan struct{}, 1), adopted: make(chan struct{}, 1), outdated: make(chan struct{}, 1), fenceChanged: make(chan struct{}, 1),
-		role: RoleStarting, pending: map[*pendingEntry]struct{}{},
+		role: RoleStarting, pending: map[*pendingEntry]struct{}{}, reconfiguring: make(chan struct{}, 1),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.applier = &applier{machine: cfg.Machine, logger: n.logger, snapshotBytes: cfg.SnapshotBytes, snapshotDue: make(chan struct{}, 1),
@@ -110,8 +110,10 @@ func Start(cfg Config) (*Node, error) {
 		Self: peers.Peer{Name: cfg.Name, Address: cfg.Advertise}, Peers: cfg.Peers, Storage: n.storage, Fence: n.fence,
 		Listener: cfg.Listener, Dial: cfg.Dial, Verify: cfg.Verify, Logger: n.logger.Named("peers"),
 		Indexes: n.indexes, Members: n.members, Digests: n.applier.digests.encode, Adopted: func() { signal(n.adopted) },
+		Leader: n.leaderName, Impaired: n.impaired, Admit: n.admit,
 		Disconnected: n.failover.disconnected, PreVote: n.failover.answerPreVote, Heartbeat: cfg.Timeout / heartbeatsPerTimeout,
 	})
+	n.applier.onMembers = n.network.MembersChanged
 	n.network.Start()
 	go n.run()
 	return n, nil
@@ -131,6 +133,7 @@ func (n *Node) run() {
 		n.failover.standAlone()
 		var tasks sync.WaitGroup
 		tasks.Go(n.takeSnapshots) // these end with n.ctx
+		tasks.Go(n.discover)
 		tasks.Go(n.compareDigests)
 		tasks.Go(n.failover.run)
 		defer tasks.Wait()

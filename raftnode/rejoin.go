@@ -7,30 +7,20 @@ import (
 	"slices"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	musterv1 "muster/proto/muster/v1"
 )
-
-// rejoinInterval separates two checks of how far a new server has caught up.
-const rejoinInterval = 100 * time.Millisecond
 
 // Rejoin lets a node with an empty data directory rejoin the cluster. It removes the node's old
 // server, adds the new one without a vote, and gives it a vote when it has caught up. If it was
 // interrupted, call it again. It returns the ids of the removed server, if any, and of the added
 // one. Only the leader can do this; other nodes return ErrNotLeader.
 func (n *Node) Rejoin(ctx context.Context, name string) (removed, added string, err error) {
-	n.rejoining.Lock()
-	defer n.rejoining.Unlock()
-	t := n.term.Load()
-	if t == nil {
-		return "", "", ErrNotLeader
-	}
-	if err := t.ReadBarrier(ctx); err != nil {
-		return "", "", fmt.Errorf("rejoin %s: %w", name, err)
-	}
-	j := &rejoin{n: n, name: name, r: n.raft.Load(), target: n.applier.index.value.Load(), configIndex: n.applier.configIndex.Load()}
-	if err := j.run(ctx); err != nil {
+	j := &rejoin{name: name}
+	err = n.reconfigure(ctx, func(c *reconfiguration) error {
+		j.reconfiguration, j.target = c, n.applier.index.value.Load()
+		return j.run(ctx)
+	})
+	if err != nil {
 		return j.removed, j.added, fmt.Errorf("rejoin %s: %w", name, err)
 	}
 	return j.removed, j.added, nil
@@ -38,11 +28,9 @@ func (n *Node) Rejoin(ctx context.Context, name string) (removed, added string, 
 
 // rejoin is one call of Rejoin.
 type rejoin struct {
-	n              *Node
-	r              *engine
+	*reconfiguration
 	name           string
 	target         uint64 // the index that the new server must reach
-	configIndex    uint64 // of the configuration that the next change replaces; 0: unknown
 	removed, added string
 }
 
@@ -58,9 +46,7 @@ func (j *rejoin) run(ctx context.Context) error {
 		return err
 	}
 	if !isMember {
-		if err := j.change(ctx, "add", func() raft.IndexFuture {
-			return j.r.AddNonvoter(raft.ServerID(id), raft.ServerAddress(id), j.configIndex, enqueueTimeout)
-		}); err != nil {
+		if err := j.add(ctx, id); err != nil {
 			return err
 		}
 	}
@@ -70,15 +56,16 @@ func (j *rejoin) run(ctx context.Context) error {
 	if err := j.catchUp(ctx, id); err != nil {
 		return err
 	}
-	return j.change(ctx, "give a vote to", func() raft.IndexFuture {
-		return j.r.AddVoter(raft.ServerID(id), raft.ServerAddress(id), j.configIndex, enqueueTimeout)
-	})
+	return j.promote(ctx, id)
 }
 
 // identify asks the node which server it is. It returns an error if that server cannot rejoin.
 func (j *rejoin) identify(ctx context.Context) (*musterv1.PeerWelcome, error) {
 	if j.name == j.n.cfg.Name {
 		return nil, errors.New("this node leads, so it is in the cluster: there is nothing to do")
+	}
+	if j.n.network.Address(j.name) == "" {
+		return nil, ErrUnknownNode
 	}
 	w, err := j.n.network.Probe(ctx, j.name)
 	if err != nil {
@@ -111,35 +98,12 @@ func (j *rejoin) removeOld(ctx context.Context, id string) (isMember bool, err e
 		}
 	}
 	for _, s := range old {
-		if err := j.change(ctx, "remove", func() raft.IndexFuture {
-			return j.r.RemoveServer(raft.ServerID(s.ID), j.configIndex, enqueueTimeout)
-		}); err != nil {
+		if err := j.remove(ctx, s.ID); err != nil {
 			return isMember, err
 		}
 		j.removed = s.ID
 	}
 	return isMember, nil
-}
-
-// change replaces the configuration, unless another call has replaced it meanwhile.
-func (j *rejoin) change(ctx context.Context, what string, f func() raft.IndexFuture) error {
-	var index uint64
-	err := j.n.await(ctx, func() error {
-		future := f()
-		if err := future.Error(); err != nil {
-			return err
-		}
-		index = future.Index()
-		return nil
-	})
-	switch {
-	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipLost):
-		return fmt.Errorf("%s the server: %w: %w; repeat this on the new leader, which continues", what, ErrNotLeader, err)
-	case err != nil:
-		return fmt.Errorf("%s the server: %w", what, err)
-	}
-	j.configIndex = index
-	return nil
 }
 
 // catchUp waits until the new server has applied everything that was committed before the call.
@@ -154,7 +118,7 @@ func (j *rejoin) catchUp(ctx context.Context, id string) error {
 			return nil
 		}
 		select {
-		case <-time.After(rejoinInterval):
+		case <-time.After(catchUpInterval):
 		case <-ctx.Done():
 			return fmt.Errorf("it has not caught up and has no vote yet; repeat this to continue: %w", context.Cause(ctx))
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"muster/raftnode/peers"
 	"muster/raftnode/storage"
 )
 
@@ -29,7 +30,9 @@ type Server struct {
 	ID      string // the node's name, a hyphen, 8 hexadecimal digits
 	Name    string // of the node
 	Address string // host:port, as reported by the node or as configured; may be empty
-	Voter   bool   // false while the server is catching up
+	Voter   bool   // false while the server is catching up, or is surplus
+	// HealthySince is zero if the server does not keep up, or if this node does not lead.
+	HealthySince time.Time
 }
 
 // Leader is the leader that a node knows.
@@ -62,6 +65,8 @@ type Status struct {
 	Problem string
 	// Servers is the Raft configuration, sorted by id. Empty while the log is.
 	Servers []Server
+	// FailureTolerance is how many more voters may fail. Only the leader knows it.
+	FailureTolerance int
 }
 
 // Status returns the node's status. It never blocks.
@@ -89,7 +94,16 @@ func (n *Node) Status() Status {
 		s.LastContact = time.Since(last)
 	}
 	s.Servers = n.servers()
-	s.Serving = s.Role != RoleStopped && n.applier.problem() == "" && !n.fence.Closed()
+	s.Serving = s.Role != RoleStopped && !n.impaired()
+	if len(s.Servers) > 0 && !slices.ContainsFunc(s.Servers, func(m Server) bool { return m.ID == s.ServerID }) {
+		s.Serving = false
+		if _, replaced := n.server(s.Name); !replaced && n.leaderName() == "" { // with a leader, it is catching up
+			s.Problem = cmp.Or(s.Problem, peers.Removed(s.ServerID))
+		}
+	}
+	if t := n.term.Load(); t != nil && t.health.Load() != nil {
+		s.FailureTolerance = t.health.Load().FailureTolerance
+	}
 	divergence := ""
 	if text := n.divergence.Load(); text != nil {
 		divergence = *text
@@ -97,6 +111,8 @@ func (n *Node) Status() Status {
 	s.Problem = cmp.Or(s.Problem, n.applier.problem(), divergence, n.network.Problem())
 	return s
 }
+
+func (n *Node) impaired() bool { return n.applier.problem() != "" || n.fence.Closed() }
 
 // setState sets what Status reports while Raft does not run.
 func (n *Node) setState(role Role, problem string) {
@@ -151,6 +167,9 @@ func (n *Node) servers() []Server {
 	for _, s := range future.Configuration().Servers {
 		name := storage.NodeName(string(s.ID))
 		servers = append(servers, Server{ID: string(s.ID), Name: name, Address: n.network.Address(name), Voter: s.Suffrage == raft.Voter})
+		if health := n.healthOf(s.ID); health.Healthy {
+			servers[len(servers)-1].HealthySince = health.StableSince
+		}
 	}
 	slices.SortFunc(servers, func(a, b Server) int { return strings.Compare(a.ID, b.ID) })
 	return servers

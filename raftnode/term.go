@@ -6,11 +6,12 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
+	autopilot "github.com/hashicorp/raft-autopilot"
 	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
 
 	musterv1 "muster/proto/muster/v1"
 )
@@ -37,6 +38,8 @@ const (
 // and ends when the leadership is lost or the Term is renewed. Its methods may be called
 // concurrently, also after its end.
 type Term struct {
+	health atomic.Pointer[autopilot.State] // of the servers; nil at first
+
 	node     *Node
 	number   uint64
 	ctx      context.Context

@@ -23,6 +23,7 @@ var trials = []struct {
 	{"pause", 20, "p50 < 600, p99 < 1200"},
 	{"partition", 20, "p50 < 600, p99 < 1200"},
 	{"transfer", 50, "p99 < 100"},
+	{"replace", 10, "p99 < 100"},
 	{"rolling", 5, "p99 < 100"},
 }
 

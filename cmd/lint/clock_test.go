@@ -15,7 +15,7 @@ import (
 // wallClockReaders are the files that may convert a time to a date or back. They show dates to
 // people, write those of certificates, or choose the first number of an empty cluster.
 var wallClockReaders = []string{
-	"cmd/bench/starts.go",
+	"cmd/bench/starts.go", "cmd/muster/cluster_members.go", "cmd/muster/node/members.go", "cmd/muster/server_recover.go",
 	"system/seal.go", "system/restore.go", "cmd/muster/node/node.go", "raftnode/raftnodetest/cluster.go",
 	"cmd/muster/format.go", "cmd/muster/access.go", "cmd/muster/node/web.go", "transport/server/access.go", "transport/tlsconf/secret.go",
 }

@@ -58,7 +58,7 @@ var rules = []rule{
 	{packages: []string{"raftnode/raftnodetest"}, may: []string{"raftnode/storage", "proto/muster/v1", hashicorp, protobuf, "std"}},
 	{packages: []string{"raftnode/storage"}, may: []string{"proto/muster/v1", hashicorp, "go.etcd.io/bbolt/**", protobuf, "std"}},
 	{packages: []string{"raftnode/peers"}, may: []string{"raftnode/storage", "proto/muster/v1", hraft, hclog, protobuf, "std"}},
-	{packages: []string{"raftnode"}, may: []string{"raftnode/peers", "raftnode/storage", "proto/muster/v1", hraft, hclog, protobuf, "std"}},
+	{packages: []string{"raftnode"}, may: []string{"raftnode/peers", "raftnode/storage", "proto/muster/v1", hraft, hraft + "-autopilot", hclog, protobuf, "std"}},
 
 	// It declares interfaces for what it needs of raftnode and transport.
 	{packages: []string{"system/**"}, may: []string{"system/**", "fsm", "fsm/id", "proto/muster/v1", "github.com/google/btree", xsync, hclog, protobuf, "std"}},

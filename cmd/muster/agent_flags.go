@@ -32,7 +32,7 @@ const defaultPorts = "29500-29999"
 // config returns the part of an agent's configuration that these flags determine. An empty machine
 // name means the host name.
 func (f *agentFlags) config(name, machine string, servers []string, log io.Writer) (cfg hostagent.Config, err error) {
-	cfg = hostagent.Config{Servers: servers, Name: machine, Grace: f.grace}
+	cfg = hostagent.Config{Name: machine, Grace: f.grace}
 	if f.grace < 0 {
 		return cfg, usagef("--grace %v: give a duration above 0, such as 2m", f.grace)
 	}

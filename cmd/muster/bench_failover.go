@@ -22,7 +22,8 @@ func newBenchFailover(c *cli) *cobra.Command {
 		Short: "Measure what a leader change costs",
 		Long: `Measure what a leader change costs. The command starts three servers on this machine and a client
 that writes all the time. In each trial the leader is killed, paused or disconnected for two seconds,
-or transfers its leadership. Mode "rolling" restarts all servers in turn.
+or transfers its leadership. Mode "rolling" restarts all servers in turn. Mode "replace" adds a new
+server and removes the leader.
 
 The result is the client's pause: the time from the last acknowledged write before the change to the
 first one after it. The exit code is 1 if a write or an order was lost or executed twice, or if a
@@ -39,7 +40,7 @@ healthy member expired. Mode "partition" needs root, because it creates network 
 			if cfg.Mode == "partition" && !failover.InNetwork() {
 				again := exec.Command(cfg.Muster, "bench", "failover", "--mode", cfg.Mode, "--trials", strconv.Itoa(cfg.Trials), "--output", c.output, fmt.Sprint("--insecure=", c.access.Insecure))
 				again.Stdout, again.Stderr = cmd.OutOrStdout(), cmd.ErrOrStderr()
-				return failover.Enter(cmd.Context(), again)
+				return failover.Enter(cmd.Context(), failover.Servers, again)
 			}
 			cfg.Progress, cfg.Insecure = cmd.ErrOrStderr(), c.access.Insecure
 			r, err := failover.Run(cmd.Context(), cfg)

@@ -8,7 +8,8 @@ import (
 )
 
 func newCluster(c *cli) *cobra.Command {
-	return group("cluster", "Manage the cluster's nodes and settings", newClusterRejoin(c), newClusterTransfer(c), newClusterSettings(c), newClusterSet(c), newClusterSecure(c))
+	return group("cluster", "Manage the cluster's nodes and settings", newClusterMembers(c), newClusterRemove(c), newClusterReplace(c),
+		newClusterRejoin(c), newClusterTransfer(c), newClusterSettings(c), newClusterSet(c), newClusterSecure(c))
 }
 
 func newClusterRejoin(c *cli) *cobra.Command {

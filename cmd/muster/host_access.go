@@ -26,7 +26,8 @@ import (
 // client returns the client of an agent. It prefers the token in the state directory, and uses
 // --login only if there is none that the cluster accepts.
 func (f *hostFlags) client(ctx context.Context, c *cli, hasRanks bool, in io.Reader, log io.Writer) (*client.Client, error) {
-	own := client.Config{TokenFile: filepath.Join(f.stateDir, "token"), Insecure: c.access.Insecure}
+	c.access.ServersFile = filepath.Join(f.stateDir, "servers")
+	own := client.Config{TokenFile: filepath.Join(f.stateDir, "token"), Insecure: c.access.Insecure, ServersFile: c.access.ServersFile}
 	machine, _ := os.Hostname()
 	machine = cmp.Or(f.machine, machine)
 	switch _, missing := os.Stat(own.TokenFile); {
@@ -84,7 +85,7 @@ func (f *hostFlags) separate(c *cli, cfg *hostagent.Config) (err error) {
 			return err
 		}
 	}
-	if where := exposedSecret(c, cfg); where != "" && slices.ContainsFunc(cfg.Servers, isRemote) {
+	if where := exposedSecret(c, cfg); where != "" && slices.ContainsFunc(cfg.Client.Servers(), isRemote) {
 		err := fmt.Errorf("programs could read the cluster's secret in %s; as root, give a --user who cannot, or else run the agent with --login as such a user", where)
 		if !cfg.State.HasRanks() {
 			return err

@@ -423,7 +423,7 @@ func TestRun_Commands(t *testing.T) {
 }
 
 // The examples of all help texts are valid. Those of commands that start processes or change access
-// are only parsed.
+// or members are only parsed.
 func TestExamples_AreValid(t *testing.T) {
 	f := &fake{ended: musterv1.Status_STATUS_COMPLETED}
 	address := f.serve(t)
@@ -437,7 +437,7 @@ func TestExamples_AreValid(t *testing.T) {
 			end = len(args)
 		}
 		if slices.Contains([]string{"bench", "dev", "server", "host", "run", "logs", "keep", "access", "login", "logout", "whoami", "secret"}, args[0]) ||
-			slices.Contains(args, "secure") {
+			args[0] == "cluster" && slices.Contains([]string{"secure", "remove", "replace"}, args[1]) {
 			cmd, rest, err := newRoot(&cli{}).Find(args)
 			require.NoError(t, err)
 			require.NoError(t, cmd.ParseFlags(rest), example)

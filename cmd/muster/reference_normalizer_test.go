@@ -118,7 +118,7 @@ func roundUp(text string) string {
 }
 
 // columnValues replaces the cells of volatile columns.
-var columnValues = map[string]string{"TERM": "2", "SEEN": "3s", "CONTACT": "20ms", "APPLIED": "12", "SINCE": "3s", "REPORT": "500ms"}
+var columnValues = map[string]string{"LAG": "0", "HEALTHY": "3s", "TERM": "2", "SEEN": "3s", "CONTACT": "20ms", "APPLIED": "12", "SINCE": "3s", "REPORT": "500ms"}
 
 var (
 	tableHeader = regexp.MustCompile(`^[A-Z]+( {2,}[A-Z]+)+$`)

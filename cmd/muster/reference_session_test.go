@@ -45,7 +45,7 @@ func (s *session) run() {
 	s.write("srv/eval/eval.sh", eval)
 	for _, part := range []func(){
 		s.local, s.cluster, s.createWorlds, s.startHosts, s.read, s.watch, s.restart, s.closeHosts, s.stopWorld, s.saveAndRestore, s.settings, s.alarms,
-		s.rejoin, s.transfer, s.migrateLog, s.recover, s.bench, s.access, s.stopSystem,
+		s.rejoin, s.transfer, s.migrateLog, s.recover, s.bench, s.access, s.stopSystem, s.members,
 	} {
 		part()
 	}
@@ -322,7 +322,7 @@ func (s *session) recover() {
 	code, out := s.shell(line)
 	require.Zero(s.t, code, out)
 	s.record(line, regexp.MustCompile(`number \d+`).ReplaceAllString(out, fmt.Sprint("number ", firstNumber))) // it may or may not have appeared before
-	s.prose("[Failures](failures.md#two-of-three-disks-are-lost) describes how to continue with a new cluster.")
+	s.prose("Without `--save` it makes the server a cluster of one: see the [runbook](runbooks/majority-lost.md).")
 	s.servers["n3"], _ = s.launch(serverLine("n3")+" --log-store wal", listening, "--election-timeout", "2s")
 }
 
@@ -358,4 +358,17 @@ func (s *session) stopSystem() {
 	s.command("start")
 	s.runs("muster start")
 	s.runs("muster world create later --procs 1")
+}
+
+func (s *session) members() {
+	s.command("cluster members")
+	s.lead("n1")
+	s.until("muster cluster members", matches(`n1 .* leader(.* yes +\d+ +\d.*\n){3}\n.* 1 more`))
+	s.command("cluster replace")
+	s.prose("After `muster server --node n4 --join 127.0.0.1:7380` on another machine:")
+	s.launch("muster server --node n4 --join 127.0.0.1:7380 --data-dir /var/lib/muster/n4", "joined a cluster",
+		"--listen", "127.0.0.4:"+s.port(), "--election-timeout", "2s")
+	s.runs("muster cluster replace n2 --with n4")
+	s.command("cluster remove")
+	s.runs("muster cluster remove n3")
 }

@@ -20,7 +20,7 @@ const defaultServer = "127.0.0.1:7380"
 // cli holds the global flags.
 type cli struct {
 	servers string
-	access  client.Config // only the credential
+	access  client.Config // without Servers
 	timeout time.Duration
 	output  string
 	parsed  bool // the command line was valid: later errors are not about usage
@@ -54,6 +54,7 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 			if c.timeout <= 0 {
 				return usagef("--timeout %v: give a duration above 0, such as 10s", c.timeout)
 			}
+			c.access.RememberServers = !cmd.Flags().Changed("servers") // the flag may pick out one node
 			c.parsed = true
 			return nil
 		},
@@ -147,7 +148,7 @@ func (c *cli) newClient(cfg client.Config) (muster *client.Client, err error) {
 		return nil, err
 	}
 	if muster, err = client.New(cfg); errors.Is(err, client.ErrNoServers) {
-		cfg.Servers = []string{defaultServer}
+		cfg.Servers, cfg.RememberServers = []string{defaultServer}, false
 		return client.New(cfg)
 	}
 	return muster, err

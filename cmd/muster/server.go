@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net"
 	"path/filepath"
 	"strings"
@@ -28,23 +29,25 @@ const closeTimeout = storage.HangLimit + time.Second
 const openMetricsUsage = "serve /metrics without a credential, also over plain HTTP"
 
 type serverFlags struct {
-	node            string
-	peers           string
-	listen          string
-	advertise       string
-	dataDir         string
-	logStore        storage.LogKind
-	tlsCert, tlsKey string
-	clientCA        string
-	openMetrics     bool
-	newSecret       bool
-	logLevel        string
-	profile         string
-	electionTimeout time.Duration
-	awaitRestore    bool
-	snapshotBytes   int64
-	minFree         int64
-	settings        settingFlags
+	node             string
+	peers            string
+	join             string
+	cleanupDeadAfter time.Duration
+	listen           string
+	advertise        string
+	dataDir          string
+	logStore         storage.LogKind
+	tlsCert, tlsKey  string
+	clientCA         string
+	openMetrics      bool
+	newSecret        bool
+	logLevel         string
+	profile          string
+	electionTimeout  time.Duration
+	awaitRestore     bool
+	snapshotBytes    int64
+	minFree          int64
+	settings         settingFlags
 }
 
 func newServer(c *cli) *cobra.Command {
@@ -54,6 +57,7 @@ func newServer(c *cli) *cobra.Command {
 		Short: "Run one node of a cluster",
 		Long: `Run one node of a cluster. Start every node with the same --peers; on their first start, with empty
 data directories, they form the cluster. Without flags, the server is a cluster of its own.
+Later servers need only --join with the address of a running one.
 
 All nodes need the same secret. The first one creates it in /var/lib/muster/secret, or for other
 users than root in ~/.local/state/muster/secret: copy that file to the other machines. A user who
@@ -67,8 +71,10 @@ The flags for timeouts and limits only seed a new cluster; later, use 'muster cl
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&f.node, "node", "n1", "name of this node, as in --peers")
-	flags.StringVar(&f.peers, "peers", "", "all nodes of the cluster: n1=host:port,n2=host:port,n3=host:port (default: only this one)")
-	flags.StringVar(&f.listen, "listen", "", "address to listen on (default: this node's address in --peers, or "+defaultServer+")")
+	flags.StringVar(&f.peers, "peers", "", "nodes that form a new cluster: n1=host:port,n2=host:port,n3=host:port (default: only this one)")
+	flags.StringVar(&f.join, "join", "", "addresses (host:port) of servers whose cluster this one joins, instead of forming one with --peers")
+	flags.DurationVar(&f.cleanupDeadAfter, "cleanup-dead-after", 0, "silence after which a server is removed if three remain, the same on each node (default: never)")
+	flags.StringVar(&f.listen, "listen", "", "address to listen on (default: this node's address in --peers, or the one that reaches --join, or "+defaultServer+")")
 	flags.StringVar(&f.advertise, "advertise", "", "address at which other nodes reach this one (default: its address in --peers, or --listen)")
 	flags.StringVar(&f.dataDir, "data-dir", "", "directory for the log, votes and snapshots (default: NODE.muster)")
 	flags.StringVar((*string)(&f.logStore), "log-store", string(storage.Bolt), "log store: boltdb, or wal, which is faster but newer; 'muster server migrate-log' converts it")
@@ -98,6 +104,11 @@ func (f *serverFlags) run(ctx context.Context, c *cli, log io.Writer) error {
 	cfg, err := f.config(log)
 	if err != nil {
 		return err
+	}
+	if len(cfg.Join) > 0 {
+		if err := c.checkJoinSecret(f.dataDir); err != nil {
+			return err
+		}
 	}
 	hangs := make(chan string, 1)
 	cfg.DiskHangs = func(problem string) { hangs <- problem }
@@ -150,7 +161,19 @@ func (f *serverFlags) config(log io.Writer) (cfg node.Config, err error) {
 			own = p.Address
 		}
 	}
-	if len(peers) > 0 && own == "" {
+	join := strings.Fields(strings.ReplaceAll(f.join, ",", " "))
+	for _, address := range join {
+		if _, _, err := net.SplitHostPort(address); err != nil {
+			return cfg, usagef("--join %q: give host:port", address)
+		}
+	}
+	if host, port, _ := net.SplitHostPort(f.listen); len(join) > 0 && own == "" && (host == "" || net.ParseIP(host).IsUnspecified()) {
+		own = net.JoinHostPort(localAddress(join), cmp.Or(port, "7380"))
+	}
+	if f.cleanupDeadAfter != 0 && f.cleanupDeadAfter < time.Minute {
+		return cfg, usagef("--cleanup-dead-after %v: give at least 1m, and more than a reboot takes", f.cleanupDeadAfter)
+	}
+	if len(peers) > 0 && own == "" && len(join) == 0 {
 		return cfg, usagef("--node %s is not in --peers %s: list all nodes, including this one", f.node, f.peers)
 	}
 	f.listen = cmp.Or(f.listen, own, defaultServer)
@@ -186,10 +209,20 @@ func (f *serverFlags) config(log io.Writer) (cfg node.Config, err error) {
 		return cfg, err
 	}
 	return node.Config{
-		Name: f.node, Advertise: f.advertise, Peers: peers, Dial: dialTCP, Settings: settings, Version: version,
+		Name: f.node, Advertise: f.advertise, Peers: peers, Join: join, CleanupDeadAfter: f.cleanupDeadAfter,
+		Dial: dialTCP, Settings: settings, Version: version,
 		Timeout: cmp.Or(f.electionTimeout, profile.Timeout), SnapshotBytes: f.snapshotBytes, MinFree: f.minFree, AwaitRestore: f.awaitRestore,
 		Logger: logger, Own: certificates, OpenMetrics: f.openMetrics, NewSecret: f.newSecret,
 	}, nil
+}
+
+// checkJoinSecret keeps a server that joins from creating a secret, which no cluster would accept.
+func (c *cli) checkJoinSecret(dataDir string) error {
+	keys, _, err := c.findNodeKeys(dataDir)
+	if err == nil && !c.access.Insecure && errors.Is(keys.Reload(), fs.ErrNotExist) {
+		return fmt.Errorf("--join needs the cluster's secret: copy it from a server to %s, or give --secret-file", keys.Path())
+	}
+	return nil
 }
 
 func findProfile(name string) (raftnode.Profile, error) {

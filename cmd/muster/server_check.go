@@ -43,6 +43,8 @@ func (f *serverFlags) check(c *cli, cmd *cobra.Command, options []option) error 
 		p.note(err)
 	case id.ClusterID != "":
 		p.Start = "resumes as a member of cluster " + id.ClusterID
+	case len(cfg.Join) > 0:
+		p.Start = "joins the cluster at " + strings.Join(cfg.Join, ", ")
 	case len(cfg.Peers) > 1:
 		p.Start = fmt.Sprintf("forms a cluster of %d with its peers, unless they have one already", len(cfg.Peers))
 	default:
@@ -98,6 +100,9 @@ func (c *cli) plannedAccess(cfg node.Config, id storage.Identity, dataDir string
 		return "", err
 	}
 	if errors.Is(keys.Reload(), fs.ErrNotExist) && !explicit && id.ClusterID == "" {
+		if len(cfg.Join) > 0 {
+			return "", c.checkJoinSecret(dataDir)
+		}
 		return "creates a new secret in " + keys.Path() + "; all nodes need the same", checkWritable("the secret", filepath.Dir(keys.Path()))
 	}
 	if cfg.Keys, err = c.nodeKeys(id, dataDir, cfg.Logger); err != nil {

@@ -47,28 +47,33 @@ func newRecover(c *cli) *cobra.Command {
 	uncommitted := false
 	cmd := &cobra.Command{
 		Use:   "recover",
-		Short: "Save the state of a stopped server to a file",
-		Long: `Save the state of a stopped server to a file. Use it when most servers have lost their disks, and restore
-the file on a new cluster. The data directory is not changed.
+		Short: "Recover a cluster from one stopped server",
+		Long: `Recover a cluster that has lost most of its servers for good. Run this on one survivor, after stopping
+it. It becomes a cluster of one with all that its log contains, and keeps a copy of the former data.
+Then start it, and add servers with --join. Programs keep running.
 
-The file contains all changes that are known to be committed. --include-uncommitted adds the last log
-entries, which may be acknowledged changes or changes that failed.`,
-		Example: `  muster server recover --data-dir /var/lib/muster/n3 --save recovered.state`,
-		Args:    cobra.NoArgs,
+With --save, the data directory is not changed. The file contains all changes that are known to be
+committed. --include-uncommitted adds the last log entries, which may be acknowledged or have failed.`,
+		Example: `  muster server recover --data-dir /var/lib/muster/n3
+  muster server recover --data-dir /var/lib/muster/n3 --save recovered.state`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if dir == "" {
 				return usagef("--data-dir is missing: give the data directory of the stopped server")
 			}
+			if file == "" && cmd.Flags().Changed("save") {
+				return usagef("--save is empty: give the file to write, or -")
+			}
 			if file == "" {
-				return usagef("--save is missing: give the file to write, or -")
+				return c.recoverCluster(cmd, dir)
 			}
 			return c.recoverState(cmd, dir, file, uncommitted)
 		},
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&dir, "data-dir", "", "data directory of the stopped server")
-	flags.StringVar(&file, "save", "", "state file to write; - is standard output")
-	flags.BoolVar(&uncommitted, "include-uncommitted", false, "include log entries that are not known to be committed")
+	flags.StringVar(&file, "save", "", "state file to write instead; - is standard output")
+	flags.BoolVar(&uncommitted, "include-uncommitted", false, "with --save, include log entries that are not known to be committed")
 	return cmd
 }
 

@@ -36,6 +36,9 @@ func writeStatus(t *textBuffer, status *musterv1.StatusResponse) {
 		leader = fmt.Sprintf("%s at %s, term %d", hint.GetNode(), hint.GetAddress(), hint.GetRaftTerm())
 	}
 	pairs := [][2]string{{"Cluster", status.GetClusterId()}, {"Leader", leader}, {"Access", accessText(status)}}
+	if len(status.GetNodes()) > 1 && len(status.GetMembers()) > 0 {
+		pairs = append(pairs, [2]string{"Voters", votersText(status)})
+	}
 	if state := status.GetState(); state != nil {
 		system := strings.ToLower(enumText(state.GetPhase(), "PHASE_"))
 		if state.GetRestoring() {

@@ -61,9 +61,7 @@ func (n *Network) serve(c *conn) {
 	}
 	welcome := n.welcome(hello)
 	accepted := welcome.GetError() == ""
-	if n.isAddressCredible(hello, accepted) {
-		n.addresses.report(storage.NodeName(hello.GetServerId()), hello.GetAddress())
-	}
+	n.noteAddress(hello, accepted)
 	err = writeFrame(c, "", welcome)
 	if err == nil && accepted && hello.GetPurpose() == musterv1.PeerHello_PURPOSE_DIGESTS {
 		err = writeFrame(c, "", n.cfg.Digests())
@@ -83,12 +81,16 @@ func (n *Network) serve(c *conn) {
 	}
 }
 
-// isAddressCredible reports whether a caller's address replaces the known one of its node. It does
-// if the caller is a member, or if no server of that node is connected. So the others find a server
-// that is going to rejoin, even on another machine.
-func (n *Network) isAddressCredible(hello *musterv1.PeerHello, accepted bool) bool {
-	return accepted && hello.GetPurpose() == musterv1.PeerHello_PURPOSE_RAFT ||
-		!n.connected(func(server string) bool { return storage.NodeName(server) == storage.NodeName(hello.GetServerId()) })
+// noteAddress records a caller's address if it is a member, or if it has the name of a known node
+// that is not connected. So the others find a server that is going to rejoin, even on another
+// machine.
+func (n *Network) noteAddress(hello *musterv1.PeerHello, accepted bool) {
+	switch node := storage.NodeName(hello.GetServerId()); {
+	case accepted && hello.GetPurpose() == musterv1.PeerHello_PURPOSE_RAFT:
+		n.addresses.set(node, hello.GetAddress(), latest, confirmed)
+	case len(n.addresses.of(node)) > 0 && !n.connected(func(server string) bool { return storage.NodeName(server) == node }):
+		n.addresses.set(node, hello.GetAddress(), latest)
+	}
 }
 
 // welcome answers a greeting. The answer carries an error if the caller is refused.
@@ -100,6 +102,10 @@ func (n *Network) welcome(hello *musterv1.PeerHello) *musterv1.PeerWelcome {
 		refusal = n.checkMember(hello)
 	case musterv1.PeerHello_PURPOSE_ADOPT:
 		refusal = n.adopt(hello)
+	case musterv1.PeerHello_PURPOSE_JOIN:
+		if err := n.admit(hello); err != nil {
+			refusal = err.Error()
+		}
 	default:
 		refusal = fmt.Sprintf("node %s does not support purpose %d of a connection: it needs a newer version", n.cfg.Self.Name, hello.GetPurpose())
 	}
@@ -108,8 +114,12 @@ func (n *Network) welcome(hello *musterv1.PeerHello) *musterv1.PeerWelcome {
 	}
 	id := n.cfg.Storage.Identity()
 	last, applied := n.cfg.Indexes()
-	return &musterv1.PeerWelcome{ClusterId: id.ClusterID, ServerId: id.ServerID, ProcessId: n.processID, Name: id.Name,
-		LastIndex: last, AppliedIndex: applied, Error: refusal}
+	w := &musterv1.PeerWelcome{ClusterId: id.ClusterID, ServerId: id.ServerID, ProcessId: n.processID, Name: id.Name,
+		LastIndex: last, AppliedIndex: applied, Error: refusal, Leader: n.cfg.Leader(), Impaired: n.cfg.Impaired()}
+	for name, address := range n.memberAddresses() {
+		w.Members = append(w.Members, &musterv1.PeerAddress{Name: name, Address: address})
+	}
+	return w
 }
 
 // checkMember returns why a caller is refused that needs to be a member; empty if it is not.
@@ -126,9 +136,17 @@ func (n *Network) checkMember(hello *musterv1.PeerHello) string {
 	case !n.open.Load():
 		return fmt.Sprintf("node %s is starting", id.Name)
 	case n.isOutsider(hello):
+		if !slices.ContainsFunc(n.cfg.Members(), func(id string) bool { return storage.NodeName(id) == hello.GetName() }) {
+			return Removed(hello.GetServerId())
+		}
 		return notMember(hello.GetServerId())
 	}
 	return ""
+}
+
+// Removed describes a server whose node is no member.
+func Removed(server string) string {
+	return fmt.Sprintf("server %s is not in the cluster's configuration: if it was removed, stop it, or start it with an empty data directory and --join", server)
 }
 
 // notMember is the refusal of a server that is no member although its node is. Most likely the node
@@ -156,7 +174,7 @@ func (n *Network) isOutsider(hello *musterv1.PeerHello) bool {
 func (n *Network) adopt(hello *musterv1.PeerHello) string {
 	id := n.cfg.Storage.Identity()
 	switch {
-	case !slices.ContainsFunc(n.others, func(p Peer) bool { return p.Name == hello.GetName() }):
+	case hello.GetName() == id.Name || len(n.addresses.of(hello.GetName())) == 0:
 		return fmt.Sprintf("node %s is not among the peers of node %s", hello.GetName(), id.Name)
 	case hello.GetTargetServerId() != id.ServerID:
 		return fmt.Sprintf("node %s is server %s, not %s", id.Name, id.ServerID, hello.GetTargetServerId())

@@ -22,6 +22,31 @@ func (n *Network) Probe(ctx context.Context, node string) (*musterv1.PeerWelcome
 	return w, c.Close()
 }
 
+// ProbeLatest is Probe at the likeliest address only. A former one may not even refuse the call.
+func (n *Network) ProbeLatest(ctx context.Context, node string) (*musterv1.PeerWelcome, error) {
+	c, w, err := greet(ctx, n.cfg.Dial, n.Address(node), n.hello(musterv1.PeerHello_PURPOSE_PROBE, ""))
+	if err != nil {
+		return nil, err
+	}
+	return w, c.Close()
+}
+
+// progress is the state of a node at its last answer to a call.
+type progress struct {
+	server string
+	lag    uint64
+	serves bool
+}
+
+// Lag returns by how many applied entries a server trailed this one when it last answered a call,
+// and whether it applied entries at all.
+func (n *Network) Lag(server string) (entries uint64, serves bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	p := n.progress[storage.NodeName(server)]
+	return p.lag, p.serves && p.server == server
+}
+
 // Digests returns the latest digests of another server's state.
 func (n *Network) Digests(ctx context.Context, server string) (*musterv1.PeerDigests, error) {
 	c, _, err := n.callMember(ctx, server, musterv1.PeerHello_PURPOSE_DIGESTS)
@@ -95,7 +120,8 @@ func (n *Network) recordRefusal(node string, err error) {
 // the connection. If no address works, call returns the error of the likeliest one.
 func (n *Network) call(ctx context.Context, node string, hello *musterv1.PeerHello) (net.Conn, *musterv1.PeerWelcome, error) {
 	var first error
-	for _, address := range n.addresses.of(node) {
+	for i, address := range n.addresses.of(node) {
+		_, applied := n.cfg.Indexes()
 		c, w, err := greet(ctx, n.cfg.Dial, address, hello)
 		if w.GetName() != node && (err == nil || w.GetName() != "") {
 			if err == nil {
@@ -103,7 +129,14 @@ func (n *Network) call(ctx context.Context, node string, hello *musterv1.PeerHel
 			}
 			err = &refusedError{fmt.Sprintf("%s answers as node %s, configured is %s: correct the list of peers", address, w.GetName(), node)}
 		}
+		n.learn(w)
 		if err == nil {
+			if i > 0 {
+				n.addresses.set(node, address, latest)
+			}
+			n.mu.Lock()
+			defer n.mu.Unlock()
+			n.progress[node] = progress{w.GetServerId(), applied - min(applied, w.GetAppliedIndex()), !w.GetImpaired()}
 			return c, w, nil
 		}
 		if first == nil {

@@ -19,7 +19,7 @@ const (
 	// gRPC connection to the same port begins with 'P'.
 	magic = "MUSTERP1"
 	// maxGreeting limits the size of PeerHello and PeerWelcome.
-	maxGreeting = 4 << 10
+	maxGreeting = 8 << 10
 	// maxDigests limits the size of PeerDigests.
 	maxDigests = 32 << 10
 	// greetingTimeout limits the greeting on both sides, so that a silent caller occupies nothing.

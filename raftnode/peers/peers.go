@@ -28,7 +28,7 @@ type Peer struct {
 // Config of a Network. All fields but Verify are required. The functions are called concurrently.
 type Config struct {
 	Self     Peer           // this node at the address that the others use
-	Peers    []Peer         // all nodes of the cluster, with or without Self
+	Peers    []Peer         // the nodes that bootstrap the cluster, with or without Self
 	Storage  *storage.Store // of this node
 	Fence    *storage.Fence // of Storage
 	Listener net.Listener   // for other nodes; the Network closes it
@@ -41,6 +41,12 @@ type Config struct {
 	Indexes func() (last, applied uint64)
 	// Members returns the server ids in the latest configuration; none if it is unknown.
 	Members func() []string
+	// Leader returns the name of the leader; empty if none is known.
+	Leader func() string
+	// Impaired reports whether this node has parked, or its disk is at fault.
+	Impaired func() bool
+	// Admit adds a server without a vote. Unless it refuses the server, it calls accepted before.
+	Admit func(ctx context.Context, server string, accepted func()) error
 	// Digests returns the latest digests of this node's state.
 	Digests func() *musterv1.PeerDigests
 	// Adopted is called after another node has given this one its cluster id.
@@ -60,7 +66,7 @@ type Network struct {
 	processID uint64 // random, so that another process of the same server is recognized
 	others    []Peer // sorted by name
 	addresses *addressBook
-	spares    map[string]*spares // by node name
+	changed   chan struct{} // capacity one: the members have changed
 
 	ctx      context.Context // ends at Close
 	cancel   context.CancelFunc
@@ -71,8 +77,10 @@ type Network struct {
 	mu       sync.Mutex
 	conns    map[*conn]struct{}
 	closed   bool
-	refusals map[string]string // why a node refuses connections, by name
-	logged   map[string]bool   // refusals by this node
+	spares   map[string]*spares  // by node name
+	progress map[string]progress // by node name
+	refusals map[string]string   // why a node refuses connections, by name
+	logged   map[string]bool     // refusals by this node
 }
 
 // New returns a Network. Start it.
@@ -80,15 +88,15 @@ func New(cfg Config) *Network {
 	n := &Network{
 		cfg: cfg, processID: rand.Uint64(), spares: map[string]*spares{}, accepted: make(chan *conn),
 		conns: map[*conn]struct{}{}, refusals: map[string]string{}, logged: map[string]bool{},
+		progress: map[string]progress{}, changed: make(chan struct{}, 1),
 	}
 	for _, p := range cfg.Peers {
 		if p.Name != cfg.Self.Name {
 			n.others = append(n.others, p)
-			n.spares[p.Name] = &spares{network: n, node: p.Name, wake: make(chan struct{}, 1)}
 		}
 	}
 	slices.SortFunc(n.others, func(a, b Peer) int { return strings.Compare(a.Name, b.Name) })
-	n.addresses = newAddressBook(n.others)
+	n.addresses = newAddressBook(n.others, cfg.Storage.Addresses())
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	return n
 }
@@ -99,9 +107,7 @@ func (n *Network) Start() { n.tasks.Go(n.accept) }
 // Open accepts connections for Raft from now on, and keeps some to each node ready.
 func (n *Network) Open() {
 	n.open.Store(true)
-	for _, s := range n.spares {
-		n.tasks.Go(s.fill)
-	}
+	n.tasks.Go(n.followMembers)
 }
 
 // Close closes the listener and all connections. Wait waits for their goroutines.

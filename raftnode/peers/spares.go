@@ -1,7 +1,9 @@
 package peers
 
 import (
+	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -22,7 +24,8 @@ const (
 type spares struct {
 	network *Network
 	node    string
-	wake    chan struct{} // capacity one: a connection is missing
+	wake    chan struct{}      // capacity one: a connection is missing
+	stop    context.CancelFunc // ends fill
 
 	mu   sync.Mutex
 	idle []*spare
@@ -57,9 +60,31 @@ func (s *spares) take(server string) *conn {
 	}
 }
 
-// fill keeps enough connections ready until the Network is closed.
-func (s *spares) fill() {
-	for ctx := s.network.ctx; ctx.Err() == nil; {
+// keepSpares keeps connections ready to these nodes, and forgets all others.
+func (n *Network) keepSpares(nodes map[string]string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for node, s := range n.spares {
+		if nodes[node] == "" {
+			s.stop()
+			delete(n.spares, node)
+		}
+	}
+	maps.DeleteFunc(n.refusals, func(node, _ string) bool { return nodes[node] == "" })
+	for node := range nodes {
+		if node != n.cfg.Self.Name && n.spares[node] == nil {
+			ctx, stop := context.WithCancel(n.ctx)
+			s := &spares{network: n, node: node, wake: make(chan struct{}, 1), stop: stop}
+			n.spares[node] = s
+			n.tasks.Go(func() { s.fill(ctx) })
+		}
+	}
+}
+
+// fill keeps enough connections ready until ctx ends.
+func (s *spares) fill(ctx context.Context) {
+	defer s.take("") // closes all, since no server has that id
+	for ctx.Err() == nil {
 		pause := minRefillPause
 		for s.missing() {
 			if err := s.add(); err == nil {

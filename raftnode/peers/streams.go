@@ -44,7 +44,10 @@ func (s *streams) Accept() (net.Conn, error) {
 // Dial returns a spare connection, or opens one.
 func (s *streams) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	server := string(address)
-	if spares := s.network.spares[storage.NodeName(server)]; spares != nil {
+	s.network.mu.Lock()
+	spares := s.network.spares[storage.NodeName(server)]
+	s.network.mu.Unlock()
+	if spares != nil {
 		if c := spares.take(server); c != nil {
 			return s.use(c)
 		}

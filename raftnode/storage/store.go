@@ -29,8 +29,9 @@ type Store struct {
 	probe     func() error // writes something, to find out whether the disk works
 	freeBytes func() (int64, error)
 
-	mu       sync.Mutex
-	identity Identity
+	mu        sync.Mutex
+	identity  Identity
+	addresses []byte // in memory, what addressesFile would have
 }
 
 // Open opens the data directory of a node, or creates it. It refuses a directory that another

@@ -30,6 +30,11 @@ type Config struct {
 	// from it. If empty, MUSTER_SERVERS is used, which separates addresses by commas, or else the
 	// servers of the login.
 	Servers []string
+	// ServersFile keeps the servers that the client learns, for the next client with the same
+	// Servers. That one finds the cluster even if all of those were replaced.
+	ServersFile string
+	// RememberServers uses a ServersFile beside the user's logins, unless one is given.
+	RememberServers bool
 	// Dial opens a connection to an address. The default is TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 
@@ -67,6 +72,9 @@ func (cfg Config) withDefaults() (Config, *identity, error) {
 	if i := slices.Index(cfg.Servers, ""); i >= 0 {
 		return cfg, nil, fmt.Errorf("client: Servers[%d] is empty; give host:port", i)
 	}
+	if cfg.RememberServers && cfg.ServersFile == "" {
+		cfg.ServersFile = rememberedPath(cfg.Servers)
+	}
 	if cfg.Dial == nil {
 		cfg.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 			return (&net.Dialer{}).DialContext(ctx, "tcp", address)
@@ -77,14 +85,13 @@ func (cfg Config) withDefaults() (Config, *identity, error) {
 
 // Client is connected to one cluster. New makes it and Close ends it.
 type Client struct {
-	servers    *servers
-	configured []string
-	identity   *identity
-	leader     leader
-	number     atomic.Uint64 // the greatest in any answer
-	reconnect  spread
-	created    time.Time
-	searches   singleflight.Group
+	servers   *servers
+	identity  *identity
+	leader    leader
+	number    atomic.Uint64 // the greatest in any answer
+	reconnect spread
+	created   time.Time
+	searches  singleflight.Group
 
 	// ctx ends with Close. The goroutines of members run in it.
 	ctx    context.Context
@@ -106,7 +113,7 @@ func New(cfg Config) (*Client, error) {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	return &Client{servers: set, configured: cfg.Servers, identity: identity, created: time.Now(), ctx: ctx, cancel: cancel}, nil
+	return &Client{servers: set, identity: identity, created: time.Now(), ctx: ctx, cancel: cancel}, nil
 }
 
 // Close ends all members and pending calls of this client, and closes its connections. The members

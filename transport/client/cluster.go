@@ -315,3 +315,8 @@ func (c *Cluster) RejoinNode(ctx context.Context, req *musterv1.RejoinNodeReques
 func (c *Cluster) TransferLeader(ctx context.Context, req *musterv1.TransferLeaderRequest) (*musterv1.TransferLeaderResponse, error) {
 	return do(ctx, c.client, call{op: "transfer leader", once: true, unlimited: true}, rpc(newCluster, clusterService.TransferLeader, req))
 }
+
+// RemoveNode removes or replaces a server. It continues with the next leader if there is a change.
+func (c *Cluster) RemoveNode(ctx context.Context, req *musterv1.RemoveNodeRequest) (*musterv1.RemoveNodeResponse, error) {
+	return do(ctx, c.client, call{op: "remove node", unlimited: true}, rpc(newCluster, clusterService.RemoveNode, req))
+}

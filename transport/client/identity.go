@@ -246,9 +246,6 @@ func (cfg Config) NewConn(address string, options ...grpc.DialOption) (*grpc.Cli
 	return grpc.NewClient("passthrough:///"+address, append(i.options(dial), options...)...)
 }
 
-// Servers returns the addresses that the client was given, or has found in its login.
-func (c *Client) Servers() []string { return slices.Clone(c.configured) }
-
 // SecretFile returns the file of the secret that is the client's credential; empty if it has
 // another one.
 func (c *Client) SecretFile() string {

@@ -28,9 +28,10 @@ func ParseLogin(text string) (Login, error) {
 // Text returns what ParseLogin parses.
 func (l Login) Text() string { return l.Token.Text() + "@" + strings.Join(l.Servers, ",") }
 
-// Serves reports whether one of some servers is among those of the login.
+// Serves reports whether one of some servers is among those of the login, or has joined them.
 func (l Login) Serves(servers []string) bool {
-	return slices.ContainsFunc(servers, func(s string) bool { return slices.Contains(l.Servers, s) })
+	known := append(readServers(rememberedPath(l.Servers), l.Servers), l.Servers...)
+	return slices.ContainsFunc(servers, func(s string) bool { return slices.Contains(known, s) })
 }
 
 func splitServers(list string) []string { return strings.Fields(strings.ReplaceAll(list, ",", " ")) }

@@ -39,6 +39,8 @@ func (s *session) handle(message *musterv1.SessionResponse) error {
 		if s.member.host != nil {
 			s.member.host.ended(body.WorldEnded)
 		}
+	case *musterv1.SessionResponse_Servers:
+		s.member.client.standBy(body.Servers.GetAddresses())
 	case *musterv1.SessionResponse_Signal:
 		s.signal(body.Signal)
 	case *musterv1.SessionResponse_Address:

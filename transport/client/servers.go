@@ -36,6 +36,7 @@ const (
 	streamWindow, connWindow = 1 << 20, 4 << 20
 	// maxServers limits the addresses that servers can make a client store.
 	maxServers = 32
+	scheme     = "passthrough:///"
 )
 
 // errNotConnected means that there was no connection, so nothing was sent.
@@ -43,12 +44,19 @@ var errNotConnected = errors.New("cannot connect")
 
 // servers are the known servers, with one connection to each.
 type servers struct {
-	options  []grpc.DialOption
-	redialMs atomic.Uint32 // as SessionResponse.redial_within_ms
+	options    []grpc.DialOption
+	redialMs   atomic.Uint32 // as SessionResponse.redial_within_ms
+	configured []string
+	file       string // Config.ServersFile
+
+	storing sync.Mutex
+	stored  []string // in file
 
 	mu         sync.Mutex
 	addresses  []string // those of Config first
 	byAddress  map[string]*server
+	present    []string // the members, as a server has listed them
+	closed     bool
 	turn       int  // of next
 	recognized bool // a server has been connected
 }
@@ -62,10 +70,11 @@ type server struct {
 	failure   error         // of the last dial
 	notBefore time.Time     // of the next dial
 	standby   bool          // see Client.standBy
+	current   bool          // a member has answered there, which may be a proxy
 }
 
 func newServers(cfg Config, identity *identity) (*servers, error) {
-	s := &servers{byAddress: make(map[string]*server)}
+	s := &servers{byAddress: make(map[string]*server), configured: slices.Clone(cfg.Servers), file: cfg.ServersFile}
 	dial := func(ctx context.Context, address string) (net.Conn, error) {
 		return s.dial(ctx, identity, cfg.Dial, address)
 	}
@@ -76,7 +85,7 @@ func newServers(cfg Config, identity *identity) (*servers, error) {
 		}),
 		grpc.WithReadBufferSize(bufferBytes), grpc.WithWriteBufferSize(bufferBytes),
 		grpc.WithInitialWindowSize(streamWindow), grpc.WithInitialConnWindowSize(connWindow),
-		grpc.WithIdleTimeout(0),
+		grpc.WithIdleTimeout(0), grpc.WithChainUnaryInterceptor(s.discover),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 3 * time.Second}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer)),
 	)
@@ -85,6 +94,7 @@ func newServers(cfg Config, identity *identity) (*servers, error) {
 			return nil, errors.Join(err, s.close())
 		}
 	}
+	s.load()
 	return s, nil
 }
 
@@ -92,6 +102,10 @@ func newServers(cfg Config, identity *identity) (*servers, error) {
 func (s *servers) dial(ctx context.Context, identity *identity, dial dialFunc, address string) (net.Conn, error) {
 	s.mu.Lock()
 	server := s.byAddress[address]
+	if server == nil {
+		s.mu.Unlock()
+		return nil, net.ErrClosed
+	}
 	early, failure := time.Now().Before(server.notBefore), server.failure
 	s.mu.Unlock()
 	if early && failure != nil && !s.noneReachable() {
@@ -129,7 +143,7 @@ func (s *servers) rejection() (err error) {
 func (s *servers) add(address string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if address == "" || s.byAddress[address] != nil || len(s.addresses) >= maxServers {
+	if s.closed || address == "" || s.byAddress[address] != nil || len(s.addresses) >= maxServers {
 		return nil
 	}
 	conn, err := s.newConn(address)
@@ -143,7 +157,7 @@ func (s *servers) add(address string) error {
 
 // newConn returns a connection that is dialled when it is first used.
 func (s *servers) newConn(address string) (*grpc.ClientConn, error) {
-	return grpc.NewClient("passthrough:///"+address, s.options...)
+	return grpc.NewClient(scheme+address, s.options...)
 }
 
 func (s *servers) all() []string {
@@ -156,6 +170,10 @@ func (s *servers) all() []string {
 func (s *servers) next(avoid string) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if last := s.addresses[max(s.turn-1, 0)%len(s.addresses)]; avoid == "" && s.turn > 0 && len(s.addresses) > len(s.configured) &&
+		s.byAddress[last].conn.GetState() == connectivity.Ready {
+		return last // a client behind a proxy may not reach the servers that it has learned
+	}
 	address := s.addresses[s.turn%len(s.addresses)]
 	if address == avoid {
 		s.turn++
@@ -169,7 +187,10 @@ func (s *servers) next(avoid string) string {
 func (s *servers) received(address string) *activity {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.byAddress[address].received
+	if server := s.byAddress[address]; server != nil {
+		return server.received
+	}
+	return newActivity() // it was just dropped
 }
 
 // redialNow lets the next attempt dial a dead server without the usual pause, because another
@@ -231,8 +252,8 @@ func (s *servers) noneReachable() bool {
 func (s *servers) connectError(address string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.byAddress[address].failure; err != nil {
-		return fmt.Errorf("server %s: %w: %w", address, errNotConnected, err)
+	if server := s.byAddress[address]; server != nil && server.failure != nil {
+		return fmt.Errorf("server %s: %w: %w", address, errNotConnected, server.failure)
 	}
 	return fmt.Errorf("server %s: %w: no answer", address, errNotConnected)
 }
@@ -240,6 +261,7 @@ func (s *servers) connectError(address string) error {
 func (s *servers) close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.closed = true
 	var errs []error
 	for _, server := range s.byAddress {
 		// Canceled means that the connection was closed before.

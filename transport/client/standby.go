@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/connectivity"
@@ -16,8 +17,9 @@ const maxRedialWindow = time.Minute
 // standBy keeps a connection to each server until the client is closed, so that a new leader costs
 // no handshake.
 func (c *Client) standBy(addresses []string) {
+	c.servers.setPresent(addresses)
 	for _, address := range addresses {
-		if c.servers.add(address) == nil && c.servers.beginStandby(address) && c.addMember() {
+		if c.servers.beginStandby(address) && c.addMember() {
 			go func() {
 				defer c.members.Done()
 				c.keepConnected(address)
@@ -27,7 +29,7 @@ func (c *Client) standBy(addresses []string) {
 }
 
 func (c *Client) keepConnected(address string) {
-	for sleep(c.ctx, jitter(firstRedial)+c.servers.redialPause()) == nil {
+	for sleep(c.ctx, jitter(firstRedial)+c.servers.redialPause()) == nil && c.servers.continueStandby(address) {
 		conn, err := c.servers.connect(c.ctx, address)
 		if err != nil {
 			continue
@@ -50,6 +52,17 @@ func (s *servers) beginStandby(address string) (first bool) {
 		first, server.standby = !server.standby, true
 	}
 	return first
+}
+
+// continueStandby reports whether a server is still a member.
+func (s *servers) continueStandby(address string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	server := s.byAddress[address]
+	if server != nil {
+		server.standby = slices.Contains(s.present, address)
+	}
+	return server != nil && server.standby
 }
 
 // redialPause returns a random part of the time over which all clients spread their handshakes.

@@ -71,6 +71,8 @@ func Check(m proto.Message) error {
 		return meta(m.GetMeta())
 	case *musterv1.RejoinNodeRequest:
 		return text("node", m.GetNode(), maxName)
+	case *musterv1.RemoveNodeRequest:
+		return cmp.Or(text("server_id", m.GetServerId(), maxName), text("successor", m.GetSuccessor(), maxName))
 	case *musterv1.TransferLeaderRequest:
 		return text("node", m.GetNode(), maxName)
 	case *musterv1.InviteRequest:

@@ -96,3 +96,11 @@ func Transient(err error) bool {
 	}
 	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
 }
+
+// Keys of the metadata by which clients learn the servers. A unary call sends the addresses that it
+// knows as ServersKey, separated by commas. A node with another list returns it in a trailer: as
+// ServersKey, or as FormerServersKey if it has no leader or was removed.
+const (
+	ServersKey       = "muster-servers"
+	FormerServersKey = "muster-former-servers"
+)

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -56,6 +57,7 @@ func (v *clusterService) status(ctx context.Context, q *musterv1.StatusRequest, 
 		alarms = nil
 	}
 	resp := &musterv1.StatusResponse{ClusterId: node.ClusterID(), Leader: node.Leader(), State: state, Alarms: alarms, Nodes: []*musterv1.NodeStatus{self}}
+	resp.Members = node.Members()
 	if q.GetLocal() {
 		return resp
 	}
@@ -79,13 +81,14 @@ func (v *clusterService) status(ctx context.Context, q *musterv1.StatusRequest, 
 				resp.Leader = o.Leader
 			}
 			if reportsItselfLeader(o) {
-				led, resp.State = true, o.State
+				led, resp.State, resp.Members = true, o.State, o.Members
 			}
 		}
 	}
 	if !led {
 		resp.Alarms = append(resp.Alarms, "no leader: writes and expiries are suspended until a majority of nodes is connected; processes keep running")
 	}
+	describeMembers(resp)
 	slices.Sort(resp.Alarms)
 	resp.Alarms = slices.Compact(resp.Alarms)
 	return resp
@@ -160,10 +163,10 @@ func (v *clusterService) RejoinNode(ctx context.Context, q *musterv1.RejoinNodeR
 	if _, _, leads := v.s.cfg.System.Serving(); !leads {
 		return nil, errNotLeading
 	}
-	if err := v.knows(q.GetNode()); err != nil {
-		return nil, err
-	}
 	removed, added, err := v.s.cfg.Node.Rejoin(ctx, q.GetNode())
+	if errors.Is(err, ErrUnknownNode) {
+		return nil, unknownNode(q.GetNode())
+	}
 	if err != nil {
 		return nil, rpcstatus.New(musterv1.Reason_REASON_CONTRADICTS, "%v", err)
 	}

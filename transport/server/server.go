@@ -4,11 +4,13 @@ import (
 	"context"
 	"net"
 	"runtime/debug"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/health"
 	healthgrpc "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
@@ -86,6 +88,12 @@ type Node interface {
 	ClusterID() string
 	// Peers returns all nodes of the configuration, including this one.
 	Peers() []*musterv1.NodeStatus
+	// Members returns the servers of Raft's configuration.
+	Members() []*musterv1.ClusterMember
+	// ServerList returns their addresses, separated by commas, and whether the list is up to date.
+	ServerList() (list string, current bool)
+	// Remove does what a RemoveNodeRequest asks for.
+	Remove(ctx context.Context, serverID, successor string) error
 	// Rejoin adds a wiped node to the cluster again. It returns the old and the new server id.
 	Rejoin(ctx context.Context, name string) (removed, added string, err error)
 	// TransferLeadership makes the named node leader, or any other node if the name is empty. After an
@@ -218,6 +226,9 @@ func (s *Server) untilStopped(ctx context.Context) (context.Context, context.Can
 
 func (s *Server) countUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 	resp, err := handle(ctx, req)
+	if c := status.Code(err); c != codes.Unauthenticated && c != codes.PermissionDenied && strings.HasPrefix(info.FullMethod, "/muster.") {
+		s.listServers(ctx)
+	}
 	s.cfg.Handled(info.FullMethod, code(err))
 	return resp, err
 }

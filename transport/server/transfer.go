@@ -47,9 +47,13 @@ func (v *clusterService) TransferLeader(ctx context.Context, q *musterv1.Transfe
 // knows returns an error if no node has that name.
 func (v *clusterService) knows(name string) error {
 	if !slices.ContainsFunc(v.s.cfg.Node.Peers(), func(p *musterv1.NodeStatus) bool { return p.GetName() == name }) {
-		return rpcstatus.New(musterv1.Reason_REASON_NOT_FOUND, "no node is called %q: see `muster status` for their names", name)
+		return unknownNode(name)
 	}
 	return nil
+}
+
+func unknownNode(name string) error {
+	return rpcstatus.New(musterv1.Reason_REASON_NOT_FOUND, "no node is called %q: see `muster status` for their names", name)
 }
 
 // successor returns the name of the next leader; empty if it does not become known in time.

@@ -2,6 +2,7 @@ package session
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -99,6 +100,16 @@ func (h *Hub) SendReceipt(r *musterv1.Receipt) {
 func (h *Hub) SendAddress(u *musterv1.AddressUpdate) {
 	if s := h.speaker(u.Member); s != nil {
 		s.out.put(&musterv1.SessionResponse{Body: &musterv1.SessionResponse_Address{Address: u}})
+	}
+}
+
+// SendServers sends the addresses of all nodes to each stream that has been welcomed.
+func (h *Hub) SendServers(addresses []string) {
+	h.mu.Lock()
+	streams := slices.DeleteFunc(slices.Collect(maps.Keys(h.streams)), func(s *stream) bool { return len(s.members) == 0 })
+	h.mu.Unlock()
+	for _, s := range streams {
+		s.out.put(&musterv1.SessionResponse{Body: &musterv1.SessionResponse_Servers{Servers: &musterv1.ServerList{Addresses: addresses}}})
 	}
 }
 

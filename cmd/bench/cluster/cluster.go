@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -46,6 +47,7 @@ type Cluster struct {
 	Prefix func(server string) []string
 
 	secret *tlsconf.Secret
+	added  int // servers
 }
 
 // Server is one node, whether it runs or not.
@@ -54,6 +56,7 @@ type Server struct {
 	Address string
 	Process *local.Process
 	data    string
+	join    string // an address, for a server that came later
 }
 
 // Run calls do with a cluster that is not started. Afterwards it ends all processes and removes
@@ -124,12 +127,34 @@ func (c *Cluster) StartServer(s *Server) (err error) {
 		c.Muster, "server", "--node", s.Name, "--peers", strings.Join(peers, ","), "--data-dir", s.data,
 		"--report-interval", reportInterval.String(), "--lease", Lease.String(), "--grace", Grace.String(), "--open-metrics", fmt.Sprint("--insecure=", c.Insecure),
 	}
+	if s.join != "" {
+		line = append(line, "--join", s.join)
+	}
 	line = append(line, c.Flags...)
 	if c.Prefix != nil {
 		line = append(c.Prefix(s.Name), line...)
 	}
 	s.Process, err = c.Group.Start(s.Name, exec.Command(line[0], line[1:]...))
 	return err
+}
+
+// Replace starts an empty server with a new name and address. When that votes, it removes old.
+func (c *Cluster) Replace(ctx context.Context, old *Server) error {
+	free, err := local.FreeAddresses(1)
+	if err != nil {
+		return err
+	}
+	c.added++
+	name, i := fmt.Sprint("n", size+c.added), slices.Index(c.Servers, old)
+	c.Servers[i], c.Addresses[i] = &Server{Name: name, Address: free[0], data: filepath.Join(c.Dir, name), join: old.Address}, free[0]
+	if err := c.StartServer(c.Servers[i]); err != nil {
+		return err
+	}
+	request := &musterv1.RemoveNodeRequest{ServerId: c.Nodes(ctx)[old.Name].GetServerId(), Successor: name}
+	if _, err := c.Client.Cluster().RemoveNode(ctx, request); err != nil {
+		return err
+	}
+	return old.Process.Terminate(ctx)
 }
 
 // Leader returns the server that leads.

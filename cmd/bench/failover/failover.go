@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"syscall"
 	"time"
 
@@ -20,8 +21,8 @@ import (
 )
 
 // Modes are the ways to replace a leader: SIGKILL, two seconds of SIGSTOP, two seconds without a
-// network, a planned transfer, and a restart of all servers in turn.
-var Modes = []string{"kill", "pause", "partition", "transfer", "rolling"}
+// network, a planned transfer, a restart of all servers in turn, and a new server in its place.
+var Modes = []string{"kill", "pause", "partition", "transfer", "rolling", "replace"}
 
 const (
 	// outage is how long a leader is paused or disconnected.
@@ -127,7 +128,7 @@ func (t *trials) trial(ctx context.Context, number int) error {
 	}
 	for i, s := range servers {
 		var v *victim
-		if number%victimInterval == 0 && i == 0 {
+		if t.cfg.Mode != "replace" && number%victimInterval == 0 && i == 0 {
 			if v, err = t.joinVictim(ctx, uint32(number)); err != nil {
 				return err
 			}
@@ -168,7 +169,7 @@ func (t *trials) change(ctx context.Context, s *cluster.Server, v *victim) (paus
 	}
 	pause = t.writes.LongestGap(start)
 	err = errors.Join(<-background, <-background)
-	if s.Process.Ended() {
+	if s.Process.Ended() && slices.Contains(t.Servers, s) {
 		err = errors.Join(err, t.StartServer(s))
 	}
 	return pause, errors.Join(err, t.AwaitHealthy(ctx))
@@ -192,6 +193,8 @@ func (t *trials) replace(ctx context.Context, s *cluster.Server) error {
 	case "transfer":
 		_, err := t.Client.Cluster().TransferLeader(ctx, &musterv1.TransferLeaderRequest{})
 		return err
+	case "replace":
+		return t.Replace(ctx, s)
 	case "rolling":
 		return s.Process.Terminate(ctx)
 	}

@@ -12,8 +12,8 @@ import (
 // networkVariable is the environment variable with the name of the network that a process runs in.
 const networkVariable = "MUSTER_BENCH_NETWORK"
 
-// network is four Linux network namespaces: one for each server, connected to a bridge in the
-// fourth, where the clients run. It affects nothing else on the machine.
+// network consists of Linux network namespaces: one for each server, connected to a bridge in
+// another, where the clients run. It affects nothing else on the machine.
 type network struct{ name string }
 
 // InNetwork reports whether this process runs in a network that Enter created.
@@ -26,17 +26,22 @@ func currentNetwork() (*network, error) {
 	return &network{os.Getenv(networkVariable)}, nil
 }
 
-// Enter creates a network, runs a command in it and removes it. It needs root and iproute2.
-func Enter(ctx context.Context, cmd *exec.Cmd) (err error) {
+// Enter creates a network of some machines, runs a command in it and removes it. It needs root and
+// iproute2.
+func Enter(ctx context.Context, machines int, cmd *exec.Cmd) (err error) {
 	n := &network{fmt.Sprintf("muster-bench-%d", os.Getpid())}
 	defer func() {
-		for _, namespace := range []string{n.name, n.name + "-n1", n.name + "-n2", n.name + "-n3"} {
+		namespaces := []string{n.name}
+		for i := range machines {
+			namespaces = append(namespaces, fmt.Sprintf("%s-n%d", n.name, i+1))
+		}
+		for _, namespace := range namespaces {
 			if _, missing := os.Stat("/run/netns/" + namespace); missing == nil {
 				err = errors.Join(err, ip("netns delete "+namespace))
 			}
 		}
 	}()
-	if err := n.create(); err != nil {
+	if err := n.create(machines); err != nil {
 		return fmt.Errorf("create network namespaces, which needs root and iproute2: %w", err)
 	}
 	inside := exec.CommandContext(ctx, "ip", append([]string{"netns", "exec", n.name}, cmd.Args...)...)
@@ -46,13 +51,14 @@ func Enter(ctx context.Context, cmd *exec.Cmd) (err error) {
 	return inside.Run()
 }
 
-func (n *network) create() error {
+func (n *network) create(machines int) error {
 	in := "-n " + n.name + " "
 	lines := []string{
 		"netns add " + n.name, in + "link set lo up", in + "link add bridge type bridge forward_delay 0",
 		in + "address add 10.213.77.254/24 dev bridge", in + "link set bridge up",
 	}
-	for i, address := range n.addresses() {
+	for i := range machines {
+		address, _ := Machine(i + 1)
 		server, wire := fmt.Sprintf("%s-n%d", n.name, i+1), fmt.Sprintf("wire-n%d", i+1)
 		at := "-n " + server + " "
 		lines = append(lines,
@@ -68,8 +74,22 @@ func (n *network) create() error {
 }
 
 // addresses returns where the servers listen.
-func (n *network) addresses() []string {
-	return []string{"10.213.77.1:7380", "10.213.77.2:7380", "10.213.77.3:7380"}
+func (n *network) addresses() (all []string) {
+	for i := range Servers {
+		address, _ := Machine(i + 1)
+		all = append(all, address)
+	}
+	return all
+}
+
+// Servers is the number of machines that Run needs.
+const Servers = 3
+
+// Machine returns the address for a server on a machine of this process's network, and a command
+// line that runs a command there. Machines count from 1.
+func Machine(number int) (address string, prefix []string) {
+	n := network{os.Getenv(networkVariable)}
+	return fmt.Sprintf("10.213.77.%d:7380", number), n.prefix(fmt.Sprint("n", number))
 }
 
 // prefix returns the command line that runs a command in the namespace of a server.

@@ -39,8 +39,7 @@ type Output interface {
 
 // Config is what an agent is told.
 type Config struct {
-	Client  *client.Client
-	Servers []string // for MUSTER_SERVERS
+	Client *client.Client
 	// Insecure lets programs connect without TLS.
 	Insecure bool
 	// User is that of the programs; nil = the agent's. It needs a State with a directory.

@@ -133,7 +133,7 @@ func (a *Agent) start(rank *client.Rank) (*keeper.Program, error) {
 	}
 	spec := keeper.Spec{
 		Dir: a.cfg.State.rankDir(rank.Number), Program: exec.GetProgram(), Args: exec.GetArgs(), User: user, SharedDir: shared,
-		Env: environment(a.inherited(order), a.cfg.Servers, order, mark, progress), WorkingDirectory: exec.GetWorkingDirectory(),
+		Env: environment(a.inherited(order), a.cfg.Client.Servers(), order, mark, progress), WorkingDirectory: exec.GetWorkingDirectory(),
 		Log: log, LogBytes: a.cfg.LogBytes, Keep: a.cfg.Keep, StopSignal: stopSignal(exec), Grace: time.Duration(order.GetProcTimeoutNs()),
 	}
 	return a.keepers.Start(spec, mark, files)

@@ -26,6 +26,7 @@ import (
 //	key             the secret that proves to the cluster that the agent is the same one
 //	token           its credential, if it has logged in
 //	secret-path     else the name of the file with the cluster's secret, if it uses that
+//	servers         the addresses that it was given, and those of the present servers
 //	ranks/ORDER/    the order of a rank, where its keeper is found, and how far its program has come
 //	spare/          directories that are prepared for the next ranks
 type StateDir struct {

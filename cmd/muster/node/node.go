@@ -34,8 +34,13 @@ type Config struct {
 	Name string
 	// Advertise is the address (host:port) at which other nodes reach this one.
 	Advertise string
-	// Peers are all nodes of the cluster, including this one. Empty means a cluster of one.
+	// Peers bootstrap the cluster, including this one. Empty means a cluster of one.
 	Peers []peers.Peer
+	// Join has addresses of nodes whose cluster an empty node joins instead.
+	Join []string
+	// CleanupDeadAfter is the silence after which this node, as leader, removes a server; 0 means
+	// never.
+	CleanupDeadAfter time.Duration
 	// Storage contains the log, votes, snapshots and identity. The node closes it.
 	Storage *storage.Store
 	// Listener accepts all connections. The node closes it.
@@ -92,6 +97,8 @@ type Node struct {
 	guard   guard
 	ready   atomic.Bool // the node is in its cluster and knows the leader
 
+	serverList atomic.Value // string: see ServerList
+
 	cancel context.CancelFunc
 	wait   sync.WaitGroup
 
@@ -144,7 +151,7 @@ func Start(cfg Config) (*Node, error) {
 	}
 	n.raft, err = raftnode.Start(raftnode.Config{
 		Name: cfg.Name, Advertise: cfg.Advertise, Peers: cfg.Peers, Storage: cfg.Storage, Listener: n.mux.Peers(),
-		Dial: n.dialer(tlsconf.ProtocolPeer), Verify: n.verifyPeer,
+		Dial: n.dialer(tlsconf.ProtocolPeer), Verify: n.verifyPeer, Join: cfg.Join, CleanupDeadAfter: cfg.CleanupDeadAfter,
 		Machine: n.machine, TermStart: n.termStart, Logger: cfg.Logger,
 		Timeout: cfg.Timeout, SnapshotBytes: cfg.SnapshotBytes,
 		Observer: n.metrics, DiskFence: fsm.DiskFence, DiskHangs: cfg.DiskHangs, MinFree: cfg.MinFree, FreeBytes: cfg.FreeBytes,
@@ -213,7 +220,7 @@ const (
 // ends.
 func (n *Node) Close(ctx context.Context) error {
 	n.setReady(false)
-	if _, _, leads := n.system.Serving(); leads && len(n.cfg.Peers) > 1 {
+	if _, _, leads := n.system.Serving(); leads && len(n.Members()) > 1 {
 		transfer, cancel := context.WithTimeout(ctx, transferTimeout)
 		if err := n.raft.TransferLeadership(transfer, ""); err != nil {
 			n.log.Warn("transfer of leadership failed; the other nodes will elect a leader", "error", err)

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"encoding/hex"
 	"fmt"
@@ -71,6 +70,11 @@ func (n *Node) Status() (*musterv1.NodeStatus, *musterv1.StateStatus, []string) 
 		digest := at.State.Digest()
 		s.AppliedIndex, s.Number, s.Digest = at.Index, at.State.Number(), hex.EncodeToString(digest[:8])
 		state = at.State.Status()
+	})
+	_, led := n.raft.Leader()
+	s.Ready = r.Serving && led
+	state.HeldBackBy = slices.DeleteFunc(state.HeldBackBy, func(name string) bool { // the state keeps the records of removed nodes
+		return !slices.ContainsFunc(r.Servers, func(s raftnode.Server) bool { return s.Name == name })
 	})
 	if state.Settings != nil {
 		s.FlagsDiffer = differences(n.cfg.Settings, state.Settings)
@@ -145,41 +149,11 @@ func role(r raftnode.Status) musterv1.NodeStatus_NodeRole {
 		return musterv1.NodeStatus_NODE_ROLE_UNSPECIFIED
 	}
 	for _, s := range r.Servers {
-		if s.ID == r.ServerID && !s.Voter {
-			return musterv1.NodeStatus_NODE_ROLE_NONVOTER
+		if s.ID == r.ServerID && s.Voter {
+			return musterv1.NodeStatus_NODE_ROLE_FOLLOWER
 		}
 	}
-	return musterv1.NodeStatus_NODE_ROLE_FOLLOWER
-}
-
-// Peers returns the configured nodes, each with the address that it reported last.
-func (n *Node) Peers() []*musterv1.NodeStatus {
-	if len(n.cfg.Peers) == 0 {
-		return []*musterv1.NodeStatus{{Name: n.cfg.Name, Address: n.cfg.Advertise}}
-	}
-	servers := map[string]raftnode.Server{}
-	for _, s := range n.raft.Status().Servers {
-		servers[s.Name] = s
-	}
-	var out []*musterv1.NodeStatus
-	for _, p := range n.cfg.Peers {
-		s := servers[p.Name]
-		out = append(out, &musterv1.NodeStatus{Name: p.Name, Address: cmp.Or(s.Address, p.Address), ServerId: s.ID})
-	}
-	return out
-}
-
-// addresses returns those of all nodes, for clients. A single node needs none.
-func (n *Node) addresses() (all []string) {
-	for _, p := range n.cfg.Peers {
-		all = append(all, p.Address)
-	}
-	return all
-}
-
-// Rejoin replaces the server id of a node whose data directory was lost.
-func (n *Node) Rejoin(ctx context.Context, name string) (removed, added string, err error) {
-	return n.raft.Rejoin(ctx, name)
+	return musterv1.NodeStatus_NODE_ROLE_NONVOTER
 }
 
 // differences lists the flags of a node that differ from the settings of the cluster. It omits
@@ -210,6 +184,7 @@ func (n *Node) watch(ctx context.Context) {
 		}
 		r := n.raft.Status()
 		hint := n.Leader()
+		n.announceServers(r)
 		if now := r.Serving && hint != nil; now != ready {
 			ready = now
 			n.setReady(ready)

@@ -746,7 +746,20 @@ class StatusResponse(Message):
     state: StateStatus
     alarms: t.MutableSequence[b.str]
     caller: b.str
-    def __init__(_self, *, cluster_id: b.str | None = ..., leader: LeaderHint | None = ..., nodes: t.Iterable[NodeStatus] | None = ..., state: StateStatus | None = ..., alarms: t.Iterable[b.str] | None = ..., caller: b.str | None = ...) -> None: ...
+    members: t.MutableSequence[ClusterMember]
+    failure_tolerance: b.int
+    def __init__(_self, *, cluster_id: b.str | None = ..., leader: LeaderHint | None = ..., nodes: t.Iterable[NodeStatus] | None = ..., state: StateStatus | None = ..., alarms: t.Iterable[b.str] | None = ..., caller: b.str | None = ..., members: t.Iterable[ClusterMember] | None = ..., failure_tolerance: b.int | None = ...) -> None: ...
+
+class ClusterMember(Message):
+    name: b.str
+    server_id: b.str
+    address: b.str
+    voter: b.bool
+    healthy_since_unix_ms: b.int
+    role: b.int
+    lag: b.int
+    version: b.str
+    def __init__(_self, *, name: b.str | None = ..., server_id: b.str | None = ..., address: b.str | None = ..., voter: b.bool | None = ..., healthy_since_unix_ms: b.int | None = ..., role: b.int | None = ..., lag: b.int | None = ..., version: b.str | None = ...) -> None: ...
 
 class NodeStatus(Message):
     NodeRole: _Enum
@@ -776,7 +789,8 @@ class NodeStatus(Message):
     flags_differ: t.MutableSequence[b.str]
     security: Security
     fingerprints: t.MutableSequence[b.str]
-    def __init__(_self, *, name: b.str | None = ..., server_id: b.str | None = ..., address: b.str | None = ..., version: b.str | None = ..., machine_version: b.int | None = ..., role: b.int | None = ..., problem: b.str | None = ..., term_published: b.bool | None = ..., raft_term: b.int | None = ..., last_index: b.int | None = ..., commit_index: b.int | None = ..., applied_index: b.int | None = ..., snapshot_index: b.int | None = ..., digest: b.str | None = ..., number: b.int | None = ..., last_contact_ms: b.int | None = ..., sessions: b.int | None = ..., flags_differ: t.Iterable[b.str] | None = ..., security: Security | None = ..., fingerprints: t.Iterable[b.str] | None = ...) -> None: ...
+    ready: b.bool
+    def __init__(_self, *, name: b.str | None = ..., server_id: b.str | None = ..., address: b.str | None = ..., version: b.str | None = ..., machine_version: b.int | None = ..., role: b.int | None = ..., problem: b.str | None = ..., term_published: b.bool | None = ..., raft_term: b.int | None = ..., last_index: b.int | None = ..., commit_index: b.int | None = ..., applied_index: b.int | None = ..., snapshot_index: b.int | None = ..., digest: b.str | None = ..., number: b.int | None = ..., last_contact_ms: b.int | None = ..., sessions: b.int | None = ..., flags_differ: t.Iterable[b.str] | None = ..., security: Security | None = ..., fingerprints: t.Iterable[b.str] | None = ..., ready: b.bool | None = ...) -> None: ...
 
 class StateStatus(Message):
     execution_id: b.str
@@ -875,6 +889,15 @@ class RejoinNodeResponse(Message):
     removed_server_id: b.str
     server_id: b.str
     def __init__(_self, *, removed_server_id: b.str | None = ..., server_id: b.str | None = ...) -> None: ...
+
+class RemoveNodeRequest(Request[RemoveNodeResponse]):
+    server_id: b.str
+    successor: b.str
+    def __init__(_self, *, server_id: b.str | None = ..., successor: b.str | None = ...) -> None: ...
+
+class RemoveNodeResponse(Message):
+    members: t.MutableSequence[ClusterMember]
+    def __init__(_self, *, members: t.Iterable[ClusterMember] | None = ...) -> None: ...
 
 class TransferLeaderRequest(Request[TransferLeaderResponse]):
     node: b.str
@@ -1295,9 +1318,14 @@ class SessionResponse(Message):
     address: AddressUpdate
     world_ended: WorldEnded
     signal: RankSignal
+    servers: ServerList
     return_within_ms: b.int
     redial_within_ms: b.int
-    def __init__(_self, *, welcome: Welcome | None = ..., acked_seq: b.int | None = ..., verdicts: Verdicts | None = ..., order: Order | None = ..., redirect: LeaderHint | None = ..., refused: Refusal | None = ..., applied_answers: b.int | None = ..., post: Post | None = ..., receipt: Receipt | None = ..., address: AddressUpdate | None = ..., world_ended: WorldEnded | None = ..., signal: RankSignal | None = ..., return_within_ms: b.int | None = ..., redial_within_ms: b.int | None = ...) -> None: ...
+    def __init__(_self, *, welcome: Welcome | None = ..., acked_seq: b.int | None = ..., verdicts: Verdicts | None = ..., order: Order | None = ..., redirect: LeaderHint | None = ..., refused: Refusal | None = ..., applied_answers: b.int | None = ..., post: Post | None = ..., receipt: Receipt | None = ..., address: AddressUpdate | None = ..., world_ended: WorldEnded | None = ..., signal: RankSignal | None = ..., servers: ServerList | None = ..., return_within_ms: b.int | None = ..., redial_within_ms: b.int | None = ...) -> None: ...
+
+class ServerList(Message):
+    addresses: t.MutableSequence[b.str]
+    def __init__(_self, *, addresses: t.Iterable[b.str] | None = ...) -> None: ...
 
 class Verdicts(Message):
     verdicts: t.MutableSequence[Verdict]

@@ -83,7 +83,7 @@ func (x NodeStatus_NodeRole) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NodeStatus_NodeRole.Descriptor instead.
 func (NodeStatus_NodeRole) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{5, 0}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{6, 0}
 }
 
 // State of the brake.
@@ -137,7 +137,7 @@ func (x Brake_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Brake_State.Descriptor instead.
 func (Brake_State) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{8, 0}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{9, 0}
 }
 
 // Settings of the cluster. They are part of the replicated state: the first leader of a new cluster
@@ -478,9 +478,13 @@ type StatusResponse struct {
 	// Problems, and actions that are suspended on purpose, in sentences.
 	Alarms []string `protobuf:"bytes,5,rep,name=alarms,proto3" json:"alarms,omitempty"`
 	// Name of the caller; empty without a credential.
-	Caller        string `protobuf:"bytes,6,opt,name=caller,proto3" json:"caller,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Caller string `protobuf:"bytes,6,opt,name=caller,proto3" json:"caller,omitempty"`
+	// The servers of Raft's configuration, as the leader knows them if it responds.
+	Members []*ClusterMember `protobuf:"bytes,7,rep,name=members,proto3" json:"members,omitempty"`
+	// How many more voters may fail before the majority is lost. Not set with `local`.
+	FailureTolerance uint32 `protobuf:"varint,8,opt,name=failure_tolerance,json=failureTolerance,proto3" json:"failure_tolerance,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
@@ -555,6 +559,129 @@ func (x *StatusResponse) GetCaller() string {
 	return ""
 }
 
+func (x *StatusResponse) GetMembers() []*ClusterMember {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
+func (x *StatusResponse) GetFailureTolerance() uint32 {
+	if x != nil {
+		return x.FailureTolerance
+	}
+	return 0
+}
+
+// ClusterMember is a server of Raft's configuration.
+type ClusterMember struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the node.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// As NodeStatus.server_id.
+	ServerId string `protobuf:"bytes,2,opt,name=server_id,json=serverId,proto3" json:"server_id,omitempty"`
+	// Address at which it serves, host:port.
+	Address string `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
+	// Whether it has a vote.
+	Voter bool `protobuf:"varint,4,opt,name=voter,proto3" json:"voter,omitempty"`
+	// Since when the present leader has seen it keep up, in Unix milliseconds; 0 if it does not.
+	HealthySinceUnixMs int64 `protobuf:"varint,5,opt,name=healthy_since_unix_ms,json=healthySinceUnixMs,proto3" json:"healthy_since_unix_ms,omitempty"`
+	// Its role. This and the following fields are only set if the node was called and has responded.
+	Role NodeStatus_NodeRole `protobuf:"varint,6,opt,name=role,proto3,enum=muster.v1.NodeStatus_NodeRole" json:"role,omitempty"`
+	// Number of committed entries that it has not applied.
+	Lag uint64 `protobuf:"varint,7,opt,name=lag,proto3" json:"lag,omitempty"`
+	// Version of its binary.
+	Version       string `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClusterMember) Reset() {
+	*x = ClusterMember{}
+	mi := &file_muster_v1_cluster_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClusterMember) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClusterMember) ProtoMessage() {}
+
+func (x *ClusterMember) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_cluster_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClusterMember.ProtoReflect.Descriptor instead.
+func (*ClusterMember) Descriptor() ([]byte, []int) {
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ClusterMember) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ClusterMember) GetServerId() string {
+	if x != nil {
+		return x.ServerId
+	}
+	return ""
+}
+
+func (x *ClusterMember) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *ClusterMember) GetVoter() bool {
+	if x != nil {
+		return x.Voter
+	}
+	return false
+}
+
+func (x *ClusterMember) GetHealthySinceUnixMs() int64 {
+	if x != nil {
+		return x.HealthySinceUnixMs
+	}
+	return 0
+}
+
+func (x *ClusterMember) GetRole() NodeStatus_NodeRole {
+	if x != nil {
+		return x.Role
+	}
+	return NodeStatus_NODE_ROLE_UNSPECIFIED
+}
+
+func (x *ClusterMember) GetLag() uint64 {
+	if x != nil {
+		return x.Lag
+	}
+	return 0
+}
+
+func (x *ClusterMember) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
 // NodeStatus is the status of one node.
 type NodeStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -597,14 +724,16 @@ type NodeStatus struct {
 	// How the node protects its connections. It follows the state within 100 ms.
 	Security *Security `protobuf:"bytes,19,opt,name=security,proto3" json:"security,omitempty"`
 	// Fingerprints of the secrets that the node has.
-	Fingerprints  []string `protobuf:"bytes,20,rep,name=fingerprints,proto3" json:"fingerprints,omitempty"`
+	Fingerprints []string `protobuf:"bytes,20,rep,name=fingerprints,proto3" json:"fingerprints,omitempty"`
+	// Whether the node is a member, applies entries, and knows a leader.
+	Ready         bool `protobuf:"varint,21,opt,name=ready,proto3" json:"ready,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[5]
+	mi := &file_muster_v1_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -616,7 +745,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[5]
+	mi := &file_muster_v1_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -629,7 +758,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *NodeStatus) GetName() string {
@@ -772,6 +901,13 @@ func (x *NodeStatus) GetFingerprints() []string {
 	return nil
 }
 
+func (x *NodeStatus) GetReady() bool {
+	if x != nil {
+		return x.Ready
+	}
+	return false
+}
+
 // StateStatus is a summary of the state.
 type StateStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -811,7 +947,7 @@ type StateStatus struct {
 
 func (x *StateStatus) Reset() {
 	*x = StateStatus{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[6]
+	mi := &file_muster_v1_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -823,7 +959,7 @@ func (x *StateStatus) String() string {
 func (*StateStatus) ProtoMessage() {}
 
 func (x *StateStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[6]
+	mi := &file_muster_v1_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -836,7 +972,7 @@ func (x *StateStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateStatus.ProtoReflect.Descriptor instead.
 func (*StateStatus) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{6}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *StateStatus) GetExecutionId() string {
@@ -967,7 +1103,7 @@ type PoolStatus struct {
 
 func (x *PoolStatus) Reset() {
 	*x = PoolStatus{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[7]
+	mi := &file_muster_v1_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -979,7 +1115,7 @@ func (x *PoolStatus) String() string {
 func (*PoolStatus) ProtoMessage() {}
 
 func (x *PoolStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[7]
+	mi := &file_muster_v1_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -992,7 +1128,7 @@ func (x *PoolStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolStatus.ProtoReflect.Descriptor instead.
 func (*PoolStatus) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *PoolStatus) GetOpen() uint32 {
@@ -1066,7 +1202,7 @@ type Brake struct {
 
 func (x *Brake) Reset() {
 	*x = Brake{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[8]
+	mi := &file_muster_v1_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1078,7 +1214,7 @@ func (x *Brake) String() string {
 func (*Brake) ProtoMessage() {}
 
 func (x *Brake) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[8]
+	mi := &file_muster_v1_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1091,7 +1227,7 @@ func (x *Brake) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Brake.ProtoReflect.Descriptor instead.
 func (*Brake) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Brake) GetState() Brake_State {
@@ -1142,7 +1278,7 @@ type SetRequest struct {
 
 func (x *SetRequest) Reset() {
 	*x = SetRequest{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[9]
+	mi := &file_muster_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1154,7 +1290,7 @@ func (x *SetRequest) String() string {
 func (*SetRequest) ProtoMessage() {}
 
 func (x *SetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[9]
+	mi := &file_muster_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1167,7 +1303,7 @@ func (x *SetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRequest.ProtoReflect.Descriptor instead.
 func (*SetRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SetRequest) GetMeta() *RequestMeta {
@@ -1203,7 +1339,7 @@ type SettingChange struct {
 
 func (x *SettingChange) Reset() {
 	*x = SettingChange{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[10]
+	mi := &file_muster_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1215,7 +1351,7 @@ func (x *SettingChange) String() string {
 func (*SettingChange) ProtoMessage() {}
 
 func (x *SettingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[10]
+	mi := &file_muster_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1228,7 +1364,7 @@ func (x *SettingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingChange.ProtoReflect.Descriptor instead.
 func (*SettingChange) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SettingChange) GetName() string {
@@ -1265,7 +1401,7 @@ type SetResponse struct {
 
 func (x *SetResponse) Reset() {
 	*x = SetResponse{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[11]
+	mi := &file_muster_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1277,7 +1413,7 @@ func (x *SetResponse) String() string {
 func (*SetResponse) ProtoMessage() {}
 
 func (x *SetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[11]
+	mi := &file_muster_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1290,7 +1426,7 @@ func (x *SetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetResponse.ProtoReflect.Descriptor instead.
 func (*SetResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SetResponse) GetSettings() *Settings {
@@ -1318,7 +1454,7 @@ type ReleaseAlarmRequest struct {
 
 func (x *ReleaseAlarmRequest) Reset() {
 	*x = ReleaseAlarmRequest{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[12]
+	mi := &file_muster_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1330,7 +1466,7 @@ func (x *ReleaseAlarmRequest) String() string {
 func (*ReleaseAlarmRequest) ProtoMessage() {}
 
 func (x *ReleaseAlarmRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[12]
+	mi := &file_muster_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1343,7 +1479,7 @@ func (x *ReleaseAlarmRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseAlarmRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseAlarmRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReleaseAlarmRequest) GetMeta() *RequestMeta {
@@ -1366,7 +1502,7 @@ type ReleaseAlarmResponse struct {
 
 func (x *ReleaseAlarmResponse) Reset() {
 	*x = ReleaseAlarmResponse{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[13]
+	mi := &file_muster_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1378,7 +1514,7 @@ func (x *ReleaseAlarmResponse) String() string {
 func (*ReleaseAlarmResponse) ProtoMessage() {}
 
 func (x *ReleaseAlarmResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[13]
+	mi := &file_muster_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1391,7 +1527,7 @@ func (x *ReleaseAlarmResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseAlarmResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseAlarmResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReleaseAlarmResponse) GetBrake() *Brake {
@@ -1419,7 +1555,7 @@ type SaveStateRequest struct {
 
 func (x *SaveStateRequest) Reset() {
 	*x = SaveStateRequest{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[14]
+	mi := &file_muster_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1431,7 +1567,7 @@ func (x *SaveStateRequest) String() string {
 func (*SaveStateRequest) ProtoMessage() {}
 
 func (x *SaveStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[14]
+	mi := &file_muster_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1444,7 +1580,7 @@ func (x *SaveStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveStateRequest.ProtoReflect.Descriptor instead.
 func (*SaveStateRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SaveStateRequest) GetStale() bool {
@@ -1469,7 +1605,7 @@ type SaveStateResponse struct {
 
 func (x *SaveStateResponse) Reset() {
 	*x = SaveStateResponse{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[15]
+	mi := &file_muster_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1481,7 +1617,7 @@ func (x *SaveStateResponse) String() string {
 func (*SaveStateResponse) ProtoMessage() {}
 
 func (x *SaveStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[15]
+	mi := &file_muster_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1494,7 +1630,7 @@ func (x *SaveStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveStateResponse.ProtoReflect.Descriptor instead.
 func (*SaveStateResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SaveStateResponse) GetNumber() uint64 {
@@ -1533,7 +1669,7 @@ type RestoreStateRequest struct {
 
 func (x *RestoreStateRequest) Reset() {
 	*x = RestoreStateRequest{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[16]
+	mi := &file_muster_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1545,7 +1681,7 @@ func (x *RestoreStateRequest) String() string {
 func (*RestoreStateRequest) ProtoMessage() {}
 
 func (x *RestoreStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[16]
+	mi := &file_muster_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1558,7 +1694,7 @@ func (x *RestoreStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreStateRequest.ProtoReflect.Descriptor instead.
 func (*RestoreStateRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RestoreStateRequest) GetMeta() *RequestMeta {
@@ -1601,7 +1737,7 @@ type RestoreStateResponse struct {
 
 func (x *RestoreStateResponse) Reset() {
 	*x = RestoreStateResponse{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[17]
+	mi := &file_muster_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1613,7 +1749,7 @@ func (x *RestoreStateResponse) String() string {
 func (*RestoreStateResponse) ProtoMessage() {}
 
 func (x *RestoreStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[17]
+	mi := &file_muster_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1626,7 +1762,7 @@ func (x *RestoreStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreStateResponse.ProtoReflect.Descriptor instead.
 func (*RestoreStateResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RestoreStateResponse) GetNumber() uint64 {
@@ -1675,7 +1811,7 @@ type RejoinNodeRequest struct {
 
 func (x *RejoinNodeRequest) Reset() {
 	*x = RejoinNodeRequest{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[18]
+	mi := &file_muster_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1687,7 +1823,7 @@ func (x *RejoinNodeRequest) String() string {
 func (*RejoinNodeRequest) ProtoMessage() {}
 
 func (x *RejoinNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[18]
+	mi := &file_muster_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1700,7 +1836,7 @@ func (x *RejoinNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejoinNodeRequest.ProtoReflect.Descriptor instead.
 func (*RejoinNodeRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RejoinNodeRequest) GetNode() string {
@@ -1723,7 +1859,7 @@ type RejoinNodeResponse struct {
 
 func (x *RejoinNodeResponse) Reset() {
 	*x = RejoinNodeResponse{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[19]
+	mi := &file_muster_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1735,7 +1871,7 @@ func (x *RejoinNodeResponse) String() string {
 func (*RejoinNodeResponse) ProtoMessage() {}
 
 func (x *RejoinNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[19]
+	mi := &file_muster_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1748,7 +1884,7 @@ func (x *RejoinNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejoinNodeResponse.ProtoReflect.Descriptor instead.
 func (*RejoinNodeResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RejoinNodeResponse) GetRemovedServerId() string {
@@ -1765,6 +1901,107 @@ func (x *RejoinNodeResponse) GetServerId() string {
 	return ""
 }
 
+// RemoveNodeRequest removes a server from the cluster. It can be repeated.
+type RemoveNodeRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As ClusterMember.server_id. It is no error if the cluster has no such server.
+	ServerId string `protobuf:"bytes,1,opt,name=server_id,json=serverId,proto3" json:"server_id,omitempty"`
+	// Name of a node that gets a vote first, when it has joined and is stable; may be empty.
+	Successor     string `protobuf:"bytes,2,opt,name=successor,proto3" json:"successor,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveNodeRequest) Reset() {
+	*x = RemoveNodeRequest{}
+	mi := &file_muster_v1_cluster_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveNodeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveNodeRequest) ProtoMessage() {}
+
+func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_cluster_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
+func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *RemoveNodeRequest) GetServerId() string {
+	if x != nil {
+		return x.ServerId
+	}
+	return ""
+}
+
+func (x *RemoveNodeRequest) GetSuccessor() string {
+	if x != nil {
+		return x.Successor
+	}
+	return ""
+}
+
+// RemoveNodeResponse lists the servers that remain.
+type RemoveNodeResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The servers.
+	Members       []*ClusterMember `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveNodeResponse) Reset() {
+	*x = RemoveNodeResponse{}
+	mi := &file_muster_v1_cluster_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveNodeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveNodeResponse) ProtoMessage() {}
+
+func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_cluster_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
+func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *RemoveNodeResponse) GetMembers() []*ClusterMember {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
 // TransferLeaderRequest transfers leadership to another node.
 type TransferLeaderRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1776,7 +2013,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[20]
+	mi := &file_muster_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1788,7 +2025,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[20]
+	mi := &file_muster_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1801,7 +2038,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TransferLeaderRequest) GetNode() string {
@@ -1824,7 +2061,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[21]
+	mi := &file_muster_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1836,7 +2073,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[21]
+	mi := &file_muster_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1849,7 +2086,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TransferLeaderResponse) GetFrom() string {
@@ -1885,7 +2122,7 @@ type NodeRecord struct {
 
 func (x *NodeRecord) Reset() {
 	*x = NodeRecord{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[22]
+	mi := &file_muster_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1897,7 +2134,7 @@ func (x *NodeRecord) String() string {
 func (*NodeRecord) ProtoMessage() {}
 
 func (x *NodeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[22]
+	mi := &file_muster_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1910,7 +2147,7 @@ func (x *NodeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRecord.ProtoReflect.Descriptor instead.
 func (*NodeRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *NodeRecord) GetServerId() string {
@@ -1960,7 +2197,7 @@ type RegisterNodeRequest struct {
 
 func (x *RegisterNodeRequest) Reset() {
 	*x = RegisterNodeRequest{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[23]
+	mi := &file_muster_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1972,7 +2209,7 @@ func (x *RegisterNodeRequest) String() string {
 func (*RegisterNodeRequest) ProtoMessage() {}
 
 func (x *RegisterNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[23]
+	mi := &file_muster_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1985,7 +2222,7 @@ func (x *RegisterNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNodeRequest.ProtoReflect.Descriptor instead.
 func (*RegisterNodeRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RegisterNodeRequest) GetNode() *NodeRecord {
@@ -2004,7 +2241,7 @@ type RegisterNodeResponse struct {
 
 func (x *RegisterNodeResponse) Reset() {
 	*x = RegisterNodeResponse{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[24]
+	mi := &file_muster_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2016,7 +2253,7 @@ func (x *RegisterNodeResponse) String() string {
 func (*RegisterNodeResponse) ProtoMessage() {}
 
 func (x *RegisterNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[24]
+	mi := &file_muster_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2029,7 +2266,7 @@ func (x *RegisterNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNodeResponse.ProtoReflect.Descriptor instead.
 func (*RegisterNodeResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{24}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 var File_muster_v1_cluster_proto protoreflect.FileDescriptor
@@ -2061,7 +2298,7 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\x12FindLeaderResponse\x12-\n" +
 	"\x06leader\x18\x01 \x01(\v2\x15.muster.v1.LeaderHintR\x06leader\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
-	"\x05local\x18\x01 \x01(\bR\x05local\"\xe9\x01\n" +
+	"\x05local\x18\x01 \x01(\bR\x05local\"\xca\x02\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12-\n" +
@@ -2069,7 +2306,18 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\x05nodes\x18\x03 \x03(\v2\x15.muster.v1.NodeStatusR\x05nodes\x12,\n" +
 	"\x05state\x18\x04 \x01(\v2\x16.muster.v1.StateStatusR\x05state\x12\x16\n" +
 	"\x06alarms\x18\x05 \x03(\tR\x06alarms\x12\x16\n" +
-	"\x06caller\x18\x06 \x01(\tR\x06caller\"\xc4\x06\n" +
+	"\x06caller\x18\x06 \x01(\tR\x06caller\x122\n" +
+	"\amembers\x18\a \x03(\v2\x18.muster.v1.ClusterMemberR\amembers\x12+\n" +
+	"\x11failure_tolerance\x18\b \x01(\rR\x10failureTolerance\"\x83\x02\n" +
+	"\rClusterMember\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
+	"\tserver_id\x18\x02 \x01(\tR\bserverId\x12\x18\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x14\n" +
+	"\x05voter\x18\x04 \x01(\bR\x05voter\x121\n" +
+	"\x15healthy_since_unix_ms\x18\x05 \x01(\x03R\x12healthySinceUnixMs\x122\n" +
+	"\x04role\x18\x06 \x01(\x0e2\x1e.muster.v1.NodeStatus.NodeRoleR\x04role\x12\x10\n" +
+	"\x03lag\x18\a \x01(\x04R\x03lag\x12\x18\n" +
+	"\aversion\x18\b \x01(\tR\aversion\"\xda\x06\n" +
 	"\n" +
 	"NodeStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
@@ -2093,7 +2341,8 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\bsessions\x18\x11 \x01(\rR\bsessions\x12!\n" +
 	"\fflags_differ\x18\x12 \x03(\tR\vflagsDiffer\x12/\n" +
 	"\bsecurity\x18\x13 \x01(\v2\x13.muster.v1.SecurityR\bsecurity\x12\"\n" +
-	"\ffingerprints\x18\x14 \x03(\tR\ffingerprints\"\x9b\x01\n" +
+	"\ffingerprints\x18\x14 \x03(\tR\ffingerprints\x12\x14\n" +
+	"\x05ready\x18\x15 \x01(\bR\x05ready\"\x9b\x01\n" +
 	"\bNodeRole\x12\x19\n" +
 	"\x15NODE_ROLE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10NODE_ROLE_LEADER\x10\x01\x12\x16\n" +
@@ -2177,7 +2426,12 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\tR\x04node\"]\n" +
 	"\x12RejoinNodeResponse\x12*\n" +
 	"\x11removed_server_id\x18\x01 \x01(\tR\x0fremovedServerId\x12\x1b\n" +
-	"\tserver_id\x18\x02 \x01(\tR\bserverId\"+\n" +
+	"\tserver_id\x18\x02 \x01(\tR\bserverId\"N\n" +
+	"\x11RemoveNodeRequest\x12\x1b\n" +
+	"\tserver_id\x18\x01 \x01(\tR\bserverId\x12\x1c\n" +
+	"\tsuccessor\x18\x02 \x01(\tR\tsuccessor\"H\n" +
+	"\x12RemoveNodeResponse\x122\n" +
+	"\amembers\x18\x01 \x03(\v2\x18.muster.v1.ClusterMemberR\amembers\"+\n" +
 	"\x15TransferLeaderRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\"<\n" +
 	"\x16TransferLeaderResponse\x12\x12\n" +
@@ -2207,7 +2461,7 @@ func file_muster_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_muster_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_muster_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_muster_v1_cluster_proto_goTypes = []any{
 	(NodeStatus_NodeRole)(0),       // 0: muster.v1.NodeStatus.NodeRole
 	(Brake_State)(0),               // 1: muster.v1.Brake.State
@@ -2216,59 +2470,65 @@ var file_muster_v1_cluster_proto_goTypes = []any{
 	(*FindLeaderResponse)(nil),     // 4: muster.v1.FindLeaderResponse
 	(*StatusRequest)(nil),          // 5: muster.v1.StatusRequest
 	(*StatusResponse)(nil),         // 6: muster.v1.StatusResponse
-	(*NodeStatus)(nil),             // 7: muster.v1.NodeStatus
-	(*StateStatus)(nil),            // 8: muster.v1.StateStatus
-	(*PoolStatus)(nil),             // 9: muster.v1.PoolStatus
-	(*Brake)(nil),                  // 10: muster.v1.Brake
-	(*SetRequest)(nil),             // 11: muster.v1.SetRequest
-	(*SettingChange)(nil),          // 12: muster.v1.SettingChange
-	(*SetResponse)(nil),            // 13: muster.v1.SetResponse
-	(*ReleaseAlarmRequest)(nil),    // 14: muster.v1.ReleaseAlarmRequest
-	(*ReleaseAlarmResponse)(nil),   // 15: muster.v1.ReleaseAlarmResponse
-	(*SaveStateRequest)(nil),       // 16: muster.v1.SaveStateRequest
-	(*SaveStateResponse)(nil),      // 17: muster.v1.SaveStateResponse
-	(*RestoreStateRequest)(nil),    // 18: muster.v1.RestoreStateRequest
-	(*RestoreStateResponse)(nil),   // 19: muster.v1.RestoreStateResponse
-	(*RejoinNodeRequest)(nil),      // 20: muster.v1.RejoinNodeRequest
-	(*RejoinNodeResponse)(nil),     // 21: muster.v1.RejoinNodeResponse
-	(*TransferLeaderRequest)(nil),  // 22: muster.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil), // 23: muster.v1.TransferLeaderResponse
-	(*NodeRecord)(nil),             // 24: muster.v1.NodeRecord
-	(*RegisterNodeRequest)(nil),    // 25: muster.v1.RegisterNodeRequest
-	(*RegisterNodeResponse)(nil),   // 26: muster.v1.RegisterNodeResponse
-	(*Timeouts)(nil),               // 27: muster.v1.Timeouts
-	(*LeaderHint)(nil),             // 28: muster.v1.LeaderHint
-	(*Security)(nil),               // 29: muster.v1.Security
-	(Phase)(0),                     // 30: muster.v1.Phase
-	(*RequestMeta)(nil),            // 31: muster.v1.RequestMeta
-	(*Staleness)(nil),              // 32: muster.v1.Staleness
+	(*ClusterMember)(nil),          // 7: muster.v1.ClusterMember
+	(*NodeStatus)(nil),             // 8: muster.v1.NodeStatus
+	(*StateStatus)(nil),            // 9: muster.v1.StateStatus
+	(*PoolStatus)(nil),             // 10: muster.v1.PoolStatus
+	(*Brake)(nil),                  // 11: muster.v1.Brake
+	(*SetRequest)(nil),             // 12: muster.v1.SetRequest
+	(*SettingChange)(nil),          // 13: muster.v1.SettingChange
+	(*SetResponse)(nil),            // 14: muster.v1.SetResponse
+	(*ReleaseAlarmRequest)(nil),    // 15: muster.v1.ReleaseAlarmRequest
+	(*ReleaseAlarmResponse)(nil),   // 16: muster.v1.ReleaseAlarmResponse
+	(*SaveStateRequest)(nil),       // 17: muster.v1.SaveStateRequest
+	(*SaveStateResponse)(nil),      // 18: muster.v1.SaveStateResponse
+	(*RestoreStateRequest)(nil),    // 19: muster.v1.RestoreStateRequest
+	(*RestoreStateResponse)(nil),   // 20: muster.v1.RestoreStateResponse
+	(*RejoinNodeRequest)(nil),      // 21: muster.v1.RejoinNodeRequest
+	(*RejoinNodeResponse)(nil),     // 22: muster.v1.RejoinNodeResponse
+	(*RemoveNodeRequest)(nil),      // 23: muster.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),     // 24: muster.v1.RemoveNodeResponse
+	(*TransferLeaderRequest)(nil),  // 25: muster.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil), // 26: muster.v1.TransferLeaderResponse
+	(*NodeRecord)(nil),             // 27: muster.v1.NodeRecord
+	(*RegisterNodeRequest)(nil),    // 28: muster.v1.RegisterNodeRequest
+	(*RegisterNodeResponse)(nil),   // 29: muster.v1.RegisterNodeResponse
+	(*Timeouts)(nil),               // 30: muster.v1.Timeouts
+	(*LeaderHint)(nil),             // 31: muster.v1.LeaderHint
+	(*Security)(nil),               // 32: muster.v1.Security
+	(Phase)(0),                     // 33: muster.v1.Phase
+	(*RequestMeta)(nil),            // 34: muster.v1.RequestMeta
+	(*Staleness)(nil),              // 35: muster.v1.Staleness
 }
 var file_muster_v1_cluster_proto_depIdxs = []int32{
-	27, // 0: muster.v1.Settings.timeouts:type_name -> muster.v1.Timeouts
-	28, // 1: muster.v1.FindLeaderResponse.leader:type_name -> muster.v1.LeaderHint
-	28, // 2: muster.v1.StatusResponse.leader:type_name -> muster.v1.LeaderHint
-	7,  // 3: muster.v1.StatusResponse.nodes:type_name -> muster.v1.NodeStatus
-	8,  // 4: muster.v1.StatusResponse.state:type_name -> muster.v1.StateStatus
-	0,  // 5: muster.v1.NodeStatus.role:type_name -> muster.v1.NodeStatus.NodeRole
-	29, // 6: muster.v1.NodeStatus.security:type_name -> muster.v1.Security
-	30, // 7: muster.v1.StateStatus.phase:type_name -> muster.v1.Phase
-	10, // 8: muster.v1.StateStatus.brake:type_name -> muster.v1.Brake
-	2,  // 9: muster.v1.StateStatus.settings:type_name -> muster.v1.Settings
-	9,  // 10: muster.v1.StateStatus.pool:type_name -> muster.v1.PoolStatus
-	1,  // 11: muster.v1.Brake.state:type_name -> muster.v1.Brake.State
-	31, // 12: muster.v1.SetRequest.meta:type_name -> muster.v1.RequestMeta
-	12, // 13: muster.v1.SetRequest.changes:type_name -> muster.v1.SettingChange
-	2,  // 14: muster.v1.SetResponse.settings:type_name -> muster.v1.Settings
-	31, // 15: muster.v1.ReleaseAlarmRequest.meta:type_name -> muster.v1.RequestMeta
-	10, // 16: muster.v1.ReleaseAlarmResponse.brake:type_name -> muster.v1.Brake
-	32, // 17: muster.v1.SaveStateResponse.staleness:type_name -> muster.v1.Staleness
-	31, // 18: muster.v1.RestoreStateRequest.meta:type_name -> muster.v1.RequestMeta
-	24, // 19: muster.v1.RegisterNodeRequest.node:type_name -> muster.v1.NodeRecord
-	20, // [20:20] is the sub-list for method output_type
-	20, // [20:20] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	30, // 0: muster.v1.Settings.timeouts:type_name -> muster.v1.Timeouts
+	31, // 1: muster.v1.FindLeaderResponse.leader:type_name -> muster.v1.LeaderHint
+	31, // 2: muster.v1.StatusResponse.leader:type_name -> muster.v1.LeaderHint
+	8,  // 3: muster.v1.StatusResponse.nodes:type_name -> muster.v1.NodeStatus
+	9,  // 4: muster.v1.StatusResponse.state:type_name -> muster.v1.StateStatus
+	7,  // 5: muster.v1.StatusResponse.members:type_name -> muster.v1.ClusterMember
+	0,  // 6: muster.v1.ClusterMember.role:type_name -> muster.v1.NodeStatus.NodeRole
+	0,  // 7: muster.v1.NodeStatus.role:type_name -> muster.v1.NodeStatus.NodeRole
+	32, // 8: muster.v1.NodeStatus.security:type_name -> muster.v1.Security
+	33, // 9: muster.v1.StateStatus.phase:type_name -> muster.v1.Phase
+	11, // 10: muster.v1.StateStatus.brake:type_name -> muster.v1.Brake
+	2,  // 11: muster.v1.StateStatus.settings:type_name -> muster.v1.Settings
+	10, // 12: muster.v1.StateStatus.pool:type_name -> muster.v1.PoolStatus
+	1,  // 13: muster.v1.Brake.state:type_name -> muster.v1.Brake.State
+	34, // 14: muster.v1.SetRequest.meta:type_name -> muster.v1.RequestMeta
+	13, // 15: muster.v1.SetRequest.changes:type_name -> muster.v1.SettingChange
+	2,  // 16: muster.v1.SetResponse.settings:type_name -> muster.v1.Settings
+	34, // 17: muster.v1.ReleaseAlarmRequest.meta:type_name -> muster.v1.RequestMeta
+	11, // 18: muster.v1.ReleaseAlarmResponse.brake:type_name -> muster.v1.Brake
+	35, // 19: muster.v1.SaveStateResponse.staleness:type_name -> muster.v1.Staleness
+	34, // 20: muster.v1.RestoreStateRequest.meta:type_name -> muster.v1.RequestMeta
+	7,  // 21: muster.v1.RemoveNodeResponse.members:type_name -> muster.v1.ClusterMember
+	27, // 22: muster.v1.RegisterNodeRequest.node:type_name -> muster.v1.NodeRecord
+	23, // [23:23] is the sub-list for method output_type
+	23, // [23:23] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_cluster_proto_init() }
@@ -2286,7 +2546,7 @@ func file_muster_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_cluster_proto_rawDesc), len(file_muster_v1_cluster_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   25,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -2698,6 +2698,7 @@ type SessionResponse struct {
 	//	*SessionResponse_Address
 	//	*SessionResponse_WorldEnded
 	//	*SessionResponse_Signal
+	//	*SessionResponse_Servers
 	Body isSessionResponse_Body `protobuf_oneof:"body"`
 	// Heartbeats only: the time in milliseconds over which sessions spread their return after this
 	// leader is lost. A client returns at a random moment within it, and within a quarter of its
@@ -2855,6 +2856,15 @@ func (x *SessionResponse) GetSignal() *RankSignal {
 	return nil
 }
 
+func (x *SessionResponse) GetServers() *ServerList {
+	if x != nil {
+		if x, ok := x.Body.(*SessionResponse_Servers); ok {
+			return x.Servers
+		}
+	}
+	return nil
+}
+
 func (x *SessionResponse) GetReturnWithinMs() uint32 {
 	if x != nil {
 		return x.ReturnWithinMs
@@ -2934,6 +2944,11 @@ type SessionResponse_Signal struct {
 	Signal *RankSignal `protobuf:"bytes,13,opt,name=signal,proto3,oneof"`
 }
 
+type SessionResponse_Servers struct {
+	// The servers of the cluster have changed.
+	Servers *ServerList `protobuf:"bytes,15,opt,name=servers,proto3,oneof"`
+}
+
 func (*SessionResponse_Welcome) isSessionResponse_Body() {}
 
 func (*SessionResponse_AckedSeq) isSessionResponse_Body() {}
@@ -2958,6 +2973,54 @@ func (*SessionResponse_WorldEnded) isSessionResponse_Body() {}
 
 func (*SessionResponse_Signal) isSessionResponse_Body() {}
 
+func (*SessionResponse_Servers) isSessionResponse_Body() {}
+
+// ServerList replaces Welcome.servers.
+type ServerList struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Addresses of all nodes.
+	Addresses     []string `protobuf:"bytes,1,rep,name=addresses,proto3" json:"addresses,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServerList) Reset() {
+	*x = ServerList{}
+	mi := &file_muster_v1_member_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServerList) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServerList) ProtoMessage() {}
+
+func (x *ServerList) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_member_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServerList.ProtoReflect.Descriptor instead.
+func (*ServerList) Descriptor() ([]byte, []int) {
+	return file_muster_v1_member_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *ServerList) GetAddresses() []string {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
+}
+
 // Verdicts are sorted by (world, role, rank).
 type Verdicts struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2969,7 +3032,7 @@ type Verdicts struct {
 
 func (x *Verdicts) Reset() {
 	*x = Verdicts{}
-	mi := &file_muster_v1_member_proto_msgTypes[30]
+	mi := &file_muster_v1_member_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2981,7 +3044,7 @@ func (x *Verdicts) String() string {
 func (*Verdicts) ProtoMessage() {}
 
 func (x *Verdicts) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[30]
+	mi := &file_muster_v1_member_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2994,7 +3057,7 @@ func (x *Verdicts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Verdicts.ProtoReflect.Descriptor instead.
 func (*Verdicts) Descriptor() ([]byte, []int) {
-	return file_muster_v1_member_proto_rawDescGZIP(), []int{30}
+	return file_muster_v1_member_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Verdicts) GetVerdicts() []*Verdict {
@@ -3027,7 +3090,7 @@ type Welcome struct {
 
 func (x *Welcome) Reset() {
 	*x = Welcome{}
-	mi := &file_muster_v1_member_proto_msgTypes[31]
+	mi := &file_muster_v1_member_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3039,7 +3102,7 @@ func (x *Welcome) String() string {
 func (*Welcome) ProtoMessage() {}
 
 func (x *Welcome) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[31]
+	mi := &file_muster_v1_member_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3052,7 +3115,7 @@ func (x *Welcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Welcome.ProtoReflect.Descriptor instead.
 func (*Welcome) Descriptor() ([]byte, []int) {
-	return file_muster_v1_member_proto_rawDescGZIP(), []int{31}
+	return file_muster_v1_member_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Welcome) GetEpoch() uint64 {
@@ -3313,7 +3376,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\rSessionReport\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12)\n" +
 	"\x05alive\x18\x02 \x03(\v2\x13.muster.v1.RankRunsR\x05alive\x12/\n" +
-	"\areports\x18\x03 \x03(\v2\x15.muster.v1.ProcReportR\areports\"\xa1\x05\n" +
+	"\areports\x18\x03 \x03(\v2\x15.muster.v1.ProcReportR\areports\"\xd4\x05\n" +
 	"\x0fSessionResponse\x12.\n" +
 	"\awelcome\x18\x01 \x01(\v2\x12.muster.v1.WelcomeH\x00R\awelcome\x12\x1d\n" +
 	"\tacked_seq\x18\x02 \x01(\x04H\x00R\backedSeq\x121\n" +
@@ -3328,10 +3391,14 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	" \x01(\v2\x18.muster.v1.AddressUpdateH\x00R\aaddress\x128\n" +
 	"\vworld_ended\x18\f \x01(\v2\x15.muster.v1.WorldEndedH\x00R\n" +
 	"worldEnded\x12/\n" +
-	"\x06signal\x18\r \x01(\v2\x15.muster.v1.RankSignalH\x00R\x06signal\x12(\n" +
+	"\x06signal\x18\r \x01(\v2\x15.muster.v1.RankSignalH\x00R\x06signal\x121\n" +
+	"\aservers\x18\x0f \x01(\v2\x15.muster.v1.ServerListH\x00R\aservers\x12(\n" +
 	"\x10return_within_ms\x18\v \x01(\rR\x0ereturnWithinMs\x12(\n" +
 	"\x10redial_within_ms\x18\x0e \x01(\rR\x0eredialWithinMsB\x06\n" +
-	"\x04body\":\n" +
+	"\x04body\"*\n" +
+	"\n" +
+	"ServerList\x12\x1c\n" +
+	"\taddresses\x18\x01 \x03(\tR\taddresses\":\n" +
 	"\bVerdicts\x12.\n" +
 	"\bverdicts\x18\x01 \x03(\v2\x12.muster.v1.VerdictR\bverdicts\"\x96\x01\n" +
 	"\aWelcome\x12\x14\n" +
@@ -3355,7 +3422,7 @@ func file_muster_v1_member_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_member_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_muster_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_muster_v1_member_proto_goTypes = []any{
 	(Verdict_Kind)(0),       // 0: muster.v1.Verdict.Kind
 	(*JoinRequest)(nil),     // 1: muster.v1.JoinRequest
@@ -3388,76 +3455,77 @@ var file_muster_v1_member_proto_goTypes = []any{
 	(*SessionRequest)(nil),  // 28: muster.v1.SessionRequest
 	(*SessionReport)(nil),   // 29: muster.v1.SessionReport
 	(*SessionResponse)(nil), // 30: muster.v1.SessionResponse
-	(*Verdicts)(nil),        // 31: muster.v1.Verdicts
-	(*Welcome)(nil),         // 32: muster.v1.Welcome
-	(Role)(0),               // 33: muster.v1.Role
-	(*HostSpec)(nil),        // 34: muster.v1.HostSpec
-	(*Label)(nil),           // 35: muster.v1.Label
-	(Mode)(0),               // 36: muster.v1.Mode
-	(*ProcRef)(nil),         // 37: muster.v1.ProcRef
-	(*Timeouts)(nil),        // 38: muster.v1.Timeouts
-	(Health)(0),             // 39: muster.v1.Health
-	(*FailedActor)(nil),     // 40: muster.v1.FailedActor
-	(Status)(0),             // 41: muster.v1.Status
-	(*Exec)(nil),            // 42: muster.v1.Exec
-	(*HangPolicy)(nil),      // 43: muster.v1.HangPolicy
-	(*Exit)(nil),            // 44: muster.v1.Exit
-	(*ReservedWorld)(nil),   // 45: muster.v1.ReservedWorld
-	(*Post)(nil),            // 46: muster.v1.Post
-	(*Receipt)(nil),         // 47: muster.v1.Receipt
-	(*Interest)(nil),        // 48: muster.v1.Interest
-	(*LeaderHint)(nil),      // 49: muster.v1.LeaderHint
-	(*Refusal)(nil),         // 50: muster.v1.Refusal
-	(*AddressUpdate)(nil),   // 51: muster.v1.AddressUpdate
+	(*ServerList)(nil),      // 31: muster.v1.ServerList
+	(*Verdicts)(nil),        // 32: muster.v1.Verdicts
+	(*Welcome)(nil),         // 33: muster.v1.Welcome
+	(Role)(0),               // 34: muster.v1.Role
+	(*HostSpec)(nil),        // 35: muster.v1.HostSpec
+	(*Label)(nil),           // 36: muster.v1.Label
+	(Mode)(0),               // 37: muster.v1.Mode
+	(*ProcRef)(nil),         // 38: muster.v1.ProcRef
+	(*Timeouts)(nil),        // 39: muster.v1.Timeouts
+	(Health)(0),             // 40: muster.v1.Health
+	(*FailedActor)(nil),     // 41: muster.v1.FailedActor
+	(Status)(0),             // 42: muster.v1.Status
+	(*Exec)(nil),            // 43: muster.v1.Exec
+	(*HangPolicy)(nil),      // 44: muster.v1.HangPolicy
+	(*Exit)(nil),            // 45: muster.v1.Exit
+	(*ReservedWorld)(nil),   // 46: muster.v1.ReservedWorld
+	(*Post)(nil),            // 47: muster.v1.Post
+	(*Receipt)(nil),         // 48: muster.v1.Receipt
+	(*Interest)(nil),        // 49: muster.v1.Interest
+	(*LeaderHint)(nil),      // 50: muster.v1.LeaderHint
+	(*Refusal)(nil),         // 51: muster.v1.Refusal
+	(*AddressUpdate)(nil),   // 52: muster.v1.AddressUpdate
 }
 var file_muster_v1_member_proto_depIdxs = []int32{
-	33, // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
-	34, // 1: muster.v1.JoinRequest.host:type_name -> muster.v1.HostSpec
-	35, // 2: muster.v1.JoinRequest.labels:type_name -> muster.v1.Label
-	36, // 3: muster.v1.JoinRequest.mode:type_name -> muster.v1.Mode
-	37, // 4: muster.v1.JoinResponse.proc:type_name -> muster.v1.ProcRef
-	38, // 5: muster.v1.JoinResponse.timeouts:type_name -> muster.v1.Timeouts
-	37, // 6: muster.v1.LeaveRequest.proc:type_name -> muster.v1.ProcRef
-	33, // 7: muster.v1.RankRuns.role:type_name -> muster.v1.Role
-	37, // 8: muster.v1.ProcReport.proc:type_name -> muster.v1.ProcRef
-	39, // 9: muster.v1.ProcReport.health:type_name -> muster.v1.Health
-	40, // 10: muster.v1.ProcReport.failed_actors:type_name -> muster.v1.FailedActor
-	37, // 11: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
+	34, // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
+	35, // 1: muster.v1.JoinRequest.host:type_name -> muster.v1.HostSpec
+	36, // 2: muster.v1.JoinRequest.labels:type_name -> muster.v1.Label
+	37, // 3: muster.v1.JoinRequest.mode:type_name -> muster.v1.Mode
+	38, // 4: muster.v1.JoinResponse.proc:type_name -> muster.v1.ProcRef
+	39, // 5: muster.v1.JoinResponse.timeouts:type_name -> muster.v1.Timeouts
+	38, // 6: muster.v1.LeaveRequest.proc:type_name -> muster.v1.ProcRef
+	34, // 7: muster.v1.RankRuns.role:type_name -> muster.v1.Role
+	38, // 8: muster.v1.ProcReport.proc:type_name -> muster.v1.ProcRef
+	40, // 9: muster.v1.ProcReport.health:type_name -> muster.v1.Health
+	41, // 10: muster.v1.ProcReport.failed_actors:type_name -> muster.v1.FailedActor
+	38, // 11: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
 	0,  // 12: muster.v1.Verdict.kind:type_name -> muster.v1.Verdict.Kind
-	41, // 13: muster.v1.Verdict.status:type_name -> muster.v1.Status
-	37, // 14: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
+	42, // 13: muster.v1.Verdict.status:type_name -> muster.v1.Status
+	38, // 14: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
 	21, // 15: muster.v1.Order.stop:type_name -> muster.v1.StopOrder
 	9,  // 16: muster.v1.Order.spawn:type_name -> muster.v1.SpawnOrder
 	10, // 17: muster.v1.Order.stop_rank:type_name -> muster.v1.StopRankOrder
-	37, // 18: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
-	42, // 19: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
-	43, // 20: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
-	37, // 21: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
-	37, // 22: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
-	37, // 23: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
-	44, // 24: muster.v1.Exited.exit:type_name -> muster.v1.Exit
-	37, // 25: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
+	38, // 18: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
+	43, // 19: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
+	44, // 20: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
+	38, // 21: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
+	38, // 22: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
+	38, // 23: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
+	45, // 24: muster.v1.Exited.exit:type_name -> muster.v1.Exit
+	38, // 25: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
 	14, // 26: muster.v1.ProgressReport.ranks:type_name -> muster.v1.RankProgress
-	37, // 27: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
+	38, // 27: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
 	15, // 28: muster.v1.RankProgress.stall:type_name -> muster.v1.Stall
-	37, // 29: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
-	37, // 30: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
-	37, // 31: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
-	44, // 32: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
+	38, // 29: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
+	38, // 30: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
+	38, // 31: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
+	45, // 32: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
 	20, // 33: muster.v1.Answers.answers:type_name -> muster.v1.Answer
 	26, // 34: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
 	22, // 35: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
 	11, // 36: muster.v1.Answer.started:type_name -> muster.v1.Started
 	12, // 37: muster.v1.Answer.exited:type_name -> muster.v1.Exited
 	13, // 38: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
-	37, // 39: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
-	37, // 40: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
+	38, // 39: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
+	38, // 40: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
 	24, // 41: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
 	18, // 42: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
-	37, // 43: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
-	45, // 44: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
-	41, // 45: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
-	37, // 46: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
+	38, // 43: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
+	46, // 44: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
+	42, // 45: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
+	38, // 46: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
 	27, // 47: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
 	23, // 48: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
 	29, // 49: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
@@ -3465,29 +3533,30 @@ var file_muster_v1_member_proto_depIdxs = []int32{
 	22, // 51: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
 	11, // 52: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
 	12, // 53: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
-	46, // 54: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
-	47, // 55: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
-	48, // 56: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
+	47, // 54: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
+	48, // 55: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
+	49, // 56: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
 	13, // 57: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
 	17, // 58: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
 	5,  // 59: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
 	6,  // 60: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
-	32, // 61: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
-	31, // 62: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
+	33, // 61: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
+	32, // 62: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
 	8,  // 63: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
-	49, // 64: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
-	50, // 65: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
-	46, // 66: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
-	47, // 67: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
-	51, // 68: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
+	50, // 64: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
+	51, // 65: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
+	47, // 66: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
+	48, // 67: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
+	52, // 68: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
 	25, // 69: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
 	16, // 70: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
-	7,  // 71: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
-	72, // [72:72] is the sub-list for method output_type
-	72, // [72:72] is the sub-list for method input_type
-	72, // [72:72] is the sub-list for extension type_name
-	72, // [72:72] is the sub-list for extension extendee
-	0,  // [0:72] is the sub-list for field type_name
+	31, // 71: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
+	7,  // 72: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
+	73, // [73:73] is the sub-list for method output_type
+	73, // [73:73] is the sub-list for method input_type
+	73, // [73:73] is the sub-list for extension type_name
+	73, // [73:73] is the sub-list for extension extendee
+	0,  // [0:73] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_member_proto_init() }
@@ -3538,6 +3607,7 @@ func file_muster_v1_member_proto_init() {
 		(*SessionResponse_Address)(nil),
 		(*SessionResponse_WorldEnded)(nil),
 		(*SessionResponse_Signal)(nil),
+		(*SessionResponse_Servers)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -3545,7 +3615,7 @@ func file_muster_v1_member_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_member_proto_rawDesc), len(file_muster_v1_member_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   32,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -35,6 +35,8 @@ const (
 	PeerHello_PURPOSE_ADOPT PeerHello_Purpose = 3
 	// A PeerDigests follows the response.
 	PeerHello_PURPOSE_DIGESTS PeerHello_Purpose = 4
+	// An empty node asks the leader to add it without a vote.
+	PeerHello_PURPOSE_JOIN PeerHello_Purpose = 5
 )
 
 // Enum value maps for PeerHello_Purpose.
@@ -45,6 +47,7 @@ var (
 		2: "PURPOSE_PROBE",
 		3: "PURPOSE_ADOPT",
 		4: "PURPOSE_DIGESTS",
+		5: "PURPOSE_JOIN",
 	}
 	PeerHello_Purpose_value = map[string]int32{
 		"PURPOSE_UNSPECIFIED": 0,
@@ -52,6 +55,7 @@ var (
 		"PURPOSE_PROBE":       2,
 		"PURPOSE_ADOPT":       3,
 		"PURPOSE_DIGESTS":     4,
+		"PURPOSE_JOIN":        5,
 	}
 )
 
@@ -217,7 +221,13 @@ type PeerWelcome struct {
 	// Raft index of the last entry in its log.
 	LastIndex uint64 `protobuf:"varint,6,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
 	// Raft index of the last entry that it has applied.
-	AppliedIndex  uint64 `protobuf:"varint,7,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
+	AppliedIndex uint64 `protobuf:"varint,7,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
+	// Whether it has parked, or its disk is at fault.
+	Impaired bool `protobuf:"varint,8,opt,name=impaired,proto3" json:"impaired,omitempty"`
+	// Name of the leader that it knows.
+	Leader string `protobuf:"bytes,9,opt,name=leader,proto3" json:"leader,omitempty"`
+	// The members of its cluster.
+	Members       []*PeerAddress `protobuf:"bytes,10,rep,name=members,proto3" json:"members,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -301,6 +311,82 @@ func (x *PeerWelcome) GetAppliedIndex() uint64 {
 	return 0
 }
 
+func (x *PeerWelcome) GetImpaired() bool {
+	if x != nil {
+		return x.Impaired
+	}
+	return false
+}
+
+func (x *PeerWelcome) GetLeader() string {
+	if x != nil {
+		return x.Leader
+	}
+	return ""
+}
+
+func (x *PeerWelcome) GetMembers() []*PeerAddress {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
+// PeerAddress is the address of a node.
+type PeerAddress struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the node.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Its address, host:port.
+	Address       string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PeerAddress) Reset() {
+	*x = PeerAddress{}
+	mi := &file_muster_v1_peer_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PeerAddress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PeerAddress) ProtoMessage() {}
+
+func (x *PeerAddress) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_peer_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PeerAddress.ProtoReflect.Descriptor instead.
+func (*PeerAddress) Descriptor() ([]byte, []int) {
+	return file_muster_v1_peer_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *PeerAddress) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *PeerAddress) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
 // PeerDigests holds the latest digests of a node's state, at most 1,024.
 type PeerDigests struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -314,7 +400,7 @@ type PeerDigests struct {
 
 func (x *PeerDigests) Reset() {
 	*x = PeerDigests{}
-	mi := &file_muster_v1_peer_proto_msgTypes[2]
+	mi := &file_muster_v1_peer_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -326,7 +412,7 @@ func (x *PeerDigests) String() string {
 func (*PeerDigests) ProtoMessage() {}
 
 func (x *PeerDigests) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_peer_proto_msgTypes[2]
+	mi := &file_muster_v1_peer_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -339,7 +425,7 @@ func (x *PeerDigests) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerDigests.ProtoReflect.Descriptor instead.
 func (*PeerDigests) Descriptor() ([]byte, []int) {
-	return file_muster_v1_peer_proto_rawDescGZIP(), []int{2}
+	return file_muster_v1_peer_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *PeerDigests) GetIndexes() []uint64 {
@@ -360,7 +446,7 @@ var File_muster_v1_peer_proto protoreflect.FileDescriptor
 
 const file_muster_v1_peer_proto_rawDesc = "" +
 	"\n" +
-	"\x14muster/v1/peer.proto\x12\tmuster.v1\"\xa3\x03\n" +
+	"\x14muster/v1/peer.proto\x12\tmuster.v1\"\xb6\x03\n" +
 	"\tPeerHello\x126\n" +
 	"\apurpose\x18\x01 \x01(\x0e2\x1c.muster.v1.PeerHello.PurposeR\apurpose\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -373,13 +459,14 @@ const file_muster_v1_peer_proto_rawDesc = "" +
 	"\x10target_server_id\x18\a \x01(\tR\x0etargetServerId\x12\x1d\n" +
 	"\n" +
 	"last_index\x18\b \x01(\x04R\tlastIndex\x12\x1b\n" +
-	"\tlast_term\x18\t \x01(\x04R\blastTerm\"o\n" +
+	"\tlast_term\x18\t \x01(\x04R\blastTerm\"\x81\x01\n" +
 	"\aPurpose\x12\x17\n" +
 	"\x13PURPOSE_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fPURPOSE_RAFT\x10\x01\x12\x11\n" +
 	"\rPURPOSE_PROBE\x10\x02\x12\x11\n" +
 	"\rPURPOSE_ADOPT\x10\x03\x12\x13\n" +
-	"\x0fPURPOSE_DIGESTS\x10\x04\"\xd6\x01\n" +
+	"\x0fPURPOSE_DIGESTS\x10\x04\x12\x10\n" +
+	"\fPURPOSE_JOIN\x10\x05\"\xbc\x02\n" +
 	"\vPeerWelcome\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -390,7 +477,14 @@ const file_muster_v1_peer_proto_rawDesc = "" +
 	"process_id\x18\x05 \x01(\x04R\tprocessId\x12\x1d\n" +
 	"\n" +
 	"last_index\x18\x06 \x01(\x04R\tlastIndex\x12#\n" +
-	"\rapplied_index\x18\a \x01(\x04R\fappliedIndex\"A\n" +
+	"\rapplied_index\x18\a \x01(\x04R\fappliedIndex\x12\x1a\n" +
+	"\bimpaired\x18\b \x01(\bR\bimpaired\x12\x16\n" +
+	"\x06leader\x18\t \x01(\tR\x06leader\x120\n" +
+	"\amembers\x18\n" +
+	" \x03(\v2\x16.muster.v1.PeerAddressR\amembers\";\n" +
+	"\vPeerAddress\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\"A\n" +
 	"\vPeerDigests\x12\x18\n" +
 	"\aindexes\x18\x01 \x03(\x06R\aindexes\x12\x18\n" +
 	"\adigests\x18\x02 \x01(\fR\adigestsB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
@@ -408,20 +502,22 @@ func file_muster_v1_peer_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_muster_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_muster_v1_peer_proto_goTypes = []any{
 	(PeerHello_Purpose)(0), // 0: muster.v1.PeerHello.Purpose
 	(*PeerHello)(nil),      // 1: muster.v1.PeerHello
 	(*PeerWelcome)(nil),    // 2: muster.v1.PeerWelcome
-	(*PeerDigests)(nil),    // 3: muster.v1.PeerDigests
+	(*PeerAddress)(nil),    // 3: muster.v1.PeerAddress
+	(*PeerDigests)(nil),    // 4: muster.v1.PeerDigests
 }
 var file_muster_v1_peer_proto_depIdxs = []int32{
 	0, // 0: muster.v1.PeerHello.purpose:type_name -> muster.v1.PeerHello.Purpose
-	1, // [1:1] is the sub-list for method output_type
-	1, // [1:1] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	3, // 1: muster.v1.PeerWelcome.members:type_name -> muster.v1.PeerAddress
+	2, // [2:2] is the sub-list for method output_type
+	2, // [2:2] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_peer_proto_init() }
@@ -435,7 +531,7 @@ func file_muster_v1_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_peer_proto_rawDesc), len(file_muster_v1_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   3,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

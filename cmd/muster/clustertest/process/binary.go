@@ -2,6 +2,7 @@ package process
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,9 +16,15 @@ import (
 	"muster/transport/tlsconf"
 )
 
+// binaryVariable passes the program to a test that another test has started.
+const binaryVariable = "MUSTER_TEST_BINARY"
+
 // built builds the program once per test process. The flags are those of "make build", so that both
 // share what is compiled.
 var built = sync.OnceValues(func() (string, error) {
+	if path := os.Getenv(binaryVariable); path != "" {
+		return path, nil
+	}
 	dir, err := os.MkdirTemp("", "muster-binary-")
 	if err != nil {
 		return "", err
@@ -71,7 +78,10 @@ func Main(m interface{ Run() int }) int {
 	state, err := os.MkdirTemp("", "muster-state-") // so that tests do not touch the user's secret
 	if err == nil {
 		defer os.RemoveAll(state)
-		err = errors.Join(os.Setenv("XDG_STATE_HOME", state), tlsconf.WritePrivate(tlsconf.UserSecretPath(), tlsconf.NewSecret().Text()))
+		config, _ := os.UserConfigDir()
+		goEnv := cmp.Or(os.Getenv("GOENV"), filepath.Join(config, "go", "env"))
+		err = errors.Join(os.Setenv("XDG_STATE_HOME", state), os.Setenv("GOENV", goEnv), os.Setenv("XDG_CONFIG_HOME", state),
+			tlsconf.WritePrivate(tlsconf.UserSecretPath(), tlsconf.NewSecret().Text()))
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -121,14 +121,18 @@ func (c *Cluster) WaitReady() {
 	c.Eventually("all running servers taking part", func() bool {
 		leaders, ready := 0, true
 		nodes := c.Status().GetNodes()
+		if len(nodes) != len(c.Servers) {
+			return false
+		}
 		for i, node := range nodes {
 			if node.GetTermPublished() {
 				leaders++
 			}
 			ready = ready && (!c.Servers[i].Running() || node.GetProblem() == "" && (node.GetTermPublished() ||
+				node.GetRole() == musterv1.NodeStatus_NODE_ROLE_NONVOTER && node.GetReady() ||
 				node.GetRole() == musterv1.NodeStatus_NODE_ROLE_FOLLOWER && node.GetLastContactMs() >= 0))
 		}
-		return len(nodes) == len(c.Servers) && leaders == 1 && ready
+		return leaders == 1 && ready
 	})
 }
 

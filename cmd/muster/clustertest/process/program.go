@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -24,6 +25,7 @@ type Program struct {
 
 	t      testing.TB
 	binary string         // path
+	prefix []string       // a command line that runs the binary
 	log    string         // path
 	args   []string       // of the last run
 	from   int            // size of the log when the last run began
@@ -60,7 +62,8 @@ func (p *Program) start(args []string) {
 		p.t.Fatalf("%s runs already", p.Name)
 	}
 	p.from = len(p.Log())
-	run, err := local.Start(p.log, exec.Command(p.binary, args...))
+	line := slices.Concat(p.prefix, []string{p.binary}, args)
+	run, err := local.Start(p.log, exec.Command(line[0], line[1:]...))
 	if err != nil {
 		p.t.Fatal(err)
 	}

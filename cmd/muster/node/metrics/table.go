@@ -65,6 +65,12 @@ var ofRaft = []metric{
 		"On the leader: time since the last response of a follower.", followers},
 	{"muster_raft_servers", gauge, []string{"suffrage"},
 		"Servers in the Raft configuration.", servers},
+	{"muster_failure_tolerance", gauge, nil,
+		"On the leader: how many more voters may fail.", func(s *Sample, out emit) {
+			if s.Node.GetTermPublished() {
+				out(float64(s.Raft.FailureTolerance))
+			}
+		}},
 	{"muster_raft_log_bytes", gauge, nil,
 		"Size of the log on disk.", value(func(s *Sample) int64 { return s.Log.LogBytes })},
 	{"muster_raft_log_since_snapshot_bytes", gauge, nil,

@@ -26,6 +26,7 @@ const (
 	ClusterService_RestoreState_FullMethodName   = "/muster.v1.ClusterService/RestoreState"
 	ClusterService_RegisterNode_FullMethodName   = "/muster.v1.ClusterService/RegisterNode"
 	ClusterService_RejoinNode_FullMethodName     = "/muster.v1.ClusterService/RejoinNode"
+	ClusterService_RemoveNode_FullMethodName     = "/muster.v1.ClusterService/RemoveNode"
 	ClusterService_TransferLeader_FullMethodName = "/muster.v1.ClusterService/TransferLeader"
 	ClusterService_Set_FullMethodName            = "/muster.v1.ClusterService/Set"
 	ClusterService_ReleaseAlarm_FullMethodName   = "/muster.v1.ClusterService/ReleaseAlarm"
@@ -51,6 +52,8 @@ type ClusterServiceClient interface {
 	RegisterNode(ctx context.Context, in *v1.RegisterNodeRequest, opts ...grpc.CallOption) (*v1.RegisterNodeResponse, error)
 	// RejoinNode adds a node to the cluster again that has lost its data.
 	RejoinNode(ctx context.Context, in *v1.RejoinNodeRequest, opts ...grpc.CallOption) (*v1.RejoinNodeResponse, error)
+	// RemoveNode removes or replaces a server, unless that would cost the majority.
+	RemoveNode(ctx context.Context, in *v1.RemoveNodeRequest, opts ...grpc.CallOption) (*v1.RemoveNodeResponse, error)
 	// TransferLeader transfers leadership to another node. Requests in flight are completed first.
 	TransferLeader(ctx context.Context, in *v1.TransferLeaderRequest, opts ...grpc.CallOption) (*v1.TransferLeaderResponse, error)
 	// Set changes settings of the cluster.
@@ -139,6 +142,16 @@ func (c *clusterServiceClient) RejoinNode(ctx context.Context, in *v1.RejoinNode
 	return out, nil
 }
 
+func (c *clusterServiceClient) RemoveNode(ctx context.Context, in *v1.RemoveNodeRequest, opts ...grpc.CallOption) (*v1.RemoveNodeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.RemoveNodeResponse)
+	err := c.cc.Invoke(ctx, ClusterService_RemoveNode_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *clusterServiceClient) TransferLeader(ctx context.Context, in *v1.TransferLeaderRequest, opts ...grpc.CallOption) (*v1.TransferLeaderResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(v1.TransferLeaderResponse)
@@ -189,6 +202,8 @@ type ClusterServiceServer interface {
 	RegisterNode(context.Context, *v1.RegisterNodeRequest) (*v1.RegisterNodeResponse, error)
 	// RejoinNode adds a node to the cluster again that has lost its data.
 	RejoinNode(context.Context, *v1.RejoinNodeRequest) (*v1.RejoinNodeResponse, error)
+	// RemoveNode removes or replaces a server, unless that would cost the majority.
+	RemoveNode(context.Context, *v1.RemoveNodeRequest) (*v1.RemoveNodeResponse, error)
 	// TransferLeader transfers leadership to another node. Requests in flight are completed first.
 	TransferLeader(context.Context, *v1.TransferLeaderRequest) (*v1.TransferLeaderResponse, error)
 	// Set changes settings of the cluster.
@@ -222,6 +237,9 @@ func (UnimplementedClusterServiceServer) RegisterNode(context.Context, *v1.Regis
 }
 func (UnimplementedClusterServiceServer) RejoinNode(context.Context, *v1.RejoinNodeRequest) (*v1.RejoinNodeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RejoinNode not implemented")
+}
+func (UnimplementedClusterServiceServer) RemoveNode(context.Context, *v1.RemoveNodeRequest) (*v1.RemoveNodeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RemoveNode not implemented")
 }
 func (UnimplementedClusterServiceServer) TransferLeader(context.Context, *v1.TransferLeaderRequest) (*v1.TransferLeaderResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method TransferLeader not implemented")
@@ -343,6 +361,24 @@ func _ClusterService_RejoinNode_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _ClusterService_RemoveNode_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.RemoveNodeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServiceServer).RemoveNode(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ClusterService_RemoveNode_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServiceServer).RemoveNode(ctx, req.(*v1.RemoveNodeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _ClusterService_TransferLeader_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(v1.TransferLeaderRequest)
 	if err := dec(in); err != nil {
@@ -419,6 +455,10 @@ var ClusterService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RejoinNode",
 			Handler:    _ClusterService_RejoinNode_Handler,
+		},
+		{
+			MethodName: "RemoveNode",
+			Handler:    _ClusterService_RemoveNode_Handler,
 		},
 		{
 			MethodName: "TransferLeader",

@@ -1,0 +1,84 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/raftnode"
+	"muster/transport/server"
+)
+
+// Members returns the servers of Raft's configuration. Only the leader knows their health.
+func (n *Node) Members() (all []*musterv1.ClusterMember) {
+	for _, s := range n.raft.Status().Servers {
+		m := &musterv1.ClusterMember{Name: s.Name, ServerId: s.ID, Address: s.Address, Voter: s.Voter}
+		if !s.HealthySince.IsZero() {
+			m.HealthySinceUnixMs = s.HealthySince.UnixMilli()
+		}
+		all = append(all, m)
+	}
+	return all
+}
+
+// Peers returns this node and the members, or Config.Peers while there are none.
+func (n *Node) Peers() (all []*musterv1.NodeStatus) {
+	for _, m := range n.Members() {
+		all = append(all, &musterv1.NodeStatus{Name: m.Name, Address: m.Address, ServerId: m.ServerId})
+	}
+	if all == nil {
+		for _, p := range n.cfg.Peers {
+			all = append(all, &musterv1.NodeStatus{Name: p.Name, Address: p.Address})
+		}
+	}
+	if !slices.ContainsFunc(all, func(p *musterv1.NodeStatus) bool { return p.Name == n.cfg.Name }) {
+		all = append(all, &musterv1.NodeStatus{Name: n.cfg.Name, Address: n.cfg.Advertise})
+	}
+	return all
+}
+
+// addresses returns those of all members, for clients. A single node needs none.
+func (n *Node) addresses() []string { return addressesOf(n.raft.Status()) }
+
+func addressesOf(r raftnode.Status) (all []string) {
+	for _, s := range r.Servers {
+		if s.Address != "" && (len(r.Servers) > 1 || s.ID != r.ServerID) {
+			all = append(all, s.Address)
+		}
+	}
+	return all
+}
+
+// ServerList implements server.Node.
+func (n *Node) ServerList() (list string, current bool) {
+	list, _ = n.serverList.Load().(string)
+	return list, n.ready.Load()
+}
+
+// announceServers passes a change of the members on to clients.
+func (n *Node) announceServers(r raftnode.Status) {
+	addresses := addressesOf(r)
+	list := strings.Join(addresses, ",")
+	if before := n.serverList.Swap(list); before != nil && before != list {
+		n.hub.SendServers(addresses)
+	}
+}
+
+// Rejoin replaces the server id of a node whose data directory was lost.
+func (n *Node) Rejoin(ctx context.Context, name string) (removed, added string, err error) {
+	if removed, added, err = n.raft.Rejoin(ctx, name); errors.Is(err, raftnode.ErrUnknownNode) {
+		err = server.ErrUnknownNode
+	}
+	return removed, added, err
+}
+
+// Remove implements server.Node.
+func (n *Node) Remove(ctx context.Context, serverID, successor string) error {
+	err := n.raft.Remove(ctx, serverID, successor)
+	if errors.Is(err, raftnode.ErrNotLeader) || errors.Is(err, raftnode.ErrNotServing) {
+		return server.ErrNotLeader
+	}
+	return err
+}

@@ -1,0 +1,133 @@
+package raftnode_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"muster/raftnode"
+	"muster/raftnode/raftnodetest"
+)
+
+// join starts an empty node that knows one address.
+func (c *cluster) join(name string, through *member) *member {
+	m := &member{Name: name, Address: name + ".new:7700", memory: raftnodetest.NewStorage(name), join: []string{through.Address}}
+	c.Members = append(c.Members, m)
+	c.start(m)
+	return m
+}
+
+func (c *cluster) voters() (names []string) {
+	for _, s := range c.Leader().Node.Status().Servers {
+		if s.Voter {
+			names = append(names, s.Name)
+		}
+	}
+	return names
+}
+
+// remove follows the leader, as clients do.
+func (c *cluster) remove(m *member, successor string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	defer cancel()
+	for {
+		if err := c.Leader().Node.Remove(ctx, m.memory.Identity().ServerID, successor); !errors.Is(err, raftnode.ErrNotLeader) {
+			return err
+		}
+	}
+}
+
+// inQuietCluster has fewer heartbeats, for tests that take minutes of virtual time.
+func inQuietCluster(t *testing.T, cleanup time.Duration, f func(*testing.T, *cluster)) {
+	inCluster(t, clusterConfig{Configure: func(cfg *raftnode.Config) { cfg.Timeout, cfg.CleanupDeadAfter = 500*time.Millisecond, cleanup }}, f)
+}
+
+func TestMembers_VotersStayOdd(t *testing.T) {
+	inQuietCluster(t, 0, func(t *testing.T, c *cluster) {
+		_, others := followers(c)
+		n4 := c.join("n4", others[0])
+		time.Sleep(15 * time.Second)
+		require.Len(t, c.voters(), 3)
+		require.True(t, n4.Node.Status().Serving)
+		c.join("n5", n4)
+		time.Sleep(9 * time.Second)
+		require.Len(t, c.voters(), 3, "n5 is not stable yet")
+		time.Sleep(8 * time.Second)
+		require.Len(t, c.voters(), 5)
+		require.Equal(t, 2, c.Leader().Node.Status().FailureTolerance)
+
+		removed := c.Leader()
+		require.NoError(t, c.remove(removed, ""))
+		time.Sleep(15 * time.Second)
+		require.Len(t, c.voters(), 3)
+		require.NotContains(t, c.voters(), removed.Name)
+		require.False(t, removed.Node.Status().Serving)
+		require.Contains(t, removed.Node.Status().Problem, "if it was removed")
+
+		dead := c.Leader().Name
+		c.Kill(dead)
+		time.Sleep(18 * time.Second)
+		require.Len(t, c.voters(), 3)
+		require.NotContains(t, c.voters(), dead, "the surplus server has taken its vote")
+		require.Len(t, c.Leader().Node.Status().Servers, 4, "dead servers stay by default")
+	})
+}
+
+func TestMembers_Refusals(t *testing.T) {
+	inQuietCluster(t, 0, func(t *testing.T, c *cluster) {
+		leader, others := followers(c)
+		twin := c.join(others[0].Name, leader)
+		time.Sleep(time.Second)
+		require.Contains(t, twin.Node.Status().Problem, "has a node "+twin.Name+" already")
+		c.close(twin)
+
+		c.Kill(others[0].Name)
+		for _, m := range []*member{leader, others[1]} {
+			require.ErrorContains(t, c.remove(m, ""), "first start, replace or remove "+others[0].Name)
+		}
+		require.ErrorContains(t, c.remove(others[0], "n9"), "n9 has not joined")
+		require.ErrorContains(t, c.remove(others[0], others[0].Name), "cannot replace itself")
+		require.Len(t, c.voters(), 3)
+		for _, m := range []*member{others[0], others[0], others[1]} {
+			require.NoError(t, c.remove(m, ""))
+		}
+		require.ErrorContains(t, c.remove(leader, ""), "the only voter")
+		write(t, c, "alone")
+	})
+}
+
+func TestMembers_CleanupLeavesThree(t *testing.T) {
+	inQuietCluster(t, 5*time.Second, func(t *testing.T, c *cluster) {
+		leader, others := followers(c)
+		c.Kill(others[0].Name)
+		time.Sleep(15 * time.Second)
+		require.Len(t, c.voters(), 3)
+		c.join("n4", leader)
+		time.Sleep(15 * time.Second)
+		require.ElementsMatch(t, []string{leader.Name, others[1].Name, "n4"}, c.voters())
+		require.Len(t, leader.Node.Status().Servers, 3)
+	})
+}
+
+// After all first nodes are gone, no flag of any node names an address that works.
+func TestMembers_AddressesSurviveRestarts(t *testing.T) {
+	inQuietCluster(t, 0, func(t *testing.T, c *cluster) {
+		write(t, c, "before")
+		for _, old := range slices.Clone(c.Members) {
+			require.NoError(t, c.remove(old, c.join(old.Name+"b", old).Name))
+			c.Kill(old.Name)
+		}
+		c.Members = c.Members[3:]
+		killAll(c)
+		c.Move("n2b", "moved:7800")
+		restartAll(c)
+		write(t, c, "after")
+		c.RequireConverged()
+		require.Equal(t, "before", lines(c.Leader())[0])
+		killLeader(t, c, raftnode.DefaultTimeout/2)
+	})
+}

@@ -1,0 +1,123 @@
+package client
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"muster/transport/rpcstatus"
+	"muster/transport/tlsconf"
+)
+
+// Servers returns the addresses to give to another client: the present servers, as far as this one
+// has learned them, and any other address of Config that works.
+func (c *Client) Servers() []string { return c.servers.useful() }
+
+func (s *servers) useful() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(s.addresses), func(a string) bool {
+		isAlias := slices.Contains(s.configured, a) && (len(s.present) == 0 || s.byAddress[a].current)
+		return !isAlias && !slices.Contains(s.present, a)
+	})
+}
+
+// rememberedPath returns the file for Config.RememberServers; empty without a home directory.
+func rememberedPath(configured []string) string {
+	if LoginsPath() == "" {
+		return ""
+	}
+	return filepath.Join(filepath.Dir(LoginsPath()), "servers", fmt.Sprintf("%.8x", sha256.Sum256([]byte(strings.Join(configured, ",")))))
+}
+
+// readServers returns the list that a client with the same configuration has stored. After the
+// configuration was changed, it may belong to another cluster.
+func readServers(path string, configured []string) []string {
+	text, _ := os.ReadFile(path) // they are only hints
+	if list, ok := strings.CutPrefix(string(text), strings.Join(configured, ",")+"\n"); ok {
+		return splitServers(list)
+	}
+	return nil
+}
+
+// load adds the stored servers. They are tried first if all configured ones have been replaced.
+func (s *servers) load() {
+	s.stored = s.configured
+	if list := readServers(s.file, s.configured); len(list) > 0 {
+		s.stored, s.present = list, s.addAll(list)
+		if !slices.ContainsFunc(s.configured, func(a string) bool { return slices.Contains(list, a) }) {
+			s.turn = len(s.configured)
+		}
+	}
+}
+
+// addAll adds servers, and returns those that it has tried to.
+func (s *servers) addAll(list []string) []string {
+	list = list[:min(len(list), maxServers)]
+	for _, address := range list {
+		_ = s.add(address) // an invalid address is of no use
+	}
+	return list
+}
+
+// setPresent records the members of the cluster, and drops former ones that do not answer.
+func (s *servers) setPresent(list []string) {
+	s.storing.Lock()
+	defer s.storing.Unlock()
+	var dropped []*grpc.ClientConn
+	list = s.addAll(list)
+	s.mu.Lock()
+	s.addresses = slices.DeleteFunc(s.addresses, func(a string) bool {
+		server := s.byAddress[a]
+		if slices.Contains(list, a) {
+			return false
+		}
+		server.current = server.current && !slices.Contains(s.present, a)
+		if server.failure == nil || slices.Contains(s.configured, a) {
+			return false
+		}
+		dropped = append(dropped, server.conn)
+		delete(s.byAddress, a)
+		return true
+	})
+	s.present = list
+	s.mu.Unlock()
+	for _, conn := range dropped {
+		_ = conn.Close()
+	}
+	if now := s.useful(); s.file != "" && !slices.Equal(now, s.stored) &&
+		tlsconf.WritePrivate(s.file, strings.Join(s.configured, ",")+"\n"+strings.Join(now, ",")+"\n") == nil {
+		s.stored = now
+	}
+}
+
+// discover learns the servers from the answer to any call.
+func (s *servers) discover(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
+	s.mu.Lock()
+	known := strings.Join(s.present, ",")
+	s.mu.Unlock()
+	if strings.ContainsFunc(known, func(r rune) bool { return r < ' ' || r > '~' }) {
+		known = "" // gRPC would refuse the call
+	}
+	var trailer metadata.MD
+	err := invoke(metadata.AppendToOutgoingContext(ctx, rpcstatus.ServersKey, known), method, req, reply, conn, append(options, grpc.Trailer(&trailer))...)
+	for _, list := range trailer[rpcstatus.FormerServersKey] {
+		s.addAll(splitServers(list))
+	}
+	for _, list := range trailer[rpcstatus.ServersKey] {
+		s.mu.Lock()
+		if server := s.byAddress[strings.TrimPrefix(conn.Target(), scheme)]; server != nil {
+			server.current = true
+		}
+		s.mu.Unlock()
+		s.setPresent(splitServers(list))
+	}
+	return err
+}
