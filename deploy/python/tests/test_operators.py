@@ -55,6 +55,11 @@ class Operators(unittest.TestCase):
         eventually(lambda: len(os.listdir("/proc/self/fd")) < before + 10)
         self.assertRaisesRegex(muster.Unavailable, "closed", client.hosts)
 
+    def test_learns_the_servers(self):
+        with muster.Client(SERVERS.split(",")[0]) as client:
+            client.hosts()
+            self.assertCountEqual(client.servers, SERVERS.split(","))
+
     def test_errors(self):
         reader = token("bob", "reader")
         operator.create_world("one")
