@@ -140,7 +140,7 @@ func tables(text string) string {
 		case header != nil && line != "":
 			cells := gap.Split(line, -1)
 			for i, cell := range cells {
-				if i < len(header) && columnValues[header[i]] != "" && cell != "-" {
+				if i < len(header) && columnValues[header[i]] != "" && cell != "-" && !strings.Contains(cell, "/") {
 					cells[i] = columnValues[header[i]]
 				}
 			}
