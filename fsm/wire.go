@@ -75,6 +75,13 @@ func appendEvent(b []byte, e *musterv1.Event) []byte {
 	w.text(11, e.Text)
 	w.text(12, e.Caller)
 	w.text(13, e.Team)
+	w.number(14, uint64(e.Health))
+	if e.Exit != nil {
+		w.message(15, e.Exit)
+	}
+	w.text(16, e.Machine)
+	w.number(17, e.Incarnation)
+	w.number(18, e.RaftTerm)
 	w.number(30, e.Position)
 	w.number(31, e.WorldPosition)
 	w.wrap(len(b), protowire.Number(eventKind))

@@ -211,6 +211,7 @@ class Event(Message):
     KIND_SCHEDULING: b.int
     KIND_STALLED: b.int
     KIND_ACCESS: b.int
+    KIND_LEADER: b.int
     number: b.int
     kind: b.int
     clock_ns: b.int
@@ -224,9 +225,14 @@ class Event(Message):
     text: b.str
     caller: b.str
     team: b.str
+    health: b.int
+    exit: Exit
+    machine: b.str
+    incarnation: b.int
+    raft_term: b.int
     position: b.int
     world_position: b.int
-    def __init__(_self, *, number: b.int | None = ..., kind: b.int | None = ..., clock_ns: b.int | None = ..., wall_ms: b.int | None = ..., world: b.str | None = ..., generation: b.int | None = ..., role: b.int | None = ..., ranks: b.bytes | None = ..., more_ranks: b.int | None = ..., status: b.int | None = ..., text: b.str | None = ..., caller: b.str | None = ..., team: b.str | None = ..., position: b.int | None = ..., world_position: b.int | None = ...) -> None: ...
+    def __init__(_self, *, number: b.int | None = ..., kind: b.int | None = ..., clock_ns: b.int | None = ..., wall_ms: b.int | None = ..., world: b.str | None = ..., generation: b.int | None = ..., role: b.int | None = ..., ranks: b.bytes | None = ..., more_ranks: b.int | None = ..., status: b.int | None = ..., text: b.str | None = ..., caller: b.str | None = ..., team: b.str | None = ..., health: b.int | None = ..., exit: Exit | None = ..., machine: b.str | None = ..., incarnation: b.int | None = ..., raft_term: b.int | None = ..., position: b.int | None = ..., world_position: b.int | None = ...) -> None: ...
 
 class RequestMeta(Message):
     id: b.bytes
@@ -283,6 +289,10 @@ class Staleness(Message):
     def __init__(_self, *, node: b.str | None = ..., age_ns: b.int | None = ...) -> None: ...
 
 class ViewRequest(Request[ViewResponse]):
+    Order: _Enum
+    ORDER_UNSPECIFIED: b.int
+    ORDER_NEWEST: b.int
+    ORDER_TROUBLE: b.int
     worlds: t.MutableSequence[b.str]
     world_labels: t.MutableSequence[Label]
     proc_labels: t.MutableSequence[Label]
@@ -292,7 +302,12 @@ class ViewRequest(Request[ViewResponse]):
     page_size: b.int
     page_token: b.str
     stale: b.bool
-    def __init__(_self, *, worlds: t.Iterable[b.str] | None = ..., world_labels: t.Iterable[Label] | None = ..., proc_labels: t.Iterable[Label] | None = ..., omit_empty: b.bool | None = ..., include_ended: b.bool | None = ..., omit_procs: b.bool | None = ..., page_size: b.int | None = ..., page_token: b.str | None = ..., stale: b.bool | None = ...) -> None: ...
+    statuses: t.MutableSequence[b.int]
+    name_contains: b.str
+    order: b.int
+    ranks: t.MutableSequence[b.int]
+    generation: b.int
+    def __init__(_self, *, worlds: t.Iterable[b.str] | None = ..., world_labels: t.Iterable[Label] | None = ..., proc_labels: t.Iterable[Label] | None = ..., omit_empty: b.bool | None = ..., include_ended: b.bool | None = ..., omit_procs: b.bool | None = ..., page_size: b.int | None = ..., page_token: b.str | None = ..., stale: b.bool | None = ..., statuses: t.Iterable[b.int] | None = ..., name_contains: b.str | None = ..., order: b.int | None = ..., ranks: t.Iterable[b.int] | None = ..., generation: b.int | None = ...) -> None: ...
 
 class ViewResponse(Message):
     execution_id: b.str
@@ -326,7 +341,9 @@ class WorldView(Message):
     paused_until_ns: b.int
     step: b.int
     team: b.str
-    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., timeouts: Timeouts | None = ..., condition: Condition | None = ..., first_cause: Cause | None = ..., earlier_causes: t.Iterable[Cause] | None = ..., stop: b.int | None = ..., wanted: b.int | None = ..., joined: b.int | None = ..., healthy: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., attempt: b.int | None = ..., restarts: b.int | None = ..., paused_until_ns: b.int | None = ..., step: b.int | None = ..., team: b.str | None = ...) -> None: ...
+    next: NextAction
+    lost_ns: b.int
+    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., timeouts: Timeouts | None = ..., condition: Condition | None = ..., first_cause: Cause | None = ..., earlier_causes: t.Iterable[Cause] | None = ..., stop: b.int | None = ..., wanted: b.int | None = ..., joined: b.int | None = ..., healthy: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., attempt: b.int | None = ..., restarts: b.int | None = ..., paused_until_ns: b.int | None = ..., step: b.int | None = ..., team: b.str | None = ..., next: NextAction | None = ..., lost_ns: b.int | None = ...) -> None: ...
 
 class ProcView(Message):
     proc: ProcRef
@@ -340,7 +357,8 @@ class ProcView(Message):
     failed_actors: t.MutableSequence[FailedActor]
     failed_actor_count: b.int
     assignment: Assignment
-    def __init__(_self, *, proc: ProcRef | None = ..., health: b.int | None = ..., cause: b.str | None = ..., mode: b.int | None = ..., address: b.str | None = ..., machine: b.str | None = ..., labels: t.Iterable[Label] | None = ..., report_age_ns: b.int | None = ..., failed_actors: t.Iterable[FailedActor] | None = ..., failed_actor_count: b.int | None = ..., assignment: Assignment | None = ...) -> None: ...
+    since_unix_ms: b.int
+    def __init__(_self, *, proc: ProcRef | None = ..., health: b.int | None = ..., cause: b.str | None = ..., mode: b.int | None = ..., address: b.str | None = ..., machine: b.str | None = ..., labels: t.Iterable[Label] | None = ..., report_age_ns: b.int | None = ..., failed_actors: t.Iterable[FailedActor] | None = ..., failed_actor_count: b.int | None = ..., assignment: Assignment | None = ..., since_unix_ms: b.int | None = ...) -> None: ...
 
 class FailedActor(Message):
     actor: b.str
@@ -507,6 +525,32 @@ class NextAction(Message):
     what: b.str
     def __init__(_self, *, at_ns: b.int | None = ..., what: b.str | None = ...) -> None: ...
 
+class RanksRequest(Message):
+    world: b.str
+    generation: b.int
+    machines: b.bool
+    stale: b.bool
+    from_rank: b.int
+    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., machines: b.bool | None = ..., stale: b.bool | None = ..., from_rank: b.int | None = ...) -> None: ...
+
+class RanksResponse(Message):
+    class Group(Message):
+        health: b.int
+        state: b.int
+        ranks: b.bytes
+        def __init__(_self, *, health: b.int | None = ..., state: b.int | None = ..., ranks: b.bytes | None = ...) -> None: ...
+    class Machine(Message):
+        name: b.str
+        ranks: b.bytes
+        def __init__(_self, *, name: b.str | None = ..., ranks: b.bytes | None = ...) -> None: ...
+    groups: t.MutableSequence[RanksResponse.Group]
+    machines: t.MutableSequence[RanksResponse.Machine]
+    generation: b.int
+    next_rank: b.int
+    number: b.int
+    staleness: Staleness
+    def __init__(_self, *, groups: t.Iterable[RanksResponse.Group] | None = ..., machines: t.Iterable[RanksResponse.Machine] | None = ..., generation: b.int | None = ..., next_rank: b.int | None = ..., number: b.int | None = ..., staleness: Staleness | None = ...) -> None: ...
+
 class Caller(Message):
     Kind: _Enum
     KIND_UNSPECIFIED: b.int
@@ -638,7 +682,11 @@ class WhoAmIResponse(Message):
     name: b.str
     grant: Grant
     authority: b.str
-    def __init__(_self, *, name: b.str | None = ..., grant: Grant | None = ..., authority: b.str | None = ...) -> None: ...
+    may_change_worlds: b.bool
+    may_read_output: b.bool
+    may_schedule_hosts: b.bool
+    may_change_cluster: b.bool
+    def __init__(_self, *, name: b.str | None = ..., grant: Grant | None = ..., authority: b.str | None = ..., may_change_worlds: b.bool | None = ..., may_read_output: b.bool | None = ..., may_schedule_hosts: b.bool | None = ..., may_change_cluster: b.bool | None = ...) -> None: ...
 
 class SecureRequest(Request[SecureResponse]):
     anyway: b.bool
@@ -790,7 +838,10 @@ class NodeStatus(Message):
     security: Security
     fingerprints: t.MutableSequence[b.str]
     ready: b.bool
-    def __init__(_self, *, name: b.str | None = ..., server_id: b.str | None = ..., address: b.str | None = ..., version: b.str | None = ..., machine_version: b.int | None = ..., role: b.int | None = ..., problem: b.str | None = ..., term_published: b.bool | None = ..., raft_term: b.int | None = ..., last_index: b.int | None = ..., commit_index: b.int | None = ..., applied_index: b.int | None = ..., snapshot_index: b.int | None = ..., digest: b.str | None = ..., number: b.int | None = ..., last_contact_ms: b.int | None = ..., sessions: b.int | None = ..., flags_differ: t.Iterable[b.str] | None = ..., security: Security | None = ..., fingerprints: t.Iterable[b.str] | None = ..., ready: b.bool | None = ...) -> None: ...
+    disk_free_bytes: b.int
+    log_write_p99_ns: b.int
+    started_unix_ms: b.int
+    def __init__(_self, *, name: b.str | None = ..., server_id: b.str | None = ..., address: b.str | None = ..., version: b.str | None = ..., machine_version: b.int | None = ..., role: b.int | None = ..., problem: b.str | None = ..., term_published: b.bool | None = ..., raft_term: b.int | None = ..., last_index: b.int | None = ..., commit_index: b.int | None = ..., applied_index: b.int | None = ..., snapshot_index: b.int | None = ..., digest: b.str | None = ..., number: b.int | None = ..., last_contact_ms: b.int | None = ..., sessions: b.int | None = ..., flags_differ: t.Iterable[b.str] | None = ..., security: Security | None = ..., fingerprints: t.Iterable[b.str] | None = ..., ready: b.bool | None = ..., disk_free_bytes: b.int | None = ..., log_write_p99_ns: b.int | None = ..., started_unix_ms: b.int | None = ...) -> None: ...
 
 class StateStatus(Message):
     execution_id: b.str

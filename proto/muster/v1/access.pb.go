@@ -1348,9 +1348,17 @@ type WhoAmIResponse struct {
 	// Its rights.
 	Grant *Grant `protobuf:"bytes,2,opt,name=grant,proto3" json:"grant,omitempty"`
 	// The certificates of the cluster's authority in PEM: one, or two during a rotation.
-	Authority     string `protobuf:"bytes,3,opt,name=authority,proto3" json:"authority,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Authority string `protobuf:"bytes,3,opt,name=authority,proto3" json:"authority,omitempty"`
+	// Whether it may create, stop and restart the worlds that it sees.
+	MayChangeWorlds bool `protobuf:"varint,4,opt,name=may_change_worlds,json=mayChangeWorlds,proto3" json:"may_change_worlds,omitempty"`
+	// Whether it may read the output and the stacks of their ranks.
+	MayReadOutput bool `protobuf:"varint,5,opt,name=may_read_output,json=mayReadOutput,proto3" json:"may_read_output,omitempty"`
+	// Whether it may cordon and drain hosts.
+	MayScheduleHosts bool `protobuf:"varint,6,opt,name=may_schedule_hosts,json=mayScheduleHosts,proto3" json:"may_schedule_hosts,omitempty"`
+	// Whether it may change settings and servers, and release the brake.
+	MayChangeCluster bool `protobuf:"varint,7,opt,name=may_change_cluster,json=mayChangeCluster,proto3" json:"may_change_cluster,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *WhoAmIResponse) Reset() {
@@ -1402,6 +1410,34 @@ func (x *WhoAmIResponse) GetAuthority() string {
 		return x.Authority
 	}
 	return ""
+}
+
+func (x *WhoAmIResponse) GetMayChangeWorlds() bool {
+	if x != nil {
+		return x.MayChangeWorlds
+	}
+	return false
+}
+
+func (x *WhoAmIResponse) GetMayReadOutput() bool {
+	if x != nil {
+		return x.MayReadOutput
+	}
+	return false
+}
+
+func (x *WhoAmIResponse) GetMayScheduleHosts() bool {
+	if x != nil {
+		return x.MayScheduleHosts
+	}
+	return false
+}
+
+func (x *WhoAmIResponse) GetMayChangeCluster() bool {
+	if x != nil {
+		return x.MayChangeCluster
+	}
+	return false
 }
 
 // SecureRequest ends plain connections. A retry changes nothing.
@@ -1806,11 +1842,15 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	"\x05nodes\x18\x03 \x03(\tR\x05nodes\x12 \n" +
 	"\vunconfirmed\x18\x04 \x03(\tR\vunconfirmed\x12\x16\n" +
 	"\x06number\x18\x05 \x01(\x04R\x06number\"\x0f\n" +
-	"\rWhoAmIRequest\"j\n" +
+	"\rWhoAmIRequest\"\x9a\x02\n" +
 	"\x0eWhoAmIResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12&\n" +
 	"\x05grant\x18\x02 \x01(\v2\x10.muster.v1.GrantR\x05grant\x12\x1c\n" +
-	"\tauthority\x18\x03 \x01(\tR\tauthority\"9\n" +
+	"\tauthority\x18\x03 \x01(\tR\tauthority\x12*\n" +
+	"\x11may_change_worlds\x18\x04 \x01(\bR\x0fmayChangeWorlds\x12&\n" +
+	"\x0fmay_read_output\x18\x05 \x01(\bR\rmayReadOutput\x12,\n" +
+	"\x12may_schedule_hosts\x18\x06 \x01(\bR\x10mayScheduleHosts\x12,\n" +
+	"\x12may_change_cluster\x18\a \x01(\bR\x10mayChangeCluster\"9\n" +
 	"\rSecureRequest\x12\x16\n" +
 	"\x06anyway\x18\x01 \x01(\bR\x06anyway\x12\x10\n" +
 	"\x03off\x18\x02 \x01(\bR\x03off\"A\n" +

@@ -726,7 +726,13 @@ type NodeStatus struct {
 	// Fingerprints of the secrets that the node has.
 	Fingerprints []string `protobuf:"bytes,20,rep,name=fingerprints,proto3" json:"fingerprints,omitempty"`
 	// Whether the node is a member, applies entries, and knows a leader.
-	Ready         bool `protobuf:"varint,21,opt,name=ready,proto3" json:"ready,omitempty"`
+	Ready bool `protobuf:"varint,21,opt,name=ready,proto3" json:"ready,omitempty"`
+	// Free space on the disk of its data directory; 0 if unknown.
+	DiskFreeBytes int64 `protobuf:"varint,22,opt,name=disk_free_bytes,json=diskFreeBytes,proto3" json:"disk_free_bytes,omitempty"`
+	// The 99th percentile of its last 1,000 writes to the log, nanoseconds.
+	LogWriteP99Ns int64 `protobuf:"varint,23,opt,name=log_write_p99_ns,json=logWriteP99Ns,proto3" json:"log_write_p99_ns,omitempty"`
+	// Start of its process, in Unix milliseconds.
+	StartedUnixMs int64 `protobuf:"varint,24,opt,name=started_unix_ms,json=startedUnixMs,proto3" json:"started_unix_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -906,6 +912,27 @@ func (x *NodeStatus) GetReady() bool {
 		return x.Ready
 	}
 	return false
+}
+
+func (x *NodeStatus) GetDiskFreeBytes() int64 {
+	if x != nil {
+		return x.DiskFreeBytes
+	}
+	return 0
+}
+
+func (x *NodeStatus) GetLogWriteP99Ns() int64 {
+	if x != nil {
+		return x.LogWriteP99Ns
+	}
+	return 0
+}
+
+func (x *NodeStatus) GetStartedUnixMs() int64 {
+	if x != nil {
+		return x.StartedUnixMs
+	}
+	return 0
 }
 
 // StateStatus is a summary of the state.
@@ -2317,7 +2344,7 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\x15healthy_since_unix_ms\x18\x05 \x01(\x03R\x12healthySinceUnixMs\x122\n" +
 	"\x04role\x18\x06 \x01(\x0e2\x1e.muster.v1.NodeStatus.NodeRoleR\x04role\x12\x10\n" +
 	"\x03lag\x18\a \x01(\x04R\x03lag\x12\x18\n" +
-	"\aversion\x18\b \x01(\tR\aversion\"\xda\x06\n" +
+	"\aversion\x18\b \x01(\tR\aversion\"\xd3\a\n" +
 	"\n" +
 	"NodeStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
@@ -2342,7 +2369,10 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\fflags_differ\x18\x12 \x03(\tR\vflagsDiffer\x12/\n" +
 	"\bsecurity\x18\x13 \x01(\v2\x13.muster.v1.SecurityR\bsecurity\x12\"\n" +
 	"\ffingerprints\x18\x14 \x03(\tR\ffingerprints\x12\x14\n" +
-	"\x05ready\x18\x15 \x01(\bR\x05ready\"\x9b\x01\n" +
+	"\x05ready\x18\x15 \x01(\bR\x05ready\x12&\n" +
+	"\x0fdisk_free_bytes\x18\x16 \x01(\x03R\rdiskFreeBytes\x12'\n" +
+	"\x10log_write_p99_ns\x18\x17 \x01(\x03R\rlogWriteP99Ns\x12&\n" +
+	"\x0fstarted_unix_ms\x18\x18 \x01(\x03R\rstartedUnixMs\"\x9b\x01\n" +
 	"\bNodeRole\x12\x19\n" +
 	"\x15NODE_ROLE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10NODE_ROLE_LEADER\x10\x01\x12\x16\n" +

@@ -82,6 +82,59 @@ func (WorldStop_Result) EnumDescriptor() ([]byte, []int) {
 	return file_muster_v1_system_proto_rawDescGZIP(), []int{5, 0}
 }
 
+// Order is an order of worlds.
+type ViewRequest_Order int32
+
+const (
+	// By id.
+	ViewRequest_ORDER_UNSPECIFIED ViewRequest_Order = 0
+	// The greatest generation first.
+	ViewRequest_ORDER_NEWEST ViewRequest_Order = 1
+	// Worlds in trouble first, then the others.
+	ViewRequest_ORDER_TROUBLE ViewRequest_Order = 2
+)
+
+// Enum value maps for ViewRequest_Order.
+var (
+	ViewRequest_Order_name = map[int32]string{
+		0: "ORDER_UNSPECIFIED",
+		1: "ORDER_NEWEST",
+		2: "ORDER_TROUBLE",
+	}
+	ViewRequest_Order_value = map[string]int32{
+		"ORDER_UNSPECIFIED": 0,
+		"ORDER_NEWEST":      1,
+		"ORDER_TROUBLE":     2,
+	}
+)
+
+func (x ViewRequest_Order) Enum() *ViewRequest_Order {
+	p := new(ViewRequest_Order)
+	*p = x
+	return p
+}
+
+func (x ViewRequest_Order) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ViewRequest_Order) Descriptor() protoreflect.EnumDescriptor {
+	return file_muster_v1_system_proto_enumTypes[1].Descriptor()
+}
+
+func (ViewRequest_Order) Type() protoreflect.EnumType {
+	return &file_muster_v1_system_proto_enumTypes[1]
+}
+
+func (x ViewRequest_Order) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ViewRequest_Order.Descriptor instead.
+func (ViewRequest_Order) EnumDescriptor() ([]byte, []int) {
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{7, 0}
+}
+
 // Known reports whether the world exists and has supervised members.
 type WorldSupervisionResponse_Known int32
 
@@ -127,11 +180,11 @@ func (x WorldSupervisionResponse_Known) String() string {
 }
 
 func (WorldSupervisionResponse_Known) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_system_proto_enumTypes[1].Descriptor()
+	return file_muster_v1_system_proto_enumTypes[2].Descriptor()
 }
 
 func (WorldSupervisionResponse_Known) Type() protoreflect.EnumType {
-	return &file_muster_v1_system_proto_enumTypes[1]
+	return &file_muster_v1_system_proto_enumTypes[2]
 }
 
 func (x WorldSupervisionResponse_Known) Number() protoreflect.EnumNumber {
@@ -672,7 +725,17 @@ type ViewRequest struct {
 	// The next_page_token of the previous page.
 	PageToken string `protobuf:"bytes,8,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Read the state of this node, without the leader. It may be old.
-	Stale         bool `protobuf:"varint,9,opt,name=stale,proto3" json:"stale,omitempty"`
+	Stale bool `protobuf:"varint,9,opt,name=stale,proto3" json:"stale,omitempty"`
+	// Only worlds with one of these statuses; empty = all.
+	Statuses []Status `protobuf:"varint,10,rep,packed,name=statuses,proto3,enum=muster.v1.Status" json:"statuses,omitempty"`
+	// Only worlds whose id contains this text.
+	NameContains string `protobuf:"bytes,11,opt,name=name_contains,json=nameContains,proto3" json:"name_contains,omitempty"`
+	// Order of the worlds. Another one than by id needs omit_procs.
+	Order ViewRequest_Order `protobuf:"varint,12,opt,name=order,proto3,enum=muster.v1.ViewRequest_Order" json:"order,omitempty"`
+	// With one world: only its members with these ranks, ascending, at most 1,000; empty = all.
+	Ranks []uint32 `protobuf:"varint,13,rep,packed,name=ranks,proto3" json:"ranks,omitempty"`
+	// With one world: this generation of it, also if it has ended; 0 = any.
+	Generation    uint64 `protobuf:"varint,14,opt,name=generation,proto3" json:"generation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -768,6 +831,41 @@ func (x *ViewRequest) GetStale() bool {
 		return x.Stale
 	}
 	return false
+}
+
+func (x *ViewRequest) GetStatuses() []Status {
+	if x != nil {
+		return x.Statuses
+	}
+	return nil
+}
+
+func (x *ViewRequest) GetNameContains() string {
+	if x != nil {
+		return x.NameContains
+	}
+	return ""
+}
+
+func (x *ViewRequest) GetOrder() ViewRequest_Order {
+	if x != nil {
+		return x.Order
+	}
+	return ViewRequest_ORDER_UNSPECIFIED
+}
+
+func (x *ViewRequest) GetRanks() []uint32 {
+	if x != nil {
+		return x.Ranks
+	}
+	return nil
+}
+
+func (x *ViewRequest) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
 }
 
 // ViewResponse is one page of worlds, sorted by id, with their members, sorted by (role, rank). A
@@ -918,7 +1016,13 @@ type WorldView struct {
 	// The furthest step that a rank has reported in this attempt.
 	Step uint64 `protobuf:"varint,20,opt,name=step,proto3" json:"step,omitempty"`
 	// The team that owns the world; empty = none.
-	Team          string `protobuf:"bytes,21,opt,name=team,proto3" json:"team,omitempty"`
+	Team string `protobuf:"bytes,21,opt,name=team,proto3" json:"team,omitempty"`
+	// The next action that the cluster will take by itself on the whole world; absent if there is
+	// none.
+	Next *NextAction `protobuf:"bytes,22,opt,name=next,proto3" json:"next,omitempty"`
+	// Cluster time that the world has lost to failures, nanoseconds: from each failure until it was
+	// Live again or ended.
+	LostNs        int64 `protobuf:"varint,23,opt,name=lost_ns,json=lostNs,proto3" json:"lost_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1100,6 +1204,20 @@ func (x *WorldView) GetTeam() string {
 	return ""
 }
 
+func (x *WorldView) GetNext() *NextAction {
+	if x != nil {
+		return x.Next
+	}
+	return nil
+}
+
+func (x *WorldView) GetLostNs() int64 {
+	if x != nil {
+		return x.LostNs
+	}
+	return 0
+}
+
 // ProcView describes a member.
 type ProcView struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1124,7 +1242,9 @@ type ProcView struct {
 	// Number of actors known to have failed; 65 means that there are more than the 64 that are kept.
 	FailedActorCount uint32 `protobuf:"varint,10,opt,name=failed_actor_count,json=failedActorCount,proto3" json:"failed_actor_count,omitempty"`
 	// The run of the rank's program, if a host runs it.
-	Assignment    *Assignment `protobuf:"bytes,11,opt,name=assignment,proto3" json:"assignment,omitempty"`
+	Assignment *Assignment `protobuf:"bytes,11,opt,name=assignment,proto3" json:"assignment,omitempty"`
+	// Since when the member has its health, in Unix milliseconds; 0 if that is not kept.
+	SinceUnixMs   int64 `protobuf:"varint,12,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1234,6 +1354,13 @@ func (x *ProcView) GetAssignment() *Assignment {
 		return x.Assignment
 	}
 	return nil
+}
+
+func (x *ProcView) GetSinceUnixMs() int64 {
+	if x != nil {
+		return x.SinceUnixMs
+	}
+	return 0
 }
 
 // FailedActor is an actor that has failed.
@@ -2870,6 +2997,179 @@ func (x *NextAction) GetWhat() string {
 	return ""
 }
 
+// RanksRequest reads the states of all ranks of a world in few bytes.
+type RanksRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// World id.
+	World string `protobuf:"bytes,1,opt,name=world,proto3" json:"world,omitempty"`
+	// Generation of the world; 0 = the latest. It may have ended.
+	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
+	// Also list the machines.
+	Machines bool `protobuf:"varint,3,opt,name=machines,proto3" json:"machines,omitempty"`
+	// Read the state of this node, without the leader. It may be old.
+	Stale bool `protobuf:"varint,4,opt,name=stale,proto3" json:"stale,omitempty"`
+	// The next_rank of the previous page.
+	FromRank      uint32 `protobuf:"varint,5,opt,name=from_rank,json=fromRank,proto3" json:"from_rank,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RanksRequest) Reset() {
+	*x = RanksRequest{}
+	mi := &file_muster_v1_system_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RanksRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RanksRequest) ProtoMessage() {}
+
+func (x *RanksRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_system_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RanksRequest.ProtoReflect.Descriptor instead.
+func (*RanksRequest) Descriptor() ([]byte, []int) {
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *RanksRequest) GetWorld() string {
+	if x != nil {
+		return x.World
+	}
+	return ""
+}
+
+func (x *RanksRequest) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *RanksRequest) GetMachines() bool {
+	if x != nil {
+		return x.Machines
+	}
+	return false
+}
+
+func (x *RanksRequest) GetStale() bool {
+	if x != nil {
+		return x.Stale
+	}
+	return false
+}
+
+func (x *RanksRequest) GetFromRank() uint32 {
+	if x != nil {
+		return x.FromRank
+	}
+	return 0
+}
+
+// RanksResponse groups the ranks of a world. A wanted rank that is in no group is missing.
+type RanksResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The ranks by state.
+	Groups []*RanksResponse_Group `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
+	// The ranks by machine, if requested, in the order of their first ranks.
+	Machines []*RanksResponse_Machine `protobuf:"bytes,2,rep,name=machines,proto3" json:"machines,omitempty"`
+	// Generation of the world.
+	Generation uint64 `protobuf:"varint,3,opt,name=generation,proto3" json:"generation,omitempty"`
+	// Not 0: ranks from this one on follow on another page.
+	NextRank uint32 `protobuf:"varint,4,opt,name=next_rank,json=nextRank,proto3" json:"next_rank,omitempty"`
+	// The state's number.
+	Number uint64 `protobuf:"varint,5,opt,name=number,proto3" json:"number,omitempty"`
+	// Stale reads only.
+	Staleness     *Staleness `protobuf:"bytes,6,opt,name=staleness,proto3" json:"staleness,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RanksResponse) Reset() {
+	*x = RanksResponse{}
+	mi := &file_muster_v1_system_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RanksResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RanksResponse) ProtoMessage() {}
+
+func (x *RanksResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_system_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RanksResponse.ProtoReflect.Descriptor instead.
+func (*RanksResponse) Descriptor() ([]byte, []int) {
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *RanksResponse) GetGroups() []*RanksResponse_Group {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *RanksResponse) GetMachines() []*RanksResponse_Machine {
+	if x != nil {
+		return x.Machines
+	}
+	return nil
+}
+
+func (x *RanksResponse) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *RanksResponse) GetNextRank() uint32 {
+	if x != nil {
+		return x.NextRank
+	}
+	return 0
+}
+
+func (x *RanksResponse) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *RanksResponse) GetStaleness() *Staleness {
+	if x != nil {
+		return x.Staleness
+	}
+	return nil
+}
+
 // Generation is one life of a world.
 type HistoryResponse_Generation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2883,7 +3183,7 @@ type HistoryResponse_Generation struct {
 
 func (x *HistoryResponse_Generation) Reset() {
 	*x = HistoryResponse_Generation{}
-	mi := &file_muster_v1_system_proto_msgTypes[33]
+	mi := &file_muster_v1_system_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2895,7 +3195,7 @@ func (x *HistoryResponse_Generation) String() string {
 func (*HistoryResponse_Generation) ProtoMessage() {}
 
 func (x *HistoryResponse_Generation) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_system_proto_msgTypes[33]
+	mi := &file_muster_v1_system_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2921,6 +3221,125 @@ func (x *HistoryResponse_Generation) GetWorld() *WorldView {
 func (x *HistoryResponse_Generation) GetEvents() []*Event {
 	if x != nil {
 		return x.Events
+	}
+	return nil
+}
+
+// Group is the ranks with one state.
+type RanksResponse_Group struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Their health.
+	Health Health `protobuf:"varint,1,opt,name=health,proto3,enum=muster.v1.Health" json:"health,omitempty"`
+	// State of their runs, if hosts run them.
+	State Assignment_State `protobuf:"varint,2,opt,name=state,proto3,enum=muster.v1.Assignment_State" json:"state,omitempty"`
+	// The ranks, encoded as in RankRuns.runs.
+	Ranks         []byte `protobuf:"bytes,3,opt,name=ranks,proto3" json:"ranks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RanksResponse_Group) Reset() {
+	*x = RanksResponse_Group{}
+	mi := &file_muster_v1_system_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RanksResponse_Group) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RanksResponse_Group) ProtoMessage() {}
+
+func (x *RanksResponse_Group) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_system_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RanksResponse_Group.ProtoReflect.Descriptor instead.
+func (*RanksResponse_Group) Descriptor() ([]byte, []int) {
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{34, 0}
+}
+
+func (x *RanksResponse_Group) GetHealth() Health {
+	if x != nil {
+		return x.Health
+	}
+	return Health_HEALTH_UNSPECIFIED
+}
+
+func (x *RanksResponse_Group) GetState() Assignment_State {
+	if x != nil {
+		return x.State
+	}
+	return Assignment_STATE_UNSPECIFIED
+}
+
+func (x *RanksResponse_Group) GetRanks() []byte {
+	if x != nil {
+		return x.Ranks
+	}
+	return nil
+}
+
+// Machine is the ranks on one machine.
+type RanksResponse_Machine struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its name.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The ranks, encoded as in RankRuns.runs.
+	Ranks         []byte `protobuf:"bytes,2,opt,name=ranks,proto3" json:"ranks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RanksResponse_Machine) Reset() {
+	*x = RanksResponse_Machine{}
+	mi := &file_muster_v1_system_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RanksResponse_Machine) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RanksResponse_Machine) ProtoMessage() {}
+
+func (x *RanksResponse_Machine) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_system_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RanksResponse_Machine.ProtoReflect.Descriptor instead.
+func (*RanksResponse_Machine) Descriptor() ([]byte, []int) {
+	return file_muster_v1_system_proto_rawDescGZIP(), []int{34, 1}
+}
+
+func (x *RanksResponse_Machine) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RanksResponse_Machine) GetRanks() []byte {
+	if x != nil {
+		return x.Ranks
 	}
 	return nil
 }
@@ -2975,7 +3394,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x0eRESULT_UNKNOWN\x10\x04\"6\n" +
 	"\tStaleness\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x15\n" +
-	"\x06age_ns\x18\x02 \x01(\x03R\x05ageNs\"\xc2\x02\n" +
+	"\x06age_ns\x18\x02 \x01(\x03R\x05ageNs\"\xc5\x04\n" +
 	"\vViewRequest\x12\x16\n" +
 	"\x06worlds\x18\x01 \x03(\tR\x06worlds\x123\n" +
 	"\fworld_labels\x18\x02 \x03(\v2\x10.muster.v1.LabelR\vworldLabels\x121\n" +
@@ -2989,7 +3408,19 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\tpage_size\x18\a \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\b \x01(\tR\tpageToken\x12\x14\n" +
-	"\x05stale\x18\t \x01(\bR\x05stale\"\x96\x02\n" +
+	"\x05stale\x18\t \x01(\bR\x05stale\x12-\n" +
+	"\bstatuses\x18\n" +
+	" \x03(\x0e2\x11.muster.v1.StatusR\bstatuses\x12#\n" +
+	"\rname_contains\x18\v \x01(\tR\fnameContains\x122\n" +
+	"\x05order\x18\f \x01(\x0e2\x1c.muster.v1.ViewRequest.OrderR\x05order\x12\x14\n" +
+	"\x05ranks\x18\r \x03(\rR\x05ranks\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x0e \x01(\x04R\n" +
+	"generation\"C\n" +
+	"\x05Order\x12\x15\n" +
+	"\x11ORDER_UNSPECIFIED\x10\x00\x12\x10\n" +
+	"\fORDER_NEWEST\x10\x01\x12\x11\n" +
+	"\rORDER_TROUBLE\x10\x02\"\x96\x02\n" +
 	"\fViewResponse\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12&\n" +
 	"\x05phase\x18\x02 \x01(\x0e2\x10.muster.v1.PhaseR\x05phase\x12\x16\n" +
@@ -2997,7 +3428,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\bclock_ns\x18\x04 \x01(\x03R\aclockNs\x12,\n" +
 	"\x06worlds\x18\x05 \x03(\v2\x14.muster.v1.WorldViewR\x06worlds\x12&\n" +
 	"\x0fnext_page_token\x18\x06 \x01(\tR\rnextPageToken\x122\n" +
-	"\tstaleness\x18\a \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\xe4\x05\n" +
+	"\tstaleness\x18\a \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\xa8\x06\n" +
 	"\tWorldView\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -3024,7 +3455,9 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\brestarts\x18\x12 \x01(\rR\brestarts\x12&\n" +
 	"\x0fpaused_until_ns\x18\x13 \x01(\x03R\rpausedUntilNs\x12\x12\n" +
 	"\x04step\x18\x14 \x01(\x04R\x04step\x12\x12\n" +
-	"\x04team\x18\x15 \x01(\tR\x04team\"\xbc\x03\n" +
+	"\x04team\x18\x15 \x01(\tR\x04team\x12)\n" +
+	"\x04next\x18\x16 \x01(\v2\x15.muster.v1.NextActionR\x04next\x12\x17\n" +
+	"\alost_ns\x18\x17 \x01(\x03R\x06lostNs\"\xe0\x03\n" +
 	"\bProcView\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12)\n" +
 	"\x06health\x18\x02 \x01(\x0e2\x11.muster.v1.HealthR\x06health\x12\x14\n" +
@@ -3039,7 +3472,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	" \x01(\rR\x10failedActorCount\x125\n" +
 	"\n" +
 	"assignment\x18\v \x01(\v2\x15.muster.v1.AssignmentR\n" +
-	"assignment\"K\n" +
+	"assignment\x12\"\n" +
+	"\rsince_unix_ms\x18\f \x01(\x03R\vsinceUnixMs\"K\n" +
 	"\vFailedActor\x12\x14\n" +
 	"\x05actor\x18\x01 \x01(\tR\x05actor\x12\x10\n" +
 	"\x03pid\x18\x02 \x01(\x04R\x03pid\x12\x14\n" +
@@ -3165,7 +3599,31 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\n" +
 	"NextAction\x12\x13\n" +
 	"\x05at_ns\x18\x01 \x01(\x03R\x04atNs\x12\x12\n" +
-	"\x04what\x18\x02 \x01(\tR\x04whatB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"\x04what\x18\x02 \x01(\tR\x04what\"\x93\x01\n" +
+	"\fRanksRequest\x12\x14\n" +
+	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x02 \x01(\x04R\n" +
+	"generation\x12\x1a\n" +
+	"\bmachines\x18\x03 \x01(\bR\bmachines\x12\x14\n" +
+	"\x05stale\x18\x04 \x01(\bR\x05stale\x12\x1b\n" +
+	"\tfrom_rank\x18\x05 \x01(\rR\bfromRank\"\xc0\x03\n" +
+	"\rRanksResponse\x126\n" +
+	"\x06groups\x18\x01 \x03(\v2\x1e.muster.v1.RanksResponse.GroupR\x06groups\x12<\n" +
+	"\bmachines\x18\x02 \x03(\v2 .muster.v1.RanksResponse.MachineR\bmachines\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x03 \x01(\x04R\n" +
+	"generation\x12\x1b\n" +
+	"\tnext_rank\x18\x04 \x01(\rR\bnextRank\x12\x16\n" +
+	"\x06number\x18\x05 \x01(\x04R\x06number\x122\n" +
+	"\tstaleness\x18\x06 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x1a{\n" +
+	"\x05Group\x12)\n" +
+	"\x06health\x18\x01 \x01(\x0e2\x11.muster.v1.HealthR\x06health\x121\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x1b.muster.v1.Assignment.StateR\x05state\x12\x14\n" +
+	"\x05ranks\x18\x03 \x01(\fR\x05ranks\x1a3\n" +
+	"\aMachine\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05ranks\x18\x02 \x01(\fR\x05ranksB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_system_proto_rawDescOnce sync.Once
@@ -3179,114 +3637,129 @@ func file_muster_v1_system_proto_rawDescGZIP() []byte {
 	return file_muster_v1_system_proto_rawDescData
 }
 
-var file_muster_v1_system_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_muster_v1_system_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_muster_v1_system_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_muster_v1_system_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_muster_v1_system_proto_goTypes = []any{
 	(WorldStop_Result)(0),               // 0: muster.v1.WorldStop.Result
-	(WorldSupervisionResponse_Known)(0), // 1: muster.v1.WorldSupervisionResponse.Known
-	(*RequestMeta)(nil),                 // 2: muster.v1.RequestMeta
-	(*UpsertWorldRequest)(nil),          // 3: muster.v1.UpsertWorldRequest
-	(*UpsertWorldResponse)(nil),         // 4: muster.v1.UpsertWorldResponse
-	(*StopRequest)(nil),                 // 5: muster.v1.StopRequest
-	(*StopResponse)(nil),                // 6: muster.v1.StopResponse
-	(*WorldStop)(nil),                   // 7: muster.v1.WorldStop
-	(*Staleness)(nil),                   // 8: muster.v1.Staleness
-	(*ViewRequest)(nil),                 // 9: muster.v1.ViewRequest
-	(*ViewResponse)(nil),                // 10: muster.v1.ViewResponse
-	(*WorldView)(nil),                   // 11: muster.v1.WorldView
-	(*ProcView)(nil),                    // 12: muster.v1.ProcView
-	(*FailedActor)(nil),                 // 13: muster.v1.FailedActor
-	(*WorldSupervisionRequest)(nil),     // 14: muster.v1.WorldSupervisionRequest
-	(*WorldSupervisionResponse)(nil),    // 15: muster.v1.WorldSupervisionResponse
-	(*RestartRequest)(nil),              // 16: muster.v1.RestartRequest
-	(*RestartResponse)(nil),             // 17: muster.v1.RestartResponse
-	(*DeleteWorldRequest)(nil),          // 18: muster.v1.DeleteWorldRequest
-	(*DeleteWorldResponse)(nil),         // 19: muster.v1.DeleteWorldResponse
-	(*SignalRequest)(nil),               // 20: muster.v1.SignalRequest
-	(*SignalResponse)(nil),              // 21: muster.v1.SignalResponse
-	(*StartRequest)(nil),                // 22: muster.v1.StartRequest
-	(*StartResponse)(nil),               // 23: muster.v1.StartResponse
-	(*WatchRequest)(nil),                // 24: muster.v1.WatchRequest
-	(*WatchResponse)(nil),               // 25: muster.v1.WatchResponse
-	(*HistoryRequest)(nil),              // 26: muster.v1.HistoryRequest
-	(*HistoryResponse)(nil),             // 27: muster.v1.HistoryResponse
-	(*ViewStopRequest)(nil),             // 28: muster.v1.ViewStopRequest
-	(*ViewStopResponse)(nil),            // 29: muster.v1.ViewStopResponse
-	(*StopOutcome)(nil),                 // 30: muster.v1.StopOutcome
-	(*ExplainRequest)(nil),              // 31: muster.v1.ExplainRequest
-	(*ExplainResponse)(nil),             // 32: muster.v1.ExplainResponse
-	(*DueOrder)(nil),                    // 33: muster.v1.DueOrder
-	(*NextAction)(nil),                  // 34: muster.v1.NextAction
-	(*HistoryResponse_Generation)(nil),  // 35: muster.v1.HistoryResponse.Generation
-	(*WorldSpec)(nil),                   // 36: muster.v1.WorldSpec
-	(*Label)(nil),                       // 37: muster.v1.Label
-	(*Condition)(nil),                   // 38: muster.v1.Condition
-	(Phase)(0),                          // 39: muster.v1.Phase
-	(*Timeouts)(nil),                    // 40: muster.v1.Timeouts
-	(*Cause)(nil),                       // 41: muster.v1.Cause
-	(*ProcRef)(nil),                     // 42: muster.v1.ProcRef
-	(Health)(0),                         // 43: muster.v1.Health
-	(Mode)(0),                           // 44: muster.v1.Mode
-	(*Assignment)(nil),                  // 45: muster.v1.Assignment
-	(*Exec)(nil),                        // 46: muster.v1.Exec
-	(Event_Kind)(0),                     // 47: muster.v1.Event.Kind
-	(*Event)(nil),                       // 48: muster.v1.Event
+	(ViewRequest_Order)(0),              // 1: muster.v1.ViewRequest.Order
+	(WorldSupervisionResponse_Known)(0), // 2: muster.v1.WorldSupervisionResponse.Known
+	(*RequestMeta)(nil),                 // 3: muster.v1.RequestMeta
+	(*UpsertWorldRequest)(nil),          // 4: muster.v1.UpsertWorldRequest
+	(*UpsertWorldResponse)(nil),         // 5: muster.v1.UpsertWorldResponse
+	(*StopRequest)(nil),                 // 6: muster.v1.StopRequest
+	(*StopResponse)(nil),                // 7: muster.v1.StopResponse
+	(*WorldStop)(nil),                   // 8: muster.v1.WorldStop
+	(*Staleness)(nil),                   // 9: muster.v1.Staleness
+	(*ViewRequest)(nil),                 // 10: muster.v1.ViewRequest
+	(*ViewResponse)(nil),                // 11: muster.v1.ViewResponse
+	(*WorldView)(nil),                   // 12: muster.v1.WorldView
+	(*ProcView)(nil),                    // 13: muster.v1.ProcView
+	(*FailedActor)(nil),                 // 14: muster.v1.FailedActor
+	(*WorldSupervisionRequest)(nil),     // 15: muster.v1.WorldSupervisionRequest
+	(*WorldSupervisionResponse)(nil),    // 16: muster.v1.WorldSupervisionResponse
+	(*RestartRequest)(nil),              // 17: muster.v1.RestartRequest
+	(*RestartResponse)(nil),             // 18: muster.v1.RestartResponse
+	(*DeleteWorldRequest)(nil),          // 19: muster.v1.DeleteWorldRequest
+	(*DeleteWorldResponse)(nil),         // 20: muster.v1.DeleteWorldResponse
+	(*SignalRequest)(nil),               // 21: muster.v1.SignalRequest
+	(*SignalResponse)(nil),              // 22: muster.v1.SignalResponse
+	(*StartRequest)(nil),                // 23: muster.v1.StartRequest
+	(*StartResponse)(nil),               // 24: muster.v1.StartResponse
+	(*WatchRequest)(nil),                // 25: muster.v1.WatchRequest
+	(*WatchResponse)(nil),               // 26: muster.v1.WatchResponse
+	(*HistoryRequest)(nil),              // 27: muster.v1.HistoryRequest
+	(*HistoryResponse)(nil),             // 28: muster.v1.HistoryResponse
+	(*ViewStopRequest)(nil),             // 29: muster.v1.ViewStopRequest
+	(*ViewStopResponse)(nil),            // 30: muster.v1.ViewStopResponse
+	(*StopOutcome)(nil),                 // 31: muster.v1.StopOutcome
+	(*ExplainRequest)(nil),              // 32: muster.v1.ExplainRequest
+	(*ExplainResponse)(nil),             // 33: muster.v1.ExplainResponse
+	(*DueOrder)(nil),                    // 34: muster.v1.DueOrder
+	(*NextAction)(nil),                  // 35: muster.v1.NextAction
+	(*RanksRequest)(nil),                // 36: muster.v1.RanksRequest
+	(*RanksResponse)(nil),               // 37: muster.v1.RanksResponse
+	(*HistoryResponse_Generation)(nil),  // 38: muster.v1.HistoryResponse.Generation
+	(*RanksResponse_Group)(nil),         // 39: muster.v1.RanksResponse.Group
+	(*RanksResponse_Machine)(nil),       // 40: muster.v1.RanksResponse.Machine
+	(*WorldSpec)(nil),                   // 41: muster.v1.WorldSpec
+	(*Label)(nil),                       // 42: muster.v1.Label
+	(*Condition)(nil),                   // 43: muster.v1.Condition
+	(Status)(0),                         // 44: muster.v1.Status
+	(Phase)(0),                          // 45: muster.v1.Phase
+	(*Timeouts)(nil),                    // 46: muster.v1.Timeouts
+	(*Cause)(nil),                       // 47: muster.v1.Cause
+	(*ProcRef)(nil),                     // 48: muster.v1.ProcRef
+	(Health)(0),                         // 49: muster.v1.Health
+	(Mode)(0),                           // 50: muster.v1.Mode
+	(*Assignment)(nil),                  // 51: muster.v1.Assignment
+	(*Exec)(nil),                        // 52: muster.v1.Exec
+	(Event_Kind)(0),                     // 53: muster.v1.Event.Kind
+	(*Event)(nil),                       // 54: muster.v1.Event
+	(Assignment_State)(0),               // 55: muster.v1.Assignment.State
 }
 var file_muster_v1_system_proto_depIdxs = []int32{
-	2,  // 0: muster.v1.UpsertWorldRequest.meta:type_name -> muster.v1.RequestMeta
-	36, // 1: muster.v1.UpsertWorldRequest.spec:type_name -> muster.v1.WorldSpec
-	37, // 2: muster.v1.UpsertWorldRequest.labels:type_name -> muster.v1.Label
-	38, // 3: muster.v1.UpsertWorldResponse.condition:type_name -> muster.v1.Condition
-	2,  // 4: muster.v1.StopRequest.meta:type_name -> muster.v1.RequestMeta
-	7,  // 5: muster.v1.StopResponse.worlds:type_name -> muster.v1.WorldStop
+	3,  // 0: muster.v1.UpsertWorldRequest.meta:type_name -> muster.v1.RequestMeta
+	41, // 1: muster.v1.UpsertWorldRequest.spec:type_name -> muster.v1.WorldSpec
+	42, // 2: muster.v1.UpsertWorldRequest.labels:type_name -> muster.v1.Label
+	43, // 3: muster.v1.UpsertWorldResponse.condition:type_name -> muster.v1.Condition
+	3,  // 4: muster.v1.StopRequest.meta:type_name -> muster.v1.RequestMeta
+	8,  // 5: muster.v1.StopResponse.worlds:type_name -> muster.v1.WorldStop
 	0,  // 6: muster.v1.WorldStop.result:type_name -> muster.v1.WorldStop.Result
-	37, // 7: muster.v1.ViewRequest.world_labels:type_name -> muster.v1.Label
-	37, // 8: muster.v1.ViewRequest.proc_labels:type_name -> muster.v1.Label
-	39, // 9: muster.v1.ViewResponse.phase:type_name -> muster.v1.Phase
-	11, // 10: muster.v1.ViewResponse.worlds:type_name -> muster.v1.WorldView
-	8,  // 11: muster.v1.ViewResponse.staleness:type_name -> muster.v1.Staleness
-	36, // 12: muster.v1.WorldView.spec:type_name -> muster.v1.WorldSpec
-	37, // 13: muster.v1.WorldView.labels:type_name -> muster.v1.Label
-	40, // 14: muster.v1.WorldView.timeouts:type_name -> muster.v1.Timeouts
-	38, // 15: muster.v1.WorldView.condition:type_name -> muster.v1.Condition
-	41, // 16: muster.v1.WorldView.first_cause:type_name -> muster.v1.Cause
-	41, // 17: muster.v1.WorldView.earlier_causes:type_name -> muster.v1.Cause
-	12, // 18: muster.v1.WorldView.procs:type_name -> muster.v1.ProcView
-	42, // 19: muster.v1.ProcView.proc:type_name -> muster.v1.ProcRef
-	43, // 20: muster.v1.ProcView.health:type_name -> muster.v1.Health
-	44, // 21: muster.v1.ProcView.mode:type_name -> muster.v1.Mode
-	37, // 22: muster.v1.ProcView.labels:type_name -> muster.v1.Label
-	13, // 23: muster.v1.ProcView.failed_actors:type_name -> muster.v1.FailedActor
-	45, // 24: muster.v1.ProcView.assignment:type_name -> muster.v1.Assignment
-	1,  // 25: muster.v1.WorldSupervisionResponse.known:type_name -> muster.v1.WorldSupervisionResponse.Known
-	38, // 26: muster.v1.WorldSupervisionResponse.condition:type_name -> muster.v1.Condition
-	12, // 27: muster.v1.WorldSupervisionResponse.procs:type_name -> muster.v1.ProcView
-	8,  // 28: muster.v1.WorldSupervisionResponse.staleness:type_name -> muster.v1.Staleness
-	2,  // 29: muster.v1.RestartRequest.meta:type_name -> muster.v1.RequestMeta
-	46, // 30: muster.v1.RestartRequest.exec:type_name -> muster.v1.Exec
-	2,  // 31: muster.v1.DeleteWorldRequest.meta:type_name -> muster.v1.RequestMeta
-	2,  // 32: muster.v1.StartRequest.meta:type_name -> muster.v1.RequestMeta
-	47, // 33: muster.v1.WatchRequest.kinds:type_name -> muster.v1.Event.Kind
-	48, // 34: muster.v1.WatchResponse.events:type_name -> muster.v1.Event
-	35, // 35: muster.v1.HistoryResponse.generations:type_name -> muster.v1.HistoryResponse.Generation
-	8,  // 36: muster.v1.HistoryResponse.staleness:type_name -> muster.v1.Staleness
-	30, // 37: muster.v1.ViewStopResponse.targets:type_name -> muster.v1.StopOutcome
-	8,  // 38: muster.v1.ViewStopResponse.staleness:type_name -> muster.v1.Staleness
-	42, // 39: muster.v1.StopOutcome.proc:type_name -> muster.v1.ProcRef
-	11, // 40: muster.v1.ExplainResponse.world:type_name -> muster.v1.WorldView
-	12, // 41: muster.v1.ExplainResponse.procs:type_name -> muster.v1.ProcView
-	33, // 42: muster.v1.ExplainResponse.orders:type_name -> muster.v1.DueOrder
-	34, // 43: muster.v1.ExplainResponse.next:type_name -> muster.v1.NextAction
-	48, // 44: muster.v1.ExplainResponse.events:type_name -> muster.v1.Event
-	8,  // 45: muster.v1.ExplainResponse.staleness:type_name -> muster.v1.Staleness
-	42, // 46: muster.v1.DueOrder.to:type_name -> muster.v1.ProcRef
-	11, // 47: muster.v1.HistoryResponse.Generation.world:type_name -> muster.v1.WorldView
-	48, // 48: muster.v1.HistoryResponse.Generation.events:type_name -> muster.v1.Event
-	49, // [49:49] is the sub-list for method output_type
-	49, // [49:49] is the sub-list for method input_type
-	49, // [49:49] is the sub-list for extension type_name
-	49, // [49:49] is the sub-list for extension extendee
-	0,  // [0:49] is the sub-list for field type_name
+	42, // 7: muster.v1.ViewRequest.world_labels:type_name -> muster.v1.Label
+	42, // 8: muster.v1.ViewRequest.proc_labels:type_name -> muster.v1.Label
+	44, // 9: muster.v1.ViewRequest.statuses:type_name -> muster.v1.Status
+	1,  // 10: muster.v1.ViewRequest.order:type_name -> muster.v1.ViewRequest.Order
+	45, // 11: muster.v1.ViewResponse.phase:type_name -> muster.v1.Phase
+	12, // 12: muster.v1.ViewResponse.worlds:type_name -> muster.v1.WorldView
+	9,  // 13: muster.v1.ViewResponse.staleness:type_name -> muster.v1.Staleness
+	41, // 14: muster.v1.WorldView.spec:type_name -> muster.v1.WorldSpec
+	42, // 15: muster.v1.WorldView.labels:type_name -> muster.v1.Label
+	46, // 16: muster.v1.WorldView.timeouts:type_name -> muster.v1.Timeouts
+	43, // 17: muster.v1.WorldView.condition:type_name -> muster.v1.Condition
+	47, // 18: muster.v1.WorldView.first_cause:type_name -> muster.v1.Cause
+	47, // 19: muster.v1.WorldView.earlier_causes:type_name -> muster.v1.Cause
+	13, // 20: muster.v1.WorldView.procs:type_name -> muster.v1.ProcView
+	35, // 21: muster.v1.WorldView.next:type_name -> muster.v1.NextAction
+	48, // 22: muster.v1.ProcView.proc:type_name -> muster.v1.ProcRef
+	49, // 23: muster.v1.ProcView.health:type_name -> muster.v1.Health
+	50, // 24: muster.v1.ProcView.mode:type_name -> muster.v1.Mode
+	42, // 25: muster.v1.ProcView.labels:type_name -> muster.v1.Label
+	14, // 26: muster.v1.ProcView.failed_actors:type_name -> muster.v1.FailedActor
+	51, // 27: muster.v1.ProcView.assignment:type_name -> muster.v1.Assignment
+	2,  // 28: muster.v1.WorldSupervisionResponse.known:type_name -> muster.v1.WorldSupervisionResponse.Known
+	43, // 29: muster.v1.WorldSupervisionResponse.condition:type_name -> muster.v1.Condition
+	13, // 30: muster.v1.WorldSupervisionResponse.procs:type_name -> muster.v1.ProcView
+	9,  // 31: muster.v1.WorldSupervisionResponse.staleness:type_name -> muster.v1.Staleness
+	3,  // 32: muster.v1.RestartRequest.meta:type_name -> muster.v1.RequestMeta
+	52, // 33: muster.v1.RestartRequest.exec:type_name -> muster.v1.Exec
+	3,  // 34: muster.v1.DeleteWorldRequest.meta:type_name -> muster.v1.RequestMeta
+	3,  // 35: muster.v1.StartRequest.meta:type_name -> muster.v1.RequestMeta
+	53, // 36: muster.v1.WatchRequest.kinds:type_name -> muster.v1.Event.Kind
+	54, // 37: muster.v1.WatchResponse.events:type_name -> muster.v1.Event
+	38, // 38: muster.v1.HistoryResponse.generations:type_name -> muster.v1.HistoryResponse.Generation
+	9,  // 39: muster.v1.HistoryResponse.staleness:type_name -> muster.v1.Staleness
+	31, // 40: muster.v1.ViewStopResponse.targets:type_name -> muster.v1.StopOutcome
+	9,  // 41: muster.v1.ViewStopResponse.staleness:type_name -> muster.v1.Staleness
+	48, // 42: muster.v1.StopOutcome.proc:type_name -> muster.v1.ProcRef
+	12, // 43: muster.v1.ExplainResponse.world:type_name -> muster.v1.WorldView
+	13, // 44: muster.v1.ExplainResponse.procs:type_name -> muster.v1.ProcView
+	34, // 45: muster.v1.ExplainResponse.orders:type_name -> muster.v1.DueOrder
+	35, // 46: muster.v1.ExplainResponse.next:type_name -> muster.v1.NextAction
+	54, // 47: muster.v1.ExplainResponse.events:type_name -> muster.v1.Event
+	9,  // 48: muster.v1.ExplainResponse.staleness:type_name -> muster.v1.Staleness
+	48, // 49: muster.v1.DueOrder.to:type_name -> muster.v1.ProcRef
+	39, // 50: muster.v1.RanksResponse.groups:type_name -> muster.v1.RanksResponse.Group
+	40, // 51: muster.v1.RanksResponse.machines:type_name -> muster.v1.RanksResponse.Machine
+	9,  // 52: muster.v1.RanksResponse.staleness:type_name -> muster.v1.Staleness
+	12, // 53: muster.v1.HistoryResponse.Generation.world:type_name -> muster.v1.WorldView
+	54, // 54: muster.v1.HistoryResponse.Generation.events:type_name -> muster.v1.Event
+	49, // 55: muster.v1.RanksResponse.Group.health:type_name -> muster.v1.Health
+	55, // 56: muster.v1.RanksResponse.Group.state:type_name -> muster.v1.Assignment.State
+	57, // [57:57] is the sub-list for method output_type
+	57, // [57:57] is the sub-list for method input_type
+	57, // [57:57] is the sub-list for extension type_name
+	57, // [57:57] is the sub-list for extension extendee
+	0,  // [0:57] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_system_proto_init() }
@@ -3300,8 +3773,8 @@ func file_muster_v1_system_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_system_proto_rawDesc), len(file_muster_v1_system_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   34,
+			NumEnums:      3,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

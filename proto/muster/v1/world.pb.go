@@ -615,6 +615,8 @@ const (
 	Event_KIND_STALLED Event_Kind = 22
 	// An identity or the security of the cluster has changed.
 	Event_KIND_ACCESS Event_Kind = 23
+	// A node began to lead.
+	Event_KIND_LEADER Event_Kind = 24
 )
 
 // Enum value maps for Event_Kind.
@@ -644,6 +646,7 @@ var (
 		21: "KIND_SCHEDULING",
 		22: "KIND_STALLED",
 		23: "KIND_ACCESS",
+		24: "KIND_LEADER",
 	}
 	Event_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":     0,
@@ -670,6 +673,7 @@ var (
 		"KIND_SCHEDULING":      21,
 		"KIND_STALLED":         22,
 		"KIND_ACCESS":          23,
+		"KIND_LEADER":          24,
 	}
 )
 
@@ -1949,6 +1953,16 @@ type Event struct {
 	Caller string `protobuf:"bytes,12,opt,name=caller,proto3" json:"caller,omitempty"`
 	// The team of the world.
 	Team string `protobuf:"bytes,13,opt,name=team,proto3" json:"team,omitempty"`
+	// The health that the ranks have got.
+	Health Health `protobuf:"varint,14,opt,name=health,proto3,enum=muster.v1.Health" json:"health,omitempty"`
+	// How their programs ended, without the last lines.
+	Exit *Exit `protobuf:"bytes,15,opt,name=exit,proto3" json:"exit,omitempty"`
+	// Their machine, if all have the same one; with KIND_LEADER, the name of the node.
+	Machine string `protobuf:"bytes,16,opt,name=machine,proto3" json:"machine,omitempty"`
+	// Incarnation of the rank, if there is only one.
+	Incarnation uint64 `protobuf:"varint,17,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	// With KIND_LEADER: the Raft term.
+	RaftTerm uint64 `protobuf:"varint,18,opt,name=raft_term,json=raftTerm,proto3" json:"raft_term,omitempty"`
 	// 1, 2, 3 … among all events of the cluster.
 	Position uint64 `protobuf:"varint,30,opt,name=position,proto3" json:"position,omitempty"`
 	// 1, 2, 3 … among the events of the world; 0 if the cluster no longer has a record of the world.
@@ -2076,6 +2090,41 @@ func (x *Event) GetTeam() string {
 		return x.Team
 	}
 	return ""
+}
+
+func (x *Event) GetHealth() Health {
+	if x != nil {
+		return x.Health
+	}
+	return Health_HEALTH_UNSPECIFIED
+}
+
+func (x *Event) GetExit() *Exit {
+	if x != nil {
+		return x.Exit
+	}
+	return nil
+}
+
+func (x *Event) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
+func (x *Event) GetIncarnation() uint64 {
+	if x != nil {
+		return x.Incarnation
+	}
+	return 0
+}
+
+func (x *Event) GetRaftTerm() uint64 {
+	if x != nil {
+		return x.RaftTerm
+	}
+	return 0
 }
 
 func (x *Event) GetPosition() uint64 {
@@ -2218,7 +2267,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\bsince_ns\x18\x02 \x01(\x03R\asinceNs\x12\"\n" +
 	"\rsince_unix_ms\x18\x03 \x01(\x03R\vsinceUnixMs\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x19\n" +
-	"\bwas_live\x18\x05 \x01(\bR\awasLive\"\xb2\a\n" +
+	"\bwas_live\x18\x05 \x01(\bR\awasLive\"\xec\b\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12)\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x15.muster.v1.Event.KindR\x04kind\x12\x19\n" +
@@ -2236,9 +2285,14 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	" \x01(\x0e2\x11.muster.v1.StatusR\x06status\x12\x12\n" +
 	"\x04text\x18\v \x01(\tR\x04text\x12\x16\n" +
 	"\x06caller\x18\f \x01(\tR\x06caller\x12\x12\n" +
-	"\x04team\x18\r \x01(\tR\x04team\x12\x1a\n" +
+	"\x04team\x18\r \x01(\tR\x04team\x12)\n" +
+	"\x06health\x18\x0e \x01(\x0e2\x11.muster.v1.HealthR\x06health\x12#\n" +
+	"\x04exit\x18\x0f \x01(\v2\x0f.muster.v1.ExitR\x04exit\x12\x18\n" +
+	"\amachine\x18\x10 \x01(\tR\amachine\x12 \n" +
+	"\vincarnation\x18\x11 \x01(\x04R\vincarnation\x12\x1b\n" +
+	"\traft_term\x18\x12 \x01(\x04R\braftTerm\x12\x1a\n" +
 	"\bposition\x18\x1e \x01(\x04R\bposition\x12%\n" +
-	"\x0eworld_position\x18\x1f \x01(\x04R\rworldPosition\"\xf3\x03\n" +
+	"\x0eworld_position\x18\x1f \x01(\x04R\rworldPosition\"\x84\x04\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12KIND_WORLD_CREATED\x10\x01\x12\x15\n" +
@@ -2267,7 +2321,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\rKIND_SETTINGS\x10\x14\x12\x13\n" +
 	"\x0fKIND_SCHEDULING\x10\x15\x12\x10\n" +
 	"\fKIND_STALLED\x10\x16\x12\x0f\n" +
-	"\vKIND_ACCESS\x10\x17*<\n" +
+	"\vKIND_ACCESS\x10\x17\x12\x0f\n" +
+	"\vKIND_LEADER\x10\x18*<\n" +
 	"\x04Role\x12\x14\n" +
 	"\x10ROLE_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vROLE_WORKER\x10\x01\x12\r\n" +
@@ -2368,11 +2423,13 @@ var file_muster_v1_world_proto_depIdxs = []int32{
 	9,  // 17: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
 	0,  // 18: muster.v1.Event.role:type_name -> muster.v1.Role
 	3,  // 19: muster.v1.Event.status:type_name -> muster.v1.Status
-	20, // [20:20] is the sub-list for method output_type
-	20, // [20:20] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	2,  // 20: muster.v1.Event.health:type_name -> muster.v1.Health
+	19, // 21: muster.v1.Event.exit:type_name -> muster.v1.Exit
+	22, // [22:22] is the sub-list for method output_type
+	22, // [22:22] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_world_proto_init() }
