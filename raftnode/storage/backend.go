@@ -56,6 +56,9 @@ var errHeld = errors.New("held by another process")
 // openBolt opens the bbolt file, whose lock keeps other processes out.
 func openBolt(dir string, readOnly bool) (*raftboltdb.BoltStore, error) {
 	path := filepath.Join(dir, boltFile)
+	if err := checkBolt(path); err != nil {
+		return nil, err
+	}
 	bolt, err := raftboltdb.New(raftboltdb.Options{
 		Path:                    path,
 		MsgpackUseNewTimeFormat: true,
@@ -100,7 +103,7 @@ func checkLogKind(dir string, kind LogKind, bolt *raftboltdb.BoltStore) error {
 	if err != nil {
 		return err
 	}
-	last, err := bolt.LastIndex()
+	last, err := (&checkedLog{Backend: bolt, dir: dir}).LastIndex()
 	if err != nil {
 		return fmt.Errorf("read %s: %w", filepath.Join(dir, boltFile), err)
 	}
@@ -122,7 +125,13 @@ func openWAL(dir string) (*wal.WAL, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("log directory: %w", err)
 	}
+	if err := checkWAL(dir); err != nil {
+		return nil, err
+	}
 	w, err := wal.Open(dir, wal.WithLogger(hclog.NewNullLogger()))
+	if errors.Is(err, wal.ErrCorrupt) || errors.Is(err, os.ErrNotExist) {
+		return nil, &Damage{Path: dir, Offset: unknownOffset, Cause: err}
+	}
 	if err != nil {
 		return nil, fmt.Errorf("open the log in %s: %w", dir, err)
 	}

@@ -32,6 +32,8 @@ type Identity struct {
 	Bootstrap []string `json:"bootstrap,omitempty"`
 	// Security binds the node only once it is in a cluster.
 	Security Security `json:"security,omitzero"`
+	// Rules is the version of the state machine's rules that the node has reached; 0 for the first.
+	Rules uint32 `json:"rules,omitempty"`
 }
 
 // Security has the fields of musterv1.Security that a node needs before it has read its log.
@@ -54,6 +56,18 @@ func (s *Store) SetSecurity(security Security) error {
 		return nil
 	}
 	next.Security = security
+	return s.replaceIdentity(next)
+}
+
+// SetRules stores the version of the rules, if it has grown.
+func (s *Store) SetRules(version uint32) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	next := s.identity
+	if version <= max(next.Rules, 1) {
+		return nil
+	}
+	next.Rules = version
 	return s.replaceIdentity(next)
 }
 

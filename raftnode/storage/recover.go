@@ -50,7 +50,7 @@ func Recover(dir string, state Replayer, uncommitted bool) (_ Recovery, err erro
 		return Recovery{}, err
 	}
 	if !inWAL {
-		return replay(dir, bolt, state, uncommitted)
+		return replay(dir, &checkedLog{Backend: bolt, dir: dir}, state, uncommitted)
 	}
 	// Opening segments may repair them, so a copy is opened.
 	scratch, err := os.MkdirTemp("", "muster-recover-*")
@@ -66,7 +66,7 @@ func Recover(dir string, state Replayer, uncommitted bool) (_ Recovery, err erro
 		return Recovery{}, err
 	}
 	defer func() { err = errors.Join(err, segments.Close()) }()
-	return replay(dir, segments, state, uncommitted)
+	return replay(dir, &checkedLog{Backend: segments, dir: dir}, state, uncommitted)
 }
 
 // replay is Recover with the log open.

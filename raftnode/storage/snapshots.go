@@ -31,6 +31,9 @@ type snapshotStore struct {
 	index atomic.Uint64 // of the newest snapshot
 	bytes atomic.Int64  // its size
 
+	log      raft.LogStore
+	onDamage func(error) // may be nil
+
 	dir     string // of the snapshots; empty: in memory
 	mu      sync.Mutex
 	writing map[string]struct{} // ids of the snapshots in progress
@@ -107,7 +110,12 @@ func (s *snapshotStore) removePartial() error {
 func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	meta, r, err := s.SnapshotStore.Open(id)
 	if err != nil {
+		s.reportDamage(id, err)
 		return nil, nil, err
+	}
+	// If the state machine refuses the newest snapshot, Raft tries an older one and panics at a gap.
+	if first, _ := s.log.FirstIndex(); meta.Index < s.index.Load() && (first == 0 || first > meta.Index+1) {
+		return nil, nil, errors.Join(fmt.Errorf("the log no longer has the entries after snapshot %s", id), r.Close())
 	}
 	return meta, &snapshotReader{r, meta.Index}, nil
 }

@@ -36,7 +36,7 @@ type Store struct {
 
 // Open opens the data directory of a node, or creates it. It refuses a directory that another
 // process uses, that belongs to another node, that has another kind of log, or that has lost a
-// part.
+// part. If a file cannot be read, the error is a Damage.
 func Open(dir, name string, kind LogKind) (*Store, error) {
 	if err := errors.Join(CheckName(name), kind.check()); err != nil {
 		return nil, err
@@ -71,7 +71,8 @@ func openStore(dir, name string, log Backend, stable raft.StableStore) (*Store, 
 	if err != nil {
 		return nil, err
 	}
-	s, err := newStore(log, stable, snapshots)
+	checked := &checkedLog{Backend: log, dir: dir}
+	s, err := newStore(checked, stable, snapshots)
 	if err != nil {
 		return nil, err
 	}
@@ -84,6 +85,9 @@ func openStore(dir, name string, log Backend, stable raft.StableStore) (*Store, 
 	isNew := s.identity.Name == ""
 	if isNew {
 		s.identity = newIdentity(name)
+	}
+	if err := s.checkFiles(checked); err != nil {
+		return nil, err
 	}
 	if err := s.check(); err != nil {
 		return nil, err
@@ -113,6 +117,7 @@ func newStore(log Backend, stable raft.StableStore, snapshots *snapshotStore) (*
 	if err != nil {
 		return nil, err
 	}
+	snapshots.log = log
 	s := &Store{backend: log, log: &logStore{LogStore: log}, votes: votes, snapshots: snapshots}
 	s.cache, err = raft.NewLogCache(cachedEntries, s.log)
 	return s, err
