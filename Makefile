@@ -59,6 +59,23 @@ test-long: keeper ## run all tests, also those that take minutes
 	MUSTER_LONG=1 go test -race -count=1 -timeout 60m ./...
 	MUSTER_LONG=1 go test -count=1 -timeout 10m -run '^TestReconnectStorm_10000Sessions$$' ./cmd/muster/clustertest/process
 
+# The revision that "make test-upgrade" starts from: the last release before this commit, or without one the previous commit.
+FROM ?= $(shell git describe --tags --abbrev=0 --match 'v[0-9]*' HEAD^ 2>/dev/null || echo HEAD^)
+# The name under which "make formats" keeps its files.
+RELEASE ?= unreleased
+
+.PHONY: test-upgrade formats bench-saves
+
+test-upgrade: keeper ## run a job through a rolling upgrade from the binary of FROM (the last release), and back
+	rm -rf .build/old && mkdir -p .build/old
+	git archive '$(FROM)' | tar -x -C .build/old
+	$(MAKE) -C .build/old keeper
+	cd .build/old && CGO_ENABLED=0 go build -trimpath -ldflags "-s -w -X main.version=old" -o muster ./cmd/muster
+	MUSTER_LONG=1 MUSTER_OLD_BINARY=$(CURDIR)/.build/old/muster go test -vet=off -count=1 -run '^TestUpgrade_' ./cmd/muster/clustertest/process
+
+formats: keeper ## keep data directories and state files of this binary for tests, under the name RELEASE (unreleased)
+	go test -vet=off -count=1 -run '^TestFormats_' ./cmd/muster/clustertest/process -release '$(RELEASE)'
+
 # The last step bypasses the test cache, because these tests read every file of the tree.
 lint: $(STATICCHECK) ## check formatting, vet, staticcheck, imports, purity and English
 	@unformatted=$$(find . -name '*.go' -not -path './.*' -print0 | xargs -0 gofmt -l); \
@@ -115,6 +132,9 @@ bench-hosts: benchmarks ## measure a pool of 15,625 hosts with 1,000,000 ranks, 
 
 bench-scale: benchmarks ## measure fleets of 1,000 to 1,000,000 procs: 15 minutes
 	.build/bench scale $(SCALE)
+
+bench-saves: build ## measure scheduled saves of 1,000,000 procs, and how soon a new server votes: 3 minutes
+	go run ./cmd/bench saves $(SAVES)
 
 soak: benchmarks ## check that the leader stays under full load for SOAK (10m)
 	.build/bench soak -duration $(SOAK)

@@ -20,6 +20,11 @@ func Decode(r io.Reader) (*State, error) {
 	if err != nil {
 		return nil, err
 	}
+	return f.Decode(func([]byte) error { return nil })
+}
+
+// Decode reads all records into a new State and checks it. It calls visit with each loaded record.
+func (f *FileReader) Decode(visit func(body []byte) error) (*State, error) {
 	l := newLoader(MachineVersion)
 	for {
 		body, err := f.Next()
@@ -30,6 +35,9 @@ func Decode(r io.Reader) (*State, error) {
 			return nil, err
 		}
 		if err := l.add(body); err != nil {
+			return nil, err
+		}
+		if err := visit(body); err != nil {
 			return nil, err
 		}
 	}

@@ -92,6 +92,9 @@ func (s *State) Freeze() (*Frozen, error) {
 	return f, nil
 }
 
+// Number returns the number of the state.
+func (f *Frozen) Number() uint64 { return f.header.Number }
+
 // Counts returns the numbers of living worlds and of procs.
 func (f *Frozen) Counts() (worlds, procs int) {
 	for _, rec := range f.recs.all() {
@@ -272,15 +275,16 @@ func (w *fileWriter) member(rec *record, lastReportNs int64, field kind) {
 // FileReader reads a state file record by record and verifies its checksums. Use it from one
 // goroutine.
 type FileReader struct {
-	r       *bufio.Reader
-	header  *musterv1.SnapshotHeader
-	trailer *musterv1.SnapshotTrailer
-	sum     recordSum
+	r            *bufio.Reader
+	header       *musterv1.SnapshotHeader
+	trailer      *musterv1.SnapshotTrailer
+	sum          recordSum
+	offset, next int64 // of the last frame, and of the one after it
 }
 
 // NewFileReader reads the header.
 func NewFileReader(r io.Reader) (*FileReader, error) {
-	f := &FileReader{r: bufio.NewReaderSize(r, 32<<10), sum: newRecordSum()}
+	f := &FileReader{r: bufio.NewReaderSize(r, 32<<10), sum: newRecordSum(), next: int64(len(fileMagic))}
 	magic := make([]byte, len(fileMagic))
 	if _, err := io.ReadFull(f.r, magic); err != nil && err != io.EOF && err != io.ErrUnexpectedEOF {
 		return nil, fmt.Errorf("%w: cut off: %w", ErrStateFile, err)
@@ -300,6 +304,9 @@ func NewFileReader(r io.Reader) (*FileReader, error) {
 
 // Header returns the header of the file.
 func (f *FileReader) Header() *musterv1.SnapshotHeader { return f.header }
+
+// Offset returns where the frame begins that was read last, or that could not be read.
+func (f *FileReader) Offset() int64 { return f.offset }
 
 // Trailer returns the trailer of the file. It is nil until Next has returned io.EOF.
 func (f *FileReader) Trailer() *musterv1.SnapshotTrailer { return f.trailer }
@@ -345,6 +352,7 @@ func (f *FileReader) message(name string, m proto.Message) error {
 }
 
 func (f *FileReader) frame() ([]byte, error) {
+	f.offset = f.next
 	var head [8]byte
 	if _, err := io.ReadFull(f.r, head[:]); err != nil {
 		return nil, fmt.Errorf("%w: cut off: %w", ErrStateFile, noEOF(err))
@@ -353,6 +361,7 @@ func (f *FileReader) frame() ([]byte, error) {
 	if n > maxRecord {
 		return nil, fmt.Errorf("%w: a record claims %d bytes, at most %d: the file was altered", ErrStateFile, n, maxRecord)
 	}
+	f.next += int64(len(head)) + int64(n)
 	body := make([]byte, n)
 	if _, err := io.ReadFull(f.r, body); err != nil {
 		return nil, fmt.Errorf("%w: cut off: %w", ErrStateFile, noEOF(err))

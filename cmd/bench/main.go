@@ -1,6 +1,7 @@
 // Command bench measures Muster and compares it with etcd, on clusters that it starts on this
-// machine. "make bench", "make failover", "make heal", "make bench-hosts", "make bench-scale" and
-// "make soak" run it. The page deploy/docs/benchmarks.md explains the figures.
+// machine. "make bench", "make failover", "make heal", "make bench-hosts", "make bench-saves",
+// "make bench-scale" and "make soak" run it. The page deploy/docs/benchmarks.md explains the
+// figures.
 package main
 
 import (
@@ -51,6 +52,11 @@ func main() {
 	hosts.DurationVar(&h.duration, "duration", 150*time.Second, "how long the pool is measured; Go collects garbage at least every two minutes")
 	hosts.IntVar(&h.changes, "changes", 20_000, "hosts that join or leave while worlds wait")
 	hosts.IntVar(&h.starts, "starts", 20, "worlds that real agents start")
+	var v savesConfig
+	saves := flag.NewFlagSet("saves", flag.ExitOnError)
+	saves.IntVar(&v.procs, "procs", 1_000_000, "size of the state")
+	saves.IntVar(&v.saves, "saves", 3, "number of measured saves")
+	saves.DurationVar(&v.every, "every", 10*time.Second, "interval of the saves")
 	soaking := flag.NewFlagSet("soak", flag.ExitOnError)
 	soakFor := soaking.Duration("duration", 10*time.Minute, "duration of the load")
 
@@ -62,11 +68,12 @@ func main() {
 		"failover": {failover, func(ctx context.Context) error { return failovers(ctx, *percent) }},
 		"heal":     {healing, func(ctx context.Context) error { return measureHealing(ctx, *healPercent, *healOnly) }},
 		"hosts":    {hosts, h.run},
+		"saves":    {saves, v.run},
 		"scale":    {scale, s.run},
 		"soak":     {soaking, func(ctx context.Context) error { return soak(ctx, *soakFor) }},
 	}
 	if len(os.Args) < 2 || commands[os.Args[1]].run == nil {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|failover|heal|hosts|scale|soak [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|failover|heal|hosts|saves|scale|soak [flags]")
 		os.Exit(2)
 	}
 	command := commands[os.Args[1]]

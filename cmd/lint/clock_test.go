@@ -16,6 +16,7 @@ import (
 // people, write those of certificates, or choose the first number of an empty cluster.
 var wallClockReaders = []string{
 	"cmd/bench/starts.go", "cmd/muster/cluster_members.go", "cmd/muster/node/members.go", "cmd/muster/server_recover.go",
+	"cmd/muster/node/saves/directory.go",
 	"system/seal.go", "system/restore.go", "cmd/muster/node/node.go", "raftnode/raftnodetest/cluster.go",
 	"cmd/muster/format.go", "cmd/muster/access.go", "cmd/muster/node/web.go", "transport/server/access.go", "transport/tlsconf/secret.go",
 }

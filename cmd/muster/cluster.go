@@ -9,7 +9,7 @@ import (
 
 func newCluster(c *cli) *cobra.Command {
 	return group("cluster", "Manage the cluster's nodes and settings", newClusterMembers(c), newClusterRemove(c), newClusterReplace(c),
-		newClusterRejoin(c), newClusterTransfer(c), newClusterSettings(c), newClusterSet(c), newClusterSecure(c))
+		newClusterRejoin(c), newClusterTransfer(c), newClusterSettings(c), newClusterSet(c), newClusterSecure(c), newClusterUpgradeCheck(c))
 }
 
 func newClusterRejoin(c *cli) *cobra.Command {

@@ -373,15 +373,15 @@ func TestRun_Commands(t *testing.T) {
 	require.Equal(t, exitDone, code)
 	require.Equal(t, "MUSTER01 and so on", out)
 
-	code, out, _ = muster(t, servers, "state", "restore", file, "--adopt")
+	code, out, _ = muster(t, servers, "state", "restore", file, "--adopt", "--yes")
 	require.Equal(t, exitDone, code)
 	require.Equal(t, "Restored 2 worlds with 7 procs.\n", out)
 	require.True(t, f.adopted)
 	require.Equal(t, "MUSTER01 and so on", string(f.restored))
-	code, _, _ = muster(t, servers, "state", "restore", "-")
+	code, _, _ = muster(t, servers, "state", "restore", "-", "--yes")
 	require.Equal(t, exitDone, code)
 	require.Equal(t, "a file from standard input", string(f.restored))
-	code, _, errs = muster(t, servers, "state", "restore", file+".not")
+	code, _, errs = muster(t, servers, "state", "restore", file+".not", "--yes")
 	require.Equal(t, exitFailed, code)
 	require.Contains(t, errs, "no such file")
 
@@ -422,8 +422,8 @@ func TestRun_Commands(t *testing.T) {
 	require.Contains(t, out, "muster dev (go1.")
 }
 
-// The examples of all help texts are valid. Those of commands that start processes or change access
-// or members are only parsed.
+// The examples of all help texts are valid. Those of commands that start processes, change access
+// or members, or need a real state are only parsed.
 func TestExamples_AreValid(t *testing.T) {
 	f := &fake{ended: musterv1.Status_STATUS_COMPLETED}
 	address := f.serve(t)
@@ -437,7 +437,8 @@ func TestExamples_AreValid(t *testing.T) {
 			end = len(args)
 		}
 		if slices.Contains([]string{"bench", "dev", "server", "host", "run", "logs", "keep", "access", "login", "logout", "whoami", "secret"}, args[0]) ||
-			args[0] == "cluster" && slices.Contains([]string{"secure", "remove", "replace"}, args[1]) {
+			args[0] == "cluster" && slices.Contains([]string{"secure", "remove", "replace", "upgrade-check"}, args[1]) ||
+			args[0] == "state" && args[1] != "save" && !slices.Contains(args, "--yes") {
 			cmd, rest, err := newRoot(&cli{}).Find(args)
 			require.NoError(t, err)
 			require.NoError(t, cmd.ParseFlags(rest), example)

@@ -250,11 +250,19 @@ func (s *session) stopWorld() {
 func (s *session) saveAndRestore() {
 	s.command("state save")
 	s.runs("muster state save muster.state")
+	s.command("state verify")
+	s.runs("muster state verify muster.state")
+	s.command("state inspect")
+	s.runs("muster state inspect muster.state")
 	s.command("world delete")
 	s.runs("muster world delete eval")
 	s.exits(1, "muster world get eval")
+	s.command("state diff")
+	s.exits(1, "muster state diff muster.state")
 	s.command("state restore")
-	s.runs("muster state restore muster.state")
+	s.prose("On a terminal, the command shows its plan and asks. Scripts do each part separately:")
+	s.runs("muster state restore muster.state --plan")
+	s.runs("muster state restore muster.state --yes")
 	s.prose("The deleted world is back:")
 	s.runs("muster world list --ended")
 	s.prose("The leader checks the whole file before it changes anything. Programs and `muster run` commands of a world that is not in the file\n" +
@@ -302,6 +310,8 @@ func (s *session) transfer() {
 	s.runs("muster cluster transfer-leader n3")
 	s.runs("muster cluster transfer-leader n1")
 	s.runs("muster cluster transfer-leader n1")
+	s.command("cluster upgrade-check")
+	s.runs("muster cluster upgrade-check --timeout 1m")
 }
 
 func (s *session) migrateLog() {

@@ -356,15 +356,6 @@ func (t *tolerant) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func isTerminal(w any) bool {
-	f, ok := w.(*os.File)
-	if !ok {
-		return false
-	}
-	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
-	return err == nil
-}
-
 // lastBytes keeps the end of what is written.
 type lastBytes struct {
 	mu    sync.Mutex

@@ -45,3 +45,8 @@ func openTerminal(in *os.File, out io.Writer, done func()) (*keeper.Files, error
 	}()
 	return &keeper.Files{Stdin: theirs, Stdout: theirs, Stderr: theirs}, nil
 }
+
+func isTerminal(stream any) bool {
+	file, ok := stream.(*os.File)
+	return ok && term.IsTerminal(int(file.Fd()))
+}

@@ -48,6 +48,7 @@ type serverFlags struct {
 	snapshotBytes    int64
 	minFree          int64
 	settings         settingFlags
+	saves            saveFlags
 }
 
 func newServer(c *cli) *cobra.Command {
@@ -94,6 +95,7 @@ The flags for timeouts and limits only seed a new cluster; later, use 'muster cl
 	flags.BoolVar(&f.awaitRestore, "await-restore", false, "refuse members and worlds in a new cluster until 'muster state restore'")
 	flags.Int64Var(&f.minFree, "min-free", 0, fmt.Sprintf("free disk space, in bytes, below which a leader refuses new members and worlds "+
 		"(default: 4 times --snapshot-bytes, at least %d; -1 = no limit)", raftnode.DefaultMinFree))
+	f.saves.register(flags)
 	f.settings.register(flags)
 	f.configurable(c, cmd)
 	cmd.AddCommand(newMigrateLog(c), newRecover(c))
@@ -113,8 +115,9 @@ func (f *serverFlags) run(ctx context.Context, c *cli, log io.Writer) error {
 	hangs := make(chan string, 1)
 	cfg.DiskHangs = func(problem string) { hangs <- problem }
 	if cfg.Storage, err = storage.Open(f.dataDir, f.node, f.logStore); err != nil {
-		return err
+		return locateDamage(err)
 	}
+	damaged := watchDamage(cfg.Storage)
 	if cfg.Keys, err = c.nodeKeys(cfg.Storage.Identity(), f.dataDir, cfg.Logger); err != nil {
 		return errors.Join(err, cfg.Storage.Close())
 	}
@@ -143,6 +146,9 @@ func (f *serverFlags) run(ctx context.Context, c *cli, log io.Writer) error {
 	select {
 	case err = <-closed:
 		return err
+	case err = <-damaged:
+		n.Abandon()
+		return locateDamage(err)
 	case problem := <-hangs: // possibly during the shutdown
 		n.Abandon()
 		return &codedError{exitDiskHangs, fmt.Errorf("the disk of %s hangs: %s; the other nodes continue; check the disk, then start this node again", f.dataDir, problem)}
@@ -204,6 +210,9 @@ func (f *serverFlags) config(log io.Writer) (cfg node.Config, err error) {
 	if err != nil {
 		return cfg, err
 	}
+	if err := f.saves.check(); err != nil {
+		return cfg, err
+	}
 	profile, err := findProfile(f.profile)
 	if err != nil {
 		return cfg, err
@@ -212,7 +221,7 @@ func (f *serverFlags) config(log io.Writer) (cfg node.Config, err error) {
 		Name: f.node, Advertise: f.advertise, Peers: peers, Join: join, CleanupDeadAfter: f.cleanupDeadAfter,
 		Dial: dialTCP, Settings: settings, Version: version,
 		Timeout: cmp.Or(f.electionTimeout, profile.Timeout), SnapshotBytes: f.snapshotBytes, MinFree: f.minFree, AwaitRestore: f.awaitRestore,
-		Logger: logger, Own: certificates, OpenMetrics: f.openMetrics, NewSecret: f.newSecret,
+		Logger: logger, Own: certificates, OpenMetrics: f.openMetrics, NewSecret: f.newSecret, Saves: f.saves.Schedule,
 	}, nil
 }
 

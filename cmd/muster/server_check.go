@@ -59,6 +59,10 @@ func (f *serverFlags) check(c *cli, cmd *cobra.Command, options []option) error 
 		p.note(listener.Close())
 	}
 	p.note(cfg.Validate())
+	p.note(cfg.CheckRules(id))
+	if f.saves.Dir != "" {
+		p.note(checkWritable("--save-dir", f.saves.Dir))
+	}
 	p.Access, err = c.plannedAccess(cfg, id, f.dataDir)
 	p.note(err)
 	if err := c.printer(cmd).value(p, p.write); err != nil || len(p.Problems) == 0 {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -13,7 +12,7 @@ import (
 )
 
 func newState(c *cli) *cobra.Command {
-	return group("state", "Save and restore the cluster state", newStateSave(c), newStateRestore(c))
+	return group("state", "Save, examine and restore the cluster state", newStateSave(c), newStateInspect(c), newStateVerify(c), newStateDiff(c), newStateRestore(c))
 }
 
 func newStateSave(c *cli) *cobra.Command {
@@ -32,6 +31,11 @@ If most servers are lost, --stale saves the state of a single running server; se
 			return c.transfer(cmd, func(ctx context.Context, progress progressFunc, cluster *client.Cluster) error {
 				var saved client.SavedState
 				save := func(w io.Writer) (_ int64, err error) {
+					if isTerminal(cmd.ErrOrStderr()) {
+						bar := newSaveBar(ctx, cmd.ErrOrStderr(), cluster)
+						defer bar.erase()
+						w = io.MultiWriter(w, bar)
+					}
 					saved, err = cluster.SaveState(ctx, progressWriter{w, progress}, stale)
 					return saved.Bytes, err
 				}
@@ -50,31 +54,36 @@ If most servers are lost, --stale saves the state of a single running server; se
 }
 
 func newStateRestore(c *cli) *cobra.Command {
-	adopt := false
+	var adopt, plan, yes bool
 	cmd := &cobra.Command{
 		Use:   "restore FILE",
 		Short: "Replace the cluster state with a saved one; - is standard input",
 		Long: `Replace the cluster state with a saved one; - is standard input.
 
 Processes that are in the file and still running continue. Worlds that are not in the file are gone,
-and their processes are killed.`,
-		Example: "  muster state restore muster.state",
-		Args:    exactArgs("one file, or -"),
+and their processes are killed.
+
+The command shows what would change and asks for confirmation. Scripts and pipes need --yes.`,
+		Example: `  muster state restore muster.state
+  muster state restore muster.state --plan
+  muster state restore muster.state --yes`,
+		Args: exactArgs("one file, or -"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if args[0] == "-" {
-				return c.restoreState(cmd, cmd.InOrStdin(), adopt)
-			}
-			file, err := os.Open(args[0])
-			if err != nil {
-				return fmt.Errorf("restore state: %w", err)
-			}
-			defer file.Close()
-			if err := c.restoreState(cmd, file, adopt); err != nil {
-				return fmt.Errorf("%s: %w", args[0], err)
-			}
-			return nil
+			return withInput(cmd, args[0], func(in io.Reader) error {
+				if plan {
+					return c.planRestore(cmd, in, adopt, c.printer(cmd))
+				}
+				if !yes {
+					if err := c.confirmRestore(cmd, in, adopt); err != nil {
+						return err
+					}
+				}
+				return c.restoreState(cmd, in, adopt)
+			})
 		},
 	}
+	cmd.Flags().BoolVar(&plan, "plan", false, "show what would change, and change nothing")
+	cmd.Flags().BoolVar(&yes, "yes", false, "restore without showing the plan or asking")
 	cmd.Flags().BoolVar(&adopt, "adopt", false, "accept the file of another cluster, even if this one has had worlds of its own")
 	return cmd
 }

@@ -109,7 +109,7 @@ func (d *demo) restore(ctx context.Context) error {
 		return err
 	}
 	d.say("three new servers run, with empty disks")
-	if err := d.command(ctx, "state", "restore", "muster.state"); err != nil {
+	if err := d.command(ctx, "state", "restore", "muster.state", "--yes"); err != nil {
 		return err
 	}
 	after, err := d.standby(ctx)

@@ -38,9 +38,7 @@ func (v *clusterService) SaveState(q *musterv1.SaveStateRequest, stream grpc.Ser
 	var declined error
 	var number uint64
 	staleness, err := v.s.read(ctx, q, func(st *fsm.State, _ fsm.Rights) {
-		v.s.freezing.Lock() // there may be other readers, but Freeze allows one at a time
-		defer v.s.freezing.Unlock()
-		frozen, declined = st.Freeze()
+		frozen, declined = v.s.Freeze(st)
 		number = st.Number()
 	})
 	if err == errNotLeading {
@@ -69,6 +67,14 @@ func (v *clusterService) SaveState(q *musterv1.SaveStateRequest, stream grpc.Ser
 		return rpcstatus.New(musterv1.Reason_REASON_FULL, "save: %v", errTurnTaken)
 	}
 	return err
+}
+
+// Freeze freezes a state under its read lock. There may be other readers, but only one at a time
+// may freeze it.
+func (s *Server) Freeze(st *fsm.State) (*fsm.Frozen, error) {
+	s.freezing.Lock()
+	defer s.freezing.Unlock()
+	return st.Freeze()
 }
 
 // pieces is a writer that passes on at most maxPiece bytes at a time.

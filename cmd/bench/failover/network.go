@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"sync/atomic"
 )
 
 // networkVariable is the environment variable with the name of the network that a process runs in.
@@ -15,6 +16,9 @@ const networkVariable = "MUSTER_BENCH_NETWORK"
 // network consists of Linux network namespaces: one for each server, connected to a bridge in
 // another, where the clients run. It affects nothing else on the machine.
 type network struct{ name string }
+
+// networks counts those of this process, which may have several at once.
+var networks atomic.Int32
 
 // InNetwork reports whether this process runs in a network that Enter created.
 func InNetwork() bool { return os.Getenv(networkVariable) != "" }
@@ -29,7 +33,7 @@ func currentNetwork() (*network, error) {
 // Enter creates a network of some machines, runs a command in it and removes it. It needs root and
 // iproute2.
 func Enter(ctx context.Context, machines int, cmd *exec.Cmd) (err error) {
-	n := &network{fmt.Sprintf("muster-bench-%d", os.Getpid())}
+	n := &network{fmt.Sprintf("muster-bench-%d-%d", os.Getpid(), networks.Add(1))}
 	defer func() {
 		namespaces := []string{n.name}
 		for i := range machines {

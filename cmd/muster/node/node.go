@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"muster/cmd/muster/node/metrics"
+	"muster/cmd/muster/node/saves"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/raftnode"
@@ -61,6 +62,8 @@ type Config struct {
 	MinFree int64
 	// AwaitRestore refuses members and worlds in a new cluster until a state file is restored.
 	AwaitRestore bool
+	// Saves is the schedule on which the node saves the state while it leads.
+	Saves saves.Schedule
 	// FreeBytes returns the free disk space; nil asks the file system.
 	FreeBytes func() (int64, error)
 	// DiskHangs is called when a write to the disk does not return. The process should exit; if it
@@ -95,6 +98,7 @@ type Node struct {
 	metrics *metrics.Metrics
 	web     *http.Server
 	guard   guard
+	saver   *saves.Saver
 	ready   atomic.Bool // the node is in its cluster and knows the leader
 
 	serverList atomic.Value // string: see ServerList
@@ -119,6 +123,9 @@ func Start(cfg Config) (*Node, error) {
 	}
 	security, err := initialSecurity(cfg, cfg.Storage.Identity())
 	if err == nil {
+		err = cfg.CheckRules(cfg.Storage.Identity())
+	}
+	if err == nil {
 		err = cfg.Storage.SetSecurity(security)
 	}
 	if err != nil {
@@ -128,6 +135,7 @@ func Start(cfg Config) (*Node, error) {
 	n.guard.now.Store(&security)
 	n.metrics = metrics.New(cfg.Version, n.sample, slices.Concat(mux.Limits, server.Limits)...)
 	n.web = n.newWeb()
+	n.saver = saves.New(cfg.Saves, saveSource{n}, cfg.Logger.Named("saves"))
 	n.hub = session.NewHub(cfg.Name, n.Leader, n.addresses)
 	n.system = system.New(reader{n}, n.hub, cfg.Logger.Named("system"))
 	n.hub.Bind(n.system)
@@ -166,6 +174,8 @@ func Start(cfg Config) (*Node, error) {
 	n.wait.Go(func() { n.watch(ctx) })
 	n.wait.Go(func() { every(ctx, watchInterval, n.followState) })
 	n.wait.Go(func() { every(ctx, time.Second, n.followFiles) })
+	n.wait.Go(func() { n.followRules(ctx) })
+	n.wait.Go(func() { n.saver.Run(ctx) })
 	n.wait.Go(func() {
 		if err := n.server.Serve(n.mux.GRPC()); err != nil && ctx.Err() == nil {
 			n.log.Error("serving the API failed", "error", err)

@@ -93,7 +93,7 @@ func (n *Node) alarms(s *musterv1.NodeStatus, state *musterv1.StateStatus) []str
 	if s.Problem != "" {
 		out = append(out, fmt.Sprintf("node %s: %s", s.Name, s.Problem))
 	}
-	out = slices.Concat(out, n.short(), n.securityAlarms())
+	out = slices.Concat(out, n.short(), n.securityAlarms(), n.saveAlarms())
 	if len(s.FlagsDiffer) > 0 {
 		out = append(out, fmt.Sprintf("node %s: its flags differ from the cluster settings, which apply: %s", s.Name, strings.Join(s.FlagsDiffer, "; ")))
 	}

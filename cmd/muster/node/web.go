@@ -82,7 +82,7 @@ func (n *Node) stopWeb(ctx context.Context) {
 
 // sample reads the values for one scrape.
 func (n *Node) sample() *metrics.Sample {
-	s := &metrics.Sample{Raft: n.raft.Status(), Log: n.raft.Stats(), Leader: n.system.Stats()}
+	s := &metrics.Sample{Raft: n.raft.Status(), Log: n.raft.Stats(), Leader: n.system.Stats(), Saves: n.saver.Stats()}
 	var alarms []string
 	s.Node, s.State, alarms = n.Status()
 	s.Alarms = len(alarms)

@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -104,6 +105,8 @@ func TestDiskFull_ReadsAndStopGoOn(t *testing.T) {
 	code, _, errs := c.Muster("world", "create", "new", "--procs", "2", "--timeout", "1s")
 	require.NotZero(t, code)
 	require.Contains(t, errs, "is short of room")
+	require.Less(t, c.Servers[0].metric("muster_node_disk_free_bytes"), float64(16<<20))
+	require.Contains(t, c.Servers[0].Log(), "the free space of the disk has crossed its limit")
 	soon, cancelSoon := context.WithTimeout(ctx, time.Second)
 	_, err = join(soon, "ended", 1)
 	cancelSoon()
@@ -130,6 +133,11 @@ func TestDiskFull_ReadsAndStopGoOn(t *testing.T) {
 		return regexp.MustCompile(`the disk refuses writes: .*no space left on device`).MatchString(out)
 	})
 	time.Sleep(12 * time.Second) // longer than a hung write is waited for
+	c.Eventually("the metric and the log of the runbook", func() bool {
+		return slices.ContainsFunc(c.Servers, func(s *Server) bool {
+			return s.metric("muster_node_disk_fence") == 1 && strings.Contains(s.Log(), "the disk refuses writes")
+		})
+	})
 	for _, s := range c.Servers {
 		code, out, errs = s.Muster("view", "--stale")
 		require.Zero(t, code, errs)
@@ -238,6 +246,9 @@ func diskHangs(t *testing.T, asked bool) {
 	code, _, errs = c.Muster("world", "create", "during", "--procs", "2", "--timeout", "20s")
 	require.Zero(t, code, errs)
 	t.Logf("a world was created %v after the disk began to hang", time.Since(frozen))
+	require.EqualValues(t, 1, leader.metric("muster_node_disk_fence"))
+	_, out, _ := leader.Muster("status", "--local")
+	require.Contains(t, out, "the disk hangs: a write to the log has taken")
 	if asked {
 		leader.Signal(syscall.SIGINT)
 	}

@@ -54,7 +54,7 @@ func TestTwoDisksLost(t *testing.T) {
 		return strings.Contains(string(metrics), `muster_proposals_refused_total{reason="restoring"}`) &&
 			!strings.Contains(string(metrics), `muster_proposals_refused_total{reason="restoring"} 0`)
 	})
-	code, _, errs = c.Muster("state", "restore", file)
+	code, _, errs = c.Muster("state", "restore", file, "--yes")
 	require.Zero(t, code, errs)
 	c.wait(t, 0, "w", "live")
 	c.RequireConverged()

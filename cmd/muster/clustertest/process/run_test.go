@@ -289,7 +289,7 @@ func TestRun_StateWasRestored(t *testing.T) {
 		_, out, _ := c.Muster("hosts")
 		return strings.Contains(out, "only early") && strings.Contains(ended[1].Log(), "ready")
 	})
-	code, _, errs = c.Muster("state", "restore", file)
+	code, _, errs = c.Muster("state", "restore", file, "--yes")
 	require.Zero(t, code, errs)
 	for _, p := range ended {
 		require.Equal(t, 1, p.Ended(), p.Log())

@@ -3,6 +3,7 @@ package metrics
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
+	"muster/cmd/muster/node/saves"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/raftnode"
@@ -14,6 +15,7 @@ type Sample struct {
 	Raft   raftnode.Status
 	Log    raftnode.Stats
 	Leader system.Stats
+	Saves  saves.Stats
 	Node   *musterv1.NodeStatus
 	State  *musterv1.StateStatus
 	// OrdersDue is the number of unconfirmed orders.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -18,7 +19,7 @@ const (
 )
 
 // metrics lists everything that a collector reads.
-var metrics = slices.Concat(ofNode, ofRaft, ofState, ofLeader)
+var metrics = slices.Concat(ofNode, ofRaft, ofState, ofLeader, ofSaves)
 
 var ofNode = []metric{
 	{"muster_node_info", gauge, []string{"node", "server_id", "cluster_id"},
@@ -123,6 +124,30 @@ var ofLeader = []metric{
 		"Posts of events that failed while this node led.", value(func(s *Sample) uint64 { return s.Leader.FailedPosts })},
 	{"muster_restore_uploads", gauge, nil,
 		"State files that this node is receiving or restoring.", value(func(s *Sample) int { return s.Leader.Uploads })},
+}
+
+var ofSaves = []metric{
+	{"muster_save_interval_seconds", gauge, nil,
+		"Value of --save-every; 0 without scheduled saves.", value(func(s *Sample) float64 { return s.Saves.Every.Seconds() })},
+	{"muster_save_age_seconds", gauge, nil,
+		"On the leader: time since its newest scheduled save, or since its first attempt. 0 on other nodes.", value(saveAge)},
+	{"muster_save_failing", gauge, nil,
+		"1 while the scheduled saves of the leader fail or hang.", flag(func(s *Sample) bool { return s.Saves.Problem != nil })},
+	{"muster_save_successes_total", counter, nil,
+		"Scheduled saves that this node has written.", value(func(s *Sample) uint64 { return s.Saves.Saves })},
+	{"muster_save_failures_total", counter, nil,
+		"Scheduled saves that failed on this node.", value(func(s *Sample) uint64 { return s.Saves.Failures })},
+	{"muster_save_duration_seconds", gauge, nil,
+		"Duration of the last scheduled save of this node.", value(func(s *Sample) float64 { return s.Saves.Duration.Seconds() })},
+	{"muster_save_bytes", gauge, nil,
+		"Size of the last scheduled save of this node.", value(func(s *Sample) int64 { return s.Saves.Bytes })},
+}
+
+func saveAge(s *Sample) float64 {
+	if s.Saves.Newest.IsZero() {
+		return 0
+	}
+	return time.Since(s.Saves.Newest).Seconds()
 }
 
 var (

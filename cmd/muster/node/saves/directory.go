@@ -1,0 +1,131 @@
+package saves
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"time"
+
+	"muster/fsm"
+)
+
+const (
+	timeLayout = "20060102T150405Z"
+	// abandonedAfter is the age at which a partial file has no writer. Nodes may share a directory.
+	abandonedAfter = 10 * time.Minute
+	// pieceBytes is how much is written between two syncs. A sync of the log may have to wait for
+	// all unwritten data of its file system.
+	pieceBytes = 512 << 10
+)
+
+// fileName has the time of a save, its cluster and the number of its state.
+var fileName = regexp.MustCompile(`^muster-(\d{8}T\d{6}Z)-(\w+)-(\d+)\.state$`)
+
+// directory has the saves of one cluster. It leaves other files alone, so a new cluster never
+// deletes the saves of the one that it replaces.
+type directory struct{ path, cluster string }
+
+type file struct {
+	path   string
+	time   time.Time
+	number uint64
+}
+
+// list returns the saves, newest first. The state's number decides, since clocks may be wrong.
+func (d directory) list() (files []file, err error) {
+	entries, err := os.ReadDir(d.path)
+	for _, e := range entries {
+		m := fileName.FindStringSubmatch(e.Name())
+		if m == nil || m[2] != d.cluster {
+			continue
+		}
+		at, badTime := time.Parse(timeLayout, m[1])
+		number, badNumber := strconv.ParseUint(m[3], 10, 64)
+		if badTime == nil && badNumber == nil {
+			files = append(files, file{filepath.Join(d.path, e.Name()), at, number})
+		}
+	}
+	slices.SortFunc(files, func(a, b file) int { return cmp.Or(cmp.Compare(b.number, a.number), b.time.Compare(a.time)) })
+	return files, err
+}
+
+// write saves a state. The file gets its name when it is complete and on the disk.
+func (d directory) write(ctx context.Context, state *fsm.Frozen, at time.Time) (path string, size int64, err error) {
+	if err := os.MkdirAll(d.path, 0o700); err != nil {
+		return "", 0, err
+	}
+	partial := ".muster-" + d.cluster + "-*.tmp"
+	d.removeAbandoned(partial)
+	f, err := os.CreateTemp(d.path, partial)
+	if err != nil {
+		return "", 0, err
+	}
+	defer os.Remove(f.Name()) // unless it was renamed
+	size, err = state.WriteTo(&pacedFile{ctx: ctx, file: f, began: time.Now()})
+	if err := cmp.Or(err, f.Sync(), f.Close()); err != nil {
+		return "", 0, err
+	}
+	path = filepath.Join(d.path, fmt.Sprintf("muster-%s-%s-%d.state", at.UTC().Format(timeLayout), d.cluster, state.Number()))
+	if err := os.Rename(f.Name(), path); err != nil {
+		return "", 0, err
+	}
+	dir, err := os.Open(d.path)
+	if err != nil {
+		return "", 0, err
+	}
+	return path, size, cmp.Or(dir.Sync(), dir.Close())
+}
+
+// removeAbandoned deletes what crashes have left. After an error, the next save tries again.
+func (d directory) removeAbandoned(pattern string) {
+	names, _ := fs.Glob(os.DirFS(d.path), pattern)
+	for _, name := range names {
+		path := filepath.Join(d.path, name)
+		if info, err := os.Stat(path); err == nil && time.Since(info.ModTime()) > abandonedAfter {
+			_ = os.Remove(path)
+		}
+	}
+}
+
+// prune deletes all but the newest keep saves. The one that was just written is among these.
+func (d directory) prune(keep int, written string) error {
+	files, err := d.list()
+	files = slices.DeleteFunc(files, func(f file) bool { return f.path == written })
+	for _, f := range files[min(keep-1, len(files)):] {
+		if failed := os.Remove(f.path); !errors.Is(failed, fs.ErrNotExist) {
+			err = cmp.Or(err, failed)
+		}
+	}
+	return err
+}
+
+// pacedFile leaves the disk and the processor to the log at least half of the time.
+type pacedFile struct {
+	ctx  context.Context
+	file interface {
+		io.Writer
+		Sync() error
+	}
+	unsynced int
+	began    time.Time // of the current piece
+}
+
+func (p *pacedFile) Write(b []byte) (int, error) {
+	n, err := p.file.Write(b)
+	if p.unsynced += n; err != nil || p.unsynced < pieceBytes {
+		return n, err
+	}
+	if err = p.file.Sync(); err == nil {
+		err = sleep(p.ctx, time.Since(p.began))
+	}
+	p.unsynced, p.began = 0, time.Now()
+	return n, err
+}

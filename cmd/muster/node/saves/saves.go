@@ -1,0 +1,165 @@
+// Package saves writes state files on a schedule while a node leads, and deletes old ones.
+package saves
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"muster/fsm"
+)
+
+const (
+	// checkInterval is how soon a new leader notices that a save is due.
+	checkInterval = 250 * time.Millisecond
+	// retryInterval is the longest pause after a save that failed.
+	retryInterval = time.Minute
+	// slowSave is the duration after which a save raises an alarm.
+	slowSave = 5 * time.Minute
+	// stopTimeout is how long a node that stops waits for a directory that hangs.
+	stopTimeout = time.Second
+)
+
+// Schedule configures saves. The zero value saves nothing.
+type Schedule struct {
+	Every time.Duration
+	// Keep is the number of this cluster's files that stay in Dir, at least 1.
+	Keep int
+	Dir  string
+}
+
+// Source is the node whose state is saved.
+type Source interface {
+	// ShouldSave reports whether it is up to this node to save now.
+	ShouldSave() bool
+	ClusterID() string
+	Freeze() (*fsm.Frozen, error)
+}
+
+// Stats describes the saves of one node.
+type Stats struct {
+	Every time.Duration
+	// Newest is the time of the newest save, or without one that of the first attempt. It is zero
+	// while the node does not lead.
+	Newest time.Time
+	// Problem is why the leader has no recent save; nil if there is none.
+	Problem         error
+	Saves, Failures uint64
+	// Duration and Bytes are those of the last save that succeeded.
+	Duration time.Duration
+	Bytes    int64
+}
+
+// Saver follows a Schedule. Safe for concurrent use.
+type Saver struct {
+	schedule Schedule
+	source   Source
+	log      hclog.Logger
+
+	mu    sync.Mutex
+	stats Stats
+	busy  time.Time // since when the directory is in use; else zero
+}
+
+// New returns a Saver that does not run yet.
+func New(schedule Schedule, source Source, log hclog.Logger) *Saver {
+	return &Saver{schedule: schedule, source: source, log: log, stats: Stats{Every: schedule.Every}}
+}
+
+// Stats never waits for the directory.
+func (s *Saver) Stats() Stats {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	stats := s.stats
+	if !s.busy.IsZero() && time.Since(s.busy) > slowSave {
+		stats.Problem = fmt.Errorf("a save has not ended after %v", time.Since(s.busy).Round(time.Second))
+	}
+	return stats
+}
+
+func (s *Saver) update(change func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	change()
+}
+
+// Run saves until ctx ends. It then abandons a write that hangs, since the directory may be remote.
+func (s *Saver) Run(ctx context.Context) {
+	if s.schedule.Every <= 0 {
+		return
+	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for sleep(ctx, checkInterval) == nil {
+			if s.source.ShouldSave() {
+				s.lead(ctx)
+			}
+		}
+	}()
+	<-ctx.Done()
+	select {
+	case <-done:
+	case <-time.After(stopTimeout):
+	}
+}
+
+// lead saves while the node leads. It continues the schedule of the files that it finds, so that
+// leader changes neither delay saves nor displace old ones.
+func (s *Saver) lead(ctx context.Context) {
+	defer s.update(func() { s.stats.Newest, s.stats.Problem = time.Time{}, nil })
+	dir, now := directory{s.schedule.Dir, s.source.ClusterID()}, time.Now()
+	s.update(func() { s.busy = now })
+	newest, due := now, now
+	if files, _ := dir.list(); len(files) > 0 { // the save reports errors
+		if age := now.Sub(files[0].time); age >= 0 { // else a clock is wrong
+			newest = now.Add(-age) // on the monotonic clock
+			due = newest.Add(s.schedule.Every)
+		}
+	}
+	s.update(func() { s.busy, s.stats.Newest = time.Time{}, newest })
+	for ; ctx.Err() == nil && s.source.ShouldSave(); _ = sleep(ctx, checkInterval) {
+		if !time.Now().Before(due) {
+			due = s.save(ctx, dir)
+		}
+	}
+}
+
+// save makes one attempt, and returns the time of the next.
+func (s *Saver) save(ctx context.Context, dir directory) time.Time {
+	began := time.Now()
+	state, err := s.source.Freeze()
+	if err != nil {
+		return began // a restore is in progress
+	}
+	s.update(func() { s.busy = began })
+	next := began.Add(s.schedule.Every)
+	path, size, err := dir.write(ctx, state, began)
+	if err == nil {
+		s.log.Info("saved the state", "file", path, "bytes", size)
+		s.update(func() {
+			s.stats.Saves++
+			s.stats.Newest, s.stats.Duration, s.stats.Bytes = began, time.Since(began), size
+		})
+		err = dir.prune(s.schedule.Keep, path)
+	} else {
+		next = time.Now().Add(min(s.schedule.Every, retryInterval))
+	}
+	s.update(func() { s.busy, s.stats.Problem = time.Time{}, err })
+	if err != nil && ctx.Err() == nil {
+		s.log.Error("the scheduled save failed", "error", err)
+		s.update(func() { s.stats.Failures++ })
+	}
+	return next
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return ctx.Err()
+}

@@ -1,0 +1,105 @@
+package saves
+
+import (
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/stretchr/testify/require"
+
+	"muster/fsm"
+	"muster/fsm/fsmtest"
+)
+
+type source struct {
+	*fsm.State
+	leads atomic.Bool
+}
+
+func (s *source) ShouldSave() bool  { return s.leads.Load() }
+func (s *source) ClusterID() string { return "c1" }
+
+// hourly runs a test in virtual time with the Saver of a follower.
+func hourly(t *testing.T, test func(t *testing.T, s *Saver, leads *atomic.Bool, dir string)) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := fsmtest.NewMachine()
+		m.Start(nil)
+		node, dir := &source{State: m.State}, t.TempDir()
+		s := New(Schedule{Every: time.Hour, Keep: 2, Dir: dir}, node, hclog.NewNullLogger())
+		go s.Run(t.Context())
+		test(t, s, &node.leads, dir)
+	})
+}
+
+func TestSaver_FollowsTheSchedule(t *testing.T) {
+	hourly(t, func(t *testing.T, s *Saver, leads *atomic.Bool, dir string) {
+		stays := map[string]bool{
+			"notes": true, "muster-19990101T000000Z-other-5.state": true, "muster-20990101T000000Z-c1-5.state": false, ".muster-c1-7.tmp": false,
+		}
+		for name := range stays {
+			path := filepath.Join(dir, name)
+			require.NoError(t, errors.Join(os.WriteFile(path, nil, 0o600), os.Chtimes(path, time.Now(), time.Now())))
+		}
+		for i, step := range []struct {
+			leads   bool
+			minutes time.Duration
+			saves   uint64
+		}{{false, 1, 0}, {true, 1, 1}, {false, 1, 1}, {true, 57, 1}, {true, 2, 2}, {true, 60, 3}} {
+			leads.Store(step.leads)
+			time.Sleep(step.minutes * time.Minute)
+			require.Equal(t, step.saves, s.Stats().Saves, "step %d", i)
+			require.Equal(t, step.leads, !s.Stats().Newest.IsZero())
+		}
+		for name, want := range stays {
+			_, err := os.Stat(filepath.Join(dir, name))
+			require.Equal(t, want, err == nil, name)
+		}
+		files, err := directory{dir, "c1"}.list()
+		require.NoError(t, err)
+		require.Len(t, files, 2)
+		require.Equal(t, 1, files[1].time.Hour(), "the oldest was deleted")
+		info, err := os.Stat(files[0].path)
+		require.NoError(t, err)
+		require.EqualValues(t, 0o600, info.Mode())
+	})
+}
+
+func TestSaver_RetriesAfterAFailure(t *testing.T) {
+	hourly(t, func(t *testing.T, s *Saver, leads *atomic.Bool, dir string) {
+		require.NoError(t, errors.Join(os.Remove(dir), os.WriteFile(dir, nil, 0o600)))
+		leads.Store(true)
+		time.Sleep(90 * time.Second)
+		require.ErrorContains(t, s.Stats().Problem, "not a directory")
+		require.EqualValues(t, 2, s.Stats().Failures)
+		require.NoError(t, os.Remove(dir))
+		time.Sleep(time.Minute)
+		require.NoError(t, s.Stats().Problem)
+		require.EqualValues(t, 1, s.Stats().Saves)
+	})
+}
+
+type slowDisk struct{ io.Writer }
+
+func (slowDisk) Sync() error {
+	time.Sleep(time.Second)
+	return nil
+}
+
+func TestPacedFile_PausesAfterEachSync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		p := &pacedFile{ctx: t.Context(), file: slowDisk{io.Discard}, began: began}
+		for range 6 {
+			_, err := p.Write(make([]byte, pieceBytes/2))
+			require.NoError(t, err)
+		}
+		require.Equal(t, 6*time.Second, time.Since(began))
+	})
+}

@@ -1,0 +1,122 @@
+// Package statefile describes and compares state files. It needs no cluster.
+package statefile
+
+import (
+	"fmt"
+	"hash/maphash"
+	"io"
+
+	"google.golang.org/protobuf/proto"
+
+	"muster/fsm"
+	"muster/fsm/id"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// Summary is what an operator needs to know of a state.
+type Summary struct {
+	Header *musterv1.SnapshotHeader
+	Core   *musterv1.CoreRecord
+	// Records is the number of all records, and Procs that of the members of worlds.
+	Records, Procs uint32
+	// LastEventMs is the Unix time of the newest event; 0 without one.
+	LastEventMs int64
+	// These are by name. The name of an ended world includes its generation.
+	Worlds, Ended map[string]*World
+	Hosts         map[string]*musterv1.HostRecord
+	Identities    map[string]*musterv1.AccessRecord
+
+	detached  members
+	hostNames map[uint32]string // by number
+	buffer    []byte
+}
+
+// World is a world with its members.
+type World struct {
+	*musterv1.WorldRecord
+	members members
+}
+
+// Procs returns the number of members.
+func (w *World) Procs() uint32 { return uint32(len(w.members)) }
+
+// Status returns the status as the command line shows it.
+func (w *World) Status() string {
+	if c := w.GetCondition(); c.GetStatus() != musterv1.Status_STATUS_UNHEALTHY || c.GetWasLive() {
+		return fsm.StatusName(c.GetStatus())
+	}
+	return "Starting"
+}
+
+// members has a hash for each member, which takes less memory than its record.
+type members map[id.Place]uint64
+
+var seed = maphash.MakeSeed()
+
+// Read checks a whole state file as a server would. Its errors name the offset of the fault. If
+// visit is not nil, it receives the header and then each record.
+func Read(r io.Reader, visit func(proto.Message) error) (*Summary, error) {
+	if visit == nil {
+		visit = func(proto.Message) error { return nil }
+	}
+	file, err := fsm.NewFileReader(r)
+	if err != nil {
+		return nil, fmt.Errorf("at offset 0: %w", err)
+	}
+	s := &Summary{
+		Header: file.Header(), Worlds: map[string]*World{}, Ended: map[string]*World{},
+		Hosts: map[string]*musterv1.HostRecord{}, Identities: map[string]*musterv1.AccessRecord{}, detached: members{}, hostNames: map[uint32]string{},
+	}
+	if err := visit(s.Header); err != nil {
+		return nil, err
+	}
+	_, err = file.Decode(func(body []byte) error {
+		record := &musterv1.Record{}
+		if err := proto.Unmarshal(body, record); err != nil {
+			return err
+		}
+		if err := visit(record); err != nil {
+			return err
+		}
+		s.add(record)
+		return nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("at offset %d: %w", file.Offset(), err)
+	}
+	return s, nil
+}
+
+func (s *Summary) add(record *musterv1.Record) {
+	s.Records++
+	switch r := record.Body.(type) {
+	case *musterv1.Record_Core:
+		s.Core = r.Core
+	case *musterv1.Record_World:
+		s.Worlds[r.World.World] = &World{r.World, members{}}
+	case *musterv1.Record_Ended:
+		s.Ended[fmt.Sprintf("%s (generation %d)", r.Ended.World, r.Ended.Generation)] = &World{WorldRecord: r.Ended}
+	case *musterv1.Record_Proc:
+		if w := s.Worlds[r.Proc.GetProc().GetWorld()]; w != nil {
+			s.Procs++
+			s.addMember(w.members, r.Proc)
+		} else {
+			s.hostNames[r.Proc.GetProc().GetRank()] = r.Proc.Machine
+		}
+	case *musterv1.Record_Detached:
+		s.addMember(s.detached, r.Detached)
+	case *musterv1.Record_Host:
+		s.Hosts[s.hostNames[r.Host.Number]] = r.Host
+	case *musterv1.Record_Access:
+		s.Identities[r.Access.Name] = r.Access
+	case *musterv1.Record_Event:
+		s.LastEventMs = r.Event.WallMs
+	}
+}
+
+// addMember omits what changes while a member merely runs.
+func (s *Summary) addMember(to members, p *musterv1.ProcRecord) {
+	p.LastReportNs, p.Progress, p.Greeted, p.HighestOrder = 0, nil, false, 0
+	s.buffer, _ = proto.MarshalOptions{Deterministic: true}.MarshalAppend(s.buffer[:0], p) // it was just decoded
+	to[id.PlaceOf(p.Proc)] = maphash.Bytes(seed, s.buffer)
+}
