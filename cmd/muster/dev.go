@@ -40,6 +40,7 @@ func newDev(c *cli) *cobra.Command {
 		Short:   "Run a cluster of three nodes and a host in this process, for development",
 		Example: "  muster dev",
 		Args:    cobra.NoArgs,
+		PreRunE: needsLinux,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			access, err := c.ownAccess()
 			if err != nil {

@@ -14,3 +14,6 @@ func newKeep() *cobra.Command {
 		RunE:    func(*cobra.Command, []string) error { return keeper.Main() },
 	}
 }
+
+// needsLinux refuses a command that runs ranks on a system that cannot.
+func needsLinux(*cobra.Command, []string) error { return keeper.Supported() }

@@ -63,7 +63,8 @@ machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to the ranks.`,
 		Example: `  muster run -n 8 -- ./train.sh
   muster run -n 8 --restart all --max-restarts 10 -- python3 train.py
   muster run --nnodes 4 -n 8 --head node1,node2,node3 -- python3 train.py`,
-		Args: cobra.MinimumNArgs(1),
+		Args:    cobra.MinimumNArgs(1),
+		PreRunE: needsLinux,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.ArgsLenAtDash() != 0 {
 				return usagef("give the program after --, such as: muster run -n 2 -- ./train.sh")

@@ -11,8 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"muster/cmd/muster/hostagent"
 	"muster/cmd/muster/keeper"
 	musterv1 "muster/proto/muster/v1"
@@ -116,7 +114,7 @@ func (o *runOutput) openPipes(rank uint32, r *rankOutput, kept []io.Writer) (*ke
 
 // copy shows what comes from a pipe until it ends.
 func (o *runOutput) copy(rank uint32, r *rankOutput, from *os.File, to *screen, kept []io.Writer) {
-	_, _ = unix.FcntlInt(from.Fd(), unix.F_SETPIPE_SZ, pipeBytes)
+	growPipe(from)
 	s := to.stream(rank)
 	if !o.quiet(rank) && !isDevNull(to.file) {
 		kept = append(kept, s)
@@ -138,8 +136,7 @@ type batchReader struct {
 func (r *batchReader) Read(p []byte) (n int, err error) {
 	const flood, pause = 4 << 10, 50 * time.Microsecond
 	if r.last >= flood && r.last < len(p)/4 {
-		short := unix.NsecToTimespec(int64(pause))
-		_ = unix.Nanosleep(&short, nil) // time.Sleep would take a millisecond
+		sleepBriefly(pause)
 	}
 	r.last, err = r.pipe.Read(p)
 	return r.last, err

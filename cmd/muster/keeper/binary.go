@@ -29,7 +29,7 @@ var smallKeeper = sync.OnceValue(func() string {
 	if err != nil {
 		return ""
 	}
-	fd, err := unix.MemfdCreate("rank-keeper", unix.MFD_CLOEXEC)
+	fd, err := memoryFile("rank-keeper")
 	if err != nil {
 		return ""
 	}

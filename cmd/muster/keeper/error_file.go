@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-
-	"golang.org/x/sys/unix"
 )
 
 // errorFile is where programs that know torchrun leave the exception that ended them. It is in
@@ -24,7 +22,7 @@ func newErrorFile(s Spec) (errorFile, error) {
 		}
 		return errorFile{file, file.Name()}, file.Chown(int(s.User.Uid), -1)
 	}
-	fd, err := unix.MemfdCreate("error", unix.MFD_CLOEXEC)
+	fd, err := memoryFile("error")
 	return errorFile{os.NewFile(uintptr(fd), "error"), fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd)}, err
 }
 

@@ -25,7 +25,7 @@ func receive(socket *os.File) (spec Spec, files []*os.File, err error) {
 	text, rights := make([]byte, 4<<10), make([]byte, unix.CmsgSpace(4*maxSpecFiles))
 	var n, control int
 	for err = unix.EINTR; errors.Is(err, unix.EINTR); {
-		n, control, _, _, err = unix.Recvmsg(specFD, text, rights, unix.MSG_CMSG_CLOEXEC)
+		n, control, _, _, err = unix.Recvmsg(specFD, text, rights, receiveCloseOnExec)
 	}
 	if err != nil {
 		return spec, nil, err
@@ -93,7 +93,7 @@ func (f *files) open(s Spec, passed []*os.File) error {
 // wake a second thread for each write.
 func Pipe() (read, write *os.File, err error) {
 	var fds [2]int
-	if err := unix.Pipe2(fds[:], unix.O_CLOEXEC); err != nil {
+	if err := pipe(fds[:]); err != nil {
 		return nil, nil, os.NewSyscallError("pipe2", err)
 	}
 	return os.NewFile(uintptr(fds[0]), "|0"), os.NewFile(uintptr(fds[1]), "|1"), nil

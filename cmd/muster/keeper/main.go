@@ -73,7 +73,7 @@ func Main() error {
 	// Signals are caught and not ignored, since the program would inherit that.
 	signals := make(chan os.Signal, 16)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGPIPE)
-	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
+	if err := becomeReaper(); err != nil {
 		return fmt.Errorf("keep: become the reaper of what the program leaves: %w", err)
 	}
 	// The first use of a type by json is slow. A keeper that is ready ahead of time has done that.
@@ -374,11 +374,12 @@ func start(s Spec, f files) (pid int, code uint32, err error) {
 	}
 	attributes := &syscall.ProcAttr{
 		Dir: s.WorkingDirectory, Env: s.Env, Files: []uintptr{f.stdin.Fd(), f.stdout.Fd(), f.stderr.Fd()},
-		Sys: &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL},
+		Sys: &syscall.SysProcAttr{Setpgid: true},
 	}
 	if f.terminal {
-		attributes.Sys = &syscall.SysProcAttr{Setsid: true, Setctty: true, Pdeathsig: syscall.SIGKILL}
+		attributes.Sys = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	}
+	dieWithParent(attributes.Sys)
 	attributes.Sys.Credential = s.User
 	line, _ := firstLine(path)
 	if interpreter, ok := strings.CutPrefix(line, "#!"); ok && strings.HasSuffix(line, "\r") && filepath.Base(strings.Fields(interpreter + " .")[0]) == "env" {

@@ -159,7 +159,7 @@ func (s *Starter) Start(spec Spec, mark string, files *Files) (_ *Program, err e
 
 // newIdle starts a keeper.
 func newIdle() (*idle, error) {
-	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|socketCloseOnExec, 0)
 	if err != nil {
 		return nil, err
 	}

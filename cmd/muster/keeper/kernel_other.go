@@ -1,0 +1,28 @@
+//go:build !linux
+
+package keeper
+
+import (
+	"errors"
+	"runtime"
+	"syscall"
+	"time"
+)
+
+// This file lets the client commands compile for other systems.
+
+// Supported returns an error on systems that cannot run ranks.
+func Supported() error {
+	return errors.New("cannot run ranks on " + runtime.GOOS + ": they need Linux; use 'muster world create' with a cluster that has Linux hosts")
+}
+
+const socketCloseOnExec, receiveCloseOnExec, keeperSlack, gcPercent = 0, 0, 0, 100
+
+func pipe([]int) error                   { return Supported() }
+func memoryFile(string) (int, error)     { return 0, Supported() }
+func becomeReaper() error                { return Supported() }
+func dieWithParent(*syscall.SysProcAttr) {}
+func smallPages(uintptr)                 {}
+func forgetStartup()                     {}
+func timerSlack() time.Duration          { return 0 }
+func setTimerSlack(time.Duration)        {}
