@@ -54,7 +54,8 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
   muster host --label rack=b --check "nvidia-smi -L"
   muster host --machine node-a --slots 2 --advertise 10.0.0.1 --state-dir /var/lib/muster/a
   muster host --world train`,
-		Args: cobra.NoArgs,
+		Args:    cobra.NoArgs,
+		PreRunE: needsLinux,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if f.slots == 0 && cmd.Flags().Changed("slots") {
 				return usagef("--slots 0: give at least 1; 'muster cordon' keeps new ranks from a host")
@@ -85,6 +86,7 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 
 func (f *hostFlags) run(ctx context.Context, c *cli, in io.Reader, log io.Writer) error {
 	hangups := catchHangups()
+	service := takeSystemd()
 	if _, err := f.config(nil, io.Discard); err != nil { // before an invitation is used up
 		return err
 	}
@@ -110,7 +112,8 @@ func (f *hostFlags) run(ctx context.Context, c *cli, in io.Reader, log io.Writer
 	if err != nil {
 		return err
 	}
-	go replaceOnHangup(hangups, agent, cfg.Logger)
+	defer service.supervise(ctx, cfg.Logger, agent.Summary)()
+	go replaceOnHangup(hangups, agent, service, cfg.Logger)
 	return agent.Run(ctx, secondInterrupt())
 }
 
@@ -131,7 +134,7 @@ func catchHangups() chan os.Signal {
 
 // replaceOnHangup replaces this process by the binary on disk at SIGHUP. The new agent takes over
 // the ranks of this one.
-func replaceOnHangup(hangups chan os.Signal, agent *hostagent.Agent, log hclog.Logger) {
+func replaceOnHangup(hangups chan os.Signal, agent *hostagent.Agent, service *systemd, log hclog.Logger) {
 	binary, err := os.Executable() // now, since the path of a file that was replaced is gone
 	if err != nil {
 		log.Error("SIGHUP will have no effect", "error", err)
@@ -140,7 +143,7 @@ func replaceOnHangup(hangups chan os.Signal, agent *hostagent.Agent, log hclog.L
 		log.Info("replacing this agent by the binary on disk", "path", binary)
 		signal.Ignore(syscall.SIGHUP)
 		agent.Release()
-		err := syscall.Exec(binary, os.Args, append(os.Environ(), replacedVariable+"=yes"))
+		err := syscall.Exec(binary, os.Args, slices.Concat(os.Environ(), service.variables, []string{replacedVariable + "=yes"}))
 		signal.Notify(hangups, syscall.SIGHUP)
 		log.Error("replacing this agent failed; it goes on", "error", err)
 	}

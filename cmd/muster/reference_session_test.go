@@ -93,6 +93,10 @@ func (s *session) cluster() {
 	s.lead("n1")
 	s.command("status")
 	s.until("muster status", settled)
+
+	s.command("health")
+	s.runs("muster health 127.0.0.1:7380")
+	s.until("muster health --ready 127.0.0.1:7381", func(out string) bool { return out == "ok\n" })
 }
 
 // server starts a node with the data that it has.

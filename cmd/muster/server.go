@@ -130,6 +130,7 @@ func (f *serverFlags) run(ctx context.Context, c *cli, log io.Writer) error {
 		return err
 	}
 	cfg.Logger.Info("listening", "node", f.node, "address", f.listen, "advertise", cfg.Advertise, "data", f.dataDir, "version", version)
+	defer takeSystemd().supervise(ctx, cfg.Logger, n.Summary)()
 	tuning, stopTuning := context.WithCancel(context.Background())
 	var tuner sync.WaitGroup
 	tuner.Go(func() { tuneGarbage(tuning) })

@@ -302,3 +302,6 @@ func (a *Agent) close(hurry <-chan struct{}) {
 		a.cfg.Output.Close(order.GetSpawn().GetProc().GetWorld())
 	}
 }
+
+// Summary describes the agent in a few words. It blocks while the agent hangs.
+func (a *Agent) Summary() string { return fmt.Sprintf("ranks: %d", len(a.all())) }

@@ -1,6 +1,8 @@
 package node
 
 import (
+	"fmt"
+
 	"muster/raftnode"
 	"muster/raftnode/storage"
 )
@@ -16,4 +18,15 @@ func (cfg Config) Validate() error {
 func (cfg Config) CheckSecret(id storage.Identity) error {
 	_, err := initialSecurity(cfg, id)
 	return err
+}
+
+// Summary describes the node in a few words. It blocks while the state machine hangs.
+func (n *Node) Summary() string {
+	var applied uint64
+	n.raft.Read(func() { applied = n.raft.Status().AppliedIndex })
+	leader := n.Leader()
+	if leader == nil || !n.ready.Load() {
+		return "no leader; see 'muster status'"
+	}
+	return fmt.Sprintf("%s leads; applied index %d", leader.GetNode(), applied)
 }
