@@ -15,6 +15,10 @@ BENCH ?=
 SCALE ?=
 SOAK ?= 10m
 
+# The version and the systems of "make dist".
+VERSION ?= $(shell git describe --tags --match "v*" --always --dirty)
+PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64
+
 TOOLS := $(CURDIR)/.build/tools
 BUF := $(TOOLS)/buf
 STATICCHECK := $(TOOLS)/staticcheck
@@ -28,13 +32,16 @@ PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 BULK := ^Test(Attacks|Greedy_(UnreadHellos|UnreadAnswers|UnfinishedRequests)|Explain_LargeWorld|View_LargePage|Forward_LargeAnswer
 BULK := $(BULK)|Collector_(PacksInParts|AllocatesNothingPerRank)|Restore_ChunksInFlight)$$
 
-.PHONY: help build keeper test test-long lint generate check-generate regenerate demo torture failover heal bench bench-hosts bench-scale soak benchmarks cluster cluster-stop fuzz histories clean
+.PHONY: help build dist keeper test test-long lint generate check-generate regenerate demo torture failover heal bench bench-hosts bench-scale soak benchmarks cluster cluster-stop fuzz histories clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 build: keeper ## build the static binary ./muster
 	CGO_ENABLED=0 go build -trimpath -ldflags "-s -w" -o muster ./cmd/muster
+
+dist: build wheel ## build the archives of a release for PLATFORMS in .build/dist
+	deploy/dist.sh .build/dist "$(VERSION)" $(PLATFORMS)
 
 # The keeper of a rank is a program of its own, since it takes less memory than muster. The binary contains the last one that was built, so
 # build it again before tests that start programs.

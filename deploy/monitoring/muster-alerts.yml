@@ -1,0 +1,162 @@
+# Alert rules for Prometheus. A job is one cluster. After a change: promtool test rules muster-alerts_test.yml
+groups:
+  - name: muster
+    rules:
+      - alert: MusterNotScraped
+        expr: absent(up{job=~"muster.*"})
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus scrapes no Muster server"
+          description: "Check the job in the configuration of Prometheus."
+
+      - alert: MusterServerDown
+        expr: up{job=~"muster.*"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Server {{ $labels.instance }} cannot be scraped"
+          description: "Run 'muster status'. If the server is well, check the token and authority that Prometheus uses."
+
+      - alert: MusterNoLeader
+        expr: count by (job) (up{job=~"muster.*"}) unless on (job) muster_node_leading == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Cluster {{ $labels.job }} has no reachable leader"
+          description: "Programs keep running, but nothing starts or restarts. Run 'muster status', and bring back a majority of the servers."
+
+      - alert: MusterNoFailureTolerance
+        expr: max by (job) (muster_failure_tolerance) < 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Cluster {{ $labels.job }} stops if one more server fails"
+          description: "Run 'muster cluster members', and repair or replace the unhealthy server."
+
+      - alert: MusterTwoClusters
+        expr: count by (job) (count by (job, cluster_id) (muster_node_info{cluster_id!=""})) > 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The servers of {{ $labels.job }} belong to different clusters"
+          description: "Compare 'muster status --local' on each server. One may have started without --peers or --join."
+
+      - alert: MusterServerNotServing
+        expr: muster_node_serving == 0 or muster_node_parked == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Server {{ $labels.instance }} takes no part in its cluster"
+          description: "'muster status' names the cause and the remedy."
+
+      - alert: MusterFrequentElections
+        expr: sum by (job) (increase(muster_raft_elections_won_total[1h])) > 6
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Cluster {{ $labels.job }} changes its leader often"
+          description: "Check disks, network and --election-timeout."
+
+      - alert: MusterDiskFailing
+        expr: muster_node_disk_fence == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} hangs or refuses writes"
+          description: "The server neither leads nor votes. Free space, or replace the disk."
+
+      - alert: MusterDiskLow
+        expr: muster_node_disk_free_bytes > 0 < 4 * 2^30
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has less than 4 GiB free"
+          description: "Free space. Below --min-free, a leader refuses new worlds and members."
+
+      - alert: MusterDiskSlow
+        expr: histogram_quantile(0.99, rate(muster_raft_log_fsync_duration_seconds_bucket[5m])) > 0.05
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Writes to the log of {{ $labels.instance }} take more than 50 ms"
+          description: "Give the data directory a local SSD that jobs do not use."
+
+      - alert: MusterCommitsSlow
+        expr: histogram_quantile(0.99, sum by (job, le) (rate(muster_entry_commit_duration_seconds_bucket[5m]))) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Commits of {{ $labels.job }} take more than half a second"
+          description: "Check the disks, processors and network of the servers."
+
+      - alert: MusterSaveFailing
+        expr: max by (job) (muster_save_failing) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Scheduled saves of {{ $labels.job }} fail"
+          description: "'muster status' names the error. Check --save-dir on the leader."
+
+      - alert: MusterSaveOld
+        expr: max by (job) (muster_save_age_seconds / (muster_save_interval_seconds > 0)) > 3
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Cluster {{ $labels.job }} has missed three scheduled saves"
+          description: "Run 'muster state save' now, then check --save-dir on the leader."
+
+      - alert: MusterSavesOff
+        expr: muster_save_interval_seconds == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Server {{ $labels.instance }} does not save the state when it leads"
+          description: "Give all servers --save-every and --save-dir."
+
+      - alert: MusterBrakeOn
+        expr: max by (job) (muster_state_brake{state="on"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Most agents of {{ $labels.job }} went silent at once"
+          description: "Expiries are suspended. Check the network, then see 'muster alarm list'."
+
+      - alert: MusterHostsLost
+        expr: max by (job) (muster_state_hosts{state="lost"} and on (job, instance) muster_node_leading == 1) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Cluster {{ $labels.job }} has lost hosts"
+          description: "'muster hosts' names them."
+
+      - alert: MusterAlarm
+        expr: max by (job) (muster_node_alarms) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Cluster {{ $labels.job }} reports an alarm"
+          description: "'muster status' shows it."
+
+      - alert: MusterBrokenRule
+        expr: increase(muster_broken_rules_total[1h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The state machine of {{ $labels.instance }} has violated an invariant"
+          description: "Run 'muster state save', keep the log of the server, and report the bug."
+
+      - alert: MusterOpen
+        expr: muster_node_secured == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Server {{ $labels.instance }} accepts callers without a credential"
+          description: "See 'muster cluster secure --help'."
+
+      - alert: MusterCertificateExpires
+        expr: (muster_node_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The --tls-cert of {{ $labels.instance }} expires within 14 days"
+          description: "Replace the file. The server needs no restart."

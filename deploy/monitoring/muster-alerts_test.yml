@@ -1,0 +1,238 @@
+# Each series is healthy for 30 minutes. Its alert must be silent until it is due, and then fire.
+rule_files: [muster-alerts.yml]
+evaluation_interval: 1m
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="muster", instance="n1"}', values: 1x29 stale}
+    alert_rule_test:
+      - {alertname: MusterNotScraped, eval_time: 34m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterNotScraped", alertstate="firing"}
+        eval_time: 35m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterNotScraped", alertstate="firing", severity="critical"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="muster", instance="n1"}', values: 1x29 0x60}
+    alert_rule_test:
+      - {alertname: MusterServerDown, eval_time: 31m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterServerDown", alertstate="firing"}
+        eval_time: 32m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterServerDown", alertstate="firing", severity="warning", job="muster", instance="n1"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="muster", instance="n1"}', values: 1x29 0x60}
+      - {series: 'muster_node_leading{job="muster", instance="n1"}', values: 1x29 stale}
+      - {series: 'muster_node_leading{job="muster", instance="n2"}', values: 0x29 0x60}
+    alert_rule_test:
+      - {alertname: MusterNoLeader, eval_time: 30m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterNoLeader", alertstate="firing"}
+        eval_time: 31m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterNoLeader", alertstate="firing", severity="critical", job="muster"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_failure_tolerance{job="muster", instance="n1"}', values: 1x29 0x60}
+    alert_rule_test:
+      - {alertname: MusterNoFailureTolerance, eval_time: 34m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterNoFailureTolerance", alertstate="firing"}
+        eval_time: 35m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterNoFailureTolerance", alertstate="firing", severity="critical", job="muster"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_node_info{job="muster", instance="n1", cluster_id="a"}', values: 1x29 1x60}
+      - {series: 'muster_node_info{job="muster", instance="n2"}', values: 1x29 1x60}
+      - {series: 'muster_node_info{job="muster", instance="n3", cluster_id="b"}', values: _x30 1x60}
+    alert_rule_test:
+      - {alertname: MusterTwoClusters, eval_time: 34m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterTwoClusters", alertstate="firing"}
+        eval_time: 35m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterTwoClusters", alertstate="firing", severity="critical", job="muster"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_node_serving{job="muster", instance="n1"}', values: 1x29 1x60}
+      - {series: 'muster_node_parked{job="muster", instance="n1"}', values: 0x29 1x60}
+    alert_rule_test:
+      - {alertname: MusterServerNotServing, eval_time: 34m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterServerNotServing", alertstate="firing"}
+        eval_time: 35m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterServerNotServing", alertstate="firing", severity="warning", job="muster", instance="n1"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_raft_elections_won_total{job="muster", instance="n1"}', values: 0+0x29 1+1x60}
+    alert_rule_test:
+      - {alertname: MusterFrequentElections, eval_time: 34m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterFrequentElections", alertstate="firing"}
+        eval_time: 42m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterFrequentElections", alertstate="firing", severity="warning", job="muster"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_node_disk_fence{job="muster", instance="n1"}', values: 0x29 1x60}
+    alert_rule_test:
+      - {alertname: MusterDiskFailing, eval_time: 30m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterDiskFailing", alertstate="firing"}
+        eval_time: 31m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterDiskFailing", alertstate="firing", severity="critical", job="muster", instance="n1"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_node_disk_free_bytes{job="muster", instance="n1"}', values: 5e9x29 4e9x60}
+      - {series: 'muster_node_disk_free_bytes{job="muster", instance="n2"}', values: 0x29 0x60}
+    alert_rule_test:
+      - {alertname: MusterDiskLow, eval_time: 34m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterDiskLow", alertstate="firing"}
+        eval_time: 35m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterDiskLow", alertstate="firing", severity="warning", job="muster", instance="n1"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_raft_log_fsync_duration_seconds_bucket{job="muster", instance="n1", le="0.01"}', values: 0+100x29 3000+100x60}
+      - {series: 'muster_raft_log_fsync_duration_seconds_bucket{job="muster", instance="n1", le="2"}', values: 0+100x29 3100+200x60}
+      - {series: 'muster_raft_log_fsync_duration_seconds_bucket{job="muster", instance="n1", le="+Inf"}', values: 0+100x29 3100+200x60}
+    alert_rule_test:
+      - {alertname: MusterDiskSlow, eval_time: 44m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterDiskSlow", alertstate="firing"}
+        eval_time: 45m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterDiskSlow", alertstate="firing", severity="warning", job="muster", instance="n1"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_entry_commit_duration_seconds_bucket{job="muster", instance="n1", le="0.01"}', values: 0+100x29 3000+100x60}
+      - {series: 'muster_entry_commit_duration_seconds_bucket{job="muster", instance="n1", le="2"}', values: 0+100x29 3100+200x60}
+      - {series: 'muster_entry_commit_duration_seconds_bucket{job="muster", instance="n1", le="+Inf"}', values: 0+100x29 3100+200x60}
+    alert_rule_test:
+      - {alertname: MusterCommitsSlow, eval_time: 39m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterCommitsSlow", alertstate="firing"}
+        eval_time: 40m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterCommitsSlow", alertstate="firing", severity="warning", job="muster"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_save_failing{job="muster", instance="n1"}', values: 0x29 1x60}
+    alert_rule_test:
+      - {alertname: MusterSaveFailing, eval_time: 34m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterSaveFailing", alertstate="firing"}
+        eval_time: 35m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterSaveFailing", alertstate="firing", severity="warning", job="muster"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_save_age_seconds{job="muster", instance="n1"}', values: 3700x29 11000x60}
+      - {series: 'muster_save_interval_seconds{job="muster", instance="n1"}', values: 3600x29 3600x60}
+    alert_rule_test:
+      - {alertname: MusterSaveOld, eval_time: 34m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterSaveOld", alertstate="firing"}
+        eval_time: 35m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterSaveOld", alertstate="firing", severity="critical", job="muster"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_save_interval_seconds{job="muster", instance="n1"}', values: 3600x29 0x60}
+    alert_rule_test:
+      - {alertname: MusterSavesOff, eval_time: 59m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterSavesOff", alertstate="firing"}
+        eval_time: 60m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterSavesOff", alertstate="firing", severity="warning", job="muster", instance="n1"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_state_brake{job="muster", instance="n1", state="on"}', values: 0x29 1x60}
+      - {series: 'muster_state_brake{job="muster", instance="n1", state="armed"}', values: 1x29 0x60}
+    alert_rule_test:
+      - {alertname: MusterBrakeOn, eval_time: 30m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterBrakeOn", alertstate="firing"}
+        eval_time: 31m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterBrakeOn", alertstate="firing", severity="critical", job="muster"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_state_hosts{job="muster", instance="n1", state="lost"}', values: 0x29 2x60}
+      - {series: 'muster_node_leading{job="muster", instance="n1"}', values: 1x29 1x60}
+      - {series: 'muster_state_hosts{job="muster", instance="n2", state="lost"}', values: 1x29 1x60}
+    alert_rule_test:
+      - {alertname: MusterHostsLost, eval_time: 44m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterHostsLost", alertstate="firing"}
+        eval_time: 45m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterHostsLost", alertstate="firing", severity="warning", job="muster"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_node_alarms{job="muster", instance="n1"}', values: 0x29 1x60}
+    alert_rule_test:
+      - {alertname: MusterAlarm, eval_time: 44m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterAlarm", alertstate="firing"}
+        eval_time: 45m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterAlarm", alertstate="firing", severity="warning", job="muster"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_broken_rules_total{job="muster", instance="n1"}', values: 0+0x29 1+1x60}
+    alert_rule_test:
+      - {alertname: MusterBrokenRule, eval_time: 29m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterBrokenRule", alertstate="firing"}
+        eval_time: 30m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterBrokenRule", alertstate="firing", severity="critical", job="muster", instance="n1"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_node_secured{job="muster", instance="n1"}', values: 1x29 0x60}
+    alert_rule_test:
+      - {alertname: MusterOpen, eval_time: 34m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterOpen", alertstate="firing"}
+        eval_time: 35m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterOpen", alertstate="firing", severity="critical", job="muster", instance="n1"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_node_certificate_expiry_timestamp_seconds{job="muster", instance="n1"}', values: 2e6x29 1e6x60}
+      - {series: 'muster_node_certificate_expiry_timestamp_seconds{job="muster", instance="n2"}', values: 0x29 0x60}
+    alert_rule_test:
+      - {alertname: MusterCertificateExpires, eval_time: 34m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterCertificateExpires", alertstate="firing"}
+        eval_time: 35m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterCertificateExpires", alertstate="firing", severity="warning", job="muster", instance="n1"}', value: 1}

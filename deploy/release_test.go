@@ -1,0 +1,66 @@
+package deploy
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// TestRelease builds the archive for this machine, and installs it in each documented way.
+func TestRelease(t *testing.T) {
+	if os.Getenv("MUSTER_LONG") == "" || runtime.GOOS != "linux" {
+		t.Skip("takes minutes, and needs Linux: set MUSTER_LONG")
+	}
+	dist := t.TempDir()
+	run(t, "", "make", "-C", "..", "build")
+	run(t, "", "./dist.sh", dist, "v1.2.3", "linux/"+runtime.GOARCH)
+	run(t, "", "sh", "-c", `cd "$0" && sha256sum --check SHA256SUMS && tar -xf *.tar.gz`, dist)
+	top := filepath.Join(dist, "muster_v1.2.3_linux_"+runtime.GOARCH)
+	require.Contains(t, run(t, "", top+"/muster", "version"), "muster v1.2.3 ")
+	require.Contains(t, read(t, top+"/completions/_muster"), "#compdef muster")
+
+	// inLab runs a script with a podman and a network of its own. All its processes end with it.
+	inLab := func(t *testing.T, script string) {
+		need(t, "podman, runc, netavark and aardvark-dns, and run as root", "unshare", "--net", "podman", "--version")
+		cmd := exec.CommandContext(t.Context(), "env", "LAB="+t.TempDir(), "DIST="+dist, "TOP="+top,
+			"unshare", "--net", "--pid", "--kill-child", "--mount-proc", "bash", "-c", read(t, "testdata/lab.sh")+script)
+		cmd.Stdout = t.Output()
+		cmd.Stderr = cmd.Stdout
+		require.NoError(t, cmd.Run())
+	}
+	t.Run("Containers", func(t *testing.T) { inLab(t, read(t, "testdata/containers.sh")) })
+	t.Run("Compose", func(t *testing.T) {
+		need(t, "docker-compose", "docker-compose", "version")
+		page, _, _ := strings.Cut(read(t, "docs/containers.md"), "## Kubernetes")
+		var steps string
+		for _, block := range regexp.MustCompile("(?s)```sh example\n(.*?)```").FindAllStringSubmatch(page, -1) {
+			if strings.Contains(block[1], "docker ") {
+				steps += block[1]
+			}
+		}
+		require.Contains(t, steps, "world wait")
+		inLab(t, read(t, "testdata/docker.sh")+steps)
+	})
+	t.Run("ThreeMachines", func(t *testing.T) {
+		need(t, "systemd", "systemctl", "--version")
+		need(t, "prometheus", "prometheus", "--version")
+		script := read(t, "testdata/machines.sh")
+		for _, block := range regexp.MustCompile("(?s)```sh example\n# On ([^\n]*):\n(.*?)```").FindAllStringSubmatch(read(t, "docs/operations.md"), -1) {
+			for _, machine := range regexp.MustCompile(`n[123]`).FindAllString(block[1], -1) {
+				script += fmt.Sprintf("on %s bash -ex <<'BLOCK'\n%sBLOCK\n", machine, block[2])
+			}
+		}
+		script += "is_supervised\nis_backed_up\n"
+		for _, query := range dashboardQueries(t) {
+			script += fmt.Sprintf("eventually has_data '%s'\n", query)
+		}
+		inLab(t, script)
+	})
+}

@@ -1,0 +1,39 @@
+#!/bin/sh
+# Installs or upgrades Muster on this machine, from an unpacked release or after "make build".
+# It keeps the files in /etc/muster, and neither starts nor restarts a service.
+set -eu
+cd "$(dirname "$0")"
+if [ "$(id -u)" != 0 ]; then
+	echo "cannot install: you are not root; use sudo" >&2
+	exit 1
+fi
+../../muster version
+umask 022
+
+# The rename keeps a service that starts meanwhile from running half a file.
+install -D ../../muster /usr/local/bin/muster.new
+mv -f /usr/local/bin/muster.new /usr/local/bin/muster
+install -D -m 644 -t /etc/systemd/system muster-server.service muster-host.service
+install -D -m 644 muster.sysusers /etc/sysusers.d/muster.conf
+systemd-sysusers /etc/sysusers.d/muster.conf
+
+# directory PATH USER MODE
+directory() { [ -d "$1" ] || install -d -o "$2" -g "$2" -m "$3" "$1"; }
+install -d -o muster -g muster -m 700 /var/lib/muster
+directory /var/backups/muster muster 700
+directory /var/lib/muster-jobs muster-jobs 755
+for file in server.yaml server.env host.env; do
+	[ -e /etc/muster/$file ] || install -D -g muster -m 640 $file /etc/muster/$file
+done
+
+# completion SHELL PATH
+completion() {
+	mkdir -p "/usr/local/share/${2%/*}"
+	/usr/local/bin/muster completion "$1" >"/usr/local/share/$2"
+}
+completion bash bash-completion/completions/muster
+completion zsh zsh/site-functions/_muster
+completion fish fish/vendor_completions.d/muster.fish
+
+[ ! -d /run/systemd/system ] || systemctl daemon-reload
+echo "Installed. The configuration is in /etc/muster; deploy/docs/operations.md has the next steps."
