@@ -27,11 +27,12 @@ const (
 
 // accessTable has the identities.
 type accessTable struct {
-	byName btree.Map[string, *musterv1.AccessRecord]
-	byHash map[string]*musterv1.AccessRecord // of credentials and of invitations
-	byHost map[string]*musterv1.AccessRecord
-	held   map[string]int // records by team, also revoked ones
-	teams  map[string]int // records that are not revoked, by team; none for the empty name
+	byName   btree.Map[string, *musterv1.AccessRecord]
+	browsers btree.Map[string, *musterv1.BrowserRecord] // by hash
+	byHash   map[string]*musterv1.AccessRecord          // of credentials and of invitations
+	byHost   map[string]*musterv1.AccessRecord
+	held     map[string]int // records by team, also revoked ones
+	teams    map[string]int // records that are not revoked, by team; none for the empty name
 	// lastExpiryNs is no earlier than any deadline. It differs between replicas, so no rule uses it.
 	lastExpiryNs int64
 }

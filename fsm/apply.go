@@ -203,6 +203,10 @@ func (s *State) applyCommand(c *musterv1.Command) *musterv1.Outcome {
 		return s.applyInvite(c.Invite)
 	case *musterv1.Command_Take:
 		return s.applyTake(c.Take)
+	case *musterv1.Command_OpenBrowser:
+		return s.applyOpenBrowser(c.OpenBrowser)
+	case *musterv1.Command_CloseBrowser:
+		return s.applyCloseBrowser()
 	case *musterv1.Command_Revoke:
 		return s.applyRevoke(c.Revoke)
 	case *musterv1.Command_Secure:

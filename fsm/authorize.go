@@ -99,6 +99,13 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		return cmp.Or(r.need(!isOpen && r.has(roleOperator), "invite "+q.GetName(), roleOperator), s.permitInvite(r, q))
 	case *musterv1.TakeRequest:
 		return s.permitTake(r, q)
+	case *musterv1.OpenBrowserRequest:
+		return s.permitOpenBrowser(r, q)
+	case *musterv1.CloseBrowserRequest:
+		if len(r.caller.GetBrowser()) == 0 {
+			return notAllowed("cannot log out: the call shows no session of a browser")
+		}
+		return nil
 	case *musterv1.ListRequest:
 		return r.need(!isOpen && r.has(roleOperator), "list identities", roleOperator)
 	case *musterv1.RevokeRequest:
@@ -107,7 +114,7 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		}
 		return r.need(!isOpen && r.has(roleOperator), "revoke "+q.GetName(), roleOperator)
 	case *musterv1.SecureRequest:
-		if q.GetOff() && !r.is(musterv1.Caller_KIND_ROOT) {
+		if q.GetOff() && (!r.is(musterv1.Caller_KIND_ROOT) || len(r.caller.Browser) > 0) {
 			return notAllowed("cannot open the cluster: only root may; run this where you can read the cluster's secret")
 		}
 		return r.need(!isOpen && r.IsAdmin(), "secure the cluster", roleOperator)
@@ -271,7 +278,7 @@ func (s *State) inherits(r Rights, h *host, j *musterv1.JoinRequest) bool {
 		return false
 	}
 	rec := s.hostRecord(h)
-	return (rec.key() == j.Key || !rec.isAlive()) && (len(h.places) == 0 || r.covers(h.rec.Team))
+	return (rec.key() == j.Key || !rec.isAlive()) && (len(h.places) == 0 && h.rec.Team == "" || r.covers(h.rec.Team))
 }
 
 func hostTaken(name string) *musterv1.Refusal {

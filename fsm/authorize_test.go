@@ -94,10 +94,10 @@ func TestAuthorize_MethodsOfEachRole(t *testing.T) {
 	m, _ := secured(nil)
 	ofMethods, _ := allRequests(t)
 	for role, want := range map[musterv1.Grant_Role]string{
-		musterv1.Grant_ROLE_READER:   reads + "Hosts",
+		musterv1.Grant_ROLE_READER:   reads + "Hosts OpenBrowser",
 		musterv1.Grant_ROLE_HOST:     reads + "Hosts Session",
 		musterv1.Grant_ROLE_PROC:     reads + "Session Join Leave",
-		musterv1.Grant_ROLE_OPERATOR: reads + "Hosts Session Join Leave UpsertWorld Stop Restart Signal DeleteWorld ScheduleHost Invite List Revoke",
+		musterv1.Grant_ROLE_OPERATOR: reads + "Hosts Session Join Leave UpsertWorld Stop Restart Signal DeleteWorld ScheduleHost Invite List Revoke OpenBrowser",
 	} {
 		name := fsm.RoleName(role)
 		m.Apply(commandOf(root, &musterv1.InviteRequest{

@@ -19,8 +19,9 @@ import (
 // generator and manage identities.
 type teamsGenerator struct {
 	*generator
-	teams  map[string]*musterv1.Caller
-	hashes [][]byte // of credentials, also those that were refused
+	teams   map[string]*musterv1.Caller
+	browser []byte   // hash of the last session
+	hashes  [][]byte // of credentials, also those that were refused
 }
 
 func newTeamsGenerator(seed uint64) *teamsGenerator {
@@ -53,6 +54,13 @@ func (g *teamsGenerator) next() *musterv1.Command {
 		return commandOf(root, []proto.Message{&musterv1.SecureRequest{}, &musterv1.RotateRequest{Fingerprint: name}, &musterv1.RetireRequest{}}[n-12])
 	case n < 16:
 		return commandOf(nil, &musterv1.Reseal{World: g.world()})
+	case n < 19:
+		g.browser = hash
+		return commandOf(caller, &musterv1.OpenBrowserRequest{Hash: hash, Ticket: n == 16})
+	case n < 20:
+		return commandOf(g.State.IdentifyBrowser(g.browser), &musterv1.CloseBrowserRequest{})
+	case n < 24:
+		caller = g.State.IdentifyBrowser(g.browser)
 	case n < 40:
 		caller = other
 	}

@@ -118,6 +118,7 @@ const (
 	placeKind
 	accessKind
 	auditKind
+	browserKind
 )
 
 // recordKey identifies a record and orders a file. Kinds without a name or a number leave it empty.
@@ -164,6 +165,8 @@ func keyOf(r *musterv1.Record) recordKey {
 		return recordKey{kind: accessKind, name: b.Access.Name}
 	case *musterv1.Record_Audit:
 		return recordKey{kind: auditKind, first: b.Audit.Number}
+	case *musterv1.Record_Browser:
+		return recordKey{kind: browserKind, name: string(b.Browser.Hash)}
 	}
 	return recordKey{}
 }
@@ -240,6 +243,8 @@ func (l *loader) load(r *musterv1.Record) error {
 			return fmt.Errorf("%w: two identities with one credential or host", ErrStateFile)
 		}
 		s.access.set(b.Access)
+	case *musterv1.Record_Browser:
+		return s.loadBrowser(b.Browser)
 	case *musterv1.Record_Audit:
 		if len(s.audit) == maxAudit || !s.areDrawn(b.Audit.Number) || !fits(b.Audit, MaxName+maxText) {
 			return fmt.Errorf("%w: an audit event: %w", ErrStateFile, errBounds)

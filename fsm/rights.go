@@ -22,7 +22,7 @@ const (
 // Rights are what a caller may do in the present state. Authorize returns them, and reads take them
 // to omit what the caller may not see. The zero value has none.
 type Rights struct {
-	// Role is unspecified for nodes and invitations. That of a pass is ROLE_PROC.
+	// Role is unspecified for nodes, invitations and tickets. That of a pass is ROLE_PROC.
 	Role musterv1.Grant_Role
 	// Team and World restrict the role, as in a Grant.
 	Team, World string
@@ -131,6 +131,13 @@ func (s *State) RightsOf(c *musterv1.Caller) (Rights, *musterv1.Refusal) {
 			return Rights{}, unknownCaller(false, "this cluster is secured; ask an operator to run 'muster access add YOU', then run 'muster login'")
 		}
 		r.Role = roleOperator
+	}
+	if len(c.GetBrowser()) > 0 {
+		if session := s.browserOf(c); session == nil {
+			return Rights{}, unknownCaller(true, "the session of this browser has ended; log in again")
+		} else if session.Ticket {
+			r.Role = 0
+		}
 	}
 	r.Shares = s.hasTeams() && !r.IsAdmin()
 	return r, nil

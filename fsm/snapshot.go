@@ -56,6 +56,7 @@ type Frozen struct {
 	places     []*musterv1.PlaceRecord  // in order of (world, place)
 	access     []*musterv1.AccessRecord // by name
 	audit      []*musterv1.Event
+	browsers   []*musterv1.BrowserRecord // by hash
 }
 
 // Freeze returns the present state. It copies lists of worlds and pages, but neither members nor
@@ -68,7 +69,7 @@ func (s *State) Freeze() (*Frozen, error) {
 	f := &Frozen{
 		core: proto.CloneOf(s.core), recs: s.recs.freeze(), lastReport: s.lastReport.freeze(), detached: unsorted(nil, s.detached),
 		ended: slices.Clone(s.ended), requests: slices.Clone(s.requests.oldest), events: s.events.cluster, rings: unsorted(nil, s.events.worlds),
-		access: s.access.byName.Values(), audit: s.audit,
+		access: s.access.byName.Values(), audit: s.audit, browsers: s.access.browsers.Values(),
 	}
 	f.core.Digest = slices.Clone(s.digest[:])
 	f.header = &musterv1.SnapshotHeader{
@@ -169,6 +170,9 @@ func (f *Frozen) records(w *fileWriter) {
 	}
 	for _, e := range f.audit {
 		w.record(&musterv1.Record{Body: &musterv1.Record_Audit{Audit: e}})
+	}
+	for _, b := range f.browsers {
+		w.record(&musterv1.Record{Body: &musterv1.Record_Browser{Browser: b}})
 	}
 }
 

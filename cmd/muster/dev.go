@@ -89,9 +89,13 @@ func (f *devFlags) run(ctx context.Context, access client.Config, out, log io.Wr
 	if err != nil {
 		return err
 	}
+	console := "https://" + local.addresses[0] + "/ ('muster ui' opens it and logs you in)"
+	if access.Insecure {
+		console = "http://" + local.addresses[0] + "/"
+	}
 	fmt.Fprintf(out, "A cluster of %d nodes is ready after %v; node %s leads. Ctrl-C ends it. In another terminal:\n\n"+
-		"  export MUSTER_SERVERS=%s\n  muster world create hello --procs 2 -- sh -c 'echo hello from $RANK'\n  muster logs hello\n",
-		devNodes, time.Since(start).Round(time.Millisecond), leader.GetNode(), strings.Join(local.addresses, ","))
+		"  export MUSTER_SERVERS=%s\n  muster world create hello --procs 2 -- sh -c 'echo hello from $RANK'\n  muster logs hello\n\nThe console is at %s\n",
+		devNodes, time.Since(start).Round(time.Millisecond), leader.GetNode(), strings.Join(local.addresses, ","), console)
 	return host.Run(ctx, secondInterrupt())
 }
 

@@ -44,7 +44,7 @@ func (s *session) run() {
 	s.write("srv/train/train.sh", train)
 	s.write("srv/eval/eval.sh", eval)
 	for _, part := range []func(){
-		s.local, s.cluster, s.createWorlds, s.startHosts, s.read, s.watch, s.restart, s.closeHosts, s.stopWorld, s.saveAndRestore, s.settings, s.alarms,
+		s.local, s.cluster, s.createWorlds, s.startHosts, s.read, s.watch, s.restart, s.closeHosts, s.stopWorld, s.saveAndRestore, s.settings, s.alarms, s.console,
 		s.rejoin, s.transfer, s.migrateLog, s.recover, s.bench, s.access, s.stopSystem, s.members,
 	} {
 		part()
@@ -68,7 +68,7 @@ func (s *session) local() {
 		"name, for example after a requeue, add `--replace` on all machines.")
 
 	s.command("dev")
-	dev, output := s.launch("muster dev", `^A cluster of 3 nodes(.*\n)+.*muster logs hello$`, "--port", s.port())
+	dev, output := s.launch("muster dev", `^A cluster of 3 nodes(.*\n)+The console .*$`, "--port", s.port())
 	s.record("muster dev", output)
 	require.Zero(s.t, dev.Stop())
 }
@@ -306,6 +306,13 @@ func (s *session) rejoin() {
 	})
 	s.runs("muster cluster rejoin n2 --timeout 1m")
 	s.until("muster alarm list", matches(`^No alarms`))
+}
+
+func (s *session) console() {
+	s.command("ui")
+	code, out := s.shell("muster ui --print")
+	require.Zero(s.t, code, out)
+	s.record("muster ui --print", regexp.MustCompile(`mb1-\w+`).ReplaceAllString(out, "mb1-…"))
 }
 
 func (s *session) transfer() {

@@ -72,7 +72,7 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 		newRun(c), newDev(c), newServer(c), newHost(c), newHosts(c), newSchedule(c, "cordon"), newSchedule(c, "uncordon"),
 		newSchedule(c, "drain"), newWorld(c), newPs(c), newView(c), newExplain(c), newLogs(c), newWatch(c),
 		newStatus(c), newAlarm(c), newStop(c), newStart(c), newState(c), newCluster(c), newBench(c), newKeep(), newVersion(c),
-		newAccess(c), newLogin(c), newLogout(c), newWhoAmI(c), newSecret(c), newHealth(c),
+		newAccess(c), newLogin(c), newLogout(c), newWhoAmI(c), newSecret(c), newHealth(c), newUI(c),
 	)
 	return root
 }

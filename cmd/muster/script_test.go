@@ -107,6 +107,8 @@ func dev(t *testing.T) (servers string) {
   export MUSTER_SERVERS=(\S+)
   muster world create hello --procs 2 -- sh -c 'echo hello from \$RANK'
   muster logs hello
+
+The console is at https://.*
 $`)
 	require.Eventually(t, func() bool { return line.MatchString(out.String()) }, scriptTimeout, 10*time.Millisecond)
 	return line.FindStringSubmatch(out.String())[1]

@@ -54,6 +54,11 @@ func (c *Cluster) WhoAmI(ctx context.Context, req *musterv1.WhoAmIRequest) (*mus
 	return do(ctx, c.client, call{op: "identify", read: true}, rpc(newAccess, accessService.WhoAmI, req))
 }
 
+// OpenBrowser stores the session of a browser, or a ticket for one.
+func (c *Cluster) OpenBrowser(ctx context.Context, req *musterv1.OpenBrowserRequest) (*musterv1.OpenBrowserResponse, error) {
+	return do(ctx, c.client, call{op: "open the console"}, rpc(newAccess, accessService.OpenBrowser, req))
+}
+
 // Secure ends the plain connections of an open cluster.
 func (c *Cluster) Secure(ctx context.Context, req *musterv1.SecureRequest) (*musterv1.SecureResponse, error) {
 	return do(ctx, c.client, call{op: "secure"}, rpc(newAccess, accessService.Secure, req))

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/metadata"
 
 	"muster/transport/rpcstatus"
@@ -19,6 +20,14 @@ import (
 // Servers returns the addresses to give to another client: the present servers, as far as this one
 // has learned them, and any other address of Config that works.
 func (c *Client) Servers() []string { return c.servers.useful() }
+
+// Connected returns the first address to which the client has a connection, or else the first.
+func (c *Client) Connected() string {
+	s := c.servers
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.addresses[max(0, slices.IndexFunc(s.addresses, func(a string) bool { return s.byAddress[a].conn.GetState() == connectivity.Ready }))]
+}
 
 func (s *servers) useful() []string {
 	s.mu.Lock()

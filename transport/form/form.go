@@ -80,7 +80,7 @@ func Check(m proto.Message) error {
 			return cmp.Or(write(m, m.GetMeta()), world("grant.world", w))
 		}
 		return write(m, m.GetMeta())
-	case *musterv1.TakeRequest:
+	case *musterv1.TakeRequest, *musterv1.OpenBrowserRequest:
 		return maxBytes("request", proto.Size(m), maxText)
 	case *musterv1.RevokeRequest:
 		return cmp.Or(write(m, m.GetMeta()), text("name", m.GetName(), maxName))

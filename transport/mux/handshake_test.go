@@ -96,7 +96,7 @@ func TestMux_ClosesStrangers(t *testing.T) {
 func TestMux_DropSparesProbes(t *testing.T) {
 	for first, want := range map[byte]int{httpByte: 0, grpcByte: 1, peerByte: 1} {
 		secured(t, func(m *Mux, dial func(string) net.Conn) {
-			_, err := dial("client").Write([]byte{first})
+			_, err := dial("client").Write([]byte{first, 'R'})
 			require.NoError(t, err)
 			accepted, err := map[byte]net.Listener{httpByte: m.HTTP(), grpcByte: m.GRPC(), peerByte: m.Peers()}[first].Accept()
 			require.NoError(t, err)

@@ -22,8 +22,8 @@ const (
 	// connect at once after a change of leader. Connections of nodes need no such time, since they are
 	// answered at once.
 	minSilence = 10 * time.Millisecond
-	// maxHTTP bounds the connections of plain HTTP: scrapes and probes need one each.
-	maxHTTP = 64
+	// maxHTTP bounds the connections of HTTP/1. Scrapes and probes need one each, a browser six.
+	maxHTTP = 512
 
 	// maxHandshakes bounds the connections between their greeting and the end of their handshake.
 	maxHandshakes = 8192
@@ -184,12 +184,21 @@ func (m *Mux) sort(c *held, spoke func()) {
 	}
 }
 
-// greet reads the first byte and does the handshake, if there is one. The branch is nil if the
+// greet reads the first bytes and does the handshake, if there is one. The branch is nil if the
 // connection is of no use.
 func (m *Mux) greet(c net.Conn, greeted func()) (net.Conn, tlsconf.Peer, *branch) {
 	first := make([]byte, 1)
-	_, _ = c.Read(first) // 0 selects no branch
+	_, _ = c.Read(first)      // 0 selects no branch
+	if first[0] == grpcByte { // POST begins like the PRI of HTTP/2
+		first = append(first, 0)
+		if _, err := c.Read(first[1:]); err != nil {
+			return nil, tlsconf.Peer{}, nil
+		}
+	}
 	c = &replayed{Conn: c, first: first}
+	if string(first) == "PO" {
+		return c, tlsconf.Peer{}, m.http
+	}
 	if first[0] != tlsByte {
 		return c, tlsconf.Peer{}, map[byte]*branch{grpcByte: m.grpc, peerByte: m.peers, httpByte: m.http}[first[0]]
 	}

@@ -160,9 +160,9 @@ func TestMux_MuteCrowdDelaysNobody(t *testing.T) {
 					require.NoError(t, err)
 					_, err = node.Read(make([]byte, 1))
 					require.NoError(t, err)
-					_, err = caller.Write([]byte("P"))
+					_, err = caller.Write([]byte("PR"))
 					require.NoError(t, err)
-					require.Equal(t, "P", accepted(t, m.GRPC(), 1))
+					require.Equal(t, "PR", accepted(t, m.GRPC(), 2))
 				}
 				require.Less(t, time.Since(began), 100*time.Millisecond)
 				require.GreaterOrEqual(t, evicted.Load(), int64(1100-1024))
@@ -192,7 +192,7 @@ func TestMux_CrowdLosesNobody(t *testing.T) {
 		go take(m.GRPC(), "a client")
 		go take(m.Peers(), "a node")
 		for i := range crowd {
-			what := "P"
+			what := "PR"
 			if i == middle {
 				what = "M"
 			}
@@ -214,7 +214,7 @@ func TestMux_ClosedBranchClosesItsConnectionsOnly(t *testing.T) {
 		_, err := m.GRPC().Accept()
 		require.ErrorIs(t, err, net.ErrClosed)
 		grpc, peer := dial(), dial()
-		_, err = grpc.Write([]byte("P"))
+		_, err = grpc.Write([]byte("PR"))
 		require.NoError(t, err)
 		_, err = grpc.Read(make([]byte, 1))
 		require.ErrorIs(t, err, io.EOF)

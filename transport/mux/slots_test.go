@@ -121,10 +121,10 @@ func TestMux_OpenConnections(t *testing.T) {
 		node := dial("crowd", "M", m.Peers())
 		var crowd []net.Conn
 		for range most {
-			crowd = append(crowd, dial("crowd", "P", m.GRPC()))
+			crowd = append(crowd, dial("crowd", "PR", m.GRPC()))
 		}
 		require.Zero(t, evictions)
-		client := dial("client", "P", m.GRPC())
+		client := dial("client", "PR", m.GRPC())
 		require.Equal(t, 1, evictions)
 		require.True(t, closed(crowd[0]), "the oldest of the crowd")
 		require.NoError(t, crowd[1].Close())

@@ -48,6 +48,8 @@ func (v *accessService) Revoke(ctx context.Context, q *musterv1.RevokeRequest) (
 func (v *accessService) WhoAmI(ctx context.Context, q *musterv1.WhoAmIRequest) (*musterv1.WhoAmIResponse, error) {
 	rights, refusal := v.s.authorize(ctx, q)
 	r := &musterv1.WhoAmIResponse{Name: fsm.CallerName(callerOf(ctx)), Grant: rights.Grant()}
+	r.MayChangeWorlds, r.MayChangeCluster = rights.Role == musterv1.Grant_ROLE_OPERATOR, rights.IsAdmin()
+	r.MayScheduleHosts, r.MayReadOutput = r.MayChangeWorlds, rights.Role != musterv1.Grant_ROLE_UNSPECIFIED
 	for _, secret := range v.s.cfg.Keys.Trusted() {
 		r.Authority += secret.AuthorityPEM()
 	}

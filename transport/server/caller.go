@@ -120,7 +120,11 @@ func (s *Server) identify(from *mux.Remote, header string) (*musterv1.Caller, *m
 	var refusal *musterv1.Refusal
 	if caller != nil || hash != nil {
 		s.local(func(st *fsm.State) {
-			caller = cmp.Or(caller, st.Identify(hash))
+			if token.Kind == tlsconf.KindBrowser {
+				caller = st.IdentifyBrowser(hash)
+			} else {
+				caller = cmp.Or(caller, st.Identify(hash))
+			}
 			_, refusal = st.RightsOf(caller)
 		})
 	}
@@ -133,7 +137,7 @@ func (s *Server) identify(from *mux.Remote, header string) (*musterv1.Caller, *m
 	if caller.Address = from.Host(); refusal.GetFinal() { // the leader decides about a run that this node does not have yet
 		return caller, refusal
 	}
-	if caller.Kind == musterv1.Caller_KIND_IDENTITY {
+	if caller.Kind == musterv1.Caller_KIND_IDENTITY && token.Kind != tlsconf.KindBrowser {
 		s.uses.Store(caller.Name, use{time.Now(), caller.Address, token.Fingerprint})
 	}
 	return caller, nil

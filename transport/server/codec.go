@@ -86,6 +86,9 @@ func (p writtenPool) Put(b *[]byte) { p.conn.s.unread.add(p.conn, -len(*b)) }
 
 // connOf returns the connection of a call.
 func connOf(ctx context.Context) *conn {
+	if c, ok := ctx.Value(webCallKey{}).(*conn); ok {
+		return c
+	}
 	p, _ := peer.FromContext(ctx)
 	return p.Addr.(*remote).conn
 }

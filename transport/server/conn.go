@@ -93,10 +93,15 @@ func (c *conn) Write(b []byte) (int, error) {
 }
 
 func (c *conn) Close() error {
+	c.release()
+	return c.Conn.Close()
+}
+
+// release returns its memory to the budgets.
+func (c *conn) release() {
 	c.closed.Store(true)
 	c.s.unfinished.forget(c)
 	c.s.unread.forget(c)
-	return c.Conn.Close()
 }
 
 // received follows the bytes that the client has sent. It reports whether a message is late.

@@ -129,6 +129,7 @@ type Config struct {
 type Server struct {
 	cfg    Config
 	grpc   *grpc.Server
+	web    *grpc.Server // for calls over HTTP/1, on which GracefulStop would panic
 	health *health.Server
 	peers  *peers
 
@@ -162,7 +163,16 @@ func New(cfg Config) *Server {
 	s.saves = &turns{most: maxSaves, limited: func() { cfg.Limited(LimitSaves) }}
 	s.restores = &turns{most: maxRestores, limited: func() { cfg.Limited(LimitRestores) }}
 	s.stopping, s.stop = context.WithCancel(context.Background())
-	s.grpc = grpc.NewServer(
+	s.grpc, s.web = s.newGRPC(), s.newGRPC()
+	healthgrpc.RegisterHealthServer(s.grpc, s.health)
+	reflection.Register(s.grpc)
+	s.SetLeading(false)
+	s.SetReady(false)
+	return s
+}
+
+func (s *Server) newGRPC() *grpc.Server {
+	g := grpc.NewServer(
 		grpc.ChainUnaryInterceptor(s.countUnary, s.recoverUnary, checkForm, s.hideSecrets, s.forward, s.authorizeUnary, s.limitPages),
 		grpc.ChainStreamInterceptor(s.countStream, s.limitStream, s.recoverStream, s.authorizeStream),
 		grpc.InTapHandle(s.tap),
@@ -175,15 +185,11 @@ func New(cfg Config) *Server {
 		grpc.InitialWindowSize(streamWindow), grpc.InitialConnWindowSize(connWindow),
 		grpc.MaxConcurrentStreams(maxStreams),
 	)
-	musterv1grpc.RegisterSystemServiceServer(limitedCalls{s.grpc}, &systemService{s: s})
-	musterv1grpc.RegisterMemberServiceServer(limitedCalls{s.grpc}, &memberService{s: s})
-	musterv1grpc.RegisterClusterServiceServer(limitedCalls{s.grpc}, &clusterService{s: s})
-	musterv1grpc.RegisterAccessServiceServer(limitedCalls{s.grpc}, &accessService{s: s})
-	healthgrpc.RegisterHealthServer(s.grpc, s.health)
-	reflection.Register(s.grpc)
-	s.SetLeading(false)
-	s.SetReady(false)
-	return s
+	musterv1grpc.RegisterSystemServiceServer(limitedCalls{g}, &systemService{s: s})
+	musterv1grpc.RegisterMemberServiceServer(limitedCalls{g}, &memberService{s: s})
+	musterv1grpc.RegisterClusterServiceServer(limitedCalls{g}, &clusterService{s: s})
+	musterv1grpc.RegisterAccessServiceServer(limitedCalls{g}, &accessService{s: s})
+	return g
 }
 
 // Serve serves a listener until Stop.
@@ -210,6 +216,7 @@ func (s *Server) Stop(ctx context.Context) {
 	s.stop()
 	defer context.AfterFunc(ctx, s.grpc.Stop)()
 	s.grpc.GracefulStop()
+	s.web.Stop()
 	s.peers.close()
 }
 

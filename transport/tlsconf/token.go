@@ -18,6 +18,7 @@ const (
 	KindInvitation      Kind = "mi1-"
 	KindGroupInvitation Kind = "mg1-" // for many uses
 	KindPass            Kind = "mp1-"
+	KindBrowser         Kind = "mb1-" // the session of a browser, or a ticket for one
 )
 
 const (
@@ -52,7 +53,7 @@ func ParseToken(text string) (Token, error) {
 		return Token{}, ErrToken
 	}
 	t := Token{Kind(text[:kindLength]), text[kindLength:key], text[key:run], text[run:]}
-	if _, ok := t.Run(); ok || t.run == "" && (t.Kind == KindIdentity || t.IsInvitation()) {
+	if _, ok := t.Run(); ok || t.run == "" && (t.Kind == KindIdentity || t.Kind == KindBrowser || t.IsInvitation()) {
 		return t, nil
 	}
 	return Token{}, ErrToken

@@ -229,7 +229,7 @@ func TestWeb_SlowClients(t *testing.T) {
 		}
 		began := time.Now()
 		oldest := dial()
-		for range 63 {
+		for range 511 {
 			dial()
 		}
 		scrape(t, c, leader)

@@ -134,7 +134,6 @@ func Start(cfg Config) (*Node, error) {
 	n := &Node{cfg: cfg, log: cfg.Logger}
 	n.guard.now.Store(&security)
 	n.metrics = metrics.New(cfg.Version, n.sample, slices.Concat(mux.Limits, server.Limits)...)
-	n.web = n.newWeb()
 	n.saver = saves.New(cfg.Saves, saveSource{n}, cfg.Logger.Named("saves"))
 	n.hub = session.NewHub(cfg.Name, n.Leader, n.addresses)
 	n.system = system.New(reader{n}, n.hub, cfg.Logger.Named("system"))
@@ -147,6 +146,7 @@ func Start(cfg Config) (*Node, error) {
 		System: n.system, Sessions: n.hub, Node: n, Dial: n.dialer(tlsconf.ProtocolCluster), Logger: cfg.Logger.Named("server"), Handled: n.metrics.Handled,
 		Limited: n.metrics.Limited, Keys: cfg.Keys, Refused: n.metrics.Denied,
 	})
+	n.web = n.newWeb()
 	n.system.OnLeading(n.server.SetLeading)
 	if cfg.Keys != nil {
 		n.system.UseKeys(server.Keys{Keyring: cfg.Keys})

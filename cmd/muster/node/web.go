@@ -4,14 +4,16 @@ import (
 	"context"
 	"net"
 	"net/http"
+	"net/url"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
 	"muster/cmd/muster/node/metrics"
+	"muster/cmd/muster/ui"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
-	"muster/transport/mux"
+	"muster/transport/server"
 )
 
 const (
@@ -21,9 +23,12 @@ const (
 	maxWebHeader     = 8 << 10
 )
 
-// newWeb returns the HTTP server for metrics and health checks.
+// newWeb returns the HTTP server for the console, the API, metrics and health checks.
 func (n *Node) newWeb() *http.Server {
-	routes := http.NewServeMux()
+	routes, console := http.NewServeMux(), http.NewServeMux()
+	console.Handle("GET /", ui.Handler())
+	n.server.Routes(console)
+	routes.Handle("/", n.guardPlain(console))
 	routes.Handle("GET /metrics", n.forReaders(n.metrics.Handler()))
 	routes.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("ok\n")) })
 	routes.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
@@ -34,22 +39,41 @@ func (n *Node) newWeb() *http.Server {
 		_, _ = w.Write([]byte("ok\n"))
 	})
 	return &http.Server{
-		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
-			return context.WithValue(ctx, remoteKey{}, mux.RemoteOf(c))
-		},
-		Handler: sameOrigin(routes), ReadHeaderTimeout: webHeaderTimeout, ReadTimeout: webTimeout, WriteTimeout: webTimeout, IdleTimeout: webIdleTimeout,
+		ConnContext: server.ConnContext,
+		Handler:     sameOrigin(routes), ReadHeaderTimeout: webHeaderTimeout, ReadTimeout: webTimeout, WriteTimeout: webTimeout, IdleTimeout: webIdleTimeout,
 		MaxHeaderBytes: maxWebHeader,
 		ErrorLog:       n.log.Named("http").StandardLogger(&hclog.StandardLoggerOptions{ForceLevel: hclog.Debug}),
 	}
 }
 
-type remoteKey struct{}
+const contentPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; " +
+	"base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
+
+// guardPlain sends the browsers of a secured cluster to HTTPS. An open cluster refuses host names,
+// since any site could point its own name at this node and then act as an operator.
+func (n *Node) guardPlain(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		address := url.URL{Scheme: "https", Host: r.Host, Path: r.URL.Path}
+		from, host := server.RemoteOf(r), address.Hostname()
+		switch {
+		case from.Plain() && !n.Accepts(from.Peer) && r.Method == http.MethodGet && r.URL.Path == "/":
+			http.Redirect(w, r, address.String(), http.StatusTemporaryRedirect)
+		case from.Plain() && !n.Accepts(from.Peer) && r.Method == http.MethodGet:
+			http.NotFound(w, r)
+		case from.Plain() && n.Accepts(from.Peer) && host != "localhost" && net.ParseIP(host) == nil:
+			http.Error(w, "this cluster is open, so it refuses host names: use its IP address or localhost", http.StatusForbidden)
+		default:
+			next.ServeHTTP(w, r)
+		}
+	})
+}
 
 // sameOrigin keeps pages of other sites from sending changes and from showing answers in a frame.
 func sameOrigin(next http.Handler) http.Handler {
 	protected := http.NewCrossOriginProtection().Handler(next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Content-Security-Policy", "default-src 'self'; frame-ancestors 'none'")
+		w.Header().Set("Content-Security-Policy", contentPolicy)
+		w.Header().Set("X-Content-Type-Options", "nosniff")
 		protected.ServeHTTP(w, r)
 	})
 }
@@ -60,7 +84,7 @@ func (n *Node) forReaders(next http.Handler) http.Handler {
 		return next
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch refusal := n.server.AuthorizeMetrics(r.Context().Value(remoteKey{}).(*mux.Remote), r.Header.Get("Authorization")); {
+		switch refusal := n.server.AuthorizeMetrics(server.RemoteOf(r), r.Header.Get("Authorization")); {
 		case refusal == nil:
 			next.ServeHTTP(w, r)
 		case refusal.Reason == musterv1.Reason_REASON_NOT_ALLOWED:

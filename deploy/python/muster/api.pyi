@@ -564,7 +564,8 @@ class Caller(Message):
     serial: b.int
     rank: b.int
     address: b.str
-    def __init__(_self, *, kind: b.int | None = ..., name: b.str | None = ..., serial: b.int | None = ..., rank: b.int | None = ..., address: b.str | None = ...) -> None: ...
+    browser: b.bytes
+    def __init__(_self, *, kind: b.int | None = ..., name: b.str | None = ..., serial: b.int | None = ..., rank: b.int | None = ..., address: b.str | None = ..., browser: b.bytes | None = ...) -> None: ...
 
 class Grant(Message):
     Role: _Enum
@@ -712,6 +713,30 @@ class RetireRequest(Request[RetireResponse]):
 class RetireResponse(Message):
     security: Security
     def __init__(_self, *, security: Security | None = ...) -> None: ...
+
+class BrowserRecord(Message):
+    hash: b.bytes
+    caller: Caller
+    team: b.str
+    ticket: b.bool
+    until_ns: b.int
+    fingerprint: b.str
+    def __init__(_self, *, hash: b.bytes | None = ..., caller: Caller | None = ..., team: b.str | None = ..., ticket: b.bool | None = ..., until_ns: b.int | None = ..., fingerprint: b.str | None = ...) -> None: ...
+
+class OpenBrowserRequest(Request[OpenBrowserResponse]):
+    hash: b.bytes
+    ticket: b.bool
+    def __init__(_self, *, hash: b.bytes | None = ..., ticket: b.bool | None = ...) -> None: ...
+
+class OpenBrowserResponse(Message):
+    fingerprint: b.str
+    def __init__(_self, *, fingerprint: b.str | None = ...) -> None: ...
+
+class CloseBrowserRequest(Request[CloseBrowserResponse]):
+    def __init__(_self) -> None: ...
+
+class CloseBrowserResponse(Message):
+    def __init__(_self) -> None: ...
 Reason: _Enum
 REASON_UNSPECIFIED: b.int
 REASON_NO_LEADER: b.int
@@ -1354,7 +1379,8 @@ class SessionReport(Message):
     seq: b.int
     alive: t.MutableSequence[RankRuns]
     reports: t.MutableSequence[ProcReport]
-    def __init__(_self, *, seq: b.int | None = ..., alive: t.Iterable[RankRuns] | None = ..., reports: t.Iterable[ProcReport] | None = ...) -> None: ...
+    keepers: b.int
+    def __init__(_self, *, seq: b.int | None = ..., alive: t.Iterable[RankRuns] | None = ..., reports: t.Iterable[ProcReport] | None = ..., keepers: b.int | None = ...) -> None: ...
 
 class SessionResponse(Message):
     welcome: Welcome

@@ -160,7 +160,9 @@ type Caller struct {
 	// The rank of a pass.
 	Rank uint32 `protobuf:"varint,4,opt,name=rank,proto3" json:"rank,omitempty"`
 	// IP address of the connection.
-	Address       string `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"`
+	Address string `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"`
+	// Hash of the session or ticket through which root or an identity calls; empty = none.
+	Browser       []byte `protobuf:"bytes,6,opt,name=browser,proto3" json:"browser,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -228,6 +230,13 @@ func (x *Caller) GetAddress() string {
 		return x.Address
 	}
 	return ""
+}
+
+func (x *Caller) GetBrowser() []byte {
+	if x != nil {
+		return x.Browser
+	}
+	return nil
 }
 
 // Grant is the rights of an identity.
@@ -1725,17 +1734,285 @@ func (x *RetireResponse) GetSecurity() *Security {
 	return nil
 }
 
+// BrowserRecord is the session of a browser, or a ticket for one.
+type BrowserRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As OpenBrowserRequest.hash.
+	Hash []byte `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"`
+	// Root or the identity that has opened it.
+	Caller *Caller `protobuf:"bytes,2,opt,name=caller,proto3" json:"caller,omitempty"`
+	// The team of that identity.
+	Team string `protobuf:"bytes,3,opt,name=team,proto3" json:"team,omitempty"`
+	// As OpenBrowserRequest.ticket.
+	Ticket bool `protobuf:"varint,4,opt,name=ticket,proto3" json:"ticket,omitempty"`
+	// Cluster clock at which it expires, nanoseconds.
+	UntilNs int64 `protobuf:"varint,5,opt,name=until_ns,json=untilNs,proto3" json:"until_ns,omitempty"`
+	// Fingerprint of the secret that was in use when it was opened.
+	Fingerprint   string `protobuf:"bytes,6,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BrowserRecord) Reset() {
+	*x = BrowserRecord{}
+	mi := &file_muster_v1_access_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BrowserRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BrowserRecord) ProtoMessage() {}
+
+func (x *BrowserRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_access_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BrowserRecord.ProtoReflect.Descriptor instead.
+func (*BrowserRecord) Descriptor() ([]byte, []int) {
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *BrowserRecord) GetHash() []byte {
+	if x != nil {
+		return x.Hash
+	}
+	return nil
+}
+
+func (x *BrowserRecord) GetCaller() *Caller {
+	if x != nil {
+		return x.Caller
+	}
+	return nil
+}
+
+func (x *BrowserRecord) GetTeam() string {
+	if x != nil {
+		return x.Team
+	}
+	return ""
+}
+
+func (x *BrowserRecord) GetTicket() bool {
+	if x != nil {
+		return x.Ticket
+	}
+	return false
+}
+
+func (x *BrowserRecord) GetUntilNs() int64 {
+	if x != nil {
+		return x.UntilNs
+	}
+	return 0
+}
+
+func (x *BrowserRecord) GetFingerprint() string {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return ""
+}
+
+// OpenBrowserRequest gives a browser the rights of the caller for 12 hours. A caller keeps its ten
+// newest sessions. A retry changes nothing.
+type OpenBrowserRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Hash of a token with the prefix "mb1-" that the caller has drawn.
+	Hash []byte `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"`
+	// The token has no rights, and only opens one session within five minutes.
+	Ticket        bool `protobuf:"varint,2,opt,name=ticket,proto3" json:"ticket,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OpenBrowserRequest) Reset() {
+	*x = OpenBrowserRequest{}
+	mi := &file_muster_v1_access_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OpenBrowserRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OpenBrowserRequest) ProtoMessage() {}
+
+func (x *OpenBrowserRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_access_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OpenBrowserRequest.ProtoReflect.Descriptor instead.
+func (*OpenBrowserRequest) Descriptor() ([]byte, []int) {
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *OpenBrowserRequest) GetHash() []byte {
+	if x != nil {
+		return x.Hash
+	}
+	return nil
+}
+
+func (x *OpenBrowserRequest) GetTicket() bool {
+	if x != nil {
+		return x.Ticket
+	}
+	return false
+}
+
+// OpenBrowserResponse confirms an OpenBrowserRequest.
+type OpenBrowserResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// For a ticket: the fingerprint with which it must begin.
+	Fingerprint   string `protobuf:"bytes,1,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OpenBrowserResponse) Reset() {
+	*x = OpenBrowserResponse{}
+	mi := &file_muster_v1_access_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OpenBrowserResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OpenBrowserResponse) ProtoMessage() {}
+
+func (x *OpenBrowserResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_access_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OpenBrowserResponse.ProtoReflect.Descriptor instead.
+func (*OpenBrowserResponse) Descriptor() ([]byte, []int) {
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *OpenBrowserResponse) GetFingerprint() string {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return ""
+}
+
+// CloseBrowserRequest ends the session that the call shows as its credential.
+type CloseBrowserRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CloseBrowserRequest) Reset() {
+	*x = CloseBrowserRequest{}
+	mi := &file_muster_v1_access_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CloseBrowserRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CloseBrowserRequest) ProtoMessage() {}
+
+func (x *CloseBrowserRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_access_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CloseBrowserRequest.ProtoReflect.Descriptor instead.
+func (*CloseBrowserRequest) Descriptor() ([]byte, []int) {
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{26}
+}
+
+// CloseBrowserResponse confirms a CloseBrowserRequest.
+type CloseBrowserResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CloseBrowserResponse) Reset() {
+	*x = CloseBrowserResponse{}
+	mi := &file_muster_v1_access_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CloseBrowserResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CloseBrowserResponse) ProtoMessage() {}
+
+func (x *CloseBrowserResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_access_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CloseBrowserResponse.ProtoReflect.Descriptor instead.
+func (*CloseBrowserResponse) Descriptor() ([]byte, []int) {
+	return file_muster_v1_access_proto_rawDescGZIP(), []int{27}
+}
+
 var File_muster_v1_access_proto protoreflect.FileDescriptor
 
 const file_muster_v1_access_proto_rawDesc = "" +
 	"\n" +
-	"\x16muster/v1/access.proto\x12\tmuster.v1\x1a\x16muster/v1/system.proto\"\x81\x02\n" +
+	"\x16muster/v1/access.proto\x12\tmuster.v1\x1a\x16muster/v1/system.proto\"\x9b\x02\n" +
 	"\x06Caller\x12*\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x16.muster.v1.Caller.KindR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
 	"\x06serial\x18\x03 \x01(\x04R\x06serial\x12\x12\n" +
 	"\x04rank\x18\x04 \x01(\rR\x04rank\x12\x18\n" +
-	"\aaddress\x18\x05 \x01(\tR\aaddress\"q\n" +
+	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x18\n" +
+	"\abrowser\x18\x06 \x01(\fR\abrowser\"q\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tKIND_NODE\x10\x01\x12\r\n" +
@@ -1863,7 +2140,21 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	"\rRetireRequest\x12\x16\n" +
 	"\x06anyway\x18\x01 \x01(\bR\x06anyway\"A\n" +
 	"\x0eRetireResponse\x12/\n" +
-	"\bsecurity\x18\x01 \x01(\v2\x13.muster.v1.SecurityR\bsecurityB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"\bsecurity\x18\x01 \x01(\v2\x13.muster.v1.SecurityR\bsecurity\"\xb7\x01\n" +
+	"\rBrowserRecord\x12\x12\n" +
+	"\x04hash\x18\x01 \x01(\fR\x04hash\x12)\n" +
+	"\x06caller\x18\x02 \x01(\v2\x11.muster.v1.CallerR\x06caller\x12\x12\n" +
+	"\x04team\x18\x03 \x01(\tR\x04team\x12\x16\n" +
+	"\x06ticket\x18\x04 \x01(\bR\x06ticket\x12\x19\n" +
+	"\buntil_ns\x18\x05 \x01(\x03R\auntilNs\x12 \n" +
+	"\vfingerprint\x18\x06 \x01(\tR\vfingerprint\"@\n" +
+	"\x12OpenBrowserRequest\x12\x12\n" +
+	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x16\n" +
+	"\x06ticket\x18\x02 \x01(\bR\x06ticket\"7\n" +
+	"\x13OpenBrowserResponse\x12 \n" +
+	"\vfingerprint\x18\x01 \x01(\tR\vfingerprint\"\x15\n" +
+	"\x13CloseBrowserRequest\"\x16\n" +
+	"\x14CloseBrowserResponseB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_access_proto_rawDescOnce sync.Once
@@ -1878,34 +2169,39 @@ func file_muster_v1_access_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_access_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_muster_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_muster_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_muster_v1_access_proto_goTypes = []any{
-	(Caller_Kind)(0),       // 0: muster.v1.Caller.Kind
-	(Grant_Role)(0),        // 1: muster.v1.Grant.Role
-	(*Caller)(nil),         // 2: muster.v1.Caller
-	(*Grant)(nil),          // 3: muster.v1.Grant
-	(*Credential)(nil),     // 4: muster.v1.Credential
-	(*AccessRecord)(nil),   // 5: muster.v1.AccessRecord
-	(*Invitation)(nil),     // 6: muster.v1.Invitation
-	(*Security)(nil),       // 7: muster.v1.Security
-	(*InviteRequest)(nil),  // 8: muster.v1.InviteRequest
-	(*InviteResponse)(nil), // 9: muster.v1.InviteResponse
-	(*TakeRequest)(nil),    // 10: muster.v1.TakeRequest
-	(*TakeResponse)(nil),   // 11: muster.v1.TakeResponse
-	(*ListRequest)(nil),    // 12: muster.v1.ListRequest
-	(*ListResponse)(nil),   // 13: muster.v1.ListResponse
-	(*Identity)(nil),       // 14: muster.v1.Identity
-	(*RevokeRequest)(nil),  // 15: muster.v1.RevokeRequest
-	(*RevokeResponse)(nil), // 16: muster.v1.RevokeResponse
-	(*WhoAmIRequest)(nil),  // 17: muster.v1.WhoAmIRequest
-	(*WhoAmIResponse)(nil), // 18: muster.v1.WhoAmIResponse
-	(*SecureRequest)(nil),  // 19: muster.v1.SecureRequest
-	(*SecureResponse)(nil), // 20: muster.v1.SecureResponse
-	(*RotateRequest)(nil),  // 21: muster.v1.RotateRequest
-	(*RotateResponse)(nil), // 22: muster.v1.RotateResponse
-	(*RetireRequest)(nil),  // 23: muster.v1.RetireRequest
-	(*RetireResponse)(nil), // 24: muster.v1.RetireResponse
-	(*RequestMeta)(nil),    // 25: muster.v1.RequestMeta
+	(Caller_Kind)(0),             // 0: muster.v1.Caller.Kind
+	(Grant_Role)(0),              // 1: muster.v1.Grant.Role
+	(*Caller)(nil),               // 2: muster.v1.Caller
+	(*Grant)(nil),                // 3: muster.v1.Grant
+	(*Credential)(nil),           // 4: muster.v1.Credential
+	(*AccessRecord)(nil),         // 5: muster.v1.AccessRecord
+	(*Invitation)(nil),           // 6: muster.v1.Invitation
+	(*Security)(nil),             // 7: muster.v1.Security
+	(*InviteRequest)(nil),        // 8: muster.v1.InviteRequest
+	(*InviteResponse)(nil),       // 9: muster.v1.InviteResponse
+	(*TakeRequest)(nil),          // 10: muster.v1.TakeRequest
+	(*TakeResponse)(nil),         // 11: muster.v1.TakeResponse
+	(*ListRequest)(nil),          // 12: muster.v1.ListRequest
+	(*ListResponse)(nil),         // 13: muster.v1.ListResponse
+	(*Identity)(nil),             // 14: muster.v1.Identity
+	(*RevokeRequest)(nil),        // 15: muster.v1.RevokeRequest
+	(*RevokeResponse)(nil),       // 16: muster.v1.RevokeResponse
+	(*WhoAmIRequest)(nil),        // 17: muster.v1.WhoAmIRequest
+	(*WhoAmIResponse)(nil),       // 18: muster.v1.WhoAmIResponse
+	(*SecureRequest)(nil),        // 19: muster.v1.SecureRequest
+	(*SecureResponse)(nil),       // 20: muster.v1.SecureResponse
+	(*RotateRequest)(nil),        // 21: muster.v1.RotateRequest
+	(*RotateResponse)(nil),       // 22: muster.v1.RotateResponse
+	(*RetireRequest)(nil),        // 23: muster.v1.RetireRequest
+	(*RetireResponse)(nil),       // 24: muster.v1.RetireResponse
+	(*BrowserRecord)(nil),        // 25: muster.v1.BrowserRecord
+	(*OpenBrowserRequest)(nil),   // 26: muster.v1.OpenBrowserRequest
+	(*OpenBrowserResponse)(nil),  // 27: muster.v1.OpenBrowserResponse
+	(*CloseBrowserRequest)(nil),  // 28: muster.v1.CloseBrowserRequest
+	(*CloseBrowserResponse)(nil), // 29: muster.v1.CloseBrowserResponse
+	(*RequestMeta)(nil),          // 30: muster.v1.RequestMeta
 }
 var file_muster_v1_access_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.Caller.kind:type_name -> muster.v1.Caller.Kind
@@ -1914,21 +2210,22 @@ var file_muster_v1_access_proto_depIdxs = []int32{
 	4,  // 3: muster.v1.AccessRecord.credential:type_name -> muster.v1.Credential
 	6,  // 4: muster.v1.AccessRecord.invitation:type_name -> muster.v1.Invitation
 	4,  // 5: muster.v1.Invitation.credential:type_name -> muster.v1.Credential
-	25, // 6: muster.v1.InviteRequest.meta:type_name -> muster.v1.RequestMeta
+	30, // 6: muster.v1.InviteRequest.meta:type_name -> muster.v1.RequestMeta
 	3,  // 7: muster.v1.InviteRequest.grant:type_name -> muster.v1.Grant
 	3,  // 8: muster.v1.TakeResponse.grant:type_name -> muster.v1.Grant
 	14, // 9: muster.v1.ListResponse.identities:type_name -> muster.v1.Identity
 	5,  // 10: muster.v1.Identity.record:type_name -> muster.v1.AccessRecord
-	25, // 11: muster.v1.RevokeRequest.meta:type_name -> muster.v1.RequestMeta
+	30, // 11: muster.v1.RevokeRequest.meta:type_name -> muster.v1.RequestMeta
 	3,  // 12: muster.v1.WhoAmIResponse.grant:type_name -> muster.v1.Grant
 	7,  // 13: muster.v1.SecureResponse.security:type_name -> muster.v1.Security
 	7,  // 14: muster.v1.RotateResponse.security:type_name -> muster.v1.Security
 	7,  // 15: muster.v1.RetireResponse.security:type_name -> muster.v1.Security
-	16, // [16:16] is the sub-list for method output_type
-	16, // [16:16] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	2,  // 16: muster.v1.BrowserRecord.caller:type_name -> muster.v1.Caller
+	17, // [17:17] is the sub-list for method output_type
+	17, // [17:17] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_access_proto_init() }
@@ -1943,7 +2240,7 @@ func file_muster_v1_access_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_access_proto_rawDesc), len(file_muster_v1_access_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   23,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

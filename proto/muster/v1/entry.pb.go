@@ -166,6 +166,8 @@ type Command struct {
 	//	*Command_Rotate
 	//	*Command_Retire
 	//	*Command_Reseal
+	//	*Command_OpenBrowser
+	//	*Command_CloseBrowser
 	Body isCommand_Body `protobuf_oneof:"body"`
 	// Absent if the cluster acts by itself.
 	Caller        *Caller `protobuf:"bytes,25,opt,name=caller,proto3" json:"caller,omitempty"`
@@ -498,6 +500,24 @@ func (x *Command) GetReseal() *Reseal {
 	return nil
 }
 
+func (x *Command) GetOpenBrowser() *OpenBrowserRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Command_OpenBrowser); ok {
+			return x.OpenBrowser
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetCloseBrowser() *CloseBrowserRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Command_CloseBrowser); ok {
+			return x.CloseBrowser
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetCaller() *Caller {
 	if x != nil {
 		return x.Caller
@@ -669,6 +689,16 @@ type Command_Reseal struct {
 	Reseal *Reseal `protobuf:"bytes,37,opt,name=reseal,proto3,oneof"`
 }
 
+type Command_OpenBrowser struct {
+	// See AccessService.
+	OpenBrowser *OpenBrowserRequest `protobuf:"bytes,38,opt,name=open_browser,json=openBrowser,proto3,oneof"`
+}
+
+type Command_CloseBrowser struct {
+	// See AccessService.
+	CloseBrowser *CloseBrowserRequest `protobuf:"bytes,39,opt,name=close_browser,json=closeBrowser,proto3,oneof"`
+}
+
 func (*Command_TermStart) isCommand_Body() {}
 
 func (*Command_Tick) isCommand_Body() {}
@@ -732,6 +762,10 @@ func (*Command_Rotate) isCommand_Body() {}
 func (*Command_Retire) isCommand_Body() {}
 
 func (*Command_Reseal) isCommand_Body() {}
+
+func (*Command_OpenBrowser) isCommand_Body() {}
+
+func (*Command_CloseBrowser) isCommand_Body() {}
 
 // Outcome is the result of one command, or a refusal. The request table keeps it.
 type Outcome struct {
@@ -2169,7 +2203,7 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\bstamp_ns\x18\x04 \x01(\x03R\astampNs\x12\x17\n" +
 	"\awall_ms\x18\x05 \x01(\x03R\x06wallMs\x12\x1c\n" +
 	"\tcommitted\x18\x06 \x01(\x04R\tcommitted\x12.\n" +
-	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\xeb\r\n" +
+	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\xf6\x0e\n" +
 	"\aCommand\x125\n" +
 	"\n" +
 	"term_start\x18\x01 \x01(\v2\x14.muster.v1.TermStartH\x00R\ttermStart\x12%\n" +
@@ -2205,7 +2239,9 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\x06secure\x18\" \x01(\v2\x18.muster.v1.SecureRequestH\x00R\x06secure\x122\n" +
 	"\x06rotate\x18# \x01(\v2\x18.muster.v1.RotateRequestH\x00R\x06rotate\x122\n" +
 	"\x06retire\x18$ \x01(\v2\x18.muster.v1.RetireRequestH\x00R\x06retire\x12+\n" +
-	"\x06reseal\x18% \x01(\v2\x11.muster.v1.ResealH\x00R\x06reseal\x12)\n" +
+	"\x06reseal\x18% \x01(\v2\x11.muster.v1.ResealH\x00R\x06reseal\x12B\n" +
+	"\fopen_browser\x18& \x01(\v2\x1d.muster.v1.OpenBrowserRequestH\x00R\vopenBrowser\x12E\n" +
+	"\rclose_browser\x18' \x01(\v2\x1e.muster.v1.CloseBrowserRequestH\x00R\fcloseBrowser\x12)\n" +
 	"\x06caller\x18\x19 \x01(\v2\x11.muster.v1.CallerR\x06callerB\x06\n" +
 	"\x04body\"\xbd\a\n" +
 	"\aOutcome\x12.\n" +
@@ -2361,34 +2397,36 @@ var file_muster_v1_entry_proto_goTypes = []any{
 	(*SecureRequest)(nil),        // 35: muster.v1.SecureRequest
 	(*RotateRequest)(nil),        // 36: muster.v1.RotateRequest
 	(*RetireRequest)(nil),        // 37: muster.v1.RetireRequest
-	(*Caller)(nil),               // 38: muster.v1.Caller
-	(*Refusal)(nil),              // 39: muster.v1.Refusal
-	(*JoinResponse)(nil),         // 40: muster.v1.JoinResponse
-	(*LeaveResponse)(nil),        // 41: muster.v1.LeaveResponse
-	(*UpsertWorldResponse)(nil),  // 42: muster.v1.UpsertWorldResponse
-	(*StopResponse)(nil),         // 43: muster.v1.StopResponse
-	(*RestartResponse)(nil),      // 44: muster.v1.RestartResponse
-	(*DeleteWorldResponse)(nil),  // 45: muster.v1.DeleteWorldResponse
-	(*StartResponse)(nil),        // 46: muster.v1.StartResponse
-	(*SetResponse)(nil),          // 47: muster.v1.SetResponse
-	(*ReleaseAlarmResponse)(nil), // 48: muster.v1.ReleaseAlarmResponse
-	(*Verdicts)(nil),             // 49: muster.v1.Verdicts
-	(*RestoreStateResponse)(nil), // 50: muster.v1.RestoreStateResponse
-	(*ScheduleHostResponse)(nil), // 51: muster.v1.ScheduleHostResponse
-	(*InviteResponse)(nil),       // 52: muster.v1.InviteResponse
-	(*TakeResponse)(nil),         // 53: muster.v1.TakeResponse
-	(*RevokeResponse)(nil),       // 54: muster.v1.RevokeResponse
-	(*Security)(nil),             // 55: muster.v1.Security
-	(*Settings)(nil),             // 56: muster.v1.Settings
-	(*ProcReport)(nil),           // 57: muster.v1.ProcReport
-	(*RankRuns)(nil),             // 58: muster.v1.RankRuns
-	(*ProcRef)(nil),              // 59: muster.v1.ProcRef
-	(Brake_State)(0),             // 60: muster.v1.Brake.State
-	(*RequestMeta)(nil),          // 61: muster.v1.RequestMeta
-	(*SnapshotHeader)(nil),       // 62: muster.v1.SnapshotHeader
-	(*SnapshotTrailer)(nil),      // 63: muster.v1.SnapshotTrailer
-	(*NodeRecord)(nil),           // 64: muster.v1.NodeRecord
-	(*SecretVariable)(nil),       // 65: muster.v1.SecretVariable
+	(*OpenBrowserRequest)(nil),   // 38: muster.v1.OpenBrowserRequest
+	(*CloseBrowserRequest)(nil),  // 39: muster.v1.CloseBrowserRequest
+	(*Caller)(nil),               // 40: muster.v1.Caller
+	(*Refusal)(nil),              // 41: muster.v1.Refusal
+	(*JoinResponse)(nil),         // 42: muster.v1.JoinResponse
+	(*LeaveResponse)(nil),        // 43: muster.v1.LeaveResponse
+	(*UpsertWorldResponse)(nil),  // 44: muster.v1.UpsertWorldResponse
+	(*StopResponse)(nil),         // 45: muster.v1.StopResponse
+	(*RestartResponse)(nil),      // 46: muster.v1.RestartResponse
+	(*DeleteWorldResponse)(nil),  // 47: muster.v1.DeleteWorldResponse
+	(*StartResponse)(nil),        // 48: muster.v1.StartResponse
+	(*SetResponse)(nil),          // 49: muster.v1.SetResponse
+	(*ReleaseAlarmResponse)(nil), // 50: muster.v1.ReleaseAlarmResponse
+	(*Verdicts)(nil),             // 51: muster.v1.Verdicts
+	(*RestoreStateResponse)(nil), // 52: muster.v1.RestoreStateResponse
+	(*ScheduleHostResponse)(nil), // 53: muster.v1.ScheduleHostResponse
+	(*InviteResponse)(nil),       // 54: muster.v1.InviteResponse
+	(*TakeResponse)(nil),         // 55: muster.v1.TakeResponse
+	(*RevokeResponse)(nil),       // 56: muster.v1.RevokeResponse
+	(*Security)(nil),             // 57: muster.v1.Security
+	(*Settings)(nil),             // 58: muster.v1.Settings
+	(*ProcReport)(nil),           // 59: muster.v1.ProcReport
+	(*RankRuns)(nil),             // 60: muster.v1.RankRuns
+	(*ProcRef)(nil),              // 61: muster.v1.ProcRef
+	(Brake_State)(0),             // 62: muster.v1.Brake.State
+	(*RequestMeta)(nil),          // 63: muster.v1.RequestMeta
+	(*SnapshotHeader)(nil),       // 64: muster.v1.SnapshotHeader
+	(*SnapshotTrailer)(nil),      // 65: muster.v1.SnapshotTrailer
+	(*NodeRecord)(nil),           // 66: muster.v1.NodeRecord
+	(*SecretVariable)(nil),       // 67: muster.v1.SecretVariable
 }
 var file_muster_v1_entry_proto_depIdxs = []int32{
 	1,  // 0: muster.v1.Entry.commands:type_name -> muster.v1.Command
@@ -2424,46 +2462,48 @@ var file_muster_v1_entry_proto_depIdxs = []int32{
 	36, // 30: muster.v1.Command.rotate:type_name -> muster.v1.RotateRequest
 	37, // 31: muster.v1.Command.retire:type_name -> muster.v1.RetireRequest
 	19, // 32: muster.v1.Command.reseal:type_name -> muster.v1.Reseal
-	38, // 33: muster.v1.Command.caller:type_name -> muster.v1.Caller
-	39, // 34: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
-	40, // 35: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
-	41, // 36: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
-	42, // 37: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
-	43, // 38: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
-	44, // 39: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
-	45, // 40: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
-	46, // 41: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
-	47, // 42: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
-	48, // 43: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
-	49, // 44: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
-	50, // 45: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
-	51, // 46: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
-	52, // 47: muster.v1.Outcome.invite:type_name -> muster.v1.InviteResponse
-	53, // 48: muster.v1.Outcome.take:type_name -> muster.v1.TakeResponse
-	54, // 49: muster.v1.Outcome.revoke:type_name -> muster.v1.RevokeResponse
-	55, // 50: muster.v1.Outcome.security:type_name -> muster.v1.Security
-	56, // 51: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
-	6,  // 52: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
-	57, // 53: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
-	58, // 54: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
-	8,  // 55: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
-	59, // 56: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
-	60, // 57: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
-	59, // 58: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
-	13, // 59: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
-	13, // 60: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
-	59, // 61: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
-	61, // 62: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
-	62, // 63: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
-	63, // 64: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
-	64, // 65: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
-	65, // 66: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
-	65, // 67: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
-	68, // [68:68] is the sub-list for method output_type
-	68, // [68:68] is the sub-list for method input_type
-	68, // [68:68] is the sub-list for extension type_name
-	68, // [68:68] is the sub-list for extension extendee
-	0,  // [0:68] is the sub-list for field type_name
+	38, // 33: muster.v1.Command.open_browser:type_name -> muster.v1.OpenBrowserRequest
+	39, // 34: muster.v1.Command.close_browser:type_name -> muster.v1.CloseBrowserRequest
+	40, // 35: muster.v1.Command.caller:type_name -> muster.v1.Caller
+	41, // 36: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
+	42, // 37: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
+	43, // 38: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
+	44, // 39: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
+	45, // 40: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
+	46, // 41: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
+	47, // 42: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
+	48, // 43: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
+	49, // 44: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
+	50, // 45: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
+	51, // 46: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
+	52, // 47: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
+	53, // 48: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
+	54, // 49: muster.v1.Outcome.invite:type_name -> muster.v1.InviteResponse
+	55, // 50: muster.v1.Outcome.take:type_name -> muster.v1.TakeResponse
+	56, // 51: muster.v1.Outcome.revoke:type_name -> muster.v1.RevokeResponse
+	57, // 52: muster.v1.Outcome.security:type_name -> muster.v1.Security
+	58, // 53: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
+	6,  // 54: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
+	59, // 55: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
+	60, // 56: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
+	8,  // 57: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
+	61, // 58: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
+	62, // 59: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
+	61, // 60: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
+	13, // 61: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
+	13, // 62: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
+	61, // 63: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
+	63, // 64: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
+	64, // 65: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
+	65, // 66: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
+	66, // 67: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
+	67, // 68: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
+	67, // 69: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
+	70, // [70:70] is the sub-list for method output_type
+	70, // [70:70] is the sub-list for method input_type
+	70, // [70:70] is the sub-list for extension type_name
+	70, // [70:70] is the sub-list for extension extendee
+	0,  // [0:70] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_entry_proto_init() }
@@ -2512,6 +2552,8 @@ func file_muster_v1_entry_proto_init() {
 		(*Command_Rotate)(nil),
 		(*Command_Retire)(nil),
 		(*Command_Reseal)(nil),
+		(*Command_OpenBrowser)(nil),
+		(*Command_CloseBrowser)(nil),
 	}
 	file_muster_v1_entry_proto_msgTypes[2].OneofWrappers = []any{
 		(*Outcome_Refusal)(nil),

@@ -2622,7 +2622,10 @@ type SessionReport struct {
 	// not part of an entry yet.
 	Alive []*RankRuns `protobuf:"bytes,2,rep,name=alive,proto3" json:"alive,omitempty"`
 	// Members that report more.
-	Reports       []*ProcReport `protobuf:"bytes,3,rep,name=reports,proto3" json:"reports,omitempty"`
+	Reports []*ProcReport `protobuf:"bytes,3,rep,name=reports,proto3" json:"reports,omitempty"`
+	// From a host: the number of its keepers, with those that wait for a rank. It is only for
+	// metrics.
+	Keepers       uint32 `protobuf:"varint,4,opt,name=keepers,proto3" json:"keepers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2676,6 +2679,13 @@ func (x *SessionReport) GetReports() []*ProcReport {
 		return x.Reports
 	}
 	return nil
+}
+
+func (x *SessionReport) GetKeepers() uint32 {
+	if x != nil {
+		return x.Keepers
+	}
+	return 0
 }
 
 // SessionResponse is a message from the leader. On each connection at least one arrives every 250
@@ -3372,11 +3382,12 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\bprogress\x18\n" +
 	" \x01(\v2\x19.muster.v1.ProgressReportH\x00R\bprogress\x124\n" +
 	"\tsignalled\x18\v \x01(\v2\x14.muster.v1.SignalledH\x00R\tsignalledB\x06\n" +
-	"\x04body\"}\n" +
+	"\x04body\"\x97\x01\n" +
 	"\rSessionReport\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12)\n" +
 	"\x05alive\x18\x02 \x03(\v2\x13.muster.v1.RankRunsR\x05alive\x12/\n" +
-	"\areports\x18\x03 \x03(\v2\x15.muster.v1.ProcReportR\areports\"\xd4\x05\n" +
+	"\areports\x18\x03 \x03(\v2\x15.muster.v1.ProcReportR\areports\x12\x18\n" +
+	"\akeepers\x18\x04 \x01(\rR\akeepers\"\xd4\x05\n" +
 	"\x0fSessionResponse\x12.\n" +
 	"\awelcome\x18\x01 \x01(\v2\x12.muster.v1.WelcomeH\x00R\awelcome\x12\x1d\n" +
 	"\tacked_seq\x18\x02 \x01(\x04H\x00R\backedSeq\x121\n" +

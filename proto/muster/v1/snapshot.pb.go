@@ -192,6 +192,7 @@ type Record struct {
 	//	*Record_Place
 	//	*Record_Access
 	//	*Record_Audit
+	//	*Record_Browser
 	Body          isRecord_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -360,6 +361,15 @@ func (x *Record) GetAudit() *Event {
 	return nil
 }
 
+func (x *Record) GetBrowser() *BrowserRecord {
+	if x != nil {
+		if x, ok := x.Body.(*Record_Browser); ok {
+			return x.Browser
+		}
+	}
+	return nil
+}
+
 type isRecord_Body interface {
 	isRecord_Body()
 }
@@ -434,6 +444,11 @@ type Record_Audit struct {
 	Audit *Event `protobuf:"bytes,14,opt,name=audit,proto3,oneof"`
 }
 
+type Record_Browser struct {
+	// Key: hash.
+	Browser *BrowserRecord `protobuf:"bytes,15,opt,name=browser,proto3,oneof"`
+}
+
 func (*Record_Core) isRecord_Body() {}
 
 func (*Record_Node) isRecord_Body() {}
@@ -461,6 +476,8 @@ func (*Record_Place) isRecord_Body() {}
 func (*Record_Access) isRecord_Body() {}
 
 func (*Record_Audit) isRecord_Body() {}
+
+func (*Record_Browser) isRecord_Body() {}
 
 // CoreRecord holds what exists once in a state.
 type CoreRecord struct {
@@ -1844,7 +1861,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bclock_ns\x18\x06 \x01(\x03R\aclockNs\"9\n" +
 	"\x0fSnapshotTrailer\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x10\n" +
-	"\x03sum\x18\x02 \x01(\fR\x03sum\"\xad\x05\n" +
+	"\x03sum\x18\x02 \x01(\fR\x03sum\"\xe3\x05\n" +
 	"\x06Record\x12+\n" +
 	"\x04core\x18\x01 \x01(\v2\x15.muster.v1.CoreRecordH\x00R\x04core\x12+\n" +
 	"\x04node\x18\x02 \x01(\v2\x15.muster.v1.NodeRecordH\x00R\x04node\x12.\n" +
@@ -1861,7 +1878,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x04host\x18\v \x01(\v2\x15.muster.v1.HostRecordH\x00R\x04host\x12.\n" +
 	"\x05place\x18\f \x01(\v2\x16.muster.v1.PlaceRecordH\x00R\x05place\x121\n" +
 	"\x06access\x18\r \x01(\v2\x17.muster.v1.AccessRecordH\x00R\x06access\x12(\n" +
-	"\x05audit\x18\x0e \x01(\v2\x10.muster.v1.EventH\x00R\x05auditB\x06\n" +
+	"\x05audit\x18\x0e \x01(\v2\x10.muster.v1.EventH\x00R\x05audit\x124\n" +
+	"\abrowser\x18\x0f \x01(\v2\x18.muster.v1.BrowserRecordH\x00R\abrowserB\x06\n" +
 	"\x04body\"\xe8\x06\n" +
 	"\n" +
 	"CoreRecord\x12\x1d\n" +
@@ -2046,22 +2064,23 @@ var file_muster_v1_snapshot_proto_goTypes = []any{
 	(*Event)(nil),            // 13: muster.v1.Event
 	(*HostRecord)(nil),       // 14: muster.v1.HostRecord
 	(*AccessRecord)(nil),     // 15: muster.v1.AccessRecord
-	(Phase)(0),               // 16: muster.v1.Phase
-	(*Settings)(nil),         // 17: muster.v1.Settings
-	(*Brake)(nil),            // 18: muster.v1.Brake
-	(*Security)(nil),         // 19: muster.v1.Security
-	(*WorldSpec)(nil),        // 20: muster.v1.WorldSpec
-	(*Timeouts)(nil),         // 21: muster.v1.Timeouts
-	(*Label)(nil),            // 22: muster.v1.Label
-	(*Condition)(nil),        // 23: muster.v1.Condition
-	(*Cause)(nil),            // 24: muster.v1.Cause
-	(RestartPolicy_Ranks)(0), // 25: muster.v1.RestartPolicy.Ranks
-	(*RankProgress)(nil),     // 26: muster.v1.RankProgress
-	(*ProcRef)(nil),          // 27: muster.v1.ProcRef
-	(Mode)(0),                // 28: muster.v1.Mode
-	(Health)(0),              // 29: muster.v1.Health
-	(*Assignment)(nil),       // 30: muster.v1.Assignment
-	(*FailedActor)(nil),      // 31: muster.v1.FailedActor
+	(*BrowserRecord)(nil),    // 16: muster.v1.BrowserRecord
+	(Phase)(0),               // 17: muster.v1.Phase
+	(*Settings)(nil),         // 18: muster.v1.Settings
+	(*Brake)(nil),            // 19: muster.v1.Brake
+	(*Security)(nil),         // 20: muster.v1.Security
+	(*WorldSpec)(nil),        // 21: muster.v1.WorldSpec
+	(*Timeouts)(nil),         // 22: muster.v1.Timeouts
+	(*Label)(nil),            // 23: muster.v1.Label
+	(*Condition)(nil),        // 24: muster.v1.Condition
+	(*Cause)(nil),            // 25: muster.v1.Cause
+	(RestartPolicy_Ranks)(0), // 26: muster.v1.RestartPolicy.Ranks
+	(*RankProgress)(nil),     // 27: muster.v1.RankProgress
+	(*ProcRef)(nil),          // 28: muster.v1.ProcRef
+	(Mode)(0),                // 29: muster.v1.Mode
+	(Health)(0),              // 30: muster.v1.Health
+	(*Assignment)(nil),       // 31: muster.v1.Assignment
+	(*FailedActor)(nil),      // 32: muster.v1.FailedActor
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	3,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
@@ -2078,35 +2097,36 @@ var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	7,  // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
 	15, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
 	13, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
-	16, // 14: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	17, // 15: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	18, // 16: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	19, // 17: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
-	20, // 18: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	21, // 19: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	22, // 20: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	23, // 21: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	24, // 22: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	24, // 23: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	23, // 24: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	5,  // 25: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	25, // 26: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	26, // 27: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	27, // 28: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	22, // 29: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	28, // 30: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	29, // 31: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	21, // 32: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	30, // 33: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	31, // 34: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	6,  // 35: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	27, // 36: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	27, // 37: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	38, // [38:38] is the sub-list for method output_type
-	38, // [38:38] is the sub-list for method input_type
-	38, // [38:38] is the sub-list for extension type_name
-	38, // [38:38] is the sub-list for extension extendee
-	0,  // [0:38] is the sub-list for field type_name
+	16, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
+	17, // 15: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	18, // 16: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	19, // 17: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	20, // 18: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	21, // 19: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	22, // 20: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	23, // 21: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	24, // 22: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	25, // 23: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	25, // 24: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	24, // 25: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	5,  // 26: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	26, // 27: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	27, // 28: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	28, // 29: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	23, // 30: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	29, // 31: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	30, // 32: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	22, // 33: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	31, // 34: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	32, // 35: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	6,  // 36: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	28, // 37: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	28, // 38: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	39, // [39:39] is the sub-list for method output_type
+	39, // [39:39] is the sub-list for method input_type
+	39, // [39:39] is the sub-list for extension type_name
+	39, // [39:39] is the sub-list for extension extendee
+	0,  // [0:39] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
@@ -2135,6 +2155,7 @@ func file_muster_v1_snapshot_proto_init() {
 		(*Record_Place)(nil),
 		(*Record_Access)(nil),
 		(*Record_Audit)(nil),
+		(*Record_Browser)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

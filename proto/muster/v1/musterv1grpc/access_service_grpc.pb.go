@@ -20,14 +20,16 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	AccessService_Invite_FullMethodName = "/muster.v1.AccessService/Invite"
-	AccessService_Take_FullMethodName   = "/muster.v1.AccessService/Take"
-	AccessService_List_FullMethodName   = "/muster.v1.AccessService/List"
-	AccessService_Revoke_FullMethodName = "/muster.v1.AccessService/Revoke"
-	AccessService_WhoAmI_FullMethodName = "/muster.v1.AccessService/WhoAmI"
-	AccessService_Secure_FullMethodName = "/muster.v1.AccessService/Secure"
-	AccessService_Rotate_FullMethodName = "/muster.v1.AccessService/Rotate"
-	AccessService_Retire_FullMethodName = "/muster.v1.AccessService/Retire"
+	AccessService_Invite_FullMethodName       = "/muster.v1.AccessService/Invite"
+	AccessService_Take_FullMethodName         = "/muster.v1.AccessService/Take"
+	AccessService_List_FullMethodName         = "/muster.v1.AccessService/List"
+	AccessService_Revoke_FullMethodName       = "/muster.v1.AccessService/Revoke"
+	AccessService_WhoAmI_FullMethodName       = "/muster.v1.AccessService/WhoAmI"
+	AccessService_OpenBrowser_FullMethodName  = "/muster.v1.AccessService/OpenBrowser"
+	AccessService_CloseBrowser_FullMethodName = "/muster.v1.AccessService/CloseBrowser"
+	AccessService_Secure_FullMethodName       = "/muster.v1.AccessService/Secure"
+	AccessService_Rotate_FullMethodName       = "/muster.v1.AccessService/Rotate"
+	AccessService_Retire_FullMethodName       = "/muster.v1.AccessService/Retire"
 )
 
 // AccessServiceClient is the client API for AccessService service.
@@ -47,6 +49,10 @@ type AccessServiceClient interface {
 	Revoke(ctx context.Context, in *v1.RevokeRequest, opts ...grpc.CallOption) (*v1.RevokeResponse, error)
 	// WhoAmI describes the caller. Every node serves it.
 	WhoAmI(ctx context.Context, in *v1.WhoAmIRequest, opts ...grpc.CallOption) (*v1.WhoAmIResponse, error)
+	// OpenBrowser stores the session of a browser, or a ticket for one.
+	OpenBrowser(ctx context.Context, in *v1.OpenBrowserRequest, opts ...grpc.CallOption) (*v1.OpenBrowserResponse, error)
+	// CloseBrowser ends the session of a browser.
+	CloseBrowser(ctx context.Context, in *v1.CloseBrowserRequest, opts ...grpc.CallOption) (*v1.CloseBrowserResponse, error)
 	// Secure ends the plain connections of an open cluster.
 	Secure(ctx context.Context, in *v1.SecureRequest, opts ...grpc.CallOption) (*v1.SecureResponse, error)
 	// Rotate begins to use another secret.
@@ -113,6 +119,26 @@ func (c *accessServiceClient) WhoAmI(ctx context.Context, in *v1.WhoAmIRequest, 
 	return out, nil
 }
 
+func (c *accessServiceClient) OpenBrowser(ctx context.Context, in *v1.OpenBrowserRequest, opts ...grpc.CallOption) (*v1.OpenBrowserResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.OpenBrowserResponse)
+	err := c.cc.Invoke(ctx, AccessService_OpenBrowser_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *accessServiceClient) CloseBrowser(ctx context.Context, in *v1.CloseBrowserRequest, opts ...grpc.CallOption) (*v1.CloseBrowserResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.CloseBrowserResponse)
+	err := c.cc.Invoke(ctx, AccessService_CloseBrowser_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *accessServiceClient) Secure(ctx context.Context, in *v1.SecureRequest, opts ...grpc.CallOption) (*v1.SecureResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(v1.SecureResponse)
@@ -160,6 +186,10 @@ type AccessServiceServer interface {
 	Revoke(context.Context, *v1.RevokeRequest) (*v1.RevokeResponse, error)
 	// WhoAmI describes the caller. Every node serves it.
 	WhoAmI(context.Context, *v1.WhoAmIRequest) (*v1.WhoAmIResponse, error)
+	// OpenBrowser stores the session of a browser, or a ticket for one.
+	OpenBrowser(context.Context, *v1.OpenBrowserRequest) (*v1.OpenBrowserResponse, error)
+	// CloseBrowser ends the session of a browser.
+	CloseBrowser(context.Context, *v1.CloseBrowserRequest) (*v1.CloseBrowserResponse, error)
 	// Secure ends the plain connections of an open cluster.
 	Secure(context.Context, *v1.SecureRequest) (*v1.SecureResponse, error)
 	// Rotate begins to use another secret.
@@ -190,6 +220,12 @@ func (UnimplementedAccessServiceServer) Revoke(context.Context, *v1.RevokeReques
 }
 func (UnimplementedAccessServiceServer) WhoAmI(context.Context, *v1.WhoAmIRequest) (*v1.WhoAmIResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method WhoAmI not implemented")
+}
+func (UnimplementedAccessServiceServer) OpenBrowser(context.Context, *v1.OpenBrowserRequest) (*v1.OpenBrowserResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method OpenBrowser not implemented")
+}
+func (UnimplementedAccessServiceServer) CloseBrowser(context.Context, *v1.CloseBrowserRequest) (*v1.CloseBrowserResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CloseBrowser not implemented")
 }
 func (UnimplementedAccessServiceServer) Secure(context.Context, *v1.SecureRequest) (*v1.SecureResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Secure not implemented")
@@ -311,6 +347,42 @@ func _AccessService_WhoAmI_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AccessService_OpenBrowser_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.OpenBrowserRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AccessServiceServer).OpenBrowser(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AccessService_OpenBrowser_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AccessServiceServer).OpenBrowser(ctx, req.(*v1.OpenBrowserRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AccessService_CloseBrowser_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.CloseBrowserRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AccessServiceServer).CloseBrowser(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AccessService_CloseBrowser_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AccessServiceServer).CloseBrowser(ctx, req.(*v1.CloseBrowserRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _AccessService_Secure_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(v1.SecureRequest)
 	if err := dec(in); err != nil {
@@ -391,6 +463,14 @@ var AccessService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "WhoAmI",
 			Handler:    _AccessService_WhoAmI_Handler,
+		},
+		{
+			MethodName: "OpenBrowser",
+			Handler:    _AccessService_OpenBrowser_Handler,
+		},
+		{
+			MethodName: "CloseBrowser",
+			Handler:    _AccessService_CloseBrowser_Handler,
 		},
 		{
 			MethodName: "Secure",

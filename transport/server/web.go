@@ -1,0 +1,146 @@
+package server
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"connectrpc.com/connect"
+	"connectrpc.com/vanguard"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/mux"
+	"muster/transport/tlsconf"
+)
+
+// maxWebRequest bounds the body of a request, in bytes. JSON needs more than protobuf.
+const maxWebRequest = 4 * maxRequest
+
+// webTypes are the content types of the Connect protocol, for unary calls and for streams.
+var webTypes = []string{"application/json", "application/proto", "application/connect+json", "application/connect+proto"}
+
+type (
+	webConnKey struct{} // of the net.Conn of an HTTP request
+	webCallKey struct{} // of the *conn that accounts for its call
+)
+
+// ConnContext is the http.Server.ConnContext that Routes and RemoteOf need.
+func ConnContext(ctx context.Context, c net.Conn) context.Context {
+	return context.WithValue(ctx, webConnKey{}, c)
+}
+
+// RemoteOf returns the other end of an HTTP request.
+func RemoteOf(r *http.Request) *mux.Remote {
+	return mux.RemoteOf(r.Context().Value(webConnKey{}).(net.Conn))
+}
+
+// Routes adds the API in the Connect protocol, and the login of browsers. Calls pass the same
+// interceptors as those of gRPC. Methods that take a stream need gRPC.
+func (s *Server) Routes(routes *http.ServeMux) {
+	var services []*vanguard.Service
+	transcoder := sync.OnceValue(func() http.Handler {
+		t, err := vanguard.NewTranscoder(services, vanguard.WithDefaultServiceOptions(
+			vanguard.WithTargetProtocols(vanguard.ProtocolGRPC), vanguard.WithTargetCodecs(vanguard.CodecProto),
+			vanguard.WithNoTargetCompression(), vanguard.WithMaxMessageBufferBytes(maxAnswer),
+		), vanguard.WithCodec(func(types vanguard.TypeResolver) vanguard.Codec {
+			codec := vanguard.NewJSONCodec(types)
+			codec.MarshalOptions.EmitUnpopulated = false
+			return codec
+		}))
+		if err != nil {
+			panic(err) // the services are compiled in
+		}
+		return t
+	})
+	for name, service := range s.web.GetServiceInfo() {
+		services = append(services, vanguard.NewService(name, s.web))
+		for _, m := range service.Methods {
+			if !m.IsClientStream {
+				routes.HandleFunc("POST /"+name+"/"+m.Name, func(w http.ResponseWriter, r *http.Request) { s.serveCall(transcoder(), w, r) })
+			}
+		}
+	}
+	routes.HandleFunc("POST /login", s.login)
+	routes.HandleFunc("POST /logout", s.logout)
+}
+
+// serveCall does for HTTP what tap does for gRPC, and then passes the call on.
+func (s *Server) serveCall(transcoder http.Handler, w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Cache-Control", "no-store")
+	caller, refusal := s.webCaller(r)
+	if refusal != nil {
+		status, code := http.StatusUnauthorized, connect.CodeUnauthenticated
+		if refusal.Reason == musterv1.Reason_REASON_NO_LEADER {
+			status, code = http.StatusServiceUnavailable, connect.CodeUnavailable
+		}
+		writeJSON(w, status, map[string]any{"code": code, "message": refusal.Message})
+		return
+	}
+	kind, _, _ := strings.Cut(r.Header.Get("Content-Type"), ";")
+	if !slices.Contains(webTypes, kind) {
+		http.Error(w, "give the Content-Type application/json, or application/connect+json for a stream", http.StatusUnsupportedMediaType)
+		return
+	}
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxWebRequest))
+	if err == nil && strings.Contains(kind, "connect+") && (len(body) < 5 || int(binary.BigEndian.Uint32(body[1:])) != len(body)-5) {
+		err = errors.New("a stream takes one message, after a byte 0 and its length in four bytes") // the transcoder would believe the length
+	}
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	control := http.NewResponseController(w)
+	_ = control.SetReadDeadline(time.Time{}) // it would end a stream
+	c := newConn(r.Context().Value(webConnKey{}).(net.Conn), s)
+	defer c.release()
+	call := r.WithContext(context.WithValue(context.WithValue(r.Context(), webCallKey{}, c), callerContext{}, caller))
+	// Other headers would become metadata, or ask for the decompression of a body.
+	call.Body, call.Header = io.NopCloser(bytes.NewReader(body)), http.Header{"Content-Type": {kind}, "Connect-Protocol-Version": {"1"}}
+	if timeout := r.Header.Get("Connect-Timeout-Ms"); timeout != "" {
+		call.Header.Set("Connect-Timeout-Ms", timeout)
+	}
+	transcoder.ServeHTTP(timedWriter{w, control}, call)
+}
+
+// webCaller identifies the caller of a request by its Authorization or else its cookie.
+func (s *Server) webCaller(r *http.Request) (*musterv1.Caller, *musterv1.Refusal) {
+	credential := r.Header.Get("Authorization")
+	if cookie, err := r.Cookie(cookieName); err == nil {
+		credential = cmp.Or(credential, cookie.Value)
+	}
+	caller, refusal := s.identify(RemoteOf(r), credential)
+	if token, _ := tlsconf.ParseToken(credential); credential != "" && token.Kind != tlsconf.KindBrowser { // a page that must log in is no attack
+		s.refused(cmp.Or(caller, &musterv1.Caller{Address: RemoteOf(r).Host()}), fsm.Rights{}, refusal)
+	}
+	return caller, refusal
+}
+
+// timedWriter gives each write its own deadline, so that a stream lasts while its client reads.
+type timedWriter struct {
+	http.ResponseWriter
+	control *http.ResponseController
+}
+
+func (w timedWriter) Write(b []byte) (int, error) {
+	_ = w.control.SetWriteDeadline(time.Now().Add(readTimeout))
+	return w.ResponseWriter.Write(b)
+}
+
+func (w timedWriter) Flush() { _ = w.control.Flush() }
+
+func writeJSON(w http.ResponseWriter, status int, value any) {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	_ = json.NewEncoder(w).Encode(value) // the client may have gone
+}
