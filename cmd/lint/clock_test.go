@@ -15,6 +15,7 @@ import (
 // wallClockReaders are the files that may convert a time to a date or back. They show dates to
 // people, write those of certificates, or choose the first number of an empty cluster.
 var wallClockReaders = []string{
+	"transport/server/alarms.go", "cmd/muster/node/jobs.go",
 	"cmd/bench/starts.go", "cmd/muster/cluster_members.go", "cmd/muster/node/members.go", "cmd/muster/server_recover.go",
 	"cmd/muster/node/saves/directory.go",
 	"system/seal.go", "system/restore.go", "cmd/muster/node/node.go", "raftnode/raftnodetest/cluster.go",

@@ -17,7 +17,7 @@ func newAlarm(c *cli) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return request(c, cmd, (*client.Cluster).Status, &musterv1.StatusRequest{}, func(t *textBuffer, a *musterv1.StatusResponse) {
 				for _, alarm := range a.GetAlarms() {
-					t.line("%s", oneLine(alarm))
+					t.line("%s", oneLine(alarm.GetText()))
 				}
 				if len(a.GetAlarms()) == 0 {
 					t.line("No alarms.")

@@ -126,7 +126,7 @@ func exampleStatus() *musterv1.StatusResponse {
 		State: &musterv1.StateStatus{
 			ExecutionId: "e1", Phase: musterv1.Phase_PHASE_RUNNING, Epoch: 100, Number: 200, ClockNs: 5e9, Worlds: 2, Pool: &musterv1.PoolStatus{Open: 9}, Procs: 4, Unhealthy: 2, EndedWorlds: 1, Restoring: true, MachineVersion: 3,
 		},
-		Alarms: []string{"node n3 cannot be reached", "a restore is in progress"},
+		Alarms: []*musterv1.Alarm{{Text: "node n3 cannot be reached"}, {Text: "a restore is in progress"}},
 	}
 }
 

@@ -61,7 +61,7 @@ func writeStatus(t *textBuffer, status *musterv1.StatusResponse) {
 		t.line("\nAlarms:")
 	}
 	for _, alarm := range status.GetAlarms() {
-		t.line("  %s", oneLine(alarm))
+		t.line("  %s", oneLine(alarm.GetText()))
 	}
 }
 

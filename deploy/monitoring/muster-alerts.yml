@@ -160,3 +160,25 @@ groups:
         annotations:
           summary: "The --tls-cert of {{ $labels.instance }} expires within 14 days"
           description: "Replace the file. The server needs no restart."
+
+  - name: muster-jobs
+    rules:
+      - alert: MusterWorldFailed
+        expr: max by (job, world) (muster_world_state{state="failed"})
+        labels: {severity: warning}
+        annotations:
+          summary: "World {{ $labels.world }} has failed."
+          description: "`muster explain {{ $labels.world }}` names the first cause."
+      - alert: MusterWorldUnhealthy
+        expr: max by (job, world) (muster_world_state{state="unhealthy"})
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "World {{ $labels.world }} has been unhealthy for three minutes."
+          description: "`muster explain {{ $labels.world }}` names the first cause."
+      - alert: MusterWorldLosesTime
+        expr: max by (job, world) (muster_world_lost_seconds_total) - max by (job, world) (muster_world_lost_seconds_total offset 1h) > 360
+        labels: {severity: warning}
+        annotations:
+          summary: "World {{ $labels.world }} has lost a tenth of the last hour to failures."
+          description: "`muster explain {{ $labels.world }}` names the first cause."

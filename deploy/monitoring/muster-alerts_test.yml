@@ -236,3 +236,36 @@ tests:
         eval_time: 35m
         exp_samples:
           - {labels: 'ALERTS{alertname="MusterCertificateExpires", alertstate="firing", severity="warning", job="muster", instance="n1"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_world_state{job="muster", world="w", state="failed"}', values: _x30 1x9}
+    alert_rule_test:
+      - {alertname: MusterWorldFailed, eval_time: 29m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterWorldFailed", alertstate="firing"}
+        eval_time: 30m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterWorldFailed", alertstate="firing", severity="warning", job="muster", world="w"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_world_state{job="muster", world="w", state="unhealthy"}', values: _x30 1x9}
+    alert_rule_test:
+      - {alertname: MusterWorldUnhealthy, eval_time: 32m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterWorldUnhealthy", alertstate="firing"}
+        eval_time: 33m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterWorldUnhealthy", alertstate="firing", severity="warning", job="muster", world="w"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_world_lost_seconds_total{job="muster", world="w"}', values: 0x69 60+60x9}
+    alert_rule_test:
+      - {alertname: MusterWorldLosesTime, eval_time: 75m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterWorldLosesTime", alertstate="firing"}
+        eval_time: 76m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterWorldLosesTime", alertstate="firing", severity="warning", job="muster", world="w"}', value: 1}

@@ -51,6 +51,8 @@ type MemberConfig struct {
 	Host HostHandler
 	// Offer is what a host offers. Its slots are required.
 	Offer *musterv1.HostSpec
+	// Keepers returns the number of a host's keepers, for metrics. It must not block, and may be nil.
+	Keepers func() int
 	// Resumed are the orders that HostHandler.Accept was called with and Forget was not, in earlier
 	// processes of this host. nil: the host keeps none, so its ranks have ended with it.
 	Resumed []*musterv1.Order

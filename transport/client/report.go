@@ -147,6 +147,9 @@ func (s *session) report() {
 	m := s.member
 	s.seq++
 	report := &musterv1.SessionReport{Seq: s.seq}
+	if m.cfg.Keepers != nil {
+		report.Keepers = uint32(m.cfg.Keepers())
+	}
 	m.mu.Lock()
 	proc, end, added := m.joined.GetProc(), m.end, m.failures.added
 	own, ofRanks := m.failures.reports()

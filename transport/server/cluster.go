@@ -43,7 +43,7 @@ func (v *clusterService) Status(ctx context.Context, q *musterv1.StatusRequest) 
 		resp.State.Settings.Notify = fsm.HiddenURL
 	}
 	if rights.IsAdmin() && !q.GetLocal() {
-		resp.Alarms = append(resp.Alarms, (&accessService{s: v.s}).rotationAlarm(ctx)...)
+		resp.Alarms = append(resp.Alarms, v.s.rotation.Date(NewAlarms("rotation", "", (&accessService{s: v.s}).rotationAlarm(ctx)...))...)
 	}
 	return resp, nil
 }
@@ -71,7 +71,7 @@ func (v *clusterService) status(ctx context.Context, q *musterv1.StatusRequest, 
 		case o == nil:
 			p.Problem = "does not answer"
 			resp.Nodes = append(resp.Nodes, p)
-			resp.Alarms = append(resp.Alarms, "node "+p.GetName()+" at "+p.GetAddress()+" does not answer")
+			resp.Alarms = append(resp.Alarms, NewAlarms("unreachable", p.GetName(), "node "+p.GetName()+" at "+p.GetAddress()+" does not answer")...)
 		default:
 			resp.Nodes = append(resp.Nodes, o.Nodes...)
 			if withAlarms {
@@ -86,11 +86,11 @@ func (v *clusterService) status(ctx context.Context, q *musterv1.StatusRequest, 
 		}
 	}
 	if !led {
-		resp.Alarms = append(resp.Alarms, "no leader: writes and expiries are suspended until a majority of nodes is connected; processes keep running")
+		resp.Alarms = append(resp.Alarms, NewAlarms("no-leader", "",
+			"no leader: writes and expiries are suspended until a majority of nodes is connected; processes keep running")...)
 	}
 	describeMembers(resp)
-	slices.Sort(resp.Alarms)
-	resp.Alarms = slices.Compact(resp.Alarms)
+	resp.Alarms = distinct(v.s.alarms.Date(resp.Alarms))
 	return resp
 }
 

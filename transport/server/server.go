@@ -6,6 +6,7 @@ import (
 	"runtime/debug"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -79,7 +80,7 @@ type Node interface {
 	// Elected reports whether this node is Raft's leader. Its term may not be published yet.
 	Elected() bool
 	// Status returns the status of this node, a summary of its state, and alarms.
-	Status() (*musterv1.NodeStatus, *musterv1.StateStatus, []string)
+	Status() (*musterv1.NodeStatus, *musterv1.StateStatus, []*musterv1.Alarm)
 	// Staleness returns the greatest age of the state that this node has applied.
 	Staleness() *musterv1.Staleness
 	// Disk describes problems of this node's disk in sentences; none as a rule.
@@ -117,9 +118,9 @@ type Config struct {
 	Keys *tlsconf.Keyring
 	// Refused is called for each refusal of access, with the role of the caller. It must not block.
 	Refused func(role string, reason musterv1.Reason)
-	// Handled is called after each call with its full method name and its gRPC code. It must not
-	// block.
-	Handled func(method, code string)
+	// Handled is called after each call with its full method name, its gRPC code and, unless it is a
+	// stream, its duration. It must not block.
+	Handled func(method, code string, took time.Duration)
 	// Limited is called with the name of a limit that has ended a connection or a call. It must not
 	// block.
 	Limited func(limit string)
@@ -140,10 +141,12 @@ type Server struct {
 	large      chan struct{} // one element per large stream message that is being handled
 	pages      chan struct{} // one element per page that is being read
 
-	readers  share.Lanes // of pages, by caller
-	streams  openStreams
-	refusals refusals
-	uses     sync.Map // the last use of each identity, by name
+	readers          share.Lanes // of pages, by caller
+	streams          openStreams
+	refusals         refusals
+	alarms, rotation AlarmClock
+	watchers         atomic.Int64
+	uses             sync.Map // the last use of each identity, by name
 
 	freezing sync.Mutex // held while the state is frozen for a file
 
@@ -232,17 +235,18 @@ func (s *Server) untilStopped(ctx context.Context) (context.Context, context.Can
 }
 
 func (s *Server) countUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+	began := time.Now()
 	resp, err := handle(ctx, req)
 	if c := status.Code(err); c != codes.Unauthenticated && c != codes.PermissionDenied && strings.HasPrefix(info.FullMethod, "/muster.") {
 		s.listServers(ctx)
 	}
-	s.cfg.Handled(info.FullMethod, code(err))
+	s.cfg.Handled(info.FullMethod, code(err), max(time.Since(began), 1))
 	return resp, err
 }
 
 func (s *Server) countStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
 	err := handle(srv, stream)
-	s.cfg.Handled(info.FullMethod, code(err))
+	s.cfg.Handled(info.FullMethod, code(err), 0)
 	return err
 }
 

@@ -14,9 +14,9 @@ import (
 const (
 	// frameInterval is the time after which a watcher without news gets an empty response.
 	frameInterval = 250 * time.Millisecond
-	// batchInterval is the least time between two reads of the events: a busy cluster applies
-	// thousands of entries a second.
-	batchInterval = 5 * time.Millisecond
+	// A busy cluster applies thousands of entries a second. So the least time between two reads of
+	// the events grows with the number of watchers, by batchStep up to maxBatch.
+	batchStep, maxBatch = 100 * time.Microsecond, 5 * time.Millisecond
 )
 
 // Watch sends the events that this node applies. It ends with the client or the server, and when
@@ -27,6 +27,8 @@ func (v *systemService) Watch(q *musterv1.WatchRequest, stream grpc.ServerStream
 	}
 	ctx, cancel := v.s.untilStopped(stream.Context())
 	defer cancel()
+	v.s.watchers.Add(1)
+	defer v.s.watchers.Add(-1)
 	frames := time.NewTicker(frameInterval)
 	defer frames.Stop()
 	for {
@@ -56,7 +58,8 @@ func (v *systemService) Watch(q *musterv1.WatchRequest, stream grpc.ServerStream
 		case <-ctx.Done():
 			return nil
 		case <-changed:
-			if !sleep(ctx, time.Until(began.Add(batchInterval))) {
+			pause := min(time.Duration(v.s.watchers.Load())*batchStep, maxBatch) - time.Since(began)
+			if pause > 0 && !sleep(ctx, pause) {
 				return nil
 			}
 		case <-frames.C:

@@ -121,6 +121,14 @@ func (h *Hub) Caller(p *musterv1.ProcRef) *musterv1.Caller {
 	return nil
 }
 
+// Keepers returns the number of keepers that a host has last reported; 0 without a stream.
+func (h *Hub) Keepers(host *musterv1.ProcRef) uint32 {
+	if s := h.speaker(host); s != nil {
+		return s.keepers.Load()
+	}
+	return 0
+}
+
 // Attached reports whether a stream speaks for this incarnation.
 func (h *Hub) Attached(p *musterv1.ProcRef) bool { return h.speaker(p) != nil }
 

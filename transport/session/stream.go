@@ -34,7 +34,8 @@ type stream struct {
 	session *system.Session
 	apply   func(context.Context, *musterv1.Answers) (*musterv1.Outcome, error) // session.Answer
 	end     context.CancelFunc
-	greeted atomic.Bool // a hello was applied
+	greeted atomic.Bool   // a hello was applied
+	keepers atomic.Uint32 // of the last report
 
 	members []id.Member // guarded by hub.mu
 }
@@ -184,6 +185,7 @@ func (s *stream) handle(ctx context.Context, m *musterv1.SessionRequest, answers
 		})
 	}
 	if report := m.GetReport(); report != nil {
+		s.keepers.Store(report.GetKeepers())
 		if err := s.session.Report(report); err != nil {
 			return rpcstatus.New(musterv1.Reason_REASON_FULL, "%v: connect again and report less often", err)
 		}

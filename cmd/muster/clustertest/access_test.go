@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"path/filepath"
@@ -98,7 +99,7 @@ func withSecret(value string) func(*musterv1.UpsertWorldRequest) {
 
 func alarmsOf(m *Member) string {
 	_, _, alarms := m.Node.Status()
-	return strings.Join(alarms, "\n")
+	return fmt.Sprint(alarms)
 }
 
 func saved(t *testing.T, c *Cluster) []byte {

@@ -202,8 +202,8 @@ func requireReadable(t *testing.T, c *Cluster, cl *client.Client, leader *Member
 		require.NoError(t, err)
 		require.Equal(t, leader.Name, status.GetLeader().GetNode())
 		require.Len(t, status.Alarms, 1)
-		require.Contains(t, status.Alarms[0], "node "+leader.Name)
-		require.Contains(t, status.Alarms[0], "broken on purpose")
+		require.Contains(t, status.Alarms[0].Text, "node "+leader.Name)
+		require.Contains(t, status.Alarms[0].Text, "broken on purpose")
 	}
 	e, err := musterv1grpc.NewSystemServiceClient(c.Conn(leader)).Explain(Soon(t), &musterv1.ExplainRequest{World: "w"})
 	require.NoError(t, err)

@@ -151,6 +151,6 @@ func TestStatus_NodeOfAnotherCluster(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, leader.Name, status.GetLeader().GetNode())
 		require.EqualValues(t, 1, status.GetState().GetWorlds())
-		require.Contains(t, status.Alarms, fmt.Sprintf("node %s at %s does not answer", stranger.Name, stranger.Address))
+		require.Contains(t, fmt.Sprint(status.Alarms), fmt.Sprintf("node %s at %s does not answer", stranger.Name, stranger.Address))
 	})
 }

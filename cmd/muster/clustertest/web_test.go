@@ -139,7 +139,7 @@ func TestWeb_PlainHTTP(t *testing.T) {
 	})
 	t.Run("open", func(t *testing.T) {
 		Bubble(t, Open, func(t *testing.T, c *Cluster) {
-			newBrowser(t, c, "http://evil.example").post(403, viewPath, "{}")
+			newBrowser(t, c, "http://"+c.Leader().Address).post(403, viewPath, "{}")
 			b := newBrowser(t, c, "http://127.0.0.1:7380")
 			b.post(200, viewPath, "{}")
 			b.post(415, viewPath, "{}", "Content-Type", "text/plain")

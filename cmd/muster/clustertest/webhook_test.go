@@ -3,11 +3,11 @@ package clustertest
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -158,7 +158,7 @@ func TestNotify_DeadReceiver(t *testing.T) {
 		require.Less(t, time.Since(began), 2*time.Second)
 		status, err := cl.Cluster().Status(Soon(t), &musterv1.StatusRequest{})
 		require.NoError(t, err)
-		alarms := strings.Join(status.GetAlarms(), "\n")
+		alarms := fmt.Sprint(status.GetAlarms())
 		require.Contains(t, alarms, "the events of the cluster have not been accepted for ")
 		require.NotContains(t, alarms, "secret")
 		_, err = cl.Cluster().Set(Soon(t), &musterv1.SetRequest{Changes: []*musterv1.SettingChange{{Name: "notify"}}})

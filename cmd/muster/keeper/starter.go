@@ -62,6 +62,13 @@ func (s *Starter) Prepare(n int) error {
 	}
 }
 
+// Ready returns the number of keepers that wait for a program.
+func (s *Starter) Ready() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.ready)
+}
+
 // Quiet reports whether no program has started or ended lately.
 func (s *Starter) Quiet() bool {
 	s.mu.Lock()

@@ -102,6 +102,8 @@ type Node struct {
 	ready   atomic.Bool // the node is in its cluster and knows the leader
 
 	serverList atomic.Value // string: see ServerList
+	alarmClock server.AlarmClock
+	startedMs  int64
 
 	cancel context.CancelFunc
 	wait   sync.WaitGroup
@@ -131,7 +133,7 @@ func Start(cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, errors.Join(err, cfg.Listener.Close(), cfg.Storage.Close())
 	}
-	n := &Node{cfg: cfg, log: cfg.Logger}
+	n := &Node{cfg: cfg, log: cfg.Logger, startedMs: time.Now().UnixMilli()}
 	n.guard.now.Store(&security)
 	n.metrics = metrics.New(cfg.Version, n.sample, slices.Concat(mux.Limits, server.Limits)...)
 	n.saver = saves.New(cfg.Saves, saveSource{n}, cfg.Logger.Named("saves"))
@@ -172,6 +174,7 @@ func Start(cfg Config) (*Node, error) {
 	n.cancel = cancel
 	n.wait.Go(func() { n.lead(ctx) })
 	n.wait.Go(func() { n.watch(ctx) })
+	n.wait.Go(func() { every(ctx, server.AlarmInterval, func() { n.Status() }) })
 	n.wait.Go(func() { every(ctx, watchInterval, n.followState) })
 	n.wait.Go(func() { every(ctx, time.Second, n.followFiles) })
 	n.wait.Go(func() { n.followRules(ctx) })

@@ -196,18 +196,18 @@ func (n *Node) security() *musterv1.Security {
 }
 
 // securityAlarms describes what weakens the protection of this node, or will soon.
-func (n *Node) securityAlarms() []string {
-	alarms := n.server.Alarms()
+func (n *Node) securityAlarms() []*musterv1.Alarm {
+	alarms := server.NewAlarms("refusals", n.cfg.Name, n.server.Alarms()...)
 	add := func(format string, args ...any) {
-		alarms = append(alarms, "node "+n.cfg.Name+" "+fmt.Sprintf(format, args...))
+		alarms = append(alarms, server.NewAlarms("security", n.cfg.Name, "node "+n.cfg.Name+" "+fmt.Sprintf(format, args...))...)
 	}
 	var wanted string
 	n.raft.Read(func() { wanted = n.machine.state.Security().GetFingerprint() })
 	if !n.guard.now.Load().Secured {
-		alarms = append(alarms, "the cluster is open: any caller that reaches it can run programs on its hosts; see 'muster cluster secure --help'")
+		alarms = append(alarms, server.NewAlarms("open", "", "the cluster is open: any caller that reaches it can run programs on its hosts; see 'muster cluster secure --help'")...)
 		if _, _, leads := n.system.Leading(); leads && n.cfg.Keys != nil {
 			if names := n.server.Anonymous(); len(names) > 0 {
-				alarms = append(alarms, "still without an identity: "+server.Names(names))
+				alarms = append(alarms, server.NewAlarms("open", "", "still without an identity: "+server.Names(names))...)
 			}
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"muster/raftnode"
 	"muster/system"
 	"muster/system/webhook"
+	"muster/transport/server"
 	"muster/transport/tlsconf"
 )
 
@@ -53,13 +54,14 @@ func (n *Node) Elected() bool {
 func (n *Node) ClusterID() string { return n.raft.Status().ClusterID }
 
 // Status returns the status of this node and of its state, and the alarms.
-func (n *Node) Status() (*musterv1.NodeStatus, *musterv1.StateStatus, []string) {
+func (n *Node) Status() (*musterv1.NodeStatus, *musterv1.StateStatus, []*musterv1.Alarm) {
 	r := n.raft.Status()
 	_, _, leading := n.system.Leading()
 	s := &musterv1.NodeStatus{
 		Name: n.cfg.Name, ServerId: r.ServerID, Address: n.cfg.Advertise, Role: role(r), RaftTerm: r.Term,
 		LastIndex: r.LastIndex, CommitIndex: r.CommitIndex, SnapshotIndex: r.SnapshotIndex,
 		LastContactMs: r.LastContact.Milliseconds(), Version: n.cfg.Version, TermPublished: leading, Problem: r.Problem,
+		DiskFreeBytes: n.raft.Space().Free, LogWriteP99Ns: int64(n.metrics.StoredP99()), StartedUnixMs: n.startedMs,
 		Sessions: uint32(n.hub.Open()), MachineVersion: fsm.MachineVersion, Security: n.security(), Fingerprints: n.cfg.Keys.Fingerprints(),
 	}
 	if err := n.system.Unbuilt(); err != nil && s.Problem == "" {
@@ -79,7 +81,7 @@ func (n *Node) Status() (*musterv1.NodeStatus, *musterv1.StateStatus, []string) 
 	if state.Settings != nil {
 		s.FlagsDiffer = differences(n.cfg.Settings, state.Settings)
 	}
-	return s, state, n.alarms(s, state)
+	return s, state, n.alarmClock.Date(n.alarms(s, state))
 }
 
 // Staleness returns the possible age of the state that this node has applied.
@@ -88,37 +90,39 @@ func (n *Node) Staleness() *musterv1.Staleness {
 	return &musterv1.Staleness{Node: n.cfg.Name, AgeNs: max(int64(r.LastContact), -1)}
 }
 
-func (n *Node) alarms(s *musterv1.NodeStatus, state *musterv1.StateStatus) []string {
-	var out []string
+func (n *Node) alarms(s *musterv1.NodeStatus, state *musterv1.StateStatus) []*musterv1.Alarm {
+	out := n.securityAlarms()
+	add := func(kind, node string, texts ...string) { out = append(out, server.NewAlarms(kind, node, texts...)...) }
 	if s.Problem != "" {
-		out = append(out, fmt.Sprintf("node %s: %s", s.Name, s.Problem))
+		add("node", s.Name, fmt.Sprintf("node %s: %s", s.Name, s.Problem))
 	}
-	out = slices.Concat(out, n.short(), n.securityAlarms(), n.saveAlarms())
+	add("disk", s.Name, n.short()...)
+	add("saves", s.Name, n.saveAlarms()...)
 	if len(s.FlagsDiffer) > 0 {
-		out = append(out, fmt.Sprintf("node %s: its flags differ from the cluster settings, which apply: %s", s.Name, strings.Join(s.FlagsDiffer, "; ")))
+		add("flags", s.Name, fmt.Sprintf("node %s: its flags differ from the cluster settings, which apply: %s", s.Name, strings.Join(s.FlagsDiffer, "; ")))
 	}
 	if n.system.StandsStill() {
-		out = append(out, fmt.Sprintf("node %s leads but cannot write to its log: cluster time stands still and no member expires until it can", s.Name))
+		add("clock", s.Name, fmt.Sprintf("node %s leads but cannot write to its log: cluster time stands still and no member expires until it can", s.Name))
 	}
 	if n.awaitsRestore() {
-		out = append(out, awaitsRestore)
+		add("restore", "", awaitsRestore)
 	}
 	if state.Restoring {
-		out = append(out, "a restore is in progress: no member expires and nothing changes until it ends")
+		add("restore", "", "a restore is in progress: no member expires and nothing changes until it ends")
 	}
 	if b := state.GetBrake(); b.GetState() == musterv1.Brake_STATE_ON {
-		out = append(out, fmt.Sprintf("expiries have been suspended for %v, since %d of %d agents went silent at once; they resume after "+
+		add("brake", "", fmt.Sprintf("expiries have been suspended for %v, since %d of %d agents went silent at once; they resume after "+
 			"one lease, or with 'muster alarm release'", time.Duration(state.ClockNs-b.GetSinceNs()).Round(100*time.Millisecond), b.GetSilent(), b.GetAgents()))
 	}
 	if failures := n.system.Failures(); len(failures) > 0 {
-		out = append(out, failedReceivers(failures))
+		add("notify", "", failedReceivers(failures))
 	}
 	if old := state.HeldBackBy; len(old) > 0 {
-		out = append(out, fmt.Sprintf("the rules stay at version %d until %s run a newer binary and the leader changes after that",
+		add("upgrade", "", fmt.Sprintf("the rules stay at version %d until %s run a newer binary and the leader changes after that",
 			state.MachineVersion, strings.Join(old, ", ")))
 	}
 	if state.Phase != musterv1.Phase_PHASE_RUNNING && state.Phase != musterv1.Phase_PHASE_UNSPECIFIED {
-		out = append(out, "the system is "+fsm.PhaseName(state.Phase)+": nothing may join or be created")
+		add("phase", "", "the system is "+fsm.PhaseName(state.Phase)+": nothing may join or be created")
 	}
 	return out
 }

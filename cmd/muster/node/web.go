@@ -107,9 +107,12 @@ func (n *Node) stopWeb(ctx context.Context) {
 // sample reads the values for one scrape.
 func (n *Node) sample() *metrics.Sample {
 	s := &metrics.Sample{Raft: n.raft.Status(), Log: n.raft.Stats(), Leader: n.system.Stats(), Saves: n.saver.Stats()}
-	var alarms []string
+	var alarms []*musterv1.Alarm
 	s.Node, s.State, alarms = n.Status()
 	s.Alarms = len(alarms)
+	if s.Node.GetTermPublished() {
+		s.Worlds, s.Hosts = n.sampleWorlds(), n.sampleHosts()
+	}
 	if notAfter, _ := n.cfg.Own.Status(); !notAfter.IsZero() {
 		s.CertificateEnd = notAfter.Unix()
 	}

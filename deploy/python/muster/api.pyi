@@ -817,11 +817,19 @@ class StatusResponse(Message):
     leader: LeaderHint
     nodes: t.MutableSequence[NodeStatus]
     state: StateStatus
-    alarms: t.MutableSequence[b.str]
+    alarms: t.MutableSequence[Alarm]
     caller: b.str
     members: t.MutableSequence[ClusterMember]
     failure_tolerance: b.int
-    def __init__(_self, *, cluster_id: b.str | None = ..., leader: LeaderHint | None = ..., nodes: t.Iterable[NodeStatus] | None = ..., state: StateStatus | None = ..., alarms: t.Iterable[b.str] | None = ..., caller: b.str | None = ..., members: t.Iterable[ClusterMember] | None = ..., failure_tolerance: b.int | None = ...) -> None: ...
+    def __init__(_self, *, cluster_id: b.str | None = ..., leader: LeaderHint | None = ..., nodes: t.Iterable[NodeStatus] | None = ..., state: StateStatus | None = ..., alarms: t.Iterable[Alarm] | None = ..., caller: b.str | None = ..., members: t.Iterable[ClusterMember] | None = ..., failure_tolerance: b.int | None = ...) -> None: ...
+
+class Alarm(Message):
+    kind: b.str
+    node: b.str
+    since_unix_ms: b.int
+    text: b.str
+    command: b.str
+    def __init__(_self, *, kind: b.str | None = ..., node: b.str | None = ..., since_unix_ms: b.int | None = ..., text: b.str | None = ..., command: b.str | None = ...) -> None: ...
 
 class ClusterMember(Message):
     name: b.str

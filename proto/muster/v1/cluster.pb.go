@@ -83,7 +83,7 @@ func (x NodeStatus_NodeRole) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NodeStatus_NodeRole.Descriptor instead.
 func (NodeStatus_NodeRole) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{6, 0}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{7, 0}
 }
 
 // State of the brake.
@@ -137,7 +137,7 @@ func (x Brake_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Brake_State.Descriptor instead.
 func (Brake_State) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{9, 0}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{10, 0}
 }
 
 // Settings of the cluster. They are part of the replicated state: the first leader of a new cluster
@@ -475,8 +475,8 @@ type StatusResponse struct {
 	Nodes []*NodeStatus `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	// Summary of the leader's state, or of this node's if the leader does not respond.
 	State *StateStatus `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
-	// Problems, and actions that are suspended on purpose, in sentences.
-	Alarms []string `protobuf:"bytes,5,rep,name=alarms,proto3" json:"alarms,omitempty"`
+	// Problems, and actions that are suspended on purpose.
+	Alarms []*Alarm `protobuf:"bytes,9,rep,name=alarms,proto3" json:"alarms,omitempty"`
 	// Name of the caller; empty without a credential.
 	Caller string `protobuf:"bytes,6,opt,name=caller,proto3" json:"caller,omitempty"`
 	// The servers of Raft's configuration, as the leader knows them if it responds.
@@ -545,7 +545,7 @@ func (x *StatusResponse) GetState() *StateStatus {
 	return nil
 }
 
-func (x *StatusResponse) GetAlarms() []string {
+func (x *StatusResponse) GetAlarms() []*Alarm {
 	if x != nil {
 		return x.Alarms
 	}
@@ -573,6 +573,91 @@ func (x *StatusResponse) GetFailureTolerance() uint32 {
 	return 0
 }
 
+// Alarm is a problem, or an action that is suspended on purpose.
+type Alarm struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One of "no-leader", "unreachable", "node", "disk", "clock", "flags", "saves", "restore",
+	// "brake", "notify", "upgrade", "phase", "open", "security", "refusals" and "rotation". More may
+	// follow.
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The node that it concerns; empty for the whole cluster.
+	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	// When a node first noticed it, in Unix milliseconds. Nodes check every 5 s, but "no-leader",
+	// "unreachable" and "rotation" only while their status is requested.
+	SinceUnixMs int64 `protobuf:"varint,3,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"`
+	// Description in a sentence.
+	Text string `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"`
+	// A command that mends it; may be empty.
+	Command       string `protobuf:"bytes,5,opt,name=command,proto3" json:"command,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Alarm) Reset() {
+	*x = Alarm{}
+	mi := &file_muster_v1_cluster_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Alarm) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Alarm) ProtoMessage() {}
+
+func (x *Alarm) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_cluster_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
+func (*Alarm) Descriptor() ([]byte, []int) {
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Alarm) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Alarm) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *Alarm) GetSinceUnixMs() int64 {
+	if x != nil {
+		return x.SinceUnixMs
+	}
+	return 0
+}
+
+func (x *Alarm) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *Alarm) GetCommand() string {
+	if x != nil {
+		return x.Command
+	}
+	return ""
+}
+
 // ClusterMember is a server of Raft's configuration.
 type ClusterMember struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -598,7 +683,7 @@ type ClusterMember struct {
 
 func (x *ClusterMember) Reset() {
 	*x = ClusterMember{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[5]
+	mi := &file_muster_v1_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -610,7 +695,7 @@ func (x *ClusterMember) String() string {
 func (*ClusterMember) ProtoMessage() {}
 
 func (x *ClusterMember) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[5]
+	mi := &file_muster_v1_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -623,7 +708,7 @@ func (x *ClusterMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterMember.ProtoReflect.Descriptor instead.
 func (*ClusterMember) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ClusterMember) GetName() string {
@@ -739,7 +824,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[6]
+	mi := &file_muster_v1_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -751,7 +836,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[6]
+	mi := &file_muster_v1_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -764,7 +849,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{6}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *NodeStatus) GetName() string {
@@ -974,7 +1059,7 @@ type StateStatus struct {
 
 func (x *StateStatus) Reset() {
 	*x = StateStatus{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[7]
+	mi := &file_muster_v1_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -986,7 +1071,7 @@ func (x *StateStatus) String() string {
 func (*StateStatus) ProtoMessage() {}
 
 func (x *StateStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[7]
+	mi := &file_muster_v1_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -999,7 +1084,7 @@ func (x *StateStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateStatus.ProtoReflect.Descriptor instead.
 func (*StateStatus) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *StateStatus) GetExecutionId() string {
@@ -1130,7 +1215,7 @@ type PoolStatus struct {
 
 func (x *PoolStatus) Reset() {
 	*x = PoolStatus{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[8]
+	mi := &file_muster_v1_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1142,7 +1227,7 @@ func (x *PoolStatus) String() string {
 func (*PoolStatus) ProtoMessage() {}
 
 func (x *PoolStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[8]
+	mi := &file_muster_v1_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1155,7 +1240,7 @@ func (x *PoolStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolStatus.ProtoReflect.Descriptor instead.
 func (*PoolStatus) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PoolStatus) GetOpen() uint32 {
@@ -1229,7 +1314,7 @@ type Brake struct {
 
 func (x *Brake) Reset() {
 	*x = Brake{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[9]
+	mi := &file_muster_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1241,7 +1326,7 @@ func (x *Brake) String() string {
 func (*Brake) ProtoMessage() {}
 
 func (x *Brake) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[9]
+	mi := &file_muster_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1254,7 +1339,7 @@ func (x *Brake) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Brake.ProtoReflect.Descriptor instead.
 func (*Brake) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Brake) GetState() Brake_State {
@@ -1305,7 +1390,7 @@ type SetRequest struct {
 
 func (x *SetRequest) Reset() {
 	*x = SetRequest{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[10]
+	mi := &file_muster_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1317,7 +1402,7 @@ func (x *SetRequest) String() string {
 func (*SetRequest) ProtoMessage() {}
 
 func (x *SetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[10]
+	mi := &file_muster_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1330,7 +1415,7 @@ func (x *SetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRequest.ProtoReflect.Descriptor instead.
 func (*SetRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SetRequest) GetMeta() *RequestMeta {
@@ -1366,7 +1451,7 @@ type SettingChange struct {
 
 func (x *SettingChange) Reset() {
 	*x = SettingChange{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[11]
+	mi := &file_muster_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1378,7 +1463,7 @@ func (x *SettingChange) String() string {
 func (*SettingChange) ProtoMessage() {}
 
 func (x *SettingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[11]
+	mi := &file_muster_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1391,7 +1476,7 @@ func (x *SettingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingChange.ProtoReflect.Descriptor instead.
 func (*SettingChange) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SettingChange) GetName() string {
@@ -1428,7 +1513,7 @@ type SetResponse struct {
 
 func (x *SetResponse) Reset() {
 	*x = SetResponse{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[12]
+	mi := &file_muster_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1440,7 +1525,7 @@ func (x *SetResponse) String() string {
 func (*SetResponse) ProtoMessage() {}
 
 func (x *SetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[12]
+	mi := &file_muster_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1453,7 +1538,7 @@ func (x *SetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetResponse.ProtoReflect.Descriptor instead.
 func (*SetResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SetResponse) GetSettings() *Settings {
@@ -1481,7 +1566,7 @@ type ReleaseAlarmRequest struct {
 
 func (x *ReleaseAlarmRequest) Reset() {
 	*x = ReleaseAlarmRequest{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[13]
+	mi := &file_muster_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1493,7 +1578,7 @@ func (x *ReleaseAlarmRequest) String() string {
 func (*ReleaseAlarmRequest) ProtoMessage() {}
 
 func (x *ReleaseAlarmRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[13]
+	mi := &file_muster_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1506,7 +1591,7 @@ func (x *ReleaseAlarmRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseAlarmRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseAlarmRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReleaseAlarmRequest) GetMeta() *RequestMeta {
@@ -1529,7 +1614,7 @@ type ReleaseAlarmResponse struct {
 
 func (x *ReleaseAlarmResponse) Reset() {
 	*x = ReleaseAlarmResponse{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[14]
+	mi := &file_muster_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1541,7 +1626,7 @@ func (x *ReleaseAlarmResponse) String() string {
 func (*ReleaseAlarmResponse) ProtoMessage() {}
 
 func (x *ReleaseAlarmResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[14]
+	mi := &file_muster_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1554,7 +1639,7 @@ func (x *ReleaseAlarmResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseAlarmResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseAlarmResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReleaseAlarmResponse) GetBrake() *Brake {
@@ -1582,7 +1667,7 @@ type SaveStateRequest struct {
 
 func (x *SaveStateRequest) Reset() {
 	*x = SaveStateRequest{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[15]
+	mi := &file_muster_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1594,7 +1679,7 @@ func (x *SaveStateRequest) String() string {
 func (*SaveStateRequest) ProtoMessage() {}
 
 func (x *SaveStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[15]
+	mi := &file_muster_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1607,7 +1692,7 @@ func (x *SaveStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveStateRequest.ProtoReflect.Descriptor instead.
 func (*SaveStateRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SaveStateRequest) GetStale() bool {
@@ -1632,7 +1717,7 @@ type SaveStateResponse struct {
 
 func (x *SaveStateResponse) Reset() {
 	*x = SaveStateResponse{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[16]
+	mi := &file_muster_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1644,7 +1729,7 @@ func (x *SaveStateResponse) String() string {
 func (*SaveStateResponse) ProtoMessage() {}
 
 func (x *SaveStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[16]
+	mi := &file_muster_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1657,7 +1742,7 @@ func (x *SaveStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveStateResponse.ProtoReflect.Descriptor instead.
 func (*SaveStateResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SaveStateResponse) GetNumber() uint64 {
@@ -1696,7 +1781,7 @@ type RestoreStateRequest struct {
 
 func (x *RestoreStateRequest) Reset() {
 	*x = RestoreStateRequest{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[17]
+	mi := &file_muster_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1708,7 +1793,7 @@ func (x *RestoreStateRequest) String() string {
 func (*RestoreStateRequest) ProtoMessage() {}
 
 func (x *RestoreStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[17]
+	mi := &file_muster_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1721,7 +1806,7 @@ func (x *RestoreStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreStateRequest.ProtoReflect.Descriptor instead.
 func (*RestoreStateRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RestoreStateRequest) GetMeta() *RequestMeta {
@@ -1764,7 +1849,7 @@ type RestoreStateResponse struct {
 
 func (x *RestoreStateResponse) Reset() {
 	*x = RestoreStateResponse{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[18]
+	mi := &file_muster_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1776,7 +1861,7 @@ func (x *RestoreStateResponse) String() string {
 func (*RestoreStateResponse) ProtoMessage() {}
 
 func (x *RestoreStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[18]
+	mi := &file_muster_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1789,7 +1874,7 @@ func (x *RestoreStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreStateResponse.ProtoReflect.Descriptor instead.
 func (*RestoreStateResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RestoreStateResponse) GetNumber() uint64 {
@@ -1838,7 +1923,7 @@ type RejoinNodeRequest struct {
 
 func (x *RejoinNodeRequest) Reset() {
 	*x = RejoinNodeRequest{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[19]
+	mi := &file_muster_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1850,7 +1935,7 @@ func (x *RejoinNodeRequest) String() string {
 func (*RejoinNodeRequest) ProtoMessage() {}
 
 func (x *RejoinNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[19]
+	mi := &file_muster_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1863,7 +1948,7 @@ func (x *RejoinNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejoinNodeRequest.ProtoReflect.Descriptor instead.
 func (*RejoinNodeRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RejoinNodeRequest) GetNode() string {
@@ -1886,7 +1971,7 @@ type RejoinNodeResponse struct {
 
 func (x *RejoinNodeResponse) Reset() {
 	*x = RejoinNodeResponse{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[20]
+	mi := &file_muster_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1898,7 +1983,7 @@ func (x *RejoinNodeResponse) String() string {
 func (*RejoinNodeResponse) ProtoMessage() {}
 
 func (x *RejoinNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[20]
+	mi := &file_muster_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1911,7 +1996,7 @@ func (x *RejoinNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejoinNodeResponse.ProtoReflect.Descriptor instead.
 func (*RejoinNodeResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RejoinNodeResponse) GetRemovedServerId() string {
@@ -1941,7 +2026,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[21]
+	mi := &file_muster_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1953,7 +2038,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[21]
+	mi := &file_muster_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1966,7 +2051,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RemoveNodeRequest) GetServerId() string {
@@ -1994,7 +2079,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[22]
+	mi := &file_muster_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2006,7 +2091,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[22]
+	mi := &file_muster_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2019,7 +2104,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RemoveNodeResponse) GetMembers() []*ClusterMember {
@@ -2040,7 +2125,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[23]
+	mi := &file_muster_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2052,7 +2137,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[23]
+	mi := &file_muster_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2065,7 +2150,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TransferLeaderRequest) GetNode() string {
@@ -2088,7 +2173,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[24]
+	mi := &file_muster_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2100,7 +2185,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[24]
+	mi := &file_muster_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2113,7 +2198,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{24}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TransferLeaderResponse) GetFrom() string {
@@ -2149,7 +2234,7 @@ type NodeRecord struct {
 
 func (x *NodeRecord) Reset() {
 	*x = NodeRecord{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[25]
+	mi := &file_muster_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2161,7 +2246,7 @@ func (x *NodeRecord) String() string {
 func (*NodeRecord) ProtoMessage() {}
 
 func (x *NodeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[25]
+	mi := &file_muster_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2174,7 +2259,7 @@ func (x *NodeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRecord.ProtoReflect.Descriptor instead.
 func (*NodeRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{25}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *NodeRecord) GetServerId() string {
@@ -2224,7 +2309,7 @@ type RegisterNodeRequest struct {
 
 func (x *RegisterNodeRequest) Reset() {
 	*x = RegisterNodeRequest{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[26]
+	mi := &file_muster_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2236,7 +2321,7 @@ func (x *RegisterNodeRequest) String() string {
 func (*RegisterNodeRequest) ProtoMessage() {}
 
 func (x *RegisterNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[26]
+	mi := &file_muster_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2249,7 +2334,7 @@ func (x *RegisterNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNodeRequest.ProtoReflect.Descriptor instead.
 func (*RegisterNodeRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{26}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RegisterNodeRequest) GetNode() *NodeRecord {
@@ -2268,7 +2353,7 @@ type RegisterNodeResponse struct {
 
 func (x *RegisterNodeResponse) Reset() {
 	*x = RegisterNodeResponse{}
-	mi := &file_muster_v1_cluster_proto_msgTypes[27]
+	mi := &file_muster_v1_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2280,7 +2365,7 @@ func (x *RegisterNodeResponse) String() string {
 func (*RegisterNodeResponse) ProtoMessage() {}
 
 func (x *RegisterNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_cluster_proto_msgTypes[27]
+	mi := &file_muster_v1_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2293,7 +2378,7 @@ func (x *RegisterNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterNodeResponse.ProtoReflect.Descriptor instead.
 func (*RegisterNodeResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{27}
+	return file_muster_v1_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 var File_muster_v1_cluster_proto protoreflect.FileDescriptor
@@ -2325,17 +2410,23 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\x12FindLeaderResponse\x12-\n" +
 	"\x06leader\x18\x01 \x01(\v2\x15.muster.v1.LeaderHintR\x06leader\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
-	"\x05local\x18\x01 \x01(\bR\x05local\"\xca\x02\n" +
+	"\x05local\x18\x01 \x01(\bR\x05local\"\xdc\x02\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12-\n" +
 	"\x06leader\x18\x02 \x01(\v2\x15.muster.v1.LeaderHintR\x06leader\x12+\n" +
 	"\x05nodes\x18\x03 \x03(\v2\x15.muster.v1.NodeStatusR\x05nodes\x12,\n" +
-	"\x05state\x18\x04 \x01(\v2\x16.muster.v1.StateStatusR\x05state\x12\x16\n" +
-	"\x06alarms\x18\x05 \x03(\tR\x06alarms\x12\x16\n" +
+	"\x05state\x18\x04 \x01(\v2\x16.muster.v1.StateStatusR\x05state\x12(\n" +
+	"\x06alarms\x18\t \x03(\v2\x10.muster.v1.AlarmR\x06alarms\x12\x16\n" +
 	"\x06caller\x18\x06 \x01(\tR\x06caller\x122\n" +
 	"\amembers\x18\a \x03(\v2\x18.muster.v1.ClusterMemberR\amembers\x12+\n" +
-	"\x11failure_tolerance\x18\b \x01(\rR\x10failureTolerance\"\x83\x02\n" +
+	"\x11failure_tolerance\x18\b \x01(\rR\x10failureTolerance\"\x81\x01\n" +
+	"\x05Alarm\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\x12\"\n" +
+	"\rsince_unix_ms\x18\x03 \x01(\x03R\vsinceUnixMs\x12\x12\n" +
+	"\x04text\x18\x04 \x01(\tR\x04text\x12\x18\n" +
+	"\acommand\x18\x05 \x01(\tR\acommand\"\x83\x02\n" +
 	"\rClusterMember\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
 	"\tserver_id\x18\x02 \x01(\tR\bserverId\x12\x18\n" +
@@ -2491,7 +2582,7 @@ func file_muster_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_muster_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_muster_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_muster_v1_cluster_proto_goTypes = []any{
 	(NodeStatus_NodeRole)(0),       // 0: muster.v1.NodeStatus.NodeRole
 	(Brake_State)(0),               // 1: muster.v1.Brake.State
@@ -2500,65 +2591,67 @@ var file_muster_v1_cluster_proto_goTypes = []any{
 	(*FindLeaderResponse)(nil),     // 4: muster.v1.FindLeaderResponse
 	(*StatusRequest)(nil),          // 5: muster.v1.StatusRequest
 	(*StatusResponse)(nil),         // 6: muster.v1.StatusResponse
-	(*ClusterMember)(nil),          // 7: muster.v1.ClusterMember
-	(*NodeStatus)(nil),             // 8: muster.v1.NodeStatus
-	(*StateStatus)(nil),            // 9: muster.v1.StateStatus
-	(*PoolStatus)(nil),             // 10: muster.v1.PoolStatus
-	(*Brake)(nil),                  // 11: muster.v1.Brake
-	(*SetRequest)(nil),             // 12: muster.v1.SetRequest
-	(*SettingChange)(nil),          // 13: muster.v1.SettingChange
-	(*SetResponse)(nil),            // 14: muster.v1.SetResponse
-	(*ReleaseAlarmRequest)(nil),    // 15: muster.v1.ReleaseAlarmRequest
-	(*ReleaseAlarmResponse)(nil),   // 16: muster.v1.ReleaseAlarmResponse
-	(*SaveStateRequest)(nil),       // 17: muster.v1.SaveStateRequest
-	(*SaveStateResponse)(nil),      // 18: muster.v1.SaveStateResponse
-	(*RestoreStateRequest)(nil),    // 19: muster.v1.RestoreStateRequest
-	(*RestoreStateResponse)(nil),   // 20: muster.v1.RestoreStateResponse
-	(*RejoinNodeRequest)(nil),      // 21: muster.v1.RejoinNodeRequest
-	(*RejoinNodeResponse)(nil),     // 22: muster.v1.RejoinNodeResponse
-	(*RemoveNodeRequest)(nil),      // 23: muster.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),     // 24: muster.v1.RemoveNodeResponse
-	(*TransferLeaderRequest)(nil),  // 25: muster.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil), // 26: muster.v1.TransferLeaderResponse
-	(*NodeRecord)(nil),             // 27: muster.v1.NodeRecord
-	(*RegisterNodeRequest)(nil),    // 28: muster.v1.RegisterNodeRequest
-	(*RegisterNodeResponse)(nil),   // 29: muster.v1.RegisterNodeResponse
-	(*Timeouts)(nil),               // 30: muster.v1.Timeouts
-	(*LeaderHint)(nil),             // 31: muster.v1.LeaderHint
-	(*Security)(nil),               // 32: muster.v1.Security
-	(Phase)(0),                     // 33: muster.v1.Phase
-	(*RequestMeta)(nil),            // 34: muster.v1.RequestMeta
-	(*Staleness)(nil),              // 35: muster.v1.Staleness
+	(*Alarm)(nil),                  // 7: muster.v1.Alarm
+	(*ClusterMember)(nil),          // 8: muster.v1.ClusterMember
+	(*NodeStatus)(nil),             // 9: muster.v1.NodeStatus
+	(*StateStatus)(nil),            // 10: muster.v1.StateStatus
+	(*PoolStatus)(nil),             // 11: muster.v1.PoolStatus
+	(*Brake)(nil),                  // 12: muster.v1.Brake
+	(*SetRequest)(nil),             // 13: muster.v1.SetRequest
+	(*SettingChange)(nil),          // 14: muster.v1.SettingChange
+	(*SetResponse)(nil),            // 15: muster.v1.SetResponse
+	(*ReleaseAlarmRequest)(nil),    // 16: muster.v1.ReleaseAlarmRequest
+	(*ReleaseAlarmResponse)(nil),   // 17: muster.v1.ReleaseAlarmResponse
+	(*SaveStateRequest)(nil),       // 18: muster.v1.SaveStateRequest
+	(*SaveStateResponse)(nil),      // 19: muster.v1.SaveStateResponse
+	(*RestoreStateRequest)(nil),    // 20: muster.v1.RestoreStateRequest
+	(*RestoreStateResponse)(nil),   // 21: muster.v1.RestoreStateResponse
+	(*RejoinNodeRequest)(nil),      // 22: muster.v1.RejoinNodeRequest
+	(*RejoinNodeResponse)(nil),     // 23: muster.v1.RejoinNodeResponse
+	(*RemoveNodeRequest)(nil),      // 24: muster.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),     // 25: muster.v1.RemoveNodeResponse
+	(*TransferLeaderRequest)(nil),  // 26: muster.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil), // 27: muster.v1.TransferLeaderResponse
+	(*NodeRecord)(nil),             // 28: muster.v1.NodeRecord
+	(*RegisterNodeRequest)(nil),    // 29: muster.v1.RegisterNodeRequest
+	(*RegisterNodeResponse)(nil),   // 30: muster.v1.RegisterNodeResponse
+	(*Timeouts)(nil),               // 31: muster.v1.Timeouts
+	(*LeaderHint)(nil),             // 32: muster.v1.LeaderHint
+	(*Security)(nil),               // 33: muster.v1.Security
+	(Phase)(0),                     // 34: muster.v1.Phase
+	(*RequestMeta)(nil),            // 35: muster.v1.RequestMeta
+	(*Staleness)(nil),              // 36: muster.v1.Staleness
 }
 var file_muster_v1_cluster_proto_depIdxs = []int32{
-	30, // 0: muster.v1.Settings.timeouts:type_name -> muster.v1.Timeouts
-	31, // 1: muster.v1.FindLeaderResponse.leader:type_name -> muster.v1.LeaderHint
-	31, // 2: muster.v1.StatusResponse.leader:type_name -> muster.v1.LeaderHint
-	8,  // 3: muster.v1.StatusResponse.nodes:type_name -> muster.v1.NodeStatus
-	9,  // 4: muster.v1.StatusResponse.state:type_name -> muster.v1.StateStatus
-	7,  // 5: muster.v1.StatusResponse.members:type_name -> muster.v1.ClusterMember
-	0,  // 6: muster.v1.ClusterMember.role:type_name -> muster.v1.NodeStatus.NodeRole
-	0,  // 7: muster.v1.NodeStatus.role:type_name -> muster.v1.NodeStatus.NodeRole
-	32, // 8: muster.v1.NodeStatus.security:type_name -> muster.v1.Security
-	33, // 9: muster.v1.StateStatus.phase:type_name -> muster.v1.Phase
-	11, // 10: muster.v1.StateStatus.brake:type_name -> muster.v1.Brake
-	2,  // 11: muster.v1.StateStatus.settings:type_name -> muster.v1.Settings
-	10, // 12: muster.v1.StateStatus.pool:type_name -> muster.v1.PoolStatus
-	1,  // 13: muster.v1.Brake.state:type_name -> muster.v1.Brake.State
-	34, // 14: muster.v1.SetRequest.meta:type_name -> muster.v1.RequestMeta
-	13, // 15: muster.v1.SetRequest.changes:type_name -> muster.v1.SettingChange
-	2,  // 16: muster.v1.SetResponse.settings:type_name -> muster.v1.Settings
-	34, // 17: muster.v1.ReleaseAlarmRequest.meta:type_name -> muster.v1.RequestMeta
-	11, // 18: muster.v1.ReleaseAlarmResponse.brake:type_name -> muster.v1.Brake
-	35, // 19: muster.v1.SaveStateResponse.staleness:type_name -> muster.v1.Staleness
-	34, // 20: muster.v1.RestoreStateRequest.meta:type_name -> muster.v1.RequestMeta
-	7,  // 21: muster.v1.RemoveNodeResponse.members:type_name -> muster.v1.ClusterMember
-	27, // 22: muster.v1.RegisterNodeRequest.node:type_name -> muster.v1.NodeRecord
-	23, // [23:23] is the sub-list for method output_type
-	23, // [23:23] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	31, // 0: muster.v1.Settings.timeouts:type_name -> muster.v1.Timeouts
+	32, // 1: muster.v1.FindLeaderResponse.leader:type_name -> muster.v1.LeaderHint
+	32, // 2: muster.v1.StatusResponse.leader:type_name -> muster.v1.LeaderHint
+	9,  // 3: muster.v1.StatusResponse.nodes:type_name -> muster.v1.NodeStatus
+	10, // 4: muster.v1.StatusResponse.state:type_name -> muster.v1.StateStatus
+	7,  // 5: muster.v1.StatusResponse.alarms:type_name -> muster.v1.Alarm
+	8,  // 6: muster.v1.StatusResponse.members:type_name -> muster.v1.ClusterMember
+	0,  // 7: muster.v1.ClusterMember.role:type_name -> muster.v1.NodeStatus.NodeRole
+	0,  // 8: muster.v1.NodeStatus.role:type_name -> muster.v1.NodeStatus.NodeRole
+	33, // 9: muster.v1.NodeStatus.security:type_name -> muster.v1.Security
+	34, // 10: muster.v1.StateStatus.phase:type_name -> muster.v1.Phase
+	12, // 11: muster.v1.StateStatus.brake:type_name -> muster.v1.Brake
+	2,  // 12: muster.v1.StateStatus.settings:type_name -> muster.v1.Settings
+	11, // 13: muster.v1.StateStatus.pool:type_name -> muster.v1.PoolStatus
+	1,  // 14: muster.v1.Brake.state:type_name -> muster.v1.Brake.State
+	35, // 15: muster.v1.SetRequest.meta:type_name -> muster.v1.RequestMeta
+	14, // 16: muster.v1.SetRequest.changes:type_name -> muster.v1.SettingChange
+	2,  // 17: muster.v1.SetResponse.settings:type_name -> muster.v1.Settings
+	35, // 18: muster.v1.ReleaseAlarmRequest.meta:type_name -> muster.v1.RequestMeta
+	12, // 19: muster.v1.ReleaseAlarmResponse.brake:type_name -> muster.v1.Brake
+	36, // 20: muster.v1.SaveStateResponse.staleness:type_name -> muster.v1.Staleness
+	35, // 21: muster.v1.RestoreStateRequest.meta:type_name -> muster.v1.RequestMeta
+	8,  // 22: muster.v1.RemoveNodeResponse.members:type_name -> muster.v1.ClusterMember
+	28, // 23: muster.v1.RegisterNodeRequest.node:type_name -> muster.v1.NodeRecord
+	24, // [24:24] is the sub-list for method output_type
+	24, // [24:24] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_cluster_proto_init() }
@@ -2576,7 +2669,7 @@ func file_muster_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_cluster_proto_rawDesc), len(file_muster_v1_cluster_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   28,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -3,8 +3,10 @@ package metrics
 import (
 	"net/http"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -34,6 +36,11 @@ type Metrics struct {
 	requests        *prometheus.CounterVec
 	broken          prometheus.Counter
 	limited         *prometheus.CounterVec
+	durations       *prometheus.HistogramVec
+
+	mu      sync.Mutex
+	writes  [1000]time.Duration // a ring of the last writes to the log
+	written int
 }
 
 // New returns the metrics of a node. It calls take at each scrape, possibly concurrently. version
@@ -58,6 +65,10 @@ func New(version string, take func() *Sample, limits ...string) *Metrics {
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "muster_grpc_requests_total", Help: "Completed gRPC calls, by method and code.",
 		}, []string{"method", "code"}),
+		durations: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+			Name: "muster_grpc_request_duration_seconds", Help: "Time to answer a call that is no stream, by method.",
+			Buckets: prometheus.ExponentialBuckets(0.00025, 2.5, 12),
+		}, []string{"method"}),
 		broken: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "muster_broken_rules_total", Help: "Violated invariants of the state machine.",
 		}),
@@ -79,7 +90,7 @@ func New(version string, take func() *Sample, limits ...string) *Metrics {
 	for _, limit := range limits {
 		m.limited.WithLabelValues(limit)
 	}
-	m.own.MustRegister(info, m.commands, m.bytes, m.committed, m.stored, m.refused, m.denied, m.requests, m.broken, m.limited, newCollector(take))
+	m.own.MustRegister(info, m.commands, m.bytes, m.committed, m.stored, m.refused, m.denied, m.requests, m.durations, m.broken, m.limited, newCollector(take))
 	// go_gc_heap_live_bytes is the heap without garbage.
 	live := collectors.WithGoCollectorRuntimeMetrics(collectors.GoRuntimeMetricsRule{Matcher: regexp.MustCompile(`^/gc/heap/live:bytes$`)})
 	m.runtime.MustRegister(collectors.NewGoCollector(live), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
@@ -105,7 +116,22 @@ func (m *Metrics) Sealed(commands, bytes int) {
 func (m *Metrics) Committed(d time.Duration) { m.committed.Observe(d.Seconds()) }
 
 // Stored implements raftnode.Observer.
-func (m *Metrics) Stored(d time.Duration) { m.stored.Observe(d.Seconds()) }
+func (m *Metrics) Stored(d time.Duration) {
+	m.stored.Observe(d.Seconds())
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.writes[m.written%len(m.writes)] = d
+	m.written++
+}
+
+// StoredP99 returns the 99th percentile of the last 1,000 writes to the log; 0 before the first.
+func (m *Metrics) StoredP99() time.Duration {
+	m.mu.Lock()
+	writes, n := m.writes, min(m.written, len(m.writes))
+	m.mu.Unlock()
+	slices.Sort(writes[:n])
+	return writes[n*99/100]
+}
 
 // Refused counts a refused proposal.
 func (m *Metrics) Refused(reason musterv1.Reason) {
@@ -117,8 +143,13 @@ func (m *Metrics) Denied(role string, reason musterv1.Reason) {
 	m.denied.WithLabelValues(role, reasonName(reason)).Inc()
 }
 
-// Handled counts a completed call with its gRPC code.
-func (m *Metrics) Handled(method, code string) { m.requests.WithLabelValues(method, code).Inc() }
+// Handled counts a completed call with its gRPC code, and its duration unless that is 0.
+func (m *Metrics) Handled(method, code string, took time.Duration) {
+	m.requests.WithLabelValues(method, code).Inc()
+	if took > 0 {
+		m.durations.WithLabelValues(method).Observe(took.Seconds())
+	}
+}
 
 // Limited counts a connection or a call that exceeded a limit.
 func (m *Metrics) Limited(limit string) { m.limited.WithLabelValues(limit).Inc() }

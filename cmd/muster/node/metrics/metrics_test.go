@@ -31,6 +31,7 @@ func full() *Sample {
 		State: &musterv1.StateStatus{
 			Phase: musterv1.Phase_PHASE_STOPPING, Unhealthy: 4, Brake: &musterv1.Brake{State: musterv1.Brake_STATE_ON},
 		},
+		Worlds: map[string]*musterv1.WorldView{"w": {World: "w", LostNs: 25e8}}, Hosts: map[string]Host{"h": {&musterv1.HostView{Name: "h"}, 3}},
 		OrdersDue: 11, Stragglers: []fsm.Straggler{{World: "w", Rank: 7, Machine: "c", StepTimeNs: 5, OthersNs: 2}},
 	}
 }
@@ -43,7 +44,7 @@ func gathered(t *testing.T) (*Metrics, []*dto.MetricFamily) {
 	m.Committed(2 * time.Millisecond)
 	m.Stored(time.Millisecond)
 	m.Refused(musterv1.Reason_REASON_STALE)
-	m.Handled("/muster.v1.SystemService/View", "OK")
+	m.Handled("/muster.v1.SystemService/View", "OK", time.Millisecond)
 	m.Limited("silent_connections")
 	families, err := m.own.Gather()
 	require.NoError(t, err)
@@ -109,7 +110,8 @@ func TestValues_ComeFromTheSample(t *testing.T) {
 		"muster_state_phase stopping": 1, "muster_state_phase running": 0, "muster_state_brake on": 1, "muster_state_brake armed": 0,
 		"muster_state_orders_due": 11, "muster_state_straggler_ratio c 7 w": 2.5, "muster_expiries_total": 5, "muster_expiries_held_total": 7, "muster_clock_uncharged_seconds_total": 1.5,
 		"muster_proposals_refused_total stale": 1, "muster_proposals_refused_total full": 0, "muster_entry_commands": 1,
-		"muster_grpc_requests_total OK /muster.v1.SystemService/View": 1,
+		"muster_grpc_requests_total OK /muster.v1.SystemService/View":        1,
+		"muster_grpc_request_duration_seconds /muster.v1.SystemService/View": 1, "muster_world_lost_seconds_total w": 2.5, "muster_host_keepers h": 3,
 	} {
 		value, there := got[name]
 		require.True(t, there, name)

@@ -1,0 +1,31 @@
+package process
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"muster/cmd/bench/local"
+)
+
+func TestMetrics_OfJobsAndHosts(t *testing.T) {
+	t.Parallel()
+	c := New(t)
+	host, _ := startHost(t, c, "a", "--devices", "0,1")
+	defer host.Stop()
+	c.create(t, "w", 2, `test $MUSTER_ATTEMPT = 2 && echo 7 >$MUSTER_PROGRESS && exec sleep 1000`, "--devices", "1", "--restart", "all")
+	for series, want := range map[string]float64{
+		`muster_world_state{state="live",team="",world="w"}`: 1, `muster_world_ranks{state="healthy",world="w"}`: 2,
+		`muster_world_attempts_total{world="w"}`: 2, `muster_world_step{world="w"}`: 7,
+		`muster_host_up{host="a"}`: 1, `muster_host_slots{host="a"}`: 2, `muster_host_ranks{host="a"}`: 2,
+		`muster_host_used_devices{host="a"}`: 2, `muster_host_keepers{host="a"}`: 2,
+	} {
+		c.Eventually(series, func() bool {
+			all, _ := local.Metrics(t.Context(), "http://"+c.Leader().Address)
+			return all[series] == want
+		})
+	}
+	for _, n := range c.Status().GetNodes() {
+		require.Positive(t, min(n.DiskFreeBytes, n.LogWriteP99Ns, n.StartedUnixMs))
+	}
+}

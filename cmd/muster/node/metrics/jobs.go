@@ -1,0 +1,59 @@
+package metrics
+
+import (
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// MaxListed bounds the worlds, and the hosts, that have series of their own.
+const MaxListed = 2000
+
+// Host is a host with the number of keepers that it has last reported.
+type Host struct {
+	*musterv1.HostView
+	Keepers uint32
+}
+
+var ofJobs = []metric{
+	perWorld("muster_world_state", gauge, "Always 1. The status of a world, and its team.", func(w *musterv1.WorldView, out emit) {
+		out(1, strings.ToLower(strings.TrimPrefix(w.GetCondition().GetStatus().String(), "STATUS_")), w.Team)
+	}, "state", "team"),
+	perWorld("muster_world_ranks", gauge, "Ranks of a world that are wanted, have joined, and are healthy.", func(w *musterv1.WorldView, out emit) {
+		out(float64(w.Wanted), "wanted")
+		out(float64(w.Joined), "joined")
+		out(float64(w.Healthy), "healthy")
+	}, "state"),
+	perWorld("muster_world_attempts_total", counter, "Attempts to run all ranks of a world.",
+		func(w *musterv1.WorldView, out emit) { out(float64(w.Attempt)) }),
+	perWorld("muster_world_lost_seconds_total", counter, "Time from the failures of a world until it was live again.",
+		func(w *musterv1.WorldView, out emit) { out(time.Duration(w.LostNs).Seconds()) }),
+	perWorld("muster_world_step", gauge, "The furthest step that a rank has reported in this attempt.",
+		func(w *musterv1.WorldView, out emit) { out(float64(w.Step)) }),
+
+	perHost("muster_host_up", "1 while a host is alive.", func(h Host) int { return int(oneIf(h.Health == musterv1.Health_HEALTH_ALIVE)) }),
+	perHost("muster_host_slots", "Ranks that a host can run at once.", func(h Host) int { return int(h.Spec.GetSlots()) }),
+	perHost("muster_host_ranks", "Ranks that are placed on a host.", func(h Host) int { return int(h.UsedSlots) }),
+	perHost("muster_host_devices", "Devices of a host.", func(h Host) int { return len(h.Spec.GetDevices()) }),
+	perHost("muster_host_used_devices", "Devices of a host that ranks have.", func(h Host) int { return len(h.UsedDevices) }),
+	perHost("muster_host_keepers", "Keepers of a host, with those that wait for a rank.", func(h Host) int { return int(h.Keepers) }),
+}
+
+func perWorld(name string, kind prometheus.ValueType, help string, read func(*musterv1.WorldView, emit), labels ...string) metric {
+	return metric{name, kind, append(labels, "world"), help, func(s *Sample, out emit) {
+		for _, w := range s.Worlds {
+			read(w, func(value float64, labels ...string) { out(value, append(labels, w.World)...) })
+		}
+	}}
+}
+
+func perHost(name, help string, get func(Host) int) metric {
+	return metric{name, gauge, []string{"host"}, help, func(s *Sample, out emit) {
+		for _, h := range s.Hosts {
+			out(float64(get(h)), h.Name)
+		}
+	}}
+}
