@@ -70,7 +70,8 @@ func (s *State) Apply(index, raftTerm uint64, e *musterv1.Entry) (Applied, error
 
 	var outcomes []*musterv1.Outcome
 	if start := onlyTermStart(e); start != nil {
-		if err := s.applyTermStart(start); err != nil {
+		s.entry.wallMs = int64(seed(start.UnixMicros) / 1000)
+		if err := s.applyTermStart(start, raftTerm); err != nil {
 			return Applied{}, fmt.Errorf("entry %d: %w", index, err)
 		}
 		outcomes = []*musterv1.Outcome{{}}
@@ -85,6 +86,7 @@ func (s *State) Apply(index, raftTerm uint64, e *musterv1.Entry) (Applied, error
 		s.dropOldRequests()
 		outcomes = s.applyCommands(e)
 	}
+	s.core.WallMs = s.entry.wallMs
 	s.digest = s.entry.digest.end(s, outcomes)
 	return Applied{Outcomes: outcomes, Effects: s.entry.effects, Broken: s.entry.broken}, nil
 }
@@ -98,8 +100,12 @@ func (s *State) applyCommands(e *musterv1.Entry) []*musterv1.Outcome {
 			outcomes[i] = refuse(musterv1.Reason_REASON_DROPPED, "the state was restored just before: send the request again")
 			continue
 		}
+		if i > 0 && (!sharesEvents(c) || !sharesEvents(e.Commands[i-1])) {
+			s.emitGathered()
+		}
 		outcomes[i] = s.applyGuarded(c)
 	}
+	s.emitGathered()
 	return outcomes
 }
 
@@ -224,7 +230,7 @@ func (s *State) applyCommand(c *musterv1.Command) *musterv1.Outcome {
 
 // applyTermStart begins a leadership term. The first one initialises the state of a new cluster. It
 // returns an error if the voters follow rules that this binary does not know.
-func (s *State) applyTermStart(t *musterv1.TermStart) error {
+func (s *State) applyTermStart(t *musterv1.TermStart, raftTerm uint64) error {
 	// The leader must know the new version, too.
 	version := max(s.core.MachineVersion, min(s.commonMachineVersion(t.Voters), t.MachineVersion), 1)
 	if s.core.Epoch == 0 {
@@ -249,6 +255,9 @@ func (s *State) applyTermStart(t *musterv1.TermStart) error {
 	s.beginGrace()
 	s.core.BareTermStarts++
 	s.staged = nil
+	if name := clipTo(t.Node, MaxName); name != "" {
+		s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_LEADER, Machine: name, RaftTerm: raftTerm, Text: fmt.Sprintf("node %s leads in term %d", name, raftTerm)})
+	}
 	return nil
 }
 

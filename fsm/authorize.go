@@ -40,6 +40,8 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		return cmp.Or(r.need(r.has(roleReader) || r.has(roleHost), "list hosts", roleReader), s.permitRead(r, q.GetWorld()))
 	case *musterv1.HistoryRequest:
 		return s.permitRead(r, q.GetWorld())
+	case *musterv1.RanksRequest:
+		return s.permitRead(r, q.GetWorld())
 	case *musterv1.ExplainRequest:
 		return s.permitRead(r, q.GetWorld())
 	case *musterv1.WorldSupervisionRequest:
@@ -176,10 +178,7 @@ func nameTaken(action, name string) *musterv1.Refusal {
 
 // permitRead refuses to read the latest generation of a world that the caller may not see.
 func (s *State) permitRead(r Rights, name string) *musterv1.Refusal {
-	rec := s.latestEnded(name)
-	if w := s.worlds[name]; w != nil {
-		rec = w.rec
-	}
+	rec := s.latestRecord(name)
 	if rec != nil && !s.sees(r, rec) {
 		return noWorld(name)
 	}
@@ -203,8 +202,12 @@ func (s *State) permitUpsert(r Rights, q *musterv1.UpsertWorldRequest) *musterv1
 	if r.has(roleOperator) && !s.coversName(r, name) {
 		return nameTaken("create world", name)
 	}
+	spec := q.GetSpec()
+	if q.GetAgain() {
+		spec = s.latestEnded(name).GetSpec()
+	}
 	return cmp.Or(r.need(r.has(roleOperator), "create world "+name, roleOperator),
-		r.need(q.GetSpec().GetPriority() <= 0 || r.IsAdmin(), "set a priority above 0", roleOperator))
+		r.need(spec.GetPriority() <= 0 || r.IsAdmin(), "set a priority above 0", roleOperator))
 }
 
 // permitRank refuses a caller that may not be the member in a place of a world.

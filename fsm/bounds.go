@@ -141,10 +141,11 @@ func checkTimeouts(t *musterv1.Timeouts) error {
 // checkWorldRecord checks the record of a living or ended world.
 func (s *State) checkWorldRecord(w *musterv1.WorldRecord) error {
 	ok := fitsWorldName(w.World) && w.Generation != 0 && proto.Size(w.Spec) <= MaxRequest && fitLabels(w.Labels) && fits(w.Condition, maxText) && fits(w.End, maxText) &&
-		max(len(w.MasterAddress), len(w.Team)) <= MaxName && len(w.EarlierCauses) <= maxEarlierCauses && len(w.ProtoReflect().GetUnknown()) <= MaxName &&
+		max(len(w.MasterAddress), len(w.Team), len(w.StoppedBy)) <= MaxName && len(w.EarlierCauses) <= maxEarlierCauses && len(w.ProtoReflect().GetUnknown()) <= MaxName &&
 		s.areDrawn(w.Generation, w.Created, w.LabelRevision, w.LastRemoval, w.Stop, w.Ended, w.MasterHost, w.AttemptNumber) &&
 		s.arePast(w.AttemptSinceNs, w.Condition.SinceNs, w.LostSinceNs, w.StepNs, w.CompletedSinceNs) && s.isDeadline(w.PausedUntilNs) &&
-		min(w.PauseNs, w.StepTimeNs) >= 0 && max(w.PauseNs, w.StepTimeNs) <= maxTimeout
+		min(w.PauseNs, w.StepTimeNs) >= 0 && max(w.PauseNs, w.StepTimeNs) <= maxTimeout &&
+		min(w.LostNs, w.StartUsedNs) >= 0 && w.LostNs <= maxClock && w.StartUsedNs <= maxTimeout
 	if w.Stalled != nil {
 		ok = ok && fits(w.Stalled, MaxName+maxPhaseName+maxLines) && s.arePast(w.Stalled.SinceNs) && s.isDeadline(w.Stalled.FirstNs)
 	}

@@ -15,9 +15,9 @@ const checkStep = 10_000
 
 // RestoreSteps returns the number of empty chunks after which the state has checked a restored file
 // of so many records. The first one creates the checker, and each stage can leave part of a step
-// unused.
+// unused. A member and its stop target are two records, and their pending order is a third visit.
 func RestoreSteps(records uint64) int {
-	return 1 + int(records/checkStep) + len(newChecker(New()).stages)
+	return 1 + int(records*3/2/checkStep) + len(newChecker(New()).stages)
 }
 
 // Check returns an error if the state contradicts itself. It visits the whole state.
@@ -244,7 +244,7 @@ func (c *checker) checkTotals() error {
 			return fmt.Errorf("free slot %d is in use", slot)
 		}
 	}
-	if len(s.byGeneration) != len(s.worlds) || s.names.Len() != len(s.worlds) {
+	if len(s.byGeneration) != len(s.worlds) || s.names.Len() != len(s.worlds) || s.generations.Len() != len(s.worlds) {
 		return fmt.Errorf("there are %d worlds, but %d generations and %d names", len(s.worlds), len(s.byGeneration), s.names.Len())
 	}
 	return nil
@@ -326,6 +326,8 @@ func (s *State) checkStatus(w *world) error {
 		ok = w.rec.Spec != nil && w.isLive() && w.rec.Condition.WasLive && w.rec.Stop == 0
 	case musterv1.Status_STATUS_PENDING:
 		ok = w.rec.Spec.GetExec() != nil && len(w.vacant) > 0 && !w.rec.Condition.WasLive && w.rec.Stop == 0
+	case musterv1.Status_STATUS_STARTING:
+		ok = w.rec.Spec != nil && !w.isLive() && w.rec.Stop == 0 && !w.rec.Condition.WasLive
 	case musterv1.Status_STATUS_UNHEALTHY:
 		ok = w.rec.Spec != nil && !w.isLive() && w.rec.Stop == 0
 	case musterv1.Status_STATUS_STOPPING:
@@ -472,7 +474,7 @@ func (s *State) checkEnded() error {
 		}
 		last = rec.Ended
 	}
-	return nil
+	return s.checkOutcomes()
 }
 
 func (s *State) checkRequests() error {
@@ -523,7 +525,7 @@ func (s *State) checkRing(ring []*musterv1.Event, generation uint64) error {
 		if e.Number <= last || e.Number > s.core.Number || generation != 0 && e.Generation != generation {
 			return fmt.Errorf("event %d of generation %d follows %d, and the number is %d", e.Number, e.Generation, last, s.core.Number)
 		}
-		if !fits(e, 3*MaxName+maxText+maxEventRanks) || !s.arePast(e.ClockNs) {
+		if !fits(e, 5*MaxName+2*maxText+maxEventRanks) || !s.arePast(e.ClockNs) {
 			return fmt.Errorf("event %d: %w", e.Number, errBounds)
 		}
 		last = e.Number

@@ -46,7 +46,7 @@ func (s *State) claim(w *world, present *record, j *musterv1.JoinRequest) *muste
 	rec.setHighestOrder(max(rec.highestOrder(), rec.order))
 	rec.setClaimed(true, s.core.Number)
 	s.putAlive(w, rec)
-	s.emitMember(w, musterv1.Event_KIND_PROC_JOINED, rec.place(), text+rec.machine())
+	s.gather(w, musterv1.Event_KIND_PROC_JOINED, rec, text, "")
 	return s.joined(w.rec.Generation, rec)
 }
 
@@ -58,7 +58,7 @@ func (s *State) unclaim(w *world, present *record) {
 		rec.setHealth(musterv1.Health_HEALTH_EXPIRED, "its host was lost")
 	}
 	s.putMember(w, rec, s.core.ClockNs)
-	s.emitMember(w, musterv1.Event_KIND_PROC_LEFT, rec.place(), "its program keeps running on "+rec.machine())
+	s.emitMember(w, musterv1.Event_KIND_PROC_LEFT, rec, "its program keeps running on "+rec.machine())
 	if op, i := s.openTarget(w, rec.ref()); op != nil && op.targets[i].Via == nil {
 		s.stopThroughHost(op, w, i)
 	}

@@ -16,8 +16,9 @@ import (
 //
 // It is idle until the first entry begins, so that a state can be loaded without hashing.
 type digester struct {
-	sum hash.Hash // nil: idle
-	buf []byte
+	sum  hash.Hash // nil: idle
+	buf  []byte
+	word [8]byte // a local one would be allocated for each number
 }
 
 func (d *digester) begin(previous [32]byte, index uint64) {
@@ -30,21 +31,13 @@ func (d *digester) begin(previous [32]byte, index uint64) {
 }
 
 func (d *digester) number(n uint64) {
-	var b [8]byte
-	binary.LittleEndian.PutUint64(b[:], n)
-	d.sum.Write(b[:])
+	binary.LittleEndian.PutUint64(d.word[:], n)
+	d.sum.Write(d.word[:])
 }
 
 func (d *digester) message(m proto.Message) {
 	if d.sum != nil {
 		d.encoded(deterministic.MarshalAppend(d.buf[:0], m))
-	}
-}
-
-// event does what message does, but faster: most entries have many events.
-func (d *digester) event(e *musterv1.Event) {
-	if d.sum != nil {
-		d.encoded(appendEvent(d.buf[:0], e), nil)
 	}
 }
 
@@ -58,7 +51,7 @@ func (d *digester) member(rec *record) {
 // detached hashes a Detached member.
 func (d *digester) detached(rec *record) {
 	if d.sum != nil {
-		d.encoded(appendMember(d.buf[:0], rec, rec.extras().lastReportNs, detachedKind), nil)
+		d.encoded(appendMember(d.buf[:0], rec, 0, detachedKind), nil)
 	}
 }
 
@@ -81,7 +74,11 @@ func (d *digester) dropped(kind string, key proto.Message) {
 
 func (d *digester) end(s *State, outcomes []*musterv1.Outcome) [32]byte {
 	for _, o := range outcomes {
-		d.message(o)
+		if j := o.GetJoin(); j != nil {
+			d.encoded(appendJoined(d.buf[:0], j), nil)
+		} else {
+			d.message(o)
+		}
 	}
 	d.message(s.core)
 	var out [32]byte

@@ -36,14 +36,15 @@
 //	report.go, expire.go, brake.go    leases, failed actors, and what happens to members that are silent
 //	exit.go, cause.go                 how a process ended, and the first cause of a world's trouble
 //	world.go, settle.go, ended.go     how worlds are created, change their status, end and are forgotten
+//	outcomes.go, part.go, again.go    what an ended world keeps of its ranks, and how it runs again
 //	episode.go, attempt.go            what follows when ranks fail or hosts are lost, and how ranks start again
 //	progress.go, straggler.go         how far programs have come, and which ranks have stalled or are slow
 //	restart.go, stop.go, phase.go     restarts on request, stop operations, the stop and start of the system
 //	pending.go, timers.go, due.go     orders that were not accepted, and deadlines
 //	settings.go, requests.go          settings, and requests that must not be applied twice
-//	view.go, hosts.go                 what operators read
+//	view.go, roll.go, hosts.go        what operators read
 //	explain.go, waiting.go            why something happens, or does not
-//	events.go, notify.go              the histories of worlds and of the cluster, and who gets the events
+//	events.go, gather.go, notify.go   the histories of worlds and of the cluster, and who gets the events
 //	snapshot.go, load.go, restore.go  how a state is saved, loaded and replaced
 //	check.go, digest.go               whether a state is consistent, and equal to those of other nodes
 //

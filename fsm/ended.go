@@ -12,6 +12,7 @@ import (
 // a while.
 func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 	s.cordonOffender(w)
+	s.keepOutcomes(w)
 	for _, slot := range w.members.from(0) {
 		s.verdict(s.recs.at(slot).ref(), musterv1.Verdict_KIND_ENDED, status)
 		s.dropMember(w, slot)
@@ -19,13 +20,14 @@ func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 	s.tellHosts(w, status)
 	s.setCondition(w, status, reason)
 	rec := proto.CloneOf(w.rec)
-	rec.Ended, rec.Spec = s.core.Number, withoutSecrets(rec.Spec)
+	rec.Ended = s.core.Number
 	s.dropWorld(w)
 	s.movedWorld(rec)
 	s.ended = append(s.ended, rec)
 	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Ended{Ended: rec}})
 	s.timer(s.retentionTimer(rec))
 	s.dropSurplusEnded()
+	s.dropSurplusOutcomes()
 }
 
 // tellHosts tells the leader which hosts must know that w has ended.
@@ -85,6 +87,7 @@ func (s *State) dropEnded(i int) {
 	s.ended = slices.Delete(s.ended, i, i+1)
 	s.core.LastWorldDropped = s.core.Number
 	s.entry.digest.dropped("ended", rec)
+	s.outcomes.drop(rec.Generation)
 	delete(s.events.worlds, rec.Generation)
 	s.emitDropped(rec, "was forgotten")
 	s.forgetStops()
@@ -98,6 +101,15 @@ func (s *State) latestEnded(name string) *musterv1.WorldRecord {
 		}
 	}
 	return nil
+}
+
+// latestRecord returns the living world of a name, or else the last ended one; nil if there is
+// none.
+func (s *State) latestRecord(name string) *musterv1.WorldRecord {
+	if w := s.worlds[name]; w != nil {
+		return w.rec
+	}
+	return s.latestEnded(name)
 }
 
 // endedAt returns the ended world that had a name when the state was at a number.

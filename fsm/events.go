@@ -128,7 +128,13 @@ func (s *State) emitDropped(rec *musterv1.WorldRecord, what string) {
 }
 
 func (s *State) emitOf(e *musterv1.Event, known bool) {
+	s.emitGathered()
 	e.Number = s.draw()
+	s.storeEvent(e, known)
+}
+
+// storeEvent completes and stores an event that has its number.
+func (s *State) storeEvent(e *musterv1.Event, known bool) {
 	e.ClockNs = s.core.ClockNs
 	e.WallMs = s.entry.wallMs
 	if w := s.byGeneration[e.Generation]; w != nil {
@@ -152,26 +158,27 @@ func (s *State) emitOf(e *musterv1.Event, known bool) {
 		s.audit = ringAppend(s.audit, e, maxAudit)
 	}
 	s.notifyLater(e)
-	s.entry.digest.event(e)
+	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Event{Event: e}})
 }
 
 // emitMember emits an event about one member of w.
-func (s *State) emitMember(w *world, kind musterv1.Event_Kind, m id.Place, text string) {
-	s.emitMembers(w, kind, m.Role, []uint32{m.Rank}, text)
+func (s *State) emitMember(w *world, kind musterv1.Event_Kind, rec *record, text string) {
+	e, _ := eventOf(w.rec, kind, rec)
+	e.Text = text
+	s.emit(e)
 }
 
 // emitMembers emits an event about members of w. Their ranks must ascend.
 func (s *State) emitMembers(w *world, kind musterv1.Event_Kind, role musterv1.Role, ranks []uint32, text string) {
-	s.emitRanks(w.rec, kind, role, ranks, text)
+	e := eventOfRanks(w.rec, kind, role, ranks)
+	e.Text = text
+	s.emit(e)
 }
 
-// emitRanks is emitMembers for a world that may have ended.
-func (s *State) emitRanks(w *musterv1.WorldRecord, kind musterv1.Event_Kind, role musterv1.Role, ranks []uint32, text string) {
+// eventOfRanks returns an event without a text. The ranks must ascend.
+func eventOfRanks(w *musterv1.WorldRecord, kind musterv1.Event_Kind, role musterv1.Role, ranks []uint32) *musterv1.Event {
 	first, more := id.CutRuns(id.AppendRuns(nil, ranks), maxEventRanks)
-	s.emit(&musterv1.Event{
-		Kind: kind, World: w.World, Generation: w.Generation, Team: w.Team,
-		Role: role, Ranks: first, MoreRanks: more, Text: text,
-	})
+	return &musterv1.Event{Kind: kind, World: w.World, Generation: w.Generation, Team: w.Team, Role: role, Ranks: first, MoreRanks: more}
 }
 
 // maxEventRanks limits the packed ranks of an event, in bytes. Thousands of ranks fit even if none

@@ -91,7 +91,7 @@ func (s *State) memberEnded(w *world, slot Slot, present *record, r *musterv1.Pr
 // putEnded stores a rank that has ended, with what follows from that.
 func (s *State) putEnded(w *world, slot Slot, rec *record, text string, exit *musterv1.Exit) {
 	s.replaceMember(w, slot, rec)
-	s.emitMember(w, musterv1.Event_KIND_ENDED, rec.place(), fmt.Sprintf("on %s: %s", rec.machine(), text))
+	s.gather(w, musterv1.Event_KIND_ENDED, rec, "on ", ": "+text)
 	what := fmt.Sprintf("rank %d on %s %s", rec.rank, rec.machine(), text)
 	s.because(w, what)
 	s.targetDone(w, rec.ref(), text)

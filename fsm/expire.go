@@ -39,19 +39,17 @@ func (s *State) emitLost(kind musterv1.Event_Kind, what string, lost []*record) 
 	for len(lost) > 0 {
 		first, n := lost[0], 0
 		var ranks []uint32
-		var machines []string
-		for ; n < len(lost) && lost[n].worldName == first.worldName && lost[n].role() == first.role(); n++ {
+		for ; n < len(lost) && lost[n].world() == first.world() && lost[n].role() == first.role(); n++ {
 			ranks = append(ranks, lost[n].rank)
-			if !slices.Contains(machines, lost[n].machine()) {
-				machines = append(machines, lost[n].machine())
-			}
 		}
+		w := s.home(first.place())
+		e, machines := eventOf(w.rec, kind, lost[:n]...)
 		text := fmt.Sprintf("%s %s on %s: %s", printRanks(ranks), what, printNames(machines), first.cause())
 		if first.role() == musterv1.Role_ROLE_HOST {
 			text = fmt.Sprintf("host %s %s: %s", printNames(machines), what, first.cause())
 		}
-		w := s.home(first.place())
-		s.emitMembers(w, kind, first.role(), ranks, text)
+		e.Text = text
+		s.emit(e)
 		s.because(w, text)
 		for _, rec := range lost[:n] {
 			s.managerLost(rec, "has "+what)

@@ -1,13 +1,13 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 
-	musterv1 "muster/proto/muster/v1"
-
 	"muster/fsm/id"
+	musterv1 "muster/proto/muster/v1"
 )
 
 const (
@@ -23,11 +23,7 @@ const (
 // next. The answer is nil if the world or member is unknown. If next is not 0, pass it to
 // ExplainMore to find more missing ranks.
 func (s *State) Explain(rights Rights, q *musterv1.ExplainRequest) (r *musterv1.ExplainResponse, next uint32) {
-	w := s.worlds[q.GetWorld()]
-	rec := s.latestEnded(q.GetWorld())
-	if w != nil {
-		rec = w.rec
-	}
+	w, rec := s.worlds[q.GetWorld()], s.latestRecord(q.GetWorld())
 	if rec == nil {
 		return nil, 0
 	}
@@ -41,9 +37,9 @@ func (s *State) Explain(rights Rights, q *musterv1.ExplainRequest) (r *musterv1.
 			"until one lease has passed or `muster alarm release` is run", s.core.Brake.Silent, s.core.Brake.Agents)
 	}
 	if w == nil {
-		s.explainNext(r, Timer{Kind: TimerRetention, ID: rec.Generation}, "it is forgotten")
+		r.Next = s.nextActions(rec)
 		if q.GetOneRank() {
-			note(r, "the world has ended: nothing more is known about its procs")
+			s.explainOutcome(r, rec, q.GetRank())
 		}
 		return r, 0
 	}
@@ -54,6 +50,15 @@ func (s *State) Explain(rights Rights, q *musterv1.ExplainRequest) (r *musterv1.
 		return nil, 0
 	}
 	return r, 0
+}
+
+// explainOutcome explains one rank of an ended world.
+func (s *State) explainOutcome(r *musterv1.ExplainResponse, w *musterv1.WorldRecord, rank uint32) {
+	if rec := s.outcomeOf(w, rank); rec != nil {
+		r.Procs = append(r.Procs, notedMember{rec: rec, ended: true}.view(s.calendar()))
+	} else {
+		note(r, "the rank was no member when the world ended, or its outcome is no longer kept")
+	}
 }
 
 func note(r *musterv1.ExplainResponse, format string, args ...any) {
@@ -79,8 +84,7 @@ func (s *State) explainWorld(r *musterv1.ExplainResponse, w *world) (next uint32
 	if s.pendingCount > 0 {
 		s.explainAllOrders(r, w)
 	}
-	s.explainNext(r, Timer{Kind: TimerStart, ID: w.rec.Generation}, "it is evicted unless it is Live by then")
-	s.explainNext(r, Timer{Kind: TimerEviction, ID: w.rec.Generation}, "it is evicted unless it is Live again by then")
+	r.Next = s.nextActions(w.rec)
 	s.explainRestart(r, w)
 	s.explainWaiting(r, w)
 	return next
@@ -88,19 +92,9 @@ func (s *State) explainWorld(r *musterv1.ExplainResponse, w *world) (next uint32
 
 // explainRestart says what follows when ranks have failed, are lost or stall.
 func (s *State) explainRestart(r *musterv1.ExplainResponse, w *world) {
-	generation, last := w.rec.Generation, "the world ends"
 	if w.rec.Stop != 0 && w.rec.End == nil {
-		last = fmt.Sprintf("attempt %d begins", w.rec.Attempt+1)
-		note(r, "ranks end first; when the last one has ended, %s", last)
+		note(r, "ranks end first; when the last one has ended, attempt %d begins", w.rec.Attempt+1)
 	}
-	s.explainNext(r, Timer{Kind: TimerStop, ID: w.rec.Stop}, "ranks that have not ended are given up, and "+last)
-	s.explainNext(r, Timer{Kind: TimerPause, ID: generation}, fmt.Sprintf("attempt %d begins; `muster world restart %s` begins it now", w.rec.Attempt, w.rec.World))
-	what := "unless they return by then, their ranks count as failed"
-	if at, _ := s.lostDeadline(w); at == w.nextStepNs() {
-		what = "the other ranks still make progress, so the lost ones are left alone until that ends"
-	}
-	s.explainNext(r, Timer{Kind: TimerLost, ID: generation}, what)
-	s.explainNext(r, Timer{Kind: TimerFinish, ID: generation}, "ranks that have not completed by then have failed")
 	if stalled := w.rec.Stalled; stalled.GetNamed() {
 		if _, rec := s.lookup(id.PlaceOf(stalled.Progress.Proc)); rec != nil {
 			note(r, "rank %d on %s %s", rec.rank, rec.machine(), describeStall(stalled, s.core.ClockNs))
@@ -201,17 +195,57 @@ func (s *State) explainHost(r *musterv1.ExplainResponse, h *host) {
 	s.explainNext(r, Timer{Kind: TimerMember, Slot: h.slot, ID: rec.incarnation}, "it is lost unless its host "+h.name+" reports before then")
 }
 
-// explainNext adds what happens when a timer ends, if it is set. The brake delays expiries and
-// evictions.
+// explainNext adds what happens when the timer of a member ends, if it is set.
 func (s *State) explainNext(r *musterv1.ExplainResponse, t Timer, what string) {
-	at, ok := s.Deadline(t)
-	if !ok {
-		return
+	if at, ok := s.Deadline(t); ok {
+		r.Next = append(r.Next, &musterv1.NextAction{AtNs: s.afterBrake(at), What: what})
 	}
-	if s.Braked() && t.Kind != TimerStop && t.Kind != TimerRetention {
-		at = max(at, s.BrakeEnds())
+}
+
+// afterBrake delays an expiry or an eviction while the brake is on.
+func (s *State) afterBrake(atNs int64) int64 {
+	if s.Braked() {
+		return max(atNs, s.BrakeEnds())
 	}
-	r.Next = append(r.Next, &musterv1.NextAction{AtNs: at, What: what})
+	return atNs
+}
+
+// nextActions returns what the cluster will do to a whole world, earliest first.
+func (s *State) nextActions(rec *musterv1.WorldRecord) (next []*musterv1.NextAction) {
+	w := s.byGeneration[rec.Generation]
+	if w == nil {
+		return []*musterv1.NextAction{{AtNs: s.retentionTimer(rec).AtNs, What: "it is forgotten"}}
+	}
+	if at, ok := s.Deadline(Timer{Kind: TimerStop, ID: rec.Stop}); ok {
+		then := "the world ends"
+		if rec.End == nil {
+			then = fmt.Sprintf("attempt %d begins", rec.Attempt+1)
+		}
+		next = append(next, &musterv1.NextAction{AtNs: at, What: "ranks that have not ended are given up, and " + then})
+	}
+	for _, kind := range []TimerKind{TimerStart, TimerEviction, TimerPause, TimerLost, TimerFinish} {
+		if at, ok := s.worldDeadline(w, kind); ok {
+			next = append(next, &musterv1.NextAction{AtNs: s.afterBrake(at), What: w.describeDeadline(kind, at)})
+		}
+	}
+	slices.SortStableFunc(next, func(a, b *musterv1.NextAction) int { return cmp.Compare(a.AtNs, b.AtNs) })
+	return next
+}
+
+func (w *world) describeDeadline(kind TimerKind, atNs int64) string {
+	switch {
+	case kind == TimerStart:
+		return "it is evicted unless it is Live by then"
+	case kind == TimerEviction:
+		return "it is evicted unless it is Live again by then"
+	case kind == TimerPause:
+		return fmt.Sprintf("attempt %d begins; `muster world restart %s` begins it now", w.rec.Attempt, w.rec.World)
+	case kind == TimerFinish:
+		return "ranks that have not completed by then have failed"
+	case atNs == w.nextStepNs():
+		return "the other ranks still make progress, so the lost ones are left alone until that ends"
+	}
+	return "unless they return by then, their ranks count as failed"
 }
 
 // oldestOrders collects the maxExplained oldest pending orders and counts all of them.

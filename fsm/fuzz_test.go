@@ -141,6 +141,9 @@ func query(t *testing.T, s *fsm.State) {
 		}
 		s.Supervision(w.World, true).Answer()
 		s.History(fsm.AllRights(), w.World)
+		if roll := s.Roll(fsm.AllRights(), &musterv1.RanksRequest{World: w.World, Generation: w.Generation, Machines: true}); roll != nil {
+			roll.Answer()
+		}
 		for _, p := range w.Procs {
 			s.Orders(p.Proc)
 			s.Explain(fsm.AllRights(), &musterv1.ExplainRequest{World: w.World, Rank: p.Proc.Rank, OneRank: true})

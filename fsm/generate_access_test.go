@@ -83,6 +83,12 @@ func (g *teamsGenerator) possessions(t *testing.T, team string) []byte {
 	view := page.Answer()
 	for _, w := range view.Worlds {
 		require.Equal(t, team, w.Team)
+		for _, p := range w.Procs {
+			p.ReportUnixMs = 0 // an estimate from the events of all teams
+		}
+	}
+	for _, h := range hosts.Hosts {
+		h.ReportUnixMs = 0
 	}
 	view.Number, hosts.Number = 0, 0
 	return slices.Concat(marshal(view), marshal(hosts), marshal(g.State.Identities(r, &musterv1.ListRequest{})))

@@ -41,7 +41,7 @@ func (g *generator) upsert() *musterv1.UpsertWorldRequest {
 		shape = &musterv1.Shape{Open: true}
 	}
 	u := &musterv1.UpsertWorldRequest{
-		Meta: g.meta(), ReplaceEnded: g.rng.IntN(2) == 0,
+		Meta: g.meta(), ReplaceEnded: g.rng.IntN(2) == 0, Again: g.rng.IntN(8) == 0,
 		Spec:   &musterv1.WorldSpec{World: g.world(), Shape: shape, ProcsPerHost: g.rng.Uint32N(4)},
 		Labels: []*musterv1.Label{{Key: "team", Value: fmt.Sprint(g.rng.IntN(2))}},
 	}

@@ -101,6 +101,7 @@ func (g *generator) newTerm() {
 	if g.rng.IntN(2) == 0 {
 		t.Voters = []string{serverID(1, 0), serverID(2, 0), serverID(3, 0)}
 	}
+	t.Node = "n1"
 	g.StartTerm(t)
 }
 

@@ -80,10 +80,15 @@ func (s *State) exitedLate(h *musterv1.HeldRank) {
 	if op == nil {
 		return
 	}
-	text := stoppedText(describeExit(clipExit(h.Exit, maxText)))
+	exit := clipExit(h.Exit, maxText)
+	text := stoppedText(describeExit(exit))
 	machine := s.hostAt(op.targets[i].Via.Rank).name
 	s.reportedLate(op, i, text)
-	s.emitRanks(w, musterv1.Event_KIND_ENDED, m.Role, []uint32{m.Rank}, fmt.Sprintf("on %s: %s", machine, text))
+	s.correctOutcome(w, m.Rank, exit)
+	e := eventOfRanks(w, musterv1.Event_KIND_ENDED, m.Role, []uint32{m.Rank})
+	e.Health, e.Exit, e.Incarnation = musterv1.Health_HEALTH_STOPPED, exitKeyOf(exit).message(), op.targets[i].Proc.Incarnation
+	e.Machine, e.Text = machine, fmt.Sprintf("on %s: %s", machine, text)
+	s.emit(e)
 }
 
 // rankStarted notes that a program runs. With `ready: join` it only counts once it has joined.
@@ -95,7 +100,7 @@ func (s *State) rankStarted(w *world, slot Slot, present *record) *record {
 		rec.health = musterv1.Health_HEALTH_ALIVE
 	}
 	s.replaceMember(w, slot, rec)
-	s.emitMember(w, musterv1.Event_KIND_STARTED, rec.place(), "on "+rec.machine())
+	s.gather(w, musterv1.Event_KIND_STARTED, rec, "on ", "")
 	s.orderRefused(w, rec.rank)
 	return rec
 }
@@ -109,7 +114,7 @@ func (s *State) rankReturned(w *world, slot Slot, present *record) {
 	rec.setHealth(musterv1.Health_HEALTH_ALIVE, "")
 	rec.setFailedActors(nil, 0)
 	s.replaceMember(w, slot, rec)
-	s.emitMember(w, musterv1.Event_KIND_PROC_JOINED, rec.place(), "again, on "+rec.machine())
+	s.gather(w, musterv1.Event_KIND_PROC_JOINED, rec, "again, on ", "")
 }
 
 // failLostRanks fails the ranks whose orders a host has accepted and that it does not run. That

@@ -75,6 +75,7 @@ func TestQueries_VisitFewMembers(t *testing.T) {
 			s.worlds["w"].rec.StepNs = 1
 			s.Stragglers("")
 		}},
+		{"roll", 0, rollStep, func(s *State) { s.Roll(AllRights(), &musterv1.RanksRequest{World: "w"}) }},
 		{"programs", 0, explainStep, func(s *State) { s.Programs("w", 0) }},
 		{"status", members - 1, 0, func(s *State) { s.Status() }},
 		{"history", members - 1, 0, func(s *State) { s.History(AllRights(), "w") }},
@@ -92,6 +93,7 @@ func TestQueries_VisitFewWorlds(t *testing.T) {
 	for name, q := range map[string]*musterv1.ViewRequest{
 		"heads":      {OmitProcs: true},
 		"no world":   {WorldLabels: []*musterv1.Label{{Key: "none", Value: "has"}}},
+		"trouble":    {OmitProcs: true, Order: musterv1.ViewRequest_ORDER_TROUBLE},
 		"no members": {OmitEmpty: true},
 	} {
 		t.Run(name, func(t *testing.T) {

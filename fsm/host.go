@@ -308,7 +308,7 @@ func (s *State) ranksOn(h *host) func(func(id.Place, *world) bool) {
 
 // emitHost emits an event about a host.
 func (s *State) emitHost(h *host, kind musterv1.Event_Kind, text string) {
-	s.emitMember(s.pool.members, kind, h.place(), fmt.Sprintf("host %s %s", h.name, text))
+	s.emitMember(s.pool.members, kind, s.hostRecord(h), fmt.Sprintf("host %s %s", h.name, text))
 }
 
 // applyScheduleHost cordons, drains or opens a host. A drain stops the worlds that run there.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -26,9 +27,10 @@ func (s *State) Hosts(rights Rights, q *musterv1.HostsRequest) (*musterv1.HostsR
 	if err != nil {
 		return nil, fmt.Errorf("page_token %.80q: take it from the next_page_token of the page before", q.GetPageToken())
 	}
+	wants := func(h *host) bool { return rights.seesHost(h) && strings.Contains(h.name, q.GetNameContains()) }
 	if len(q.GetHosts()) > 0 {
 		for _, name := range q.Hosts {
-			if h := s.pool.byName[name]; h != nil && rights.seesHost(h) {
+			if h := s.pool.byName[name]; h != nil && wants(h) {
 				r.Hosts = append(r.Hosts, s.viewHost(rights, h))
 			}
 		}
@@ -36,7 +38,7 @@ func (s *State) Hosts(rights Rights, q *musterv1.HostsRequest) (*musterv1.HostsR
 	}
 	if q.GetWorld() != "" {
 		for _, h := range sorted(s.hostsOf(s.worlds[q.World])) {
-			if len(r.Hosts) < MaxPage && rights.seesHost(h) {
+			if len(r.Hosts) < MaxPage && wants(h) {
 				r.Hosts = append(r.Hosts, s.viewHost(rights, h))
 			}
 		}
@@ -48,7 +50,7 @@ func (s *State) Hosts(rights Rights, q *musterv1.HostsRequest) (*musterv1.HostsR
 			r.NextPageToken = strconv.FormatUint(uint64(number), 10)
 			break
 		}
-		if cost--; !rights.seesHost(s.hostAt(number)) {
+		if cost--; !wants(s.hostAt(number)) {
 			continue
 		}
 		view := s.viewHost(rights, s.hostAt(number))
@@ -106,7 +108,7 @@ func (s *State) viewHost(r Rights, h *host) *musterv1.HostView {
 	v := &musterv1.HostView{
 		Proc: rec.ref(), Name: h.name, Health: rec.health, Cause: rec.cause(), Address: rec.address(), Labels: h.labels,
 		Spec: h.rec.Spec, Scheduling: h.rec.Scheduling, UsedSlots: h.used, ReportAgeNs: s.core.ClockNs - s.lastReport.at(h.slot),
-		Failures: s.recentFailures(h), Team: h.rec.Team,
+		Failures: s.recentFailures(h), Team: h.rec.Team, ReportUnixMs: s.calendar().unixMs(s.lastReport.at(h.slot)),
 	}
 	if !r.covers(h.rec.Team) {
 		for i, f := range v.Failures {

@@ -166,7 +166,7 @@ func (s *State) admit(w *world, m id.Place, j *musterv1.JoinRequest) *musterv1.O
 	}
 	rec := s.recordOfJoin(m, mode, j, w.rec.Timeouts)
 	s.putAlive(w, rec)
-	s.emitMember(w, musterv1.Event_KIND_PROC_JOINED, m, "on "+j.Machine)
+	s.gather(w, musterv1.Event_KIND_PROC_JOINED, rec, "on ", "")
 	if mode == musterv1.Mode_MODE_MANAGING_SYSTEM {
 		s.because(w, fmt.Sprintf("rank %d was taken by a member that manages the system", m.Rank))
 	}
@@ -182,7 +182,8 @@ func (s *State) putAlive(w *world, rec *record) {
 
 // recordOfJoin makes the record of a caller that joins.
 func (s *State) recordOfJoin(m id.Place, mode musterv1.Mode, j *musterv1.JoinRequest, timeouts *musterv1.Timeouts) *record {
-	labels := slices.SortedFunc(slices.Values(j.Labels), func(a, b *musterv1.Label) int { return strings.Compare(a.Key, b.Key) })
+	labels := slices.Clone(j.Labels)
+	slices.SortFunc(labels, func(a, b *musterv1.Label) int { return strings.Compare(a.Key, b.Key) })
 	s.shared.labels(labels)
 	rec := s.newRecord(m, mode, timeouts)
 	rec.machineName, rec.health = s.shared.pointer(j.Machine), musterv1.Health_HEALTH_ALIVE
@@ -200,7 +201,7 @@ func (s *State) supersede(w *world, present *record) {
 			text += ": " + present.cause()
 		}
 	}
-	s.emitMember(w, musterv1.Event_KIND_PROC_SUPERSEDED, present.place(), text)
+	s.emitMember(w, musterv1.Event_KIND_PROC_SUPERSEDED, present, text)
 	s.verdict(present.ref(), musterv1.Verdict_KIND_SUPERSEDED, 0)
 }
 
@@ -259,7 +260,7 @@ func (s *State) removeMember(w *world, rec *record) {
 	if !rec.isAlive() {
 		text = "left, was " + HealthName(rec.health)
 	}
-	s.emitMember(w, musterv1.Event_KIND_PROC_LEFT, m, text)
+	s.emitMember(w, musterv1.Event_KIND_PROC_LEFT, rec, text)
 	s.dateRemoval(w)
 	s.targetDone(w, rec.ref(), "left")
 	s.because(w, fmt.Sprintf("rank %d left", m.Rank))

@@ -119,6 +119,7 @@ const (
 	accessKind
 	auditKind
 	browserKind
+	endedRanksKind
 )
 
 // recordKey identifies a record and orders a file. Kinds without a name or a number leave it empty.
@@ -167,6 +168,8 @@ func keyOf(r *musterv1.Record) recordKey {
 		return recordKey{kind: auditKind, first: b.Audit.Number}
 	case *musterv1.Record_Browser:
 		return recordKey{kind: browserKind, name: string(b.Browser.Hash)}
+	case *musterv1.Record_EndedRanks:
+		return recordKey{kind: endedRanksKind, first: b.EndedRanks.Generation, second: uint64(firstRank(b.EndedRanks))}
 	}
 	return recordKey{}
 }
@@ -205,11 +208,7 @@ func (l *loader) load(r *musterv1.Record) error {
 	case *musterv1.Record_Proc:
 		return l.member(s.shared.recordOf(b.Proc), b.Proc.LastReportNs)
 	case *musterv1.Record_Detached:
-		rec := s.shared.recordOf(b.Detached)
-		x := rec.extras()
-		x.lastReportNs = b.Detached.LastReportNs
-		rec.setExtras(x)
-		s.keepDetached(rec)
+		s.keepDetached(s.shared.recordOf(b.Detached))
 	case *musterv1.Record_Stop:
 		op := newStop()
 		op.rec = b.Stop
@@ -250,6 +249,8 @@ func (l *loader) load(r *musterv1.Record) error {
 			return fmt.Errorf("%w: an audit event: %w", ErrStateFile, errBounds)
 		}
 		s.audit = append(s.audit, b.Audit)
+	case *musterv1.Record_EndedRanks:
+		return l.endedRanks(b.EndedRanks)
 	}
 	return nil
 }

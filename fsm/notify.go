@@ -123,15 +123,7 @@ func (s *State) applyNotified(n *musterv1.Notified) *musterv1.Outcome {
 	if n.Position <= rec.Notified {
 		return &musterv1.Outcome{}
 	}
-	record := func(rec *musterv1.WorldRecord) { rec.Notified = n.Position }
-	if w := s.byGeneration[n.Generation]; w != nil {
-		s.updateWorld(w, record)
-		return &musterv1.Outcome{}
-	}
-	rec = proto.CloneOf(rec)
-	record(rec)
-	s.ended[s.endedIndex(n.Generation)] = rec
-	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Ended{Ended: rec}})
+	s.updateRecord(n.Generation, func(rec *musterv1.WorldRecord) { rec.Notified = n.Position })
 	return &musterv1.Outcome{}
 }
 

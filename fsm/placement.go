@@ -481,7 +481,11 @@ func (s *State) fill(w *world, hosts []*host) {
 		}
 	}
 	if len(ranks) > 0 {
-		s.emitMembers(w, musterv1.Event_KIND_ASSIGNED, musterv1.Role_ROLE_WORKER, ranks, "to "+printNames(names))
+		e := eventOfRanks(w.rec, musterv1.Event_KIND_ASSIGNED, musterv1.Role_ROLE_WORKER, ranks)
+		if e.Text = "to " + printNames(names); len(names) == 1 {
+			e.Machine = names[0]
+		}
+		s.emit(e)
 	}
 	s.wait(w)
 	s.endPending(w)
@@ -511,7 +515,7 @@ func (s *State) startOthersAgain(w *world) {
 // beginPending makes a world with a program Pending if it waits for hosts before it was ever Live.
 // Its start timeout does not run meanwhile.
 func (s *State) beginPending(w *world) {
-	if c := w.rec.Condition; c.Status == musterv1.Status_STATUS_UNHEALTHY && !c.WasLive && w.rec.Spec.GetExec() != nil {
+	if isStarting(w.rec.Condition) && w.rec.Spec.GetExec() != nil {
 		s.setCondition(w, musterv1.Status_STATUS_PENDING, "waits for hosts")
 	}
 }
@@ -519,7 +523,8 @@ func (s *State) beginPending(w *world) {
 // endPending lets the start timeout of a Pending world begin once it waits for no host.
 func (s *State) endPending(w *world) {
 	if w.rec.Condition.Status == musterv1.Status_STATUS_PENDING && len(w.vacant) == 0 {
-		s.setCondition(w, musterv1.Status_STATUS_UNHEALTHY, "starting")
+		s.setCondition(w, musterv1.Status_STATUS_STARTING, "starting")
+		s.settleStart(w)
 		s.timer(Timer{AtNs: s.core.ClockNs + w.rec.Timeouts.StartNs, Kind: TimerStart, ID: w.rec.Generation})
 	}
 }

@@ -65,7 +65,7 @@ func (s *State) noteStall(w *world, rec *record, p *musterv1.RankProgress, now *
 	case p.Stall == nil && isKept:
 		s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.Stalled = nil })
 		if kept.Named {
-			s.emitMember(w, musterv1.Event_KIND_STALLED, rec.place(), "makes progress again")
+			s.emitMember(w, musterv1.Event_KIND_STALLED, rec, "makes progress again")
 		}
 	case p.Stall != nil && w.rec.Stop == 0 && (kept == nil || !kept.Named):
 		stalled := &musterv1.Stalled{SinceNs: now.AtNs, FirstNs: s.core.ClockNs, Progress: &musterv1.RankProgress{
@@ -113,7 +113,7 @@ func (s *State) nameStalled(w *world) {
 	stalled.Named = true
 	s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.Stalled = stalled })
 	text := describeStall(stalled, s.core.ClockNs)
-	s.emitMember(w, musterv1.Event_KIND_STALLED, rec.place(), fmt.Sprintf("on %s: %s", rec.machine(), text))
+	s.emitMember(w, musterv1.Event_KIND_STALLED, rec, fmt.Sprintf("on %s: %s", rec.machine(), text))
 	if w.rec.Spec.GetHang().GetRestart() && w.rec.Stop == 0 {
 		what := clip(fmt.Sprintf("rank %d on %s %s", rec.rank, rec.machine(), text))
 		if h := s.hostOf(w, rec.rank); h != nil {

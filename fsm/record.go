@@ -37,7 +37,7 @@ type extras struct {
 	team             string // of a Detached member
 	failedActors     []*musterv1.FailedActor
 	failedActorCount uint32
-	lastReportNs     int64          // of a Detached member that was loaded from a file; those do not report
+	sinceMs          int64          // wall time since which it is no longer alive
 	highestOrder     uint64         // that the member has accepted
 	claimNumber      uint64         // as Assignment.claim_number
 	exit             *musterv1.Exit // of a hosted rank
@@ -46,7 +46,7 @@ type extras struct {
 
 func (x *extras) empty() bool {
 	return len(x.labels) == 0 && x.cause == "" && x.team == "" && len(x.failedActors) == 0 && x.failedActorCount == 0 &&
-		x.lastReportNs == 0 && x.highestOrder == 0 && x.claimNumber == 0 && x.exit == nil && x.progress == nil
+		x.sinceMs == 0 && x.highestOrder == 0 && x.claimNumber == 0 && x.exit == nil && x.progress == nil
 }
 
 // newRecord returns a record with a new incarnation.
@@ -194,7 +194,13 @@ func (r *record) setTeam(team string) {
 func (r *record) setHealth(health musterv1.Health, cause string) {
 	r.health = health
 	x := r.extras()
-	x.cause = cause
+	x.cause, x.sinceMs = cause, 0
+	r.setExtras(x)
+}
+
+func (r *record) setSince(unixMs int64) {
+	x := r.extras()
+	x.sinceMs = unixMs
 	r.setExtras(x)
 }
 
@@ -230,7 +236,7 @@ func (i *interner) recordOf(p *musterv1.ProcRecord) *record {
 		machineName: i.pointer(p.Machine), joinMode: uint8(p.Mode), health: p.Health, timeouts: p.Timeouts, greeted: p.Greeted,
 	}
 	r.setTexts(p.Key, p.Address, p.Nonce)
-	r.setExtras(extras{labels: p.Labels, cause: p.Cause, team: p.Team, failedActors: p.FailedActors, failedActorCount: p.FailedActorCount, highestOrder: p.HighestOrder, progress: p.Progress})
+	r.setExtras(extras{labels: p.Labels, cause: p.Cause, team: p.Team, failedActors: p.FailedActors, failedActorCount: p.FailedActorCount, highestOrder: p.HighestOrder, progress: p.Progress, sinceMs: p.SinceUnixMs})
 	r.setAssignment(p.Assignment)
 	return r
 }

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -68,11 +69,13 @@ func (s *State) restartAll(w *world, q *musterv1.RestartRequest) *musterv1.Outco
 	case w.rec.PausedUntilNs != 0:
 		s.beginAttempt(w)
 	default:
-		text := "somebody asked for a restart"
+		text := cmp.Or(s.entry.caller, "somebody") + " asked for a restart"
 		if q.GetExec() != nil {
 			text = "it gets another program"
 		}
-		s.blame(w, s.newCause(musterv1.Cause_FAULT_REQUEST, text))
+		cause := s.newCause(musterv1.Cause_FAULT_REQUEST, text)
+		cause.Caller = s.entry.caller
+		s.blame(w, cause)
 		s.beginStop([]ending{{world: w, restarting: musterv1.RestartPolicy_RANKS_ALL}}, false, 0, text)
 		s.settle()
 	}

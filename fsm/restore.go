@@ -157,7 +157,7 @@ func (s *State) adopt(file *State, unixMicros uint64) {
 	shift := s.core.ClockNs - file.core.ClockNs
 	core := file.core
 	core.ClusterId = s.core.ClusterId
-	core.ClockNs = s.core.ClockNs
+	core.ClockNs, core.WallMs = s.core.ClockNs, s.core.WallMs
 	core.Number = max(file.core.Number, s.core.Number, seed(unixMicros)) + 1
 	core.Epoch = core.Number
 	core.Generation = max(file.core.Generation, s.core.Generation)

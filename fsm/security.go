@@ -106,10 +106,14 @@ const OpenHasNoSecrets = "an open cluster cannot keep secret variables; secure i
 
 // SealedWith returns the secret variables that a secret has encrypted, without their field `after`.
 func (s *State) SealedWith(fingerprint string) (found []*musterv1.Reseal) {
-	for name, w := range s.worldsFrom("") {
-		for _, v := range w.rec.Spec.GetExec().GetSecrets() {
+	recs := slices.Clone(s.ended)
+	for _, w := range s.worldsFrom("") {
+		recs = append(recs, w.rec)
+	}
+	for _, rec := range recs {
+		for _, v := range rec.Spec.GetExec().GetSecrets() {
 			if v.Fingerprint == fingerprint {
-				found = append(found, &musterv1.Reseal{World: name, Before: v})
+				found = append(found, &musterv1.Reseal{World: rec.World, Before: v})
 			}
 		}
 	}
@@ -117,9 +121,12 @@ func (s *State) SealedWith(fingerprint string) (found []*musterv1.Reseal) {
 }
 
 func (s *State) applyReseal(q *musterv1.Reseal) *musterv1.Outcome {
-	if w := s.worlds[q.World]; w != nil && proto.Size(q.After) == proto.Size(q.Before) {
-		if i := slices.IndexFunc(w.rec.Spec.GetExec().GetSecrets(), func(v *musterv1.SecretVariable) bool { return proto.Equal(v, q.Before) }); i >= 0 {
-			s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Spec.Exec.Secrets[i] = q.After })
+	for _, w := range append(slices.Clone(s.ended), s.latestRecord(q.World)) {
+		if w.GetWorld() != q.World || proto.Size(q.After) != proto.Size(q.Before) {
+			continue
+		}
+		if i := slices.IndexFunc(w.GetSpec().GetExec().GetSecrets(), func(v *musterv1.SecretVariable) bool { return proto.Equal(v, q.Before) }); i >= 0 {
+			s.updateRecord(w.Generation, func(rec *musterv1.WorldRecord) { rec.Spec.Exec.Secrets[i] = q.After })
 		}
 	}
 	return &musterv1.Outcome{}

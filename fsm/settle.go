@@ -1,11 +1,13 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
 
+	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -82,6 +84,8 @@ func (s *State) settleWorld(w *world) {
 		if w.rec.Condition.Status != musterv1.Status_STATUS_LIVE {
 			s.setCondition(w, musterv1.Status_STATUS_LIVE, "every wanted rank is there and healthy")
 		}
+	case isStarting(w.rec.Condition):
+		s.settleStart(w)
 	case w.rec.Condition.Status == musterv1.Status_STATUS_LIVE:
 		s.setCondition(w, musterv1.Status_STATUS_UNHEALTHY, w.reason)
 		if timeout := w.rec.Timeouts.EvictionNs; timeout != Never {
@@ -92,6 +96,50 @@ func (s *State) settleWorld(w *world) {
 		s.wait(w) // a process has taken a rank, or left it
 		s.endPending(w)
 	}
+}
+
+// isStarting reports whether a world has its hosts and has not been Live in its attempt.
+func isStarting(c *musterv1.Condition) bool {
+	return c.Status == musterv1.Status_STATUS_STARTING || c.Status == musterv1.Status_STATUS_UNHEALTHY && !c.WasLive
+}
+
+// settleStart makes a starting world Unhealthy for as long as one of its ranks is. Its start
+// timeout keeps running.
+func (s *State) settleStart(w *world) {
+	rank, unhealthy := w.unhealthy.Min()
+	switch status, cause := w.rec.Condition.Status, w.rec.FirstCause; {
+	case unhealthy == (status == musterv1.Status_STATUS_UNHEALTHY):
+	case !unhealthy:
+		s.setCondition(w, musterv1.Status_STATUS_STARTING, "starting")
+	case cause != nil && cause.AtNs == s.core.ClockNs:
+		s.setCondition(w, musterv1.Status_STATUS_UNHEALTHY, cause.Text)
+	default:
+		_, rec := s.lookup(id.Worker(w.rec.World, rank))
+		s.setCondition(w, musterv1.Status_STATUS_UNHEALTHY, fmt.Sprintf("rank %d on %s: %s", rank, rec.machine(), cmp.Or(rec.cause(), "an actor failed")))
+	}
+}
+
+// lostNs returns how long a world has been in trouble, in all.
+func (s *State) lostNs(rec *musterv1.WorldRecord) int64 {
+	if !rec.InTrouble {
+		return rec.LostNs
+	}
+	return min(rec.LostNs+s.core.ClockNs-rec.Condition.SinceNs, maxClock)
+}
+
+// isInTrouble reports whether a world is in trouble once it has a new status.
+func isInTrouble(rec *musterv1.WorldRecord, status musterv1.Status) bool {
+	switch status {
+	case musterv1.Status_STATUS_UNHEALTHY:
+		return true
+	case musterv1.Status_STATUS_RESTARTING:
+		return rec.InTrouble || rec.FirstCause.GetFault() != musterv1.Cause_FAULT_REQUEST
+	case musterv1.Status_STATUS_STOPPING:
+		return rec.InTrouble || rec.End.GetStatus() == musterv1.Status_STATUS_FAILED
+	case musterv1.Status_STATUS_PENDING, musterv1.Status_STATUS_STARTING:
+		return rec.InTrouble
+	}
+	return false
 }
 
 func (w *world) isLive() bool {
@@ -123,13 +171,23 @@ func stopsOnFailure(spec *musterv1.WorldSpec) bool {
 // setCondition changes the status of w now.
 func (s *State) setCondition(w *world, status musterv1.Status, reason string) {
 	was := w.rec.Condition
+	if status == musterv1.Status_STATUS_STARTING && was.WasLive { // it was Live during its pause
+		status = musterv1.Status_STATUS_UNHEALTHY
+	}
 	isLive := status == musterv1.Status_STATUS_LIVE
 	if isLive {
 		s.cordonOffender(w)
 	}
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		rec.LostNs = s.lostNs(rec)
+		rec.InTrouble = isInTrouble(rec, status)
 		rec.Condition = &musterv1.Condition{
 			Status: status, SinceNs: s.core.ClockNs, SinceUnixMs: s.entry.wallMs, Reason: clip(reason), WasLive: isLive || was.WasLive && status != musterv1.Status_STATUS_RESTARTING,
+		}
+		if isStarting(was) && isStarting(rec.Condition) {
+			rec.StartUsedNs = min(rec.StartUsedNs+s.core.ClockNs-was.SinceNs, maxTimeout)
+		} else {
+			rec.StartUsedNs = 0
 		}
 		if isLive {
 			endTrouble(rec, was)

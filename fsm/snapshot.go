@@ -57,6 +57,7 @@ type Frozen struct {
 	access     []*musterv1.AccessRecord // by name
 	audit      []*musterv1.Event
 	browsers   []*musterv1.BrowserRecord // by hash
+	outcomes   []worldOutcomes           // unsorted
 }
 
 // Freeze returns the present state. It copies lists of worlds and pages, but neither members nor
@@ -70,6 +71,7 @@ func (s *State) Freeze() (*Frozen, error) {
 		core: proto.CloneOf(s.core), recs: s.recs.freeze(), lastReport: s.lastReport.freeze(), detached: unsorted(nil, s.detached),
 		ended: slices.Clone(s.ended), requests: slices.Clone(s.requests.oldest), events: s.events.cluster, rings: unsorted(nil, s.events.worlds),
 		access: s.access.byName.Values(), audit: s.audit, browsers: s.access.browsers.Values(),
+		outcomes: unsorted(nil, s.outcomes.worlds),
 	}
 	f.core.Digest = slices.Clone(s.digest[:])
 	f.header = &musterv1.SnapshotHeader{
@@ -137,7 +139,7 @@ func (f *Frozen) records(w *fileWriter) {
 	}
 	slices.SortFunc(f.detached, func(a, b *record) int { return a.place().Compare(b.place()) })
 	for _, rec := range f.detached {
-		w.member(rec, rec.extras().lastReportNs, detachedKind)
+		w.member(rec, 0, detachedKind)
 	}
 	for _, op := range f.stops {
 		w.record(&musterv1.Record{Body: &musterv1.Record_Stop{Stop: op}})
@@ -173,6 +175,12 @@ func (f *Frozen) records(w *fileWriter) {
 	}
 	for _, b := range f.browsers {
 		w.record(&musterv1.Record{Body: &musterv1.Record_Browser{Browser: b}})
+	}
+	slices.SortFunc(f.outcomes, func(a, b worldOutcomes) int { return cmp.Compare(a.parts[0].Generation, b.parts[0].Generation) })
+	for _, o := range f.outcomes {
+		for _, part := range o.parts {
+			w.record(&musterv1.Record{Body: &musterv1.Record_EndedRanks{EndedRanks: part}})
+		}
 	}
 }
 

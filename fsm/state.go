@@ -21,6 +21,7 @@ type Slot uint32
 func (s *State) addWorld(name string, generation uint64, w *world) {
 	s.worlds[name], s.byGeneration[generation] = w, w
 	s.names.Insert(name)
+	s.generations.Insert(generation)
 }
 
 // dropWorld removes a world from the indexes, and frees its hosts.
@@ -32,6 +33,7 @@ func (s *State) dropWorld(w *world) {
 	delete(s.worlds, w.rec.World)
 	delete(s.byGeneration, w.rec.Generation)
 	s.names.Delete(w.rec.World)
+	s.generations.Delete(w.rec.Generation)
 }
 
 // worldsFrom yields the living worlds in order of their names, from one on.
@@ -66,6 +68,8 @@ type world struct {
 	// Set while a command is applied, see settle.go.
 	touched bool
 	reason  string
+
+	gathering *gathering // its open event, while an entry is applied
 }
 
 func newWorld() *world { return &world{} }
@@ -103,11 +107,13 @@ type State struct {
 	worlds       map[string]*world
 	byGeneration map[uint64]*world
 	names        btree.Set[string] // names of worlds, in order
+	generations  btree.Set[uint64] // of worlds, in order
 	pool         pool
 	detached     map[id.Place]*record
 	inOrder      *btree.BTreeG[id.Place] // the Detached members, in order
 	stops        map[uint64]*stop
 	ended        []*musterv1.WorldRecord // oldest end first
+	outcomes     outcomeTable
 	requests     requestTable
 	events       eventLog
 	staged       *staged
@@ -131,14 +137,15 @@ type State struct {
 
 // entryContext is set while an entry is applied.
 type entryContext struct {
-	wallMs  int64
-	stampNs int64
-	rights  Rights // of the present command
-	caller  string // its caller, if events name it
-	effects Effects
-	broken  []string
-	digest  digester
-	touched []*world // to be settled
+	wallMs   int64
+	stampNs  int64
+	rights   Rights // of the present command
+	caller   string // its caller, if events name it
+	effects  Effects
+	broken   []string
+	digest   digester
+	touched  []*world     // to be settled
+	gathered []*gathering // open events
 }
 
 // New returns an empty state.
@@ -151,6 +158,7 @@ func New() *State {
 		detached:     map[id.Place]*record{},
 		inOrder:      btree.NewBTreeGOptions(func(a, b id.Place) bool { return a.Compare(b) < 0 }, btree.Options{NoLocks: true}),
 		stops:        map[uint64]*stop{},
+		outcomes:     outcomeTable{worlds: map[uint64]worldOutcomes{}},
 		pool:         newPool(),
 		requests:     newRequestTable(),
 		events:       newEventLog(),
@@ -191,6 +199,9 @@ func (s *State) lookup(m id.Place) (Slot, *record) {
 
 // putMember stores the record of a member, and the time of its last report.
 func (s *State) putMember(w *world, rec *record, lastReport int64) Slot {
+	if hasBegun(rec) && !rec.isAlive() && rec.extras().sinceMs == 0 {
+		rec.setSince(s.entry.wallMs)
+	}
 	slot, before := s.storeMember(w, rec, lastReport)
 	s.touch(w)
 	if hasMoved(before, rec) {
@@ -299,6 +310,18 @@ func (s *State) updateWorld(w *world, change func(rec *musterv1.WorldRecord)) {
 	rec := proto.CloneOf(w.rec)
 	change(rec)
 	s.putWorld(w, rec)
+}
+
+// updateRecord is updateWorld for a world that may have ended.
+func (s *State) updateRecord(generation uint64, change func(rec *musterv1.WorldRecord)) {
+	if w := s.byGeneration[generation]; w != nil {
+		s.updateWorld(w, change)
+		return
+	}
+	i := s.endedIndex(generation)
+	s.ended[i] = proto.CloneOf(s.ended[i])
+	change(s.ended[i])
+	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Ended{Ended: s.ended[i]}})
 }
 
 // putWorld stores the record of w.

@@ -118,7 +118,7 @@ func (s *State) endInstead(w *world, end *musterv1.Condition) {
 	restarts := w.rec.End == nil
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 		if rec.EndAsked = true; restarts {
-			rec.End, rec.Restarting = end, 0
+			rec.End, rec.Restarting, rec.StoppedBy = end, 0, s.entry.caller
 		}
 	})
 	if restarts {
@@ -151,6 +151,9 @@ func (s *State) beginStop(endings []ending, everything bool, timeout int64, reas
 		w := e.world
 		s.updateWorld(w, func(wrec *musterv1.WorldRecord) {
 			wrec.Stop, wrec.End, wrec.Restarting = rec.Operation, e.end, e.restarting
+			if e.end.GetStatus() == musterv1.Status_STATUS_STOPPED {
+				wrec.StoppedBy = s.entry.caller
+			}
 		})
 		s.endWait(w)
 		status := musterv1.Status_STATUS_STOPPING

@@ -10,21 +10,22 @@ import (
 // unhealthy. It refers to records, which never change, so a reader can release its lock before it
 // builds the Answer. One goroutine may use it while others use the State.
 type Supervision struct {
-	answer  *musterv1.WorldSupervisionResponse
-	clockNs int64
-	members []notedMember // supervised or not
+	answer   *musterv1.WorldSupervisionResponse
+	calendar calendar
+	members  []notedMember // supervised or not
 }
 
 type notedMember struct {
 	rec        *record
 	lastReport int64
+	ended      bool // its world has ended, so it has no last report
 }
 
 // Supervision lists the unhealthy members of a world, or with all, every member: at most MaxPage,
 // in order of rank.
 func (s *State) Supervision(name string, all bool) *Supervision {
 	r := &musterv1.WorldSupervisionResponse{Number: s.core.Number, Known: musterv1.WorldSupervisionResponse_KNOWN_UNKNOWN}
-	v := &Supervision{answer: r, clockNs: s.core.ClockNs}
+	v := &Supervision{answer: r, calendar: s.calendar()}
 	w := s.worlds[name]
 	if w == nil {
 		if rec := s.latestEnded(name); rec != nil {
@@ -56,7 +57,7 @@ func (s *State) Supervision(name string, all bool) *Supervision {
 func (v *Supervision) Answer() *musterv1.WorldSupervisionResponse {
 	for _, m := range v.members {
 		if isSupervised(m.rec) {
-			v.answer.Procs = append(v.answer.Procs, viewOf(m.rec, v.clockNs-m.lastReport))
+			v.answer.Procs = append(v.answer.Procs, m.view(v.calendar))
 		}
 	}
 	v.members = nil

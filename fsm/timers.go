@@ -210,7 +210,7 @@ func (s *State) worldDeadline(w *world, kind TimerKind) (atNs int64, ok bool) {
 // startDeadline returns when w must have been Live. A world may wait for hosts as long as it must,
 // unless it was created with a start timeout: that includes the wait.
 func (s *State) startDeadline(w *world) (atNs int64, ok bool) {
-	since := w.rec.Condition.SinceNs
+	since := w.rec.Condition.SinceNs - w.rec.StartUsedNs
 	given := w.rec.Spec.GetTimeouts().GetStartNs() != 0
 	if given {
 		since = w.rec.AttemptSinceNs
@@ -218,7 +218,7 @@ func (s *State) startDeadline(w *world) (atNs int64, ok bool) {
 	switch w.rec.Condition.Status {
 	case musterv1.Status_STATUS_PENDING:
 		ok = given
-	case musterv1.Status_STATUS_UNHEALTHY:
+	case musterv1.Status_STATUS_STARTING, musterv1.Status_STATUS_UNHEALTHY:
 		ok = !w.rec.Condition.WasLive
 	}
 	return s.withGrace(since + w.rec.Timeouts.StartNs), ok

@@ -19,10 +19,16 @@ const (
 	MaxPage     = 10000
 )
 
-// cursor is where a page begins: at a world, and at one of its members. Ended worlds follow living
-// ones.
+// The sections of a view, in order. ORDER_NEWEST has only one.
+const (
+	troubleSection = iota // with ORDER_TROUBLE
+	livingSection
+	endedSection
+)
+
+// cursor is where a page begins: at a world, and at one of its members.
 type cursor struct {
-	ended      bool
+	section    uint64
 	world      string
 	generation uint64
 	role       musterv1.Role // 0: no earlier page has shown the world
@@ -30,7 +36,7 @@ type cursor struct {
 }
 
 func (c cursor) String() string {
-	return fmt.Sprintf("%t/%s/%d/%d/%d", c.ended, c.world, c.generation, c.role, c.rank)
+	return fmt.Sprintf("%d/%s/%d/%d/%d", c.section, c.world, c.generation, c.role, c.rank)
 }
 
 func parseCursor(token string) (cursor, error) {
@@ -39,18 +45,23 @@ func parseCursor(token string) (cursor, error) {
 	if len(parts) != 5 {
 		return cursor{}, bad
 	}
-	ended, err1 := strconv.ParseBool(parts[0])
+	section, err1 := strconv.ParseUint(parts[0], 10, 8)
 	generation, err2 := strconv.ParseUint(parts[2], 10, 64)
 	role, err3 := strconv.ParseUint(parts[3], 10, 8)
 	rank, err4 := strconv.ParseUint(parts[4], 10, 32)
 	if err1 != nil || err2 != nil || err3 != nil || err4 != nil {
 		return cursor{}, bad
 	}
-	return cursor{ended, parts[1], generation, musterv1.Role(role), uint32(rank)}, nil
+	return cursor{section, parts[1], generation, musterv1.Role(role), uint32(rank)}, nil
 }
 
 func (c cursor) compare(o cursor) int {
-	return cmp.Or(strings.Compare(c.world, o.world), cmp.Compare(c.generation, o.generation))
+	return cmp.Or(cmp.Compare(c.section, o.section), strings.Compare(c.world, o.world), cmp.Compare(c.generation, o.generation))
+}
+
+func (c cursor) atRank(rank uint32) *cursor {
+	c.role, c.rank = musterv1.Role_ROLE_WORKER, rank
+	return &c
 }
 
 // budget is what is left for a page. Its reader holds the lock of the state, so the cost of a page
@@ -63,9 +74,11 @@ type budget struct {
 // Costs relative to a visit of one member. pageCost keeps a reader's hold of the lock below a
 // millisecond (BenchmarkRead).
 const (
-	pageCost  = 20000
-	worldCost = 10
-	labelCost = 2 // of comparing a member's labels, for which its record must be read
+	pageCost   = 20000
+	worldCost  = 10
+	labelCost  = 2  // of comparing a member's labels, for which its record must be read
+	unpackCost = 8  // of a rank of an ended world
+	searchCost = 40 // of finding such a rank
 )
 
 // pageBytes keeps a page below the 4 MiB that gRPC clients accept by default, however large its
@@ -78,8 +91,9 @@ func (b *budget) spent() bool { return b.procs <= 0 || b.cost <= 0 }
 // reader can release its lock before it builds the Answer. One goroutine may use it while others
 // use the State.
 type Page struct {
-	answer *musterv1.ViewResponse // without its worlds
-	worlds []pageWorld
+	answer   *musterv1.ViewResponse // without its worlds
+	worlds   []pageWorld
+	calendar calendar
 }
 
 type pageWorld struct {
@@ -93,6 +107,8 @@ type notedWorld struct {
 	rec             *musterv1.WorldRecord
 	joined, healthy uint32
 	hidesURL        bool
+	next            *musterv1.NextAction
+	lostNs          int64
 }
 
 // View returns the Answer of a Page with all rights.
@@ -115,7 +131,7 @@ func (s *State) Page(r Rights, q *musterv1.ViewRequest) (*Page, error) {
 			return nil, err
 		}
 	}
-	p := &Page{answer: &musterv1.ViewResponse{
+	p := &Page{calendar: s.calendar(), answer: &musterv1.ViewResponse{
 		ExecutionId: s.core.ExecutionId, Phase: s.core.Phase, Number: s.core.Number, ClockNs: s.core.ClockNs,
 	}}
 	wants := worldFilter(q)
@@ -128,7 +144,7 @@ func (s *State) Page(r Rights, q *musterv1.ViewRequest) (*Page, error) {
 			break
 		}
 		b.cost -= worldCost
-		if !wants(rec) {
+		if !wants(rec) || q.GetOrder() == musterv1.ViewRequest_ORDER_TROUBLE && rec.InTrouble != (c.section == troubleSection) {
 			continue
 		}
 		w := pageWorld{notedWorld: s.noted(r, rec), at: c}
@@ -163,9 +179,9 @@ func (p *Page) Answer() *musterv1.ViewResponse {
 		p.answer.Worlds = append(p.answer.Worlds, wv)
 		for _, m := range w.members {
 			if bytes >= pageBytes {
-				return p.endAt(cursor{world: w.rec.World, generation: w.rec.Generation, role: m.rec.role(), rank: m.rec.rank})
+				return p.endAt(*w.at.atRank(m.rec.rank))
 			}
-			proc := viewOf(m.rec, p.answer.ClockNs-m.lastReport)
+			proc := m.view(p.calendar)
 			bytes += proto.Size(proc)
 			wv.Procs = append(wv.Procs, proc)
 		}
@@ -174,39 +190,70 @@ func (p *Page) Answer() *musterv1.ViewResponse {
 }
 
 // viewOrder yields the worlds from a cursor on, each with the cursor at which the page shows it.
+// With ORDER_TROUBLE it yields each living world in two sections.
 func (s *State) viewOrder(q *musterv1.ViewRequest, from cursor) iter.Seq2[cursor, *musterv1.WorldRecord] {
+	if q.GetOrder() == musterv1.ViewRequest_ORDER_NEWEST {
+		return s.newestFirst(q, from)
+	}
+	if q.GetOrder() != musterv1.ViewRequest_ORDER_TROUBLE {
+		from.section = max(from.section, livingSection)
+	}
 	return func(yield func(cursor, *musterv1.WorldRecord) bool) {
-		if !from.ended {
-			for name, w := range s.livingFrom(q, from.world) {
-				c := cursor{world: name, generation: w.rec.Generation}
-				if name == from.world && w.rec.Generation == from.generation {
-					c = from
-				}
-				if !yield(c, w.rec) {
+		for section, first := from.section, from.world; section < endedSection; section, first = section+1, "" {
+			for _, w := range s.livingFrom(q, first) {
+				if !yield(from.enter(section, w.rec), w.rec) {
 					return
 				}
 			}
 		}
-		if !q.GetIncludeEnded() {
-			return
-		}
-		ended := slices.Clone(s.ended)
-		slices.SortFunc(ended, func(a, b *musterv1.WorldRecord) int { return startOf(a).compare(startOf(b)) })
+		ended := s.viewedEnded(q)
+		slices.SortFunc(ended, func(a, b *musterv1.WorldRecord) int {
+			return cmp.Or(strings.Compare(a.World, b.World), cmp.Compare(a.Generation, b.Generation))
+		})
 		for _, rec := range ended {
-			c := startOf(rec)
-			c.ended = true
-			if from.ended && c.compare(from) < 0 {
-				continue
-			}
-			if !yield(c, rec) {
+			if c := from.enter(endedSection, rec); c.compare(from) >= 0 && !yield(c, rec) {
 				return
 			}
 		}
 	}
 }
 
-func startOf(rec *musterv1.WorldRecord) cursor {
-	return cursor{world: rec.World, generation: rec.Generation}
+// newestFirst is viewOrder by descending generation.
+func (s *State) newestFirst(q *musterv1.ViewRequest, from cursor) iter.Seq2[cursor, *musterv1.WorldRecord] {
+	return func(yield func(cursor, *musterv1.WorldRecord) bool) {
+		first := cmp.Or(from.generation, s.core.Generation)
+		ended := slices.DeleteFunc(s.viewedEnded(q), func(rec *musterv1.WorldRecord) bool { return rec.Generation > first })
+		slices.SortFunc(ended, func(a, b *musterv1.WorldRecord) int { return cmp.Compare(b.Generation, a.Generation) })
+		more := true
+		show := func(rec *musterv1.WorldRecord) { more = more && yield(from.enter(0, rec), rec) }
+		s.generations.Descend(first, func(generation uint64) bool {
+			for ; len(ended) > 0 && ended[0].Generation > generation; ended = ended[1:] {
+				show(ended[0])
+			}
+			show(s.byGeneration[generation].rec)
+			return more
+		})
+		for _, rec := range ended {
+			show(rec)
+		}
+	}
+}
+
+// viewedEnded returns a new list of the ended worlds that a request can mean.
+func (s *State) viewedEnded(q *musterv1.ViewRequest) []*musterv1.WorldRecord {
+	if !q.GetIncludeEnded() && q.GetGeneration() == 0 {
+		return nil
+	}
+	names := setOf(q.Worlds)
+	return slices.DeleteFunc(slices.Clone(s.ended), func(rec *musterv1.WorldRecord) bool { return len(names) > 0 && !names[rec.World] })
+}
+
+// enter returns where a page that begins at c begins to show a world.
+func (c cursor) enter(section uint64, rec *musterv1.WorldRecord) cursor {
+	if start := (cursor{section: section, world: rec.World, generation: rec.Generation}); start.compare(c) != 0 {
+		return start
+	}
+	return c
 }
 
 // livingFrom yields the living worlds from a name on, in order. If the request names worlds, it
@@ -225,9 +272,11 @@ func (s *State) livingFrom(q *musterv1.ViewRequest, first string) iter.Seq2[stri
 }
 
 func worldFilter(q *musterv1.ViewRequest) func(*musterv1.WorldRecord) bool {
-	names := setOf(q.GetWorlds())
+	names, statuses := setOf(q.GetWorlds()), setOf(q.GetStatuses())
 	return func(rec *musterv1.WorldRecord) bool {
-		return (len(names) == 0 || names[rec.World]) && hasLabels(rec.Labels, q.GetWorldLabels())
+		return (len(names) == 0 || names[rec.World]) && hasLabels(rec.Labels, q.GetWorldLabels()) &&
+			(len(statuses) == 0 || statuses[rec.Condition.Status]) && strings.Contains(rec.World, q.GetNameContains()) &&
+			(q.GetGeneration() == 0 || q.Generation == rec.Generation)
 	}
 }
 
@@ -247,7 +296,10 @@ func hasLabels(have, want []*musterv1.Label) bool {
 const HiddenURL = "(hidden)"
 
 func (s *State) noted(r Rights, rec *musterv1.WorldRecord) notedWorld {
-	n := notedWorld{rec: rec, hidesURL: rec.Spec.GetNotify() != "" && r.Role != roleOperator}
+	n := notedWorld{rec: rec, hidesURL: rec.Spec.GetNotify() != "" && r.Role != roleOperator, lostNs: s.lostNs(rec)}
+	if next := s.nextActions(rec); len(next) > 0 {
+		n.next = next[0]
+	}
 	if w := s.byGeneration[rec.Generation]; w != nil {
 		n.joined, n.healthy = w.joined, w.healthy
 	}
@@ -260,7 +312,7 @@ func (n notedWorld) view() *musterv1.WorldView {
 		World: n.rec.World, Generation: n.rec.Generation, Spec: withoutSecrets(n.rec.Spec), Labels: n.rec.Labels, LabelRevision: n.rec.LabelRevision,
 		Condition: n.rec.Condition, Timeouts: n.rec.Timeouts, FirstCause: n.rec.FirstCause, Stop: n.rec.Stop,
 		MasterAddress: n.rec.MasterAddress, MasterPort: n.rec.MasterPort, EarlierCauses: n.rec.EarlierCauses,
-		Joined: n.joined, Healthy: n.healthy, Team: n.rec.Team,
+		Joined: n.joined, Healthy: n.healthy, Team: n.rec.Team, Next: n.next, LostNs: n.lostNs, StoppedBy: n.rec.StoppedBy,
 		Attempt: n.rec.Attempt, Restarts: n.rec.Restarts, PausedUntilNs: n.rec.PausedUntilNs, Step: n.rec.Step,
 	}
 	if n.hidesURL {
@@ -276,19 +328,20 @@ func (n notedWorld) view() *musterv1.WorldView {
 // would be empty and the request omits empty worlds, or an earlier page has shown it and no member
 // follows.
 func (s *State) noteMembers(q *musterv1.ViewRequest, w *pageWorld, b *budget) (more *cursor, shown bool) {
-	living := s.byGeneration[w.rec.Generation]
-	if living == nil || q.GetOmitProcs() && !q.GetOmitEmpty() {
-		return nil, !q.GetOmitEmpty()
+	if q.GetOmitProcs() && !q.GetOmitEmpty() {
+		return nil, true
 	}
-	for rank, slot := range living.members.from(w.at.rank) {
+	for m := range s.viewedMembers(w.rec, w.at.rank, q.GetRanks(), b) {
 		if b.spent() {
-			more = &cursor{world: w.rec.World, generation: w.rec.Generation, role: musterv1.Role_ROLE_WORKER, rank: rank}
+			more = w.at.atRank(m.rec.rank)
 			break
 		}
 		b.cost--
-		rec := s.recs.at(slot)
+		if m.ended {
+			b.cost -= unpackCost
+		}
 		if len(q.GetProcLabels()) > 0 {
-			if b.cost -= labelCost; !hasLabels(rec.labels(), q.GetProcLabels()) {
+			if b.cost -= labelCost; !hasLabels(m.rec.labels(), q.GetProcLabels()) {
 				continue
 			}
 		}
@@ -296,15 +349,51 @@ func (s *State) noteMembers(q *musterv1.ViewRequest, w *pageWorld, b *budget) (m
 			return nil, true // one match proves that the world is not empty
 		}
 		b.procs--
-		w.members = append(w.members, s.noteMember(living, slot))
+		w.members = append(w.members, m)
 	}
 	return more, len(w.members) > 0 || w.at.role == 0 && !q.GetOmitEmpty()
+}
+
+// viewedMembers yields the members of a living or ended world from a rank on: those with some
+// ranks, or all.
+func (s *State) viewedMembers(rec *musterv1.WorldRecord, from uint32, ranks []uint32, b *budget) iter.Seq[notedMember] {
+	w := s.byGeneration[rec.Generation]
+	return func(yield func(notedMember) bool) {
+		switch {
+		case len(ranks) > 0:
+			first, _ := slices.BinarySearch(ranks, from)
+			for _, rank := range ranks[first:] {
+				if w != nil {
+					if slot, ok := w.members.at(rank); ok && !yield(s.noteMember(w, slot)) {
+						return
+					}
+					continue
+				}
+				if m := s.outcomeOf(rec, rank); m != nil && !yield(notedMember{rec: m, ended: true}) {
+					return
+				}
+				b.cost -= searchCost
+			}
+		case w != nil:
+			for _, slot := range w.members.from(from) {
+				if !yield(s.noteMember(w, slot)) {
+					return
+				}
+			}
+		default:
+			for m := range s.outcomesFrom(rec, from) {
+				if !yield(notedMember{rec: m, ended: true}) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // noteMember notes a member of w. The last report of a rank that its host speaks for is that of the
 // host.
 func (s *State) noteMember(w *world, slot Slot) notedMember {
-	m := notedMember{s.recs.at(slot), s.lastReport.at(slot)}
+	m := notedMember{rec: s.recs.at(slot), lastReport: s.lastReport.at(slot)}
 	if m.rec.isHosted() && !m.rec.claimed {
 		if h := s.hostOf(w, m.rec.rank); h != nil {
 			m.lastReport = s.lastReport.at(h.slot)
@@ -314,14 +403,18 @@ func (s *State) noteMember(w *world, slot Slot) notedMember {
 }
 
 func (s *State) viewProc(w *world, slot Slot) *musterv1.ProcView {
-	m := s.noteMember(w, slot)
-	return viewOf(m.rec, s.core.ClockNs-m.lastReport)
+	return s.noteMember(w, slot).view(s.calendar())
 }
 
-func viewOf(rec *record, reportAgeNs int64) *musterv1.ProcView {
-	return &musterv1.ProcView{
+func (m notedMember) view(c calendar) *musterv1.ProcView {
+	rec := m.rec
+	v := &musterv1.ProcView{
 		Proc: rec.ref(), Health: rec.health, Cause: rec.cause(), Mode: rec.mode(), Address: rec.address(), Machine: rec.machine(),
-		Labels: rec.labels(), ReportAgeNs: reportAgeNs,
+		Labels: rec.labels(), SinceUnixMs: rec.extras().sinceMs,
 		FailedActors: rec.failedActors(), FailedActorCount: rec.failedActorCount(), Assignment: rec.assignment(),
 	}
+	if !m.ended {
+		v.ReportAgeNs, v.ReportUnixMs = c.clockNs-m.lastReport, c.unixMs(m.lastReport)
+	}
+	return v
 }

@@ -52,6 +52,7 @@ func appendMember(b []byte, rec *record, lastReportNs int64, field kind) []byte 
 		w.message(17, x.progress)
 	}
 	w.text(18, x.team)
+	w.number(19, uint64(x.sinceMs))
 	w.wrap(start, protowire.Number(field))
 	if w.fault {
 		panic("a member has text that is not UTF-8") // the checks of requests refuse it
@@ -59,35 +60,21 @@ func appendMember(b []byte, rec *record, lastReportNs int64, field kind) []byte 
 	return w.buf
 }
 
-// appendEvent appends a Record with its field event.
-func appendEvent(b []byte, e *musterv1.Event) []byte {
+// appendJoined appends an Outcome with its field join.
+func appendJoined(b []byte, j *musterv1.JoinResponse) []byte {
 	w := fieldWriter{buf: b}
-	w.number(1, e.Number)
-	w.number(2, uint64(e.Kind))
-	w.number(3, uint64(e.ClockNs))
-	w.number(4, uint64(e.WallMs))
-	w.text(5, e.World)
-	w.number(6, e.Generation)
-	w.number(7, uint64(e.Role))
-	w.bytes(8, e.Ranks)
-	w.number(9, uint64(e.MoreRanks))
-	w.number(10, uint64(e.Status))
-	w.text(11, e.Text)
-	w.text(12, e.Caller)
-	w.text(13, e.Team)
-	w.number(14, uint64(e.Health))
-	if e.Exit != nil {
-		w.message(15, e.Exit)
-	}
-	w.text(16, e.Machine)
-	w.number(17, e.Incarnation)
-	w.number(18, e.RaftTerm)
-	w.number(30, e.Position)
-	w.number(31, e.WorldPosition)
-	w.wrap(len(b), protowire.Number(eventKind))
-	if w.fault {
-		panic("an event has text that is not UTF-8") // the checks of requests refuse it
-	}
+	w.text(1, j.Proc.GetWorld())
+	w.number(2, uint64(j.Proc.GetRole()))
+	w.number(3, uint64(j.Proc.GetRank()))
+	w.number(4, j.Proc.GetIncarnation())
+	w.wrap(len(b), 1)
+	w.timeouts(2, j.Timeouts)
+	w.number(3, j.Generation)
+	w.number(4, j.HighestOrder)
+	w.number(5, j.Number)
+	w.number(6, j.Epoch)
+	w.number(7, uint64(j.OrphanNs))
+	w.wrap(len(b), 2)
 	return w.buf
 }
 
@@ -165,6 +152,7 @@ func (r *memberReader) read(body []byte) (rec *record, lastReportNs int64) {
 		proc.message(17, x.progress)
 	}
 	x.team = string(proc.text(18))
+	x.sinceMs = int64(proc.number(19))
 	rec.setExtras(x)
 	if !whole.done() || !proc.done() || !ref.done() || !run.done() || mode > math.MaxUint8 || !isPlace(place, rec.incarnation) {
 		return nil, 0

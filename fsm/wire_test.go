@@ -154,9 +154,9 @@ func FuzzMemberReader(f *testing.F) {
 	})
 }
 
-func TestAppendEvent_EncodesLikeProtobuf(t *testing.T) {
-	for _, e := range []*musterv1.Event{{}, fillMessage(t, &musterv1.Event{})} {
-		want := marshal(t, &musterv1.Record{Body: &musterv1.Record_Event{Event: e}})
-		require.Equal(t, append([]byte("before"), want...), appendEvent([]byte("before"), e))
+func TestAppendJoined_EncodesLikeProtobuf(t *testing.T) {
+	for _, j := range []*musterv1.JoinResponse{{Proc: &musterv1.ProcRef{}}, fillMessage(t, &musterv1.JoinResponse{})} {
+		want := marshal(t, &musterv1.Outcome{Body: &musterv1.Outcome_Join{Join: j}})
+		require.Equal(t, append([]byte("before"), want...), appendJoined([]byte("before"), j))
 	}
 }

@@ -81,9 +81,10 @@ func (s *State) specify(w *world, spec *musterv1.WorldSpec) {
 		rec.AttemptSinceNs = s.core.ClockNs
 		rec.Timeouts = resolve(spec.GetTimeouts(), s.core.Settings.GetTimeouts())
 		rec.Condition = &musterv1.Condition{
-			Status: musterv1.Status_STATUS_UNHEALTHY, SinceNs: s.core.ClockNs, SinceUnixMs: s.entry.wallMs, Reason: "starting",
+			Status: musterv1.Status_STATUS_STARTING, SinceNs: s.core.ClockNs, SinceUnixMs: s.entry.wallMs, Reason: "starting",
 		}
 	})
+	s.forgetSecrets(w.rec.World)
 	s.movedWorld(w.rec)
 	s.wait(w)
 	s.touch(w)
@@ -97,49 +98,60 @@ func (s *State) applyUpsertWorld(u *musterv1.UpsertWorldRequest) *musterv1.Outco
 		if s.core.Phase != musterv1.Phase_PHASE_RUNNING {
 			return s.refusePhase()
 		}
-		w := s.worlds[u.GetSpec().GetWorld()]
-		u, chosen := s.withProcsPerHost(w, u)
-		spec := u.GetSpec()
-		if out := cmp.Or(s.checkSpec(spec), s.checkSecrets(spec.GetExec())); out != nil {
+		if u.GetAgain() {
+			return s.runAgain(u.GetSpec().GetWorld())
+		}
+		if out := s.checkSecrets(u.GetSpec().GetExec()); out != nil {
 			return out
 		}
-		if out := s.checkUpsert(w, u); out != nil {
-			return out
-		}
-		labels, out := withLabels(spec.GetWorld(), w.labels(), u.Labels)
-		if out != nil {
-			return out
-		}
-		specified := w == nil || w.rec.Spec == nil
-		if specified && spec.GetExec() != nil {
-			if out := s.checkMemberShare(hostedRanks(spec)); out != nil {
-				return out
-			}
-		}
-		s.own(w)
-		if w == nil {
-			w = s.createWorld(spec.GetWorld(), s.core.Number, spec)
-		} else if specified {
-			s.specify(w, spec)
-		}
-		note := ""
-		if specified {
-			if chosen {
-				s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.ProcsPerHostChosen = true })
-			}
-			s.fillPlaces()
-			note = s.notePending(w)
-		}
-		labelled := len(labels) > len(w.rec.Labels)
-		if labelled {
-			s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Labels, rec.LabelRevision = labels, s.core.Number })
-		}
-		s.settle()
-		return &musterv1.Outcome{Body: &musterv1.Outcome_UpsertWorld{UpsertWorld: &musterv1.UpsertWorldResponse{
-			Generation: w.rec.Generation, LabelRevision: w.rec.LabelRevision, Changed: specified || labelled,
-			Condition: w.rec.Condition, Number: s.core.Number, Note: note,
-		}}}
+		return s.upsert(u)
 	})
+}
+
+// upsert is applyUpsertWorld for a new request whose secret variables are checked.
+func (s *State) upsert(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
+	w := s.worlds[u.GetSpec().GetWorld()]
+	u, chosen := s.withProcsPerHost(w, u)
+	spec := u.GetSpec()
+	if out := s.checkSpec(spec); out != nil {
+		return out
+	}
+	if out := s.checkUpsert(w, u); out != nil {
+		return out
+	}
+	labels, out := withLabels(spec.GetWorld(), w.labels(), u.Labels)
+	if out != nil {
+		return out
+	}
+	specified := w == nil || w.rec.Spec == nil
+	if specified && spec.GetExec() != nil {
+		if out := s.checkMemberShare(hostedRanks(spec)); out != nil {
+			return out
+		}
+	}
+	s.own(w)
+	if w == nil {
+		w = s.createWorld(spec.GetWorld(), s.core.Number, spec)
+	} else if specified {
+		s.specify(w, spec)
+	}
+	note := ""
+	if specified {
+		if chosen {
+			s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.ProcsPerHostChosen = true })
+		}
+		s.fillPlaces()
+		note = s.notePending(w)
+	}
+	labelled := len(labels) > len(w.rec.Labels)
+	if labelled {
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Labels, rec.LabelRevision = labels, s.core.Number })
+	}
+	s.settle()
+	return &musterv1.Outcome{Body: &musterv1.Outcome_UpsertWorld{UpsertWorld: &musterv1.UpsertWorldResponse{
+		Generation: w.rec.Generation, LabelRevision: w.rec.LabelRevision, Changed: specified || labelled,
+		Condition: w.rec.Condition, Number: s.core.Number, Note: note,
+	}}}
 }
 
 // withProcsPerHost fills in the number of procs per host if a request leaves it open. w is the

@@ -17,7 +17,7 @@ import (
 var wallClockReaders = []string{
 	"transport/server/alarms.go", "cmd/muster/node/jobs.go",
 	"cmd/bench/starts.go", "cmd/muster/cluster_members.go", "cmd/muster/node/members.go", "cmd/muster/server_recover.go",
-	"cmd/muster/node/saves/directory.go",
+	"cmd/muster/node/saves/directory.go", "transport/server/services.go",
 	"system/seal.go", "system/restore.go", "cmd/muster/node/node.go", "raftnode/raftnodetest/cluster.go",
 	"cmd/muster/format.go", "cmd/muster/access.go", "cmd/muster/node/web.go", "transport/server/access.go", "transport/tlsconf/secret.go",
 }

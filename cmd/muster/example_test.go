@@ -68,7 +68,7 @@ func exampleView() *musterv1.ViewResponse {
 				World: "train", Generation: 7, LabelRevision: 150, Labels: []*musterv1.Label{{Key: "team", Value: "vision"}},
 				Spec: &musterv1.WorldSpec{World: "train", Shape: &musterv1.Shape{Dims: []uint32{2, 3}}, ProcsPerHost: 8},
 				Condition: &musterv1.Condition{
-					Status: musterv1.Status_STATUS_UNHEALTHY, SinceNs: int64(time.Hour), SinceUnixMs: 1_700_000_000_000, Reason: "ranks 3-5 have not joined",
+					Status: musterv1.Status_STATUS_STARTING, SinceNs: int64(time.Hour), SinceUnixMs: 1_700_000_000_000, Reason: "ranks 3-5 have not joined",
 				},
 				Wanted: 6, Joined: 3, Healthy: 1,
 				Timeouts: &musterv1.Timeouts{ReportIntervalNs: 2e9, LeaseNs: 10e9, StartNs: 600e9, EvictionNs: -1, DeliveryNs: 10e9, ProcTimeoutNs: 30e9},
@@ -137,9 +137,9 @@ func TestText_MatchesGoldens(t *testing.T) {
 	for name, print := range map[string]func(*textBuffer){
 		"world_list":        func(out *textBuffer) { worldTable(out, view) },
 		"world_get":         func(out *textBuffer) { worldDetails(out, view, train) },
-		"ps":                func(out *textBuffer) { procTable(out, train, true) },
+		"ps":                func(out *textBuffer) { procTable(out, nil, train, true) },
 		"view":              func(out *textBuffer) { writeView(out, view) },
-		"ps_program":        func(out *textBuffer) { procTable(out, exampleProgram(), true) },
+		"ps_program":        func(out *textBuffer) { procTable(out, nil, exampleProgram(), true) },
 		"world_get_program": func(out *textBuffer) { worldDetails(out, view, exampleProgram()) },
 		"hosts":             func(out *textBuffer) { hostTable(out, exampleHosts()) },
 		"stop_outcome":      func(out *textBuffer) { outcomeTable(out, exampleStop()) },
@@ -173,7 +173,7 @@ func TestStatusText(t *testing.T) {
 	world := exampleView().GetWorlds()[1]
 	require.Equal(t, "Starting (3/6 joined)", statusText(world))
 	live := proto.CloneOf(world)
-	live.Condition.WasLive = true
+	live.Condition.Status = musterv1.Status_STATUS_UNHEALTHY
 	require.Equal(t, "Unhealthy", statusText(live))
 	world.Wanted = 0
 	require.Equal(t, "Starting (3 joined)", statusText(world))

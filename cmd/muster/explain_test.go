@@ -35,7 +35,7 @@ func exampleFailure() *musterv1.ExplainResponse {
 func exampleStarting() *musterv1.ExplainResponse {
 	world := exampleProgram()
 	world.FirstCause, world.Wanted, world.Joined, world.Stop = nil, 16, 8, 0
-	world.Condition = &musterv1.Condition{Status: musterv1.Status_STATUS_UNHEALTHY, SinceNs: exampleClock - 20e9, Reason: "starting"}
+	world.Condition = &musterv1.Condition{Status: musterv1.Status_STATUS_STARTING, SinceNs: exampleClock - 20e9, Reason: "starting"}
 	r := explained(world)
 	r.Missing, r.MissingCount = id.AppendRuns(nil, []uint32{8, 9, 10, 11, 12, 13, 14, 15}), 8
 	r.Places, r.MissingPlaces = 2, 1

@@ -47,7 +47,7 @@ func writeExplanation(t *textBuffer, req *musterv1.ExplainRequest, r *musterv1.E
 		e.line("recent events:")
 	}
 	for _, event := range events[max(0, len(events)-maxRecent):] {
-		e.line("  %s ago: %s", ageText(r.GetClockNs()-event.GetClockNs()), eventText(event))
+		e.line("  %s ago: %s", e.ago(event.GetWallMs(), event.GetClockNs()), eventText(event))
 	}
 }
 
@@ -56,11 +56,16 @@ type explanation struct {
 	r *musterv1.ExplainResponse
 }
 
+// ago returns the age of a moment that is given on both clocks.
+func (e explanation) ago(unixMs, clockNs int64) string {
+	return agoText(e.r.GetNowUnixMs(), unixMs, e.r.GetClockNs()-clockNs)
+}
+
 // world writes, for example: world train, generation 7: Failed since … (41s ago).
 func (e explanation) world() {
 	world := e.r.GetWorld()
 	condition := world.GetCondition()
-	age := ageText(e.r.GetClockNs() - condition.GetSinceNs())
+	age := e.ago(condition.GetSinceUnixMs(), condition.GetSinceNs())
 	since := "for " + age
 	if condition.GetSinceUnixMs() > 0 {
 		since = utcText(condition.GetSinceUnixMs(), "since 2006-01-02 15:04:05 UTC") + " (" + age + " ago)"
@@ -117,7 +122,7 @@ func (e explanation) earlier() {
 		e.line("earlier trouble:")
 	}
 	for _, cause := range causes[max(0, len(causes)-maxEarlier):] {
-		e.line("  %s ago: %s", ageText(e.r.GetClockNs()-cause.GetAtNs()), causeSentence(cause))
+		e.line("  %s ago: %s", e.ago(cause.GetAtUnixMs(), cause.GetAtNs()), causeSentence(cause))
 	}
 }
 
@@ -138,20 +143,22 @@ func (e explanation) unhealthy() {
 		e.line("unhealthy:")
 	}
 	for _, proc := range e.r.GetProcs() {
-		e.line("  %s", procLine(proc))
+		e.line("  %s", e.procLine(proc))
 	}
 }
 
 // procLine returns, for example:
 // train[3] on node-b: Failed (17), incarnation 1763, last heard 41s ago: exited with code 17.
-func procLine(proc *musterv1.ProcView) string {
+func (e explanation) procLine(proc *musterv1.ProcView) string {
 	text := procText(proc.GetProc())
 	if proc.GetMachine() != "" {
 		text += " on " + oneLine(proc.GetMachine())
 	}
 	text += fmt.Sprintf(": %s, incarnation %d", oneLine(healthText(proc)), proc.GetProc().GetIncarnation())
-	if proc.GetHealth() != musterv1.Health_HEALTH_UNSPECIFIED {
-		text += ", last heard " + ageText(proc.GetReportAgeNs()) + " ago"
+	if since := proc.GetSinceUnixMs(); since > 0 && (hasEnded(e.r.GetWorld()) || proc.GetAssignment().GetExit() != nil) {
+		text += ", ended " + agoText(e.r.GetNowUnixMs(), since, 0) + " ago"
+	} else if proc.GetHealth() != musterv1.Health_HEALTH_UNSPECIFIED {
+		text += ", last heard " + agoText(e.r.GetNowUnixMs(), proc.GetReportUnixMs(), proc.GetReportAgeNs()) + " ago"
 	}
 	if cause := causeText(proc); cause != "" {
 		text += ": " + oneLine(cause)
@@ -166,7 +173,7 @@ func (e explanation) member(ref *musterv1.ProcRef) {
 		return
 	}
 	proc := e.r.GetProcs()[0]
-	e.line("%s", procLine(proc))
+	e.line("%s", e.procLine(proc))
 	for _, actor := range proc.GetFailedActors() {
 		e.line("  failed: %s[%d]: %s", oneLine(actor.GetActor()), actor.GetPid(), oneLine(actor.GetCause()))
 	}
@@ -174,7 +181,11 @@ func (e explanation) member(ref *musterv1.ProcRef) {
 	if assignment == nil {
 		return
 	}
-	e.WriteString(lastLines(assignment.GetExit()))
+	exit := assignment.GetExit()
+	if cause := e.r.GetWorld().GetFirstCause(); hasEnded(e.r.GetWorld()) && cause.GetExit() != nil && cause.GetRank() == ref.GetRank() {
+		exit = cause.GetExit() // it has more lines
+	}
+	e.WriteString(lastLines(exit))
 	text := "assignment: " + enumText(assignment.GetState(), "STATE_")
 	if assignment.GetOrder() == 0 {
 		text += ", not ordered yet"
@@ -221,8 +232,8 @@ func eventText(event *musterv1.Event) string {
 	}
 	what := strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(event.GetKind().String(), "KIND_"), "_", " "))
 	switch text := event.GetText(); {
-	case event.GetKind() == musterv1.Event_KIND_WORLD_STATUS && event.GetStatus() == musterv1.Status_STATUS_UNHEALTHY && strings.HasSuffix(text, "starting"):
-		return oneLine(text) // it was not healthy before
+	case event.GetKind() == musterv1.Event_KIND_WORLD_STATUS && event.GetStatus() == musterv1.Status_STATUS_STARTING:
+		return oneLine(text)
 	case event.GetKind() == musterv1.Event_KIND_WORLD_STATUS:
 		what = enumText(event.GetStatus(), "STATUS_")
 	}

@@ -27,7 +27,7 @@ func enumText(value fmt.Stringer, prefix string) string {
 	return text.String()
 }
 
-// statusText returns the status of a world. An unhealthy world that was never live is Starting.
+// statusText returns the status of a world.
 func statusText(world *musterv1.WorldView) string {
 	condition := world.GetCondition()
 	attempt := ""
@@ -37,7 +37,7 @@ func statusText(world *musterv1.WorldView) string {
 	switch {
 	case condition.GetStatus() == musterv1.Status_STATUS_RESTARTING:
 		return fmt.Sprintf("Restarting (%s%d of %d restarts used)", attempt, world.GetRestarts(), world.GetSpec().GetRestart().GetMaxRestarts())
-	case condition.GetStatus() == musterv1.Status_STATUS_UNHEALTHY && !condition.GetWasLive():
+	case condition.GetStatus() == musterv1.Status_STATUS_STARTING:
 		return "Starting (" + attempt + outOf(world.GetJoined(), world.GetWanted()) + " joined)"
 	case condition.GetStatus() == musterv1.Status_STATUS_AWAITING_CREATION:
 		return "AwaitingCreation " + joinedText(world)
@@ -104,6 +104,20 @@ func ageText(ns int64) string {
 		return age.Round(time.Second).String()
 	}
 	return strings.TrimSuffix(age.Round(time.Minute).String(), "0s")
+}
+
+// agoText returns the age of a moment by the wall clock, so that it agrees with printed dates. If a
+// wall time is unknown, it uses the age in cluster time, which omits times without a leader.
+func agoText(nowUnixMs, thenUnixMs, clusterNs int64) string {
+	if nowUnixMs <= 0 || thenUnixMs <= 0 {
+		return ageText(clusterNs)
+	}
+	return ageText((nowUnixMs - thenUnixMs) * int64(time.Millisecond))
+}
+
+// sinceText returns for how long a world has had its status.
+func sinceText(view *musterv1.ViewResponse, c *musterv1.Condition) string {
+	return agoText(view.GetNowUnixMs(), c.GetSinceUnixMs(), view.GetClockNs()-c.GetSinceNs())
 }
 
 // utcText formats a time in Unix milliseconds with a layout of package time.
@@ -198,7 +212,7 @@ func lastLines(exit *musterv1.Exit) string {
 	return text.String()
 }
 
-// hasEnded reports whether a world has ended. The cluster no longer lists its members then.
+// hasEnded reports whether a world has ended.
 func hasEnded(world *musterv1.WorldView) bool {
 	switch world.GetCondition().GetStatus() {
 	case musterv1.Status_STATUS_COMPLETED, musterv1.Status_STATUS_FAILED, musterv1.Status_STATUS_STOPPED:
@@ -209,6 +223,9 @@ func hasEnded(world *musterv1.WorldView) bool {
 
 // missingRanks returns the wanted ranks that have not joined or started, as ranges such as "5-7".
 func missingRanks(world *musterv1.WorldView) []string {
+	if hasEnded(world) {
+		return nil
+	}
 	return ranksWithout(world, func(proc *musterv1.ProcView) bool {
 		return proc.GetHealth() != musterv1.Health_HEALTH_UNSPECIFIED || proc.GetAssignment() == nil
 	})
@@ -219,12 +236,8 @@ func unlistedRanks(world *musterv1.WorldView) []string {
 	return ranksWithout(world, func(*musterv1.ProcView) bool { return true })
 }
 
-// ranksWithout returns the wanted ranks for which no proc is present. For an ended world it returns
-// none.
+// ranksWithout returns the wanted ranks for which no proc is present.
 func ranksWithout(world *musterv1.WorldView, present func(*musterv1.ProcView) bool) []string {
-	if hasEnded(world) {
-		return nil
-	}
 	var ranks []uint32
 	for _, proc := range world.GetProcs() {
 		if present(proc) {

@@ -18,6 +18,7 @@ import (
 
 func newHosts(c *cli) *cobra.Command {
 	var stale bool
+	var contains string
 	cmd := &cobra.Command{
 		Use:   "hosts [HOST…]",
 		Short: "List the hosts and what they run",
@@ -26,7 +27,7 @@ func newHosts(c *cli) *cobra.Command {
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return c.cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
-				answer, err := cluster.Hosts(ctx, &musterv1.HostsRequest{Hosts: args, Stale: stale})
+				answer, err := cluster.Hosts(ctx, &musterv1.HostsRequest{Hosts: args, Stale: stale, NameContains: contains})
 				if err != nil {
 					return err
 				}
@@ -40,6 +41,7 @@ func newHosts(c *cli) *cobra.Command {
 			})
 		},
 	}
+	cmd.Flags().StringVar(&contains, "contains", "", "text that the names of the hosts must contain")
 	cmd.Flags().BoolVar(&stale, "stale", false, staleUsage)
 	return cmd
 }
@@ -60,7 +62,7 @@ func hostTable(t *textBuffer, answer *musterv1.HostsResponse) {
 		}
 		rows = append(rows, []string{
 			h.GetName(), state, fmt.Sprintf("%d/%d", h.GetUsedSlots(), h.GetSpec().GetSlots()), devices, labelsText(h.GetLabels()),
-			hostWorlds(h), strconv.Itoa(len(h.GetFailures())), ageText(h.GetReportAgeNs()), hostReason(h),
+			hostWorlds(h), strconv.Itoa(len(h.GetFailures())), agoText(answer.GetNowUnixMs(), h.GetReportUnixMs(), h.GetReportAgeNs()), hostReason(h),
 		})
 	}
 	t.table("HOST STATE SLOTS DEVICES LABELS WORLDS FAILURES REPORT REASON", rows)

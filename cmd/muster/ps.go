@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -15,7 +16,7 @@ import (
 func newPs(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "ps WORLD | WORLD/RANK",
-		Short: "List the procs of a world",
+		Short: "List the procs of a world, or how they ended",
 		Example: `  muster ps train
   muster ps train/0 -o json`,
 		Args: exactArgs("one world, or world/rank"),
@@ -34,34 +35,52 @@ func newPs(c *cli) *cobra.Command {
 						return p.GetProc().GetRank() != *rank
 					})
 					if len(world.Procs) == 0 {
-						return fmt.Errorf("%s[%d] has not joined; 'muster ps %s' lists the procs that have", name, *rank, name)
+						return fmt.Errorf("%s[%d] %s; 'muster ps %s' lists the other procs", name, *rank, absenceText(world), name)
 					}
 				}
-				return c.printer(cmd).message(view, func(t *textBuffer) { procTable(t, world, rank == nil) })
+				return c.printer(cmd).message(view, func(t *textBuffer) { procTable(t, view, world, rank == nil) })
 			})
 		},
 	}
 }
 
 // procTable lists the members of a world. If all is true, it also lists the missing ranks.
-func procTable(t *textBuffer, world *musterv1.WorldView, all bool) {
+func procTable(t *textBuffer, view *musterv1.ViewResponse, world *musterv1.WorldView, all bool) {
 	var rows [][]string
 	for _, proc := range world.GetProcs() {
-		rows = append(rows, append([]string{strconv.FormatUint(uint64(proc.GetProc().GetRank()), 10)}, procColumns(proc)...))
+		rows = append(rows, append([]string{strconv.FormatUint(uint64(proc.GetProc().GetRank()), 10)}, procColumns(view, world, proc)...))
 	}
 	if all {
+		health := "Missing"
+		if hasEnded(world) {
+			health = ""
+		}
 		for _, ranks := range unlistedRanks(world) {
-			rows = append(rows, []string{ranks, "Missing", "", "", "", "", "has not joined"})
+			rows = append(rows, []string{ranks, health, "", "", "", "", absenceText(world)})
 		}
 	}
-	t.table("RANK "+procHeader, rows)
+	header := "RANK " + procHeader
+	if hasEnded(world) {
+		header = strings.Replace(header, "REPORT", "ENDED", 1)
+	}
+	t.table(header, rows)
+}
+
+// absenceText returns why a rank is not among the procs of a world.
+func absenceText(world *musterv1.WorldView) string {
+	if hasEnded(world) {
+		return "was no member at the end, or its outcome is no longer kept"
+	}
+	return "has not joined"
 }
 
 const procHeader = "HEALTH INCARNATION ADDRESS HOST REPORT CAUSE"
 
-func procColumns(proc *musterv1.ProcView) []string {
-	report := ageText(proc.GetReportAgeNs())
-	if proc.GetHealth() == musterv1.Health_HEALTH_UNSPECIFIED {
+func procColumns(view *musterv1.ViewResponse, world *musterv1.WorldView, proc *musterv1.ProcView) []string {
+	report := agoText(view.GetNowUnixMs(), proc.GetReportUnixMs(), proc.GetReportAgeNs())
+	if hasEnded(world) {
+		report = agoText(view.GetNowUnixMs(), proc.GetSinceUnixMs(), 0)
+	} else if proc.GetHealth() == musterv1.Health_HEALTH_UNSPECIFIED {
 		report = "" // not reported yet
 	}
 	return []string{

@@ -75,6 +75,11 @@ func (p *normalizer) text(raw string) string {
 	for _, m := range volatile {
 		text = m.pattern.ReplaceAllString(text, m.replacement)
 	}
+	position := 12 // the true ones depend on how many earlier starts shared an event
+	text = eventPosition.ReplaceAllStringFunc(text, func(string) string {
+		position++
+		return fmt.Sprintf(`"position":"%d"`, position)
+	})
 	text = countdown.ReplaceAllStringFunc(text, func(in string) string { return "in " + roundUp(in[len("in "):len(in)-1]) + ":" })
 	return tables(text)
 }
@@ -101,6 +106,8 @@ func (p *normalizer) give(value string) string {
 	return p.given[value]
 }
 
+var eventPosition = regexp.MustCompile(`"position":"\d+"`)
+
 // countdown matches the time until the next action in the output of explain.
 var countdown = regexp.MustCompile(`\bin [0-9.hm]+s:`)
 
@@ -118,7 +125,7 @@ func roundUp(text string) string {
 }
 
 // columnValues replaces the cells of volatile columns.
-var columnValues = map[string]string{"LAG": "0", "HEALTHY": "3s", "TERM": "2", "SEEN": "3s", "CONTACT": "20ms", "APPLIED": "12", "SINCE": "3s", "REPORT": "500ms"}
+var columnValues = map[string]string{"LAG": "0", "HEALTHY": "3s", "TERM": "2", "SEEN": "3s", "CONTACT": "20ms", "APPLIED": "12", "SINCE": "3s", "ENDED": "3s", "REPORT": "500ms"}
 
 var (
 	tableHeader = regexp.MustCompile(`^[A-Z]+( {2,}[A-Z]+)+$`)

@@ -220,6 +220,12 @@ func (s *session) restart() {
 
 	s.command("world history")
 	s.runs("muster world history eval")
+
+	s.command("world run-again")
+	s.prose("An ended world keeps the outcome of each rank, and all that it needs to start again:")
+	s.runs("muster ps eval")
+	s.runs("muster world run-again eval")
+	s.runs("muster world wait eval --for completed")
 }
 
 // closeHosts keeps work away from a host, and then ends what runs there.

@@ -193,7 +193,7 @@ func (j *job) waitsFor(ctx context.Context) (string, error) {
 	switch condition.GetStatus() {
 	case musterv1.Status_STATUS_RESTARTING:
 		return fmt.Sprintf("restarting: %s", condition.GetReason()), nil
-	case musterv1.Status_STATUS_PENDING, musterv1.Status_STATUS_UNHEALTHY, musterv1.Status_STATUS_LIVE:
+	case musterv1.Status_STATUS_PENDING, musterv1.Status_STATUS_STARTING, musterv1.Status_STATUS_UNHEALTHY, musterv1.Status_STATUS_LIVE:
 	default:
 		return "", nil
 	}

@@ -56,7 +56,7 @@ func writeView(t *textBuffer, view *musterv1.ViewResponse) {
 	var rows [][]string
 	for _, world := range view.GetWorlds() {
 		for _, proc := range world.GetProcs() {
-			rows = append(rows, append([]string{procText(proc.GetProc())}, procColumns(proc)...))
+			rows = append(rows, append([]string{procText(proc.GetProc())}, procColumns(view, world, proc)...))
 		}
 	}
 	if len(rows) > 0 {

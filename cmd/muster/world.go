@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -13,7 +14,7 @@ import (
 
 func newWorld(c *cli) *cobra.Command {
 	return group("world", "Create and manage worlds",
-		newWorldCreate(c), newWorldList(c), newWorldGet(c), newWorldLabel(c), newWorldHistory(c), newWorldWait(c), newWorldRestart(c), newWorldUpdate(c), newWorldSignal(c), newWorldStop(c), newWorldDelete(c))
+		newWorldCreate(c), newWorldList(c), newWorldGet(c), newWorldLabel(c), newWorldHistory(c), newWorldWait(c), newWorldRestart(c), newWorldRunAgain(c), newWorldUpdate(c), newWorldSignal(c), newWorldStop(c), newWorldDelete(c))
 }
 
 // endedUsage is the help of --ended.
@@ -21,17 +22,41 @@ const endedUsage = "include worlds that have ended"
 
 func newWorldList(c *cli) *cobra.Command {
 	req := &musterv1.ViewRequest{OmitProcs: true}
+	var statuses []string
+	var order string
 	cmd := &cobra.Command{
 		Use:     "list",
 		Short:   "List worlds",
-		Example: "  muster world list --ended",
+		Example: "  muster world list --ended\n  muster world list --status failed --contains train --order newest",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := parseListFlags(req, statuses, order); err != nil {
+				return err
+			}
 			return request(c, cmd, (*client.Cluster).ViewAll, req, worldTable)
 		},
 	}
 	cmd.Flags().BoolVar(&req.IncludeEnded, "ended", false, endedUsage)
+	cmd.Flags().StringSliceVar(&statuses, "status", nil, "statuses of the worlds to list, such as unhealthy,failed (default: all)")
+	cmd.Flags().StringVar(&req.NameContains, "contains", "", "text that the names of the worlds must contain")
+	cmd.Flags().StringVar(&order, "order", "name", "order of the worlds: name, newest or trouble")
 	return cmd
+}
+
+// parseListFlags adds --status and --order to a request.
+func parseListFlags(req *musterv1.ViewRequest, statuses []string, order string) error {
+	for _, text := range statuses {
+		status := musterv1.Status_value["STATUS_"+strings.ToUpper(strings.ReplaceAll(text, "-", "_"))]
+		if status == 0 {
+			return usagef("--status %q: give awaiting-creation, pending, starting, live, unhealthy, restarting, stopping, completed, failed or stopped", text)
+		}
+		req.Statuses, req.IncludeEnded = append(req.Statuses, musterv1.Status(status)), true
+	}
+	req.Order = musterv1.ViewRequest_Order(musterv1.ViewRequest_Order_value["ORDER_"+strings.ToUpper(order)])
+	if req.Order == musterv1.ViewRequest_ORDER_UNSPECIFIED && order != "name" {
+		return usagef("--order %q: give name, newest or trouble", order)
+	}
+	return nil
 }
 
 func worldTable(t *textBuffer, view *musterv1.ViewResponse) {
@@ -40,7 +65,7 @@ func worldTable(t *textBuffer, view *musterv1.ViewResponse) {
 		rows = append(rows, []string{
 			world.GetWorld(), statusText(world), shapeText(world.GetSpec()),
 			outOf(world.GetJoined(), world.GetWanted()), outOf(world.GetHealthy(), world.GetWanted()),
-			ageText(view.GetClockNs() - world.GetCondition().GetSinceNs()),
+			sinceText(view, world.GetCondition()),
 			strconv.FormatUint(world.GetGeneration(), 10), world.GetCondition().GetReason(),
 		})
 	}

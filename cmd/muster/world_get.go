@@ -33,7 +33,16 @@ func newWorldGet(c *cli) *cobra.Command {
 // getWorld returns the newest generation of a world, ended or not, with all its members. The view
 // contains only that world.
 func getWorld(ctx context.Context, cluster *client.Cluster, name string) (*musterv1.ViewResponse, *musterv1.WorldView, error) {
-	view, err := cluster.ViewAll(ctx, &musterv1.ViewRequest{Worlds: []string{name}, IncludeEnded: true})
+	_, head, err := newestWorld(ctx, cluster, &musterv1.ViewRequest{Worlds: []string{name}, IncludeEnded: true, OmitProcs: true})
+	if err != nil {
+		return nil, nil, err
+	}
+	return newestWorld(ctx, cluster, &musterv1.ViewRequest{Worlds: []string{name}, Generation: head.GetGeneration()})
+}
+
+// newestWorld is getWorld for a request that names one world.
+func newestWorld(ctx context.Context, cluster *client.Cluster, req *musterv1.ViewRequest) (*musterv1.ViewResponse, *musterv1.WorldView, error) {
+	view, err := cluster.ViewAll(ctx, req)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -44,7 +53,7 @@ func getWorld(ctx context.Context, cluster *client.Cluster, name string) (*muste
 		}
 	}
 	if latest == nil {
-		return nil, nil, fmt.Errorf("there is no world %s; 'muster world list --ended' lists all", name)
+		return nil, nil, fmt.Errorf("there is no world %s; 'muster world list --ended' lists all", req.Worlds[0])
 	}
 	view.Worlds = []*musterv1.WorldView{latest}
 	return view, latest, nil
@@ -52,7 +61,7 @@ func getWorld(ctx context.Context, cluster *client.Cluster, name string) (*muste
 
 func worldDetails(t *textBuffer, view *musterv1.ViewResponse, world *musterv1.WorldView) {
 	spec, condition, timeouts := world.GetSpec(), world.GetCondition(), world.GetTimeouts()
-	since := fmt.Sprintf("%s ago", ageText(view.GetClockNs()-condition.GetSinceNs()))
+	since := fmt.Sprintf("%s ago", sinceText(view, condition))
 	if condition.GetSinceUnixMs() > 0 {
 		since += utcText(condition.GetSinceUnixMs(), " (2006-01-02 15:04:05 UTC)")
 	}
@@ -70,6 +79,12 @@ func worldDetails(t *textBuffer, view *musterv1.ViewResponse, world *musterv1.Wo
 	}
 	if world.GetTeam() != "" {
 		pairs = append(pairs, [2]string{"Team", world.GetTeam()})
+	}
+	if world.GetStoppedBy() != "" {
+		pairs = append(pairs, [2]string{"Stopped by", world.GetStoppedBy()})
+	}
+	if world.GetLostNs() > 0 {
+		pairs = append(pairs, [2]string{"Lost to failures", ageText(world.GetLostNs())})
 	}
 	if world.GetFirstCause() != nil {
 		pairs = append(pairs, [2]string{"First cause", causeSentence(world.GetFirstCause())})

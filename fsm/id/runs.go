@@ -24,12 +24,16 @@ func AppendRuns(dst []byte, ranks []uint32) []byte {
 		for i+n < len(ranks) && ranks[i+n] == start+uint32(n) {
 			n++
 		}
-		dst = binary.AppendUvarint(dst, uint64(start-end))
-		dst = binary.AppendUvarint(dst, uint64(n))
+		dst = AppendRun(dst, start-end, uint32(n))
 		end = start + uint32(n)
 		i += n
 	}
 	return dst
+}
+
+// AppendRun appends one run, see AppendRuns.
+func AppendRun(dst []byte, gap, length uint32) []byte {
+	return binary.AppendUvarint(binary.AppendUvarint(dst, uint64(gap)), uint64(length))
 }
 
 // CutRuns splits off the first whole runs that fit in so many bytes. The result shares memory with

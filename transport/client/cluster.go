@@ -77,6 +77,12 @@ func (c *Cluster) UpsertWorld(ctx context.Context, req *musterv1.UpsertWorldRequ
 	return write(ctx, c, "create or change world", &req.Meta, rpc(newSystem, systemService.UpsertWorld, req))
 }
 
+// RunAgain creates the next generation of an ended world as the last one was.
+func (c *Cluster) RunAgain(ctx context.Context, world string) (*musterv1.UpsertWorldResponse, error) {
+	req := &musterv1.UpsertWorldRequest{Spec: &musterv1.WorldSpec{World: world}, Again: true}
+	return write(ctx, c, "run again", &req.Meta, rpc(newSystem, systemService.UpsertWorld, req))
+}
+
 // Stop starts to stop worlds or the whole system. It does not wait for the end: see WaitStop.
 func (c *Cluster) Stop(ctx context.Context, req *musterv1.StopRequest) (*musterv1.StopResponse, error) {
 	req = proto.CloneOf(req)
@@ -155,6 +161,12 @@ func (c *Cluster) View(ctx context.Context, req *musterv1.ViewRequest) (*musterv
 	return do(ctx, c.client, call{op: "view", read: true}, rpc(newSystem, systemService.View, req))
 }
 
+// Ranks reads one page of the states of a world's ranks. Without machines, a page has at least
+// 150,000 ranks.
+func (c *Cluster) Ranks(ctx context.Context, req *musterv1.RanksRequest) (*musterv1.RanksResponse, error) {
+	return do(ctx, c.client, call{op: "ranks", read: true}, rpc(newSystem, systemService.Ranks, req))
+}
+
 // largestPage is the greatest number of procs that a server puts on a page.
 const largestPage = 10000
 
@@ -175,10 +187,13 @@ func (c *Cluster) ViewAll(ctx context.Context, req *musterv1.ViewRequest) (*must
 		}
 		for _, world := range page.GetWorlds() {
 			last := len(all.Worlds) - 1
-			if last >= 0 && all.Worlds[last].GetGeneration() == world.GetGeneration() {
-				all.Worlds[last].Procs = append(all.Worlds[last].Procs, world.GetProcs()...)
-			} else {
+			switch {
+			case last < 0 || all.Worlds[last].GetGeneration() != world.GetGeneration():
 				all.Worlds = append(all.Worlds, world)
+			case hasEnded(world) && !hasEnded(all.Worlds[last]): // its ranks begin again
+				all.Worlds[last] = world
+			default:
+				all.Worlds[last].Procs = append(all.Worlds[last].Procs, world.GetProcs()...)
 			}
 		}
 	}

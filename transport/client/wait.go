@@ -140,7 +140,7 @@ func (c *Cluster) readWorld(ctx context.Context, world string, generation uint64
 func (u Until) check(world *musterv1.WorldView) (holds, possible bool) {
 	status := world.GetCondition().GetStatus()
 	completed := status == musterv1.Status_STATUS_COMPLETED
-	ended := completed || status == musterv1.Status_STATUS_FAILED || status == musterv1.Status_STATUS_STOPPED
+	ended := hasEnded(world)
 	switch u {
 	case UntilLive:
 		holds = completed || status == musterv1.Status_STATUS_LIVE
@@ -150,6 +150,11 @@ func (u Until) check(world *musterv1.WorldView) (holds, possible bool) {
 		holds = ended
 	}
 	return holds, !ended
+}
+
+func hasEnded(world *musterv1.WorldView) bool {
+	status := world.GetCondition().GetStatus()
+	return status == musterv1.Status_STATUS_COMPLETED || status == musterv1.Status_STATUS_FAILED || status == musterv1.Status_STATUS_STOPPED
 }
 
 func waitError(causes ...error) error { return &Error{Op: "wait", causes: causes} }

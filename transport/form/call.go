@@ -11,6 +11,7 @@ import (
 
 const (
 	maxKinds       = 64
+	maxViewedRanks = 1000
 	maxRestarted   = 10000
 	maxExecutionID = 64
 	maxChanges     = 32
@@ -43,6 +44,26 @@ func restart(q *musterv1.RestartRequest) error {
 	case len(ranks) > maxRestarted:
 		return Invalid("ranks", "%d: at most %d; set all, or send several requests", len(ranks), maxRestarted)
 	}
+	return ascending(ranks)
+}
+
+func view(q *musterv1.ViewRequest) error {
+	switch _, known := musterv1.ViewRequest_Order_name[int32(q.GetOrder())]; {
+	case !known:
+		return Invalid("order", "%d: no such order", q.GetOrder())
+	case q.GetOrder() != musterv1.ViewRequest_ORDER_UNSPECIFIED && !q.GetOmitProcs():
+		return Invalid("order", "is only for worlds without their members: set omit_procs")
+	case (len(q.GetRanks()) > 0 || q.GetGeneration() != 0) && len(q.GetWorlds()) != 1:
+		return Invalid("worlds", "%d: ranks and generation need exactly one", len(q.GetWorlds()))
+	}
+	return cmp.Or(
+		worlds(q.GetWorlds()), labels("world_labels", q.GetWorldLabels()), labels("proc_labels", q.GetProcLabels()),
+		atMost("statuses", len(q.GetStatuses()), maxKinds), text("name_contains", q.GetNameContains(), maxName),
+		atMost("ranks", len(q.GetRanks()), maxViewedRanks), ascending(q.GetRanks()),
+	)
+}
+
+func ascending(ranks []uint32) error {
 	for i, r := range ranks {
 		if err := rank("ranks", r); err != nil {
 			return err

@@ -31,7 +31,9 @@ func Check(m proto.Message) error {
 	case *musterv1.StopRequest:
 		return stop(m)
 	case *musterv1.ViewRequest:
-		return cmp.Or(worlds(m.GetWorlds()), labels("world_labels", m.GetWorldLabels()), labels("proc_labels", m.GetProcLabels()))
+		return view(m)
+	case *musterv1.RanksRequest:
+		return cmp.Or(world("world", m.GetWorld()), rank("from_rank", m.GetFromRank()))
 	case *musterv1.WorldSupervisionRequest:
 		return world("world", m.GetWorld())
 	case *musterv1.RestartRequest:
@@ -56,7 +58,7 @@ func Check(m proto.Message) error {
 	case *musterv1.ExplainRequest:
 		return cmp.Or(world("world", m.GetWorld()), rank("rank", m.GetRank()))
 	case *musterv1.HostsRequest:
-		return atMost("hosts", len(m.GetHosts()), maxWorlds)
+		return cmp.Or(atMost("hosts", len(m.GetHosts()), maxWorlds), text("name_contains", m.GetNameContains(), maxName))
 	case *musterv1.ScheduleHostRequest:
 		return scheduleHost(m)
 	case *musterv1.JoinRequest:

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"muster/fsm"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
@@ -27,6 +29,12 @@ var variableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 
 func upsert(q *musterv1.UpsertWorldRequest) error {
 	spec := q.GetSpec()
+	if q.GetAgain() {
+		if !proto.Equal(spec, &musterv1.WorldSpec{World: spec.GetWorld()}) || len(q.Labels) > 0 || q.LabelRevision != 0 {
+			return Invalid("again", "the world runs as it was: set only spec.world")
+		}
+		return cmp.Or(write(q, q.GetMeta()), world("spec.world", spec.GetWorld()))
+	}
 	if _, known := musterv1.FailurePolicy_name[int32(spec.GetOnFailure())]; !known {
 		return Invalid("spec.on_failure", "%d: no such policy", spec.GetOnFailure())
 	}

@@ -38,6 +38,25 @@ func (v *systemService) View(ctx context.Context, q *musterv1.ViewRequest) (*mus
 		return nil, form.Invalid("page_token", "%v", badToken)
 	}
 	resp := page.Answer()
+	resp.Staleness, resp.NowUnixMs = staleness, time.Now().UnixMilli()
+	return resp, nil
+}
+
+func (v *systemService) Ranks(ctx context.Context, q *musterv1.RanksRequest) (*musterv1.RanksResponse, error) {
+	var roll *fsm.Roll
+	staleness, err := v.s.read(ctx, q, func(st *fsm.State, r fsm.Rights) { roll = st.Roll(r, q) })
+	switch {
+	case err != nil:
+		return nil, err
+	case roll == nil && q.GetGeneration() != 0:
+		return nil, notFound("generation", "there is no world %s of generation %d", q.GetWorld(), q.GetGeneration())
+	case roll == nil:
+		return nil, notFound("world", "there is no world %s", q.GetWorld())
+	}
+	for roll.More() {
+		v.s.local(func(st *fsm.State) { st.ContinueRoll(roll) })
+	}
+	resp := roll.Answer()
 	resp.Staleness = staleness
 	return resp, nil
 }
@@ -116,7 +135,7 @@ func (v *systemService) Explain(ctx context.Context, q *musterv1.ExplainRequest)
 			return nil, err
 		}
 	}
-	resp.Staleness = staleness
+	resp.Staleness, resp.NowUnixMs = staleness, time.Now().UnixMilli()
 	resp.Notes = append(append(resp.Notes, standstill(staleness, v.s.cfg.System)...), v.s.cfg.Node.Disk()...)
 	return resp, nil
 }
@@ -148,7 +167,7 @@ func (v *systemService) Hosts(ctx context.Context, q *musterv1.HostsRequest) (*m
 	if badToken != nil {
 		return nil, form.Invalid("page_token", "%v", badToken)
 	}
-	resp.Staleness = staleness
+	resp.Staleness, resp.NowUnixMs = staleness, time.Now().UnixMilli()
 	return resp, nil
 }
 

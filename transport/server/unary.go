@@ -54,7 +54,7 @@ func growStack(i int) byte {
 // limitPages makes calls that return pages take turns.
 func (s *Server) limitPages(ctx context.Context, q any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 	switch info.FullMethod {
-	case musterv1grpc.SystemService_View_FullMethodName, musterv1grpc.SystemService_WorldSupervision_FullMethodName:
+	case musterv1grpc.SystemService_View_FullMethodName, musterv1grpc.SystemService_Ranks_FullMethodName, musterv1grpc.SystemService_WorldSupervision_FullMethodName:
 	default:
 		return handle(ctx, q)
 	}

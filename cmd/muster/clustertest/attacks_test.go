@@ -180,7 +180,8 @@ var attacks = map[string]attack{
 		epoch, _, _ := s.Leader().Node.System().Leading()
 		return func() {
 			s.refuses(eve, notFound, &musterv1.ViewStopRequest{Operation: operation}, &musterv1.ExplainRequest{World: "ours", Stale: true},
-				&musterv1.HistoryRequest{World: "ended"}, &musterv1.WorldSupervisionRequest{World: "ours"}, &musterv1.HostsRequest{World: "ours"})
+				&musterv1.HistoryRequest{World: "ended"}, &musterv1.WorldSupervisionRequest{World: "ours"}, &musterv1.HostsRequest{World: "ours"},
+				&musterv1.RanksRequest{World: "ours"}, &musterv1.RanksRequest{World: "ended"}, &musterv1.RanksRequest{World: "free", Generation: 1})
 			s.refuses(eve, notAllowed, &musterv1.WatchRequest{Access: true})
 			api := musterv1grpc.NewSystemServiceClient(s.ConnAs(eve, s.target))
 			view, err := api.View(Soon(s.t), &musterv1.ViewRequest{PageToken: page.NextPageToken, IncludeEnded: true})

@@ -271,6 +271,7 @@ func TestBadInput_IsRefusedByRule(t *testing.T) {
 		for i, w := range after.Worlds {
 			for j := range w.Procs { // they go on reporting
 				w.Procs[j].ReportAgeNs, before.Worlds[i].Procs[j].ReportAgeNs = 0, 0
+				w.Procs[j].ReportUnixMs, before.Worlds[i].Procs[j].ReportUnixMs = 0, 0
 			}
 			require.True(t, proto.Equal(before.Worlds[i], w), "%v\nis now\n%v", before.Worlds[i], w)
 		}

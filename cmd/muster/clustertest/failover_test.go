@@ -69,7 +69,16 @@ func TestFailover_ChangesNothing(t *testing.T) {
 			require.Equal(t, before.Worlds[i].Generation, w.Generation)
 			require.Equal(t, before.Worlds[i].Condition.String(), w.Condition.String())
 		}
-		require.Empty(t, events.Events())
+		c.Eventually("the event of the last leader", func() bool {
+			all := events.Events()
+			return len(all) > 0 && all[len(all)-1].Machine == c.Leader().Name
+		})
+		term := uint64(0)
+		for _, e := range events.Events() {
+			require.Equal(t, musterv1.Event_KIND_LEADER, e.Kind)
+			require.Greater(t, e.RaftTerm, term)
+			term = e.RaftTerm
+		}
 		requireRunsOn(t, a)
 		c.RequireConverged()
 	})

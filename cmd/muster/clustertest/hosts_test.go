@@ -31,7 +31,7 @@ func TestJoin_SpawnedProgramClaims(t *testing.T) {
 		c.Eventually("the program to run", func() bool { return a.Run(0) != nil })
 		given := a.Run(0).Order.Proc.Incarnation
 		time.Sleep(5 * time.Second)
-		require.Equal(t, Unhealthy, c.Status("w"), "it counts once it has joined")
+		require.Equal(t, Starting, c.Status("w"), "it counts once it has joined")
 
 		_, err := cl.Join(Soon(t), client.MemberConfig{World: "w", Key: "other", Machine: "m", Pass: "guess"})
 		require.Equal(t, musterv1.Reason_REASON_ALREADY_EXISTS, client.RefusalOf(err).GetReason())
@@ -127,7 +127,7 @@ func startRanks(t *testing.T, c *Cluster, createdFirst bool) {
 			require.Equal(t, AwaitingCreation, w.Condition.Status)
 			require.Zero(t, w.Joined)
 		} else if i == 0 {
-			require.Equal(t, Unhealthy, w.Condition.Status)
+			require.Equal(t, Starting, w.Condition.Status)
 			require.Equal(t, []uint32{6, 3}, []uint32{w.Wanted, w.Joined})
 		}
 	}

@@ -18,6 +18,7 @@ const (
 	AwaitingCreation = musterv1.Status_STATUS_AWAITING_CREATION
 	Pending          = musterv1.Status_STATUS_PENDING
 	Live             = musterv1.Status_STATUS_LIVE
+	Starting         = musterv1.Status_STATUS_STARTING
 	Unhealthy        = musterv1.Status_STATUS_UNHEALTHY
 	Stopping         = musterv1.Status_STATUS_STOPPING
 	Stopped          = musterv1.Status_STATUS_STOPPED

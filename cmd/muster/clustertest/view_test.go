@@ -118,7 +118,7 @@ func TestExplain_LargeWorld(t *testing.T) {
 		s, err := cl.Cluster().WorldSupervision(Soon(t), &musterv1.WorldSupervisionRequest{World: "w", All: true})
 		require.NoError(t, err)
 		require.Len(t, s.Procs, ranks-1)
-		require.Equal(t, Unhealthy, s.Condition.Status)
+		require.Equal(t, Starting, s.Condition.Status)
 		s, err = cl.Cluster().WorldSupervision(Soon(t), &musterv1.WorldSupervisionRequest{World: "w"})
 		require.NoError(t, err)
 		require.Empty(t, s.Procs, "all who are there are well")

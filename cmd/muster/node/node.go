@@ -194,7 +194,7 @@ func (n *Node) termStart() *musterv1.TermStart {
 	_, _ = rand.Read(execution) // never fails
 	return &musterv1.TermStart{
 		UnixMicros: uint64(time.Now().UnixMicro()), ExecutionId: hex.EncodeToString(execution), Settings: n.cfg.Settings,
-		MachineVersion: fsm.MachineVersion, Fingerprints: n.cfg.Keys.Fingerprints(), NewSecret: n.cfg.NewSecret,
+		MachineVersion: fsm.MachineVersion, Fingerprints: n.cfg.Keys.Fingerprints(), NewSecret: n.cfg.NewSecret, Node: n.cfg.Name,
 	}
 }
 

@@ -41,12 +41,7 @@ type World struct {
 func (w *World) Procs() uint32 { return uint32(len(w.members)) }
 
 // Status returns the status as the command line shows it.
-func (w *World) Status() string {
-	if c := w.GetCondition(); c.GetStatus() != musterv1.Status_STATUS_UNHEALTHY || c.GetWasLive() {
-		return fsm.StatusName(c.GetStatus())
-	}
-	return "Starting"
-}
+func (w *World) Status() string { return fsm.StatusName(w.GetCondition().GetStatus()) }
 
 // members has a hash for each member, which takes less memory than its record.
 type members map[id.Place]uint64

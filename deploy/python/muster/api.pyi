@@ -42,6 +42,7 @@ STATUS_FAILED: b.int
 STATUS_STOPPED: b.int
 STATUS_PENDING: b.int
 STATUS_RESTARTING: b.int
+STATUS_STARTING: b.int
 Phase: _Enum
 PHASE_UNSPECIFIED: b.int
 PHASE_RUNNING: b.int
@@ -147,7 +148,8 @@ class Cause(Message):
     at_ns: b.int
     at_unix_ms: b.int
     fault: b.int
-    def __init__(_self, *, rank: b.int | None = ..., machine: b.str | None = ..., exit: Exit | None = ..., text: b.str | None = ..., at_ns: b.int | None = ..., at_unix_ms: b.int | None = ..., fault: b.int | None = ...) -> None: ...
+    caller: b.str
+    def __init__(_self, *, rank: b.int | None = ..., machine: b.str | None = ..., exit: Exit | None = ..., text: b.str | None = ..., at_ns: b.int | None = ..., at_unix_ms: b.int | None = ..., fault: b.int | None = ..., caller: b.str | None = ...) -> None: ...
 
 class Timeouts(Message):
     report_interval_ns: b.int
@@ -245,7 +247,8 @@ class UpsertWorldRequest(Request[UpsertWorldResponse]):
     labels: t.MutableSequence[Label]
     label_revision: b.int
     replace_ended: b.bool
-    def __init__(_self, *, meta: RequestMeta | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., replace_ended: b.bool | None = ...) -> None: ...
+    again: b.bool
+    def __init__(_self, *, meta: RequestMeta | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., replace_ended: b.bool | None = ..., again: b.bool | None = ...) -> None: ...
 
 class UpsertWorldResponse(Message):
     generation: b.int
@@ -317,7 +320,8 @@ class ViewResponse(Message):
     worlds: t.MutableSequence[WorldView]
     next_page_token: b.str
     staleness: Staleness
-    def __init__(_self, *, execution_id: b.str | None = ..., phase: b.int | None = ..., number: b.int | None = ..., clock_ns: b.int | None = ..., worlds: t.Iterable[WorldView] | None = ..., next_page_token: b.str | None = ..., staleness: Staleness | None = ...) -> None: ...
+    now_unix_ms: b.int
+    def __init__(_self, *, execution_id: b.str | None = ..., phase: b.int | None = ..., number: b.int | None = ..., clock_ns: b.int | None = ..., worlds: t.Iterable[WorldView] | None = ..., next_page_token: b.str | None = ..., staleness: Staleness | None = ..., now_unix_ms: b.int | None = ...) -> None: ...
 
 class WorldView(Message):
     world: b.str
@@ -343,7 +347,8 @@ class WorldView(Message):
     team: b.str
     next: NextAction
     lost_ns: b.int
-    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., timeouts: Timeouts | None = ..., condition: Condition | None = ..., first_cause: Cause | None = ..., earlier_causes: t.Iterable[Cause] | None = ..., stop: b.int | None = ..., wanted: b.int | None = ..., joined: b.int | None = ..., healthy: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., attempt: b.int | None = ..., restarts: b.int | None = ..., paused_until_ns: b.int | None = ..., step: b.int | None = ..., team: b.str | None = ..., next: NextAction | None = ..., lost_ns: b.int | None = ...) -> None: ...
+    stopped_by: b.str
+    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., timeouts: Timeouts | None = ..., condition: Condition | None = ..., first_cause: Cause | None = ..., earlier_causes: t.Iterable[Cause] | None = ..., stop: b.int | None = ..., wanted: b.int | None = ..., joined: b.int | None = ..., healthy: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., attempt: b.int | None = ..., restarts: b.int | None = ..., paused_until_ns: b.int | None = ..., step: b.int | None = ..., team: b.str | None = ..., next: NextAction | None = ..., lost_ns: b.int | None = ..., stopped_by: b.str | None = ...) -> None: ...
 
 class ProcView(Message):
     proc: ProcRef
@@ -358,7 +363,8 @@ class ProcView(Message):
     failed_actor_count: b.int
     assignment: Assignment
     since_unix_ms: b.int
-    def __init__(_self, *, proc: ProcRef | None = ..., health: b.int | None = ..., cause: b.str | None = ..., mode: b.int | None = ..., address: b.str | None = ..., machine: b.str | None = ..., labels: t.Iterable[Label] | None = ..., report_age_ns: b.int | None = ..., failed_actors: t.Iterable[FailedActor] | None = ..., failed_actor_count: b.int | None = ..., assignment: Assignment | None = ..., since_unix_ms: b.int | None = ...) -> None: ...
+    report_unix_ms: b.int
+    def __init__(_self, *, proc: ProcRef | None = ..., health: b.int | None = ..., cause: b.str | None = ..., mode: b.int | None = ..., address: b.str | None = ..., machine: b.str | None = ..., labels: t.Iterable[Label] | None = ..., report_age_ns: b.int | None = ..., failed_actors: t.Iterable[FailedActor] | None = ..., failed_actor_count: b.int | None = ..., assignment: Assignment | None = ..., since_unix_ms: b.int | None = ..., report_unix_ms: b.int | None = ...) -> None: ...
 
 class FailedActor(Message):
     actor: b.str
@@ -510,7 +516,8 @@ class ExplainResponse(Message):
     number: b.int
     clock_ns: b.int
     staleness: Staleness
-    def __init__(_self, *, world: WorldView | None = ..., missing: b.bytes | None = ..., missing_count: b.int | None = ..., places: b.int | None = ..., missing_places: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., orders: t.Iterable[DueOrder] | None = ..., order_count: b.int | None = ..., next: t.Iterable[NextAction] | None = ..., notes: t.Iterable[b.str] | None = ..., events: t.Iterable[Event] | None = ..., number: b.int | None = ..., clock_ns: b.int | None = ..., staleness: Staleness | None = ...) -> None: ...
+    now_unix_ms: b.int
+    def __init__(_self, *, world: WorldView | None = ..., missing: b.bytes | None = ..., missing_count: b.int | None = ..., places: b.int | None = ..., missing_places: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., orders: t.Iterable[DueOrder] | None = ..., order_count: b.int | None = ..., next: t.Iterable[NextAction] | None = ..., notes: t.Iterable[b.str] | None = ..., events: t.Iterable[Event] | None = ..., number: b.int | None = ..., clock_ns: b.int | None = ..., staleness: Staleness | None = ..., now_unix_ms: b.int | None = ...) -> None: ...
 
 class DueOrder(Message):
     id: b.int
@@ -525,7 +532,7 @@ class NextAction(Message):
     what: b.str
     def __init__(_self, *, at_ns: b.int | None = ..., what: b.str | None = ...) -> None: ...
 
-class RanksRequest(Message):
+class RanksRequest(Request[RanksResponse]):
     world: b.str
     generation: b.int
     machines: b.bool
@@ -538,7 +545,8 @@ class RanksResponse(Message):
         health: b.int
         state: b.int
         ranks: b.bytes
-        def __init__(_self, *, health: b.int | None = ..., state: b.int | None = ..., ranks: b.bytes | None = ...) -> None: ...
+        failed_actors: b.bool
+        def __init__(_self, *, health: b.int | None = ..., state: b.int | None = ..., ranks: b.bytes | None = ..., failed_actors: b.bool | None = ...) -> None: ...
     class Machine(Message):
         name: b.str
         ranks: b.bytes
@@ -1051,7 +1059,8 @@ class HostsRequest(Request[HostsResponse]):
     page_token: b.str
     stale: b.bool
     world: b.str
-    def __init__(_self, *, hosts: t.Iterable[b.str] | None = ..., page_size: b.int | None = ..., page_token: b.str | None = ..., stale: b.bool | None = ..., world: b.str | None = ...) -> None: ...
+    name_contains: b.str
+    def __init__(_self, *, hosts: t.Iterable[b.str] | None = ..., page_size: b.int | None = ..., page_token: b.str | None = ..., stale: b.bool | None = ..., world: b.str | None = ..., name_contains: b.str | None = ...) -> None: ...
 
 class HostsResponse(Message):
     hosts: t.MutableSequence[HostView]
@@ -1059,7 +1068,8 @@ class HostsResponse(Message):
     number: b.int
     clock_ns: b.int
     staleness: Staleness
-    def __init__(_self, *, hosts: t.Iterable[HostView] | None = ..., next_page_token: b.str | None = ..., number: b.int | None = ..., clock_ns: b.int | None = ..., staleness: Staleness | None = ...) -> None: ...
+    now_unix_ms: b.int
+    def __init__(_self, *, hosts: t.Iterable[HostView] | None = ..., next_page_token: b.str | None = ..., number: b.int | None = ..., clock_ns: b.int | None = ..., staleness: Staleness | None = ..., now_unix_ms: b.int | None = ...) -> None: ...
 
 class HostView(Message):
     proc: ProcRef
@@ -1076,7 +1086,8 @@ class HostView(Message):
     failures: t.MutableSequence[HostFailure]
     report_age_ns: b.int
     team: b.str
-    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ...) -> None: ...
+    report_unix_ms: b.int
+    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ...) -> None: ...
 
 class HostedPlace(Message):
     world: b.str

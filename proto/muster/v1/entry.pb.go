@@ -1130,7 +1130,9 @@ type TermStart struct {
 	// state is then secured.
 	Fingerprints []string `protobuf:"bytes,8,rep,name=fingerprints,proto3" json:"fingerprints,omitempty"`
 	// The state takes the last one also if its own is not among them, and forgets all tokens.
-	NewSecret     bool `protobuf:"varint,9,opt,name=new_secret,json=newSecret,proto3" json:"new_secret,omitempty"`
+	NewSecret bool `protobuf:"varint,9,opt,name=new_secret,json=newSecret,proto3" json:"new_secret,omitempty"`
+	// Name of the leader. Without one there is no event.
+	Node          string `protobuf:"bytes,10,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1226,6 +1228,13 @@ func (x *TermStart) GetNewSecret() bool {
 		return x.NewSecret
 	}
 	return false
+}
+
+func (x *TermStart) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
 }
 
 // Tick moves the cluster clock.
@@ -2263,7 +2272,7 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\x04take\x18\x0f \x01(\v2\x17.muster.v1.TakeResponseH\x00R\x04take\x123\n" +
 	"\x06revoke\x18\x10 \x01(\v2\x19.muster.v1.RevokeResponseH\x00R\x06revoke\x121\n" +
 	"\bsecurity\x18\x11 \x01(\v2\x13.muster.v1.SecurityH\x00R\bsecurityB\x06\n" +
-	"\x04body\"\xc0\x02\n" +
+	"\x04body\"\xd4\x02\n" +
 	"\tTermStart\x12\x1b\n" +
 	"\tserver_id\x18\x01 \x01(\tR\bserverId\x12\x16\n" +
 	"\x06voters\x18\x02 \x03(\tR\x06voters\x12\x1f\n" +
@@ -2276,7 +2285,9 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\bsettings\x18\a \x01(\v2\x13.muster.v1.SettingsR\bsettings\x12\"\n" +
 	"\ffingerprints\x18\b \x03(\tR\ffingerprints\x12\x1d\n" +
 	"\n" +
-	"new_secret\x18\t \x01(\bR\tnewSecret\"\x1e\n" +
+	"new_secret\x18\t \x01(\bR\tnewSecret\x12\x12\n" +
+	"\x04node\x18\n" +
+	" \x01(\tR\x04node\"\x1e\n" +
 	"\x04Tick\x12\x16\n" +
 	"\x06paused\x18\x01 \x01(\bR\x06paused\"n\n" +
 	"\vReportBatch\x12.\n" +

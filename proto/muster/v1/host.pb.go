@@ -453,7 +453,9 @@ type HostsRequest struct {
 	Stale bool `protobuf:"varint,4,opt,name=stale,proto3" json:"stale,omitempty"`
 	// Only hosts that run ranks of this world or are reserved for it: the first 10,000, without
 	// pages.
-	World         string `protobuf:"bytes,5,opt,name=world,proto3" json:"world,omitempty"`
+	World string `protobuf:"bytes,5,opt,name=world,proto3" json:"world,omitempty"`
+	// Only hosts whose name contains this text. A page may then be empty although more follow.
+	NameContains  string `protobuf:"bytes,6,opt,name=name_contains,json=nameContains,proto3" json:"name_contains,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -523,6 +525,13 @@ func (x *HostsRequest) GetWorld() string {
 	return ""
 }
 
+func (x *HostsRequest) GetNameContains() string {
+	if x != nil {
+		return x.NameContains
+	}
+	return ""
+}
+
 // HostsResponse is one page of hosts, sorted by number.
 type HostsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -535,7 +544,9 @@ type HostsResponse struct {
 	// Cluster clock, nanoseconds.
 	ClockNs int64 `protobuf:"varint,4,opt,name=clock_ns,json=clockNs,proto3" json:"clock_ns,omitempty"`
 	// Stale reads only.
-	Staleness     *Staleness `protobuf:"bytes,5,opt,name=staleness,proto3" json:"staleness,omitempty"`
+	Staleness *Staleness `protobuf:"bytes,5,opt,name=staleness,proto3" json:"staleness,omitempty"`
+	// Wall clock of the node in Unix milliseconds. It also runs while there is no leader.
+	NowUnixMs     int64 `protobuf:"varint,6,opt,name=now_unix_ms,json=nowUnixMs,proto3" json:"now_unix_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -605,6 +616,13 @@ func (x *HostsResponse) GetStaleness() *Staleness {
 	return nil
 }
 
+func (x *HostsResponse) GetNowUnixMs() int64 {
+	if x != nil {
+		return x.NowUnixMs
+	}
+	return 0
+}
+
 // HostView describes a host.
 type HostView struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -635,7 +653,9 @@ type HostView struct {
 	// Cluster time since the last report, nanoseconds.
 	ReportAgeNs int64 `protobuf:"varint,13,opt,name=report_age_ns,json=reportAgeNs,proto3" json:"report_age_ns,omitempty"`
 	// As HostRecord.team.
-	Team          string `protobuf:"bytes,14,opt,name=team,proto3" json:"team,omitempty"`
+	Team string `protobuf:"bytes,14,opt,name=team,proto3" json:"team,omitempty"`
+	// Time of the last report in Unix milliseconds, for display.
+	ReportUnixMs  int64 `protobuf:"varint,15,opt,name=report_unix_ms,json=reportUnixMs,proto3" json:"report_unix_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -766,6 +786,13 @@ func (x *HostView) GetTeam() string {
 		return x.Team
 	}
 	return ""
+}
+
+func (x *HostView) GetReportUnixMs() int64 {
+	if x != nil {
+		return x.ReportUnixMs
+	}
+	return 0
 }
 
 // HostedPlace is a place of a world that a host has.
@@ -1036,20 +1063,22 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x13\n" +
 	"\x05at_ns\x18\x03 \x01(\x03R\x04atNs\x12\x1c\n" +
 	"\n" +
-	"at_unix_ms\x18\x04 \x01(\x03R\batUnixMs\"\x8c\x01\n" +
+	"at_unix_ms\x18\x04 \x01(\x03R\batUnixMs\"\xb1\x01\n" +
 	"\fHostsRequest\x12\x14\n" +
 	"\x05hosts\x18\x01 \x03(\tR\x05hosts\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x03 \x01(\tR\tpageToken\x12\x14\n" +
 	"\x05stale\x18\x04 \x01(\bR\x05stale\x12\x14\n" +
-	"\x05world\x18\x05 \x01(\tR\x05world\"\xc9\x01\n" +
+	"\x05world\x18\x05 \x01(\tR\x05world\x12#\n" +
+	"\rname_contains\x18\x06 \x01(\tR\fnameContains\"\xe9\x01\n" +
 	"\rHostsResponse\x12)\n" +
 	"\x05hosts\x18\x01 \x03(\v2\x13.muster.v1.HostViewR\x05hosts\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x19\n" +
 	"\bclock_ns\x18\x04 \x01(\x03R\aclockNs\x122\n" +
-	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\x89\x04\n" +
+	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
+	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\xaf\x04\n" +
 	"\bHostView\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -1068,7 +1097,8 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x06places\x18\v \x03(\v2\x16.muster.v1.HostedPlaceR\x06places\x122\n" +
 	"\bfailures\x18\f \x03(\v2\x16.muster.v1.HostFailureR\bfailures\x12\"\n" +
 	"\rreport_age_ns\x18\r \x01(\x03R\vreportAgeNs\x12\x12\n" +
-	"\x04team\x18\x0e \x01(\tR\x04team\"r\n" +
+	"\x04team\x18\x0e \x01(\tR\x04team\x12$\n" +
+	"\x0ereport_unix_ms\x18\x0f \x01(\x03R\freportUnixMs\"r\n" +
 	"\vHostedPlace\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1d\n" +
 	"\n" +

@@ -193,6 +193,7 @@ type Record struct {
 	//	*Record_Access
 	//	*Record_Audit
 	//	*Record_Browser
+	//	*Record_EndedRanks
 	Body          isRecord_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -370,6 +371,15 @@ func (x *Record) GetBrowser() *BrowserRecord {
 	return nil
 }
 
+func (x *Record) GetEndedRanks() *EndedRanks {
+	if x != nil {
+		if x, ok := x.Body.(*Record_EndedRanks); ok {
+			return x.EndedRanks
+		}
+	}
+	return nil
+}
+
 type isRecord_Body interface {
 	isRecord_Body()
 }
@@ -449,6 +459,11 @@ type Record_Browser struct {
 	Browser *BrowserRecord `protobuf:"bytes,15,opt,name=browser,proto3,oneof"`
 }
 
+type Record_EndedRanks struct {
+	// Key: (generation, first rank).
+	EndedRanks *EndedRanks `protobuf:"bytes,16,opt,name=ended_ranks,json=endedRanks,proto3,oneof"`
+}
+
 func (*Record_Core) isRecord_Body() {}
 
 func (*Record_Node) isRecord_Body() {}
@@ -478,6 +493,8 @@ func (*Record_Access) isRecord_Body() {}
 func (*Record_Audit) isRecord_Body() {}
 
 func (*Record_Browser) isRecord_Body() {}
+
+func (*Record_EndedRanks) isRecord_Body() {}
 
 // CoreRecord holds what exists once in a state.
 type CoreRecord struct {
@@ -529,7 +546,9 @@ type CoreRecord struct {
 	// Number of the last audit event that the cluster no longer keeps.
 	AuditDropped uint64 `protobuf:"varint,22,opt,name=audit_dropped,json=auditDropped,proto3" json:"audit_dropped,omitempty"`
 	// Position of the last event that the receiver of Settings.notify has confirmed.
-	Notified      uint64 `protobuf:"varint,31,opt,name=notified,proto3" json:"notified,omitempty"`
+	Notified uint64 `protobuf:"varint,31,opt,name=notified,proto3" json:"notified,omitempty"`
+	// Wall clock of the last entry in Unix milliseconds, for display.
+	WallMs        int64 `protobuf:"varint,32,opt,name=wall_ms,json=wallMs,proto3" json:"wall_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -725,6 +744,13 @@ func (x *CoreRecord) GetNotified() uint64 {
 	return 0
 }
 
+func (x *CoreRecord) GetWallMs() int64 {
+	if x != nil {
+		return x.WallMs
+	}
+	return 0
+}
+
 // WorldRecord is a world. Its members have ProcRecords.
 type WorldRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -801,7 +827,15 @@ type WorldRecord struct {
 	// Whether the request left WorldSpec.procs_per_host open, so that the state has chosen it.
 	ProcsPerHostChosen bool `protobuf:"varint,34,opt,name=procs_per_host_chosen,json=procsPerHostChosen,proto3" json:"procs_per_host_chosen,omitempty"`
 	// The team that owns the world; empty = none.
-	Team          string `protobuf:"bytes,35,opt,name=team,proto3" json:"team,omitempty"`
+	Team string `protobuf:"bytes,35,opt,name=team,proto3" json:"team,omitempty"`
+	// The caller that has stopped the world, if it has a name.
+	StoppedBy string `protobuf:"bytes,36,opt,name=stopped_by,json=stoppedBy,proto3" json:"stopped_by,omitempty"`
+	// Whether something has failed since the world was last Live or was created.
+	InTrouble bool `protobuf:"varint,37,opt,name=in_trouble,json=inTrouble,proto3" json:"in_trouble,omitempty"`
+	// Time in trouble before the present condition, in nanoseconds.
+	LostNs int64 `protobuf:"varint,38,opt,name=lost_ns,json=lostNs,proto3" json:"lost_ns,omitempty"`
+	// Part of the start timeout that passed before the present condition, in nanoseconds.
+	StartUsedNs   int64 `protobuf:"varint,39,opt,name=start_used_ns,json=startUsedNs,proto3" json:"start_used_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1081,6 +1115,135 @@ func (x *WorldRecord) GetTeam() string {
 	return ""
 }
 
+func (x *WorldRecord) GetStoppedBy() string {
+	if x != nil {
+		return x.StoppedBy
+	}
+	return ""
+}
+
+func (x *WorldRecord) GetInTrouble() bool {
+	if x != nil {
+		return x.InTrouble
+	}
+	return false
+}
+
+func (x *WorldRecord) GetLostNs() int64 {
+	if x != nil {
+		return x.LostNs
+	}
+	return 0
+}
+
+func (x *WorldRecord) GetStartUsedNs() int64 {
+	if x != nil {
+		return x.StartUsedNs
+	}
+	return 0
+}
+
+// EndedRanks has the outcomes of up to 256 ranks of an ended world.
+type EndedRanks struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Generation of the world.
+	Generation uint64 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
+	// The ranks, encoded as in RankRuns.runs.
+	Ranks []byte `protobuf:"bytes,2,opt,name=ranks,proto3" json:"ranks,omitempty"`
+	// The fates that occur.
+	Fates []*EndedRanks_Fate `protobuf:"bytes,3,rep,name=fates,proto3" json:"fates,omitempty"`
+	// One byte for each rank: its index in `fates`.
+	FateIndexes []byte `protobuf:"bytes,4,opt,name=fate_indexes,json=fateIndexes,proto3" json:"fate_indexes,omitempty"`
+	// The machines that occur.
+	Machines []string `protobuf:"bytes,5,rep,name=machines,proto3" json:"machines,omitempty"`
+	// One byte for each rank: its index in `machines`.
+	MachineIndexes []byte `protobuf:"bytes,6,opt,name=machine_indexes,json=machineIndexes,proto3" json:"machine_indexes,omitempty"`
+	// Three signed varints for each rank: incarnation, spawn order and ProcRecord.since_unix_ms. Each
+	// is the difference from the previous rank.
+	Numbers       []byte `protobuf:"bytes,7,opt,name=numbers,proto3" json:"numbers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndedRanks) Reset() {
+	*x = EndedRanks{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndedRanks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndedRanks) ProtoMessage() {}
+
+func (x *EndedRanks) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndedRanks.ProtoReflect.Descriptor instead.
+func (*EndedRanks) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *EndedRanks) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *EndedRanks) GetRanks() []byte {
+	if x != nil {
+		return x.Ranks
+	}
+	return nil
+}
+
+func (x *EndedRanks) GetFates() []*EndedRanks_Fate {
+	if x != nil {
+		return x.Fates
+	}
+	return nil
+}
+
+func (x *EndedRanks) GetFateIndexes() []byte {
+	if x != nil {
+		return x.FateIndexes
+	}
+	return nil
+}
+
+func (x *EndedRanks) GetMachines() []string {
+	if x != nil {
+		return x.Machines
+	}
+	return nil
+}
+
+func (x *EndedRanks) GetMachineIndexes() []byte {
+	if x != nil {
+		return x.MachineIndexes
+	}
+	return nil
+}
+
+func (x *EndedRanks) GetNumbers() []byte {
+	if x != nil {
+		return x.Numbers
+	}
+	return nil
+}
+
 // Stalled is a rank of a world that makes no progress.
 type Stalled struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1098,7 +1261,7 @@ type Stalled struct {
 
 func (x *Stalled) Reset() {
 	*x = Stalled{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1110,7 +1273,7 @@ func (x *Stalled) String() string {
 func (*Stalled) ProtoMessage() {}
 
 func (x *Stalled) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1123,7 +1286,7 @@ func (x *Stalled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stalled.ProtoReflect.Descriptor instead.
 func (*Stalled) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{5}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Stalled) GetProgress() *RankProgress {
@@ -1171,7 +1334,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1183,7 +1346,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1196,7 +1359,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{6}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Progress) GetStep() uint64 {
@@ -1244,7 +1407,7 @@ type PlaceRecord struct {
 
 func (x *PlaceRecord) Reset() {
 	*x = PlaceRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1256,7 +1419,7 @@ func (x *PlaceRecord) String() string {
 func (*PlaceRecord) ProtoMessage() {}
 
 func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1269,7 +1432,7 @@ func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceRecord.ProtoReflect.Descriptor instead.
 func (*PlaceRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{7}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *PlaceRecord) GetWorld() string {
@@ -1339,14 +1502,16 @@ type ProcRecord struct {
 	// How far the program of a hosted rank has come, if it says so.
 	Progress *Progress `protobuf:"bytes,17,opt,name=progress,proto3" json:"progress,omitempty"`
 	// Detached members only: the team that owns the entry.
-	Team          string `protobuf:"bytes,18,opt,name=team,proto3" json:"team,omitempty"`
+	Team string `protobuf:"bytes,18,opt,name=team,proto3" json:"team,omitempty"`
+	// Since when the member is no longer alive, in Unix milliseconds.
+	SinceUnixMs   int64 `protobuf:"varint,19,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ProcRecord) Reset() {
 	*x = ProcRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1358,7 +1523,7 @@ func (x *ProcRecord) String() string {
 func (*ProcRecord) ProtoMessage() {}
 
 func (x *ProcRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1371,7 +1536,7 @@ func (x *ProcRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcRecord.ProtoReflect.Descriptor instead.
 func (*ProcRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{8}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ProcRecord) GetProc() *ProcRef {
@@ -1500,6 +1665,13 @@ func (x *ProcRecord) GetTeam() string {
 	return ""
 }
 
+func (x *ProcRecord) GetSinceUnixMs() int64 {
+	if x != nil {
+		return x.SinceUnixMs
+	}
+	return 0
+}
+
 // StopRecord is a stop operation.
 type StopRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1525,7 +1697,7 @@ type StopRecord struct {
 
 func (x *StopRecord) Reset() {
 	*x = StopRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1537,7 +1709,7 @@ func (x *StopRecord) String() string {
 func (*StopRecord) ProtoMessage() {}
 
 func (x *StopRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1550,7 +1722,7 @@ func (x *StopRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopRecord.ProtoReflect.Descriptor instead.
 func (*StopRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{9}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *StopRecord) GetOperation() uint64 {
@@ -1643,7 +1815,7 @@ type StopTarget struct {
 
 func (x *StopTarget) Reset() {
 	*x = StopTarget{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1655,7 +1827,7 @@ func (x *StopTarget) String() string {
 func (*StopTarget) ProtoMessage() {}
 
 func (x *StopTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1668,7 +1840,7 @@ func (x *StopTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopTarget.ProtoReflect.Descriptor instead.
 func (*StopTarget) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{10}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *StopTarget) GetOperation() uint64 {
@@ -1776,7 +1948,7 @@ type RequestRecord struct {
 
 func (x *RequestRecord) Reset() {
 	*x = RequestRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1788,7 +1960,7 @@ func (x *RequestRecord) String() string {
 func (*RequestRecord) ProtoMessage() {}
 
 func (x *RequestRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1801,7 +1973,7 @@ func (x *RequestRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestRecord.ProtoReflect.Descriptor instead.
 func (*RequestRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RequestRecord) GetId() []byte {
@@ -1846,6 +2018,79 @@ func (x *RequestRecord) GetTeam() string {
 	return ""
 }
 
+// Fate is how ranks have ended.
+type EndedRanks_Fate struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Their last health.
+	Health Health `protobuf:"varint,1,opt,name=health,proto3,enum=muster.v1.Health" json:"health,omitempty"`
+	// Last state of their runs, if hosts ran them.
+	State Assignment_State `protobuf:"varint,2,opt,name=state,proto3,enum=muster.v1.Assignment_State" json:"state,omitempty"`
+	// As ProcRecord.cause.
+	Cause string `protobuf:"bytes,3,opt,name=cause,proto3" json:"cause,omitempty"`
+	// How their programs ended.
+	Exit          *Exit `protobuf:"bytes,4,opt,name=exit,proto3" json:"exit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndedRanks_Fate) Reset() {
+	*x = EndedRanks_Fate{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndedRanks_Fate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndedRanks_Fate) ProtoMessage() {}
+
+func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndedRanks_Fate.ProtoReflect.Descriptor instead.
+func (*EndedRanks_Fate) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{5, 0}
+}
+
+func (x *EndedRanks_Fate) GetHealth() Health {
+	if x != nil {
+		return x.Health
+	}
+	return Health_HEALTH_UNSPECIFIED
+}
+
+func (x *EndedRanks_Fate) GetState() Assignment_State {
+	if x != nil {
+		return x.State
+	}
+	return Assignment_STATE_UNSPECIFIED
+}
+
+func (x *EndedRanks_Fate) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *EndedRanks_Fate) GetExit() *Exit {
+	if x != nil {
+		return x.Exit
+	}
+	return nil
+}
+
 var File_muster_v1_snapshot_proto protoreflect.FileDescriptor
 
 const file_muster_v1_snapshot_proto_rawDesc = "" +
@@ -1861,7 +2106,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bclock_ns\x18\x06 \x01(\x03R\aclockNs\"9\n" +
 	"\x0fSnapshotTrailer\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x10\n" +
-	"\x03sum\x18\x02 \x01(\fR\x03sum\"\xe3\x05\n" +
+	"\x03sum\x18\x02 \x01(\fR\x03sum\"\x9d\x06\n" +
 	"\x06Record\x12+\n" +
 	"\x04core\x18\x01 \x01(\v2\x15.muster.v1.CoreRecordH\x00R\x04core\x12+\n" +
 	"\x04node\x18\x02 \x01(\v2\x15.muster.v1.NodeRecordH\x00R\x04node\x12.\n" +
@@ -1879,8 +2124,10 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x05place\x18\f \x01(\v2\x16.muster.v1.PlaceRecordH\x00R\x05place\x121\n" +
 	"\x06access\x18\r \x01(\v2\x17.muster.v1.AccessRecordH\x00R\x06access\x12(\n" +
 	"\x05audit\x18\x0e \x01(\v2\x10.muster.v1.EventH\x00R\x05audit\x124\n" +
-	"\abrowser\x18\x0f \x01(\v2\x18.muster.v1.BrowserRecordH\x00R\abrowserB\x06\n" +
-	"\x04body\"\xe8\x06\n" +
+	"\abrowser\x18\x0f \x01(\v2\x18.muster.v1.BrowserRecordH\x00R\abrowser\x128\n" +
+	"\vended_ranks\x18\x10 \x01(\v2\x15.muster.v1.EndedRanksH\x00R\n" +
+	"endedRanksB\x06\n" +
+	"\x04body\"\x81\a\n" +
 	"\n" +
 	"CoreRecord\x12\x1d\n" +
 	"\n" +
@@ -1910,7 +2157,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x11last_host_removal\x18\x14 \x01(\x04R\x0flastHostRemoval\x12/\n" +
 	"\bsecurity\x18\x15 \x01(\v2\x13.muster.v1.SecurityR\bsecurity\x12#\n" +
 	"\raudit_dropped\x18\x16 \x01(\x04R\fauditDropped\x12\x1a\n" +
-	"\bnotified\x18\x1f \x01(\x04R\bnotified\"\x83\n" +
+	"\bnotified\x18\x1f \x01(\x04R\bnotified\x12\x17\n" +
+	"\awall_ms\x18  \x01(\x03R\x06wallMs\"\xfe\n" +
 	"\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
@@ -1956,7 +2204,29 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x12completed_since_ns\x18  \x01(\x03R\x10completedSinceNs\x12\x1b\n" +
 	"\tend_asked\x18! \x01(\bR\bendAsked\x121\n" +
 	"\x15procs_per_host_chosen\x18\" \x01(\bR\x12procsPerHostChosen\x12\x12\n" +
-	"\x04team\x18# \x01(\tR\x04team\"\x8a\x01\n" +
+	"\x04team\x18# \x01(\tR\x04team\x12\x1d\n" +
+	"\n" +
+	"stopped_by\x18$ \x01(\tR\tstoppedBy\x12\x1d\n" +
+	"\n" +
+	"in_trouble\x18% \x01(\bR\tinTrouble\x12\x17\n" +
+	"\alost_ns\x18& \x01(\x03R\x06lostNs\x12\"\n" +
+	"\rstart_used_ns\x18' \x01(\x03R\vstartUsedNs\"\x98\x03\n" +
+	"\n" +
+	"EndedRanks\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x01 \x01(\x04R\n" +
+	"generation\x12\x14\n" +
+	"\x05ranks\x18\x02 \x01(\fR\x05ranks\x120\n" +
+	"\x05fates\x18\x03 \x03(\v2\x1a.muster.v1.EndedRanks.FateR\x05fates\x12!\n" +
+	"\ffate_indexes\x18\x04 \x01(\fR\vfateIndexes\x12\x1a\n" +
+	"\bmachines\x18\x05 \x03(\tR\bmachines\x12'\n" +
+	"\x0fmachine_indexes\x18\x06 \x01(\fR\x0emachineIndexes\x12\x18\n" +
+	"\anumbers\x18\a \x01(\fR\anumbers\x1a\x9f\x01\n" +
+	"\x04Fate\x12)\n" +
+	"\x06health\x18\x01 \x01(\x0e2\x11.muster.v1.HealthR\x06health\x121\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x1b.muster.v1.Assignment.StateR\x05state\x12\x14\n" +
+	"\x05cause\x18\x03 \x01(\tR\x05cause\x12#\n" +
+	"\x04exit\x18\x04 \x01(\v2\x0f.muster.v1.ExitR\x04exit\"\x8a\x01\n" +
 	"\aStalled\x123\n" +
 	"\bprogress\x18\x01 \x01(\v2\x17.muster.v1.RankProgressR\bprogress\x12\x19\n" +
 	"\bsince_ns\x18\x02 \x01(\x03R\asinceNs\x12\x19\n" +
@@ -1972,7 +2242,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x14\n" +
 	"\x05place\x18\x02 \x01(\rR\x05place\x12\x12\n" +
 	"\x04host\x18\x03 \x01(\rR\x04host\x12\x18\n" +
-	"\adevices\x18\x04 \x03(\tR\adevices\"\x9d\x05\n" +
+	"\adevices\x18\x04 \x03(\tR\adevices\"\xc1\x05\n" +
 	"\n" +
 	"ProcRecord\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
@@ -1995,7 +2265,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\rfailed_actors\x18\x0f \x03(\v2\x16.muster.v1.FailedActorR\ffailedActors\x12,\n" +
 	"\x12failed_actor_count\x18\x10 \x01(\rR\x10failedActorCount\x12/\n" +
 	"\bprogress\x18\x11 \x01(\v2\x13.muster.v1.ProgressR\bprogress\x12\x12\n" +
-	"\x04team\x18\x12 \x01(\tR\x04team\"\xec\x01\n" +
+	"\x04team\x18\x12 \x01(\tR\x04team\x12\"\n" +
+	"\rsince_unix_ms\x18\x13 \x01(\x03R\vsinceUnixMs\"\xec\x01\n" +
 	"\n" +
 	"StopRecord\x12\x1c\n" +
 	"\toperation\x18\x01 \x01(\x04R\toperation\x12\x16\n" +
@@ -2046,87 +2317,96 @@ func file_muster_v1_snapshot_proto_rawDescGZIP() []byte {
 	return file_muster_v1_snapshot_proto_rawDescData
 }
 
-var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_muster_v1_snapshot_proto_goTypes = []any{
 	(*SnapshotHeader)(nil),   // 0: muster.v1.SnapshotHeader
 	(*SnapshotTrailer)(nil),  // 1: muster.v1.SnapshotTrailer
 	(*Record)(nil),           // 2: muster.v1.Record
 	(*CoreRecord)(nil),       // 3: muster.v1.CoreRecord
 	(*WorldRecord)(nil),      // 4: muster.v1.WorldRecord
-	(*Stalled)(nil),          // 5: muster.v1.Stalled
-	(*Progress)(nil),         // 6: muster.v1.Progress
-	(*PlaceRecord)(nil),      // 7: muster.v1.PlaceRecord
-	(*ProcRecord)(nil),       // 8: muster.v1.ProcRecord
-	(*StopRecord)(nil),       // 9: muster.v1.StopRecord
-	(*StopTarget)(nil),       // 10: muster.v1.StopTarget
-	(*RequestRecord)(nil),    // 11: muster.v1.RequestRecord
-	(*NodeRecord)(nil),       // 12: muster.v1.NodeRecord
-	(*Event)(nil),            // 13: muster.v1.Event
-	(*HostRecord)(nil),       // 14: muster.v1.HostRecord
-	(*AccessRecord)(nil),     // 15: muster.v1.AccessRecord
-	(*BrowserRecord)(nil),    // 16: muster.v1.BrowserRecord
-	(Phase)(0),               // 17: muster.v1.Phase
-	(*Settings)(nil),         // 18: muster.v1.Settings
-	(*Brake)(nil),            // 19: muster.v1.Brake
-	(*Security)(nil),         // 20: muster.v1.Security
-	(*WorldSpec)(nil),        // 21: muster.v1.WorldSpec
-	(*Timeouts)(nil),         // 22: muster.v1.Timeouts
-	(*Label)(nil),            // 23: muster.v1.Label
-	(*Condition)(nil),        // 24: muster.v1.Condition
-	(*Cause)(nil),            // 25: muster.v1.Cause
-	(RestartPolicy_Ranks)(0), // 26: muster.v1.RestartPolicy.Ranks
-	(*RankProgress)(nil),     // 27: muster.v1.RankProgress
-	(*ProcRef)(nil),          // 28: muster.v1.ProcRef
-	(Mode)(0),                // 29: muster.v1.Mode
-	(Health)(0),              // 30: muster.v1.Health
-	(*Assignment)(nil),       // 31: muster.v1.Assignment
-	(*FailedActor)(nil),      // 32: muster.v1.FailedActor
+	(*EndedRanks)(nil),       // 5: muster.v1.EndedRanks
+	(*Stalled)(nil),          // 6: muster.v1.Stalled
+	(*Progress)(nil),         // 7: muster.v1.Progress
+	(*PlaceRecord)(nil),      // 8: muster.v1.PlaceRecord
+	(*ProcRecord)(nil),       // 9: muster.v1.ProcRecord
+	(*StopRecord)(nil),       // 10: muster.v1.StopRecord
+	(*StopTarget)(nil),       // 11: muster.v1.StopTarget
+	(*RequestRecord)(nil),    // 12: muster.v1.RequestRecord
+	(*EndedRanks_Fate)(nil),  // 13: muster.v1.EndedRanks.Fate
+	(*NodeRecord)(nil),       // 14: muster.v1.NodeRecord
+	(*Event)(nil),            // 15: muster.v1.Event
+	(*HostRecord)(nil),       // 16: muster.v1.HostRecord
+	(*AccessRecord)(nil),     // 17: muster.v1.AccessRecord
+	(*BrowserRecord)(nil),    // 18: muster.v1.BrowserRecord
+	(Phase)(0),               // 19: muster.v1.Phase
+	(*Settings)(nil),         // 20: muster.v1.Settings
+	(*Brake)(nil),            // 21: muster.v1.Brake
+	(*Security)(nil),         // 22: muster.v1.Security
+	(*WorldSpec)(nil),        // 23: muster.v1.WorldSpec
+	(*Timeouts)(nil),         // 24: muster.v1.Timeouts
+	(*Label)(nil),            // 25: muster.v1.Label
+	(*Condition)(nil),        // 26: muster.v1.Condition
+	(*Cause)(nil),            // 27: muster.v1.Cause
+	(RestartPolicy_Ranks)(0), // 28: muster.v1.RestartPolicy.Ranks
+	(*RankProgress)(nil),     // 29: muster.v1.RankProgress
+	(*ProcRef)(nil),          // 30: muster.v1.ProcRef
+	(Mode)(0),                // 31: muster.v1.Mode
+	(Health)(0),              // 32: muster.v1.Health
+	(*Assignment)(nil),       // 33: muster.v1.Assignment
+	(*FailedActor)(nil),      // 34: muster.v1.FailedActor
+	(Assignment_State)(0),    // 35: muster.v1.Assignment.State
+	(*Exit)(nil),             // 36: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	3,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
-	12, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
+	14, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
 	4,  // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
-	8,  // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
-	8,  // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
-	9,  // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
-	10, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
+	9,  // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
+	9,  // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
+	10, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
+	11, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
 	4,  // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
-	11, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
-	13, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
-	14, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
-	7,  // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
-	15, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
-	13, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
-	16, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
-	17, // 15: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	18, // 16: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	19, // 17: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	20, // 18: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
-	21, // 19: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	22, // 20: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	23, // 21: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	24, // 22: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	25, // 23: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	25, // 24: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	24, // 25: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	5,  // 26: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	26, // 27: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	27, // 28: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	28, // 29: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	23, // 30: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	29, // 31: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	30, // 32: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	22, // 33: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	31, // 34: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	32, // 35: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	6,  // 36: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	28, // 37: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	28, // 38: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	39, // [39:39] is the sub-list for method output_type
-	39, // [39:39] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	12, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
+	15, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
+	16, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
+	8,  // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
+	17, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
+	15, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
+	18, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
+	5,  // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
+	19, // 16: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	20, // 17: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	21, // 18: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	22, // 19: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	23, // 20: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	24, // 21: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	25, // 22: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	26, // 23: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	27, // 24: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	27, // 25: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	26, // 26: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	6,  // 27: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	28, // 28: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	13, // 29: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	29, // 30: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	30, // 31: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	25, // 32: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	31, // 33: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	32, // 34: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	24, // 35: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	33, // 36: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	34, // 37: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	7,  // 38: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	30, // 39: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	30, // 40: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	32, // 41: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	35, // 42: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	36, // 43: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	44, // [44:44] is the sub-list for method output_type
+	44, // [44:44] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
@@ -2156,6 +2436,7 @@ func file_muster_v1_snapshot_proto_init() {
 		(*Record_Access)(nil),
 		(*Record_Audit)(nil),
 		(*Record_Browser)(nil),
+		(*Record_EndedRanks)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2163,7 +2444,7 @@ func file_muster_v1_snapshot_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_snapshot_proto_rawDesc), len(file_muster_v1_snapshot_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

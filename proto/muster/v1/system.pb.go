@@ -90,7 +90,8 @@ const (
 	ViewRequest_ORDER_UNSPECIFIED ViewRequest_Order = 0
 	// The greatest generation first.
 	ViewRequest_ORDER_NEWEST ViewRequest_Order = 1
-	// Worlds in trouble first, then the others.
+	// Living worlds that have not been Live since a failure, then the others. A world that changes
+	// between two pages can be missing or appear twice.
 	ViewRequest_ORDER_TROUBLE ViewRequest_Order = 2
 )
 
@@ -268,7 +269,10 @@ type UpsertWorldRequest struct {
 	// Not 0: the request is refused if the world has another label revision.
 	LabelRevision uint64 `protobuf:"varint,4,opt,name=label_revision,json=labelRevision,proto3" json:"label_revision,omitempty"`
 	// If the world has ended, create a new generation.
-	ReplaceEnded  bool `protobuf:"varint,5,opt,name=replace_ended,json=replaceEnded,proto3" json:"replace_ended,omitempty"`
+	ReplaceEnded bool `protobuf:"varint,5,opt,name=replace_ended,json=replaceEnded,proto3" json:"replace_ended,omitempty"`
+	// Create the next generation of an ended world with the spec, secret variables, labels and team
+	// of the last one. Set only `meta` and `spec.world`.
+	Again         bool `protobuf:"varint,6,opt,name=again,proto3" json:"again,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -334,6 +338,13 @@ func (x *UpsertWorldRequest) GetLabelRevision() uint64 {
 func (x *UpsertWorldRequest) GetReplaceEnded() bool {
 	if x != nil {
 		return x.ReplaceEnded
+	}
+	return false
+}
+
+func (x *UpsertWorldRequest) GetAgain() bool {
+	if x != nil {
+		return x.Again
 	}
 	return false
 }
@@ -715,7 +726,8 @@ type ViewRequest struct {
 	ProcLabels []*Label `protobuf:"bytes,3,rep,name=proc_labels,json=procLabels,proto3" json:"proc_labels,omitempty"`
 	// Omit worlds without a matching member.
 	OmitEmpty bool `protobuf:"varint,4,opt,name=omit_empty,json=omitEmpty,proto3" json:"omit_empty,omitempty"`
-	// Include ended worlds.
+	// Include ended worlds, with the outcomes of their ranks. Those have no address, labels or
+	// actors.
 	IncludeEnded bool `protobuf:"varint,5,opt,name=include_ended,json=includeEnded,proto3" json:"include_ended,omitempty"`
 	// Omit members.
 	OmitProcs bool `protobuf:"varint,6,opt,name=omit_procs,json=omitProcs,proto3" json:"omit_procs,omitempty"`
@@ -887,7 +899,9 @@ type ViewResponse struct {
 	// Not empty: more pages follow.
 	NextPageToken string `protobuf:"bytes,6,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	// Stale reads only.
-	Staleness     *Staleness `protobuf:"bytes,7,opt,name=staleness,proto3" json:"staleness,omitempty"`
+	Staleness *Staleness `protobuf:"bytes,7,opt,name=staleness,proto3" json:"staleness,omitempty"`
+	// Wall clock of the node in Unix milliseconds. It also runs while there is no leader.
+	NowUnixMs     int64 `protobuf:"varint,8,opt,name=now_unix_ms,json=nowUnixMs,proto3" json:"now_unix_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -971,6 +985,13 @@ func (x *ViewResponse) GetStaleness() *Staleness {
 	return nil
 }
 
+func (x *ViewResponse) GetNowUnixMs() int64 {
+	if x != nil {
+		return x.NowUnixMs
+	}
+	return 0
+}
+
 // WorldView describes a world.
 type WorldView struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1022,7 +1043,9 @@ type WorldView struct {
 	Next *NextAction `protobuf:"bytes,22,opt,name=next,proto3" json:"next,omitempty"`
 	// Cluster time that the world has lost to failures, nanoseconds: from each failure until it was
 	// Live again or ended.
-	LostNs        int64 `protobuf:"varint,23,opt,name=lost_ns,json=lostNs,proto3" json:"lost_ns,omitempty"`
+	LostNs int64 `protobuf:"varint,23,opt,name=lost_ns,json=lostNs,proto3" json:"lost_ns,omitempty"`
+	// The caller that has stopped the world, if it has a name.
+	StoppedBy     string `protobuf:"bytes,24,opt,name=stopped_by,json=stoppedBy,proto3" json:"stopped_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1218,6 +1241,13 @@ func (x *WorldView) GetLostNs() int64 {
 	return 0
 }
 
+func (x *WorldView) GetStoppedBy() string {
+	if x != nil {
+		return x.StoppedBy
+	}
+	return ""
+}
+
 // ProcView describes a member.
 type ProcView struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1243,8 +1273,11 @@ type ProcView struct {
 	FailedActorCount uint32 `protobuf:"varint,10,opt,name=failed_actor_count,json=failedActorCount,proto3" json:"failed_actor_count,omitempty"`
 	// The run of the rank's program, if a host runs it.
 	Assignment *Assignment `protobuf:"bytes,11,opt,name=assignment,proto3" json:"assignment,omitempty"`
-	// Since when the member has its health, in Unix milliseconds; 0 if that is not kept.
-	SinceUnixMs   int64 `protobuf:"varint,12,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"`
+	// Since when the member has its health, in Unix milliseconds; 0 while it is alive or has not
+	// started.
+	SinceUnixMs int64 `protobuf:"varint,12,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"`
+	// Time of the last report in Unix milliseconds, for display; 0 in an ended world.
+	ReportUnixMs  int64 `protobuf:"varint,13,opt,name=report_unix_ms,json=reportUnixMs,proto3" json:"report_unix_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1359,6 +1392,13 @@ func (x *ProcView) GetAssignment() *Assignment {
 func (x *ProcView) GetSinceUnixMs() int64 {
 	if x != nil {
 		return x.SinceUnixMs
+	}
+	return 0
+}
+
+func (x *ProcView) GetReportUnixMs() int64 {
+	if x != nil {
+		return x.ReportUnixMs
 	}
 	return 0
 }
@@ -2727,7 +2767,9 @@ type ExplainResponse struct {
 	// Cluster clock, nanoseconds.
 	ClockNs int64 `protobuf:"varint,13,opt,name=clock_ns,json=clockNs,proto3" json:"clock_ns,omitempty"`
 	// Stale reads only.
-	Staleness     *Staleness `protobuf:"bytes,14,opt,name=staleness,proto3" json:"staleness,omitempty"`
+	Staleness *Staleness `protobuf:"bytes,14,opt,name=staleness,proto3" json:"staleness,omitempty"`
+	// Wall clock of the node in Unix milliseconds. It also runs while there is no leader.
+	NowUnixMs     int64 `protobuf:"varint,15,opt,name=now_unix_ms,json=nowUnixMs,proto3" json:"now_unix_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2858,6 +2900,13 @@ func (x *ExplainResponse) GetStaleness() *Staleness {
 		return x.Staleness
 	}
 	return nil
+}
+
+func (x *ExplainResponse) GetNowUnixMs() int64 {
+	if x != nil {
+		return x.NowUnixMs
+	}
+	return 0
 }
 
 // DueOrder is an order that is not confirmed.
@@ -3004,7 +3053,7 @@ type RanksRequest struct {
 	World string `protobuf:"bytes,1,opt,name=world,proto3" json:"world,omitempty"`
 	// Generation of the world; 0 = the latest. It may have ended.
 	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
-	// Also list the machines.
+	// Also list the machines. That costs several times as much, so do not poll with it.
 	Machines bool `protobuf:"varint,3,opt,name=machines,proto3" json:"machines,omitempty"`
 	// Read the state of this node, without the leader. It may be old.
 	Stale bool `protobuf:"varint,4,opt,name=stale,proto3" json:"stale,omitempty"`
@@ -3079,7 +3128,8 @@ func (x *RanksRequest) GetFromRank() uint32 {
 	return 0
 }
 
-// RanksResponse groups the ranks of a world. A wanted rank that is in no group is missing.
+// RanksResponse groups the ranks of a world. A wanted rank that is in no group is missing. Ranks
+// after the first 10,000 may be read some milliseconds after `number`.
 type RanksResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The ranks by state.
@@ -3233,7 +3283,9 @@ type RanksResponse_Group struct {
 	// State of their runs, if hosts run them.
 	State Assignment_State `protobuf:"varint,2,opt,name=state,proto3,enum=muster.v1.Assignment_State" json:"state,omitempty"`
 	// The ranks, encoded as in RankRuns.runs.
-	Ranks         []byte `protobuf:"bytes,3,opt,name=ranks,proto3" json:"ranks,omitempty"`
+	Ranks []byte `protobuf:"bytes,3,opt,name=ranks,proto3" json:"ranks,omitempty"`
+	// Whether they have failed actors, which makes them unhealthy although they are alive.
+	FailedActors  bool `protobuf:"varint,4,opt,name=failed_actors,json=failedActors,proto3" json:"failed_actors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3287,6 +3339,13 @@ func (x *RanksResponse_Group) GetRanks() []byte {
 		return x.Ranks
 	}
 	return nil
+}
+
+func (x *RanksResponse_Group) GetFailedActors() bool {
+	if x != nil {
+		return x.FailedActors
+	}
+	return false
 }
 
 // Machine is the ranks on one machine.
@@ -3351,13 +3410,14 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x16muster/v1/system.proto\x12\tmuster.v1\x1a\x15muster/v1/world.proto\"5\n" +
 	"\vRequestMeta\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
-	"\x06issued\x18\x02 \x01(\x04R\x06issued\"\xe0\x01\n" +
+	"\x06issued\x18\x02 \x01(\x04R\x06issued\"\xf6\x01\n" +
 	"\x12UpsertWorldRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12(\n" +
 	"\x04spec\x18\x02 \x01(\v2\x14.muster.v1.WorldSpecR\x04spec\x12(\n" +
 	"\x06labels\x18\x03 \x03(\v2\x10.muster.v1.LabelR\x06labels\x12%\n" +
 	"\x0elabel_revision\x18\x04 \x01(\x04R\rlabelRevision\x12#\n" +
-	"\rreplace_ended\x18\x05 \x01(\bR\freplaceEnded\"\xd6\x01\n" +
+	"\rreplace_ended\x18\x05 \x01(\bR\freplaceEnded\x12\x14\n" +
+	"\x05again\x18\x06 \x01(\bR\x05again\"\xd6\x01\n" +
 	"\x13UpsertWorldResponse\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -3420,7 +3480,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x05Order\x12\x15\n" +
 	"\x11ORDER_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fORDER_NEWEST\x10\x01\x12\x11\n" +
-	"\rORDER_TROUBLE\x10\x02\"\x96\x02\n" +
+	"\rORDER_TROUBLE\x10\x02\"\xb6\x02\n" +
 	"\fViewResponse\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12&\n" +
 	"\x05phase\x18\x02 \x01(\x0e2\x10.muster.v1.PhaseR\x05phase\x12\x16\n" +
@@ -3428,7 +3488,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\bclock_ns\x18\x04 \x01(\x03R\aclockNs\x12,\n" +
 	"\x06worlds\x18\x05 \x03(\v2\x14.muster.v1.WorldViewR\x06worlds\x12&\n" +
 	"\x0fnext_page_token\x18\x06 \x01(\tR\rnextPageToken\x122\n" +
-	"\tstaleness\x18\a \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\xa8\x06\n" +
+	"\tstaleness\x18\a \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
+	"\vnow_unix_ms\x18\b \x01(\x03R\tnowUnixMs\"\xc7\x06\n" +
 	"\tWorldView\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -3457,7 +3518,9 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x04step\x18\x14 \x01(\x04R\x04step\x12\x12\n" +
 	"\x04team\x18\x15 \x01(\tR\x04team\x12)\n" +
 	"\x04next\x18\x16 \x01(\v2\x15.muster.v1.NextActionR\x04next\x12\x17\n" +
-	"\alost_ns\x18\x17 \x01(\x03R\x06lostNs\"\xe0\x03\n" +
+	"\alost_ns\x18\x17 \x01(\x03R\x06lostNs\x12\x1d\n" +
+	"\n" +
+	"stopped_by\x18\x18 \x01(\tR\tstoppedBy\"\x86\x04\n" +
 	"\bProcView\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12)\n" +
 	"\x06health\x18\x02 \x01(\x0e2\x11.muster.v1.HealthR\x06health\x12\x14\n" +
@@ -3473,7 +3536,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\n" +
 	"assignment\x18\v \x01(\v2\x15.muster.v1.AssignmentR\n" +
 	"assignment\x12\"\n" +
-	"\rsince_unix_ms\x18\f \x01(\x03R\vsinceUnixMs\"K\n" +
+	"\rsince_unix_ms\x18\f \x01(\x03R\vsinceUnixMs\x12$\n" +
+	"\x0ereport_unix_ms\x18\r \x01(\x03R\freportUnixMs\"K\n" +
 	"\vFailedActor\x12\x14\n" +
 	"\x05actor\x18\x01 \x01(\tR\x05actor\x12\x10\n" +
 	"\x03pid\x18\x02 \x01(\x04R\x03pid\x12\x14\n" +
@@ -3572,7 +3636,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x12\n" +
 	"\x04rank\x18\x02 \x01(\rR\x04rank\x12\x19\n" +
 	"\bone_rank\x18\x03 \x01(\bR\aoneRank\x12\x14\n" +
-	"\x05stale\x18\x04 \x01(\bR\x05stale\"\x86\x04\n" +
+	"\x05stale\x18\x04 \x01(\bR\x05stale\"\xa6\x04\n" +
 	"\x0fExplainResponse\x12*\n" +
 	"\x05world\x18\x01 \x01(\v2\x14.muster.v1.WorldViewR\x05world\x12\x18\n" +
 	"\amissing\x18\x02 \x01(\fR\amissing\x12#\n" +
@@ -3589,7 +3653,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x06events\x18\v \x03(\v2\x10.muster.v1.EventR\x06events\x12\x16\n" +
 	"\x06number\x18\f \x01(\x04R\x06number\x12\x19\n" +
 	"\bclock_ns\x18\r \x01(\x03R\aclockNs\x122\n" +
-	"\tstaleness\x18\x0e \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"}\n" +
+	"\tstaleness\x18\x0e \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
+	"\vnow_unix_ms\x18\x0f \x01(\x03R\tnowUnixMs\"}\n" +
 	"\bDueOrder\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\"\n" +
 	"\x02to\x18\x02 \x01(\v2\x12.muster.v1.ProcRefR\x02to\x12\x12\n" +
@@ -3607,7 +3672,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"generation\x12\x1a\n" +
 	"\bmachines\x18\x03 \x01(\bR\bmachines\x12\x14\n" +
 	"\x05stale\x18\x04 \x01(\bR\x05stale\x12\x1b\n" +
-	"\tfrom_rank\x18\x05 \x01(\rR\bfromRank\"\xc0\x03\n" +
+	"\tfrom_rank\x18\x05 \x01(\rR\bfromRank\"\xe6\x03\n" +
 	"\rRanksResponse\x126\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1e.muster.v1.RanksResponse.GroupR\x06groups\x12<\n" +
 	"\bmachines\x18\x02 \x03(\v2 .muster.v1.RanksResponse.MachineR\bmachines\x12\x1e\n" +
@@ -3616,11 +3681,12 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"generation\x12\x1b\n" +
 	"\tnext_rank\x18\x04 \x01(\rR\bnextRank\x12\x16\n" +
 	"\x06number\x18\x05 \x01(\x04R\x06number\x122\n" +
-	"\tstaleness\x18\x06 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x1a{\n" +
+	"\tstaleness\x18\x06 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x1a\xa0\x01\n" +
 	"\x05Group\x12)\n" +
 	"\x06health\x18\x01 \x01(\x0e2\x11.muster.v1.HealthR\x06health\x121\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1b.muster.v1.Assignment.StateR\x05state\x12\x14\n" +
-	"\x05ranks\x18\x03 \x01(\fR\x05ranks\x1a3\n" +
+	"\x05ranks\x18\x03 \x01(\fR\x05ranks\x12#\n" +
+	"\rfailed_actors\x18\x04 \x01(\bR\ffailedActors\x1a3\n" +
 	"\aMachine\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05ranks\x18\x02 \x01(\fR\x05ranksB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"

@@ -208,8 +208,7 @@ const (
 	Status_STATUS_UNSPECIFIED Status = 0
 	// Members have joined, but the world has not been created.
 	Status_STATUS_AWAITING_CREATION Status = 1
-	// A required rank is missing or not healthy. Until the world has been Live once, this is
-	// displayed as "Starting".
+	// A rank is not healthy, or is missing after the world was Live.
 	Status_STATUS_UNHEALTHY Status = 2
 	// All required ranks have joined and are healthy.
 	Status_STATUS_LIVE Status = 3
@@ -225,21 +224,24 @@ const (
 	Status_STATUS_PENDING Status = 8
 	// An attempt has failed. Its procs end, or the pause before the next attempt is not over.
 	Status_STATUS_RESTARTING Status = 9
+	// Ranks are still missing, none is unhealthy, and the world has not been Live in this attempt.
+	Status_STATUS_STARTING Status = 10
 )
 
 // Enum value maps for Status.
 var (
 	Status_name = map[int32]string{
-		0: "STATUS_UNSPECIFIED",
-		1: "STATUS_AWAITING_CREATION",
-		2: "STATUS_UNHEALTHY",
-		3: "STATUS_LIVE",
-		4: "STATUS_STOPPING",
-		5: "STATUS_COMPLETED",
-		6: "STATUS_FAILED",
-		7: "STATUS_STOPPED",
-		8: "STATUS_PENDING",
-		9: "STATUS_RESTARTING",
+		0:  "STATUS_UNSPECIFIED",
+		1:  "STATUS_AWAITING_CREATION",
+		2:  "STATUS_UNHEALTHY",
+		3:  "STATUS_LIVE",
+		4:  "STATUS_STOPPING",
+		5:  "STATUS_COMPLETED",
+		6:  "STATUS_FAILED",
+		7:  "STATUS_STOPPED",
+		8:  "STATUS_PENDING",
+		9:  "STATUS_RESTARTING",
+		10: "STATUS_STARTING",
 	}
 	Status_value = map[string]int32{
 		"STATUS_UNSPECIFIED":       0,
@@ -252,6 +254,7 @@ var (
 		"STATUS_STOPPED":           7,
 		"STATUS_PENDING":           8,
 		"STATUS_RESTARTING":        9,
+		"STATUS_STARTING":          10,
 	}
 )
 
@@ -573,7 +576,7 @@ const (
 	Event_KIND_WORLD_CREATED Event_Kind = 1
 	// A world's status changed.
 	Event_KIND_WORLD_STATUS Event_Kind = 2
-	// A member joined.
+	// Members joined. Ranks of a world that join, start or end alike in one entry share an event.
 	Event_KIND_PROC_JOINED Event_Kind = 3
 	// A member left.
 	Event_KIND_PROC_LEFT Event_Kind = 4
@@ -597,9 +600,9 @@ const (
 	Event_KIND_ACTOR_FAILED Event_Kind = 13
 	// Ranks were assigned to a host.
 	Event_KIND_ASSIGNED Event_Kind = 14
-	// A host has started the program of a rank.
+	// Hosts have started the programs of ranks.
 	Event_KIND_STARTED Event_Kind = 15
-	// The program of a rank has ended.
+	// The programs of ranks have ended.
 	Event_KIND_ENDED Event_Kind = 16
 	// Ranks were restarted on request.
 	Event_KIND_RESTARTED Event_Kind = 17
@@ -1479,7 +1482,9 @@ type Cause struct {
 	// The same moment in Unix milliseconds, for display.
 	AtUnixMs int64 `protobuf:"varint,6,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"`
 	// The kind of the cause.
-	Fault         Cause_Fault `protobuf:"varint,7,opt,name=fault,proto3,enum=muster.v1.Cause_Fault" json:"fault,omitempty"`
+	Fault Cause_Fault `protobuf:"varint,7,opt,name=fault,proto3,enum=muster.v1.Cause_Fault" json:"fault,omitempty"`
+	// With FAULT_REQUEST: the caller, if it has a name.
+	Caller        string `protobuf:"bytes,8,opt,name=caller,proto3" json:"caller,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1561,6 +1566,13 @@ func (x *Cause) GetFault() Cause_Fault {
 		return x.Fault
 	}
 	return Cause_FAULT_UNSPECIFIED
+}
+
+func (x *Cause) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
 }
 
 // Timeouts of a world, in nanoseconds of cluster time. When the world is created, the cluster's
@@ -2217,7 +2229,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\n" +
 	"last_lines\x18\x04 \x01(\tR\tlastLines\x12\x14\n" +
 	"\x05unfit\x18\x05 \x01(\bR\x05unfit\x12\x12\n" +
-	"\x04lost\x18\x06 \x01(\bR\x04lost\"\xa5\x02\n" +
+	"\x04lost\x18\x06 \x01(\bR\x04lost\"\xbd\x02\n" +
 	"\x05Cause\x12\x12\n" +
 	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12#\n" +
@@ -2226,7 +2238,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x05at_ns\x18\x05 \x01(\x03R\x04atNs\x12\x1c\n" +
 	"\n" +
 	"at_unix_ms\x18\x06 \x01(\x03R\batUnixMs\x12,\n" +
-	"\x05fault\x18\a \x01(\x0e2\x16.muster.v1.Cause.FaultR\x05fault\"T\n" +
+	"\x05fault\x18\a \x01(\x0e2\x16.muster.v1.Cause.FaultR\x05fault\x12\x16\n" +
+	"\x06caller\x18\b \x01(\tR\x06caller\"T\n" +
 	"\x05Fault\x12\x15\n" +
 	"\x11FAULT_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -2339,7 +2352,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x19HEALTH_CONNECTION_FAILURE\x10\x03\x12\x11\n" +
 	"\rHEALTH_FAILED\x10\x04\x12\x14\n" +
 	"\x10HEALTH_COMPLETED\x10\x05\x12\x12\n" +
-	"\x0eHEALTH_STOPPED\x10\x06*\xe2\x01\n" +
+	"\x0eHEALTH_STOPPED\x10\x06*\xf7\x01\n" +
 	"\x06Status\x12\x16\n" +
 	"\x12STATUS_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18STATUS_AWAITING_CREATION\x10\x01\x12\x14\n" +
@@ -2350,7 +2363,9 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\rSTATUS_FAILED\x10\x06\x12\x12\n" +
 	"\x0eSTATUS_STOPPED\x10\a\x12\x12\n" +
 	"\x0eSTATUS_PENDING\x10\b\x12\x15\n" +
-	"\x11STATUS_RESTARTING\x10\t*X\n" +
+	"\x11STATUS_RESTARTING\x10\t\x12\x13\n" +
+	"\x0fSTATUS_STARTING\x10\n" +
+	"*X\n" +
 	"\x05Phase\x12\x15\n" +
 	"\x11PHASE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rPHASE_RUNNING\x10\x01\x12\x12\n" +

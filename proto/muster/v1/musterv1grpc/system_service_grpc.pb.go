@@ -23,6 +23,7 @@ const (
 	SystemService_UpsertWorld_FullMethodName      = "/muster.v1.SystemService/UpsertWorld"
 	SystemService_Stop_FullMethodName             = "/muster.v1.SystemService/Stop"
 	SystemService_View_FullMethodName             = "/muster.v1.SystemService/View"
+	SystemService_Ranks_FullMethodName            = "/muster.v1.SystemService/Ranks"
 	SystemService_WorldSupervision_FullMethodName = "/muster.v1.SystemService/WorldSupervision"
 	SystemService_Restart_FullMethodName          = "/muster.v1.SystemService/Restart"
 	SystemService_Signal_FullMethodName           = "/muster.v1.SystemService/Signal"
@@ -49,6 +50,8 @@ type SystemServiceClient interface {
 	// View reads worlds and members page by page. It is linearizable unless a stale read is
 	// requested.
 	View(ctx context.Context, in *v1.ViewRequest, opts ...grpc.CallOption) (*v1.ViewResponse, error)
+	// Ranks returns the states of all ranks of a living or ended world in few bytes.
+	Ranks(ctx context.Context, in *v1.RanksRequest, opts ...grpc.CallOption) (*v1.RanksResponse, error)
 	// WorldSupervision lists the unhealthy members of a world.
 	WorldSupervision(ctx context.Context, in *v1.WorldSupervisionRequest, opts ...grpc.CallOption) (*v1.WorldSupervisionResponse, error)
 	// Restart runs ranks again on their hosts.
@@ -107,6 +110,16 @@ func (c *systemServiceClient) View(ctx context.Context, in *v1.ViewRequest, opts
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(v1.ViewResponse)
 	err := c.cc.Invoke(ctx, SystemService_View_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *systemServiceClient) Ranks(ctx context.Context, in *v1.RanksRequest, opts ...grpc.CallOption) (*v1.RanksResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.RanksResponse)
+	err := c.cc.Invoke(ctx, SystemService_Ranks_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -245,6 +258,8 @@ type SystemServiceServer interface {
 	// View reads worlds and members page by page. It is linearizable unless a stale read is
 	// requested.
 	View(context.Context, *v1.ViewRequest) (*v1.ViewResponse, error)
+	// Ranks returns the states of all ranks of a living or ended world in few bytes.
+	Ranks(context.Context, *v1.RanksRequest) (*v1.RanksResponse, error)
 	// WorldSupervision lists the unhealthy members of a world.
 	WorldSupervision(context.Context, *v1.WorldSupervisionRequest) (*v1.WorldSupervisionResponse, error)
 	// Restart runs ranks again on their hosts.
@@ -287,6 +302,9 @@ func (UnimplementedSystemServiceServer) Stop(context.Context, *v1.StopRequest) (
 }
 func (UnimplementedSystemServiceServer) View(context.Context, *v1.ViewRequest) (*v1.ViewResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method View not implemented")
+}
+func (UnimplementedSystemServiceServer) Ranks(context.Context, *v1.RanksRequest) (*v1.RanksResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Ranks not implemented")
 }
 func (UnimplementedSystemServiceServer) WorldSupervision(context.Context, *v1.WorldSupervisionRequest) (*v1.WorldSupervisionResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method WorldSupervision not implemented")
@@ -392,6 +410,24 @@ func _SystemService_View_Handler(srv interface{}, ctx context.Context, dec func(
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(SystemServiceServer).View(ctx, req.(*v1.ViewRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _SystemService_Ranks_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.RanksRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SystemServiceServer).Ranks(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: SystemService_Ranks_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SystemServiceServer).Ranks(ctx, req.(*v1.RanksRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -605,6 +641,10 @@ var SystemService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "View",
 			Handler:    _SystemService_View_Handler,
+		},
+		{
+			MethodName: "Ranks",
+			Handler:    _SystemService_Ranks_Handler,
 		},
 		{
 			MethodName: "WorldSupervision",

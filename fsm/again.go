@@ -1,0 +1,41 @@
+package fsm
+
+import (
+	"google.golang.org/protobuf/proto"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// runAgain creates the next generation of an ended world with its spec, its labels and its team.
+func (s *State) runAgain(name string) *musterv1.Outcome {
+	w, old := s.worlds[name], s.latestEnded(name)
+	switch {
+	case w != nil && !w.isUnowned() && (w.rec.Spec != nil || w.rec.Team != old.GetTeam()):
+		return refuse(musterv1.Reason_REASON_CONTRADICTS, "cannot run world %s again: it is %s; wait for its end, or restart its ranks", name, StatusName(w.rec.Condition.Status))
+	case old == nil || !s.entry.rights.covers(old.Team):
+		return refuseField(musterv1.Reason_REASON_NOT_FOUND, "world", "there is no ended world %s", name)
+	case old.Spec == nil:
+		return refuse(musterv1.Reason_REASON_CONTRADICTS, "cannot run world %s again: it ended before it was created; create it", name)
+	}
+	u := &musterv1.UpsertWorldRequest{Spec: proto.CloneOf(old.Spec), Labels: old.Labels, ReplaceEnded: true}
+	if old.ProcsPerHostChosen {
+		u.Spec.ProcsPerHost = 0
+	}
+	for _, v := range u.Spec.GetExec().GetSecrets() {
+		if sec := s.core.Security; !sec.GetSecured() || v.Fingerprint == "" || v.Fingerprint != sec.Fingerprint && v.Fingerprint != sec.Previous {
+			return refuse(musterv1.Reason_REASON_CONTRADICTS, "cannot run world %s again: the cluster is open, or can no longer decrypt %s; create the world with that variable", name, v.Name)
+		}
+	}
+	own := s.entry.rights.Team
+	s.entry.rights.Team = old.Team
+	out := s.upsert(u)
+	s.entry.rights.Team = own
+	return out
+}
+
+// forgetSecrets drops the ciphertexts of the last ended world of a name, which has a successor now.
+func (s *State) forgetSecrets(name string) {
+	if old := s.latestEnded(name); len(old.GetSpec().GetExec().GetSecrets()) > 0 {
+		s.updateRecord(old.Generation, func(rec *musterv1.WorldRecord) { rec.Spec = withoutSecrets(rec.Spec) })
+	}
+}

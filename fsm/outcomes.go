@@ -1,0 +1,199 @@
+package fsm
+
+import (
+	"cmp"
+	"fmt"
+	"iter"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"muster/fsm/id"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// An ended world keeps the outcome of each rank, in parts of a few bytes per rank (see part.go).
+
+const (
+	// maxOutcomeBytes limits the encoded outcomes of all worlds. One world may use half of it, which
+	// is enough for a million ranks.
+	maxOutcomeBytes = 32 << 20
+	// maxDetailed is how many failed ranks of a world keep their own cause and last lines.
+	maxDetailed = 100
+	// maxBriefFailure limits Exit.failure of the other ranks, in bytes.
+	maxBriefFailure = 128
+)
+
+// outcomeTable has the outcomes of ended worlds, by generation.
+type outcomeTable struct {
+	worlds map[uint64]worldOutcomes
+	bytes  int
+}
+
+type worldOutcomes struct {
+	parts []*musterv1.EndedRanks // in order of rank; shared with frozen states
+	bytes int
+}
+
+func (t *outcomeTable) add(p *musterv1.EndedRanks) {
+	o, size := t.worlds[p.Generation], proto.Size(p)
+	t.worlds[p.Generation] = worldOutcomes{append(o.parts, p), o.bytes + size}
+	t.bytes += size
+}
+
+func (t *outcomeTable) drop(generation uint64) {
+	t.bytes -= t.worlds[generation].bytes
+	delete(t.worlds, generation)
+}
+
+// from returns the parts of a world from the one that can have a rank.
+func (t *outcomeTable) from(generation uint64, rank uint32) []*musterv1.EndedRanks {
+	parts := t.worlds[generation].parts
+	i, found := slices.BinarySearchFunc(parts, rank, func(p *musterv1.EndedRanks, rank uint32) int { return cmp.Compare(firstRank(p), rank) })
+	if !found {
+		i = max(i-1, 0)
+	}
+	return parts[i:]
+}
+
+// keepOutcomes stores the outcomes of the ranks of w, which ends now.
+func (s *State) keepOutcomes(w *world) {
+	p, detailed := newPacker(w.rec.Generation), 0
+	store := func() {
+		part := p.finish()
+		s.outcomes.add(part)
+		s.entry.digest.message(part)
+	}
+	for _, slot := range w.members.from(0) {
+		if p.full() {
+			if store(); s.outcomes.worlds[w.rec.Generation].bytes >= maxOutcomeBytes/2 {
+				return
+			}
+		}
+		rec := s.recs.at(slot)
+		f, sinceMs := fateOf(rec), rec.extras().sinceMs
+		switch c := w.rec.FirstCause; {
+		case c.GetExit() != nil && c.Rank == rec.rank && exitKeyOf(c.Exit) == f.exit: // it is Stopped if it was blamed later
+			f.health, f.cause = musterv1.Health_HEALTH_FAILED, clip(describeExit(rec.extras().exit))
+		case rec.isAlive() || !hasBegun(rec):
+			f.health, f.cause, sinceMs = musterv1.Health_HEALTH_STOPPED, "its end was not reported", s.entry.wallMs
+		case rec.health == musterv1.Health_HEALTH_FAILED && detailed < maxDetailed:
+			detailed++
+		default:
+			f = f.brief()
+		}
+		p.add(rec, f, sinceMs)
+	}
+	if w.members.len() > 0 {
+		store()
+	}
+}
+
+// brief returns a fate without the texts in which ranks differ.
+func (f fate) brief() fate {
+	f.lastLines, f.exit.failure = "", clipTo(f.exit.failure, maxBriefFailure)
+	if f.health == musterv1.Health_HEALTH_FAILED {
+		f.cause = "failed"
+	}
+	return f
+}
+
+// correctOutcome stores an exit that a host reports after the end of the world.
+func (s *State) correctOutcome(w *musterv1.WorldRecord, rank uint32, exit *musterv1.Exit) {
+	if s.outcomeOf(w, rank) == nil {
+		return
+	}
+	old, p := s.outcomes.from(w.Generation, rank)[0], newPacker(w.Generation)
+	for rec := range unpack(w, old, 0) {
+		f := fateOf(rec)
+		if rec.rank == rank {
+			f = fate{health: musterv1.Health_HEALTH_STOPPED, state: musterv1.Assignment_STATE_ENDED, exit: exitKeyOf(exit), cause: "its end was reported late"}.brief()
+		}
+		p.add(rec, f, rec.extras().sinceMs)
+	}
+	part, o := p.finish(), s.outcomes.worlds[w.Generation]
+	if proto.Size(part) > maxPartBytes {
+		return
+	}
+	parts, grown := slices.Clone(o.parts), proto.Size(part)-proto.Size(old)
+	parts[slices.Index(parts, old)] = part
+	s.outcomes.worlds[w.Generation] = worldOutcomes{parts, o.bytes + grown}
+	s.outcomes.bytes += grown
+	s.entry.digest.message(part)
+	s.dropSurplusOutcomes()
+}
+
+// dropSurplusOutcomes keeps the limit. It drops the oldest outcomes of the team that has the most.
+func (s *State) dropSurplusOutcomes() {
+	if s.outcomes.bytes <= maxOutcomeBytes {
+		return
+	}
+	held, oldest := map[string]int{}, map[string][]uint64{}
+	var teams []string
+	for _, rec := range s.ended {
+		if oldest[rec.Team] == nil {
+			teams = append(teams, rec.Team)
+		}
+		held[rec.Team] += s.outcomes.worlds[rec.Generation].bytes
+		oldest[rec.Team] = append(oldest[rec.Team], rec.Generation)
+	}
+	for s.outcomes.bytes > maxOutcomeBytes {
+		team := slices.MaxFunc(teams, func(a, b string) int { return cmp.Compare(held[a], held[b]) })
+		generation := oldest[team][0]
+		held[team], oldest[team] = held[team]-s.outcomes.worlds[generation].bytes, oldest[team][1:]
+		s.outcomes.drop(generation)
+		s.entry.digest.dropped("outcomes", &musterv1.EndedRanks{Generation: generation})
+	}
+}
+
+// outcomesFrom yields the ranks of an ended world, from one on.
+func (s *State) outcomesFrom(w *musterv1.WorldRecord, from uint32) iter.Seq[*record] {
+	return func(yield func(*record) bool) {
+		for _, part := range s.outcomes.from(w.Generation, from) {
+			for rec := range unpack(w, part, from) {
+				if !yield(rec) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// outcomeOf returns a rank of an ended world; nil if it is not kept.
+func (s *State) outcomeOf(w *musterv1.WorldRecord, rank uint32) *record {
+	for rec := range s.outcomesFrom(w, rank) {
+		if rec.rank == rank {
+			return rec
+		}
+		break
+	}
+	return nil
+}
+
+// checkOutcomes checks that only ended worlds have outcomes, within the limit. The loader checks
+// each part.
+func (s *State) checkOutcomes() error {
+	bytes := 0
+	for _, rec := range s.ended {
+		bytes += s.outcomes.worlds[rec.Generation].bytes
+	}
+	if bytes != s.outcomes.bytes || bytes > maxOutcomeBytes {
+		return fmt.Errorf("the outcomes of ended worlds have %d bytes, counted %d, at most %d", bytes, s.outcomes.bytes, maxOutcomeBytes)
+	}
+	return nil
+}
+
+// endedRanks loads a part of the outcomes of a world.
+func (l *loader) endedRanks(p *musterv1.EndedRanks) error {
+	next := uint32(0)
+	if parts := l.s.outcomes.worlds[p.Generation].parts; len(parts) > 0 {
+		for _, to := range id.Intervals(parts[len(parts)-1].Ranks) {
+			next = to
+		}
+	}
+	if !l.endedGenerations[p.Generation] || !isPart(p) || firstRank(p) < next {
+		return fmt.Errorf("%w: outcomes of ranks that are malformed, or of a world that has not ended", ErrStateFile)
+	}
+	l.s.outcomes.add(p)
+	return nil
+}

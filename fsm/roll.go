@@ -1,0 +1,135 @@
+package fsm
+
+import (
+	"muster/fsm/id"
+	musterv1 "muster/proto/muster/v1"
+)
+
+const (
+	// rollStep is about how many ranks one call visits, since its caller holds a lock.
+	rollStep = MaxPage
+	// spanBytes is the most that a span adds to an answer, besides the name of a machine.
+	spanBytes = 20
+)
+
+// Roll collects the states of all ranks of a world, in steps between which its reader releases the
+// lock. One goroutine may use it while others use the State.
+type Roll struct {
+	answer       *musterv1.RanksResponse
+	withMachines bool
+	states       spans[rankState]
+	machines     spans[string]
+	bytes        int
+}
+
+// rankState is what the ranks of a group have in common.
+type rankState struct {
+	health       musterv1.Health
+	state        musterv1.Assignment_State
+	failedActors bool
+}
+
+// span is adjacent ranks with one value.
+type span[T comparable] struct {
+	value    T
+	from, to uint32
+}
+
+type spans[T comparable] []span[T]
+
+// extend adds a rank to the last span, if it belongs there.
+func (s spans[T]) extend(rank uint32, value T) bool {
+	if n := len(s) - 1; n >= 0 && s[n].to == rank && s[n].value == value {
+		s[n].to++
+		return true
+	}
+	return false
+}
+
+// grouped returns each value once with its packed ranks, in order of their first ranks.
+func (s spans[T]) grouped() (values []T, runs [][]byte) {
+	index := map[T]int{}
+	var ends []uint32
+	for _, one := range s {
+		i, ok := index[one.value]
+		if !ok {
+			i, index[one.value] = len(values), len(values)
+			values, runs, ends = append(values, one.value), append(runs, nil), append(ends, 0)
+		}
+		runs[i], ends[i] = id.AppendRun(runs[i], one.from-ends[i], one.to-one.from), one.to
+	}
+	return values, runs
+}
+
+// Roll takes the first step. It returns nil if the caller sees no such world.
+func (s *State) Roll(rights Rights, q *musterv1.RanksRequest) *Roll {
+	rec := s.latestRecord(q.GetWorld())
+	if q.GetGeneration() != 0 {
+		rec = s.worldRecord(q.Generation)
+	}
+	if rec == nil || rec.World != q.GetWorld() || !s.sees(rights, rec) {
+		return nil
+	}
+	r := &Roll{answer: &musterv1.RanksResponse{Generation: rec.Generation, Number: s.core.Number, NextRank: q.FromRank}, withMachines: q.Machines}
+	s.ContinueRoll(r)
+	return r
+}
+
+// More reports whether ContinueRoll can add to this page.
+func (r *Roll) More() bool { return r.answer.NextRank != 0 && r.bytes < pageBytes }
+
+// ContinueRoll takes another step, also if the world has ended meanwhile.
+func (s *State) ContinueRoll(r *Roll) {
+	from, visited := r.answer.NextRank, 0
+	r.answer.NextRank = 0
+	if r.answer.Number < s.core.Epoch { // after a restore the generation can be another world
+		return
+	}
+	if w := s.byGeneration[r.answer.Generation]; w != nil {
+		for rank, slot := range w.members.from(from) {
+			if visited++; visited > rollStep || r.bytes >= pageBytes {
+				r.answer.NextRank = rank
+				return
+			}
+			rec := s.recs.at(slot)
+			r.add(rank, rankState{rec.health, rec.assigned(), rec.extra != nil && rec.extra.failedActorCount > 0}, rec.machineName)
+		}
+	}
+	for _, p := range s.outcomes.from(r.answer.Generation, from) {
+		if visited += len(p.FateIndexes); visited > rollStep || r.bytes >= pageBytes {
+			r.answer.NextRank = firstRank(p)
+			return
+		}
+		i := 0
+		for rank := range id.Ranks(p.Ranks) {
+			if f := p.Fates[p.FateIndexes[i]]; rank >= from {
+				r.add(rank, rankState{health: f.Health, state: f.State}, &p.Machines[p.MachineIndexes[i]])
+			}
+			i++
+		}
+	}
+}
+
+func (r *Roll) add(rank uint32, state rankState, machine *string) {
+	if !r.states.extend(rank, state) {
+		r.states = append(r.states, span[rankState]{state, rank, rank + 1})
+		r.bytes += spanBytes
+	}
+	if r.withMachines && pointedAt(machine) != "" && !r.machines.extend(rank, *machine) {
+		r.machines = append(r.machines, span[string]{*machine, rank, rank + 1})
+		r.bytes += spanBytes + len(*machine)
+	}
+}
+
+// Answer builds the message. Call it once.
+func (r *Roll) Answer() *musterv1.RanksResponse {
+	states, runs := r.states.grouped()
+	for i, s := range states {
+		r.answer.Groups = append(r.answer.Groups, &musterv1.RanksResponse_Group{Health: s.health, State: s.state, FailedActors: s.failedActors, Ranks: runs[i]})
+	}
+	names, runs := r.machines.grouped()
+	for i, name := range names {
+		r.answer.Machines = append(r.answer.Machines, &musterv1.RanksResponse_Machine{Name: name, Ranks: runs[i]})
+	}
+	return r.answer
+}
