@@ -15,6 +15,8 @@ import (
 const (
 	minAcceptPause = 5 * time.Millisecond
 	maxAcceptPause = time.Second
+	// idleTimeout is how long a member may take to ask for digests again on one connection.
+	idleTimeout = 10 * time.Second
 	// maxLogged limits how many refusals are remembered, so that each is logged once.
 	maxLogged = 64
 )
@@ -43,32 +45,39 @@ func (n *Network) accept() {
 	}
 }
 
-// serve answers one greeting. It passes the connection to Raft if the caller wants that.
 func (n *Network) serve(c *conn) {
 	_ = c.SetDeadline(time.Now().Add(greetingTimeout))
+	for n.answer(c) {
+		_ = c.SetDeadline(time.Now().Add(idleTimeout))
+	}
+}
+
+// answer answers one greeting, and reports whether another may follow. Otherwise it closes the
+// connection, or passes it to Raft.
+func (n *Network) answer(c *conn) (again bool) {
 	hello, err := readHello(c)
 	if err != nil {
 		n.cfg.Logger.Debug("connection without a greeting", "from", c.RemoteAddr(), "error", err)
 		_ = c.Close()
-		return
+		return false
 	}
 	if verify := n.cfg.Verify; verify != nil {
 		if err := cmp.Or(verify(c, hello.GetName()), verify(c, storage.NodeName(hello.GetServerId()))); err != nil {
 			_ = writeFrame(c, "", &musterv1.PeerWelcome{Error: err.Error()})
 			_ = c.Close()
-			return
+			return false
 		}
 	}
 	welcome := n.welcome(hello)
 	accepted := welcome.GetError() == ""
 	n.noteAddress(hello, accepted)
 	err = writeFrame(c, "", welcome)
-	if err == nil && accepted && hello.GetPurpose() == musterv1.PeerHello_PURPOSE_DIGESTS {
-		err = writeFrame(c, "", n.cfg.Digests())
+	if err == nil && accepted && hello.GetPurpose() == musterv1.PeerHello_PURPOSE_DIGESTS && writeFrame(c, "", n.cfg.Digests()) == nil {
+		return true
 	}
 	if err != nil || !accepted || hello.GetPurpose() != musterv1.PeerHello_PURPOSE_RAFT {
 		_ = c.Close()
-		return
+		return false
 	}
 	_ = c.SetDeadline(time.Time{})
 	n.mu.Lock()
@@ -79,6 +88,7 @@ func (n *Network) serve(c *conn) {
 	case <-n.ctx.Done():
 		_ = c.Close()
 	}
+	return false
 }
 
 // noteAddress records a caller's address if it is a member, or if it has the name of a known node

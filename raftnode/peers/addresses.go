@@ -115,6 +115,11 @@ func (n *Network) followMembers() {
 	for stored := n.cfg.Storage.Addresses(); ; {
 		now := n.memberAddresses()
 		n.keepSpares(now)
+		for server, c := range n.digestConns.Range {
+			if !slices.Contains(n.cfg.Members(), server.(string)) && n.digestConns.CompareAndDelete(server, c) {
+				_ = c.(*conn).Close()
+			}
+		}
 		if len(now) > 0 && !maps.Equal(now, stored) && n.cfg.Storage.SetAddresses(now) == nil { // the fence reports a bad disk
 			stored = now
 		}

@@ -38,6 +38,13 @@ type progress struct {
 	serves bool
 }
 
+// noteProgress records an answer. applied is this node's index before the call.
+func (n *Network) noteProgress(node string, w *musterv1.PeerWelcome, applied uint64) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.progress[node] = progress{w.GetServerId(), applied - min(applied, w.GetAppliedIndex()), !w.GetImpaired()}
+}
+
 // Lag returns by how many applied entries a server trailed this one when it last answered a call,
 // and whether it applied entries at all.
 func (n *Network) Lag(server string) (entries uint64, serves bool) {
@@ -47,17 +54,41 @@ func (n *Network) Lag(server string) (entries uint64, serves bool) {
 	return p.lag, p.serves && p.server == server
 }
 
-// Digests returns the latest digests of another server's state.
+// Digests returns the latest digests of another server's state. It keeps the connection for the
+// next call, since handshakes would be a fifth of the work of idle servers.
 func (n *Network) Digests(ctx context.Context, server string) (*musterv1.PeerDigests, error) {
+	if kept, ok := n.digestConns.LoadAndDelete(server); ok {
+		_, applied := n.cfg.Indexes()
+		reuse := func(context.Context, string) (net.Conn, error) { return kept.(*conn), nil }
+		if _, w, err := greet(ctx, reuse, server, n.hello(musterv1.PeerHello_PURPOSE_DIGESTS, server)); err == nil {
+			n.learn(w)
+			n.noteProgress(storage.NodeName(server), w, applied)
+			n.recordRefusal(storage.NodeName(server), nil)
+			return n.readDigests(server, kept.(*conn))
+		}
+	}
 	c, _, err := n.callMember(ctx, server, musterv1.PeerHello_PURPOSE_DIGESTS)
 	if err != nil {
 		return nil, err
 	}
-	digests := &musterv1.PeerDigests{}
-	if err = c.SetDeadline(time.Now().Add(greetingTimeout)); err == nil {
-		err = readFrame(c, digests)
+	tracked, err := n.track(c, "", 0)
+	if err != nil {
+		return nil, err
 	}
-	return digests, errors.Join(err, c.Close())
+	return n.readDigests(server, tracked)
+}
+
+func (n *Network) readDigests(server string, c *conn) (*musterv1.PeerDigests, error) {
+	digests := &musterv1.PeerDigests{}
+	_ = c.SetDeadline(time.Now().Add(greetingTimeout))
+	if err := readFrame(c, digests); err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	_ = c.SetDeadline(time.Time{})
+	if _, surplus := n.digestConns.LoadOrStore(server, c); surplus {
+		_ = c.Close()
+	}
+	return digests, nil
 }
 
 // Adopt gives an empty server the id of its cluster, and returns when the server has stored it.
@@ -134,9 +165,7 @@ func (n *Network) call(ctx context.Context, node string, hello *musterv1.PeerHel
 			if i > 0 {
 				n.addresses.set(node, address, latest)
 			}
-			n.mu.Lock()
-			defer n.mu.Unlock()
-			n.progress[node] = progress{w.GetServerId(), applied - min(applied, w.GetAppliedIndex()), !w.GetImpaired()}
+			n.noteProgress(node, w, applied)
 			return c, w, nil
 		}
 		if first == nil {

@@ -74,6 +74,8 @@ type Network struct {
 	accepted chan *conn  // connections that other nodes have opened for Raft
 	open     atomic.Bool // Raft runs
 
+	digestConns sync.Map // *conn by server id, between two calls of Digests
+
 	mu       sync.Mutex
 	conns    map[*conn]struct{}
 	closed   bool

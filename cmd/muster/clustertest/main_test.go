@@ -1,3 +1,8 @@
+// Handshakes are half of the work of these tests. Those with processes use the default key
+// exchange.
+//
+//go:debug tlsmlkem=0
+
 package clustertest
 
 import (
