@@ -53,6 +53,9 @@ func (c *reconfiguration) promote(ctx context.Context, id string) error {
 	if !slices.Contains(c.n.members(), id) { // Raft would add it again
 		return fmt.Errorf("promote server %s: it was removed", id)
 	}
+	if !c.n.probe(ctx, id) { // it would raise the majority, and not count for it
+		return fmt.Errorf("promote server %s: it does not keep up; check it, and repeat this", id)
+	}
 	return c.change(ctx, "promote", id, func() raft.IndexFuture {
 		return c.r.AddVoter(raft.ServerID(id), raft.ServerAddress(id), c.index, enqueueTimeout)
 	})
@@ -199,9 +202,9 @@ func (n *Node) awaitSuccessor(ctx context.Context, removed, name string) (id str
 		switch s, _ := n.server(name); {
 		case n.term.Load() == nil:
 			return "", ErrNotLeader
-		case s.Voter:
+		case s.Voter && (name == n.cfg.Name || n.probe(ctx, s.ID)):
 			return "", nil
-		case !s.HealthySince.IsZero() && time.Since(s.HealthySince) >= stableTime:
+		case !s.Voter && !s.HealthySince.IsZero() && time.Since(s.HealthySince) >= stableTime:
 			return s.ID, nil
 		}
 	}

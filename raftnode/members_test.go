@@ -89,6 +89,7 @@ func TestMembers_Refusals(t *testing.T) {
 		for _, m := range []*member{leader, others[1]} {
 			require.ErrorContains(t, c.remove(m, ""), "first start, replace or remove "+others[0].Name)
 		}
+		require.ErrorContains(t, c.remove(others[1], others[0].Name), "caught up")
 		require.ErrorContains(t, c.remove(others[0], "n9"), "n9 has not joined")
 		require.ErrorContains(t, c.remove(others[0], others[0].Name), "cannot replace itself")
 		require.Len(t, c.voters(), 3)
@@ -129,5 +130,17 @@ func TestMembers_AddressesSurviveRestarts(t *testing.T) {
 		c.RequireConverged()
 		require.Equal(t, "before", lines(c.Leader())[0])
 		killLeader(t, c, raftnode.DefaultTimeout/2)
+	})
+}
+
+func TestMembers_DeadServerIsNotPromoted(t *testing.T) {
+	inQuietCluster(t, 0, func(t *testing.T, c *cluster) {
+		leader, others := followers(c)
+		c.join("n4", leader)
+		time.Sleep(3 * time.Second)
+		c.Kill("n4")
+		c.Kill(others[0].Name)
+		require.ErrorContains(t, c.remove(others[0], ""), "does not keep up")
+		write(t, c, "with a majority")
 	})
 }

@@ -18,8 +18,14 @@ func (n *Node) Rejoin(ctx context.Context, name string) (removed, added string, 
 	j := &rejoin{name: name}
 	err = n.reconfigure(ctx, func(c *reconfiguration) error {
 		j.reconfiguration, j.target = c, n.applier.index.value.Load()
-		return j.run(ctx)
+		return j.admit(ctx)
 	})
+	if err == nil {
+		err = j.catchUp(ctx, j.added) // other changes go on meanwhile
+	}
+	if err == nil {
+		err = n.reconfigure(ctx, func(c *reconfiguration) error { return c.promote(ctx, j.added) })
+	}
 	if err != nil {
 		return j.removed, j.added, fmt.Errorf("rejoin %s: %w", name, err)
 	}
@@ -34,7 +40,7 @@ type rejoin struct {
 	removed, added string
 }
 
-func (j *rejoin) run(ctx context.Context) error {
+func (j *rejoin) admit(ctx context.Context) error {
 	w, err := j.identify(ctx)
 	if err != nil {
 		return err
@@ -53,10 +59,7 @@ func (j *rejoin) run(ctx context.Context) error {
 	if err := j.n.network.Adopt(ctx, id, j.n.storage.Identity().ClusterID); err != nil {
 		return fmt.Errorf("send it the cluster id: %w", err)
 	}
-	if err := j.catchUp(ctx, id); err != nil {
-		return err
-	}
-	return j.promote(ctx, id)
+	return nil
 }
 
 // identify asks the node which server it is. It returns an error if that server cannot rejoin.
@@ -114,7 +117,7 @@ func (j *rejoin) catchUp(ctx context.Context, id string) error {
 		case err != nil: // it may be restarting
 		case w.GetServerId() != id:
 			return fmt.Errorf("its data directory was emptied again (server %s instead of %s): start over", w.GetServerId(), id)
-		case w.GetAppliedIndex() >= j.target:
+		case w.GetAppliedIndex() >= j.target && j.n.probe(ctx, id):
 			return nil
 		}
 		select {

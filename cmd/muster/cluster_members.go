@@ -125,7 +125,7 @@ func (c *cli) removeNode(cmd *cobra.Command, name, successor string) error {
 		}
 		return c.printer(cmd).message(answer, func(t *textBuffer) {
 			t.line("Removed node %s. Voters: %s.", name, strings.Join(voterNames(answer.GetMembers()), ", "))
-			t.line("Next: stop its server, and delete its data directory.")
+			t.line("Next: stop and disable its server, and delete its data directory.")
 		})
 	})
 }

@@ -174,7 +174,8 @@ func (f *serverFlags) config(log io.Writer) (cfg node.Config, err error) {
 			return cfg, usagef("--join %q: give host:port", address)
 		}
 	}
-	if host, port, _ := net.SplitHostPort(f.listen); len(join) > 0 && own == "" && (host == "" || net.ParseIP(host).IsUnspecified()) {
+	if host, port, _ := net.SplitHostPort(f.listen); (len(join) > 0 || len(peers) == 0 && port != "") && own == "" &&
+		(host == "" || net.ParseIP(host).IsUnspecified()) {
 		own = net.JoinHostPort(localAddress(join), cmp.Or(port, "7380"))
 	}
 	if f.cleanupDeadAfter != 0 && f.cleanupDeadAfter < time.Minute {

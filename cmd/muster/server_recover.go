@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,8 +17,11 @@ import (
 
 	"muster/cmd/muster/node"
 	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
 	"muster/raftnode/storage"
 	"muster/transport/client"
+	"muster/transport/rpcstatus"
+	"muster/transport/tlsconf"
 )
 
 // recoverCluster turns the data directory of a stopped server into that of a cluster of one.
@@ -39,13 +43,19 @@ func (c *cli) recoverCluster(cmd *cobra.Command, dir string) error {
 		return fmt.Errorf("%s belongs to user %d, who could not read the new files: run this as that user", dir, info.Uid)
 	}
 	cfg := node.Config{Name: id.Name, Dial: dialTCP, Version: version, Settings: state.Status().GetSettings(), MinFree: -1}
-	if id.IsSecured() {
+	if security := state.Security(); security.GetSecured() {
 		if cfg.Keys, err = c.nodeKeys(id, dir, hclog.NewNullLogger()); err == nil {
 			err = cfg.CheckSecret(id)
 		}
 		if err != nil {
 			return err
 		}
+		// A new cluster would take the last secret of the file, which may not be in use yet.
+		first := cmp.Or(cfg.Keys.Find(security.Previous), cfg.Keys.Find(security.Fingerprint))
+		if first == nil {
+			return fmt.Errorf("the cluster has the secret %s: give it with --secret-file", tlsconf.Short(security.Fingerprint))
+		}
+		cfg.Keys = tlsconf.NewKeyring(first)
 	}
 	fresh, err := os.MkdirTemp(dir, "recovering-")
 	if err != nil {
@@ -101,6 +111,17 @@ func restoreAlone(ctx context.Context, cfg node.Config, state *fsm.State) (err e
 		return err
 	}
 	defer muster.Close()
+	if inUse := state.Security().GetFingerprint(); cfg.Keys != nil && cfg.Keys.Find(inUse) == nil { // repeat the unfinished rotation
+		if _, err := muster.Cluster().FindLeader(ctx); err != nil {
+			return err
+		}
+		out, err := n.System().Propose(ctx, &musterv1.Command{
+			Caller: &musterv1.Caller{Kind: musterv1.Caller_KIND_ROOT}, Body: &musterv1.Command_Rotate{Rotate: &musterv1.RotateRequest{Fingerprint: inUse}},
+		})
+		if err := cmp.Or(err, rpcstatus.Error(out.GetRefusal())); err != nil {
+			return err
+		}
+	}
 	_, err = muster.Cluster().RestoreState(ctx, bytes.NewReader(file.Bytes()), true)
 	return err
 }

@@ -98,6 +98,7 @@ func (n *Network) noteAddress(hello *musterv1.PeerHello, accepted bool) {
 	switch node := storage.NodeName(hello.GetServerId()); {
 	case accepted && hello.GetPurpose() == musterv1.PeerHello_PURPOSE_RAFT:
 		n.addresses.set(node, hello.GetAddress(), latest, confirmed)
+	case hello.GetClusterId() != "" && hello.GetClusterId() != n.cfg.Storage.Identity().ClusterID:
 	case len(n.addresses.of(node)) > 0 && !n.connected(func(server string) bool { return storage.NodeName(server) == node }):
 		n.addresses.set(node, hello.GetAddress(), latest)
 	}

@@ -56,15 +56,25 @@ func readServers(path string, configured []string) []string {
 	return nil
 }
 
-// load adds the stored servers. They are tried first if all configured ones have been replaced.
+// load adds the stored servers.
 func (s *servers) load() {
 	s.stored = s.configured
 	if list := readServers(s.file, s.configured); len(list) > 0 {
 		s.stored, s.present = list, s.addAll(list)
-		if !slices.ContainsFunc(s.configured, func(a string) bool { return slices.Contains(list, a) }) {
-			s.turn = len(s.configured)
+		for address, server := range s.byAddress {
+			server.former = !slices.Contains(list, address)
 		}
 	}
+}
+
+// candidates returns the addresses to call. It omits former members unless all others have failed,
+// since another cluster may have their addresses now. Called with mu held.
+func (s *servers) candidates() []string {
+	others := slices.DeleteFunc(slices.Clone(s.addresses), func(a string) bool { return s.byAddress[a].former })
+	if slices.ContainsFunc(others, func(a string) bool { return s.byAddress[a].failure == nil }) {
+		return others
+	}
+	return slices.Clone(s.addresses)
 }
 
 // addAll adds servers, and returns those that it has tried to.
@@ -78,6 +88,9 @@ func (s *servers) addAll(list []string) []string {
 
 // setPresent records the members of the cluster, and drops former ones that do not answer.
 func (s *servers) setPresent(list []string) {
+	if len(list) == 0 { // of a single server
+		return
+	}
 	s.storing.Lock()
 	defer s.storing.Unlock()
 	var dropped []*grpc.ClientConn
@@ -86,9 +99,12 @@ func (s *servers) setPresent(list []string) {
 	s.addresses = slices.DeleteFunc(s.addresses, func(a string) bool {
 		server := s.byAddress[a]
 		if slices.Contains(list, a) {
+			server.former = false
 			return false
 		}
-		server.current = server.current && !slices.Contains(s.present, a)
+		if slices.Contains(s.present, a) {
+			server.current, server.former = false, true
+		}
 		if server.failure == nil || slices.Contains(s.configured, a) {
 			return false
 		}
@@ -123,7 +139,7 @@ func (s *servers) discover(ctx context.Context, method string, req, reply any, c
 	for _, list := range trailer[rpcstatus.ServersKey] {
 		s.mu.Lock()
 		if server := s.byAddress[strings.TrimPrefix(conn.Target(), scheme)]; server != nil {
-			server.current = true
+			server.current, server.former = true, false
 		}
 		s.mu.Unlock()
 		s.setPresent(splitServers(list))

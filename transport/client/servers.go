@@ -71,6 +71,7 @@ type server struct {
 	notBefore time.Time     // of the next dial
 	standby   bool          // see Client.standBy
 	current   bool          // a member has answered there, which may be a proxy
+	former    bool          // it is no longer a member
 }
 
 func newServers(cfg Config, identity *identity) (*servers, error) {
@@ -163,21 +164,22 @@ func (s *servers) newConn(address string) (*grpc.ClientConn, error) {
 func (s *servers) all() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Clone(s.addresses)
+	return s.candidates()
 }
 
 // next returns the servers in turn. It skips avoid if there is another one.
 func (s *servers) next(avoid string) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if last := s.addresses[max(s.turn-1, 0)%len(s.addresses)]; avoid == "" && s.turn > 0 && len(s.addresses) > len(s.configured) &&
+	addresses := s.candidates()
+	if last := addresses[max(s.turn-1, 0)%len(addresses)]; avoid == "" && s.turn > 0 && len(s.addresses) > len(s.configured) &&
 		s.byAddress[last].conn.GetState() == connectivity.Ready {
 		return last // a client behind a proxy may not reach the servers that it has learned
 	}
-	address := s.addresses[s.turn%len(s.addresses)]
+	address := addresses[s.turn%len(addresses)]
 	if address == avoid {
 		s.turn++
-		address = s.addresses[s.turn%len(s.addresses)]
+		address = addresses[s.turn%len(addresses)]
 	}
 	s.turn++
 	return address

@@ -45,9 +45,10 @@ func (v *accessService) CloseBrowser(ctx context.Context, q *musterv1.CloseBrows
 
 // login exchanges {"token": …} for a cookie. It takes a token, a ticket of `muster ui`, or an
 // invitation. For that it answers with the new {"name": …, "token": …}, which the user must keep.
+// A page that draws that token itself, as "newToken", can repeat a request whose answer was lost.
 func (s *Server) login(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
-	var body struct{ Token string }
+	var body struct{ Token, NewToken string }
 	_ = json.NewDecoder(http.MaxBytesReader(w, r.Body, maxLogin)).Decode(&body)
 	text, _, _ := strings.Cut(strings.TrimSpace(body.Token), "@")
 	shown, err := tlsconf.ParseToken(text)
@@ -64,7 +65,9 @@ func (s *Server) login(w http.ResponseWriter, r *http.Request) {
 	own, session := shown, tlsconf.NewToken(tlsconf.KindBrowser, shown.Fingerprint)
 	var taken *musterv1.TakeResponse
 	if shown.IsInvitation() {
-		own = tlsconf.NewToken(tlsconf.KindIdentity, shown.Fingerprint)
+		if own, _ = tlsconf.ParseToken(body.NewToken); own.Kind != tlsconf.KindIdentity {
+			own = tlsconf.NewToken(tlsconf.KindIdentity, shown.Fingerprint)
+		}
 		take := &musterv1.TakeRequest{TokenHash: own.Hash(), Machine: "browser"}
 		if taken, err = callAs(ctx, s, from, shown, musterv1grpc.AccessService_Take_FullMethodName, access.Take, take); err != nil {
 			refuseLogin(w, err)
@@ -90,7 +93,6 @@ func (s *Server) login(w http.ResponseWriter, r *http.Request) {
 
 // logout ends the session of the cookie on all nodes.
 func (s *Server) logout(w http.ResponseWriter, r *http.Request) {
-	setCookie(w, "", -1)
 	if cookie, err := r.Cookie(cookieName); err == nil {
 		ctx, cancel := context.WithTimeout(r.Context(), loginTimeout)
 		defer cancel()
@@ -103,6 +105,7 @@ func (s *Server) logout(w http.ResponseWriter, r *http.Request) {
 		}
 		s.awaitCredential(ctx, RemoteOf(r), session, false)
 	}
+	setCookie(w, "", -1)
 	w.WriteHeader(http.StatusNoContent)
 }
 
@@ -139,6 +142,7 @@ func refuseLogin(w http.ResponseWriter, err error) {
 	if text == tlsconf.NoCredential {
 		text = "this token or link is not valid; run 'muster ui' again, or ask an operator for an invitation"
 	}
+	w.Header().Set("Connection", "close")
 	http.Error(w, text, code)
 }
 

@@ -84,6 +84,7 @@ func (s *Server) serveCall(transcoder http.Handler, w http.ResponseWriter, r *ht
 		if refusal.Reason == musterv1.Reason_REASON_NO_LEADER {
 			status, code = http.StatusServiceUnavailable, connect.CodeUnavailable
 		}
+		w.Header().Set("Connection", "close") // each guess costs a handshake
 		writeJSON(w, status, map[string]any{"code": code, "message": refusal.Message})
 		return
 	}
@@ -92,7 +93,14 @@ func (s *Server) serveCall(transcoder http.Handler, w http.ResponseWriter, r *ht
 		http.Error(w, "give the Content-Type application/json, or application/connect+json for a stream", http.StatusUnsupportedMediaType)
 		return
 	}
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxWebRequest))
+	c := newConn(r.Context().Value(webConnKey{}).(net.Conn), s)
+	defer c.release()
+	size := int64(maxWebRequest)
+	if r.ContentLength >= 0 {
+		size = min(size, r.ContentLength)
+	}
+	s.unfinished.add(c, 2*int(size)) // until the end of the call, which decodes it
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, size))
 	if err == nil && strings.Contains(kind, "connect+") && (len(body) < 5 || int(binary.BigEndian.Uint32(body[1:])) != len(body)-5) {
 		err = errors.New("a stream takes one message, after a byte 0 and its length in four bytes") // the transcoder would believe the length
 	}
@@ -102,8 +110,6 @@ func (s *Server) serveCall(transcoder http.Handler, w http.ResponseWriter, r *ht
 	}
 	control := http.NewResponseController(w)
 	_ = control.SetReadDeadline(time.Time{}) // it would end a stream
-	c := newConn(r.Context().Value(webConnKey{}).(net.Conn), s)
-	defer c.release()
 	call := r.WithContext(context.WithValue(context.WithValue(r.Context(), webCallKey{}, c), callerContext{}, caller))
 	// Other headers would become metadata, or ask for the decompression of a body.
 	call.Body, call.Header = io.NopCloser(bytes.NewReader(body)), http.Header{"Content-Type": {kind}, "Connect-Protocol-Version": {"1"}}
@@ -120,6 +126,9 @@ func (s *Server) webCaller(r *http.Request) (*musterv1.Caller, *musterv1.Refusal
 		credential = cmp.Or(credential, cookie.Value)
 	}
 	caller, refusal := s.identify(RemoteOf(r), credential)
+	if caller.GetKind() == musterv1.Caller_KIND_INVITATION { // any user may have seen a used one
+		refusal = unknownCaller("an invitation is only valid for POST /login")
+	}
 	if token, _ := tlsconf.ParseToken(credential); credential != "" && token.Kind != tlsconf.KindBrowser { // a page that must log in is no attack
 		s.refused(cmp.Or(caller, &musterv1.Caller{Address: RemoteOf(r).Host()}), fsm.Rights{}, refusal)
 	}

@@ -86,7 +86,11 @@ func TestWeb_SessionHasTheRightsOfItsUser(t *testing.T) {
 		invitation := c.Invite(&musterv1.InviteRequest{Name: "bob", Grant: &musterv1.Grant{Role: Reader}}).Token
 		c.RequireConverged()
 		var bob struct{ Token string }
-		require.NoError(t, json.Unmarshal([]byte(b.login(200, invitation+"@n1:7380")), &bob))
+		request := fmt.Sprintf(`{"token": "%s@n1:7380", "newToken": %q}`, invitation, tlsconf.NewToken(tlsconf.KindIdentity, Secret.Fingerprint()).Text())
+		for range 2 {
+			require.NoError(t, json.Unmarshal([]byte(b.post(200, "/login", request)), &bob))
+		}
+		b.post(401, viewPath, "{}", "Authorization", "Bearer "+invitation)
 		b.login(401, invitation)
 		require.Contains(t, b.post(200, viewPath, "{}"), `"w"`)
 		require.NotContains(t, b.post(200, "/muster.v1.AccessService/WhoAmI", "{}"), "mayChange")

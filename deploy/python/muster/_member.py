@@ -340,6 +340,8 @@ class _Session:
                 member._done.set()
         elif body == "applied_answers" and 0 < self.last_answer <= message.applied_answers:
             member._done.set()
+        elif body == "servers":
+            self.transport.learn(message.servers.addresses)
         elif body == "refused":
             raise ConnectionError(message.refused.message)
         elif body == "order" and message.order.proc == self.proc:

@@ -8,6 +8,9 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/bench/local"
+	"muster/transport/tlsconf"
 )
 
 // TestTwoDisksLost: an operator recovers a cluster that lost two of three disks, and a program
@@ -59,4 +62,28 @@ func TestTwoDisksLost(t *testing.T) {
 	c.wait(t, 0, "w", "live")
 	c.RequireConverged()
 	require.Equal(t, [4]int{1, 1}, lines(dir, "begun"), "the programs were started again")
+}
+
+func TestRecover_DuringARotation(t *testing.T) {
+	t.Parallel()
+	secret := filepath.Join(t.TempDir(), "secret")
+	require.NoError(t, tlsconf.WritePrivate(secret, tlsconf.NewSecret().Text()+"\n"))
+	free, err := local.FreeAddresses(1)
+	require.NoError(t, err)
+	s := NewServer(t, "n1", free[0], "--secret-file", secret)
+	must := func(args ...string) string {
+		code, out, errs := s.Muster(append(args, "--secret-file", secret)...)
+		require.Zero(t, code, errs)
+		return out
+	}
+	s.Start()
+	must("access", "add", "ann", "--role", "reader", "--lasting")
+	for _, step := range [][]string{{"secret", "new", "--add", secret}, {"secret", "rotate"}} {
+		must(step...)
+		require.Zero(t, s.Stop())
+		must("server", "recover", "--data-dir", s.Dir)
+		s.Start()
+		require.Contains(t, must("access", "list"), "ann")
+	}
+	require.Contains(t, must("status"), "muster secret retire")
 }
