@@ -2,6 +2,10 @@ SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 
+# Tools, checks and tests are compiled like the binary, so that each package is compiled once. Only the race detector needs cgo.
+export GOFLAGS := $(shell go env GOFLAGS) -trimpath
+export CGO_ENABLED := 0
+
 # The duration of each fuzz test in "make fuzz".
 FUZZTIME ?= 30s
 # The number of histories in "make histories".
@@ -38,7 +42,7 @@ help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 build: keeper ## build the static binary ./muster
-	CGO_ENABLED=0 go build -trimpath -ldflags "-s -w" -o muster ./cmd/muster
+	go build -ldflags "-s -w" -o muster ./cmd/muster
 
 dist: build wheel ## build the archives of a release for PLATFORMS in .build/dist
 	deploy/dist.sh .build/dist "$(VERSION)" $(PLATFORMS)
@@ -46,7 +50,7 @@ dist: build wheel ## build the archives of a release for PLATFORMS in .build/dis
 # The keeper of a rank is a program of its own, since it takes less memory than muster. The binary contains the last one that was built, so
 # build it again before tests that start programs.
 keeper:
-	CGO_ENABLED=0 go build -tags alone -trimpath -ldflags "-s -w" -o cmd/muster/keeper/binary/keeper ./cmd/muster/keeper/alone
+	go build -tags alone -ldflags "-s -w" -o cmd/muster/keeper/binary/keeper ./cmd/muster/keeper/alone
 
 # The state machine starts no goroutine and takes no lock, which lint checks. Its own tests and those of lint go without the race detector,
 # under which they would take ten times as long; the tests of raftnode, system and whole clusters watch the state machine there. Of the other
@@ -56,14 +60,14 @@ keeper:
 test: keeper ## run all tests, with the race detector where there are goroutines
 	GOGC=400 go test -vet=off -timeout 20m ./fsm ./cmd/lint
 	go test -vet=off -timeout 20m -run '$(BULK)' ./cmd/muster/clustertest ./system
-	GORACE=atexit_sleep_ms=0 go test -race -vet=off -timeout 20m -p $$(($$(nproc) + 1)) -skip '$(BULK)' \
+	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test -race -vet=off -timeout 20m -p $$(($$(nproc) + 1)) -skip '$(BULK)' \
 		-gcflags=all=-d=checkptr=0 -gcflags=github.com/hashicorp/go-msgpack/...=-race=false -gcflags=crypto/internal/fips140/...=-race=false \
 		./cmd/muster/clustertest ./cmd/muster/clustertest/process ./cmd/muster ./raftnode ./cmd/bench ./system \
 		$$(go list ./... | grep -vx -e muster/fsm -e muster/cmd/lint)
 
 test-long: keeper ## run all tests, also those that take minutes
 	@python3 -c 'import torch' 2>/dev/null || echo "python3 has no torch, so TestHeal_PyTorch is skipped: install python3-torch"
-	MUSTER_LONG=1 go test -race -count=1 -timeout 60m ./...
+	CGO_ENABLED=1 MUSTER_LONG=1 go test -race -count=1 -timeout 60m ./...
 	MUSTER_LONG=1 go test -count=1 -timeout 10m -run '^TestReconnectStorm_10000Sessions$$' ./cmd/muster/clustertest/process
 
 # The revision that "make test-upgrade" starts from: the last release before this commit, or without one the previous commit.
@@ -77,7 +81,7 @@ test-upgrade: keeper ## run a job through a rolling upgrade from the binary of F
 	rm -rf .build/old && mkdir -p .build/old
 	git archive '$(FROM)' | tar -x -C .build/old
 	$(MAKE) -C .build/old keeper
-	cd .build/old && CGO_ENABLED=0 go build -trimpath -ldflags "-s -w -X main.version=old" -o muster ./cmd/muster
+	cd .build/old && go build -ldflags "-s -w -X main.version=old" -o muster ./cmd/muster
 	MUSTER_LONG=1 MUSTER_OLD_BINARY=$(CURDIR)/.build/old/muster go test -vet=off -count=1 -run '^TestUpgrade_' ./cmd/muster/clustertest/process
 
 formats: keeper ## keep data directories and state files of this binary for tests, under the name RELEASE (unreleased)
@@ -123,7 +127,7 @@ demo: build ## show a job, a killed leader, a job that heals itself and a restor
 	.build/demo
 
 torture: ## run 160 programs on eight hosts while leaders and agents are killed all the time: two minutes
-	MUSTER_LONG=1 go test -v -count=1 -timeout 10m -run '^TestTorture$$' ./cmd/muster/clustertest/process
+	MUSTER_LONG=1 go test -vet=off -v -count=1 -timeout 10m -run '^TestTorture$$' ./cmd/muster/clustertest/process
 
 failover: benchmarks ## measure leader changes, and those of etcd: 10 minutes, or FAILOVER (100) percent of that
 	.build/bench failover -percent $(FAILOVER)
@@ -159,18 +163,16 @@ cluster-stop: ## stop the servers that "make cluster" started, and keep their da
 
 # Histories allocate much and keep little, so a rare garbage collection saves time.
 histories: ## test HISTORIES (10,000) random histories of 200 log entries
-	GOGC=400 go test -count=1 -timeout 30m -run '^TestHistories$$' ./fsm -histories $(HISTORIES)
+	GOGC=400 go test -vet=off -count=1 -timeout 30m -run '^TestHistories$$' ./fsm -histories $(HISTORIES)
 
-# "go test -list" prints the tests of a package and then a line "ok PACKAGE". Sometimes go test reports
-# the end of the fuzz time as a failure, "context deadline exceeded". Then the test runs once more.
+# Sometimes go test reports the end of the fuzz time as a failure, "context deadline exceeded". Then the test runs once more.
 fuzz: ## run every fuzz test for FUZZTIME (30s), one after the other
 	@mkdir -p .build; \
-	list=$$(go test -list '^Fuzz' ./...); \
-	awk '/^Fuzz/ { tests[n++] = $$1 } /^ok/ { for (i = 0; i < n; i++) print $$2, tests[i]; n = 0 }' <<<"$$list" | \
+	grep -roE --include='*_test.go' '^func Fuzz\w*' $$(ls -d */) | sed -E 's|(.*)/.*:func|./\1|' | \
 	while read -r package test; do \
 		echo "== $$package $$test"; \
 		for try in 1 2; do \
-			if go test -run '^$$' -fuzz "^$$test\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 20x "$$package" </dev/null | tee .build/fuzz.log; then break; fi; \
+			if go test -vet=off -run '^$$' -fuzz "^$$test\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 20x "$$package" </dev/null | tee .build/fuzz.log; then break; fi; \
 			if [ $$try = 2 ] || ! grep -q '^ *context deadline exceeded$$' .build/fuzz.log; then exit 1; fi; \
 		done; \
 	done
