@@ -42,6 +42,10 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		return s.permitRead(r, q.GetWorld())
 	case *musterv1.RanksRequest:
 		return s.permitRead(r, q.GetWorld())
+	case *musterv1.LogsRequest:
+		return s.permitRead(r, q.GetWorld())
+	case *musterv1.DumpRequest:
+		return s.permitRead(r, q.GetWorld())
 	case *musterv1.ExplainRequest:
 		return s.permitRead(r, q.GetWorld())
 	case *musterv1.WorldSupervisionRequest:
@@ -90,6 +94,11 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		return r.need(r.IsAdmin(), "change the cluster", roleOperator)
 	case *musterv1.SaveStateRequest, *musterv1.RestoreStateRequest, *musterv1.RestoreBegin, *musterv1.RestoreChunk, *musterv1.RestoreCommit:
 		return r.need(r.IsAdmin(), "save or restore the state", roleOperator)
+	case *musterv1.TailsRequest:
+		if isOpen || isNode {
+			return nil
+		}
+		return notAllowed("cannot copy the output that servers keep: only nodes may")
 	case *musterv1.RegisterNodeRequest:
 		if isOpen || isNode && r.caller.Name == q.GetNode().GetName() {
 			return nil

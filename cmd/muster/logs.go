@@ -1,72 +1,183 @@
 package main
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"io"
 	"path/filepath"
+	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"muster/cmd/muster/hostagent"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
 )
 
-func newLogs(*cli) *cobra.Command {
-	var stateDir, logDir string
-	var follow bool
-	var last int
-	var generation uint64
+// logsPause is the time between two requests of `logs --follow`.
+const logsPause = 250 * time.Millisecond
+
+type logsFlags struct {
+	request          *musterv1.LogsRequest
+	stateDir, logDir string
+	follow           bool
+	last             int32
+}
+
+func newLogs(c *cli) *cobra.Command {
+	q := &musterv1.LogsRequest{}
+	f := &logsFlags{request: q}
 	cmd := &cobra.Command{
 		Use:   "logs WORLD[/RANK]",
-		Short: "Print the output of ranks that ran on this machine",
-		Long: `Print the output of one rank, or of all ranks of a world that ran on this machine. Logs stay on the
-machine that ran the rank; 'muster ps' shows which one.`,
-		Example: `  muster logs train/1 --state-dir /var/lib/muster/a
+		Short: "Print the output of ranks",
+		Long: `Print the output of one rank, or of all ranks of a world. Their hosts send it through the cluster.
+If a host has gone, the servers still have the last output of its ranks.
+
+With --state-dir or --log-dir, read the files of this machine instead. That needs no cluster.`,
+		Example: `  muster logs train -n 5
   muster logs train/3 -f
-  muster logs train -n 5`,
+  muster logs train/3 --attempt 1
+  muster logs train --around-failure
+  muster logs train/1 --state-dir /var/lib/muster/host`,
 		Args: exactArgs("a world or WORLD/RANK"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if logDir == "" {
-				logDir = filepath.Join(stateDir, "logs")
-			}
-			l := hostagent.Logs{Dir: logDir}
-			world, rank, err := parseWorldOrProc(args[0])
-			if err != nil {
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if q.World, q.Rank, err = parseWorldOrProc(args[0]); err != nil {
 				return err
 			}
-			directory, err := l.Latest(world, generation)
-			if err != nil {
-				return err
+			switch local := f.stateDir != "" || f.logDir != ""; {
+			case local && (q.Attempt != 0 || q.AroundFailure):
+				return usagef("--attempt and --around-failure need the cluster: omit --state-dir and --log-dir")
+			case q.AroundFailure && (f.follow || f.last >= 0):
+				return usagef("--around-failure selects the lines itself: omit --follow and --lines")
+			case local:
+				return f.printLocal(cmd.Context(), cmd.OutOrStdout())
+			case f.last >= 0:
+				q.LastLines = new(uint32(f.last))
 			}
-			ctx := cmd.Context()
-			if follow {
-				ctx = l.UntilClosed(ctx, world, directory)
-			}
-			if rank != nil {
-				if err := hostagent.Copy(ctx, cmd.OutOrStdout(), l.Path(world, directory, *rank), last, follow); err != nil {
-					return fmt.Errorf("%w; logs are on the machine that ran the rank", err)
-				}
-				return nil
-			}
-			ranks, err := l.Ranks(world, directory)
-			if err != nil {
-				return err
-			}
-			c := newConsole(cmd.OutOrStdout(), cmd.OutOrStdout(), uint32(len(ranks)), rankTag)
-			err = copyRanks(ranks, follow, func(rank uint32) error {
-				s := c.out.stream(rank)
-				defer s.close()
-				return hostagent.Copy(ctx, s, l.Path(world, directory, rank), last, follow)
-			})
-			return errors.Join(err, c.failure())
+			return c.connect(func(cluster *client.Cluster) error { return f.printRemote(c, cmd, cluster) })
 		},
 	}
 	flags := cmd.Flags()
-	flags.BoolVarP(&follow, "follow", "f", false, "continue with new output until the world has ended here")
-	flags.IntVarP(&last, "lines", "n", -1, "number of last lines per rank; -1 = all")
-	flags.Uint64Var(&generation, "generation", 0, "generation of the world (default: the one that ran here last)")
-	flags.StringVar(&stateDir, "state-dir", hostagent.DefaultStateDir(), "state directory of the host agent")
-	flags.StringVar(&logDir, "log-dir", "", "log directory of the host agent (default: STATE-DIR/logs)")
+	flags.BoolVarP(&f.follow, "follow", "f", false, "continue with new output, also of later attempts, until the world has ended")
+	flags.Int32VarP(&f.last, "lines", "n", -1, "number of last lines per rank; -1 = all")
+	flags.Uint32Var(&q.Attempt, "attempt", 0, "attempt, from 1 (default: the latest run of each rank)")
+	flags.BoolVar(&q.AroundFailure, "around-failure", false, "only the ten seconds before the first cause, in the order of time (UTC)")
+	flags.Uint64Var(&q.Generation, "generation", 0, "generation of the world (default: the latest)")
+	flags.StringVar(&f.stateDir, "state-dir", "", "state directory of a host agent on this machine")
+	flags.StringVar(&f.logDir, "log-dir", "", "log directory of a host agent on this machine")
 	return cmd
+}
+
+// printRemote prints page after page. --timeout applies to each, but a reader that follows waits
+// for a cluster that has answered before.
+func (f *logsFlags) printRemote(c *cli, cmd *cobra.Command, cluster *client.Cluster) error {
+	q, text := f.request, &logsText{request: f.request}
+	noted := map[string]bool{}
+	defer func() { _ = c.printer(cmd).text(text.endLine) }()
+	for {
+		ctx, cancel := context.WithTimeout(cmd.Context(), c.timeout)
+		if f.follow && q.Cursor != nil {
+			ctx = cmd.Context()
+		}
+		page, err := cluster.Logs(ctx, q)
+		cancel()
+		if f.follow && cmd.Context().Err() != nil {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		for _, note := range page.GetNotes() {
+			if !noted[note] {
+				noted[note] = true
+				fmt.Fprintln(cmd.ErrOrStderr(), "muster:", oneLine(note))
+			}
+		}
+		if !f.follow || len(page.GetChunks()) > 0 {
+			if err := c.printer(cmd).message(page, func(t *textBuffer) { text.write(t, page) }); err != nil {
+				return err
+			}
+		}
+		if q.Cursor = page.GetCursor(); page.GetMore() {
+			continue
+		}
+		if !f.follow || page.GetEnded() {
+			return nil
+		}
+		select {
+		case <-cmd.Context().Done():
+		case <-time.After(logsPause):
+		}
+	}
+}
+
+// logsText puts the rank, and the time if it is known, before each line. The output of a single
+// rank stays unchanged.
+type logsText struct {
+	request *musterv1.LogsRequest
+	open    string // the tag of a line that has no end yet
+}
+
+func (l *logsText) write(t *textBuffer, page *musterv1.LogsResponse) {
+	for _, chunk := range page.GetChunks() {
+		tag := rankTag(chunk.GetRank())
+		if l.request.AroundFailure {
+			tag = utcText(chunk.GetUnixMs(), "15:04:05.000 ") + tag
+		} else if l.request.Rank != nil {
+			t.Write(chunk.GetData())
+			continue
+		}
+		for line := range strings.Lines(string(chunk.GetData())) {
+			if l.open != tag {
+				l.endLine(t)
+				t.WriteString(tag)
+			}
+			body := strings.TrimRight(line, "\r\n")
+			t.WriteString(strings.ReplaceAll(body, "\r", "\r"+tag) + line[len(body):])
+			if l.open = tag; strings.HasSuffix(line, "\n") {
+				l.open = ""
+			}
+		}
+	}
+}
+
+func (l *logsText) endLine(t *textBuffer) {
+	if l.open != "" {
+		t.WriteByte('\n')
+		l.open = ""
+	}
+}
+
+// printLocal prints the files of this machine.
+func (f *logsFlags) printLocal(ctx context.Context, out io.Writer) error {
+	l, world := hostagent.Logs{Dir: cmp.Or(f.logDir, filepath.Join(f.stateDir, "logs"))}, f.request.World
+	directory, err := l.Latest(world, f.request.Generation)
+	if err != nil {
+		return err
+	}
+	if f.follow {
+		ctx = l.UntilClosed(ctx, world, directory)
+	}
+	if rank := f.request.Rank; rank != nil {
+		if err := hostagent.Copy(ctx, out, l.Path(world, directory, *rank), int(f.last), f.follow); err != nil {
+			return fmt.Errorf("%w; omit --state-dir and --log-dir if another machine ran the rank", err)
+		}
+		return nil
+	}
+	ranks, err := l.Ranks(world, directory)
+	if err != nil {
+		return err
+	}
+	c := newConsole(out, out, uint32(len(ranks)), rankTag)
+	err = copyRanks(ranks, f.follow, func(rank uint32) error {
+		s := c.out.stream(rank)
+		defer s.close()
+		return hostagent.Copy(ctx, s, l.Path(world, directory, rank), int(f.last), f.follow)
+	})
+	return errors.Join(err, c.failure())
 }
 
 // copyRanks calls show for each rank, one after the other or, to follow them, concurrently.

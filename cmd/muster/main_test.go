@@ -91,6 +91,10 @@ func (f *fake) Signal(_ context.Context, req *musterv1.SignalRequest) (*musterv1
 	return &musterv1.SignalResponse{Running: 4, Delivered: 4}, nil
 }
 
+func (f *fake) Dump(context.Context, *musterv1.DumpRequest) (*musterv1.DumpResponse, error) {
+	return &musterv1.DumpResponse{}, nil
+}
+
 func (f *fake) DeleteWorld(context.Context, *musterv1.DeleteWorldRequest) (*musterv1.DeleteWorldResponse, error) {
 	return &musterv1.DeleteWorldResponse{Generations: 2}, nil
 }

@@ -57,6 +57,8 @@ var volatile = []struct {
 	{regexp.MustCompile(`[\w.-]+@[\w.-]*\w`), "root@n1"},
 	{regexp.MustCompile(`\bsecured by [0-9a-v]{4}\b`), "secured by 7c1e"},
 	{regexp.MustCompile(`\bthe secret [0-9a-v]{4}\b`), "the secret 91aa"},
+	{regexp.MustCompile(`process \d+ \(train.sh\): .*\n(    .*\n)+`), "process 4711 (train.sh): sleeping, processor time 10ms\n    files: /dev/null, pipe:[815], pipe:[815], /srv/train/train.sh\n    | do_wait\n"},
+	{regexp.MustCompile(`process \d+ \(sleep\): .*\n(    .*\n)+`), "process 4712 (sleep): sleeping, processor time 0s\n    files: /dev/null, pipe:[815], pipe:[815]\n    | hrtimer_nanosleep\n"},
 	{regexp.MustCompile(`\bterm \d+`), "term 2"},
 	{regexp.MustCompile(`\bport 29\d{3}\b`), "port 29500"},
 	{regexp.MustCompile(`"clock_ns":"\d+","wall_ms":"\d+"`), `"clock_ns":"9000000000","wall_ms":"1795426200000"`},

@@ -186,10 +186,13 @@ func (s *session) read() {
 	s.command("view")
 	s.runs("muster view --world train --label team=vision")
 	s.command("logs")
-	s.until("muster logs train/1 --state-dir /var/lib/muster/a", matches("learning rate"))
+	s.until("muster logs train/1", matches("learning rate"))
+	s.until("muster logs train -n 1", matches(`(.*learning rate.*\n){4}`))
+	s.command("world dump")
+	s.until("muster world dump train/1", matches(`(?s)\(train.sh\): sleeping.*\(sleep\): sleeping`))
 	s.command("world signal")
 	s.runs("muster world signal train USR1")
-	s.until("muster logs train/1 --state-dir /var/lib/muster/a", matches("saved"))
+	s.until("muster logs train/1", matches("saved"))
 }
 
 // watch reads the events after the number that view prints.

@@ -14,7 +14,7 @@ import (
 
 func newWorld(c *cli) *cobra.Command {
 	return group("world", "Create and manage worlds",
-		newWorldCreate(c), newWorldList(c), newWorldGet(c), newWorldLabel(c), newWorldHistory(c), newWorldWait(c), newWorldRestart(c), newWorldRunAgain(c), newWorldUpdate(c), newWorldSignal(c), newWorldStop(c), newWorldDelete(c))
+		newWorldCreate(c), newWorldList(c), newWorldGet(c), newWorldLabel(c), newWorldHistory(c), newWorldWait(c), newWorldRestart(c), newWorldRunAgain(c), newWorldUpdate(c), newWorldSignal(c), newWorldDump(c), newWorldStop(c), newWorldDelete(c))
 }
 
 // endedUsage is the help of --ended.

@@ -126,6 +126,9 @@ func newStore(log Backend, stable raft.StableStore, snapshots *snapshotStore) (*
 // Close releases the files.
 func (s *Store) Close() error { return s.close() }
 
+// Dir returns the data directory; empty if there is none.
+func (s *Store) Dir() string { return s.dir }
+
 // Raft returns the stores that Raft works with.
 func (s *Store) Raft() (raft.LogStore, raft.StableStore, raft.SnapshotStore) {
 	return s.cache, s.votes, s.snapshots

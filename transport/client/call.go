@@ -42,6 +42,8 @@ type call struct {
 	staleIsFinal bool
 	// unlimited attempts end only with the context.
 	unlimited bool
+	// slow: the server waits for hosts, so each attempt may take longestAttempt.
+	slow bool
 }
 
 // final is the error of an attempt that must be the last one, for example because the data to send
@@ -89,6 +91,9 @@ func do[A any](ctx context.Context, c *Client, call call, send attempt[A]) (A, e
 		client: c, call: call, limit: firstAttempt,
 		pause:     delay{first: firstPause, longest: longestPause},
 		longPause: delay{first: firstLongPause, longest: longestLongPause},
+	}
+	if call.slow {
+		a.limit = longestAttempt
 	}
 	ctx, cancel := c.untilClosed(ctx)
 	defer cancel()

@@ -52,6 +52,7 @@ type hosting struct {
 	handler HostHandler
 	member  *Member
 	wake    chan struct{} // there are tasks
+	output  outputLane
 
 	mu     sync.Mutex
 	runs   map[uint64]*Rank // by spawn order, until the cluster knows that they have exited

@@ -43,6 +43,12 @@ func (s *session) handle(message *musterv1.SessionResponse) error {
 		s.member.client.standBy(body.Servers.GetAddresses())
 	case *musterv1.SessionResponse_Signal:
 		s.signal(body.Signal)
+	case *musterv1.SessionResponse_OutputQuery:
+		s.query(body.OutputQuery)
+	case *musterv1.SessionResponse_TailsReceipt:
+		if s.member.host != nil {
+			s.member.host.output.receive(body.TailsReceipt)
+		}
 	case *musterv1.SessionResponse_Address:
 		s.updateAddress(body.Address)
 	}

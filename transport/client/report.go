@@ -215,6 +215,7 @@ func (s *session) sendNews() {
 		s.reportChanges()
 		s.sendInterests()
 		s.sendPosts() // last, because they may be many
+		s.sendOutput()
 	}
 }
 
@@ -249,6 +250,7 @@ func (s *session) sendRanks() {
 			}}, nil)
 		}
 	}
+	s.sendAnnounced()
 	s.sendProgress(false) // after an exit it would not count
 	for _, r := range runs {
 		if r.GetExit() != nil && s.runs[r.GetOrder()].GetExit() == nil {

@@ -50,6 +50,9 @@ type session struct {
 	seq     uint64
 	unacked []sentReport // in ascending order
 
+	output chan *musterv1.HostOutput // answers to queries
+	tails  uint64                    // the seq of the last tails that were sent
+
 	// Sent messages about orders.
 	answers     uint64
 	uncommitted []answer
@@ -112,6 +115,9 @@ func (s *session) receive(ctx context.Context) {
 }
 
 func (s *session) run(ctx context.Context) error {
+	if s.member.host != nil {
+		s.output = make(chan *musterv1.HostOutput, maxQueries)
+	}
 	s.hello()
 	c := s.member.client
 	silent := s.received.silent()

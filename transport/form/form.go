@@ -43,6 +43,10 @@ func Check(m proto.Message) error {
 			return Invalid("signal", "%d: must be 1 to %d", n, maxSignal)
 		}
 		return cmp.Or(world("world", m.GetWorld()), rank("rank", m.GetRank()))
+	case *musterv1.LogsRequest:
+		return cmp.Or(world("world", m.GetWorld()), rank("rank", m.GetRank()))
+	case *musterv1.DumpRequest:
+		return cmp.Or(world("world", m.GetWorld()), rank("rank", m.GetRank()))
 	case *musterv1.DeleteWorldRequest:
 		return cmp.Or(write(m, m.GetMeta()), world("world", m.GetWorld()))
 	case *musterv1.StartRequest:

@@ -23,6 +23,7 @@ const (
 	maxLastLines = 4 << 10
 	maxPhase     = 64
 	maxStack     = 4 << 10
+	maxOutput    = 64 << 10
 	maxPlaces    = 1024 // of one kind in an interest
 
 	// MaxPayload bounds the payload of a post, in bytes.
@@ -52,6 +53,8 @@ func session(m *musterv1.SessionRequest) error {
 		return progress(body.Progress)
 	case *musterv1.SessionRequest_Signalled:
 		return cmp.Or(member("signalled.host", body.Signalled.GetHost()), atMost("signalled.orders", len(body.Signalled.GetOrders()), maxHeld))
+	case *musterv1.SessionRequest_Output:
+		return cmp.Or(member("output.host", body.Output.GetHost()), maxBytes("output", proto.Size(body.Output), maxOutput))
 	case *musterv1.SessionRequest_Post:
 		return post(body.Post)
 	case *musterv1.SessionRequest_Receipt:

@@ -23,6 +23,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
 	"muster/system"
+	"muster/system/output"
 	"muster/system/share"
 	"muster/transport/form"
 	"muster/transport/rpcstatus"
@@ -111,6 +112,7 @@ type Sessions interface {
 type Config struct {
 	System   *system.System
 	Sessions Sessions
+	Output   *output.Service
 	Node     Node
 	Dial     func(ctx context.Context, address string) (net.Conn, error) // connects to another node
 	Logger   hclog.Logger

@@ -23,6 +23,7 @@ type Hub struct {
 	leader  func() *musterv1.LeaderHint
 	node    string
 	servers func() []string
+	output  func(*musterv1.HostOutput)
 
 	relayed budget
 
@@ -39,13 +40,26 @@ type Hub struct {
 // or nil, and servers the addresses of all nodes.
 func NewHub(node string, leader func() *musterv1.LeaderHint, servers func() []string) *Hub {
 	return &Hub{
-		node: node, leader: leader, servers: servers,
+		node: node, leader: leader, servers: servers, output: func(*musterv1.HostOutput) {},
 		streams: map[*stream]struct{}{}, connections: map[any]*connection{}, speakers: map[id.Member]*stream{}, earlier: map[id.Member][]*stream{},
 	}
 }
 
 // Bind sets the System that serves the streams. Call it before Serve.
 func (h *Hub) Bind(sys System) { h.sys = sys }
+
+// OnOutput registers f, which receives the output that hosts send and must not block. Call it
+// before Serve.
+func (h *Hub) OnOutput(f func(*musterv1.HostOutput)) { h.output = f }
+
+// Send queues a small message for a member. It returns false if no stream speaks for the member.
+func (h *Hub) Send(to *musterv1.ProcRef, m *musterv1.SessionResponse) bool {
+	s := h.speaker(to)
+	if s != nil {
+		s.out.put(m)
+	}
+	return s != nil
+}
 
 // SendOrders implements system.Sessions.
 func (h *Hub) SendOrders(to *musterv1.ProcRef, orders []*musterv1.Order) {

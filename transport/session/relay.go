@@ -77,8 +77,8 @@ func (r *relayQueue) close() {
 	r.queue, r.bytes, r.closed = nil, 0, true
 }
 
-// relay handles posts, receipts, interests and answers to signals, without blocking. It returns
-// false for other messages. A stream may send them only for members that it speaks for.
+// relay handles posts, receipts, interests, output and answers to signals, without blocking. It
+// returns false for other messages. A stream may send them only for members that it speaks for.
 func (s *stream) relay(m *musterv1.SessionRequest) bool {
 	switch body := m.Body.(type) {
 	case *musterv1.SessionRequest_Post:
@@ -90,6 +90,10 @@ func (s *stream) relay(m *musterv1.SessionRequest) bool {
 	case *musterv1.SessionRequest_Signalled:
 		if s.hub.speaker(body.Signalled.Host) == s {
 			s.session.Signalled(body.Signalled)
+		}
+	case *musterv1.SessionRequest_Output:
+		if host := body.Output.Host; host.Role == musterv1.Role_ROLE_HOST && s.hub.speaker(host) == s {
+			s.hub.output(body.Output)
 		}
 	case *musterv1.SessionRequest_Interest:
 		if s.hub.speaker(body.Interest.Member) == s {

@@ -182,7 +182,9 @@ var attacks = map[string]attack{
 			s.refuses(eve, notFound, &musterv1.ViewStopRequest{Operation: operation}, &musterv1.ExplainRequest{World: "ours", Stale: true},
 				&musterv1.HistoryRequest{World: "ended"}, &musterv1.WorldSupervisionRequest{World: "ours"}, &musterv1.HostsRequest{World: "ours"},
 				&musterv1.RanksRequest{World: "ours"}, &musterv1.RanksRequest{World: "ended"}, &musterv1.RanksRequest{World: "free", Generation: 1})
-			s.refuses(eve, notAllowed, &musterv1.WatchRequest{Access: true})
+			s.refuses(eve, notFound, &musterv1.LogsRequest{World: "ours"}, &musterv1.LogsRequest{World: "ended"}, &musterv1.DumpRequest{World: "ours"},
+				&musterv1.LogsRequest{World: "other", Generation: 1})
+			s.refuses(eve, notAllowed, &musterv1.WatchRequest{Access: true}, &musterv1.TailsRequest{After: &musterv1.OutputRun{}})
 			api := musterv1grpc.NewSystemServiceClient(s.ConnAs(eve, s.target))
 			view, err := api.View(Soon(s.t), &musterv1.ViewRequest{PageToken: page.NextPageToken, IncludeEnded: true})
 			require.NoError(s.t, err)
@@ -258,6 +260,8 @@ var attacks = map[string]attack{
 		own, victim := s.member(NewAgent().JoinAs(s.t, s.Cluster, "evil", eve).Member.Proc()), s.member(s.host.Member.Proc())
 		return func() {
 			s.refuses(fresh, notAllowed, hostJoin("a"), hostJoin("evil"), hostJoin("new", "ours"), &musterv1.LeaveRequest{Proc: victim.Proc, Nonce: victim.Nonce})
+			s.refuses(eve, notFound, &musterv1.LogsRequest{World: "ours"}, &musterv1.DumpRequest{World: "ours"})
+			s.refuses(eve, notAllowed, &musterv1.TailsRequest{})
 			s.session(eve, victim, notAllowed)
 			s.session(eve, own, musterv1.Reason_REASON_SUPERSEDED, exitOf(s.Proc("ours", 0)))
 		}

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/muster/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/tlsconf"
 )
@@ -63,13 +64,12 @@ func withoutValues(order *musterv1.SpawnOrder) *musterv1.SpawnOrder {
 // nothing.
 const minSecretLine = 4
 
-// redact removes the values of secret variables from output that goes to the cluster. An agent that
-// has taken over the program does not have them, so it sends no output.
-func redact(output string, exec *musterv1.Exec) string {
-	var lines []string
+// secretLines returns the lines of the values of secret variables, the longest first. An agent that
+// has taken over the program does not know them.
+func secretLines(exec *musterv1.Exec) (lines []string, known bool) {
 	for _, v := range exec.GetSecrets() {
 		if v.Value == nil {
-			return ""
+			return nil, false
 		}
 		for line := range strings.Lines(string(v.Value)) {
 			if line = strings.TrimSpace(line); len(line) >= min(minSecretLine, len(v.Value)) {
@@ -78,11 +78,21 @@ func redact(output string, exec *musterv1.Exec) string {
 		}
 	}
 	slices.SortFunc(lines, func(a, b string) int { return len(b) - len(a) }) // one may begin with another
+	return lines, true
+}
+
+// redact removes the values of secret variables from a text that goes to the cluster. If they are
+// unknown, it returns no text.
+func redact(text string, exec *musterv1.Exec) string {
+	lines, known := secretLines(exec)
+	if !known {
+		return ""
+	}
 	var pairs []string
 	for _, line := range lines {
-		pairs = append(pairs, line, "***")
+		pairs = append(pairs, line, keeper.Redacted)
 	}
-	return strings.NewReplacer(pairs...).Replace(output)
+	return strings.NewReplacer(pairs...).Replace(text)
 }
 
 // sharedLink in the directory of a rank leads to a directory that its program can write to.

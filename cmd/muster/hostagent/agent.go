@@ -88,8 +88,12 @@ type Agent struct {
 	monitor monitor
 	keepers keeper.Starter
 
+	renaming sync.Mutex // held while logs are set aside or opened
+	sending  sync.Mutex // held while tails are sent
+
 	mu      sync.Mutex
 	runs    map[uint64]*run                 // by spawn order
+	tracked map[uint64]*tracked             // by spawn order
 	closed  bool                            // starts nothing more
 	ended   map[string]*musterv1.WorldEnded // worlds that the host was reserved for
 	again   bool                            // it has joined more than once
@@ -103,7 +107,8 @@ type Agent struct {
 func New(cfg Config) (*Agent, error) {
 	a := &Agent{
 		cfg: cfg, log: cfg.Logger, adopted: map[uint64]*keeper.Program{}, done: make(chan struct{}), runs: map[uint64]*run{},
-		ended: map[string]*musterv1.WorldEnded{}, checked: map[generation]checked{}, monitor: monitor{worlds: map[generation]*hang{}},
+		tracked: map[uint64]*tracked{},
+		ended:   map[string]*musterv1.WorldEnded{}, checked: map[generation]checked{}, monitor: monitor{worlds: map[generation]*hang{}},
 	}
 	orders, err := cfg.State.orders()
 	if err != nil {
@@ -186,6 +191,7 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 	defer stop()
 	a.running.Go(func() { a.followProgress(following) })
 	a.running.Go(func() { a.prepare(following) })
+	a.running.Go(func() { a.followOutput(following, m) })
 	orphan := time.NewTicker(time.Second)
 	defer orphan.Stop()
 	orphaned := false
@@ -198,6 +204,7 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 			a.leave(hurry, m)
 			return nil
 		case <-a.done:
+			stop()
 			a.leave(hurry, m)
 			return a.outcome()
 		case <-hurried:
@@ -337,6 +344,9 @@ func (a *Agent) leave(hurry <-chan struct{}, m *client.Member) {
 	unreported := m.FlushExits(reporting)
 	if unreported != nil {
 		a.log.Warn("reporting how programs ended failed", "error", unreported)
+	}
+	if err := a.sendTails(reporting, m); err != nil {
+		a.log.Warn("sending the last output to the servers failed", "error", err)
 	}
 	leaving, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()

@@ -58,13 +58,29 @@ func setAside(path string) error {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	for attempt := 1; ; attempt++ {
-		earlier := fmt.Sprintf("%s.%d.log", strings.TrimSuffix(path, ".log"), attempt)
-		if _, err := os.Stat(earlier); errors.Is(err, fs.ErrNotExist) {
-			if err := os.Rename(keeper.RotatedLog(path), keeper.RotatedLog(earlier)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return err
-			}
-			return os.Rename(path, earlier)
+	earlier := earlierLog(path, serialOf(path))
+	for _, names := range [][2]string{{keeper.RotatedLog(path), keeper.RotatedLog(earlier)}, {path, earlier}} {
+		err := os.Rename(names[0], names[1])
+		if err == nil {
+			err = os.Rename(keeper.TimesOf(names[0]), keeper.TimesOf(names[1]))
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}
+
+// earlierLog returns the name that the log of a run gets when the next run starts.
+func earlierLog(path string, serial uint32) string {
+	return fmt.Sprintf("%s.%d.log", strings.TrimSuffix(path, ".log"), serial)
+}
+
+// serialOf returns the number of the latest run of a rank on this machine, from 1.
+func serialOf(path string) uint32 {
+	for serial := uint32(1); ; serial++ {
+		if _, err := os.Stat(earlierLog(path, serial)); err != nil {
+			return serial
 		}
 	}
 }
@@ -108,7 +124,7 @@ func (l Logs) Latest(world string, number uint64) (generation string, err error)
 	}
 	found, err := filepath.Glob(filepath.Join(l.Dir, world, fmt.Sprintf("%d.*", number)))
 	if err != nil || len(found) == 0 {
-		return "", fmt.Errorf("no logs of world %s in %s: logs are on the machines that ran the ranks, in the --log-dir of their agents", world, l.Dir)
+		return "", fmt.Errorf("no logs of world %s in %s: omit --state-dir and --log-dir to read them through the cluster", world, l.Dir)
 	}
 	return filepath.Base(found[len(found)-1]), nil
 }
@@ -256,7 +272,10 @@ func (t *tail) close() {
 }
 
 // seekLines sets the offset of f to the start of its last lines, and returns how many there are.
-func seekLines(f *os.File, last int) (found int, err error) {
+func seekLines(f interface {
+	io.Seeker
+	io.ReaderAt
+}, last int) (found int, err error) {
 	const block = 64 << 10
 	size, err := f.Seek(0, io.SeekEnd)
 	if err != nil || last == 0 || size == 0 {

@@ -123,7 +123,9 @@ func (a *Agent) start(rank *client.Rank) (*keeper.Program, error) {
 		user = &u.Credential
 	}
 	mark := markOf(rank.Number, a.cfg.State.Key())
+	a.renaming.Lock()
 	log, files, err := a.cfg.Output.Open(order)
+	a.renaming.Unlock()
 	if err != nil {
 		return nil, err
 	}
@@ -136,6 +138,7 @@ func (a *Agent) start(rank *client.Rank) (*keeper.Program, error) {
 		Env: environment(a.inherited(order), a.cfg.Client.Servers(), order, mark, progress), WorkingDirectory: exec.GetWorkingDirectory(),
 		Log: log, LogBytes: a.cfg.LogBytes, Keep: a.cfg.Keep, StopSignal: stopSignal(exec), Grace: time.Duration(order.GetProcTimeoutNs()),
 	}
+	spec.Secrets, _ = secretLines(exec)
 	return a.keepers.Start(spec, mark, files)
 }
 
@@ -191,6 +194,7 @@ func (a *Agent) watch(rank *client.Rank, program *keeper.Program) {
 	a.runs[rank.Number] = one
 	a.mu.Unlock()
 	log := a.logOf(rank)
+	a.trackOutput(rank)
 	a.running.Go(func() {
 		defer close(one.done)
 		defer program.Close()
@@ -216,6 +220,7 @@ func (a *Agent) watch(rank *client.Rank, program *keeper.Program) {
 			lines = LastLines([]byte(lines+"\n"+status.Error), false)
 		}
 		a.monitor.readLast(one)
+		a.endOutput(rank)
 		rank.Exited(&musterv1.Exit{Code: status.Code, Signal: status.Signal, Failure: status.Failure, LastLines: redact(lines, rank.Order.GetExec())})
 		a.mu.Lock()
 		defer a.mu.Unlock()

@@ -116,6 +116,17 @@ type thread struct {
 func (t thread) isStopped() bool      { return t.state == 'T' || t.state == 't' }
 func (t thread) waitsForDevice() bool { return t.state == 'D' }
 
+// file returns the content of a file of the thread in /proc; empty if it cannot be read.
+func (t thread) file(name string) string {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/%s", t.pid, t.tid, name))
+	return strings.TrimSpace(string(text))
+}
+
+func (t thread) isPython() bool {
+	program, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", t.pid))
+	return strings.Contains(filepath.Base(program), "python")
+}
+
 func readThread(pid, tid int) thread {
 	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/stat", pid, tid))
 	if _, rest, found := bytes.Cut(stat[bytes.LastIndexByte(stat, ')')+1:], []byte(" ")); found && len(rest) > 0 {
@@ -157,19 +168,15 @@ func describe(ctx context.Context, threads []thread) string {
 	var states, stacks strings.Builder
 	python := ""
 	for _, t := range threads {
-		file := func(name string) string {
-			text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/%s", t.pid, t.tid, name))
-			return strings.TrimSpace(string(text))
-		}
-		fmt.Fprintf(&states, "process %d (%s) %s", t.pid, file("comm"), cmp.Or(stateNames[t.state], "has ended"))
-		if at := file("wchan"); at != "" && at != "0" {
+		fmt.Fprintf(&states, "process %d (%s) %s", t.pid, t.file("comm"), cmp.Or(stateNames[t.state], "has ended"))
+		if at := t.file("wchan"); at != "" && at != "0" {
 			fmt.Fprintf(&states, " in %s", at)
 		}
 		states.WriteByte('\n')
-		if stack := file("stack"); stack != "" {
+		if stack := t.file("stack"); stack != "" {
 			fmt.Fprintf(&stacks, "kernel stack of process %d:\n%s\n", t.pid, stack)
 		}
-		if program, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", t.pid)); python == "" && err == nil && strings.Contains(filepath.Base(program), "python") {
+		if python == "" && t.isPython() {
 			python = pythonStack(ctx, t.pid)
 		}
 	}

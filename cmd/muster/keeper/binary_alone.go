@@ -4,5 +4,5 @@ package keeper
 
 import "embed"
 
-// binary is empty in the small keeper itself.
-var binary embed.FS
+// embedded is empty in the small keeper itself.
+var embedded embed.FS

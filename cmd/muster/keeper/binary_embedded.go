@@ -4,7 +4,7 @@ package keeper
 
 import "embed"
 
-// binary has the small keeper that `make build` puts there; a plain `go build` has none.
+// embedded has the small keeper that `make build` puts there; a plain `go build` has none.
 //
 //go:embed all:binary
-var binary embed.FS
+var embedded embed.FS

@@ -84,7 +84,9 @@ func (f *files) open(s Spec, passed []*os.File) error {
 	go func() {
 		defer close(f.copied)
 		defer read.Close()
-		_, _ = io.CopyBuffer(struct{ io.Writer }{log}, struct{ io.Reader }{read}, logBuffer[:])
+		out := newRedactor(log, s.Secrets)
+		defer out.flush()
+		_, _ = io.CopyBuffer(out, struct{ io.Reader }{read}, logBuffer[:])
 	}()
 	return nil
 }
@@ -138,14 +140,15 @@ type rotatingFile struct {
 	path  string
 	limit int64
 
-	mu   sync.Mutex
-	file *os.File
-	size int64
-	err  error // the first
+	mu    sync.Mutex
+	file  *os.File
+	size  int64
+	times times
+	err   error // the first
 }
 
 func openRotating(path string, limit int64) (*rotatingFile, error) {
-	f := &rotatingFile{path: path, limit: limit}
+	f := &rotatingFile{path: path, limit: limit, times: times{path: TimesOf(path), limit: limit}}
 	return f, f.reopen()
 }
 
@@ -165,7 +168,9 @@ func (f *rotatingFile) Write(p []byte) (int, error) {
 	if f.limit > 0 && f.size > 0 && f.size+int64(len(p)) > f.limit {
 		f.rotate()
 	}
+	f.times.mark()
 	n, err := f.file.Write(p)
+	f.times.offset += int64(n)
 	f.size += int64(n)
 	f.note(err)
 	return len(p), nil
@@ -183,6 +188,7 @@ func (f *rotatingFile) rotate() {
 		f.note(err)
 		return
 	}
+	f.times.rotate(TimesOf(RotatedLog(f.path))) // while there is no log, so readers see a consistent set
 	if err := f.reopen(); err != nil {
 		f.note(err)
 		f.file, f.size = full, 0 // better there than nowhere
@@ -195,5 +201,6 @@ func (f *rotatingFile) close() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	_ = f.file.Close()
+	_ = f.times.file.Close()
 	return f.err
 }

@@ -28,6 +28,8 @@ type Spec struct {
 	// Log.1 when it has LogBytes; 0 = never.
 	Log      string
 	LogBytes int64
+	// Secrets are replaced with *** in Log. The longest comes first.
+	Secrets Strings
 	// Terminal says that Files are one terminal, which becomes the program's own. Start sets it.
 	Terminal bool
 	// TimerSlack is the agent's, which the program inherits. Start sets it.

@@ -23,6 +23,7 @@ import (
 	"muster/raftnode/peers"
 	"muster/raftnode/storage"
 	"muster/system"
+	"muster/system/output"
 	"muster/transport/mux"
 	"muster/transport/server"
 	"muster/transport/session"
@@ -93,6 +94,7 @@ type Node struct {
 	raft    *raftnode.Node
 	system  *system.System
 	hub     *session.Hub
+	output  *output.Service
 	server  *server.Server
 	mux     *mux.Mux
 	metrics *metrics.Metrics
@@ -140,13 +142,18 @@ func Start(cfg Config) (*Node, error) {
 	n.hub = session.NewHub(cfg.Name, n.Leader, n.addresses)
 	n.system = system.New(reader{n}, n.hub, cfg.Logger.Named("system"))
 	n.hub.Bind(n.system)
+	n.output = output.New(output.Config{
+		Read: reader{n}.Read, Send: n.hub.Send, Proves: server.Keys{Keyring: cfg.Keys}.Proves, DataDir: cfg.Storage.Dir(),
+		HasRoom: func() bool { return len(n.Disk()) == 0 }, Logger: cfg.Logger.Named("output"),
+	})
+	n.hub.OnOutput(n.output.Receive)
 	n.machine = &machine{
 		state: fsm.New(), applied: n.system.Applied, restored: n.restored, broken: n.metrics.Broke, log: cfg.Logger.Named("state"),
 	}
 	n.mux = mux.New(cfg.Listener, tlsconf.Server{Keys: cfg.Keys, Node: cfg.Name, Own: cfg.Own}, n.metrics.Limited)
 	n.server = server.New(server.Config{
 		System: n.system, Sessions: n.hub, Node: n, Dial: n.dialer(tlsconf.ProtocolCluster), Logger: cfg.Logger.Named("server"), Handled: n.metrics.Handled,
-		Limited: n.metrics.Limited, Keys: cfg.Keys, Refused: n.metrics.Denied,
+		Limited: n.metrics.Limited, Keys: cfg.Keys, Refused: n.metrics.Denied, Output: n.output,
 	})
 	n.web = n.newWeb()
 	n.system.OnLeading(n.server.SetLeading)
@@ -175,6 +182,7 @@ func Start(cfg Config) (*Node, error) {
 	n.wait.Go(func() { n.lead(ctx) })
 	n.wait.Go(func() { n.watch(ctx) })
 	n.wait.Go(func() { every(ctx, server.AlarmInterval, func() { n.Status() }) })
+	n.wait.Go(func() { n.output.Run(ctx, n.server) })
 	n.wait.Go(func() { every(ctx, watchInterval, n.followState) })
 	n.wait.Go(func() { every(ctx, time.Second, n.followFiles) })
 	n.wait.Go(func() { n.followRules(ctx) })
@@ -208,6 +216,7 @@ func (n *Node) lead(ctx context.Context) {
 			n.mu.Lock()
 			n.leading = t
 			n.mu.Unlock()
+			n.wait.Go(func() { n.output.CatchUp(t.Context(), n.server) })
 			n.system.Lead(term{t, n.metrics.Refused, n.declines})
 		}
 	}

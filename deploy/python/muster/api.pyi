@@ -1014,6 +1014,126 @@ class RegisterNodeRequest(Request[RegisterNodeResponse]):
 class RegisterNodeResponse(Message):
     def __init__(_self) -> None: ...
 
+class LogsRequest(Request[LogsResponse]):
+    world: b.str
+    generation: b.int
+    rank: b.int
+    attempt: b.int
+    last_lines: b.int
+    cursor: b.bytes
+    around_failure: b.bool
+    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., rank: b.int | None = ..., attempt: b.int | None = ..., last_lines: b.int | None = ..., cursor: b.bytes | None = ..., around_failure: b.bool | None = ...) -> None: ...
+
+class LogsResponse(Message):
+    class Chunk(Message):
+        rank: b.int
+        data: b.bytes
+        unix_ms: b.int
+        def __init__(_self, *, rank: b.int | None = ..., data: b.bytes | None = ..., unix_ms: b.int | None = ...) -> None: ...
+    chunks: t.MutableSequence[LogsResponse.Chunk]
+    cursor: b.bytes
+    more: b.bool
+    ended: b.bool
+    notes: t.MutableSequence[b.str]
+    def __init__(_self, *, chunks: t.Iterable[LogsResponse.Chunk] | None = ..., cursor: b.bytes | None = ..., more: b.bool | None = ..., ended: b.bool | None = ..., notes: t.Iterable[b.str] | None = ...) -> None: ...
+
+class DumpRequest(Request[DumpResponse]):
+    world: b.str
+    rank: b.int
+    def __init__(_self, *, world: b.str | None = ..., rank: b.int | None = ...) -> None: ...
+
+class DumpResponse(Message):
+    ranks: t.MutableSequence[RankDump]
+    notes: t.MutableSequence[b.str]
+    def __init__(_self, *, ranks: t.Iterable[RankDump] | None = ..., notes: t.Iterable[b.str] | None = ...) -> None: ...
+
+class RankDump(Message):
+    class Process(Message):
+        pid: b.int
+        command: b.str
+        state: b.str
+        cpu_ns: b.int
+        files: t.MutableSequence[b.str]
+        stack: b.str
+        def __init__(_self, *, pid: b.int | None = ..., command: b.str | None = ..., state: b.str | None = ..., cpu_ns: b.int | None = ..., files: t.Iterable[b.str] | None = ..., stack: b.str | None = ...) -> None: ...
+    rank: b.int
+    machine: b.str
+    last_output_unix_ms: b.int
+    processes: t.MutableSequence[RankDump.Process]
+    def __init__(_self, *, rank: b.int | None = ..., machine: b.str | None = ..., last_output_unix_ms: b.int | None = ..., processes: t.Iterable[RankDump.Process] | None = ...) -> None: ...
+
+class LogsCursor(Message):
+    class Position(Message):
+        order: b.int
+        offset: b.int
+        rank: b.int
+        def __init__(_self, *, order: b.int | None = ..., offset: b.int | None = ..., rank: b.int | None = ...) -> None: ...
+    generation: b.int
+    positions: t.MutableSequence[LogsCursor.Position]
+    rank: b.int
+    until: b.int
+    following: b.bool
+    open: b.bool
+    overflowed: b.bool
+    def __init__(_self, *, generation: b.int | None = ..., positions: t.Iterable[LogsCursor.Position] | None = ..., rank: b.int | None = ..., until: b.int | None = ..., following: b.bool | None = ..., open: b.bool | None = ..., overflowed: b.bool | None = ...) -> None: ...
+
+class OutputRun(Message):
+    world: b.str
+    generation: b.int
+    rank: b.int
+    order: b.int
+    attempt: b.int
+    serial: b.int
+    began_unix_ms: b.int
+    cluster_id: b.str
+    created: b.int
+    machine: b.str
+    owner: b.str
+    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., rank: b.int | None = ..., order: b.int | None = ..., attempt: b.int | None = ..., serial: b.int | None = ..., began_unix_ms: b.int | None = ..., cluster_id: b.str | None = ..., created: b.int | None = ..., machine: b.str | None = ..., owner: b.str | None = ...) -> None: ...
+
+class Excerpt(Message):
+    run: OutputRun
+    offset: b.int
+    data: b.bytes
+    size: b.int
+    marks: t.MutableSequence[b.int]
+    unix_ms: t.MutableSequence[b.int]
+    def __init__(_self, *, run: OutputRun | None = ..., offset: b.int | None = ..., data: b.bytes | None = ..., size: b.int | None = ..., marks: t.Iterable[b.int] | None = ..., unix_ms: t.Iterable[b.int] | None = ...) -> None: ...
+
+class OutputQuery(Message):
+    id: b.int
+    run: OutputRun
+    offset: b.int
+    last_lines: b.int
+    until_unix_ms: b.int
+    dump: b.bool
+    def __init__(_self, *, id: b.int | None = ..., run: OutputRun | None = ..., offset: b.int | None = ..., last_lines: b.int | None = ..., until_unix_ms: b.int | None = ..., dump: b.bool | None = ...) -> None: ...
+
+class HostOutput(Message):
+    host: ProcRef
+    now_unix_ms: b.int
+    query: b.int
+    excerpt: Excerpt
+    dump: RankDump
+    problem: b.str
+    tails: t.MutableSequence[Excerpt]
+    seq: b.int
+    def __init__(_self, *, host: ProcRef | None = ..., now_unix_ms: b.int | None = ..., query: b.int | None = ..., excerpt: Excerpt | None = ..., dump: RankDump | None = ..., problem: b.str | None = ..., tails: t.Iterable[Excerpt] | None = ..., seq: b.int | None = ...) -> None: ...
+
+class TailsReceipt(Message):
+    seq: b.int
+    busy: b.bool
+    def __init__(_self, *, seq: b.int | None = ..., busy: b.bool | None = ...) -> None: ...
+
+class TailsRequest(Request[TailsResponse]):
+    tails: t.MutableSequence[Excerpt]
+    after: OutputRun
+    def __init__(_self, *, tails: t.Iterable[Excerpt] | None = ..., after: OutputRun | None = ...) -> None: ...
+
+class TailsResponse(Message):
+    tails: t.MutableSequence[Excerpt]
+    def __init__(_self, *, tails: t.Iterable[Excerpt] | None = ...) -> None: ...
+
 class HostSpec(Message):
     slots: b.int
     devices: t.MutableSequence[b.str]
@@ -1392,7 +1512,8 @@ class SessionRequest(Message):
     interest: Interest
     progress: ProgressReport
     signalled: Signalled
-    def __init__(_self, *, hello: Hello | None = ..., report: SessionReport | None = ..., confirm: Confirm | None = ..., stop_result: StopResult | None = ..., started: Started | None = ..., exited: Exited | None = ..., post: Post | None = ..., receipt: Receipt | None = ..., interest: Interest | None = ..., progress: ProgressReport | None = ..., signalled: Signalled | None = ...) -> None: ...
+    output: HostOutput
+    def __init__(_self, *, hello: Hello | None = ..., report: SessionReport | None = ..., confirm: Confirm | None = ..., stop_result: StopResult | None = ..., started: Started | None = ..., exited: Exited | None = ..., post: Post | None = ..., receipt: Receipt | None = ..., interest: Interest | None = ..., progress: ProgressReport | None = ..., signalled: Signalled | None = ..., output: HostOutput | None = ...) -> None: ...
 
 class SessionReport(Message):
     seq: b.int
@@ -1415,9 +1536,11 @@ class SessionResponse(Message):
     world_ended: WorldEnded
     signal: RankSignal
     servers: ServerList
+    output_query: OutputQuery
+    tails_receipt: TailsReceipt
     return_within_ms: b.int
     redial_within_ms: b.int
-    def __init__(_self, *, welcome: Welcome | None = ..., acked_seq: b.int | None = ..., verdicts: Verdicts | None = ..., order: Order | None = ..., redirect: LeaderHint | None = ..., refused: Refusal | None = ..., applied_answers: b.int | None = ..., post: Post | None = ..., receipt: Receipt | None = ..., address: AddressUpdate | None = ..., world_ended: WorldEnded | None = ..., signal: RankSignal | None = ..., servers: ServerList | None = ..., return_within_ms: b.int | None = ..., redial_within_ms: b.int | None = ...) -> None: ...
+    def __init__(_self, *, welcome: Welcome | None = ..., acked_seq: b.int | None = ..., verdicts: Verdicts | None = ..., order: Order | None = ..., redirect: LeaderHint | None = ..., refused: Refusal | None = ..., applied_answers: b.int | None = ..., post: Post | None = ..., receipt: Receipt | None = ..., address: AddressUpdate | None = ..., world_ended: WorldEnded | None = ..., signal: RankSignal | None = ..., servers: ServerList | None = ..., output_query: OutputQuery | None = ..., tails_receipt: TailsReceipt | None = ..., return_within_ms: b.int | None = ..., redial_within_ms: b.int | None = ...) -> None: ...
 
 class ServerList(Message):
     addresses: t.MutableSequence[b.str]

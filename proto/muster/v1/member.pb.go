@@ -2391,6 +2391,7 @@ type SessionRequest struct {
 	//	*SessionRequest_Interest
 	//	*SessionRequest_Progress
 	//	*SessionRequest_Signalled
+	//	*SessionRequest_Output
 	Body          isSessionRequest_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2532,6 +2533,15 @@ func (x *SessionRequest) GetSignalled() *Signalled {
 	return nil
 }
 
+func (x *SessionRequest) GetOutput() *HostOutput {
+	if x != nil {
+		if x, ok := x.Body.(*SessionRequest_Output); ok {
+			return x.Output
+		}
+	}
+	return nil
+}
+
 type isSessionRequest_Body interface {
 	isSessionRequest_Body()
 }
@@ -2591,6 +2601,11 @@ type SessionRequest_Signalled struct {
 	Signalled *Signalled `protobuf:"bytes,11,opt,name=signalled,proto3,oneof"`
 }
 
+type SessionRequest_Output struct {
+	// Output of programs.
+	Output *HostOutput `protobuf:"bytes,12,opt,name=output,proto3,oneof"`
+}
+
 func (*SessionRequest_Hello) isSessionRequest_Body() {}
 
 func (*SessionRequest_Report) isSessionRequest_Body() {}
@@ -2612,6 +2627,8 @@ func (*SessionRequest_Interest) isSessionRequest_Body() {}
 func (*SessionRequest_Progress) isSessionRequest_Body() {}
 
 func (*SessionRequest_Signalled) isSessionRequest_Body() {}
+
+func (*SessionRequest_Output) isSessionRequest_Body() {}
 
 // SessionReport reports many members in one message.
 type SessionReport struct {
@@ -2709,6 +2726,8 @@ type SessionResponse struct {
 	//	*SessionResponse_WorldEnded
 	//	*SessionResponse_Signal
 	//	*SessionResponse_Servers
+	//	*SessionResponse_OutputQuery
+	//	*SessionResponse_TailsReceipt
 	Body isSessionResponse_Body `protobuf_oneof:"body"`
 	// Heartbeats only: the time in milliseconds over which sessions spread their return after this
 	// leader is lost. A client returns at a random moment within it, and within a quarter of its
@@ -2875,6 +2894,24 @@ func (x *SessionResponse) GetServers() *ServerList {
 	return nil
 }
 
+func (x *SessionResponse) GetOutputQuery() *OutputQuery {
+	if x != nil {
+		if x, ok := x.Body.(*SessionResponse_OutputQuery); ok {
+			return x.OutputQuery
+		}
+	}
+	return nil
+}
+
+func (x *SessionResponse) GetTailsReceipt() *TailsReceipt {
+	if x != nil {
+		if x, ok := x.Body.(*SessionResponse_TailsReceipt); ok {
+			return x.TailsReceipt
+		}
+	}
+	return nil
+}
+
 func (x *SessionResponse) GetReturnWithinMs() uint32 {
 	if x != nil {
 		return x.ReturnWithinMs
@@ -2959,6 +2996,16 @@ type SessionResponse_Servers struct {
 	Servers *ServerList `protobuf:"bytes,15,opt,name=servers,proto3,oneof"`
 }
 
+type SessionResponse_OutputQuery struct {
+	// To a host: send output or a dump.
+	OutputQuery *OutputQuery `protobuf:"bytes,16,opt,name=output_query,json=outputQuery,proto3,oneof"`
+}
+
+type SessionResponse_TailsReceipt struct {
+	// To a host: its tails have arrived.
+	TailsReceipt *TailsReceipt `protobuf:"bytes,17,opt,name=tails_receipt,json=tailsReceipt,proto3,oneof"`
+}
+
 func (*SessionResponse_Welcome) isSessionResponse_Body() {}
 
 func (*SessionResponse_AckedSeq) isSessionResponse_Body() {}
@@ -2984,6 +3031,10 @@ func (*SessionResponse_WorldEnded) isSessionResponse_Body() {}
 func (*SessionResponse_Signal) isSessionResponse_Body() {}
 
 func (*SessionResponse_Servers) isSessionResponse_Body() {}
+
+func (*SessionResponse_OutputQuery) isSessionResponse_Body() {}
+
+func (*SessionResponse_TailsReceipt) isSessionResponse_Body() {}
 
 // ServerList replaces Welcome.servers.
 type ServerList struct {
@@ -3174,7 +3225,7 @@ var File_muster_v1_member_proto protoreflect.FileDescriptor
 
 const file_muster_v1_member_proto_rawDesc = "" +
 	"\n" +
-	"\x16muster/v1/member.proto\x12\tmuster.v1\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/relay.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xef\x03\n" +
+	"\x16muster/v1/member.proto\x12\tmuster.v1\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/output.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/relay.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xef\x03\n" +
 	"\vJoinRequest\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12#\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x0f.muster.v1.RoleR\x04role\x12\x12\n" +
@@ -3367,7 +3418,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"MasterPort\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\x04R\x05order\x12\x12\n" +
-	"\x04port\x18\x03 \x01(\rR\x04port\"\xb6\x04\n" +
+	"\x04port\x18\x03 \x01(\rR\x04port\"\xe7\x04\n" +
 	"\x0eSessionRequest\x12(\n" +
 	"\x05hello\x18\x01 \x01(\v2\x10.muster.v1.HelloH\x00R\x05hello\x122\n" +
 	"\x06report\x18\x02 \x01(\v2\x18.muster.v1.SessionReportH\x00R\x06report\x12.\n" +
@@ -3381,13 +3432,14 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\binterest\x18\t \x01(\v2\x13.muster.v1.InterestH\x00R\binterest\x127\n" +
 	"\bprogress\x18\n" +
 	" \x01(\v2\x19.muster.v1.ProgressReportH\x00R\bprogress\x124\n" +
-	"\tsignalled\x18\v \x01(\v2\x14.muster.v1.SignalledH\x00R\tsignalledB\x06\n" +
+	"\tsignalled\x18\v \x01(\v2\x14.muster.v1.SignalledH\x00R\tsignalled\x12/\n" +
+	"\x06output\x18\f \x01(\v2\x15.muster.v1.HostOutputH\x00R\x06outputB\x06\n" +
 	"\x04body\"\x97\x01\n" +
 	"\rSessionReport\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12)\n" +
 	"\x05alive\x18\x02 \x03(\v2\x13.muster.v1.RankRunsR\x05alive\x12/\n" +
 	"\areports\x18\x03 \x03(\v2\x15.muster.v1.ProcReportR\areports\x12\x18\n" +
-	"\akeepers\x18\x04 \x01(\rR\akeepers\"\xd4\x05\n" +
+	"\akeepers\x18\x04 \x01(\rR\akeepers\"\xd1\x06\n" +
 	"\x0fSessionResponse\x12.\n" +
 	"\awelcome\x18\x01 \x01(\v2\x12.muster.v1.WelcomeH\x00R\awelcome\x12\x1d\n" +
 	"\tacked_seq\x18\x02 \x01(\x04H\x00R\backedSeq\x121\n" +
@@ -3403,7 +3455,9 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\vworld_ended\x18\f \x01(\v2\x15.muster.v1.WorldEndedH\x00R\n" +
 	"worldEnded\x12/\n" +
 	"\x06signal\x18\r \x01(\v2\x15.muster.v1.RankSignalH\x00R\x06signal\x121\n" +
-	"\aservers\x18\x0f \x01(\v2\x15.muster.v1.ServerListH\x00R\aservers\x12(\n" +
+	"\aservers\x18\x0f \x01(\v2\x15.muster.v1.ServerListH\x00R\aservers\x12;\n" +
+	"\foutput_query\x18\x10 \x01(\v2\x16.muster.v1.OutputQueryH\x00R\voutputQuery\x12>\n" +
+	"\rtails_receipt\x18\x11 \x01(\v2\x17.muster.v1.TailsReceiptH\x00R\ftailsReceipt\x12(\n" +
 	"\x10return_within_ms\x18\v \x01(\rR\x0ereturnWithinMs\x12(\n" +
 	"\x10redial_within_ms\x18\x0e \x01(\rR\x0eredialWithinMsB\x06\n" +
 	"\x04body\"*\n" +
@@ -3485,9 +3539,12 @@ var file_muster_v1_member_proto_goTypes = []any{
 	(*Post)(nil),            // 47: muster.v1.Post
 	(*Receipt)(nil),         // 48: muster.v1.Receipt
 	(*Interest)(nil),        // 49: muster.v1.Interest
-	(*LeaderHint)(nil),      // 50: muster.v1.LeaderHint
-	(*Refusal)(nil),         // 51: muster.v1.Refusal
-	(*AddressUpdate)(nil),   // 52: muster.v1.AddressUpdate
+	(*HostOutput)(nil),      // 50: muster.v1.HostOutput
+	(*LeaderHint)(nil),      // 51: muster.v1.LeaderHint
+	(*Refusal)(nil),         // 52: muster.v1.Refusal
+	(*AddressUpdate)(nil),   // 53: muster.v1.AddressUpdate
+	(*OutputQuery)(nil),     // 54: muster.v1.OutputQuery
+	(*TailsReceipt)(nil),    // 55: muster.v1.TailsReceipt
 }
 var file_muster_v1_member_proto_depIdxs = []int32{
 	34, // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
@@ -3549,25 +3606,28 @@ var file_muster_v1_member_proto_depIdxs = []int32{
 	49, // 56: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
 	13, // 57: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
 	17, // 58: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
-	5,  // 59: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
-	6,  // 60: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
-	33, // 61: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
-	32, // 62: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
-	8,  // 63: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
-	50, // 64: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
-	51, // 65: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
-	47, // 66: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
-	48, // 67: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
-	52, // 68: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
-	25, // 69: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
-	16, // 70: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
-	31, // 71: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
-	7,  // 72: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
-	73, // [73:73] is the sub-list for method output_type
-	73, // [73:73] is the sub-list for method input_type
-	73, // [73:73] is the sub-list for extension type_name
-	73, // [73:73] is the sub-list for extension extendee
-	0,  // [0:73] is the sub-list for field type_name
+	50, // 59: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
+	5,  // 60: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
+	6,  // 61: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
+	33, // 62: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
+	32, // 63: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
+	8,  // 64: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
+	51, // 65: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
+	52, // 66: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
+	47, // 67: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
+	48, // 68: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
+	53, // 69: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
+	25, // 70: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
+	16, // 71: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
+	31, // 72: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
+	54, // 73: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
+	55, // 74: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
+	7,  // 75: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
+	76, // [76:76] is the sub-list for method output_type
+	76, // [76:76] is the sub-list for method input_type
+	76, // [76:76] is the sub-list for extension type_name
+	76, // [76:76] is the sub-list for extension extendee
+	0,  // [0:76] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_member_proto_init() }
@@ -3576,6 +3636,7 @@ func file_muster_v1_member_proto_init() {
 		return
 	}
 	file_muster_v1_host_proto_init()
+	file_muster_v1_output_proto_init()
 	file_muster_v1_reason_proto_init()
 	file_muster_v1_relay_proto_init()
 	file_muster_v1_system_proto_init()
@@ -3604,6 +3665,7 @@ func file_muster_v1_member_proto_init() {
 		(*SessionRequest_Interest)(nil),
 		(*SessionRequest_Progress)(nil),
 		(*SessionRequest_Signalled)(nil),
+		(*SessionRequest_Output)(nil),
 	}
 	file_muster_v1_member_proto_msgTypes[29].OneofWrappers = []any{
 		(*SessionResponse_Welcome)(nil),
@@ -3619,6 +3681,8 @@ func file_muster_v1_member_proto_init() {
 		(*SessionResponse_WorldEnded)(nil),
 		(*SessionResponse_Signal)(nil),
 		(*SessionResponse_Servers)(nil),
+		(*SessionResponse_OutputQuery)(nil),
+		(*SessionResponse_TailsReceipt)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -386,12 +386,706 @@ func (x *RankDump) GetProcesses() []*RankDump_Process {
 	return nil
 }
 
+// LogsCursor is the content of a cursor, which clients do not interpret. A round reads each rank
+// once.
+type LogsCursor struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Generation of the world.
+	Generation uint64 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
+	// Sorted by rank.
+	Positions []*LogsCursor_Position `protobuf:"bytes,2,rep,name=positions,proto3" json:"positions,omitempty"`
+	// The rank with which the round continues.
+	Rank uint32 `protobuf:"varint,3,opt,name=rank,proto3" json:"rank,omitempty"`
+	// Not 0: that rank was read in part, and its turn ends at this offset.
+	Until int64 `protobuf:"varint,4,opt,name=until,proto3" json:"until,omitempty"`
+	// The first round is complete.
+	Following bool `protobuf:"varint,5,opt,name=following,proto3" json:"following,omitempty"`
+	// Output could still be written during this round.
+	Open bool `protobuf:"varint,6,opt,name=open,proto3" json:"open,omitempty"`
+	// Positions were dropped, so no round can follow.
+	Overflowed    bool `protobuf:"varint,7,opt,name=overflowed,proto3" json:"overflowed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LogsCursor) Reset() {
+	*x = LogsCursor{}
+	mi := &file_muster_v1_output_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LogsCursor) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LogsCursor) ProtoMessage() {}
+
+func (x *LogsCursor) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_output_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LogsCursor.ProtoReflect.Descriptor instead.
+func (*LogsCursor) Descriptor() ([]byte, []int) {
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *LogsCursor) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *LogsCursor) GetPositions() []*LogsCursor_Position {
+	if x != nil {
+		return x.Positions
+	}
+	return nil
+}
+
+func (x *LogsCursor) GetRank() uint32 {
+	if x != nil {
+		return x.Rank
+	}
+	return 0
+}
+
+func (x *LogsCursor) GetUntil() int64 {
+	if x != nil {
+		return x.Until
+	}
+	return 0
+}
+
+func (x *LogsCursor) GetFollowing() bool {
+	if x != nil {
+		return x.Following
+	}
+	return false
+}
+
+func (x *LogsCursor) GetOpen() bool {
+	if x != nil {
+		return x.Open
+	}
+	return false
+}
+
+func (x *LogsCursor) GetOverflowed() bool {
+	if x != nil {
+		return x.Overflowed
+	}
+	return false
+}
+
+// OutputRun identifies the output of one run of a rank.
+type OutputRun struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// World id.
+	World string `protobuf:"bytes,1,opt,name=world,proto3" json:"world,omitempty"`
+	// Generation of the world.
+	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
+	// The rank.
+	Rank uint32 `protobuf:"varint,3,opt,name=rank,proto3" json:"rank,omitempty"`
+	// The spawn order.
+	Order uint64 `protobuf:"varint,4,opt,name=order,proto3" json:"order,omitempty"`
+	// As SpawnOrder.attempt.
+	Attempt uint32 `protobuf:"varint,5,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	// Its number among the runs of the rank on its host, from 1; 0 if unknown.
+	Serial uint32 `protobuf:"varint,6,opt,name=serial,proto3" json:"serial,omitempty"`
+	// Time of its first output, in Unix milliseconds.
+	BeganUnixMs int64 `protobuf:"varint,7,opt,name=began_unix_ms,json=beganUnixMs,proto3" json:"began_unix_ms,omitempty"`
+	// As SpawnOrder.cluster_id.
+	ClusterId string `protobuf:"bytes,8,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	// From a host: SpawnOrder.pass, which proves that it had the order. Servers do not store it.
+	Pass string `protobuf:"bytes,9,opt,name=pass,proto3" json:"pass,omitempty"`
+	// Set by the leader: the number at which the world was created. Generations repeat after a
+	// restore.
+	Created uint64 `protobuf:"varint,10,opt,name=created,proto3" json:"created,omitempty"`
+	// Set by the leader: the name of the host.
+	Machine string `protobuf:"bytes,11,opt,name=machine,proto3" json:"machine,omitempty"`
+	// Set by the leader: the identity of the host.
+	Owner         string `protobuf:"bytes,12,opt,name=owner,proto3" json:"owner,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OutputRun) Reset() {
+	*x = OutputRun{}
+	mi := &file_muster_v1_output_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OutputRun) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OutputRun) ProtoMessage() {}
+
+func (x *OutputRun) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_output_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OutputRun.ProtoReflect.Descriptor instead.
+func (*OutputRun) Descriptor() ([]byte, []int) {
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *OutputRun) GetWorld() string {
+	if x != nil {
+		return x.World
+	}
+	return ""
+}
+
+func (x *OutputRun) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *OutputRun) GetRank() uint32 {
+	if x != nil {
+		return x.Rank
+	}
+	return 0
+}
+
+func (x *OutputRun) GetOrder() uint64 {
+	if x != nil {
+		return x.Order
+	}
+	return 0
+}
+
+func (x *OutputRun) GetAttempt() uint32 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *OutputRun) GetSerial() uint32 {
+	if x != nil {
+		return x.Serial
+	}
+	return 0
+}
+
+func (x *OutputRun) GetBeganUnixMs() int64 {
+	if x != nil {
+		return x.BeganUnixMs
+	}
+	return 0
+}
+
+func (x *OutputRun) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *OutputRun) GetPass() string {
+	if x != nil {
+		return x.Pass
+	}
+	return ""
+}
+
+func (x *OutputRun) GetCreated() uint64 {
+	if x != nil {
+		return x.Created
+	}
+	return 0
+}
+
+func (x *OutputRun) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
+func (x *OutputRun) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+// Excerpt is a contiguous part of the output of a run. A tail is an excerpt from its end.
+type Excerpt struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The run; only in tails.
+	Run *OutputRun `protobuf:"bytes,1,opt,name=run,proto3" json:"run,omitempty"`
+	// Number of bytes that the run wrote before `data`.
+	Offset int64 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
+	// At most 32 KiB.
+	Data []byte `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`
+	// Number of bytes that the run has written so far.
+	Size int64 `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"`
+	// Ascending offsets at which writes began; at most 512.
+	Marks []int64 `protobuf:"varint,5,rep,packed,name=marks,proto3" json:"marks,omitempty"`
+	// The time of each mark, in Unix milliseconds.
+	UnixMs        []int64 `protobuf:"varint,6,rep,packed,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Excerpt) Reset() {
+	*x = Excerpt{}
+	mi := &file_muster_v1_output_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Excerpt) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Excerpt) ProtoMessage() {}
+
+func (x *Excerpt) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_output_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Excerpt.ProtoReflect.Descriptor instead.
+func (*Excerpt) Descriptor() ([]byte, []int) {
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Excerpt) GetRun() *OutputRun {
+	if x != nil {
+		return x.Run
+	}
+	return nil
+}
+
+func (x *Excerpt) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *Excerpt) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *Excerpt) GetSize() int64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *Excerpt) GetMarks() []int64 {
+	if x != nil {
+		return x.Marks
+	}
+	return nil
+}
+
+func (x *Excerpt) GetUnixMs() []int64 {
+	if x != nil {
+		return x.UnixMs
+	}
+	return nil
+}
+
+// OutputQuery asks a host for an excerpt or a dump. It is not repeated.
+type OutputQuery struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Drawn by the leader.
+	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The run. The host computes the names of its files.
+	Run *OutputRun `protobuf:"bytes,2,opt,name=run,proto3" json:"run,omitempty"`
+	// Read from this offset, or from the first one that is kept.
+	Offset int64 `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
+	// Instead, read from the start of this many last lines.
+	LastLines *uint32 `protobuf:"varint,4,opt,name=last_lines,json=lastLines,proto3,oneof" json:"last_lines,omitempty"`
+	// Not 0: instead, read the last output up to this time of the host, with marks.
+	UntilUnixMs int64 `protobuf:"varint,5,opt,name=until_unix_ms,json=untilUnixMs,proto3" json:"until_unix_ms,omitempty"`
+	// Instead, describe the processes.
+	Dump          bool `protobuf:"varint,6,opt,name=dump,proto3" json:"dump,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OutputQuery) Reset() {
+	*x = OutputQuery{}
+	mi := &file_muster_v1_output_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OutputQuery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OutputQuery) ProtoMessage() {}
+
+func (x *OutputQuery) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_output_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OutputQuery.ProtoReflect.Descriptor instead.
+func (*OutputQuery) Descriptor() ([]byte, []int) {
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *OutputQuery) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *OutputQuery) GetRun() *OutputRun {
+	if x != nil {
+		return x.Run
+	}
+	return nil
+}
+
+func (x *OutputQuery) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *OutputQuery) GetLastLines() uint32 {
+	if x != nil && x.LastLines != nil {
+		return *x.LastLines
+	}
+	return 0
+}
+
+func (x *OutputQuery) GetUntilUnixMs() int64 {
+	if x != nil {
+		return x.UntilUnixMs
+	}
+	return 0
+}
+
+func (x *OutputQuery) GetDump() bool {
+	if x != nil {
+		return x.Dump
+	}
+	return false
+}
+
+// HostOutput is the answer to an OutputQuery, or tails for the servers to keep; at most 64 KiB.
+type HostOutput struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The host, with its incarnation.
+	Host *ProcRef `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
+	// Its clock, in Unix milliseconds.
+	NowUnixMs int64 `protobuf:"varint,2,opt,name=now_unix_ms,json=nowUnixMs,proto3" json:"now_unix_ms,omitempty"`
+	// As OutputQuery.id; 0 with tails.
+	Query uint64 `protobuf:"varint,3,opt,name=query,proto3" json:"query,omitempty"`
+	// The requested output.
+	Excerpt *Excerpt `protobuf:"bytes,4,opt,name=excerpt,proto3" json:"excerpt,omitempty"`
+	// The requested dump.
+	Dump *RankDump `protobuf:"bytes,5,opt,name=dump,proto3" json:"dump,omitempty"`
+	// Why the query failed.
+	Problem string `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
+	// New output of runs.
+	Tails []*Excerpt `protobuf:"bytes,7,rep,name=tails,proto3" json:"tails,omitempty"`
+	// Not 0: the host sends no further data in tails until a TailsReceipt has this number.
+	Seq           uint64 `protobuf:"varint,8,opt,name=seq,proto3" json:"seq,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HostOutput) Reset() {
+	*x = HostOutput{}
+	mi := &file_muster_v1_output_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostOutput) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostOutput) ProtoMessage() {}
+
+func (x *HostOutput) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_output_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostOutput.ProtoReflect.Descriptor instead.
+func (*HostOutput) Descriptor() ([]byte, []int) {
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *HostOutput) GetHost() *ProcRef {
+	if x != nil {
+		return x.Host
+	}
+	return nil
+}
+
+func (x *HostOutput) GetNowUnixMs() int64 {
+	if x != nil {
+		return x.NowUnixMs
+	}
+	return 0
+}
+
+func (x *HostOutput) GetQuery() uint64 {
+	if x != nil {
+		return x.Query
+	}
+	return 0
+}
+
+func (x *HostOutput) GetExcerpt() *Excerpt {
+	if x != nil {
+		return x.Excerpt
+	}
+	return nil
+}
+
+func (x *HostOutput) GetDump() *RankDump {
+	if x != nil {
+		return x.Dump
+	}
+	return nil
+}
+
+func (x *HostOutput) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *HostOutput) GetTails() []*Excerpt {
+	if x != nil {
+		return x.Tails
+	}
+	return nil
+}
+
+func (x *HostOutput) GetSeq() uint64 {
+	if x != nil {
+		return x.Seq
+	}
+	return 0
+}
+
+// TailsReceipt is the response to tails.
+type TailsReceipt struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As HostOutput.seq.
+	Seq uint64 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
+	// The leader has dropped them: send them again later.
+	Busy          bool `protobuf:"varint,2,opt,name=busy,proto3" json:"busy,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TailsReceipt) Reset() {
+	*x = TailsReceipt{}
+	mi := &file_muster_v1_output_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TailsReceipt) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TailsReceipt) ProtoMessage() {}
+
+func (x *TailsReceipt) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_output_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TailsReceipt.ProtoReflect.Descriptor instead.
+func (*TailsReceipt) Descriptor() ([]byte, []int) {
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *TailsReceipt) GetSeq() uint64 {
+	if x != nil {
+		return x.Seq
+	}
+	return 0
+}
+
+func (x *TailsReceipt) GetBusy() bool {
+	if x != nil {
+		return x.Busy
+	}
+	return false
+}
+
+// TailsRequest copies tails between nodes.
+type TailsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Tails to keep.
+	Tails []*Excerpt `protobuf:"bytes,1,rep,name=tails,proto3" json:"tails,omitempty"`
+	// Present: return the tails that follow this run.
+	After         *OutputRun `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TailsRequest) Reset() {
+	*x = TailsRequest{}
+	mi := &file_muster_v1_output_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TailsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TailsRequest) ProtoMessage() {}
+
+func (x *TailsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_output_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TailsRequest.ProtoReflect.Descriptor instead.
+func (*TailsRequest) Descriptor() ([]byte, []int) {
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *TailsRequest) GetTails() []*Excerpt {
+	if x != nil {
+		return x.Tails
+	}
+	return nil
+}
+
+func (x *TailsRequest) GetAfter() *OutputRun {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+// TailsResponse is a page of the tails that a node keeps.
+type TailsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty after the last page.
+	Tails         []*Excerpt `protobuf:"bytes,1,rep,name=tails,proto3" json:"tails,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TailsResponse) Reset() {
+	*x = TailsResponse{}
+	mi := &file_muster_v1_output_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TailsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TailsResponse) ProtoMessage() {}
+
+func (x *TailsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_output_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TailsResponse.ProtoReflect.Descriptor instead.
+func (*TailsResponse) Descriptor() ([]byte, []int) {
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *TailsResponse) GetTails() []*Excerpt {
+	if x != nil {
+		return x.Tails
+	}
+	return nil
+}
+
 // Chunk is output of one rank.
 type LogsResponse_Chunk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The rank.
 	Rank uint32 `protobuf:"varint,1,opt,name=rank,proto3" json:"rank,omitempty"`
-	// The bytes as the program wrote them.
+	// The bytes as the program wrote them, with *** for the values of secret variables.
 	Data []byte `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`
 	// With around_failure: when they were written, in Unix milliseconds.
 	UnixMs        int64 `protobuf:"varint,3,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
@@ -401,7 +1095,7 @@ type LogsResponse_Chunk struct {
 
 func (x *LogsResponse_Chunk) Reset() {
 	*x = LogsResponse_Chunk{}
-	mi := &file_muster_v1_output_proto_msgTypes[5]
+	mi := &file_muster_v1_output_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -413,7 +1107,7 @@ func (x *LogsResponse_Chunk) String() string {
 func (*LogsResponse_Chunk) ProtoMessage() {}
 
 func (x *LogsResponse_Chunk) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[5]
+	mi := &file_muster_v1_output_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -471,7 +1165,7 @@ type RankDump_Process struct {
 
 func (x *RankDump_Process) Reset() {
 	*x = RankDump_Process{}
-	mi := &file_muster_v1_output_proto_msgTypes[6]
+	mi := &file_muster_v1_output_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -483,7 +1177,7 @@ func (x *RankDump_Process) String() string {
 func (*RankDump_Process) ProtoMessage() {}
 
 func (x *RankDump_Process) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[6]
+	mi := &file_muster_v1_output_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -541,11 +1235,75 @@ func (x *RankDump_Process) GetStack() string {
 	return ""
 }
 
+// Position is how far a rank was read.
+type LogsCursor_Position struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The spawn order of the run.
+	Order uint64 `protobuf:"varint,1,opt,name=order,proto3" json:"order,omitempty"`
+	// As Excerpt.offset.
+	Offset int64 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
+	// The rank.
+	Rank          uint32 `protobuf:"varint,3,opt,name=rank,proto3" json:"rank,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LogsCursor_Position) Reset() {
+	*x = LogsCursor_Position{}
+	mi := &file_muster_v1_output_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LogsCursor_Position) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LogsCursor_Position) ProtoMessage() {}
+
+func (x *LogsCursor_Position) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_output_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LogsCursor_Position.ProtoReflect.Descriptor instead.
+func (*LogsCursor_Position) Descriptor() ([]byte, []int) {
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{5, 0}
+}
+
+func (x *LogsCursor_Position) GetOrder() uint64 {
+	if x != nil {
+		return x.Order
+	}
+	return 0
+}
+
+func (x *LogsCursor_Position) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *LogsCursor_Position) GetRank() uint32 {
+	if x != nil {
+		return x.Rank
+	}
+	return 0
+}
+
 var File_muster_v1_output_proto protoreflect.FileDescriptor
 
 const file_muster_v1_output_proto_rawDesc = "" +
 	"\n" +
-	"\x16muster/v1/output.proto\x12\tmuster.v1\"\xf1\x01\n" +
+	"\x16muster/v1/output.proto\x12\tmuster.v1\x1a\x15muster/v1/world.proto\"\xf1\x01\n" +
 	"\vLogsRequest\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -587,7 +1345,75 @@ const file_muster_v1_output_proto_rawDesc = "" +
 	"\x05state\x18\x03 \x01(\tR\x05state\x12\x15\n" +
 	"\x06cpu_ns\x18\x04 \x01(\x03R\x05cpuNs\x12\x14\n" +
 	"\x05files\x18\x05 \x03(\tR\x05files\x12\x14\n" +
-	"\x05stack\x18\x06 \x01(\tR\x05stackB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"\x05stack\x18\x06 \x01(\tR\x05stack\"\xb4\x02\n" +
+	"\n" +
+	"LogsCursor\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x01 \x01(\x04R\n" +
+	"generation\x12<\n" +
+	"\tpositions\x18\x02 \x03(\v2\x1e.muster.v1.LogsCursor.PositionR\tpositions\x12\x12\n" +
+	"\x04rank\x18\x03 \x01(\rR\x04rank\x12\x14\n" +
+	"\x05until\x18\x04 \x01(\x03R\x05until\x12\x1c\n" +
+	"\tfollowing\x18\x05 \x01(\bR\tfollowing\x12\x12\n" +
+	"\x04open\x18\x06 \x01(\bR\x04open\x12\x1e\n" +
+	"\n" +
+	"overflowed\x18\a \x01(\bR\n" +
+	"overflowed\x1aL\n" +
+	"\bPosition\x12\x14\n" +
+	"\x05order\x18\x01 \x01(\x04R\x05order\x12\x16\n" +
+	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x12\n" +
+	"\x04rank\x18\x03 \x01(\rR\x04rank\"\xbe\x02\n" +
+	"\tOutputRun\x12\x14\n" +
+	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x02 \x01(\x04R\n" +
+	"generation\x12\x12\n" +
+	"\x04rank\x18\x03 \x01(\rR\x04rank\x12\x14\n" +
+	"\x05order\x18\x04 \x01(\x04R\x05order\x12\x18\n" +
+	"\aattempt\x18\x05 \x01(\rR\aattempt\x12\x16\n" +
+	"\x06serial\x18\x06 \x01(\rR\x06serial\x12\"\n" +
+	"\rbegan_unix_ms\x18\a \x01(\x03R\vbeganUnixMs\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\b \x01(\tR\tclusterId\x12\x12\n" +
+	"\x04pass\x18\t \x01(\tR\x04pass\x12\x18\n" +
+	"\acreated\x18\n" +
+	" \x01(\x04R\acreated\x12\x18\n" +
+	"\amachine\x18\v \x01(\tR\amachine\x12\x14\n" +
+	"\x05owner\x18\f \x01(\tR\x05owner\"\xa0\x01\n" +
+	"\aExcerpt\x12&\n" +
+	"\x03run\x18\x01 \x01(\v2\x14.muster.v1.OutputRunR\x03run\x12\x16\n" +
+	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x12\n" +
+	"\x04data\x18\x03 \x01(\fR\x04data\x12\x12\n" +
+	"\x04size\x18\x04 \x01(\x03R\x04size\x12\x14\n" +
+	"\x05marks\x18\x05 \x03(\x03R\x05marks\x12\x17\n" +
+	"\aunix_ms\x18\x06 \x03(\x03R\x06unixMs\"\xc8\x01\n" +
+	"\vOutputQuery\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12&\n" +
+	"\x03run\x18\x02 \x01(\v2\x14.muster.v1.OutputRunR\x03run\x12\x16\n" +
+	"\x06offset\x18\x03 \x01(\x03R\x06offset\x12\"\n" +
+	"\n" +
+	"last_lines\x18\x04 \x01(\rH\x00R\tlastLines\x88\x01\x01\x12\"\n" +
+	"\runtil_unix_ms\x18\x05 \x01(\x03R\vuntilUnixMs\x12\x12\n" +
+	"\x04dump\x18\x06 \x01(\bR\x04dumpB\r\n" +
+	"\v_last_lines\"\x97\x02\n" +
+	"\n" +
+	"HostOutput\x12&\n" +
+	"\x04host\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04host\x12\x1e\n" +
+	"\vnow_unix_ms\x18\x02 \x01(\x03R\tnowUnixMs\x12\x14\n" +
+	"\x05query\x18\x03 \x01(\x04R\x05query\x12,\n" +
+	"\aexcerpt\x18\x04 \x01(\v2\x12.muster.v1.ExcerptR\aexcerpt\x12'\n" +
+	"\x04dump\x18\x05 \x01(\v2\x13.muster.v1.RankDumpR\x04dump\x12\x18\n" +
+	"\aproblem\x18\x06 \x01(\tR\aproblem\x12(\n" +
+	"\x05tails\x18\a \x03(\v2\x12.muster.v1.ExcerptR\x05tails\x12\x10\n" +
+	"\x03seq\x18\b \x01(\x04R\x03seq\"4\n" +
+	"\fTailsReceipt\x12\x10\n" +
+	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x12\n" +
+	"\x04busy\x18\x02 \x01(\bR\x04busy\"d\n" +
+	"\fTailsRequest\x12(\n" +
+	"\x05tails\x18\x01 \x03(\v2\x12.muster.v1.ExcerptR\x05tails\x12*\n" +
+	"\x05after\x18\x02 \x01(\v2\x14.muster.v1.OutputRunR\x05after\"9\n" +
+	"\rTailsResponse\x12(\n" +
+	"\x05tails\x18\x01 \x03(\v2\x12.muster.v1.ExcerptR\x05tailsB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_output_proto_rawDescOnce sync.Once
@@ -601,25 +1427,45 @@ func file_muster_v1_output_proto_rawDescGZIP() []byte {
 	return file_muster_v1_output_proto_rawDescData
 }
 
-var file_muster_v1_output_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_muster_v1_output_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_muster_v1_output_proto_goTypes = []any{
-	(*LogsRequest)(nil),        // 0: muster.v1.LogsRequest
-	(*LogsResponse)(nil),       // 1: muster.v1.LogsResponse
-	(*DumpRequest)(nil),        // 2: muster.v1.DumpRequest
-	(*DumpResponse)(nil),       // 3: muster.v1.DumpResponse
-	(*RankDump)(nil),           // 4: muster.v1.RankDump
-	(*LogsResponse_Chunk)(nil), // 5: muster.v1.LogsResponse.Chunk
-	(*RankDump_Process)(nil),   // 6: muster.v1.RankDump.Process
+	(*LogsRequest)(nil),         // 0: muster.v1.LogsRequest
+	(*LogsResponse)(nil),        // 1: muster.v1.LogsResponse
+	(*DumpRequest)(nil),         // 2: muster.v1.DumpRequest
+	(*DumpResponse)(nil),        // 3: muster.v1.DumpResponse
+	(*RankDump)(nil),            // 4: muster.v1.RankDump
+	(*LogsCursor)(nil),          // 5: muster.v1.LogsCursor
+	(*OutputRun)(nil),           // 6: muster.v1.OutputRun
+	(*Excerpt)(nil),             // 7: muster.v1.Excerpt
+	(*OutputQuery)(nil),         // 8: muster.v1.OutputQuery
+	(*HostOutput)(nil),          // 9: muster.v1.HostOutput
+	(*TailsReceipt)(nil),        // 10: muster.v1.TailsReceipt
+	(*TailsRequest)(nil),        // 11: muster.v1.TailsRequest
+	(*TailsResponse)(nil),       // 12: muster.v1.TailsResponse
+	(*LogsResponse_Chunk)(nil),  // 13: muster.v1.LogsResponse.Chunk
+	(*RankDump_Process)(nil),    // 14: muster.v1.RankDump.Process
+	(*LogsCursor_Position)(nil), // 15: muster.v1.LogsCursor.Position
+	(*ProcRef)(nil),             // 16: muster.v1.ProcRef
 }
 var file_muster_v1_output_proto_depIdxs = []int32{
-	5, // 0: muster.v1.LogsResponse.chunks:type_name -> muster.v1.LogsResponse.Chunk
-	4, // 1: muster.v1.DumpResponse.ranks:type_name -> muster.v1.RankDump
-	6, // 2: muster.v1.RankDump.processes:type_name -> muster.v1.RankDump.Process
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	13, // 0: muster.v1.LogsResponse.chunks:type_name -> muster.v1.LogsResponse.Chunk
+	4,  // 1: muster.v1.DumpResponse.ranks:type_name -> muster.v1.RankDump
+	14, // 2: muster.v1.RankDump.processes:type_name -> muster.v1.RankDump.Process
+	15, // 3: muster.v1.LogsCursor.positions:type_name -> muster.v1.LogsCursor.Position
+	6,  // 4: muster.v1.Excerpt.run:type_name -> muster.v1.OutputRun
+	6,  // 5: muster.v1.OutputQuery.run:type_name -> muster.v1.OutputRun
+	16, // 6: muster.v1.HostOutput.host:type_name -> muster.v1.ProcRef
+	7,  // 7: muster.v1.HostOutput.excerpt:type_name -> muster.v1.Excerpt
+	4,  // 8: muster.v1.HostOutput.dump:type_name -> muster.v1.RankDump
+	7,  // 9: muster.v1.HostOutput.tails:type_name -> muster.v1.Excerpt
+	7,  // 10: muster.v1.TailsRequest.tails:type_name -> muster.v1.Excerpt
+	6,  // 11: muster.v1.TailsRequest.after:type_name -> muster.v1.OutputRun
+	7,  // 12: muster.v1.TailsResponse.tails:type_name -> muster.v1.Excerpt
+	13, // [13:13] is the sub-list for method output_type
+	13, // [13:13] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_output_proto_init() }
@@ -627,15 +1473,17 @@ func file_muster_v1_output_proto_init() {
 	if File_muster_v1_output_proto != nil {
 		return
 	}
+	file_muster_v1_world_proto_init()
 	file_muster_v1_output_proto_msgTypes[0].OneofWrappers = []any{}
 	file_muster_v1_output_proto_msgTypes[2].OneofWrappers = []any{}
+	file_muster_v1_output_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_output_proto_rawDesc), len(file_muster_v1_output_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -217,7 +217,7 @@ func TestAttacks_OnTheMachine(t *testing.T) {
 		MUSTER_SECRET=$(./muster secret new) ./muster host --world job --state-dir state --log-dir logs --login invitation --user nobody --log-level error &
 		KEY=hunter2 ./muster world create job --procs 1 --secret-env KEY -- sh -c "$1"
 		timeout 30 sh -c 'until ./muster world get job -o json | grep "step.: .7"; do sleep 0.1; done'
-		grep -r -D skip hunter2 state "$2" || true
+		grep -r -D skip hunter2 state logs "$2" || true
 		touch done; wait; ./muster world get job`, Binary(t), program, c.Servers[0].Dir)
 	script.Dir, script.Env = dir, append(os.Environ(), "MUSTER_SERVERS="+c.Addresses())
 	out, err := script.CombinedOutput()
@@ -226,6 +226,6 @@ func TestAttacks_OnTheMachine(t *testing.T) {
 		require.Contains(t, string(out), want)
 	}
 	require.NotRegexp(t, "hunter2|binary file|\033", string(out))
-	require.Regexp(t, `^pass mp1 of nobody, key of 7\n.*cannot stop world job with the pass.*\n.*no valid credential.*\n.*hunter2$`,
+	require.Regexp(t, `^pass mp1 of nobody, key of 7\n.*cannot stop world job with the pass.*\n.*no valid credential.*\n.*\*\*\*$`,
 		c.must("logs", "job/0", "--log-dir", filepath.Join(dir, "logs")))
 }

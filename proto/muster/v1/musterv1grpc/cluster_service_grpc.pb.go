@@ -25,6 +25,7 @@ const (
 	ClusterService_SaveState_FullMethodName      = "/muster.v1.ClusterService/SaveState"
 	ClusterService_RestoreState_FullMethodName   = "/muster.v1.ClusterService/RestoreState"
 	ClusterService_RegisterNode_FullMethodName   = "/muster.v1.ClusterService/RegisterNode"
+	ClusterService_Tails_FullMethodName          = "/muster.v1.ClusterService/Tails"
 	ClusterService_RejoinNode_FullMethodName     = "/muster.v1.ClusterService/RejoinNode"
 	ClusterService_RemoveNode_FullMethodName     = "/muster.v1.ClusterService/RemoveNode"
 	ClusterService_TransferLeader_FullMethodName = "/muster.v1.ClusterService/TransferLeader"
@@ -50,6 +51,8 @@ type ClusterServiceClient interface {
 	RestoreState(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[v1.RestoreStateRequest, v1.RestoreStateResponse], error)
 	// RegisterNode is called by each node when it starts.
 	RegisterNode(ctx context.Context, in *v1.RegisterNodeRequest, opts ...grpc.CallOption) (*v1.RegisterNodeResponse, error)
+	// Tails copies the last output of ranks. Only nodes may call it.
+	Tails(ctx context.Context, in *v1.TailsRequest, opts ...grpc.CallOption) (*v1.TailsResponse, error)
 	// RejoinNode adds a node to the cluster again that has lost its data.
 	RejoinNode(ctx context.Context, in *v1.RejoinNodeRequest, opts ...grpc.CallOption) (*v1.RejoinNodeResponse, error)
 	// RemoveNode removes or replaces a server, unless that would cost the majority.
@@ -132,6 +135,16 @@ func (c *clusterServiceClient) RegisterNode(ctx context.Context, in *v1.Register
 	return out, nil
 }
 
+func (c *clusterServiceClient) Tails(ctx context.Context, in *v1.TailsRequest, opts ...grpc.CallOption) (*v1.TailsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.TailsResponse)
+	err := c.cc.Invoke(ctx, ClusterService_Tails_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *clusterServiceClient) RejoinNode(ctx context.Context, in *v1.RejoinNodeRequest, opts ...grpc.CallOption) (*v1.RejoinNodeResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(v1.RejoinNodeResponse)
@@ -200,6 +213,8 @@ type ClusterServiceServer interface {
 	RestoreState(grpc.ClientStreamingServer[v1.RestoreStateRequest, v1.RestoreStateResponse]) error
 	// RegisterNode is called by each node when it starts.
 	RegisterNode(context.Context, *v1.RegisterNodeRequest) (*v1.RegisterNodeResponse, error)
+	// Tails copies the last output of ranks. Only nodes may call it.
+	Tails(context.Context, *v1.TailsRequest) (*v1.TailsResponse, error)
 	// RejoinNode adds a node to the cluster again that has lost its data.
 	RejoinNode(context.Context, *v1.RejoinNodeRequest) (*v1.RejoinNodeResponse, error)
 	// RemoveNode removes or replaces a server, unless that would cost the majority.
@@ -234,6 +249,9 @@ func (UnimplementedClusterServiceServer) RestoreState(grpc.ClientStreamingServer
 }
 func (UnimplementedClusterServiceServer) RegisterNode(context.Context, *v1.RegisterNodeRequest) (*v1.RegisterNodeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RegisterNode not implemented")
+}
+func (UnimplementedClusterServiceServer) Tails(context.Context, *v1.TailsRequest) (*v1.TailsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Tails not implemented")
 }
 func (UnimplementedClusterServiceServer) RejoinNode(context.Context, *v1.RejoinNodeRequest) (*v1.RejoinNodeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RejoinNode not implemented")
@@ -339,6 +357,24 @@ func _ClusterService_RegisterNode_Handler(srv interface{}, ctx context.Context, 
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ClusterServiceServer).RegisterNode(ctx, req.(*v1.RegisterNodeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ClusterService_Tails_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.TailsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServiceServer).Tails(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ClusterService_Tails_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServiceServer).Tails(ctx, req.(*v1.TailsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -451,6 +487,10 @@ var ClusterService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RegisterNode",
 			Handler:    _ClusterService_RegisterNode_Handler,
+		},
+		{
+			MethodName: "Tails",
+			Handler:    _ClusterService_Tails_Handler,
 		},
 		{
 			MethodName: "RejoinNode",

@@ -25,7 +25,7 @@ var File_muster_v1_system_service_proto protoreflect.FileDescriptor
 
 const file_muster_v1_system_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1emuster/v1/system_service.proto\x12\tmuster.v1\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/system.proto2\x87\b\n" +
+	"\x1emuster/v1/system_service.proto\x12\tmuster.v1\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/output.proto\x1a\x16muster/v1/system.proto2\xf9\b\n" +
 	"\rSystemService\x12L\n" +
 	"\vUpsertWorld\x12\x1d.muster.v1.UpsertWorldRequest\x1a\x1e.muster.v1.UpsertWorldResponse\x127\n" +
 	"\x04Stop\x12\x16.muster.v1.StopRequest\x1a\x17.muster.v1.StopResponse\x127\n" +
@@ -33,7 +33,9 @@ const file_muster_v1_system_service_proto_rawDesc = "" +
 	"\x05Ranks\x12\x17.muster.v1.RanksRequest\x1a\x18.muster.v1.RanksResponse\x12[\n" +
 	"\x10WorldSupervision\x12\".muster.v1.WorldSupervisionRequest\x1a#.muster.v1.WorldSupervisionResponse\x12@\n" +
 	"\aRestart\x12\x19.muster.v1.RestartRequest\x1a\x1a.muster.v1.RestartResponse\x12=\n" +
-	"\x06Signal\x12\x18.muster.v1.SignalRequest\x1a\x19.muster.v1.SignalResponse\x12L\n" +
+	"\x06Signal\x12\x18.muster.v1.SignalRequest\x1a\x19.muster.v1.SignalResponse\x127\n" +
+	"\x04Logs\x12\x16.muster.v1.LogsRequest\x1a\x17.muster.v1.LogsResponse\x127\n" +
+	"\x04Dump\x12\x16.muster.v1.DumpRequest\x1a\x17.muster.v1.DumpResponse\x12L\n" +
 	"\vDeleteWorld\x12\x1d.muster.v1.DeleteWorldRequest\x1a\x1e.muster.v1.DeleteWorldResponse\x12:\n" +
 	"\x05Start\x12\x17.muster.v1.StartRequest\x1a\x18.muster.v1.StartResponse\x12<\n" +
 	"\x05Watch\x12\x17.muster.v1.WatchRequest\x1a\x18.muster.v1.WatchResponse0\x01\x12@\n" +
@@ -51,29 +53,33 @@ var file_muster_v1_system_service_proto_goTypes = []any{
 	(*v1.WorldSupervisionRequest)(nil),  // 4: muster.v1.WorldSupervisionRequest
 	(*v1.RestartRequest)(nil),           // 5: muster.v1.RestartRequest
 	(*v1.SignalRequest)(nil),            // 6: muster.v1.SignalRequest
-	(*v1.DeleteWorldRequest)(nil),       // 7: muster.v1.DeleteWorldRequest
-	(*v1.StartRequest)(nil),             // 8: muster.v1.StartRequest
-	(*v1.WatchRequest)(nil),             // 9: muster.v1.WatchRequest
-	(*v1.HistoryRequest)(nil),           // 10: muster.v1.HistoryRequest
-	(*v1.ViewStopRequest)(nil),          // 11: muster.v1.ViewStopRequest
-	(*v1.HostsRequest)(nil),             // 12: muster.v1.HostsRequest
-	(*v1.ScheduleHostRequest)(nil),      // 13: muster.v1.ScheduleHostRequest
-	(*v1.ExplainRequest)(nil),           // 14: muster.v1.ExplainRequest
-	(*v1.UpsertWorldResponse)(nil),      // 15: muster.v1.UpsertWorldResponse
-	(*v1.StopResponse)(nil),             // 16: muster.v1.StopResponse
-	(*v1.ViewResponse)(nil),             // 17: muster.v1.ViewResponse
-	(*v1.RanksResponse)(nil),            // 18: muster.v1.RanksResponse
-	(*v1.WorldSupervisionResponse)(nil), // 19: muster.v1.WorldSupervisionResponse
-	(*v1.RestartResponse)(nil),          // 20: muster.v1.RestartResponse
-	(*v1.SignalResponse)(nil),           // 21: muster.v1.SignalResponse
-	(*v1.DeleteWorldResponse)(nil),      // 22: muster.v1.DeleteWorldResponse
-	(*v1.StartResponse)(nil),            // 23: muster.v1.StartResponse
-	(*v1.WatchResponse)(nil),            // 24: muster.v1.WatchResponse
-	(*v1.HistoryResponse)(nil),          // 25: muster.v1.HistoryResponse
-	(*v1.ViewStopResponse)(nil),         // 26: muster.v1.ViewStopResponse
-	(*v1.HostsResponse)(nil),            // 27: muster.v1.HostsResponse
-	(*v1.ScheduleHostResponse)(nil),     // 28: muster.v1.ScheduleHostResponse
-	(*v1.ExplainResponse)(nil),          // 29: muster.v1.ExplainResponse
+	(*v1.LogsRequest)(nil),              // 7: muster.v1.LogsRequest
+	(*v1.DumpRequest)(nil),              // 8: muster.v1.DumpRequest
+	(*v1.DeleteWorldRequest)(nil),       // 9: muster.v1.DeleteWorldRequest
+	(*v1.StartRequest)(nil),             // 10: muster.v1.StartRequest
+	(*v1.WatchRequest)(nil),             // 11: muster.v1.WatchRequest
+	(*v1.HistoryRequest)(nil),           // 12: muster.v1.HistoryRequest
+	(*v1.ViewStopRequest)(nil),          // 13: muster.v1.ViewStopRequest
+	(*v1.HostsRequest)(nil),             // 14: muster.v1.HostsRequest
+	(*v1.ScheduleHostRequest)(nil),      // 15: muster.v1.ScheduleHostRequest
+	(*v1.ExplainRequest)(nil),           // 16: muster.v1.ExplainRequest
+	(*v1.UpsertWorldResponse)(nil),      // 17: muster.v1.UpsertWorldResponse
+	(*v1.StopResponse)(nil),             // 18: muster.v1.StopResponse
+	(*v1.ViewResponse)(nil),             // 19: muster.v1.ViewResponse
+	(*v1.RanksResponse)(nil),            // 20: muster.v1.RanksResponse
+	(*v1.WorldSupervisionResponse)(nil), // 21: muster.v1.WorldSupervisionResponse
+	(*v1.RestartResponse)(nil),          // 22: muster.v1.RestartResponse
+	(*v1.SignalResponse)(nil),           // 23: muster.v1.SignalResponse
+	(*v1.LogsResponse)(nil),             // 24: muster.v1.LogsResponse
+	(*v1.DumpResponse)(nil),             // 25: muster.v1.DumpResponse
+	(*v1.DeleteWorldResponse)(nil),      // 26: muster.v1.DeleteWorldResponse
+	(*v1.StartResponse)(nil),            // 27: muster.v1.StartResponse
+	(*v1.WatchResponse)(nil),            // 28: muster.v1.WatchResponse
+	(*v1.HistoryResponse)(nil),          // 29: muster.v1.HistoryResponse
+	(*v1.ViewStopResponse)(nil),         // 30: muster.v1.ViewStopResponse
+	(*v1.HostsResponse)(nil),            // 31: muster.v1.HostsResponse
+	(*v1.ScheduleHostResponse)(nil),     // 32: muster.v1.ScheduleHostResponse
+	(*v1.ExplainResponse)(nil),          // 33: muster.v1.ExplainResponse
 }
 var file_muster_v1_system_service_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.SystemService.UpsertWorld:input_type -> muster.v1.UpsertWorldRequest
@@ -83,31 +89,35 @@ var file_muster_v1_system_service_proto_depIdxs = []int32{
 	4,  // 4: muster.v1.SystemService.WorldSupervision:input_type -> muster.v1.WorldSupervisionRequest
 	5,  // 5: muster.v1.SystemService.Restart:input_type -> muster.v1.RestartRequest
 	6,  // 6: muster.v1.SystemService.Signal:input_type -> muster.v1.SignalRequest
-	7,  // 7: muster.v1.SystemService.DeleteWorld:input_type -> muster.v1.DeleteWorldRequest
-	8,  // 8: muster.v1.SystemService.Start:input_type -> muster.v1.StartRequest
-	9,  // 9: muster.v1.SystemService.Watch:input_type -> muster.v1.WatchRequest
-	10, // 10: muster.v1.SystemService.History:input_type -> muster.v1.HistoryRequest
-	11, // 11: muster.v1.SystemService.ViewStop:input_type -> muster.v1.ViewStopRequest
-	12, // 12: muster.v1.SystemService.Hosts:input_type -> muster.v1.HostsRequest
-	13, // 13: muster.v1.SystemService.ScheduleHost:input_type -> muster.v1.ScheduleHostRequest
-	14, // 14: muster.v1.SystemService.Explain:input_type -> muster.v1.ExplainRequest
-	15, // 15: muster.v1.SystemService.UpsertWorld:output_type -> muster.v1.UpsertWorldResponse
-	16, // 16: muster.v1.SystemService.Stop:output_type -> muster.v1.StopResponse
-	17, // 17: muster.v1.SystemService.View:output_type -> muster.v1.ViewResponse
-	18, // 18: muster.v1.SystemService.Ranks:output_type -> muster.v1.RanksResponse
-	19, // 19: muster.v1.SystemService.WorldSupervision:output_type -> muster.v1.WorldSupervisionResponse
-	20, // 20: muster.v1.SystemService.Restart:output_type -> muster.v1.RestartResponse
-	21, // 21: muster.v1.SystemService.Signal:output_type -> muster.v1.SignalResponse
-	22, // 22: muster.v1.SystemService.DeleteWorld:output_type -> muster.v1.DeleteWorldResponse
-	23, // 23: muster.v1.SystemService.Start:output_type -> muster.v1.StartResponse
-	24, // 24: muster.v1.SystemService.Watch:output_type -> muster.v1.WatchResponse
-	25, // 25: muster.v1.SystemService.History:output_type -> muster.v1.HistoryResponse
-	26, // 26: muster.v1.SystemService.ViewStop:output_type -> muster.v1.ViewStopResponse
-	27, // 27: muster.v1.SystemService.Hosts:output_type -> muster.v1.HostsResponse
-	28, // 28: muster.v1.SystemService.ScheduleHost:output_type -> muster.v1.ScheduleHostResponse
-	29, // 29: muster.v1.SystemService.Explain:output_type -> muster.v1.ExplainResponse
-	15, // [15:30] is the sub-list for method output_type
-	0,  // [0:15] is the sub-list for method input_type
+	7,  // 7: muster.v1.SystemService.Logs:input_type -> muster.v1.LogsRequest
+	8,  // 8: muster.v1.SystemService.Dump:input_type -> muster.v1.DumpRequest
+	9,  // 9: muster.v1.SystemService.DeleteWorld:input_type -> muster.v1.DeleteWorldRequest
+	10, // 10: muster.v1.SystemService.Start:input_type -> muster.v1.StartRequest
+	11, // 11: muster.v1.SystemService.Watch:input_type -> muster.v1.WatchRequest
+	12, // 12: muster.v1.SystemService.History:input_type -> muster.v1.HistoryRequest
+	13, // 13: muster.v1.SystemService.ViewStop:input_type -> muster.v1.ViewStopRequest
+	14, // 14: muster.v1.SystemService.Hosts:input_type -> muster.v1.HostsRequest
+	15, // 15: muster.v1.SystemService.ScheduleHost:input_type -> muster.v1.ScheduleHostRequest
+	16, // 16: muster.v1.SystemService.Explain:input_type -> muster.v1.ExplainRequest
+	17, // 17: muster.v1.SystemService.UpsertWorld:output_type -> muster.v1.UpsertWorldResponse
+	18, // 18: muster.v1.SystemService.Stop:output_type -> muster.v1.StopResponse
+	19, // 19: muster.v1.SystemService.View:output_type -> muster.v1.ViewResponse
+	20, // 20: muster.v1.SystemService.Ranks:output_type -> muster.v1.RanksResponse
+	21, // 21: muster.v1.SystemService.WorldSupervision:output_type -> muster.v1.WorldSupervisionResponse
+	22, // 22: muster.v1.SystemService.Restart:output_type -> muster.v1.RestartResponse
+	23, // 23: muster.v1.SystemService.Signal:output_type -> muster.v1.SignalResponse
+	24, // 24: muster.v1.SystemService.Logs:output_type -> muster.v1.LogsResponse
+	25, // 25: muster.v1.SystemService.Dump:output_type -> muster.v1.DumpResponse
+	26, // 26: muster.v1.SystemService.DeleteWorld:output_type -> muster.v1.DeleteWorldResponse
+	27, // 27: muster.v1.SystemService.Start:output_type -> muster.v1.StartResponse
+	28, // 28: muster.v1.SystemService.Watch:output_type -> muster.v1.WatchResponse
+	29, // 29: muster.v1.SystemService.History:output_type -> muster.v1.HistoryResponse
+	30, // 30: muster.v1.SystemService.ViewStop:output_type -> muster.v1.ViewStopResponse
+	31, // 31: muster.v1.SystemService.Hosts:output_type -> muster.v1.HostsResponse
+	32, // 32: muster.v1.SystemService.ScheduleHost:output_type -> muster.v1.ScheduleHostResponse
+	33, // 33: muster.v1.SystemService.Explain:output_type -> muster.v1.ExplainResponse
+	17, // [17:34] is the sub-list for method output_type
+	0,  // [0:17] is the sub-list for method input_type
 	0,  // [0:0] is the sub-list for extension type_name
 	0,  // [0:0] is the sub-list for extension extendee
 	0,  // [0:0] is the sub-list for field type_name

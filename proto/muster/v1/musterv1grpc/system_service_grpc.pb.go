@@ -27,6 +27,8 @@ const (
 	SystemService_WorldSupervision_FullMethodName = "/muster.v1.SystemService/WorldSupervision"
 	SystemService_Restart_FullMethodName          = "/muster.v1.SystemService/Restart"
 	SystemService_Signal_FullMethodName           = "/muster.v1.SystemService/Signal"
+	SystemService_Logs_FullMethodName             = "/muster.v1.SystemService/Logs"
+	SystemService_Dump_FullMethodName             = "/muster.v1.SystemService/Dump"
 	SystemService_DeleteWorld_FullMethodName      = "/muster.v1.SystemService/DeleteWorld"
 	SystemService_Start_FullMethodName            = "/muster.v1.SystemService/Start"
 	SystemService_Watch_FullMethodName            = "/muster.v1.SystemService/Watch"
@@ -58,6 +60,10 @@ type SystemServiceClient interface {
 	Restart(ctx context.Context, in *v1.RestartRequest, opts ...grpc.CallOption) (*v1.RestartResponse, error)
 	// Signal sends a signal to programs that hosts run.
 	Signal(ctx context.Context, in *v1.SignalRequest, opts ...grpc.CallOption) (*v1.SignalResponse, error)
+	// Logs reads the output of ranks from their hosts, or else its end from the servers.
+	Logs(ctx context.Context, in *v1.LogsRequest, opts ...grpc.CallOption) (*v1.LogsResponse, error)
+	// Dump reads the stacks and open files of programs that hosts run.
+	Dump(ctx context.Context, in *v1.DumpRequest, opts ...grpc.CallOption) (*v1.DumpResponse, error)
 	// DeleteWorld deletes an ended world.
 	DeleteWorld(ctx context.Context, in *v1.DeleteWorldRequest, opts ...grpc.CallOption) (*v1.DeleteWorldResponse, error)
 	// Start starts a stopped system again.
@@ -150,6 +156,26 @@ func (c *systemServiceClient) Signal(ctx context.Context, in *v1.SignalRequest, 
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(v1.SignalResponse)
 	err := c.cc.Invoke(ctx, SystemService_Signal_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *systemServiceClient) Logs(ctx context.Context, in *v1.LogsRequest, opts ...grpc.CallOption) (*v1.LogsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.LogsResponse)
+	err := c.cc.Invoke(ctx, SystemService_Logs_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *systemServiceClient) Dump(ctx context.Context, in *v1.DumpRequest, opts ...grpc.CallOption) (*v1.DumpResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.DumpResponse)
+	err := c.cc.Invoke(ctx, SystemService_Dump_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -266,6 +292,10 @@ type SystemServiceServer interface {
 	Restart(context.Context, *v1.RestartRequest) (*v1.RestartResponse, error)
 	// Signal sends a signal to programs that hosts run.
 	Signal(context.Context, *v1.SignalRequest) (*v1.SignalResponse, error)
+	// Logs reads the output of ranks from their hosts, or else its end from the servers.
+	Logs(context.Context, *v1.LogsRequest) (*v1.LogsResponse, error)
+	// Dump reads the stacks and open files of programs that hosts run.
+	Dump(context.Context, *v1.DumpRequest) (*v1.DumpResponse, error)
 	// DeleteWorld deletes an ended world.
 	DeleteWorld(context.Context, *v1.DeleteWorldRequest) (*v1.DeleteWorldResponse, error)
 	// Start starts a stopped system again.
@@ -314,6 +344,12 @@ func (UnimplementedSystemServiceServer) Restart(context.Context, *v1.RestartRequ
 }
 func (UnimplementedSystemServiceServer) Signal(context.Context, *v1.SignalRequest) (*v1.SignalResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Signal not implemented")
+}
+func (UnimplementedSystemServiceServer) Logs(context.Context, *v1.LogsRequest) (*v1.LogsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Logs not implemented")
+}
+func (UnimplementedSystemServiceServer) Dump(context.Context, *v1.DumpRequest) (*v1.DumpResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Dump not implemented")
 }
 func (UnimplementedSystemServiceServer) DeleteWorld(context.Context, *v1.DeleteWorldRequest) (*v1.DeleteWorldResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteWorld not implemented")
@@ -482,6 +518,42 @@ func _SystemService_Signal_Handler(srv interface{}, ctx context.Context, dec fun
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(SystemServiceServer).Signal(ctx, req.(*v1.SignalRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _SystemService_Logs_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.LogsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SystemServiceServer).Logs(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: SystemService_Logs_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SystemServiceServer).Logs(ctx, req.(*v1.LogsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _SystemService_Dump_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.DumpRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SystemServiceServer).Dump(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: SystemService_Dump_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SystemServiceServer).Dump(ctx, req.(*v1.DumpRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -657,6 +729,14 @@ var SystemService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Signal",
 			Handler:    _SystemService_Signal_Handler,
+		},
+		{
+			MethodName: "Logs",
+			Handler:    _SystemService_Logs_Handler,
+		},
+		{
+			MethodName: "Dump",
+			Handler:    _SystemService_Dump_Handler,
 		},
 		{
 			MethodName: "DeleteWorld",

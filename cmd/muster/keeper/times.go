@@ -1,0 +1,73 @@
+package keeper
+
+import (
+	"encoding/binary"
+	"os"
+	"time"
+)
+
+// TimesOf returns the name of the file with the marks of a log. A mark is two little-endian int64:
+// the number of bytes that the run had written, and the time of the next write in Unix
+// milliseconds. The first mark is that of the log's first byte. The file is created with the second
+// mark, so the start of a program does not pay for it.
+func TimesOf(log string) string { return log + ".times" }
+
+const (
+	// MarkBytes is the size of a mark.
+	MarkBytes = 16
+	// markInterval is the least time between two marks.
+	markInterval = 5 * time.Millisecond
+	// minTimesBytes is the size that a file of marks may always reach. Beyond it, the limit of the log
+	// applies.
+	minTimesBytes = 1 << 20
+)
+
+// times writes the marks of a log. Errors only cost marks.
+type times struct {
+	path   string
+	limit  int64
+	offset int64
+
+	file    *os.File
+	size    int64
+	last    time.Time
+	pending []byte
+}
+
+// mark notes the time of a write that is about to happen.
+func (t *times) mark() {
+	now, first := time.Now(), t.last.IsZero()
+	if now.Sub(t.last) < markInterval || t.limit > 0 && t.size >= max(t.limit, minTimesBytes) {
+		return
+	}
+	if t.add(now); !first {
+		t.flush()
+	}
+}
+
+func (t *times) add(now time.Time) {
+	t.last = now
+	t.pending = binary.LittleEndian.AppendUint64(t.pending, uint64(t.offset))
+	t.pending = binary.LittleEndian.AppendUint64(t.pending, uint64(now.UnixMilli()))
+}
+
+func (t *times) flush() {
+	if t.file == nil {
+		t.file, _ = os.OpenFile(t.path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o640)
+	}
+	if _, err := t.file.WriteAt(t.pending, t.size); err != nil {
+		t.pending = t.pending[:min(len(t.pending), MarkBytes)] // it may be the first
+		return
+	}
+	t.size, t.pending = t.size+int64(len(t.pending)), t.pending[:0]
+}
+
+// rotate renames the file, and begins a new one.
+func (t *times) rotate(older string) {
+	t.flush()
+	_ = t.file.Close()
+	_ = os.Rename(t.path, older)
+	t.file, t.size, t.pending = nil, 0, t.pending[:0]
+	t.add(time.Now())
+	t.flush()
+}

@@ -1,0 +1,112 @@
+package output
+
+import (
+	"bufio"
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"google.golang.org/protobuf/encoding/protodelim"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// Each world has a file of length-prefixed tails. New ones are appended, and the file is replaced
+// when half of it is outdated. Files are not synced: that would delay the Raft log, and the other
+// nodes have copies.
+
+func (s *store) path(key worldKey) string {
+	return filepath.Join(s.dir, fmt.Sprintf("%d.%d", key.generation, key.created))
+}
+
+// load reads each file up to its first damage, and removes those without a tail.
+func (s *store) load() {
+	entries, _ := os.ReadDir(s.dir) // there may be none
+	for _, entry := range entries {
+		path := filepath.Join(s.dir, entry.Name())
+		f, err := os.Open(path)
+		if err != nil {
+			continue
+		}
+		used := false
+		for r := bufio.NewReader(f); ; used = true {
+			e := &musterv1.Excerpt{}
+			if protodelim.UnmarshalFrom(r, e) != nil || !validTail(e) || s.path(keyOf(e.Run)) != path {
+				break
+			}
+			s.add(e)
+		}
+		if _ = f.Close(); !used {
+			_ = os.Remove(path)
+		}
+	}
+}
+
+// save writes the changes since the last call, and returns the first error.
+func (s *store) save(hasRoom func() bool) (first error) {
+	worlds := s.all()
+	if s.dir == "" || len(worlds) == 0 || !hasRoom() {
+		return nil
+	}
+	for key, w := range worlds {
+		s.mu.Lock()
+		tails, rewrite := w.unsaved, w.rewrite
+		if w.unsaved, w.rewrite = nil, false; rewrite {
+			tails, _ = w.list(0, allRanks, allRanks)
+			w.journal = w.cost
+		}
+		s.mu.Unlock()
+		var err error
+		if rewrite {
+			err = replaceFile(s.path(key), tails)
+		} else if len(tails) > 0 {
+			err = writeTails(s.path(key), os.O_APPEND, tails)
+		}
+		if err != nil {
+			s.mu.Lock()
+			w.rewrite, first = true, cmp.Or(first, err)
+			s.mu.Unlock()
+		}
+	}
+	return first
+}
+
+func replaceFile(path string, tails []*musterv1.Excerpt) error {
+	_ = os.Mkdir(filepath.Dir(path), 0o700) // if it is missing, the write fails
+	if err := writeTails(path+".new", os.O_CREATE|os.O_TRUNC, tails); err != nil {
+		_ = os.Remove(path + ".new")
+		return err
+	}
+	return os.Rename(path+".new", path)
+}
+
+func writeTails(path string, flags int, tails []*musterv1.Excerpt) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|flags, 0o600)
+	if err != nil {
+		return err
+	}
+	w := bufio.NewWriter(f)
+	for _, e := range tails {
+		if _, err = protodelim.MarshalTo(w, e); err != nil {
+			break
+		}
+	}
+	return cmp.Or(err, w.Flush(), f.Close())
+}
+
+// expire drops the tails and the files of forgotten worlds.
+func (s *store) expire(forgotten func(key worldKey, name string) bool) {
+	for key, w := range s.all() {
+		if !forgotten(key, w.name) {
+			continue
+		}
+		s.mu.Lock()
+		delete(s.worlds, key)
+		s.cost -= w.cost
+		s.mu.Unlock()
+		if s.dir != "" {
+			_ = os.Remove(s.path(key)) // else it is loaded and expired again
+		}
+	}
+}

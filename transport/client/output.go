@@ -1,0 +1,149 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// Logs reads a page of the output of ranks. Repeat it with the cursor of the response while that
+// has more or, to follow the output, until it has ended.
+func (c *Cluster) Logs(ctx context.Context, req *musterv1.LogsRequest) (*musterv1.LogsResponse, error) {
+	return do(ctx, c.client, call{op: "logs", read: true, slow: true}, rpc(newSystem, systemService.Logs, req))
+}
+
+// Dump reads the stacks and open files of programs that hosts run.
+func (c *Cluster) Dump(ctx context.Context, req *musterv1.DumpRequest) (*musterv1.DumpResponse, error) {
+	return do(ctx, c.client, call{op: "dump", read: true, slow: true}, rpc(newSystem, systemService.Dump, req))
+}
+
+// OutputHandler is a HostHandler that serves the output and the stacks of its programs.
+type OutputHandler interface {
+	// Query returns the excerpt or the dump, in at most 48 KiB. It is called concurrently.
+	Query(ctx context.Context, q *musterv1.OutputQuery) (*musterv1.HostOutput, error)
+}
+
+// maxQueries bounds the queries that a host works on. The leader sends one for output and one for a
+// dump at a time, so there are more only if the disk hangs.
+const maxQueries = 8
+
+var errTailsDropped = errors.New("the leader receives too much output")
+
+// outputLane holds the tails that wait for a session. The zero value is ready for use.
+type outputLane struct {
+	queries atomic.Int32
+
+	mu        sync.Mutex
+	announced []*musterv1.Excerpt
+	seq       uint64
+	tails     []*musterv1.Excerpt
+	busy      chan bool // receives the receipt of tails
+}
+
+// AnnounceOutput reports that a run has written size bytes. Call it before Exited, so that a reader
+// that has seen the exit finds the output.
+func (r *Rank) AnnounceOutput(run *musterv1.OutputRun, size int64) {
+	o := &r.host.output
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.announced = append(o.announced, &musterv1.Excerpt{Run: run, Size: size})
+}
+
+// SendTails sends the new output of a host's programs, at most 48 KiB, and waits until the servers
+// have it. It must not be called concurrently.
+func (m *Member) SendTails(ctx context.Context, tails []*musterv1.Excerpt) error {
+	if m.host == nil {
+		return errors.New("send tails: the member is not a host")
+	}
+	o, busy := &m.host.output, make(chan bool, 1)
+	o.mu.Lock()
+	o.seq, o.tails, o.busy = o.seq+1, tails, busy
+	o.mu.Unlock()
+	m.poke()
+	select {
+	case dropped := <-busy:
+		if dropped {
+			return errTailsDropped
+		}
+		return nil
+	case <-m.done:
+		return cmp.Or(m.Err(), ErrClosed)
+	case <-ctx.Done():
+		return contextError(ctx)
+	}
+}
+
+func (o *outputLane) receive(r *musterv1.TailsReceipt) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.busy != nil && r.GetSeq() == o.seq {
+		o.busy <- r.GetBusy()
+		o.tails, o.busy = nil, nil
+	}
+}
+
+// query answers a query on a goroutine that ends with the handler. The session does not wait for
+// it, since a hanging disk must not stop reports.
+func (s *session) query(q *musterv1.OutputQuery) {
+	h := s.member.host
+	if h == nil || h.output.queries.Load() >= maxQueries {
+		return
+	}
+	h.output.queries.Add(1)
+	go func() {
+		defer h.output.queries.Add(-1)
+		answer := &musterv1.HostOutput{Problem: "it does not offer that"}
+		if handler, ok := h.handler.(OutputHandler); ok {
+			var err error
+			if answer, err = handler.Query(s.stream.Context(), q); err != nil {
+				answer = &musterv1.HostOutput{Problem: shortCause(err)}
+			}
+		}
+		answer.Query = q.GetId()
+		select {
+		case s.output <- answer:
+			h.poke()
+		default: // the leader has given up
+		}
+	}()
+}
+
+func (s *session) sendAnnounced() {
+	o := &s.member.host.output
+	o.mu.Lock()
+	announced := o.announced
+	o.announced = nil
+	o.mu.Unlock()
+	for some := range slices.Chunk(announced, 32) { // each has less than 1 KiB
+		s.sendHostOutput(&musterv1.HostOutput{Tails: some})
+	}
+}
+
+// sendOutput sends answers to queries, and tails that this session has not sent.
+func (s *session) sendOutput() {
+	if s.member.host == nil {
+		return
+	}
+	for range len(s.output) {
+		s.sendHostOutput(<-s.output)
+	}
+	o := &s.member.host.output
+	o.mu.Lock()
+	seq, tails, waits := o.seq, o.tails, o.busy != nil
+	o.mu.Unlock()
+	if waits && seq != s.tails {
+		s.tails = seq
+		s.sendHostOutput(&musterv1.HostOutput{Seq: seq, Tails: tails})
+	}
+}
+
+func (s *session) sendHostOutput(o *musterv1.HostOutput) {
+	o.Host, o.NowUnixMs = s.member.Proc(), time.Now().UnixMilli()
+	s.send(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Output{Output: o}})
+}

@@ -1,0 +1,123 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/proto/muster/v1/musterv1grpc"
+	"muster/system/output"
+	"muster/transport/form"
+	"muster/transport/rpcstatus"
+	"muster/transport/tlsconf"
+)
+
+func (v *systemService) Logs(ctx context.Context, q *musterv1.LogsRequest) (*musterv1.LogsResponse, error) {
+	cursor, err := output.ParseCursor(q.GetCursor())
+	if err != nil {
+		return nil, form.Invalid("cursor", "%v", err)
+	}
+	world, leave, err := v.s.beginOutput(ctx, q, cmp.Or(cursor.Generation, q.GetGeneration()))
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
+	if q.GetAttempt() > world.Attempt {
+		return nil, notFound("attempt", "world %s has no attempt %d: the latest is %d", world.World, q.GetAttempt(), world.Attempt)
+	}
+	term := v.s.cfg.System.TermContext()
+	var r *musterv1.LogsResponse
+	if !q.GetAroundFailure() {
+		r = v.s.cfg.Output.Logs(ctx, world, q, cursor)
+	} else if r = v.s.cfg.Output.AroundFailure(ctx, world, q); r == nil {
+		return nil, notFound("around_failure", "no such failure of world %s is known: see 'muster world history %[1]s'", world.World)
+	}
+	if term.Err() != nil { // the hosts have left for the next leader
+		return nil, errNotLeading
+	}
+	return r, nil
+}
+
+func (v *systemService) Dump(ctx context.Context, q *musterv1.DumpRequest) (*musterv1.DumpResponse, error) {
+	world, leave, err := v.s.beginOutput(ctx, q, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
+	switch r := v.s.cfg.Output.Dump(ctx, world, q.Rank); {
+	case r != nil:
+		return r, nil
+	case q.Rank != nil:
+		return nil, notFound("rank", "no host runs rank %d of world %s now", q.GetRank(), q.GetWorld())
+	}
+	return nil, notFound("world", "no host runs a rank of world %s now", q.GetWorld())
+}
+
+type outputRequest interface {
+	proto.Message
+	GetWorld() string
+	GetRank() uint32
+}
+
+// beginOutput returns the world of a request, and waits for the caller's turn. These calls wait for
+// hosts, so they do not share the turns of pages.
+func (s *Server) beginOutput(ctx context.Context, q outputRequest, generation uint64) (world *musterv1.WorldRecord, leave func(), err error) {
+	if _, err := s.read(ctx, q, func(st *fsm.State, r fsm.Rights) { world = st.Record(r, q.GetWorld(), generation) }); err != nil {
+		return nil, nil, err
+	}
+	switch {
+	case world == nil && generation != 0:
+		return nil, nil, notFound("generation", "there is no generation %d of world %s", generation, q.GetWorld())
+	case world == nil:
+		return nil, nil, notFound("world", "there is no world %s", q.GetWorld())
+	case !fsm.HasRank(world.Spec, q.GetRank()):
+		return nil, nil, notFound("rank", "world %s has no rank %d", q.GetWorld(), q.GetRank())
+	}
+	own, err := s.readers.Enter(ctx, fmt.Sprint("output ", callerOf(ctx).GetKind(), callerOf(ctx).GetName()), 1, maxOwnPages)
+	if err == nil {
+		if all, err := s.readers.Enter(ctx, "output", 1, maxPages); err == nil {
+			return world, func() { all(); own() }, nil
+		}
+		own()
+	}
+	s.cfg.Limited(LimitPages)
+	return nil, nil, rpcstatus.New(musterv1.Reason_REASON_FULL, "too many calls read output already: try again in a moment")
+}
+
+func (v *clusterService) Tails(_ context.Context, q *musterv1.TailsRequest) (*musterv1.TailsResponse, error) {
+	return v.s.cfg.Output.Tails(q), nil
+}
+
+// Others implements output.Peers.
+func (s *Server) Others() []*musterv1.NodeStatus {
+	return slices.DeleteFunc(s.cfg.Node.Peers(), func(p *musterv1.NodeStatus) bool { return p.GetName() == s.cfg.Node.Name() })
+}
+
+// Tails implements output.Peers.
+func (s *Server) Tails(ctx context.Context, peer *musterv1.NodeStatus, q *musterv1.TailsRequest) (*musterv1.TailsResponse, error) {
+	conn, err := s.peers.get(peer.GetName(), peer.GetAddress())
+	if err != nil {
+		return nil, err
+	}
+	return musterv1grpc.NewClusterServiceClient(conn).Tails(ctx, q)
+}
+
+// Proves reports whether a run has its own pass, which may have expired. Without keys no proof is
+// needed.
+func (k Keys) Proves(run *musterv1.OutputRun) bool {
+	if k.Keyring == nil {
+		return true
+	}
+	token, _ := tlsconf.ParseToken(run.GetPass())
+	secret := k.Find(token.Fingerprint)
+	if token.Kind != tlsconf.KindPass || secret == nil || !secret.Issued(token) {
+		return false
+	}
+	of, _ := token.Run()
+	return of.World == run.World && of.Rank == run.Rank && of.Order == run.Order
+}
