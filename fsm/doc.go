@@ -43,6 +43,7 @@
 //	pending.go, timers.go, due.go     orders that were not accepted, and deadlines
 //	settings.go, requests.go          settings, and requests that must not be applied twice
 //	view.go, roll.go, hosts.go        what operators read
+//	output.go                         which host has the output of a run
 //	explain.go, waiting.go            why something happens, or does not
 //	events.go, gather.go, notify.go   the histories of worlds and of the cluster, and who gets the events
 //	snapshot.go, load.go, restore.go  how a state is saved, loaded and replaced
