@@ -37,7 +37,7 @@ func newLogs(c *cli) *cobra.Command {
 If a host has gone, the servers still have the last output of its ranks.
 
 With --state-dir or --log-dir, read the files of this machine instead. That needs no cluster.`,
-		Example: `  muster logs train -n 5
+		Example: `  muster logs train -n 1
   muster logs train/3 -f
   muster logs train/3 --attempt 1
   muster logs train --around-failure
