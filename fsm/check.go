@@ -466,7 +466,7 @@ func (s *State) checkPhase() error {
 func (s *State) checkEnded() error {
 	last := uint64(0)
 	for _, rec := range s.ended {
-		if rec.Ended < last || s.byGeneration[rec.Generation] != nil {
+		if rec.Ended < last || rec.Generation > s.core.Generation || s.byGeneration[rec.Generation] != nil {
 			return fmt.Errorf("ended world %s, generation %d, is out of order or still lives", rec.World, rec.Generation)
 		}
 		if err := s.checkWorldRecord(rec); err != nil {

@@ -17,7 +17,7 @@ import (
 // size of the state. These tests remove everything beyond the limit: a query that visits it panics.
 
 // large returns a state with one world. The first of its members are unhealthy.
-func large(t *testing.T, spec *musterv1.WorldSpec, members, unhealthy uint32) *State {
+func large(t testing.TB, spec *musterv1.WorldSpec, members, unhealthy uint32) *State {
 	s := New()
 	apply := func(commands ...*musterv1.Command) []*musterv1.Outcome {
 		a, err := s.Apply(1, 1, &musterv1.Entry{Format: EntryFormat, RaftTerm: 1, Epoch: s.Epoch(), StampNs: s.ClockNs() + 1e12, Commands: commands})

@@ -86,14 +86,7 @@ func (s *State) ContinueRoll(r *Roll) {
 		return
 	}
 	if w := s.byGeneration[r.answer.Generation]; w != nil {
-		for rank, slot := range w.members.from(from) {
-			if visited++; visited > rollStep || r.bytes >= pageBytes {
-				r.answer.NextRank = rank
-				return
-			}
-			rec := s.recs.at(slot)
-			r.add(rank, rankState{rec.health, rec.assigned(), rec.extra != nil && rec.extra.failedActorCount > 0}, rec.machineName)
-		}
+		s.rollMembers(r, w, from)
 	}
 	for _, p := range s.outcomes.from(r.answer.Generation, from) {
 		if visited += len(p.FateIndexes); visited > rollStep || r.bytes >= pageBytes {
@@ -108,6 +101,38 @@ func (s *State) ContinueRoll(r *Roll) {
 			i++
 		}
 	}
+}
+
+// rollMembers is a step in a living world. It reads the records in batches, so that their cache
+// misses overlap (BenchmarkRoll).
+func (s *State) rollMembers(r *Roll, w *world, from uint32) {
+	const batch = 200
+	var recs [batch]*record
+	var states [batch]rankState
+	n, visited := 0, 0
+	flush := func() {
+		for i, rec := range recs[:n] {
+			states[i].health, states[i].state = rec.health, rec.assigned()
+		}
+		for i, rec := range recs[:n] {
+			states[i].failedActors = rec.isAlive() && rec.extra != nil && rec.extra.failedActorCount > 0
+		}
+		for i, rec := range recs[:n] {
+			r.add(rec.rank, states[i], rec.machineName)
+		}
+		n = 0
+	}
+	for rank, slot := range w.members.from(from) {
+		if visited++; visited > rollStep || r.bytes >= pageBytes {
+			r.answer.NextRank = rank
+			break
+		}
+		recs[n] = s.recs.at(slot)
+		if n++; n == batch {
+			flush()
+		}
+	}
+	flush()
 }
 
 func (r *Roll) add(rank uint32, state rankState, machine *string) {

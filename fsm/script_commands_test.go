@@ -16,7 +16,7 @@ import (
 )
 
 // flags are the words that stand for themselves among the options.
-var flags = []string{"takeover", "resumes", "replace", "exec", "keep", "stops", "run", "held", "reserved", "unfit"}
+var flags = []string{"takeover", "resumes", "replace", "exec", "keep", "stops", "run", "held", "reserved", "unfit", "again"}
 
 // options are the key=value words of a command, and its flags, which have no value.
 type options map[string]string
@@ -223,7 +223,7 @@ func (s *script) upsert(name string, o options) *musterv1.UpsertWorldRequest {
 		}
 	}
 	u := &musterv1.UpsertWorldRequest{
-		Meta: s.meta(o), ReplaceEnded: o.has("replace"), LabelRevision: o.number("revision", 0),
+		Meta: s.meta(o), ReplaceEnded: o.has("replace"), Again: o.has("again"), LabelRevision: o.number("revision", 0),
 		Spec: &musterv1.WorldSpec{World: name, Shape: shape, ProcsPerHost: uint32(o.number("per", 8))},
 	}
 	u.Spec.Notify = o["notify"]

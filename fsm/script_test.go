@@ -69,7 +69,7 @@ func TestScripts(t *testing.T) {
 //
 //	upsert w shape=2,3|open [lease=5s report=1s start=… eviction=… proc=2s id=R issued=N]
 //	         [replace label=k:v revision=N per=4 exec port=P ready=join keep stops]
-//	         [devices=N on=k:v same=K priority=N reserved notify=URL]
+//	         [devices=N on=k:v same=K priority=N reserved notify=URL again]
 //	stop w … [id=R issued=N timeout=5s reason=R] · stop everything
 //	restart w [all | RANK …] · delete w · start EXECUTION
 //	cordon a · drain a [timeout=5s] · open a [reason=R by=CALLER]
@@ -85,7 +85,7 @@ func TestScripts(t *testing.T) {
 // Queries:
 //
 //	view [ended] · events [GENERATION] · supervision [all] w · status · hosts
-//	notice [GENERATION] · unnotified
+//	notice [GENERATION] · unnotified · next w · ranks w · fields GENERATION
 //	orders w/0 | host:a · explain w | w/0 · targets [OPERATION]
 func play(t *testing.T, path string) {
 	t.Helper()
@@ -209,6 +209,12 @@ func (s *script) line(line string) (string, error) {
 		return b.String(), nil
 	case "explain":
 		return s.explain(words[1]), nil
+	case "next":
+		return s.next(words[1]), nil
+	case "ranks":
+		return s.ranks(words[1]), nil
+	case "fields":
+		return s.fields(words[1:]), nil
 	case "hosts":
 		return s.hosts(), nil
 	case "targets":

@@ -23,10 +23,11 @@ func (s *State) touch(w *world) {
 	}
 }
 
-// because notes what has just happened to w. If that made a Live world unhealthy, it becomes the
+// because notes what has just happened to w. If that made a world unhealthy, it becomes the
 // reason of the new condition.
 func (s *State) because(w *world, what string) {
-	if w.reason == "" && w.rec.Condition.Status == musterv1.Status_STATUS_LIVE && !w.isLive() {
+	if status := w.rec.Condition.Status; w.reason == "" &&
+		(status == musterv1.Status_STATUS_LIVE && !w.isLive() || status == musterv1.Status_STATUS_STARTING && w.unhealthy.Len() > 0) {
 		w.reason = what
 	}
 }
@@ -107,12 +108,12 @@ func isStarting(c *musterv1.Condition) bool {
 // timeout keeps running.
 func (s *State) settleStart(w *world) {
 	rank, unhealthy := w.unhealthy.Min()
-	switch status, cause := w.rec.Condition.Status, w.rec.FirstCause; {
-	case unhealthy == (status == musterv1.Status_STATUS_UNHEALTHY):
+	switch {
+	case unhealthy == (w.rec.Condition.Status == musterv1.Status_STATUS_UNHEALTHY):
 	case !unhealthy:
 		s.setCondition(w, musterv1.Status_STATUS_STARTING, "starting")
-	case cause != nil && cause.AtNs == s.core.ClockNs:
-		s.setCondition(w, musterv1.Status_STATUS_UNHEALTHY, cause.Text)
+	case w.reason != "":
+		s.setCondition(w, musterv1.Status_STATUS_UNHEALTHY, w.reason)
 	default:
 		_, rec := s.lookup(id.Worker(w.rec.World, rank))
 		s.setCondition(w, musterv1.Status_STATUS_UNHEALTHY, fmt.Sprintf("rank %d on %s: %s", rank, rec.machine(), cmp.Or(rec.cause(), "an actor failed")))

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -113,4 +114,19 @@ func TestMergeEvents(t *testing.T) {
 		texts = append(texts, eventText(e))
 	}
 	require.Equal(t, []string{"ranks 0-2 started: on a", "rank 3 started: on b", "rank 4 started: on a"}, texts)
+}
+
+// TestAges_AgreeWithDates: ten minutes have passed, but the cluster had a leader for only one.
+func TestAges_AgreeWithDates(t *testing.T) {
+	const then, now, clock = 1_700_000_000_000, 1_700_000_600_000, int64(time.Minute)
+	world := &musterv1.WorldView{
+		Condition: &musterv1.Condition{SinceUnixMs: then}, EarlierCauses: []*musterv1.Cause{{AtUnixMs: then}},
+		Procs: []*musterv1.ProcView{{Health: musterv1.Health_HEALTH_EXPIRED, ReportUnixMs: then, ReportAgeNs: clock}},
+	}
+	out, view := &textBuffer{}, &musterv1.ViewResponse{NowUnixMs: now, ClockNs: clock, Worlds: []*musterv1.WorldView{world}}
+	writeView(out, view)
+	worldDetails(out, view, world)
+	hostTable(out, &musterv1.HostsResponse{NowUnixMs: now, Hosts: []*musterv1.HostView{{ReportUnixMs: then, ReportAgeNs: clock}}})
+	writeExplanation(out, nil, &musterv1.ExplainResponse{NowUnixMs: now, ClockNs: clock, World: world, Procs: world.Procs, Events: []*musterv1.Event{{WallMs: then}}})
+	require.Equal(t, 8, strings.Count(out.String(), "10m0s"), out.String())
 }

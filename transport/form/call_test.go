@@ -242,3 +242,15 @@ func TestCheck_DeleteStartAndReads(t *testing.T) {
 			{"no world", func(q *musterv1.ExplainRequest) { q.World = "" }, "world", "1 to 63 runes"},
 		})
 }
+
+func TestView_RanksAndOrder(t *testing.T) {
+	checkForms(t, func() *musterv1.ViewRequest {
+		return &musterv1.ViewRequest{Worlds: []string{"w"}, Ranks: []uint32{1, 2}}
+	},
+		[]form[*musterv1.ViewRequest]{
+			{"no world", func(q *musterv1.ViewRequest) { q.Worlds = nil }, "worlds", "exactly one"},
+			{"descending", func(q *musterv1.ViewRequest) { q.Ranks[0] = 3 }, "ranks", "ascending"},
+			{"too many", func(q *musterv1.ViewRequest) { q.Ranks = make([]uint32, 1001) }, "ranks", "at most 1000"},
+			{"with procs", func(q *musterv1.ViewRequest) { q.Order = musterv1.ViewRequest_ORDER_NEWEST }, "order", "omit_procs"},
+		})
+}

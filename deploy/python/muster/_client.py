@@ -127,9 +127,10 @@ class Client:
             raise NotFound(f"there is no world {world}: it was never created, or was deleted", api.REASON_NOT_FOUND)
         return max(views, key=lambda view: view.generation)
 
-    def procs(self, world: str) -> list[api.ProcView]:
-        """Return the members of a world by rank, with their addresses; none if it has ended."""
-        return [proc for page in self._pages(api.ViewRequest(worlds=[world])) for view in page.worlds for proc in view.procs]
+    def procs(self, world: str, *, generation: int = 0) -> list[api.ProcView]:
+        """Return the members of a world by rank, with their addresses. For the outcomes of an ended world, give its generation."""
+        request = api.ViewRequest(worlds=[world], generation=generation)
+        return list({proc.proc.rank: proc for page in self._pages(request) for view in page.worlds for proc in view.procs}.values())
 
     def wait(self, world: str, until: Literal["live", "completed", "ended"] = "completed", *, timeout: float = math.inf) -> api.WorldView:
         """Wait for a status, also through outages. Raise WorldEnded if it can no longer come, or Timeout.
@@ -170,6 +171,10 @@ class Client:
     def restart(self, world: str, ranks: Sequence[int] = (), *, all: bool = False) -> api.RestartResponse:
         """Restart some ranks, or all; by default those that have failed."""
         return self.call(api.RestartRequest(world=world, ranks=sorted(ranks), all=all))
+
+    def run_again(self, world: str) -> api.UpsertWorldResponse:
+        """Start an ended world again as it was, also with its secret variables."""
+        return self.call(api.UpsertWorldRequest(spec=api.WorldSpec(world=world), again=True))
 
     def signal(self, world: str, signal: int, rank: int | None = None) -> api.SignalResponse:
         """Send a signal, by its number on Linux, to all programs or to one. It is never repeated."""

@@ -44,7 +44,13 @@ class Operators(unittest.TestCase):
         eventually(lambda: operator.world("life").attempt == 2)
         operator.stop("life")
         operator.wait("life", "ended", timeout=PATIENCE)
-        self.assertEqual(operator.delete_world("life").generations, 1)
+        ended = operator.procs("life", generation=operator.world("life").generation)
+        self.assertEqual([(p.machine, p.health) for p in ended], [("a", api.HEALTH_STOPPED)])
+        self.assertEqual(operator.run_again("life").condition.status, api.STATUS_STARTING)
+        self.assertEqual(len(operator.world("life").labels), 2)
+        operator.stop("life")
+        operator.wait("life", "ended", timeout=PATIENCE)
+        self.assertEqual(operator.delete_world("life").generations, 2)
 
     def test_close_releases_connections(self):
         before = len(os.listdir("/proc/self/fd"))
