@@ -306,6 +306,9 @@ func (c *checker) checkWorld(name string, w *world) error {
 			name, w.joined, w.healthy, w.completed, w.failed, w.supervised, w.lost, w.hostless,
 			counted.joined, counted.healthy, counted.completed, counted.failed, counted.supervised, counted.lost, counted.hostless)
 	}
+	if counted.alive != w.alive {
+		return fmt.Errorf("world %s counts alive members %+v, should be %+v", name, w.alive, counted.alive)
+	}
 	if have, want := w.unhealthy.Keys(), counted.unhealthy.Keys(); !slices.Equal(have, want) {
 		return fmt.Errorf("world %s has unhealthy members %v, but lists %v", name, want, have)
 	}

@@ -2,6 +2,7 @@ package fsm_test
 
 import (
 	"bytes"
+	"cmp"
 	"flag"
 	"fmt"
 	"runtime"
@@ -15,6 +16,7 @@ import (
 
 	"muster/fsm"
 	"muster/fsm/fsmtest"
+	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -132,7 +134,7 @@ func (h *history) step(step int) error {
 		}
 	}
 	if step%servingEvery == 0 {
-		if err := servesTheHonest(h.g.State); err != nil {
+		if err := cmp.Or(servesTheHonest(h.g.State), rollsAgree(h.g.State)); err != nil {
 			return err
 		}
 	}
@@ -212,4 +214,24 @@ func (h *history) saveAndLoad() error {
 	}
 	h.index = nil // a loaded state has other slots
 	return nil
+}
+
+// rollsAgree checks that Roll and View report the same states, for living and ended worlds.
+func rollsAgree(s *fsm.State) error {
+	v, err := s.View(&musterv1.ViewRequest{IncludeEnded: true})
+	for _, w := range v.GetWorlds() {
+		groups := map[uint32]*musterv1.RanksResponse_Group{}
+		for _, g := range s.Roll(fsm.AllRights(), &musterv1.RanksRequest{World: w.World, Generation: w.Generation}).Answer().Groups {
+			for rank := range id.Ranks(g.Ranks) {
+				groups[rank] = g
+			}
+		}
+		for _, p := range w.Procs {
+			g, failedActors := groups[p.Proc.Rank], p.Health == musterv1.Health_HEALTH_ALIVE && p.FailedActorCount > 0
+			if g == nil || g.Health != p.Health || g.State != p.Assignment.GetState() || g.FailedActors != failedActors {
+				return fmt.Errorf("%v is in the group %v", p, g)
+			}
+		}
+	}
+	return err
 }

@@ -75,7 +75,8 @@ func TestQueries_VisitFewMembers(t *testing.T) {
 			s.worlds["w"].rec.StepNs = 1
 			s.Stragglers("")
 		}},
-		{"roll", 0, rollStep, func(s *State) { s.Roll(AllRights(), &musterv1.RanksRequest{World: "w"}) }},
+		{"roll", 0, rollStep, func(s *State) { s.Roll(AllRights(), &musterv1.RanksRequest{World: "w", Machines: true}) }},
+		{"roll of healthy members", 0, 0, func(s *State) { s.Roll(AllRights(), &musterv1.RanksRequest{World: "w"}) }},
 		{"programs", 0, explainStep, func(s *State) { s.Programs("w", 0) }},
 		{"status", members - 1, 0, func(s *State) { s.Status() }},
 		{"history", members - 1, 0, func(s *State) { s.History(AllRights(), "w") }},

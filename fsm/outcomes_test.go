@@ -192,12 +192,13 @@ func TestView_OrdersAndStatuses(t *testing.T) {
 	}
 }
 
-// BenchmarkRoll reads all ranks of a world of 100,000, and keeps their outcomes.
+// BenchmarkRoll reads all ranks of a world of 100,000, and keeps their outcomes. Those of w are
+// alive.
 func BenchmarkRoll(b *testing.B) {
-	s := large(b, nil, 0, 0)
+	s := large(b, nil, 100_000, 5)
 	end(s, hosted(s, "ended", 100_000, 20_000))
-	w := hosted(s, "living", 100_000, 20_000)
-	for _, q := range []*musterv1.RanksRequest{{World: "living"}, {World: "ended"}, {World: "living", Machines: true}} {
+	w := hosted(s, "dead", 100_000, 20_000)
+	for _, q := range []*musterv1.RanksRequest{{World: "w"}, {World: "dead"}, {World: "ended"}, {World: "dead", Machines: true}} {
 		b.Run(fmt.Sprintf("%s/machines=%t", q.World, q.Machines), func(b *testing.B) {
 			for b.Loop() {
 				wholeRoll(s, q)

@@ -110,6 +110,7 @@ func (s *State) rollMembers(r *Roll, w *world, from uint32) {
 	var recs [batch]*record
 	var states [batch]rankState
 	n, visited := 0, 0
+	usual, uniform := w.aliveState()
 	flush := func() {
 		for i, rec := range recs[:n] {
 			states[i].health, states[i].state = rec.health, rec.assigned()
@@ -127,12 +128,29 @@ func (s *State) rollMembers(r *Roll, w *world, from uint32) {
 			r.answer.NextRank = rank
 			break
 		}
+		if uniform && !r.withMachines && s.alive[slot] != 0 {
+			if n > 0 {
+				flush()
+			}
+			r.add(rank, usual, nil)
+			continue
+		}
 		recs[n] = s.recs.at(slot)
 		if n++; n == batch {
 			flush()
 		}
 	}
 	flush()
+}
+
+// aliveState returns the state of the members that are Alive, if all have the same one. Their
+// records then need not be read.
+func (w *world) aliveState() (state rankState, uniform bool) {
+	state.health = musterv1.Health_HEALTH_ALIVE
+	if w.alive.started > 0 {
+		state.state = musterv1.Assignment_STATE_STARTED
+	}
+	return state, w.alive.withFailedActors == 0 && (w.alive.started == 0 || w.alive.started == w.alive.all)
 }
 
 func (r *Roll) add(rank uint32, state rankState, machine *string) {

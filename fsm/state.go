@@ -61,6 +61,8 @@ type world struct {
 	failed uint32
 	// Ranks that hosts run and that are lost, and those of them whose hosts are lost as well.
 	lost, hostless uint32
+	// Members that are Alive: all, those that hosts have started, those with failed actors.
+	alive struct{ all, started, withFailedActors uint32 }
 	// Supervised members of any role, and those of them that are not healthy.
 	supervised uint32
 	unhealthy  btree.Set[uint32] // by rank
@@ -267,6 +269,11 @@ func (s *State) count(w *world, rec *record, by int) {
 	add(&w.failed, rec.role() == musterv1.Role_ROLE_WORKER && rec.health == musterv1.Health_HEALTH_FAILED)
 	add(&w.lost, rec.isHosted() && isLost(rec))
 	add(&w.hostless, rec.isHosted() && isLost(rec) && !rec.claimed)
+	if rec.isAlive() {
+		add(&w.alive.all, true)
+		add(&w.alive.started, rec.assigned() == musterv1.Assignment_STATE_STARTED)
+		add(&w.alive.withFailedActors, !healthy)
+	}
 	add(&w.supervised, isSupervised(rec))
 	if isSupervised(rec) && !healthy {
 		add(&s.unhealthy, true)
