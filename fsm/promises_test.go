@@ -97,7 +97,7 @@ func (p *promises) join(j *musterv1.JoinRequest, o *musterv1.Outcome, number uin
 func (p *promises) request(c *musterv1.Command, meta *musterv1.RequestMeta, o *musterv1.Outcome) error {
 	reason := o.GetRefusal().GetReason()
 	switch reason {
-	case musterv1.Reason_REASON_REQUEST_TOO_OLD, musterv1.Reason_REASON_RESTORING, musterv1.Reason_REASON_DROPPED:
+	case musterv1.Reason_REASON_REQUEST_TOO_OLD, musterv1.Reason_REASON_RESTORING, musterv1.Reason_REASON_DROPPED, musterv1.Reason_REASON_UNKNOWN_CALLER:
 		return nil
 	}
 	if o.GetRefusal().GetField() == "request" {
