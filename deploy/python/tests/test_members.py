@@ -80,7 +80,7 @@ class Members(unittest.TestCase):
         with self.assertLogs("muster"), muster.join("restored", 0) as me:
             events, first = operator.watch("restored"), me.incarnation
             cli("state", "save", "saved")
-            cli("state", "restore", "saved")
+            cli("state", "restore", "saved", "--yes")
             eventually(lambda: me.incarnation > first)
         operator.wait("restored", timeout=PATIENCE)
         with self.assertRaises(muster.EventsLost):
