@@ -9,8 +9,15 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// maxDumped bounds the ranks in a dump.
-const maxDumped = 64
+const (
+	// maxDumped bounds the ranks in a dump.
+	maxDumped = 64
+	// dumpsPerHost is the number of ranks that a host describes at once. Each can take half of
+	// callTimeout.
+	dumpsPerHost = 8
+	// maxProcesses is more than fit into a true dump of a rank.
+	maxProcesses = 4096
+)
 
 // Dump describes the programs of a world, or of one rank; nil if no host runs any.
 func (s *Service) Dump(ctx context.Context, w *musterv1.WorldRecord, rank *uint32) *musterv1.DumpResponse {

@@ -62,7 +62,11 @@ func (s *Service) query(ctx context.Context, q *musterv1.OutputQuery) (*musterv1
 	if s.cfg.Read(func(st *fsm.State) { host = st.HostOfOutput(q.Run) }); host == nil {
 		return nil, errGone
 	}
-	leave, err := s.lanes.Enter(ctx, fmt.Sprint(host.Rank, q.Dump), 1, 1)
+	limit := 1
+	if q.Dump {
+		limit = dumpsPerHost
+	}
+	leave, err := s.lanes.Enter(ctx, fmt.Sprint(host.Rank, q.Dump), 1, limit)
 	if err != nil {
 		return nil, errSilent
 	}
@@ -90,6 +94,9 @@ func (s *Service) query(ctx context.Context, q *musterv1.OutputQuery) (*musterv1
 	case m := <-answer:
 		if m.Problem != "" {
 			return nil, fmt.Errorf("%.256s", m.Problem)
+		}
+		if len(m.Dump.GetProcesses()) > maxProcesses {
+			return nil, errMalformed
 		}
 		return m, nil
 	}

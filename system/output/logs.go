@@ -18,6 +18,8 @@ const (
 	pageBytes, pageTime = 1 << 20, time.Second
 	// maxFollowed bounds the positions in a cursor.
 	maxFollowed = 1024
+	// maxCursor bounds its bytes, since decoded positions take far more memory.
+	maxCursor = 32 * maxFollowed
 )
 
 type position = musterv1.LogsCursor_Position
@@ -25,7 +27,7 @@ type position = musterv1.LogsCursor_Position
 // ParseCursor decodes the cursor of a request, which may be empty.
 func ParseCursor(encoded []byte) (*musterv1.LogsCursor, error) {
 	c := &musterv1.LogsCursor{}
-	if proto.Unmarshal(encoded, c) != nil || len(c.Positions) > maxFollowed+1 || c.Rank > allRanks {
+	if len(encoded) > maxCursor || proto.Unmarshal(encoded, c) != nil || len(c.Positions) > maxFollowed+1 || c.Rank > allRanks {
 		return nil, errors.New("is malformed: use that of the previous response")
 	}
 	if c.Overflowed && c.Following {

@@ -29,9 +29,9 @@ type OutputHandler interface {
 	Query(ctx context.Context, q *musterv1.OutputQuery) (*musterv1.HostOutput, error)
 }
 
-// maxQueries bounds the queries that a host works on. The leader sends one for output and one for a
-// dump at a time, so there are more only if the disk hangs.
-const maxQueries = 8
+// maxQueries bounds the queries that a host works on. The leader sends one for output and eight for
+// dumps at a time, so there are more only if the disk hangs.
+const maxQueries = 16
 
 var errTailsDropped = errors.New("the leader receives too much output")
 
