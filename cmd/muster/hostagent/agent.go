@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -88,8 +89,9 @@ type Agent struct {
 	monitor monitor
 	keepers keeper.Starter
 
-	renaming sync.Mutex // held while logs are set aside or opened
-	sending  sync.Mutex // held while tails are sent
+	renaming sync.Mutex  // held while logs are set aside or opened
+	sending  sync.Mutex  // held while tails are sent
+	tailing  atomic.Bool // the goroutine of startTails runs
 
 	mu      sync.Mutex
 	runs    map[uint64]*run                 // by spawn order
@@ -191,9 +193,8 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 	defer stop()
 	a.running.Go(func() { a.followProgress(following) })
 	a.running.Go(func() { a.prepare(following) })
-	a.running.Go(func() { a.followOutput(following, m) })
-	orphan := time.NewTicker(time.Second)
-	defer orphan.Stop()
+	second := time.NewTicker(time.Second)
+	defer second.Stop()
 	orphaned := false
 	hurried := hurry
 	for {
@@ -212,7 +213,8 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 			for _, one := range a.all() {
 				one.program.Kill()
 			}
-		case <-orphan.C:
+		case <-second.C:
+			a.startTails(following, m)
 			silent := time.Since(m.Lease())
 			if limit := a.orphanTimeout(m); limit < 0 || silent < limit {
 				orphaned = false

@@ -45,7 +45,7 @@ func (a *Agent) dump(ctx context.Context, run *musterv1.OutputRun) (*musterv1.Ra
 	}
 	threads := threadsOf(keeper.Processes([]*keeper.Program{one.program})[0])
 	for i, t := range threads {
-		p := t.dump(ctx, one.rank.Order.GetExec())
+		p := t.dump(ctx, one.spy())
 		if i > 0 && proto.Size(dump)+proto.Size(p) > output.MaxExcerpt {
 			dump.Processes[i-1].Stack += fmt.Sprintf("\n(%d more processes are omitted)", len(threads)-i)
 			break
@@ -56,9 +56,9 @@ func (a *Agent) dump(ctx context.Context, run *musterv1.OutputRun) (*musterv1.Ra
 }
 
 // dump describes the process of a thread.
-func (t thread) dump(ctx context.Context, exec *musterv1.Exec) *musterv1.RankDump_Process {
+func (t thread) dump(ctx context.Context, spy spy) *musterv1.RankDump_Process {
 	clean := func(text string, most int) string {
-		text = redact(text, exec)
+		text = redact(text, spy.exec)
 		return strings.ToValidUTF8(text[:min(len(text), most)], "?")
 	}
 	p := &musterv1.RankDump_Process{
@@ -68,12 +68,12 @@ func (t thread) dump(ctx context.Context, exec *musterv1.Exec) *musterv1.RankDum
 	if at := t.file("wchan"); p.Stack == "" && at != "0" {
 		p.Stack = at
 	}
-	if _, known := secretLines(exec); !known {
+	if _, known := secretLines(spy.exec); !known {
 		p.Stack += "\n(files and Python stacks are withheld: the agent was restarted, so it cannot remove secret values)"
 		return p
 	}
 	if t.isPython() {
-		p.Stack = cmp.Or(clean(pythonStack(ctx, t.pid), maxDumpStack), p.Stack)
+		p.Stack = cmp.Or(clean(spy.stack(ctx, t.pid), maxDumpStack), p.Stack)
 	}
 	dir, err := os.Open(fmt.Sprintf("/proc/%d/fd", t.pid))
 	if err != nil {

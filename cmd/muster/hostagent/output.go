@@ -21,9 +21,8 @@ import (
 )
 
 const (
-	// tailInterval is how often new output goes to the servers, and busyInterval after they have
-	// dropped some.
-	tailInterval, busyInterval = time.Second, 10 * time.Second
+	// busyPause is how long no output goes to the servers after they have dropped some.
+	busyPause = 10 * time.Second
 	// rotationPatience is how long a reader waits for a keeper to rotate a log.
 	rotationPatience = 500 * time.Millisecond
 )
@@ -96,11 +95,17 @@ func (a *Agent) endOutput(rank *client.Rank) {
 	if t.sent.Load() > 0 {
 		return
 	}
-	if tail := a.tailOf(t, 0); tail != nil {
-		rank.AnnounceOutput(tail.Run, tail.Size)
-	} else {
+	if t.isSilent() {
 		a.untrack(t)
+	} else if tail := a.tailOf(t, 0); tail != nil {
+		rank.AnnounceOutput(tail.Run, tail.Size)
 	}
+}
+
+// isSilent reports whether a run that has ended wrote nothing. It opens no file.
+func (t *tracked) isSilent() bool {
+	var log unix.Stat_t
+	return (unix.Stat(t.path, &log) != nil || log.Size == 0) && unix.Stat(earlierLog(t.path, t.run.Serial), &log) != nil
 }
 
 // openLog opens the log of a run.
@@ -109,10 +114,11 @@ func (a *Agent) openLog(run *musterv1.OutputRun) (runLog, error) {
 	if err != nil {
 		return nil, err
 	}
+	running := run.GetSerial() != 0 && a.run(run.GetOrder()) != nil // earlier logs may have been deleted
 	for began := time.Now(); ; time.Sleep(time.Millisecond) {
 		a.renaming.Lock()
 		l, err := openRunLog(earlierLog(path, run.GetSerial()))
-		if errors.Is(err, fs.ErrNotExist) && serialOf(path) == run.GetSerial() {
+		if errors.Is(err, fs.ErrNotExist) && (running || serialOf(path) == run.GetSerial()) {
 			l, err = openRunLog(path)
 		}
 		a.renaming.Unlock()
@@ -142,18 +148,24 @@ func (a *Agent) tailOf(t *tracked, most int64) *musterv1.Excerpt {
 	return tail
 }
 
-// followOutput sends new output to the servers until ctx ends.
-func (a *Agent) followOutput(ctx context.Context, m *client.Member) {
-	for pause := tailInterval; ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(pause):
-		}
-		if pause = tailInterval; a.sendTails(ctx, m) != nil {
-			pause = busyInterval
-		}
+// startTails sends new output in the background, unless that is in progress or no run can have any.
+// Run calls it every second, so an idle agent needs no timer for output.
+func (a *Agent) startTails(ctx context.Context, m *client.Member) {
+	a.mu.Lock()
+	idle := len(a.tracked) == 0
+	a.mu.Unlock()
+	if idle || a.tailing.Swap(true) {
+		return
 	}
+	a.running.Go(func() {
+		defer a.tailing.Store(false)
+		if a.sendTails(ctx, m) != nil {
+			select {
+			case <-ctx.Done():
+			case <-time.After(busyPause):
+			}
+		}
+	})
 }
 
 // sendTails sends the new output of all runs, and forgets those that have ended.

@@ -8,6 +8,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -15,6 +17,7 @@ import (
 
 	"muster/cmd/muster/keeper"
 	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
 )
 
 // TestRunLog queries a log that was rotated twice, before and after the next run sets it aside.
@@ -49,6 +52,7 @@ func TestRunLog(t *testing.T) {
 		require.NoError(t, err)
 	}
 	require.NoError(t, os.Symlink("/etc/passwd", path))
+	require.Empty(t, logs.LastLines(order))
 	for run, want := range map[*musterv1.OutputRun]string{
 		{World: ".."}:                      "malformed",
 		{World: "w", ClusterId: "c/../.."}: "malformed",
@@ -73,8 +77,52 @@ func TestDump_Python(t *testing.T) {
 	main := readThread(python.Process.Pid, python.Process.Pid)
 	require.Eventually(t, main.isPython, time.Minute, time.Millisecond)
 	for want, value := range map[string][]byte{"train.py --key ***": []byte("hunter2"), "withheld": nil} {
-		dump := main.dump(t.Context(), &musterv1.Exec{Secrets: []*musterv1.SecretVariable{{Name: "KEY", Value: value}}})
+		s := spy{exec: &musterv1.Exec{Secrets: []*musterv1.SecretVariable{{Name: "KEY", Value: value}}}}
+		require.NotContains(t, describe(t.Context(), []thread{main}, s), "hunter2", "the report of a stall")
+		dump := main.dump(t.Context(), s)
 		require.Contains(t, dump.Stack, want)
 		require.NotContains(t, dump.String(), "hunter2")
 	}
+}
+
+func TestSpy_HasOnlyTheRightsOfTheProgram(t *testing.T) {
+	dir, s, uid := t.TempDir(), spy{}, os.Getuid()
+	if uid == 0 {
+		s.user, uid = &User{Credential: syscall.Credential{Uid: 65534, Gid: 65534}}, 65534
+	}
+	script := "#!/bin/sh\necho $(id -u) $MUSTER_TOKEN; head -c 1000000 /dev/zero"
+	require.NoError(t, errors.Join(os.Chmod(filepath.Dir(dir), 0o755), os.WriteFile(filepath.Join(dir, "py-spy"), []byte(script), 0o755)))
+	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
+	t.Setenv("MUSTER_TOKEN", "token")
+	probe := exec.Command(filepath.Join(dir, "py-spy"))
+	if s.user != nil {
+		probe.SysProcAttr = &syscall.SysProcAttr{Credential: &s.user.Credential}
+		allowTracing(probe.SysProcAttr)
+	}
+	if err := probe.Run(); err != nil {
+		t.Skip("cannot run a tracer as another user:", err)
+	}
+	var stack string
+	require.Eventually(t, func() bool { stack = s.stack(t.Context(), 1); return stack != "" }, time.Minute, time.Millisecond)
+	require.Equal(t, fmt.Sprintln(uid), strings.TrimRight(stack, "\x00"))
+	require.Equal(t, maxSpyOutput, len(stack))
+}
+
+// TestOutput_OfTheThirdRun: the logs of the first two runs were deleted.
+func TestOutput_OfTheThirdRun(t *testing.T) {
+	a := &Agent{cfg: Config{Output: Logs{Dir: t.TempDir()}}, runs: map[uint64]*run{7: {}}}
+	third := &tracked{run: &musterv1.OutputRun{World: "w", Order: 7, Serial: 3}}
+	third.path, _ = a.pathOf(third.run)
+	require.NoError(t, errors.Join(os.MkdirAll(filepath.Dir(third.path), 0o700), os.WriteFile(third.path, nil, 0o600)))
+
+	a.tracked = map[uint64]*tracked{7: third}
+	a.renaming.Lock() // a silent rank ends without opening its log
+	a.endOutput(&client.Rank{Number: 7})
+	a.renaming.Unlock()
+	require.Empty(t, a.tracked)
+
+	require.NoError(t, os.WriteFile(third.path, []byte("text"), 0o600))
+	require.Equal(t, "text", string(a.tailOf(third, 10).GetData()))
+	require.NoError(t, errors.Join(os.Rename(third.path, earlierLog(third.path, 3)), os.WriteFile(third.path, nil, 0o600)))
+	require.False(t, third.isSilent(), "the empty log is that of the next run")
 }

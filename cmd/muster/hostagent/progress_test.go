@@ -261,7 +261,7 @@ func TestDescribe_Python(t *testing.T) {
 		{`yes | head -c 10000`, "y\ny\n", ""},
 	} {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, "py-spy"), []byte("#!/bin/sh\n"+c.spy+"\n"), 0o700))
-		text := describe(t.Context(), threadsOf([]int{pid}))
+		text := describe(t.Context(), threadsOf([]int{pid}), spy{})
 		require.Contains(t, text, c.want)
 		require.LessOrEqual(t, len(text), maxStack)
 		if c.not != "" {

@@ -22,6 +22,7 @@ type run struct {
 	of       generation
 	rank     *client.Rank
 	program  *keeper.Program
+	user     *User         // nil for that of the agent
 	progress progress      // guarded by monitor.mu
 	grace    time.Duration // the world's
 	done     chan struct{} // closed when it has ended, and the client knows how
@@ -188,7 +189,7 @@ func (a *Agent) watch(rank *client.Rank, program *keeper.Program) {
 	path, _ := a.cfg.State.progressPath(rank.Number)
 	one := &run{
 		of: generationOf(rank), rank: rank, program: program, progress: progress{path: path, phase: phaseStart, since: time.Now()},
-		grace: time.Duration(rank.Order.GetProcTimeoutNs()), done: make(chan struct{}),
+		grace: time.Duration(rank.Order.GetProcTimeoutNs()), user: a.cfg.User, done: make(chan struct{}),
 	}
 	a.mu.Lock()
 	a.runs[rank.Number] = one

@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -55,7 +54,7 @@ func (m *monitor) findOrigin(ctx context.Context, w *hang) {
 		return // they have ended
 	}
 	origin := mostSuspect(suspects)
-	stall := &musterv1.Stall{Blocked: origin.blocked, Stack: describe(ctx, origin.threads)}
+	stall := &musterv1.Stall{Blocked: origin.blocked, Stack: describe(ctx, origin.threads, origin.run.spy())}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	w.searching = false
@@ -160,7 +159,7 @@ var stateNames = map[byte]string{
 
 // describe returns what a program does: the state of each process, and the stack of the first
 // Python program, or those of the kernel.
-func describe(ctx context.Context, threads []thread) string {
+func describe(ctx context.Context, threads []thread, spy spy) string {
 	threads = slices.Clone(threads)
 	slices.SortStableFunc(threads, func(a, b thread) int {
 		return cmp.Or(compareBool(a.isStopped(), b.isStopped()), compareBool(a.waitsForDevice(), b.waitsForDevice()))
@@ -177,23 +176,9 @@ func describe(ctx context.Context, threads []thread) string {
 			fmt.Fprintf(&stacks, "kernel stack of process %d:\n%s\n", t.pid, stack)
 		}
 		if python == "" && t.isPython() {
-			python = pythonStack(ctx, t.pid)
+			python = spy.stack(ctx, t.pid)
 		}
 	}
 	text := strings.ToValidUTF8(states.String()+cmp.Or(python, stacks.String()), "?")
 	return strings.ToValidUTF8(text[:min(len(text), maxStack)], "") // drops a rune that was cut
-}
-
-// pythonStack returns the stack of a Python program; empty if the host has no py-spy, or it may not
-// look.
-func pythonStack(ctx context.Context, pid int) string {
-	ctx, cancel := context.WithTimeout(ctx, stackTimeout)
-	defer cancel()
-	spy := exec.CommandContext(ctx, "py-spy", "dump", "--nonblocking", "--pid", fmt.Sprint(pid))
-	spy.WaitDelay = 100 * time.Millisecond
-	out, err := spy.Output()
-	if err != nil {
-		return ""
-	}
-	return string(out)
 }

@@ -2,7 +2,6 @@ package hostagent
 
 import (
 	"io"
-	"os"
 	"regexp"
 	"strings"
 
@@ -28,15 +27,12 @@ func lastLinesOf(path string) string {
 
 // lastBytesOf returns the end of a file, and whether there is more before it.
 func lastBytesOf(path string, most int64) (end []byte, cut bool) {
-	f, err := os.Open(path)
+	f, info, err := openRegular(path)
 	if err != nil {
 		return nil, false
 	}
 	defer f.Close()
-	size, err := f.Seek(0, io.SeekEnd)
-	if err != nil {
-		return nil, false
-	}
+	size := info.Size()
 	start := max(0, size-most)
 	end = make([]byte, size-start)
 	n, err := f.ReadAt(end, start)

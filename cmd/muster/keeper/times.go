@@ -3,6 +3,7 @@ package keeper
 import (
 	"encoding/binary"
 	"os"
+	"syscall"
 	"time"
 )
 
@@ -53,7 +54,7 @@ func (t *times) add(now time.Time) {
 
 func (t *times) flush() {
 	if t.file == nil {
-		t.file, _ = os.OpenFile(t.path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o640)
+		t.file, _ = os.OpenFile(t.path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|syscall.O_NOFOLLOW, 0o640)
 	}
 	if _, err := t.file.WriteAt(t.pending, t.size); err != nil {
 		t.pending = t.pending[:min(len(t.pending), MarkBytes)] // it may be the first

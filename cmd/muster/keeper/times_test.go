@@ -28,3 +28,11 @@ func TestTimes_NoFileAtTheStart(t *testing.T) {
 		require.EqualValues(t, 2, marks[MarkBytes])
 	})
 }
+
+func TestTimes_FollowsNoLink(t *testing.T) {
+	target := filepath.Join(t.TempDir(), "target")
+	marks := times{path: TimesOf(target)}
+	require.NoError(t, os.Symlink(target, marks.path))
+	marks.flush()
+	require.NoFileExists(t, target)
+}

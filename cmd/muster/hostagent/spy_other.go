@@ -1,0 +1,7 @@
+//go:build !linux
+
+package hostagent
+
+import "syscall"
+
+func allowTracing(*syscall.SysProcAttr) {}
