@@ -74,6 +74,7 @@ With --state-dir or --log-dir, read the files of this machine instead. That need
 // printRemote prints page after page. --timeout applies to each, but a reader that follows waits
 // for a cluster that has answered before.
 func (f *logsFlags) printRemote(c *cli, cmd *cobra.Command, cluster *client.Cluster) error {
+	cmd.SetOut(guarded(cmd.OutOrStdout(), cmd.OutOrStdout()))
 	q, text := f.request, &logsText{request: f.request}
 	noted := map[string]bool{}
 	defer func() { _ = c.printer(cmd).text(text.endLine) }()
@@ -162,7 +163,7 @@ func (f *logsFlags) printLocal(ctx context.Context, out io.Writer) error {
 		ctx = l.UntilClosed(ctx, world, directory)
 	}
 	if rank := f.request.Rank; rank != nil {
-		if err := hostagent.Copy(ctx, out, l.Path(world, directory, *rank), int(f.last), f.follow); err != nil {
+		if err := hostagent.Copy(ctx, guarded(out, out), l.Path(world, directory, *rank), int(f.last), f.follow); err != nil {
 			return fmt.Errorf("%w; omit --state-dir and --log-dir if another machine ran the rank", err)
 		}
 		return nil
@@ -175,7 +176,7 @@ func (f *logsFlags) printLocal(ctx context.Context, out io.Writer) error {
 	err = copyRanks(ranks, f.follow, func(rank uint32) error {
 		s := c.out.stream(rank)
 		defer s.close()
-		return hostagent.Copy(ctx, s, l.Path(world, directory, rank), int(f.last), f.follow)
+		return hostagent.Copy(ctx, guarded(s, out), l.Path(world, directory, rank), int(f.last), f.follow)
 	})
 	return errors.Join(err, c.failure())
 }

@@ -102,7 +102,7 @@ func (p printer) line(format string, args ...any) error {
 // terminal.
 func oneLine(text string) string {
 	text = strings.Map(func(r rune) rune {
-		if r < ' ' || r == 0x7f {
+		if r < ' ' || 0x7f <= r && r <= 0x9f {
 			return ' '
 		}
 		return r
