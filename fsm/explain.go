@@ -27,8 +27,11 @@ func (s *State) Explain(rights Rights, q *musterv1.ExplainRequest) (r *musterv1.
 	if rec == nil {
 		return nil, 0
 	}
-	r = &musterv1.ExplainResponse{ClockNs: s.core.ClockNs, Number: s.core.Number, World: s.noted(rights, rec).view(), Events: s.Events(rec.Generation, 0)}
-	r.Events = r.Events[max(0, len(r.Events)-maxExplainedEvents):]
+	r = &musterv1.ExplainResponse{ClockNs: s.core.ClockNs, Number: s.core.Number, World: s.noted(rights, rec).view()}
+	if !q.GetOmitEvents() {
+		events := s.Events(rec.Generation, 0)
+		r.Events = events[max(0, len(events)-maxExplainedEvents):]
+	}
 	if s.staged != nil {
 		note(r, "a restore is in progress: until it ends, nothing expires or is evicted, and changes are refused")
 	}

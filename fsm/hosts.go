@@ -27,7 +27,10 @@ func (s *State) Hosts(rights Rights, q *musterv1.HostsRequest) (*musterv1.HostsR
 	if err != nil {
 		return nil, fmt.Errorf("page_token %.80q: take it from the next_page_token of the page before", q.GetPageToken())
 	}
-	wants := func(h *host) bool { return rights.seesHost(h) && strings.Contains(h.name, q.GetNameContains()) }
+	wants := func(h *host) bool {
+		return rights.seesHost(h) && strings.Contains(h.name, q.GetNameContains()) && hasLabels(h.labels, q.GetLabels()) &&
+			(!q.GetInTrouble() || !s.hostRecord(h).isAlive() || h.rec.Scheduling.GetState() != 0 || len(s.recentFailures(h)) > 0)
+	}
 	if len(q.GetHosts()) > 0 {
 		for _, name := range q.Hosts {
 			if h := s.pool.byName[name]; h != nil && wants(h) {
@@ -50,7 +53,7 @@ func (s *State) Hosts(rights Rights, q *musterv1.HostsRequest) (*musterv1.HostsR
 			r.NextPageToken = strconv.FormatUint(uint64(number), 10)
 			break
 		}
-		if cost--; !wants(s.hostAt(number)) {
+		if cost -= 1 + len(q.GetLabels()); !wants(s.hostAt(number)) {
 			continue
 		}
 		view := s.viewHost(rights, s.hostAt(number))

@@ -151,6 +151,9 @@ func (s *State) Page(r Rights, q *musterv1.ViewRequest) (*Page, error) {
 		more, shown := s.noteMembers(q, &w, b)
 		if shown {
 			p.worlds = append(p.worlds, w)
+			if q.GetOmitProcs() {
+				b.procs--
+			}
 		}
 		if more != nil {
 			p.endAt(*more)

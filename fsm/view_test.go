@@ -128,6 +128,8 @@ func TestView_Filters(t *testing.T) {
 	require.Equal(t, []string{"a", "b"}, seen)
 	_, seen = pages(t, m, &musterv1.ViewRequest{OmitProcs: true, OmitEmpty: true, ProcLabels: zone})
 	require.Equal(t, []string{"a", "b"}, seen)
+	count, seen := pages(t, m, &musterv1.ViewRequest{OmitProcs: true, PageSize: 1})
+	require.Len(t, seen, count, "without procs, the size counts worlds")
 	_, err := m.State.View(&musterv1.ViewRequest{PageToken: "made up"})
 	require.ErrorContains(t, err, "page_token")
 }
@@ -160,6 +162,24 @@ func TestHosts_Pages(t *testing.T) {
 	require.Len(t, named.Hosts, 2)
 	_, err = m.State.Hosts(fsm.AllRights(), &musterv1.HostsRequest{PageToken: "made up"})
 	require.ErrorContains(t, err, "page_token")
+}
+
+func TestHosts_Filters(t *testing.T) {
+	m := fsmtest.NewMachine()
+	m.Start(nil)
+	joinPool(t, m, "plain", 1)
+	joinPool(t, m, "cordoned", 1)
+	rack, labelled := []*musterv1.Label{{Key: "rack", Value: "1"}}, hostJoin("labelled", 1)
+	labelled.GetJoin().Labels = rack
+	m.Apply(labelled, &musterv1.Command{Body: &musterv1.Command_ScheduleHost{ScheduleHost: &musterv1.ScheduleHostRequest{
+		Meta: &musterv1.RequestMeta{Id: []byte("0123456789abcdef")}, Host: "cordoned", State: musterv1.Scheduling_STATE_CORDONED,
+	}}})
+	for want, q := range map[string]*musterv1.HostsRequest{"labelled": {Labels: rack}, "cordoned": {InTrouble: true}} {
+		page, err := m.State.Hosts(fsm.AllRights(), q)
+		require.NoError(t, err)
+		require.Len(t, page.Hosts, 1, want)
+		require.Equal(t, want, page.Hosts[0].Name)
+	}
 }
 
 // TestView_LargeMembers checks the size limit of a page.

@@ -62,7 +62,7 @@ func Check(m proto.Message) error {
 	case *musterv1.ExplainRequest:
 		return cmp.Or(world("world", m.GetWorld()), rank("rank", m.GetRank()))
 	case *musterv1.HostsRequest:
-		return cmp.Or(atMost("hosts", len(m.GetHosts()), maxWorlds), text("name_contains", m.GetNameContains(), maxName))
+		return cmp.Or(atMost("hosts", len(m.GetHosts()), maxWorlds), text("name_contains", m.GetNameContains(), maxName), labels("labels", m.GetLabels()))
 	case *musterv1.ScheduleHostRequest:
 		return scheduleHost(m)
 	case *musterv1.JoinRequest:

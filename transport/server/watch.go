@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -90,6 +91,14 @@ func (v *systemService) History(ctx context.Context, q *musterv1.HistoryRequest)
 	}
 	if resp == nil {
 		return nil, notFound("world", "nothing is known of a world %s: it was never created, or is forgotten", q.GetWorld())
+	}
+	resp.Generations = slices.DeleteFunc(resp.Generations, func(g *musterv1.HistoryResponse_Generation) bool {
+		return q.GetGeneration() != 0 && g.World.Generation != q.Generation
+	})
+	for _, g := range resp.Generations {
+		if n := int(q.GetLastEvents()); n > 0 {
+			g.Events = g.Events[max(0, len(g.Events)-n):]
+		}
 	}
 	resp.Staleness = staleness
 	return resp, nil

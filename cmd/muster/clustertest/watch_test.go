@@ -177,6 +177,11 @@ func TestHistory_OverGenerations(t *testing.T) {
 				require.EqualValues(t, i+1, e.GetGeneration())
 			}
 		}
+		one, err := cl.Cluster().History(Soon(t), &musterv1.HistoryRequest{World: "w", Generation: 2, LastEvents: 1})
+		require.NoError(t, err)
+		require.Len(t, one.GetGenerations(), 1)
+		events := answer.Generations[1].Events
+		require.Equal(t, events[len(events)-1].Number, one.Generations[0].Events[0].Number)
 		_, err = cl.Cluster().History(Soon(t), &musterv1.HistoryRequest{World: "nothing"})
 		require.Equal(t, musterv1.Reason_REASON_NOT_FOUND, client.RefusalOf(err).GetReason())
 		require.False(t, errors.Is(err, context.DeadlineExceeded))

@@ -455,7 +455,9 @@ class WatchResponse(Message):
 class HistoryRequest(Request[HistoryResponse]):
     world: b.str
     stale: b.bool
-    def __init__(_self, *, world: b.str | None = ..., stale: b.bool | None = ...) -> None: ...
+    generation: b.int
+    last_events: b.int
+    def __init__(_self, *, world: b.str | None = ..., stale: b.bool | None = ..., generation: b.int | None = ..., last_events: b.int | None = ...) -> None: ...
 
 class HistoryResponse(Message):
     class Generation(Message):
@@ -499,7 +501,8 @@ class ExplainRequest(Request[ExplainResponse]):
     rank: b.int
     one_rank: b.bool
     stale: b.bool
-    def __init__(_self, *, world: b.str | None = ..., rank: b.int | None = ..., one_rank: b.bool | None = ..., stale: b.bool | None = ...) -> None: ...
+    omit_events: b.bool
+    def __init__(_self, *, world: b.str | None = ..., rank: b.int | None = ..., one_rank: b.bool | None = ..., stale: b.bool | None = ..., omit_events: b.bool | None = ...) -> None: ...
 
 class ExplainResponse(Message):
     world: WorldView
@@ -1180,7 +1183,9 @@ class HostsRequest(Request[HostsResponse]):
     stale: b.bool
     world: b.str
     name_contains: b.str
-    def __init__(_self, *, hosts: t.Iterable[b.str] | None = ..., page_size: b.int | None = ..., page_token: b.str | None = ..., stale: b.bool | None = ..., world: b.str | None = ..., name_contains: b.str | None = ...) -> None: ...
+    labels: t.MutableSequence[Label]
+    in_trouble: b.bool
+    def __init__(_self, *, hosts: t.Iterable[b.str] | None = ..., page_size: b.int | None = ..., page_token: b.str | None = ..., stale: b.bool | None = ..., world: b.str | None = ..., name_contains: b.str | None = ..., labels: t.Iterable[Label] | None = ..., in_trouble: b.bool | None = ...) -> None: ...
 
 class HostsResponse(Message):
     hosts: t.MutableSequence[HostView]

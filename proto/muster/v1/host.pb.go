@@ -455,7 +455,11 @@ type HostsRequest struct {
 	// pages.
 	World string `protobuf:"bytes,5,opt,name=world,proto3" json:"world,omitempty"`
 	// Only hosts whose name contains this text. A page may then be empty although more follow.
-	NameContains  string `protobuf:"bytes,6,opt,name=name_contains,json=nameContains,proto3" json:"name_contains,omitempty"`
+	NameContains string `protobuf:"bytes,6,opt,name=name_contains,json=nameContains,proto3" json:"name_contains,omitempty"`
+	// Only hosts that have all of these labels.
+	Labels []*Label `protobuf:"bytes,7,rep,name=labels,proto3" json:"labels,omitempty"`
+	// Only hosts that are not alive, get no new work, or have failures in the last 24 hours.
+	InTrouble     bool `protobuf:"varint,8,opt,name=in_trouble,json=inTrouble,proto3" json:"in_trouble,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -530,6 +534,20 @@ func (x *HostsRequest) GetNameContains() string {
 		return x.NameContains
 	}
 	return ""
+}
+
+func (x *HostsRequest) GetLabels() []*Label {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
+func (x *HostsRequest) GetInTrouble() bool {
+	if x != nil {
+		return x.InTrouble
+	}
+	return false
 }
 
 // HostsResponse is one page of hosts, sorted by number.
@@ -1063,7 +1081,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x13\n" +
 	"\x05at_ns\x18\x03 \x01(\x03R\x04atNs\x12\x1c\n" +
 	"\n" +
-	"at_unix_ms\x18\x04 \x01(\x03R\batUnixMs\"\xb1\x01\n" +
+	"at_unix_ms\x18\x04 \x01(\x03R\batUnixMs\"\xfa\x01\n" +
 	"\fHostsRequest\x12\x14\n" +
 	"\x05hosts\x18\x01 \x03(\tR\x05hosts\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
@@ -1071,7 +1089,10 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"page_token\x18\x03 \x01(\tR\tpageToken\x12\x14\n" +
 	"\x05stale\x18\x04 \x01(\bR\x05stale\x12\x14\n" +
 	"\x05world\x18\x05 \x01(\tR\x05world\x12#\n" +
-	"\rname_contains\x18\x06 \x01(\tR\fnameContains\"\xe9\x01\n" +
+	"\rname_contains\x18\x06 \x01(\tR\fnameContains\x12(\n" +
+	"\x06labels\x18\a \x03(\v2\x10.muster.v1.LabelR\x06labels\x12\x1d\n" +
+	"\n" +
+	"in_trouble\x18\b \x01(\bR\tinTrouble\"\xe9\x01\n" +
 	"\rHostsResponse\x12)\n" +
 	"\x05hosts\x18\x01 \x03(\v2\x13.muster.v1.HostViewR\x05hosts\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x16\n" +
@@ -1146,10 +1167,10 @@ var file_muster_v1_host_proto_goTypes = []any{
 	(*HostedPlace)(nil),          // 9: muster.v1.HostedPlace
 	(*ScheduleHostRequest)(nil),  // 10: muster.v1.ScheduleHostRequest
 	(*ScheduleHostResponse)(nil), // 11: muster.v1.ScheduleHostResponse
-	(*Staleness)(nil),            // 12: muster.v1.Staleness
-	(*ProcRef)(nil),              // 13: muster.v1.ProcRef
-	(Health)(0),                  // 14: muster.v1.Health
-	(*Label)(nil),                // 15: muster.v1.Label
+	(*Label)(nil),                // 12: muster.v1.Label
+	(*Staleness)(nil),            // 13: muster.v1.Staleness
+	(*ProcRef)(nil),              // 14: muster.v1.ProcRef
+	(Health)(0),                  // 15: muster.v1.Health
 	(*RequestMeta)(nil),          // 16: muster.v1.RequestMeta
 }
 var file_muster_v1_host_proto_depIdxs = []int32{
@@ -1158,23 +1179,24 @@ var file_muster_v1_host_proto_depIdxs = []int32{
 	1,  // 2: muster.v1.HostRecord.spec:type_name -> muster.v1.HostSpec
 	3,  // 3: muster.v1.HostRecord.scheduling:type_name -> muster.v1.Scheduling
 	5,  // 4: muster.v1.HostRecord.failures:type_name -> muster.v1.HostFailure
-	8,  // 5: muster.v1.HostsResponse.hosts:type_name -> muster.v1.HostView
-	12, // 6: muster.v1.HostsResponse.staleness:type_name -> muster.v1.Staleness
-	13, // 7: muster.v1.HostView.proc:type_name -> muster.v1.ProcRef
-	14, // 8: muster.v1.HostView.health:type_name -> muster.v1.Health
-	15, // 9: muster.v1.HostView.labels:type_name -> muster.v1.Label
-	1,  // 10: muster.v1.HostView.spec:type_name -> muster.v1.HostSpec
-	3,  // 11: muster.v1.HostView.scheduling:type_name -> muster.v1.Scheduling
-	9,  // 12: muster.v1.HostView.places:type_name -> muster.v1.HostedPlace
-	5,  // 13: muster.v1.HostView.failures:type_name -> muster.v1.HostFailure
-	16, // 14: muster.v1.ScheduleHostRequest.meta:type_name -> muster.v1.RequestMeta
-	0,  // 15: muster.v1.ScheduleHostRequest.state:type_name -> muster.v1.Scheduling.State
-	3,  // 16: muster.v1.ScheduleHostResponse.scheduling:type_name -> muster.v1.Scheduling
-	17, // [17:17] is the sub-list for method output_type
-	17, // [17:17] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	12, // 5: muster.v1.HostsRequest.labels:type_name -> muster.v1.Label
+	8,  // 6: muster.v1.HostsResponse.hosts:type_name -> muster.v1.HostView
+	13, // 7: muster.v1.HostsResponse.staleness:type_name -> muster.v1.Staleness
+	14, // 8: muster.v1.HostView.proc:type_name -> muster.v1.ProcRef
+	15, // 9: muster.v1.HostView.health:type_name -> muster.v1.Health
+	12, // 10: muster.v1.HostView.labels:type_name -> muster.v1.Label
+	1,  // 11: muster.v1.HostView.spec:type_name -> muster.v1.HostSpec
+	3,  // 12: muster.v1.HostView.scheduling:type_name -> muster.v1.Scheduling
+	9,  // 13: muster.v1.HostView.places:type_name -> muster.v1.HostedPlace
+	5,  // 14: muster.v1.HostView.failures:type_name -> muster.v1.HostFailure
+	16, // 15: muster.v1.ScheduleHostRequest.meta:type_name -> muster.v1.RequestMeta
+	0,  // 16: muster.v1.ScheduleHostRequest.state:type_name -> muster.v1.Scheduling.State
+	3,  // 17: muster.v1.ScheduleHostResponse.scheduling:type_name -> muster.v1.Scheduling
+	18, // [18:18] is the sub-list for method output_type
+	18, // [18:18] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_host_proto_init() }

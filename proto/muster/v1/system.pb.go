@@ -732,7 +732,7 @@ type ViewRequest struct {
 	// Omit members.
 	OmitProcs bool `protobuf:"varint,6,opt,name=omit_procs,json=omitProcs,proto3" json:"omit_procs,omitempty"`
 	// Members per page; 0 = 1,000, at most 10,000. A page may have fewer, even none, although more
-	// pages follow.
+	// pages follow. With omit_procs it counts worlds.
 	PageSize uint32 `protobuf:"varint,7,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// The next_page_token of the previous page.
 	PageToken string `protobuf:"bytes,8,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
@@ -2276,7 +2276,11 @@ type HistoryRequest struct {
 	// World id.
 	World string `protobuf:"bytes,1,opt,name=world,proto3" json:"world,omitempty"`
 	// Read the state of this node, without the leader. It may be old.
-	Stale         bool `protobuf:"varint,2,opt,name=stale,proto3" json:"stale,omitempty"`
+	Stale bool `protobuf:"varint,2,opt,name=stale,proto3" json:"stale,omitempty"`
+	// Only this one of the listed generations; 0 = all.
+	Generation uint64 `protobuf:"varint,3,opt,name=generation,proto3" json:"generation,omitempty"`
+	// Only this many latest events of each generation; 0 = all that are kept.
+	LastEvents    uint32 `protobuf:"varint,4,opt,name=last_events,json=lastEvents,proto3" json:"last_events,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2323,6 +2327,20 @@ func (x *HistoryRequest) GetStale() bool {
 		return x.Stale
 	}
 	return false
+}
+
+func (x *HistoryRequest) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *HistoryRequest) GetLastEvents() uint32 {
+	if x != nil {
+		return x.LastEvents
+	}
+	return 0
 }
 
 // HistoryResponse lists the generations of a world.
@@ -2672,7 +2690,9 @@ type ExplainRequest struct {
 	// Explain one rank, not the world.
 	OneRank bool `protobuf:"varint,3,opt,name=one_rank,json=oneRank,proto3" json:"one_rank,omitempty"`
 	// Read the state of this node, without the leader. It may be old.
-	Stale         bool `protobuf:"varint,4,opt,name=stale,proto3" json:"stale,omitempty"`
+	Stale bool `protobuf:"varint,4,opt,name=stale,proto3" json:"stale,omitempty"`
+	// Omit the latest events.
+	OmitEvents    bool `protobuf:"varint,5,opt,name=omit_events,json=omitEvents,proto3" json:"omit_events,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2735,6 +2755,13 @@ func (x *ExplainRequest) GetStale() bool {
 	return false
 }
 
+func (x *ExplainRequest) GetOmitEvents() bool {
+	if x != nil {
+		return x.OmitEvents
+	}
+	return false
+}
+
 // ExplainResponse explains the status of a world or a rank.
 type ExplainResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2760,7 +2787,7 @@ type ExplainResponse struct {
 	Next []*NextAction `protobuf:"bytes,9,rep,name=next,proto3" json:"next,omitempty"`
 	// Why an action that could be expected does not happen, in sentences.
 	Notes []string `protobuf:"bytes,10,rep,name=notes,proto3" json:"notes,omitempty"`
-	// Latest events of the world, oldest first; at most 10.
+	// Latest events of the world, oldest first; at most 40.
 	Events []*Event `protobuf:"bytes,11,rep,name=events,proto3" json:"events,omitempty"`
 	// The state's number.
 	Number uint64 `protobuf:"varint,12,opt,name=number,proto3" json:"number,omitempty"`
@@ -3598,10 +3625,15 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x19\n" +
 	"\bclock_ns\x18\x03 \x01(\x03R\aclockNs\x12\x1c\n" +
 	"\tcompacted\x18\x04 \x01(\x04R\tcompacted\x12\x1a\n" +
-	"\brestored\x18\x05 \x01(\x04R\brestored\"<\n" +
+	"\brestored\x18\x05 \x01(\x04R\brestored\"}\n" +
 	"\x0eHistoryRequest\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x14\n" +
-	"\x05stale\x18\x02 \x01(\bR\x05stale\"\xa5\x02\n" +
+	"\x05stale\x18\x02 \x01(\bR\x05stale\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x03 \x01(\x04R\n" +
+	"generation\x12\x1f\n" +
+	"\vlast_events\x18\x04 \x01(\rR\n" +
+	"lastEvents\"\xa5\x02\n" +
 	"\x0fHistoryResponse\x12G\n" +
 	"\vgenerations\x18\x01 \x03(\v2%.muster.v1.HistoryResponse.GenerationR\vgenerations\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x19\n" +
@@ -3631,12 +3663,14 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\aoutcome\x18\x03 \x01(\tR\aoutcome\x12\x1a\n" +
 	"\baccepted\x18\x04 \x01(\bR\baccepted\x12%\n" +
 	"\x0eactors_stopped\x18\x05 \x01(\rR\ractorsStopped\x12%\n" +
-	"\x0eactors_aborted\x18\x06 \x01(\rR\ractorsAborted\"k\n" +
+	"\x0eactors_aborted\x18\x06 \x01(\rR\ractorsAborted\"\x8c\x01\n" +
 	"\x0eExplainRequest\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x12\n" +
 	"\x04rank\x18\x02 \x01(\rR\x04rank\x12\x19\n" +
 	"\bone_rank\x18\x03 \x01(\bR\aoneRank\x12\x14\n" +
-	"\x05stale\x18\x04 \x01(\bR\x05stale\"\xa6\x04\n" +
+	"\x05stale\x18\x04 \x01(\bR\x05stale\x12\x1f\n" +
+	"\vomit_events\x18\x05 \x01(\bR\n" +
+	"omitEvents\"\xa6\x04\n" +
 	"\x0fExplainResponse\x12*\n" +
 	"\x05world\x18\x01 \x01(\v2\x14.muster.v1.WorldViewR\x05world\x12\x18\n" +
 	"\amissing\x18\x02 \x01(\fR\amissing\x12#\n" +
