@@ -27,6 +27,7 @@ TOOLS := $(CURDIR)/.build/tools
 BUF := $(TOOLS)/buf
 STATICCHECK := $(TOOLS)/staticcheck
 PLUGINS := $(TOOLS)/protoc-gen-go $(TOOLS)/protoc-gen-go-grpc
+NODE_TOOLS := .build/ui/node_modules
 GENERATED := .build/generated
 PYTHON_PACKAGE := deploy/python/muster
 # The Python of "make wheel". It needs setuptools and wheel.
@@ -122,6 +123,19 @@ wheel: ## build the Python package in .build/dist
 	cp -R $(PYTHON_PACKAGE) deploy/python/pyproject.toml LICENSE .build/wheel
 	cd .build/wheel && $(PYTHON) -c 'from setuptools import build_meta; build_meta.build_wheel("$(CURDIR)/.build/dist")' >build.log
 
+.PHONY: check-console test-browser console-pictures
+check-console: $(BUF) $(NODE_TOOLS) ## check the types of the console against the API, and its copy of Preact; needs npm
+	cmp $(NODE_TOOLS)/preact/dist/preact.mjs cmd/muster/ui/static/preact.js
+	cmp $(NODE_TOOLS)/preact/LICENSE cmd/muster/ui/static/preact-license.txt
+	$(BUF) generate proto --template .ci/tools/ui/buf.gen.yaml
+	$(NODE_TOOLS)/.bin/tsc --project .ci/tools/ui
+
+test-browser: build $(NODE_TOOLS) ## test the console in Chromium, and keep pictures in .build/console; needs npm
+	cd cmd/muster/ui/browser && go test -v -count=1 -parallel 3 -timeout 15m
+
+console-pictures: build ## make the pictures of deploy/docs/console.md again
+	cd cmd/muster/ui/browser && go test -count=1 -run '^TestPictures$$' -pictures $(CURDIR)/deploy/docs/console
+
 demo: build ## show a job, a killed leader, a job that heals itself and a restore, with real processes: half a minute
 	go build -o .build/ ./deploy/demo ./deploy/wordcount ./deploy/member ./deploy/examples/train
 	.build/demo
@@ -184,6 +198,11 @@ clean: cluster-stop ## remove everything that these targets created, also the da
 
 $(BUF): .ci/tools/buf/go.mod .ci/tools/buf/go.sum
 	go build -modfile=.ci/tools/buf/go.mod -o $@ github.com/bufbuild/buf/cmd/buf
+
+$(NODE_TOOLS): .ci/tools/ui/package.json .ci/tools/ui/package-lock.json
+	mkdir -p $(@D) && cp $^ $(@D)
+	cd $(@D) && npm ci --ignore-scripts --no-audit --no-fund
+	touch $@
 
 $(STATICCHECK): .ci/tools/staticcheck/go.mod .ci/tools/staticcheck/go.sum
 	go build -modfile=.ci/tools/staticcheck/go.mod -o $@ honnef.co/go/tools/cmd/staticcheck

@@ -1,0 +1,134 @@
+// Requests that change something. A dialog first names their targets and their shell command.
+import { call, refusal } from "./api.js";
+import { firstRanks } from "./members.js";
+import { button, closeDialog, copy, dialog, field, notes } from "./parts.js";
+import { h } from "./preact.js";
+import { invalidate, latestNumber } from "./source.js";
+import { set, toast, ui } from "./state.js";
+import { capital, limit, plural, quote, ranksText, size } from "./words.js";
+
+/** An act on more ranks is confirmed by typing the name of the world. */
+const MANY = 1000;
+/** The limit of RestartRequest.ranks. */
+const MAX_RESTARTED = 10_000;
+
+/**
+ * @typedef {object} Act
+ * @property {string} verb
+ * @property {string} target
+ * @property {string} effect
+ * @property {string} command
+ * @property {string | false} [type] The text that confirms the act.
+ * @property {boolean} [harmful]
+ * @property {(meta: Meta) => Promise<unknown>} send
+ */
+
+/** @returns {Meta} */
+const newMeta = () => ({
+  id: btoa(String.fromCharCode(...crypto.getRandomValues(new Uint8Array(16)))),
+  issued: String(latestNumber()),
+});
+
+/** @param {Act} act */
+function confirm(act) {
+  const title = act.verb + " " + act.target;
+  let typed = "", problem = "", busy = false, meta = /** @type {Meta | undefined} */ (undefined);
+
+  /** @param {Event} e */
+  async function onSubmit(e) {
+    e.preventDefault();
+    busy = true;
+    set({});
+    try {
+      await act.send(meta ??= newMeta()); // a second try has the same id, so the act happens once
+      invalidate();
+      if (ui.dialog === view) closeDialog();
+      toast(title + ": accepted.");
+    } catch (error) {
+      problem = capital(refusal(error).message);
+      busy = false;
+      if (ui.dialog === view) set({});
+      else toast(problem);
+    }
+  }
+
+  const view = () => dialog(title, h("form", { onSubmit },
+    h("h2", null, title, "?"),
+    h("p", null, act.effect),
+    act.type && field(`Type ${act.type} to confirm`, typed, value => { typed = value; set({}); }),
+    notes(["The same in a shell:"]),
+    copy(act.command),
+    problem && h("p", { class: "ink failed", role: "alert" }, problem),
+    h("div", { class: "acts" },
+      h("button", { class: act.harmful ? "button fill failed" : "button main", disabled: busy || typed !== (act.type || "") }, act.verb),
+      button("Cancel", closeDialog))));
+  set({ dialog: view });
+}
+
+/** @param {World} w @param {Run[]} [runs] Absent for all ranks. */
+export function restart({ world, wanted = 0 }, runs) {
+  const n = runs ? size(runs) : wanted, listed = runs && n <= MAX_RESTARTED; // without a list, the server selects the failed ranks
+  const flag = !runs ? " --all" : listed ? " --ranks " + runs.map(([from, to]) => to - from > 1 ? `${from}-${to - 1}` : from).join() : "";
+  confirm({
+    verb: "Restart",
+    target: `${runs ? ranksText(runs) : "all " + plural(n, "rank")} of ${world}`,
+    effect: "A program that still runs is ended first. " + (runs ? "The other ranks continue." : "Then the next attempt begins."),
+    command: `muster world restart ${world}${flag}`,
+    type: n > MANY && world,
+    send: meta => call("SystemService/Restart", { meta, world, all: !runs, ranks: listed ? firstRanks(runs, n) : [] }),
+  });
+}
+
+/** @param {World} w */
+export const stop = ({ world = "", generation, wanted = 0, joined = 0, timeouts }) => confirm({
+  verb: "Stop",
+  target: world,
+  effect: `This ends the world and its ${plural(joined, "rank")}. Programs have ${limit(timeouts?.procTimeoutNs)} to exit before they are killed.`,
+  command: "muster world stop " + world,
+  type: Math.max(wanted, joined) > MANY && world,
+  harmful: true,
+  send: meta => call("SystemService/Stop", { meta, worlds: [world], generation }),
+});
+
+/** @param {World} w */
+export const runAgain = ({ world, wanted = 0 }) => confirm({
+  verb: "Run",
+  target: world + " again",
+  effect: `A new generation starts ${plural(wanted, "rank")} with the same program and settings.`,
+  command: "muster world run-again " + world,
+  type: wanted > MANY && world,
+  send: meta => call("SystemService/UpsertWorld", { meta, again: true, spec: { world } }),
+});
+
+/** @param {Host} host @param {"cordon" | "uncordon" | "drain"} verb */
+export function schedule({ name = "", places = [] }, verb) {
+  const worlds = [...new Set(places.map(place => place.world))].join(", ");
+  const [state, effect] = /** @type {const} */ ({
+    uncordon: ["STATE_UNSPECIFIED", "The host accepts new work again."],
+    cordon: ["STATE_CORDONED", "The host gets no new work. Its programs continue."],
+    drain: ["STATE_DRAINING", "The host gets no new work." + (worlds && ` These worlds stop, or restart elsewhere if they have a restart policy: ${worlds}.`)],
+  })[verb];
+  confirm({
+    verb: capital(verb), target: name, effect, command: `muster ${verb} ${quote(name)}`,
+    type: verb === "drain" && worlds !== "" && name, // a drain ends whole worlds, of any size
+    harmful: verb === "drain",
+    send: meta => call("SystemService/ScheduleHost", { meta, host: name, state }),
+  });
+}
+
+export const releaseBrake = () => confirm({
+  verb: "Release",
+  target: "the brake",
+  effect: "Members that have been silent for longer than their lease expire at once, and their worlds may fail.",
+  command: "muster alarm release",
+  harmful: true,
+  send: meta => call("ClusterService/ReleaseAlarm", { meta }),
+});
+
+export const transferLeader = () => confirm({
+  verb: "Transfer",
+  target: "leadership",
+  effect: "The server with the longest log becomes the leader. Writes wait for some milliseconds, and programs continue.",
+  command: "muster cluster transfer-leader",
+  send: () => call("ClusterService/TransferLeader", {}),
+});

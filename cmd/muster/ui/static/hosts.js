@@ -1,0 +1,74 @@
+// The pool of hosts, and one host.
+import { schedule } from "./acts.js";
+import { bar, button, card, chip, copy, dim, facts, filter, head, labels, link, notes, pending, pill, state, table } from "./parts.js";
+import { h } from "./preact.js";
+import { hostFilter, hosts, me, status } from "./source.js";
+import { hostLink, option, route, worldLink } from "./state.js";
+import { capital, count, hostLook, plain, plural, ranksText, since, timeText } from "./words.js";
+
+/** @param {Host} host */
+const slots = ({ usedSlots = 0, spec }) => [bar([["done", usedSlots], ["vacant", (spec?.slots ?? 0) - usedSlots]]), usedSlots, " / ", spec?.slots ?? 0];
+/** @param {Host} host */
+const problem = host => host.cause ?? (host.scheduling?.state && host.scheduling.reason);
+
+/** @param {Host} host */
+function row(host) {
+  const worlds = [...new Set(host.places?.map(place => place.world))], devices = host.spec?.devices;
+  return h("tr", { key: host.name },
+    h("td", null, link(hostLink(host.name), host.name)),
+    h("td", null, state(hostLook(host))),
+    h("td", { class: "num" }, slots(host), devices && dim(`, ${host.usedDevices?.length ?? 0} / ${devices.length} devices`)),
+    h("td", { class: "num ink failed" }, host.failures && plural(host.failures.length, "failure")),
+    h("td", { class: "text" }, worlds.map(world => [link(worldLink(world), world), " "]), problem(host) && dim(problem(host))),
+    h("td", { class: "labels" }, labels(host.labels?.slice(0, 4), "#/hosts")));
+}
+
+function pool() {
+  const counts = status().data?.state?.pool, { open = 0, cordoned = 0, draining = 0, lost = 0, slots, usedSlots, waitingWorlds } = counts ?? {};
+  const search = option("q").trim(), onlyTrouble = Boolean(option("trouble")), total = open + cordoned + draining + lost;
+  const troubled = hosts("troubled hosts", { ...hostFilter(search), inTrouble: true });
+  const q = onlyTrouble ? troubled : hosts("hosts", hostFilter(search));
+  const list = [...new Map([...troubled.data?.list ?? [], ...q.data?.list ?? []].map(host => [host.name, host])).values()];
+  return [
+    head(total ? `${count(open)} of ${plural(total, "host accepts", "hosts accept")} work.` : "Hosts",
+      slots && `${count(usedSlots)} of their ${plural(slots, "slot")} in use. `,
+      Object.entries({ lost, cordoned, draining }).map(([word, n]) => n > 0 && h("b", null, `${count(n)} ${word}. `)),
+      waitingWorlds && plural(waitingWorlds, "world waits", "worlds wait") + " for hosts."),
+    h("div", { class: "line" }, h("div", { class: "chips" }, chip("trouble", "", "All"), chip("trouble", "yes", "In trouble")), filter("Name or label=value")),
+    !q.data ? pending(q)
+      : list.length ? table("hosts", ["Host", "State", "Slots in use", "Last 24 hours", "Worlds", "Labels"], list.map(row))
+        : search || onlyTrouble ? notes(["No host matches."]) : [notes(["The pool is empty. Run this on each machine:"]), copy("muster host")],
+    q.data?.more && notes(["There are more hosts. Use a filter to find them."]),
+  ];
+}
+
+/** @param {string} name */
+function one(name) {
+  const q = hosts("host " + name, { hosts: [name] }), host = q.data?.list[0];
+  if (!q.data && q.error?.code !== "not_found") return [head(name), pending(q)];
+  if (!host) return head(`There is no host ${name}.`, "It has left the pool, or has never joined. ", h("a", { href: "#/hosts" }, "Show all hosts"));
+  const { state: closed, sinceUnixMs, caller } = host.scheduling ?? {};
+  return [
+    head([h("span", { class: "mono" }, name), " ", pill(hostLook(host))], capital(problem(host)), " ", labels(host.labels, "#/hosts")),
+    h("div", { class: "split" },
+      h("div", { class: "stack" }, card("Host",
+        facts([
+          ["Slots in use", slots(host)],
+          ["Devices", host.spec?.devices?.join(", ")],
+          ["Address", host.address],
+          ["Reserved for", host.spec?.worlds?.map(w => w.world).join(", ")],
+          ["Team", host.team],
+          ["Closed", closed && [since(sinceUnixMs), " ago", caller && " by " + caller]],
+        ]),
+        me().mayScheduleHosts && h("div", { class: "acts" },
+          closed ? button("Uncordon…", () => schedule(host, "uncordon")) : button("Cordon…", () => schedule(host, "cordon")),
+          closed !== "STATE_DRAINING" && button("Drain…", () => schedule(host, "drain"))))),
+      h("div", { class: "stack" },
+        card("Ranks", host.places?.map(({ world, firstRank = 0, ranks = 0, devices }) => h("p", { class: "item" },
+          link(worldLink(world) + "/" + firstRank, world), " ", ranksText([[firstRank, firstRank + ranks]]), devices && dim(", devices ", devices.join(", ")))) ?? notes(["None."])),
+        card("Failures that began here in the last 24 hours", host.failures?.map(f => h("p", { class: "item" },
+          h("time", null, timeText(f.atUnixMs)), " ", f.world ? link(worldLink(f.world), f.world) : "A world of another team", " ", plain(f.text))).reverse() ?? notes(["None."])))),
+  ];
+}
+
+export const Hosts = () => route().name ? one(route().name) : pool();

@@ -1,0 +1,81 @@
+// The ranks of a world, as one byte each.
+import { call } from "./api.js";
+import { about, query } from "./source.js";
+import { RANK, includes, isBad, rankLook, union, unpack } from "./words.js";
+
+const LOOKS = Object.values(RANK);
+const KINDS = Object.keys(RANK);
+/** A larger world is loaded without the names of its machines. */
+const MAX_PLACED = 4096;
+
+export class Members {
+  /**
+   * @param {World} w
+   * @param {Methods["SystemService/Ranks"][1][]} pages
+   */
+  constructor(w, pages) {
+    const groups = pages.flatMap(page => page.groups ?? []).map(g => ({ kind: rankLook(g).kind, runs: unpack(g.ranks) }));
+    this.n = groups.reduce((n, g) => Math.max(n, g.runs.at(-1)?.[1] ?? 0), w.wanted ?? 0);
+    /** An index into RANK for each rank, so the least is the most urgent. */
+    this.states = new Uint8Array(this.n).fill(KINDS.indexOf("vacant")).fill(KINDS.indexOf("missing"), 0, w.wanted ?? 0);
+    for (const { kind, runs } of groups) for (const run of runs) this.states.fill(KINDS.indexOf(kind), ...run);
+
+    this.byState = LOOKS.map(look => ({ look, runs: /** @type {Run[]} */ ([]) }));
+    for (let from = 0, to = 0; from < this.n; from = to) {
+      while (to < this.n && this.states[to] === this.states[from]) to++;
+      this.byState[this.states[from]].runs.push([from, to]);
+    }
+    this.bad = union(this.byState.flatMap(s => isBad(s.look.kind) ? s.runs : []));
+    this.machines = pages.flatMap(page => page.machines ?? []).map(({ name = "", ranks }) => ({ name, runs: unpack(ranks) }));
+    /** The number of ranks in a place, or 0 if the ranks join by themselves. */
+    this.perHost = w.spec?.exec ? w.spec.procsPerHost ?? 0 : 0;
+  }
+
+  /** @param {number} rank */
+  look(rank) {
+    return LOOKS[this.states[rank]] ?? RANK.vacant;
+  }
+
+  /** @param {Kind} kind */
+  runs(kind) {
+    return this.byState[KINDS.indexOf(kind)].runs;
+  }
+
+  /** @param {number} rank */
+  machine(rank) {
+    return this.machines.find(m => includes(m.runs, rank))?.name ?? "";
+  }
+
+  /** Returns the most urgent rank of a range. @param {number} from @param {number} to */
+  worst(from, to) {
+    const { states } = this, end = Math.min(to, this.n);
+    let worst = from;
+    for (let rank = from + 1; rank < end; rank++) if (states[rank] < states[worst]) worst = rank;
+    return worst;
+  }
+
+  /** Returns the rank in trouble after or before another one, in a circle. @param {number} rank @param {1 | -1} by */
+  nextBad(rank, by) {
+    const run = by > 0 ? this.bad.find(([, to]) => to > rank + 1) : this.bad.findLast(([from]) => from < rank);
+    if (run) return Math.max(run[0], Math.min(run[1] - 1, rank + by));
+    return by > 0 ? this.bad[0][0] : this.bad[this.bad.length - 1][1] - 1;
+  }
+}
+
+/** Returns the first ranks of runs. @param {Run[]} runs @param {number} most */
+export function firstRanks(runs, most) {
+  const ranks = [];
+  for (const [from, to] of runs) for (let rank = from; rank < to && ranks.length < most; rank++) ranks.push(rank);
+  return ranks;
+}
+
+/** @param {World} w */
+export function members(w, withMachines = false) {
+  const { world, generation } = w, machines = withMachines && (w.wanted ?? w.joined ?? 0) <= MAX_PLACED;
+  return query(`ranks ${world} ${generation}`, { args: [machines, w.wanted], on: about(world) }, async () => {
+    const pages = /** @type {Methods["SystemService/Ranks"][1][]} */ ([]);
+    do pages.push(await call("SystemService/Ranks", { world, generation, machines, stale: true, fromRank: pages.at(-1)?.nextRank }));
+    while (pages.at(-1)?.nextRank);
+    return new Members(w, pages);
+  });
+}

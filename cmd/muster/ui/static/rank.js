@@ -1,0 +1,59 @@
+// One rank of a world: its state, its output and its stacks.
+import { restart } from "./acts.js";
+import { lastLines, output, stacks } from "./output.js";
+import { button, chip, dim, facts, link, pending, sign } from "./parts.js";
+import { h } from "./preact.js";
+import { about, me, query, readProcs } from "./source.js";
+import { hostLink, option, rankLink, setOptions } from "./state.js";
+import { RANK, capital, ended, labelText, procCause, rankLook, since, timeText } from "./words.js";
+
+const MAX_ATTEMPTS = 50;
+
+/** Only the machines of a world with a program are hosts. @param {World} w */
+export const machine = (w, name = "") => name && (w.spec?.exec ? link(hostLink(name), name) : h("code", null, name));
+
+/** @param {number} latest @param {number} shown */
+const attempts = (latest, shown) => h("select", {
+  class: "field", "aria-label": "Attempt", value: shown,
+  onChange: (/** @type {Event} */ e) => {
+    const { value } = /** @type {HTMLSelectElement} */ (e.target);
+    setOptions({ attempt: Number(value) === latest ? "" : value });
+  },
+}, Array.from({ length: Math.min(latest, MAX_ATTEMPTS) }, (_, i) => h("option", { value: latest - i }, `Attempt ${latest - i}`, i === 0 && " (latest)")));
+
+/** @param {World} w @param {number} rank @param {Proc} [p] */
+function inside(w, rank, p) {
+  const { world, generation, attempt: latest = 1 } = w, attempt = Number(option("attempt")) || 0;
+  const runs = !ended(w) && p?.assignment?.state === "STATE_STARTED", dumps = runs && option("tab") === "stacks", command = `muster logs ${world}/${rank}`;
+  return [
+    (runs || latest > 1) && h("div", { class: "line" },
+      h("div", { class: "chips" }, runs && [chip("tab", "", "Output"), chip("tab", "stacks", "Stacks")]),
+      !dumps && latest > 1 && attempts(latest, attempt || latest)),
+    dumps ? stacks(w, rank)
+      : attempt ? output({ world, generation, rank, attempt }, 0, `${command} --attempt ${attempt}`)
+        : output({ world, generation, rank }, [p?.proc?.incarnation, p?.assignment?.order], command + (runs ? " -f" : ""), p?.assignment?.exit),
+  ];
+}
+
+/** @param {World} w @param {number} rank @param {Members} [m] */
+export function rankCard(w, rank, m) {
+  const q = query(`rank ${w.world} ${w.generation} ${rank}`, { on: about(w.world) }, () => readProcs(w, [rank]));
+  const p = q.data?.[0], look = p ? rankLook(p) : m?.look(rank) ?? RANK.waiting;
+  const first = w.firstCause?.machine && (w.firstCause.rank ?? 0) === rank;
+  return h("section", { key: "rank", class: "card focus rank" },
+    h("div", { class: "line" },
+      h("h2", null, sign(look), ` Rank ${rank} `, h("span", { class: "ink " + look.kind }, look.word)),
+      first && h("span", { class: "label" }, "first cause"),
+      h("a", { class: "quiet close", href: rankLink(), "aria-label": "Close" }, sign({ sign: "cross" }))),
+    !q.data ? pending(q) : h("p", { class: "say" }, p ? capital(procCause(p)) : rank < (w.wanted ?? 0) ? "This rank has not joined." : "The world has no such rank."),
+    p && facts([
+      ["Machine", machine(w, p.machine)],
+      ["Since", p.sinceUnixMs && [timeText(p.sinceUnixMs), dim(`, ${since(p.sinceUnixMs)} ago`)]],
+      ["Incarnation", p.proc?.incarnation],
+      ["Address", p.address],
+      ["Labels", p.labels?.map(labelText).join(", ")],
+      ["Failed actors", p.failedActors?.map(actor => h("p", null, h("b", null, actor.actor), " ", actor.cause))],
+    ]),
+    p && w.spec?.exec && (me().mayReadOutput ? inside(w, rank, p) : lastLines(p.assignment?.exit)),
+    h("div", { class: "acts" }, p && w.spec?.exec && !ended(w) && me().mayChangeWorlds && button("Restart this rank…", () => restart(w, [[rank, rank + 1]]))));
+}

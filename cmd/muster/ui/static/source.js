@@ -1,0 +1,265 @@
+// The data of the pages. While a page is drawn, it names the queries that it needs. They are loaded,
+// loaded again after an event that concerns them, and dropped when no page names them.
+import { call, refusal, watch } from "./api.js";
+import { redraw } from "./state.js";
+
+const MAX_EVENTS = 2000;
+const MAX_WORLD_EVENTS = 300;
+const MAX_LEADERS = 50;
+/** A new page reads the events of this many numbers before the present one. */
+const BACKLOG = 1000n;
+/** The number of worlds or hosts in one read. Filters reach the others. */
+export const PAGE = 100;
+
+export const feed = {
+  events: /** @type {ClusterEvent[]} */ ([]),
+  /** All events up to this number have arrived. */
+  number: "",
+  /** The cluster clock. It stands still while there is no leader. */
+  clockNs: 0,
+  /** Whether the server demands a login. Nothing is loaded until then. */
+  locked: false,
+};
+
+/**
+ * @typedef {object} Options
+ * @property {unknown} [args] If they change, the query is loaded again and keeps its data until then.
+ * @property {number} [every] The greatest age of the data, in milliseconds.
+ * @property {(e: ClusterEvent) => boolean} [on] Selects the events that make the data stale.
+ * @property {boolean} [hidden] Whether a hidden page refreshes it, too, twice a minute.
+ */
+
+/** @template T */
+class Query {
+  /** @type {T | undefined} */ data;
+  /** @type {import("./api.js").Refusal | undefined} */ error;
+  /** The arguments of the last load that has ended. */
+  args = "";
+  used = true;
+  busy = false;
+  stale = false;
+  loadedAt = 0;
+  took = 0;
+  /** The data includes the events up to this number. */
+  number = 0;
+  /** The number of the last event that concerns the data. */
+  changed = 0;
+
+  /** @param {(previous?: T) => Promise<T>} load @param {Options} options */
+  constructor(load, options) {
+    this.load = load;
+    this.options = options;
+  }
+
+  /** Whether the data or the error belongs to the present arguments. */
+  get current() {
+    return this.args === JSON.stringify([this.options.args]);
+  }
+
+  get due() {
+    const age = performance.now() - this.loadedAt;
+    if (this.busy) return false;
+    if (!this.current) return true;
+    if (document.hidden) return this.options.hidden && age > 30_000;
+    // Expensive queries wait longer, so that a storm of events does not load the server.
+    const pause = 300 + 2 * this.took + 10 * (Object(this.data).list?.length ?? 0);
+    if (this.stale || this.changed > this.number) return age > Math.min(3000, pause);
+    return age > (this.error ? 2000 : this.options.every ?? 60_000);
+  }
+
+  async refresh() {
+    const began = performance.now(), args = JSON.stringify([this.options.args]), session = sessions;
+    this.busy = true;
+    this.stale = false;
+    this.number = latestNumber();
+    try {
+      this.data = await this.load(this.data);
+      this.error = undefined;
+      this.number = Number(Object(this.data).number ?? this.number);
+    } catch (error) {
+      this.error = refusal(error);
+      if (this.error.code === "unauthenticated" && session === sessions) feed.locked = true;
+      if (this.error.code === "not_found" || args !== this.args) this.data = undefined;
+    }
+    this.args = args;
+    this.busy = false;
+    this.loadedAt = performance.now();
+    this.took = this.loadedAt - began;
+    redraw();
+  }
+}
+
+/** @type {Map<string, Query<any>>} */
+const queries = new Map();
+let sessions = 0;
+let stream = /** @type {AbortController | null} */ (null);
+
+/** @type {<T>(key: string, options: Options, load: (previous?: T) => Promise<T>) => Query<T>} */
+export const query = (key, options, load) => {
+  const q = queries.get(key) ?? new Query(load, options);
+  queries.set(key, q);
+  return Object.assign(q, { load, options, used: true });
+};
+
+/** Calls draw, and drops the queries that it did not name. @param {() => void} draw */
+export function track(draw) {
+  for (const q of queries.values()) q.used = false;
+  draw();
+  for (const [key, q] of queries) if (!q.used) queries.delete(key);
+  pump();
+}
+
+/** Starts the loads that are due. Only a visible page has a stream: a browser has six connections. */
+export function pump() {
+  if (document.hidden || feed.locked) stream?.abort();
+  if (feed.locked) return;
+  for (const q of queries.values()) if (q.due) q.refresh();
+  if (!stream && !document.hidden && fleet().data) follow();
+}
+
+export const latestNumber = () => Math.max(Number(feed.number), Number(queries.get("fleet")?.data?.number ?? 0));
+
+export function invalidate() {
+  for (const q of queries.values()) q.stale ||= Boolean(q.options.on);
+}
+
+/** Forgets all data, because the next identity may see other worlds. @param {boolean} locked */
+export function newSession(locked) {
+  sessions++;
+  stream?.abort();
+  queries.clear();
+  Object.assign(feed, { events: [], number: "", locked });
+  redraw();
+}
+
+async function follow() {
+  const present = BigInt(fleet().data?.number ?? 0), session = sessions;
+  let pause = 500 + 500 * Math.random();
+  stream = new AbortController();
+  feed.number ||= String(present > BACKLOG ? present - BACKLOG : 1);
+  try {
+    for await (const message of watch({ from: feed.number }, stream)) {
+      if (session !== sessions) break;
+      const resume = message.compacted ?? message.restored;
+      feed.number = resume ?? message.number ?? feed.number;
+      feed.clockNs = Number(message.clockNs ?? 0);
+      if (message.events) receive(message.events);
+      if (resume) {
+        const wallMs = feed.events.at(-1)?.wallMs;
+        if (wallMs) receive([{ number: resume, wallMs, text: "Events are missing here: the server no longer has them." }]);
+        invalidate();
+        pause = 0;
+      }
+    }
+  } catch {
+    status().stale = true; // its error shows whether the server or the session is gone
+  }
+  setTimeout(() => { stream = null; }, pause);
+}
+
+/** @param {ClusterEvent[]} events */
+function receive(events) {
+  feed.events = feed.events.concat(events).slice(-MAX_EVENTS);
+  for (const q of queries.values()) if (q.options.on) q.changed = Number(events.findLast(q.options.on)?.number ?? q.changed);
+  redraw();
+}
+
+export const me = () => query("me", { on: e => e.kind === "KIND_ACCESS" }, () => call("AccessService/WhoAmI", {})).data ?? {};
+
+export const status = () => query("status", { every: 4000, on: e => !e.world, hidden: true }, () => call("ClusterService/Status", {}));
+
+/** @typedef {Methods["SystemService/View"][0]} WorldFilter */
+/** @typedef {{list: World[], more: boolean, number?: string}} Worlds */
+
+/** @param {WorldFilter} filter @returns {Promise<Worlds>} */
+export async function readWorlds(filter) {
+  /** @type {World[]} */
+  const list = [];
+  let page = /** @type {Methods["SystemService/View"][1]} */ ({});
+  do {
+    page = await call("SystemService/View", { ...filter, omitProcs: true, stale: true, pageSize: PAGE - list.length, pageToken: page.nextPageToken });
+    list.push(...page.worlds ?? []);
+  } while (page.nextPageToken && list.length < PAGE);
+  feed.clockNs = Number(page.clockNs ?? 0);
+  return { list, more: Boolean(page.nextPageToken), number: page.number };
+}
+
+/**
+ * Queries the latest generation of each world. Living, failed and other ended worlds have a page
+ * each, so that many healthy ones cannot hide a failure.
+ * @param {string} key @param {WorldFilter} filter
+ */
+export const worlds = (key, filter) => query(key, { args: filter, on: e => Boolean(e.world), hidden: true }, async () => {
+  /** @param {Status[]} statuses */
+  const newest = (...statuses) => readWorlds({ ...filter, statuses, includeEnded: true, order: "ORDER_NEWEST" });
+  const parts = filter.statuses?.length ? [await newest(...filter.statuses)] : [
+    await readWorlds({ ...filter, order: "ORDER_TROUBLE" }), // first, so that a world that ends now is not missed
+    ...await Promise.all([newest("STATUS_FAILED"), newest("STATUS_COMPLETED", "STATUS_STOPPED")]),
+  ];
+  const all = parts.flatMap(part => part.list).sort((a, b) => Number(a.generation) - Number(b.generation));
+  return { list: [...new Map(all.map(w => [w.world, w])).values()], more: parts.some(part => part.more), number: parts[0].number };
+});
+
+export const fleet = () => worlds("fleet", {});
+
+/** Returns the filter for a part of a name, or for KEY=VALUE. @param {string} text */
+export function hostFilter(text) {
+  const [, key, value] = /^([^=]+)=(.*)$/s.exec(text) ?? [];
+  return key ? { labels: [{ key, value }] } : { nameContains: text };
+}
+
+/** @param {string} text */
+export function worldFilter(text) {
+  const { labels, nameContains } = hostFilter(text);
+  return { worldLabels: labels, nameContains };
+}
+
+/** @param {string} key @param {Methods["SystemService/Hosts"][0]} filter */
+export const hosts = (key, filter, most = PAGE) => query(key, { args: filter, on: () => true }, async () => {
+  /** @type {Host[]} */
+  const list = [];
+  let page = /** @type {Methods["SystemService/Hosts"][1]} */ ({});
+  do {
+    page = await call("SystemService/Hosts", { ...filter, stale: true, pageSize: most - list.length, pageToken: page.nextPageToken });
+    list.push(...page.hosts ?? []);
+  } while (page.nextPageToken && list.length < most);
+  return { list, more: Boolean(page.nextPageToken) };
+});
+
+/** Selects the events of a world. @returns {(e: ClusterEvent) => boolean} */
+export const about = (world = "") => e => e.world === world;
+
+/** Queries the events of a world. Its history is large, so later ones come from the stream. @param {World} w */
+export const worldEvents = ({ world, generation, wanted = 0 }) => query(`events ${world} ${generation}`, { on: about(world) },
+  async (/** @type {{events: ClusterEvent[], number: number} | undefined} */ known) => {
+    const later = feed.events.filter(e => Number(e.number) > (known?.number ?? 0));
+    if (known && later.length < MAX_EVENTS && later.every(e => e.kind)) { // none is missing
+      const events = known.events.concat(later.filter(e => e.generation === generation)).slice(-MAX_WORLD_EVENTS);
+      return { events, number: Math.max(known.number, Number(feed.number)) };
+    }
+    // The events of a large world are large, and most of them only report starts.
+    const { generations, number } = await call("SystemService/History", { world, generation, lastEvents: wanted > 4096 ? 40 : MAX_WORLD_EVENTS, stale: true });
+    return { events: generations?.[0].events ?? [], number: Number(number) };
+  });
+
+/** Returns the leader changes among all events that the server keeps. */
+export const leaders = () => query("leaders", { every: Infinity, on: e => e.kind === "KIND_LEADER" }, async () => {
+  const events = /** @type {ClusterEvent[]} */ ([]);
+  // The server ends a watch that begins too early, and names the number from which to retry.
+  for (let from = "1", tries = 0; tries < 5; tries++) {
+    for await (const message of watch({ from, kinds: ["KIND_LEADER"] }, new AbortController())) {
+      const resume = message.compacted ?? message.restored;
+      events.push(...message.events ?? []);
+      from = resume ?? message.number ?? from;
+      if (!resume && !message.events) return events.slice(-MAX_LEADERS); // the watch is idle
+    }
+  }
+  throw new Error("the watch ends too early");
+}).data ?? [];
+
+/** @param {World} w @param {number[]} ranks */
+export async function readProcs({ world = "", generation }, ranks) {
+  if (!ranks.length) return [];
+  const view = await call("SystemService/View", { worlds: [world], generation, ranks, includeEnded: true, stale: true });
+  return view.worlds?.[0].procs ?? [];
+}

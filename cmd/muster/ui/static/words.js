@@ -1,0 +1,174 @@
+// States, times and causes in the words of the command line.
+import { fromBase64, now, withoutBidi } from "./api.js";
+
+/** @type {(kind: Kind, sign: string, word: string) => Look} */
+export const look = (kind, sign, word) => ({ kind, sign, word });
+
+/** The states of a rank, the most urgent first. Any two differ in colour, lightness and sign. */
+export const RANK = {
+  failed: look("failed", "cross", "Failed"),
+  lost: look("lost", "clock", "Lost"),
+  hurt: look("hurt", "bang", "Actors failed"),
+  missing: look("missing", "ring", "Missing"),
+  waiting: look("waiting", "half", "Waiting"),
+  alive: look("alive", "dot", "Alive"),
+  done: look("done", "check", "Completed"),
+  stopped: look("stopped", "square", "Stopped"),
+  vacant: look("vacant", "ring", "Vacant"),
+};
+
+/** @param {Kind} kind */
+export const isBad = kind => kind === "failed" || kind === "lost" || kind === "hurt";
+
+/** @type {Record<Health, Look>} */
+const HEALTH = {
+  HEALTH_UNSPECIFIED: RANK.waiting,
+  HEALTH_ALIVE: RANK.alive,
+  HEALTH_EXPIRED: look("lost", "clock", "Expired"),
+  HEALTH_CONNECTION_FAILURE: look("lost", "clock", "Unreachable"),
+  HEALTH_FAILED: RANK.failed,
+  HEALTH_COMPLETED: RANK.done,
+  HEALTH_STOPPED: RANK.stopped,
+};
+
+/** @param {{health?: Health, failedActors?: unknown}} p */
+export const rankLook = p => p.health === "HEALTH_ALIVE" && p.failedActors ? RANK.hurt : HEALTH[p.health ?? "HEALTH_UNSPECIFIED"];
+
+/** The states of a world, in the order of the lists. @type {Record<Status, Look>} */
+export const STATUS = {
+  STATUS_UNHEALTHY: look("lost", "bang", "Unhealthy"),
+  STATUS_RESTARTING: look("lost", "half", "Restarting"),
+  STATUS_FAILED: RANK.failed,
+  STATUS_STOPPING: look("stopped", "half", "Stopping"),
+  STATUS_PENDING: look("waiting", "ring", "Pending"),
+  STATUS_STARTING: look("waiting", "half", "Starting"),
+  STATUS_AWAITING_CREATION: look("waiting", "ring", "Awaiting creation"),
+  STATUS_LIVE: look("alive", "dot", "Live"),
+  STATUS_STOPPED: RANK.stopped,
+  STATUS_COMPLETED: RANK.done,
+  STATUS_UNSPECIFIED: look("stopped", "ring", "Unknown"),
+};
+
+/** @param {World} w */
+export const statusOf = w => w.condition?.status ?? "STATUS_UNSPECIFIED";
+/** @param {World} w */
+export const worldLook = w => STATUS[statusOf(w)];
+/** @param {Status} [status] */
+export const isFinal = status => status === "STATUS_COMPLETED" || status === "STATUS_FAILED" || status === "STATUS_STOPPED";
+/** @param {World} w */
+export const ended = w => isFinal(statusOf(w));
+
+/** @param {Host} host */
+export function hostLook(host) {
+  if (host.health !== "HEALTH_ALIVE") return RANK.lost;
+  if (host.scheduling?.state === "STATE_CORDONED") return look("hurt", "square", "Cordoned");
+  if (host.scheduling?.state === "STATE_DRAINING") return look("hurt", "half", host.usedSlots ? "Draining" : "Drained");
+  return RANK.alive;
+}
+
+/** @param {Int} ns */
+export function duration(ns) {
+  const s = Math.max(0, Math.floor(Number(ns ?? 0) / 1e9));
+  /** @type {(n: number, base: number, large: string, small: string) => string} */
+  const pair = (n, base, large, small) => Math.floor(n / base) + large + (n % base ? n % base + small : "");
+  if (s < 60) return s + "s";
+  if (s < 3600) return pair(s, 60, "m", "s");
+  if (s < 86400) return pair(Math.floor(s / 60), 60, "h", "m");
+  return pair(Math.floor(s / 3600), 24, "d", "h");
+}
+
+/** Formats a setting, which may be short or switched off. @param {Int} ns */
+export const limit = (ns = 0) => Number(ns) < 0 ? "never" : Number(ns) < 1e10 ? Number(ns) / 1e9 + "s" : duration(ns);
+/** @param {Int} unixMs */
+export const since = unixMs => duration((now() - Number(unixMs ?? now())) * 1e6);
+
+/** Formats a local time, with its day unless that is today. @param {Int} unixMs */
+export function timeText(unixMs) {
+  const date = new Date(Number(unixMs ?? 0)), day = date.toDateString();
+  return (day === new Date(now()).toDateString() ? "" : day.slice(4, 11)) + date.toTimeString().slice(0, 8);
+}
+
+/** @param {Int} n */
+export const count = (n = 0) => String(n).replace(/\B(?=(\d{3})+$)/g, ",");
+/** @param {Int} n @param {string} one */
+export const plural = (n, one, many = one + "s") => count(n) + " " + (Number(n) === 1 ? one : many);
+export const capital = (text = "") => text.charAt(0).toUpperCase() + text.slice(1);
+/** Quotes a word for a shell. */
+export const quote = (word = "") => /^[\p{L}\d_@%+=:,./-]+$/u.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
+/** @param {World} w */
+export const program = ({ spec }) => spec?.exec ? [spec.exec.program, ...spec.exec.args ?? []].map(quote).join(" ") : "";
+/** @param {Label} label */
+export const labelText = ({ key, value = "" }) => key + "=" + value;
+
+/** Decodes ranks: pairs of varints, the gap before a run and its length. */
+export function unpack(text = "") {
+  const numbers = [], runs = /** @type {Run[]} */ ([]);
+  let n = 0, weight = 1;
+  for (const byte of fromBase64(text)) {
+    n += (byte & 127) * weight;
+    weight *= 128;
+    if (byte < 128) {
+      numbers.push(n);
+      [n, weight] = [0, 1];
+    }
+  }
+  for (let i = 0, end = 0; i + 1 < numbers.length; i += 2) {
+    const from = end + numbers[i];
+    end = from + numbers[i + 1];
+    runs.push([from, end]);
+  }
+  return runs;
+}
+
+/** Sorts runs and joins those that touch. @param {Run[]} runs */
+export function union(runs) {
+  const out = /** @type {Run[]} */ ([]);
+  for (const [from, to] of [...runs].sort((a, b) => a[0] - b[0])) {
+    const last = out.at(-1);
+    if (last && from <= last[1]) last[1] = Math.max(last[1], to);
+    else out.push([from, to]);
+  }
+  return out;
+}
+
+/** @param {Run[]} runs */
+export const size = runs => runs.reduce((n, [from, to]) => n + to - from, 0);
+/** @param {Run[]} runs @param {number} rank */
+export const includes = (runs, rank) => runs.some(([from, to]) => from <= rank && rank < to);
+
+/** Returns, for example, "ranks 0–2, 5 and 7 more". @param {Run[]} runs */
+export function ranksText(runs, most = 4, unlisted = 0) {
+  const more = size(runs.slice(most)) + unlisted;
+  const list = runs.slice(0, most).map(([from, to]) => to - from === 1 ? from : `${from}–${to - 1}`).join(", ");
+  return (size(runs) === 1 ? "rank " : "ranks ") + list + (more ? ` and ${count(more)} more` : "");
+}
+
+/** Returns output as a terminal would leave it, without colours and redrawn progress bars. */
+export function plain(output = "") {
+  return withoutBidi(output)
+    .replace(/\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b\n]*(\x07|\x1b\\))/g, "")
+    .split("\n").map(line => line.split("\r").findLast(Boolean) ?? "").join("\n")
+    .replace(/[\0-\x08\x0b-\x1f\x7f-\x9f]/g, "\ufffd").trimEnd();
+}
+
+/** @param {Exit} [exit] */
+export const lastLine = exit => plain(exit?.lastLines).split("\n").at(-1)?.trim() ?? "";
+
+/** Returns a cause without the last line of output, which is shown apart. @param {Cause} cause */
+export function causeText({ text, exit }) {
+  const all = plain(text), line = lastLine(exit), at = line ? all.indexOf(": " + line.slice(0, 40)) : -1;
+  return at > 0 ? all.slice(0, at) : all;
+}
+
+/** @param {Proc} p */
+export const procCause = p => causeText({ text: p.cause ?? p.failedActors?.[0].cause, exit: p.assignment?.exit });
+
+/**
+ * Returns the cause of a world's present trouble. A restart moves it to the earlier causes before
+ * the world is Live again.
+ * @param {World} w
+ */
+export function causeOf(w) {
+  const recovering = ["STATUS_RESTARTING", "STATUS_PENDING", "STATUS_STARTING"].includes(statusOf(w));
+  return w.firstCause ?? (recovering ? w.earlierCauses?.at(-1) : undefined);
+}

@@ -1,0 +1,168 @@
+// One world: the cause of its state, its ranks, and its history.
+import { restart, runAgain, stop } from "./acts.js";
+import { call } from "./api.js";
+import { eventList, lines } from "./events.js";
+import { firstRanks, members } from "./members.js";
+import { lastLines, output } from "./output.js";
+import { button, card, chip, copy, dim, facts, head, labels, next, pending, pill, prose, sign, state } from "./parts.js";
+import { h } from "./preact.js";
+import { machine, rankCard } from "./rank.js";
+import { Roll } from "./roll.js";
+import { about, me, query, readProcs, readWorlds, worldEvents } from "./source.js";
+import { option, rankLink, route, worldLink } from "./state.js";
+import { worldTimeline } from "./timeline.js";
+import {
+  capital, causeOf, causeText, count, duration, ended, labelText, limit, plain, plural, procCause, program, rankLook, ranksText, since, size,
+  statusOf, timeText, union, worldLook,
+} from "./words.js";
+
+/** The causes of this many ranks in trouble are loaded, and shown in at most this many lines. */
+const MAX_TROUBLED = 48, MAX_GROUPS = 6;
+const MAX_RUNS = 10;
+
+/** @typedef {Methods["SystemService/Explain"][1]} Explanation */
+
+/** @param {World} w @param {Cause} cause */
+function evidence(w, cause) {
+  const { world, generation } = w, around = cause === w.firstCause && me().mayReadOutput;
+  return [
+    around && h("div", { class: "line" }, h("div", { class: "chips" }, chip("tab", "", "Its last lines"), chip("tab", "around", "All ranks at that time"))),
+    around && option("tab") === "around" ? output({ world, generation, aroundFailure: true }, cause.atNs, `muster logs ${world} --around-failure`)
+      : lastLines(cause.exit) || (around && output({ world, generation, rank: cause.rank ?? 0 }, cause.atNs, `muster logs ${world}/${cause.rank ?? 0}`)),
+  ];
+}
+
+/** @param {World} w @param {Members} [m] @param {Explanation} [explained] */
+function why(w, m, explained) {
+  const cause = causeOf(w), reason = plain(w.condition?.reason), text = cause ? causeText(cause) : reason;
+  const missing = m?.runs("missing") ?? [], broken = m ? union([...m.runs("failed"), ...m.runs("lost")]) : [];
+  const mayAct = me().mayChangeWorlds, exec = w.spec?.exec;
+  return h("section", { key: "why", class: "card focus why" },
+    h("h2", null, cause ? "First cause" : "State"),
+    h("p", { class: "say" }, capital(text)),
+    cause?.machine && exec && evidence(w, cause),
+    facts([
+      ["Where", cause?.machine && [h("a", { href: rankLink(cause.rank ?? 0) }, "Rank ", cause.rank ?? 0), " on ", machine(w, cause.machine)]],
+      ["When", cause && [timeText(cause.atUnixMs), dim(`, ${since(cause.atUnixMs)} ago`)]],
+      [ended(w) ? "Outcome" : "Now", !reason.startsWith(text) && `${worldLook(w).word}: ${reason}`],
+      ["Missing", missing.length && capital(ranksText(missing))],
+      ["Note", explained?.notes?.map(note => h("p", null, prose(capital(note))))],
+      ["Next", (explained?.next ?? (w.next && [w.next]))?.map(next)],
+      ["Add a host", mayAct && explained?.missingPlaces && copy("muster host" + (w.spec?.reservedOnly ? " --world " + w.world : ""))],
+      ["Stopped by", w.stoppedBy],
+    ]),
+    mayAct && exec && ended(w) && !route().generation && h("div", { class: "acts" }, button("Run again…", () => runAgain(w))),
+    mayAct && !ended(w) && h("div", { class: "acts" },
+      exec && broken.length > 0 && statusOf(w) !== "STATUS_RESTARTING" && button("Restart failed…", () => restart(w, broken), "main"),
+      exec && statusOf(w) !== "STATUS_PENDING" && button("Restart all…", () => restart(w)),
+      button("Stop…", () => stop(w))));
+}
+
+/** Lists the ranks in trouble by machine and cause, the earliest first. @param {World} w @param {Members} m */
+function troubles(w, m) {
+  const ranks = firstRanks(m.bad, MAX_TROUBLED);
+  const procs = query(`troubles ${w.world} ${w.generation}`, { args: ranks, on: about(w.world) }, () => readProcs(w, ranks)).data ?? [];
+  const groups = /** @type {Map<string, {p: Proc, runs: Run[]}>} */ (new Map());
+  for (const p of procs) {
+    const key = [p.machine, procCause(p)].join(), rank = p.proc?.rank ?? 0, group = groups.get(key) ?? { p, runs: [] };
+    group.runs.push([rank, rank + 1]);
+    groups.set(key, group);
+  }
+  const shown = [...groups.values()].sort((a, b) => Number(a.p.sinceUnixMs ?? 0) - Number(b.p.sinceUnixMs ?? 0)).slice(0, MAX_GROUPS);
+  const others = size(m.bad) - size(shown.flatMap(group => group.runs));
+  /** @type {(text: string, key: string, by: 1 | -1) => Children} */
+  const step = (text, key, by) => h("a", { class: "button", href: rankLink(m.nextBad(route().rank, by)), "aria-keyshortcuts": key }, text);
+  return [
+    h("ul", { class: "troubles" }, shown.map(({ p, runs }) => h("li", null, h("a", { href: rankLink(runs[0][0]) },
+      sign(rankLook(p)), h("b", null, ranksText(union(runs), 2)), h("code", null, p.machine), dim(procCause(p)))))),
+    h("div", { class: "acts", hidden: size(m.bad) === 1 }, step("Previous", "p", -1), step("Next", "n", 1),
+      dim(plural(size(m.bad), "rank"), " in trouble", others > 0 && shown.length > 0 && `, ${count(others)} of them not listed`)),
+  ];
+}
+
+/** @param {World} w @param {{data?: Members, error?: Error}} q */
+function roll(w, q) {
+  const m = q.data;
+  return h("section", { class: "card roll" },
+    h("div", { class: "line" }, h("h2", null, "Ranks"),
+      h("div", { class: "chips" }, m?.byState.map(({ look, runs }) => runs.length > 0 && chip("only", look.kind, state(look), size(runs))))),
+    !m ? pending(q) : m.n ? h(Roll, { m, selected: route().rank, only: option("only") }) : dim("No rank has joined."),
+    m && m.bad.length > 0 && troubles(w, m));
+}
+
+/** @param {World} w */
+function attempts(w) {
+  const policy = w.spec?.restart, causes = [...w.earlierCauses ?? []].reverse();
+  return (policy?.ranks || causes.length > 0) && card("Attempts and earlier failures",
+    facts([
+      ["Attempt", w.attempt],
+      ["Restarts", policy?.ranks && [`${w.restarts ?? 0} of ${policy.maxRestarts ?? 0} used`, dim("; lost hosts and requests do not count")]],
+      ["Time lost", w.lostNs && duration(w.lostNs)],
+    ]),
+    causes.map((cause, i) => h("details", { key: cause.atNs, class: "earlier", open: i === 0 && !causeOf(w) && route().rank < 0 },
+      h("summary", null, h("time", null, timeText(cause.atUnixMs)), " ", capital(causeText(cause))),
+      lastLines(cause.exit),
+      cause.machine && h("a", { href: rankLink(cause.rank ?? 0) }, "Show rank ", cause.rank ?? 0))));
+}
+
+/** @param {World} w @param {Members} [m] */
+function placement(w, m) {
+  const spec = w.spec, machines = m?.machines ?? [];
+  return spec?.exec && card("Placement", facts([
+    ["Hosts", machines.length ? h("ul", { class: "places" }, machines.map(({ name, runs }) => h("li", null, machine(w, name), " ", dim(ranksText(runs)))))
+      : m && size(m.runs("missing")) < m.n ? "Select a rank to see its host" : "None"],
+    ["Ranks per host", spec.procsPerHost],
+    ["Devices", spec.exec.devicesPerProc && spec.exec.devicesPerProc + " per rank"],
+    ["Host labels", labels(spec.on, "#/hosts")],
+    ["Same label", spec.same],
+    ["Priority", spec.priority],
+    ["Master", w.masterPort && `${w.masterAddress}:${w.masterPort}`],
+  ]));
+}
+
+/** @param {World} w */
+function specification(w) {
+  const { exec, shape, restart, onFailure } = w.spec ?? {}, t = w.timeouts ?? {};
+  const stops = onFailure ? onFailure === "FAILURE_POLICY_STOP" : exec;
+  return card("Specification", facts([
+    ["Program", exec && h("code", null, program(w))],
+    ["Directory", exec?.workingDirectory],
+    ["Environment", exec?.variables?.map(v => h("p", { class: "mono" }, v.value ? labelText(v) : v.key))],
+    ["Secrets", exec?.secrets?.map(secret => secret.name).join(", ")],
+    ["Shape", shape && (shape.open ? "open" : shape.dims?.join(" × ") ?? "1")],
+    ["After a failure", restart?.ranks ? `${restart.ranks === "RANKS_ALL" ? "All" : "Failed"} ranks restart after ${limit(restart.pauseNs)} to ${limit(restart.maxPauseNs)}`
+      : stops ? "All ranks are stopped" : "The other ranks continue"],
+    ["Timeouts", `lease ${limit(t.leaseNs)}, start ${limit(t.startNs)}, eviction ${limit(t.evictionNs)}, grace ${limit(t.procTimeoutNs)}`],
+    ["Team", w.team],
+    ["Generation", w.generation],
+  ]));
+}
+
+export function WorldPage() {
+  const { name: world, generation, rank } = route(), on = about(world);
+  const history = query("runs " + world, { on }, () => readWorlds({ worlds: [world], includeEnded: true, order: "ORDER_NEWEST" }));
+  const runs = history.data?.list ?? [], run = runs.find(w => !generation || w.generation === generation);
+  if (!run) {
+    if (!history.data) return [head(world), pending(history)];
+    return head(`There is no world ${world}${generation && "@" + generation}.`, "It was never created, or its retention has passed. ", h("a", { href: "#/" }, "Show all worlds"));
+  }
+  // Progress causes no event, so the explanation is polled.
+  const explained = ended(run) ? undefined
+    : query(`explain ${world} ${run.generation}`, { on, every: 15_000 }, () => call("SystemService/Explain", { world, omitEvents: true, stale: true })).data;
+  const { step, lostNs } = explained?.world ?? run, w = { ...run, lostNs }, age = since(w.condition?.sinceUnixMs);
+  const ranks = members(w, true), m = ranks.data, events = worldEvents(w).data?.events;
+  return [
+    head([h("span", { class: "mono" }, world), " ", pill(worldLook(w)), " ", h("small", null, ended(w) ? age + " ago" : "for " + age)],
+      ended(w) ? plural(w.wanted ?? m?.n, "rank") : [h("b", null, count(w.healthy)), " of ", plural(w.wanted ?? w.joined, "rank"), " healthy"],
+      (w.attempt ?? 1) > 1 && ", attempt " + w.attempt, step && ", step " + count(step), ". ", labels(w.labels, "#/")),
+    h("div", { key: w.generation, class: "split" },
+      h("div", { class: "stack" }, rank < 0 ? why(w, m, explained) : rankCard(w, rank, m), attempts(w), placement(w, m), specification(w)),
+      h("div", { class: "stack" },
+        roll(w, ranks),
+        events && card("Timeline", worldTimeline(w, lines(events))),
+        events && card("Latest events", eventList(lines(events), 10), h("a", { class: "more", href: "#/events?q=" + encodeURIComponent(world) }, "More events")),
+        runs.length > 1 && card("Runs with this name", h("ul", { class: "troubles" }, runs.slice(0, MAX_RUNS).map(other => h("li", null,
+          h("a", { href: worldLink(world, other.generation), "aria-current": other === run },
+            state(worldLook(other)), h("time", null, timeText(other.condition?.sinceUnixMs)), dim(other.condition?.reason)))))))),
+  ];
+}
