@@ -153,6 +153,9 @@ func (n *Node) Leader() (Leader, bool) {
 	return Leader{Name: name, Address: n.network.Address(name), Self: string(id) == n.storage.Identity().ServerID, Term: r.CurrentTerm()}, true
 }
 
+// Known returns all nodes that this one has an address of, also before it is in a cluster.
+func (n *Node) Known() []peers.Peer { return n.network.Known() }
+
 // servers returns the latest configuration in this node's log, sorted by id.
 func (n *Node) servers() []Server {
 	r := n.raft.Load()

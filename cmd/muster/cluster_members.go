@@ -32,10 +32,14 @@ To add a server, start it with 'muster server --join ADDRESS'.`,
 
 func writeMembers(t *textBuffer, status *musterv1.StatusResponse) {
 	var rows [][]string
+	checked := slices.ContainsFunc(status.GetMembers(), func(m *musterv1.ClusterMember) bool { return m.GetHealthySinceUnixMs() != 0 })
 	for _, m := range status.GetMembers() {
 		role, voter, lag, healthy := "unknown", "no", "", "no"
 		if m.GetRole() != musterv1.NodeStatus_NODE_ROLE_UNSPECIFIED {
 			role, lag = strings.ToLower(enumText(m.GetRole(), "NODE_ROLE_")), strconv.FormatUint(m.GetLag(), 10)
+		}
+		if !checked {
+			healthy = ""
 		}
 		if m.GetVoter() {
 			voter = "yes"

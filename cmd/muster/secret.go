@@ -150,6 +150,9 @@ func (c *cli) nodeKeys(id storage.Identity, dataDir string, log hclog.Logger) (*
 			err = keys.Reload()
 		}
 	}
+	if errors.Is(err, fs.ErrPermission) {
+		return nil, fmt.Errorf("no secret: %w; give the file and its directory to the server's user with chown", err)
+	}
 	if _, ofFile := errors.AsType[*fs.PathError](err); ofFile || err == nil && keys.Current() == nil {
 		return nil, fmt.Errorf("no secret: %w; copy it from another node or run 'muster secret new', and give it with --secret-file or MUSTER_SECRET",
 			cmp.Or(err, errors.New("there is no home directory")))

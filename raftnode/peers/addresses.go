@@ -93,6 +93,18 @@ func (n *Network) memberAddresses() map[string]string {
 	return all
 }
 
+// Known returns this node and all others that it has an address of, sorted by name.
+func (n *Network) Known() (all []Peer) {
+	n.addresses.mu.Lock()
+	names := slices.AppendSeq([]string{n.cfg.Self.Name}, maps.Keys(n.addresses.nodes))
+	n.addresses.mu.Unlock()
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		all = append(all, Peer{name, n.Address(name)})
+	}
+	return all
+}
+
 // learn takes addresses from a node, unless it belongs to another cluster than this one.
 func (n *Network) learn(w *musterv1.PeerWelcome) {
 	if own := n.cfg.Storage.Identity().ClusterID; own == "" || own == w.GetClusterId() {

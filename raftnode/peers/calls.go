@@ -127,7 +127,8 @@ func (n *Network) callMember(ctx context.Context, server string, p musterv1.Peer
 	node := storage.NodeName(server)
 	c, w, err := n.call(ctx, node, n.hello(p, server))
 	// Raft keeps calling a removed server for some seconds. That its successor refuses is no problem.
-	if slices.Contains(n.cfg.Members(), server) {
+	// Neither is it while this node catches up through configurations from before its time.
+	if members := n.cfg.Members(); slices.Contains(members, server) && slices.Contains(members, n.cfg.Storage.Identity().ServerID) {
 		n.recordRefusal(node, err)
 	}
 	return c, w, err

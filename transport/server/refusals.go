@@ -75,6 +75,13 @@ func (r *refusals) add(name, why string, weight int) (log bool) {
 	return log
 }
 
+// ForgetRefusals ends the alarms about refused callers, since a restore may have admitted them.
+func (s *Server) ForgetRefusals() {
+	s.refusals.mu.Lock()
+	defer s.refusals.mu.Unlock()
+	clear(s.refusals.sources)
+}
+
 // Alarms names the three main sources of refusals.
 func (s *Server) Alarms() (alarms []string) {
 	r := &s.refusals

@@ -23,13 +23,13 @@ func (n *Node) Members() (all []*musterv1.ClusterMember) {
 	return all
 }
 
-// Peers returns this node and the members, or Config.Peers while there are none.
+// Peers returns this node and the members, or all known nodes while there are none.
 func (n *Node) Peers() (all []*musterv1.NodeStatus) {
 	for _, m := range n.Members() {
 		all = append(all, &musterv1.NodeStatus{Name: m.Name, Address: m.Address, ServerId: m.ServerId})
 	}
 	if all == nil {
-		for _, p := range n.cfg.Peers {
+		for _, p := range n.raft.Known() {
 			all = append(all, &musterv1.NodeStatus{Name: p.Name, Address: p.Address})
 		}
 	}
@@ -60,6 +60,11 @@ func (n *Node) ServerList() (list string, current bool) {
 // announceServers passes a change of the members on to clients.
 func (n *Node) announceServers(r raftnode.Status) {
 	addresses := addressesOf(r)
+	if r.Role == raftnode.RoleWaiting { // so that `cluster rejoin` finds the leader from here
+		for _, p := range n.raft.Known() {
+			addresses = append(addresses, p.Address)
+		}
+	}
 	list := strings.Join(addresses, ",")
 	if before := n.serverList.Swap(list); before != nil && before != list {
 		n.hub.SendServers(addresses)

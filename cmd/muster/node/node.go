@@ -225,6 +225,7 @@ func (n *Node) lead(ctx context.Context) {
 // restored renews the current term after a restore, since its view of the state is outdated. The
 // caller holds the lock of the state.
 func (n *Node) restored() {
+	n.server.ForgetRefusals()
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.leading != nil {

@@ -197,7 +197,10 @@ func (n *Node) security() *musterv1.Security {
 
 // securityAlarms describes what weakens the protection of this node, or will soon.
 func (n *Node) securityAlarms() []*musterv1.Alarm {
-	alarms := server.NewAlarms("refusals", n.cfg.Name, n.server.Alarms()...)
+	var alarms []*musterv1.Alarm
+	if !n.awaitsRestore() { // until then all hosts are strangers
+		alarms = server.NewAlarms("refusals", n.cfg.Name, n.server.Alarms()...)
+	}
 	add := func(format string, args ...any) {
 		alarms = append(alarms, server.NewAlarms("security", n.cfg.Name, "node "+n.cfg.Name+" "+fmt.Sprintf(format, args...))...)
 	}

@@ -100,7 +100,8 @@ func majorityLost(t *testing.T, f *fleet) {
 	last.Wipe()
 	last.Start()
 	f.Eventually("the advice", func() bool { return strings.Contains(last.Log()[last.from:], "muster cluster rejoin n3") })
-	f.must("cluster", "rejoin", "n3", "--timeout", "5m")
+	code, _, errs := last.Muster("cluster", "rejoin", "n3", "--timeout", "5m")
+	require.Zero(t, code, errs)
 	f.awaitVoters(3)
 }
 
