@@ -10,13 +10,25 @@ let typed = "", problem = "", busy = false;
 /** The identity that an invitation has yielded, until the user has saved its token. */
 let issued = /** @type {{name: string, token: string} | null} */ (null);
 
+/** The tokens that were drawn for invitations. A retry after a lost answer must send the same one. */
+const drawn = new Map();
+
+/** @param {string} invitation */
+function tokenFor(invitation) {
+  const fingerprint = /^\s*mi1-(\w+)\w{52}/.exec(invitation)?.[1];
+  if (fingerprint && !drawn.has(invitation)) {
+    drawn.set(invitation, "mt1-" + fingerprint + Array.from(crypto.getRandomValues(new Uint8Array(52)), (b) => (b % 32).toString(32)).join(""));
+  }
+  return drawn.get(invitation);
+}
+
 /** @param {string} token A token, an invitation, or the ticket in a link of `muster ui`. */
 export async function logIn(token) {
   busy = feed.locked = true;
   problem = "";
   redraw();
   try {
-    const response = await post("/login", JSON.stringify({ token }));
+    const response = await post("/login", JSON.stringify({ token, newToken: tokenFor(token) }));
     issued = response.status === 200 ? await response.json() : null;
     typed = "";
   } catch (error) {
