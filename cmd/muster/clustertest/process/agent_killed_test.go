@@ -46,7 +46,7 @@ echo $$ > $DIR/$RANK.pid; while :; do sleep 0.01; done`)
 	c.joined(agent)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "1.end"), nil, 0o600))
 	c.wait(t, 0, "w", "ended")
-	_, out, _ := c.Muster("world", "history", "w")
+	out := c.history("w")
 	require.Contains(t, out, "rank 0 ended: on machine-a: stopped: exited with code 5: saved")
 	require.Contains(t, out, "rank 1 ended: on machine-a: stopped: exited with code 5: saved")
 	require.Zero(t, agent.Stop())
@@ -183,7 +183,7 @@ echo "the data are bad"; exit 7`, "--on-failure", "keep", "--eviction", "never")
 	}
 	var out string
 	c.Eventually("all exits", func() bool {
-		_, out, _ = c.Muster("world", "history", "w")
+		out = c.history("w")
 		return strings.Count(out, " ended: on ") == 4
 	})
 	for rank := range 2 {
@@ -270,7 +270,7 @@ while :; do sleep 0.01; done`, "--grace", "30s")
 func historyWithExits(c *Cluster, exits int) (history string) {
 	c.t.Helper()
 	c.Eventually("the exits of all ranks", func() bool {
-		_, history, _ = c.Muster("world", "history", "w")
+		history = c.history("w")
 		return strings.Count(history, " ended: on ") == exits
 	})
 	return history

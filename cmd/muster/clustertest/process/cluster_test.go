@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -165,4 +166,13 @@ func (c *Cluster) Eventually(what string, holds func() bool) {
 			c.t.Fatalf("waited %v for %s; status: %v", patience, what, c.Status())
 		}
 	}
+}
+
+var sharedEvent = regexp.MustCompile(`ranks (\d+)-(\d+)( (?:started|ended): .*)`)
+
+// history returns that of a world, with a line for each start and end. Whether the two ranks of a
+// host share an event depends on timing.
+func (c *Cluster) history(world string) string {
+	_, out, _ := c.Muster("world", "history", world)
+	return sharedEvent.ReplaceAllString(out, "rank $1$3\nrank $2$3")
 }

@@ -61,7 +61,7 @@ func (c *Cluster) train(t *testing.T, world, script string, flags ...string) *tr
 	w := &training{c: c, world: world, dir: c.create(t, world, trainRanks, script, flags...)}
 	t.Cleanup(func() {
 		if t.Failed() {
-			_, out, _ := c.Muster("world", "history", world)
+			out := c.history(world)
 			t.Log(out)
 		}
 	})
@@ -166,7 +166,7 @@ func healRanksAndLeader(t *testing.T, script, hangAfter string) {
 			w := c.train(t, test.name, script, "--restart", "all", "--backoff", "0s", "--hang-after", hangAfter, "--on-hang", "restart")
 			test.fail(t, w)
 			w.requireDone(t, test.attempts, test.restarts)
-			_, out, _ := c.Muster("world", "history", w.world)
+			out := c.history(w.world)
 			require.Regexp(t, test.cause, out)
 		})
 	}
@@ -208,7 +208,7 @@ func healHost(t *testing.T, script string) {
 	a.Again()
 	c.joined(a)
 	w.requireDone(t, 2, 0)
-	_, out, _ := c.Muster("world", "history", "w")
+	out := c.history("w")
 	require.Contains(t, out, "rank 0 started: on machine-c")
 	require.Contains(t, out, "host machine-a was lost")
 	for _, host := range []*Program{a, b, spare} {

@@ -353,7 +353,7 @@ func TestHost_FailsItsCheck(t *testing.T) {
 	require.Zero(t, code, errs)
 	require.Regexp(t, `(?m)^machine-a +cordoned +0/2 .* check failed: no GPU \(exit status 3\)$`, out)
 	require.Regexp(t, `(?m)^machine-b +alive `, out)
-	_, out, _ = c.Muster("world", "history", "w")
+	out = c.history("w")
 	require.Contains(t, out, "rank 0 started: on machine-b")
 	require.NotContains(t, out, "started: on machine-a")
 
