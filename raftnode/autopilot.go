@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	autopilot "github.com/hashicorp/raft-autopilot"
 )
@@ -40,7 +41,7 @@ func (n *Node) runAutopilot(t *Term, r *engine) {
 		return
 	}
 	p := &pilot{engine: r, n: n, term: t}
-	a := autopilot.New(p, p, autopilot.WithPromoter(p), autopilot.WithLogger(n.logger),
+	a := autopilot.New(p, p, autopilot.WithPromoter(p), autopilot.WithLogger(termLogger{n.logger, t}),
 		autopilot.WithUpdateInterval(max(pilotInterval, 2*n.cfg.Timeout)), autopilot.WithReconcileInterval(pilotInterval))
 	a.Start(t.ctx)
 	<-t.ctx.Done()
@@ -161,6 +162,20 @@ func (p *pilot) RemoveFailedServer(s *autopilot.Server) {
 	p.n.logger.Warn("removing a dead server", "server", s.ID)
 	if err := p.n.Remove(p.term.ctx, string(s.ID), ""); err != nil {
 		p.n.logger.Warn("the dead server stays", "server", s.ID, "error", err)
+	}
+}
+
+// termLogger drops the errors that the end of a term causes in the library.
+type termLogger struct {
+	hclog.Logger
+	term *Term
+}
+
+func (l termLogger) Named(name string) hclog.Logger { return termLogger{l.Logger.Named(name), l.term} }
+
+func (l termLogger) Error(message string, args ...any) {
+	if l.term.ctx.Err() == nil {
+		l.Logger.Error(message, args...)
 	}
 }
 
