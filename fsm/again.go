@@ -7,7 +7,7 @@ import (
 )
 
 // runAgain creates the next generation of an ended world with its spec, its labels and its team.
-func (s *State) runAgain(name string) *musterv1.Outcome {
+func (s *State) runAgain(name string, generation uint64) *musterv1.Outcome {
 	w, old := s.worlds[name], s.latestEnded(name)
 	switch {
 	case w != nil && !w.isUnowned() && (w.rec.Spec != nil || w.rec.Team != old.GetTeam()):
@@ -16,6 +16,9 @@ func (s *State) runAgain(name string) *musterv1.Outcome {
 		return refuseField(musterv1.Reason_REASON_NOT_FOUND, "world", "there is no ended world %s", name)
 	case old.Spec == nil:
 		return refuse(musterv1.Reason_REASON_CONTRADICTS, "cannot run world %s again: it ended before it was created; create it", name)
+	}
+	if out := checkGeneration(old, generation); out != nil {
+		return out
 	}
 	u := &musterv1.UpsertWorldRequest{Spec: proto.CloneOf(old.Spec), Labels: old.Labels, ReplaceEnded: true}
 	if old.ProcsPerHostChosen {
@@ -31,6 +34,14 @@ func (s *State) runAgain(name string) *musterv1.Outcome {
 	out := s.upsert(u)
 	s.entry.rights.Team = own
 	return out
+}
+
+// checkGeneration refuses a request for another generation than that of rec. 0 means any.
+func checkGeneration(rec *musterv1.WorldRecord, generation uint64) *musterv1.Outcome {
+	if generation == 0 || generation == rec.Generation {
+		return nil
+	}
+	return refuse(musterv1.Reason_REASON_CONTRADICTS, "world %s is generation %d now, not %d; check it first", rec.World, rec.Generation, generation)
 }
 
 // forgetSecrets drops the ciphertexts of the last ended world of a name, which has a successor now.

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 	"time"
 
@@ -39,11 +40,11 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 	case *musterv1.HostsRequest:
 		return cmp.Or(r.need(r.has(roleReader) || r.has(roleHost), "list hosts", roleReader), s.permitRead(r, q.GetWorld()))
 	case *musterv1.HistoryRequest:
-		return s.permitRead(r, q.GetWorld())
+		return s.permitGeneration(r, q.GetWorld(), q.GetGeneration())
 	case *musterv1.RanksRequest:
-		return s.permitRead(r, q.GetWorld())
+		return s.permitGeneration(r, q.GetWorld(), q.GetGeneration())
 	case *musterv1.LogsRequest:
-		return s.permitRead(r, q.GetWorld())
+		return s.permitGeneration(r, q.GetWorld(), q.GetGeneration())
 	case *musterv1.DumpRequest:
 		return s.permitRead(r, q.GetWorld())
 	case *musterv1.ExplainRequest:
@@ -183,6 +184,17 @@ func noWorld(name string) *musterv1.Refusal {
 
 func nameTaken(action, name string) *musterv1.Refusal {
 	return notAllowed("cannot %s %s: the name belongs to another team; choose another name", action, name)
+}
+
+// permitGeneration is permitRead, but a team keeps its ended generation when another has the name.
+func (s *State) permitGeneration(r Rights, name string, generation uint64) *musterv1.Refusal {
+	refusal := s.permitRead(r, name)
+	if refusal != nil && slices.ContainsFunc(s.ended, func(rec *musterv1.WorldRecord) bool {
+		return rec.Generation == generation && rec.World == name && s.sees(r, rec)
+	}) {
+		return nil
+	}
+	return refusal
 }
 
 // permitRead refuses to read the latest generation of a world that the caller may not see.

@@ -75,6 +75,8 @@ func (s *State) keepOutcomes(w *world) {
 		switch c := w.rec.FirstCause; {
 		case c.GetExit() != nil && c.Rank == rec.rank && exitKeyOf(c.Exit) == f.exit: // it is Stopped if it was blamed later
 			f.health, f.cause = musterv1.Health_HEALTH_FAILED, clip(describeExit(rec.extras().exit))
+		case !hasBegun(rec) && rec.order == 0:
+			f.health, f.cause, sinceMs = musterv1.Health_HEALTH_STOPPED, "it was not started", s.entry.wallMs
 		case rec.isAlive() || !hasBegun(rec):
 			f.health, f.cause, sinceMs = musterv1.Health_HEALTH_STOPPED, "its end was not reported", s.entry.wallMs
 		case rec.health == musterv1.Health_HEALTH_FAILED && detailed < maxDetailed:

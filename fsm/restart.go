@@ -21,6 +21,9 @@ func (s *State) applyRestart(q *musterv1.RestartRequest) *musterv1.Outcome {
 		if w == nil {
 			return s.refuseNoWorld(q.GetWorld())
 		}
+		if out := checkGeneration(w.rec, q.GetGeneration()); out != nil {
+			return out
+		}
 		if w.rec.End != nil {
 			return refuse(musterv1.Reason_REASON_WORLD_STOPPING, "world %s is stopping: its ranks cannot be restarted", w.rec.World)
 		}

@@ -226,6 +226,14 @@ func (s *State) newestFirst(q *musterv1.ViewRequest, from cursor) iter.Seq2[curs
 	return func(yield func(cursor, *musterv1.WorldRecord) bool) {
 		first := cmp.Or(from.generation, s.core.Generation)
 		ended := slices.DeleteFunc(s.viewedEnded(q), func(rec *musterv1.WorldRecord) bool { return rec.Generation > first })
+		if len(q.Worlds) > 0 { // these are sorted in, so that no other living world is visited
+			for _, w := range s.livingFrom(q, "") {
+				if w.rec.Generation <= first {
+					ended = append(ended, w.rec)
+				}
+			}
+			first = 0
+		}
 		slices.SortFunc(ended, func(a, b *musterv1.WorldRecord) int { return cmp.Compare(b.Generation, a.Generation) })
 		more := true
 		show := func(rec *musterv1.WorldRecord) { more = more && yield(from.enter(0, rec), rec) }

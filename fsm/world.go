@@ -99,7 +99,7 @@ func (s *State) applyUpsertWorld(u *musterv1.UpsertWorldRequest) *musterv1.Outco
 			return s.refusePhase()
 		}
 		if u.GetAgain() {
-			return s.runAgain(u.GetSpec().GetWorld())
+			return s.runAgain(u.GetSpec().GetWorld(), u.GetEndedGeneration())
 		}
 		if out := s.checkSecrets(u.GetSpec().GetExec()); out != nil {
 			return out

@@ -107,3 +107,23 @@ func TestAges_IncludeTimeWithoutALeader(t *testing.T) {
 		require.Equal(t, view.Worlds[0].Condition.SinceUnixMs, expired.SinceUnixMs)
 	})
 }
+
+func TestRequests_ForAnEarlierGeneration(t *testing.T) {
+	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+		ann, root := c.ConnAs(c.Identity("ann", Operator, "red"), c.Leader()), c.Conn(c.Leader())
+		create := program("w")
+		create.ReplaceEnded = true
+		require.NoError(t, call(t, ann, create))
+		StopWorld(t, c.Client(), "w")
+		require.NoError(t, call(t, root, create))
+		require.NoError(t, call(t, ann, &musterv1.RanksRequest{World: "w", Generation: 1}))
+		require.Error(t, call(t, ann, &musterv1.RanksRequest{World: "w", Generation: 2}))
+		require.ErrorContains(t, call(t, root, &musterv1.RestartRequest{World: "w", All: true, Generation: 1}), "generation 2 now")
+
+		StopWorld(t, c.Client(), "w")
+		again := &musterv1.UpsertWorldRequest{Spec: &musterv1.WorldSpec{World: "w"}, Again: true, EndedGeneration: 1}
+		require.ErrorContains(t, call(t, root, again), "generation 2 now")
+		again.EndedGeneration = 2
+		require.NoError(t, call(t, root, again))
+	})
+}

@@ -248,7 +248,8 @@ class UpsertWorldRequest(Request[UpsertWorldResponse]):
     label_revision: b.int
     replace_ended: b.bool
     again: b.bool
-    def __init__(_self, *, meta: RequestMeta | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., replace_ended: b.bool | None = ..., again: b.bool | None = ...) -> None: ...
+    ended_generation: b.int
+    def __init__(_self, *, meta: RequestMeta | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., replace_ended: b.bool | None = ..., again: b.bool | None = ..., ended_generation: b.int | None = ...) -> None: ...
 
 class UpsertWorldResponse(Message):
     generation: b.int
@@ -398,7 +399,8 @@ class RestartRequest(Request[RestartResponse]):
     ranks: t.MutableSequence[b.int]
     all: b.bool
     exec: Exec
-    def __init__(_self, *, meta: RequestMeta | None = ..., world: b.str | None = ..., ranks: t.Iterable[b.int] | None = ..., all: b.bool | None = ..., exec: Exec | None = ...) -> None: ...
+    generation: b.int
+    def __init__(_self, *, meta: RequestMeta | None = ..., world: b.str | None = ..., ranks: t.Iterable[b.int] | None = ..., all: b.bool | None = ..., exec: Exec | None = ..., generation: b.int | None = ...) -> None: ...
 
 class RestartResponse(Message):
     ranks: b.int

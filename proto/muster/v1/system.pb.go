@@ -272,9 +272,11 @@ type UpsertWorldRequest struct {
 	ReplaceEnded bool `protobuf:"varint,5,opt,name=replace_ended,json=replaceEnded,proto3" json:"replace_ended,omitempty"`
 	// Create the next generation of an ended world with the spec, secret variables, labels and team
 	// of the last one. Set only `meta` and `spec.world`.
-	Again         bool `protobuf:"varint,6,opt,name=again,proto3" json:"again,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Again bool `protobuf:"varint,6,opt,name=again,proto3" json:"again,omitempty"`
+	// With `again`, not 0: the request is refused if another generation has ended last.
+	EndedGeneration uint64 `protobuf:"varint,7,opt,name=ended_generation,json=endedGeneration,proto3" json:"ended_generation,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *UpsertWorldRequest) Reset() {
@@ -347,6 +349,13 @@ func (x *UpsertWorldRequest) GetAgain() bool {
 		return x.Again
 	}
 	return false
+}
+
+func (x *UpsertWorldRequest) GetEndedGeneration() uint64 {
+	if x != nil {
+		return x.EndedGeneration
+	}
+	return 0
 }
 
 // UpsertWorldResponse describes the world after the request.
@@ -1627,7 +1636,9 @@ type RestartRequest struct {
 	// Restart all ranks, when all have ended. `ranks` must be empty.
 	All bool `protobuf:"varint,4,opt,name=all,proto3" json:"all,omitempty"`
 	// With `all`: the world's program from now on.
-	Exec          *Exec `protobuf:"bytes,5,opt,name=exec,proto3" json:"exec,omitempty"`
+	Exec *Exec `protobuf:"bytes,5,opt,name=exec,proto3" json:"exec,omitempty"`
+	// Not 0: the request is refused if the world has another generation.
+	Generation    uint64 `protobuf:"varint,6,opt,name=generation,proto3" json:"generation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1695,6 +1706,13 @@ func (x *RestartRequest) GetExec() *Exec {
 		return x.Exec
 	}
 	return nil
+}
+
+func (x *RestartRequest) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
 }
 
 // RestartResponse means that the restart has begun.
@@ -3437,14 +3455,15 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x16muster/v1/system.proto\x12\tmuster.v1\x1a\x15muster/v1/world.proto\"5\n" +
 	"\vRequestMeta\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
-	"\x06issued\x18\x02 \x01(\x04R\x06issued\"\xf6\x01\n" +
+	"\x06issued\x18\x02 \x01(\x04R\x06issued\"\xa1\x02\n" +
 	"\x12UpsertWorldRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12(\n" +
 	"\x04spec\x18\x02 \x01(\v2\x14.muster.v1.WorldSpecR\x04spec\x12(\n" +
 	"\x06labels\x18\x03 \x03(\v2\x10.muster.v1.LabelR\x06labels\x12%\n" +
 	"\x0elabel_revision\x18\x04 \x01(\x04R\rlabelRevision\x12#\n" +
 	"\rreplace_ended\x18\x05 \x01(\bR\freplaceEnded\x12\x14\n" +
-	"\x05again\x18\x06 \x01(\bR\x05again\"\xd6\x01\n" +
+	"\x05again\x18\x06 \x01(\bR\x05again\x12)\n" +
+	"\x10ended_generation\x18\a \x01(\x04R\x0fendedGeneration\"\xd6\x01\n" +
 	"\x13UpsertWorldResponse\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -3584,13 +3603,16 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\rKNOWN_UNKNOWN\x10\x01\x12\x18\n" +
 	"\x14KNOWN_NO_SUPERVISION\x10\x02\x12\x14\n" +
 	"\x10KNOWN_SUPERVISED\x10\x03\x12\x0f\n" +
-	"\vKNOWN_ENDED\x10\x04\"\x9f\x01\n" +
+	"\vKNOWN_ENDED\x10\x04\"\xbf\x01\n" +
 	"\x0eRestartRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x14\n" +
 	"\x05world\x18\x02 \x01(\tR\x05world\x12\x14\n" +
 	"\x05ranks\x18\x03 \x03(\rR\x05ranks\x12\x10\n" +
 	"\x03all\x18\x04 \x01(\bR\x03all\x12#\n" +
-	"\x04exec\x18\x05 \x01(\v2\x0f.muster.v1.ExecR\x04exec\"?\n" +
+	"\x04exec\x18\x05 \x01(\v2\x0f.muster.v1.ExecR\x04exec\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x06 \x01(\x04R\n" +
+	"generation\"?\n" +
 	"\x0fRestartResponse\x12\x14\n" +
 	"\x05ranks\x18\x01 \x01(\rR\x05ranks\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\"V\n" +

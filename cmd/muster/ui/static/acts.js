@@ -66,7 +66,7 @@ function confirm(act) {
 }
 
 /** @param {World} w @param {Run[]} [runs] Absent for all ranks. */
-export function restart({ world, wanted = 0 }, runs) {
+export function restart({ world, generation, wanted = 0 }, runs) {
   const n = runs ? size(runs) : wanted, listed = runs && n <= MAX_RESTARTED; // without a list, the server selects the failed ranks
   const flag = !runs ? " --all" : listed ? " --ranks " + runs.map(([from, to]) => to - from > 1 ? `${from}-${to - 1}` : from).join() : "";
   confirm({
@@ -75,7 +75,7 @@ export function restart({ world, wanted = 0 }, runs) {
     effect: "A program that still runs is ended first. " + (runs ? "The other ranks continue." : "Then the next attempt begins."),
     command: `muster world restart ${world}${flag}`,
     type: n > MANY && world,
-    send: meta => call("SystemService/Restart", { meta, world, all: !runs, ranks: listed ? firstRanks(runs, n) : [] }),
+    send: meta => call("SystemService/Restart", { meta, world, generation, all: !runs, ranks: listed ? firstRanks(runs, n) : [] }),
   });
 }
 
@@ -91,13 +91,13 @@ export const stop = ({ world = "", generation, wanted = 0, joined = 0, timeouts 
 });
 
 /** @param {World} w */
-export const runAgain = ({ world, wanted = 0 }) => confirm({
+export const runAgain = ({ world, generation, wanted = 0 }) => confirm({
   verb: "Run",
   target: world + " again",
   effect: `A new generation starts ${plural(wanted, "rank")} with the same program and settings.`,
   command: "muster world run-again " + world,
   type: wanted > MANY && world,
-  send: meta => call("SystemService/UpsertWorld", { meta, again: true, spec: { world } }),
+  send: meta => call("SystemService/UpsertWorld", { meta, again: true, endedGeneration: generation, spec: { world } }),
 });
 
 /** @param {Host} host @param {"cordon" | "uncordon" | "drain"} verb */

@@ -93,7 +93,7 @@ export function output(request, run, command, exit) {
     text && h(Terminal, { key, name: "Output", text }),
     gaps.length > 2 ? h("details", { class: "note" }, h("summary", null, "Some output is missing"), notes(gaps)) : notes(gaps),
     q.error || !q.data ? pending(q) : notes([!text ? "No output." : exit || q.data.last.ended ? "End of the output." : "Following…"]),
-    copy(command),
+    copy(`${command} --generation ${request.generation}`),
   ];
 }
 

@@ -45,7 +45,8 @@ export function rankCard(w, rank, m) {
       h("h2", null, sign(look), ` Rank ${rank} `, h("span", { class: "ink " + look.kind }, look.word)),
       first && h("span", { class: "label" }, "first cause"),
       h("a", { class: "quiet close", href: rankLink(), "aria-label": "Close" }, sign({ sign: "cross" }))),
-    !q.data ? pending(q) : h("p", { class: "say" }, p ? capital(procCause(p)) : rank < (w.wanted ?? 0) ? "This rank has not joined." : "The world has no such rank."),
+    !q.data ? pending(q) : h("p", { class: "say" }, p ? capital(procCause(p)) : ended(w) ? "The outcome of this rank is not kept." :
+      rank < (w.wanted ?? 0) ? "This rank has not joined." : "The world has no such rank."),
     p && facts([
       ["Machine", machine(w, p.machine)],
       ["Since", p.sinceUnixMs && [timeText(p.sinceUnixMs), dim(`, ${since(p.sinceUnixMs)} ago`)]],
@@ -54,6 +55,6 @@ export function rankCard(w, rank, m) {
       ["Labels", p.labels?.map(labelText).join(", ")],
       ["Failed actors", p.failedActors?.map(actor => h("p", null, h("b", null, actor.actor), " ", actor.cause))],
     ]),
-    p && w.spec?.exec && (me().mayReadOutput ? inside(w, rank, p) : lastLines(p.assignment?.exit)),
+    (p || ended(w)) && w.spec?.exec && (me().mayReadOutput ? inside(w, rank, p) : lastLines(p?.assignment?.exit)),
     h("div", { class: "acts" }, p && w.spec?.exec && !ended(w) && me().mayChangeWorlds && button("Restart this rank…", () => restart(w, [[rank, rank + 1]]))));
 }

@@ -147,6 +147,8 @@ async function follow() {
       if (resume) {
         const wallMs = feed.events.at(-1)?.wallMs;
         if (wallMs) receive([{ number: resume, wallMs, text: "Events are missing here: the server no longer has them." }]);
+        for (const key of queries.keys()) if (key.startsWith("events ")) queries.delete(key);
+        redraw();
         invalidate();
         pause = 0;
       }
@@ -196,6 +198,11 @@ export const worlds = (key, filter) => query(key, { args: filter, on: e => Boole
     await readWorlds({ ...filter, order: "ORDER_TROUBLE" }), // first, so that a world that ends now is not missed
     ...await Promise.all([newest("STATUS_FAILED"), newest("STATUS_COMPLETED", "STATUS_STOPPED")]),
   ];
+  const failed = [...new Set(parts[1]?.list.map(w => w.world ?? ""))];
+  if (failed.length && (parts[0].more || parts[2].more)) { // their successors may be on later pages
+    parts.push(await readWorlds({ worlds: failed }),
+      await readWorlds({ worlds: failed, statuses: ["STATUS_COMPLETED", "STATUS_STOPPED"], includeEnded: true, order: "ORDER_NEWEST" }));
+  }
   const all = parts.flatMap(part => part.list).sort((a, b) => Number(a.generation) - Number(b.generation));
   return { list: [...new Map(all.map(w => [w.world, w])).values()], more: parts.some(part => part.more), number: parts[0].number };
 });
