@@ -55,8 +55,8 @@ func main() {
 	var v savesConfig
 	saves := flag.NewFlagSet("saves", flag.ExitOnError)
 	saves.IntVar(&v.procs, "procs", 1_000_000, "size of the state")
-	saves.IntVar(&v.saves, "saves", 3, "number of measured saves")
-	saves.DurationVar(&v.every, "every", 10*time.Second, "interval of the saves")
+	saves.IntVar(&v.saves, "saves", 5, "number of measured saves")
+	saves.DurationVar(&v.every, "every", 15*time.Second, "interval of the saves")
 	soaking := flag.NewFlagSet("soak", flag.ExitOnError)
 	soakFor := soaking.Duration("duration", 10*time.Minute, "duration of the load")
 

@@ -57,12 +57,12 @@ func (cfg *savesConfig) run(ctx context.Context) error {
 // measureSaves prints the latency of writes during each save, and in the time before it.
 func (cfg *savesConfig) measureSaves(ctx context.Context, c *cluster.Cluster, writes *load.Repeater) error {
 	rows := [][]string{{"SAVE", "SIZE", "DURING", "DURING", "BEFORE", "BEFORE"}, {"s", "MiB", "p99 ms", "max ms", "p99 ms", "max ms"}}
-	previous, _, err := nextSave(ctx, c) // it may have begun among the joins
+	previous, _, err := cfg.nextSave(ctx, c) // it may have begun among the joins
 	if err != nil {
 		return err
 	}
 	for range cfg.saves {
-		save, size, err := nextSave(ctx, c)
+		save, size, err := cfg.nextSave(ctx, c)
 		if err := cmp.Or(err, writes.Flow(ctx, time.Now())); err != nil {
 			return err
 		}
@@ -77,17 +77,19 @@ func (cfg *savesConfig) measureSaves(ctx context.Context, c *cluster.Cluster, wr
 	return nil
 }
 
-// nextSave waits for a new file. The span includes the deletion of an old one.
-func nextSave(ctx context.Context, c *cluster.Cluster) (save load.Span, size float64, err error) {
+// nextSave waits for a new file. The span includes time for the deletion of an old one.
+func (cfg *savesConfig) nextSave(ctx context.Context, c *cluster.Cluster) (save load.Span, size float64, err error) {
 	newest := func() string {
 		files, _ := filepath.Glob(filepath.Join(c.Dir, "saves", "*.state")) // the pattern is valid
 		return slices.Max(append(files, ""))
 	}
-	for before, found := newest(), false; !found; {
-		found = newest() != before
+	for before := newest(); newest() == before; {
 		if err := load.Sleep(ctx, 200*time.Millisecond); err != nil {
 			return save, 0, err
 		}
+	}
+	if err := load.Sleep(ctx, cfg.every/5); err != nil {
+		return save, 0, err
 	}
 	leader, err := c.Leader(ctx)
 	if err != nil {

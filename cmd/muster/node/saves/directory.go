@@ -96,11 +96,11 @@ func (d directory) removeAbandoned(pattern string) {
 }
 
 // prune deletes all but the newest keep saves. The one that was just written is among these.
-func (d directory) prune(keep int, written string) error {
+func (d directory) prune(ctx context.Context, keep int, written string) error {
 	files, err := d.list()
 	files = slices.DeleteFunc(files, func(f file) bool { return f.path == written })
 	for _, f := range files[min(keep-1, len(files)):] {
-		if failed := os.Remove(f.path); !errors.Is(failed, fs.ErrNotExist) {
+		if failed := remove(ctx, f.path); !errors.Is(failed, fs.ErrNotExist) {
 			err = cmp.Or(err, failed)
 		}
 	}

@@ -144,7 +144,7 @@ func (s *Saver) save(ctx context.Context, dir directory) time.Time {
 			s.stats.Saves++
 			s.stats.Newest, s.stats.Duration, s.stats.Bytes = began, time.Since(began), size
 		})
-		err = dir.prune(s.schedule.Keep, path)
+		err = dir.prune(ctx, s.schedule.Keep, path)
 	} else {
 		next = time.Now().Add(min(s.schedule.Every, retryInterval))
 	}

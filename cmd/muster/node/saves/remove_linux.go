@@ -1,0 +1,42 @@
+package saves
+
+import (
+	"context"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// remove deletes a file and frees its blocks in pieces. A file system that frees them all at once
+// delays the syncs of the log meanwhile.
+func remove(ctx context.Context, path string) error {
+	f, err := os.OpenFile(path, os.O_RDWR|unix.O_NOFOLLOW, 0)
+	if err != nil {
+		return os.Remove(path)
+	}
+	defer f.Close() // frees the rest
+	if err := os.Remove(path); err != nil {
+		return err
+	}
+	for size := unsharedSize(f) - pieceBytes; size > 0; size -= pieceBytes {
+		began := time.Now()
+		if f.Truncate(size) != nil || f.Sync() != nil || sleep(ctx, time.Since(began)+time.Millisecond) != nil {
+			break
+		}
+	}
+	return nil
+}
+
+// unsharedSize returns the size of a deleted file, or 0 if a backup may still need its content.
+// That is so if it has another name or a reader; the kernel grants no write lease beside a reader.
+func unsharedSize(f *os.File) int64 {
+	var stat unix.Stat_t
+	if unix.Fstat(int(f.Fd()), &stat) != nil || stat.Nlink > 0 {
+		return 0
+	}
+	if _, err := unix.FcntlInt(f.Fd(), unix.F_SETLEASE, unix.F_WRLCK); err != nil {
+		return 0
+	}
+	return stat.Size
+}
