@@ -5,17 +5,18 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Status returns a summary of the state.
+// Status returns a summary of the state, without the pool.
 func (s *State) Status() *musterv1.StateStatus {
 	return &musterv1.StateStatus{
 		ExecutionId: s.core.ExecutionId, Phase: s.core.Phase, Epoch: s.core.Epoch, Number: s.core.Number, ClockNs: s.core.ClockNs,
-		Worlds: uint32(len(s.worlds)), Procs: uint32(s.recs.len() - len(s.free) - len(s.pool.hosts)), Pool: s.poolStatus(), Unhealthy: s.unhealthy,
+		Worlds: uint32(len(s.worlds)), Procs: uint32(s.recs.len() - len(s.free) - len(s.pool.hosts)), Unhealthy: s.unhealthy,
 		Restoring: s.staged != nil, Settings: s.core.Settings, EndedWorlds: uint32(len(s.ended)), Brake: s.Brake(),
 		MachineVersion: s.core.MachineVersion, HeldBackBy: s.heldBackBy(),
 	}
 }
 
-func (s *State) poolStatus() *musterv1.PoolStatus {
+// PoolStatus returns a summary of the pool. It reads every host.
+func (s *State) PoolStatus() *musterv1.PoolStatus {
 	p := &musterv1.PoolStatus{WaitingWorlds: uint32(s.pool.waiting.Len())}
 	for _, h := range unsorted(nil, s.pool.hosts) {
 		switch state := h.rec.Scheduling.GetState(); {

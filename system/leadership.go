@@ -21,8 +21,9 @@ import (
 )
 
 const (
-	// watchInterval is the time between two checks of deadlines.
-	watchInterval = clock.Interval
+	// watchInterval is the time between two checks while a deadline is near. Otherwise it is
+	// clock.Interval.
+	watchInterval = 10 * time.Millisecond
 	// tickInterval is how long the leader writes nothing before it writes a Tick, or 1 % of the
 	// shortest lease if that is longer, up to maxTickInterval. The next leader's clock starts at most
 	// that far behind.
@@ -132,14 +133,19 @@ func (l *leadership) run() {
 
 // watch checks deadlines periodically and proposes what follows from them.
 func (l *leadership) watch(ctx context.Context) {
-	t := time.NewTicker(watchInterval)
-	defer t.Stop()
 	detached := &detachedWatch{}
 	for {
+		idle := clock.UntilNext(clock.Interval)
 		select {
 		case <-ctx.Done():
 			return
-		case <-t.C:
+		case <-time.After(idle):
+		case <-l.timers.Before(l.clock.NowNs() + int64(idle)):
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(clock.UntilNext(watchInterval)):
+			}
 		}
 		for l.observe() == health.MaxRound && ctx.Err() == nil {
 		}
@@ -250,7 +256,7 @@ func (l *leadership) tick() {
 	}
 	interval := min(max(tickInterval, l.collector.maxDelay), maxTickInterval)
 	l.mu.Lock()
-	l.tickDue = l.now().Sub(l.lastSeal) >= interval
+	l.tickDue = l.now().Sub(l.lastSeal) > interval-clock.Interval // the next check may be too late
 	due := l.tickDue
 	l.mu.Unlock()
 	if due {

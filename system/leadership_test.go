@@ -244,11 +244,11 @@ func TestEnded(t *testing.T) {
 }
 
 // TestWatch_ExpiresInTime: a member expires at most maxDetection after its lease, for any time of
-// its last report. That covers the delay of the report, a clock step and the interval between
+// its last report. That covers the delay of the report and the interval between
 // checks.
 func TestWatch_ExpiresInTime(t *testing.T) {
 	const maxDetection = 30 * time.Millisecond
-	for offset := time.Duration(0); offset < 30*time.Millisecond; offset += 3 * time.Millisecond {
+	for offset := time.Duration(0); offset < clock.Interval; offset += 3 * time.Millisecond {
 		t.Run(offset.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f, _, _ := newFake(t, nil)
@@ -261,13 +261,13 @@ func TestWatch_ExpiresInTime(t *testing.T) {
 				time.Sleep(time.Second + offset)
 				require.NoError(t, s.Report(alive(1, 0)))
 				lease := time.Duration(fsm.DefaultSettings().Timeouts.LeaseNs)
-				time.Sleep(lease - clock.Interval)
+				time.Sleep(lease)
 				health := func() (now musterv1.Health) {
 					f.Read(func(s *fsm.State) { now = s.Supervision("w", true).Answer().Procs[0].Health })
 					return now
 				}
 				require.Equal(t, musterv1.Health_HEALTH_ALIVE, health(), "it must not expire within its lease")
-				time.Sleep(clock.Interval + maxDetection)
+				time.Sleep(maxDetection)
 				synctest.Wait()
 				require.Equal(t, musterv1.Health_HEALTH_EXPIRED, health())
 				f.cancel()

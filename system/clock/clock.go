@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// Interval is the time between steps, and the resolution of the clock.
-	Interval = 10 * time.Millisecond
+	// Interval is the longest time between steps. Each reading of the clock is a step, too.
+	Interval = 50 * time.Millisecond
 	// MaxStep bounds the time that one step adds. A later step means that this process was paused.
 	MaxStep = 100 * time.Millisecond
 	// Stalled is the age of an uncommitted proposal at which the clock stops.
@@ -35,6 +35,7 @@ type Clock struct {
 	now       int64         // cluster time, nanoseconds
 	uncharged time.Duration // real time not added
 	paused    bool          // since TakePaused
+	stopped   bool          // by a stalled proposal, as of the last call of Step
 }
 
 // New returns a clock that starts at startNs. real is time.Now, except in tests. oldestInFlight
@@ -44,30 +45,43 @@ func New(startNs int64, real func() time.Time, oldestInFlight func() (time.Time,
 }
 
 // Run steps the clock until ctx ends.
-func (c *Clock) Run(ctx context.Context) {
-	t := time.NewTicker(Interval)
-	defer t.Stop()
-	for {
+func (c *Clock) Run(ctx context.Context) { Every(ctx, Interval, c.Step) }
+
+// Every calls f at each multiple of interval on the wall clock, until ctx ends. Waking is most of
+// the work of an idle server, and this way its periodic tasks wake it together.
+func Every(ctx context.Context, interval time.Duration, f func()) {
+	for t := time.NewTimer(UntilNext(interval)); ; t.Reset(UntilNext(interval)) {
 		select {
 		case <-ctx.Done():
 			return
 		case <-t.C:
-			c.Step()
+			f()
 		}
 	}
 }
 
-// Step adds the time since the last step. Run calls it every Interval.
-func (c *Clock) Step() { c.step(c.real()) }
+// UntilNext returns the time until the next multiple of interval on the wall clock.
+func UntilNext(interval time.Duration) time.Duration {
+	now := time.Now()
+	return interval - now.Sub(now.Truncate(interval))
+}
 
-func (c *Clock) step(now time.Time) {
-	stalled := c.stalled(now)
+// Step checks for a stalled proposal and adds the time since the last step. Run calls it every
+// Interval.
+func (c *Clock) Step() {
+	stalled := c.StandsStill()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.stopped = stalled
+	c.advance()
+}
+
+func (c *Clock) advance() {
+	now := c.real()
 	elapsed := now.Sub(c.last)
 	c.last = now
 	charged := min(elapsed, MaxStep)
-	if stalled {
+	if c.stopped {
 		charged = 0
 	}
 	c.now += int64(charged)
@@ -84,18 +98,17 @@ func (c *Clock) TakePaused() bool {
 	return paused
 }
 
-func (c *Clock) stalled(now time.Time) bool {
+// StandsStill reports whether the clock has stopped because a proposal waits for its commit.
+func (c *Clock) StandsStill() bool {
 	since, inFlight := c.oldestInFlight()
-	return inFlight && now.Sub(since) > Stalled
+	return inFlight && c.real().Sub(since) > Stalled
 }
 
-// StandsStill reports whether the clock has stopped because a proposal waits for its commit.
-func (c *Clock) StandsStill() bool { return c.stalled(c.real()) }
-
-// NowNs returns the cluster time of the last step, in nanoseconds.
+// NowNs returns the cluster time in nanoseconds.
 func (c *Clock) NowNs() int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.advance()
 	return c.now
 }
 

@@ -13,7 +13,11 @@ func TestClock_Steps(t *testing.T) {
 		var since time.Time
 		c := New(int64(time.Hour), time.Now, func() (time.Time, bool) { return since, !since.IsZero() })
 		start := time.Now()
-		passed := func(d time.Duration) time.Duration { c.step(start.Add(d)); return time.Duration(c.NowNs()) - time.Hour }
+		passed := func(d time.Duration) time.Duration {
+			time.Sleep(time.Until(start.Add(d)))
+			c.Step()
+			return time.Duration(c.NowNs()) - time.Hour
+		}
 
 		require.Equal(t, 25*time.Millisecond, passed(25*time.Millisecond), "real time is added")
 		require.Equal(t, 125*time.Millisecond, passed(10*time.Second), "a pause counts as one step")
@@ -21,9 +25,11 @@ func TestClock_Steps(t *testing.T) {
 		since = start.Add(10 * time.Second)
 		require.Equal(t, 150*time.Millisecond, passed(10*time.Second+25*time.Millisecond), "a recent proposal does not stop the clock")
 		require.Equal(t, 150*time.Millisecond, passed(11*time.Second), "a stalled proposal stops the clock")
+		time.Sleep(time.Millisecond)
+		require.EqualValues(t, time.Hour+150*time.Millisecond, c.NowNs(), "a reading does not restart it")
 		since = time.Time{}
-		require.Equal(t, 175*time.Millisecond, passed(11*time.Second+25*time.Millisecond), "the clock continues after the commit")
-		require.Equal(t, 11*time.Second+25*time.Millisecond-175*time.Millisecond, c.Uncharged())
+		require.Equal(t, 174*time.Millisecond, passed(11*time.Second+25*time.Millisecond), "the clock continues after the commit")
+		require.Equal(t, 11*time.Second+25*time.Millisecond-174*time.Millisecond, c.Uncharged())
 	})
 }
 
@@ -32,7 +38,7 @@ func TestClock_RunFollowsRealTime(t *testing.T) {
 		c := New(0, time.Now, func() (time.Time, bool) { return time.Time{}, false })
 		go c.Run(t.Context())
 		time.Sleep(10*time.Second + time.Millisecond)
-		require.Equal(t, 10*time.Second, time.Duration(c.NowNs()))
+		require.Equal(t, 10*time.Second+time.Millisecond, time.Duration(c.NowNs()), "also between two steps")
 		require.Zero(t, c.Uncharged())
 	})
 }

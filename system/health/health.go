@@ -10,6 +10,7 @@
 package health
 
 import (
+	"slices"
 	"sync"
 
 	"github.com/google/btree"
@@ -30,14 +31,16 @@ const (
 // Index holds timers sorted by deadline. Add is safe for concurrent use. The other methods must
 // be called by one goroutine at a time.
 type Index struct {
-	tree *btree.BTreeG[fsm.Timer]
+	tree   *btree.BTreeG[fsm.Timer]
+	sooner chan struct{}
 
-	mu    sync.Mutex
-	added []fsm.Timer // not in the tree yet
+	mu      sync.Mutex
+	added   []fsm.Timer // not in the tree yet
+	limitNs int64       // of the last call of Before
 }
 
 // NewIndex returns an empty Index.
-func NewIndex() *Index { return &Index{tree: btree.NewG(degree, less)} }
+func NewIndex() *Index { return &Index{tree: btree.NewG(degree, less), sooner: make(chan struct{}, 1)} }
 
 func less(a, b fsm.Timer) bool {
 	switch {
@@ -54,8 +57,35 @@ func less(a, b fsm.Timer) bool {
 // Add adds timers. It blocks only briefly.
 func (x *Index) Add(timers ...fsm.Timer) {
 	x.mu.Lock()
+	defer x.mu.Unlock()
 	x.added = append(x.added, timers...)
+	if slices.ContainsFunc(timers, func(t fsm.Timer) bool { return t.AtNs < x.limitNs }) {
+		x.signal()
+	}
+}
+
+// Before returns a channel that is ready as soon as the Index has a timer before limitNs. The next
+// call replaces the limit.
+func (x *Index) Before(limitNs int64) <-chan struct{} {
+	x.mu.Lock()
+	x.limitNs = limitNs
+	select {
+	case <-x.sooner:
+	default:
+	}
 	x.mu.Unlock()
+	x.merge()
+	if t, ok := x.tree.Min(); ok && t.AtNs < limitNs {
+		x.signal()
+	}
+	return x.sooner
+}
+
+func (x *Index) signal() {
+	select {
+	case x.sooner <- struct{}{}:
+	default:
+	}
 }
 
 // Len returns the number of timers.

@@ -57,3 +57,14 @@ func BenchmarkLazyRearm(b *testing.B) {
 		x.tree.ReplaceOrInsert(t)
 	}
 }
+
+func TestIndex_Before(t *testing.T) {
+	x := NewIndex()
+	x.Add(fsm.Timer{AtNs: 20})
+	require.Len(t, x.Before(21), 1)
+	ready := x.Before(20)
+	x.Add(fsm.Timer{AtNs: 30})
+	require.Empty(t, ready)
+	x.Add(fsm.Timer{AtNs: 19})
+	require.Len(t, ready, 1)
+}

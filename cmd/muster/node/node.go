@@ -23,6 +23,7 @@ import (
 	"muster/raftnode/peers"
 	"muster/raftnode/storage"
 	"muster/system"
+	"muster/system/clock"
 	"muster/system/output"
 	"muster/transport/mux"
 	"muster/transport/server"
@@ -181,10 +182,10 @@ func Start(cfg Config) (*Node, error) {
 	n.cancel = cancel
 	n.wait.Go(func() { n.lead(ctx) })
 	n.wait.Go(func() { n.watch(ctx) })
-	n.wait.Go(func() { every(ctx, server.AlarmInterval, func() { n.Status() }) })
+	n.wait.Go(func() { clock.Every(ctx, server.AlarmInterval, func() { n.checkAlarms() }) })
 	n.wait.Go(func() { n.output.Run(ctx, n.server) })
-	n.wait.Go(func() { every(ctx, watchInterval, n.followState) })
-	n.wait.Go(func() { every(ctx, time.Second, n.followFiles) })
+	n.wait.Go(func() { clock.Every(ctx, watchInterval, n.followState) })
+	n.wait.Go(func() { clock.Every(ctx, time.Second, n.followFiles) })
 	n.wait.Go(func() { n.followRules(ctx) })
 	n.wait.Go(func() { n.saver.Run(ctx) })
 	n.wait.Go(func() {

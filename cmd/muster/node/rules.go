@@ -7,6 +7,7 @@ import (
 
 	"muster/fsm"
 	"muster/raftnode/storage"
+	"muster/system/clock"
 )
 
 // CheckRules refuses a data directory whose cluster has moved to rules that this binary lacks.
@@ -20,7 +21,7 @@ func (cfg Config) CheckRules(id storage.Identity) error {
 
 // followRules calls storeRules regularly, and when the node stops.
 func (n *Node) followRules(ctx context.Context) {
-	every(ctx, time.Second, n.storeRules)
+	clock.Every(ctx, time.Second, n.storeRules)
 	n.storeRules()
 }
 

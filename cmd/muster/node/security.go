@@ -177,18 +177,6 @@ func (n *Node) followFiles() {
 	}
 }
 
-// every calls f at an interval until ctx ends.
-func every(ctx context.Context, interval time.Duration, f func()) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(interval):
-			f()
-		}
-	}
-}
-
 // security returns the rules that this node applies to connections.
 func (n *Node) security() *musterv1.Security {
 	now := n.guard.now.Load()

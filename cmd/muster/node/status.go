@@ -16,6 +16,7 @@ import (
 	"muster/proto/muster/v1/musterv1grpc"
 	"muster/raftnode"
 	"muster/system"
+	"muster/system/clock"
 	"muster/system/webhook"
 	"muster/transport/server"
 	"muster/transport/tlsconf"
@@ -55,6 +56,13 @@ func (n *Node) ClusterID() string { return n.raft.Status().ClusterID }
 
 // Status returns the status of this node and of its state, and the alarms.
 func (n *Node) Status() (*musterv1.NodeStatus, *musterv1.StateStatus, []*musterv1.Alarm) {
+	s, state, alarms := n.checkAlarms()
+	n.Read(func(at StateAt) { state.Pool = at.State.PoolStatus() })
+	return s, state, alarms
+}
+
+// checkAlarms is Status without the pool. It records when each alarm began.
+func (n *Node) checkAlarms() (*musterv1.NodeStatus, *musterv1.StateStatus, []*musterv1.Alarm) {
 	r := n.raft.Status()
 	_, _, leading := n.system.Leading()
 	s := &musterv1.NodeStatus{
@@ -177,15 +185,8 @@ const watchInterval = 100 * time.Millisecond
 
 // watch updates readiness, and registers the node in the state once it is in its cluster.
 func (n *Node) watch(ctx context.Context) {
-	t := time.NewTicker(watchInterval)
-	defer t.Stop()
 	ready, registered := false, false
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-		}
+	clock.Every(ctx, watchInterval, func() {
 		r := n.raft.Status()
 		hint := n.Leader()
 		n.announceServers(r)
@@ -200,7 +201,7 @@ func (n *Node) watch(ctx context.Context) {
 				registered = true
 			}
 		}
-	}
+	})
 }
 
 // setReady sets the result of readiness checks over gRPC and HTTP.

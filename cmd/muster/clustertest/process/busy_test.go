@@ -16,7 +16,7 @@ import (
 )
 
 // withheld measures the time for which this machine does not schedule a goroutine that wants to run
-// every 10 ms, as a leader's clock does. Delays under 100 ms do not count.
+// as often as a leader's clock does. Delays under 100 ms do not count.
 func withheld(t *testing.T) func() time.Duration {
 	var lost atomic.Int64
 	end, ended := make(chan struct{}), make(chan struct{})
