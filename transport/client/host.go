@@ -62,7 +62,9 @@ type hosting struct {
 	told   chan struct{}     // closed and replaced when the cluster has committed an exit
 	// Runs that an earlier process accepted and did not start. The cluster may have given them away
 	// since.
-	unconfirmed []*Rank
+	unconfirmed  []*Rank
+	spawnsQueued int  // spawn orders among the tasks
+	gathering    bool // a timer of pokeAfterStarts runs
 }
 
 func newHosting(m *Member, handler HostHandler) *hosting {
@@ -105,7 +107,29 @@ func (h *hosting) hasUnconfirmed() bool {
 
 func (h *hosting) poke() { h.member.poke() }
 
-func (h *hosting) accepted(order uint64) { h.member.accept(order) }
+// gatherTime limits how long good news waits for ranks that are starting.
+const gatherTime = 100 * time.Millisecond
+
+// pokeAfterStarts is poke for good news. Ranks that start together are reported together, in one
+// log entry instead of three each. h.mu must be held.
+func (h *hosting) pokeAfterStarts() {
+	starting := h.spawnsQueued > 0
+	for _, r := range h.runs {
+		starting = starting || !r.started && r.exit == nil
+	}
+	switch {
+	case !starting:
+		h.poke()
+	case !h.gathering:
+		h.gathering = true
+		time.AfterFunc(gatherTime, func() {
+			h.mu.Lock()
+			defer h.mu.Unlock()
+			h.gathering = false
+			h.poke()
+		})
+	}
+}
 
 // add adds a run. h.mu must be held.
 func (h *hosting) add(r *Rank) {
@@ -146,6 +170,9 @@ func (h *hosting) take(o *musterv1.Order) {
 	defer h.mu.Unlock()
 	if o.GetId() > h.queued {
 		h.queued = o.GetId()
+		if o.GetSpawn() != nil {
+			h.spawnsQueued++
+		}
 		h.push(func() { h.execute(o) })
 	}
 }
@@ -172,8 +199,8 @@ func (h *hosting) loop(ctx context.Context) {
 }
 
 func (h *hosting) execute(order *musterv1.Order) {
-	if what, ok := order.GetWhat().(*musterv1.Order_Spawn); ok {
-		h.accept(order.GetId(), what.Spawn)
+	if spawn := order.GetSpawn(); spawn != nil {
+		h.accept(order.GetId(), spawn)
 		return
 	}
 	if stop := order.GetStopRank(); stop != nil {
@@ -184,7 +211,8 @@ func (h *hosting) execute(order *musterv1.Order) {
 			h.end(r, time.Duration(stop.GetProcTimeoutNs()), stop.GetReason())
 		}
 	}
-	h.accepted(order.GetId()) // not earlier: nobody would repeat the order to the next agent
+	h.member.accept(order.GetId()) // not earlier: nobody would repeat the order to the next agent
+	h.poke()
 }
 
 // accept takes a spawn order: from then on the rank is held, whatever comes of it.
@@ -195,8 +223,12 @@ func (h *hosting) accept(number uint64, order *musterv1.SpawnOrder) {
 	}
 	h.mu.Lock()
 	h.add(r)
+	h.spawnsQueued--
 	h.mu.Unlock()
-	h.accepted(number)
+	h.member.accept(number)
+	if order.GetProc().GetRank() == 0 {
+		h.poke() // the other hosts wait for its port
+	}
 	h.begin(r)
 }
 
@@ -204,6 +236,7 @@ func (h *hosting) accept(number uint64, order *musterv1.SpawnOrder) {
 func (h *hosting) begin(r *Rank) {
 	h.mu.Lock()
 	older := h.before(r)
+	h.pokeAfterStarts()
 	h.mu.Unlock()
 	for _, one := range older {
 		h.end(one, time.Duration(r.Order.GetProcTimeoutNs()), startedAgain)

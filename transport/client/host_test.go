@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -20,6 +21,7 @@ type recorder struct {
 	heard *timeline
 	port  error
 	unfit uint64 // the order that this host cannot run
+	slow  uint64 // the order whose program takes forever to start
 
 	resumed []*musterv1.Order
 	lost    uint64 // of those, the order whose program was never started
@@ -67,7 +69,9 @@ func (r *recorder) Spawn(rank *Rank) {
 	r.ranks[rank.Number] = rank
 	r.mu.Unlock()
 	r.heard.add("spawn %d port %d", rank.Number, rank.Order.GetMasterPort())
-	rank.Started()
+	if rank.Number != r.slow {
+		rank.Started()
+	}
 }
 
 func (r *recorder) StopRank(rank *Rank, timeout time.Duration, reason string) {
@@ -389,4 +393,18 @@ func index(all []string, what string) int {
 		}
 	}
 	return -1
+}
+
+func TestHosting_OnlyGoodNewsWaitsForStarts(t *testing.T) {
+	for code, want := range []time.Duration{0: gatherTime, 1: 0} {
+		var heard timeline
+		r := newRecorder(&heard)
+		r.slow = 701
+		hosted(t, r, []func(*fakeSession) error{orders(&heard, spawn(700, 0, 7), spawn(701, 1, 7))}, func() {
+			began := time.Now()
+			r.exit(700, uint32(code))
+			require.NoError(t, r.ranks[700].host.member.FlushExits(context.Background()))
+			require.Equal(t, want, time.Since(began), "exit code %d", code)
+		})
+	}
 }

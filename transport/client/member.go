@@ -84,7 +84,6 @@ func (m *Member) accept(order uint64) bool {
 	fresh := order > m.highest
 	m.highest = max(m.highest, order)
 	m.mu.Unlock()
-	m.poke()
 	return fresh
 }
 

@@ -35,9 +35,9 @@ type Rank struct {
 // Started reports that the program runs. It does not block.
 func (r *Rank) Started() {
 	r.host.mu.Lock()
+	defer r.host.mu.Unlock()
 	r.started = true
-	r.host.mu.Unlock()
-	r.host.poke()
+	r.host.pokeAfterStarts()
 }
 
 // Exited reports how the program ended, or that it could not be started. Only the first call
@@ -59,7 +59,11 @@ func (h *hosting) exited(r *Rank, exit *musterv1.Exit) {
 			h.push(func() { h.spawn(next) })
 		}
 	}
-	h.poke()
+	if exit.GetCode() == 0 && exit.GetSignal() == 0 && exit.GetFailure() == "" && !r.stopping {
+		h.pokeAfterStarts()
+	} else {
+		h.poke()
+	}
 }
 
 // maxLastLines is what a leader accepts of a program's output, in bytes.
