@@ -96,7 +96,8 @@ func TestHosts_RunEveryRank(t *testing.T) {
 	run(t, func(ctx context.Context, c *cluster.Cluster, m *members.Client) {
 		took, err := measureStarts(ctx, c, m, 2)
 		require.NoError(t, err)
-		require.Len(t, took, 2)
+		require.Len(t, took.reported, 2)
+		require.Positive(t, took.ran[1])
 		require.NoError(t, m.Disconnect())
 	})
 }

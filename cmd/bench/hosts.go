@@ -34,19 +34,19 @@ const (
 
 // run measures a large pool, the placement of worlds, and their start by real agents.
 func (cfg *hostsConfig) run(ctx context.Context) error {
+	placing, err := measurePlacement(cfg.changes) // first, while the heap has nothing but the state
+	if err != nil {
+		return fmt.Errorf("placement: %w", err)
+	}
 	var pool poolUsage
-	var starting []time.Duration
+	var starting startTimes
 	flags := []string{"--report-interval", cfg.interval.String(), "--lease", cfg.lease.String(), "--brake-percent", "100", "--delivery-timeout", "5m"}
-	err := onCluster(ctx, 20*time.Minute, flags, func(ctx context.Context, c *cluster.Cluster, m *members.Client) (err error) {
+	err = onCluster(ctx, 20*time.Minute, flags, func(ctx context.Context, c *cluster.Cluster, m *members.Client) (err error) {
 		pool, err = cfg.measurePool(ctx, c, m)
 		return err
 	})
 	if err != nil {
 		return fmt.Errorf("pool of %d hosts: %w", cfg.hosts, err)
-	}
-	placing, err := measurePlacement(cfg.changes)
-	if err != nil {
-		return fmt.Errorf("placement: %w", err)
 	}
 	err = onCluster(ctx, 10*time.Minute, nil, func(ctx context.Context, c *cluster.Cluster, m *members.Client) (err error) {
 		starting, err = measureStarts(ctx, c, m, cfg.starts)
@@ -62,8 +62,9 @@ func (cfg *hostsConfig) run(ctx context.Context) error {
 		{"of the leader, which has a session for each host", load.Number(pool.leaderHeap), ""},
 		{"a host comes or goes, 1,000 worlds wait: p50 ms", load.Number(load.Milliseconds(percentile(placing, 50))), ""},
 		{"p99.9 ms", load.Number(load.Milliseconds(percentile(placing, 99.9))), "≤ 1"},
-		{"64 procs on 8 hosts have started: p50 ms", load.Number(load.Summarize(starting).P50), "< 150"},
-		{"max ms", load.Number(load.Summarize(starting).Max), ""},
+		{"64 procs on 8 hosts have run: p50 ms", load.Number(load.Summarize(starting.ran).P50), "< 150"},
+		{"max ms", load.Number(load.Summarize(starting.ran).Max), ""},
+		{"the leader has their reports: p50 ms", load.Number(load.Summarize(starting.reported).P50), ""},
 	})
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"muster/cmd/bench/cluster"
 	"muster/cmd/bench/load"
+	"muster/cmd/bench/local"
 	"muster/cmd/bench/members"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
@@ -23,21 +24,30 @@ const (
 	idleTime = 3 * time.Second
 )
 
-// measureStarts returns how long it takes from the creation of a world on an idle pool until the
-// leader has received the reports that all its programs have started, on real agents.
-func measureStarts(ctx context.Context, c *cluster.Cluster, m *members.Client, starts int) (took []time.Duration, err error) {
+// startTimes count from the creation of a world whose ranks run `true`.
+type startTimes struct {
+	ran      []time.Duration // until the last program has exited, just after its first instruction
+	reported []time.Duration // until the leader has the reports that all have started
+}
+
+// measureStarts starts worlds on an idle pool of real agents.
+func measureStarts(ctx context.Context, c *cluster.Cluster, m *members.Client, starts int) (took startTimes, err error) {
+	program, err := exec.LookPath("true")
+	if err != nil {
+		return took, err
+	}
 	for i := range startingAgents {
 		name := fmt.Sprint("agent-", i)
 		if _, err := c.Group.Start(name, exec.Command(c.Muster, "host", "--servers", c.Addresses[0], "--machine", name,
 			"--slots", fmt.Sprint(procsPerAgent), "--state-dir", filepath.Join(c.Dir, name))); err != nil {
-			return nil, err
+			return took, err
 		}
 	}
 	if err := c.Await(ctx, "idle agents", func(ctx context.Context) (bool, error) {
 		pool, err := m.Cluster.Hosts(ctx, &musterv1.HostsRequest{})
 		return len(pool.GetHosts()) == startingAgents, err
 	}); err != nil {
-		return nil, err
+		return took, err
 	}
 	started := make(chan time.Time, startingAgents*procsPerAgent)
 	watching, stop := context.WithCancel(ctx)
@@ -54,24 +64,34 @@ func measureStarts(ctx context.Context, c *cluster.Cluster, m *members.Client, s
 	}()
 	for i := range starts {
 		if err := load.Sleep(ctx, idleTime); err != nil {
-			return nil, err
+			return took, err
 		}
-		world, start := fmt.Sprint("start-", i), time.Now()
-		if err := createWorld(ctx, m.Cluster, world, startingAgents*procsPerAgent, procsPerAgent); err != nil {
-			return nil, err
+		lastExit, err := local.WatchExits(program)
+		if err != nil {
+			return took, err
 		}
-		var last time.Time
-		for range startingAgents * procsPerAgent {
-			select {
-			case last = <-started:
-			case <-ctx.Done():
-				return nil, context.Cause(ctx)
-			}
-		}
-		took = append(took, last.Sub(start))
-		if _, err := m.Cluster.WaitWorld(ctx, world, 0, client.UntilEnded); err != nil {
-			return nil, err
+		start := time.Now()
+		reported, err := runWorld(ctx, m.Cluster, fmt.Sprint("start-", i), started)
+		took.ran, took.reported = append(took.ran, lastExit().Sub(start)), append(took.reported, reported.Sub(start))
+		if err != nil {
+			return took, err
 		}
 	}
 	return took, nil
+}
+
+// runWorld waits for the end of a new world, and returns the time of its last start.
+func runWorld(ctx context.Context, c *client.Cluster, world string, started <-chan time.Time) (last time.Time, err error) {
+	if err := createWorld(ctx, c, world, startingAgents*procsPerAgent, procsPerAgent); err != nil {
+		return last, err
+	}
+	for range startingAgents * procsPerAgent {
+		select {
+		case last = <-started:
+		case <-ctx.Done():
+			return last, context.Cause(ctx)
+		}
+	}
+	_, err = c.WaitWorld(ctx, world, 0, client.UntilEnded)
+	return last, err
 }
