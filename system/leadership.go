@@ -25,7 +25,7 @@ const (
 	// clock.Interval.
 	watchInterval = 10 * time.Millisecond
 	// tickInterval is how long the leader writes nothing before it writes a Tick, or 1 % of the
-	// shortest lease if that is longer, up to maxTickInterval. The next leader's clock starts at most
+	// shortest lease if that is longer, up to maxTickInterval. The next leader's clock starts about
 	// that far behind.
 	tickInterval    = 100 * time.Millisecond
 	maxTickInterval = 500 * time.Millisecond
@@ -256,7 +256,7 @@ func (l *leadership) tick() {
 	}
 	interval := min(max(tickInterval, l.collector.maxDelay), maxTickInterval)
 	l.mu.Lock()
-	l.tickDue = l.now().Sub(l.lastSeal) > interval-clock.Interval // the next check may be too late
+	l.tickDue = l.now().Sub(l.lastSeal) >= interval-clock.Interval/2 // at the nearest check
 	due := l.tickDue
 	l.mu.Unlock()
 	if due {
