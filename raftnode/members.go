@@ -1,6 +1,7 @@
 package raftnode
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -176,11 +177,22 @@ func (n *Node) Remove(ctx context.Context, id, successor string) error {
 		if id != n.storage.Identity().ServerID {
 			return c.remove(ctx, id)
 		}
-		if err := n.TransferLeadership(ctx, remaining[0]); err != nil {
-			return err
-		}
-		return ErrNotLeader
+		return cmp.Or(n.transferToAny(ctx, remaining), ErrNotLeader)
 	})
+}
+
+// transferToAny tries voters in turn. Raft gives each one election timeout, which a slow disk can
+// exceed.
+func (n *Node) transferToAny(ctx context.Context, voters []string) (err error) {
+	const attempts = 10
+	for i := range attempts {
+		err = n.TransferLeadership(ctx, voters[i%len(voters)])
+		if err == nil || errors.Is(err, ErrNotLeader) || ctx.Err() != nil {
+			break
+		}
+		n.sleep(n.cfg.Timeout) // the voter may still win, and writes continue meanwhile
+	}
+	return err
 }
 
 // awaitSuccessor returns the server to promote before another is removed; empty for none. Without a
