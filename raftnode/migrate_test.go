@@ -39,7 +39,7 @@ func TestWAL_KeepsTheLog(t *testing.T) {
 	_, others := followers(c)
 	away := others[0].Name
 	c.Kill(away)
-	fill(t, c, c.Leader().Node.Status().SnapshotIndex)
+	fill(t, c, c.Leader().Node.Status().LastIndex+16) // two snapshots, so that one has compacted the log
 	c.Restart(away)
 	c.RequireConverged()
 	sent, err := os.ReadDir(filepath.Join(dirs.of(away), "snapshots"))
