@@ -58,9 +58,16 @@ keeper:
 # packages, the longest come first. By default, the race detector sleeps for a second at the end of each process.
 # Many tests wait for processes, so one package more runs than there are processors. Muster has no unsafe pointers to check, Raft's codec and the
 # arithmetic of TLS share nothing, and lint runs vet; "make test-long" leaves none of these out.
-test: keeper ## run all tests, with the race detector where there are goroutines
-	GOGC=400 go test -vet=off -timeout 20m ./fsm ./cmd/lint
-	go test -vet=off -timeout 20m -run '$(BULK)' ./cmd/muster/clustertest ./system
+# Three packages build the binary, so it is compiled before them.
+test: build ## run all tests, with the race detector where there are goroutines
+	@$(MAKE) --no-print-directory -j2 test-race test-plain
+
+.PHONY: test-race test-plain
+test-plain:
+	GOGC=400 nice go test -vet=off -timeout 20m ./fsm ./cmd/lint
+	nice go test -vet=off -timeout 20m -run '$(BULK)' ./cmd/muster/clustertest ./system
+
+test-race:
 	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test -race -vet=off -timeout 20m -p $$(($$(nproc) + 1)) -skip '$(BULK)' \
 		-gcflags=all=-d=checkptr=0 -gcflags=github.com/hashicorp/go-msgpack/...=-race=false -gcflags=crypto/internal/fips140/...=-race=false \
 		./cmd/muster/clustertest ./cmd/muster/clustertest/process ./cmd/muster ./raftnode ./cmd/bench ./system \

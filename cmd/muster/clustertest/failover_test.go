@@ -84,7 +84,7 @@ func TestFailover_ChangesNothing(t *testing.T) {
 	})
 }
 
-// TestClock_LeaderlessGapIsNotJumped: cluster time stands still without a leader, so ten minutes
+// TestClock_LeaderlessGapIsNotJumped: cluster time stands still without a leader, so six leases
 // without one expire no member.
 func TestClock_LeaderlessGapIsNotJumped(t *testing.T) {
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
@@ -97,7 +97,7 @@ func TestClock_LeaderlessGapIsNotJumped(t *testing.T) {
 		for _, m := range c.Members {
 			c.Kill(m)
 		}
-		time.Sleep(10 * time.Minute)
+		time.Sleep(time.Minute)
 		for _, m := range c.Members {
 			c.Start(m)
 		}

@@ -138,7 +138,7 @@ func TestRestore_WaitsForWhatIsGone(t *testing.T) {
 // TestRestore_AfterAllDisksWereLost: programs keep running while a new cluster waits for a saved
 // state, and are the same members after the restore. A member whose world is not in the file ends.
 func TestRestore_AfterAllDisksWereLost(t *testing.T) {
-	Bubble(t, func(cfg *node.Config) { cfg.AwaitRestore = true }, func(t *testing.T, c *Cluster) {
+	LongBubble(t, func(cfg *node.Config) { cfg.AwaitRestore = true }, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		var empty bytes.Buffer
 		save(t, cl, &empty)

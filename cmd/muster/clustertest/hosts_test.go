@@ -104,7 +104,7 @@ func TestJoin_HostKeepsItsPlaces(t *testing.T) {
 func TestHost_ReservedForAWorld(t *testing.T) {
 	for _, createdFirst := range []bool{false, true} {
 		t.Run(fmt.Sprintf("created first %t", createdFirst), func(t *testing.T) {
-			Bubble(t, nil, func(t *testing.T, c *Cluster) { startRanks(t, c, createdFirst) })
+			LongBubble(t, nil, func(t *testing.T, c *Cluster) { startRanks(t, c, createdFirst) })
 		})
 	}
 }
@@ -238,7 +238,7 @@ func healthyIncarnation(t *testing.T, c *Cluster) uint64 {
 // have failed and are restarted only on request. If rank 0 is among them, all ranks must be
 // restarted, since they meet at its host.
 func TestHost_RebootFailsItsRanks(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		NewAgent().Join(t, c, "a")
 		NewAgent().Join(t, c, "b")
@@ -274,7 +274,7 @@ func TestHost_RebootFailsItsRanks(t *testing.T) {
 // expired together with its ranks. When it is back, they become new incarnations, and their
 // programs keep running.
 func TestExpired_ComesBackWithoutRestart(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		a := NewAgent().Join(t, c, "a")
 		CreateGang(t, cl, "w", 2, 2, nil)

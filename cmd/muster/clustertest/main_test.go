@@ -1,4 +1,4 @@
-// Handshakes are half of the work of these tests. Those with processes use the default key
+// Handshakes are a third of the work of these tests. Those with processes use the default key
 // exchange.
 //
 //go:debug tlsmlkem=0
@@ -8,6 +8,7 @@ package clustertest
 import (
 	"os"
 	"runtime"
+	"runtime/debug"
 	"testing"
 )
 
@@ -16,6 +17,7 @@ import (
 func TestMain(m *testing.M) {
 	if os.Getenv("MUSTER_LONG") == "" {
 		runtime.GOMAXPROCS(1)
+		debug.SetGCPercent(400)
 	}
 	os.Exit(m.Run())
 }

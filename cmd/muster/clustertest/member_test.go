@@ -138,7 +138,7 @@ func TestMember_Orphans(t *testing.T) {
 				}
 				time.Sleep(55 * time.Second)
 				require.NoError(t, errors.Join(plain.Err(), handled.Err()))
-				time.Sleep(3 * time.Minute)
+				time.Sleep(time.Minute)
 				if !stops {
 					require.NoError(t, errors.Join(plain.Err(), handled.Err()))
 					require.Empty(t, told)

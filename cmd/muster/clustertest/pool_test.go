@@ -83,7 +83,7 @@ func TestPool_WorldsWaitInOrder(t *testing.T) {
 func TestPool_WorldThatNoHostFits(t *testing.T) {
 	soon := func(cfg *node.Config) {
 		cfg.Settings = fsm.DefaultSettings()
-		cfg.Settings.Timeouts.StartNs = int64(20 * time.Second)
+		cfg.Settings.Timeouts.StartNs = int64(5 * time.Second)
 	}
 	for name, test := range map[string]struct {
 		ask func(*musterv1.WorldSpec)
@@ -111,7 +111,7 @@ func TestPool_WorldThatNoHostFits(t *testing.T) {
 				cl := c.Client()
 				NewAgent().Join(t, c, "a")
 				CreateGang(t, cl, "w", 2, 2, func(u *musterv1.UpsertWorldRequest) { test.ask(u.Spec) })
-				time.Sleep(time.Minute)
+				time.Sleep(15 * time.Second)
 				require.Equal(t, Pending, c.Status("w"))
 				require.Contains(t, whyWaiting(t, cl, "w"), "waits for 1 of 1 hosts: 1 in the pool, "+test.why)
 				cfg := NewAgent().Config("b")

@@ -28,8 +28,8 @@ func TestHost_AgentIsKilledDuringAStop(t *testing.T) {
 	c := New(t)
 	agent, _ := startHost(t, c, "machine-a")
 	dir := c.create(t, "w", 2, `
-trap 'touch $DIR/$RANK.asked; while ! [ -e $DIR/$RANK.end ]; do sleep 0.01; done; echo saved; exit 5' TERM
-echo $$ > $DIR/$RANK.pid; while :; do sleep 0.01; done`)
+trap 'touch $DIR/$RANK.asked; while ! [ -e $DIR/$RANK.end ]; do sleep 0.05; done; echo saved; exit 5' TERM
+echo $$ > $DIR/$RANK.pid; while :; do sleep 0.1; done`)
 	c.wait(t, 0, "w", "live")
 	all := pids(t, c, dir, 2)
 	code, _, errs := c.Muster("world", "stop", "w", "--grace", "30s")
@@ -63,7 +63,7 @@ func TestHost_AgentIsDeadBeforeAStop(t *testing.T) {
 			agent, _ := startHost(t, c, "machine-a")
 			dir := c.create(t, "w", 2, `
 trap 'echo saved; exit 5' TERM
-echo $$ > $DIR/$RANK.pid; while ! [ -e $DIR/$RANK.end ]; do sleep 0.01; done; exit 6`)
+echo $$ > $DIR/$RANK.pid; while ! [ -e $DIR/$RANK.end ]; do sleep 0.05; done; exit 6`)
 			c.wait(t, 0, "w", "live")
 			all := pids(t, c, dir, 2)
 			agent.Kill()
@@ -94,12 +94,12 @@ func TestHost_AgentIsKilledBeforeItReportsAStart(t *testing.T) {
 	cut := t.TempDir()
 	// The check runs between the order and the start. The servers end meanwhile, so that they do not
 	// hear of the start.
-	check := fmt.Sprintf("test -e %[1]s/done || { touch %[1]s/checked; while ! [ -e %[1]s/done ]; do sleep 0.01; done; }", cut)
+	check := fmt.Sprintf("test -e %[1]s/done || { touch %[1]s/checked; while ! [ -e %[1]s/done ]; do sleep 0.05; done; }", cut)
 	agent, _ := startHost(t, c, "machine-a", "--check", check)
 	dir := c.create(t, "w", 1, `
 echo "begin $MUSTER_INCARNATION" >> $DIR/log
 trap 'sleep 0.5; echo "end $MUSTER_INCARNATION" >> $DIR/log; exit 0' TERM
-while :; do sleep 0.01; done`)
+while :; do sleep 0.1; done`)
 	began := func() []string {
 		text, _ := os.ReadFile(filepath.Join(dir, "log"))
 		return strings.Fields(string(text))
@@ -132,7 +132,7 @@ func TestHost_ClusterIsNew(t *testing.T) {
 	agent, _ := startHost(t, c, "machine-a")
 	dir := c.create(t, "w", 2, `
 trap 'sleep 0.5; touch $DIR/$RANK.saved; exit 0' TERM
-echo $$ > $DIR/$RANK.pid; while :; do sleep 0.01; done`)
+echo $$ > $DIR/$RANK.pid; while :; do sleep 0.1; done`)
 	c.wait(t, 0, "w", "live")
 	all := pids(t, c, dir, 2)
 	for _, s := range c.Servers {
@@ -162,8 +162,8 @@ func TestHost_NeitherAgentNorLeader(t *testing.T) {
 	dir := c.create(t, "w", 4, `
 echo $$ > $DIR/$RANK.pid
 [ $RANK != 2 ] || exec sleep 1000
-[ $RANK != 3 ] || { trap 'exit 0' TERM; while :; do sleep 0.01; done; }
-while ! [ -e $DIR/end ]; do sleep 0.01; done
+[ $RANK != 3 ] || { trap 'exit 0' TERM; while :; do sleep 0.1; done; }
+while ! [ -e $DIR/end ]; do sleep 0.05; done
 echo "the data are bad"; exit 7`, "--on-failure", "keep", "--eviction", "never")
 	c.wait(t, 0, "w", "live")
 	all := pids(t, c, dir, 4)
@@ -203,7 +203,7 @@ func TestHost_LeavesWithoutALeader(t *testing.T) {
 			t.Parallel()
 			c := New(t)
 			agent, _ := startHost(t, c, "machine-a")
-			dir := c.create(t, "w", 2, `trap 'sleep 0.5; exit ${RANK}0' TERM; echo $$ > $DIR/$RANK.pid; while :; do sleep 0.01; done`,
+			dir := c.create(t, "w", 2, `trap 'sleep 0.5; exit ${RANK}0' TERM; echo $$ > $DIR/$RANK.pid; while :; do sleep 0.1; done`,
 				"--on-failure", "keep", "--eviction", "never")
 			c.wait(t, 0, "w", "live")
 			all := pids(t, c, dir, 2)
@@ -239,8 +239,8 @@ func TestHost_AgentIsKilledDuringARestart(t *testing.T) {
 	agent, _ := startHost(t, c, "machine-a")
 	dir := c.create(t, "w", 1, `
 echo begin >> $DIR/log
-trap 'echo asked >> $DIR/log; while ! [ -e $DIR/end ]; do sleep 0.01; done; echo end >> $DIR/log; exit 0' TERM
-while :; do sleep 0.01; done`, "--grace", "30s")
+trap 'echo asked >> $DIR/log; while ! [ -e $DIR/end ]; do sleep 0.05; done; echo end >> $DIR/log; exit 0' TERM
+while :; do sleep 0.1; done`, "--grace", "30s")
 	log := func(lines int) []string {
 		var text []byte
 		c.Eventually(fmt.Sprintf("%d lines", lines), func() bool {

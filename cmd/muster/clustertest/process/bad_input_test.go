@@ -53,7 +53,7 @@ func TestBadInput_AgentForAWorldThatIsStopping(t *testing.T) {
 	t.Parallel()
 	c := New(t)
 	agent, _ := startHost(t, c, "machine-a", "--world", "w")
-	dir := c.create(t, "w", 2, `trap '' TERM; echo $$ > $DIR/$RANK.pid; while :; do sleep 0.05; done`)
+	dir := c.create(t, "w", 2, `trap '' TERM; echo $$ > $DIR/$RANK.pid; while :; do sleep 0.1; done`)
 	c.wait(t, 0, "w", "live")
 	pids(t, c, dir, 2)
 	code, _, errs := c.Muster("world", "stop", "w", "--grace", "10s")

@@ -67,7 +67,7 @@ func TestClocks_AnHourOff(t *testing.T) {
 	agent := startBinary(t, bad, "machine-a", "host", "--servers", c.Addresses(), "--machine", "machine-a", "--state-dir", t.TempDir(),
 		"--world", "works", "--world", "stops", "--orphan", "stop", "--orphan-timeout", "5s")
 	c.create(t, "works", 2, "sleep 8", "--eviction", "1s") // two leases
-	dir := c.create(t, "stops", 2, `trap 'sleep 2; touch $DIR/$RANK.ended; exit' TERM; touch $DIR/$RANK.begun; while :; do sleep 0.05; done`)
+	dir := c.create(t, "stops", 2, `trap 'sleep 2; touch $DIR/$RANK.ended; exit' TERM; touch $DIR/$RANK.begun; while :; do sleep 0.1; done`)
 	c.Eventually("the programs to run", func() bool {
 		begun, _ := filepath.Glob(filepath.Join(dir, "*.begun"))
 		return len(begun) == 2

@@ -109,7 +109,7 @@ func TestPrograms(t *testing.T) {
 		dir := c.create(t, "flood", 4, `
 (setsid sh -c 'trap "" TERM HUP INT; echo $$ > $DIR/$RANK.daemon; while :; do sleep 1000; done' &)
 i=0; while [ $i -lt 50000 ]; do echo "rank $RANK says a lot, and this is number $i"; i=$((i+1)); done
-while ! [ -s $DIR/$RANK.daemon ]; do sleep 0.01; done`)
+while ! [ -s $DIR/$RANK.daemon ]; do sleep 0.05; done`)
 		require.Contains(t, c.wait(t, 0, "flood", "completed"), "World flood is Completed")
 		requireGone(t, c, pids(t, c, dir, 4))
 		logs, err := filepath.Glob(filepath.Join(string(dirA), "logs", "flood", "*", "*.log"))
@@ -122,7 +122,7 @@ while ! [ -s $DIR/$RANK.daemon ]; do sleep 0.01; done`)
 	})
 
 	t.Run("ignores that it is asked to end", func(t *testing.T) {
-		dir := c.create(t, "deaf", 4, `trap 'echo asked >> $DIR/$RANK.asked' TERM; echo $$ > $DIR/$RANK.pid; while :; do sleep 0.05; done`)
+		dir := c.create(t, "deaf", 4, `trap 'echo asked >> $DIR/$RANK.asked' TERM; echo $$ > $DIR/$RANK.pid; while :; do sleep 0.1; done`)
 		c.wait(t, 0, "deaf", "live")
 		running := pids(t, c, dir, 4)
 		code, out, errs := c.Muster("world", "stop", "deaf", "--wait", "--grace", "1s", "--timeout", "30s")
@@ -158,9 +158,9 @@ while ! [ -s $DIR/$RANK.daemon ]; do sleep 0.01; done`)
 	t.Run("one rank fails", func(t *testing.T) {
 		dir := c.create(t, "fails", 4, `
 echo $$ > $DIR/$RANK.pid
-if [ $RANK = 2 ]; then while [ $(ls $DIR | wc -l) -lt 4 ]; do sleep 0.01; done; echo the data are bad >&2; exit 17; fi
+if [ $RANK = 2 ]; then while [ $(ls $DIR | wc -l) -lt 4 ]; do sleep 0.05; done; echo the data are bad >&2; exit 17; fi
 trap 'touch $DIR/$RANK.stopped; exit' TERM
-while :; do sleep 0.05; done`)
+while :; do sleep 0.1; done`)
 		text := c.wait(t, 1, "fails", "completed")
 		require.Contains(t, text, "the data are bad")
 		requireGone(t, c, pids(t, c, dir, 4))
@@ -214,7 +214,7 @@ func TestWorldSignal(t *testing.T) {
 	t.Parallel()
 	c := New(t)
 	startHost(t, c, "machine-a", "--world", "w")
-	dir := c.create(t, "w", 2, `trap 'echo $RANK >>$DIR/got' USR1; echo up >$DIR/up.$RANK; while :; do sleep 0.01; done`)
+	dir := c.create(t, "w", 2, `trap 'echo $RANK >>$DIR/got' USR1; echo up >$DIR/up.$RANK; while :; do sleep 0.1; done`)
 	c.Eventually("both traps", func() bool {
 		up, _ := filepath.Glob(filepath.Join(dir, "up.*"))
 		return len(up) == 2
@@ -268,7 +268,7 @@ func TestHost_AgentIsReplaced(t *testing.T) {
 	a, dirA := startHost(t, c, "machine-a", "--slots", "4")
 	dir := c.create(t, "w", 3, `
 echo $$ > $DIR/$RANK.pid
-while ! [ -e $DIR/$RANK.end ]; do sleep 0.01; done
+while ! [ -e $DIR/$RANK.end ]; do sleep 0.05; done
 echo "rank $RANK ends"`, "--procs-per-host", "3")
 	c.wait(t, 0, "w", "live")
 	before := pids(t, c, dir, 3)
@@ -432,7 +432,7 @@ func TestHost_AskedToEnd(t *testing.T) {
 	c := New(t)
 	first, _ := startHost(t, c, "machine-a")
 	second, _ := startHost(t, c, "machine-b")
-	dir := c.create(t, "w", 4, `trap 'touch $DIR/$RANK.asked; echo had to go; exit 3' TERM; echo $$ > $DIR/$RANK.pid; while :; do sleep 0.05; done`, "--lease", "1m", "--delivery-timeout", "1m")
+	dir := c.create(t, "w", 4, `trap 'touch $DIR/$RANK.asked; echo had to go; exit 3' TERM; echo $$ > $DIR/$RANK.pid; while :; do sleep 0.1; done`, "--lease", "1m", "--delivery-timeout", "1m")
 	c.wait(t, 0, "w", "live")
 	all := pids(t, c, dir, 4)
 	require.Zero(t, first.Stop())
@@ -449,7 +449,7 @@ func TestHost_AskedToEnd(t *testing.T) {
 	_, out, _ = c.Muster("hosts")
 	require.NotContains(t, out, "machine-a")
 
-	c.create(t, "v", 2, `trap 'exit 0' TERM; while :; do sleep 0.05; done`) // it has not completed
+	c.create(t, "v", 2, `trap 'exit 0' TERM; while :; do sleep 0.1; done`) // it has not completed
 	c.wait(t, 0, "v", "live")
 	require.Zero(t, second.Stop())
 	require.Regexp(t, `rank [01] on machine-b ended: the agent of its host was stopped`, c.wait(t, 1, "v", "completed"))

@@ -3,6 +3,7 @@ package process
 import (
 	"context"
 	"math/rand/v2"
+	"runtime/pprof"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -29,6 +30,14 @@ func TestPausedLeader_ExpiresNobody(t *testing.T) {
 		require.Less(t, time.Duration(m.Timeouts().GetLeaseNs()), longer)
 		members = append(members, m)
 	}
+	defer func() {
+		if t.Failed() {
+			for rank, m := range members {
+				t.Logf("rank %d: lease until %v, error %v", rank, m.Lease(), m.Err())
+			}
+			_ = pprof.Lookup("goroutine").WriteTo(t.Output(), 1)
+		}
+	}()
 	requireNobodyExpired := func() {
 		t.Helper()
 		for rank, m := range members {

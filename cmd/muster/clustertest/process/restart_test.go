@@ -15,7 +15,7 @@ const slowly = `
 mkdir $DIR/$RANK.runs || echo $RANK >> $DIR/overlap
 echo x >> $DIR/$RANK.begun
 trap 'sleep 3; echo x >> $DIR/$RANK.ended; rmdir $DIR/$RANK.runs; exit 0' TERM
-while :; do sleep 0.05; done`
+while :; do sleep 0.1; done`
 
 // lines counts what ranks 0 to 3 have noted in DIR/rank.name.
 func lines(dir, name string) (counts [4]int) {

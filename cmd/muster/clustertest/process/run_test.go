@@ -26,7 +26,7 @@ func TestRun_FirstProcess(t *testing.T) {
 		t.Skipf("needs namespaces: %v: %s", err, out)
 	}
 	container := exec.Command("unshare", append(namespace, Binary(t), "run", "--", "sh", "-c",
-		"trap 'sleep 0.5; echo saved; exit' TERM; echo ready; while :; do sleep 0.05; done")...)
+		"trap 'sleep 0.5; echo saved; exit' TERM; echo ready; while :; do sleep 0.1; done")...)
 	terminal, err := pty.Start(container)
 	require.NoError(t, err)
 	defer terminal.Close()
@@ -92,14 +92,14 @@ sleep 2; echo "I went on"`)
 		require.Contains(t, p.Log(), "exited with code 17: bad")
 	})
 	t.Run("Ctrl-C", func(t *testing.T) {
-		p := start("-n", "2", "--", "sh", "-c", "trap 'echo asked; exit' TERM; echo ready; while :; do sleep 0.05; done")
+		p := start("-n", "2", "--", "sh", "-c", "trap 'echo asked; exit' TERM; echo ready; while :; do sleep 0.1; done")
 		require.Eventually(t, func() bool { return strings.Count(p.Log(), "ready") == 2 }, patience, 10*time.Millisecond)
 		p.Signal(syscall.SIGINT)
 		require.Equal(t, 130, p.Ended())
 		require.Equal(t, 2, strings.Count(p.Log(), "asked"))
 	})
 	t.Run("Ctrl-C twice", func(t *testing.T) {
-		p := start("-n", "2", "--", "sh", "-c", "trap 'echo asked' TERM; echo ready; echo $$ > $DIR/$RANK.twice; while :; do sleep 0.05; done")
+		p := start("-n", "2", "--", "sh", "-c", "trap 'echo asked' TERM; echo ready; echo $$ > $DIR/$RANK.twice; while :; do sleep 0.1; done")
 		require.Eventually(t, func() bool { return strings.Count(p.Log(), "ready") == 2 }, patience, 10*time.Millisecond)
 		p.Signal(syscall.SIGINT)
 		require.Eventually(t, func() bool { return strings.Count(p.Log(), "asked") == 2 }, patience, 10*time.Millisecond)
@@ -240,7 +240,7 @@ func TestRun_Again(t *testing.T) {
 	}
 
 	// One that is about to end is waited for.
-	nodes := run(t, `trap 'sleep 1; exit' TERM; echo ready; while :; do sleep 0.05; done`, "--replace")
+	nodes := run(t, `trap 'sleep 1; exit' TERM; echo ready; while :; do sleep 0.1; done`, "--replace")
 	for _, n := range nodes {
 		c.Eventually("output", func() bool { return strings.Count(n.Log(), "ready") == 2 })
 	}
