@@ -11,9 +11,6 @@ import (
 // to send one every 50 to 100 ms, beside its heartbeats. They only find a broken connection.
 const quietInterval = 250 * time.Millisecond
 
-// announceDelay is how long a new commit index waits for an entry that would carry it.
-const announceDelay = time.Millisecond
-
 // pipeline takes responses from Raft's own pipeline even while Raft does not read them. Raft reads
 // none while it sends. If a follower then rejects an entry, sender and reader would wait for each
 // other forever, while heartbeats hide the problem (raft#611, raft#612).
@@ -23,7 +20,7 @@ type pipeline struct {
 	responses chan raft.AppendFuture
 	stop      func()
 	done      chan struct{}
-	announcer *time.Timer // calls announce
+	announcer *time.Timer // calls announce on another goroutine
 
 	// sending is a lock for the fields below. A wait for a mutex would stop the virtual time of tests.
 	sending   chan struct{}
@@ -40,7 +37,7 @@ type position struct{ index, term uint64 }
 func (t *Transport) Committed(index, term uint64) {
 	t.committed.Store(&position{index, term})
 	for p := range t.pipelines.Range {
-		p.(*pipeline).announcer.Reset(announceDelay)
+		p.(*pipeline).announcer.Reset(0)
 	}
 }
 
@@ -54,7 +51,7 @@ func newPipeline(inner raft.AppendPipeline, t *Transport) *pipeline {
 		done:           make(chan struct{}),
 		sending:        make(chan struct{}, 1),
 	}
-	p.announcer = time.AfterFunc(announceDelay, p.announce)
+	p.announcer = time.AfterFunc(0, p.announce)
 	t.pipelines.Store(p, nil)
 	go p.drain(stop)
 	return p
@@ -90,7 +87,12 @@ func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 		return nil, errFenced
 	}
 	p.sending <- struct{}{}
-	defer func() { <-p.sending }()
+	defer func() {
+		<-p.sending
+		if at := p.transport.committed.Load(); at != nil && at.index > req.LeaderCommitIndex {
+			p.announcer.Reset(0) // another follower was quicker, and announce found this one busy
+		}
+	}()
 	if len(req.Entries) == 0 && req.LeaderCommitIndex <= p.committed && time.Since(p.sent) < quietInterval {
 		return nil, nil
 	}

@@ -82,11 +82,11 @@ func TestPipeline_AnnouncesCommits(t *testing.T) {
 		send := func(index, committed uint64) {
 			_, err := p.AppendEntries(&raft.AppendEntriesRequest{Term: 3, LeaderCommitIndex: committed, Entries: []*raft.Log{{Index: index, Term: 3}}}, nil)
 			require.NoError(t, err)
+			synctest.Wait()
 		}
 		announced := func(index, term uint64) []*raft.AppendEntriesRequest {
 			before := len(inner.sent)
 			transport.Committed(index, term)
-			time.Sleep(announceDelay)
 			synctest.Wait()
 			return inner.sent[before:]
 		}
@@ -98,8 +98,11 @@ func TestPipeline_AnnouncesCommits(t *testing.T) {
 		require.Empty(t, announced(8, 3), "it was announced before")
 		send(9, 9)
 		require.Empty(t, announced(9, 3), "the entry carried its commit index")
+		require.Empty(t, announced(10, 3))
 		send(10, 9)
+		require.EqualValues(t, 10, inner.sent[len(inner.sent)-1].LeaderCommitIndex, "it was committed while it was sent")
+		send(11, 10)
 		require.NoError(t, p.Close())
-		require.Empty(t, announced(10, 3), "the pipeline is closed")
+		require.Empty(t, announced(11, 3), "the pipeline is closed")
 	})
 }
