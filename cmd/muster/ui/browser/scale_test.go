@@ -152,7 +152,7 @@ func TestManyWorlds(t *testing.T) {
 // TestLeaderLoad prints the processor time that ten visible pages of a large world cost the leader.
 func TestLeaderLoad(t *testing.T) {
 	if os.Getenv("MUSTER_LONG") == "" {
-		t.Skip("takes a minute: set MUSTER_LONG=1")
+		t.Skip("takes two minutes: set MUSTER_LONG=1")
 	}
 	play(t, func(s *stage) {
 		ranks, next := s.climate(), 1000
@@ -162,7 +162,7 @@ func TestLeaderLoad(t *testing.T) {
 			began := time.Now()
 			before, err := local.ReadUsage(s.ctx, s.URLs()[0])
 			require.NoError(t, err)
-			for range 20 {
+			for range 40 {
 				if time.Sleep(500 * time.Millisecond); failures {
 					next++
 					fail(ranks, next)

@@ -1,7 +1,7 @@
 // The data of the pages. While a page is drawn, it names the queries that it needs. They are loaded,
 // loaded again after an event that concerns them, and dropped when no page names them.
 import { call, refusal, watch } from "./api.js";
-import { redraw } from "./state.js";
+import { redraw, route } from "./state.js";
 
 const MAX_EVENTS = 2000;
 const MAX_WORLD_EVENTS = 300;
@@ -26,6 +26,7 @@ export const feed = {
  * @property {unknown} [args] If they change, the query is loaded again and keeps its data until then.
  * @property {number} [every] The greatest age of the data, in milliseconds.
  * @property {(e: ClusterEvent) => boolean} [on] Selects the events that make the data stale.
+ * @property {boolean} [aside] Whether the data only feeds a badge, and may lag by some seconds.
  * @property {boolean} [hidden] Whether a hidden page refreshes it, too, twice a minute.
  */
 
@@ -40,6 +41,8 @@ class Query {
   stale = false;
   loadedAt = 0;
   took = 0;
+  /** The number of loads in a row that came soon after the one before. */
+  streak = 0;
   /** The data includes the events up to this number. */
   number = 0;
   /** The number of the last event that concerns the data. */
@@ -61,15 +64,16 @@ class Query {
     if (this.busy) return false;
     if (!this.current) return true;
     if (document.hidden) return this.options.hidden && age > 30_000;
-    // Expensive queries wait longer, so that a storm of events does not load the server.
-    const pause = 300 + 2 * this.took + 10 * (Object(this.data).list?.length ?? 0);
-    if (this.stale || this.changed > this.number) return age > Math.min(3000, pause);
+    // Expensive and frequent queries wait longer, so that a storm of events does not load the server.
+    const pause = 100 * Math.min(Math.max(this.streak, 3), 10) + 2 * this.took + 10 * (Object(this.data).list?.length ?? 0);
+    if (this.stale || this.changed > this.number) return age > (this.options.aside ? 3000 : Math.min(3000, pause));
     return age > (this.error ? 2000 : this.options.every ?? 60_000);
   }
 
   async refresh() {
     const began = performance.now(), args = JSON.stringify([this.options.args]), session = sessions;
     this.busy = true;
+    this.streak = began - this.loadedAt < 1500 ? this.streak + 1 : 0;
     this.stale = false;
     this.number = latestNumber();
     try {
@@ -191,7 +195,9 @@ export async function readWorlds(filter) {
  * each, so that many healthy ones cannot hide a failure.
  * @param {string} key @param {WorldFilter} filter
  */
-export const worlds = (key, filter) => query(key, { args: filter, on: e => Boolean(e.world), hidden: true }, async () => {
+export const worlds = (key, filter) => query(key, {
+  args: filter, on: e => Boolean(e.world), hidden: true, aside: key === "fleet" && route().page === "w",
+}, async () => {
   /** @param {Status[]} statuses */
   const newest = (...statuses) => readWorlds({ ...filter, statuses, includeEnded: true, order: "ORDER_NEWEST" });
   const parts = filter.statuses?.length ? [await newest(...filter.statuses)] : [
