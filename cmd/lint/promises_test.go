@@ -75,7 +75,7 @@ func testsOf(t *testing.T) map[string][]string {
 		switch {
 		case err != nil:
 			return err
-		case entry.IsDir() && name != "." && (skipped(path.Base(name)) || isModule(name)):
+		case entry.IsDir() && name != "." && skipped(path.Base(name)):
 			return fs.SkipDir
 		case entry.IsDir() || !strings.HasSuffix(name, "_test.go"):
 			return nil
