@@ -161,10 +161,11 @@ func Copy(ctx context.Context, out io.Writer, path string, last int, follow bool
 		return fmt.Errorf("log: %w", err)
 	}
 	for {
+		ended := !follow || ctx.Err() != nil // before the read, which then has all output
 		if err := t.copy(); err != nil {
 			return fmt.Errorf("log: %w", err)
 		}
-		if !follow || ctx.Err() != nil {
+		if ended {
 			return nil
 		}
 		select {

@@ -201,6 +201,24 @@ func TestCopy_Follow(t *testing.T) {
 	require.Equal(t, "a\nbc\nd\ne\nf\nthe end", out.String())
 }
 
+// lateEnd is a context whose program writes its last output, and ends, just as it is checked.
+type lateEnd struct {
+	context.Context
+	path string
+}
+
+func (c lateEnd) Err() error {
+	_ = os.WriteFile(c.path, []byte("the end"), 0o600)
+	return context.Canceled
+}
+
+func TestCopy_ReadsAfterTheEnd(t *testing.T) {
+	var out buffer
+	path := filepath.Join(t.TempDir(), "log")
+	require.NoError(t, Copy(lateEnd{t.Context(), path}, &out, path, -1, true))
+	require.Equal(t, "the end", out.String())
+}
+
 func TestLogs_FollowedUntilTheEnd(t *testing.T) {
 	l := Logs{Dir: t.TempDir()}
 	order := &musterv1.SpawnOrder{Proc: &musterv1.ProcRef{World: "w", Rank: 1}, Generation: 3, ClusterId: "c"}
