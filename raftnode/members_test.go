@@ -148,7 +148,8 @@ func TestMembers_DeadServerIsNotPromoted(t *testing.T) {
 func TestMembers_LeaderTriesAnotherSuccessor(t *testing.T) {
 	inQuietCluster(t, 0, func(t *testing.T, c *cluster) {
 		leader, others := followers(c)
-		c.Isolate(others[0].Name)
+		c.RequireConverged()
+		c.Kill(others[0].Name)
 		require.NoError(t, raftnode.TransferToAny(leader.Node, t.Context(), []string{others[0].Name, others[1].Name}))
 		require.Equal(t, others[1].Name, c.Leader().Name)
 	})
