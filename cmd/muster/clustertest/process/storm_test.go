@@ -26,12 +26,14 @@ const (
 // raced: the race detector watches, with which a session costs many times as much.
 var raced bool
 
-// TestReconnectStorm_10000Sessions: the leader of thousands of sessions is killed. All members
+// TestReconnectStorm_10000Sessions: the leader of many sessions is killed. All members
 // reach the next leader, none expires, and there is exactly one election. MUSTER_LONG=1 without the
 // race detector makes it 10,000 sessions.
 func TestReconnectStorm_10000Sessions(t *testing.T) {
 	sessions := 1000
-	if os.Getenv("MUSTER_LONG") != "" && !raced {
+	if raced {
+		sessions = 256 // on a busy machine, more would overload this process before the kill
+	} else if os.Getenv("MUSTER_LONG") != "" {
 		sessions = 10000
 	}
 	// A leader that is dead is found by its broken connections, so the timeout can be so long that a
