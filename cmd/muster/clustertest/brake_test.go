@@ -10,6 +10,7 @@ import (
 	"muster/cmd/muster/node"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
+	"muster/system/clock"
 	"muster/transport/client"
 )
 
@@ -85,6 +86,7 @@ func TestBrake_ReleaseSurvivesFailover(t *testing.T) {
 		}
 		require.Zero(t, expired(), "they are held back")
 
+		time.Sleep(clock.UntilNext(clock.Interval) + time.Millisecond) // between two checks of the leader
 		leader := c.Leader()
 		released, err := cl.Cluster().ReleaseAlarm(Soon(t), &musterv1.ReleaseAlarmRequest{})
 		c.Kill(leader)
