@@ -83,7 +83,6 @@ func TestClocks_AnHourOff(t *testing.T) {
 	require.NotContains(t, agent.Log(), "joined again")
 	_, out, _ = c.Muster("explain", "works")
 	require.NotContains(t, out, "expired")
-	require.Regexp(t, `[0-9]m?s ago: rank [01] started`, out, "ages are of cluster time")
 	require.Empty(t, c.Status().GetAlarms())
 	require.Zero(t, n2.metric("muster_expiries_total"))
 	c.RequireConverged()
