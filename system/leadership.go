@@ -141,10 +141,8 @@ func (l *leadership) watch(ctx context.Context) {
 			return
 		case <-time.After(idle):
 		case <-l.timers.Before(l.clock.NowNs() + int64(idle)):
-			select {
-			case <-ctx.Done():
+			if !sleep(ctx, clock.UntilNext(watchInterval)) {
 				return
-			case <-time.After(clock.UntilNext(watchInterval)):
 			}
 		}
 		for l.observe() == health.MaxRound && ctx.Err() == nil {

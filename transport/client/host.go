@@ -107,11 +107,11 @@ func (h *hosting) hasUnconfirmed() bool {
 
 func (h *hosting) poke() { h.member.poke() }
 
-// gatherTime limits how long good news waits for ranks that are starting.
+// gatherTime limits how long pokeAfterStarts waits.
 const gatherTime = 100 * time.Millisecond
 
-// pokeAfterStarts is poke for good news. Ranks that start together are reported together, in one
-// log entry instead of three each. h.mu must be held.
+// pokeAfterStarts is poke for an accepted order, a start or a successful exit. It waits while other
+// ranks are starting, so that their reports share log entries. h.mu must be held.
 func (h *hosting) pokeAfterStarts() {
 	starting := h.spawnsQueued > 0
 	for _, r := range h.runs {

@@ -8,7 +8,7 @@ import (
 )
 
 // WatchExits observes the processes that run an executable. The returned function ends that, and
-// returns when the last of them exited. The kernel reports it when it closes the file.
+// returns the time of the last exit, at which the kernel closed the file.
 func WatchExits(executable string) (last func() time.Time, err error) {
 	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
 	if err != nil {
