@@ -49,7 +49,7 @@ type jobCluster struct {
 	heads  []peers.Peer // the name differs in each job
 	hosts  []string     // of the heads, as the user names them
 	nodes  int
-	access client.Config // the credential of this process
+	access client.Config // the credential and the dialer of this process
 	own    *node.Node    // nil if this process is no head
 	ready  bool
 	links  []*grpc.ClientConn // to the heads, from before they may end
@@ -125,7 +125,7 @@ func (c *jobCluster) serve(slurm slurmJob, logLevel string, log io.Writer) error
 		if err != nil {
 			return fmt.Errorf("serve the job's cluster as head %s: %w", c.hosts[i], err)
 		}
-		c.own, err = startNode(head, c.heads, listener, "", node.Config{Keys: c.access.Keys}, logLevel, log)
+		c.own, err = startNode(head, c.heads, listener, "", node.Config{Keys: c.access.Keys, Dial: c.access.Dial}, logLevel, log)
 		return err
 	}
 	return nil
@@ -156,16 +156,20 @@ func isThisNode(host string, slurm slurmJob) bool {
 // are not.
 func (c *jobCluster) await(ctx context.Context, limit time.Duration, log io.Writer) error {
 	began, reported := time.Now(), ""
+	silentSince := slices.Repeat([]time.Time{began}, len(c.heads)) // of a port that is open
 	for pause := 50 * time.Millisecond; !c.ready; pause = min(2*pause, time.Second) {
 		var missing []string
 		for i, head := range c.heads {
 			status, err := c.headStatus(ctx, head.Address)
+			if !errors.Is(err, errNoServer) {
+				silentSince[i] = time.Now()
+			}
 			foreign := status != nil && status.GetNodes()[0].GetName() != head.Name
 			switch {
 			case client.Unrecognized(err):
 				return fmt.Errorf("%s has another secret than this node: share your home directory, or set MUSTER_SECRET on all nodes to one output of "+
 					"'muster secret new'; if that port belongs to another user's job, give --head %s:PORT,…", head.Address, c.hosts[i])
-			case foreign || errors.Is(err, errNoServer) && time.Since(began) > foreignAfter:
+			case foreign || time.Since(silentSince[i]) > foreignAfter:
 				return fmt.Errorf("%s does not belong to this job, but to another job or program: give each head a free port with "+
 					"--head %s:PORT,…, and the same --head and --world on all nodes", head.Address, c.hosts[i])
 			case errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, errNoServer):
@@ -201,13 +205,15 @@ var errNoServer = errors.New("no Muster server")
 func (c *jobCluster) headStatus(ctx context.Context, address string) (*musterv1.StatusResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, headTimeout)
 	defer cancel()
-	conn, err := dialTCP(ctx, address) // a client would retry
+	conn, err := c.access.Dial(ctx, address) // a client would retry
 	if err != nil {
 		return nil, err
 	}
 	_ = conn.Close()
 	cfg := c.access
 	cfg.Servers = []string{address}
+	// A client leaves a slow server for the leader, so every address must lead to this head.
+	cfg.Dial = func(ctx context.Context, _ string) (net.Conn, error) { return c.access.Dial(ctx, address) }
 	head, err := client.New(cfg)
 	if err != nil {
 		return nil, err

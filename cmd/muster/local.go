@@ -28,6 +28,7 @@ func startLocal(count, port int, dataDir string, cfg node.Config, logLevel strin
 	if _, err := newLogger("", logLevel, log); err != nil {
 		return nil, err
 	}
+	cfg.Dial = dialTCP
 	c := &localCluster{}
 	defer func() {
 		if err != nil {
@@ -62,7 +63,7 @@ func startNode(
 		return nil, err
 	}
 	cfg.Name, cfg.Advertise, cfg.Peers, cfg.Storage, cfg.Listener = p.Name, p.Address, all, store, listener
-	cfg.Dial, cfg.Version, cfg.Logger = dialTCP, version, logger
+	cfg.Version, cfg.Logger = version, logger
 	return node.Start(cfg)
 }
 
@@ -108,5 +109,5 @@ func (c *localCluster) close() {
 // user's secret.
 func (c *cli) ownAccess() (client.Config, error) {
 	keys, err := c.nodeKeys(storage.Identity{}, "", hclog.NewNullLogger())
-	return client.Config{Keys: keys, Insecure: keys == nil}, err
+	return client.Config{Keys: keys, Insecure: keys == nil, Dial: dialTCP}, err
 }

@@ -201,7 +201,7 @@ func (s *servers) received(address string) *activity {
 func (s *servers) redialNow(address string) {
 	s.mu.Lock()
 	server := s.byAddress[address]
-	if server == nil || server.conn.GetState() != connectivity.TransientFailure {
+	if s.closed || server == nil || server.conn.GetState() != connectivity.TransientFailure {
 		s.mu.Unlock()
 		return
 	}
@@ -262,12 +262,16 @@ func (s *servers) connectError(address string) error {
 
 func (s *servers) close() error {
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	s.closed = true
-	var errs []error
+	var conns []*grpc.ClientConn
 	for _, server := range s.byAddress {
+		conns = append(conns, server.conn)
+	}
+	s.mu.Unlock() // Close waits for the network
+	var errs []error
+	for _, conn := range conns {
 		// Canceled means that the connection was closed before.
-		if err := server.conn.Close(); err != nil && status.Code(err) != codes.Canceled {
+		if err := conn.Close(); err != nil && status.Code(err) != codes.Canceled {
 			errs = append(errs, err)
 		}
 	}

@@ -42,7 +42,7 @@ await() {
 	done
 	echo "waited too long for: $*"
 	squeue
-	tail -n 30 "$slurm"/*.log "$slurm"/../jobs/*.out
+	tail -n 12 $(ls -t "$slurm"/../jobs/*.out) "$slurm"/slurm*.log
 	return 1
 }
 idle() { [ "$(sinfo -h -t idle -o %D 2>/dev/null)" = "$1" ]; }
