@@ -16,15 +16,15 @@ import (
 	"muster/transport/client"
 )
 
-// slowConn delays each read.
+// slowConn delays each write.
 type slowConn struct {
 	net.Conn
 	delay time.Duration
 }
 
-func (c slowConn) Read(b []byte) (int, error) {
+func (c slowConn) Write(b []byte) (int, error) {
 	time.Sleep(c.delay)
-	return c.Conn.Read(b)
+	return c.Conn.Write(b)
 }
 
 // TestHeads_SlowHeadIsNotForeign: a client leaves a slow server for the leader, whose name must not
@@ -52,7 +52,7 @@ func TestHeads_SlowHeadIsNotForeign(t *testing.T) {
 			}}
 			require.NoError(t, c.await(t.Context(), time.Minute, io.Discard))
 		}
-		time.Sleep(time.Second) // the last slow reads end
+		time.Sleep(time.Second) // the last slow writes end
 	})
 }
 
