@@ -96,28 +96,47 @@ func (r *rankTable) drop(rank uint32) {
 	}
 }
 
+// next returns the first member from a rank on.
+func (r *rankTable) next(first uint32) (rank uint32, slot Slot, ok bool) {
+	for at := uint64(first); at < uint64(len(r.dense)); at++ {
+		if filled := r.dense[at]; filled != 0 {
+			return uint32(at), filled - 1, true
+		}
+	}
+	r.sparse.Ascend(first, func(key uint32, value Slot) bool {
+		rank, slot, ok = key, value, true
+		return false
+	})
+	return rank, slot, ok
+}
+
 // from yields the members from a rank on, in order of rank. During the walk any member may be
 // replaced, and the current one dropped.
 func (r *rankTable) from(first uint32) iter.Seq2[uint32, Slot] {
 	return func(yield func(uint32, Slot) bool) {
-		for rank := uint64(first); rank < uint64(len(r.dense)); rank++ {
-			if filled := r.dense[rank]; filled != 0 && !yield(uint32(rank), filled-1) {
+		rank := first
+		for ; int(rank) < len(r.dense); rank++ {
+			if filled := r.dense[rank]; filled != 0 && !yield(rank, filled-1) {
 				return
 			}
 		}
-		for ok := true; ok; {
-			ok = false
-			var slot Slot
-			r.sparse.Ascend(first, func(rank uint32, at Slot) bool {
-				first, slot, ok = rank, at, true
-				return false
-			})
-			if ok && !yield(first, slot) {
-				return
-			}
-			first++
+		for rank, slot, ok := r.next(rank); ok && yield(rank, slot); {
+			rank, slot, ok = r.next(rank + 1)
 		}
 	}
+}
+
+// aliveRun counts up to limit adjacent ranks from first on that are dense and Alive. alive is
+// State.alive.
+func (r *rankTable) aliveRun(alive []uint64, first uint32, limit int) int {
+	run := r.dense[min(int(first), len(r.dense)):]
+	run = run[:min(len(run), limit)]
+	for i, filled := range run {
+		if filled == 0 || alive[filled-1] == 0 {
+			return i
+		}
+	}
+	return len(run)
 }
 
 // check returns an error if a count is wrong or a rank is in the wrong part.

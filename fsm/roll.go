@@ -123,16 +123,17 @@ func (s *State) rollMembers(r *Roll, w *world, from uint32) {
 		}
 		n = 0
 	}
-	for rank, slot := range w.members.from(from) {
+	for rank, slot, ok := w.members.next(from); ok; rank, slot, ok = w.members.next(rank + 1) {
 		if visited++; visited > rollStep || r.bytes >= pageBytes {
 			r.answer.NextRank = rank
 			break
 		}
 		if uniform && !r.withMachines && s.alive[slot] != 0 {
-			if n > 0 {
-				flush()
-			}
+			flush()
 			r.add(rank, usual, nil)
+			more := w.members.aliveRun(s.alive, rank+1, rollStep-visited)
+			rank, visited = rank+uint32(more), visited+more
+			r.states[len(r.states)-1].to = rank + 1
 			continue
 		}
 		recs[n] = s.recs.at(slot)

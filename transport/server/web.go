@@ -101,7 +101,8 @@ func (s *Server) serveCall(transcoder http.Handler, w http.ResponseWriter, r *ht
 	}
 	s.unfinished.add(c, 2*int(size)) // until the end of the call, which decodes it
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, size))
-	if err == nil && strings.Contains(kind, "connect+") && (len(body) < 5 || int(binary.BigEndian.Uint32(body[1:])) != len(body)-5) {
+	stream := strings.Contains(kind, "connect+")
+	if err == nil && stream && (len(body) < 5 || int(binary.BigEndian.Uint32(body[1:])) != len(body)-5) {
 		err = errors.New("a stream takes one message, after a byte 0 and its length in four bytes") // the transcoder would believe the length
 	}
 	if err != nil {
@@ -116,7 +117,7 @@ func (s *Server) serveCall(transcoder http.Handler, w http.ResponseWriter, r *ht
 	if timeout := r.Header.Get("Connect-Timeout-Ms"); timeout != "" {
 		call.Header.Set("Connect-Timeout-Ms", timeout)
 	}
-	transcoder.ServeHTTP(timedWriter{w, control}, call)
+	transcoder.ServeHTTP(timedWriter{w, control, stream}, call)
 }
 
 // webCaller identifies the caller of a request by its Authorization or else its cookie.
@@ -139,6 +140,7 @@ func (s *Server) webCaller(r *http.Request) (*musterv1.Caller, *musterv1.Refusal
 type timedWriter struct {
 	http.ResponseWriter
 	control *http.ResponseController
+	stream  bool
 }
 
 func (w timedWriter) Write(b []byte) (int, error) {
@@ -146,7 +148,12 @@ func (w timedWriter) Write(b []byte) (int, error) {
 	return w.ResponseWriter.Write(b)
 }
 
-func (w timedWriter) Flush() { _ = w.control.Flush() }
+// Flush does nothing for a unary call, whose answer then needs fewer writes.
+func (w timedWriter) Flush() {
+	if w.stream {
+		_ = w.control.Flush()
+	}
+}
 
 func writeJSON(w http.ResponseWriter, status int, value any) {
 	w.Header().Set("Content-Type", "application/json")

@@ -2,6 +2,7 @@
 // loaded again after an event that concerns them, and dropped when no page names them.
 import { call, refusal, watch } from "./api.js";
 import { redraw, route } from "./state.js";
+import { includes, unpack } from "./words.js";
 
 const MAX_EVENTS = 2000;
 const MAX_WORLD_EVENTS = 300;
@@ -26,7 +27,7 @@ export const feed = {
  * @property {unknown} [args] If they change, the query is loaded again and keeps its data until then.
  * @property {number} [every] The greatest age of the data, in milliseconds.
  * @property {(e: ClusterEvent) => boolean} [on] Selects the events that make the data stale.
- * @property {boolean} [aside] Whether the data only feeds a badge, and may lag by some seconds.
+ * @property {boolean} [aside] Whether the data is secondary, and may lag by some seconds.
  * @property {boolean} [hidden] Whether a hidden page refreshes it, too, twice a minute.
  */
 
@@ -151,7 +152,7 @@ async function follow() {
       if (resume) {
         const wallMs = feed.events.at(-1)?.wallMs;
         if (wallMs) receive([{ number: resume, wallMs, text: "Events are missing here: the server no longer has them." }]);
-        for (const key of queries.keys()) if (key.startsWith("events ")) queries.delete(key);
+        for (const key of queries.keys()) if (/^(events|troubles) /.test(key)) queries.delete(key);
         redraw();
         invalidate();
         pause = 0;
@@ -242,11 +243,17 @@ export const hosts = (key, filter, most = PAGE) => query(key, { args: filter, on
 /** Selects the events of a world. @returns {(e: ClusterEvent) => boolean} */
 export const about = (world = "") => e => e.world === world;
 
+/** Returns the events after a number, or null if some are missing. @param {number} number */
+function eventsAfter(number) {
+  const later = feed.events.filter(e => Number(e.number) > number);
+  return later.length < MAX_EVENTS && later.every(e => e.kind) ? later : null;
+}
+
 /** Queries the events of a world. Its history is large, so later ones come from the stream. @param {World} w */
 export const worldEvents = ({ world, generation, wanted = 0 }) => query(`events ${world} ${generation}`, { on: about(world) },
   async (/** @type {{events: ClusterEvent[], number: number} | undefined} */ known) => {
-    const later = feed.events.filter(e => Number(e.number) > (known?.number ?? 0));
-    if (known && later.length < MAX_EVENTS && later.every(e => e.kind)) { // none is missing
+    const later = known && eventsAfter(known.number);
+    if (later) {
       const events = known.events.concat(later.filter(e => e.generation === generation)).slice(-MAX_WORLD_EVENTS);
       return { events, number: Math.max(known.number, Number(feed.number)) };
     }
@@ -276,3 +283,14 @@ export async function readProcs({ world = "", generation }, ranks) {
   const view = await call("SystemService/View", { worlds: [world], generation, ranks, includeEnded: true, stale: true });
   return view.worlds?.[0].procs ?? [];
 }
+
+/** Queries ranks in trouble. After events, it reads only those that may have changed. @param {World} w @param {number[]} ranks */
+export const troubledProcs = (w, ranks) => query(`troubles ${w.world} ${w.generation}`, { args: ranks, on: about(w.world) },
+  async (/** @type {{procs: Proc[], number: number} | undefined} */ known) => {
+    const number = Number(feed.number), later = known?.number ? eventsAfter(known.number)?.filter(about(w.world)) : null;
+    const named = later?.map(e => unpack(e.ranks)) ?? [];
+    const procs = new Map(later?.every(e => e.ranks) ? known?.procs.map(p => [p.proc?.rank ?? 0, p]) : []);
+    for (const rank of ranks) if (named.some(runs => includes(runs, rank))) procs.delete(rank);
+    for (const p of await readProcs(w, ranks.filter(rank => !procs.has(rank)))) procs.set(p.proc?.rank ?? 0, p);
+    return { procs: ranks.flatMap(rank => procs.get(rank) ?? []), number };
+  }).data?.procs ?? [];

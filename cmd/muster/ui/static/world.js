@@ -8,7 +8,7 @@ import { button, card, chip, copy, dim, facts, head, labels, next, pending, pill
 import { h } from "./preact.js";
 import { machine, rankCard } from "./rank.js";
 import { Roll } from "./roll.js";
-import { about, me, query, readProcs, readWorlds, worldEvents } from "./source.js";
+import { about, me, query, readWorlds, troubledProcs, worldEvents } from "./source.js";
 import { option, rankLink, route, worldLink } from "./state.js";
 import { worldTimeline } from "./timeline.js";
 import {
@@ -60,8 +60,7 @@ function why(w, m, explained) {
 
 /** Lists the ranks in trouble by machine and cause, the earliest first. @param {World} w @param {Members} m */
 function troubles(w, m) {
-  const ranks = firstRanks(m.bad, MAX_TROUBLED);
-  const procs = query(`troubles ${w.world} ${w.generation}`, { args: ranks, on: about(w.world) }, () => readProcs(w, ranks)).data ?? [];
+  const procs = troubledProcs(w, firstRanks(m.bad, MAX_TROUBLED));
   const groups = /** @type {Map<string, {p: Proc, runs: Run[]}>} */ (new Map());
   for (const p of procs) {
     const key = [p.machine, procCause(p)].join(), rank = p.proc?.rank ?? 0, group = groups.get(key) ?? { p, runs: [] };
@@ -148,7 +147,8 @@ export function WorldPage() {
   }
   // Progress causes no event, so the explanation is polled.
   const explained = ended(run) ? undefined
-    : query(`explain ${world} ${run.generation}`, { on, every: 15_000 }, () => call("SystemService/Explain", { world, omitEvents: true, stale: true })).data;
+    : query(`explain ${world} ${run.generation}`, { args: [statusOf(run), run.attempt], on, aside: true, every: 15_000 },
+      () => call("SystemService/Explain", { world, omitEvents: true, stale: true })).data;
   const { step, lostNs } = explained?.world ?? run, w = { ...run, lostNs }, age = since(w.condition?.sinceUnixMs);
   const ranks = members(w, true), m = ranks.data, events = worldEvents(w).data?.events;
   return [
