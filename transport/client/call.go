@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -74,7 +75,8 @@ type attempts struct {
 	call             call
 	count            int
 	unrecognized     int
-	failed           time.Time // when the first attempt failed
+	abandoned        atomic.Int64 // count of the last attempt that ended because of another leader
+	failed           time.Time    // when the first attempt failed
 	limit            time.Duration
 	address          string // of the last attempt
 	connected        bool   // an attempt reached a server
@@ -124,8 +126,16 @@ func try[A any](ctx context.Context, a *attempts, send attempt[A]) (answer A, er
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, a.limit)
 		defer cancel()
-		address := a.address // the timer may fire late, when a.address has changed
-		hangs := time.AfterFunc(firstHang, func() { a.client.cancelForNewLeader(ctx, address, cancel) })
+		address, number, forwardsTo := a.address, int64(a.count), "" // the timer may fire during the next attempt
+		if !a.call.once && !a.call.slow {
+			forwardsTo = a.client.leader.newest().GetAddress()
+		}
+		hangs := time.AfterFunc(firstHang, func() {
+			if a.client.awaitOtherLeader(ctx, address, forwardsTo) {
+				a.abandoned.Store(number)
+				cancel()
+			}
+		})
 		defer hangs.Stop()
 	}
 	conn, err := a.client.servers.connect(ctx, a.address)
@@ -152,7 +162,7 @@ func (a *attempts) afterFailure(ctx context.Context, err error) error {
 	}
 	sent := !errors.Is(err, errNotConnected)
 	unknown := sent && rpcstatus.OutcomeUnknown(err) && !a.call.read
-	newLeader := a.client.learn(refusal)
+	newLeader := a.client.learn(refusal) || a.abandoned.Load() == int64(a.count)
 	reason := refusal.GetReason()
 	renewable := a.call.issued != nil && refusal.GetNumber() > *a.call.issued
 	var last *final

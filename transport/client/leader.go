@@ -25,11 +25,17 @@ func compareLeaders(a, b *musterv1.LeaderHint) int {
 	return cmp.Or(cmp.Compare(a.GetEpoch(), b.GetEpoch()), cmp.Compare(a.GetRaftTerm(), b.GetRaftTerm()))
 }
 
-// observe stores the leader if it is newer than the present one, and reports whether it is.
+// corrects reports whether a names another node for the term of b. During an election a server can
+// briefly pair the old leader with the new term, so the later hint counts.
+func corrects(a, b *musterv1.LeaderHint) bool {
+	return compareLeaders(a, b) == 0 && a.GetNode() != "" && b.GetNode() != "" && a.Node != b.Node
+}
+
+// observe stores the leader if it is newer than the present one or corrects it, and reports that.
 func (l *leader) observe(hint *musterv1.LeaderHint) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if hint.GetAddress() == "" || l.hint != nil && compareLeaders(hint, l.hint) <= 0 {
+	if hint.GetAddress() == "" || l.hint != nil && compareLeaders(hint, l.hint) <= 0 && !corrects(hint, l.hint) {
 		return false
 	}
 	l.hint, l.suspect = hint, false
@@ -189,11 +195,11 @@ func (c *Client) findLeader(ctx context.Context, s search) (best *musterv1.Leade
 		if reply.leader == nil || compareLeaders(reply.leader, c.leader.newest()) < 0 {
 			continue
 		}
-		if best == nil || compareLeaders(reply.leader, best) > 0 {
+		if best == nil || compareLeaders(reply.leader, best) > 0 || corrects(reply.leader, best) {
 			best = reply.leader
 		}
 		own, known := queried[best.GetAddress()]
-		confirmed = own != nil && compareLeaders(own, best) == 0
+		confirmed = own != nil && compareLeaders(own, best) == 0 && !corrects(own, best)
 		if confirmed && s.trust {
 			c.leader.setSuspect(best.GetAddress(), false)
 		}
@@ -230,19 +236,21 @@ func (c *Client) findLeaderShared(ctx context.Context, s search) (best *musterv1
 	}
 }
 
-// cancelForNewLeader polls while a server keeps a call waiting. It cancels the call when another
-// leader is known: a successor is elected long before the call to a hung leader times out.
-func (c *Client) cancelForNewLeader(ctx context.Context, server string, cancel context.CancelFunc) {
+// awaitOtherLeader polls while a call waits for the server at an address. It reports true when
+// another one leads: a successor is elected long before the call to a hung leader times out.
+// forwardsTo is the leader to which that server may have passed the call; it may be empty.
+func (c *Client) awaitOtherLeader(ctx context.Context, address, forwardsTo string) bool {
 	for began := time.Now(); ; {
-		c.findLeaderShared(ctx, poll)
-		if leader := c.leader.address(); leader != "" && leader != server {
-			cancel()
-			return
+		if best, confirmed := c.findLeaderShared(ctx, poll); confirmed && best.GetAddress() != address {
+			c.leader.setSuspect(best.GetAddress(), false)
+		}
+		if leader := c.leader.address(); leader != "" && (leader != address || leader != cmp.Or(forwardsTo, address)) {
+			return true
 		}
 		// A quarter of the time that the call has waited, so that polling adds at most that much.
 		waited := firstHang + time.Since(began)
 		if sleep(ctx, jitter(min(waited/4, longestHang))) != nil {
-			return
+			return false
 		}
 	}
 }

@@ -194,3 +194,64 @@ func loseLeader(t *testing.T) {
 	require.NoError(t, err)
 	require.Less(t, time.Since(began), elected+elected/2)
 }
+
+// During an election a server can name the old leader with the new term. Calls to that node succeed,
+// since it forwards them, but sessions need the real leader.
+func TestMember_WrongLeaderOfTheTermIsCorrected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakes(t, "n1", "n2")
+		f.lead("n2", 100, 3, "n1", "n2")
+		f.nodes["n1"].admit(501)
+		f.nodes["n1"].session = func(s *fakeSession) error {
+			return s.Send(&musterv1.SessionResponse{Body: &musterv1.SessionResponse_Redirect{Redirect: f.nodes["n1"].known()}})
+		}
+		var sessions timeline
+		f.nodes["n2"].session = func(s *fakeSession) error {
+			sessions.add("n2")
+			return s.serve(100, 3, nil)
+		}
+		c := f.client(t, "n1", "n2")
+		c.follow(&musterv1.LeaderHint{Node: "n1", Address: "n1", Epoch: 100, RaftTerm: 3})
+		joinW(t, c, MemberConfig{})
+		for range 1000 {
+			c.leader.setSuspect("n1", false) // as a call does
+			time.Sleep(time.Millisecond)
+		}
+		require.Len(t, sessions.all(), 1)
+	})
+}
+
+// A call that hangs moves to the leader n2, long before its attempt times out.
+func TestCall_HungAttemptMovesToTheLeader(t *testing.T) {
+	for name, test := range map[string]struct {
+		suspect, first string
+		term           uint64
+	}{
+		"the leader is suspect":             {suspect: "n2", term: 2, first: "n1"},
+		"the node that forwards is elected": {suspect: "n1", term: 1, first: "n2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := newFakes(t, "n1", "n2")
+				f.lead("n2", 1, 2, "n2")
+				f.nodes["n1"].hangs.Store(true)
+				began := time.Now()
+				for address, node := range f.nodes {
+					node.upsert = func(*musterv1.UpsertWorldRequest) (*musterv1.UpsertWorldResponse, error) {
+						if address == "n1" || time.Since(began) == 0 {
+							<-t.Context().Done()
+						}
+						return &musterv1.UpsertWorldResponse{}, nil
+					}
+				}
+				c := f.client(t, test.first, test.suspect)
+				c.observeNumber(1)
+				c.follow(&musterv1.LeaderHint{Node: test.suspect, Address: test.suspect, Epoch: 1, RaftTerm: test.term})
+				c.leader.setSuspect(test.suspect, true)
+				_, err := c.Cluster().UpsertWorld(t.Context(), upsert("a"))
+				require.NoError(t, err)
+				require.Less(t, time.Since(began), 2*firstHang)
+			})
+		})
+	}
+}
