@@ -108,11 +108,15 @@ func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 func (p *pipeline) announce() {
 	select {
 	case p.sending <- struct{}{}:
-		defer func() { <-p.sending }()
 	default:
 		return // the follower is not idle
 	}
 	at, req := p.transport.committed.Load(), p.tail
+	defer func() {
+		if <-p.sending; p.transport.committed.Load() != at {
+			p.announcer.Reset(0) // the call for that commit may have found this one busy
+		}
+	}()
 	if at == nil || at.index <= p.committed || *at != (position{req.PrevLogEntry, req.PrevLogTerm}) || p.transport.network.cfg.Fence.Closed() {
 		return
 	}
