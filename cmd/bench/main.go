@@ -49,7 +49,7 @@ func main() {
 	hosts.IntVar(&h.connections, "connections", 25, "connections that the hosts share")
 	hosts.DurationVar(&h.interval, "interval", 10*time.Second, "report interval")
 	hosts.DurationVar(&h.lease, "lease", 30*time.Second, "lease of the hosts")
-	hosts.DurationVar(&h.duration, "duration", 150*time.Second, "how long the pool is measured; Go collects garbage at least every two minutes")
+	hosts.DurationVar(&h.duration, "duration", 610*time.Second, "how long the pool is measured; servers collect garbage at least every ten minutes")
 	hosts.IntVar(&h.changes, "changes", 20_000, "hosts that join or leave while worlds wait")
 	hosts.IntVar(&h.starts, "starts", 20, "worlds that real agents start")
 	var v savesConfig
