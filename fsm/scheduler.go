@@ -1,0 +1,371 @@
+package fsm
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// These rules decide which waiting world gets which hosts. placement.go then starts its ranks
+// there.
+
+// maxSearched bounds the hosts that a command visits in searches that find too few. There can only
+// be some while hosts are kept for another world.
+const maxSearched = 40_000
+
+// fillPlaces gives hosts to the waiting worlds that fit now, in their order. A world with a program
+// gets all its hosts at once, or none.
+func (s *State) fillPlaces() {
+	if !s.pool.grown {
+		return
+	}
+	s.pool.grown = false
+	if s.core.Phase != musterv1.Phase_PHASE_RUNNING {
+		return
+	}
+	searched, missed := 0, map[*demand]int{} // the fewest places for which a search found too few hosts
+	queue := s.pool.queue[:0]                // a copy, since worlds leave the list
+	s.pool.waiting.Scan(func(w *world) bool { queue = append(queue, w); return true })
+	s.pool.queue = queue
+	defer clear(queue)
+	holders, held := holdersOf(queue)
+	for _, w := range queue {
+		s.leaveValue(w)
+		if searched < maxSearched {
+			searched += s.chooseAgain(w)
+		}
+		isNew, fewest := w.demand == nil, missed[w.demand]
+		if fewest > 0 && len(w.vacant) >= fewest && w.reserved.Len() == 0 {
+			continue
+		}
+		if isNew || searched < maxSearched && s.mayFit(w) {
+			if hosts := s.choose(w); len(hosts) > 0 {
+				s.fill(w, hosts)
+			} else if !isNew {
+				searched += s.pool.open.Len()
+				missed[w.demand] = len(w.vacant)
+			}
+		}
+		if len(w.vacant) > 0 { // every world that waits has counts, also in a state that was loaded
+			s.countDemandFor(w)
+			if (w.reserved.Len() > 0 || len(w.vacant) <= w.demand.free.most+held) && s.makeWay(w, holders) {
+				if hosts := s.choose(w); len(hosts) > 0 {
+					s.fill(w, hosts)
+				}
+			}
+		}
+		if len(w.vacant) > 0 {
+			s.beginPending(w)
+		}
+	}
+}
+
+// holdersOf returns the worlds that have hosts and wait for more before they start, the last one
+// first, and how many ranks their places have together.
+func holdersOf(waiting []*world) (all []*world, ranks int) {
+	for _, w := range slices.Backward(waiting) {
+		if w.places.Len() > 0 && w.supervised == 0 && w.rec.Spec.GetExec() != nil {
+			all = append(all, w)
+			ranks += w.places.Len() * int(w.rec.Spec.ProcsPerHost)
+		}
+	}
+	return all, ranks
+}
+
+// makeWay takes the hosts back from holders that come after w, if w fits then. Without that, two
+// worlds that each have hosts could wait for each other. It reports whether it has taken any.
+func (s *State) makeWay(w *world, holders []*world) (taken bool) {
+	later := slices.DeleteFunc(slices.Clone(holders), func(v *world) bool { return !compareWaiting(w, v) || s.isAnyRunning(v, nil) })
+	if len(later) == 0 || !s.fitsWithout(later, w) {
+		return false
+	}
+	for _, v := range later {
+		if s.mayFit(w) {
+			break
+		}
+		taken = true
+		s.leaveHosts(v)
+	}
+	return taken
+}
+
+// fitsWithout reports whether w would fit if some other worlds had no hosts.
+func (s *State) fitsWithout(others []*world, w *world) bool {
+	free := w.demand.free.clone()
+	rooms := map[uint32]room{} // without those worlds, by number of the host
+	roomOf := func(h *host) room { return cmp.Or(rooms[h.rec.Number], h.free) }
+	for _, v := range others {
+		for _, p := range v.places.Values() {
+			h := s.hostAt(p.Host)
+			if h.size.slots == 0 {
+				continue
+			}
+			from, to := ranksOf(v.rec.Spec, p.Place)
+			before := roomOf(h)
+			now := room{before.slots + to - from, before.devices + uint32(len(p.Devices))}
+			rooms[p.Host] = now
+			if value, ok := w.demand.suits(h); ok && !h.isReserved() {
+				free.add(value, w.demand.places(now)-w.demand.places(before))
+			}
+		}
+	}
+	return s.fits(w, &free, roomOf)
+}
+
+// leaveHosts takes all hosts back from a world that runs nothing.
+func (s *State) leaveHosts(w *world) {
+	for _, p := range w.places.Values() {
+		s.takeBack(w, p)
+	}
+}
+
+// leaveValue lets w leave its hosts if no other one with their value of the label `same` has room,
+// but there is another value with room for all places.
+func (s *State) leaveValue(w *world) {
+	if w.places.Len() == 0 || w.rec.Spec.GetSame() == "" || w.supervised > 0 || w.rec.Spec.GetExec() == nil {
+		return
+	}
+	s.countDemandFor(w)
+	if !s.mayFit(w) && w.demand.free.most >= int(placesOf(w.rec.Spec)) && !s.isAnyRunning(w, nil) {
+		s.leaveHosts(w)
+	}
+}
+
+// mayFit reports whether there is room for w, hosts that are kept for another world included.
+func (s *State) mayFit(w *world) bool {
+	return s.fits(w, &w.demand.free, func(h *host) room { return h.free })
+}
+
+// fits reports whether w fits, given how many places fit in the hosts that are not reserved.
+func (s *State) fits(w *world, unreserved *tally, of func(*host) room) bool {
+	if w.reserved.Len() == 0 && (w.places.Len() == 0 || w.rec.Spec.GetSame() == "") { // most worlds, and there may be thousands
+		return unreserved.most >= len(w.vacant) && !onlyReserved(w.rec.Spec)
+	}
+	_, ok := s.valueFor(w, unreserved, of)
+	return ok
+}
+
+// valueFor returns the value of the label `same` under which w fits. That is the one of the hosts
+// that it has, if any. Otherwise it prefers the one with the least room, and of these the first.
+func (s *State) valueFor(w *world, unreserved *tally, of func(*host) room) (value string, ok bool) {
+	need := len(w.vacant)
+	if w.rec.Spec.GetExec() == nil {
+		need = 1
+	}
+	counts := unreserved.of
+	if onlyReserved(w.rec.Spec) {
+		counts = nil
+	}
+	if w.reserved.Len() > 0 {
+		counts = maps.Clone(counts)
+		if counts == nil {
+			counts = map[string]int{}
+		}
+		asks := demandOf(w)
+		w.reserved.Scan(func(_ string, h *host) bool {
+			if v, suits := asks.suits(h); suits && asks.places(of(h)) > 0 && !s.hasPlaceOf(h, w) {
+				counts[v]++
+			}
+			return true
+		})
+	}
+	present, isBound := s.presentValue(w)
+	least := 0
+	for _, v := range unsortedKeys(counts) {
+		if n := counts[v]; n >= need && (!isBound || v == present) && (!ok || n < least || n == least && v < value) {
+			value, least, ok = v, n, true
+		}
+	}
+	return value, ok
+}
+
+// presentValue returns the value of the label `same` of the hosts that w has; ok is false if it has
+// none, or wants no such label.
+func (s *State) presentValue(w *world) (value string, ok bool) {
+	_, p, any := w.places.Min()
+	if !any || w.rec.Spec.GetSame() == "" {
+		return "", false
+	}
+	return demandOf(w).suits(s.hostAt(p.Host))
+}
+
+// onlyReserved reports whether a world takes no other hosts than those that are reserved for it.
+func onlyReserved(spec *musterv1.WorldSpec) bool {
+	return spec.GetReservedOnly() || spec.GetExec() == nil
+}
+
+// hasPlaceOf reports whether a host has a place of w. A reserved host has one at most.
+func (s *State) hasPlaceOf(h *host, w *world) bool {
+	return slices.ContainsFunc(h.places, func(p *musterv1.PlaceRecord) bool { return p.World == w.rec.World })
+}
+
+// choose returns a host for each vacant place of w; none if there are too few. Hosts that are
+// reserved for w come first. A host takes several places only if there are not enough hosts.
+func (s *State) choose(w *world) []*host {
+	need, asks, partial := len(w.vacant), demandOf(w), w.rec.Spec.GetExec() == nil
+	kept, value := s.keptFor(w), ""
+	if asks.same != "" {
+		s.countDemandFor(w)
+		free := &w.demand.free
+		if kept != nil {
+			free = s.countBeside(kept, asks)
+		}
+		var ok bool
+		if value, ok = s.valueFor(w, free, func(h *host) room { return h.free }); !ok {
+			return nil
+		}
+	}
+	var chosen []*host
+	w.reserved.Scan(func(_ string, h *host) bool {
+		if v, ok := asks.suits(h); ok && v == value && asks.places(h.free) > 0 && !s.hasPlaceOf(h, w) {
+			chosen = append(chosen, h)
+		}
+		return len(chosen) < need
+	})
+	if partial {
+		return chosen
+	}
+	if len(chosen) < need && !w.rec.Spec.GetReservedOnly() {
+		chosen = append(chosen, s.chooseOpen(asks, kept, value, need-len(chosen))...)
+	}
+	if len(chosen) < need {
+		return nil
+	}
+	return chosen
+}
+
+// countDemandFor makes sure that w has counts.
+func (s *State) countDemandFor(w *world) {
+	if w.demand == nil {
+		s.countDemand(w)
+	}
+}
+
+// chooseOpen returns up to need hosts that are not reserved; some several times if there are fewer.
+func (s *State) chooseOpen(asks, kept *demand, value string, need int) []*host {
+	var hosts []*host
+	s.pool.open.Ascend(&host{free: room{slots: asks.slots}}, func(h *host) bool {
+		if v, ok := asks.suits(h); ok && v == value && asks.places(h.free) > 0 && !kept.couldUse(h) {
+			hosts = append(hosts, h)
+		}
+		return len(hosts) < need
+	})
+	left := need - len(hosts)
+	var chosen []*host
+	for _, h := range hosts {
+		more := min(left, asks.places(h.free)-1)
+		left -= more
+		chosen = append(chosen, slices.Repeat([]*host{h}, 1+more)...)
+	}
+	return chosen
+}
+
+// countBeside returns how many places fit in the hosts that are neither reserved nor kept.
+func (s *State) countBeside(kept, asks *demand) *tally {
+	free := newTally()
+	s.pool.open.Scan(func(h *host) bool {
+		if value, ok := asks.suits(h); ok && !kept.couldUse(h) {
+			free.add(value, asks.places(h.free))
+		}
+		return true
+	})
+	return &free
+}
+
+// keptFor returns what the first world asks for that has waited for too long, if w comes later. The
+// hosts that it could use are kept for it; without that, a large world could wait forever. A world
+// that the pool could not run at all gets nothing. The result is nil if no hosts are kept.
+func (s *State) keptFor(w *world) (kept *demand) {
+	s.pool.waiting.Scan(func(first *world) bool {
+		if first == w {
+			return false
+		}
+		if first.demand == nil || s.core.ClockNs-first.rec.AttemptSinceNs < s.core.Settings.GetReserveAfterNs() {
+			return true
+		}
+		if onlyReserved(first.rec.Spec) || s.neverFits(first) {
+			return true
+		}
+		kept = first.demand
+		return false
+	})
+	return kept
+}
+
+// couldUse reports whether a host could take a place if it were idle. A nil demand uses none.
+func (d *demand) couldUse(h *host) bool {
+	if d == nil {
+		return false
+	}
+	_, ok := d.suits(h)
+	return ok && d.places(h.size) > 0
+}
+
+// neverFits reports whether the hosts that are there could not run w even if they were idle.
+func (s *State) neverFits(w *world) bool {
+	if w.demand == nil {
+		return false
+	}
+	return !s.fits(w, &w.demand.size, func(h *host) room { return h.size })
+}
+
+// mostChosen is the greatest procs_per_host that the state chooses by itself.
+const mostChosen = 8
+
+// chooseProcsPerHost returns the greatest number of procs per host with which a new world fits now.
+// If there is none, it is one with which the world fits once all hosts are idle, or else one for
+// which a host is large enough.
+func (s *State) chooseProcsPerHost(spec *musterv1.WorldSpec, team string) uint32 {
+	n, _ := wanted(spec)
+	highest := max(min(mostChosen, n), 1)
+	if onlyReserved(spec) {
+		return highest
+	}
+	type offer struct {
+		value string // of the label `same`
+		room  room
+	}
+	now, idle := map[offer]int{}, map[offer]int{} // how many hosts have it
+	labels := &demand{on: spec.GetOn(), same: spec.GetSame(), team: team}
+	for _, h := range unsorted(nil, s.pool.hosts) {
+		if value, ok := labels.suits(h); ok && !h.isReserved() {
+			now[offer{value, h.free}]++
+			idle[offer{value, h.size}]++
+		}
+	}
+	for _, try := range []struct {
+		hosts map[offer]int
+		whole bool
+	}{{now, true}, {idle, true}, {idle, false}} {
+		for perHost := highest; perHost > 0; perHost-- {
+			asks := demand{slots: perHost, devices: perHost * spec.GetExec().GetDevicesPerProc()}
+			places, need := map[string]int{}, 1
+			for _, o := range unsortedKeys(try.hosts) {
+				places[o.value] += try.hosts[o] * asks.places(o.room)
+			}
+			if try.whole {
+				need = int((n + perHost - 1) / perHost)
+			}
+			if most(places) >= need {
+				return perHost
+			}
+		}
+	}
+	return highest
+}
+
+// chooseAgain chooses the procs per host of w anew, if that was left open and the hosts that are
+// there cannot run it. It returns how many hosts it has visited.
+func (s *State) chooseAgain(w *world) (visited int) {
+	if !w.rec.ProcsPerHostChosen || w.places.Len() > 0 || w.supervised > 0 || !s.neverFits(w) {
+		return 0
+	}
+	if n := s.chooseProcsPerHost(w.rec.Spec, w.rec.Team); n != w.rec.Spec.ProcsPerHost {
+		s.endWait(w)
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Spec.ProcsPerHost = n })
+		s.wait(w)
+	}
+	return len(s.pool.hosts)
+}
