@@ -1,8 +1,10 @@
 package raftnode
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -51,12 +53,13 @@ func (l *digestLog) clear() {
 	l.latest = nil
 }
 
-// encode returns the digests for other nodes.
-func (l *digestLog) encode() *musterv1.PeerDigests {
+// encode returns the digests from an index on, for other nodes.
+func (l *digestLog) encode(from uint64) *musterv1.PeerDigests {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	out := &musterv1.PeerDigests{Indexes: make([]uint64, 0, len(l.latest)), Digests: make([]byte, 0, len(l.latest)*digestBytes)}
-	for _, d := range l.latest {
+	first, _ := slices.BinarySearchFunc(l.latest, from, func(d indexedDigest, index uint64) int { return cmp.Compare(d.index, index) })
+	out := &musterv1.PeerDigests{}
+	for _, d := range l.latest[first:] {
 		out.Indexes = append(out.Indexes, d.index)
 		out.Digests = append(out.Digests, d.digest[:]...)
 	}
@@ -125,18 +128,21 @@ func allAgree(voters map[string]map[uint64]digest, index uint64, with digest) bo
 func (n *Node) compareDigests() {
 	t := time.NewTicker(compareInterval)
 	defer t.Stop()
+	var agreed uint64
 	for {
 		select {
 		case <-n.ctx.Done():
 			return
 		case <-t.C:
-			n.handleDivergence(n.compare())
+			agreed = n.compare(agreed)
 		}
 	}
 }
 
 // compare requests the digests of all other voters at once. It ignores those that do not answer.
-func (n *Node) compare() *divergence {
+// agreed is the latest index at which all had the same digest, so earlier ones are left out. The
+// result is its new value.
+func (n *Node) compare(agreed uint64) uint64 {
 	ctx, cancel := context.WithTimeout(n.ctx, compareInterval)
 	defer cancel()
 	self := n.storage.Identity().ServerID
@@ -149,7 +155,7 @@ func (n *Node) compare() *divergence {
 			continue
 		}
 		requests.Go(func() {
-			if digests, err := n.network.Digests(ctx, id); err == nil {
+			if digests, err := n.network.Digests(ctx, id, agreed); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				others[storage.NodeName(id)] = decodeDigests(digests)
@@ -157,7 +163,19 @@ func (n *Node) compare() *divergence {
 		})
 	}
 	requests.Wait()
-	return findDivergence(decodeDigests(n.applier.digests.encode()), others, len(voters))
+	own := decodeDigests(n.applier.digests.encode(agreed))
+	d := findDivergence(own, others, len(voters))
+	n.handleDivergence(d)
+	if d != nil || len(others) < len(voters)-1 {
+		return agreed
+	}
+	for _, theirs := range others {
+		maps.DeleteFunc(own, func(index uint64, mine digest) bool { return theirs[index] != mine })
+	}
+	for index := range own {
+		agreed = max(agreed, index)
+	}
+	return agreed
 }
 
 // handleDivergence parks this node if a majority disagrees with it, or else reports the problem.

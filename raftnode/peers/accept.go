@@ -72,7 +72,7 @@ func (n *Network) answer(c *conn) (again bool) {
 	accepted := welcome.GetError() == ""
 	n.noteAddress(hello, accepted)
 	err = writeFrame(c, "", welcome)
-	if err == nil && accepted && hello.GetPurpose() == musterv1.PeerHello_PURPOSE_DIGESTS && writeFrame(c, "", n.cfg.Digests()) == nil {
+	if err == nil && accepted && hello.GetPurpose() == musterv1.PeerHello_PURPOSE_DIGESTS && writeFrame(c, "", n.cfg.Digests(hello.GetDigestsFrom())) == nil {
 		return true
 	}
 	if err != nil || !accepted || hello.GetPurpose() != musterv1.PeerHello_PURPOSE_RAFT {

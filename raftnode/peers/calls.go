@@ -54,20 +54,22 @@ func (n *Network) Lag(server string) (entries uint64, serves bool) {
 	return p.lag, p.serves && p.server == server
 }
 
-// Digests returns the latest digests of another server's state. It keeps the connection for the
-// next call, since handshakes would be a fifth of the work of idle servers.
-func (n *Network) Digests(ctx context.Context, server string) (*musterv1.PeerDigests, error) {
+// Digests returns the latest digests of another server's state from an index on. It keeps the
+// connection for the next call, since handshakes would be a fifth of the work of idle servers.
+func (n *Network) Digests(ctx context.Context, server string, from uint64) (*musterv1.PeerDigests, error) {
+	hello := n.hello(musterv1.PeerHello_PURPOSE_DIGESTS, server)
+	hello.DigestsFrom = from
 	if kept, ok := n.digestConns.LoadAndDelete(server); ok {
 		_, applied := n.cfg.Indexes()
 		reuse := func(context.Context, string) (net.Conn, error) { return kept.(*conn), nil }
-		if _, w, err := greet(ctx, reuse, server, n.hello(musterv1.PeerHello_PURPOSE_DIGESTS, server)); err == nil {
+		if _, w, err := greet(ctx, reuse, server, hello); err == nil {
 			n.learn(w)
 			n.noteProgress(storage.NodeName(server), w, applied)
 			n.recordRefusal(storage.NodeName(server), nil)
 			return n.readDigests(server, kept.(*conn))
 		}
 	}
-	c, _, err := n.callMember(ctx, server, musterv1.PeerHello_PURPOSE_DIGESTS)
+	c, _, err := n.callMember(ctx, server, hello)
 	if err != nil {
 		return nil, err
 	}
@@ -107,7 +109,7 @@ func (n *Network) Adopt(ctx context.Context, server, clusterID string) error {
 
 // dialRaft opens a connection to a server for Raft.
 func (n *Network) dialRaft(ctx context.Context, server string) (*conn, error) {
-	c, w, err := n.callMember(ctx, server, musterv1.PeerHello_PURPOSE_RAFT)
+	c, w, err := n.callMember(ctx, server, n.hello(musterv1.PeerHello_PURPOSE_RAFT, server))
 	if err != nil {
 		return nil, err
 	}
@@ -123,9 +125,9 @@ func (n *Network) hello(p musterv1.PeerHello_Purpose, target string) *musterv1.P
 }
 
 // callMember calls a server for a purpose that requires membership. Problem reports a refusal.
-func (n *Network) callMember(ctx context.Context, server string, p musterv1.PeerHello_Purpose) (net.Conn, *musterv1.PeerWelcome, error) {
+func (n *Network) callMember(ctx context.Context, server string, hello *musterv1.PeerHello) (net.Conn, *musterv1.PeerWelcome, error) {
 	node := storage.NodeName(server)
-	c, w, err := n.call(ctx, node, n.hello(p, server))
+	c, w, err := n.call(ctx, node, hello)
 	// Raft keeps calling a removed server for some seconds. That its successor refuses is no problem.
 	// Neither is it while this node catches up through configurations from before its time.
 	if members := n.cfg.Members(); slices.Contains(members, server) && slices.Contains(members, n.cfg.Storage.Identity().ServerID) {

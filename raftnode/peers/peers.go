@@ -48,7 +48,7 @@ type Config struct {
 	// Admit adds a server without a vote. Unless it refuses the server, it calls accepted before.
 	Admit func(ctx context.Context, server string, accepted func()) error
 	// Digests returns the latest digests of this node's state.
-	Digests func() *musterv1.PeerDigests
+	Digests func(from uint64) *musterv1.PeerDigests
 	// Adopted is called after another node has given this one its cluster id.
 	Adopted func()
 	// Disconnected is called when a server closes a connection, with the id of its process.

@@ -107,7 +107,9 @@ type PeerHello struct {
 	// Raft index of the last entry in the caller's log.
 	LastIndex uint64 `protobuf:"varint,8,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
 	// Raft term of that entry.
-	LastTerm      uint64 `protobuf:"varint,9,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"`
+	LastTerm uint64 `protobuf:"varint,9,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"`
+	// With PURPOSE_DIGESTS, the first index whose digest the caller needs.
+	DigestsFrom   uint64 `protobuf:"varint,10,opt,name=digests_from,json=digestsFrom,proto3" json:"digests_from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -201,6 +203,13 @@ func (x *PeerHello) GetLastIndex() uint64 {
 func (x *PeerHello) GetLastTerm() uint64 {
 	if x != nil {
 		return x.LastTerm
+	}
+	return 0
+}
+
+func (x *PeerHello) GetDigestsFrom() uint64 {
+	if x != nil {
+		return x.DigestsFrom
 	}
 	return 0
 }
@@ -446,7 +455,7 @@ var File_muster_v1_peer_proto protoreflect.FileDescriptor
 
 const file_muster_v1_peer_proto_rawDesc = "" +
 	"\n" +
-	"\x14muster/v1/peer.proto\x12\tmuster.v1\"\xb6\x03\n" +
+	"\x14muster/v1/peer.proto\x12\tmuster.v1\"\xd9\x03\n" +
 	"\tPeerHello\x126\n" +
 	"\apurpose\x18\x01 \x01(\x0e2\x1c.muster.v1.PeerHello.PurposeR\apurpose\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -459,7 +468,9 @@ const file_muster_v1_peer_proto_rawDesc = "" +
 	"\x10target_server_id\x18\a \x01(\tR\x0etargetServerId\x12\x1d\n" +
 	"\n" +
 	"last_index\x18\b \x01(\x04R\tlastIndex\x12\x1b\n" +
-	"\tlast_term\x18\t \x01(\x04R\blastTerm\"\x81\x01\n" +
+	"\tlast_term\x18\t \x01(\x04R\blastTerm\x12!\n" +
+	"\fdigests_from\x18\n" +
+	" \x01(\x04R\vdigestsFrom\"\x81\x01\n" +
 	"\aPurpose\x12\x17\n" +
 	"\x13PURPOSE_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fPURPOSE_RAFT\x10\x01\x12\x11\n" +
