@@ -30,7 +30,8 @@
 //	authorize.go, rights.go           which caller may make which request, and what it sees
 //	access.go, security.go, share.go  identities, the secret in use, and what teams may hold
 //	credentials.go                    who may speak for a member
-//	pool.go, placement.go             what room the hosts have, which worlds wait for it, and who gets it
+//	pool.go, scheduler.go             what room the hosts have, which worlds wait for it, and who gets it
+//	placement.go                      places on hosts, and the orders to start their ranks
 //	master.go                         where the processes of a world meet
 //	host.go, held.go                  hosts that join, return, fail and are drained; what they report about ranks
 //	report.go, expire.go, brake.go    leases, failed actors, and what happens to members that are silent
