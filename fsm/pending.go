@@ -114,9 +114,9 @@ func (s *State) sortPending() {
 	}
 }
 
-// schedule adds a pending order, whose number was just drawn and so is the greatest.
-func (s *State) schedule(addressee id.Place, d pendingOrder) {
-	s.setPending(addressee, append(s.pending[addressee], d))
+// schedule adds pending orders, whose numbers were just drawn and so are the greatest.
+func (s *State) schedule(addressee id.Place, orders ...pendingOrder) {
+	s.setPending(addressee, append(s.pending[addressee], orders...))
 	if rec := s.holder(addressee); rec != nil {
 		s.announce(rec)
 	}

@@ -278,26 +278,36 @@ func (s *State) scheduleSpawns(w *world) {
 		if place >= places {
 			return false
 		}
-		from, to := ranksOf(w.rec.Spec, place)
-		for rank := from; rank < to; rank++ {
-			s.scheduleSpawn(w, rank, s.hostAt(rec.Host))
-		}
+		s.schedulePlace(w, rec)
 		return true
 	})
 }
 
-// scheduleSpawn orders a host to start a rank, unless that was done.
-func (s *State) scheduleSpawn(w *world, rank uint32, h *host) {
-	m := id.Worker(w.rec.World, rank)
-	slot, rec := s.lookup(m)
-	if rec.assigned() != musterv1.Assignment_STATE_ASSIGNED || rec.order != 0 {
-		return
+// schedulePlace orders a host to start the ranks of a place, unless that was done.
+func (s *State) schedulePlace(w *world, p *musterv1.PlaceRecord) {
+	var host *record
+	orders := make([]pendingOrder, 0, mostChosen)
+	for rank, to := ranksOf(w.rec.Spec, p.Place); rank < to; rank++ {
+		slot, ok := w.members.at(rank)
+		if !ok {
+			continue
+		}
+		rec := s.recs.at(slot)
+		if rec.assigned() != musterv1.Assignment_STATE_ASSIGNED || rec.order != 0 {
+			continue
+		}
+		if host == nil {
+			host = s.hostRecord(s.hostAt(p.Host))
+		}
+		rec = rec.clone()
+		rec.order, rec.machineName = s.draw(), host.machineName
+		s.putMember(w, rec, s.core.ClockNs)
+		d, _ := pendingSpawn(rec, s.core.ClockNs)
+		orders = append(orders, d)
 	}
-	rec = rec.clone()
-	rec.order, rec.machineName = s.draw(), s.hostRecord(h).machineName
-	s.putMember(w, rec, s.core.ClockNs)
-	d, _ := pendingSpawn(rec, s.lastReport.at(slot))
-	s.schedule(h.place(), d)
+	if host != nil {
+		s.schedule(host.place(), orders...)
+	}
 }
 
 // cancelSpawn cancels the order to start a rank, if its host has not accepted it.

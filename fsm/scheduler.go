@@ -32,6 +32,9 @@ func (s *State) fillPlaces() {
 	defer clear(queue)
 	holders, held := holdersOf(queue)
 	for _, w := range queue {
+		if w.isBlocked(held) {
+			continue
+		}
 		s.leaveValue(w)
 		if searched < maxSearched {
 			searched += s.chooseAgain(w)
@@ -58,8 +61,17 @@ func (s *State) fillPlaces() {
 		}
 		if len(w.vacant) > 0 {
 			s.beginPending(w)
+			if !w.rec.ProcsPerHostChosen {
+				w.queued = w.rec
+			}
 		}
 	}
+}
+
+// isBlocked reports whether w surely keeps waiting as it is, even if it got more places. It reads
+// no record, since thousands of worlds may wait. The state is the same without this shortcut.
+func (w *world) isBlocked(more int) bool {
+	return w.queued == w.rec && w.places.Len() == 0 && w.reserved.Len() == 0 && w.demand != nil && len(w.vacant) > w.demand.free.most+more
 }
 
 // holdersOf returns the worlds that have hosts and wait for more before they start, the last one

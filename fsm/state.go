@@ -53,6 +53,7 @@ type world struct {
 	reserved btree.Map[string, *host]                 // hosts that are reserved for it, by name
 	vacant   []uint32                                 // places that want a host, ascending; not empty: it waits
 	demand   *demand                                  // while it waits, unless that began with this command
+	queued   *musterv1.WorldRecord                    // rec, if fillPlaces has nothing to change in it; see isBlocked
 
 	// Workers that are managed by the system: all, those that are healthy, those that have completed.
 	// The world is Live if all are healthy.
