@@ -53,25 +53,31 @@ dist: build wheel ## build the archives of a release for PLATFORMS in .build/dis
 keeper:
 	go build -tags alone -ldflags "-s -w" -o cmd/muster/keeper/binary/keeper ./cmd/muster/keeper/alone
 
-# The state machine starts no goroutine and takes no lock, which lint checks. Its own tests and those of lint go without the race detector,
-# under which they would take ten times as long; the tests of raftnode, system and whole clusters watch the state machine there. Of the other
-# packages, the longest come first. By default, the race detector sleeps for a second at the end of each process.
-# Many tests wait for processes, so one package more runs than there are processors. Muster has no unsafe pointers to check, Raft's codec and the
-# arithmetic of TLS share nothing, and lint runs vet; "make test-long" leaves none of these out.
-# Three packages build the binary, so it is compiled before them.
-test: build ## run all tests, with the race detector where there are goroutines
-	@$(MAKE) --no-print-directory -j2 test-race test-plain
+# Muster has no unsafe pointers to check, and Raft's codec and the arithmetic of TLS share nothing. "make test-long" leaves none of these out.
+RACE := -race -gcflags=all=-d=checkptr=0 -gcflags=github.com/hashicorp/go-msgpack/...=-race=false -gcflags=crypto/internal/fips140/...=-race=false
+# By default, the race detector sleeps for a second at the end of each process. lint runs vet.
+TEST_RACE = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test $(RACE) -vet=off -timeout 20m -skip '$(BULK)'
 
-.PHONY: test-race test-plain
+# Tests that only compute run one after another, beside those that often wait for processes. Their common packages are compiled first.
+test: build ## run all tests, with the race detector where there are goroutines
+	CGO_ENABLED=1 go build $(RACE) ./cmd/muster/node ./cmd/muster/clustertest/process
+	@$(MAKE) --no-print-directory -j2 test-waiting test-clusters test-plain
+
+.PHONY: test-waiting test-clusters test-plain
+# The longest packages come first.
+test-waiting:
+	MUSTER_TEST_BINARY='$(CURDIR)/muster' $(TEST_RACE) -p $$(($$(nproc) + 1)) \
+		./cmd/muster/clustertest/process ./cmd/muster ./raftnode ./cmd/bench \
+		$$(go list ./... | grep -vx -e muster/fsm -e muster/cmd/lint -e muster/cmd/muster/clustertest)
+
+test-clusters:
+	$(TEST_RACE) ./cmd/muster/clustertest
+
+# The state machine starts no goroutine and takes no lock, which lint checks. Its own tests and those of lint go without the race detector,
+# under which they would take ten times as long. The tests of raftnode, system and whole clusters watch the state machine there.
 test-plain:
 	GOGC=400 nice go test -vet=off -timeout 20m ./fsm ./cmd/lint
 	nice go test -vet=off -timeout 20m -run '$(BULK)' ./cmd/muster/clustertest ./system
-
-test-race:
-	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test -race -vet=off -timeout 20m -p $$(($$(nproc) + 1)) -skip '$(BULK)' \
-		-gcflags=all=-d=checkptr=0 -gcflags=github.com/hashicorp/go-msgpack/...=-race=false -gcflags=crypto/internal/fips140/...=-race=false \
-		./cmd/muster/clustertest ./cmd/muster/clustertest/process ./cmd/muster ./raftnode ./cmd/bench ./system \
-		$$(go list ./... | grep -vx -e muster/fsm -e muster/cmd/lint)
 
 test-long: keeper ## run all tests, also those that take minutes
 	@python3 -c 'import torch' 2>/dev/null || echo "python3 has no torch, so TestHeal_PyTorch is skipped: install python3-torch"
@@ -159,7 +165,7 @@ heal: benchmarks ## measure how soon jobs run again after failures, and those of
 bench: benchmarks ## compare joins, heartbeats and watches with etcd: 8 minutes
 	.build/bench compare $(BENCH)
 
-bench-hosts: benchmarks ## measure a pool of 15,625 hosts with 1,000,000 ranks, and how soon a world starts: 10 minutes
+bench-hosts: benchmarks ## measure a pool of 15,625 hosts with 1,000,000 ranks, and how soon a world starts: 13 minutes
 	.build/bench hosts $(HOSTS)
 
 bench-scale: benchmarks ## measure fleets of 1,000 to 1,000,000 procs: 15 minutes

@@ -195,8 +195,8 @@ func loseLeader(t *testing.T) {
 	require.Less(t, time.Since(began), elected+elected/2)
 }
 
-// During an election a server can name the old leader with the new term. Calls to that node succeed,
-// since it forwards them, but sessions need the real leader.
+// During an election a server can name the old leader with the new term. Calls to that node
+// succeed, since it forwards them, but sessions need the real leader.
 func TestMember_WrongLeaderOfTheTermIsCorrected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakes(t, "n1", "n2")

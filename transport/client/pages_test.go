@@ -28,8 +28,8 @@ func complete(code string) string {
 }
 
 // TestPages_GoCodeBuilds builds the Go code of the README and the SDK's page in another module,
-// which needs nothing that this module does not need. It builds without the race detector and
-// shares the build cache, so it costs little more than linking.
+// which needs nothing that this module does not need. It uses the flags of "make build", so the
+// build cache has all that the code imports.
 func TestPages_GoCodeBuilds(t *testing.T) {
 	root, err := filepath.Abs("../..")
 	require.NoError(t, err)
@@ -53,9 +53,9 @@ func TestPages_GoCodeBuilds(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "go.sum"), sums, 0o644))
 
-	build := exec.CommandContext(t.Context(), "go", "build", "-o", t.TempDir(), "./...")
+	build := exec.CommandContext(t.Context(), "go", "build", "./...")
 	build.Dir = dir
-	build.Env = append(os.Environ(), "GOFLAGS=-mod=mod", "GOPROXY=off", "GOWORK=off")
+	build.Env = append(os.Environ(), "GOFLAGS=-mod=mod -trimpath", "CGO_ENABLED=0", "GOPROXY=off", "GOWORK=off")
 	output, err := build.CombinedOutput()
 	require.NoError(t, err, "%s", output)
 }

@@ -16,21 +16,21 @@ import (
 	"muster/transport/tlsconf"
 )
 
-// binaryVariable passes the program to a test that another test has started.
+// binaryVariable names the program if "make test" or another test has built it.
 const binaryVariable = "MUSTER_TEST_BINARY"
 
 // built builds the program once per test process. The flags are those of "make build", so that both
 // share what is compiled.
 var built = sync.OnceValues(func() (string, error) {
-	if path := os.Getenv(binaryVariable); path != "" {
-		return path, nil
-	}
-	dir, err := os.MkdirTemp("", "muster-binary-")
-	if err != nil {
+	var err error
+	if binaryDir, err = os.MkdirTemp("", "muster-binary-"); err != nil {
 		return "", err
 	}
-	binaryDir = dir
-	path := filepath.Join(dir, "muster")
+	if path := os.Getenv(binaryVariable); path != "" {
+		_, err := os.Stat(path) // also makes a new binary invalidate cached test results
+		return path, err
+	}
+	path := filepath.Join(binaryDir, "muster")
 	return path, build(path, "muster/cmd/muster")
 })
 
@@ -44,7 +44,7 @@ func build(path, program string, flags ...string) error {
 	return nil
 }
 
-// binaryDir is what Main removes; empty while nothing has been built.
+// binaryDir is for programs that tests build. Binary creates it, and Main removes it.
 var binaryDir string
 
 // Binary is the path of the muster program, built at the first call. A package whose tests use it

@@ -26,7 +26,7 @@ const (
 
 // Metrics of one node. Safe for concurrent use. It is the raftnode.Observer of its node.
 type Metrics struct {
-	own, runtime *prometheus.Registry // Muster's series, and those of the process and Go
+	own *prometheus.Registry // Muster's series
 
 	commands, bytes prometheus.Histogram
 	committed       prometheus.Histogram
@@ -47,7 +47,7 @@ type Metrics struct {
 // is that of the binary. limits are the arguments that Limited will be called with.
 func New(version string, take func() *Sample, limits ...string) *Metrics {
 	m := &Metrics{
-		own: prometheus.NewRegistry(), runtime: prometheus.NewRegistry(),
+		own: prometheus.NewRegistry(),
 		commands: histogram("muster_entry_commands", "Commands per log entry that this node proposed.",
 			prometheus.ExponentialBuckets(1, 2, 14)),
 		bytes: histogram("muster_entry_bytes", "Size of the log entries that this node proposed.",
@@ -91,11 +91,17 @@ func New(version string, take func() *Sample, limits ...string) *Metrics {
 		m.limited.WithLabelValues(limit)
 	}
 	m.own.MustRegister(info, m.commands, m.bytes, m.committed, m.stored, m.refused, m.denied, m.requests, m.durations, m.broken, m.limited, newCollector(take))
-	// go_gc_heap_live_bytes is the heap without garbage.
-	live := collectors.WithGoCollectorRuntimeMetrics(collectors.GoRuntimeMetricsRule{Matcher: regexp.MustCompile(`^/gc/heap/live:bytes$`)})
-	m.runtime.MustRegister(collectors.NewGoCollector(live), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return m
 }
+
+// ofProcess has the series of the process and of Go, which the nodes in a process share.
+var ofProcess = sync.OnceValue(func() *prometheus.Registry {
+	r := prometheus.NewRegistry()
+	// go_gc_heap_live_bytes is the heap without garbage.
+	live := collectors.WithGoCollectorRuntimeMetrics(collectors.GoRuntimeMetricsRule{Matcher: regexp.MustCompile(`^/gc/heap/live:bytes$`)})
+	r.MustRegister(collectors.NewGoCollector(live), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	return r
+})
 
 func histogram(name, help string, buckets []float64) prometheus.Histogram {
 	return prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: buckets})
@@ -159,7 +165,7 @@ func (m *Metrics) Broke(rules int) { m.broken.Add(float64(rules)) }
 
 // Handler serves all metrics in the format that the client accepts.
 func (m *Metrics) Handler() http.Handler {
-	return promhttp.HandlerFor(prometheus.Gatherers{m.own, m.runtime}, promhttp.HandlerOpts{
+	return promhttp.HandlerFor(prometheus.Gatherers{m.own, ofProcess()}, promhttp.HandlerOpts{
 		ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: maxScrapes, Timeout: scrapeTimeout,
 	})
 }
