@@ -38,7 +38,7 @@ await() {
 	local deadline=$((SECONDS + 90))
 	until [ $SECONDS -gt $deadline ]; do
 		if "$@"; then return; fi
-		sleep .1
+		sleep .3
 	done
 	echo "waited too long for: $*"
 	squeue
