@@ -51,7 +51,8 @@ func newPipeline(inner raft.AppendPipeline, t *Transport) *pipeline {
 		done:           make(chan struct{}),
 		sending:        make(chan struct{}, 1),
 	}
-	p.announcer = time.AfterFunc(0, p.announce)
+	p.announcer = time.AfterFunc(time.Hour, p.announce)
+	p.announcer.Stop()
 	t.pipelines.Store(p, nil)
 	go p.drain(stop)
 	return p
