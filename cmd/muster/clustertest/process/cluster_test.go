@@ -158,11 +158,11 @@ func (c *Cluster) RequireConverged() {
 	})
 }
 
-// Eventually polls until a condition holds.
+// Eventually polls until a condition holds. It slows down, since a poll may start a process.
 func (c *Cluster) Eventually(what string, holds func() bool) {
 	c.t.Helper()
-	for deadline := time.Now().Add(patience); !holds(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
+	for began := time.Now(); !holds(); time.Sleep(min(20*time.Millisecond+time.Since(began)/10, 200*time.Millisecond)) {
+		if time.Since(began) > patience {
 			c.t.Fatalf("waited %v for %s; status: %v", patience, what, c.Status())
 		}
 	}
