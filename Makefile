@@ -72,7 +72,7 @@ test-waiting:
 
 # Clusters in virtual time use one processor, so their tests run in two halves.
 test-clusters:
-	$(TEST_RACE) -run '^Test[A-M]' ./cmd/muster/clustertest
+	nice env $(TEST_RACE) -run '^Test[A-M]' ./cmd/muster/clustertest
 
 test-more-clusters:
 	nice env $(TEST_RACE) -skip '^Test[A-M]|$(BULK)' ./cmd/muster/clustertest

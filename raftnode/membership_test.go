@@ -128,7 +128,8 @@ func TestMembership_RemovedNodeIsNotAsked(t *testing.T) {
 		c.Kill(leader.Name)
 		never(t, 10*time.Second, "a leader without a majority of the voters", func() bool { return leads(removed) || leads(left) })
 		require.Empty(t, book.with(byAgreement))
-		require.Empty(t, book.with(preVote), "there is no other voter")
+		// The removed server may have missed its removal, and then requests pre-votes itself.
+		require.Empty(t, book.with(left.Name+": "+preVote), "there is no other voter")
 		c.Restart(leader.Name)
 		write(t, c, "with both voters again")
 		require.NotEqual(t, removed.Name, c.Leader().Name)

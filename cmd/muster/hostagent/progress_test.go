@@ -1,6 +1,7 @@
 package hostagent
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -253,6 +254,10 @@ func TestDescribe_Python(t *testing.T) {
 		_ = program.Wait()
 	})
 	pid := program.Process.Pid
+	require.Eventually(t, func() bool {
+		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+		return strings.Contains(string(stat), "(python3) S")
+	}, 30*time.Second, time.Millisecond)
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 	for _, c := range []struct{ spy, want, not string }{
 		{`echo "train (train.py:3) $*"`, "train (train.py:3) dump --nonblocking --pid " + strconv.Itoa(pid), "kernel stack"},
