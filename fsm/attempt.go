@@ -97,11 +97,11 @@ func (s *State) drainedHost(w *world) *host {
 	return nil
 }
 
-// leaveClosedHosts gives up the hosts of w that are lost or closed, unless a program still runs
-// there.
+// leaveClosedHosts gives up the hosts of w that are lost, closed or no longer fit, unless a program
+// still runs there.
 func (s *State) leaveClosedHosts(w *world) {
 	for _, p := range w.places.Values() {
-		if h := s.hostAt(p.Host); h.size.slots == 0 && !s.isAnyAlive(w, p) {
+		if h := s.hostAt(p.Host); (h.size.slots == 0 || !s.stillFits(w, p)) && !s.isAnyAlive(w, p) {
 			s.vacate(w, p)
 		}
 	}

@@ -31,6 +31,7 @@
 //	access.go, security.go, share.go  identities, the secret in use, and what teams may hold
 //	credentials.go                    who may speak for a member
 //	pool.go, scheduler.go             what room the hosts have, which worlds wait for it, and who gets it
+//	cohort.go                         hosts that are alike, so that rules need not visit each
 //	placement.go                      places on hosts, and the orders to start their ranks
 //	master.go                         where the processes of a world meet
 //	host.go, held.go                  hosts that join, return, fail and are drained; what they report about ranks

@@ -65,6 +65,10 @@ func (s *State) applyDue(d *musterv1.Due) *musterv1.Outcome {
 			s.targetDone(nil, p, "its session ended")
 		}
 	}
+	if s.isDue(TimerPlacement, d.PlaceFrom) {
+		s.settle() // a pass begins with settled worlds, and this may start a new one
+		s.placeFrom(s.core.PlaceFrom)
+	}
 	return &musterv1.Outcome{}
 }
 

@@ -1,5 +1,12 @@
 package fsm
 
+import (
+	"fmt"
+	"slices"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
 var SplitRecords = splitRecords
 
 // UncheckedStages returns how many stages are left in the check of a staged restore; -1 before it
@@ -9,4 +16,33 @@ func (s *State) UncheckedStages() int {
 		return -1
 	}
 	return len(s.staged.file.loader.checker.stages)
+}
+
+// Given is the places that hosts have.
+type Given map[*musterv1.PlaceRecord]bool
+
+// CheckPlacement returns the present places. Those that are not in before must have a host that
+// fits, and no world may wait that fits. Check cannot demand the first of all places, since ranks
+// keep running on a host that joins again with less. A nil before accepts every place.
+func (s *State) CheckPlacement(before Given) (Given, error) {
+	now := Given{}
+	for name, w := range s.worldsFrom("") {
+		spec, values := w.rec.Spec, map[string]bool{}
+		for _, p := range w.places.Values() {
+			h := s.hostAt(p.Host)
+			if now[p] = true; before == nil || before[p] {
+				continue
+			}
+			value, suits := demandOf(w).suits(h)
+			values[value] = true
+			foreign := slices.ContainsFunc(p.Devices, func(d string) bool { return !slices.Contains(h.rec.Spec.Devices, d) })
+			if !suits || len(values) > 1 || foreign || h.used > h.rec.Spec.Slots || (h.isReserved() || onlyReserved(spec)) && !h.isReservedFor(w.rec) {
+				return nil, fmt.Errorf("place %d of world %s went to host %s, which does not fit", p.Place, name, h.name)
+			}
+		}
+		if len(w.vacant) > 0 && s.core.PlaceFrom == 0 && s.core.Phase == musterv1.Phase_PHASE_RUNNING && len(s.choose(w)) > 0 {
+			return nil, fmt.Errorf("world %s waits although it fits", name)
+		}
+	}
+	return now, nil
 }

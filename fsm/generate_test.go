@@ -44,7 +44,7 @@ func newGenerator(seed uint64) *generator {
 	s.BrakePercent, s.BrakeMinimum = 40+g.rng.Uint32N(40), 2+g.rng.Uint32N(2)
 	g.obedient, g.ending = 30*g.rng.IntN(4), 1
 	if g.rng.IntN(3) == 0 {
-		g.ending = 60
+		g.ending = 80
 	}
 	g.Start(s)
 	return g

@@ -75,6 +75,7 @@ type history struct {
 	promises      promises
 	watching      watching
 	index         timerIndex
+	given         fsm.Given
 }
 
 func runHistory(seed uint64, every bool) (err error) {
@@ -182,6 +183,13 @@ func (h *history) entry(e *musterv1.Entry, a fsm.Applied) error {
 	if err := h.watching.read(s); err != nil {
 		return err
 	}
+	if a.Effects.Restored || slices.ContainsFunc(e.Commands[1:], func(c *musterv1.Command) bool { return c.GetJoin().GetHost() != nil }) {
+		h.given = nil // a host may get a place and then offer less in one entry
+	}
+	var err error
+	if h.given, err = s.CheckPlacement(h.given); err != nil {
+		return err
+	}
 	if !h.every {
 		return nil
 	}
@@ -212,7 +220,7 @@ func (h *history) saveAndLoad() error {
 	if h.mirror, err = fsm.Decode(bytes.NewReader(want)); err != nil {
 		return err
 	}
-	h.index = nil // a loaded state has other slots
+	h.index, h.given = nil, nil // a loaded state has other slots and records
 	return nil
 }
 

@@ -150,6 +150,11 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 		s.hostRestarted(now)
 	}
 	s.offer(now)
+	for _, p := range now.places {
+		if w := s.worlds[p.World]; !s.stillFits(w, p) {
+			s.takeBack(w, p)
+		}
+	}
 	return s.joined(0, rec)
 }
 
@@ -438,7 +443,7 @@ func (s *State) cordonOffender(w *world) {
 // one if no other rank there has started. The place stays until the host has refused all ranks
 // there, since it may be starting them. It returns false if the rank has failed.
 func (s *State) hostUnfit(w *world, slot Slot, rec *record, why string) (released bool) {
-	p, ok := w.places.Get(rec.rank / w.rec.Spec.GetProcsPerHost())
+	p, ok := w.places.Get(placeOfRank(w.rec.Spec, rec.rank))
 	if !ok {
 		return false
 	}
@@ -467,7 +472,7 @@ func (s *State) hostUnfit(w *world, slot Slot, rec *record, why string) (release
 // orderRefused orders a host again to start what it has refused of a place, now that it has started
 // another rank there, or that one has ended.
 func (s *State) orderRefused(w *world, rank uint32) {
-	p, ok := w.places.Get(rank / max(w.rec.Spec.GetProcsPerHost(), 1))
+	p, ok := w.places.Get(placeOfRank(w.rec.Spec, rank))
 	if !ok {
 		return
 	}

@@ -72,7 +72,7 @@ func (s *State) order(to *musterv1.ProcRef, d pendingOrder) *musterv1.Order {
 }
 
 func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
-	place := rec.rank / w.rec.Spec.ProcsPerHost
+	place := placeOfRank(w.rec.Spec, rec.rank)
 	from, to := ranksOf(w.rec.Spec, place)
 	n, _ := wanted(w.rec.Spec)
 	var devices []string

@@ -65,27 +65,47 @@ func placesOf(spec *musterv1.WorldSpec) uint32 {
 	return uint32((uint64(n) + uint64(h) - 1) / uint64(h))
 }
 
+// placeOfRank returns the index of the place that has a rank.
+func placeOfRank(spec *musterv1.WorldSpec, rank uint32) uint32 {
+	return rank / max(spec.GetProcsPerHost(), 1)
+}
+
 // hostOf returns the host that has a rank of w; nil if its place is vacant.
 func (s *State) hostOf(w *world, rank uint32) *host {
-	p, ok := w.places.Get(rank / max(w.rec.Spec.GetProcsPerHost(), 1))
+	p, ok := w.places.Get(placeOfRank(w.rec.Spec, rank))
 	if !ok {
 		return nil
 	}
 	return s.hostAt(p.Host)
 }
 
+// stillFits reports whether the host of a place has what the place needs. An agent that joins again
+// may offer less than before, or have other labels.
+func (s *State) stillFits(w *world, p *musterv1.PlaceRecord) bool {
+	h := s.hostAt(p.Host)
+	value, suits := demandOf(w).suits(h)
+	common, isBound := s.presentValue(w)
+	return suits && (!isBound || value == common) && h.used <= h.offered().slots &&
+		(h.isReservedFor(w.rec) || !h.isReserved() && !onlyReserved(w.rec.Spec)) &&
+		!slices.ContainsFunc(p.Devices, func(device string) bool { return !slices.Contains(h.rec.Spec.Devices, device) })
+}
+
 // vacantPlaces returns the places of w that want a host: those with a rank that is not started. A
 // world without a program only gets hosts that are reserved for it.
 func (s *State) vacantPlaces(w *world) []uint32 {
-	most := int(placesOf(w.rec.Spec))
+	places := placesOf(w.rec.Spec)
+	most := int(places)
 	if w.rec.Spec.GetExec() == nil {
 		most = min(most, w.reserved.Len())
 	}
 	if w.places.Len() == most || w.isLive() { // a visit of all ranks may take long
 		return nil
 	}
+	if w.places.Len()+w.members.len() == 0 && most <= maxPlaces {
+		return everyPlace[:most:most]
+	}
 	vacant := everyPlace[:0:0]
-	for p := uint32(0); p < placesOf(w.rec.Spec) && len(vacant) < most; p++ {
+	for p := uint32(0); p < places && len(vacant) < most; p++ {
 		switch _, ok := w.places.Get(p); {
 		case ok || !s.wantsHost(w, p):
 		case len(vacant) == int(p) && p < maxPlaces: // so far, all are vacant

@@ -1,12 +1,15 @@
 package fsm_test
 
 import (
+	"bytes"
 	"fmt"
 	"runtime"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"muster/fsm"
 	"muster/fsm/fsmtest"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
@@ -110,5 +113,51 @@ func createGang(t *testing.T, m *fsmtest.Machine, procs, perHost uint32) {
 	t.Helper()
 	out := m.Apply(upsertGang(procs, perHost))[0]
 	require.NotNil(t, out.GetUpsertWorld(), "%v", out)
+	require.NoError(t, m.State.Check())
+}
+
+// Hosts are kept for a large world, and so many later worlds search in vain that one pass cannot
+// reach the last one, which fits.
+func TestPlacement_ResumesInALaterEntry(t *testing.T) {
+	m := fsmtest.NewMachine()
+	m.Start(nil)
+	join := func(name, kind string) {
+		c := hostJoin(name, 64)
+		c.GetJoin().Labels = []*musterv1.Label{{Key: "kind", Value: kind}, {Key: "name", Value: name}}
+		require.NotNil(t, m.Apply(c)[0].GetJoin())
+	}
+	create := func(name, kind string, procs, perHost uint32) {
+		c := upsertGang(procs, perHost)
+		u := c.GetUpsertWorld()
+		u.Spec.World, u.Spec.On, u.Meta.Id = name, []*musterv1.Label{{Key: "kind", Value: kind}}, fmt.Appendf(nil, "%16s", name)
+		require.NotNil(t, m.Apply(c)[0].GetUpsertWorld())
+	}
+	const hosts = 200
+	for i := range hosts {
+		join(fmt.Sprint("host-", i), "gpu")
+	}
+	create("busy", "gpu", 1, 1)
+	create("large", "gpu", hosts*64, 64)
+	m.ClockNs += fsm.DefaultSettings().ReserveAfterNs
+	for n := range uint32(30) {
+		create(fmt.Sprint("small-", n), "gpu", n+1, n+1)
+	}
+	create("last", "cpu", 1, 1)
+	join("other", "cpu")
+
+	entries := 0
+	for ; m.State.HostOf(id.Worker("last", 0).Ref(0)) == nil; entries++ {
+		file, err := fsmtest.Encode(m.State) // the rest of the pass is part of the state
+		require.NoError(t, err)
+		m.State, err = fsm.Decode(bytes.NewReader(file))
+		require.NoError(t, err)
+		timers := slices.DeleteFunc(slices.Collect(m.State.Timers()), func(t fsm.Timer) bool { return t.Kind != fsm.TimerPlacement })
+		require.Len(t, timers, 1)
+		require.Less(t, entries, 10)
+		_, due, _ := m.State.Observe(timers)
+		m.Apply(&musterv1.Command{Body: &musterv1.Command_Due{Due: due}})
+	}
+	require.Greater(t, entries, 1)
+	require.Nil(t, m.State.HostOf(id.Worker("small-0", 0).Ref(0)), "the hosts are kept")
 	require.NoError(t, m.State.Check())
 }

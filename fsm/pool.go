@@ -22,6 +22,9 @@ type pool struct {
 	hosts   map[uint32]*host
 	byName  map[string]*host
 	byKey   map[string]*host
+	cohorts map[profile]*cohort
+	// Hosts that are reserved for some worlds, by number.
+	reserved map[uint32]*host
 
 	// Hosts that are not reserved and have free slots, in the order in which they are chosen.
 	open *btree.BTreeG[*host]
@@ -38,6 +41,7 @@ func newPool() pool {
 	members.rec = &musterv1.WorldRecord{Condition: &musterv1.Condition{}}
 	return pool{
 		members: members, hosts: map[uint32]*host{}, byName: map[string]*host{}, byKey: map[string]*host{},
+		cohorts: map[profile]*cohort{}, reserved: map[uint32]*host{},
 		open:    btree.NewBTreeGOptions(compareOpen, options),
 		waiting: btree.NewBTreeGOptions(compareWaiting, options),
 	}
@@ -61,7 +65,9 @@ type host struct {
 	places []*musterv1.PlaceRecord // that it has, in order of (world, place)
 	used   uint32                  // slots of those places
 
-	free, size room // what it offers now, and would if it were idle
+	closed     obstacle // why it takes no place of any world
+	free, size room     // what it offers now, and would if it were idle
+	cohort     *cohort  // nil while it is withdrawn
 }
 
 // room is what a host offers to places.
@@ -112,6 +118,7 @@ func (s *State) addHost(rec *musterv1.HostRecord) *host {
 	h := &host{rec: rec, slot: slot, name: member.machine(), labels: member.labels()}
 	s.pool.hosts[rec.Number], s.pool.byName[h.name], s.pool.byKey[member.key()] = h, h, h
 	for _, r := range rec.Spec.GetWorlds() {
+		s.pool.reserved[rec.Number] = h
 		if w := s.worlds[r.World]; w != nil && h.isReservedFor(w.rec) {
 			w.reserved.Set(h.name, h)
 		}
@@ -122,6 +129,7 @@ func (s *State) addHost(rec *musterv1.HostRecord) *host {
 // dropHost removes a host from the indexes.
 func (s *State) dropHost(h *host) {
 	delete(s.pool.hosts, h.rec.Number)
+	delete(s.pool.reserved, h.rec.Number)
 	delete(s.pool.byName, h.name)
 	delete(s.pool.byKey, s.recs.at(h.slot).key())
 	s.pool.grown = true // see offer
@@ -150,19 +158,22 @@ func (s *State) updateHost(h *host, change func(rec *musterv1.HostRecord)) {
 
 // withdraw takes the room of a host out of the indexes. Call it before whatever may change that
 // room, and offer afterwards.
-func (s *State) withdraw(h *host) { s.account(h, -1) }
+func (s *State) withdraw(h *host) {
+	s.account(h, -1)
+	s.pool.delist(h)
+}
 
 // offer adds the room that a host has now. It notes if that is more than before. So it does if the
 // host would offer less when idle: then a world may no longer fit for which other hosts were kept.
 func (s *State) offer(h *host) {
 	before, size := h.free, h.size
 	h.free, h.size = room{}, room{}
-	if s.recs.at(h.slot).isAlive() && h.rec.Scheduling.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED {
-		spec := h.rec.Spec
-		h.size = room{spec.GetSlots(), uint32(len(spec.GetDevices()))}
+	if h.closed = s.whyClosed(h); h.closed == noObstacle {
+		h.size = h.offered()
 		h.free = room{h.size.slots - min(h.used, h.size.slots), uint32(len(h.freeDevices()))}
 	}
 	s.account(h, +1)
+	s.pool.enlist(h)
 	s.pool.grown = s.pool.grown || h.free.slots > before.slots || h.free.devices > before.devices ||
 		h.size.slots < size.slots || h.size.devices < size.devices
 }
@@ -232,7 +243,7 @@ func (d *demand) suits(h *host) (value string, ok bool) {
 	return h.labels[i].Value, true
 }
 
-// count adds a host to the counts, or removes it.
+// count adds a number of hosts like h to the counts, or removes them.
 func (d *demand) count(h *host, by int) {
 	if value, ok := d.suits(h); ok {
 		d.free.add(value, by*d.places(h.free))
@@ -305,16 +316,16 @@ func (s *State) endWait(w *world) {
 	w.demand = nil
 }
 
-// countDemand lets w share the counts of what it asks for. New counts take a visit of every host.
+// countDemand lets w share the counts of what it asks for. New counts take a visit of every cohort.
 func (s *State) countDemand(w *world) {
 	asks := demandOf(w)
 	i := slices.IndexFunc(s.pool.demands, asks.equal)
 	if i < 0 {
 		i = len(s.pool.demands)
 		asks.free, asks.size = newTally(), newTally()
-		for _, h := range unsorted(nil, s.pool.hosts) {
+		for h, n := range s.pool.samples {
 			if !h.isReserved() {
-				asks.count(h, +1)
+				asks.count(h, n)
 			}
 		}
 		s.pool.demands = append(s.pool.demands, asks)

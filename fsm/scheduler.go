@@ -11,17 +11,23 @@ import (
 // These rules decide which waiting world gets which hosts. placement.go then starts its ranks
 // there.
 
-// maxSearched bounds the hosts that a command visits in searches that find too few. There can only
-// be some while hosts are kept for another world.
-const maxSearched = 40_000
+// maxSearched bounds the cohorts that one pass over the waiting worlds visits in vain. That happens
+// while hosts are kept for another world, and for worlds that no procs per host would let run.
+const maxSearched = 2_000
 
 // fillPlaces gives hosts to the waiting worlds that fit now, in their order. A world with a program
 // gets all its hosts at once, or none.
 func (s *State) fillPlaces() {
-	if !s.pool.grown {
-		return
+	if s.pool.grown {
+		s.pool.grown = false
+		s.placeFrom(0)
 	}
-	s.pool.grown = false
+}
+
+// placeFrom passes over the waiting worlds, from the one with a generation or from the first. If it
+// has searched for too long, it leaves the other worlds to a later entry.
+func (s *State) placeFrom(generation uint64) {
+	s.core.PlaceFrom = 0
 	if s.core.Phase != musterv1.Phase_PHASE_RUNNING {
 		return
 	}
@@ -31,32 +37,35 @@ func (s *State) fillPlaces() {
 	s.pool.queue = queue
 	defer clear(queue)
 	holders, held := holdersOf(queue)
-	for _, w := range queue {
+	for _, w := range queue[max(slices.Index(queue, s.byGeneration[generation]), 0):] {
 		if w.isBlocked(held) {
 			continue
 		}
+		maySearch := searched < maxSearched
+		if !maySearch && s.core.PlaceFrom == 0 {
+			s.core.PlaceFrom = w.rec.Generation
+			s.timer(Timer{Kind: TimerPlacement, ID: w.rec.Generation})
+		}
 		s.leaveValue(w)
-		if searched < maxSearched {
+		if maySearch {
 			searched += s.chooseAgain(w)
 		}
 		isNew, fewest := w.demand == nil, missed[w.demand]
 		if fewest > 0 && len(w.vacant) >= fewest && w.reserved.Len() == 0 {
 			continue
 		}
-		if isNew || searched < maxSearched && s.mayFit(w) {
+		s.countDemandFor(w) // every world that waits has counts, also in a state that was loaded
+		if (maySearch || isNew) && s.mayFit(w) {
 			if hosts := s.choose(w); len(hosts) > 0 {
 				s.fill(w, hosts)
 			} else if !isNew {
-				searched += s.pool.open.Len()
+				searched += len(s.pool.cohorts)
 				missed[w.demand] = len(w.vacant)
 			}
 		}
-		if len(w.vacant) > 0 { // every world that waits has counts, also in a state that was loaded
-			s.countDemandFor(w)
-			if (w.reserved.Len() > 0 || len(w.vacant) <= w.demand.free.most+held) && s.makeWay(w, holders) {
-				if hosts := s.choose(w); len(hosts) > 0 {
-					s.fill(w, hosts)
-				}
+		if len(w.vacant) > 0 && (w.reserved.Len() > 0 || len(w.vacant) <= w.demand.free.most+held) && s.makeWay(w, holders) {
+			if hosts := s.choose(w); len(hosts) > 0 {
+				s.fill(w, hosts)
 			}
 		}
 		if len(w.vacant) > 0 {
@@ -217,17 +226,13 @@ func (s *State) hasPlaceOf(h *host, w *world) bool {
 // reserved for w come first. A host takes several places only if there are not enough hosts.
 func (s *State) choose(w *world) []*host {
 	need, asks, partial := len(w.vacant), demandOf(w), w.rec.Spec.GetExec() == nil
-	kept, value := s.keptFor(w), ""
-	if asks.same != "" {
-		s.countDemandFor(w)
-		free := &w.demand.free
-		if kept != nil {
-			free = s.countBeside(kept, asks)
-		}
-		var ok bool
-		if value, ok = s.valueFor(w, free, func(h *host) room { return h.free }); !ok {
-			return nil
-		}
+	kept, free := s.keptFor(w), &w.demand.free
+	if kept != nil {
+		free = s.countBeside(kept, asks)
+	}
+	value, ok := s.valueFor(w, free, func(h *host) room { return h.free })
+	if !ok {
+		return nil
 	}
 	var chosen []*host
 	w.reserved.Scan(func(_ string, h *host) bool {
@@ -277,12 +282,11 @@ func (s *State) chooseOpen(asks, kept *demand, value string, need int) []*host {
 // countBeside returns how many places fit in the hosts that are neither reserved nor kept.
 func (s *State) countBeside(kept, asks *demand) *tally {
 	free := newTally()
-	s.pool.open.Scan(func(h *host) bool {
-		if value, ok := asks.suits(h); ok && !kept.couldUse(h) {
-			free.add(value, asks.places(h.free))
+	for h, hosts := range s.pool.samples {
+		if value, ok := asks.suits(h); ok && !h.isReserved() && !kept.couldUse(h) {
+			free.add(value, hosts*asks.places(h.free))
 		}
-		return true
-	})
+	}
 	return &free
 }
 
@@ -341,10 +345,10 @@ func (s *State) chooseProcsPerHost(spec *musterv1.WorldSpec, team string) uint32
 	}
 	now, idle := map[offer]int{}, map[offer]int{} // how many hosts have it
 	labels := &demand{on: spec.GetOn(), same: spec.GetSame(), team: team}
-	for _, h := range unsorted(nil, s.pool.hosts) {
+	for h, hosts := range s.pool.samples {
 		if value, ok := labels.suits(h); ok && !h.isReserved() {
-			now[offer{value, h.free}]++
-			idle[offer{value, h.size}]++
+			now[offer{value, h.free}] += hosts
+			idle[offer{value, h.size}] += hosts
 		}
 	}
 	for _, try := range []struct {
@@ -369,7 +373,7 @@ func (s *State) chooseProcsPerHost(spec *musterv1.WorldSpec, team string) uint32
 }
 
 // chooseAgain chooses the procs per host of w anew, if that was left open and the hosts that are
-// there cannot run it. It returns how many hosts it has visited.
+// there cannot run it. It returns how many cohorts it has visited.
 func (s *State) chooseAgain(w *world) (visited int) {
 	if !w.rec.ProcsPerHostChosen || w.places.Len() > 0 || w.supervised > 0 || !s.neverFits(w) {
 		return 0
@@ -379,5 +383,5 @@ func (s *State) chooseAgain(w *world) (visited int) {
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Spec.ProcsPerHost = n })
 		s.wait(w)
 	}
-	return len(s.pool.hosts)
+	return len(s.pool.cohorts)
 }

@@ -416,8 +416,10 @@ func (s *State) forgetStops() {
 	for _, rec := range s.ended {
 		kept[rec.Stop] = true
 	}
-	for operation, op := range sorted(s.stops) {
-		if op.rec.Done && operation != s.core.SystemStop && !kept[operation] {
+	unneeded := slices.DeleteFunc(unsortedKeys(s.stops), func(operation uint64) bool { return kept[operation] || operation == s.core.SystemStop })
+	slices.Sort(unneeded)
+	for _, operation := range unneeded {
+		if op := s.stops[operation]; op.rec.Done {
 			s.entry.digest.dropped("stop", op.rec)
 			delete(s.stops, operation)
 		}

@@ -23,6 +23,7 @@ const (
 	TimerLost                       // the time for a world's lost ranks to return; ID = generation
 	TimerFinish                     // the time for a world's last ranks to complete; ID = generation
 	TimerStall                      // the time to find out which rank of a world has stalled; ID = generation
+	TimerPlacement                  // the rest of a pass over the waiting worlds, due at once; ID = CoreRecord.PlaceFrom
 )
 
 // Timer is a deadline on the cluster clock. It may have moved since it was made: State.Deadline
@@ -89,7 +90,7 @@ func (s *State) Timers() iter.Seq[Timer] {
 func (s *State) OtherTimers() iter.Seq[Timer] {
 	return func(yield func(Timer) bool) {
 		for generation := range sorted(s.byGeneration) {
-			for _, kind := range []TimerKind{TimerStart, TimerEviction, TimerPause, TimerLost, TimerFinish, TimerStall} {
+			for _, kind := range []TimerKind{TimerStart, TimerEviction, TimerPause, TimerLost, TimerFinish, TimerStall, TimerPlacement} {
 				if !s.yieldTimer(Timer{Kind: kind, ID: generation}, yield) {
 					return
 				}
@@ -164,7 +165,7 @@ func (s *State) Deadline(t Timer) (atNs int64, ok bool) {
 			return s.deliveryDeadline(t.Slot)
 		}
 		return s.expiryDeadline(rec, s.lastReport.at(t.Slot)), hasLease(rec)
-	case TimerStart, TimerEviction, TimerPause, TimerLost, TimerFinish, TimerStall:
+	case TimerStart, TimerEviction, TimerPause, TimerLost, TimerFinish, TimerStall, TimerPlacement:
 		if w := s.byGeneration[t.ID]; w != nil {
 			return s.worldDeadline(w, t.Kind)
 		}
@@ -194,6 +195,8 @@ func (s *State) worldDeadline(w *world, kind TimerKind) (atNs int64, ok bool) {
 	case TimerFinish:
 		at := max(w.rec.CompletedSinceNs, w.rec.AttemptSinceNs) + w.rec.Spec.GetFinishWithinNs()
 		return s.withGrace(at), w.rec.CompletedSinceNs != 0 && w.rec.Stop == 0 && w.rec.PausedUntilNs == 0
+	case TimerPlacement:
+		return 0, s.core.PlaceFrom == w.rec.Generation
 	case TimerStall:
 		return w.rec.Stalled.GetFirstNs() + stallPatience, w.rec.Stalled != nil && !w.rec.Stalled.Named
 	}
@@ -255,6 +258,8 @@ func (s *State) Observe(passed []Timer) (expire *musterv1.Expire, due *musterv1.
 			due.Finishes = append(due.Finishes, t.ID)
 		case TimerStall:
 			due.Hangs = append(due.Hangs, t.ID)
+		case TimerPlacement:
+			due.PlaceFrom = t.ID
 		case TimerStop:
 			due.Stops = append(due.Stops, t.ID)
 		case TimerRetention:

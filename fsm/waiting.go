@@ -16,29 +16,36 @@ func (s *State) whyWaiting(w *world) string {
 	onlyReserved := onlyReserved(w.rec.Spec)
 	total, largest, obstacles := 0, uint32(0), map[obstacle]int{}
 	fit, idle := map[string]int{}, map[string]int{} // places, by the value of the label `same`
-	for _, h := range unsorted(nil, s.pool.hosts) {
-		if !h.serves(w.rec.Team) || onlyReserved && !h.isReservedFor(w.rec) {
-			continue
-		}
-		total++
+	count := func(h *host, hosts int, own bool) {
+		total += hosts
 		value, suits := asks.suits(h)
-		if o := s.obstacleOf(h, w, asks, suits); o != noObstacle {
-			obstacles[o]++
-		} else if h.isReserved() {
-			fit[value]++
+		if o := asks.obstacleOf(h, suits, own); o != noObstacle {
+			obstacles[o] += hosts
+		} else if own {
+			fit[value] += hosts
 		} else {
-			fit[value] += asks.places(h.free)
+			fit[value] += hosts * asks.places(h.free)
 		}
-		largest = max(largest, h.rec.Spec.Slots)
+		largest = max(largest, h.offered().slots)
 		if suits && !h.isReserved() {
-			idle[value] += asks.places(room{h.rec.Spec.Slots, uint32(len(h.rec.Spec.Devices))})
+			idle[value] += hosts * asks.places(h.offered())
 		}
 	}
-	room := most(fit)
-	if value, ok := s.presentValue(w); ok {
-		room = fit[value]
+	for h, hosts := range s.pool.samples {
+		if h.serves(w.rec.Team) && !onlyReserved {
+			count(h, hosts, false)
+		}
 	}
-	text := fmt.Sprintf("waits for %d of %d hosts", max(need-room, 1), need)
+	for _, h := range w.reserved.Values() {
+		if count(h, 1, true); !onlyReserved {
+			count(h, -1, false) // its cohort has counted it for other worlds
+		}
+	}
+	places := most(fit)
+	if value, ok := s.presentValue(w); ok {
+		places = fit[value]
+	}
+	text := fmt.Sprintf("waits for %d of %d hosts", max(need-places, 1), need)
 	switch {
 	case w.rec.Spec.GetReservedOnly():
 		text += fmt.Sprintf(" that are reserved for it: the pool has %d", total)
@@ -50,11 +57,13 @@ func (s *State) whyWaiting(w *world) string {
 		text += fmt.Sprintf(": %d in the pool", total)
 	}
 	for o, n := range sorted(obstacles) {
-		text += fmt.Sprintf(", %d %s", n, asks.printObstacle(o))
+		if n > 0 {
+			text += fmt.Sprintf(", %d %s", n, asks.printObstacle(o))
+		}
 	}
-	if room >= need {
+	if places >= need {
 		text += "; those with room are kept for a world that has waited for longer"
-	} else if most(fit) > room || len(fit) > 1 {
+	} else if most(fit) > places || len(fit) > 1 {
 		text += "; those with room differ in " + asks.same
 	}
 	if most(idle) < need && !onlyReserved {
@@ -69,7 +78,7 @@ func (s *State) whyWaiting(w *world) string {
 // most returns the greatest count; 0 if there is none.
 func most(counts map[string]int) int {
 	n := 0
-	for _, count := range sorted(counts) {
+	for _, count := range unsorted(nil, counts) {
 		n = max(n, count)
 	}
 	return n
@@ -91,28 +100,37 @@ const (
 	lacksLabel
 )
 
-// obstacleOf returns why a host cannot take a place of w now.
-func (s *State) obstacleOf(h *host, w *world, asks *demand, suits bool) obstacle {
+// whyClosed returns why a host takes no place of any world.
+func (s *State) whyClosed(h *host) obstacle {
 	switch state := h.rec.Scheduling.GetState(); {
 	case !s.hostRecord(h).isAlive():
 		return isLostHost
-	case h.isReserved() && !h.isReservedFor(w.rec):
-		return isReservedHost
-	case state == musterv1.Scheduling_STATE_CORDONED:
-		return isCordoned
+	case state == musterv1.Scheduling_STATE_UNSPECIFIED:
+		return noObstacle
 	case state == musterv1.Scheduling_STATE_DRAINING:
 		return isDraining
+	}
+	return isCordoned
+}
+
+// obstacleOf returns why a host cannot take a place now. own means: reserved for this world.
+func (d *demand) obstacleOf(h *host, suits, own bool) obstacle {
+	switch {
+	case h.closed != isLostHost && h.isReserved() && !own:
+		return isReservedHost
+	case h.closed != noObstacle:
+		return h.closed
 	case !suits:
-		i := slices.IndexFunc(asks.on, func(l *musterv1.Label) bool { return !hasLabels(h.labels, []*musterv1.Label{l}) })
+		i := slices.IndexFunc(d.on, func(l *musterv1.Label) bool { return !hasLabels(h.labels, []*musterv1.Label{l}) })
 		if i < 0 {
-			i = len(asks.on)
+			i = len(d.on)
 		}
 		return lacksLabel + obstacle(i)
-	case h.size.slots < asks.slots:
+	case h.size.slots < d.slots:
 		return hasFewSlots
-	case h.size.devices < asks.devices:
+	case h.size.devices < d.devices:
 		return hasFewDevices
-	case asks.places(h.free) == 0:
+	case d.places(h.free) == 0:
 		return isBusy
 	}
 	return noObstacle

@@ -67,8 +67,8 @@ func (s *State) createWorld(name string, created uint64, spec *musterv1.WorldSpe
 
 // findReserved notes the hosts that are reserved for w.
 func (s *State) findReserved(w *world) {
-	for _, h := range unsorted(nil, s.pool.hosts) {
-		if h.isReserved() && h.isReservedFor(w.rec) {
+	for _, h := range unsorted(nil, s.pool.reserved) {
+		if h.isReservedFor(w.rec) {
 			w.reserved.Set(h.name, h)
 		}
 	}

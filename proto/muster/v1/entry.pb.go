@@ -1686,7 +1686,9 @@ type Due struct {
 	// Generations of worlds whose hosts have had time to say which ranks have stalled.
 	Hangs []uint64 `protobuf:"varint,8,rep,packed,name=hangs,proto3" json:"hangs,omitempty"`
 	// Generations of worlds whose last ranks had to complete by now.
-	Finishes      []uint64 `protobuf:"varint,9,rep,packed,name=finishes,proto3" json:"finishes,omitempty"`
+	Finishes []uint64 `protobuf:"varint,9,rep,packed,name=finishes,proto3" json:"finishes,omitempty"`
+	// CoreRecord.place_from, to resume that pass.
+	PlaceFrom     uint64 `protobuf:"varint,10,opt,name=place_from,json=placeFrom,proto3" json:"place_from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1782,6 +1784,13 @@ func (x *Due) GetFinishes() []uint64 {
 		return x.Finishes
 	}
 	return nil
+}
+
+func (x *Due) GetPlaceFrom() uint64 {
+	if x != nil {
+		return x.PlaceFrom
+	}
+	return 0
 }
 
 // WorldSince names a world and the time of its condition. The deadline only counts if both still
@@ -2311,7 +2320,7 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\x06agents\x18\x02 \x01(\rR\x06agents\x12\x16\n" +
 	"\x06silent\x18\x03 \x01(\rR\x06silent\"2\n" +
 	"\x06Expire\x12(\n" +
-	"\x05procs\x18\x01 \x03(\v2\x12.muster.v1.ProcRefR\x05procs\"\xb2\x02\n" +
+	"\x05procs\x18\x01 \x03(\v2\x12.muster.v1.ProcRefR\x05procs\"\xd1\x02\n" +
 	"\x03Due\x12-\n" +
 	"\x06starts\x18\x01 \x03(\v2\x15.muster.v1.WorldSinceR\x06starts\x123\n" +
 	"\tevictions\x18\x02 \x03(\v2\x15.muster.v1.WorldSinceR\tevictions\x12\x14\n" +
@@ -2322,7 +2331,10 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\n" +
 	"lost_hosts\x18\a \x03(\x04R\tlostHosts\x12\x14\n" +
 	"\x05hangs\x18\b \x03(\x04R\x05hangs\x12\x1a\n" +
-	"\bfinishes\x18\t \x03(\x04R\bfinishes\"G\n" +
+	"\bfinishes\x18\t \x03(\x04R\bfinishes\x12\x1d\n" +
+	"\n" +
+	"place_from\x18\n" +
+	" \x01(\x04R\tplaceFrom\"G\n" +
 	"\n" +
 	"WorldSince\x12\x1e\n" +
 	"\n" +

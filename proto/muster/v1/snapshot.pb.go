@@ -548,7 +548,10 @@ type CoreRecord struct {
 	// Position of the last event that the receiver of Settings.notify has confirmed.
 	Notified uint64 `protobuf:"varint,31,opt,name=notified,proto3" json:"notified,omitempty"`
 	// Wall clock of the last entry in Unix milliseconds, for display.
-	WallMs        int64 `protobuf:"varint,32,opt,name=wall_ms,json=wallMs,proto3" json:"wall_ms,omitempty"`
+	WallMs int64 `protobuf:"varint,32,opt,name=wall_ms,json=wallMs,proto3" json:"wall_ms,omitempty"`
+	// Generation of the waiting world at which placement resumes in a later entry; 0 if the last pass
+	// over the waiting worlds was complete.
+	PlaceFrom     uint64 `protobuf:"varint,33,opt,name=place_from,json=placeFrom,proto3" json:"place_from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -747,6 +750,13 @@ func (x *CoreRecord) GetNotified() uint64 {
 func (x *CoreRecord) GetWallMs() int64 {
 	if x != nil {
 		return x.WallMs
+	}
+	return 0
+}
+
+func (x *CoreRecord) GetPlaceFrom() uint64 {
+	if x != nil {
+		return x.PlaceFrom
 	}
 	return 0
 }
@@ -2127,7 +2137,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\abrowser\x18\x0f \x01(\v2\x18.muster.v1.BrowserRecordH\x00R\abrowser\x128\n" +
 	"\vended_ranks\x18\x10 \x01(\v2\x15.muster.v1.EndedRanksH\x00R\n" +
 	"endedRanksB\x06\n" +
-	"\x04body\"\x81\a\n" +
+	"\x04body\"\xa0\a\n" +
 	"\n" +
 	"CoreRecord\x12\x1d\n" +
 	"\n" +
@@ -2158,7 +2168,9 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bsecurity\x18\x15 \x01(\v2\x13.muster.v1.SecurityR\bsecurity\x12#\n" +
 	"\raudit_dropped\x18\x16 \x01(\x04R\fauditDropped\x12\x1a\n" +
 	"\bnotified\x18\x1f \x01(\x04R\bnotified\x12\x17\n" +
-	"\awall_ms\x18  \x01(\x03R\x06wallMs\"\xfe\n" +
+	"\awall_ms\x18  \x01(\x03R\x06wallMs\x12\x1d\n" +
+	"\n" +
+	"place_from\x18! \x01(\x04R\tplaceFrom\"\xfe\n" +
 	"\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
