@@ -20,12 +20,17 @@ type Summary struct {
 
 // Summarize computes the summary of samples.
 func Summarize(samples []time.Duration) Summary {
-	if len(samples) == 0 {
-		return Summary{}
-	}
 	sorted := slices.Sorted(slices.Values(samples))
-	percentile := func(p int) float64 { return Milliseconds(sorted[(len(sorted)*p+99)/100-1]) }
-	return Summary{percentile(50), percentile(99), percentile(100)}
+	return Summary{Permille(sorted, 500), Permille(sorted, 990), Permille(sorted, 1000)}
+}
+
+// Permille returns the least of some sorted samples that p thousandths of them do not exceed, in
+// milliseconds; 0 without a sample.
+func Permille(sorted []time.Duration, p int) float64 {
+	if len(sorted) == 0 {
+		return 0
+	}
+	return Milliseconds(sorted[(len(sorted)*p+999)/1000-1])
 }
 
 // Milliseconds converts a duration, rounded to hundredths.
