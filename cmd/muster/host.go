@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -184,6 +185,11 @@ func (f *hostFlags) config(servers []string, log io.Writer) (cfg hostagent.Confi
 	cfg.Offer, cfg.Check, cfg.TakeOver, cfg.Stay = f.offer(), f.check, f.takeOver, f.stay
 	if cfg.Offer.Slots > maxSlots {
 		return cfg, usagef("--slots %d: give at most %d", cfg.Offer.Slots, maxSlots)
+	}
+	if checked, err := hostagent.CheckDevices(cfg.Offer.Devices); err != nil {
+		return cfg, usagef("cannot offer the devices %s: %v; name others with --devices", strings.Join(cfg.Offer.Devices, ","), err)
+	} else if !checked && f.check == "" {
+		cfg.Logger.Warn("cannot verify that this machine has the devices; give a command that does with --check", "devices", strings.Join(cfg.Offer.Devices, ","))
 	}
 	cfg.Labels = make(map[string]string, len(labels))
 	for _, l := range labels {

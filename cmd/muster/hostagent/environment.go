@@ -3,6 +3,7 @@ package hostagent
 import (
 	"crypto/sha256"
 	"encoding/hex"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -102,12 +103,30 @@ func Devices() []string {
 	if listed, ok := os.LookupEnv(devicesVariable); ok {
 		return ParseDevices(listed)
 	}
-	var devices []string
+	return installedDevices()
+}
+
+func installedDevices() (devices []string) {
 	found, _ := filepath.Glob(deviceFiles)
 	for i := range found {
 		devices = append(devices, strconv.Itoa(i))
 	}
 	return devices
+}
+
+// CheckDevices returns an error for a device number that NVIDIA's driver does not have. checked is
+// false if a device is not a number, or if the machine has no such driver.
+func CheckDevices(devices []string) (checked bool, err error) {
+	installed, checked := len(installedDevices()), true
+	for _, device := range devices {
+		switch n, err := strconv.ParseUint(device, 10, 32); {
+		case err != nil || installed == 0:
+			checked = false
+		case n >= uint64(installed):
+			return false, fmt.Errorf("this machine has no device %d, only 0 to %d", n, installed-1)
+		}
+	}
+	return checked, nil
 }
 
 // ParseDevices splits a list such as "0,1" or "GPU-1,GPU-2". As for CUDA, -1 ends it.

@@ -95,4 +95,16 @@ func TestDevices(t *testing.T) {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
 	}
 	require.Equal(t, []string{"0", "1"}, Devices())
+
+	_, err := CheckDevices([]string{"0", "2"})
+	require.EqualError(t, err, "this machine has no device 2, only 0 to 1")
+	for listed, want := range map[string]bool{"": true, "1,0": true, "0,GPU-1": false} {
+		checked, err := CheckDevices(ParseDevices(listed))
+		require.NoError(t, err)
+		require.Equal(t, want, checked, listed)
+	}
+	deviceFiles = filepath.Join(dir, "none")
+	checked, err := CheckDevices([]string{"97"})
+	require.NoError(t, err, "it may be of another maker")
+	require.False(t, checked)
 }

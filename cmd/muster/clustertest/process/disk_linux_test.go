@@ -100,11 +100,11 @@ func TestDiskFull_ReadsAndStopGoOn(t *testing.T) {
 	ballast := fill(t, dir, 8<<20)
 	c.Eventually("an alarm of each node", func() bool {
 		_, out, _ := c.Muster("status")
-		return len(regexp.MustCompile(`the disk of node n[123] is short of room: [78]\.\d MiB are free, --min-free is 16\.0 MiB`).FindAllString(out, -1)) == 3
+		return len(regexp.MustCompile(`the disk of node n[123] is short of space: [78]\.\d MiB are free, --min-free is 16\.0 MiB`).FindAllString(out, -1)) == 3
 	})
 	code, _, errs := c.Muster("world", "create", "new", "--procs", "2", "--timeout", "1s")
 	require.NotZero(t, code)
-	require.Contains(t, errs, "is short of room")
+	require.Contains(t, errs, "is short of space")
 	require.Less(t, c.Servers[0].metric("muster_node_disk_free_bytes"), float64(16<<20))
 	require.Contains(t, c.Servers[0].Log(), "the free space of the disk has crossed its limit")
 	soon, cancelSoon := context.WithTimeout(ctx, time.Second)
@@ -180,6 +180,15 @@ func TestDiskFull_OfAHost(t *testing.T) {
 	require.Regexp(t, `(?m)^machine-a +cordoned .* no space left on device$`, out)
 	require.Zero(t, full.Stop())
 	require.Zero(t, good.Stop())
+}
+
+func TestDiskReadOnly_OfAHost(t *testing.T) {
+	t.Parallel()
+	dir := mount(t, "tmpfs", "tmpfs", "size=1m")
+	require.NoError(t, syscall.Mount("", dir, "", syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
+	agent := Start(t, "agent", "host", "--servers", "127.0.0.1:1", "--insecure", "--state-dir", dir)
+	require.Equal(t, 1, agent.Ended())
+	require.Regexp(t, "read-only file system.*give one that can be written with --state-dir", agent.Log())
 }
 
 // TestDiskHangs_ServerEnds: the leader's disk hangs. The others elect a leader, and the server ends

@@ -17,7 +17,8 @@ import (
 
 // TestTorture runs twenty worlds of eight programs each on a pool of eight hosts, which has room
 // for four worlds at a time. Meanwhile it kills the leader every three seconds, and an agent every
-// second. Each program must run exactly once, and all worlds must complete. "make torture" runs it.
+// second. Every fourth world fails once, and starts again. Each rank of each attempt must run
+// exactly once, and all worlds must complete. "make torture" runs it.
 //
 // An agent is started again at once, with its state directory. If it stayed away for longer than
 // its lease, other hosts could get the ranks that it had not begun.
@@ -26,7 +27,13 @@ func TestTorture(t *testing.T) {
 		t.Skip("set MUSTER_LONG=1, or run make torture")
 	}
 	const worlds, ranks, hosts = 20, 8, 8
-	const program = `echo begin >>$DIR/$RANK; sleep $((5 + (3 * RANK + 7 * SEED) % 8)); echo end >>$DIR/$RANK`
+	const program = `echo begin $MUSTER_ATTEMPT >>$DIR/$RANK
+		if [ $((SEED % 4)).$MUSTER_ATTEMPT = 0.1 ]; then
+			[ $RANK = 3 ] || exec sleep 1000
+			until [ $(cat $DIR/? | wc -l) -ge $WORLD_SIZE ]; do sleep 0.2; done
+			exit 1
+		fi
+		sleep $((5 + (3 * RANK + 7 * SEED) % 8)); echo end >>$DIR/$RANK`
 	const limit = 5 * time.Minute
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
@@ -46,7 +53,7 @@ func TestTorture(t *testing.T) {
 			world, dir := fmt.Sprint("w", i), filepath.Join(results, strconv.Itoa(i))
 			assert.NoError(t, os.Mkdir(dir, 0o700))
 			code, _, errs := c.Muster("world", "create", world, "--procs", strconv.Itoa(ranks), "--procs-per-host", "2",
-				"--timeout", "20s", "--env", "DIR="+dir, "--env", fmt.Sprint("SEED=", i), "--", "sh", "-c", program)
+				"--restart", "all", "--timeout", "20s", "--env", "DIR="+dir, "--env", fmt.Sprint("SEED=", i), "--", "sh", "-c", program)
 			assert.Zero(t, code, errs)
 			code, out := 4, "" // as after a timeout
 			for began := time.Now(); code == 4 && time.Since(began) < limit; {
@@ -86,10 +93,14 @@ func TestTorture(t *testing.T) {
 	t.Logf("the leader was killed %d times, and agents %d times", leaders, killed)
 	require.GreaterOrEqual(t, leaders, 10)
 	for world := range worlds {
+		want := "begin 1\nend\n"
+		if world%4 == 0 {
+			want = "begin 1\nbegin 2\nend\n"
+		}
 		for rank := range ranks {
 			text, err := os.ReadFile(filepath.Join(results, strconv.Itoa(world), strconv.Itoa(rank)))
 			assert.NoError(t, err)
-			assert.Equal(t, "begin\nend\n", string(text), "w%d/%d has not run exactly once", world, rank)
+			assert.Equal(t, want, string(text), "w%d/%d has not run exactly once", world, rank)
 		}
 	}
 	c.WaitReady()
