@@ -51,6 +51,9 @@
 //	snapshot.go, load.go, restore.go  how a state is saved, loaded and replaced
 //	check.go, digest.go               whether a state is consistent, and equal to those of other nodes
 //
+// Records of members are encoded by hand, in wire.go. With protobuf messages, joins take 13 % more
+// processor time (muster bench joins).
+//
 // # Concurrency
 //
 // A State is not safe for concurrent use: its owner has a lock. Records that it returns are

@@ -17,7 +17,7 @@ func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 		s.verdict(s.recs.at(slot).ref(), musterv1.Verdict_KIND_ENDED, status)
 		s.dropMember(w, slot)
 	}
-	s.tellHosts(w, status)
+	s.announceEnd(w, status)
 	s.setCondition(w, status, reason)
 	rec := proto.CloneOf(w.rec)
 	rec.Ended = s.core.Number
@@ -30,8 +30,8 @@ func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 	s.dropSurplusOutcomes()
 }
 
-// tellHosts tells the leader which hosts must know that w has ended.
-func (s *State) tellHosts(w *world, status musterv1.Status) {
+// announceEnd adds to the effects which hosts must learn that w has ended.
+func (s *State) announceEnd(w *world, status musterv1.Status) {
 	ended := EndedWorld{WorldEnded: &musterv1.WorldEnded{World: w.rec.World, Generation: w.rec.Generation, Status: status}}
 	for _, h := range sorted(s.hostsOf(w)) {
 		ended.Hosts = append(ended.Hosts, s.hostRecord(h).ref())

@@ -68,8 +68,8 @@ func (s *State) lostDeadline(w *world) (atNs int64, ok bool) {
 	return max(w.rec.LostSinceNs+wait, w.nextStepNs()), true
 }
 
-// nextStepNs returns when the program of w must have reported another step, or it makes none any
-// longer; 0 if it reports no steps.
+// nextStepNs returns the time by which the program of w must report another step to count as
+// progressing; 0 if it reports no steps.
 func (w *world) nextStepNs() int64 {
 	if w.rec.StepNs == 0 {
 		return 0

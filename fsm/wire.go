@@ -12,10 +12,9 @@ import (
 )
 
 // Snapshots and digests consist mostly of members. Their records are encoded and decoded here
-// without protobuf messages: with messages, joins take 13 % more processor time (muster bench
-// joins). The bytes are the ones that protobuf writes. The reader only accepts records as
-// appendMember writes them, and protobuf decodes all others. The field numbers are those of
-// snapshot.proto and world.proto.
+// without protobuf messages. The bytes are the ones that protobuf writes. The reader only accepts
+// records as appendMember writes them, and protobuf decodes all others. The field numbers are those
+// of snapshot.proto and world.proto.
 
 // appendMember appends a Record with its field proc or detached.
 func appendMember(b []byte, rec *record, lastReportNs int64, field kind) []byte {

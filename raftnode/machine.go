@@ -28,10 +28,10 @@ type Frozen interface {
 
 // Sealer completes each entry of a Term before it is sent.
 type Sealer interface {
-	// Seal sets epoch, stamp and wall time, and may add commands with up to room encoded bytes. It
+	// Seal sets epoch, stamp and wall time, and may add commands with up to space encoded bytes. It
 	// must not change the other fields and commands, nor wait for a proposal or the end of the term.
 	// If the entry has no command after that, it is not sent.
 	//
 	// settle is called once, with the outcomes of the added commands or with an error. May be nil.
-	Seal(e *musterv1.Entry, room int) (settle func([]*musterv1.Outcome, error))
+	Seal(e *musterv1.Entry, space int) (settle func([]*musterv1.Outcome, error))
 }

@@ -1,13 +1,13 @@
 package system
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"runtime/debug"
 	"time"
 
 	"muster/fsm"
+	"muster/system/clock"
 )
 
 const (
@@ -75,7 +75,7 @@ func (s *System) prepare(t Term) *leadership {
 		s.log.Error("cannot build the leadership term, and neither could earlier leaders: serving reads only",
 			"raft_term", t.Number(), "error", err, "retry_in", pause)
 		s.published.Store(&leadership{term: t, epoch: epoch, unbuilt: unbuiltError(err)})
-		if !sleep(t.Context(), pause) {
+		if !clock.Sleep(t.Context(), pause) {
 			return nil
 		}
 		pause = min(2*pause, maxBuildPause)
@@ -98,14 +98,4 @@ func (s *System) build(t Term) (l *leadership, err error) {
 	s.building.Store(l)
 	l.build()
 	return l, nil
-}
-
-// sleep returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

@@ -141,7 +141,7 @@ func (l *leadership) watch(ctx context.Context) {
 			return
 		case <-time.After(idle):
 		case <-l.timers.Before(l.clock.NowNs() + int64(idle)):
-			if !sleep(ctx, clock.UntilNext(watchInterval)) {
+			if !clock.Sleep(ctx, clock.UntilNext(watchInterval)) {
 				return
 			}
 		}

@@ -22,7 +22,7 @@ type habit struct {
 }
 
 // sentence matches the beginning of a sentence, comment, table cell or string.
-const sentence = "(?:^|[.!:|] |// |\"|`)"
+const sentence = "(?:^|^# |[.!:|] |// |\"|`)"
 
 var habits = []habit{
 	{regexp.MustCompile(sentence + `(?:Who|Whoever|Whatever|Nobody|Everybody) [a-z]`), "name the actor: \"a caller that\", \"the leader\", \"no process\""},
@@ -73,6 +73,7 @@ func TestProse_Snippets(t *testing.T) {
 		"// Who asks is told.":                        true,
 		"// A caller that asks is told.":              false,
 		"// What cannot be built is dropped.":         true,
+		"# Nobody can confirm it.":                    true,
 		"What happens when a node dies?":              false,
 		"the snapshot two seconds behind the leader":  true,
 		"the follower is behind the leader":           false,

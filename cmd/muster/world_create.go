@@ -33,7 +33,7 @@ func newWorldCreate(c *cli) *cobra.Command {
 		Long: `Create a world. If it exists with the same specification, nothing changes.
 
 Hosts run the program after -- once for each rank. The ranks start together, as soon as enough hosts
-have room; 'muster explain' tells what is missing. Without a program, procs join by themselves
+have room; 'muster explain' shows what is missing. Without a program, procs join by themselves
 through the SDK.`,
 		Example: `  muster world create train --procs 32 --procs-per-host 8 --env LR=0.1 --cwd /srv/train -- python3 train.py --epochs 3
   muster world create sturdy --procs 64 --restart all --max-restarts 5 --grace 2m -- python3 train.py

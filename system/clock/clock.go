@@ -118,3 +118,13 @@ func (c *Clock) Uncharged() time.Duration {
 	defer c.mu.Unlock()
 	return c.uncharged
 }
+
+// Sleep waits for d of real time. It returns false if ctx ends first.
+func Sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

@@ -44,9 +44,9 @@ func (s *store) load() {
 }
 
 // save writes the changes since the last call, and returns the first error.
-func (s *store) save(hasRoom func() bool) (first error) {
+func (s *store) save(hasSpace func() bool) (first error) {
 	worlds := s.all()
-	if s.dir == "" || len(worlds) == 0 || !hasRoom() {
+	if s.dir == "" || len(worlds) == 0 || !hasSpace() {
 		return nil
 	}
 	for key, w := range worlds {

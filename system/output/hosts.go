@@ -15,6 +15,7 @@ import (
 	"muster/fsm"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
+	"muster/system/clock"
 )
 
 const (
@@ -84,7 +85,7 @@ func (s *Service) query(ctx context.Context, q *musterv1.OutputQuery) (*musterv1
 		delete(s.queries, key)
 	}()
 	for !s.cfg.Send(host, &musterv1.SessionResponse{Body: &musterv1.SessionResponse_OutputQuery{OutputQuery: q}}) {
-		if !sleep(ctx, attachPoll) {
+		if !clock.Sleep(ctx, attachPoll) {
 			return nil, errSilent
 		}
 	}

@@ -21,6 +21,7 @@ import (
 
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
+	"muster/system/clock"
 	"muster/system/share"
 )
 
@@ -93,7 +94,7 @@ func (s *Service) Run(ctx context.Context, peers Peers) {
 		select {
 		case <-ctx.Done():
 		case <-s.store.changed:
-			sleep(ctx, saveDelay)
+			clock.Sleep(ctx, saveDelay)
 		case <-expiry.C:
 			s.store.expire(s.isForgotten)
 		}
@@ -111,16 +112,6 @@ func (s *Service) isForgotten(key worldKey, name string) (forgotten bool) {
 		forgotten = st.Number() >= key.created && st.Record(fsm.AllRights(), name, key.generation).GetCreated() != key.created
 	})
 	return forgotten
-}
-
-// sleep returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }
 
 func poke(c chan<- struct{}) {

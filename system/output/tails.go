@@ -8,6 +8,7 @@ import (
 
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
+	"muster/system/clock"
 )
 
 const (
@@ -109,7 +110,7 @@ func (s *Service) copyBacklog(ctx context.Context, peers Peers) {
 			return
 		case <-s.wake:
 		}
-		sleep(ctx, pause)
+		clock.Sleep(ctx, pause)
 		batch, cost := s.takeBacklog()
 		pause = max(copyDelay, time.Duration(cost)*time.Second/tailRate)
 		q := &musterv1.TailsRequest{}
@@ -158,10 +159,10 @@ func (s *Service) Tails(q *musterv1.TailsRequest) *musterv1.TailsResponse {
 // it. It returns when all have answered, or ctx ends.
 func (s *Service) CatchUp(ctx context.Context, peers Peers) {
 	after, done := map[string]*musterv1.OutputRun{}, map[string]bool{}
-	for pause := catchUpDelay; pause > 0 && sleep(ctx, pause); {
+	for pause := catchUpDelay; pause > 0 && clock.Sleep(ctx, pause); {
 		pause = 0
 		for _, peer := range peers.Others() {
-			for name := peer.GetName(); !done[name] && sleep(ctx, copyDelay); {
+			for name := peer.GetName(); !done[name] && clock.Sleep(ctx, copyDelay); {
 				page, err := callPeer(ctx, peers, peer, &musterv1.TailsRequest{After: cmp.Or(after[name], &musterv1.OutputRun{})})
 				if err != nil {
 					pause = peerPause

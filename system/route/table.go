@@ -43,7 +43,7 @@ type Table struct {
 	interests map[id.Member]map[id.Place]location
 	byWorker  map[id.Place]map[id.Member]struct{} // the inverse
 	count     int
-	room      int // for interests: maxAll
+	capacity  int // in interests: maxAll
 
 	movedMu  sync.Mutex
 	moved    []id.Place
@@ -55,7 +55,7 @@ type Table struct {
 // does not block.
 func NewTable(locate func(member, worker *musterv1.ProcRef) *musterv1.Located, send func(*musterv1.AddressUpdate)) *Table {
 	return &Table{
-		locate: locate, send: send, wake: make(chan struct{}, 1), room: maxAll,
+		locate: locate, send: send, wake: make(chan struct{}, 1), capacity: maxAll,
 		interests: map[id.Member]map[id.Place]location{}, byWorker: map[id.Place]map[id.Member]struct{}{}, worlds: map[string]bool{},
 	}
 }
@@ -121,7 +121,7 @@ func (t *Table) Len() int {
 // interests. It is called with mu held, like all methods below up to Moved.
 func (t *Table) set(m id.Member, w id.Place, known location) bool {
 	if _, ok := t.interests[m][w]; !ok {
-		if len(t.interests[m]) >= maxInterests || t.count >= t.room && !t.makeRoom(m) {
+		if len(t.interests[m]) >= maxInterests || t.count >= t.capacity && !t.evictFor(m) {
 			return false
 		}
 		t.count++
@@ -136,9 +136,9 @@ func (t *Table) set(m id.Member, w id.Place, known location) bool {
 	return true
 }
 
-// makeRoom removes interests of the member that has the most: half of its surplus over m. It
+// evictFor removes interests of the member that has the most: half of its surplus over m. It
 // returns false if there is none.
-func (t *Table) makeRoom(m id.Member) bool {
+func (t *Table) evictFor(m id.Member) bool {
 	greedy := m
 	for other, interests := range t.interests {
 		if len(interests) > len(t.interests[greedy]) {
@@ -154,7 +154,7 @@ func (t *Table) makeRoom(m id.Member) bool {
 		t.remove(greedy, w)
 		t.refuse(greedy, w)
 	}
-	return t.count < t.room
+	return t.count < t.capacity
 }
 
 func (t *Table) remove(m id.Member, w id.Place) {

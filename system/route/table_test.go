@@ -134,16 +134,16 @@ func TestTable_Bounded(t *testing.T) {
 func TestTable_RoomForOthers(t *testing.T) {
 	const greedy = 10
 	f := newFixture()
-	f.room = 1000
+	f.capacity = 1000
 	for member := range uint32(greedy) {
-		for rank := range uint32(f.room / greedy) {
+		for rank := range uint32(f.capacity / greedy) {
 			f.Add(proc(member, 3), proc(rank, 0))
 		}
 	}
-	require.Equal(t, f.room, f.Len())
+	require.Equal(t, f.capacity, f.Len())
 	require.Empty(t, f.take())
 	f.Add(proc(0, 3), proc(500, 0))
-	require.Equal(t, f.room, f.Len())
+	require.Equal(t, f.capacity, f.Len())
 	require.Empty(t, f.take(), "no member has more")
 	for rank := range uint32(50) {
 		f.Update(&musterv1.Interest{Member: proc(greedy, 3), Ask: []*musterv1.ProcRef{proc(rank, 0)}})
@@ -155,7 +155,7 @@ func TestTable_RoomForOthers(t *testing.T) {
 			refused++
 		}
 	}
-	require.Equal(t, f.room-f.Len()+50, refused)
+	require.Equal(t, f.capacity-f.Len()+50, refused)
 	require.Len(t, f.interests[id.MemberOf(proc(greedy, 3))], 50)
 }
 

@@ -28,11 +28,12 @@ import (
 
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
+	"muster/system/clock"
 )
 
 const (
-	// gatherTime is how long events wait for others, so that they share a post and a log entry.
-	gatherTime = 50 * time.Millisecond
+	// batchDelay is how long events wait for others, so that they share a post and a log entry.
+	batchDelay = 50 * time.Millisecond
 	// postTimeout limits a post, from the connection to the end of the answer.
 	postTimeout = 10 * time.Second
 	// A receiver that fails is tried again after minPause, then after twice as long, up to maxPause.
@@ -143,7 +144,7 @@ func (n *Notifier) Run(ctx context.Context) {
 			return
 		case <-n.wake:
 		}
-		if !sleep(ctx, gatherTime) {
+		if !clock.Sleep(ctx, batchDelay) {
 			return
 		}
 		n.mu.Lock()
@@ -225,7 +226,7 @@ func (n *Notifier) serve(ctx context.Context, r *receiver) {
 			pause = minPause
 			continue
 		}
-		if !sleep(ctx, pause/2+rand.N(pause/2)) {
+		if !clock.Sleep(ctx, pause/2+rand.N(pause/2)) {
 			return
 		}
 		pause = min(2*pause, maxPause)
@@ -311,14 +312,4 @@ func (n *Notifier) Failures() []Failure {
 	}
 	slices.SortFunc(out, func(a, b Failure) int { return a.Since.Compare(b.Since) })
 	return out
-}
-
-// sleep returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

@@ -64,7 +64,7 @@ type hosting struct {
 	// since.
 	unconfirmed  []*Rank
 	spawnsQueued int  // spawn orders among the tasks
-	gathering    bool // a timer of pokeAfterStarts runs
+	delayed      bool // a timer of pokeAfterStarts runs
 }
 
 func newHosting(m *Member, handler HostHandler) *hosting {
@@ -107,8 +107,8 @@ func (h *hosting) hasUnconfirmed() bool {
 
 func (h *hosting) poke() { h.member.poke() }
 
-// gatherTime limits how long pokeAfterStarts waits.
-const gatherTime = 100 * time.Millisecond
+// maxStartsDelay limits how long pokeAfterStarts waits.
+const maxStartsDelay = 100 * time.Millisecond
 
 // pokeAfterStarts is poke for an accepted order, a start or a successful exit. It waits while other
 // ranks are starting, so that their reports share log entries. h.mu must be held.
@@ -120,12 +120,12 @@ func (h *hosting) pokeAfterStarts() {
 	switch {
 	case !starting:
 		h.poke()
-	case !h.gathering:
-		h.gathering = true
-		time.AfterFunc(gatherTime, func() {
+	case !h.delayed:
+		h.delayed = true
+		time.AfterFunc(maxStartsDelay, func() {
 			h.mu.Lock()
 			defer h.mu.Unlock()
-			h.gathering = false
+			h.delayed = false
 			h.poke()
 		})
 	}

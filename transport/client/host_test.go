@@ -396,7 +396,7 @@ func index(all []string, what string) int {
 }
 
 func TestHosting_OnlyGoodNewsWaitsForStarts(t *testing.T) {
-	for code, want := range []time.Duration{0: gatherTime, 1: 0} {
+	for code, want := range []time.Duration{0: maxStartsDelay, 1: 0} {
 		var heard timeline
 		r := newRecorder(&heard)
 		r.slow = 701

@@ -13,6 +13,7 @@ import (
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
+	"muster/system/clock"
 	"muster/transport/rpcstatus"
 	"muster/transport/tlsconf"
 )
@@ -241,7 +242,7 @@ func (s *Server) awaitNodes(ctx context.Context, confirms func(*musterv1.NodeSta
 			}
 			return ok
 		})
-		if len(others) == 0 || !sleep(ctx, confirmInterval) {
+		if len(others) == 0 || !clock.Sleep(ctx, confirmInterval) {
 			slices.Sort(confirmed)
 			return confirmed, others
 		}

@@ -9,6 +9,7 @@ import (
 
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
+	"muster/system/clock"
 	"muster/transport/form"
 )
 
@@ -60,7 +61,7 @@ func (v *systemService) Watch(q *musterv1.WatchRequest, stream grpc.ServerStream
 			return nil
 		case <-changed:
 			pause := min(time.Duration(v.s.watchers.Load())*batchStep, maxBatch) - time.Since(began)
-			if pause > 0 && !sleep(ctx, pause) {
+			if pause > 0 && !clock.Sleep(ctx, pause) {
 				return nil
 			}
 		case <-frames.C:
@@ -68,18 +69,6 @@ func (v *systemService) Watch(q *musterv1.WatchRequest, stream grpc.ServerStream
 				return err
 			}
 		}
-	}
-}
-
-// sleep reports whether ctx lasted as long.
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-t.C:
-		return true
 	}
 }
 

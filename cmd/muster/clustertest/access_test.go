@@ -110,7 +110,7 @@ func saved(t *testing.T, c *Cluster) []byte {
 	return file.Bytes()
 }
 
-func TestRevoked_StaysSoBehindTheNextLeader(t *testing.T) {
+func TestRevoked_StaysSoUnderTheNextLeader(t *testing.T) {
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl, gpu := c.Client(), c.Identity("gpu", HostRole, "")
 		a := NewAgent().JoinAs(t, c, "a", gpu)

@@ -94,7 +94,7 @@ func (prepare attack) play(t *testing.T) {
 		alarm string
 	}{
 		{func() {}, ""},
-		{func() { free.Store(1) }, "short of room"},
+		{func() { free.Store(1) }, "short of space"},
 		{func() { _ = silent.Close() }, "expiries have been suspended"},
 		{func() {
 			s.staged = true

@@ -105,7 +105,7 @@ func TestDiskShort_NewWaits(t *testing.T) {
 		require.NoError(t, err)
 		why, err := cl.Cluster().Explain(ctx, &musterv1.ExplainRequest{World: "w"})
 		require.NoError(t, err)
-		require.Contains(t, why.GetNotes()[len(why.GetNotes())-1], "is short of room: 1.0 MiB are free, --min-free is 256.0 MiB")
+		require.Contains(t, why.GetNotes()[len(why.GetNotes())-1], "is short of space: 1.0 MiB are free, --min-free is 256.0 MiB")
 		_, err = cl.Cluster().Stop(ctx, &musterv1.StopRequest{Worlds: []string{"w"}})
 		require.NoError(t, err)
 		<-member.Done()

@@ -360,9 +360,9 @@ func TestStop_RecreatedWorldIsNotHitByOldAnswers(t *testing.T) {
 	})
 }
 
-// TestHost_ExitIsToldOverARestore: a program ends while its host is cut off and the state is
+// TestHost_ExitSurvivesARestore: a program ends while its host is cut off and the state is
 // restored. Its exit code and last lines still reach the cluster.
-func TestHost_ExitIsToldOverARestore(t *testing.T) {
+func TestHost_ExitSurvivesARestore(t *testing.T) {
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		a := NewAgent().Join(t, c, "a")

@@ -78,9 +78,9 @@ func TestMember_CutOffIsReplaced(t *testing.T) {
 	})
 }
 
-// TestMember_StopIsToldOnce: each member of a stopping world receives one order, and the world ends
-// with the last answer, although the leader dies on the way.
-func TestMember_StopIsToldOnce(t *testing.T) {
+// TestMember_StopIsOrderedOnce: each member of a stopping world receives one order, and the world
+// ends with the last answer, although the leader dies on the way.
+func TestMember_StopIsOrderedOnce(t *testing.T) {
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		CreateWorld(t, cl, "w", 3)
@@ -165,9 +165,9 @@ func (s slow) Stop(ctx context.Context, order *musterv1.StopOrder) client.StopOu
 	return client.StopOutcome{}
 }
 
-// TestStop_ShorterIsToldAgain: a stop without a timeout uses the world's own. A later, shorter one
-// reaches members that are stopping already.
-func TestStop_ShorterIsToldAgain(t *testing.T) {
+// TestStop_ShorterIsOrderedAgain: a stop without a timeout uses the world's own. A later, shorter
+// one reaches members that are stopping already.
+func TestStop_ShorterIsOrderedAgain(t *testing.T) {
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		_, err := cl.Cluster().UpsertWorld(t.Context(), &musterv1.UpsertWorldRequest{Spec: &musterv1.WorldSpec{

@@ -91,9 +91,9 @@ func TestFirstCall_WithoutANumber(t *testing.T) {
 	})
 }
 
-// TestReport_PackedBehindNewIncarnation: a packed report names no incarnations, only the number at
+// TestReport_PackedAfterNewIncarnation: a packed report names no incarnations, only the number at
 // which the leader compared them. A newer incarnation is not renewed by it.
-func TestReport_PackedBehindNewIncarnation(t *testing.T) {
+func TestReport_PackedAfterNewIncarnation(t *testing.T) {
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
 		leader := c.Leader()
 		members := musterv1grpc.NewMemberServiceClient(c.Conn(leader))

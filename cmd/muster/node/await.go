@@ -11,7 +11,7 @@ func (n *Node) declines(c *musterv1.Command) *musterv1.Refusal {
 	if (c.GetJoin() != nil || c.GetUpsertWorld() != nil) && n.awaitsRestore() {
 		return &musterv1.Refusal{Reason: musterv1.Reason_REASON_RESTORING, Message: awaitsRestore}
 	}
-	return n.noRoom(c)
+	return n.refuseGrowth(c)
 }
 
 // awaitsRestore reports whether this is a new cluster that is to get its state from a file. Hosts

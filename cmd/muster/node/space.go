@@ -7,9 +7,9 @@ import (
 	"muster/system"
 )
 
-// noRoom refuses a command that adds to the state while this node leads and its disk is nearly
-// full. It returns nil for other commands.
-func (n *Node) noRoom(c *musterv1.Command) *musterv1.Refusal {
+// refuseGrowth refuses a command that adds to the state while this node leads and its disk is
+// nearly full. It returns nil for other commands.
+func (n *Node) refuseGrowth(c *musterv1.Command) *musterv1.Refusal {
 	space := n.raft.Space()
 	if !space.Short {
 		return nil
@@ -23,7 +23,7 @@ func (n *Node) noRoom(c *musterv1.Command) *musterv1.Refusal {
 	}
 	return &musterv1.Refusal{
 		Reason: musterv1.Reason_REASON_DISK, Number: number,
-		Message: fmt.Sprintf("the disk of the leader, node %s, is short of room: %s are free, --min-free is %s; free some space, "+
+		Message: fmt.Sprintf("the disk of the leader, node %s, is short of space: %s are free, --min-free is %s; free some space, "+
 			"or transfer leadership to another node, and try again", n.cfg.Name, mebibytes(space.Free), mebibytes(space.Min)),
 	}
 }
@@ -34,7 +34,7 @@ func (n *Node) short() []string {
 	if !space.Short {
 		return nil
 	}
-	return []string{fmt.Sprintf("the disk of node %s is short of room: %s are free, --min-free is %s; while it leads, new members, worlds, "+
+	return []string{fmt.Sprintf("the disk of node %s is short of space: %s are free, --min-free is %s; while it leads, new members, worlds, "+
 		"restarts and restores are refused; free some space", n.cfg.Name, mebibytes(space.Free), mebibytes(space.Min))}
 }
 
