@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -194,3 +195,6 @@ func (s *State) checkStopRecord(op *musterv1.StopRecord) error {
 	}
 	return nil
 }
+
+// nonZero returns a past time for a field in which 0 means none. At clock 0, 1 would not be past.
+func nonZero(ns int64) int64 { return cmp.Or(ns, -1) }

@@ -33,7 +33,7 @@ func (s *State) heal(w *world) {
 	if (w.lost > 0) != (w.rec.LostSinceNs != 0) {
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 			if rec.LostSinceNs = 0; w.lost > 0 {
-				rec.LostSinceNs = max(s.core.ClockNs, 1)
+				rec.LostSinceNs = nonZero(s.core.ClockNs)
 			}
 		})
 	}
@@ -127,7 +127,7 @@ func (s *State) limitFinish(w *world) {
 	}
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 		if rec.CompletedSinceNs = 0; w.completed > 0 {
-			rec.CompletedSinceNs = max(s.core.ClockNs, 1)
+			rec.CompletedSinceNs = nonZero(s.core.ClockNs)
 		}
 	})
 	s.finishTimer(w)

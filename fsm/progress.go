@@ -52,7 +52,7 @@ func (s *State) advance(w *world, p *musterv1.Progress) {
 		return
 	}
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
-		rec.Step, rec.StepNs, rec.StepTimeNs = max(rec.Step, p.Step), max(p.AtNs, 1), p.StepTimeNs
+		rec.Step, rec.StepNs, rec.StepTimeNs = max(rec.Step, p.Step), nonZero(p.AtNs), p.StepTimeNs
 	})
 }
 
