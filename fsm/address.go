@@ -8,10 +8,10 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Locate returns the address of the worker that holds p's place, whatever incarnation p names. A
+// Locate returns the address of the worker that holds p's seat, whatever incarnation p names. A
 // worker without an address has that of its world.
 func (s *State) Locate(p *musterv1.ProcRef) *musterv1.Located {
-	m := id.PlaceOf(p)
+	m := id.SeatOf(p)
 	out := &musterv1.Located{Proc: m.Ref(0)}
 	if rec := s.holder(m); rec != nil {
 		out.Proc, out.Address = rec.ref(), rec.address()
@@ -22,8 +22,8 @@ func (s *State) Locate(p *musterv1.ProcRef) *musterv1.Located {
 	return out
 }
 
-// holder returns the record of the member that holds a place, Detached or not; nil if it is vacant.
-func (s *State) holder(m id.Place) *record {
+// holder returns the record of the member that holds a seat, Detached or not; nil if it is vacant.
+func (s *State) holder(m id.Seat) *record {
 	if _, rec := s.lookup(m); rec != nil {
 		return rec
 	}
@@ -34,7 +34,7 @@ func (s *State) holder(m id.Place) *record {
 // there is none, it returns the reason instead, also in words. If p names an incarnation, only that
 // one can receive it.
 func (s *State) Addressee(p *musterv1.ProcRef) (to *musterv1.ProcRef, delivery musterv1.Delivery, why string) {
-	m := id.PlaceOf(p)
+	m := id.SeatOf(p)
 	rec := s.holder(m)
 	if rec == nil {
 		delivery, why = s.whyVacant(m)
@@ -57,7 +57,7 @@ func (s *State) Addressee(p *musterv1.ProcRef) (to *musterv1.ProcRef, delivery m
 	return rec.ref(), musterv1.Delivery_DELIVERY_UNSPECIFIED, ""
 }
 
-func (s *State) whyVacant(m id.Place) (musterv1.Delivery, string) {
+func (s *State) whyVacant(m id.Seat) (musterv1.Delivery, string) {
 	if s.worlds[m.World] != nil {
 		return musterv1.Delivery_DELIVERY_UNKNOWN_PROC, m.String() + " has not joined"
 	}
@@ -81,7 +81,7 @@ func (s *State) movedWorld(rec *musterv1.WorldRecord) {
 	}
 }
 
-// hasMoved reports whether the holder of a place, nil before the first one, has another address or
+// hasMoved reports whether the holder of a seat, nil before the first one, has another address or
 // incarnation now.
 func hasMoved(before, now *record) bool {
 	return before == nil || before.incarnation != now.incarnation || before.address() != now.address()

@@ -85,7 +85,7 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 	case *musterv1.SessionRequest, *musterv1.Answers: // they concern only the members of the session's hello
 		return r.need(r.has(roleProc) || r.has(roleHost), "have a session", roleProc)
 	case *musterv1.Endpoint: // of a post, or of a query for an address
-		if !r.has(roleProc) || !s.coversPlace(r, id.PlaceOf(q.GetProc())) {
+		if !r.has(roleProc) || !s.coversSeat(r, id.SeatOf(q.GetProc())) {
 			return noWorld(q.GetProc().GetWorld())
 		}
 		return nil
@@ -231,12 +231,12 @@ func (s *State) permitUpsert(r Rights, q *musterv1.UpsertWorldRequest) *musterv1
 		r.need(spec.GetPriority() <= 0 || r.IsAdmin(), "set a priority above 0", roleOperator))
 }
 
-// permitRank refuses a caller that may not be the member in a place of a world.
-func (s *State) permitRank(r Rights, m id.Place) *musterv1.Refusal {
+// permitRank refuses a caller that may not be the member in a seat of a world.
+func (s *State) permitRank(r Rights, m id.Seat) *musterv1.Refusal {
 	if !r.has(roleProc) || r.World != "" && r.World != m.World || r.is(musterv1.Caller_KIND_PASS) && r.caller.Rank != m.Rank {
 		return r.need(false, "join as "+m.String(), roleProc)
 	}
-	if !s.coversPlace(r, m) {
+	if !s.coversSeat(r, m) {
 		return nameTaken("join world", m.World)
 	}
 	return nil
@@ -248,7 +248,7 @@ func (s *State) permitMember(r Rights, p *musterv1.ProcRef) *musterv1.Refusal {
 	rec := s.joinedAs(p)
 	if p.GetRole() != musterv1.Role_ROLE_HOST {
 		manages := rec != nil && rec.mode() == musterv1.Mode_MODE_MANAGING_SYSTEM
-		return cmp.Or(s.permitRank(r, id.PlaceOf(p)), r.need(!manages || r.IsAdmin(), "manage the system", roleOperator))
+		return cmp.Or(s.permitRank(r, id.SeatOf(p)), r.need(!manages || r.IsAdmin(), "manage the system", roleOperator))
 	}
 	if rec != nil && r.has(roleHost) && !r.owns(s.hostAt(rec.rank)) {
 		return hostTaken(rec.machine())

@@ -33,19 +33,19 @@ type checker struct {
 	members int
 	counted State             // only its counts are used
 	worlds  map[string]*world // likewise
-	pending map[id.Place][]pendingOrder
+	pending map[id.Seat][]pendingOrder
 
 	nextMember   Slot
 	nextWorlds   []string
 	nextStops    []uint64
 	nextTarget   int            // of the first of nextStops
 	open         map[uint64]int // its targets that are not done, by generation
-	nextPending  []id.Place     // addressees; nil until that stage begins
+	nextPending  []id.Seat      // addressees; nil until that stage begins
 	pendingCount int
 }
 
 func newChecker(s *State) *checker {
-	c := &checker{s: s, worlds: map[string]*world{}, pending: map[id.Place][]pendingOrder{}}
+	c := &checker{s: s, worlds: map[string]*world{}, pending: map[id.Seat][]pendingOrder{}}
 	for name := range sorted(s.worlds) {
 		c.nextWorlds = append(c.nextWorlds, name)
 	}
@@ -96,7 +96,7 @@ func (c *checker) checkMembers() (more bool, err error) {
 
 // checkMember checks a member against its world, and counts it.
 func (c *checker) checkMember(slot Slot, rec *record) error {
-	s, m := c.s, rec.place()
+	s, m := c.s, rec.seat()
 	w := s.home(m)
 	if w == nil {
 		return fmt.Errorf("%s is in slot %d, but its world does not exist", m, slot)
@@ -131,7 +131,7 @@ func (c *checker) checkMember(slot Slot, rec *record) error {
 	}
 	if d, ok := pendingSpawn(rec, s.lastReport.at(slot)); ok {
 		if h := s.hostOf(w, m.Rank); h != nil {
-			c.pending[h.place()] = append(c.pending[h.place()], d)
+			c.pending[h.seat()] = append(c.pending[h.seat()], d)
 		}
 	}
 	return s.checkRun(w, rec)
@@ -139,7 +139,7 @@ func (c *checker) checkMember(slot Slot, rec *record) error {
 
 // checkRun checks that a rank has a host while it runs or was ordered to start.
 func (s *State) checkRun(w *world, rec *record) error {
-	m, state := rec.place(), rec.assigned()
+	m, state := rec.seat(), rec.assigned()
 	switch {
 	case state == 0 && !hasBegun(rec):
 		return fmt.Errorf("%s has neither a health nor a host", m)
@@ -162,7 +162,7 @@ func (s *State) checkHosts() error {
 	}
 	places, cohorts := 0, map[*cohort]int{}
 	for number, h := range sorted(s.pool.hosts) {
-		slot, member := s.lookup(h.place())
+		slot, member := s.lookup(h.seat())
 		if member == nil || slot != h.slot || h.rec.Number != number || s.pool.byName[member.machine()] != h || s.pool.byKey[member.key()] != h {
 			return fmt.Errorf("host %d is not indexed by its name and key, or is no member", number)
 		}
@@ -388,7 +388,7 @@ func (c *checker) checkStops() (more bool, err error) {
 // checkTarget checks a stop target, and counts it if it is not done.
 func (c *checker) checkTarget(operation uint64, op *stop, i int) error {
 	t := op.targets[i]
-	m := id.PlaceOf(t.Proc)
+	m := id.SeatOf(t.Proc)
 	if !c.s.areDrawn(t.Order) || !c.s.areDrawn(t.Unreported) || !c.s.arePast(t.DueNs) || !fits(t, maxText+2*MaxName) {
 		return fmt.Errorf("stop %d: target %s: %w", operation, m, errBounds)
 	}

@@ -10,7 +10,7 @@ import (
 // joinAssigned applies a join as a rank that a host runs. Only the program of the run may join: it
 // has the pass.
 func (s *State) joinAssigned(w *world, present *record, j *musterv1.JoinRequest) *musterv1.Outcome {
-	m := present.place()
+	m := present.seat()
 	if present.assigned() == musterv1.Assignment_STATE_ENDED || !s.hasPass(w, present, j.Pass) {
 		return refuse(musterv1.Reason_REASON_ALREADY_EXISTS,
 			"%s is run by host %q (incarnation %d): only the program that the host started may join as it", m,

@@ -19,7 +19,7 @@ import (
 //	request                              who may send it
 //	Join as a host that keeps its ranks  the agent with the key of the host
 //	Join as a rank that a host runs      its program, which has the pass of the run
-//	Join in any other place              any caller; while a lease runs, only with the holder's key or with take_over
+//	Join in any other seat               any caller; while a lease runs, only with the holder's key or with take_over
 //	Leave, Hello                         the process with the nonce of the join that made the member
 //	reports, confirm, stop_result        a session whose hello was accepted for the member
 //	post, receipt, interest              likewise: the newest such session
@@ -29,9 +29,9 @@ import (
 // their effects are checked again here. No answer, event or error contains a key, a nonce or a
 // pass. The one exception is the spawn order, which brings the pass to its host.
 
-// joinedAs returns the record of an incarnation, Detached or not; nil if its place has another one.
+// joinedAs returns the record of an incarnation, Detached or not; nil if its seat has another one.
 func (s *State) joinedAs(p *musterv1.ProcRef) *record {
-	if rec := s.holder(id.PlaceOf(p)); rec != nil && rec.incarnation == p.GetIncarnation() {
+	if rec := s.holder(id.SeatOf(p)); rec != nil && rec.incarnation == p.GetIncarnation() {
 		return rec
 	}
 	return nil
@@ -49,7 +49,7 @@ func (s *State) HostOf(rank *musterv1.ProcRef) *musterv1.ProcRef {
 // HostOfRun returns the host that may report about a run of a rank: the present one of the rank or,
 // for a run that outlived its world, the one that had it; nil if there is none.
 func (s *State) HostOfRun(rank *musterv1.ProcRef, order uint64) *musterv1.ProcRef {
-	m := id.PlaceOf(rank)
+	m := id.SeatOf(rank)
 	if _, rec := s.lookup(m); rec.spawnedBy() != order {
 		if op, i := s.unreported(s.endedAt(m.World, order), m, order); op != nil {
 			return s.hostRecord(s.hostAt(op.targets[i].Via.GetRank())).ref()
@@ -61,7 +61,7 @@ func (s *State) HostOfRun(rank *musterv1.ProcRef, order uint64) *musterv1.ProcRe
 // isHost reports whether a host may report about a run of a rank.
 func (s *State) isHost(host, rank *musterv1.ProcRef, order uint64) bool {
 	present := s.HostOfRun(rank, order)
-	return present != nil && id.PlaceOf(present) == id.PlaceOf(host) && present.Incarnation == host.GetIncarnation()
+	return present != nil && id.SeatOf(present) == id.SeatOf(host) && present.Incarnation == host.GetIncarnation()
 }
 
 // passOf returns the secret of a run of a rank; empty if there is no host. It is made of the host's

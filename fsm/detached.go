@@ -11,7 +11,7 @@ import (
 const maxDetached = 1 << 17
 
 // joinDetached stores the caller as a Detached member.
-func (s *State) joinDetached(j *musterv1.JoinRequest, m id.Place) *musterv1.Outcome {
+func (s *State) joinDetached(j *musterv1.JoinRequest, m id.Seat) *musterv1.Outcome {
 	if _, present := s.lookup(m); present != nil {
 		return refuse(musterv1.Reason_REASON_ALREADY_EXISTS,
 			"%s is a member of its world (incarnation %d): a detached member cannot take its place", m, present.incarnation)
@@ -42,8 +42,8 @@ func (s *State) joinDetached(j *musterv1.JoinRequest, m id.Place) *musterv1.Outc
 	return s.joined(0, rec)
 }
 
-// supersedeDetached takes a place from its Detached member, if it has one.
-func (s *State) supersedeDetached(m id.Place) {
+// supersedeDetached takes a seat from its Detached member, if it has one.
+func (s *State) supersedeDetached(m id.Seat) {
 	if old := s.detached[m]; old != nil {
 		s.dropDetached(m)
 		s.verdict(old.ref(), musterv1.Verdict_KIND_SUPERSEDED, 0)
@@ -51,7 +51,7 @@ func (s *State) supersedeDetached(m id.Place) {
 }
 
 func (s *State) putDetached(rec *record) {
-	if hasMoved(s.detached[rec.place()], rec) {
+	if hasMoved(s.detached[rec.seat()], rec) {
 		s.moved(rec)
 	}
 	s.keepDetached(rec)
@@ -60,11 +60,11 @@ func (s *State) putDetached(rec *record) {
 
 // keepDetached is the part of putDetached that loading needs, too.
 func (s *State) keepDetached(rec *record) {
-	s.detached[rec.place()] = rec
-	s.inOrder.Set(rec.place())
+	s.detached[rec.seat()] = rec
+	s.inOrder.Set(rec.seat())
 }
 
-func (s *State) dropDetached(m id.Place) {
+func (s *State) dropDetached(m id.Seat) {
 	rec := s.detached[m]
 	delete(s.detached, m)
 	s.inOrder.Delete(m)

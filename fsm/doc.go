@@ -12,9 +12,9 @@
 //
 // A world is a named group of processes with ranks. A process joins it as a member, or a host runs
 // the process. A host is an agent on a machine, and a member of the pool. Each rank and each name
-// of a host has one holder at a time, and each new holder gets a new incarnation. Members report
-// regularly. One that is silent for longer than its lease expires. The ranks of a host live by its
-// lease.
+// of a host is a seat with one holder at a time, and each new holder gets a new incarnation.
+// Members report regularly. One that is silent for longer than its lease expires. The ranks of a
+// host live by its lease.
 //
 // A place is the ranks of a world that run on one host together. A world waits until there are
 // hosts for all its places, and starts then.

@@ -61,7 +61,7 @@ func (s *State) applyDue(d *musterv1.Due) *musterv1.Outcome {
 	}
 	for _, p := range d.Detached {
 		if s.IsDetached(p) {
-			s.dropDetached(id.PlaceOf(p))
+			s.dropDetached(id.SeatOf(p))
 			s.targetDone(nil, p, "its session ended")
 		}
 	}

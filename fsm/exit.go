@@ -35,7 +35,7 @@ func (s *State) rankEnded(w *world, slot Slot, present *record, reported *muster
 		rec.setHealth(musterv1.Health_HEALTH_FAILED, text)
 	}
 	s.putEnded(w, slot, rec, text, first)
-	if op, i := s.unreported(w.rec, rec.place(), rec.order); op != nil {
+	if op, i := s.unreported(w.rec, rec.seat(), rec.order); op != nil {
 		s.reportedLate(op, i, text)
 	}
 	s.orderRefused(w, rec.rank)
@@ -104,7 +104,7 @@ func (s *State) putEnded(w *world, slot Slot, rec *record, text string, exit *mu
 // managerLost stops the system if rec managed it.
 func (s *State) managerLost(rec *record, what string) {
 	if rec.mode() == musterv1.Mode_MODE_MANAGING_SYSTEM && s.core.Phase == musterv1.Phase_PHASE_RUNNING {
-		s.stopEverything(0, fmt.Sprintf("%s, which manages the system, %s", rec.place(), what))
+		s.stopEverything(0, fmt.Sprintf("%s, which manages the system, %s", rec.seat(), what))
 	}
 }
 

@@ -9,14 +9,14 @@ import (
 )
 
 // applyExpire expires members whose leases have run out. A member that has reported since the
-// leader looked, or that a grace covers, keeps its place.
+// leader looked, or that a grace covers, keeps its seat.
 func (s *State) applyExpire(e *musterv1.Expire) *musterv1.Outcome {
 	if s.Braked() {
 		return &musterv1.Outcome{}
 	}
 	var lost []*record
 	for _, p := range e.Procs {
-		slot, rec := s.lookup(id.PlaceOf(p))
+		slot, rec := s.lookup(id.SeatOf(p))
 		at, ok := s.Deadline(Timer{Kind: TimerMember, Slot: slot, ID: p.GetIncarnation()})
 		if rec == nil || !ok || s.entry.stampNs <= at {
 			continue
@@ -35,14 +35,14 @@ func (s *State) applyExpire(e *musterv1.Expire) *musterv1.Outcome {
 
 // emitLost reports members that were lost together, with an event for each world.
 func (s *State) emitLost(kind musterv1.Event_Kind, what string, lost []*record) {
-	slices.SortFunc(lost, func(a, b *record) int { return a.place().Compare(b.place()) })
+	slices.SortFunc(lost, func(a, b *record) int { return a.seat().Compare(b.seat()) })
 	for len(lost) > 0 {
 		first, n := lost[0], 0
 		var ranks []uint32
 		for ; n < len(lost) && lost[n].world() == first.world() && lost[n].role() == first.role(); n++ {
 			ranks = append(ranks, lost[n].rank)
 		}
-		w := s.home(first.place())
+		w := s.home(first.seat())
 		e, machines := eventOf(w.rec, kind, lost[:n]...)
 		text := fmt.Sprintf("%s %s on %s: %s", printRanks(ranks), what, printNames(machines), first.cause())
 		if first.role() == musterv1.Role_ROLE_HOST {
@@ -64,7 +64,7 @@ func (s *State) applyUndeliverable(u *musterv1.Undeliverable) *musterv1.Outcome 
 		return &musterv1.Outcome{}
 	}
 	for _, o := range u.GetOrders() {
-		m := id.PlaceOf(o.GetProc())
+		m := id.SeatOf(o.GetProc())
 		slot, rec := s.lookup(m)
 		orders := s.pending[m]
 		if rec == nil || rec.incarnation != o.GetProc().GetIncarnation() || len(orders) == 0 || orders[0].id != o.GetOrder() {

@@ -99,7 +99,7 @@ func (s *State) explainRestart(r *musterv1.ExplainResponse, w *world) {
 		note(r, "ranks end first; when the last one has ended, attempt %d begins", w.rec.Attempt+1)
 	}
 	if stalled := w.rec.Stalled; stalled.GetNamed() {
-		if _, rec := s.lookup(id.PlaceOf(stalled.Progress.Proc)); rec != nil {
+		if _, rec := s.lookup(id.SeatOf(stalled.Progress.Proc)); rec != nil {
 			note(r, "rank %d on %s %s", rec.rank, rec.machine(), describeStall(stalled, s.core.ClockNs))
 		}
 	}
@@ -156,7 +156,7 @@ func (s *State) explainWaiting(r *musterv1.ExplainResponse, w *world) {
 }
 
 // explainMember explains one member. It returns false if there can be no such member.
-func (s *State) explainMember(r *musterv1.ExplainResponse, w *world, m id.Place) bool {
+func (s *State) explainMember(r *musterv1.ExplainResponse, w *world, m id.Seat) bool {
 	slot, rec := s.lookup(m)
 	if rec == nil {
 		n, definite := wanted(w.rec.Spec)
@@ -258,11 +258,11 @@ type oldestOrders struct {
 }
 
 type addressed struct {
-	to id.Place
+	to id.Seat
 	pendingOrder
 }
 
-func (o *oldestOrders) add(to id.Place, waiting []pendingOrder) {
+func (o *oldestOrders) add(to id.Seat, waiting []pendingOrder) {
 	o.count += uint32(len(waiting))
 	for _, d := range waiting {
 		i, _ := slices.BinarySearchFunc(o.oldest, d, func(a addressed, d pendingOrder) int { return comparePending(a.pendingOrder, d) })
@@ -293,14 +293,14 @@ func (s *State) explainAllOrders(r *musterv1.ExplainResponse, w *world) {
 }
 
 // addHostOrders adds the orders about a rank that its host has not accepted.
-func (s *State) addHostOrders(o *oldestOrders, w *world, m id.Place) {
+func (s *State) addHostOrders(o *oldestOrders, w *world, m id.Seat) {
 	h := s.hostOf(w, m.Rank)
 	if h == nil {
 		return
 	}
-	for _, d := range s.pending[h.place()] {
+	for _, d := range s.pending[h.seat()] {
 		if d.subject == m {
-			o.add(h.place(), []pendingOrder{d})
+			o.add(h.seat(), []pendingOrder{d})
 		}
 	}
 }

@@ -14,7 +14,7 @@ import (
 // HeldVerdict returns why a host must end the program that it runs under a spawn order; nil if the
 // program may continue.
 func (s *State) HeldVerdict(p *musterv1.ProcRef, order uint64) *musterv1.Verdict {
-	m := id.PlaceOf(p)
+	m := id.SeatOf(p)
 	_, rec := s.lookup(m)
 	v := &musterv1.Verdict{Kind: musterv1.Verdict_KIND_ENDED}
 	switch {
@@ -43,7 +43,7 @@ func (w *world) status() musterv1.Status {
 // reportHeld applies a host's report about a program: that it runs, or how it ended. A report about
 // a rank of another host changes nothing.
 func (s *State) reportHeld(h *musterv1.HeldRank, byItsHost bool) *musterv1.Verdict {
-	m := id.PlaceOf(h.GetProc())
+	m := id.SeatOf(h.GetProc())
 	v := s.HeldVerdict(h.GetProc(), h.GetOrder())
 	if v == nil && !byItsHost {
 		v = &musterv1.Verdict{Proc: m.Ref(0), Kind: musterv1.Verdict_KIND_SUPERSEDED, HeldOrder: h.Order}
@@ -74,7 +74,7 @@ func (s *State) reportHeld(h *musterv1.HeldRank, byItsHost bool) *musterv1.Verdi
 
 // exitedLate notes how a program ended that its world did not wait for, since its host was lost.
 func (s *State) exitedLate(h *musterv1.HeldRank) {
-	m := id.PlaceOf(h.GetProc())
+	m := id.SeatOf(h.GetProc())
 	w := s.endedAt(m.World, h.Order)
 	op, i := s.unreported(w, m, h.Order)
 	if op == nil {

@@ -198,7 +198,7 @@ func (s *State) hostReturned(h *host, earlier *record) {
 			s.setMaster(w, rec, w.rec.MasterPort)
 		}
 	}
-	if len(s.pending[h.place()]) > 0 {
+	if len(s.pending[h.seat()]) > 0 {
 		s.announce(rec)
 	}
 }
@@ -295,10 +295,10 @@ func (s *State) endRanksOf(h *host, why string, pending func(*world, Slot, *reco
 	}
 }
 
-// ranksOn yields the places of the ranks that a host has, with their worlds.
-func (s *State) ranksOn(h *host) func(func(id.Place, *world) bool) {
+// ranksOn yields the seats of the ranks that a host has, with their worlds.
+func (s *State) ranksOn(h *host) func(func(id.Seat, *world) bool) {
 	places := h.places
-	return func(yield func(id.Place, *world) bool) {
+	return func(yield func(id.Seat, *world) bool) {
 		for _, p := range places {
 			w := s.worlds[p.World]
 			from, to := ranksOf(w.rec.Spec, p.Place)
@@ -443,7 +443,7 @@ func (s *State) cordonOffender(w *world) {
 // one if no other rank there has started. The place stays until the host has refused all ranks
 // there, since it may be starting them. It returns false if the rank has failed.
 func (s *State) hostUnfit(w *world, slot Slot, rec *record, why string) (released bool) {
-	p, ok := w.places.Get(placeOfRank(w.rec.Spec, rec.rank))
+	p, ok := w.places.Get(placeOf(w.rec.Spec, rec.rank))
 	if !ok {
 		return false
 	}
@@ -472,7 +472,7 @@ func (s *State) hostUnfit(w *world, slot Slot, rec *record, why string) (release
 // orderRefused orders a host again to start what it has refused of a place, now that it has started
 // another rank there, or that one has ended.
 func (s *State) orderRefused(w *world, rank uint32) {
-	p, ok := w.places.Get(placeOfRank(w.rec.Spec, rank))
+	p, ok := w.places.Get(placeOf(w.rec.Spec, rank))
 	if !ok {
 		return
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // applyJoin makes the caller a member. A repeated join, known by its nonce, gets the same answer
-// again. A join that was delayed has no effect: it is refused as stale if its place has changed
+// again. A join that was delayed has no effect: it is refused as stale if its seat has changed
 // since the caller first sent it.
 func (s *State) applyJoin(j *musterv1.JoinRequest) *musterv1.Outcome {
 	number := s.draw()
@@ -53,7 +53,7 @@ func (s *State) applyJoin(j *musterv1.JoinRequest) *musterv1.Outcome {
 	if out := s.checkJoin(w, j, m); out != nil {
 		return out
 	}
-	if out := cmp.Or(s.checkPlace(w, j, m), s.checkJoinShare(m)); out != nil {
+	if out := cmp.Or(s.checkSeat(w, j, m), s.checkJoinShare(m)); out != nil {
 		return out
 	}
 	if w == nil {
@@ -67,7 +67,7 @@ func (s *State) applyJoin(j *musterv1.JoinRequest) *musterv1.Outcome {
 }
 
 // repeatedJoin returns the answer to a join that was applied before; nil if it was not.
-func (s *State) repeatedJoin(m id.Place, j *musterv1.JoinRequest) *musterv1.Outcome {
+func (s *State) repeatedJoin(m id.Seat, j *musterv1.JoinRequest) *musterv1.Outcome {
 	if _, present := s.lookup(m); present != nil && present.joinedWith(j.Nonce) {
 		return s.joined(s.worlds[m.World].rec.Generation, present)
 	}
@@ -101,7 +101,7 @@ func (s *State) checkGeneration(w *world, j *musterv1.JoinRequest) *musterv1.Out
 }
 
 // checkJoin refuses a join that the world, which may be nil, does not allow.
-func (s *State) checkJoin(w *world, j *musterv1.JoinRequest, m id.Place) *musterv1.Outcome {
+func (s *State) checkJoin(w *world, j *musterv1.JoinRequest, m id.Seat) *musterv1.Outcome {
 	if w == nil {
 		if old := s.latestEnded(m.World); old != nil {
 			return refuse(musterv1.Reason_REASON_WORLD_ENDED,
@@ -120,9 +120,9 @@ func (s *State) checkJoin(w *world, j *musterv1.JoinRequest, m id.Place) *muster
 	return nil
 }
 
-// checkPlace refuses a join that is older than the last change of its place, or whose place another
+// checkSeat refuses a join that is older than the last change of its seat, or whose seat another
 // member holds.
-func (s *State) checkPlace(w *world, j *musterv1.JoinRequest, m id.Place) *musterv1.Outcome {
+func (s *State) checkSeat(w *world, j *musterv1.JoinRequest, m id.Seat) *musterv1.Outcome {
 	if old := s.detached[m]; old != nil && old.incarnation > j.Issued {
 		return s.refuseStale(m)
 	}
@@ -153,8 +153,8 @@ func (s *State) checkPlace(w *world, j *musterv1.JoinRequest, m id.Place) *muste
 	return nil
 }
 
-// admit gives a place to the caller, under a new incarnation.
-func (s *State) admit(w *world, m id.Place, j *musterv1.JoinRequest) *musterv1.Outcome {
+// admit gives a seat to the caller, under a new incarnation.
+func (s *State) admit(w *world, m id.Seat, j *musterv1.JoinRequest) *musterv1.Outcome {
 	_, present := s.lookup(m)
 	if present != nil {
 		s.supersede(w, present)
@@ -181,7 +181,7 @@ func (s *State) putAlive(w *world, rec *record) {
 }
 
 // recordOfJoin makes the record of a caller that joins.
-func (s *State) recordOfJoin(m id.Place, mode musterv1.Mode, j *musterv1.JoinRequest, timeouts *musterv1.Timeouts) *record {
+func (s *State) recordOfJoin(m id.Seat, mode musterv1.Mode, j *musterv1.JoinRequest, timeouts *musterv1.Timeouts) *record {
 	labels := slices.Clone(j.Labels)
 	slices.SortFunc(labels, func(a, b *musterv1.Label) int { return strings.Compare(a.Key, b.Key) })
 	s.shared.labels(labels)
@@ -192,7 +192,7 @@ func (s *State) recordOfJoin(m id.Place, mode musterv1.Mode, j *musterv1.JoinReq
 	return rec
 }
 
-// supersede ends the present incarnation of a place; the caller stores the next one.
+// supersede ends the present incarnation of a seat; the caller stores the next one.
 func (s *State) supersede(w *world, present *record) {
 	text := fmt.Sprintf("incarnation %d on %s", present.incarnation, present.machine())
 	if !present.isAlive() {
@@ -233,14 +233,14 @@ func (s *State) applyLeave(l *musterv1.LeaveRequest) *musterv1.Outcome {
 	speaks := rec != nil && (!rec.isHosted() || rec.claimed)
 	if speaks && !rec.joinedWith(l.Nonce) {
 		return refuse(musterv1.Reason_REASON_SUPERSEDED,
-			"%s cannot leave: another process joined as incarnation %d, and only that one may leave", rec.place(), rec.incarnation)
+			"%s cannot leave: another process joined as incarnation %d, and only that one may leave", rec.seat(), rec.incarnation)
 	}
 	switch {
 	case !speaks:
 	case rec.role() == musterv1.Role_ROLE_HOST:
 		s.hostLeft(rec)
 	case rec.mode() == musterv1.Mode_MODE_DETACHED:
-		s.dropDetached(rec.place())
+		s.dropDetached(rec.seat())
 		s.targetDone(nil, rec.ref(), "left")
 	case rec.isHosted():
 		s.unclaim(s.worlds[rec.world()], rec)
@@ -253,7 +253,7 @@ func (s *State) applyLeave(l *musterv1.LeaveRequest) *musterv1.Outcome {
 
 // removeMember takes a member that leaves out of its world.
 func (s *State) removeMember(w *world, rec *record) {
-	m := rec.place()
+	m := rec.seat()
 	slot, _ := s.lookup(m)
 	s.dropMember(w, slot)
 	text := "left"
@@ -272,7 +272,7 @@ func (s *State) dateRemoval(w *world) {
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.LastRemoval = s.core.Number })
 }
 
-func (s *State) refuseStale(m id.Place) *musterv1.Outcome {
+func (s *State) refuseStale(m id.Seat) *musterv1.Outcome {
 	return s.refuseNumber(musterv1.Reason_REASON_STALE,
 		"%s has changed since the request was first sent (number %d now): send it again with issued = that number if you still mean it",
 		m, s.core.Number)

@@ -68,7 +68,7 @@ func newLoader(knows uint32) *loader {
 func (l *loader) add(body []byte) error {
 	l.checker, l.fault = nil, nil
 	if rec, lastReportNs := l.members.read(body); rec != nil {
-		m := rec.place()
+		m := rec.seat()
 		if err := l.follow(recordKey{procKind, m.World, uint64(m.Role), uint64(m.Rank)}); err != nil {
 			return err
 		}
@@ -176,7 +176,7 @@ func keyOf(r *musterv1.Record) recordKey {
 
 func (l *loader) load(r *musterv1.Record) error {
 	s := l.s
-	if p, ok := placeOf(r); ok && !isPlace(id.Place{World: p.GetWorld(), Role: p.GetRole(), Rank: p.GetRank()}, p.GetIncarnation()) {
+	if p, ok := seatOf(r); ok && !isSeat(id.Seat{World: p.GetWorld(), Role: p.GetRole(), Rank: p.GetRank()}, p.GetIncarnation()) {
 		return fmt.Errorf("%w: a record of a member without world, role, rank or incarnation", ErrStateFile)
 	}
 	if p := cmp.Or(r.GetProc(), r.GetDetached()); p.GetMode() < 0 || p.GetMode() > math.MaxUint8 {
@@ -277,7 +277,7 @@ func (l *loader) place(rec *musterv1.PlaceRecord) error {
 	for rank := from; rank < to; rank++ {
 		if slot, ok := w.members.at(rank); ok {
 			if d, ok := pendingSpawn(s.recs.at(slot), s.lastReport.at(slot)); ok {
-				s.loadPending(h.place(), d)
+				s.loadPending(h.seat(), d)
 			}
 		}
 	}
@@ -306,7 +306,7 @@ func (l *loader) openPool() {
 
 // member loads a member of a world.
 func (l *loader) member(rec *record, lastReportNs int64) error {
-	w := l.s.home(rec.place())
+	w := l.s.home(rec.seat())
 	if w == nil || rec.timeouts == nil {
 		return fmt.Errorf("%w: a proc without timeouts, or of a world that is not in the file", ErrStateFile)
 	}
@@ -320,9 +320,9 @@ func (l *loader) member(rec *record, lastReportNs int64) error {
 	return nil
 }
 
-// isPlace reports whether a member with this incarnation can exist. id.PlaceOf would turn an
+// isSeat reports whether a member with this incarnation can exist. id.SeatOf would turn an
 // invalid role into a valid one.
-func isPlace(m id.Place, incarnation uint64) bool {
+func isSeat(m id.Seat, incarnation uint64) bool {
 	return (m.World != "" && m.Role == musterv1.Role_ROLE_WORKER || m.World == "" && m.Role == musterv1.Role_ROLE_HOST) &&
 		m.Rank < id.MaxProcs && incarnation != 0
 }
@@ -334,9 +334,9 @@ func sameTimeouts(a, b *musterv1.Timeouts) bool {
 		a.DeliveryNs == b.DeliveryNs && a.ProcTimeoutNs == b.ProcTimeoutNs
 }
 
-// placeOf returns the place of a record about a member, which may be nil. ok is false for records
+// seatOf returns the seat of a record about a member, which may be nil. ok is false for records
 // about anything else.
-func placeOf(r *musterv1.Record) (p *musterv1.ProcRef, ok bool) {
+func seatOf(r *musterv1.Record) (p *musterv1.ProcRef, ok bool) {
 	switch b := r.Body.(type) {
 	case *musterv1.Record_Proc:
 		return b.Proc.Proc, true
@@ -350,7 +350,7 @@ func placeOf(r *musterv1.Record) (p *musterv1.ProcRef, ok bool) {
 
 // stopTarget adds a target to its operation. All worlds and members precede it in the file.
 func (l *loader) stopTarget(op *stop, t *musterv1.StopTarget) {
-	m := id.PlaceOf(t.Proc)
+	m := id.SeatOf(t.Proc)
 	op.index[m] = len(op.targets)
 	op.targets = append(op.targets, t)
 	if !t.Done {

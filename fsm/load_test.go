@@ -32,9 +32,9 @@ func TestSameTimeouts(t *testing.T) {
 	}
 }
 
-// TestLoader_InvalidPlace checks that a record of a member is refused without a valid place and
+// TestLoader_InvalidSeat checks that a record of a member is refused without a valid place and
 // incarnation.
-func TestLoader_InvalidPlace(t *testing.T) {
+func TestLoader_InvalidSeat(t *testing.T) {
 	good := func() *musterv1.ProcRef {
 		return &musterv1.ProcRef{World: "w", Role: musterv1.Role_ROLE_WORKER, Rank: 1<<24 - 1, Incarnation: 1}
 	}

@@ -162,7 +162,7 @@ func (s *State) worldRecord(generation uint64) *musterv1.WorldRecord {
 	return nil
 }
 
-// endedIndex returns the place of an ended world in s.ended; -1 if there is no record of it.
+// endedIndex returns the index of an ended world in s.ended; -1 if there is no record of it.
 func (s *State) endedIndex(generation uint64) int {
 	return slices.IndexFunc(s.ended, func(rec *musterv1.WorldRecord) bool { return rec.Generation == generation })
 }

@@ -17,8 +17,8 @@ type pendingOrder struct {
 	id        uint64
 	dueNs     int64
 	kind      orderKind
-	subject   id.Place // the rank to start, or the target of the stop
-	operation uint64   // of a stop
+	subject   id.Seat // the rank to start, or the target of the stop
+	operation uint64  // of a stop
 }
 
 type orderKind uint8
@@ -34,7 +34,7 @@ func comparePending(a, b pendingOrder) int { return cmp.Compare(a.id, b.id) }
 // Orders returns the pending orders of a member, ascending; nil if p is not its present
 // incarnation.
 func (s *State) Orders(p *musterv1.ProcRef) []*musterv1.Order {
-	pending := s.pending[id.PlaceOf(p)]
+	pending := s.pending[id.SeatOf(p)]
 	if len(pending) == 0 || s.Present(p) != p.GetIncarnation() {
 		return nil
 	}
@@ -72,7 +72,7 @@ func (s *State) order(to *musterv1.ProcRef, d pendingOrder) *musterv1.Order {
 }
 
 func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
-	place := placeOfRank(w.rec.Spec, rec.rank)
+	place := placeOf(w.rec.Spec, rec.rank)
 	from, to := ranksOf(w.rec.Spec, place)
 	n, _ := wanted(w.rec.Spec)
 	var devices []string
@@ -93,7 +93,7 @@ func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
 func (s *State) PendingOrders() int { return s.pendingCount }
 
 // setPending stores the pending orders of an addressee.
-func (s *State) setPending(addressee id.Place, orders []pendingOrder) {
+func (s *State) setPending(addressee id.Seat, orders []pendingOrder) {
 	s.pendingCount += len(orders) - len(s.pending[addressee])
 	if len(orders) == 0 {
 		delete(s.pending, addressee)
@@ -104,7 +104,7 @@ func (s *State) setPending(addressee id.Place, orders []pendingOrder) {
 
 // loadPending adds an order while a state is loaded. Records are not in the order of these numbers,
 // so sortPending must follow.
-func (s *State) loadPending(addressee id.Place, d pendingOrder) {
+func (s *State) loadPending(addressee id.Seat, d pendingOrder) {
 	s.setPending(addressee, append(s.pending[addressee], d))
 }
 
@@ -115,7 +115,7 @@ func (s *State) sortPending() {
 }
 
 // schedule adds pending orders, whose numbers were just drawn and so are the greatest.
-func (s *State) schedule(addressee id.Place, orders ...pendingOrder) {
+func (s *State) schedule(addressee id.Seat, orders ...pendingOrder) {
 	s.setPending(addressee, append(s.pending[addressee], orders...))
 	if rec := s.holder(addressee); rec != nil {
 		s.announce(rec)
@@ -123,7 +123,7 @@ func (s *State) schedule(addressee id.Place, orders ...pendingOrder) {
 }
 
 // cancel removes an order, if it is pending.
-func (s *State) cancel(addressee id.Place, id uint64) {
+func (s *State) cancel(addressee id.Seat, id uint64) {
 	orders := s.pending[addressee]
 	i, found := slices.BinarySearchFunc(orders, pendingOrder{id: id}, comparePending)
 	if found {
@@ -138,7 +138,7 @@ func (s *State) announce(rec *record) {
 		return
 	}
 	s.entry.effects.Orders = append(orders, rec.ref())
-	if slot, present := s.lookup(rec.place()); present != nil {
+	if slot, present := s.lookup(rec.seat()); present != nil {
 		if t, ok := s.DeliveryTimer(slot); ok {
 			s.timer(t)
 		}
@@ -151,7 +151,7 @@ func (s *State) confirm(p *musterv1.ProcRef, highest uint64) {
 	if rec == nil || highest <= rec.highestOrder() || highest > s.core.Number {
 		return
 	}
-	m := rec.place()
+	m := rec.seat()
 	changed := rec.clone()
 	changed.setHighestOrder(highest)
 	if rec.mode() == musterv1.Mode_MODE_DETACHED {
@@ -165,7 +165,7 @@ func (s *State) confirm(p *musterv1.ProcRef, highest uint64) {
 
 // accepted removes the orders up to highest from the index, and notes in their records that they
 // were accepted.
-func (s *State) accepted(addressee id.Place, highest uint64) {
+func (s *State) accepted(addressee id.Seat, highest uint64) {
 	orders := s.pending[addressee]
 	n, _ := slices.BinarySearchFunc(orders, pendingOrder{id: highest + 1}, comparePending)
 	if n == 0 {
@@ -191,18 +191,18 @@ func pendingSpawn(rec *record, lastReportNs int64) (d pendingOrder, ok bool) {
 	if rec.assigned() != musterv1.Assignment_STATE_ASSIGNED || rec.order == 0 {
 		return pendingOrder{}, false
 	}
-	return pendingOrder{id: rec.order, dueNs: lastReportNs, kind: orderSpawn, subject: rec.place()}, true
+	return pendingOrder{id: rec.order, dueNs: lastReportNs, kind: orderSpawn, subject: rec.seat()}, true
 }
 
 // isStopPending reports whether a target has an order that was not accepted.
 func isStopPending(t *musterv1.StopTarget) bool { return !t.Done && !t.Accepted && t.Order != 0 }
 
 // pendingStop returns the order of a target, and its addressee.
-func pendingStop(operation uint64, t *musterv1.StopTarget) (id.Place, pendingOrder) {
-	d := pendingOrder{id: t.Order, dueNs: t.DueNs, kind: orderStop, subject: id.PlaceOf(t.Proc), operation: operation}
+func pendingStop(operation uint64, t *musterv1.StopTarget) (id.Seat, pendingOrder) {
+	d := pendingOrder{id: t.Order, dueNs: t.DueNs, kind: orderStop, subject: id.SeatOf(t.Proc), operation: operation}
 	if t.Via == nil {
 		return d.subject, d
 	}
 	d.kind = orderStopRank
-	return id.PlaceOf(t.Via), d
+	return id.SeatOf(t.Via), d
 }

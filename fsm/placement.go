@@ -65,14 +65,14 @@ func placesOf(spec *musterv1.WorldSpec) uint32 {
 	return uint32((uint64(n) + uint64(h) - 1) / uint64(h))
 }
 
-// placeOfRank returns the index of the place that has a rank.
-func placeOfRank(spec *musterv1.WorldSpec, rank uint32) uint32 {
+// placeOf returns the index of the place that has a rank.
+func placeOf(spec *musterv1.WorldSpec, rank uint32) uint32 {
 	return rank / max(spec.GetProcsPerHost(), 1)
 }
 
 // hostOf returns the host that has a rank of w; nil if its place is vacant.
 func (s *State) hostOf(w *world, rank uint32) *host {
-	p, ok := w.places.Get(placeOfRank(w.rec.Spec, rank))
+	p, ok := w.places.Get(placeOf(w.rec.Spec, rank))
 	if !ok {
 		return nil
 	}
@@ -326,7 +326,7 @@ func (s *State) schedulePlace(w *world, p *musterv1.PlaceRecord) {
 		orders = append(orders, d)
 	}
 	if host != nil {
-		s.schedule(host.place(), orders...)
+		s.schedule(host.seat(), orders...)
 	}
 }
 
@@ -334,7 +334,7 @@ func (s *State) schedulePlace(w *world, p *musterv1.PlaceRecord) {
 func (s *State) cancelSpawn(w *world, rec *record) {
 	if d, ok := pendingSpawn(rec, 0); ok {
 		if h := s.hostOf(w, rec.rank); h != nil {
-			s.cancel(h.place(), d.id)
+			s.cancel(h.seat(), d.id)
 		}
 	}
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // The pool has all hosts, and knows what room they have left. A host is a member of the pool as a
-// proc is one of its world: its place has no world, and its number as the rank.
+// proc is one of its world: its seat has no world, and its number as the rank.
 
 // pool is the hosts, and the worlds that wait for some.
 type pool struct {
@@ -91,7 +91,7 @@ func (h *host) isReservedFor(w *musterv1.WorldRecord) bool {
 // serves reports whether the host runs worlds of a team.
 func (h *host) serves(team string) bool { return h.rec.Team == "" || h.rec.Team == team }
 
-func (h *host) place() id.Place { return id.Host(h.rec.Number) }
+func (h *host) seat() id.Seat { return id.Host(h.rec.Number) }
 
 // freeDevices returns the devices that no place has, in the order of the agent.
 func (h *host) freeDevices() []string {

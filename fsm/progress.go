@@ -27,7 +27,7 @@ func (s *State) reportProgress(host *musterv1.ProcRef, p *musterv1.RankProgress)
 	if v := s.reportHeld(&musterv1.HeldRank{Proc: p.GetProc(), Order: p.GetOrder()}, s.isHost(host, p.GetProc(), p.GetOrder())); v != nil {
 		return v
 	}
-	m := id.PlaceOf(p.Proc)
+	m := id.SeatOf(p.Proc)
 	slot, rec := s.lookup(m)
 	if !rec.isRunning() {
 		return nil
@@ -98,7 +98,7 @@ func compareStalled(a, b *musterv1.Stalled) int {
 // nameStalled names the rank of w that has stalled first. If the policy says so, w starts again.
 func (s *State) nameStalled(w *world) {
 	stalled := w.rec.Stalled
-	_, rec := s.lookup(id.PlaceOf(stalled.Progress.Proc))
+	_, rec := s.lookup(id.SeatOf(stalled.Progress.Proc))
 	if !rec.isRunning() || rec.incarnation != stalled.Progress.Proc.Incarnation {
 		s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.Stalled = nil })
 		return

@@ -50,7 +50,7 @@ func (x *extras) empty() bool {
 }
 
 // newRecord returns a record with a new incarnation.
-func (s *State) newRecord(m id.Place, mode musterv1.Mode, timeouts *musterv1.Timeouts) *record {
+func (s *State) newRecord(m id.Seat, mode musterv1.Mode, timeouts *musterv1.Timeouts) *record {
 	return &record{
 		worldName: s.shared.pointer(m.World), rank: m.Rank, incarnation: s.draw(), joinMode: uint8(mode), timeouts: timeouts,
 	}
@@ -121,14 +121,14 @@ func (r *record) setExit(exit *musterv1.Exit) {
 	r.setExtras(x)
 }
 
-func (r *record) place() id.Place { return id.Place{World: r.world(), Role: r.role(), Rank: r.rank} }
+func (r *record) seat() id.Seat { return id.Seat{World: r.world(), Role: r.role(), Rank: r.rank} }
 
 // ref returns a new reference to r; nil if r is nil.
 func (r *record) ref() *musterv1.ProcRef {
 	if r == nil {
 		return nil
 	}
-	return r.place().Ref(r.incarnation)
+	return r.seat().Ref(r.incarnation)
 }
 
 // role returns the role. Only hosts belong to no world.
@@ -227,7 +227,7 @@ func (r *record) setProgress(p *musterv1.Progress) {
 // joinedWith reports whether a join with this nonce made the record.
 func (r *record) joinedWith(nonce []byte) bool { return len(nonce) > 0 && r.nonce() == string(nonce) }
 
-// recordOf converts a message that has a place and an incarnation. It omits the time of the last
+// recordOf converts a message that has a seat and an incarnation. It omits the time of the last
 // report.
 func (i *interner) recordOf(p *musterv1.ProcRecord) *record {
 	i.labels(p.Labels)

@@ -43,7 +43,7 @@ func (v verdictList) outcome() *musterv1.Outcome {
 		return &musterv1.Outcome{}
 	}
 	slices.SortStableFunc(v, func(a, b *musterv1.Verdict) int {
-		return cmp.Or(id.PlaceOf(a.Proc).Compare(id.PlaceOf(b.Proc)), cmp.Compare(a.Proc.Incarnation, b.Proc.Incarnation))
+		return cmp.Or(id.SeatOf(a.Proc).Compare(id.SeatOf(b.Proc)), cmp.Compare(a.Proc.Incarnation, b.Proc.Incarnation))
 	})
 	return &musterv1.Outcome{Body: &musterv1.Outcome_Verdicts{Verdicts: &musterv1.Verdicts{Verdicts: v}}}
 }
@@ -51,7 +51,7 @@ func (v verdictList) outcome() *musterv1.Outcome {
 // reportGroup renews the leases of ranks whose incarnations are those of the time when the state
 // was at g.Number. Incarnations are numbers of the state, so a later one is greater.
 func (s *State) reportGroup(g *musterv1.ReportGroup, verdicts *verdictList) {
-	m := id.Place{World: g.GetRanks().GetWorld(), Role: id.RoleOf(g.GetRanks().GetRole())}
+	m := id.Seat{World: g.GetRanks().GetWorld(), Role: id.RoleOf(g.GetRanks().GetRole())}
 	w := s.home(m)
 	for from, to := range id.Intervals(g.GetRanks().GetRuns()) {
 		for m.Rank = from; m.Rank < to; m.Rank++ {
@@ -75,14 +75,14 @@ func (s *State) reportGroup(g *musterv1.ReportGroup, verdicts *verdictList) {
 func (s *State) reportMember(g *musterv1.ReportGroup, w *world, slot Slot) *musterv1.Verdict {
 	rec := s.recs.at(slot)
 	if rec.incarnation > g.Number {
-		return &musterv1.Verdict{Proc: rec.place().Ref(0), Kind: musterv1.Verdict_KIND_SUPERSEDED}
+		return &musterv1.Verdict{Proc: rec.seat().Ref(0), Kind: musterv1.Verdict_KIND_SUPERSEDED}
 	}
 	return s.renew(w, slot, rec)
 }
 
 // reportOne applies the report of one incarnation, or of a host about one rank.
 func (s *State) reportOne(r *musterv1.ProcReport) *musterv1.Verdict {
-	m := id.PlaceOf(r.Proc)
+	m := id.SeatOf(r.Proc)
 	w := s.home(m)
 	slot, rec := s.lookup(m)
 	if r.HeldOrder != 0 {
@@ -111,10 +111,10 @@ func (s *State) reportOne(r *musterv1.ProcReport) *musterv1.Verdict {
 	return nil
 }
 
-// SupersededVerdict returns the verdict for an incarnation whose place has a later one: superseded,
+// SupersededVerdict returns the verdict for an incarnation whose seat has a later one: superseded,
 // or how its own world ended.
 func (s *State) SupersededVerdict(p *musterv1.ProcRef) *musterv1.Verdict {
-	v := s.unknownOrEnded(id.PlaceOf(p), p.GetIncarnation(), p.GetIncarnation())
+	v := s.unknownOrEnded(id.SeatOf(p), p.GetIncarnation(), p.GetIncarnation())
 	if v.Kind == musterv1.Verdict_KIND_UNKNOWN {
 		v.Kind = musterv1.Verdict_KIND_SUPERSEDED
 	}
@@ -137,7 +137,7 @@ func (s *State) renew(w *world, slot Slot, rec *record) *musterv1.Verdict {
 
 // unknownOrEnded returns the verdict for a member that the state does not have: how the world ended
 // that had its name when the state was at a number, or unknown.
-func (s *State) unknownOrEnded(m id.Place, number, incarnation uint64) *musterv1.Verdict {
+func (s *State) unknownOrEnded(m id.Seat, number, incarnation uint64) *musterv1.Verdict {
 	if rec := s.endedAt(m.World, number); rec != nil {
 		return &musterv1.Verdict{Proc: m.Ref(incarnation), Kind: musterv1.Verdict_KIND_ENDED, Status: rec.Condition.Status}
 	}
@@ -194,13 +194,13 @@ func (s *State) applyHello(h *musterv1.Hello) *musterv1.Outcome {
 		}
 		return verdicts.outcome()
 	}
-	proven := map[id.Place]bool{} // the session may speak for them
+	proven := map[id.Seat]bool{} // the session may speak for them
 	for _, hm := range h.Members {
 		if rec := s.joinedAs(hm.Proc); rec != nil && !rec.joinedWith(hm.Nonce) {
 			verdicts.add(&musterv1.Verdict{Proc: hm.Proc, Kind: musterv1.Verdict_KIND_SUPERSEDED})
 			continue
 		} else if rec != nil {
-			proven[rec.place()] = true
+			proven[rec.seat()] = true
 		}
 		if v := s.reportOne(&musterv1.ProcReport{Proc: hm.Proc}); v != nil {
 			verdicts.add(v)
@@ -214,7 +214,7 @@ func (s *State) applyHello(h *musterv1.Hello) *musterv1.Outcome {
 	}
 	for _, r := range h.Ranks {
 		host := s.HostOfRun(r.Proc, r.Order)
-		byItsHost := host != nil && proven[id.PlaceOf(host)]
+		byItsHost := host != nil && proven[id.SeatOf(host)]
 		if byItsHost && r.MasterPort != 0 {
 			s.setMasterPort(s.hostAt(host.Rank), &musterv1.MasterPort{World: r.Proc.GetWorld(), Order: r.Order, Port: r.MasterPort})
 		}
@@ -226,7 +226,7 @@ func (s *State) applyHello(h *musterv1.Hello) *musterv1.Outcome {
 // greet notes that a session has opened for a member. Only such members count as agents for the
 // brake.
 func (s *State) greet(p *musterv1.ProcRef) {
-	m := id.PlaceOf(p)
+	m := id.SeatOf(p)
 	slot, rec := s.lookup(m)
 	if rec == nil || rec.greeted {
 		return // Detached, or greeted before

@@ -202,7 +202,7 @@ func (s *State) restartRank(w *world, rank uint32) {
 		s.verdict(present.ref(), musterv1.Verdict_KIND_SUPERSEDED, 0)
 	}
 	s.cancelSpawn(w, present)
-	rec := s.newRecord(present.place(), present.mode(), w.rec.Timeouts)
+	rec := s.newRecord(present.seat(), present.mode(), w.rec.Timeouts)
 	rec.machineName = present.machineName
 	rec.setAssigned(musterv1.Assignment_STATE_ASSIGNED)
 	s.replaceMember(w, slot, rec)

@@ -181,7 +181,7 @@ func (s *State) ownerOf(name string) (team string, taken bool) {
 	if old := s.latestEnded(name); old != nil {
 		return old.Team, true
 	}
-	s.inOrder.Ascend(id.Worker(name, 0), func(m id.Place) bool {
+	s.inOrder.Ascend(id.Worker(name, 0), func(m id.Seat) bool {
 		if taken = m.World == name; taken {
 			team = s.detached[m].extras().team
 		}
@@ -213,8 +213,8 @@ func (s *State) coversName(r Rights, name string) bool {
 	return !taken || r.covers(team)
 }
 
-// coversPlace is coversName for a rank, which a Detached member of another team may hold.
-func (s *State) coversPlace(r Rights, m id.Place) bool {
+// coversSeat is coversName for a rank, which a Detached member of another team may hold.
+func (s *State) coversSeat(r Rights, m id.Seat) bool {
 	rec := s.detached[m]
 	return s.coversName(r, m.World) && (rec == nil || r.covers(rec.extras().team))
 }

@@ -116,7 +116,7 @@ func (s *script) confirm(args []string, port uint32) *musterv1.Confirm {
 
 // order returns a spawn order of a rank: the n-th, or with an empty text the latest.
 func (s *script) order(rank, n string) uint64 {
-	orders := s.Spawns[id.PlaceOf(s.ref(rank+"@0"))]
+	orders := s.Spawns[id.SeatOf(s.ref(rank+"@0"))]
 	if len(orders) == 0 {
 		return 0
 	}

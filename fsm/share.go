@@ -63,7 +63,7 @@ func (s *State) checkMemberShare(more int) *musterv1.Outcome {
 
 // checkJoinShare is checkMemberShare for one that joins. Joins are frequent, so it only begins to
 // count when half of the members are there.
-func (s *State) checkJoinShare(m id.Place) *musterv1.Outcome {
+func (s *State) checkJoinShare(m id.Seat) *musterv1.Outcome {
 	if _, present := s.lookup(m); present != nil || 2*(s.recs.len()-len(s.free)+1) <= int(s.core.Settings.GetSharedMembers()) {
 		return nil
 	}

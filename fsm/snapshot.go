@@ -137,7 +137,7 @@ func (f *Frozen) records(w *fileWriter) {
 	for _, slot := range f.membersInOrder() {
 		w.member(f.recs.at(slot), f.lastReport.at(slot), procKind)
 	}
-	slices.SortFunc(f.detached, func(a, b *record) int { return a.place().Compare(b.place()) })
+	slices.SortFunc(f.detached, func(a, b *record) int { return a.seat().Compare(b.seat()) })
 	for _, rec := range f.detached {
 		w.member(rec, 0, detachedKind)
 	}

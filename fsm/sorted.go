@@ -15,8 +15,8 @@ import (
 func sorted[K cmp.Ordered, V any](m map[K]V) iter.Seq2[K, V] { return sortedBy(m, cmp.Compare[K]) }
 
 // sortedMembers yields the entries of a map in order of (world, role, rank).
-func sortedMembers[V any](m map[id.Place]V) iter.Seq2[id.Place, V] {
-	return sortedBy(m, id.Place.Compare)
+func sortedMembers[V any](m map[id.Seat]V) iter.Seq2[id.Seat, V] {
+	return sortedBy(m, id.Seat.Compare)
 }
 
 func sortedBy[K comparable, V any](m map[K]V, compare func(a, b K) int) iter.Seq2[K, V] {

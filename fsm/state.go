@@ -81,13 +81,13 @@ func newWorld() *world { return &world{} }
 type stop struct {
 	rec     *musterv1.StopRecord
 	targets []*musterv1.StopTarget
-	index   map[id.Place]int // of targets
-	open    map[uint64]int   // number of targets not done, by generation; Detached members have generation 0
-	left    int              // number of targets not done
+	index   map[id.Seat]int // of targets
+	open    map[uint64]int  // number of targets not done, by generation; Detached members have generation 0
+	left    int             // number of targets not done
 }
 
 func newStop() *stop {
-	return &stop{index: map[id.Place]int{}, open: map[uint64]int{}}
+	return &stop{index: map[id.Seat]int{}, open: map[uint64]int{}}
 }
 
 // count adds a target of w, which is nil for Detached members, or removes it. by is +1 or -1.
@@ -112,8 +112,8 @@ type State struct {
 	names        btree.Set[string] // names of worlds, in order
 	generations  btree.Set[uint64] // of worlds, in order
 	pool         pool
-	detached     map[id.Place]*record
-	inOrder      *btree.BTreeG[id.Place] // the Detached members, in order
+	detached     map[id.Seat]*record
+	inOrder      *btree.BTreeG[id.Seat] // the Detached members, in order
 	stops        map[uint64]*stop
 	ended        []*musterv1.WorldRecord // oldest end first
 	outcomes     outcomeTable
@@ -132,8 +132,8 @@ type State struct {
 	unhealthy  uint32   // number of supervised members that are not healthy
 	shared     interner // strings in their records
 
-	pending      map[id.Place][]pendingOrder // derived: due orders by addressee, ascending, see pending.go
-	pendingCount int                         // how many those are
+	pending      map[id.Seat][]pendingOrder // derived: due orders by addressee, ascending, see pending.go
+	pendingCount int                        // how many those are
 
 	entry entryContext
 }
@@ -158,15 +158,15 @@ func New() *State {
 		nodes:        map[string]*musterv1.NodeRecord{},
 		worlds:       map[string]*world{},
 		byGeneration: map[uint64]*world{},
-		detached:     map[id.Place]*record{},
-		inOrder:      btree.NewBTreeGOptions(func(a, b id.Place) bool { return a.Compare(b) < 0 }, btree.Options{NoLocks: true}),
+		detached:     map[id.Seat]*record{},
+		inOrder:      btree.NewBTreeGOptions(func(a, b id.Seat) bool { return a.Compare(b) < 0 }, btree.Options{NoLocks: true}),
 		stops:        map[uint64]*stop{},
 		outcomes:     outcomeTable{worlds: map[uint64]worldOutcomes{}},
 		pool:         newPool(),
 		requests:     newRequestTable(),
 		events:       newEventLog(),
 		access:       newAccessTable(),
-		pending:      map[id.Place][]pendingOrder{},
+		pending:      map[id.Seat][]pendingOrder{},
 	}
 }
 
@@ -176,8 +176,8 @@ func (s *State) draw() uint64 {
 	return s.core.Number
 }
 
-// home returns the world of a place, or for a host the pool; nil if there is no such world.
-func (s *State) home(m id.Place) *world {
+// home returns the world of a seat, or for a host the pool; nil if there is no such world.
+func (s *State) home(m id.Seat) *world {
 	switch {
 	case m.Role != musterv1.Role_ROLE_HOST:
 		return s.worlds[m.World]
@@ -187,8 +187,8 @@ func (s *State) home(m id.Place) *world {
 	return nil
 }
 
-// lookup returns a proc or a host; nil if its place is vacant.
-func (s *State) lookup(m id.Place) (Slot, *record) {
+// lookup returns a proc or a host; nil if its seat is vacant.
+func (s *State) lookup(m id.Seat) (Slot, *record) {
 	w := s.home(m)
 	if w == nil {
 		return 0, nil
@@ -245,7 +245,7 @@ func (s *State) replaceMember(w *world, slot Slot, rec *record) {
 // dropMember removes a member.
 func (s *State) dropMember(w *world, slot Slot) {
 	rec := s.recs.at(slot)
-	m := rec.place()
+	m := rec.seat()
 	s.touch(w)
 	s.count(w, rec, -1)
 	w.members.drop(m.Rank)

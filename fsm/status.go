@@ -55,19 +55,19 @@ func (s *State) heldBackBy() []string {
 	return old
 }
 
-// Present returns the incarnation that holds a place now, as a member of a world or Detached; 0 if
-// the place is vacant.
+// Present returns the incarnation that holds a seat now, as a member of a world or Detached; 0 if
+// the seat is vacant.
 func (s *State) Present(p *musterv1.ProcRef) uint64 {
-	if rec := s.holder(id.PlaceOf(p)); rec != nil {
+	if rec := s.holder(id.SeatOf(p)); rec != nil {
 		return rec.incarnation
 	}
 	return 0
 }
 
-// LastReportNs returns the cluster clock at the last report of the present member of a place; 0 for
-// a vacant place and for Detached members.
+// LastReportNs returns the cluster clock at the last report of the present member of a seat; 0 for
+// a vacant seat and for Detached members.
 func (s *State) LastReportNs(p *musterv1.ProcRef) int64 {
-	slot, rec := s.lookup(id.PlaceOf(p))
+	slot, rec := s.lookup(id.SeatOf(p))
 	if rec == nil {
 		return 0
 	}
@@ -83,7 +83,7 @@ type Members struct {
 // Members returns the members of a world that have a role, without Detached ones. An unknown world
 // has none.
 func (s *State) Members(world string, role musterv1.Role) Members {
-	w := s.home(id.Place{World: world, Role: id.RoleOf(role)})
+	w := s.home(id.Seat{World: world, Role: id.RoleOf(role)})
 	if w == nil {
 		return Members{s, &rankTable{}}
 	}
@@ -102,7 +102,7 @@ func (m Members) Incarnation(rank uint32) uint64 {
 	return m.s.recs.at(slot).incarnation
 }
 
-// Holder returns the member that has the place, or the name of a host, that a join asks for; nil if
+// Holder returns the member that has the seat, or the name of a host, that a join asks for; nil if
 // it is free.
 func (s *State) Holder(j *musterv1.JoinRequest) *musterv1.ProcRef {
 	if j.GetRole() == musterv1.Role_ROLE_HOST {
@@ -119,7 +119,7 @@ func (s *State) Answered(meta *musterv1.RequestMeta) bool {
 
 // IsDetached reports whether p is a Detached member under its incarnation.
 func (s *State) IsDetached(p *musterv1.ProcRef) bool {
-	rec := s.detached[id.PlaceOf(p)]
+	rec := s.detached[id.SeatOf(p)]
 	return rec != nil && rec.incarnation == p.GetIncarnation()
 }
 
@@ -130,8 +130,8 @@ const MaxDetached = 4096
 // rank); nil starts at the first.
 func (s *State) DetachedMembers(after *musterv1.ProcRef) []*musterv1.ProcRef {
 	var out []*musterv1.ProcRef
-	s.inOrder.Ascend(id.PlaceOf(after), func(m id.Place) bool {
-		if after == nil || m != id.PlaceOf(after) {
+	s.inOrder.Ascend(id.SeatOf(after), func(m id.Seat) bool {
+		if after == nil || m != id.SeatOf(after) {
 			out = append(out, s.detached[m].ref())
 		}
 		return len(out) < MaxDetached

@@ -220,14 +220,14 @@ func (s *State) finishWithoutHost(op *stop, w *world, i int) {
 
 // expectReport notes that the host of a target may still report how its program ended.
 func (s *State) expectReport(op *stop, i int) {
-	if _, rec := s.lookup(id.PlaceOf(op.targets[i].Proc)); op.targets[i].Via != nil {
+	if _, rec := s.lookup(id.SeatOf(op.targets[i].Proc)); op.targets[i].Via != nil {
 		s.updateTarget(op, i, func(t *musterv1.StopTarget) { t.Unreported = rec.spawnedBy() })
 	}
 }
 
 // unreported returns the target of a world's stop for a run of a rank, if its host may still report
 // how it ended. Otherwise the operation is nil. w may be nil.
-func (s *State) unreported(w *musterv1.WorldRecord, m id.Place, order uint64) (op *stop, i int) {
+func (s *State) unreported(w *musterv1.WorldRecord, m id.Seat, order uint64) (op *stop, i int) {
 	if op = s.stops[w.GetStop()]; op == nil || order == 0 {
 		return nil, 0
 	}
@@ -246,7 +246,7 @@ func (s *State) reportedLate(op *stop, i int, outcome string) {
 // cancelRank ends a rank whose host has not accepted the order to start it.
 func (s *State) cancelRank(w *world, p *record, reason string) {
 	s.cancelSpawn(w, p)
-	slot, _ := s.lookup(p.place())
+	slot, _ := s.lookup(p.seat())
 	rec := p.clone()
 	rec.setHealth(musterv1.Health_HEALTH_STOPPED, clip("was not started: "+reason))
 	rec.setAssigned(musterv1.Assignment_STATE_ENDED)
@@ -257,7 +257,7 @@ func (s *State) cancelRank(w *world, p *record, reason string) {
 // stores the target.
 func (s *State) addTarget(op *stop, w *world, p *record) int {
 	i := len(op.targets)
-	op.index[p.place()] = i
+	op.index[p.seat()] = i
 	op.targets = append(op.targets, &musterv1.StopTarget{Operation: op.rec.Operation, Proc: p.ref(), Place: uint32(i + 1)})
 	op.count(w, +1)
 	return i
@@ -314,7 +314,7 @@ func (s *State) openTarget(w *world, p *musterv1.ProcRef) (op *stop, i int) {
 	if op = s.stops[operation]; op == nil || op.rec.Done {
 		return nil, 0
 	}
-	i, ok := op.index[id.PlaceOf(p)]
+	i, ok := op.index[id.SeatOf(p)]
 	if !ok || op.targets[i].Done || op.targets[i].Proc.Incarnation != p.GetIncarnation() {
 		return nil, 0
 	}
@@ -327,7 +327,7 @@ func (s *State) isStopTarget(w *world, rec *record) bool {
 	if op == nil {
 		return false
 	}
-	i, ok := op.index[rec.place()]
+	i, ok := op.index[rec.seat()]
 	return ok && op.targets[i].Proc.Incarnation == rec.incarnation
 }
 
@@ -346,9 +346,9 @@ func (s *State) applyStopResult(r *musterv1.StopResult) {
 		return
 	}
 	if w == nil {
-		s.dropDetached(rec.place())
+		s.dropDetached(rec.seat())
 	} else if rec.isAlive() {
-		slot, _ := s.lookup(rec.place())
+		slot, _ := s.lookup(rec.seat())
 		rec = rec.clone()
 		rec.setHealth(musterv1.Health_HEALTH_STOPPED, op.rec.Reason)
 		s.replaceMember(w, slot, rec)

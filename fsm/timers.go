@@ -231,7 +231,7 @@ func (s *State) startDeadline(w *world) (atNs int64, ok bool) {
 // and it has not reported, for its delivery timeout under one leader.
 func (s *State) deliveryDeadline(slot Slot) (atNs int64, ok bool) {
 	rec := s.recs.at(slot)
-	orders := s.pending[rec.place()]
+	orders := s.pending[rec.seat()]
 	if len(orders) == 0 || !rec.isAlive() {
 		return 0, false
 	}
@@ -266,10 +266,10 @@ func (s *State) Observe(passed []Timer) (expire *musterv1.Expire, due *musterv1.
 			due.Ended = append(due.Ended, t.ID)
 		case TimerDelivery:
 			p := s.recs.at(t.Slot).ref()
-			overdue.Orders = append(overdue.Orders, &musterv1.OverdueOrder{Proc: p, Order: s.pending[id.PlaceOf(p)][0].id})
+			overdue.Orders = append(overdue.Orders, &musterv1.OverdueOrder{Proc: p, Order: s.pending[id.SeatOf(p)][0].id})
 		}
 	}
-	slices.SortFunc(expire.Procs, func(a, b *musterv1.ProcRef) int { return id.PlaceOf(a).Compare(id.PlaceOf(b)) })
-	slices.SortFunc(overdue.Orders, func(a, b *musterv1.OverdueOrder) int { return id.PlaceOf(a.Proc).Compare(id.PlaceOf(b.Proc)) })
+	slices.SortFunc(expire.Procs, func(a, b *musterv1.ProcRef) int { return id.SeatOf(a).Compare(id.SeatOf(b)) })
+	slices.SortFunc(overdue.Orders, func(a, b *musterv1.OverdueOrder) int { return id.SeatOf(a.Proc).Compare(id.SeatOf(b.Proc)) })
 	return expire, due, overdue
 }

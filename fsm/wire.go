@@ -102,14 +102,14 @@ type memberReader struct {
 }
 
 // read reads a Record of a member of a world. It returns nil if body is anything else, differs from
-// what appendMember writes, or has no valid place. The caller then needs protobuf.
+// what appendMember writes, or has no valid seat. The caller then needs protobuf.
 func (r *memberReader) read(body []byte) (rec *record, lastReportNs int64) {
 	whole := fieldReader{left: body}
 	proc := fieldReader{left: whole.bytes(protowire.Number(procKind))}
 	ref := fieldReader{left: proc.bytes(1)}
 
 	rec = &record{worldName: r.shared.pointerTo(ref.text(1))}
-	place := id.Place{World: rec.world(), Role: musterv1.Role(ref.number(2)), Rank: uint32(ref.number(3))}
+	place := id.Seat{World: rec.world(), Role: musterv1.Role(ref.number(2)), Rank: uint32(ref.number(3))}
 	rec.rank = place.Rank
 	rec.incarnation = ref.number(4)
 
@@ -153,7 +153,7 @@ func (r *memberReader) read(body []byte) (rec *record, lastReportNs int64) {
 	x.team = string(proc.text(18))
 	x.sinceMs = int64(proc.number(19))
 	rec.setExtras(x)
-	if !whole.done() || !proc.done() || !ref.done() || !run.done() || mode > math.MaxUint8 || !isPlace(place, rec.incarnation) {
+	if !whole.done() || !proc.done() || !ref.done() || !run.done() || mode > math.MaxUint8 || !isSeat(place, rec.incarnation) {
 		return nil, 0
 	}
 	return rec, lastReportNs

@@ -56,7 +56,7 @@ func TestAppendMember_EncodesLikeProtobuf(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			want := encodedMember(t, p)
 			rec := shared.recordOf(proto.CloneOf(p))
-			require.Equal(t, id.PlaceOf(p.Proc), rec.place())
+			require.Equal(t, id.SeatOf(p.Proc), rec.seat())
 			require.Equal(t, len(p.Nonce) > 0, rec.joinedWith(p.Nonce), "an empty nonce never matches")
 			require.False(t, rec.joinedWith(append(bytes.Clone(p.Nonce), 0)))
 			require.True(t, proto.Equal(p.Proc, rec.ref()))

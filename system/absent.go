@@ -21,7 +21,7 @@ const (
 )
 
 // absentees records when the session of a member ended in this term. Another machine may take the
-// member's place without waiting for its lease. Safe for concurrent use.
+// member's seat without waiting for its lease. Safe for concurrent use.
 type absentees struct {
 	pruning sync.Mutex
 
@@ -71,7 +71,7 @@ func (a *absentees) pruneIfFull(state State) {
 	}
 }
 
-// prune removes members that no longer hold their place. It reads the state in chunks, so that
+// prune removes members that no longer hold their seat. It reads the state in chunks, so that
 // the lock is held briefly.
 func (a *absentees) prune(state State) {
 	a.mu.Lock()
@@ -89,7 +89,7 @@ func (a *absentees) prune(state State) {
 	}
 }
 
-// holderGone returns the last report time of the member that holds the place of a Join, if its
+// holderGone returns the last report time of the member that holds the seat of a Join, if its
 // session ended in this term more than a grace ago; otherwise 0. The grace covers short network
 // failures. If the member has had no session in this term, it may still be reconnecting, so its
 // lease decides.

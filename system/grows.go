@@ -7,7 +7,7 @@ import (
 
 // GrowsState reports whether a command adds something new to the state. Such commands are refused
 // while the disk is nearly full. Reports, stops, drains, exits, leaves, deletions, joins of a
-// member that already has its place, and repeated requests are accepted. So are settings, since
+// member that already has its seat, and repeated requests are accepted. So are settings, since
 // some make the state smaller.
 func GrowsState(s *fsm.State, c *musterv1.Command) bool {
 	switch b := c.GetBody().(type) {

@@ -183,7 +183,7 @@ func (s *Session) Check(a *musterv1.Answer) error {
 
 func (s *Session) checkOwn(p *musterv1.ProcRef) error {
 	if !s.reporter.speaksFor(p) {
-		return fmt.Errorf("incarnation %d of %s: %w", p.GetIncarnation(), id.PlaceOf(p), ErrNotSpeaker)
+		return fmt.Errorf("incarnation %d of %s: %w", p.GetIncarnation(), id.SeatOf(p), ErrNotSpeaker)
 	}
 	return nil
 }
@@ -198,7 +198,7 @@ func (s *Session) checkRank(a *musterv1.Answer, p *musterv1.ProcRef, order uint6
 	case host != nil && s.reporter.speaksFor(host):
 		a.Host = host
 	case !over || !s.reporter.speaksForHost():
-		return fmt.Errorf("the host of %s: %w", id.PlaceOf(p), ErrNotSpeaker)
+		return fmt.Errorf("the host of %s: %w", id.SeatOf(p), ErrNotSpeaker)
 	}
 	return nil
 }

@@ -32,7 +32,7 @@ type group struct {
 
 // member returns an incarnation of a rank.
 func (g group) member(rank uint32, incarnation uint64) subject {
-	return subject{Member: id.Member{Place: id.Place{World: g.world, Role: g.role, Rank: rank}, Incarnation: incarnation}}
+	return subject{Member: id.Member{Seat: id.Seat{World: g.world, Role: g.role, Rank: rank}, Incarnation: incarnation}}
 }
 
 func (g group) compare(o group) int {

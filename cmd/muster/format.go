@@ -142,7 +142,7 @@ func labelsText(labels []*musterv1.Label) string {
 }
 
 // procText returns the full name of a proc, such as train[3].
-func procText(proc *musterv1.ProcRef) string { return id.PlaceOf(proc).String() }
+func procText(proc *musterv1.ProcRef) string { return id.SeatOf(proc).String() }
 
 // healthText returns the health of a member with its exit code or failed actors. Before the first
 // report it is the state of the assignment: Assigned, Accepted or Started.

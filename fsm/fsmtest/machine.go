@@ -24,7 +24,7 @@ type Machine struct {
 	// Passes are the secrets by which programs claim their ranks, by spawn order.
 	Passes map[uint64]string
 	// Spawns are the spawn orders of each rank, oldest first.
-	Spawns map[id.Place][]uint64
+	Spawns map[id.Seat][]uint64
 
 	nonces map[uint64][]byte // of joins, by incarnation
 }
@@ -40,7 +40,7 @@ const SeedMicros = 1000
 
 // NewMachine returns a Machine with an empty state. Call Start to begin the first term.
 func NewMachine() *Machine {
-	return &Machine{State: fsm.New(), nonces: map[uint64][]byte{}, Passes: map[uint64]string{}, Spawns: map[id.Place][]uint64{}}
+	return &Machine{State: fsm.New(), nonces: map[uint64][]byte{}, Passes: map[uint64]string{}, Spawns: map[id.Seat][]uint64{}}
 }
 
 // Start begins a new leadership term.
@@ -96,7 +96,7 @@ func (m *Machine) learn(e *musterv1.Entry, applied fsm.Applied) {
 		for _, o := range m.State.Orders(p) {
 			if spawn := o.GetSpawn(); spawn != nil {
 				m.Passes[o.Id] = spawn.Pass
-				if rank := id.PlaceOf(spawn.Proc); !slices.Contains(m.Spawns[rank], o.Id) {
+				if rank := id.SeatOf(spawn.Proc); !slices.Contains(m.Spawns[rank], o.Id) {
 					m.Spawns[rank] = append(m.Spawns[rank], o.Id)
 				}
 			}

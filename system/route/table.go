@@ -40,13 +40,13 @@ type Table struct {
 	wake   chan struct{} // capacity 1
 
 	mu        sync.Mutex
-	interests map[id.Member]map[id.Place]location
-	byWorker  map[id.Place]map[id.Member]struct{} // the inverse
+	interests map[id.Member]map[id.Seat]location
+	byWorker  map[id.Seat]map[id.Member]struct{} // the inverse
 	count     int
 	capacity  int // in interests: maxAll
 
 	movedMu  sync.Mutex
-	moved    []id.Place
+	moved    []id.Seat
 	worlds   map[string]bool // worlds that moved as a whole
 	overflow bool            // moved was full
 }
@@ -56,7 +56,7 @@ type Table struct {
 func NewTable(locate func(member, worker *musterv1.ProcRef) *musterv1.Located, send func(*musterv1.AddressUpdate)) *Table {
 	return &Table{
 		locate: locate, send: send, wake: make(chan struct{}, 1), capacity: maxAll,
-		interests: map[id.Member]map[id.Place]location{}, byWorker: map[id.Place]map[id.Member]struct{}{}, worlds: map[string]bool{},
+		interests: map[id.Member]map[id.Seat]location{}, byWorker: map[id.Seat]map[id.Member]struct{}{}, worlds: map[string]bool{},
 	}
 }
 
@@ -65,7 +65,7 @@ func NewTable(locate func(member, worker *musterv1.ProcRef) *musterv1.Located, s
 func (t *Table) Add(member, worker *musterv1.ProcRef) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	m, w := id.MemberOf(member), id.PlaceOf(worker)
+	m, w := id.MemberOf(member), id.SeatOf(worker)
 	if _, ok := t.interests[m][w]; !ok && t.set(m, w, location{}) {
 		t.refresh(m, w)
 	}
@@ -78,10 +78,10 @@ func (t *Table) Update(i *musterv1.Interest) {
 	defer t.mu.Unlock()
 	m := id.MemberOf(i.GetMember())
 	for _, f := range i.GetForget() {
-		t.remove(m, id.PlaceOf(f))
+		t.remove(m, id.SeatOf(f))
 	}
 	for _, known := range i.GetKnown() {
-		w := id.PlaceOf(known.GetProc())
+		w := id.SeatOf(known.GetProc())
 		if t.set(m, w, locationOf(known)) {
 			t.refresh(m, w)
 		} else {
@@ -89,7 +89,7 @@ func (t *Table) Update(i *musterv1.Interest) {
 		}
 	}
 	for _, asked := range i.GetAsk() {
-		w := id.PlaceOf(asked)
+		w := id.SeatOf(asked)
 		if t.set(m, w, location{}) {
 			t.update(m, w, t.locateFor(m, w))
 		} else {
@@ -119,7 +119,7 @@ func (t *Table) Len() int {
 
 // set stores an interest and what the member knows. It returns false if there are too many
 // interests. It is called with mu held, like all methods below up to Moved.
-func (t *Table) set(m id.Member, w id.Place, known location) bool {
+func (t *Table) set(m id.Member, w id.Seat, known location) bool {
 	if _, ok := t.interests[m][w]; !ok {
 		if len(t.interests[m]) >= maxInterests || t.count >= t.capacity && !t.evictFor(m) {
 			return false
@@ -127,7 +127,7 @@ func (t *Table) set(m id.Member, w id.Place, known location) bool {
 		t.count++
 	}
 	if t.interests[m] == nil {
-		t.interests[m] = map[id.Place]location{}
+		t.interests[m] = map[id.Seat]location{}
 	}
 	if t.byWorker[w] == nil {
 		t.byWorker[w] = map[id.Member]struct{}{}
@@ -157,7 +157,7 @@ func (t *Table) evictFor(m id.Member) bool {
 	return t.count < t.capacity
 }
 
-func (t *Table) remove(m id.Member, w id.Place) {
+func (t *Table) remove(m id.Member, w id.Seat) {
 	if _, ok := t.interests[m][w]; !ok {
 		return
 	}
@@ -174,7 +174,7 @@ func (t *Table) remove(m id.Member, w id.Place) {
 
 // refresh sends m the location of w if it has changed. It ignores a new incarnation if w has no
 // address, as before. The lock is held from reading to sending, which keeps updates in order.
-func (t *Table) refresh(m id.Member, w id.Place) {
+func (t *Table) refresh(m id.Member, w id.Seat) {
 	now, known := t.locateFor(m, w), t.interests[m][w]
 	switch {
 	case now.GetAddress() == "" && known.address == "":
@@ -185,18 +185,18 @@ func (t *Table) refresh(m id.Member, w id.Place) {
 }
 
 // locateFor returns the location of w. A simulated address depends on the member that uses it.
-func (t *Table) locateFor(m id.Member, w id.Place) *musterv1.Located {
-	to, from := t.locate(m.Ref(), w.Ref(0)), t.locate(m.Ref(), m.Place.Ref(0))
+func (t *Table) locateFor(m id.Member, w id.Seat) *musterv1.Located {
+	to, from := t.locate(m.Ref(), w.Ref(0)), t.locate(m.Ref(), m.Seat.Ref(0))
 	address := id.Address(to.GetAddress()).SeenFrom(id.Address(from.GetAddress()))
 	return &musterv1.Located{Proc: to.GetProc(), Address: string(address)}
 }
 
-func (t *Table) update(m id.Member, w id.Place, now *musterv1.Located) {
+func (t *Table) update(m id.Member, w id.Seat, now *musterv1.Located) {
 	t.interests[m][w] = locationOf(now)
 	t.send(&musterv1.AddressUpdate{Member: m.Ref(), Located: now})
 }
 
-func (t *Table) refuse(m id.Member, w id.Place) {
+func (t *Table) refuse(m id.Member, w id.Seat) {
 	t.send(&musterv1.AddressUpdate{Member: m.Ref(), Located: &musterv1.Located{Proc: w.Ref(0)}, Refused: true})
 }
 
@@ -212,7 +212,7 @@ func (t *Table) Moved(workers []*musterv1.ProcRef, worlds []string) {
 			t.overflow = true
 			break
 		}
-		t.moved = append(t.moved, id.PlaceOf(p))
+		t.moved = append(t.moved, id.SeatOf(p))
 	}
 	for _, w := range worlds {
 		t.worlds[w] = true
@@ -246,10 +246,10 @@ func (t *Table) Run(ctx context.Context) {
 }
 
 // workers returns the workers of some or all worlds in which a member is interested.
-func (t *Table) workers(worlds map[string]bool, all bool) []id.Place {
+func (t *Table) workers(worlds map[string]bool, all bool) []id.Seat {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	var out []id.Place
+	var out []id.Seat
 	for w := range t.byWorker {
 		if all || worlds[w.World] {
 			out = append(out, w)
@@ -259,7 +259,7 @@ func (t *Table) workers(worlds map[string]bool, all bool) []id.Place {
 }
 
 // refreshAll sends the location of a worker to all interested members.
-func (t *Table) refreshAll(w id.Place) {
+func (t *Table) refreshAll(w id.Seat) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for m := range t.byWorker[w] {

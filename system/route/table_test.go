@@ -15,12 +15,12 @@ import (
 // fixture is a Table with addresses that the test sets. It records the updates.
 type fixture struct {
 	*Table
-	at   map[id.Place]*musterv1.Located
+	at   map[id.Seat]*musterv1.Located
 	sent []string
 }
 
 func newFixture() *fixture {
-	f := &fixture{at: map[id.Place]*musterv1.Located{}}
+	f := &fixture{at: map[id.Seat]*musterv1.Located{}}
 	f.Table = NewTable(f.find, func(u *musterv1.AddressUpdate) {
 		text := fmt.Sprintf("%d: %d=%s/%d", u.Member.Rank, u.Located.Proc.Rank, u.Located.Address, u.Located.Proc.Incarnation)
 		if u.Refused {
@@ -32,7 +32,7 @@ func newFixture() *fixture {
 }
 
 func (f *fixture) find(_, p *musterv1.ProcRef) *musterv1.Located {
-	if l := f.at[id.PlaceOf(p)]; l != nil {
+	if l := f.at[id.SeatOf(p)]; l != nil {
 		return l
 	}
 	return &musterv1.Located{Proc: proc(p.Rank, 0)}

@@ -59,7 +59,7 @@ type inbox struct {
 	// The number of the last message of each sender. After senderMemory the recent numbers become the
 	// old ones, and the old ones are forgotten.
 	recent, old map[sender]uint64
-	processes   map[id.Place]int // in recent
+	processes   map[id.Seat]int // in recent
 	rotated     time.Time
 }
 
@@ -73,12 +73,12 @@ type listening struct {
 
 // sender is a process that posts.
 type sender struct {
-	id.Place
+	id.Seat
 	stream uint64
 }
 
 func newInbox(m *Member) *inbox {
-	return &inbox{member: m, queues: map[listening]chan Message{}, recent: map[sender]uint64{}, processes: map[id.Place]int{}, rotated: time.Now()}
+	return &inbox{member: m, queues: map[listening]chan Message{}, recent: map[sender]uint64{}, processes: map[id.Seat]int{}, rotated: time.Now()}
 }
 
 // Handle registers f for messages to an actor of this member, "name" or "name[pid]", or to a port,
@@ -142,9 +142,9 @@ func (b *inbox) close() {
 func (b *inbox) take(p *musterv1.Post) musterv1.Delivery {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	from := sender{id.PlaceOf(p.GetFrom().GetProc()), p.GetStream()}
+	from := sender{id.SeatOf(p.GetFrom().GetProc()), p.GetStream()}
 	if time.Since(b.rotated) >= senderMemory {
-		b.old, b.recent, b.processes, b.rotated = b.recent, map[sender]uint64{}, map[id.Place]int{}, time.Now()
+		b.old, b.recent, b.processes, b.rotated = b.recent, map[sender]uint64{}, map[id.Seat]int{}, time.Now()
 	}
 	last, isRecent := b.recent[from]
 	if p.GetSeq() <= max(last, b.old[from]) {
@@ -158,11 +158,11 @@ func (b *inbox) take(p *musterv1.Post) musterv1.Delivery {
 	switch {
 	case queue == nil:
 		return musterv1.Delivery_DELIVERY_NO_HANDLER
-	case len(queue) == cap(queue), !isRecent && (len(b.recent) == maxSenders || b.processes[from.Place] == maxProcesses):
+	case len(queue) == cap(queue), !isRecent && (len(b.recent) == maxSenders || b.processes[from.Seat] == maxProcesses):
 		return musterv1.Delivery_DELIVERY_BUSY
 	}
 	if !isRecent {
-		b.processes[from.Place]++
+		b.processes[from.Seat]++
 	}
 	b.recent[from] = p.GetSeq()
 	queue <- Message{
@@ -176,7 +176,7 @@ func (b *inbox) take(p *musterv1.Post) musterv1.Delivery {
 func (s *session) deliver(p *musterv1.Post) {
 	m := s.member
 	me := m.Proc()
-	if id.PlaceOf(p.GetTo().GetProc()) != id.PlaceOf(me) || me.GetRole() == musterv1.Role_ROLE_HOST {
+	if id.SeatOf(p.GetTo().GetProc()) != id.SeatOf(me) || me.GetRole() == musterv1.Role_ROLE_HOST {
 		return
 	}
 	s.send(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Receipt{Receipt: &musterv1.Receipt{

@@ -156,7 +156,7 @@ func (p *Posted) setEndpoints(m *Member, post Post) error {
 	return nil
 }
 
-func (m *Member) procID() id.ProcID { return id.PlaceOf(m.Proc()).ProcID() }
+func (m *Member) procID() id.ProcID { return id.SeatOf(m.Proc()).ProcID() }
 
 // endpointOf returns nil if ref is neither an actor nor a port.
 func endpointOf(ref id.Ref) *musterv1.Endpoint {
@@ -173,7 +173,7 @@ func endpointOf(ref id.Ref) *musterv1.Endpoint {
 
 // refOf returns the port, actor or proc that e names.
 func refOf(e *musterv1.Endpoint) id.Ref {
-	proc := id.PlaceOf(e.GetProc()).ProcID()
+	proc := id.SeatOf(e.GetProc()).ProcID()
 	actor := id.ActorID{Proc: proc, Actor: e.GetActor(), PID: e.GetPid()}
 	switch {
 	case e.GetActor() == "":

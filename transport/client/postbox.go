@@ -34,7 +34,7 @@ type postbox struct {
 	// mu guards the rest. The methods that do not lock it need it held.
 	mu        sync.Mutex
 	seq       uint64
-	queues    map[id.Place]*postQueue // by receiver
+	queues    map[id.Seat]*postQueue // by receiver
 	bySeq     map[uint64]*Posted
 	bytes     int
 	scheduled []*Posted // to be sent
@@ -50,7 +50,7 @@ type postQueue struct {
 }
 
 func newPostbox(poke func()) *postbox {
-	return &postbox{poke: poke, stream: max(rand.Uint64(), 1), queues: map[id.Place]*postQueue{}, bySeq: map[uint64]*Posted{}}
+	return &postbox{poke: poke, stream: max(rand.Uint64(), 1), queues: map[id.Seat]*postQueue{}, bySeq: map[uint64]*Posted{}}
 }
 
 func (b *postbox) add(p *Posted, timeout time.Duration) error {
@@ -68,7 +68,7 @@ func (b *postbox) add(p *Posted, timeout time.Duration) error {
 	q := b.queue(p)
 	if q == nil {
 		q = &postQueue{reason: musterv1.Delivery_DELIVERY_UNANSWERED}
-		b.queues[id.PlaceOf(p.to.Proc)] = q
+		b.queues[id.SeatOf(p.to.Proc)] = q
 	}
 	q.posts = append(q.posts, p)
 	b.bySeq[p.seq] = p
@@ -77,7 +77,7 @@ func (b *postbox) add(p *Posted, timeout time.Duration) error {
 	return nil
 }
 
-func (b *postbox) queue(p *Posted) *postQueue { return b.queues[id.PlaceOf(p.to.Proc)] }
+func (b *postbox) queue(p *Posted) *postQueue { return b.queues[id.SeatOf(p.to.Proc)] }
 
 // schedule marks a message to be sent. With again it is sent even if a copy was sent before.
 func (b *postbox) schedule(p *Posted, again bool) {
@@ -137,7 +137,7 @@ func (b *postbox) receipt(r *musterv1.Receipt) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p := b.bySeq[r.GetSeq()]
-	if r.GetStream() != b.stream || p == nil || p.sends == 0 || r.GetBy() != nil && id.PlaceOf(r.GetBy()) != id.PlaceOf(p.to.Proc) {
+	if r.GetStream() != b.stream || p == nil || p.sends == 0 || r.GetBy() != nil && id.SeatOf(r.GetBy()) != id.SeatOf(p.to.Proc) {
 		return
 	}
 	p.receipts++
@@ -176,7 +176,7 @@ func (b *postbox) settle(p *Posted, err error) {
 	if len(q.posts) > 0 {
 		b.schedule(q.posts[0], false)
 	} else {
-		delete(b.queues, id.PlaceOf(p.to.Proc))
+		delete(b.queues, id.SeatOf(p.to.Proc))
 	}
 	delete(b.bySeq, p.seq)
 	b.bytes -= len(p.payload)

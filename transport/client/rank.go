@@ -83,7 +83,7 @@ func bounded(exit *musterv1.Exit) *musterv1.Exit {
 // devices. r must not start until there are none. h.mu must be held.
 func (h *hosting) before(r *Rank) (runs []*Rank) {
 	for _, other := range h.runs {
-		if other.Number < r.Number && other.exit == nil && (other.place() == r.place() || other.shares(r.Order.GetDevices())) {
+		if other.Number < r.Number && other.exit == nil && (other.seat() == r.seat() || other.shares(r.Order.GetDevices())) {
 			runs = append(runs, other)
 		}
 	}
@@ -102,10 +102,10 @@ func (h *hosting) sorted() []*Rank {
 	return slices.SortedFunc(maps.Values(h.runs), compareRuns)
 }
 
-func (r *Rank) place() id.Place { return id.PlaceOf(r.Order.GetProc()) }
+func (r *Rank) seat() id.Seat { return id.SeatOf(r.Order.GetProc()) }
 
 // proc returns the rank without its incarnation, which may have changed since the order.
-func (r *Rank) proc() *musterv1.ProcRef { return r.place().Ref(0) }
+func (r *Rank) proc() *musterv1.ProcRef { return r.seat().Ref(0) }
 
 // masterPort returns the port at which the world meets, if this host has its rank 0.
 func (r *Rank) masterPort() uint32 {

@@ -71,7 +71,7 @@ func (m *Member) ReportFailure(actor string, cause error) error {
 // ReportFailure is Member.ReportFailure for an actor of a program that this host runs. It has no
 // effect once the program itself has joined.
 func (r *Rank) ReportFailure(actor string, cause error) error {
-	return r.host.member.reportFailure(r, id.PlaceOf(r.Order.GetProc()).ProcID(), actor, cause)
+	return r.host.member.reportFailure(r, id.SeatOf(r.Order.GetProc()).ProcID(), actor, cause)
 }
 
 func (m *Member) reportFailure(rank *Rank, proc id.ProcID, actor string, cause error) error {

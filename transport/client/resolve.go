@@ -31,7 +31,7 @@ type Location struct {
 // Route keeps the location of a member up to date until it is closed.
 type Route struct {
 	interests *interests
-	place     id.Place
+	place     id.Seat
 	poke      func()
 
 	// Guarded by interests.mu.
@@ -98,13 +98,13 @@ func (m *Member) Resolve(ctx context.Context, proc string) (*Route, error) {
 // of each, and again when it changes. A post makes the leader add its receiver.
 type interests struct {
 	mu      sync.Mutex
-	byPlace map[id.Place]*interest
-	learned []id.Place // added by the leader, oldest first
+	byPlace map[id.Seat]*interest
+	learned []id.Seat // added by the leader, oldest first
 	// Changes that the leader has not received yet.
-	ask, forget []id.Place
+	ask, forget []id.Seat
 	// forgotten were sent to the leader in this session. An update that was in flight then comes
 	// without an interest of the leader.
-	forgotten map[id.Place]bool
+	forgotten map[id.Seat]bool
 }
 
 type interest struct {
@@ -114,11 +114,11 @@ type interest struct {
 }
 
 func newInterests() *interests {
-	return &interests{byPlace: map[id.Place]*interest{}, forgotten: map[id.Place]bool{}}
+	return &interests{byPlace: map[id.Seat]*interest{}, forgotten: map[id.Seat]bool{}}
 }
 
 // location returns an empty location for a nil interest.
-func (one *interest) location(p id.Place) Location {
+func (one *interest) location(p id.Seat) Location {
 	if one == nil {
 		return Location{Proc: p.ProcID()}
 	}
@@ -133,7 +133,7 @@ func (one *interest) notify() {
 	}
 }
 
-func (i *interests) open(p id.Place, poke func()) *Route {
+func (i *interests) open(p id.Seat, poke func()) *Route {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	r := &Route{interests: i, place: p, poke: poke, changed: make(chan struct{})}
@@ -157,10 +157,10 @@ func (i *interests) close(r *Route) {
 }
 
 // dropUnused forgets an interest without routes, unless posts keep it. i.mu must be held.
-func (i *interests) dropUnused(p id.Place) {
+func (i *interests) dropUnused(p id.Seat) {
 	if one := i.byPlace[p]; one != nil && len(one.routes) == 0 && !one.learned {
 		delete(i.byPlace, p)
-		i.ask = slices.DeleteFunc(i.ask, func(other id.Place) bool { return other == p })
+		i.ask = slices.DeleteFunc(i.ask, func(other id.Seat) bool { return other == p })
 		i.forget = append(i.forget, p)
 	}
 }
@@ -169,7 +169,7 @@ func (i *interests) dropUnused(p id.Place) {
 func (i *interests) update(u *musterv1.AddressUpdate) (now Location, ok bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	p := id.PlaceOf(u.GetLocated().GetProc())
+	p := id.SeatOf(u.GetLocated().GetProc())
 	one := i.byPlace[p]
 	if u.GetRefused() {
 		if one != nil {
@@ -271,7 +271,7 @@ func (s *session) sendInterest(i *musterv1.Interest) {
 // updateAddress handles an address from the leader.
 func (s *session) updateAddress(u *musterv1.AddressUpdate) {
 	m := s.member
-	if id.PlaceOf(u.GetMember()) != id.PlaceOf(m.Proc()) {
+	if id.SeatOf(u.GetMember()) != id.SeatOf(m.Proc()) {
 		return
 	}
 	if now, ok := m.interests.update(u); ok && m.cfg.OnAddress != nil {

@@ -68,7 +68,7 @@ func Check(m proto.Message) error {
 	case *musterv1.JoinRequest:
 		return join(m)
 	case *musterv1.LeaveRequest:
-		return place("proc", m.GetProc())
+		return seat("proc", m.GetProc())
 	case *musterv1.SetRequest:
 		return set(m)
 	case *musterv1.ReleaseAlarmRequest:
@@ -184,9 +184,9 @@ func role(r musterv1.Role) error {
 	return nil
 }
 
-// place checks a member's world and rank. A hello has a million of them, so field names are only
+// seat checks a member's world and rank. A hello has a million of them, so field names are only
 // put together for errors.
-func place(field string, p *musterv1.ProcRef) error {
+func seat(field string, p *musterv1.ProcRef) error {
 	if p.GetRole() == musterv1.Role_ROLE_HOST {
 		if p.GetWorld() != "" {
 			return Invalid(field+".world", "%.80q: a host belongs to no world", p.GetWorld())
@@ -200,9 +200,9 @@ func place(field string, p *musterv1.ProcRef) error {
 	return nil
 }
 
-// member checks a place with an incarnation.
+// member checks a seat with an incarnation.
 func member(field string, p *musterv1.ProcRef) error {
-	if err := place(field, p); err != nil {
+	if err := seat(field, p); err != nil {
 		return err
 	}
 	if p.GetIncarnation() == 0 {

@@ -85,12 +85,12 @@ func heldRank(field string, p *musterv1.ProcRef, order uint64) error {
 	return nil
 }
 
-// worker checks the place of a worker.
+// worker checks the seat of a worker.
 func worker(field string, p *musterv1.ProcRef) error {
 	if p.GetRole() == musterv1.Role_ROLE_HOST {
 		return Invalid(field+".role", "is a host: must be a worker")
 	}
-	return place(field, p)
+	return seat(field, p)
 }
 
 func exit(field string, e *musterv1.Exit) error {
@@ -170,7 +170,7 @@ func runs(field string, encoded []byte, limit int) error {
 
 func report(r *musterv1.SessionReport) error {
 	for _, alive := range r.GetAlive() {
-		if err := cmp.Or(place("report.alive", &musterv1.ProcRef{World: alive.GetWorld(), Role: alive.GetRole()}), runs("report.alive.runs", alive.GetRuns(), maxRuns)); err != nil {
+		if err := cmp.Or(seat("report.alive", &musterv1.ProcRef{World: alive.GetWorld(), Role: alive.GetRole()}), runs("report.alive.runs", alive.GetRuns(), maxRuns)); err != nil {
 			return err
 		}
 	}

@@ -170,7 +170,7 @@ func (c *Client) JoinAll(ctx context.Context, world string, n int, joined *atomi
 	return procs, epoch.Load(), err
 }
 
-// nonce authenticates a member. It follows from the place, so that nobody has to store a million.
+// nonce authenticates a member. It follows from the seat, so that nobody has to store a million.
 func nonce(world string, rank uint32) []byte {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s/%d", world, rank))
 	return sum[:16]

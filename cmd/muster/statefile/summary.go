@@ -44,7 +44,7 @@ func (w *World) Procs() uint32 { return uint32(len(w.members)) }
 func (w *World) Status() string { return fsm.StatusName(w.GetCondition().GetStatus()) }
 
 // members has a hash for each member, which takes less memory than its record.
-type members map[id.Place]uint64
+type members map[id.Seat]uint64
 
 var seed = maphash.MakeSeed()
 
@@ -113,5 +113,5 @@ func (s *Summary) add(record *musterv1.Record) {
 func (s *Summary) addMember(to members, p *musterv1.ProcRecord) {
 	p.LastReportNs, p.Progress, p.Greeted, p.HighestOrder = 0, nil, false, 0
 	s.buffer, _ = proto.MarshalOptions{Deterministic: true}.MarshalAppend(s.buffer[:0], p) // it was just decoded
-	to[id.PlaceOf(p.Proc)] = maphash.Bytes(seed, s.buffer)
+	to[id.SeatOf(p.Proc)] = maphash.Bytes(seed, s.buffer)
 }

@@ -290,7 +290,7 @@ func (x *JoinRequest) GetEpoch() uint64 {
 // JoinResponse describes the new membership.
 type JoinResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The caller's place and its new incarnation.
+	// The caller's rank and its new incarnation.
 	Proc *ProcRef `protobuf:"bytes,1,opt,name=proc,proto3" json:"proc,omitempty"`
 	// The member's timeouts, for example its report interval and its lease.
 	Timeouts *Timeouts `protobuf:"bytes,2,opt,name=timeouts,proto3" json:"timeouts,omitempty"`
