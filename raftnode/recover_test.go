@@ -65,7 +65,7 @@ func TestRecover(t *testing.T) {
 			require.ErrorContains(t, err, "is held by another process")
 
 			c.RequireConverged()
-			want := slices.Clone(lines(leader))
+			want, term := slices.Clone(lines(leader)), leader.Node.Status().Term
 			for _, m := range c.Members {
 				if m != leader {
 					c.Kill(m.Name)
@@ -85,6 +85,7 @@ func TestRecover(t *testing.T) {
 			got, r = recovered(t, dir, true)
 			require.Equal(t, append(want, "uncommitted"), got)
 			require.Equal(t, r.Last, r.Applied)
+			require.Equal(t, term, r.LastTerm)
 			require.Equal(t, before, contents(t, dir))
 
 			for _, m := range c.Members {

@@ -65,6 +65,7 @@ var volatile = []struct {
 	{regexp.MustCompile(`\bSaved \d+ bytes`), "Saved 4096 bytes"},
 	{regexp.MustCompile(`\bMoved \d+ log entries`), "Moved 1024 log entries"},
 	{regexp.MustCompile(`\bafter log entry \d+ of \d+`), "after log entry 1024 of 1026"},
+	{regexp.MustCompile(`\bwith entry \d+`), "with entry 1026"},
 	{regexp.MustCompile(`\bLog entries after \d+ \(\d+ in all\)`), "Log entries after 1024 (2 in all)"},
 	{regexp.MustCompile(` \(after \d+ attempts\)`), ""},                                 // depends on the server that was asked first
 	{regexp.MustCompile(`(?m)^note: the leader's log does not take entries: .*\n`), ""}, // a busy disk

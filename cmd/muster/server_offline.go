@@ -53,7 +53,8 @@ it. It becomes a cluster of one with all that its log contains, and keeps a copy
 Then start it, and add servers with --join. Programs keep running.
 
 With --save, the data directory is not changed. The file contains all changes that are known to be
-committed. --include-uncommitted adds the last log entries, which may be acknowledged or have failed.`,
+committed. --include-uncommitted adds the last log entries, which may be acknowledged or have failed.
+It also prints where the log ends. Of several survivors, choose the highest term, then the highest entry.`,
 		Example: `  muster server recover --data-dir /var/lib/muster/n3
   muster server recover --data-dir /var/lib/muster/n3 --save recovered.state`,
 		Args: cobra.NoArgs,
@@ -91,6 +92,7 @@ func (c *cli) recoverState(cmd *cobra.Command, dir, file string, uncommitted boo
 	}
 	hints := cmd.ErrOrStderr()
 	fmt.Fprintf(hints, "This is the state at number %d, after log entry %d of %d.\n", state.Number(), r.Applied, r.Last)
+	fmt.Fprintf(hints, "The log ends in term %d, with entry %d.\n", r.LastTerm, r.Last)
 	if r.Last > r.Committed {
 		effect := "omitted; --include-uncommitted includes them"
 		if uncommitted {

@@ -24,6 +24,7 @@ type Recovery struct {
 	Applied   uint64 // the last entry in the recovered state
 	Committed uint64 // the last entry that is known to be committed
 	Last      uint64 // the last entry of the log
+	LastTerm  uint64 // the term of that entry; Raft compares logs by it first, and then by Last
 }
 
 // Replayer rebuilds a state from a snapshot and the entries after it.
@@ -90,6 +91,15 @@ func replay(dir string, log raft.LogStore, state Replayer, uncommitted bool) (Re
 		return Recovery{}, fmt.Errorf("%s contains no state: this node never took part in a cluster", dir)
 	}
 	r := Recovery{Applied: snapshot, Last: max(last, snapshot)}
+	if last > snapshot {
+		var entry raft.Log
+		if err := log.GetLog(last, &entry); err != nil {
+			return Recovery{}, fmt.Errorf("read log entry %d: %w", last, err)
+		}
+		r.LastTerm = entry.Term
+	} else {
+		r.LastTerm = readSnapshots(dir)[0].Term
+	}
 	if r.Committed, err = knownCommitted(log, snapshot, last); err != nil {
 		return Recovery{}, err
 	}

@@ -40,7 +40,7 @@ func TestTwoDisksLost(t *testing.T) {
 	}
 	code, _, errs = c.Muster("server", "recover", "--data-dir", survivor.Dir, "--save", file)
 	require.Zero(t, code, errs)
-	require.Regexp(t, `This is the state at number \d+, after log entry \d+ of \d+\.`, errs)
+	require.Regexp(t, `This is the state at number \d+, after log entry \d+ of \d+\.\nThe log ends in term [1-9]`, errs)
 
 	for _, s := range c.Servers {
 		s.Wipe()
