@@ -13,7 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestRelease builds the archive for this machine, and installs it in each documented way.
+// TestRelease builds the archive for this machine, and installs it in each documented way. On
+// three machines it then runs the commands of the runbooks.
 func TestRelease(t *testing.T) {
 	if os.Getenv("MUSTER_LONG") == "" || runtime.GOOS != "linux" {
 		t.Skip("takes minutes, and needs Linux: set MUSTER_LONG")
@@ -51,16 +52,11 @@ func TestRelease(t *testing.T) {
 	t.Run("ThreeMachines", func(t *testing.T) {
 		need(t, "systemd", "systemctl", "--version")
 		need(t, "prometheus", "prometheus", "--version")
-		script := read(t, "testdata/machines.sh")
-		for _, block := range regexp.MustCompile("(?s)```sh example\n# On ([^\n]*):\n(.*?)```").FindAllStringSubmatch(read(t, "docs/operations.md"), -1) {
-			for _, machine := range regexp.MustCompile(`n[123]`).FindAllString(block[1], -1) {
-				script += fmt.Sprintf("on %s bash -ex <<'BLOCK'\n%sBLOCK\n", machine, block[2])
-			}
-		}
-		script += "is_supervised\nis_backed_up\n"
+		run(t, "", "./dist.sh", dist+"/next", "v1.3.0", "linux/"+runtime.GOARCH)
+		script := read(t, "testdata/machines.sh") + read(t, "testdata/runbooks.sh") + "set_up\nis_supervised\nis_backed_up\n"
 		for _, query := range dashboardQueries(t) {
 			script += fmt.Sprintf("eventually has_data '%s'\n", query)
 		}
-		inLab(t, script)
+		inLab(t, script+"follow_runbooks\n")
 	})
 }

@@ -2,9 +2,11 @@
 on() { podman exec --interactive --workdir /root "$@"; }
 logs() { for n in n1 n2 n3; do on $n journalctl --no-pager --lines 30; done; }
 
-podman network create --internal --disable-dns --subnet 10.0.0.0/24 --gateway 10.0.0.254 machines
-for i in 1 2 3; do
-	root=$LAB/machines/n$i
+# boot MACHINE replaces it by an empty one that has the files of a release.
+boot() {
+	local root=$LAB/machines/$1
+	podman rm --force --ignore --time 0 "$1"
+	rm -rf "$root"
 	mkdir -p "$root"/{etc/{default,prometheus,systemd/system},root,usr,local/bin,var/{tmp,lib/prometheus}}
 	for dir in bin sbin lib lib64; do ln -s usr/$dir "$root/$dir"; done
 	printf 'root:x:0:0::/root:/bin/sh\nprometheus:x:90:90::/:/bin/false\n' >"$root/etc/passwd"
@@ -13,17 +15,36 @@ for i in 1 2 3; do
 	touch "$root/etc/default/prometheus"
 	cp -R /etc/pam.d /etc/security "$root/etc"
 	systemd-id128 new >"$root/etc/machine-id"
-	cp "$DIST"/*.tar.gz "$DIST/SHA256SUMS" "$root/root"
+	cp "$DIST"/{,next/}*.tar.gz "$DIST/SHA256SUMS" "$root/root"
 	cat >"$root/local/bin/scp" <<-'END'
 		#!/bin/bash
 		cp --preserve=mode "$2" "/machines/${3/:/}"
 	END
 	chmod +x "$root/local/bin/scp"
-	podman run --detach --name n$i --hostname n$i --network machines --ip 10.0.0.$i --systemd always \
+	podman run --detach --name "$1" --hostname "$1" --network machines --ip "10.0.0.${1#n}" --systemd always \
 		--cap-add SYS_ADMIN,SYS_PTRACE --security-opt seccomp=unconfined --security-opt apparmor=unconfined \
 		--volume /usr:/usr:ro --volume "$root/local:/usr/local" --volume "$LAB/machines:/machines" --rootfs "$root" /lib/systemd/systemd
-done
-for n in n1 n2 n3; do eventually on $n systemctl is-active basic.target; done
+	eventually on "$1" systemctl is-active basic.target
+}
+
+# follow PAGE NUMBER [MACHINE...] runs that one of the page's blocks which begin with "# On", by default
+# on the machines that it names. EDIT is a sed script for its example values, and TYPE the user's answer.
+follow() {
+	local text machines=${*:3} machine
+	text=$(awk -v n="$2" '/^ *```/ { inside = 0 } /^ *# On .*:$/ { inside = ++i == n } inside' "deploy/docs/$1.md" | sed "${EDIT:-}")
+	machines=${machines:-$(grep -o 'n[123]' <<<"${text%%:*}")}
+	test "$text" -a "$machines"
+	for machine in $machines; do
+		on ${TYPE:+--tty} "$machine" bash -exo pipefail -c "$text" <<<"${TYPE:-}" || return
+	done
+	echo "$1 $2" >>"$LAB/followed"
+}
+
+set_up() {
+	podman network create --internal --disable-dns --subnet 10.0.0.0/24 --gateway 10.0.0.254 machines
+	for n in n1 n2 n3; do boot $n; done
+	for i in $(seq "$(grep -c '^# On .*:$' deploy/docs/operations.md)"); do follow operations "$i"; done
+}
 
 # shows MACHINE UNIT PROPERTY PATTERN
 shows() { on "$1" systemctl show --value --property "$3" "$2" | grep -x "$4"; }
