@@ -62,9 +62,9 @@ func TestManifests_MatchTheSchema(t *testing.T) {
 	var kustomization struct{ Resources []string }
 	require.NoError(t, yaml.Unmarshal([]byte(read(t, "kubernetes/kustomization.yaml")), &kustomization))
 	files, _ := filepath.Glob("kubernetes/*.yaml")
-	require.Len(t, kustomization.Resources, len(files)-1)
+	require.Len(t, kustomization.Resources, len(files)-2, "all but itself and recover.yaml")
 	all := "{apiVersion: v2, kind: Service, metadata: {name: bad}, spec: {clusterIp: None, ports: [{name: 1}]}}\n"
-	for _, file := range kustomization.Resources {
+	for _, file := range append(kustomization.Resources, "recover.yaml") {
 		all += "---\n" + read(t, "kubernetes/"+file)
 	}
 	require.Regexp(t, `^(Service/bad.*\n){4}$`, run(t, all, python, "testdata/schema.py"), "only the four planted faults")

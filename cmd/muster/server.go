@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"net"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -58,7 +59,8 @@ func newServer(c *cli) *cobra.Command {
 		Short: "Run one node of a cluster",
 		Long: `Run one node of a cluster. Start every node with the same --peers; on their first start, with empty
 data directories, they form the cluster. Without flags, the server is a cluster of its own.
-Later servers need only --join with the address of a running one.
+Later servers need only --join with the address of a running one. If --join names only addresses of
+--peers, all servers can have both flags: those in --peers form the cluster, and the others join it.
 
 All nodes need the same secret. The first one creates it in /var/lib/muster/secret, or for other
 users than root in ~/.local/state/muster/secret: copy that file to the other machines. A user who
@@ -162,8 +164,9 @@ func (f *serverFlags) config(log io.Writer) (cfg node.Config, err error) {
 	if err != nil {
 		return cfg, err
 	}
-	own := ""
+	own, isPeer := "", map[string]bool{}
 	for _, p := range peers {
+		isPeer[p.Address] = true
 		if p.Name == f.node {
 			own = p.Address
 		}
@@ -174,6 +177,11 @@ func (f *serverFlags) config(log io.Writer) (cfg node.Config, err error) {
 			return cfg, usagef("--join %q: give host:port", address)
 		}
 	}
+	// All servers may have the same flags, as in a StatefulSet: the peers form the cluster, and others
+	// join them.
+	if own != "" && !slices.ContainsFunc(join, func(address string) bool { return !isPeer[address] }) {
+		join = nil
+	}
 	if host, port, _ := net.SplitHostPort(f.listen); (len(join) > 0 || len(peers) == 0 && port != "") && own == "" &&
 		(host == "" || net.ParseIP(host).IsUnspecified()) {
 		own = net.JoinHostPort(localAddress(join), cmp.Or(port, "7380"))
@@ -182,7 +190,7 @@ func (f *serverFlags) config(log io.Writer) (cfg node.Config, err error) {
 		return cfg, usagef("--cleanup-dead-after %v: give at least 1m, and more than a reboot takes", f.cleanupDeadAfter)
 	}
 	if len(peers) > 0 && own == "" && len(join) == 0 {
-		return cfg, usagef("--node %s is not in --peers %s: list all nodes, including this one", f.node, f.peers)
+		return cfg, usagef("--node %s is not in --peers %s: list all nodes, including this one, or add --join for a later server", f.node, f.peers)
 	}
 	f.listen = cmp.Or(f.listen, own, defaultServer)
 	f.advertise = cmp.Or(f.advertise, own, f.listen)

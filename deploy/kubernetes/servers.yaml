@@ -56,7 +56,10 @@ spec:
           args:
             - server
             - --node=$(POD)
+            - --advertise=$(POD).$(DOMAIN):7380
+            # The first three pods form the cluster, and later ones join it.
             - --peers=muster-0=muster-0.$(DOMAIN):7380,muster-1=muster-1.$(DOMAIN):7380,muster-2=muster-2.$(DOMAIN):7380
+            - --join=muster-0.$(DOMAIN):7380,muster-1.$(DOMAIN):7380,muster-2.$(DOMAIN):7380
             - --save-every=1h
             - --save-dir=/data/saves
           env:

@@ -9,7 +9,7 @@ import yaml
 from kubernetes import client
 
 SCALARS = {"str": (str,), "int": (int,), "bool": (bool,), "object": (str, int)}
-VERSIONS = {"Service": "v1", "StatefulSet": "apps/v1", "DaemonSet": "apps/v1", "PodDisruptionBudget": "policy/v1"}
+VERSIONS = {"Service": "v1", "Job": "batch/v1", "StatefulSet": "apps/v1", "DaemonSet": "apps/v1", "PodDisruptionBudget": "policy/v1"}
 
 
 def problems(value, kind, path):
