@@ -32,8 +32,10 @@ def _ns(seconds: float) -> int:
 class Client:
     """A client of one cluster. It connects at its first call. Threads can share it, processes cannot.
 
-    servers has at least one host:port; by default those of MUSTER_SERVERS or of the login. The
-    credential is the first of cert (with key and ca), token, token_file, MUSTER_TOKEN,
+    servers has at least one host:port; by default those of MUSTER_SERVERS or of the login, and
+    those that earlier clients and commands have learned from them.
+
+    The credential is the first of cert (with key and ca), token, token_file, MUSTER_TOKEN,
     MUSTER_TOKEN_FILE and the user's login. insecure allows an open cluster, as MUSTER_INSECURE=1
     does. A call retries for timeout seconds, and then raises Unavailable. All times are seconds.
     """
@@ -42,10 +44,12 @@ class Client:
         self, servers: str | Sequence[str] = (), *, token: str = "", token_file: str = "",
         cert: str = "", key: str = "", ca: str = "", insecure: bool = False, timeout: float = 30,
     ) -> None:
-        servers = servers or os.environ.get("MUSTER_SERVERS", "")
+        given, servers = bool(servers), servers or os.environ.get("MUSTER_SERVERS", "")
         addresses = split(servers) if isinstance(servers, str) else list(servers)
         identity = Identity(addresses, token, token_file, cert, key, ca, insecure)
-        self._transport = Transport(addresses or split(identity.login.servers if identity.login else ""), identity)
+        # A hosted program gets the present servers from its agent.
+        remember = not given and not (identity.login and identity.login.is_pass)
+        self._transport = Transport(addresses or split(identity.login.servers if identity.login else ""), identity, remember)
         self.timeout = timeout
 
     def __enter__(self) -> Client:

@@ -51,6 +51,10 @@ class Login(NamedTuple):
     def token(self) -> str:
         return self.kind + self.fingerprint + self.key
 
+    @property
+    def is_pass(self) -> bool:
+        return self.kind == _PASS
+
     def __repr__(self) -> str:
         return f"{self.kind}{self.fingerprint[:4]}…"
 
@@ -72,9 +76,10 @@ def _logins(path: str) -> list[Login]:
     return [_parse(line, path) for line in _read(path).decode(errors="replace").split()]
 
 
-def _logins_path() -> str:
+def config_path(name: str) -> str:
+    """Return the path of a file that the client shares with the command line."""
     config = "~/Library/Application Support" if sys.platform == "darwin" else os.environ.get("XDG_CONFIG_HOME") or "~/.config"
-    return os.path.expanduser(config + "/muster/logins")
+    return os.path.expanduser(config + "/muster/" + name)
 
 
 def _element(der: bytes, tag: int) -> tuple[bytes, bytes]:
@@ -164,7 +169,7 @@ class Identity:
         if token:
             self.login = _parse(token, "the token (MUSTER_TOKEN)")
         else:
-            self._file = file or _logins_path()
+            self._file = file or config_path("logins")
             logins = _logins(self._file) if file or os.path.exists(self._file) else []
             if not logins:
                 raise ConfigError(
@@ -212,7 +217,7 @@ class Identity:
             if not self.login or pin != self.pin:
                 return
             self._authorities, self.pin = trusted, current
-            if self._file and self.login.kind != _PASS and self.login.fingerprint != current:
+            if self._file and not self.login.is_pass and self.login.fingerprint != current:
                 # The token changes only if it is stored, so that `muster status` lists callers that would start with the old one.
                 with contextlib.suppress(OSError):
                     self._store(self.login, self.login._replace(fingerprint=current))
@@ -236,6 +241,6 @@ class Identity:
     def renew_pass(self, text: str) -> None:
         """Adopt the pass that a leader has sent. With its first one, the client moves to TLS."""
         with self._lock:
-            if _LOGIN.fullmatch(text) and not self._cert and (not self.login or self.login.kind == _PASS):
+            if _LOGIN.fullmatch(text) and not self._cert and (not self.login or self.login.is_pass):
                 self.login = _parse(text, "the pass")
                 self.pin = self.login.fingerprint

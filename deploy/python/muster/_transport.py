@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import copy
+import hashlib
 import os
 import random
 import re
+import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
 from typing import Any
 
 import grpc
@@ -18,7 +21,7 @@ from google.protobuf.message import DecodeError
 
 from . import api
 from ._errors import ConfigError, Denied, Error, NotFound, Refused, Unavailable, Untrusted
-from ._identity import Identity
+from ._identity import Identity, config_path, split
 
 # The errors of one attempt.
 FAILURES = (grpc.RpcError, OSError, Untrusted)
@@ -97,10 +100,33 @@ class Connection:
         return self.channel.stream_stream(path, kind.SerializeToString, response.FromString)(requests, metadata=self._metadata())
 
 
+class ServersFile:
+    """The servers that clients with the same addresses have learned. The command line shares the file."""
+
+    def __init__(self, configured: list[str]) -> None:
+        key = ",".join(configured)
+        self._head, self._path = key + "\n", Path(config_path("servers/" + hashlib.sha256(key.encode()).hexdigest()[:16]))
+        self.servers: list[str] = []
+        with contextlib.suppress(OSError, UnicodeError):  # they are only hints
+            if (text := self._path.read_text()).startswith(self._head):
+                self.servers = _addresses(split(text.removeprefix(self._head)))
+
+    def store(self, servers: list[str]) -> None:
+        if servers == self.servers:
+            return
+        self.servers = servers
+        with contextlib.suppress(OSError):
+            self._path.parent.parent.mkdir(0o700, parents=True, exist_ok=True)
+            self._path.parent.mkdir(0o700, exist_ok=True)
+            with tempfile.TemporaryDirectory(dir=self._path.parent) as scratch:
+                Path(scratch, "new").write_text(self._head + ",".join(servers) + "\n")
+                os.replace(Path(scratch, "new"), self._path)
+
+
 class Transport:
     """The servers of one cluster. Safe for concurrent use."""
 
-    def __init__(self, servers: list[str], identity: Identity) -> None:
+    def __init__(self, servers: list[str], identity: Identity, remember: bool = False) -> None:
         if not servers or not all(map(_ADDRESS.fullmatch, servers)):
             raise ConfigError(f"cannot connect: the servers are {servers}; give host:port in servers or MUSTER_SERVERS")
         self.identity = identity
@@ -108,9 +134,10 @@ class Transport:
         self.number = 0  # the greatest in any answer
         self.leader = api.LeaderHint()  # the newest that any server has named
         self.present: list[str] = []  # the servers that the cluster has named last
-        self._former: list[str] = []
+        self._file = ServersFile(servers) if remember else None
+        self._former = self._file.servers if self._file else []
         self._configured = servers
-        self._preferred = servers[0]
+        self._preferred = (self._former or servers)[0]
         self._connections: dict[str, Connection] = {}
         self._lock = threading.Lock()
 
@@ -125,6 +152,8 @@ class Transport:
     def learn(self, servers: Iterable[str]) -> None:
         if present := _addresses(servers):
             self.present, self._former = present, []
+            if self._file:
+                self._file.store(present)
 
     def read_trailer(self, call: Any) -> None:
         trailer = dict(call.trailing_metadata() or ())

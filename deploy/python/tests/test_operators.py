@@ -1,8 +1,11 @@
 """The calls of Client, and their errors."""
 
 import gc
+import hashlib
 import os
+import subprocess
 import unittest
+from pathlib import Path
 from unittest import mock
 
 import muster
@@ -26,6 +29,22 @@ def lose_answer(kind):
 
 
 class Operators(unittest.TestCase):
+    def test_remembered_servers(self):
+        """Python and the command line find the cluster through the file that the other has written."""
+        first, gone = SERVERS.split(",")[0], "127.0.0.1:1"
+        command = [os.environ["TEST_MUSTER"], "world", "list"]
+        python, command_line = lambda: list(muster.Client().worlds()), lambda: subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+        for write, read in (python, command_line), (command_line, python):
+            with mock.patch.dict(os.environ, MUSTER_SERVERS=first):
+                write()
+            written = Path("muster/servers", hashlib.sha256(first.encode()).hexdigest()[:16])
+            # As if the only configured server had been replaced.
+            written.with_name(hashlib.sha256(gone.encode()).hexdigest()[:16]).write_text(written.read_text().replace(first, gone, 1))
+            written.unlink()
+            with mock.patch.dict(os.environ, MUSTER_SERVERS=gone):
+                read()
+        self.assertEqual(muster.Client(gone).servers, [gone])
+
     def test_life_of_a_world(self):
         operator.cordon("a", reason="repair")
         self.assertEqual([(h.name, h.scheduling.reason) for h in operator.hosts()], [("a", "repair")])
