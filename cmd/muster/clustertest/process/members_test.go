@@ -46,16 +46,31 @@ func TestMembers(t *testing.T) {
 	}
 }
 
+// growAndShrink kills the leader during each step, and again after it.
 func growAndShrink(t *testing.T, f *fleet) {
 	defer f.write(t)()
 	for _, name := range []string{"n4", "n5"} {
-		f.join(name)
+		s := f.add(name)
+		s.flags = []string{"--join", f.Servers[0].Address}
+		s.Start()
+		f.killAt("AddNonvoter server-id=" + name)
+		f.WaitReady()
 		f.killLeader()
 	}
+	f.killAt("AddVoter")
 	f.awaitVoters(5)
 	f.killLeader()
 	for range 2 {
-		f.remove(f.Leader(), "remove")
+		s := f.Leader()
+		command := Start(t, "remove", "cluster", "remove", s.Name, "--servers", f.Addresses())
+		f.killAt("RemoveServer server-id=" + s.Name)
+		if command.Ended() == 0 {
+			f.forget(s)
+		} else { // the next leader has missed the change, and needed the killed server for it
+			require.Contains(t, command.Log(), "would lose its majority")
+			f.WaitReady()
+			f.remove(s, "remove")
+		}
 		f.killLeader()
 	}
 	f.awaitVoters(3)
@@ -165,9 +180,32 @@ func (f *fleet) join(name string) *Server {
 
 func (f *fleet) remove(s *Server, verb ...string) {
 	require.Contains(f.t, f.must(slices.Concat([]string{"cluster"}, verb, []string{s.Name})...), "Removed node "+s.Name)
+	f.forget(s)
+}
+
+// forget stops a server that was removed.
+func (f *fleet) forget(s *Server) {
 	require.Zero(f.t, s.Stop())
 	f.Servers = slices.DeleteFunc(f.Servers, func(o *Server) bool { return o == s })
 	f.WaitReady()
+}
+
+// killAt kills the leader that begins a change of the members, and starts it again. Raft logs the
+// change before it stores it, so it may be lost, stored or committed.
+func (f *fleet) killAt(change string) {
+	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(2 * time.Millisecond) {
+		for _, s := range f.Servers {
+			if strings.Contains(s.Log(), "updating configuration: command="+change) {
+				s.Kill()
+				f.Eventually("another leader", func() bool {
+					return slices.ContainsFunc(f.Status().GetNodes(), (*musterv1.NodeStatus).GetTermPublished)
+				})
+				s.Start()
+				return
+			}
+		}
+	}
+	f.t.Fatalf("no leader has begun %s", change)
 }
 
 func (f *fleet) killLeader() {
