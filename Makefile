@@ -87,6 +87,7 @@ test-long: keeper ## run all tests, also those that take minutes
 	@python3 -c 'import torch' 2>/dev/null || echo "python3 has no torch, so TestHeal_PyTorch is skipped: install python3-torch"
 	CGO_ENABLED=1 MUSTER_LONG=1 go test -race -count=1 -timeout 60m ./...
 	MUSTER_LONG=1 go test -count=1 -timeout 10m -run '^TestReconnectStorm_10000Sessions$$' ./cmd/muster/clustertest/process
+	@$(MAKE) --no-print-directory test-upgrade
 
 # The revision that "make test-upgrade" starts from: the last release before this commit, or without one the previous commit.
 FROM ?= $(shell git describe --tags --abbrev=0 --match 'v[0-9]*' HEAD^ 2>/dev/null || echo HEAD^)
@@ -133,11 +134,15 @@ regenerate: $(BUF) $(PLUGINS)
 		--as-file-descriptor-set --exclude-source-info --output $(GENERATED)/api.binpb
 	go run ./deploy/python/stubs <$(GENERATED)/api.binpb >$(GENERATED)/api.pyi
 
+# VERSION in Python's form: v1.2.3 is 1.2.3, v1.2.3-4-gabc is 1.2.3+4.gabc, and abc is 0+abc.
+WHEEL_VERSION = $(shell echo '$(VERSION)' | sed -E -e 's/^v([0-9.]+(-?(alpha|beta|rc)\.?[0-9]+)?)-?/\1+/' -e '/\+/!s/^/0+/' -e 's/\+$$//')
+
 # setuptools writes beside its sources, so it gets a copy.
 .PHONY: wheel
 wheel: ## build the Python package in .build/dist
-	rm -rf .build/wheel && mkdir -p .build/wheel .build/dist
-	cp -R $(PYTHON_PACKAGE) deploy/python/pyproject.toml LICENSE .build/wheel
+	rm -rf .build/wheel .build/dist/muster-*.whl && mkdir -p .build/wheel .build/dist
+	cp -R $(PYTHON_PACKAGE) LICENSE .build/wheel
+	sed 's/^version = .*/version = "$(WHEEL_VERSION)"/' deploy/python/pyproject.toml >.build/wheel/pyproject.toml
 	cd .build/wheel && $(PYTHON) -c 'from setuptools import build_meta; build_meta.build_wheel("$(CURDIR)/.build/dist")' >build.log
 
 .PHONY: check-console test-browser console-pictures

@@ -51,8 +51,8 @@ func TestPythonPage(t *testing.T) {
 mkdir bin
 ln -s `+debianPython+` bin/python3
 export PATH=$PWD/bin:$PATH PYTHONPATH=$PWD/site
-make wheel
-python3 -m zipfile -e .build/dist/muster-*-py3-none-any.whl site
+make wheel VERSION=v1.2.3-rc1-4-gabc
+python3 -m zipfile -e .build/dist/muster-1.2.3rc1+4.gabc-py3-none-any.whl site
 ls site/muster/py.typed site/muster/api.pyi
 `+script(t, pythonPage(t, dir)))
 }
