@@ -53,9 +53,10 @@ func TestRelease(t *testing.T) {
 		need(t, "systemd", "systemctl", "--version")
 		need(t, "prometheus", "prometheus", "--version")
 		run(t, "", "./dist.sh", dist+"/next", "v1.3.0", "linux/"+runtime.GOARCH)
-		script := read(t, "testdata/machines.sh") + read(t, "testdata/runbooks.sh") + "set_up\nis_supervised\nis_backed_up\n"
+		script := read(t, "testdata/machines.sh") + read(t, "testdata/runbooks.sh") + "set_up\nis_supervised\nis_backed_up\nstart_job\n"
 		for _, query := range dashboardQueries(t) {
-			script += fmt.Sprintf("eventually has_data '%s'\n", query)
+			// Thresholds hide the worlds that are well.
+			script += fmt.Sprintf("eventually has_data '%s'\n", regexp.MustCompile(` > \d+`).ReplaceAllString(query, ""))
 		}
 		inLab(t, script+"follow_runbooks\n")
 	})

@@ -2,6 +2,10 @@
 cluster=deploy/container/cluster.sh
 $cluster up | grep 'secured by .*you are 65532@'
 podman healthcheck run muster-n1
+# A bridge takes the lowest address of its ports, unless one is set. If that port goes away, containers lose
+# their name server for half a minute.
+read -r bridge _ address _ < <(ip -brief link show type bridge)
+ip link set "$bridge" address "$address"
 leader=muster-$($cluster muster status | awk '$1 == "Leader:" { print $2 }')
 podman stop --time 0 "$leader"
 slots=$(nproc)

@@ -7,7 +7,6 @@ three_voters() { eventually prints 'Voters: 3, of which 1 more may fail' "$@"; }
 probes=0
 
 start_job() {
-	on n1 systemctl stop prometheus
 	on n1 systemctl start muster-host
 	on n1 muster world create job --procs 1 -- sleep 10000
 	on n1 muster world wait job --for live --timeout 1m
@@ -131,7 +130,7 @@ all_lost() {
 }
 
 follow_runbooks() {
-	start_job
+	on n1 systemctl stop prometheus
 	for runbook in upgrade_and_back one_disk_lost damaged_files majority_lost all_lost 'all_lost 1'; do
 		$runbook
 		is_unharmed
