@@ -2,11 +2,16 @@ package browser
 
 import (
 	"errors"
+	"flag"
 	"fmt"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/chromedp/chromedp"
 	"github.com/stretchr/testify/require"
+
+	musterv1 "muster/proto/muster/v1"
 )
 
 // noGap checks that the page has each event once. Their positions count without gaps.
@@ -52,66 +57,126 @@ func TestOutage(t *testing.T) {
 	})
 }
 
-// fastClock gives a page the function pass. It advances the page's clock in steps of 15 s, each
-// with the periodic timers and a frame. Deadlines of requests stay in real time.
+var hour = flag.Duration("hour", 0, "real time for which TestOpenForAnHour keeps its page open (0: a simulated hour)")
+
+// counters counts the frames of a page and its calls, and keeps the calls that are in flight.
+const counters = `{
+	const send = fetch, frame = requestAnimationFrame;
+	Object.assign(window, { calls: 0, draws: 0, inFlight: new Set() });
+	window.requestAnimationFrame = f => (draws++, frame(f));
+	window.fetch = (...args) => {
+		const call = send(...args), done = () => inFlight.delete(call);
+		calls++;
+		inFlight.add(call);
+		call.then(done, done);
+		return call;
+	};
+}`
+
+// fastClock gives a page the function pass. It advances the page's clock by seconds, each with the
+// periodic timers, their calls and a frame. Deadlines of requests stay in real time.
 const fastClock = `{
 	const now = performance.now.bind(performance), every = setInterval, timers = [];
 	let ahead = 0;
 	performance.now = () => now() + ahead;
 	window.setInterval = (f, ms) => timers.push(f) && every(f, ms);
-	window.pass = async minutes => {
-		for (let i = 0; i < 4 * minutes; i++) {
-			ahead += 15_000;
+	window.requestAnimationFrame = f => scheduler.postTask(f);
+	window.pass = async seconds => {
+		for (let i = 0; i < seconds; i++) {
+			ahead += 1000;
 			timers.forEach(f => f());
-			await new Promise(requestAnimationFrame);
+			await Promise.allSettled(inFlight);
+			await new Promise(done => setTimeout(done));
 		}
 		return true;
 	};
 }`
 
 // TestOpenForAnHour leaves a page open that follows output, with a leader change every three
-// minutes of its clock. Every fifth leader is killed, which also hits the server of the page.
+// minutes of its clock. Every fifth leader is killed, which also hits the server of the page. The
+// page has all the events and lines that it keeps before the first measurement, so it must not grow.
 func TestOpenForAnHour(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *stage) {
 		s.train("")
 		s.lead(s.Servers[0])
-		p := s.logIn(fastClock)
+		scripts := []string{fastClock, counters}
+		if *hour > 0 {
+			scripts = scripts[1:]
+		}
+		p := s.logIn(scripts...)
 		p.refusals.Store(true)
 		p.visit("#/w/train/0")
-		var heap float64
+		measure := func() map[string]float64 {
+			p.until(`(await import("/source.js")).feed.events.length === 2000`)
+			p.until(`document.querySelector(".rank .output").textContent.split("\n").length === 1999`)
+			heap, m := p.heap(), p.metrics()
+			m["heap"], m["calls"], m["draws"] = heap, eval[float64](p, "calls"), eval[float64](p, "draws")
+			return m
+		}
 		var before map[string]float64
-		written := "begins attempt 1"
+		began, last := time.Now(), "begins attempt 1"
 		for change := 1; change <= 20; change++ {
 			if old := s.Servers[(change-1)%3]; change%5 == 0 {
 				require.NoError(t, errors.Join(old.Process.Kill(), s.StartServer(old), s.AwaitHealthy(s.ctx)))
 			}
+			term := s.Term(s.ctx)
 			s.lead(s.Servers[change%3])
+			p.until(`(await import("/source.js")).feed.events.some(e => e.kind === "KIND_LEADER" && Number(e.raftTerm) >= $[0])`, term)
 			name := fmt.Sprint("change-", change)
 			s.muster("world create --open", name)
-			s.cue("train.0.say", name)
-			written += "\n" + name
-			p.until("await pass(3)")
-			p.see(".rank .output", written)
-			if change == 4 {
-				heap, before = p.heap(), p.metrics()
+			if change <= 4 {
+				s.causeEvents(500)
+			} else {
+				s.causeEvents(50)
+			}
+			lines := strings.Repeat("\nanother step of "+name, 600) + "\n" + name
+			s.cue("train.0.say", lines[1:])
+			if *hour > 0 {
+				time.Sleep(time.Until(began.Add(*hour / 20 * time.Duration(change))))
+			} else {
+				p.until("await pass(180)")
+			}
+			p.see(".rank .output", last+lines)
+			p.noGap()
+			t.Logf("%s: %.0f kB of heap after %v", name, p.heap()/1e3, time.Since(began).Round(time.Second))
+			if last = name; change == 5 {
+				before = measure()
 			}
 		}
 		p.miss(".banner", "")
-		p.until("performance.now() > 3600_000")
-		grown, after := p.heap()-heap, p.metrics()
-		t.Logf("the heap has grown by %.0f kB, the DOM from %.0f to %.0f nodes", grown/1e3, before["Nodes"], after["Nodes"])
-		require.Less(t, grown, 1.5e6)
-		require.Less(t, after["Nodes"], before["Nodes"]+200)
-		require.Less(t, after["JSEventListeners"], before["JSEventListeners"]+10)
+		grown := measure()
+		for name := range grown {
+			grown[name] -= before[name]
+		}
+		t.Logf("after %v, %.0f calls and %.0f frames: %+.0f kB of heap, %+.0f nodes, %+.0f listeners",
+			time.Since(began).Round(time.Second), grown["calls"], grown["draws"], grown["heap"]/1e3, grown["Nodes"], grown["JSEventListeners"])
+		if *hour == 0 {
+			require.Greater(t, min(grown["calls"], grown["draws"]), 2000.0)
+		}
+		require.Less(t, grown["heap"], 500e3)
+		require.Less(t, grown["Nodes"], 200.0)
+		require.Less(t, grown["JSEventListeners"], 10.0)
 
 		p.visit("#/events")
 		p.see(".events", "change-20")
-		p.noGap()
-		p.until(`(await import("/source.js")).feed.events.filter(e => e.kind === "KIND_LEADER").length > 20`)
-		p.visit("#/cluster")
-		p.do(chromedp.Reload())
-		p.see(".note", "times in five minutes")
-		p.keep("leaders")
+		if *hour == 0 {
+			p.visit("#/cluster")
+			p.do(chromedp.Reload())
+			p.see(".note", "times in five minutes")
+			p.keep("leaders")
+		}
 	})
+}
+
+// causeEvents cordons and uncordons a host.
+func (s *stage) causeEvents(n int) {
+	for i := range n {
+		s.await("a change of gpu-b", func() bool {
+			_, err := s.Client.Cluster().ScheduleHost(s.ctx, &musterv1.ScheduleHostRequest{
+				Host: "gpu-b", State: musterv1.Scheduling_State(1 - i%2),
+			})
+			return err == nil
+		})
+	}
 }

@@ -93,7 +93,7 @@ func play(t *testing.T, test func(s *stage), options ...func(*cluster.Cluster)) 
 		t.Skip("no chromium on PATH: install Debian's package chromium")
 	}
 	require.FileExists(t, top+"/muster", "run make build")
-	require.NoError(t, cluster.Run(t.Context(), top+"/muster", 10*time.Minute, func(ctx context.Context, c *cluster.Cluster) error {
+	require.NoError(t, cluster.Run(t.Context(), top+"/muster", 10*time.Minute+*hour, func(ctx context.Context, c *cluster.Cluster) error {
 		c.Flags = []string{"--lease", "5m", "--report-interval", "30s", "--delivery-timeout", "5m"} // a busy machine expires nothing
 		c.Env = append(c.Env, "XDG_STATE_HOME="+c.Dir, "XDG_CONFIG_HOME="+c.Dir)
 		for _, option := range options {
