@@ -83,11 +83,12 @@ test-plain:
 	GOGC=400 nice go test -vet=off -timeout 20m ./fsm ./cmd/lint
 	nice go test -vet=off -timeout 20m -run '$(BULK)' ./cmd/muster/clustertest ./system
 
-test-long: keeper ## run all tests, also those that take minutes
+test-long: build ## run all tests, also those that take minutes
 	@python3 -c 'import torch' 2>/dev/null || echo "python3 has no torch, so TestHeal_PyTorch is skipped: install python3-torch"
 	CGO_ENABLED=1 MUSTER_LONG=1 go test -race -count=1 -timeout 60m ./...
 	MUSTER_LONG=1 go test -count=1 -timeout 10m -run '^TestReconnectStorm_10000Sessions$$' ./cmd/muster/clustertest/process
 	@$(MAKE) --no-print-directory test-upgrade
+	MUSTER_LONG=1 $(MAKE) --no-print-directory test-browser
 
 # The revision that "make test-upgrade" starts from: the last release before this commit, or without one the previous commit.
 FROM ?= $(shell git describe --tags --abbrev=0 --match 'v[0-9]*' HEAD^ 2>/dev/null || echo HEAD^)
