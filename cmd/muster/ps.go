@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -25,18 +24,17 @@ func newPs(c *cli) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			var ranks []uint32
+			if rank != nil {
+				ranks = append(ranks, *rank)
+			}
 			return c.cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
-				view, world, err := getWorld(ctx, cluster, name)
+				view, world, err := getWorld(ctx, cluster, name, ranks...)
 				if err != nil {
 					return err
 				}
-				if rank != nil {
-					world.Procs = slices.DeleteFunc(world.Procs, func(p *musterv1.ProcView) bool {
-						return p.GetProc().GetRank() != *rank
-					})
-					if len(world.Procs) == 0 {
-						return fmt.Errorf("%s[%d] %s; 'muster ps %s' lists the other procs", name, *rank, absenceText(world), name)
-					}
+				if rank != nil && len(world.Procs) == 0 {
+					return fmt.Errorf("%s[%d] %s; 'muster ps %s' lists the other procs", name, *rank, absenceText(world), name)
 				}
 				return c.printer(cmd).message(view, func(t *textBuffer) { procTable(t, view, world, rank == nil) })
 			})

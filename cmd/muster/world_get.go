@@ -30,14 +30,14 @@ func newWorldGet(c *cli) *cobra.Command {
 	}
 }
 
-// getWorld returns the newest generation of a world, ended or not, with all its members. The view
-// contains only that world.
-func getWorld(ctx context.Context, cluster *client.Cluster, name string) (*musterv1.ViewResponse, *musterv1.WorldView, error) {
+// getWorld returns the newest generation of a world, ended or not, with the members that have some
+// ranks, or else with all. The view contains only that world.
+func getWorld(ctx context.Context, cluster *client.Cluster, name string, ranks ...uint32) (*musterv1.ViewResponse, *musterv1.WorldView, error) {
 	_, head, err := newestWorld(ctx, cluster, &musterv1.ViewRequest{Worlds: []string{name}, IncludeEnded: true, OmitProcs: true})
 	if err != nil {
 		return nil, nil, err
 	}
-	return newestWorld(ctx, cluster, &musterv1.ViewRequest{Worlds: []string{name}, Generation: head.GetGeneration()})
+	return newestWorld(ctx, cluster, &musterv1.ViewRequest{Worlds: []string{name}, Generation: head.GetGeneration(), Ranks: ranks})
 }
 
 // newestWorld is getWorld for a request that names one world.
