@@ -192,6 +192,24 @@ func TestView_OrdersAndStatuses(t *testing.T) {
 	}
 }
 
+func TestRoll_ListsTheEarliestFailures(t *testing.T) {
+	t.Parallel()
+	s := large(t, nil, 0, 0)
+	s.entry.wallMs = 1_000_000
+	w := hosted(s, "w", 1000, 100)
+	s.entry.wallMs = 1
+	for _, rank := range []uint32{999, 700} {
+		rec := s.newRecord(id.Worker("w", rank), musterv1.Mode_MODE_MANAGED_BY_SYSTEM, w.rec.Timeouts)
+		rec.setHealth(musterv1.Health_HEALTH_EXPIRED, "silent")
+		s.entry.wallMs++
+		s.putMember(w, rec, 0)
+	}
+	q := &musterv1.RanksRequest{World: "w", Earliest: 4}
+	require.Equal(t, []uint32{999, 700, 1, 101}, wholeRoll(s, q).Earliest)
+	end(s, w)
+	require.Equal(t, []uint32{999, 700, 1, 101}, wholeRoll(s, q).Earliest)
+}
+
 // BenchmarkRoll reads all ranks of a world of 100,000, and keeps their outcomes. Those of w are
 // alive.
 func BenchmarkRoll(b *testing.B) {

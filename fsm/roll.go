@@ -1,6 +1,9 @@
 package fsm
 
 import (
+	"encoding/binary"
+	"slices"
+
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -20,6 +23,8 @@ type Roll struct {
 	states       spans[rankState]
 	machines     spans[string]
 	bytes        int
+	most         int     // of answer.Earliest
+	sinceMs      []int64 // of answer.Earliest
 }
 
 // rankState is what the ranks of a group have in common.
@@ -71,6 +76,7 @@ func (s *State) Roll(rights Rights, q *musterv1.RanksRequest) *Roll {
 		return nil
 	}
 	r := &Roll{answer: &musterv1.RanksResponse{Generation: rec.Generation, Number: s.core.Number, NextRank: q.FromRank}, withMachines: q.Machines}
+	r.most = int(q.Earliest)
 	s.ContinueRoll(r)
 	return r
 }
@@ -93,9 +99,21 @@ func (s *State) ContinueRoll(r *Roll) {
 			r.answer.NextRank = firstRank(p)
 			return
 		}
-		i := 0
+		i, numbers, sinceMs := 0, p.Numbers, int64(0)
 		for rank := range id.Ranks(p.Ranks) {
+			if r.most > 0 {
+				var step int64
+				for range 3 { // the last number of a rank is its time
+					var n int
+					step, n = binary.Varint(numbers)
+					numbers = numbers[n:]
+				}
+				sinceMs += step
+			}
 			if f := p.Fates[p.FateIndexes[i]]; rank >= from {
+				if r.lists(f.Health) {
+					r.addEarliest(rank, sinceMs)
+				}
 				r.add(rank, rankState{health: f.Health, state: f.State}, &p.Machines[p.MachineIndexes[i]])
 			}
 			i++
@@ -120,6 +138,9 @@ func (s *State) rollMembers(r *Roll, w *world, from uint32) {
 		}
 		for i, rec := range recs[:n] {
 			r.add(rec.rank, states[i], rec.machineName)
+			if r.lists(states[i].health) {
+				r.addEarliest(rec.rank, rec.extras().sinceMs)
+			}
 		}
 		n = 0
 	}
@@ -162,6 +183,18 @@ func (r *Roll) add(rank uint32, state rankState, machine *string) {
 	if r.withMachines && pointedAt(machine) != "" && !r.machines.extend(rank, *machine) {
 		r.machines = append(r.machines, span[string]{*machine, rank, rank + 1})
 		r.bytes += spanBytes + len(*machine)
+	}
+}
+
+// lists reports whether a rank with some health may be among the earliest.
+func (r *Roll) lists(h musterv1.Health) bool {
+	return r.most > 0 && (h == musterv1.Health_HEALTH_FAILED || h == musterv1.Health_HEALTH_EXPIRED || h == musterv1.Health_HEALTH_CONNECTION_FAILURE)
+}
+
+func (r *Roll) addEarliest(rank uint32, sinceMs int64) {
+	if i, _ := slices.BinarySearch(r.sinceMs, sinceMs+1); i < r.most {
+		keep := min(len(r.sinceMs), r.most-1)
+		r.sinceMs, r.answer.Earliest = slices.Insert(r.sinceMs[:keep], i, sinceMs), slices.Insert(r.answer.Earliest[:keep], i, rank)
 	}
 }
 

@@ -342,6 +342,9 @@ func (s *State) noteMembers(q *musterv1.ViewRequest, w *pageWorld, b *budget) (m
 	if q.GetOmitProcs() && !q.GetOmitEmpty() {
 		return nil, true
 	}
+	if q.GetMachineContains() != "" && w.rec.Spec.GetExec() != nil {
+		return nil, !q.GetOmitEmpty()
+	}
 	for m := range s.viewedMembers(w.rec, w.at.rank, q.GetRanks(), b) {
 		if b.spent() {
 			more = w.at.atRank(m.rec.rank)
@@ -351,8 +354,8 @@ func (s *State) noteMembers(q *musterv1.ViewRequest, w *pageWorld, b *budget) (m
 		if m.ended {
 			b.cost -= unpackCost
 		}
-		if len(q.GetProcLabels()) > 0 {
-			if b.cost -= labelCost; !hasLabels(m.rec.labels(), q.GetProcLabels()) {
+		if len(q.GetProcLabels()) > 0 || q.GetMachineContains() != "" {
+			if b.cost -= labelCost; !hasLabels(m.rec.labels(), q.ProcLabels) || !strings.Contains(m.rec.machine(), q.MachineContains) {
 				continue
 			}
 		}

@@ -23,6 +23,7 @@ const logsPause = 250 * time.Millisecond
 type logsFlags struct {
 	request          *musterv1.LogsRequest
 	stateDir, logDir string
+	at               string
 	follow           bool
 	last             int32
 }
@@ -47,9 +48,16 @@ With --state-dir or --log-dir, read the files of this machine instead. That need
 			if q.World, q.Rank, err = parseWorldOrProc(args[0]); err != nil {
 				return err
 			}
+			if f.at != "" {
+				at, err := time.Parse(time.RFC3339, f.at)
+				if err != nil {
+					return usagef("--at %q is no time: write it as 2026-03-01T04:12:30Z", f.at)
+				}
+				q.AtUnixMs = at.UnixMilli()
+			}
 			switch local := f.stateDir != "" || f.logDir != ""; {
-			case local && (q.Attempt != 0 || q.AroundFailure):
-				return usagef("--attempt and --around-failure need the cluster: omit --state-dir and --log-dir")
+			case local && (q.Attempt != 0 || q.AroundFailure || f.at != ""):
+				return usagef("--attempt, --at and --around-failure need the cluster: omit --state-dir and --log-dir")
 			case q.AroundFailure && (f.follow || f.last >= 0):
 				return usagef("--around-failure selects the lines itself: omit --follow and --lines")
 			case local:
@@ -64,6 +72,7 @@ With --state-dir or --log-dir, read the files of this machine instead. That need
 	flags.BoolVarP(&f.follow, "follow", "f", false, "continue with new output, also of later attempts, until the world has ended")
 	flags.Int32VarP(&f.last, "lines", "n", -1, "number of last lines per rank; -1 = all")
 	flags.Uint32Var(&q.Attempt, "attempt", 0, "attempt, from 1 (default: the latest run of each rank)")
+	flags.StringVar(&f.at, "at", "", "time (RFC 3339) that selects an earlier run of each rank, or an earlier failure")
 	flags.BoolVar(&q.AroundFailure, "around-failure", false, "only the ten seconds before the first cause, in the order of time (UTC)")
 	flags.Uint64Var(&q.Generation, "generation", 0, "generation of the world (default: the latest)")
 	flags.StringVar(&f.stateDir, "state-dir", "", "state directory of a host agent on this machine")

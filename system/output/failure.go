@@ -22,9 +22,10 @@ const (
 )
 
 // AroundFailure returns the output before a cause in the order of time: the cause that ended the
-// requested attempt, or else the latest first cause. It returns nil if there is none.
+// requested attempt, or else the latest first cause up to the requested time. It returns nil if
+// there is none.
 func (s *Service) AroundFailure(ctx context.Context, w *musterv1.WorldRecord, q *musterv1.LogsRequest) *musterv1.LogsResponse {
-	cause := s.causeOf(w, q.Attempt)
+	cause := s.causeOf(w, q.Attempt, q.AtUnixMs)
 	if cause == nil {
 		return nil
 	}
@@ -65,11 +66,13 @@ func (s *Service) AroundFailure(ctx context.Context, w *musterv1.WorldRecord, q 
 }
 
 // causeOf returns the first cause after an attempt began to write; for attempt 0, the latest cause.
-func (s *Service) causeOf(w *musterv1.WorldRecord, attempt uint32) *musterv1.Cause {
+// It ignores causes after untilMs, unless that is 0.
+func (s *Service) causeOf(w *musterv1.WorldRecord, attempt uint32, untilMs int64) *musterv1.Cause {
 	causes := slices.Clone(w.EarlierCauses)
 	if w.FirstCause != nil {
 		causes = append(causes, w.FirstCause)
 	}
+	causes = slices.DeleteFunc(causes, func(c *musterv1.Cause) bool { return untilMs != 0 && c.AtUnixMs > untilMs })
 	if attempt == 0 && len(causes) > 0 {
 		return causes[len(causes)-1]
 	}

@@ -60,7 +60,7 @@ type piece struct {
 // Logs returns the page of a world's output that follows a cursor. It changes the cursor.
 func (s *Service) Logs(ctx context.Context, w *musterv1.WorldRecord, q *musterv1.LogsRequest, c *musterv1.LogsCursor) *musterv1.LogsResponse {
 	c.Generation = w.Generation
-	c.Open = c.Open || w.Ended == 0 && (q.Attempt == 0 || q.Attempt == w.Attempt)
+	c.Open = c.Open || w.Ended == 0 && q.AtUnixMs == 0 && (q.Attempt == 0 || q.Attempt == w.Attempt)
 	p := &page{Service: s, world: w, request: q, cursor: c, began: time.Now()}
 	more := p.fill(ctx)
 	r := &musterv1.LogsResponse{Chunks: p.chunks, Notes: p.notes.sentences(), More: more, Ended: !more && !c.Open}
@@ -105,6 +105,9 @@ func (p *page) find(rank uint32) (index int, found bool) {
 // begin reads the first piece of a rank; the zero value if it has no new output.
 func (p *page) begin(ctx context.Context, runs []source) piece {
 	c := p.cursor
+	if p.request.AtUnixMs != 0 {
+		runs = []source{runAt(runs, p.request.AtUnixMs)}
+	}
 	var at *position
 	if i, found := p.find(runs[0].run.Rank); found {
 		at = c.Positions[i]
@@ -189,7 +192,7 @@ func (p *page) add(one piece) {
 	if skipped := e.Offset - one.at.GetOffset(); skipped > 0 && (one.at != nil || p.request.LastLines == nil && one.err == nil) {
 		p.notes.add(rank, "%d bytes are skipped that are no longer kept", skipped)
 	}
-	if one.at == nil && p.request.Attempt == 0 && !from.running && from.run.Attempt < p.world.Attempt {
+	if one.at == nil && p.request.Attempt == 0 && p.request.AtUnixMs == 0 && !from.running && from.run.Attempt < p.world.Attempt {
 		p.notes.add(rank, "the latest output is from a run that began in attempt %d", from.run.Attempt)
 	}
 	if len(e.Data) > 0 {

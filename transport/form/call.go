@@ -12,6 +12,7 @@ import (
 const (
 	maxKinds       = 64
 	maxViewedRanks = 1000
+	maxEarliest    = 100
 	maxRestarted   = 10000
 	maxExecutionID = 64
 	maxChanges     = 32
@@ -59,7 +60,7 @@ func view(q *musterv1.ViewRequest) error {
 	return cmp.Or(
 		worlds(q.GetWorlds()), labels("world_labels", q.GetWorldLabels()), labels("proc_labels", q.GetProcLabels()),
 		atMost("statuses", len(q.GetStatuses()), maxKinds), text("name_contains", q.GetNameContains(), maxName),
-		atMost("ranks", len(q.GetRanks()), maxViewedRanks), ascending(q.GetRanks()),
+		atMost("ranks", len(q.GetRanks()), maxViewedRanks), ascending(q.GetRanks()), text("machine_contains", q.GetMachineContains(), maxName),
 	)
 }
 

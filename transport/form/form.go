@@ -33,7 +33,7 @@ func Check(m proto.Message) error {
 	case *musterv1.ViewRequest:
 		return view(m)
 	case *musterv1.RanksRequest:
-		return cmp.Or(world("world", m.GetWorld()), rank("from_rank", m.GetFromRank()))
+		return cmp.Or(world("world", m.GetWorld()), rank("from_rank", m.GetFromRank()), atMost("earliest", int(m.GetEarliest()), maxEarliest))
 	case *musterv1.WorldSupervisionRequest:
 		return world("world", m.GetWorld())
 	case *musterv1.RestartRequest:

@@ -311,7 +311,8 @@ class ViewRequest(Request[ViewResponse]):
     order: b.int
     ranks: t.MutableSequence[b.int]
     generation: b.int
-    def __init__(_self, *, worlds: t.Iterable[b.str] | None = ..., world_labels: t.Iterable[Label] | None = ..., proc_labels: t.Iterable[Label] | None = ..., omit_empty: b.bool | None = ..., include_ended: b.bool | None = ..., omit_procs: b.bool | None = ..., page_size: b.int | None = ..., page_token: b.str | None = ..., stale: b.bool | None = ..., statuses: t.Iterable[b.int] | None = ..., name_contains: b.str | None = ..., order: b.int | None = ..., ranks: t.Iterable[b.int] | None = ..., generation: b.int | None = ...) -> None: ...
+    machine_contains: b.str
+    def __init__(_self, *, worlds: t.Iterable[b.str] | None = ..., world_labels: t.Iterable[Label] | None = ..., proc_labels: t.Iterable[Label] | None = ..., omit_empty: b.bool | None = ..., include_ended: b.bool | None = ..., omit_procs: b.bool | None = ..., page_size: b.int | None = ..., page_token: b.str | None = ..., stale: b.bool | None = ..., statuses: t.Iterable[b.int] | None = ..., name_contains: b.str | None = ..., order: b.int | None = ..., ranks: t.Iterable[b.int] | None = ..., generation: b.int | None = ..., machine_contains: b.str | None = ...) -> None: ...
 
 class ViewResponse(Message):
     execution_id: b.str
@@ -543,7 +544,8 @@ class RanksRequest(Request[RanksResponse]):
     machines: b.bool
     stale: b.bool
     from_rank: b.int
-    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., machines: b.bool | None = ..., stale: b.bool | None = ..., from_rank: b.int | None = ...) -> None: ...
+    earliest: b.int
+    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., machines: b.bool | None = ..., stale: b.bool | None = ..., from_rank: b.int | None = ..., earliest: b.int | None = ...) -> None: ...
 
 class RanksResponse(Message):
     class Group(Message):
@@ -562,7 +564,8 @@ class RanksResponse(Message):
     next_rank: b.int
     number: b.int
     staleness: Staleness
-    def __init__(_self, *, groups: t.Iterable[RanksResponse.Group] | None = ..., machines: t.Iterable[RanksResponse.Machine] | None = ..., generation: b.int | None = ..., next_rank: b.int | None = ..., number: b.int | None = ..., staleness: Staleness | None = ...) -> None: ...
+    earliest: t.MutableSequence[b.int]
+    def __init__(_self, *, groups: t.Iterable[RanksResponse.Group] | None = ..., machines: t.Iterable[RanksResponse.Machine] | None = ..., generation: b.int | None = ..., next_rank: b.int | None = ..., number: b.int | None = ..., staleness: Staleness | None = ..., earliest: t.Iterable[b.int] | None = ...) -> None: ...
 
 class Caller(Message):
     Kind: _Enum
@@ -1027,7 +1030,8 @@ class LogsRequest(Request[LogsResponse]):
     last_lines: b.int
     cursor: b.bytes
     around_failure: b.bool
-    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., rank: b.int | None = ..., attempt: b.int | None = ..., last_lines: b.int | None = ..., cursor: b.bytes | None = ..., around_failure: b.bool | None = ...) -> None: ...
+    at_unix_ms: b.int
+    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., rank: b.int | None = ..., attempt: b.int | None = ..., last_lines: b.int | None = ..., cursor: b.bytes | None = ..., around_failure: b.bool | None = ..., at_unix_ms: b.int | None = ...) -> None: ...
 
 class LogsResponse(Message):
     class Chunk(Message):

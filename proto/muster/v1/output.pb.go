@@ -38,6 +38,9 @@ type LogsRequest struct {
 	Cursor []byte `protobuf:"bytes,6,opt,name=cursor,proto3" json:"cursor,omitempty"`
 	// Only the ten seconds before the first cause, in the order of time.
 	AroundFailure bool `protobuf:"varint,7,opt,name=around_failure,json=aroundFailure,proto3" json:"around_failure,omitempty"`
+	// Not 0: of each rank only the run that was the latest at this time, in Unix milliseconds. With
+	// around_failure: the latest cause up to this time.
+	AtUnixMs      int64 `protobuf:"varint,8,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -119,6 +122,13 @@ func (x *LogsRequest) GetAroundFailure() bool {
 		return x.AroundFailure
 	}
 	return false
+}
+
+func (x *LogsRequest) GetAtUnixMs() int64 {
+	if x != nil {
+		return x.AtUnixMs
+	}
+	return 0
 }
 
 // LogsResponse is a bounded part of the output.
@@ -1303,7 +1313,7 @@ var File_muster_v1_output_proto protoreflect.FileDescriptor
 
 const file_muster_v1_output_proto_rawDesc = "" +
 	"\n" +
-	"\x16muster/v1/output.proto\x12\tmuster.v1\x1a\x15muster/v1/world.proto\"\xf1\x01\n" +
+	"\x16muster/v1/output.proto\x12\tmuster.v1\x1a\x15muster/v1/world.proto\"\x8f\x02\n" +
 	"\vLogsRequest\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -1314,7 +1324,9 @@ const file_muster_v1_output_proto_rawDesc = "" +
 	"\n" +
 	"last_lines\x18\x05 \x01(\rH\x01R\tlastLines\x88\x01\x01\x12\x16\n" +
 	"\x06cursor\x18\x06 \x01(\fR\x06cursor\x12%\n" +
-	"\x0earound_failure\x18\a \x01(\bR\raroundFailureB\a\n" +
+	"\x0earound_failure\x18\a \x01(\bR\raroundFailure\x12\x1c\n" +
+	"\n" +
+	"at_unix_ms\x18\b \x01(\x03R\batUnixMsB\a\n" +
 	"\x05_rankB\r\n" +
 	"\v_last_lines\"\xe7\x01\n" +
 	"\fLogsResponse\x125\n" +

@@ -756,9 +756,12 @@ type ViewRequest struct {
 	// With one world: only its members with these ranks, ascending, at most 1,000; empty = all.
 	Ranks []uint32 `protobuf:"varint,13,rep,packed,name=ranks,proto3" json:"ranks,omitempty"`
 	// With one world: this generation of it, also if it has ended; 0 = any.
-	Generation    uint64 `protobuf:"varint,14,opt,name=generation,proto3" json:"generation,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Generation uint64 `protobuf:"varint,14,opt,name=generation,proto3" json:"generation,omitempty"`
+	// Only members of worlds without a program, on machines whose names contain this text. Hosts
+	// finds the other machines.
+	MachineContains string `protobuf:"bytes,15,opt,name=machine_contains,json=machineContains,proto3" json:"machine_contains,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ViewRequest) Reset() {
@@ -887,6 +890,13 @@ func (x *ViewRequest) GetGeneration() uint64 {
 		return x.Generation
 	}
 	return 0
+}
+
+func (x *ViewRequest) GetMachineContains() string {
+	if x != nil {
+		return x.MachineContains
+	}
+	return ""
 }
 
 // ViewResponse is one page of worlds, sorted by id, with their members, sorted by (role, rank). A
@@ -3103,7 +3113,9 @@ type RanksRequest struct {
 	// Read the state of this node, without the leader. It may be old.
 	Stale bool `protobuf:"varint,4,opt,name=stale,proto3" json:"stale,omitempty"`
 	// The next_rank of the previous page.
-	FromRank      uint32 `protobuf:"varint,5,opt,name=from_rank,json=fromRank,proto3" json:"from_rank,omitempty"`
+	FromRank uint32 `protobuf:"varint,5,opt,name=from_rank,json=fromRank,proto3" json:"from_rank,omitempty"`
+	// Also list this many of the ranks that failed or were lost first; at most 100.
+	Earliest      uint32 `protobuf:"varint,6,opt,name=earliest,proto3" json:"earliest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3173,6 +3185,13 @@ func (x *RanksRequest) GetFromRank() uint32 {
 	return 0
 }
 
+func (x *RanksRequest) GetEarliest() uint32 {
+	if x != nil {
+		return x.Earliest
+	}
+	return 0
+}
+
 // RanksResponse groups the ranks of a world. A wanted rank that is in no group is missing. Ranks
 // after the first 10,000 may be read some milliseconds after `number`.
 type RanksResponse struct {
@@ -3188,7 +3207,9 @@ type RanksResponse struct {
 	// The state's number.
 	Number uint64 `protobuf:"varint,5,opt,name=number,proto3" json:"number,omitempty"`
 	// Stale reads only.
-	Staleness     *Staleness `protobuf:"bytes,6,opt,name=staleness,proto3" json:"staleness,omitempty"`
+	Staleness *Staleness `protobuf:"bytes,6,opt,name=staleness,proto3" json:"staleness,omitempty"`
+	// The ranks of this page that failed or were lost first, in that order, if requested.
+	Earliest      []uint32 `protobuf:"varint,7,rep,packed,name=earliest,proto3" json:"earliest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3261,6 +3282,13 @@ func (x *RanksResponse) GetNumber() uint64 {
 func (x *RanksResponse) GetStaleness() *Staleness {
 	if x != nil {
 		return x.Staleness
+	}
+	return nil
+}
+
+func (x *RanksResponse) GetEarliest() []uint32 {
+	if x != nil {
+		return x.Earliest
 	}
 	return nil
 }
@@ -3500,7 +3528,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x0eRESULT_UNKNOWN\x10\x04\"6\n" +
 	"\tStaleness\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x15\n" +
-	"\x06age_ns\x18\x02 \x01(\x03R\x05ageNs\"\xc5\x04\n" +
+	"\x06age_ns\x18\x02 \x01(\x03R\x05ageNs\"\xf0\x04\n" +
 	"\vViewRequest\x12\x16\n" +
 	"\x06worlds\x18\x01 \x03(\tR\x06worlds\x123\n" +
 	"\fworld_labels\x18\x02 \x03(\v2\x10.muster.v1.LabelR\vworldLabels\x121\n" +
@@ -3522,7 +3550,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x05ranks\x18\r \x03(\rR\x05ranks\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x0e \x01(\x04R\n" +
-	"generation\"C\n" +
+	"generation\x12)\n" +
+	"\x10machine_contains\x18\x0f \x01(\tR\x0fmachineContains\"C\n" +
 	"\x05Order\x12\x15\n" +
 	"\x11ORDER_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fORDER_NEWEST\x10\x01\x12\x11\n" +
@@ -3720,7 +3749,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\n" +
 	"NextAction\x12\x13\n" +
 	"\x05at_ns\x18\x01 \x01(\x03R\x04atNs\x12\x12\n" +
-	"\x04what\x18\x02 \x01(\tR\x04what\"\x93\x01\n" +
+	"\x04what\x18\x02 \x01(\tR\x04what\"\xaf\x01\n" +
 	"\fRanksRequest\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -3728,7 +3757,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"generation\x12\x1a\n" +
 	"\bmachines\x18\x03 \x01(\bR\bmachines\x12\x14\n" +
 	"\x05stale\x18\x04 \x01(\bR\x05stale\x12\x1b\n" +
-	"\tfrom_rank\x18\x05 \x01(\rR\bfromRank\"\xe6\x03\n" +
+	"\tfrom_rank\x18\x05 \x01(\rR\bfromRank\x12\x1a\n" +
+	"\bearliest\x18\x06 \x01(\rR\bearliest\"\x82\x04\n" +
 	"\rRanksResponse\x126\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1e.muster.v1.RanksResponse.GroupR\x06groups\x12<\n" +
 	"\bmachines\x18\x02 \x03(\v2 .muster.v1.RanksResponse.MachineR\bmachines\x12\x1e\n" +
@@ -3737,7 +3767,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"generation\x12\x1b\n" +
 	"\tnext_rank\x18\x04 \x01(\rR\bnextRank\x12\x16\n" +
 	"\x06number\x18\x05 \x01(\x04R\x06number\x122\n" +
-	"\tstaleness\x18\x06 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x1a\xa0\x01\n" +
+	"\tstaleness\x18\x06 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1a\n" +
+	"\bearliest\x18\a \x03(\rR\bearliest\x1a\xa0\x01\n" +
 	"\x05Group\x12)\n" +
 	"\x06health\x18\x01 \x01(\x0e2\x11.muster.v1.HealthR\x06health\x121\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1b.muster.v1.Assignment.StateR\x05state\x12\x14\n" +
