@@ -167,6 +167,8 @@ func (f *runFlags) run(ctx context.Context, c *cli, ownCluster bool, spec *muste
 	if err != nil {
 		return err
 	}
+	// Searching all output for secrets would slow it down, so such a job shares none.
+	output.shared = !ownCluster && f.heads == "" && len(spec.GetExec().GetSecrets()) == 0
 	servers, err := c.serverList()
 	if err != nil {
 		return err

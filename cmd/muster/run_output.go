@@ -24,6 +24,7 @@ type runOutput struct {
 	logDir  string                 // keeps the output too; empty = nowhere
 	stdin   *os.File               // for rank 0; nil = none
 	tty     bool                   // rank 0 gets a terminal
+	shared  bool                   // the cluster gets the end of the output
 
 	mu      sync.Mutex
 	readers map[uint32]*rankOutput
@@ -32,6 +33,7 @@ type runOutput struct {
 // rankOutput is what a rank writes.
 type rankOutput struct {
 	out, errs lastBytes
+	recent    *hostagent.Recent // nil unless the output is shared
 	reading   sync.WaitGroup
 	read      chan struct{} // closed when there is no more
 }
@@ -51,6 +53,10 @@ func (o *runOutput) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, err
 	rank := order.GetProc().GetRank()
 	r := &rankOutput{read: make(chan struct{})}
 	var kept []io.Writer
+	if o.shared {
+		r.recent = &hostagent.Recent{}
+		kept = append(kept, r.recent)
+	}
 	if o.logDir != "" {
 		log, err := os.OpenFile(filepath.Join(o.logDir, strconv.Itoa(int(rank))+".log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o640)
 		if err != nil {
@@ -140,6 +146,16 @@ func (r *batchReader) Read(p []byte) (n int, err error) {
 	}
 	r.last, err = r.pipe.Read(p)
 	return r.last, err
+}
+
+// Recent returns the output of the latest run of a rank; nil if it is not shared.
+func (o *runOutput) Recent(rank uint32) *hostagent.Recent {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if r := o.readers[rank]; r != nil {
+		return r.recent
+	}
+	return nil
 }
 
 // Close implements hostagent.Output.

@@ -21,8 +21,13 @@ import (
 // one. Its offsets count from the start of the run.
 type runLog []*logPart
 
+type logFile interface {
+	io.ReaderAt
+	io.Closer
+}
+
 type logPart struct {
-	file, times *os.File // times may be nil
+	file, times logFile
 	from, to    int64
 	marks       int
 	modifiedMs  int64
@@ -47,7 +52,7 @@ func openRunLog(path string) (runLog, error) {
 			runLog{older}.close()
 		}
 	}
-	if now, err := os.Stat(path); err != nil || !isSameFile(now, present.file) {
+	if now, err := os.Stat(path); err != nil || !isSameFile(now, present.file.(*os.File)) {
 		l.close()
 		return nil, errRotating
 	}
@@ -73,7 +78,7 @@ func openPart(path string) (*logPart, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &logPart{file: file, marks: 1, modifiedMs: info.ModTime().UnixMilli()}
+	p := &logPart{file: file, times: inMemory(nil), marks: 1, modifiedMs: info.ModTime().UnixMilli()}
 	if times, info, err := openRegular(keeper.TimesOf(path)); err == nil {
 		p.times, p.marks = times, max(int(info.Size()/keeper.MarkBytes), 1)
 	}

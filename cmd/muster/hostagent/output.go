@@ -27,15 +27,16 @@ const (
 	rotationPatience = 500 * time.Millisecond
 )
 
-var errNoLogs = errors.New("its 'muster run' prints the output and keeps none for the cluster")
+var errNoLogs = errors.New("its 'muster run' keeps only the end of a running rank's output, and none with --secret-env")
 
 // tracked is a run that may have output that the servers lack.
 type tracked struct {
-	run   *musterv1.OutputRun // never changes
-	path  string
-	sent  atomic.Int64 // the offset that the servers have confirmed
-	ended atomic.Bool
-	seen  unix.Stat_t // of the log at that offset; guarded by Agent.sending
+	run    *musterv1.OutputRun // never changes
+	path   string
+	recent *Recent      // not nil: there is no file
+	sent   atomic.Int64 // the offset that the servers have confirmed
+	ended  atomic.Bool
+	seen   unix.Stat_t // of the log at that offset; guarded by Agent.sending
 }
 
 // pathOf returns the log of the latest run of a rank.
@@ -57,11 +58,17 @@ func (a *Agent) trackOutput(rank *client.Rank) {
 		World: o.GetProc().GetWorld(), Generation: o.GetGeneration(), Rank: o.GetProc().GetRank(), Order: rank.Number,
 		Attempt: o.GetAttempt(), ClusterId: o.GetClusterId(), Pass: o.GetPass(),
 	}
-	path, err := a.pathOf(run)
-	if err != nil {
-		return
+	t := &tracked{run: run}
+	if r, ok := a.cfg.Output.(recorder); ok {
+		t.recent = r.Recent(run.Rank)
 	}
-	run.Serial = serialOf(path)
+	if t.recent == nil {
+		var err error
+		if t.path, err = a.pathOf(run); err != nil {
+			return
+		}
+		run.Serial = serialOf(t.path)
+	}
 	for _, later := range a.orders { // the earlier agent may have started the next run already
 		if s := later.GetSpawn(); later.GetId() > run.Order && a.adopted[later.GetId()] != nil && s.GetGeneration() == run.Generation && s.GetProc().GetRank() == run.Rank {
 			run.Serial--
@@ -69,7 +76,7 @@ func (a *Agent) trackOutput(rank *client.Rank) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.tracked[run.Order] = &tracked{run: run, path: path}
+	a.tracked[run.Order] = t
 }
 
 func (a *Agent) trackedRun(order uint64) *tracked {
@@ -104,12 +111,26 @@ func (a *Agent) endOutput(rank *client.Rank) {
 
 // isSilent reports whether a run that has ended wrote nothing. It opens no file.
 func (t *tracked) isSilent() bool {
+	if t.recent != nil {
+		return t.recent.written() == 0
+	}
 	var log unix.Stat_t
 	return (unix.Stat(t.path, &log) != nil || log.Size == 0) && unix.Stat(earlierLog(t.path, t.run.Serial), &log) != nil
 }
 
+// hasChanged reports whether a running rank may have new output. It opens no file.
+func (t *tracked) hasChanged(now *unix.Stat_t) bool {
+	if t.recent != nil {
+		return t.recent.written() > t.sent.Load()
+	}
+	return unix.Stat(t.path, now) == nil && now.Size > 0 && (now.Size != t.seen.Size || now.Mtim != t.seen.Mtim)
+}
+
 // openLog opens the log of a run.
 func (a *Agent) openLog(run *musterv1.OutputRun) (runLog, error) {
+	if t := a.trackedRun(run.GetOrder()); t != nil && t.recent != nil {
+		return t.recent.log(), nil
+	}
 	path, err := a.pathOf(run)
 	if err != nil {
 		return nil, err
@@ -181,7 +202,7 @@ func (a *Agent) sendTails(ctx context.Context, m *client.Member) error {
 		for size := 0; len(rest) > 0 && size < output.MaxTail/2; rest = rest[1:] {
 			t, ended := rest[0], rest[0].ended.Load()
 			var now unix.Stat_t
-			if !ended && (unix.Stat(t.path, &now) != nil || now.Size == 0 || now.Size == t.seen.Size && now.Mtim == t.seen.Mtim) {
+			if !ended && !t.hasChanged(&now) {
 				continue
 			}
 			tail := a.tailOf(t, output.MaxTail)

@@ -13,10 +13,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/muster/keeper"
 	musterv1 "muster/proto/muster/v1"
+	"muster/system/output"
 	"muster/transport/client"
 )
 
@@ -72,7 +74,8 @@ func TestDump_Python(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = python.Wait() })
 	dir := t.TempDir()
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "py-spy"), []byte("#!/bin/sh\necho train.py --key hunter2"), 0o700))
+	script := fmt.Sprintf("#!/bin/sh\n[ \"$*\" = 'dump --nonblocking --pid %d' ] && echo train.py --key hunter2", python.Process.Pid)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "py-spy"), []byte(script), 0o700))
 	t.Setenv("PATH", dir)
 	main := readThread(python.Process.Pid, python.Process.Pid)
 	require.Eventually(t, main.isPython, time.Minute, time.Millisecond)
@@ -82,6 +85,31 @@ func TestDump_Python(t *testing.T) {
 		dump := main.dump(t.Context(), s)
 		require.Contains(t, dump.Stack, want)
 		require.NotContains(t, dump.String(), "hunter2")
+	}
+
+	// Without py-spy, the kernel names the function in which the process waits. Root gets its stack.
+	t.Setenv("PATH", t.TempDir())
+	if main.file("wchan") == "" && main.file("stack") == "" {
+		t.Skip("this kernel shows no stacks")
+	}
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		require.Regexp(c, "sleep|select|poll", main.dump(t.Context(), spy{}).Stack)
+	}, time.Minute, 10*time.Millisecond)
+}
+
+// TestRecent_KeepsTheEnd: offsets count all output, and memory is bounded.
+func TestRecent_KeepsTheEnd(t *testing.T) {
+	var r Recent
+	var all []byte
+	for i, n := range []int{0, 1, 100, output.MaxTail - 1, output.MaxTail - 1, 7, 5 * output.MaxTail, 3} {
+		part := []byte(strings.Repeat(fmt.Sprint(i), n))
+		_, _ = r.Write(part)
+		all = append(all, part...)
+		e, err := r.log().readMarked(0, int64(len(all)))
+		require.NoError(t, err)
+		require.Equal(t, string(all[e.Offset:]), string(e.Data))
+		require.GreaterOrEqual(t, len(e.Data), min(len(all), output.MaxTail))
+		require.Less(t, len(r.data), 2*output.MaxTail)
 	}
 }
 

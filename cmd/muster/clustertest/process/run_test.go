@@ -153,6 +153,25 @@ func TestRun_OnSeveralNodes(t *testing.T) {
 			require.Contains(t, text, fmt.Sprintf("[%d] rank %d of 4 at %s\n", rank, rank, port))
 		}
 	})
+	t.Run("the cluster has its output", func(t *testing.T) {
+		dir := t.TempDir()
+		nodes := run(t, "job-logs", `seq 100000; echo "rank $RANK waits"
+			until [ $RANK = 3 -a -e $DIR/fail ]; do sleep 0.1; done; echo "it fails"; exit 9`, "--env", "DIR="+dir, "--quiet-ranks", "0-3")
+		c.Eventually("the output of running ranks", func() bool {
+			_, out, errs := c.Muster("logs", "job-logs", "-n", "1")
+			return errs+out == "[0] rank 0 waits\n[1] rank 1 waits\n[2] rank 2 waits\n[3] rank 3 waits\n"
+		})
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "fail"), nil, 0o600))
+		for _, n := range nodes {
+			require.Equal(t, 9, n.Ended())
+		}
+		require.Regexp(t, `\[3\] rank 3 waits\n(.*\n)*\S+ \[3\] it fails$`, c.must("logs", "job-logs", "--around-failure"))
+
+		for _, n := range run(t, "job-secret", `echo $PATH`, "--secret-env", "PATH") {
+			require.Zero(t, n.Ended())
+		}
+		require.NotContains(t, c.must("logs", "job-secret"), os.Getenv("PATH"))
+	})
 	t.Run("one rank fails", func(t *testing.T) {
 		nodes := run(t, "job-2", `test $RANK != 3 || { sleep 0.3; exit 9; }; sleep 1000`)
 		for _, n := range nodes {
