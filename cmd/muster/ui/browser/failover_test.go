@@ -82,19 +82,22 @@ const fastClock = `{
 	window.setInterval = (f, ms) => timers.push(f) && every(f, ms);
 	window.requestAnimationFrame = f => scheduler.postTask(f);
 	window.pass = async seconds => {
+		document.body.style.visibility = "hidden"; // painting would take most of the time
 		for (let i = 0; i < seconds; i++) {
 			ahead += 1000;
 			timers.forEach(f => f());
 			await Promise.allSettled(inFlight);
 			await new Promise(done => setTimeout(done));
 		}
+		document.body.style.visibility = "";
 		return true;
 	};
 }`
 
 // TestOpenForAnHour leaves a page open that follows output, with a leader change every three
 // minutes of its clock. Every fifth leader is killed, which also hits the server of the page. The
-// page has all the events and lines that it keeps before the first measurement, so it must not grow.
+// page has all the events and lines that it keeps before the first measurement. After that only
+// compiled code grows, so a leak of 200 bytes per call or frame is noticed.
 func TestOpenForAnHour(t *testing.T) {
 	t.Parallel()
 	play(t, func(s *stage) {

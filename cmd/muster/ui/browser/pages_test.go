@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/bench/cluster"
+	"muster/transport/client"
 )
 
 // TestStory follows a job through a failure, two restarts, a stop and another run.
@@ -88,10 +89,20 @@ func TestHealing(t *testing.T) {
 		p.keep("paused")
 		p.act("Restart all", "--all")
 		p.see("h1", "Live")
+		p.click(".earlier a", "Show rank 2")
+		p.see(".rank .output", "begins attempt 1", lastLine)
+		p.click("button", "Show the latest run")
+		p.see(".rank .output", "begins attempt 2")
+		p.visit("#/w/train")
+		p.click(".earlier .chip", "All ranks at that time")
+		p.see(".earlier .output", "[2] "+lastLine)
 		s.cue("train.1.fail", "the second failure")
 		p.see("h1", "Failed")
 		p.see(".why", "Rank 1 on gpu-a", "the second failure")
 		p.see(".earlier", "Rank 2 on gpu-b")
+		p.do(chromedp.Reload())
+		p.see(".earlier .output", "[2] "+lastLine)
+		p.miss(".earlier .output", "the second failure")
 		p.keep("gave-up")
 		p.visit("#/")
 		p.click(".need button", "Dismiss")
@@ -154,6 +165,75 @@ func TestKeysAndMouse(t *testing.T) {
 		term := s.Term(s.ctx)
 		p.act("Transfer leadership", "muster cluster transfer-leader")
 		require.Greater(t, s.Term(s.ctx), term)
+	})
+}
+
+// TestEvents filters the list, and holds it.
+func TestEvents(t *testing.T) {
+	t.Parallel()
+	play(t, func(s *stage) {
+		s.train("--on-failure keep")
+		s.cue("train.3.fail", traceback)
+		p := s.logIn()
+		p.visit("#/events")
+		for _, filter := range []struct{ kind, shown, hidden string }{
+			{"Trouble", "rank 3 ended", "started"}, {"Worlds", "created", "started"}, {"Ranks", "started", "created"},
+			{"Hosts", "gpu-a", "train"}, {"Cluster", "lead", "gpu-a"}, {"All", "created", "no such text"},
+		} {
+			p.click(".chip", filter.kind)
+			p.see(".events li", filter.shown)
+			p.miss(".events li", filter.hidden)
+		}
+		p.click("main .field", "")
+		p.press("CODE 17")
+		p.at("#/events?q=CODE+17")
+		p.see(".events li", "rank 3 ended")
+		p.miss(".events li", "created")
+
+		p.visit("#/events")
+		p.click("button", "Pause")
+		s.muster("world create unseen --open")
+		p.until(`/Resume \([1-9]/.test(document.body.textContent)`)
+		p.miss(".events li", "unseen")
+		p.click("button", "Resume")
+		p.see(".events li", "unseen")
+	})
+}
+
+// TestJoinedRanks finds ranks that have joined by themselves. Then all fall silent, which engages
+// the brake.
+func TestJoinedRanks(t *testing.T) {
+	t.Parallel()
+	play(t, func(s *stage) {
+		p := s.logIn()
+		s.muster("world create mesh --procs 12 --lease 3s --report-interval 500ms")
+		var conns []*client.Client
+		for rank := range uint32(12) {
+			conn, err := client.New(s.Root())
+			require.NoError(t, err)
+			defer conn.Close()
+			conns = append(conns, conn)
+			_, err = conn.Join(s.ctx, client.MemberConfig{World: "mesh", Rank: rank, Machine: fmt.Sprint("edge-", rank)})
+			require.NoError(t, err)
+		}
+		p.press("/edge-7" + kb.Enter)
+		p.at("#/w/mesh/7")
+		p.see(".rank .facts", "edge-7", "Last report")
+
+		for _, conn := range conns {
+			require.NoError(t, conn.Close())
+		}
+		p.visit("#/")
+		p.see("h1", "The cluster needs you.")
+		p.click(".need a", "Cluster")
+		p.see(".need .copy", "muster alarm release")
+		p.see(".say", "Engaged")
+		p.keep("brake")
+		p.act("Release", "muster alarm release")
+		p.miss(".say", "Engaged")
+		p.miss(".need", "")
+		p.visit("#/w/mesh/7")
+		p.see(".rank h2", "Expired")
 	})
 }
 

@@ -76,7 +76,7 @@ func fail(ranks *sync.Map, rank int) {
 // budget. Times depend on the machine, so it only prints them.
 func TestLargeWorld(t *testing.T) {
 	play(t, func(s *stage) {
-		s.climate()
+		ranks := s.climate()
 		p := s.logIn()
 		for _, screen := range []func(){p.phone, p.laptop} {
 			screen()
@@ -104,8 +104,9 @@ func TestLargeWorld(t *testing.T) {
 		p.see(".troubles", "rank 99999")
 		t.Logf("main thread until the page stands: %.0f ms (budget: 250)", 1e3*p.metrics()["TaskDuration"])
 		t.Logf("drawing the roll: %.0f ms (budget: 30)", eval[float64](p, `performance.getEntriesByName("roll")[0].duration`))
-		data, heap := p.received.Load(), p.heap()
-		t.Logf("data: %d bytes, and %d of events; heap: %.1f MB", data, p.streamed.Load(), heap/1e6)
+		p.until(`Number((await import("/source.js")).feed.number) >= (await import("/source.js")).latestNumber()`)
+		heap, data := p.heap(), p.received.Load()+p.streamed.Load()
+		t.Logf("data: %d bytes, %d of them events; heap: %.1f MB", data, p.streamed.Load(), heap/1e6)
 		require.Less(t, data, int64(50_000))
 		require.Less(t, heap, 10e6)
 
@@ -115,6 +116,14 @@ func TestLargeWorld(t *testing.T) {
 			return time.Since(began) > 4*time.Second && float64(p.received.Load()+p.streamed.Load()-before) < 2000*time.Since(began).Seconds()
 		})
 		t.Logf("an idle page: %.0f bytes/s", float64(p.received.Load()+p.streamed.Load()-before)/time.Since(began).Seconds())
+
+		for rank := 100; rank < 160; rank++ { // lower and later than those in the list
+			fail(ranks, rank)
+		}
+		p.see(".roll", "65 ranks in trouble")
+		p.do(chromedp.Reload())
+		p.see(".troubles li:first-child", "rank 11")
+		p.see(".troubles", "rank 23336", "rank 99999", "ranks 100–")
 
 		p.click("button", "Stop")
 		p.see("dialog button:disabled", "Stop")
@@ -149,38 +158,84 @@ func TestManyWorlds(t *testing.T) {
 	})
 }
 
+// TestStuckWorld: a world that never starts needs attention, also if 100 Live ones come before it.
+func TestStuckWorld(t *testing.T) {
+	t.Parallel()
+	play(t, func(s *stage) {
+		conn, err := client.New(s.Root())
+		require.NoError(t, err)
+		defer conn.Close()
+		for i := range 100 {
+			spec := &musterv1.WorldSpec{World: fmt.Sprintf("a%03d", i), Shape: &musterv1.Shape{Open: true}}
+			_, err := conn.Cluster().UpsertWorld(s.ctx, &musterv1.UpsertWorldRequest{Spec: spec})
+			require.NoError(t, err)
+			_, err = conn.Join(s.ctx, client.MemberConfig{World: spec.World})
+			require.NoError(t, err)
+		}
+		s.muster("world create stuck --procs 1 -- ./train")
+		p := s.logIn()
+		p.see(".worlds", "stuck")
+		// The page corrects its clock with each response, so the clock must jump before each frame.
+		p.until(`window.requestAnimationFrame = f => setTimeout(() => { const now = Date.now; Date.now = () => now() + 61_000; f(); Date.now = now })`)
+		p.see(".need", "stuck")
+	})
+}
+
 // TestLeaderLoad prints the processor time that ten visible pages of a large world cost the leader.
 func TestLeaderLoad(t *testing.T) {
 	if os.Getenv("MUSTER_LONG") == "" {
-		t.Skip("takes two minutes: set MUSTER_LONG=1")
+		t.Skip("takes three minutes: set MUSTER_LONG=1")
 	}
 	play(t, func(s *stage) {
 		ranks, next := s.climate(), 1000
 		s.lead(s.Servers[0])
-		cores := func(failures bool) float64 {
+		// cores calls step twice a second.
+		cores := func(step func()) float64 {
 			time.Sleep(3 * time.Second)
-			began := time.Now()
+			began, ticks := time.Now(), time.Tick(500*time.Millisecond)
 			before, err := local.ReadUsage(s.ctx, s.URLs()[0])
 			require.NoError(t, err)
 			for range 40 {
-				if time.Sleep(500 * time.Millisecond); failures {
-					next++
-					fail(ranks, next)
-				}
+				step()
+				<-ticks
 			}
 			after, err := local.ReadUsage(s.ctx, s.URLs()[0])
 			require.NoError(t, err)
+			t.Logf("40 steps took %.1f s (20 on a quiet machine)", time.Since(began).Seconds())
 			return (after.CPU - before.CPU) / time.Since(began).Seconds()
 		}
-		idle, busy := cores(false), cores(true)
+		rest, failOne := func() {}, func() { next++; fail(ranks, next) }
+		idle, busy := cores(rest), cores(failOne)
+		var pages []*tab
 		for range 10 {
 			browser, quit := newProfile(t)
 			defer quit()
 			user := &stage{Cluster: s.Cluster, t: t, ctx: s.ctx, browser: browser}
-			user.logIn().visit("#/w/climate")
+			p := user.logIn()
+			p.visit("#/w/climate")
+			pages = append(pages, p)
 		}
-		t.Logf("ten idle pages: %.3f cores (budget: 0.02)", cores(false)-idle)
-		t.Logf("ten pages while two ranks fail each second: %.3f cores (budget: 0.05)", cores(true)-busy)
+		for _, p := range pages {
+			p.until("!document.hidden")
+		}
+		t.Logf("ten idle pages: %.3f cores (budget: 0.02)", cores(rest)-idle)
+		// A page slows down to one read a second by itself, so the test makes its calls: the world, all
+		// ranks, and the causes of five.
+		t.Logf("ten pages that read the world twice a second: %.3f cores (budget: 0.05)", cores(func() {
+			for _, p := range pages {
+				eval[bool](p, `!!(async () => {
+					const { call } = await import("/api.js"), { readWorlds, readProcs } = await import("/source.js");
+					const [w] = (await readWorlds({ worlds: ["climate"], includeEnded: true, order: "ORDER_NEWEST" })).list;
+					const { earliest } = await call("SystemService/Ranks", { world: w.world, generation: w.generation, earliest: 48, stale: true });
+					await readProcs(w, earliest.slice(0, 5).sort((a, b) => a - b));
+					window.reads = (window.reads ?? 0) + 1;
+				})()`)
+			}
+		})-idle)
+		for _, p := range pages {
+			p.until("window.reads === 40")
+		}
+		t.Logf("ten pages while two ranks fail each second: %.3f cores (budget: 0.05)", cores(failOne)-busy)
 	})
 }
 

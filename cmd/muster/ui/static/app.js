@@ -87,7 +87,7 @@ function draw() {
 function help() {
   set({
     dialog: () => dialog("Keys", h("h2", null, "Keys"), facts([
-      ["/", "Find a world, rank, host or label"],
+      ["/", "Find a world, rank, machine or label"],
       ["g, then f h e c", "Go to Fleet, Hosts, Events or Cluster"],
       ["j k Enter", "Move through a list, and open an entry"],
       ["n p", "Select the next or previous rank in trouble"],

@@ -1,9 +1,9 @@
-// The search for a world, a rank, a host or a label. The server searches, so it covers any fleet.
+// The search for a world, a rank, a machine or a label. The server searches, so it covers any fleet.
 import { closeDialog, dialog, dim, field, notes, sign } from "./parts.js";
 import { h } from "./preact.js";
-import { hostFilter, hosts, worldFilter, worlds } from "./source.js";
+import { hostFilter, hosts, joinedOn, worldFilter, worlds } from "./source.js";
 import { go, hostLink, set, worldLink } from "./state.js";
-import { hostLook, worldLook } from "./words.js";
+import { hostLook, rankLook, worldLook } from "./words.js";
 
 const MAX_RESULTS = 6;
 
@@ -11,12 +11,17 @@ const MAX_RESULTS = 6;
 function search(text) {
   const [, name = text, rank] = /^([^=/[]+)[/[](\d*)\]?$/.exec(text) ?? [], suffix = rank ? "/" + rank : "";
   const ofWorlds = worlds("found worlds", worldFilter(name)), ofHosts = hosts("found hosts", hostFilter(text), MAX_RESULTS);
+  const ofRanks = joinedOn(/[=/[]/.test(text) ? "" : text, MAX_RESULTS);
   const results = [
     ...(ofWorlds.data?.list ?? []).filter(w => Number(rank ?? 0) < (w.wanted ?? Infinity))
       .map(w => ({ name: w.world + suffix, type: "world", look: worldLook(w), link: worldLink(w.world) + suffix })),
     ...(ofHosts.data?.list ?? []).map(host => ({ name: host.name, type: "host", look: hostLook(host), link: hostLink(host.name) })),
+    ...(ofRanks.data ?? []).map(p => {
+      const { world, rank = 0 } = p.proc ?? {};
+      return { name: p.machine, type: `machine of ${world}/${rank}`, look: rankLook(p), link: `${worldLink(world)}/${rank}` };
+    }),
   ].sort((a, b) => Number(b.name === name + suffix) - Number(a.name === name + suffix));
-  return { results: results.slice(0, 2 * MAX_RESULTS), complete: ofWorlds.current && ofHosts.current };
+  return { results: results.slice(0, 2 * MAX_RESULTS), complete: ofWorlds.current && ofHosts.current && ofRanks.current };
 }
 
 /** @param {string} link */
@@ -46,7 +51,7 @@ export function find() {
       if (results.length) queueMicrotask(() => open(results[picked].link));
     }
     return dialog("Find",
-      field("World, world/rank, host or label=value", text, value => { [text, picked] = [value, 0]; set({}); }, {
+      field("World, world/rank, machine or label=value", text, value => { [text, picked] = [value, 0]; set({}); }, {
         onKeyDown, role: "combobox", "aria-expanded": true, "aria-controls": "results", "aria-activedescendant": results.length ? "result" + picked : undefined,
       }),
       h("ul", { id: "results", role: "listbox", "aria-label": "Results" }, results.map((r, i) =>

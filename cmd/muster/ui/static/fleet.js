@@ -79,7 +79,8 @@ export function Fleet() {
   if (!all) return [head("Fleet"), pending(fleet())];
   const running = all.list.filter(w => !ended(w)), bound = all.more ? "At least " : "";
   const title = needs.length ? (needs.length >= PAGE ? bound : "") + plural(needs.length, "world needs", "worlds need") + " you."
-    : status().error ? "The present state is unknown." : alarms().length ? "The cluster needs you." : all.list.length ? "All is well." : "No worlds yet.";
+    : status().error ? "The present state is unknown." : alarms().length ? "The cluster needs you."
+      : all.moreWaiting ? `More than ${PAGE} worlds are waiting.` : all.list.length ? "All is well." : "No worlds yet.";
   return [
     head(title, running.length >= PAGE && bound, plural(running.length, "active world"), " with ", plural(running.reduce((n, w) => n + (w.joined ?? 0), 0), "rank"), ". ",
       pool && plural(pool.open, "host accepts", "hosts accept") + " work."),

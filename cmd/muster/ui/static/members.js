@@ -7,6 +7,8 @@ const LOOKS = Object.values(RANK);
 const KINDS = Object.keys(RANK);
 /** A larger world is loaded without the names of its machines. */
 const MAX_PLACED = 4096;
+/** The causes of this many ranks in trouble are loaded. */
+const MAX_TROUBLED = 48;
 
 export class Members {
   /**
@@ -26,6 +28,9 @@ export class Members {
       this.byState[this.states[from]].runs.push([from, to]);
     }
     this.bad = union(this.byState.flatMap(s => isBad(s.look.kind) ? s.runs : []));
+    const earliest = pages.flatMap(page => page.earliest ?? []);
+    /** The ranks in trouble that failed first, ascending. Those with failed actors have no time. */
+    this.troubled = [...new Set([...earliest, ...firstRanks(this.runs("hurt"), MAX_TROUBLED - earliest.length)])].sort((a, b) => a - b);
     this.machines = pages.flatMap(page => page.machines ?? []).map(({ name = "", ranks }) => ({ name, runs: unpack(ranks) }));
     /** The number of ranks in a place, or 0 if the ranks join by themselves. */
     this.perHost = w.spec?.exec ? w.spec.procsPerHost ?? 0 : 0;
@@ -70,11 +75,11 @@ export function firstRanks(runs, most) {
 }
 
 /** @param {World} w */
-export function members(w, withMachines = false) {
-  const { world, generation } = w, machines = withMachines && (w.wanted ?? w.joined ?? 0) <= MAX_PLACED;
-  return query(`ranks ${world} ${generation}`, { args: [machines, w.wanted], on: about(world) }, async () => {
+export function members(w, inDetail = false) {
+  const { world, generation } = w, earliest = inDetail ? MAX_TROUBLED : 0, machines = inDetail && (w.wanted ?? w.joined ?? 0) <= MAX_PLACED;
+  return query(`ranks ${world} ${generation}`, { args: [machines, earliest, w.wanted], on: about(world) }, async () => {
     const pages = /** @type {Methods["SystemService/Ranks"][1][]} */ ([]);
-    do pages.push(await call("SystemService/Ranks", { world, generation, machines, stale: true, fromRank: pages.at(-1)?.nextRank }));
+    do pages.push(await call("SystemService/Ranks", { world, generation, machines, earliest, stale: true, fromRank: pages.at(-1)?.nextRank }));
     while (pages.at(-1)?.nextRank);
     return new Members(w, pages);
   });

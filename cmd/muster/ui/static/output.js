@@ -50,6 +50,9 @@ export class Terminal extends Component {
 /** @param {Exit} [exit] */
 export const lastLines = exit => plain(exit?.lastLines) && h(Terminal, { name: "Last lines", text: plain(exit?.lastLines) });
 
+/** Returns the flag of `muster logs` that selects a time. @param {string} unixMs */
+export const atFlag = unixMs => "--at " + new Date(Number(unixMs)).toJSON();
+
 /** The end of the output that a request selects. */
 class Tail {
   raw = "";

@@ -1,6 +1,6 @@
 // One rank of a world: its state, its output and its stacks.
 import { restart } from "./acts.js";
-import { lastLines, output, stacks } from "./output.js";
+import { atFlag, lastLines, output, stacks } from "./output.js";
 import { button, chip, dim, facts, link, pending, sign } from "./parts.js";
 import { h } from "./preact.js";
 import { about, me, query, readProcs } from "./source.js";
@@ -25,6 +25,13 @@ const attempts = (latest, shown) => h("select", {
 function inside(w, rank, p) {
   const { world, generation, attempt: latest = 1 } = w, attempt = Number(option("attempt")) || 0;
   const runs = !ended(w) && p?.assignment?.state === "STATE_STARTED", dumps = runs && option("tab") === "stacks", command = `muster logs ${world}/${rank}`;
+  const atUnixMs = option("at");
+  if (atUnixMs) {
+    return [
+      h("div", { class: "line spread" }, dim("The run at ", timeText(atUnixMs), ":"), button("Show the latest run", () => setOptions({ at: "" }))),
+      output({ world, generation, rank, atUnixMs }, 0, `${command} ${atFlag(atUnixMs)}`),
+    ];
+  }
   return [
     (runs || latest > 1) && h("div", { class: "line" },
       h("div", { class: "chips" }, runs && [chip("tab", "", "Output"), chip("tab", "stacks", "Stacks")]),
@@ -37,7 +44,8 @@ function inside(w, rank, p) {
 
 /** @param {World} w @param {number} rank @param {Members} [m] */
 export function rankCard(w, rank, m) {
-  const q = query(`rank ${w.world} ${w.generation} ${rank}`, { on: about(w.world) }, () => readProcs(w, [rank]));
+  // A report causes no event, so the rank is polled.
+  const q = query(`rank ${w.world} ${w.generation} ${rank}`, { on: about(w.world), every: ended(w) ? undefined : 5000 }, () => readProcs(w, [rank]));
   const p = q.data?.[0], look = p ? rankLook(p) : m?.look(rank) ?? RANK.waiting;
   const first = w.firstCause?.machine && (w.firstCause.rank ?? 0) === rank;
   return h("section", { key: "rank", class: "card focus rank" },
@@ -50,6 +58,7 @@ export function rankCard(w, rank, m) {
     p && facts([
       ["Machine", machine(w, p.machine)],
       ["Since", p.sinceUnixMs && [timeText(p.sinceUnixMs), dim(`, ${since(p.sinceUnixMs)} ago`)]],
+      ["Last report", p.health && p.reportUnixMs && [timeText(p.reportUnixMs), dim(`, ${since(p.reportUnixMs)} ago`)]],
       ["Incarnation", p.proc?.incarnation],
       ["Address", p.address],
       ["Labels", p.labels?.map(labelText).join(", ")],

@@ -11,6 +11,8 @@ const MAX_LEADERS = 50;
 const BACKLOG = 1000n;
 /** The number of worlds or hosts in one read. Filters reach the others. */
 export const PAGE = 100;
+/** @type {Status[]} */
+const WAITING = ["STATUS_AWAITING_CREATION", "STATUS_PENDING", "STATUS_STARTING", "STATUS_RESTARTING", "STATUS_STOPPING"];
 
 export const feed = {
   events: /** @type {ClusterEvent[]} */ ([]),
@@ -192,8 +194,8 @@ export async function readWorlds(filter) {
 }
 
 /**
- * Queries the latest generation of each world. Living, failed and other ended worlds have a page
- * each, so that many healthy ones cannot hide a failure.
+ * Queries the latest generation of each world. Living, waiting, failed and other ended worlds have
+ * a page each, so that many healthy ones cannot hide a failure.
  * @param {string} key @param {WorldFilter} filter
  */
 export const worlds = (key, filter) => query(key, {
@@ -210,8 +212,10 @@ export const worlds = (key, filter) => query(key, {
     parts.push(await readWorlds({ worlds: failed }),
       await readWorlds({ worlds: failed, statuses: ["STATUS_COMPLETED", "STATUS_STOPPED"], includeEnded: true, order: "ORDER_NEWEST" }));
   }
-  const all = parts.flatMap(part => part.list).sort((a, b) => Number(a.generation) - Number(b.generation));
-  return { list: [...new Map(all.map(w => [w.world, w])).values()], more: parts.some(part => part.more), number: parts[0].number };
+  // A world that has never failed can be stuck, too. The order by trouble leaves it among the Live ones.
+  const waiting = parts[0].more && !filter.statuses?.length ? await readWorlds({ ...filter, statuses: WAITING }) : { list: [], more: false };
+  const all = [...parts, waiting].flatMap(part => part.list).sort((a, b) => Number(a.generation) - Number(b.generation));
+  return { list: [...new Map(all.map(w => [w.world, w])).values()], more: parts.some(part => part.more), moreWaiting: waiting.more, number: parts[0].number };
 });
 
 export const fleet = () => worlds("fleet", {});
@@ -238,6 +242,21 @@ export const hosts = (key, filter, most = PAGE) => query(key, { args: filter, on
     list.push(...page.hosts ?? []);
   } while (page.nextPageToken && list.length < most);
   return { list, more: Boolean(page.nextPageToken) };
+});
+
+/** Queries ranks that have joined by themselves, one of each world on each machine. @param {string} text @param {number} most */
+export const joinedOn = (text, most) => query("joined", { args: text }, async () => {
+  const found = /** @type {Map<string, Proc>} */ (new Map());
+  for (let pageToken = "", pages = 0; text && (pageToken || !pages) && found.size < most; pages++) {
+    const page = await call("SystemService/View", { machineContains: text, omitEmpty: true, stale: true, pageSize: PAGE, pageToken });
+    for (const p of page.worlds?.flatMap(w => w.procs ?? []) ?? []) {
+      const key = p.proc?.world + "/" + p.machine;
+      if (!found.has(key)) found.set(key, p);
+    }
+    pageToken = page.nextPageToken ?? "";
+    if (page.worlds?.reduce((n, w) => n + (w.procs?.length ?? 0), 0) === PAGE) break; // a longer text finds the others
+  }
+  return [...found.values()].slice(0, most);
 });
 
 /** Selects the events of a world. @returns {(e: ClusterEvent) => boolean} */

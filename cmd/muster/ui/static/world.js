@@ -2,8 +2,8 @@
 import { restart, runAgain, stop } from "./acts.js";
 import { call } from "./api.js";
 import { eventList, lines } from "./events.js";
-import { firstRanks, members } from "./members.js";
-import { lastLines, output } from "./output.js";
+import { members } from "./members.js";
+import { atFlag, lastLines, output } from "./output.js";
 import { button, card, chip, copy, dim, facts, head, labels, next, pending, pill, prose, sign, state } from "./parts.js";
 import { h } from "./preact.js";
 import { machine, rankCard } from "./rank.js";
@@ -16,19 +16,27 @@ import {
   statusOf, timeText, union, worldLook,
 } from "./words.js";
 
-/** The causes of this many ranks in trouble are loaded, and shown in at most this many lines. */
-const MAX_TROUBLED = 48, MAX_GROUPS = 6;
+/** The ranks in trouble are shown in at most this many lines. */
+const MAX_GROUPS = 6;
 const MAX_RUNS = 10;
 
 /** @typedef {Methods["SystemService/Explain"][1]} Explanation */
 
-/** @param {World} w @param {Cause} cause */
-function evidence(w, cause) {
-  const { world, generation } = w, around = cause === w.firstCause && me().mayReadOutput;
+/** @param {Cause} cause */
+const isAround = cause => option("around") === cause.atUnixMs;
+
+/** The rank of an earlier cause has run again since. @param {World} w @param {Cause} cause */
+const causeLink = (w, cause) => rankLink(cause.rank ?? 0) + (cause === w.firstCause || !w.spec?.exec ? "" : "?at=" + cause.atUnixMs);
+
+/** @param {World} w @param {Cause} cause @param {boolean} load Whether output is loaded if the cause has no last lines. */
+function evidence(w, cause, load = false) {
+  const { world, generation } = w, { atUnixMs = "", rank = 0 } = cause, at = atFlag(atUnixMs);
+  if (!w.spec?.exec || !me().mayReadOutput) return lastLines(cause.exit);
   return [
-    around && h("div", { class: "line" }, h("div", { class: "chips" }, chip("tab", "", "Its last lines"), chip("tab", "around", "All ranks at that time"))),
-    around && option("tab") === "around" ? output({ world, generation, aroundFailure: true }, cause.atNs, `muster logs ${world} --around-failure`)
-      : lastLines(cause.exit) || (around && output({ world, generation, rank: cause.rank ?? 0 }, cause.atNs, `muster logs ${world}/${cause.rank ?? 0}`)),
+    h("div", { class: "line" }, h("div", { class: "chips" },
+      chip("around", isAround(cause) ? "" : option("around"), "Its last lines"), chip("around", atUnixMs, "All ranks at that time"))),
+    isAround(cause) ? output({ world, generation, aroundFailure: true, atUnixMs }, 0, `muster logs ${world} --around-failure ${at}`)
+      : lastLines(cause.exit) || (load && output({ world, generation, rank, atUnixMs }, 0, `muster logs ${world}/${rank} ${at}`)),
   ];
 }
 
@@ -40,9 +48,9 @@ function why(w, m, explained) {
   return h("section", { key: "why", class: "card focus why" },
     h("h2", null, cause ? "First cause" : "State"),
     h("p", { class: "say" }, capital(text)),
-    cause?.machine && exec && evidence(w, cause),
+    cause?.machine && evidence(w, cause, true),
     facts([
-      ["Where", cause?.machine && [h("a", { href: rankLink(cause.rank ?? 0) }, "Rank ", cause.rank ?? 0), " on ", machine(w, cause.machine)]],
+      ["Where", cause?.machine && [h("a", { href: causeLink(w, cause) }, "Rank ", cause.rank ?? 0), " on ", machine(w, cause.machine)]],
       ["When", cause && [timeText(cause.atUnixMs), dim(`, ${since(cause.atUnixMs)} ago`)]],
       [ended(w) ? "Outcome" : "Now", !reason.startsWith(text) && `${worldLook(w).word}: ${reason}`],
       ["Missing", missing.length && capital(ranksText(missing))],
@@ -60,14 +68,14 @@ function why(w, m, explained) {
 
 /** Lists the ranks in trouble by machine and cause, the earliest first. @param {World} w @param {Members} m */
 function troubles(w, m) {
-  const procs = troubledProcs(w, firstRanks(m.bad, MAX_TROUBLED));
+  const procs = troubledProcs(w, m.troubled).toSorted((a, b) => Number(a.sinceUnixMs ?? Infinity) - Number(b.sinceUnixMs ?? Infinity) || 0);
   const groups = /** @type {Map<string, {p: Proc, runs: Run[]}>} */ (new Map());
   for (const p of procs) {
     const key = [p.machine, procCause(p)].join(), rank = p.proc?.rank ?? 0, group = groups.get(key) ?? { p, runs: [] };
     group.runs.push([rank, rank + 1]);
     groups.set(key, group);
   }
-  const shown = [...groups.values()].sort((a, b) => Number(a.p.sinceUnixMs ?? 0) - Number(b.p.sinceUnixMs ?? 0)).slice(0, MAX_GROUPS);
+  const shown = [...groups.values()].slice(0, MAX_GROUPS);
   const others = size(m.bad) - size(shown.flatMap(group => group.runs));
   /** @type {(text: string, key: string, by: 1 | -1) => Children} */
   const step = (text, key, by) => h("a", { class: "button", href: rankLink(m.nextBad(route().rank, by)), "aria-keyshortcuts": key }, text);
@@ -98,10 +106,10 @@ function attempts(w) {
       ["Restarts", policy?.ranks && [`${w.restarts ?? 0} of ${policy.maxRestarts ?? 0} used`, dim("; lost hosts and requests do not count")]],
       ["Time lost", w.lostNs && duration(w.lostNs)],
     ]),
-    causes.map((cause, i) => h("details", { key: cause.atNs, class: "earlier", open: i === 0 && !causeOf(w) && route().rank < 0 },
+    causes.map((cause, i) => h("details", { key: cause.atNs, class: "earlier", open: isAround(cause) || (i === 0 && !causeOf(w) && route().rank < 0) },
       h("summary", null, h("time", null, timeText(cause.atUnixMs)), " ", capital(causeText(cause))),
-      lastLines(cause.exit),
-      cause.machine && h("a", { href: rankLink(cause.rank ?? 0) }, "Show rank ", cause.rank ?? 0))));
+      cause.machine && evidence(w, cause),
+      cause.machine && h("a", { href: causeLink(w, cause) }, "Show rank ", cause.rank ?? 0))));
 }
 
 /** @param {World} w @param {Members} [m] */
