@@ -131,6 +131,8 @@ func (s *Server) identify(from *mux.Remote, header string) (*musterv1.Caller, *m
 	switch {
 	case caller == nil && hash != nil && s.cfg.Node.Leader() == nil:
 		return nil, &musterv1.Refusal{Reason: musterv1.Reason_REASON_NO_LEADER, Message: "this node cannot check the credential without a leader: try again in a moment"}
+	case caller == nil && hash != nil && !s.cfg.Node.Replayed():
+		return nil, &musterv1.Refusal{Reason: musterv1.Reason_REASON_NO_LEADER, Message: "this node cannot check the credential before it has read its log: try again in a moment"}
 	case caller == nil:
 		return nil, unknownCaller(tlsconf.NoCredential)
 	}

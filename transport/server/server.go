@@ -80,6 +80,8 @@ type Node interface {
 	Leader() *musterv1.LeaderHint
 	// Elected reports whether this node is Raft's leader. Its term may not be published yet.
 	Elected() bool
+	// Replayed reports whether this node has applied its log since it started.
+	Replayed() bool
 	// Status returns the status of this node, a summary of its state, and alarms.
 	Status() (*musterv1.NodeStatus, *musterv1.StateStatus, []*musterv1.Alarm)
 	// Staleness returns the greatest age of the state that this node has applied.

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -135,6 +136,22 @@ func TestRevoked_StaysSoUnderTheNextLeader(t *testing.T) {
 				require.True(t, client.Denied(call(t, c.ConnAs(as, m), &musterv1.ViewRequest{Stale: true})))
 			}
 		}
+	})
+}
+
+// A server that starts again knows the leader before it knows any identity.
+func TestAccess_SurvivesTheStartOfAServer(t *testing.T) {
+	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+		ann, follower := c.Identity("ann", Reader, ""), c.Members[(slices.Index(c.Members, c.Leader())+1)%3]
+		c.Kill(follower)
+		time.Sleep(time.Minute) // the leader now sends it entries only rarely
+		c.Start(follower)
+		conn := c.ConnAs(ann, follower)
+		c.Eventually("an answer", func() bool {
+			err := call(t, conn, &musterv1.ViewRequest{Stale: true})
+			require.False(t, client.Unrecognized(err), "%v", err)
+			return err == nil
+		})
 	})
 }
 

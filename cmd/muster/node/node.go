@@ -89,20 +89,21 @@ type Config struct {
 
 // Node is one running server. Safe for concurrent use.
 type Node struct {
-	cfg     Config
-	log     hclog.Logger
-	machine *machine
-	raft    *raftnode.Node
-	system  *system.System
-	hub     *session.Hub
-	output  *output.Service
-	server  *server.Server
-	mux     *mux.Mux
-	metrics *metrics.Metrics
-	web     *http.Server
-	guard   guard
-	saver   *saves.Saver
-	ready   atomic.Bool // the node is in its cluster and knows the leader
+	cfg      Config
+	log      hclog.Logger
+	machine  *machine
+	raft     *raftnode.Node
+	system   *system.System
+	hub      *session.Hub
+	output   *output.Service
+	server   *server.Server
+	mux      *mux.Mux
+	metrics  *metrics.Metrics
+	web      *http.Server
+	guard    guard
+	saver    *saves.Saver
+	ready    atomic.Bool // the node is in its cluster and knows the leader
+	replayed atomic.Bool // see Replayed
 
 	serverList atomic.Value // string: see ServerList
 	alarmClock server.AlarmClock

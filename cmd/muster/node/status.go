@@ -98,6 +98,15 @@ func (n *Node) Staleness() *musterv1.Staleness {
 	return &musterv1.Staleness{Node: n.cfg.Name, AgeNs: max(int64(r.LastContact), -1)}
 }
 
+// Replayed implements server.Node. A node that starts learns the leader before it learns which of
+// its entries are committed.
+func (n *Node) Replayed() bool {
+	if r := n.raft.Status(); r.CommitIndex > 0 && r.AppliedIndex >= r.CommitIndex {
+		n.replayed.Store(true)
+	}
+	return n.replayed.Load()
+}
+
 func (n *Node) alarms(s *musterv1.NodeStatus, state *musterv1.StateStatus) []*musterv1.Alarm {
 	out := n.securityAlarms()
 	add := func(kind, node string, texts ...string) { out = append(out, server.NewAlarms(kind, node, texts...)...) }

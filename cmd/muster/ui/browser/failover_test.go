@@ -52,14 +52,6 @@ func TestOutage(t *testing.T) {
 		p.visit("#/events")
 		p.see(".events", "before", "unseen")
 		p.miss(".banner", "")
-
-		// A server that replays its log knows the leader before it knows the session.
-		p.until(`(send => window.fetch = async (...args) => document.querySelector(".login") ? (window.fetch = send)(...args)
-			: new Response("", { status: 401 }))(fetch.bind(window))`)
-		p.until(`fetch.name === "bound fetch"`)
-		s.muster("world create later --procs 1")
-		p.see(".events", "later")
-		p.miss(".login", "")
 		p.until("window.sameDocument")
 		p.noGap()
 	})

@@ -85,7 +85,7 @@ class Query {
       this.number = Number(Object(this.data).number ?? this.number);
     } catch (error) {
       this.error = refusal(error);
-      if (this.error.code === "unauthenticated" && session === sessions && !feed.locked) lock();
+      if (this.error.code === "unauthenticated" && session === sessions) feed.locked = true;
       if (this.error.code === "not_found" || args !== this.args) this.data = undefined;
     }
     this.args = args;
@@ -128,17 +128,6 @@ export const latestNumber = () => Math.max(Number(feed.number), Number(queries.g
 
 export function invalidate() {
   for (const q of queries.values()) q.stale ||= Boolean(q.options.on);
-}
-
-/** Asks for a login. A server that has just started may not know the session yet, so it is tried again. */
-async function lock() {
-  const session = sessions, name = queries.get("me")?.data?.name;
-  feed.locked = true;
-  for (let pause = 250; name && pause < 60_000 && session === sessions && feed.locked; pause *= 2) {
-    await new Promise(done => setTimeout(done, pause));
-    const who = await call("AccessService/WhoAmI", {}).catch(() => null);
-    if (who?.name === name && session === sessions) feed.locked = false;
-  }
 }
 
 /** Forgets all data, because the next identity may see other worlds. @param {boolean} locked */
