@@ -37,8 +37,8 @@ type applier struct {
 	snapshotBytes int64         // of log between snapshots
 	snapshotDue   chan struct{} // capacity one
 	onPark        func()
-	onMembers     func()                   // called after a configuration
-	onCommit      func(index, term uint64) // receives the last entry of each batch; may be nil
+	onMembers     func()                                 // called after a configuration
+	onCommit      func(index, term uint64, commands int) // receives the last entry of each batch; may be nil
 
 	mu      sync.RWMutex // held for writing while the state changes
 	index   watermark    // of the last applied entry
@@ -59,7 +59,7 @@ func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 		results[i] = a.Apply(l)
 	}
 	if n := len(logs); n > 0 && a.onCommit != nil {
-		a.onCommit(logs[n-1].Index, logs[n-1].Term)
+		a.onCommit(logs[n-1].Index, logs[n-1].Term, len(results[n-1].(*applied).outcomes))
 	}
 	return results
 }

@@ -184,9 +184,9 @@ func (n *Node) startRaft() error {
 }
 
 // announceCommit passes a commit on to the followers, if this node has any.
-func (n *Node) announceCommit(index, term uint64) {
+func (n *Node) announceCommit(index, term uint64, commands int) {
 	if e := n.raft.Load(); e != nil {
-		e.transport.Committed(index, term)
+		e.transport.Committed(index, term, commands >= manyCommands)
 	}
 }
 

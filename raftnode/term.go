@@ -30,6 +30,8 @@ const (
 	// reserved for commands that begin nothing, so that a flood of joins does not keep out a stop.
 	maxQueue      = 8192
 	maxQueueBytes = 16 << 20
+	// manyCommands in one entry show that callers are queuing, so another entry will follow.
+	manyCommands = 16
 	// enqueueTimeout limits handing an entry to a busy Raft, which most likely waits for its disk.
 	enqueueTimeout = time.Second
 )

@@ -11,6 +11,9 @@ import (
 // to send one every 50 to 100 ms, beside its heartbeats. They only find a broken connection.
 const quietInterval = 250 * time.Millisecond
 
+// busyDelay is about the time between two entries under load.
+const busyDelay = 10 * time.Millisecond
+
 // pipeline takes responses from Raft's own pipeline even while Raft does not read them. Raft reads
 // none while it sends. If a follower then rejects an entry, sender and reader would wait for each
 // other forever, while heartbeats hide the problem (raft#611, raft#612).
@@ -33,11 +36,16 @@ type pipeline struct {
 type position struct{ index, term uint64 }
 
 // Committed announces to idle followers that an entry is committed. Raft alone would wait for the
-// next entry or its commit timeout, and so would the watchers of those followers. It never blocks.
-func (t *Transport) Committed(index, term uint64) {
+// next entry or its commit timeout, and so would the watchers of those followers. A busy leader
+// leaves that to its next entry for busyDelay. Committed never blocks.
+func (t *Transport) Committed(index, term uint64, busy bool) {
 	t.committed.Store(&position{index, term})
+	delay := time.Duration(0)
+	if busy {
+		delay = busyDelay
+	}
 	for p := range t.pipelines.Range {
-		p.(*pipeline).announcer.Reset(0)
+		p.(*pipeline).announcer.Reset(delay)
 	}
 }
 

@@ -86,7 +86,7 @@ func TestPipeline_AnnouncesCommits(t *testing.T) {
 		}
 		announced := func(index, term uint64) []*raft.AppendEntriesRequest {
 			before := len(inner.sent)
-			transport.Committed(index, term)
+			transport.Committed(index, term, false)
 			synctest.Wait()
 			return inner.sent[before:]
 		}
@@ -101,6 +101,15 @@ func TestPipeline_AnnouncesCommits(t *testing.T) {
 		require.Empty(t, announced(10, 3))
 		send(10, 9)
 		require.EqualValues(t, 10, inner.sent[len(inner.sent)-1].LeaderCommitIndex, "it was committed while it was sent")
+
+		send(11, 10)
+		sent := len(inner.sent)
+		transport.Committed(11, 3, true)
+		synctest.Wait()
+		require.Len(t, inner.sent, sent, "a busy leader waits for its next entry")
+		time.Sleep(busyDelay)
+		synctest.Wait()
+		require.Len(t, inner.sent, sent+1)
 		send(11, 10)
 		require.NoError(t, p.Close())
 		require.Empty(t, announced(11, 3), "the pipeline is closed")
