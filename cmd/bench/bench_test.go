@@ -37,9 +37,11 @@ func TestMembers_LeaveNothingBehind(t *testing.T) {
 		joins, err := m.Joins(ctx, callers)
 		require.NoError(t, err)
 		require.Positive(t, joins.Operations)
-		watches, err := m.Watch(ctx, callers)
-		require.NoError(t, err)
-		require.Positive(t, watches.Operations)
+		for _, watch := range []func(context.Context, load.Callers) (load.Result, error){m.WatchLeader, m.WatchFollowers} {
+			watches, err := watch(ctx, callers)
+			require.NoError(t, err)
+			require.Positive(t, watches.Operations)
+		}
 		require.NoError(t, m.Close())
 		view, err := c.Client.Cluster().ViewAll(ctx, &musterv1.ViewRequest{IncludeEnded: true})
 		require.NoError(t, err)

@@ -36,7 +36,8 @@ var benchmarks = []benchmark{
 	{"lone join", 1, (*members.Client).Joins, []string{"put"}, ""},
 	{"reports, 64 per message", 256, members.Reports(64, 64), []string{"keepalive"}, "≥ 0.9"},
 	{"reports, 1 per message", 256, members.Reports(16, 1), nil, ""},
-	{"watch", 1, (*members.Client).Watch, []string{"watch"}, ""},
+	{"watch", 1, (*members.Client).WatchLeader, []string{"watch"}, ""},
+	{"watch, follower", 1, (*members.Client).WatchFollowers, nil, ""},
 }
 
 // rate and latency are the figures that are compared.
@@ -55,6 +56,7 @@ var comparisons = []struct {
 	{"reports/s, 64 per message : keepalives/s", "reports, 64 per message", "keepalive", rate, "≥ 300,000, 2x; WAL ≥ 600,000, 4x"},
 	{"reports/s, 1 per message : keepalives/s", "reports, 1 per message", "keepalive", rate, "≥ 80,000; WAL ≥ 120,000"},
 	{"change until its event arrives, ms", "watch", "watch", latency, "≤ 3"},
+	{"the same at a follower, ms", "watch, follower", "watch", latency, "≤ 3"},
 }
 
 var logStores = []string{"boltdb", "wal"}

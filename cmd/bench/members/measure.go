@@ -3,6 +3,7 @@ package members
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
 
@@ -73,9 +74,18 @@ func (c *Client) reports(ctx context.Context, callers load.Callers, procs, perMe
 	})
 }
 
-// Watch measures how soon an event reaches a watcher. A single caller adds a member and waits until
-// a watcher has received the event. The watchers take turns, and each uses another server.
-func (c *Client) Watch(ctx context.Context, callers load.Callers) (load.Result, error) {
+// WatchLeader measures how soon an event reaches a watcher at the leader. A single caller adds a
+// member and waits until the watcher has received the event.
+func (c *Client) WatchLeader(ctx context.Context, callers load.Callers) (load.Result, error) {
+	return c.watch(ctx, callers, []string{c.leader})
+}
+
+// WatchFollowers is WatchLeader with a watcher at each follower. They take turns.
+func (c *Client) WatchFollowers(ctx context.Context, callers load.Callers) (load.Result, error) {
+	return c.watch(ctx, callers, slices.DeleteFunc(slices.Clone(c.cfg.Servers), func(server string) bool { return server == c.leader }))
+}
+
+func (c *Client) watch(ctx context.Context, callers load.Callers, servers []string) (load.Result, error) {
 	world, err := c.NewWorld(ctx, 0, 0)
 	if err != nil {
 		return load.Result{}, err
@@ -83,8 +93,8 @@ func (c *Client) Watch(ctx context.Context, callers load.Callers) (load.Result, 
 	callers.Number = 1
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	events := make([]chan uint32, len(c.cfg.Servers))
-	for i, server := range c.cfg.Servers {
+	events := make([]chan uint32, len(servers))
+	for i, server := range servers {
 		events[i] = make(chan uint32, 1<<16) // the other watchers' turns stay in it
 		cfg := c.cfg
 		cfg.Servers = []string{server}
