@@ -60,6 +60,11 @@ func (f *fake) View(_ context.Context, req *musterv1.ViewRequest) (*musterv1.Vie
 	if len(req.GetWorlds()) == 1 && req.GetWorlds()[0] != "train" {
 		view.Worlds = nil
 	}
+	for _, w := range view.Worlds {
+		w.Procs = slices.DeleteFunc(w.Procs, func(p *musterv1.ProcView) bool {
+			return len(req.GetRanks()) > 0 && !slices.Contains(req.GetRanks(), p.GetProc().GetRank())
+		})
+	}
 	return view, nil
 }
 
