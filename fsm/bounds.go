@@ -196,5 +196,6 @@ func (s *State) checkStopRecord(op *musterv1.StopRecord) error {
 	return nil
 }
 
-// nonZero returns a past time for a field in which 0 means none. At clock 0, 1 would not be past.
+// nonZero returns a time for a field in which 0 means none. It turns 0 into -1, since such times
+// must not be in the future.
 func nonZero(ns int64) int64 { return cmp.Or(ns, -1) }

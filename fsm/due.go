@@ -67,7 +67,7 @@ func (s *State) applyDue(d *musterv1.Due) *musterv1.Outcome {
 	}
 	if s.isDue(TimerPlacement, d.PlaceFrom) {
 		s.settle() // a pass begins with settled worlds, and this may start a new one
-		s.placeFrom(s.core.PlaceFrom)
+		s.resumePlacement()
 	}
 	return &musterv1.Outcome{}
 }

@@ -22,7 +22,7 @@ func (s *State) UncheckedStages() int {
 type Given map[*musterv1.PlaceRecord]bool
 
 // CheckPlacement returns the present places. Those that are not in before must have a host that
-// fits, and no world may wait that fits. Check cannot demand the first of all places, since ranks
+// fits, and no world may wait that fits. Check cannot demand that all hosts fit, since ranks
 // keep running on a host that joins again with less. A nil before accepts every place.
 func (s *State) CheckPlacement(before Given) (Given, error) {
 	now := Given{}

@@ -150,11 +150,7 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 		s.hostRestarted(now)
 	}
 	s.offer(now)
-	for _, p := range now.places {
-		if w := s.worlds[p.World]; !s.stillFits(w, p) {
-			s.takeBack(w, p)
-		}
-	}
+	s.leaveUnfit(now.places)
 	return s.joined(0, rec)
 }
 

@@ -82,12 +82,27 @@ func (s *State) hostOf(w *world, rank uint32) *host {
 // stillFits reports whether the host of a place has what the place needs. An agent that joins again
 // may offer less than before, or have other labels.
 func (s *State) stillFits(w *world, p *musterv1.PlaceRecord) bool {
-	h := s.hostAt(p.Host)
-	value, suits := demandOf(w).suits(h)
-	common, isBound := s.presentValue(w)
-	return suits && (!isBound || value == common) && h.used <= h.offered().slots &&
+	h, asks := s.hostAt(p.Host), demandOf(w)
+	value, suits := asks.suits(h)
+	common := value
+	if asks.same != "" {
+		w.places.Scan(func(_ uint32, other *musterv1.PlaceRecord) bool { // until the first other host
+			common, _ = asks.suits(s.hostAt(other.Host))
+			return other.Host == p.Host
+		})
+	}
+	return suits && value == common && h.used <= h.offered().slots &&
 		(h.isReservedFor(w.rec) || !h.isReserved() && !onlyReserved(w.rec.Spec)) &&
 		!slices.ContainsFunc(p.Devices, func(device string) bool { return !slices.Contains(h.rec.Spec.Devices, device) })
+}
+
+// leaveUnfit takes back those of some places that no longer fit and have not begun.
+func (s *State) leaveUnfit(places []*musterv1.PlaceRecord) {
+	for _, p := range places {
+		if w := s.worlds[p.World]; !s.stillFits(w, p) {
+			s.takeBack(w, p)
+		}
+	}
 }
 
 // vacantPlaces returns the places of w that want a host: those with a rank that is not started. A

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
 
 	"muster/fsm"
 	"muster/fsm/fsmtest"
@@ -141,21 +142,33 @@ func TestPlacement_ResumesInALaterEntry(t *testing.T) {
 	m.ClockNs += fsm.DefaultSettings().ReserveAfterNs
 	for n := range uint32(30) {
 		create(fmt.Sprint("small-", n), "gpu", n+1, n+1)
+		create(fmt.Sprint("never-", n), "tpu", 1, 1)
 	}
 	create("last", "cpu", 1, 1)
 	join("other", "cpu")
 
 	entries := 0
 	for ; m.State.HostOf(id.Worker("last", 0).Ref(0)) == nil; entries++ {
-		file, err := fsmtest.Encode(m.State) // the rest of the pass is part of the state
+		require.Less(t, entries, 10)
+		file, err := fsmtest.Encode(m.State)
 		require.NoError(t, err)
-		m.State, err = fsm.Decode(bytes.NewReader(file))
+		loaded, err := fsm.Decode(bytes.NewReader(file))
 		require.NoError(t, err)
+		logged := len(m.Log)
+
+		join(fmt.Sprint("idle-", entries), "none") // the pool changes before each step
 		timers := slices.DeleteFunc(slices.Collect(m.State.Timers()), func(t fsm.Timer) bool { return t.Kind != fsm.TimerPlacement })
 		require.Len(t, timers, 1)
-		require.Less(t, entries, 10)
 		_, due, _ := m.State.Observe(timers)
 		m.Apply(&musterv1.Command{Body: &musterv1.Command_Due{Due: due}})
+
+		for _, l := range m.Log[logged:] {
+			e := &musterv1.Entry{}
+			require.NoError(t, proto.Unmarshal(l.Entry, e))
+			_, err := loaded.Apply(l.Index, l.Term, e)
+			require.NoError(t, err)
+		}
+		require.Equal(t, m.State.Digest(), loaded.Digest(), "a replica that was loaded meanwhile")
 	}
 	require.Greater(t, entries, 1)
 	require.Nil(t, m.State.HostOf(id.Worker("small-0", 0).Ref(0)), "the hosts are kept")

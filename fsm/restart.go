@@ -48,6 +48,7 @@ func (s *State) applyRestart(q *musterv1.RestartRequest) *musterv1.Outcome {
 				s.restartRank(w, rank)
 			}
 			s.leaveLostHosts(w)
+			s.leaveUnfit(w.places.Values())
 			s.emitMembers(w, musterv1.Event_KIND_RESTARTED, musterv1.Role_ROLE_WORKER, ranks, "by an operator")
 			s.scheduleSpawns(w)
 			s.because(w, fmt.Sprintf("%s: restarted", printRanks(ranks)))

@@ -18,18 +18,37 @@ const maxSearched = 2_000
 // fillPlaces gives hosts to the waiting worlds that fit now, in their order. A world with a program
 // gets all its hosts at once, or none.
 func (s *State) fillPlaces() {
-	if s.pool.grown {
-		s.pool.grown = false
-		s.placeFrom(0)
+	if !s.pool.grown {
+		return
+	}
+	s.pool.grown = false
+	rest := s.placeFrom(0)
+	// An unfinished pass keeps its turn, or a pool that changes all the time would starve the last
+	// worlds.
+	unfinished := s.byGeneration[s.core.PlaceFrom]
+	if s.core.PlaceAgain = rest != 0 && unfinished != nil && len(unfinished.vacant) > 0; !s.core.PlaceAgain {
+		s.postponePlacement(rest)
+	}
+}
+
+// resumePlacement continues an unfinished pass.
+func (s *State) resumePlacement() {
+	s.postponePlacement(s.placeFrom(s.core.PlaceFrom))
+	s.pool.grown = s.pool.grown || s.core.PlaceFrom == 0 && s.core.PlaceAgain
+}
+
+// postponePlacement leaves the waiting worlds from a generation on to a later entry; none for 0.
+func (s *State) postponePlacement(generation uint64) {
+	if s.core.PlaceFrom = generation; generation != 0 {
+		s.timer(Timer{Kind: TimerPlacement, ID: generation})
 	}
 }
 
 // placeFrom passes over the waiting worlds, from the one with a generation or from the first. If it
-// has searched for too long, it leaves the other worlds to a later entry.
-func (s *State) placeFrom(generation uint64) {
-	s.core.PlaceFrom = 0
+// has searched for too long, it returns the generation of the world at which it must resume.
+func (s *State) placeFrom(generation uint64) (rest uint64) {
 	if s.core.Phase != musterv1.Phase_PHASE_RUNNING {
-		return
+		return 0
 	}
 	searched, missed := 0, map[*demand]int{} // the fewest places for which a search found too few hosts
 	queue := s.pool.queue[:0]                // a copy, since worlds leave the list
@@ -38,13 +57,12 @@ func (s *State) placeFrom(generation uint64) {
 	defer clear(queue)
 	holders, held := holdersOf(queue)
 	for _, w := range queue[max(slices.Index(queue, s.byGeneration[generation]), 0):] {
+		maySearch := searched < maxSearched
+		if !maySearch && rest == 0 { // before the shortcut, which a loaded state does not take
+			rest = w.rec.Generation
+		}
 		if w.isBlocked(held) {
 			continue
-		}
-		maySearch := searched < maxSearched
-		if !maySearch && s.core.PlaceFrom == 0 {
-			s.core.PlaceFrom = w.rec.Generation
-			s.timer(Timer{Kind: TimerPlacement, ID: w.rec.Generation})
 		}
 		s.leaveValue(w)
 		if maySearch {
@@ -75,6 +93,7 @@ func (s *State) placeFrom(generation uint64) {
 			}
 		}
 	}
+	return rest
 }
 
 // isBlocked reports whether w surely keeps waiting as it is, even if it got more places. It reads

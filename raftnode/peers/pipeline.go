@@ -37,7 +37,7 @@ type position struct{ index, term uint64 }
 
 // Committed announces to idle followers that an entry is committed. Raft alone would wait for the
 // next entry or its commit timeout, and so would the watchers of those followers. A busy leader
-// leaves that to its next entry for busyDelay. Committed never blocks.
+// first waits for busyDelay, since its next entry carries the commit index. Committed never blocks.
 func (t *Transport) Committed(index, term uint64, busy bool) {
 	t.committed.Store(&position{index, term})
 	delay := time.Duration(0)

@@ -118,6 +118,7 @@ func (s *Server) identify(from *mux.Remote, header string) (*musterv1.Caller, *m
 		hash = token.Hash()
 	}
 	var refusal *musterv1.Refusal
+	replayed := s.cfg.Node.Replayed() // before the state is read, which can only be newer
 	if caller != nil || hash != nil {
 		s.local(func(st *fsm.State) {
 			if token.Kind == tlsconf.KindBrowser {
@@ -131,7 +132,7 @@ func (s *Server) identify(from *mux.Remote, header string) (*musterv1.Caller, *m
 	switch {
 	case caller == nil && hash != nil && s.cfg.Node.Leader() == nil:
 		return nil, &musterv1.Refusal{Reason: musterv1.Reason_REASON_NO_LEADER, Message: "this node cannot check the credential without a leader: try again in a moment"}
-	case caller == nil && hash != nil && !s.cfg.Node.Replayed():
+	case caller == nil && hash != nil && !replayed:
 		return nil, &musterv1.Refusal{Reason: musterv1.Reason_REASON_NO_LEADER, Message: "this node cannot check the credential before it has read its log: try again in a moment"}
 	case caller == nil:
 		return nil, unknownCaller(tlsconf.NoCredential)

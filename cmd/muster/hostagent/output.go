@@ -27,7 +27,7 @@ const (
 	rotationPatience = 500 * time.Millisecond
 )
 
-var errNoLogs = errors.New("its 'muster run' keeps only the end of a running rank's output, and none with --secret-env")
+var errNoLogs = errors.New("its 'muster run' prints the output, and shares only its end, with --servers and without --secret-env")
 
 // tracked is a run that may have output that the servers lack.
 type tracked struct {

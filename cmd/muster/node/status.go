@@ -101,8 +101,9 @@ func (n *Node) Staleness() *musterv1.Staleness {
 // Replayed implements server.Node. A node that starts learns the leader before it learns which of
 // its entries are committed.
 func (n *Node) Replayed() bool {
-	if r := n.raft.Status(); r.CommitIndex > 0 && r.AppliedIndex >= r.CommitIndex {
-		n.replayed.Store(true)
+	if !n.replayed.Load() {
+		r := n.raft.Status()
+		n.replayed.CompareAndSwap(false, r.CommitIndex > 0 && r.AppliedIndex >= r.CommitIndex)
 	}
 	return n.replayed.Load()
 }

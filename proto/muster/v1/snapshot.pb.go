@@ -551,7 +551,9 @@ type CoreRecord struct {
 	WallMs int64 `protobuf:"varint,32,opt,name=wall_ms,json=wallMs,proto3" json:"wall_ms,omitempty"`
 	// Generation of the waiting world at which placement resumes in a later entry; 0 if the last pass
 	// over the waiting worlds was complete.
-	PlaceFrom     uint64 `protobuf:"varint,33,opt,name=place_from,json=placeFrom,proto3" json:"place_from,omitempty"`
+	PlaceFrom uint64 `protobuf:"varint,33,opt,name=place_from,json=placeFrom,proto3" json:"place_from,omitempty"`
+	// The pool has changed during that pass, so another one follows.
+	PlaceAgain    bool `protobuf:"varint,34,opt,name=place_again,json=placeAgain,proto3" json:"place_again,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -759,6 +761,13 @@ func (x *CoreRecord) GetPlaceFrom() uint64 {
 		return x.PlaceFrom
 	}
 	return 0
+}
+
+func (x *CoreRecord) GetPlaceAgain() bool {
+	if x != nil {
+		return x.PlaceAgain
+	}
+	return false
 }
 
 // WorldRecord is a world. Its members have ProcRecords.
@@ -2137,7 +2146,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\abrowser\x18\x0f \x01(\v2\x18.muster.v1.BrowserRecordH\x00R\abrowser\x128\n" +
 	"\vended_ranks\x18\x10 \x01(\v2\x15.muster.v1.EndedRanksH\x00R\n" +
 	"endedRanksB\x06\n" +
-	"\x04body\"\xa0\a\n" +
+	"\x04body\"\xc1\a\n" +
 	"\n" +
 	"CoreRecord\x12\x1d\n" +
 	"\n" +
@@ -2170,7 +2179,9 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x1f \x01(\x04R\bnotified\x12\x17\n" +
 	"\awall_ms\x18  \x01(\x03R\x06wallMs\x12\x1d\n" +
 	"\n" +
-	"place_from\x18! \x01(\x04R\tplaceFrom\"\xfe\n" +
+	"place_from\x18! \x01(\x04R\tplaceFrom\x12\x1f\n" +
+	"\vplace_again\x18\" \x01(\bR\n" +
+	"placeAgain\"\xfe\n" +
 	"\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +

@@ -757,8 +757,8 @@ type ViewRequest struct {
 	Ranks []uint32 `protobuf:"varint,13,rep,packed,name=ranks,proto3" json:"ranks,omitempty"`
 	// With one world: this generation of it, also if it has ended; 0 = any.
 	Generation uint64 `protobuf:"varint,14,opt,name=generation,proto3" json:"generation,omitempty"`
-	// Only members of worlds without a program, on machines whose names contain this text. Hosts
-	// finds the other machines.
+	// Only members of worlds without a program, on machines whose names contain this text. For
+	// the machines of hosts, use the method Hosts.
 	MachineContains string `protobuf:"bytes,15,opt,name=machine_contains,json=machineContains,proto3" json:"machine_contains,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
