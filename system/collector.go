@@ -19,9 +19,9 @@ const (
 	largeBatch      = 128
 	// hostBatchDelay applies while only hosts wait. There are thousands, each in a session of its own,
 	// and a lost one costs more than this time in any case.
-	hostBatchDelay = 250 * time.Millisecond
+	hostBatchDelay = 500 * time.Millisecond
 	// delayShare limits both delays to this fraction of the shortest lease.
-	delayShare = 100
+	delayShare = 60
 	// fullBatch is the number of waiting ranks that ends the delay.
 	fullBatch = 4096
 )

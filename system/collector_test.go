@@ -64,8 +64,8 @@ func TestCollector_DelaysHeartbeats(t *testing.T) {
 	}{
 		{"few", largeBatch - 1, 10 * time.Second, batchDelay},
 		{"a large batch", largeBatch, 10 * time.Second, largeBatchDelay},
-		{"a short lease", 1, 600 * time.Millisecond, 6 * time.Millisecond},
-		{"a large batch with a short lease", largeBatch, 1800 * time.Millisecond, 18 * time.Millisecond},
+		{"a short lease", 1, 360 * time.Millisecond, 6 * time.Millisecond},
+		{"a large batch with a short lease", largeBatch, 1080 * time.Millisecond, 18 * time.Millisecond},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

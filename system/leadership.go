@@ -24,9 +24,9 @@ const (
 	// watchInterval is the time between two checks while a deadline is near. Otherwise it is
 	// clock.Interval.
 	watchInterval = 10 * time.Millisecond
-	// tickInterval is how long the leader writes nothing before it writes a Tick, or 1 % of the
-	// shortest lease if that is longer, up to maxTickInterval. The next leader's clock starts about
-	// that far behind.
+	// tickInterval is how long the leader writes nothing before it writes a Tick, or the shortest
+	// lease divided by delayShare if that is longer, up to maxTickInterval. The next leader's clock
+	// starts about that far behind.
 	tickInterval    = 100 * time.Millisecond
 	maxTickInterval = 500 * time.Millisecond
 

@@ -127,6 +127,7 @@ func (f *serverFlags) run(ctx context.Context, c *cli, log io.Writer) error {
 		_ = cfg.Storage.Close()
 		return fmt.Errorf("listen: %w; is another server running there?", err)
 	}
+	relaxTimers()
 	n, err := node.Start(cfg)
 	if err != nil {
 		return err
