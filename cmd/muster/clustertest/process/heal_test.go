@@ -177,14 +177,18 @@ func healRanksAndLeader(t *testing.T, script, hangAfter string) {
 // killMachine kills all that runs on a machine: its agent, the ranks and their keepers.
 func killMachine(t *testing.T, agent *Program, ranks ...int) {
 	t.Helper()
-	agent.Kill()
+	var keepers []int // first, since the end of one rank ends the others
 	for _, pid := range ranks {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		require.NoError(t, err)
 		_, fields, _ := strings.Cut(string(stat), ") ")
 		keeper, err := strconv.Atoi(strings.Fields(fields)[1]) // its parent
 		require.NoError(t, err)
-		require.NoError(t, syscall.Kill(keeper, syscall.SIGKILL))
+		keepers = append(keepers, keeper)
+	}
+	agent.Kill()
+	for i, pid := range ranks {
+		require.NoError(t, syscall.Kill(keepers[i], syscall.SIGKILL))
 		_ = syscall.Kill(pid, syscall.SIGKILL) // the end of its keeper may have ended it
 	}
 }
