@@ -58,30 +58,31 @@ RACE := -race -gcflags=all=-d=checkptr=0 -gcflags=github.com/hashicorp/go-msgpac
 # By default, the race detector sleeps for a second at the end of each process. lint runs vet.
 TEST_RACE = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test $(RACE) -vet=off -timeout 20m -skip '$(BULK)'
 
-# Tests that only compute fill the time in which others wait for processes. Their common packages are compiled first.
-test: build ## run all tests, with the race detector where there are goroutines
-	CGO_ENABLED=1 go build $(RACE) ./cmd/muster/node ./cmd/muster/clustertest/process
-	@$(MAKE) --no-print-directory -j3 test-waiting test-clusters test-more-clusters test-plain
+# Tests that only compute fill the time in which others wait for processes.
+test: build ## run all tests; the race detector watches those of single packages and real processes
+	@$(MAKE) --no-print-directory -j2 test-waiting test-plain
 
-.PHONY: test-waiting test-clusters test-more-clusters test-plain
+.PHONY: test-waiting test-plain test-race test-race-first test-race-second
 # The longest packages come first.
 test-waiting:
 	MUSTER_TEST_BINARY='$(CURDIR)/muster' $(TEST_RACE) -p $$(($$(nproc) + 1)) \
 		./cmd/muster/clustertest/process ./cmd/muster ./raftnode ./cmd/bench \
 		$$(go list ./... | grep -vx -e muster/fsm -e muster/cmd/lint -e muster/cmd/muster/clustertest)
 
-# Clusters in virtual time use one processor, so their tests run in two halves.
-test-clusters:
-	nice env $(TEST_RACE) -run '^Test[A-M]' ./cmd/muster/clustertest
-
-test-more-clusters:
-	nice env $(TEST_RACE) -skip '^Test[A-M]|$(BULK)' ./cmd/muster/clustertest
-
-# The state machine starts no goroutine and takes no lock, which lint checks. Its own tests and those of lint go without the race detector,
-# under which they would take ten times as long. The tests of raftnode, system and whole clusters watch the state machine there.
+# The state machine starts no goroutine and takes no lock, which lint checks. So its own tests need no race detector.
 test-plain:
-	GOGC=400 nice go test -vet=off -timeout 20m ./fsm ./cmd/lint
-	nice go test -vet=off -timeout 20m -run '$(BULK)' ./cmd/muster/clustertest ./system
+	GOGC=400 nice go test -vet=off -timeout 20m ./cmd/muster/clustertest ./fsm ./cmd/lint
+	nice go test -vet=off -timeout 20m -run '$(BULK)' ./system
+
+# Clusters in virtual time take six times as long with the race detector. They use one processor, so their tests run in two halves.
+test-race: keeper ## run the tests of whole clusters again, with the race detector, as CI does
+	@$(MAKE) --no-print-directory -j2 test-race-first test-race-second
+
+test-race-first:
+	$(TEST_RACE) -run '^Test[A-M]' ./cmd/muster/clustertest
+
+test-race-second:
+	$(TEST_RACE) -skip '^Test[A-M]|$(BULK)' ./cmd/muster/clustertest
 
 test-long: build ## run all tests, also those that take minutes
 	@python3 -c 'import torch' 2>/dev/null || echo "python3 has no torch, so TestHeal_PyTorch is skipped: install python3-torch"

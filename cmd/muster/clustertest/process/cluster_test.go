@@ -18,7 +18,7 @@ import (
 // settings are short, for tests: a lease is as short as may be with some room for a busy machine.
 var settings = []string{"--report-interval", "500ms", "--lease", "4s", "--grace", "2s", "--proc-timeout", "2s", "--stop-margin", "1s", "--open-metrics"}
 
-// Cluster is three nodes on a network in memory. Its methods are for the test's goroutine, and fail
+// Cluster is three server processes on loopback. Its methods are for the test's goroutine, and fail
 // the test.
 type Cluster struct {
 	Servers []*Server
@@ -28,8 +28,7 @@ type Cluster struct {
 	client *client.Client // for the cluster's own questions
 }
 
-// New starts three nodes n1, n2 and n3. configure may change a node's configuration before each
-// start. Close the cluster before the test ends.
+// New starts three servers n1, n2 and n3 with flags, and waits until they have a leader.
 func New(t testing.TB, flags ...string) *Cluster {
 	t.Helper()
 	return NewIn(t, "", flags...)
