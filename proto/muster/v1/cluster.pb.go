@@ -180,7 +180,7 @@ type Settings struct {
 	SharedMembers uint32 `protobuf:"varint,16,opt,name=shared_members,json=sharedMembers,proto3" json:"shared_members,omitempty"`
 	// URL that gets all events by HTTP POST; empty = none. It begins with "http://" or "https://" and
 	// has at most 1024 bytes.
-	Notify        string `protobuf:"bytes,30,opt,name=notify,proto3" json:"notify,omitempty"`
+	Notify        string `protobuf:"bytes,17,opt,name=notify,proto3" json:"notify,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -476,7 +476,7 @@ type StatusResponse struct {
 	// Summary of the leader's state, or of this node's if the leader does not respond.
 	State *StateStatus `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
 	// Problems, and actions that are suspended on purpose.
-	Alarms []*Alarm `protobuf:"bytes,9,rep,name=alarms,proto3" json:"alarms,omitempty"`
+	Alarms []*Alarm `protobuf:"bytes,5,rep,name=alarms,proto3" json:"alarms,omitempty"`
 	// Name of the caller; empty without a credential.
 	Caller string `protobuf:"bytes,6,opt,name=caller,proto3" json:"caller,omitempty"`
 	// The servers of Raft's configuration, as the leader knows them if it responds.
@@ -2405,7 +2405,7 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\x10reserve_after_ns\x18\x0e \x01(\x03R\x0ereserveAfterNs\x12*\n" +
 	"\x11max_host_failures\x18\x0f \x01(\rR\x0fmaxHostFailures\x12%\n" +
 	"\x0eshared_members\x18\x10 \x01(\rR\rsharedMembers\x12\x16\n" +
-	"\x06notify\x18\x1e \x01(\tR\x06notify\"\x13\n" +
+	"\x06notify\x18\x11 \x01(\tR\x06notify\"\x13\n" +
 	"\x11FindLeaderRequest\"C\n" +
 	"\x12FindLeaderResponse\x12-\n" +
 	"\x06leader\x18\x01 \x01(\v2\x15.muster.v1.LeaderHintR\x06leader\"%\n" +
@@ -2417,7 +2417,7 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\x06leader\x18\x02 \x01(\v2\x15.muster.v1.LeaderHintR\x06leader\x12+\n" +
 	"\x05nodes\x18\x03 \x03(\v2\x15.muster.v1.NodeStatusR\x05nodes\x12,\n" +
 	"\x05state\x18\x04 \x01(\v2\x16.muster.v1.StateStatusR\x05state\x12(\n" +
-	"\x06alarms\x18\t \x03(\v2\x10.muster.v1.AlarmR\x06alarms\x12\x16\n" +
+	"\x06alarms\x18\x05 \x03(\v2\x10.muster.v1.AlarmR\x06alarms\x12\x16\n" +
 	"\x06caller\x18\x06 \x01(\tR\x06caller\x122\n" +
 	"\amembers\x18\a \x03(\v2\x18.muster.v1.ClusterMemberR\amembers\x12+\n" +
 	"\x11failure_tolerance\x18\b \x01(\rR\x10failureTolerance\"\x81\x01\n" +

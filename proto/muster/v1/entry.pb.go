@@ -170,7 +170,7 @@ type Command struct {
 	//	*Command_CloseBrowser
 	Body isCommand_Body `protobuf_oneof:"body"`
 	// Absent if the cluster acts by itself.
-	Caller        *Caller `protobuf:"bytes,25,opt,name=caller,proto3" json:"caller,omitempty"`
+	Caller        *Caller `protobuf:"bytes,35,opt,name=caller,proto3" json:"caller,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -651,52 +651,52 @@ type Command_ScheduleHost struct {
 
 type Command_Notified struct {
 	// Records that a receiver of events has confirmed some.
-	Notified *Notified `protobuf:"bytes,30,opt,name=notified,proto3,oneof"`
+	Notified *Notified `protobuf:"bytes,25,opt,name=notified,proto3,oneof"`
 }
 
 type Command_Invite struct {
 	// See AccessService.
-	Invite *InviteRequest `protobuf:"bytes,31,opt,name=invite,proto3,oneof"`
+	Invite *InviteRequest `protobuf:"bytes,26,opt,name=invite,proto3,oneof"`
 }
 
 type Command_Take struct {
 	// See AccessService.
-	Take *TakeRequest `protobuf:"bytes,32,opt,name=take,proto3,oneof"`
+	Take *TakeRequest `protobuf:"bytes,27,opt,name=take,proto3,oneof"`
 }
 
 type Command_Revoke struct {
 	// See AccessService.
-	Revoke *RevokeRequest `protobuf:"bytes,33,opt,name=revoke,proto3,oneof"`
+	Revoke *RevokeRequest `protobuf:"bytes,28,opt,name=revoke,proto3,oneof"`
 }
 
 type Command_Secure struct {
 	// See AccessService.
-	Secure *SecureRequest `protobuf:"bytes,34,opt,name=secure,proto3,oneof"`
+	Secure *SecureRequest `protobuf:"bytes,29,opt,name=secure,proto3,oneof"`
 }
 
 type Command_Rotate struct {
 	// See AccessService.
-	Rotate *RotateRequest `protobuf:"bytes,35,opt,name=rotate,proto3,oneof"`
+	Rotate *RotateRequest `protobuf:"bytes,30,opt,name=rotate,proto3,oneof"`
 }
 
 type Command_Retire struct {
 	// See AccessService.
-	Retire *RetireRequest `protobuf:"bytes,36,opt,name=retire,proto3,oneof"`
+	Retire *RetireRequest `protobuf:"bytes,31,opt,name=retire,proto3,oneof"`
 }
 
 type Command_Reseal struct {
 	// Encrypts a secret variable with the secret in use.
-	Reseal *Reseal `protobuf:"bytes,37,opt,name=reseal,proto3,oneof"`
+	Reseal *Reseal `protobuf:"bytes,32,opt,name=reseal,proto3,oneof"`
 }
 
 type Command_OpenBrowser struct {
 	// See AccessService.
-	OpenBrowser *OpenBrowserRequest `protobuf:"bytes,38,opt,name=open_browser,json=openBrowser,proto3,oneof"`
+	OpenBrowser *OpenBrowserRequest `protobuf:"bytes,33,opt,name=open_browser,json=openBrowser,proto3,oneof"`
 }
 
 type Command_CloseBrowser struct {
 	// See AccessService.
-	CloseBrowser *CloseBrowserRequest `protobuf:"bytes,39,opt,name=close_browser,json=closeBrowser,proto3,oneof"`
+	CloseBrowser *CloseBrowserRequest `protobuf:"bytes,34,opt,name=close_browser,json=closeBrowser,proto3,oneof"`
 }
 
 func (*Command_TermStart) isCommand_Body() {}
@@ -2250,17 +2250,17 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\x0erestore_commit\x18\x16 \x01(\v2\x18.muster.v1.RestoreCommitH\x00R\rrestoreCommit\x12>\n" +
 	"\rrestore_abort\x18\x17 \x01(\v2\x17.muster.v1.RestoreAbortH\x00R\frestoreAbort\x12E\n" +
 	"\rschedule_host\x18\x18 \x01(\v2\x1e.muster.v1.ScheduleHostRequestH\x00R\fscheduleHost\x121\n" +
-	"\bnotified\x18\x1e \x01(\v2\x13.muster.v1.NotifiedH\x00R\bnotified\x122\n" +
-	"\x06invite\x18\x1f \x01(\v2\x18.muster.v1.InviteRequestH\x00R\x06invite\x12,\n" +
-	"\x04take\x18  \x01(\v2\x16.muster.v1.TakeRequestH\x00R\x04take\x122\n" +
-	"\x06revoke\x18! \x01(\v2\x18.muster.v1.RevokeRequestH\x00R\x06revoke\x122\n" +
-	"\x06secure\x18\" \x01(\v2\x18.muster.v1.SecureRequestH\x00R\x06secure\x122\n" +
-	"\x06rotate\x18# \x01(\v2\x18.muster.v1.RotateRequestH\x00R\x06rotate\x122\n" +
-	"\x06retire\x18$ \x01(\v2\x18.muster.v1.RetireRequestH\x00R\x06retire\x12+\n" +
-	"\x06reseal\x18% \x01(\v2\x11.muster.v1.ResealH\x00R\x06reseal\x12B\n" +
-	"\fopen_browser\x18& \x01(\v2\x1d.muster.v1.OpenBrowserRequestH\x00R\vopenBrowser\x12E\n" +
-	"\rclose_browser\x18' \x01(\v2\x1e.muster.v1.CloseBrowserRequestH\x00R\fcloseBrowser\x12)\n" +
-	"\x06caller\x18\x19 \x01(\v2\x11.muster.v1.CallerR\x06callerB\x06\n" +
+	"\bnotified\x18\x19 \x01(\v2\x13.muster.v1.NotifiedH\x00R\bnotified\x122\n" +
+	"\x06invite\x18\x1a \x01(\v2\x18.muster.v1.InviteRequestH\x00R\x06invite\x12,\n" +
+	"\x04take\x18\x1b \x01(\v2\x16.muster.v1.TakeRequestH\x00R\x04take\x122\n" +
+	"\x06revoke\x18\x1c \x01(\v2\x18.muster.v1.RevokeRequestH\x00R\x06revoke\x122\n" +
+	"\x06secure\x18\x1d \x01(\v2\x18.muster.v1.SecureRequestH\x00R\x06secure\x122\n" +
+	"\x06rotate\x18\x1e \x01(\v2\x18.muster.v1.RotateRequestH\x00R\x06rotate\x122\n" +
+	"\x06retire\x18\x1f \x01(\v2\x18.muster.v1.RetireRequestH\x00R\x06retire\x12+\n" +
+	"\x06reseal\x18  \x01(\v2\x11.muster.v1.ResealH\x00R\x06reseal\x12B\n" +
+	"\fopen_browser\x18! \x01(\v2\x1d.muster.v1.OpenBrowserRequestH\x00R\vopenBrowser\x12E\n" +
+	"\rclose_browser\x18\" \x01(\v2\x1e.muster.v1.CloseBrowserRequestH\x00R\fcloseBrowser\x12)\n" +
+	"\x06caller\x18# \x01(\v2\x11.muster.v1.CallerR\x06callerB\x06\n" +
 	"\x04body\"\xbd\a\n" +
 	"\aOutcome\x12.\n" +
 	"\arefusal\x18\x01 \x01(\v2\x12.muster.v1.RefusalH\x00R\arefusal\x12-\n" +

@@ -1740,7 +1740,7 @@ type Answer struct {
 	Body isAnswer_Body `protobuf_oneof:"body"`
 	// Set by the leader, with `started` and `exited`: the host that runs the rank. The session has
 	// proven to be that host.
-	Host          *ProcRef `protobuf:"bytes,5,opt,name=host,proto3" json:"host,omitempty"`
+	Host          *ProcRef `protobuf:"bytes,6,opt,name=host,proto3" json:"host,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1860,7 +1860,7 @@ type Answer_Exited struct {
 
 type Answer_Progress struct {
 	// How far programs have come.
-	Progress *ProgressReport `protobuf:"bytes,6,opt,name=progress,proto3,oneof"`
+	Progress *ProgressReport `protobuf:"bytes,5,opt,name=progress,proto3,oneof"`
 }
 
 func (*Answer_Confirm) isAnswer_Body() {}
@@ -2732,10 +2732,10 @@ type SessionResponse struct {
 	// Heartbeats only: the time in milliseconds over which sessions spread their return after this
 	// leader is lost. A client returns at a random moment within it, and within a quarter of its
 	// lease.
-	ReturnWithinMs uint32 `protobuf:"varint,11,opt,name=return_within_ms,json=returnWithinMs,proto3" json:"return_within_ms,omitempty"`
+	ReturnWithinMs uint32 `protobuf:"varint,16,opt,name=return_within_ms,json=returnWithinMs,proto3" json:"return_within_ms,omitempty"`
 	// Heartbeats only: the time in milliseconds over which clients spread their handshakes with a
 	// node that returns.
-	RedialWithinMs uint32 `protobuf:"varint,14,opt,name=redial_within_ms,json=redialWithinMs,proto3" json:"redial_within_ms,omitempty"`
+	RedialWithinMs uint32 `protobuf:"varint,17,opt,name=redial_within_ms,json=redialWithinMs,proto3" json:"redial_within_ms,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -2983,27 +2983,27 @@ type SessionResponse_Address struct {
 
 type SessionResponse_WorldEnded struct {
 	// To a host: a world has ended.
-	WorldEnded *WorldEnded `protobuf:"bytes,12,opt,name=world_ended,json=worldEnded,proto3,oneof"`
+	WorldEnded *WorldEnded `protobuf:"bytes,11,opt,name=world_ended,json=worldEnded,proto3,oneof"`
 }
 
 type SessionResponse_Signal struct {
 	// To a host: send a signal to programs.
-	Signal *RankSignal `protobuf:"bytes,13,opt,name=signal,proto3,oneof"`
+	Signal *RankSignal `protobuf:"bytes,12,opt,name=signal,proto3,oneof"`
 }
 
 type SessionResponse_Servers struct {
 	// The servers of the cluster have changed.
-	Servers *ServerList `protobuf:"bytes,15,opt,name=servers,proto3,oneof"`
+	Servers *ServerList `protobuf:"bytes,13,opt,name=servers,proto3,oneof"`
 }
 
 type SessionResponse_OutputQuery struct {
 	// To a host: send output or a dump.
-	OutputQuery *OutputQuery `protobuf:"bytes,16,opt,name=output_query,json=outputQuery,proto3,oneof"`
+	OutputQuery *OutputQuery `protobuf:"bytes,14,opt,name=output_query,json=outputQuery,proto3,oneof"`
 }
 
 type SessionResponse_TailsReceipt struct {
 	// To a host: its tails have arrived.
-	TailsReceipt *TailsReceipt `protobuf:"bytes,17,opt,name=tails_receipt,json=tailsReceipt,proto3,oneof"`
+	TailsReceipt *TailsReceipt `protobuf:"bytes,15,opt,name=tails_receipt,json=tailsReceipt,proto3,oneof"`
 }
 
 func (*SessionResponse_Welcome) isSessionResponse_Body() {}
@@ -3377,8 +3377,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"stopResult\x12.\n" +
 	"\astarted\x18\x03 \x01(\v2\x12.muster.v1.StartedH\x00R\astarted\x12+\n" +
 	"\x06exited\x18\x04 \x01(\v2\x11.muster.v1.ExitedH\x00R\x06exited\x127\n" +
-	"\bprogress\x18\x06 \x01(\v2\x19.muster.v1.ProgressReportH\x00R\bprogress\x12&\n" +
-	"\x04host\x18\x05 \x01(\v2\x12.muster.v1.ProcRefR\x04hostB\x06\n" +
+	"\bprogress\x18\x05 \x01(\v2\x19.muster.v1.ProgressReportH\x00R\bprogress\x12&\n" +
+	"\x04host\x18\x06 \x01(\v2\x12.muster.v1.ProcRefR\x04hostB\x06\n" +
 	"\x04body\"i\n" +
 	"\tStopOrder\x12\x1c\n" +
 	"\toperation\x18\x01 \x01(\x04R\toperation\x12&\n" +
@@ -3452,14 +3452,14 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\areceipt\x18\t \x01(\v2\x12.muster.v1.ReceiptH\x00R\areceipt\x124\n" +
 	"\aaddress\x18\n" +
 	" \x01(\v2\x18.muster.v1.AddressUpdateH\x00R\aaddress\x128\n" +
-	"\vworld_ended\x18\f \x01(\v2\x15.muster.v1.WorldEndedH\x00R\n" +
+	"\vworld_ended\x18\v \x01(\v2\x15.muster.v1.WorldEndedH\x00R\n" +
 	"worldEnded\x12/\n" +
-	"\x06signal\x18\r \x01(\v2\x15.muster.v1.RankSignalH\x00R\x06signal\x121\n" +
-	"\aservers\x18\x0f \x01(\v2\x15.muster.v1.ServerListH\x00R\aservers\x12;\n" +
-	"\foutput_query\x18\x10 \x01(\v2\x16.muster.v1.OutputQueryH\x00R\voutputQuery\x12>\n" +
-	"\rtails_receipt\x18\x11 \x01(\v2\x17.muster.v1.TailsReceiptH\x00R\ftailsReceipt\x12(\n" +
-	"\x10return_within_ms\x18\v \x01(\rR\x0ereturnWithinMs\x12(\n" +
-	"\x10redial_within_ms\x18\x0e \x01(\rR\x0eredialWithinMsB\x06\n" +
+	"\x06signal\x18\f \x01(\v2\x15.muster.v1.RankSignalH\x00R\x06signal\x121\n" +
+	"\aservers\x18\r \x01(\v2\x15.muster.v1.ServerListH\x00R\aservers\x12;\n" +
+	"\foutput_query\x18\x0e \x01(\v2\x16.muster.v1.OutputQueryH\x00R\voutputQuery\x12>\n" +
+	"\rtails_receipt\x18\x0f \x01(\v2\x17.muster.v1.TailsReceiptH\x00R\ftailsReceipt\x12(\n" +
+	"\x10return_within_ms\x18\x10 \x01(\rR\x0ereturnWithinMs\x12(\n" +
+	"\x10redial_within_ms\x18\x11 \x01(\rR\x0eredialWithinMsB\x06\n" +
 	"\x04body\"*\n" +
 	"\n" +
 	"ServerList\x12\x1c\n" +

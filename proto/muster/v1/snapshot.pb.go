@@ -546,14 +546,14 @@ type CoreRecord struct {
 	// Number of the last audit event that the cluster no longer keeps.
 	AuditDropped uint64 `protobuf:"varint,22,opt,name=audit_dropped,json=auditDropped,proto3" json:"audit_dropped,omitempty"`
 	// Position of the last event that the receiver of Settings.notify has confirmed.
-	Notified uint64 `protobuf:"varint,31,opt,name=notified,proto3" json:"notified,omitempty"`
+	Notified uint64 `protobuf:"varint,23,opt,name=notified,proto3" json:"notified,omitempty"`
 	// Wall clock of the last entry in Unix milliseconds, for display.
-	WallMs int64 `protobuf:"varint,32,opt,name=wall_ms,json=wallMs,proto3" json:"wall_ms,omitempty"`
+	WallMs int64 `protobuf:"varint,24,opt,name=wall_ms,json=wallMs,proto3" json:"wall_ms,omitempty"`
 	// Generation of the waiting world at which placement resumes in a later entry; 0 if the last pass
 	// over the waiting worlds was complete.
-	PlaceFrom uint64 `protobuf:"varint,33,opt,name=place_from,json=placeFrom,proto3" json:"place_from,omitempty"`
+	PlaceFrom uint64 `protobuf:"varint,25,opt,name=place_from,json=placeFrom,proto3" json:"place_from,omitempty"`
 	// The pool has changed during that pass, so another one follows.
-	PlaceAgain    bool `protobuf:"varint,34,opt,name=place_again,json=placeAgain,proto3" json:"place_again,omitempty"`
+	PlaceAgain    bool `protobuf:"varint,26,opt,name=place_again,json=placeAgain,proto3" json:"place_again,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -833,11 +833,11 @@ type WorldRecord struct {
 	// The rank that seems to have stalled first; absent if none has.
 	Stalled *Stalled `protobuf:"bytes,28,opt,name=stalled,proto3" json:"stalled,omitempty"`
 	// World position of the last event that the receiver of WorldSpec.notify has confirmed.
-	Notified uint64 `protobuf:"varint,31,opt,name=notified,proto3" json:"notified,omitempty"`
+	Notified uint64 `protobuf:"varint,29,opt,name=notified,proto3" json:"notified,omitempty"`
 	// How long one of the last steps took, in nanoseconds; 0 while that is unknown.
-	StepTimeNs int64 `protobuf:"varint,29,opt,name=step_time_ns,json=stepTimeNs,proto3" json:"step_time_ns,omitempty"`
+	StepTimeNs int64 `protobuf:"varint,30,opt,name=step_time_ns,json=stepTimeNs,proto3" json:"step_time_ns,omitempty"`
 	// The ranks that start again when the world's stop is complete. If there are none, it ends.
-	Restarting RestartPolicy_Ranks `protobuf:"varint,30,opt,name=restarting,proto3,enum=muster.v1.RestartPolicy_Ranks" json:"restarting,omitempty"`
+	Restarting RestartPolicy_Ranks `protobuf:"varint,31,opt,name=restarting,proto3,enum=muster.v1.RestartPolicy_Ranks" json:"restarting,omitempty"`
 	// Clock since which a rank has completed, nanoseconds; 0 if none has, or if the spec has no
 	// finish_within_ns.
 	CompletedSinceNs int64 `protobuf:"varint,32,opt,name=completed_since_ns,json=completedSinceNs,proto3" json:"completed_since_ns,omitempty"`
@@ -2176,11 +2176,11 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x11last_host_removal\x18\x14 \x01(\x04R\x0flastHostRemoval\x12/\n" +
 	"\bsecurity\x18\x15 \x01(\v2\x13.muster.v1.SecurityR\bsecurity\x12#\n" +
 	"\raudit_dropped\x18\x16 \x01(\x04R\fauditDropped\x12\x1a\n" +
-	"\bnotified\x18\x1f \x01(\x04R\bnotified\x12\x17\n" +
-	"\awall_ms\x18  \x01(\x03R\x06wallMs\x12\x1d\n" +
+	"\bnotified\x18\x17 \x01(\x04R\bnotified\x12\x17\n" +
+	"\awall_ms\x18\x18 \x01(\x03R\x06wallMs\x12\x1d\n" +
 	"\n" +
-	"place_from\x18! \x01(\x04R\tplaceFrom\x12\x1f\n" +
-	"\vplace_again\x18\" \x01(\bR\n" +
+	"place_from\x18\x19 \x01(\x04R\tplaceFrom\x12\x1f\n" +
+	"\vplace_again\x18\x1a \x01(\bR\n" +
 	"placeAgain\"\xfe\n" +
 	"\n" +
 	"\vWorldRecord\x12\x14\n" +
@@ -2218,11 +2218,11 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\astep_ns\x18\x1a \x01(\x03R\x06stepNs\x12!\n" +
 	"\fearlier_step\x18\x1b \x01(\x04R\vearlierStep\x12,\n" +
 	"\astalled\x18\x1c \x01(\v2\x12.muster.v1.StalledR\astalled\x12\x1a\n" +
-	"\bnotified\x18\x1f \x01(\x04R\bnotified\x12 \n" +
-	"\fstep_time_ns\x18\x1d \x01(\x03R\n" +
+	"\bnotified\x18\x1d \x01(\x04R\bnotified\x12 \n" +
+	"\fstep_time_ns\x18\x1e \x01(\x03R\n" +
 	"stepTimeNs\x12>\n" +
 	"\n" +
-	"restarting\x18\x1e \x01(\x0e2\x1e.muster.v1.RestartPolicy.RanksR\n" +
+	"restarting\x18\x1f \x01(\x0e2\x1e.muster.v1.RestartPolicy.RanksR\n" +
 	"restarting\x12,\n" +
 	"\x12completed_since_ns\x18  \x01(\x03R\x10completedSinceNs\x12\x1b\n" +
 	"\tend_asked\x18! \x01(\bR\bendAsked\x121\n" +

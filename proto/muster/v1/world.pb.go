@@ -1705,7 +1705,7 @@ type WorldSpec struct {
 	// time. Ranks that run longer have failed. Only for a world with a program.
 	FinishWithinNs int64 `protobuf:"varint,15,opt,name=finish_within_ns,json=finishWithinNs,proto3" json:"finish_within_ns,omitempty"`
 	// URL that gets the events of the world, as Settings.notify; empty = none.
-	Notify        string `protobuf:"bytes,30,opt,name=notify,proto3" json:"notify,omitempty"`
+	Notify        string `protobuf:"bytes,16,opt,name=notify,proto3" json:"notify,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1976,9 +1976,9 @@ type Event struct {
 	// With KIND_LEADER: the Raft term.
 	RaftTerm uint64 `protobuf:"varint,18,opt,name=raft_term,json=raftTerm,proto3" json:"raft_term,omitempty"`
 	// 1, 2, 3 … among all events of the cluster.
-	Position uint64 `protobuf:"varint,30,opt,name=position,proto3" json:"position,omitempty"`
+	Position uint64 `protobuf:"varint,19,opt,name=position,proto3" json:"position,omitempty"`
 	// 1, 2, 3 … among the events of the world; 0 if the cluster no longer has a record of the world.
-	WorldPosition uint64 `protobuf:"varint,31,opt,name=world_position,json=worldPosition,proto3" json:"world_position,omitempty"`
+	WorldPosition uint64 `protobuf:"varint,20,opt,name=world_position,json=worldPosition,proto3" json:"world_position,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2273,7 +2273,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x04hang\x18\r \x01(\v2\x15.muster.v1.HangPolicyR\x04hang\x12-\n" +
 	"\x10replace_after_ns\x18\x0e \x01(\x03H\x00R\x0ereplaceAfterNs\x88\x01\x01\x12(\n" +
 	"\x10finish_within_ns\x18\x0f \x01(\x03R\x0efinishWithinNs\x12\x16\n" +
-	"\x06notify\x18\x1e \x01(\tR\x06notifyB\x13\n" +
+	"\x06notify\x18\x10 \x01(\tR\x06notifyB\x13\n" +
 	"\x11_replace_after_ns\"\xa8\x01\n" +
 	"\tCondition\x12)\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x11.muster.v1.StatusR\x06status\x12\x19\n" +
@@ -2304,8 +2304,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\amachine\x18\x10 \x01(\tR\amachine\x12 \n" +
 	"\vincarnation\x18\x11 \x01(\x04R\vincarnation\x12\x1b\n" +
 	"\traft_term\x18\x12 \x01(\x04R\braftTerm\x12\x1a\n" +
-	"\bposition\x18\x1e \x01(\x04R\bposition\x12%\n" +
-	"\x0eworld_position\x18\x1f \x01(\x04R\rworldPosition\"\x84\x04\n" +
+	"\bposition\x18\x13 \x01(\x04R\bposition\x12%\n" +
+	"\x0eworld_position\x18\x14 \x01(\x04R\rworldPosition\"\x84\x04\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12KIND_WORLD_CREATED\x10\x01\x12\x15\n" +
