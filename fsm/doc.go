@@ -34,7 +34,8 @@
 //	cohort.go                         hosts that are alike, so that rules need not visit each
 //	placement.go                      places on hosts, and the orders to start their ranks
 //	master.go                         where the processes of a world meet
-//	host.go, held.go                  hosts that join, return, fail and are drained; what they report about ranks
+//	host.go, held.go                  hosts that join, return and leave; what they report about ranks
+//	cordon.go                         hosts that are cordoned or drained, by an operator or after failures
 //	report.go, expire.go, brake.go    leases, failed actors, and what happens to members that are silent
 //	exit.go, cause.go                 how a process ended, and the first cause of a world's trouble
 //	world.go, settle.go, ended.go     how worlds are created, change their status, end and are forgotten
@@ -49,7 +50,7 @@
 //	explain.go, waiting.go            why something happens, or does not
 //	events.go, gather.go, notify.go   the histories of worlds and of the cluster, and who gets the events
 //	snapshot.go, load.go, restore.go  how a state is saved, loaded and replaced
-//	check.go, digest.go               whether a state is consistent, and equal to those of other nodes
+//	check*.go, digest.go              whether a state is consistent, and equal to those of other nodes
 //
 // Records of members are encoded by hand, in wire.go. With protobuf messages, joins take 13 % more
 // processor time (muster bench joins).

@@ -4,10 +4,13 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"io"
 	"runtime"
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 
 	"muster/fsm"
 	"muster/fsm/fsmtest"
@@ -124,6 +127,18 @@ func longestOfRestore(b *testing.B, m *fsmtest.Machine, file []byte) (longest ti
 	}
 	apply(&musterv1.Command{Body: &musterv1.Command_RestoreCommit{RestoreCommit: &musterv1.RestoreCommit{RestoreId: []byte("r"), Trailer: trailer}}})
 	return longest
+}
+
+// Garbage from a save would start a collection, which delays the leader's writes.
+func TestWriteTo_AllocatesNothingPerMember(t *testing.T) {
+	const procs = 20_000
+	m := fsmtest.NewMachine()
+	joinMany(m, procs)
+	frozen, err := m.State.Freeze()
+	require.NoError(t, err)
+	allocations := testing.AllocsPerRun(1, func() { _, err = frozen.WriteTo(io.Discard) })
+	require.NoError(t, err)
+	require.Less(t, allocations, float64(procs/10))
 }
 
 // BenchmarkMillion measures a state of a million procs: the time of a join, the heap per proc after

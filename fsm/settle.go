@@ -74,13 +74,16 @@ func (s *State) settleWorld(w *world) {
 			}
 		default:
 			s.endWorld(w, w.rec.End.Status, w.rec.End.Reason)
+			return
 		}
 	case w.rec.Spec == nil:
-		if w.empty() && s.worlds[w.rec.World] == w {
+		if w.empty() {
 			s.removeWorld(w)
+			return
 		}
 	case w.isComplete():
 		s.endWorld(w, musterv1.Status_STATUS_COMPLETED, "every rank completed")
+		return
 	case w.isLive():
 		if w.rec.Condition.Status != musterv1.Status_STATUS_LIVE {
 			s.setCondition(w, musterv1.Status_STATUS_LIVE, "every wanted rank is there and healthy")
@@ -93,7 +96,7 @@ func (s *State) settleWorld(w *world) {
 			s.timer(Timer{AtNs: s.core.ClockNs + timeout, Kind: TimerEviction, ID: w.rec.Generation})
 		}
 	}
-	if s.worlds[w.rec.World] == w && w.rec.Stop == 0 && !slices.Equal(s.vacantPlaces(w), w.vacant) {
+	if w.rec.Stop == 0 && !slices.Equal(s.vacantPlaces(w), w.vacant) {
 		s.wait(w) // a process has taken a rank, or left it
 		s.endPending(w)
 	}

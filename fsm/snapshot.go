@@ -43,6 +43,7 @@ type Frozen struct {
 	core       *musterv1.CoreRecord
 	nodes      []*musterv1.NodeRecord
 	worlds     []*musterv1.WorldRecord
+	sizes      []int // the number of hosts, and then of the members of each world
 	recs       pages[*record]
 	lastReport pages[int64]
 	detached   []*record // unsorted
@@ -81,8 +82,9 @@ func (s *State) Freeze() (*Frozen, error) {
 	for _, n := range sorted(s.nodes) {
 		f.nodes = append(f.nodes, n)
 	}
+	f.sizes = append(f.sizes, s.pool.members.members.len())
 	for _, w := range s.worldsFrom("") {
-		f.worlds = append(f.worlds, w.rec)
+		f.worlds, f.sizes = append(f.worlds, w.rec), append(f.sizes, w.members.len())
 		f.places = append(f.places, w.places.Values()...)
 	}
 	for number := range s.pool.members.members.from(0) {
@@ -134,7 +136,7 @@ func (f *Frozen) records(w *fileWriter) {
 	for _, world := range f.worlds {
 		w.record(&musterv1.Record{Body: &musterv1.Record_World{World: world}})
 	}
-	for _, slot := range f.membersInOrder() {
+	for slot := range f.membersInOrder {
 		w.member(f.recs.at(slot), f.lastReport.at(slot), procKind)
 	}
 	slices.SortFunc(f.detached, func(a, b *record) int { return a.seat().Compare(b.seat()) })
@@ -184,42 +186,45 @@ func (f *Frozen) records(w *fileWriter) {
 	}
 }
 
-// membersInOrder returns the slots of the members in order of (world, role, rank).
-func (f *Frozen) membersInOrder() []Slot {
-	ordinal := make(map[string]uint64, len(f.worlds))
-	for i, w := range f.worlds { // by name; hosts, which have none, come first
-		ordinal[w.World] = uint64(i) + 1
+// membersInOrder yields the slots of the hosts, and then of the procs in order of (world, rank). It
+// sorts one world at a time, so that a slow writer also spreads that work.
+func (f *Frozen) membersInOrder(yield func(Slot) bool) {
+	ordinal := make(map[string]int, len(f.worlds)) // hosts have no world, so theirs is 0
+	for i, w := range f.worlds {
+		ordinal[w.World] = i + 1
 	}
-	type placed struct {
-		key  uint64 // the world's ordinal, the role, the rank
-		slot Slot
+	lists := make([][]uint64, len(f.sizes)) // the rank in the upper half, the slot in the lower
+	for i, size := range f.sizes {
+		lists[i] = make([]uint64, 0, size)
 	}
-	places := make([]placed, 0, f.recs.len())
 	for slot, rec := range f.recs.all() {
 		if rec != nil {
-			places = append(places, placed{ordinal[rec.world()]<<34 | uint64(rec.role())<<32 | uint64(rec.rank), slot})
+			i := ordinal[rec.world()]
+			lists[i] = append(lists[i], uint64(rec.rank)<<32|uint64(slot))
 		}
 	}
-	slices.SortFunc(places, func(a, b placed) int { return cmp.Compare(a.key, b.key) })
-	slots := make([]Slot, len(places))
-	for i, p := range places {
-		slots[i] = p.slot
+	for _, list := range lists {
+		slices.Sort(list)
+		for _, member := range list {
+			if !yield(Slot(member)) {
+				return
+			}
+		}
 	}
-	return slots
 }
 
 // recordSum is the count and checksum of the records in a file, which its trailer states.
 type recordSum struct {
-	count uint64
-	sum   hash.Hash
+	count  uint64
+	sum    hash.Hash
+	length [4]byte // a local variable would escape to the heap
 }
 
 func newRecordSum() recordSum { return recordSum{sum: sha256.New()} }
 
 func (s *recordSum) add(body []byte) {
-	var n [4]byte
-	binary.LittleEndian.PutUint32(n[:], uint32(len(body)))
-	s.sum.Write(n[:])
+	binary.LittleEndian.PutUint32(s.length[:], uint32(len(body)))
+	s.sum.Write(s.length[:])
 	s.sum.Write(body)
 	s.count++
 }
@@ -237,11 +242,12 @@ func (s *recordSum) check(t *musterv1.SnapshotTrailer) error {
 
 // fileWriter writes a state file and keeps the first error.
 type fileWriter struct {
-	w   *bufio.Writer
-	n   int64
-	err error
-	buf []byte
-	sum recordSum
+	w    *bufio.Writer
+	n    int64
+	err  error
+	buf  []byte
+	head [8]byte // of a frame; a local variable would escape to the heap
+	sum  recordSum
 }
 
 func (w *fileWriter) raw(b []byte) {
@@ -266,10 +272,9 @@ func (w *fileWriter) body() {
 	if w.err == nil && len(w.buf) > maxRecord {
 		w.err = fmt.Errorf("a record of %d bytes: at most %d", len(w.buf), maxRecord)
 	}
-	var head [8]byte
-	binary.LittleEndian.PutUint32(head[:], uint32(len(w.buf)))
-	binary.LittleEndian.PutUint32(head[4:], crc32.Checksum(w.buf, castagnoli))
-	w.raw(head[:])
+	binary.LittleEndian.PutUint32(w.head[:], uint32(len(w.buf)))
+	binary.LittleEndian.PutUint32(w.head[4:], crc32.Checksum(w.buf, castagnoli))
+	w.raw(w.head[:])
 	w.raw(w.buf)
 }
 
