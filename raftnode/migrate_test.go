@@ -39,7 +39,9 @@ func TestWAL_KeepsTheLog(t *testing.T) {
 	_, others := followers(c)
 	away := others[0].Name
 	c.Kill(away)
-	fill(t, c, c.Leader().Node.Status().LastIndex+16) // two snapshots, so that one has compacted the log
+	for range 2 { // the log is compacted after the first snapshot, and before the second
+		fill(t, c, c.Leader().Node.Status().LastIndex)
+	}
 	c.Restart(away)
 	c.RequireConverged()
 	sent, err := os.ReadDir(filepath.Join(dirs.of(away), "snapshots"))

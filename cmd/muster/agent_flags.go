@@ -17,6 +17,7 @@ import (
 // agentFlags are the flags of commands that run a host agent: host and run.
 type agentFlags struct {
 	advertise, portRange, logDir, logLevel string
+	logBytes                               int64
 	grace                                  time.Duration
 }
 
@@ -24,10 +25,14 @@ func (f *agentFlags) register(flags *pflag.FlagSet, logLevel string) {
 	flags.StringVar(&f.advertise, "advertise", "", "host name or IP address of this machine for ranks on others, without a port (default: the address that reaches the servers)")
 	flags.StringVar(&f.portRange, "port-range", defaultPorts, "ports from which rank 0 gets its MASTER_PORT")
 	flags.DurationVar(&f.grace, "grace", 0, "time that ranks have to end after SIGTERM (default: the world's proc timeout, 30s)")
+	flags.Int64Var(&f.logBytes, "log-bytes", defaultLogBytes, "size at which the log of a rank is rotated; one older file is kept")
 	flags.StringVar(&f.logLevel, "log-level", logLevel, logLevelUsage)
 }
 
-const defaultPorts = "29500-29999"
+const (
+	defaultPorts    = "29500-29999"
+	defaultLogBytes = 64 << 20
+)
 
 // config returns the part of an agent's configuration that these flags determine. An empty machine
 // name means the host name.
@@ -35,6 +40,9 @@ func (f *agentFlags) config(name, machine string, servers []string, log io.Write
 	cfg = hostagent.Config{Name: machine, Grace: f.grace}
 	if f.grace < 0 {
 		return cfg, usagef("--grace %v: give a duration above 0, such as 2m", f.grace)
+	}
+	if f.logBytes < 0 {
+		return cfg, usagef("--log-bytes %d: give 0 or more", f.logBytes)
 	}
 	if cfg.Ports, err = hostagent.ParsePorts(f.portRange); err != nil {
 		return cfg, usagef("--port-range: %w", err)

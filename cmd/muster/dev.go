@@ -60,6 +60,7 @@ func newDev(c *cli) *cobra.Command {
 }
 
 func (f *devFlags) run(ctx context.Context, access client.Config, out, log io.Writer) error {
+	surviveBrokenPipes()
 	settings, err := f.settings.settings()
 	if err != nil {
 		return err
@@ -108,6 +109,6 @@ func (f *devFlags) host(c *client.Client, servers []string, log io.Writer) (*hos
 	}
 	cfg.Client, cfg.State, cfg.AnyName = c, hostagent.NoStateDir(), true
 	cfg.Offer = &musterv1.HostSpec{Slots: devSlots, Devices: hostagent.Devices()}
-	cfg.Output = hostagent.Logs{Dir: f.logDir}
+	cfg.Output, cfg.LogBytes = hostagent.Logs{Dir: f.logDir}, defaultLogBytes
 	return hostagent.New(cfg)
 }

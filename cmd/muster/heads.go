@@ -155,7 +155,7 @@ func isThisNode(host string, slurm slurmJob) bool {
 // await returns when the cluster has a leader, for which all heads must be there. It reports which
 // are not.
 func (c *jobCluster) await(ctx context.Context, limit time.Duration, log io.Writer) error {
-	began, reported := time.Now(), ""
+	began, reported := time.Now(), 0
 	silentSince := slices.Repeat([]time.Time{began}, len(c.heads)) // of a port that is open
 	for pause := 50 * time.Millisecond; !c.ready; pause = min(2*pause, time.Second) {
 		var missing []string
@@ -185,8 +185,8 @@ func (c *jobCluster) await(ctx context.Context, limit time.Duration, log io.Writ
 			return &codedError{signalExit + int(signalOf(ctx)), context.Cause(ctx)}
 		case time.Since(began) > limit:
 			return fmt.Errorf("gave up after %v (--start-timeout): %s", limit, now)
-		case len(missing) > 0 && now != reported && time.Since(began) > waitingSoon:
-			reported = now
+		case len(missing) > 0 && len(missing) != reported && time.Since(began) > waitingSoon: // errors of one node alternate
+			reported = len(missing)
 			fmt.Fprintf(log, "muster: %s: each must run this command%s\n", now, srunHint())
 		}
 		select {

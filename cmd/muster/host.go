@@ -28,7 +28,6 @@ type hostFlags struct {
 	check         string
 	stay          bool
 	stateDir      string
-	logBytes      int64
 	keep          time.Duration
 	machine       string
 	login, user   string
@@ -74,7 +73,6 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 	flags.BoolVar(&f.stay, "stay", false, "with --world, wait until an ended world is created again")
 	flags.StringVar(&f.stateDir, "state-dir", hostagent.DefaultStateDir(), "directory for the agent's identity and running ranks; one for each agent of a machine")
 	flags.StringVar(&f.logDir, "log-dir", "", "directory for the output of ranks (default: STATE-DIR/logs)")
-	flags.Int64Var(&f.logBytes, "log-bytes", 64<<20, "size at which the log of a rank is rotated; one older file is kept")
 	flags.DurationVar(&f.keep, "keep", 2*time.Minute, "time that ranks run on without an agent before they are stopped")
 	flags.StringVar(&f.machine, "machine", "", "name of this host, which no other one has (default: the host name of the machine)")
 	flags.StringArrayVar(&f.labels, "label", nil, "label key=value of this host; may be repeated")
@@ -86,6 +84,7 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 }
 
 func (f *hostFlags) run(ctx context.Context, c *cli, in io.Reader, log io.Writer) error {
+	surviveBrokenPipes()
 	hangups := catchHangups()
 	service := takeSystemd()
 	if _, err := f.config(nil, io.Discard); err != nil { // before an invitation is used up
@@ -114,7 +113,7 @@ func (f *hostFlags) run(ctx context.Context, c *cli, in io.Reader, log io.Writer
 		return err
 	}
 	defer service.supervise(ctx, cfg.Logger, agent.Summary)()
-	go replaceOnHangup(hangups, agent, service, cfg.Logger)
+	go replaceOnHangup(ctx, hangups, agent, service, cfg.Logger)
 	return agent.Run(ctx, secondInterrupt())
 }
 
@@ -134,13 +133,18 @@ func catchHangups() chan os.Signal {
 }
 
 // replaceOnHangup replaces this process by the binary on disk at SIGHUP. The new agent takes over
-// the ranks of this one.
-func replaceOnHangup(hangups chan os.Signal, agent *hostagent.Agent, service *systemd, log hclog.Logger) {
+// the ranks of this one. After ctx has ended, the agent is leaving and stays as it is.
+func replaceOnHangup(ctx context.Context, hangups chan os.Signal, agent *hostagent.Agent, service *systemd, log hclog.Logger) {
 	binary, err := os.Executable() // now, since the path of a file that was replaced is gone
 	if err != nil {
 		log.Error("SIGHUP will have no effect", "error", err)
 	}
 	for range hangups {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(sameInterrupt): // systemd may send SIGTERM and SIGHUP together
+		}
 		log.Info("replacing this agent by the binary on disk", "path", binary)
 		signal.Ignore(syscall.SIGHUP)
 		agent.Release()
@@ -162,8 +166,8 @@ func (f *hostFlags) config(servers []string, log io.Writer) (cfg hostagent.Confi
 	switch {
 	case f.stay && len(f.worlds) == 0:
 		return cfg, usagef("--stay is for a host with --world; without it a host always stays")
-	case f.keep < 0 || f.logBytes < 0:
-		return cfg, usagef("--keep %v, --log-bytes %d: give 0 or more", f.keep, f.logBytes)
+	case f.keep < 0:
+		return cfg, usagef("--keep %v: give 0 or more", f.keep)
 	}
 	labels, err := parseLabels("--label", f.labels)
 	if err != nil {

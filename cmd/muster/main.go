@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -51,7 +52,7 @@ func run(ctx context.Context, args []string, in io.Reader, out, errs io.Writer) 
 	if s := signalOf(ctx); s != 0 && errors.Is(err, context.Canceled) {
 		err = &codedError{signalExit + int(s), errors.New("interrupted by " + unix.SignalName(s))}
 	}
-	fmt.Fprintf(errs, "muster: %v\n", err)
+	printError(ctx, errs, err)
 	code := exitCode(err)
 	if coded := new(codedError); errors.As(err, &coded) {
 		return code // often that of a user's program, where our hints would mislead
@@ -63,6 +64,24 @@ func run(ctx context.Context, args []string, in io.Reader, out, errs io.Writer) 
 		fmt.Fprintln(errs, "Is a server running there? Start one with 'muster dev', or name others with --servers or MUSTER_SERVERS.")
 	}
 	return code
+}
+
+// printError prints the error of a command. After a signal it does not wait long for a reader that
+// has paused.
+func printError(ctx context.Context, errs io.Writer, err error) {
+	printed := make(chan struct{})
+	go func() {
+		defer close(printed)
+		fmt.Fprintf(errs, "muster: %v\n", err)
+	}()
+	select {
+	case <-printed:
+	case <-ctx.Done():
+		select {
+		case <-printed:
+		case <-time.After(outputPatience):
+		}
+	}
 }
 
 // usageError is an invalid command line.

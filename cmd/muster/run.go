@@ -90,7 +90,7 @@ machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to the ranks.`,
 	flags.StringVar(&f.notify, "notify", "", notifyUsage)
 	flags.Var(&f.start, "start-timeout", "time limit for all machines to join (default: the cluster's setting)")
 	flags.Var(&f.eviction, "eviction", "time after the lease that a silent machine may return before all ranks are stopped, or never (default 30s)")
-	flags.StringVar(&f.logDir, "log-dir", "", "directory to keep the ranks' output in, as RANK.log (default: not kept)")
+	flags.StringVar(&f.logDir, "log-dir", "", "directory to keep the ranks' output in, as RANK.log; earlier runs become RANK.1.log and so on (default: not kept)")
 	flags.BoolVar(&f.tag, "tag", true, "print the rank before each output line")
 	flags.BoolVar(&f.noTag, "no-tag", false, "as --tag=false")
 	flags.StringVar(&f.quietRanks, "quiet-ranks", "", "ranks whose output is not printed, such as 1-7")
@@ -163,6 +163,7 @@ func randomHex() string {
 const runEviction = 30 * time.Second
 
 func (f *runFlags) run(ctx context.Context, c *cli, ownCluster bool, spec *musterv1.WorldSpec, in io.Reader, out, log io.Writer) error {
+	surviveBrokenPipes()
 	output, err := f.output(in, out, log)
 	if err != nil {
 		return err
@@ -249,6 +250,6 @@ func (f *runFlags) output(in io.Reader, out, log io.Writer) (*runOutput, error) 
 	stdin, _ := in.(*os.File)
 	return &runOutput{
 		console: newConsole(out, log, f.perNode, tag), quiet: func(rank uint32) bool { return f.tty || slices.Contains(quiet, rank) },
-		logDir: f.logDir, stdin: stdin, tty: f.tty, readers: map[uint32]*rankOutput{},
+		logDir: f.logDir, logBytes: f.logBytes, stdin: stdin, tty: f.tty, readers: map[uint32]*rankOutput{},
 	}, nil
 }

@@ -7,13 +7,16 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
+	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
+	"golang.org/x/text/width"
 
 	"muster/cmd/muster/hostagent"
 )
@@ -25,6 +28,9 @@ const partialDelay = 40 * time.Millisecond
 
 // longestLine is the length at which a line is shown without its end.
 const longestLine = 64 << 10
+
+// longestPartial is how many bytes of a line a terminal shows before its end.
+const longestPartial = 2 << 10
 
 // shortLine is the average length of lines below which BenchmarkConsole is faster with appendShort.
 const shortLine = 10
@@ -40,8 +46,8 @@ type console struct {
 	writing atomic.Bool // waits for a reader, perhaps
 
 	failing sync.Mutex
-	err     error         // the first of a write
-	broken  chan struct{} // closed with err
+	err     error         // the first of a write that has lost output
+	unread  chan struct{} // closed when a reader has gone, as after `| head`
 }
 
 // screen is a file that shows the output of ranks.
@@ -56,7 +62,7 @@ type screen struct {
 	open    *stream            // whose line has no end yet
 	partial map[*stream]string // on a terminal of several ranks: what stands below the complete lines
 	order   []*stream          // of partial, from top to bottom
-	drawn   int                // lines of order that stand on the terminal
+	drawn   int                // rows of order that stand on the terminal
 }
 
 // stream is what one rank writes on a screen.
@@ -80,7 +86,7 @@ const (
 
 // newConsole returns a console for some number of ranks.
 func newConsole(out, errs io.Writer, ranks uint32, tag func(rank uint32) string) *console {
-	c := &console{tag: tag, broken: make(chan struct{})}
+	c := &console{tag: tag, unread: make(chan struct{})}
 	newScreen := func(file io.Writer) *screen {
 		return &screen{console: c, file: file, terminal: isTerminal(file), alone: ranks == 1, partial: map[*stream]string{}}
 	}
@@ -119,7 +125,7 @@ func (s *screen) stream(rank uint32) *stream {
 }
 
 // Write shows complete lines, and the rest soon. Its error is always nil, so that a reader that has
-// gone or a disk that is full does not block the rank: see console.broken.
+// gone or a disk that is full does not block the rank: see console.fail.
 func (s *stream) Write(p []byte) (int, error) {
 	s.console.mu.Lock()
 	defer s.console.mu.Unlock()
@@ -287,15 +293,52 @@ func (s *screen) redraw(lines []byte) {
 		b.WriteString("\r\x1b[J")
 	}
 	b.Write(lines)
-	s.drawn = min(len(s.order), max(1, rows-1)) // lines that have left the top cannot be changed
-	for i, one := range s.order[:s.drawn] {
-		if i > 0 {
-			b.WriteByte('\n')
-		}
-		text := []rune(one.tag + strings.TrimRight(s.partial[one], "\r"))
-		b.WriteString(string(text[:min(len(text), columns-1)]))
+	var shown []string
+	for _, one := range s.order {
+		shown = append(shown, wrap(one.tag+strings.TrimRight(s.partial[one], "\r"), columns-1)...)
 	}
+	s.drawn = min(len(shown), max(1, rows-1)) // rows that have left the top cannot be changed
+	b.WriteString(strings.Join(shown[:s.drawn], "\n"))
 	s.write(b.Bytes())
+}
+
+// glyph matches an escape sequence, or else one character.
+var glyph = regexp.MustCompile(`\x1b\[[0-?]*[ -/]*[@-~]|.`)
+
+// wrap splits a partial line into rows. It keeps colours, and drops other escape sequences, since
+// redraw must know where the cursor is.
+func wrap(line string, columns int) (rows []string) {
+	var row strings.Builder
+	used, colour := 0, ""
+	endRow := func() {
+		if colour != "" {
+			row.WriteString("\x1b[0m")
+		}
+		rows, used = append(rows, row.String()), 0
+		row.Reset()
+		row.WriteString(colour)
+	}
+	for _, g := range glyph.FindAllString(line[:min(len(line), longestPartial)], -1) {
+		r, _ := utf8.DecodeRuneInString(g)
+		cells := 1
+		switch kind := width.LookupRune(r).Kind(); {
+		case r == '\x1b' && strings.HasSuffix(g, "m"):
+			cells, colour = 0, g
+		case r == '\t':
+			g = " "
+		case r < ' ':
+			continue
+		case kind == width.EastAsianWide || kind == width.EastAsianFullwidth:
+			cells = 2
+		}
+		if used+cells > columns {
+			endRow()
+		}
+		row.WriteString(g)
+		used += cells
+	}
+	endRow()
+	return rows
 }
 
 func (s *screen) write(text []byte) {
@@ -305,54 +348,53 @@ func (s *screen) write(text []byte) {
 	s.console.writing.Store(true)
 	_, err := s.file.Write(text)
 	s.console.writing.Store(false)
-	if s.gone = isReaderGone(err); err != nil && (s == s.console.out || !s.gone) {
+	// A job whose output goes to a file outlives the terminal that shows its errors.
+	s.gone = errors.Is(err, unix.EPIPE) || errors.Is(err, unix.EIO)
+	if !errors.Is(err, unix.EIO) || s == s.console.out {
 		s.console.fail(err)
+	}
+	if s.gone && (errors.Is(err, unix.EPIPE) || s == s.console.out) && !s.console.readerGone() {
+		close(s.console.unread)
 	}
 }
 
-func isReaderGone(err error) bool { return errors.Is(err, unix.EPIPE) || errors.Is(err, unix.EIO) }
-
+// fail records the first error that has lost output, such as a full disk. The job goes on.
 func (c *console) fail(err error) {
 	c.failing.Lock()
 	defer c.failing.Unlock()
-	if c.err == nil {
+	if c.err == nil && !errors.Is(err, unix.EPIPE) {
 		c.err = err
-		close(c.broken)
 	}
 }
 
-// readerGone reports whether nobody reads the output, as below `| head`.
 func (c *console) readerGone() bool {
-	c.failing.Lock()
-	defer c.failing.Unlock()
-	return isReaderGone(c.err)
+	select {
+	case <-c.unread:
+		return true
+	default:
+		return false
+	}
 }
 
 // failure is why the output is incomplete; nil if it is not.
 func (c *console) failure() error {
 	c.failing.Lock()
 	defer c.failing.Unlock()
-	if c.err == nil || errors.Is(c.err, unix.EPIPE) {
+	if c.err == nil {
 		return nil
 	}
 	return fmt.Errorf("the output is incomplete: %w", c.err)
 }
 
-// raw is the output without tags.
-func (c *console) raw() io.Writer { return c.noteErrors(c.out.file) }
+// raw is the output without tags. Its writes never fail.
+func (c *console) raw() io.Writer { return rawScreen{c.out} }
 
-// noteErrors returns a writer that never fails. The first error counts as one of the console.
-func (c *console) noteErrors(w io.Writer) io.Writer { return &tolerant{c, w} }
+type rawScreen struct{ *screen }
 
-type tolerant struct {
-	console *console
-	w       io.Writer
-}
-
-func (t *tolerant) Write(p []byte) (int, error) {
-	if _, err := t.w.Write(p); err != nil {
-		t.console.fail(err)
-	}
+func (s rawScreen) Write(p []byte) (int, error) {
+	s.console.mu.Lock()
+	defer s.console.mu.Unlock()
+	s.write(p)
 	return len(p), nil
 }
 

@@ -62,6 +62,21 @@ func TestConsole(t *testing.T) {
 	}
 }
 
+func TestWrap(t *testing.T) {
+	for name, test := range map[string]struct {
+		line string
+		want []string
+	}{
+		"short":                {"abc", []string{"abc"}},
+		"long":                 {"go on? [y/n]", []string{"go on", "? [y/", "n]"}},
+		"colours take no room": {"\x1b[32m#####5%", []string{"\x1b[32m#####\x1b[0m", "\x1b[32m5%\x1b[0m"}},
+		"the cursor stays":     {"a\x1b[2Ab\b", []string{"ab"}},
+		"wide characters":      {"学習中", []string{"学習", "中"}},
+	} {
+		require.Equal(t, test.want, wrap(test.line, 5), name)
+	}
+}
+
 // A bar that changes all the time is shown, and a line without end does not fill the memory.
 func TestConsole_EndlessLine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -107,10 +122,11 @@ func TestConsole_TwoFiles(t *testing.T) {
 	}{
 		"all is well":               {},
 		"reader of output gone":     {out: unix.EPIPE, gone: true},
-		"reader of errors gone":     {errs: unix.EPIPE},
+		"reader of errors gone":     {errs: unix.EPIPE, gone: true},
+		"terminal of errors gone":   {errs: unix.EIO},
 		"disk full":                 {out: unix.ENOSPC, failure: true},
 		"disk below errors full":    {errs: unix.ENOSPC, failure: true},
-		"disk full, then no reader": {out: unix.ENOSPC, errs: unix.EPIPE, failure: true},
+		"disk full, then no reader": {out: unix.ENOSPC, errs: unix.EPIPE, gone: true, failure: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newConsole(failing{test.out}, failing{test.errs}, 1, func(uint32) string { return "" })

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
 	"slices"
 	"strings"
 	"sync"
@@ -58,7 +57,7 @@ func (j *job) run(ctx context.Context, cfg hostagent.Config) error {
 	if j.spec.GetOnFailure() == musterv1.FailurePolicy_FAILURE_POLICY_KEEP {
 		wait.Go(func() { j.stopWhenAllEnded(background) })
 	}
-	stopped := j.awaitStop(ctx, agent)
+	stopped := j.awaitStop(ctx, background, agent)
 
 	// The agent outlives the order to stop, which ends the world, which ends the agent. Only if the
 	// cluster cannot be told, the agent stops its ranks by itself.
@@ -67,15 +66,18 @@ func (j *job) run(ctx context.Context, cfg hostagent.Config) error {
 	ended := make(chan error, 1)
 	go func() { ended <- agent.Run(serving, secondInterrupt()) }()
 	var reason *stopReason
+	var unreachable error
 	for running := true; running; {
 		select {
 		case err = <-ended:
 			running = false
 		case reason = <-stopped:
-			if err := j.stop(reason.text); err != nil {
-				fmt.Fprintf(j.log, "muster: stopping the ranks on other machines failed: %v\n", err)
+			late := time.AfterFunc(stopPatience, agent.Stop)
+			if unreachable = j.stop(reason.text); unreachable != nil {
+				fmt.Fprintf(j.log, "muster: stopping the ranks on other machines failed: %v\n", unreachable)
 				abandon()
 			}
+			late.Stop()
 		}
 	}
 	end()
@@ -84,10 +86,18 @@ func (j *job) run(ctx context.Context, cfg hostagent.Config) error {
 		return fmt.Errorf("this node is surplus: world %s has its %d nodes already (--nnodes); run this command once on each node, "+
 			"and give another job another --world", j.spec.GetWorld(), j.hosts())
 	}
-	err = j.outcome(reason, err)
+	if unreachable != nil {
+		err = &codedError{reason.code, errors.New(reason.text)}
+	} else {
+		err = j.outcome(reason, err)
+	}
 	j.flush(ctx)
 	return errors.Join(err, j.console.failure())
 }
+
+// stopPatience is how long a job that is stopped waits for the cluster before it signals its own
+// ranks. The sender of SIGTERM may follow it with SIGKILL after ten seconds.
+const stopPatience = time.Second
 
 // stopReason is why this process stops the job, and the exit code that says so.
 type stopReason struct {
@@ -95,37 +105,41 @@ type stopReason struct {
 	text string
 }
 
-// awaitStop passes signals on to the ranks, and yields the first reason to stop the job.
-func (j *job) awaitStop(ctx context.Context, agent *hostagent.Agent) <-chan *stopReason {
+// awaitStop yields the first reason to stop the job. It passes signals on to the ranks until
+// passing ends.
+func (j *job) awaitStop(ctx, passing context.Context, agent *hostagent.Agent) <-chan *stopReason {
 	reasons := make(chan *stopReason, 1)
 	signals := make(chan os.Signal, 16)
-	notify(signals, syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2)
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // else a reader that has gone would kill this process
+	notify(signals, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2)
 	hadTerminal := hasTerminal()
-	bySignal := func(s syscall.Signal, text string) { reasons <- &stopReason{signalExit + int(s), text} }
 	go func() {
-		broken := j.console.broken
+		interrupted, unread, silent, stopping := ctx.Done(), j.console.unread, j.silent, false
+		stop := func(code int, text string) {
+			if !stopping {
+				reasons <- &stopReason{code, text}
+			}
+			interrupted, unread, silent, stopping = nil, nil, nil, true
+		}
 		for {
 			select {
-			case <-ctx.Done():
-				s := signalOf(ctx)
-				bySignal(s, "interrupted by "+unix.SignalName(s))
+			case <-passing.Done():
 				return
-			case <-broken:
-				if j.console.readerGone() {
-					bySignal(syscall.SIGPIPE, "the reader of the output has gone")
-					return
-				}
-				broken = nil // a full disk: the job goes on
-			case <-j.silent:
-				reasons <- &stopReason{exitNoAnswer, fmt.Sprintf("no server of this job's cluster has answered for %v: its nodes were lost", j.silence)}
-				return
+			case <-interrupted:
+				stop(signalExit+int(signalOf(ctx)), "interrupted by "+unix.SignalName(signalOf(ctx)))
+			case <-unread:
+				stop(signalExit+int(syscall.SIGPIPE), "the reader of the output has gone")
+			case <-silent:
+				stop(exitNoAnswer, fmt.Sprintf("no server of this job's cluster has answered for %v: its nodes were lost", j.silence))
 			case s := <-signals:
-				if s == syscall.SIGHUP && hadTerminal && !hasTerminal() {
-					bySignal(syscall.SIGHUP, "the terminal was closed")
-					return
+				switch {
+				case s == syscall.SIGQUIT:
+					stop(signalExit+int(syscall.SIGQUIT), "interrupted by SIGQUIT")
+				case s == syscall.SIGHUP && hadTerminal && !hasTerminal():
+					stop(signalExit+int(syscall.SIGHUP), "the terminal was closed")
+				case s == syscall.SIGHUP && (stopping || ctx.Err() != nil): // systemd sends it after SIGTERM; it would kill most programs
+				default:
+					agent.Signal(s.(syscall.Signal))
 				}
-				agent.Signal(s.(syscall.Signal))
 			}
 		}
 	}()

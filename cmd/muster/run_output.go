@@ -5,8 +5,6 @@ import (
 	"errors"
 	"io"
 	"os"
-	"path/filepath"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -19,15 +17,17 @@ import (
 // runOutput passes the output of ranks through pipes to the console of `muster run`. It needs no
 // disk. It implements hostagent.Output.
 type runOutput struct {
-	console *console
-	quiet   func(rank uint32) bool // not shown
-	logDir  string                 // keeps the output too; empty = nowhere
-	stdin   *os.File               // for rank 0; nil = none
-	tty     bool                   // rank 0 gets a terminal
-	shared  bool                   // the cluster gets the end of the output
+	console  *console
+	quiet    func(rank uint32) bool // not shown
+	logDir   string                 // keeps the output too; empty = nowhere
+	logBytes int64                  // at which a log is rotated; 0 = never
+	stdin    *os.File               // for rank 0; nil = none
+	tty      bool                   // rank 0 gets a terminal
+	shared   bool                   // the cluster gets the end of the output
 
 	mu      sync.Mutex
 	readers map[uint32]*rankOutput
+	typed   chan []byte // the standard input, once a rank has had a terminal
 }
 
 // rankOutput is what a rank writes.
@@ -57,18 +57,13 @@ func (o *runOutput) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, err
 		r.recent = &hostagent.Recent{}
 		kept = append(kept, r.recent)
 	}
+	closeLog := func() {}
 	if o.logDir != "" {
-		log, err := os.OpenFile(filepath.Join(o.logDir, strconv.Itoa(int(rank))+".log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o640)
+		log, err := hostagent.OpenLog(o.logDir, rank, o.logBytes)
 		if err != nil {
 			return "", nil, err
 		}
-		kept = append(kept, o.console.noteErrors(log))
-		defer func() {
-			go func() {
-				<-r.read
-				_ = log.Close()
-			}()
-		}()
+		kept, closeLog = append(kept, log), func() { o.console.fail(log.Close()) }
 	}
 	open := o.openPipes
 	if o.tty && rank == 0 {
@@ -77,6 +72,7 @@ func (o *runOutput) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, err
 	files, err := open(rank, r, kept)
 	go func() {
 		r.reading.Wait()
+		closeLog()
 		close(r.read)
 	}()
 	if err != nil {
@@ -89,8 +85,14 @@ func (o *runOutput) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, err
 }
 
 func (o *runOutput) openTerminal(_ uint32, r *rankOutput, kept []io.Writer) (*keeper.Files, error) {
+	o.mu.Lock()
+	if o.typed == nil && o.stdin != nil {
+		o.typed = readInput(o.stdin)
+	}
+	stdin, typed := o.stdin, o.typed
+	o.mu.Unlock()
 	r.reading.Add(1)
-	files, err := openTerminal(o.stdin, io.MultiWriter(append(kept, &r.out, o.console.raw())...), r.reading.Done)
+	files, err := openTerminal(stdin, typed, io.MultiWriter(append(kept, &r.out, o.console.raw())...), r.reading.Done)
 	if err != nil {
 		r.reading.Done()
 	}

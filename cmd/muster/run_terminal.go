@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"io"
 	"os"
 	"os/signal"
@@ -12,36 +13,64 @@ import (
 	"muster/cmd/muster/keeper"
 )
 
-// openTerminal returns a new terminal for a program. in and out are those of this process: bytes
-// pass between them unchanged until the program has ended, when done is called.
-func openTerminal(in *os.File, out io.Writer, done func()) (*keeper.Files, error) {
+// readInput returns a channel with the content of in, closed at its end. One reader serves all
+// attempts, since a blocked read cannot be canceled. It ends with the process.
+func readInput(in *os.File) chan []byte {
+	typed := make(chan []byte)
+	go func() {
+		defer close(typed)
+		for buffer := make([]byte, 4<<10); ; {
+			n, err := in.Read(buffer)
+			if err != nil {
+				return
+			}
+			typed <- bytes.Clone(buffer[:n])
+		}
+	}()
+	return typed
+}
+
+// openTerminal returns a new terminal for a program. It gets typed, which comes from in, and writes
+// to out unchanged. done is called when the program has ended.
+func openTerminal(in *os.File, typed <-chan []byte, out io.Writer, done func()) (*keeper.Files, error) {
 	ours, theirs, err := pty.Open()
 	if err != nil {
 		return nil, err
 	}
-	restore := func() {}
-	if in != nil && term.IsTerminal(int(in.Fd())) {
+	restore, resized, ended := func() {}, make(chan os.Signal, 1), make(chan struct{})
+	if in != nil && isTerminal(in) {
 		if state, err := term.MakeRaw(int(in.Fd())); err == nil { // the new terminal does the editing
 			restore = func() { _ = term.Restore(int(in.Fd()), state) }
 		}
-		resized := make(chan os.Signal, 1)
 		signal.Notify(resized, syscall.SIGWINCH)
-		go func() {
-			for ; pty.InheritSize(in, ours) == nil; <-resized {
+		_ = pty.InheritSize(in, ours)
+	}
+	go func() {
+		defer signal.Stop(resized)
+		const endOfInput = "\x04" // Ctrl-D; within a line, the first one only ends that
+		for end := endOfInput; ; {
+			select {
+			case <-ended:
+				return
+			case <-resized:
+				_ = pty.InheritSize(in, ours)
+			case text, more := <-typed:
+				if !more {
+					text, typed = []byte(end), nil
+				}
+				_, _ = ours.Write(text)
+				if end = endOfInput; !bytes.HasSuffix(text, []byte("\n")) {
+					end += endOfInput
+				}
 			}
-		}()
-	}
-	if in != nil {
-		go func() {
-			_, _ = io.Copy(ours, in)
-			_, _ = ours.Write([]byte{4}) // end of input, as Ctrl-D
-		}()
-	}
+		}
+	}()
 	go func() {
 		defer done()
 		defer ours.Close()
+		defer close(ended)
 		defer restore()
-		_, _ = io.Copy(out, ours) // ends with an error when nobody has the other side open
+		_, _ = io.Copy(out, ours) // ends with an error when no process has the other side open
 	}()
 	return &keeper.Files{Stdin: theirs, Stdout: theirs, Stderr: theirs}, nil
 }

@@ -105,6 +105,7 @@ The flags for timeouts and limits only seed a new cluster; later, use 'muster cl
 }
 
 func (f *serverFlags) run(ctx context.Context, c *cli, log io.Writer) error {
+	surviveBrokenPipes()
 	cfg, err := f.config(log)
 	if err != nil {
 		return err

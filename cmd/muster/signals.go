@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -35,6 +36,10 @@ func signalOf(ctx context.Context) syscall.Signal {
 	return 0
 }
 
+// sameInterrupt is the time within which two signals are one request. timeout(1) signals its
+// child, and then the whole group.
+const sameInterrupt = 50 * time.Millisecond
+
 // secondInterrupt returns a channel that is closed when the user has pressed Ctrl-C twice.
 func secondInterrupt() <-chan struct{} {
 	second := make(chan struct{})
@@ -42,11 +47,19 @@ func secondInterrupt() <-chan struct{} {
 	signal.Notify(interrupts, os.Interrupt)
 	go func() {
 		<-interrupts
-		<-interrupts
-		close(second)
+		for first := time.Now(); ; {
+			if <-interrupts; time.Since(first) > sameInterrupt {
+				close(second)
+				return
+			}
+		}
 	}()
 	return second
 }
+
+// surviveBrokenPipes keeps this process alive when the reader of its output or log has gone. It
+// does not ignore the signal, since programs would inherit that.
+func surviveBrokenPipes() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) }
 
 // notify is signal.Notify, but leaves a signal ignored that this process was started with ignored,
 // as by nohup.

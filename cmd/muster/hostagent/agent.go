@@ -340,7 +340,7 @@ func (a *Agent) orphanTimeout(m *client.Member) time.Duration {
 func (a *Agent) leave(hurry <-chan struct{}, m *client.Member) {
 	a.refuse()
 	a.log.Info("leaving")
-	a.stopAll(hurry, a.cfg.Grace)
+	a.stopAll(hurry)
 	reporting, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
 	unreported := m.FlushExits(reporting)

@@ -58,7 +58,7 @@ func startAgent(t testing.TB, state *StateDir, hang *musterv1.HangPolicy, script
 	c, err := client.New(client.Config{Servers: []string{l.address}, Insecure: true})
 	require.NoError(t, err)
 	agent, err = New(Config{
-		Client: c, Name: "a", Offer: &musterv1.HostSpec{Slots: 64}, State: state, Ports: &Ports{}, Output: Logs{Dir: t.TempDir()},
+		Client: c, Name: "a", Offer: &musterv1.HostSpec{Slots: 64}, State: state, Ports: portsOf(t, 1, 1), Output: Logs{Dir: t.TempDir()},
 		Keep: time.Minute, Logger: hclog.NewNullLogger(),
 	})
 	require.NoError(t, err)

@@ -53,6 +53,15 @@ func (l Logs) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, error) {
 	return path, nil, nil
 }
 
+// OpenLog opens DIR/RANK.log for a new run, like a log that Open returns. See keeper.OpenLog.
+func OpenLog(dir string, rank uint32, limit int64) (io.WriteCloser, error) {
+	path := Logs{dir}.Path("", "", rank)
+	if err := setAside(path); err != nil {
+		return nil, err
+	}
+	return keeper.OpenLog(path, limit)
+}
+
 // setAside renames the log of an earlier attempt.
 func setAside(path string) error {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {

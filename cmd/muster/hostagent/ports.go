@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+
+	"muster/cmd/muster/keeper"
 )
 
 // Ports are those where rank 0 of a world may listen for its peers: the free ones of a range. An
@@ -22,8 +24,9 @@ type Ports struct {
 }
 
 type port struct {
-	number uint32
-	lock   net.Listener // nil if it could not be had
+	number  uint32
+	attempt uint32
+	lock    net.Listener // nil if it could not be had
 }
 
 // ParsePorts parses a range such as "29500-29999", or one port.
@@ -40,38 +43,65 @@ func ParsePorts(text string) (*Ports, error) {
 	return &Ports{from: int(from), to: int(to), taken: map[generation]port{}}, nil
 }
 
-// take returns the port of a world and generation, the same one for all its ranks.
-func (p *Ports) take(g generation) (uint32, error) {
+// take returns the port of an attempt, the same one for all its ranks. A later attempt gets another
+// port if one is free, so that ranks which were cut off cannot reach the new rank 0.
+func (p *Ports) take(g generation, attempt uint32) (uint32, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if held, ok := p.taken[g]; ok {
+	held, ok := p.taken[g]
+	if ok && held.attempt >= attempt {
 		return held.number, nil
 	}
-	for n := p.from; n <= p.to; n++ {
+	next := p.free(int(held.number))
+	switch {
+	case next.number != 0:
+		held.unlock()
+	case ok:
+		next = held
+	default:
+		return 0, fmt.Errorf("no port of %d-%d is free for rank 0 on this machine: give the agent another --port-range, "+
+			"or the world a --master-port", p.from, p.to)
+	}
+	next.attempt = attempt
+	p.taken[g] = next
+	return next.number, nil
+}
+
+// free locks the first free port after a given one, wrapping around. Its number is 0 if none is.
+func (p *Ports) free(after int) port {
+	count, first := p.to-p.from+1, max(after+1-p.from, 0)
+	for i := range count {
+		n := p.from + (first+i)%count
 		lock, err := lockPort(n)
 		if err != nil {
 			continue // assigned to another world
 		}
-		l, err := net.Listen("tcp", fmt.Sprintf(":%d", n))
-		if err != nil {
-			_ = lock.Close()
-			continue
+		if canListen("unix", keeper.PortLock(uint32(n))) && canListen("tcp", fmt.Sprintf(":%d", n)) {
+			return port{number: uint32(n), lock: lock}
 		}
-		_ = l.Close()
-		p.taken[g] = port{uint32(n), lock}
-		return uint32(n), nil
+		_ = lock.Close()
 	}
-	return 0, fmt.Errorf("no port of %d-%d is free for rank 0 on this machine: give the agent another --port-range, "+
-		"or the world a --master-port", p.from, p.to)
+	return port{}
 }
 
-// hold takes the port that an earlier agent gave a world.
-func (p *Ports) hold(g generation, number uint32) {
+func canListen(network, address string) bool {
+	l, err := net.Listen(network, address)
+	return err == nil && l.Close() == nil
+}
+
+// hold takes a port that the world requests, or that an earlier agent gave it.
+func (p *Ports) hold(g generation, attempt, number uint32) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if _, ok := p.taken[g]; !ok && number != 0 {
 		lock, _ := lockPort(int(number)) // a world of another agent may have the port by its own wish
-		p.taken[g] = port{number, lock}
+		p.taken[g] = port{number, attempt, lock}
+	}
+}
+
+func (p port) unlock() {
+	if p.lock != nil {
+		_ = p.lock.Close()
 	}
 }
 
@@ -83,9 +113,7 @@ func lockPort(number int) (net.Listener, error) {
 func (p *Ports) release(g generation) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if held := p.taken[g]; held.lock != nil {
-		_ = held.lock.Close()
-	}
+	p.taken[g].unlock()
 	delete(p.taken, g)
 }
 

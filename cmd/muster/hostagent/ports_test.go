@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/muster/keeper"
 )
 
 func TestParsePorts(t *testing.T) {
@@ -20,7 +22,7 @@ func TestParsePorts(t *testing.T) {
 	}
 }
 
-func portsOf(t *testing.T, from, to int) *Ports {
+func portsOf(t testing.TB, from, to int) *Ports {
 	p, err := ParsePorts(fmt.Sprintf("%d-%d", from, to))
 	require.NoError(t, err)
 	t.Cleanup(p.releaseAll)
@@ -57,7 +59,7 @@ func TestPorts(t *testing.T) {
 
 	take := func(p *Ports, world string, number uint64, want int) {
 		t.Helper()
-		got, err := p.take(generation{world, number})
+		got, err := p.take(generation{world, number}, 1)
 		require.NoError(t, err)
 		require.EqualValues(t, want, got)
 	}
@@ -66,7 +68,7 @@ func TestPorts(t *testing.T) {
 	take(second, "b", 1, from+2) // from+1 is in use, and the other agent has locked from
 	take(first, "c", 1, from+3)
 	for _, p := range []*Ports{first, second} {
-		_, err = p.take(generation{"d", 1})
+		_, err = p.take(generation{"d", 1}, 1)
 		require.ErrorContains(t, err, fmt.Sprintf("no port of %d-%d is free for rank 0 on this machine", from, from+3))
 		require.ErrorContains(t, err, "--port-range")
 	}
@@ -74,13 +76,32 @@ func TestPorts(t *testing.T) {
 	first.release(generation{"a", 1})
 	take(second, "d", 1, from)
 	first.release(generation{"a", 1}) // does not affect the other agent
-	_, err = first.take(generation{"a", 2})
+	_, err = first.take(generation{"a", 2}, 1)
 	require.Error(t, err)
 
 	third := portsOf(t, from, from+3) // an agent that takes over from the first
 	first.release(generation{"c", 1})
-	third.hold(generation{"e", 1}, uint32(from+3))
+	third.hold(generation{"e", 1}, 1, uint32(from+3))
 	take(third, "e", 1, from+3)
-	_, err = second.take(generation{"f", 1})
+	_, err = second.take(generation{"f", 1}, 1)
 	require.Error(t, err)
+}
+
+// Each attempt gets the next free port, or keeps the only one.
+func TestPorts_OfAttempts(t *testing.T) {
+	from := freeRange(t, 3)
+	kept, err := net.Listen("unix", keeper.PortLock(uint32(from+1))) // by a keeper whose agent is away
+	require.NoError(t, err)
+	defer kept.Close()
+	for last, want := range map[int][]int{from: {from, from}, from + 2: {from, from + 2, from}} {
+		p := portsOf(t, from, last)
+		for attempt, port := range want {
+			for range 2 {
+				got, err := p.take(generation{"a", 1}, uint32(attempt))
+				require.NoError(t, err)
+				require.EqualValues(t, port, got)
+			}
+		}
+		p.releaseAll()
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
@@ -52,12 +53,14 @@ func (a *Agent) Accept(rank *client.Rank) error {
 		return err
 	}
 	if rank.Order.GetExec() != nil && rank.Order.GetMasterPort() == 0 {
-		port, err := a.cfg.Ports.take(generationOf(rank))
+		port, err := a.cfg.Ports.take(generationOf(rank), rank.Order.GetAttempt())
 		if err != nil {
 			a.logOf(rank).Error("rank cannot be started", "error", err)
 			return err
 		}
 		rank.Order.MasterPort = port
+	} else if rank.Order.GetProc().GetRank() == 0 {
+		a.cfg.Ports.hold(generationOf(rank), rank.Order.GetAttempt(), rank.Order.GetMasterPort())
 	}
 	if err := a.cfg.State.keep(rank); err != nil {
 		a.logOf(rank).Error("this host cannot start ranks", "error", err)
@@ -88,7 +91,7 @@ func (a *Agent) Spawn(rank *client.Rank) {
 
 // Resume takes over a program from an earlier agent.
 func (a *Agent) Resume(rank *client.Rank) (found bool) {
-	a.cfg.Ports.hold(generationOf(rank), rank.Order.GetMasterPort())
+	a.cfg.Ports.hold(generationOf(rank), rank.Order.GetAttempt(), rank.Order.GetMasterPort())
 	program := a.adopted[rank.Number]
 	if program == nil {
 		return false
@@ -140,6 +143,13 @@ func (a *Agent) start(rank *client.Rank) (*keeper.Program, error) {
 		Log: log, LogBytes: a.cfg.LogBytes, Keep: a.cfg.Keep, StopSignal: stopSignal(exec), Grace: time.Duration(order.GetProcTimeoutNs()),
 	}
 	spec.Secrets, _ = secretLines(exec)
+	spec.Ranks = order.GetLocalWorldSize()
+	if spec.Dir == "" && progress != "" {
+		spec.TempDir = filepath.Dir(progress)
+	}
+	if order.GetProc().GetRank() == 0 {
+		spec.Port = order.GetMasterPort()
+	}
 	return a.keepers.Start(spec, mark, files)
 }
 
@@ -257,14 +267,18 @@ func (a *Agent) run(number uint64) *run {
 	return a.runs[number]
 }
 
-// stopAll asks all programs to end, each within grace or, if that is 0, the time its world gives,
-// and waits until they have. It kills those that still run when hurry is closed.
-func (a *Agent) stopAll(hurry <-chan struct{}, grace time.Duration) {
-	all := a.all()
-	for _, one := range all {
-		one.program.Stop(cmp.Or(grace, one.grace), stoppedByAgent)
+// Stop asks all programs to end, without an order of the cluster.
+func (a *Agent) Stop() {
+	for _, one := range a.all() {
+		one.program.Stop(cmp.Or(a.cfg.Grace, one.grace), stoppedByAgent)
 	}
-	for _, one := range all {
+}
+
+// stopAll is Stop, and waits until the programs have ended. It kills those that still run when
+// hurry is closed.
+func (a *Agent) stopAll(hurry <-chan struct{}) {
+	a.Stop()
+	for _, one := range a.all() {
 		select {
 		case <-one.done:
 		case <-hurry:
@@ -295,7 +309,7 @@ func (a *Agent) refuse() {
 // must report how they ended.
 func (a *Agent) close(hurry <-chan struct{}) {
 	a.refuse()
-	a.stopAll(hurry, a.cfg.Grace)
+	a.stopAll(hurry)
 	a.running.Wait()
 	a.cfg.Ports.releaseAll()
 	a.cfg.State.removeTemp()

@@ -35,9 +35,9 @@ type StateDir struct {
 	key  string
 
 	mu     sync.Mutex
-	temp   map[uint64]string // directories of ranks for their progress, by order, if there is no path
-	spares []string          // directories below spareDir
-	used   []string          // directories below spareDir that wait for their removal
+	temp   *os.File // a locked directory for the progress of ranks, if there is no path
+	spares []string // directories below spareDir
+	used   []string // directories below spareDir that wait for their removal
 }
 
 // DefaultStateDir returns the default directory of the current user.
@@ -57,7 +57,7 @@ func DefaultStateDir() string {
 }
 
 // NoStateDir is the state of an agent that no other one follows. It needs no disk.
-func NoStateDir() *StateDir { return &StateDir{key: randomHex(16), temp: map[uint64]string{}} }
+func NoStateDir() *StateDir { return &StateDir{key: randomHex(16)} }
 
 // OpenStateDir takes the directory, and makes it if it does not exist. A second agent is refused.
 func OpenStateDir(path string) (*StateDir, error) {
@@ -155,26 +155,11 @@ const (
 func (d *StateDir) progressPath(order uint64) (path string, err error) {
 	dir := cmp.Or(d.shared(order), d.rankDir(order))
 	if dir == "" {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		if dir = d.temp[order]; dir == "" {
-			if dir, err = os.MkdirTemp("", "muster-rank-"); err != nil {
-				return "", err
-			}
-			d.temp[order] = dir
+		if dir, err = d.tempDir(order); err != nil {
+			return "", err
 		}
 	}
 	return filepath.Join(dir, progressFile), nil
-}
-
-// removeTemp removes what no agent needs after this one.
-func (d *StateDir) removeTemp() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, dir := range d.temp {
-		_ = os.RemoveAll(dir)
-	}
-	clear(d.temp)
 }
 
 // keep stores the order of a rank before the cluster hears that it was accepted.
@@ -207,9 +192,8 @@ func (d *StateDir) forget(order uint64) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if dir := d.temp[order]; dir != "" {
-		_ = os.RemoveAll(dir)
-		delete(d.temp, order)
+	if d.temp != nil {
+		_ = os.RemoveAll(filepath.Join(d.temp.Name(), strconv.FormatUint(order, 10)))
 	}
 }
 

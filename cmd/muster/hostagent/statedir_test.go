@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
@@ -73,4 +74,22 @@ func TestNoStateDir_NeedsNoDisk(t *testing.T) {
 	require.Empty(t, orders)
 	dir.forget(1)
 	require.NoError(t, dir.Close())
+}
+
+func TestNoStateDir_RemovesAbandonedDirectories(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir())
+	create := func() (*StateDir, string) {
+		state := NoStateDir()
+		t.Cleanup(state.removeTemp)
+		dir, err := state.tempDir(1)
+		require.NoError(t, err)
+		require.NoError(t, os.Chtimes(filepath.Dir(dir), time.Time{}, time.Now().Add(-time.Hour)))
+		return state, dir
+	}
+	_, used := create()
+	killed, abandoned := create()
+	require.NoError(t, killed.temp.Close())
+	create()
+	require.DirExists(t, used)
+	require.NoDirExists(t, filepath.Dir(abandoned))
 }

@@ -3,6 +3,7 @@ package keeper
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -18,7 +19,10 @@ func executables() []string {
 	if _, err := os.Stat(self); err == nil {
 		return append(all, self)
 	}
-	path, _ := os.Executable()
+	path, err := os.Executable()
+	if err != nil { // there is no /proc
+		path, _ = exec.LookPath(os.Args[0])
+	}
 	return append(all, path)
 }
 

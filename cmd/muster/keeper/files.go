@@ -128,11 +128,18 @@ func (f *files) close() error {
 	case <-f.copied:
 	case <-time.After(time.Second):
 	}
-	return f.log.close()
+	return f.log.Close()
 }
 
 // RotatedLog is where a log goes when it is full.
 func RotatedLog(path string) string { return path + ".1" }
+
+// OpenLog opens a log like that of Spec.Log, without marks. Writes never fail; Close returns their
+// first error. Safe for concurrent use.
+func OpenLog(path string, limit int64) (io.WriteCloser, error) {
+	f := &rotatingFile{path: path, limit: limit}
+	return f, f.reopen()
+}
 
 // rotatingFile is a file that is renamed to RotatedLog when it is full. It never fails to take what
 // is written: output that a full disk refuses is lost, and the program goes on.
@@ -197,7 +204,8 @@ func (f *rotatingFile) rotate() {
 	_ = full.Close()
 }
 
-func (f *rotatingFile) close() error {
+// Close returns the first error of the file.
+func (f *rotatingFile) Close() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	_ = f.file.Close()

@@ -3,6 +3,7 @@ package keeper
 import (
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -170,6 +171,8 @@ func TestProgram_CannotStart(t *testing.T) {
 		"a directory":    {dir, CodeCannotRun, "is a directory"},
 		"CR LF":          {write("windows", "#!/bin/sh\r\necho hi\r\n", 0o755), CodeCannotRun, "CR LF"},
 		"CR LF, env":     {write("script.py", "#!/usr/bin/env python3\r\nprint()\r\n", 0o755), CodeCannotRun, "CR LF"},
+		"CR LF, option":  {write("option", "#!/bin/sh -e\r\ntrue\r\n", 0o755), CodeCannotRun, "CR LF"},
+		"CR LF, no #!":   {write("bare", "true\r\n", 0o755), CodeCannotRun, "CR LF"},
 		"other machine":  {write("binary", "\x7fELF\x02\x01\x01\x00\x00", 0o755), CodeCannotRun, "another kind of machine"},
 		"interpreter":    {write("interpreter", "#!/no/such/shell\n", 0o755), CodeCannotRun, `interpreter "/no/such/shell" does not exist`},
 	} {
@@ -180,6 +183,9 @@ func TestProgram_CannotStart(t *testing.T) {
 			require.False(t, got.Started)
 		})
 	}
+	t.Run("without PATH", func(t *testing.T) {
+		require.EqualValues(t, 3, run(t, "exit 3", func(s *Spec) { s.Env = nil }).end().Code)
+	})
 	t.Run("a script without #! runs", func(t *testing.T) {
 		s := run(t, "", func(s *Spec) { s.Program, s.Args = write("script", "echo hi $1\n", 0o755), []string{"you"} })
 		require.Zero(t, s.end().Code)
@@ -244,6 +250,42 @@ while [ ! -s $DIR/end ]; do sleep 0.01; done; exit`
 			require.Equal(t, "asked\nchild", s.file("asked"), "the rest is asked when the program has ended")
 		})
 	}
+}
+
+// A script dies of the signal. Its child is asked once, and has the grace period.
+func TestProgram_BelowAScript(t *testing.T) {
+	const text = `(trap 'echo asked >>$DIR/asked' TERM; echo $$ >$DIR/up; while [ ! -s $DIR/asked ]; do sleep 0.01; done
+sleep 2.5 || echo twice >>$DIR/asked; echo saved >>$DIR/asked) & wait`
+	for name, broadcast := range map[string]bool{"by the agent": false, "with its group": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := run(t, text)
+			s.file("up")
+			if status := s.status(); broadcast {
+				require.NoError(t, unix.Kill(status.Keeper, unix.SIGTERM))
+				require.NoError(t, unix.Kill(-status.Program, unix.SIGTERM))
+			}
+			s.Stop(patience, "")
+			require.EqualValues(t, syscall.SIGTERM, s.end().Signal)
+			require.Equal(t, "asked\nsaved", s.file("asked"))
+		})
+	}
+}
+
+// The keeper holds the port and the temporary directory while no agent does.
+func TestProgram_HoldsPortAndDirectory(t *testing.T) {
+	port := uint32(os.Getpid()) << 16 // no other process uses that name
+	temp := filepath.Join(t.TempDir(), "agent", "rank")
+	require.NoError(t, os.MkdirAll(temp, 0o700))
+	s := run(t, `exec sleep 60`, func(s *Spec) { s.Port, s.TempDir, s.Keep = port, temp, 0 })
+	s.status()
+	_, err := net.Listen("unix", PortLock(s.spec.Port))
+	require.ErrorIs(t, err, syscall.EADDRINUSE)
+	s.Close()
+	require.Eventually(t, func() bool { return unix.Access(filepath.Dir(temp), unix.F_OK) != nil }, patience, 5*time.Millisecond)
+	free, err := net.Listen("unix", PortLock(s.spec.Port))
+	require.NoError(t, err)
+	require.NoError(t, free.Close())
 }
 
 // On a busy machine it may take several attempts to be faster than Stop can be.

@@ -13,7 +13,6 @@ import (
 	"runtime/debug"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -29,15 +28,17 @@ const (
 	broadcastDelay = 100 * time.Millisecond
 	// echoWindow is within what a signal to pass on, which the keeper got itself, is the same one.
 	echoWindow = time.Second
-	// leftoverGrace is what processes that outlive the program have to end after SIGTERM.
+	// leftoverGrace is the least time that processes which outlive the program have to end.
 	leftoverGrace = 2 * time.Second
-	// startupTime is when a keeper has done everything that it does only once, and the ranks that were
-	// started with it no longer need the processors.
-	startupTime = 10 * time.Second
+	// groupInterval is how often the keeper checks whether such processes have ended.
+	groupInterval = 100 * time.Millisecond
+	// A keeper frees memory when the ranks that were started with it no longer need the processors:
+	// after startupPerRank for each, and after maxStartup at the latest.
+	startupPerRank, maxStartup = 250 * time.Millisecond, 10 * time.Second
 	// killPatience bounds the wait for processes that were killed: some hang in the kernel, others
 	// belong to another user.
 	killPatience = 10 * time.Second
-	// runsWithoutGC is how many programs that end before startupTime may leave their garbage.
+	// runsWithoutGC is how many programs that end during their startup may leave their garbage.
 	runsWithoutGC = 8
 )
 
@@ -54,15 +55,18 @@ type process struct {
 	memory  string        // memoryGroup at that time
 	reaped  chan struct{} // closed when no child is left
 
-	mu       sync.Mutex
-	status   Status
-	asked    bool                         // the program is asked to end
-	sent     bool                         // it has been
-	reason   string                       // why it is asked; empty if nobody needs to know
-	got      map[syscall.Signal]time.Time // by the keeper itself
-	deadline *time.Timer
-	until    time.Time
-	over     bool // nothing may be signalled, since the keeper may have another program
+	mu         sync.Mutex
+	status     Status
+	asked      bool                         // the program is asked to end
+	sent       bool                         // it has been
+	signaled   bool                         // by this keeper, and not by a signal to all processes
+	reason     string                       // why it is asked; empty if nobody needs to know
+	got        map[syscall.Signal]time.Time // by the keeper itself
+	terminated time.Time                    // when the keeper itself got SIGTERM
+	deadline   *time.Timer
+	until      time.Time
+	alone      bool // its first agent has gone
+	over       bool // nothing may be signalled, since the keeper may have another program
 }
 
 // Main is `muster keep`. It returns when nothing of a program is left, and no other one follows.
@@ -128,6 +132,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 		defer exception.file.Close()
 		k.spec.Env = append(k.spec.Env, exception.variable())
 	}
+	unlock := lock(k.spec)
 	killsBefore := countOOMKills(k.memory)
 	smallPages(0)
 	setTimerSlack(k.spec.TimerSlack)
@@ -135,15 +140,17 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	smallPages(1)
 	k.files.started()
 	if err != nil {
+		unlock()
 		k.publish(func(s *Status) { s.Ended, s.Code, s.Failure = true, code, err.Error() })
 		return false
 	}
 	k.publish(func(s *Status) { s.Started, s.Program = true, pid })
 	go k.obey()
 	go k.notice(signals)
-	defer time.AfterFunc(startupTime, forgetStartup).Stop()
+	defer time.AfterFunc(min(time.Duration(max(k.spec.Ranks, 1))*startupPerRank, maxStartup), forgetStartup).Stop()
 	ended := k.reap(pid)
-	left := k.endRest(pid)
+	left := k.endRest(pid, ended)
+	unlock()
 	lost := k.files.close()
 	reusable = k.spec.Reuse && isClosed(k.reaped) && isClosed(k.files.copied) && controlGroups() == k.groups
 	k.publish(func(s *Status) {
@@ -163,6 +170,9 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 		s.Error = exception.message()
 		if lost != nil {
 			s.LogError = lost.Error()
+		}
+		if k.alone {
+			removeTemp(k.spec.TempDir)
 		}
 	})
 	return reusable
@@ -221,15 +231,45 @@ func (k *process) reap(program int) unix.WaitStatus {
 	return <-ended
 }
 
-// endRest ends what the program has left, and names what it may not kill.
-func (k *process) endRest(program int) string {
-	_ = unix.Kill(-program, unix.SIGTERM)
+// endRest ends what the program has left, and names what it may not kill. After a stop, the process
+// group has the rest of the grace period: the program may be a script whose child saves the work.
+func (k *process) endRest(program int, ended unix.WaitStatus) string {
+	if !k.diedOfBroadcast(ended) {
+		_ = unix.Kill(-program, unix.SIGTERM)
+	}
+	for pause := leftoverGrace; !k.awaitReaped(pause); pause = groupInterval {
+		k.mu.Lock()
+		until := k.until
+		k.mu.Unlock()
+		if time.Now().After(until) || unix.Kill(-program, 0) != nil {
+			return k.killAll()
+		}
+	}
+	return ""
+}
+
+// diedOfBroadcast reports whether the program died of a SIGTERM that went to all processes, and so
+// to its children. The keeper may be among the last that the sender reaches.
+func (k *process) diedOfBroadcast(ended unix.WaitStatus) bool {
+	k.mu.Lock()
+	signaled := k.signaled
+	k.mu.Unlock()
+	if signaled || ended.Signal() != unix.SIGTERM || k.awaitReaped(broadcastDelay) {
+		return false
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return time.Since(k.terminated) < echoWindow
+}
+
+// awaitReaped reports whether all children end within a time.
+func (k *process) awaitReaped(most time.Duration) bool {
 	select {
 	case <-k.reaped:
-		return ""
-	case <-time.After(leftoverGrace):
+		return true
+	case <-time.After(most):
+		return false
 	}
-	return k.killAll()
 }
 
 // killAll kills everything below the keeper until nothing is left. Processes that are forked
@@ -271,7 +311,8 @@ func (k *process) obey() {
 			return
 		}
 		k.files.agentGone()
-		alone := time.AfterFunc(k.spec.Keep, func() {
+		k.unlessOver(func() { k.alone = true })
+		keep := time.AfterFunc(k.spec.Keep, func() {
 			k.stop(k.spec.Grace, broadcastDelay, fmt.Sprintf("its agent was away for longer than --keep %v", k.spec.Keep))
 		})
 		if k.spec.Dir == "" {
@@ -281,7 +322,7 @@ func (k *process) obey() {
 		if control, err = os.OpenFile(filepath.Join(k.spec.Dir, controlFile), os.O_RDONLY, 0); err != nil {
 			return // the directory is gone, so no agent will come
 		}
-		alone.Stop() // opening has waited for an agent
+		keep.Stop() // opening has waited for an agent
 	}
 }
 
@@ -293,7 +334,9 @@ func (k *process) notice(signals <-chan os.Signal) {
 			return
 		case s := <-signals:
 			k.mu.Lock()
-			k.got[s.(syscall.Signal)] = time.Now()
+			if k.got[s.(syscall.Signal)] = time.Now(); s == syscall.SIGTERM {
+				k.terminated = time.Now()
+			}
 			k.mu.Unlock()
 		}
 	}
@@ -340,6 +383,7 @@ func (k *process) ask() {
 		same = []syscall.Signal{k.spec.StopSignal}
 	}
 	if !k.hasGot(broadcastWindow, same...) {
+		k.unlessOver(func() { k.signaled = true })
 		k.kill(k.status.Program, k.spec.StopSignal)
 	}
 	k.kill(-k.status.Program, unix.SIGCONT) // one that is stopped would not notice
@@ -359,72 +403,4 @@ func (k *process) pass(s syscall.Signal) {
 	if !k.hasGot(echoWindow, s) {
 		k.kill(k.status.Program, s)
 	}
-}
-
-// start starts the program, or returns an exit code and the reason in words for people.
-func start(s Spec, f files) (pid int, code uint32, err error) {
-	if s.WorkingDirectory != "" {
-		if info, err := os.Stat(s.WorkingDirectory); err != nil || !info.IsDir() {
-			return 0, CodeCannotRun, fmt.Errorf("working directory %q does not exist on this machine", s.WorkingDirectory)
-		}
-	}
-	path, code, err := lookPath(s)
-	if err != nil {
-		return 0, code, err
-	}
-	attributes := &syscall.ProcAttr{
-		Dir: s.WorkingDirectory, Env: s.Env, Files: []uintptr{f.stdin.Fd(), f.stdout.Fd(), f.stderr.Fd()},
-		Sys: &syscall.SysProcAttr{Setpgid: true},
-	}
-	if f.terminal {
-		attributes.Sys = &syscall.SysProcAttr{Setsid: true, Setctty: true}
-	}
-	dieWithParent(attributes.Sys)
-	attributes.Sys.Credential = s.User
-	line, _ := firstLine(path)
-	if interpreter, ok := strings.CutPrefix(line, "#!"); ok && strings.HasSuffix(line, "\r") && filepath.Base(strings.Fields(interpreter + " .")[0]) == "env" {
-		return 0, CodeCannotRun, errLineEnds(s.Program) // env would look for a program "python3\r"
-	}
-	args := append([]string{s.Program}, s.Args...)
-	pid, err = syscall.ForkExec(path, args, attributes)
-	if errors.Is(err, syscall.ENOEXEC) && !strings.Contains(line, "\x00") { // a script without #!, which shells run themselves
-		pid, err = syscall.ForkExec("/bin/sh", append([]string{"sh", path}, s.Args...), attributes)
-	}
-	if err != nil {
-		return 0, CodeCannotRun, explain(s.Program, path, err)
-	}
-	return pid, 0, nil
-}
-
-func errLineEnds(program string) error {
-	return fmt.Errorf("program %q cannot be run: its lines end with CR LF; save it with LF alone", program)
-}
-
-// explain adds what the kernel's error leaves out.
-func explain(name, path string, err error) error {
-	if errors.Is(err, os.ErrNotExist) {
-		if line, _ := firstLine(path); len(line) > 2 && line[:2] == "#!" {
-			if line[len(line)-1] == '\r' {
-				return errLineEnds(name)
-			}
-			return fmt.Errorf("program %q cannot be run: its interpreter %q does not exist on this machine", name, line[2:])
-		}
-	}
-	if errors.Is(err, syscall.ENOEXEC) {
-		return fmt.Errorf("program %q cannot be run: it is for another kind of machine, or damaged", name)
-	}
-	return fmt.Errorf("program %q cannot be run: %w", name, err)
-}
-
-func firstLine(path string) (string, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return "", err
-	}
-	defer f.Close()
-	line, err := bufio.NewReader(io.LimitReader(f, 256)).ReadString('\n')
-	if err == nil {
-		line = line[:len(line)-1]
-	}
-	return line, err
 }

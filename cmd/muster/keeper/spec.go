@@ -39,6 +39,13 @@ type Spec struct {
 	// User is that of the program; nil = the keeper's. The program can write to SharedDir.
 	User      *syscall.Credential
 	SharedDir string
+	// TempDir is removed after the program if the agent has gone. The keeper holds a shared flock on
+	// its parent. Empty = none.
+	TempDir string
+	// Port is held for the program with PortLock; 0 = none.
+	Port uint32
+	// Ranks is the number of programs that start on this host at about the same time.
+	Ranks uint32
 	// Keep is how long the program may run without an agent.
 	Keep time.Duration
 	// StopSignal asks the program to end; Grace is how long it has when no agent says otherwise.

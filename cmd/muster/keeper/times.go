@@ -25,7 +25,7 @@ const (
 
 // times writes the marks of a log. Errors only cost marks.
 type times struct {
-	path   string
+	path   string // empty = no marks
 	limit  int64
 	offset int64
 
@@ -38,7 +38,7 @@ type times struct {
 // mark notes the time of a write that is about to happen.
 func (t *times) mark() {
 	now, first := time.Now(), t.last.IsZero()
-	if now.Sub(t.last) < markInterval || t.limit > 0 && t.size >= max(t.limit, minTimesBytes) {
+	if t.path == "" || now.Sub(t.last) < markInterval || t.limit > 0 && t.size >= max(t.limit, minTimesBytes) {
 		return
 	}
 	if t.add(now); !first {
@@ -65,6 +65,9 @@ func (t *times) flush() {
 
 // rotate renames the file, and begins a new one.
 func (t *times) rotate(older string) {
+	if t.path == "" {
+		return
+	}
 	t.flush()
 	_ = t.file.Close()
 	_ = os.Rename(t.path, older)

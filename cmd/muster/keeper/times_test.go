@@ -21,7 +21,7 @@ func TestTimes_NoFileAtTheStart(t *testing.T) {
 		require.NoFileExists(t, TimesOf(path))
 		time.Sleep(markInterval)
 		fmt.Fprint(log, "c")
-		require.NoError(t, log.close())
+		require.NoError(t, log.Close())
 		marks, err := os.ReadFile(TimesOf(path))
 		require.NoError(t, err)
 		require.Len(t, marks, 2*MarkBytes)
