@@ -140,10 +140,8 @@ func replaceOnHangup(ctx context.Context, hangups chan os.Signal, agent *hostage
 		log.Error("SIGHUP will have no effect", "error", err)
 	}
 	for range hangups {
-		select {
-		case <-ctx.Done():
+		if comesWithStop(ctx) {
 			return
-		case <-time.After(sameInterrupt): // systemd may send SIGTERM and SIGHUP together
 		}
 		log.Info("replacing this agent by the binary on disk", "path", binary)
 		signal.Ignore(syscall.SIGHUP)

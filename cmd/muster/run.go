@@ -57,9 +57,9 @@ Without --servers, all machines need your secret: a shared home directory has it
 MUSTER_SECRET to the output of 'muster secret new'.
 
 The exit code is 0 if every rank succeeded, else that of the first rank that failed, or 93 if a
-machine was lost: then the same job may succeed on other machines. Ctrl-C, SIGTERM
-and a closed terminal stop all ranks on all machines; pressing Ctrl-C twice kills those of this
-machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to the ranks.`,
+machine was lost: then the same job may succeed on other machines. Ctrl-C, SIGTERM,
+SIGQUIT and a closed terminal stop all ranks on all machines; pressing Ctrl-C twice kills those
+of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to the ranks.`,
 		Example: `  muster run -n 8 -- ./train.sh
   muster run -n 8 --restart all --max-restarts 10 -- python3 train.py
   muster run --nnodes 4 -n 8 --head node1,node2,node3 -- python3 train.py`,

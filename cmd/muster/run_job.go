@@ -97,7 +97,7 @@ func (j *job) run(ctx context.Context, cfg hostagent.Config) error {
 
 // stopPatience is how long a job that is stopped waits for the cluster before it signals its own
 // ranks. The sender of SIGTERM may follow it with SIGKILL after ten seconds.
-const stopPatience = time.Second
+const stopPatience = 2 * time.Second
 
 // stopReason is why this process stops the job, and the exit code that says so.
 type stopReason struct {
@@ -136,7 +136,7 @@ func (j *job) awaitStop(ctx, passing context.Context, agent *hostagent.Agent) <-
 					stop(signalExit+int(syscall.SIGQUIT), "interrupted by SIGQUIT")
 				case s == syscall.SIGHUP && hadTerminal && !hasTerminal():
 					stop(signalExit+int(syscall.SIGHUP), "the terminal was closed")
-				case s == syscall.SIGHUP && (stopping || ctx.Err() != nil): // systemd sends it after SIGTERM; it would kill most programs
+				case s == syscall.SIGHUP && (stopping || comesWithStop(ctx)): // it would kill most programs
 				default:
 					agent.Signal(s.(syscall.Signal))
 				}

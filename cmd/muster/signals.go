@@ -57,6 +57,17 @@ func secondInterrupt() <-chan struct{} {
 	return second
 }
 
+// comesWithStop reports whether a SIGHUP belongs to a request to end. systemd can send SIGTERM and
+// SIGHUP together, and they arrive in any order.
+func comesWithStop(ctx context.Context) bool {
+	select {
+	case <-ctx.Done():
+		return true
+	case <-time.After(sameInterrupt):
+		return false
+	}
+}
+
 // surviveBrokenPipes keeps this process alive when the reader of its output or log has gone. It
 // does not ignore the signal, since programs would inherit that.
 func surviveBrokenPipes() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) }

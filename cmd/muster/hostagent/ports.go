@@ -67,7 +67,8 @@ func (p *Ports) take(g generation, attempt uint32) (uint32, error) {
 	return next.number, nil
 }
 
-// free locks the first free port after a given one, wrapping around. Its number is 0 if none is.
+// free locks the first free port after a given one, wrapping around. If all are taken, it returns
+// the zero port.
 func (p *Ports) free(after int) port {
 	count, first := p.to-p.from+1, max(after+1-p.from, 0)
 	for i := range count {

@@ -274,7 +274,7 @@ func (a *Agent) Stop() {
 	}
 }
 
-// stopAll is Stop, and waits until the programs have ended. It kills those that still run when
+// stopAll calls Stop and waits until the programs have ended. It kills those that still run when
 // hurry is closed.
 func (a *Agent) stopAll(hurry <-chan struct{}) {
 	a.Stop()

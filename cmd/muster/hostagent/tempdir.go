@@ -1,6 +1,8 @@
 package hostagent
 
 import (
+	"fmt"
+	"hash/crc32"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -14,11 +16,14 @@ import (
 // An agent without a state directory keeps the progress files of its ranks in a temporary one. The
 // agent removes it, or else its last keeper does. If all of them are killed, the next agent does.
 
-const (
-	tempPrefix = "muster-progress-"
-	// lockTime is how long a new directory may be without its lock.
-	lockTime = time.Second
-)
+// lockTime is how long a new directory may be without its lock.
+const lockTime = time.Second
+
+// tempPrefix includes the machine, since a lock on a shared file system may be invisible to others.
+func tempPrefix() string {
+	machine, _ := os.Hostname()
+	return fmt.Sprintf("muster-progress-%08x-", crc32.ChecksumIEEE([]byte(machine)))
+}
 
 // tempDir creates the temporary directory of a rank.
 func (d *StateDir) tempDir(order uint64) (dir string, err error) {
@@ -42,7 +47,7 @@ func createTemp(parent string) (*os.File, error) {
 		return nil, err
 	}
 	removeAbandoned(parent)
-	path, err := os.MkdirTemp(parent, tempPrefix)
+	path, err := os.MkdirTemp(parent, tempPrefix())
 	if err != nil {
 		return nil, err
 	}
@@ -55,7 +60,7 @@ func createTemp(parent string) (*os.File, error) {
 
 // removeAbandoned removes this user's temporary directories below parent that no process locks.
 func removeAbandoned(parent string) {
-	names, _ := fs.Glob(os.DirFS(parent), tempPrefix+"[0-9]*")
+	names, _ := fs.Glob(os.DirFS(parent), tempPrefix()+"[0-9]*")
 	for _, name := range names {
 		dir, err := os.OpenFile(filepath.Join(parent, name), os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 		if err != nil {
@@ -72,7 +77,7 @@ func isAbandoned(dir fs.FileInfo) bool {
 	return int(dir.Sys().(*syscall.Stat_t).Uid) == os.Geteuid() && dir.Mode().Perm() == 0o700 && time.Since(dir.ModTime()) > lockTime
 }
 
-// removeTemp removes what no agent needs after this one.
+// removeTemp removes the temporary directory.
 func (d *StateDir) removeTemp() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -14,6 +14,6 @@
 // agent that is started later adopts the keeper there, or reads how the program ended in the
 // meantime.
 //
-// A program is asked to end once, by a signal to it alone. When it has ended, its process group
-// gets SIGTERM. When the grace period has ended, the keeper kills everything that came of it.
+// A program is asked to end once, by a signal to it alone. When it has ended, its descendants get
+// SIGTERM. When the grace period has ended, the keeper kills them.
 package keeper

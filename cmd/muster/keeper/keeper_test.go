@@ -254,18 +254,28 @@ while [ ! -s $DIR/end ]; do sleep 0.01; done; exit`
 
 // A script dies of the signal. Its child is asked once, and has the grace period.
 func TestProgram_BelowAScript(t *testing.T) {
-	const text = `(trap 'echo asked >>$DIR/asked' TERM; echo $$ >$DIR/up; while [ ! -s $DIR/asked ]; do sleep 0.01; done
-sleep 2.5 || echo twice >>$DIR/asked; echo saved >>$DIR/asked) & wait`
-	for name, broadcast := range map[string]bool{"by the agent": false, "with its group": true} {
+	const child = `sh -c 'trap "echo asked >>$DIR/asked" TERM; echo up >$DIR/up; while [ ! -s $DIR/asked ]; do sleep 0.01; done
+sleep 2.5 || echo twice >>$DIR/asked; echo saved >>$DIR/asked' & wait`
+	for name, test := range map[string]struct {
+		text             string
+		agent, broadcast bool
+	}{
+		"by the agent":           {text: child, agent: true},
+		"in another group":       {text: "setsid " + child, agent: true},
+		"with all processes":     {text: child, agent: true, broadcast: true},
+		"the agent is not there": {text: child, broadcast: true},
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := run(t, text)
+			s := run(t, test.text)
 			s.file("up")
-			if status := s.status(); broadcast {
+			if status := s.status(); test.broadcast {
 				require.NoError(t, unix.Kill(status.Keeper, unix.SIGTERM))
 				require.NoError(t, unix.Kill(-status.Program, unix.SIGTERM))
 			}
-			s.Stop(patience, "")
+			if test.agent {
+				s.Stop(patience, "")
+			}
 			require.EqualValues(t, syscall.SIGTERM, s.end().Signal)
 			require.Equal(t, "asked\nsaved", s.file("asked"))
 		})
@@ -277,8 +287,8 @@ func TestProgram_HoldsPortAndDirectory(t *testing.T) {
 	port := uint32(os.Getpid()) << 16 // no other process uses that name
 	temp := filepath.Join(t.TempDir(), "agent", "rank")
 	require.NoError(t, os.MkdirAll(temp, 0o700))
-	s := run(t, `exec sleep 60`, func(s *Spec) { s.Port, s.TempDir, s.Keep = port, temp, 0 })
-	s.status()
+	s := run(t, `exec sleep 60`, func(s *Spec) { s.Port, s.TempDir, s.Keep, s.Dir = port, temp, 0, "" })
+	<-s.started
 	_, err := net.Listen("unix", PortLock(s.spec.Port))
 	require.ErrorIs(t, err, syscall.EADDRINUSE)
 	s.Close()

@@ -21,7 +21,7 @@ func lookPath(s Spec) (path string, code uint32, err error) {
 		}
 		return path, codeOf(path), checkProgram(s.Program, path)
 	}
-	search := "/usr/local/bin:/usr/bin:/bin" // as shells have it without PATH
+	search := "/usr/local/bin:/usr/bin:/bin" // the default of shells
 	for _, v := range s.Env {
 		if value, ok := strings.CutPrefix(v, "PATH="); ok {
 			search = value

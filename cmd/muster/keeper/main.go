@@ -30,8 +30,6 @@ const (
 	echoWindow = time.Second
 	// leftoverGrace is the least time that processes which outlive the program have to end.
 	leftoverGrace = 2 * time.Second
-	// groupInterval is how often the keeper checks whether such processes have ended.
-	groupInterval = 100 * time.Millisecond
 	// A keeper frees memory when the ranks that were started with it no longer need the processors:
 	// after startupPerRank for each, and after maxStartup at the latest.
 	startupPerRank, maxStartup = 250 * time.Millisecond, 10 * time.Second
@@ -65,7 +63,6 @@ type process struct {
 	terminated time.Time                    // when the keeper itself got SIGTERM
 	deadline   *time.Timer
 	until      time.Time
-	alone      bool // its first agent has gone
 	over       bool // nothing may be signalled, since the keeper may have another program
 }
 
@@ -171,9 +168,6 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 		if lost != nil {
 			s.LogError = lost.Error()
 		}
-		if k.alone {
-			removeTemp(k.spec.TempDir)
-		}
 	})
 	return reusable
 }
@@ -207,7 +201,9 @@ func (k *process) publish(change func(*Status)) {
 	if k.spec.Dir != "" {
 		_ = writeStatus(k.spec.Dir, k.status) // a disk that is full must not keep the program from ending
 	}
-	_ = json.NewEncoder(k.news).Encode(k.status)
+	if err := json.NewEncoder(k.news).Encode(k.status); err != nil && k.status.Ended { // the agent has gone
+		removeTemp(k.spec.TempDir)
+	}
 }
 
 // reap waits for the program and for everything that it left and that has ended. It returns how the
@@ -231,21 +227,43 @@ func (k *process) reap(program int) unix.WaitStatus {
 	return <-ended
 }
 
-// endRest ends what the program has left, and names what it may not kill. After a stop, the process
-// group has the rest of the grace period: the program may be a script whose child saves the work.
+// endRest ends what the program has left, and names what it may not kill. After a stop, these
+// processes have the rest of the grace period: the program may be a script whose child saves.
 func (k *process) endRest(program int, ended unix.WaitStatus) string {
-	if !k.diedOfBroadcast(ended) {
-		_ = unix.Kill(-program, unix.SIGTERM)
+	var until time.Time
+	if k.diedOfBroadcast(ended) {
+		until = time.Now().Add(k.spec.Grace) // its agent may be away
+	} else {
+		k.terminateGroups(program)
 	}
-	for pause := leftoverGrace; !k.awaitReaped(pause); pause = groupInterval {
-		k.mu.Lock()
-		until := k.until
-		k.mu.Unlock()
-		if time.Now().After(until) || unix.Kill(-program, 0) != nil {
-			return k.killAll()
+	if k.awaitReaped(leftoverGrace) {
+		return ""
+	}
+	k.unlessOver(func() {
+		if k.deadline != nil {
+			until = k.until
+		}
+	})
+	if k.awaitReaped(time.Until(until)) {
+		return ""
+	}
+	return k.killAll()
+}
+
+// terminateGroups sends SIGTERM to the process group of the program, and to those that its
+// descendants have created, as timeout(1) does.
+func (k *process) terminateGroups(program int) {
+	_ = unix.Kill(-program, unix.SIGTERM)
+	if k.awaitReaped(broadcastDelay) {
+		return
+	}
+	done := map[int]bool{program: true, unix.Getpgrp(): true}
+	for _, e := range ownDescendants() {
+		if group, err := unix.Getpgid(e.pid); err == nil && group > 1 && !done[group] {
+			done[group] = true
+			_ = unix.Kill(-group, unix.SIGTERM)
 		}
 	}
-	return ""
 }
 
 // diedOfBroadcast reports whether the program died of a SIGTERM that went to all processes, and so
@@ -311,8 +329,7 @@ func (k *process) obey() {
 			return
 		}
 		k.files.agentGone()
-		k.unlessOver(func() { k.alone = true })
-		keep := time.AfterFunc(k.spec.Keep, func() {
+		alone := time.AfterFunc(k.spec.Keep, func() {
 			k.stop(k.spec.Grace, broadcastDelay, fmt.Sprintf("its agent was away for longer than --keep %v", k.spec.Keep))
 		})
 		if k.spec.Dir == "" {
@@ -322,7 +339,7 @@ func (k *process) obey() {
 		if control, err = os.OpenFile(filepath.Join(k.spec.Dir, controlFile), os.O_RDONLY, 0); err != nil {
 			return // the directory is gone, so no agent will come
 		}
-		keep.Stop() // opening has waited for an agent
+		alone.Stop() // opening has waited for an agent
 	}
 }
 

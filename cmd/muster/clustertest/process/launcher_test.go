@@ -27,7 +27,7 @@ func TestLauncher(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct{ script, want string }{
 		"USR1 is passed during the grace period, and HUP is not": {`
-			$M run -- sh -c "$rank" & await up .; kill $!; await got TERM
+			$M run -- sh -c "$rank" & await up .; kill $!; kill -HUP $!; await got TERM
 			kill -HUP $!; kill -USR1 $!; await got USR1; touch saved; wait $!; echo $? $(cat got)`,
 			"143 TERM USR1 end"},
 		"SIGQUIT asks the ranks to end": {`
@@ -69,7 +69,7 @@ func TestLauncher(t *testing.T) {
 			"1"},
 		"nothing is left after SIGKILL": {`
 			mkdir tmp; TMPDIR=tmp $M run -- sh -c "$rank" & await up .; ls tmp | wc -l
-			kill -KILL $!; touch saved; while [ "$(ls tmp)" ]; do sleep 0.1; done`,
+			kill -KILL $!; wait $!; touch saved; while [ "$(ls tmp)" ]; do sleep 0.1; done`,
 			"1"},
 	} {
 		t.Run(name, func(t *testing.T) {
