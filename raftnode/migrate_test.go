@@ -42,7 +42,7 @@ func TestWAL_KeepsTheLog(t *testing.T) {
 	for range 2 { // the log is compacted after the first snapshot, and before the second
 		fill(t, c, c.Leader().Node.Status().LastIndex)
 	}
-	c.Restart(away)
+	restart(c) // until then, the open segment still returns deleted entries
 	c.RequireConverged()
 	sent, err := os.ReadDir(filepath.Join(dirs.of(away), "snapshots"))
 	require.NoError(t, err)
