@@ -71,8 +71,8 @@ test-waiting:
 
 # The state machine starts no goroutine and takes no lock, which lint checks. So its own tests need no race detector.
 test-plain:
-	GOGC=400 nice go test -vet=off -timeout 20m ./cmd/muster/clustertest ./fsm ./cmd/lint
-	nice go test -vet=off -timeout 20m -run '$(BULK)' ./system
+	go test -vet=off -timeout 20m -run '$(BULK)' ./system
+	GOGC=400 nice -n 5 go test -vet=off -timeout 20m ./cmd/muster/clustertest ./fsm ./cmd/lint
 
 # Clusters in virtual time take six times as long with the race detector. They use one processor, so their tests run in two halves.
 test-race: keeper ## run the tests of whole clusters again, with the race detector, as CI does

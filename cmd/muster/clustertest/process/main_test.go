@@ -10,6 +10,6 @@ import (
 // load the machine or measure time do not.
 func TestMain(m *testing.M) {
 	_ = os.Unsetenv("MUSTER_SERVERS")
-	_ = flag.Set("test.parallel", "6") // more than two cores' worth, since they mostly wait
+	_ = flag.Set("test.parallel", "5") // more than two cores' worth, since they mostly wait
 	os.Exit(Main(m))
 }
