@@ -21,6 +21,7 @@ import (
 type savesConfig struct {
 	procs, saves int
 	every        time.Duration
+	awake        bool
 }
 
 // run saves to the disk of the logs. The procs do not report, so that their load hides no pause.
@@ -40,6 +41,11 @@ func (cfg *savesConfig) run(ctx context.Context) error {
 			}
 		}
 		fmt.Printf("%d procs have joined\n", joined.Load())
+		if cfg.awake {
+			if err := c.Group.KeepAwake(); err != nil {
+				return fmt.Errorf("%w; give -awake=false to measure without it", err)
+			}
+		}
 		writes := &load.Repeater{Pause: 2 * time.Millisecond}
 		writing, stop := context.WithCancel(ctx)
 		defer stop()
@@ -56,12 +62,13 @@ func (cfg *savesConfig) run(ctx context.Context) error {
 
 // measureSaves prints the latency of writes during each save, and in the time before it.
 func (cfg *savesConfig) measureSaves(ctx context.Context, c *cluster.Cluster, writes *load.Repeater) error {
-	rows := [][]string{{"SAVE", "SIZE", "DURING", "DURING", "BEFORE", "BEFORE"}, {"s", "MiB", "p99 ms", "max ms", "p99 ms", "max ms"}}
+	rows := [][]string{{"SAVE", "SIZE", "DURING", "DURING", "BEFORE", "BEFORE", "STOLEN"}, {"s", "MiB", "p99 ms", "max ms", "p99 ms", "max ms", "ms"}}
 	previous, _, err := cfg.nextSave(ctx, c) // it may have begun among the joins
 	if err != nil {
 		return err
 	}
 	for range cfg.saves {
+		stolen := local.Stolen()
 		save, size, err := cfg.nextSave(ctx, c)
 		if err := cmp.Or(err, writes.Flow(ctx, time.Now())); err != nil {
 			return err
@@ -70,10 +77,11 @@ func (cfg *savesConfig) measureSaves(ctx context.Context, c *cluster.Cluster, wr
 		rows = append(rows, []string{
 			load.Number(save.Duration().Seconds()), load.Number(size / (1 << 20)),
 			load.Number(during.P99), load.Number(during.Max), load.Number(before.P99), load.Number(before.Max),
+			fmt.Sprint((local.Stolen() - stolen).Milliseconds()),
 		})
 		previous = save
 	}
-	load.Table(os.Stdout, append(rows, []string{"goal", "", "", "< 20", "", ""}))
+	load.Table(os.Stdout, append(rows, []string{"goal", "", "", "< 20", "", "", ""}))
 	return nil
 }
 
