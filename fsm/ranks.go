@@ -3,6 +3,7 @@ package fsm
 import (
 	"fmt"
 	"iter"
+	"slices"
 
 	"github.com/tidwall/btree"
 
@@ -19,6 +20,7 @@ type rankTable struct {
 	dense      []Slot                  // by rank: the slot plus one, or 0 if the rank is vacant
 	denseCount int                     // ranks in dense that are not vacant
 	sparse     btree.Map[uint32, Slot] // ranks from len(dense) on
+	shared     bool                    // a frozen copy has the array of dense, so it may only be appended to
 }
 
 const (
@@ -58,7 +60,7 @@ func (r *rankTable) set(rank uint32, slot Slot) {
 	if int(rank) >= len(r.dense) {
 		r.sparse.Set(rank, slot)
 	} else {
-		r.dense[rank] = slot + 1
+		r.setDense(rank, slot+1)
 		if !present {
 			r.denseCount++
 		}
@@ -66,6 +68,22 @@ func (r *rankTable) set(rank uint32, slot Slot) {
 	if !present && r.sparse.Len() > 0 { // a replacement moves nothing, since it can happen during a walk
 		r.extendDense(rank)
 	}
+}
+
+func (r *rankTable) setDense(rank uint32, filled Slot) {
+	if r.dense[rank] == filled {
+		return
+	}
+	if r.shared {
+		r.dense, r.shared = slices.Clone(r.dense), false
+	}
+	r.dense[rank] = filled
+}
+
+// freeze returns a copy that does not change, in constant time. Others may read r meanwhile.
+func (r *rankTable) freeze() rankTable {
+	r.shared = true
+	return rankTable{dense: r.dense, denseCount: r.denseCount, sparse: *r.sparse.Copy()}
 }
 
 // extendDense moves ranks from sparse to dense: those up to a new rank, and those that follow it
@@ -91,7 +109,7 @@ func (r *rankTable) drop(rank uint32) {
 	case int(rank) >= len(r.dense):
 		r.sparse.Delete(rank)
 	case r.dense[rank] != 0:
-		r.dense[rank] = 0
+		r.setDense(rank, 0)
 		r.denseCount--
 	}
 }

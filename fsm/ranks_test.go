@@ -20,7 +20,12 @@ func TestRankTable(t *testing.T) {
 			have := map[uint32]Slot{}
 			limit := []uint32{100, 1000, 1 << 23}[seed%3]
 			var drawn []uint32
+			frozen, then := r.freeze(), maps.Clone(have)
 			for i := range 4000 {
+				if i%50 == 0 {
+					require.Equal(t, then, maps.Collect(frozen.from(0)), "a frozen copy has changed")
+					frozen, then = r.freeze(), maps.Clone(have)
+				}
 				rank := rng.Uint32N(limit)
 				drawn = append(drawn, rank)
 				if rng.IntN(3) == 0 {

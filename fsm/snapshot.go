@@ -43,7 +43,7 @@ type Frozen struct {
 	core       *musterv1.CoreRecord
 	nodes      []*musterv1.NodeRecord
 	worlds     []*musterv1.WorldRecord
-	sizes      []int // the number of hosts, and then of the members of each world
+	members    []rankTable // the hosts, and then the procs of each world
 	recs       pages[*record]
 	lastReport pages[int64]
 	detached   []*record // unsorted
@@ -82,9 +82,9 @@ func (s *State) Freeze() (*Frozen, error) {
 	for _, n := range sorted(s.nodes) {
 		f.nodes = append(f.nodes, n)
 	}
-	f.sizes = append(f.sizes, s.pool.members.members.len())
+	f.members = append(f.members, s.pool.members.members.freeze())
 	for _, w := range s.worldsFrom("") {
-		f.worlds, f.sizes = append(f.worlds, w.rec), append(f.sizes, w.members.len())
+		f.worlds, f.members = append(f.worlds, w.rec), append(f.members, w.members.freeze())
 		f.places = append(f.places, w.places.Values()...)
 	}
 	for number := range s.pool.members.members.from(0) {
@@ -136,8 +136,10 @@ func (f *Frozen) records(w *fileWriter) {
 	for _, world := range f.worlds {
 		w.record(&musterv1.Record{Body: &musterv1.Record_World{World: world}})
 	}
-	for slot := range f.membersInOrder {
-		w.member(f.recs.at(slot), f.lastReport.at(slot), procKind)
+	for i := range f.members {
+		for _, slot := range f.members[i].from(0) {
+			w.member(f.recs.at(slot), f.lastReport.at(slot), procKind)
+		}
 	}
 	slices.SortFunc(f.detached, func(a, b *record) int { return a.seat().Compare(b.seat()) })
 	for _, rec := range f.detached {
@@ -182,33 +184,6 @@ func (f *Frozen) records(w *fileWriter) {
 	for _, o := range f.outcomes {
 		for _, part := range o.parts {
 			w.record(&musterv1.Record{Body: &musterv1.Record_EndedRanks{EndedRanks: part}})
-		}
-	}
-}
-
-// membersInOrder yields the slots of the hosts, and then of the procs in order of (world, rank). It
-// sorts one world at a time, so that a slow writer also spreads that work.
-func (f *Frozen) membersInOrder(yield func(Slot) bool) {
-	ordinal := make(map[string]int, len(f.worlds)) // hosts have no world, so theirs is 0
-	for i, w := range f.worlds {
-		ordinal[w.World] = i + 1
-	}
-	lists := make([][]uint64, len(f.sizes)) // the rank in the upper half, the slot in the lower
-	for i, size := range f.sizes {
-		lists[i] = make([]uint64, 0, size)
-	}
-	for slot, rec := range f.recs.all() {
-		if rec != nil {
-			i := ordinal[rec.world()]
-			lists[i] = append(lists[i], uint64(rec.rank)<<32|uint64(slot))
-		}
-	}
-	for _, list := range lists {
-		slices.Sort(list)
-		for _, member := range list {
-			if !yield(Slot(member)) {
-				return
-			}
 		}
 	}
 }
