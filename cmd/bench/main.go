@@ -57,6 +57,7 @@ func main() {
 	saves.IntVar(&v.procs, "procs", 1_000_000, "size of the state")
 	saves.IntVar(&v.saves, "saves", 5, "number of measured saves")
 	saves.BoolVar(&v.awake, "awake", true, "keep the processors from sleeping, since a virtual one may wake up late")
+	saves.StringVar(&v.dir, "dir", "", "directory for the saves (default: on the disk of the logs)")
 	saves.DurationVar(&v.every, "every", 15*time.Second, "interval of the saves")
 	soaking := flag.NewFlagSet("soak", flag.ExitOnError)
 	soakFor := soaking.Duration("duration", 10*time.Minute, "duration of the load")

@@ -22,12 +22,21 @@ type savesConfig struct {
 	procs, saves int
 	every        time.Duration
 	awake        bool
+	dir          string // for the files; empty = beside the logs
 }
 
-// run saves to the disk of the logs. The procs do not report, so that their load hides no pause.
+// run measures with procs that do not report, so that their load hides no pause.
 func (cfg *savesConfig) run(ctx context.Context) error {
 	const worlds, limit = 100, 20 * time.Minute
-	flags := []string{"--save-every", cfg.every.String(), "--save-keep", "2", "--save-dir", "saves", "--brake-percent", "100"}
+	dir, err := os.MkdirTemp(cfg.dir, "muster-saves-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	if cfg.dir, err = filepath.Abs(dir); err != nil {
+		return err
+	}
+	flags := []string{"--save-every", cfg.every.String(), "--save-keep", "2", "--save-dir", cfg.dir, "--brake-percent", "100"}
 	return onCluster(ctx, limit, flags, func(ctx context.Context, c *cluster.Cluster, m *members.Client) error {
 		var world string
 		var joined atomic.Int64
@@ -88,7 +97,7 @@ func (cfg *savesConfig) measureSaves(ctx context.Context, c *cluster.Cluster, wr
 // nextSave waits for a new file. The span includes time for the deletion of an old one.
 func (cfg *savesConfig) nextSave(ctx context.Context, c *cluster.Cluster) (save load.Span, size float64, err error) {
 	newest := func() string {
-		files, _ := filepath.Glob(filepath.Join(c.Dir, "saves", "*.state")) // the pattern is valid
+		files, _ := filepath.Glob(filepath.Join(cfg.dir, "*.state")) // the pattern is valid
 		return slices.Max(append(files, ""))
 	}
 	for before := newest(); newest() == before; {
