@@ -123,7 +123,7 @@ func TestLargeWorld(t *testing.T) {
 		p.see(".roll", "65 ranks in trouble")
 		p.do(chromedp.Reload())
 		p.see(".troubles li:first-child", "rank 11")
-		p.see(".troubles", "rank 23336", "rank 99999", "ranks 100–")
+		p.see(".troubles", "rank 23336", "rank 99999", "ranks 1") // from 100 or 144: either host may report first
 
 		p.click("button", "Stop")
 		p.see("dialog button:disabled", "Stop")
