@@ -45,9 +45,9 @@ type console struct {
 	mu      sync.Mutex
 	writing atomic.Bool // waits for a reader, perhaps
 
-	failing sync.Mutex
-	err     error         // the first of a write that has lost output
-	unread  chan struct{} // closed when a reader has gone, as after `| head`
+	failing  sync.Mutex
+	err      error         // the first of a write that has lost output
+	noReader chan struct{} // closed when a reader has gone, as after `| head`
 }
 
 // screen is a file that shows the output of ranks.
@@ -86,7 +86,7 @@ const (
 
 // newConsole returns a console for some number of ranks.
 func newConsole(out, errs io.Writer, ranks uint32, tag func(rank uint32) string) *console {
-	c := &console{tag: tag, unread: make(chan struct{})}
+	c := &console{tag: tag, noReader: make(chan struct{})}
 	newScreen := func(file io.Writer) *screen {
 		return &screen{console: c, file: file, terminal: isTerminal(file), alone: ranks == 1, partial: map[*stream]string{}}
 	}
@@ -348,13 +348,14 @@ func (s *screen) write(text []byte) {
 	s.console.writing.Store(true)
 	_, err := s.file.Write(text)
 	s.console.writing.Store(false)
-	// A job whose output goes to a file outlives the terminal that shows its errors.
-	s.gone = errors.Is(err, unix.EPIPE) || errors.Is(err, unix.EIO)
-	if !errors.Is(err, unix.EIO) || s == s.console.out {
-		s.console.fail(err)
+	hungUp := errors.Is(err, unix.EIO) // the terminal was closed
+	s.gone = hungUp || errors.Is(err, unix.EPIPE)
+	if err == nil || hungUp && s != s.console.out { // output to a file outlives the terminal
+		return
 	}
-	if s.gone && (errors.Is(err, unix.EPIPE) || s == s.console.out) && !s.console.readerGone() {
-		close(s.console.unread)
+	s.console.fail(err)
+	if s.gone && !s.console.readerGone() {
+		close(s.console.noReader)
 	}
 }
 
@@ -369,7 +370,7 @@ func (c *console) fail(err error) {
 
 func (c *console) readerGone() bool {
 	select {
-	case <-c.unread:
+	case <-c.noReader:
 		return true
 	default:
 		return false

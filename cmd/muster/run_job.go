@@ -66,15 +66,15 @@ func (j *job) run(ctx context.Context, cfg hostagent.Config) error {
 	ended := make(chan error, 1)
 	go func() { ended <- agent.Run(serving, secondInterrupt()) }()
 	var reason *stopReason
-	var unreachable error
+	var stopErr error
 	for running := true; running; {
 		select {
 		case err = <-ended:
 			running = false
 		case reason = <-stopped:
 			late := time.AfterFunc(stopPatience, agent.Stop)
-			if unreachable = j.stop(reason.text); unreachable != nil {
-				fmt.Fprintf(j.log, "muster: stopping the ranks on other machines failed: %v\n", unreachable)
+			if stopErr = j.stop(reason.text); stopErr != nil {
+				fmt.Fprintf(j.log, "muster: stopping the ranks on other machines failed: %v\n", stopErr)
 				abandon()
 			}
 			late.Stop()
@@ -86,8 +86,8 @@ func (j *job) run(ctx context.Context, cfg hostagent.Config) error {
 		return fmt.Errorf("this node is surplus: world %s has its %d nodes already (--nnodes); run this command once on each node, "+
 			"and give another job another --world", j.spec.GetWorld(), j.hosts())
 	}
-	if unreachable != nil {
-		err = &codedError{reason.code, errors.New(reason.text)}
+	if stopErr != nil { // no server would report the outcome
+		err = reason.asError()
 	} else {
 		err = j.outcome(reason, err)
 	}
@@ -105,6 +105,8 @@ type stopReason struct {
 	text string
 }
 
+func (r *stopReason) asError() error { return &codedError{r.code, errors.New(r.text)} }
+
 // awaitStop yields the first reason to stop the job. It passes signals on to the ranks until
 // passing ends.
 func (j *job) awaitStop(ctx, passing context.Context, agent *hostagent.Agent) <-chan *stopReason {
@@ -113,12 +115,12 @@ func (j *job) awaitStop(ctx, passing context.Context, agent *hostagent.Agent) <-
 	notify(signals, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2)
 	hadTerminal := hasTerminal()
 	go func() {
-		interrupted, unread, silent, stopping := ctx.Done(), j.console.unread, j.silent, false
+		interrupted, noReader, silent, stopping := ctx.Done(), j.console.noReader, j.silent, false
 		stop := func(code int, text string) {
 			if !stopping {
 				reasons <- &stopReason{code, text}
 			}
-			interrupted, unread, silent, stopping = nil, nil, nil, true
+			interrupted, noReader, silent, stopping = nil, nil, nil, true
 		}
 		for {
 			select {
@@ -126,7 +128,7 @@ func (j *job) awaitStop(ctx, passing context.Context, agent *hostagent.Agent) <-
 				return
 			case <-interrupted:
 				stop(signalExit+int(signalOf(ctx)), "interrupted by "+unix.SignalName(signalOf(ctx)))
-			case <-unread:
+			case <-noReader:
 				stop(signalExit+int(syscall.SIGPIPE), "the reader of the output has gone")
 			case <-silent:
 				stop(exitNoAnswer, fmt.Sprintf("no server of this job's cluster has answered for %v: its nodes were lost", j.silence))
@@ -428,7 +430,7 @@ func (j *job) outcome(stopped *stopReason, agentErr error) error {
 	j.ended = err == nil
 	switch {
 	case stopped != nil:
-		return &codedError{stopped.code, errors.New(stopped.text)}
+		return stopped.asError()
 	case err != nil && agentErr != nil:
 		return agentErr
 	case err != nil:

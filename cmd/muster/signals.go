@@ -36,9 +36,9 @@ func signalOf(ctx context.Context) syscall.Signal {
 	return 0
 }
 
-// sameInterrupt is the time within which two signals are one request. timeout(1) signals its
+// sameRequest is the time within which two signals are one request. timeout(1) signals its
 // child, and then the whole group.
-const sameInterrupt = 50 * time.Millisecond
+const sameRequest = 50 * time.Millisecond
 
 // secondInterrupt returns a channel that is closed when the user has pressed Ctrl-C twice.
 func secondInterrupt() <-chan struct{} {
@@ -48,7 +48,7 @@ func secondInterrupt() <-chan struct{} {
 	go func() {
 		<-interrupts
 		for first := time.Now(); ; {
-			if <-interrupts; time.Since(first) > sameInterrupt {
+			if <-interrupts; time.Since(first) > sameRequest {
 				close(second)
 				return
 			}
@@ -63,7 +63,7 @@ func comesWithStop(ctx context.Context) bool {
 	select {
 	case <-ctx.Done():
 		return true
-	case <-time.After(sameInterrupt):
+	case <-time.After(sameRequest):
 		return false
 	}
 }

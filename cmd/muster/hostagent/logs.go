@@ -55,7 +55,7 @@ func (l Logs) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, error) {
 
 // OpenLog opens DIR/RANK.log for a new run, like a log that Open returns. See keeper.OpenLog.
 func OpenLog(dir string, rank uint32, limit int64) (io.WriteCloser, error) {
-	path := Logs{dir}.Path("", "", rank)
+	path := filepath.Join(dir, logName(rank))
 	if err := setAside(path); err != nil {
 		return nil, err
 	}
@@ -157,8 +157,10 @@ func (l Logs) Ranks(world, generation string) ([]uint32, error) {
 
 // Path is where the log of a rank is, or would be.
 func (l Logs) Path(world, generation string, rank uint32) string {
-	return filepath.Join(l.Dir, world, generation, strconv.FormatUint(uint64(rank), 10)+".log")
+	return filepath.Join(l.Dir, world, generation, logName(rank))
 }
+
+func logName(rank uint32) string { return strconv.FormatUint(uint64(rank), 10) + ".log" }
 
 // Copy writes the last lines of a log (all for a negative number), also those in the file that was
 // rotated last. With follow it goes on with what is added until ctx ends, also when the file is

@@ -52,7 +52,7 @@ func (p *Ports) take(g generation, attempt uint32) (uint32, error) {
 	if ok && held.attempt >= attempt {
 		return held.number, nil
 	}
-	next := p.free(int(held.number))
+	next := p.lockNext(int(held.number))
 	switch {
 	case next.number != 0:
 		held.unlock()
@@ -67,9 +67,9 @@ func (p *Ports) take(g generation, attempt uint32) (uint32, error) {
 	return next.number, nil
 }
 
-// free locks the first free port after a given one, wrapping around. If all are taken, it returns
-// the zero port.
-func (p *Ports) free(after int) port {
+// lockNext locks the first free port after a given one, wrapping around. If all are taken, it
+// returns the zero port.
+func (p *Ports) lockNext(after int) port {
 	count, first := p.to-p.from+1, max(after+1-p.from, 0)
 	for i := range count {
 		n := p.from + (first+i)%count

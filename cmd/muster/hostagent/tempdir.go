@@ -66,14 +66,14 @@ func removeAbandoned(parent string) {
 		if err != nil {
 			continue
 		}
-		if info, err := dir.Stat(); err == nil && isAbandoned(info) && unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
+		if info, err := dir.Stat(); err == nil && isOwnAndOld(info) && unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
 			_ = os.RemoveAll(dir.Name())
 		}
 		_ = dir.Close()
 	}
 }
 
-func isAbandoned(dir fs.FileInfo) bool {
+func isOwnAndOld(dir fs.FileInfo) bool {
 	return int(dir.Sys().(*syscall.Stat_t).Uid) == os.Geteuid() && dir.Mode().Perm() == 0o700 && time.Since(dir.ModTime()) > lockTime
 }
 

@@ -12,8 +12,9 @@ import (
 // agent's own lock would end with the agent.
 func PortLock(port uint32) string { return fmt.Sprintf("@muster-port-%d-kept", port) }
 
-// lock keeps other agents from the port and the temporary directory of a program, as far as it can.
-func lock(s Spec) (unlock func()) {
+// lockPortAndTemp keeps other agents from the port and the temporary directory of a program. It
+// ignores errors, since the agent holds locks of its own.
+func lockPortAndTemp(s Spec) (unlock func()) {
 	var held []int
 	if s.Port != 0 {
 		if fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|socketCloseOnExec, 0); err == nil {

@@ -56,8 +56,8 @@ type process struct {
 	mu         sync.Mutex
 	status     Status
 	asked      bool                         // the program is asked to end
-	sent       bool                         // it has been
-	signaled   bool                         // by this keeper, and not by a signal to all processes
+	sent       bool                         // the stop signal was sent, by the keeper or to all processes
+	signaled   bool                         // the keeper has sent it
 	reason     string                       // why it is asked; empty if nobody needs to know
 	got        map[syscall.Signal]time.Time // by the keeper itself
 	terminated time.Time                    // when the keeper itself got SIGTERM
@@ -129,7 +129,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 		defer exception.file.Close()
 		k.spec.Env = append(k.spec.Env, exception.variable())
 	}
-	unlock := lock(k.spec)
+	unlock := lockPortAndTemp(k.spec)
 	killsBefore := countOOMKills(k.memory)
 	smallPages(0)
 	setTimerSlack(k.spec.TimerSlack)
@@ -144,7 +144,8 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	k.publish(func(s *Status) { s.Started, s.Program = true, pid })
 	go k.obey()
 	go k.notice(signals)
-	defer time.AfterFunc(min(time.Duration(max(k.spec.Ranks, 1))*startupPerRank, maxStartup), forgetStartup).Stop()
+	startup := min(time.Duration(max(k.spec.Ranks, 1))*startupPerRank, maxStartup)
+	defer time.AfterFunc(startup, forgetStartup).Stop()
 	ended := k.reap(pid)
 	left := k.endRest(pid, ended)
 	unlock()
