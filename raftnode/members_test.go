@@ -3,10 +3,12 @@ package raftnode_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
 	"muster/raftnode"
@@ -152,5 +154,59 @@ func TestMembers_LeaderTriesAnotherSuccessor(t *testing.T) {
 		c.Kill(others[0].Name)
 		require.NoError(t, raftnode.TransferToAny(leader.Node, t.Context(), []string{others[0].Name, others[1].Name}))
 		require.Equal(t, others[1].Name, c.Leader().Name)
+	})
+}
+
+// The leader dies while it changes the vote of a server. Each of its three followers has received
+// nothing, the change, or also the next entry. They are a majority before and after the change.
+func TestMembers_LeaderDiesDuringChange(t *testing.T) {
+	for name, change := range map[string]func(*raft.Raft, raft.ServerID) raft.Future{
+		"remove":  func(r *raft.Raft, id raft.ServerID) raft.Future { return r.RemoveServer(id, 0, 0) },
+		"demote":  func(r *raft.Raft, id raft.ServerID) raft.Future { return r.DemoteVoter(id, 0, 0) },
+		"promote": func(r *raft.Raft, id raft.ServerID) raft.Future { return r.AddVoter(id, raft.ServerAddress(id), 0, 0) },
+	} {
+		for i := range 27 {
+			received := []int{i / 9, i / 3 % 3, i % 3} // the first follower is the subject
+			if received[1] > received[2] {
+				continue // the two others are alike
+			}
+			t.Run(fmt.Sprint(name, received), func(t *testing.T) {
+				inCluster(t, clusterConfig{Nodes: 4}, func(t *testing.T, c *cluster) {
+					leader, others := followers(c)
+					r, subject := leader.Node.Raft(), raft.ServerID(others[0].memory.Identity().ServerID)
+					if name == "promote" {
+						require.NoError(t, r.DemoteVoter(subject, 0, 0).Error())
+					}
+					c.RequireConverged()
+					for sent, send := range []func(){func() { change(r, subject) }, func() { r.Barrier(0) }} {
+						for i, m := range others {
+							if received[i] == sent {
+								c.Network.Cut(leader.Address, m.Address)
+							}
+						}
+						send()
+						time.Sleep(10 * time.Millisecond)
+					}
+					c.Kill(leader.Name)
+					write(t, c, "after")
+				})
+			})
+		}
+	}
+}
+
+// A voter was away while the third one was replaced. It returns after the leader has died.
+func TestMembers_VoteForUnknownServer(t *testing.T) {
+	inQuietCluster(t, 0, func(t *testing.T, c *cluster) {
+		leader, others := followers(c)
+		c.RequireConverged()
+		c.Kill(others[0].Name)
+		require.NoError(t, c.remove(others[1], c.join("n4", leader).Name))
+		c.Kill(others[1].Name)
+		write(t, c, "before")
+		c.Kill(leader.Name)
+		c.Restart(others[0].Name)
+		write(t, c, "after")
+		c.RequireConverged()
 	})
 }

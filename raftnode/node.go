@@ -110,7 +110,7 @@ func Start(cfg Config) (*Node, error) {
 		Self: peers.Peer{Name: cfg.Name, Address: cfg.Advertise}, Peers: cfg.Peers, Storage: n.storage, Fence: n.fence,
 		Listener: cfg.Listener, Dial: cfg.Dial, Verify: cfg.Verify, Logger: n.logger.Named("peers"),
 		Indexes: n.indexes, Members: n.members, Digests: n.applier.digests.encode, Adopted: func() { signal(n.adopted) },
-		Leader: n.leaderName, Impaired: n.impaired, Admit: n.admit,
+		Voters: n.voters, Leader: n.leaderName, Impaired: n.impaired, Admit: n.admit,
 		Disconnected: n.failover.disconnected, PreVote: n.failover.answerPreVote, Heartbeat: cfg.Timeout / heartbeatsPerTimeout,
 	})
 	n.applier.onMembers = n.network.MembersChanged

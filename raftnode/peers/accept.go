@@ -176,8 +176,7 @@ func (n *Network) isOutsider(hello *musterv1.PeerHello) bool {
 	if len(members) == 0 || slices.Contains(members, hello.GetServerId()) {
 		return false
 	}
-	index, term, err := n.cfg.Storage.LastEntry()
-	return err == nil && cmp.Or(cmp.Compare(hello.GetLastTerm(), term), cmp.Compare(hello.GetLastIndex(), index)) <= 0
+	return !n.isNewer(position{hello.GetLastIndex(), hello.GetLastTerm()})
 }
 
 // adopt stores the cluster id that another node sends, or returns why it does not. The caller

@@ -41,6 +41,8 @@ type Config struct {
 	Indexes func() (last, applied uint64)
 	// Members returns the server ids in the latest configuration; none if it is unknown.
 	Members func() []string
+	// Voters returns those of the members that have a vote.
+	Voters func() []string
 	// Leader returns the name of the leader; empty if none is known.
 	Leader func() string
 	// Impaired reports whether this node has parked, or its disk is at fault.

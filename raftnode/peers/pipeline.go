@@ -20,6 +20,7 @@ const busyDelay = 10 * time.Millisecond
 type pipeline struct {
 	raft.AppendPipeline
 	transport *Transport
+	follower  raft.ServerID
 	responses chan raft.AppendFuture
 	stop      func()
 	done      chan struct{}
@@ -49,11 +50,12 @@ func (t *Transport) Committed(index, term uint64, busy bool) {
 	}
 }
 
-func newPipeline(inner raft.AppendPipeline, t *Transport) *pipeline {
+func newPipeline(inner raft.AppendPipeline, t *Transport, follower raft.ServerID) *pipeline {
 	stop := make(chan struct{})
 	p := &pipeline{
 		AppendPipeline: inner,
 		transport:      t,
+		follower:       follower,
 		responses:      make(chan raft.AppendFuture),
 		stop:           sync.OnceFunc(func() { close(stop) }),
 		done:           make(chan struct{}),
@@ -92,6 +94,9 @@ func (p *pipeline) drain(stop <-chan struct{}) {
 // AppendEntries sends entries or a new commit index. Consumer returns the response. Raft calls it
 // from one goroutine, and ignores the future.
 func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	if err := p.transport.awaitDemotion(p.follower, req); err != nil {
+		return nil, err
+	}
 	if p.transport.network.cfg.Fence.Closed() {
 		return nil, errFenced
 	}

@@ -33,7 +33,7 @@ func (numbered) Response() *raft.AppendEntriesResponse { return &raft.AppendEntr
 func TestPipeline_NeverBlocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		inner := &blocking{responses: make(chan raft.AppendFuture)}
-		p := newPipeline(inner, &Transport{network: newTestNetwork(t)})
+		p := newPipeline(inner, &Transport{network: newTestNetwork(t)}, "n2")
 		for i := range 5 {
 			inner.responses <- numbered{n: i}
 		}
@@ -50,7 +50,7 @@ func TestPipeline_NeverBlocks(t *testing.T) {
 func TestPipeline_SendsWhatIsNew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		inner := &blocking{}
-		p := newPipeline(inner, &Transport{network: newTestNetwork(t)})
+		p := newPipeline(inner, &Transport{network: newTestNetwork(t)}, "n2")
 		defer p.Close()
 		entries := []*raft.Log{{Index: 8}}
 		for _, step := range []struct {
@@ -78,7 +78,7 @@ func TestPipeline_SendsWhatIsNew(t *testing.T) {
 func TestPipeline_AnnouncesCommits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		inner, transport := &blocking{}, &Transport{network: newTestNetwork(t)}
-		p := newPipeline(inner, transport)
+		p := newPipeline(inner, transport, "n2")
 		send := func(index, committed uint64) {
 			_, err := p.AppendEntries(&raft.AppendEntriesRequest{Term: 3, LeaderCommitIndex: committed, Entries: []*raft.Log{{Index: index, Term: 3}}}, nil)
 			require.NoError(t, err)

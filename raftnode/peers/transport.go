@@ -108,7 +108,8 @@ func (t *Transport) forward() {
 }
 
 // intercept answers requests that Raft must not see: invalid ones; requests for votes, and orders
-// to stand for election, while the fence forbids them; and pre-votes that Config.PreVote answers.
+// to stand for election, while the fence forbids them; and pre-votes of new voters, or that
+// Config.PreVote answers.
 func (t *Transport) intercept(rpc raft.RPC) bool {
 	if err := t.checkRequest(rpc); err != nil {
 		refuse(rpc, err)
@@ -121,6 +122,9 @@ func (t *Transport) intercept(rpc raft.RPC) bool {
 			rpc.Respond(&raft.RequestVoteResponse{RPCHeader: t.Header(), Term: q.Term}, nil)
 			return true
 		}
+		if t.network.isNewVoter(q.ID, position{q.LastLogIndex, q.LastLogTerm}) {
+			q.ID = nil // Raft then skips the check of the configuration, and only that
+		}
 	case *raft.TimeoutNowRequest:
 		if !fence.MayLead() {
 			rpc.Respond(nil, errFenced)
@@ -130,6 +134,9 @@ func (t *Transport) intercept(rpc raft.RPC) bool {
 		granted, ok := false, true
 		if !fence.Closed() {
 			granted, ok = t.network.cfg.PreVote(q)
+		}
+		if !ok && t.network.cfg.Leader() == "" && t.network.isNewVoter(q.ID, position{q.LastLogIndex, q.LastLogTerm}) {
+			granted, ok = true, true
 		}
 		if ok {
 			rpc.Respond(&raft.RequestPreVoteResponse{RPCHeader: t.Header(), Term: q.Term, Granted: granted}, nil)
@@ -227,6 +234,9 @@ func (t *Transport) AppendEntries(id raft.ServerID, address raft.ServerAddress, 
 	if len(req.Entries) == 0 && req.PrevLogEntry == 0 && req.LeaderCommitIndex == 0 {
 		t.paceHeartbeat(string(id))
 	}
+	if err := t.awaitDemotion(id, req); err != nil {
+		return err
+	}
 	if t.network.cfg.Fence.Closed() {
 		return errFenced
 	}
@@ -250,7 +260,7 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, address raft.ServerA
 	if err != nil {
 		return nil, err
 	}
-	return newPipeline(p, t), nil
+	return newPipeline(p, t, id), nil
 }
 
 // InstallSnapshot sends a snapshot.

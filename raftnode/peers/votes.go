@@ -1,0 +1,67 @@
+package peers
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// Raft refuses its vote to a candidate that is no voter in its own configuration, and such a server
+// does not stand for election. If the leader dies during a change of the voters, the server with
+// the newest log may be one of those. Then no candidate can win, although a majority is connected
+// (Ongaro's dissertation, 4.1 and 4.2.2). The two rules below prevent that.
+
+// commitPollInterval separates two checks of whether a configuration is committed.
+const commitPollInterval = time.Millisecond
+
+// isNewVoter reports whether a candidate has got its vote in an entry that this node lacks. Only
+// voters stand for election, so a newer log is enough to show that.
+func (n *Network) isNewVoter(candidate []byte, last position) bool {
+	return !slices.Contains(n.cfg.Voters(), string(candidate)) && n.isNewer(last)
+}
+
+// isNewer reports whether a log that ends at last is newer than that of this node, or may be.
+func (n *Network) isNewer(last position) bool {
+	index, term, err := n.cfg.Storage.LastEntry()
+	return err != nil || cmp.Or(cmp.Compare(last.term, term), cmp.Compare(last.index, index)) > 0
+}
+
+// awaitDemotion waits for the commit of an entry that leaves its receiver without a vote. Until
+// then the receiver may be needed as a candidate, and the commit does not depend on it.
+func (t *Transport) awaitDemotion(receiver raft.ServerID, req *raft.AppendEntriesRequest) error {
+	for _, e := range req.Entries {
+		if e.Type != raft.LogConfiguration || e.Index <= req.LeaderCommitIndex || hasVote(receiver, e) {
+			continue
+		}
+		// A new leader does not know the commit index yet, and a later entry may give the vote.
+		if e.Term < req.Term && slices.Contains(t.network.cfg.Voters(), string(receiver)) {
+			continue
+		}
+		for deadline := time.Now().Add(rpcTimeout); !t.isCommitted(e.Index, req.Term); {
+			if time.Now().After(deadline) {
+				return errors.New("the change of the members is not committed yet")
+			}
+			select {
+			case <-time.After(commitPollInterval):
+			case <-t.closed:
+				return raft.ErrTransportShutdown
+			}
+		}
+	}
+	return nil
+}
+
+// isCommitted reports whether the leader of a term has committed its log up to an index.
+func (t *Transport) isCommitted(index, term uint64) bool {
+	at := t.committed.Load()
+	return at != nil && at.term == term && at.index >= index
+}
+
+func hasVote(server raft.ServerID, configuration *raft.Log) bool {
+	return slices.ContainsFunc(raft.DecodeConfiguration(configuration.Data).Servers, func(s raft.Server) bool {
+		return s.ID == server && s.Suffrage == raft.Voter
+	})
+}
