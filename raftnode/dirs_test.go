@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/bench/local"
 	"muster/raftnode"
 	"muster/raftnode/storage"
 	"muster/transport/mux"
@@ -37,11 +38,10 @@ func (d *dirs) wipe(t *testing.T, name string) {
 
 func (d *dirs) cluster(t testing.TB, nodes int) *cluster {
 	t.Helper()
-	for _, name := range []string{"n1", "n2", "n3"}[:nodes] {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		require.NoError(t, err)
-		d.addresses[name] = l.Addr().String()
-		require.NoError(t, l.Close())
+	free, err := local.FreeAddresses(nodes)
+	require.NoError(t, err)
+	for i, name := range []string{"n1", "n2", "n3"}[:nodes] {
+		d.addresses[name] = free[i]
 	}
 	return newCluster(t, clusterConfig{
 		Nodes: nodes, Machine: newJournal, Digest: digest,

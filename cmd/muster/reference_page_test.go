@@ -4,13 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -176,28 +175,7 @@ func (p *page) launch(line, pattern string, hidden ...string) (program *process.
 
 // freeRow returns the first of n consecutive free ports.
 func freeRow(t *testing.T, n int) int {
-	for range 1000 {
-		free, err := local.FreeAddresses(1)
-		require.NoError(t, err)
-		_, text, err := net.SplitHostPort(free[0])
-		require.NoError(t, err)
-		first, err := strconv.Atoi(text)
-		require.NoError(t, err)
-		if portsFree(first, n) {
-			return first
-		}
-	}
-	t.Fatalf("no %d free ports in a row", n)
-	return 0
-}
-
-func portsFree(first, n int) bool {
-	for port := first; port < first+n; port++ {
-		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
-		if err != nil {
-			return false
-		}
-		defer l.Close()
-	}
-	return true
+	free, err := local.FreeAddresses(n)
+	require.NoError(t, err)
+	return int(netip.MustParseAddrPort(free[0]).Port())
 }

@@ -7,8 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -205,21 +203,4 @@ func (g *Group) Await(ctx context.Context, what string, done func(ctx context.Co
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-}
-
-// FreeAddresses returns n loopback addresses on which no process listens. The ports are below the
-// range of outgoing connections, so no connection takes the port of a server while that is down.
-func FreeAddresses(n int) (addresses []string, err error) {
-	const first, last, tries = 20000, 32000, 1000
-	for range tries {
-		if len(addresses) == n {
-			return addresses, nil
-		}
-		l, busy := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", first+rand.IntN(last-first)))
-		if err = busy; err == nil {
-			defer l.Close() // all together, so that no port comes twice
-			addresses = append(addresses, l.Addr().String())
-		}
-	}
-	return nil, fmt.Errorf("find %d free ports: %w", n, err)
 }

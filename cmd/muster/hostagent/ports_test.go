@@ -3,10 +3,12 @@ package hostagent
 import (
 	"fmt"
 	"net"
+	"net/netip"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/bench/local"
 	"muster/cmd/muster/keeper"
 )
 
@@ -32,22 +34,9 @@ func portsOf(t testing.TB, from, to int) *Ports {
 // freeRange finds n consecutive free ports.
 func freeRange(t *testing.T, n int) int {
 	t.Helper()
-	for from := 21000; from < 30000; from += n {
-		free := true
-		for i := range n {
-			l, err := net.Listen("tcp", fmt.Sprintf(":%d", from+i))
-			if err != nil {
-				free = false
-				break
-			}
-			_ = l.Close()
-		}
-		if free {
-			return from
-		}
-	}
-	t.Skip("this machine has no free ports in a row")
-	return 0
+	free, err := local.FreeAddresses(n)
+	require.NoError(t, err)
+	return int(netip.MustParseAddrPort(free[0]).Port())
 }
 
 func TestPorts(t *testing.T) {
