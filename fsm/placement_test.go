@@ -26,6 +26,7 @@ func TestPlacement_Ranks(t *testing.T) {
 		{12, 8, [][2]uint32{{0, 8}, {8, 12}}},
 		{6, 3, [][2]uint32{{0, 3}, {3, 6}}},
 		{4, 8, [][2]uint32{{0, 4}}},
+		{2, 1<<32 - 1, [][2]uint32{{0, 2}}},
 	} {
 		t.Run(fmt.Sprintf("%d procs, %d a host", c.procs, c.perHost), func(t *testing.T) {
 			m := fsmtest.NewMachine()

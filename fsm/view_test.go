@@ -124,6 +124,10 @@ func TestView_Filters(t *testing.T) {
 	require.Equal(t, []string{"b", "b9", "b19"}, seen, "a world is repeated only if more of its members follow")
 	_, seen = pages(t, m, &musterv1.ViewRequest{ProcLabels: []*musterv1.Label{{Key: "zone", Value: "y"}}, OmitEmpty: true})
 	require.Empty(t, seen)
+	_, seen = pages(t, m, &musterv1.ViewRequest{ProcLabels: []*musterv1.Label{{Key: "zone", Value: "y"}}})
+	require.Equal(t, []string{"a", "b"}, seen, "worlds without a match are listed")
+	_, seen = pages(t, m, &musterv1.ViewRequest{ProcLabels: []*musterv1.Label{{Key: "long", Value: "v"}, zone[0]}, PageSize: 1})
+	require.Equal(t, []string{"a9", "a19", "b9", "b19"}, slices.DeleteFunc(seen, func(s string) bool { return len(s) == 1 }))
 	_, seen = pages(t, m, &musterv1.ViewRequest{OmitProcs: true})
 	require.Equal(t, []string{"a", "b"}, seen)
 	_, seen = pages(t, m, &musterv1.ViewRequest{OmitProcs: true, OmitEmpty: true, ProcLabels: zone})
@@ -220,6 +224,8 @@ func TestView_WorldLabelsAndEnded(t *testing.T) {
 		{&musterv1.ViewRequest{IncludeEnded: true, WorldLabels: label("team", "a")}, []string{"c", "d", "a"}},
 		{&musterv1.ViewRequest{IncludeEnded: true, WorldLabels: label("stage", "x", "team", "a")}, []string{"d", "a"}},
 		{&musterv1.ViewRequest{WorldLabels: label("team", "")}, nil},
+		{&musterv1.ViewRequest{Worlds: []string{"c"}, WorldLabels: label("team", "a")}, []string{"c"}},
+		{&musterv1.ViewRequest{Worlds: []string{"c"}, WorldLabels: label("stage", "x")}, nil},
 	} {
 		_, seen := pages(t, m, c.q)
 		require.Equal(t, c.want, seen)

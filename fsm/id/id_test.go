@@ -20,6 +20,7 @@ func TestParseRef(t *testing.T) {
 		{"hostile", WorldID("hostile")},
 		{"host", WorldID("host")},
 		{"a-b_c-9", WorldID("a-b_c-9")},
+		{"mesh-1[0]", ProcID{"mesh-1", 0}},
 		{"東京", WorldID("東京")},
 		{"k\u0663", WorldID("k\u0663")}, // a digit of another script
 		{long(63), WorldID(long(63))},

@@ -50,17 +50,20 @@ func TestMember_CutOffIsReplaced(t *testing.T) {
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		CreateWorld(t, cl, "w", 1)
-		old := JoinWith(t, c.ClientAt("far"), client.MemberConfig{World: "w", Key: "far", Machine: "far", Address: "tcp:old:1"})
+		old := JoinWith(t, c.ClientAt("far"), client.MemberConfig{World: "w", Key: "far", Machine: "far", Address: "tcp:old:1",
+			Labels: map[string]string{"color": "red", "size": "big"}})
 		require.NoError(t, old.ReportFailure("loader", errors.New("disk gone")))
 		c.AwaitStatus("w", Unhealthy)
 		c.Network.Isolate("far")
 		c.AwaitExpiry("w", 0)
 		require.Equal(t, "tcp:old:1", c.Proc("w", 0).Address)
-		fresh := JoinWith(t, cl, client.MemberConfig{World: "w", Address: "tcp:new:1"})
+		fresh := JoinWith(t, cl, client.MemberConfig{World: "w", Address: "tcp:new:1", Labels: map[string]string{"color": "blue"}})
 		p := c.Proc("w", 0)
 		require.Equal(t, Alive, p.Health)
 		require.Empty(t, p.FailedActors)
 		require.Equal(t, "tcp:new:1", p.Address)
+		require.Len(t, p.Labels, 1)
+		require.Equal(t, "blue", p.Labels[0].Value)
 
 		c.Network.Heal()
 		<-old.Done()

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -378,16 +379,54 @@ func TestProgram_StatusOnFullDisk(t *testing.T) {
 	require.Empty(t, got.Error, "the disk was not full")
 }
 
-// A keeper that is killed takes its program with it; the agent ends what is left.
+// A keeper that is killed takes its program with it. The agent ends what is left, and nothing else.
 func TestProgram_KeeperIsKilled(t *testing.T) {
-	s := run(t, `setsid sleep 1000 & echo $! >$DIR/daemon; sleep 1000`)
-	daemon := s.file("daemon")
-	status := s.status()
-	require.NoError(t, unix.Kill(status.Keeper, unix.SIGKILL))
-	got := s.end()
-	require.EqualValues(t, syscall.SIGKILL, got.Signal)
-	require.Equal(t, "its keeper was killed", got.Failure)
-	require.False(t, alive(daemon))
+	for _, agentToo := range []bool{false, true} {
+		s := run(t, `setsid sleep 1000 & echo $! >$DIR/daemon; sleep 1000`)
+		other := exec.Command("sleep", "1000")
+		other.Env = []string{s.mark + "0"} // the mark of another run
+		require.NoError(t, other.Start())
+		t.Cleanup(func() { _, _ = other.Process.Kill(), other.Wait() })
+		daemon, status := s.file("daemon"), s.status()
+		kill := func() { require.NoError(t, unix.Kill(status.Keeper, unix.SIGKILL)) }
+		if agentToo {
+			s.restart(kill)
+		} else {
+			kill()
+		}
+		got := s.end()
+		require.EqualValues(t, syscall.SIGKILL, got.Signal)
+		require.Equal(t, "its keeper was killed", got.Failure)
+		require.False(t, alive(daemon))
+		require.True(t, alive(strconv.Itoa(other.Process.Pid)))
+	}
+}
+
+func TestProgram_ForksForEver(t *testing.T) {
+	s := run(t, `trap '' TERM; while :; do (setsid sleep 1000 & echo $! >>$DIR/pids); sleep 0.005; done`)
+	s.file("pids")
+	s.Stop(100*time.Millisecond, "")
+	require.Empty(t, s.end().Left)
+	require.False(t, slices.ContainsFunc(strings.Fields(s.file("pids")), alive))
+}
+
+func TestKeeper_GivesUpKilling(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		require.Equal(t, "process 7", new(process).killAll(func() string { return "process 7" }))
+		require.Equal(t, killPatience, time.Since(began))
+	})
+}
+
+func TestProgram_InheritsNothing(t *testing.T) {
+	s := run(t, `ls /proc/self/fd; readlink /proc/self/fd/0; exec grep -E 'Sig(Blk|Ign)' /proc/self/status`)
+	s.end()
+	var blocked, ignored uint64
+	_, err := fmt.Sscanf(s.log(), "0\n1\n2\n3\n/dev/null\nSigBlk: %x\nSigIgn: %x", &blocked, &ignored) // ls reads 3
+	require.NoError(t, err, s.log())
+	for _, sig := range []syscall.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGUSR1, unix.SIGUSR2, unix.SIGPIPE, unix.SIGTERM} {
+		require.Zero(t, (blocked|ignored)&(1<<(sig-1)), sig)
+	}
 }
 
 func TestLog_Rotates(t *testing.T) {

@@ -248,7 +248,7 @@ func (k *process) endRest(program int, ended unix.WaitStatus) string {
 	if k.awaitReaped(time.Until(until)) {
 		return ""
 	}
-	return k.killAll()
+	return k.killAll(killDescendants)
 }
 
 // terminateGroups sends SIGTERM to the process group of the program, and to those that its
@@ -291,13 +291,13 @@ func (k *process) awaitReaped(most time.Duration) bool {
 	}
 }
 
-// killAll kills everything below the keeper until nothing is left. Processes that are forked
-// meanwhile are found in the next round.
-func (k *process) killAll() string {
+// killAll repeats kill until nothing is left below the keeper, since processes may fork meanwhile.
+// After killPatience it returns the last result of kill, which names the processes that are left.
+func (k *process) killAll(kill func() string) string {
 	over := time.After(killPatience)
 	for pause := time.Millisecond; ; pause = min(2*pause, time.Second) {
 		var left string
-		k.unlessOver(func() { left = killDescendants() })
+		k.unlessOver(func() { left = kill() })
 		select {
 		case <-k.reaped:
 			return ""
@@ -385,7 +385,7 @@ func (k *process) stop(grace, delay time.Duration, reason string) {
 		k.deadline.Stop()
 	}
 	k.until = until
-	k.deadline = time.AfterFunc(grace, func() { k.killAll() })
+	k.deadline = time.AfterFunc(grace, func() { k.killAll(killDescendants) })
 	if !k.asked && grace > 0 {
 		k.asked, k.reason = true, reason
 		time.AfterFunc(delay, k.ask)

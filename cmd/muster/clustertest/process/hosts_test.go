@@ -149,6 +149,12 @@ while ! [ -s $DIR/$RANK.daemon ]; do sleep 0.05; done`)
 		require.Regexp(t, `why: rank [0-3] on machine-[ab] could not be started: program "no-such-program" was not found in PATH`, out)
 	})
 
+	t.Run("works in its directory", func(t *testing.T) {
+		cwd := t.TempDir()
+		c.create(t, "there", 4, `[ . -ef "$WANT" ]`, "--cwd", cwd, "--env", "WANT="+cwd)
+		c.wait(t, 0, "there", "completed")
+	})
+
 	t.Run("has no directory to work in", func(t *testing.T) {
 		code, _, errs := c.Muster("world", "create", "cwd", "--procs", "4", "--procs-per-host", "2", "--cwd", "/no/such/directory", "--", "true")
 		require.Zero(t, code, errs)
