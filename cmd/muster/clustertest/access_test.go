@@ -361,7 +361,7 @@ func TestOwnCertificates(t *testing.T) {
 // TestHost_SurvivesAnyExit: a world chooses parts of these texts, and must not cost others their
 // host.
 func TestHost_SurvivesAnyExit(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		a, text := NewAgent().Join(t, c, "a"), strings.Repeat("é\xff", 5000)
 		CreateGang(t, c.Client(), "w", 1, 1, nil)
 		c.AwaitStatus("w", Live)

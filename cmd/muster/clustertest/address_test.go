@@ -17,7 +17,7 @@ import (
 // TestAddress_FirstContact: two players send each other ten messages. Each learns the other's
 // address once, and the player who reports the end learns the user's.
 func TestAddress_FirstContact(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		var ping, pong *peer
 		player := func(to string) func(*client.MemberConfig) {
@@ -170,7 +170,7 @@ func TestAddress_Simulated(t *testing.T) {
 // TestAddress_BackAfterExpiry: a member that expired and comes back at the same address can be
 // reached again, and members that know it learn its new incarnation.
 func TestAddress_BackAfterExpiry(t *testing.T) {
-	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		CreateWorld(t, c.Client(), "w", 2)
 		a, b := joinPeer(t, c.Client(), "w", 0, nil), joinPeer(t, c.ClientAt("far"), "w", 1, address("tcp:b:1"))
 		a.say(t, "w[1].chat", "before")
@@ -190,7 +190,7 @@ func TestAddress_BackAfterExpiry(t *testing.T) {
 
 // TestAddress_SharedByTwo: members behind one address receive their own messages only.
 func TestAddress_SharedByTwo(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		one, two := joinPeer(t, cl, "user", 1, detached("tcp:nat:1")), joinPeer(t, cl, "user", 2, detached("tcp:nat:1"))
 		three := joinPeer(t, cl, "user", 3, detached("unix:@c"))
@@ -208,7 +208,7 @@ func TestAddress_SharedByTwo(t *testing.T) {
 // TestAddress_OfAWorld: members without an address have that of their world, also before they join.
 // A world's addresses end with it, and those of a world with a similar name stay.
 func TestAddress_OfAWorld(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		createWorldWith(t, cl, &musterv1.WorldSpec{
 			World: "w", Shape: &musterv1.Shape{Dims: []uint32{3}}, ProcsPerHost: 8, Address: "tcp:gateway:1",

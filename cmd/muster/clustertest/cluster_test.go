@@ -26,7 +26,7 @@ var Secret = tlsconf.NewSecret()
 // Root is the credential of clients, unless a test gives another one.
 var Root = client.Config{Keys: tlsconf.NewKeyring(Secret)}
 
-// Cluster is three nodes on a network in memory. Its methods are for the test's goroutine, and fail
+// Cluster is some nodes on a network in memory. Its methods are for the test's goroutine, and fail
 // the test.
 type Cluster struct {
 	Network *raftnodetest.Network
@@ -53,8 +53,13 @@ type Member struct {
 // start. Close the cluster before the test ends.
 func New(t testing.TB, configure func(*node.Config)) *Cluster {
 	t.Helper()
+	return newCluster(t, 3, configure)
+}
+
+func newCluster(t testing.TB, size int, configure func(*node.Config)) *Cluster {
+	t.Helper()
 	c := &Cluster{Network: raftnodetest.NewNetwork(), Access: Root, t: t, configure: configure, away: map[string]bool{}}
-	for i := range 3 {
+	for i := range size {
 		name := fmt.Sprintf("n%d", i+1)
 		c.Members = append(c.Members, &Member{Name: name, Address: name + ":7380", storage: raftnodetest.NewStorage(name)})
 	}

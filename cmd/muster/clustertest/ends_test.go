@@ -38,7 +38,7 @@ func TestMember_Complete(t *testing.T) {
 // TestMember_Fail: a failed member stops the others of its world if the world's policy says so, and
 // the world keeps the reason. If it manages the system, the system stops.
 func TestMember_Fail(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		_, err := cl.Cluster().UpsertWorld(Soon(t), &musterv1.UpsertWorldRequest{Spec: &musterv1.WorldSpec{
 			World: "w", Shape: &musterv1.Shape{Dims: []uint32{2}}, ProcsPerHost: 1, OnFailure: musterv1.FailurePolicy_FAILURE_POLICY_STOP,

@@ -22,7 +22,7 @@ func supervision(t *testing.T, cl *client.Client, world string) *musterv1.WorldS
 // before. A watcher receives one event, and supervision lists exactly this member, with all that is
 // known of it. The status of the world agrees at every moment.
 func TestExpiry_SilentMember(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		CreateWorld(t, cl, "w", 2)
 		healthy := Join(t, cl, "w", 0)
@@ -63,7 +63,7 @@ func TestExpiry_SilentMember(t *testing.T) {
 
 // TestExpiry_IdleHost: a host that runs nothing has a lease too. Its loss concerns no world.
 func TestExpiry_IdleHost(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		CreateWorld(t, cl, "w", 1)
 		Join(t, cl, "w", 0)
@@ -83,7 +83,7 @@ func TestExpiry_IdleHost(t *testing.T) {
 // TestReport_OncePerInterval: a member reports once in each report interval. Its lease grows with
 // acknowledged reports only.
 func TestReport_OncePerInterval(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		m := Join(t, c.ClientAt("far"), "w", 0)
 		require.EqualValues(t, 2*time.Second, m.Timeouts().ReportIntervalNs)
 		reports, last := 0, int64(0)
@@ -109,7 +109,7 @@ func TestReport_OncePerInterval(t *testing.T) {
 // member stays alive. The first failure remains the cause until every rank has a healthy
 // incarnation.
 func TestFailedActor_MakesItsWorldUnhealthy(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl, far := c.Client(), c.ClientAt("far")
 		created := CreateWorld(t, cl, "w", 2).Condition
 		require.Equal(t, "starting", created.Reason)
@@ -155,7 +155,7 @@ func TestFailedActor_MakesItsWorldUnhealthy(t *testing.T) {
 // have failed actors and leave, and nothing happens. If one expires, the system stops, once, and
 // every member is told.
 func TestManager_StopsTheSystemByItsDeath(t *testing.T) {
-	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		worker := Join(t, cl, "work", 0)
 		detached := JoinWith(t, cl, client.MemberConfig{World: "tool", Mode: musterv1.Mode_MODE_DETACHED})

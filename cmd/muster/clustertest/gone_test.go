@@ -75,7 +75,7 @@ func TestRestore_MembersOfGoneWorlds(t *testing.T) {
 // TestRestore_WaitsForWhatIsGone: a client that waits for a world, or for a stop, learns that a
 // restore has undone it.
 func TestRestore_WaitsForWhatIsGone(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		first := CreateWorld(t, cl, "named", 1)
 		StopWorld(t, cl, "named")

@@ -26,6 +26,16 @@ func Bubble(t *testing.T, configure func(*node.Config), test func(t *testing.T, 
 	})
 }
 
+// OneNode is Bubble with a single node, for tests that neither disturb nor compare nodes. It takes
+// a third of the processor time.
+func OneNode(t *testing.T, configure func(*node.Config), test func(t *testing.T, c *Cluster)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, configure)
+		defer c.Close()
+		test(t, c)
+	})
+}
+
 // LongBubble is Bubble for tests that let much time pass under one leader. The nodes exchange fewer
 // heartbeats, which would take most of the test's processor time.
 func LongBubble(t *testing.T, configure func(*node.Config), test func(t *testing.T, c *Cluster)) {

@@ -23,7 +23,7 @@ func keep(u *musterv1.UpsertWorldRequest) {
 // TestJoin_SpawnedProgramClaims: a program that a host started joins as its own rank. From then on
 // it answers for itself.
 func TestJoin_SpawnedProgramClaims(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		a := NewAgent()
 		a.Join(t, c, "a")
@@ -58,7 +58,7 @@ func TestJoin_SpawnedProgramClaims(t *testing.T) {
 // TestJoin_NextProgramClaims: a program that replaces another one within the same run claims the
 // rank as well.
 func TestJoin_NextProgramClaims(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		a := NewAgent()
 		a.Join(t, c, "a")
@@ -79,7 +79,7 @@ func TestJoin_NextProgramClaims(t *testing.T) {
 // TestJoin_HostKeepsItsPlaces: an agent that joins again with its name and key keeps its places,
 // and gets the orders that its earlier incarnation had not accepted.
 func TestJoin_HostKeepsItsPlaces(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		old, b := NewAgent().Join(t, c, "a"), NewAgent().Join(t, c, "b")
 		c.Network.Isolate("a")
 		CreateGang(t, c.Client(), "w", 2, 2, nil)
@@ -104,7 +104,7 @@ func TestJoin_HostKeepsItsPlaces(t *testing.T) {
 func TestHost_ReservedForAWorld(t *testing.T) {
 	for _, createdFirst := range []bool{false, true} {
 		t.Run(fmt.Sprintf("created first %t", createdFirst), func(t *testing.T) {
-			LongBubble(t, nil, func(t *testing.T, c *Cluster) { startRanks(t, c, createdFirst) })
+			OneNode(t, nil, func(t *testing.T, c *Cluster) { startRanks(t, c, createdFirst) })
 		})
 	}
 }
@@ -160,7 +160,7 @@ func startRanks(t *testing.T, c *Cluster, createdFirst bool) {
 // TestHost_ReportsExitsAtOnce: the cluster learns at once how a program ended, or why it could not
 // be started. Its host stays alive, and the rank can be restarted.
 func TestHost_ReportsExitsAtOnce(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		a := NewAgent()
 		var missing atomic.Bool
@@ -202,7 +202,7 @@ func TestHost_ReportsExitsAtOnce(t *testing.T) {
 
 // TestHost_BlinkRestartsNothing: a host that is cut off for less than its lease loses nothing.
 func TestHost_BlinkRestartsNothing(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		a := NewAgent().Join(t, c, "a")
 		CreateGang(t, c.Client(), "w", 2, 2, nil)
 		c.AwaitStatus("w", Live)
@@ -238,7 +238,7 @@ func healthyIncarnation(t *testing.T, c *Cluster) uint64 {
 // have failed and are restarted only on request. If rank 0 is among them, all ranks must be
 // restarted, since they meet at its host.
 func TestHost_RebootFailsItsRanks(t *testing.T) {
-	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		NewAgent().Join(t, c, "a")
 		NewAgent().Join(t, c, "b")
@@ -274,7 +274,7 @@ func TestHost_RebootFailsItsRanks(t *testing.T) {
 // expired together with its ranks. When it is back, they become new incarnations, and their
 // programs keep running.
 func TestExpired_ComesBackWithoutRestart(t *testing.T) {
-	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		a := NewAgent().Join(t, c, "a")
 		CreateGang(t, cl, "w", 2, 2, nil)
@@ -300,7 +300,7 @@ func TestExpired_ComesBackWithoutRestart(t *testing.T) {
 // TestStop_ExitCode143IsStopped: a program that was asked to end is Stopped, whatever its exit
 // code. Without being asked it has failed.
 func TestStop_ExitCode143IsStopped(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		a := NewAgent().Join(t, c, "a")
 		CreateGang(t, cl, "w", 2, 2, nil)
@@ -335,7 +335,7 @@ func TestStop_ExitCode143IsStopped(t *testing.T) {
 // TestStop_RecreatedWorldIsNotHitByOldAnswers: a host that was cut off reports the end of its ranks
 // when their world has been replaced. The new world does not change.
 func TestStop_RecreatedWorldIsNotHitByOldAnswers(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		a := NewAgent().Join(t, c, "a")
 		CreateGang(t, cl, "w", 1, 1, nil)
@@ -363,7 +363,7 @@ func TestStop_RecreatedWorldIsNotHitByOldAnswers(t *testing.T) {
 // TestHost_ExitSurvivesARestore: a program ends while its host is cut off and the state is
 // restored. Its exit code and last lines still reach the cluster.
 func TestHost_ExitSurvivesARestore(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		a := NewAgent().Join(t, c, "a")
 		CreateGang(t, cl, "w", 2, 2, keep)

@@ -82,7 +82,7 @@ func TestJoin_WaitsForACluster(t *testing.T) {
 // TestJoin_RankHasOneHolder: a join for a rank that another process holds is refused, names the
 // holder and leaves no trace. With TakeOver it succeeds, and the earlier holder ends.
 func TestJoin_RankHasOneHolder(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		holder := JoinWith(t, cl, client.MemberConfig{World: "w", Address: "tcp:holder:1"})
 		other := client.MemberConfig{World: "w", Key: "other", Machine: "elsewhere", Address: "tcp:other:1"}
@@ -146,7 +146,7 @@ func TestJoin_HolderIsNotBackYet(t *testing.T) {
 // TestJoin_DelayedCopyDoesNotSupersede: a copy of an earlier join arrives after another process has
 // taken the rank. It neither removes that process nor brings back a member that has left.
 func TestJoin_DelayedCopyDoesNotSupersede(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		members := musterv1grpc.NewMemberServiceClient(c.Conn(c.Leader()))
 		join := func(nonce string, issued uint64) (*musterv1.JoinResponse, error) {
 			return members.Join(Soon(t), &musterv1.JoinRequest{World: "w", Key: "m1", Machine: "m1", Nonce: Sixteen(nonce), Issued: issued})
@@ -179,7 +179,7 @@ func TestJoin_DelayedCopyDoesNotSupersede(t *testing.T) {
 // answers a stop and leaves. None of it changes the current incarnation, nor do messages that
 // arrive twice or in the wrong order.
 func TestSession_EarlierIncarnationIsIgnored(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		CreateWorld(t, c.Client(), "w", 1)
 		old := JoinMute(t, c, &musterv1.JoinRequest{World: "w", Key: "old"})
 		fresh := JoinMute(t, c, &musterv1.JoinRequest{World: "w", Key: "fresh", TakeOver: true})

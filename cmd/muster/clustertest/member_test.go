@@ -20,7 +20,7 @@ import (
 // TestMember_CutOffComesBack: a member that is cut off for longer than its lease expires, and joins
 // again by itself when it is back. Its program runs all the time.
 func TestMember_CutOffComesBack(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		CreateWorld(t, cl, "w", 1)
 		far := c.ClientAt("far")
@@ -47,7 +47,7 @@ func TestMember_CutOffComesBack(t *testing.T) {
 // a clean record and its own address, and the world's history keeps what became of the earlier one.
 // That one ends when it is back, and does not take its rank again.
 func TestMember_CutOffIsReplaced(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		CreateWorld(t, cl, "w", 1)
 		old := JoinWith(t, c.ClientAt("far"), client.MemberConfig{World: "w", Key: "far", Machine: "far", Address: "tcp:old:1",
@@ -109,7 +109,7 @@ func TestMember_StopIsOrderedOnce(t *testing.T) {
 
 // TestMember_LeaveIsNotAFailure: a member that leaves is missing, not unhealthy.
 func TestMember_LeaveIsNotAFailure(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		CreateWorld(t, cl, "w", 2)
 		a, _ := Join(t, cl, "w", 0), Join(t, cl, "w", 1)
@@ -171,7 +171,7 @@ func (s slow) Stop(ctx context.Context, order *musterv1.StopOrder) client.StopOu
 // TestStop_ShorterIsOrderedAgain: a stop without a timeout uses the world's own. A later, shorter
 // one reaches members that are stopping already.
 func TestStop_ShorterIsOrderedAgain(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		_, err := cl.Cluster().UpsertWorld(t.Context(), &musterv1.UpsertWorldRequest{Spec: &musterv1.WorldSpec{
 			World: "w", Shape: &musterv1.Shape{Dims: []uint32{1}}, ProcsPerHost: 8, Timeouts: &musterv1.Timeouts{ProcTimeoutNs: int64(5 * time.Minute)},

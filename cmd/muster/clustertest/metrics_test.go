@@ -135,7 +135,7 @@ func TestMetrics_TellWhatHappens(t *testing.T) {
 
 // TestMetrics_HeldExpiries: each expiry that the brake suspends is counted once.
 func TestMetrics_HeldExpiries(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		CreateWorld(t, cl, "w", 6)
 		far := c.ClientAt("far")

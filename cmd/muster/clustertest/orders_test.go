@@ -14,7 +14,7 @@ import (
 
 // TestOrders_TwoInOneEntry: two orders for one host become due in one entry, and both are done.
 func TestOrders_TwoInOneEntry(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		a := NewAgent().Join(t, c, "a")
 		CreateGang(t, cl, "w", 2, 2, nil)

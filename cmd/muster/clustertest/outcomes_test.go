@@ -22,7 +22,7 @@ func TestRunAgain_KeepsSecretVariables(t *testing.T) {
 	next := tlsconf.NewSecret()
 	path := filepath.Join(t.TempDir(), "secret")
 	require.NoError(t, tlsconf.WritePrivate(path, Secret.Text()))
-	Bubble(t, func(cfg *node.Config) {
+	OneNode(t, func(cfg *node.Config) {
 		cfg.Keys = tlsconf.FileKeyring(path)
 		require.NoError(t, cfg.Keys.Reload())
 	}, func(t *testing.T, c *Cluster) {

@@ -107,7 +107,7 @@ func TestPool_WorldThatNoHostFits(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			LongBubble(t, soon, func(t *testing.T, c *Cluster) {
+			OneNode(t, soon, func(t *testing.T, c *Cluster) {
 				cl := c.Client()
 				NewAgent().Join(t, c, "a")
 				CreateGang(t, cl, "w", 2, 2, func(u *musterv1.UpsertWorldRequest) { test.ask(u.Spec) })
@@ -127,7 +127,7 @@ func TestPool_WorldThatNoHostFits(t *testing.T) {
 // TestPool_Drain: a drain stops the worlds that run on a host, and no other. The host gets no work
 // until it is opened again, also if its agent leaves and returns.
 func TestPool_Drain(t *testing.T) {
-	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		a := NewAgent().Join(t, c, "a")
 		CreateGang(t, cl, "w", 4, 8, nil)
@@ -161,7 +161,7 @@ func TestPool_Drain(t *testing.T) {
 // TestPool_LostHostKeepsItsSlots: nothing else runs in the slots of a lost host before it is known
 // what still runs there. When it returns, all of its worlds go on.
 func TestPool_LostHostKeepsItsSlots(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		a := NewAgent().Join(t, c, "a")
 		for _, world := range []string{"w", "v"} {
@@ -191,7 +191,7 @@ func TestPool_LostHostKeepsItsSlots(t *testing.T) {
 // TestPool_HostsPageByPage: a client gets all hosts, each once and in order, however many a page
 // has.
 func TestPool_HostsPageByPage(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		for _, name := range []string{"c", "a", "d", "b", "e"} {
 			NewAgent().Join(t, c, name)
 		}
@@ -232,7 +232,7 @@ func TestPool_ForwardedCallKeepsItsCaller(t *testing.T) {
 // TestRestore_ReservedWorldIsGone: a host that ran a world which it is reserved for learns that a
 // restored state does not have it, although there is a new world of that name.
 func TestRestore_ReservedWorldIsGone(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		var file strings.Builder
 		_, err := cl.Cluster().SaveState(Soon(t), &file, false)

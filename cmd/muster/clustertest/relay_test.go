@@ -57,7 +57,7 @@ func TestRelay_LeaderKilledInTheMiddle(t *testing.T) {
 // TestRelay_AddresseeBlinks: the receiver is cut off for less than the delivery timeout. The
 // message arrives once.
 func TestRelay_AddresseeBlinks(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		a := joinPeer(t, c.Client(), "w", 0, nil)
 		b := joinPeer(t, c.ClientAt("far"), "w", 1, nil)
 		a.say(t, "w[1].chat", "before")
@@ -120,7 +120,7 @@ func TestRelay_ComesBackInTime(t *testing.T) {
 // TestRelay_FinalReasonsComeAtOnce: a message that can never be delivered returns at once, with the
 // reason.
 func TestRelay_FinalReasonsComeAtOnce(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		agent := NewAgent()
 		agent.Join(t, c, "a")
@@ -160,7 +160,7 @@ func TestRelay_FinalReasonsComeAtOnce(t *testing.T) {
 // TestRelay_SenderJoinsAgain: the sender expires and joins again while its message is in flight.
 // The message arrives once.
 func TestRelay_SenderJoinsAgain(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		createWorldWith(t, cl, &musterv1.WorldSpec{
 			World: "w", Shape: &musterv1.Shape{Dims: []uint32{2}}, ProcsPerHost: 8,
@@ -181,7 +181,7 @@ func TestRelay_SenderJoinsAgain(t *testing.T) {
 
 // TestRelay_RepliesGoBack: a reply reaches the sender of the message.
 func TestRelay_RepliesGoBack(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		a := joinPeer(t, cl, "w", 0, nil)
 		joinPeer(t, cl, "w", 1, func(cfg *client.MemberConfig) {
@@ -196,7 +196,7 @@ func TestRelay_RepliesGoBack(t *testing.T) {
 // TestRelay_StuckHandlerIsBusy: the queue of a handler that does not return is bounded. Further
 // messages return to their sender, and the member keeps reporting.
 func TestRelay_StuckHandlerIsBusy(t *testing.T) {
-	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		a := joinPeer(t, cl, "w", 0, nil)
 		b := joinPeer(t, cl, "w", 1, func(cfg *client.MemberConfig) {

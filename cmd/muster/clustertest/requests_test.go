@@ -28,7 +28,7 @@ func TestFirstCall_WithoutANumber(t *testing.T) {
 		cfg.Settings = fsm.DefaultSettings()
 		cfg.Settings.RequestWindowNs = int64(10 * time.Second)
 	}
-	LongBubble(t, shortWindow, func(t *testing.T, c *Cluster) {
+	OneNode(t, shortWindow, func(t *testing.T, c *Cluster) {
 		ctx := Within(t, time.Hour)
 		conn := c.Conn(c.Leader())
 		system, members, cluster := musterv1grpc.NewSystemServiceClient(conn), musterv1grpc.NewMemberServiceClient(conn), musterv1grpc.NewClusterServiceClient(conn)
@@ -94,7 +94,7 @@ func TestFirstCall_WithoutANumber(t *testing.T) {
 // TestReport_PackedAfterNewIncarnation: a packed report names no incarnations, only the number at
 // which the leader compared them. A newer incarnation is not renewed by it.
 func TestReport_PackedAfterNewIncarnation(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		leader := c.Leader()
 		members := musterv1grpc.NewMemberServiceClient(c.Conn(leader))
 		ctx := Soon(t)
@@ -131,7 +131,7 @@ func TestRequest_VeryLateStopIsRefused(t *testing.T) {
 		cfg.Settings = fsm.DefaultSettings()
 		cfg.Settings.RequestWindowNs = int64(window)
 	}
-	LongBubble(t, shortWindow, func(t *testing.T, c *Cluster) {
+	OneNode(t, shortWindow, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		system := musterv1grpc.NewSystemServiceClient(c.Conn(c.Leader()))
 		ctx := Within(t, time.Hour)

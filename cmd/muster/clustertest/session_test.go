@@ -14,7 +14,7 @@ import (
 
 // TestSession_FramesComeInTime: a session receives a frame at least every 250 ms.
 func TestSession_FramesComeInTime(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		m := Join(t, cl, "w", 0)
 		leader := c.Leader()

@@ -20,7 +20,7 @@ func (a *Agent) Signals() []string {
 // TestSignal: signals reach the programs on all hosts, once and in order. The answer names the
 // ranks that have not got them.
 func TestSignal(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		a, b := NewAgent(), NewAgent()
 		b.Start = func(r *client.Rank) bool { return r.Order.Proc.Rank != 3 }

@@ -169,7 +169,7 @@ func TestSession_EarlierOneGetsItsOrdersBack(t *testing.T) {
 	for _, nonce := range []string{"member", "stranger"} {
 		for _, stopsFirst := range []bool{true, false} {
 			t.Run(fmt.Sprintf("second of a %s, stopped first %t", nonce, stopsFirst), func(t *testing.T) {
-				Bubble(t, nil, func(t *testing.T, c *Cluster) {
+				OneNode(t, nil, func(t *testing.T, c *Cluster) {
 					cl := c.Client()
 					CreateWorld(t, cl, "w", 1)
 					j, err := musterv1grpc.NewMemberServiceClient(c.Conn(c.Leader())).Join(Soon(t), &musterv1.JoinRequest{

@@ -30,7 +30,7 @@ func takes(d time.Duration) client.Handler {
 // TestStop_OutcomeOfEachMember: a stop reports what became of each member and its actors. Its
 // deadline is the time that members are given plus a margin. Worlds that were not named go on.
 func TestStop_OutcomeOfEachMember(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		CreateWorld(t, cl, "w", 5)
 		CreateWorld(t, cl, "empty", 1)
@@ -91,7 +91,7 @@ func TestStop_OutcomeOfEachMember(t *testing.T) {
 // TestStop_EndsWithTheLastRank: a world ends when the last of its ranks has, not at its deadline.
 // Its hosts are told then, and are free again.
 func TestStop_EndsWithTheLastRank(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		early, late := NewAgent(), NewAgent()
 		late.Linger = true
@@ -181,7 +181,7 @@ func TestStop_Everything(t *testing.T) {
 // TestStop_RefusesJoins: no process joins or creates a world that is stopping, nor any world while
 // everything stops. After a start they may.
 func TestStop_RefusesJoins(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		requireRefused := func(want musterv1.Reason, world string) {
 			t.Helper()
@@ -215,7 +215,7 @@ func TestStop_RefusesJoins(t *testing.T) {
 // one of its name. A late answer to the earlier stop counts neither for the new world nor for its
 // stop, and an earlier deadline does not end it.
 func TestStop_NextWorldOfTheName(t *testing.T) {
-	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		first := CreateWorld(t, cl, "w", 1)
 		old := JoinMute(t, c, &musterv1.JoinRequest{World: "w", Key: "old", Address: "tcp:old:1"})

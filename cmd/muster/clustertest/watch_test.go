@@ -153,7 +153,7 @@ func TestWatch_LeavesANodeThatIsCutOff(t *testing.T) {
 
 // TestHistory_OverGenerations: the history of a world covers all of its generations.
 func TestHistory_OverGenerations(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		for range 3 {
 			_, err := cl.Cluster().UpsertWorld(Soon(t), &musterv1.UpsertWorldRequest{

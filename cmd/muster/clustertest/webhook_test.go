@@ -143,7 +143,7 @@ func TestNotify_LeaderChanges(t *testing.T) {
 // TestNotify_DeadReceiver: a receiver that never answers delays no other, and status names it.
 func TestNotify_DeadReceiver(t *testing.T) {
 	h := &hooks{got: map[string][]uint64{}, world: map[string]bool{}}
-	LongBubble(t, func(cfg *node.Config) { cfg.Poster = h }, func(t *testing.T, c *Cluster) {
+	OneNode(t, func(cfg *node.Config) { cfg.Poster = h }, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		c.Leader()
 		_, err := cl.Cluster().Set(Soon(t), &musterv1.SetRequest{Changes: []*musterv1.SettingChange{{Name: "notify", Text: "https://dead/secret"}}})

@@ -27,7 +27,7 @@ func createWith(t *testing.T, cl *client.Client, world string, n uint32, timeout
 // TestWorld_CreatedTwice: a second creation of the same world changes nothing. It may add labels,
 // at the revision that the caller has read. A refused creation changes nothing at all.
 func TestWorld_CreatedTwice(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		create := func(revision uint64, labels ...*musterv1.Label) (*musterv1.UpsertWorldResponse, error) {
 			return cl.Cluster().UpsertWorld(Soon(t), &musterv1.UpsertWorldRequest{
@@ -62,7 +62,7 @@ func TestWorld_CreatedTwice(t *testing.T) {
 // TestWorld_NamesHaveNoMeaning: worlds whose names begin with "host", or are "user", are ordinary:
 // their workers are workers, are supervised, and are told to stop.
 func TestWorld_NamesHaveNoMeaning(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		names := []string{"host", "host_world", "hosthostx", "hostile", "user"}
 		var members []*client.Member
@@ -113,7 +113,7 @@ func TestWorld_LargestSize(t *testing.T) {
 // start timeout, is stopped once, and its condition says why. A world that is never evicted stays.
 // Afterwards nothing changes and the log grows only by the clock's entries.
 func TestEviction_HappensOnce(t *testing.T) {
-	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		events := Watch(t, cl, &musterv1.WatchRequest{Kinds: []musterv1.Event_Kind{musterv1.Event_KIND_STOP_BEGUN}})
 		createWith(t, cl, "sick", 2, &musterv1.Timeouts{EvictionNs: int64(20 * time.Second)})
@@ -160,7 +160,7 @@ func TestEviction_HappensOnce(t *testing.T) {
 // TestEviction_CutOffMembersEnd: members that could not be reached while their world ended are told
 // how it ended when they are back. They do not join the next world of the same name.
 func TestEviction_CutOffMembersEnd(t *testing.T) {
-	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl, far := c.Client(), c.ClientAt("far")
 		ended := map[string]musterv1.Status{"evicted": Failed, "replaced": Failed, "stopped": Stopped}
 		members := map[string]*client.Member{}

@@ -15,7 +15,7 @@ import (
 // agent, which ends, since the two would otherwise take turns for ever.
 func TestHost_CopiedStateDirectory(t *testing.T) {
 	t.Parallel()
-	c := New(t)
+	c := OneServer(t)
 	first, dir := startHost(t, c, "machine-a")
 	c.joined(first)
 	key, err := os.ReadFile(filepath.Join(string(dir), "key"))
@@ -43,7 +43,7 @@ func TestHost_CopiedStateDirectory(t *testing.T) {
 // back, its agent ends what is left of the world.
 func TestHost_ReturnsAfterItsWorldHasEnded(t *testing.T) {
 	t.Parallel()
-	c := New(t)
+	c := OneServer(t)
 	pooled, _ := startHost(t, c, "machine-a")
 	reserved, _ := startHost(t, c, "machine-b", "--world", "w")
 	c.joined(pooled, reserved)

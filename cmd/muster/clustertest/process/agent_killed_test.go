@@ -25,7 +25,7 @@ func (c *Cluster) lost(machine string) {
 // ended while there was no agent.
 func TestHost_AgentIsKilledDuringAStop(t *testing.T) {
 	t.Parallel()
-	c := New(t)
+	c := OneServer(t)
 	agent, _ := startHost(t, c, "machine-a")
 	dir := c.create(t, "w", 2, `
 trap 'touch $DIR/$RANK.asked; while ! [ -e $DIR/$RANK.end ]; do sleep 0.05; done; echo saved; exit 5' TERM
@@ -59,7 +59,7 @@ func TestHost_AgentIsDeadBeforeAStop(t *testing.T) {
 	for name, lost := range map[string]bool{"lease runs": false, "lease has ended": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := New(t)
+			c := OneServer(t)
 			agent, _ := startHost(t, c, "machine-a")
 			dir := c.create(t, "w", 2, `
 trap 'echo saved; exit 5' TERM
@@ -90,7 +90,7 @@ echo $$ > $DIR/$RANK.pid; while ! [ -e $DIR/$RANK.end ]; do sleep 0.05; done; ex
 // the next one starts.
 func TestHost_AgentIsKilledBeforeItReportsAStart(t *testing.T) {
 	t.Parallel()
-	c := New(t)
+	c := OneServer(t)
 	cut := t.TempDir()
 	// The check runs between the order and the start. The servers end meanwhile, so that they do not
 	// hear of the start.
@@ -128,7 +128,7 @@ while :; do sleep 0.1; done`)
 // not know the ranks that hosts still run, so they are asked to end, with their grace.
 func TestHost_ClusterIsNew(t *testing.T) {
 	t.Parallel()
-	c := New(t)
+	c := OneServer(t)
 	agent, _ := startHost(t, c, "machine-a")
 	dir := c.create(t, "w", 2, `
 trap 'sleep 0.5; touch $DIR/$RANK.saved; exit 0' TERM
@@ -235,7 +235,7 @@ func TestHost_LeavesWithoutALeader(t *testing.T) {
 // has ended, and not before.
 func TestHost_AgentIsKilledDuringARestart(t *testing.T) {
 	t.Parallel()
-	c := New(t)
+	c := OneServer(t)
 	agent, _ := startHost(t, c, "machine-a")
 	dir := c.create(t, "w", 1, `
 echo begin >> $DIR/log

@@ -18,7 +18,7 @@ func TestBadInput_WhatCannotBeStarted(t *testing.T) {
 	require.NoError(t, err)
 	defer busy.Close()
 	port := busy.Addr().(*net.TCPAddr).Port
-	c := New(t)
+	c := OneServer(t)
 	for _, bad := range []struct {
 		world, program string
 		create, host   []string
@@ -51,7 +51,7 @@ func TestBadInput_WhatCannotBeStarted(t *testing.T) {
 // stopping runs nothing, and ends with it.
 func TestBadInput_AgentForAWorldThatIsStopping(t *testing.T) {
 	t.Parallel()
-	c := New(t)
+	c := OneServer(t)
 	agent, _ := startHost(t, c, "machine-a", "--world", "w")
 	dir := c.create(t, "w", 2, `trap '' TERM; echo $$ > $DIR/$RANK.pid; while :; do sleep 0.1; done`)
 	c.wait(t, 0, "w", "live")

@@ -18,7 +18,7 @@ import (
 // settings are short, for tests: a lease is as short as may be with some room for a busy machine.
 var settings = []string{"--report-interval", "500ms", "--lease", "4s", "--grace", "2s", "--proc-timeout", "2s", "--stop-margin", "1s", "--open-metrics"}
 
-// Cluster is three server processes on loopback. Its methods are for the test's goroutine, and fail
+// Cluster is some server processes on loopback. Its methods are for the test's goroutine, and fail
 // the test.
 type Cluster struct {
 	Servers []*Server
@@ -31,14 +31,25 @@ type Cluster struct {
 // New starts three servers n1, n2 and n3 with flags, and waits until they have a leader.
 func New(t testing.TB, flags ...string) *Cluster {
 	t.Helper()
-	return NewIn(t, "", flags...)
+	return newCluster(t, 3, "", flags)
+}
+
+// OneServer is New with a single server, for tests of agents and programs that need no election.
+func OneServer(t testing.TB, flags ...string) *Cluster {
+	t.Helper()
+	return newCluster(t, 1, "", flags)
 }
 
 // NewIn is New with the data of all servers below dir.
 func NewIn(t testing.TB, dir string, flags ...string) *Cluster {
 	t.Helper()
+	return newCluster(t, 3, dir, flags)
+}
+
+func newCluster(t testing.TB, size int, dir string, flags []string) *Cluster {
+	t.Helper()
 	c := &Cluster{t: t, access: client.Config{Insecure: slices.Contains(flags, "--insecure")}}
-	addresses, err := local.FreeAddresses(3)
+	addresses, err := local.FreeAddresses(size)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -136,7 +147,7 @@ func (c *Cluster) WaitReady() {
 	})
 }
 
-// RequireConverged waits until all three servers have applied the same entries. Where they have,
+// RequireConverged waits until all servers have applied the same entries. Where they have,
 // they must agree on what came of them.
 func (c *Cluster) RequireConverged() {
 	c.t.Helper()

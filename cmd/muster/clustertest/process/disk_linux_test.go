@@ -169,7 +169,7 @@ func TestDiskFull_ReadsAndStopGoOn(t *testing.T) {
 func TestDiskFull_OfAHost(t *testing.T) {
 	t.Parallel()
 	dir := mount(t, "tmpfs", "tmpfs", "size=1m")
-	c := New(t)
+	c := OneServer(t)
 	full, _ := startHost(t, c, "machine-a", "--state-dir", dir)
 	good, _ := startHost(t, c, "machine-b")
 	c.joined(full, good)

@@ -259,7 +259,7 @@ func TestHeal_PyTorch(t *testing.T) {
 // reason names the host.
 func TestHeal_NoPolicy(t *testing.T) {
 	t.Parallel()
-	c := New(t)
+	c := OneServer(t)
 	script := trainScript(t)
 	for name, script := range map[string]string{
 		"notices": script, // the other ranks exit with 1, long before the cluster knows of the lost host
@@ -284,7 +284,7 @@ func TestHeal_NoPolicy(t *testing.T) {
 // was at fault.
 func TestHeal_Run(t *testing.T) {
 	t.Parallel()
-	c := New(t)
+	c := OneServer(t)
 	script := trainScript(t)
 	run := func(t *testing.T, world string, flags ...string) (w *training, nodes [2]*Program) {
 		w = &training{c: c, world: world, dir: t.TempDir()}

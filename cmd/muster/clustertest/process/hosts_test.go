@@ -207,7 +207,7 @@ while :; do sleep 0.1; done`)
 // rotated to, which stands for a disk that fails.
 func TestHost_LogIsIncomplete(t *testing.T) {
 	t.Parallel()
-	c := New(t)
+	c := OneServer(t)
 	a, _ := startHost(t, c, "machine-a", "--world", "w", "--log-bytes", "100")
 	c.create(t, "w", 1, `mkdir -p "$(readlink /proc/$PPID/fd/* | grep '/0.log$').1/x"; echo one; sleep 0.1; seq 1000`)
 	c.wait(t, 0, "w", "completed")
@@ -218,7 +218,7 @@ func TestHost_LogIsIncomplete(t *testing.T) {
 // TestWorldSignal: a signal reaches the programs, and not the processes that they have started.
 func TestWorldSignal(t *testing.T) {
 	t.Parallel()
-	c := New(t)
+	c := OneServer(t)
 	startHost(t, c, "machine-a", "--world", "w")
 	dir := c.create(t, "w", 2, `trap 'echo $RANK >>$DIR/got' USR1; echo up >$DIR/up.$RANK; while :; do sleep 0.1; done`)
 	c.Eventually("both traps", func() bool {
@@ -270,7 +270,7 @@ func children(t *testing.T, pid int) (pids []int) {
 // processes, and one that ends meanwhile is reported by the next agent.
 func TestHost_AgentIsReplaced(t *testing.T) {
 	t.Parallel()
-	c := New(t)
+	c := OneServer(t)
 	a, dirA := startHost(t, c, "machine-a", "--slots", "4")
 	dir := c.create(t, "w", 3, `
 echo $$ > $DIR/$RANK.pid
@@ -321,7 +321,7 @@ echo "rank $RANK ends"`, "--procs-per-host", "3")
 // lives, and replaces it with --take-over.
 func TestHost_TwoAgentsWithOneName(t *testing.T) {
 	t.Parallel()
-	c := New(t)
+	c := OneServer(t)
 	first, _ := startHost(t, c, "machine-a")
 	dir := c.create(t, "w", 2, family)
 	c.wait(t, 0, "w", "live")
@@ -348,7 +348,7 @@ func TestHost_TwoAgentsWithOneName(t *testing.T) {
 // takes its place. It gets work again when an operator says so.
 func TestHost_FailsItsCheck(t *testing.T) {
 	t.Parallel()
-	c := New(t)
+	c := OneServer(t)
 	mended := filepath.Join(t.TempDir(), "mended")
 	bad, _ := startHost(t, c, "machine-a", "--check", "echo checking; test -e "+mended+" || { echo no GPU; exit 3; }")
 	good, _ := startHost(t, c, "machine-b", "--check", "test $(id -u) -ge 0")
@@ -377,7 +377,7 @@ func TestHost_FailsItsCheck(t *testing.T) {
 // TestHost_IsLost: a machine dies. An operator restarts its ranks, and another host runs them.
 func TestHost_IsLost(t *testing.T) {
 	t.Parallel()
-	c := New(t)
+	c := OneServer(t)
 	dies, _ := startHost(t, c, "machine-a", "--keep", "500ms")
 	spare, _ := startHost(t, c, "machine-b")
 	c.joined(dies, spare)
@@ -409,7 +409,7 @@ func TestHost_IsLost(t *testing.T) {
 // other world.
 func TestHost_OfOneWorld(t *testing.T) {
 	t.Parallel()
-	c := New(t)
+	c := OneServer(t)
 	agent, _ := startHost(t, c, "machine-a", "--world", "w")
 	c.joined(agent)
 	c.create(t, "other", 2, "exit 0")
@@ -435,7 +435,7 @@ func TestHost_OfOneWorld(t *testing.T) {
 // and leaves. The cluster does not have to wait for its lease.
 func TestHost_AskedToEnd(t *testing.T) {
 	t.Parallel()
-	c := New(t)
+	c := OneServer(t)
 	first, _ := startHost(t, c, "machine-a")
 	second, _ := startHost(t, c, "machine-b")
 	dir := c.create(t, "w", 4, `trap 'touch $DIR/$RANK.asked; echo had to go; exit 3' TERM; echo $$ > $DIR/$RANK.pid; while :; do sleep 0.1; done`, "--lease", "1m", "--delivery-timeout", "1m")

@@ -218,7 +218,7 @@ func TestRun_OnSeveralNodes(t *testing.T) {
 // then each of its nodes takes part once.
 func TestRun_Again(t *testing.T) {
 	t.Parallel()
-	c := New(t)
+	c := OneServer(t)
 	run := func(t *testing.T, script string, flags ...string) (nodes [2]*Program) {
 		for i := range nodes {
 			args := append([]string{"run", "--servers", c.Addresses(), "--nnodes", "2", "-n", "2", "--world", "job"}, flags...)
@@ -289,7 +289,7 @@ func TestRun_Again(t *testing.T) {
 // while it waits for other nodes. So does an agent, unless it has --stay.
 func TestRun_StateWasRestored(t *testing.T) {
 	t.Parallel()
-	c := New(t)
+	c := OneServer(t)
 	file := filepath.Join(t.TempDir(), "state")
 	code, _, errs := c.Muster("state", "save", file)
 	require.Zero(t, code, errs)

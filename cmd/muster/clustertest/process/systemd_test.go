@@ -59,7 +59,7 @@ func TestSystemd_NeedsNoQuorum(t *testing.T) {
 
 func TestSystemd_ReloadedHost(t *testing.T) {
 	t.Parallel()
-	c := New(t)
+	c := OneServer(t)
 	agent, await := startService(t, "host", "--state-dir", t.TempDir(), "--slots", "4", "--servers", c.Addresses())
 	await("READY=1")
 	c.create(t, "before", 2, "exec sleep 100")
