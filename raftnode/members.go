@@ -181,20 +181,6 @@ func (n *Node) Remove(ctx context.Context, id, successor string) error {
 	})
 }
 
-// transferToAny tries voters in turn. Raft gives each one election timeout, which a slow disk can
-// exceed.
-func (n *Node) transferToAny(ctx context.Context, voters []string) (err error) {
-	const attempts = 10
-	for i := range attempts {
-		err = n.TransferLeadership(ctx, voters[i%len(voters)])
-		if err == nil || errors.Is(err, ErrNotLeader) || ctx.Err() != nil {
-			break
-		}
-		n.sleep(n.cfg.Timeout) // the voter may still win, and writes continue meanwhile
-	}
-	return err
-}
-
 // awaitSuccessor returns the server to promote before another is removed; empty for none. Without a
 // name, that is any healthy non-voter that keeps the number of voters odd.
 func (n *Node) awaitSuccessor(ctx context.Context, removed, name string) (id string, err error) {

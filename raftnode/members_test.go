@@ -147,14 +147,17 @@ func TestMembers_DeadServerIsNotPromoted(t *testing.T) {
 	})
 }
 
+// In an idle cluster, the log of a dead voter is as long as any.
 func TestMembers_LeaderTriesAnotherSuccessor(t *testing.T) {
-	inQuietCluster(t, 0, func(t *testing.T, c *cluster) {
-		leader, others := followers(c)
-		c.RequireConverged()
-		c.Kill(others[0].Name)
-		require.NoError(t, raftnode.TransferToAny(leader.Node, t.Context(), []string{others[0].Name, others[1].Name}))
-		require.Equal(t, others[1].Name, c.Leader().Name)
-	})
+	for dead := range 2 {
+		inQuietCluster(t, 0, func(t *testing.T, c *cluster) {
+			leader, others := followers(c)
+			c.RequireConverged()
+			c.Kill(others[dead].Name)
+			require.NoError(t, leader.Node.HandOver(t.Context()))
+			require.Equal(t, others[1-dead].Name, c.Leader().Name)
+		})
+	}
 }
 
 // The leader dies while it changes the vote of a server. Each of its three followers has received

@@ -2,6 +2,7 @@ package raftnode
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -48,4 +49,30 @@ func (n *Node) TransferLeadership(ctx context.Context, to string) error {
 		return fmt.Errorf("transfer leadership: %w", err)
 	}
 	return nil
+}
+
+// HandOver transfers leadership to any voter. If the one with the longest log is slow or dead, it
+// tries the others. Errors are those of TransferLeadership.
+func (n *Node) HandOver(ctx context.Context) error {
+	voters := []string{""}
+	for _, s := range n.servers() {
+		if s.Voter && s.Name != n.cfg.Name {
+			voters = append(voters, s.Name)
+		}
+	}
+	return n.transferToAny(ctx, voters)
+}
+
+// transferToAny tries voters in turn. Raft gives each one election timeout, which a slow disk can
+// exceed.
+func (n *Node) transferToAny(ctx context.Context, voters []string) (err error) {
+	const attempts = 10
+	for i := range attempts {
+		err = n.TransferLeadership(ctx, voters[i%len(voters)])
+		if err == nil || errors.Is(err, ErrNotLeader) || ctx.Err() != nil {
+			break
+		}
+		n.sleep(n.cfg.Timeout) // the voter may still win, and writes continue meanwhile
+	}
+	return err
 }

@@ -247,7 +247,7 @@ func (n *Node) Close(ctx context.Context) error {
 	n.setReady(false)
 	if _, _, leads := n.system.Serving(); leads && len(n.Members()) > 1 {
 		transfer, cancel := context.WithTimeout(ctx, transferTimeout)
-		if err := n.raft.TransferLeadership(transfer, ""); err != nil {
+		if err := n.raft.HandOver(transfer); err != nil && !errors.Is(err, raftnode.ErrNotLeader) {
 			n.log.Warn("transfer of leadership failed; the other nodes will elect a leader", "error", err)
 		}
 		cancel()
