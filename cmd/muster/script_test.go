@@ -56,6 +56,7 @@ func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir:                filepath.Join("testdata", "script"),
 		RequireUniqueNames: true,
+		WorkdirRoot:        process.MemoryDir(t),
 		Setup: func(env *testscript.Env) error {
 			// The plain binary starts several times faster than this one does with the race detector.
 			bin := filepath.Dir(process.Binary(t))
@@ -75,7 +76,7 @@ func TestScripts(t *testing.T) {
 			return os.WriteFile(filepath.Join(env.WorkDir, "labels65"), []byte(labelFlags(65)), 0o600)
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"exits": exits, "eventually": eventually, "number": number, "alter": alter, "truncate": truncate, "fetch": fetch,
+			"exits": exits, "eventually": eventually, "alter": alter, "truncate": truncate, "fetch": fetch,
 		},
 	})
 }
@@ -193,19 +194,6 @@ func eventually(ts *testscript.TestScript, neg bool, args []string) {
 			ts.Fatalf("waited %v for %s", scriptTimeout, args[0])
 		}
 	}
-}
-
-// number prints the state number and the number of worlds.
-func number(ts *testscript.TestScript, neg bool, args []string) {
-	if neg || len(args) > 0 {
-		ts.Fatalf("usage: number")
-	}
-	ts.Check(ts.Exec("muster", "status"))
-	lines := regexp.MustCompile(`(?m)^(Number|Worlds): .*$`).FindAllString(ts.ReadFile("stdout"), -1)
-	if len(lines) != 2 {
-		ts.Fatalf("status shows no number and worlds")
-	}
-	fmt.Fprintln(ts.Stdout(), strings.Join(lines, "\n"))
 }
 
 // fetch URL prints the body of an HTTP response.

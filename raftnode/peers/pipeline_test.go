@@ -106,7 +106,9 @@ func TestPipeline_AnnouncesCommits(t *testing.T) {
 		sent := len(inner.sent)
 		transport.Committed(11, 3, true)
 		synctest.Wait()
+		p.sending <- struct{}{} // the timer is not ordered after this read otherwise
 		require.Len(t, inner.sent, sent, "a busy leader waits for its next entry")
+		<-p.sending
 		time.Sleep(busyDelay)
 		synctest.Wait()
 		require.Len(t, inner.sent, sent+1)

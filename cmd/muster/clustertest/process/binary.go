@@ -12,6 +12,8 @@ import (
 	"sync"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"muster/cmd/bench/local"
 	"muster/transport/tlsconf"
 )
@@ -56,6 +58,20 @@ func Binary(t testing.TB) string {
 		t.Fatal(err)
 	}
 	return path
+}
+
+// MemoryDir returns a temporary directory in memory if there is room, and else one on the disk. A
+// disk that the linker shares can stall for seconds, and end a term. Tests of crashes use a disk.
+func MemoryDir(t testing.TB) string {
+	const memory, room, noExec = "/dev/shm", 4 << 30, 8 // ST_NOEXEC
+	var stat unix.Statfs_t
+	if unix.Statfs(memory, &stat) == nil && stat.Flags&noExec == 0 && stat.Bavail*uint64(stat.Bsize) >= room {
+		if dir, err := os.MkdirTemp(memory, "muster-test-"); err == nil {
+			t.Cleanup(func() { _ = os.RemoveAll(dir) })
+			return dir
+		}
+	}
+	return t.TempDir()
 }
 
 // muster runs a verb of the command line.

@@ -4,8 +4,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-
-	"golang.org/x/sys/unix"
 )
 
 // Server is one node's program, running or not.
@@ -20,23 +18,9 @@ type Server struct {
 // NewServer returns a server that does not run yet, with a data directory of its own.
 func NewServer(t testing.TB, name, address string, flags ...string) *Server {
 	t.Helper()
-	s := &Server{Address: address, Dir: filepath.Join(memoryDir(t), name), flags: flags}
+	s := &Server{Address: address, Dir: filepath.Join(MemoryDir(t), name), flags: flags}
 	s.init(t, name)
 	return s
-}
-
-// memoryDir returns a temporary directory in memory if there is room, and else one on the disk. An
-// idle cluster spends a sixth of its time in fsync. Tests of crashes use NewIn with a real disk.
-func memoryDir(t testing.TB) string {
-	const memory, room = "/dev/shm", 4 << 30
-	var stat unix.Statfs_t
-	if unix.Statfs(memory, &stat) == nil && stat.Bavail*uint64(stat.Bsize) >= room {
-		if dir, err := os.MkdirTemp(memory, "muster-test-"); err == nil {
-			t.Cleanup(func() { _ = os.RemoveAll(dir) })
-			return dir
-		}
-	}
-	return t.TempDir()
 }
 
 // Start starts a server that does not run, over the data that it has.
