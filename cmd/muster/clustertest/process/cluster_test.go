@@ -18,6 +18,9 @@ import (
 // settings are short, for tests: a lease is as short as may be with some room for a busy machine.
 var settings = []string{"--report-interval", "500ms", "--lease", "4s", "--grace", "2s", "--proc-timeout", "2s", "--stop-margin", "1s", "--open-metrics"}
 
+// quickElections is the flag for tests that make a leader hang. It has the default of servers.
+const quickElections = "--election-timeout=200ms"
+
 // Cluster is some server processes on loopback. Its methods are for the test's goroutine, and fail
 // the test.
 type Cluster struct {
@@ -28,10 +31,11 @@ type Cluster struct {
 	client *client.Client // for the cluster's own questions
 }
 
-// New starts three servers n1, n2 and n3 with flags, and waits until they have a leader.
+// New starts three servers n1, n2 and n3 with flags, and waits until they have a leader. Their
+// election timeout is long, so that they idle cheaply and a busy machine causes no election.
 func New(t testing.TB, flags ...string) *Cluster {
 	t.Helper()
-	return newCluster(t, 3, "", flags)
+	return newCluster(t, 3, "", append([]string{"--election-timeout", "1s"}, flags...))
 }
 
 // OneServer is New with a single server, for tests of agents and programs that need no election.
@@ -40,7 +44,7 @@ func OneServer(t testing.TB, flags ...string) *Cluster {
 	return newCluster(t, 1, "", flags)
 }
 
-// NewIn is New with the data of all servers below dir.
+// NewIn is New with the default election timeout, and the data of all servers below dir.
 func NewIn(t testing.TB, dir string, flags ...string) *Cluster {
 	t.Helper()
 	return newCluster(t, 3, dir, flags)

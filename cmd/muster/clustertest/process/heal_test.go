@@ -135,7 +135,7 @@ func TestHeal_RanksAndLeader(t *testing.T) {
 }
 
 func healRanksAndLeader(t *testing.T, script, hangAfter string) {
-	c := New(t)
+	c := New(t, quickElections)
 	a, _ := startHost(t, c, "machine-a")
 	b, _ := startHost(t, c, "machine-b")
 	c.joined(a, b)

@@ -19,7 +19,7 @@ import (
 // resumes, it follows, and no member has expired. Then all three servers hang for as long, and
 // again no member expires.
 func TestPausedLeader_ExpiresNobody(t *testing.T) {
-	c := New(t, "--report-interval", "250ms", "--lease", "3s", "--grace", "1s")
+	c := New(t, quickElections, "--report-interval", "250ms", "--lease", "3s", "--grace", "1s")
 	const longer = 3500 * time.Millisecond // than a lease
 	l := newLoad(0, c.Client(), new(atomic.Int64), rand.Uint64())
 	require.NoError(t, l.createCrew())

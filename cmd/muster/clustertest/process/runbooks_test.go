@@ -167,7 +167,7 @@ func TestRunbook_DamagedFiles(t *testing.T) {
 // TestDamagedLog_IsNotReplicated: a leader that reads a damaged entry for a follower ends instead.
 func TestDamagedLog_IsNotReplicated(t *testing.T) {
 	t.Parallel()
-	c := New(t, "--election-timeout", "1s")
+	c := New(t)
 	leader := c.Leader()
 	late := c.Servers[(slices.Index(c.Servers, leader)+1)%3]
 	late.Kill()

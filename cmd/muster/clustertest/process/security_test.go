@@ -159,7 +159,7 @@ func TestSecret_LostOnAllNodes(t *testing.T) {
 // TestFlood_CostsNoElection replays one greeting as fast as this machine can. Each costs the leader
 // half a handshake.
 func TestFlood_CostsNoElection(t *testing.T) {
-	c := New(t, "--election-timeout", "1s") // other tests load the machine, too
+	c := New(t)
 	leader, term := c.Leader(), c.leadingTerm()
 	m, err := c.client.Join(t.Context(), client.MemberConfig{World: "w"})
 	require.NoError(t, err)

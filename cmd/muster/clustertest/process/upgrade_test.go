@@ -46,7 +46,7 @@ func TestUpgrade_FromTheLastRelease(t *testing.T) {
 	if old == "" {
 		t.Skip("make test-upgrade: it builds an older binary")
 	}
-	c := New(t, "--snapshot-bytes", "2000", "--election-timeout", "1s")
+	c := New(t, "--snapshot-bytes", "2000")
 	for _, s := range c.Servers {
 		s.Kill()
 		s.Wipe()
@@ -100,7 +100,7 @@ func TestUpgrade_RulesMove(t *testing.T) {
 		t.Skip("make test-upgrade: it builds a newer binary")
 	}
 	newer := withNextRules(t)
-	c := New(t, "--election-timeout", "1s")
+	c := New(t)
 	startHost(t, c, "machine-a")
 	finish := startJob(t, c)
 	s := c.Leader()
