@@ -1,12 +1,18 @@
 """Requests to stop, which arrive as signals or as orders of the cluster."""
 
 import atexit
+import math
 import os
 import queue
 import signal
 import threading
+import time
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
+
+# The longest sleep of a wait, in seconds. The kernel may give a signal to any thread, and Python
+# only runs the handler when the main thread wakes up.
+_SIGNAL_POLL = 0.1
 
 
 class Stop(NamedTuple):
@@ -38,10 +44,14 @@ class Latch:
     def wait(self, timeout: float | None) -> Stop | None:
         stops: queue.SimpleQueue[Stop] = queue.SimpleQueue()
         self.listen(stops.put)
+        deadline = time.monotonic() + (math.inf if timeout is None else timeout)
         try:
-            return stops.get(timeout=timeout)
-        except queue.Empty:
-            return None
+            while True:
+                try:
+                    return stops.get(timeout=min(max(deadline - time.monotonic(), 0), _SIGNAL_POLL))
+                except queue.Empty:
+                    if time.monotonic() >= deadline:
+                        return None
         finally:
             self.listeners.remove(stops.put)
 

@@ -111,6 +111,16 @@ class Members(unittest.TestCase):
         self.assertEqual((child.communicate(timeout=PATIENCE)[0], child.returncode), (b"received SIGTERM\n", 0))
         self.assertEqual(operator.procs("expires"), [])
 
+    def test_sigterm_reaches_another_thread(self):
+        program = """
+import muster, signal, threading
+with muster.join("threads", 0) as me:
+    threading.Timer(0.5, lambda: signal.pthread_kill(threading.get_ident(), signal.SIGTERM)).start()
+    print(me.wait().reason)
+"""
+        operator.create_world("threads")
+        self.assertEqual(subprocess.check_output([sys.executable, "-c", program], timeout=PATIENCE), b"received SIGTERM\n")
+
 
 class Hosted(unittest.TestCase):
     def test_progress_and_drain(self):
