@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -27,8 +28,14 @@ func contents(t *testing.T, dir string) map[string]string {
 			sums[name] = "directory"
 			return err
 		}
-		b, err := os.ReadFile(filepath.Join(dir, name))
-		sums[name] = fmt.Sprintf("%x", sha256.Sum256(b))
+		f, err := os.Open(filepath.Join(dir, name))
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		sum := sha256.New()
+		_, err = io.Copy(sum, f)
+		sums[name] = fmt.Sprintf("%x", sum.Sum(nil))
 		return err
 	}))
 	return sums

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -31,9 +32,9 @@ func checkWAL(dir string) error {
 		return err
 	}
 	path := filepath.Join(dir, names[len(names)-1])
-	b, err := os.ReadFile(path)
+	b, read, err := readSegment(path)
 	if errors.Is(err, syscall.EIO) {
-		return &Damage{Path: path, Offset: int64(len(b)), Cause: err}
+		return &Damage{Path: path, Offset: int64(read), Cause: err}
 	} else if err != nil {
 		return err
 	}
@@ -41,6 +42,28 @@ func checkWAL(dir string) error {
 		return &Damage{Path: path, Offset: int64(end), Cause: errors.New("a write does not match its checksum, and later ones follow")}
 	}
 	return nil
+}
+
+// readSegment returns a segment without the blocks of zeros at its end, which are most of a new
+// one. read is the number of bytes that it could read.
+func readSegment(path string) (b []byte, read int, err error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, 0, err
+	}
+	defer f.Close()
+	block, zeros := make([]byte, 64<<10), make([]byte, 64<<10)
+	for err == nil {
+		var n int
+		if n, err = io.ReadFull(f, block); !bytes.Equal(block[:n], zeros[:n]) {
+			b = append(append(b, make([]byte, read-len(b))...), block[:n]...)
+		}
+		read += n
+	}
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		err = nil
+	}
+	return b, read, err
 }
 
 // segmentNames returns them in order. Each begins with the index of its first entry.
