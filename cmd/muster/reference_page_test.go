@@ -40,7 +40,7 @@ const stateDir = "muster"
 
 func newPage(t *testing.T) *page {
 	process.Binary(t) // builds it, which may take longer than the time limit of a line
-	dir := process.MemoryDir(t)
+	dir := t.TempDir()
 	pairs := [][2]string{{"/var/lib/muster", filepath.Join(dir, stateDir)}, {"/srv", filepath.Join(dir, "srv")}}
 	require.NoError(t, tlsconf.WritePrivate(filepath.Join(dir, stateDir, "secret"), tlsconf.NewSecret().Text()))
 	base := freeRow(t, 3)

@@ -56,7 +56,6 @@ func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir:                filepath.Join("testdata", "script"),
 		RequireUniqueNames: true,
-		WorkdirRoot:        process.MemoryDir(t),
 		Setup: func(env *testscript.Env) error {
 			// The plain binary starts several times faster than this one does with the race detector.
 			bin := filepath.Dir(process.Binary(t))

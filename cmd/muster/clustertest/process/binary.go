@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 
@@ -60,18 +61,32 @@ func Binary(t testing.TB) string {
 	return path
 }
 
-// MemoryDir returns a temporary directory in memory if there is room, and else one on the disk. A
-// disk that the linker shares can stall for seconds, and end a term. Tests of crashes use a disk.
-func MemoryDir(t testing.TB) string {
-	const memory, room, noExec = "/dev/shm", 4 << 30, 8 // ST_NOEXEC
-	var stat unix.Statfs_t
-	if unix.Statfs(memory, &stat) == nil && stat.Flags&noExec == 0 && stat.Bavail*uint64(stat.Bsize) >= room {
-		if dir, err := os.MkdirTemp(memory, "muster-test-"); err == nil {
-			t.Cleanup(func() { _ = os.RemoveAll(dir) })
-			return dir
-		}
+// diskTemp is the directory for temporary files before Main has moved them.
+var diskTemp = os.TempDir()
+
+// DiskDir is t.TempDir on a real disk, for tests of crashes.
+func DiskDir(t testing.TB) string {
+	dir, err := os.MkdirTemp(diskTemp, "muster-test-")
+	if err != nil {
+		t.Fatal(err)
 	}
-	return t.TempDir()
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	return dir
+}
+
+// moveTemp gives the tests and their processes a new directory for temporary files, in memory if
+// there is room. A disk that other tests share can stall for seconds, and so stop a whole cluster.
+func moveTemp() (dir string, err error) {
+	const memory, room, noExec = "/dev/shm", 4 << 30, 8 // ST_NOEXEC
+	parent := os.TempDir()
+	var stat unix.Statfs_t
+	if !strings.HasPrefix(parent, memory) && unix.Statfs(memory, &stat) == nil && stat.Flags&noExec == 0 && stat.Bavail*uint64(stat.Bsize) >= room {
+		parent = memory
+	}
+	if dir, err = os.MkdirTemp(parent, "muster-"); err != nil {
+		return "", err
+	}
+	return dir, errors.Join(os.Chmod(dir, os.ModeSticky|0o777), os.Setenv("TMPDIR", dir), os.Setenv("GOTMPDIR", dir))
 }
 
 // muster runs a verb of the command line.
@@ -89,23 +104,20 @@ func muster(t testing.TB, servers string, args []string) (code int, out, errs st
 	return cmd.ProcessState.ExitCode(), stdout.String(), stderr.String()
 }
 
-// Main runs a package's tests, removes what Binary built, and gives the exit code.
+// Main runs a package's tests, removes their temporary files, and returns the exit code.
 func Main(m interface{ Run() int }) int {
-	state, err := os.MkdirTemp("", "muster-state-") // so that tests do not touch the user's secret
+	temp, err := moveTemp()
+	defer os.RemoveAll(temp)
 	if err == nil {
-		defer os.RemoveAll(state)
+		state := filepath.Join(temp, "state") // so that tests do not touch the user's secret
 		config, _ := os.UserConfigDir()
 		goEnv := cmp.Or(os.Getenv("GOENV"), filepath.Join(config, "go", "env"))
-		err = errors.Join(os.Setenv("XDG_STATE_HOME", state), os.Setenv("GOENV", goEnv), os.Setenv("XDG_CONFIG_HOME", state),
+		err = errors.Join(os.Mkdir(state, 0o700), os.Setenv("XDG_STATE_HOME", state), os.Setenv("GOENV", goEnv), os.Setenv("XDG_CONFIG_HOME", state),
 			tlsconf.WritePrivate(tlsconf.UserSecretPath(), tlsconf.NewSecret().Text()))
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
-	code := m.Run()
-	if binaryDir != "" {
-		_ = os.RemoveAll(binaryDir)
-	}
-	return code
+	return m.Run()
 }

@@ -33,7 +33,7 @@ func killAnyNode(t *testing.T, rounds int, flags ...string) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	random := rand.New(rand.NewPCG(seed, 0))
-	c := NewIn(t, t.TempDir(), append(flags, "--snapshot-bytes", "50000")...) // small enough that nodes also start from snapshots
+	c := NewIn(t, DiskDir(t), append(flags, "--snapshot-bytes", "50000")...) // small enough that nodes also start from snapshots
 
 	var acked atomic.Int64
 	var loads []*load

@@ -48,7 +48,7 @@ func startBinary(t testing.TB, binary, name string, args ...string) *Program {
 }
 
 func (p *Program) init(t testing.TB, name string) {
-	p.Name, p.t, p.binary, p.log = name, t, cmp.Or(p.binary, Binary(t)), filepath.Join(MemoryDir(t), name+".log")
+	p.Name, p.t, p.binary, p.log = name, t, cmp.Or(p.binary, Binary(t)), filepath.Join(t.TempDir(), name+".log")
 	t.Cleanup(p.cleanup)
 }
 

@@ -30,7 +30,7 @@ func lines(dir, name string) (counts [4]int) {
 // time. The next run starts afterwards, however many restarts come meanwhile.
 func TestRestart_OfProgramsThatEndSlowly(t *testing.T) {
 	t.Parallel()
-	c := NewIn(t, t.TempDir())
+	c := NewIn(t, DiskDir(t))
 	a, _ := startHost(t, c, "machine-a", "--world", "w")
 	b, _ := startHost(t, c, "machine-b", "--world", "w")
 	dir := c.create(t, "w", 4, slowly, "--grace", "20s")

@@ -18,7 +18,7 @@ type Server struct {
 // NewServer returns a server that does not run yet, with a data directory of its own.
 func NewServer(t testing.TB, name, address string, flags ...string) *Server {
 	t.Helper()
-	s := &Server{Address: address, Dir: filepath.Join(MemoryDir(t), name), flags: flags}
+	s := &Server{Address: address, Dir: filepath.Join(t.TempDir(), name), flags: flags}
 	s.init(t, name)
 	return s
 }

@@ -38,7 +38,7 @@ func TestTorture(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	random := rand.New(rand.NewPCG(seed, 0))
-	c := NewIn(t, t.TempDir())
+	c := NewIn(t, DiskDir(t))
 	var agents []*Program
 	var dirs []hostDir
 	for i := range hosts {
