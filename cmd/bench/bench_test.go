@@ -22,6 +22,7 @@ func TestMain(m *testing.M) { os.Exit(process.Main(m)) }
 // run calls test with three servers and a client of the leader.
 func run(t *testing.T, test func(ctx context.Context, c *cluster.Cluster, m *members.Client)) {
 	require.NoError(t, cluster.Run(t.Context(), process.Binary(t), 2*time.Minute, func(ctx context.Context, c *cluster.Cluster) error {
+		c.Flags = []string{"--election-timeout", "1s"} // a load generator ends at an election, which a busy machine may cause
 		require.NoError(t, c.Start(ctx))
 		m, err := members.Dial(ctx, c.Root())
 		require.NoError(t, err)
