@@ -147,17 +147,56 @@ func TestMembers_DeadServerIsNotPromoted(t *testing.T) {
 	})
 }
 
-// In an idle cluster, the log of a dead voter is as long as any.
 func TestMembers_LeaderTriesAnotherSuccessor(t *testing.T) {
+	inQuietCluster(t, 0, func(t *testing.T, c *cluster) {
+		leader, others := followers(c)
+		c.RequireConverged()
+		c.Kill(others[0].Name)
+		require.NoError(t, raftnode.TransferToAny(leader.Node, t.Context(), []string{others[0].Name, others[1].Name}))
+		require.Equal(t, others[1].Name, c.Leader().Name)
+	})
+}
+
+// In an idle cluster, the log of a dead voter is as long as any.
+func TestHandOver_PassesADeadVoter(t *testing.T) {
 	for dead := range 2 {
 		inQuietCluster(t, 0, func(t *testing.T, c *cluster) {
 			leader, others := followers(c)
 			c.RequireConverged()
 			c.Kill(others[dead].Name)
+			began := time.Now()
 			require.NoError(t, leader.Node.HandOver(t.Context()))
+			require.Less(t, time.Since(began), 100*time.Millisecond)
 			require.Equal(t, others[1-dead].Name, c.Leader().Name)
 		})
 	}
+}
+
+// The leader only reaches the voter that it demotes. Its heartbeats must end with its term.
+func TestMembers_LeaderIsCutOffDuringChange(t *testing.T) {
+	inCluster(t, clusterConfig{Nodes: 4}, func(t *testing.T, c *cluster) {
+		leader, others := followers(c)
+		c.RequireConverged()
+		for _, m := range others[1:] {
+			c.Network.Cut(leader.Address, m.Address)
+		}
+		began := time.Now()
+		leader.Node.Raft().DemoteVoter(raft.ServerID(others[0].memory.Identity().ServerID), 0, 0)
+		c.Eventually("another leader", func() bool { return slices.ContainsFunc(others, func(m *member) bool { return m.Term() != nil }) })
+		require.Less(t, time.Since(began), 2500*time.Millisecond)
+	})
+}
+
+// The order to take over the leadership may arrive after a demotion.
+func TestMembers_NonvoterDoesNotStand(t *testing.T) {
+	inCluster(t, clusterConfig{Nodes: 4}, func(t *testing.T, c *cluster) {
+		leader, others := followers(c)
+		from, to := []byte(leader.memory.Identity().ServerID), others[0].memory.Identity().ServerID
+		require.NoError(t, leader.Node.Raft().DemoteVoter(raft.ServerID(to), 0, 0).Error())
+		c.RequireConverged()
+		order := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: from, Addr: from}}
+		require.ErrorContains(t, leader.Node.Transport().TimeoutNow(raft.ServerID(to), raft.ServerAddress(to), order, &raft.TimeoutNowResponse{}), "no vote")
+	})
 }
 
 // The leader dies while it changes the vote of a server. Each of its three followers has received

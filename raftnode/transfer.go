@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -51,16 +52,18 @@ func (n *Node) TransferLeadership(ctx context.Context, to string) error {
 	return nil
 }
 
-// HandOver transfers leadership to any voter. If the one with the longest log is slow or dead, it
-// tries the others. Errors are those of TransferLeadership.
+// HandOver transfers leadership to the voter with the longest log. If that fails, for example
+// because it is dead, it tries each voter once. Errors are those of TransferLeadership.
 func (n *Node) HandOver(ctx context.Context) error {
-	voters := []string{""}
+	const pause = 10 * time.Millisecond // Raft reports a failure just before it accepts another transfer
+	err := n.TransferLeadership(ctx, "")
 	for _, s := range n.servers() {
-		if s.Voter && s.Name != n.cfg.Name {
-			voters = append(voters, s.Name)
+		if s.Voter && s.Name != n.cfg.Name && err != nil && !errors.Is(err, ErrNotLeader) && ctx.Err() == nil {
+			n.sleep(pause)
+			err = n.TransferLeadership(ctx, s.Name)
 		}
 	}
-	return n.transferToAny(ctx, voters)
+	return err
 }
 
 // transferToAny tries voters in turn. Raft gives each one election timeout, which a slow disk can

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -107,9 +108,8 @@ func (t *Transport) forward() {
 	}
 }
 
-// intercept answers requests that Raft must not see: invalid ones; requests for votes, and orders
-// to stand for election, while the fence forbids them; and pre-votes of new voters, or that
-// Config.PreVote answers.
+// intercept answers requests that Raft must not see. Those are invalid ones, and requests for votes
+// or orders to stand for election that this node may not follow. It also answers some pre-votes.
 func (t *Transport) intercept(rpc raft.RPC) bool {
 	if err := t.checkRequest(rpc); err != nil {
 		refuse(rpc, err)
@@ -128,6 +128,10 @@ func (t *Transport) intercept(rpc raft.RPC) bool {
 	case *raft.TimeoutNowRequest:
 		if !fence.MayLead() {
 			rpc.Respond(nil, errFenced)
+			return true
+		}
+		if !slices.Contains(t.network.cfg.Voters(), string(t.LocalAddr())) { // Raft would stand anyway
+			rpc.Respond(nil, errors.New("this server has no vote"))
 			return true
 		}
 	case *raft.RequestPreVoteRequest:

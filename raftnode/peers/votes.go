@@ -9,15 +9,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft refuses its vote to a candidate that is no voter in its own configuration, and such a server
-// does not stand for election. If the leader dies during a change of the voters, the server with
-// the newest log may be one of those. Then no candidate can win, although a majority is connected
-// (Ongaro's dissertation, 4.1 and 4.2.2). The two rules below prevent that.
+// In hashicorp/raft, a server refuses a candidate that its configuration does not list as a voter.
+// A server without a vote does not stand for election. If the leader dies during a change of the
+// voters, either may affect the server with the newest log. Then no candidate can win, even with a
+// majority (Ongaro's dissertation, 4.1 and 4.2.2). isNewVoter and awaitDemotion prevent that.
 
 // commitPollInterval separates two checks of whether a configuration is committed.
 const commitPollInterval = time.Millisecond
 
-// isNewVoter reports whether a candidate has got its vote in an entry that this node lacks. Only
+// isNewVoter reports whether a candidate was promoted by an entry that this node lacks. Only
 // voters stand for election, so a newer log is enough to show that.
 func (n *Network) isNewVoter(candidate []byte, last position) bool {
 	return !slices.Contains(n.cfg.Voters(), string(candidate)) && n.isNewer(last)
@@ -29,8 +29,8 @@ func (n *Network) isNewer(last position) bool {
 	return err != nil || cmp.Or(cmp.Compare(last.term, term), cmp.Compare(last.index, index)) > 0
 }
 
-// awaitDemotion waits for the commit of an entry that leaves its receiver without a vote. Until
-// then the receiver may be needed as a candidate, and the commit does not depend on it.
+// awaitDemotion delays an entry that leaves its receiver without a vote, until the leader has
+// applied it. Before the commit, which does not depend on it, the receiver may have to stand.
 func (t *Transport) awaitDemotion(receiver raft.ServerID, req *raft.AppendEntriesRequest) error {
 	for _, e := range req.Entries {
 		if e.Type != raft.LogConfiguration || e.Index <= req.LeaderCommitIndex || hasVote(receiver, e) {
@@ -41,7 +41,8 @@ func (t *Transport) awaitDemotion(receiver raft.ServerID, req *raft.AppendEntrie
 			continue
 		}
 		for deadline := time.Now().Add(rpcTimeout); !t.isCommitted(e.Index, req.Term); {
-			if time.Now().After(deadline) {
+			// A deposed leader sends heartbeats until this returns, which prevents an election.
+			if time.Now().After(deadline) || t.network.cfg.Leader() != t.network.cfg.Self.Name {
 				return errors.New("the change of the members is not committed yet")
 			}
 			select {
@@ -54,7 +55,7 @@ func (t *Transport) awaitDemotion(receiver raft.ServerID, req *raft.AppendEntrie
 	return nil
 }
 
-// isCommitted reports whether the leader of a term has committed its log up to an index.
+// isCommitted reports whether the leader of a term has applied its log up to an index.
 func (t *Transport) isCommitted(index, term uint64) bool {
 	at := t.committed.Load()
 	return at != nil && at.term == term && at.index >= index

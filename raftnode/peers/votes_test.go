@@ -29,7 +29,8 @@ func TestAwaitDemotion(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				transport := &Transport{network: &Network{cfg: Config{Voters: func() []string { return c.voters }}}}
+				transport := &Transport{network: &Network{cfg: Config{Self: Peer{Name: "a"},
+					Voters: func() []string { return c.voters }, Leader: func() string { return "a" }}}}
 				data := raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: "a"}, {ID: "b", Suffrage: c.suffrage}}})
 				defer time.AfterFunc(time.Second, func() { transport.Committed(c.committed.index, c.committed.term, false) }).Stop()
 				start := time.Now()

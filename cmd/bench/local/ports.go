@@ -10,9 +10,9 @@ import (
 // reservations keeps the UDP sockets of FreeAddresses open.
 var reservations sync.Map
 
-// FreeAddresses returns n loopback addresses with consecutive free TCP ports. They stay free while
-// their servers are down. They lie below the ports of ranks and of outgoing connections, and no
-// other call in any process returns them until this process ends.
+// FreeAddresses returns n loopback addresses with consecutive free TCP ports. They lie below the
+// ports of ranks and of outgoing connections. No other call in any process returns them until this
+// process ends, even while their servers are down.
 func FreeAddresses(n int) (addresses []string, err error) {
 	const first, last, tries = 20000, 29000, 1000
 	for range tries {

@@ -3,7 +3,7 @@ package process
 import (
 	"context"
 	"math/rand/v2"
-	"strings"
+	"regexp"
 	"sync/atomic"
 	"testing"
 
@@ -39,7 +39,7 @@ func TestServer_SIGTERM_HandsOver(t *testing.T) {
 
 	// A successor that a busy machine stalls for an election timeout misses its turn.
 	for round, handovers := 0, 0; handovers < 2; round++ {
-		require.Less(t, round, 6, "the successors had to find out by silence")
+		require.Less(t, round, 6, "the successors had to find out by themselves")
 		leader := c.Leader()
 		began := map[string]int{} // what the logs said before
 		for _, s := range c.Servers {
@@ -49,9 +49,8 @@ func TestServer_SIGTERM_HandsOver(t *testing.T) {
 		require.Contains(t, leader.Log()[began[leader.Name]:], "stopping: transferring leadership")
 		heir := c.Leader()
 		require.NotEqual(t, leader.Name, heir.Name)
-		// A node that receives leadership skips the pre-vote, with which it would ask about a silent
-		// leader.
-		if log := heir.Log()[began[heir.Name]:]; strings.Contains(log, "election won") && !strings.Contains(log, "pre-vote successful") {
+		log := leader.Log()[began[leader.Name]:] + heir.Log()[began[heir.Name]:]
+		if !regexp.MustCompile("transfer of leadership failed|the leader has crashed|pre-vote successful").MatchString(log) {
 			handovers++
 		}
 		progress()
