@@ -26,8 +26,7 @@ func Bubble(t *testing.T, configure func(*node.Config), test func(t *testing.T, 
 	})
 }
 
-// OneNode is Bubble with a single node, for tests that neither disturb nor compare nodes. It takes
-// a third of the processor time.
+// OneNode is Bubble with a single node, for tests that neither disturb nor compare nodes.
 func OneNode(t *testing.T, configure func(*node.Config), test func(t *testing.T, c *Cluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, configure)
