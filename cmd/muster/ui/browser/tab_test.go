@@ -3,6 +3,7 @@ package browser
 import (
 	"context"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"net/url"
 	"os"
@@ -41,6 +42,14 @@ type tab struct {
 	problems []string
 }
 
+var delay = flag.Duration("delay", 0, "longest random delay of a page's calls, which shows whether a test acts too early")
+
+// delayed is the script of -delay. Most calls stay quick, so that they overtake the others.
+const delayed = `{
+	const send = fetch, pause = () => new Promise(done => setTimeout(done, %d * Math.random() ** 4));
+	window.fetch = (...args) => pause().then(() => send(...args)).finally(pause);
+}`
+
 // open opens a tab in front of the others. The scripts run before those of each page.
 func (s *stage) open(url string, scripts ...string) *tab {
 	ctx := s.browser
@@ -50,6 +59,9 @@ func (s *stage) open(url string, scripts ...string) *tab {
 	p := &tab{t: s.t, ctx: ctx}
 	s.tabs = append(s.tabs, p)
 	require.NoError(s.t, chromedp.Listen(ctx, p.listener(s.Addresses[0])))
+	if *delay > 0 {
+		scripts = append([]string{fmt.Sprintf(delayed, delay.Milliseconds())}, scripts...)
+	}
 	for _, script := range scripts {
 		call(p, page.AddScriptToEvaluateOnNewDocument, page.AddScriptToEvaluateOnNewDocumentParams{Source: script})
 	}
@@ -126,8 +138,9 @@ func (p *tab) until(expression string, args ...any) {
 	p.t.Helper()
 	if !poll(func() bool { return eval[bool](p, "Boolean("+expression+")", args...) }) {
 		p.keep("failed")
-		p.t.Fatalf("timeout while waiting for %s with %v; problems: %q; the page shows:\n%.2500s",
-			expression, args, p.complaints(), eval[string](p, "location.hash + document.body.innerText"))
+		// The cause comes last, since the end of a log is what gets read.
+		p.t.Logf("the page shows: %.2500s", eval[string](p, `location.hash + document.body.innerText.replace(/\n+/g, " | ")`))
+		p.t.Fatalf("timeout while waiting for %s with %v; problems: %q", expression, args, p.complaints())
 	}
 }
 
@@ -164,23 +177,28 @@ func (p *tab) visit(fragment string) {
 	p.miss(".loading", "")
 }
 
-// click clicks or taps an element. New data can move it in between, so a click that misses is
-// discarded and repeated.
+// focus gives an element the keyboard. chromedp.Focus would also match the selector as plain text.
+func (p *tab) focus(selector, text string) {
+	p.t.Helper()
+	p.until(`(e => e && (e.focus(), e === document.activeElement))(`+match+`)`, selector, text)
+}
+
+// click clicks or taps an element. New data can move or replace it in between, so a click that
+// misses is discarded and repeated.
 func (p *tab) click(selector, text string) {
 	p.t.Helper()
-	p.see(selector, text)
 	require.True(p.t, poll(func() bool {
-		at := eval[[2]float64](p, `{
-			const target = `+match+`;
+		p.until(`window.target = `+match, selector, text)
+		p.clickAt(eval[[2]float64](p, `{
 			window.hit = undefined;
-			addEventListener("click", e => { if (!(hit = target.contains(e.target))) e.preventDefault(), e.stopPropagation() }, { capture: true, once: true });
+			window.judge ??= e => { if (!(hit = target.contains(e.target))) e.preventDefault(), e.stopPropagation() };
+			addEventListener("click", judge, { capture: true, once: true });
 			target.scrollIntoView({ block: "nearest" });
-			const box = target.getClientRects()[0];
+			const box = target.getClientRects()[0] ?? new DOMRect();
 			return [box.x + box.width / 2, box.y + box.height / 2];
-		}`, selector, text)
-		p.clickAt(at)
-		p.until("hit !== undefined")
-		return eval[bool](p, "hit")
+		}`))
+		p.until("hit !== undefined || !target.isConnected") // an element that vanishes under the mouse gets no click
+		return eval[bool](p, "hit === true")
 	}), "cannot click %s %s", selector, text)
 }
 
