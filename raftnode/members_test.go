@@ -172,6 +172,19 @@ func TestHandOver_PassesADeadVoter(t *testing.T) {
 	}
 }
 
+// Raft refuses all transfers while its call to a silent voter is open.
+func TestHandOver_PassesASilentVoter(t *testing.T) {
+	for silent := range 2 {
+		inQuietCluster(t, 0, func(t *testing.T, c *cluster) {
+			leader, others := followers(c)
+			c.RequireConverged()
+			c.Isolate(others[silent].Name)
+			require.NoError(t, leader.Node.HandOver(t.Context()))
+			require.Equal(t, others[1-silent].Name, c.Leader().Name)
+		})
+	}
+}
+
 // The leader only reaches the voter that it demotes. Its heartbeats must end with its term.
 func TestMembers_LeaderIsCutOffDuringChange(t *testing.T) {
 	inCluster(t, clusterConfig{Nodes: 4}, func(t *testing.T, c *cluster) {
@@ -196,6 +209,10 @@ func TestMembers_NonvoterDoesNotStand(t *testing.T) {
 		c.RequireConverged()
 		order := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: from, Addr: from}}
 		require.ErrorContains(t, leader.Node.Transport().TimeoutNow(raft.ServerID(to), raft.ServerAddress(to), order, &raft.TimeoutNowResponse{}), "no vote")
+
+		// An order can pass while the demotion is being stored. Then the server must not win.
+		err := others[0].Node.Transport().RequestVote(raft.ServerID(from), raft.ServerAddress(from), &raft.RequestVoteRequest{}, &raft.RequestVoteResponse{})
+		require.ErrorContains(t, err, "no vote")
 	})
 }
 

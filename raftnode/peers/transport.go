@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -130,8 +129,8 @@ func (t *Transport) intercept(rpc raft.RPC) bool {
 			rpc.Respond(nil, errFenced)
 			return true
 		}
-		if !slices.Contains(t.network.cfg.Voters(), string(t.LocalAddr())) { // Raft would stand anyway
-			rpc.Respond(nil, errors.New("this server has no vote"))
+		if !t.isVoter() { // Raft would stand anyway
+			rpc.Respond(nil, errNoVote)
 			return true
 		}
 	case *raft.RequestPreVoteRequest:
@@ -282,6 +281,9 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, address raft.ServerAddress
 func (t *Transport) RequestVote(id raft.ServerID, address raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
 	if !t.network.cfg.Fence.MayLead() {
 		return errFenced
+	}
+	if !t.isVoter() { // it was ordered to stand while it stored its demotion
+		return errNoVote
 	}
 	if err := resend(func() error { return t.NetworkTransport.RequestVote(id, address, req, resp) }); err != nil {
 		return err

@@ -111,6 +111,7 @@ func TestTransport_ImplausibleTermInResponse(t *testing.T) {
 	}()
 	trans := newTransport(newTestNetwork(t), &pipes{dialled: conns, closed: make(chan struct{})})
 	defer trans.Close()
+	trans.network.cfg.Voters = func() []string { return []string{string(trans.LocalAddr())} }
 	for name, err := range map[string]error{
 		"vote":     trans.RequestVote("n2", "n2", &raft.RequestVoteRequest{Term: 1}, &raft.RequestVoteResponse{}),
 		"pre-vote": trans.RequestPreVote("n2", "n2", &raft.RequestPreVoteRequest{Term: 1}, &raft.RequestPreVoteResponse{}),

@@ -17,6 +17,12 @@ import (
 // commitPollInterval separates two checks of whether a configuration is committed.
 const commitPollInterval = time.Millisecond
 
+var errNoVote = errors.New("this server has no vote")
+
+func (t *Transport) isVoter() bool {
+	return slices.Contains(t.network.cfg.Voters(), string(t.LocalAddr()))
+}
+
 // isNewVoter reports whether a candidate was promoted by an entry that this node lacks. Only
 // voters stand for election, so a newer log is enough to show that.
 func (n *Network) isNewVoter(candidate []byte, last position) bool {
