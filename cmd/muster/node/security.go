@@ -177,9 +177,10 @@ func (n *Node) followFiles() {
 	}
 }
 
-// security returns the rules that this node applies to connections.
+// security returns the rules for connections that this node has stored. Commands take them as its
+// confirmation, so they must outlast a crash.
 func (n *Node) security() *musterv1.Security {
-	now := n.guard.now.Load()
+	now := n.cfg.Storage.Identity().Security
 	return &musterv1.Security{Secured: now.Secured, Fingerprint: now.Fingerprint, Previous: now.Previous, Number: now.Number}
 }
 
