@@ -22,7 +22,7 @@ func BenchmarkGroupCommit(b *testing.B) {
 }
 
 func groupCommit(b *testing.B, callers int, store storage.LogKind) {
-	d := newDirs(b)
+	d := &dirs{base: b.TempDir(), addresses: map[string]string{}}
 	d.logs = map[string]storage.LogKind{"n1": store, "n2": store, "n3": store}
 	d.configure = slowTimeout
 	c := d.cluster(b, 3)

@@ -27,7 +27,12 @@ type dirs struct {
 	configure     func(*raftnode.Config)
 }
 
-func newDirs(t testing.TB) *dirs { return &dirs{base: t.TempDir(), addresses: map[string]string{}} }
+func newDirs(t *testing.T) *dirs {
+	base, err := os.MkdirTemp(local.MemoryDir(), "muster-")
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, os.RemoveAll(base)) })
+	return &dirs{base: base, addresses: map[string]string{}}
+}
 
 func (d *dirs) of(name string) string { return filepath.Join(d.base, name) }
 

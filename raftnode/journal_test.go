@@ -1,7 +1,6 @@
 package raftnode_test
 
 import (
-	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -138,12 +137,34 @@ func inCluster(t *testing.T, cfg clusterConfig, f func(t *testing.T, c *cluster)
 	})
 }
 
-// write proposes a line on the leader and requires its outcome.
+// write proposes a line on the leader and requires its outcome. Nodes with files run in real time,
+// where a machine that stalls causes an election.
 func write(t *testing.T, c *cluster, text string) {
 	t.Helper()
-	o, err := c.Leader().Term().Propose(context.Background(), line(text))
+	propose := func() (*musterv1.Outcome, error) { return c.Leader().term.Load().Propose(t.Context(), line(text)) }
+	o, err := propose()
+	if c.cfg.Storage != nil && errors.Is(err, raftnode.ErrNotLeader) {
+		t.Log("write:", err)
+		o, err = propose()
+	}
 	require.NoError(t, err)
 	require.Equal(t, text, o.GetRefusal().GetMessage())
+}
+
+// killUncommitted kills all nodes, so that only the leader's log has the line "uncommitted".
+func killUncommitted(t *testing.T, c *cluster, leader *member) {
+	t.Helper()
+	term, last := leader.Term(), leader.Node.Status().LastIndex
+	for _, m := range c.Running() {
+		if m != leader {
+			c.Kill(m.Name)
+		}
+	}
+	outcome := term.Submit(t.Context(), line("uncommitted"))
+	c.Eventually("the entry", func() bool { return leader.Node.Status().LastIndex > last })
+	c.Kill(leader.Name)
+	_, err := outcome()
+	require.ErrorIs(t, err, raftnode.ErrOutcomeUnknown)
 }
 
 // never fails the test if a condition becomes true within d.

@@ -2,7 +2,6 @@ package raftnode_test
 
 import (
 	"cmp"
-	"context"
 	"os"
 	"path/filepath"
 	"testing"
@@ -53,17 +52,7 @@ func TestWAL_KeepsTheLog(t *testing.T) {
 	write(t, c, "between")
 	for range 3 {
 		old := c.Leader()
-		term := old.Term()
-		for _, m := range c.Running() {
-			if m != old {
-				c.Kill(m.Name)
-			}
-		}
-		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-		_, err := term.Propose(ctx, line("uncommitted"))
-		require.ErrorIs(t, err, context.DeadlineExceeded)
-		cancel()
-		c.Kill(old.Name)
+		killUncommitted(t, c, old)
 		for _, m := range c.Members {
 			if m != old {
 				c.Restart(m.Name)

@@ -2,7 +2,6 @@ package raftnode_test
 
 import (
 	"cmp"
-	"context"
 	"crypto/sha256"
 	"fmt"
 	"io"
@@ -11,7 +10,6 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -73,16 +71,7 @@ func TestRecover(t *testing.T) {
 
 			c.RequireConverged()
 			want, term := slices.Clone(lines(leader)), leader.Node.Status().Term
-			for _, m := range c.Members {
-				if m != leader {
-					c.Kill(m.Name)
-				}
-			}
-			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-			defer cancel()
-			_, err = leader.Term().Propose(ctx, line("uncommitted"))
-			require.ErrorIs(t, err, context.DeadlineExceeded)
-			c.Kill(leader.Name)
+			killUncommitted(t, c, leader)
 
 			before := contents(t, dir)
 			got, r := recovered(t, dir, false)

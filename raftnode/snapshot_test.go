@@ -22,7 +22,7 @@ var compacting = clusterConfig{Configure: func(rc *raftnode.Config) { rc.Snapsho
 func fill(t *testing.T, c *cluster, beyond uint64) {
 	t.Helper()
 	for i := range 1000 {
-		_, err := c.Leader().Term().Propose(t.Context(), line(fmt.Sprintf("%d %s", i, strings.Repeat("x", 4<<10))))
+		_, err := c.Leader().term.Load().Propose(t.Context(), line(fmt.Sprintf("%d %s", i, strings.Repeat("x", 4<<10))))
 		if err != nil {
 			t.Log("fill:", err) // in real time, a machine that stalls causes an election
 		}

@@ -9,11 +9,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"sync"
 	"testing"
-
-	"golang.org/x/sys/unix"
 
 	"muster/cmd/bench/local"
 	"muster/transport/tlsconf"
@@ -74,16 +71,9 @@ func DiskDir(t testing.TB) string {
 	return dir
 }
 
-// moveTemp gives the tests and their processes a new directory for temporary files, in memory if
-// there is room. A disk that other tests share can stall for seconds, and so stop a whole cluster.
+// moveTemp gives the tests and their processes a new directory for temporary files.
 func moveTemp() (dir string, err error) {
-	const memory, room, noExec = "/dev/shm", 4 << 30, 8 // ST_NOEXEC
-	parent := os.TempDir()
-	var stat unix.Statfs_t
-	if !strings.HasPrefix(parent, memory) && unix.Statfs(memory, &stat) == nil && stat.Flags&noExec == 0 && stat.Bavail*uint64(stat.Bsize) >= room {
-		parent = memory
-	}
-	if dir, err = os.MkdirTemp(parent, "muster-"); err != nil {
+	if dir, err = os.MkdirTemp(local.MemoryDir(), "muster-"); err != nil {
 		return "", err
 	}
 	return dir, errors.Join(os.Chmod(dir, os.ModeSticky|0o777), os.Setenv("TMPDIR", dir), os.Setenv("GOTMPDIR", dir))
