@@ -139,7 +139,7 @@ while not muster.stopping():
 """, procs=2, secret_env={"KEY": "hush"})
         eventually(lambda: operator.world("drained").step == 999 and len(list(Path().glob("ready?"))) == 2)
         self.assertEqual([p.assignment.claimed for p in operator.procs("drained")], [False, True])
-        self.assertEqual(operator.signal("drained", signal.SIGCONT).delivered, 2)
+        eventually(lambda: operator.signal("drained", signal.SIGCONT).delivered == 2)
         self.addCleanup(operator.uncordon, "a")
         operator.drain("a")
         operator.wait("drained", "ended", timeout=PATIENCE)

@@ -39,14 +39,14 @@ echo $$ > $DIR/$RANK.pid; while :; do sleep 0.1; done`)
 		return len(asked) == 2
 	})
 	agent.Kill()
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "0.end"), nil, 0o600))
+	touch(t, dir, "0.end")
 	c.Eventually("rank 0 to end", func() bool { return !alive(all[0]) })
 	c.lost("machine-a")
 	agent.Again()
 	c.joined(agent)
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "1.end"), nil, 0o600))
+	touch(t, dir, "1.end")
 	c.wait(t, 0, "w", "ended")
-	out := c.history("w")
+	out := historyWithExits(c, 2)
 	require.Contains(t, out, "rank 0 ended: on machine-a: stopped: exited with code 5: saved")
 	require.Contains(t, out, "rank 1 ended: on machine-a: stopped: exited with code 5: saved")
 	require.Zero(t, agent.Stop())
@@ -72,7 +72,7 @@ echo $$ > $DIR/$RANK.pid; while ! [ -e $DIR/$RANK.end ]; do sleep 0.05; done; ex
 			}
 			code, _, errs := c.Muster("world", "stop", "w")
 			require.Zero(t, code, errs)
-			require.NoError(t, os.WriteFile(filepath.Join(dir, "0.end"), nil, 0o600))
+			touch(t, dir, "0.end")
 			c.Eventually("rank 0 to end", func() bool { return !alive(all[0]) })
 			c.wait(t, 0, "w", "ended")
 			require.True(t, alive(all[1]), "the program did not outlive its agent")
@@ -97,9 +97,9 @@ func TestHost_AgentIsKilledBeforeItReportsAStart(t *testing.T) {
 	check := fmt.Sprintf("test -e %[1]s/done || { touch %[1]s/checked; while ! [ -e %[1]s/done ]; do sleep 0.05; done; }", cut)
 	agent, _ := startHost(t, c, "machine-a", "--check", check)
 	dir := c.create(t, "w", 1, `
-echo "begin $MUSTER_INCARNATION" >> $DIR/log
 trap 'sleep 0.5; echo "end $MUSTER_INCARNATION" >> $DIR/log; exit 0' TERM
-while :; do sleep 0.1; done`)
+echo "begin $MUSTER_INCARNATION" >> $DIR/log
+while :; do sleep 0.1; done`, "--grace", "20s")
 	began := func() []string {
 		text, _ := os.ReadFile(filepath.Join(dir, "log"))
 		return strings.Fields(string(text))
@@ -108,7 +108,7 @@ while :; do sleep 0.1; done`)
 	for _, s := range c.Servers {
 		s.Kill()
 	}
-	require.NoError(t, os.WriteFile(filepath.Join(cut, "done"), nil, 0o600))
+	touch(t, cut, "done")
 	require.Eventually(t, func() bool { return len(began()) == 2 }, patience, 10*time.Millisecond)
 	agent.Kill()
 	for _, s := range c.Servers {
@@ -132,7 +132,7 @@ func TestHost_ClusterIsNew(t *testing.T) {
 	agent, _ := startHost(t, c, "machine-a")
 	dir := c.create(t, "w", 2, `
 trap 'sleep 0.5; touch $DIR/$RANK.saved; exit 0' TERM
-echo $$ > $DIR/$RANK.pid; while :; do sleep 0.1; done`)
+echo $$ > $DIR/$RANK.pid; while :; do sleep 0.1; done`, "--grace", "20s")
 	c.wait(t, 0, "w", "live")
 	all := pids(t, c, dir, 2)
 	for _, s := range c.Servers {
@@ -172,7 +172,7 @@ echo "the data are bad"; exit 7`, "--on-failure", "keep", "--eviction", "never")
 	}
 	keeps.Kill()
 	gives.Kill()
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "end"), nil, 0o600))
+	touch(t, dir, "end")
 	for _, pid := range all {
 		require.Eventually(t, func() bool { return !alive(pid) }, patience, 10*time.Millisecond)
 	}
@@ -204,7 +204,7 @@ func TestHost_LeavesWithoutALeader(t *testing.T) {
 			c := New(t)
 			agent, _ := startHost(t, c, "machine-a")
 			dir := c.create(t, "w", 2, `trap 'sleep 0.5; exit ${RANK}0' TERM; echo $$ > $DIR/$RANK.pid; while :; do sleep 0.1; done`,
-				"--on-failure", "keep", "--eviction", "never")
+				"--on-failure", "keep", "--eviction", "never", "--grace", "20s")
 			c.wait(t, 0, "w", "live")
 			all := pids(t, c, dir, 2)
 			for _, s := range c.Servers {
@@ -260,7 +260,7 @@ while :; do sleep 0.1; done`, "--grace", "30s")
 	c.Eventually("the next agent to ask the rank to end", func() bool {
 		return strings.Contains(agent.Log()[agent.from:], "rank is asked to end")
 	})
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "end"), nil, 0o600))
+	touch(t, dir, "end")
 	require.Equal(t, []string{"begin", "asked", "end", "begin"}, log(4))
 	c.wait(t, 0, "w", "live")
 	require.Zero(t, agent.Stop())

@@ -182,6 +182,28 @@ func (c *Cluster) Eventually(what string, holds func() bool) {
 	}
 }
 
+// refuses repeats a command until its error has a text. It must fail each time. A busy machine can
+// add other reasons.
+func (c *Cluster) refuses(text string, args ...string) {
+	c.t.Helper()
+	c.Eventually(fmt.Sprintf("the refusal %q", text), func() bool {
+		code, out, errs := c.Muster(args...)
+		if c.t.Log(errs); code == 0 {
+			c.t.Fatalf("muster %v has succeeded: %s", args, out)
+		}
+		return strings.Contains(errs, text)
+	})
+}
+
+// allNodes waits until every server answers, and its status meets a condition.
+func (c *Cluster) allNodes(what string, holds func(*musterv1.NodeStatus) bool) {
+	c.t.Helper()
+	c.Eventually(what+" on all nodes", func() bool {
+		nodes := c.Status().GetNodes()
+		return len(nodes) == len(c.Servers) && !slices.ContainsFunc(nodes, func(n *musterv1.NodeStatus) bool { return !holds(n) })
+	})
+}
+
 var sharedEvent = regexp.MustCompile(`ranks (\d+)-(\d+)( (?:started|ended): .*)`)
 
 // history returns that of a world, with a line for each start and end. Whether the two ranks of a

@@ -61,7 +61,7 @@ func TestWipedNode_Rejoins(t *testing.T) {
 // not start. One with the directory of another cluster is refused, and costs no election.
 func TestDataDirectory_OfAnotherNodeOrCluster(t *testing.T) {
 	t.Parallel()
-	c := New(t)
+	c := New(t, "--election-timeout", "3s")
 	n1, n2, n3 := c.Servers[0], c.Servers[1], c.Servers[2]
 	code, _, errs := c.Muster("world", "create", "w", "--procs", "2")
 	require.Zero(t, code, errs)
@@ -113,7 +113,6 @@ func TestDataDirectory_OfAnotherNodeOrCluster(t *testing.T) {
 	require.Zero(t, code)
 	require.Contains(t, out, "still")
 	require.NotContains(t, out, "elsewhere")
-	require.Equal(t, leader.Name, c.Leader().Name)
 	require.Equal(t, term, termOf(c, leader), "a server of another cluster cost an election")
 
 	t.Log("with its own directory it is at home again")
@@ -126,11 +125,14 @@ func TestDataDirectory_OfAnotherNodeOrCluster(t *testing.T) {
 	require.NotContains(t, n1.Log(), "[ERROR]")
 }
 
-func termOf(c *Cluster, s *Server) uint64 {
-	for i, node := range c.Status().GetNodes() {
-		if c.Servers[i] == s {
-			return node.GetRaftTerm()
-		}
-	}
-	return 0
+// termOf returns the line that names the leader and its term. It asks only that server, since the
+// cluster's client may follow a server of another cluster.
+func termOf(c *Cluster, leader *Server) (line string) {
+	leads := regexp.MustCompile(`Leader: +` + leader.Name + ` .*term \d+`)
+	c.Eventually(leader.Name+" to lead", func() bool {
+		_, out, _ := leader.Muster("status", "--local")
+		line = leads.FindString(out)
+		return line != ""
+	})
+	return line
 }

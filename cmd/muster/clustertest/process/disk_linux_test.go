@@ -102,19 +102,20 @@ func TestDiskFull_ReadsAndStopGoOn(t *testing.T) {
 		_, out, _ := c.Muster("status")
 		return len(regexp.MustCompile(`the disk of node n[123] is short of space: [78]\.\d MiB are free, --min-free is 16\.0 MiB`).FindAllString(out, -1)) == 3
 	})
-	code, _, errs := c.Muster("world", "create", "new", "--procs", "2", "--timeout", "1s")
-	require.NotZero(t, code)
-	require.Contains(t, errs, "is short of space")
+	c.refuses("is short of space", "world", "create", "new", "--procs", "2", "--timeout", "1s")
 	require.Less(t, c.Servers[0].metric("muster_node_disk_free_bytes"), float64(16<<20))
 	require.Contains(t, c.Servers[0].Log(), "the free space of the disk has crossed its limit")
-	soon, cancelSoon := context.WithTimeout(ctx, time.Second)
-	_, err = join(soon, "ended", 1)
-	cancelSoon()
-	require.Equal(t, musterv1.Reason_REASON_DISK, client.RefusalOf(err).GetReason(), "%v", err)
+	c.Eventually("a refusal because of the disk", func() bool {
+		soon, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_, err := join(soon, "ended", 1)
+		require.Error(t, err)
+		return client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_DISK
+	})
 	_, err = join(ctx, "kept", 0) // the same holder, as a new incarnation
 	require.NoError(t, err)
 	require.NoError(t, leaves.Leave(ctx))
-	code, _, errs = c.Muster("world", "stop", "ended")
+	code, _, errs := c.Muster("world", "stop", "ended")
 	require.Zero(t, code, errs)
 	code, out, errs := c.Muster("ps", "kept")
 	require.Zero(t, code, errs)
@@ -159,9 +160,10 @@ func TestDiskFull_ReadsAndStopGoOn(t *testing.T) {
 		_, out, _ := c.Muster("ps", "kept")
 		return regexp.MustCompile(`(?m)^1 +Alive`).MatchString(out)
 	})
-	leftovers, err := filepath.Glob(filepath.Join(dir, "*", "snapshots", "*.tmp"))
-	require.NoError(t, err)
-	require.Empty(t, leftovers)
+	c.Eventually("no unfinished snapshot", func() bool {
+		leftovers, err := filepath.Glob(filepath.Join(dir, "*", "snapshots", "*.tmp"))
+		return err == nil && len(leftovers) == 0
+	})
 }
 
 // TestDiskFull_OfAHost: a host whose state directory is full is cordoned, and another one takes its

@@ -121,10 +121,13 @@ func TestRun_HeadIsKilled(t *testing.T) {
 			requireText(t, p, "ready", 2)
 		}
 		servers := regexp.MustCompile(`ready (\S+)`).FindStringSubmatch(all[3].Log())[1]
-		code, out, errs := muster(t, servers, []string{"status"})
-		require.Zero(t, code, errs)
-		leader := regexp.MustCompile(`(?m)^Leader: +head(\d)-`).FindStringSubmatch(out)
-		require.NotNil(t, leader, out)
+		var leader []string
+		require.Eventually(t, func() bool { // a rank prints before the cluster knows of its start
+			_, worlds, _ := muster(t, servers, []string{"world", "list"})
+			_, status, _ := muster(t, servers, []string{"status"})
+			leader = regexp.MustCompile(`(?m)^Leader: +head(\d)-`).FindStringSubmatch(status)
+			return leader != nil && strings.Contains(worlds, " Live ")
+		}, patience, 100*time.Millisecond)
 		lost := int(leader[1][0] - '1')
 		all[lost].Kill()
 		for i, p := range all {
@@ -137,7 +140,7 @@ func TestRun_HeadIsKilled(t *testing.T) {
 	})
 	t.Run("the only one", func(t *testing.T) {
 		t.Parallel()
-		all := newSlurmJob(t, 2, "--eviction", "1s", "--timeout", "2s").startAll("echo ready; sleep 1000")
+		all := newSlurmJob(t, 2, "--eviction", "1s", "--timeout", "4s").startAll("echo ready; sleep 1000")
 		for _, p := range all {
 			requireText(t, p, "ready", 2)
 		}

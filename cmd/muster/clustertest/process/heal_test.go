@@ -179,11 +179,8 @@ func killMachine(t *testing.T, agent *Program, ranks ...int) {
 	t.Helper()
 	var keepers []int // first, since the end of one rank ends the others
 	for _, pid := range ranks {
-		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-		require.NoError(t, err)
-		_, fields, _ := strings.Cut(string(stat), ") ")
-		keeper, err := strconv.Atoi(strings.Fields(fields)[1]) // its parent
-		require.NoError(t, err)
+		keeper := parent(t, pid)
+		require.NoError(t, syscall.Kill(keeper, syscall.SIGSTOP)) // or it would end with its rank
 		keepers = append(keepers, keeper)
 	}
 	agent.Kill()
@@ -229,7 +226,8 @@ func TestHeal_Agent(t *testing.T) {
 	b, _ := startHost(t, c, "machine-b")
 	spare, _ := startHost(t, c, "machine-c")
 	c.joined(a, b, spare)
-	w := c.train(t, "w", slowTrainScript(t, 150*time.Millisecond), "--restart", "all", "--backoff", "0s")
+	// The next step is awaited for two report intervals, so a stall of the machine must be shorter.
+	w := c.train(t, "w", slowTrainScript(t, 200*time.Millisecond), "--restart", "all", "--backoff", "0s", "--report-interval", "2s", "--lease", "6s")
 	a.Kill()
 	c.lost("machine-a")
 	a.Again()

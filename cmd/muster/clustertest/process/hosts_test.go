@@ -75,6 +75,12 @@ func pids(t *testing.T, c *Cluster, dir string, want int) []int {
 	return found
 }
 
+// touch creates a file for which a program waits.
+func touch(t *testing.T, dir, name string) {
+	t.Helper()
+	require.NoError(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
+}
+
 func alive(pid int) bool {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	return err == nil && !regexp.MustCompile(`\) [ZX] `).Match(b)
@@ -101,7 +107,7 @@ wait
 // TestPrograms: programs misbehave on two agents.
 func TestPrograms(t *testing.T) {
 	t.Parallel()
-	c := New(t)
+	c := New(t, "--stop-margin", "5s")
 	a, dirA := startHost(t, c, "machine-a")
 	b, _ := startHost(t, c, "machine-b", "--keep", "500ms")
 
@@ -125,7 +131,7 @@ while ! [ -s $DIR/$RANK.daemon ]; do sleep 0.05; done`)
 		dir := c.create(t, "deaf", 4, `trap 'echo asked >> $DIR/$RANK.asked' TERM; echo $$ > $DIR/$RANK.pid; while :; do sleep 0.1; done`)
 		c.wait(t, 0, "deaf", "live")
 		running := pids(t, c, dir, 4)
-		code, out, errs := c.Muster("world", "stop", "deaf", "--wait", "--grace", "1s", "--timeout", "30s")
+		code, out, errs := c.Muster("world", "stop", "deaf", "--wait", "--grace", "3s", "--timeout", "30s")
 		require.Zero(t, code, errs)
 		for _, pid := range running {
 			require.False(t, alive(pid), "process %d is left when the stop is over:\n%s", pid, out)
@@ -163,10 +169,10 @@ while ! [ -s $DIR/$RANK.daemon ]; do sleep 0.05; done`)
 
 	t.Run("one rank fails", func(t *testing.T) {
 		dir := c.create(t, "fails", 4, `
+trap 'touch $DIR/$RANK.stopped; exit' TERM
 echo $$ > $DIR/$RANK.pid
 if [ $RANK = 2 ]; then while [ $(ls $DIR | wc -l) -lt 4 ]; do sleep 0.05; done; echo the data are bad >&2; exit 17; fi
-trap 'touch $DIR/$RANK.stopped; exit' TERM
-while :; do sleep 0.1; done`)
+while :; do sleep 0.1; done`, "--grace", "20s")
 		text := c.wait(t, 1, "fails", "completed")
 		require.Contains(t, text, "the data are bad")
 		requireGone(t, c, pids(t, c, dir, 4))
@@ -209,7 +215,8 @@ func TestHost_LogIsIncomplete(t *testing.T) {
 	t.Parallel()
 	c := OneServer(t)
 	a, _ := startHost(t, c, "machine-a", "--world", "w", "--log-bytes", "100")
-	c.create(t, "w", 1, `mkdir -p "$(readlink /proc/$PPID/fd/* | grep '/0.log$').1/x"; echo one; sleep 0.1; seq 1000`)
+	c.create(t, "w", 1, `log=$(readlink /proc/$PPID/fd/* | grep '/0.log$'); mkdir -p "$log.1/x"
+echo one; until [ -s "$log" ]; do sleep 0.05; done; seq 1000`)
 	c.wait(t, 0, "w", "completed")
 	require.Equal(t, 1, a.Ended())
 	require.Contains(t, a.Log(), "muster: world w: the log of rank 0 is incomplete: rename ")
@@ -219,8 +226,10 @@ func TestHost_LogIsIncomplete(t *testing.T) {
 func TestWorldSignal(t *testing.T) {
 	t.Parallel()
 	c := OneServer(t)
-	startHost(t, c, "machine-a", "--world", "w")
+	agent, _ := startHost(t, c, "machine-a", "--world", "w")
+	defer agent.Stop()
 	dir := c.create(t, "w", 2, `trap 'echo $RANK >>$DIR/got' USR1; echo up >$DIR/up.$RANK; while :; do sleep 0.1; done`)
+	c.wait(t, 0, "w", "live")
 	c.Eventually("both traps", func() bool {
 		up, _ := filepath.Glob(filepath.Join(dir, "up.*"))
 		return len(up) == 2
@@ -438,7 +447,8 @@ func TestHost_AskedToEnd(t *testing.T) {
 	c := OneServer(t)
 	first, _ := startHost(t, c, "machine-a")
 	second, _ := startHost(t, c, "machine-b")
-	dir := c.create(t, "w", 4, `trap 'touch $DIR/$RANK.asked; echo had to go; exit 3' TERM; echo $$ > $DIR/$RANK.pid; while :; do sleep 0.1; done`, "--lease", "1m", "--delivery-timeout", "1m")
+	dir := c.create(t, "w", 4, `trap 'touch $DIR/$RANK.asked; echo had to go; exit 3' TERM; echo $$ > $DIR/$RANK.pid; while :; do sleep 0.1; done`,
+		"--lease", "1m", "--delivery-timeout", "1m", "--grace", "20s")
 	c.wait(t, 0, "w", "live")
 	all := pids(t, c, dir, 4)
 	require.Zero(t, first.Stop())

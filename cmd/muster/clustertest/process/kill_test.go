@@ -98,9 +98,5 @@ func killAnyNode(t *testing.T, rounds int, flags ...string) {
 		}
 	}
 	c.RequireConverged()
-	nodes := c.Status().GetNodes()
-	require.Len(t, nodes, len(c.Servers))
-	for _, node := range nodes {
-		require.NotZero(t, node.GetSnapshotIndex(), "%s has taken no snapshot", node.GetName())
-	}
+	c.allNodes("a snapshot", func(n *musterv1.NodeStatus) bool { return n.GetSnapshotIndex() > 0 })
 }

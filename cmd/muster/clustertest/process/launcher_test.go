@@ -60,7 +60,7 @@ func TestLauncher(t *testing.T) {
 			"one two"},
 		"each attempt has a port and a bounded log": {`
 			$M run --log-dir L --log-bytes 1000 --restart all --backoff 0s -- sh -c \
-				'echo $MASTER_PORT >>ports; [ $MUSTER_ATTEMPT = 2 ] || { seq 500; sleep 1; echo last; exit 1; }' >/dev/null
+				'echo $MASTER_PORT >>ports; [ $MUSTER_ATTEMPT = 2 ] || { seq 500; until [ -s L/0.log ]; do sleep 0.05; done; echo last; exit 1; }' >/dev/null
 			sort -u ports | wc -l; LC_ALL=C ls L`,
 			"2 0.1.log 0.1.log.1 0.log"},
 		"a port that was requested is given to no other job": {`

@@ -51,7 +51,7 @@ func growAndShrink(t *testing.T, f *fleet) {
 	defer f.write(t)()
 	for _, name := range []string{"n4", "n5"} {
 		s := f.add(name)
-		s.flags = []string{"--join", f.Servers[0].Address}
+		s.flags = append(s.flags, "--join", f.Servers[0].Address)
 		s.Start()
 		f.killAt("AddNonvoter server-id=" + name)
 		f.WaitReady()
@@ -161,7 +161,7 @@ func (f *fleet) must(args ...string) string {
 func (f *fleet) add(name string) *Server {
 	free, err := local.FreeAddresses(1)
 	require.NoError(f.t, err)
-	s := NewServer(f.t, name, free[0])
+	s := NewServer(f.t, name, free[0], "--election-timeout", "1s") // an election would delay promotions
 	if failover.InNetwork() {
 		s.Address, s.prefix = failover.Machine(int(f.machines.Add(1)))
 	}
@@ -171,7 +171,7 @@ func (f *fleet) add(name string) *Server {
 
 func (f *fleet) join(name string) *Server {
 	s := f.add(name)
-	s.flags = []string{"--join", f.Servers[0].Address}
+	s.flags = append(s.flags, "--join", f.Servers[0].Address)
 	s.Start()
 	f.Eventually(name+" to join", func() bool { return len(f.Status().GetMembers()) == len(f.Servers) })
 	f.WaitReady()

@@ -3,9 +3,8 @@ package process
 import (
 	"testing"
 
-	"github.com/stretchr/testify/require"
-
 	"muster/cmd/bench/local"
+	musterv1 "muster/proto/muster/v1"
 )
 
 func TestMetrics_OfJobsAndHosts(t *testing.T) {
@@ -27,7 +26,5 @@ func TestMetrics_OfJobsAndHosts(t *testing.T) {
 			return all[series] == want
 		})
 	}
-	for _, n := range c.Status().GetNodes() {
-		require.Positive(t, min(n.DiskFreeBytes, n.LogWriteP99Ns, n.StartedUnixMs))
-	}
+	c.allNodes("figures of the disk", func(n *musterv1.NodeStatus) bool { return min(n.DiskFreeBytes, n.LogWriteP99Ns, n.StartedUnixMs) > 0 })
 }

@@ -23,8 +23,8 @@ func TestOutput(t *testing.T) {
 await() { until [ -e $DIR/$1 ]; do sleep 0.05; done; sleep 0.02; }
 echo "attempt $MUSTER_ATTEMPT has $PATH"
 case $MUSTER_ATTEMPT.$RANK in
-1.0) await one; echo two; touch $DIR/two; await never;;
-1.1) await fail; echo one; touch $DIR/one; await two; echo three; exit 3;;
+1.0) await one; echo two; await never;;
+1.1) await fail; echo one; await two; echo three; exit 3;;
 2.0) echo $PPID >$DIR/keeper0; seq 100000; exec sleep 1000;;
 2.1) echo $PPID >$DIR/keeper1; echo last words; exec sleep 1000 3<$DIR/fail;;
 esac`, "--restart", "all", "--secret-env", "PATH")
@@ -43,7 +43,11 @@ esac`, "--restart", "all", "--secret-env", "PATH")
 	c.Eventually("the follower", func() bool { return strings.Contains(follower.Log(), "attempt 1") })
 
 	beforeFailure := time.Now().Format(time.RFC3339Nano)
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "fail"), nil, 0o600))
+	touch(t, dir, "fail")
+	shows("one\n", "logs", "w/1") // a line gets its time from the keeper, which may be late
+	touch(t, dir, "one")
+	shows("two\n", "logs", "w/0")
+	touch(t, dir, "two")
 	shows(`^\[0\] 100000\n\[1\] last words\n$`, "logs", "w", "-n", "1")
 	const ordered = `\d\d:\d\d:\d\d\.\d{3} \[1\] one\n\S+ \[0\] two\n\S+ \[1\] three\n`
 	shows(ordered, "logs", "w", "--around-failure")

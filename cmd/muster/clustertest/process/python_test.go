@@ -38,7 +38,7 @@ func TestPython(t *testing.T) {
 	require.NoError(t, errors.Join(err, tlsconf.WritePrivate(secret, text)))
 	authority := tlsconftest.NewAuthority(t)
 	own := authority.Issue(t, time.Hour, "spiffe://corp/python")
-	c := New(t, quickElections, "--secret-file", secret, "--client-ca", authority.CertFile)
+	c := New(t, "--secret-file", secret, "--client-ca", authority.CertFile)
 	c.access.SecretFile = secret
 	c.client = c.Client()
 	agent, _ := startHost(t, c, "a", "--login", c.must("access", "add", "a", "--role", "host"))

@@ -21,6 +21,7 @@ func TestTwoDisksLost(t *testing.T) {
 	startHost(t, c, "machine-a", "--world", "w")
 	dir := c.create(t, "w", 2, `echo x >> $DIR/$RANK.begun; exec sleep 1000`)
 	c.wait(t, 0, "w", "live")
+	c.RequireConverged()
 	survivor := c.Servers[0]
 	for _, s := range c.Servers[1:] {
 		s.Kill()

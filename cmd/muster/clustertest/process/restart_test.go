@@ -9,12 +9,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// slowly needs three seconds to end. It leaves notes below DIR: when it began, when it ended, and
-// whether two runs of a rank overlapped.
+// slowly needs three seconds to end, and longer while DIR/hold exists. It leaves notes below DIR:
+// when it began, when it ended, and whether two runs of a rank overlapped.
 const slowly = `
 mkdir $DIR/$RANK.runs || echo $RANK >> $DIR/overlap
+trap 'sleep 3; while [ -e $DIR/hold ]; do sleep 0.1; done; echo x >> $DIR/$RANK.ended; rmdir $DIR/$RANK.runs; exit 0' TERM
 echo x >> $DIR/$RANK.begun
-trap 'sleep 3; echo x >> $DIR/$RANK.ended; rmdir $DIR/$RANK.runs; exit 0' TERM
 while :; do sleep 0.1; done`
 
 // lines counts what ranks 0 to 3 have noted in DIR/rank.name.
@@ -30,7 +30,7 @@ func lines(dir, name string) (counts [4]int) {
 // time. The next run starts afterwards, however many restarts come meanwhile.
 func TestRestart_OfProgramsThatEndSlowly(t *testing.T) {
 	t.Parallel()
-	c := NewIn(t, DiskDir(t))
+	c := New(t)
 	a, _ := startHost(t, c, "machine-a", "--world", "w")
 	b, _ := startHost(t, c, "machine-b", "--world", "w")
 	dir := c.create(t, "w", 4, slowly, "--grace", "20s")
@@ -49,8 +49,10 @@ func TestRestart_OfProgramsThatEndSlowly(t *testing.T) {
 	begun([4]int{2, 2, 2, 2})
 	require.Equal(t, [4]int{1, 1, 1, 1}, lines(dir, "ended"), "they were not let end")
 
+	touch(t, dir, "hold")
 	restart()
 	restart()
+	require.NoError(t, os.Remove(filepath.Join(dir, "hold")))
 	begun([4]int{3, 3, 3, 3}) // those of the first restart had not begun when the second came
 	require.Equal(t, [4]int{2, 2, 2, 2}, lines(dir, "ended"))
 	c.wait(t, 0, "w", "live")

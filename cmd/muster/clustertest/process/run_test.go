@@ -161,7 +161,7 @@ func TestRun_OnSeveralNodes(t *testing.T) {
 			_, out, errs := c.Muster("logs", "job-logs", "-n", "1")
 			return errs+out == "[0] rank 0 waits\n[1] rank 1 waits\n[2] rank 2 waits\n[3] rank 3 waits\n"
 		})
-		require.NoError(t, os.WriteFile(filepath.Join(dir, "fail"), nil, 0o600))
+		touch(t, dir, "fail")
 		for _, n := range nodes {
 			require.Equal(t, 9, n.Ended())
 		}
@@ -259,7 +259,9 @@ func TestRun_Again(t *testing.T) {
 	}
 
 	// One that is about to end is waited for.
-	nodes := run(t, `trap 'sleep 1; exit' TERM; echo ready; while :; do sleep 0.1; done`, "--replace")
+	dir := t.TempDir()
+	nodes := run(t, `trap 'until [ -e $DIR/seen ]; do sleep 0.1; done; sleep 1; exit' TERM; echo ready; while :; do sleep 0.1; done`,
+		"--replace", "--env", "DIR="+dir, "--grace", "20s")
 	for _, n := range nodes {
 		c.Eventually("output", func() bool { return strings.Count(n.Log(), "ready") == 2 })
 	}
@@ -268,6 +270,7 @@ func TestRun_Again(t *testing.T) {
 		_, out, _ := c.Muster("world", "get", "job")
 		return strings.Contains(out, "Stopping")
 	})
+	touch(t, dir, "seen")
 	for _, n := range run(t, "exit 0", "--replace") {
 		require.Zero(t, n.Ended(), n.Log())
 	}

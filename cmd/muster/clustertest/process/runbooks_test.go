@@ -58,7 +58,7 @@ func startJob(t *testing.T, c *Cluster) (finish func()) {
 	c.wait(t, 0, "job", "live")
 	return func() {
 		c.wait(t, 0, "job", "live")
-		require.NoError(t, os.WriteFile(filepath.Join(dir, "end"), nil, 0o600))
+		touch(t, dir, "end")
 		c.wait(t, 0, "job", "completed")
 		require.Equal(t, [4]int{1, 1}, lines(dir, "begun"))
 		require.NotContains(t, c.succeeds("explain", "job"), "expired")

@@ -68,16 +68,19 @@ func TestSecure_RollingWithoutAFailedRequest(t *testing.T) {
 	c.access = client.Config{}
 	c.client = c.Client()
 	end = underLoad(t, 1, c.client)
-	require.Contains(t, c.must("status"), "still without an identity: host a")
-	_, _, errs = c.Muster("cluster", "secure")
-	require.Contains(t, errs, "would cut off host a")
+	c.Eventually("the alarm", func() bool { return strings.Contains(c.must("status"), "still without an identity: host a") })
+	c.refuses("would cut off host a", "cluster", "secure")
 	invitation := c.must("access", "add", "a", "--role", "host")
 	agent.Kill()
 	agent = Start(t, "agent", append(host, "--login", invitation)...)
 	c.joined(agent)
-	c.must("cluster", "secure")
+	c.Eventually("a secured cluster", func() bool { code, _, _ := c.Muster("cluster", "secure"); return code == 0 })
 
 	s := c.Servers[0]
+	c.Eventually("n1 to be secured", func() bool {
+		nodes := c.Status().GetNodes()
+		return len(nodes) > 0 && nodes[0].GetSecurity().GetSecured()
+	})
 	s.Kill()
 	s.flags = append(s.flags, "--insecure")
 	s.Start()
@@ -114,8 +117,7 @@ func TestRotate_UnderLoad(t *testing.T) {
 	c.must("secret", "new", "--add", secret)
 	c.Eventually("the rotation", func() bool { code, _, _ := c.Muster(root, "secret", "rotate"); return code == 0 })
 	c.Eventually("all others to learn", func() bool { return strings.Contains(c.must(root, "status")+"\n", "still used by away\n") })
-	_, _, errs := c.Muster(root, "secret", "retire")
-	require.Contains(t, errs, "would cut off away")
+	c.refuses("would cut off away", root, "secret", "retire")
 	c.must(root, "secret", "retire", "--anyway")
 	leader := c.Leader()
 	leader.Kill()
@@ -123,7 +125,7 @@ func TestRotate_UnderLoad(t *testing.T) {
 	c.WaitReady()
 	end()
 
-	_, _, errs = c.Muster("status")
+	_, _, errs := c.Muster("status")
 	require.Contains(t, errs, "no valid credential", "with the old secret")
 	agent.Kill()
 	agent.Again()

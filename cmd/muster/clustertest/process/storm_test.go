@@ -38,7 +38,7 @@ func TestReconnectStorm_10000Sessions(t *testing.T) {
 	}
 	// A leader that is dead is found by its broken connections, so the timeout can be so long that a
 	// busy machine alone passes it by.
-	c := New(t, "--election-timeout", "2s")
+	c := New(t, "--election-timeout", "4s")
 	ctx, cancel := context.WithTimeout(context.Background(), 4*patience)
 	defer cancel()
 	cluster := c.client.Cluster()

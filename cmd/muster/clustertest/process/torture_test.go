@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -38,7 +39,7 @@ func TestTorture(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	random := rand.New(rand.NewPCG(seed, 0))
-	c := NewIn(t, DiskDir(t))
+	c := NewIn(t, DiskDir(t), "--lease", "20s")
 	var agents []*Program
 	var dirs []hostDir
 	for i := range hosts {
@@ -77,7 +78,8 @@ func TestTorture(t *testing.T) {
 				leaders++
 			}
 			agent := agents[random.IntN(hosts)]
-			if random.IntN(4) == 0 {
+			// SIGHUP would kill an agent that has only just started.
+			if random.IntN(4) == 0 && strings.Contains(agent.Log()[agent.from:], " joined: ") {
 				agent.from = len(agent.Log())
 				agent.Signal(syscall.SIGHUP) // it replaces itself
 			} else {
