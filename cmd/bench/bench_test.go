@@ -22,7 +22,7 @@ func TestMain(m *testing.M) { os.Exit(process.Main(m)) }
 // run calls test with three servers and a client of the leader.
 func run(t *testing.T, test func(ctx context.Context, c *cluster.Cluster, m *members.Client)) {
 	require.NoError(t, cluster.Run(t.Context(), process.Binary(t), 2*time.Minute, func(ctx context.Context, c *cluster.Cluster) error {
-		c.Flags = []string{"--election-timeout", "1s"} // a load generator ends at an election, which a busy machine may cause
+		c.Flags = []string{"--election-timeout", "3s"} // a load generator ends at an election, which a busy machine may cause
 		require.NoError(t, c.Start(ctx))
 		m, err := members.Dial(ctx, c.Root())
 		require.NoError(t, err)
@@ -56,6 +56,7 @@ func TestReports_AreLogged(t *testing.T) {
 		const sessions, procs = 8, 16
 		result, err := members.Reports(procs, 5)(m, ctx, load.Callers{Number: sessions, Duration: 4 * time.Second})
 		require.NoError(t, err)
+		ended := time.Now()
 		require.Positive(t, result.Operations)
 		require.Zero(t, result.Operations%procs)
 		view, err := m.Cluster.ViewAll(ctx, &musterv1.ViewRequest{})
@@ -64,7 +65,7 @@ func TestReports_AreLogged(t *testing.T) {
 		for _, w := range view.GetWorlds() {
 			for _, p := range w.GetProcs() {
 				reported++
-				require.Less(t, time.Duration(p.GetReportAgeNs()), 3*time.Second)
+				require.Less(t, time.Duration(p.GetReportAgeNs())-time.Since(ended), 3*time.Second)
 			}
 		}
 		require.Equal(t, sessions*procs, reported)

@@ -218,6 +218,19 @@ func muster(t *testing.T, args ...string) (code int, out, errs string) {
 	return code, stdout.String(), stderr.String()
 }
 
+// requireTimeout is the command expires of scripts, for muster in this process.
+func requireTimeout(t *testing.T, text string, args ...string) {
+	t.Helper()
+	var code int
+	var errs string
+	for timeout := shortTimeout; timeout < scriptTimeout && !strings.Contains(errs, text); timeout *= 2 {
+		code, _, errs = muster(t, append(args, "--timeout", timeout.String())...)
+		require.Contains(t, []int{exitTimeout, exitNoAnswer}, code, errs)
+	}
+	require.Contains(t, errs, text)
+	require.Equal(t, exitTimeout, code)
+}
+
 func TestExitCode(t *testing.T) {
 	require.Equal(t, exitDone, exitCode(nil))
 	require.Equal(t, exitFailed, exitCode(errors.New("odd")))
@@ -350,9 +363,7 @@ func TestRun_Commands(t *testing.T) {
 	require.Equal(t, "WORLD    RESULT    OPERATION\ntrain    Stopping  12\nnowhere  Unknown   -\n", out)
 	require.Contains(t, errs, "there is no world nowhere")
 
-	code, _, errs = muster(t, servers, "world", "stop", "train", "--reason", "hang", "--timeout", "300ms")
-	require.Equal(t, exitTimeout, code)
-	require.Contains(t, errs, "may have been applied")
+	requireTimeout(t, "may have been applied", servers, "world", "stop", "train", "--reason", "hang")
 
 	code, out, errs = muster(t, servers, "world", "signal", "half", "USR1")
 	require.Equal(t, exitFailed, code)
@@ -455,7 +466,7 @@ func TestExamples_AreValid(t *testing.T) {
 			continue
 		}
 		if args[0] == "watch" {
-			args = slices.Insert(args, end, "--timeout", "1s") // would run until Ctrl-C
+			args = slices.Insert(args, end, "--timeout", "3s") // would run until Ctrl-C
 		}
 		code, _, errs := muster(t, slices.Insert(args, end, "--servers", address)...)
 		require.Equal(t, exitDone, code, "%s: %s", example, errs)

@@ -157,9 +157,8 @@ func TestRun_WorldWait(t *testing.T) {
 	require.Contains(t, out, `"status": "STATUS_FAILED"`)
 
 	f.ended = 0 // train is starting
-	code, _, errs = muster(t, servers, "world", "wait", "train", "--for", "live", "--timeout", "300ms")
-	require.Equal(t, exitTimeout, code)
-	require.Contains(t, errs, "world train is not live yet: it is Starting (3/6 joined): ranks 3-5 have not joined; see 'muster explain train'")
+	requireTimeout(t, "world train is not live yet: it is Starting (3/6 joined): ranks 3-5 have not joined; see 'muster explain train'",
+		servers, "world", "wait", "train", "--for", "live")
 	code, _, errs = muster(t, servers, "world", "wait", "train", "--for", "ended", "--generation", "6")
 	require.Equal(t, exitFailed, code)
 	require.Contains(t, errs, "there is no world train of generation 6")

@@ -124,7 +124,7 @@ func (s *session) lead(name string) {
 		require.True(s.t, time.Now().Before(deadline), "waited for %s to lead\n%s", name, out)
 		if leader != nil && settled(out) {
 			require.Zero(s.t, s.servers[leader[1]].Stop())
-			s.servers[leader[1]], _ = s.launch(serverLine(leader[1]), listening)
+			s.servers[leader[1]], _ = s.launch(serverLine(leader[1]), listening, "--election-timeout", "2s")
 		}
 	}
 }

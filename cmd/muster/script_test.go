@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -46,6 +47,9 @@ func (t tests) Run() int { return process.Main(t.M) }
 // scriptTimeout is the time limit for anything that a test waits for.
 const scriptTimeout = 30 * time.Second
 
+// shortTimeout is the first --timeout of a command that must time out.
+const shortTimeout = 300 * time.Millisecond
+
 // TestScripts runs testdata/script against a cluster that all scripts share. Each script uses its
 // own worlds. Scripts that change more than that start a server at $OWN; $OTHER and $THIRD are
 // free, too.
@@ -75,7 +79,7 @@ func TestScripts(t *testing.T) {
 			return os.WriteFile(filepath.Join(env.WorkDir, "labels65"), []byte(labelFlags(65)), 0o600)
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"exits": exits, "eventually": eventually, "alter": alter, "truncate": truncate, "fetch": fetch,
+			"exits": exits, "expires": expires, "eventually": eventually, "alter": alter, "truncate": truncate, "fetch": fetch,
 		},
 	})
 }
@@ -158,6 +162,26 @@ func exits(ts *testscript.TestScript, neg bool, args []string) {
 	if code := execute(ts, args[1:]); code != want {
 		ts.Fatalf("exit code %d, expected %d", code, want)
 	}
+}
+
+// expires REGEXP COMMAND ARGS… requires a timeout whose message matches. It doubles --timeout while
+// that is too short for the reason to arrive.
+func expires(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) < 2 {
+		ts.Fatalf("usage: expires REGEXP COMMAND ARGS…")
+	}
+	pattern, err := regexp.Compile(args[0])
+	ts.Check(err)
+	for timeout := shortTimeout; timeout < scriptTimeout; timeout *= 2 {
+		code := execute(ts, slices.Concat(args[1:], []string{"--timeout", timeout.String()}))
+		if code == exitTimeout && pattern.MatchString(ts.ReadFile("stderr")) {
+			return
+		}
+		if code != exitTimeout && code != exitNoAnswer {
+			ts.Fatalf("exit code %d, expected %d", code, exitTimeout)
+		}
+	}
+	ts.Fatalf("no timeout matches %s", args[0])
 }
 
 // execute runs a command and returns its exit code.

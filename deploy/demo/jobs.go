@@ -93,13 +93,14 @@ func (d *demo) countWords(ctx context.Context) error {
 
 // broken fails on rank 2 as soon as all ranks run. The others end when they are asked to.
 const broken = `trap 'echo asked; exit 0' TERM
-echo runs
-if [ $RANK = 2 ]; then sleep 1; echo "shard 2 is corrupt" >&2; exit 17; fi
+echo runs; touch "$READY.$RANK"
+if [ $RANK = 2 ]; then until [ $(ls "$READY".* | wc -l) = 4 ]; do sleep 0.1; done; echo "shard 2 is corrupt" >&2; exit 17; fi
 while :; do sleep 0.05; done`
 
 // failRank shows how a failed rank ends its world, and that explain names the cause.
 func (d *demo) failRank(ctx context.Context) error {
-	if err := d.command(ctx, "world", "create", "broken", "--procs", "4", "--procs-per-host", "2", "--", "sh", "-c", broken); err != nil {
+	if err := d.command(ctx, "world", "create", "broken", "--procs", "4", "--procs-per-host", "2", "--env", "READY="+filepath.Join(d.Dir, "ready"),
+		"--", "sh", "-c", broken); err != nil {
 		return err
 	}
 	if _, err := d.output(ctx, 1, "world", "wait", "broken", "--for", "completed", "--timeout", "30s"); err != nil {
@@ -132,7 +133,7 @@ var (
 // heal kills a rank of a training. All ranks start again, and continue from the last checkpoint.
 func (d *demo) heal(ctx context.Context) error {
 	if err := d.command(ctx, "world", "create", "train", "--procs", "4", "--procs-per-host", "2", "--restart", "all", "--backoff", "0s", "--",
-		d.train, "-steps", "100", "-every", "20", "-pause", "20ms", "-checkpoint", filepath.Join(d.Dir, "checkpoint.json")); err != nil {
+		d.train, "-steps", "200", "-every", "20", "-pause", "20ms", "-checkpoint", filepath.Join(d.Dir, "checkpoint.json")); err != nil {
 		return err
 	}
 	if err := d.Await(ctx, "a checkpoint", func(context.Context) (bool, error) {

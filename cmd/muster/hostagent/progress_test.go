@@ -147,7 +147,8 @@ func testIsReported(t *testing.T, state *StateDir) {
 // The rank that was stopped by a signal is named, and not those that wait for it, although it may
 // have done more steps. It is named once, in time, and no longer when it goes on.
 func TestStall_NamesTheOrigin(t *testing.T) {
-	const after = time.Second
+	t.Parallel()
+	const after = 3 * time.Second // a busy machine may hold all ranks for less
 	dir := t.TempDir()
 	step := `while :; do i=$((i+1)); echo $i >$MUSTER_PROGRESS; while [ -e ` + dir + `/wait ]; do sleep 0.01; done; sleep 0.02; done`
 	stopped := `i=1000; (` + step + `)& wait`
@@ -165,7 +166,7 @@ func TestStall_NamesTheOrigin(t *testing.T) {
 	require.EqualValues(t, 3, rank.Order)
 	require.True(t, rank.Stall.Blocked)
 	require.Contains(t, rank.Stall.Stack, "(sh) was stopped by a signal")
-	require.Less(t, at.Sub(began), after+time.Second)
+	require.Less(t, at.Sub(began), 2*after)
 	require.GreaterOrEqual(t, time.Duration(rank.AgeNs), after/2)
 	time.Sleep(after)
 	require.Len(t, l.reports(), number+1, "nothing changes")
@@ -183,7 +184,8 @@ func TestStall_NamesTheOrigin(t *testing.T) {
 
 // A program that never reports anything is judged only in the phase start.
 func TestStall_Start(t *testing.T) {
-	hang := &musterv1.HangPolicy{AfterNs: int64(time.Hour), Phases: []*musterv1.PhaseLimit{{Phase: "start", AfterNs: int64(time.Second)}}}
+	t.Parallel()
+	hang := &musterv1.HangPolicy{AfterNs: int64(time.Hour), Phases: []*musterv1.PhaseLimit{{Phase: "start", AfterNs: int64(3 * time.Second)}}}
 	l, _ := startAgent(t, openStateDir(t), hang, `echo 7 >$MUSTER_PROGRESS; sleep 1000`, `sleep 1000`)
 	_, rank, _ := l.await(t, 0, func(r *musterv1.RankProgress) bool { return r.Stall != nil })
 	require.EqualValues(t, 2, rank.Order)

@@ -236,15 +236,18 @@ while [ ! -s $DIR/end ]; do sleep 0.01; done; exit`
 		t.Run(name, func(t *testing.T) {
 			s := run(t, text)
 			s.file("up")
-			s.Stop(patience, "")
-			s.Stop(patience, "")
+			status, stop := s.status(), order{Stop: true, Grace: patience, Delay: broadcastDelay}
 			if broadcast {
-				status := s.status()
+				stop.Delay = 2 * time.Second // the test must be faster, also on a busy machine
+			}
+			s.order(stop)
+			s.order(stop)
+			if broadcast {
 				require.NoError(t, unix.Kill(status.Keeper, unix.SIGTERM))
 				require.NoError(t, unix.Kill(status.Program, unix.SIGTERM))
 			}
 			require.Equal(t, "asked", s.file("asked"))
-			time.Sleep(2 * broadcastDelay) // a second signal would come by then
+			time.Sleep(stop.Delay + broadcastDelay) // a second signal would come by then
 			require.Equal(t, "asked", s.file("asked"))
 			require.NoError(t, os.WriteFile(filepath.Join(filepath.Dir(s.spec.Dir), "end"), []byte("x"), 0o600))
 			require.Zero(t, s.end().Code)
@@ -430,7 +433,7 @@ func TestProgram_InheritsNothing(t *testing.T) {
 }
 
 func TestLog_Rotates(t *testing.T) {
-	s := run(t, `for i in 1 2 3 4 5 6; do echo "line $i"; sleep 0.02; done`, func(s *Spec) { s.LogBytes = 16 })
+	s := run(t, `for i in 1 2 3 4 5 6; do echo "line $i"; until grep -qs "line $i" $DIR/log; do sleep 0.01; done; done`, func(s *Spec) { s.LogBytes = 16 })
 	require.Empty(t, s.end().LogError)
 	older, err := os.ReadFile(s.spec.Log + ".1")
 	require.NoError(t, err)
@@ -480,9 +483,10 @@ func TestFiles_AgentDies(t *testing.T) {
 
 // A keeper reaps what the program leaves, without reading the process table for it.
 func TestKeeper_Reaps(t *testing.T) {
-	s := run(t, `i=0; while [ $i -lt 50 ]; do (sh -c : &); i=$((i + 1)); done; sleep 0.2; ps -o stat= --ppid $PPID | grep -c Z; true`)
+	s := run(t, `i=0; while [ $i -lt 50 ]; do (sh -c : &); i=$((i + 1)); done; sleep 0.2
+while ps -o stat= --ppid $PPID | grep -q Z; do sleep 0.05; done; ps -o pid= --ppid $PPID | grep -cw $$`)
 	s.end()
-	require.Equal(t, "0\n", s.log())
+	require.Equal(t, "1\n", s.log())
 }
 
 func TestProgram_LeavesItsException(t *testing.T) {
