@@ -151,7 +151,7 @@ func (s *State) checkWorldRecord(w *musterv1.WorldRecord) error {
 		ok = ok && fits(w.Stalled, MaxName+maxPhaseName+maxLines) && s.arePast(w.Stalled.SinceNs) && s.isDeadline(w.Stalled.FirstNs)
 	}
 	for _, c := range append(slices.Clone(w.EarlierCauses), w.FirstCause) {
-		ok = ok && fits(c, MaxName+2*maxText+maxLines) && s.arePast(c.GetAtNs())
+		ok = ok && fits(c, MaxName+2*maxText+maxLines) && s.arePast(c.GetAtNs()) && s.areDrawn(c.GetNumber())
 	}
 	if !ok {
 		return errBounds

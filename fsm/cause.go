@@ -39,7 +39,7 @@ func (s *State) noteCause(w *world, rec *record, exit *musterv1.Exit, text strin
 		keepCause(wrec, wrec.FirstCause)
 		wrec.FirstCause = &musterv1.Cause{
 			Rank: rec.rank, Machine: rec.machine(), Exit: exit, Text: clip(text), AtNs: s.core.ClockNs, AtUnixMs: s.entry.wallMs,
-			Fault: fault,
+			Number: s.core.Number, Fault: fault,
 		}
 	})
 }

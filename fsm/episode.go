@@ -100,7 +100,7 @@ func (s *State) leasesEnd(w *world) (atNs int64) {
 
 // newCause returns a cause that lies in no rank.
 func (s *State) newCause(fault musterv1.Cause_Fault, text string) *musterv1.Cause {
-	return &musterv1.Cause{Text: clip(text), Fault: fault, AtNs: s.core.ClockNs, AtUnixMs: s.entry.wallMs}
+	return &musterv1.Cause{Text: clip(text), Fault: fault, AtNs: s.core.ClockNs, AtUnixMs: s.entry.wallMs, Number: s.core.Number}
 }
 
 // ranksToRenew returns which ranks of w start again by its policy. All do if rank 0 needs another
@@ -251,7 +251,7 @@ func (s *State) correctCause(w *world, h *host, cause *musterv1.Cause) {
 		s.withdrawFailure(other, w, c.AtNs)
 	}
 	s.noteFailure(h, w, cause.Text)
-	cause.AtNs, cause.AtUnixMs = c.AtNs, c.AtUnixMs
+	cause.AtNs, cause.AtUnixMs, cause.Number = c.AtNs, c.AtUnixMs, c.Number
 	s.blame(w, cause)
 	if !follows {
 		return

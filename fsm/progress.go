@@ -120,7 +120,7 @@ func (s *State) nameStalled(w *world) {
 			s.noteFailure(h, w, what)
 		}
 		s.blame(w, &musterv1.Cause{
-			Rank: rec.rank, Machine: rec.machine(), Text: what,
+			Rank: rec.rank, Machine: rec.machine(), Text: what, Number: s.core.Number,
 			Exit: &musterv1.Exit{Failure: "no progress", LastLines: stalled.Progress.Stall.Stack}, AtNs: s.core.ClockNs, AtUnixMs: s.entry.wallMs,
 		})
 		s.beginEpisode(w, false)

@@ -40,7 +40,7 @@ func (s *Service) AroundFailure(ctx context.Context, w *musterv1.WorldRecord, q 
 	var missing notes
 	chunks := make([][]*musterv1.LogsResponse_Chunk, len(ranks))
 	each(len(ranks), func(i int) {
-		one := runAt(ranks[i], cause.AtUnixMs)
+		one := runAt(w, ranks[i], cause.AtUnixMs)
 		e, err := s.excerpt(ctx, &musterv1.OutputQuery{Run: one.run, UntilUnixMs: cause.AtUnixMs + afterFailureMs})
 		if err != nil {
 			e = one.tail
@@ -68,11 +68,7 @@ func (s *Service) AroundFailure(ctx context.Context, w *musterv1.WorldRecord, q 
 // causeOf returns the first cause after an attempt began to write; for attempt 0, the latest cause.
 // It ignores causes after untilMs, unless that is 0.
 func (s *Service) causeOf(w *musterv1.WorldRecord, attempt uint32, untilMs int64) *musterv1.Cause {
-	causes := slices.Clone(w.EarlierCauses)
-	if w.FirstCause != nil {
-		causes = append(causes, w.FirstCause)
-	}
-	causes = slices.DeleteFunc(causes, func(c *musterv1.Cause) bool { return untilMs != 0 && c.AtUnixMs > untilMs })
+	causes := slices.DeleteFunc(causesOf(w), func(c *musterv1.Cause) bool { return untilMs != 0 && c.AtUnixMs > untilMs })
 	if attempt == 0 && len(causes) > 0 {
 		return causes[len(causes)-1]
 	}
@@ -93,10 +89,26 @@ func (s *Service) causeOf(w *musterv1.WorldRecord, attempt uint32, untilMs int64
 	return nil
 }
 
-// runAt returns the last run that had written at a time, or else the first.
-func runAt(runs []source, unixMs int64) source {
+// causesOf returns a new slice with the known causes of a world, the earliest first.
+func causesOf(w *musterv1.WorldRecord) []*musterv1.Cause {
+	causes := slices.Clone(w.EarlierCauses)
+	if w.FirstCause != nil {
+		causes = append(causes, w.FirstCause)
+	}
+	return causes
+}
+
+// runAt returns the last run that had written at a time, or else the first. A restart can be faster
+// than the clocks of hosts are exact, so runs that were ordered after the next cause do not count.
+func runAt(w *musterv1.WorldRecord, runs []source, unixMs int64) source {
+	lastOrder := uint64(math.MaxUint64)
+	for _, cause := range causesOf(w) {
+		if cause.AtUnixMs >= unixMs && cause.Number != 0 {
+			lastOrder = min(lastOrder, cause.Number)
+		}
+	}
 	for _, one := range slices.Backward(runs) {
-		if began := one.run.BeganUnixMs; began != 0 && began <= unixMs {
+		if began := one.run.BeganUnixMs; began != 0 && began <= unixMs && one.run.Order <= lastOrder {
 			return one
 		}
 	}

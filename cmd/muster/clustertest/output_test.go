@@ -24,6 +24,7 @@ type writer struct {
 	*Agent
 	logs    sync.Map // text by spawn order
 	queries atomic.Int64
+	behind  time.Duration // of its clock
 }
 
 func joinWriter(t *testing.T, c *Cluster, name string, slots uint32) *writer {
@@ -52,7 +53,10 @@ func (w *writer) write(t *testing.T, r *client.Rank, text string) {
 	w.logs.Store(r.Number, text)
 	o, from := r.Order, max(len(text)-100, 0)
 	require.NoError(t, w.Member.SendTails(Soon(t), []*musterv1.Excerpt{{
-		Run:    &musterv1.OutputRun{World: o.Proc.World, Generation: o.Generation, Rank: o.Proc.Rank, Order: r.Number, Attempt: o.Attempt, Pass: o.Pass},
+		Run: &musterv1.OutputRun{
+			World: o.Proc.World, Generation: o.Generation, Rank: o.Proc.Rank, Order: r.Number, Attempt: o.Attempt, Pass: o.Pass,
+			BeganUnixMs: time.Now().Add(-w.behind).UnixMilli(),
+		},
 		Offset: int64(from), Data: []byte(text[from:]), Size: int64(len(text)),
 	}}))
 }
@@ -146,6 +150,27 @@ func TestLogs_Follow(t *testing.T) {
 		StopWorld(t, cl, "w")
 		c.AwaitStatus("w", musterv1.Status_STATUS_STOPPED)
 		require.True(t, requireRound(t, cl, q, "two\nthree\n").Ended)
+	})
+}
+
+// By the clock of its host, the next run begins before the failure that it follows.
+func TestLogs_OfTheRunThatFailed(t *testing.T) {
+	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+		cl, a := c.Client(), joinWriter(t, c, "a", 1)
+		a.behind = 900 * time.Millisecond
+		CreateGang(t, cl, "w", 1, 1, func(u *musterv1.UpsertWorldRequest) {
+			u.Spec.Restart = &musterv1.RestartPolicy{Ranks: musterv1.RestartPolicy_RANKS_ALL, MaxRestarts: 1}
+		})
+		c.AwaitStatus("w", Live)
+		a.write(t, a.Run(0), "fails\n")
+		a.Run(0).Exited(&musterv1.Exit{Code: 1})
+		c.Eventually("attempt 2", func() bool { return a.Run(0).Order.Attempt == 2 })
+		a.write(t, a.Run(0), "runs\n")
+		failed := c.World("w").EarlierCauses[0].AtUnixMs
+		require.Less(t, time.Since(time.UnixMilli(failed)), a.behind)
+		requireRound(t, cl, &musterv1.LogsRequest{World: "w", AroundFailure: true}, "fails\n")
+		requireRound(t, cl, &musterv1.LogsRequest{World: "w", AtUnixMs: failed}, "fails\n")
+		requireRound(t, cl, &musterv1.LogsRequest{World: "w", AtUnixMs: time.Now().UnixMilli()}, "runs\n")
 	})
 }
 

@@ -149,7 +149,8 @@ class Cause(Message):
     at_unix_ms: b.int
     fault: b.int
     caller: b.str
-    def __init__(_self, *, rank: b.int | None = ..., machine: b.str | None = ..., exit: Exit | None = ..., text: b.str | None = ..., at_ns: b.int | None = ..., at_unix_ms: b.int | None = ..., fault: b.int | None = ..., caller: b.str | None = ...) -> None: ...
+    number: b.int
+    def __init__(_self, *, rank: b.int | None = ..., machine: b.str | None = ..., exit: Exit | None = ..., text: b.str | None = ..., at_ns: b.int | None = ..., at_unix_ms: b.int | None = ..., fault: b.int | None = ..., caller: b.str | None = ..., number: b.int | None = ...) -> None: ...
 
 class Timeouts(Message):
     report_interval_ns: b.int

@@ -1484,7 +1484,9 @@ type Cause struct {
 	// The kind of the cause.
 	Fault Cause_Fault `protobuf:"varint,7,opt,name=fault,proto3,enum=muster.v1.Cause_Fault" json:"fault,omitempty"`
 	// With FAULT_REQUEST: the caller, if it has a name.
-	Caller        string `protobuf:"bytes,8,opt,name=caller,proto3" json:"caller,omitempty"`
+	Caller string `protobuf:"bytes,8,opt,name=caller,proto3" json:"caller,omitempty"`
+	// Number of the state at that moment; 0 if unknown. Runs with greater spawn orders came later.
+	Number        uint64 `protobuf:"varint,9,opt,name=number,proto3" json:"number,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1573,6 +1575,13 @@ func (x *Cause) GetCaller() string {
 		return x.Caller
 	}
 	return ""
+}
+
+func (x *Cause) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
 }
 
 // Timeouts of a world, in nanoseconds of cluster time. When the world is created, the cluster's
@@ -2229,7 +2238,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\n" +
 	"last_lines\x18\x04 \x01(\tR\tlastLines\x12\x14\n" +
 	"\x05unfit\x18\x05 \x01(\bR\x05unfit\x12\x12\n" +
-	"\x04lost\x18\x06 \x01(\bR\x04lost\"\xbd\x02\n" +
+	"\x04lost\x18\x06 \x01(\bR\x04lost\"\xd5\x02\n" +
 	"\x05Cause\x12\x12\n" +
 	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12#\n" +
@@ -2239,7 +2248,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\n" +
 	"at_unix_ms\x18\x06 \x01(\x03R\batUnixMs\x12,\n" +
 	"\x05fault\x18\a \x01(\x0e2\x16.muster.v1.Cause.FaultR\x05fault\x12\x16\n" +
-	"\x06caller\x18\b \x01(\tR\x06caller\"T\n" +
+	"\x06caller\x18\b \x01(\tR\x06caller\x12\x16\n" +
+	"\x06number\x18\t \x01(\x04R\x06number\"T\n" +
 	"\x05Fault\x12\x15\n" +
 	"\x11FAULT_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
