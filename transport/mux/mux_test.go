@@ -150,7 +150,9 @@ func TestMux_MuteCrowdDelaysNobody(t *testing.T) {
 					c := dial()
 					_, err := c.Write([]byte(tt.says))
 					require.NoError(t, err)
-					mute = append(mute, c)
+					if mute = append(mute, c); len(mute) == 1 {
+						synctest.Wait() // greetings are read in any order
+					}
 				}
 				time.Sleep(20 * time.Millisecond)
 				began := time.Now()
