@@ -238,6 +238,7 @@ func TestGreedy_UnreadSaves(t *testing.T) {
 			return err
 		}
 		require.NoError(t, save())
+		synctest.Wait() // all unread saves end at the same moment
 		seen := scrape(t, c, leader)
 		require.Equal(t, 4.0, seen["muster_limited_total "+server.LimitReading])
 		require.Equal(t, 997.0, seen["muster_limited_total "+server.LimitSaves])
