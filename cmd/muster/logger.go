@@ -17,6 +17,8 @@ var noise = []string{
 	"failed to heartbeat to",
 	"failed to appendEntries to",
 	"failed to pipeline appendEntries",
+	"failed to start pipeline replication to",
+	"peer has newer term, stopping replication",
 	"failed to make requestVote RPC",
 	"failed to pre-vote request",
 	"no known peers, aborting election",
