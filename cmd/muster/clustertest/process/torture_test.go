@@ -39,7 +39,7 @@ func TestTorture(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	random := rand.New(rand.NewPCG(seed, 0))
-	c := NewIn(t, DiskDir(t), "--lease", "20s")
+	c := NewIn(t, DiskDir(t), "--lease", "10s")
 	var agents []*Program
 	var dirs []hostDir
 	for i := range hosts {
