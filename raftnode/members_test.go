@@ -172,19 +172,6 @@ func TestHandOver_PassesADeadVoter(t *testing.T) {
 	}
 }
 
-// Raft refuses all transfers while its call to a silent voter is open.
-func TestHandOver_PassesASilentVoter(t *testing.T) {
-	for silent := range 2 {
-		inQuietCluster(t, 0, func(t *testing.T, c *cluster) {
-			leader, others := followers(c)
-			c.RequireConverged()
-			c.Isolate(others[silent].Name)
-			require.NoError(t, leader.Node.HandOver(t.Context()))
-			require.Equal(t, others[1-silent].Name, c.Leader().Name)
-		})
-	}
-}
-
 // The leader only reaches the voter that it demotes. Its heartbeats must end with its term.
 func TestMembers_LeaderIsCutOffDuringChange(t *testing.T) {
 	inCluster(t, clusterConfig{Nodes: 4}, func(t *testing.T, c *cluster) {

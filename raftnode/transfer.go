@@ -53,21 +53,16 @@ func (n *Node) TransferLeadership(ctx context.Context, to string) error {
 }
 
 // HandOver transfers leadership to the voter with the longest log. If that fails, for example
-// because it is dead, it tries each voter once. A silent voter delays the next one until the call
-// to it times out. Errors are those of TransferLeadership.
+// because it is dead, it tries each voter once. Raft refuses those attempts while its call to a
+// silent voter is open. An election is then quicker than waiting. Errors are those of
+// TransferLeadership.
 func (n *Node) HandOver(ctx context.Context) error {
-	const pause = 10 * time.Millisecond
+	const pause = 10 * time.Millisecond // Raft reports a failure just before it accepts another transfer
 	err := n.TransferLeadership(ctx, "")
 	for _, s := range n.servers() {
-		if !s.Voter || s.Name == n.cfg.Name {
-			continue
-		}
-		for err != nil && !errors.Is(err, ErrNotLeader) && ctx.Err() == nil {
+		if s.Voter && s.Name != n.cfg.Name && err != nil && !errors.Is(err, ErrNotLeader) && ctx.Err() == nil {
 			n.sleep(pause)
-			// Raft reports a failure before it is ready for another transfer.
-			if err = n.TransferLeadership(ctx, s.Name); !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
-				break
-			}
+			err = n.TransferLeadership(ctx, s.Name)
 		}
 	}
 	return err
