@@ -36,6 +36,7 @@ type guard struct {
 	expiring bool      // identities could still expire at that check
 	changed  time.Time // when the rules did
 	renewing bool      // connections with the previous secret may be left
+	unstored bool      // the last write of the rules has failed
 }
 
 // initialSecurity checks the secrets of a node against its data directory.
@@ -146,8 +147,8 @@ func (n *Node) followState() {
 		g.now.Store(now)
 		g.renewing, g.changed = now.Previous != "", time.Now()
 		n.dropUnaccepted()
-		n.storeSecurity()
 	}
+	n.storeSecurity()
 	if g.renewing {
 		g.renewing = n.mux.Drop(maxRenewed, func(p tlsconf.Peer) bool {
 			return p.Fingerprint == now.Previous && p.Name.Node() == "" && p.Since.Before(g.changed)
@@ -163,10 +164,13 @@ func (n *Node) dropUnaccepted() {
 	n.mux.Drop(math.MaxInt, func(p tlsconf.Peer) bool { return !n.Accepts(p) })
 }
 
+// storeSecurity writes the rules unless they are stored, and so also repeats a write that failed.
 func (n *Node) storeSecurity() {
-	if err := n.cfg.Storage.SetSecurity(*n.guard.now.Load()); err != nil {
+	err := n.cfg.Storage.SetSecurity(*n.guard.now.Load())
+	if err != nil && !n.guard.unstored {
 		n.log.Error("cannot store the fingerprint of the secret", "error", err)
 	}
+	n.guard.unstored = err != nil
 }
 
 // followFiles loads changed secrets and certificates. The status reports errors.
