@@ -236,18 +236,18 @@ while [ ! -s $DIR/end ]; do sleep 0.01; done; exit`
 		t.Run(name, func(t *testing.T) {
 			s := run(t, text)
 			s.file("up")
-			status, stop := s.status(), order{Stop: true, Grace: patience, Delay: broadcastDelay}
+			status, began, delay := s.status(), time.Now(), broadcastDelay
 			if broadcast {
-				stop.Delay = 2 * time.Second // the test must be faster, also on a busy machine
-			}
-			s.order(stop)
-			s.order(stop)
-			if broadcast {
+				delay = 2 * time.Second // the test must be faster, also on a busy machine
+				s.order(order{Stop: true, Grace: patience, Delay: delay})
 				require.NoError(t, unix.Kill(status.Keeper, unix.SIGTERM))
 				require.NoError(t, unix.Kill(status.Program, unix.SIGTERM))
 			}
+			s.Stop(patience, "")
+			s.Stop(patience, "")
 			require.Equal(t, "asked", s.file("asked"))
-			time.Sleep(stop.Delay + broadcastDelay) // a second signal would come by then
+			require.True(t, broadcast || time.Since(began) >= delay, "Stop has not waited for a signal to the group")
+			time.Sleep(delay + broadcastDelay) // a second signal would come by then
 			require.Equal(t, "asked", s.file("asked"))
 			require.NoError(t, os.WriteFile(filepath.Join(filepath.Dir(s.spec.Dir), "end"), []byte("x"), 0o600))
 			require.Zero(t, s.end().Code)
