@@ -54,8 +54,8 @@ func (n *Node) TransferLeadership(ctx context.Context, to string) error {
 
 // HandOver transfers leadership to the voter with the longest log. If that fails, for example
 // because it is dead, it tries each voter once. Raft refuses those attempts while its call to a
-// silent voter is open. An election is then quicker than waiting. Errors are those of
-// TransferLeadership.
+// silent voter is open. HandOver then fails, since an election is quicker than waiting. Errors are
+// those of TransferLeadership.
 func (n *Node) HandOver(ctx context.Context) error {
 	const pause = 10 * time.Millisecond // Raft reports a failure just before it accepts another transfer
 	err := n.TransferLeadership(ctx, "")

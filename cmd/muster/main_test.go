@@ -218,7 +218,8 @@ func muster(t *testing.T, args ...string) (code int, out, errs string) {
 	return code, stdout.String(), stderr.String()
 }
 
-// requireTimeout is the command expires of scripts, for muster in this process.
+// requireTimeout requires a timeout whose message has a text. It doubles --timeout while that is
+// too short for the reason to arrive.
 func requireTimeout(t *testing.T, text string, args ...string) {
 	t.Helper()
 	var code int

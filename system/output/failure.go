@@ -98,8 +98,8 @@ func causesOf(w *musterv1.WorldRecord) []*musterv1.Cause {
 	return causes
 }
 
-// runAt returns the last run that had written at a time, or else the first. A restart can be faster
-// than the clocks of hosts are exact, so runs that were ordered after the next cause do not count.
+// runAt returns the last run that had written at a time, or else the first. By its host's clock, a
+// run can begin before the cause that it follows. So runs ordered after the next cause are skipped.
 func runAt(w *musterv1.WorldRecord, runs []source, unixMs int64) source {
 	lastOrder := uint64(math.MaxUint64)
 	for _, cause := range causesOf(w) {

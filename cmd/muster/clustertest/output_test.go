@@ -24,7 +24,7 @@ type writer struct {
 	*Agent
 	logs    sync.Map // text by spawn order
 	queries atomic.Int64
-	behind  time.Duration // of its clock
+	lag     time.Duration // how slow its clock is
 }
 
 func joinWriter(t *testing.T, c *Cluster, name string, slots uint32) *writer {
@@ -55,7 +55,7 @@ func (w *writer) write(t *testing.T, r *client.Rank, text string) {
 	require.NoError(t, w.Member.SendTails(Soon(t), []*musterv1.Excerpt{{
 		Run: &musterv1.OutputRun{
 			World: o.Proc.World, Generation: o.Generation, Rank: o.Proc.Rank, Order: r.Number, Attempt: o.Attempt, Pass: o.Pass,
-			BeganUnixMs: time.Now().Add(-w.behind).UnixMilli(),
+			BeganUnixMs: time.Now().Add(-w.lag).UnixMilli(),
 		},
 		Offset: int64(from), Data: []byte(text[from:]), Size: int64(len(text)),
 	}}))
@@ -157,7 +157,7 @@ func TestLogs_Follow(t *testing.T) {
 func TestLogs_OfTheRunThatFailed(t *testing.T) {
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl, a := c.Client(), joinWriter(t, c, "a", 1)
-		a.behind = 900 * time.Millisecond
+		a.lag = 900 * time.Millisecond
 		CreateGang(t, cl, "w", 1, 1, func(u *musterv1.UpsertWorldRequest) {
 			u.Spec.Restart = &musterv1.RestartPolicy{Ranks: musterv1.RestartPolicy_RANKS_ALL, MaxRestarts: 1}
 		})
@@ -167,7 +167,7 @@ func TestLogs_OfTheRunThatFailed(t *testing.T) {
 		c.Eventually("attempt 2", func() bool { return a.Run(0).Order.Attempt == 2 })
 		a.write(t, a.Run(0), "runs\n")
 		failed := c.World("w").EarlierCauses[0].AtUnixMs
-		require.Less(t, time.Since(time.UnixMilli(failed)), a.behind)
+		require.Less(t, time.Since(time.UnixMilli(failed)), a.lag)
 		requireRound(t, cl, &musterv1.LogsRequest{World: "w", AroundFailure: true}, "fails\n")
 		requireRound(t, cl, &musterv1.LogsRequest{World: "w", AtUnixMs: failed}, "fails\n")
 		requireRound(t, cl, &musterv1.LogsRequest{World: "w", AtUnixMs: time.Now().UnixMilli()}, "runs\n")

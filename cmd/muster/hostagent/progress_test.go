@@ -148,7 +148,7 @@ func testIsReported(t *testing.T, state *StateDir) {
 // have done more steps. It is named once, in time, and no longer when it goes on.
 func TestStall_NamesTheOrigin(t *testing.T) {
 	t.Parallel()
-	const after = 3 * time.Second // a busy machine may hold all ranks for less
+	const after = 3 * time.Second // longer than the pauses of a busy machine
 	dir := t.TempDir()
 	step := `while :; do i=$((i+1)); echo $i >$MUSTER_PROGRESS; while [ -e ` + dir + `/wait ]; do sleep 0.01; done; sleep 0.02; done`
 	stopped := `i=1000; (` + step + `)& wait`

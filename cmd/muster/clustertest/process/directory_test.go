@@ -99,7 +99,7 @@ func TestDataDirectory_OfAnotherNodeOrCluster(t *testing.T) {
 	require.Zero(t, code, errs)
 	require.Zero(t, alone.Stop())
 	leader := c.Leader()
-	term := termOf(c, leader)
+	term := leaderLine(c, leader)
 	n2.Dir = alone.Dir
 	n2.Start()
 	c.Eventually("complaints that name both clusters", func() bool {
@@ -113,7 +113,7 @@ func TestDataDirectory_OfAnotherNodeOrCluster(t *testing.T) {
 	require.Zero(t, code)
 	require.Contains(t, out, "still")
 	require.NotContains(t, out, "elsewhere")
-	require.Equal(t, term, termOf(c, leader), "a server of another cluster cost an election")
+	require.Equal(t, term, leaderLine(c, leader), "a server of another cluster cost an election")
 
 	t.Log("with its own directory it is at home again")
 	require.Zero(t, n2.Stop())
@@ -125,9 +125,9 @@ func TestDataDirectory_OfAnotherNodeOrCluster(t *testing.T) {
 	require.NotContains(t, n1.Log(), "[ERROR]")
 }
 
-// termOf returns the line that names the leader and its term. It asks only that server, since the
-// cluster's client may follow a server of another cluster.
-func termOf(c *Cluster, leader *Server) (line string) {
+// leaderLine returns the line that names the leader and its term. It asks only that server, since
+// the cluster's client may follow a server of another cluster.
+func leaderLine(c *Cluster, leader *Server) (line string) {
 	leads := regexp.MustCompile(`Leader: +` + leader.Name + ` .*term \d+`)
 	c.Eventually(leader.Name+" to lead", func() bool {
 		_, out, _ := leader.Muster("status", "--local")
