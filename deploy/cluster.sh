@@ -27,6 +27,7 @@ start() {
 		exit 1
 	fi
 	echo "Three servers run at $peers, with logs in .muster/. Next: ./muster status, and make cluster-stop."
+	echo "Commands call only n1 by default. Before you kill it: export MUSTER_SERVERS=$(sed 's/n[123]=//g' <<<"$peers")"
 }
 
 stop() {
