@@ -37,7 +37,7 @@ PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 BULK := ^Test(Attacks|Greedy_(UnreadHellos|UnreadAnswers|UnfinishedRequests)|Explain_LargeWorld|View_LargePage|Forward_LargeAnswer
 BULK := $(BULK)|Collector_(PacksInParts|AllocatesNothingPerRank)|Restore_ChunksInFlight)$$
 
-.PHONY: help build dist keeper test test-long lint generate check-generate regenerate demo torture failover heal bench bench-hosts bench-scale soak benchmarks cluster cluster-stop fuzz histories clean
+.PHONY: help build dist keeper test test-long lint generate check-generate regenerate demo torture failover heal bench bench-saves bench-hosts bench-scale soak benchmarks cluster cluster-stop fuzz histories clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -90,23 +90,6 @@ test-long: build ## run all tests, also those that take minutes
 	MUSTER_LONG=1 go test -count=1 -timeout 10m -run '^TestReconnectStorm_10000Sessions$$' ./cmd/muster/clustertest/process
 	@$(MAKE) --no-print-directory test-upgrade
 	MUSTER_LONG=1 $(MAKE) --no-print-directory test-browser
-
-# The revision that "make test-upgrade" starts from: the last release before this commit, or without one the previous commit.
-FROM ?= $(shell git describe --tags --abbrev=0 --match 'v[0-9]*' HEAD^ 2>/dev/null || echo HEAD^)
-# The name under which "make formats" keeps its files.
-RELEASE ?= unreleased
-
-.PHONY: test-upgrade formats bench-saves
-
-test-upgrade: keeper ## run a job through a rolling upgrade from the binary of FROM (the last release), and back
-	rm -rf .build/old && mkdir -p .build/old
-	git archive '$(FROM)' | tar -x -C .build/old
-	$(MAKE) -C .build/old keeper
-	cd .build/old && go build -ldflags "-s -w -X main.version=old" -o muster ./cmd/muster
-	MUSTER_LONG=1 MUSTER_OLD_BINARY=$(CURDIR)/.build/old/muster go test -vet=off -count=1 -run '^TestUpgrade_' ./cmd/muster/clustertest/process
-
-formats: keeper ## keep data directories and state files of this binary for tests, under the name RELEASE (unreleased)
-	go test -vet=off -count=1 -run '^TestFormats_' ./cmd/muster/clustertest/process -release '$(RELEASE)'
 
 # The last step bypasses the test cache, because these tests read every file of the tree.
 lint: $(STATICCHECK) ## check formatting, vet, staticcheck, imports, purity and English
@@ -217,6 +200,9 @@ fuzz: ## run every fuzz test for FUZZTIME (30s), one after the other
 
 clean: cluster-stop ## remove everything that these targets created, also the data of "make cluster"
 	rm -rf muster .build .muster
+
+# The targets that compare this tree with the releases.
+include $(wildcard .ci/*.mk)
 
 # The tools have modfiles of their own, so that Muster does not depend on them.
 
