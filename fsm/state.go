@@ -11,7 +11,7 @@ import (
 )
 
 // MachineVersion is the newest version of the rules that this binary knows.
-const MachineVersion = 1
+const MachineVersion = 2
 
 // Slot is the index of a member in this State's tables. Slots differ between replicas and never
 // enter the log.
