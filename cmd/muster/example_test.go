@@ -1,6 +1,8 @@
 package main
 
 import (
+	"encoding/json"
+	"errors"
 	"flag"
 	"os"
 	"path/filepath"
@@ -15,7 +17,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-var update = flag.Bool("update", false, "write the golden files")
+var update = flag.Bool("update", false, "write the golden files that do not exist yet")
 
 // examples returns the example lines of a command and its subcommands.
 func examples(cmd *cobra.Command) []string {
@@ -130,7 +132,7 @@ func exampleStatus() *musterv1.StatusResponse {
 	}
 }
 
-// Run with -update to write the golden files.
+// Run with -update to write the golden file of a new example.
 func TestText_MatchesGoldens(t *testing.T) {
 	view := exampleView()
 	train := view.GetWorlds()[1]
@@ -157,16 +159,43 @@ func TestText_MatchesGoldens(t *testing.T) {
 	}
 }
 
-// requireGolden compares text with a golden file, or writes the file with -update.
+// requireGolden compares text with a golden file. With -update it writes a missing file, but never
+// changes one: it may be that of a release. JSON may have more keys than its file.
 func requireGolden(t *testing.T, name, got string) {
 	t.Helper()
 	golden := filepath.Join("testdata", "golden", name)
-	if *update {
+	if _, err := os.Stat(golden); *update && os.IsNotExist(err) {
 		require.NoError(t, os.WriteFile(golden, []byte(got), 0o644))
 	}
 	want, err := os.ReadFile(golden)
 	require.NoError(t, err)
-	require.Equal(t, string(want), got)
+	if filepath.Ext(name) != ".json" {
+		require.Equal(t, string(want), got)
+		return
+	}
+	var released, now any
+	require.NoError(t, errors.Join(json.Unmarshal(want, &released), json.Unmarshal([]byte(got), &now)))
+	dropNewKeys(now, released)
+	require.Equal(t, released, now)
+}
+
+// dropNewKeys removes the keys from a JSON value that an earlier value lacks, at every depth.
+func dropNewKeys(value, earlier any) {
+	switch value := value.(type) {
+	case map[string]any:
+		known, _ := earlier.(map[string]any)
+		for key := range value {
+			if _, ok := known[key]; !ok {
+				delete(value, key)
+			}
+			dropNewKeys(value[key], known[key])
+		}
+	case []any:
+		known, _ := earlier.([]any)
+		for i := range min(len(value), len(known)) {
+			dropNewKeys(value[i], known[i])
+		}
+	}
 }
 
 func TestStatusText(t *testing.T) {

@@ -63,7 +63,7 @@ func exampleEvicted() *musterv1.ExplainResponse {
 	return r
 }
 
-// Run with -update to write the golden files.
+// Run with -update to write the golden file of a new example.
 func TestExplanation_MatchesGoldens(t *testing.T) {
 	whole := &musterv1.ExplainRequest{World: "train"}
 	rank := func(rank uint32) *musterv1.ExplainRequest {

@@ -3,6 +3,7 @@ package process
 import (
 	"errors"
 	"flag"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -17,7 +18,7 @@ import (
 	"muster/transport/tlsconf"
 )
 
-var release = flag.String("release", "", "write testdata/formats/RELEASE.tar.gz")
+var release = flag.String("release", "", "write the archives of this release below testdata/formats")
 
 // An archive of a release has a secret, and for each log store a data directory with a state file.
 const archives = "testdata/formats"
@@ -44,11 +45,36 @@ func tar(t *testing.T, args ...string) {
 	require.NoError(t, err, "%s", out)
 }
 
-// TestFormats_Write is "make formats". Both the snapshot and the log after it get each kind of
-// work.
-func TestFormats_Write(t *testing.T) {
+// pack writes the archive of -release into a folder. It refuses to replace one.
+func pack(t *testing.T, dir, folder string) {
+	packed := filepath.Join(t.TempDir(), "archive.tar.gz")
+	tar(t, "-czf", packed, "--owner=0", "--group=0", "-C", dir, ".")
+	content, err := os.ReadFile(packed)
+	require.NoError(t, err)
+	file, err := os.OpenFile(filepath.Join(folder, *release+".tar.gz"), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	require.NoError(t, err, "the archive of a release is never made again")
+	_, err = file.Write(content)
+	require.NoError(t, errors.Join(err, file.Close()))
+}
+
+// forEachArchive runs a subtest with a copy of each archive in a folder.
+func forEachArchive(t *testing.T, folder string, test func(t *testing.T, dir string)) {
+	files, _ := filepath.Glob(filepath.Join(folder, "*.tar.gz"))
+	require.NotEmpty(t, files)
+	for _, file := range files {
+		t.Run(filepath.Base(file), func(t *testing.T) {
+			dir := t.TempDir()
+			tar(t, "-xzf", file, "-C", dir)
+			test(t, dir)
+		})
+	}
+}
+
+// TestFormats_WriteServers is a part of "make formats". Both the snapshot and the log after it get
+// each kind of work.
+func TestFormats_WriteServers(t *testing.T) {
 	if *release == "" {
-		t.Skip("make formats")
+		t.Skip("it writes the archive of a new release: make formats RELEASE=NAME")
 	}
 	dir := t.TempDir()
 	require.NoError(t, tlsconf.WritePrivate(filepath.Join(dir, "secret"), tlsconf.NewSecret().Text()))
@@ -72,33 +98,26 @@ func TestFormats_Write(t *testing.T) {
 		run("state", "save", filepath.Join(dir, store+".state"))
 		require.Zero(t, c.Servers[0].Stop())
 	}
-	tar(t, "-czf", filepath.Join(archives, *release+".tar.gz"), "--owner=0", "--group=0", "-C", dir, ".")
+	pack(t, dir, archives)
 }
 
 // TestFormats_OfAllReleases: this binary reaches the saved state from the data directory of each
 // release, and restores its state file.
 func TestFormats_OfAllReleases(t *testing.T) {
 	t.Parallel()
-	files, _ := filepath.Glob(filepath.Join(archives, "*.tar.gz"))
-	require.NotEmpty(t, files)
-	for _, file := range files {
-		t.Run(filepath.Base(file), func(t *testing.T) {
-			t.Log("'make formats' renews the archive of unreleased formats; that of a release never changes")
-			dir := t.TempDir()
-			tar(t, "-xzf", file, "-C", dir)
-			for _, store := range logStores {
-				c, run := archived(t, dir, store)
-				saved := filepath.Join(dir, store+".state")
-				run("state", "diff", saved)
-				run("world", "delete", "snapshot-ended")
-				run("state", "restore", saved, "--yes")
-				run("state", "diff", saved)
-				require.Regexp(t, `log-live +Live`, run("world", "list"))
-				require.Contains(t, run("explain", "snapshot-ended"), "exited with code 17")
-				require.Zero(t, c.Servers[0].Stop())
-			}
-		})
-	}
+	forEachArchive(t, archives, func(t *testing.T, dir string) {
+		for _, store := range logStores {
+			c, run := archived(t, dir, store)
+			saved := filepath.Join(dir, store+".state")
+			run("state", "diff", saved)
+			run("world", "delete", "snapshot-ended")
+			run("state", "restore", saved, "--yes")
+			run("state", "diff", saved)
+			require.Regexp(t, `log-live +Live`, run("world", "list"))
+			require.Contains(t, run("explain", "snapshot-ended"), "exited with code 17")
+			require.Zero(t, c.Servers[0].Stop())
+		}
+	})
 }
 
 // TestFormats_NewerRulesAreRefused is the short version of TestUpgrade_RulesMove.
