@@ -1,0 +1,54 @@
+// Package compat checks that a program written against a release works with this tree. It contains
+// only tests. "make check-compat" runs all of them, and "make test" runs TestNothingVanishes.
+//
+// # Comparisons
+//
+// TestCompatible takes the tree of each release from the git history, and runs two tools:
+//
+//	protocol  buf breaking on proto/, for calls and stored records: wire, JSON names, generated code
+//	sdk       apidiff on fsm/id and on transport's client, rpcstatus and tlsconf
+//
+// # Lists
+//
+// The directory of a release in testdata/releases has one sorted list for each guard.
+// TestNothingVanishes runs the built binary as its users do, and fails if it misses an entry. An
+// addition needs no entry. No entry depends on a Go package or name below cmd/.
+//
+//	commands    each command and alias, with the names, shorthands and types of its flags;
+//	            a hidden command or flag counts while the binary accepts it
+//	options     the keys of a server's file, its MUSTER_ variables, and the cluster's settings
+//	json        the paths and types of keys in -o json, in webhooks, and in answers to logins
+//	exit-codes  the code of each case that the guard brings about
+//	variables   the environment of a rank and of "watch --exec", with the values that are fixed;
+//	            the variables that muster and the Go SDK read
+//	metrics     the name, type and labels of each series, and the values of enumerated labels
+//	routes      each method over gRPC and over HTTP, and the other paths of HTTP
+//	python      public names, bases and members of classes, parameters with their positions and
+//	            defaults, and the variables that the package reads
+//
+// TestPlantedBreaks builds a copy of the tree with breaks of each kind and some compatible changes.
+// Each guard must name its breaks, and nothing else.
+//
+// # Held by other tests
+//
+// The JSON list has the keys that a small cluster shows. The protocol comparison holds all other
+// keys of protobuf messages, and the names of enum values. Exit code 5 needs a disk that hangs; see
+// process.TestDiskHangs_ServerEnds. Text for people, and the defaults of flags, are in no list.
+//
+// Some stored bytes do not come from generated code, so buf cannot see them:
+//
+//	members in snapshots (fsm/wire.go)      fsm.TestAppendMember_EncodesLikeProtobuf
+//	frames of state files, digests, ranks   fsm.TestGolden
+//	node.json, votes, checksums of the log  process.TestFormats_OfAllReleases
+//
+// # A new release
+//
+// First extend the guards that cannot find additions by themselves. A new command that prints JSON
+// needs a step in json_test.go. A new exit code, path of HTTP or variable that Muster reads needs a
+// case in its guard. Then tag the release, and run
+//
+//	make freeze-surface RELEASE=v1.2.0
+//
+// It builds that tag, and writes its lists to a new directory. Read them, run "make check-compat"
+// and commit them. From then on, all guards also check that release. Its lists never change again.
+package compat

@@ -1,0 +1,209 @@
+package compat
+
+import (
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// addKeys adds the path and the type of each value in a sequence of JSON documents, such as
+// "muster hosts: .hosts[].name string".
+func addKeys(found surface, source, text string) {
+	var add func(path string, value any)
+	add = func(path string, value any) {
+		switch value := value.(type) {
+		case map[string]any:
+			found.add("%s: .%s object", source, path)
+			for key, inner := range value {
+				add(strings.TrimPrefix(path+"."+key, "."), inner)
+			}
+		case []any:
+			found.add("%s: .%s array", source, path)
+			for _, inner := range value {
+				add(path+"[]", inner)
+			}
+		case string:
+			found.add("%s: .%s string", source, path)
+		case float64:
+			found.add("%s: .%s number", source, path)
+		case bool:
+			found.add("%s: .%s boolean", source, path)
+		}
+	}
+	decoder := json.NewDecoder(strings.NewReader(text))
+	for document := any(nil); decoder.Decode(&document) == nil; document = nil {
+		add("", document)
+	}
+}
+
+// field returns the text at a path of a JSON document. Of an array it takes the last element.
+func field(t *testing.T, document string, path ...string) string {
+	t.Helper()
+	var value any
+	require.NoError(t, json.Unmarshal([]byte(document), &value), document)
+	for _, key := range path {
+		if array, ok := value.([]any); ok && len(array) > 0 {
+			value = array[len(array)-1]
+		}
+		object, _ := value.(map[string]any)
+		value = object[key]
+	}
+	text, _ := value.(string)
+	require.NotEmpty(t, text, "the releases have the key %s: %s", strings.Join(path, "."), document)
+	return text
+}
+
+// A tour runs each command that prints JSON, in a state that fills as many keys as possible.
+type tour struct {
+	*cluster
+	found surface
+}
+
+// show adds the keys that a command prints, under its name without the arguments. It repeats a
+// command that prints nothing, since the cluster may not be ready for it yet.
+func (o tour) show(name, arguments string, more ...string) string {
+	o.t.Helper()
+	var r result
+	eventually(func() bool {
+		r = o.run("-o json --timeout 1m "+name+" "+arguments, more...)
+		return r.out != "" || r.code == usageError || o.t.Failed()
+	})
+	assert.NotEmpty(o.t, r.out, "muster %s %s printed JSON in the releases: %s", name, arguments, r.errs)
+	addKeys(o.found, "muster "+name, r.out)
+	return r.out
+}
+
+func observeJSON(t *testing.T, p product, _ []string) surface {
+	o := tour{startCluster(t, p, 3, "--report-interval 200ms"), surface{}}
+	agent := o.startHost("a")
+	o.must("state save empty.state")
+	o.failedWorld()
+	o.liveWorld()
+	o.access()
+	o.files()
+	o.show("bench joins", "--callers 1 --duration 100ms")
+	o.show("bench reports", "--sessions 1 --duration 100ms")
+	o.show("stop", "--all --reason test --wait")
+	o.show("start", "")
+	stop(agent)
+	o.nodes()
+	o.show("bench failover", "--mode transfer --trials 1")
+	return o.found
+}
+
+// failedWorld covers the causes of a failure, and its events in a watch and at a webhook.
+func (o tour) failedWorld() {
+	var mu sync.Mutex
+	var posts strings.Builder
+	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		mu.Lock()
+		defer mu.Unlock()
+		posts.Write(body)
+	}))
+	defer receiver.Close()
+	created := o.must("world create failed -o json --procs 1 --notify "+receiver.URL+" -- sh -c", "echo no data; exit 17")
+	o.show("world wait", "failed --for ended")
+	o.show("world get", "failed")
+	o.show("world history", "failed")
+	o.show("explain", "failed")
+	o.show("ps", "failed")
+	o.show("logs", "failed")
+	const lastEvent = "STATUS_FAILED"
+	eventually(func() bool {
+		mu.Lock()
+		defer mu.Unlock()
+		addKeys(o.found, "webhook", posts.String())
+		return strings.Contains(posts.String(), lastEvent)
+	})
+	watch := o.start("watch", "watch failed -o json --from", field(o.t, created, "number"))
+	eventually(func() bool { return strings.Contains(o.read("watch.log"), lastEvent) || watch.Ended() })
+	addKeys(o.found, "muster watch", o.read("watch.log"))
+	stop(watch)
+	o.show("world run-again", "failed")
+	o.must("world wait failed --for ended")
+	o.show("world delete", "failed")
+}
+
+func (o tour) liveWorld() {
+	o.show("world create", "live --procs 2 --devices 1 --label a=b --env A=b --restart all --grace 1s -- sleep 600")
+	o.show("world wait", "live --for live")
+	o.show("world label", "live c=d")
+	o.show("world get", "live")
+	o.show("world list", "")
+	o.show("view", "")
+	o.show("ps", "live")
+	o.show("explain", "live/0")
+	o.show("hosts", "")
+	o.show("world dump", "live/0")
+	o.show("world signal", "live CONT")
+	o.show("state save", "live.state")
+	o.show("cordon", "a --reason test")
+	o.show("uncordon", "a")
+	o.show("world restart", "live --all")
+	o.show("world update", "live --devices 1 -- sleep 601")
+	o.show("world stop", "live --wait")
+	o.show("drain", "a")
+}
+
+func (o tour) access() {
+	invitation := field(o.t, o.show("access add", "ann --role reader"), "credential")
+	ann := tour{&cluster{user: o.with("XDG_STATE_HOME="+o.path("ann"), "XDG_CONFIG_HOME="+o.path("ann"))}, o.found}
+	ann.show("login", "", o.write("ann.invitation", invitation))
+	ann.show("whoami", "")
+	ann.show("logout", "")
+	o.show("access list", "")
+	o.show("access ca", "")
+	o.show("access revoke", "ann")
+	o.show("ui", "--print")
+
+	body, err := json.Marshal(map[string]string{"token": o.must("access add bob --role reader")})
+	require.NoError(o.t, err)
+	eventually(func() bool { // the node may not have applied the invitation yet
+		code, text := request(o.t, http.MethodPost, "https://"+o.addresses[0]+"/login", string(body))
+		addKeys(o.found, "POST /login", text)
+		return code != http.StatusUnauthorized
+	})
+	_, text := request(o.t, http.MethodPost, "https://"+o.addresses[0]+"/muster.v1.SystemService/View", "{}")
+	addKeys(o.found, "a refused POST", text)
+}
+
+func (o tour) files() {
+	o.show("state verify", "live.state")
+	o.show("state inspect", "live.state")
+	o.show("state diff", "empty.state live.state")
+	o.show("state restore --plan", "live.state")
+	o.show("state restore", "empty.state --yes")
+}
+
+func (o tour) nodes() {
+	o.show("version", "")
+	o.show("health", o.addresses[0])
+	o.show("cluster upgrade-check", "")
+	o.show("status", "")
+	o.show("cluster members", "")
+	o.show("cluster settings", "")
+	o.show("cluster set", "lease=9s")
+	o.show("alarm list", "")
+	o.show("cluster secure", "")
+	o.must("secret new --add muster/secret")
+	o.show("secret rotate", "")
+	o.show("secret retire", "--anyway")
+	o.show("cluster transfer-leader", "n1")
+
+	stop(o.servers[2])
+	o.show("server --check", "--node n3 --data-dir n3 "+o.flags)
+	o.show("server recover", "--data-dir n3 --save recovered.state")
+	require.NoError(o.t, os.RemoveAll(o.path("n3")))
+	o.startServer(2)
+	o.show("cluster rejoin", "n3")
+	o.show("cluster remove", "n3")
+}

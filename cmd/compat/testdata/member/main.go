@@ -1,0 +1,30 @@
+// Command member joins with nothing but its environment, and prints as what it has joined.
+package main
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"time"
+
+	"muster/transport/client"
+)
+
+func main() {
+	muster, err := client.New(client.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer muster.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	me, err := muster.Join(ctx, client.MemberConfig{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Printf("%s/%d\n", me.Proc().GetWorld(), me.Proc().GetRank())
+	me.Progress(7)
+	if err := me.Complete(ctx); err != nil {
+		log.Fatal(err)
+	}
+}
