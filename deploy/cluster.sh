@@ -7,11 +7,20 @@ cd "$(dirname "$0")/.."
 nodes=(n1 n2 n3)
 peers=n1=127.0.0.1:7380,n2=127.0.0.1:7381,n3=127.0.0.1:7382
 
+# command_of prints the command line of a process. A small Linux has no ps, and macOS has no /proc.
+command_of() {
+	if [[ -d /proc/self ]]; then
+		tr '\0' ' ' 2>/dev/null <"/proc/$1/cmdline"
+	else
+		ps -ww -o args= -p "$1"
+	fi
+}
+
 # pid_of prints the process id of a node. The command line must match, because ids are reused.
 pid_of() {
 	local pid
 	pid=$(cat ".muster/$1.pid" 2>/dev/null) || return 1
-	[[ $(ps -ww -o args= -p "$pid") == "$PWD/muster server --node $1 "* ]] && echo "$pid"
+	[[ $(command_of "$pid") == "$PWD/muster server --node $1 "* ]] && echo "$pid"
 }
 
 start() {
