@@ -9,6 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
+
+	"muster/cmd/testrun/need"
 )
 
 func read(t *testing.T, path string) string {
@@ -16,14 +18,6 @@ func read(t *testing.T, path string) string {
 	text, err := os.ReadFile(path)
 	require.NoError(t, err)
 	return string(text)
-}
-
-// need skips the test unless a command succeeds.
-func need(t *testing.T, debianPackage string, command ...string) {
-	t.Helper()
-	if err := exec.Command(command[0], command[1:]...).Run(); err != nil {
-		t.Skipf("%v: %v; install %s", command, err, debianPackage)
-	}
 }
 
 // run returns the output of a command that must succeed.
@@ -38,7 +32,10 @@ func run(t *testing.T, input string, command ...string) string {
 
 func TestUnits(t *testing.T) {
 	t.Parallel()
-	need(t, "systemd 250 or later", "systemd-analyze", "--offline=true", "--version")
+	probe := filepath.Join(t.TempDir(), "probe.service")
+	require.NoError(t, os.WriteFile(probe, []byte("[Service]\nExecStart=/bin/true\n"), 0o644))
+	need.Command(t, "install systemd 250 or later", "systemd-analyze", "--offline=true", "--version")
+	need.Command(t, "run it as root", "systemd-analyze", "verify", probe)
 	for unit, want := range map[string]struct {
 		exposure string // in tenths
 		lines    []string
@@ -57,8 +54,7 @@ func TestUnits(t *testing.T) {
 
 func TestManifests_MatchTheSchema(t *testing.T) {
 	t.Parallel()
-	const python = "/usr/bin/python3"
-	need(t, "python3-kubernetes", python, "-c", "import importlib.util as u; assert u.find_spec('kubernetes')")
+	need.Command(t, "install python3-kubernetes", need.DebianPython, "-c", "import yaml, kubernetes.client")
 	var kustomization struct{ Resources []string }
 	require.NoError(t, yaml.Unmarshal([]byte(read(t, "kubernetes/kustomization.yaml")), &kustomization))
 	files, _ := filepath.Glob("kubernetes/*.yaml")
@@ -67,7 +63,7 @@ func TestManifests_MatchTheSchema(t *testing.T) {
 	for _, file := range append(kustomization.Resources, "recover.yaml") {
 		all += "---\n" + read(t, "kubernetes/"+file)
 	}
-	require.Regexp(t, `^(Service/bad.*\n){4}$`, run(t, all, python, "testdata/schema.py"), "only the four planted faults")
+	require.Regexp(t, `^(Service/bad.*\n){4}$`, run(t, all, need.DebianPython, "testdata/schema.py"), "only the four planted faults")
 }
 
 func TestManifests_NeedNoQuorum(t *testing.T) {

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testrun/need"
 )
 
 func TestMonitoring_Alerts(t *testing.T) {
@@ -16,7 +18,7 @@ func TestMonitoring_Alerts(t *testing.T) {
 	for _, alert := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(read(t, "monitoring/muster-alerts.yml"), -1) {
 		require.Contains(t, tests, `alertname="`+alert[1]+`"`, "each alert needs a test")
 	}
-	need(t, "prometheus", "promtool", "--version")
+	need.Command(t, "install prometheus", "promtool", "--version")
 	run(t, read(t, "monitoring/prometheus.yml"), "promtool", "check", "config", "--syntax-only", "/dev/stdin")
 	run(t, "", "promtool", "test", "rules", "monitoring/muster-alerts_test.yml")
 }
@@ -38,7 +40,7 @@ func dashboardQueries(t *testing.T) (queries []string) {
 
 func TestMonitoring_DashboardQueriesParse(t *testing.T) {
 	t.Parallel()
-	need(t, "prometheus", "promtool", "--version")
+	need.Command(t, "install prometheus", "promtool", "--version")
 	rules := "groups:\n- name: dashboard\n  rules:\n"
 	for i, query := range dashboardQueries(t) {
 		rules += fmt.Sprintf("  - {record: query%d, expr: %q}\n", i, query)

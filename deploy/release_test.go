@@ -2,7 +2,6 @@ package deploy
 
 import (
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -11,14 +10,14 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testrun/need"
 )
 
 // TestRelease builds the archive for this machine, and installs it in each documented way. On
 // three machines it then runs the commands of the runbooks.
 func TestRelease(t *testing.T) {
-	if os.Getenv("MUSTER_LONG") == "" || runtime.GOOS != "linux" {
-		t.Skip("takes minutes, and needs Linux: set MUSTER_LONG")
-	}
+	needCheckout(t, "test-long")
 	dist := t.TempDir()
 	run(t, "", "make", "-C", "..", "build")
 	run(t, "", "./dist.sh", dist, "v1.2.3", "linux/"+runtime.GOARCH)
@@ -29,7 +28,7 @@ func TestRelease(t *testing.T) {
 
 	// inLab runs a script with a podman and a network of its own. All its processes end with it.
 	inLab := func(t *testing.T, script string) {
-		need(t, "podman, runc, netavark and aardvark-dns, and run as root", "unshare", "--net", "podman", "--version")
+		need.Command(t, "install podman, runc, netavark and aardvark-dns, and run it as root", "unshare", "--net", "podman", "--version")
 		cmd := exec.CommandContext(t.Context(), "env", "LAB="+t.TempDir(), "DIST="+dist, "TOP="+top,
 			"unshare", "--net", "--pid", "--kill-child", "--mount-proc", "bash", "-c", read(t, "testdata/lab.sh")+script)
 		cmd.Stdout = t.Output()
@@ -38,7 +37,7 @@ func TestRelease(t *testing.T) {
 	}
 	t.Run("Containers", func(t *testing.T) { inLab(t, read(t, "testdata/containers.sh")) })
 	t.Run("Compose", func(t *testing.T) {
-		need(t, "docker-compose", "docker-compose", "version")
+		need.Command(t, "install docker-compose", "docker-compose", "version")
 		page, _, _ := strings.Cut(read(t, "docs/containers.md"), "## Kubernetes")
 		var steps string
 		for _, block := range regexp.MustCompile("(?s)```sh example\n(.*?)```").FindAllStringSubmatch(page, -1) {
@@ -50,8 +49,8 @@ func TestRelease(t *testing.T) {
 		inLab(t, read(t, "testdata/docker.sh")+steps)
 	})
 	t.Run("ThreeMachines", func(t *testing.T) {
-		need(t, "systemd", "systemctl", "--version")
-		need(t, "prometheus", "prometheus", "--version")
+		need.Command(t, "install systemd", "systemctl", "--version")
+		need.Command(t, "install prometheus", "prometheus", "--version")
 		run(t, "", "./dist.sh", dist+"/next", "v1.3.0", "linux/"+runtime.GOARCH)
 		script := read(t, "testdata/machines.sh") + read(t, "testdata/runbooks.sh") + "set_up\nis_supervised\nis_backed_up\nstart_job\n"
 		for _, query := range dashboardQueries(t) {

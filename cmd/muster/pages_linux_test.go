@@ -1,8 +1,8 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -89,6 +89,16 @@ const insideVariable = "MUSTER_TEST_INSIDE"
 // are free and everything it started ends with it.
 func enter(t *testing.T, dir, script string) (output string) {
 	t.Helper()
+	// Some machines refuse namespaces, and others only the mounts in them.
+	if printed, err := inNamespaces(t, dir, "true"); err != nil {
+		t.Skipf("run it as root, or allow user namespaces (%v: %s)", err, bytes.TrimSpace(printed))
+	}
+	printed, err := inNamespaces(t, dir, script)
+	require.NoError(t, err, "%s", printed)
+	return string(printed)
+}
+
+func inNamespaces(t *testing.T, dir, script string) (output []byte, err error) {
 	test := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestPages_Play$")
 	test.Dir = dir
 	test.Env = append(os.Environ(), insideVariable+"="+script)
@@ -98,12 +108,7 @@ func enter(t *testing.T, dir, script string) (output string) {
 		test.SysProcAttr.UidMappings = []syscall.SysProcIDMap{{HostID: os.Getuid(), Size: 1}}
 		test.SysProcAttr.GidMappings = []syscall.SysProcIDMap{{HostID: os.Getgid(), Size: 1}}
 	}
-	printed, err := test.CombinedOutput()
-	if errors.Is(err, syscall.EPERM) {
-		t.Skip("this machine allows no namespaces:", err)
-	}
-	require.NoError(t, err, "%s", printed)
-	return string(printed)
+	return test.CombinedOutput()
 }
 
 // become sets up loopback and /proc of the new namespaces, hides what agents of this machine keep,
@@ -150,7 +155,8 @@ func checkout(t *testing.T, root, dir string) {
 // from top to bottom.
 func TestPages_Play(t *testing.T) {
 	if script := os.Getenv(insideVariable); script != "" {
-		require.NoError(t, become(script))
+		fmt.Fprintln(os.Stderr, become(script)) // it returns only if it fails
+		os.Exit(1)
 	}
 	t.Parallel()
 	root, err := filepath.Abs("../..")

@@ -45,7 +45,7 @@ page. Ids, numbers and times are replaced with examples; equal values stay equal
 func TestReference(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS != "linux" {
-		t.Skip("hosts run on Linux")
+		t.Skip("run it on Linux, as hosts do")
 	}
 	p := newPage(t)
 	p.text.WriteString(strings.ReplaceAll(referenceHead, "'", "`"))

@@ -2,21 +2,22 @@ package main
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testrun/need"
 )
 
 // TestSlurm runs the job scripts of deploy/examples/slurm in a real Slurm.
 func TestSlurm(t *testing.T) {
 	t.Parallel()
-	for _, program := range []string{"slurmctld", "slurmd", "munged", "srun", "ip"} {
-		if _, err := exec.LookPath(program); err != nil || os.Geteuid() != 0 {
-			t.Skip("needs root and the Debian packages slurm-wlm, munge and iproute2:", err)
-		}
+	if os.Geteuid() != 0 {
+		t.Skip("run it as root, with Slurm")
 	}
+	// Slurm's programs look for a cluster before they print even their version.
+	need.Command(t, "install slurm-wlm, munge, iproute2 and procps", "bash", "-c", "hash slurmctld slurmd srun munged ip pkill hostname")
 	root, err := filepath.Abs("../..")
 	require.NoError(t, err)
 	script, err := os.ReadFile("testdata/slurm.sh")

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/muster/keeper"
+	"muster/cmd/testrun/need"
 	musterv1 "muster/proto/muster/v1"
 	"muster/system/output"
 	"muster/transport/client"
@@ -68,10 +69,9 @@ func TestRunLog(t *testing.T) {
 
 // TestDump_Python: the stack comes from py-spy, without secret values.
 func TestDump_Python(t *testing.T) {
+	need.Command(t, "install python3", "python3", "-c", "import time") // it may be a shim without a Python
 	python := exec.CommandContext(t.Context(), "python3", "-c", "import time; time.sleep(100)")
-	if err := python.Start(); err != nil {
-		t.Skip("needs python3:", err)
-	}
+	require.NoError(t, python.Start())
 	t.Cleanup(func() { _ = python.Wait() })
 	dir := t.TempDir()
 	script := fmt.Sprintf("#!/bin/sh\n[ \"$*\" = 'dump --nonblocking --pid %d' ] && echo train.py --key hunter2", python.Process.Pid)
@@ -90,7 +90,7 @@ func TestDump_Python(t *testing.T) {
 	// Without py-spy, the kernel names the function in which the process waits. Root gets its stack.
 	t.Setenv("PATH", t.TempDir())
 	if main.file("wchan") == "" && main.file("stack") == "" {
-		t.Skip("this kernel shows no stacks")
+		t.Skip("run it as root, on a kernel that shows stacks in /proc")
 	}
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
 		require.Regexp(c, "sleep|select|poll", main.dump(t.Context(), spy{}).Stack)
@@ -128,7 +128,7 @@ func TestSpy_HasOnlyTheRightsOfTheProgram(t *testing.T) {
 		allowTracing(probe.SysProcAttr)
 	}
 	if err := probe.Run(); err != nil {
-		t.Skip("cannot run a tracer as another user:", err)
+		t.Skip("run it as an ordinary user, or as root with CAP_SETUID and CAP_SYS_PTRACE:", err)
 	}
 	var stack string
 	require.Eventually(t, func() bool { stack = s.stack(t.Context(), 1); return stack != "" }, time.Minute, time.Millisecond)

@@ -484,7 +484,8 @@ func TestFiles_AgentDies(t *testing.T) {
 // A keeper reaps what the program leaves, without reading the process table for it.
 func TestKeeper_Reaps(t *testing.T) {
 	s := run(t, `i=0; while [ $i -lt 50 ]; do (sh -c : &); i=$((i + 1)); done; sleep 0.2
-while ps -o stat= --ppid $PPID | grep -q Z; do sleep 0.05; done; ps -o pid= --ppid $PPID | grep -cw $$`)
+children() { cat /proc/[0-9]*/stat 2>/dev/null | grep -a ") . $PPID "; }
+while children | grep -q ') Z '; do sleep 0.05; done; children | grep -c "^$$ "`)
 	s.end()
 	require.Equal(t, "1\n", s.log())
 }
@@ -526,7 +527,7 @@ func TestAlone_IsSmall(t *testing.T) {
 func TestProgram_OutOfMemory(t *testing.T) {
 	group := filepath.Join(memoryGroup(), "muster-"+strconv.Itoa(os.Getpid()))
 	if err := os.Mkdir(group, 0o755); err != nil {
-		t.Skip("needs a control group: ", err)
+		t.Skip("run it as root, with the right to create control groups:", err)
 	}
 	t.Cleanup(func() { _ = os.Remove(group) })
 	limited := false
@@ -534,7 +535,7 @@ func TestProgram_OutOfMemory(t *testing.T) {
 		limited = limited || os.WriteFile(filepath.Join(group, limit), []byte("33554432"), 0) == nil
 	}
 	if !limited {
-		t.Skip("needs a control group that limits memory")
+		t.Skip("run it as root, in a control group whose children can limit memory")
 	}
 	s := run(t, `echo $PPID >`+group+`/cgroup.procs; echo $$ >`+group+`/cgroup.procs; exec tail /dev/zero`)
 	status := s.end()

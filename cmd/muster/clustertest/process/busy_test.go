@@ -85,7 +85,7 @@ func TestClock_BusyLoops_LosesUnder1Percent(t *testing.T) {
 		told = told || kept < 0.5
 	}
 	if !told {
-		t.Skipf("this machine is too busy to tell what the clock loses within %v", window)
+		t.Skipf("this machine is too busy to tell what the clock loses within %v: run it on an idle one", window)
 	}
 	t.Fatalf("cluster time was slow in each window of %v", window)
 }

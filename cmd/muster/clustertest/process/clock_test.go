@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testrun/need"
 )
 
 // shifted replaces a part of package time: the wall clock is an hour ahead in one second and an
@@ -47,9 +49,7 @@ func withBadClock(t *testing.T) string {
 // expires, and programs get their full time to stop. system.TestWallClock_HourJumps is the short
 // version.
 func TestClocks_AnHourOff(t *testing.T) {
-	if os.Getenv("MUSTER_LONG") == "" {
-		t.Skip("make test-long: it builds the standard library anew")
-	}
+	need.Long(t, "test-long") // it builds the standard library anew
 	bad := withBadClock(t)
 	c := New(t)
 	n2 := c.Servers[1]

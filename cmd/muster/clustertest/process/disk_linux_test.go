@@ -1,6 +1,7 @@
 package process
 
 import (
+	"bytes"
 	"context"
 	"os"
 	"os/exec"
@@ -15,6 +16,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/testrun/need"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -200,23 +202,19 @@ func TestDiskHangs_ServerEnds(t *testing.T) { diskHangs(t, false) }
 // TestDiskHangs_AskedToStop: the same with a leader that is asked to stop meanwhile. Only make
 // test-long runs it.
 func TestDiskHangs_AskedToStop(t *testing.T) {
-	if os.Getenv("MUSTER_LONG") == "" {
-		t.Skip("set MUSTER_LONG=1, or run make test-long")
-	}
+	need.Long(t, "test-long")
 	diskHangs(t, true)
 }
 
 func diskHangs(t *testing.T, asked bool) {
 	t.Parallel()
 	for _, tool := range []string{"mkfs.ext4", "losetup", "fsfreeze"} {
-		if _, err := exec.LookPath(tool); err != nil {
-			t.Skipf("there is no %s here", tool)
-		}
+		need.Command(t, "run it as root, with e2fsprogs and util-linux in PATH", tool, "-V")
 	}
 	run := func(name string, args ...string) string {
 		out, err := exec.Command(name, args...).CombinedOutput()
 		if err != nil {
-			t.Skipf("%s %v: %v: %s: run the test as root", name, args, err, out)
+			t.Skipf("run it as root, with loop devices (%s: %v: %s)", name, err, bytes.TrimSpace(out))
 		}
 		return string(out)
 	}

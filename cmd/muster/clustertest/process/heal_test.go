@@ -17,6 +17,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/testrun/need"
 	"muster/transport/client"
 )
 
@@ -240,15 +241,15 @@ func TestHeal_Agent(t *testing.T) {
 
 // TestHeal_PyTorch: the same with PyTorch, which takes seconds to start.
 func TestHeal_PyTorch(t *testing.T) {
-	if os.Getenv("MUSTER_LONG") == "" {
-		t.Skip("set MUSTER_LONG=1, or run make test-long")
+	need.Long(t, "test-long")
+	python := "python3"
+	if exec.Command(python, "-c", "import torch").Run() != nil {
+		python = need.DebianPython
 	}
-	if out, err := exec.Command("python3", "-c", "import torch").CombinedOutput(); err != nil {
-		t.Skipf("python3 has no torch; install python3-torch: %v: %s", err, out)
-	}
+	need.Command(t, "install python3-torch", python, "-c", "import torch")
 	program, err := filepath.Abs("../../../../deploy/examples/pytorch/train.py")
 	require.NoError(t, err)
-	script := trainWith("python3 " + program + " -pause 0.04")
+	script := trainWith(python + " " + program + " -pause 0.04")
 	t.Run("ranks and leader", func(t *testing.T) { healRanksAndLeader(t, script, "10s") }) // it also ends slowly
 	t.Run("host", func(t *testing.T) { healHost(t, script) })
 }

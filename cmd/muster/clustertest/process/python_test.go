@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/bench/local"
+	"muster/cmd/testrun/need"
 	"muster/transport/tlsconf"
 	"muster/transport/tlsconf/tlsconftest"
 )
@@ -25,10 +26,8 @@ import (
 // another Python than Debian's. The tests print the fault that they need, and wait for a line.
 func TestPython(t *testing.T) {
 	t.Parallel()
-	python := cmp.Or(os.Getenv("MUSTER_PYTHON"), "/usr/bin/python3")
-	if out, err := exec.Command(python, "-c", "import grpc, google.protobuf").CombinedOutput(); err != nil {
-		t.Skipf("needs the Debian packages python3-grpcio and python3-protobuf: %v: %s", err, out)
-	}
+	python := cmp.Or(os.Getenv("MUSTER_PYTHON"), need.DebianPython)
+	need.Command(t, "install python3-grpcio and python3-protobuf", python, "-c", "import grpc, google.protobuf.message")
 	source, err := filepath.Abs("../../../../deploy/python")
 	require.NoError(t, err)
 	dir := t.TempDir()

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -15,6 +16,8 @@ import (
 
 	"github.com/creack/pty"
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testrun/need"
 )
 
 // TestRun_FirstProcess: the first process of a container with a terminal gets Ctrl-C, and so does
@@ -22,9 +25,7 @@ import (
 func TestRun_FirstProcess(t *testing.T) {
 	t.Parallel()
 	namespace := []string{"--user", "--map-root-user", "--fork", "--pid", "--mount-proc"}
-	if out, err := exec.Command("unshare", append(namespace, "true")...).CombinedOutput(); err != nil {
-		t.Skipf("needs namespaces: %v: %s", err, out)
-	}
+	need.Command(t, "run it where unshare may create user namespaces", slices.Concat([]string{"unshare"}, namespace, []string{"true"})...)
 	container := exec.Command("unshare", append(namespace, Binary(t), "run", "--", "sh", "-c",
 		"trap 'sleep 0.5; echo saved; exit' TERM; echo ready; while :; do sleep 0.1; done")...)
 	terminal, err := pty.Start(container)

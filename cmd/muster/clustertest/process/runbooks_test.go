@@ -18,6 +18,7 @@ import (
 
 	"muster/cmd/bench/failover"
 	"muster/cmd/bench/local"
+	"muster/cmd/testrun/need"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -191,12 +192,14 @@ func TestDamagedLog_IsNotReplicated(t *testing.T) {
 // TestRunbook_NetworkCut follows runbooks/network-cut.md, with a network namespace for each server.
 func TestRunbook_NetworkCut(t *testing.T) {
 	t.Parallel()
+	need.Command(t, "install iproute2", "ip", "-V")
+	need.Command(t, "run it as root, with the right to create namespaces", "unshare", "--net", "--pid", "--kill-child", "--mount-proc", "true")
 	var out bytes.Buffer
 	cmd := exec.Command("unshare", "--pid", "--kill-child", "--mount-proc", "bash", "testdata/network-cut.sh", Binary(t), t.TempDir())
 	cmd.Stdout, cmd.Stderr = &out, &out
 	err := failover.Enter(t.Context(), 3, cmd)
 	if err != nil && strings.Contains(err.Error(), "needs root") {
-		t.Skip(err)
+		t.Skip("run it as root, on a kernel with veth and bridges:", err)
 	}
 	require.NoError(t, err, out.String())
 }

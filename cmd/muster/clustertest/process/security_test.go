@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	"muster/cmd/testrun/need"
 	"muster/transport/client"
 	"muster/transport/tlsconf"
 )
@@ -197,9 +198,7 @@ func TestFlood_CostsNoElection(t *testing.T) {
 // TestAttacks_OnTheMachine: a program, as another user, finds no credential but its pass, in no
 // variable, file or argument.
 func TestAttacks_OnTheMachine(t *testing.T) {
-	if os.Getuid() != 0 {
-		t.Skip("--user needs root")
-	}
+	need.Command(t, "run it as root, on a machine with the user nobody", "setpriv", "--reuid=nobody", "--clear-groups", "test", "-x", os.TempDir())
 	t.Parallel()
 	c := New(t)
 	dir, err := os.MkdirTemp("", "muster-")

@@ -14,6 +14,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testrun/need"
 )
 
 // TestTorture runs twenty worlds of eight programs each on a pool of eight hosts, which has room
@@ -24,9 +26,7 @@ import (
 // An agent is started again at once, with its state directory. If it stayed away for longer than
 // its lease, other hosts could get the ranks that it had not begun.
 func TestTorture(t *testing.T) {
-	if os.Getenv("MUSTER_LONG") == "" {
-		t.Skip("set MUSTER_LONG=1, or run make torture")
-	}
+	need.Long(t, "torture")
 	const worlds, ranks, hosts = 20, 8, 8
 	const program = `echo begin $MUSTER_ATTEMPT >>$DIR/$RANK
 		if [ $((SEED % 4)).$MUSTER_ATTEMPT = 0.1 ]; then

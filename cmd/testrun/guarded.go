@@ -1,0 +1,95 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"io"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// printGuarded prints, one on each line, the arguments of "go test" that select the guarded tests
+// of some packages.
+func printGuarded(out io.Writer, dirs []string) error {
+	var tests, packages []string
+	for _, dir := range dirs {
+		found, err := guarded(dir)
+		if err != nil {
+			return err
+		}
+		if len(found) > 0 {
+			tests, packages = append(tests, found...), append(packages, dir)
+		}
+	}
+	if len(tests) == 0 {
+		return errors.New("no test of these packages can skip")
+	}
+	_, err := fmt.Fprintf(out, "-run=^(%s)$\n%s\n", strings.Join(tests, "|"), strings.Join(packages, "\n"))
+	return err
+}
+
+// guarded returns the tests in dir that can skip, themselves or through other functions of dir. It
+// compares only names, so it may return too many.
+func guarded(dir string) (tests []string, err error) {
+	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
+	if err != nil {
+		return nil, err
+	}
+	callers := map[string][]string{}
+	for _, name := range files {
+		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
+		if err != nil {
+			return nil, err
+		}
+		for _, declaration := range file.Decls {
+			if f, ok := declaration.(*ast.FuncDecl); ok {
+				caller := f.Name.Name
+				if f.Recv != nil {
+					caller = "." + caller
+				}
+				for _, callee := range calls(f) {
+					callers[callee] = append(callers[callee], caller)
+				}
+			}
+		}
+	}
+	// A script of testscript can skip, too.
+	skipping := []string{".Skip", ".Skipf", ".SkipNow", "need.", "testscript."}
+	for i := 0; i < len(skipping); i++ {
+		for _, caller := range callers[skipping[i]] {
+			if !slices.Contains(skipping, caller) {
+				skipping = append(skipping, caller)
+			}
+		}
+	}
+	tests = slices.DeleteFunc(skipping, func(name string) bool { return !strings.HasPrefix(name, "Test") })
+	slices.Sort(tests)
+	return tests, nil
+}
+
+// calls returns what a function calls or passes to a call: "f" for f, and "x." and ".f" for x.f.
+func calls(f *ast.FuncDecl) (names []string) {
+	ast.Inspect(f, func(node ast.Node) bool {
+		call, ok := node.(*ast.CallExpr)
+		if !ok {
+			return true
+		}
+		for _, used := range append([]ast.Expr{call.Fun}, call.Args...) {
+			switch used := used.(type) {
+			case *ast.Ident:
+				names = append(names, used.Name)
+			case *ast.SelectorExpr:
+				names = append(names, "."+used.Sel.Name)
+				if x, ok := used.X.(*ast.Ident); ok && used == call.Fun {
+					names = append(names, x.Name+".")
+				}
+			}
+		}
+		return true
+	})
+	return names
+}

@@ -1,0 +1,33 @@
+// Testrun supports "make test" and "make test-bare".
+//
+//	testrun report FILE     prints the output of "go test -json" as plain "go test" does, and
+//	                        appends the skipped tests to FILE
+//	testrun guarded DIR...  prints the arguments of "go test" that select the tests that can skip
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+)
+
+func main() {
+	if err := run(os.Args[1:]); err != nil {
+		fmt.Fprintln(os.Stderr, "testrun:", err)
+		os.Exit(1)
+	}
+}
+
+func run(args []string) error {
+	switch {
+	case len(args) == 2 && args[0] == "report":
+		skips, err := os.OpenFile(args[1], os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+		if err != nil {
+			return err
+		}
+		return errors.Join(report(os.Stdin, os.Stdout, skips), skips.Close())
+	case len(args) >= 2 && args[0] == "guarded":
+		return printGuarded(os.Stdout, args[1:])
+	}
+	return errors.New("usage: testrun report FILE | guarded DIR [DIR...]")
+}
