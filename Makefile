@@ -3,7 +3,7 @@ SHELL := bash
 .DEFAULT_GOAL := help
 
 # Tools, checks and tests are compiled like the binary, so that each package is compiled once. Only the race detector needs cgo.
-export GOFLAGS := $(shell go env GOFLAGS) -trimpath
+export GOFLAGS := $(shell go env GOFLAGS 2>/dev/null) -trimpath
 export CGO_ENABLED := 0
 
 # The duration of each fuzz test in "make fuzz".
@@ -23,9 +23,14 @@ SOAK ?= 10m
 VERSION ?= $(shell git describe --tags --match "v*" --always --dirty)
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64
 
+# "make install" writes below DESTDIR and PREFIX.
+PREFIX ?= /usr/local
+DESTDIR ?=
+
 TOOLS := $(CURDIR)/.build/tools
 BUF := $(TOOLS)/buf
 STATICCHECK := $(TOOLS)/staticcheck
+TESTRUN := $(TOOLS)/testrun
 PLUGINS := $(TOOLS)/protoc-gen-go $(TOOLS)/protoc-gen-go-grpc
 NODE_TOOLS := .build/ui/node_modules
 GENERATED := .build/generated
@@ -37,7 +42,7 @@ PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 BULK := ^Test(Attacks|Greedy_(UnreadHellos|UnreadAnswers|UnfinishedRequests)|Explain_LargeWorld|View_LargePage|Forward_LargeAnswer
 BULK := $(BULK)|Collector_(PacksInParts|AllocatesNothingPerRank)|Restore_ChunksInFlight)$$
 
-.PHONY: help build dist keeper test test-long lint generate check-generate regenerate demo torture failover heal bench bench-saves bench-hosts bench-scale soak benchmarks cluster cluster-stop fuzz histories clean
+.PHONY: help build install dist keeper test test-long lint generate check-generate regenerate demo torture failover heal bench bench-saves bench-hosts bench-scale soak benchmarks cluster cluster-stop fuzz histories clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -45,7 +50,21 @@ help: ## list the targets
 build: keeper ## build the static binary ./muster
 	go build -ldflags "-s -w" -o muster ./cmd/muster
 
-dist: build wheel ## build the archives of a release for PLATFORMS in .build/dist
+# Not every shell expands the ~ of PREFIX=~/.local.
+INSTALLED = $(DESTDIR)$(patsubst ~/%,$(HOME)/%,$(PREFIX))
+
+# Under sudo, PATH often lacks go. Then this installs the result of "make build". The rename keeps a service from running half a file.
+install: $(if $(shell command -v go),build) ## install the binary and shell completions below PREFIX (/usr/local)
+	@[ -x muster ] || { echo "cannot install: go is not in PATH; run make build first" >&2; exit 1; }
+	install -D muster "$(INSTALLED)/bin/muster.new"
+	mv -f "$(INSTALLED)/bin/muster.new" "$(INSTALLED)/bin/muster"
+	./muster completion bash | install -D -m 644 /dev/stdin "$(INSTALLED)/share/bash-completion/completions/muster"
+	./muster completion zsh | install -D -m 644 /dev/stdin "$(INSTALLED)/share/zsh/site-functions/_muster"
+	./muster completion fish | install -D -m 644 /dev/stdin "$(INSTALLED)/share/fish/vendor_completions.d/muster.fish"
+
+dist: build ## build the archives of a release for PLATFORMS in .build/dist, and the wheel if Python can
+	@if $(PYTHON) -c 'import wheel, setuptools.config.pyprojecttoml' 2>/dev/null; then $(MAKE) --no-print-directory wheel; else \
+		rm -f .build/dist/muster-*.whl; echo "the Python wheel is left out: install python3-setuptools and python3-wheel" >&2; fi
 	deploy/dist.sh .build/dist "$(VERSION)" $(PLATFORMS)
 
 # The keeper of a rank is a program of its own, since it takes less memory than muster. The binary contains the last one that was built, so
@@ -58,21 +77,51 @@ RACE := -race -gcflags=all=-d=checkptr=0 -gcflags=github.com/hashicorp/go-msgpac
 # By default, the race detector sleeps for a second at the end of each process. lint runs vet.
 TEST_RACE = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test $(RACE) -vet=off -timeout 20m -skip '$(BULK)'
 
+# Only "go test -json" names the skipped tests. REPORT prints its output in the usual form, and collects those tests in SKIPPED.
+SKIPPED := .build/skipped
+REPORT := -json | $(TESTRUN) report $(SKIPPED)
+
+# with_skips makes some targets, and then lists the skipped tests, also after a failure. MUSTER_TEST_MACHINE changes with the user and
+# the installed tools, and invalidates the cached results of tests that need tools.
+define with_skips
+@: >$(SKIPPED); code=0; \
+export MUSTER_TEST_MACHINE="$$(id -u; IFS=:; stat -Lc %Y $$PATH /usr/lib/python3/dist-packages 2>/dev/null)"; \
+$(MAKE) --no-print-directory -j2 $(1) || code=$$?; \
+echo; echo "Skipped tests: $$(wc -l <$(SKIPPED))"; sort $(SKIPPED) | sed 's/^/  /'; \
+exit $$code
+endef
+
 # Tests that only compute fill the time in which others wait for processes.
-test: build ## run all tests; the race detector watches those of single packages and real processes
-	@$(MAKE) --no-print-directory -j2 test-waiting test-plain
+test: build $(TESTRUN) ## run all tests, and list the skipped ones; the race detector watches single packages and real processes
+	$(call with_skips,test-waiting test-plain)
+
+.PHONY: test-guarded test-guarded-run test-install test-bare
+test-guarded: build $(TESTRUN) ## run only the tests that can skip, and list those that do
+	$(call with_skips,test-guarded-run)
+
+test-guarded-run:
+	@selection=$$($(TESTRUN) guarded $$(go list ./... | sed 's/^muster/./')); \
+	MUSTER_TEST_BINARY='$(CURDIR)/muster' $(TEST_RACE) -p 4 $$selection $(REPORT)
+
+test-install: ## check that the binaries of "make install" and "make dist", from a clone of HEAD, run a job
+	MUSTER_LONG=1 go test -vet=off -v -count=1 -run '^TestInstall_' ./deploy
+
+# A Python without modules is what misleads guards, so one of the two runs keeps it.
+test-bare: ## run test-guarded and test-install with only the tools that the README lists; needs root and Debian
+	.ci/bare --python make --no-print-directory test-guarded
+	.ci/bare --user nobody make --no-print-directory test-guarded test-install
 
 .PHONY: test-waiting test-plain test-race test-race-first test-race-second
 # The longest packages come first.
-test-waiting:
+test-waiting: $(TESTRUN)
 	MUSTER_TEST_BINARY='$(CURDIR)/muster' $(TEST_RACE) -p $$(($$(nproc) + 1)) \
 		./cmd/muster/clustertest/process ./cmd/muster ./raftnode ./cmd/bench \
-		$$(go list ./... | grep -vx -e muster/fsm -e muster/cmd/lint -e muster/cmd/muster/clustertest)
+		$$(go list ./... | grep -vx -e muster/fsm -e muster/cmd/lint -e muster/cmd/muster/clustertest) $(REPORT)
 
 # The state machine starts no goroutine and takes no lock, which lint checks. So its own tests need no race detector.
-test-plain:
-	go test -vet=off -timeout 20m -run '$(BULK)' ./system
-	GOGC=400 nice -n 5 go test -vet=off -timeout 20m ./cmd/muster/clustertest ./fsm ./cmd/lint
+test-plain: $(TESTRUN)
+	go test -vet=off -timeout 20m -run '$(BULK)' ./system $(REPORT)
+	GOGC=400 nice -n 5 go test -vet=off -timeout 20m ./cmd/muster/clustertest ./fsm ./cmd/lint $(REPORT)
 
 # Clusters in virtual time take six times as long with the race detector. They use one processor, so their tests run in two halves.
 test-race: keeper ## run the tests of whole clusters again, with the race detector, as CI does
@@ -84,12 +133,15 @@ test-race-first:
 test-race-second:
 	$(TEST_RACE) -skip '^Test[A-M]|$(BULK)' ./cmd/muster/clustertest
 
-test-long: build ## run all tests, also those that take minutes
-	@python3 -c 'import torch' 2>/dev/null || echo "python3 has no torch, so TestHeal_PyTorch is skipped: install python3-torch"
-	CGO_ENABLED=1 MUSTER_LONG=1 go test -race -count=1 -timeout 60m ./...
+test-long: build $(TESTRUN) ## run all tests, also those that take minutes
+	$(call with_skips,test-long-run)
 	MUSTER_LONG=1 go test -count=1 -timeout 10m -run '^TestReconnectStorm_10000Sessions$$' ./cmd/muster/clustertest/process
 	@$(MAKE) --no-print-directory test-upgrade
 	MUSTER_LONG=1 $(MAKE) --no-print-directory test-browser
+
+.PHONY: test-long-run
+test-long-run:
+	CGO_ENABLED=1 MUSTER_LONG=1 go test -race -count=1 -timeout 60m ./... $(REPORT)
 
 # The last step bypasses the test cache, because these tests read every file of the tree.
 lint: $(STATICCHECK) ## check formatting, vet, staticcheck, imports, purity and English
@@ -98,6 +150,11 @@ lint: $(STATICCHECK) ## check formatting, vet, staticcheck, imports, purity and 
 	go vet ./...
 	$(STATICCHECK) ./...
 	go test -count=1 ./cmd/lint
+
+.PHONY: lint-python
+lint-python: ## check new Python files with ruff and mypy; needs both, or micromamba
+	.ci/lint-python
+	.ci/lint-python-test
 
 generate: regenerate ## generate the Go files below proto/ and the Python API from the .proto files
 	find proto -name '*.pb.go' -delete
@@ -203,6 +260,9 @@ clean: cluster-stop ## remove everything that these targets created, also the da
 
 # The targets that compare this tree with the releases.
 include $(wildcard .ci/*.mk)
+
+$(TESTRUN): $(wildcard cmd/testrun/*.go)
+	go build -o $@ ./cmd/testrun
 
 # The tools have modfiles of their own, so that Muster does not depend on them.
 
