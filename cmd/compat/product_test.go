@@ -60,7 +60,7 @@ func tool(t *testing.T, dir, program string, args ...string) string {
 	var errs bytes.Buffer
 	cmd := exec.Command(program, args...)
 	cmd.Dir, cmd.Stderr = dir, &errs
-	cmd.Env = append(cmd.Environ(), "CGO_ENABLED=0", "GOFLAGS=-buildvcs=false -trimpath")
+	cmd.Env = append(cmd.Environ(), "CGO_ENABLED=0", "GOFLAGS="+os.Getenv("GOFLAGS")+" -buildvcs=false -trimpath")
 	out, err := cmd.Output()
 	require.NoError(t, err, "%v: %s%s", cmd, out, &errs)
 	return string(out)

@@ -5,12 +5,17 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
 // observePython imports the package, and lists it with testdata/surface.py.
 func observePython(t *testing.T, p product, _ []string) surface {
 	found, script := surface{}, absolute(t, "testdata/surface.py")
-	for _, entry := range lines(tool(t, t.TempDir(), python(t), "-I", "-B", script, filepath.Join(p.source, "deploy/python"))) {
+	dir := filepath.Join(p.source, "deploy/python")
+	_, err := os.ReadDir(filepath.Join(dir, "muster")) // so that an edit invalidates cached results
+	require.NoError(t, err)
+	for _, entry := range lines(tool(t, t.TempDir(), python(t), "-I", "-B", script, dir)) {
 		found[entry] = true
 	}
 	return found

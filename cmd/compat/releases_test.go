@@ -31,7 +31,7 @@ type failure struct {
 
 func (f *failure) String() string {
 	return fmt.Sprintf("%s: this has vanished or changed since the release %s, and its users depend on it:\n\t%s\nTo mend it, %s.\n"+
-		"Do not edit %s; see cmd/compat/doc.go.", f.guard, f.release, strings.Join(f.breaks, "\n\t"), f.remedy, releasesDir)
+		"Do not edit cmd/compat/%s; see cmd/compat/doc.go.", f.guard, f.release, strings.Join(f.breaks, "\n\t"), f.remedy, releasesDir)
 }
 
 // lines returns the lines of a text that are not empty.
