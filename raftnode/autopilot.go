@@ -25,12 +25,13 @@ const (
 )
 
 // pilot connects hashicorp/raft-autopilot with one leadership term. The library tracks the health
-// of servers, and promotes, demotes and removes them.
+// of servers, and finds those that are dead. The roster decides on their votes.
 type pilot struct {
 	*engine
 	autopilot.StablePromoter
-	n    *Node
-	term *Term
+	n       *Node
+	term    *Term
+	checked chan struct{} // capacity one: the health of the servers was checked
 }
 
 // runAutopilot returns when the term has ended.
@@ -40,12 +41,30 @@ func (n *Node) runAutopilot(t *Term, r *engine) {
 	case <-t.ctx.Done():
 		return
 	}
-	p := &pilot{engine: r, n: n, term: t}
+	p := &pilot{engine: r, n: n, term: t, checked: make(chan struct{}, 1)}
 	a := autopilot.New(p, p, autopilot.WithPromoter(p), autopilot.WithLogger(termLogger{n.logger, t}),
 		autopilot.WithUpdateInterval(max(pilotInterval, 2*n.cfg.Timeout)), autopilot.WithReconcileInterval(pilotInterval))
 	a.Start(t.ctx)
-	<-t.ctx.Done()
-	<-a.Stop()
+	for {
+		select {
+		case <-p.checked:
+			p.adjustVotes()
+		case <-t.ctx.Done():
+			<-a.Stop()
+			return
+		}
+	}
+}
+
+// adjustVotes calls the servers only if their last known health suggests a change.
+func (p *pilot) adjustVotes() {
+	if len(p.n.roster().planVotes()) == 0 {
+		return
+	}
+	err := p.n.rearrange(p.term.ctx, func(r roster) ([]step, error) { return r.planVotes(), nil })
+	if err != nil && p.term.ctx.Err() == nil {
+		p.n.logger.Warn("a change of the voters is incomplete, and is planned again", "error", err)
+	}
 }
 
 func (p *pilot) AutopilotConfig() *autopilot.Config {
@@ -55,7 +74,10 @@ func (p *pilot) AutopilotConfig() *autopilot.Config {
 	}
 }
 
-func (p *pilot) NotifyState(s *autopilot.State) { p.term.health.Store(s) }
+func (p *pilot) NotifyState(s *autopilot.State) {
+	p.term.health.Store(s)
+	signal(p.checked)
+}
 
 // healthOf returns the health of a server; zero unless this node leads and has checked it.
 func (n *Node) healthOf(id raft.ServerID) autopilot.ServerHealth {
@@ -111,46 +133,10 @@ func (p *pilot) FetchServerStats(ctx context.Context, servers map[raft.ServerID]
 	return all
 }
 
-// CalculatePromotionsAndDemotions keeps the number of voters odd: one more needs a larger majority
-// and tolerates no more failures. A surplus server takes the vote of one that fails.
-func (p *pilot) CalculatePromotionsAndDemotions(_ *autopilot.Config, state *autopilot.State) (changes autopilot.RaftChanges) {
-	var ready []raft.ServerID
-	for _, s := range p.n.servers() {
-		known := state.Servers[raft.ServerID(s.ID)]
-		if known == nil || known.HasVotingRights() != s.Voter {
-			return changes // the state is older than the configuration
-		}
-		if !s.Voter && known.Health.IsStable(time.Now(), stableTime) {
-			ready = append(ready, known.Server.ID)
-		}
-	}
-	voters := len(state.Voters)
-	if voters != len(p.n.voters()) {
-		return changes
-	}
-	worst := state.Servers[state.Voters[voters-1]]
-	switch even := voters%2 == 0; {
-	case len(ready) > 1, len(ready) == 1 && (even || hasFailed(worst.Health, stableTime)):
-		changes.Promotions = ready[:1]
-	case even && voters > 2 && time.Since(worst.Health.StableSince) >= stableTime:
-		changes.Demotions = []raft.ServerID{worst.Server.ID}
-	}
-	return changes
-}
-
-// AddVoter and DemoteVoter take turns with the changes of operators.
-func (p *pilot) AddVoter(id raft.ServerID, _ raft.ServerAddress, _ uint64, _ time.Duration) raft.IndexFuture {
-	return finished{p.n.reconfigure(p.term.ctx, func(c *reconfiguration) error { return c.promote(p.term.ctx, string(id)) })}
-}
-
-func (p *pilot) DemoteVoter(id raft.ServerID, _ uint64, _ time.Duration) raft.IndexFuture {
-	ctx := p.term.ctx
-	return finished{p.n.reconfigure(ctx, func(c *reconfiguration) error {
-		if _, err := p.n.majorityWithout(ctx, string(id)); err != nil || len(p.n.voters())%2 == 1 {
-			return err
-		}
-		return c.change(ctx, "demote", string(id), func() raft.IndexFuture { return c.r.DemoteVoter(id, c.index, enqueueTimeout) })
-	})}
+// CalculatePromotionsAndDemotions leaves the votes to adjustVotes. The library would order the
+// steps by a state that may be seconds old.
+func (p *pilot) CalculatePromotionsAndDemotions(*autopilot.Config, *autopilot.State) autopilot.RaftChanges {
+	return autopilot.RaftChanges{}
 }
 
 // RemoveServer is only called for a server that has just left KnownServers, and so the cluster.
@@ -160,7 +146,8 @@ func (p *pilot) RemoveServer(raft.ServerID, uint64, time.Duration) raft.IndexFut
 
 func (p *pilot) RemoveFailedServer(s *autopilot.Server) {
 	p.n.logger.Warn("removing a dead server", "server", s.ID)
-	if err := p.n.Remove(p.term.ctx, string(s.ID), ""); err != nil {
+	err := p.n.rearrange(p.term.ctx, func(r roster) ([]step, error) { return r.planCleanup(string(s.ID)) })
+	if err != nil {
 		p.n.logger.Warn("the dead server stays", "server", s.ID, "error", err)
 	}
 }

@@ -27,5 +27,3 @@ func (n *Node) ApplyRaw(data []byte) error { return n.raft.Load().Apply(data, 0)
 
 // Fence returns the state of the node's fence.
 func (n *Node) Fence() (closed, mayLead bool) { return n.fence.Closed(), n.fence.MayLead() }
-
-var TransferToAny = (*Node).transferToAny

@@ -89,18 +89,23 @@ func (h *hangReports) times() []time.Time {
 	return h.at
 }
 
-// onDisks runs a cluster in memory. The disk of each node can hang or fail.
-func onDisks(t *testing.T, nodes int, f func(t *testing.T, c *cluster, disks map[string]*disk, h *hangReports)) {
-	t.Helper()
-	disks, storages, h := map[string]*disk{}, map[string]*storage.Store{}, &hangReports{}
-	cfg := clusterConfig{Nodes: nodes}
-	cfg.Storage = func(name string) (*storage.Store, error) {
+// storageOn returns a clusterConfig.Storage that adds the disk of each node to disks.
+func storageOn(disks map[string]*disk) func(string) (*storage.Store, error) {
+	storages := map[string]*storage.Store{}
+	return func(name string) (*storage.Store, error) {
 		if storages[name] == nil {
 			disks[name] = &disk{InmemStore: raft.NewInmemStore()}
 			storages[name] = raftnodetest.NewStorageOn(name, disks[name])
 		}
 		return storages[name], nil
 	}
+}
+
+// onDisks runs a cluster in memory. The disk of each node can hang or fail.
+func onDisks(t *testing.T, nodes int, f func(t *testing.T, c *cluster, disks map[string]*disk, h *hangReports)) {
+	t.Helper()
+	disks, h := map[string]*disk{}, &hangReports{}
+	cfg := clusterConfig{Nodes: nodes, Storage: storageOn(disks)}
 	cfg.Configure = func(c *raftnode.Config) {
 		c.DiskHangs = func(string) {
 			h.mu.Lock()

@@ -215,8 +215,6 @@ func applyError(err error) error {
 		return fmt.Errorf("%w: %w", ErrNotApplied, ErrNotLeader)
 	case errors.Is(err, raft.ErrEnqueueTimeout):
 		return fmt.Errorf("%w: Raft is busy, most likely with its disk: %w", ErrNotApplied, err)
-	case errors.Is(err, raft.ErrLeadershipTransferInProgress):
-		return fmt.Errorf("%w: %w: %w", ErrNotApplied, ErrNotLeader, err)
 	}
 	// After lost leadership, a failed write or a shutdown, the entry may be in some node's log.
 	return fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)

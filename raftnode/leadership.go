@@ -27,6 +27,8 @@ type termKeeper struct {
 	starts <-chan termStartResult // of the TermStart in flight; nil without one
 	retry  <-chan time.Time       // when to act again
 	reason string                 // why the node resigns at the next retry; empty: it does not
+	// resigned is closed when the transfer of a resignation has ended; nil without one.
+	resigned <-chan struct{}
 	// backoff precedes the next resignation. It grows, because nodes that all fail would otherwise
 	// pass leadership around at full speed.
 	backoff time.Duration
@@ -58,7 +60,7 @@ func (n *Node) lead() {
 		select {
 		case leads := <-k.r.LeaderCh():
 			k.endTerm(ErrNotLeader)
-			k.starts, k.retry, k.reason = nil, nil, ""
+			k.starts, k.retry, k.resigned, k.reason = nil, nil, nil, ""
 			if leads {
 				n.elections.Add(1)
 				k.proposeTermStart()
@@ -66,6 +68,11 @@ func (n *Node) lead() {
 		case res := <-k.starts:
 			k.starts = nil
 			k.publish(res)
+		case <-k.resigned:
+			k.resigned = nil
+			if k.term == nil && k.retry == nil {
+				k.retry = time.After(k.backoff)
+			}
 		case <-n.fenceChanged:
 			k.checkFence()
 		case <-k.retry:
@@ -120,7 +127,7 @@ func (k *termKeeper) checkFence() {
 	case !k.n.fence.MayLead():
 		k.endTerm(ErrNotServing)
 		k.n.failPending("its disk hangs or refuses writes")
-	case k.term == nil && k.starts == nil && k.isLeader():
+	case k.term == nil && k.starts == nil && k.resigned == nil && k.isLeader():
 		k.proposeTermStart()
 	}
 }
@@ -220,13 +227,12 @@ func (k *termKeeper) resign(reason string) {
 // transfer transfers leadership to any other node. If none accepts, this node starts another term.
 func (k *termKeeper) transfer() {
 	k.n.logger.Warn("resigning leadership", "reason", k.reason)
-	k.reason = ""
-	k.retry = time.After(k.backoff)
-	if len(k.n.servers()) > 1 {
-		k.n.spawn(func() {
-			if err := k.r.LeadershipTransfer().Error(); err != nil {
-				k.n.logger.Warn("no other node accepts leadership", "error", err)
-			}
-		})
-	}
+	resigned := make(chan struct{})
+	k.reason, k.retry, k.resigned = "", nil, resigned
+	k.n.spawn(func() {
+		defer close(resigned)
+		if err := k.n.TransferLeadership(k.n.ctx, ""); err != nil && !errors.Is(err, errOnlyVoter) {
+			k.n.logger.Warn("no other node accepts leadership", "error", err)
+		}
+	})
 }

@@ -5,9 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -50,15 +48,44 @@ func (c *reconfiguration) add(ctx context.Context, id string) error {
 	})
 }
 
-func (c *reconfiguration) promote(ctx context.Context, id string) error {
-	if !slices.Contains(c.n.members(), id) { // Raft would add it again
-		return fmt.Errorf("promote server %s: it was removed", id)
+// carryOut takes the steps of a plan without a pause, up to the first error. A leader that is to be
+// removed transfers its leadership instead, and returns ErrNotLeader.
+func (c *reconfiguration) carryOut(ctx context.Context, steps []step) error {
+	for _, s := range steps {
+		if err := c.take(ctx, s); err != nil {
+			return err
+		}
 	}
-	if !c.n.probe(ctx, id) { // it would raise the majority, and not count for it
-		return fmt.Errorf("promote server %s: it does not keep up; check it, and repeat this", id)
+	return nil
+}
+
+func (c *reconfiguration) take(ctx context.Context, s step) error {
+	id := raft.ServerID(s.id)
+	switch {
+	case s.verb == remove && s.id == c.n.storage.Identity().ServerID:
+		return cmp.Or(c.n.HandOver(ctx), ErrNotLeader)
+	case s.verb == remove:
+		return c.remove(ctx, s.id)
+	case s.verb == demote:
+		return c.change(ctx, "demote", s.id, func() raft.IndexFuture { return c.r.DemoteVoter(id, c.index, enqueueTimeout) })
+	case s.verb == promote && !c.n.probe(ctx, s.id): // it may have failed since the survey
+		return errLags(s.id)
 	}
-	return c.change(ctx, "promote", id, func() raft.IndexFuture {
-		return c.r.AddVoter(raft.ServerID(id), raft.ServerAddress(id), c.index, enqueueTimeout)
+	return c.change(ctx, "promote", s.id, func() raft.IndexFuture { return c.r.AddVoter(id, raft.ServerAddress(id), c.index, enqueueTimeout) })
+}
+
+// rearrange plans a change by how the servers answer now, and carries it out.
+func (n *Node) rearrange(ctx context.Context, plan func(roster) ([]step, error)) error {
+	return n.reconfigure(ctx, func(c *reconfiguration) error {
+		r, err := c.survey(ctx)
+		if err != nil {
+			return fmt.Errorf("check the servers: %w", err)
+		}
+		steps, err := plan(r)
+		if err != nil {
+			return err
+		}
+		return c.carryOut(ctx, steps)
 	})
 }
 
@@ -70,6 +97,9 @@ func (c *reconfiguration) remove(ctx context.Context, id string) error {
 func (c *reconfiguration) change(ctx context.Context, verb, id string, f func() raft.IndexFuture) error {
 	var index uint64
 	err := c.n.await(ctx, func() error {
+		if len(c.n.transferring) > 0 { // the successor would lack this entry
+			return raft.ErrLeadershipTransferInProgress
+		}
 		future := f()
 		if err := future.Error(); err != nil {
 			return err
@@ -161,39 +191,16 @@ func (n *Node) Remove(ctx context.Context, id, successor string) error {
 	if err != nil {
 		return err
 	}
-	return n.reconfigure(ctx, func(c *reconfiguration) error {
-		if next != "" {
-			if err := c.promote(ctx, next); err != nil {
-				return err
-			}
-		}
-		if !slices.Contains(n.members(), id) {
-			return nil
-		}
-		remaining, err := n.majorityWithout(ctx, id)
-		if err != nil {
-			return err
-		}
-		if id != n.storage.Identity().ServerID {
-			return c.remove(ctx, id)
-		}
-		return cmp.Or(n.transferToAny(ctx, remaining), ErrNotLeader)
-	})
+	return n.rearrange(ctx, func(r roster) ([]step, error) { return r.planRemoval(id, next) })
 }
 
-// awaitSuccessor returns the server to promote before another is removed; empty for none. Without a
-// name, that is any healthy non-voter that keeps the number of voters odd.
+// awaitSuccessor returns the id of the server with that name, when it votes or is stable; empty
+// without a name.
 func (n *Node) awaitSuccessor(ctx context.Context, removed, name string) (id string, err error) {
 	if name == storage.NodeName(removed) {
 		return "", fmt.Errorf("node %s cannot replace itself: after the loss of its disk, run `muster cluster rejoin %s`", name, name)
 	}
 	if name == "" {
-		voters := n.voters()
-		for _, s := range n.servers() {
-			if !s.Voter && !s.HealthySince.IsZero() && len(voters)%2 == 1 && slices.Contains(voters, removed) {
-				return s.ID, nil
-			}
-		}
 		return "", nil
 	}
 	for ; ctx.Err() == nil; n.sleep(catchUpInterval) {
@@ -201,45 +208,10 @@ func (n *Node) awaitSuccessor(ctx context.Context, removed, name string) (id str
 		case n.term.Load() == nil:
 			return "", ErrNotLeader
 		case s.Voter && (name == n.cfg.Name || n.probe(ctx, s.ID)):
-			return "", nil
+			return s.ID, nil
 		case !s.Voter && !s.HealthySince.IsZero() && time.Since(s.HealthySince) >= stableTime:
 			return s.ID, nil
 		}
 	}
 	return "", fmt.Errorf("node %s has not joined and caught up: %w; start it with --join, and repeat this", name, context.Cause(ctx))
-}
-
-// majorityWithout returns the names of the other voters that work now, if they are a majority of
-// those that remain.
-func (n *Node) majorityWithout(ctx context.Context, id string) (working []string, err error) {
-	voters := slices.DeleteFunc(n.voters(), func(v string) bool { return v == id })
-	if len(voters) == 0 {
-		return nil, errors.New("it is the only voter: start another server with --join, and run `muster cluster replace`")
-	}
-	works := make([]bool, len(voters))
-	var probes sync.WaitGroup
-	for i, v := range voters {
-		probes.Go(func() { works[i] = v == n.storage.Identity().ServerID || n.probe(ctx, v) })
-	}
-	probes.Wait()
-	var failed []string
-	for i, v := range voters {
-		if works[i] {
-			working = append(working, storage.NodeName(v))
-		} else {
-			failed = append(failed, storage.NodeName(v))
-		}
-	}
-	if len(working) <= len(failed) {
-		return nil, fmt.Errorf("the cluster would lose its majority, since only %d of the %d other voters are healthy: first start, replace or remove %s",
-			len(working), len(voters), strings.Join(failed, " and "))
-	}
-	return working, nil
-}
-
-// probe reports whether another server answers, serves, and has caught up.
-func (n *Node) probe(ctx context.Context, id string) bool {
-	_, err := n.network.Probe(ctx, storage.NodeName(id))
-	lag, serves := n.network.Lag(id)
-	return err == nil && serves && lag <= MaxLag
 }

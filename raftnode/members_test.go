@@ -142,18 +142,9 @@ func TestMembers_DeadServerIsNotPromoted(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		c.Kill("n4")
 		c.Kill(others[0].Name)
-		require.ErrorContains(t, c.remove(others[0], ""), "does not keep up")
+		require.NoError(t, c.remove(others[0], ""))
+		require.ElementsMatch(t, []string{leader.Name, others[1].Name}, c.voters())
 		write(t, c, "with a majority")
-	})
-}
-
-func TestMembers_LeaderTriesAnotherSuccessor(t *testing.T) {
-	inQuietCluster(t, 0, func(t *testing.T, c *cluster) {
-		leader, others := followers(c)
-		c.RequireConverged()
-		c.Kill(others[0].Name)
-		require.NoError(t, raftnode.TransferToAny(leader.Node, t.Context(), []string{others[0].Name, others[1].Name}))
-		require.Equal(t, others[1].Name, c.Leader().Name)
 	})
 }
 

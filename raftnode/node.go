@@ -63,6 +63,7 @@ type Node struct {
 	fenceChanged chan struct{}
 
 	reconfiguring chan struct{} // capacity one: full during a change of the members
+	transferring  chan struct{} // capacity one: full while a transfer of leadership keeps the log as it is
 
 	stateMu sync.Mutex
 	role    Role // while raft is nil
@@ -94,6 +95,7 @@ func Start(cfg Config) (*Node, error) {
 		terms: make(chan *Term, 1), renewals: make(chan *Term, 1), resignations: make(chan resignation, 1),
 		parked: make(chan struct{}, 1), adopted: make(chan struct{}, 1), outdated: make(chan struct{}, 1), fenceChanged: make(chan struct{}, 1),
 		role: RoleStarting, pending: map[*pendingEntry]struct{}{}, reconfiguring: make(chan struct{}, 1),
+		transferring: make(chan struct{}, 1),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.applier = &applier{machine: cfg.Machine, logger: n.logger, snapshotBytes: cfg.SnapshotBytes, snapshotDue: make(chan struct{}, 1),

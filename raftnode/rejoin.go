@@ -24,7 +24,7 @@ func (n *Node) Rejoin(ctx context.Context, name string) (removed, added string, 
 		err = j.catchUp(ctx, j.added) // other changes go on meanwhile
 	}
 	if err == nil {
-		err = n.reconfigure(ctx, func(c *reconfiguration) error { return c.promote(ctx, j.added) })
+		err = n.rearrange(ctx, func(r roster) ([]step, error) { return r.planPromotion(j.added, "") })
 	}
 	if err != nil {
 		return j.removed, j.added, fmt.Errorf("rejoin %s: %w", name, err)

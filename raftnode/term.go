@@ -2,7 +2,6 @@ package raftnode
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -253,9 +252,6 @@ func (t *Term) pause() (<-chan struct{}, error) {
 	defer t.mu.Unlock()
 	if t.ended != nil {
 		return nil, t.ended
-	}
-	if t.paused {
-		return nil, errors.New("another transfer is in progress")
 	}
 	t.paused, t.idle = true, make(chan struct{})
 	t.checkIdle()

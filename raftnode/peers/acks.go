@@ -3,6 +3,8 @@ package peers
 import (
 	"sync"
 	"time"
+
+	"github.com/hashicorp/raft"
 )
 
 // acks records when followers last accepted a message. Besides the time it counts rounds, so that a
@@ -11,6 +13,8 @@ type acks struct {
 	mu    sync.Mutex
 	round uint64
 	last  map[string]ack // by server id
+	// stored is how far the log of a server equals that of this node as the leader of a term.
+	stored map[string]position
 
 	began time.Time     // the latest round
 	next  chan struct{} // closed by the next round; nil while no heartbeat waits for that
@@ -34,6 +38,29 @@ func (a *acks) record(server string, round uint64) {
 		a.last = map[string]ack{}
 	}
 	a.last[server] = ack{max(a.last[server].round, round), time.Now()}
+}
+
+// recordStored notes how far the log of a follower reaches that has accepted a message.
+func (a *acks) recordStored(server string, req *raft.AppendEntriesRequest) {
+	end := position{req.PrevLogEntry + uint64(len(req.Entries)), req.Term}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.stored == nil {
+		a.stored = map[string]position{}
+	}
+	if known := a.stored[server]; end.term > known.term || end.term == known.term && end.index > known.index {
+		a.stored[server] = end
+	}
+}
+
+// Stored returns the index up to which a follower has confirmed the log during a term of this node.
+func (t *Transport) Stored(server string, term uint64) uint64 {
+	t.acks.mu.Lock()
+	defer t.acks.mu.Unlock()
+	if end := t.acks.stored[server]; end.term == term {
+		return end.index
+	}
+	return 0
 }
 
 // paceHeartbeat delays a heartbeat until the next interval, if the follower has accepted a message

@@ -207,6 +207,14 @@ func (t *Transport) StandForElection(ctx context.Context) error {
 	}
 }
 
+// OrderElection makes another server start an election at once, as Raft's own transfer does.
+func (t *Transport) OrderElection(server string) error {
+	order := &raft.TimeoutNowRequest{RPCHeader: t.Header()}
+	return resend(func() error {
+		return t.TimeoutNow(raft.ServerID(server), raft.ServerAddress(server), order, &raft.TimeoutNowResponse{})
+	})
+}
+
 // SetHeartbeatHandler registers the function that answers heartbeats outside of Raft's main loop.
 func (t *Transport) SetHeartbeatHandler(answer func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
@@ -250,6 +258,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, address raft.ServerAddress, 
 	}
 	if err == nil && resp.Success && resp.Term == req.Term {
 		t.acks.record(string(id), round)
+		t.acks.recordStored(string(id), req)
 	}
 	return err
 }

@@ -4,7 +4,9 @@ import (
 	"context"
 	"math/rand/v2"
 	"regexp"
+	"slices"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -64,4 +66,25 @@ func TestServer_SIGTERM_HandsOver(t *testing.T) {
 		require.Equal(t, members.procs[place(members, m.Proc().GetRank())], m.Incarnation())
 	}
 	c.RequireConverged()
+}
+
+// TestTransferLeader_BesideAFrozenServer: the first follower by name is frozen. A transfer to it
+// fails with the reason, and one without a name chooses the other follower.
+func TestTransferLeader_BesideAFrozenServer(t *testing.T) {
+	t.Parallel()
+	c := New(t, "--election-timeout", "1s") // an election would end the leadership by itself
+	leader := c.Leader()
+	others := slices.DeleteFunc(slices.Clone(c.Servers), func(s *Server) bool { return s == leader })
+	frozen, heir := others[0], others[1]
+	c.RequireConverged()
+	frozen.Signal(syscall.SIGSTOP)
+	defer frozen.Signal(syscall.SIGCONT)
+
+	code, _, errs := leader.Muster("cluster", "transfer-leader", frozen.Name)
+	require.NotZero(t, code)
+	require.Contains(t, errs, "node "+leader.Name+" continues to lead")
+	require.Contains(t, errs, "node "+frozen.Name+" does not answer")
+	code, out, errs := leader.Muster("cluster", "transfer-leader")
+	require.Zero(t, code, errs)
+	require.Contains(t, out, "from node "+leader.Name+" to node "+heir.Name)
 }
