@@ -114,6 +114,7 @@ func do[A any](ctx context.Context, c *Client, call call, send attempt[A]) (A, e
 			}
 			return answer, nil
 		}
+		a.logFailure(err)
 		if err := a.afterFailure(ctx, err); err != nil {
 			var none A
 			return none, err

@@ -50,6 +50,11 @@ type Config struct {
 	SecretFile string
 	// Insecure allows connections without TLS, for an open cluster. So does MUSTER_INSECURE=1.
 	Insecure bool
+
+	// Logger, such as an hclog.Logger, gets a debug line for each failed attempt of a call.
+	//
+	// Deprecated: Use the errors of calls, and MemberConfig.OnRejoin.
+	Logger debugLogger
 }
 
 // ErrNoServers means that neither Config nor the environment nor a login names a server.
@@ -87,6 +92,7 @@ func (cfg Config) withDefaults() (Config, *identity, error) {
 type Client struct {
 	servers   *servers
 	identity  *identity
+	logger    debugLogger // may be nil
 	leader    leader
 	number    atomic.Uint64 // the greatest in any answer
 	reconnect spread
@@ -113,7 +119,7 @@ func New(cfg Config) (*Client, error) {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	return &Client{servers: set, identity: identity, created: time.Now(), ctx: ctx, cancel: cancel}, nil
+	return &Client{servers: set, identity: identity, logger: cfg.Logger, created: time.Now(), ctx: ctx, cancel: cancel}, nil
 }
 
 // Close ends all members and pending calls of this client, and closes its connections. The members
