@@ -14,6 +14,9 @@ import (
 
 const durationUsage = "duration of the measurement"
 
+// maxBenchConnections is the number of ports from which a machine can connect to one server.
+const maxBenchConnections = 1<<16 - 1
+
 func newBench(c *cli) *cobra.Command {
 	return group("bench", "Measure a cluster", newBenchJoins(c), newBenchReports(c), newBenchFailover(c))
 }
@@ -25,6 +28,11 @@ func (c *cli) benchCluster(cmd *cobra.Command, callers load.Callers, operations 
 	if callers.Number < 1 || callers.Duration < time.Millisecond {
 		return usagef("%d callers for %v: give at least 1, and a duration such as 10s", callers.Number, callers.Duration)
 	}
+	connections, _ := cmd.Flags().GetInt("connections") // formerNames defines these flags
+	keep, _ := cmd.Flags().GetBool("keep")
+	if connections < 1 || connections > maxBenchConnections {
+		return usagef("--connections %d: give 1 to %d", connections, maxBenchConnections)
+	}
 	muster, err := c.newClient(c.access)
 	if err != nil {
 		return err
@@ -32,13 +40,17 @@ func (c *cli) benchCluster(cmd *cobra.Command, callers load.Callers, operations 
 	defer muster.Close()
 	cfg := c.access
 	cfg.Servers = muster.Servers()
-	m, err := members.Dial(cmd.Context(), cfg)
+	m, err := members.DialWith(cmd.Context(), cfg, connections)
 	if err != nil {
 		return err
 	}
 	callers.Progress = cmd.ErrOrStderr()
 	result, err := measure(m, cmd.Context(), callers)
-	if err := errors.Join(err, m.Close()); err != nil {
+	finish := m.Close
+	if keep {
+		finish = m.Disconnect
+	}
+	if err := errors.Join(err, finish()); err != nil {
 		return err
 	}
 	return c.printer(cmd).value(result, func(t *textBuffer) {

@@ -19,6 +19,10 @@ which a majority of the nodes stores. The members join a new world, which is rem
 		Example: "  muster bench joins\n  muster bench joins --callers 1 --duration 1s",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			callers.Calls, _ = cmd.Flags().GetInt("count") // formerNames defines it
+			if callers.Calls < 1 && cmd.Flags().Changed("count") {
+				return usagef("--count %d: give at least 1", callers.Calls)
+			}
 			return c.benchCluster(cmd, callers, "joins", (*members.Client).Joins)
 		},
 	}

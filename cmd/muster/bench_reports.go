@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -8,6 +9,9 @@ import (
 	"muster/cmd/bench/load"
 	"muster/cmd/bench/members"
 )
+
+// maxReportMessages limits the messages of a session that are in flight. Each has its own world.
+const maxReportMessages = 256
 
 func newBenchReports(c *cli) *cobra.Command {
 	var callers load.Callers
@@ -24,7 +28,11 @@ members join a new world, which is removed afterwards.`,
 			if procs < 1 {
 				return usagef("--procs %d: give at least 1", procs)
 			}
-			return c.benchCluster(cmd, callers, "reports", members.Reports(procs, procs))
+			perMessage, _ := cmd.Flags().GetInt("per-message") // formerNames defines it
+			if perMessage = cmp.Or(perMessage, procs); perMessage < 0 || (procs-1)/perMessage >= maxReportMessages {
+				return usagef("--per-message %d: give 0 for all, or enough for %d procs in %d messages", perMessage, procs, maxReportMessages)
+			}
+			return c.benchCluster(cmd, callers, "reports", members.Reports(procs, perMessage))
 		},
 	}
 	cmd.Flags().IntVar(&callers.Number, "sessions", 256, "number of concurrent sessions")

@@ -74,6 +74,7 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 		newStatus(c), newAlarm(c), newStop(c), newStart(c), newState(c), newCluster(c), newBench(c), newKeep(), newVersion(c),
 		newAccess(c), newLogin(c), newLogout(c), newWhoAmI(c), newSecret(c), newHealth(c), newUI(c),
 	)
+	addFormerNames(root)
 	return root
 }
 

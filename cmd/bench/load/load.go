@@ -20,6 +20,8 @@ const progressInterval = 5 * time.Second
 type Callers struct {
 	Number   int
 	Duration time.Duration
+	// Calls ends the measurement after so many calls; 0 means no limit.
+	Calls int
 	// Batch is the number of operations in one call; 0 means 1.
 	Batch int
 	// CPU, if not nil, returns the processor time that the servers have used so far, in seconds.
@@ -58,8 +60,11 @@ func (c Callers) Run(ctx context.Context, call func(ctx context.Context, caller,
 	for i := range c.Number {
 		group.Go(func() error {
 			for calling.Err() == nil && time.Since(start) < c.Duration {
-				sent := time.Now()
-				if err := call(calling, i, int(calls.Add(1)-1)); err != nil {
+				sent, n := time.Now(), int(calls.Add(1)-1)
+				if c.Calls > 0 && n >= c.Calls {
+					break
+				}
+				if err := call(calling, i, n); err != nil {
 					return err
 				}
 				samples[i] = append(samples[i], time.Since(sent))

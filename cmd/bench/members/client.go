@@ -23,7 +23,8 @@ import (
 )
 
 const (
-	connections = 8
+	// DefaultConnections is the number of connections of Dial.
+	DefaultConnections = 8
 	// longLease keeps members alive that never report.
 	longLease = 10 * time.Minute
 	// joinLimit limits a join with all its attempts, and retryPause is the time between two of them.
@@ -38,8 +39,9 @@ const (
 type Client struct {
 	Cluster *client.Cluster
 
-	cfg client.Config
-	sdk *client.Client
+	cfg         client.Config
+	sdk         *client.Client
+	connections int
 
 	mu     sync.Mutex
 	leader string // address
@@ -50,12 +52,17 @@ type Client struct {
 
 // Dial connects to the leader of a cluster. Close the client to remove what it created.
 func Dial(ctx context.Context, cfg client.Config) (*Client, error) {
+	return DialWith(ctx, cfg, DefaultConnections)
+}
+
+// DialWith is Dial with a number of connections.
+func DialWith(ctx context.Context, cfg client.Config, connections int) (*Client, error) {
 	debug.SetGCPercent(800) // the servers may share this machine
 	sdk, err := client.New(cfg)
 	if err != nil {
 		return nil, err
 	}
-	c := &Client{Cluster: sdk.Cluster(), cfg: cfg, sdk: sdk}
+	c := &Client{Cluster: sdk.Cluster(), cfg: cfg, sdk: sdk, connections: connections}
 	if err := c.findLeader(ctx); err != nil {
 		return nil, errors.Join(err, sdk.Close())
 	}
@@ -77,7 +84,7 @@ func (c *Client) findLeader(ctx context.Context) error {
 		_ = conn.Close() // calls in flight fail and are repeated
 	}
 	c.conns, c.leader = nil, leader.GetAddress()
-	for range connections {
+	for range c.connections {
 		conn, err := c.cfg.NewConn(c.leader,
 			// With windows that grow, gRPC sends a ping after nearly every message.
 			grpc.WithInitialWindowSize(1<<20), grpc.WithInitialConnWindowSize(4<<20))
