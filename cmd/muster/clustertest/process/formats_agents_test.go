@@ -63,7 +63,8 @@ func openAgentArchive(t *testing.T, dir string) agentArchive {
 	c := &Cluster{t: t, access: client.Config{SecretFile: secret}}
 	peers := fmt.Sprintf("n1=%s,n2=%s,n3=%s", archivedAddresses[0], archivedAddresses[1], archivedAddresses[2])
 	for i, address := range archivedAddresses {
-		s := NewServer(t, fmt.Sprint("n", i+1), address, "--peers", peers, "--secret-file", secret, "--lease", "10m", "--delivery-timeout", "10m")
+		s := NewServer(t, fmt.Sprint("n", i+1), address, "--peers", peers, "--secret-file", secret,
+			"--lease", "10m", "--delivery-timeout", "10m")
 		s.Dir = filepath.Join(dir, s.Name)
 		c.Servers = append(c.Servers, s)
 	}

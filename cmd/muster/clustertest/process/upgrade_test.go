@@ -53,13 +53,13 @@ func lastRelease(t *testing.T) string {
 
 // releasedCluster starts three servers of the last release. A busy machine must cause neither an
 // expiry nor an election, which could move the rules.
-func releasedCluster(t *testing.T, flags ...string) *Cluster {
+func releasedCluster(t *testing.T) *Cluster {
 	old := lastRelease(t)
 	c := &Cluster{t: t}
 	addresses, err := local.FreeAddresses(3)
 	require.NoError(t, err)
 	peers := fmt.Sprintf("n1=%s,n2=%s,n3=%s", addresses[0], addresses[1], addresses[2])
-	flags = slices.Concat(settings, []string{"--peers", peers, "--election-timeout", "2s", "--lease", "10s", "--snapshot-bytes", "2000"}, flags)
+	flags := slices.Concat(settings, []string{"--peers", peers, "--election-timeout", "2s", "--lease", "10s", "--snapshot-bytes", "2000"})
 	for i, address := range addresses {
 		s := NewServer(t, fmt.Sprint("n", i+1), address, flags...)
 		s.binary = old
