@@ -40,6 +40,8 @@
 //	members in snapshots (fsm/wire.go)      fsm.TestAppendMember_EncodesLikeProtobuf
 //	frames of state files, digests, ranks   fsm.TestGolden
 //	node.json, votes, checksums of the log  process.TestFormats_OfAllReleases
+//	files of agents and keepers             process.TestFormats_AgentsOfAllReleases
+//	login files                             process.TestFormats_LoginsOfAllReleases
 //
 // # A new release
 //
