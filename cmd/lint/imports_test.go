@@ -28,6 +28,7 @@ const (
 	protobuf  = "google.golang.org/protobuf/**"
 	s2        = "github.com/klauspost/compress/s2"
 	xsync     = "golang.org/x/sync/**"
+	unix      = "golang.org/x/sys/unix"
 	hclog     = "github.com/hashicorp/go-hclog"
 	hashicorp = "github.com/hashicorp/**"
 	hraft     = "github.com/hashicorp/raft"
@@ -69,7 +70,7 @@ var rules = []rule{
 	},
 	{packages: []string{"transport/form"}, may: []string{"fsm", "fsm/id", "proto/**", "transport/rpcstatus", protobuf, "std"}},
 	// A client's binary contains no server code.
-	{packages: []string{"transport/client/**"}, may: []string{"proto/**", "fsm/id", "transport/rpcstatus", "transport/tlsconf", grpc, protobuf, xsync, "std"}},
+	{packages: []string{"transport/client/**"}, may: []string{"proto/**", "fsm/id", "transport/rpcstatus", "transport/tlsconf", grpc, protobuf, xsync, unix, "std"}},
 	{packages: []string{"transport/rpcstatus"}, may: []string{"proto/muster/v1", grpc, genproto, protobuf, "std"}},
 	{packages: []string{"transport/mux", "transport/tlsconf/**"}, may: []string{"transport/tlsconf", "std"}},
 }

@@ -45,6 +45,8 @@ type call struct {
 	unlimited bool
 	// slow: the server waits for hosts, so each attempt may take longestAttempt.
 	slow bool
+	// onFailure is called with the error of each attempt that fails. It may be nil.
+	onFailure func(error)
 }
 
 // final is the error of an attempt that must be the last one, for example because the data to send
@@ -115,6 +117,9 @@ func do[A any](ctx context.Context, c *Client, call call, send attempt[A]) (A, e
 			return answer, nil
 		}
 		a.logFailure(err)
+		if call.onFailure != nil {
+			call.onFailure(err)
+		}
 		if err := a.afterFailure(ctx, err); err != nil {
 			var none A
 			return none, err

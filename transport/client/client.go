@@ -98,6 +98,7 @@ type Client struct {
 	reconnect spread
 	created   time.Time
 	searches  singleflight.Group
+	suspended func() time.Duration // machineSuspended, except in tests
 
 	// ctx ends with Close. The goroutines of members run in it.
 	ctx    context.Context
@@ -119,7 +120,9 @@ func New(cfg Config) (*Client, error) {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	return &Client{servers: set, identity: identity, logger: cfg.Logger, created: time.Now(), ctx: ctx, cancel: cancel}, nil
+	return &Client{
+		servers: set, identity: identity, logger: cfg.Logger, created: time.Now(), suspended: machineSuspended, ctx: ctx, cancel: cancel,
+	}, nil
 }
 
 // Close ends all members and pending calls of this client, and closes its connections. The members

@@ -14,7 +14,8 @@ import (
 
 // HostHandler runs the ranks of a host. Its methods except SignalRank are called one after the
 // other, in the order of the cluster's orders, on a goroutine of their own: the host goes on
-// reporting while one takes its time.
+// reporting while one takes its time. An order reaches the handler only while the host's lease is
+// valid.
 type HostHandler interface {
 	// Accept makes sure that the rank is not forgotten when the host is restarted, see
 	// MemberConfig.Resumed. If rank.Order has no MasterPort, it fills in a port of this machine for
@@ -22,8 +23,8 @@ type HostHandler interface {
 	// rank. If it wraps ErrUnfit, the cluster closes the host and gives the ranks to another one.
 	Accept(rank *Rank) error
 	// Spawn runs the rank's program. Earlier runs of that rank, or with its devices, have ended. It is
-	// called once for each order; rank.Started and rank.Exited, or rank.Exited alone, report the
-	// outcome.
+	// called once for each order, and again after rank.Postpone. rank.Started and rank.Exited, or
+	// rank.Exited alone, report the outcome.
 	Spawn(rank *Rank)
 	// Resume continues a rank that an earlier process of this host accepted. It is called before any
 	// other method, once for each resumed order. If the program runs, it calls rank.Started before it
@@ -60,9 +61,8 @@ type hosting struct {
 	queued uint64            // the highest order that was queued as a task
 	worlds map[string]uint64 // generations of the worlds whose end matters; 0 = any
 	told   chan struct{}     // closed and replaced when the cluster has committed an exit
-	// Runs that an earlier process accepted and did not start. The cluster may have given them away
-	// since.
-	unconfirmed  []*Rank
+	// round counts the calls of dropOrders. Only a session of the present round has valid orders.
+	round        uint64
 	spawnsQueued int  // spawn orders among the tasks
 	delayed      bool // a timer of pokeAfterStarts runs
 }
@@ -81,7 +81,7 @@ func (h *hosting) resume(orders []*musterv1.Order) uint64 {
 		h.mu.Unlock()
 		if !h.handler.Resume(r) {
 			h.mu.Lock()
-			r.spawned, h.unconfirmed = false, append(h.unconfirmed, r)
+			r.spawned, r.unconfirmed = false, true
 			h.mu.Unlock()
 		}
 	}
@@ -90,19 +90,33 @@ func (h *hosting) resume(orders []*musterv1.Order) uint64 {
 
 // confirmed starts the unconfirmed runs. The cluster has answered a hello with them, so it still
 // wants those that no verdict has ended.
-func (h *hosting) confirmed() {
+func (h *hosting) confirmed(round uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for _, r := range h.unconfirmed {
+	if round != h.round {
+		return
+	}
+	for _, r := range h.unconfirmed() {
+		r.unconfirmed = false
 		h.push(func() { h.begin(r) })
 	}
-	h.unconfirmed = nil
+}
+
+// unconfirmed returns those runs by spawn order. h.mu must be held.
+func (h *hosting) unconfirmed() (runs []*Rank) {
+	for _, r := range h.runs {
+		if r.unconfirmed {
+			runs = append(runs, r)
+		}
+	}
+	slices.SortFunc(runs, compareRuns)
+	return runs
 }
 
 func (h *hosting) hasUnconfirmed() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return len(h.unconfirmed) > 0
+	return len(h.unconfirmed()) > 0
 }
 
 func (h *hosting) poke() { h.member.poke() }
@@ -165,15 +179,15 @@ func (h *hosting) push(t func()) {
 }
 
 // take queues an order unless it was queued before.
-func (h *hosting) take(o *musterv1.Order) {
+func (h *hosting) take(o *musterv1.Order, round uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if o.GetId() > h.queued {
+	if round == h.round && o.GetId() > h.queued {
 		h.queued = o.GetId()
 		if o.GetSpawn() != nil {
 			h.spawnsQueued++
 		}
-		h.push(func() { h.execute(o) })
+		h.push(func() { h.execute(o, round) })
 	}
 }
 
@@ -198,9 +212,26 @@ func (h *hosting) loop(ctx context.Context) {
 	}
 }
 
-func (h *hosting) execute(order *musterv1.Order) {
+// isDue reports whether a queued order is carried out. An order may be queued again in a later round
+// while the handler still accepts it.
+func (h *hosting) isDue(order *musterv1.Order, round uint64) (due bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if round == h.round && order.GetId() > h.member.highestOrder() {
+		_, due = h.checkLease()
+	}
+	if !due && order.GetSpawn() != nil {
+		h.spawnsQueued--
+	}
+	return due
+}
+
+func (h *hosting) execute(order *musterv1.Order, round uint64) {
+	if !h.isDue(order, round) {
+		return
+	}
 	if spawn := order.GetSpawn(); spawn != nil {
-		h.accept(order.GetId(), spawn)
+		h.accept(order.GetId(), spawn, round)
 		return
 	}
 	if stop := order.GetStopRank(); stop != nil {
@@ -216,7 +247,7 @@ func (h *hosting) execute(order *musterv1.Order) {
 }
 
 // accept takes a spawn order: from then on the rank is held, whatever comes of it.
-func (h *hosting) accept(number uint64, order *musterv1.SpawnOrder) {
+func (h *hosting) accept(number uint64, order *musterv1.SpawnOrder, round uint64) {
 	r := &Rank{Number: number, Order: order, host: h}
 	if err := h.handler.Accept(r); err != nil {
 		r.refused = &musterv1.Exit{Code: couldNotStart, Failure: err.Error(), Unfit: errors.Is(err, ErrUnfit)}
@@ -224,8 +255,11 @@ func (h *hosting) accept(number uint64, order *musterv1.SpawnOrder) {
 	h.mu.Lock()
 	h.add(r)
 	h.spawnsQueued--
-	h.mu.Unlock()
 	h.member.accept(number)
+	if round != h.round {
+		h.dropOrders() // the last hello may have lacked this run
+	}
+	h.mu.Unlock()
 	if order.GetProc().GetRank() == 0 {
 		h.poke() // the other hosts wait for its port
 	}
@@ -235,7 +269,10 @@ func (h *hosting) accept(number uint64, order *musterv1.SpawnOrder) {
 // begin ends the runs that are in the way of r, and starts it after them.
 func (h *hosting) begin(r *Rank) {
 	h.mu.Lock()
-	older := h.before(r)
+	var older []*Rank
+	if h.mayStart(r) {
+		older = h.before(r)
+	}
 	h.pokeAfterStarts()
 	h.mu.Unlock()
 	for _, one := range older {
@@ -253,7 +290,7 @@ const couldNotStart = 127
 // exit calls spawn again: until then no other host may get the rank.
 func (h *hosting) spawn(r *Rank) {
 	h.mu.Lock()
-	ready := r.exit == nil && !r.spawned && !slices.Contains(h.unconfirmed, r) && len(h.before(r)) == 0
+	ready := len(h.before(r)) == 0 && h.mayStart(r)
 	if ready && r.refused != nil {
 		h.exited(r, r.refused)
 		ready = false

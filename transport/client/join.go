@@ -205,14 +205,14 @@ func (c *Client) Join(ctx context.Context, cfg MemberConfig) (*Member, error) {
 type membership struct {
 	*musterv1.JoinResponse
 	nonce []byte // proves to the cluster that this process is the member
-	// sent is when the request was first sent. The cluster starts the lease later than that.
+	// sent is when the request was first sent, by Client.now. The cluster starts the lease later.
 	sent time.Time
 }
 
 // join sends one join request, with a new nonce.
 func (c *Client) join(ctx context.Context, call call, req *musterv1.JoinRequest) (membership, error) {
 	req.Nonce, req.Issued, call.issued = newID(), c.issueNumber(), &req.Issued
-	sent := time.Now()
+	sent := c.now()
 	answer, err := do(ctx, c, call, rpc(newMembers, memberService.Join, req))
 	return membership{answer, req.Nonce, sent}, err
 }

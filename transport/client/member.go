@@ -35,12 +35,13 @@ type Member struct {
 
 	mu       sync.Mutex
 	joined   membership
-	lease    time.Time
+	lease    time.Time // its end, by Client.now
 	leaving  bool
 	highest  uint64 // the highest order that was accepted
 	stop     stopping
 	failures failures
 	end      *musterv1.ProcReport // of Complete or Fail; nil before
+	refused  error                // see Refused
 	err      error
 }
 
@@ -72,7 +73,7 @@ func newMember(c *Client, cfg MemberConfig, handlers map[listening]MessageHandle
 func (m *Member) setMembership(now membership) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.joined = now
+	m.joined, m.refused = now, nil
 	m.lease = now.sent.Add(time.Duration(now.GetTimeouts().GetLeaseNs()))
 	// Orders are numbered by the state, so new ones are higher than those of earlier incarnations.
 	m.highest = max(m.highest, now.GetHighestOrder())
@@ -85,6 +86,12 @@ func (m *Member) accept(order uint64) bool {
 	m.highest = max(m.highest, order)
 	m.mu.Unlock()
 	return fresh
+}
+
+func (m *Member) highestOrder() uint64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.highest
 }
 
 // Proc returns the member's world, rank and present incarnation; for a host, its number instead of
@@ -108,14 +115,6 @@ func (m *Member) Timeouts() *musterv1.Timeouts {
 	return m.membership().GetTimeouts()
 }
 
-// Lease returns the time before which the cluster does not take the member for dead: one lease
-// after the member sent its last acknowledged report. It has a monotonic clock reading.
-func (m *Member) Lease() time.Time {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.lease
-}
-
 // Done returns a channel that is closed when the member has ended.
 func (m *Member) Done() <-chan struct{} {
 	return m.done
@@ -128,6 +127,29 @@ func (m *Member) Err() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.err
+}
+
+// Refused returns why servers last refused the member, or why the member did not trust them. It is
+// nil again once a leader has acknowledged a report. The member keeps retrying, since the cause may
+// pass, for example with a restore. An election or a server that is down is no refusal.
+func (m *Member) Refused() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.refused
+}
+
+// noteRefusal stores the error of an attempt for Refused, if it is a refusal.
+func (m *Member) noteRefusal(err error) {
+	switch RefusalOf(err).GetReason() {
+	case musterv1.Reason_REASON_NO_LEADER, musterv1.Reason_REASON_NOT_LEADER, musterv1.Reason_REASON_DROPPED, musterv1.Reason_REASON_STALE:
+		return
+	}
+	if RefusalOf(err) == nil && !Unrecognized(err) {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.refused = &Error{Op: "session", Refusal: RefusalOf(err), causes: []error{err}}
 }
 
 // Leave gives up the rank and ends the member. If the cluster does not answer in time, the member
@@ -201,10 +223,17 @@ func (m *Member) runSessions() error {
 		if m.ctx.Err() != nil {
 			return m.ctx.Err()
 		}
+		m.noteRefusal(err)
 		if Denied(err) {
 			return &Error{Op: "session", Refusal: RefusalOf(err), causes: []error{err}}
 		}
+		if errors.Is(err, errLapsed) {
+			continue
+		}
 		if errors.Is(err, errRejoin) {
+			if m.host != nil {
+				m.host.dropWaiting()
+			}
 			if err := m.rejoin(errors.Is(err, errExpired)); err != nil {
 				return err
 			}
@@ -254,7 +283,7 @@ func (m *Member) rejoin(expired bool) error {
 		<-m.membershipSlot
 		return nil
 	}
-	now, err := m.client.join(m.ctx, call{op: "join again", staleIsFinal: expired}, m.rejoinRequest())
+	now, err := m.client.join(m.ctx, call{op: "join again", staleIsFinal: expired, onFailure: m.noteRefusal}, m.rejoinRequest())
 	if err == nil {
 		m.setMembership(now)
 	}

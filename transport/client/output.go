@@ -95,6 +95,10 @@ func (s *session) query(q *musterv1.OutputQuery) {
 	if h == nil || h.output.queries.Load() >= maxQueries {
 		return
 	}
+	if !s.mayObey() {
+		s.sendHostOutput(&musterv1.HostOutput{Query: q.GetId(), Problem: "its lease had ended when the query arrived"})
+		return
+	}
 	h.output.queries.Add(1)
 	go func() {
 		defer h.output.queries.Add(-1)

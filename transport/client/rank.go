@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -30,7 +31,13 @@ type Rank struct {
 	progress *Progress // the last one; nil = none
 	spawned  bool      // the handler was called to start it
 	stopping bool      // the handler was called to stop it
+	// unconfirmed: the run waits, and the cluster may have given it away since it was accepted.
+	unconfirmed bool
+	startBy     time.Time // the end of the lease under which it is spawned, by Client.now
 }
+
+// waits reports whether the run has still to be spawned. host.mu must be held.
+func (r *Rank) waits() bool { return !r.spawned && r.exit == nil }
 
 // Started reports that the program runs. It does not block.
 func (r *Rank) Started() {

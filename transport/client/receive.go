@@ -1,8 +1,6 @@
 package client
 
 import (
-	"time"
-
 	"google.golang.org/protobuf/proto"
 
 	musterv1 "muster/proto/muster/v1"
@@ -28,7 +26,7 @@ func (s *session) handle(message *musterv1.SessionResponse) error {
 	case *musterv1.SessionResponse_Verdicts:
 		return s.verdicts(body.Verdicts)
 	case *musterv1.SessionResponse_Order:
-		s.order(body.Order)
+		return s.order(body.Order)
 	case *musterv1.SessionResponse_AppliedAnswers:
 		s.answersCommitted(body.AppliedAnswers)
 	case *musterv1.SessionResponse_Post:
@@ -69,9 +67,13 @@ func (s *session) welcome(welcome *musterv1.Welcome) error {
 	s.leader = leader
 	c.identity.renewPass(welcome.GetPass())
 	c.standBy(welcome.GetServers())
+	// A member that has expired gets a welcome, too. The verdict follows it.
+	inDoubt := !m.hasLease()
 	if s.epoch == leader.GetEpoch() {
 		// A state that was restored since the join ignores the hello, and makes the member join again.
-		m.extendLease(s.helloSent)
+		if !inDoubt {
+			m.extendLease(s.helloSent)
+		}
 		for order, run := range s.runs {
 			if run.GetExit() != nil {
 				m.host.acknowledge(order)
@@ -81,7 +83,7 @@ func (s *session) welcome(welcome *musterv1.Welcome) error {
 	s.resendInterests()
 	m.posts.resend()
 	s.sendNews()
-	if m.host != nil && m.host.hasUnconfirmed() {
+	if inDoubt || m.host != nil && m.host.hasUnconfirmed() {
 		s.report() // its acknowledgement follows the verdicts on the hello
 	}
 	return nil
@@ -94,23 +96,15 @@ func (s *session) acknowledge(seq uint64) {
 		m.extendLease(s.unacked[0].sent)
 		m.mu.Lock()
 		m.failures.acknowledge(s.unacked[0].failures)
+		m.refused = nil
 		m.mu.Unlock()
 		if s.unacked[0].end {
 			m.cancel(errLeft)
 		}
 		s.unacked = s.unacked[1:]
 		if m.host != nil {
-			m.host.confirmed()
+			m.host.confirmed(s.round)
 		}
-	}
-}
-
-// extendLease starts the lease anew when a report that was acknowledged had been sent.
-func (m *Member) extendLease(sent time.Time) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if until := sent.Add(time.Duration(m.joined.GetTimeouts().GetLeaseNs())); until.After(m.lease) {
-		m.lease = until
 	}
 }
 
@@ -150,24 +144,30 @@ func (s *session) verdicts(verdicts *musterv1.Verdicts) error {
 	return nil
 }
 
-// signal signals programs of this host at once, whatever its handler does.
+// signal signals programs of this host at once, whatever its handler does. Without a lease it
+// signals none: the leader has long reported them as missed.
 func (s *session) signal(o *musterv1.RankSignal) {
 	m := s.member
 	if m.host == nil || !proto.Equal(o.GetHost(), m.Proc()) {
 		return
 	}
-	s.send(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Signalled{Signalled: &musterv1.Signalled{
-		Id: o.GetId(), Host: o.GetHost(), Orders: m.host.signal(o),
-	}}})
+	answer := &musterv1.Signalled{Id: o.GetId(), Host: o.GetHost()}
+	if s.mayObey() {
+		answer.Orders = m.host.signal(o)
+	}
+	s.send(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Signalled{Signalled: answer}})
 }
 
-func (s *session) order(order *musterv1.Order) {
+func (s *session) order(order *musterv1.Order) error {
 	m := s.member
 	if !proto.Equal(order.GetProc(), m.Proc()) {
-		return // for an earlier incarnation
+		return nil // for an earlier incarnation
+	}
+	if !s.mayObey() {
+		return errLapsed
 	}
 	if m.host != nil {
-		m.host.take(order)
+		m.host.take(order, s.round)
 	} else if m.accept(order.GetId()) {
 		if stop := order.GetStop(); stop != nil { // other orders are for hosts
 			m.beginStop(stop)
@@ -176,4 +176,5 @@ func (s *session) order(order *musterv1.Order) {
 	// The leader sends an order again if it has not received its confirmation.
 	s.confirmed = min(s.confirmed, order.GetId()-1)
 	s.sendNews()
+	return nil
 }

@@ -134,9 +134,9 @@ func (f *failures) reports() (own []*musterv1.FailedActor, ranks []*musterv1.Pro
 // sentReport is a report that the leader has not acknowledged.
 type sentReport struct {
 	seq      uint64
-	sent     time.Time
-	failures uint64 // how many were added before it
-	end      bool   // it reports the end of the member
+	sent     time.Time // by Client.now
+	failures uint64    // how many were added before it
+	end      bool      // it reports the end of the member
 }
 
 // report sends a heartbeat with all pending failures.
@@ -161,7 +161,7 @@ func (s *session) report() {
 		report.Alive = []*musterv1.RankRuns{{World: proc.GetWorld(), Role: proc.GetRole(), Runs: runs}}
 	}
 	report.Reports = append(report.Reports, ofRanks...)
-	s.unacked = append(s.unacked, sentReport{seq: s.seq, sent: time.Now(), failures: added, end: end != nil})
+	s.unacked = append(s.unacked, sentReport{seq: s.seq, sent: m.client.now(), failures: added, end: end != nil})
 	s.send(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Report{Report: report}})
 }
 
@@ -222,9 +222,7 @@ func (s *session) sendNews() {
 // confirm sends the highest accepted order, and the ports that a host has chosen with those orders.
 func (s *session) confirm() {
 	m := s.member
-	m.mu.Lock()
-	highest := m.highest
-	m.mu.Unlock()
+	highest := m.highestOrder()
 	if highest <= s.confirmed {
 		return
 	}

@@ -43,8 +43,9 @@ type session struct {
 	received   *activity // of the connection
 	own        *activity // of this session alone
 
-	helloSent time.Time
-	epoch     uint64 // of the hello
+	helloSent time.Time // by Client.now
+	epoch     uint64    // of the hello
+	round     uint64    // of the host, at the hello
 	// leader is nil before the welcome. Until then the session obeys nothing and reports nothing.
 	leader  *musterv1.LeaderHint
 	seq     uint64
@@ -131,6 +132,9 @@ func (s *session) run(ctx context.Context) error {
 		if s.leader != nil && compareLeaders(newest, s.leader) > 0 {
 			return errNewerLeader
 		}
+		if h := s.member.host; h != nil && h.currentRound() != s.round {
+			return errLapsed
+		}
 		select {
 		case <-replaced:
 		case <-ctx.Done():
@@ -201,6 +205,9 @@ func (s *session) send(message *musterv1.SessionRequest) { _ = s.stream.Send(mes
 // hello identifies the member and reports what it runs.
 func (s *session) hello() {
 	m := s.member
+	if m.host != nil {
+		s.round = m.host.currentRound()
+	}
 	m.mu.Lock()
 	self := &musterv1.HelloMember{Proc: m.joined.GetProc(), HighestOrder: m.highest, Nonce: m.joined.nonce}
 	hello := &musterv1.Hello{Epoch: m.joined.GetEpoch(), Members: []*musterv1.HelloMember{self}}
@@ -212,6 +219,6 @@ func (s *session) hello() {
 		s.setRuns(hello.Ranks)
 	}
 	s.confirmed = self.GetHighestOrder()
-	s.helloSent = time.Now()
+	s.helloSent = m.client.now()
 	s.send(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Hello{Hello: hello}})
 }
