@@ -29,6 +29,13 @@ _log = logging.getLogger("muster")
 _SILENCE, _MAX_SILENCES = 0.75, 4
 
 
+def _now() -> float:
+    """Return the time on the clock of leases. Unlike time.monotonic(), it advances while the machine is suspended."""
+    if not hasattr(time, "clock_gettime"):
+        return time.monotonic()
+    return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))  # on macOS, the latter advances
+
+
 def join(
     world: str = "", rank: int = 0, *, address: str = "", labels: Mapping[str, str] | None = None, key: str = "",
     take_over: bool = False, on_stop: Callable[[Stop], object] | None = None, client: Client | None = None,
@@ -91,8 +98,8 @@ class Member:
 
     @property
     def lease(self) -> float:
-        """The time.monotonic() before which the member does not expire."""
-        return self._contact + self._joined.timeouts.lease_ns / 1e9
+        """The time.monotonic() before which the member does not expire. Read it for each decision: a suspend moves it."""
+        return time.monotonic() + (self._lease_end() - _now())
 
     @property
     def stopping(self) -> bool:
@@ -170,12 +177,15 @@ class Member:
         self._thread.join()
 
     def _join(self, timeout: float, **options: Any) -> None:
-        request, sent = self._request, time.monotonic()
+        request, sent = self._request, _now()
         request.nonce = os.urandom(16)
         self._joined: api.JoinResponse = self._transport.call(request, timeout, **options)
         self._nonce, self._contact = request.nonce, sent
         self._highest = max(self._highest, self._joined.highest_order)
         request.generation, request.epoch, request.take_over = self._joined.generation, self._joined.epoch, False
+
+    def _lease_end(self) -> float:
+        return self._contact + self._joined.timeouts.lease_ns / 1e9
 
     def _ask_to_stop(self, stop: Stop) -> None:
         if self._hosted:
@@ -188,7 +198,7 @@ class Member:
             return True
         if self._transport.closed.is_set():
             raise Ended(f"rank {self.rank} of {self.world} has ended: its client is closed")
-        if 0 < (limit := self._joined.orphan_ns / 1e9) < time.monotonic() - self._contact:
+        if 0 < (limit := self._joined.orphan_ns / 1e9) < _now() - self._contact:
             raise Ended(f"rank {self.rank} of {self.world} is orphaned: no leader has answered for {limit:g} s")
         return False
 
@@ -209,6 +219,8 @@ class Member:
             session = _Session(self, address)
             try:
                 session.run()
+            except _Lapsed:
+                route = self._transport.route()
             except _Rejoin as rejoin:
                 self._rejoin(expired=rejoin.args[0] == api.Verdict.KIND_EXPIRED)
                 route = self._transport.route()
@@ -235,6 +247,10 @@ class _Rejoin(Exception):
     """Ends a session whose member must join again. Its argument is the kind of the verdict."""
 
 
+class _Lapsed(Exception):
+    """Ends a session that has received an order after the lease. The next session repeats the order if it still holds."""
+
+
 def _run_of(rank: int) -> bytes:
     """Encode one rank as in RankRuns.runs."""
     return bytes([rank, 1]) if rank < 0x80 else bytes([rank & 0x7F | 0x80]) + _run_of(rank >> 7)
@@ -248,7 +264,7 @@ class _Session:
         self.leader: api.LeaderHint | None = None  # before the welcome, the session obeys and reports nothing
         self.outbox: queue.SimpleQueue[api.SessionRequest | None] = queue.SimpleQueue()
         self.inbox: queue.SimpleQueue[Any] = queue.SimpleQueue()
-        self.began = time.monotonic()
+        self.began = _now()
         self.unacked: dict[int, float] = {}  # when each report was sent, by seq
         self.seq, self.answers = 0, 0
         self.last_seq, self.last_answer = 0, 0  # the report or answer that ends the member
@@ -290,7 +306,7 @@ class _Session:
             if time.monotonic() >= due:
                 due = time.monotonic() + interval
                 if self.leader:
-                    self.report(alive=[api.RankRuns(world=self.proc.world, role=self.proc.role, runs=_run_of(self.proc.rank))])
+                    self.heartbeat()
             try:
                 message = self.inbox.get(timeout=max(min(due, silent) - time.monotonic(), 0))
             except queue.Empty:
@@ -308,8 +324,11 @@ class _Session:
 
     def report(self, **content: Any) -> None:
         self.seq += 1
-        self.unacked[self.seq] = time.monotonic()
+        self.unacked[self.seq] = _now()
         self.send(report=api.SessionReport(seq=self.seq, **content))
+
+    def heartbeat(self) -> None:
+        self.report(alive=[api.RankRuns(world=self.proc.world, role=self.proc.role, runs=_run_of(self.proc.rank))])
 
     def report_end(self) -> None:
         end = self.member._report
@@ -359,11 +378,16 @@ class _Session:
         self.transport.observe(welcome.number)
         self.transport.learn(welcome.servers)
         self.transport.identity.renew_pass(getattr(welcome, "pass"))
-        if welcome.epoch == self.member._joined.epoch:  # a restored state ignores the hello
+        if _now() >= self.member._lease_end():  # a member that has expired gets a welcome, too; the verdict follows it
+            self.heartbeat()
+        elif welcome.epoch == self.member._joined.epoch:  # a restored state ignores the hello
             self.member._contact = self.began
 
     def order(self, order: api.Order) -> None:
         member = self.member
+        member._contact = max(member._contact, self.began)  # the leader sends orders only after it has accepted the hello
+        if _now() >= member._lease_end():
+            raise _Lapsed
         if order.id > member._highest:
             member._highest = order.id
             if order.HasField("stop") and order.stop.operation not in member._operations:

@@ -43,7 +43,7 @@ def eventually(condition):
 
 def renewed(member):
     """Wait until a leader has acknowledged a report that the member sends from now on."""
-    now = time.monotonic()
+    now = muster._member._now()
     eventually(lambda: member._contact > now or member.error)
     assert not member.error, member.error
 

@@ -6,6 +6,7 @@ import signal
 import subprocess
 import sys
 import threading
+import time
 import unittest
 from pathlib import Path
 from unittest import mock
@@ -97,6 +98,24 @@ class Members(unittest.TestCase):
             with mock.patch("muster._member._Session.report"):
                 me._joined.orphan_ns = 200_000_000
                 self.assertTrue(me.wait(PATIENCE))
+
+    def test_order_after_a_suspend(self):
+        operator.create_world("suspend")
+        real, suspended = muster._member._now, [0]
+        with mock.patch("muster._member._now", lambda: real() + suspended[0]), muster.join("suspend", 0) as me:
+            renewed(me)
+            self.assertGreater(me.lease, time.monotonic())
+            with mock.patch("muster._member._Session.report"):
+                suspended[0] = 3600
+                self.assertLess(me.lease, time.monotonic())
+                session = me._inbox
+                stale = api.Order(id=2**62, proc=me._joined.proc, stop=api.StopOrder(operation=1, reason="stale"))
+                session.put(api.SessionResponse(order=stale))
+                eventually(lambda: me._inbox is not session or me.stopping)
+                self.assertIsNone(me.wait(0.5))
+                self.assertLess(me.lease, time.monotonic(), "a welcome alone gives no lease")
+                operator.stop("suspend", reason="enough", grace=60)
+                self.assertEqual(me.wait(PATIENCE), muster.Stop("enough", 60))
 
     def test_expiry_and_sigterm(self):
         operator.create_world("expires", spec=api.WorldSpec(timeouts=api.Timeouts(report_interval_ns=200_000_000, lease_ns=3_000_000_000)))
