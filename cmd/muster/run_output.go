@@ -3,11 +3,14 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"strings"
 	"sync"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"muster/cmd/muster/hostagent"
 	"muster/cmd/muster/keeper"
@@ -169,11 +172,23 @@ func (o *runOutput) openStdin(rank uint32) (*os.File, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if rank == 0 && o.stdin != nil && !isTerminal(o.stdin) {
-		stdin := o.stdin
-		o.stdin = nil // a second run of the rank finds it read
-		return stdin, nil
+		fd, err := unix.FcntlInt(o.stdin.Fd(), unix.F_DUPFD_CLOEXEC, 0) // a start that is postponed needs it again
+		if err != nil {
+			return nil, fmt.Errorf("pass on standard input: %w", err)
+		}
+		return os.NewFile(uintptr(fd), o.stdin.Name()), nil
 	}
 	return os.Open(os.DevNull)
+}
+
+// Started leaves standard input to rank 0. A second run of the rank finds it read.
+func (o *runOutput) Started(rank uint32) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if rank == 0 && !o.tty && o.stdin != nil && !isTerminal(o.stdin) {
+		_ = o.stdin.Close()
+		o.stdin = nil
+	}
 }
 
 // LastLines are the last lines of a rank that has ended. Those on standard error come last if they

@@ -32,6 +32,8 @@ const (
 type Output interface {
 	// Open returns the log of a rank that is about to start, or the files that its program gets.
 	Open(order *musterv1.SpawnOrder) (log string, files *keeper.Files, err error)
+	// Started is called when the program of a rank runs. Until then, Open may be called again for it.
+	Started(rank uint32)
 	// LastLines are the last lines that the rank wrote. It is called when the rank has ended.
 	LastLines(order *musterv1.SpawnOrder) string
 	// Close is called when the ranks of a world have ended and no other one will start.
@@ -88,6 +90,7 @@ type Agent struct {
 	done    chan struct{} // closed when all worlds that the host is reserved for have ended
 	monitor monitor
 	keepers keeper.Starter
+	contact contactLog // only Run uses it
 
 	renaming sync.Mutex  // held while logs are set aside or opened
 	sending  sync.Mutex  // held while tails are sent
@@ -109,8 +112,8 @@ type Agent struct {
 func New(cfg Config) (*Agent, error) {
 	a := &Agent{
 		cfg: cfg, log: cfg.Logger, adopted: map[uint64]*keeper.Program{}, done: make(chan struct{}), runs: map[uint64]*run{},
-		tracked: map[uint64]*tracked{},
-		ended:   map[string]*musterv1.WorldEnded{}, checked: map[generation]checked{}, monitor: monitor{worlds: map[generation]*hang{}},
+		tracked: map[uint64]*tracked{}, contact: contactLog{log: cfg.Logger},
+		ended: map[string]*musterv1.WorldEnded{}, checked: map[generation]checked{}, monitor: monitor{worlds: map[generation]*hang{}},
 	}
 	orders, err := cfg.State.orders()
 	if err != nil {
@@ -200,7 +203,11 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 	for {
 		select {
 		case <-m.Done():
-			return a.lost(m.Err())
+			err := a.lost(m.Err())
+			if ranks := len(a.all()); err != nil && ranks > 0 { // the error is printed only after their grace
+				a.log.Error("the membership of this host has ended: stopping all programs", "ranks", ranks, "reason", err)
+			}
+			return err
 		case <-ctx.Done():
 			a.leave(hurry, m)
 			return nil
@@ -216,6 +223,7 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 		case <-second.C:
 			a.startTails(following, m)
 			silent := time.Since(m.Lease())
+			a.contact.update(silent > 0, m.Refused())
 			if limit := a.orphanTimeout(m); limit < 0 || silent < limit {
 				orphaned = false
 			} else if !orphaned {
@@ -260,7 +268,9 @@ func (a *Agent) join(ctx context.Context) (*client.Member, error) {
 		case ctx.Err() != nil || !mayRetry(err) && (!held || time.Since(began) > holdTimeout):
 			return nil, err
 		}
-		if logged != err.Error() {
+		if client.Unrecognized(err) {
+			a.contact.update(true, err)
+		} else if logged != err.Error() {
 			logged = err.Error()
 			a.log.Warn("not joined yet; retrying", "error", err)
 		}

@@ -53,6 +53,9 @@ func (l Logs) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, error) {
 	return path, nil, nil
 }
 
+// Started implements Output.
+func (Logs) Started(uint32) {}
+
 // OpenLog opens DIR/RANK.log for a new run, like a log that Open returns. See keeper.OpenLog.
 func OpenLog(dir string, rank uint32, limit int64) (io.WriteCloser, error) {
 	path := filepath.Join(dir, logName(rank))

@@ -143,6 +143,8 @@ func (a *Agent) start(rank *client.Rank) (*keeper.Program, error) {
 		Log: log, LogBytes: a.cfg.LogBytes, Keep: a.cfg.Keep, StopSignal: stopSignal(exec), Grace: time.Duration(order.GetProcTimeoutNs()),
 	}
 	spec.Secrets, _ = secretLines(exec)
+	spec.StartBy = keeper.Uptime() // read first, so that a delay makes the deadline earlier
+	spec.StartBy += rank.StartWithin()
 	spec.Ranks = order.GetLocalWorldSize()
 	if spec.Dir == "" && progress != "" {
 		spec.TempDir = filepath.Dir(progress)
@@ -211,10 +213,15 @@ func (a *Agent) watch(rank *client.Rank, program *keeper.Program) {
 		defer program.Close()
 		status, err := program.Wait(func() {
 			log.Info("rank started")
+			a.cfg.Output.Started(rank.Order.GetProc().GetRank())
 			rank.Started()
 		})
 		if err != nil {
 			return // the agent is being replaced
+		}
+		if status.Late {
+			a.postpone(one)
+			return
 		}
 		if status.Left != "" {
 			log.Error("a rank left processes that this agent may not end: end them by hand", "left", status.Left)
@@ -237,6 +244,17 @@ func (a *Agent) watch(rank *client.Rank, program *keeper.Program) {
 		defer a.mu.Unlock()
 		delete(a.runs, rank.Number) // not earlier: stopAll waits for the runs that are here
 	})
+}
+
+// postpone returns a run to the client, since its keeper was too late to start the program.
+func (a *Agent) postpone(one *run) {
+	a.logOf(one.rank).Warn("the lease of this host ended before the rank was started; it starts only if the cluster still wants it")
+	one.program.Close() // the next keeper needs its directory
+	a.mu.Lock()
+	delete(a.runs, one.rank.Number)
+	delete(a.tracked, one.rank.Number)
+	a.mu.Unlock()
+	one.rank.Postpone()
 }
 
 // StopRank asks a program to exit. Systems such as Slurm reserve the hosts of a job, and signal all

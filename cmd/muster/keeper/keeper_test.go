@@ -628,3 +628,40 @@ func TestStarter_ReusesKeepers(t *testing.T) {
 	require.NoError(t, s.Prepare(0))
 	<-surplus.ended
 }
+
+// A keeper that gets to work after its deadline starts nothing. The directory then serves the next
+// keeper, of this agent or of a later one.
+func TestStartBy(t *testing.T) {
+	dir := t.TempDir()
+	ran := filepath.Join(dir, "ran")
+	spec := Spec{
+		Dir: filepath.Join(dir, "rank"), Program: "sh", Args: []string{"-c", "echo once >>" + ran}, Env: os.Environ(),
+		Log: filepath.Join(dir, "log"), Keep: time.Minute,
+	}
+	starter := &Starter{}
+	defer starter.Release()
+	spare, err := newIdle()
+	require.NoError(t, err)
+	starter.ready = append(starter.ready, spare)
+	start := func(within time.Duration) Status {
+		spec.StartBy = Uptime() + within
+		p, err := starter.Start(spec, "MUSTER_RUN="+dir, nil)
+		require.NoError(t, err)
+		defer p.Close()
+		status, err := p.Wait(nil)
+		require.NoError(t, err)
+		return status
+	}
+	for _, keeper := range []string{"a spare keeper", "a new keeper"} {
+		status := start(0)
+		require.True(t, status.Late && status.Ended && !status.Started, "%s: %+v", keeper, status)
+		require.NoFileExists(t, ran)
+		_, err = Adopt(spec.Dir, "MUSTER_RUN="+dir)
+		require.ErrorContains(t, err, "never started")
+	}
+	status := start(time.Hour)
+	require.True(t, status.Started && !status.Late, "%+v", status)
+	text, err := os.ReadFile(ran)
+	require.NoError(t, err)
+	require.Equal(t, "once\n", string(text))
+}

@@ -2,6 +2,7 @@ package keeper
 
 import (
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -14,6 +15,14 @@ const (
 	socketCloseOnExec  = unix.SOCK_CLOEXEC
 	receiveCloseOnExec = unix.MSG_CMSG_CLOEXEC
 )
+
+// Uptime returns the time since the machine was started, suspends included. All processes share
+// this clock.
+func Uptime() time.Duration {
+	var t unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &t) // each kernel that Go supports has this clock
+	return time.Duration(t.Nano())
+}
 
 func pipe(fds []int) error { return unix.Pipe2(fds, unix.O_CLOEXEC) }
 

@@ -16,6 +16,9 @@ func Supported() error {
 	return errors.New("cannot run ranks on " + runtime.GOOS + ": they need Linux; use 'muster world create' with a cluster that has Linux hosts")
 }
 
+// Uptime returns 0, since no keeper runs on these systems.
+func Uptime() time.Duration { return 0 }
+
 const socketCloseOnExec, receiveCloseOnExec, keeperSlack, gcPercent = 0, 0, 0, 100
 
 func pipe([]int) error                   { return Supported() }

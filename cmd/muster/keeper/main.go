@@ -138,7 +138,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	k.files.started()
 	if err != nil {
 		unlock()
-		k.publish(func(s *Status) { s.Ended, s.Code, s.Failure = true, code, err.Error() })
+		k.publish(func(s *Status) { s.Ended, s.Late, s.Code, s.Failure = true, errors.Is(err, errLate), code, err.Error() })
 		return false
 	}
 	k.publish(func(s *Status) { s.Started, s.Program = true, pid })
@@ -199,7 +199,7 @@ func (k *process) publish(change func(*Status)) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	change(&k.status)
-	if k.spec.Dir != "" {
+	if k.spec.Dir != "" && !k.status.Late {
 		_ = writeStatus(k.spec.Dir, k.status) // a disk that is full must not keep the program from ending
 	}
 	if err := json.NewEncoder(k.news).Encode(k.status); err != nil && k.status.Ended { // the agent has gone

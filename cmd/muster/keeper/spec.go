@@ -46,6 +46,8 @@ type Spec struct {
 	Port uint32
 	// Ranks is the number of programs that start on this host at about the same time.
 	Ranks uint32
+	// StartBy is the time on the clock of Uptime after which the program is not started; 0 = none.
+	StartBy time.Duration
 	// Keep is how long the program may run without an agent.
 	Keep time.Duration
 	// StopSignal asks the program to end; Grace is how long it has when no agent says otherwise.
@@ -100,6 +102,9 @@ type Status struct {
 	LogError string
 	// Left names processes that the keeper may not kill.
 	Left string
+	// Late is true if Spec.StartBy had passed. Dir then looks as if it never had a keeper, and can be
+	// used again after Program.Close.
+	Late bool `json:",omitempty"`
 	// Reusable is true if the keeper waits for another Spec.
 	Reusable bool `json:",omitempty"`
 }

@@ -10,6 +10,9 @@ import (
 	"syscall"
 )
 
+// errLate means that Spec.StartBy has passed.
+var errLate = errors.New("the time to start the program has passed")
+
 // start starts the program, or returns an exit code and the reason in words for people.
 func start(s Spec, f files) (pid int, code uint32, err error) {
 	if s.WorkingDirectory != "" {
@@ -35,9 +38,15 @@ func start(s Spec, f files) (pid int, code uint32, err error) {
 		return 0, CodeCannotRun, fmt.Errorf("program %q cannot be run: its lines end with CR LF; save it with LF alone", s.Program)
 	}
 	args := append([]string{s.Program}, s.Args...)
-	pid, err = syscall.ForkExec(path, args, attributes)
+	forkExec := func(path string, args []string) (int, error) {
+		if s.StartBy != 0 && Uptime() >= s.StartBy { // last, since all steps before it may hang
+			return 0, errLate
+		}
+		return syscall.ForkExec(path, args, attributes)
+	}
+	pid, err = forkExec(path, args)
 	if errors.Is(err, syscall.ENOEXEC) && !strings.Contains(line, "\x00") { // a script without #!, which shells run themselves
-		pid, err = syscall.ForkExec("/bin/sh", append([]string{"sh", path}, s.Args...), attributes)
+		pid, err = forkExec("/bin/sh", append([]string{"sh", path}, s.Args...))
 	}
 	if err != nil {
 		return 0, CodeCannotRun, explain(s.Program, path, err)
