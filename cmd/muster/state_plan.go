@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -34,10 +35,15 @@ func (c *cli) planRestore(cmd *cobra.Command, in io.Reader, adopt bool, p printe
 			gone += w.Procs()
 		}
 	}
-	err = p.value(map[string]any{"changes": changes, "endedProcs": gone}, func(t *textBuffer) {
+	forecast := statefile.Predict(live, file)
+	plan := map[string]any{
+		"changes": changes, "endedProcs": gone, "worlds": forecast.Worlds, "endedPrograms": forecast.EndedPrograms, "unknown": forecast.Unknown,
+	}
+	err = p.value(plan, func(t *textBuffer) {
 		t.line("Plan: replace the state of cluster %s with %s and %s.\n",
 			oneLine(live.Header.ClusterId), plural(uint32(len(file.Worlds)), "world"), plural(file.Procs, "proc"))
 		writeChanges(t, changes)
+		writeForecast(t, forecast)
 		if gone > 0 {
 			t.line("\nThis ends %s of worlds that are not in the file.", plural(gone, "proc"))
 		}
@@ -46,6 +52,24 @@ func (c *cli) planRestore(cmd *cobra.Command, in io.Reader, adopt bool, p printe
 		return fmt.Errorf("the file is from cluster %s, and this cluster has had worlds of its own; add --adopt to replace them", oneLine(file.Header.ClusterId))
 	}
 	return err
+}
+
+// writeForecast writes nothing if a restore affects no job.
+func writeForecast(t *textBuffer, f statefile.Forecast) {
+	var rows [][]string
+	for _, w := range f.Worlds {
+		rows = append(rows, []string{w.World, cmp.Or(w.Now, "-"), w.Outcome, fmt.Sprint(w.EndedPrograms), w.Detail})
+	}
+	if len(rows) > 0 {
+		t.line("\nAfter the restore:\n")
+		t.table("WORLD NOW OUTCOME PROGRAMS-ENDED DETAIL", rows)
+	}
+	if f.EndedPrograms > 0 {
+		t.line("\nThis ends %s.", plural(f.EndedPrograms, "running program"))
+	}
+	if len(f.Unknown) > 0 {
+		t.line("\nThis cluster has no record of what happened after the save.\n%s", strings.Join(f.Unknown, "\n"))
+	}
 }
 
 // confirmRestore shows the plan and asks the user. After a yes, the file is at its start again.

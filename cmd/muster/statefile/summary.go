@@ -35,6 +35,8 @@ type Summary struct {
 type World struct {
 	*musterv1.WorldRecord
 	members members
+	runs    []run    // of the ranks that hosts run or will run
+	joined  []uint32 // the ranks of living processes that no host runs
 }
 
 // Procs returns the number of members.
@@ -88,12 +90,13 @@ func (s *Summary) add(record *musterv1.Record) {
 	case *musterv1.Record_Core:
 		s.Core = r.Core
 	case *musterv1.Record_World:
-		s.Worlds[r.World.World] = &World{r.World, members{}}
+		s.Worlds[r.World.World] = &World{WorldRecord: r.World, members: members{}}
 	case *musterv1.Record_Ended:
 		s.Ended[fmt.Sprintf("%s (generation %d)", r.Ended.World, r.Ended.Generation)] = &World{WorldRecord: r.Ended}
 	case *musterv1.Record_Proc:
 		if w := s.Worlds[r.Proc.GetProc().GetWorld()]; w != nil {
 			s.Procs++
+			w.addProc(r.Proc)
 			s.addMember(w.members, r.Proc)
 		} else {
 			s.hostNames[r.Proc.GetProc().GetRank()] = r.Proc.Machine

@@ -1,0 +1,266 @@
+package statefile
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// After a restore, each host reports which runs it has. A run of the file that its host lacks counts
+// as lost, and the policy of its world applies. A run that the file lacks is ended.
+
+// Outcomes of a world after a restore.
+const (
+	OutcomeRunsAgain = "runs again"
+	OutcomeFails     = "fails"
+	OutcomeUnhealthy = "unhealthy"
+	OutcomeEnds      = "ends"
+	OutcomeGone      = "gone"
+	OutcomeUnknown   = "unknown"
+)
+
+// Forecast is what follows from a restore for jobs and their programs.
+type Forecast struct {
+	// Worlds are those that do not simply continue, by name and generation.
+	Worlds        []Effect
+	EndedPrograms uint32
+	// Unknown has a sentence for each consequence that the cluster cannot list.
+	Unknown []string
+}
+
+// Effect is what a restore does to one world.
+type Effect struct {
+	World      string `json:"world"`
+	Generation uint64 `json:"generation"`
+	// Now and Saved are its status in the cluster and in the file; empty where it is absent.
+	Now   string `json:"now"`
+	Saved string `json:"saved"`
+	// Outcome is one of the constants.
+	Outcome string `json:"outcome"`
+	// EndedPrograms is the number of its programs that run now, and that hosts will end.
+	EndedPrograms uint32 `json:"endedPrograms"`
+	Detail        string `json:"detail"`
+}
+
+// run is the program of a rank. Its order is 0 while the rank waits.
+type run struct {
+	order uint64
+	state musterv1.Assignment_State
+}
+
+func (r run) isRunning() bool {
+	return r.state == musterv1.Assignment_STATE_ACCEPTED || r.state == musterv1.Assignment_STATE_STARTED
+}
+
+func (r run) isOpen() bool { return r.order != 0 && r.state != musterv1.Assignment_STATE_ENDED }
+
+func (w *World) addProc(p *musterv1.ProcRecord) {
+	if a := p.GetAssignment(); a != nil {
+		w.runs = append(w.runs, run{a.Order, a.State})
+	} else if p.GetHealth() == musterv1.Health_HEALTH_ALIVE {
+		w.joined = append(w.joined, p.GetProc().GetRank())
+	}
+}
+
+func (w *World) count(matches func(run) bool) (n uint32) {
+	for _, r := range w.runs {
+		if matches(r) {
+			n++
+		}
+	}
+	return n
+}
+
+// waits reports whether ranks of a job have not been ordered to start.
+func (w *World) waits() bool {
+	unordered := func(r run) bool { return r.order == 0 && r.state == musterv1.Assignment_STATE_ASSIGNED }
+	return w.GetCondition().GetStatus() == musterv1.Status_STATUS_PENDING || w.count(unordered) > 0
+}
+
+// life identifies a world in two states. After a restore, generations may repeat.
+type life struct {
+	name                string
+	generation, created uint64
+}
+
+func (w *World) life() life { return life{w.World, w.Generation, w.Created} }
+
+func (s *Summary) lives() map[life]*World {
+	all := map[life]*World{}
+	for _, table := range []map[string]*World{s.Worlds, s.Ended} {
+		for _, w := range table {
+			all[w.life()] = w
+		}
+	}
+	return all
+}
+
+// Predict returns what happens if a file replaces the state live now.
+func Predict(live, file *Summary) Forecast {
+	f := Forecast{Worlds: []Effect{}, Unknown: []string{}}
+	present, past := live.lives(), file.lives()
+	add := func(w *World, e Effect) {
+		if e.Outcome == "" {
+			return
+		}
+		e.World, e.Generation, e.Now, e.Saved = w.World, w.Generation, statusOf(present[w.life()]), statusOf(past[w.life()])
+		f.Worlds, f.EndedPrograms = append(f.Worlds, e), f.EndedPrograms+e.EndedPrograms
+	}
+	sameCluster := live.Header.ClusterId == file.Header.ClusterId
+	for _, saved := range file.Worlds {
+		if saved.Spec == nil {
+			continue // it awaits its creation, so it is no job yet
+		}
+		if now := present[saved.life()]; now != nil || sameCluster {
+			add(saved, effectOn(saved, cmp.Or(now, &World{})))
+		} else {
+			add(saved, guess(saved))
+		}
+	}
+	for _, now := range live.Worlds {
+		running := now.count(run.isRunning)
+		if saved := past[now.life()]; saved == nil {
+			add(now, Effect{Outcome: OutcomeGone, EndedPrograms: running, Detail: "it is not in the file; create it again if you need it"})
+		} else if saved.Ended != 0 {
+			add(now, Effect{Outcome: OutcomeEnds, EndedPrograms: running, Detail: "it has ended in the file, and will be shown as " + saved.Status()})
+		}
+	}
+	slices.SortFunc(f.Worlds, func(a, b Effect) int {
+		return cmp.Or(cmp.Compare(a.World, b.World), cmp.Compare(a.Generation, b.Generation))
+	})
+	if !sameCluster {
+		f.Unknown = append(f.Unknown,
+			"Programs that were started after the save will be ended when their hosts return. They cannot be listed.",
+			"A host that logged in after the save will be refused. Its programs go on until it logs in again.")
+	}
+	return f
+}
+
+func statusOf(w *World) string {
+	if w == nil {
+		return ""
+	}
+	return w.Status()
+}
+
+// difference compares the runs of a world in the file with those that hosts have now.
+type difference struct {
+	kept  uint32 // run now, and are in the file
+	stray uint32 // run now, and are not in the file
+	lost  uint32 // run in the file, and no longer do
+	// ordered are lost, too, but the file does not show that their hosts have accepted them.
+	ordered uint32
+	left    uint32 // processes that had joined by themselves, and have ended or left
+}
+
+func compareRuns(saved, now *World) (d difference) {
+	// The programs of a world that has begun to stop since the save were asked to end.
+	ending := now.GetStop() != saved.Stop && (now.GetEnd() != nil || now.GetRestarting() == musterv1.RestartPolicy_RANKS_ALL)
+	open := map[uint64]run{}
+	for _, r := range now.runs {
+		if r.isOpen() && !ending {
+			open[r.order] = r
+		}
+	}
+	for _, r := range saved.runs {
+		switch present, found := open[r.order]; {
+		case !r.isOpen():
+		case present.isRunning():
+			d.kept++
+		case found:
+		case r.isRunning():
+			d.lost++
+		default:
+			d.ordered++
+		}
+	}
+	slices.Sort(now.joined)
+	for _, rank := range saved.joined {
+		if _, found := slices.BinarySearch(now.joined, rank); !found {
+			d.left++
+		}
+	}
+	d.stray = now.count(run.isRunning) - d.kept
+	return d
+}
+
+// effectOn returns the effect on a world of the file; the zero value if it simply continues. now is
+// empty if the cluster has dropped the world's record.
+func effectOn(saved, now *World) Effect {
+	d := compareRuns(saved, now)
+	hasEnded := now.WorldRecord == nil || now.Ended != 0
+	since := "it has ended since the save"
+	if !hasEnded {
+		since = "ranks have ended or started since the save"
+	}
+	switch {
+	case !hasEnded && d.stray+d.lost+d.ordered+d.left == 0:
+		return Effect{}
+	case saved.End != nil:
+		return Effect{Outcome: OutcomeEnds, EndedPrograms: d.stray + d.kept, Detail: endsAs(saved)}
+	case saved.Stop != 0:
+		return Effect{Outcome: OutcomeRunsAgain, EndedPrograms: d.stray, Detail: since + "; it restarts in the file, and will run again"}
+	case d.lost+d.ordered > 0:
+		e, all := afterLoss(saved)
+		if e.EndedPrograms = d.stray; all {
+			e.EndedPrograms += d.kept
+		}
+		if e.Detail = since + "; " + e.Detail; d.lost == 0 && e.Outcome != OutcomeRunsAgain {
+			e.Outcome, e.Detail = OutcomeUnknown, e.Detail+", or run again if its host has no record of the start"
+		}
+		return e
+	case saved.waits():
+		return Effect{Outcome: OutcomeRunsAgain, EndedPrograms: d.stray, Detail: since + "; it waits in the file, and will run again"}
+	}
+	return Effect{Outcome: OutcomeUnhealthy, EndedPrograms: d.stray, Detail: since + "; " + lacksRanks(saved)}
+}
+
+func endsAs(saved *World) string {
+	return "it is stopping in the file, and will be shown as " + fsm.StatusName(saved.End.GetStatus())
+}
+
+// afterLoss returns what the policy of a world makes of lost runs, and whether it ends the others.
+func afterLoss(saved *World) (e Effect, endsAll bool) {
+	spec := saved.GetSpec()
+	stops := spec.GetOnFailure() == musterv1.FailurePolicy_FAILURE_POLICY_STOP ||
+		spec.GetOnFailure() == musterv1.FailurePolicy_FAILURE_POLICY_UNSPECIFIED && spec.GetExec() != nil
+	switch {
+	case !stops:
+		return Effect{Outcome: OutcomeUnhealthy, Detail: lacksRanks(saved)}, false
+	case spec.GetRestart() == nil:
+		return Effect{Outcome: OutcomeFails, Detail: "it will be shown as Failed"}, true
+	case spec.Restart.Ranks == musterv1.RestartPolicy_RANKS_FAILED:
+		return Effect{Outcome: OutcomeRunsAgain, Detail: "the ranks that have ended will run again"}, false
+	}
+	return Effect{Outcome: OutcomeRunsAgain, Detail: "all ranks will run again"}, true
+}
+
+// lacksRanks describes a world whose missing ranks no policy starts again.
+func lacksRanks(saved *World) string {
+	switch eviction := saved.GetTimeouts().GetEvictionNs(); {
+	case !saved.GetCondition().GetWasLive():
+		return "it will lack ranks, and fail at its start timeout"
+	case eviction == fsm.Never:
+		return "it will be shown as Unhealthy"
+	default:
+		return fmt.Sprintf("it will be shown as Unhealthy, and as Failed within %v after that", time.Duration(eviction))
+	}
+}
+
+// guess returns the effect on a world of another cluster, which may still run.
+func guess(saved *World) Effect {
+	loss, _ := afterLoss(saved)
+	switch {
+	case saved.End != nil:
+		return Effect{Outcome: OutcomeEnds, Detail: endsAs(saved)}
+	case saved.Stop != 0 || saved.waits():
+		return Effect{Outcome: OutcomeUnknown, Detail: "it waits or restarts in the file; it will run, and so run again if it has run since the save"}
+	case len(saved.runs) == 0:
+		loss.Detail = lacksRanks(saved)
+	}
+	return Effect{Outcome: OutcomeUnknown, Detail: "it continues if its processes still run; otherwise " + loss.Detail}
+}
