@@ -212,8 +212,8 @@ func (h *hosting) loop(ctx context.Context) {
 	}
 }
 
-// isDue reports whether a queued order is carried out. An order may be queued again in a later round
-// while the handler still accepts it.
+// isDue reports whether a queued order is carried out. An order may be queued again in a later
+// round while the handler still accepts it.
 func (h *hosting) isDue(order *musterv1.Order, round uint64) (due bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

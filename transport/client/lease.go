@@ -27,7 +27,8 @@ func (m *Member) Lease() time.Time {
 	return m.lease.Add(-m.client.suspended())
 }
 
-// leaseEnd returns the end of the lease on the clock of Client.now, and whether that is still ahead.
+// leaseEnd returns the end of the lease on the clock of Client.now, and whether that is still
+// ahead.
 func (m *Member) leaseEnd() (end time.Time, valid bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -99,7 +100,8 @@ func (h *hosting) checkLease() (end time.Time, valid bool) {
 	return end, valid
 }
 
-// mayStart reports whether a run that waits may start now, and sets its deadline. h.mu must be held.
+// mayStart reports whether a run that waits may start now, and sets its deadline. h.mu must be
+// held.
 func (h *hosting) mayStart(r *Rank) (may bool) {
 	if r.waits() && !r.unconfirmed {
 		r.startBy, may = h.checkLease()
@@ -107,9 +109,9 @@ func (h *hosting) mayStart(r *Rank) (may bool) {
 	return may
 }
 
-// StartWithin returns the time that is left to start the program after HostHandler.Spawn was called.
-// After that, another host may have the rank. A handler that may be delayed checks this just before
-// the start, and calls Postpone if no time is left.
+// StartWithin returns the time that is left to start the program after HostHandler.Spawn was
+// called. After that, another host may have the rank. A handler that may be delayed checks this
+// just before the start, and calls Postpone if no time is left.
 func (r *Rank) StartWithin() time.Duration {
 	r.host.mu.Lock()
 	defer r.host.mu.Unlock()

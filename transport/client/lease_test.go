@@ -180,7 +180,8 @@ func TestLease_OrdersInTheHandlersQueue(t *testing.T) {
 	}
 }
 
-// A run waits for the end of an earlier one, which comes during an election that outlasts the lease.
+// A run waits for the end of an earlier one, which comes during an election that outlasts the
+// lease.
 func TestLease_StartWaitsForTheElection(t *testing.T) {
 	for name, times := range map[string]int{"given away": 0, "wanted": 1} {
 		t.Run(name, func(t *testing.T) {

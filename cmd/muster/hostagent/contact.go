@@ -31,8 +31,8 @@ type contactLog struct {
 	reasons []string // that were logged since contact was lost
 }
 
-// update takes the present state; refused may be nil. Refusals within the lease are not logged, since
-// they are common during a leader change.
+// update takes the present state; refused may be nil. Refusals within the lease are not logged,
+// since they are common during a leader change.
 func (c *contactLog) update(lapsed bool, refused error) {
 	if !lapsed {
 		if c.pause > 0 {

@@ -14,8 +14,8 @@
 // agent that is started later adopts the keeper there, or reads how the program ended in the
 // meantime.
 //
-// A keeper does not start its program after the deadline in its Spec, which is the end of the host's
-// lease. The keeper may have been frozen, and the rank may have run elsewhere.
+// A keeper does not start its program after the deadline in its Spec, which is the end of the
+// host's lease. The keeper may have been frozen, and the rank may have run elsewhere.
 //
 // A program is asked to end once, by a signal to it alone. When it has ended, its descendants get
 // SIGTERM. When the grace period has ended, the keeper kills them.

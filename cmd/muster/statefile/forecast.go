@@ -10,8 +10,8 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// After a restore, each host reports which runs it has. A run of the file that its host lacks counts
-// as lost, and the policy of its world applies. A run that the file lacks is ended.
+// After a restore, each host reports which runs it has. A run of the file that its host lacks
+// counts as lost, and the policy of its world applies. A run that the file lacks is ended.
 
 // Outcomes of a world after a restore.
 const (

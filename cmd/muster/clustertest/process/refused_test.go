@@ -31,8 +31,8 @@ func hostWithProgram(t *testing.T, c *Cluster, name string, flags ...string) (ag
 	return agent, pids(t, c, dir, 2)[0]
 }
 
-// TestRefused_AfterARestore: no program ends while the cluster awaits its restore. The host that the
-// file lacks logs that, also after a restart, and the remedy that it names ends its programs.
+// TestRefused_AfterARestore: no program ends while the cluster awaits its restore. The host that
+// the file lacks logs that, also after a restart, and the remedy that it names ends its programs.
 func TestRefused_AfterARestore(t *testing.T) {
 	t.Parallel()
 	c := OneServer(t)
