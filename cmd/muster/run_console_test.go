@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"syscall"
 	"testing"
@@ -190,4 +191,27 @@ func BenchmarkConsole(b *testing.B) {
 			}
 		})
 	}
+}
+
+// A start of rank 0 that was postponed does not use up standard input. One that has happened does.
+func TestRunOutput_InputWaitsForTheStart(t *testing.T) {
+	in, feed, err := os.Pipe()
+	require.NoError(t, err)
+	defer feed.Close()
+	_, err = feed.WriteString("ab")
+	require.NoError(t, err)
+	o := &runOutput{stdin: in}
+	open := func() *os.File {
+		stdin, err := o.openStdin(0)
+		require.NoError(t, err)
+		t.Cleanup(func() { _ = stdin.Close() })
+		return stdin
+	}
+	require.NoError(t, open().Close())
+	first := open()
+	o.Started(0)
+	read, err := io.ReadAll(io.LimitReader(first, 1))
+	require.NoError(t, err)
+	require.Equal(t, "a", string(read))
+	require.Equal(t, os.DevNull, open().Name())
 }

@@ -37,7 +37,8 @@ func (c *cli) planRestore(cmd *cobra.Command, in io.Reader, adopt bool, p printe
 	}
 	forecast := statefile.Predict(live, file)
 	plan := map[string]any{
-		"changes": changes, "endedProcs": gone, "worlds": forecast.Worlds, "endedPrograms": forecast.EndedPrograms, "unknown": forecast.Unknown,
+		"changes": changes, "endedProcs": gone,
+		"worlds": forecast.Worlds, "endedPrograms": forecast.EndedPrograms, "unknown": forecast.Unknown,
 	}
 	err = p.value(plan, func(t *textBuffer) {
 		t.line("Plan: replace the state of cluster %s with %s and %s.\n",

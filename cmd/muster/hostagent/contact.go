@@ -80,7 +80,8 @@ func explainRefusal(refused error) (problem, remedy string) {
 	case reason == musterv1.Reason_REASON_UNKNOWN_CALLER:
 		return "the cluster does not know this host", "if the cluster awaits a restore, wait for that; otherwise " + logInAgain
 	case client.Unrecognized(refused):
-		return "the servers are not those of this host's cluster", "check their addresses and their secret; if the cluster was replaced, " + logInAgain
+		return "the servers are not those of this host's cluster",
+			"check their addresses and their secret; if the cluster was replaced, " + logInAgain
 	}
 	return "the cluster refuses this host", "see 'muster status'; the agent keeps retrying"
 }

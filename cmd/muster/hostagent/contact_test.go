@@ -46,6 +46,7 @@ func TestContactLog_OnceThenRarely(t *testing.T) {
 		during(time.Hour, true, unknown)
 		require.Len(t, during(24*time.Hour, true, unknown), 24)
 		requireOne(during(time.Hour, false, nil), "accepts this host again")
-		requireOne(during(time.Second, true, rpcstatus.New(musterv1.Reason_REASON_FULL, "too many hosts")), "refuses this host", "too many hosts")
+		full := rpcstatus.New(musterv1.Reason_REASON_FULL, "too many hosts")
+		requireOne(during(time.Second, true, full), "refuses this host", "too many hosts")
 	})
 }

@@ -126,7 +126,8 @@ func Predict(live, file *Summary) Forecast {
 		if saved := past[now.life()]; saved == nil {
 			add(now, Effect{Outcome: OutcomeGone, EndedPrograms: running, Detail: "it is not in the file; create it again if you need it"})
 		} else if saved.Ended != 0 {
-			add(now, Effect{Outcome: OutcomeEnds, EndedPrograms: running, Detail: "it has ended in the file, and will be shown as " + saved.Status()})
+			detail := "it has ended in the file, and will be shown as " + saved.Status()
+			add(now, Effect{Outcome: OutcomeEnds, EndedPrograms: running, Detail: detail})
 		}
 	}
 	slices.SortFunc(f.Worlds, func(a, b Effect) int {
@@ -258,7 +259,7 @@ func guess(saved *World) Effect {
 	case saved.End != nil:
 		return Effect{Outcome: OutcomeEnds, Detail: endsAs(saved)}
 	case saved.Stop != 0 || saved.waits():
-		return Effect{Outcome: OutcomeUnknown, Detail: "it waits or restarts in the file; it will run, and so run again if it has run since the save"}
+		return Effect{Outcome: OutcomeUnknown, Detail: "it waits in the file; it will run, and so run again if it has run since the save"}
 	case len(saved.runs) == 0:
 		loss.Detail = lacksRanks(saved)
 	}

@@ -217,7 +217,8 @@ func TestRestorePlan_WorldEndsInTheFile(t *testing.T) {
 	agent, _ := startHost(t, c, "a", "--slots", "4")
 	ended := newPlannedJob(t, c, "ended", "--restart", "all", "--backoff", "10ms")
 	const slowToStop = `trap 'until [ -e $DIR/end ]; do sleep 0.1; done; exit' TERM; echo $$ >> $DIR/runs; while :; do sleep 0.1; done`
-	stopping := &plannedJob{c, t, "stopping", c.create(t, "stopping", 2, slowToStop, "--restart", "all", "--backoff", "10ms", "--grace", "1m")}
+	dir := c.create(t, "stopping", 2, slowToStop, "--restart", "all", "--backoff", "10ms", "--grace", "1m")
+	stopping := &plannedJob{c, t, "stopping", dir}
 	ended.await("Live", 2)
 	stopping.await("Live", 2)
 	older, newer := filepath.Join(t.TempDir(), "older.state"), filepath.Join(t.TempDir(), "newer.state")
