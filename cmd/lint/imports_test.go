@@ -49,6 +49,7 @@ var rules = []rule{
 
 	{packages: []string{"proto/muster/v1"}, may: []string{protobuf, "std"}}, // no gRPC: the state machine imports it
 	{packages: []string{"proto/muster/v1/musterv1grpc"}, may: []string{"proto/muster/v1", grpc, protobuf, "std"}},
+	{packages: []string{"proto/earlier"}, may: []string{"proto/muster/v1", protobuf, "std"}},
 
 	{packages: []string{"fsm/id"}, may: []string{"proto/muster/v1", "std"}, mayNot: impure},
 	// The state machine only uses the functions of s2 for single blocks, which are pure.
@@ -57,12 +58,12 @@ var rules = []rule{
 
 	// These packages replicate any state machine, so they do not import fsm.
 	{packages: []string{"raftnode/raftnodetest"}, may: []string{"raftnode/storage", "proto/muster/v1", hashicorp, protobuf, "std"}},
-	{packages: []string{"raftnode/storage"}, may: []string{"proto/muster/v1", hashicorp, "go.etcd.io/bbolt/**", protobuf, "std"}},
+	{packages: []string{"raftnode/storage"}, may: []string{"proto/muster/v1", "proto/earlier", hashicorp, "go.etcd.io/bbolt/**", protobuf, "std"}},
 	{packages: []string{"raftnode/peers"}, may: []string{"raftnode/storage", "proto/muster/v1", hraft, hclog, protobuf, "std"}},
 	{packages: []string{"raftnode"}, may: []string{"raftnode/peers", "raftnode/storage", "proto/muster/v1", hraft, hraft + "-autopilot", hclog, protobuf, "std"}},
 
 	// It declares interfaces for what it needs of raftnode and transport.
-	{packages: []string{"system/**"}, may: []string{"system/**", "fsm", "fsm/id", "proto/muster/v1", "github.com/google/btree", xsync, hclog, protobuf, "std"}},
+	{packages: []string{"system/**"}, may: []string{"system/**", "fsm", "fsm/id", "proto/muster/v1", "proto/earlier", "github.com/google/btree", xsync, hclog, protobuf, "std"}},
 
 	{
 		packages: []string{"transport/server/**", "transport/session/**"},

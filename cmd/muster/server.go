@@ -110,6 +110,11 @@ func (f *serverFlags) run(ctx context.Context, c *cli, log io.Writer) error {
 	if err != nil {
 		return err
 	}
+	if warning, err := storage.CheckRelease(f.dataDir); err != nil {
+		return err
+	} else if warning != "" {
+		cfg.Logger.Warn(warning)
+	}
 	if len(cfg.Join) > 0 {
 		if err := c.checkJoinSecret(f.dataDir); err != nil {
 			return err

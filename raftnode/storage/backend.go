@@ -53,8 +53,12 @@ type logFiles interface {
 
 var errHeld = errors.New("held by another process")
 
-// openBolt opens the bbolt file, whose lock keeps other processes out.
+// openBolt opens the bbolt file, whose lock keeps other processes out. Every use of a data
+// directory begins with it.
 func openBolt(dir string, readOnly bool) (*raftboltdb.BoltStore, error) {
+	if _, err := CheckRelease(dir); err != nil {
+		return nil, err
+	}
 	path := filepath.Join(dir, boltFile)
 	if err := checkBolt(path); err != nil {
 		return nil, err

@@ -34,6 +34,11 @@ func checksum(l *raft.Log) []byte {
 	return binary.LittleEndian.AppendUint32(b[:0], crc32.Update(crc32.Checksum(b, castagnoli), castagnoli, l.Data))
 }
 
+// matchesChecksum also accepts an entry without a checksum.
+func matchesChecksum(l *raft.Log) bool {
+	return len(l.Extensions) == 0 || bytes.Equal(l.Extensions, checksum(l))
+}
+
 func (c *checkedLog) StoreLog(l *raft.Log) error { return c.StoreLogs([]*raft.Log{l}) }
 
 func (c *checkedLog) StoreLogs(logs []*raft.Log) error {
@@ -79,7 +84,7 @@ func (c *checkedLog) read(index uint64, l *raft.Log) error {
 	if err := withoutPanic(func() error { return c.Backend.GetLog(index, l) }); err != nil {
 		return err
 	}
-	if l.Index != index || len(l.Extensions) > 0 && !bytes.Equal(l.Extensions, checksum(l)) {
+	if l.Index != index || !matchesChecksum(l) {
 		return errors.New("it does not match its checksum")
 	}
 	l.Extensions = nil

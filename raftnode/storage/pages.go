@@ -34,7 +34,7 @@ func checkBolt(path string) error {
 	if syscall.Flock(int(file.Fd()), syscall.LOCK_SH|syscall.LOCK_NB) != nil {
 		return nil
 	}
-	return walkBolt(file, func([]byte, int64) {})
+	return walkBolt(file, func(_, _ []byte, _ int64) {})
 }
 
 // locateInBolt returns the offset of the first damaged page, or else that of a log entry.
@@ -45,7 +45,7 @@ func locateInBolt(path string, index uint64) int64 {
 	}
 	defer file.Close()
 	wanted, found := binary.BigEndian.AppendUint64(nil, index), int64(unknownOffset)
-	err = walkBolt(file, func(key []byte, offset int64) {
+	err = walkBolt(file, func(key, _ []byte, offset int64) {
 		if bytes.Equal(key, wanted) {
 			found = offset
 		}
@@ -61,10 +61,10 @@ type pageWalk struct {
 	file            *os.File
 	pageSize, pages uint64
 	seen            map[uint64]bool
-	visit           func(key []byte, offset int64)
+	visit           func(key, value []byte, offset int64)
 }
 
-func walkBolt(file *os.File, visit func(key []byte, offset int64)) error {
+func walkBolt(file *os.File, visit func(key, value []byte, offset int64)) error {
 	info, err := file.Stat()
 	if err != nil || info.Size() == 0 {
 		return err
@@ -141,7 +141,7 @@ func (w *pageWalk) elements(b []byte, at uint64, low, high []byte) error {
 		case kind == branchPage:
 			err = w.page(native.Uint64(b[element+8:]), at+element, key, high)
 		case field(0)&bucketElement == 0:
-			w.visit(key, int64(at+start))
+			w.visit(key, value, int64(at+start))
 		case valueSize >= bucketValue && native.Uint64(value) != 0:
 			err = w.page(native.Uint64(value), at+start, nil, nil)
 		case valueSize >= bucketValue+pageHeader:
