@@ -10,6 +10,7 @@ import (
 
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
+	"muster/system/migrate"
 )
 
 const (
@@ -22,6 +23,9 @@ const (
 	maxUpload = 1 << 30
 	// maxPacked bounds the compressed state file in memory, in bytes. A million procs take 20 MiB.
 	maxPacked = 256 << 20
+	// maxConverted bounds a file of the earlier release, whose conversion takes several times its size
+	// in memory. The command line converts larger files itself.
+	maxConverted = 32 << 20
 )
 
 // Restore replaces the state by the state file in r. The leader first receives and checks the
@@ -69,6 +73,10 @@ type upload struct {
 // receive reads a whole state file and checks it as the state machine will. maxUpload and
 // maxPacked bound its size before and after compression, in bytes.
 func receive(r io.Reader, maxUpload, maxPacked int) (*upload, error) {
+	r, _, err := migrate.Open(r, maxConverted)
+	if err != nil {
+		return nil, err
+	}
 	f, err := fsm.NewFileReader(r)
 	if err != nil {
 		return nil, err

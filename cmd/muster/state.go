@@ -63,13 +63,15 @@ func newStateRestore(c *cli) *cobra.Command {
 Processes that are in the file and still running continue. Worlds that are not in the file are gone,
 and their processes are killed.
 
-The command shows what would change and asks for confirmation. Scripts and pipes need --yes.`,
+The command shows what would change and asks for confirmation. Scripts and pipes need --yes.
+
+A file of the earlier release 5adcc2c is converted. Its worlds with running programs end.`,
 		Example: `  muster state restore muster.state
   muster state restore muster.state --plan
   muster state restore muster.state --yes`,
 		Args: exactArgs("one file, or -"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return withInput(cmd, args[0], func(in io.Reader) error {
+			return c.withInput(cmd, args[0], func(in io.Reader) error {
 				if plan {
 					return c.planRestore(cmd, in, adopt, c.printer(cmd))
 				}

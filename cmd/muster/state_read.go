@@ -31,9 +31,9 @@ func newStateInspect(c *cli) *cobra.Command {
 		Args:    exactArgs("one file, or -"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if c.printer(cmd).json {
-				return printRecords(cmd, args[0])
+				return c.printRecords(cmd, args[0])
 			}
-			s, err := readStateFile(cmd, args[0], nil)
+			s, err := c.readStateFile(cmd, args[0], nil)
 			if err != nil {
 				return err
 			}
@@ -76,10 +76,10 @@ func writeSummary(t *textBuffer, s *statefile.Summary) {
 
 // printRecords prints a file as one JSON object, with a line for each record. The object stays
 // incomplete if the file is damaged.
-func printRecords(cmd *cobra.Command, name string) error {
+func (c *cli) printRecords(cmd *cobra.Command, name string) error {
 	out := bufio.NewWriter(cmd.OutOrStdout())
 	prefixes, printed := []string{`{"header":`, ",\"records\":[\n", ",\n"}, 0
-	_, err := readStateFile(cmd, name, func(m proto.Message) error {
+	_, err := c.readStateFile(cmd, name, func(m proto.Message) error {
 		encoded, err := protojson.MarshalOptions{EmitDefaultValues: true}.Marshal(m)
 		if err != nil {
 			return err
@@ -107,7 +107,7 @@ is damaged, the command names the offset and exits with code 1.`,
 		Example: "  muster state verify muster.state",
 		Args:    exactArgs("one file, or -"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := readStateFile(cmd, args[0], nil)
+			s, err := c.readStateFile(cmd, args[0], nil)
 			if err != nil {
 				return err
 			}
@@ -132,13 +132,13 @@ progress, events and the servers.`,
   muster state diff monday.state tuesday.state`,
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			a, err := readStateFile(cmd, args[0], nil)
+			a, err := c.readStateFile(cmd, args[0], nil)
 			if err != nil {
 				return err
 			}
 			var b *statefile.Summary
 			if len(args) == 2 {
-				b, err = readStateFile(cmd, args[1], nil)
+				b, err = c.readStateFile(cmd, args[1], nil)
 			} else {
 				b, err = c.readLiveState(cmd)
 			}
@@ -167,24 +167,35 @@ func writeChanges(t *textBuffer, changes []statefile.Change) {
 	t.table("CHANGE KIND NAME DETAIL", rows)
 }
 
-// withInput calls do with a file, or with standard input for "-". Errors name the file.
-func withInput(cmd *cobra.Command, name string, do func(io.Reader) error) error {
-	if name == "-" {
+// withInput calls do with a state file in the present format, which is standard input for "-".
+// Errors name the file.
+func (c *cli) withInput(cmd *cobra.Command, name string, do func(io.Reader) error) error {
+	read := func(in io.Reader) error {
+		in, err := c.converted(cmd, in)
+		if err != nil {
+			return err
+		}
+		return do(in)
+	}
+	if name == "-" && isTerminal(cmd.InOrStdin()) { // do may refuse it without waiting for input
 		return do(cmd.InOrStdin())
+	}
+	if name == "-" {
+		return read(cmd.InOrStdin())
 	}
 	file, err := os.Open(name)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-	if err := do(file); err != nil {
+	if err := read(file); err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	return nil
 }
 
-func readStateFile(cmd *cobra.Command, name string, visit func(proto.Message) error) (s *statefile.Summary, err error) {
-	err = withInput(cmd, name, func(in io.Reader) error {
+func (c *cli) readStateFile(cmd *cobra.Command, name string, visit func(proto.Message) error) (s *statefile.Summary, err error) {
+	err = c.withInput(cmd, name, func(in io.Reader) error {
 		s, err = statefile.Read(in, visit)
 		return err
 	})
