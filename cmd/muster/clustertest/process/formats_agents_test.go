@@ -17,6 +17,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/testrun/need"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 	"muster/transport/tlsconf"
@@ -185,10 +186,8 @@ func printed(t testing.TB, cmd *exec.Cmd) string {
 
 // grpcPython returns a Python that can use the package, or skips the test.
 func grpcPython(t *testing.T) string {
-	python := cmp.Or(os.Getenv("MUSTER_PYTHON"), "/usr/bin/python3")
-	if out, err := exec.Command(python, "-c", "import grpc, google.protobuf").CombinedOutput(); err != nil {
-		t.Skipf("needs the Debian packages python3-grpcio and python3-protobuf: %v: %s", err, out)
-	}
+	python := cmp.Or(os.Getenv("MUSTER_PYTHON"), need.DebianPython)
+	need.Command(t, "install python3-grpcio and python3-protobuf", python, "-c", "import grpc, google.protobuf.message")
 	return python
 }
 
