@@ -71,7 +71,9 @@ func (c *reconfiguration) take(ctx context.Context, s step) error {
 	case s.verb == promote && !c.n.probe(ctx, s.id): // it may have failed since the survey
 		return errLags(s.id)
 	}
-	return c.change(ctx, "promote", s.id, func() raft.IndexFuture { return c.r.AddVoter(id, raft.ServerAddress(id), c.index, enqueueTimeout) })
+	return c.change(ctx, "promote", s.id, func() raft.IndexFuture {
+		return c.r.AddVoter(id, raft.ServerAddress(id), c.index, enqueueTimeout)
+	})
 }
 
 // rearrange plans a change by how the servers answer now, and carries it out.

@@ -20,7 +20,7 @@ import (
 const (
 	// transferPollInterval separates two checks of the candidates' responses.
 	transferPollInterval = time.Millisecond
-	// minAnswerTime is the least time for which a transfer waits for a candidate while writes go on.
+	// minAnswerTime is how long a transfer at least waits for a candidate while writes go on.
 	minAnswerTime = time.Second
 	// maxTurn limits how long a successor may take to stand while other candidates wait. It is over
 	// three round trips of the profile wan.

@@ -57,7 +57,7 @@ func TestTransfer_PassesSilentVoters(t *testing.T) {
 // The first voters answer heartbeats, but their disks hang. Idle, they only show it in their turn.
 func TestTransfer_PassesSlowVoters(t *testing.T) {
 	for name, depart := range departures {
-		for busy, limit := range map[bool]time.Duration{true: 20 * time.Millisecond, false: 2*raftnode.DefaultTimeout + 20*time.Millisecond} {
+		for busy, turns := range map[bool]time.Duration{true: 0, false: 2 * raftnode.DefaultTimeout} {
 			t.Run(fmt.Sprint(name, " busy=", busy), func(t *testing.T) {
 				onDisks(t, 5, func(t *testing.T, c *cluster, disks map[string]*disk, _ *hangReports) {
 					leader, others := followers(c)
@@ -68,7 +68,7 @@ func TestTransfer_PassesSlowVoters(t *testing.T) {
 					if busy {
 						write(t, c, "which they lack")
 					}
-					requireHeir(c, leader, others[2:], limit, depart)
+					requireHeir(c, leader, others[2:], turns+20*time.Millisecond, depart)
 				})
 			})
 		}
