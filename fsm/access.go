@@ -111,14 +111,6 @@ func (s *State) emitAccess(format string, args ...any) {
 	s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_ACCESS, Text: fmt.Sprintf(format, args...)})
 }
 
-// isValid reports whether an identity exists, and is neither revoked nor expired.
-func (s *State) isValid(rec *musterv1.AccessRecord) bool {
-	return rec != nil && rec.RevokedBy == "" && (rec.UntilNs == 0 || s.core.ClockNs < rec.UntilNs)
-}
-
-// AccessExpires reports whether an identity may still expire, so that the clock must advance.
-func (s *State) AccessExpires() bool { return s.access.lastExpiryNs > s.core.ClockNs }
-
 // CertificateHash returns the hash by which Identify finds the URI name of a certificate.
 func CertificateHash(uri string) []byte {
 	sum := sha256.Sum256([]byte(uri))
@@ -153,8 +145,11 @@ func (s *State) Identities(r Rights, q *musterv1.ListRequest) *musterv1.ListResp
 		if rec.Credential != nil {
 			rec.Credential.Hash = nil
 		}
-		if rec.Invitation != nil {
-			rec.Invitation.Credential = nil
+		if rec.UntilNs != 0 {
+			rec.UntilNs = s.core.ClockNs + s.timeLeft(rec)
+		}
+		if i := rec.Invitation; i != nil {
+			i.Credential, i.UntilNs = nil, s.core.ClockNs+s.timeLeft(i)
 		}
 		page.Identities = append(page.Identities, &musterv1.Identity{Record: rec})
 		return true
@@ -209,7 +204,7 @@ func (s *State) applyInvite(q *musterv1.InviteRequest) *musterv1.Outcome {
 			return out
 		}
 		rec := &musterv1.AccessRecord{Name: q.Name, SinceUnixMs: s.entry.wallMs}
-		if old := s.access.get(q.Name); s.isValid(old) {
+		if old := s.access.get(q.Name); s.isRenewedBy(old, q) {
 			rec = proto.CloneOf(old)
 		}
 		grant := &musterv1.Grant{Role: q.Grant.Role, World: q.Grant.World, Team: cmp.Or(q.Grant.Team, rec.Grant.GetTeam(), s.entry.rights.Team)}
@@ -220,11 +215,12 @@ func (s *State) applyInvite(q *musterv1.InviteRequest) *musterv1.Outcome {
 			return out
 		}
 		if rec.Grant = grant; q.TtlNs != 0 {
-			rec.UntilNs = s.core.ClockNs + q.TtlNs
+			rec.UntilNs, rec.UntilUnixMs = s.expiryIn(q.TtlNs)
 		}
 		credential := &musterv1.Credential{Hash: hash, Serial: s.core.Number}
 		if len(q.InvitationHash) > 0 {
-			rec.Invitation = &musterv1.Invitation{Credential: credential, Uses: max(q.Uses, 1), UntilNs: s.core.ClockNs + day}
+			rec.Invitation = &musterv1.Invitation{Credential: credential, Uses: max(q.Uses, 1)}
+			rec.Invitation.UntilNs, rec.Invitation.UntilUnixMs = s.expiryIn(day)
 		} else {
 			rec.Credential, rec.Invitation, rec.Certificate, rec.Lasting = credential, nil, q.Certificate, q.Certificate == ""
 		}
@@ -235,7 +231,7 @@ func (s *State) applyInvite(q *musterv1.InviteRequest) *musterv1.Outcome {
 			rec.Host = ""
 		}
 		s.putAccess(rec)
-		s.updateGroup(rec)
+		s.updateGroup(rec, q)
 		s.emitAccess("%s is %s", rec.Name, GrantText(grant))
 		return &musterv1.Outcome{Body: &musterv1.Outcome_Invite{Invite: &musterv1.InviteResponse{
 			Fingerprint: s.core.Security.GetFingerprint(), Number: s.core.Number,
@@ -243,18 +239,27 @@ func (s *State) applyInvite(q *musterv1.InviteRequest) *musterv1.Outcome {
 	})
 }
 
+// isRenewedBy reports whether a request changes an identity, which may be nil, instead of replacing
+// it. A new lifetime also saves a host that has expired by the calendar and still has its session.
+func (s *State) isRenewedBy(rec *musterv1.AccessRecord, q *musterv1.InviteRequest) bool {
+	return s.isValid(rec) || s.lasts(rec) && rec.Grant.Role == roleHost && q.TtlNs != 0
+}
+
 // updateGroup gives the members of a group its grant and its lifetime.
-func (s *State) updateGroup(group *musterv1.AccessRecord) {
+func (s *State) updateGroup(group *musterv1.AccessRecord, q *musterv1.InviteRequest) {
 	var members []*musterv1.AccessRecord
 	s.access.byName.Ascend(group.Name+"/", func(name string, rec *musterv1.AccessRecord) bool {
 		belongs := strings.HasPrefix(name, group.Name+"/")
-		if belongs && s.isValid(rec) && rec.Grant.Team == group.Grant.Team && (rec.UntilNs != group.UntilNs || !proto.Equal(rec.Grant, group.Grant)) {
+		differs := rec.UntilNs != group.UntilNs || rec.UntilUnixMs != group.UntilUnixMs || !proto.Equal(rec.Grant, group.Grant)
+		if belongs && differs && s.isRenewedBy(rec, q) && rec.Grant.Team == group.Grant.Team {
 			members = append(members, rec)
 		}
 		return belongs
 	})
 	for _, rec := range members {
-		s.updateAccess(rec, func(rec *musterv1.AccessRecord) { rec.Grant, rec.UntilNs = group.Grant, group.UntilNs })
+		s.updateAccess(rec, func(rec *musterv1.AccessRecord) {
+			rec.Grant, rec.UntilNs, rec.UntilUnixMs = group.Grant, group.UntilNs, group.UntilUnixMs
+		})
 	}
 }
 
@@ -342,7 +347,7 @@ func (s *State) permitTake(r Rights, q *musterv1.TakeRequest) *musterv1.Refusal 
 		why = i.FirstUser + " has already used it; if that was not you, ask an operator to revoke " + name
 	case i.Used >= i.Uses:
 		why = fmt.Sprintf("%s and %s have used it; ask for a new one", i.FirstUser, plural(i.Used-1, "other"))
-	case s.core.ClockNs > i.UntilNs:
+	case s.timeLeft(i) < 0:
 		why = "it is older than a day; ask for a new one"
 	case present != r.record && s.isValid(present):
 		why = name + " has already used it; give this machine another name, or ask an operator to revoke that one"
@@ -405,8 +410,8 @@ func (s *State) applyRevoke(q *musterv1.RevokeRequest) *musterv1.Outcome {
 
 // noteOpenInvitation warns that a revoked member of a group could return under another name.
 func (s *State) noteOpenInvitation(name string) []string {
-	group, _, _ := strings.Cut(name, "/")
-	if rec := s.access.get(group); s.isValid(rec) && rec.Invitation.GetUsed() < rec.Invitation.GetUses() && s.core.ClockNs <= rec.Invitation.UntilNs {
+	group := groupOf(name)
+	if rec := s.access.get(group); s.isValid(rec) && rec.Invitation.GetUsed() < rec.Invitation.GetUses() && s.timeLeft(rec.Invitation) >= 0 {
 		return []string{fmt.Sprintf("Invitation %s can still be used. If that machine has it, replace it with 'muster access add %[1]s --role %s --uses N'.",
 			group, RoleName(rec.Grant.Role))}
 	}
@@ -445,9 +450,13 @@ func (s *State) checkAccessRecord(rec *musterv1.AccessRecord) error {
 }
 
 // restoreAccess adds the identities of a file to a cluster that is being rebuilt, and returns the
-// valid ones. Their times move by shiftNs, and their invitations expire.
-func (s *State) restoreAccess(file *accessTable, shiftNs int64) (names []string) {
-	for _, rec := range file.byName.Values() {
+// valid ones. Their cluster times move to this clock, but their dates stay. Invitations expire.
+func (s *State) restoreAccess(file *State) (names []string) {
+	if s.follows(version2) && !file.follows(version2) {
+		file.dateCredentials(file.core.WallMs)
+	}
+	shiftNs := s.core.ClockNs - file.core.ClockNs
+	for _, rec := range file.access.byName.Values() {
 		if s.access.collides(rec) || s.access.byName.Len() >= maxIdentities {
 			continue
 		}

@@ -80,13 +80,12 @@ func (s *State) Apply(index, raftTerm uint64, e *musterv1.Entry) (Applied, error
 			return Applied{Dropped: true}, nil
 		}
 		s.entry.stampNs = min(e.StampNs, maxClock)
-		s.core.ClockNs = max(s.core.ClockNs, s.entry.stampNs)
+		s.core.ClockNs, s.core.WallMs = max(s.core.ClockNs, s.entry.stampNs), e.WallMs
 		s.core.BareTermStarts = 0
 		s.dropStalledRestore()
 		s.dropOldRequests()
 		outcomes = s.applyCommands(e)
 	}
-	s.core.WallMs = s.entry.wallMs
 	s.digest = s.entry.digest.end(s, outcomes)
 	return Applied{Outcomes: outcomes, Effects: s.entry.effects, Broken: s.entry.broken}, nil
 }
@@ -239,7 +238,11 @@ func (s *State) applyTermStart(t *musterv1.TermStart, raftTerm uint64) error {
 	if version > MachineVersion {
 		return fmt.Errorf("the rules are at version %d, this binary knows %d: run a newer version", version, MachineVersion)
 	}
-	s.core.MachineVersion = version
+	if s.core.MachineVersion < version2 && version >= version2 {
+		// The later of two leaders' clocks, since only one that is behind would do harm.
+		s.dateCredentials(max(s.core.WallMs, s.entry.wallMs))
+	}
+	s.core.MachineVersion, s.core.WallMs = version, s.entry.wallMs
 	isNew := s.core.Epoch == 0
 	if isNew {
 		s.core.ClusterId = t.ClusterId

@@ -16,11 +16,25 @@ import (
 // is that of a call, or a message of a session. Apply calls it before each command, and servers
 // before each read.
 func (s *State) Authorize(c *musterv1.Caller, request proto.Message) (Rights, *musterv1.Refusal) {
-	r, refusal := s.RightsOf(c)
+	rightsOf := s.RightsOf
+	if keepsMembership(request) {
+		rightsOf = s.SessionRightsOf
+	}
+	r, refusal := rightsOf(c)
 	if refusal == nil {
 		refusal = s.permit(r, request)
 	}
 	return r, refusal
+}
+
+// keepsMembership reports whether a request is one by which a member finds the leader, has a
+// session with it, or leaves. They are of no use to a caller that has not joined.
+func keepsMembership(request proto.Message) bool {
+	switch request.(type) {
+	case *musterv1.FindLeaderRequest, *musterv1.SessionRequest, *musterv1.Hello, *musterv1.Answers, *musterv1.Endpoint, *musterv1.LeaveRequest:
+		return true
+	}
+	return false
 }
 
 // permit has one row for each request. A row finds the owners of what the request affects in the
@@ -322,8 +336,8 @@ func (s *State) permitInvite(r Rights, q *musterv1.InviteRequest) *musterv1.Refu
 	if rec := s.access.get(q.GetName()); rec != nil && !r.covers(rec.Grant.Team) {
 		return nameTaken("invite", q.GetName())
 	}
-	if until := r.record.GetUntilNs(); until != 0 && (q.GetTtlNs() <= 0 || q.GetTtlNs() > until-s.core.ClockNs) {
-		return notAllowed("cannot invite %s for longer than your own access lasts; give a --ttl below %v", q.GetName(), nanoseconds(until-s.core.ClockNs).Truncate(time.Second))
+	if left := s.timeLeft(r.record); r.record.GetUntilNs() != 0 && (q.GetTtlNs() <= 0 || q.GetTtlNs() > left) {
+		return notAllowed("cannot invite %s for longer than your own access lasts; give a --ttl below %v", q.GetName(), nanoseconds(left).Truncate(time.Second))
 	}
 	return nil
 }

@@ -178,6 +178,7 @@ func (s *State) checkMemberRecord(rec *record, lastReport int64) error {
 func (s *State) checkHostRecord(rec *musterv1.HostRecord) error {
 	ok := fits(rec.Scheduling, maxText+MaxName) && s.arePast(rec.Scheduling.GetSinceNs()) && len(rec.Failures) <= maxFailures && proto.Size(rec.Spec) <= MaxRequest/2 &&
 		max(len(rec.ProtoReflect().GetUnknown()), len(rec.Owner), len(rec.Team)) <= MaxName
+	ok = ok && ValidateFeatures(rec.Spec.GetFeatures()) == nil
 	for _, f := range rec.Failures {
 		ok = ok && fits(f, maxText+MaxName) && s.arePast(f.AtNs)
 	}

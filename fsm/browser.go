@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// BrowserSessionTime is how long a browser stays logged in, in cluster time.
+	// BrowserSessionTime is how long a browser stays logged in.
 	BrowserSessionTime = 12 * time.Hour
 	// TicketTime is how long a ticket can be exchanged for a session.
 	TicketTime = 5 * time.Minute
@@ -28,8 +28,8 @@ func (s *State) IdentifyBrowser(hash []byte) *musterv1.Caller {
 	return &musterv1.Caller{Kind: rec.Caller.Kind, Name: rec.Caller.Name, Serial: rec.Caller.Serial, Browser: rec.Hash}
 }
 
-// browserOf returns the valid session or ticket of a caller, or nil. Those of root end with the
-// secret that opened them.
+// browserOf returns the session or ticket of a caller, or nil if it has ended for good. Those of
+// root end with the secret that opened them.
 func (s *State) browserOf(c *musterv1.Caller) *musterv1.BrowserRecord {
 	rec, ok := s.access.browsers.Get(string(c.GetBrowser()))
 	if now := s.core.Security; !ok || s.core.ClockNs >= rec.UntilNs ||
@@ -62,11 +62,13 @@ func (s *State) applyOpenBrowser(q *musterv1.OpenBrowserRequest) *musterv1.Outco
 	c := s.entry.rights.caller
 	rec := &musterv1.BrowserRecord{
 		Hash: q.Hash, Caller: &musterv1.Caller{Kind: c.Kind, Name: clipTo(c.Name, MaxName), Serial: c.Serial}, Ticket: q.Ticket,
-		UntilNs: s.core.ClockNs + int64(BrowserSessionTime), Fingerprint: s.core.Security.GetFingerprint(), Team: s.entry.rights.record.GetGrant().GetTeam(),
+		Fingerprint: s.core.Security.GetFingerprint(), Team: s.entry.rights.record.GetGrant().GetTeam(),
 	}
+	lifetime := BrowserSessionTime
 	if q.Ticket {
-		rec.UntilNs = s.core.ClockNs + int64(TicketTime)
+		lifetime = TicketTime
 	}
+	rec.UntilNs, rec.UntilUnixMs = s.expiryIn(int64(lifetime))
 	s.dropBrowser(c.Browser)
 	var oldest *musterv1.BrowserRecord
 	own, ofTeam := 0, 0

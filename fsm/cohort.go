@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"strconv"
+	"strings"
 
 	musterv1 "muster/proto/muster/v1"
 )
@@ -17,6 +18,7 @@ type cohort struct {
 // profile is what the hosts of a cohort have in common.
 type profile struct {
 	team, labels  string
+	features      string
 	reserved      bool
 	closed        obstacle
 	offered, free room
@@ -27,7 +29,8 @@ func (h *host) profile() profile {
 	for _, l := range h.labels {
 		labels = strconv.AppendQuote(strconv.AppendQuote(labels, l.Key), l.Value)
 	}
-	return profile{h.rec.Team, string(labels), h.isReserved(), h.closed, h.offered(), h.free}
+	features := strings.Join(h.rec.Spec.GetFeatures(), " ")
+	return profile{h.rec.Team, string(labels), features, h.isReserved(), h.closed, h.offered(), h.free}
 }
 
 // offered returns the room that the agent has offered, even if the host is closed.

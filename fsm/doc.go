@@ -29,8 +29,10 @@
 //	join.go, claim.go, detached.go    who becomes a member, and who leaves
 //	authorize.go, rights.go           which caller may make which request, and what it sees
 //	access.go, security.go, share.go  identities, the secret in use, and what teams may hold
+//	lifetime.go                       when identities, invitations and sessions of browsers expire
 //	credentials.go                    who may speak for a member
 //	pool.go, scheduler.go             what room the hosts have, which worlds wait for it, and who gets it
+//	features.go                       what worlds need of the agents of their hosts
 //	cohort.go                         hosts that are alike, so that rules need not visit each
 //	placement.go                      places on hosts, and the orders to start their ranks
 //	master.go                         where the processes of a world meet

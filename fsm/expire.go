@@ -33,13 +33,16 @@ func (s *State) applyExpire(e *musterv1.Expire) *musterv1.Outcome {
 	return &musterv1.Outcome{}
 }
 
-// emitLost reports members that were lost together, with an event for each world.
+// emitLost reports members that were lost together, with an event for each world and cause.
 func (s *State) emitLost(kind musterv1.Event_Kind, what string, lost []*record) {
 	slices.SortFunc(lost, func(a, b *record) int { return a.seat().Compare(b.seat()) })
 	for len(lost) > 0 {
 		first, n := lost[0], 0
 		var ranks []uint32
-		for ; n < len(lost) && lost[n].world() == first.world() && lost[n].role() == first.role(); n++ {
+		alike := func(rec *record) bool {
+			return rec.world() == first.world() && rec.role() == first.role() && (rec.cause() == first.cause() || !s.follows(version2))
+		}
+		for ; n < len(lost) && alike(lost[n]); n++ {
 			ranks = append(ranks, lost[n].rank)
 		}
 		w := s.home(first.seat())
@@ -93,6 +96,7 @@ func (s *State) loseMember(slot Slot, present *record, health musterv1.Health, c
 		return []*record{rec}
 	}
 	h := s.hostAt(present.rank)
+	cause = s.blameExpiry(h, cause)
 	s.withdraw(h)
 	rec := present.clone()
 	rec.setHealth(health, cause)

@@ -35,6 +35,9 @@ func newTeamsGenerator(seed uint64) *teamsGenerator {
 // next draws a command with its caller.
 func (g *teamsGenerator) next() *musterv1.Command {
 	g.ClockNs += g.rng.Int64N(int64(2 * time.Second))
+	if g.rng.IntN(20) == 0 {
+		g.AheadMs = g.rng.Int64N(240_000) - 60_000
+	}
 	caller := g.teams[[]string{"red", "blue"}[g.rng.IntN(2)]]
 	other := g.State.Identify(g.hashes[max(0, len(g.hashes)-1-g.rng.IntN(4))])
 	name, hash := fmt.Sprint("user", g.rng.IntN(4)), hashOf(string(g.bytes()))

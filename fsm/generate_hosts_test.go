@@ -87,11 +87,15 @@ func (g *generator) hostJoin() *musterv1.JoinRequest {
 		j.Key = "key of " + g.hostName()
 	}
 	j.Host = &musterv1.HostSpec{Slots: 1 + g.rng.Uint32N(6), Devices: []string{"0", "1", "2"}[:g.rng.IntN(4)]}
+	j.Host.Features = g.features()
 	if g.rng.IntN(5) == 0 {
 		j.Host.Worlds = []*musterv1.ReservedWorld{{World: g.world(), Generation: g.rng.Uint64N(2) * g.rng.Uint64N(20)}}
 	}
 	return j
 }
+
+// features returns those of a host. Most hosts have all.
+func (g *generator) features() []string { return []string{"f", "g"}[:min(g.rng.IntN(6), 2)] }
 
 // claim returns the join of a program that claims its rank.
 func (g *generator) claim() *musterv1.JoinRequest {
@@ -166,6 +170,7 @@ func (g *generator) hostHello() *musterv1.Hello {
 	h := g.hello()
 	host := g.host()
 	m := g.Member(host)
+	m.Features = g.features()
 	m.HighestOrder = g.issued()
 	for range g.rng.IntN(4) {
 		run := g.run()

@@ -52,6 +52,9 @@ func checkHostSpec(j *musterv1.JoinRequest) *musterv1.Outcome {
 		return refuseField(musterv1.Reason_REASON_INVALID, "host", "%d devices and %d worlds: at most %d and %d",
 			len(spec.Devices), len(spec.Worlds), maxDevices, maxReserved)
 	}
+	if err := ValidateFeatures(spec.Features); err != nil {
+		return refuseField(musterv1.Reason_REASON_INVALID, "host.features", "%v", err)
+	}
 	for i, device := range spec.Devices {
 		if device == "" || len(device) > MaxName || slices.Contains(spec.Devices[:i], device) {
 			return refuseField(musterv1.Reason_REASON_INVALID, "host.devices", "device %.80q is empty, too long or given twice", device)

@@ -197,6 +197,7 @@ func (s *State) account(h *host, by int) {
 type demand struct {
 	slots, devices uint32 // of one place
 	on             []*musterv1.Label
+	needs          []string // features
 	same, team     string
 
 	worlds int // that wait with it
@@ -210,11 +211,18 @@ func demandOf(w *world) *demand {
 	spec := w.rec.Spec
 	n, _ := wanted(spec)
 	slots := min(max(spec.GetProcsPerHost(), 1), n)
-	return &demand{slots: slots, devices: slots * spec.GetExec().GetDevicesPerProc(), on: spec.GetOn(), same: spec.GetSame(), team: w.rec.Team}
+	d := kindOfHost(spec, w.rec.Team)
+	d.slots, d.devices = slots, slots*spec.GetExec().GetDevicesPerProc()
+	return d
+}
+
+// kindOfHost returns what a world asks of a host, apart from room.
+func kindOfHost(spec *musterv1.WorldSpec, team string) *demand {
+	return &demand{on: spec.GetOn(), needs: spec.GetNeeds(), same: spec.GetSame(), team: team}
 }
 
 func (d *demand) equal(o *demand) bool {
-	return d.slots == o.slots && d.devices == o.devices && d.same == o.same && d.team == o.team &&
+	return d.slots == o.slots && d.devices == o.devices && d.same == o.same && d.team == o.team && slices.Equal(d.needs, o.needs) &&
 		slices.EqualFunc(d.on, o.on, func(a, b *musterv1.Label) bool { return a.Key == b.Key && a.Value == b.Value })
 }
 
@@ -227,10 +235,10 @@ func (d *demand) places(r room) int {
 	return int(n)
 }
 
-// suits reports whether a host serves the team and has the labels, and returns the value of its
-// label `same`.
+// suits reports whether a host serves the team and has the labels and features, and returns the
+// value of its label `same`.
 func (d *demand) suits(h *host) (value string, ok bool) {
-	if !h.serves(d.team) || !hasLabels(h.labels, d.on) {
+	if !h.serves(d.team) || !hasLabels(h.labels, d.on) || slices.ContainsFunc(d.needs, h.lacks) {
 		return "", false
 	}
 	if d.same == "" {

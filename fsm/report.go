@@ -210,6 +210,7 @@ func (s *State) applyHello(h *musterv1.Hello) *musterv1.Outcome {
 		s.confirm(hm.Proc, hm.HighestOrder)
 		if hm.Proc.GetRole() == musterv1.Role_ROLE_HOST && !hm.Again {
 			s.failLostRanks(hm)
+			s.declareFeatures(hm)
 		}
 	}
 	for _, r := range h.Ranks {

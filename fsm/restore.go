@@ -135,7 +135,7 @@ func (s *State) applyRestoreCommit(c *musterv1.RestoreCommit) *musterv1.Outcome 
 	}
 	var identities []string
 	if s.Unused() && s.core.Security.GetSecured() && s.core.Security.Fingerprint == file.core.Security.GetFingerprint() {
-		identities = s.restoreAccess(file.access, s.core.ClockNs-file.core.ClockNs)
+		identities = s.restoreAccess(file)
 	}
 	s.adopt(file, t.begin.UnixMicros)
 	s.entry.digest.sum.Write(c.GetTrailer().GetSum())

@@ -346,6 +346,6 @@ func TestRestore_NewerRules(t *testing.T) {
 	require.NoError(t, err)
 	require.Nil(t, r.begin("a", false).Body)
 	refusal := r.chunk("a", 1, append([][]byte{body}, r.records[1:]...)).GetRefusal()
-	require.Contains(t, refusal.GetMessage(), "follows rules of version 2, this binary knows 1")
+	require.Contains(t, refusal.GetMessage(), fmt.Sprintf("follows rules of version %d, this binary knows %d", fsm.MachineVersion+1, fsm.MachineVersion))
 	require.False(t, r.State.Restoring())
 }

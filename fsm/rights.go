@@ -103,6 +103,16 @@ func (r Rights) Grant() *musterv1.Grant {
 
 // RightsOf returns the rights of a caller, or why its credential is not valid.
 func (s *State) RightsOf(c *musterv1.Caller) (Rights, *musterv1.Refusal) {
+	r, refusal := s.SessionRightsOf(c)
+	if refusal == nil && r.record != nil && s.isOverdue(r.record) {
+		return Rights{}, s.refuseOverdue(r.record)
+	}
+	return r, refusal
+}
+
+// SessionRightsOf is RightsOf for a caller that keeps up a membership. Only cluster time ends that,
+// so that a leader with a wrong clock costs no job its hosts.
+func (s *State) SessionRightsOf(c *musterv1.Caller) (Rights, *musterv1.Refusal) {
 	r := Rights{caller: c}
 	switch c.GetKind() {
 	case musterv1.Caller_KIND_NODE:
@@ -133,8 +143,8 @@ func (s *State) RightsOf(c *musterv1.Caller) (Rights, *musterv1.Refusal) {
 		r.Role = roleOperator
 	}
 	if len(c.GetBrowser()) > 0 {
-		if session := s.browserOf(c); session == nil {
-			return Rights{}, unknownCaller(true, "the session of this browser has ended; log in again")
+		if session := s.browserOf(c); session == nil || s.isOverdue(session) {
+			return Rights{}, unknownCaller(session == nil, "the session of this browser has ended; log in again")
 		} else if session.Ticket {
 			r.Role = 0
 		}
@@ -160,7 +170,7 @@ func (s *State) checkCredential(c *musterv1.Caller, rec *musterv1.AccessRecord) 
 		return unknownCaller(false, "%s no longer has this credential"+remedy, c.Name)
 	case rec.RevokedBy != "":
 		return unknownCaller(true, "%s was revoked by %s"+remedy, c.Name, rec.RevokedBy)
-	case !s.isValid(rec):
+	case !s.lasts(rec):
 		return unknownCaller(true, "the access of %s has expired"+remedy, c.Name)
 	}
 	return nil

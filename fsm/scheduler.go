@@ -363,9 +363,9 @@ func (s *State) chooseProcsPerHost(spec *musterv1.WorldSpec, team string) uint32
 		room  room
 	}
 	now, idle := map[offer]int{}, map[offer]int{} // how many hosts have it
-	labels := &demand{on: spec.GetOn(), same: spec.GetSame(), team: team}
+	kind := kindOfHost(spec, team)
 	for h, hosts := range s.pool.samples {
-		if value, ok := labels.suits(h); ok && !h.isReserved() {
+		if value, ok := kind.suits(h); ok && !h.isReserved() {
 			now[offer{value, h.free}] += hosts
 			idle[offer{value, h.size}] += hosts
 		}

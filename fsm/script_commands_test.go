@@ -169,7 +169,7 @@ func (s *script) join(name string, o options) *musterv1.JoinRequest {
 	if host, ok := strings.CutPrefix(name, "host:"); ok {
 		j.Rank, j.Machine, j.Key, j.Resumes = 0, host, cmp.Or(o["key"], host), o.has("resumes")
 		j.Labels = labels(o["label"])
-		j.Host = &musterv1.HostSpec{Slots: uint32(o.number("slots", 8)), Devices: list(o["devices"])}
+		j.Host = &musterv1.HostSpec{Slots: uint32(o.number("slots", 8)), Devices: list(o["devices"]), Features: list(o["features"])}
 		for _, world := range list(o["only"]) {
 			j.Host.Worlds = append(j.Host.Worlds, &musterv1.ReservedWorld{World: world})
 		}
@@ -226,7 +226,7 @@ func (s *script) upsert(name string, o options) *musterv1.UpsertWorldRequest {
 		Meta: s.meta(o), ReplaceEnded: o.has("replace"), Again: o.has("again"), LabelRevision: o.number("revision", 0),
 		Spec: &musterv1.WorldSpec{World: name, Shape: shape, ProcsPerHost: uint32(o.number("per", 8))},
 	}
-	u.Spec.Notify = o["notify"]
+	u.Spec.Notify, u.Spec.Needs = o["notify"], list(o["needs"])
 	u.Spec.On, u.Spec.Same, u.Spec.ReservedOnly = labels(o["on"]), o["same"], o.has("reserved")
 	u.Spec.Priority = int32(o.number("priority", 0))
 	if o.has("exec") {

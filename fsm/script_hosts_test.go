@@ -110,7 +110,7 @@ func (s *script) hello(args []string, o options) *musterv1.Hello {
 	h := &musterv1.Hello{Epoch: o.number("epoch", s.State.Epoch())}
 	for _, a := range args {
 		m := s.Member(s.ref(a))
-		m.HighestOrder = o.number("order", 0)
+		m.HighestOrder, m.Features = o.number("order", 0), list(o["features"])
 		if o.has("nonce") {
 			m.Nonce = nonce(o["nonce"])
 		}

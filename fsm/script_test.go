@@ -44,6 +44,7 @@ func TestScripts(t *testing.T) {
 //
 //	term                  begins a leadership term
 //	at 5s                 sets the clock for what follows
+//	ahead 1h              sets how far the wall clock is ahead of that
 //	tick [paused]         paused: the leader was paused
 //	save A · restore A    saves the state under a name; restores it and begins a term
 //	stale …               applies the commands as an entry of the previous term
@@ -54,12 +55,13 @@ func TestScripts(t *testing.T) {
 //	join w/0 [key=K nonce=N mode=detached|managing takeover gone=CLOCK issued=N address=A]
 //	join w/0 run[=ORDER]  a program that claims the run of this spawn order
 //	join host:a [slots=8 devices=0,1 only=w,v label=rack:b key=K resumes takeover gone=CLOCK issued=N]
+//	            [features=F,G]
 //	leave w/0 [nonce=N]
 //	report w/0 host:a … [number=N]
 //	fail w/0 ACTOR CAUSE [held[=ORDER]]
 //	says w/0 completed | failed CAUSE
 //	hello w/0 … [order=N epoch=N nonce=N]
-//	hello host:a … [port=P held=w/0,w/1:ORDER,w/2:ORDER:CODE]
+//	hello host:a … [port=P held=w/0,w/1:ORDER,w/2:ORDER:CODE features=F,G]
 //	confirm w/0 | host:a [N] [port=P]
 //	stopresult w/0 [OPERATION]
 //	started w/0 [ORDER] [by=host:b]
@@ -69,7 +71,7 @@ func TestScripts(t *testing.T) {
 //
 //	upsert w shape=2,3|open [lease=5s report=1s start=… eviction=… proc=2s id=R issued=N]
 //	         [replace label=k:v revision=N per=4 exec port=P ready=join keep stops]
-//	         [devices=N on=k:v same=K priority=N reserved notify=URL again]
+//	         [devices=N on=k:v same=K priority=N reserved notify=URL again needs=F,G]
 //	stop w … [id=R issued=N timeout=5s reason=R] · stop everything
 //	restart w [all | RANK …] · delete w · start EXECUTION
 //	cordon a · drain a [timeout=5s] · open a [reason=R by=CALLER]
@@ -187,6 +189,10 @@ func (s *script) line(line string) (string, error) {
 	case "at":
 		d, err := time.ParseDuration(words[1])
 		s.ClockNs = int64(d)
+		return "", err
+	case "ahead":
+		d, err := time.ParseDuration(words[1])
+		s.AheadMs = d.Milliseconds()
 		return "", err
 	case "save":
 		return "", s.save(words[1])

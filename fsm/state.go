@@ -13,6 +13,12 @@ import (
 // MachineVersion is the newest version of the rules that this binary knows.
 const MachineVersion = 2
 
+// version2 lets credentials expire by the calendar, and worlds need features of hosts.
+const version2 = 2
+
+// follows reports whether the rules of a version apply.
+func (s *State) follows(version uint32) bool { return s.core.MachineVersion >= version }
+
 // Slot is the index of a member in this State's tables. Slots differ between replicas and never
 // enter the log.
 type Slot uint32

@@ -84,8 +84,8 @@ func most(counts map[string]int) int {
 	return n
 }
 
-// obstacle is why a host cannot take a place of a world. From lacksLabel on, the rest is the index
-// of the label that it lacks; after those that the world asks for comes `same`.
+// obstacle is why a host cannot take a place of a world. From lacksFeature and from lacksLabel on,
+// the rest is the index of what it lacks; after the labels that the world asks for comes `same`.
 type obstacle int
 
 const (
@@ -97,7 +97,8 @@ const (
 	isDraining
 	isLostHost
 	isReservedHost
-	lacksLabel
+	lacksFeature
+	lacksLabel = lacksFeature + maxFeatures
 )
 
 // whyClosed returns why a host takes no place of any world.
@@ -120,6 +121,8 @@ func (d *demand) obstacleOf(h *host, suits, own bool) obstacle {
 		return isReservedHost
 	case h.closed != noObstacle:
 		return h.closed
+	case slices.ContainsFunc(d.needs, h.lacks):
+		return lacksFeature + obstacle(slices.IndexFunc(d.needs, h.lacks))
 	case !suits:
 		i := slices.IndexFunc(d.on, func(l *musterv1.Label) bool { return !hasLabels(h.labels, []*musterv1.Label{l}) })
 		if i < 0 {
@@ -153,6 +156,9 @@ func (d *demand) printObstacle(o obstacle) string {
 		return "with fewer than " + plural(d.devices, "device")
 	case isBusy:
 		return "busy"
+	}
+	if o < lacksLabel {
+		return "whose agent lacks the feature " + d.needs[o-lacksFeature] + " (a newer one may have it)"
 	}
 	if i := int(o - lacksLabel); i < len(d.on) {
 		return "without " + d.on[i].Key + "=" + d.on[i].Value

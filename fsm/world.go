@@ -191,6 +191,9 @@ func (s *State) checkSpec(spec *musterv1.WorldSpec) *musterv1.Outcome {
 	if len(spec.GetOn()) > id.MaxLabels || !fitLabels(spec.GetOn()) || len(spec.GetSame()) > MaxName {
 		return refuseField(musterv1.Reason_REASON_INVALID, "spec.on", "too many labels, or too long: at most %d of %d bytes", id.MaxLabels, id.MaxLabelBytes)
 	}
+	if err := ValidateFeatures(spec.GetNeeds()); err != nil {
+		return refuseField(musterv1.Reason_REASON_INVALID, "spec.needs", "%v", err)
+	}
 	if err := ValidateReceiver(spec.GetNotify()); err != nil {
 		return refuseField(musterv1.Reason_REASON_INVALID, "spec.notify", "%v", err)
 	}

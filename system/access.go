@@ -52,7 +52,7 @@ func (l *leadership) complete(o *musterv1.SpawnOrder, order uint64, secured bool
 func (l *leadership) proposeInTurn(ctx context.Context, c *musterv1.Command) (*musterv1.Outcome, error) {
 	var rights fsm.Rights
 	if kind := c.Caller.GetKind(); kind != musterv1.Caller_KIND_UNSPECIFIED && kind != musterv1.Caller_KIND_ROOT {
-		l.state.Read(func(s *fsm.State) { rights, _ = s.RightsOf(c.Caller) })
+		l.state.Read(func(s *fsm.State) { rights, _ = s.SessionRightsOf(c.Caller) })
 	}
 	if !rights.Shares {
 		return l.term.Propose(ctx, c)
@@ -83,7 +83,7 @@ func reaches(s *fsm.State, caller *musterv1.Caller, worker *musterv1.ProcRef) bo
 
 // Rights returns those of the session's caller.
 func (s *Session) Rights() (r fsm.Rights) {
-	s.l.state.Read(func(st *fsm.State) { r, _ = st.RightsOf(s.caller) })
+	s.l.state.Read(func(st *fsm.State) { r, _ = st.SessionRightsOf(s.caller) })
 	return r
 }
 

@@ -46,6 +46,9 @@ func New(state State, sessions Sessions, log hclog.Logger) *System {
 // false right before it is withdrawn. Call OnLeading before Lead.
 func (s *System) OnLeading(f func(leading bool)) { s.onLeading = f }
 
+// UseClock replaces time.Now, for tests. Call it before Lead.
+func (s *System) UseClock(now func() time.Time) { s.now = now }
+
 // PostThrough replaces the transport of posts to receivers of events. Call it before Lead.
 func (s *System) PostThrough(t http.RoundTripper) { s.poster = t }
 

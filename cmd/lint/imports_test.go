@@ -67,12 +67,13 @@ var rules = []rule{
 
 	{
 		packages: []string{"transport/server/**", "transport/session/**"},
-		may:      []string{"system/**", "fsm", "fsm/id", "proto/**", "transport/form", "transport/mux", "transport/rpcstatus", "connectrpc.com/**", "transport/tlsconf", grpc, genproto, protobuf, xsync, hclog, "std"},
+		may:      []string{"system/**", "fsm", "fsm/id", "proto/**", "transport/form", "transport/mux", "transport/rpcstatus", "transport/version", "connectrpc.com/**", "transport/tlsconf", grpc, genproto, protobuf, xsync, hclog, "std"},
 	},
 	{packages: []string{"transport/form"}, may: []string{"fsm", "fsm/id", "proto/**", "transport/rpcstatus", protobuf, "std"}},
 	// A client's binary contains no server code.
-	{packages: []string{"transport/client/**"}, may: []string{"proto/**", "fsm/id", "transport/rpcstatus", "transport/tlsconf", grpc, protobuf, xsync, unix, "std"}},
+	{packages: []string{"transport/client/**"}, may: []string{"proto/**", "fsm/id", "transport/rpcstatus", "transport/tlsconf", "transport/version", grpc, protobuf, xsync, unix, "std"}},
 	{packages: []string{"transport/rpcstatus"}, may: []string{"proto/muster/v1", grpc, genproto, protobuf, "std"}},
+	{packages: []string{"transport/version"}, may: []string{protobuf}},
 	{packages: []string{"transport/mux", "transport/tlsconf/**"}, may: []string{"transport/tlsconf", "std"}},
 }
 

@@ -70,7 +70,7 @@ With --team, the role applies only to the worlds and hosts of that team.`,
 	flags.StringVar(&role, "role", "", "rights of the identity: operator, reader, host or proc")
 	flags.StringVar(&req.Grant.Team, "team", "", "team of the identity (default: yours)")
 	flags.StringVar(&req.Grant.World, "world", "", "with the role proc, the only world that it may join")
-	flags.DurationVar(&ttl, "ttl", 0, "lifetime of the identity (default: unchanged, or for a new one unlimited)")
+	flags.DurationVar(&ttl, "ttl", 0, "lifetime of the identity, by the calendar (default: unchanged, or for a new one unlimited)")
 	flags.Uint32Var(&req.Uses, "uses", 1, "number of machines that may use the invitation; each becomes NAME/MACHINE")
 	flags.BoolVar(&lasting, "lasting", false, "print a token for MUSTER_TOKEN instead, for callers without a persistent disk")
 	flags.StringVar(&req.Certificate, "certificate", "", "URI name of a certificate of --client-ca that proves the identity instead")
@@ -86,6 +86,9 @@ func (c *cli) invite(ctx context.Context, cmd *cobra.Command, cluster *client.Cl
 	answer, err := cluster.Invite(ctx, req)
 	if err != nil {
 		return err
+	}
+	if rules := status.GetState().GetMachineVersion(); req.TtlNs != 0 && rules == 1 {
+		fmt.Fprintln(cmd.ErrOrStderr(), "The cluster follows rules of version 1, so --ttl stands still while the servers are down, until they are upgraded.")
 	}
 	if token.Kind == "" {
 		return c.printer(cmd).message(answer, func(t *textBuffer) { t.line("Certificates for %s are %s now.", req.Certificate, req.Name) })

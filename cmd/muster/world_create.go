@@ -2,11 +2,13 @@ package main
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"google.golang.org/protobuf/proto"
 
+	"muster/fsm"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -17,7 +19,7 @@ type worldCreateFlags struct {
 	open, replace                                         bool
 	procs, procsPerHost                                   uint32
 	priority                                              int32
-	on                                                    []string
+	on, needs                                             []string
 	same                                                  string
 	labels                                                []string
 	lease, report, start, eviction, delivery, procTimeout worldTimeout
@@ -79,6 +81,7 @@ func (f *worldCreateFlags) register(flags *pflag.FlagSet) {
 	flags.BoolVar(&f.open, "open", false, "accept any number of procs")
 	flags.Uint32Var(&f.procsPerHost, "procs-per-host", 0, "number of ranks that each host runs (default: as many as the hosts have room for, up to 8)")
 	flags.StringArrayVar(&f.on, "on", nil, "label key=value that a host must have to run the program; may be repeated")
+	flags.StringSliceVar(&f.needs, "needs", nil, "feature, such as fencing, that the agent of a host must have to run the program; may be repeated")
 	flags.StringVar(&f.same, "same", "", "label, such as rack, that must have the same value on all hosts of the world")
 	flags.Int32Var(&f.priority, "priority", 0, "which waiting world gets hosts first: the one with the greatest number, then the oldest")
 	flags.StringArrayVar(&f.labels, "label", nil, "label key=value; may be repeated")
@@ -112,6 +115,10 @@ func (f *worldCreateFlags) request(cmd *cobra.Command, world string, command []s
 		return nil, err
 	}
 	spec.Same, spec.Priority = f.same, f.priority
+	spec.Needs = slices.Compact(slices.Sorted(slices.Values(f.needs)))
+	if err := fsm.ValidateFeatures(spec.Needs); err != nil {
+		return nil, usagef("--needs: %v", err)
+	}
 	if spec.Shape, err = f.parsedShape(cmd.Flags()); err != nil {
 		return nil, err
 	}

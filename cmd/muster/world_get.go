@@ -96,6 +96,9 @@ func worldDetails(t *textBuffer, view *musterv1.ViewResponse, world *musterv1.Wo
 		[2]string{"On failure", onFailure},
 	)
 	pairs = append(pairs, programPairs(world)...)
+	if needs := spec.GetNeeds(); len(needs) > 0 {
+		pairs = append(pairs, [2]string{"Needs", strings.Join(needs, ", ")})
+	}
 	for _, v := range spec.GetExec().GetSecrets() {
 		pairs = append(pairs, [2]string{"Secret variable", v.GetName()})
 	}

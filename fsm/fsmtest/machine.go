@@ -20,6 +20,7 @@ type Machine struct {
 	Log     []Logged
 	Term    uint64
 	ClockNs int64 // stamp of the next entry
+	AheadMs int64 // by which its wall clock is ahead of that
 
 	// Passes are the secrets by which programs claim their ranks, by spawn order.
 	Passes map[uint64]string
@@ -68,7 +69,8 @@ func (m *Machine) Apply(commands ...*musterv1.Command) []*musterv1.Outcome {
 // Seal returns an entry of the present term.
 func (m *Machine) Seal(commands ...*musterv1.Command) *musterv1.Entry {
 	return &musterv1.Entry{
-		Format: fsm.EntryFormat, RaftTerm: m.Term, Epoch: m.State.Epoch(), StampNs: m.ClockNs, WallMs: m.ClockNs / 1e6, Commands: commands,
+		Format: fsm.EntryFormat, RaftTerm: m.Term, Epoch: m.State.Epoch(), StampNs: m.ClockNs, WallMs: m.ClockNs/1e6 + m.AheadMs,
+		Commands: commands,
 	}
 }
 

@@ -231,7 +231,7 @@ func (i *identity) options(dial dialFunc) []grpc.DialOption {
 	if i.tls.Keys == nil {
 		options = append(options, grpc.WithPerRPCCredentials(i))
 	}
-	return options
+	return append(options, versionOptions...)
 }
 
 // NewConn returns a gRPC connection to one server with the credential of cfg, for calls without

@@ -216,6 +216,7 @@ func (s *session) hello() {
 	if m.host != nil {
 		// Read after the highest order, so that the runs of all orders up to it are included.
 		hello.Ranks, self.Held, self.Worlds = m.host.held()
+		self.Features = m.cfg.Offer.GetFeatures()
 		s.setRuns(hello.Ranks)
 	}
 	s.confirmed = self.GetHighestOrder()

@@ -6,6 +6,7 @@ import (
 	"time"
 	"unicode"
 
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -155,7 +156,8 @@ func hostSpec(h *musterv1.HostSpec) error {
 	case len(h.GetWorlds()) > maxReserved:
 		return Invalid("host.worlds", "%d: at most %d", len(h.GetWorlds()), maxReserved)
 	}
-	if err := atMost("host.devices", len(h.GetDevices()), maxDevices); err != nil {
+	err := cmp.Or(atMost("host.devices", len(h.GetDevices()), maxDevices), wrap("host.features", fsm.ValidateFeatures(h.GetFeatures())))
+	if err != nil {
 		return err
 	}
 	seen := map[string]bool{}

@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"muster/fsm"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -152,7 +153,7 @@ func helloMember(m *musterv1.HelloMember) error {
 	}
 	if err := cmp.Or(
 		member("hello.members.proc", m.GetProc()), atMost("hello.members.held", len(m.GetHeld()), maxHeld),
-		atMost("hello.members.worlds", len(m.GetWorlds()), maxHeld),
+		atMost("hello.members.worlds", len(m.GetWorlds()), maxHeld), wrap("hello.members.features", fsm.ValidateFeatures(m.GetFeatures())),
 	); err != nil {
 		return err
 	}

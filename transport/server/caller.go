@@ -36,7 +36,6 @@ type recognized struct {
 	header string
 	caller *musterv1.Caller
 	at     time.Time
-	wrong  int
 }
 
 type callerContext struct{}
@@ -54,19 +53,25 @@ func (s *Server) tap(ctx context.Context, info *tap.Info) (context.Context, erro
 	if refusal == nil {
 		return context.WithValue(ctx, callerContext{}, caller), nil
 	}
-	s.refused(cmp.Or(caller, &musterv1.Caller{Address: c.remote.Host()}), fsm.Rights{}, refusal)
-	if refusal.Reason == musterv1.Reason_REASON_NO_LEADER { // the credential may be right
-		return ctx, rpcstatus.Error(refusal)
+	if refusal == lagging {
+		return c.admitDoubtful(ctx, strings.Join(info.Header[tokenKey], ","))
 	}
-	if c.last.wrong++; c.last.wrong == maxWrong {
-		s.cfg.Limited(LimitWrong)
+	return ctx, c.refuse(caller, refusal)
+}
+
+// refuse records that a call has shown no valid credential, and returns its error.
+func (c *conn) refuse(caller *musterv1.Caller, refusal *musterv1.Refusal) error {
+	c.s.refused(cmp.Or(caller, &musterv1.Caller{Address: c.remote.Host()}), fsm.Rights{}, refusal)
+	mayBeRight := refusal.Reason == musterv1.Reason_REASON_NO_LEADER
+	if !mayBeRight && c.wrong.Add(1) == maxWrong {
+		c.s.cfg.Limited(LimitWrong)
 		time.AfterFunc(closeDelay, func() { _ = c.Close() })
 	}
-	return ctx, rpcstatus.Error(refusal)
+	return rpcstatus.Error(refusal)
 }
 
 func (c *conn) identify(md metadata.MD) (*musterv1.Caller, *musterv1.Refusal) {
-	if c.last.wrong >= maxWrong {
+	if c.wrong.Load() >= maxWrong {
 		return nil, unknownCaller(tlsconf.NoCredential)
 	}
 	if header := strings.Join(md[tokenKey], ","); header != c.last.header || time.Since(c.last.at) > recognizedFor {
@@ -118,7 +123,7 @@ func (s *Server) identify(from *mux.Remote, header string) (*musterv1.Caller, *m
 		hash = token.Hash()
 	}
 	var refusal *musterv1.Refusal
-	replayed := s.cfg.Node.Replayed() // before the state is read, which can only be newer
+	_, _, leads := s.cfg.System.Serving() // before the state is read, which can only be newer
 	if caller != nil || hash != nil {
 		s.local(func(st *fsm.State) {
 			if token.Kind == tlsconf.KindBrowser {
@@ -132,8 +137,8 @@ func (s *Server) identify(from *mux.Remote, header string) (*musterv1.Caller, *m
 	switch {
 	case caller == nil && hash != nil && s.cfg.Node.Leader() == nil:
 		return nil, &musterv1.Refusal{Reason: musterv1.Reason_REASON_NO_LEADER, Message: "this node cannot check the credential without a leader: try again in a moment"}
-	case caller == nil && hash != nil && !replayed:
-		return nil, &musterv1.Refusal{Reason: musterv1.Reason_REASON_NO_LEADER, Message: "this node cannot check the credential before it has read its log: try again in a moment"}
+	case caller == nil && hash != nil && !leads:
+		return nil, lagging
 	case caller == nil:
 		return nil, unknownCaller(tlsconf.NoCredential)
 	}
@@ -166,8 +171,20 @@ func (s *Server) authorize(ctx context.Context, request proto.Message) (r fsm.Ri
 	if strings.HasPrefix(string(proto.MessageName(request)), "grpc.") {
 		request = &musterv1.StatusRequest{}
 	}
-	s.local(func(st *fsm.State) { r, refusal = st.Authorize(callerOf(ctx), request) })
+	s.local(func(st *fsm.State) { r, refusal = s.authorizeIn(st, callerOf(ctx), request) })
 	return r, refusal
+}
+
+// authorizeIn is fsm.State.Authorize, but a follower does not call a pass unknown: it may not have
+// the run yet.
+func (s *Server) authorizeIn(st *fsm.State, caller *musterv1.Caller, request proto.Message) (fsm.Rights, *musterv1.Refusal) {
+	rights, refusal := st.Authorize(caller, request)
+	if caller.GetKind() == musterv1.Caller_KIND_PASS && refusal.GetReason() == musterv1.Reason_REASON_UNKNOWN_CALLER && !refusal.Final {
+		if _, _, leads := s.cfg.System.Serving(); !leads {
+			refusal = lagging
+		}
+	}
+	return rights, refusal
 }
 
 // authorizeUnary checks each call before its handler runs, which also keeps refusals out of the
@@ -206,7 +223,7 @@ func (s *Server) read(ctx context.Context, request proto.Message, f func(*fsm.St
 	var refusal *musterv1.Refusal
 	caller := callerOf(ctx)
 	err := s.cfg.System.Read(ctx, staleness != nil, func(st *fsm.State) {
-		rights, refusal = st.Authorize(caller, request)
+		rights, refusal = s.authorizeIn(st, caller, request)
 		switch age := staleness.GetAgeNs(); {
 		case refusal != nil:
 		case (age < 0 || age > int64(maxUnled)) && rights.Role != musterv1.Grant_ROLE_OPERATOR:
@@ -224,9 +241,9 @@ func (s *Server) read(ctx context.Context, request proto.Message, f func(*fsm.St
 
 // AuthorizeMetrics refuses an HTTP request unless its caller may read all worlds. header is its
 // Authorization.
-func (s *Server) AuthorizeMetrics(from *mux.Remote, header string) *musterv1.Refusal {
+func (s *Server) AuthorizeMetrics(ctx context.Context, from *mux.Remote, header string) *musterv1.Refusal {
 	var rights fsm.Rights
-	caller, refusal := s.identify(from, header)
+	caller, refusal := s.identifyCurrent(ctx, from, header)
 	if refusal == nil {
 		s.local(func(st *fsm.State) { rights, refusal = st.RightsOf(caller) })
 	}

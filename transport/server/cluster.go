@@ -25,7 +25,7 @@ type clusterService struct {
 }
 
 func (v *clusterService) FindLeader(context.Context, *musterv1.FindLeaderRequest) (*musterv1.FindLeaderResponse, error) {
-	return &musterv1.FindLeaderResponse{Leader: v.s.cfg.Node.Leader()}, nil
+	return &musterv1.FindLeaderResponse{Leader: v.s.cfg.Node.Leader(), MachineVersion: v.s.rules()}, nil
 }
 
 // Status omits what the caller may not see: the alarms of nodes can name any world or caller, and

@@ -46,6 +46,9 @@ type conn struct {
 	closed atomic.Bool
 	last   recognized
 
+	wrong    atomic.Int32 // calls without a valid credential
+	doubting atomic.Bool  // see admitDoubtful
+
 	mu       sync.Mutex
 	uploads  map[uint32]*upload    // by number of the open HTTP/2 stream
 	requests map[*request]struct{} // complete, but the client has not ended the call

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"net"
+	"strconv"
 	"sync"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/rpcstatus"
+	"muster/transport/version"
 )
 
 const (
@@ -77,6 +79,12 @@ func (s *Server) forward(ctx context.Context, req any, info *grpc.UnaryServerInf
 // forwarded returns the context for a call to another node on behalf of the present caller.
 func (s *Server) forwarded(ctx context.Context) context.Context {
 	caller, _ := proto.Marshal(callerOf(ctx)) // its texts are UTF-8
+	for _, v := range metadata.ValueFromIncomingContext(ctx, version.Key) {
+		if n, err := strconv.ParseUint(v, 10, 32); err == nil {
+			ctx = metadata.AppendToOutgoingContext(ctx, version.Key, strconv.FormatUint(n, 10))
+			break
+		}
+	}
 	return metadata.AppendToOutgoingContext(ctx, forwardedKey, s.cfg.Node.Name(), callerKey, string(caller))
 }
 

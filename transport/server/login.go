@@ -113,7 +113,7 @@ func (s *Server) logout(w http.ResponseWriter, r *http.Request) {
 func callAs[Q, A any](
 	ctx context.Context, s *Server, from *mux.Remote, token tlsconf.Token, method string, handle func(context.Context, Q) (A, error), request Q,
 ) (answer A, err error) {
-	caller, refusal := s.identify(from, token.Text())
+	caller, refusal := s.identifyCurrent(ctx, from, token.Text())
 	if refusal != nil {
 		s.refused(cmp.Or(caller, &musterv1.Caller{Address: from.Host()}), fsm.Rights{}, refusal)
 		return answer, rpcstatus.Error(refusal)

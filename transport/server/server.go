@@ -80,8 +80,6 @@ type Node interface {
 	Leader() *musterv1.LeaderHint
 	// Elected reports whether this node is Raft's leader. Its term may not be published yet.
 	Elected() bool
-	// Replayed reports whether this node has applied its log since it started.
-	Replayed() bool
 	// Status returns the status of this node, a summary of its state, and alarms.
 	Status() (*musterv1.NodeStatus, *musterv1.StateStatus, []*musterv1.Alarm)
 	// Staleness returns the greatest age of the state that this node has applied.
@@ -148,6 +146,7 @@ type Server struct {
 	readers          share.Lanes // of pages, by caller
 	streams          openStreams
 	refusals         refusals
+	queries          leaderQueries
 	alarms, rotation AlarmClock
 	watchers         atomic.Int64
 	uses             sync.Map // the last use of each identity, by name
@@ -164,6 +163,7 @@ func New(cfg Config) *Server {
 		cfg: cfg, health: health.NewServer(), peers: newPeers(cfg.Dial),
 		large: make(chan struct{}, maxLarge), pages: make(chan struct{}, maxPages),
 	}
+	s.queries.turn = make(chan struct{}, 1)
 	s.streams.by = map[credential]map[*openStream]struct{}{}
 	s.unfinished = newBudget(maxUnfinished, func() { cfg.Limited(LimitUnfinished) })
 	s.unread = newBudget(maxUnread, func() { cfg.Limited(LimitUnread) })
@@ -171,7 +171,7 @@ func New(cfg Config) *Server {
 	s.restores = &turns{most: maxRestores, limited: func() { cfg.Limited(LimitRestores) }}
 	s.stopping, s.stop = context.WithCancel(context.Background())
 	s.grpc, s.web = s.newGRPC(), s.newGRPC()
-	healthgrpc.RegisterHealthServer(s.grpc, s.health)
+	healthgrpc.RegisterHealthServer(limitedCalls{s.grpc}, s.health)
 	reflection.Register(s.grpc)
 	s.SetLeading(false)
 	s.SetReady(false)
@@ -180,7 +180,7 @@ func New(cfg Config) *Server {
 
 func (s *Server) newGRPC() *grpc.Server {
 	g := grpc.NewServer(
-		grpc.ChainUnaryInterceptor(s.countUnary, s.recoverUnary, checkForm, s.hideSecrets, s.forward, s.authorizeUnary, s.limitPages),
+		grpc.ChainUnaryInterceptor(s.countUnary, s.recoverUnary, checkForm, s.hideSecrets, s.forward, s.authorizeUnary, s.checkVersion, s.limitPages),
 		grpc.ChainStreamInterceptor(s.countStream, s.limitStream, s.recoverStream, s.authorizeStream),
 		grpc.InTapHandle(s.tap),
 		grpc.ForceServerCodecV2(newCodec()),

@@ -24,6 +24,9 @@ const (
 
 // limitStream bounds the memory of a stream in both directions.
 func (s *Server) limitStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
+	if err := refuseDoubtful(stream.Context()); err != nil {
+		return err
+	}
 	limited := &limitedStream{
 		ServerStream: stream, s: s, client: connOf(stream.Context()), single: !info.IsClientStream,
 		large: strings.HasPrefix(info.FullMethod, "/muster."),

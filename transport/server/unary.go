@@ -30,6 +30,9 @@ func (r limitedCalls) RegisterService(desc *grpc.ServiceDesc, service any) {
 			MethodName: m.MethodName,
 			Handler: func(srv any, ctx context.Context, next func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error) {
 				growStack(0)
+				if err := refuseDoubtful(ctx); err != nil {
+					return nil, err
+				}
 				client := connOf(ctx)
 				resp, err := m.Handler(srv, ctx, func(m any) error { return client.receive(next, m) }, interceptor)
 				if err != nil {

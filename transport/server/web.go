@@ -126,7 +126,7 @@ func (s *Server) webCaller(r *http.Request) (*musterv1.Caller, *musterv1.Refusal
 	if cookie, err := r.Cookie(cookieName); err == nil {
 		credential = cmp.Or(credential, cookie.Value)
 	}
-	caller, refusal := s.identify(RemoteOf(r), credential)
+	caller, refusal := s.identifyCurrent(r.Context(), RemoteOf(r), credential)
 	if caller.GetKind() == musterv1.Caller_KIND_INVITATION { // any user may have seen a used one
 		refusal = unknownCaller("an invitation is only valid for POST /login")
 	}

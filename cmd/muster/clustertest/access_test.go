@@ -281,13 +281,16 @@ func TestRestore_RebuildsAccessWithTheSameSecret(t *testing.T) {
 
 func TestOffForThreeYears(t *testing.T) {
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
-		ann := c.Take(c.Invite(&musterv1.InviteRequest{Name: "ann", Grant: &musterv1.Grant{Role: Operator}, TtlNs: int64(time.Hour)}))
+		ann := c.Identity("ann", Operator, "")
+		guest := c.Take(c.Invite(&musterv1.InviteRequest{Name: "guest", Grant: &musterv1.Grant{Role: Operator}, TtlNs: int64(time.Hour)}))
 		c.Close()
 		time.Sleep(3 * 365 * 24 * time.Hour)
 		for _, m := range c.Members {
 			c.Start(m)
 		}
 		CreateWorld(t, c.ClientAs(ann, "ann"), "w", 1)
+		_, err := c.ClientAs(guest, "guest").Cluster().View(Soon(t), &musterv1.ViewRequest{})
+		require.ErrorContains(t, err, "the access of guest has expired")
 	})
 }
 

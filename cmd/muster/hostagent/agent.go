@@ -243,7 +243,7 @@ func (a *Agent) join(ctx context.Context) (*client.Member, error) {
 	cfg := client.MemberConfig{
 		Key: a.cfg.State.Key(), Machine: a.cfg.Name, Address: "tcp:" + a.cfg.Advertise, Labels: a.cfg.Labels, TakeOver: a.cfg.TakeOver,
 		Keepers: func() int { return len(a.all()) + a.keepers.Ready() },
-		Host:    a, Offer: a.cfg.Offer, Resumed: append([]*musterv1.Order{}, a.orders...), OnRejoin: a.joined,
+		Host:    a, Offer: withFeatures(a.cfg.Offer), Resumed: append([]*musterv1.Order{}, a.orders...), OnRejoin: a.joined,
 	}
 	logged, began := "", time.Now()
 	for attempt, pause := 2, firstPause; ; pause = min(2*pause, longestPause) {

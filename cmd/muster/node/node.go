@@ -83,27 +83,28 @@ type Config struct {
 	Poster http.RoundTripper
 	// Build is called before this node starts to lead and can fail that. For tests; may be nil.
 	Build func() error
+	// Now replaces time.Now as the clock of this node's entries. For tests; may be nil.
+	Now func() time.Time
 	// Logger may be nil.
 	Logger hclog.Logger
 }
 
 // Node is one running server. Safe for concurrent use.
 type Node struct {
-	cfg      Config
-	log      hclog.Logger
-	machine  *machine
-	raft     *raftnode.Node
-	system   *system.System
-	hub      *session.Hub
-	output   *output.Service
-	server   *server.Server
-	mux      *mux.Mux
-	metrics  *metrics.Metrics
-	web      *http.Server
-	guard    guard
-	saver    *saves.Saver
-	ready    atomic.Bool // the node is in its cluster and knows the leader
-	replayed atomic.Bool // see Replayed
+	cfg     Config
+	log     hclog.Logger
+	machine *machine
+	raft    *raftnode.Node
+	system  *system.System
+	hub     *session.Hub
+	output  *output.Service
+	server  *server.Server
+	mux     *mux.Mux
+	metrics *metrics.Metrics
+	web     *http.Server
+	guard   guard
+	saver   *saves.Saver
+	ready   atomic.Bool // the node is in its cluster and knows the leader
 
 	serverList atomic.Value // string: see ServerList
 	alarmClock server.AlarmClock
@@ -127,6 +128,9 @@ func Start(cfg Config) (*Node, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()
 	}
+	if cfg.Now == nil {
+		cfg.Now = time.Now
+	}
 	security, err := initialSecurity(cfg, cfg.Storage.Identity())
 	if err == nil {
 		err = cfg.CheckRules(cfg.Storage.Identity())
@@ -143,6 +147,7 @@ func Start(cfg Config) (*Node, error) {
 	n.saver = saves.New(cfg.Saves, saveSource{n}, cfg.Logger.Named("saves"))
 	n.hub = session.NewHub(cfg.Name, n.Leader, n.addresses)
 	n.system = system.New(reader{n}, n.hub, cfg.Logger.Named("system"))
+	n.system.UseClock(cfg.Now)
 	n.hub.Bind(n.system)
 	n.output = output.New(output.Config{
 		Read: reader{n}.Read, Send: n.hub.Send, Proves: server.Keys{Keyring: cfg.Keys}.Proves, DataDir: cfg.Storage.Dir(),
@@ -203,7 +208,7 @@ func (n *Node) termStart() *musterv1.TermStart {
 	execution := make([]byte, 8)
 	_, _ = rand.Read(execution) // never fails
 	return &musterv1.TermStart{
-		UnixMicros: uint64(time.Now().UnixMicro()), ExecutionId: hex.EncodeToString(execution), Settings: n.cfg.Settings,
+		UnixMicros: uint64(n.cfg.Now().UnixMicro()), ExecutionId: hex.EncodeToString(execution), Settings: n.cfg.Settings,
 		MachineVersion: fsm.MachineVersion, Fingerprints: n.cfg.Keys.Fingerprints(), NewSecret: n.cfg.NewSecret, Node: n.cfg.Name,
 	}
 }

@@ -218,7 +218,6 @@ func (n *Node) securityAlarms() []*musterv1.Alarm {
 	if problem = cmp.Or(problem, n.cfg.Keys.Problem()); problem != nil {
 		add("ignores a changed file: %v", problem)
 	}
-	const day = 24 * time.Hour
 	for _, limit := range []struct {
 		left time.Duration
 		text string

@@ -98,16 +98,6 @@ func (n *Node) Staleness() *musterv1.Staleness {
 	return &musterv1.Staleness{Node: n.cfg.Name, AgeNs: max(int64(r.LastContact), -1)}
 }
 
-// Replayed implements server.Node. A node that starts learns the leader before it learns which of
-// its entries are committed.
-func (n *Node) Replayed() bool {
-	if !n.replayed.Load() {
-		r := n.raft.Status()
-		n.replayed.CompareAndSwap(false, r.CommitIndex > 0 && r.AppliedIndex >= r.CommitIndex)
-	}
-	return n.replayed.Load()
-}
-
 func (n *Node) alarms(s *musterv1.NodeStatus, state *musterv1.StateStatus) []*musterv1.Alarm {
 	out := n.securityAlarms()
 	add := func(kind, node string, texts ...string) { out = append(out, server.NewAlarms(kind, node, texts...)...) }
@@ -115,6 +105,7 @@ func (n *Node) alarms(s *musterv1.NodeStatus, state *musterv1.StateStatus) []*mu
 		add("node", s.Name, fmt.Sprintf("node %s: %s", s.Name, s.Problem))
 	}
 	add("disk", s.Name, n.short()...)
+	add("expiry", "", n.expiryAlarms()...)
 	add("saves", s.Name, n.saveAlarms()...)
 	if len(s.FlagsDiffer) > 0 {
 		add("flags", s.Name, fmt.Sprintf("node %s: its flags differ from the cluster settings, which apply: %s", s.Name, strings.Join(s.FlagsDiffer, "; ")))

@@ -84,11 +84,14 @@ func (n *Node) forReaders(next http.Handler) http.Handler {
 		return next
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch refusal := n.server.AuthorizeMetrics(server.RemoteOf(r), r.Header.Get("Authorization")); {
+		switch refusal := n.server.AuthorizeMetrics(r.Context(), server.RemoteOf(r), r.Header.Get("Authorization")); {
 		case refusal == nil:
 			next.ServeHTTP(w, r)
 		case refusal.Reason == musterv1.Reason_REASON_NOT_ALLOWED:
 			http.Error(w, refusal.Message, http.StatusForbidden)
+		case refusal.Reason == musterv1.Reason_REASON_NO_LEADER: // the token may be valid
+			w.Header().Set("Connection", "close")
+			http.Error(w, refusal.Message, http.StatusServiceUnavailable)
 		default:
 			w.Header().Set("WWW-Authenticate", "Bearer")
 			w.Header().Set("Connection", "close")

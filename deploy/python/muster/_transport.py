@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import copy
+import functools
 import hashlib
 import os
 import random
@@ -19,7 +20,7 @@ import grpc
 from google.protobuf.any_pb2 import Any as Detail
 from google.protobuf.message import DecodeError
 
-from . import api
+from . import _version, api
 from ._errors import ConfigError, Denied, Error, NotFound, Refused, Unavailable, Untrusted
 from ._identity import Identity, config_path, split
 
@@ -85,7 +86,7 @@ class Connection:
 
     def _metadata(self) -> list[tuple[str, str]]:
         login = self._transport.identity.login
-        return [("authorization", "Bearer " + login.token)] if login and self.pin else []
+        return [_version.METADATA, *([("authorization", "Bearer " + login.token)] if login and self.pin else [])]
 
     def call(self, request: Any, timeout: float) -> Any:
         path, response = api._methods[type(request).__name__]
@@ -232,6 +233,7 @@ class Transport:
             address, sent = next(route), False
             try:
                 connection = self.connect(address, max(min(limit, deadline - time.monotonic()), 0.01), fresh=once)
+                _version.check(request, functools.partial(connection.call, timeout=max(min(limit, deadline - time.monotonic()), 0.01)))
                 sent, left = True, deadline - time.monotonic()
                 answer = connection.call(request, min(3600 if once else limit, left))
                 self._preferred = address

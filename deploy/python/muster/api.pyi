@@ -178,7 +178,8 @@ class WorldSpec(Message):
     replace_after_ns: b.int
     finish_within_ns: b.int
     notify: b.str
-    def __init__(_self, *, world: b.str | None = ..., shape: Shape | None = ..., procs_per_host: b.int | None = ..., exec: Exec | None = ..., on_failure: b.int | None = ..., timeouts: Timeouts | None = ..., address: b.str | None = ..., priority: b.int | None = ..., on: t.Iterable[Label] | None = ..., same: b.str | None = ..., reserved_only: b.bool | None = ..., restart: RestartPolicy | None = ..., hang: HangPolicy | None = ..., replace_after_ns: b.int | None = ..., finish_within_ns: b.int | None = ..., notify: b.str | None = ...) -> None: ...
+    needs: t.MutableSequence[b.str]
+    def __init__(_self, *, world: b.str | None = ..., shape: Shape | None = ..., procs_per_host: b.int | None = ..., exec: Exec | None = ..., on_failure: b.int | None = ..., timeouts: Timeouts | None = ..., address: b.str | None = ..., priority: b.int | None = ..., on: t.Iterable[Label] | None = ..., same: b.str | None = ..., reserved_only: b.bool | None = ..., restart: RestartPolicy | None = ..., hang: HangPolicy | None = ..., replace_after_ns: b.int | None = ..., finish_within_ns: b.int | None = ..., notify: b.str | None = ..., needs: t.Iterable[b.str] | None = ...) -> None: ...
 
 class Condition(Message):
     status: b.int
@@ -615,7 +616,8 @@ class AccessRecord(Message):
     revoked: b.int
     lasting: b.bool
     host: b.str
-    def __init__(_self, *, name: b.str | None = ..., grant: Grant | None = ..., credential: Credential | None = ..., invitation: Invitation | None = ..., certificate: b.str | None = ..., fingerprint: b.str | None = ..., until_ns: b.int | None = ..., since_unix_ms: b.int | None = ..., invited_by: t.Iterable[b.str] | None = ..., revoked_by: b.str | None = ..., revoked: b.int | None = ..., lasting: b.bool | None = ..., host: b.str | None = ...) -> None: ...
+    until_unix_ms: b.int
+    def __init__(_self, *, name: b.str | None = ..., grant: Grant | None = ..., credential: Credential | None = ..., invitation: Invitation | None = ..., certificate: b.str | None = ..., fingerprint: b.str | None = ..., until_ns: b.int | None = ..., since_unix_ms: b.int | None = ..., invited_by: t.Iterable[b.str] | None = ..., revoked_by: b.str | None = ..., revoked: b.int | None = ..., lasting: b.bool | None = ..., host: b.str | None = ..., until_unix_ms: b.int | None = ...) -> None: ...
 
 class Invitation(Message):
     credential: Credential
@@ -623,7 +625,8 @@ class Invitation(Message):
     used: b.int
     first_user: b.str
     until_ns: b.int
-    def __init__(_self, *, credential: Credential | None = ..., uses: b.int | None = ..., used: b.int | None = ..., first_user: b.str | None = ..., until_ns: b.int | None = ...) -> None: ...
+    until_unix_ms: b.int
+    def __init__(_self, *, credential: Credential | None = ..., uses: b.int | None = ..., used: b.int | None = ..., first_user: b.str | None = ..., until_ns: b.int | None = ..., until_unix_ms: b.int | None = ...) -> None: ...
 
 class Security(Message):
     secured: b.bool
@@ -738,7 +741,8 @@ class BrowserRecord(Message):
     ticket: b.bool
     until_ns: b.int
     fingerprint: b.str
-    def __init__(_self, *, hash: b.bytes | None = ..., caller: Caller | None = ..., team: b.str | None = ..., ticket: b.bool | None = ..., until_ns: b.int | None = ..., fingerprint: b.str | None = ...) -> None: ...
+    until_unix_ms: b.int
+    def __init__(_self, *, hash: b.bytes | None = ..., caller: Caller | None = ..., team: b.str | None = ..., ticket: b.bool | None = ..., until_ns: b.int | None = ..., fingerprint: b.str | None = ..., until_unix_ms: b.int | None = ...) -> None: ...
 
 class OpenBrowserRequest(Request[OpenBrowserResponse]):
     hash: b.bytes
@@ -823,7 +827,8 @@ class FindLeaderRequest(Request[FindLeaderResponse]):
 
 class FindLeaderResponse(Message):
     leader: LeaderHint
-    def __init__(_self, *, leader: LeaderHint | None = ...) -> None: ...
+    machine_version: b.int
+    def __init__(_self, *, leader: LeaderHint | None = ..., machine_version: b.int | None = ...) -> None: ...
 
 class StatusRequest(Request[StatusResponse]):
     local: b.bool
@@ -1148,7 +1153,8 @@ class HostSpec(Message):
     slots: b.int
     devices: t.MutableSequence[b.str]
     worlds: t.MutableSequence[ReservedWorld]
-    def __init__(_self, *, slots: b.int | None = ..., devices: t.Iterable[b.str] | None = ..., worlds: t.Iterable[ReservedWorld] | None = ...) -> None: ...
+    features: t.MutableSequence[b.str]
+    def __init__(_self, *, slots: b.int | None = ..., devices: t.Iterable[b.str] | None = ..., worlds: t.Iterable[ReservedWorld] | None = ..., features: t.Iterable[b.str] | None = ...) -> None: ...
 
 class ReservedWorld(Message):
     world: b.str
@@ -1491,7 +1497,8 @@ class HelloMember(Message):
     held: t.MutableSequence[b.int]
     again: b.bool
     worlds: t.MutableSequence[ReservedWorld]
-    def __init__(_self, *, proc: ProcRef | None = ..., nonce: b.bytes | None = ..., highest_order: b.int | None = ..., held: t.Iterable[b.int] | None = ..., again: b.bool | None = ..., worlds: t.Iterable[ReservedWorld] | None = ...) -> None: ...
+    features: t.MutableSequence[b.str]
+    def __init__(_self, *, proc: ProcRef | None = ..., nonce: b.bytes | None = ..., highest_order: b.int | None = ..., held: t.Iterable[b.int] | None = ..., again: b.bool | None = ..., worlds: t.Iterable[ReservedWorld] | None = ..., features: t.Iterable[b.str] | None = ...) -> None: ...
 
 class WorldEnded(Message):
     world: b.str

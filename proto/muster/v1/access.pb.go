@@ -373,7 +373,7 @@ type AccessRecord struct {
 	Certificate string `protobuf:"bytes,5,opt,name=certificate,proto3" json:"certificate,omitempty"`
 	// Fingerprint of the secret for which its token or invitation was made.
 	Fingerprint string `protobuf:"bytes,6,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
-	// Cluster clock at which it expires, nanoseconds; 0 = never.
+	// Cluster clock at which it expires at the latest, nanoseconds; 0 = never.
 	UntilNs int64 `protobuf:"varint,7,opt,name=until_ns,json=untilNs,proto3" json:"until_ns,omitempty"`
 	// Unix milliseconds of its creation, for display.
 	SinceUnixMs int64 `protobuf:"varint,8,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"`
@@ -389,7 +389,10 @@ type AccessRecord struct {
 	Lasting bool `protobuf:"varint,12,opt,name=lasting,proto3" json:"lasting,omitempty"`
 	// The name under which it has joined the pool. It can have no other, and no other identity can
 	// have this one.
-	Host          string `protobuf:"bytes,13,opt,name=host,proto3" json:"host,omitempty"`
+	Host string `protobuf:"bytes,13,opt,name=host,proto3" json:"host,omitempty"`
+	// Unix milliseconds at which it expires by the wall clock of the leader; 0 without until_ns, and
+	// under rules of version 1. The sessions of its members last until until_ns.
+	UntilUnixMs   int64 `protobuf:"varint,14,opt,name=until_unix_ms,json=untilUnixMs,proto3" json:"until_unix_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -515,6 +518,13 @@ func (x *AccessRecord) GetHost() string {
 	return ""
 }
 
+func (x *AccessRecord) GetUntilUnixMs() int64 {
+	if x != nil {
+		return x.UntilUnixMs
+	}
+	return 0
+}
+
 // Invitation lets callers register tokens of their own.
 type Invitation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -526,8 +536,10 @@ type Invitation struct {
 	Used uint32 `protobuf:"varint,3,opt,name=used,proto3" json:"used,omitempty"`
 	// Name and address of the first of them.
 	FirstUser string `protobuf:"bytes,4,opt,name=first_user,json=firstUser,proto3" json:"first_user,omitempty"`
-	// Cluster clock at which it expires, nanoseconds.
-	UntilNs       int64 `protobuf:"varint,5,opt,name=until_ns,json=untilNs,proto3" json:"until_ns,omitempty"`
+	// Cluster clock at which it expires at the latest, nanoseconds.
+	UntilNs int64 `protobuf:"varint,5,opt,name=until_ns,json=untilNs,proto3" json:"until_ns,omitempty"`
+	// As AccessRecord.until_unix_ms.
+	UntilUnixMs   int64 `protobuf:"varint,6,opt,name=until_unix_ms,json=untilUnixMs,proto3" json:"until_unix_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -593,6 +605,13 @@ func (x *Invitation) GetFirstUser() string {
 func (x *Invitation) GetUntilNs() int64 {
 	if x != nil {
 		return x.UntilNs
+	}
+	return 0
+}
+
+func (x *Invitation) GetUntilUnixMs() int64 {
+	if x != nil {
+		return x.UntilUnixMs
 	}
 	return 0
 }
@@ -689,8 +708,8 @@ type InviteRequest struct {
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// The team is that of the caller by default.
 	Grant *Grant `protobuf:"bytes,3,opt,name=grant,proto3" json:"grant,omitempty"`
-	// Lifetime of the identity in cluster time, nanoseconds; 0 = as it was, which is unlimited for a
-	// new one.
+	// Lifetime of the identity, nanoseconds; 0 = as it was, which is unlimited for a new one. It is
+	// calendar time, but cluster time under rules of version 1.
 	TtlNs int64 `protobuf:"varint,4,opt,name=ttl_ns,json=ttlNs,proto3" json:"ttl_ns,omitempty"`
 	// Hash of an invitation that the caller has drawn. It is valid for a day.
 	InvitationHash []byte `protobuf:"bytes,5,opt,name=invitation_hash,json=invitationHash,proto3" json:"invitation_hash,omitempty"`
@@ -1096,7 +1115,7 @@ func (x *ListResponse) GetClockNs() int64 {
 // Identity is an AccessRecord and its last use. A node forgets uses when it restarts.
 type Identity struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Without hashes.
+	// Without hashes. Each until_ns minus ListResponse.clock_ns is the time that is left.
 	Record *AccessRecord `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`
 	// Unix milliseconds of its last call; 0 if none is known.
 	SeenUnixMs int64 `protobuf:"varint,2,opt,name=seen_unix_ms,json=seenUnixMs,proto3" json:"seen_unix_ms,omitempty"`
@@ -1745,10 +1764,12 @@ type BrowserRecord struct {
 	Team string `protobuf:"bytes,3,opt,name=team,proto3" json:"team,omitempty"`
 	// As OpenBrowserRequest.ticket.
 	Ticket bool `protobuf:"varint,4,opt,name=ticket,proto3" json:"ticket,omitempty"`
-	// Cluster clock at which it expires, nanoseconds.
+	// Cluster clock at which it expires at the latest, nanoseconds.
 	UntilNs int64 `protobuf:"varint,5,opt,name=until_ns,json=untilNs,proto3" json:"until_ns,omitempty"`
 	// Fingerprint of the secret that was in use when it was opened.
-	Fingerprint   string `protobuf:"bytes,6,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	Fingerprint string `protobuf:"bytes,6,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	// As AccessRecord.until_unix_ms.
+	UntilUnixMs   int64 `protobuf:"varint,7,opt,name=until_unix_ms,json=untilUnixMs,proto3" json:"until_unix_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1823,6 +1844,13 @@ func (x *BrowserRecord) GetFingerprint() string {
 		return x.Fingerprint
 	}
 	return ""
+}
+
+func (x *BrowserRecord) GetUntilUnixMs() int64 {
+	if x != nil {
+		return x.UntilUnixMs
+	}
+	return 0
 }
 
 // OpenBrowserRequest gives a browser the rights of the caller for 12 hours. A caller keeps its ten
@@ -2033,7 +2061,7 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	"\n" +
 	"Credential\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x16\n" +
-	"\x06serial\x18\x02 \x01(\x04R\x06serial\"\xc1\x03\n" +
+	"\x06serial\x18\x02 \x01(\x04R\x06serial\"\xe5\x03\n" +
 	"\fAccessRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12&\n" +
 	"\x05grant\x18\x02 \x01(\v2\x10.muster.v1.GrantR\x05grant\x125\n" +
@@ -2054,7 +2082,8 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	" \x01(\tR\trevokedBy\x12\x18\n" +
 	"\arevoked\x18\v \x01(\x04R\arevoked\x12\x18\n" +
 	"\alasting\x18\f \x01(\bR\alasting\x12\x12\n" +
-	"\x04host\x18\r \x01(\tR\x04host\"\xa5\x01\n" +
+	"\x04host\x18\r \x01(\tR\x04host\x12\"\n" +
+	"\runtil_unix_ms\x18\x0e \x01(\x03R\vuntilUnixMs\"\xc9\x01\n" +
 	"\n" +
 	"Invitation\x125\n" +
 	"\n" +
@@ -2064,7 +2093,8 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	"\x04used\x18\x03 \x01(\rR\x04used\x12\x1d\n" +
 	"\n" +
 	"first_user\x18\x04 \x01(\tR\tfirstUser\x12\x19\n" +
-	"\buntil_ns\x18\x05 \x01(\x03R\auntilNs\"\x96\x01\n" +
+	"\buntil_ns\x18\x05 \x01(\x03R\auntilNs\x12\"\n" +
+	"\runtil_unix_ms\x18\x06 \x01(\x03R\vuntilUnixMs\"\x96\x01\n" +
 	"\bSecurity\x12\x18\n" +
 	"\asecured\x18\x01 \x01(\bR\asecured\x12\x1a\n" +
 	"\breopened\x18\x02 \x01(\bR\breopened\x12 \n" +
@@ -2140,14 +2170,15 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	"\rRetireRequest\x12\x16\n" +
 	"\x06anyway\x18\x01 \x01(\bR\x06anyway\"A\n" +
 	"\x0eRetireResponse\x12/\n" +
-	"\bsecurity\x18\x01 \x01(\v2\x13.muster.v1.SecurityR\bsecurity\"\xb7\x01\n" +
+	"\bsecurity\x18\x01 \x01(\v2\x13.muster.v1.SecurityR\bsecurity\"\xdb\x01\n" +
 	"\rBrowserRecord\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12)\n" +
 	"\x06caller\x18\x02 \x01(\v2\x11.muster.v1.CallerR\x06caller\x12\x12\n" +
 	"\x04team\x18\x03 \x01(\tR\x04team\x12\x16\n" +
 	"\x06ticket\x18\x04 \x01(\bR\x06ticket\x12\x19\n" +
 	"\buntil_ns\x18\x05 \x01(\x03R\auntilNs\x12 \n" +
-	"\vfingerprint\x18\x06 \x01(\tR\vfingerprint\"@\n" +
+	"\vfingerprint\x18\x06 \x01(\tR\vfingerprint\x12\"\n" +
+	"\runtil_unix_ms\x18\a \x01(\x03R\vuntilUnixMs\"@\n" +
 	"\x12OpenBrowserRequest\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x16\n" +
 	"\x06ticket\x18\x02 \x01(\bR\x06ticket\"7\n" +

@@ -375,9 +375,11 @@ func (*FindLeaderRequest) Descriptor() ([]byte, []int) {
 type FindLeaderResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Absent if the node knows of no leader.
-	Leader        *LeaderHint `protobuf:"bytes,1,opt,name=leader,proto3" json:"leader,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Leader *LeaderHint `protobuf:"bytes,1,opt,name=leader,proto3" json:"leader,omitempty"`
+	// The version of the rules in the state of this node. Nodes that only know version 1 send 0.
+	MachineVersion uint32 `protobuf:"varint,2,opt,name=machine_version,json=machineVersion,proto3" json:"machine_version,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *FindLeaderResponse) Reset() {
@@ -415,6 +417,13 @@ func (x *FindLeaderResponse) GetLeader() *LeaderHint {
 		return x.Leader
 	}
 	return nil
+}
+
+func (x *FindLeaderResponse) GetMachineVersion() uint32 {
+	if x != nil {
+		return x.MachineVersion
+	}
+	return 0
 }
 
 // StatusRequest asks for the status of the cluster.
@@ -577,8 +586,8 @@ func (x *StatusResponse) GetFailureTolerance() uint32 {
 type Alarm struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One of "no-leader", "unreachable", "node", "disk", "clock", "flags", "saves", "restore",
-	// "brake", "notify", "upgrade", "phase", "open", "security", "refusals" and "rotation". More may
-	// follow.
+	// "brake", "notify", "upgrade", "phase", "open", "security", "refusals", "rotation" and "expiry".
+	// More may follow.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// The node that it concerns; empty for the whole cluster.
 	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
@@ -2406,9 +2415,10 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\x11max_host_failures\x18\x0f \x01(\rR\x0fmaxHostFailures\x12%\n" +
 	"\x0eshared_members\x18\x10 \x01(\rR\rsharedMembers\x12\x16\n" +
 	"\x06notify\x18\x11 \x01(\tR\x06notify\"\x13\n" +
-	"\x11FindLeaderRequest\"C\n" +
+	"\x11FindLeaderRequest\"l\n" +
 	"\x12FindLeaderResponse\x12-\n" +
-	"\x06leader\x18\x01 \x01(\v2\x15.muster.v1.LeaderHintR\x06leader\"%\n" +
+	"\x06leader\x18\x01 \x01(\v2\x15.muster.v1.LeaderHintR\x06leader\x12'\n" +
+	"\x0fmachine_version\x18\x02 \x01(\rR\x0emachineVersion\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
 	"\x05local\x18\x01 \x01(\bR\x05local\"\xdc\x02\n" +
 	"\x0eStatusResponse\x12\x1d\n" +

@@ -37,7 +37,7 @@ type Entry struct {
 	// Cluster clock at sealing, nanoseconds. Applying the entry moves the clock forward to this time,
 	// never back. 0 in a TermStart.
 	StampNs int64 `protobuf:"varint,4,opt,name=stamp_ns,json=stampNs,proto3" json:"stamp_ns,omitempty"`
-	// Unix milliseconds of the leader's wall clock, for display. No rule depends on it.
+	// Unix milliseconds of the leader's wall clock. Only the expiry of credentials depends on it.
 	WallMs int64 `protobuf:"varint,5,opt,name=wall_ms,json=wallMs,proto3" json:"wall_ms,omitempty"`
 	// Raft index up to which the leader knew the log to be committed when it sealed the entry. No
 	// rule depends on it: it shows how much of a stopped node's log was committed. 0 in a TermStart.

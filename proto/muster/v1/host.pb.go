@@ -82,7 +82,10 @@ type HostSpec struct {
 	// Names of its devices, each once; at most 1,024. No device is given to two worlds at once.
 	Devices []string `protobuf:"bytes,2,rep,name=devices,proto3" json:"devices,omitempty"`
 	// If not empty, the host runs only these worlds, and one place of each. At most 64.
-	Worlds        []*ReservedWorld `protobuf:"bytes,3,rep,name=worlds,proto3" json:"worlds,omitempty"`
+	Worlds []*ReservedWorld `protobuf:"bytes,3,rep,name=worlds,proto3" json:"worlds,omitempty"`
+	// Features that the agent has, for WorldSpec.needs, sorted; at most 32. A name has 1 to 32 lower
+	// case letters, digits and "-". Rules of version 1 drop them.
+	Features      []string `protobuf:"bytes,4,rep,name=features,proto3" json:"features,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -134,6 +137,13 @@ func (x *HostSpec) GetDevices() []string {
 func (x *HostSpec) GetWorlds() []*ReservedWorld {
 	if x != nil {
 		return x.Worlds
+	}
+	return nil
+}
+
+func (x *HostSpec) GetFeatures() []string {
+	if x != nil {
+		return x.Features
 	}
 	return nil
 }
@@ -1045,11 +1055,12 @@ var File_muster_v1_host_proto protoreflect.FileDescriptor
 
 const file_muster_v1_host_proto_rawDesc = "" +
 	"\n" +
-	"\x14muster/v1/host.proto\x12\tmuster.v1\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"l\n" +
+	"\x14muster/v1/host.proto\x12\tmuster.v1\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\x88\x01\n" +
 	"\bHostSpec\x12\x14\n" +
 	"\x05slots\x18\x01 \x01(\rR\x05slots\x12\x18\n" +
 	"\adevices\x18\x02 \x03(\tR\adevices\x120\n" +
-	"\x06worlds\x18\x03 \x03(\v2\x18.muster.v1.ReservedWorldR\x06worlds\"E\n" +
+	"\x06worlds\x18\x03 \x03(\v2\x18.muster.v1.ReservedWorldR\x06worlds\x12\x1a\n" +
+	"\bfeatures\x18\x04 \x03(\tR\bfeatures\"E\n" +
 	"\rReservedWorld\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +

@@ -2093,7 +2093,9 @@ type HelloMember struct {
 	// host's `held`.
 	Again bool `protobuf:"varint,5,opt,name=again,proto3" json:"again,omitempty"`
 	// Hosts only: worlds whose end the host wants to know, at most 16,384.
-	Worlds        []*ReservedWorld `protobuf:"bytes,6,rep,name=worlds,proto3" json:"worlds,omitempty"`
+	Worlds []*ReservedWorld `protobuf:"bytes,6,rep,name=worlds,proto3" json:"worlds,omitempty"`
+	// Hosts only: HostSpec.features again, since the host may have joined under rules that drop them.
+	Features      []string `protobuf:"bytes,7,rep,name=features,proto3" json:"features,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2166,6 +2168,13 @@ func (x *HelloMember) GetAgain() bool {
 func (x *HelloMember) GetWorlds() []*ReservedWorld {
 	if x != nil {
 		return x.Worlds
+	}
+	return nil
+}
+
+func (x *HelloMember) GetFeatures() []string {
+	if x != nil {
+		return x.Features
 	}
 	return nil
 }
@@ -3393,14 +3402,15 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x05Hello\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x120\n" +
 	"\amembers\x18\x02 \x03(\v2\x16.muster.v1.HelloMemberR\amembers\x12)\n" +
-	"\x05ranks\x18\x03 \x03(\v2\x13.muster.v1.HeldRankR\x05ranks\"\xcc\x01\n" +
+	"\x05ranks\x18\x03 \x03(\v2\x13.muster.v1.HeldRankR\x05ranks\"\xe8\x01\n" +
 	"\vHelloMember\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12#\n" +
 	"\rhighest_order\x18\x03 \x01(\x04R\fhighestOrder\x12\x12\n" +
 	"\x04held\x18\x04 \x03(\x04R\x04held\x12\x14\n" +
 	"\x05again\x18\x05 \x01(\bR\x05again\x120\n" +
-	"\x06worlds\x18\x06 \x03(\v2\x18.muster.v1.ReservedWorldR\x06worlds\"\x8e\x01\n" +
+	"\x06worlds\x18\x06 \x03(\v2\x18.muster.v1.ReservedWorldR\x06worlds\x12\x1a\n" +
+	"\bfeatures\x18\a \x03(\tR\bfeatures\"\x8e\x01\n" +
 	"\n" +
 	"WorldEnded\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +

@@ -547,7 +547,7 @@ type CoreRecord struct {
 	AuditDropped uint64 `protobuf:"varint,22,opt,name=audit_dropped,json=auditDropped,proto3" json:"audit_dropped,omitempty"`
 	// Position of the last event that the receiver of Settings.notify has confirmed.
 	Notified uint64 `protobuf:"varint,23,opt,name=notified,proto3" json:"notified,omitempty"`
-	// Wall clock of the last entry in Unix milliseconds, for display.
+	// Wall clock of the last entry in Unix milliseconds.
 	WallMs int64 `protobuf:"varint,24,opt,name=wall_ms,json=wallMs,proto3" json:"wall_ms,omitempty"`
 	// Generation of the waiting world at which placement resumes in a later entry; 0 if the last pass
 	// over the waiting worlds was complete.

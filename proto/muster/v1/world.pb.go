@@ -1714,7 +1714,10 @@ type WorldSpec struct {
 	// time. Ranks that run longer have failed. Only for a world with a program.
 	FinishWithinNs int64 `protobuf:"varint,15,opt,name=finish_within_ns,json=finishWithinNs,proto3" json:"finish_within_ns,omitempty"`
 	// URL that gets the events of the world, as Settings.notify; empty = none.
-	Notify        string `protobuf:"bytes,16,opt,name=notify,proto3" json:"notify,omitempty"`
+	Notify string `protobuf:"bytes,16,opt,name=notify,proto3" json:"notify,omitempty"`
+	// Features that a host must have to run the world, in the form of HostSpec.features. Needs rules
+	// of version 2, like every field of a request with a number from 200 to 299.
+	Needs         []string `protobuf:"bytes,200,rep,name=needs,proto3" json:"needs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1859,6 +1862,13 @@ func (x *WorldSpec) GetNotify() string {
 		return x.Notify
 	}
 	return ""
+}
+
+func (x *WorldSpec) GetNeeds() []string {
+	if x != nil {
+		return x.Needs
+	}
+	return nil
 }
 
 // Condition is the status of a world, with its time and its reason.
@@ -2264,7 +2274,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"evictionNs\x12\x1f\n" +
 	"\vdelivery_ns\x18\x05 \x01(\x03R\n" +
 	"deliveryNs\x12&\n" +
-	"\x0fproc_timeout_ns\x18\x06 \x01(\x03R\rprocTimeoutNs\"\xf4\x04\n" +
+	"\x0fproc_timeout_ns\x18\x06 \x01(\x03R\rprocTimeoutNs\"\x8b\x05\n" +
 	"\tWorldSpec\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12&\n" +
 	"\x05shape\x18\x02 \x01(\v2\x10.muster.v1.ShapeR\x05shape\x12$\n" +
@@ -2283,7 +2293,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x04hang\x18\r \x01(\v2\x15.muster.v1.HangPolicyR\x04hang\x12-\n" +
 	"\x10replace_after_ns\x18\x0e \x01(\x03H\x00R\x0ereplaceAfterNs\x88\x01\x01\x12(\n" +
 	"\x10finish_within_ns\x18\x0f \x01(\x03R\x0efinishWithinNs\x12\x16\n" +
-	"\x06notify\x18\x10 \x01(\tR\x06notifyB\x13\n" +
+	"\x06notify\x18\x10 \x01(\tR\x06notify\x12\x15\n" +
+	"\x05needs\x18\xc8\x01 \x03(\tR\x05needsB\x13\n" +
 	"\x11_replace_after_ns\"\xa8\x01\n" +
 	"\tCondition\x12)\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x11.muster.v1.StatusR\x06status\x12\x19\n" +

@@ -1,0 +1,46 @@
+package node
+
+import (
+	"fmt"
+	"time"
+
+	"muster/fsm"
+	"muster/transport/server"
+)
+
+const (
+	day = 24 * time.Hour
+	// expiryWarning is how long before the end of a host's identity the leader raises an alarm.
+	expiryWarning = 7 * day
+	// maxExpiryAlarms bounds those alarms; the others follow when these are dealt with.
+	maxExpiryAlarms = 5
+)
+
+// expiryAlarms warns of hosts that will be lost with their identities. Only the leader does, since
+// the texts of several nodes would differ in their times.
+func (n *Node) expiryAlarms() (texts []string) {
+	if _, _, leads := n.system.Leading(); !leads {
+		return nil
+	}
+	var expiring []*fsm.ExpiringHosts
+	n.raft.Read(func() { expiring = n.machine.state.ExpiringHosts(expiryWarning) })
+	for _, e := range expiring[:min(len(expiring), maxExpiryAlarms)] {
+		when := fmt.Sprintf("expires in %v", e.Left.Round(time.Second))
+		if e.Left <= 0 {
+			when = "has expired by the leader's clock, and its agents cannot join again"
+		}
+		texts = append(texts, fmt.Sprintf("the access of %s %s; when it ends, the programs on %s end too; %s",
+			e.Invited.Name, when, server.Names(e.Hosts), renewal(e)))
+	}
+	return texts
+}
+
+// renewal describes how an operator prolongs an identity.
+func renewal(e *fsm.ExpiringHosts) string {
+	rec := e.Invited
+	command := fmt.Sprintf("muster access add %s --role %s --ttl 720h", rec.Name, fsm.RoleName(rec.Grant.Role))
+	if uses := rec.Invitation.GetUses(); uses > 1 {
+		command += fmt.Sprintf(" --uses %d", uses)
+	}
+	return "prolong it with '" + command + "', after which the agents keep their credentials"
+}

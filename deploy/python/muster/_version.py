@@ -1,0 +1,48 @@
+"""Servers drop the fields that they do not know, so a request waits for a cluster that knows all of it.
+
+The number of a field, or of the value of an enum, tells which rules it needs: 200 to 299 need version 2, and so on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from . import api
+from ._errors import Refused
+
+# Sent with every call: the newest version of the rules whose requests this package can make.
+METADATA = ("muster-version", "2")
+_NUMBERS_PER_VERSION = 100
+
+
+def _versions(message: Any, path: str) -> Iterator[tuple[int, str]]:
+    for field, value in message.ListFields():
+        name = path + field.name
+        yield field.number // _NUMBERS_PER_VERSION, name
+        values = value if hasattr(value, "__len__") else [value]
+        if field.message_type:
+            for item in values:
+                yield from _versions(item, name + ".")
+        elif field.enum_type:
+            yield from ((n // _NUMBERS_PER_VERSION, name) for n in values if n in field.enum_type.values_by_number)
+
+
+def check(request: Any, call: Callable[[Any], Any]) -> None:
+    """Return if the server behind call follows the rules that a request needs.
+
+    Raise Refused if the cluster does not, and ConnectionError if another server may.
+    """
+    needed, field = max(_versions(request, ""), default=(0, ""))
+    if needed <= 1 or call(api.FindLeaderRequest()).machine_version >= needed:
+        return
+    status = call(api.StatusRequest())
+    rules, requires = status.state.machine_version, f"the field {field} requires rules of version {needed}"
+    if not status.HasField("leader") or rules == 0 or rules >= needed:
+        raise ConnectionError(f"{requires}, which this server does not have yet")
+    remedy = "begin them with 'muster cluster transfer-leader'"
+    if len(status.nodes) == 1:
+        remedy = "begin them by restarting the server"
+    if old := [node.name for node in status.nodes if node.machine_version < needed]:
+        remedy = f"upgrade or start {', '.join(old)}, then {remedy}"
+    raise Refused(f"{requires}, and the cluster follows version {rules}; {remedy}", api.REASON_UNSUPPORTED)

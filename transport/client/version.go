@@ -1,0 +1,83 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/rpcstatus"
+	"muster/transport/version"
+)
+
+// versionOptions make a connection send the client's version, and hold back requests that its
+// server would misunderstand.
+var versionOptions = []grpc.DialOption{grpc.WithChainUnaryInterceptor(versionedCall), grpc.WithChainStreamInterceptor(versionedStream)}
+
+func withVersion(ctx context.Context) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, version.Key, strconv.Itoa(version.Current))
+}
+
+func versionedCall(
+	ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption,
+) error {
+	if request, ok := req.(proto.Message); ok {
+		if err := checkVersion(ctx, conn, request); err != nil {
+			return err
+		}
+	}
+	return invoke(withVersion(ctx), method, req, reply, conn, options...)
+}
+
+func versionedStream(
+	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, options ...grpc.CallOption,
+) (grpc.ClientStream, error) {
+	return open(withVersion(ctx), desc, conn, method, options...)
+}
+
+// checkVersion returns a refusal unless a server follows the rules that a request needs. It queries
+// the server that will get the request, since an old one drops fields even when it forwards.
+func checkVersion(ctx context.Context, conn *grpc.ClientConn, request proto.Message) error {
+	needed, field := version.Needed(request)
+	if needed == 1 {
+		return nil
+	}
+	found, err := newCluster(conn).FindLeader(ctx, &musterv1.FindLeaderRequest{})
+	if err != nil || found.GetMachineVersion() >= needed {
+		return err
+	}
+	status, err := newCluster(conn).Status(ctx, &musterv1.StatusRequest{})
+	if err != nil {
+		return err
+	}
+	rules := status.GetState().GetMachineVersion()
+	if status.GetLeader() == nil || rules == 0 || rules >= needed {
+		return rpcstatus.Error(&musterv1.Refusal{
+			Reason: musterv1.Reason_REASON_NOT_LEADER, Leader: status.GetLeader(),
+			Message: fmt.Sprintf("the field %s requires rules of version %d, which this server does not have yet: try the leader", field, needed),
+		})
+	}
+	var old []string
+	for _, n := range status.GetNodes() {
+		if n.GetMachineVersion() < needed {
+			old = append(old, n.GetName())
+		}
+	}
+	remedy := "begin them with 'muster cluster transfer-leader'"
+	if len(status.GetNodes()) == 1 {
+		remedy = "begin them by restarting the server"
+	}
+	if len(old) > 0 {
+		remedy = "upgrade or start " + strings.Join(old, ", ") + ", then " + remedy
+	}
+	return rpcstatus.Error(&musterv1.Refusal{
+		Reason: musterv1.Reason_REASON_UNSUPPORTED, Field: field,
+		Message: fmt.Sprintf("the field %s requires rules of version %d, and the cluster follows version %d; %s",
+			field, needed, rules, remedy),
+	})
+}

@@ -1,0 +1,45 @@
+package server
+
+import (
+	"context"
+	"fmt"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/rpcstatus"
+	"muster/transport/version"
+)
+
+// rules returns the version of the rules in the state of this node. It never decreases.
+func (s *Server) rules() (rules uint32) {
+	s.local(func(st *fsm.State) { rules = st.MachineVersion() })
+	return rules
+}
+
+// checkVersion keeps a request out of the log until its rules are in force, since older nodes would
+// apply it differently. A follower may lag, so it leaves the refusal to the leader.
+func (s *Server) checkVersion(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+	needed, field := version.Needed(req.(proto.Message))
+	if needed == 1 || needed <= s.rules() {
+		return handle(ctx, req)
+	}
+	if _, _, leads := s.cfg.System.Serving(); !leads {
+		return nil, errNotLeading
+	}
+	return nil, rpcstatus.Error(&musterv1.Refusal{
+		Reason: musterv1.Reason_REASON_UNSUPPORTED, Field: field,
+		Message: fmt.Sprintf("the field %s requires rules of version %d, and the cluster follows older ones; see 'muster cluster upgrade-check'",
+			field, needed),
+	})
+}
+
+// dropEarlyFeatures removes the features from the join of a host under rules of version 1, which
+// must not store them. Its hello declares them again.
+func (s *Server) dropEarlyFeatures(q *musterv1.JoinRequest) {
+	if len(q.GetHost().GetFeatures()) > 0 && s.rules() < 2 {
+		q.Host.Features = nil
+	}
+}
