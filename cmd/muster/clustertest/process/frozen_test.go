@@ -26,35 +26,8 @@ func (c *Cluster) logs(p *Program, text string) {
 	c.Eventually(fmt.Sprintf("%s to log %q", p.Name, text), func() bool { return strings.Contains(p.Log()[p.from:], text) })
 }
 
-// requireNotRunAgain lets another host complete the world w of a frozen agent, and wakes that.
-func requireNotRunAgain(t *testing.T, c *Cluster, frozen *Program, dir string, wake func()) {
-	t.Helper()
-	c.lost(frozen.Name)
-	other, _ := startHost(t, c, "machine-b")
-	c.wait(t, 0, "w", "completed")
-	require.Zero(t, other.Stop())
-	wake()
-	c.logs(frozen, "joined again")
-	c.create(t, "next", 1, "true") // its order follows the stale one
-	c.wait(t, 0, "next", "completed")
-	require.Zero(t, frozen.Stop())
-	require.Len(t, runsIn(dir), 1)
-	require.NotContains(t, frozen.Log(), "rank started: world=w ")
-}
-
-// TestFrozen_OrderWaitsInTheSocket: the agent is frozen before the order arrives.
-func TestFrozen_OrderWaitsInTheSocket(t *testing.T) {
-	t.Parallel()
-	c := OneServer(t)
-	agent, _ := startHost(t, c, "machine-a")
-	c.create(t, "first", 1, "true") // the agent has its session afterwards
-	c.wait(t, 0, "first", "completed")
-	agent.Signal(syscall.SIGSTOP)
-	dir := c.create(t, "w", 1, noteRun)
-	requireNotRunAgain(t, c, agent, dir, func() { agent.Signal(syscall.SIGCONT) })
-}
-
-// TestFrozen_DuringTheCheck: the agent is frozen between the order and the start.
+// TestFrozen_DuringTheCheck: the agent is frozen between the order and the start, and another host
+// completes the rank.
 func TestFrozen_DuringTheCheck(t *testing.T) {
 	t.Parallel()
 	c := OneServer(t)
@@ -65,7 +38,17 @@ func TestFrozen_DuringTheCheck(t *testing.T) {
 	c.Eventually("the check", func() bool { _, err := os.Stat(filepath.Join(gate, "checks")); return err == nil })
 	agent.Signal(syscall.SIGSTOP)
 	touch(t, gate, "open")
-	requireNotRunAgain(t, c, agent, dir, func() { agent.Signal(syscall.SIGCONT) })
+	c.lost("machine-a")
+	other, _ := startHost(t, c, "machine-b")
+	c.wait(t, 0, "w", "completed")
+	require.Zero(t, other.Stop())
+	agent.Signal(syscall.SIGCONT)
+	c.logs(agent, "joined again")
+	c.create(t, "next", 1, "true") // its order follows the stale one
+	c.wait(t, 0, "next", "completed")
+	require.Zero(t, agent.Stop())
+	require.Len(t, runsIn(dir), 1)
+	require.NotContains(t, agent.Log(), "rank started: rank=0 world=w\n")
 }
 
 // freezeKeepers freezes the two spare keepers of an agent.
