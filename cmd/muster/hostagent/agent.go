@@ -329,6 +329,12 @@ func (a *Agent) lost(err error) error {
 		return fmt.Errorf("another agent is host %s now, so this one has stopped its ranks; "+
 			"if its --state-dir is a copy from another machine, give it a new one", a.cfg.Name)
 	case errors.As(err, &ended):
+		// The verdict on a revoked host may overtake the refusal, which has the reason.
+		ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+		defer cancel()
+		if _, err := a.cfg.Client.Cluster().WhoAmI(ctx, &musterv1.WhoAmIRequest{}); client.Denied(err) {
+			return err
+		}
 		return errors.New("the cluster no longer knows this host, so it has stopped its ranks: start it again")
 	}
 	return err
