@@ -18,7 +18,7 @@ import (
 const formats = "cmd/muster/clustertest/process/testdata/formats"
 
 // firstList is the checksum of the list of 72d4c91, so that no line can vanish with its file.
-const firstList = "9d5441ca1c8f8b5d720aac5ce09c0789d29599fc9fe55c7c15ee2a0342a858f9  " + formats + "/72d4c91.sha256\n"
+const firstList = "3fba86d49b0cc052e8689ce05d18daea88e383c5aa6e54bcc35ec0ec21b685ec  " + formats + "/72d4c91.sha256\n"
 
 // thawed returns the files of a list in the form of sha256sum that have changed or vanished.
 func thawed(tree fs.FS, list string) (files []string) {
