@@ -69,8 +69,12 @@ func TestExampleScripts(t *testing.T) {
 		name, packages, modules string
 		want                    []string
 	}{
-		{"sweep", "python3-grpcio and python3-protobuf", "grpc, google.protobuf.message", []string{"100 of 100 trials completed", "best: rate "}},
-		{"pytorch", "python3-torch", "torch", []string{"rank 1 of 2 starts after step 20", "rank 1 is done after step 100: mean 0.950951488"}},
+		{"sweep", "python3-grpcio and python3-protobuf", "grpc, google.protobuf.message", []string{
+			"100 of 100 trials completed", "best: rate ",
+		}},
+		{"pytorch", "python3-torch", "torch", []string{
+			"rank 1 of 2 starts after step 20", "rank 1 is done after step 100: mean 0.950951488",
+		}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()

@@ -7,8 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -24,16 +26,13 @@ var (
 	unindented = regexp.MustCompile(`(?m)^\S`)
 )
 
-// results collects the output of one package.
-type results struct {
-	output map[string]*strings.Builder // by test
-	order  []string                    // of the first output
-}
+// results is the output of one package, by test.
+type results map[string]*strings.Builder
 
 // report prints one line for each package that passes, and for each that fails the output of its
 // failed and unfinished tests. It writes one line to skips for each skipped test.
 func report(in io.Reader, out, skips io.Writer) error {
-	packages := map[string]*results{}
+	packages := map[string]results{}
 	var errs error
 	write := func(w io.Writer, text string) {
 		_, err := io.WriteString(w, text)
@@ -53,7 +52,7 @@ func report(in io.Reader, out, skips io.Writer) error {
 		}
 		r := packages[e.Package]
 		if r == nil {
-			r = &results{output: map[string]*strings.Builder{}}
+			r = results{}
 			packages[e.Package] = r
 		}
 		ended := e.Action == "pass" || e.Action == "skip"
@@ -73,7 +72,7 @@ func report(in io.Reader, out, skips io.Writer) error {
 			}
 			// Output of the whole process counts as that of whichever test printed last.
 			if !unindented.MatchString(text) {
-				delete(r.output, e.Test)
+				delete(r, e.Test)
 			}
 		}
 	}
@@ -83,35 +82,33 @@ func report(in io.Reader, out, skips io.Writer) error {
 	return errors.Join(errs, lines.Err())
 }
 
-func (r *results) add(test, output string) {
-	if r.output[test] == nil {
-		r.output[test] = new(strings.Builder)
-		r.order = append(r.order, test)
+func (r results) add(test, output string) {
+	if r[test] == nil {
+		r[test] = new(strings.Builder)
 	}
-	r.output[test].WriteString(output)
+	r[test].WriteString(output)
 }
 
-func (r *results) text(test string) string {
-	if r.output[test] == nil {
+func (r results) text(test string) string {
+	if r[test] == nil {
 		return ""
 	}
-	return progress.ReplaceAllString(r.output[test].String(), "")
+	return progress.ReplaceAllString(r[test].String(), "")
 }
 
 // failure matches the line that names a failed test.
 var failure = regexp.MustCompile(`(?m)^--- FAIL: .*\n`)
 
 // all returns the remaining output. That of each test follows its name, and the package's is last.
-func (r *results) all() string {
+func (r results) all() string {
 	var all strings.Builder
-	for _, test := range r.order {
+	for _, test := range slices.Sorted(maps.Keys(r)) { // subtests follow their parent
 		text := r.text(test)
 		if test == "" || text == "" {
 			continue
 		}
 		heading := cmp.Or(failure.FindString(text), "--- during "+test+"\n")
 		all.WriteString(heading + strings.Replace(text, heading, "", 1))
-		delete(r.output, test) // with -count, order has a test several times
 	}
 	return all.String() + r.text("")
 }

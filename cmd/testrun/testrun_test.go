@@ -62,7 +62,8 @@ func TestReport_KeepsWhatExplainsAFailure(t *testing.T) {
 		"broken": `var _ testing.T = missing`,
 	}))
 	for _, want := range []string{
-		`--- FAIL: TestFails/sub .*\n +a_test.go:\d+: wrong value\n`, "WARNING: DATA RACE\n  at a.go\n", "FAIL\tsample/fails\t",
+		`--- FAIL: TestFails .*\n--- FAIL: TestFails/sub .*\n +a_test.go:\d+: wrong value\n`,
+		"WARNING: DATA RACE\n  at a.go\n", "FAIL\tsample/fails\t",
 		"--- during TestEnds\n.*last words\nThreadSanitizer: CHECK failed\n", "FAIL\tsample/ends\t",
 		`\S+ undefined: missing`, "FAIL\tsample/broken ",
 	} {

@@ -193,7 +193,8 @@ func TestDamagedLog_IsNotReplicated(t *testing.T) {
 func TestRunbook_NetworkCut(t *testing.T) {
 	t.Parallel()
 	need.Command(t, "install iproute2", "ip", "-V")
-	need.Command(t, "run it as root, with the right to create namespaces", "unshare", "--net", "--pid", "--kill-child", "--mount-proc", "true")
+	need.Command(t, "run it as root, with the right to create namespaces",
+		"unshare", "--net", "--pid", "--kill-child", "--mount-proc", "true")
 	var out bytes.Buffer
 	cmd := exec.Command("unshare", "--pid", "--kill-child", "--mount-proc", "bash", "testdata/network-cut.sh", Binary(t), t.TempDir())
 	cmd.Stdout, cmd.Stderr = &out, &out

@@ -198,7 +198,8 @@ func TestFlood_CostsNoElection(t *testing.T) {
 // TestAttacks_OnTheMachine: a program, as another user, finds no credential but its pass, in no
 // variable, file or argument.
 func TestAttacks_OnTheMachine(t *testing.T) {
-	need.Command(t, "run it as root, on a machine with the user nobody", "setpriv", "--reuid=nobody", "--clear-groups", "test", "-x", os.TempDir())
+	need.Command(t, "run it as root, on a machine with the user nobody",
+		"setpriv", "--reuid=nobody", "--clear-groups", "test", "-x", os.TempDir())
 	t.Parallel()
 	c := New(t)
 	dir, err := os.MkdirTemp("", "muster-")
