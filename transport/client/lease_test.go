@@ -220,7 +220,9 @@ func TestLease_Postpone(t *testing.T) {
 				r.slow = 700
 				s.join(t, r.host())
 				s.order(t, spawn(700, 0, 7))
+				r.mu.Lock()
 				rank := r.ranks[700]
+				r.mu.Unlock()
 				require.Equal(t, testLease-2*time.Second, rank.StartWithin())
 				s.suspend()
 				time.Sleep(2 * testInterval)

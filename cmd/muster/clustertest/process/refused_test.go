@@ -35,7 +35,7 @@ func hostWithProgram(t *testing.T, c *Cluster, name string, flags ...string) (ag
 // the file lacks logs that, also after a restart, and the remedy that it names ends its programs.
 func TestRefused_AfterARestore(t *testing.T) {
 	t.Parallel()
-	c := OneServer(t)
+	c := New(t)
 	invite := func(name string) string { return c.must("access", "add", name, "--role", "host") }
 	root, ofRoot := hostWithProgram(t, c, "root-host")
 	known, ofKnown := hostWithProgram(t, c, "known", "--login", invite("known"))
