@@ -181,6 +181,9 @@ func (s *State) accepted(addressee id.Seat, highest uint64) {
 		} else {
 			op := s.stops[d.operation]
 			s.updateTarget(op, op.index[d.subject], func(t *musterv1.StopTarget) { t.Accepted = true })
+			if _, rec := s.lookup(d.subject); s.follows(version2) && d.kind == orderStopRank && rec.assigned() == musterv1.Assignment_STATE_ENDED {
+				s.targetDone(s.worlds[d.subject.World], rec.ref(), notStarted) // see mayStillStart
+			}
 		}
 	}
 }

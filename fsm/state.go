@@ -13,7 +13,8 @@ import (
 // MachineVersion is the newest version of the rules that this binary knows.
 const MachineVersion = 2
 
-// version2 lets credentials expire by the calendar, and worlds need features of hosts.
+// version2 lets credentials expire by the calendar, worlds need features of hosts, and restarts
+// wait for orders that are on their way.
 const version2 = 2
 
 // follows reports whether the rules of a version apply.

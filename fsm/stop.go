@@ -136,6 +136,9 @@ func (s *State) beginStop(endings []ending, everything bool, timeout int64, reas
 	}
 	for _, e := range endings {
 		deadline = max(deadline, s.core.ClockNs+s.procTimeout(timeout, e.world), e.notBeforeNs)
+		if e.end == nil && s.follows(version2) { // see mayStillStart
+			deadline = max(deadline, s.leasesEnd(e.world))
+		}
 	}
 	op := newStop()
 	rec := &musterv1.StopRecord{
@@ -194,10 +197,24 @@ func (s *State) targetWorker(op *stop, w *world, p *record) {
 	case state == musterv1.Assignment_STATE_ASSIGNED:
 		i := s.addTarget(op, w, p)
 		s.cancelRank(w, p, op.rec.Reason)
-		s.finishTarget(op, w, i, "was not started")
+		if w.rec.End == nil && s.mayStillStart(w, p) {
+			s.stopThroughHost(op, w, i)
+		} else {
+			s.finishTarget(op, w, i, notStarted)
+		}
 	default:
 		s.stopThroughHost(op, w, s.addTarget(op, w, p))
 	}
+}
+
+// notStarted is the outcome of a target whose host had not accepted the order to start it.
+const notStarted = "was not started"
+
+// mayStillStart reports whether the order to start a rank may be on its way, or wait in a frozen
+// agent whose lease is valid. Then a restart waits until the host has accepted a later order, or is
+// lost. Otherwise the rank could run there after its next attempt has run elsewhere.
+func (s *State) mayStillStart(w *world, p *record) bool {
+	return s.follows(version2) && p.order != 0 && s.hostRecord(s.hostOf(w, p.rank)).isAlive()
 }
 
 // stopThroughHost orders the host of a target to stop it. Without a host the target counts as done.
