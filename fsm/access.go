@@ -242,7 +242,7 @@ func (s *State) applyInvite(q *musterv1.InviteRequest) *musterv1.Outcome {
 // isRenewedBy reports whether a request changes an identity, which may be nil, instead of replacing
 // it. A new lifetime also saves a host that has expired by the calendar and still has its session.
 func (s *State) isRenewedBy(rec *musterv1.AccessRecord, q *musterv1.InviteRequest) bool {
-	return s.isValid(rec) || s.lasts(rec) && rec.Grant.Role == roleHost && q.TtlNs != 0
+	return s.isValid(rec) || s.lasts(rec) && q.TtlNs != 0 && rec.Grant.Role == roleHost && q.Grant.Role == roleHost
 }
 
 // updateGroup gives the members of a group its grant and its lifetime.

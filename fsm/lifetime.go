@@ -63,6 +63,9 @@ func (s *State) isValid(rec *musterv1.AccessRecord) bool { return s.lasts(rec) &
 // AccessExpires reports whether an identity may still expire, so that the clocks must advance.
 func (s *State) AccessExpires() bool { return s.access.lastExpiryNs > s.core.ClockNs }
 
+// WallMs returns the wall clock of the last entry, in Unix milliseconds.
+func (s *State) WallMs() int64 { return s.core.WallMs }
+
 // refuseOverdue shows how long ago a date has passed, from which a reader can tell a wrong clock.
 // The refusal is not final, so agents and members keep trying.
 func (s *State) refuseOverdue(rec *musterv1.AccessRecord) *musterv1.Refusal {

@@ -243,11 +243,11 @@ func (l *leadership) propose(commands []*musterv1.Command) {
 }
 
 // tick requests a Tick if the log has been idle for tickInterval while deadlines depend on the
-// clock.
+// clock, or while the state has the date of a wall clock that was ahead.
 func (l *leadership) tick() {
 	needed := l.timers.Len() > 0
 	if !needed {
-		l.state.Read(func(s *fsm.State) { needed = s.AccessExpires() })
+		l.state.Read(func(s *fsm.State) { needed = s.AccessExpires() || s.WallMs() > l.now().UnixMilli() })
 	}
 	if !needed {
 		return

@@ -13,15 +13,15 @@ import (
 )
 
 // wallClockReaders are the files that may convert a time to a date or back. They show dates to
-// people, write those of certificates, read those of files, or choose the first number of an empty
-// cluster.
+// people, write those of certificates and entries, read those of files, or choose the first number
+// of an empty cluster.
 var wallClockReaders = []string{
 	"transport/server/alarms.go", "cmd/muster/node/jobs.go",
 	"cmd/bench/starts.go", "cmd/muster/cluster_members.go", "cmd/muster/node/members.go", "cmd/muster/server_recover.go",
 	"cmd/muster/node/saves/directory.go", "transport/server/services.go",
 	"cmd/muster/hostagent/recent.go", "cmd/muster/hostagent/tempdir.go", "cmd/muster/logs.go",
 	"cmd/muster/keeper/times.go", "cmd/muster/hostagent/excerpt.go", "system/output/hosts.go", "transport/client/output.go",
-	"system/seal.go", "system/restore.go", "cmd/muster/node/node.go", "raftnode/raftnodetest/cluster.go",
+	"system/leadership.go", "system/seal.go", "system/restore.go", "cmd/muster/node/node.go", "raftnode/raftnodetest/cluster.go",
 	"cmd/muster/format.go", "cmd/muster/access.go", "cmd/muster/node/web.go", "transport/server/access.go", "transport/tlsconf/secret.go",
 }
 

@@ -1,6 +1,7 @@
 package clustertest
 
 import (
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -51,6 +52,30 @@ func TestLifetime_LeaderWithAWrongClock(t *testing.T) {
 		require.NoError(t, a.Member.Err())
 		require.NotContains(t, alarmsOf(c.Leader()), "gpu")
 		c.RequireConverged()
+	})
+}
+
+// TestLifetime_IdleClusterLearnsTheRightDate: no request has to correct the date of a wrong clock.
+func TestLifetime_IdleClusterLearnsTheRightDate(t *testing.T) {
+	var ahead atomic.Int64
+	OneNode(t, func(cfg *node.Config) {
+		cfg.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+	}, func(t *testing.T, c *Cluster) {
+		invitation := c.Invite(&musterv1.InviteRequest{Name: "ann", Grant: &musterv1.Grant{Role: Reader}})
+		ahead.Store(int64(48 * time.Hour))
+		c.Invite(&musterv1.InviteRequest{Name: "bob", Grant: &musterv1.Grant{Role: Reader}})
+		ahead.Store(0)
+		time.Sleep(time.Second)
+		c.Take(invitation)
+	})
+}
+
+// TestLifetime_AlarmKeepsTheTeam: without it, the command could make an identity for all teams.
+func TestLifetime_AlarmKeepsTheTeam(t *testing.T) {
+	OneNode(t, nil, func(t *testing.T, c *Cluster) {
+		grant := &musterv1.Grant{Role: HostRole, Team: "vision"}
+		NewAgent().JoinAs(t, c, "a", c.Take(c.Invite(&musterv1.InviteRequest{Name: "gpu", Grant: grant, TtlNs: int64(time.Hour)})))
+		require.Contains(t, alarmsOf(c.Leader()), "'muster access add gpu --role host --ttl 720h --team vision'")
 	})
 }
 

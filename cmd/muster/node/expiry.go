@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
 	"muster/transport/server"
 )
 
@@ -38,7 +39,13 @@ func (n *Node) expiryAlarms() (texts []string) {
 // renewal describes how an operator prolongs an identity.
 func renewal(e *fsm.ExpiringHosts) string {
 	rec := e.Invited
+	if e.Left <= 0 && rec.Grant.Role != musterv1.Grant_ROLE_HOST { // a new lifetime would not revive its token
+		return "give its agents an identity with the role host"
+	}
 	command := fmt.Sprintf("muster access add %s --role %s --ttl 720h", rec.Name, fsm.RoleName(rec.Grant.Role))
+	if rec.Grant.Team != "" {
+		command += " --team " + rec.Grant.Team
+	}
 	if uses := rec.Invitation.GetUses(); uses > 1 {
 		command += fmt.Sprintf(" --uses %d", uses)
 	}
