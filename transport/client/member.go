@@ -294,7 +294,8 @@ func (m *Member) rejoin(expired bool) error {
 		return nil
 	}
 	if Unrecognized(err) {
-		return nil // sessions retry until a leader has the credential
+		// Sessions retry until a leader has the credential. Their hellos may still reach the log.
+		return sleep(m.ctx, jitter(longestLongPause))
 	}
 	if err != nil {
 		return fmt.Errorf("joining again: %w", err)

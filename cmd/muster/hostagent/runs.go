@@ -248,7 +248,8 @@ func (a *Agent) watch(rank *client.Rank, program *keeper.Program) {
 
 // postpone returns a run to the client, since its keeper was too late to start the program.
 func (a *Agent) postpone(one *run) {
-	a.logOf(one.rank).Warn("the lease of this host ended before the rank was started; it starts only if the cluster still wants it")
+	a.logOf(one.rank).Warn("the rank was not started within a lease, and starts only if the cluster still wants it; " +
+		"if that repeats, check the file system of its program")
 	one.program.Close() // the next keeper needs its directory
 	a.mu.Lock()
 	delete(a.runs, one.rank.Number)

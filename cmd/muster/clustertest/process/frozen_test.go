@@ -87,7 +87,7 @@ func awaitAccepted(c *Cluster, state hostDir) {
 // TestFrozen_Keeper: a keeper has its order, and wakes after the lease under which it got that.
 func TestFrozen_Keeper(t *testing.T) {
 	t.Parallel()
-	const postponed = "the lease of this host ended before the rank was started"
+	const postponed = "the rank was not started within a lease"
 	t.Run("the world has ended", func(t *testing.T) {
 		t.Parallel()
 		c := OneServer(t)
