@@ -162,7 +162,7 @@ generate: regenerate ## generate the Go files below proto/ and the Python API fr
 	cp $(GENERATED)/api.* $(PYTHON_PACKAGE)
 
 check-generate: regenerate ## check that the generated files are up to date
-	@diff -ru --exclude='*.proto' --exclude=buf.yaml proto $(GENERATED)/proto || \
+	@diff -ru --exclude='*.proto' proto/muster $(GENERATED)/proto/muster || \
 		{ echo "proto/ (-) differs from what its .proto files make (+); run make generate"; exit 1; }
 	@for file in api.binpb api.pyi; do cmp $(PYTHON_PACKAGE)/$$file $(GENERATED)/$$file || \
 		{ echo "the Python API differs from what the .proto files make; run make generate"; exit 1; }; done
