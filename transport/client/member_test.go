@@ -3,6 +3,7 @@ package client
 import (
 	"bytes"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -281,6 +282,35 @@ func TestMember_VerdictsThatEnd(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestMember_RejoinWithAnOverdueCredential: the leader still writes each of its hellos to the log,
+// so the member keeps trying, but rarely.
+func TestMember_RejoinWithAnOverdueCredential(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, hellos := newFakes(t, "n1"), atomic.Int64{}
+		n1 := f.nodes["n1"]
+		n1.join = func(req *musterv1.JoinRequest) (*musterv1.JoinResponse, error) {
+			if len(n1.joinsSeen()) > 1 {
+				return nil, rpcstatus.New(musterv1.Reason_REASON_UNKNOWN_CALLER, "the access of gpu has expired")
+			}
+			return joined(req, 501), nil
+		}
+		f.lead("n1", 100, 2, "n1")
+		n1.session = func(s *fakeSession) error {
+			return s.serve(100, 2, func(message *musterv1.SessionRequest) error {
+				if message.GetHello() == nil {
+					return nil
+				}
+				hellos.Add(1)
+				return s.verdict(me(501), musterv1.Verdict_KIND_EXPIRED, 0)
+			})
+		}
+		m := joinW(t, f.client(t, "n1"), MemberConfig{})
+		time.Sleep(time.Minute)
+		require.NoError(t, m.Err())
+		require.InDelta(t, 30, hellos.Load(), 20)
+	})
 }
 
 // If another machine holds the rank of an expired member, the member ends with that refusal.
