@@ -204,6 +204,9 @@ func (s *State) hostReturned(h *host, earlier *record) {
 // accepted get a new incarnation, because the agent may have acted on them.
 func (s *State) hostRestarted(h *host) {
 	s.endRanksOf(h, "its host was restarted", s.unassign)
+	if s.follows(version2) {
+		s.hostTargetsDone(h, false) // those of mayStillStart: the new agent never had their orders
+	}
 	for _, p := range h.places {
 		s.scheduleSpawns(s.worlds[p.World])
 	}
