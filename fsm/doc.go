@@ -26,35 +26,35 @@
 // # Where to find a rule
 //
 //	apply.go                          which function applies which command
-//	join.go, claim.go, detached.go    who becomes a member, and who leaves
-//	authorize.go, rights.go           which caller may make which request, and what it sees
-//	access.go, security.go, share.go  identities, the secret in use, and what teams may hold
-//	lifetime.go                       when identities, invitations and sessions of browsers expire
-//	credentials.go                    who may speak for a member
-//	pool.go, scheduler.go             what room the hosts have, which worlds wait for it, and who gets it
-//	features.go                       what worlds need of the agents of their hosts
-//	cohort.go                         hosts that are alike, so that rules need not visit each
-//	placement.go                      places on hosts, and the orders to start their ranks
-//	master.go                         where the processes of a world meet
-//	host.go, held.go                  hosts that join, return and leave; what they report about ranks
-//	cordon.go                         hosts that are cordoned or drained, by an operator or after failures
-//	report.go, expire.go, brake.go    leases, failed actors, and what happens to members that are silent
-//	exit.go, cause.go                 how a process ended, and the first cause of a world's trouble
-//	world.go, settle.go, ended.go     how worlds are created, change their status, end and are forgotten
-//	outcomes.go, part.go, again.go    what an ended world keeps of its ranks, and how it runs again
-//	episode.go, attempt.go            what follows when ranks fail or hosts are lost, and how ranks start again
-//	progress.go, straggler.go         how far programs have come, and which ranks have stalled or are slow
-//	restart.go, stop.go, phase.go     restarts on request, stop operations, the stop and start of the system
-//	pending.go, timers.go, due.go     orders that were not accepted, and deadlines
+//	member_join.go, member_claim.go, member_detached.go    who becomes a member, and who leaves
+//	access_authorize.go, access_rights.go           which caller may make which request, and what it sees
+//	access_identities.go, access_security.go, access_share.go  identities, the secret in use, and what teams may hold
+//	access_lifetime.go                       when identities, invitations and sessions of browsers expire
+//	access_credentials.go                    who may speak for a member
+//	host_pool.go, host_scheduler.go             what room the hosts have, which worlds wait for it, and who gets it
+//	host_features.go                       what worlds need of the agents of their hosts
+//	host_cohort.go                         hosts that are alike, so that rules need not visit each
+//	host_placement.go                      places on hosts, and the orders to start their ranks
+//	world_master.go                         where the processes of a world meet
+//	host_join.go, host_held.go                  hosts that join, return and leave; what they report about ranks
+//	host_cordon.go                         hosts that are cordoned or drained, by an operator or after failures
+//	member_report.go, member_expire.go, member_brake.go    leases, failed actors, and what happens to members that are silent
+//	member_exit.go, recovery_cause.go                 how a process ended, and the first cause of a world's trouble
+//	world.go, world_settle.go, world_ended.go     how worlds are created, change their status, end and are forgotten
+//	world_outcomes.go, world_outcomes_part.go, world_again.go    what an ended world keeps of its ranks, and how it runs again
+//	recovery_episode.go, recovery_attempt.go            what follows when ranks fail or hosts are lost, and how ranks start again
+//	member_progress.go, query_straggler.go         how far programs have come, and which ranks have stalled or are slow
+//	recovery_restart.go, world_stop.go, phase.go     restarts on request, stop operations, the stop and start of the system
+//	member_orders.go, timers.go, timers_due.go     orders that were not accepted, and deadlines
 //	settings.go, requests.go          settings, and requests that must not be applied twice
-//	view.go, roll.go, hosts.go        what operators read
-//	output.go                         which host has the output of a run
-//	explain.go, waiting.go            why something happens, or does not
-//	events.go, gather.go, notify.go   the histories of worlds and of the cluster, and who gets the events
-//	snapshot.go, load.go, restore.go  how a state is saved, loaded and replaced
-//	check*.go, digest.go              whether a state is consistent, and equal to those of other nodes
+//	query_view.go, query_roll.go, query_hosts.go        what operators read
+//	query_output.go                         which host has the output of a run
+//	query_explain.go, query_waiting.go            why something happens, or does not
+//	events.go, events_gather.go, events_notify.go   the histories of worlds and of the cluster, and who gets the events
+//	persist_snapshot.go, persist_load.go, persist_restore.go  how a state is saved, loaded and replaced
+//	check*.go, persist_digest.go              whether a state is consistent, and equal to those of other nodes
 //
-// Records of members are encoded by hand, in wire.go. With protobuf messages, joins take 13 % more
+// Records of members are encoded by hand, in persist_wire.go. With protobuf messages, joins take 13 % more
 // processor time (muster bench joins).
 //
 // # Concurrency
@@ -73,9 +73,9 @@
 //     counts and the digest up to date. They also note which worlds have changed. When the command
 //     is over, those get their status or end. Call settle before you return a status or the
 //     state's number.
-//  4. Store a new fact in a record of snapshot.proto. Write it in snapshot.go, read it in load.go,
-//     bound it in bounds.go and check it in check.go. Facts about members are fields of record
-//     (record.go, wire.go).
+//  4. Store a new fact in a record of snapshot.proto. Write it in persist_snapshot.go, read it in persist_load.go,
+//     bound it in bounds.go and check it in persist_check.go. Facts about members are fields of record
+//     (member_record.go, persist_wire.go).
 //  5. Let the generator in generate_test.go draw the command, and test it in a script in testdata.
 //
 // # How to change a rule

@@ -75,7 +75,7 @@ type world struct {
 	supervised uint32
 	unhealthy  btree.Set[uint32] // by rank
 
-	// Set while a command is applied, see settle.go.
+	// Set while a command is applied, see world_settle.go.
 	touched bool
 	reason  string
 
@@ -84,7 +84,7 @@ type world struct {
 
 func newWorld() *world { return &world{} }
 
-// stop is a stop operation, see stop.go.
+// stop is a stop operation, see world_stop.go.
 type stop struct {
 	rec     *musterv1.StopRecord
 	targets []*musterv1.StopTarget
@@ -139,7 +139,7 @@ type State struct {
 	unhealthy  uint32   // number of supervised members that are not healthy
 	shared     interner // strings in their records
 
-	pending      map[id.Seat][]pendingOrder // derived: due orders by addressee, ascending, see pending.go
+	pending      map[id.Seat][]pendingOrder // derived: due orders by addressee, ascending, see member_orders.go
 	pendingCount int                        // how many those are
 
 	entry entryContext

@@ -8,7 +8,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// These rules decide which waiting world gets which hosts. placement.go then starts its ranks
+// These rules decide which waiting world gets which hosts. host_placement.go then starts its ranks
 // there.
 
 // maxSearched bounds the cohorts that one pass over the waiting worlds visits in vain. That happens
