@@ -1,0 +1,94 @@
+package fsm
+
+import (
+	"google.golang.org/protobuf/proto"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// newCause returns a cause that lies in no rank.
+func (s *State) newCause(fault musterv1.Cause_Fault, text string) *musterv1.Cause {
+	return &musterv1.Cause{Text: clip(text), Fault: fault, AtNs: s.core.ClockNs, AtUnixMs: s.entry.wallMs, Number: s.core.Number}
+}
+
+// blame replaces the first cause of w's trouble.
+func (s *State) blame(w *world, cause *musterv1.Cause) {
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.FirstCause = cause })
+}
+
+// blameHost corrects the cause of w's trouble: a host is lost that was silent before the trouble
+// began. Programs elsewhere then failed because they had lost their connection. It may save a world
+// that would have ended.
+func (s *State) blameHost(w *world, h *host, text string) {
+	c := w.rec.FirstCause
+	if c == nil || c.Fault != musterv1.Cause_FAULT_UNSPECIFIED || c.AtNs < s.lastReport.at(h.slot) {
+		return
+	}
+	s.correctCause(w, h, &musterv1.Cause{Rank: s.firstRankOn(w, h), Machine: h.name, Text: clip(text), Fault: musterv1.Cause_FAULT_HOST})
+}
+
+// blameKilled corrects the cause of w's trouble: a rank was killed, and not because the episode
+// asked it to end. Programs elsewhere then failed because they had lost their connection, and only
+// their hosts were faster to report it.
+func (s *State) blameKilled(w *world, rec *record, exit *musterv1.Exit, text string) {
+	c, h := w.rec.FirstCause, s.hostOf(w, rec.rank)
+	op, i := s.openTarget(w, rec.ref())
+	if h == nil || op == nil || !wasKilled(exit) || w.rec.Restarting == musterv1.RestartPolicy_RANKS_FAILED ||
+		c.GetFault() != musterv1.Cause_FAULT_UNSPECIFIED || c.GetExit().GetCode() == 0 || wasKilled(c.Exit) {
+		return
+	}
+	const killed = 128 + 9
+	if t := op.targets[i]; t.Accepted && (exitCode(exit) != killed || s.core.ClockNs >= t.DueNs+s.procTimeout(op.rec.ProcTimeoutNs, w)) {
+		return // it crashed while it ended, or its host killed it because it did not
+	}
+	s.correctCause(w, h, &musterv1.Cause{Rank: rec.rank, Machine: rec.machine(), Exit: exit, Text: clip(text)})
+}
+
+// wasKilled reports whether a program was ended by a signal that no lost connection leads to.
+func wasKilled(exit *musterv1.Exit) bool {
+	switch signalNames[max(exitCode(exit), 128)-128] {
+	case "SIGKILL", "SIGSEGV", "SIGBUS", "SIGILL", "SIGFPE":
+		return true
+	}
+	return false
+}
+
+// correctCause replaces the first cause of w's trouble by another one, which lies on host h. It
+// decides anew how w goes on, unless somebody has asked for its end.
+func (s *State) correctCause(w *world, h *host, cause *musterv1.Cause) {
+	c := w.rec.FirstCause
+	follows := w.rec.Stop != 0 && !w.rec.EndAsked && (w.rec.End == nil || proto.Equal(w.rec.End, s.judge(w)))
+	if other := s.hostOf(w, c.Rank); other != nil && other != h {
+		s.withdrawFailure(other, w, c.AtNs)
+	}
+	s.noteFailure(h, w, cause.Text)
+	cause.AtNs, cause.AtUnixMs, cause.Number = c.AtNs, c.AtUnixMs, c.Number
+	s.blame(w, cause)
+	if !follows {
+		return
+	}
+	end := s.judge(w)
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		if rec.End = end; end != nil {
+			rec.Restarting = musterv1.RestartPolicy_RANKS_UNSPECIFIED
+		} else if rec.Restarting == musterv1.RestartPolicy_RANKS_UNSPECIFIED {
+			rec.Restarting = musterv1.RestartPolicy_RANKS_ALL
+		}
+	})
+	status := musterv1.Status_STATUS_STOPPING
+	if end == nil {
+		status = musterv1.Status_STATUS_RESTARTING
+	}
+	s.setCondition(w, status, cause.Text)
+}
+
+// firstRankOn returns the first rank of w on a host.
+func (s *State) firstRankOn(w *world, h *host) uint32 {
+	for _, p := range h.places {
+		if p.World == w.rec.World {
+			from, _ := ranksOf(w.rec.Spec, p.Place)
+			return from
+		}
+	}
+	return 0
+}

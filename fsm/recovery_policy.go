@@ -1,0 +1,73 @@
+package fsm
+
+import (
+	"fmt"
+	"slices"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// ranksToRenew returns which ranks of w start again by its policy. All do if rank 0 needs another
+// host, since they must meet there.
+func (s *State) ranksToRenew(w *world) musterv1.RestartPolicy_Ranks {
+	h := s.hostOf(w, 0)
+	if h == nil || !s.hostRecord(h).isAlive() || h.isDraining() || s.masterMoved(w) {
+		return musterv1.RestartPolicy_RANKS_ALL
+	}
+	return w.rec.Spec.GetRestart().GetRanks()
+}
+
+// mustMove reports whether a rank must end although the others go on: it is stalled or silent, or
+// its host is drained.
+func (s *State) mustMove(w *world, rank uint32) bool {
+	c := w.rec.FirstCause
+	return s.hostOf(w, rank).isDraining() || c.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED && c.GetMachine() != "" && c.GetRank() == rank
+}
+
+// judge returns how w ends after its first cause; nil if it starts again.
+func (s *State) judge(w *world) *musterv1.Condition {
+	policy, cause := w.rec.Spec.GetRestart(), w.rec.FirstCause
+	text := cause.GetText()
+	switch code := exitCode(cause.GetExit()); {
+	case policy == nil:
+	case cause.GetFault() != musterv1.Cause_FAULT_UNSPECIFIED:
+		return nil
+	case w.rec.Attempt == 1 && (code == 126 || code == 127):
+	case slices.Contains(policy.GiveUpOn, code):
+		text = fmt.Sprintf("exit code %d ends it: %s", code, text)
+	case w.restartsUsed() < policy.MaxRestarts:
+		return nil
+	case policy.MaxRestarts > 0:
+		text = fmt.Sprintf("gave up after %s: %s", plural(policy.MaxRestarts, "restart"), s.printCauses(w))
+	}
+	return &musterv1.Condition{Status: musterv1.Status_STATUS_FAILED, Reason: clip(text)}
+}
+
+// exitCode returns the exit code as a shell has it: 128 plus the signal that ended a program.
+func exitCode(exit *musterv1.Exit) uint32 {
+	if exit.GetSignal() != 0 {
+		return 128 + exit.Signal
+	}
+	return exit.GetCode()
+}
+
+// restartsUsed returns the restarts that count. None does after an attempt that has gone further
+// than those before.
+func (w *world) restartsUsed() uint32 {
+	if w.rec.Step > w.rec.EarlierStep {
+		return 0
+	}
+	return w.rec.Restarts
+}
+
+// printCauses returns the cause that a world gives up for, and whether the earlier ones were the
+// same.
+func (s *State) printCauses(w *world) string {
+	first := w.rec.FirstCause
+	for _, c := range w.rec.EarlierCauses {
+		if c.Fault == musterv1.Cause_FAULT_UNSPECIFIED && c.Text != first.Text {
+			return "the last attempt ended because " + first.Text
+		}
+	}
+	return "each attempt ended because " + first.Text
+}

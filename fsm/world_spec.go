@@ -1,0 +1,99 @@
+package fsm
+
+import (
+	"google.golang.org/protobuf/proto"
+
+	"muster/fsm/id"
+	musterv1 "muster/proto/muster/v1"
+)
+
+const (
+	maxGiveUpOn  = 256 // exit codes
+	maxPhases    = 16
+	maxPhaseName = 64 // bytes
+)
+
+// wanted returns how many processes a spec asks for. definite is false if the world is open or has
+// not been created yet.
+func wanted(spec *musterv1.WorldSpec) (n uint32, definite bool) {
+	if spec == nil || spec.GetShape().GetOpen() {
+		return 0, false
+	}
+	n = 1
+	for _, d := range spec.GetShape().GetDims() {
+		n *= d
+	}
+	return n, true
+}
+
+// checkSpec refuses a spec that no world can have.
+func (s *State) checkSpec(spec *musterv1.WorldSpec) *musterv1.Outcome {
+	if name := spec.GetWorld(); !fitsWorldName(name) {
+		return refuseField(musterv1.Reason_REASON_INVALID, "spec.world", "%d bytes: must be 1 to %d", len(name), MaxName)
+	}
+	if err := ValidateShape(spec.GetShape()); err != nil {
+		return refuseField(musterv1.Reason_REASON_INVALID, "spec.shape", "%v", err)
+	}
+	if err := ValidateTimeouts(resolve(spec.GetTimeouts(), s.core.Settings.GetTimeouts()), s.core.Settings.GetGraceNs()); err != nil {
+		return refuseField(musterv1.Reason_REASON_INVALID, "spec.timeouts", "%v", err)
+	}
+	if len(spec.GetOn()) > id.MaxLabels || !fitLabels(spec.GetOn()) || len(spec.GetSame()) > MaxName {
+		return refuseField(musterv1.Reason_REASON_INVALID, "spec.on", "too many labels, or too long: at most %d of %d bytes", id.MaxLabels, id.MaxLabelBytes)
+	}
+	if err := ValidateFeatures(spec.GetNeeds()); err != nil {
+		return refuseField(musterv1.Reason_REASON_INVALID, "spec.needs", "%v", err)
+	}
+	if err := ValidateReceiver(spec.GetNotify()); err != nil {
+		return refuseField(musterv1.Reason_REASON_INVALID, "spec.notify", "%v", err)
+	}
+	if out := checkRestartPolicy(spec); out != nil {
+		return out
+	}
+	if spec.GetExec() != nil {
+		return checkProcsPerHost(spec)
+	}
+	return nil
+}
+
+// checkRestartPolicy refuses restarts that cannot happen.
+func checkRestartPolicy(spec *musterv1.WorldSpec) *musterv1.Outcome {
+	policy, hang := spec.GetRestart(), spec.GetHang()
+	isTimeout := func(ns int64) bool { return ns >= 0 && ns <= maxTimeout }
+	switch {
+	case (policy != nil || hang != nil || spec.ReplaceAfterNs != nil || spec.GetFinishWithinNs() != 0) && (spec.GetExec() == nil || spec.GetOnFailure() == musterv1.FailurePolicy_FAILURE_POLICY_KEEP):
+		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "spec.restart", "only a world with a program can be restarted, and none that keeps its other ranks when one fails")
+	case policy != nil && (policy.Ranks == 0 || policy.Ranks > musterv1.RestartPolicy_RANKS_FAILED || !isTimeout(policy.PauseNs) ||
+		!isTimeout(policy.MaxPauseNs) || policy.PauseNs > policy.MaxPauseNs || len(policy.GiveUpOn) > maxGiveUpOn):
+		return refuseField(musterv1.Reason_REASON_INVALID, "spec.restart", "ranks %v, pauses of %v to %v, %d exit codes: the first pause must not exceed the greatest, and that not %v",
+			policy.Ranks, nanoseconds(policy.PauseNs), nanoseconds(policy.MaxPauseNs), len(policy.GiveUpOn), nanoseconds(maxTimeout))
+	case !isTimeout(spec.GetReplaceAfterNs()):
+		return refuseField(musterv1.Reason_REASON_INVALID, "spec.replace_after_ns", "%v: must be 0 to %v", nanoseconds(spec.GetReplaceAfterNs()), nanoseconds(maxTimeout))
+	case !isTimeout(spec.GetFinishWithinNs()):
+		return refuseField(musterv1.Reason_REASON_INVALID, "spec.finish_within_ns", "%v: must be 0 to %v", nanoseconds(spec.GetFinishWithinNs()), nanoseconds(maxTimeout))
+	case hang != nil && (hang.AfterNs < -1 || hang.AfterNs > maxTimeout || len(hang.Phases) > maxPhases):
+		return refuseField(musterv1.Reason_REASON_INVALID, "spec.hang", "%v, %d phases: at most %v and %d", nanoseconds(hang.AfterNs), len(hang.Phases), nanoseconds(maxTimeout), maxPhases)
+	}
+	for _, p := range hang.GetPhases() {
+		if p.GetPhase() == "" || len(p.Phase) > maxPhaseName || !isTimeout(p.AfterNs) {
+			return refuseField(musterv1.Reason_REASON_INVALID, "spec.hang.phases", "phase %.80q may take %v: at most %v, and %d bytes for its name",
+				p.GetPhase(), nanoseconds(p.GetAfterNs()), nanoseconds(maxTimeout), maxPhaseName)
+		}
+	}
+	return nil
+}
+
+// specDiffers returns the name of the first field that differs; empty if none does.
+func specDiffers(have, want *musterv1.WorldSpec) string {
+	if proto.Equal(have, want) {
+		return ""
+	}
+	a, b := have.ProtoReflect(), want.ProtoReflect()
+	fields := a.Descriptor().Fields()
+	for i := range fields.Len() {
+		f := fields.Get(i)
+		if a.Has(f) != b.Has(f) || !a.Get(f).Equal(b.Get(f)) {
+			return string(f.Name())
+		}
+	}
+	return "spec"
+}
