@@ -38,7 +38,7 @@ PYTHON_PACKAGE := deploy/python/muster
 # The Python of "make wheel". It needs setuptools and wheel.
 PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 
-# These tests of clustertest and system need much data or many connections. Only "make test-long" runs them with the race detector.
+# These tests of e2e/sim and system need much data or many connections. Only "make test-long" runs them with the race detector.
 BULK := ^Test(Attacks|Greedy_(UnreadHellos|UnreadAnswers|UnfinishedRequests)|Explain_LargeWorld|View_LargePage|Forward_LargeAnswer
 BULK := $(BULK)|Collector_(PacksInParts|AllocatesNothingPerRank)|Restore_ChunksInFlight)$$
 
@@ -70,7 +70,7 @@ dist: build ## build the archives of a release for PLATFORMS in .build/dist, and
 # The keeper of a rank is a program of its own, since it takes less memory than muster. The binary contains the last one that was built, so
 # build it again before tests that start programs.
 keeper:
-	go build -tags alone -ldflags "-s -w" -o cmd/muster/keeper/binary/keeper ./cmd/muster/keeper/alone
+	go build -tags alone -ldflags "-s -w" -o cmd/internal/keeper/binary/keeper ./cmd/keeper
 
 # Muster has no unsafe pointers to check, and Raft's codec and the arithmetic of TLS share nothing. "make test-long" leaves none of these out.
 RACE := -race -gcflags=all=-d=checkptr=0 -gcflags=github.com/hashicorp/go-msgpack/...=-race=false -gcflags=crypto/internal/fips140/...=-race=false
@@ -115,27 +115,27 @@ test-bare: ## run test-guarded and test-install with only the tools that the REA
 # The longest packages come first.
 test-waiting: $(TESTRUN)
 	MUSTER_TEST_BINARY='$(CURDIR)/muster' $(TEST_RACE) -p $$(($$(nproc) + 1)) \
-		./cmd/muster/clustertest/process ./cmd/muster ./raftnode ./cmd/bench \
-		$$(go list ./... | grep -vx -e muster/fsm -e muster/cmd/lint -e muster/cmd/muster/clustertest) $(REPORT)
+		./cmd/internal/e2e/process ./cmd/internal/cli ./raftnode ./cmd/bench \
+		$$(go list ./... | grep -vx -e muster/fsm -e muster/cmd/lint -e muster/cmd/internal/e2e/sim) $(REPORT)
 
 # The state machine starts no goroutine and takes no lock, which lint checks. So its own tests need no race detector.
 test-plain: $(TESTRUN)
 	go test -vet=off -timeout 20m -run '$(BULK)' ./system $(REPORT)
-	GOGC=400 nice -n 5 go test -vet=off -timeout 20m ./cmd/muster/clustertest ./fsm ./cmd/lint $(REPORT)
+	GOGC=400 nice -n 5 go test -vet=off -timeout 20m ./cmd/internal/e2e/sim ./fsm ./cmd/lint $(REPORT)
 
 # Clusters in virtual time take six times as long with the race detector. They use one processor, so their tests run in two halves.
 test-race: keeper ## run the tests of whole clusters again, with the race detector, as CI does
 	@$(MAKE) --no-print-directory -j2 test-race-first test-race-second
 
 test-race-first:
-	$(TEST_RACE) -run '^Test[A-M]' ./cmd/muster/clustertest
+	$(TEST_RACE) -run '^Test[A-M]' ./cmd/internal/e2e/sim
 
 test-race-second:
-	$(TEST_RACE) -skip '^Test[A-M]|$(BULK)' ./cmd/muster/clustertest
+	$(TEST_RACE) -skip '^Test[A-M]|$(BULK)' ./cmd/internal/e2e/sim
 
 test-long: build $(TESTRUN) ## run all tests, also those that take minutes
 	$(call with_skips,test-long-run)
-	MUSTER_LONG=1 go test -count=1 -timeout 10m -run '^TestReconnectStorm_10000Sessions$$' ./cmd/muster/clustertest/process
+	MUSTER_LONG=1 go test -count=1 -timeout 10m -run '^TestReconnectStorm_10000Sessions$$' ./cmd/internal/e2e/process
 	@$(MAKE) --no-print-directory test-upgrade
 	MUSTER_LONG=1 $(MAKE) --no-print-directory test-browser
 
@@ -189,23 +189,23 @@ wheel: ## build the Python package in .build/dist
 
 .PHONY: check-console test-browser console-pictures
 check-console: $(BUF) $(NODE_TOOLS) ## check the types of the console against the API, and its copy of Preact; needs npm
-	cmp $(NODE_TOOLS)/preact/dist/preact.mjs cmd/muster/ui/static/preact.js
-	cmp $(NODE_TOOLS)/preact/LICENSE cmd/muster/ui/static/preact-license.txt
+	cmp $(NODE_TOOLS)/preact/dist/preact.mjs cmd/internal/console/static/preact.js
+	cmp $(NODE_TOOLS)/preact/LICENSE cmd/internal/console/static/preact-license.txt
 	$(BUF) generate proto --template .ci/tools/ui/buf.gen.yaml
 	$(NODE_TOOLS)/.bin/tsc --project .ci/tools/ui
 
 test-browser: build $(NODE_TOOLS) ## test the console in Chromium, and keep pictures in .build/console; needs npm
-	cd cmd/muster/ui/browser && go test -v -count=1 -parallel 3 -timeout 15m
+	cd cmd/internal/console/browser && go test -v -count=1 -parallel 3 -timeout 15m
 
-console-pictures: build ## make the pictures of deploy/docs/console.md again
-	cd cmd/muster/ui/browser && go test -count=1 -run '^TestPictures$$' -pictures $(CURDIR)/deploy/docs/console
+console-pictures: build ## make the pictures of deploy/docs/guides/console.md again
+	cd cmd/internal/console/browser && go test -count=1 -run '^TestPictures$$' -pictures $(CURDIR)/deploy/docs/guides/console
 
 demo: build ## show a job, a killed leader, a job that heals itself and a restore, with real processes: half a minute
-	go build -o .build/ ./deploy/demo ./deploy/wordcount ./deploy/member ./deploy/examples/train
+	go build -o .build/ ./cmd/demo ./deploy/wordcount ./deploy/member ./deploy/examples/train
 	.build/demo
 
 torture: ## run 160 programs on eight hosts while leaders and agents are killed all the time: two minutes
-	MUSTER_LONG=1 go test -vet=off -v -count=1 -timeout 10m -run '^TestTorture$$' ./cmd/muster/clustertest/process
+	MUSTER_LONG=1 go test -vet=off -v -count=1 -timeout 10m -run '^TestTorture$$' ./cmd/internal/e2e/process
 
 failover: benchmarks ## measure leader changes, and those of etcd: 10 minutes, or FAILOVER (100) percent of that
 	.build/bench failover -percent $(FAILOVER)

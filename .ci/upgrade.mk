@@ -12,7 +12,7 @@ EARLIER_TREE := $(call released_tree,$(EARLIER))
 
 test-upgrade: build $(OLD_TREE)/member $(EARLIER_TREE)/muster ## test upgrades from the releases, which it builds from the git history
 	MUSTER_LONG=1 MUSTER_TEST_BINARY='$(CURDIR)/muster' MUSTER_OLD_BINARY='$(OLD_TREE)/muster' MUSTER_EARLIER_BINARY='$(EARLIER_TREE)/muster' \
-		go test -vet=off -count=1 -run '^TestUpgrade_' ./cmd/muster/clustertest/process
+		go test -vet=off -count=1 -run '^TestUpgrade_' ./cmd/internal/e2e/process
 
 $(OLD_TREE)/member: $(OLD_TREE)/muster
 	cd '$(@D)' && go build -buildvcs=false -ldflags "-s -w" -o member ./deploy/member
@@ -23,10 +23,10 @@ $(CURDIR)/.build/released/%/muster:
 		echo "cannot build the release $*: this checkout lacks its commit; run 'git fetch --unshallow', or use a full clone" >&2; exit 1; }
 	rm -rf '$(@D)' && mkdir -p '$(@D)'
 	git archive '$*' | tar -x -C '$(@D)'
-	if [ -d '$(@D)/cmd/muster/keeper' ]; then $(MAKE) -C '$(@D)' keeper; fi
+	if grep -q '^keeper:' '$(@D)/Makefile' 2>/dev/null; then $(MAKE) -C '$(@D)' keeper; fi
 	cd '$(@D)' && go build -buildvcs=false -ldflags "-s -w -X main.version=old" -o muster ./cmd/muster
 
-ARCHIVES := cmd/muster/clustertest/process/testdata/formats
+ARCHIVES := cmd/internal/e2e/process/testdata/formats
 NEW_ARCHIVES = $(ARCHIVES)/$(RELEASE).tar.gz $(ARCHIVES)/agents/$(RELEASE).tar.gz
 NEW_CHECKSUMS = $(ARCHIVES)/$(RELEASE).sha256
 
@@ -36,6 +36,6 @@ formats: build ## keep the files that this binary stores as those of RELEASE, an
 	@for file in $(NEW_ARCHIVES) $(NEW_CHECKSUMS); do \
 		if [ -e $$file ]; then echo "$$file exists: the files of a release are never made again; give another RELEASE" >&2; exit 1; fi; \
 	done
-	MUSTER_TEST_BINARY='$(CURDIR)/muster' go test -vet=off -count=1 -run '^TestFormats_' ./cmd/muster/clustertest/process -release $(RELEASE) || \
+	MUSTER_TEST_BINARY='$(CURDIR)/muster' go test -vet=off -count=1 -run '^TestFormats_' ./cmd/internal/e2e/process -release $(RELEASE) || \
 		{ rm -f $(NEW_ARCHIVES); exit 1; }
 	sha256sum $(NEW_ARCHIVES) $$(find */ -path '*/testdata/golden/*' -type f | LC_ALL=C sort) >$(NEW_CHECKSUMS)

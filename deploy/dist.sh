@@ -11,7 +11,7 @@ mkdir -p "$out"
 rm -f "$out"/muster_*.tar.gz "$out/SHA256SUMS"
 
 # Each binary embeds the keeper of its own platform. The overlay leaves the one in the tree alone.
-echo "{\"Replace\": {\"cmd/muster/keeper/binary/keeper\": \"$work/keeper\"}}" >"$work/overlay.json"
+echo "{\"Replace\": {\"cmd/internal/keeper/binary/keeper\": \"$work/keeper\"}}" >"$work/overlay.json"
 
 for platform; do
 	export GOOS=${platform%/*} GOARCH=${platform#*/} CGO_ENABLED=0
@@ -21,7 +21,7 @@ for platform; do
 	: >"$work/keeper"
 	parts=(LICENSE README.md deploy/docs deploy/container deploy/kubernetes deploy/monitoring)
 	if [[ $GOOS == linux ]]; then
-		go build -tags alone -trimpath -ldflags "-s -w" -o "$work/keeper" ./cmd/muster/keeper/alone
+		go build -tags alone -trimpath -ldflags "-s -w" -o "$work/keeper" ./cmd/keeper
 		parts+=(deploy/systemd deploy/examples)
 	fi
 	go build -overlay "$work/overlay.json" -trimpath -ldflags "-s -w -X main.version=$version" -o "$dir/muster" ./cmd/muster

@@ -52,7 +52,7 @@ func TestMonitoring_DashboardQueriesParse(t *testing.T) {
 // node.
 func TestMonitoring_MetricsExist(t *testing.T) {
 	labels := map[string][]string{}
-	for _, row := range regexp.MustCompile("(?m)^\\| `(muster_\\w+)\\{?([\\w,]*)\\}?` \\| (\\w+)").FindAllStringSubmatch(read(t, "docs/metrics.md"), -1) {
+	for _, row := range regexp.MustCompile("(?m)^\\| `(muster_\\w+)\\{?([\\w,]*)\\}?` \\| (\\w+)").FindAllStringSubmatch(read(t, "docs/reference/metrics.md"), -1) {
 		if row[3] == "histogram" {
 			row[1] += "_bucket"
 		}

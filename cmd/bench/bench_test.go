@@ -8,12 +8,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/bench/cluster"
-	"muster/cmd/bench/failover"
-	"muster/cmd/bench/heal"
-	"muster/cmd/bench/load"
-	"muster/cmd/bench/members"
-	"muster/cmd/muster/clustertest/process"
+	"muster/cmd/internal/e2e/process"
+	"muster/cmd/internal/loadgen/cluster"
+	"muster/cmd/internal/loadgen/failover"
+	"muster/cmd/internal/loadgen/heal"
+	"muster/cmd/internal/loadgen/load"
+	"muster/cmd/internal/loadgen/members"
 	musterv1 "muster/proto/muster/v1"
 )
 

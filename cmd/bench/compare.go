@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"muster/cmd/bench/cluster"
-	"muster/cmd/bench/load"
-	"muster/cmd/bench/local"
-	"muster/cmd/bench/members"
+	"muster/cmd/internal/loadgen/cluster"
+	"muster/cmd/internal/loadgen/load"
+	"muster/cmd/internal/loadgen/local"
+	"muster/cmd/internal/loadgen/members"
 )
 
 // compareConfig is for the comparison of loads with etcd.

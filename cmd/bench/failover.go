@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"strings"
 
-	"muster/cmd/bench/failover"
-	"muster/cmd/bench/load"
+	"muster/cmd/internal/loadgen/failover"
+	"muster/cmd/internal/loadgen/load"
 )
 
 // trials are the leader changes of "make failover", with the goals for the client's pause.

@@ -13,10 +13,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"muster/cmd/bench/cluster"
-	"muster/cmd/bench/load"
-	"muster/cmd/bench/local"
-	"muster/cmd/bench/members"
+	"muster/cmd/internal/loadgen/cluster"
+	"muster/cmd/internal/loadgen/load"
+	"muster/cmd/internal/loadgen/local"
+	"muster/cmd/internal/loadgen/members"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 )

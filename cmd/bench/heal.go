@@ -8,8 +8,8 @@ import (
 	"os"
 	"strconv"
 
-	"muster/cmd/bench/heal"
-	"muster/cmd/bench/load"
+	"muster/cmd/internal/loadgen/heal"
+	"muster/cmd/internal/loadgen/load"
 )
 
 // healings are the failures of "make heal", with the goals in milliseconds.

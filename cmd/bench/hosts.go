@@ -11,10 +11,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"muster/cmd/bench/cluster"
-	"muster/cmd/bench/load"
-	"muster/cmd/bench/local"
-	"muster/cmd/bench/members"
+	"muster/cmd/internal/loadgen/cluster"
+	"muster/cmd/internal/loadgen/load"
+	"muster/cmd/internal/loadgen/local"
+	"muster/cmd/internal/loadgen/members"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )

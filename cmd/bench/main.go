@@ -1,6 +1,6 @@
 // Command bench measures Muster and compares it with etcd, on clusters that it starts on this
 // machine. "make bench", "make failover", "make heal", "make bench-hosts", "make bench-saves",
-// "make bench-scale" and "make soak" run it. The page deploy/docs/benchmarks.md explains the
+// "make bench-scale" and "make soak" run it. The page deploy/docs/reference/benchmarks.md explains the
 // figures.
 package main
 
@@ -15,9 +15,9 @@ import (
 	"slices"
 	"time"
 
-	"muster/cmd/bench/cluster"
-	"muster/cmd/bench/local"
-	"muster/cmd/bench/members"
+	"muster/cmd/internal/loadgen/cluster"
+	"muster/cmd/internal/loadgen/local"
+	"muster/cmd/internal/loadgen/members"
 )
 
 // The binaries that the Makefile builds, seen from the top of the tree.

@@ -11,10 +11,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"muster/cmd/bench/cluster"
-	"muster/cmd/bench/load"
-	"muster/cmd/bench/local"
-	"muster/cmd/bench/members"
+	"muster/cmd/internal/loadgen/cluster"
+	"muster/cmd/internal/loadgen/load"
+	"muster/cmd/internal/loadgen/local"
+	"muster/cmd/internal/loadgen/members"
+	"muster/cmd/testrun/scratch"
 )
 
 // savesConfig is for the measurement of scheduled saves and of a new server, with a large state.
@@ -135,7 +136,7 @@ func measureReplacement(ctx context.Context, c *cluster.Cluster, writes *load.Re
 	if err != nil {
 		return err
 	}
-	free, err := local.FreeAddresses(1)
+	free, err := scratch.FreeAddresses(1)
 	if err != nil {
 		return err
 	}

@@ -11,10 +11,10 @@ import (
 	"strings"
 	"time"
 
-	"muster/cmd/bench/cluster"
-	"muster/cmd/bench/load"
-	"muster/cmd/bench/local"
-	"muster/cmd/bench/members"
+	"muster/cmd/internal/loadgen/cluster"
+	"muster/cmd/internal/loadgen/load"
+	"muster/cmd/internal/loadgen/local"
+	"muster/cmd/internal/loadgen/members"
 )
 
 // scaleConfig is for the measurement of large fleets.

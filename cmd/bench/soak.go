@@ -7,9 +7,9 @@ import (
 	"os/exec"
 	"time"
 
-	"muster/cmd/bench/cluster"
-	"muster/cmd/bench/load"
-	"muster/cmd/bench/members"
+	"muster/cmd/internal/loadgen/cluster"
+	"muster/cmd/internal/loadgen/load"
+	"muster/cmd/internal/loadgen/members"
 )
 
 // soak loads a cluster fully, beside two processes that only compute. The leader must not change.

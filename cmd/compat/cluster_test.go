@@ -7,7 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/bench/local"
+	"muster/cmd/internal/loadgen/local"
+	"muster/cmd/testrun/scratch"
 )
 
 // A cluster has real servers on the loopback interface. Its user is their operator.
@@ -62,7 +63,7 @@ func (c *cluster) await(line string, more ...string) {
 }
 
 func freeAddresses(t *testing.T, n int) []string {
-	addresses, err := local.FreeAddresses(n)
+	addresses, err := scratch.FreeAddresses(n)
 	require.NoError(t, err)
 	return addresses
 }

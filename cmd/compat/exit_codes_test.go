@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/bench/local"
+	"muster/cmd/internal/loadgen/local"
 )
 
 // observeExitCodes brings about each case that has an exit code.

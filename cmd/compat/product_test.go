@@ -13,8 +13,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/bench/local"
-	"muster/cmd/muster/clustertest/process"
+	"muster/cmd/internal/e2e/process"
+	"muster/cmd/internal/loadgen/local"
 )
 
 // patience limits each wait. It is long, since the guards run beside other tests.

@@ -15,10 +15,16 @@ import (
 
 // formats has the archives of each release, and in RELEASE.sha256 the checksums of those and of the
 // golden files. "make formats" writes them.
-const formats = "cmd/muster/clustertest/process/testdata/formats"
+const formats = "cmd/internal/e2e/process/testdata/formats"
 
 // firstList is the checksum of the list of 72d4c91, so that no line can vanish with its file.
 const firstList = "3fba86d49b0cc052e8689ce05d18daea88e383c5aa6e54bcc35ec0ec21b685ec  " + formats + "/72d4c91.sha256\n"
+
+// moved maps the paths in the list of 72d4c91 to today's, since the list itself never changes.
+var moved = strings.NewReplacer(
+	"cmd/muster/clustertest/process/", "cmd/internal/e2e/process/",
+	"cmd/muster/testdata/", "cmd/internal/cli/testdata/",
+)
 
 // thawed returns the files of a list in the form of sha256sum that have changed or vanished.
 func thawed(tree fs.FS, list string) (files []string) {
@@ -39,7 +45,7 @@ func TestReleases_FilesAreFrozen(t *testing.T) {
 	for _, name := range lists {
 		list, err := fs.ReadFile(tree, name)
 		require.NoError(t, err)
-		frozen += string(list)
+		frozen += moved.Replace(string(list))
 	}
 	require.Empty(t, thawed(tree, frozen), "these files of a release have changed or vanished; restore them with git, and mend the code")
 	require.NoError(t, fs.WalkDir(tree, formats, func(name string, entry fs.DirEntry, err error) error {

@@ -145,8 +145,8 @@ func TestImports_Rules(t *testing.T) {
 		allowed       bool
 	}{
 		{"cmd/muster", "muster/raftnode", true},
-		{"cmd/muster/node", "github.com/any/thing", true},
-		{"deploy/demo", "muster/transport/client", true},
+		{"cmd/internal/node", "github.com/any/thing", true},
+		{"cmd/demo", "muster/transport/client", true},
 		{"proto/muster/v1", "google.golang.org/protobuf/proto", true},
 		{"proto/muster/v1", "google.golang.org/grpc", false},
 		{"proto/muster/v1", "muster/proto/muster/v1/musterv1grpc", false},

@@ -40,9 +40,6 @@ func textFiles(t *testing.T) map[string]string {
 }
 
 var (
-	// address matches the address of a page with a domain name. Some XML namespaces look the same.
-	address   = regexp.MustCompile(`https?:/` + `/(?:[A-Za-z0-9-]+\.)+[A-Za-z]{2,}[^\s"'<>)]*`)
-	namespace = regexp.MustCompile(`^http:/` + `/www\.w3\.org/`)
 	// upward matches a path that begins with "..".
 	upward = regexp.MustCompile(`(?:\.\./)+[A-Za-z0-9_][A-Za-z0-9_./-]*`)
 	// sections matches a reference to a numbered section. No page of this tree numbers its sections.
@@ -52,14 +49,9 @@ var (
 // placeholder is a path that readers of the SDK's page replace by their own.
 const placeholder = "../path/to/muster"
 
-// pointers lists the references of a file to texts outside the tree.
+// pointers lists the references of a file to unpublished texts outside the tree.
 func pointers(name, text string) []string {
 	var out []string
-	for _, found := range address.FindAllString(text, -1) {
-		if !namespace.MatchString(found) {
-			out = append(out, found)
-		}
-	}
 	for _, found := range upward.FindAllString(text, -1) {
 		if target := path.Join(path.Dir(name), found); strings.HasPrefix(target, "../") && found != placeholder {
 			out = append(out, found)
@@ -71,8 +63,8 @@ func pointers(name, text string) []string {
 // exempt reports whether a file is the license or generated.
 func exempt(name string) bool { return name == "LICENSE" || strings.HasSuffix(name, ".pb.go") }
 
-// TestTree_PointsAtNothingOutside: readers need nothing but the tree. It may name an issue of a
-// library, such as raft#697.
+// TestTree_PointsAtNothingOutside: no path leaves the tree. A file may give the address of a public
+// page, or name an issue of a library, such as raft#697.
 func TestTree_PointsAtNothingOutside(t *testing.T) {
 	files := textFiles(t)
 	for _, name := range []string{"README.md", "Makefile", ".ci/run", "proto/muster/v1/world.proto", "cmd/lint/outside_test.go"} {
@@ -92,15 +84,13 @@ func TestTree_PointsAtNothingOutside_Snippets(t *testing.T) {
 	scheme := "https:/" + "/"
 	up := ".." + "/"
 	for text, want := range map[string]string{
-		"see " + scheme + "example.org/page, and so on":                        "[" + scheme + "example.org/page,]",
-		`xmlns="http:/` + `/www.w3.org/2000/svg"`:                              "[]",
-		"http:/" + "/127.0.0.1:7380/metrics, http:/" + "/NODE-ADDRESS/metrics": "[]",
-		"http_requests and raft#697":                                           "[]",
-		"as " + up + "shared/notes.md says":                                    "[]",
-		"as " + up + up + "shared/notes.md says":                               "[" + up + up + "shared/notes.md]",
-		"filepath.Join(\"" + up + "..\")":                                      "[]",
-		"replace muster => " + placeholder:                                     "[]",
-		"as \u00a79 says":                                                      "[\u00a79]",
+		"see " + scheme + "example.org/page, and so on": "[]",
+		"http_requests and raft#697":                    "[]",
+		"as " + up + "shared/notes.md says":             "[]",
+		"as " + up + up + "shared/notes.md says":        "[" + up + up + "shared/notes.md]",
+		"filepath.Join(\"" + up + "..\")":               "[]",
+		"replace muster => " + placeholder:              "[]",
+		"as \u00a79 says":                               "[\u00a79]",
 	} {
 		require.Equal(t, want, fmt.Sprint(pointers("deploy/page.md", text)), text)
 	}

@@ -49,7 +49,7 @@ func misplaced(page, text string, files map[string]string) []string {
 
 func TestPages_FunctionsAreWhereTheySay(t *testing.T) {
 	files := textFiles(t)
-	const page = "deploy/docs/design.md"
+	const page = "deploy/docs/internals/design.md"
 	require.Greater(t, len(placed.FindAllString(files[page], -1)), 20, "the pattern misses functions")
 	require.Empty(t, misplaced(page, files[page], files))
 }

@@ -20,12 +20,12 @@ import (
 
 // promisesPage has a row for each promise. The last cell names its tests: package.TestName, with
 // the last part of the package's path, or the path of a script.
-const promisesPage = "deploy/docs/promises.md"
+const promisesPage = "deploy/docs/internals/promises.md"
 
 var quoted = regexp.MustCompile("`([^`]+)`")
 
 // scripts are the directories of scripts.
-var scripts = []string{"fsm/testdata", "cmd/muster/testdata/script"}
+var scripts = []string{"fsm/testdata", "cmd/internal/cli/testdata/script"}
 
 // evidence is the set of existing tests and scripts.
 type evidence struct {

@@ -36,4 +36,4 @@ completion zsh zsh/site-functions/_muster
 completion fish fish/vendor_completions.d/muster.fish
 
 [ ! -d /run/systemd/system ] || systemctl daemon-reload
-echo "Installed. The configuration is in /etc/muster; deploy/docs/operations.md has the next steps."
+echo "Installed. The configuration is in /etc/muster; deploy/docs/guides/install.md has the next steps."

@@ -1,4 +1,4 @@
-# Three empty machines for operations.md: containers that boot systemd from this machine's /usr.
+# Three empty machines for guides/install.md: containers that boot systemd from this machine's /usr.
 on() { podman exec --interactive --workdir /root "$@"; }
 logs() { for n in n1 n2 n3; do on $n journalctl --no-pager --lines 30; done; }
 
@@ -43,7 +43,7 @@ follow() {
 set_up() {
 	podman network create --internal --disable-dns --subnet 10.0.0.0/24 --gateway 10.0.0.254 machines
 	for n in n1 n2 n3; do boot $n; done
-	for i in $(seq "$(grep -c '^# On .*:$' deploy/docs/operations.md)"); do follow operations "$i"; done
+	for i in $(seq "$(grep -c '^# On .*:$' deploy/docs/guides/install.md)"); do follow guides/install "$i"; done
 }
 
 # shows MACHINE UNIT PROPERTY PATTERN

@@ -90,7 +90,7 @@ majority_lost() {
 	follow runbooks/majority-lost 1
 	prints 'The log ends in term [1-9]' follow runbooks/majority-lost 6 n1
 	follow runbooks/majority-lost 2
-	follow operations 1 n3
+	follow guides/install 1 n3
 	follow runbooks/majority-lost 3
 	for n in n2 n3; do sed -i "s/^node: .*/node: $n/; /^peers:/d; /^  - /d; s/^#join:/join:/" "$(config $n)"; done
 	follow runbooks/majority-lost 4
@@ -107,7 +107,7 @@ all_lost() {
 	on n1 muster state save newest.state
 	mv "$saves/../newest.state" "$saves/muster-19990101T000000Z-0123456789abcdef-$(date +%s%6N).state"
 	boot n3
-	follow operations 1 n3
+	follow guides/install 1 n3
 	follow runbooks/all-lost 1
 	follow runbooks/all-lost 2
 	cp "$LAB/machines/n1/var/lib/muster/secret" "$LAB/machines/n3/root"

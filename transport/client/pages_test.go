@@ -35,7 +35,7 @@ func TestPages_GoCodeBuilds(t *testing.T) {
 	require.NoError(t, err)
 	dir := t.TempDir()
 	programs := 0
-	for _, page := range []string{"README.md", "deploy/docs/sdk.md"} {
+	for _, page := range []string{"README.md", "deploy/docs/guides/go.md"} {
 		text, err := os.ReadFile(filepath.Join(root, page))
 		require.NoError(t, err)
 		for _, m := range goBlock.FindAllStringSubmatch(string(text), -1) {

@@ -15,7 +15,8 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.uber.org/zap"
 
-	"muster/cmd/bench/local"
+	"muster/cmd/internal/loadgen/local"
+	"muster/cmd/testrun/scratch"
 )
 
 // cluster is three etcd nodes, each of them this program in a process of its own.
@@ -31,7 +32,7 @@ type node struct {
 }
 
 func startCluster(ctx context.Context, g *local.Group) (*cluster, error) {
-	addresses, err := local.FreeAddresses(6)
+	addresses, err := scratch.FreeAddresses(6)
 	if err != nil {
 		return nil, err
 	}

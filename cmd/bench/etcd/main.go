@@ -19,8 +19,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"muster/cmd/bench/load"
-	"muster/cmd/bench/local"
+	"muster/cmd/internal/loadgen/load"
+	"muster/cmd/internal/loadgen/local"
 )
 
 const (

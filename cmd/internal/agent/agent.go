@@ -1,0 +1,417 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+const (
+	// Pauses between attempts to join.
+	firstPause   = time.Second
+	longestPause = 5 * time.Second
+	// holdTimeout is how long an agent waits for the name of a host that another agent still holds.
+	// The cluster frees it two seconds after the session of that agent has ended.
+	holdTimeout = 5 * time.Second
+	// leaveTimeout bounds reporting how programs have ended, and leaving the pool.
+	leaveTimeout = 3 * time.Second
+)
+
+// Output decides where the output of ranks goes.
+type Output interface {
+	// Open returns the log of a rank that is about to start, or the files that its program gets.
+	Open(order *musterv1.SpawnOrder) (log string, files *keeper.Files, err error)
+	// Started is called when the program of a rank runs. Until then, Open may be called again for it.
+	Started(rank uint32)
+	// LastLines are the last lines that the rank wrote. It is called when the rank has ended.
+	LastLines(order *musterv1.SpawnOrder) string
+	// Close is called when the ranks of a world have ended and no other one will start.
+	Close(world string)
+}
+
+// Config is what an agent is told.
+type Config struct {
+	Client *client.Client
+	// Insecure lets programs connect without TLS.
+	Insecure bool
+	// User is that of the programs; nil = the agent's. It needs a State with a directory.
+	User *User
+	// Offer is what the host offers, and the worlds that it is reserved for.
+	Offer *musterv1.HostSpec
+	// Hosts is the number of hosts of the only world that this one is reserved for; another one is
+	// surplus. 0 = it may be a spare.
+	Hosts int
+	// Exec replaces the program of the world; nil = the world's. It may be larger than a world takes.
+	Exec *musterv1.Exec
+	// Stay keeps the host in the pool when the worlds that it is reserved for have ended.
+	Stay bool
+	// Check is a shell command that must succeed before ranks are started; empty = none.
+	Check string
+	// Advertise is the host name or address at which other machines reach this one.
+	Advertise string
+	// Name of the host. With AnyName, a number is added to it if another host has the same.
+	Name     string
+	AnyName  bool
+	Labels   map[string]string
+	TakeOver bool
+	State    *StateDir
+	Ports    *Ports
+	// Output of the ranks. A log is rotated when it has LogBytes; 0 = never.
+	Output   Output
+	LogBytes int64
+	// Keep is how long programs run on without an agent.
+	Keep time.Duration
+	// OrphanTimeout ends what runs when no leader was reached for so long after the lease has ended; 0
+	// = as the cluster has it set, negative = never.
+	OrphanTimeout time.Duration
+	// Grace is how long programs have to end when the agent leaves; 0 = as long as their world gives
+	// them.
+	Grace  time.Duration
+	Logger hclog.Logger
+}
+
+// Agent is a host of the pool. It implements client.HostHandler.
+type Agent struct {
+	cfg     Config
+	log     hclog.Logger
+	orders  []*musterv1.Order // of the agent before it
+	adopted map[uint64]*keeper.Program
+	done    chan struct{} // closed when all worlds that the host is reserved for have ended
+	monitor monitor
+	keepers keeper.Starter
+	contact contactLog // only Run uses it
+
+	renaming sync.Mutex  // held while logs are set aside or opened
+	sending  sync.Mutex  // held while tails are sent
+	tailing  atomic.Bool // the goroutine of startTails runs
+
+	mu      sync.Mutex
+	runs    map[uint64]*run                 // by spawn order
+	tracked map[uint64]*tracked             // by spawn order
+	closed  bool                            // starts nothing more
+	ended   map[string]*musterv1.WorldEnded // worlds that the host was reserved for
+	again   bool                            // it has joined more than once
+	unsaved error                           // why a log is incomplete
+	owes    bool                            // the next agent must report how programs ended
+	checked map[generation]checked
+	running sync.WaitGroup
+}
+
+// New returns an agent that has taken over the programs of the agent before it. Run runs it.
+func New(cfg Config) (*Agent, error) {
+	a := &Agent{
+		cfg: cfg, log: cfg.Logger, adopted: map[uint64]*keeper.Program{}, done: make(chan struct{}), runs: map[uint64]*run{},
+		tracked: map[uint64]*tracked{}, contact: contactLog{log: cfg.Logger},
+		ended: map[string]*musterv1.WorldEnded{}, checked: map[generation]checked{}, monitor: monitor{worlds: map[generation]*hang{}},
+	}
+	orders, err := cfg.State.orders()
+	if err != nil {
+		return nil, err
+	}
+	for _, order := range orders {
+		program, err := keeper.Adopt(cfg.State.rankDir(order.GetId()), markOf(order.GetId(), cfg.State.Key()))
+		if err == nil {
+			a.adopted[order.GetId()] = program
+		}
+	}
+	a.orders = orders
+	return a, nil
+}
+
+// abandon asks the programs of the earlier agent to end, and waits until they have. It kills those
+// that still run when hurry is closed. The next agent reports how they ended.
+func (a *Agent) abandon(hurry <-chan struct{}, why string) {
+	var running sync.WaitGroup
+	for _, order := range a.orders {
+		program := a.adopted[order.GetId()]
+		if program == nil {
+			continue
+		}
+		spawn := order.GetSpawn()
+		a.log.Warn("ending a program of an earlier agent", "world", spawn.GetProc().GetWorld(), "rank", spawn.GetProc().GetRank(), "reason", why)
+		program.Stop(cmp.Or(a.cfg.Grace, time.Duration(spawn.GetProcTimeoutNs())), why)
+		running.Go(func() {
+			defer program.Close()
+			_, _ = program.Wait(nil)
+		})
+	}
+	ended := make(chan struct{})
+	go func() {
+		running.Wait()
+		close(ended)
+	}()
+	select {
+	case <-ended:
+	case <-hurry:
+		for _, program := range a.adopted {
+			program.Kill()
+		}
+		<-ended
+	}
+}
+
+// Signal passes a signal on to all programs.
+func (a *Agent) Signal(s syscall.Signal) {
+	for _, one := range a.all() {
+		one.program.Signal(s)
+	}
+}
+
+// ErrFailed is what Run returns when a world that the host is reserved for has failed.
+var ErrFailed = errors.New("a world has failed")
+
+// ErrSurplus is what Run returns when the world has its hosts already.
+var ErrSurplus = errors.New("the world has all its hosts")
+
+// Run is a host until the worlds that it is reserved for have ended, unless it is in the pool or is
+// to stay. When ctx ends, it asks the programs to end and leaves; when hurry is closed, it ends
+// them at once. The error is nil if all worlds completed or were stopped, and wraps ErrFailed if
+// one has failed.
+func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
+	m, err := a.join(ctx)
+	if err != nil {
+		if ctx.Err() != nil {
+			a.abandon(hurry, stoppedByAgent)
+			return nil
+		}
+		if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_NOT_ALLOWED && len(a.adopted) > 0 {
+			return fmt.Errorf("%w; its programs go on for --keep: to keep them, start the agent with its earlier credential, and delete a newer token from --state-dir", err)
+		}
+		a.abandon(hurry, "the agent of its host could not join: "+err.Error())
+		return err
+	}
+	defer a.close(hurry)
+	following, stop := context.WithCancel(ctx)
+	defer stop()
+	a.running.Go(func() { a.followProgress(following) })
+	a.running.Go(func() { a.prepare(following) })
+	second := time.NewTicker(time.Second)
+	defer second.Stop()
+	orphaned := false
+	hurried := hurry
+	for {
+		select {
+		case <-m.Done():
+			err := a.lost(m.Err())
+			if ranks := len(a.all()); err != nil && ranks > 0 { // the error is printed only after their grace
+				a.log.Error("the membership of this host has ended: stopping all programs", "ranks", ranks, "reason", err)
+			}
+			return err
+		case <-ctx.Done():
+			a.leave(hurry, m)
+			return nil
+		case <-a.done:
+			stop()
+			a.leave(hurry, m)
+			return a.outcome()
+		case <-hurried:
+			hurried = nil
+			for _, one := range a.all() {
+				one.program.Kill()
+			}
+		case <-second.C:
+			a.startTails(following, m)
+			silent := time.Since(m.Lease())
+			a.contact.update(silent > 0, m.Refused())
+			if limit := a.orphanTimeout(m); limit < 0 || silent < limit {
+				orphaned = false
+			} else if !orphaned {
+				orphaned = true
+				a.log.Error("no leader was reached for too long: stopping all programs (orphan policy stop)", "since_lease", silent)
+				for _, one := range a.all() {
+					one.program.Stop(cmp.Or(a.cfg.Grace, one.grace), "its host reached no leader for too long (orphan policy stop)")
+				}
+			}
+		}
+	}
+}
+
+// join makes the agent a host, with the ranks of the agent before it. It retries without end while
+// no server answers.
+func (a *Agent) join(ctx context.Context) (*client.Member, error) {
+	cfg := client.MemberConfig{
+		Key: a.cfg.State.Key(), Machine: a.cfg.Name, Address: "tcp:" + a.cfg.Advertise, Labels: a.cfg.Labels, TakeOver: a.cfg.TakeOver,
+		Keepers: func() int { return len(a.all()) + a.keepers.Ready() },
+		Host:    a, Offer: withFeatures(a.cfg.Offer), Resumed: append([]*musterv1.Order{}, a.orders...), OnRejoin: a.joined,
+	}
+	logged, began := "", time.Now()
+	for attempt, pause := 2, firstPause; ; pause = min(2*pause, longestPause) {
+		joining, cancel := context.WithTimeout(ctx, 10*time.Second)
+		m, err := a.cfg.Client.Join(joining, cfg)
+		cancel()
+		held := client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_ALREADY_EXISTS
+		switch {
+		case err == nil:
+			a.log.Info("joined", "host", cfg.Machine, "incarnation", m.Incarnation())
+			if surplus, err := a.isSurplus(ctx, m); err != nil || surplus {
+				leaving, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+				defer cancel()
+				return nil, errors.Join(cmp.Or(err, ErrSurplus), m.Leave(leaving))
+			}
+			return m, nil
+		case a.cfg.AnyName && (held || client.Denied(err) && client.RefusalOf(err).GetField() == "machine"):
+			cfg.Machine = fmt.Sprintf("%s-%d", a.cfg.Name, attempt)
+			attempt++
+			continue
+		case ctx.Err() == nil && client.Unrecognized(err) && len(a.adopted) > 0: // a restore may bring its identity back
+		case ctx.Err() != nil || !mayRetry(err) && (!held || time.Since(began) > holdTimeout):
+			return nil, err
+		}
+		if client.Unrecognized(err) {
+			a.contact.update(true, err)
+		} else if logged != err.Error() {
+			logged = err.Error()
+			a.log.Warn("not joined yet; retrying", "error", err)
+		}
+		select {
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-time.After(pause):
+		}
+	}
+}
+
+func (a *Agent) joined(p *musterv1.ProcRef) {
+	a.mu.Lock()
+	a.again = true
+	a.mu.Unlock()
+	a.log.Info("joined again", "incarnation", p.GetIncarnation())
+}
+
+// isSurplus reports whether all hosts of the world that this one is reserved for are there without
+// it.
+func (a *Agent) isSurplus(ctx context.Context, m *client.Member) (bool, error) {
+	if a.cfg.Hosts == 0 {
+		return false, nil
+	}
+	answer, err := a.cfg.Client.Cluster().Hosts(ctx, &musterv1.HostsRequest{World: a.cfg.Offer.GetWorlds()[0].GetWorld()})
+	others := 0
+	for _, h := range answer.GetHosts() {
+		if len(h.GetPlaces()) > 0 && h.GetProc().GetRank() != m.Proc().GetRank() {
+			others++
+		}
+	}
+	return others >= a.cfg.Hosts, err
+}
+
+// mayRetry reports whether joining can succeed later without a change to this agent.
+func mayRetry(err error) bool {
+	if errors.Is(err, client.ErrNoAnswer) || errors.Is(err, context.DeadlineExceeded) || client.OutcomeUnknown(err) {
+		return true
+	}
+	switch client.RefusalOf(err).GetReason() {
+	case musterv1.Reason_REASON_NO_LEADER, musterv1.Reason_REASON_NOT_LEADER, musterv1.Reason_REASON_NOT_SERVING,
+		musterv1.Reason_REASON_DROPPED, musterv1.Reason_REASON_FULL, musterv1.Reason_REASON_DISK,
+		musterv1.Reason_REASON_RESTORING:
+		return true
+	}
+	return false
+}
+
+// lost returns why a membership has ended that the agent did not end.
+func (a *Agent) lost(err error) error {
+	var ended *client.Ended
+	switch {
+	case err == nil:
+		return nil
+	case errors.As(err, &ended) && ended.Kind == musterv1.Verdict_KIND_SUPERSEDED:
+		return fmt.Errorf("another agent is host %s now, so this one has stopped its ranks; "+
+			"if its --state-dir is a copy from another machine, give it a new one", a.cfg.Name)
+	case errors.As(err, &ended):
+		// The verdict on a revoked host may overtake the refusal, which has the reason.
+		ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+		defer cancel()
+		if _, err := a.cfg.Client.Cluster().WhoAmI(ctx, &musterv1.WhoAmIRequest{}); client.Denied(err) {
+			return err
+		}
+		return errors.New("the cluster no longer knows this host, so it has stopped its ranks: start it again")
+	}
+	return err
+}
+
+// orphanTimeout returns how long programs continue after the end of the lease; negative means
+// forever.
+func (a *Agent) orphanTimeout(m *client.Member) time.Duration {
+	if a.cfg.OrphanTimeout != 0 {
+		return a.cfg.OrphanTimeout
+	}
+	if orphan := m.OrphanTimeout(); orphan > 0 {
+		return max(0, orphan-time.Duration(m.Timeouts().GetLeaseNs()))
+	}
+	return -1
+}
+
+// leave asks the programs to end, reports how they did, and leaves the pool.
+func (a *Agent) leave(hurry <-chan struct{}, m *client.Member) {
+	a.refuse()
+	a.log.Info("leaving")
+	a.stopAll(hurry)
+	reporting, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+	defer cancel()
+	unreported := m.FlushExits(reporting)
+	if unreported != nil {
+		a.log.Warn("reporting how programs ended failed", "error", unreported)
+	}
+	if err := a.sendTails(reporting, m); err != nil {
+		a.log.Warn("sending the last output to the servers failed", "error", err)
+	}
+	leaving, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+	defer cancel()
+	if err := m.Leave(leaving); err != nil {
+		a.log.Warn("leaving failed: this host is lost at the end of its lease", "error", err)
+		a.owes = unreported != nil
+	}
+}
+
+// WorldEnded cleans up after a world. Its programs have ended, or were asked to.
+func (a *Agent) WorldEnded(e *musterv1.WorldEnded) {
+	a.log.Info("the world has ended", "world", e.GetWorld(), "generation", e.GetGeneration(), "status", e.GetStatus())
+	a.running.Go(func() {
+		for _, one := range a.all() {
+			if one.of == (generation{e.GetWorld(), e.GetGeneration()}) {
+				<-one.done
+			}
+		}
+		a.cfg.Ports.release(generation{e.GetWorld(), e.GetGeneration()})
+		a.cfg.Output.Close(e.GetWorld())
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		delete(a.checked, generation{e.GetWorld(), e.GetGeneration()})
+		if len(a.ended) == len(a.cfg.Offer.GetWorlds()) {
+			return // in the pool, or done already
+		}
+		a.ended[e.GetWorld()] = e
+		if len(a.ended) == len(a.cfg.Offer.GetWorlds()) && !a.cfg.Stay {
+			close(a.done)
+		}
+	})
+}
+
+// outcome returns how the worlds ended that the host was reserved for.
+func (a *Agent) outcome() error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	failed := []error{a.unsaved}
+	for _, w := range a.cfg.Offer.GetWorlds() {
+		switch e := a.ended[w.GetWorld()]; {
+		case e.GetBeforeJoin() && !a.again:
+			failed = append(failed, fmt.Errorf("world %s has ended: create it again, or wait for that with --stay", w.GetWorld()))
+		case e.GetStatus() == musterv1.Status_STATUS_UNSPECIFIED:
+			failed = append(failed, fmt.Errorf("world %s is gone: a restored state or a new cluster does not have it", w.GetWorld()))
+		case e.GetStatus() == musterv1.Status_STATUS_FAILED:
+			failed = append(failed, fmt.Errorf("world %s: %w; see 'muster explain %s'", w.GetWorld(), ErrFailed, w.GetWorld()))
+		}
+	}
+	return errors.Join(failed...)
+}

@@ -1,0 +1,87 @@
+package agent
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+	"muster/transport/tlsconf"
+)
+
+const (
+	// Pauses between the entries about one loss of contact.
+	firstReminder, longestReminder = 30 * time.Second, time.Hour
+	// maxReasons bounds the refusals that are logged at once because they are new.
+	maxReasons = 8
+)
+
+// contactLog logs that the cluster refuses the agent or does not answer: at once, and then rarely.
+// The agent ends no program for that. A cluster that awaits its restore, or a wrong server at a
+// known address, refuses it in the same way as a cluster that will never know it.
+type contactLog struct {
+	log hclog.Logger
+
+	pause   time.Duration // until the next entry; 0 while all is well
+	logged  time.Time
+	reasons []string // that were logged since contact was lost
+}
+
+// update takes the present state; refused may be nil. Refusals within the lease are not logged,
+// since they are common during a leader change.
+func (c *contactLog) update(lapsed bool, refused error) {
+	if !lapsed {
+		if c.pause > 0 {
+			c.log.Info("the cluster accepts this host again")
+		}
+		c.pause, c.reasons = 0, nil
+		return
+	}
+	reason := reasonOf(refused)
+	switch isNew := !slices.Contains(c.reasons, reason) && len(c.reasons) < maxReasons; {
+	case isNew:
+		c.pause, c.reasons = firstReminder, append(c.reasons, reason)
+	case time.Since(c.logged) >= c.pause:
+		c.pause = min(2*c.pause, longestReminder)
+	default:
+		return
+	}
+	c.logged = time.Now()
+	if refused == nil {
+		c.log.Warn("the lease of this host has ended, and no leader answers; running programs go on, and no others start")
+		return
+	}
+	problem, remedy := explainRefusal(refused)
+	c.log.Error(problem+"; running programs go on, and no others start", "reason", reason, "remedy", remedy)
+}
+
+// reasonOf returns the server's reason without what differs between attempts; empty for nil.
+func reasonOf(refused error) string {
+	if refused == nil {
+		return ""
+	}
+	if rejection, ok := errors.AsType[*tlsconf.Rejection](refused); ok {
+		return rejection.Error()
+	}
+	return cmp.Or(client.RefusalOf(refused).GetMessage(), refused.Error())
+}
+
+// logInAgain is how an agent gets a new identity.
+const logInAgain = "run 'muster access add NAME --role host' and start the agent again with --login INVITATION; " +
+	"the cluster then ends the programs that it does not know"
+
+// explainRefusal returns what a refusal means for the host, and what its operator can do.
+func explainRefusal(refused error) (problem, remedy string) {
+	switch reason := client.RefusalOf(refused).GetReason(); {
+	case reason == musterv1.Reason_REASON_UNKNOWN_CALLER:
+		return "the cluster does not know this host", "if the cluster awaits a restore, wait for that; otherwise " + logInAgain
+	case client.Unrecognized(refused):
+		return "the servers are not those of this host's cluster",
+			"check their addresses and their secret; if the cluster was replaced, " + logInAgain
+	}
+	return "the cluster refuses this host", "see 'muster status'; the agent keeps retrying"
+}

@@ -1,0 +1,105 @@
+package agent
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+	"muster/system/output"
+)
+
+const (
+	// Limits of the description of one process.
+	maxDumpFiles, maxDumpPath, maxDumpStack = 48, 256, 12 << 10
+	// clockTick is the unit of times in /proc.
+	clockTick = 10 * time.Millisecond
+)
+
+var dumpStates = map[byte]string{'R': "running", 'S': "sleeping", 'D': "waiting for a device", 'T': "stopped by a signal", 't': "held by a debugger"}
+
+// dump describes as many processes of a run as fit into an answer.
+func (a *Agent) dump(ctx context.Context, run *musterv1.OutputRun) (*musterv1.RankDump, error) {
+	one := a.run(run.GetOrder())
+	if one == nil {
+		return nil, errors.New("the program does not run")
+	}
+	ctx, cancel := context.WithTimeout(ctx, stackTimeout)
+	defer cancel()
+	dump := &musterv1.RankDump{}
+	if l, err := a.openLog(run); err == nil {
+		if l.size() > 0 {
+			dump.LastOutputUnixMs = l[len(l)-1].modifiedMs
+		}
+		l.close()
+	}
+	threads := threadsOf(keeper.Processes([]*keeper.Program{one.program})[0])
+	for i, t := range threads {
+		p := t.dump(ctx, one.spy())
+		if i > 0 && proto.Size(dump)+proto.Size(p) > output.MaxExcerpt {
+			dump.Processes[i-1].Stack += fmt.Sprintf("\n(%d more processes are omitted)", len(threads)-i)
+			break
+		}
+		dump.Processes = append(dump.Processes, p)
+	}
+	return dump, nil
+}
+
+// dump describes the process of a thread.
+func (t thread) dump(ctx context.Context, spy spy) *musterv1.RankDump_Process {
+	clean := func(text string, most int) string {
+		text = redact(text, spy.exec)
+		return strings.ToValidUTF8(text[:min(len(text), most)], "?")
+	}
+	p := &musterv1.RankDump_Process{
+		Pid: uint32(t.pid), Command: strings.ToValidUTF8(t.file("comm"), "?"), State: cmp.Or(dumpStates[t.state], "ended"),
+		CpuNs: int64(processorTime(t.pid)), Stack: t.file("stack"),
+	}
+	if at := t.file("wchan"); p.Stack == "" && at != "0" {
+		p.Stack = at
+	}
+	if _, known := secretLines(spy.exec); !known {
+		p.Stack += "\n(files and Python stacks are withheld: the agent was restarted, so it cannot remove secret values)"
+		return p
+	}
+	if t.isPython() {
+		p.Stack = cmp.Or(clean(spy.stack(ctx, t.pid), maxDumpStack), p.Stack)
+	}
+	dir, err := os.Open(fmt.Sprintf("/proc/%d/fd", t.pid))
+	if err != nil {
+		return p
+	}
+	defer dir.Close()
+	names, _ := dir.Readdirnames(maxDumpFiles + 1)
+	for i, name := range names {
+		if i == maxDumpFiles {
+			p.Files = append(p.Files, "…")
+		} else if target, err := os.Readlink(filepath.Join(dir.Name(), name)); err == nil {
+			p.Files = append(p.Files, clean(target, maxDumpPath))
+		}
+	}
+	return p
+}
+
+// processorTime returns the time that all threads of a process have used.
+func processorTime(pid int) time.Duration {
+	const utime, stime = 11, 12 // fields after the name
+	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+	if len(fields) <= stime {
+		return 0
+	}
+	user, _ := strconv.ParseInt(fields[utime], 10, 64)
+	kernel, _ := strconv.ParseInt(fields[stime], 10, 64)
+	return time.Duration(user+kernel) * clockTick
+}

@@ -1,0 +1,145 @@
+package agent
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"muster/fsm/id"
+	musterv1 "muster/proto/muster/v1"
+)
+
+const devicesVariable = "CUDA_VISIBLE_DEVICES"
+
+// runVariable names one run of one rank. Every process that comes of the program inherits it, and
+// is known by it.
+const runVariable = "MUSTER_RUN"
+
+// markOf is the runVariable of a spawn order. No other run has it, of any agent or cluster, and the
+// key of the agent cannot be learned from it.
+func markOf(order uint64, key string) string {
+	sum := sha256.Sum256([]byte(key + "/" + strconv.FormatUint(order, 10)))
+	return runVariable + "=" + hex.EncodeToString(sum[:8])
+}
+
+// environment is what a rank's program gets: defaults, the agent's variables, the world's, and the
+// rank's, of which the later ones win.
+func environment(agents []string, servers []string, order *musterv1.SpawnOrder, mark, progress string) []string {
+	env := map[string]string{
+		"PYTHONUNBUFFERED":                "1", // else prints appear when the program ends
+		"TORCH_NCCL_ASYNC_ERROR_HANDLING": "1", // as torchrun does
+	}
+	if order.GetLocalWorldSize() > 1 {
+		env["OMP_NUM_THREADS"] = "1" // as torchrun does, since ranks would compete for processors
+	}
+	for _, v := range agents {
+		if name, value, ok := strings.Cut(v, "="); ok && name != "" && !slices.Contains(credentialVariables, name) {
+			env[name] = value
+		}
+	}
+	for _, v := range order.GetExec().GetVariables() {
+		env[v.GetKey()] = v.GetValue()
+	}
+	for _, v := range order.GetExec().GetSecrets() {
+		env[v.GetName()] = string(v.GetValue())
+	}
+	if len(order.GetDevices()) > 0 {
+		env[devicesVariable] = strings.Join(order.GetDevices(), ",")
+	}
+	number := func(n uint32) string { return strconv.FormatUint(uint64(n), 10) }
+	attempt := max(order.GetAttempt(), 1)
+	p := order.GetProc()
+	_, run, _ := strings.Cut(mark, "=")
+	for name, value := range map[string]string{
+		"MUSTER_WORLD":       p.GetWorld(),
+		"MUSTER_GENERATION":  strconv.FormatUint(order.GetGeneration(), 10),
+		"MUSTER_ATTEMPT":     number(attempt),
+		"MUSTER_PROC_ID":     id.SeatOf(p).String(),
+		"MUSTER_INCARNATION": strconv.FormatUint(p.GetIncarnation(), 10),
+		"MUSTER_SERVERS":     strings.Join(servers, ","),
+		"MUSTER_TOKEN":       order.GetPass(),
+		"MUSTER_PROGRESS":    progress,
+		runVariable:          run,
+		"RANK":               number(p.GetRank()),
+		"WORLD_SIZE":         number(order.GetWorldSize()),
+		"LOCAL_RANK":         number(order.GetLocalRank()),
+		"LOCAL_WORLD_SIZE":   number(order.GetLocalWorldSize()),
+		"NODE_RANK":          number(order.GetPlace()),
+		"GROUP_RANK":         number(order.GetPlace()),
+		"MASTER_ADDR":        order.GetMasterAddress(),
+		"MASTER_PORT":        number(order.GetMasterPort()),
+
+		// Libraries that know torchrun look for these.
+		"GROUP_WORLD_SIZE":             number(order.GetPlaces()),
+		"ROLE_NAME":                    "default",
+		"ROLE_RANK":                    number(p.GetRank()),
+		"ROLE_WORLD_SIZE":              number(order.GetWorldSize()),
+		"TORCHELASTIC_RUN_ID":          p.GetWorld(),
+		"TORCHELASTIC_RESTART_COUNT":   number(attempt - 1),
+		"TORCHELASTIC_MAX_RESTARTS":    number(order.GetMaxRestarts()),
+		"TORCHELASTIC_USE_AGENT_STORE": "False",
+	} {
+		env[name] = value
+	}
+	out := make([]string, 0, len(env))
+	for name, value := range env {
+		out = append(out, name+"="+value)
+	}
+	slices.Sort(out)
+	return out
+}
+
+// deviceFiles matches the files of NVIDIA's devices.
+var deviceFiles = "/dev/nvidia[0-9]*"
+
+// Devices returns the devices of this machine: those that CUDA_VISIBLE_DEVICES names, else those of
+// NVIDIA's driver. CUDA numbers them from 0, also in a container that has only /dev/nvidia2.
+func Devices() []string {
+	if listed, ok := os.LookupEnv(devicesVariable); ok {
+		return ParseDevices(listed)
+	}
+	return installedDevices()
+}
+
+func installedDevices() (devices []string) {
+	found, _ := filepath.Glob(deviceFiles)
+	for i := range found {
+		devices = append(devices, strconv.Itoa(i))
+	}
+	return devices
+}
+
+// CheckDevices returns an error for a device number that NVIDIA's driver does not have. checked is
+// false if a device is not a number, or if the machine has no such driver.
+func CheckDevices(devices []string) (checked bool, err error) {
+	installed, checked := len(installedDevices()), true
+	for _, device := range devices {
+		switch n, err := strconv.ParseUint(device, 10, 32); {
+		case err != nil || installed == 0:
+			checked = false
+		case n >= uint64(installed):
+			return false, fmt.Errorf("this machine has no device %d, only 0 to %d", n, installed-1)
+		}
+	}
+	return checked, nil
+}
+
+// ParseDevices splits a list such as "0,1" or "GPU-1,GPU-2". As for CUDA, -1 ends it.
+func ParseDevices(listed string) []string {
+	var devices []string
+	for device := range strings.SplitSeq(listed, ",") {
+		device = strings.TrimSpace(device)
+		if device == "-1" {
+			break
+		}
+		if device != "" {
+			devices = append(devices, device)
+		}
+	}
+	return devices
+}

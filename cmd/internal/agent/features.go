@@ -1,0 +1,20 @@
+package agent
+
+import (
+	"google.golang.org/protobuf/proto"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// features are what this agent does and that of some release does not, sorted. A feature is never
+// removed. The page on compatibility lists them.
+var features = []string{
+	"fencing", // it acts on an order only while its lease is valid by its own clock
+}
+
+// withFeatures returns a copy of an offer that declares the features of this agent.
+func withFeatures(offer *musterv1.HostSpec) *musterv1.HostSpec {
+	declared := &musterv1.HostSpec{Features: features}
+	proto.Merge(declared, offer)
+	return declared
+}

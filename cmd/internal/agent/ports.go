@@ -1,0 +1,129 @@
+package agent
+
+import (
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"muster/cmd/internal/keeper"
+)
+
+// Ports are those where rank 0 of a world may listen for its peers: the free ones of a range. An
+// abstract socket for each, held for as long as the world lasts, keeps agents from giving one port
+// twice. Abstract sockets belong to the network namespace, as ports do, so this holds across users,
+// containers and temporary directories. Safe for concurrent use.
+type Ports struct {
+	from, to int
+
+	mu    sync.Mutex
+	taken map[generation]port
+}
+
+type port struct {
+	number  uint32
+	attempt uint32
+	lock    net.Listener // nil if it could not be had
+}
+
+// ParsePorts parses a range such as "29500-29999", or one port.
+func ParsePorts(text string) (*Ports, error) {
+	first, last, ranged := strings.Cut(text, "-")
+	if !ranged {
+		last = first
+	}
+	from, err1 := strconv.ParseUint(first, 10, 16)
+	to, err2 := strconv.ParseUint(last, 10, 16)
+	if err1 != nil || err2 != nil || from == 0 || to < from {
+		return nil, fmt.Errorf("port range %q: give two ports, such as 29500-29999", text)
+	}
+	return &Ports{from: int(from), to: int(to), taken: map[generation]port{}}, nil
+}
+
+// take returns the port of an attempt, the same one for all its ranks. A later attempt gets another
+// port if one is free, so that ranks which were cut off cannot reach the new rank 0.
+func (p *Ports) take(g generation, attempt uint32) (uint32, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	held, ok := p.taken[g]
+	if ok && held.attempt >= attempt {
+		return held.number, nil
+	}
+	next := p.lockNext(int(held.number))
+	switch {
+	case next.number != 0:
+		held.unlock()
+	case ok:
+		next = held
+	default:
+		return 0, fmt.Errorf("no port of %d-%d is free for rank 0 on this machine: give the agent another --port-range, "+
+			"or the world a --master-port", p.from, p.to)
+	}
+	next.attempt = attempt
+	p.taken[g] = next
+	return next.number, nil
+}
+
+// lockNext locks the first free port after a given one, wrapping around. If all are taken, it
+// returns the zero port.
+func (p *Ports) lockNext(after int) port {
+	count, first := p.to-p.from+1, max(after+1-p.from, 0)
+	for i := range count {
+		n := p.from + (first+i)%count
+		lock, err := lockPort(n)
+		if err != nil {
+			continue // assigned to another world
+		}
+		if canListen("unix", keeper.PortLock(uint32(n))) && canListen("tcp", fmt.Sprintf(":%d", n)) {
+			return port{number: uint32(n), lock: lock}
+		}
+		_ = lock.Close()
+	}
+	return port{}
+}
+
+func canListen(network, address string) bool {
+	l, err := net.Listen(network, address)
+	return err == nil && l.Close() == nil
+}
+
+// hold takes a port that the world requests, or that an earlier agent gave it.
+func (p *Ports) hold(g generation, attempt, number uint32) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if _, ok := p.taken[g]; !ok && number != 0 {
+		lock, _ := lockPort(int(number)) // a world of another agent may have the port by its own wish
+		p.taken[g] = port{number, attempt, lock}
+	}
+}
+
+func (p port) unlock() {
+	if p.lock != nil {
+		_ = p.lock.Close()
+	}
+}
+
+func lockPort(number int) (net.Listener, error) {
+	return net.Listen("unix", fmt.Sprintf("@muster-port-%d", number))
+}
+
+// release gives back the port of a world.
+func (p *Ports) release(g generation) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.taken[g].unlock()
+	delete(p.taken, g)
+}
+
+// releaseAll gives back all ports.
+func (p *Ports) releaseAll() {
+	p.mu.Lock()
+	all := slices.Collect(maps.Keys(p.taken))
+	p.mu.Unlock()
+	for _, g := range all {
+		p.release(g)
+	}
+}

@@ -1,0 +1,346 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"google.golang.org/protobuf/proto"
+
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// run is a program that has not ended.
+type run struct {
+	of       generation
+	rank     *client.Rank
+	program  *keeper.Program
+	user     *User         // nil for that of the agent
+	progress progress      // guarded by monitor.mu
+	grace    time.Duration // the world's
+	done     chan struct{} // closed when it has ended, and the client knows how
+}
+
+// generation is one life of a world.
+type generation struct {
+	world  string
+	number uint64
+}
+
+func generationOf(rank *client.Rank) generation {
+	return generation{rank.Order.GetProc().GetWorld(), rank.Order.GetGeneration()}
+}
+
+// stoppedByAgent is why programs end that their agent has ended by itself.
+const stoppedByAgent = "the agent of its host was stopped"
+
+func (a *Agent) logOf(rank *client.Rank) hclog.Logger {
+	return a.log.With("world", rank.Order.GetProc().GetWorld(), "rank", rank.Order.GetProc().GetRank())
+}
+
+// Accept checks the host, chooses the port of rank 0, and keeps the order for a later agent.
+func (a *Agent) Accept(rank *client.Rank) error {
+	if err := a.check(rank); err != nil {
+		a.logOf(rank).Error("this host cannot start ranks", "error", err)
+		return err
+	}
+	if rank.Order.GetExec() != nil && rank.Order.GetMasterPort() == 0 {
+		port, err := a.cfg.Ports.take(generationOf(rank), rank.Order.GetAttempt())
+		if err != nil {
+			a.logOf(rank).Error("rank cannot be started", "error", err)
+			return err
+		}
+		rank.Order.MasterPort = port
+	} else if rank.Order.GetProc().GetRank() == 0 {
+		a.cfg.Ports.hold(generationOf(rank), rank.Order.GetAttempt(), rank.Order.GetMasterPort())
+	}
+	if err := a.cfg.State.keep(rank); err != nil {
+		a.logOf(rank).Error("this host cannot start ranks", "error", err)
+		return unfitError{err}
+	}
+	return nil
+}
+
+// Forget drops the order, since the cluster knows how the rank ended.
+func (a *Agent) Forget(rank *client.Rank) { a.cfg.State.forget(rank.Number) }
+
+// Spawn starts a rank's program.
+func (a *Agent) Spawn(rank *client.Rank) {
+	a.mu.Lock()
+	closed := a.closed
+	a.mu.Unlock()
+	if closed {
+		return
+	}
+	program, err := a.start(rank)
+	if err != nil {
+		a.logOf(rank).Warn("rank cannot be started", "error", err)
+		rank.Exited(&musterv1.Exit{Code: keeper.CodeCannotRun, Failure: err.Error()})
+		return
+	}
+	a.watch(rank, program)
+}
+
+// Resume takes over a program from an earlier agent.
+func (a *Agent) Resume(rank *client.Rank) (found bool) {
+	a.cfg.Ports.hold(generationOf(rank), rank.Order.GetAttempt(), rank.Order.GetMasterPort())
+	program := a.adopted[rank.Number]
+	if program == nil {
+		return false
+	}
+	if program.Running() {
+		rank.Started()
+	}
+	a.logOf(rank).Info("rank goes on")
+	a.watch(rank, program)
+	return true
+}
+
+func (a *Agent) start(rank *client.Rank) (*keeper.Program, error) {
+	order := rank.Order
+	if a.cfg.Exec != nil {
+		order = proto.CloneOf(order)
+		order.Exec = a.cfg.Exec
+	}
+	exec := order.GetExec()
+	if exec == nil {
+		return nil, errors.New("the world has no program for a host to run: its procs join by themselves")
+	}
+	if err := checkSecrets(exec); err != nil {
+		return nil, err
+	}
+	var user *syscall.Credential
+	var shared string
+	if u := a.cfg.User; u != nil {
+		var err error
+		if shared, err = a.cfg.State.share(rank.Number, u); err != nil {
+			return nil, fmt.Errorf("a directory for user %s: %w", u.Name, err)
+		}
+		user = &u.Credential
+	}
+	mark := markOf(rank.Number, a.cfg.State.Key())
+	a.renaming.Lock()
+	log, files, err := a.cfg.Output.Open(order)
+	a.renaming.Unlock()
+	if err != nil {
+		return nil, err
+	}
+	progress, err := a.cfg.State.progressPath(rank.Number)
+	if err != nil {
+		a.logOf(rank).Warn("rank cannot report its progress", "error", err)
+	}
+	spec := keeper.Spec{
+		Dir: a.cfg.State.rankDir(rank.Number), Program: exec.GetProgram(), Args: exec.GetArgs(), User: user, SharedDir: shared,
+		Env: environment(a.inherited(order), a.cfg.Client.Servers(), order, mark, progress), WorkingDirectory: exec.GetWorkingDirectory(),
+		Log: log, LogBytes: a.cfg.LogBytes, Keep: a.cfg.Keep, StopSignal: stopSignal(exec), Grace: time.Duration(order.GetProcTimeoutNs()),
+	}
+	spec.Secrets, _ = secretLines(exec)
+	spec.StartBy = keeper.Uptime() // read first, so that a delay makes the deadline earlier
+	spec.StartBy += rank.StartWithin()
+	spec.Ranks = order.GetLocalWorldSize()
+	if spec.Dir == "" && progress != "" {
+		spec.TempDir = filepath.Dir(progress)
+	}
+	if order.GetProc().GetRank() == 0 {
+		spec.Port = order.GetMasterPort()
+	}
+	return a.keepers.Start(spec, mark, files)
+}
+
+const (
+	// prepareInterval is how often the agent checks whether enough keepers are ready.
+	prepareInterval = time.Second
+	// maxReady is the greatest number of keepers that are ready. Each takes 0.7 MB, and shares 2 MB.
+	maxReady = 16
+)
+
+// prepare keeps a keeper and a directory ready for each free slot of a pool host until ctx ends.
+func (a *Agent) prepare(ctx context.Context) {
+	defer a.keepers.Release()
+	if len(a.cfg.Offer.GetWorlds()) > 0 {
+		return // it gets all its ranks at once
+	}
+	_ = a.keepers.Prepare(0) // starts none, but lets those of the first ranks return
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(prepareInterval):
+		}
+		free := int(a.cfg.Offer.GetSlots()) - len(a.all())
+		if err := a.keepers.Prepare(min(free, maxReady)); err != nil {
+			a.log.Debug("no keeper is ready", "error", err)
+		}
+		if !a.keepers.Quiet() {
+			continue
+		}
+		if err := a.cfg.State.prepareSpares(min(free, maxReady)); err != nil {
+			a.log.Debug("no directory is ready", "error", err)
+		}
+	}
+}
+
+// Release ends what only this agent needs, before another one replaces it in its process.
+func (a *Agent) Release() { a.keepers.Release() }
+
+// stopSignal returns the signal that asks a program to end.
+func stopSignal(exec *musterv1.Exec) syscall.Signal {
+	return cmp.Or(syscall.Signal(exec.GetStopSignal()), syscall.SIGTERM)
+}
+
+// watch reports how a program is until it has ended.
+func (a *Agent) watch(rank *client.Rank, program *keeper.Program) {
+	path, _ := a.cfg.State.progressPath(rank.Number)
+	one := &run{
+		of: generationOf(rank), rank: rank, program: program, progress: progress{path: path, phase: phaseStart, since: time.Now()},
+		grace: time.Duration(rank.Order.GetProcTimeoutNs()), user: a.cfg.User, done: make(chan struct{}),
+	}
+	a.mu.Lock()
+	a.runs[rank.Number] = one
+	a.mu.Unlock()
+	log := a.logOf(rank)
+	a.trackOutput(rank)
+	a.running.Go(func() {
+		defer close(one.done)
+		defer program.Close()
+		status, err := program.Wait(func() {
+			log.Info("rank started")
+			a.cfg.Output.Started(rank.Order.GetProc().GetRank())
+			rank.Started()
+		})
+		if err != nil {
+			return // the agent is being replaced
+		}
+		if status.Late {
+			a.postpone(one)
+			return
+		}
+		if status.Left != "" {
+			log.Error("a rank left processes that this agent may not end: end them by hand", "left", status.Left)
+		}
+		if status.LogError != "" {
+			log.Error("the log of a rank is incomplete", "error", status.LogError)
+			a.mu.Lock()
+			a.unsaved = fmt.Errorf("world %s: the log of rank %d is incomplete: %s", one.of.world, rank.Order.GetProc().GetRank(), status.LogError)
+			a.mu.Unlock()
+		}
+		log.Info("rank ended", "code", status.Code, "signal", status.Signal, "failure", status.Failure)
+		lines := a.cfg.Output.LastLines(rank.Order)
+		if status.Error != "" && !strings.Contains(lines, status.Error) {
+			lines = LastLines([]byte(lines+"\n"+status.Error), false)
+		}
+		a.monitor.readLast(one)
+		a.endOutput(rank)
+		rank.Exited(&musterv1.Exit{Code: status.Code, Signal: status.Signal, Failure: status.Failure, LastLines: redact(lines, rank.Order.GetExec())})
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		delete(a.runs, rank.Number) // not earlier: stopAll waits for the runs that are here
+	})
+}
+
+// postpone returns a run to the client, since its keeper was too late to start the program.
+func (a *Agent) postpone(one *run) {
+	a.logOf(one.rank).Warn("the rank was not started within a lease, and starts only if the cluster still wants it; " +
+		"if that repeats, check the file system of its program")
+	one.program.Close() // the next keeper needs its directory
+	a.mu.Lock()
+	delete(a.runs, one.rank.Number)
+	delete(a.tracked, one.rank.Number)
+	a.mu.Unlock()
+	one.rank.Postpone()
+}
+
+// StopRank asks a program to exit. Systems such as Slurm reserve the hosts of a job, and signal all
+// processes on all of them. Then the order may arrive before the signal.
+func (a *Agent) StopRank(rank *client.Rank, timeout time.Duration, reason string) {
+	one := a.run(rank.Number)
+	if one == nil {
+		return
+	}
+	a.logOf(rank).Info("rank is asked to end", "timeout", timeout, "reason", reason)
+	if len(a.cfg.Offer.GetWorlds()) > 0 {
+		one.program.Stop(timeout, "") // the cluster knows why
+	} else {
+		one.program.StopNow(timeout)
+	}
+}
+
+// SignalRank sends a program a signal.
+func (a *Agent) SignalRank(rank *client.Rank, signal syscall.Signal) {
+	if one := a.run(rank.Number); one != nil {
+		one.program.Signal(signal)
+	}
+}
+
+func (a *Agent) run(number uint64) *run {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.runs[number]
+}
+
+// Stop asks all programs to end, without an order of the cluster.
+func (a *Agent) Stop() {
+	for _, one := range a.all() {
+		one.program.Stop(cmp.Or(a.cfg.Grace, one.grace), stoppedByAgent)
+	}
+}
+
+// stopAll calls Stop and waits until the programs have ended. It kills those that still run when
+// hurry is closed.
+func (a *Agent) stopAll(hurry <-chan struct{}) {
+	a.Stop()
+	for _, one := range a.all() {
+		select {
+		case <-one.done:
+		case <-hurry:
+			one.program.Kill()
+			<-one.done
+		}
+	}
+}
+
+func (a *Agent) all() []*run {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	var all []*run
+	for _, one := range a.runs {
+		all = append(all, one)
+	}
+	return all
+}
+
+// refuse starts nothing from now on.
+func (a *Agent) refuse() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.closed = true
+}
+
+// close ends every program of a membership that is over, and forgets them unless the next agent
+// must report how they ended.
+func (a *Agent) close(hurry <-chan struct{}) {
+	a.refuse()
+	a.stopAll(hurry)
+	a.running.Wait()
+	a.cfg.Ports.releaseAll()
+	a.cfg.State.removeTemp()
+	if a.owes {
+		return
+	}
+	orders, _ := a.cfg.State.orders()
+	for _, order := range orders { // the cluster does not want to know how these ended
+		a.cfg.State.forget(order.GetId())
+		a.cfg.Output.Close(order.GetSpawn().GetProc().GetWorld())
+	}
+}
+
+// Summary describes the agent in a few words. It blocks while the agent hangs.
+func (a *Agent) Summary() string { return fmt.Sprintf("ranks: %d", len(a.all())) }

@@ -1,0 +1,77 @@
+package agent
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/keeper"
+)
+
+// prepareSpares makes sure that the directories of n more ranks exist. Creating their files is most
+// of an agent's work at the start of a rank.
+func (d *StateDir) prepareSpares(n int) error {
+	if d.path == "" {
+		return nil
+	}
+	d.mu.Lock()
+	missing, used := n-len(d.spares), d.used
+	d.used = nil
+	d.mu.Unlock()
+	for _, dir := range used {
+		_ = os.RemoveAll(dir)
+	}
+	for range missing {
+		dir := filepath.Join(d.path, spareDir, randomHex(8))
+		if err := errors.Join(keeper.MakeDir(dir), os.WriteFile(filepath.Join(dir, orderFile), nil, 0o600)); err != nil {
+			return errors.Join(err, os.RemoveAll(dir))
+		}
+		d.mu.Lock()
+		d.spares = append(d.spares, dir)
+		d.mu.Unlock()
+	}
+	return nil
+}
+
+// useSpare stores an order in a spare directory, and renames that to dir. It reports success.
+func (d *StateDir) useSpare(dir string, order []byte) bool {
+	spare := d.takeSpare()
+	if spare == "" {
+		return false
+	}
+	f, err := os.OpenFile(filepath.Join(spare, orderFile), os.O_WRONLY, 0) // after O_TRUNC, ext4 would flush it
+	if err == nil {
+		_, err = f.Write(order)
+		err = errors.Join(err, f.Close())
+	}
+	if err != nil || os.Rename(spare, dir) != nil {
+		_ = os.RemoveAll(spare)
+		return false
+	}
+	return true
+}
+
+// discard removes the directory of a rank. Other ranks may be starting, so it leaves the files of a
+// few directories to prepareSpares.
+func (d *StateDir) discard(dir string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	aside := filepath.Join(d.path, spareDir, randomHex(8))
+	if len(d.used) < maxReady && unix.Rename(dir, aside) == nil {
+		d.used = append(d.used, aside)
+	} else {
+		_ = os.RemoveAll(dir)
+	}
+}
+
+// takeSpare returns an empty text if there is none.
+func (d *StateDir) takeSpare() (dir string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if len(d.spares) > 0 {
+		dir, d.spares = d.spares[0], d.spares[1:]
+	}
+	return dir
+}

@@ -1,0 +1,226 @@
+package agent
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"sync"
+
+	"golang.org/x/sys/unix"
+	"google.golang.org/protobuf/proto"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// StateDir is what an agent keeps for the agent after it. Only one agent at a time has it.
+//
+//	key             the secret that proves to the cluster that the agent is the same one
+//	token           its credential, if it has logged in
+//	secret-path     else the name of the file with the cluster's secret, if it uses that
+//	servers         the addresses that it was given, and those of the present servers
+//	ranks/ORDER/    the order of a rank, where its keeper is found, and how far its program has come
+//	spare/          directories that are prepared for the next ranks
+type StateDir struct {
+	path string // empty = nothing is kept, and no agent follows
+	lock *os.File
+	key  string
+
+	mu     sync.Mutex
+	temp   *os.File // a locked directory for the progress of ranks, if there is no path
+	spares []string // directories below spareDir
+	used   []string // directories below spareDir that wait for their removal
+}
+
+// DefaultStateDir returns the default directory of the current user.
+func DefaultStateDir() string {
+	if os.Getuid() == 0 {
+		return "/var/lib/muster/host"
+	}
+	base := os.Getenv("XDG_STATE_HOME")
+	if base == "" {
+		home, err := os.UserHomeDir()
+		if err != nil {
+			return filepath.Join(os.TempDir(), fmt.Sprintf("muster-host-%d", os.Getuid()))
+		}
+		base = filepath.Join(home, ".local", "state")
+	}
+	return filepath.Join(base, "muster", "host")
+}
+
+// NoStateDir is the state of an agent that no other one follows. It needs no disk.
+func NoStateDir() *StateDir { return &StateDir{key: randomHex(16)} }
+
+// OpenStateDir takes the directory, and makes it if it does not exist. A second agent is refused.
+func OpenStateDir(path string) (*StateDir, error) {
+	if err := os.MkdirAll(filepath.Join(path, "ranks"), 0o700); err != nil {
+		return nil, fmt.Errorf("state directory: %w: give one that can be written with --state-dir", err)
+	}
+	lockPath := filepath.Join(path, "lock")
+	lock, err := lockFile(lockPath)
+	if err != nil {
+		holder, _ := os.ReadFile(lockPath)
+		return nil, fmt.Errorf("another agent (pid %s) uses %s; give each agent of a machine its own --state-dir", bytes.TrimSpace(holder), path)
+	}
+	_ = lock.Truncate(0)
+	_, _ = lock.WriteAt([]byte(strconv.Itoa(os.Getpid())+"\n"), 0)
+	_ = os.RemoveAll(filepath.Join(path, spareDir))
+	d := &StateDir{path: path, lock: lock}
+	if d.key, err = d.readKey(); err != nil {
+		_ = lock.Close()
+		return nil, err
+	}
+	return d, nil
+}
+
+// Close lets another agent have the directory.
+func (d *StateDir) Close() error {
+	if d.lock == nil {
+		return nil
+	}
+	return d.lock.Close()
+}
+
+// HasRanks reports whether an earlier agent has left ranks.
+func (d *StateDir) HasRanks() bool {
+	orders, _ := d.orders()
+	return len(orders) > 0
+}
+
+// Key proves to the cluster that the agent is the same one as before.
+func (d *StateDir) Key() string { return d.key }
+
+func (d *StateDir) readKey() (string, error) {
+	path := filepath.Join(d.path, "key")
+	if b, err := os.ReadFile(path); err == nil && len(bytes.TrimSpace(b)) > 0 {
+		return string(bytes.TrimSpace(b)), nil
+	}
+	key := randomHex(16)
+	if err := writeFile(path, []byte(key+"\n")); err != nil {
+		return "", fmt.Errorf("state directory: store the agent's key: %w", err)
+	}
+	return key, nil
+}
+
+func randomHex(bytes int) string {
+	b := make([]byte, bytes)
+	_, _ = rand.Read(b) // never fails
+	return hex.EncodeToString(b)
+}
+
+// lockFile takes a lock that ends with the file or the process; it does not wait.
+func lockFile(path string) (*os.File, error) {
+	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+		_ = f.Close()
+		return nil, err
+	}
+	return f, nil
+}
+
+// writeFile replaces a file as a whole.
+func writeFile(path string, b []byte) error {
+	if err := os.WriteFile(path+".new", b, 0o600); err != nil {
+		return err
+	}
+	return os.Rename(path+".new", path)
+}
+
+// rankDir is where the keeper of a rank is found; empty if no agent follows.
+func (d *StateDir) rankDir(order uint64) string {
+	if d.path == "" {
+		return ""
+	}
+	return filepath.Join(d.path, "ranks", strconv.FormatUint(order, 10))
+}
+
+const (
+	orderFile    = "order"
+	progressFile = "progress"
+	spareDir     = "spare"
+)
+
+// progressPath returns the file in which the program of a rank reports its progress.
+func (d *StateDir) progressPath(order uint64) (path string, err error) {
+	dir := cmp.Or(d.shared(order), d.rankDir(order))
+	if dir == "" {
+		if dir, err = d.tempDir(order); err != nil {
+			return "", err
+		}
+	}
+	return filepath.Join(dir, progressFile), nil
+}
+
+// keep stores the order of a rank before the cluster hears that it was accepted.
+func (d *StateDir) keep(rank *client.Rank) error {
+	dir := d.rankDir(rank.Number)
+	if dir == "" {
+		return nil
+	}
+	text, err := proto.Marshal(&musterv1.Order{Id: rank.Number, What: &musterv1.Order_Spawn{Spawn: withoutValues(rank.Order)}})
+	if err == nil && d.useSpare(dir, text) {
+		return nil
+	}
+	if err == nil {
+		err = os.MkdirAll(dir, 0o700)
+	}
+	if err == nil {
+		err = writeFile(filepath.Join(dir, orderFile), text)
+	}
+	if err != nil {
+		return fmt.Errorf("keep the order of a rank: %w", err)
+	}
+	return nil
+}
+
+func (d *StateDir) forget(order uint64) {
+	if dir := d.rankDir(order); dir != "" {
+		_ = os.RemoveAll(d.shared(order))
+		d.discard(dir)
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.temp != nil {
+		_ = os.RemoveAll(filepath.Join(d.temp.Name(), strconv.FormatUint(order, 10)))
+	}
+}
+
+// orders are those that were kept and not forgotten, by their numbers. One that was cut off was
+// never accepted, and is dropped.
+func (d *StateDir) orders() ([]*musterv1.Order, error) {
+	if d.path == "" {
+		return nil, nil
+	}
+	entries, err := os.ReadDir(filepath.Join(d.path, "ranks"))
+	if err != nil {
+		return nil, fmt.Errorf("state directory: %w", err)
+	}
+	var orders []*musterv1.Order
+	for _, entry := range entries {
+		dir := filepath.Join(d.path, "ranks", entry.Name())
+		text, err := os.ReadFile(filepath.Join(dir, orderFile))
+		order := &musterv1.Order{}
+		if errors.Is(err, fs.ErrNotExist) || err == nil && proto.Unmarshal(text, order) != nil {
+			_ = os.RemoveAll(dir)
+			continue
+		}
+		if err != nil {
+			return nil, fmt.Errorf("state directory: %w", err)
+		}
+		orders = append(orders, order)
+	}
+	slices.SortFunc(orders, func(a, b *musterv1.Order) int { return cmp.Compare(a.GetId(), b.GetId()) })
+	return orders, nil
+}

@@ -1,0 +1,44 @@
+package cli
+
+import (
+	"github.com/spf13/cobra"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func newAlarm(c *cli) *cobra.Command {
+	list := &cobra.Command{
+		Use:     "list",
+		Short:   "List active alarms",
+		Long:    "List active alarms: problems of nodes, and actions that the cluster currently suspends.",
+		Example: "  muster alarm list",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return request(c, cmd, (*client.Cluster).Status, &musterv1.StatusRequest{}, func(t *textBuffer, a *musterv1.StatusResponse) {
+				for _, alarm := range a.GetAlarms() {
+					t.line("%s", oneLine(alarm.GetText()))
+				}
+				if len(a.GetAlarms()) == 0 {
+					t.line("No alarms.")
+				}
+			})
+		},
+	}
+	release := &cobra.Command{
+		Use:   "release",
+		Short: "Resume expiries after a mass silence",
+		Long: `Resume expiries after a mass silence.
+
+If many agents go silent at once, the cluster suspects the network and suspends expiries for one
+lease. This command resumes them at once: agents that are still silent expire.`,
+		Example: "  muster alarm release",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return request(c, cmd, (*client.Cluster).ReleaseAlarm, &musterv1.ReleaseAlarmRequest{}, func(t *textBuffer, a *musterv1.ReleaseAlarmResponse) {
+				t.line("Expiries resumed. %d of %d agents were silent.", a.GetBrake().GetSilent(), a.GetBrake().GetAgents())
+			})
+		},
+	}
+	return group("alarm", "List and release alarms", list, release)
+}

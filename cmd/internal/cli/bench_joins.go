@@ -1,0 +1,32 @@
+package cli
+
+import (
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/loadgen/load"
+	"muster/cmd/internal/loadgen/members"
+)
+
+func newBenchJoins(c *cli) *cobra.Command {
+	var callers load.Callers
+	cmd := &cobra.Command{
+		Use:   "joins",
+		Short: "Measure how many members can join per second",
+		Long: `Measure how many members can join per second. Each join is a separate request,
+which a majority of the nodes stores. The members join a new world, which is removed afterwards.`,
+		Example: "  muster bench joins\n  muster bench joins --callers 1 --duration 1s",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			callers.Calls, _ = cmd.Flags().GetInt("count") // formerNames defines it
+			if callers.Calls < 1 && cmd.Flags().Changed("count") {
+				return usagef("--count %d: give at least 1", callers.Calls)
+			}
+			return c.benchCluster(cmd, callers, "joins", (*members.Client).Joins)
+		},
+	}
+	cmd.Flags().IntVar(&callers.Number, "callers", 256, "number of concurrent requests")
+	cmd.Flags().DurationVar(&callers.Duration, "duration", 10*time.Second, durationUsage)
+	return cmd
+}

@@ -1,0 +1,135 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func newClusterMembers(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "members",
+		Short: "List the servers of the cluster",
+		Long: `List the servers of the cluster. LAG counts the log entries that a server has not applied yet. HEALTHY
+is the time for which the present leader has seen it keep up.
+
+To add a server, start it with 'muster server --join ADDRESS'.`,
+		Example: "  muster cluster members",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return request(c, cmd, (*client.Cluster).Status, &musterv1.StatusRequest{}, writeMembers)
+		},
+	}
+}
+
+func writeMembers(t *textBuffer, status *musterv1.StatusResponse) {
+	var rows [][]string
+	checked := slices.ContainsFunc(status.GetMembers(), func(m *musterv1.ClusterMember) bool { return m.GetHealthySinceUnixMs() != 0 })
+	for _, m := range status.GetMembers() {
+		role, voter, lag, healthy := "unknown", "no", "", "no"
+		if m.GetRole() != musterv1.NodeStatus_NODE_ROLE_UNSPECIFIED {
+			role, lag = strings.ToLower(enumText(m.GetRole(), "NODE_ROLE_")), strconv.FormatUint(m.GetLag(), 10)
+		}
+		if !checked {
+			healthy = ""
+		}
+		if m.GetVoter() {
+			voter = "yes"
+		}
+		if since := m.GetHealthySinceUnixMs(); since != 0 {
+			healthy = max(0, time.Since(time.UnixMilli(since))).Round(time.Second).String()
+		}
+		rows = append(rows, []string{m.GetName(), m.GetServerId(), m.GetAddress(), role, voter, lag, healthy, m.GetVersion()})
+	}
+	t.table("NODE ID ADDRESS ROLE VOTER LAG HEALTHY VERSION", rows)
+	t.line("\nVoters: %s.", votersText(status))
+}
+
+func voterNames(members []*musterv1.ClusterMember) (names []string) {
+	for _, m := range members {
+		if m.GetVoter() {
+			names = append(names, m.GetName())
+		}
+	}
+	return names
+}
+
+func votersText(status *musterv1.StatusResponse) string {
+	return fmt.Sprintf("%d, of which %d more may fail", len(voterNames(status.GetMembers())), status.GetFailureTolerance())
+}
+
+func newClusterRemove(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "remove NODE",
+		Short: "Remove a server from the cluster",
+		Long: `Remove a server from the cluster, whether it runs or not. A leader first transfers its leadership. The
+command is refused if the remaining voters would have no healthy majority.`,
+		Example: "  muster cluster remove n3",
+		Args:    exactArgs("one node's name"),
+		RunE:    func(cmd *cobra.Command, args []string) error { return c.removeNode(cmd, args[0], "") },
+	}
+}
+
+func newClusterReplace(c *cli) *cobra.Command {
+	var successor string
+	cmd := &cobra.Command{
+		Use:   "replace NODE --with NEW",
+		Short: "Replace a server by a new one",
+		Long: `Replace a server by a new one, which you have started with 'muster server --join ADDRESS'. The command
+waits until the new server has kept up for 10 s, gives it a vote, and then removes the old one.
+
+It waits for at most 5 minutes, unless you give --timeout. If it is interrupted, run it again.`,
+		Example: "  muster cluster replace n2 --with n4",
+		Args:    exactArgs("one node's name"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if successor == "" {
+				return usagef("--with is missing: give the name of the new node")
+			}
+			return c.removeNode(cmd, args[0], successor)
+		},
+	}
+	cmd.Flags().StringVar(&successor, "with", "", "name of the new node")
+	return cmd
+}
+
+func (c *cli) removeNode(cmd *cobra.Command, name, successor string) error {
+	return c.wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
+		if _, err := cluster.FindLeader(first); err != nil {
+			return fmt.Errorf("%w; members change only with a majority, so start more servers, or see 'muster server recover --help'", err)
+		}
+		status, err := cluster.Status(first, &musterv1.StatusRequest{Local: true})
+		if err != nil {
+			return err
+		}
+		find := func(name string) int {
+			return slices.IndexFunc(status.Members, func(m *musterv1.ClusterMember) bool { return m.GetName() == name })
+		}
+		if find(name) < 0 {
+			return fmt.Errorf("node %q is no member: see 'muster cluster members'", name)
+		}
+		if successor != "" && find(successor) < 0 {
+			fmt.Fprintf(cmd.ErrOrStderr(), "Waiting for node %s: start it with 'muster server --node %s --join %s'.\n", successor, successor, status.GetLeader().GetAddress())
+		}
+		if _, limited := ctx.Deadline(); !limited {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, 5*time.Minute)
+			defer cancel()
+		}
+		answer, err := cluster.RemoveNode(ctx, &musterv1.RemoveNodeRequest{ServerId: status.Members[find(name)].GetServerId(), Successor: successor})
+		if err != nil {
+			return err
+		}
+		return c.printer(cmd).message(answer, func(t *textBuffer) {
+			t.line("Removed node %s. Voters: %s.", name, strings.Join(voterNames(answer.GetMembers()), ", "))
+			t.line("Next: stop and disable its server, and delete its data directory.")
+		})
+	})
+}

@@ -1,0 +1,114 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/agent"
+	"muster/cmd/internal/node"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+const (
+	devNodes = 3
+	// devReady is the time limit for the nodes to elect a leader.
+	devReady = 20 * time.Second
+	// devSlots is how many ranks the host of a development cluster runs at once.
+	devSlots = 64
+)
+
+type devFlags struct {
+	port        int
+	dataDir     string
+	logDir      string
+	logLevel    string
+	openMetrics bool
+	settings    settingFlags
+}
+
+func newDev(c *cli) *cobra.Command {
+	f := &devFlags{}
+	cmd := &cobra.Command{
+		Use:     "dev",
+		Short:   "Run a cluster of three nodes and a host in this process, for development",
+		Example: "  muster dev",
+		Args:    cobra.NoArgs,
+		PreRunE: needsLinux,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			access, err := c.ownAccess()
+			if err != nil {
+				return err
+			}
+			return f.run(cmd.Context(), access, cmd.OutOrStdout(), cmd.ErrOrStderr())
+		},
+	}
+	flags := cmd.Flags()
+	flags.IntVar(&f.port, "port", 7380, "port of the first node; the others use the next two; 0 picks free ports")
+	flags.StringVar(&f.dataDir, "data-dir", "", "data directory (default: none, data is kept in memory)")
+	flags.StringVar(&f.logDir, "log-dir", filepath.Join(agent.DefaultStateDir(), "logs"), "directory for the output of ranks")
+	flags.StringVar(&f.logLevel, "log-level", "error", logLevelUsage)
+	flags.BoolVar(&f.openMetrics, "open-metrics", false, openMetricsUsage)
+	f.settings.register(flags)
+	return cmd
+}
+
+func (f *devFlags) run(ctx context.Context, access client.Config, out, log io.Writer) error {
+	surviveBrokenPipes()
+	settings, err := f.settings.settings()
+	if err != nil {
+		return err
+	}
+	start := time.Now()
+	local, err := startLocal(devNodes, f.port, f.dataDir, node.Config{Settings: settings, Keys: access.Keys, OpenMetrics: f.openMetrics}, f.logLevel, log)
+	if err != nil {
+		return err
+	}
+	defer local.close()
+	access.Servers = local.addresses
+	c, err := client.New(access)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	ready, cancel := context.WithTimeout(ctx, devReady)
+	defer cancel()
+	leader, err := c.Cluster().FindLeader(ready)
+	if ctx.Err() != nil {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	host, err := f.host(c, local.addresses, log)
+	if err != nil {
+		return err
+	}
+	console := "https://" + local.addresses[0] + "/ ('muster ui' opens it and logs you in)"
+	if access.Insecure {
+		console = "http://" + local.addresses[0] + "/"
+	}
+	fmt.Fprintf(out, "A cluster of %d nodes is ready after %v; node %s leads. Ctrl-C ends it. In another terminal:\n\n"+
+		"  export MUSTER_SERVERS=%s\n  muster world create hello --procs 2 -- sh -c 'echo hello from $RANK'\n  muster logs hello\n\nThe console is at %s\n",
+		devNodes, time.Since(start).Round(time.Millisecond), leader.GetNode(), strings.Join(local.addresses, ","), console)
+	return host.Run(ctx, secondInterrupt())
+}
+
+// host returns the host agent of the cluster. It keeps nothing for a later one.
+func (f *devFlags) host(c *client.Client, servers []string, log io.Writer) (*agent.Agent, error) {
+	flags := agentFlags{advertise: "127.0.0.1", portRange: defaultPorts, logLevel: f.logLevel}
+	cfg, err := flags.config("host", "", servers, log)
+	if err != nil {
+		return nil, err
+	}
+	cfg.Client, cfg.State, cfg.AnyName = c, agent.NoStateDir(), true
+	cfg.Offer = &musterv1.HostSpec{Slots: devSlots, Devices: agent.Devices()}
+	cfg.Output, cfg.LogBytes = agent.Logs{Dir: f.logDir}, defaultLogBytes
+	return agent.New(cfg)
+}

@@ -1,0 +1,58 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/spf13/cobra"
+)
+
+func newHealth(c *cli) *cobra.Command {
+	ready := false
+	cmd := &cobra.Command{
+		Use:   "health [HOST:PORT]",
+		Short: "Check that a server responds",
+		Long: `Check that a server responds, by default the one at ` + defaultServer + `, and exit with 0 or 1. This needs
+no credential. A supervisor may restart a server that fails the check, but not one that only fails
+--ready: that also happens when the other servers are down.`,
+		Example: "  muster health\n  muster health --ready 127.0.0.1:7381",
+		Args:    cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			address, path := cmp.Or(cmp.Or(args...), defaultServer), "/healthz"
+			if _, _, err := net.SplitHostPort(address); err != nil || cmd.Flags().Changed("servers") {
+				return usagef("give the host:port of one server as the argument")
+			}
+			if ready {
+				path = "/readyz"
+			}
+			if err := probeServer(cmd.Context(), address, path, c.timeout); err != nil {
+				return &codedError{exitFailed, err} // Docker knows no other code
+			}
+			return c.printer(cmd).value(map[string]bool{"ok": true}, func(t *textBuffer) { t.line("ok") })
+		},
+	}
+	cmd.Flags().BoolVar(&ready, "ready", false, "also require that the server is in its cluster and knows a leader")
+	return cmd
+}
+
+func probeServer(ctx context.Context, address, path string, timeout time.Duration) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+path, nil)
+	if err != nil {
+		return err
+	}
+	direct := &http.Client{Timeout: timeout, Transport: &http.Transport{DisableKeepAlives: true}} // without a proxy
+	response, err := direct.Do(req)
+	if err != nil {
+		return fmt.Errorf("%s does not respond: %w", address, errors.Unwrap(err))
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s is not ready: status %d; see 'muster status'", address, response.StatusCode)
+	}
+	return nil
+}

@@ -1,0 +1,245 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/agent"
+	musterv1 "muster/proto/muster/v1"
+)
+
+type hostFlags struct {
+	agentFlags
+	worlds        []string
+	slots         uint32
+	devices       string
+	check         string
+	stay          bool
+	stateDir      string
+	keep          time.Duration
+	machine       string
+	login, user   string
+	labels        []string
+	takeOver      bool
+	orphan        string
+	orphanTimeout time.Duration
+}
+
+func newHost(c *cli) *cobra.Command {
+	f := &hostFlags{}
+	cmd := &cobra.Command{
+		Use:   "host",
+		Short: "Make this machine a host, which runs ranks",
+		Long: `Make this machine a host of the cluster: run the agent that starts and supervises ranks on it. The
+cluster gives it work from all worlds, or with --world from some only.
+
+Ranks outlive their agent. If it crashes or is upgraded, start it again with the same --state-dir: it
+takes over the running programs. SIGHUP makes it replace itself by the binary on disk.
+
+With --world, the agent exits when those worlds have ended, with 0 if they completed or were stopped
+and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills them at once.`,
+		Example: `  muster host
+  muster host --label rack=b --check "nvidia-smi -L"
+  muster host --machine node-a --slots 2 --advertise 10.0.0.1 --state-dir /var/lib/muster/a
+  muster host --world train`,
+		Args:    cobra.NoArgs,
+		PreRunE: needsLinux,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if f.slots == 0 && cmd.Flags().Changed("slots") {
+				return usagef("--slots 0: give at least 1; 'muster cordon' keeps new ranks from a host")
+			}
+			return f.run(cmd.Context(), c, cmd.InOrStdin(), cmd.ErrOrStderr())
+		},
+	}
+	flags := cmd.Flags()
+	flags.StringArrayVar(&f.worlds, "world", nil, "run ranks of this world only; may be repeated (default: all worlds)")
+	flags.StringVar(&f.login, "login", "", "invitation of 'muster access add', its file, or -; needed once, since the agent keeps its token in --state-dir")
+	flags.StringVar(&f.user, "user", "", "user that programs run as, by name or as UID:GID,GID…, for an agent of root (default: that of the agent)")
+	flags.Uint32Var(&f.slots, "slots", 0, "number of ranks to run at once (default: that of the devices, else of the processors; with --world, no limit)")
+	flags.StringVar(&f.devices, "devices", "auto", "devices to give to ranks, such as 0,1,2,3, or none; auto takes those in CUDA_VISIBLE_DEVICES, else all of NVIDIA's")
+	flags.StringVar(&f.check, "check", "", "shell command that must succeed before ranks are started; if it fails, the host is cordoned")
+	flags.BoolVar(&f.stay, "stay", false, "with --world, wait until an ended world is created again")
+	flags.StringVar(&f.stateDir, "state-dir", agent.DefaultStateDir(), "directory for the agent's identity and running ranks; one for each agent of a machine")
+	flags.StringVar(&f.logDir, "log-dir", "", "directory for the output of ranks (default: STATE-DIR/logs)")
+	flags.DurationVar(&f.keep, "keep", 2*time.Minute, "time that ranks run on without an agent before they are stopped")
+	flags.StringVar(&f.machine, "machine", "", "name of this host, which no other one has (default: the host name of the machine)")
+	flags.StringArrayVar(&f.labels, "label", nil, "label key=value of this host; may be repeated")
+	flags.BoolVar(&f.takeOver, "take-over", false, "take the name of this host even if another agent still holds it")
+	flags.StringVar(&f.orphan, "orphan", "cluster", "policy for ranks when no leader can be reached: cluster (use the cluster's settings), continue, or stop")
+	flags.DurationVar(&f.orphanTimeout, "orphan-timeout", 2*time.Minute, "time after the end of the lease until --orphan stop takes effect")
+	f.register(flags, "info")
+	return cmd
+}
+
+func (f *hostFlags) run(ctx context.Context, c *cli, in io.Reader, log io.Writer) error {
+	surviveBrokenPipes()
+	hangups := catchHangups()
+	service := takeSystemd()
+	if _, err := f.config(nil, io.Discard); err != nil { // before an invitation is used up
+		return err
+	}
+	state, err := agent.OpenStateDir(f.stateDir)
+	if err != nil {
+		return err
+	}
+	defer state.Close()
+	muster, err := f.client(ctx, c, state.HasRanks(), in, log)
+	if err != nil {
+		return err
+	}
+	defer muster.Close()
+	cfg, err := f.config(muster.Servers(), log)
+	if err != nil {
+		return err
+	}
+	cfg.State, cfg.Client, cfg.Insecure = state, muster, c.access.Insecure
+	if err := f.separate(c, &cfg); err != nil {
+		return err
+	}
+	running, err := agent.New(cfg)
+	if err != nil {
+		return err
+	}
+	defer service.supervise(ctx, cfg.Logger, running.Summary)()
+	go replaceOnHangup(ctx, hangups, running, service, cfg.Logger)
+	return running.Run(ctx, secondInterrupt())
+}
+
+// replacedVariable says that this agent has replaced an earlier one in its process. That one
+// ignored SIGHUP in the end, so that a second one does not end the process before catchHangups.
+const replacedVariable = "MUSTER_AGENT_REPLACED"
+
+func catchHangups() chan os.Signal {
+	hangups := make(chan os.Signal, 1)
+	if os.Getenv(replacedVariable) != "" {
+		_ = os.Unsetenv(replacedVariable) // programs inherit the rest
+		signal.Notify(hangups, syscall.SIGHUP)
+	} else {
+		notify(hangups, syscall.SIGHUP)
+	}
+	return hangups
+}
+
+// replaceOnHangup replaces this process by the binary on disk at SIGHUP. The new agent takes over
+// the ranks of this one. After ctx has ended, the agent is leaving and stays as it is.
+func replaceOnHangup(ctx context.Context, hangups chan os.Signal, running *agent.Agent, service *systemd, log hclog.Logger) {
+	binary, err := os.Executable() // now, since the path of a file that was replaced is gone
+	if err != nil {
+		log.Error("SIGHUP will have no effect", "error", err)
+	}
+	for range hangups {
+		if comesWithStop(ctx) {
+			return
+		}
+		log.Info("replacing this agent by the binary on disk", "path", binary)
+		signal.Ignore(syscall.SIGHUP)
+		running.Release()
+		err := syscall.Exec(binary, os.Args, slices.Concat(os.Environ(), service.variables, []string{replacedVariable + "=yes"}))
+		signal.Notify(hangups, syscall.SIGHUP)
+		log.Error("replacing this agent failed; it goes on", "error", err)
+	}
+}
+
+func (f *hostFlags) config(servers []string, log io.Writer) (cfg agent.Config, err error) {
+	if err := checkWorlds(nil, f.worlds); err != nil {
+		return cfg, err
+	}
+	for i, w := range f.worlds {
+		if slices.Contains(f.worlds[:i], w) {
+			return cfg, usagef("--world %s is given twice", w)
+		}
+	}
+	switch {
+	case f.stay && len(f.worlds) == 0:
+		return cfg, usagef("--stay is for a host with --world; without it a host always stays")
+	case f.keep < 0:
+		return cfg, usagef("--keep %v: give 0 or more", f.keep)
+	}
+	labels, err := parseLabels("--label", f.labels)
+	if err != nil {
+		return cfg, err
+	}
+	if f.stateDir, err = filepath.Abs(f.stateDir); err != nil {
+		return cfg, fmt.Errorf("--state-dir: %w", err)
+	}
+	if f.logDir == "" {
+		f.logDir = filepath.Join(f.stateDir, "logs")
+	}
+	if f.logDir, err = filepath.Abs(f.logDir); err != nil {
+		return cfg, fmt.Errorf("--log-dir: %w", err)
+	}
+	if cfg, err = f.agentFlags.config("host", f.machine, servers, log); err != nil {
+		return cfg, err
+	}
+	cfg.Output, cfg.LogBytes, cfg.Keep = agent.Logs{Dir: f.logDir}, f.logBytes, f.keep
+	cfg.Offer, cfg.Check, cfg.TakeOver, cfg.Stay = f.offer(), f.check, f.takeOver, f.stay
+	if cfg.Offer.Slots > maxSlots {
+		return cfg, usagef("--slots %d: give at most %d", cfg.Offer.Slots, maxSlots)
+	}
+	if checked, err := agent.CheckDevices(cfg.Offer.Devices); err != nil {
+		return cfg, usagef("cannot offer the devices %s: %v; name others with --devices", strings.Join(cfg.Offer.Devices, ","), err)
+	} else if !checked && f.check == "" {
+		cfg.Logger.Warn("cannot verify that this machine has the devices; give a command that does with --check", "devices", strings.Join(cfg.Offer.Devices, ","))
+	}
+	cfg.Labels = make(map[string]string, len(labels))
+	for _, l := range labels {
+		cfg.Labels[l.Key] = l.Value
+	}
+	cfg.OrphanTimeout, err = f.parseOrphan()
+	return cfg, err
+}
+
+// maxSlots is the greatest number of ranks that a host may run at once.
+const maxSlots = 4096
+
+// offer returns what this host offers.
+func (f *hostFlags) offer() *musterv1.HostSpec {
+	offer := &musterv1.HostSpec{Slots: f.slots, Devices: agent.ParseDevices(f.devices)}
+	switch f.devices {
+	case "auto":
+		offer.Devices = agent.Devices()
+	case "none":
+		offer.Devices = nil
+	}
+	for _, world := range f.worlds {
+		offer.Worlds = append(offer.Worlds, &musterv1.ReservedWorld{World: world})
+	}
+	switch {
+	case offer.Slots != 0:
+	case len(f.worlds) > 0:
+		offer.Slots = maxSlots
+	case len(offer.Devices) > 0:
+		offer.Slots = uint32(len(offer.Devices))
+	default:
+		offer.Slots = uint32(runtime.NumCPU())
+	}
+	return offer
+}
+
+// parseOrphan returns the value of agent.Config.OrphanTimeout.
+func (f *hostFlags) parseOrphan() (time.Duration, error) {
+	switch f.orphan {
+	case "cluster":
+		return 0, nil
+	case "continue":
+		return -1, nil
+	case "stop":
+		if f.orphanTimeout <= 0 {
+			return 0, usagef("--orphan-timeout %v: give a duration above 0", f.orphanTimeout)
+		}
+		return f.orphanTimeout, nil
+	}
+	return 0, usagef("--orphan %q: give cluster, continue or stop", f.orphan)
+}

@@ -1,0 +1,42 @@
+package cli
+
+import (
+	"net"
+	"net/netip"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// MASTER_ADDR is a host name or an address. The port is a variable of its own.
+func TestAdvertisedAddress_HasNoPort(t *testing.T) {
+	for _, good := range []string{"10.0.0.7", "node-7", "node-7.cluster.local", "node_7", "fe80::1", "::1"} {
+		got, err := advertisedAddress(good, nil)
+		require.NoError(t, err)
+		require.Equal(t, good, got)
+	}
+	for _, bad := range []string{"10.0.0.7:9000", "node-7:9000", "[::1]:9000", "[::1]", "tcp:10.0.0.7", "http://node-7", "node 7", "-", "a/b"} {
+		for _, verb := range [][]string{
+			{"host", "--world", "w", "--state-dir", t.TempDir(), "--advertise", bad},
+			{"run", "--servers", "127.0.0.1:1", "--advertise", bad, "--", "true"},
+		} {
+			code, _, errs := muster(t, verb...)
+			require.Equal(t, exitUsage, code, "%s: %s", verb, errs)
+			require.Contains(t, errs, "without a port", bad)
+		}
+	}
+}
+
+// With servers on this machine, ranks of others still need an address that they can reach.
+func TestLocalAddress(t *testing.T) {
+	others := false
+	interfaces, err := net.InterfaceAddrs()
+	require.NoError(t, err)
+	for _, a := range interfaces {
+		ip := a.(*net.IPNet).IP
+		others = others || ip.IsGlobalUnicast() && ip.To4() != nil
+	}
+	own, err := netip.ParseAddr(localAddress([]string{"127.0.0.1:7380"}))
+	require.NoError(t, err)
+	require.Equal(t, !others, own.IsLoopback(), own)
+}

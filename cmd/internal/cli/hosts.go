@@ -1,0 +1,193 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/fsm"
+	"muster/fsm/id"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func newHosts(c *cli) *cobra.Command {
+	var stale bool
+	var contains string
+	cmd := &cobra.Command{
+		Use:   "hosts [HOST…]",
+		Short: "List the hosts and what they run",
+		Example: `  muster hosts
+  muster hosts node-a -o json`,
+		Args: cobra.ArbitraryArgs,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return c.cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
+				answer, err := cluster.Hosts(ctx, &musterv1.HostsRequest{Hosts: args, Stale: stale, NameContains: contains})
+				if err != nil {
+					return err
+				}
+				unknown := slices.DeleteFunc(slices.Clone(args), func(name string) bool {
+					return slices.ContainsFunc(answer.GetHosts(), func(h *musterv1.HostView) bool { return h.GetName() == name })
+				})
+				if len(unknown) > 0 {
+					return fmt.Errorf("there is no host %s; 'muster hosts' lists all", strings.Join(unknown, ", "))
+				}
+				return c.printer(cmd).message(answer, func(t *textBuffer) { hostTable(t, answer) })
+			})
+		},
+	}
+	cmd.Flags().StringVar(&contains, "contains", "", "text that the names of the hosts must contain")
+	cmd.Flags().BoolVar(&stale, "stale", false, staleUsage)
+	return cmd
+}
+
+func hostTable(t *textBuffer, answer *musterv1.HostsResponse) {
+	if age := stalenessText(answer.GetStaleness()); age != "" {
+		t.line("(%s)", age)
+	}
+	var rows [][]string
+	for _, h := range answer.GetHosts() {
+		devices := ""
+		if n := len(h.GetSpec().GetDevices()); n > 0 {
+			devices = fmt.Sprintf("%d/%d", len(h.GetUsedDevices()), n)
+		}
+		state := hostState(h)
+		if h.GetTeam() != "" {
+			state += " (team " + h.GetTeam() + ")"
+		}
+		rows = append(rows, []string{
+			h.GetName(), state, fmt.Sprintf("%d/%d", h.GetUsedSlots(), h.GetSpec().GetSlots()), devices, labelsText(h.GetLabels()),
+			hostWorlds(h), strconv.Itoa(len(h.GetFailures())), agoText(answer.GetNowUnixMs(), h.GetReportUnixMs(), h.GetReportAgeNs()), hostReason(h),
+		})
+	}
+	t.table("HOST STATE SLOTS DEVICES LABELS WORLDS FAILURES REPORT REASON", rows)
+}
+
+// hostState returns, for example: alive, lost or cordoned.
+func hostState(h *musterv1.HostView) string {
+	var states []string
+	switch h.GetHealth() {
+	case musterv1.Health_HEALTH_ALIVE:
+	case musterv1.Health_HEALTH_STOPPED:
+		states = append(states, "left")
+	default:
+		states = append(states, "lost")
+	}
+	if state := h.GetScheduling().GetState(); state == musterv1.Scheduling_STATE_DRAINING && len(h.GetPlaces()) == 0 {
+		states = append(states, "drained")
+	} else if state != musterv1.Scheduling_STATE_UNSPECIFIED {
+		states = append(states, fsm.SchedulingName(state))
+	}
+	if len(states) == 0 {
+		return "alive"
+	}
+	return strings.Join(states, ", ")
+}
+
+func hostReason(h *musterv1.HostView) string {
+	if h.GetHealth() == musterv1.Health_HEALTH_EXPIRED {
+		return h.GetCause()
+	}
+	reason := h.GetScheduling().GetReason()
+	if caller := h.GetScheduling().GetCaller(); caller != "" {
+		reason = strings.TrimSpace(reason + " (by " + caller + ")")
+	}
+	return reason
+}
+
+// hostWorlds lists what a host runs, or is reserved for.
+func hostWorlds(h *musterv1.HostView) string {
+	var worlds []string
+	for _, p := range h.GetPlaces() {
+		worlds = append(worlds, p.GetWorld()+"["+id.FormatRun(p.GetFirstRank(), p.GetFirstRank()+p.GetRanks())+"]")
+	}
+	if len(worlds) == 0 {
+		for _, w := range h.GetSpec().GetWorlds() {
+			worlds = append(worlds, "only "+w.GetWorld())
+		}
+	}
+	return strings.Join(worlds, ",")
+}
+
+// newSchedule returns the command cordon, uncordon or drain.
+func newSchedule(c *cli, verb string) *cobra.Command {
+	req := &musterv1.ScheduleHostRequest{}
+	var grace time.Duration
+	var noWait bool
+	cmd := &cobra.Command{
+		Use:     verb + " HOST",
+		Example: "  muster " + verb + " node-c",
+		Args:    exactArgs("one host"),
+	}
+	switch verb {
+	case "cordon":
+		req.State = musterv1.Scheduling_STATE_CORDONED
+		cmd.Short = "Give a host no new work"
+		cmd.Long = "Give a host no new work. Its ranks go on."
+		cmd.Example += ` --reason "new disk"`
+	case "uncordon":
+		cmd.Short = "Give a host work again, after cordon, drain or a failed check"
+		cmd.Long = "Give a host work again, after cordon, drain or a failed check. Its failures are forgotten."
+	case "drain":
+		req.State = musterv1.Scheduling_STATE_DRAINING
+		cmd.Short = "Stop what runs on a host, and give it no new work"
+		cmd.Long = "Stop the worlds that run on a host, give it no new work, and wait until nothing runs there."
+		cmd.Example += ` --grace 5m --reason "new disk"`
+		cmd.Flags().DurationVar(&grace, "grace", 0, "time for each proc to exit before it is killed (default: the world's)")
+		cmd.Flags().BoolVar(&noWait, "no-wait", false, "return as soon as the worlds are being stopped")
+	}
+	if verb != "uncordon" {
+		cmd.Flags().StringVar(&req.Reason, "reason", "", "reason to show to people")
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if grace < 0 {
+			return usagef("--grace %v: give a duration above 0", grace)
+		}
+		req.Host, req.ProcTimeoutNs = args[0], int64(grace)
+		return c.wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
+			answer, err := cluster.ScheduleHost(first, req)
+			if err != nil {
+				return err
+			}
+			state, verb := fsm.SchedulingName(answer.GetScheduling().GetState()), "Stopping"
+			if req.State == musterv1.Scheduling_STATE_DRAINING && !noWait {
+				if err := waitDrained(ctx, cluster, args[0]); err != nil {
+					return err
+				}
+				state, verb = "drained", "Stopped"
+			}
+			return c.printer(cmd).message(answer, func(t *textBuffer) {
+				text := fmt.Sprintf("Host %s is %s.", args[0], state)
+				if len(answer.GetWorlds()) > 0 {
+					text += fmt.Sprintf(" %s: %s.", verb, strings.Join(answer.GetWorlds(), ", "))
+				}
+				t.line("%s", text)
+			})
+		})
+	}
+	return cmd
+}
+
+// waitDrained waits until nothing runs on a host, or it has gone. That includes worlds that were
+// being stopped before the drain.
+func waitDrained(ctx context.Context, cluster *client.Cluster, host string) error {
+	for {
+		answer, err := cluster.Hosts(ctx, &musterv1.HostsRequest{Hosts: []string{host}})
+		if err != nil {
+			return err
+		}
+		if len(answer.GetHosts()) == 0 || len(answer.Hosts[0].GetPlaces()) == 0 {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("host %s still runs %s: %w", host, hostWorlds(answer.Hosts[0]), context.Cause(ctx))
+		case <-time.After(100 * time.Millisecond):
+		}
+	}
+}

@@ -1,0 +1,144 @@
+package cli
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+	"muster/transport/tlsconf"
+)
+
+func newLogin(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "login INVITATION|FILE|-",
+		Short: "Log in with an invitation",
+		Long: `Log in with an invitation of 'muster access add'. This draws a token, and keeps it with the addresses
+of the servers in ~/.config/muster/logins. The last login is the default of later commands.`,
+		Example: "  muster login ann.invitation",
+		Args:    exactArgs("one invitation, its file, or -"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			path := client.LoginsPath()
+			if path == "" {
+				return errors.New("cannot keep a login: there is no home directory; set HOME")
+			}
+			machine, _ := os.Hostname()
+			ctx, cancel := context.WithTimeout(cmd.Context(), c.timeout)
+			defer cancel()
+			answer, err := c.logIn(ctx, args[0], cmd.InOrStdin(), machine, path)
+			if err != nil {
+				return err
+			}
+			return c.printer(cmd).message(answer, func(t *textBuffer) { t.line("You are %s, %s.", answer.GetName(), fsm.GrantText(answer.GetGrant())) })
+		},
+	}
+}
+
+// readInvitation reads an invitation from an argument, from the file that it names, or from in.
+func readInvitation(arg string, in io.Reader) (client.Login, error) {
+	invitation, err := client.ParseLogin(arg)
+	if invitation.Token.Kind == tlsconf.KindGroupInvitation {
+		return invitation, usagef("other users can read the arguments of a process: give an invitation for many uses as a file, or with - on the standard input")
+	}
+	if err != nil {
+		if arg != "-" {
+			file, err := os.Open(arg)
+			if err != nil {
+				return invitation, usagef("%.12q is neither a whole invitation nor a file that you can read", arg)
+			}
+			defer file.Close()
+			in = file
+		}
+		line, _ := bufio.NewReader(io.LimitReader(in, 1<<16)).ReadString('\n')
+		invitation, err = client.ParseLogin(line)
+	}
+	if err == nil && !invitation.Token.IsInvitation() {
+		err = errors.New("this is a token, not an invitation; give it in MUSTER_TOKEN or MUSTER_TOKEN_FILE")
+	}
+	return invitation, err
+}
+
+var notInName = regexp.MustCompile(`[^A-Za-z0-9._-]`)
+
+// logIn uses an invitation, and adds the new token to a file of logins.
+func (c *cli) logIn(ctx context.Context, arg string, in io.Reader, machine, path string) (*musterv1.TakeResponse, error) {
+	invitation, err := readInvitation(arg, in)
+	if err != nil {
+		return nil, err
+	}
+	muster, err := c.newClient(client.Config{Token: invitation.Text()})
+	if err != nil {
+		return nil, err
+	}
+	defer muster.Close()
+	logins, err := client.ReadLogins(path)
+	if err != nil {
+		return nil, err
+	}
+	// The token is stored first, so that neither a lost answer nor a full disk wastes the invitation.
+	pending := fmt.Sprintf("%s.%.4x", path, invitation.Token.Hash())
+	own := client.Login{Token: tlsconf.NewToken(tlsconf.KindIdentity, invitation.Token.Fingerprint), Servers: muster.Servers()}
+	if earlier, _ := client.ReadLogins(pending); len(earlier) > 0 {
+		own.Token = earlier[0].Token
+	} else if err := client.WriteLogins(pending, own); err != nil {
+		return nil, fmt.Errorf("cannot keep a token: %w", err)
+	}
+	machine = fmt.Sprintf("%.63s", notInName.ReplaceAllString(machine, "-"))
+	answer, err := muster.Cluster().Take(ctx, &musterv1.TakeRequest{TokenHash: own.Token.Hash(), Machine: machine})
+	if err == nil {
+		own.Token.Fingerprint = answer.GetFingerprint()
+		err = client.WriteLogins(path, append(slices.DeleteFunc(logins, func(l client.Login) bool { return l.Serves(own.Servers) }), own)...)
+	}
+	if err == nil || client.Denied(err) {
+		_ = os.Remove(pending)
+	}
+	return answer, err
+}
+
+func newLogout(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:     "logout",
+		Short:   "Delete the token of a login",
+		Long:    "Delete the token of the last login, or of that for --servers. Copies of it stay valid until an\noperator revokes the identity.",
+		Example: "  muster logout",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			servers, err := c.serverList()
+			if err != nil {
+				return err
+			}
+			logins, err := client.ReadLogins(client.LoginsPath())
+			for i, l := range slices.Backward(logins) {
+				if servers == nil || l.Serves(servers) {
+					if err := client.WriteLogins(client.LoginsPath(), slices.Delete(logins, i, i+1)...); err != nil {
+						return err
+					}
+					return c.printer(cmd).value(l.Servers, func(t *textBuffer) { t.line("Logged out of %s.", strings.Join(l.Servers, ",")) })
+				}
+			}
+			return cmp.Or(err, errors.New("you are not logged in"))
+		},
+	}
+}
+
+func newWhoAmI(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use: "whoami", Short: "Show your identity and role", Example: "  muster whoami", Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return request(c, cmd, (*client.Cluster).WhoAmI, &musterv1.WhoAmIRequest{}, func(t *textBuffer, a *musterv1.WhoAmIResponse) {
+				t.line("You are %s, %s.", oneLine(cmp.Or(a.GetName(), "anonymous")), fsm.GrantText(a.GetGrant()))
+			})
+		},
+	}
+}

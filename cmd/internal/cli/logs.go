@@ -1,0 +1,214 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/agent"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// logsPause is the time between two requests of `logs --follow`.
+const logsPause = 250 * time.Millisecond
+
+type logsFlags struct {
+	request          *musterv1.LogsRequest
+	stateDir, logDir string
+	at               string
+	follow           bool
+	last             int32
+}
+
+func newLogs(c *cli) *cobra.Command {
+	q := &musterv1.LogsRequest{}
+	f := &logsFlags{request: q}
+	cmd := &cobra.Command{
+		Use:   "logs WORLD[/RANK]",
+		Short: "Print the output of ranks",
+		Long: `Print the output of one rank, or of all ranks of a world. Their hosts send it through the cluster.
+If a host has gone, the servers still have the last output of its ranks.
+
+With --state-dir or --log-dir, read the files of this machine instead. That needs no cluster.`,
+		Example: `  muster logs train -n 1
+  muster logs train/3 -f
+  muster logs train/3 --attempt 1
+  muster logs train --around-failure
+  muster logs train/1 --state-dir /var/lib/muster/host`,
+		Args: exactArgs("a world or WORLD/RANK"),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if q.World, q.Rank, err = parseWorldOrProc(args[0]); err != nil {
+				return err
+			}
+			if f.at != "" {
+				at, err := time.Parse(time.RFC3339, f.at)
+				if err != nil {
+					return usagef("--at %q is no time: write it as 2026-03-01T04:12:30Z", f.at)
+				}
+				q.AtUnixMs = at.UnixMilli()
+			}
+			switch local := f.stateDir != "" || f.logDir != ""; {
+			case local && (q.Attempt != 0 || q.AroundFailure || f.at != ""):
+				return usagef("--attempt, --at and --around-failure need the cluster: omit --state-dir and --log-dir")
+			case q.AroundFailure && (f.follow || f.last >= 0):
+				return usagef("--around-failure selects the lines itself: omit --follow and --lines")
+			case local:
+				return f.printLocal(cmd.Context(), cmd.OutOrStdout())
+			case f.last >= 0:
+				q.LastLines = new(uint32(f.last))
+			}
+			return c.connect(func(cluster *client.Cluster) error { return f.printRemote(c, cmd, cluster) })
+		},
+	}
+	flags := cmd.Flags()
+	flags.BoolVarP(&f.follow, "follow", "f", false, "continue with new output, also of later attempts, until the world has ended")
+	flags.Int32VarP(&f.last, "lines", "n", -1, "number of last lines per rank; -1 = all")
+	flags.Uint32Var(&q.Attempt, "attempt", 0, "attempt, from 1 (default: the latest run of each rank)")
+	flags.StringVar(&f.at, "at", "", "time (RFC 3339) that selects an earlier run of each rank, or an earlier failure")
+	flags.BoolVar(&q.AroundFailure, "around-failure", false, "only the ten seconds before the first cause, in the order of time (UTC)")
+	flags.Uint64Var(&q.Generation, "generation", 0, "generation of the world (default: the latest)")
+	flags.StringVar(&f.stateDir, "state-dir", "", "state directory of a host agent on this machine")
+	flags.StringVar(&f.logDir, "log-dir", "", "log directory of a host agent on this machine")
+	return cmd
+}
+
+// printRemote prints page after page. --timeout applies to each, but a reader that follows waits
+// for a cluster that has answered before.
+func (f *logsFlags) printRemote(c *cli, cmd *cobra.Command, cluster *client.Cluster) error {
+	cmd.SetOut(guarded(cmd.OutOrStdout(), cmd.OutOrStdout()))
+	q, text := f.request, &logsText{request: f.request}
+	noted := map[string]bool{}
+	defer func() { _ = c.printer(cmd).text(text.endLine) }()
+	for {
+		ctx, cancel := context.WithTimeout(cmd.Context(), c.timeout)
+		if f.follow && q.Cursor != nil {
+			ctx = cmd.Context()
+		}
+		page, err := cluster.Logs(ctx, q)
+		cancel()
+		if f.follow && cmd.Context().Err() != nil {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		for _, note := range page.GetNotes() {
+			if !noted[note] {
+				noted[note] = true
+				fmt.Fprintln(cmd.ErrOrStderr(), "muster:", oneLine(note))
+			}
+		}
+		if !f.follow || len(page.GetChunks()) > 0 {
+			if err := c.printer(cmd).message(page, func(t *textBuffer) { text.write(t, page) }); err != nil {
+				return err
+			}
+		}
+		if q.Cursor = page.GetCursor(); page.GetMore() {
+			continue
+		}
+		if !f.follow || page.GetEnded() {
+			return nil
+		}
+		select {
+		case <-cmd.Context().Done():
+		case <-time.After(logsPause):
+		}
+	}
+}
+
+// logsText puts the rank, and the time if it is known, before each line. The output of a single
+// rank stays unchanged.
+type logsText struct {
+	request *musterv1.LogsRequest
+	open    string // the tag of a line that has no end yet
+}
+
+func (l *logsText) write(t *textBuffer, page *musterv1.LogsResponse) {
+	for _, chunk := range page.GetChunks() {
+		tag := rankTag(chunk.GetRank())
+		if l.request.AroundFailure {
+			tag = utcText(chunk.GetUnixMs(), "15:04:05.000 ") + tag
+		} else if l.request.Rank != nil {
+			t.Write(chunk.GetData())
+			continue
+		}
+		for line := range strings.Lines(string(chunk.GetData())) {
+			if l.open != tag {
+				l.endLine(t)
+				t.WriteString(tag)
+			}
+			body := strings.TrimRight(line, "\r\n")
+			t.WriteString(strings.ReplaceAll(body, "\r", "\r"+tag) + line[len(body):])
+			if l.open = tag; strings.HasSuffix(line, "\n") {
+				l.open = ""
+			}
+		}
+	}
+}
+
+func (l *logsText) endLine(t *textBuffer) {
+	if l.open != "" {
+		t.WriteByte('\n')
+		l.open = ""
+	}
+}
+
+// printLocal prints the files of this machine.
+func (f *logsFlags) printLocal(ctx context.Context, out io.Writer) error {
+	l, world := agent.Logs{Dir: cmp.Or(f.logDir, filepath.Join(f.stateDir, "logs"))}, f.request.World
+	directory, err := l.Latest(world, f.request.Generation)
+	if err != nil {
+		return err
+	}
+	if f.follow {
+		ctx = l.UntilClosed(ctx, world, directory)
+	}
+	if rank := f.request.Rank; rank != nil {
+		if err := agent.Copy(ctx, guarded(out, out), l.Path(world, directory, *rank), int(f.last), f.follow); err != nil {
+			return fmt.Errorf("%w; omit --state-dir and --log-dir if another machine ran the rank", err)
+		}
+		return nil
+	}
+	ranks, err := l.Ranks(world, directory)
+	if err != nil {
+		return err
+	}
+	c := newConsole(out, out, uint32(len(ranks)), rankTag)
+	err = copyRanks(ranks, f.follow, func(rank uint32) error {
+		s := c.out.stream(rank)
+		defer s.close()
+		return agent.Copy(ctx, guarded(s, out), l.Path(world, directory, rank), int(f.last), f.follow)
+	})
+	return errors.Join(err, c.failure())
+}
+
+// copyRanks calls show for each rank, one after the other or, to follow them, concurrently.
+func copyRanks(ranks []uint32, follow bool, show func(rank uint32) error) error {
+	if !follow {
+		for _, rank := range ranks {
+			if err := show(rank); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	errs := make(chan error, len(ranks))
+	for _, rank := range ranks {
+		go func() { errs <- show(rank) }()
+	}
+	var first error
+	for range ranks {
+		if err := <-errs; first == nil {
+			first = err
+		}
+	}
+	return first
+}

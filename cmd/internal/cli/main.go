@@ -1,0 +1,124 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"muster/transport/client"
+)
+
+// Exit codes.
+const (
+	exitDone     = 0
+	exitFailed   = 1
+	exitUsage    = 2
+	exitNoAnswer = 3
+	exitTimeout  = 4
+	// exitDiskHangs: the disk of a server did not respond for storage.HangLimit.
+	exitDiskHangs = 5
+)
+
+// Main executes the command line of this process and returns the exit code. build is the version
+// that the binary reports.
+func Main(build string) int {
+	version = build
+	if code, first := asFirstProcess(); first {
+		return code
+	}
+	ctx, stop := untilSignal()
+	defer stop()
+	return run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr)
+}
+
+// run executes a command line and returns the exit code.
+func run(ctx context.Context, args []string, in io.Reader, out, errs io.Writer) int {
+	c := &cli{}
+	root := newRoot(c)
+	root.SetArgs(args)
+	root.SetIn(in)
+	root.SetOut(out)
+	root.SetErr(errs)
+	cmd, err := root.ExecuteContextC(ctx)
+	if err == nil {
+		return exitDone
+	}
+	if !c.parsed {
+		err = &usageError{err}
+	}
+	if s := signalOf(ctx); s != 0 && errors.Is(err, context.Canceled) {
+		err = &codedError{signalExit + int(s), errors.New("interrupted by " + unix.SignalName(s))}
+	}
+	printError(ctx, errs, err)
+	code := exitCode(err)
+	if coded := new(codedError); errors.As(err, &coded) {
+		return code // often that of a user's program, where our hints would mislead
+	}
+	switch code {
+	case exitUsage:
+		fmt.Fprintf(errs, "See '%s --help'.\n", cmd.CommandPath())
+	case exitNoAnswer:
+		fmt.Fprintln(errs, "Is a server running there? Start one with 'muster dev', or name others with --servers or MUSTER_SERVERS.")
+	}
+	return code
+}
+
+// printError prints the error of a command. After a signal it does not wait long for a reader that
+// has paused.
+func printError(ctx context.Context, errs io.Writer, err error) {
+	printed := make(chan struct{})
+	go func() {
+		defer close(printed)
+		fmt.Fprintf(errs, "muster: %v\n", err)
+	}()
+	select {
+	case <-printed:
+	case <-ctx.Done():
+		select {
+		case <-printed:
+		case <-time.After(outputPatience):
+		}
+	}
+}
+
+// usageError is an invalid command line.
+type usageError struct{ err error }
+
+func (e *usageError) Error() string { return e.err.Error() }
+func (e *usageError) Unwrap() error { return e.err }
+
+func usagef(format string, args ...any) error {
+	return &usageError{fmt.Errorf(format, args...)}
+}
+
+// codedError sets the exit code, for example to that of a rank.
+type codedError struct {
+	code int
+	err  error
+}
+
+func (e *codedError) Error() string { return e.err.Error() }
+func (e *codedError) Unwrap() error { return e.err }
+
+func exitCode(err error) int {
+	var usage *usageError
+	var coded *codedError
+	switch {
+	case err == nil:
+		return exitDone
+	case errors.As(err, &coded):
+		return coded.code
+	case errors.As(err, &usage):
+		return exitUsage
+	case errors.Is(err, client.ErrNoAnswer):
+		return exitNoAnswer
+	case errors.Is(err, context.DeadlineExceeded):
+		return exitTimeout
+	}
+	return exitFailed
+}

@@ -1,0 +1,88 @@
+package cli
+
+import (
+	"os"
+	"path"
+	"regexp"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// programFlags are the flags that describe how hosts run a program.
+type programFlags struct {
+	env, secrets []string
+	cwd, ready   string
+	devices      uint32
+	masterPort   uint16
+}
+
+func (f *programFlags) register(flags *pflag.FlagSet) {
+	flags.StringArrayVar(&f.env, "env", nil, "environment variable NAME=value for the program; may be repeated")
+	flags.StringArrayVar(&f.secrets, "secret-env", nil, "name of a variable of your environment that the program gets, and that is stored encrypted; may be repeated")
+	flags.StringVar(&f.cwd, "cwd", "", "working directory of the program (default: that of the host agent)")
+	flags.StringVar(&f.ready, "ready", "start", "event that makes a rank ready: start (of the program), or join (through the SDK)")
+	flags.Uint32Var(&f.devices, "devices", 0, "number of GPUs for each rank, set in CUDA_VISIBLE_DEVICES; 0 leaves that variable unchanged")
+	flags.Uint16Var(&f.masterPort, "master-port", 0, "port of rank 0 for its peers (MASTER_PORT); 0 picks a free one")
+}
+
+// exec returns the program after --, or nil if there is none.
+func (f *programFlags) exec(cmd *cobra.Command, command []string) (*musterv1.Exec, error) {
+	if cmd.ArgsLenAtDash() < 0 {
+		for _, flag := range []string{"env", "secret-env", "cwd", "ready", "devices", "master-port"} {
+			if cmd.Flags().Changed(flag) {
+				return nil, usagef("--%s needs a program: give it after --, with its arguments", flag)
+			}
+		}
+		return nil, nil
+	}
+	switch {
+	case len(command) == 0 || command[0] == "":
+		return nil, usagef("give a program after --, with its arguments")
+	case f.ready != "start" && f.ready != "join":
+		return nil, usagef("--ready %q: give start or join", f.ready)
+	case f.cwd != "" && !path.IsAbs(f.cwd):
+		return nil, usagef("--cwd %q: give an absolute path, since it applies to every host", f.cwd)
+	}
+	variables, err := parseVariables(f.env)
+	if err != nil {
+		return nil, err
+	}
+	var secrets []*musterv1.SecretVariable
+	for _, name := range f.secrets {
+		if name == "MUSTER_TOKEN" {
+			return nil, usagef("--secret-env %s: that variable has the pass of the rank; use another name", name)
+		}
+		value, ok := os.LookupEnv(name)
+		if !ok {
+			name, _, _ = strings.Cut(name, "=")
+			return nil, usagef("--secret-env %s: export the variable, and give only its name", name)
+		}
+		secrets = append(secrets, &musterv1.SecretVariable{Name: name, Value: append([]byte{}, value...)})
+	}
+	return &musterv1.Exec{
+		Program: command[0], Args: command[1:], Variables: variables, Secrets: secrets, WorkingDirectory: f.cwd,
+		ReadyJoin: f.ready == "join", DevicesPerProc: f.devices, MasterPort: uint32(f.masterPort),
+	}, nil
+}
+
+var variableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
+
+// parseVariables parses NAME=value pairs and sorts them by name.
+func parseVariables(pairs []string) ([]*musterv1.Label, error) {
+	var variables []*musterv1.Label
+	for _, pair := range pairs {
+		name, value, ok := strings.Cut(pair, "=")
+		if !ok {
+			return nil, usagef("--env %q: give NAME=value", pair)
+		}
+		if !variableName.MatchString(name) {
+			return nil, usagef("--env: name %q: use a letter or _, then letters, digits and _", name)
+		}
+		variables = append(variables, &musterv1.Label{Key: name, Value: value})
+	}
+	return sortLabels("--env", variables)
+}

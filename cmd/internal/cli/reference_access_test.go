@@ -1,0 +1,47 @@
+package cli
+
+import (
+	"github.com/stretchr/testify/require"
+)
+
+// access records how a colleague and a host come and go.
+func (s *session) access() {
+	s.command("whoami")
+	s.prose("A user who can read the cluster's secret needs no login. [Security](../guides/security.md) explains the commands that follow.")
+	s.runs("muster whoami")
+
+	s.command("access add")
+	s.runs("muster access add ann --role reader > ann.invitation")
+	s.runs("muster access add gpu --role host --uses 100 > gpu.invitation")
+	s.runs("cp gpu.invitation /srv")
+	const line = "muster host --login /srv/gpu.invitation --machine node-7 --state-dir /var/lib/muster/7"
+	host, _ := s.launch(line, "joined")
+	s.record(line+" &", "")
+
+	s.command("login")
+	s.runs("muster login ann.invitation")
+	s.exits(1, "muster world stop train")
+	s.command("logout")
+	s.runs("muster logout")
+
+	s.command("access list")
+	s.runs("muster access list")
+	s.command("access revoke")
+	s.runs("muster access revoke gpu/node-7")
+	require.Equal(s.t, 1, host.Ended())
+	s.runs("muster access revoke ann")
+	s.runs("muster access revoke gpu")
+	s.prose("`muster watch --access --from 1` prints these changes.")
+	s.command("access ca")
+	s.runs("muster access ca > ca.pem")
+	s.command("cluster secure")
+	s.runs("muster cluster secure")
+
+	s.command("secret new")
+	s.runs("muster secret new > secret")
+	s.runs("muster secret new --add /var/lib/muster/secret")
+	s.command("secret rotate")
+	s.until("muster secret rotate", matches(""))
+	s.command("secret retire")
+	s.until("muster secret retire", matches(""))
+}

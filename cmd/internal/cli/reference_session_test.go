@@ -1,0 +1,404 @@
+package cli
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"muster/cmd/internal/e2e/process"
+)
+
+// The programs of the session.
+const (
+	hello = `#!/bin/sh
+echo "I am rank $RANK of $WORLD_SIZE"
+`
+	train = `#!/bin/sh
+echo "rank $RANK of $WORLD_SIZE, learning rate $LR: $*"
+trap 'echo "saved a checkpoint"' USR1
+while sleep 1; do :; done
+`
+	eval = `#!/bin/sh
+sleep 1
+if [ ! -e data.txt ]; then
+	echo "data.txt is not there" >&2
+	exit 17
+fi
+`
+)
+
+// session runs every command against real servers and hosts, and records the page.
+type session struct {
+	*page
+	servers map[string]*process.Program
+	hosts   map[string]*process.Program
+}
+
+func (s *session) run() {
+	s.write("train.sh", hello)
+	s.write("srv/train/train.sh", train)
+	s.write("srv/eval/eval.sh", eval)
+	for _, part := range []func(){
+		s.local, s.cluster, s.createWorlds, s.startHosts, s.read, s.watch, s.restart, s.closeHosts, s.stopWorld, s.saveAndRestore, s.settings, s.alarms, s.console,
+		s.rejoin, s.transfer, s.migrateLog, s.recover, s.bench, s.access, s.stopSystem, s.members,
+	} {
+		part()
+	}
+	s.endBlock()
+}
+
+// local records the commands that need no server.
+func (s *session) local() {
+	s.command("version")
+	s.runs("muster version")
+	s.runs("muster version -o json")
+
+	s.command("run")
+	s.runs("cat train.sh")
+	s.sorted("muster run -n 8 -- ./train.sh")
+	s.prose("The ranks write in any order; the lines above are sorted. If a rank fails, the others are stopped, and the command exits\n" +
+		"with the code of that rank, or 128 plus the signal that killed it:")
+	s.onThisMachine(17, `muster run -n 2 -- sh -c 'test $RANK = 0 && exec sleep 1000; echo no data; exit 17'`)
+	s.prose("Each name of `--world` starts one job, so a machine that joins late cannot start it again. To run a job again under its\n" +
+		"name, for example after a requeue, add `--replace` on all machines.")
+
+	s.command("dev")
+	dev, output := s.launch("muster dev", `^A cluster of 3 nodes(.*\n)+The console .*$`, "--port", s.port())
+	s.record("muster dev", output)
+	require.Zero(s.t, dev.Stop())
+}
+
+// onThisMachine is exits for output that contains the name of this machine.
+func (s *session) onThisMachine(want int, line string) {
+	code, out := s.shell(line)
+	require.Equal(s.t, want, code, out)
+	s.record(line, regexp.MustCompile(`(rank \d+ on )\S+`).ReplaceAllString(out, "${1}node-a"))
+	s.record("echo $?", fmt.Sprintln(code))
+}
+
+func (s *session) cluster() {
+	s.command("server")
+	for _, name := range []string{"n1", "n2", "n3"} {
+		s.server(name)
+	}
+	s.export("127.0.0.1:7380,127.0.0.1:7381,127.0.0.1:7382")
+	s.prose("To move a node to another address, start it with the new address in `--peers`. The other nodes learn it. If the disk does not\n" +
+		"respond for 10 seconds, the server exits with code 5 and another node leads. Let a supervisor start it again.")
+
+	s.lead("n1")
+	s.command("status")
+	s.until("muster status", settled)
+
+	s.command("health")
+	s.runs("muster health 127.0.0.1:7380")
+	s.until("muster health --ready 127.0.0.1:7381", func(out string) bool { return out == "ok\n" })
+}
+
+// server starts a node with the data that it has.
+func (s *session) server(name string) {
+	program, output := s.launch(serverLine(name), listening, "--election-timeout", "2s") // keeps the leader on a busy machine
+	s.servers[name] = program
+	s.record(serverLine(name)+" &", output)
+}
+
+const listening = `^.*listening: .*$`
+
+func serverLine(name string) string {
+	return "muster server --node " + name + " --peers n1=127.0.0.1:7380,n2=127.0.0.1:7381,n3=127.0.0.1:7382 --data-dir /var/lib/muster/" + name
+}
+
+// lead waits until a node leads. It restarts any other leader, which transfers leadership.
+func (s *session) lead(name string) {
+	leads := regexp.MustCompile(`(?m)^(n\d) +leader `)
+	for deadline := time.Now().Add(scriptTimeout); ; time.Sleep(50 * time.Millisecond) {
+		_, out := s.shell("muster status")
+		leader := leads.FindStringSubmatch(out)
+		if leader != nil && leader[1] == name {
+			return
+		}
+		require.True(s.t, time.Now().Before(deadline), "waited for %s to lead\n%s", name, out)
+		if leader != nil && settled(out) {
+			require.Zero(s.t, s.servers[leader[1]].Stop())
+			s.servers[leader[1]], _ = s.launch(serverLine(leader[1]), listening, "--election-timeout", "2s")
+		}
+	}
+}
+
+// settled reports whether three healthy nodes have the same state.
+func settled(status string) bool {
+	rows := regexp.MustCompile(`(?m)^n\d +(?:leader|follower) .* ([0-9a-f]{12}) +0 +dev +-$`).FindAllStringSubmatch(status, -1)
+	return len(rows) == 3 && rows[0][1] == rows[1][1] && rows[1][1] == rows[2][1] && !strings.Contains(status, "Alarms")
+}
+
+func (s *session) createWorlds() {
+	s.command("world create")
+	s.runs("cat /srv/train/train.sh")
+	s.runs("muster world create train --procs 4 --procs-per-host 2 --label team=vision --env LR=0.1 --cwd /srv/train -- ./train.sh --epochs 3")
+	s.runs("muster world create grid --shape 2,3 --lease 3s --report-interval 500ms --label team=vision")
+	s.prose("A different specification under the same name is refused:")
+	s.exits(1, "muster world create grid --shape 3,3")
+
+	s.command("world label")
+	s.runs("muster world label train owner=ada")
+	s.exits(1, "muster world label train team=audio")
+
+	s.command("explain")
+	s.runs("muster explain train")
+}
+
+func (s *session) startHosts() {
+	s.command("host")
+	for _, name := range []string{"a", "b"} {
+		s.host(name)
+	}
+	s.prose("Now the pool has enough slots for world train, and it starts. [Jobs](../guides/jobs.md#the-environment-of-a-rank) lists the variables that a rank\n" +
+		"gets. Ranks outlive their agent: start it again with the same --state-dir within two minutes (--keep), and they go on as if\n" +
+		"nothing had happened.")
+
+	s.command("world wait")
+	s.runs("muster world wait train --for live --timeout 10m")
+	s.prose("After a timeout the exit code is 4:")
+	s.exits(4, "muster world wait grid --for live --timeout 3s")
+}
+
+func (s *session) host(name string) {
+	line := fmt.Sprintf("muster host --machine node-%s --slots 2 --advertise 10.0.0.%d --state-dir /var/lib/muster/%s", name, name[0]-'a'+1, name)
+	program, output := s.launch(line, `^.* joined: .*$`, "--devices=")
+	s.hosts[name] = program
+	s.record(line+" &", output)
+}
+
+func (s *session) read() {
+	s.command("hosts")
+	s.runs("muster hosts")
+	s.command("ps")
+	s.runs("muster ps train")
+	s.runs("muster ps train/0")
+	s.command("world list")
+	s.runs("muster world list")
+	s.command("world get")
+	s.runs("muster world get train")
+	s.command("view")
+	s.runs("muster view --world train --label team=vision")
+	s.command("logs")
+	s.until("muster logs train/1", matches("learning rate"))
+	s.until("muster logs train -n 1", matches(`(.*learning rate.*\n){4}`))
+	s.command("world dump")
+	s.until("muster world dump train/1", matches(`(?s)\(train.sh\): sleeping.*\(sleep\): sleeping`))
+	s.command("world signal")
+	s.runs("muster world signal train USR1")
+	s.until("muster logs train/1", matches("saved"))
+}
+
+// watch reads the events after the number that view prints.
+func (s *session) watch() {
+	s.command("watch")
+	s.prose("To miss no event, a program first lists the worlds, and then watches from the number of that list:")
+	s.runs("muster view --world grid")
+	_, rest, _ := strings.Cut(s.last, "as of number ")
+	number := stateNumber.FindString(rest)
+	require.NotEmpty(s.t, number, s.last)
+	s.runs("muster world create eval --procs 1 --on-failure keep --cwd /srv/eval -- ./eval.sh")
+	s.host("c")
+	s.until("muster watch eval -o json --from "+number+" --timeout 2s", matches(`"KIND_WORLD_STATUS".*STATUS_UNHEALTHY`))
+	s.prose("`wall_ms` is the time in Unix milliseconds. `ranks` is a packed form of `rank_list`. An event of very many ranks contains the\n" +
+		"lowest ones, and `more_ranks` counts the others.")
+	s.prose("With `--exec`, a command reads these lines, one in each run. A URL can get them, too: see [Get notified](../guides/install.md#get-notified).")
+}
+
+// restart restarts a failed rank after its problem is solved.
+func (s *session) restart() {
+	s.command("world restart")
+	s.prose("The rank of world eval has failed. `explain` shows why; once the cause is removed, the rank can run again:")
+	s.runs("cat /srv/eval/eval.sh")
+	s.runs("muster explain eval/0")
+	s.runs("touch /srv/eval/data.txt")
+	s.runs("muster world restart eval")
+	s.runs("muster world wait eval --for completed")
+
+	s.command("world history")
+	s.runs("muster world history eval")
+
+	s.command("world run-again")
+	s.prose("An ended world keeps the outcome of each rank, and all that it needs to start again:")
+	s.runs("muster ps eval")
+	s.runs("muster world run-again eval")
+	s.runs("muster world wait eval --for completed")
+}
+
+// closeHosts keeps work away from a host, and then ends what runs there.
+func (s *session) closeHosts() {
+	s.command("cordon")
+	s.runs(`muster cordon node-c --reason "new disk"`)
+	s.prose("A world waits for hosts as long as it takes, and `explain` counts what it waits for:")
+	s.runs("muster world create sweep --procs 2 --priority 5 -- sleep 1000")
+	s.runs("muster explain sweep")
+	s.command("uncordon")
+	s.runs("muster uncordon node-c")
+	s.runs("muster world wait sweep --for live")
+	s.command("world update")
+	s.runs("muster world update sweep -- sleep 2000")
+	s.until("muster world get sweep", matches(`Status: +Live(?s:.*)sleep 2000`))
+	s.command("drain")
+	s.runs(`muster drain node-c --grace 5m --reason "new disk"`)
+	s.runs("muster hosts node-c")
+	require.Zero(s.t, s.hosts["c"].Stop())
+}
+
+func (s *session) stopWorld() {
+	s.command("world stop")
+	s.runs(`muster world stop train --reason "new data" --grace 10s --wait`)
+	s.prose("An ended world can still be read:")
+	for _, name := range []string{"a", "b"} {
+		require.Zero(s.t, s.hosts[name].Stop())
+	}
+	s.runs("muster world list --ended")
+}
+
+func (s *session) saveAndRestore() {
+	s.command("state save")
+	s.runs("muster state save muster.state")
+	s.command("state verify")
+	s.runs("muster state verify muster.state")
+	s.command("state inspect")
+	s.runs("muster state inspect muster.state")
+	s.command("world delete")
+	s.runs("muster world delete eval")
+	s.exits(1, "muster world get eval")
+	s.command("state diff")
+	s.exits(1, "muster state diff muster.state")
+	s.command("state restore")
+	s.prose("On a terminal, the command shows its plan and asks. Scripts do each part separately:")
+	s.runs("muster state restore muster.state --plan")
+	s.runs("muster state restore muster.state --yes")
+	s.prose("The deleted world is back:")
+	s.runs("muster world list --ended")
+	s.prose("The leader checks the whole file before it changes anything. Programs and `muster run` commands of a world that is not in the file\n" +
+		"are ended.")
+}
+
+func (s *session) settings() {
+	s.command("cluster settings")
+	s.runs("muster cluster settings")
+	s.command("cluster set")
+	s.runs("muster cluster set lease=20s delivery-timeout=20s")
+	s.prose("Conflicting values are refused:")
+	s.exits(1, "muster cluster set lease=1m")
+}
+
+func (s *session) alarms() {
+	s.command("alarm list")
+	s.prose("The flags of the servers now differ from the settings:")
+	s.until("muster alarm list", func(out string) bool {
+		return strings.Count(out, "\n") == 3 && strings.Count(out, "its flags differ from the cluster settings") == 3
+	})
+	s.runs("muster cluster set lease=10s delivery-timeout=10s >/dev/null")
+	s.until("muster alarm list", matches(`^No alarms`))
+	s.command("alarm release")
+	s.exits(1, "muster alarm release")
+}
+
+// rejoin replaces n2 after the loss of its disk.
+func (s *session) rejoin() {
+	s.command("cluster rejoin")
+	s.prose("The disk of n2 is lost, and the server starts with an empty data directory:")
+	s.servers["n2"].Kill()
+	require.NoError(s.t, os.RemoveAll(filepath.Join(s.dir, stateDir, "n2")))
+	s.server("n2")
+	s.until("muster alarm list", func(out string) bool { // all three nodes have noticed
+		return strings.Count(out, "\n") == 3 && strings.Count(out, "is empty and in no cluster") == 2 && strings.Contains(out, "seen on n1 and n3")
+	})
+	s.runs("muster cluster rejoin n2 --timeout 1m")
+	s.until("muster alarm list", matches(`^No alarms`))
+}
+
+func (s *session) console() {
+	s.command("ui")
+	code, out := s.shell("muster ui --print")
+	require.Zero(s.t, code, out)
+	s.record("muster ui --print", regexp.MustCompile(`mb1-\w+`).ReplaceAllString(out, "mb1-…"))
+}
+
+func (s *session) transfer() {
+	s.command("cluster transfer-leader")
+	s.lead("n1")
+	s.runs("muster cluster transfer-leader n3")
+	s.runs("muster cluster transfer-leader n1")
+	s.runs("muster cluster transfer-leader n1")
+	s.command("cluster upgrade-check")
+	s.runs("muster cluster upgrade-check --timeout 1m")
+}
+
+func (s *session) migrateLog() {
+	s.command("server migrate-log")
+	s.lead("n1")
+	require.Zero(s.t, s.servers["n3"].Stop())
+	s.runs("muster server migrate-log --data-dir /var/lib/muster/n3 --to wal")
+	program, output := s.launch(serverLine("n3")+" --log-store wal", listening, "--election-timeout", "2s")
+	s.servers["n3"] = program
+	s.record(serverLine("n3")+" --log-store wal &", output)
+}
+
+// recover saves the state of a stopped server.
+func (s *session) recover() {
+	s.command("server recover")
+	require.Zero(s.t, s.servers["n3"].Stop())
+	const line = "muster server recover --data-dir /var/lib/muster/n3 --save recovered.state"
+	code, out := s.shell(line)
+	require.Zero(s.t, code, out)
+	s.record(line, regexp.MustCompile(`number \d+`).ReplaceAllString(out, fmt.Sprint("number ", firstNumber))) // it may or may not have appeared before
+	s.prose("Without `--save` it makes the server a cluster of one: see the [runbook](../runbooks/majority-lost.md).")
+	s.servers["n3"], _ = s.launch(serverLine("n3")+" --log-store wal", listening, "--election-timeout", "2s")
+}
+
+// bench runs short measurements. Their figures differ each time, so the page shows zeros.
+func (s *session) bench() {
+	s.command("bench joins")
+	s.prose("The figures depend on the machine. Here they are replaced by zeros, and the histogram has one line:")
+	s.measured("muster bench joins --callers 1 --duration 1s")
+	s.command("bench reports")
+	s.measured("muster bench reports --sessions 10 --duration 1s")
+	s.command("bench failover")
+	s.measured("muster bench failover --mode transfer --trials 1")
+}
+
+// measured shows the output of a measurement with zeros instead of its figures.
+func (s *session) measured(line string) {
+	code, out := s.shell(line)
+	require.Zero(s.t, code, out)
+	for _, r := range [][2]string{
+		{`(?m)^without .*\n`, ""}, // appears only if the disk was slow
+		{`(?m)(^  < .*\n)+`, "  <   0ms ######################################## 0\n"},
+		{`\d+( (?:joins|reports) per second: )\d+`, "0${1}0"}, {`\d+ (writes|ms later)`, "0 $1"}, {`\d+\.\d+`, "0.0"}, {`: n\d, `, ": n1, "}, {`(?m)  +(\S)`, "  $1"},
+	} {
+		out = regexp.MustCompile(r[0]).ReplaceAllString(out, r[1])
+	}
+	s.record(line, out)
+}
+
+func (s *session) stopSystem() {
+	s.command("stop")
+	s.runs(`muster stop --all --reason "power outage" --wait`)
+	s.exits(1, "muster world create later --procs 1")
+	s.command("start")
+	s.runs("muster start")
+	s.runs("muster world create later --procs 1")
+}
+
+func (s *session) members() {
+	s.command("cluster members")
+	s.lead("n1")
+	s.until("muster cluster members", matches(`n1 .* leader(.* yes +\d+ +\d.*\n){3}\n.* 1 more`))
+	s.command("cluster replace")
+	s.prose("After `muster server --node n4 --join 127.0.0.1:7380` on another machine:")
+	s.launch("muster server --node n4 --join 127.0.0.1:7380 --data-dir /var/lib/muster/n4", "joined a cluster",
+		"--listen", "127.0.0.4:"+s.port(), "--election-timeout", "2s")
+	s.runs("muster cluster replace n2 --with n4")
+	s.command("cluster remove")
+	s.runs("muster cluster remove n3")
+}

@@ -1,0 +1,171 @@
+package cli
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+	"golang.org/x/sys/unix"
+	"google.golang.org/protobuf/proto"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// restartFlags determine what follows when ranks fail, hosts are lost or programs hang.
+type restartFlags struct {
+	restart, backoff, giveUpOn string
+	maxRestarts                uint32
+	replaceAfter, finishWithin time.Duration
+	hangAfter, onHang          string
+	stopSignal                 string
+
+	set func(flag string) bool
+}
+
+func (f *restartFlags) register(flags *pflag.FlagSet) {
+	f.set = flags.Changed
+	flags.StringVar(&f.restart, "restart", "never", "ranks to start again after a failure: never, rank (the failed one) or all")
+	flags.Uint32Var(&f.maxRestarts, "max-restarts", 3, "failures that the job survives; lost hosts do not count, and it starts afresh when the program gets further than before")
+	flags.StringVar(&f.backoff, "backoff", "1s-5m", "first and longest pause before a restart; it doubles each time")
+	flags.StringVar(&f.giveUpOn, "give-up-on", "", "exit codes after which no restart helps, such as 2,64")
+	flags.DurationVar(&f.replaceAfter, "replace-after", 0, "time after its lease that a silent host keeps its ranks (default: 0s with --restart, else 30s)")
+	flags.DurationVar(&f.finishWithin, "finish-within", 0, "time for the other ranks to complete after the first one has (default: any)")
+	flags.StringVar(&f.hangAfter, "hang-after", "", "time without progress after which a rank counts as hung, or auto; other times for phases, such as 5m,start=20m,save=30m")
+	flags.StringVar(&f.onHang, "on-hang", "report", "action when a rank hangs: report or restart")
+	flags.StringVar(&f.stopSignal, "stop-signal", "TERM", "signal that asks the program to end")
+}
+
+// apply checks the flags and adds them to the spec of a world.
+func (f *restartFlags) apply(spec *musterv1.WorldSpec) error {
+	if spec.GetExec() == nil {
+		for _, flag := range []string{"restart", "max-restarts", "backoff", "give-up-on", "replace-after", "finish-within", "hang-after", "on-hang", "stop-signal"} {
+			if f.set(flag) {
+				return usagef("--%s needs a program: give it after --, with its arguments", flag)
+			}
+		}
+		return nil
+	}
+	var err error
+	if spec.Restart, err = f.policy(); err != nil {
+		return err
+	}
+	if spec.Hang, err = f.hang(spec.Restart); err != nil {
+		return err
+	}
+	if f.set("replace-after") {
+		if f.replaceAfter < 0 {
+			return usagef("--replace-after %v: give a duration, such as 30s", f.replaceAfter)
+		}
+		spec.ReplaceAfterNs = proto.Int64(int64(f.replaceAfter))
+	}
+	if f.set("finish-within") {
+		if f.finishWithin <= 0 {
+			return usagef("--finish-within %v: give a duration above 0, such as 60s", f.finishWithin)
+		}
+		spec.FinishWithinNs = int64(f.finishWithin)
+	}
+	if f.set("stop-signal") {
+		name := strings.ToUpper(f.stopSignal)
+		signal := unix.SignalNum("SIG" + strings.TrimPrefix(name, "SIG"))
+		if signal == 0 || signal == unix.SIGKILL || signal == unix.SIGSTOP {
+			return usagef("--stop-signal %q: give the name of a signal that a program can handle, such as TERM or USR1", f.stopSignal)
+		}
+		spec.Exec.StopSignal = uint32(signal)
+	}
+	return nil
+}
+
+// policy returns nil for --restart never.
+func (f *restartFlags) policy() (*musterv1.RestartPolicy, error) {
+	p := &musterv1.RestartPolicy{MaxRestarts: f.maxRestarts}
+	switch f.restart {
+	case "never":
+		for _, flag := range []string{"max-restarts", "backoff", "give-up-on"} {
+			if f.set(flag) {
+				return nil, usagef("--%s needs --restart all or --restart rank", flag)
+			}
+		}
+		return nil, nil
+	case "rank":
+		p.Ranks = musterv1.RestartPolicy_RANKS_FAILED
+	case "all":
+		p.Ranks = musterv1.RestartPolicy_RANKS_ALL
+	default:
+		return nil, usagef("--restart %q: give never, rank or all", f.restart)
+	}
+	first, longest, ranges := strings.Cut(f.backoff, "-")
+	if !ranges {
+		longest = first
+	}
+	pause, err1 := time.ParseDuration(first)
+	limit, err2 := time.ParseDuration(longest)
+	if err1 != nil || err2 != nil || pause < 0 || pause > limit {
+		return nil, usagef("--backoff %q: give the first and the longest pause, such as 1s-5m, or 0s for none", f.backoff)
+	}
+	p.PauseNs, p.MaxPauseNs = int64(pause), int64(limit)
+	for text := range strings.SplitSeq(f.giveUpOn, ",") {
+		if f.giveUpOn == "" {
+			break
+		}
+		code, err := strconv.ParseUint(strings.TrimSpace(text), 10, 8)
+		if err != nil || code == 0 {
+			return nil, usagef("--give-up-on %q: give exit codes from 1 to 255, separated by commas", f.giveUpOn)
+		}
+		p.GiveUpOn = append(p.GiveUpOn, uint32(code))
+	}
+	slices.Sort(p.GiveUpOn)
+	return p, nil
+}
+
+// hang returns nil without --hang-after.
+func (f *restartFlags) hang(restart *musterv1.RestartPolicy) (*musterv1.HangPolicy, error) {
+	h := &musterv1.HangPolicy{Restart: f.onHang == "restart"}
+	switch {
+	case f.onHang != "report" && f.onHang != "restart":
+		return nil, usagef("--on-hang %q: give report or restart", f.onHang)
+	case f.hangAfter == "" && f.set("on-hang"):
+		return nil, usagef("--on-hang needs --hang-after")
+	case f.hangAfter == "":
+		return nil, nil
+	case h.Restart && restart == nil:
+		return nil, usagef("--on-hang restart needs --restart all or --restart rank")
+	}
+	for part := range strings.SplitSeq(f.hangAfter, ",") {
+		phase, text, named := strings.Cut(part, "=")
+		if !named {
+			phase, text = "", part
+		}
+		after, err := time.ParseDuration(text)
+		switch {
+		case phase == "" && text == "auto":
+			h.AfterNs = -1
+		case err != nil || after <= 0 || named && phase == "":
+			return nil, usagef("--hang-after %q: give a duration or auto, and for phases NAME=duration, such as 5m,start=20m", f.hangAfter)
+		case named:
+			h.Phases = append(h.Phases, &musterv1.PhaseLimit{Phase: phase, AfterNs: int64(after)})
+		default:
+			h.AfterNs = int64(after)
+		}
+	}
+	return h, nil
+}
+
+// restartText describes a restart policy, such as: all ranks, 1 of 3 used, pauses of 1s to 5m0s.
+func restartText(world *musterv1.WorldView) string {
+	p := world.GetSpec().GetRestart()
+	if p == nil {
+		return "never"
+	}
+	ranks := "all ranks"
+	if p.GetRanks() == musterv1.RestartPolicy_RANKS_FAILED {
+		ranks = "failed ranks"
+	}
+	text := fmt.Sprintf("%s, %d of %d used, pauses of %v to %v", ranks, world.GetRestarts(), p.GetMaxRestarts(), time.Duration(p.GetPauseNs()), time.Duration(p.GetMaxPauseNs()))
+	if len(p.GetGiveUpOn()) > 0 {
+		text += ", not after exit codes " + strings.Trim(fmt.Sprint(p.GetGiveUpOn()), "[]")
+	}
+	return text
+}

@@ -1,0 +1,170 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+
+	"muster/transport/client"
+)
+
+const defaultServer = "127.0.0.1:7380"
+
+// cli holds the global flags.
+type cli struct {
+	servers string
+	access  client.Config // without Servers
+	timeout time.Duration
+	output  string
+	parsed  bool // the command line was valid: later errors are not about usage
+}
+
+func newRoot(c *cli) *cobra.Command {
+	root := &cobra.Command{
+		Use:   "muster",
+		Short: "Run and supervise groups of ranked processes",
+		Long: `Muster runs and supervises groups of ranked processes across machines.
+
+A world is such a group, for example one training job. Its processes (procs) have ranks 0 to N-1.
+A host is a machine that runs some of them; all hosts are the pool.
+
+Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout, 5 disk hangs.`,
+		Args: cobra.NoArgs,
+		// run prints errors itself, in one form.
+		SilenceErrors: true,
+		SilenceUsage:  true,
+		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
+			if c.servers == "" && cmd.Flags().Changed("servers") {
+				return usagef("--servers is empty: give at least one host:port")
+			}
+			if (c.access.CertFile == "") != (c.access.KeyFile == "") {
+				return usagef("give --cert and --key together")
+			}
+			if !slices.Contains([]string{"table", "json"}, c.output) {
+				return usagef("--output %q: give table or json", c.output)
+			}
+			if c.timeout <= 0 {
+				return usagef("--timeout %v: give a duration above 0, such as 10s", c.timeout)
+			}
+			c.access.RememberServers = !cmd.Flags().Changed("servers") // the flag may pick out one node
+			c.parsed = true
+			return nil
+		},
+	}
+	flags := root.PersistentFlags()
+	flags.StringVar(&c.servers, "servers", os.Getenv("MUSTER_SERVERS"), "addresses (host:port) of some or all servers, separated by commas; or set MUSTER_SERVERS (default: those of your login, or "+defaultServer+")")
+	flags.BoolVar(&c.access.Insecure, "insecure", false, "run or call an open cluster, without TLS, in which every caller is an operator")
+	flags.StringVar(&c.access.SecretFile, "secret-file", "", "file with the cluster's secret; or set MUSTER_SECRET_FILE (default: DATA-DIR/secret, or that of your user)")
+	flags.StringVar(&c.access.CertFile, "cert", "", "your certificate of the servers' --client-ca, instead of a login")
+	flags.StringVar(&c.access.KeyFile, "key", "", "key of --cert")
+	flags.StringVar(&c.access.CAFile, "ca", "", "with --cert, the authority of the servers (default: those of the system)")
+	flags.DurationVar(&c.timeout, "timeout", 10*time.Second, "time limit of the command")
+	flags.StringVarP(&c.output, "output", "o", "table", "output format: table or json")
+	root.AddCommand(
+		newRun(c), newDev(c), newServer(c), newHost(c), newHosts(c), newSchedule(c, "cordon"), newSchedule(c, "uncordon"),
+		newSchedule(c, "drain"), newWorld(c), newPs(c), newView(c), newExplain(c), newLogs(c), newWatch(c),
+		newStatus(c), newAlarm(c), newStop(c), newStart(c), newState(c), newCluster(c), newBench(c), newKeep(), newVersion(c),
+		newAccess(c), newLogin(c), newLogout(c), newWhoAmI(c), newSecret(c), newHealth(c), newUI(c),
+	)
+	addFormerNames(root)
+	return root
+}
+
+// group returns a command that only has subcommands.
+func group(use, short string, commands ...*cobra.Command) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: use, Short: short, Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	cmd.AddCommand(commands...)
+	return cmd
+}
+
+// serverList parses --servers; nil if it is not set.
+func (c *cli) serverList() ([]string, error) {
+	var servers []string
+	for _, address := range strings.Split(c.servers, ",") {
+		if address = strings.TrimSpace(address); address == "" {
+			continue
+		}
+		if _, _, err := net.SplitHostPort(address); err != nil {
+			return nil, usagef("--servers %q: give host:port: %w", address, err)
+		}
+		servers = append(servers, address)
+	}
+	if len(servers) == 0 && c.servers != "" {
+		return nil, usagef("--servers is empty: give at least one host:port")
+	}
+	return servers, nil
+}
+
+// request makes one call to the cluster and prints the answer, as JSON or as the text that write
+// produces.
+func request[Q any, A proto.Message](
+	c *cli, cmd *cobra.Command, call func(*client.Cluster, context.Context, Q) (A, error), req Q, write func(*textBuffer, A),
+) error {
+	return c.cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
+		answer, err := call(cluster, ctx, req)
+		if err != nil {
+			return err
+		}
+		return c.printer(cmd).message(answer, func(t *textBuffer) { write(t, answer) })
+	})
+}
+
+// cluster connects to the cluster and calls do with a context that ends after --timeout.
+func (c *cli) cluster(cmd *cobra.Command, do func(context.Context, *client.Cluster) error) error {
+	return c.connect(func(cluster *client.Cluster) error {
+		ctx, cancel := context.WithTimeout(cmd.Context(), c.timeout)
+		defer cancel()
+		return do(ctx, cluster)
+	})
+}
+
+// wait is cluster for commands that wait for events: ctx has a deadline only if the user set
+// --timeout. The first call uses first, which always has one, so that a cluster that does not
+// answer ends the command.
+func (c *cli) wait(cmd *cobra.Command, do func(ctx, first context.Context, cluster *client.Cluster) error) error {
+	return c.cluster(cmd, func(first context.Context, cluster *client.Cluster) error {
+		if cmd.Flags().Changed("timeout") {
+			return do(first, first, cluster)
+		}
+		return do(cmd.Context(), first, cluster)
+	})
+}
+
+// newClient returns a client with a credential, for the servers of the flags, else those of the
+// credential, else the default.
+func (c *cli) newClient(cfg client.Config) (muster *client.Client, err error) {
+	if cfg.Servers, err = c.serverList(); err != nil {
+		return nil, err
+	}
+	if muster, err = client.New(cfg); errors.Is(err, client.ErrNoServers) {
+		cfg.Servers, cfg.RememberServers = []string{defaultServer}, false
+		return client.New(cfg)
+	}
+	return muster, err
+}
+
+// connect calls do with a client of the cluster.
+func (c *cli) connect(do func(*client.Cluster) error) error {
+	muster, err := c.newClient(c.access)
+	if err != nil {
+		return err
+	}
+	defer muster.Close()
+	return do(muster.Cluster())
+}
+
+// printer prints to the output of cmd in the format of --output.
+func (c *cli) printer(cmd *cobra.Command) printer {
+	return printer{out: cmd.OutOrStdout(), json: c.output == "json"}
+}

@@ -1,0 +1,170 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/spf13/cobra"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/raftnode/storage"
+	"muster/transport/client"
+	"muster/transport/tlsconf"
+)
+
+const anywayUsage = "proceed although callers are cut off"
+
+func newSecret(c *cli) *cobra.Command {
+	return group("secret", "Create and replace the cluster's secret", newSecretNew(c), newSecretRotate(c), newSecretRetire(c))
+}
+
+func newSecretNew(c *cli) *cobra.Command {
+	var path string
+	cmd := &cobra.Command{
+		Use:   "new",
+		Short: "Print a new secret, or add one to a file",
+		Long: `Print a new secret, or add one to a file. To replace the secret of a cluster, add one to the file of
+a node and copy the file to the others. Then run 'muster secret rotate' and 'muster secret retire'.`,
+		Example: "  muster secret new > secret\n  muster secret new --add secret",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			secret := tlsconf.NewSecret()
+			if path == "" {
+				keepPrivate(cmd.OutOrStdout())
+				return c.printer(cmd).line("%s", secret.Text())
+			}
+			if err := addSecret(path, secret); err != nil {
+				return err
+			}
+			return c.printer(cmd).line("Added the secret %v. Copy %s to the other nodes, then run 'muster secret rotate'.", secret, path)
+		},
+	}
+	cmd.Flags().StringVar(&path, "add", "", "file of a node's secret, to which the new one is appended")
+	return cmd
+}
+
+// addSecret appends to a file, so that it keeps its owner.
+func addSecret(path string, secret *tlsconf.Secret) error {
+	text, err := tlsconf.ReadPrivate(path)
+	if err != nil {
+		return err
+	}
+	if _, err := tlsconf.ParseSecrets(text); err != nil {
+		return fmt.Errorf("cannot use %s: %w", path, err)
+	}
+	file, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	_, err = file.WriteAt([]byte("\n"+secret.Text()+"\n"), int64(len(strings.TrimSuffix(text, "\n"))))
+	return errors.Join(err, file.Sync(), file.Close())
+}
+
+func newSecretRotate(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:     "rotate",
+		Short:   "Begin to use the secret that was added last",
+		Long:    "Begin to use the secret that was added last. All nodes must have it. Hosts and logins learn it when\nthey next connect; 'muster status' lists those that have not.",
+		Example: "  muster secret rotate",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return request(c, cmd, (*client.Cluster).Rotate, &musterv1.RotateRequest{}, func(t *textBuffer, a *musterv1.RotateResponse) {
+				t.line("The cluster uses the secret %s. The old one is valid until 'muster secret retire'.", tlsconf.Short(a.GetSecurity().GetFingerprint()))
+			})
+		},
+	}
+}
+
+func newSecretRetire(c *cli) *cobra.Command {
+	req := &musterv1.RetireRequest{}
+	cmd := &cobra.Command{
+		Use: "retire", Short: "End the secret from before a rotation", Example: "  muster secret retire", Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return request(c, cmd, (*client.Cluster).Retire, req, func(t *textBuffer, a *musterv1.RetireResponse) {
+				t.line("Only the secret %s is valid. Delete the lines above it from the file on each node, and save the state again.", tlsconf.Short(a.GetSecurity().GetFingerprint()))
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&req.Anyway, "anyway", false, anywayUsage)
+	return cmd
+}
+
+func newClusterSecure(c *cli) *cobra.Command {
+	req := &musterv1.SecureRequest{}
+	cmd := &cobra.Command{
+		Use:   "secure",
+		Short: "Secure a cluster that was started with --insecure",
+		Long: `Secure a cluster that was started with --insecure, while its jobs run:
+
+  1. Run 'muster secret new > secret', and copy the file into the data directory of each node.
+     Restart the nodes one by one without --insecure.
+  2. Run 'muster access add' for hosts and people, with --secret-file. Kill each agent, and start it
+     with --login; its programs keep running. 'muster status' lists callers without an identity.
+  3. Run this command. From then on, nodes refuse plain connections and ignore --insecure.`,
+		Example: "  muster cluster secure",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return request(c, cmd, (*client.Cluster).Secure, req, func(t *textBuffer, a *musterv1.SecureResponse) {
+				t.line("The cluster is %s.", securityText(a.GetSecurity()))
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&req.Anyway, "anyway", false, anywayUsage)
+	cmd.Flags().BoolVar(&req.Off, "off", false, "open the cluster again; needs the secret")
+	return cmd
+}
+
+func securityText(s *musterv1.Security) string {
+	if !s.GetSecured() {
+		return "open to every caller (--insecure)"
+	}
+	return "secured by " + tlsconf.Short(s.GetFingerprint())
+}
+
+// nodeKeys returns the secrets of a node; nil with --insecure. A node that has never been in a
+// cluster creates the user's secret if it finds none. dataDir may be empty.
+func (c *cli) nodeKeys(id storage.Identity, dataDir string, log hclog.Logger) (*tlsconf.Keyring, error) {
+	if c.access.Insecure {
+		if !id.IsSecured() {
+			log.Warn("--insecure: any caller that reaches this node can run programs on all hosts")
+			return nil, nil
+		}
+		log.Warn("ignoring --insecure, since the cluster is secured")
+	}
+	keys, explicit, err := c.findNodeKeys(dataDir)
+	if err != nil {
+		return nil, err
+	}
+	if err = keys.Reload(); errors.Is(err, fs.ErrNotExist) && !explicit && id.ClusterID == "" {
+		secret := tlsconf.NewSecret()
+		if err = tlsconf.CreatePrivate(keys.Path(), secret.Text()+"\n"); err == nil {
+			log.Info(fmt.Sprintf("created the cluster secret %v: copy %s to the other nodes before you start them", secret, keys.Path()))
+		}
+		if err == nil || errors.Is(err, fs.ErrExist) {
+			err = keys.Reload()
+		}
+	}
+	if errors.Is(err, fs.ErrPermission) {
+		return nil, fmt.Errorf("no secret: %w; give the file and its directory to the server's user with chown", err)
+	}
+	if _, ofFile := errors.AsType[*fs.PathError](err); ofFile || err == nil && keys.Current() == nil {
+		return nil, fmt.Errorf("no secret: %w; copy it from another node or run 'muster secret new', and give it with --secret-file or MUSTER_SECRET",
+			cmp.Or(err, errors.New("there is no home directory")))
+	}
+	return keys, err
+}
+
+// findNodeKeys is tlsconf.FindKeyring for a node, which may have a secret in its data directory.
+func (c *cli) findNodeKeys(dataDir string) (keys *tlsconf.Keyring, explicit bool, err error) {
+	path := cmp.Or(c.access.SecretFile, os.Getenv("MUSTER_SECRET_FILE"))
+	if _, err := os.Lstat(filepath.Join(dataDir, "secret")); err == nil && dataDir != "" {
+		path = cmp.Or(path, filepath.Join(dataDir, "secret"))
+	}
+	return tlsconf.FindKeyring(path)
+}

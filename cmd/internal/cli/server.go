@@ -1,0 +1,282 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/node"
+	"muster/raftnode"
+	"muster/raftnode/peers"
+	"muster/raftnode/storage"
+	"muster/transport/tlsconf"
+)
+
+// closeTimeout limits the shutdown of a server. It is longer than storage.HangLimit, so that a
+// hanging disk is reported as such.
+const closeTimeout = storage.HangLimit + time.Second
+
+const openMetricsUsage = "serve /metrics without a credential, also over plain HTTP"
+
+type serverFlags struct {
+	node             string
+	peers            string
+	join             string
+	cleanupDeadAfter time.Duration
+	listen           string
+	advertise        string
+	dataDir          string
+	logStore         storage.LogKind
+	tlsCert, tlsKey  string
+	clientCA         string
+	openMetrics      bool
+	newSecret        bool
+	logLevel         string
+	profile          string
+	electionTimeout  time.Duration
+	awaitRestore     bool
+	snapshotBytes    int64
+	minFree          int64
+	settings         settingFlags
+	saves            saveFlags
+}
+
+func newServer(c *cli) *cobra.Command {
+	f := &serverFlags{}
+	cmd := &cobra.Command{
+		Use:   "server",
+		Short: "Run one node of a cluster",
+		Long: `Run one node of a cluster. Start every node with the same --peers; on their first start, with empty
+data directories, they form the cluster. Without flags, the server is a cluster of its own.
+Later servers need only --join with the address of a running one. If --join names only addresses of
+--peers, all servers can have both flags: those in --peers form the cluster, and the others join it.
+
+All nodes need the same secret. The first one creates it in /var/lib/muster/secret, or for other
+users than root in ~/.local/state/muster/secret: copy that file to the other machines. A user who
+can read it has all rights; 'muster access add' invites others.
+
+The flags for timeouts and limits only seed a new cluster; later, use 'muster cluster set'.`,
+		Example: `  muster server
+  muster server --node n1 --peers n1=127.0.0.1:7380,n2=127.0.0.1:7381,n3=127.0.0.1:7382 --data-dir /var/lib/muster/n1`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd.Context(), c, cmd.ErrOrStderr()) },
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&f.node, "node", "n1", "name of this node, as in --peers")
+	flags.StringVar(&f.peers, "peers", "", "nodes that form a new cluster: n1=host:port,n2=host:port,n3=host:port (default: only this one)")
+	flags.StringVar(&f.join, "join", "", "addresses (host:port) of servers whose cluster this one joins, instead of forming one with --peers")
+	flags.DurationVar(&f.cleanupDeadAfter, "cleanup-dead-after", 0, "silence after which a server is removed if three remain, the same on each node (default: never)")
+	flags.StringVar(&f.listen, "listen", "", "address to listen on (default: this node's address in --peers, or the one that reaches --join, or "+defaultServer+")")
+	flags.StringVar(&f.advertise, "advertise", "", "address at which other nodes reach this one (default: its address in --peers, or --listen)")
+	flags.StringVar(&f.dataDir, "data-dir", "", "directory for the log, votes and snapshots (default: NODE.muster)")
+	flags.StringVar((*string)(&f.logStore), "log-store", string(storage.Bolt), "log store: boltdb, or wal, which is faster but newer; 'muster server migrate-log' converts it")
+	flags.StringVar(&f.tlsCert, "tls-cert", "", "your own certificate for browsers and other external clients; changes are loaded within a second")
+	flags.StringVar(&f.tlsKey, "tls-key", "", "key of --tls-cert")
+	flags.StringVar(&f.clientCA, "client-ca", "", "authority of client certificates; see 'muster access add --certificate'")
+	flags.BoolVar(&f.openMetrics, "open-metrics", false, openMetricsUsage)
+	flags.BoolVar(&f.newSecret, "new-secret", false, "accept another secret after all nodes have lost theirs; all callers must log in again")
+	flags.StringVar(&f.logLevel, "log-level", "info", logLevelUsage)
+	var profiles []string
+	for _, p := range raftnode.Profiles {
+		profiles = append(profiles, fmt.Sprintf("%s (%s: %v)", p.Name, p.Distance, p.Timeout))
+	}
+	flags.StringVar(&f.profile, "profile", raftnode.Profiles[0].Name, "distance between the nodes, which sets the default of --election-timeout: "+strings.Join(profiles, " or "))
+	flags.DurationVar(&f.electionTimeout, "election-timeout", 0, "silence of the leader before an election, the same on each node (default: that of --profile)")
+	flags.Int64Var(&f.snapshotBytes, "snapshot-bytes", raftnode.DefaultSnapshotBytes, "minimum log size between snapshots, in bytes")
+	flags.BoolVar(&f.awaitRestore, "await-restore", false, "refuse members and worlds in a new cluster until 'muster state restore'")
+	flags.Int64Var(&f.minFree, "min-free", 0, fmt.Sprintf("free disk space, in bytes, below which a leader refuses new members and worlds "+
+		"(default: 4 times --snapshot-bytes, at least %d; -1 = no limit)", raftnode.DefaultMinFree))
+	f.saves.register(flags)
+	f.settings.register(flags)
+	f.configurable(c, cmd)
+	cmd.AddCommand(newMigrateLog(c), newRecover(c))
+	return cmd
+}
+
+func (f *serverFlags) run(ctx context.Context, c *cli, log io.Writer) error {
+	surviveBrokenPipes()
+	cfg, err := f.config(log)
+	if err != nil {
+		return err
+	}
+	if warning, err := storage.CheckRelease(f.dataDir); err != nil {
+		return err
+	} else if warning != "" {
+		cfg.Logger.Warn(warning)
+	}
+	if len(cfg.Join) > 0 {
+		if err := c.checkJoinSecret(f.dataDir); err != nil {
+			return err
+		}
+	}
+	hangs := make(chan string, 1)
+	cfg.DiskHangs = func(problem string) { hangs <- problem }
+	if cfg.Storage, err = storage.Open(f.dataDir, f.node, f.logStore); err != nil {
+		return locateDamage(err)
+	}
+	damaged := watchDamage(cfg.Storage)
+	if cfg.Keys, err = c.nodeKeys(cfg.Storage.Identity(), f.dataDir, cfg.Logger); err != nil {
+		return errors.Join(err, cfg.Storage.Close())
+	}
+	if cfg.Listener, err = net.Listen("tcp", f.listen); err != nil {
+		_ = cfg.Storage.Close()
+		return fmt.Errorf("listen: %w; is another server running there?", err)
+	}
+	relaxTimers()
+	n, err := node.Start(cfg)
+	if err != nil {
+		return err
+	}
+	cfg.Logger.Info("listening", "node", f.node, "address", f.listen, "advertise", cfg.Advertise, "data", f.dataDir, "version", version)
+	defer takeSystemd().supervise(ctx, cfg.Logger, n.Summary)()
+	tuning, stopTuning := context.WithCancel(context.Background())
+	var tuner sync.WaitGroup
+	tuner.Go(func() { tuneGarbage(tuning) })
+	defer tuner.Wait()
+	defer stopTuning()
+	closed := make(chan error, 1)
+	stop := context.AfterFunc(ctx, func() {
+		cfg.Logger.Info("stopping: transferring leadership and closing connections")
+		closing, cancel := context.WithTimeout(context.Background(), closeTimeout)
+		defer cancel()
+		closed <- n.Close(closing)
+	})
+	defer stop()
+	select {
+	case err = <-closed:
+		return err
+	case err = <-damaged:
+		n.Abandon()
+		return locateDamage(err)
+	case problem := <-hangs: // possibly during the shutdown
+		n.Abandon()
+		return &codedError{exitDiskHangs, fmt.Errorf("the disk of %s hangs: %s; the other nodes continue; check the disk, then start this node again", f.dataDir, problem)}
+	}
+}
+
+// config returns the configuration of the node. Its errors name the wrong flag.
+func (f *serverFlags) config(log io.Writer) (cfg node.Config, err error) {
+	peers, err := parsePeers(f.peers)
+	if err != nil {
+		return cfg, err
+	}
+	own, isPeer := "", map[string]bool{}
+	for _, p := range peers {
+		isPeer[p.Address] = true
+		if p.Name == f.node {
+			own = p.Address
+		}
+	}
+	join := strings.Fields(strings.ReplaceAll(f.join, ",", " "))
+	for _, address := range join {
+		if _, _, err := net.SplitHostPort(address); err != nil {
+			return cfg, usagef("--join %q: give host:port", address)
+		}
+	}
+	// All servers may have the same flags, as in a StatefulSet: the peers form the cluster, and others
+	// join them.
+	if own != "" && !slices.ContainsFunc(join, func(address string) bool { return !isPeer[address] }) {
+		join = nil
+	}
+	if host, port, _ := net.SplitHostPort(f.listen); (len(join) > 0 || len(peers) == 0 && port != "") && own == "" &&
+		(host == "" || net.ParseIP(host).IsUnspecified()) {
+		own = net.JoinHostPort(localAddress(join), cmp.Or(port, "7380"))
+	}
+	if f.cleanupDeadAfter != 0 && f.cleanupDeadAfter < time.Minute {
+		return cfg, usagef("--cleanup-dead-after %v: give at least 1m, and more than a reboot takes", f.cleanupDeadAfter)
+	}
+	if len(peers) > 0 && own == "" && len(join) == 0 {
+		return cfg, usagef("--node %s is not in --peers %s: list all nodes, including this one, or add --join for a later server", f.node, f.peers)
+	}
+	f.listen = cmp.Or(f.listen, own, defaultServer)
+	f.advertise = cmp.Or(f.advertise, own, f.listen)
+	if _, _, err := net.SplitHostPort(f.listen); err != nil {
+		return cfg, usagef("--listen %q: give host:port: %w", f.listen, err)
+	}
+	if (f.tlsCert == "") != (f.tlsKey == "") {
+		return cfg, usagef("give --tls-cert and --tls-key together")
+	}
+	var certificates *tlsconf.Own
+	if f.tlsCert != "" || f.clientCA != "" {
+		if certificates, err = tlsconf.LoadOwn(f.tlsCert, f.tlsKey, f.clientCA); err != nil {
+			return cfg, err
+		}
+	}
+	if f.logStore != storage.Bolt && f.logStore != storage.WAL {
+		return cfg, usagef("--log-store %q: give %s or %s", f.logStore, storage.Bolt, storage.WAL)
+	}
+	if f.dataDir, err = filepath.Abs(cmp.Or(f.dataDir, f.node+".muster")); err != nil {
+		return cfg, fmt.Errorf("--data-dir: %w", err)
+	}
+	logger, err := newLogger(f.node, f.logLevel, log)
+	if err != nil {
+		return cfg, err
+	}
+	settings, err := f.settings.settings()
+	if err != nil {
+		return cfg, err
+	}
+	if err := f.saves.check(); err != nil {
+		return cfg, err
+	}
+	profile, err := findProfile(f.profile)
+	if err != nil {
+		return cfg, err
+	}
+	return node.Config{
+		Name: f.node, Advertise: f.advertise, Peers: peers, Join: join, CleanupDeadAfter: f.cleanupDeadAfter,
+		Dial: dialTCP, Settings: settings, Version: version,
+		Timeout: cmp.Or(f.electionTimeout, profile.Timeout), SnapshotBytes: f.snapshotBytes, MinFree: f.minFree, AwaitRestore: f.awaitRestore,
+		Logger: logger, Own: certificates, OpenMetrics: f.openMetrics, NewSecret: f.newSecret, Saves: f.saves.Schedule,
+	}, nil
+}
+
+// checkJoinSecret keeps a server that joins from creating a secret, which no cluster would accept.
+func (c *cli) checkJoinSecret(dataDir string) error {
+	keys, _, err := c.findNodeKeys(dataDir)
+	if err == nil && !c.access.Insecure && errors.Is(keys.Reload(), fs.ErrNotExist) {
+		return fmt.Errorf("--join needs the cluster's secret: copy it from a server to %s, or give --secret-file", keys.Path())
+	}
+	return nil
+}
+
+func findProfile(name string) (raftnode.Profile, error) {
+	var names []string
+	for _, p := range raftnode.Profiles {
+		if p.Name == name {
+			return p, nil
+		}
+		names = append(names, p.Name)
+	}
+	return raftnode.Profile{}, usagef("--profile %q: choose one of %s", name, strings.Join(names, ", "))
+}
+
+func parsePeers(list string) ([]peers.Peer, error) {
+	var nodes []peers.Peer
+	for _, entry := range strings.Split(list, ",") {
+		if entry = strings.TrimSpace(entry); entry == "" {
+			continue
+		}
+		name, address, ok := strings.Cut(entry, "=")
+		if _, _, err := net.SplitHostPort(address); !ok || name == "" || err != nil {
+			return nil, usagef("--peers: %q: each peer is name=host:port", entry)
+		}
+		nodes = append(nodes, peers.Peer{Name: name, Address: address})
+	}
+	return nodes, nil
+}
+
+func dialTCP(ctx context.Context, address string) (net.Conn, error) {
+	return (&net.Dialer{}).DialContext(ctx, "tcp", address)
+}

@@ -1,0 +1,30 @@
+package cli
+
+import (
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"muster/cmd/internal/node/saves"
+)
+
+// saveFlags configure the scheduled saves of a server.
+type saveFlags struct{ saves.Schedule }
+
+func (f *saveFlags) register(flags *pflag.FlagSet) {
+	flags.DurationVar(&f.Every, "save-every", 0, "interval at which the leader saves the state to --save-dir (default: never)")
+	flags.IntVar(&f.Keep, "save-keep", 48, "number of scheduled saves to keep")
+	flags.StringVar(&f.Dir, "save-dir", "", "directory for scheduled saves, best on another machine's disk")
+}
+
+func (f *saveFlags) check() error {
+	switch {
+	case f.Every != 0 && f.Every < time.Second:
+		return usagef("--save-every %v: give at least 1s", f.Every)
+	case (f.Every == 0) != (f.Dir == ""):
+		return usagef("give --save-every and --save-dir together")
+	case f.Keep < 1:
+		return usagef("--save-keep %d: give at least 1", f.Keep)
+	}
+	return nil
+}

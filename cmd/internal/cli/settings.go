@@ -1,0 +1,211 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// settingUsage describes each setting for the help of the server's flags.
+var settingUsage = map[string]string{
+	"report-interval":   "interval between heartbeats",
+	"lease":             "silence after which a proc expires, or a host is lost",
+	"grace":             "extra time for members to reconnect to a new leader",
+	"delivery-timeout":  "time limit for the delivery of an order",
+	"start-timeout":     "time limit for a world to become live once it has hosts",
+	"eviction-timeout":  "time that a world may be unhealthy before it is stopped, or never",
+	"proc-timeout":      "time for a proc to exit after it was asked to stop",
+	"stop-margin":       "time after proc-timeout before a stop ends without the missing answers",
+	"reserve-after":     "time that a world waits for hosts before those that it could use are kept for it",
+	"shared-members":    "number of members that teams share; each team may have as many as are still free",
+	"max-host-failures": "failures of worlds within 24 hours that cordon the host on which they began, or 0 for none",
+	"orphan-timeout":    "time without a leader after which procs exit, with --orphan-stop",
+	"orphan-stop":       "stop procs that cannot reach a leader for --orphan-timeout",
+	"brake-percent":     "percentage of silent agents above which expiries are suspended",
+	"brake-minimum":     "number of silent agents below which expiries are never suspended",
+	"request-window":    "time that request ids are remembered",
+	"request-table":     "number of request ids that are remembered",
+	"retention":         "time that ended worlds and lost hosts stay readable",
+	"ended-worlds":      "number of ended worlds that stay readable",
+	"events":            "number of events that the cluster keeps",
+	"world-events":      "number of events that each world keeps",
+	"notify":            "URL that gets all events by HTTP POST, or none",
+}
+
+// settingFlag is the flag of one cluster setting.
+type settingFlag struct{ fsm.Setting }
+
+func (f *settingFlag) Set(text string) (err error) {
+	change, err := parseSetting(f.Name, f.Kind, text)
+	f.Value, f.Text = change.GetValue(), change.GetText()
+	return err
+}
+
+func (f *settingFlag) Type() string {
+	switch f.Kind {
+	case fsm.SettingSwitch:
+		return "bool"
+	case fsm.SettingCount:
+		return "uint"
+	case fsm.SettingURL:
+		return "string"
+	}
+	return "duration"
+}
+
+// settingFlags are the settings that a server proposes for a new cluster.
+type settingFlags []*settingFlag
+
+func (f *settingFlags) register(flags *pflag.FlagSet) {
+	for _, s := range fsm.ListSettings(fsm.DefaultSettings()) {
+		one := &settingFlag{s}
+		*f = append(*f, one)
+		flag := flags.VarPF(one, s.Name, "", settingUsage[s.Name])
+		if s.Kind == fsm.SettingSwitch {
+			flag.NoOptDefVal = "true"
+		}
+	}
+}
+
+// settings returns the flags' values, after validation.
+func (f settingFlags) settings() (*musterv1.Settings, error) {
+	all := fsm.DefaultSettings()
+	for _, one := range f {
+		if err := fsm.ApplyChange(all, &musterv1.SettingChange{Name: one.Name, Value: one.Value, Text: one.Text}); err != nil {
+			return nil, &usageError{err}
+		}
+	}
+	if err := fsm.ValidateSettings(all); err != nil {
+		return nil, &usageError{err}
+	}
+	return all, nil
+}
+
+func newClusterSettings(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "settings",
+		Short: "Show the cluster settings",
+		Example: `  muster cluster settings
+  muster cluster settings -o json`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return request(c, cmd, currentSettings, struct{}{}, settingsTable)
+		},
+	}
+}
+
+func currentSettings(cluster *client.Cluster, ctx context.Context, _ struct{}) (*musterv1.Settings, error) {
+	status, err := cluster.Status(ctx, &musterv1.StatusRequest{})
+	if err != nil {
+		return nil, err
+	}
+	settings := status.GetState().GetSettings()
+	if settings == nil {
+		return nil, errors.New("the cluster is not ready yet; see 'muster status'")
+	}
+	return settings, nil
+}
+
+func settingsTable(t *textBuffer, settings *musterv1.Settings) {
+	var rows [][]string
+	for _, s := range fsm.ListSettings(settings) {
+		rows = append(rows, []string{s.Name, s.String()})
+	}
+	t.table("SETTING VALUE", rows)
+}
+
+func newClusterSet(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "set NAME=VALUE …",
+		Short: "Change cluster settings",
+		Long: `Change cluster settings; 'muster cluster settings' lists them. If one value is invalid, nothing
+changes.
+
+New timeouts apply to new worlds and members. Existing ones keep theirs.`,
+		Example: `  muster cluster set lease=20s delivery-timeout=20s
+  muster cluster set eviction-timeout=never brake-percent=30
+  muster cluster set notify=http://10.0.0.9:8000/muster`,
+		Args: cobra.MinimumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req := &musterv1.SetRequest{}
+			for _, arg := range args {
+				change, err := parseChange(arg)
+				if err != nil {
+					return err
+				}
+				req.Changes = append(req.Changes, change)
+			}
+			return request(c, cmd, (*client.Cluster).Set, req, func(t *textBuffer, a *musterv1.SetResponse) {
+				settingsTable(t, a.GetSettings())
+			})
+		},
+	}
+}
+
+// parseChange parses NAME=VALUE.
+func parseChange(arg string) (*musterv1.SettingChange, error) {
+	name, text, ok := strings.Cut(arg, "=")
+	if !ok {
+		return nil, usagef("%q: give NAME=VALUE, such as lease=20s", arg)
+	}
+	kind, known := fsm.KindOfSetting(name)
+	if !known {
+		return nil, usagef("%w", fsm.ApplyChange(fsm.DefaultSettings(), &musterv1.SettingChange{Name: name}))
+	}
+	change, err := parseSetting(name, kind, text)
+	if err == nil {
+		err = fsm.ApplyChange(fsm.DefaultSettings(), change)
+	}
+	if err != nil {
+		return nil, usagef("%s: %w", arg, err)
+	}
+	return change, nil
+}
+
+func parseSetting(name string, kind fsm.SettingKind, text string) (*musterv1.SettingChange, error) {
+	if kind != fsm.SettingURL {
+		value, err := parseValue(kind, text)
+		return &musterv1.SettingChange{Name: name, Value: value}, err
+	}
+	if text == "none" {
+		text = ""
+	}
+	return &musterv1.SettingChange{Name: name, Text: text}, fsm.ValidateReceiver(text)
+}
+
+func parseValue(kind fsm.SettingKind, text string) (int64, error) {
+	switch kind {
+	case fsm.SettingSwitch:
+		on, err := strconv.ParseBool(text)
+		if err != nil {
+			return 0, errors.New("give true or false")
+		}
+		if on {
+			return 1, nil
+		}
+		return 0, nil
+	case fsm.SettingCount:
+		n, err := strconv.ParseUint(text, 10, 32)
+		if err != nil {
+			return 0, errors.New("give a whole number")
+		}
+		return int64(n), nil
+	}
+	if text == "never" {
+		return fsm.Never, nil
+	}
+	d, err := time.ParseDuration(text)
+	if err != nil {
+		return 0, errors.New("give a duration, such as 10s")
+	}
+	return int64(d), nil
+}

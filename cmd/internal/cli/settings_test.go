@@ -1,0 +1,44 @@
+package cli
+
+import (
+	"testing"
+	"time"
+
+	"github.com/spf13/pflag"
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
+
+	"muster/fsm"
+)
+
+// Every setting has a flag with a description, and the flags have the default values.
+func TestSettingFlags_CoverAllSettings(t *testing.T) {
+	f, flags := &settingFlags{}, pflag.NewFlagSet("server", pflag.ContinueOnError)
+	f.register(flags)
+	got, err := f.settings()
+	require.NoError(t, err)
+	require.True(t, proto.Equal(fsm.DefaultSettings(), got))
+	for _, s := range fsm.ListSettings(got) {
+		flag := flags.Lookup(s.Name)
+		require.NotNil(t, flag, s.Name)
+		require.NotEmpty(t, flag.Usage, s.Name)
+	}
+	require.Len(t, settingUsage, len(fsm.ListSettings(got)))
+
+	require.NoError(t, flags.Parse([]string{"--orphan-stop", "--orphan-timeout=1m", "--world-events=7", "--notify=http://a/"}))
+	got, err = f.settings()
+	require.NoError(t, err)
+	require.True(t, got.OrphanStop)
+	require.Equal(t, int64(time.Minute), got.OrphanNs)
+	require.Equal(t, uint32(7), got.WorldEvents)
+	require.Equal(t, "http://a/", got.Notify)
+	require.ErrorContains(t, flags.Parse([]string{"--notify=alerts"}), "must be a URL")
+	require.NoError(t, flags.Parse([]string{"--notify=none"}))
+	got, err = f.settings()
+	require.NoError(t, err)
+	require.Empty(t, got.Notify)
+
+	require.NoError(t, flags.Parse([]string{"--orphan-timeout=1s"}))
+	_, err = f.settings()
+	require.ErrorContains(t, err, "orphan timeout 1s and lease 10s collide")
+}

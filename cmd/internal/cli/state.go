@@ -1,0 +1,106 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"muster/transport/client"
+)
+
+func newState(c *cli) *cobra.Command {
+	return group("state", "Save, examine and restore the cluster state", newStateSave(c), newStateInspect(c), newStateVerify(c), newStateDiff(c), newStateRestore(c))
+}
+
+func newStateSave(c *cli) *cobra.Command {
+	stale := false
+	cmd := &cobra.Command{
+		Use:   "save FILE",
+		Short: "Save the cluster state to a file; - is standard output",
+		Long: `Save the cluster state to a file; - is standard output. An existing file is replaced once the new one
+is complete.
+
+If most servers are lost, --stale saves the state of a single running server; select it with
+--servers. For a server that has stopped or restarted since, use 'muster server recover'.`,
+		Example: "  muster state save muster.state",
+		Args:    exactArgs("one file, or -"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return c.transfer(cmd, func(ctx context.Context, progress progressFunc, cluster *client.Cluster) error {
+				var saved client.SavedState
+				save := func(w io.Writer) (_ int64, err error) {
+					if isTerminal(cmd.ErrOrStderr()) {
+						bar := newSaveBar(ctx, cmd.ErrOrStderr(), cluster)
+						defer bar.erase()
+						w = io.MultiWriter(w, bar)
+					}
+					saved, err = cluster.SaveState(ctx, progressWriter{w, progress}, stale)
+					return saved.Bytes, err
+				}
+				if err := c.saveState(ctx, cmd, args[0], save); err != nil {
+					return err
+				}
+				if age := stalenessText(saved.Staleness); age != "" {
+					fmt.Fprintf(cmd.ErrOrStderr(), "This is the state at number %d, %s. Newer changes may be missing.\n", saved.Number, age)
+				}
+				return nil
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&stale, "stale", false, "save the state of one server without asking the leader; it may be outdated")
+	return cmd
+}
+
+func newStateRestore(c *cli) *cobra.Command {
+	var adopt, plan, yes bool
+	cmd := &cobra.Command{
+		Use:   "restore FILE",
+		Short: "Replace the cluster state with a saved one; - is standard input",
+		Long: `Replace the cluster state with a saved one; - is standard input.
+
+Processes that are in the file and still running continue. Worlds that are not in the file are gone,
+and their processes are killed.
+
+The command shows what would change and asks for confirmation. Scripts and pipes need --yes.
+
+A file of the earlier release 5adcc2c is converted. Its worlds with running programs end.`,
+		Example: `  muster state restore muster.state
+  muster state restore muster.state --plan
+  muster state restore muster.state --yes`,
+		Args: exactArgs("one file, or -"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return c.withInput(cmd, args[0], func(in io.Reader) error {
+				if plan {
+					return c.planRestore(cmd, in, adopt, c.printer(cmd))
+				}
+				if !yes {
+					if err := c.confirmRestore(cmd, in, adopt); err != nil {
+						return err
+					}
+				}
+				return c.restoreState(cmd, in, adopt)
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&plan, "plan", false, "show what would change, and change nothing")
+	cmd.Flags().BoolVar(&yes, "yes", false, "restore without showing the plan or asking")
+	cmd.Flags().BoolVar(&adopt, "adopt", false, "accept the file of another cluster, even if this one has had worlds of its own")
+	return cmd
+}
+
+func (c *cli) restoreState(cmd *cobra.Command, in io.Reader, adopt bool) error {
+	return c.transfer(cmd, func(ctx context.Context, progress progressFunc, cluster *client.Cluster) error {
+		answer, err := cluster.RestoreState(ctx, &progressReader{Reader: in, progress: progress}, adopt)
+		if err != nil {
+			return err
+		}
+		return c.printer(cmd).message(answer, func(t *textBuffer) {
+			t.line("Restored %s with %s.", plural(answer.GetWorlds(), "world"), plural(answer.GetProcs(), "proc"))
+			if names := strings.Join(answer.GetIdentityNames(), ", "); names != "" {
+				t.line("Identities that are valid again: %d (%s). Revoke those that were revoked after the file was saved.", answer.GetIdentities(), oneLine(names))
+			}
+		})
+	})
+}

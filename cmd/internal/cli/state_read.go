@@ -1,0 +1,222 @@
+package cli
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"muster/cmd/internal/statefile"
+	"muster/transport/client"
+)
+
+func newStateInspect(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:     "inspect FILE",
+		Short:   "Show what a state file contains; - is standard input",
+		Long:    "Show the header, counts and worlds of a state file. With -o json, show all its records. No cluster is needed.",
+		Example: "  muster state inspect muster.state",
+		Args:    exactArgs("one file, or -"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if c.printer(cmd).json {
+				return c.printRecords(cmd, args[0])
+			}
+			s, err := c.readStateFile(cmd, args[0], nil)
+			if err != nil {
+				return err
+			}
+			return c.printer(cmd).text(func(t *textBuffer) { writeSummary(t, s) })
+		},
+	}
+}
+
+func writeSummary(t *textBuffer, s *statefile.Summary) {
+	access, last := "open", ""
+	if s.Core.Security != nil {
+		access = securityText(s.Core.Security)
+	}
+	if s.LastEventMs != 0 {
+		last = utcText(s.LastEventMs, time.DateTime+" UTC")
+	}
+	t.pairs([][2]string{
+		{"Cluster", s.Header.ClusterId},
+		{"Number", fmt.Sprintf("%d (epoch %d)", s.Header.Number, s.Header.Epoch)},
+		{"Last event", last},
+		{"Format", fmt.Sprintf("%d, with rules of version %d", s.Header.Format, s.Core.MachineVersion)},
+		{"Access", access},
+		{"Identities", fmt.Sprint(len(s.Identities))},
+		{"Worlds", fmt.Sprintf("%d, and %d ended", len(s.Worlds), len(s.Ended))},
+		{"Hosts", fmt.Sprint(len(s.Hosts))},
+		{"Procs", fmt.Sprint(s.Procs)},
+	}...)
+	var rows [][]string
+	for _, worlds := range []map[string]*statefile.World{s.Worlds, s.Ended} {
+		for _, name := range slices.Sorted(maps.Keys(worlds)) {
+			w := worlds[name]
+			rows = append(rows, []string{w.World, fmt.Sprint(w.Generation), w.Status(), fmt.Sprint(w.Procs()), w.GetSpec().GetExec().GetProgram()})
+		}
+	}
+	if len(rows) > 0 {
+		t.line("")
+		t.table("WORLD GENERATION STATUS PROCS PROGRAM", rows)
+	}
+}
+
+// printRecords prints a file as one JSON object, with a line for each record. The object stays
+// incomplete if the file is damaged.
+func (c *cli) printRecords(cmd *cobra.Command, name string) error {
+	out := bufio.NewWriter(cmd.OutOrStdout())
+	prefixes, printed := []string{`{"header":`, ",\"records\":[\n", ",\n"}, 0
+	_, err := c.readStateFile(cmd, name, func(m proto.Message) error {
+		encoded, err := protojson.MarshalOptions{EmitDefaultValues: true}.Marshal(m)
+		if err != nil {
+			return err
+		}
+		line := bytes.NewBufferString(prefixes[min(printed, len(prefixes)-1)])
+		printed++
+		if err := json.Compact(line, encoded); err != nil {
+			return err
+		}
+		_, err = line.WriteTo(out)
+		return err
+	})
+	if err == nil {
+		_, err = out.WriteString("\n]}\n")
+	}
+	return cmp.Or(err, out.Flush())
+}
+
+func newStateVerify(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "verify FILE",
+		Short: "Check that a state file is intact; - is standard input",
+		Long: `Check the checksums of a state file, and load it as a server would. No cluster is needed. If the file
+is damaged, the command names the offset and exits with code 1.`,
+		Example: "  muster state verify muster.state",
+		Args:    exactArgs("one file, or -"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			s, err := c.readStateFile(cmd, args[0], nil)
+			if err != nil {
+				return err
+			}
+			result := map[string]any{"file": args[0], "records": s.Records, "worlds": len(s.Worlds), "procs": s.Procs}
+			return c.printer(cmd).value(result, func(t *textBuffer) {
+				t.line("The file is intact: %s with %s.", plural(uint32(len(s.Worlds)), "world"), plural(s.Procs, "proc"))
+			})
+		},
+	}
+}
+
+func newStateDiff(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "diff A [B]",
+		Short: "Compare two state files, or one with the cluster",
+		Long: `Show the changes from state file A to state file B, or to the state of the cluster if B is omitted. The
+exit code is 1 if they differ.
+
+The command compares settings, worlds, procs, hosts and identities. It ignores clocks, reports,
+progress, events and the servers.`,
+		Example: `  muster state diff muster.state
+  muster state diff monday.state tuesday.state`,
+		Args: cobra.RangeArgs(1, 2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			a, err := c.readStateFile(cmd, args[0], nil)
+			if err != nil {
+				return err
+			}
+			var b *statefile.Summary
+			if len(args) == 2 {
+				b, err = c.readStateFile(cmd, args[1], nil)
+			} else {
+				b, err = c.readLiveState(cmd)
+			}
+			if err != nil {
+				return err
+			}
+			changes := statefile.Diff(a, b)
+			err = c.printer(cmd).value(map[string]any{"changes": changes}, func(t *textBuffer) { writeChanges(t, changes) })
+			if err == nil && len(changes) > 0 {
+				return errors.New("the states differ")
+			}
+			return err
+		},
+	}
+}
+
+func writeChanges(t *textBuffer, changes []statefile.Change) {
+	if len(changes) == 0 {
+		t.line("No differences.")
+		return
+	}
+	var rows [][]string
+	for _, c := range changes {
+		rows = append(rows, []string{c.Action, c.Kind, c.Name, c.Detail})
+	}
+	t.table("CHANGE KIND NAME DETAIL", rows)
+}
+
+// withInput calls do with a state file in the present format, which is standard input for "-".
+// Errors name the file.
+func (c *cli) withInput(cmd *cobra.Command, name string, do func(io.Reader) error) error {
+	read := func(in io.Reader) error {
+		in, err := c.converted(cmd, in)
+		if err != nil {
+			return err
+		}
+		return do(in)
+	}
+	if name == "-" && isTerminal(cmd.InOrStdin()) { // do may refuse it without waiting for input
+		return do(cmd.InOrStdin())
+	}
+	if name == "-" {
+		return read(cmd.InOrStdin())
+	}
+	file, err := os.Open(name)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	if err := read(file); err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	return nil
+}
+
+func (c *cli) readStateFile(cmd *cobra.Command, name string, visit func(proto.Message) error) (s *statefile.Summary, err error) {
+	err = c.withInput(cmd, name, func(in io.Reader) error {
+		s, err = statefile.Read(in, visit)
+		return err
+	})
+	return s, err
+}
+
+// readLiveState reads the leader's state while it arrives.
+func (c *cli) readLiveState(cmd *cobra.Command) (s *statefile.Summary, err error) {
+	r, w := io.Pipe()
+	read := make(chan error, 1)
+	go func() {
+		var err error
+		s, err = statefile.Read(r, nil)
+		r.CloseWithError(err)
+		read <- err
+	}()
+	err = c.transfer(cmd, func(ctx context.Context, progress progressFunc, cluster *client.Cluster) error {
+		_, err := cluster.SaveState(ctx, progressWriter{w, progress}, false)
+		return err
+	})
+	w.CloseWithError(err)
+	err = cmp.Or(err, <-read)
+	return s, err
+}

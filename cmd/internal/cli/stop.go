@@ -1,0 +1,208 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// stopFlags are the flags that `stop` and `world stop` share.
+type stopFlags struct {
+	procTimeout time.Duration
+	reason      string
+	wait        bool
+}
+
+func (f *stopFlags) register(flags *pflag.FlagSet) {
+	flags.DurationVar(&f.procTimeout, "grace", 0, "time for each proc to exit before it is killed (default: the world's)")
+	flags.StringVar(&f.reason, "reason", "", "reason to show to people")
+	flags.BoolVar(&f.wait, "wait", false, "wait until all procs have ended, without a time limit unless --timeout is given")
+}
+
+func (f *stopFlags) request(worlds []string) (*musterv1.StopRequest, error) {
+	if f.procTimeout < 0 {
+		return nil, usagef("--grace %v: give a duration above 0", f.procTimeout)
+	}
+	return &musterv1.StopRequest{Worlds: worlds, ProcTimeoutNs: int64(f.procTimeout), Reason: f.reason}, nil
+}
+
+func newStop(c *cli) *cobra.Command {
+	f := &stopFlags{}
+	all := false
+	cmd := &cobra.Command{
+		Use:   "stop --all",
+		Short: "Stop all worlds and the system",
+		Long: `Stop all worlds and the system. Nothing can be created or joined until 'muster start'.
+
+To stop a single world, use 'muster world stop'.`,
+		Example: `  muster stop --all --reason "power outage" --wait`,
+		Args:    cobra.ArbitraryArgs,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if !all || len(args) > 0 {
+				return usagef("'muster stop' stops everything and needs --all; to stop one world, use 'muster world stop WORLD'")
+			}
+			req, err := f.request(nil)
+			if err != nil {
+				return err
+			}
+			req.Everything = true
+			return c.wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
+				answer, err := cluster.Stop(first, req)
+				if err != nil {
+					return err
+				}
+				p := c.printer(cmd)
+				stopping := answer.GetOperation() != 0
+				err = p.message(answer, func(t *textBuffer) {
+					if stopping {
+						t.line("Stopping all worlds (operation %d).", answer.GetOperation())
+					} else {
+						t.line("The system has stopped.")
+					}
+				})
+				if err != nil || !f.wait || !stopping {
+					return err
+				}
+				if err := waitStops(ctx, p, cluster, answer); err != nil || p.json {
+					return err
+				}
+				return p.line("The system has stopped.")
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&all, "all", false, "confirm that everything is to be stopped (required)")
+	f.register(cmd.Flags())
+	return cmd
+}
+
+func newStart(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "start",
+		Short: "Start the system again after 'muster stop --all'",
+		Long: `Start the system again after 'muster stop --all', without its former worlds. To start a server, use
+'muster server'.`,
+		Example: "  muster start",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return request(c, cmd, (*client.Cluster).Start, &musterv1.StartRequest{}, func(t *textBuffer, a *musterv1.StartResponse) {
+				t.line("The system is running (execution %s).", a.GetExecutionId())
+			})
+		},
+	}
+}
+
+func newWorldStop(c *cli) *cobra.Command {
+	f := &stopFlags{}
+	cmd := &cobra.Command{
+		Use:   "stop WORLD…",
+		Short: "Stop worlds",
+		Long: `Stop worlds: their procs are asked to exit, and killed after --grace. The command returns as soon
+as the stop has begun, unless --wait is given.`,
+		Example: `  muster world stop train --reason "new data" --grace 10s --wait
+  muster world stop train eval`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return errors.New("give at least one world")
+			}
+			return checkWorlds(cmd, args)
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req, err := f.request(args)
+			if err != nil {
+				return err
+			}
+			return c.wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
+				answer, err := cluster.Stop(first, req)
+				if err != nil {
+					return err
+				}
+				p := c.printer(cmd)
+				err = errors.Join(p.message(answer, func(t *textBuffer) { stopTable(t, answer) }), unknownWorlds(answer))
+				if f.wait {
+					err = errors.Join(waitStops(ctx, p, cluster, answer), err)
+				}
+				return err
+			})
+		},
+	}
+	f.register(cmd.Flags())
+	return cmd
+}
+
+func stopTable(t *textBuffer, answer *musterv1.StopResponse) {
+	var rows [][]string
+	for _, world := range answer.GetWorlds() {
+		operation := ""
+		if world.GetOperation() != 0 {
+			operation = strconv.FormatUint(world.GetOperation(), 10)
+		}
+		rows = append(rows, []string{world.GetWorld(), enumText(world.GetResult(), "RESULT_"), operation})
+	}
+	t.table("WORLD RESULT OPERATION", rows)
+}
+
+// unknownWorlds returns an error that names the requested worlds that do not exist. The others are
+// being stopped.
+func unknownWorlds(answer *musterv1.StopResponse) error {
+	var errs []error
+	for _, world := range answer.GetWorlds() {
+		if world.GetResult() == musterv1.WorldStop_RESULT_UNKNOWN {
+			errs = append(errs, fmt.Errorf("there is no world %s", world.GetWorld()))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// waitStops waits for the stop operations of an answer and prints their outcomes.
+func waitStops(ctx context.Context, p printer, cluster *client.Cluster, answer *musterv1.StopResponse) error {
+	operations := []uint64{answer.GetOperation()}
+	for _, world := range answer.GetWorlds() {
+		operations = append(operations, world.GetOperation())
+	}
+	slices.Sort(operations)
+	for _, operation := range slices.Compact(operations) {
+		if operation == 0 {
+			continue
+		}
+		stop, err := cluster.WaitStop(ctx, operation)
+		if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_NOT_FOUND {
+			continue // it ended, and its worlds have been deleted since
+		}
+		if stop != nil {
+			err = errors.Join(p.message(stop, func(t *textBuffer) { outcomeTable(t, stop) }), err)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// outcomeTable lists how the members that a stop operation concerns have ended.
+func outcomeTable(t *textBuffer, stop *musterv1.ViewStopResponse) {
+	var rows [][]string
+	for _, target := range stop.GetTargets() {
+		outcome := target.GetOutcome()
+		switch {
+		case outcome != "" || target.GetDone():
+		case target.GetAccepted():
+			outcome = "stopping"
+		default:
+			outcome = "not notified yet"
+		}
+		rows = append(rows, []string{procText(target.GetProc()), outcome})
+	}
+	if len(rows) > 0 {
+		t.line("")
+		t.table("PROC OUTCOME", rows)
+	}
+}

@@ -1,0 +1,66 @@
+package cli
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func newView(c *cli) *cobra.Command {
+	req := &musterv1.ViewRequest{}
+	var worldLabels, procLabels []string
+	cmd := &cobra.Command{
+		Use:   "view",
+		Short: "Show worlds with all their procs",
+		Long: `Show worlds with all their procs.
+
+Up to 2,000 worlds and 10,000 procs are read as of one state number, which the first line shows. The
+rest is read in pages that may be newer.`,
+		Example: "  muster view --world train --label team=vision",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			if err := checkWorlds(cmd, req.GetWorlds()); err != nil {
+				return err
+			}
+			if req.WorldLabels, err = parseLabels("--label", worldLabels); err != nil {
+				return err
+			}
+			if req.ProcLabels, err = parseLabels("--proc-label", procLabels); err != nil {
+				return err
+			}
+			req.OmitEmpty = len(procLabels) > 0
+			return request(c, cmd, (*client.Cluster).ViewAll, req, writeView)
+		},
+	}
+	flags := cmd.Flags()
+	flags.StringArrayVar(&req.Worlds, "world", nil, "name of a world to show; may be repeated (default: all)")
+	flags.StringArrayVar(&worldLabels, "label", nil, "label key=value that worlds must have; may be repeated")
+	flags.StringArrayVar(&procLabels, "proc-label", nil, "label key=value that procs must have; may be repeated")
+	flags.BoolVar(&req.IncludeEnded, "ended", false, endedUsage)
+	flags.BoolVar(&req.Stale, "stale", false, staleUsage)
+	return cmd
+}
+
+func writeView(t *textBuffer, view *musterv1.ViewResponse) {
+	phase := strings.ToLower(enumText(view.GetPhase(), "PHASE_"))
+	head := fmt.Sprintf("System %s, execution %s, as of number %d", phase, oneLine(view.GetExecutionId()), view.GetNumber())
+	if age := stalenessText(view.GetStaleness()); age != "" {
+		head += ", " + age
+	}
+	t.line("%s.\n", head)
+	worldTable(t, view)
+	var rows [][]string
+	for _, world := range view.GetWorlds() {
+		for _, proc := range world.GetProcs() {
+			rows = append(rows, append([]string{procText(proc.GetProc())}, procColumns(view, world, proc)...))
+		}
+	}
+	if len(rows) > 0 {
+		t.line("")
+		t.table("PROC "+procHeader, rows)
+	}
+}

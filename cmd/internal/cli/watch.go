@@ -1,0 +1,120 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/system/webhook"
+	"muster/transport/client"
+)
+
+func newWatch(c *cli) *cobra.Command {
+	var from, command string
+	var kinds []string
+	var access bool
+	cmd := &cobra.Command{
+		Use:   "watch [WORLD …]",
+		Short: "Print events as they happen",
+		Long: `Print events of all worlds, or of those named, until Ctrl-C. With -o json, each event is one line.
+
+To resume without a gap, pass the number of the last event that you processed to --from. The command
+exits with 1 if the cluster no longer keeps the events that follow.
+
+With --exec, a shell command runs for each event instead, one after the other. It reads the event as
+JSON from its standard input, and has MUSTER_EVENT (the kind), MUSTER_WORLD, MUSTER_STATUS,
+MUSTER_TEXT and MUSTER_NUMBER. If it fails, the watch reports that and continues.`,
+		Example: `  muster watch train
+  muster watch --kind world-status --kind proc-expired
+  muster watch eval -o json --from 1763900000000123 --timeout 2s
+  muster watch train --kind world-status --exec 'notify-send "$MUSTER_WORLD" "$MUSTER_TEXT"'`,
+		Args: checkWorlds,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req := &musterv1.WatchRequest{Worlds: args, Access: access}
+			var err error
+			if from != "now" {
+				if req.From, err = strconv.ParseUint(from, 10, 64); err != nil || req.From == 0 {
+					return usagef("--from %q: give now, or the number of an event", from)
+				}
+			}
+			if req.Kinds, err = parseKinds(kinds); err != nil {
+				return err
+			}
+			return c.wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
+				if _, err := cluster.Status(first, &musterv1.StatusRequest{Local: true}); err != nil {
+					return err
+				}
+				err := cluster.Watch(ctx, req, func(a *musterv1.WatchResponse) error {
+					if command != "" {
+						return execEach(cmd.Context(), command, a.GetEvents(), cmd.OutOrStdout(), cmd.ErrOrStderr())
+					}
+					return printEvents(cmd.OutOrStdout(), a.GetEvents(), c.output == "json")
+				})
+				if cmd.Context().Err() != nil || errors.Is(err, context.DeadlineExceeded) && cmd.Flags().Changed("timeout") {
+					return nil // as the user wanted
+				}
+				return err
+			})
+		},
+	}
+	cmd.Flags().StringVar(&from, "from", "now", "number of the event after which to start, or now")
+	cmd.Flags().StringArrayVar(&kinds, "kind", nil, "kind of events to print, such as world-status; may be repeated (default: all)")
+	cmd.Flags().BoolVar(&access, "access", false, "print the audit events instead: changes of access and settings, and restores; --from 1 begins with the first")
+	cmd.Flags().StringVar(&command, "exec", "", "shell command to run for each event")
+	return cmd
+}
+
+// parseKinds parses names such as world-status.
+func parseKinds(texts []string) ([]musterv1.Event_Kind, error) {
+	var kinds []musterv1.Event_Kind
+	for _, text := range texts {
+		kind, ok := musterv1.Event_Kind_value["KIND_"+strings.ToUpper(strings.ReplaceAll(text, "-", "_"))]
+		if !ok || kind == 0 {
+			var names []string
+			for number := range musterv1.Event_Kind_name {
+				if number != 0 {
+					names = append(names, kindText(musterv1.Event_Kind(number)))
+				}
+			}
+			slices.Sort(names)
+			return nil, usagef("--kind %q: give one of %s", text, strings.Join(names, ", "))
+		}
+		kinds = append(kinds, musterv1.Event_Kind(kind))
+	}
+	return kinds, nil
+}
+
+// printEvents prints one line for each event.
+func printEvents(out io.Writer, events []*musterv1.Event, asJSON bool) error {
+	for _, e := range events {
+		line := eventLine(e)
+		if asJSON {
+			text, err := webhook.JSON(e)
+			if err != nil {
+				return err
+			}
+			line = string(text)
+		}
+		if _, err := fmt.Fprintln(out, line); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// eventLine returns, for example:
+// 2026-11-23T09:22:33.123Z 1763900000000123 train: rank 3 ended: on node-b: exited with code 17.
+func eventLine(e *musterv1.Event) string {
+	line := utcText(e.GetWallMs(), "2006-01-02T15:04:05.000Z") + " " + strconv.FormatUint(e.GetNumber(), 10) + " "
+	if e.GetWorld() != "" {
+		line += e.GetWorld() + ": "
+	}
+	return line + eventText(e)
+}

@@ -1,0 +1,125 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func newWorld(c *cli) *cobra.Command {
+	return group("world", "Create and manage worlds",
+		newWorldCreate(c), newWorldList(c), newWorldGet(c), newWorldLabel(c), newWorldHistory(c), newWorldWait(c), newWorldRestart(c), newWorldRunAgain(c), newWorldUpdate(c), newWorldSignal(c), newWorldDump(c), newWorldStop(c), newWorldDelete(c))
+}
+
+// endedUsage is the help of --ended.
+const endedUsage = "include worlds that have ended"
+
+func newWorldList(c *cli) *cobra.Command {
+	req := &musterv1.ViewRequest{OmitProcs: true}
+	var statuses []string
+	var order string
+	cmd := &cobra.Command{
+		Use:     "list",
+		Short:   "List worlds",
+		Example: "  muster world list --ended\n  muster world list --status failed --contains train --order newest",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := parseListFlags(req, statuses, order); err != nil {
+				return err
+			}
+			return request(c, cmd, (*client.Cluster).ViewAll, req, worldTable)
+		},
+	}
+	cmd.Flags().BoolVar(&req.IncludeEnded, "ended", false, endedUsage)
+	cmd.Flags().StringSliceVar(&statuses, "status", nil, "statuses of the worlds to list, such as unhealthy,failed (default: all)")
+	cmd.Flags().StringVar(&req.NameContains, "contains", "", "text that the names of the worlds must contain")
+	cmd.Flags().StringVar(&order, "order", "name", "order of the worlds: name, newest or trouble")
+	return cmd
+}
+
+// parseListFlags adds --status and --order to a request.
+func parseListFlags(req *musterv1.ViewRequest, statuses []string, order string) error {
+	for _, text := range statuses {
+		status := musterv1.Status_value["STATUS_"+strings.ToUpper(strings.ReplaceAll(text, "-", "_"))]
+		if status == 0 {
+			return usagef("--status %q: give awaiting-creation, pending, starting, live, unhealthy, restarting, stopping, completed, failed or stopped", text)
+		}
+		req.Statuses, req.IncludeEnded = append(req.Statuses, musterv1.Status(status)), true
+	}
+	req.Order = musterv1.ViewRequest_Order(musterv1.ViewRequest_Order_value["ORDER_"+strings.ToUpper(order)])
+	if req.Order == musterv1.ViewRequest_ORDER_UNSPECIFIED && order != "name" {
+		return usagef("--order %q: give name, newest or trouble", order)
+	}
+	return nil
+}
+
+func worldTable(t *textBuffer, view *musterv1.ViewResponse) {
+	var rows [][]string
+	for _, world := range view.GetWorlds() {
+		rows = append(rows, []string{
+			world.GetWorld(), statusText(world), shapeText(world.GetSpec()),
+			outOf(world.GetJoined(), world.GetWanted()), outOf(world.GetHealthy(), world.GetWanted()),
+			sinceText(view, world.GetCondition()),
+			strconv.FormatUint(world.GetGeneration(), 10), world.GetCondition().GetReason(),
+		})
+	}
+	t.table("WORLD STATUS SHAPE JOINED HEALTHY SINCE GENERATION REASON", rows)
+}
+
+func newWorldLabel(c *cli) *cobra.Command {
+	var revision uint64
+	cmd := &cobra.Command{
+		Use:   "label WORLD KEY=VALUE …",
+		Short: "Add labels to a world",
+		Long:  "Add labels to a world. The value of an existing label cannot be changed.",
+		Example: `  muster world label train owner=ada
+  muster world label train stage=2 --revision 4711`,
+		Args: cobra.MinimumNArgs(2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := checkWorlds(cmd, args[:1]); err != nil {
+				return err
+			}
+			labels, err := parseLabels("label", args[1:])
+			if err != nil {
+				return err
+			}
+			add := func(cluster *client.Cluster, ctx context.Context, name string) (*musterv1.UpsertWorldResponse, error) {
+				_, world, err := getWorld(ctx, cluster, name)
+				if err != nil {
+					return nil, err
+				}
+				if world.GetSpec() == nil {
+					return nil, fmt.Errorf("world %s has not been created yet: label it with 'muster world create %s --label …'", name, name)
+				}
+				return cluster.UpsertWorld(ctx, &musterv1.UpsertWorldRequest{Spec: world.GetSpec(), Labels: labels, LabelRevision: revision})
+			}
+			return request(c, cmd, add, args[0], func(t *textBuffer, a *musterv1.UpsertWorldResponse) {
+				t.line("Labels of world %s updated (revision %d).", args[0], a.GetLabelRevision())
+			})
+		},
+	}
+	cmd.Flags().Uint64Var(&revision, "revision", 0, "label revision that the world must still have, as this command and 'world get' print it; 0 = any")
+	return cmd
+}
+
+func newWorldDelete(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "delete WORLD",
+		Short: "Delete an ended world with all its generations",
+		Long: `Delete an ended world with all its generations. Ended worlds are also deleted by themselves after the
+cluster's retention time.`,
+		Example: "  muster world delete eval",
+		Args:    oneWorld,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return request(c, cmd, (*client.Cluster).DeleteWorld, &musterv1.DeleteWorldRequest{World: args[0]}, func(t *textBuffer, a *musterv1.DeleteWorldResponse) {
+				t.line("World %s is deleted (%s).", args[0], plural(a.GetGenerations(), "generation"))
+			})
+		},
+	}
+}

@@ -1,0 +1,188 @@
+package cli
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"google.golang.org/protobuf/proto"
+
+	"muster/fsm"
+	"muster/fsm/id"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+type worldCreateFlags struct {
+	shape, onFailure, address, notify                     string
+	open, replace                                         bool
+	procs, procsPerHost                                   uint32
+	priority                                              int32
+	on, needs                                             []string
+	same                                                  string
+	labels                                                []string
+	lease, report, start, eviction, delivery, procTimeout worldTimeout
+	program                                               programFlags
+	restart                                               restartFlags
+}
+
+func newWorldCreate(c *cli) *cobra.Command {
+	f := &worldCreateFlags{eviction: worldTimeout{allowNever: true}}
+	cmd := &cobra.Command{
+		Use:   "create WORLD (--procs N | --shape D,D,… | --open) [-- PROGRAM ARGS…]",
+		Short: "Create a world",
+		Long: `Create a world. If it exists with the same specification, nothing changes.
+
+Hosts run the program after -- once for each rank. The ranks start together, as soon as enough hosts
+have room; 'muster explain' shows what is missing. Without a program, procs join by themselves
+through the SDK.`,
+		Example: `  muster world create train --procs 32 --procs-per-host 8 --env LR=0.1 --cwd /srv/train -- python3 train.py --epochs 3
+  muster world create sturdy --procs 64 --restart all --max-restarts 5 --grace 2m -- python3 train.py
+  muster world create grid --shape 2,3 --lease 3s --report-interval 500ms --label team=vision
+  muster world create crowd --open`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if dash := cmd.ArgsLenAtDash(); dash >= 0 {
+				args = args[:dash]
+			}
+			if len(args) > 1 {
+				return usagef("give one world (got %d arguments); a program goes after --", len(args))
+			}
+			return oneWorld(cmd, args)
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req, err := f.request(cmd, args[0], args[1:])
+			if err != nil {
+				return err
+			}
+			err = request(c, cmd, (*client.Cluster).UpsertWorld, req, func(t *textBuffer, a *musterv1.UpsertWorldResponse) {
+				done := "is created"
+				if !a.GetChanged() {
+					done = "exists already"
+				}
+				t.line("World %s %s (generation %d).", args[0], done, a.GetGeneration())
+				if a.GetNote() != "" {
+					t.line("It %s.", oneLine(a.GetNote()))
+				}
+			})
+			if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_WORLD_ENDED {
+				return fmt.Errorf("%w (--replace)", err)
+			}
+			return err
+		},
+	}
+	f.register(cmd.Flags())
+	return cmd
+}
+
+func (f *worldCreateFlags) register(flags *pflag.FlagSet) {
+	flags.StringVar(&f.shape, "shape", "", "dimensions, such as 2,3; their product is the number of procs")
+	flags.Uint32Var(&f.procs, "procs", 0, "number of procs: a shape of one dimension")
+	flags.BoolVar(&f.open, "open", false, "accept any number of procs")
+	flags.Uint32Var(&f.procsPerHost, "procs-per-host", 0, "number of ranks that each host runs (default: as many as the hosts have room for, up to 8)")
+	flags.StringArrayVar(&f.on, "on", nil, "label key=value that a host must have to run the program; may be repeated")
+	flags.StringSliceVar(&f.needs, "needs", nil, "feature, such as fencing, that the agent of a host must have to run the program; may be repeated")
+	flags.StringVar(&f.same, "same", "", "label, such as rack, that must have the same value on all hosts of the world")
+	flags.Int32Var(&f.priority, "priority", 0, "which waiting world gets hosts first: the one with the greatest number, then the oldest")
+	flags.StringArrayVar(&f.labels, "label", nil, "label key=value; may be repeated")
+	flags.StringVar(&f.onFailure, "on-failure", "", "action on the other ranks when one fails: stop or keep (default: stop with a program, else keep)")
+	flags.StringVar(&f.address, "address", "", "address (scheme:rest) of procs that join without their own")
+	flags.StringVar(&f.notify, "notify", "", notifyUsage)
+	flags.Var(&f.lease, "lease", "silence after which a proc that has joined by itself expires (this and the durations below default to the cluster's settings)")
+	flags.Var(&f.report, "report-interval", "interval between heartbeats")
+	flags.Var(&f.start, "start-timeout", "time limit for the world to become live, from its creation (default: the cluster's setting, from when it has hosts)")
+	flags.Var(&f.eviction, "eviction", "time that the world may be unhealthy before it is stopped, or never")
+	flags.Var(&f.delivery, "delivery-timeout", "time limit for the delivery of an order")
+	flags.Var(&f.procTimeout, "grace", "time for a proc to exit after it was asked to stop")
+	flags.BoolVar(&f.replace, "replace", false, "replace an ended world of the same name with a new generation")
+	f.program.register(flags)
+	f.restart.register(flags)
+}
+
+// notifyUsage describes --notify of the commands that create worlds.
+const notifyUsage = "URL that gets the events of the world by HTTP POST"
+
+// request checks the flags and arguments. The cluster checks its own limits.
+func (f *worldCreateFlags) request(cmd *cobra.Command, world string, command []string) (*musterv1.UpsertWorldRequest, error) {
+	spec := &musterv1.WorldSpec{World: world, ProcsPerHost: f.procsPerHost, Address: f.address, Notify: f.notify}
+	if f.address != "" {
+		if err := id.Address(f.address).Validate(); err != nil {
+			return nil, usagef("--address: %v", err)
+		}
+	}
+	var err error
+	if spec.On, err = parseLabels("--on", f.on); err != nil {
+		return nil, err
+	}
+	spec.Same, spec.Priority = f.same, f.priority
+	spec.Needs = slices.Compact(slices.Sorted(slices.Values(f.needs)))
+	if err := fsm.ValidateFeatures(spec.Needs); err != nil {
+		return nil, usagef("--needs: %v", err)
+	}
+	if spec.Shape, err = f.parsedShape(cmd.Flags()); err != nil {
+		return nil, err
+	}
+	if spec.Exec, err = f.program.exec(cmd, command); err != nil {
+		return nil, err
+	}
+	if err := f.restart.apply(spec); err != nil {
+		return nil, err
+	}
+	switch {
+	case f.open && spec.Exec != nil:
+		return nil, usagef("--open cannot be used with a program: give --procs or --shape")
+	case f.open && f.procsPerHost != 0:
+		return nil, usagef("--procs-per-host cannot be used with --open")
+	case cmd.Flags().Changed("procs-per-host") && f.procsPerHost == 0:
+		return nil, usagef("--procs-per-host must be at least 1")
+	}
+	if spec.OnFailure, err = parseOnFailure(f.onFailure); err != nil {
+		return nil, err
+	}
+	timeouts := &musterv1.Timeouts{
+		ReportIntervalNs: f.report.ns, LeaseNs: f.lease.ns, StartNs: f.start.ns, EvictionNs: f.eviction.ns,
+		DeliveryNs: f.delivery.ns, ProcTimeoutNs: f.procTimeout.ns,
+	}
+	if !proto.Equal(timeouts, &musterv1.Timeouts{}) {
+		spec.Timeouts = timeouts
+	}
+	labels, err := parseLabels("--label", f.labels)
+	if err != nil {
+		return nil, err
+	}
+	return &musterv1.UpsertWorldRequest{Spec: spec, Labels: labels, ReplaceEnded: f.replace}, nil
+}
+
+// parsedShape returns the shape from --shape, --procs or --open.
+func (f *worldCreateFlags) parsedShape(flags *pflag.FlagSet) (*musterv1.Shape, error) {
+	shapes := 0
+	for _, flag := range []string{"shape", "procs", "open"} {
+		if flags.Changed(flag) {
+			shapes++
+		}
+	}
+	switch {
+	case shapes != 1:
+		return nil, usagef("give exactly one of --procs, --shape and --open")
+	case f.open:
+		return &musterv1.Shape{Open: true}, nil
+	case flags.Changed("shape"):
+		return parseShape(f.shape)
+	case f.procs == 0:
+		return nil, usagef("--procs must be at least 1")
+	}
+	return &musterv1.Shape{Dims: []uint32{f.procs}}, nil
+}
+
+// parseOnFailure parses --on-failure. An empty text means the default.
+func parseOnFailure(text string) (musterv1.FailurePolicy, error) {
+	switch text {
+	case "":
+		return musterv1.FailurePolicy_FAILURE_POLICY_UNSPECIFIED, nil
+	case "stop":
+		return musterv1.FailurePolicy_FAILURE_POLICY_STOP, nil
+	case "keep":
+		return musterv1.FailurePolicy_FAILURE_POLICY_KEEP, nil
+	}
+	return 0, usagef("--on-failure %q: give stop or keep", text)
+}

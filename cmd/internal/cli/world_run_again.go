@@ -1,0 +1,27 @@
+package cli
+
+import (
+	"github.com/spf13/cobra"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func newWorldRunAgain(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "run-again WORLD",
+		Short: "Start an ended world again as it was",
+		Long: `Start an ended world again, as a new generation. It has the program, the settings, the labels, the
+secret variables and the team of the last one. The command does not wait for its ranks.`,
+		Example: "  muster world run-again eval",
+		Args:    oneWorld,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return request(c, cmd, (*client.Cluster).RunAgain, args[0], func(t *textBuffer, a *musterv1.UpsertWorldResponse) {
+				t.line("World %s runs again (generation %d).", args[0], a.GetGeneration())
+				if a.GetNote() != "" {
+					t.line("It %s.", oneLine(a.GetNote()))
+				}
+			})
+		},
+	}
+}

@@ -1,0 +1,107 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func newWorldWait(c *cli) *cobra.Command {
+	var until string
+	var generation uint64
+	cmd := &cobra.Command{
+		Use:   "wait WORLD --for live|completed|ended",
+		Short: "Wait until a world is live, completed or ended",
+		Long: `Wait until a world is live (all ranks are healthy), completed (all ranks succeeded) or ended in any
+way. '--for live' also works before the world exists; the other conditions need an existing world.
+
+The command waits without a time limit unless --timeout is given. It exits with 1 if the condition
+can no longer become true, and with 4 after --timeout.`,
+		Example: `  muster world wait train --for live --timeout 10m
+  muster world wait train --for ended --generation 7`,
+		Args: oneWorld,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			condition, err := parseUntil(until)
+			if err != nil {
+				return err
+			}
+			return c.wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
+				if _, err := cluster.View(first, &musterv1.ViewRequest{Worlds: args, OmitProcs: true}); err != nil {
+					return err
+				}
+				world, err := cluster.WaitWorld(ctx, args[0], generation, condition)
+				return waited(ctx, c.printer(cmd), cluster, world, condition, err)
+			})
+		},
+	}
+	cmd.Flags().StringVar(&until, "for", "", "condition to wait for: live, completed or ended (required)")
+	cmd.Flags().Uint64Var(&generation, "generation", 0, "generation to wait for, as 'world create' prints it (default: the newest, even if the world is replaced)")
+	return cmd
+}
+
+func parseUntil(text string) (client.Until, error) {
+	for _, until := range []client.Until{client.UntilLive, client.UntilCompleted, client.UntilEnded} {
+		if text == until.String() {
+			return until, nil
+		}
+	}
+	return 0, usagef("--for %q: give live, completed or ended", text)
+}
+
+// waited prints the result of a wait, or returns why it failed.
+func waited(ctx context.Context, p printer, cluster *client.Cluster, world *musterv1.WorldView, until client.Until, err error) error {
+	var missed *client.Missed
+	switch {
+	case errors.As(err, &missed):
+		return errors.Join(p.message(world, func(*textBuffer) {}), errors.New(missedText(missed)))
+	case errors.Is(err, context.DeadlineExceeded) && world != nil:
+		return timeoutError(fmt.Sprintf("world %s is not %s yet: it is %s: %s; see 'muster explain %s'",
+			world.GetWorld(), until, statusText(world), oneLine(world.GetCondition().GetReason()), world.GetWorld()))
+	case err != nil:
+		return err
+	}
+	err = p.message(world, func(t *textBuffer) {
+		why := "."
+		if reason := world.GetCondition().GetReason(); hasEnded(world) && reason != "" {
+			why = ": " + oneLine(reason)
+		}
+		t.line("World %s is %s (generation %d)%s", world.GetWorld(), statusText(world), world.GetGeneration(), why)
+	})
+	if err != nil || p.json || until != client.UntilEnded || world.GetStop() == 0 {
+		return err
+	}
+	stop, err := cluster.ViewStop(ctx, world.GetStop())
+	if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_NOT_FOUND {
+		return nil // deleted since
+	}
+	return errors.Join(err, p.text(func(t *textBuffer) { outcomeTable(t, stop) }))
+}
+
+// missedText returns how a world ended instead.
+func missedText(missed *client.Missed) string {
+	world := missed.World
+	text := fmt.Sprintf("world %s (generation %d) will not be %s: it is %s", world.GetWorld(), world.GetGeneration(), missed.Until, statusText(world))
+	if reason := world.GetCondition().GetReason(); reason != "" {
+		text += ": " + oneLine(reason)
+	}
+	if cause := world.GetFirstCause(); cause != nil {
+		if sentence := causeSentence(cause); !strings.Contains(text, sentence) {
+			text += "\nfirst cause: " + sentence
+		}
+		text += "\n" + lastLines(cause.GetExit())
+	}
+	return strings.TrimRight(text, "\n")
+}
+
+// timeoutError is a context.DeadlineExceeded with its own text.
+type timeoutError string
+
+func (e timeoutError) Error() string { return string(e) }
+
+func (timeoutError) Unwrap() error { return context.DeadlineExceeded }

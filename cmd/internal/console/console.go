@@ -1,0 +1,68 @@
+// Package console serves the pages of the console. They are ES modules that need no build, and they
+// read all data through the API with the rights of their user. The directory browser tests them.
+package console
+
+import (
+	"bytes"
+	"compress/gzip"
+	"crypto/sha256"
+	"embed"
+	"fmt"
+	"net/http"
+	"path"
+	"regexp"
+	"sync"
+	"time"
+)
+
+//go:embed static/*.html static/*.css static/*.js static/*.txt
+var static embed.FS
+
+// mediaTypes replaces package mime, whose answers depend on files of the machine.
+var mediaTypes = map[string]string{".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".txt": "text/plain"}
+
+// acceptsGzip matches an Accept-Encoding that gives gzip a weight above 0.
+var acceptsGzip = regexp.MustCompile(`\bgzip *($|,|; *q=[0.]*[1-9])`)
+
+type file struct {
+	mediaType, etag string
+	plain, gzipped  []byte
+}
+
+// files returns the files by their paths. It compresses them for the first request.
+var files = sync.OnceValue(func() map[string]file {
+	all := map[string]file{}
+	entries, _ := static.ReadDir("static") // nothing here can fail: all of it is in memory
+	zipper, _ := gzip.NewWriterLevel(nil, gzip.BestCompression)
+	for _, entry := range entries {
+		plain, _ := static.ReadFile("static/" + entry.Name())
+		var gzipped bytes.Buffer
+		zipper.Reset(&gzipped)
+		_, _ = zipper.Write(plain)
+		_ = zipper.Close()
+		all["/"+entry.Name()] = file{mediaTypes[path.Ext(entry.Name())], fmt.Sprintf(`W/"%.8x"`, sha256.Sum256(plain)), plain, gzipped.Bytes()}
+	}
+	all["/"] = all["/index.html"]
+	return all
+})
+
+// Handler serves the pages. They contain no data of the cluster, so they need no login.
+func Handler() http.Handler { return http.HandlerFunc(serve) }
+
+func serve(w http.ResponseWriter, r *http.Request) {
+	f, ok := files()[r.URL.Path]
+	if !ok {
+		http.NotFound(w, r)
+		return
+	}
+	header, body := w.Header(), f.plain
+	header.Set("Content-Type", f.mediaType+"; charset=utf-8")
+	header.Set("Cache-Control", "no-cache") // an upgrade replaces all files at once
+	header.Set("ETag", f.etag)
+	header.Set("Vary", "Accept-Encoding")
+	if acceptsGzip.MatchString(r.Header.Get("Accept-Encoding")) {
+		header.Set("Content-Encoding", "gzip")
+		body = f.gzipped
+	}
+	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(body))
+}

@@ -1,0 +1,100 @@
+package metrics
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"muster/cmd/internal/node/saves"
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/raftnode"
+	"muster/system"
+)
+
+// Sample contains the values of a node at one scrape.
+type Sample struct {
+	Raft   raftnode.Status
+	Log    raftnode.Stats
+	Leader system.Stats
+	Saves  saves.Stats
+	Node   *musterv1.NodeStatus
+	State  *musterv1.StateStatus
+	// OrdersDue is the number of unconfirmed orders.
+	OrdersDue int
+	// Stragglers are the ranks of all worlds that are slower than the others.
+	Stragglers []fsm.Straggler
+	// Worlds and Hosts are by name. Only the leader has them, so that sums count each once.
+	Worlds map[string]*musterv1.WorldView
+	Hosts  map[string]Host
+	// Alarms is the number of alarms that `muster status` shows for this node.
+	Alarms int
+	// CertificateEnd is the Unix time at which the operator's own certificate expires; 0 without one.
+	CertificateEnd int64
+}
+
+// emit sets the value of one series. Labels are in the order of the metric's definition.
+type emit func(value float64, labels ...string)
+
+// metric is read from a Sample at each scrape.
+type metric struct {
+	name   string
+	kind   prometheus.ValueType
+	labels []string
+	help   string
+	read   func(*Sample, emit)
+}
+
+// value returns a read function for a number without labels.
+func value[N int | int64 | uint32 | uint64 | float64](get func(*Sample) N) func(*Sample, emit) {
+	return func(s *Sample, out emit) { out(float64(get(s))) }
+}
+
+// flag returns a read function for a condition: 1 or 0.
+func flag(get func(*Sample) bool) func(*Sample, emit) {
+	return func(s *Sample, out emit) { out(oneIf(get(s))) }
+}
+
+// state returns a read function with a series per name: 1 for the current one, else 0.
+func state(names []string, get func(*Sample) string) func(*Sample, emit) {
+	return func(s *Sample, out emit) {
+		current := get(s)
+		for _, name := range names {
+			out(oneIf(name == current), name)
+		}
+	}
+}
+
+func oneIf(yes bool) float64 {
+	if yes {
+		return 1
+	}
+	return 0
+}
+
+// collector reads all metrics from one Sample.
+type collector struct {
+	take  func() *Sample
+	descs []*prometheus.Desc // in the order of metrics
+}
+
+func newCollector(take func() *Sample) *collector {
+	r := &collector{take: take}
+	for _, m := range metrics {
+		r.descs = append(r.descs, prometheus.NewDesc(m.name, m.help, m.labels, nil))
+	}
+	return r
+}
+
+func (r *collector) Describe(out chan<- *prometheus.Desc) {
+	for _, d := range r.descs {
+		out <- d
+	}
+}
+
+func (r *collector) Collect(out chan<- prometheus.Metric) {
+	s := r.take()
+	for i, m := range metrics {
+		m.read(s, func(value float64, labels ...string) {
+			out <- prometheus.MustNewConstMetric(r.descs[i], m.kind, value, labels...)
+		})
+	}
+}

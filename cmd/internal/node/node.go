@@ -1,0 +1,306 @@
+package node
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"muster/cmd/internal/node/metrics"
+	"muster/cmd/internal/node/saves"
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/raftnode"
+	"muster/raftnode/peers"
+	"muster/raftnode/storage"
+	"muster/system"
+	"muster/system/clock"
+	"muster/system/output"
+	"muster/transport/mux"
+	"muster/transport/server"
+	"muster/transport/session"
+	"muster/transport/tlsconf"
+)
+
+// Config of a Node.
+type Config struct {
+	// Name of the node, unique in its cluster.
+	Name string
+	// Advertise is the address (host:port) at which other nodes reach this one.
+	Advertise string
+	// Peers bootstrap the cluster, including this one. Empty means a cluster of one.
+	Peers []peers.Peer
+	// Join has addresses of nodes whose cluster an empty node joins instead.
+	Join []string
+	// CleanupDeadAfter is the silence after which this node, as leader, removes a server; 0 means
+	// never.
+	CleanupDeadAfter time.Duration
+	// Storage contains the log, votes, snapshots and identity. The node closes it.
+	Storage *storage.Store
+	// Listener accepts all connections. The node closes it.
+	Listener net.Listener
+	// Dial connects to another node.
+	Dial func(ctx context.Context, address string) (net.Conn, error)
+	// Settings seed a new cluster. Later the node reports where they differ from the cluster's. Nil
+	// means the defaults.
+	Settings *musterv1.Settings
+	// Version of the binary.
+	Version string
+	// Timeout applies to heartbeats, elections and the leader's lease; 0 means raftnode's default.
+	Timeout time.Duration
+	// SnapshotBytes is the minimum log size between snapshots; 0 means raftnode's default.
+	SnapshotBytes int64
+	// MinFree is the free disk space in bytes below which the node, while it leads, refuses new
+	// members and worlds. 0 means raftnode's default.
+	MinFree int64
+	// AwaitRestore refuses members and worlds in a new cluster until a state file is restored.
+	AwaitRestore bool
+	// Saves is the schedule on which the node saves the state while it leads.
+	Saves saves.Schedule
+	// FreeBytes returns the free disk space; nil asks the file system.
+	FreeBytes func() (int64, error)
+	// DiskHangs is called when a write to the disk does not return. The process should exit; if it
+	// does not, the node stays passive.
+	DiskHangs func(what string)
+	// Keys have the cluster's secret. Nil means an open cluster.
+	Keys *tlsconf.Keyring
+	// NewSecret accepts Keys although the cluster had another secret.
+	NewSecret bool
+	// Own has the operator's own certificates; may be nil.
+	Own *tlsconf.Own
+	// OpenMetrics serves metrics without a credential.
+	OpenMetrics bool
+	// Poster posts events to their receivers; nil means over the network.
+	Poster http.RoundTripper
+	// Build is called before this node starts to lead and can fail that. For tests; may be nil.
+	Build func() error
+	// Now replaces time.Now as the clock of this node's entries. For tests; may be nil.
+	Now func() time.Time
+	// Logger may be nil.
+	Logger hclog.Logger
+}
+
+// Node is one running server. Safe for concurrent use.
+type Node struct {
+	cfg     Config
+	log     hclog.Logger
+	machine *machine
+	raft    *raftnode.Node
+	system  *system.System
+	hub     *session.Hub
+	output  *output.Service
+	server  *server.Server
+	mux     *mux.Mux
+	metrics *metrics.Metrics
+	web     *http.Server
+	guard   guard
+	saver   *saves.Saver
+	ready   atomic.Bool // the node is in its cluster and knows the leader
+
+	serverList atomic.Value // string: see ServerList
+	alarmClock server.AlarmClock
+	startedMs  int64
+
+	cancel context.CancelFunc
+	wait   sync.WaitGroup
+
+	mu      sync.Mutex
+	leading *raftnode.Term // the current term, to be renewed after a restore
+}
+
+// Start starts a node and returns before the node has found its cluster. The caller must close it.
+func Start(cfg Config) (*Node, error) {
+	if cfg.Settings == nil {
+		cfg.Settings = fsm.DefaultSettings()
+	}
+	if err := fsm.ValidateSettings(cfg.Settings); err != nil {
+		return nil, fmt.Errorf("settings: %w", err)
+	}
+	if cfg.Logger == nil {
+		cfg.Logger = hclog.NewNullLogger()
+	}
+	if cfg.Now == nil {
+		cfg.Now = time.Now
+	}
+	security, err := initialSecurity(cfg, cfg.Storage.Identity())
+	if err == nil {
+		err = cfg.CheckRules(cfg.Storage.Identity())
+	}
+	if err == nil {
+		err = cfg.Storage.SetSecurity(security)
+	}
+	if err != nil {
+		return nil, errors.Join(err, cfg.Listener.Close(), cfg.Storage.Close())
+	}
+	n := &Node{cfg: cfg, log: cfg.Logger, startedMs: time.Now().UnixMilli()}
+	n.guard.now.Store(&security)
+	n.metrics = metrics.New(cfg.Version, n.sample, slices.Concat(mux.Limits, server.Limits)...)
+	n.saver = saves.New(cfg.Saves, saveSource{n}, cfg.Logger.Named("saves"))
+	n.hub = session.NewHub(cfg.Name, n.Leader, n.addresses)
+	n.system = system.New(reader{n}, n.hub, cfg.Logger.Named("system"))
+	n.system.UseClock(cfg.Now)
+	n.hub.Bind(n.system)
+	n.output = output.New(output.Config{
+		Read: reader{n}.Read, Send: n.hub.Send, Proves: server.Keys{Keyring: cfg.Keys}.Proves, DataDir: cfg.Storage.Dir(),
+		HasRoom: func() bool { return len(n.Disk()) == 0 }, Logger: cfg.Logger.Named("output"),
+	})
+	n.hub.OnOutput(n.output.Receive)
+	n.machine = &machine{
+		state: fsm.New(), applied: n.system.Applied, restored: n.restored, broken: n.metrics.Broke, log: cfg.Logger.Named("state"),
+	}
+	n.mux = mux.New(cfg.Listener, tlsconf.Server{Keys: cfg.Keys, Node: cfg.Name, Own: cfg.Own}, n.metrics.Limited)
+	n.server = server.New(server.Config{
+		System: n.system, Sessions: n.hub, Node: n, Dial: n.dialer(tlsconf.ProtocolCluster), Logger: cfg.Logger.Named("server"), Handled: n.metrics.Handled,
+		Limited: n.metrics.Limited, Keys: cfg.Keys, Refused: n.metrics.Denied, Output: n.output,
+	})
+	n.web = n.newWeb()
+	n.system.OnLeading(n.server.SetLeading)
+	if cfg.Keys != nil {
+		n.system.UseKeys(server.Keys{Keyring: cfg.Keys})
+	}
+	if cfg.Poster != nil {
+		n.system.PostThrough(cfg.Poster)
+	}
+	if cfg.Build != nil {
+		n.system.OnBuild(cfg.Build)
+	}
+	n.raft, err = raftnode.Start(raftnode.Config{
+		Name: cfg.Name, Advertise: cfg.Advertise, Peers: cfg.Peers, Storage: cfg.Storage, Listener: n.mux.Peers(),
+		Dial: n.dialer(tlsconf.ProtocolPeer), Verify: n.verifyPeer, Join: cfg.Join, CleanupDeadAfter: cfg.CleanupDeadAfter,
+		Machine: n.machine, TermStart: n.termStart, Logger: cfg.Logger,
+		Timeout: cfg.Timeout, SnapshotBytes: cfg.SnapshotBytes,
+		Observer: n.metrics, DiskFence: fsm.DiskFence, DiskHangs: cfg.DiskHangs, MinFree: cfg.MinFree, FreeBytes: cfg.FreeBytes,
+	})
+	if err != nil {
+		_ = n.mux.Close()
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	n.cancel = cancel
+	n.wait.Go(func() { n.lead(ctx) })
+	n.wait.Go(func() { n.watch(ctx) })
+	n.wait.Go(func() { clock.Every(ctx, server.AlarmInterval, func() { n.checkAlarms() }) })
+	n.wait.Go(func() { n.output.Run(ctx, n.server) })
+	n.wait.Go(func() { clock.Every(ctx, watchInterval, n.followState) })
+	n.wait.Go(func() { clock.Every(ctx, time.Second, n.followFiles) })
+	n.wait.Go(func() { n.followRules(ctx) })
+	n.wait.Go(func() { n.saver.Run(ctx) })
+	n.wait.Go(func() {
+		if err := n.server.Serve(n.mux.GRPC()); err != nil && ctx.Err() == nil {
+			n.log.Error("serving the API failed", "error", err)
+		}
+	})
+	n.wait.Go(func() { _ = n.web.Serve(n.mux.HTTP()) }) // until stopWeb or the end of the listener
+	return n, nil
+}
+
+// termStart returns the first command of a term of this node.
+func (n *Node) termStart() *musterv1.TermStart {
+	execution := make([]byte, 8)
+	_, _ = rand.Read(execution) // never fails
+	return &musterv1.TermStart{
+		UnixMicros: uint64(n.cfg.Now().UnixMicro()), ExecutionId: hex.EncodeToString(execution), Settings: n.cfg.Settings,
+		MachineVersion: fsm.MachineVersion, Fingerprints: n.cfg.Keys.Fingerprints(), NewSecret: n.cfg.NewSecret, Node: n.cfg.Name,
+	}
+}
+
+// lead serves the leadership terms of this node, one after the other.
+func (n *Node) lead(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case t := <-n.raft.Terms():
+			n.mu.Lock()
+			n.leading = t
+			n.mu.Unlock()
+			n.wait.Go(func() { n.output.CatchUp(t.Context(), n.server) })
+			n.system.Lead(term{t, n.metrics.Refused, n.declines})
+		}
+	}
+}
+
+// restored renews the current term after a restore, since its view of the state is outdated. The
+// caller holds the lock of the state.
+func (n *Node) restored() {
+	n.server.ForgetRefusals()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.leading != nil {
+		n.leading.Renew()
+	}
+}
+
+// Time limits of the steps of Close.
+const (
+	transferTimeout = 2 * time.Second
+	drainTimeout    = 2 * time.Second
+)
+
+// Close transfers leadership, waits for calls to finish and stops the node. It returns early if ctx
+// ends.
+func (n *Node) Close(ctx context.Context) error {
+	n.setReady(false)
+	if _, _, leads := n.system.Serving(); leads && len(n.Members()) > 1 {
+		transfer, cancel := context.WithTimeout(ctx, transferTimeout)
+		if err := n.raft.HandOver(transfer); err != nil && !errors.Is(err, raftnode.ErrNotLeader) {
+			n.log.Warn("transfer of leadership failed; the other nodes will elect a leader", "error", err)
+		}
+		cancel()
+	}
+	drain, cancel := context.WithTimeout(ctx, drainTimeout)
+	n.hub.Close(drain)
+	n.server.Stop(drain)
+	n.stopWeb(drain)
+	cancel()
+	err := n.raft.Close(ctx)
+	n.cancel()
+	n.wait.Wait()
+	return errors.Join(err, n.mux.Close())
+}
+
+// abandonTimeout limits Abandon, since closing may itself wait for the disk.
+const abandonTimeout = time.Second
+
+// Abandon closes the listener and all connections without a shutdown. Use it before the process
+// exits because of a hanging disk: the kernel may keep the process until the disk responds, and
+// clients and nodes must not wait for it.
+func (n *Node) Abandon() {
+	n.cancel()
+	closed := make(chan struct{})
+	go func() {
+		defer close(closed)
+		_ = n.mux.Close()
+		_ = n.web.Close()
+		stopped, cancel := context.WithCancel(context.Background())
+		cancel()
+		n.server.Stop(stopped)
+		n.raft.Disconnect()
+	}()
+	select {
+	case <-closed:
+	case <-time.After(abandonTimeout):
+	}
+}
+
+// Kill stops the node as a crash would, without a transfer of leadership.
+func (n *Node) Kill(ctx context.Context) error {
+	n.cancel()
+	_ = n.web.Close()
+	_ = n.mux.Close()
+	stopped, cancel := context.WithCancel(ctx)
+	cancel()
+	n.server.Stop(stopped)
+	err := n.raft.Close(ctx)
+	n.wait.Wait()
+	return err
+}

@@ -1,7 +1,0 @@
-//go:build !linux
-
-package hostagent
-
-import "syscall"
-
-func allowTracing(*syscall.SysProcAttr) {}
