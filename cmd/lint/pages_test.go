@@ -49,9 +49,12 @@ func misplaced(page, text string, files map[string]string) []string {
 
 func TestPages_FunctionsAreWhereTheySay(t *testing.T) {
 	files := textFiles(t)
-	const page = "deploy/docs/internals/design.md"
-	require.Greater(t, len(placed.FindAllString(files[page], -1)), 20, "the pattern misses functions")
-	require.Empty(t, misplaced(page, files[page], files))
+	require.Greater(t, len(placed.FindAllString(files["deploy/docs/internals/design.md"], -1)), 20, "the pattern misses functions")
+	for page, text := range files {
+		if strings.HasSuffix(page, ".md") {
+			require.Empty(t, misplaced(page, text, files), page)
+		}
+	}
 }
 
 func TestPages_FunctionsAreWhereTheySay_Snippets(t *testing.T) {

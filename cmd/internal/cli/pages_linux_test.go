@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -20,12 +21,31 @@ import (
 	"muster/cmd/internal/e2e/process"
 )
 
-// playedPages are the pages whose commands are run. TestReference plays commands.md, which records
-// a longer story.
-var playedPages = []string{
-	"README.md", "deploy/docs/start/concepts.md", "deploy/docs/guides/jobs.md", "deploy/docs/guides/go.md",
-	"deploy/docs/guides/install.md", "deploy/docs/reference/failures.md", "deploy/docs/guides/security.md",
+// playedElsewhere are the pages that have a test of their own.
+var playedElsewhere = []string{
+	"deploy/docs/guides/python.md",      // TestPythonPage
+	"deploy/docs/guides/containers.md",  // deploy.TestRelease
+	"deploy/docs/reference/commands.md", // TestReference
 }
+
+// playedPages returns the pages whose commands are run, so that a new page cannot be forgotten.
+func playedPages(t *testing.T, root string) []string {
+	pages := []string{"README.md"}
+	for _, folder := range []string{"start", "guides", "reference"} {
+		found, err := fs.Glob(os.DirFS(root), "deploy/docs/"+folder+"/*.md")
+		require.NoError(t, err)
+		require.NotEmpty(t, found, folder)
+		pages = append(pages, found...)
+	}
+	return slices.DeleteFunc(pages, func(page string) bool { return slices.Contains(playedElsewhere, page) })
+}
+
+// hidden is set-up or clean-up that only the test needs. It is a comment, so readers do not see it:
+//
+//	<!-- test
+//	make cluster
+//	-->
+var hidden = regexp.MustCompile(`(?ms)^ *<!-- test\n(.*?)^ *-->$`)
 
 // block is a fenced block of a page, by what its info string says:
 //
@@ -55,6 +75,7 @@ make() {
 func script(t *testing.T, page string) string {
 	t.Helper()
 	out := prelude
+	page = hidden.ReplaceAllString(page, "```sh\n$1```")
 	for i, m := range block.FindAllStringSubmatch(page, -1) {
 		kind, text := m[1], m[2]
 		out += fmt.Sprintf("echo '== block %d' >&2\n", i+1)
@@ -63,7 +84,7 @@ func script(t *testing.T, page string) string {
 			out += text
 		case "sh background":
 			out += "{ " + strings.TrimSpace(text) + "; } >background.log 2>&1 &\n"
-		case "sh example", "go", "python", "json", "text":
+		case "sh example", "go", "python", "json", "yaml", "text", "mermaid":
 		case "console":
 			command, want := "", ""
 			for line := range strings.Lines(text) {
@@ -161,7 +182,7 @@ func TestPages_Play(t *testing.T) {
 	t.Parallel()
 	root, err := filepath.Abs("../../..")
 	require.NoError(t, err)
-	for _, name := range playedPages {
+	for _, name := range playedPages(t, root) {
 		t.Run(filepath.Base(name), func(t *testing.T) {
 			t.Parallel()
 			page, err := os.ReadFile(filepath.Join(root, name))
@@ -173,4 +194,9 @@ func TestPages_Play(t *testing.T) {
 			t.Log(name, "took", time.Since(began).Round(time.Second))
 		})
 	}
+}
+
+func TestPages_HiddenCommandsRun(t *testing.T) {
+	got := script(t, "<!-- test\nfirst\n-->\n\n```sh\nsecond\n```\n\n<!-- a remark -->\n")
+	require.Equal(t, prelude+"echo '== block 1' >&2\nfirst\necho '== block 2' >&2\nsecond\n", got)
 }

@@ -40,8 +40,8 @@ page. Ids, numbers and times are replaced with examples; equal values stay equal
 
 `
 
-// TestReference runs the session of deploy/docs/reference/commands.md with real processes and compares the
-// output with the page. Run with -update to write the page.
+// TestReference runs the session of deploy/docs/reference/commands.md with real processes and
+// compares the output with the page. Run with -update to write the page.
 func TestReference(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS != "linux" {

@@ -75,7 +75,7 @@ func deprecatedNames(t *testing.T, dir string) (names []string) {
 // 5adcc2c is in the help or on the page.
 func TestRenamed_PageMatchesTheCode(t *testing.T) {
 	working, gone := renamedRows(t)
-	works := slices.Concat(deprecatedNames(t, "../../../transport/client"), deprecatedNames(t, "../../fsm/id"))
+	works := slices.Concat(deprecatedNames(t, "../../../transport/client"), deprecatedNames(t, "../../../fsm/id"))
 	var refused []string
 	for _, n := range formerNames {
 		if n.advice != "" {

@@ -55,8 +55,8 @@ var kinds = map[dto.MetricType]string{
 	dto.MetricType_COUNTER: "counter", dto.MetricType_GAUGE: "gauge", dto.MetricType_HISTOGRAM: "histogram",
 }
 
-// TestPage_ListsAllMetrics compares names, labels and types in deploy/docs/reference/metrics.md with those
-// that a node serves.
+// TestPage_ListsAllMetrics compares names, labels and types in deploy/docs/reference/metrics.md
+// with those that a node serves.
 func TestPage_ListsAllMetrics(t *testing.T) {
 	m, families := gathered(t)
 	descs := make(chan *prometheus.Desc, 1000)
