@@ -38,10 +38,6 @@ PYTHON_PACKAGE := deploy/python/muster
 # The Python of "make wheel". It needs setuptools and wheel.
 PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 
-# These tests of e2e/sim and system need much data or many connections. Only "make test-long" runs them with the race detector.
-BULK := ^Test(Attacks|Greedy_(UnreadHellos|UnreadAnswers|UnfinishedRequests)|Explain_LargeWorld|View_LargePage|Forward_LargeAnswer
-BULK := $(BULK)|Collector_(PacksInParts|AllocatesNothingPerRank)|Restore_ChunksInFlight)$$
-
 .PHONY: help build install dist keeper test test-long lint generate check-generate regenerate demo torture failover heal bench bench-saves bench-hosts bench-scale soak benchmarks cluster cluster-stop fuzz histories clean
 
 help: ## list the targets
@@ -75,7 +71,7 @@ keeper:
 # Muster has no unsafe pointers to check, and Raft's codec and the arithmetic of TLS share nothing. "make test-long" leaves none of these out.
 RACE := -race -gcflags=all=-d=checkptr=0 -gcflags=github.com/hashicorp/go-msgpack/...=-race=false -gcflags=crypto/internal/fips140/...=-race=false
 # By default, the race detector sleeps for a second at the end of each process. lint runs vet.
-TEST_RACE = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test $(RACE) -vet=off -timeout 20m -skip '$(BULK)'
+TEST_RACE = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test $(RACE) -vet=off -timeout 20m
 
 # Only "go test -json" names the skipped tests. REPORT prints its output in the usual form, and collects those tests in SKIPPED.
 SKIPPED := .build/skipped
@@ -100,7 +96,7 @@ test-guarded: build $(TESTRUN) ## run only the tests that can skip, and list tho
 	$(call with_skips,test-guarded-run)
 
 test-guarded-run:
-	@selection=$$($(TESTRUN) guarded $$(go list ./... | sed 's/^muster/./')); \
+	@selection=$$($(TESTRUN) guarded $$($(PACKAGES))); \
 	MUSTER_TEST_BINARY='$(CURDIR)/muster' $(TEST_RACE) -p 4 $$selection $(REPORT)
 
 test-install: ## check that the binaries of "make install" and "make dist", from a clone of HEAD, run a job
@@ -111,17 +107,22 @@ test-bare: ## run test-guarded and test-install with only the tools that the REA
 	.ci/bare --python make --no-print-directory test-guarded
 	.ci/bare --user nobody make --no-print-directory test-guarded test-install
 
+# The state machine starts no goroutine and takes no lock, which lint checks. So its own tests need no race detector.
+PLAIN := ./cmd/internal/e2e/sim ./fsm ./cmd/lint
+PACKAGES := go list ./... | sed 's/^muster/./'
+RACED := $(PACKAGES) | grep -vxF $(addprefix -e ,$(PLAIN))
+
 .PHONY: test-waiting test-plain test-race test-race-first test-race-second
 # The longest packages come first.
 test-waiting: $(TESTRUN)
 	MUSTER_TEST_BINARY='$(CURDIR)/muster' $(TEST_RACE) -p $$(($$(nproc) + 1)) \
 		./cmd/internal/e2e/process ./cmd/internal/cli ./raftnode ./cmd/bench \
-		$$(go list ./... | grep -vx -e muster/fsm -e muster/cmd/lint -e muster/cmd/internal/e2e/sim) $(REPORT)
+		$$($(RACED)) $(REPORT)
 
-# The state machine starts no goroutine and takes no lock, which lint checks. So its own tests need no race detector.
+# The first step runs the tests that test-waiting skips because of their bulk (cmd/testrun/bulk).
 test-plain: $(TESTRUN)
-	go test -vet=off -timeout 20m -run '$(BULK)' ./system $(REPORT)
-	GOGC=400 nice -n 5 go test -vet=off -timeout 20m ./cmd/internal/e2e/sim ./fsm ./cmd/lint $(REPORT)
+	@selection=$$($(TESTRUN) bulk $$($(RACED))); go test -vet=off -timeout 20m $$selection $(REPORT)
+	GOGC=400 nice -n 5 go test -vet=off -timeout 20m $(PLAIN) $(REPORT)
 
 # Clusters in virtual time take six times as long with the race detector. They use one processor, so their tests run in two halves.
 test-race: keeper ## run the tests of whole clusters again, with the race detector, as CI does
@@ -131,7 +132,7 @@ test-race-first:
 	$(TEST_RACE) -run '^Test[A-M]' ./cmd/internal/e2e/sim
 
 test-race-second:
-	$(TEST_RACE) -skip '^Test[A-M]|$(BULK)' ./cmd/internal/e2e/sim
+	$(TEST_RACE) -skip '^Test[A-M]' ./cmd/internal/e2e/sim
 
 test-long: build $(TESTRUN) ## run all tests, also those that take minutes
 	$(call with_skips,test-long-run)
@@ -261,7 +262,7 @@ clean: cluster-stop ## remove everything that these targets created, also the da
 # The targets that compare this tree with the releases.
 include $(wildcard .ci/*.mk)
 
-$(TESTRUN): $(wildcard cmd/testrun/*.go)
+$(TESTRUN): $(wildcard cmd/testrun/*.go cmd/testrun/bulk/*.go)
 	go build -o $@ ./cmd/testrun
 
 # The tools have modfiles of their own, so that Muster does not depend on them.

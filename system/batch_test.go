@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/testrun/bulk"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -60,6 +61,7 @@ func (fl *fleet) round() *musterv1.Entry {
 // TestCollector_AllocatesNothingPerRank: the allocations per entry do not grow with the number of
 // sessions and ranks that send heartbeats.
 func TestCollector_AllocatesNothingPerRank(t *testing.T) {
+	bulk.SkipIfRaced(t)
 	for _, interleaved := range []bool{false, true} {
 		t.Run(fmt.Sprintf("interleaved %t", interleaved), func(t *testing.T) {
 			allocations := func(sessions, ranks int) float64 {

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/testrun/bulk"
 	"muster/fsm"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
@@ -95,6 +96,7 @@ func TestBuild_InParts(t *testing.T) {
 // TestCollector_PacksInParts: a very large batch is compared with the state in several reads, and
 // no rank is lost.
 func TestCollector_PacksInParts(t *testing.T) {
+	bulk.SkipIfRaced(t)
 	const n = packChunk + 5
 	f, _, _ := newFake(t, nil)
 	l := f.lead()

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/testrun/bulk"
 	"muster/fsm"
 	"muster/fsm/fsmtest"
 	musterv1 "muster/proto/muster/v1"
@@ -40,6 +41,7 @@ func restoreMeta() *musterv1.RequestMeta {
 // TestRestore_ChunksInFlight: a restore keeps maxChunksAhead chunks in flight. If one of them
 // fails, the restore is refused and aborted.
 func TestRestore_ChunksInFlight(t *testing.T) {
+	bulk.SkipIfRaced(t)
 	for _, c := range []struct {
 		name          string
 		changesBefore int // the chunk before which the leader changes, or 0

@@ -3,6 +3,7 @@
 //	testrun report FILE     prints the output of "go test -json" as plain "go test" does, and
 //	                        appends the skipped tests to FILE
 //	testrun guarded DIR...  prints the arguments of "go test" that select the tests that can skip
+//	testrun bulk DIR...     prints those that select the tests that package bulk marks
 package main
 
 import (
@@ -27,7 +28,9 @@ func run(args []string) error {
 		}
 		return errors.Join(report(os.Stdin, os.Stdout, skips), skips.Close())
 	case len(args) >= 2 && args[0] == "guarded":
-		return printGuarded(os.Stdout, args[1:])
+		return printSelection(os.Stdout, args[1:], guards)
+	case len(args) >= 2 && args[0] == "bulk":
+		return printSelection(os.Stdout, args[1:], bulkMarks)
 	}
-	return errors.New("usage: testrun report FILE | guarded DIR [DIR...]")
+	return errors.New("usage: testrun report FILE | guarded DIR [DIR...] | bulk DIR [DIR...]")
 }

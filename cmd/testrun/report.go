@@ -12,6 +12,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"muster/cmd/testrun/bulk"
 )
 
 // event is a line of "go test -json". Test is empty if the event is about the whole package.
@@ -30,7 +32,8 @@ var (
 type results map[string]*strings.Builder
 
 // report prints one line for each package that passes, and for each that fails the output of its
-// failed and unfinished tests. It writes one line to skips for each skipped test.
+// failed and unfinished tests. It writes one line to skips for each skipped test, unless package
+// bulk has skipped it.
 func report(in io.Reader, out, skips io.Writer) error {
 	packages := map[string]results{}
 	var errs error
@@ -67,7 +70,7 @@ func report(in io.Reader, out, skips io.Writer) error {
 			delete(packages, e.Package)
 		case ended:
 			text := r.text(e.Test)
-			if e.Action == "skip" {
+			if e.Action == "skip" && reason(text) != bulk.Reason {
 				write(skips, fmt.Sprintf("%s.%s: %s\n", path.Base(e.Package), e.Test, reason(text)))
 			}
 			// Output of the whole process counts as that of whichever test printed last.

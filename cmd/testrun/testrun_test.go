@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testrun/bulk"
 )
 
 // module writes a module with one file of tests for each package.
@@ -39,6 +41,7 @@ func TestReport_ListsSkipsAlsoFromTheCache(t *testing.T) {
 		func TestPlain(t *testing.T) { t.Skip("install a\nlong trace") }
 		func TestSub(t *testing.T) { t.Run("b", func(t *testing.T) { t.Parallel(); t.Skip("install b") }) }
 		func TestLogsLater(t *testing.T) { defer t.Log("WORK=$WORK"); defer t.Log("bye"); t.Skip("install c") }
+		func TestBulk(t *testing.T) { t.Skip("` + bulk.Reason + `") }
 		func TestSilent(t *testing.T) { t.SkipNow() }`})
 	for _, result := range []string{`\S+`, `\(cached\)`} {
 		out, skips := reported(t, dir)
@@ -83,13 +86,18 @@ func TestGuarded(t *testing.T) {
 			func TestMethod(t *testing.T) { s.mount() }
 			func TestPassed(t *testing.T) { t.Run("a", inner) }
 			func TestUnguarded(t *testing.T) { mount() }
+			func TestBulk(t *testing.T) { bulk.SkipIfRaced(t) }
 			func outer(t *testing.T) { outer(t); inner(t) }
 			func inner(t *testing.T) { need.Command(t, "install a", "a") }
 			func (s stage) mount() { s.t.SkipNow() }`,
 	})
 	t.Chdir(dir)
 	var out strings.Builder
-	require.NoError(t, printGuarded(&out, []string{"./plain", "./some"}))
+	require.NoError(t, printSelection(&out, []string{"./plain", "./some"}, guards))
 	require.Equal(t, "-run=^(TestDirect|TestHelper|TestMethod|TestPassed)$\n./some\n", out.String())
-	require.Error(t, printGuarded(&out, []string{"./plain"}))
+	require.Error(t, printSelection(&out, []string{"./plain"}, guards))
+
+	out.Reset()
+	require.NoError(t, printSelection(&out, []string{"./plain", "./some"}, bulkMarks))
+	require.Equal(t, "-run=^(TestBulk)$\n./some\n", out.String())
 }

@@ -25,6 +25,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"muster/cmd/internal/node"
+	"muster/cmd/testrun/bulk"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
@@ -37,6 +38,7 @@ import (
 // TestAttacks has the attacks over the network. Those on files and processes, 12 and 23, are in
 // process.TestAttacks_OnTheMachine.
 func TestAttacks(t *testing.T) {
+	bulk.SkipIfRaced(t)
 	for _, name := range slices.Sorted(maps.Keys(attacks)) {
 		t.Run(name, func(t *testing.T) { synctest.Test(t, attacks[name].play) })
 	}

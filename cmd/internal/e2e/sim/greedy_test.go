@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/testrun/bulk"
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
 	"muster/transport/server"
@@ -135,6 +136,7 @@ func large(t *testing.T, c *Cluster) {
 // TestGreedy_UnfinishedRequests: requests that a client does not finish cost a node a bounded
 // amount of memory. Then the node closes this connection and serves others.
 func TestGreedy_UnfinishedRequests(t *testing.T) {
+	bulk.SkipIfRaced(t)
 	const most = 80 << 20 // 32 MiB are allowed; the client, the test and the race detector need the rest
 	view := musterv1grpc.SystemService_View_FullMethodName
 	for name, tt := range map[string]struct {
@@ -204,6 +206,7 @@ func TestGreedy_LargeRequest(t *testing.T) {
 // TestGreedy_UnreadAnswers: responses that a client does not read cost a node a bounded amount of
 // memory.
 func TestGreedy_UnreadAnswers(t *testing.T) {
+	bulk.SkipIfRaced(t)
 	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
 		leader := c.Leader()
 		large(t, c)
@@ -270,6 +273,7 @@ func TestGreedy_StalledRestores(t *testing.T) {
 // TestGreedy_UnreadHellos: a session ends if its client does not read, however much it has to
 // receive.
 func TestGreedy_UnreadHellos(t *testing.T) {
+	bulk.SkipIfRaced(t)
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
 		leader := c.Leader()
 		epoch, _, _ := leader.Node.System().Leading()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/testrun/bulk"
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
 )
@@ -72,6 +73,7 @@ func TestSession_MuteReaderDoesNotHoldTheNodeUp(t *testing.T) {
 
 // TestForward_LargeAnswer: a follower can pass on the largest page that a leader returns.
 func TestForward_LargeAnswer(t *testing.T) {
+	bulk.SkipIfRaced(t)
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
 		leader := c.Leader()
 		joinRanks(t, c, "w", 800, nobody, &musterv1.Label{Key: "long", Value: strings.Repeat("v", 4000)})

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	"muster/cmd/testrun/bulk"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
@@ -70,6 +71,7 @@ func TestView_OneNumber(t *testing.T) {
 
 // TestView_LargePage: pages hold each member once and in order, and each world once.
 func TestView_LargePage(t *testing.T) {
+	bulk.SkipIfRaced(t)
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
 		leader := c.Leader()
 		const inA, inB = 1500, 700
@@ -104,6 +106,7 @@ func TestView_LargePage(t *testing.T) {
 // TestExplain_LargeWorld: explain finds the missing rank of a world that it reads in several parts.
 // Supervision agrees with the status.
 func TestExplain_LargeWorld(t *testing.T) {
+	bulk.SkipIfRaced(t)
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
 		const ranks, missing = 4200, 4150
 		cl := c.Client()

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"go/ast"
 	"go/parser"
@@ -12,12 +11,19 @@ import (
 	"strings"
 )
 
-// printGuarded prints, one on each line, the arguments of "go test" that select the guarded tests
-// of some packages.
-func printGuarded(out io.Writer, dirs []string) error {
+// These lists have the form of the result of calls.
+var (
+	// guards can skip a test. A script of testscript can skip, too.
+	guards    = []string{".Skip", ".Skipf", ".SkipNow", "need.", "testscript."}
+	bulkMarks = []string{"bulk."}
+)
+
+// printSelection prints, one on each line, the arguments of "go test" that select the tests of
+// some packages that call one of callees.
+func printSelection(out io.Writer, dirs, callees []string) error {
 	var tests, packages []string
 	for _, dir := range dirs {
-		found, err := guarded(dir)
+		found, err := testsThatCall(dir, callees)
 		if err != nil {
 			return err
 		}
@@ -26,15 +32,15 @@ func printGuarded(out io.Writer, dirs []string) error {
 		}
 	}
 	if len(tests) == 0 {
-		return errors.New("no test of these packages can skip")
+		return fmt.Errorf("no test of these packages calls any of %q", callees)
 	}
 	_, err := fmt.Fprintf(out, "-run=^(%s)$\n%s\n", strings.Join(tests, "|"), strings.Join(packages, "\n"))
 	return err
 }
 
-// guarded returns the tests in dir that can skip, themselves or through other functions of dir. It
-// compares only names, so it may return too many.
-func guarded(dir string) (tests []string, err error) {
+// testsThatCall returns the tests in dir that call one of callees, themselves or through other
+// functions of dir. It compares only names, so it may return too many.
+func testsThatCall(dir string, callees []string) (tests []string, err error) {
 	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
 	if err != nil {
 		return nil, err
@@ -57,8 +63,7 @@ func guarded(dir string) (tests []string, err error) {
 			}
 		}
 	}
-	// A script of testscript can skip, too.
-	skipping := []string{".Skip", ".Skipf", ".SkipNow", "need.", "testscript."}
+	skipping := slices.Clone(callees)
 	for i := 0; i < len(skipping); i++ {
 		for _, caller := range callers[skipping[i]] {
 			if !slices.Contains(skipping, caller) {
