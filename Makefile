@@ -11,11 +11,14 @@ FUZZTIME ?= 30s
 # The number of histories in "make histories".
 HISTORIES ?= 10000
 
-# The percentage of the trials that "make failover" runs, and options for the other benchmarks.
+# The percentage of the trials that "make failover" runs.
 FAILOVER ?= 100
 # The same for "make heal".
 HEAL ?= 100
+# Flags of the other benchmarks; -h lists them.
 BENCH ?=
+HOSTS ?=
+SAVES ?=
 SCALE ?=
 SOAK ?= 10m
 
@@ -211,7 +214,7 @@ torture: ## run 160 programs on eight hosts while leaders and agents are killed 
 failover: benchmarks ## measure leader changes, and those of etcd: 10 minutes, or FAILOVER (100) percent of that
 	.build/bench failover -percent $(FAILOVER)
 
-heal: benchmarks ## measure how soon jobs run again after failures, and those of torchrun: 15 minutes, or HEAL (100) percent of that
+heal: benchmarks ## measure how soon jobs run again after failures, also with PyTorch and torchrun: 20 minutes, or HEAL (100) percent of that
 	.build/bench heal -percent $(HEAL)
 
 bench: benchmarks ## compare joins, heartbeats and watches with etcd: 8 minutes

@@ -14,6 +14,7 @@ import (
 	"muster/cmd/internal/loadgen/heal"
 	"muster/cmd/internal/loadgen/load"
 	"muster/cmd/internal/loadgen/members"
+	"muster/cmd/testrun/need"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -117,6 +118,20 @@ func TestHeal_MeasuresEachFailure(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, 1, r.Rounds)
 			require.NotZero(t, r.P50)
+		})
+	}
+}
+
+func TestHeal_MeasuresTraining(t *testing.T) {
+	need.Long(t, "test-long")
+	need.Command(t, "install python3-torch", "python3", "-c", "import torch.distributed.run")
+	for name, measure := range map[string]func(context.Context, string, int) (heal.Result, error){
+		"muster": heal.Training, "torchrun": heal.TrainingTorchrun, "import": heal.ImportTorch,
+	} {
+		t.Run(name, func(t *testing.T) {
+			r, err := measure(t.Context(), process.Binary(t), 1)
+			require.NoError(t, err)
+			require.Equal(t, r.Hung == 0, r.P50 > 0, "a round has a time unless it hung")
 		})
 	}
 }

@@ -6,52 +6,66 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
+	"strings"
 
 	"muster/cmd/internal/loadgen/heal"
 	"muster/cmd/internal/loadgen/load"
 )
 
-// healings are the failures of "make heal", with the goals in milliseconds.
+// healings are the failures of "make heal".
 var healings = []struct {
 	name, title string
 	rounds      int
 	measure     func(ctx context.Context, muster string, rounds int) (heal.Result, error)
-	goal        string
+	needsTorch  bool
 }{
-	{"rank", "a rank of 8 is killed: all run again", 100, heal.Rank, "p50 < 150, p99 < 500; 20x faster than torchrun"},
-	{"torchrun", "the same with torchrun", 10, heal.Torchrun, ""},
-	{"thousand", "a rank of 1,000 is killed", 5, heal.Thousand, "max < 5000"},
-	{"host", "a host is killed, one is spare: after the lease", 50, heal.Host, "p99 < 250"},
-	{"leader", "the leader is killed, too", 100, heal.Leader, "each rank once, and no more restarts"},
-	{"leader-hang", "the same while a rank hangs", 20, heal.LeaderOfHang, "each rank once"},
-	{"leader-thousand", "the same with 1,000 ranks", 10, heal.LeaderOfThousand, "each rank once, and no more restarts"},
-	{"stopped", "SIGSTOP for a rank: named after --hang-after", 20, heal.Stopped, "max < 1000"},
+	{"rank", "a rank of 8 is killed: all run again", 100, heal.Rank, false},
+	{"torchrun", "the same with torchrun", 10, heal.Torchrun, true},
+	{"training", "a rank of a DDP training is killed: its next step", 10, heal.Training, true},
+	{"training-torchrun", "the same with torchrun", 10, heal.TrainingTorchrun, true},
+	{"import", "python3 -c 'import torch'", 10, heal.ImportTorch, true},
+	{"thousand", "a rank of 1,000 is killed", 5, heal.Thousand, false},
+	{"host", "a host is killed, one is spare: after the lease", 50, heal.Host, false},
+	{"leader", "the leader is killed, too", 100, heal.Leader, false},
+	{"leader-hang", "the same while a rank hangs", 20, heal.LeaderOfHang, false},
+	{"leader-thousand", "the same with 1,000 ranks", 10, heal.LeaderOfThousand, false},
+	{"stopped", "SIGSTOP for a rank: named after --hang-after", 20, heal.Stopped, false},
 }
 
-// measureHealing prints a table, and the same as JSON in the last line. It measures all failures,
-// or only one.
+// measureHealing prints a table, and the same as JSON in the last line. It measures the failures
+// whose names are in only, or all if that is empty.
 func measureHealing(ctx context.Context, percent int, only string) error {
-	rows := [][]string{{"FAILURE, ms", "ROUNDS", "P50", "P99", "MAX", "LOAD", "GOAL"}}
+	rows := [][]string{{"FAILURE, ms", "ROUNDS", "HUNG", "P50", "P99", "MAX", "LOAD"}}
 	results := map[string]heal.Result{}
+	torch := heal.TorchVersion(ctx)
 	var broken []error
 	for _, h := range healings {
-		if only != "" && only != h.name {
+		if only != "" && !slices.Contains(strings.Split(only, ","), h.name) {
 			continue
 		}
-		if h.name == "torchrun" && !heal.HasTorchrun(ctx) {
-			rows = append(rows, []string{h.title, "skipped: python3 has no torch (Debian: python3-torch)"})
+		if h.needsTorch && torch == "" {
+			rows = append(rows, []string{h.title, "skipped"})
 			continue
 		}
 		r, err := h.measure(ctx, muster, max(1, h.rounds*percent/100))
 		if err != nil {
-			broken = append(broken, fmt.Errorf("%s: %w", h.title, err))
+			broken = append(broken, fmt.Errorf("%s: %w", h.name, err))
 			continue
 		}
 		results[h.name] = r
-		rows = append(rows, []string{h.title, strconv.Itoa(r.Rounds), load.Number(r.P50), load.Number(r.P99), load.Number(r.Max), r.Load, h.goal})
+		rows = append(rows, []string{
+			h.title, strconv.Itoa(r.Rounds), strconv.Itoa(r.Hung),
+			load.Number(r.P50), load.Number(r.P99), load.Number(r.Max), r.Load,
+		})
 	}
 	load.Table(os.Stdout, rows)
+	if torch == "" {
+		fmt.Println("python3 has no torch (Debian: python3-torch)")
+	} else {
+		fmt.Printf("torch %s; a hung job did not run again within %v, and is not in the times\n", torch, heal.Deadline)
+	}
 	line, err := json.Marshal(results)
 	if err != nil {
 		return err

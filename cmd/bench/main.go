@@ -1,7 +1,3 @@
-// Command bench measures Muster and compares it with etcd, on clusters that it starts on this
-// machine. "make bench", "make failover", "make heal", "make bench-hosts", "make bench-saves",
-// "make bench-scale" and "make soak" run it. The page deploy/docs/reference/benchmarks.md explains
-// the figures.
 package main
 
 import (
@@ -33,7 +29,7 @@ func main() {
 	percent := failover.Int("percent", 100, "percentage of the trials")
 	healing := flag.NewFlagSet("heal", flag.ExitOnError)
 	healPercent := healing.Int("percent", 100, "percentage of the rounds")
-	healOnly := healing.String("only", "", "measure only this figure, by its name in the last line")
+	healOnly := healing.String("only", "", "measure only these figures: their names in the last line, separated by commas")
 	scale := flag.NewFlagSet("scale", flag.ExitOnError)
 	scale.StringVar(&s.sizes, "procs", "1000,10000,100000,1000000", "sizes of the fleets")
 	scale.IntVar(&s.sessions, "sessions", 100, "number of sessions that report for a fleet")

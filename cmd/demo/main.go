@@ -1,6 +1,3 @@
-// Command demo shows Muster at work with real processes on this machine, and checks what it
-// shows: three servers, two hosts, programs that succeed, fail and heal, a killed leader, and a
-// state that is lost and restored. It leaves nothing behind.
 package main
 
 import (

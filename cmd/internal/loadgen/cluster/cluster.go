@@ -1,5 +1,3 @@
-// Package cluster runs Muster servers as processes of this machine, for benchmarks and
-// demonstrations.
 package cluster
 
 import (

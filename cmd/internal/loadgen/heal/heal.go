@@ -1,6 +1,3 @@
-// Package heal measures how soon a job runs again after a failure, with real servers, agents and
-// programs. The programs report when they run, and the benchmark also checks that each rank runs
-// once.
 package heal
 
 import (
@@ -36,6 +33,8 @@ const (
 // function that returned it says otherwise.
 type Result struct {
 	Rounds int `json:"rounds"`
+	// Hung is the number of rounds that missed the Deadline. The summary is of the others.
+	Hung int `json:"hung"`
 	load.Summary
 	// Load is the number of processes that wanted a processor in the minute before.
 	Load string `json:"load"`
@@ -48,12 +47,15 @@ func measure(rounds int, one func() (time.Duration, error)) (Result, error) {
 	var took []time.Duration
 	for round := range rounds {
 		t, err := one()
+		if errors.Is(err, errHung) {
+			continue
+		}
 		if err != nil {
 			return Result{}, fmt.Errorf("round %d: %w", round+1, err)
 		}
 		took = append(took, t)
 	}
-	return Result{Rounds: rounds, Summary: load.Summarize(took), Load: busy}, nil
+	return Result{Rounds: rounds, Hung: rounds - len(took), Summary: load.Summarize(took), Load: busy}, nil
 }
 
 // Rank kills a program of a job with 8 ranks.

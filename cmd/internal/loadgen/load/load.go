@@ -1,5 +1,3 @@
-// Package load repeats operations and summarizes how long they took. It knows nothing of Muster,
-// so the benchmarks of etcd use it, too.
 package load
 
 import (

@@ -1,5 +1,3 @@
-// Package local runs processes on this machine, ends them all, and measures what they use. It knows
-// nothing of Muster, so the benchmarks of etcd use it, too.
 package local
 
 import (

@@ -1,5 +1,3 @@
-// Package members loads a cluster with members that have no program behind them. They join, report
-// and leave through the published API, many of them over one connection or session.
 package members
 
 import (
