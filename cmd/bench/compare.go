@@ -27,36 +27,35 @@ type benchmark struct {
 	callers int
 	measure func(*members.Client, context.Context, load.Callers) (load.Result, error)
 	etcd    []string
-	// ofOpen is the goal for its rate as a part of that without TLS; empty = not compared.
-	ofOpen string
+	// alsoOpen compares its rate with that without TLS.
+	alsoOpen bool
 }
 
 var benchmarks = []benchmark{
-	{"joins", 256, (*members.Client).Joins, []string{"grant", "grant-put"}, "≥ 0.85"},
-	{"lone join", 1, (*members.Client).Joins, []string{"put"}, ""},
-	{"reports, 64 per message", 256, members.Reports(64, 64), []string{"keepalive"}, "≥ 0.9"},
-	{"reports, 1 per message", 256, members.Reports(16, 1), nil, ""},
-	{"watch", 1, (*members.Client).WatchLeader, []string{"watch"}, ""},
-	{"watch, follower", 1, (*members.Client).WatchFollowers, nil, ""},
+	{"joins", 256, (*members.Client).Joins, []string{"grant", "grant-put"}, true},
+	{"lone join", 1, (*members.Client).Joins, []string{"put"}, false},
+	{"reports, 64 per message", 256, members.Reports(64, 64), []string{"keepalive"}, true},
+	{"reports, 1 per message", 256, members.Reports(16, 1), nil, false},
+	{"watch", 1, (*members.Client).WatchLeader, []string{"watch"}, false},
+	{"watch, follower", 1, (*members.Client).WatchFollowers, nil, false},
 }
 
 // rate and latency are the figures that are compared.
 func rate(r load.Result) float64    { return r.PerSecond }
 func latency(r load.Result) float64 { return r.P50 }
 
-// comparisons are the rows of the table. The goals hold for a machine with two cores.
+// comparisons are the rows of the table.
 var comparisons = []struct {
 	name, muster, etcd string
 	figure             func(load.Result) float64
-	goal               string
 }{
-	{"joins/s : lease grants/s", "joins", "grant", rate, "≥ 1.5x"},
-	{"joins/s : grants with a key/s", "joins", "grant-put", rate, "≥ 4.5x"},
-	{"lone join : put, ms", "lone join", "put", latency, "≤ 1.8x, WAL ≤ 1.1x"},
-	{"reports/s, 64 per message : keepalives/s", "reports, 64 per message", "keepalive", rate, "≥ 300,000, 2x; WAL ≥ 600,000, 4x"},
-	{"reports/s, 1 per message : keepalives/s", "reports, 1 per message", "keepalive", rate, "≥ 80,000; WAL ≥ 120,000"},
-	{"change until its event arrives, ms", "watch", "watch", latency, "≤ 3"},
-	{"the same at a follower, ms", "watch, follower", "watch", latency, "≤ 3"},
+	{"joins/s : lease grants/s", "joins", "grant", rate},
+	{"joins/s : grants with a key/s", "joins", "grant-put", rate},
+	{"lone join : put, ms", "lone join", "put", latency},
+	{"reports/s, 64 per message : keepalives/s", "reports, 64 per message", "keepalive", rate},
+	{"reports/s, 1 per message : keepalives/s", "reports, 1 per message", "keepalive", rate},
+	{"change until its event arrives, ms", "watch", "watch", latency},
+	{"the same at a follower, ms", "watch, follower", "watch", latency},
 }
 
 var logStores = []string{"boltdb", "wal"}
@@ -79,7 +78,7 @@ func (c *compareConfig) run(ctx context.Context) error {
 	for range c.rounds {
 		for _, b := range benchmarks {
 			stores := logStores
-			if b.ofOpen != "" {
+			if b.alsoOpen {
 				stores = append([]string{openStore}, stores...)
 			}
 			for _, store := range stores {
@@ -98,22 +97,22 @@ func (c *compareConfig) run(ctx context.Context) error {
 			}
 		}
 	}
-	rows := [][]string{{"MUSTER : ETCD", "LOG", "MUSTER", "ETCD", "RATIO", "CPU µs", "ETCD CPU µs", "GOAL"}}
+	rows := [][]string{{"MUSTER : ETCD", "LOG", "MUSTER", "ETCD", "RATIO", "CPU µs", "ETCD CPU µs"}}
 	for _, row := range comparisons {
 		for _, store := range logStores {
 			ours, theirs := results[row.muster+", "+store], results["etcd "+row.etcd]
 			cpu := func(r load.Result) float64 { return r.CPU }
 			rows = append(rows, []string{
 				row.name, store, load.Number(median(ours, row.figure)), load.Number(median(theirs, row.figure)),
-				load.Number(medianRatio(ours, theirs, row.figure)), load.Number(median(ours, cpu)), load.Number(median(theirs, cpu)), row.goal,
+				load.Number(medianRatio(ours, theirs, row.figure)), load.Number(median(ours, cpu)), load.Number(median(theirs, cpu)),
 			})
 		}
 	}
 	load.Table(os.Stdout, rows)
-	rows = [][]string{{"PER SECOND", "TLS", "OPEN", "RATIO", "GOAL"}}
+	rows = [][]string{{"PER SECOND", "TLS", "OPEN", "RATIO"}}
 	for _, b := range benchmarks {
 		if secured, open := results[b.name+", "+logStores[0]], results[b.name+", "+openStore]; len(open) > 0 {
-			rows = append(rows, []string{b.name, load.Number(median(secured, rate)), load.Number(median(open, rate)), load.Number(medianRatio(secured, open, rate)), b.ofOpen})
+			rows = append(rows, []string{b.name, load.Number(median(secured, rate)), load.Number(median(open, rate)), load.Number(medianRatio(secured, open, rate))})
 		}
 	}
 	fmt.Println()

@@ -12,26 +12,25 @@ import (
 	"muster/cmd/internal/loadgen/load"
 )
 
-// trials are the leader changes of "make failover", with the goals for the client's pause.
+// trials are the leader changes of "make failover".
 var trials = []struct {
 	mode   string
 	number int
-	goal   string
 }{
-	{"kill", 200, "p50 < 40, p99 < 300; 30x faster than etcd"},
-	{"kill --insecure", 100, "for comparison"},
-	{"pause", 20, "p50 < 600, p99 < 1200"},
-	{"partition", 20, "p50 < 600, p99 < 1200"},
-	{"transfer", 50, "p99 < 100"},
-	{"replace", 10, "p99 < 100"},
-	{"rolling", 5, "p99 < 100"},
+	{"kill", 200},
+	{"kill --insecure", 100},
+	{"pause", 20},
+	{"partition", 20},
+	{"transfer", 50},
+	{"replace", 10},
+	{"rolling", 5},
 }
 
 const etcdTrials = 15
 
 // failovers measures all modes, or a percentage of their trials, and etcd after a kill.
 func failovers(ctx context.Context, percent int) error {
-	rows := [][]string{{"PAUSE, ms", "CHANGES", "P50", "P99", "MAX", "SLOW DISK", "LATE EXPIRY", "GOAL"}}
+	rows := [][]string{{"PAUSE, ms", "CHANGES", "P50", "P99", "MAX", "SLOW DISK", "LATE EXPIRY"}}
 	row := func(name string, changes int, s load.Summary, more ...string) {
 		rows = append(rows, append([]string{name, strconv.Itoa(changes), load.Number(s.P50), load.Number(s.P99), load.Number(s.Max)}, more...))
 	}
@@ -42,7 +41,7 @@ func failovers(ctx context.Context, percent int) error {
 		if err := runJSON(ctx, &r, muster, strings.Fields("bench failover --output json --trials "+number+" --mode "+t.mode)...); err != nil {
 			return err
 		}
-		row(t.mode, r.Changes, r.Summary, strconv.Itoa(r.SlowDisk), load.Number(r.LateExpiry), t.goal)
+		row(t.mode, r.Changes, r.Summary, strconv.Itoa(r.SlowDisk), load.Number(r.LateExpiry))
 		if r.SlowDisk > 0 {
 			row("  without a slow disk", r.Changes-r.SlowDisk, r.WithoutSlowDisk)
 		}

@@ -57,19 +57,19 @@ func (cfg *hostsConfig) run(ctx context.Context) error {
 		return fmt.Errorf("starts: %w", err)
 	}
 	load.Table(os.Stdout, [][]string{
-		{"FIGURE", "MEASURED", "GOAL"},
-		{fmt.Sprintf("cores of three servers, %d ranks on %d hosts", cfg.hosts*cfg.slots, cfg.hosts), load.Number(pool.cores), "≤ 0.1"},
-		{"heap per rank, bytes, of a follower", load.Number(pool.followerHeap), "≤ 150"},
-		{"of the leader, which has a session for each host", load.Number(pool.leaderHeap), ""},
-		{"a host comes or goes, 1,000 worlds wait: p50 ms", load.Number(load.Summarize(placing.hosts).P50), ""},
-		{"p99.9 ms", load.Number(load.Permille(slices.Sorted(slices.Values(placing.hosts)), 999)), "≤ 1"},
-		{"a world is created and waits: p50 ms", load.Number(load.Summarize(placing.created).P50), ""},
-		{"p99 ms", load.Number(load.Summarize(placing.created).P99), ""},
-		{"a world ends and others get its hosts: p50 ms", load.Number(load.Summarize(placing.ended).P50), ""},
-		{"p99 ms", load.Number(load.Summarize(placing.ended).P99), ""},
-		{"64 procs on 8 hosts have run: p50 ms", load.Number(load.Summarize(starting.ran).P50), "< 150"},
-		{"max ms", load.Number(load.Summarize(starting.ran).Max), ""},
-		{"the leader has their reports: p50 ms", load.Number(load.Summarize(starting.reported).P50), ""},
+		{"FIGURE", "MEASURED"},
+		{fmt.Sprintf("cores of three servers, %d ranks on %d hosts", cfg.hosts*cfg.slots, cfg.hosts), load.Number(pool.cores)},
+		{"heap per rank, bytes, of a follower", load.Number(pool.followerHeap)},
+		{"of the leader, which has a session for each host", load.Number(pool.leaderHeap)},
+		{"a host comes or goes, 1,000 worlds wait: p50 ms", load.Number(load.Summarize(placing.hosts).P50)},
+		{"p99.9 ms", load.Number(load.Permille(slices.Sorted(slices.Values(placing.hosts)), 999))},
+		{"a world is created and waits: p50 ms", load.Number(load.Summarize(placing.created).P50)},
+		{"p99 ms", load.Number(load.Summarize(placing.created).P99)},
+		{"a world ends and others get its hosts: p50 ms", load.Number(load.Summarize(placing.ended).P50)},
+		{"p99 ms", load.Number(load.Summarize(placing.ended).P99)},
+		{"64 procs on 8 hosts have run: p50 ms", load.Number(load.Summarize(starting.ran).P50)},
+		{"max ms", load.Number(load.Summarize(starting.ran).Max)},
+		{"the leader has their reports: p50 ms", load.Number(load.Summarize(starting.reported).P50)},
 	})
 	return nil
 }

@@ -91,7 +91,7 @@ func (cfg *savesConfig) measureSaves(ctx context.Context, c *cluster.Cluster, wr
 		})
 		previous = save
 	}
-	load.Table(os.Stdout, append(rows, []string{"goal", "", "", "< 20", "", "", ""}))
+	load.Table(os.Stdout, rows)
 	return nil
 }
 
@@ -155,7 +155,7 @@ func measureReplacement(ctx context.Context, c *cluster.Cluster, writes *load.Re
 		return err
 	}
 	during := latencies(writes, span)
-	fmt.Printf("an empty server votes in place of a follower after %.1f s (goal < 30); writes meanwhile: p99 %.0f ms (goal < 100), max %.0f ms\n",
+	fmt.Printf("an empty server votes in place of a follower after %.1f s; writes meanwhile: p99 %.0f ms, max %.0f ms\n",
 		span.Duration().Seconds(), during.P99, during.Max)
 	return nil
 }

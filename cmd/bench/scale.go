@@ -62,7 +62,7 @@ func (cfg *scaleConfig) run(ctx context.Context) error {
 			load.Number(s.restore.Seconds()), load.Number(s.restart.Seconds()), load.Number(load.Milliseconds(s.ready)),
 		})
 	}
-	load.Table(os.Stdout, append(rows, []string{"goal", "", "", "≤ 1.5", "≤ 400", "< 1000", "", "< 50", "< 3", "", "< 5", "< 10", "< 1000"}))
+	load.Table(os.Stdout, rows)
 	if wrong > 0 {
 		return fmt.Errorf("%d procs expired while they reported, or died and did not expire", wrong)
 	}
