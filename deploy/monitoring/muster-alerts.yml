@@ -9,6 +9,7 @@ groups:
         annotations:
           summary: "Prometheus scrapes no Muster server"
           description: "Check the job in the configuration of Prometheus."
+          manual: deploy/docs/guides/monitoring.md
 
       - alert: MusterServerDown
         expr: up{job=~"muster.*"} == 0
@@ -17,6 +18,7 @@ groups:
         annotations:
           summary: "Server {{ $labels.instance }} cannot be scraped"
           description: "Run 'muster status'. If the server is well, check the token and authority that Prometheus uses."
+          manual: deploy/docs/runbooks/README.md
 
       - alert: MusterNoLeader
         expr: count by (job) (up{job=~"muster.*"}) unless on (job) muster_node_leading == 1
@@ -25,6 +27,7 @@ groups:
         annotations:
           summary: "Cluster {{ $labels.job }} has no reachable leader"
           description: "Programs keep running, but nothing starts or restarts. Run 'muster status', and bring back a majority of the servers."
+          manual: deploy/docs/runbooks/README.md
 
       - alert: MusterNoFailureTolerance
         expr: max by (job) (muster_failure_tolerance) < 1
@@ -33,6 +36,7 @@ groups:
         annotations:
           summary: "Cluster {{ $labels.job }} stops if one more server fails"
           description: "Run 'muster cluster members', and repair or replace the unhealthy server."
+          manual: deploy/docs/guides/servers.md
 
       - alert: MusterTwoClusters
         expr: count by (job) (count by (job, cluster_id) (muster_node_info{cluster_id!=""})) > 1
@@ -49,6 +53,7 @@ groups:
         annotations:
           summary: "Server {{ $labels.instance }} takes no part in its cluster"
           description: "'muster status' names the cause and the remedy."
+          manual: deploy/docs/runbooks/README.md
 
       - alert: MusterFrequentElections
         expr: sum by (job) (increase(muster_raft_elections_won_total[1h])) > 6
@@ -65,6 +70,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} hangs or refuses writes"
           description: "The server neither leads nor votes. Free space, or replace the disk."
+          manual: deploy/docs/runbooks/README.md
 
       - alert: MusterDiskLow
         expr: muster_node_disk_free_bytes > 0 < 4 * 2^30
@@ -73,6 +79,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} has less than 4 GiB free"
           description: "Free space. Below --min-free, a leader refuses new worlds and members."
+          manual: deploy/docs/runbooks/disk-full.md
 
       - alert: MusterDiskSlow
         expr: histogram_quantile(0.99, rate(muster_raft_log_fsync_duration_seconds_bucket[5m])) > 0.05
@@ -97,6 +104,7 @@ groups:
         annotations:
           summary: "Scheduled saves of {{ $labels.job }} fail"
           description: "'muster status' names the error. Check --save-dir on the leader."
+          manual: deploy/docs/guides/backups.md
 
       - alert: MusterSaveOld
         expr: max by (job) (muster_save_age_seconds / (muster_save_interval_seconds > 0)) > 3
@@ -105,6 +113,7 @@ groups:
         annotations:
           summary: "Cluster {{ $labels.job }} has missed three scheduled saves"
           description: "Run 'muster state save' now, then check --save-dir on the leader."
+          manual: deploy/docs/guides/backups.md
 
       - alert: MusterSavesOff
         expr: muster_save_interval_seconds == 0
@@ -113,6 +122,7 @@ groups:
         annotations:
           summary: "Server {{ $labels.instance }} does not save the state when it leads"
           description: "Give all servers --save-every and --save-dir."
+          manual: deploy/docs/guides/backups.md
 
       - alert: MusterBrakeOn
         expr: max by (job) (muster_state_brake{state="on"}) == 1
@@ -121,6 +131,7 @@ groups:
         annotations:
           summary: "Most agents of {{ $labels.job }} went silent at once"
           description: "Expiries are suspended. Check the network, then see 'muster alarm list'."
+          manual: deploy/docs/runbooks/network-cut.md
 
       - alert: MusterHostsLost
         expr: max by (job) (muster_state_hosts{state="lost"} and on (job, instance) muster_node_leading == 1) > 0
@@ -129,6 +140,7 @@ groups:
         annotations:
           summary: "Cluster {{ $labels.job }} has lost hosts"
           description: "'muster hosts' names them."
+          manual: deploy/docs/reference/failures.md
 
       - alert: MusterAlarm
         expr: max by (job) (muster_node_alarms) > 0
@@ -137,6 +149,7 @@ groups:
         annotations:
           summary: "Cluster {{ $labels.job }} reports an alarm"
           description: "'muster status' shows it."
+          manual: deploy/docs/runbooks/README.md
 
       - alert: MusterBrokenRule
         expr: increase(muster_broken_rules_total[1h]) > 0
@@ -152,6 +165,7 @@ groups:
         annotations:
           summary: "Server {{ $labels.instance }} accepts callers without a credential"
           description: "See 'muster cluster secure --help'."
+          manual: deploy/docs/guides/security.md
 
       - alert: MusterCertificateExpires
         expr: (muster_node_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
@@ -160,6 +174,7 @@ groups:
         annotations:
           summary: "The --tls-cert of {{ $labels.instance }} expires within 14 days"
           description: "Replace the file. The server needs no restart."
+          manual: deploy/docs/guides/security.md
 
   - name: muster-jobs
     rules:
