@@ -43,7 +43,7 @@ func failovers(ctx context.Context, percent int) error {
 		}
 		row(t.mode, r.Changes, r.Summary, strconv.Itoa(r.SlowDisk), load.Number(r.LateExpiry))
 		if r.SlowDisk > 0 {
-			row("  without a slow disk", r.Changes-r.SlowDisk, r.WithoutSlowDisk)
+			row("  without a slow disk", r.Changes-r.SlowDisk, r.WithoutSlowDisk, "", "")
 		}
 		if err := r.Err(); err != nil {
 			broken = append(broken, fmt.Errorf("%s: %w", t.mode, err))

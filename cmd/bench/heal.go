@@ -46,7 +46,7 @@ func measureHealing(ctx context.Context, percent int, only string) error {
 			continue
 		}
 		if h.needsTorch && torch == "" {
-			rows = append(rows, []string{h.title, "skipped"})
+			rows = append(rows, []string{h.title, "skipped", "", "", "", "", ""})
 			continue
 		}
 		r, err := h.measure(ctx, muster, max(1, h.rounds*percent/100))
