@@ -135,6 +135,9 @@ follow_runbooks() {
 		$runbook
 		is_unharmed
 	done
-	# No block of a runbook is left out.
-	test "$(grep ^runbooks/ "$LAB/followed" | sort -u | wc -l)" = "$(cat deploy/docs/runbooks/*.md | grep -c '```sh')"
+	# No block is left out but those of migrate.md, which need the earlier release.
+	# TestUpgrade_From5adcc2c takes its steps.
+	local blocks
+	blocks=$(grep --exclude migrate.md '```sh' deploy/docs/runbooks/*.md | wc -l)
+	test "$(grep ^runbooks/ "$LAB/followed" | sort -u | wc -l)" = "$blocks"
 }
