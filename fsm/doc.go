@@ -25,37 +25,24 @@
 //
 // # Where to find a rule
 //
-//	apply.go                          which function applies which command
-//	member_join.go, member_claim.go, member_detached.go    who becomes a member, and who leaves
-//	access_authorize.go, access_rights.go           which caller may make which request, and what it sees
-//	access_identities.go, access_security.go, access_share.go  identities, the secret in use, and what teams may hold
-//	access_lifetime.go                       when identities, invitations and sessions of browsers expire
-//	access_credentials.go                    who may speak for a member
-//	host_pool.go, host_scheduler.go             what room the hosts have, which worlds wait for it, and who gets it
-//	host_features.go                       what worlds need of the agents of their hosts
-//	host_cohort.go                         hosts that are alike, so that rules need not visit each
-//	host_placement.go                      places on hosts, and the orders to start their ranks
-//	world_master.go                         where the processes of a world meet
-//	host_join.go, host_held.go                  hosts that join, return and leave; what they report about ranks
-//	host_cordon.go                         hosts that are cordoned or drained, by an operator or after failures
-//	member_report.go, member_expire.go, member_brake.go    leases, failed actors, and what happens to members that are silent
-//	member_exit.go, recovery_cause.go                 how a process ended, and the first cause of a world's trouble
-//	world.go, world_settle.go, world_ended.go     how worlds are created, change their status, end and are forgotten
-//	world_outcomes.go, world_outcomes_part.go, world_again.go    what an ended world keeps of its ranks, and how it runs again
-//	recovery_episode.go, recovery_attempt.go            what follows when ranks fail or hosts are lost, and how ranks start again
-//	member_progress.go, query_straggler.go         how far programs have come, and which ranks have stalled or are slow
-//	recovery_restart.go, world_stop.go, phase.go     restarts on request, stop operations, the stop and start of the system
-//	member_orders.go, timers.go, timers_due.go     orders that were not accepted, and deadlines
-//	settings.go, requests.go          settings, and requests that must not be applied twice
-//	query_view.go, query_roll.go, query_hosts.go        what operators read
-//	query_output.go                         which host has the output of a run
-//	query_explain.go, query_waiting.go            why something happens, or does not
-//	events.go, events_gather.go, events_notify.go   the histories of worlds and of the cluster, and who gets the events
-//	persist_snapshot.go, persist_load.go, persist_restore.go  how a state is saved, loaded and replaced
-//	check*.go, persist_digest.go              whether a state is consistent, and equal to those of other nodes
+// The prefix of a file is its subject. Start at apply.go, which has the function of each command.
 //
-// Records of members are encoded by hand, in persist_wire.go. With protobuf messages, joins take 13 % more
-// processor time (muster bench joins).
+//	world*      how worlds are created, change their status, stop and end; their timers
+//	member_*    who joins and leaves; leases, reports, exits, progress and pending orders
+//	host_*      the pool: hosts that join, leave or are cordoned; the scheduler, and placement
+//	recovery_*  what follows a failure: its cause, the episode, the policy, the next attempt
+//	access_*    identities and their lifetimes, rights, secrets, and the shares of teams
+//	query_*     what callers read: views, status, explanations, watches
+//	persist_*   how a state is saved, loaded, restored, checked and compared with those of others
+//	events*     the histories of worlds and of the cluster, and who is notified
+//	timers*     how the leader learns deadlines, and reports those that have passed
+//	container_* tables and sorted walks, without rules
+//
+// The other files serve all subjects: state.go, settings.go, phase.go (the stop and start of the
+// system), requests.go (no request is applied twice), bounds.go, refuse.go and names.go.
+//
+// Records of members are encoded by hand, in persist_wire.go. With protobuf messages, joins take
+// 13 % more processor time (muster bench joins).
 //
 // # Concurrency
 //
@@ -73,10 +60,26 @@
 //     counts and the digest up to date. They also note which worlds have changed. When the command
 //     is over, those get their status or end. Call settle before you return a status or the
 //     state's number.
-//  4. Store a new fact in a record of snapshot.proto. Write it in persist_snapshot.go, read it in persist_load.go,
-//     bound it in bounds.go and check it in persist_check.go. Facts about members are fields of record
-//     (member_record.go, persist_wire.go).
+//  4. Store a new fact in a record of snapshot.proto. Write it in persist_snapshot.go, read it in
+//     persist_load.go, bound it in bounds.go and check it in persist_check.go. Facts about members
+//     are fields of record (member_record.go, persist_wire.go).
 //  5. Let the generator in generate_test.go draw the command, and test it in a script in testdata.
+//
+// # How to add a timer
+//
+// The state only computes deadlines. The leader watches them, and proposes a Due command when one
+// has passed. Apply checks the deadline again, and then acts. For a timer of a world:
+//
+//  1. Add a TimerKind, and a list of generations to Due in entry.proto. If the timer counts from a
+//     new time, add that to WorldRecord and bound it in bounds.go.
+//  2. Add a row at the end of worldTimers in world_timers.go. It has the deadline, the action, the
+//     explanation, the shift at a restore, and the effect of the mass-expiry brake.
+//  3. Call State.armTimer in each rule that sets the deadline or makes it earlier. The leader finds
+//     a later deadline by itself.
+//  4. Let the generator reach the timer. TestHistories then finds a missing call of armTimer, and
+//     the tests named TestWorldTimers find a missing row, column or shift.
+//
+// A new timer changes the rules, so it has no deadline before its MachineVersion applies.
 //
 // # How to change a rule
 //
