@@ -1,6 +1,9 @@
 package health
 
 import (
+	"fmt"
+	"math/rand/v2"
+	"runtime"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -43,21 +46,6 @@ func TestIndex_Rounds(t *testing.T) {
 	require.Len(t, x.Due(1<<40), 10)
 }
 
-func BenchmarkLazyRearm(b *testing.B) {
-	x := NewIndex()
-	for i := range uint64(1_000_000) {
-		x.Add(fsm.Timer{ID: i, AtNs: int64(i)})
-	}
-	x.Len()
-	now := int64(0)
-	for b.Loop() {
-		t, _ := x.tree.DeleteMin()
-		now = t.AtNs
-		t.AtNs = now + 1_000_000
-		x.tree.ReplaceOrInsert(t)
-	}
-}
-
 func TestIndex_Before(t *testing.T) {
 	x := NewIndex()
 	x.Add(fsm.Timer{AtNs: 20})
@@ -67,4 +55,49 @@ func TestIndex_Before(t *testing.T) {
 	require.Empty(t, ready)
 	x.Add(fsm.Timer{AtNs: 19})
 	require.Len(t, ready, 1)
+}
+
+// BenchmarkIndex takes due timers from an index and adds them again one lease later, as the leader
+// does for members that report. An operation is one timer.
+func BenchmarkIndex(b *testing.B) {
+	for _, timers := range []int64{1000, 1_000_000} {
+		b.Run(fmt.Sprintf("timers=%d/leases=equal", timers), func(b *testing.B) { benchmarkIndex(b, timers, 1) })
+		b.Run(fmt.Sprintf("timers=%d/leases=mixed", timers), func(b *testing.B) { benchmarkIndex(b, timers, timers/2) })
+	}
+}
+
+func benchmarkIndex(b *testing.B, timers, spreadNs int64) {
+	const roundNs = 100
+	rng := rand.New(rand.NewPCG(1, 1))
+	empty := liveHeap()
+	x := NewIndex()
+	for i := range timers {
+		x.Add(fsm.Timer{ID: uint64(i), AtNs: rng.Int64N(timers)})
+	}
+	x.Len()
+	nowNs := int64(0)
+	rearm := func(n int) {
+		for n > 0 {
+			nowNs += roundNs
+			due := x.Due(nowNs)
+			for i := range due {
+				due[i].AtNs += timers + rng.Int64N(spreadNs)
+			}
+			x.Add(due...)
+			n -= len(due)
+		}
+	}
+	rearm(int(timers)) // the tree takes its lasting shape
+	b.ReportAllocs()
+	b.ResetTimer()
+	rearm(b.N)
+	b.StopTimer()
+	b.ReportMetric((liveHeap()-empty)/float64(x.Len()), "heap-B/timer")
+}
+
+func liveHeap() float64 {
+	var m runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&m)
+	return float64(m.HeapAlloc)
 }
