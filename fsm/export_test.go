@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -45,4 +47,37 @@ func (s *State) CheckPlacement(before Given) (Given, error) {
 		}
 	}
 	return now, nil
+}
+
+// WorldTimerKinds returns the kinds in worldTimers.
+func WorldTimerKinds() map[TimerKind]bool {
+	kinds := map[TimerKind]bool{}
+	for _, row := range worldTimers {
+		kinds[row.kind] = true
+	}
+	return kinds
+}
+
+// CheckShift checks that the shift of a timer's row moves its deadline by the same time. It
+// compares two long shifts, because those lead out of any grace.
+func (s *State) CheckShift(t Timer) error {
+	row := worldTimerOf(t.Kind)
+	if row == nil {
+		return nil
+	}
+	after := func(ns int64) int64 {
+		rec := proto.CloneOf(s.recordFor(row, t.ID))
+		for _, at := range row.shift(rec) {
+			if at != nil {
+				*at += ns
+			}
+		}
+		at, _ := row.deadline(s, rec)
+		return at
+	}
+	const year = 365 * 24 * 3600 * second
+	if moved := after(2*year) - after(year); moved != year {
+		return fmt.Errorf("a shift by %d ns moves timer %+v by %d ns", int64(year), t, moved)
+	}
+	return nil
 }

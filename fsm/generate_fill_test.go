@@ -47,6 +47,8 @@ func value(t testing.TB, f protoreflect.FieldDescriptor) protoreflect.Value {
 		return protoreflect.ValueOfUint32(uint32(100 + f.Index()))
 	case protoreflect.Uint64Kind:
 		return protoreflect.ValueOfUint64(uint64(100 + f.Index()))
+	case protoreflect.Int32Kind:
+		return protoreflect.ValueOfInt32(int32(100 + f.Index()))
 	case protoreflect.Int64Kind:
 		return protoreflect.ValueOfInt64(int64(100 + f.Index()))
 	}

@@ -215,40 +215,26 @@ func (s *State) afterBrake(atNs int64) int64 {
 
 // nextActions returns what the cluster will do to a whole world, earliest first.
 func (s *State) nextActions(rec *musterv1.WorldRecord) (next []*musterv1.NextAction) {
-	w := s.byGeneration[rec.Generation]
-	if w == nil {
-		return []*musterv1.NextAction{{AtNs: s.retentionTimer(rec).AtNs, What: "it is forgotten"}}
-	}
-	if at, ok := s.Deadline(Timer{Kind: TimerStop, ID: rec.Stop}); ok {
+	ended := s.byGeneration[rec.Generation] == nil
+	if at, ok := s.Deadline(Timer{Kind: TimerStop, ID: rec.Stop}); ok && !ended {
 		then := "the world ends"
 		if rec.End == nil {
 			then = fmt.Sprintf("attempt %d begins", rec.Attempt+1)
 		}
 		next = append(next, &musterv1.NextAction{AtNs: at, What: "ranks that have not ended are given up, and " + then})
 	}
-	for _, kind := range []TimerKind{TimerStart, TimerEviction, TimerPause, TimerLost, TimerFinish} {
-		if at, ok := s.worldDeadline(w, kind); ok {
-			next = append(next, &musterv1.NextAction{AtNs: s.afterBrake(at), What: w.describeDeadline(kind, at)})
+	s.yieldWorldTimers(rec, ended, func(t Timer) bool {
+		action := &musterv1.NextAction{AtNs: t.AtNs, What: worldTimerOf(t.Kind).explain(rec, t.AtNs)}
+		if !ended {
+			action.AtNs = s.afterBrake(t.AtNs)
 		}
-	}
+		if action.What != "" {
+			next = append(next, action)
+		}
+		return true
+	})
 	slices.SortStableFunc(next, func(a, b *musterv1.NextAction) int { return cmp.Compare(a.AtNs, b.AtNs) })
 	return next
-}
-
-func (w *world) describeDeadline(kind TimerKind, atNs int64) string {
-	switch {
-	case kind == TimerStart:
-		return "it is evicted unless it is Live by then"
-	case kind == TimerEviction:
-		return "it is evicted unless it is Live again by then"
-	case kind == TimerPause:
-		return fmt.Sprintf("attempt %d begins; `muster world restart %s` begins it now", w.rec.Attempt, w.rec.World)
-	case kind == TimerFinish:
-		return "ranks that have not completed by then have failed"
-	case atNs == w.nextStepNs():
-		return "the other ranks still make progress, so the lost ones are left alone until that ends"
-	}
-	return "unless they return by then, their ranks count as failed"
 }
 
 // oldestOrders collects the maxExplained oldest pending orders and counts all of them.

@@ -28,7 +28,7 @@ func (s *State) heal(w *world) {
 			}
 		})
 	}
-	at, isLost := s.lostDeadline(w)
+	at, isLost := s.lostDeadline(w.rec)
 	switch {
 	case w.failed > 0 || isLost && s.core.ClockNs >= at:
 		s.beginEpisode(w, false)
@@ -37,13 +37,17 @@ func (s *State) heal(w *world) {
 	}
 }
 
-// lostDeadline returns when the lost ranks of w count as failed; ok is false if there are none, or
-// if only its eviction timeout decides.
+// lostDeadline returns when the lost ranks of a world count as failed; ok is false if there are
+// none, or if only its eviction timeout decides.
 //
 // A program that makes steps is left alone: then only the way to the host is cut.
-func (s *State) lostDeadline(w *world) (atNs int64, ok bool) {
-	spec := w.rec.Spec
-	if w.rec.LostSinceNs == 0 || w.rec.Stop != 0 || spec.GetExec() == nil || spec.GetRestart() == nil && w.hostless == 0 {
+func (s *State) lostDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
+	spec := rec.Spec
+	if rec.LostSinceNs == 0 || rec.Stop != 0 || spec.GetExec() == nil {
+		return 0, false
+	}
+	w := s.byGeneration[rec.Generation]
+	if spec.GetRestart() == nil && w.hostless == 0 {
 		return 0, false
 	}
 	wait := int64(keptWithoutPolicy)
@@ -54,18 +58,18 @@ func (s *State) lostDeadline(w *world) (atNs int64, ok bool) {
 		wait = *spec.ReplaceAfterNs
 	}
 	if w.hostless == 0 { // a program is silent; its host may be lost as well, and expire soon
-		wait = max(wait, w.rec.Timeouts.LeaseNs)
+		wait = max(wait, rec.Timeouts.LeaseNs)
 	}
-	return max(w.rec.LostSinceNs+wait, w.nextStepNs()), true
+	return max(rec.LostSinceNs+wait, nextStepNs(rec)), true
 }
 
-// nextStepNs returns the time by which the program of w must report another step to count as
+// nextStepNs returns the time by which a world's program must report another step to count as
 // progressing; 0 if it reports no steps.
-func (w *world) nextStepNs() int64 {
-	if w.rec.StepNs == 0 {
+func nextStepNs(rec *musterv1.WorldRecord) int64 {
+	if rec.StepNs == 0 {
 		return 0
 	}
-	return w.rec.StepNs + max(3*w.rec.StepTimeNs, 2*w.rec.Timeouts.ReportIntervalNs)
+	return rec.StepNs + max(3*rec.StepTimeNs, 2*rec.Timeouts.ReportIntervalNs)
 }
 
 // beginEpisode ends what must end before the next attempt. With allFailed that is every rank that

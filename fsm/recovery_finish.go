@@ -16,13 +16,13 @@ func (s *State) limitFinish(w *world) {
 			rec.CompletedSinceNs = nonZero(s.core.ClockNs)
 		}
 	})
-	s.finishTimer(w)
+	s.armTimer(TimerFinish, w.rec)
 }
 
-func (s *State) finishTimer(w *world) {
-	if at, ok := s.worldDeadline(w, TimerFinish); ok {
-		s.timer(Timer{AtNs: at, Kind: TimerFinish, ID: w.rec.Generation})
-	}
+// finishDeadline returns when the last ranks of a world must have completed.
+func (s *State) finishDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
+	at := max(rec.CompletedSinceNs, rec.AttemptSinceNs) + rec.Spec.GetFinishWithinNs()
+	return s.withGrace(at), rec.CompletedSinceNs != 0 && rec.Stop == 0 && rec.PausedUntilNs == 0
 }
 
 // finishLate begins an episode because some ranks of w have not completed in time.

@@ -307,7 +307,7 @@ func (s *State) applySet(q *musterv1.SetRequest) *musterv1.Outcome {
 			s.beginNotify(s.core.Settings)
 			s.core.Settings = changed
 			for _, rec := range s.ended {
-				s.timer(s.retentionTimer(rec))
+				s.armTimer(TimerRetention, rec)
 			}
 			for _, h := range sorted(s.pool.hosts) {
 				s.forgetLater(h)

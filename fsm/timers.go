@@ -24,7 +24,18 @@ const (
 	TimerFinish                     // the time for a world's last ranks to complete; ID = generation
 	TimerStall                      // the time to find out which rank of a world has stalled; ID = generation
 	TimerPlacement                  // the rest of a pass over the waiting worlds, due at once; ID = CoreRecord.PlaceFrom
+
+	timerKinds // the number of kinds
 )
+
+// EngagesBrake reports whether the leader must look for a mass silence before it proposes a timer
+// of this kind, and hold the timer back while the brake is on.
+func (k TimerKind) EngagesBrake() bool {
+	if row := worldTimerOf(k); row != nil {
+		return row.brake == engagesBrake
+	}
+	return k == TimerMember || k == TimerDelivery
+}
 
 // Timer is a deadline on the cluster clock. It may have moved since it was made: State.Deadline
 // returns the present one.
@@ -89,11 +100,12 @@ func (s *State) Timers() iter.Seq[Timer] {
 // OtherTimers yields the deadlines that do not belong to members.
 func (s *State) OtherTimers() iter.Seq[Timer] {
 	return func(yield func(Timer) bool) {
-		for generation := range sorted(s.byGeneration) {
-			for _, kind := range []TimerKind{TimerStart, TimerEviction, TimerPause, TimerLost, TimerFinish, TimerStall, TimerPlacement} {
-				if !s.yieldTimer(Timer{Kind: kind, ID: generation}, yield) {
-					return
-				}
+		for generation, w := range sorted(s.byGeneration) {
+			if !s.yieldWorldTimers(w.rec, false, yield) {
+				return
+			}
+			if !s.yieldTimer(Timer{Kind: TimerPlacement, ID: generation}, yield) {
+				return
 			}
 		}
 		for operation := range sorted(s.stops) {
@@ -102,11 +114,26 @@ func (s *State) OtherTimers() iter.Seq[Timer] {
 			}
 		}
 		for _, rec := range s.ended {
-			if !yield(s.retentionTimer(rec)) {
+			if !s.yieldWorldTimers(rec, true, yield) {
 				return
 			}
 		}
 	}
+}
+
+// yieldWorldTimers yields the deadlines of a living or an ended world. It returns false if the walk
+// must end.
+func (s *State) yieldWorldTimers(rec *musterv1.WorldRecord, ended bool, yield func(Timer) bool) bool {
+	for i := range worldTimers {
+		row := &worldTimers[i]
+		if row.ofEnded != ended {
+			continue
+		}
+		if at, ok := row.deadline(s, rec); ok && !yield(Timer{AtNs: at, Kind: row.kind, ID: rec.Generation}) {
+			return false
+		}
+	}
+	return true
 }
 
 // yieldTimer yields t at its present deadline, if it has one. It returns false if the walk must
@@ -165,66 +192,20 @@ func (s *State) Deadline(t Timer) (atNs int64, ok bool) {
 			return s.deliveryDeadline(t.Slot)
 		}
 		return s.expiryDeadline(rec, s.lastReport.at(t.Slot)), hasLease(rec)
-	case TimerStart, TimerEviction, TimerPause, TimerLost, TimerFinish, TimerStall, TimerPlacement:
-		if w := s.byGeneration[t.ID]; w != nil {
-			return s.worldDeadline(w, t.Kind)
-		}
+	case TimerPlacement:
+		return 0, s.core.PlaceFrom == t.ID && s.byGeneration[t.ID] != nil
 	case TimerStop:
 		if op := s.stops[t.ID]; op != nil && !op.rec.Done {
 			return s.withGrace(op.rec.DeadlineNs), true
 		}
-	case TimerRetention:
-		for _, rec := range s.ended {
-			if rec.Generation == t.ID {
-				return s.retentionTimer(rec).AtNs, true
+	default:
+		if row := worldTimerOf(t.Kind); row != nil {
+			if rec := s.recordFor(row, t.ID); rec != nil {
+				return row.deadline(s, rec)
 			}
 		}
 	}
 	return 0, false
-}
-
-// worldDeadline returns a deadline of a living world.
-func (s *State) worldDeadline(w *world, kind TimerKind) (atNs int64, ok bool) {
-	switch kind {
-	case TimerStart:
-		return s.startDeadline(w)
-	case TimerPause:
-		return w.rec.PausedUntilNs, w.rec.PausedUntilNs != 0 && w.rec.Stop == 0
-	case TimerLost:
-		return s.lostDeadline(w)
-	case TimerFinish:
-		at := max(w.rec.CompletedSinceNs, w.rec.AttemptSinceNs) + w.rec.Spec.GetFinishWithinNs()
-		return s.withGrace(at), w.rec.CompletedSinceNs != 0 && w.rec.Stop == 0 && w.rec.PausedUntilNs == 0
-	case TimerPlacement:
-		return 0, s.core.PlaceFrom == w.rec.Generation
-	case TimerStall:
-		return w.rec.Stalled.GetFirstNs() + stallPatience, w.rec.Stalled != nil && !w.rec.Stalled.Named
-	}
-	if w.rec.Condition.Status != musterv1.Status_STATUS_UNHEALTHY || !w.rec.Condition.WasLive {
-		return 0, false
-	}
-	at := w.rec.Condition.SinceNs + w.rec.Timeouts.EvictionNs
-	if w.lost > 0 {
-		at = max(at, w.nextStepNs())
-	}
-	return s.withGrace(at), w.rec.Timeouts.EvictionNs != Never
-}
-
-// startDeadline returns when w must have been Live. A world may wait for hosts as long as it must,
-// unless it was created with a start timeout: that includes the wait.
-func (s *State) startDeadline(w *world) (atNs int64, ok bool) {
-	since := w.rec.Condition.SinceNs - w.rec.StartUsedNs
-	given := w.rec.Spec.GetTimeouts().GetStartNs() != 0
-	if given {
-		since = w.rec.AttemptSinceNs
-	}
-	switch w.rec.Condition.Status {
-	case musterv1.Status_STATUS_PENDING:
-		ok = given
-	case musterv1.Status_STATUS_STARTING, musterv1.Status_STATUS_UNHEALTHY:
-		ok = !w.rec.Condition.WasLive
-	}
-	return s.withGrace(since + w.rec.Timeouts.StartNs), ok
 }
 
 // deliveryDeadline returns when a member counts as unreachable: its oldest order was not confirmed,
@@ -246,27 +227,15 @@ func (s *State) Observe(passed []Timer) (expire *musterv1.Expire, due *musterv1.
 		switch t.Kind {
 		case TimerMember:
 			expire.Procs = append(expire.Procs, s.recs.at(t.Slot).ref())
-		case TimerStart:
-			due.Starts = append(due.Starts, &musterv1.WorldSince{Generation: t.ID, SinceNs: s.byGeneration[t.ID].rec.AttemptSinceNs})
-		case TimerEviction:
-			due.Evictions = append(due.Evictions, &musterv1.WorldSince{Generation: t.ID, SinceNs: s.byGeneration[t.ID].rec.Condition.SinceNs})
-		case TimerPause:
-			due.Restarts = append(due.Restarts, t.ID)
-		case TimerLost:
-			due.LostHosts = append(due.LostHosts, t.ID)
-		case TimerFinish:
-			due.Finishes = append(due.Finishes, t.ID)
-		case TimerStall:
-			due.Hangs = append(due.Hangs, t.ID)
 		case TimerPlacement:
 			due.PlaceFrom = t.ID
 		case TimerStop:
 			due.Stops = append(due.Stops, t.ID)
-		case TimerRetention:
-			due.Ended = append(due.Ended, t.ID)
 		case TimerDelivery:
 			p := s.recs.at(t.Slot).ref()
 			overdue.Orders = append(overdue.Orders, &musterv1.OverdueOrder{Proc: p, Order: s.pending[id.SeatOf(p)][0].id})
+		default:
+			worldTimerOf(t.Kind).field.add(s, due, t.ID)
 		}
 	}
 	slices.SortFunc(expire.Procs, func(a, b *musterv1.ProcRef) int { return id.SeatOf(a).Compare(id.SeatOf(b)) })

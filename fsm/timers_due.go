@@ -1,9 +1,6 @@
 package fsm
 
 import (
-	"fmt"
-	"slices"
-
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -11,54 +8,13 @@ import (
 // applyDue applies the deadlines that the leader has seen pass, unless something has moved them
 // since.
 func (s *State) applyDue(d *musterv1.Due) *musterv1.Outcome {
-	for _, o := range d.Starts {
-		if w := s.worldDue(TimerStart, o.GetGeneration()); w != nil && w.rec.AttemptSinceNs == o.GetSinceNs() {
-			n, _ := wanted(w.rec.Spec)
-			missing := fmt.Sprintf("%d of %d ranks healthy", w.healthy, n)
-			if why := s.whyWaiting(w); why != "" {
-				missing = why
-			}
-			if n == 0 {
-				missing = "no process joined"
-			}
-			s.evict(w, fmt.Sprintf("not Live within %v of its creation (%s)", nanoseconds(w.rec.Timeouts.StartNs), missing))
-		}
-	}
-	for _, o := range d.Evictions {
-		if w := s.worldDue(TimerEviction, o.GetGeneration()); w != nil && w.rec.Condition.SinceNs == o.GetSinceNs() {
-			s.evict(w, fmt.Sprintf("unhealthy for %v: %s", nanoseconds(w.rec.Timeouts.EvictionNs), w.rec.Condition.Reason))
-		}
-	}
-	for _, generation := range d.Restarts {
-		if s.isDue(TimerPause, generation) {
-			s.beginAttempt(s.byGeneration[generation])
-		}
-	}
-	for _, generation := range d.LostHosts {
-		if w := s.worldDue(TimerLost, generation); w != nil {
-			s.touch(w)
-		}
-	}
-	for _, generation := range d.Finishes {
-		if w := s.worldDue(TimerFinish, generation); w != nil {
-			s.finishLate(w)
-		}
-	}
-	for _, generation := range d.Hangs {
-		if s.isDue(TimerStall, generation) {
-			s.nameStalled(s.byGeneration[generation])
-		}
-	}
+	s.applyWorldTimers(d, false)
 	for _, operation := range d.Stops {
 		if s.isDue(TimerStop, operation) {
 			s.stopTimedOut(s.stops[operation])
 		}
 	}
-	for _, generation := range d.Ended {
-		if s.isDue(TimerRetention, generation) {
-			s.dropEnded(slices.IndexFunc(s.ended, func(rec *musterv1.WorldRecord) bool { return rec.Generation == generation }))
-		}
-	}
+	s.applyWorldTimers(d, true)
 	for _, p := range d.Detached {
 		if s.IsDetached(p) {
 			s.dropDetached(id.SeatOf(p))
@@ -78,17 +34,63 @@ func (s *State) isDue(kind TimerKind, id uint64) bool {
 	return ok && s.entry.stampNs > at
 }
 
-// worldDue returns the living world whose deadline has passed; nil if it has not, or while the
-// brake is on.
-func (s *State) worldDue(kind TimerKind, generation uint64) *world {
-	if s.Braked() || !s.isDue(kind, generation) {
-		return nil
+// applyWorldTimers applies the deadlines of the living worlds in d, or those of the ended worlds.
+func (s *State) applyWorldTimers(d *musterv1.Due, ended bool) {
+	for i := range worldTimers {
+		if row := &worldTimers[i]; row.ofEnded == ended {
+			row.field.apply(s, d, row)
+		}
 	}
-	return s.byGeneration[generation]
 }
 
-// evict stops a world, which will be Failed.
-func (s *State) evict(w *world, why string) {
-	reason := "evicted: " + why
-	s.beginStop(endAll([]*world{w}, &musterv1.Condition{Status: musterv1.Status_STATUS_FAILED, Reason: clip(reason)}), false, 0, reason)
+// dueWorld returns the world whose deadline has passed; nil if it has not, or while the timer waits
+// for the brake.
+func (s *State) dueWorld(row *worldTimer, generation uint64) *musterv1.WorldRecord {
+	if row.brake != ignoresBrake && s.Braked() || !s.isDue(row.kind, generation) {
+		return nil
+	}
+	return s.recordFor(row, generation)
+}
+
+// dueField is a list of worlds in a Due command.
+type dueField interface {
+	// add appends a world to the list.
+	add(s *State, d *musterv1.Due, generation uint64)
+	// apply runs the action of row for each listed world whose deadline has passed.
+	apply(s *State, d *musterv1.Due, row *worldTimer)
+}
+
+// generationField lists worlds by their generation.
+type generationField func(d *musterv1.Due) *[]uint64
+
+func (list generationField) add(_ *State, d *musterv1.Due, generation uint64) {
+	*list(d) = append(*list(d), generation)
+}
+
+func (list generationField) apply(s *State, d *musterv1.Due, row *worldTimer) {
+	for _, generation := range *list(d) {
+		if rec := s.dueWorld(row, generation); rec != nil {
+			row.act(s, rec)
+		}
+	}
+}
+
+// sinceField lists living worlds, each with a time that the leader saw in its record. The deadline
+// counts only if that time is still the same.
+type sinceField struct {
+	list  func(d *musterv1.Due) *[]*musterv1.WorldSince
+	since func(rec *musterv1.WorldRecord) int64
+}
+
+func (f sinceField) add(s *State, d *musterv1.Due, generation uint64) {
+	seen := &musterv1.WorldSince{Generation: generation, SinceNs: f.since(s.byGeneration[generation].rec)}
+	*f.list(d) = append(*f.list(d), seen)
+}
+
+func (f sinceField) apply(s *State, d *musterv1.Due, row *worldTimer) {
+	for _, seen := range *f.list(d) {
+		if rec := s.dueWorld(row, seen.GetGeneration()); rec != nil && f.since(rec) == seen.GetSinceNs() {
+			row.act(s, rec)
+		}
+	}
 }

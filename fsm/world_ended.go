@@ -25,7 +25,7 @@ func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 	s.movedWorld(rec)
 	s.ended = append(s.ended, rec)
 	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Ended{Ended: rec}})
-	s.timer(s.retentionTimer(rec))
+	s.armTimer(TimerRetention, rec)
 	s.dropSurplusEnded()
 	s.dropSurplusOutcomes()
 }
@@ -66,11 +66,6 @@ func (s *State) removeWorld(w *world) {
 	s.entry.digest.dropped("world", w.rec)
 	delete(s.events.worlds, w.rec.Generation)
 	s.emitDropped(w.rec, "has no member left")
-}
-
-// retentionTimer returns when the record of an ended world is dropped.
-func (s *State) retentionTimer(rec *musterv1.WorldRecord) Timer {
-	return Timer{AtNs: rec.Condition.SinceNs + s.core.Settings.GetRetentionNs(), Kind: TimerRetention, ID: rec.Generation}
 }
 
 // dropSurplusEnded drops the oldest records of ended worlds beyond the number that the settings

@@ -70,13 +70,7 @@ func (b *brakeWatch) remove(l *leadership, s *fsm.State, expired []fsm.Timer) []
 }
 
 // heldByBrake reports whether the mass-expiry brake holds back this kind of timer.
-func heldByBrake(t fsm.Timer) bool {
-	switch t.Kind {
-	case fsm.TimerMember, fsm.TimerDelivery, fsm.TimerStart, fsm.TimerEviction:
-		return true
-	}
-	return false
-}
+func heldByBrake(t fsm.Timer) bool { return t.Kind.EngagesBrake() }
 
 // check releases a brake at its deadline, and arms it again once few agents are silent.
 func (b *brakeWatch) check(l *leadership, nowNs int64) {
