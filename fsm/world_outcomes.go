@@ -12,7 +12,8 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// An ended world keeps the outcome of each rank, in parts of a few bytes per rank (see world_outcomes_part.go).
+// An ended world keeps the outcome of each rank, in parts of a few bytes per rank (see
+// world_outcomes_part.go).
 
 const (
 	// maxOutcomeBytes limits the encoded outcomes of all worlds. One world may use half of it, which
