@@ -156,7 +156,7 @@ func (s *session) startHosts() {
 	for _, name := range []string{"a", "b"} {
 		s.host(name)
 	}
-	s.prose("Now the pool has enough slots for world train, and it starts. [Jobs](../guides/jobs.md#the-environment-of-a-rank) lists the variables that a rank\n" +
+	s.prose("Now the pool has enough slots for world train, and it starts. [Jobs](environment.md) lists the variables that a rank\n" +
 		"gets. Ranks outlive their agent: start it again with the same --state-dir within two minutes (--keep), and they go on as if\n" +
 		"nothing had happened.")
 
