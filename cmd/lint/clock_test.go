@@ -17,12 +17,12 @@ import (
 // of an empty cluster.
 var wallClockReaders = []string{
 	"transport/server/alarms.go", "cmd/internal/node/jobs.go",
-	"cmd/bench/starts.go", "cmd/internal/cli/cluster_members.go", "cmd/internal/node/members.go", "cmd/internal/cli/server_recover.go",
+	"cmd/bench/starts.go", "cmd/internal/render/cluster.go", "cmd/internal/node/members.go", "cmd/internal/cli/server_recover.go",
 	"cmd/internal/node/saves/directory.go", "transport/server/services.go",
 	"cmd/internal/agent/recent.go", "cmd/internal/agent/tempdir.go", "cmd/internal/cli/logs.go",
 	"cmd/internal/keeper/times.go", "cmd/internal/agent/excerpt.go", "system/output/hosts.go", "transport/client/output.go",
 	"system/leadership.go", "system/seal.go", "system/restore.go", "cmd/internal/node/node.go", "raftnode/raftnodetest/cluster.go",
-	"cmd/internal/cli/format.go", "cmd/internal/cli/access.go", "cmd/internal/node/web.go", "transport/server/access.go", "transport/tlsconf/secret.go",
+	"cmd/internal/render/format.go", "cmd/internal/render/access.go", "cmd/internal/node/web.go", "transport/server/access.go", "transport/tlsconf/secret.go",
 }
 
 // TestWallClock: only wallClockReaders use the wall clock. Everything else measures differences of

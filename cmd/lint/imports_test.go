@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"go/parser"
 	"go/token"
+	"os/exec"
 	"path"
 	"path/filepath"
 	"slices"
@@ -23,6 +24,10 @@ type rule struct {
 }
 
 const (
+	in = "cmd/internal/"
+
+	cobra     = "github.com/spf13/**" // with its package of flags
+	yaml      = "go.yaml.in/yaml/v3"
 	grpc      = "google.golang.org/grpc/**"
 	genproto  = "google.golang.org/genproto/googleapis/rpc/**"
 	protobuf  = "google.golang.org/protobuf/**"
@@ -42,10 +47,47 @@ var impure = []string{
 	"google.golang.org/protobuf/encoding/prototext", "google.golang.org/protobuf/encoding/protojson",
 }
 
+// serverParts are the packages from which node assembles a server.
+var serverParts = []string{"system", "transport/server", "transport/session", "transport/mux"}
+
 // rules describes the architecture. The first rule that names a package applies to it, and each
 // package needs one.
 var rules = []rule{
-	{packages: []string{"cmd/**", "deploy/**"}, may: []string{"*"}},
+	// Examples show what users can write.
+	{packages: []string{"deploy/**"}, may: []string{"*"}, mayNot: slices.Concat([]string{"cmd/**", cobra}, serverParts)},
+
+	{packages: []string{"cmd/muster"}, may: []string{in + "cli", "std"}},
+	{packages: []string{"cmd/keeper"}, may: []string{in + "keeper", "std"}},
+	{packages: []string{in + "cli"}, may: []string{"*"}, mayNot: slices.Concat([]string{in + "e2e/**"}, serverParts)},
+	{packages: []string{in + "node/**"}, may: []string{"*"}, mayNot: []string{cobra, in + "cli", in + "launch", in + "agent"}},
+	{
+		packages: []string{in + "launch"},
+		may: []string{
+			in + "agent", in + "daemon", in + "node", in + "parse", in + "render", in + "slurm", in + "terminal",
+			"fsm", "raftnode/peers", "proto/muster/v1", "transport/client", "transport/tlsconf", grpc, protobuf, hclog, unix, "std",
+		},
+	},
+	// None of these imports fsm or raftnode, so an agent contains no server.
+	{
+		packages: []string{in + "agent"},
+		may: []string{
+			in + "keeper", in + "atomicfile", "fsm/id", "system/output/bounds",
+			"proto/muster/v1", "transport/client", "transport/tlsconf", protobuf, hclog, unix, "std",
+		},
+	},
+	{packages: []string{in + "keeper"}, may: []string{unix, "std"}},
+	{packages: []string{in + "parse"}, may: []string{"fsm", "fsm/id", "raftnode/peers", "proto/muster/v1", "transport/client", in + "render", yaml, "std"}},
+	{packages: []string{in + "render"}, may: []string{in + "statefile", "fsm", "fsm/id", "proto/muster/v1", "system/webhook", "transport/tlsconf", protobuf, "std"}},
+	{packages: []string{in + "terminal"}, may: []string{in + "agent", in + "keeper", "proto/muster/v1", "github.com/creack/pty", "golang.org/x/**", "std"}},
+	{packages: []string{in + "daemon"}, may: []string{in + "render", hclog, unix, "std"}},
+	{packages: []string{in + "statefile"}, may: []string{"fsm", "fsm/id", "proto/muster/v1", protobuf, "std"}},
+	{packages: []string{in + "slurm", in + "atomicfile", in + "console", "system/output/bounds"}, may: []string{"std"}},
+	// Tools and tests use the binary and the API, as users do.
+	{
+		packages: []string{"cmd/bench", "cmd/demo", "cmd/compat", "cmd/lint", "cmd/testrun/**", in + "loadgen/**", in + "e2e/**"},
+		may:      []string{"*"},
+		mayNot:   slices.Concat([]string{cobra, in + "cli", in + "launch", in + "node/**"}, serverParts),
+	},
 
 	{packages: []string{"proto/muster/v1"}, may: []string{protobuf, "std"}}, // no gRPC: the state machine imports it
 	{packages: []string{"proto/muster/v1/musterv1grpc"}, may: []string{"proto/muster/v1", grpc, protobuf, "std"}},
@@ -144,9 +186,20 @@ func TestImports_Rules(t *testing.T) {
 		pkg, imported string
 		allowed       bool
 	}{
-		{"cmd/muster", "muster/raftnode", true},
-		{"cmd/internal/node", "github.com/any/thing", true},
-		{"cmd/demo", "muster/transport/client", true},
+		{"cmd/muster", "muster/cmd/internal/cli", true},
+		{"cmd/muster", "muster/raftnode", false},
+		{"cmd/internal/keeper", "golang.org/x/sys/unix", true},
+		{"cmd/internal/keeper", "muster/proto/muster/v1", false},
+		{"cmd/internal/agent", "muster/fsm/id", true},
+		{"cmd/internal/agent", "muster/fsm", false},
+		{"cmd/internal/agent", "muster/raftnode", false},
+		{"cmd/internal/agent", "muster/system/output", false},
+		{"cmd/internal/node", "muster/transport/server", true},
+		{"cmd/internal/cli", "muster/transport/server", false},
+		{"cmd/internal/launch", "muster/system", false},
+		{"cmd/internal/new", "fmt", false},
+		{"deploy/member", "muster/transport/client", true},
+		{"deploy/member", "muster/cmd/testrun/need", false},
 		{"proto/muster/v1", "google.golang.org/protobuf/proto", true},
 		{"proto/muster/v1", "google.golang.org/grpc", false},
 		{"proto/muster/v1", "muster/proto/muster/v1/musterv1grpc", false},
@@ -227,6 +280,29 @@ func TestImports_Rules(t *testing.T) {
 		complaints := checkImports(test.pkg, []string{test.imported})
 		require.Equal(t, test.allowed, len(complaints) == 0, "%s imports %s", test.pkg, test.imported)
 	}
+}
+
+// TestImports_Layers: no rule, also no later one, lets a package reach above itself.
+func TestImports_Layers(t *testing.T) {
+	allowed := func(pkg, imported string) bool { return len(checkImports(pkg, []string{imported})) == 0 }
+	for _, pkg := range packages(t) {
+		require.Equal(t, pkg == in+"cli", allowed(pkg, "github.com/spf13/cobra"), "%s imports cobra", pkg)
+		require.Equal(t, pkg == "cmd/muster" || pkg == in+"cli", allowed(pkg, "muster/"+in+"cli"), "%s imports cli", pkg)
+	}
+	for _, pkg := range []string{"parse", "render", "terminal", "slurm", "daemon", "agent", "keeper"} {
+		require.False(t, allowed(in+pkg, "muster/"+in+"launch"), "%s imports launch", pkg)
+		require.False(t, allowed(in+pkg, "muster/"+in+"node"), "%s imports node", pkg)
+	}
+}
+
+// TestImports_AgentContainsNoServer also follows the imports of imports.
+func TestImports_AgentContainsNoServer(t *testing.T) {
+	out, err := exec.Command("go", "list", "-deps", module+"/"+in+"agent").Output()
+	require.NoError(t, err)
+	reached := strings.Fields(string(out))
+	require.Contains(t, reached, "muster/fsm/id")
+	require.NotContains(t, reached, "muster/fsm")
+	require.NotContains(t, reached, "muster/raftnode")
 }
 
 func TestImports_Snippet(t *testing.T) {

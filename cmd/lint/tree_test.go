@@ -5,9 +5,11 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -54,4 +56,23 @@ func TestGoFiles(t *testing.T) {
 	files := goFiles(t)
 	require.Subset(t, files, []string{"cmd/lint/doc.go", "fsm/id/doc.go"})
 	require.NotContains(t, files, "cmd/lint/tree_test.go")
+}
+
+// packages lists the directories of goFiles.
+func packages(t *testing.T) []string {
+	var dirs []string
+	for _, name := range goFiles(t) {
+		dirs = append(dirs, path.Dir(name))
+	}
+	slices.Sort(dirs)
+	return slices.Compact(dirs)
+}
+
+// TestTree_PackagesSayWhatTheyAreFor: a newcomer finds that in the same file everywhere.
+func TestTree_PackagesSayWhatTheyAreFor(t *testing.T) {
+	for _, pkg := range packages(t) {
+		if match("cmd/internal/**", pkg) {
+			assert.FileExists(t, filepath.Join(root, pkg, "doc.go"))
+		}
+	}
 }

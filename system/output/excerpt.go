@@ -7,16 +7,13 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	musterv1 "muster/proto/muster/v1"
+	"muster/system/output/bounds"
 )
 
 const (
-	// MaxExcerpt bounds the data of an answer of a host, and MaxTail the data that servers keep of a
-	// run.
-	MaxExcerpt, MaxTail = 32 << 10, 16 << 10
-	// MaxMarks bounds the marks of an excerpt.
-	MaxMarks = 512
-	// MaxOffset keeps sums of offsets from overflowing.
-	MaxOffset = 1 << 60
+	// The bounds of an excerpt, which hosts share.
+	MaxExcerpt, MaxTail = bounds.MaxExcerpt, bounds.MaxTail
+	MaxMarks, MaxOffset = bounds.MaxMarks, bounds.MaxOffset
 	// allRanks is above every rank.
 	allRanks = 1 << 24
 )

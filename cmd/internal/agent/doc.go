@@ -5,4 +5,6 @@
 // to go on where an earlier one stopped: its key, and the order of each rank until the cluster
 // knows how it ended. So an agent can be killed, upgraded and started again without any program
 // noticing.
+//
+// It reaches the cluster through transport/client alone, and imports neither fsm nor raftnode.
 package agent

@@ -16,7 +16,7 @@ import (
 
 	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
-	"muster/system/output"
+	"muster/system/output/bounds"
 )
 
 const (
@@ -46,7 +46,7 @@ func (a *Agent) dump(ctx context.Context, run *musterv1.OutputRun) (*musterv1.Ra
 	threads := threadsOf(keeper.Processes([]*keeper.Program{one.program})[0])
 	for i, t := range threads {
 		p := t.dump(ctx, one.spy())
-		if i > 0 && proto.Size(dump)+proto.Size(p) > output.MaxExcerpt {
+		if i > 0 && proto.Size(dump)+proto.Size(p) > bounds.MaxExcerpt {
 			dump.Processes[i-1].Stack += fmt.Sprintf("\n(%d more processes are omitted)", len(threads)-i)
 			break
 		}

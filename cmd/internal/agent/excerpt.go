@@ -14,7 +14,7 @@ import (
 
 	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
-	"muster/system/output"
+	"muster/system/output/bounds"
 )
 
 // runLog is the output of a run at one moment: the rotated file, if there is one, and the present
@@ -93,7 +93,7 @@ func (p *logPart) mark(i int) (offset, unixMs int64) {
 	if _, err := p.times.ReadAt(b[:], int64(i)*keeper.MarkBytes); err != nil {
 		return p.from, p.modifiedMs
 	}
-	return int64(min(binary.LittleEndian.Uint64(b[:]), output.MaxOffset)), int64(binary.LittleEndian.Uint64(b[8:]))
+	return int64(min(binary.LittleEndian.Uint64(b[:]), bounds.MaxOffset)), int64(binary.LittleEndian.Uint64(b[8:]))
 }
 
 func (l runLog) close() {
@@ -124,7 +124,7 @@ func (l runLog) ReadAt(b []byte, offset int64) (n int, err error) {
 // read returns the part of [from, to) that is kept, or its first MaxExcerpt bytes.
 func (l runLog) read(from, to int64) (*musterv1.Excerpt, error) {
 	from = min(max(from, l[0].from), l.size())
-	e := &musterv1.Excerpt{Offset: from, Size: l.size(), Data: make([]byte, max(min(to-from, l.size()-from, output.MaxExcerpt), 0))}
+	e := &musterv1.Excerpt{Offset: from, Size: l.size(), Data: make([]byte, max(min(to-from, l.size()-from, bounds.MaxExcerpt), 0))}
 	_, err := l.ReadAt(e.Data, from)
 	return e, err
 }
@@ -135,7 +135,7 @@ func (l runLog) readMarked(from, to int64) (*musterv1.Excerpt, error) {
 	start := to
 	for _, p := range slices.Backward(l) {
 		i := sort.Search(p.marks, func(i int) bool { offset, _ := p.mark(i); return offset >= to })
-		for ; i > 0 && start > from && len(marks) < output.MaxMarks; i-- {
+		for ; i > 0 && start > from && len(marks) < bounds.MaxMarks; i-- {
 			if offset, at := p.mark(i - 1); offset < start {
 				start, marks, times = offset, append(marks, offset), append(times, at)
 			}
@@ -164,7 +164,7 @@ func (l runLog) excerpt(q *musterv1.OutputQuery) (*musterv1.Excerpt, error) {
 	switch {
 	case q.GetUntilUnixMs() != 0:
 		to := l.offsetAfter(q.UntilUnixMs)
-		return l.readMarked(to-output.MaxExcerpt, to)
+		return l.readMarked(to-bounds.MaxExcerpt, to)
 	case q.LastLines != nil:
 		kept := io.NewSectionReader(l, l[0].from, l.size()-l[0].from)
 		if _, err := seekLines(kept, int(q.GetLastLines())); err != nil {

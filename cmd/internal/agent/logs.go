@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"muster/cmd/internal/atomicfile"
 	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -41,7 +42,7 @@ func (l Logs) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, error) {
 	path := l.Path(order.GetProc().GetWorld(), generation, order.GetProc().GetRank())
 	err := os.MkdirAll(filepath.Dir(path), 0o750)
 	if latest, _ := os.ReadFile(filepath.Join(world, latestFile)); err == nil && string(latest) != generation {
-		err = writeFile(filepath.Join(world, latestFile), []byte(generation))
+		err = atomicfile.WriteUnsynced(filepath.Join(world, latestFile), []byte(generation))
 	}
 	if err == nil {
 		_ = os.Remove(filepath.Join(filepath.Dir(path), endedFile))
@@ -106,7 +107,7 @@ func (l Logs) LastLines(order *musterv1.SpawnOrder) string {
 // Close marks the logs of a world as complete.
 func (l Logs) Close(world string) {
 	if generation, err := l.Latest(world, 0); err == nil {
-		_ = writeFile(filepath.Join(l.Dir, world, generation, endedFile), nil)
+		_ = atomicfile.WriteUnsynced(filepath.Join(l.Dir, world, generation, endedFile), nil)
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	musterv1 "muster/proto/muster/v1"
-	"muster/system/output"
+	"muster/system/output/bounds"
 	"muster/transport/client"
 )
 
@@ -199,13 +199,13 @@ func (a *Agent) sendTails(ctx context.Context, m *client.Member) error {
 	for len(rest) > 0 {
 		var tails []*musterv1.Excerpt
 		var confirmations []func()
-		for size := 0; len(rest) > 0 && size < output.MaxTail/2; rest = rest[1:] {
+		for size := 0; len(rest) > 0 && size < bounds.MaxTail/2; rest = rest[1:] {
 			t, ended := rest[0], rest[0].ended.Load()
 			var now unix.Stat_t
 			if !ended && !t.hasChanged(&now) {
 				continue
 			}
-			tail := a.tailOf(t, output.MaxTail)
+			tail := a.tailOf(t, bounds.MaxTail)
 			if tail != nil {
 				tails, size = append(tails, tail), size+proto.Size(tail)
 			}

@@ -19,7 +19,7 @@ import (
 	"muster/cmd/internal/keeper"
 	"muster/cmd/testrun/need"
 	musterv1 "muster/proto/muster/v1"
-	"muster/system/output"
+	"muster/system/output/bounds"
 	"muster/transport/client"
 )
 
@@ -101,15 +101,15 @@ func TestDump_Python(t *testing.T) {
 func TestRecent_KeepsTheEnd(t *testing.T) {
 	var r Recent
 	var all []byte
-	for i, n := range []int{0, 1, 100, output.MaxTail - 1, output.MaxTail - 1, 7, 5 * output.MaxTail, 3} {
+	for i, n := range []int{0, 1, 100, bounds.MaxTail - 1, bounds.MaxTail - 1, 7, 5 * bounds.MaxTail, 3} {
 		part := []byte(strings.Repeat(fmt.Sprint(i), n))
 		_, _ = r.Write(part)
 		all = append(all, part...)
 		e, err := r.log().readMarked(0, int64(len(all)))
 		require.NoError(t, err)
 		require.Equal(t, string(all[e.Offset:]), string(e.Data))
-		require.GreaterOrEqual(t, len(e.Data), min(len(all), output.MaxTail))
-		require.Less(t, len(r.data), 2*output.MaxTail)
+		require.GreaterOrEqual(t, len(e.Data), min(len(all), bounds.MaxTail))
+		require.Less(t, len(r.data), 2*bounds.MaxTail)
 	}
 }
 

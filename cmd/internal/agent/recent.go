@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"muster/cmd/internal/keeper"
-	"muster/system/output"
+	"muster/system/output/bounds"
 )
 
 // recorder is an Output that has no log files.
@@ -33,12 +33,12 @@ func (r *Recent) Write(p []byte) (int, error) {
 	defer r.mu.Unlock()
 	if now := time.Now().UnixMilli(); now > r.lastMs {
 		r.marks = binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(r.marks, uint64(r.size)), uint64(now))
-		r.marks, r.lastMs = shorten(r.marks, output.MaxMarks*keeper.MarkBytes), now
+		r.marks, r.lastMs = shorten(r.marks, bounds.MaxMarks*keeper.MarkBytes), now
 	}
-	if len(p) >= output.MaxTail {
+	if len(p) >= bounds.MaxTail {
 		r.data = r.data[:0]
 	}
-	r.data = shorten(append(r.data, p[max(0, len(p)-output.MaxTail):]...), output.MaxTail)
+	r.data = shorten(append(r.data, p[max(0, len(p)-bounds.MaxTail):]...), bounds.MaxTail)
 	r.size += int64(len(p))
 	return len(p), nil
 }

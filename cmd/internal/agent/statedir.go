@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/atomicfile"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -104,7 +105,7 @@ func (d *StateDir) readKey() (string, error) {
 		return string(bytes.TrimSpace(b)), nil
 	}
 	key := randomHex(16)
-	if err := writeFile(path, []byte(key+"\n")); err != nil {
+	if err := atomicfile.Write(path, []byte(key+"\n")); err != nil {
 		return "", fmt.Errorf("state directory: store the agent's key: %w", err)
 	}
 	return key, nil
@@ -127,14 +128,6 @@ func lockFile(path string) (*os.File, error) {
 		return nil, err
 	}
 	return f, nil
-}
-
-// writeFile replaces a file as a whole.
-func writeFile(path string, b []byte) error {
-	if err := os.WriteFile(path+".new", b, 0o600); err != nil {
-		return err
-	}
-	return os.Rename(path+".new", path)
 }
 
 // rankDir is where the keeper of a rank is found; empty if no agent follows.
@@ -176,7 +169,7 @@ func (d *StateDir) keep(rank *client.Rank) error {
 		err = os.MkdirAll(dir, 0o700)
 	}
 	if err == nil {
-		err = writeFile(filepath.Join(dir, orderFile), text)
+		err = atomicfile.WriteUnsynced(filepath.Join(dir, orderFile), text) // no rank survives its machine
 	}
 	if err != nil {
 		return fmt.Errorf("keep the order of a rank: %w", err)

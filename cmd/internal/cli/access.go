@@ -12,7 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"muster/fsm"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 	"muster/transport/tlsconf"
@@ -46,12 +47,12 @@ With --team, the role applies only to the worlds and hosts of that team.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Name, req.TtlNs = args[0], int64(ttl)
 			if req.Grant.Role = musterv1.Grant_Role(musterv1.Grant_Role_value["ROLE_"+strings.ToUpper(role)]); req.Grant.Role == 0 {
-				return usagef("--role %q: give operator, reader, host or proc", role)
+				return parse.Usagef("--role %q: give operator, reader, host or proc", role)
 			}
 			var token tlsconf.Token
 			switch {
 			case req.Uses == 0 || lasting && req.Certificate != "" || req.Uses > 1 && (lasting || req.Certificate != ""):
-				return usagef("give only one of --lasting, --certificate and --uses, which must be at least 1")
+				return parse.Usagef("give only one of --lasting, --certificate and --uses, which must be at least 1")
 			case lasting:
 				token = tlsconf.NewToken(tlsconf.KindIdentity, "")
 				req.TokenHash = token.Hash()
@@ -91,7 +92,7 @@ func (c *cli) invite(ctx context.Context, cmd *cobra.Command, cluster *client.Cl
 		fmt.Fprintln(cmd.ErrOrStderr(), "The cluster follows rules of version 1, so --ttl stands still while the servers are down, until they are upgraded.")
 	}
 	if token.Kind == "" {
-		return c.printer(cmd).message(answer, func(t *textBuffer) { t.line("Certificates for %s are %s now.", req.Certificate, req.Name) })
+		return c.printer(cmd).Message(answer, func(t *render.Buffer) { t.Line("Certificates for %s are %s now.", req.Certificate, req.Name) })
 	}
 	token.Fingerprint = answer.GetFingerprint()
 	login := client.Login{Token: token}
@@ -112,7 +113,7 @@ func (c *cli) invite(ctx context.Context, cmd *cobra.Command, cluster *client.Cl
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s runs this once, within a day: %s INVITATION\n", req.Name, use)
 	}
 	keepPrivate(cmd.OutOrStdout())
-	return c.printer(cmd).value(map[string]string{"name": req.Name, "credential": text}, func(t *textBuffer) { t.line("%s", text) })
+	return c.printer(cmd).Value(map[string]string{"name": req.Name, "credential": text}, func(t *render.Buffer) { t.Line("%s", text) })
 }
 
 // keepPrivate takes the access of others from an empty file that a shell has just created for a
@@ -129,36 +130,9 @@ func newAccessList(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use: "list", Short: "List identities", Example: "  muster access list", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return request(c, cmd, (*client.Cluster).Identities, &musterv1.ListRequest{}, writeIdentities)
+			return request(c, cmd, (*client.Cluster).Identities, &musterv1.ListRequest{}, render.Identities)
 		},
 	}
-}
-
-func writeIdentities(t *textBuffer, list *musterv1.ListResponse) {
-	ago := func(unixMs int64) string {
-		if unixMs == 0 {
-			return ""
-		}
-		return ageText(int64(max(time.Since(time.UnixMilli(unixMs)), 0)))
-	}
-	var rows [][]string
-	for _, i := range list.GetIdentities() {
-		rec, invitation, expires, inviter := i.GetRecord(), "", "", ""
-		if left := rec.GetInvitation().GetUses() - rec.GetInvitation().GetUsed(); left > 0 && list.GetClockNs() <= rec.Invitation.UntilNs {
-			invitation = fmt.Sprintf("%d left", left)
-		}
-		if rec.GetUntilNs() != 0 {
-			expires = ageText(rec.UntilNs - list.GetClockNs())
-		}
-		if by := rec.GetInvitedBy(); len(by) > 0 {
-			inviter = by[len(by)-1]
-		}
-		rows = append(rows, []string{
-			rec.GetName(), fsm.RoleName(rec.GetGrant().GetRole()), rec.GetGrant().GetTeam(), ago(rec.GetSinceUnixMs()), expires,
-			ago(i.GetSeenUnixMs()), i.GetAddress(), invitation, inviter,
-		})
-	}
-	t.table("NAME ROLE TEAM SINCE EXPIRES SEEN FROM INVITATION INVITER", rows)
 }
 
 func newAccessRevoke(c *cli) *cobra.Command {
@@ -172,17 +146,17 @@ nodes. Their hosts count as lost, and leave the pool.`,
 		Args:    exactArgs("one name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Name = args[0]
-			return request(c, cmd, (*client.Cluster).Revoke, req, func(t *textBuffer, a *musterv1.RevokeResponse) {
+			return request(c, cmd, (*client.Cluster).Revoke, req, func(t *render.Buffer, a *musterv1.RevokeResponse) {
 				subject := req.Name + " is"
 				if a.GetRevoked() > 1 {
-					subject = fmt.Sprintf("%s and %s are", req.Name, plural(a.GetRevoked()-1, "other"))
+					subject = fmt.Sprintf("%s and %s are", req.Name, render.Plural(a.GetRevoked()-1, "other"))
 				}
-				t.line("%s revoked on %s.", subject, strings.Join(a.GetNodes(), ", "))
+				t.Line("%s revoked on %s.", subject, strings.Join(a.GetNodes(), ", "))
 				if late := a.GetUnconfirmed(); len(late) > 0 {
-					t.line("No confirmation from %s. Such a node may serve old state to it until the node has a leader again.", strings.Join(late, ", "))
+					t.Line("No confirmation from %s. Such a node may serve old state to it until the node has a leader again.", strings.Join(late, ", "))
 				}
 				for _, note := range a.GetNotes() {
-					t.line("%s", oneLine(note))
+					t.Line("%s", render.OneLine(note))
 				}
 			})
 		},
@@ -204,7 +178,7 @@ func newAccessCA(c *cli) *cobra.Command {
 				if a.GetAuthority() == "" {
 					return cmp.Or(err, errors.New("the cluster is open, and has no authority"))
 				}
-				return c.printer(cmd).message(a, func(t *textBuffer) { t.WriteString(a.GetAuthority()) })
+				return c.printer(cmd).Message(a, func(t *render.Buffer) { t.WriteString(a.GetAuthority()) })
 			})
 		},
 	}

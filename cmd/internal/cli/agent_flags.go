@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"muster/cmd/internal/agent"
+	"muster/cmd/internal/parse"
 )
 
 // agentFlags are the flags of commands that run a host agent: host and run.
@@ -39,13 +40,13 @@ const (
 func (f *agentFlags) config(name, machine string, servers []string, log io.Writer) (cfg agent.Config, err error) {
 	cfg = agent.Config{Name: machine, Grace: f.grace}
 	if f.grace < 0 {
-		return cfg, usagef("--grace %v: give a duration above 0, such as 2m", f.grace)
+		return cfg, parse.Usagef("--grace %v: give a duration above 0, such as 2m", f.grace)
 	}
 	if f.logBytes < 0 {
-		return cfg, usagef("--log-bytes %d: give 0 or more", f.logBytes)
+		return cfg, parse.Usagef("--log-bytes %d: give 0 or more", f.logBytes)
 	}
 	if cfg.Ports, err = agent.ParsePorts(f.portRange); err != nil {
-		return cfg, usagef("--port-range: %w", err)
+		return cfg, parse.Usagef("--port-range: %w", err)
 	}
 	if cfg.Logger, err = newLogger(name, f.logLevel, log); err != nil {
 		return cfg, err
@@ -73,7 +74,7 @@ func advertisedAddress(advertise string, servers []string) (string, error) {
 	if _, err := netip.ParseAddr(advertise); err == nil || hostName.MatchString(advertise) {
 		return advertise, nil
 	}
-	return "", usagef("--advertise %q: give only a host name or IP address, such as 10.0.0.7, without a port or brackets; "+
+	return "", parse.Usagef("--advertise %q: give only a host name or IP address, such as 10.0.0.7, without a port or brackets; "+
 		"ports come from --port-range", advertise)
 }
 

@@ -3,6 +3,7 @@ package cli
 import (
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -15,12 +16,12 @@ func newAlarm(c *cli) *cobra.Command {
 		Example: "  muster alarm list",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return request(c, cmd, (*client.Cluster).Status, &musterv1.StatusRequest{}, func(t *textBuffer, a *musterv1.StatusResponse) {
+			return request(c, cmd, (*client.Cluster).Status, &musterv1.StatusRequest{}, func(t *render.Buffer, a *musterv1.StatusResponse) {
 				for _, alarm := range a.GetAlarms() {
-					t.line("%s", oneLine(alarm.GetText()))
+					t.Line("%s", render.OneLine(alarm.GetText()))
 				}
 				if len(a.GetAlarms()) == 0 {
-					t.line("No alarms.")
+					t.Line("No alarms.")
 				}
 			})
 		},
@@ -35,8 +36,8 @@ lease. This command resumes them at once: agents that are still silent expire.`,
 		Example: "  muster alarm release",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return request(c, cmd, (*client.Cluster).ReleaseAlarm, &musterv1.ReleaseAlarmRequest{}, func(t *textBuffer, a *musterv1.ReleaseAlarmResponse) {
-				t.line("Expiries resumed. %d of %d agents were silent.", a.GetBrake().GetSilent(), a.GetBrake().GetAgents())
+			return request(c, cmd, (*client.Cluster).ReleaseAlarm, &musterv1.ReleaseAlarmRequest{}, func(t *render.Buffer, a *musterv1.ReleaseAlarmResponse) {
+				t.Line("Expiries resumed. %d of %d agents were silent.", a.GetBrake().GetSilent(), a.GetBrake().GetAgents())
 			})
 		},
 	}

@@ -10,6 +10,8 @@ import (
 
 	"muster/cmd/internal/loadgen/load"
 	"muster/cmd/internal/loadgen/members"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
 )
 
 const durationUsage = "duration of the measurement"
@@ -26,12 +28,12 @@ func (c *cli) benchCluster(cmd *cobra.Command, callers load.Callers, operations 
 	measure func(*members.Client, context.Context, load.Callers) (load.Result, error),
 ) (err error) {
 	if callers.Number < 1 || callers.Duration < time.Millisecond {
-		return usagef("%d callers for %v: give at least 1, and a duration such as 10s", callers.Number, callers.Duration)
+		return parse.Usagef("%d callers for %v: give at least 1, and a duration such as 10s", callers.Number, callers.Duration)
 	}
 	connections, _ := cmd.Flags().GetInt("connections") // formerNames defines these flags
 	keep, _ := cmd.Flags().GetBool("keep")
 	if connections < 1 || connections > maxBenchConnections {
-		return usagef("--connections %d: give 1 to %d", connections, maxBenchConnections)
+		return parse.Usagef("--connections %d: give 1 to %d", connections, maxBenchConnections)
 	}
 	muster, err := c.newClient(c.access)
 	if err != nil {
@@ -53,8 +55,8 @@ func (c *cli) benchCluster(cmd *cobra.Command, callers load.Callers, operations 
 	if err := errors.Join(err, finish()); err != nil {
 		return err
 	}
-	return c.printer(cmd).value(result, func(t *textBuffer) {
-		t.line("%.0f %s per second: %d in %.1f s\nlatency: p50 %.1f ms, p99 %.1f ms, max %.1f ms\n%s", result.PerSecond, operations,
+	return c.printer(cmd).Value(result, func(t *render.Buffer) {
+		t.Line("%.0f %s per second: %d in %.1f s\nlatency: p50 %.1f ms, p99 %.1f ms, max %.1f ms\n%s", result.PerSecond, operations,
 			result.Operations, result.Seconds, result.P50, result.P99, result.Max, strings.TrimRight(load.Histogram(result.Samples), "\n"))
 	})
 }

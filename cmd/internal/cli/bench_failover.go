@@ -12,6 +12,8 @@ import (
 
 	"muster/cmd/internal/loadgen/failover"
 	"muster/cmd/internal/loadgen/load"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
 )
 
 func newBenchFailover(c *cli) *cobra.Command {
@@ -32,7 +34,7 @@ healthy member expired. Mode "partition" needs root, because it creates network 
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			if !slices.Contains(failover.Modes, cfg.Mode) || cfg.Trials < 1 {
-				return usagef("--mode %q, --trials %d: give one of %s, and at least 1 trial", cfg.Mode, cfg.Trials, modes)
+				return parse.Usagef("--mode %q, --trials %d: give one of %s, and at least 1 trial", cfg.Mode, cfg.Trials, modes)
 			}
 			if cfg.Muster, err = os.Executable(); err != nil {
 				return fmt.Errorf("find the muster binary: %w", err)
@@ -47,7 +49,7 @@ healthy member expired. Mode "partition" needs root, because it creates network 
 			if err != nil {
 				return err
 			}
-			if err := c.printer(cmd).value(r, func(t *textBuffer) { writeFailover(t, r) }); err != nil {
+			if err := c.printer(cmd).Value(r, func(t *render.Buffer) { writeFailover(t, r) }); err != nil {
 				return err
 			}
 			return r.Err()
@@ -58,7 +60,7 @@ healthy member expired. Mode "partition" needs root, because it creates network 
 	return cmd
 }
 
-func writeFailover(t *textBuffer, r failover.Result) {
+func writeFailover(t *render.Buffer, r failover.Result) {
 	row := func(what string, s load.Summary) []string {
 		return []string{what, fmt.Sprintf("%.1f ms", s.P50), fmt.Sprintf("%.1f ms", s.P99), fmt.Sprintf("%.1f ms", s.Max)}
 	}
@@ -66,7 +68,7 @@ func writeFailover(t *textBuffer, r failover.Result) {
 	if r.SlowDisk > 0 {
 		rows = append(rows, row(fmt.Sprintf("without %d that had an fsync above 50 ms", r.SlowDisk), r.WithoutSlowDisk))
 	}
-	t.table("PAUSE P50 P99 MAX", rows)
-	t.line("%d writes: %d failed. Writes and orders: %d lost, %d executed twice. Healthy members: %d expired.\n"+
+	t.Table("PAUSE P50 P99 MAX", rows)
+	t.Line("%d writes: %d failed. Writes and orders: %d lost, %d executed twice. Healthy members: %d expired.\n"+
 		"A dead member expired at most %.0f ms later than its lease and the leader change.", r.Writes, r.Failed, r.Lost, r.Doubled, r.FalseExpiries, r.LateExpiry)
 }

@@ -7,6 +7,7 @@ import (
 
 	"muster/cmd/internal/loadgen/load"
 	"muster/cmd/internal/loadgen/members"
+	"muster/cmd/internal/parse"
 )
 
 func newBenchJoins(c *cli) *cobra.Command {
@@ -21,7 +22,7 @@ which a majority of the nodes stores. The members join a new world, which is rem
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			callers.Calls, _ = cmd.Flags().GetInt("count") // formerNames defines it
 			if callers.Calls < 1 && cmd.Flags().Changed("count") {
-				return usagef("--count %d: give at least 1", callers.Calls)
+				return parse.Usagef("--count %d: give at least 1", callers.Calls)
 			}
 			return c.benchCluster(cmd, callers, "joins", (*members.Client).Joins)
 		},

@@ -8,6 +8,7 @@ import (
 
 	"muster/cmd/internal/loadgen/load"
 	"muster/cmd/internal/loadgen/members"
+	"muster/cmd/internal/parse"
 )
 
 // maxReportMessages limits the messages of a session that are in flight. Each has its own world.
@@ -26,11 +27,11 @@ members join a new world, which is removed afterwards.`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if procs < 1 {
-				return usagef("--procs %d: give at least 1", procs)
+				return parse.Usagef("--procs %d: give at least 1", procs)
 			}
 			perMessage, _ := cmd.Flags().GetInt("per-message") // formerNames defines it
 			if perMessage = cmp.Or(perMessage, procs); perMessage < 0 || (procs-1)/perMessage >= maxReportMessages {
-				return usagef("--per-message %d: give 0 for all, or enough for %d procs in %d messages", perMessage, procs, maxReportMessages)
+				return parse.Usagef("--per-message %d: give 0 for all, or enough for %d procs in %d messages", perMessage, procs, maxReportMessages)
 			}
 			return c.benchCluster(cmd, callers, "reports", members.Reports(procs, perMessage))
 		},

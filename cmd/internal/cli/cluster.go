@@ -3,6 +3,8 @@ package cli
 import (
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -25,14 +27,14 @@ part of the cluster; to use it again, start the node with it and repeat this com
 		Args:    exactArgs("one node's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if args[0] == "" {
-				return usagef("give the node's name, such as n2")
+				return parse.Usagef("give the node's name, such as n2")
 			}
-			return request(c, cmd, (*client.Cluster).RejoinNode, &musterv1.RejoinNodeRequest{Node: args[0]}, func(t *textBuffer, a *musterv1.RejoinNodeResponse) {
+			return request(c, cmd, (*client.Cluster).RejoinNode, &musterv1.RejoinNodeRequest{Node: args[0]}, func(t *render.Buffer, a *musterv1.RejoinNodeResponse) {
 				text := "Node " + args[0] + " is a voter with server id " + a.GetServerId()
 				if a.GetRemovedServerId() != "" {
 					text += ", which replaces " + a.GetRemovedServerId()
 				}
-				t.line("%s.", text)
+				t.Line("%s.", text)
 			})
 		},
 	}
@@ -53,17 +55,17 @@ over, the old leader continues.`,
 			req := &musterv1.TransferLeaderRequest{}
 			if len(args) == 1 {
 				if req.Node = args[0]; req.Node == "" {
-					return usagef("give the node's name, such as n2, or none")
+					return parse.Usagef("give the node's name, such as n2, or none")
 				}
 			}
-			return request(c, cmd, (*client.Cluster).TransferLeader, req, func(t *textBuffer, a *musterv1.TransferLeaderResponse) {
+			return request(c, cmd, (*client.Cluster).TransferLeader, req, func(t *render.Buffer, a *musterv1.TransferLeaderResponse) {
 				switch a.GetTo() {
 				case a.GetFrom():
-					t.line("Node %s is already the leader.", a.GetTo())
+					t.Line("Node %s is already the leader.", a.GetTo())
 				case "":
-					t.line("Node %s has resigned; 'muster status' shows the new leader.", a.GetFrom())
+					t.Line("Node %s has resigned; 'muster status' shows the new leader.", a.GetFrom())
 				default:
-					t.line("Leadership moved from node %s to node %s.", a.GetFrom(), a.GetTo())
+					t.Line("Leadership moved from node %s to node %s.", a.GetFrom(), a.GetTo())
 				}
 			})
 		},

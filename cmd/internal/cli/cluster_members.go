@@ -4,12 +4,13 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -25,45 +26,9 @@ To add a server, start it with 'muster server --join ADDRESS'.`,
 		Example: "  muster cluster members",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return request(c, cmd, (*client.Cluster).Status, &musterv1.StatusRequest{}, writeMembers)
+			return request(c, cmd, (*client.Cluster).Status, &musterv1.StatusRequest{}, render.Members)
 		},
 	}
-}
-
-func writeMembers(t *textBuffer, status *musterv1.StatusResponse) {
-	var rows [][]string
-	checked := slices.ContainsFunc(status.GetMembers(), func(m *musterv1.ClusterMember) bool { return m.GetHealthySinceUnixMs() != 0 })
-	for _, m := range status.GetMembers() {
-		role, voter, lag, healthy := "unknown", "no", "", "no"
-		if m.GetRole() != musterv1.NodeStatus_NODE_ROLE_UNSPECIFIED {
-			role, lag = strings.ToLower(enumText(m.GetRole(), "NODE_ROLE_")), strconv.FormatUint(m.GetLag(), 10)
-		}
-		if !checked {
-			healthy = ""
-		}
-		if m.GetVoter() {
-			voter = "yes"
-		}
-		if since := m.GetHealthySinceUnixMs(); since != 0 {
-			healthy = max(0, time.Since(time.UnixMilli(since))).Round(time.Second).String()
-		}
-		rows = append(rows, []string{m.GetName(), m.GetServerId(), m.GetAddress(), role, voter, lag, healthy, m.GetVersion()})
-	}
-	t.table("NODE ID ADDRESS ROLE VOTER LAG HEALTHY VERSION", rows)
-	t.line("\nVoters: %s.", votersText(status))
-}
-
-func voterNames(members []*musterv1.ClusterMember) (names []string) {
-	for _, m := range members {
-		if m.GetVoter() {
-			names = append(names, m.GetName())
-		}
-	}
-	return names
-}
-
-func votersText(status *musterv1.StatusResponse) string {
-	return fmt.Sprintf("%d, of which %d more may fail", len(voterNames(status.GetMembers())), status.GetFailureTolerance())
 }
 
 func newClusterRemove(c *cli) *cobra.Command {
@@ -91,7 +56,7 @@ It waits for at most 5 minutes, unless you give --timeout. If it is interrupted,
 		Args:    exactArgs("one node's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if successor == "" {
-				return usagef("--with is missing: give the name of the new node")
+				return parse.Usagef("--with is missing: give the name of the new node")
 			}
 			return c.removeNode(cmd, args[0], successor)
 		},
@@ -127,9 +92,9 @@ func (c *cli) removeNode(cmd *cobra.Command, name, successor string) error {
 		if err != nil {
 			return err
 		}
-		return c.printer(cmd).message(answer, func(t *textBuffer) {
-			t.line("Removed node %s. Voters: %s.", name, strings.Join(voterNames(answer.GetMembers()), ", "))
-			t.line("Next: stop and disable its server, and delete its data directory.")
+		return c.printer(cmd).Message(answer, func(t *render.Buffer) {
+			t.Line("Removed node %s. Voters: %s.", name, strings.Join(render.VoterNames(answer.GetMembers()), ", "))
+			t.Line("Next: stop and disable its server, and delete its data directory.")
 		})
 	})
 }

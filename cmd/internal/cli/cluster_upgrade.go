@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -37,10 +38,10 @@ Run it with the new binary: it names the next server that has another version, t
 				if err != nil {
 					return err
 				}
-				if err := c.printer(cmd).value(check, check.write); err != nil || check.Ready {
+				if err := c.printer(cmd).Value(check, check.write); err != nil || check.Ready {
 					return err
 				}
-				return fmt.Errorf("do not stop a server now: %s", oneLine(strings.Join(check.Obstacles, "; ")))
+				return fmt.Errorf("do not stop a server now: %s", render.OneLine(strings.Join(check.Obstacles, "; ")))
 			})
 		},
 	}
@@ -131,26 +132,26 @@ func checkUpgrade(status *musterv1.StatusResponse, committed uint64, target stri
 	return c
 }
 
-func (c *upgradeCheck) write(t *textBuffer) {
+func (c *upgradeCheck) write(t *render.Buffer) {
 	var rows [][]string
 	for _, n := range c.nodes {
 		rules := ""
 		if n.MachineVersion > 0 {
 			rules = fmt.Sprint(n.MachineVersion)
 		}
-		rows = append(rows, []string{n.Name, roleText(n), n.Version, rules})
+		rows = append(rows, []string{n.Name, render.RoleText(n), n.Version, rules})
 	}
-	t.table("NODE ROLE VERSION RULES", rows)
+	t.Table("NODE ROLE VERSION RULES", rows)
 	if !c.Ready {
 		return
 	}
-	t.line("\nThe rules are at version %d. A server can go back to any binary that supports them.", c.Rules)
+	t.Line("\nThe rules are at version %d. A server can go back to any binary that supports them.", c.Rules)
 	if c.CommonRules > c.Rules {
-		t.line("Version %d begins with the next leader change, and then older binaries are refused: 'muster cluster transfer-leader'.", c.CommonRules)
+		t.Line("Version %d begins with the next leader change, and then older binaries are refused: 'muster cluster transfer-leader'.", c.CommonRules)
 	}
 	if c.Next == "" {
-		t.line("One server may stop now. All run %s, like this binary.", version)
+		t.Line("One server may stop now. All run %s, like this binary.", version)
 	} else {
-		t.line("One server may stop now. Next: upgrade %s to %s.", oneLine(c.Next), version)
+		t.Line("One server may stop now. Next: upgrade %s to %s.", render.OneLine(c.Next), version)
 	}
 }

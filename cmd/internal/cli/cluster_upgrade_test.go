@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -32,7 +33,7 @@ func TestCheckUpgrade(t *testing.T) {
 			s.Nodes = append(s.Nodes, &musterv1.NodeStatus{Name: name, Version: "old", MachineVersion: 1, AppliedIndex: 10, TermPublished: i == 0})
 		}
 		change(s)
-		check, text := checkUpgrade(s, 10, "new"), &textBuffer{}
+		check, text := checkUpgrade(s, 10, "new"), &render.Buffer{}
 		check.write(text)
 		require.Contains(t, fmt.Sprint(text, check.Obstacles), want)
 		require.Equal(t, len(check.Obstacles) == 0, strings.Contains(text.String(), "may stop now"), want)

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/agent"
+	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/node"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -60,18 +61,22 @@ func newDev(c *cli) *cobra.Command {
 }
 
 func (f *devFlags) run(ctx context.Context, access client.Config, out, log io.Writer) error {
-	surviveBrokenPipes()
+	daemon.SurviveBrokenPipes()
 	settings, err := f.settings.settings()
 	if err != nil {
 		return err
 	}
 	start := time.Now()
-	local, err := startLocal(devNodes, f.port, f.dataDir, node.Config{Settings: settings, Keys: access.Keys, OpenMetrics: f.openMetrics}, f.logLevel, log)
+	cfg := node.Config{Version: version, Settings: settings, Keys: access.Keys, OpenMetrics: f.openMetrics}
+	if cfg.Logger, err = newLogger("", f.logLevel, log); err != nil {
+		return err
+	}
+	local, err := node.StartLocal(devNodes, f.port, f.dataDir, cfg)
 	if err != nil {
 		return err
 	}
-	defer local.close()
-	access.Servers = local.addresses
+	defer local.Close()
+	access.Servers = local.Addresses
 	c, err := client.New(access)
 	if err != nil {
 		return err
@@ -86,18 +91,18 @@ func (f *devFlags) run(ctx context.Context, access client.Config, out, log io.Wr
 	if err != nil {
 		return err
 	}
-	host, err := f.host(c, local.addresses, log)
+	host, err := f.host(c, local.Addresses, log)
 	if err != nil {
 		return err
 	}
-	console := "https://" + local.addresses[0] + "/ ('muster ui' opens it and logs you in)"
+	console := "https://" + local.Addresses[0] + "/ ('muster ui' opens it and logs you in)"
 	if access.Insecure {
-		console = "http://" + local.addresses[0] + "/"
+		console = "http://" + local.Addresses[0] + "/"
 	}
 	fmt.Fprintf(out, "A cluster of %d nodes is ready after %v; node %s leads. Ctrl-C ends it. In another terminal:\n\n"+
 		"  export MUSTER_SERVERS=%s\n  muster world create hello --procs 2 -- sh -c 'echo hello from $RANK'\n  muster logs hello\n\nThe console is at %s\n",
-		devNodes, time.Since(start).Round(time.Millisecond), leader.GetNode(), strings.Join(local.addresses, ","), console)
-	return host.Run(ctx, secondInterrupt())
+		devNodes, time.Since(start).Round(time.Millisecond), leader.GetNode(), strings.Join(local.Addresses, ","), console)
+	return host.Run(ctx, daemon.SecondInterrupt())
 }
 
 // host returns the host agent of the cluster. It keeps nothing for a later one.

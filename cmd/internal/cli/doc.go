@@ -1,6 +1,8 @@
-// Command muster is the coordinator's single binary: server, host agent and command line client.
+// Package cli has the commands of the muster binary. It is the only package that imports cobra, and
+// only cmd/muster imports it.
 //
-// The file of a command checks its flags and arguments, calls transport/client and prints the
-// answer. Results go to standard output, as text or JSON. Errors and hints go to standard error.
-// Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout, 5 disk hangs.
+// The file of a command reads its flags and arguments (parse), calls transport/client and prints
+// the answer (render). The commands that keep running hand a configuration to node, agent or
+// launch. Results go to standard output, as text or JSON. Errors and hints go to standard error.
+// main.go has the exit codes.
 package cli

@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
-	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -136,23 +136,23 @@ func exampleStatus() *musterv1.StatusResponse {
 func TestText_MatchesGoldens(t *testing.T) {
 	view := exampleView()
 	train := view.GetWorlds()[1]
-	for name, print := range map[string]func(*textBuffer){
-		"world_list":        func(out *textBuffer) { worldTable(out, view) },
-		"world_get":         func(out *textBuffer) { worldDetails(out, view, train) },
-		"ps":                func(out *textBuffer) { procTable(out, nil, train, true) },
-		"view":              func(out *textBuffer) { writeView(out, view) },
-		"ps_program":        func(out *textBuffer) { procTable(out, nil, exampleProgram(), true) },
-		"world_get_program": func(out *textBuffer) { worldDetails(out, view, exampleProgram()) },
-		"hosts":             func(out *textBuffer) { hostTable(out, exampleHosts()) },
-		"stop_outcome":      func(out *textBuffer) { outcomeTable(out, exampleStop()) },
-		"status":            func(out *textBuffer) { writeStatus(out, exampleStatus()) },
-		"status_none":       func(out *textBuffer) { writeStatus(out, &musterv1.StatusResponse{}) },
-		"view.json": func(out *textBuffer) {
-			require.NoError(t, printer{out: out, json: true}.message(view, func(*textBuffer) { panic("text instead of JSON") }))
+	for name, print := range map[string]func(*render.Buffer){
+		"world_list":        func(out *render.Buffer) { render.WorldTable(out, view) },
+		"world_get":         func(out *render.Buffer) { render.WorldDetails(out, view, train) },
+		"ps":                func(out *render.Buffer) { render.ProcTable(out, nil, train, true) },
+		"view":              func(out *render.Buffer) { render.View(out, view) },
+		"ps_program":        func(out *render.Buffer) { render.ProcTable(out, nil, exampleProgram(), true) },
+		"world_get_program": func(out *render.Buffer) { render.WorldDetails(out, view, exampleProgram()) },
+		"hosts":             func(out *render.Buffer) { render.HostTable(out, exampleHosts()) },
+		"stop_outcome":      func(out *render.Buffer) { render.OutcomeTable(out, exampleStop()) },
+		"status":            func(out *render.Buffer) { render.Status(out, exampleStatus()) },
+		"status_none":       func(out *render.Buffer) { render.Status(out, &musterv1.StatusResponse{}) },
+		"view.json": func(out *render.Buffer) {
+			require.NoError(t, render.Printer{Out: out, JSON: true}.Message(view, func(*render.Buffer) { panic("text instead of JSON") }))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			out := &textBuffer{}
+			out := &render.Buffer{}
 			print(out)
 			requireGolden(t, name, out.String())
 		})
@@ -195,34 +195,5 @@ func dropNewKeys(value, earlier any) {
 		for i := range min(len(value), len(known)) {
 			dropNewKeys(value[i], known[i])
 		}
-	}
-}
-
-func TestStatusText(t *testing.T) {
-	world := exampleView().GetWorlds()[1]
-	require.Equal(t, "Starting (3/6 joined)", statusText(world))
-	live := proto.CloneOf(world)
-	live.Condition.Status = musterv1.Status_STATUS_UNHEALTHY
-	require.Equal(t, "Unhealthy", statusText(live))
-	world.Wanted = 0
-	require.Equal(t, "Starting (3 joined)", statusText(world))
-}
-
-func TestMissingRanks(t *testing.T) {
-	world := &musterv1.WorldView{Wanted: 10, Procs: []*musterv1.ProcView{
-		worker(7, 0), worker(2, 0), worker(0, 0), worker(3, 0),
-	}}
-	require.Equal(t, []string{"1", "4-6", "8-9"}, missingRanks(world))
-	require.Equal(t, []string{"0-9"}, missingRanks(&musterv1.WorldView{Wanted: 10}))
-	require.Empty(t, missingRanks(&musterv1.WorldView{}))
-	require.Empty(t, missingRanks(&musterv1.WorldView{Wanted: 1, Procs: []*musterv1.ProcView{worker(0, 0), worker(5, 0)}}))
-}
-
-func TestAgeText(t *testing.T) {
-	for age, text := range map[time.Duration]string{
-		-time.Second: "0s", 0: "0s", 1234 * time.Millisecond: "1.2s", 75*time.Second + 300*time.Millisecond: "1m15s",
-		26*time.Hour + 90*time.Second: "26h2m", 100 * time.Millisecond: "100ms",
-	} {
-		require.Equal(t, text, ageText(int64(age)), age)
 	}
 }

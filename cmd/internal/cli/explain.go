@@ -3,6 +3,8 @@ package cli
 import (
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -16,7 +18,7 @@ func newExplain(c *cli) *cobra.Command {
   muster explain train/3 -o json`,
 		Args: exactArgs("one world, or world/rank"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			world, rank, err := parseWorldOrProc(args[0])
+			world, rank, err := parse.WorldOrProc(args[0])
 			if err != nil {
 				return err
 			}
@@ -24,7 +26,7 @@ func newExplain(c *cli) *cobra.Command {
 			if rank != nil {
 				req.Rank = *rank
 			}
-			return request(c, cmd, (*client.Cluster).Explain, req, func(t *textBuffer, a *musterv1.ExplainResponse) { writeExplanation(t, req, a) })
+			return request(c, cmd, (*client.Cluster).Explain, req, func(t *render.Buffer, a *musterv1.ExplainResponse) { render.Explanation(t, req, a) })
 		},
 	}
 	cmd.Flags().BoolVar(&stale, "stale", false, staleUsage)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/render"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -97,8 +98,8 @@ func TestExplanation_MatchesGoldens(t *testing.T) {
 		})},
 	} {
 		t.Run(name, func(t *testing.T) {
-			out := &textBuffer{}
-			writeExplanation(out, c.req, c.r)
+			out := &render.Buffer{}
+			render.Explanation(out, c.req, c.r)
 			requireGolden(t, "explain_"+name, out.String())
 		})
 	}
@@ -110,8 +111,8 @@ func TestMergeEvents(t *testing.T) {
 		return &musterv1.Event{Kind: musterv1.Event_KIND_STARTED, Text: text, Ranks: id.AppendRuns(nil, ranks)}
 	}
 	var texts []string
-	for _, e := range mergeEvents([]*musterv1.Event{event("on a", 2), event("on a", 0, 1), event("on b", 3), event("on a", 4)}) {
-		texts = append(texts, eventText(e))
+	for _, e := range render.MergeEvents([]*musterv1.Event{event("on a", 2), event("on a", 0, 1), event("on b", 3), event("on a", 4)}) {
+		texts = append(texts, render.EventText(e))
 	}
 	require.Equal(t, []string{"ranks 0-2 started: on a", "rank 3 started: on b", "rank 4 started: on a"}, texts)
 }
@@ -123,10 +124,10 @@ func TestAges_AgreeWithDates(t *testing.T) {
 		Condition: &musterv1.Condition{SinceUnixMs: then}, EarlierCauses: []*musterv1.Cause{{AtUnixMs: then}},
 		Procs: []*musterv1.ProcView{{Health: musterv1.Health_HEALTH_EXPIRED, ReportUnixMs: then, ReportAgeNs: clock}},
 	}
-	out, view := &textBuffer{}, &musterv1.ViewResponse{NowUnixMs: now, ClockNs: clock, Worlds: []*musterv1.WorldView{world}}
-	writeView(out, view)
-	worldDetails(out, view, world)
-	hostTable(out, &musterv1.HostsResponse{NowUnixMs: now, Hosts: []*musterv1.HostView{{ReportUnixMs: then, ReportAgeNs: clock}}})
-	writeExplanation(out, nil, &musterv1.ExplainResponse{NowUnixMs: now, ClockNs: clock, World: world, Procs: world.Procs, Events: []*musterv1.Event{{WallMs: then}}})
+	out, view := &render.Buffer{}, &musterv1.ViewResponse{NowUnixMs: now, ClockNs: clock, Worlds: []*musterv1.WorldView{world}}
+	render.View(out, view)
+	render.WorldDetails(out, view, world)
+	render.HostTable(out, &musterv1.HostsResponse{NowUnixMs: now, Hosts: []*musterv1.HostView{{ReportUnixMs: then, ReportAgeNs: clock}}})
+	render.Explanation(out, nil, &musterv1.ExplainResponse{NowUnixMs: now, ClockNs: clock, World: world, Procs: world.Procs, Events: []*musterv1.Event{{WallMs: then}}})
 	require.Equal(t, 8, strings.Count(out.String(), "10m0s"), out.String())
 }

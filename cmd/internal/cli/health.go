@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
 )
 
 func newHealth(c *cli) *cobra.Command {
@@ -25,7 +28,7 @@ no credential. A supervisor may restart a server that fails the check, but not o
 		RunE: func(cmd *cobra.Command, args []string) error {
 			address, path := cmp.Or(cmp.Or(args...), defaultServer), "/healthz"
 			if _, _, err := net.SplitHostPort(address); err != nil || cmd.Flags().Changed("servers") {
-				return usagef("give the host:port of one server as the argument")
+				return parse.Usagef("give the host:port of one server as the argument")
 			}
 			if ready {
 				path = "/readyz"
@@ -33,7 +36,7 @@ no credential. A supervisor may restart a server that fails the check, but not o
 			if err := probeServer(cmd.Context(), address, path, c.timeout); err != nil {
 				return &codedError{exitFailed, err} // Docker knows no other code
 			}
-			return c.printer(cmd).value(map[string]bool{"ok": true}, func(t *textBuffer) { t.line("ok") })
+			return c.printer(cmd).Value(map[string]bool{"ok": true}, func(t *render.Buffer) { t.Line("ok") })
 		},
 	}
 	cmd.Flags().BoolVar(&ready, "ready", false, "also require that the server is in its cluster and knows a leader")

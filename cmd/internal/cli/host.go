@@ -17,6 +17,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/agent"
+	"muster/cmd/internal/daemon"
+	"muster/cmd/internal/parse"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -58,7 +60,7 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 		PreRunE: needsLinux,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if f.slots == 0 && cmd.Flags().Changed("slots") {
-				return usagef("--slots 0: give at least 1; 'muster cordon' keeps new ranks from a host")
+				return parse.Usagef("--slots 0: give at least 1; 'muster cordon' keeps new ranks from a host")
 			}
 			return f.run(cmd.Context(), c, cmd.InOrStdin(), cmd.ErrOrStderr())
 		},
@@ -84,9 +86,9 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 }
 
 func (f *hostFlags) run(ctx context.Context, c *cli, in io.Reader, log io.Writer) error {
-	surviveBrokenPipes()
+	daemon.SurviveBrokenPipes()
 	hangups := catchHangups()
-	service := takeSystemd()
+	service := daemon.TakeSystemd()
 	if _, err := f.config(nil, io.Discard); err != nil { // before an invitation is used up
 		return err
 	}
@@ -112,9 +114,9 @@ func (f *hostFlags) run(ctx context.Context, c *cli, in io.Reader, log io.Writer
 	if err != nil {
 		return err
 	}
-	defer service.supervise(ctx, cfg.Logger, running.Summary)()
+	defer service.Supervise(ctx, cfg.Logger, running.Summary)()
 	go replaceOnHangup(ctx, hangups, running, service, cfg.Logger)
-	return running.Run(ctx, secondInterrupt())
+	return running.Run(ctx, daemon.SecondInterrupt())
 }
 
 // replacedVariable says that this agent has replaced an earlier one in its process. That one
@@ -127,26 +129,26 @@ func catchHangups() chan os.Signal {
 		_ = os.Unsetenv(replacedVariable) // programs inherit the rest
 		signal.Notify(hangups, syscall.SIGHUP)
 	} else {
-		notify(hangups, syscall.SIGHUP)
+		daemon.Notify(hangups, syscall.SIGHUP)
 	}
 	return hangups
 }
 
 // replaceOnHangup replaces this process by the binary on disk at SIGHUP. The new agent takes over
 // the ranks of this one. After ctx has ended, the agent is leaving and stays as it is.
-func replaceOnHangup(ctx context.Context, hangups chan os.Signal, running *agent.Agent, service *systemd, log hclog.Logger) {
+func replaceOnHangup(ctx context.Context, hangups chan os.Signal, running *agent.Agent, service *daemon.Systemd, log hclog.Logger) {
 	binary, err := os.Executable() // now, since the path of a file that was replaced is gone
 	if err != nil {
 		log.Error("SIGHUP will have no effect", "error", err)
 	}
 	for range hangups {
-		if comesWithStop(ctx) {
+		if daemon.ComesWithStop(ctx) {
 			return
 		}
 		log.Info("replacing this agent by the binary on disk", "path", binary)
 		signal.Ignore(syscall.SIGHUP)
 		running.Release()
-		err := syscall.Exec(binary, os.Args, slices.Concat(os.Environ(), service.variables, []string{replacedVariable + "=yes"}))
+		err := syscall.Exec(binary, os.Args, slices.Concat(os.Environ(), service.Variables, []string{replacedVariable + "=yes"}))
 		signal.Notify(hangups, syscall.SIGHUP)
 		log.Error("replacing this agent failed; it goes on", "error", err)
 	}
@@ -158,16 +160,16 @@ func (f *hostFlags) config(servers []string, log io.Writer) (cfg agent.Config, e
 	}
 	for i, w := range f.worlds {
 		if slices.Contains(f.worlds[:i], w) {
-			return cfg, usagef("--world %s is given twice", w)
+			return cfg, parse.Usagef("--world %s is given twice", w)
 		}
 	}
 	switch {
 	case f.stay && len(f.worlds) == 0:
-		return cfg, usagef("--stay is for a host with --world; without it a host always stays")
+		return cfg, parse.Usagef("--stay is for a host with --world; without it a host always stays")
 	case f.keep < 0:
-		return cfg, usagef("--keep %v: give 0 or more", f.keep)
+		return cfg, parse.Usagef("--keep %v: give 0 or more", f.keep)
 	}
-	labels, err := parseLabels("--label", f.labels)
+	labels, err := parse.Labels("--label", f.labels)
 	if err != nil {
 		return cfg, err
 	}
@@ -186,10 +188,10 @@ func (f *hostFlags) config(servers []string, log io.Writer) (cfg agent.Config, e
 	cfg.Output, cfg.LogBytes, cfg.Keep = agent.Logs{Dir: f.logDir}, f.logBytes, f.keep
 	cfg.Offer, cfg.Check, cfg.TakeOver, cfg.Stay = f.offer(), f.check, f.takeOver, f.stay
 	if cfg.Offer.Slots > maxSlots {
-		return cfg, usagef("--slots %d: give at most %d", cfg.Offer.Slots, maxSlots)
+		return cfg, parse.Usagef("--slots %d: give at most %d", cfg.Offer.Slots, maxSlots)
 	}
 	if checked, err := agent.CheckDevices(cfg.Offer.Devices); err != nil {
-		return cfg, usagef("cannot offer the devices %s: %v; name others with --devices", strings.Join(cfg.Offer.Devices, ","), err)
+		return cfg, parse.Usagef("cannot offer the devices %s: %v; name others with --devices", strings.Join(cfg.Offer.Devices, ","), err)
 	} else if !checked && f.check == "" {
 		cfg.Logger.Warn("cannot verify that this machine has the devices; give a command that does with --check", "devices", strings.Join(cfg.Offer.Devices, ","))
 	}
@@ -237,9 +239,9 @@ func (f *hostFlags) parseOrphan() (time.Duration, error) {
 		return -1, nil
 	case "stop":
 		if f.orphanTimeout <= 0 {
-			return 0, usagef("--orphan-timeout %v: give a duration above 0", f.orphanTimeout)
+			return 0, parse.Usagef("--orphan-timeout %v: give a duration above 0", f.orphanTimeout)
 		}
 		return f.orphanTimeout, nil
 	}
-	return 0, usagef("--orphan %q: give cluster, continue or stop", f.orphan)
+	return 0, parse.Usagef("--orphan %q: give cluster, continue or stop", f.orphan)
 }

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"muster/cmd/internal/agent"
+	"muster/cmd/internal/parse"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 	"muster/transport/tlsconf"
@@ -138,12 +139,12 @@ func lookUpUser(name string) (*agent.User, error) {
 	for _, text := range numbers {
 		n, err := strconv.ParseUint(text, 10, 32)
 		if err != nil {
-			return nil, usagef("--user %s: give a name of /etc/passwd, or numbers as UID:GID,GID…", name)
+			return nil, parse.Usagef("--user %s: give a name of /etc/passwd, or numbers as UID:GID,GID…", name)
 		}
 		ids = append(ids, uint32(n))
 	}
 	if os.Getuid() != 0 || ids[0] == 0 {
-		return nil, usagef("--user %s: the agent must run as root, and the programs as another user", name)
+		return nil, parse.Usagef("--user %s: the agent must run as root, and the programs as another user", name)
 	}
 	found.Credential = syscall.Credential{Uid: ids[0], Gid: ids[1], Groups: ids[2:]}
 	return found, nil

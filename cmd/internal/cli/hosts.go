@@ -4,14 +4,14 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
 	"muster/fsm"
-	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -37,81 +37,13 @@ func newHosts(c *cli) *cobra.Command {
 				if len(unknown) > 0 {
 					return fmt.Errorf("there is no host %s; 'muster hosts' lists all", strings.Join(unknown, ", "))
 				}
-				return c.printer(cmd).message(answer, func(t *textBuffer) { hostTable(t, answer) })
+				return c.printer(cmd).Message(answer, func(t *render.Buffer) { render.HostTable(t, answer) })
 			})
 		},
 	}
 	cmd.Flags().StringVar(&contains, "contains", "", "text that the names of the hosts must contain")
 	cmd.Flags().BoolVar(&stale, "stale", false, staleUsage)
 	return cmd
-}
-
-func hostTable(t *textBuffer, answer *musterv1.HostsResponse) {
-	if age := stalenessText(answer.GetStaleness()); age != "" {
-		t.line("(%s)", age)
-	}
-	var rows [][]string
-	for _, h := range answer.GetHosts() {
-		devices := ""
-		if n := len(h.GetSpec().GetDevices()); n > 0 {
-			devices = fmt.Sprintf("%d/%d", len(h.GetUsedDevices()), n)
-		}
-		state := hostState(h)
-		if h.GetTeam() != "" {
-			state += " (team " + h.GetTeam() + ")"
-		}
-		rows = append(rows, []string{
-			h.GetName(), state, fmt.Sprintf("%d/%d", h.GetUsedSlots(), h.GetSpec().GetSlots()), devices, labelsText(h.GetLabels()),
-			hostWorlds(h), strconv.Itoa(len(h.GetFailures())), agoText(answer.GetNowUnixMs(), h.GetReportUnixMs(), h.GetReportAgeNs()), hostReason(h),
-		})
-	}
-	t.table("HOST STATE SLOTS DEVICES LABELS WORLDS FAILURES REPORT REASON", rows)
-}
-
-// hostState returns, for example: alive, lost or cordoned.
-func hostState(h *musterv1.HostView) string {
-	var states []string
-	switch h.GetHealth() {
-	case musterv1.Health_HEALTH_ALIVE:
-	case musterv1.Health_HEALTH_STOPPED:
-		states = append(states, "left")
-	default:
-		states = append(states, "lost")
-	}
-	if state := h.GetScheduling().GetState(); state == musterv1.Scheduling_STATE_DRAINING && len(h.GetPlaces()) == 0 {
-		states = append(states, "drained")
-	} else if state != musterv1.Scheduling_STATE_UNSPECIFIED {
-		states = append(states, fsm.SchedulingName(state))
-	}
-	if len(states) == 0 {
-		return "alive"
-	}
-	return strings.Join(states, ", ")
-}
-
-func hostReason(h *musterv1.HostView) string {
-	if h.GetHealth() == musterv1.Health_HEALTH_EXPIRED {
-		return h.GetCause()
-	}
-	reason := h.GetScheduling().GetReason()
-	if caller := h.GetScheduling().GetCaller(); caller != "" {
-		reason = strings.TrimSpace(reason + " (by " + caller + ")")
-	}
-	return reason
-}
-
-// hostWorlds lists what a host runs, or is reserved for.
-func hostWorlds(h *musterv1.HostView) string {
-	var worlds []string
-	for _, p := range h.GetPlaces() {
-		worlds = append(worlds, p.GetWorld()+"["+id.FormatRun(p.GetFirstRank(), p.GetFirstRank()+p.GetRanks())+"]")
-	}
-	if len(worlds) == 0 {
-		for _, w := range h.GetSpec().GetWorlds() {
-			worlds = append(worlds, "only "+w.GetWorld())
-		}
-	}
-	return strings.Join(worlds, ",")
 }
 
 // newSchedule returns the command cordon, uncordon or drain.
@@ -146,7 +78,7 @@ func newSchedule(c *cli, verb string) *cobra.Command {
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if grace < 0 {
-			return usagef("--grace %v: give a duration above 0", grace)
+			return parse.Usagef("--grace %v: give a duration above 0", grace)
 		}
 		req.Host, req.ProcTimeoutNs = args[0], int64(grace)
 		return c.wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
@@ -161,12 +93,12 @@ func newSchedule(c *cli, verb string) *cobra.Command {
 				}
 				state, verb = "drained", "Stopped"
 			}
-			return c.printer(cmd).message(answer, func(t *textBuffer) {
+			return c.printer(cmd).Message(answer, func(t *render.Buffer) {
 				text := fmt.Sprintf("Host %s is %s.", args[0], state)
 				if len(answer.GetWorlds()) > 0 {
 					text += fmt.Sprintf(" %s: %s.", verb, strings.Join(answer.GetWorlds(), ", "))
 				}
-				t.line("%s", text)
+				t.Line("%s", text)
 			})
 		})
 	}
@@ -186,7 +118,7 @@ func waitDrained(ctx context.Context, cluster *client.Cluster, host string) erro
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("host %s still runs %s: %w", host, hostWorlds(answer.Hosts[0]), context.Cause(ctx))
+			return fmt.Errorf("host %s still runs %s: %w", host, render.HostWorlds(answer.Hosts[0]), context.Cause(ctx))
 		case <-time.After(100 * time.Millisecond):
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"io"
 
 	"github.com/hashicorp/go-hclog"
+
+	"muster/cmd/internal/parse"
 )
 
 const logLevelUsage = "log level: trace, debug, info, warn or error"
@@ -31,7 +33,7 @@ var noise = []string{
 func newLogger(name, level string, out io.Writer) (hclog.Logger, error) {
 	l := hclog.LevelFromString(level)
 	if l == hclog.NoLevel {
-		return nil, usagef("--log-level %q: give trace, debug, info, warn or error", level)
+		return nil, parse.Usagef("--log-level %q: give trace, debug, info, warn or error", level)
 	}
 	options := &hclog.LoggerOptions{Name: name, Level: l, Output: out}
 	if l >= hclog.Info {

@@ -14,6 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -40,7 +42,7 @@ of the servers in ~/.config/muster/logins. The last login is the default of late
 			if err != nil {
 				return err
 			}
-			return c.printer(cmd).message(answer, func(t *textBuffer) { t.line("You are %s, %s.", answer.GetName(), fsm.GrantText(answer.GetGrant())) })
+			return c.printer(cmd).Message(answer, func(t *render.Buffer) { t.Line("You are %s, %s.", answer.GetName(), fsm.GrantText(answer.GetGrant())) })
 		},
 	}
 }
@@ -49,13 +51,13 @@ of the servers in ~/.config/muster/logins. The last login is the default of late
 func readInvitation(arg string, in io.Reader) (client.Login, error) {
 	invitation, err := client.ParseLogin(arg)
 	if invitation.Token.Kind == tlsconf.KindGroupInvitation {
-		return invitation, usagef("other users can read the arguments of a process: give an invitation for many uses as a file, or with - on the standard input")
+		return invitation, parse.Usagef("other users can read the arguments of a process: give an invitation for many uses as a file, or with - on the standard input")
 	}
 	if err != nil {
 		if arg != "-" {
 			file, err := os.Open(arg)
 			if err != nil {
-				return invitation, usagef("%.12q is neither a whole invitation nor a file that you can read", arg)
+				return invitation, parse.Usagef("%.12q is neither a whole invitation nor a file that you can read", arg)
 			}
 			defer file.Close()
 			in = file
@@ -124,7 +126,7 @@ func newLogout(c *cli) *cobra.Command {
 					if err := client.WriteLogins(client.LoginsPath(), slices.Delete(logins, i, i+1)...); err != nil {
 						return err
 					}
-					return c.printer(cmd).value(l.Servers, func(t *textBuffer) { t.line("Logged out of %s.", strings.Join(l.Servers, ",")) })
+					return c.printer(cmd).Value(l.Servers, func(t *render.Buffer) { t.Line("Logged out of %s.", strings.Join(l.Servers, ",")) })
 				}
 			}
 			return cmp.Or(err, errors.New("you are not logged in"))
@@ -136,8 +138,8 @@ func newWhoAmI(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use: "whoami", Short: "Show your identity and role", Example: "  muster whoami", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return request(c, cmd, (*client.Cluster).WhoAmI, &musterv1.WhoAmIRequest{}, func(t *textBuffer, a *musterv1.WhoAmIResponse) {
-				t.line("You are %s, %s.", oneLine(cmp.Or(a.GetName(), "anonymous")), fsm.GrantText(a.GetGrant()))
+			return request(c, cmd, (*client.Cluster).WhoAmI, &musterv1.WhoAmIRequest{}, func(t *render.Buffer, a *musterv1.WhoAmIResponse) {
+				t.Line("You are %s, %s.", render.OneLine(cmp.Or(a.GetName(), "anonymous")), fsm.GrantText(a.GetGrant()))
 			})
 		},
 	}

@@ -13,6 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/agent"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	"muster/cmd/internal/terminal"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -45,21 +48,21 @@ With --state-dir or --log-dir, read the files of this machine instead. That need
   muster logs train/1 --state-dir /var/lib/muster/host`,
 		Args: exactArgs("a world or WORLD/RANK"),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if q.World, q.Rank, err = parseWorldOrProc(args[0]); err != nil {
+			if q.World, q.Rank, err = parse.WorldOrProc(args[0]); err != nil {
 				return err
 			}
 			if f.at != "" {
 				at, err := time.Parse(time.RFC3339, f.at)
 				if err != nil {
-					return usagef("--at %q is no time: write it as 2026-03-01T04:12:30Z", f.at)
+					return parse.Usagef("--at %q is no time: write it as 2026-03-01T04:12:30Z", f.at)
 				}
 				q.AtUnixMs = at.UnixMilli()
 			}
 			switch local := f.stateDir != "" || f.logDir != ""; {
 			case local && (q.Attempt != 0 || q.AroundFailure || f.at != ""):
-				return usagef("--attempt, --at and --around-failure need the cluster: omit --state-dir and --log-dir")
+				return parse.Usagef("--attempt, --at and --around-failure need the cluster: omit --state-dir and --log-dir")
 			case q.AroundFailure && (f.follow || f.last >= 0):
-				return usagef("--around-failure selects the lines itself: omit --follow and --lines")
+				return parse.Usagef("--around-failure selects the lines itself: omit --follow and --lines")
 			case local:
 				return f.printLocal(cmd.Context(), cmd.OutOrStdout())
 			case f.last >= 0:
@@ -83,10 +86,10 @@ With --state-dir or --log-dir, read the files of this machine instead. That need
 // printRemote prints page after page. --timeout applies to each, but a reader that follows waits
 // for a cluster that has answered before.
 func (f *logsFlags) printRemote(c *cli, cmd *cobra.Command, cluster *client.Cluster) error {
-	cmd.SetOut(guarded(cmd.OutOrStdout(), cmd.OutOrStdout()))
+	cmd.SetOut(terminal.Guarded(cmd.OutOrStdout(), cmd.OutOrStdout()))
 	q, text := f.request, &logsText{request: f.request}
 	noted := map[string]bool{}
-	defer func() { _ = c.printer(cmd).text(text.endLine) }()
+	defer func() { _ = c.printer(cmd).Text(text.endLine) }()
 	for {
 		ctx, cancel := context.WithTimeout(cmd.Context(), c.timeout)
 		if f.follow && q.Cursor != nil {
@@ -103,11 +106,11 @@ func (f *logsFlags) printRemote(c *cli, cmd *cobra.Command, cluster *client.Clus
 		for _, note := range page.GetNotes() {
 			if !noted[note] {
 				noted[note] = true
-				fmt.Fprintln(cmd.ErrOrStderr(), "muster:", oneLine(note))
+				fmt.Fprintln(cmd.ErrOrStderr(), "muster:", render.OneLine(note))
 			}
 		}
 		if !f.follow || len(page.GetChunks()) > 0 {
-			if err := c.printer(cmd).message(page, func(t *textBuffer) { text.write(t, page) }); err != nil {
+			if err := c.printer(cmd).Message(page, func(t *render.Buffer) { text.write(t, page) }); err != nil {
 				return err
 			}
 		}
@@ -131,11 +134,11 @@ type logsText struct {
 	open    string // the tag of a line that has no end yet
 }
 
-func (l *logsText) write(t *textBuffer, page *musterv1.LogsResponse) {
+func (l *logsText) write(t *render.Buffer, page *musterv1.LogsResponse) {
 	for _, chunk := range page.GetChunks() {
-		tag := rankTag(chunk.GetRank())
+		tag := terminal.RankTag(chunk.GetRank())
 		if l.request.AroundFailure {
-			tag = utcText(chunk.GetUnixMs(), "15:04:05.000 ") + tag
+			tag = render.UTCText(chunk.GetUnixMs(), "15:04:05.000 ") + tag
 		} else if l.request.Rank != nil {
 			t.Write(chunk.GetData())
 			continue
@@ -154,7 +157,7 @@ func (l *logsText) write(t *textBuffer, page *musterv1.LogsResponse) {
 	}
 }
 
-func (l *logsText) endLine(t *textBuffer) {
+func (l *logsText) endLine(t *render.Buffer) {
 	if l.open != "" {
 		t.WriteByte('\n')
 		l.open = ""
@@ -172,7 +175,7 @@ func (f *logsFlags) printLocal(ctx context.Context, out io.Writer) error {
 		ctx = l.UntilClosed(ctx, world, directory)
 	}
 	if rank := f.request.Rank; rank != nil {
-		if err := agent.Copy(ctx, guarded(out, out), l.Path(world, directory, *rank), int(f.last), f.follow); err != nil {
+		if err := agent.Copy(ctx, terminal.Guarded(out, out), l.Path(world, directory, *rank), int(f.last), f.follow); err != nil {
 			return fmt.Errorf("%w; omit --state-dir and --log-dir if another machine ran the rank", err)
 		}
 		return nil
@@ -181,13 +184,13 @@ func (f *logsFlags) printLocal(ctx context.Context, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	c := newConsole(out, out, uint32(len(ranks)), rankTag)
+	c := terminal.NewConsole(out, out, uint32(len(ranks)), terminal.RankTag)
 	err = copyRanks(ranks, f.follow, func(rank uint32) error {
-		s := c.out.stream(rank)
-		defer s.close()
-		return agent.Copy(ctx, guarded(s, out), l.Path(world, directory, rank), int(f.last), f.follow)
+		s := c.Stdout(rank)
+		defer s.Close()
+		return agent.Copy(ctx, terminal.Guarded(s, out), l.Path(world, directory, rank), int(f.last), f.follow)
 	})
-	return errors.Join(err, c.failure())
+	return errors.Join(err, c.Failure())
 }
 
 // copyRanks calls show for each rank, one after the other or, to follow them, concurrently.

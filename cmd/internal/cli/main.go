@@ -10,6 +10,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"muster/cmd/internal/daemon"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/terminal"
 	"muster/transport/client"
 )
 
@@ -22,16 +25,19 @@ const (
 	exitTimeout  = 4
 	// exitDiskHangs: the disk of a server did not respond for storage.HangLimit.
 	exitDiskHangs = 5
+	// exitHostFault means that a machine was at fault and not the program, so scripts can run the job
+	// again.
+	exitHostFault = 93
 )
 
 // Main executes the command line of this process and returns the exit code. build is the version
 // that the binary reports.
 func Main(build string) int {
 	version = build
-	if code, first := asFirstProcess(); first {
+	if code, first := daemon.AsFirstProcess(); first {
 		return code
 	}
-	ctx, stop := untilSignal()
+	ctx, stop := daemon.UntilSignal()
 	defer stop()
 	return run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr)
 }
@@ -49,10 +55,10 @@ func run(ctx context.Context, args []string, in io.Reader, out, errs io.Writer) 
 		return exitDone
 	}
 	if !c.parsed {
-		err = &usageError{err}
+		err = &parse.UsageError{Err: err}
 	}
-	if s := signalOf(ctx); s != 0 && errors.Is(err, context.Canceled) {
-		err = &codedError{signalExit + int(s), errors.New("interrupted by " + unix.SignalName(s))}
+	if s := daemon.SignalOf(ctx); s != 0 && errors.Is(err, context.Canceled) {
+		err = &codedError{daemon.SignalExit + int(s), errors.New("interrupted by " + unix.SignalName(s))}
 	}
 	printError(ctx, errs, err)
 	code := exitCode(err)
@@ -81,19 +87,9 @@ func printError(ctx context.Context, errs io.Writer, err error) {
 	case <-ctx.Done():
 		select {
 		case <-printed:
-		case <-time.After(outputPatience):
+		case <-time.After(terminal.Patience):
 		}
 	}
-}
-
-// usageError is an invalid command line.
-type usageError struct{ err error }
-
-func (e *usageError) Error() string { return e.err.Error() }
-func (e *usageError) Unwrap() error { return e.err }
-
-func usagef(format string, args ...any) error {
-	return &usageError{fmt.Errorf(format, args...)}
 }
 
 // codedError sets the exit code, for example to that of a rank.
@@ -106,7 +102,7 @@ func (e *codedError) Error() string { return e.err.Error() }
 func (e *codedError) Unwrap() error { return e.err }
 
 func exitCode(err error) int {
-	var usage *usageError
+	var usage *parse.UsageError
 	var coded *codedError
 	switch {
 	case err == nil:

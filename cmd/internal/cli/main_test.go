@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 
+	"muster/cmd/internal/parse"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
@@ -236,7 +237,7 @@ func TestExitCode(t *testing.T) {
 	require.Equal(t, exitDone, exitCode(nil))
 	require.Equal(t, exitFailed, exitCode(errors.New("odd")))
 	require.Equal(t, exitFailed, exitCode(context.Canceled))
-	require.Equal(t, exitUsage, exitCode(fmt.Errorf("world: %w", usagef("bad id"))))
+	require.Equal(t, exitUsage, exitCode(fmt.Errorf("world: %w", parse.Usagef("bad id"))))
 	require.Equal(t, exitTimeout, exitCode(fmt.Errorf("stop: %w", context.DeadlineExceeded)))
 	require.Equal(t, exitNoAnswer, exitCode(errors.Join(context.DeadlineExceeded, client.ErrNoAnswer)))
 }

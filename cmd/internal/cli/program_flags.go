@@ -3,12 +3,12 @@ package cli
 import (
 	"os"
 	"path"
-	"regexp"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"muster/cmd/internal/parse"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -34,32 +34,32 @@ func (f *programFlags) exec(cmd *cobra.Command, command []string) (*musterv1.Exe
 	if cmd.ArgsLenAtDash() < 0 {
 		for _, flag := range []string{"env", "secret-env", "cwd", "ready", "devices", "master-port"} {
 			if cmd.Flags().Changed(flag) {
-				return nil, usagef("--%s needs a program: give it after --, with its arguments", flag)
+				return nil, parse.Usagef("--%s needs a program: give it after --, with its arguments", flag)
 			}
 		}
 		return nil, nil
 	}
 	switch {
 	case len(command) == 0 || command[0] == "":
-		return nil, usagef("give a program after --, with its arguments")
+		return nil, parse.Usagef("give a program after --, with its arguments")
 	case f.ready != "start" && f.ready != "join":
-		return nil, usagef("--ready %q: give start or join", f.ready)
+		return nil, parse.Usagef("--ready %q: give start or join", f.ready)
 	case f.cwd != "" && !path.IsAbs(f.cwd):
-		return nil, usagef("--cwd %q: give an absolute path, since it applies to every host", f.cwd)
+		return nil, parse.Usagef("--cwd %q: give an absolute path, since it applies to every host", f.cwd)
 	}
-	variables, err := parseVariables(f.env)
+	variables, err := parse.Variables(f.env)
 	if err != nil {
 		return nil, err
 	}
 	var secrets []*musterv1.SecretVariable
 	for _, name := range f.secrets {
 		if name == "MUSTER_TOKEN" {
-			return nil, usagef("--secret-env %s: that variable has the pass of the rank; use another name", name)
+			return nil, parse.Usagef("--secret-env %s: that variable has the pass of the rank; use another name", name)
 		}
 		value, ok := os.LookupEnv(name)
 		if !ok {
 			name, _, _ = strings.Cut(name, "=")
-			return nil, usagef("--secret-env %s: export the variable, and give only its name", name)
+			return nil, parse.Usagef("--secret-env %s: export the variable, and give only its name", name)
 		}
 		secrets = append(secrets, &musterv1.SecretVariable{Name: name, Value: append([]byte{}, value...)})
 	}
@@ -67,22 +67,4 @@ func (f *programFlags) exec(cmd *cobra.Command, command []string) (*musterv1.Exe
 		Program: command[0], Args: command[1:], Variables: variables, Secrets: secrets, WorkingDirectory: f.cwd,
 		ReadyJoin: f.ready == "join", DevicesPerProc: f.devices, MasterPort: uint32(f.masterPort),
 	}, nil
-}
-
-var variableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
-
-// parseVariables parses NAME=value pairs and sorts them by name.
-func parseVariables(pairs []string) ([]*musterv1.Label, error) {
-	var variables []*musterv1.Label
-	for _, pair := range pairs {
-		name, value, ok := strings.Cut(pair, "=")
-		if !ok {
-			return nil, usagef("--env %q: give NAME=value", pair)
-		}
-		if !variableName.MatchString(name) {
-			return nil, usagef("--env: name %q: use a letter or _, then letters, digits and _", name)
-		}
-		variables = append(variables, &musterv1.Label{Key: name, Value: value})
-	}
-	return sortLabels("--env", variables)
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -87,7 +88,7 @@ func TestRun_Program(t *testing.T) {
 	require.Equal(t, []uint32{4}, spec.GetShape().GetDims())
 	require.Equal(t, "python3", spec.GetExec().GetProgram())
 	require.Equal(t, []string{"train.py", "--procs", "7", "--", "x"}, spec.GetExec().GetArgs())
-	require.Equal(t, "A=,B=x=1", labelsText(spec.GetExec().GetVariables()))
+	require.Equal(t, "A=,B=x=1", render.LabelsText(spec.GetExec().GetVariables()))
 	require.Equal(t, "/srv", spec.GetExec().GetWorkingDirectory())
 	require.True(t, spec.GetExec().GetReadyJoin())
 	require.Equal(t, uint32(2), spec.GetExec().GetDevicesPerProc())
@@ -182,6 +183,6 @@ func TestHealthText(t *testing.T) {
 		"Failed (SIGKILL)": {Health: musterv1.Health_HEALTH_FAILED, Assignment: assigned(musterv1.Assignment_STATE_ENDED, &musterv1.Exit{Signal: 9})},
 		"Expired (1)":      {Health: musterv1.Health_HEALTH_EXPIRED, Assignment: assigned(musterv1.Assignment_STATE_ENDED, &musterv1.Exit{Code: 1})},
 	} {
-		require.Equal(t, want, healthText(proc))
+		require.Equal(t, want, render.HealthText(proc))
 	}
 }

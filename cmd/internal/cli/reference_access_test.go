@@ -1,8 +1,6 @@
 package cli
 
-import (
-	"github.com/stretchr/testify/require"
-)
+import "github.com/stretchr/testify/require"
 
 // access records how a colleague and a host come and go.
 func (s *session) access() {

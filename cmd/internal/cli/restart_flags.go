@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -11,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/parse"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -43,7 +43,7 @@ func (f *restartFlags) apply(spec *musterv1.WorldSpec) error {
 	if spec.GetExec() == nil {
 		for _, flag := range []string{"restart", "max-restarts", "backoff", "give-up-on", "replace-after", "finish-within", "hang-after", "on-hang", "stop-signal"} {
 			if f.set(flag) {
-				return usagef("--%s needs a program: give it after --, with its arguments", flag)
+				return parse.Usagef("--%s needs a program: give it after --, with its arguments", flag)
 			}
 		}
 		return nil
@@ -57,13 +57,13 @@ func (f *restartFlags) apply(spec *musterv1.WorldSpec) error {
 	}
 	if f.set("replace-after") {
 		if f.replaceAfter < 0 {
-			return usagef("--replace-after %v: give a duration, such as 30s", f.replaceAfter)
+			return parse.Usagef("--replace-after %v: give a duration, such as 30s", f.replaceAfter)
 		}
 		spec.ReplaceAfterNs = proto.Int64(int64(f.replaceAfter))
 	}
 	if f.set("finish-within") {
 		if f.finishWithin <= 0 {
-			return usagef("--finish-within %v: give a duration above 0, such as 60s", f.finishWithin)
+			return parse.Usagef("--finish-within %v: give a duration above 0, such as 60s", f.finishWithin)
 		}
 		spec.FinishWithinNs = int64(f.finishWithin)
 	}
@@ -71,7 +71,7 @@ func (f *restartFlags) apply(spec *musterv1.WorldSpec) error {
 		name := strings.ToUpper(f.stopSignal)
 		signal := unix.SignalNum("SIG" + strings.TrimPrefix(name, "SIG"))
 		if signal == 0 || signal == unix.SIGKILL || signal == unix.SIGSTOP {
-			return usagef("--stop-signal %q: give the name of a signal that a program can handle, such as TERM or USR1", f.stopSignal)
+			return parse.Usagef("--stop-signal %q: give the name of a signal that a program can handle, such as TERM or USR1", f.stopSignal)
 		}
 		spec.Exec.StopSignal = uint32(signal)
 	}
@@ -85,7 +85,7 @@ func (f *restartFlags) policy() (*musterv1.RestartPolicy, error) {
 	case "never":
 		for _, flag := range []string{"max-restarts", "backoff", "give-up-on"} {
 			if f.set(flag) {
-				return nil, usagef("--%s needs --restart all or --restart rank", flag)
+				return nil, parse.Usagef("--%s needs --restart all or --restart rank", flag)
 			}
 		}
 		return nil, nil
@@ -94,7 +94,7 @@ func (f *restartFlags) policy() (*musterv1.RestartPolicy, error) {
 	case "all":
 		p.Ranks = musterv1.RestartPolicy_RANKS_ALL
 	default:
-		return nil, usagef("--restart %q: give never, rank or all", f.restart)
+		return nil, parse.Usagef("--restart %q: give never, rank or all", f.restart)
 	}
 	first, longest, ranges := strings.Cut(f.backoff, "-")
 	if !ranges {
@@ -103,7 +103,7 @@ func (f *restartFlags) policy() (*musterv1.RestartPolicy, error) {
 	pause, err1 := time.ParseDuration(first)
 	limit, err2 := time.ParseDuration(longest)
 	if err1 != nil || err2 != nil || pause < 0 || pause > limit {
-		return nil, usagef("--backoff %q: give the first and the longest pause, such as 1s-5m, or 0s for none", f.backoff)
+		return nil, parse.Usagef("--backoff %q: give the first and the longest pause, such as 1s-5m, or 0s for none", f.backoff)
 	}
 	p.PauseNs, p.MaxPauseNs = int64(pause), int64(limit)
 	for text := range strings.SplitSeq(f.giveUpOn, ",") {
@@ -112,7 +112,7 @@ func (f *restartFlags) policy() (*musterv1.RestartPolicy, error) {
 		}
 		code, err := strconv.ParseUint(strings.TrimSpace(text), 10, 8)
 		if err != nil || code == 0 {
-			return nil, usagef("--give-up-on %q: give exit codes from 1 to 255, separated by commas", f.giveUpOn)
+			return nil, parse.Usagef("--give-up-on %q: give exit codes from 1 to 255, separated by commas", f.giveUpOn)
 		}
 		p.GiveUpOn = append(p.GiveUpOn, uint32(code))
 	}
@@ -125,13 +125,13 @@ func (f *restartFlags) hang(restart *musterv1.RestartPolicy) (*musterv1.HangPoli
 	h := &musterv1.HangPolicy{Restart: f.onHang == "restart"}
 	switch {
 	case f.onHang != "report" && f.onHang != "restart":
-		return nil, usagef("--on-hang %q: give report or restart", f.onHang)
+		return nil, parse.Usagef("--on-hang %q: give report or restart", f.onHang)
 	case f.hangAfter == "" && f.set("on-hang"):
-		return nil, usagef("--on-hang needs --hang-after")
+		return nil, parse.Usagef("--on-hang needs --hang-after")
 	case f.hangAfter == "":
 		return nil, nil
 	case h.Restart && restart == nil:
-		return nil, usagef("--on-hang restart needs --restart all or --restart rank")
+		return nil, parse.Usagef("--on-hang restart needs --restart all or --restart rank")
 	}
 	for part := range strings.SplitSeq(f.hangAfter, ",") {
 		phase, text, named := strings.Cut(part, "=")
@@ -143,7 +143,7 @@ func (f *restartFlags) hang(restart *musterv1.RestartPolicy) (*musterv1.HangPoli
 		case phase == "" && text == "auto":
 			h.AfterNs = -1
 		case err != nil || after <= 0 || named && phase == "":
-			return nil, usagef("--hang-after %q: give a duration or auto, and for phases NAME=duration, such as 5m,start=20m", f.hangAfter)
+			return nil, parse.Usagef("--hang-after %q: give a duration or auto, and for phases NAME=duration, such as 5m,start=20m", f.hangAfter)
 		case named:
 			h.Phases = append(h.Phases, &musterv1.PhaseLimit{Phase: phase, AfterNs: int64(after)})
 		default:
@@ -151,21 +151,4 @@ func (f *restartFlags) hang(restart *musterv1.RestartPolicy) (*musterv1.HangPoli
 		}
 	}
 	return h, nil
-}
-
-// restartText describes a restart policy, such as: all ranks, 1 of 3 used, pauses of 1s to 5m0s.
-func restartText(world *musterv1.WorldView) string {
-	p := world.GetSpec().GetRestart()
-	if p == nil {
-		return "never"
-	}
-	ranks := "all ranks"
-	if p.GetRanks() == musterv1.RestartPolicy_RANKS_FAILED {
-		ranks = "failed ranks"
-	}
-	text := fmt.Sprintf("%s, %d of %d used, pauses of %v to %v", ranks, world.GetRestarts(), p.GetMaxRestarts(), time.Duration(p.GetPauseNs()), time.Duration(p.GetMaxPauseNs()))
-	if len(p.GetGiveUpOn()) > 0 {
-		text += ", not after exit codes " + strings.Trim(fmt.Sprint(p.GetGiveUpOn()), "[]")
-	}
-	return text
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
 	"muster/transport/client"
 )
 
@@ -43,16 +45,16 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
 			if c.servers == "" && cmd.Flags().Changed("servers") {
-				return usagef("--servers is empty: give at least one host:port")
+				return parse.Usagef("--servers is empty: give at least one host:port")
 			}
 			if (c.access.CertFile == "") != (c.access.KeyFile == "") {
-				return usagef("give --cert and --key together")
+				return parse.Usagef("give --cert and --key together")
 			}
 			if !slices.Contains([]string{"table", "json"}, c.output) {
-				return usagef("--output %q: give table or json", c.output)
+				return parse.Usagef("--output %q: give table or json", c.output)
 			}
 			if c.timeout <= 0 {
-				return usagef("--timeout %v: give a duration above 0, such as 10s", c.timeout)
+				return parse.Usagef("--timeout %v: give a duration above 0, such as 10s", c.timeout)
 			}
 			c.access.RememberServers = !cmd.Flags().Changed("servers") // the flag may pick out one node
 			c.parsed = true
@@ -96,12 +98,12 @@ func (c *cli) serverList() ([]string, error) {
 			continue
 		}
 		if _, _, err := net.SplitHostPort(address); err != nil {
-			return nil, usagef("--servers %q: give host:port: %w", address, err)
+			return nil, parse.Usagef("--servers %q: give host:port: %w", address, err)
 		}
 		servers = append(servers, address)
 	}
 	if len(servers) == 0 && c.servers != "" {
-		return nil, usagef("--servers is empty: give at least one host:port")
+		return nil, parse.Usagef("--servers is empty: give at least one host:port")
 	}
 	return servers, nil
 }
@@ -109,14 +111,14 @@ func (c *cli) serverList() ([]string, error) {
 // request makes one call to the cluster and prints the answer, as JSON or as the text that write
 // produces.
 func request[Q any, A proto.Message](
-	c *cli, cmd *cobra.Command, call func(*client.Cluster, context.Context, Q) (A, error), req Q, write func(*textBuffer, A),
+	c *cli, cmd *cobra.Command, call func(*client.Cluster, context.Context, Q) (A, error), req Q, write func(*render.Buffer, A),
 ) error {
 	return c.cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
 		answer, err := call(cluster, ctx, req)
 		if err != nil {
 			return err
 		}
-		return c.printer(cmd).message(answer, func(t *textBuffer) { write(t, answer) })
+		return c.printer(cmd).Message(answer, func(t *render.Buffer) { write(t, answer) })
 	})
 }
 
@@ -165,6 +167,6 @@ func (c *cli) connect(do func(*client.Cluster) error) error {
 }
 
 // printer prints to the output of cmd in the format of --output.
-func (c *cli) printer(cmd *cobra.Command) printer {
-	return printer{out: cmd.OutOrStdout(), json: c.output == "json"}
+func (c *cli) printer(cmd *cobra.Command) render.Printer {
+	return render.Printer{Out: cmd.OutOrStdout(), JSON: c.output == "json"}
 }

@@ -1,25 +1,22 @@
 package cli
 
 import (
-	"context"
-	"crypto/rand"
-	"encoding/hex"
+	"cmp"
+	"errors"
 	"fmt"
-	"io"
 	"os"
-	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/protobuf/proto"
 
 	"muster/cmd/internal/agent"
-	"muster/cmd/internal/node"
+	"muster/cmd/internal/daemon"
+	"muster/cmd/internal/launch"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/slurm"
+	"muster/cmd/internal/terminal"
 	musterv1 "muster/proto/muster/v1"
-	"muster/transport/client"
-	"muster/transport/tlsconf"
 )
 
 type runFlags struct {
@@ -30,19 +27,19 @@ type runFlags struct {
 	perNode    uint32
 	nodes      uint32
 	heads      string
-	slurm      slurmJob
+	slurm      slurm.Job
 	world      string
 	replace    bool
 	onFailure  string
 	notify     string
-	start      worldTimeout
-	eviction   worldTimeout
+	start      parse.Timeout
+	eviction   parse.Timeout
 	program    programFlags
 	restart    restartFlags
 }
 
 func newRun(c *cli) *cobra.Command {
-	f := &runFlags{eviction: worldTimeout{allowNever: true}}
+	f := &runFlags{eviction: parse.Timeout{AllowNever: true}}
 	cmd := &cobra.Command{
 		Use:   "run [-n N] [--nnodes M --head NODES] -- PROGRAM ARGS…",
 		Short: "Run a program as N ranks and wait for them",
@@ -67,7 +64,7 @@ of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to the ranks.`,
 		PreRunE: needsLinux,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.ArgsLenAtDash() != 0 {
-				return usagef("give the program after --, such as: muster run -n 2 -- ./train.sh")
+				return parse.Usagef("give the program after --, such as: muster run -n 2 -- ./train.sh")
 			}
 			ownCluster := !cmd.Flags().Changed("servers") && os.Getenv("MUSTER_SERVERS") == ""
 			if err := f.findNodes(cmd, ownCluster); err != nil {
@@ -77,7 +74,7 @@ of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to the ranks.`,
 			if err != nil {
 				return err
 			}
-			return f.run(cmd.Context(), c, ownCluster, spec, cmd.InOrStdin(), cmd.OutOrStdout(), cmd.ErrOrStderr())
+			return f.run(cmd, c, ownCluster, spec)
 		},
 	}
 	flags := cmd.Flags()
@@ -105,17 +102,15 @@ of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to the ranks.`,
 func (f *runFlags) spec(cmd *cobra.Command, args []string, ownCluster bool) (*musterv1.WorldSpec, error) {
 	switch {
 	case f.perNode == 0 || f.nodes == 0:
-		return nil, usagef("-n and --nnodes must be at least 1")
+		return nil, parse.Usagef("-n and --nnodes must be at least 1")
 	case uint64(f.perNode)*uint64(f.nodes) > 1<<24:
-		return nil, usagef("-n %d on %d nodes: at most %d ranks", f.perNode, f.nodes, 1<<24)
+		return nil, parse.Usagef("-n %d on %d nodes: at most %d ranks", f.perNode, f.nodes, 1<<24)
 	case f.nodes > 1 && f.world == "" && !ownCluster:
-		return nil, usagef("--nnodes %d needs --world: the same name on all machines, such as \"job-$SLURM_JOB_ID\"", f.nodes)
+		return nil, parse.Usagef("--nnodes %d needs --world: the same name on all machines, such as \"job-$SLURM_JOB_ID\"", f.nodes)
 	case f.nodes > 1 && ownCluster && f.heads == "":
-		return nil, usagef("--nnodes %d needs --head with the names of up to three of the machines, or --servers with a cluster that all can reach", f.nodes)
-	case f.world == "" && f.heads != "":
-		f.world = "run-" + shortHash(f.heads) // the same on all machines
+		return nil, parse.Usagef("--nnodes %d needs --head with the names of up to three of the machines, or --servers with a cluster that all can reach", f.nodes)
 	case f.world == "":
-		f.world = "run-" + randomHex()
+		f.world = launch.DefaultWorld(f.heads)
 	}
 	if err := checkWorlds(cmd, []string{f.world}); err != nil {
 		return nil, err
@@ -123,12 +118,12 @@ func (f *runFlags) spec(cmd *cobra.Command, args []string, ownCluster bool) (*mu
 	spec := &musterv1.WorldSpec{
 		World: f.world, Shape: &musterv1.Shape{Dims: []uint32{f.perNode * f.nodes}}, ProcsPerHost: f.perNode, ReservedOnly: true, Notify: f.notify,
 	}
-	if f.eviction.ns == 0 {
-		f.eviction.ns = int64(runEviction)
+	if f.eviction.Ns == 0 {
+		f.eviction.Ns = int64(runEviction)
 	}
-	spec.Timeouts = &musterv1.Timeouts{StartNs: f.start.ns, EvictionNs: f.eviction.ns, ProcTimeoutNs: int64(f.grace)}
+	spec.Timeouts = &musterv1.Timeouts{StartNs: f.start.Ns, EvictionNs: f.eviction.Ns, ProcTimeoutNs: int64(f.grace)}
 	var err error
-	if spec.OnFailure, err = parseOnFailure(f.onFailure); err != nil {
+	if spec.OnFailure, err = parse.OnFailure(f.onFailure); err != nil {
 		return nil, err
 	}
 	if spec.Exec, err = f.program.exec(cmd, args); err != nil {
@@ -137,119 +132,98 @@ func (f *runFlags) spec(cmd *cobra.Command, args []string, ownCluster bool) (*mu
 	return spec, f.restart.apply(spec)
 }
 
-// abridged returns what the world needs to know of a program that every machine has on its command
-// line. Arguments and variables that are more than a world takes, or no text, are only counted.
-func abridged(exec *musterv1.Exec) *musterv1.Exec {
-	const most = 16 << 10
-	text := strings.Join(exec.GetArgs(), "\x00")
-	for _, v := range exec.GetVariables() {
-		text += "\x00" + v.GetKey() + "=" + v.GetValue()
-	}
-	if len(text) <= most && utf8.ValidString(text) {
-		return exec
-	}
-	short := proto.CloneOf(exec)
-	short.Variables, short.Args = nil, []string{fmt.Sprintf("(%d arguments, %s)", len(exec.GetArgs()), shortHash(text))}
-	return short
-}
-
-func randomHex() string {
-	random := make([]byte, 4)
-	_, _ = rand.Read(random) // never fails
-	return hex.EncodeToString(random)
-}
-
 // runEviction is how long the ranks of `muster run` wait for a machine that is silent.
 const runEviction = 30 * time.Second
 
-func (f *runFlags) run(ctx context.Context, c *cli, ownCluster bool, spec *musterv1.WorldSpec, in io.Reader, out, log io.Writer) error {
-	surviveBrokenPipes()
-	output, err := f.output(in, out, log)
-	if err != nil {
-		return err
+func (f *runFlags) run(cmd *cobra.Command, c *cli, ownCluster bool, spec *musterv1.WorldSpec) (err error) {
+	daemon.SurviveBrokenPipes()
+	log := cmd.ErrOrStderr()
+	cfg := launch.Config{
+		Spec: spec, Replace: f.replace, Slurm: f.slurm, Access: c.access, Timeout: c.timeout, Version: version, Log: log,
+		Agent: func(servers []string) (agent.Config, error) { return f.config("run", f.slurm.Node, servers, log) },
 	}
 	// Searching all output for secrets would slow it down, so such a job shares none.
-	output.shared = !ownCluster && f.heads == "" && len(spec.GetExec().GetSecrets()) == 0
-	servers, err := c.serverList()
-	if err != nil {
+	shared := !ownCluster && len(spec.GetExec().GetSecrets()) == 0
+	if cfg.Output, err = f.output(cmd, shared); err != nil {
 		return err
 	}
-	access := c.access
-	var shared *jobCluster
-	switch {
-	case f.heads != "":
-		if shared, err = newJobCluster(f.world, int(f.nodes), strings.Split(f.heads, ",")); err != nil {
-			return err
-		}
-		if access, err = c.ownAccess(); err != nil {
-			return err
-		}
-		shared.access = access
-		defer func() { awaitPosted(shared.own, log); shared.close() }()
-		if err := shared.start(ctx, f, log); err != nil {
-			return err
-		}
-		servers = shared.addresses()
-	case ownCluster:
-		access = client.Config{Keys: tlsconf.NewKeyring(tlsconf.NewSecret())} // no other process needs it
-		local, err := startLocal(1, 0, "", node.Config{Keys: access.Keys}, f.logLevel, log)
-		if err != nil {
-			return err
-		}
-		defer func() { awaitPosted(local.nodes[0], log); local.close() }()
-		servers = local.addresses
-		if f.advertise == "" {
-			f.advertise = "127.0.0.1" // every rank is on this machine
-		}
-	}
-	cfg, err := f.config("run", f.slurm.node, servers, log)
-	if err != nil {
+	if cfg.Access.Servers, err = c.serverList(); err != nil {
 		return err
 	}
-	cfg.State, cfg.Output, cfg.AnyName = agent.NoStateDir(), output, true
-	cfg.Offer = &musterv1.HostSpec{Slots: f.perNode, Devices: agent.Devices()}
-	cfg.Exec, spec.Exec = spec.Exec, abridged(spec.Exec)
-	access.Servers, cfg.Insecure = servers, access.Insecure
-	if cfg.Client, err = client.New(access); err != nil {
+	if cfg.Logger, err = newLogger("", f.logLevel, log); err != nil {
 		return err
 	}
-	defer cfg.Client.Close()
-	j := &job{
-		cluster: cfg.Client.Cluster(), spec: spec, replace: f.replace, single: f.nodes == 1, timeout: c.timeout,
-		console: output.console, flush: output.flush, log: log, machine: cfg.Name, nodes: f.slurm.nodes,
+	if f.heads != "" {
+		cfg.Heads = strings.Split(f.heads, ",")
+		if cfg.Access, err = c.ownAccess(); err != nil {
+			return err
+		}
+	} else if ownCluster && f.advertise == "" {
+		f.advertise = "127.0.0.1" // every rank is on this machine
 	}
-	if shared == nil {
-		return j.run(ctx, cfg)
-	}
-	j.silence, j.silent = time.Duration(f.eviction.ns), make(chan struct{})
-	defer func() { shared.confirm(j) }()
-	return j.run(ctx, cfg)
+	return withJobCode(launch.Run(cmd.Context(), cfg))
 }
 
-// rankTag is what output of a rank begins with.
-func rankTag(rank uint32) string { return fmt.Sprintf("[%d] ", rank) }
-
 // output returns where the output of the ranks goes.
-func (f *runFlags) output(in io.Reader, out, log io.Writer) (*runOutput, error) {
-	var quiet []uint32
+func (f *runFlags) output(cmd *cobra.Command, shared bool) (_ *terminal.Output, err error) {
+	cfg := terminal.OutputConfig{
+		Stdout: cmd.OutOrStdout(), Stderr: cmd.ErrOrStderr(), Ranks: f.perNode, Tag: f.tag && !f.noTag, TTY: f.tty,
+		LogDir: f.logDir, LogBytes: f.logBytes, Shared: shared,
+	}
+	cfg.Stdin, _ = cmd.InOrStdin().(*os.File)
 	if f.quietRanks != "" {
-		var err error
-		if quiet, err = parseRanks(f.quietRanks); err != nil {
+		if cfg.Quiet, err = parse.Ranks(f.quietRanks); err != nil {
 			return nil, err
 		}
-	}
-	tag := rankTag
-	if f.noTag || !f.tag {
-		tag = func(uint32) string { return "" }
 	}
 	if f.logDir != "" {
 		if err := os.MkdirAll(f.logDir, 0o755); err != nil {
 			return nil, fmt.Errorf("--log-dir: %w", err)
 		}
 	}
-	stdin, _ := in.(*os.File)
-	return &runOutput{
-		console: newConsole(out, log, f.perNode, tag), quiet: func(rank uint32) bool { return f.tty || slices.Contains(quiet, rank) },
-		logDir: f.logDir, logBytes: f.logBytes, stdin: stdin, tty: f.tty, readers: map[uint32]*rankOutput{},
-	}, nil
+	return terminal.NewOutput(cfg), nil
+}
+
+// withJobCode adds the exit code that tells a script how a job has ended.
+func withJobCode(err error) error {
+	if interrupted, ok := errors.AsType[*launch.InterruptedError](err); ok {
+		return &codedError{daemon.SignalExit + int(interrupted.Signal), err}
+	}
+	if failed, ok := errors.AsType[*launch.RankError](err); ok {
+		return &codedError{failed.Code(), err}
+	}
+	if _, ok := errors.AsType[*launch.HostError](err); ok {
+		return &codedError{exitHostFault, err}
+	}
+	if _, ok := errors.AsType[*launch.HeadsLostError](err); ok {
+		return &codedError{exitNoAnswer, err}
+	}
+	return err
+}
+
+// findNodes takes from Slurm what no flag gives.
+func (f *runFlags) findNodes(cmd *cobra.Command, ownCluster bool) (err error) {
+	if !ownCluster && f.heads != "" {
+		return parse.Usagef("--head makes a cluster for this job, and --servers or MUSTER_SERVERS names another one: give one of them")
+	}
+	if f.slurm, err = slurm.Environment(); err != nil {
+		return err
+	}
+	known := uint32(len(f.slurm.Nodes))
+	if known > 0 && !cmd.Flags().Changed("nnodes") {
+		f.nodes = known
+	}
+	if ownCluster || f.nodes > 1 {
+		f.world = cmp.Or(f.world, f.slurm.World)
+	}
+	if f.nodes == 1 || f.nodes != known {
+		return nil
+	}
+	if f.slurm.Later {
+		return parse.Usagef("this process is surplus: each node runs this command once, as with 'srun --ntasks-per-node 1'")
+	}
+	if ownCluster {
+		f.heads = cmp.Or(f.heads, strings.Join(f.slurm.Nodes, ","))
+	}
+	return nil
 }

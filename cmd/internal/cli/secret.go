@@ -12,6 +12,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/node"
+	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/raftnode/storage"
 	"muster/transport/client"
@@ -37,12 +39,12 @@ a node and copy the file to the others. Then run 'muster secret rotate' and 'mus
 			secret := tlsconf.NewSecret()
 			if path == "" {
 				keepPrivate(cmd.OutOrStdout())
-				return c.printer(cmd).line("%s", secret.Text())
+				return c.printer(cmd).Line("%s", secret.Text())
 			}
 			if err := addSecret(path, secret); err != nil {
 				return err
 			}
-			return c.printer(cmd).line("Added the secret %v. Copy %s to the other nodes, then run 'muster secret rotate'.", secret, path)
+			return c.printer(cmd).Line("Added the secret %v. Copy %s to the other nodes, then run 'muster secret rotate'.", secret, path)
 		},
 	}
 	cmd.Flags().StringVar(&path, "add", "", "file of a node's secret, to which the new one is appended")
@@ -74,8 +76,8 @@ func newSecretRotate(c *cli) *cobra.Command {
 		Example: "  muster secret rotate",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return request(c, cmd, (*client.Cluster).Rotate, &musterv1.RotateRequest{}, func(t *textBuffer, a *musterv1.RotateResponse) {
-				t.line("The cluster uses the secret %s. The old one is valid until 'muster secret retire'.", tlsconf.Short(a.GetSecurity().GetFingerprint()))
+			return request(c, cmd, (*client.Cluster).Rotate, &musterv1.RotateRequest{}, func(t *render.Buffer, a *musterv1.RotateResponse) {
+				t.Line("The cluster uses the secret %s. The old one is valid until 'muster secret retire'.", tlsconf.Short(a.GetSecurity().GetFingerprint()))
 			})
 		},
 	}
@@ -86,8 +88,8 @@ func newSecretRetire(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "retire", Short: "End the secret from before a rotation", Example: "  muster secret retire", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return request(c, cmd, (*client.Cluster).Retire, req, func(t *textBuffer, a *musterv1.RetireResponse) {
-				t.line("Only the secret %s is valid. Delete the lines above it from the file on each node, and save the state again.", tlsconf.Short(a.GetSecurity().GetFingerprint()))
+			return request(c, cmd, (*client.Cluster).Retire, req, func(t *render.Buffer, a *musterv1.RetireResponse) {
+				t.Line("Only the secret %s is valid. Delete the lines above it from the file on each node, and save the state again.", tlsconf.Short(a.GetSecurity().GetFingerprint()))
 			})
 		},
 	}
@@ -110,21 +112,14 @@ func newClusterSecure(c *cli) *cobra.Command {
 		Example: "  muster cluster secure",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return request(c, cmd, (*client.Cluster).Secure, req, func(t *textBuffer, a *musterv1.SecureResponse) {
-				t.line("The cluster is %s.", securityText(a.GetSecurity()))
+			return request(c, cmd, (*client.Cluster).Secure, req, func(t *render.Buffer, a *musterv1.SecureResponse) {
+				t.Line("The cluster is %s.", render.SecurityText(a.GetSecurity()))
 			})
 		},
 	}
 	cmd.Flags().BoolVar(&req.Anyway, "anyway", false, anywayUsage)
 	cmd.Flags().BoolVar(&req.Off, "off", false, "open the cluster again; needs the secret")
 	return cmd
-}
-
-func securityText(s *musterv1.Security) string {
-	if !s.GetSecured() {
-		return "open to every caller (--insecure)"
-	}
-	return "secured by " + tlsconf.Short(s.GetFingerprint())
 }
 
 // nodeKeys returns the secrets of a node; nil with --insecure. A node that has never been in a
@@ -167,4 +162,11 @@ func (c *cli) findNodeKeys(dataDir string) (keys *tlsconf.Keyring, explicit bool
 		path = cmp.Or(path, filepath.Join(dataDir, "secret"))
 	}
 	return tlsconf.FindKeyring(path)
+}
+
+// ownAccess returns the credential of this process for a cluster that it runs itself, with the
+// user's secret.
+func (c *cli) ownAccess() (client.Config, error) {
+	keys, err := c.nodeKeys(storage.Identity{}, "", hclog.NewNullLogger())
+	return client.Config{Keys: keys, Insecure: keys == nil, Dial: node.DialTCP}, err
 }

@@ -16,16 +16,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/node"
+	"muster/cmd/internal/parse"
 	"muster/raftnode"
-	"muster/raftnode/peers"
 	"muster/raftnode/storage"
 	"muster/transport/tlsconf"
 )
-
-// closeTimeout limits the shutdown of a server. It is longer than storage.HangLimit, so that a
-// hanging disk is reported as such.
-const closeTimeout = storage.HangLimit + time.Second
 
 const openMetricsUsage = "serve /metrics without a credential, also over plain HTTP"
 
@@ -105,7 +102,7 @@ The flags for timeouts and limits only seed a new cluster; later, use 'muster cl
 }
 
 func (f *serverFlags) run(ctx context.Context, c *cli, log io.Writer) error {
-	surviveBrokenPipes()
+	daemon.SurviveBrokenPipes()
 	cfg, err := f.config(log)
 	if err != nil {
 		return err
@@ -123,9 +120,9 @@ func (f *serverFlags) run(ctx context.Context, c *cli, log io.Writer) error {
 	hangs := make(chan string, 1)
 	cfg.DiskHangs = func(problem string) { hangs <- problem }
 	if cfg.Storage, err = storage.Open(f.dataDir, f.node, f.logStore); err != nil {
-		return locateDamage(err)
+		return node.LocateDamage(err)
 	}
-	damaged := watchDamage(cfg.Storage)
+	damaged := node.WatchDamage(cfg.Storage)
 	if cfg.Keys, err = c.nodeKeys(cfg.Storage.Identity(), f.dataDir, cfg.Logger); err != nil {
 		return errors.Join(err, cfg.Storage.Close())
 	}
@@ -133,22 +130,22 @@ func (f *serverFlags) run(ctx context.Context, c *cli, log io.Writer) error {
 		_ = cfg.Storage.Close()
 		return fmt.Errorf("listen: %w; is another server running there?", err)
 	}
-	relaxTimers()
+	daemon.RelaxTimers()
 	n, err := node.Start(cfg)
 	if err != nil {
 		return err
 	}
 	cfg.Logger.Info("listening", "node", f.node, "address", f.listen, "advertise", cfg.Advertise, "data", f.dataDir, "version", version)
-	defer takeSystemd().supervise(ctx, cfg.Logger, n.Summary)()
+	defer daemon.TakeSystemd().Supervise(ctx, cfg.Logger, n.Summary)()
 	tuning, stopTuning := context.WithCancel(context.Background())
 	var tuner sync.WaitGroup
-	tuner.Go(func() { tuneGarbage(tuning) })
+	tuner.Go(func() { daemon.TuneGarbage(tuning) })
 	defer tuner.Wait()
 	defer stopTuning()
 	closed := make(chan error, 1)
 	stop := context.AfterFunc(ctx, func() {
 		cfg.Logger.Info("stopping: transferring leadership and closing connections")
-		closing, cancel := context.WithTimeout(context.Background(), closeTimeout)
+		closing, cancel := context.WithTimeout(context.Background(), node.CloseTimeout)
 		defer cancel()
 		closed <- n.Close(closing)
 	})
@@ -158,7 +155,7 @@ func (f *serverFlags) run(ctx context.Context, c *cli, log io.Writer) error {
 		return err
 	case err = <-damaged:
 		n.Abandon()
-		return locateDamage(err)
+		return node.LocateDamage(err)
 	case problem := <-hangs: // possibly during the shutdown
 		n.Abandon()
 		return &codedError{exitDiskHangs, fmt.Errorf("the disk of %s hangs: %s; the other nodes continue; check the disk, then start this node again", f.dataDir, problem)}
@@ -167,7 +164,7 @@ func (f *serverFlags) run(ctx context.Context, c *cli, log io.Writer) error {
 
 // config returns the configuration of the node. Its errors name the wrong flag.
 func (f *serverFlags) config(log io.Writer) (cfg node.Config, err error) {
-	peers, err := parsePeers(f.peers)
+	peers, err := parse.Peers(f.peers)
 	if err != nil {
 		return cfg, err
 	}
@@ -181,7 +178,7 @@ func (f *serverFlags) config(log io.Writer) (cfg node.Config, err error) {
 	join := strings.Fields(strings.ReplaceAll(f.join, ",", " "))
 	for _, address := range join {
 		if _, _, err := net.SplitHostPort(address); err != nil {
-			return cfg, usagef("--join %q: give host:port", address)
+			return cfg, parse.Usagef("--join %q: give host:port", address)
 		}
 	}
 	// All servers may have the same flags, as in a StatefulSet: the peers form the cluster, and others
@@ -194,18 +191,18 @@ func (f *serverFlags) config(log io.Writer) (cfg node.Config, err error) {
 		own = net.JoinHostPort(localAddress(join), cmp.Or(port, "7380"))
 	}
 	if f.cleanupDeadAfter != 0 && f.cleanupDeadAfter < time.Minute {
-		return cfg, usagef("--cleanup-dead-after %v: give at least 1m, and more than a reboot takes", f.cleanupDeadAfter)
+		return cfg, parse.Usagef("--cleanup-dead-after %v: give at least 1m, and more than a reboot takes", f.cleanupDeadAfter)
 	}
 	if len(peers) > 0 && own == "" && len(join) == 0 {
-		return cfg, usagef("--node %s is not in --peers %s: list all nodes, including this one, or add --join for a later server", f.node, f.peers)
+		return cfg, parse.Usagef("--node %s is not in --peers %s: list all nodes, including this one, or add --join for a later server", f.node, f.peers)
 	}
 	f.listen = cmp.Or(f.listen, own, defaultServer)
 	f.advertise = cmp.Or(f.advertise, own, f.listen)
 	if _, _, err := net.SplitHostPort(f.listen); err != nil {
-		return cfg, usagef("--listen %q: give host:port: %w", f.listen, err)
+		return cfg, parse.Usagef("--listen %q: give host:port: %w", f.listen, err)
 	}
 	if (f.tlsCert == "") != (f.tlsKey == "") {
-		return cfg, usagef("give --tls-cert and --tls-key together")
+		return cfg, parse.Usagef("give --tls-cert and --tls-key together")
 	}
 	var certificates *tlsconf.Own
 	if f.tlsCert != "" || f.clientCA != "" {
@@ -214,7 +211,7 @@ func (f *serverFlags) config(log io.Writer) (cfg node.Config, err error) {
 		}
 	}
 	if f.logStore != storage.Bolt && f.logStore != storage.WAL {
-		return cfg, usagef("--log-store %q: give %s or %s", f.logStore, storage.Bolt, storage.WAL)
+		return cfg, parse.Usagef("--log-store %q: give %s or %s", f.logStore, storage.Bolt, storage.WAL)
 	}
 	if f.dataDir, err = filepath.Abs(cmp.Or(f.dataDir, f.node+".muster")); err != nil {
 		return cfg, fmt.Errorf("--data-dir: %w", err)
@@ -236,7 +233,7 @@ func (f *serverFlags) config(log io.Writer) (cfg node.Config, err error) {
 	}
 	return node.Config{
 		Name: f.node, Advertise: f.advertise, Peers: peers, Join: join, CleanupDeadAfter: f.cleanupDeadAfter,
-		Dial: dialTCP, Settings: settings, Version: version,
+		Dial: node.DialTCP, Settings: settings, Version: version,
 		Timeout: cmp.Or(f.electionTimeout, profile.Timeout), SnapshotBytes: f.snapshotBytes, MinFree: f.minFree, AwaitRestore: f.awaitRestore,
 		Logger: logger, Own: certificates, OpenMetrics: f.openMetrics, NewSecret: f.newSecret, Saves: f.saves.Schedule,
 	}, nil
@@ -259,24 +256,5 @@ func findProfile(name string) (raftnode.Profile, error) {
 		}
 		names = append(names, p.Name)
 	}
-	return raftnode.Profile{}, usagef("--profile %q: choose one of %s", name, strings.Join(names, ", "))
-}
-
-func parsePeers(list string) ([]peers.Peer, error) {
-	var nodes []peers.Peer
-	for _, entry := range strings.Split(list, ",") {
-		if entry = strings.TrimSpace(entry); entry == "" {
-			continue
-		}
-		name, address, ok := strings.Cut(entry, "=")
-		if _, _, err := net.SplitHostPort(address); !ok || name == "" || err != nil {
-			return nil, usagef("--peers: %q: each peer is name=host:port", entry)
-		}
-		nodes = append(nodes, peers.Peer{Name: name, Address: address})
-	}
-	return nodes, nil
-}
-
-func dialTCP(ctx context.Context, address string) (net.Conn, error) {
-	return (&net.Dialer{}).DialContext(ctx, "tcp", address)
+	return raftnode.Profile{}, parse.Usagef("--profile %q: choose one of %s", name, strings.Join(names, ", "))
 }

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"muster/cmd/internal/node"
+	"muster/cmd/internal/render"
 	"muster/raftnode/storage"
 )
 
@@ -70,7 +71,7 @@ func (f *serverFlags) check(c *cli, cmd *cobra.Command, options []option) error 
 	}
 	p.Access, err = c.plannedAccess(cfg, id, f.dataDir)
 	p.note(err)
-	if err := c.printer(cmd).value(p, p.write); err != nil || len(p.Problems) == 0 {
+	if err := c.printer(cmd).Value(p, p.write); err != nil || len(p.Problems) == 0 {
 		return err
 	}
 	return errors.New("the server would not start:\n  " + strings.Join(p.Problems, "\n  "))
@@ -82,8 +83,8 @@ func (p *serverPlan) note(problem error) {
 	}
 }
 
-func (p *serverPlan) write(t *textBuffer) {
-	t.pairs([][2]string{
+func (p *serverPlan) write(t *render.Buffer) {
+	t.Pairs([][2]string{
 		{"Node", p.Node}, {"Listen", p.Listen}, {"Advertise", p.Advertise}, {"Data", p.DataDir}, {"Start", p.Start}, {"Access", p.Access},
 	}...)
 	var rows [][]string
@@ -91,18 +92,18 @@ func (p *serverPlan) write(t *textBuffer) {
 		rows = append(rows, []string{o.Name, o.Source, o.Value})
 	}
 	if len(rows) > 0 {
-		t.line("")
-		t.table("OPTION SOURCE VALUE", rows)
+		t.Line("")
+		t.Table("OPTION SOURCE VALUE", rows)
 	}
 	if len(p.Problems) == 0 {
-		t.line("\nNo problems found.")
+		t.Line("\nNo problems found.")
 	}
 }
 
 // plannedAccess describes the secret that nodeKeys would return, without creating one.
 func (c *cli) plannedAccess(cfg node.Config, id storage.Identity, dataDir string) (string, error) {
 	if c.access.Insecure && !id.IsSecured() {
-		return securityText(nil), nil
+		return render.SecurityText(nil), nil
 	}
 	keys, explicit, err := c.findNodeKeys(dataDir)
 	if err != nil {

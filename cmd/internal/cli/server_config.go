@@ -3,17 +3,14 @@ package cli
 import (
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"go.yaml.in/yaml/v3"
-)
 
-// maxConfigFile bounds a configuration file, in bytes.
-const maxConfigFile = 1 << 20
+	"muster/cmd/internal/parse"
+)
 
 // option is a flag that has been set, and the source of its value.
 type option struct {
@@ -34,7 +31,7 @@ such as "data-dir: /data". Flags override variables, and variables override the 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		options, err := loadOptions(cmd)
 		if err != nil {
-			return &usageError{err}
+			return &parse.UsageError{Err: err}
 		}
 		if *check {
 			return f.check(c, cmd, options)
@@ -90,7 +87,7 @@ func loadOptions(cmd *cobra.Command) ([]option, error) {
 
 // readOptions returns the valid entries of a configuration file, and an error for all others.
 func readOptions(path string, flags *pflag.FlagSet) ([]option, error) {
-	entries, err := readMapping(path)
+	entries, err := parse.YAMLMapping(path)
 	if err != nil {
 		return nil, fmt.Errorf("--config %s: %w", path, err)
 	}
@@ -99,7 +96,7 @@ func readOptions(path string, flags *pflag.FlagSet) ([]option, error) {
 	seen := map[string]bool{}
 	for i := 0; i+1 < len(entries); i += 2 {
 		name, source := entries[i].Value, fmt.Sprintf("%s:%d", path, entries[i].Line)
-		switch value, ok := flagText(entries[i+1]); {
+		switch value, ok := parse.FlagText(entries[i+1]); {
 		case flags.Lookup(name) == nil || name == "config":
 			errs = append(errs, fmt.Errorf("%s: unknown option %.80q; use the name of a flag, such as data-dir", source, name))
 		case seen[name]:
@@ -112,45 +109,4 @@ func readOptions(path string, flags *pflag.FlagSet) ([]option, error) {
 		seen[name] = true
 	}
 	return options, errors.Join(errs...)
-}
-
-// readMapping returns the keys and values of a YAML file, in turns.
-func readMapping(path string) ([]*yaml.Node, error) {
-	file, err := os.Open(path)
-	if err != nil {
-		return nil, errors.Unwrap(err) // without the path
-	}
-	defer file.Close()
-	limited := &io.LimitedReader{R: file, N: maxConfigFile + 1}
-	decoder := yaml.NewDecoder(limited)
-	var document yaml.Node
-	err = decoder.Decode(&document)
-	single := err == nil && errors.Is(decoder.Decode(new(yaml.Node)), io.EOF)
-	switch {
-	case limited.N == 0:
-		return nil, fmt.Errorf("the file has more than %d bytes", maxConfigFile)
-	case errors.Is(err, io.EOF):
-		return nil, nil
-	case err != nil:
-		return nil, err
-	case !single || len(document.Content) != 1 || document.Content[0].Kind != yaml.MappingNode:
-		return nil, errors.New(`give one YAML document with lines such as "node: n1"`)
-	}
-	return document.Content[0].Content, nil
-}
-
-// flagText returns a scalar as it is written, or the items of a list with commas between them.
-func flagText(value *yaml.Node) (text string, ok bool) {
-	items := []*yaml.Node{value}
-	if value.Kind == yaml.SequenceNode {
-		items = value.Content
-	}
-	var texts []string
-	for _, item := range items {
-		if item.Kind != yaml.ScalarNode || item.Tag == "!!null" {
-			return "", false
-		}
-		texts = append(texts, item.Value)
-	}
-	return strings.Join(texts, ","), true
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/node"
+	"muster/cmd/internal/parse"
 	"muster/raftnode/storage"
 )
 
@@ -22,19 +23,19 @@ interrupted, run it again.`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if dir == "" {
-				return usagef("--data-dir is missing: give the data directory of the stopped server")
+				return parse.Usagef("--data-dir is missing: give the data directory of the stopped server")
 			}
 			if to != string(storage.Bolt) && to != string(storage.WAL) {
-				return usagef("--to %q: give %s or %s", to, storage.Bolt, storage.WAL)
+				return parse.Usagef("--to %q: give %s or %s", to, storage.Bolt, storage.WAL)
 			}
 			entries, err := storage.MigrateLog(cmd.Context(), dir, storage.LogKind(to))
 			if err != nil {
 				return err
 			}
 			if entries == 0 {
-				return c.printer(cmd).line("The log in %s uses %s already; nothing was copied.", dir, to)
+				return c.printer(cmd).Line("The log in %s uses %s already; nothing was copied.", dir, to)
 			}
-			return c.printer(cmd).line("Moved %d log entries in %s to %s. Next: start the server with --log-store %s.", entries, dir, to, to)
+			return c.printer(cmd).Line("Moved %d log entries in %s to %s. Next: start the server with --log-store %s.", entries, dir, to, to)
 		},
 	}
 	cmd.Flags().StringVar(&dir, "data-dir", "", "data directory of the stopped server")
@@ -60,10 +61,10 @@ It also prints where the log ends. Of several survivors, choose the highest term
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if dir == "" {
-				return usagef("--data-dir is missing: give the data directory of the stopped server")
+				return parse.Usagef("--data-dir is missing: give the data directory of the stopped server")
 			}
 			if file == "" && cmd.Flags().Changed("save") {
-				return usagef("--save is empty: give the file to write, or -")
+				return parse.Usagef("--save is empty: give the file to write, or -")
 			}
 			if file == "" {
 				return c.recoverCluster(cmd, dir)

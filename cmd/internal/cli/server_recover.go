@@ -1,12 +1,8 @@
 package cli
 
 import (
-	"bytes"
 	"cmp"
-	"context"
-	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"time"
@@ -16,11 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"muster/cmd/internal/node"
-	"muster/fsm"
-	musterv1 "muster/proto/muster/v1"
+	"muster/cmd/internal/render"
 	"muster/raftnode/storage"
-	"muster/transport/client"
-	"muster/transport/rpcstatus"
 	"muster/transport/tlsconf"
 )
 
@@ -42,7 +35,7 @@ func (c *cli) recoverCluster(cmd *cobra.Command, dir string) error {
 	if unix.Stat(filepath.Join(dir, "node.json"), &info) == nil && int(info.Uid) != os.Getuid() {
 		return fmt.Errorf("%s belongs to user %d, who could not read the new files: run this as that user", dir, info.Uid)
 	}
-	cfg := node.Config{Name: id.Name, Dial: dialTCP, Version: version, Settings: state.Status().GetSettings(), MinFree: -1}
+	cfg := node.Config{Name: id.Name, Dial: node.DialTCP, Version: version, Settings: state.Status().GetSettings(), MinFree: -1}
 	if security := state.Security(); security.GetSecured() {
 		if cfg.Keys, err = c.nodeKeys(id, dir, hclog.NewNullLogger()); err == nil {
 			err = cfg.CheckSecret(id)
@@ -63,7 +56,7 @@ func (c *cli) recoverCluster(cmd *cobra.Command, dir string) error {
 	}
 	defer os.RemoveAll(fresh)
 	if cfg.Storage, err = storage.Open(fresh, id.Name, kind); err == nil {
-		err = restoreAlone(cmd.Context(), cfg, state)
+		err = node.RestoreAlone(cmd.Context(), cfg, state)
 	}
 	if err != nil {
 		return fmt.Errorf("create the new cluster: %w; nothing was changed", err)
@@ -75,53 +68,12 @@ func (c *cli) recoverCluster(cmd *cobra.Command, dir string) error {
 	last := "none"
 	if events := state.Events(0, 0); len(events) > 0 {
 		e := events[len(events)-1]
-		last = fmt.Sprintf("%s %s %s", time.UnixMilli(e.GetWallMs()).UTC().Format(time.RFC3339), e.GetWorld(), oneLine(e.GetText()))
+		last = fmt.Sprintf("%s %s %s", time.UnixMilli(e.GetWallMs()).UTC().Format(time.RFC3339), e.GetWorld(), render.OneLine(e.GetText()))
 	}
-	return c.printer(cmd).line(`Node %s is now a cluster of one, with the state after its last log entry, %d.
+	return c.printer(cmd).Line(`Node %s is now a cluster of one, with the state after its last log entry, %d.
 Its last event: %s
 May be lost: later changes, which only the other servers had.
 May have been applied: requests that got no answer, in log entries after %d.
 The former data is in %s.
 Next: start this server, then two others with empty data directories and --join. Never start the lost ones again.`, id.Name, r.Last, last, r.Committed, backup)
-}
-
-// restoreAlone runs a new node on loopback until it has restored a state. It closes the storage.
-func restoreAlone(ctx context.Context, cfg node.Config, state *fsm.State) (err error) {
-	var file bytes.Buffer
-	frozen, err := state.Freeze()
-	if err == nil {
-		_, err = frozen.WriteTo(&file)
-	}
-	if err == nil {
-		cfg.Listener, err = net.Listen("tcp", "127.0.0.1:0")
-	}
-	if err != nil {
-		return errors.Join(err, cfg.Storage.Close())
-	}
-	cfg.Advertise = cfg.Listener.Addr().String()
-	n, err := node.Start(cfg)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
-	defer cancel()
-	defer func() { err = errors.Join(err, n.Kill(ctx)) }() // at once, so that no lease runs out
-	muster, err := client.New(client.Config{Servers: []string{cfg.Advertise}, Keys: cfg.Keys, Insecure: cfg.Keys == nil})
-	if err != nil {
-		return err
-	}
-	defer muster.Close()
-	if inUse := state.Security().GetFingerprint(); cfg.Keys != nil && cfg.Keys.Find(inUse) == nil { // repeat the unfinished rotation
-		if _, err := muster.Cluster().FindLeader(ctx); err != nil {
-			return err
-		}
-		out, err := n.System().Propose(ctx, &musterv1.Command{
-			Caller: &musterv1.Caller{Kind: musterv1.Caller_KIND_ROOT}, Body: &musterv1.Command_Rotate{Rotate: &musterv1.RotateRequest{Fingerprint: inUse}},
-		})
-		if err := cmp.Or(err, rpcstatus.Error(out.GetRefusal())); err != nil {
-			return err
-		}
-	}
-	_, err = muster.Cluster().RestoreState(ctx, bytes.NewReader(file.Bytes()), true)
-	return err
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"muster/cmd/internal/node/saves"
+	"muster/cmd/internal/parse"
 )
 
 // saveFlags configure the scheduled saves of a server.
@@ -20,11 +21,11 @@ func (f *saveFlags) register(flags *pflag.FlagSet) {
 func (f *saveFlags) check() error {
 	switch {
 	case f.Every != 0 && f.Every < time.Second:
-		return usagef("--save-every %v: give at least 1s", f.Every)
+		return parse.Usagef("--save-every %v: give at least 1s", f.Every)
 	case (f.Every == 0) != (f.Dir == ""):
-		return usagef("give --save-every and --save-dir together")
+		return parse.Usagef("give --save-every and --save-dir together")
 	case f.Keep < 1:
-		return usagef("--save-keep %d: give at least 1", f.Keep)
+		return parse.Usagef("--save-keep %d: give at least 1", f.Keep)
 	}
 	return nil
 }

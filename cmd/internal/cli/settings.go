@@ -3,13 +3,12 @@ package cli
 import (
 	"context"
 	"errors"
-	"strconv"
-	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -45,7 +44,7 @@ var settingUsage = map[string]string{
 type settingFlag struct{ fsm.Setting }
 
 func (f *settingFlag) Set(text string) (err error) {
-	change, err := parseSetting(f.Name, f.Kind, text)
+	change, err := parse.Setting(f.Name, f.Kind, text)
 	f.Value, f.Text = change.GetValue(), change.GetText()
 	return err
 }
@@ -81,11 +80,11 @@ func (f settingFlags) settings() (*musterv1.Settings, error) {
 	all := fsm.DefaultSettings()
 	for _, one := range f {
 		if err := fsm.ApplyChange(all, &musterv1.SettingChange{Name: one.Name, Value: one.Value, Text: one.Text}); err != nil {
-			return nil, &usageError{err}
+			return nil, &parse.UsageError{Err: err}
 		}
 	}
 	if err := fsm.ValidateSettings(all); err != nil {
-		return nil, &usageError{err}
+		return nil, &parse.UsageError{Err: err}
 	}
 	return all, nil
 }
@@ -98,7 +97,7 @@ func newClusterSettings(c *cli) *cobra.Command {
   muster cluster settings -o json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return request(c, cmd, currentSettings, struct{}{}, settingsTable)
+			return request(c, cmd, currentSettings, struct{}{}, render.SettingsTable)
 		},
 	}
 }
@@ -113,14 +112,6 @@ func currentSettings(cluster *client.Cluster, ctx context.Context, _ struct{}) (
 		return nil, errors.New("the cluster is not ready yet; see 'muster status'")
 	}
 	return settings, nil
-}
-
-func settingsTable(t *textBuffer, settings *musterv1.Settings) {
-	var rows [][]string
-	for _, s := range fsm.ListSettings(settings) {
-		rows = append(rows, []string{s.Name, s.String()})
-	}
-	t.table("SETTING VALUE", rows)
 }
 
 func newClusterSet(c *cli) *cobra.Command {
@@ -138,74 +129,15 @@ New timeouts apply to new worlds and members. Existing ones keep theirs.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req := &musterv1.SetRequest{}
 			for _, arg := range args {
-				change, err := parseChange(arg)
+				change, err := parse.Change(arg)
 				if err != nil {
 					return err
 				}
 				req.Changes = append(req.Changes, change)
 			}
-			return request(c, cmd, (*client.Cluster).Set, req, func(t *textBuffer, a *musterv1.SetResponse) {
-				settingsTable(t, a.GetSettings())
+			return request(c, cmd, (*client.Cluster).Set, req, func(t *render.Buffer, a *musterv1.SetResponse) {
+				render.SettingsTable(t, a.GetSettings())
 			})
 		},
 	}
-}
-
-// parseChange parses NAME=VALUE.
-func parseChange(arg string) (*musterv1.SettingChange, error) {
-	name, text, ok := strings.Cut(arg, "=")
-	if !ok {
-		return nil, usagef("%q: give NAME=VALUE, such as lease=20s", arg)
-	}
-	kind, known := fsm.KindOfSetting(name)
-	if !known {
-		return nil, usagef("%w", fsm.ApplyChange(fsm.DefaultSettings(), &musterv1.SettingChange{Name: name}))
-	}
-	change, err := parseSetting(name, kind, text)
-	if err == nil {
-		err = fsm.ApplyChange(fsm.DefaultSettings(), change)
-	}
-	if err != nil {
-		return nil, usagef("%s: %w", arg, err)
-	}
-	return change, nil
-}
-
-func parseSetting(name string, kind fsm.SettingKind, text string) (*musterv1.SettingChange, error) {
-	if kind != fsm.SettingURL {
-		value, err := parseValue(kind, text)
-		return &musterv1.SettingChange{Name: name, Value: value}, err
-	}
-	if text == "none" {
-		text = ""
-	}
-	return &musterv1.SettingChange{Name: name, Text: text}, fsm.ValidateReceiver(text)
-}
-
-func parseValue(kind fsm.SettingKind, text string) (int64, error) {
-	switch kind {
-	case fsm.SettingSwitch:
-		on, err := strconv.ParseBool(text)
-		if err != nil {
-			return 0, errors.New("give true or false")
-		}
-		if on {
-			return 1, nil
-		}
-		return 0, nil
-	case fsm.SettingCount:
-		n, err := strconv.ParseUint(text, 10, 32)
-		if err != nil {
-			return 0, errors.New("give a whole number")
-		}
-		return int64(n), nil
-	}
-	if text == "never" {
-		return fsm.Never, nil
-	}
-	d, err := time.ParseDuration(text)
-	if err != nil {
-		return 0, errors.New("give a duration, such as 10s")
-	}
-	return int64(d), nil
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/render"
+	"muster/cmd/internal/terminal"
 	"muster/transport/client"
 )
 
@@ -31,7 +33,7 @@ If most servers are lost, --stale saves the state of a single running server; se
 			return c.transfer(cmd, func(ctx context.Context, progress progressFunc, cluster *client.Cluster) error {
 				var saved client.SavedState
 				save := func(w io.Writer) (_ int64, err error) {
-					if isTerminal(cmd.ErrOrStderr()) {
+					if terminal.IsTerminal(cmd.ErrOrStderr()) {
 						bar := newSaveBar(ctx, cmd.ErrOrStderr(), cluster)
 						defer bar.erase()
 						w = io.MultiWriter(w, bar)
@@ -42,7 +44,7 @@ If most servers are lost, --stale saves the state of a single running server; se
 				if err := c.saveState(ctx, cmd, args[0], save); err != nil {
 					return err
 				}
-				if age := stalenessText(saved.Staleness); age != "" {
+				if age := render.StalenessText(saved.Staleness); age != "" {
 					fmt.Fprintf(cmd.ErrOrStderr(), "This is the state at number %d, %s. Newer changes may be missing.\n", saved.Number, age)
 				}
 				return nil
@@ -96,10 +98,10 @@ func (c *cli) restoreState(cmd *cobra.Command, in io.Reader, adopt bool) error {
 		if err != nil {
 			return err
 		}
-		return c.printer(cmd).message(answer, func(t *textBuffer) {
-			t.line("Restored %s with %s.", plural(answer.GetWorlds(), "world"), plural(answer.GetProcs(), "proc"))
+		return c.printer(cmd).Message(answer, func(t *render.Buffer) {
+			t.Line("Restored %s with %s.", render.Plural(answer.GetWorlds(), "world"), render.Plural(answer.GetProcs(), "proc"))
 			if names := strings.Join(answer.GetIdentityNames(), ", "); names != "" {
-				t.line("Identities that are valid again: %d (%s). Revoke those that were revoked after the file was saved.", answer.GetIdentities(), oneLine(names))
+				t.Line("Identities that are valid again: %d (%s). Revoke those that were revoked after the file was saved.", answer.GetIdentities(), render.OneLine(names))
 			}
 		})
 	})

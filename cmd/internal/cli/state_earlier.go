@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/render"
 	"muster/proto/earlier"
 	"muster/system/migrate"
 )
@@ -21,28 +22,28 @@ func (c *cli) converted(cmd *cobra.Command, in io.Reader) (io.Reader, error) {
 		return in, err
 	}
 	p := c.printer(cmd)
-	if p.json {
-		p = printer{out: cmd.ErrOrStderr()}
+	if p.JSON {
+		p = render.Printer{Out: cmd.ErrOrStderr()}
 	}
-	return in, p.text(func(t *textBuffer) { writeConversion(t, report) })
+	return in, p.Text(func(t *render.Buffer) { writeConversion(t, report) })
 }
 
-func writeConversion(t *textBuffer, r *migrate.Report) {
-	t.line("The file is of the earlier release %s and was converted in memory (runbook: migrate.md).", earlier.Release)
+func writeConversion(t *render.Buffer, r *migrate.Report) {
+	t.Line("The file is of the earlier release %s and was converted in memory (runbook: migrate.md).", earlier.Release)
 	if len(r.Ended) > 0 {
-		t.line("  Worlds that end, since running programs cannot be taken over: %s", oneLine(strings.Join(r.Ended, ", ")))
+		t.Line("  Worlds that end, since running programs cannot be taken over: %s", render.OneLine(strings.Join(r.Ended, ", ")))
 	}
 	if len(r.Waiting) > 0 {
-		t.line("  Worlds that never ran, and start on any hosts with room: %s", oneLine(strings.Join(r.Waiting, ", ")))
+		t.Line("  Worlds that never ran, and start on any hosts with room: %s", render.OneLine(strings.Join(r.Waiting, ", ")))
 	}
 	if r.Hosts > 0 {
-		t.line("  Hosts that are lost until new agents join: %d", r.Hosts)
+		t.Line("  Hosts that are lost until new agents join: %d", r.Hosts)
 	}
 	if r.Members > 0 {
-		t.line("  Procs that joined by themselves, and expire unless they join again: %d", r.Members)
+		t.Line("  Procs that joined by themselves, and expire unless they join again: %d", r.Members)
 	}
 	for _, change := range r.Changes {
-		t.line("  Changed: %s", oneLine(change))
+		t.Line("  Changed: %s", render.OneLine(change))
 	}
-	t.line("")
+	t.Line("")
 }

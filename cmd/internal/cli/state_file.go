@@ -10,6 +10,9 @@ import (
 	"path/filepath"
 
 	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/atomicfile"
+	"muster/cmd/internal/render"
 )
 
 // saveState calls save with standard output if name is "-". Otherwise it saves to that path and
@@ -23,8 +26,8 @@ func (c *cli) saveState(ctx context.Context, cmd *cobra.Command, name string, sa
 	if err != nil {
 		return err
 	}
-	return c.printer(cmd).value(map[string]any{"file": name, "bytes": size}, func(t *textBuffer) {
-		t.line("Saved %d bytes to %s.", size, name)
+	return c.printer(cmd).Value(map[string]any{"file": name, "bytes": size}, func(t *render.Buffer) {
+		t.Line("Saved %d bytes to %s.", size, name)
 	})
 }
 
@@ -81,33 +84,25 @@ func replaceFile(name string, save func(io.Writer) (int64, error)) (size int64, 
 		}
 		return 0, err
 	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, os.Remove(file.Name()))
-		}
-	}()
-	size, err = save(file)
-	if err == nil {
-		err = file.Sync()
-	}
-	if err = errors.Join(err, file.Close()); err != nil {
+	defer file.Discard()
+	if size, err = save(file); err != nil {
 		return 0, err
 	}
-	return size, os.Rename(file.Name(), target)
+	return size, file.Commit(target)
 }
 
 // createBeside creates a temporary file in the directory of target, the path that name refers to
 // after all symbolic links. The last link may dangle.
-func createBeside(name string) (file *os.File, target string, err error) {
+func createBeside(name string) (file atomicfile.File, target string, err error) {
 	for target = name; ; {
 		dir, base := filepath.Split(target)
 		if dir, err = filepath.EvalSymlinks(dir); err != nil {
-			return nil, "", err
+			return file, "", err
 		}
 		target = filepath.Join(dir, base)
 		link, err := os.Readlink(target)
 		if err != nil { // not a link
-			file, err := os.CreateTemp(dir, "."+base+".*")
+			file, err := atomicfile.Beside(target)
 			return file, target, err
 		}
 		if target = link; !filepath.IsAbs(link) {

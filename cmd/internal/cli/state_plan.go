@@ -2,7 +2,6 @@ package cli
 
 import (
 	"bufio"
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -11,11 +10,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
 	"muster/cmd/internal/statefile"
+	"muster/cmd/internal/terminal"
 )
 
 // planRestore prints what the restore of a file would change. It fails if the file needs --adopt.
-func (c *cli) planRestore(cmd *cobra.Command, in io.Reader, adopt bool, p printer) error {
+func (c *cli) planRestore(cmd *cobra.Command, in io.Reader, adopt bool, p render.Printer) error {
 	file, err := statefile.Read(in, nil)
 	if err != nil {
 		return err
@@ -40,37 +42,19 @@ func (c *cli) planRestore(cmd *cobra.Command, in io.Reader, adopt bool, p printe
 		"changes": changes, "endedProcs": gone,
 		"worlds": forecast.Worlds, "endedPrograms": forecast.EndedPrograms, "unknown": forecast.Unknown,
 	}
-	err = p.value(plan, func(t *textBuffer) {
-		t.line("Plan: replace the state of cluster %s with %s and %s.\n",
-			oneLine(live.Header.ClusterId), plural(uint32(len(file.Worlds)), "world"), plural(file.Procs, "proc"))
-		writeChanges(t, changes)
-		writeForecast(t, forecast)
+	err = p.Value(plan, func(t *render.Buffer) {
+		t.Line("Plan: replace the state of cluster %s with %s and %s.\n",
+			render.OneLine(live.Header.ClusterId), render.Plural(uint32(len(file.Worlds)), "world"), render.Plural(file.Procs, "proc"))
+		render.Changes(t, changes)
+		render.Forecast(t, forecast)
 		if gone > 0 {
-			t.line("\nThis ends %s of worlds that are not in the file.", plural(gone, "proc"))
+			t.Line("\nThis ends %s of worlds that are not in the file.", render.Plural(gone, "proc"))
 		}
 	})
 	if err == nil && !adopt && file.Header.ClusterId != live.Header.ClusterId && live.Core.Generation > 0 {
-		return fmt.Errorf("the file is from cluster %s, and this cluster has had worlds of its own; add --adopt to replace them", oneLine(file.Header.ClusterId))
+		return fmt.Errorf("the file is from cluster %s, and this cluster has had worlds of its own; add --adopt to replace them", render.OneLine(file.Header.ClusterId))
 	}
 	return err
-}
-
-// writeForecast writes nothing if a restore affects no job.
-func writeForecast(t *textBuffer, f statefile.Forecast) {
-	var rows [][]string
-	for _, w := range f.Worlds {
-		rows = append(rows, []string{w.World, cmp.Or(w.Now, "-"), w.Outcome, fmt.Sprint(w.EndedPrograms), w.Detail})
-	}
-	if len(rows) > 0 {
-		t.line("\nAfter the restore:\n")
-		t.table("WORLD NOW OUTCOME PROGRAMS-ENDED DETAIL", rows)
-	}
-	if f.EndedPrograms > 0 {
-		t.line("\nThis ends %s.", plural(f.EndedPrograms, "running program"))
-	}
-	if len(f.Unknown) > 0 {
-		t.line("\nThis cluster has no record of what happened after the save.\n%s", strings.Join(f.Unknown, "\n"))
-	}
 }
 
 // confirmRestore shows the plan and asks the user. After a yes, the file is at its start again.
@@ -80,10 +64,10 @@ func (c *cli) confirmRestore(cmd *cobra.Command, in io.Reader, adopt bool) error
 		_, err := file.Seek(0, io.SeekCurrent)
 		seeks = err == nil
 	}
-	if !seeks || !isTerminal(cmd.InOrStdin()) {
-		return usagef("cannot ask for confirmation: that needs a terminal and a regular file; review the changes with --plan, then add --yes")
+	if !seeks || !terminal.IsTerminal(cmd.InOrStdin()) {
+		return parse.Usagef("cannot ask for confirmation: that needs a terminal and a regular file; review the changes with --plan, then add --yes")
 	}
-	if err := c.planRestore(cmd, in, adopt, printer{out: cmd.ErrOrStderr()}); err != nil {
+	if err := c.planRestore(cmd, in, adopt, render.Printer{Out: cmd.ErrOrStderr()}); err != nil {
 		return err
 	}
 	fmt.Fprint(cmd.ErrOrStderr(), "\nRestore? Type yes: ")

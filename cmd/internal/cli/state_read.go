@@ -9,16 +9,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
-	"slices"
-	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/render"
 	"muster/cmd/internal/statefile"
+	"muster/cmd/internal/terminal"
 	"muster/transport/client"
 )
 
@@ -30,47 +29,15 @@ func newStateInspect(c *cli) *cobra.Command {
 		Example: "  muster state inspect muster.state",
 		Args:    exactArgs("one file, or -"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if c.printer(cmd).json {
+			if c.printer(cmd).JSON {
 				return c.printRecords(cmd, args[0])
 			}
 			s, err := c.readStateFile(cmd, args[0], nil)
 			if err != nil {
 				return err
 			}
-			return c.printer(cmd).text(func(t *textBuffer) { writeSummary(t, s) })
+			return c.printer(cmd).Text(func(t *render.Buffer) { render.Summary(t, s) })
 		},
-	}
-}
-
-func writeSummary(t *textBuffer, s *statefile.Summary) {
-	access, last := "open", ""
-	if s.Core.Security != nil {
-		access = securityText(s.Core.Security)
-	}
-	if s.LastEventMs != 0 {
-		last = utcText(s.LastEventMs, time.DateTime+" UTC")
-	}
-	t.pairs([][2]string{
-		{"Cluster", s.Header.ClusterId},
-		{"Number", fmt.Sprintf("%d (epoch %d)", s.Header.Number, s.Header.Epoch)},
-		{"Last event", last},
-		{"Format", fmt.Sprintf("%d, with rules of version %d", s.Header.Format, s.Core.MachineVersion)},
-		{"Access", access},
-		{"Identities", fmt.Sprint(len(s.Identities))},
-		{"Worlds", fmt.Sprintf("%d, and %d ended", len(s.Worlds), len(s.Ended))},
-		{"Hosts", fmt.Sprint(len(s.Hosts))},
-		{"Procs", fmt.Sprint(s.Procs)},
-	}...)
-	var rows [][]string
-	for _, worlds := range []map[string]*statefile.World{s.Worlds, s.Ended} {
-		for _, name := range slices.Sorted(maps.Keys(worlds)) {
-			w := worlds[name]
-			rows = append(rows, []string{w.World, fmt.Sprint(w.Generation), w.Status(), fmt.Sprint(w.Procs()), w.GetSpec().GetExec().GetProgram()})
-		}
-	}
-	if len(rows) > 0 {
-		t.line("")
-		t.table("WORLD GENERATION STATUS PROCS PROGRAM", rows)
 	}
 }
 
@@ -112,8 +79,8 @@ is damaged, the command names the offset and exits with code 1.`,
 				return err
 			}
 			result := map[string]any{"file": args[0], "records": s.Records, "worlds": len(s.Worlds), "procs": s.Procs}
-			return c.printer(cmd).value(result, func(t *textBuffer) {
-				t.line("The file is intact: %s with %s.", plural(uint32(len(s.Worlds)), "world"), plural(s.Procs, "proc"))
+			return c.printer(cmd).Value(result, func(t *render.Buffer) {
+				t.Line("The file is intact: %s with %s.", render.Plural(uint32(len(s.Worlds)), "world"), render.Plural(s.Procs, "proc"))
 			})
 		},
 	}
@@ -146,25 +113,13 @@ progress, events and the servers.`,
 				return err
 			}
 			changes := statefile.Diff(a, b)
-			err = c.printer(cmd).value(map[string]any{"changes": changes}, func(t *textBuffer) { writeChanges(t, changes) })
+			err = c.printer(cmd).Value(map[string]any{"changes": changes}, func(t *render.Buffer) { render.Changes(t, changes) })
 			if err == nil && len(changes) > 0 {
 				return errors.New("the states differ")
 			}
 			return err
 		},
 	}
-}
-
-func writeChanges(t *textBuffer, changes []statefile.Change) {
-	if len(changes) == 0 {
-		t.line("No differences.")
-		return
-	}
-	var rows [][]string
-	for _, c := range changes {
-		rows = append(rows, []string{c.Action, c.Kind, c.Name, c.Detail})
-	}
-	t.table("CHANGE KIND NAME DETAIL", rows)
 }
 
 // withInput calls do with a state file in the present format, which is standard input for "-".
@@ -177,7 +132,7 @@ func (c *cli) withInput(cmd *cobra.Command, name string, do func(io.Reader) erro
 		}
 		return do(in)
 	}
-	if name == "-" && isTerminal(cmd.InOrStdin()) { // do may refuse it without waiting for input
+	if name == "-" && terminal.IsTerminal(cmd.InOrStdin()) { // do may refuse it without waiting for input
 		return do(cmd.InOrStdin())
 	}
 	if name == "-" {

@@ -1,14 +1,9 @@
 package cli
 
 import (
-	"cmp"
-	"fmt"
-	"strconv"
-	"strings"
-	"time"
-
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -23,125 +18,9 @@ func newStatus(c *cli) *cobra.Command {
   muster status --servers 127.0.0.1:7381,127.0.0.1:7382`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return request(c, cmd, (*client.Cluster).Status, req, writeStatus)
+			return request(c, cmd, (*client.Cluster).Status, req, render.Status)
 		},
 	}
 	cmd.Flags().BoolVar(&req.Local, "local", false, "query one server only, without its peers")
 	return cmd
-}
-
-func writeStatus(t *textBuffer, status *musterv1.StatusResponse) {
-	leader := "none known"
-	if hint := status.GetLeader(); hint.GetAddress() != "" {
-		leader = fmt.Sprintf("%s at %s, term %d", hint.GetNode(), hint.GetAddress(), hint.GetRaftTerm())
-	}
-	pairs := [][2]string{{"Cluster", status.GetClusterId()}, {"Leader", leader}, {"Access", accessText(status)}}
-	if len(status.GetNodes()) > 1 && len(status.GetMembers()) > 0 {
-		pairs = append(pairs, [2]string{"Voters", votersText(status)})
-	}
-	if state := status.GetState(); state != nil {
-		system := strings.ToLower(enumText(state.GetPhase(), "PHASE_"))
-		if state.GetRestoring() {
-			system += ", restore in progress"
-		}
-		pairs = append(pairs,
-			[2]string{"System", system},
-			[2]string{"Execution", state.GetExecutionId()},
-			[2]string{"Number", fmt.Sprintf("%d (epoch %d)", state.GetNumber(), state.GetEpoch())},
-			[2]string{"Rules", fmt.Sprintf("version %d", state.GetMachineVersion())},
-			[2]string{"Worlds", fmt.Sprintf("%d, and %d ended", state.GetWorlds(), state.GetEndedWorlds())},
-			[2]string{"Hosts", poolText(state.GetPool())},
-			[2]string{"Procs", fmt.Sprintf("%d, %d unhealthy", state.GetProcs(), state.GetUnhealthy())},
-		)
-	}
-	t.pairs(pairs...)
-	t.line("")
-	nodeTable(t, status.GetNodes())
-	if len(status.GetAlarms()) > 0 {
-		t.line("\nAlarms:")
-	}
-	for _, alarm := range status.GetAlarms() {
-		t.line("  %s", oneLine(alarm.GetText()))
-	}
-}
-
-// accessText describes the least protected node that has answered.
-func accessText(status *musterv1.StatusResponse) string {
-	var least *musterv1.Security
-	for _, n := range status.GetNodes() {
-		if s := n.GetSecurity(); s != nil && (least == nil || !s.Secured) {
-			least = s
-		}
-	}
-	if least == nil {
-		return ""
-	}
-	return securityText(least) + "; you are " + cmp.Or(status.GetCaller(), "anonymous")
-}
-
-// poolText counts the hosts, and says what they have left.
-func poolText(p *musterv1.PoolStatus) string {
-	text := strconv.FormatUint(uint64(p.GetOpen()+p.GetCordoned()+p.GetDraining()+p.GetLost()), 10)
-	for _, part := range []struct {
-		n    uint32
-		what string
-	}{{p.GetCordoned(), "cordoned"}, {p.GetDraining(), "draining"}, {p.GetLost(), "lost"}} {
-		if part.n > 0 {
-			text += fmt.Sprintf(", %d %s", part.n, part.what)
-		}
-	}
-	if p.GetSlots() > 0 {
-		text += fmt.Sprintf("; %d of %d slots in use", p.GetUsedSlots(), p.GetSlots())
-	}
-	if p.GetWaitingWorlds() > 0 {
-		text += fmt.Sprintf("; worlds that wait for hosts: %d", p.GetWaitingWorlds())
-	}
-	return text
-}
-
-func nodeTable(t *textBuffer, nodes []*musterv1.NodeStatus) {
-	const digestLength = 12 // enough to compare nodes
-	var rows [][]string
-	for _, node := range nodes {
-		rows = append(rows, []string{
-			node.GetName(), roleText(node), node.GetAddress(), strconv.FormatUint(node.GetRaftTerm(), 10), contactText(node),
-			strconv.FormatUint(node.GetAppliedIndex(), 10), strconv.FormatUint(node.GetNumber(), 10),
-			node.GetDigest()[:min(digestLength, len(node.GetDigest()))],
-			strconv.FormatUint(uint64(node.GetSessions()), 10), node.GetVersion(), problemText(node),
-		})
-	}
-	t.table("NODE ROLE ADDRESS TERM CONTACT APPLIED NUMBER DIGEST SESSIONS VERSION PROBLEM", rows)
-}
-
-func roleText(node *musterv1.NodeStatus) string {
-	role := strings.ToLower(enumText(node.GetRole(), "NODE_ROLE_"))
-	switch {
-	case role == "":
-		return "unknown"
-	case node.GetRole() == musterv1.NodeStatus_NODE_ROLE_LEADER && !node.GetTermPublished():
-		return "leader (not ready)"
-	}
-	return role
-}
-
-// contactText returns the time since a follower heard from the leader.
-func contactText(node *musterv1.NodeStatus) string {
-	switch {
-	case node.GetRole() == musterv1.NodeStatus_NODE_ROLE_LEADER, node.GetRole() == musterv1.NodeStatus_NODE_ROLE_UNSPECIFIED:
-		return ""
-	case node.GetLastContactMs() < 0:
-		return "never"
-	}
-	return (time.Duration(node.GetLastContactMs()) * time.Millisecond).String()
-}
-
-func problemText(node *musterv1.NodeStatus) string {
-	var problems []string
-	if node.GetProblem() != "" {
-		problems = append(problems, node.GetProblem())
-	}
-	if differ := node.GetFlagsDiffer(); len(differ) > 0 {
-		problems = append(problems, "flags differ from the settings in force: "+strings.Join(differ, ", "))
-	}
-	return strings.Join(problems, "; ")
 }

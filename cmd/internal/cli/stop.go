@@ -3,14 +3,14 @@ package cli
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -30,7 +30,7 @@ func (f *stopFlags) register(flags *pflag.FlagSet) {
 
 func (f *stopFlags) request(worlds []string) (*musterv1.StopRequest, error) {
 	if f.procTimeout < 0 {
-		return nil, usagef("--grace %v: give a duration above 0", f.procTimeout)
+		return nil, parse.Usagef("--grace %v: give a duration above 0", f.procTimeout)
 	}
 	return &musterv1.StopRequest{Worlds: worlds, ProcTimeoutNs: int64(f.procTimeout), Reason: f.reason}, nil
 }
@@ -48,7 +48,7 @@ To stop a single world, use 'muster world stop'.`,
 		Args:    cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !all || len(args) > 0 {
-				return usagef("'muster stop' stops everything and needs --all; to stop one world, use 'muster world stop WORLD'")
+				return parse.Usagef("'muster stop' stops everything and needs --all; to stop one world, use 'muster world stop WORLD'")
 			}
 			req, err := f.request(nil)
 			if err != nil {
@@ -62,20 +62,20 @@ To stop a single world, use 'muster world stop'.`,
 				}
 				p := c.printer(cmd)
 				stopping := answer.GetOperation() != 0
-				err = p.message(answer, func(t *textBuffer) {
+				err = p.Message(answer, func(t *render.Buffer) {
 					if stopping {
-						t.line("Stopping all worlds (operation %d).", answer.GetOperation())
+						t.Line("Stopping all worlds (operation %d).", answer.GetOperation())
 					} else {
-						t.line("The system has stopped.")
+						t.Line("The system has stopped.")
 					}
 				})
 				if err != nil || !f.wait || !stopping {
 					return err
 				}
-				if err := waitStops(ctx, p, cluster, answer); err != nil || p.json {
+				if err := waitStops(ctx, p, cluster, answer); err != nil || p.JSON {
 					return err
 				}
-				return p.line("The system has stopped.")
+				return p.Line("The system has stopped.")
 			})
 		},
 	}
@@ -93,8 +93,8 @@ func newStart(c *cli) *cobra.Command {
 		Example: "  muster start",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return request(c, cmd, (*client.Cluster).Start, &musterv1.StartRequest{}, func(t *textBuffer, a *musterv1.StartResponse) {
-				t.line("The system is running (execution %s).", a.GetExecutionId())
+			return request(c, cmd, (*client.Cluster).Start, &musterv1.StartRequest{}, func(t *render.Buffer, a *musterv1.StartResponse) {
+				t.Line("The system is running (execution %s).", a.GetExecutionId())
 			})
 		},
 	}
@@ -126,7 +126,7 @@ as the stop has begun, unless --wait is given.`,
 					return err
 				}
 				p := c.printer(cmd)
-				err = errors.Join(p.message(answer, func(t *textBuffer) { stopTable(t, answer) }), unknownWorlds(answer))
+				err = errors.Join(p.Message(answer, func(t *render.Buffer) { render.StopTable(t, answer) }), render.UnknownWorlds(answer))
 				if f.wait {
 					err = errors.Join(waitStops(ctx, p, cluster, answer), err)
 				}
@@ -138,32 +138,8 @@ as the stop has begun, unless --wait is given.`,
 	return cmd
 }
 
-func stopTable(t *textBuffer, answer *musterv1.StopResponse) {
-	var rows [][]string
-	for _, world := range answer.GetWorlds() {
-		operation := ""
-		if world.GetOperation() != 0 {
-			operation = strconv.FormatUint(world.GetOperation(), 10)
-		}
-		rows = append(rows, []string{world.GetWorld(), enumText(world.GetResult(), "RESULT_"), operation})
-	}
-	t.table("WORLD RESULT OPERATION", rows)
-}
-
-// unknownWorlds returns an error that names the requested worlds that do not exist. The others are
-// being stopped.
-func unknownWorlds(answer *musterv1.StopResponse) error {
-	var errs []error
-	for _, world := range answer.GetWorlds() {
-		if world.GetResult() == musterv1.WorldStop_RESULT_UNKNOWN {
-			errs = append(errs, fmt.Errorf("there is no world %s", world.GetWorld()))
-		}
-	}
-	return errors.Join(errs...)
-}
-
 // waitStops waits for the stop operations of an answer and prints their outcomes.
-func waitStops(ctx context.Context, p printer, cluster *client.Cluster, answer *musterv1.StopResponse) error {
+func waitStops(ctx context.Context, p render.Printer, cluster *client.Cluster, answer *musterv1.StopResponse) error {
 	operations := []uint64{answer.GetOperation()}
 	for _, world := range answer.GetWorlds() {
 		operations = append(operations, world.GetOperation())
@@ -178,31 +154,11 @@ func waitStops(ctx context.Context, p printer, cluster *client.Cluster, answer *
 			continue // it ended, and its worlds have been deleted since
 		}
 		if stop != nil {
-			err = errors.Join(p.message(stop, func(t *textBuffer) { outcomeTable(t, stop) }), err)
+			err = errors.Join(p.Message(stop, func(t *render.Buffer) { render.OutcomeTable(t, stop) }), err)
 		}
 		if err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// outcomeTable lists how the members that a stop operation concerns have ended.
-func outcomeTable(t *textBuffer, stop *musterv1.ViewStopResponse) {
-	var rows [][]string
-	for _, target := range stop.GetTargets() {
-		outcome := target.GetOutcome()
-		switch {
-		case outcome != "" || target.GetDone():
-		case target.GetAccepted():
-			outcome = "stopping"
-		default:
-			outcome = "not notified yet"
-		}
-		rows = append(rows, []string{procText(target.GetProc()), outcome})
-	}
-	if len(rows) > 0 {
-		t.line("")
-		t.table("PROC OUTCOME", rows)
-	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/render"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -43,7 +44,7 @@ The browser warns of the cluster's own certificate, unless the servers have a --
 			if !printOnly && !openBrowser(link) {
 				fmt.Fprintln(cmd.ErrOrStderr(), "Open this link in a browser:")
 			}
-			return c.printer(cmd).value(map[string]string{"url": link}, func(t *textBuffer) { t.line("%s", link) })
+			return c.printer(cmd).Value(map[string]string{"url": link}, func(t *render.Buffer) { t.Line("%s", link) })
 		},
 	}
 	cmd.Flags().BoolVar(&printOnly, "print", false, "only print the link")

@@ -4,6 +4,8 @@ import (
 	"runtime"
 
 	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/render"
 )
 
 // version is the name of this build. Main sets it.
@@ -17,8 +19,8 @@ func newVersion(c *cli) *cobra.Command {
   muster version -o json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return c.printer(cmd).value(map[string]string{"version": version, "go": runtime.Version()}, func(t *textBuffer) {
-				t.line("muster %s (%s)", version, runtime.Version())
+			return c.printer(cmd).Value(map[string]string{"version": version, "go": runtime.Version()}, func(t *render.Buffer) {
+				t.Line("muster %s (%s)", version, runtime.Version())
 			})
 		},
 	}

@@ -1,11 +1,10 @@
 package cli
 
 import (
-	"fmt"
-	"strings"
-
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -26,14 +25,14 @@ rest is read in pages that may be newer.`,
 			if err := checkWorlds(cmd, req.GetWorlds()); err != nil {
 				return err
 			}
-			if req.WorldLabels, err = parseLabels("--label", worldLabels); err != nil {
+			if req.WorldLabels, err = parse.Labels("--label", worldLabels); err != nil {
 				return err
 			}
-			if req.ProcLabels, err = parseLabels("--proc-label", procLabels); err != nil {
+			if req.ProcLabels, err = parse.Labels("--proc-label", procLabels); err != nil {
 				return err
 			}
 			req.OmitEmpty = len(procLabels) > 0
-			return request(c, cmd, (*client.Cluster).ViewAll, req, writeView)
+			return request(c, cmd, (*client.Cluster).ViewAll, req, render.View)
 		},
 	}
 	flags := cmd.Flags()
@@ -43,24 +42,4 @@ rest is read in pages that may be newer.`,
 	flags.BoolVar(&req.IncludeEnded, "ended", false, endedUsage)
 	flags.BoolVar(&req.Stale, "stale", false, staleUsage)
 	return cmd
-}
-
-func writeView(t *textBuffer, view *musterv1.ViewResponse) {
-	phase := strings.ToLower(enumText(view.GetPhase(), "PHASE_"))
-	head := fmt.Sprintf("System %s, execution %s, as of number %d", phase, oneLine(view.GetExecutionId()), view.GetNumber())
-	if age := stalenessText(view.GetStaleness()); age != "" {
-		head += ", " + age
-	}
-	t.line("%s.\n", head)
-	worldTable(t, view)
-	var rows [][]string
-	for _, world := range view.GetWorlds() {
-		for _, proc := range world.GetProcs() {
-			rows = append(rows, append([]string{procText(proc.GetProc())}, procColumns(view, world, proc)...))
-		}
-	}
-	if len(rows) > 0 {
-		t.line("")
-		t.table("PROC "+procHeader, rows)
-	}
 }

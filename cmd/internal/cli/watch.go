@@ -11,6 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/system/webhook"
 	"muster/transport/client"
@@ -41,7 +43,7 @@ MUSTER_TEXT and MUSTER_NUMBER. If it fails, the watch reports that and continues
 			var err error
 			if from != "now" {
 				if req.From, err = strconv.ParseUint(from, 10, 64); err != nil || req.From == 0 {
-					return usagef("--from %q: give now, or the number of an event", from)
+					return parse.Usagef("--from %q: give now, or the number of an event", from)
 				}
 			}
 			if req.Kinds, err = parseKinds(kinds); err != nil {
@@ -80,11 +82,11 @@ func parseKinds(texts []string) ([]musterv1.Event_Kind, error) {
 			var names []string
 			for number := range musterv1.Event_Kind_name {
 				if number != 0 {
-					names = append(names, kindText(musterv1.Event_Kind(number)))
+					names = append(names, render.KindText(musterv1.Event_Kind(number)))
 				}
 			}
 			slices.Sort(names)
-			return nil, usagef("--kind %q: give one of %s", text, strings.Join(names, ", "))
+			return nil, parse.Usagef("--kind %q: give one of %s", text, strings.Join(names, ", "))
 		}
 		kinds = append(kinds, musterv1.Event_Kind(kind))
 	}
@@ -94,7 +96,7 @@ func parseKinds(texts []string) ([]musterv1.Event_Kind, error) {
 // printEvents prints one line for each event.
 func printEvents(out io.Writer, events []*musterv1.Event, asJSON bool) error {
 	for _, e := range events {
-		line := eventLine(e)
+		line := render.EventLine(e)
 		if asJSON {
 			text, err := webhook.JSON(e)
 			if err != nil {
@@ -107,14 +109,4 @@ func printEvents(out io.Writer, events []*musterv1.Event, asJSON bool) error {
 		}
 	}
 	return nil
-}
-
-// eventLine returns, for example:
-// 2026-11-23T09:22:33.123Z 1763900000000123 train: rank 3 ended: on node-b: exited with code 17.
-func eventLine(e *musterv1.Event) string {
-	line := utcText(e.GetWallMs(), "2006-01-02T15:04:05.000Z") + " " + strconv.FormatUint(e.GetNumber(), 10) + " "
-	if e.GetWorld() != "" {
-		line += e.GetWorld() + ": "
-	}
-	return line + eventText(e)
 }

@@ -8,10 +8,10 @@ import (
 	"os"
 	"os/exec"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
+	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/system/webhook"
 )
@@ -45,15 +45,10 @@ func execEach(ctx context.Context, command string, events []*musterv1.Event, out
 // eventVariables describes an event to a command.
 func eventVariables(e *musterv1.Event) []string {
 	return []string{
-		"MUSTER_EVENT=" + kindText(e.GetKind()),
+		"MUSTER_EVENT=" + render.KindText(e.GetKind()),
 		"MUSTER_NUMBER=" + strconv.FormatUint(e.GetNumber(), 10),
 		"MUSTER_WORLD=" + e.GetWorld(),
-		"MUSTER_STATUS=" + enumText(e.GetStatus(), "STATUS_"),
-		"MUSTER_TEXT=" + eventText(e),
+		"MUSTER_STATUS=" + render.EnumText(e.GetStatus(), "STATUS_"),
+		"MUSTER_TEXT=" + render.EventText(e),
 	}
-}
-
-// kindText returns the name of a kind of event, such as world-status.
-func kindText(kind musterv1.Event_Kind) string {
-	return strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(kind.String(), "KIND_"), "_", "-"))
 }

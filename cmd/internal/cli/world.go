@@ -3,11 +3,12 @@ package cli
 import (
 	"context"
 	"fmt"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -33,7 +34,7 @@ func newWorldList(c *cli) *cobra.Command {
 			if err := parseListFlags(req, statuses, order); err != nil {
 				return err
 			}
-			return request(c, cmd, (*client.Cluster).ViewAll, req, worldTable)
+			return request(c, cmd, (*client.Cluster).ViewAll, req, render.WorldTable)
 		},
 	}
 	cmd.Flags().BoolVar(&req.IncludeEnded, "ended", false, endedUsage)
@@ -48,28 +49,15 @@ func parseListFlags(req *musterv1.ViewRequest, statuses []string, order string) 
 	for _, text := range statuses {
 		status := musterv1.Status_value["STATUS_"+strings.ToUpper(strings.ReplaceAll(text, "-", "_"))]
 		if status == 0 {
-			return usagef("--status %q: give awaiting-creation, pending, starting, live, unhealthy, restarting, stopping, completed, failed or stopped", text)
+			return parse.Usagef("--status %q: give awaiting-creation, pending, starting, live, unhealthy, restarting, stopping, completed, failed or stopped", text)
 		}
 		req.Statuses, req.IncludeEnded = append(req.Statuses, musterv1.Status(status)), true
 	}
 	req.Order = musterv1.ViewRequest_Order(musterv1.ViewRequest_Order_value["ORDER_"+strings.ToUpper(order)])
 	if req.Order == musterv1.ViewRequest_ORDER_UNSPECIFIED && order != "name" {
-		return usagef("--order %q: give name, newest or trouble", order)
+		return parse.Usagef("--order %q: give name, newest or trouble", order)
 	}
 	return nil
-}
-
-func worldTable(t *textBuffer, view *musterv1.ViewResponse) {
-	var rows [][]string
-	for _, world := range view.GetWorlds() {
-		rows = append(rows, []string{
-			world.GetWorld(), statusText(world), shapeText(world.GetSpec()),
-			outOf(world.GetJoined(), world.GetWanted()), outOf(world.GetHealthy(), world.GetWanted()),
-			sinceText(view, world.GetCondition()),
-			strconv.FormatUint(world.GetGeneration(), 10), world.GetCondition().GetReason(),
-		})
-	}
-	t.table("WORLD STATUS SHAPE JOINED HEALTHY SINCE GENERATION REASON", rows)
 }
 
 func newWorldLabel(c *cli) *cobra.Command {
@@ -85,7 +73,7 @@ func newWorldLabel(c *cli) *cobra.Command {
 			if err := checkWorlds(cmd, args[:1]); err != nil {
 				return err
 			}
-			labels, err := parseLabels("label", args[1:])
+			labels, err := parse.Labels("label", args[1:])
 			if err != nil {
 				return err
 			}
@@ -99,8 +87,8 @@ func newWorldLabel(c *cli) *cobra.Command {
 				}
 				return cluster.UpsertWorld(ctx, &musterv1.UpsertWorldRequest{Spec: world.GetSpec(), Labels: labels, LabelRevision: revision})
 			}
-			return request(c, cmd, add, args[0], func(t *textBuffer, a *musterv1.UpsertWorldResponse) {
-				t.line("Labels of world %s updated (revision %d).", args[0], a.GetLabelRevision())
+			return request(c, cmd, add, args[0], func(t *render.Buffer, a *musterv1.UpsertWorldResponse) {
+				t.Line("Labels of world %s updated (revision %d).", args[0], a.GetLabelRevision())
 			})
 		},
 	}
@@ -117,8 +105,8 @@ cluster's retention time.`,
 		Example: "  muster world delete eval",
 		Args:    oneWorld,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return request(c, cmd, (*client.Cluster).DeleteWorld, &musterv1.DeleteWorldRequest{World: args[0]}, func(t *textBuffer, a *musterv1.DeleteWorldResponse) {
-				t.line("World %s is deleted (%s).", args[0], plural(a.GetGenerations(), "generation"))
+			return request(c, cmd, (*client.Cluster).DeleteWorld, &musterv1.DeleteWorldRequest{World: args[0]}, func(t *render.Buffer, a *musterv1.DeleteWorldResponse) {
+				t.Line("World %s is deleted (%s).", args[0], render.Plural(a.GetGenerations(), "generation"))
 			})
 		},
 	}

@@ -8,6 +8,8 @@ import (
 	"github.com/spf13/pflag"
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
 	"muster/fsm"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
@@ -22,13 +24,13 @@ type worldCreateFlags struct {
 	on, needs                                             []string
 	same                                                  string
 	labels                                                []string
-	lease, report, start, eviction, delivery, procTimeout worldTimeout
+	lease, report, start, eviction, delivery, procTimeout parse.Timeout
 	program                                               programFlags
 	restart                                               restartFlags
 }
 
 func newWorldCreate(c *cli) *cobra.Command {
-	f := &worldCreateFlags{eviction: worldTimeout{allowNever: true}}
+	f := &worldCreateFlags{eviction: parse.Timeout{AllowNever: true}}
 	cmd := &cobra.Command{
 		Use:   "create WORLD (--procs N | --shape D,D,… | --open) [-- PROGRAM ARGS…]",
 		Short: "Create a world",
@@ -46,7 +48,7 @@ through the SDK.`,
 				args = args[:dash]
 			}
 			if len(args) > 1 {
-				return usagef("give one world (got %d arguments); a program goes after --", len(args))
+				return parse.Usagef("give one world (got %d arguments); a program goes after --", len(args))
 			}
 			return oneWorld(cmd, args)
 		},
@@ -55,14 +57,14 @@ through the SDK.`,
 			if err != nil {
 				return err
 			}
-			err = request(c, cmd, (*client.Cluster).UpsertWorld, req, func(t *textBuffer, a *musterv1.UpsertWorldResponse) {
+			err = request(c, cmd, (*client.Cluster).UpsertWorld, req, func(t *render.Buffer, a *musterv1.UpsertWorldResponse) {
 				done := "is created"
 				if !a.GetChanged() {
 					done = "exists already"
 				}
-				t.line("World %s %s (generation %d).", args[0], done, a.GetGeneration())
+				t.Line("World %s %s (generation %d).", args[0], done, a.GetGeneration())
 				if a.GetNote() != "" {
-					t.line("It %s.", oneLine(a.GetNote()))
+					t.Line("It %s.", render.OneLine(a.GetNote()))
 				}
 			})
 			if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_WORLD_ENDED {
@@ -107,17 +109,17 @@ func (f *worldCreateFlags) request(cmd *cobra.Command, world string, command []s
 	spec := &musterv1.WorldSpec{World: world, ProcsPerHost: f.procsPerHost, Address: f.address, Notify: f.notify}
 	if f.address != "" {
 		if err := id.Address(f.address).Validate(); err != nil {
-			return nil, usagef("--address: %v", err)
+			return nil, parse.Usagef("--address: %v", err)
 		}
 	}
 	var err error
-	if spec.On, err = parseLabels("--on", f.on); err != nil {
+	if spec.On, err = parse.Labels("--on", f.on); err != nil {
 		return nil, err
 	}
 	spec.Same, spec.Priority = f.same, f.priority
 	spec.Needs = slices.Compact(slices.Sorted(slices.Values(f.needs)))
 	if err := fsm.ValidateFeatures(spec.Needs); err != nil {
-		return nil, usagef("--needs: %v", err)
+		return nil, parse.Usagef("--needs: %v", err)
 	}
 	if spec.Shape, err = f.parsedShape(cmd.Flags()); err != nil {
 		return nil, err
@@ -130,23 +132,23 @@ func (f *worldCreateFlags) request(cmd *cobra.Command, world string, command []s
 	}
 	switch {
 	case f.open && spec.Exec != nil:
-		return nil, usagef("--open cannot be used with a program: give --procs or --shape")
+		return nil, parse.Usagef("--open cannot be used with a program: give --procs or --shape")
 	case f.open && f.procsPerHost != 0:
-		return nil, usagef("--procs-per-host cannot be used with --open")
+		return nil, parse.Usagef("--procs-per-host cannot be used with --open")
 	case cmd.Flags().Changed("procs-per-host") && f.procsPerHost == 0:
-		return nil, usagef("--procs-per-host must be at least 1")
+		return nil, parse.Usagef("--procs-per-host must be at least 1")
 	}
-	if spec.OnFailure, err = parseOnFailure(f.onFailure); err != nil {
+	if spec.OnFailure, err = parse.OnFailure(f.onFailure); err != nil {
 		return nil, err
 	}
 	timeouts := &musterv1.Timeouts{
-		ReportIntervalNs: f.report.ns, LeaseNs: f.lease.ns, StartNs: f.start.ns, EvictionNs: f.eviction.ns,
-		DeliveryNs: f.delivery.ns, ProcTimeoutNs: f.procTimeout.ns,
+		ReportIntervalNs: f.report.Ns, LeaseNs: f.lease.Ns, StartNs: f.start.Ns, EvictionNs: f.eviction.Ns,
+		DeliveryNs: f.delivery.Ns, ProcTimeoutNs: f.procTimeout.Ns,
 	}
 	if !proto.Equal(timeouts, &musterv1.Timeouts{}) {
 		spec.Timeouts = timeouts
 	}
-	labels, err := parseLabels("--label", f.labels)
+	labels, err := parse.Labels("--label", f.labels)
 	if err != nil {
 		return nil, err
 	}
@@ -163,26 +165,13 @@ func (f *worldCreateFlags) parsedShape(flags *pflag.FlagSet) (*musterv1.Shape, e
 	}
 	switch {
 	case shapes != 1:
-		return nil, usagef("give exactly one of --procs, --shape and --open")
+		return nil, parse.Usagef("give exactly one of --procs, --shape and --open")
 	case f.open:
 		return &musterv1.Shape{Open: true}, nil
 	case flags.Changed("shape"):
-		return parseShape(f.shape)
+		return parse.Shape(f.shape)
 	case f.procs == 0:
-		return nil, usagef("--procs must be at least 1")
+		return nil, parse.Usagef("--procs must be at least 1")
 	}
 	return &musterv1.Shape{Dims: []uint32{f.procs}}, nil
-}
-
-// parseOnFailure parses --on-failure. An empty text means the default.
-func parseOnFailure(text string) (musterv1.FailurePolicy, error) {
-	switch text {
-	case "":
-		return musterv1.FailurePolicy_FAILURE_POLICY_UNSPECIFIED, nil
-	case "stop":
-		return musterv1.FailurePolicy_FAILURE_POLICY_STOP, nil
-	case "keep":
-		return musterv1.FailurePolicy_FAILURE_POLICY_KEEP, nil
-	}
-	return 0, usagef("--on-failure %q: give stop or keep", text)
 }

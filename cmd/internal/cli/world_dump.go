@@ -1,11 +1,10 @@
 package cli
 
 import (
-	"strings"
-	"time"
-
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -19,31 +18,11 @@ rank last wrote output. Python stacks need py-spy on the host. Kernel stacks nee
 		Example: "  muster world dump train/1",
 		Args:    exactArgs("a world or WORLD/RANK"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			world, rank, err := parseWorldOrProc(args[0])
+			world, rank, err := parse.WorldOrProc(args[0])
 			if err != nil {
 				return err
 			}
-			return request(c, cmd, (*client.Cluster).Dump, &musterv1.DumpRequest{World: world, Rank: rank}, dumpText)
+			return request(c, cmd, (*client.Cluster).Dump, &musterv1.DumpRequest{World: world, Rank: rank}, render.DumpText)
 		},
-	}
-}
-
-func dumpText(t *textBuffer, dump *musterv1.DumpResponse) {
-	for _, r := range dump.GetRanks() {
-		wrote := "no output in its log"
-		if at := r.GetLastOutputUnixMs(); at != 0 {
-			wrote = "last output at " + utcText(at, time.DateTime) + " UTC"
-		}
-		t.line("Rank %d on %s, %s", r.GetRank(), oneLine(r.GetMachine()), wrote)
-		for _, p := range r.GetProcesses() {
-			t.line("  process %d (%s): %s, processor time %v", p.GetPid(), oneLine(p.GetCommand()), oneLine(p.GetState()), time.Duration(p.GetCpuNs()))
-			t.line("    files: %s", oneLine(strings.Join(p.GetFiles(), ", ")))
-			for line := range strings.Lines(p.GetStack()) {
-				t.line("    | %s", strings.TrimRight(oneLine(line), " "))
-			}
-		}
-	}
-	for _, note := range dump.GetNotes() {
-		t.line("Note: %s", oneLine(note))
 	}
 }

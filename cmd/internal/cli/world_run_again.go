@@ -3,6 +3,7 @@ package cli
 import (
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -16,10 +17,10 @@ secret variables and the team of the last one. The command does not wait for its
 		Example: "  muster world run-again eval",
 		Args:    oneWorld,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return request(c, cmd, (*client.Cluster).RunAgain, args[0], func(t *textBuffer, a *musterv1.UpsertWorldResponse) {
-				t.line("World %s runs again (generation %d).", args[0], a.GetGeneration())
+			return request(c, cmd, (*client.Cluster).RunAgain, args[0], func(t *render.Buffer, a *musterv1.UpsertWorldResponse) {
+				t.Line("World %s runs again (generation %d).", args[0], a.GetGeneration())
 				if a.GetNote() != "" {
-					t.line("It %s.", oneLine(a.GetNote()))
+					t.Line("It %s.", render.OneLine(a.GetNote()))
 				}
 			})
 		},

@@ -8,6 +8,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -23,14 +25,14 @@ it once, or not at all: if some have not, the command names their ranks and fail
   muster world signal train/3 USR2`,
 		Args: exactArgs("one world or world/rank", "a signal"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			world, rank, err := parseWorldOrProc(args[0])
+			world, rank, err := parse.WorldOrProc(args[0])
 			if err != nil {
 				return err
 			}
 			name := "SIG" + strings.TrimPrefix(strings.ToUpper(args[1]), "SIG")
 			req := &musterv1.SignalRequest{World: world, OneRank: rank != nil, Signal: uint32(unix.SignalNum(name))}
 			if req.Signal == 0 {
-				return usagef("%q: give the name of a signal, such as USR1", args[1])
+				return parse.Usagef("%q: give the name of a signal, such as USR1", args[1])
 			}
 			if rank != nil {
 				req.Rank = *rank
@@ -40,8 +42,8 @@ it once, or not at all: if some have not, the command names their ranks and fail
 				if err != nil {
 					return err
 				}
-				err = c.printer(cmd).message(answer, func(t *textBuffer) {
-					t.line("Sent %s to %d of %s.", name, answer.GetDelivered(), plural(answer.GetRunning(), "running rank"))
+				err = c.printer(cmd).Message(answer, func(t *render.Buffer) {
+					t.Line("Sent %s to %d of %s.", name, answer.GetDelivered(), render.Plural(answer.GetRunning(), "running rank"))
 				})
 				if missed := answer.GetRunning() - answer.GetDelivered(); err == nil && missed > 0 {
 					ranks := id.FormatRuns(id.AppendRuns(nil, answer.GetMissed()))

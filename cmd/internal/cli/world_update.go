@@ -3,6 +3,8 @@ package cli
 import (
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -18,15 +20,15 @@ the same hosts. The new program gets all restarts that the world allows.`,
 		Args:    cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.ArgsLenAtDash() != 1 {
-				return usagef("give one world, and its new program after --")
+				return parse.Usagef("give one world, and its new program after --")
 			}
 			exec, err := program.exec(cmd, args[1:])
 			if err != nil {
 				return err
 			}
 			req := &musterv1.RestartRequest{World: args[0], All: true, Exec: exec}
-			return request(c, cmd, (*client.Cluster).Restart, req, func(t *textBuffer, a *musterv1.RestartResponse) {
-				t.line("World %s has a new program. Restarting %s.", args[0], plural(a.GetRanks(), "rank"))
+			return request(c, cmd, (*client.Cluster).Restart, req, func(t *render.Buffer, a *musterv1.RestartResponse) {
+				t.Line("World %s has a new program. Restarting %s.", args[0], render.Plural(a.GetRanks(), "rank"))
 			})
 		},
 	}

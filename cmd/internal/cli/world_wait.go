@@ -8,6 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -27,7 +29,7 @@ can no longer become true, and with 4 after --timeout.`,
   muster world wait train --for ended --generation 7`,
 		Args: oneWorld,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			condition, err := parseUntil(until)
+			condition, err := parse.Until(until)
 			if err != nil {
 				return err
 			}
@@ -45,56 +47,47 @@ can no longer become true, and with 4 after --timeout.`,
 	return cmd
 }
 
-func parseUntil(text string) (client.Until, error) {
-	for _, until := range []client.Until{client.UntilLive, client.UntilCompleted, client.UntilEnded} {
-		if text == until.String() {
-			return until, nil
-		}
-	}
-	return 0, usagef("--for %q: give live, completed or ended", text)
-}
-
 // waited prints the result of a wait, or returns why it failed.
-func waited(ctx context.Context, p printer, cluster *client.Cluster, world *musterv1.WorldView, until client.Until, err error) error {
+func waited(ctx context.Context, p render.Printer, cluster *client.Cluster, world *musterv1.WorldView, until client.Until, err error) error {
 	var missed *client.Missed
 	switch {
 	case errors.As(err, &missed):
-		return errors.Join(p.message(world, func(*textBuffer) {}), errors.New(missedText(missed)))
+		return errors.Join(p.Message(world, func(*render.Buffer) {}), errors.New(missedText(missed)))
 	case errors.Is(err, context.DeadlineExceeded) && world != nil:
 		return timeoutError(fmt.Sprintf("world %s is not %s yet: it is %s: %s; see 'muster explain %s'",
-			world.GetWorld(), until, statusText(world), oneLine(world.GetCondition().GetReason()), world.GetWorld()))
+			world.GetWorld(), until, render.StatusText(world), render.OneLine(world.GetCondition().GetReason()), world.GetWorld()))
 	case err != nil:
 		return err
 	}
-	err = p.message(world, func(t *textBuffer) {
+	err = p.Message(world, func(t *render.Buffer) {
 		why := "."
-		if reason := world.GetCondition().GetReason(); hasEnded(world) && reason != "" {
-			why = ": " + oneLine(reason)
+		if reason := world.GetCondition().GetReason(); render.HasEnded(world) && reason != "" {
+			why = ": " + render.OneLine(reason)
 		}
-		t.line("World %s is %s (generation %d)%s", world.GetWorld(), statusText(world), world.GetGeneration(), why)
+		t.Line("World %s is %s (generation %d)%s", world.GetWorld(), render.StatusText(world), world.GetGeneration(), why)
 	})
-	if err != nil || p.json || until != client.UntilEnded || world.GetStop() == 0 {
+	if err != nil || p.JSON || until != client.UntilEnded || world.GetStop() == 0 {
 		return err
 	}
 	stop, err := cluster.ViewStop(ctx, world.GetStop())
 	if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_NOT_FOUND {
 		return nil // deleted since
 	}
-	return errors.Join(err, p.text(func(t *textBuffer) { outcomeTable(t, stop) }))
+	return errors.Join(err, p.Text(func(t *render.Buffer) { render.OutcomeTable(t, stop) }))
 }
 
 // missedText returns how a world ended instead.
 func missedText(missed *client.Missed) string {
 	world := missed.World
-	text := fmt.Sprintf("world %s (generation %d) will not be %s: it is %s", world.GetWorld(), world.GetGeneration(), missed.Until, statusText(world))
+	text := fmt.Sprintf("world %s (generation %d) will not be %s: it is %s", world.GetWorld(), world.GetGeneration(), missed.Until, render.StatusText(world))
 	if reason := world.GetCondition().GetReason(); reason != "" {
-		text += ": " + oneLine(reason)
+		text += ": " + render.OneLine(reason)
 	}
 	if cause := world.GetFirstCause(); cause != nil {
-		if sentence := causeSentence(cause); !strings.Contains(text, sentence) {
+		if sentence := render.CauseSentence(cause); !strings.Contains(text, sentence) {
 			text += "\nfirst cause: " + sentence
 		}
-		text += "\n" + lastLines(cause.GetExit())
+		text += "\n" + render.LastLines(cause.GetExit())
 	}
 	return strings.TrimRight(text, "\n")
 }

@@ -19,4 +19,7 @@
 //
 // A program is asked to end once, by a signal to it alone. When it has ended, its descendants get
 // SIGTERM. When the grace period has ended, the keeper kills them.
+//
+// Each rank pays for the memory of its keeper, so the package imports only the standard library and
+// x/sys. cmd/keeper is its main.
 package keeper

@@ -1,8 +1,6 @@
 package node
 
-import (
-	musterv1 "muster/proto/muster/v1"
-)
+import musterv1 "muster/proto/muster/v1"
 
 const awaitsRestore = "this new cluster is waiting for `muster state restore` (--await-restore); members and worlds are refused until then"
 

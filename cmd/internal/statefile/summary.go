@@ -1,4 +1,3 @@
-// Package statefile describes and compares state files. It needs no cluster.
 package statefile
 
 import (

@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"time"
 
+	"muster/cmd/internal/atomicfile"
 	"muster/fsm"
 )
 
@@ -64,24 +65,19 @@ func (d directory) write(ctx context.Context, state *fsm.Frozen, at time.Time) (
 	}
 	partial := ".muster-" + d.cluster + "-*.tmp"
 	d.removeAbandoned(partial)
-	f, err := os.CreateTemp(d.path, partial)
+	f, err := atomicfile.Create(d.path, partial)
 	if err != nil {
 		return "", 0, err
 	}
-	defer os.Remove(f.Name()) // unless it was renamed
-	size, err = state.WriteTo(&pacedFile{ctx: ctx, file: f, began: time.Now()})
-	if err := cmp.Or(err, f.Sync(), f.Close()); err != nil {
+	defer f.Discard()
+	if size, err = state.WriteTo(&pacedFile{ctx: ctx, file: f, began: time.Now()}); err != nil {
 		return "", 0, err
 	}
 	path = filepath.Join(d.path, fmt.Sprintf("muster-%s-%s-%d.state", at.UTC().Format(timeLayout), d.cluster, state.Number()))
-	if err := os.Rename(f.Name(), path); err != nil {
+	if err := f.Commit(path); err != nil {
 		return "", 0, err
 	}
-	dir, err := os.Open(d.path)
-	if err != nil {
-		return "", 0, err
-	}
-	return path, size, cmp.Or(dir.Sync(), dir.Close())
+	return path, size, nil
 }
 
 // removeAbandoned deletes what crashes have left. After an error, the next save tries again.

@@ -1,4 +1,3 @@
-// Package saves writes state files on a schedule while a node leads, and deletes old ones.
 package saves
 
 import (

@@ -1,0 +1,78 @@
+package daemon
+
+import (
+	"context"
+	"os"
+	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
+	"time"
+)
+
+// A garbage collection competes with Raft for the processors and can delay heartbeats. Servers
+// therefore collect less often: a small heap may grow to five times its live size, a large one by
+// maxGarbage or to double its size.
+const (
+	maxGarbage = 512 << 20 // bytes
+	minPercent = 100
+	maxPercent = 400
+
+	// Go also collects after two minutes without a collection. That was a sixth of the processor time
+	// in "bench hosts", so a quiet server waits for maxQuiet instead.
+	quietAfter, maxQuiet = 100 * time.Second, 10 * time.Minute
+)
+
+// garbagePercent returns the GOGC value for a heap with this many live bytes.
+func garbagePercent(live uint64) int {
+	if live == 0 {
+		return maxPercent
+	}
+	return int(max(minPercent, min(maxPercent, maxGarbage*100/live)))
+}
+
+// TuneGarbage adapts GOGC after each collection until ctx ends, unless the environment sets GOGC.
+func TuneGarbage(ctx context.Context) {
+	if _, set := os.LookupEnv("GOGC"); set {
+		return
+	}
+	for ctx.Err() == nil {
+		if percent := garbagePercent(runtimeMetric("/gc/heap/live:bytes")); percent != int(runtimeMetric("/gc/gogc:percent")) {
+			debug.SetGCPercent(percent) // stops all goroutines
+		}
+		if !awaitCollection(ctx, quietAfter) {
+			postponeCollection(ctx, maxQuiet-quietAfter)
+		}
+	}
+}
+
+// postponeCollection suspends Go's periodic collection for a time. That needs GOGC=off, so a memory
+// limit keeps the heap within its goal. A collection by that limit ends the suspension.
+func postponeCollection(ctx context.Context, most time.Duration) {
+	mapped := runtimeMetric("/memory/classes/total:bytes") - runtimeMetric("/memory/classes/heap/released:bytes")
+	heap := runtimeMetric("/memory/classes/heap/objects:bytes") + runtimeMetric("/memory/classes/heap/free:bytes")
+	limit := mapped - heap + max(heap, runtimeMetric("/gc/heap/goal:bytes"))
+	usualLimit := debug.SetMemoryLimit(int64(min(limit, runtimeMetric("/gc/gomemlimit:bytes"))))
+	percent := debug.SetGCPercent(-1)
+	awaitCollection(ctx, most)
+	debug.SetGCPercent(percent)
+	debug.SetMemoryLimit(usualLimit)
+}
+
+// awaitCollection reports whether a garbage collection ends within a time.
+func awaitCollection(ctx context.Context, most time.Duration) bool {
+	collected := make(chan struct{})
+	runtime.AddCleanup(new(*byte), func(c chan struct{}) { close(c) }, collected)
+	select {
+	case <-collected:
+		return true
+	case <-time.After(most):
+	case <-ctx.Done():
+	}
+	return false
+}
+
+func runtimeMetric(name string) uint64 {
+	sample := []metrics.Sample{{Name: name}}
+	metrics.Read(sample)
+	return sample[0].Value.Uint64()
+}

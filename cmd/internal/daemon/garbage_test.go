@@ -1,0 +1,43 @@
+package daemon
+
+import (
+	"runtime/debug"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestGarbagePercent(t *testing.T) {
+	for live, percent := range map[uint64]int{
+		0: 400, 4 << 20: 400, 128 << 20: 400, 256 << 20: 200, 512 << 20: 100, 8 << 30: 100,
+	} {
+		require.Equal(t, percent, garbagePercent(live), "%d MiB", live>>20)
+	}
+}
+
+var garbage []byte
+
+// TestPostponeCollection: the heap stays bounded without GOGC, and the settings return afterwards.
+func TestPostponeCollection(t *testing.T) {
+	settings := func() [2]uint64 {
+		return [2]uint64{runtimeMetric("/gc/gogc:percent"), runtimeMetric("/gc/gomemlimit:bytes")}
+	}
+	debug.FreeOSMemory()
+	usual, goal := settings(), runtimeMetric("/gc/heap/goal:bytes")
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		postponeCollection(t.Context(), time.Hour)
+	}()
+	for {
+		select {
+		case <-done:
+			require.Equal(t, usual, settings())
+			return
+		case <-time.After(time.Millisecond):
+			garbage = make([]byte, 1<<20)
+			require.Less(t, runtimeMetric("/memory/classes/heap/objects:bytes"), 2*goal+32<<20, "%d bytes more", len(garbage))
+		}
+	}
+}

@@ -1,0 +1,56 @@
+package daemon
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// AsFirstProcess returns the exit code of this program if it is the first process of a container.
+// It runs the program again as a child, passes signals on, and reaps orphans, which nobody else
+// would.
+func AsFirstProcess() (code int, first bool) {
+	if os.Getpid() != 1 {
+		return 0, false
+	}
+	signals := make(chan os.Signal, 64)
+	signal.Notify(signals)
+	attributes := &os.ProcAttr{Files: []*os.File{os.Stdin, os.Stdout, os.Stderr}}
+	if terminal, err := os.OpenFile("/dev/tty", os.O_RDWR, 0); err == nil {
+		defer terminal.Close()
+		// The terminal sends Ctrl-C to a whole group. In one with this process, the child would get it
+		// twice.
+		if front, err := unix.IoctlGetInt(int(terminal.Fd()), unix.TIOCGPGRP); err == nil && front == unix.Getpgrp() {
+			attributes.Sys = &syscall.SysProcAttr{Foreground: true, Ctty: int(terminal.Fd())}
+		}
+	}
+	child, err := os.StartProcess("/proc/self/exe", os.Args, attributes)
+	if err != nil {
+		fmt.Fprintf(os.Stderr, "muster: start as the child of process 1: %v\n", err)
+		return 1, true
+	}
+	go func() {
+		for s := range signals {
+			if s != syscall.SIGCHLD && s != syscall.SIGURG { // the runtime uses SIGURG
+				_ = child.Signal(s)
+			}
+		}
+	}()
+	for {
+		var status unix.WaitStatus
+		pid, err := unix.Wait4(-1, &status, 0, nil)
+		switch {
+		case errors.Is(err, unix.EINTR):
+		case err != nil:
+			return 1, true
+		case pid == child.Pid && status.Signaled():
+			return SignalExit + int(status.Signal()), true
+		case pid == child.Pid && status.Exited():
+			return status.ExitStatus(), true
+		}
+	}
+}

@@ -1,0 +1,228 @@
+package launch
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"muster/cmd/internal/daemon"
+	"muster/cmd/internal/node"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/slurm"
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/raftnode/peers"
+	"muster/transport/client"
+)
+
+const (
+	maxHeads = 3
+	// Linux gives the ports from firstHeadPort on to no outgoing connection. A prime number of
+	// slots, of maxHeads ports each, keeps jobs with adjacent numbers apart.
+	firstHeadPort, headSlots = 61000, 1499
+
+	headTimeout = time.Second // of a question to one head
+	// A port whose owner does not answer as a server for so long belongs to another program.
+	foreignAfter = 10 * time.Second
+	// A head serves the other nodes for at most headsLinger after its own end, and for headsSettle
+	// after all of them know how the job has ended, so that the other heads learn that too.
+	headsLinger, headsSettle = 10 * time.Second, 500 * time.Millisecond
+)
+
+// jobCluster is the cluster that the nodes of one job share. Its servers run inside `muster run` on
+// some of the nodes, the heads, in memory. It ends with the job.
+type jobCluster struct {
+	heads  []peers.Peer // the name differs in each job
+	hosts  []string     // of the heads, as the user names them
+	nodes  int
+	access client.Config // the credential and the dialer of this process
+	own    *node.Node    // nil if this process is no head
+	ready  bool
+	links  []*grpc.ClientConn // to the heads, from before they may end
+}
+
+// newJobCluster returns the cluster of a world. Of the given nodes, the first three are heads, or
+// the first if there are fewer.
+func newJobCluster(world string, nodes int, list []string) (*jobCluster, error) {
+	job := shortHash(world + " " + strings.Join(list, ","))
+	if len(list) < maxHeads {
+		list = list[:1]
+	}
+	c := &jobCluster{nodes: nodes}
+	for i, item := range list[:min(len(list), maxHeads)] {
+		host, port, err := net.SplitHostPort(item)
+		if err != nil {
+			host, port = strings.Trim(item, "[]"), strconv.Itoa(headPort(world, i))
+		}
+		if n, err := strconv.ParseUint(port, 10, 16); host == "" || n == 0 || err != nil {
+			return nil, parse.Usagef("--head %q: give a node as NAME or NAME:PORT", item)
+		}
+		c.hosts = append(c.hosts, host)
+		c.heads = append(c.heads, peers.Peer{
+			Name: fmt.Sprintf("head%d-%s", i+1, job), Address: net.JoinHostPort(slurm.Address(host), port),
+		})
+	}
+	return c, nil
+}
+
+func shortHash(text string) string {
+	sum := sha256.Sum256([]byte(text))
+	return hex.EncodeToString(sum[:4])
+}
+
+// headPort returns the port of a head that was given without one.
+func headPort(world string, index int) int {
+	slot := 0
+	for _, b := range []byte(world) {
+		slot = (slot*10 + int(b)) % headSlots
+	}
+	return firstHeadPort + maxHeads*slot + index
+}
+
+func (c *jobCluster) addresses() (all []string) {
+	for _, h := range c.heads {
+		all = append(all, h.Address)
+	}
+	return all
+}
+
+// start serves the cluster if this process is a head, and returns when the cluster has a leader.
+func (c *jobCluster) start(ctx context.Context, cfg Config) error {
+	if err := c.serve(cfg); err != nil {
+		return err
+	}
+	limit := cmp.Or(cfg.Spec.GetTimeouts().GetStartNs(), fsm.DefaultSettings().GetTimeouts().GetStartNs())
+	return c.await(ctx, time.Duration(limit), cfg.Log)
+}
+
+// serve starts a server if this process is a head. Of several processes on a head, one serves.
+func (c *jobCluster) serve(cfg Config) error {
+	for i, head := range c.heads {
+		if !isThisNode(c.hosts[i], cfg.Slurm) {
+			continue
+		}
+		host, port, _ := net.SplitHostPort(head.Address)
+		if net.ParseIP(host) == nil {
+			host = "" // the name may stand for loopback here, and for another address elsewhere
+		}
+		listener, err := net.Listen("tcp", net.JoinHostPort(host, port))
+		if errors.Is(err, syscall.EADDRINUSE) {
+			continue // await finds out by whom
+		}
+		if err != nil {
+			return fmt.Errorf("serve the job's cluster as head %s: %w", c.hosts[i], err)
+		}
+		server := node.Config{Keys: c.access.Keys, Dial: c.access.Dial, Version: cfg.Version, Logger: cfg.Logger}
+		c.own, err = node.StartPeer(head, c.heads, listener, "", server)
+		return err
+	}
+	return nil
+}
+
+// isThisNode reports whether this process runs on a node. Slurm's names come first, because several
+// of its nodes may share a machine.
+func isThisNode(host string, allocation slurm.Job) bool {
+	if slices.Contains(allocation.Nodes, host) {
+		return host == allocation.Node
+	}
+	own, _ := os.Hostname()
+	short, _, _ := strings.Cut(own, ".")
+	if host == own || host == short {
+		return true
+	}
+	addresses, _ := net.LookupHost(host)
+	return slices.ContainsFunc(addresses, func(address string) bool {
+		socket, err := net.ListenPacket("udp", net.JoinHostPort(address, "0")) // fails for an address of another machine
+		if err == nil {
+			_ = socket.Close()
+		}
+		return err == nil
+	})
+}
+
+// await returns when the cluster has a leader, for which all heads must be there. It reports which
+// are not.
+func (c *jobCluster) await(ctx context.Context, limit time.Duration, log io.Writer) error {
+	began, reported := time.Now(), 0
+	silentSince := slices.Repeat([]time.Time{began}, len(c.heads)) // of a port that is open
+	for pause := 50 * time.Millisecond; !c.ready; pause = min(2*pause, time.Second) {
+		var missing []string
+		for i, head := range c.heads {
+			status, err := c.headStatus(ctx, head.Address)
+			if !errors.Is(err, errNoServer) {
+				silentSince[i] = time.Now()
+			}
+			foreign := status != nil && status.GetNodes()[0].GetName() != head.Name
+			switch {
+			case client.Unrecognized(err):
+				return fmt.Errorf("%s has another secret than this node: share your home directory, or set MUSTER_SECRET on all nodes to one output of "+
+					"'muster secret new'; if that port belongs to another user's job, give --head %s:PORT,…", head.Address, c.hosts[i])
+			case foreign || time.Since(silentSince[i]) > foreignAfter:
+				return fmt.Errorf("%s does not belong to this job, but to another job or program: give each head a free port with "+
+					"--head %s:PORT,…, and the same --head and --world on all nodes", head.Address, c.hosts[i])
+			case errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, errNoServer):
+				missing = append(missing, c.hosts[i])
+			case err != nil:
+				missing = append(missing, fmt.Sprintf("%s (%v)", c.hosts[i], err))
+			}
+			c.ready = c.ready || status.GetLeader() != nil
+		}
+		now := fmt.Sprintf("waiting for %d of %d nodes: %s", len(missing), c.nodes, strings.Join(missing, ", "))
+		switch {
+		case ctx.Err() != nil:
+			return &InterruptedError{daemon.SignalOf(ctx), context.Cause(ctx).Error()}
+		case time.Since(began) > limit:
+			return fmt.Errorf("gave up after %v (--start-timeout): %s", limit, now)
+		case len(missing) > 0 && len(missing) != reported && time.Since(began) > waitingSoon: // errors of one node alternate
+			reported = len(missing)
+			fmt.Fprintf(log, "muster: %s: each must run this command%s\n", now, slurm.SrunHint())
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(pause):
+		}
+	}
+	return nil
+}
+
+// errNoServer is the error of a port where something listens that does not answer as a Muster
+// server.
+var errNoServer = errors.New("no Muster server")
+
+// headStatus asks the server at one address about itself.
+func (c *jobCluster) headStatus(ctx context.Context, address string) (*musterv1.StatusResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, headTimeout)
+	defer cancel()
+	conn, err := c.access.Dial(ctx, address) // a client would retry
+	if err != nil {
+		return nil, err
+	}
+	_ = conn.Close()
+	cfg := c.access
+	cfg.Servers = []string{address}
+	// A client leaves a slow server for the leader, so every address must lead to this head.
+	cfg.Dial = func(ctx context.Context, _ string) (net.Conn, error) { return c.access.Dial(ctx, address) }
+	head, err := client.New(cfg)
+	if err != nil {
+		return nil, err
+	}
+	defer head.Close()
+	status, err := head.Cluster().Status(ctx, &musterv1.StatusRequest{Local: true})
+	if !client.Unrecognized(err) && len(status.GetNodes()) == 0 {
+		return nil, errNoServer
+	}
+	return status, err
+}

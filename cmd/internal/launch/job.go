@@ -1,0 +1,217 @@
+package launch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"muster/cmd/internal/agent"
+	"muster/cmd/internal/daemon"
+	"muster/cmd/internal/terminal"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// job is one execution of `muster run`.
+type job struct {
+	cluster *client.Cluster
+	spec    *musterv1.WorldSpec
+	replace bool          // reuse the name of an ended world
+	single  bool          // no other machine takes part
+	timeout time.Duration // of a request
+	output  *terminal.Output
+	log     io.Writer
+	machine string   // this one's name
+	nodes   []string // of the job, if they are known
+
+	silence time.Duration // after which servers that do not answer are given up; not positive = never
+	silent  chan struct{} // closed then
+	leave   func()        // called before the connection to the cluster is closed
+
+	generation uint64 // of the world, once it exists
+	absent     int    // nodes that had not joined, or were lost, when the world was last read
+	ended      bool   // this node knows how the world ended
+}
+
+// run creates the world, hosts its ranks, and returns how the world ended.
+func (j *job) run(ctx context.Context, cfg agent.Config) error {
+	if err := j.create(ctx); err != nil {
+		return err
+	}
+	cfg.Offer.Worlds = []*musterv1.ReservedWorld{{World: j.spec.GetWorld(), Generation: j.generation}}
+	cfg.Hosts = j.hosts()
+	local, err := agent.New(cfg)
+	if err != nil {
+		return err
+	}
+	background, end := context.WithCancel(context.Background())
+	var wait sync.WaitGroup
+	wait.Go(func() { j.reportWaiting(background) })
+	if j.spec.GetOnFailure() == musterv1.FailurePolicy_FAILURE_POLICY_KEEP {
+		wait.Go(func() { j.stopWhenAllEnded(background) })
+	}
+	stopped := j.awaitStop(ctx, background, local)
+
+	// The agent outlives the order to stop, which ends the world, which ends the agent. Only if the
+	// cluster cannot be told, the agent stops its ranks by itself.
+	serving, abandon := context.WithCancel(context.Background())
+	defer abandon()
+	ended := make(chan error, 1)
+	go func() { ended <- local.Run(serving, daemon.SecondInterrupt()) }()
+	var reason error
+	var stopErr error
+	for running := true; running; {
+		select {
+		case err = <-ended:
+			running = false
+		case reason = <-stopped:
+			late := time.AfterFunc(stopPatience, local.Stop)
+			if stopErr = j.stop(reason.Error()); stopErr != nil {
+				fmt.Fprintf(j.log, "muster: stopping the ranks on other machines failed: %v\n", stopErr)
+				abandon()
+			}
+			late.Stop()
+		}
+	}
+	end()
+	wait.Wait()
+	if errors.Is(err, agent.ErrSurplus) {
+		return fmt.Errorf("this node is surplus: world %s has its %d nodes already (--nnodes); run this command once on each node, "+
+			"and give another job another --world", j.spec.GetWorld(), j.hosts())
+	}
+	if stopErr != nil { // no server would report the outcome
+		err = reason
+	} else {
+		err = j.outcome(reason, err)
+	}
+	j.output.Flush(ctx)
+	return errors.Join(err, j.output.Failure())
+}
+
+// hosts returns how many nodes the job has.
+func (j *job) hosts() int { return int(j.spec.GetShape().GetDims()[0] / j.spec.GetProcsPerHost()) }
+
+// create creates the world or joins the one that another machine created. With --replace, it waits
+// for an old world that is still stopping, and ends one whose machines have all crashed.
+func (j *job) create(ctx context.Context) error {
+	name := j.spec.GetWorld()
+	if j.replace {
+		if err := j.endCrashed(ctx); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, j.timeout)
+	defer cancel()
+	for {
+		created, err := j.cluster.UpsertWorld(ctx, &musterv1.UpsertWorldRequest{Spec: j.spec, ReplaceEnded: j.replace})
+		switch reason := client.RefusalOf(err).GetReason(); {
+		case err == nil && j.single && !created.GetChanged():
+			return fmt.Errorf("another run is using world %s (generation %d); 'muster world stop %s' ends it", name, created.GetGeneration(), name)
+		case reason == musterv1.Reason_REASON_WORLD_ENDED:
+			return fmt.Errorf("%w (--replace)", err)
+		case reason == musterv1.Reason_REASON_CONTRADICTS && !j.single:
+			j.labelRefusal(ctx, client.RefusalOf(err))
+			return err
+		case reason != musterv1.Reason_REASON_WORLD_STOPPING || !j.replace:
+			j.generation = created.GetGeneration()
+			return err
+		}
+		old, err := j.world(ctx, &musterv1.ViewRequest{OmitProcs: true})
+		if err != nil {
+			return err
+		}
+		if old == nil {
+			continue // it has ended
+		}
+		if _, err := j.cluster.WaitWorld(ctx, name, old.GetGeneration(), client.UntilEnded); err != nil {
+			return err
+		}
+	}
+}
+
+// endCrashed ends an earlier run of the job if all its machines have crashed. They have if none
+// reports until its lease ends.
+func (j *job) endCrashed(ctx context.Context) error {
+	youngest := map[string]int64{} // report ages, by host
+	for {
+		attempt, cancel := context.WithTimeout(ctx, j.timeout)
+		defer cancel()
+		old, err := j.world(attempt, &musterv1.ViewRequest{OmitProcs: true})
+		if err != nil || old == nil {
+			return err
+		}
+		answer, err := j.cluster.Hosts(attempt, &musterv1.HostsRequest{World: j.spec.GetWorld()})
+		if err != nil || len(answer.GetHosts()) < j.hosts() {
+			return err // it waits for this machine
+		}
+		lost := true
+		for _, h := range answer.GetHosts() {
+			age, known := youngest[h.GetName()]
+			if h.GetHealth() == musterv1.Health_HEALTH_ALIVE {
+				lost = false
+				if known && h.GetReportAgeNs() < age {
+					return nil // it has reported
+				}
+			}
+			youngest[h.GetName()] = h.GetReportAgeNs()
+		}
+		if lost {
+			_, err := j.cluster.Stop(attempt, &musterv1.StopRequest{
+				Worlds: []string{j.spec.GetWorld()}, Generation: old.GetGeneration(), Reason: "all its machines were lost, and it is run again",
+			})
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(200 * time.Millisecond):
+		}
+	}
+}
+
+// world returns the world, or nil if it does not exist or has ended.
+func (j *job) world(ctx context.Context, req *musterv1.ViewRequest) (*musterv1.WorldView, error) {
+	req.Worlds = []string{j.spec.GetWorld()}
+	view, err := j.cluster.ViewAll(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	for _, world := range view.GetWorlds() {
+		if j.generation == 0 || world.GetGeneration() == j.generation {
+			return world, nil
+		}
+	}
+	return nil, nil
+}
+
+// outcome returns nil if the world completed, else an error that tells how it ended.
+func (j *job) outcome(stopped, agentErr error) error {
+	ctx, cancel := context.WithTimeout(context.Background(), j.timeout)
+	defer cancel()
+	world, err := j.cluster.WaitWorld(ctx, j.spec.GetWorld(), j.generation, client.UntilEnded)
+	j.ended = err == nil
+	switch {
+	case stopped != nil:
+		return stopped
+	case err != nil && agentErr != nil:
+		return agentErr
+	case err != nil:
+		return err
+	}
+	exit := world.GetFirstCause().GetExit()
+	if world.GetFirstCause().GetFault() == musterv1.Cause_FAULT_HOST {
+		return &HostError{world.GetCondition().GetReason()}
+	}
+	switch status := world.GetCondition().GetStatus(); {
+	case status == musterv1.Status_STATUS_COMPLETED:
+		return nil
+	case status == musterv1.Status_STATUS_STOPPED && exit != nil: // the failure counts, not the stop
+		return &RankError{exit, world.GetFirstCause().GetText()}
+	case status == musterv1.Status_STATUS_STOPPED:
+		return fmt.Errorf("stopped: %s", world.GetCondition().GetReason())
+	}
+	return &RankError{exit, world.GetCondition().GetReason()}
+}

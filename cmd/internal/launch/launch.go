@@ -1,0 +1,152 @@
+package launch
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/hashicorp/go-hclog"
+	"google.golang.org/protobuf/proto"
+
+	"muster/cmd/internal/agent"
+	"muster/cmd/internal/node"
+	"muster/cmd/internal/slurm"
+	"muster/cmd/internal/terminal"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+	"muster/transport/tlsconf"
+)
+
+// Config describes one node's part of a job.
+type Config struct {
+	// Spec is the world, with its program and ProcsPerHost. All nodes give the same one.
+	Spec *musterv1.WorldSpec
+	// Replace reuses the name of an ended world.
+	Replace bool
+	// Slurm has the names of the nodes, if Slurm has started the job.
+	Slurm slurm.Job
+
+	// Heads are the nodes that serve the job's own cluster, as NAME or NAME:PORT.
+	Heads []string
+	// Access has the credential for the heads, or else the servers of a permanent cluster and its
+	// credential. Without heads and servers, the job gets a cluster inside this process.
+	Access client.Config
+	// Timeout limits each request.
+	Timeout time.Duration
+	// Version and Logger are those of a server in this process.
+	Version string
+	Logger  hclog.Logger
+
+	// Agent returns the settings of this node's agent. Its address depends on the route to servers.
+	Agent func(servers []string) (agent.Config, error)
+	// Output shows what the ranks write.
+	Output *terminal.Output
+	// Log gets messages for the user, such as what the job waits for.
+	Log io.Writer
+}
+
+// Run runs this node's ranks of a job, and returns nil if the job has completed. The errors in
+// errors.go tell how else it has ended. The end of ctx stops the job on all nodes.
+func Run(ctx context.Context, cfg Config) error {
+	switch {
+	case len(cfg.Heads) > 0:
+		return runWithHeads(ctx, cfg)
+	case len(cfg.Access.Servers) == 0:
+		return runAlone(ctx, cfg)
+	}
+	return newJob(cfg).host(ctx, cfg)
+}
+
+// runAlone runs a job of one node with a server on loopback.
+func runAlone(ctx context.Context, cfg Config) error {
+	keys := tlsconf.NewKeyring(tlsconf.NewSecret()) // no other process needs it
+	local, err := node.StartLocal(1, 0, "", node.Config{Keys: keys, Version: cfg.Version, Logger: cfg.Logger})
+	if err != nil {
+		return err
+	}
+	defer local.Close()
+	defer awaitPosted(local.Nodes[0], cfg.Log)
+	cfg.Access = client.Config{Keys: keys, Servers: local.Addresses}
+	return newJob(cfg).host(ctx, cfg)
+}
+
+// runWithHeads runs a job with a cluster that its nodes share.
+func runWithHeads(ctx context.Context, cfg Config) error {
+	j := newJob(cfg)
+	shared, err := newJobCluster(cfg.Spec.GetWorld(), j.hosts(), cfg.Heads)
+	if err != nil {
+		return err
+	}
+	shared.access = cfg.Access
+	defer func() { awaitPosted(shared.own, cfg.Log); shared.close() }()
+	if err := shared.start(ctx, cfg); err != nil {
+		return err
+	}
+	cfg.Access.Servers = shared.addresses()
+	j.silence, j.silent = time.Duration(cfg.Spec.GetTimeouts().GetEvictionNs()), make(chan struct{})
+	j.leave = func() { shared.confirm(j) }
+	return j.host(ctx, cfg)
+}
+
+func newJob(cfg Config) *job {
+	j := &job{
+		spec: proto.CloneOf(cfg.Spec), replace: cfg.Replace, timeout: cfg.Timeout,
+		output: cfg.Output, log: cfg.Log, nodes: cfg.Slurm.Nodes, leave: func() {},
+	}
+	j.spec.Exec, j.single = abridged(j.spec.Exec), j.hosts() == 1
+	return j
+}
+
+// host connects to the cluster, and runs the job with an agent that serves only its world.
+func (j *job) host(ctx context.Context, cfg Config) error {
+	own, err := cfg.Agent(cfg.Access.Servers)
+	if err != nil {
+		return err
+	}
+	own.State, own.Output, own.AnyName = agent.NoStateDir(), cfg.Output, true
+	own.Offer = &musterv1.HostSpec{Slots: cfg.Spec.GetProcsPerHost(), Devices: agent.Devices()}
+	own.Exec, own.Insecure = cfg.Spec.GetExec(), cfg.Access.Insecure
+	if own.Client, err = client.New(cfg.Access); err != nil {
+		return err
+	}
+	defer own.Client.Close()
+	defer j.leave()
+	j.cluster, j.machine = own.Client.Cluster(), own.Name
+	return j.run(ctx, own)
+}
+
+// DefaultWorld returns the name of a job that was given none. With heads, all nodes derive the same
+// one from their list.
+func DefaultWorld(heads string) string {
+	if heads != "" {
+		return "run-" + shortHash(heads)
+	}
+	return "run-" + randomHex()
+}
+
+// abridged returns what the world needs to know of a program that every machine has on its command
+// line. Arguments and variables that are more than a world takes, or no text, are only counted.
+func abridged(exec *musterv1.Exec) *musterv1.Exec {
+	const most = 16 << 10
+	text := strings.Join(exec.GetArgs(), "\x00")
+	for _, v := range exec.GetVariables() {
+		text += "\x00" + v.GetKey() + "=" + v.GetValue()
+	}
+	if len(text) <= most && utf8.ValidString(text) {
+		return exec
+	}
+	short := proto.CloneOf(exec)
+	short.Variables, short.Args = nil, []string{fmt.Sprintf("(%d arguments, %s)", len(exec.GetArgs()), shortHash(text))}
+	return short
+}
+
+func randomHex() string {
+	random := make([]byte, 4)
+	_, _ = rand.Read(random) // never fails
+	return hex.EncodeToString(random)
+}

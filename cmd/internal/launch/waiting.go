@@ -1,0 +1,123 @@
+package launch
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"muster/cmd/internal/slurm"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// waitingSoon is how long the job may wait for something before the user is told.
+const waitingSoon = 3 * time.Second
+
+// reportWaiting tells the user what the job waits for, when that takes long enough to wonder.
+func (j *job) reportWaiting(ctx context.Context) {
+	const interval = 500 * time.Millisecond
+	var reported, now string
+	since := time.Now()
+	var failing time.Time // since when no server has answered; zero while one does
+	for ticker := time.NewTicker(interval); ; {
+		select {
+		case <-ctx.Done():
+			ticker.Stop()
+			return
+		case <-ticker.C:
+		}
+		text, err := j.waitsFor(ctx)
+		if err == nil {
+			failing = time.Time{}
+		} else if text = fmt.Sprintf("waiting for a server to answer: %v", err); failing.IsZero() {
+			failing = time.Now()
+		} else if j.silence > 0 && time.Since(failing) > j.silence {
+			close(j.silent)
+			return
+		}
+		if text != now {
+			now, since = text, time.Now()
+		}
+		if now != reported && time.Since(since) >= waitingSoon {
+			reported = now
+			if now != "" {
+				fmt.Fprintf(j.log, "muster: %s\n", now)
+			}
+		}
+	}
+}
+
+// waitsFor returns what keeps the job from running, or an empty text.
+func (j *job) waitsFor(ctx context.Context) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, j.timeout)
+	defer cancel()
+	why, err := j.cluster.Explain(ctx, &musterv1.ExplainRequest{World: j.spec.GetWorld()})
+	if err != nil || why.GetWorld().GetGeneration() != j.generation {
+		return "", err
+	}
+	condition := why.GetWorld().GetCondition()
+	switch condition.GetStatus() {
+	case musterv1.Status_STATUS_RESTARTING:
+		return fmt.Sprintf("restarting: %s", condition.GetReason()), nil
+	case musterv1.Status_STATUS_PENDING, musterv1.Status_STATUS_STARTING, musterv1.Status_STATUS_UNHEALTHY, musterv1.Status_STATUS_LIVE:
+	default:
+		return "", nil
+	}
+	present, err := j.presentNodes(ctx)
+	if err != nil {
+		return "", err
+	}
+	j.absent = max(j.hosts()-len(present), 0)
+	switch {
+	case why.GetWorld().GetFirstCause() != nil && condition.GetStatus() == musterv1.Status_STATUS_UNHEALTHY:
+		return fmt.Sprintf("%s; if that lasts, all ranks are stopped (--eviction)", condition.GetReason()), nil
+	case j.absent > 0:
+		return fmt.Sprintf("waiting for %d of %d nodes: %seach must run this command with --world %s%s%s",
+			j.absent, j.hosts(), j.missingNodes(present), j.spec.GetWorld(), slurm.SrunHint(), refusals(why.GetWorld())), nil
+	}
+	return "", nil
+}
+
+// presentNodes returns the names of the nodes that have joined and are alive.
+func (j *job) presentNodes(ctx context.Context) (names []string, err error) {
+	answer, err := j.cluster.Hosts(ctx, &musterv1.HostsRequest{World: j.spec.GetWorld()})
+	for _, h := range answer.GetHosts() {
+		if h.GetHealth() == musterv1.Health_HEALTH_ALIVE {
+			names = append(names, h.GetName())
+		}
+	}
+	return names, err
+}
+
+// missingNodes names the nodes that are not present, if the names are known.
+func (j *job) missingNodes(present []string) string {
+	if len(j.nodes) != j.hosts() {
+		return ""
+	}
+	missing := slices.DeleteFunc(slices.Clone(j.nodes), func(node string) bool { return slices.Contains(present, node) })
+	return strings.Join(missing, ", ") + ": "
+}
+
+// refusedLabel begins the labels of a world that say why a node does not take part. The cluster
+// keeps nothing of a refused request, so that node stores the reason where the others read anyway.
+const refusedLabel = "refused "
+
+// refusals returns why nodes do not take part.
+func refusals(world *musterv1.WorldView) (text string) {
+	for _, label := range world.GetLabels() {
+		if node, ok := strings.CutPrefix(label.GetKey(), refusedLabel); ok {
+			text += fmt.Sprintf("; %s was refused: %s", node, label.GetValue())
+		}
+	}
+	return text
+}
+
+// labelRefusal tells the nodes that wait for this one why it does not take part.
+func (j *job) labelRefusal(ctx context.Context, refused *musterv1.Refusal) {
+	if world, _ := j.world(ctx, &musterv1.ViewRequest{OmitProcs: true}); world != nil {
+		_, _ = j.cluster.UpsertWorld(ctx, &musterv1.UpsertWorldRequest{
+			Spec: world.GetSpec(), Labels: []*musterv1.Label{{Key: refusedLabel + j.machine, Value: refused.GetMessage()}},
+		})
+	}
+}

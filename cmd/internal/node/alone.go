@@ -1,0 +1,56 @@
+package node
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"time"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+	"muster/transport/rpcstatus"
+)
+
+// RestoreAlone runs a new node on loopback until it has restored a state. It closes the storage.
+func RestoreAlone(ctx context.Context, cfg Config, state *fsm.State) (err error) {
+	var file bytes.Buffer
+	frozen, err := state.Freeze()
+	if err == nil {
+		_, err = frozen.WriteTo(&file)
+	}
+	if err == nil {
+		cfg.Listener, err = net.Listen("tcp", "127.0.0.1:0")
+	}
+	if err != nil {
+		return errors.Join(err, cfg.Storage.Close())
+	}
+	cfg.Advertise = cfg.Listener.Addr().String()
+	n, err := Start(cfg)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
+	defer cancel()
+	defer func() { err = errors.Join(err, n.Kill(ctx)) }() // at once, so that no lease runs out
+	muster, err := client.New(client.Config{Servers: []string{cfg.Advertise}, Keys: cfg.Keys, Insecure: cfg.Keys == nil})
+	if err != nil {
+		return err
+	}
+	defer muster.Close()
+	if inUse := state.Security().GetFingerprint(); cfg.Keys != nil && cfg.Keys.Find(inUse) == nil { // repeat the unfinished rotation
+		if _, err := muster.Cluster().FindLeader(ctx); err != nil {
+			return err
+		}
+		out, err := n.System().Propose(ctx, &musterv1.Command{
+			Caller: &musterv1.Caller{Kind: musterv1.Caller_KIND_ROOT}, Body: &musterv1.Command_Rotate{Rotate: &musterv1.RotateRequest{Fingerprint: inUse}},
+		})
+		if err := cmp.Or(err, rpcstatus.Error(out.GetRefusal())); err != nil {
+			return err
+		}
+	}
+	_, err = muster.Cluster().RestoreState(ctx, bytes.NewReader(file.Bytes()), true)
+	return err
+}

@@ -1,0 +1,43 @@
+package node
+
+import (
+	"errors"
+	"io"
+	"os"
+
+	"muster/fsm"
+	"muster/raftnode/storage"
+)
+
+// WatchDamage returns a channel for damage that a running server finds. The process must then end.
+func WatchDamage(store *storage.Store) <-chan error {
+	found := make(chan error)
+	store.OnDamage(func(err error) {
+		found <- err
+		select {} // Raft panics if a read returns an error
+	})
+	return found
+}
+
+// LocateDamage adds the offset to an error about a snapshot, whose format storage does not know.
+func LocateDamage(err error) error {
+	damage, ok := errors.AsType[*storage.Damage](err)
+	if !ok || !damage.InSnapshot() {
+		return err
+	}
+	file, err := os.Open(damage.Path)
+	if err != nil {
+		return damage
+	}
+	defer file.Close()
+	var offset int64
+	records, err := fsm.NewFileReader(file)
+	for err == nil {
+		_, err = records.Next()
+		offset = records.Offset()
+	}
+	if err != io.EOF {
+		damage.Offset, damage.Cause = offset, err
+	}
+	return damage
+}

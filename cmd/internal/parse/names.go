@@ -1,0 +1,15 @@
+package parse
+
+import "muster/fsm/id"
+
+// WorldOrProc parses WORLD, WORLD/RANK or WORLD[RANK]. Without a rank, rank is nil.
+func WorldOrProc(arg string) (world string, rank *uint32, err error) {
+	if _, err := id.ParseWorldID(arg); err == nil {
+		return arg, nil, nil
+	}
+	proc, err := id.ParseProcArg(arg)
+	if err != nil {
+		return "", nil, &UsageError{err}
+	}
+	return string(proc.World), &proc.Rank, nil
+}

@@ -1,0 +1,55 @@
+package parse
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// maxConfigFile bounds a configuration file, in bytes.
+const maxConfigFile = 1 << 20
+
+// YAMLMapping returns the keys and values of a YAML file, in turns.
+func YAMLMapping(path string) ([]*yaml.Node, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, errors.Unwrap(err) // without the path
+	}
+	defer file.Close()
+	limited := &io.LimitedReader{R: file, N: maxConfigFile + 1}
+	decoder := yaml.NewDecoder(limited)
+	var document yaml.Node
+	err = decoder.Decode(&document)
+	single := err == nil && errors.Is(decoder.Decode(new(yaml.Node)), io.EOF)
+	switch {
+	case limited.N == 0:
+		return nil, fmt.Errorf("the file has more than %d bytes", maxConfigFile)
+	case errors.Is(err, io.EOF):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case !single || len(document.Content) != 1 || document.Content[0].Kind != yaml.MappingNode:
+		return nil, errors.New(`give one YAML document with lines such as "node: n1"`)
+	}
+	return document.Content[0].Content, nil
+}
+
+// FlagText returns a scalar as it is written, or the items of a list with commas between them.
+func FlagText(value *yaml.Node) (text string, ok bool) {
+	items := []*yaml.Node{value}
+	if value.Kind == yaml.SequenceNode {
+		items = value.Content
+	}
+	var texts []string
+	for _, item := range items {
+		if item.Kind != yaml.ScalarNode || item.Tag == "!!null" {
+			return "", false
+		}
+		texts = append(texts, item.Value)
+	}
+	return strings.Join(texts, ","), true
+}

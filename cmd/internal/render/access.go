@@ -1,0 +1,44 @@
+package render
+
+import (
+	"fmt"
+	"time"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/tlsconf"
+)
+
+func Identities(t *Buffer, list *musterv1.ListResponse) {
+	ago := func(unixMs int64) string {
+		if unixMs == 0 {
+			return ""
+		}
+		return ageText(int64(max(time.Since(time.UnixMilli(unixMs)), 0)))
+	}
+	var rows [][]string
+	for _, i := range list.GetIdentities() {
+		rec, invitation, expires, inviter := i.GetRecord(), "", "", ""
+		if left := rec.GetInvitation().GetUses() - rec.GetInvitation().GetUsed(); left > 0 && list.GetClockNs() <= rec.Invitation.UntilNs {
+			invitation = fmt.Sprintf("%d left", left)
+		}
+		if rec.GetUntilNs() != 0 {
+			expires = ageText(rec.UntilNs - list.GetClockNs())
+		}
+		if by := rec.GetInvitedBy(); len(by) > 0 {
+			inviter = by[len(by)-1]
+		}
+		rows = append(rows, []string{
+			rec.GetName(), fsm.RoleName(rec.GetGrant().GetRole()), rec.GetGrant().GetTeam(), ago(rec.GetSinceUnixMs()), expires,
+			ago(i.GetSeenUnixMs()), i.GetAddress(), invitation, inviter,
+		})
+	}
+	t.Table("NAME ROLE TEAM SINCE EXPIRES SEEN FROM INVITATION INVITER", rows)
+}
+
+func SecurityText(s *musterv1.Security) string {
+	if !s.GetSecured() {
+		return "open to every caller (--insecure)"
+	}
+	return "secured by " + tlsconf.Short(s.GetFingerprint())
+}

@@ -1,0 +1,260 @@
+package render
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"muster/fsm/id"
+	musterv1 "muster/proto/muster/v1"
+	"muster/system/webhook"
+)
+
+// Explanation writes the answer to an explain request. Empty sections are left out.
+func Explanation(t *Buffer, req *musterv1.ExplainRequest, r *musterv1.ExplainResponse) {
+	e := explanation{t, r}
+	if req.GetOneRank() {
+		e.member(id.Worker(req.GetWorld(), req.GetRank()).Ref(0))
+		e.world()
+		if reason := r.GetWorld().GetCondition().GetReason(); reason != "" {
+			e.Line("  why: %s", OneLine(reason))
+		}
+	} else {
+		e.world()
+		e.why()
+		e.missing()
+		e.unhealthy()
+	}
+	e.orders()
+	for _, next := range r.GetNext() {
+		when := "now"
+		if next.GetAtNs() > r.GetClockNs() {
+			when = "in " + ageText(next.GetAtNs()-r.GetClockNs())
+		}
+		e.Line("next: %s: %s", when, OneLine(next.GetWhat()))
+	}
+	if age := StalenessText(r.GetStaleness()); age != "" {
+		e.Line("note: %s", age)
+	}
+	for _, note := range r.GetNotes() {
+		e.Line("note: %s", OneLine(note))
+	}
+	e.earlier()
+	events := MergeEvents(r.GetEvents())
+	if len(events) > 0 {
+		e.Line("recent events:")
+	}
+	for _, event := range events[max(0, len(events)-maxRecent):] {
+		e.Line("  %s ago: %s", e.ago(event.GetWallMs(), event.GetClockNs()), EventText(event))
+	}
+}
+
+type explanation struct {
+	*Buffer
+	r *musterv1.ExplainResponse
+}
+
+// ago returns the age of a moment that is given on both clocks.
+func (e explanation) ago(unixMs, clockNs int64) string {
+	return agoText(e.r.GetNowUnixMs(), unixMs, e.r.GetClockNs()-clockNs)
+}
+
+// world writes, for example: world train, generation 7: Failed since … (41s ago).
+func (e explanation) world() {
+	world := e.r.GetWorld()
+	condition := world.GetCondition()
+	age := e.ago(condition.GetSinceUnixMs(), condition.GetSinceNs())
+	since := "for " + age
+	if condition.GetSinceUnixMs() > 0 {
+		since = UTCText(condition.GetSinceUnixMs(), "since 2006-01-02 15:04:05 UTC") + " (" + age + " ago)"
+	}
+	e.Line("world %s, generation %d: %s %s", world.GetWorld(), world.GetGeneration(), StatusText(world), since)
+}
+
+// why writes the reason of the status and the first cause, or one of them if they agree.
+func (e explanation) why() {
+	reason, cause := e.r.GetWorld().GetCondition().GetReason(), e.r.GetWorld().GetFirstCause()
+	switch {
+	case cause == nil && reason != "":
+		e.Line("why: %s", OneLine(reason))
+	case cause != nil && (reason == "" || strings.HasPrefix(reason, CauseSentence(cause))):
+		e.Line("why: %s", CauseSentence(cause))
+	case cause != nil:
+		e.Line("why: %s", OneLine(reason))
+		e.Line("first cause: %s", CauseSentence(cause))
+	}
+	e.WriteString(LastLines(cause.GetExit()))
+}
+
+// maxRecent is the number of recent events that are listed.
+const maxRecent = 12
+
+// MergeEvents joins events in a row that only differ in their ranks.
+func MergeEvents(events []*musterv1.Event) (merged []*musterv1.Event) {
+	for _, event := range events {
+		if n := len(merged); n > 0 && sameButRanks(merged[n-1], event) {
+			last := proto.CloneOf(merged[n-1])
+			ranks := append(slices.Collect(id.Ranks(last.GetRanks())), slices.Collect(id.Ranks(event.GetRanks()))...)
+			slices.Sort(ranks)
+			last.Ranks = id.AppendRuns(nil, slices.Compact(ranks))
+			merged[n-1] = last
+			continue
+		}
+		merged = append(merged, event)
+	}
+	return merged
+}
+
+func sameButRanks(a, b *musterv1.Event) bool {
+	return a.GetKind() == b.GetKind() && a.GetText() == b.GetText() && a.GetRole() == b.GetRole() && a.GetWorld() == b.GetWorld() &&
+		a.GetCaller() == b.GetCaller() && len(a.GetRanks()) > 0 && len(b.GetRanks()) > 0 && a.GetMoreRanks()+b.GetMoreRanks() == 0
+}
+
+// maxEarlier is the number of earlier troubles that are listed.
+const maxEarlier = 5
+
+// earlier lists earlier troubles, which the world has survived.
+func (e explanation) earlier() {
+	causes := e.r.GetWorld().GetEarlierCauses()
+	if len(causes) > 0 {
+		e.Line("earlier trouble:")
+	}
+	for _, cause := range causes[max(0, len(causes)-maxEarlier):] {
+		e.Line("  %s ago: %s", e.ago(cause.GetAtUnixMs(), cause.GetAtNs()), CauseSentence(cause))
+	}
+}
+
+func (e explanation) missing() {
+	count := e.r.GetMissingCount()
+	if count == 0 {
+		return
+	}
+	word := "ranks"
+	if count == 1 {
+		word = "rank"
+	}
+	e.Line("missing: %s %s (%d of %d)", word, id.FormatRuns(e.r.GetMissing()), count, e.r.GetWorld().GetWanted())
+}
+
+func (e explanation) unhealthy() {
+	if len(e.r.GetProcs()) > 0 {
+		e.Line("unhealthy:")
+	}
+	for _, proc := range e.r.GetProcs() {
+		e.Line("  %s", e.procLine(proc))
+	}
+}
+
+// procLine returns, for example:
+// train[3] on node-b: Failed (17), incarnation 1763, last heard 41s ago: exited with code 17.
+func (e explanation) procLine(proc *musterv1.ProcView) string {
+	text := procText(proc.GetProc())
+	if proc.GetMachine() != "" {
+		text += " on " + OneLine(proc.GetMachine())
+	}
+	text += fmt.Sprintf(": %s, incarnation %d", OneLine(HealthText(proc)), proc.GetProc().GetIncarnation())
+	if since := proc.GetSinceUnixMs(); since > 0 && (HasEnded(e.r.GetWorld()) || proc.GetAssignment().GetExit() != nil) {
+		text += ", ended " + agoText(e.r.GetNowUnixMs(), since, 0) + " ago"
+	} else if proc.GetHealth() != musterv1.Health_HEALTH_UNSPECIFIED {
+		text += ", last heard " + agoText(e.r.GetNowUnixMs(), proc.GetReportUnixMs(), proc.GetReportAgeNs()) + " ago"
+	}
+	if cause := causeText(proc); cause != "" {
+		text += ": " + OneLine(cause)
+	}
+	return text
+}
+
+// member explains the one member that was asked for.
+func (e explanation) member(ref *musterv1.ProcRef) {
+	if len(e.r.GetProcs()) == 0 {
+		e.absent(ref)
+		return
+	}
+	proc := e.r.GetProcs()[0]
+	e.Line("%s", e.procLine(proc))
+	for _, actor := range proc.GetFailedActors() {
+		e.Line("  failed: %s[%d]: %s", OneLine(actor.GetActor()), actor.GetPid(), OneLine(actor.GetCause()))
+	}
+	assignment := proc.GetAssignment()
+	if assignment == nil {
+		return
+	}
+	exit := assignment.GetExit()
+	if cause := e.r.GetWorld().GetFirstCause(); HasEnded(e.r.GetWorld()) && cause.GetExit() != nil && cause.GetRank() == ref.GetRank() {
+		exit = cause.GetExit() // it has more lines
+	}
+	e.WriteString(LastLines(exit))
+	text := "assignment: " + EnumText(assignment.GetState(), "STATE_")
+	if assignment.GetOrder() == 0 {
+		text += ", not ordered yet"
+	} else {
+		text += fmt.Sprintf(", order %d", assignment.GetOrder())
+	}
+	if assignment.GetClaimed() {
+		text += ", the program has its own session"
+	}
+	e.Line("%s", text)
+}
+
+func (e explanation) absent(ref *musterv1.ProcRef) {
+	cause := e.r.GetWorld().GetFirstCause()
+	switch {
+	case !HasEnded(e.r.GetWorld()):
+		e.Line("%s: has not joined", procText(ref))
+	case cause != nil && cause.GetRank() == ref.GetRank():
+		e.Line("%s: %s", procText(ref), CauseSentence(cause))
+		e.WriteString(LastLines(cause.GetExit()))
+	default:
+		e.Line("%s: its world has ended", procText(ref))
+	}
+}
+
+// orders lists orders that their receivers have not confirmed.
+func (e explanation) orders() {
+	for _, order := range e.r.GetOrders() {
+		to := procText(order.GetTo())
+		if order.GetHost() != "" {
+			to = "host " + OneLine(order.GetHost())
+		}
+		e.Line("pending: %s on %s, order %d, for %s", OneLine(order.GetWhat()), to, order.GetId(), ageText(order.GetAgeNs()))
+	}
+	if more := int(e.r.GetOrderCount()) - len(e.r.GetOrders()); more > 0 {
+		e.Line("pending: %d more orders", more)
+	}
+}
+
+// EventText returns, for example: ranks 0-7 started: on node-b.
+func EventText(event *musterv1.Event) string {
+	if event.GetRole() == musterv1.Role_ROLE_HOST {
+		return OneLine(event.GetText()) + byCaller(event)
+	}
+	what := strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(event.GetKind().String(), "KIND_"), "_", " "))
+	switch text := event.GetText(); {
+	case event.GetKind() == musterv1.Event_KIND_WORLD_STATUS && event.GetStatus() == musterv1.Status_STATUS_STARTING:
+		return OneLine(text)
+	case event.GetKind() == musterv1.Event_KIND_WORLD_STATUS:
+		what = EnumText(event.GetStatus(), "STATUS_")
+	}
+	if len(event.GetRanks()) > 0 {
+		subject := "rank"
+		ranks := webhook.Ranks(event)
+		if strings.ContainsAny(ranks, "-,") {
+			subject += "s"
+		}
+		what = subject + " " + ranks + " " + strings.TrimPrefix(what, "proc ")
+	}
+	if event.GetText() == "" {
+		return what + byCaller(event)
+	}
+	return what + ": " + OneLine(event.GetText()) + byCaller(event)
+}
+
+// byCaller names who caused an event, if that is known.
+func byCaller(event *musterv1.Event) string {
+	if event.GetCaller() == "" {
+		return ""
+	}
+	return " (by " + OneLine(event.GetCaller()) + ")"
+}

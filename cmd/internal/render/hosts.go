@@ -1,0 +1,79 @@
+package render
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+
+	"muster/fsm"
+	"muster/fsm/id"
+	musterv1 "muster/proto/muster/v1"
+)
+
+func HostTable(t *Buffer, answer *musterv1.HostsResponse) {
+	if age := StalenessText(answer.GetStaleness()); age != "" {
+		t.Line("(%s)", age)
+	}
+	var rows [][]string
+	for _, h := range answer.GetHosts() {
+		devices := ""
+		if n := len(h.GetSpec().GetDevices()); n > 0 {
+			devices = fmt.Sprintf("%d/%d", len(h.GetUsedDevices()), n)
+		}
+		state := hostState(h)
+		if h.GetTeam() != "" {
+			state += " (team " + h.GetTeam() + ")"
+		}
+		rows = append(rows, []string{
+			h.GetName(), state, fmt.Sprintf("%d/%d", h.GetUsedSlots(), h.GetSpec().GetSlots()), devices, LabelsText(h.GetLabels()),
+			HostWorlds(h), strconv.Itoa(len(h.GetFailures())), agoText(answer.GetNowUnixMs(), h.GetReportUnixMs(), h.GetReportAgeNs()), hostReason(h),
+		})
+	}
+	t.Table("HOST STATE SLOTS DEVICES LABELS WORLDS FAILURES REPORT REASON", rows)
+}
+
+// hostState returns, for example: alive, lost or cordoned.
+func hostState(h *musterv1.HostView) string {
+	var states []string
+	switch h.GetHealth() {
+	case musterv1.Health_HEALTH_ALIVE:
+	case musterv1.Health_HEALTH_STOPPED:
+		states = append(states, "left")
+	default:
+		states = append(states, "lost")
+	}
+	if state := h.GetScheduling().GetState(); state == musterv1.Scheduling_STATE_DRAINING && len(h.GetPlaces()) == 0 {
+		states = append(states, "drained")
+	} else if state != musterv1.Scheduling_STATE_UNSPECIFIED {
+		states = append(states, fsm.SchedulingName(state))
+	}
+	if len(states) == 0 {
+		return "alive"
+	}
+	return strings.Join(states, ", ")
+}
+
+func hostReason(h *musterv1.HostView) string {
+	if h.GetHealth() == musterv1.Health_HEALTH_EXPIRED {
+		return h.GetCause()
+	}
+	reason := h.GetScheduling().GetReason()
+	if caller := h.GetScheduling().GetCaller(); caller != "" {
+		reason = strings.TrimSpace(reason + " (by " + caller + ")")
+	}
+	return reason
+}
+
+// HostWorlds lists what a host runs, or is reserved for.
+func HostWorlds(h *musterv1.HostView) string {
+	var worlds []string
+	for _, p := range h.GetPlaces() {
+		worlds = append(worlds, p.GetWorld()+"["+id.FormatRun(p.GetFirstRank(), p.GetFirstRank()+p.GetRanks())+"]")
+	}
+	if len(worlds) == 0 {
+		for _, w := range h.GetSpec().GetWorlds() {
+			worlds = append(worlds, "only "+w.GetWorld())
+		}
+	}
+	return strings.Join(worlds, ",")
+}

@@ -1,0 +1,74 @@
+package render
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// ProcTable lists the members of a world. If all is true, it also lists the missing ranks.
+func ProcTable(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldView, all bool) {
+	var rows [][]string
+	for _, proc := range world.GetProcs() {
+		rows = append(rows, append([]string{strconv.FormatUint(uint64(proc.GetProc().GetRank()), 10)}, procColumns(view, world, proc)...))
+	}
+	if all {
+		health := "Missing"
+		if HasEnded(world) {
+			health = ""
+		}
+		for _, ranks := range unlistedRanks(world) {
+			rows = append(rows, []string{ranks, health, "", "", "", "", AbsenceText(world)})
+		}
+	}
+	header := "RANK " + procHeader
+	if HasEnded(world) {
+		header = strings.Replace(header, "REPORT", "ENDED", 1)
+	}
+	t.Table(header, rows)
+}
+
+// AbsenceText returns why a rank is not among the procs of a world.
+func AbsenceText(world *musterv1.WorldView) string {
+	if HasEnded(world) {
+		return "was no member at the end, or its outcome is no longer kept"
+	}
+	return "has not joined"
+}
+
+const procHeader = "HEALTH INCARNATION ADDRESS HOST REPORT CAUSE"
+
+func procColumns(view *musterv1.ViewResponse, world *musterv1.WorldView, proc *musterv1.ProcView) []string {
+	report := agoText(view.GetNowUnixMs(), proc.GetReportUnixMs(), proc.GetReportAgeNs())
+	if HasEnded(world) {
+		report = agoText(view.GetNowUnixMs(), proc.GetSinceUnixMs(), 0)
+	} else if proc.GetHealth() == musterv1.Health_HEALTH_UNSPECIFIED {
+		report = "" // not reported yet
+	}
+	return []string{
+		HealthText(proc), strconv.FormatUint(proc.GetProc().GetIncarnation(), 10), proc.GetAddress(), proc.GetMachine(),
+		report, causeText(proc),
+	}
+}
+
+func View(t *Buffer, view *musterv1.ViewResponse) {
+	phase := strings.ToLower(EnumText(view.GetPhase(), "PHASE_"))
+	head := fmt.Sprintf("System %s, execution %s, as of number %d", phase, OneLine(view.GetExecutionId()), view.GetNumber())
+	if age := StalenessText(view.GetStaleness()); age != "" {
+		head += ", " + age
+	}
+	t.Line("%s.\n", head)
+	WorldTable(t, view)
+	var rows [][]string
+	for _, world := range view.GetWorlds() {
+		for _, proc := range world.GetProcs() {
+			rows = append(rows, append([]string{procText(proc.GetProc())}, procColumns(view, world, proc)...))
+		}
+	}
+	if len(rows) > 0 {
+		t.Line("")
+		t.Table("PROC "+procHeader, rows)
+	}
+}

@@ -1,0 +1,53 @@
+package render
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+func StopTable(t *Buffer, answer *musterv1.StopResponse) {
+	var rows [][]string
+	for _, world := range answer.GetWorlds() {
+		operation := ""
+		if world.GetOperation() != 0 {
+			operation = strconv.FormatUint(world.GetOperation(), 10)
+		}
+		rows = append(rows, []string{world.GetWorld(), EnumText(world.GetResult(), "RESULT_"), operation})
+	}
+	t.Table("WORLD RESULT OPERATION", rows)
+}
+
+// UnknownWorlds returns an error that names the requested worlds that do not exist. The others are
+// being stopped.
+func UnknownWorlds(answer *musterv1.StopResponse) error {
+	var errs []error
+	for _, world := range answer.GetWorlds() {
+		if world.GetResult() == musterv1.WorldStop_RESULT_UNKNOWN {
+			errs = append(errs, fmt.Errorf("there is no world %s", world.GetWorld()))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// OutcomeTable lists how the members that a stop operation concerns have ended.
+func OutcomeTable(t *Buffer, stop *musterv1.ViewStopResponse) {
+	var rows [][]string
+	for _, target := range stop.GetTargets() {
+		outcome := target.GetOutcome()
+		switch {
+		case outcome != "" || target.GetDone():
+		case target.GetAccepted():
+			outcome = "stopping"
+		default:
+			outcome = "not notified yet"
+		}
+		rows = append(rows, []string{procText(target.GetProc()), outcome})
+	}
+	if len(rows) > 0 {
+		t.Line("")
+		t.Table("PROC OUTCOME", rows)
+	}
+}

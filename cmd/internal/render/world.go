@@ -1,0 +1,186 @@
+package render
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// restartText describes a restart policy, such as: all ranks, 1 of 3 used, pauses of 1s to 5m0s.
+func restartText(world *musterv1.WorldView) string {
+	p := world.GetSpec().GetRestart()
+	if p == nil {
+		return "never"
+	}
+	ranks := "all ranks"
+	if p.GetRanks() == musterv1.RestartPolicy_RANKS_FAILED {
+		ranks = "failed ranks"
+	}
+	text := fmt.Sprintf("%s, %d of %d used, pauses of %v to %v", ranks, world.GetRestarts(), p.GetMaxRestarts(), time.Duration(p.GetPauseNs()), time.Duration(p.GetMaxPauseNs()))
+	if len(p.GetGiveUpOn()) > 0 {
+		text += ", not after exit codes " + strings.Trim(fmt.Sprint(p.GetGiveUpOn()), "[]")
+	}
+	return text
+}
+
+func WorldTable(t *Buffer, view *musterv1.ViewResponse) {
+	var rows [][]string
+	for _, world := range view.GetWorlds() {
+		rows = append(rows, []string{
+			world.GetWorld(), StatusText(world), shapeText(world.GetSpec()),
+			outOf(world.GetJoined(), world.GetWanted()), outOf(world.GetHealthy(), world.GetWanted()),
+			sinceText(view, world.GetCondition()),
+			strconv.FormatUint(world.GetGeneration(), 10), world.GetCondition().GetReason(),
+		})
+	}
+	t.Table("WORLD STATUS SHAPE JOINED HEALTHY SINCE GENERATION REASON", rows)
+}
+
+func DumpText(t *Buffer, dump *musterv1.DumpResponse) {
+	for _, r := range dump.GetRanks() {
+		wrote := "no output in its log"
+		if at := r.GetLastOutputUnixMs(); at != 0 {
+			wrote = "last output at " + UTCText(at, time.DateTime) + " UTC"
+		}
+		t.Line("Rank %d on %s, %s", r.GetRank(), OneLine(r.GetMachine()), wrote)
+		for _, p := range r.GetProcesses() {
+			t.Line("  process %d (%s): %s, processor time %v", p.GetPid(), OneLine(p.GetCommand()), OneLine(p.GetState()), time.Duration(p.GetCpuNs()))
+			t.Line("    files: %s", OneLine(strings.Join(p.GetFiles(), ", ")))
+			for line := range strings.Lines(p.GetStack()) {
+				t.Line("    | %s", strings.TrimRight(OneLine(line), " "))
+			}
+		}
+	}
+	for _, note := range dump.GetNotes() {
+		t.Line("Note: %s", OneLine(note))
+	}
+}
+
+func WorldDetails(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldView) {
+	spec, condition, timeouts := world.GetSpec(), world.GetCondition(), world.GetTimeouts()
+	since := fmt.Sprintf("%s ago", sinceText(view, condition))
+	if condition.GetSinceUnixMs() > 0 {
+		since += UTCText(condition.GetSinceUnixMs(), " (2006-01-02 15:04:05 UTC)")
+	}
+	perHost, onFailure := "", ""
+	if spec != nil {
+		perHost = strconv.FormatUint(uint64(spec.GetProcsPerHost()), 10)
+		onFailure = onFailureText(spec)
+	}
+	pairs := [][2]string{
+		{"World", world.GetWorld()},
+		{"Generation", strconv.FormatUint(world.GetGeneration(), 10)},
+		{"Status", StatusText(world)},
+		{"Since", since},
+		{"Reason", condition.GetReason()},
+	}
+	if world.GetTeam() != "" {
+		pairs = append(pairs, [2]string{"Team", world.GetTeam()})
+	}
+	if world.GetStoppedBy() != "" {
+		pairs = append(pairs, [2]string{"Stopped by", world.GetStoppedBy()})
+	}
+	if world.GetLostNs() > 0 {
+		pairs = append(pairs, [2]string{"Lost to failures", ageText(world.GetLostNs())})
+	}
+	if world.GetFirstCause() != nil {
+		pairs = append(pairs, [2]string{"First cause", CauseSentence(world.GetFirstCause())})
+	}
+	pairs = append(pairs,
+		[2]string{"Shape", shapeText(spec)},
+		[2]string{"Address", spec.GetAddress()},
+		[2]string{"Procs per host", perHost},
+		[2]string{"On failure", onFailure},
+	)
+	pairs = append(pairs, programPairs(world)...)
+	if needs := spec.GetNeeds(); len(needs) > 0 {
+		pairs = append(pairs, [2]string{"Needs", strings.Join(needs, ", ")})
+	}
+	for _, v := range spec.GetExec().GetSecrets() {
+		pairs = append(pairs, [2]string{"Secret variable", v.GetName()})
+	}
+	pairs = append(pairs,
+		[2]string{"Joined", outOf(world.GetJoined(), world.GetWanted())},
+		[2]string{"Healthy", outOf(world.GetHealthy(), world.GetWanted())},
+		[2]string{"Missing", strings.Join(missingRanks(world), ", ")},
+		[2]string{"Labels", LabelsText(world.GetLabels())},
+		[2]string{"Label revision", strconv.FormatUint(world.GetLabelRevision(), 10)},
+		[2]string{"Report interval", TimeoutText(timeouts.GetReportIntervalNs())},
+		[2]string{"Lease", TimeoutText(timeouts.GetLeaseNs())},
+		[2]string{"Start timeout", TimeoutText(timeouts.GetStartNs())},
+		[2]string{"Eviction", TimeoutText(timeouts.GetEvictionNs())},
+		[2]string{"Delivery timeout", TimeoutText(timeouts.GetDeliveryNs())},
+		[2]string{"Proc timeout", TimeoutText(timeouts.GetProcTimeoutNs())},
+	)
+	t.Pairs(pairs...)
+	if lines := LastLines(world.GetFirstCause().GetExit()); lines != "" {
+		t.Line("\nLast output of rank %d:\n%s", world.GetFirstCause().GetRank(), strings.TrimSuffix(lines, "\n"))
+	}
+}
+
+// programPairs describes the program that hosts run, if there is one.
+func programPairs(world *musterv1.WorldView) [][2]string {
+	exec := world.GetSpec().GetExec()
+	if exec == nil {
+		return nil
+	}
+	ready := "when started"
+	if exec.GetReadyJoin() {
+		ready = "when joined"
+	}
+	master := ""
+	if world.GetMasterAddress() != "" {
+		master = fmt.Sprintf("%s, port %d", world.GetMasterAddress(), world.GetMasterPort())
+	}
+	return [][2]string{
+		{"Program", commandText(exec)},
+		{"Variables", LabelsText(exec.GetVariables())},
+		{"Directory", exec.GetWorkingDirectory()},
+		{"Ready", ready},
+		{"Restart", restartText(world)},
+		{"Devices per proc", strconv.FormatUint(uint64(exec.GetDevicesPerProc()), 10)},
+		{"On", LabelsText(world.GetSpec().GetOn())},
+		{"Same", world.GetSpec().GetSame()},
+		{"Priority", strconv.Itoa(int(world.GetSpec().GetPriority()))},
+		{"Master", master},
+	}
+}
+
+// commandText returns a command line, with arguments quoted where a shell would split or expand
+// them.
+func commandText(exec *musterv1.Exec) string {
+	words := append([]string{exec.GetProgram()}, exec.GetArgs()...)
+	for i, word := range words {
+		if word == "" || strings.ContainsAny(word, " \t\n\"'\\$`*?") {
+			words[i] = strconv.Quote(word)
+		}
+	}
+	return strings.Join(words, " ")
+}
+
+func History(t *Buffer, answer *musterv1.HistoryResponse) {
+	if age := StalenessText(answer.GetStaleness()); age != "" {
+		t.Line("(%s)", age)
+	}
+	const layout = "2006-01-02 15:04:05"
+	for i, g := range answer.GetGenerations() {
+		if i > 0 {
+			t.Line("")
+		}
+		w := g.GetWorld()
+		why := ""
+		if reason := w.GetCondition().GetReason(); reason != "" {
+			why = ": " + OneLine(reason)
+		}
+		t.Line("generation %d: %s%s", w.GetGeneration(), StatusText(w), why)
+		for _, cause := range w.GetEarlierCauses() {
+			t.Line("  %s resolved problem: %s", UTCText(cause.GetAtUnixMs(), layout), OneLine(cause.GetText()))
+		}
+		for _, e := range g.GetEvents() {
+			t.Line("  %s %s", UTCText(e.GetWallMs(), layout), EventText(e))
+		}
+	}
+}

@@ -1,0 +1,438 @@
+package terminal
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unicode/utf8"
+
+	"golang.org/x/sys/unix"
+	"golang.org/x/text/width"
+
+	"muster/cmd/internal/agent"
+)
+
+// RankTag is what output of a rank begins with.
+func RankTag(rank uint32) string { return fmt.Sprintf("[%d] ", rank) }
+
+// partialDelay is how long the console waits for the end of a line before it shows the part that
+// there is: too short for a person to notice, and long enough for programs that write a line in
+// pieces.
+const partialDelay = 40 * time.Millisecond
+
+// longestLine is the length at which a line is shown without its end.
+const longestLine = 64 << 10
+
+// longestPartial is how many bytes of a line a terminal shows before its end.
+const longestPartial = 2 << 10
+
+// shortLine is the average length of lines below which BenchmarkConsole is faster with appendShort.
+const shortLine = 10
+
+// Console shows the output of all ranks on the files of this process. Each line begins with the
+// rank that wrote it. A part of a line, such as a progress bar or a question, appears at once. Safe
+// for concurrent use.
+type Console struct {
+	out, errs *screen // the same one if both are one file, as below 2>&1
+	tag       func(rank uint32) string
+
+	mu      sync.Mutex
+	writing atomic.Bool // waits for a reader, perhaps
+
+	failing  sync.Mutex
+	err      error         // the first of a write that has lost output
+	noReader chan struct{} // closed when a reader has gone, as after `| head`
+}
+
+// screen is a file that shows the output of ranks.
+type screen struct {
+	console  *Console
+	file     io.Writer
+	terminal bool
+	alone    bool // one rank writes here, so everything can go through as it comes
+	gone     bool // nobody reads it
+	buffer   []byte
+
+	open    *Stream            // whose line has no end yet
+	partial map[*Stream]string // on a terminal of several ranks: what stands below the complete lines
+	order   []*Stream          // of partial, from top to bottom
+	drawn   int                // rows of order that stand on the terminal
+}
+
+// Stream is what one rank writes on a screen.
+type Stream struct {
+	*screen
+	tag   string
+	at    position
+	held  []byte // a part of a line that is not shown yet
+	timer *time.Timer
+	timed bool
+}
+
+// position is where the next byte of a stream comes to stand.
+type position int
+
+const (
+	atStart     position = iota // of a line
+	afterReturn                 // on its first column, after a carriage return
+	within
+)
+
+// NewConsole returns a console for some number of ranks.
+func NewConsole(out, errs io.Writer, ranks uint32, tag func(rank uint32) string) *Console {
+	c := &Console{tag: tag, noReader: make(chan struct{})}
+	newScreen := func(file io.Writer) *screen {
+		return &screen{console: c, file: file, terminal: IsTerminal(file), alone: ranks == 1, partial: map[*Stream]string{}}
+	}
+	c.out = newScreen(out)
+	if c.errs = c.out; !isSameFile(out, errs) {
+		c.errs = newScreen(errs)
+	}
+	return c
+}
+
+func isSameFile(a, b io.Writer) bool {
+	first, ok1 := a.(*os.File)
+	second, ok2 := b.(*os.File)
+	if !ok1 || !ok2 {
+		return a == b
+	}
+	info1, err1 := first.Stat()
+	info2, err2 := second.Stat()
+	return err1 == nil && err2 == nil && os.SameFile(info1, info2)
+}
+
+func isDevNull(w io.Writer) bool {
+	null, err := os.Open(os.DevNull)
+	if err != nil {
+		return false
+	}
+	defer null.Close()
+	return isSameFile(w, null)
+}
+
+// Stdout returns the standard output of a rank.
+func (c *Console) Stdout(rank uint32) *Stream { return c.out.stream(rank) }
+
+func (s *screen) stream(rank uint32) *Stream {
+	one := &Stream{screen: s, tag: s.console.tag(rank)}
+	one.timer = time.AfterFunc(time.Hour, one.showPartial)
+	one.timer.Stop()
+	return one
+}
+
+// Write shows complete lines, and the rest soon. Its error is always nil, so that a reader that has
+// gone or a disk that is full does not block the rank: see console.fail.
+func (s *Stream) Write(p []byte) (int, error) {
+	s.console.mu.Lock()
+	defer s.console.mu.Unlock()
+	if s.alone {
+		s.show(p)
+		return len(p), nil
+	}
+	end := bytes.LastIndexByte(p, '\n') + 1
+	if end > 0 {
+		s.show(s.held, p[:end])
+		s.held = s.held[:0]
+	}
+	if s.held = append(s.held, p[end:]...); len(s.held) > longestLine {
+		s.show(s.held)
+		s.held = s.held[:0]
+	}
+	if len(s.held) > 0 && !s.timed { // a bar that changes all the time must not put this off
+		s.timed = true
+		s.timer.Reset(partialDelay)
+	}
+	return len(p), nil
+}
+
+func (s *Stream) showPartial() {
+	s.console.mu.Lock()
+	defer s.console.mu.Unlock()
+	s.timed = false
+	switch {
+	case len(s.held) == 0:
+	case s.terminal:
+		s.draw(string(s.held))
+	default:
+		s.show(s.held)
+		s.held = s.held[:0]
+	}
+}
+
+// Close shows what has no end yet.
+func (s *Stream) Close() {
+	s.console.mu.Lock()
+	defer s.console.mu.Unlock()
+	s.timer.Stop()
+	s.show(s.held)
+	s.held = nil
+	if s.open == s && s.tag != "" {
+		s.endOpen()
+	}
+}
+
+// show writes text of a stream, after the line of another one.
+func (s *Stream) show(text ...[]byte) {
+	b := s.buffer[:0]
+	for _, t := range text {
+		b = s.appendTagged(b, t)
+	}
+	s.buffer = b
+	if len(b) == 0 {
+		return
+	}
+	ends := b[len(b)-1] == '\n'
+	if s.alone || !s.terminal {
+		if s.open != s {
+			s.endOpen()
+		}
+		if s.open = nil; !ends {
+			s.open = s
+		}
+		s.write(b)
+		return
+	}
+	if !ends {
+		b, s.at = append(b, '\n'), atStart
+	}
+	delete(s.partial, s)
+	s.order = slices.DeleteFunc(s.order, func(other *Stream) bool { return other == s })
+	s.redraw(b)
+}
+
+// appendTagged adds text with the tag at the start of each line, and after each carriage return,
+// since what follows that would stand over the tag.
+func (s *Stream) appendTagged(b, text []byte) []byte {
+	if s.tag == "" {
+		return append(b, text...)
+	}
+	returns := bytes.IndexByte(text, '\r') >= 0
+	short := !returns && len(s.tag) <= 8 && len(text) < shortLine*bytes.Count(text, []byte{'\n'})
+	for len(text) > 0 {
+		if short && s.at == atStart {
+			lines := bytes.LastIndexByte(text, '\n') + 1
+			b, text, short = appendShort(b, s.tag, text[:lines]), text[lines:], false
+			continue
+		}
+		if s.at == atStart || s.at == afterReturn && text[0] != '\n' && text[0] != '\r' {
+			b = append(b, s.tag...)
+		}
+		end := bytes.IndexByte(text, '\n') + 1
+		s.at = atStart
+		if end == 0 {
+			end, s.at = len(text), within
+		}
+		if returns {
+			if i := bytes.IndexByte(text[:end], '\r') + 1; i > 0 {
+				end, s.at = i, afterReturn
+			}
+		}
+		b = append(b, text[:end]...)
+		text = text[end:]
+	}
+	return b
+}
+
+// appendShort adds short lines, each after a tag of at most 8 bytes. It copies them byte by byte,
+// since that takes less time than a search for the end of each.
+func appendShort(b []byte, tag string, lines []byte) []byte {
+	var padded [8]byte
+	copy(padded[:], tag)
+	word := binary.NativeEndian.Uint64(padded[:])
+	size := len(b) + len(lines) + bytes.Count(lines, []byte{'\n'})*len(tag)
+	b = slices.Grow(b, size-len(b)+len(padded)) // the tag after the last line is cut off
+	to := b[len(b) : size+len(padded)]
+	binary.NativeEndian.PutUint64(to, word)
+	n := len(tag)
+	for _, c := range lines {
+		to[n] = c
+		n++
+		if c == '\n' {
+			binary.NativeEndian.PutUint64(to[n:], word)
+			n += len(tag)
+		}
+	}
+	return b[:size]
+}
+
+// endOpen ends the line of a stream, so that another one can begin.
+func (s *screen) endOpen() {
+	if s.open != nil {
+		s.open.at = atStart
+		s.open = nil
+		s.write([]byte("\n"))
+	}
+}
+
+// draw shows a line that has no end yet below the complete ones, where each rank has one.
+func (s *Stream) draw(text string) {
+	if _, there := s.partial[s]; !there {
+		s.order = append(s.order, s)
+	}
+	s.partial[s] = text[strings.LastIndexByte(strings.TrimRight(text, "\r"), '\r')+1:]
+	s.redraw(nil)
+}
+
+// redraw writes complete lines above the partial ones, which it writes anew.
+func (s *screen) redraw(lines []byte) {
+	columns, rows := 80, 24
+	if file, ok := s.file.(*os.File); ok {
+		if size, err := unix.IoctlGetWinsize(int(file.Fd()), unix.TIOCGWINSZ); err == nil && size.Col > 0 && size.Row > 0 {
+			columns, rows = int(size.Col), int(size.Row)
+		}
+	}
+	var b bytes.Buffer
+	if s.drawn > 1 {
+		fmt.Fprintf(&b, "\x1b[%dA", s.drawn-1)
+	}
+	if s.drawn > 0 {
+		b.WriteString("\r\x1b[J")
+	}
+	b.Write(lines)
+	var shown []string
+	for _, one := range s.order {
+		shown = append(shown, wrap(one.tag+strings.TrimRight(s.partial[one], "\r"), columns-1)...)
+	}
+	s.drawn = min(len(shown), max(1, rows-1)) // rows that have left the top cannot be changed
+	b.WriteString(strings.Join(shown[:s.drawn], "\n"))
+	s.write(b.Bytes())
+}
+
+// glyph matches an escape sequence, or else one character.
+var glyph = regexp.MustCompile(`\x1b\[[0-?]*[ -/]*[@-~]|.`)
+
+// wrap splits a partial line into rows. It keeps colours, and drops other escape sequences, since
+// redraw must know where the cursor is.
+func wrap(line string, columns int) (rows []string) {
+	var row strings.Builder
+	used, colour := 0, ""
+	endRow := func() {
+		if colour != "" {
+			row.WriteString("\x1b[0m")
+		}
+		rows, used = append(rows, row.String()), 0
+		row.Reset()
+		row.WriteString(colour)
+	}
+	for _, g := range glyph.FindAllString(line[:min(len(line), longestPartial)], -1) {
+		r, _ := utf8.DecodeRuneInString(g)
+		cells := 1
+		switch kind := width.LookupRune(r).Kind(); {
+		case r == '\x1b' && strings.HasSuffix(g, "m"):
+			cells, colour = 0, g
+		case r == '\t':
+			g = " "
+		case r < ' ':
+			continue
+		case kind == width.EastAsianWide || kind == width.EastAsianFullwidth:
+			cells = 2
+		}
+		if used+cells > columns {
+			endRow()
+		}
+		row.WriteString(g)
+		used += cells
+	}
+	endRow()
+	return rows
+}
+
+func (s *screen) write(text []byte) {
+	if len(text) == 0 || s.gone {
+		return
+	}
+	s.console.writing.Store(true)
+	_, err := s.file.Write(text)
+	s.console.writing.Store(false)
+	hungUp := errors.Is(err, unix.EIO) // the terminal was closed
+	s.gone = hungUp || errors.Is(err, unix.EPIPE)
+	if err == nil || hungUp && s != s.console.out { // output to a file outlives the terminal
+		return
+	}
+	s.console.fail(err)
+	if s.gone && !s.console.readerGone() {
+		close(s.console.noReader)
+	}
+}
+
+// fail records the first error that has lost output, such as a full disk. The job goes on.
+func (c *Console) fail(err error) {
+	c.failing.Lock()
+	defer c.failing.Unlock()
+	if c.err == nil && !errors.Is(err, unix.EPIPE) {
+		c.err = err
+	}
+}
+
+func (c *Console) readerGone() bool {
+	select {
+	case <-c.noReader:
+		return true
+	default:
+		return false
+	}
+}
+
+// Failure is why the output is incomplete; nil if it is not.
+func (c *Console) Failure() error {
+	c.failing.Lock()
+	defer c.failing.Unlock()
+	if c.err == nil {
+		return nil
+	}
+	return fmt.Errorf("the output is incomplete: %w", c.err)
+}
+
+// raw is the output without tags. Its writes never fail.
+func (c *Console) raw() io.Writer { return rawScreen{c.out} }
+
+type rawScreen struct{ *screen }
+
+func (s rawScreen) Write(p []byte) (int, error) {
+	s.console.mu.Lock()
+	defer s.console.mu.Unlock()
+	s.write(p)
+	return len(p), nil
+}
+
+// lastBytes keeps the end of what is written.
+type lastBytes struct {
+	mu    sync.Mutex
+	bytes []byte
+	cut   bool
+	at    time.Time // of the last write
+}
+
+// lastBytesKept is more than the state machine keeps of a rank's last lines.
+const lastBytesKept = 8 << 10
+
+func (l *lastBytes) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.at = time.Now()
+	n := len(p)
+	if n > lastBytesKept {
+		p, l.bytes, l.cut = p[n-lastBytesKept:], l.bytes[:0], true
+	}
+	if l.bytes = append(l.bytes, p...); len(l.bytes) > 2*lastBytesKept {
+		l.bytes, l.cut = l.bytes[:copy(l.bytes, l.bytes[len(l.bytes)-lastBytesKept:])], true
+	}
+	return n, nil
+}
+
+// lines returns the last lines, and when the last one was written.
+func (l *lastBytes) lines() (string, time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return agent.LastLines(l.bytes, l.cut), l.at
+}

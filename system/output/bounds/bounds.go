@@ -1,0 +1,11 @@
+package bounds
+
+const (
+	// MaxExcerpt bounds the data of an answer of a host, and MaxTail the data that servers keep of a
+	// run.
+	MaxExcerpt, MaxTail = 32 << 10, 16 << 10
+	// MaxMarks bounds the marks of an excerpt.
+	MaxMarks = 512
+	// MaxOffset keeps sums of offsets from overflowing.
+	MaxOffset = 1 << 60
+)
