@@ -96,12 +96,7 @@ func WorldDetails(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldV
 		[2]string{"On failure", onFailure},
 	)
 	pairs = append(pairs, programPairs(world)...)
-	if needs := spec.GetNeeds(); len(needs) > 0 {
-		pairs = append(pairs, [2]string{"Needs", strings.Join(needs, ", ")})
-	}
-	for _, v := range spec.GetExec().GetSecrets() {
-		pairs = append(pairs, [2]string{"Secret variable", v.GetName()})
-	}
+	pairs = append(pairs, optionalPairs(spec)...)
 	pairs = append(pairs,
 		[2]string{"Joined", outOf(world.GetJoined(), world.GetWanted())},
 		[2]string{"Healthy", outOf(world.GetHealthy(), world.GetWanted())},

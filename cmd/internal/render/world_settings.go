@@ -1,0 +1,74 @@
+package render
+
+import (
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// optionalPairs describes the settings of a world that get a line only if they are set.
+func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
+	if spec == nil {
+		return nil
+	}
+	var pairs [][2]string
+	add := func(isSet bool, name, value string) {
+		if isSet {
+			pairs = append(pairs, [2]string{name, value})
+		}
+	}
+	exec, hang := spec.GetExec(), spec.GetHang()
+	if exec == nil { // programPairs has these lines in any case
+		add(len(spec.On) > 0, "On", LabelsText(spec.On))
+		add(spec.Same != "", "Same", spec.Same)
+		add(spec.Priority != 0, "Priority", strconv.Itoa(int(spec.Priority)))
+	}
+	add(exec.GetMasterPort() != 0, "Master port", strconv.Itoa(int(exec.GetMasterPort())))
+	add(exec.GetStopSignal() != 0, "Stop signal", fsm.SignalName(exec.GetStopSignal()))
+	add(spec.FinishWithinNs != 0, "Finish within", time.Duration(spec.FinishWithinNs).String())
+	add(hang != nil, "Hang after", hangAfterText(hang))
+	add(hang != nil, "On hang", onHangText(hang))
+	add(spec.ReplaceAfterNs != nil, "Replace after", time.Duration(spec.GetReplaceAfterNs()).String())
+	add(spec.ReservedOnly, "Hosts", "only those reserved for it")
+	add(len(spec.Needs) > 0, "Needs", strings.Join(spec.Needs, ", "))
+	add(spec.Notify != "", "Notify", withoutPassword(spec.Notify))
+	for _, v := range exec.GetSecrets() {
+		add(true, "Secret variable", v.GetName())
+	}
+	return pairs
+}
+
+// hangAfterText returns the limits of a hang policy as --hang-after accepts them.
+func hangAfterText(hang *musterv1.HangPolicy) string {
+	var limits []string
+	switch after := hang.GetAfterNs(); {
+	case after < 0:
+		limits = append(limits, "auto")
+	case after > 0:
+		limits = append(limits, time.Duration(after).String())
+	}
+	for _, p := range hang.GetPhases() {
+		limits = append(limits, p.GetPhase()+"="+time.Duration(p.GetAfterNs()).String())
+	}
+	return strings.Join(limits, ",")
+}
+
+func onHangText(hang *musterv1.HangPolicy) string {
+	if hang.GetRestart() {
+		return "restart"
+	}
+	return "report"
+}
+
+// withoutPassword masks the password in a URL. The servers hide all of the URL from callers other
+// than operators.
+func withoutPassword(address string) string {
+	if parsed, err := url.Parse(address); err == nil && parsed.User != nil {
+		return parsed.Redacted()
+	}
+	return address
+}
