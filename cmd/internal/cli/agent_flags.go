@@ -22,10 +22,10 @@ type agentFlags struct {
 	grace                                  time.Duration
 }
 
-func (f *agentFlags) register(flags *pflag.FlagSet, logLevel string) {
+func (f *agentFlags) register(flags *pflag.FlagSet, logLevel, graceUsage string) {
 	flags.StringVar(&f.advertise, "advertise", "", "host name or IP address of this machine for ranks on others, without a port (default: the address that reaches the servers)")
 	flags.StringVar(&f.portRange, "port-range", defaultPorts, "ports from which rank 0 gets its MASTER_PORT")
-	flags.DurationVar(&f.grace, "grace", 0, "time that ranks have to end after SIGTERM (default: the world's proc timeout, 30s)")
+	flags.DurationVar(&f.grace, "grace", 0, graceUsage)
 	flags.Int64Var(&f.logBytes, "log-bytes", defaultLogBytes, "size at which the log of a rank is rotated; one older file is kept")
 	flags.StringVar(&f.logLevel, "log-level", logLevel, logLevelUsage)
 }

@@ -32,7 +32,9 @@ func newAlarm(c *cli) *cobra.Command {
 		Long: `Resume expiries after a mass silence.
 
 If many agents go silent at once, the cluster suspects the network and suspends expiries for one
-lease. This command resumes them at once: agents that are still silent expire.`,
+lease. This command resumes them at once: agents that are still silent expire.
+
+An agent is a host with all its ranks, or a process that has joined by itself through the SDK.`,
 		Example: "  muster alarm release",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

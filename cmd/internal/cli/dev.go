@@ -54,6 +54,7 @@ func newDev(c *cli) *cobra.Command {
 	flags.IntVar(&f.port, "port", 7380, "port of the first node; the others use the next two; 0 picks free ports")
 	flags.StringVar(&f.dataDir, "data-dir", "", "data directory (default: none, data is kept in memory)")
 	flags.StringVar(&f.logDir, "log-dir", filepath.Join(agent.DefaultStateDir(), "logs"), "directory for the output of ranks")
+	describeDefault(flags, "log-dir", "logs in the default --state-dir of 'muster host'")
 	flags.StringVar(&f.logLevel, "log-level", "error", logLevelUsage)
 	flags.BoolVar(&f.openMetrics, "open-metrics", false, openMetricsUsage)
 	f.settings.register(flags)

@@ -74,6 +74,7 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 	flags.StringVar(&f.check, "check", "", "shell command that must succeed before ranks are started; if it fails, the host is cordoned")
 	flags.BoolVar(&f.stay, "stay", false, "with --world, wait until an ended world is created again")
 	flags.StringVar(&f.stateDir, "state-dir", agent.DefaultStateDir(), "directory for the agent's identity and running ranks; one for each agent of a machine")
+	describeDefault(flags, "state-dir", "/var/lib/muster/host for root, else muster/host in XDG_STATE_HOME or ~/.local/state")
 	flags.StringVar(&f.logDir, "log-dir", "", "directory for the output of ranks (default: STATE-DIR/logs)")
 	flags.DurationVar(&f.keep, "keep", 2*time.Minute, "time that ranks run on without an agent before they are stopped")
 	flags.StringVar(&f.machine, "machine", "", "name of this host, which no other one has (default: the host name of the machine)")
@@ -81,7 +82,8 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 	flags.BoolVar(&f.takeOver, "take-over", false, "take the name of this host even if another agent still holds it")
 	flags.StringVar(&f.orphan, "orphan", "cluster", "policy for ranks when no leader can be reached: cluster (use the cluster's settings), continue, or stop")
 	flags.DurationVar(&f.orphanTimeout, "orphan-timeout", 2*time.Minute, "time after the end of the lease until --orphan stop takes effect")
-	f.register(flags, "info")
+	f.register(flags, "info", "time for ranks to exit when this agent stops them by itself, as after SIGTERM; "+
+		"unlike --grace of a world, it does not apply to stops by the cluster (default: the world's)")
 	return cmd
 }
 

@@ -67,11 +67,15 @@ func newSchedule(c *cli, verb string) *cobra.Command {
 		cmd.Long = "Give a host work again, after cordon, drain or a failed check. Its failures are forgotten."
 	case "drain":
 		req.State = musterv1.Scheduling_STATE_DRAINING
-		cmd.Short = "Stop what runs on a host, and give it no new work"
-		cmd.Long = "Stop the worlds that run on a host, give it no new work, and wait until nothing runs there."
+		cmd.Short = "Move or stop the worlds on a host, and give it no new work"
+		cmd.Long = `Give a host no new work, and ask its ranks to end. A world with --restart starts again on other hosts
+as soon as they have room, and that does not count against --max-restarts. Any other world is
+stopped as a whole, also on its other hosts.
+
+The command waits until nothing runs on the host, without a time limit unless --timeout is given.`
 		cmd.Example += ` --grace 5m --reason "new disk"`
 		cmd.Flags().DurationVar(&grace, "grace", 0, "time for each proc to exit before it is killed (default: the world's)")
-		cmd.Flags().BoolVar(&noWait, "no-wait", false, "return as soon as the worlds are being stopped")
+		cmd.Flags().BoolVar(&noWait, "no-wait", false, "return without waiting for the ranks to end")
 	}
 	if verb != "uncordon" {
 		cmd.Flags().StringVar(&req.Reason, "reason", "", "reason to show to people")

@@ -70,12 +70,16 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 	flags.StringVar(&c.access.CAFile, "ca", "", "with --cert, the authority of the servers (default: those of the system)")
 	flags.DurationVar(&c.timeout, "timeout", 10*time.Second, "time limit of the command")
 	flags.StringVarP(&c.output, "output", "o", "table", "output format: table or json")
-	root.AddCommand(
-		newRun(c), newDev(c), newServer(c), newHost(c), newHosts(c), newSchedule(c, "cordon"), newSchedule(c, "uncordon"),
-		newSchedule(c, "drain"), newWorld(c), newPs(c), newView(c), newExplain(c), newLogs(c), newWatch(c),
-		newStatus(c), newAlarm(c), newStop(c), newStart(c), newState(c), newCluster(c), newBench(c), newKeep(), newVersion(c),
-		newAccess(c), newLogin(c), newLogout(c), newWhoAmI(c), newSecret(c), newHealth(c), newUI(c),
-	)
+	addSection(root, "Jobs",
+		newRun(c), newWorld(c), newPs(c), newLogs(c), newExplain(c), newView(c), newWatch(c), newUI(c))
+	addSection(root, "Hosts",
+		newHost(c), newHosts(c), newSchedule(c, "cordon"), newSchedule(c, "uncordon"), newSchedule(c, "drain"))
+	addSection(root, "Servers", newServer(c), newDev(c), newHealth(c))
+	addSection(root, "Cluster", newStatus(c), newAlarm(c), newCluster(c), newState(c), newStop(c), newStart(c))
+	addSection(root, "Access", newAccess(c), newLogin(c), newLogout(c), newWhoAmI(c), newSecret(c))
+	addSection(root, "Tools", newBench(c), newKeep(), newVersion(c))
+	root.SetHelpCommandGroupID("Tools")
+	root.SetCompletionCommandGroupID("Tools")
 	addFormerNames(root)
 	return root
 }

@@ -78,10 +78,11 @@ of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to the ranks.`,
 		},
 	}
 	flags := cmd.Flags()
-	flags.Uint32VarP(&f.perNode, "procs", "n", 1, "number of ranks on each machine")
+	flags.Uint32VarP(&f.perNode, "procs", "n", 1,
+		"number of ranks on each machine; unlike in 'muster world create', not the total")
 	flags.Uint32Var(&f.nodes, "nnodes", 1, "number of machines that run this command; under srun, by default all that do")
 	flags.StringVar(&f.heads, "head", "", "machines that serve the job's cluster, as NAME or NAME:PORT: the first three, or the first of fewer (default: the nodes of the Slurm job)")
-	flags.StringVar(&f.world, "world", "", "name of the job, the same on all machines and not used before (default: from the id of the Slurm job, else random)")
+	flags.StringVar(&f.world, "world", "", "name of the job, the same on all machines and not used before (default: from the id of the Slurm job, else from --head, else random)")
 	flags.BoolVar(&f.replace, "replace", false, "reuse the name of an ended world; give it on all machines")
 	flags.StringVar(&f.onFailure, "on-failure", "stop", "action on the other ranks when one fails: stop or keep")
 	flags.StringVar(&f.notify, "notify", "", notifyUsage)
@@ -92,8 +93,9 @@ of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to the ranks.`,
 	flags.BoolVar(&f.noTag, "no-tag", false, "as --tag=false")
 	flags.StringVar(&f.quietRanks, "quiet-ranks", "", "ranks whose output is not printed, such as 1-7")
 	flags.BoolVar(&f.tty, "tty", false, "give rank 0 a terminal and the standard input, and print its output only")
-	f.register(flags, "error")
+	f.register(flags, "error", worldGraceUsage)
 	f.program.register(flags)
+	flags.Lookup("cwd").Usage = "working directory of the program (default: the current one)"
 	f.restart.register(flags)
 	return cmd
 }

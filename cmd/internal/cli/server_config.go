@@ -40,8 +40,8 @@ such as "data-dir: /data". Flags override variables, and variables override the 
 	}
 }
 
-// loadOptions sets the flags that are not on the command line from variables, else from the file.
-func loadOptions(cmd *cobra.Command) ([]option, error) {
+// optionFlags returns the flags of the server that variables and a file can set.
+func optionFlags(cmd *cobra.Command) *pflag.FlagSet {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.AddFlag(cmd.Flag("insecure"))
 	flags.AddFlag(cmd.Flag("secret-file"))
@@ -50,6 +50,12 @@ func loadOptions(cmd *cobra.Command) ([]option, error) {
 			flags.AddFlag(flag)
 		}
 	})
+	return flags
+}
+
+// loadOptions sets the flags that are not on the command line from variables, else from the file.
+func loadOptions(cmd *cobra.Command) ([]option, error) {
+	flags := optionFlags(cmd)
 	sources := map[string]string{}
 	var errs []error
 	set := func(o option) {

@@ -18,7 +18,7 @@ import (
 var settingUsage = map[string]string{
 	"report-interval":   "interval between heartbeats",
 	"lease":             "silence after which a proc expires, or a host is lost",
-	"grace":             "extra time for members to reconnect to a new leader",
+	"grace":             "extra time for members to reconnect to a new leader; unlike --grace of a world, which is proc-timeout here",
 	"delivery-timeout":  "time limit for the delivery of an order",
 	"start-timeout":     "time limit for a world to become live once it has hosts",
 	"eviction-timeout":  "time that a world may be unhealthy before it is stopped, or never",
@@ -29,7 +29,7 @@ var settingUsage = map[string]string{
 	"max-host-failures": "failures of worlds within 24 hours that cordon the host on which they began, or 0 for none",
 	"orphan-timeout":    "time without a leader after which procs exit, with --orphan-stop",
 	"orphan-stop":       "stop procs that cannot reach a leader for --orphan-timeout",
-	"brake-percent":     "percentage of silent agents above which expiries are suspended",
+	"brake-percent":     "percentage of silent agents (hosts, and procs that joined by themselves) above which expiries are suspended",
 	"brake-minimum":     "number of silent agents below which expiries are never suspended",
 	"request-window":    "time that request ids are remembered",
 	"request-table":     "number of request ids that are remembered",

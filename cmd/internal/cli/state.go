@@ -62,8 +62,8 @@ func newStateRestore(c *cli) *cobra.Command {
 		Short: "Replace the cluster state with a saved one; - is standard input",
 		Long: `Replace the cluster state with a saved one; - is standard input.
 
-Processes that are in the file and still running continue. Worlds that are not in the file are gone,
-and their processes are killed.
+Processes that are in the file and still running continue. Worlds that are not in the file are gone.
+Their programs get the stop signal, and are killed after the --grace of their world.
 
 The command shows what would change and asks for confirmation. Scripts and pipes need --yes.
 

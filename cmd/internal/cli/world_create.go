@@ -79,7 +79,9 @@ through the SDK.`,
 
 func (f *worldCreateFlags) register(flags *pflag.FlagSet) {
 	flags.StringVar(&f.shape, "shape", "", "dimensions, such as 2,3; their product is the number of procs")
-	flags.Uint32Var(&f.procs, "procs", 0, "number of procs: a shape of one dimension")
+	flags.Uint32Var(&f.procs, "procs", 0,
+		"total number of procs, as a shape of one dimension; unlike in 'muster run', not per machine")
+	describeDefault(flags, "procs", "none")
 	flags.BoolVar(&f.open, "open", false, "accept any number of procs")
 	flags.Uint32Var(&f.procsPerHost, "procs-per-host", 0, "number of ranks that each host runs (default: as many as the hosts have room for, up to 8)")
 	flags.StringArrayVar(&f.on, "on", nil, "label key=value that a host must have to run the program; may be repeated")
@@ -90,16 +92,21 @@ func (f *worldCreateFlags) register(flags *pflag.FlagSet) {
 	flags.StringVar(&f.onFailure, "on-failure", "", "action on the other ranks when one fails: stop or keep (default: stop with a program, else keep)")
 	flags.StringVar(&f.address, "address", "", "address (scheme:rest) of procs that join without their own")
 	flags.StringVar(&f.notify, "notify", "", notifyUsage)
-	flags.Var(&f.lease, "lease", "silence after which a proc that has joined by itself expires (this and the durations below default to the cluster's settings)")
-	flags.Var(&f.report, "report-interval", "interval between heartbeats")
+	flags.Var(&f.lease, "lease", "silence after which a proc that has joined by itself expires (default: the cluster's setting)")
+	flags.Var(&f.report, "report-interval", "interval between heartbeats (default: the cluster's setting)")
 	flags.Var(&f.start, "start-timeout", "time limit for the world to become live, from its creation (default: the cluster's setting, from when it has hosts)")
-	flags.Var(&f.eviction, "eviction", "time that the world may be unhealthy before it is stopped, or never")
-	flags.Var(&f.delivery, "delivery-timeout", "time limit for the delivery of an order")
-	flags.Var(&f.procTimeout, "grace", "time for a proc to exit after it was asked to stop")
+	flags.Var(&f.eviction, "eviction",
+		"time that the world may be unhealthy before it is stopped, or never (default: the cluster's eviction-timeout)")
+	flags.Var(&f.delivery, "delivery-timeout", "time limit for the delivery of an order (default: the cluster's setting)")
+	flags.Var(&f.procTimeout, "grace", worldGraceUsage)
 	flags.BoolVar(&f.replace, "replace", false, "replace an ended world of the same name with a new generation")
 	f.program.register(flags)
 	f.restart.register(flags)
 }
+
+// worldGraceUsage describes --grace of the commands that create worlds.
+const worldGraceUsage = "time for each proc to exit before it is killed " +
+	"(default: the cluster's setting proc-timeout, initially 30s)"
 
 // notifyUsage describes --notify of the commands that create worlds.
 const notifyUsage = "URL that gets the events of the world by HTTP POST"

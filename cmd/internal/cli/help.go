@@ -1,0 +1,24 @@
+package cli
+
+import (
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// addSection adds commands to root, under a heading of its help.
+func addSection(root *cobra.Command, title string, commands ...*cobra.Command) {
+	root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
+	for _, cmd := range commands {
+		cmd.GroupID = title
+	}
+	root.AddCommand(commands...)
+}
+
+// defaultInWords is the key of the annotation that describeDefault sets.
+const defaultInWords = "default"
+
+// describeDefault gives the manual words for a default that depends on the machine. The help still
+// prints the value.
+func describeDefault(flags *pflag.FlagSet, name, words string) {
+	flags.Lookup(name).Annotations = map[string][]string{defaultInWords: {words}}
+}
