@@ -5,18 +5,20 @@ import "github.com/stretchr/testify/require"
 // access records how a colleague and a host come and go.
 func (s *session) access() {
 	s.command("whoami")
-	s.prose("A user who can read the cluster's secret needs no login. [Security](../guides/security.md) explains the commands that follow.")
+	s.prose("A user who can read the cluster's secret needs no login. [Security](../../guides/security.md) explains identities and roles.")
 	s.runs("muster whoami")
 
 	s.command("access add")
 	s.runs("muster access add ann --role reader > ann.invitation")
 	s.runs("muster access add gpu --role host --uses 100 > gpu.invitation")
-	s.runs("cp gpu.invitation /srv")
+	s.hidden(func() { s.runs("cp gpu.invitation /srv") })
+	s.prose("On a machine with a copy of the second invitation:")
 	const line = "muster host --login /srv/gpu.invitation --machine node-7 --state-dir /var/lib/muster/7"
 	host, _ := s.launch(line, "joined")
 	s.record(line+" &", "")
 
 	s.command("login")
+	s.prose("The invitation is for a reader, who may not stop worlds:")
 	s.runs("muster login ann.invitation")
 	s.exits(1, "muster world stop train")
 	s.command("logout")

@@ -22,8 +22,9 @@ import (
 	"muster/transport/tlsconf"
 )
 
-// page records a session in a shell as Markdown. It runs each line with the addresses and
-// directories of this test, and records the line and its output with those of the examples.
+// page records a session in a shell as the examples of commands. It runs each line with the
+// addresses and directories of this test, and records the line and its output with those of the
+// examples.
 type page struct {
 	t          *testing.T
 	root       *cobra.Command
@@ -31,8 +32,9 @@ type page struct {
 	dir        string // working directory of the shell
 	servers    string // MUSTER_SERVERS; may be empty
 	last       string // output of the latest line, not normalized
-	text       strings.Builder
-	inBlock    bool // text ends within a code block
+	recorded   recordings
+	section    string // full name of the command whose examples are being recorded
+	inBlock    bool   // its examples end within a code block
 }
 
 // stateDir is shown as /var/lib/muster.
@@ -47,7 +49,7 @@ func newPage(t *testing.T) *page {
 	for i := range 3 {
 		pairs = append(pairs, [2]string{fmt.Sprintf("127.0.0.1:%d", 7380+i), fmt.Sprintf("127.0.0.1:%d", base+i)})
 	}
-	return &page{t: t, root: newRoot(&cli{}), normalizer: newNormalizer(pairs...), dir: dir}
+	return &page{t: t, root: newRoot(&cli{}), normalizer: newNormalizer(pairs...), dir: dir, recorded: recordings{}}
 }
 
 // port returns the real port of the first server.
@@ -63,23 +65,24 @@ func (p *page) write(name, content string) {
 	require.NoError(p.t, os.WriteFile(path, []byte(content), 0o755))
 }
 
-// command begins the section of a command with its short help and usage line.
+// command begins or continues the examples of a command.
 func (p *page) command(path string) {
 	cmd, rest, err := p.root.Find(strings.Fields(path))
 	require.NoError(p.t, err)
 	require.Empty(p.t, rest, "there is no command %s", path)
-	p.prose(fmt.Sprintf("## muster %s\n\n%s.\n\n    %s", path, cmd.Short, cmd.UseLine()))
+	p.endBlock()
+	p.section = cmd.CommandPath()
 }
 
 // prose adds a paragraph.
 func (p *page) prose(text string) {
 	p.endBlock()
-	fmt.Fprintf(&p.text, "%s\n\n", text)
+	p.recorded[p.section] += text + "\n\n"
 }
 
 func (p *page) endBlock() {
 	if p.inBlock {
-		p.text.WriteString("```\n\n")
+		p.recorded[p.section] += "```\n\n"
 	}
 	p.inBlock = false
 }
@@ -87,10 +90,17 @@ func (p *page) endBlock() {
 // record adds a line and its output.
 func (p *page) record(line, printed string) {
 	if !p.inBlock {
-		p.text.WriteString("```console\n")
+		p.recorded[p.section] += "```console\n"
 	}
 	p.inBlock = true
-	p.text.WriteString("$ " + strings.TrimSuffix(p.normalizer.text(line+"\n"), "\n") + "\n" + p.normalizer.text(printed))
+	p.recorded[p.section] += "$ " + p.normalizer.text(line+"\n") + p.normalizer.text(printed)
+}
+
+// hidden runs set-up or clean-up that only the test needs, and discards what it records.
+func (p *page) hidden(steps func()) {
+	examples, inBlock := p.recorded[p.section], p.inBlock
+	steps()
+	p.recorded[p.section], p.inBlock = examples, inBlock
 }
 
 // runs runs and records a line that must succeed.

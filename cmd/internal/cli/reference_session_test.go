@@ -32,7 +32,8 @@ fi
 `
 )
 
-// session runs every command against real servers and hosts, and records the page.
+// session runs every command against real servers and hosts, and records the examples. Readers see
+// each command alone, so its prose cannot refer to that of another.
 type session struct {
 	*page
 	servers map[string]*process.Program
@@ -148,6 +149,7 @@ func (s *session) createWorlds() {
 	s.exits(1, "muster world label train team=audio")
 
 	s.command("explain")
+	s.prose("World train has just been created, and the pool has no hosts:")
 	s.runs("muster explain train")
 }
 
@@ -156,9 +158,8 @@ func (s *session) startHosts() {
 	for _, name := range []string{"a", "b"} {
 		s.host(name)
 	}
-	s.prose("Now the pool has enough slots for world train, and it starts. [Jobs](environment.md) lists the variables that a rank\n" +
-		"gets. Ranks outlive their agent: start it again with the same --state-dir within two minutes (--keep), and they go on as if\n" +
-		"nothing had happened.")
+	s.prose("A waiting world starts as soon as the pool has enough slots for it. [Environment](../environment.md) lists the\n" +
+		"variables that a rank gets.")
 
 	s.command("world wait")
 	s.runs("muster world wait train --for live --timeout 10m")
@@ -204,11 +205,12 @@ func (s *session) watch() {
 	number := stateNumber.FindString(rest)
 	require.NotEmpty(s.t, number, s.last)
 	s.runs("muster world create eval --procs 1 --on-failure keep --cwd /srv/eval -- ./eval.sh")
-	s.host("c")
+	s.hidden(func() { s.host("c") })
 	s.until("muster watch eval -o json --from "+number+" --timeout 2s", matches(`"KIND_WORLD_STATUS".*STATUS_UNHEALTHY`))
 	s.prose("`wall_ms` is the time in Unix milliseconds. `ranks` is a packed form of `rank_list`. An event of very many ranks contains the\n" +
 		"lowest ones, and `more_ranks` counts the others.")
-	s.prose("With `--exec`, a command reads these lines, one in each run. A URL can get them, too: see [Get notified](../guides/install.md#get-notified).")
+	s.prose("With `--exec`, a command reads these lines, one in each run. A URL can get them, too: see\n" +
+		"[Notifications](../../guides/notifications.md).")
 }
 
 // restart restarts a failed rank after its problem is solved.
@@ -222,6 +224,7 @@ func (s *session) restart() {
 	s.runs("muster world wait eval --for completed")
 
 	s.command("world history")
+	s.prose("The only rank of world eval failed, was restarted, and then completed:")
 	s.runs("muster world history eval")
 
 	s.command("world run-again")
@@ -240,11 +243,12 @@ func (s *session) closeHosts() {
 	s.runs("muster explain sweep")
 	s.command("uncordon")
 	s.runs("muster uncordon node-c")
-	s.runs("muster world wait sweep --for live")
+	s.hidden(func() { s.runs("muster world wait sweep --for live") })
 	s.command("world update")
 	s.runs("muster world update sweep -- sleep 2000")
 	s.until("muster world get sweep", matches(`Status: +Live(?s:.*)sleep 2000`))
 	s.command("drain")
+	s.prose("World sweep runs on node-c and has no restart policy, so it ends:")
 	s.runs(`muster drain node-c --grace 5m --reason "new disk"`)
 	s.runs("muster hosts node-c")
 	require.Zero(s.t, s.hosts["c"].Stop())
@@ -271,15 +275,16 @@ func (s *session) saveAndRestore() {
 	s.runs("muster world delete eval")
 	s.exits(1, "muster world get eval")
 	s.command("state diff")
+	s.prose("World eval was deleted after the save:")
 	s.exits(1, "muster state diff muster.state")
 	s.command("state restore")
 	s.prose("On a terminal, the command shows its plan and asks. Scripts do each part separately:")
 	s.runs("muster state restore muster.state --plan")
 	s.runs("muster state restore muster.state --yes")
-	s.prose("The deleted world is back:")
+	s.prose("World eval, which was deleted after the save, is back:")
 	s.runs("muster world list --ended")
-	s.prose("The leader checks the whole file before it changes anything. Programs and `muster run` commands of a world that is not in the file\n" +
-		"are ended.")
+	s.prose("The leader checks the whole file before it changes anything. A `muster run` command ends if its world is not\n" +
+		"in the file.")
 }
 
 func (s *session) settings() {
@@ -293,13 +298,15 @@ func (s *session) settings() {
 
 func (s *session) alarms() {
 	s.command("alarm list")
-	s.prose("The flags of the servers now differ from the settings:")
+	s.prose("After `muster cluster set lease=20s delivery-timeout=20s`, the flags of the servers differ from the settings:")
 	s.until("muster alarm list", func(out string) bool {
 		return strings.Count(out, "\n") == 3 && strings.Count(out, "its flags differ from the cluster settings") == 3
 	})
-	s.runs("muster cluster set lease=10s delivery-timeout=10s >/dev/null")
+	s.hidden(func() { s.runs("muster cluster set lease=10s delivery-timeout=10s") })
+	s.prose("When they agree again:")
 	s.until("muster alarm list", matches(`^No alarms`))
 	s.command("alarm release")
+	s.prose("The command fails unless expiries are suspended:")
 	s.exits(1, "muster alarm release")
 }
 
@@ -338,6 +345,7 @@ func (s *session) migrateLog() {
 	s.command("server migrate-log")
 	s.lead("n1")
 	require.Zero(s.t, s.servers["n3"].Stop())
+	s.prose("Server n3 is stopped:")
 	s.runs("muster server migrate-log --data-dir /var/lib/muster/n3 --to wal")
 	program, output := s.launch(serverLine("n3")+" --log-store wal", listening, "--election-timeout", "2s")
 	s.servers["n3"] = program
@@ -352,14 +360,13 @@ func (s *session) recover() {
 	code, out := s.shell(line)
 	require.Zero(s.t, code, out)
 	s.record(line, regexp.MustCompile(`number \d+`).ReplaceAllString(out, fmt.Sprint("number ", firstNumber))) // it may or may not have appeared before
-	s.prose("Without `--save` it makes the server a cluster of one: see the [runbook](../runbooks/majority-lost.md).")
+	s.prose("Without `--save` it makes the server a cluster of one: see the [runbook](../../runbooks/majority-lost.md).")
 	s.servers["n3"], _ = s.launch(serverLine("n3")+" --log-store wal", listening, "--election-timeout", "2s")
 }
 
 // bench runs short measurements. Their figures differ each time, so the page shows zeros.
 func (s *session) bench() {
 	s.command("bench joins")
-	s.prose("The figures depend on the machine. Here they are replaced by zeros, and the histogram has one line:")
 	s.measured("muster bench joins --callers 1 --duration 1s")
 	s.command("bench reports")
 	s.measured("muster bench reports --sessions 10 --duration 1s")
@@ -369,6 +376,7 @@ func (s *session) bench() {
 
 // measured shows the output of a measurement with zeros instead of its figures.
 func (s *session) measured(line string) {
+	s.prose("The figures depend on the machine, so zeros replace them here:")
 	code, out := s.shell(line)
 	require.Zero(s.t, code, out)
 	for _, r := range [][2]string{

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -10,55 +11,149 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/e2e/process"
 )
 
-var referencePath = filepath.Join("..", "..", "..", "deploy", "docs", "reference", "commands.md")
+var referenceDir = filepath.Join("..", "..", "..", "deploy", "docs", "reference")
 
-// referenceHead is the beginning of the page, with ' instead of backquotes.
-const referenceHead = `# Commands
+// TestReference_Commands compares the pages with the tree of commands. It starts no process, since
+// it takes the recorded examples from the pages.
+func TestReference_Commands(t *testing.T) {
+	recorded := recordings{}
+	for _, text := range storedPages(t, referenceDir) {
+		for _, m := range regionPattern.FindAllStringSubmatch(text, -1) {
+			recorded[strings.TrimPrefix(m[1], "examples of ")] = m[2]
+		}
+	}
+	checkPages(t, commandPages(recorded))
+}
 
-Every command with an example. 'muster COMMAND --help' explains it and lists its flags.
-
-Commands that query the cluster accept '--servers' (default: 'MUSTER_SERVERS', else those of your login, else 127.0.0.1:7380), '--timeout' (default: 10s) and
-'-o json'. Exit codes:
-
-| code | meaning |
-|---|---|
-| 0 | success |
-| 1 | failure: the command was refused, or a world or rank failed |
-| 2 | usage error |
-| 3 | no server answered |
-| 4 | timeout |
-| 5 | the disk of this server hangs |
-
-The examples are one session, in which a test runs every command: 'go test ./cmd/internal/cli -run TestReference'. With '-update' it writes this
-page. Ids, numbers and times are replaced with examples; equal values stay equal.
-
-`
-
-// TestReference runs the session of deploy/docs/reference/commands.md with real processes and
-// compares the output with the page. Run with -update to write the page.
-func TestReference(t *testing.T) {
+// TestReference_Session runs every command with real processes, and compares the output with the
+// examples of the pages.
+func TestReference_Session(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS != "linux" {
 		t.Skip("run it on Linux, as hosts do")
 	}
-	p := newPage(t)
-	p.text.WriteString(strings.ReplaceAll(referenceHead, "'", "`"))
-	s := &session{page: p, servers: map[string]*process.Program{}, hosts: map[string]*process.Program{}}
+	s := &session{page: newPage(t), servers: map[string]*process.Program{}, hosts: map[string]*process.Program{}}
 	s.run()
-	got := strings.TrimSuffix(p.text.String(), "\n")
-	if *update {
-		require.NoError(t, os.WriteFile(referencePath, []byte(got), 0o644))
+	requireAllRecorded(t, s.recorded)
+	checkPages(t, commandPages(s.recorded))
+}
+
+// requireAllRecorded requires that every command runs in its own examples, and that at least one
+// example of its help runs in the session.
+func requireAllRecorded(t *testing.T, recorded recordings) {
+	whole := strings.Join(slices.Collect(maps.Values(recorded)), "")
+	for _, cmd := range family(newRoot(&cli{})) {
+		name := cmd.CommandPath()
+		require.NotEmpty(t, cmd.Short, name)
+		if onlyGroups(cmd) {
+			continue
+		}
+		require.Regexp(t, `(?m)^\$ `+name+`( |$)`, recorded[name], "the session must run %s in its section", name)
+		ran := func(line string) bool { return isRecorded(line, whole) }
+		require.True(t, slices.ContainsFunc(examples(cmd), ran), "the session runs no example in the help of %s", name)
 	}
-	want, err := os.ReadFile(referencePath)
+}
+
+// isRecorded reports whether a command line was run in recorded examples, with any state number.
+func isRecorded(line, recorded string) bool {
+	quoted := stateNumber.ReplaceAllLiteralString(regexp.QuoteMeta(line), `\d+`)
+	return regexp.MustCompile(`(?m)^\$ ` + quoted + `( &)?$`).MatchString(recorded)
+}
+
+// storedPages returns the index and all files in the folder of commands, by their paths below dir.
+func storedPages(t *testing.T, dir string) map[string]string {
+	pages := map[string]string{}
+	for _, pattern := range []string{"commands.md", "commands/*"} {
+		names, err := fs.Glob(os.DirFS(dir), pattern)
+		require.NoError(t, err)
+		for _, name := range names {
+			text, err := os.ReadFile(filepath.Join(dir, name))
+			require.NoError(t, err)
+			pages[name] = string(text)
+		}
+	}
+	return pages
+}
+
+// checkPages compares the stored pages with generated ones. With -update it replaces them first.
+func checkPages(t *testing.T, generated map[string]string) {
+	if *update {
+		replacePages(t, referenceDir, generated)
+	}
+	for _, fault := range pageFaults(storedPages(t, referenceDir), generated) {
+		t.Errorf("%s\nTo generate the pages again: %s", fault, regenerate)
+	}
+}
+
+func replacePages(t *testing.T, dir string, pages map[string]string) {
+	for name := range storedPages(t, dir) {
+		if pages[name] == "" {
+			require.NoError(t, os.Remove(filepath.Join(dir, name)))
+		}
+	}
+	require.NoError(t, os.MkdirAll(filepath.Join(dir, "commands"), 0o755))
+	for name, text := range pages {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
+	}
+}
+
+// pageFaults describes the pages that are missing, stale or surplus.
+func pageFaults(stored, generated map[string]string) []string {
+	var faults []string
+	for name, want := range generated {
+		if text, ok := stored[name]; !ok {
+			faults = append(faults, name+" is missing")
+		} else if text != want {
+			faults = append(faults, name+" (-) differs from the program (+):\n"+difference(text, want))
+		}
+	}
+	for name := range stored {
+		if generated[name] == "" {
+			faults = append(faults, name+" belongs to no command")
+		}
+	}
+	slices.Sort(faults)
+	return faults
+}
+
+func TestPageFaults(t *testing.T) {
+	dir := t.TempDir()
+	replacePages(t, dir, map[string]string{"commands.md": "same", "commands/a.md": "old", "commands/b.md": "b"})
+	generated := map[string]string{"commands.md": "same", "commands/a.md": "new", "commands/c.md": "c"}
+	require.Equal(t, []string{
+		"commands/a.md (-) differs from the program (+):\n- old\n+ new\n",
+		"commands/b.md belongs to no command",
+		"commands/c.md is missing",
+	}, pageFaults(storedPages(t, dir), generated))
+	replacePages(t, dir, generated)
+	require.Empty(t, pageFaults(storedPages(t, dir), generated))
+}
+
+// TestReference_IsTheSameOnEveryMachine finds defaults that need describeDefault.
+func TestReference_IsTheSameOnEveryMachine(t *testing.T) {
+	before := commandPages(nil)
+	for _, name := range []string{"HOME", "TMPDIR", "USER", "XDG_STATE_HOME", "XDG_CONFIG_HOME", "MUSTER_SERVERS"} {
+		t.Setenv(name, "/elsewhere")
+	}
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + 1))
+	require.Empty(t, pageFaults(before, commandPages(nil)))
+
+	// A test can change neither its user, on which directories depend, nor the host name.
+	machine, err := os.Hostname()
 	require.NoError(t, err)
-	require.Empty(t, difference(string(want), got),
-		"deploy/docs/reference/commands.md (-) differs from the output (+); to accept the output: go test ./cmd/internal/cli -run TestReference -update")
+	for _, cmd := range family(documentedRoot()) {
+		for _, flag := range ownFlags(cmd) {
+			isHostName := flag.DefValue == machine && machine != "n1" // n1 is a fixed default
+			if isHostName || filepath.IsAbs(flag.DefValue) {
+				require.NotEqual(t, code(flag.DefValue), defaultOf(flag), "%s --%s", cmd.CommandPath(), flag.Name)
+			}
+		}
+	}
 }
 
 // difference returns the first lines that differ between two pages, with some context; empty if
@@ -87,51 +182,4 @@ func TestDifference(t *testing.T) {
 	require.Empty(t, difference("a\nb\n", "a\nb\n"))
 	require.Equal(t, "  a\n- b\n- \n+ c\n+ \n", difference("a\nb\n", "a\nc\n"))
 	require.Equal(t, "  a\n+ b\n", difference("a", "a\nb"))
-}
-
-// runnable returns the visible subcommands that do something, by their full names.
-func runnable(cmd *cobra.Command) map[string]*cobra.Command {
-	commands := map[string]*cobra.Command{}
-	for _, sub := range cmd.Commands() {
-		if sub.Hidden {
-			continue
-		}
-		maps.Copy(commands, runnable(sub))
-		if !sub.HasSubCommands() || sub.Example != "" {
-			commands[sub.CommandPath()] = sub
-		}
-	}
-	return commands
-}
-
-// recordedLines returns the command lines on a page, without a final &.
-func recordedLines(page string) []string {
-	var lines []string
-	for _, m := range regexp.MustCompile(`(?m)^\$ (.*?)(?: &)?$`).FindAllStringSubmatch(page, -1) {
-		lines = append(lines, stateNumber.ReplaceAllString(m[1], "NUMBER"))
-	}
-	return lines
-}
-
-// TestReference_CoversAllCommands: every command has a section in which it runs, and every section
-// has a command. At least one example of each command's help runs, too.
-func TestReference_CoversAllCommands(t *testing.T) {
-	text, err := os.ReadFile(referencePath)
-	require.NoError(t, err)
-	sections := map[string]string{}
-	for _, section := range strings.Split(string(text), "\n## ")[1:] {
-		name, body, _ := strings.Cut(section, "\n")
-		sections[name] = body
-	}
-	commands := runnable(newRoot(&cli{}))
-	require.ElementsMatch(t, slices.Collect(maps.Keys(commands)), slices.Collect(maps.Keys(sections)), "commands and sections of deploy/docs/reference/commands.md")
-	for name, cmd := range commands {
-		require.NotEmpty(t, cmd.Short, name)
-		ran := func(line string) bool { return line == name || strings.HasPrefix(line, name+" ") }
-		require.True(t, slices.ContainsFunc(recordedLines(sections[name]), ran), "%s is not run in its section", name)
-		shown := func(line string) bool {
-			return slices.Contains(recordedLines(string(text)), stateNumber.ReplaceAllString(line, "NUMBER"))
-		}
-		require.True(t, slices.ContainsFunc(examples(cmd), shown), "no example in the help of %s was run: %s", name, cmd.Example)
-	}
 }
