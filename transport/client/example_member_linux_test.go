@@ -30,7 +30,7 @@ func Example() {
 	}
 	fmt.Println("joined as rank", me.Proc().GetRank())
 
-	// An operator does this with "muster stop train --reason maintenance".
+	// An operator does this with "muster world stop train --reason maintenance".
 	stop := &musterv1.StopRequest{Worlds: []string{"train"}, Reason: "maintenance"}
 	if _, err := muster.Cluster().Stop(ctx, stop); err != nil {
 		log.Fatal(err)
