@@ -1,14 +1,30 @@
 package lint
 
 import (
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	musterv1 "muster/proto/muster/v1"
 )
+
+const designPage = "deploy/docs/internals/design.md"
+
+// pagesOf returns the Markdown files of the tree by their paths from the top.
+func pagesOf(t *testing.T) map[string]string {
+	t.Helper()
+	pages := textFiles(t)
+	maps.DeleteFunc(pages, func(name, _ string) bool { return !strings.HasSuffix(name, ".md") })
+	require.Greater(t, len(pages), 5, "the walk misses pages")
+	return pages
+}
 
 // linked is the target of a link to another page, without the heading in it.
 var linked = regexp.MustCompile(`\]\(([^)#:]+)(?:#[^)]*)?\)`)
@@ -28,14 +44,15 @@ func missing(top, page, text string) []string {
 // placed is a list of functions and the file that has them, as design.md writes it.
 var placed = regexp.MustCompile("((?:`[\\w.]+`(?:, )?)+) in \\[[^\\]]+\\]\\(([^)]+\\.go)\\)")
 
-// misplaced lists the functions of a page that are not in the file that it names.
+// misplaced lists the functions, constants and variables of a page that are not in the file that it
+// names.
 func misplaced(page, text string, files map[string]string) []string {
 	var out []string
 	for _, m := range placed.FindAllStringSubmatch(text, -1) {
 		file := filepath.Join(filepath.Dir(page), m[2])
 		for _, name := range regexp.MustCompile(`[\w.]+`).FindAllString(m[1], -1) {
 			receiver, method, isMethod := strings.Cut(name, ".")
-			declaration := `(?m)^func ` + name + `[\[(]`
+			declaration := `(?m)^func ` + name + `[\[(]|^(?:const |var |\t)` + name + ` += `
 			if isMethod {
 				declaration = `(?m)^func \(\w+ \*?` + receiver + `\) ` + method + `\(`
 			}
@@ -49,29 +66,27 @@ func misplaced(page, text string, files map[string]string) []string {
 
 func TestPages_FunctionsAreWhereTheySay(t *testing.T) {
 	files := textFiles(t)
-	require.Greater(t, len(placed.FindAllString(files["deploy/docs/internals/design.md"], -1)), 20, "the pattern misses functions")
+	require.Greater(t, len(placed.FindAllString(files[designPage], -1)), 20, "the pattern misses functions")
 	for page, text := range files {
 		if strings.HasSuffix(page, ".md") {
-			require.Empty(t, misplaced(page, text, files), page)
+			assert.Empty(t, misplaced(page, text, files), page)
 		}
 	}
 }
 
 func TestPages_FunctionsAreWhereTheySay_Snippets(t *testing.T) {
 	files := map[string]string{"fsm/a.go": "package fsm\nfunc (s *State) apply() {\nfunc write[A any]() {\n"}
+	files["fsm/b.go"] = "package fsm\nconst One = 1\nvar (\n\ttwo = three\n)\n"
+	const values = "`One`, `two`, `three` in [b.go](../fsm/b.go)"
+	require.Equal(t, []string{"three in fsm/b.go"}, misplaced("docs/a.md", values, files))
 	require.Empty(t, misplaced("docs/a.md", "`State.apply`, `write` in [a.go](../fsm/a.go)", files))
 	require.Equal(t, []string{"State.write in fsm/a.go", "apply in fsm/a.go"}, misplaced("docs/a.md", "`State.write`, `apply` in [a.go](../fsm/a.go)", files))
 }
 
 func TestPages_LinksExist(t *testing.T) {
-	pages := 0
-	for name, text := range textFiles(t) {
-		if strings.HasSuffix(name, ".md") {
-			pages++
-			require.Empty(t, missing(root, name, text), name)
-		}
+	for name, text := range pagesOf(t) {
+		assert.Empty(t, missing(root, name, text), name)
 	}
-	require.Greater(t, pages, 5, "the walk misses pages")
 }
 
 func TestPages_LinksExist_Snippets(t *testing.T) {
@@ -82,6 +97,33 @@ func TestPages_LinksExist_Snippets(t *testing.T) {
 	require.Equal(t, []string{"gone", "lost/one"}, missing(top, "README.md", "[x](gone) [x](lost/one)"))
 	require.Equal(t, []string{"there/gone"}, missing(top, "there/page.md", "[x](gone#heading)"))
 	require.Equal(t, []string{"../" + filepath.Base(top)}, missing(top, "README.md", "[x](../"+filepath.Base(top)+")"))
+}
+
+// transition is an arrow of a state diagram, with the state that it leads to.
+var transition = regexp.MustCompile(`(?m)^ *\S+ --> (\w+)`)
+
+// undrawn lists the statuses of a world to which no arrow of a page leads.
+func undrawn(text string) (statuses []string) {
+	drawn := map[string]bool{}
+	for _, m := range transition.FindAllStringSubmatch(text, -1) {
+		drawn[strings.ToUpper(m[1])] = true
+	}
+	for number, status := range musterv1.Status_name {
+		name := strings.ReplaceAll(strings.TrimPrefix(status, "STATUS_"), "_", "")
+		if number != 0 && !drawn[name] {
+			statuses = append(statuses, status)
+		}
+	}
+	slices.Sort(statuses)
+	return statuses
+}
+
+func TestPages_DiagramHasEveryStatus(t *testing.T) {
+	text := pagesOf(t)[designPage]
+	require.Empty(t, undrawn(text), "add these to the diagram in %s", designPage)
+
+	without := strings.NewReplacer("--> AwaitingCreation", "--> Other", "--> Live", "--> Other").Replace(text)
+	require.Equal(t, []string{"STATUS_AWAITING_CREATION", "STATUS_LIVE"}, undrawn(without))
 }
 
 // TestReadme_IsShort: details belong on a page below deploy/docs.

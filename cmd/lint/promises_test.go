@@ -15,6 +15,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -113,6 +114,33 @@ func TestPromises(t *testing.T) {
 	for _, err := range checkPromises(string(text), e) {
 		t.Errorf("%s: %v", promisesPage, err)
 	}
+}
+
+// namedTest is a test that a page names, as package.TestName.
+var namedTest = regexp.MustCompile("`([a-z][a-z0-9]*\\.(?:Test|Fuzz)[A-Z]\\w*)`")
+
+// unknownTests lists the tests that a page names and that do not exist.
+func unknownTests(text string, e evidence) (names []string) {
+	for _, m := range namedTest.FindAllStringSubmatch(text, -1) {
+		if m[1] != "package.TestName" && !e.has(m[1]) {
+			names = append(names, m[1])
+		}
+	}
+	return names
+}
+
+// TestPages_TestsExist: a checklist that relies on a test must not outlive that test.
+func TestPages_TestsExist(t *testing.T) {
+	e := evidence{tests: testsOf(t)}
+	for page, text := range pagesOf(t) {
+		assert.Empty(t, unknownTests(text, e), "%s names tests that do not exist", page)
+	}
+}
+
+func TestPages_TestsExist_Snippets(t *testing.T) {
+	e := evidence{tests: map[string][]string{"fsm": {"TestA"}}}
+	require.Empty(t, unknownTests("`fsm.TestA`, `fsm.State`, `TestB` and `sim.Tests`", e))
+	require.Equal(t, []string{"fsm.TestB", "id.FuzzA"}, unknownTests("`fsm.TestB` and `id.FuzzA`", e))
 }
 
 func TestPromises_Snippets(t *testing.T) {
