@@ -3,8 +3,9 @@
 //
 //	clock_test.go     only a few files use the wall clock
 //	imports_test.go   packages import only what the architecture allows
+//	links_test.go     links lead to existing headings, and reach every page
 //	outside_test.go   no file refers to a text outside the tree
-//	pages_test.go     links lead to existing files
+//	pages_test.go     the files and functions that pages name exist
 //	promises_test.go  the tests behind each promise exist
 //	prose_test.go     comments and pages are in plain English
 //	proto_test.go     no stored message has a map
