@@ -37,7 +37,8 @@ members join a new world, which is removed afterwards.`,
 		},
 	}
 	cmd.Flags().IntVar(&callers.Number, "sessions", 256, "number of concurrent sessions")
-	cmd.Flags().IntVar(&procs, "procs", 64, "number of members per session; unlike in 'muster world create', not the total")
+	cmd.Flags().IntVar(&procs, "procs", 64,
+		"number of members per session; unlike in 'muster world create', not the total")
 	cmd.Flags().DurationVar(&callers.Duration, "duration", 10*time.Second, durationUsage)
 	return cmd
 }

@@ -74,7 +74,8 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 	flags.StringVar(&f.check, "check", "", "shell command that must succeed before ranks are started; if it fails, the host is cordoned")
 	flags.BoolVar(&f.stay, "stay", false, "with --world, wait until an ended world is created again")
 	flags.StringVar(&f.stateDir, "state-dir", agent.DefaultStateDir(), "directory for the agent's identity and running ranks; one for each agent of a machine")
-	describeDefault(flags, "state-dir", "/var/lib/muster/host for root, else muster/host in XDG_STATE_HOME or ~/.local/state")
+	describeDefault(flags, "state-dir",
+		"/var/lib/muster/host for root, else muster/host in XDG_STATE_HOME or ~/.local/state")
 	flags.StringVar(&f.logDir, "log-dir", "", "directory for the output of ranks (default: STATE-DIR/logs)")
 	flags.DurationVar(&f.keep, "keep", 2*time.Minute, "time that ranks run on without an agent before they are stopped")
 	flags.StringVar(&f.machine, "machine", "", "name of this host, which no other one has (default: the host name of the machine)")

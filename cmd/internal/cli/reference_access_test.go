@@ -5,7 +5,8 @@ import "github.com/stretchr/testify/require"
 // access records how a colleague and a host come and go.
 func (s *session) access() {
 	s.command("whoami")
-	s.prose("A user who can read the cluster's secret needs no login. [Security](../../guides/security.md) explains identities and roles.")
+	s.prose("A user who can read the cluster's secret needs no login. " +
+		"[Security](../../guides/security.md) explains identities and roles.")
 	s.runs("muster whoami")
 
 	s.command("access add")

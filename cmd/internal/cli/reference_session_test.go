@@ -158,8 +158,8 @@ func (s *session) startHosts() {
 	for _, name := range []string{"a", "b"} {
 		s.host(name)
 	}
-	s.prose("A waiting world starts as soon as the pool has enough slots for it. [Environment](../environment.md) lists the\n" +
-		"variables that a rank gets.")
+	s.prose("A waiting world starts as soon as the pool has enough slots for it. " +
+		"[Environment](../environment.md) lists the\nvariables that a rank gets.")
 
 	s.command("world wait")
 	s.runs("muster world wait train --for live --timeout 10m")
@@ -283,8 +283,8 @@ func (s *session) saveAndRestore() {
 	s.runs("muster state restore muster.state --yes")
 	s.prose("World eval, which was deleted after the save, is back:")
 	s.runs("muster world list --ended")
-	s.prose("The leader checks the whole file before it changes anything. A `muster run` command ends if its world is not\n" +
-		"in the file.")
+	s.prose("The leader checks the whole file before it changes anything. " +
+		"A `muster run` command ends if its world is not\nin the file.")
 }
 
 func (s *session) settings() {
@@ -298,7 +298,8 @@ func (s *session) settings() {
 
 func (s *session) alarms() {
 	s.command("alarm list")
-	s.prose("After `muster cluster set lease=20s delivery-timeout=20s`, the flags of the servers differ from the settings:")
+	s.prose("After `muster cluster set lease=20s delivery-timeout=20s`, " +
+		"the flags of the servers differ from the settings:")
 	s.until("muster alarm list", func(out string) bool {
 		return strings.Count(out, "\n") == 3 && strings.Count(out, "its flags differ from the cluster settings") == 3
 	})

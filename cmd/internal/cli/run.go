@@ -82,7 +82,8 @@ of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to the ranks.`,
 		"number of ranks on each machine; unlike in 'muster world create', not the total")
 	flags.Uint32Var(&f.nodes, "nnodes", 1, "number of machines that run this command; under srun, by default all that do")
 	flags.StringVar(&f.heads, "head", "", "machines that serve the job's cluster, as NAME or NAME:PORT: the first three, or the first of fewer (default: the nodes of the Slurm job)")
-	flags.StringVar(&f.world, "world", "", "name of the job, the same on all machines and not used before (default: from the id of the Slurm job, else from --head, else random)")
+	flags.StringVar(&f.world, "world", "", "name of the job, the same on all machines and not used before "+
+		"(default: from the id of the Slurm job, else from --head, else random)")
 	flags.BoolVar(&f.replace, "replace", false, "reuse the name of an ended world; give it on all machines")
 	flags.StringVar(&f.onFailure, "on-failure", "stop", "action on the other ranks when one fails: stop or keep")
 	flags.StringVar(&f.notify, "notify", "", notifyUsage)

@@ -92,7 +92,8 @@ func (f *worldCreateFlags) register(flags *pflag.FlagSet) {
 	flags.StringVar(&f.onFailure, "on-failure", "", "action on the other ranks when one fails: stop or keep (default: stop with a program, else keep)")
 	flags.StringVar(&f.address, "address", "", "address (scheme:rest) of procs that join without their own")
 	flags.StringVar(&f.notify, "notify", "", notifyUsage)
-	flags.Var(&f.lease, "lease", "silence after which a proc that has joined by itself expires (default: the cluster's setting)")
+	flags.Var(&f.lease, "lease",
+		"silence after which a proc that has joined by itself expires (default: the cluster's setting)")
 	flags.Var(&f.report, "report-interval", "interval between heartbeats (default: the cluster's setting)")
 	flags.Var(&f.start, "start-timeout", "time limit for the world to become live, from its creation (default: the cluster's setting, from when it has hosts)")
 	flags.Var(&f.eviction, "eviction",
