@@ -1,16 +1,19 @@
 // Package lint checks rules of the source tree that the compiler does not check. It contains only
 // tests, one file for each subject:
 //
-//	clock_test.go     only a few files use the wall clock
-//	imports_test.go   packages import only what the architecture allows
-//	links_test.go     links lead to existing headings, and reach every page
-//	outside_test.go   no file refers to a text outside the tree
-//	pages_test.go     the files and functions that pages name exist
-//	promises_test.go  the tests behind each promise exist
-//	prose_test.go     comments and pages are in plain English
-//	proto_test.go     no stored message has a map
-//	purity_test.go    the state machine is deterministic
-//	tree_test.go      each package of the binary has a doc.go
+//	clock_test.go        only a few files use the wall clock
+//	environment_test.go  the manual lists every variable
+//	frozen_test.go       the files of a release never change
+//	imports_test.go      packages import only what the architecture allows
+//	links_test.go        links lead to existing headings, and reach every page
+//	named_pages_test.go  alerts and messages name existing pages
+//	outside_test.go      no path leaves the tree
+//	pages_test.go        the files and functions that pages name exist
+//	promises_test.go     the tests behind each promise exist
+//	prose_test.go        comments and pages are in plain English
+//	proto_test.go        no stored message has a map
+//	purity_test.go       the state machine is deterministic
+//	tree_test.go         each package of the binary has a doc.go
 //
 // Each check also runs on snippets that violate it, so a check that no longer finds anything fails.
 package lint
