@@ -31,7 +31,7 @@ func (f *restartFlags) register(flags *pflag.FlagSet) {
 	flags.Uint32Var(&f.maxRestarts, "max-restarts", 3, "failures that the job survives; lost hosts do not count, and it starts afresh when the program gets further than before")
 	flags.StringVar(&f.backoff, "backoff", "1s-5m", "first and longest pause before a restart; it doubles each time")
 	flags.StringVar(&f.giveUpOn, "give-up-on", "", "exit codes after which no restart helps, such as 2,64")
-	flags.DurationVar(&f.replaceAfter, "replace-after", 0, "time after its lease that a silent host keeps its ranks (default: 0s with --restart, else 30s)")
+	flags.DurationVar(&f.replaceAfter, "replace-after", 0, "time to wait for a lost host before the job restarts without it, or fails (default: 0s with --restart, else 30s)")
 	flags.DurationVar(&f.finishWithin, "finish-within", 0, "time for the other ranks to complete after the first one has (default: any)")
 	flags.StringVar(&f.hangAfter, "hang-after", "", "time without progress after which a rank counts as hung, or auto; other times for phases, such as 5m,start=20m,save=30m")
 	flags.StringVar(&f.onHang, "on-hang", "report", "action when a rank hangs: report or restart")
