@@ -224,8 +224,9 @@ func (s *State) nextActions(rec *musterv1.WorldRecord) (next []*musterv1.NextAct
 		next = append(next, &musterv1.NextAction{AtNs: at, What: "ranks that have not ended are given up, and " + then})
 	}
 	s.yieldWorldTimers(rec, ended, func(t Timer) bool {
-		action := &musterv1.NextAction{AtNs: t.AtNs, What: worldTimerOf(t.Kind).explain(rec, t.AtNs)}
-		if !ended {
+		row := worldTimerOf(t.Kind)
+		action := &musterv1.NextAction{AtNs: t.AtNs, What: row.explain(rec, t.AtNs)}
+		if row.brake != ignoresBrake {
 			action.AtNs = s.afterBrake(t.AtNs)
 		}
 		if action.What != "" {

@@ -93,3 +93,21 @@ func TestWorldTimers_ShiftSetsNoTime(t *testing.T) {
 	want := &musterv1.WorldRecord{Condition: &musterv1.Condition{SinceNs: 1000}}
 	require.True(t, proto.Equal(want, got), "%v", got)
 }
+
+// The brake delays only the timers that wait for it, and explanations say the same.
+func TestWorldTimers_ExplainTheBrake(t *testing.T) {
+	const due = 5
+	s := New()
+	s.core.Settings, s.core.Brake = DefaultSettings(), &musterv1.Brake{State: musterv1.Brake_STATE_ON}
+	rec := &musterv1.WorldRecord{
+		World: "w", Generation: 1, Spec: &musterv1.WorldSpec{}, Timeouts: &musterv1.Timeouts{StartNs: due},
+		Condition: &musterv1.Condition{Status: musterv1.Status_STATUS_STARTING}, PausedUntilNs: due,
+	}
+	s.addWorld("w", 1, &world{rec: rec})
+	next := s.nextActions(rec)
+	require.Len(t, next, 2)
+	require.Contains(t, next[0].What, "begins")
+	require.EqualValues(t, due, next[0].AtNs)
+	require.Contains(t, next[1].What, "evicted")
+	require.Equal(t, s.BrakeEnds(), next[1].AtNs)
+}

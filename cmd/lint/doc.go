@@ -3,6 +3,7 @@
 //
 //	clock_test.go        only a few files use the wall clock
 //	environment_test.go  the manual lists every variable
+//	files_test.go        files are replaced durably
 //	frozen_test.go       the files of a release never change
 //	imports_test.go      packages import only what the architecture allows
 //	links_test.go        links lead to existing headings, and reach every page

@@ -48,7 +48,7 @@ var impure = []string{
 }
 
 // serverParts are the packages from which node assembles a server.
-var serverParts = []string{"system", "transport/server", "transport/session", "transport/mux"}
+var serverParts = []string{"raftnode", "system", "transport/server", "transport/session", "transport/mux"}
 
 // rules describes the architecture. The first rule that names a package applies to it, and each
 // package needs one.
@@ -79,7 +79,7 @@ var rules = []rule{
 	{packages: []string{in + "parse"}, may: []string{"fsm", "fsm/id", "raftnode/peers", "proto/muster/v1", "transport/client", in + "render", yaml, "std"}},
 	{packages: []string{in + "render"}, may: []string{in + "statefile", "fsm", "fsm/id", "proto/muster/v1", "system/webhook", "transport/tlsconf", protobuf, "std"}},
 	{packages: []string{in + "terminal"}, may: []string{in + "agent", in + "keeper", "proto/muster/v1", "github.com/creack/pty", "golang.org/x/**", "std"}},
-	{packages: []string{in + "daemon"}, may: []string{in + "render", hclog, unix, "std"}},
+	{packages: []string{in + "daemon"}, may: []string{hclog, unix, "std"}},
 	{packages: []string{in + "statefile"}, may: []string{"fsm", "fsm/id", "proto/muster/v1", protobuf, "std"}},
 	{packages: []string{in + "slurm", in + "atomicfile", in + "console", "system/output/bounds"}, may: []string{"std"}},
 	// Tools and tests use the binary and the API, as users do.
@@ -196,6 +196,7 @@ func TestImports_Rules(t *testing.T) {
 		{"cmd/internal/agent", "muster/system/output", false},
 		{"cmd/internal/node", "muster/transport/server", true},
 		{"cmd/internal/cli", "muster/transport/server", false},
+		{"cmd/internal/cli", "muster/raftnode", false},
 		{"cmd/internal/launch", "muster/system", false},
 		{"cmd/internal/new", "fmt", false},
 		{"deploy/member", "muster/transport/client", true},

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"syscall"
@@ -55,8 +56,9 @@ type devCluster struct {
 	Servers    []string
 	SecretFile string
 
-	process *exec.Cmd
-	dir     string
+	process  *exec.Cmd
+	dir      string
+	watchdog *time.Timer
 }
 
 // startDevCluster starts a cluster that keeps all its files in a temporary directory.
@@ -75,6 +77,10 @@ func startDevCluster() *devCluster {
 		log.Fatal(err)
 	}
 	dev := &devCluster{SecretFile: filepath.Join(dir, "muster", "secret"), process: process, dir: dir}
+	dev.watchdog = time.AfterFunc(2*patience, func() { // some waits of the examples have no context
+		debug.SetTraceback("all")
+		panic("the example hangs")
+	})
 	for lines.Scan() {
 		if _, servers, found := strings.Cut(lines.Text(), "export MUSTER_SERVERS="); found {
 			dev.Servers = strings.Split(servers, ",")
@@ -91,6 +97,7 @@ func (dev *devCluster) Stop() {
 	if err := dev.process.Wait(); err != nil {
 		fmt.Println("muster dev:", err) // fails the example
 	}
+	dev.watchdog.Stop()
 	_ = os.RemoveAll(dev.dir)
 }
 

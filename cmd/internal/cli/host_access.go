@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"muster/cmd/internal/agent"
+	"muster/cmd/internal/atomicfile"
 	"muster/cmd/internal/parse"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -60,7 +61,7 @@ func (f *hostFlags) usersClient(c *cli, hasRanks bool) (*client.Client, error) {
 	}
 	muster, err := c.newClient(cfg)
 	if err == nil && !hasRanks {
-		_ = os.WriteFile(note, []byte(muster.SecretFile()), 0o600) // with a full disk it starts no ranks
+		_ = atomicfile.Write(note, []byte(muster.SecretFile())) // with a full disk it starts no ranks
 	}
 	return muster, err
 }

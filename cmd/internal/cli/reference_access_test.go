@@ -6,7 +6,7 @@ import "github.com/stretchr/testify/require"
 func (s *session) access() {
 	s.command("whoami")
 	s.prose("A user who can read the cluster's secret needs no login. " +
-		"[Security](../../guides/security.md) explains identities and roles.")
+		"[Control access](../../guides/security.md) explains identities and roles.")
 	s.runs("muster whoami")
 
 	s.command("access add")

@@ -47,16 +47,16 @@ func newRun(c *cli) *cobra.Command {
 the standard input; if that is a terminal, only with --tty.
 
 To use several machines, run the same command on each, with --nnodes and --head. The head nodes
-serve the cluster of the job while it runs. With three of them, the job survives the loss of one.
+serve the cluster of the job while it runs. With three of them, one may be lost.
 Under srun, neither flag is needed. With --servers, the job uses a permanent cluster; outside of
 Slurm it then needs --nnodes and --world. The ranks start once all machines have joined.
 Without --servers, all machines need your secret: a shared home directory has it, or else set
 MUSTER_SECRET to the output of 'muster secret new'.
 
 The exit code is 0 if every rank succeeded, else that of the first rank that failed, or 93 if a
-machine was lost: then the same job may succeed on other machines. Ctrl-C, SIGTERM,
-SIGQUIT and a closed terminal stop all ranks on all machines; pressing Ctrl-C twice kills those
-of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to the ranks.`,
+machine was lost (3 if the heads were): then the same job may succeed on other machines.
+Ctrl-C, SIGTERM, SIGQUIT and a closed terminal stop all ranks on all machines; pressing Ctrl-C
+twice kills those of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to the ranks.`,
 		Example: `  muster run -n 8 -- ./train.sh
   muster run -n 8 --restart all --max-restarts 10 -- python3 train.py
   muster run --nnodes 4 -n 8 --head node1,node2,node3 -- python3 train.py`,
@@ -88,7 +88,7 @@ of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to the ranks.`,
 	flags.StringVar(&f.onFailure, "on-failure", "stop", "action on the other ranks when one fails: stop or keep")
 	flags.StringVar(&f.notify, "notify", "", notifyUsage)
 	flags.Var(&f.start, "start-timeout", "time limit for all machines to join, in each attempt (default: 10m for the heads, none for the others)")
-	flags.Var(&f.eviction, "eviction", "time that the job may be unhealthy, as with a lost machine, before it is stopped, or never (default 30s)")
+	flags.Var(&f.eviction, "eviction", "time that the job may be unhealthy, or its heads silent, before all ranks are stopped, or never (default 30s)")
 	flags.StringVar(&f.logDir, "log-dir", "", "directory to keep the ranks' output in, as RANK.log; earlier runs become RANK.1.log and so on (default: not kept)")
 	flags.BoolVar(&f.tag, "tag", true, "print the rank before each output line")
 	flags.BoolVar(&f.noTag, "no-tag", false, "as --tag=false")

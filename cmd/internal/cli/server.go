@@ -19,7 +19,6 @@ import (
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/node"
 	"muster/cmd/internal/parse"
-	"muster/raftnode"
 	"muster/raftnode/storage"
 	"muster/transport/tlsconf"
 )
@@ -85,15 +84,15 @@ The flags for timeouts and limits only seed a new cluster; later, use 'muster cl
 	flags.BoolVar(&f.newSecret, "new-secret", false, "accept another secret after all nodes have lost theirs; all callers must log in again")
 	flags.StringVar(&f.logLevel, "log-level", "info", logLevelUsage)
 	var profiles []string
-	for _, p := range raftnode.Profiles {
+	for _, p := range node.Profiles {
 		profiles = append(profiles, fmt.Sprintf("%s (%s: %v)", p.Name, p.Distance, p.Timeout))
 	}
-	flags.StringVar(&f.profile, "profile", raftnode.Profiles[0].Name, "distance between the nodes, which sets the default of --election-timeout: "+strings.Join(profiles, " or "))
+	flags.StringVar(&f.profile, "profile", node.Profiles[0].Name, "distance between the nodes, which sets the default of --election-timeout: "+strings.Join(profiles, " or "))
 	flags.DurationVar(&f.electionTimeout, "election-timeout", 0, "silence of the leader before an election, the same on each node (default: that of --profile)")
-	flags.Int64Var(&f.snapshotBytes, "snapshot-bytes", raftnode.DefaultSnapshotBytes, "minimum log size between snapshots, in bytes")
+	flags.Int64Var(&f.snapshotBytes, "snapshot-bytes", node.DefaultSnapshotBytes, "minimum log size between snapshots, in bytes")
 	flags.BoolVar(&f.awaitRestore, "await-restore", false, "refuse members and worlds in a new cluster until 'muster state restore'")
 	flags.Int64Var(&f.minFree, "min-free", 0, fmt.Sprintf("free disk space, in bytes, below which a leader refuses new members and worlds "+
-		"(default: 4 times --snapshot-bytes, at least %d; -1 = no limit)", raftnode.DefaultMinFree))
+		"(default: 4 times --snapshot-bytes, at least %d; -1 = no limit)", node.DefaultMinFree))
 	f.saves.register(flags)
 	f.settings.register(flags)
 	f.configurable(c, cmd)
@@ -248,13 +247,13 @@ func (c *cli) checkJoinSecret(dataDir string) error {
 	return nil
 }
 
-func findProfile(name string) (raftnode.Profile, error) {
+func findProfile(name string) (node.Profile, error) {
 	var names []string
-	for _, p := range raftnode.Profiles {
+	for _, p := range node.Profiles {
 		if p.Name == name {
 			return p, nil
 		}
 		names = append(names, p.Name)
 	}
-	return raftnode.Profile{}, parse.Usagef("--profile %q: choose one of %s", name, strings.Join(names, ", "))
+	return node.Profile{}, parse.Usagef("--profile %q: choose one of %s", name, strings.Join(names, ", "))
 }

@@ -2,6 +2,6 @@
 // the duties of a container's first process, notifications for systemd, and the tuning of the
 // garbage collector and the timer slack.
 //
-// It changes settings of the whole process, so only commands call it. It imports none of cli,
-// launch and node.
+// It changes settings of the whole process, so only cli and launch call it. It imports no other
+// package of Muster.
 package daemon

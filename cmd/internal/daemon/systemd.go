@@ -6,11 +6,10 @@ import (
 	"net"
 	"os"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-
-	"muster/cmd/internal/render"
 )
 
 // systemdVariables are those with which systemd asks a service for notifications.
@@ -60,7 +59,7 @@ func (s *Systemd) Supervise(ctx context.Context, log hclog.Logger, status func()
 	go func() {
 		defer close(done)
 		for {
-			send("WATCHDOG=1\nSTATUS=" + render.OneLine(status()))
+			send("WATCHDOG=1\nSTATUS=" + strings.ReplaceAll(status(), "\n", " "))
 			select {
 			case <-time.After(interval):
 				continue

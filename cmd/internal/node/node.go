@@ -31,6 +31,15 @@ import (
 	"muster/transport/tlsconf"
 )
 
+// A Profile is a distance between the nodes, with the Timeout that suits it.
+type Profile = raftnode.Profile
+
+// Profiles are all profiles, the default first.
+var Profiles = raftnode.Profiles
+
+// The defaults of Config.SnapshotBytes and Config.MinFree.
+const DefaultSnapshotBytes, DefaultMinFree = raftnode.DefaultSnapshotBytes, raftnode.DefaultMinFree
+
 // Config of a Node.
 type Config struct {
 	// Name of the node, unique in its cluster.

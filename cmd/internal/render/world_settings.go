@@ -35,7 +35,7 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 	add(spec.ReplaceAfterNs != nil, "Replace after", time.Duration(spec.GetReplaceAfterNs()).String())
 	add(spec.ReservedOnly, "Hosts", "only those reserved for it")
 	add(len(spec.Needs) > 0, "Needs", strings.Join(spec.Needs, ", "))
-	add(spec.Notify != "", "Notify", withoutPassword(spec.Notify))
+	add(spec.Notify != "", "Notify", receiverText(spec.Notify))
 	for _, v := range exec.GetSecrets() {
 		add(true, "Secret variable", v.GetName())
 	}
@@ -64,11 +64,12 @@ func onHangText(hang *musterv1.HangPolicy) string {
 	return "report"
 }
 
-// withoutPassword masks the password in a URL. The servers hide all of the URL from callers other
-// than operators.
-func withoutPassword(address string) string {
-	if parsed, err := url.Parse(address); err == nil && parsed.User != nil {
-		return parsed.Redacted()
+// receiverText returns only the scheme and the host of a URL, since any other part may be a token.
+// The servers hide all of it from callers other than operators.
+func receiverText(address string) string {
+	parsed, err := url.Parse(address)
+	if err != nil || parsed.Host == "" {
+		return "(hidden)"
 	}
-	return address
+	return parsed.Scheme + "://" + parsed.Host + "/…"
 }

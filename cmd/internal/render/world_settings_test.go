@@ -1,6 +1,7 @@
 package render
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -40,10 +41,19 @@ func TestWorldDetails_ShowsEverySetting(t *testing.T) {
 	}
 }
 
-func TestWorldDetails_MasksThePasswordOfAReceiver(t *testing.T) {
-	text := printed(t, &musterv1.WorldSpec{Notify: "https://bot:opensesame@127.0.0.1/hook"}, false)
-	require.Regexp(t, `(?m)^Notify: +https://bot:xxxxx@127\.0\.0\.1/hook$`, text)
-	require.Regexp(t, `(?m)^Notify: +\(hidden\)$`, printed(t, &musterv1.WorldSpec{Notify: "(hidden)"}, false))
+func TestWorldDetails_HidesTokensOfAReceiver(t *testing.T) {
+	for address, want := range map[string]string{
+		"https://bot:opensesame@127.0.0.1/hook":  "https://127.0.0.1/…",
+		"https://opensesame@127.0.0.1":           "https://127.0.0.1/…",
+		"http://127.0.0.1:8000/hooks/opensesame": "http://127.0.0.1:8000/…",
+		"https://127.0.0.1?token=opensesame":     "https://127.0.0.1/…",
+		"https://bot:opensesame%zz@127.0.0.1/":   "(hidden)",
+		"(hidden)":                               "(hidden)",
+	} {
+		text := printed(t, &musterv1.WorldSpec{Notify: address}, false)
+		require.Regexp(t, `(?m)^Notify: +`+regexp.QuoteMeta(want)+`$`, text)
+		require.NotContains(t, text, "opensesame")
+	}
 }
 
 // printed returns the output of world get. Like a server, it copies the name and the timeouts from

@@ -1,0 +1,28 @@
+package lint
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// TestFiles_AreReplacedDurably counts the calls below cmd that do not wait for the disk. A file
+// that must survive a crash of the machine, such as a key, needs atomicfile.Write.
+func TestFiles_AreReplacedDurably(t *testing.T) {
+	texts, found := textFiles(t), map[string]int{}
+	for _, name := range goFiles(t) {
+		calls := strings.Count(texts[name], "os.Rename(") + strings.Count(texts[name], "atomicfile.WriteUnsynced(")
+		if calls > 0 && match("cmd/**", name) {
+			found[name] = calls
+		}
+	}
+	require.Equal(t, map[string]int{
+		in + "atomicfile/atomicfile.go": 1,
+		in + "agent/statedir.go":        1, // the order of a rank, which ends with its machine
+		in + "agent/spares.go":          1, // its directory
+		in + "agent/logs.go":            4, // logs, and their markers
+		in + "keeper/files.go":          1, // the rotation of a log
+		in + "keeper/times.go":          1,
+	}, found)
+}
