@@ -211,22 +211,22 @@ demo: build ## show a job, a killed leader, a job that heals itself and a restor
 torture: ## run 160 programs on eight hosts while leaders and agents are killed all the time: two minutes
 	MUSTER_LONG=1 go test -vet=off -v -count=1 -timeout 10m -run '^TestTorture$$' ./cmd/internal/e2e/process
 
-failover: benchmarks ## measure leader changes, and those of etcd: 10 minutes, or FAILOVER (100) percent of that
+failover: benchmarks ## measure leader changes, and those of etcd: 15 minutes, or FAILOVER (100) percent of that
 	.build/bench failover -percent $(FAILOVER)
 
-heal: benchmarks ## measure how soon jobs run again after failures, also with PyTorch and torchrun: 20 minutes, or HEAL (100) percent of that
+heal: benchmarks ## measure how soon jobs run again after failures, also with PyTorch and torchrun: 15 minutes, or HEAL (100) percent of that
 	.build/bench heal -percent $(HEAL)
 
-bench: benchmarks ## compare joins, heartbeats and watches with etcd: 8 minutes
+bench: benchmarks ## compare joins, heartbeats and watches with etcd: 6 minutes
 	.build/bench compare $(BENCH)
 
 bench-hosts: benchmarks ## measure a pool of 15,625 hosts with 1,000,000 ranks, and how soon a world starts: 13 minutes
 	.build/bench hosts $(HOSTS)
 
-bench-scale: benchmarks ## measure fleets of 1,000 to 1,000,000 procs: 15 minutes
+bench-scale: benchmarks ## measure fleets of 1,000 to 1,000,000 procs: 7 minutes
 	.build/bench scale $(SCALE)
 
-bench-saves: build ## measure scheduled saves of 1,000,000 procs, and how soon a new server votes: 3 minutes
+bench-saves: build ## measure scheduled saves of 1,000,000 procs, and how soon a new server votes: 4 minutes
 	go run ./cmd/bench saves $(SAVES)
 
 soak: benchmarks ## check that the leader stays under full load for SOAK (10m)
