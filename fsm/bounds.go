@@ -147,6 +147,10 @@ func (s *State) checkWorldRecord(w *musterv1.WorldRecord) error {
 		s.arePast(w.AttemptSinceNs, w.Condition.SinceNs, w.LostSinceNs, w.StepNs, w.CompletedSinceNs) && s.isDeadline(w.PausedUntilNs) &&
 		min(w.PauseNs, w.StepTimeNs) >= 0 && max(w.PauseNs, w.StepTimeNs) <= maxTimeout &&
 		min(w.LostNs, w.StartUsedNs) >= 0 && w.LostNs <= maxClock && w.StartUsedNs <= maxTimeout
+	ok = ok && len(w.Counted) <= maxCounted
+	for _, r := range w.Counted {
+		ok = ok && fits(r, 0) && s.arePast(r.AtNs)
+	}
 	if w.Stalled != nil {
 		ok = ok && fits(w.Stalled, MaxName+maxPhaseName+maxLines) && s.arePast(w.Stalled.SinceNs) && s.isDeadline(w.Stalled.FirstNs)
 	}
@@ -178,7 +182,7 @@ func (s *State) checkMemberRecord(rec *record, lastReport int64) error {
 func (s *State) checkHostRecord(rec *musterv1.HostRecord) error {
 	ok := fits(rec.Scheduling, maxText+MaxName) && s.arePast(rec.Scheduling.GetSinceNs()) && len(rec.Failures) <= maxFailures && proto.Size(rec.Spec) <= MaxRequest/2 &&
 		max(len(rec.ProtoReflect().GetUnknown()), len(rec.Owner), len(rec.Team)) <= MaxName
-	ok = ok && ValidateFeatures(rec.Spec.GetFeatures()) == nil
+	ok = ok && ValidateFeatures(rec.Spec.GetFeatures()) == nil && len(rec.Unwell) <= maxText
 	for _, f := range rec.Failures {
 		ok = ok && fits(f, maxText+MaxName) && s.arePast(f.AtNs)
 	}

@@ -155,7 +155,11 @@ func (g *generator) progress(run *musterv1.HeldRank) *musterv1.Answer {
 }
 
 func (g *generator) exit() *musterv1.Exit {
-	switch g.rng.IntN(9) {
+	switch g.rng.IntN(12) {
+	case 5:
+		return &musterv1.Exit{Code: 127, Failure: "the disk is full", Unfit: g.rng.IntN(2) == 0, Unwell: true}
+	case 6:
+		return &musterv1.Exit{Signal: 15, Failure: "the host was shut down", Lost: true}
 	case 0:
 		return &musterv1.Exit{Code: 127, Failure: "the check failed", Unfit: true}
 	case 1, 2:
@@ -171,6 +175,9 @@ func (g *generator) hostHello() *musterv1.Hello {
 	host := g.host()
 	m := g.Member(host)
 	m.Features = g.features()
+	if g.rng.IntN(5) == 0 {
+		m.Unwell = "the disk is full"
+	}
 	m.HighestOrder = g.issued()
 	for range g.rng.IntN(4) {
 		run := g.run()

@@ -62,6 +62,7 @@ func (g *generator) upsert() *musterv1.UpsertWorldRequest {
 			pause := int64(g.rng.IntN(4)) * int64(time.Second)
 			u.Spec.Restart = &musterv1.RestartPolicy{
 				Ranks: musterv1.RestartPolicy_Ranks(1 + g.rng.IntN(2)), MaxRestarts: g.rng.Uint32N(5), PauseNs: pause, MaxPauseNs: 3 * pause, GiveUpOn: []uint32{3},
+				WindowNs: int64(g.rng.IntN(2)) * int64(20*time.Second),
 			}
 		}
 		if g.rng.IntN(2) == 0 {

@@ -69,3 +69,13 @@ func (p *pool) samples(yield func(*host, int) bool) {
 		}
 	}
 }
+
+// hasClosed reports whether any host takes no place for this reason.
+func (p *pool) hasClosed(why obstacle) bool {
+	for h := range p.samples {
+		if h.closed == why {
+			return true
+		}
+	}
+	return false
+}

@@ -11,9 +11,6 @@ import (
 // A host gets no new ranks while it is cordoned or draining. Operators request that, and failures
 // on the host cause it.
 
-// maxFailures is the number of failures that the record of a host lists.
-const maxFailures = 16
-
 // applyScheduleHost cordons, drains or opens a host. A drain stops the worlds that run there.
 func (s *State) applyScheduleHost(q *musterv1.ScheduleHostRequest) *musterv1.Outcome {
 	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
@@ -68,6 +65,7 @@ func (s *State) setScheduling(h *host, state musterv1.Scheduling_State, reason, 
 // drain stops the worlds that run on a host, and returns the operation and their names. Worlds with
 // a restart policy start again on other hosts.
 func (s *State) drain(h *host, q *musterv1.ScheduleHostRequest) (operation uint64, names []string) {
+	s.vacateIdle(h)
 	var endings []ending
 	for _, p := range h.places {
 		w := s.worlds[p.World]
@@ -83,6 +81,28 @@ func (s *State) drain(h *host, q *musterv1.ScheduleHostRequest) (operation uint6
 	return s.beginStop(endings, false, q.GetProcTimeoutNs(), endings[0].world.rec.FirstCause.Text), names
 }
 
+// vacateIdle takes the places from a host in which all programs have ended.
+func (s *State) vacateIdle(h *host) {
+	if !s.follows(version2) {
+		return
+	}
+	for _, p := range slices.Clone(h.places) {
+		if w := s.worlds[p.World]; w.rec.Stop == 0 && s.hasEnded(w, p) {
+			s.vacate(w, p)
+		}
+	}
+}
+
+// hasEnded reports whether the programs of all ranks of a place have ended.
+func (s *State) hasEnded(w *world, p *musterv1.PlaceRecord) bool {
+	for rank, to := ranksOf(w.rec.Spec, p.Place); rank < to; rank++ {
+		if _, rec := s.lookup(id.Worker(w.rec.World, rank)); rec.assigned() != musterv1.Assignment_STATE_ENDED {
+			return false
+		}
+	}
+	return true
+}
+
 // leave returns how w leaves a host that is drained: it ends, or with a restart policy its ranks
 // start again on other hosts.
 func (s *State) leave(w *world, h *host, why string) ending {
@@ -95,96 +115,6 @@ func (s *State) leave(w *world, h *host, why string) ending {
 		return ending{world: w, end: stopped(reason)}
 	}
 	return ending{world: w, restarting: s.ranksToRenew(w)}
-}
-
-// withdrawFailure removes what noteFailure has noted about w at a time.
-func (s *State) withdrawFailure(h *host, w *world, atNs int64) {
-	s.updateHost(h, func(rec *musterv1.HostRecord) {
-		rec.Failures = slices.DeleteFunc(rec.Failures, func(f *musterv1.HostFailure) bool { return f.World == w.rec.World && f.AtNs == atNs })
-	})
-}
-
-// noteFailure notes that a world's trouble began on a host. Equal failures at one moment count
-// once: a lost host is one failure, however many worlds it had.
-func (s *State) noteFailure(h *host, w *world, text string) {
-	kept, text := h.rec.Failures, clip(text)
-	if n := len(kept); n > 0 && kept[n-1].AtNs == s.core.ClockNs && kept[n-1].Text == text {
-		return
-	}
-	s.updateHost(h, func(rec *musterv1.HostRecord) {
-		rec.Failures = append(slices.Clone(kept[max(0, len(kept)-maxFailures+1):]), &musterv1.HostFailure{
-			World: w.rec.World, Text: text, AtNs: s.core.ClockNs, AtUnixMs: s.entry.wallMs,
-		})
-	})
-}
-
-// recentFailures returns the failures of the last 24 hours.
-func (s *State) recentFailures(h *host) []*musterv1.HostFailure {
-	return slices.DeleteFunc(slices.Clone(h.rec.Failures), func(f *musterv1.HostFailure) bool { return s.core.ClockNs-f.AtNs > failuresNs })
-}
-
-// cordonOffender cordons the host on which w's trouble began, if that has happened too often. Call
-// it when the cause is final: blameHost may withdraw it before.
-func (s *State) cordonOffender(w *world) {
-	h, limit := s.pool.byName[w.rec.FirstCause.GetMachine()], int(s.core.Settings.GetMaxHostFailures())
-	if h == nil || limit == 0 || h.rec.Scheduling.GetState() != musterv1.Scheduling_STATE_UNSPECIFIED {
-		return
-	}
-	if recent := s.recentFailures(h); len(recent) >= limit {
-		last := recent[len(recent)-1]
-		s.setScheduling(h, musterv1.Scheduling_STATE_CORDONED,
-			fmt.Sprintf("%s within 24 hours, the last in world %s: %s", plural(uint32(len(recent)), "failure"), last.World, last.Text), "")
-	}
-}
-
-// hostUnfit closes a host that has failed its check for a rank of w, and gives the place to another
-// one if no other rank there has started. The place stays until the host has refused all ranks
-// there, since it may be starting them. It returns false if the rank has failed.
-func (s *State) hostUnfit(w *world, slot Slot, rec *record, why string) (released bool) {
-	p, ok := w.places.Get(placeOf(w.rec.Spec, rec.rank))
-	if !ok {
-		return false
-	}
-	if h := s.hostAt(p.Host); h.rec.Scheduling.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED {
-		s.setScheduling(h, musterv1.Scheduling_STATE_CORDONED, why, "")
-	}
-	from, to := ranksOf(w.rec.Spec, p.Place)
-	ordered := 0
-	for rank := from; rank < to; rank++ {
-		_, other := s.lookup(id.Worker(w.rec.World, rank))
-		if other.assigned() > musterv1.Assignment_STATE_ACCEPTED {
-			return false
-		}
-		if other.isHosted() && other.order != 0 {
-			ordered++
-		}
-	}
-	s.unassign(w, slot, rec)
-	if ordered == 1 { // only this one
-		s.vacate(w, p)
-		s.wait(w)
-	}
-	return true
-}
-
-// orderRefused orders a host again to start what it has refused of a place, now that it has started
-// another rank there, or that one has ended.
-func (s *State) orderRefused(w *world, rank uint32) {
-	p, ok := w.places.Get(placeOf(w.rec.Spec, rank))
-	if !ok {
-		return
-	}
-	h := s.hostAt(p.Host)
-	if h.rec.Scheduling.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED {
-		return // it has refused nothing
-	}
-	from, to := ranksOf(w.rec.Spec, p.Place)
-	for rank := from; rank < to; rank++ {
-		if _, rec := s.lookup(id.Worker(w.rec.World, rank)); rec.assigned() == musterv1.Assignment_STATE_ASSIGNED && rec.order == 0 {
-			s.scheduleSpawns(w)
-			return
-		}
-	}
 }
 
 // takeBack lets another host have a place, unless the present one has accepted a rank there.

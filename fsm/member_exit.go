@@ -13,20 +13,25 @@ const completedText = "completed"
 // rankEnded applies the end of a program that a host ran. A program that its world has asked to
 // stop is Stopped, whatever its exit code.
 func (s *State) rankEnded(w *world, slot Slot, present *record, reported *musterv1.Exit) {
-	if reported.GetUnfit() && !hasBegun(present) && w.rec.Stop == 0 &&
-		s.hostUnfit(w, slot, present, reported.GetFailure()) {
+	refused := (reported.GetUnfit() || s.isUnwell(reported)) && !hasBegun(present) && w.rec.Stop == 0
+	if refused && s.hostRefused(w, slot, present, reported) {
 		return
 	}
 	s.cancelSpawn(w, present)
 	first := clipExit(reported, maxLines) // stored if this is the first cause of the world's trouble; it has more lines
 	exit := clipExit(reported, maxText)
+	if refused && s.follows(version2) {
+		first.Lost, first.Unwell, exit.Lost = true, true, true
+	}
 	text := clip(describeExit(exit))
 	rec := present.clone()
 	rec.setExit(exit)
 	switch {
 	case hasBegun(rec) && !rec.isAlive() && !isLost(rec):
 	case s.isStopTarget(w, rec):
-		s.blameKilled(w, rec, first, fmt.Sprintf("rank %d on %s %s", rec.rank, rec.machine(), text))
+		what := fmt.Sprintf("rank %d on %s %s", rec.rank, rec.machine(), text)
+		s.blameLost(w, rec, first, what)
+		s.blameKilled(w, rec, first, what)
 		rec.setHealth(musterv1.Health_HEALTH_STOPPED, s.stops[w.rec.Stop].rec.Reason)
 		text = stoppedText(text)
 	case text == completedText:
@@ -108,13 +113,19 @@ func (s *State) managerLost(rec *record, what string) {
 	}
 }
 
+// wasNotStarted reports whether the host says that it could not start the program. The code alone
+// does not: a script that misses a tool exits with the same.
+func wasNotStarted(e *musterv1.Exit) bool {
+	return e.GetFailure() != "" && (e.GetCode() == 126 || e.GetCode() == 127)
+}
+
 // describeExit returns the rest of a sentence that begins with "rank 3".
 func describeExit(e *musterv1.Exit) string {
 	last := strings.TrimRight(e.GetLastLines(), "\n")
 	last = last[strings.LastIndexByte(last, '\n')+1:]
 	var text string
 	switch {
-	case e.GetFailure() != "" && (e.GetCode() == 126 || e.GetCode() == 127):
+	case wasNotStarted(e):
 		return "could not be started: " + e.Failure
 	case e.GetFailure() != "":
 		text = "ended: " + e.Failure

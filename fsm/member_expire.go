@@ -109,7 +109,7 @@ func (s *State) loseMember(slot Slot, present *record, health musterv1.Health, c
 	text := fmt.Sprintf("host %s was lost: %s", h.name, cause)
 	for m, w := range s.ranksOn(h) {
 		switch slot, rank := s.lookup(m); {
-		case rank.isHosted() && !rank.claimed && rank.isAlive():
+		case rank.isHosted() && !rank.claimed && (rank.isAlive() || s.awaitsStart(rank)):
 			lost = append(lost, s.loseProc(w, slot, rank, health, "its host was lost: "+cause, text))
 		case rank.isHosted() && rank.claimed && isLost(rank):
 			s.replaceMember(w, slot, s.returned(rank))
@@ -121,6 +121,11 @@ func (s *State) loseMember(slot Slot, present *record, health musterv1.Health, c
 		s.takeBack(w, p)
 	}
 	return lost
+}
+
+// awaitsStart reports whether a host has accepted a rank and not started it, as during its check.
+func (s *State) awaitsStart(rec *record) bool {
+	return s.follows(version2) && rec.assigned() == musterv1.Assignment_STATE_ACCEPTED && !hasBegun(rec)
 }
 
 // returned returns a copy of a rank whose program no longer speaks for it.

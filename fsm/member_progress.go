@@ -116,13 +116,14 @@ func (s *State) nameStalled(w *world) {
 	s.emitMember(w, musterv1.Event_KIND_STALLED, rec, fmt.Sprintf("on %s: %s", rec.machine(), text))
 	if w.rec.Spec.GetHang().GetRestart() && w.rec.Stop == 0 {
 		what := clip(fmt.Sprintf("rank %d on %s %s", rec.rank, rec.machine(), text))
-		if h := s.hostOf(w, rec.rank); h != nil {
-			s.noteFailure(h, w, what)
-		}
-		s.blame(w, &musterv1.Cause{
+		cause := &musterv1.Cause{
 			Rank: rec.rank, Machine: rec.machine(), Text: what, Number: s.core.Number,
 			Exit: &musterv1.Exit{Failure: "no progress", LastLines: stalled.Progress.Stall.Stack}, AtNs: s.core.ClockNs, AtUnixMs: s.entry.wallMs,
-		})
+		}
+		if h := s.hostOf(w, rec.rank); h != nil {
+			s.noteFailure(h, w, cause)
+		}
+		s.blame(w, cause)
 		s.beginEpisode(w, false)
 	}
 }
@@ -130,6 +131,9 @@ func (s *State) nameStalled(w *world) {
 // phaseEnds returns the time until which a rank of w may stay in the phase that it has named; 0 if
 // none has. It visits all ranks.
 func (s *State) phaseEnds(w *world) (atNs int64) {
+	if s.areIndependent(w.rec) {
+		return 0
+	}
 	for _, limit := range w.rec.Spec.GetHang().GetPhases() {
 		for _, slot := range w.members.from(0) {
 			if p := s.recs.at(slot).extras().progress; p.GetPhase() == limit.Phase {

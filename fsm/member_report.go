@@ -211,6 +211,7 @@ func (s *State) applyHello(h *musterv1.Hello) *musterv1.Outcome {
 		if hm.Proc.GetRole() == musterv1.Role_ROLE_HOST && !hm.Again {
 			s.failLostRanks(hm)
 			s.declareFeatures(hm)
+			s.noteUnwell(hm)
 		}
 	}
 	for _, r := range h.Ranks {

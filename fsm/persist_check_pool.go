@@ -69,7 +69,7 @@ func (s *State) checkRoom(h *host) error {
 			devices[device] = true
 		}
 	}
-	open := s.recs.at(h.slot).isAlive() && h.rec.Scheduling.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED
+	open := s.recs.at(h.slot).isAlive() && h.rec.Scheduling.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED && h.rec.Unwell == ""
 	if used != h.used || open != (h.size.slots > 0) || open && h.free.slots != h.size.slots-min(used, h.size.slots) {
 		return fmt.Errorf("it has %d slots in use, counted %d; %d of %d are free, open: %t", used, h.used, h.free.slots, h.size.slots, open)
 	}

@@ -66,6 +66,9 @@ func shiftWorld(rec *musterv1.WorldRecord, ns int64) {
 	if rec.FirstCause != nil {
 		rec.FirstCause.AtNs = shifted(rec.FirstCause.AtNs, ns)
 	}
+	for _, r := range rec.Counted {
+		r.AtNs = shifted(r.AtNs, ns)
+	}
 	for _, c := range rec.EarlierCauses {
 		c.AtNs = shifted(c.AtNs, ns)
 	}

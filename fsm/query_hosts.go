@@ -29,7 +29,7 @@ func (s *State) Hosts(rights Rights, q *musterv1.HostsRequest) (*musterv1.HostsR
 	}
 	wants := func(h *host) bool {
 		return rights.seesHost(h) && strings.Contains(h.name, q.GetNameContains()) && hasLabels(h.labels, q.GetLabels()) &&
-			(!q.GetInTrouble() || !s.hostRecord(h).isAlive() || h.rec.Scheduling.GetState() != 0 || len(s.recentFailures(h)) > 0)
+			(!q.GetInTrouble() || h.closed != noObstacle || len(s.recentFailures(h)) > 0)
 	}
 	if len(q.GetHosts()) > 0 {
 		for _, name := range q.Hosts {
@@ -111,11 +111,16 @@ func (s *State) viewHost(r Rights, h *host) *musterv1.HostView {
 	v := &musterv1.HostView{
 		Proc: rec.ref(), Name: h.name, Health: rec.health, Cause: rec.cause(), Address: rec.address(), Labels: h.labels,
 		Spec: h.rec.Spec, Scheduling: h.rec.Scheduling, UsedSlots: h.used, ReportAgeNs: s.core.ClockNs - s.lastReport.at(h.slot),
-		Failures: s.recentFailures(h), Team: h.rec.Team, ReportUnixMs: s.calendar().unixMs(s.lastReport.at(h.slot)),
+		Failures: s.recentFailures(h), Team: h.rec.Team, ReportUnixMs: s.calendar().unixMs(s.lastReport.at(h.slot)), Unwell: h.rec.Unwell,
+	}
+	for i, f := range v.Failures {
+		if v.Failures[i] = (&musterv1.HostFailure{AtNs: f.AtNs, AtUnixMs: f.AtUnixMs}); r.covers(h.rec.Team) {
+			v.Failures[i].World, v.Failures[i].Text = f.World, f.Text
+		}
 	}
 	if !r.covers(h.rec.Team) {
-		for i, f := range v.Failures {
-			v.Failures[i] = &musterv1.HostFailure{AtNs: f.AtNs, AtUnixMs: f.AtUnixMs}
+		if v.Unwell != "" {
+			v.Unwell = "it cannot start programs" // the reason may name any world
 		}
 		v.Spec = proto.CloneOf(v.Spec)
 		v.Spec.Worlds = slices.DeleteFunc(v.Spec.Worlds, func(w *musterv1.ReservedWorld) bool { return !s.coversName(r, w.World) })

@@ -22,7 +22,7 @@ func (s *State) PoolStatus() *musterv1.PoolStatus {
 		switch state := h.rec.Scheduling.GetState(); {
 		case !s.hostRecord(h).isAlive():
 			p.Lost++
-		case state == musterv1.Scheduling_STATE_CORDONED:
+		case state == musterv1.Scheduling_STATE_CORDONED || h.closed == isSetAside:
 			p.Cordoned++
 		case state == musterv1.Scheduling_STATE_DRAINING:
 			p.Draining++

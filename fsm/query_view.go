@@ -109,6 +109,7 @@ type notedWorld struct {
 	hidesURL        bool
 	next            *musterv1.NextAction
 	lostNs          int64
+	restarts        uint32
 }
 
 // View returns the Answer of a Page with all rights.
@@ -307,12 +308,15 @@ func hasLabels(have, want []*musterv1.Label) bool {
 const HiddenURL = "(hidden)"
 
 func (s *State) noted(r Rights, rec *musterv1.WorldRecord) notedWorld {
-	n := notedWorld{rec: rec, hidesURL: rec.Spec.GetNotify() != "" && r.Role != roleOperator, lostNs: s.lostNs(rec)}
+	n := notedWorld{rec: rec, hidesURL: rec.Spec.GetNotify() != "" && r.Role != roleOperator, lostNs: s.lostNs(rec), restarts: rec.Restarts}
 	if next := s.nextActions(rec); len(next) > 0 {
 		n.next = next[0]
 	}
 	if w := s.byGeneration[rec.Generation]; w != nil {
 		n.joined, n.healthy = w.joined, w.healthy
+		if len(rec.Counted) > 0 {
+			n.restarts = s.restartsUsed(w)
+		}
 	}
 	return n
 }
@@ -324,7 +328,7 @@ func (n notedWorld) view() *musterv1.WorldView {
 		Condition: n.rec.Condition, Timeouts: n.rec.Timeouts, FirstCause: n.rec.FirstCause, Stop: n.rec.Stop,
 		MasterAddress: n.rec.MasterAddress, MasterPort: n.rec.MasterPort, EarlierCauses: n.rec.EarlierCauses,
 		Joined: n.joined, Healthy: n.healthy, Team: n.rec.Team, Next: n.next, LostNs: n.lostNs, StoppedBy: n.rec.StoppedBy,
-		Attempt: n.rec.Attempt, Restarts: n.rec.Restarts, PausedUntilNs: n.rec.PausedUntilNs, Step: n.rec.Step,
+		Attempt: n.rec.Attempt, Restarts: n.restarts, PausedUntilNs: n.rec.PausedUntilNs, Step: n.rec.Step,
 	}
 	if n.hidesURL {
 		wv.Spec = proto.CloneOf(wv.Spec)

@@ -95,6 +95,7 @@ const (
 	hasFewDevices
 	isCordoned
 	isDraining
+	isSetAside
 	isLostHost
 	isReservedHost
 	lacksFeature
@@ -106,6 +107,8 @@ func (s *State) whyClosed(h *host) obstacle {
 	switch state := h.rec.Scheduling.GetState(); {
 	case !s.hostRecord(h).isAlive():
 		return isLostHost
+	case state == musterv1.Scheduling_STATE_UNSPECIFIED && h.rec.Unwell != "":
+		return isSetAside
 	case state == musterv1.Scheduling_STATE_UNSPECIFIED:
 		return noObstacle
 	case state == musterv1.Scheduling_STATE_DRAINING:
@@ -150,6 +153,8 @@ func (d *demand) printObstacle(o obstacle) string {
 		return "cordoned"
 	case isDraining:
 		return "draining"
+	case isSetAside:
+		return "set aside (`muster hosts` says why)"
 	case hasFewSlots:
 		return "with fewer than " + plural(d.slots, "slot")
 	case hasFewDevices:

@@ -19,10 +19,12 @@ func (s *State) nextAttempt(w *world) {
 			ranks = append(ranks, rank)
 		}
 	}
+	restarts, counted := s.countRestart(w)
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		rec.Restarts, rec.Counted = restarts, counted
 		switch rec.FirstCause.GetFault() {
 		case musterv1.Cause_FAULT_UNSPECIFIED:
-			rec.Restarts, rec.PauseNs = w.restartsUsed()+1, pause
+			rec.PauseNs = pause
 		case musterv1.Cause_FAULT_EARLIER:
 			rec.Attempt-- // the attempt that follows has not run yet
 		}

@@ -27,6 +27,22 @@ func (s *State) blameHost(w *world, h *host, text string) {
 	s.correctCause(w, h, &musterv1.Cause{Rank: s.firstRankOn(w, h), Machine: h.name, Text: clip(text), Fault: musterv1.Cause_FAULT_HOST})
 }
 
+// blameLost corrects the cause of w's trouble: a rank ended through the fault of its host, as in a
+// shutdown. Programs elsewhere then failed because they had lost their connection, and only their
+// hosts were faster to report it.
+func (s *State) blameLost(w *world, rec *record, exit *musterv1.Exit, text string) {
+	c, h := w.rec.FirstCause, s.hostOf(w, rec.rank)
+	op, i := s.openTarget(w, rec.ref())
+	if !s.follows(version2) || h == nil || op == nil || c.GetExit() == nil || c.Fault != musterv1.Cause_FAULT_UNSPECIFIED ||
+		w.rec.Restarting == musterv1.RestartPolicy_RANKS_FAILED || s.faultOf(w, rec, exit) != musterv1.Cause_FAULT_HOST {
+		return
+	}
+	if op.targets[i].Accepted && exitCode(exit) == 0 {
+		return // it still ran when the episode began, and nothing shows that it was ending already
+	}
+	s.correctCause(w, h, &musterv1.Cause{Rank: rec.rank, Machine: rec.machine(), Exit: exit, Text: clip(text), Fault: musterv1.Cause_FAULT_HOST})
+}
+
 // blameKilled corrects the cause of w's trouble: a rank was killed, and not because the episode
 // asked it to end. Programs elsewhere then failed because they had lost their connection, and only
 // their hosts were faster to report it.
@@ -61,7 +77,7 @@ func (s *State) correctCause(w *world, h *host, cause *musterv1.Cause) {
 	if other := s.hostOf(w, c.Rank); other != nil && other != h {
 		s.withdrawFailure(other, w, c.AtNs)
 	}
-	s.noteFailure(h, w, cause.Text)
+	s.noteFailure(h, w, cause)
 	cause.AtNs, cause.AtUnixMs, cause.Number = c.AtNs, c.AtUnixMs, c.Number
 	s.blame(w, cause)
 	if !follows {

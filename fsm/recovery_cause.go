@@ -15,6 +15,9 @@ const (
 	maxEarlierCauses = 16
 	// maxEarlierLines bounds the last lines in an earlier cause, in bytes.
 	maxEarlierLines = 1 << 10
+	// A program whose host has lost it so often within that time is the reason itself, for example
+	// because it kills its keeper.
+	mostLosses, lossesNs = 10, 600 * second
 )
 
 // noteCause stores what began w's trouble, unless a cause is known. The first rank that fails or is
@@ -24,24 +27,44 @@ func (s *State) noteCause(w *world, rec *record, exit *musterv1.Exit, text strin
 	if rec.role() != musterv1.Role_ROLE_WORKER || w.rec.FirstCause != nil && !began {
 		return
 	}
-	fault := musterv1.Cause_FAULT_UNSPECIFIED
-	switch {
-	case exit.GetLost() || rec.isHosted() && isLost(rec) && !rec.claimed:
-		fault = musterv1.Cause_FAULT_HOST
-	case w.isOfEpisode(rec):
-		fault = musterv1.Cause_FAULT_EARLIER
-	}
+	fault := s.faultOf(w, rec, exit)
 	s.cordonOffender(w)
+	cause := s.newCause(fault, text)
+	cause.Rank, cause.Machine, cause.Exit = rec.rank, rec.machine(), exit
 	if h := s.hostOf(w, rec.rank); rec.isHosted() && h != nil && fault != musterv1.Cause_FAULT_EARLIER {
-		s.noteFailure(h, w, text)
+		s.noteFailure(h, w, cause)
 	}
 	s.updateWorld(w, func(wrec *musterv1.WorldRecord) {
 		keepCause(wrec, wrec.FirstCause)
-		wrec.FirstCause = &musterv1.Cause{
-			Rank: rec.rank, Machine: rec.machine(), Exit: exit, Text: clip(text), AtNs: s.core.ClockNs, AtUnixMs: s.entry.wallMs,
-			Number: s.core.Number, Fault: fault,
-		}
+		wrec.FirstCause = cause
 	})
+}
+
+// faultOf decides whose fault it is that a rank has ended or is lost. It relies on what the host
+// knows, and never on an exit code. exit may be nil.
+func (s *State) faultOf(w *world, rec *record, exit *musterv1.Exit) musterv1.Cause_Fault {
+	switch {
+	case exit.GetLost() && !s.isLostTooOften(w, exit), rec.isHosted() && isLost(rec) && !rec.claimed:
+		return musterv1.Cause_FAULT_HOST
+	case w.isOfEpisode(rec):
+		return musterv1.Cause_FAULT_EARLIER
+	}
+	return musterv1.Cause_FAULT_UNSPECIFIED
+}
+
+// isLostTooOften reports whether w keeps losing programs by a signal. Without this bound it would
+// start again for ever, and without a pause.
+func (s *State) isLostTooOften(w *world, exit *musterv1.Exit) bool {
+	if !s.follows(version2) || exit.Signal == 0 {
+		return false
+	}
+	n := 0
+	for _, c := range w.rec.EarlierCauses {
+		if c.Exit.GetLost() && c.Exit.Signal != 0 && s.core.ClockNs-c.AtNs < lossesNs {
+			n++
+		}
+	}
+	return n >= mostLosses
 }
 
 // endTrouble moves the first cause of a world that is Live again to the earlier ones.

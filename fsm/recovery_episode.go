@@ -40,7 +40,8 @@ func (s *State) heal(w *world) {
 // lostDeadline returns when the lost ranks of a world count as failed; ok is false if there are
 // none, or if only its eviction timeout decides.
 //
-// A program that makes steps is left alone: then only the way to the host is cut.
+// A program whose ranks need each other is left alone while it makes steps: then only the way to
+// the host is cut.
 func (s *State) lostDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	spec := rec.Spec
 	if rec.LostSinceNs == 0 || rec.Stop != 0 || spec.GetExec() == nil {
@@ -59,6 +60,9 @@ func (s *State) lostDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	}
 	if w.hostless == 0 { // a program is silent; its host may be lost as well, and expire soon
 		wait = max(wait, rec.Timeouts.LeaseNs)
+	}
+	if s.areIndependent(rec) {
+		return rec.LostSinceNs + wait, true
 	}
 	return max(rec.LostSinceNs+wait, nextStepNs(rec)), true
 }

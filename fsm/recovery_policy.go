@@ -11,17 +11,17 @@ import (
 // host, since they must meet there.
 func (s *State) ranksToRenew(w *world) musterv1.RestartPolicy_Ranks {
 	h := s.hostOf(w, 0)
-	if h == nil || !s.hostRecord(h).isAlive() || h.isDraining() || s.masterMoved(w) {
+	if h == nil || !s.hostRecord(h).isAlive() || w.mustLeave(h) || s.masterMoved(w) {
 		return musterv1.RestartPolicy_RANKS_ALL
 	}
 	return w.rec.Spec.GetRestart().GetRanks()
 }
 
 // mustMove reports whether a rank must end although the others go on: it is stalled or silent, or
-// its host is drained.
+// its host is drained or unwell.
 func (s *State) mustMove(w *world, rank uint32) bool {
 	c := w.rec.FirstCause
-	return s.hostOf(w, rank).isDraining() || c.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED && c.GetMachine() != "" && c.GetRank() == rank
+	return w.mustLeave(s.hostOf(w, rank)) || c.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED && c.GetMachine() != "" && c.GetRank() == rank
 }
 
 // judge returns how w ends after its first cause; nil if it starts again.
@@ -29,14 +29,16 @@ func (s *State) judge(w *world) *musterv1.Condition {
 	policy, cause := w.rec.Spec.GetRestart(), w.rec.FirstCause
 	text := cause.GetText()
 	switch code := exitCode(cause.GetExit()); {
-	case policy == nil:
+	case policy == nil, cause.GetExit().GetUnwell() && !w.mayMove():
 	case cause.GetFault() != musterv1.Cause_FAULT_UNSPECIFIED:
 		return nil
-	case w.rec.Attempt == 1 && (code == 126 || code == 127):
+	case w.rec.Attempt == 1 && (code == 126 || code == 127) && (wasNotStarted(cause.GetExit()) || !s.follows(version2)):
 	case slices.Contains(policy.GiveUpOn, code):
 		text = fmt.Sprintf("exit code %d ends it: %s", code, text)
-	case w.restartsUsed() < policy.MaxRestarts:
+	case s.restartsUsed(w) < policy.MaxRestarts:
 		return nil
+	case policy.MaxRestarts > 0 && policy.WindowNs > 0:
+		text = fmt.Sprintf("gave up after %s within %v: %s", plural(policy.MaxRestarts, "restart"), nanoseconds(policy.WindowNs), s.printCauses(w))
 	case policy.MaxRestarts > 0:
 		text = fmt.Sprintf("gave up after %s: %s", plural(policy.MaxRestarts, "restart"), s.printCauses(w))
 	}
@@ -49,15 +51,6 @@ func exitCode(exit *musterv1.Exit) uint32 {
 		return 128 + exit.Signal
 	}
 	return exit.GetCode()
-}
-
-// restartsUsed returns the restarts that count. None does after an attempt that has gone further
-// than those before.
-func (w *world) restartsUsed() uint32 {
-	if w.rec.Step > w.rec.EarlierStep {
-		return 0
-	}
-	return w.rec.Restarts
 }
 
 // printCauses returns the cause that a world gives up for, and whether the earlier ones were the

@@ -106,7 +106,7 @@ func (s *State) replaceProgram(w *world, q *musterv1.RestartRequest) *musterv1.O
 		exec = proto.CloneOf(exec)
 		exec.StopSignal = w.rec.Spec.Exec.StopSignal
 	}
-	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Spec.Exec, rec.Restarts = exec, 0 })
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Spec.Exec, rec.Restarts, rec.Counted = exec, 0, nil })
 	return nil
 }
 

@@ -16,7 +16,7 @@ import (
 )
 
 // flags are the words that stand for themselves among the options.
-var flags = []string{"takeover", "resumes", "replace", "exec", "keep", "stops", "run", "held", "reserved", "unfit", "again"}
+var flags = []string{"takeover", "resumes", "replace", "exec", "keep", "stops", "run", "held", "reserved", "unfit", "unwell", "hostfault", "again"}
 
 // options are the key=value words of a command, and its flags, which have no value.
 type options map[string]string
@@ -243,6 +243,7 @@ func (s *script) upsert(name string, o options) *musterv1.UpsertWorldRequest {
 		ranks := map[string]musterv1.RestartPolicy_Ranks{"all": musterv1.RestartPolicy_RANKS_ALL, "failed": musterv1.RestartPolicy_RANKS_FAILED}
 		u.Spec.Restart = &musterv1.RestartPolicy{
 			Ranks: ranks[o["restart"]], MaxRestarts: uint32(o.number("max", 3)), PauseNs: o.duration("pause"), MaxPauseNs: 8 * o.duration("pause"),
+			WindowNs: o.duration("window"),
 		}
 		if o.has("giveup") {
 			u.Spec.Restart.GiveUpOn = []uint32{uint32(o.number("giveup", 0))}

@@ -21,7 +21,7 @@ func (s *script) hostCommand(name string, args []string, o options) (*musterv1.C
 			a.Body = &musterv1.Answer_Exited{Exited: &musterv1.Exited{Proc: s.ref(args[0] + "@0"), Order: order, Exit: &musterv1.Exit{
 				Code: uint32(o.number("code", 0)), Signal: uint32(o.number("signal", 0)),
 				Failure: strings.ReplaceAll(o["failure"], "_", " "), LastLines: strings.ReplaceAll(o["lines"], "_", " "),
-				Unfit: o.has("unfit"),
+				Unfit: o.has("unfit"), Unwell: o.has("unwell"), Lost: o.has("hostfault"),
 			}}}
 		}
 		answers := s.Answers(a)
@@ -111,6 +111,7 @@ func (s *script) hello(args []string, o options) *musterv1.Hello {
 	for _, a := range args {
 		m := s.Member(s.ref(a))
 		m.HighestOrder, m.Features = o.number("order", 0), list(o["features"])
+		m.Unwell = strings.ReplaceAll(o["why"], "_", " ")
 		if o.has("nonce") {
 			m.Nonce = nonce(o["nonce"])
 		}
@@ -143,6 +144,9 @@ func (s *script) hosts() string {
 		}
 		if reason := h.Scheduling.GetReason() + h.Cause; reason != "" {
 			b.WriteString(": " + reason)
+		}
+		if h.Unwell != "" {
+			b.WriteString("; set aside: " + h.Unwell)
 		}
 		for _, f := range h.Failures {
 			fmt.Fprintf(&b, "; %s failed: %s", f.World, f.Text)

@@ -61,17 +61,18 @@ func TestScripts(t *testing.T) {
 //	fail w/0 ACTOR CAUSE [held[=ORDER]]
 //	says w/0 completed | failed CAUSE
 //	hello w/0 … [order=N epoch=N nonce=N]
-//	hello host:a … [port=P held=w/0,w/1:ORDER,w/2:ORDER:CODE features=F,G]
+//	hello host:a … [port=P held=w/0,w/1:ORDER,w/2:ORDER:CODE features=F,G why=UNWELL]
 //	confirm w/0 | host:a [N] [port=P]
 //	stopresult w/0 [OPERATION]
 //	started w/0 [ORDER] [by=host:b]
-//	exited w/0 [ORDER] [code=N signal=N failure=TEXT lines=TEXT unfit by=host:b]
+//	exited w/0 [ORDER] [code=N signal=N failure=TEXT lines=TEXT unfit unwell hostfault by=host:b]
 //
 // Commands of operators:
 //
 //	upsert w shape=2,3|open [lease=5s report=1s start=… eviction=… proc=2s id=R issued=N]
 //	         [replace label=k:v revision=N per=4 exec port=P ready=join keep stops]
 //	         [devices=N on=k:v same=K priority=N reserved notify=URL again needs=F,G]
+//	         [restart=all|failed max=N window=1h pause=1s giveup=N finish=1m hang=1m]
 //	stop w … [id=R issued=N timeout=5s reason=R] · stop everything
 //	restart w [all | RANK …] · delete w · start EXECUTION
 //	cordon a · drain a [timeout=5s] · open a [reason=R by=CALLER]

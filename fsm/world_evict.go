@@ -50,6 +50,10 @@ func (s *State) evictUnstarted(w *world) {
 
 // evictUnhealthy evicts a world whose eviction timeout has passed.
 func (s *State) evictUnhealthy(w *world) {
+	if at, lost := s.lostDeadline(w.rec); lost && at <= s.core.ClockNs && w.rec.Spec.GetRestart() != nil && s.follows(version2) {
+		s.beginEpisode(w, false) // its steps have put off both, and its policy comes first
+		return
+	}
 	s.evict(w, fmt.Sprintf("unhealthy for %v: %s", nanoseconds(w.rec.Timeouts.EvictionNs), w.rec.Condition.Reason))
 }
 

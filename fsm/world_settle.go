@@ -195,6 +195,7 @@ func (s *State) setCondition(w *world, status musterv1.Status, reason string) {
 		}
 		if isLive {
 			endTrouble(rec, was)
+			rec.Refusals = 0
 		}
 	})
 	s.emit(&musterv1.Event{

@@ -66,6 +66,9 @@ func checkRestartPolicy(spec *musterv1.WorldSpec) *musterv1.Outcome {
 		!isTimeout(policy.MaxPauseNs) || policy.PauseNs > policy.MaxPauseNs || len(policy.GiveUpOn) > maxGiveUpOn):
 		return refuseField(musterv1.Reason_REASON_INVALID, "spec.restart", "ranks %v, pauses of %v to %v, %d exit codes: the first pause must not exceed the greatest, and that not %v",
 			policy.Ranks, nanoseconds(policy.PauseNs), nanoseconds(policy.MaxPauseNs), len(policy.GiveUpOn), nanoseconds(maxTimeout))
+	case !isTimeout(policy.GetWindowNs()) || policy.GetWindowNs() > 0 && policy.MaxRestarts > maxCounted:
+		return refuseField(musterv1.Reason_REASON_INVALID, "spec.restart.window_ns", "%d restarts within %v: at most %d within at most %v",
+			policy.MaxRestarts, nanoseconds(policy.WindowNs), maxCounted, nanoseconds(maxTimeout))
 	case !isTimeout(spec.GetReplaceAfterNs()):
 		return refuseField(musterv1.Reason_REASON_INVALID, "spec.replace_after_ns", "%v: must be 0 to %v", nanoseconds(spec.GetReplaceAfterNs()), nanoseconds(maxTimeout))
 	case !isTimeout(spec.GetFinishWithinNs()):

@@ -16,6 +16,12 @@ import (
 // claimed its rank. A world ends with its last target, or at the operation's deadline. Hosts stay
 // in the pool.
 
+// The outcomes of targets whose end nobody has confirmed.
+const (
+	OutcomeHostGone = "its host is gone"
+	OutcomeNoAnswer = "did not answer in time"
+)
+
 // applyStop stops worlds or the whole system. If a world is stopping already, its deadline may
 // become shorter, never longer.
 func (s *State) applyStop(q *musterv1.StopRequest) *musterv1.Outcome {
@@ -232,7 +238,7 @@ func (s *State) stopThroughHost(op *stop, w *world, i int) {
 // finishWithoutHost marks a target done whose host is gone.
 func (s *State) finishWithoutHost(op *stop, w *world, i int) {
 	s.expectReport(op, i)
-	s.finishTarget(op, w, i, "its host is gone")
+	s.finishTarget(op, w, i, OutcomeHostGone)
 }
 
 // expectReport notes that the host of a target may still report how its program ended.
@@ -415,7 +421,7 @@ func (s *State) stopTimedOut(op *stop) {
 		if !t.Done {
 			s.cancelStop(t)
 			s.expectReport(op, i)
-			s.updateTarget(op, i, func(t *musterv1.StopTarget) { t.Done, t.Outcome = true, "did not answer in time" })
+			s.updateTarget(op, i, func(t *musterv1.StopTarget) { t.Done, t.Outcome = true, OutcomeNoAnswer })
 		}
 	}
 	clear(op.open)

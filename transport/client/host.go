@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -20,11 +19,11 @@ type HostHandler interface {
 	// Accept makes sure that the rank is not forgotten when the host is restarted, see
 	// MemberConfig.Resumed. If rank.Order has no MasterPort, it fills in a port of this machine for
 	// rank 0, the same for every rank of one world and generation. An error becomes the failure of the
-	// rank. If it wraps ErrUnfit, the cluster closes the host and gives the ranks to another one.
+	// rank. If it wraps ErrUnfit or ErrUnwell, the cluster gives the ranks to another host.
 	Accept(rank *Rank) error
 	// Spawn runs the rank's program. Earlier runs of that rank, or with its devices, have ended. It is
 	// called once for each order, and again after rank.Postpone. rank.Started and rank.Exited, or
-	// rank.Exited alone, report the outcome.
+	// rank.CannotStart, or rank.Exited alone, report the outcome.
 	Spawn(rank *Rank)
 	// Resume continues a rank that an earlier process of this host accepted. It is called before any
 	// other method, once for each resumed order. If the program runs, it calls rank.Started before it
@@ -44,9 +43,6 @@ type HostHandler interface {
 	WorldEnded(e *musterv1.WorldEnded)
 }
 
-// ErrUnfit says that a host cannot run what the cluster gave it, but another host may.
-var ErrUnfit = errors.New("the check of the host failed")
-
 // hosting is what a host membership runs, and what it has still to do. Its loop is the only caller
 // of the handler.
 type hosting struct {
@@ -65,6 +61,7 @@ type hosting struct {
 	round        uint64
 	spawnsQueued int  // spawn orders among the tasks
 	delayed      bool // a timer of pokeAfterStarts runs
+	unwell       error
 }
 
 func newHosting(m *Member, handler HostHandler) *hosting {
@@ -81,7 +78,7 @@ func (h *hosting) resume(orders []*musterv1.Order) uint64 {
 		h.mu.Unlock()
 		if !h.handler.Resume(r) {
 			h.mu.Lock()
-			r.spawned, r.unconfirmed = false, true
+			r.spawned, r.unconfirmed, r.unchecked = false, true, h.member.cfg.Check != nil
 			h.mu.Unlock()
 		}
 	}
@@ -129,7 +126,7 @@ const maxStartsDelay = 100 * time.Millisecond
 func (h *hosting) pokeAfterStarts() {
 	starting := h.spawnsQueued > 0
 	for _, r := range h.runs {
-		starting = starting || !r.started && r.exit == nil
+		starting = starting || !r.started && r.exit == nil && !r.unchecked
 	}
 	switch {
 	case !starting:
@@ -249,25 +246,29 @@ func (h *hosting) execute(order *musterv1.Order, round uint64) {
 // accept takes a spawn order: from then on the rank is held, whatever comes of it.
 func (h *hosting) accept(number uint64, order *musterv1.SpawnOrder, round uint64) {
 	r := &Rank{Number: number, Order: order, host: h}
-	if err := h.handler.Accept(r); err != nil {
-		r.refused = &musterv1.Exit{Code: couldNotStart, Failure: err.Error(), Unfit: errors.Is(err, ErrUnfit)}
-	}
+	err := h.handler.Accept(r)
 	h.mu.Lock()
 	h.add(r)
 	h.spawnsQueued--
 	h.member.accept(number)
+	if r.unchecked = err == nil && h.member.cfg.Check != nil; err != nil {
+		r.refused = h.refusal(err)
+	}
 	if round != h.round {
 		h.dropOrders() // the last hello may have lacked this run
 	}
 	h.mu.Unlock()
-	if order.GetProc().GetRank() == 0 {
-		h.poke() // the other hosts wait for its port
+	if order.GetProc().GetRank() == 0 || h.member.cfg.Check != nil {
+		h.poke() // the other hosts wait for its port, and the cluster must not wait for a check
 	}
 	h.begin(r)
 }
 
 // begin ends the runs that are in the way of r, and starts it after them.
 func (h *hosting) begin(r *Rank) {
+	if h.checkFirst(r) {
+		return
+	}
 	h.mu.Lock()
 	var older []*Rank
 	if h.mayStart(r) {
@@ -282,9 +283,6 @@ func (h *hosting) begin(r *Rank) {
 }
 
 const startedAgain = "the rank, or another one with its devices, is started"
-
-// couldNotStart is the exit code that shells use for a program that cannot be run.
-const couldNotStart = 127
 
 // spawn starts a run, or reports that it cannot be started. If an earlier run is in its way, its
 // exit calls spawn again: until then no other host may get the rank.

@@ -51,6 +51,10 @@ type MemberConfig struct {
 	Host HostHandler
 	// Offer is what a host offers. Its slots are required.
 	Offer *musterv1.HostSpec
+	// Check checks a host after HostHandler.Accept and before the rank is started; nil = none. It is
+	// called on a goroutine of its own, so it holds up no other order. Its error counts as one of
+	// Accept. ctx ends with the member.
+	Check func(ctx context.Context, rank *Rank) error
 	// Keepers returns the number of a host's keepers, for metrics. It must not block, and may be nil.
 	Keepers func() int
 	// Resumed are the orders that HostHandler.Accept was called with and Forget was not, in earlier

@@ -22,10 +22,10 @@ type Rank struct {
 	// Order describes the program. It must not be changed. Its MasterPort is set.
 	Order *musterv1.SpawnOrder
 
-	host    *hosting
-	refused *musterv1.Exit // not nil if Accept failed
+	host *hosting
 
 	// Guarded by host.mu.
+	refused  *musterv1.Exit // not nil if Accept or the check failed
 	started  bool
 	exit     *musterv1.Exit
 	progress *Progress // the last one; nil = none
@@ -34,6 +34,9 @@ type Rank struct {
 	// unconfirmed: the run waits, and the cluster may have given it away since it was accepted.
 	unconfirmed bool
 	startBy     time.Time // the end of the lease under which it is spawned, by Client.now
+	// unchecked: the run waits for MemberConfig.Check. checking: that was called. portDue: it has
+	// passed, and the cluster does not know the port of the run yet.
+	unchecked, checking, portDue bool
 }
 
 // waits reports whether the run has still to be spawned. host.mu must be held.
@@ -114,9 +117,11 @@ func (r *Rank) seat() id.Seat { return id.SeatOf(r.Order.GetProc()) }
 // proc returns the rank without its incarnation, which may have changed since the order.
 func (r *Rank) proc() *musterv1.ProcRef { return r.seat().Ref(0) }
 
-// masterPort returns the port at which the world meets, if this host has its rank 0.
+// masterPort returns the port at which the world meets, if this host has its rank 0. The other
+// ranks start once the cluster has it, so it is 0 while this one may be refused. host.mu must be
+// held.
 func (r *Rank) masterPort() uint32 {
-	if r.Order.GetPlace() != 0 {
+	if r.Order.GetPlace() != 0 || r.unchecked || r.refused != nil {
 		return 0
 	}
 	return r.Order.GetMasterPort()
@@ -139,7 +144,8 @@ func (h *hosting) held() (runs []*musterv1.HeldRank, orders []uint64, worlds []*
 		if n := len(exit.GetLastLines()); n <= free {
 			free -= n
 		} else {
-			exit = &musterv1.Exit{Code: exit.GetCode(), Signal: exit.GetSignal(), Failure: exit.GetFailure()}
+			exit = proto.CloneOf(exit)
+			exit.LastLines = ""
 		}
 		runs = append(runs, &musterv1.HeldRank{Proc: r.proc(), Order: r.Number, Started: r.started, Exit: exit, MasterPort: r.masterPort()})
 		orders = append(orders, r.Number)
@@ -148,12 +154,13 @@ func (h *hosting) held() (runs []*musterv1.HeldRank, orders []uint64, worlds []*
 }
 
 // masterPorts returns the ports at which worlds meet on this host, of runs that were ordered after
-// a number.
+// a number or have passed their check since the last call.
 func (h *hosting) masterPorts(after uint64) (ports []*musterv1.MasterPort) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, r := range h.sorted() {
-		if port := r.masterPort(); port != 0 && r.Number > after {
+		if port := r.masterPort(); port != 0 && (r.Number > after || r.portDue) {
+			r.portDue = false
 			ports = append(ports, &musterv1.MasterPort{World: r.Order.GetProc().GetWorld(), Order: r.Number, Port: port})
 		}
 	}

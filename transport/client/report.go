@@ -223,13 +223,14 @@ func (s *session) sendNews() {
 func (s *session) confirm() {
 	m := s.member
 	highest := m.highestOrder()
-	if highest <= s.confirmed {
+	var ports []*musterv1.MasterPort
+	if m.host != nil && (highest > s.confirmed || m.cfg.Check != nil) {
+		ports = m.host.masterPorts(s.confirmed)
+	}
+	if highest <= s.confirmed && len(ports) == 0 {
 		return
 	}
-	confirm := &musterv1.Confirm{Proc: m.Proc(), HighestOrder: highest}
-	if m.host != nil {
-		confirm.MasterPorts = m.host.masterPorts(s.confirmed)
-	}
+	confirm := &musterv1.Confirm{Proc: m.Proc(), HighestOrder: highest, MasterPorts: ports}
 	s.confirmed = highest
 	s.sendAnswer(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Confirm{Confirm: confirm}}, nil)
 }

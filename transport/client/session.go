@@ -217,6 +217,9 @@ func (s *session) hello() {
 		// Read after the highest order, so that the runs of all orders up to it are included.
 		hello.Ranks, self.Held, self.Worlds = m.host.held()
 		self.Features = m.cfg.Offer.GetFeatures()
+		if why := m.Unwell(); why != nil {
+			self.Unwell = shortCause(why)
+		}
 		s.setRuns(hello.Ranks)
 	}
 	s.confirmed = self.GetHighestOrder()

@@ -89,6 +89,7 @@ type Agent struct {
 	adopted map[uint64]*keeper.Program
 	done    chan struct{} // closed when all worlds that the host is reserved for have ended
 	monitor monitor
+	fitness fitness
 	keepers keeper.Starter
 	contact contactLog // only Run uses it
 
@@ -104,7 +105,7 @@ type Agent struct {
 	again   bool                            // it has joined more than once
 	unsaved error                           // why a log is incomplete
 	owes    bool                            // the next agent must report how programs ended
-	checked map[generation]checked
+	checked map[generation]*checked
 	running sync.WaitGroup
 }
 
@@ -113,7 +114,7 @@ func New(cfg Config) (*Agent, error) {
 	a := &Agent{
 		cfg: cfg, log: cfg.Logger, adopted: map[uint64]*keeper.Program{}, done: make(chan struct{}), runs: map[uint64]*run{},
 		tracked: map[uint64]*tracked{}, contact: contactLog{log: cfg.Logger},
-		ended: map[string]*musterv1.WorldEnded{}, checked: map[generation]checked{}, monitor: monitor{worlds: map[generation]*hang{}},
+		ended: map[string]*musterv1.WorldEnded{}, checked: map[generation]*checked{}, monitor: monitor{worlds: map[generation]*hang{}},
 	}
 	orders, err := cfg.State.orders()
 	if err != nil {
@@ -196,6 +197,7 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 	defer stop()
 	a.running.Go(func() { a.followProgress(following) })
 	a.running.Go(func() { a.prepare(following) })
+	a.running.Go(func() { a.followFitness(following, m) })
 	second := time.NewTicker(time.Second)
 	defer second.Stop()
 	orphaned := false
@@ -243,7 +245,7 @@ func (a *Agent) join(ctx context.Context) (*client.Member, error) {
 	cfg := client.MemberConfig{
 		Key: a.cfg.State.Key(), Machine: a.cfg.Name, Address: "tcp:" + a.cfg.Advertise, Labels: a.cfg.Labels, TakeOver: a.cfg.TakeOver,
 		Keepers: func() int { return len(a.all()) + a.keepers.Ready() },
-		Host:    a, Offer: withFeatures(a.cfg.Offer), Resumed: append([]*musterv1.Order{}, a.orders...), OnRejoin: a.joined,
+		Host:    a, Offer: withFeatures(a.cfg.Offer), Resumed: append([]*musterv1.Order{}, a.orders...), OnRejoin: a.joined, Check: a.checker(),
 	}
 	logged, began := "", time.Now()
 	for attempt, pause := 2, firstPause; ; pause = min(2*pause, longestPause) {
@@ -355,6 +357,7 @@ func (a *Agent) orphanTimeout(m *client.Member) time.Duration {
 // leave asks the programs to end, reports how they did, and leaves the pool.
 func (a *Agent) leave(hurry <-chan struct{}, m *client.Member) {
 	a.refuse()
+	a.stepAside(m)
 	a.log.Info("leaving")
 	a.stopAll(hurry)
 	reporting, cancel := context.WithTimeout(context.Background(), leaveTimeout)

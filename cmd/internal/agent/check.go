@@ -13,57 +13,66 @@ import (
 )
 
 const (
-	// checkTimeout bounds a check. Other orders wait for it.
 	checkTimeout = 30 * time.Second
 	// checkValid is how long the result of a check holds for other ranks of the same world, so that
 	// ranks that start together share it. A rank that starts again is checked again.
 	checkValid = 10 * time.Second
+	// checkOutput is how much of the end of a check's output is kept, in bytes.
+	checkOutput = 4 << 10
 )
 
-// checked is the result of a check.
+// checked is one run of the check. Agent.mu guards at and ranks.
 type checked struct {
-	at    time.Time
+	done  chan struct{} // closed when err is set
 	err   error
+	at    time.Time       // when it has ended; zero before
 	ranks map[uint32]bool // that have used it
 }
 
-// unfitError says why this host cannot run ranks that another one may. It is a client.ErrUnfit.
-type unfitError struct{ error }
-
-func (unfitError) Is(target error) bool { return target == client.ErrUnfit }
-
-// check runs the check of the host before ranks are started. The error is an unfitError.
-func (a *Agent) check(rank *client.Rank) error {
+// checker returns the client.MemberConfig.Check of this host.
+func (a *Agent) checker() func(context.Context, *client.Rank) error {
 	if a.cfg.Check == "" {
 		return nil
 	}
-	number := rank.Order.GetProc().GetRank()
-	a.mu.Lock()
-	last := a.checked[generationOf(rank)]
-	holds := time.Since(last.at) < checkValid && !last.ranks[number]
-	if holds {
-		last.ranks[number] = true
-	}
-	a.mu.Unlock()
-	if holds {
-		return last.err
-	}
-	err := runCheck(a.cfg.Check)
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.checked[generationOf(rank)] = checked{time.Now(), err, map[uint32]bool{number: true}}
-	return err
+	return a.check
 }
 
-func runCheck(command string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), checkTimeout)
+// check runs the check of the host before a rank is started. The error is an unfitError.
+func (a *Agent) check(ctx context.Context, rank *client.Rank) error {
+	number := rank.Order.GetProc().GetRank()
+	a.mu.Lock()
+	c := a.checked[generationOf(rank)]
+	shared := c != nil && (c.at.IsZero() || time.Since(c.at) < checkValid) && !c.ranks[number]
+	if !shared {
+		c = &checked{done: make(chan struct{}), ranks: map[uint32]bool{}}
+		a.checked[generationOf(rank)] = c
+	}
+	c.ranks[number] = true
+	a.mu.Unlock()
+	if !shared {
+		if c.err = runCheck(ctx, a.cfg.Check); c.err != nil && ctx.Err() == nil {
+			a.logOf(rank).Error("this host cannot start ranks", "error", c.err)
+		}
+		a.mu.Lock()
+		c.at = time.Now()
+		a.mu.Unlock()
+		close(c.done)
+	}
+	<-c.done
+	return c.err
+}
+
+func runCheck(ctx context.Context, command string) error {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "sh", "-c", command)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = time.Second
 	cmd.Env = os.Environ()
-	output, err := cmd.CombinedOutput()
+	var output outputEnd
+	cmd.Stdout, cmd.Stderr = &output, &output
+	err := cmd.Run()
 	if err == nil {
 		return nil
 	}
@@ -74,4 +83,13 @@ func runCheck(command string) error {
 		err = fmt.Errorf("%s (%w)", text[strings.LastIndexByte(text, '\n')+1:], err)
 	}
 	return unfitError{fmt.Errorf("check failed: %w", err)}
+}
+
+// outputEnd keeps the last checkOutput bytes that are written to it.
+type outputEnd []byte
+
+func (o *outputEnd) Write(p []byte) (int, error) {
+	*o = append(*o, p...)
+	*o = (*o)[max(0, len(*o)-checkOutput):]
+	return len(p), nil
 }

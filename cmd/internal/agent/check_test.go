@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/stretchr/testify/require"
 
 	musterv1 "muster/proto/muster/v1"
@@ -15,9 +16,9 @@ import (
 // has mended the host, is checked again.
 func TestCheck(t *testing.T) {
 	mended := filepath.Join(t.TempDir(), "mended")
-	a := &Agent{cfg: Config{Check: "test -e " + mended}, checked: map[generation]checked{}}
+	a := &Agent{cfg: Config{Check: "test -e " + mended}, checked: map[generation]*checked{}, log: hclog.NewNullLogger()}
 	check := func(rank uint32) error {
-		return a.check(&client.Rank{Order: &musterv1.SpawnOrder{Proc: &musterv1.ProcRef{World: "w", Rank: rank}}})
+		return a.check(t.Context(), &client.Rank{Order: &musterv1.SpawnOrder{Proc: &musterv1.ProcRef{World: "w", Rank: rank}}})
 	}
 	require.ErrorIs(t, check(0), client.ErrUnfit)
 	require.NoError(t, os.WriteFile(mended, nil, 0o600))

@@ -59,12 +59,27 @@ func (p *Ports) take(g generation, attempt uint32) (uint32, error) {
 	case ok:
 		next = held
 	default:
-		return 0, fmt.Errorf("no port of %d-%d is free for rank 0 on this machine: give the agent another --port-range, "+
-			"or the world a --master-port", p.from, p.to)
+		return 0, p.noneFree()
 	}
 	next.attempt = attempt
 	p.taken[g] = next
 	return next.number, nil
+}
+
+func (p *Ports) noneFree() error {
+	return fmt.Errorf("no port of %d-%d is free for rank 0 on this machine: give the agent another --port-range, "+
+		"or the world a --master-port", p.from, p.to)
+}
+
+// probe returns an error if no port is free.
+func (p *Ports) probe() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	free := p.lockNext(0)
+	if free.unlock(); free.number == 0 {
+		return p.noneFree()
+	}
+	return nil
 }
 
 // lockNext locks the first free port after a given one, wrapping around. If all are taken, it

@@ -46,25 +46,26 @@ func (a *Agent) logOf(rank *client.Rank) hclog.Logger {
 	return a.log.With("world", rank.Order.GetProc().GetWorld(), "rank", rank.Order.GetProc().GetRank())
 }
 
-// Accept checks the host, chooses the port of rank 0, and keeps the order for a later agent.
+// Accept chooses the port of rank 0, and keeps the order for a later agent.
 func (a *Agent) Accept(rank *client.Rank) error {
-	if err := a.check(rank); err != nil {
-		a.logOf(rank).Error("this host cannot start ranks", "error", err)
-		return err
+	// The other hosts start their ranks once this one has named a port. After that a world without a
+	// restart policy cannot move, so look for a fault now.
+	if rank.Order.GetMasterPort() == 0 && rank.Order.GetPlaces() > 1 && !a.isClosed() {
+		if err := a.probe(); err != nil {
+			return a.blameHost(rank, err)
+		}
 	}
 	if rank.Order.GetExec() != nil && rank.Order.GetMasterPort() == 0 {
 		port, err := a.cfg.Ports.take(generationOf(rank), rank.Order.GetAttempt())
 		if err != nil {
-			a.logOf(rank).Error("rank cannot be started", "error", err)
-			return err
+			return a.blameHost(rank, err)
 		}
 		rank.Order.MasterPort = port
 	} else if rank.Order.GetProc().GetRank() == 0 {
 		a.cfg.Ports.hold(generationOf(rank), rank.Order.GetAttempt(), rank.Order.GetMasterPort())
 	}
 	if err := a.cfg.State.keep(rank); err != nil {
-		a.logOf(rank).Error("this host cannot start ranks", "error", err)
-		return unfitError{err}
+		return a.blameHost(rank, err)
 	}
 	return nil
 }
@@ -74,16 +75,12 @@ func (a *Agent) Forget(rank *client.Rank) { a.cfg.State.forget(rank.Number) }
 
 // Spawn starts a rank's program.
 func (a *Agent) Spawn(rank *client.Rank) {
-	a.mu.Lock()
-	closed := a.closed
-	a.mu.Unlock()
-	if closed {
+	if a.isClosed() {
 		return
 	}
 	program, err := a.start(rank)
 	if err != nil {
-		a.logOf(rank).Warn("rank cannot be started", "error", err)
-		rank.Exited(&musterv1.Exit{Code: keeper.CodeCannotRun, Failure: err.Error()})
+		a.cannotStart(rank, err)
 		return
 	}
 	a.watch(rank, program)
@@ -104,6 +101,7 @@ func (a *Agent) Resume(rank *client.Rank) (found bool) {
 	return true
 }
 
+// start starts the keeper of a rank. The error is an unwellError unless the world is the reason.
 func (a *Agent) start(rank *client.Rank) (*keeper.Program, error) {
 	order := rank.Order
 	if a.cfg.Exec != nil {
@@ -122,7 +120,7 @@ func (a *Agent) start(rank *client.Rank) (*keeper.Program, error) {
 	if u := a.cfg.User; u != nil {
 		var err error
 		if shared, err = a.cfg.State.share(rank.Number, u); err != nil {
-			return nil, fmt.Errorf("a directory for user %s: %w", u.Name, err)
+			return nil, unwellError{fmt.Errorf("a directory for user %s: %w", u.Name, err)}
 		}
 		user = &u.Credential
 	}
@@ -131,7 +129,7 @@ func (a *Agent) start(rank *client.Rank) (*keeper.Program, error) {
 	log, files, err := a.cfg.Output.Open(order)
 	a.renaming.Unlock()
 	if err != nil {
-		return nil, err
+		return nil, unwellError{err}
 	}
 	progress, err := a.cfg.State.progressPath(rank.Number)
 	if err != nil {
@@ -152,7 +150,11 @@ func (a *Agent) start(rank *client.Rank) (*keeper.Program, error) {
 	if order.GetProc().GetRank() == 0 {
 		spec.Port = order.GetMasterPort()
 	}
-	return a.keepers.Start(spec, mark, files)
+	program, err := a.keepers.Start(spec, mark, files)
+	if err != nil {
+		return nil, unwellError{err}
+	}
+	return program, nil
 }
 
 const (
@@ -239,7 +241,7 @@ func (a *Agent) watch(rank *client.Rank, program *keeper.Program) {
 		}
 		a.monitor.readLast(one)
 		a.endOutput(rank)
-		rank.Exited(&musterv1.Exit{Code: status.Code, Signal: status.Signal, Failure: status.Failure, LastLines: redact(lines, rank.Order.GetExec())})
+		a.reportEnd(rank, status, redact(lines, rank.Order.GetExec()))
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		delete(a.runs, rank.Number) // not earlier: stopAll waits for the runs that are here
@@ -322,6 +324,12 @@ func (a *Agent) refuse() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.closed = true
+}
+
+func (a *Agent) isClosed() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.closed
 }
 
 // close ends every program of a membership that is over, and forgets them unless the next agent

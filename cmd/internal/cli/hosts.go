@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -92,7 +93,7 @@ The command waits until nothing runs on the host, without a time limit unless --
 			}
 			state, verb := fsm.SchedulingName(answer.GetScheduling().GetState()), "Stopping"
 			if req.State == musterv1.Scheduling_STATE_DRAINING && !noWait {
-				if err := waitDrained(ctx, cluster, args[0]); err != nil {
+				if err := waitDrained(ctx, cluster, args[0], answer.GetOperation(), cmd.ErrOrStderr()); err != nil {
 					return err
 				}
 				state, verb = "drained", "Stopped"
@@ -111,14 +112,14 @@ The command waits until nothing runs on the host, without a time limit unless --
 
 // waitDrained waits until nothing runs on a host, or it has gone. That includes worlds that were
 // being stopped before the drain.
-func waitDrained(ctx context.Context, cluster *client.Cluster, host string) error {
+func waitDrained(ctx context.Context, cluster *client.Cluster, host string, operation uint64, warnings io.Writer) error {
 	for {
 		answer, err := cluster.Hosts(ctx, &musterv1.HostsRequest{Hosts: []string{host}})
 		if err != nil {
 			return err
 		}
 		if len(answer.GetHosts()) == 0 || len(answer.Hosts[0].GetPlaces()) == 0 {
-			return nil
+			return checkDrained(ctx, cluster, answer, operation, warnings)
 		}
 		select {
 		case <-ctx.Done():

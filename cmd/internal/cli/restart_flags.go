@@ -18,6 +18,7 @@ import (
 type restartFlags struct {
 	restart, backoff, giveUpOn string
 	maxRestarts                uint32
+	window                     time.Duration
 	replaceAfter, finishWithin time.Duration
 	hangAfter, onHang          string
 	stopSignal                 string
@@ -29,6 +30,7 @@ func (f *restartFlags) register(flags *pflag.FlagSet) {
 	f.set = flags.Changed
 	flags.StringVar(&f.restart, "restart", "never", "ranks to start again after a failure: never, rank (the failed one) or all")
 	flags.Uint32Var(&f.maxRestarts, "max-restarts", 3, "failures that the job survives; lost hosts do not count, and it starts afresh when the program gets further than before")
+	flags.DurationVar(&f.window, "restart-window", 0, "time for which a restart counts toward --max-restarts, such as 24h (default: no limit)")
 	flags.StringVar(&f.backoff, "backoff", "1s-5m", "first and longest pause before a restart; it doubles each time")
 	flags.StringVar(&f.giveUpOn, "give-up-on", "", "exit codes after which no restart helps, such as 2,64")
 	flags.DurationVar(&f.replaceAfter, "replace-after", 0, "time to wait for a lost host before the job restarts without it, or fails (default: 0s with --restart, else 30s)")
@@ -41,7 +43,7 @@ func (f *restartFlags) register(flags *pflag.FlagSet) {
 // apply checks the flags and adds them to the spec of a world.
 func (f *restartFlags) apply(spec *musterv1.WorldSpec) error {
 	if spec.GetExec() == nil {
-		for _, flag := range []string{"restart", "max-restarts", "backoff", "give-up-on", "replace-after", "finish-within", "hang-after", "on-hang", "stop-signal"} {
+		for _, flag := range []string{"restart", "max-restarts", "restart-window", "backoff", "give-up-on", "replace-after", "finish-within", "hang-after", "on-hang", "stop-signal"} {
 			if f.set(flag) {
 				return parse.Usagef("--%s needs a program: give it after --, with its arguments", flag)
 			}
@@ -80,10 +82,13 @@ func (f *restartFlags) apply(spec *musterv1.WorldSpec) error {
 
 // policy returns nil for --restart never.
 func (f *restartFlags) policy() (*musterv1.RestartPolicy, error) {
-	p := &musterv1.RestartPolicy{MaxRestarts: f.maxRestarts}
+	p := &musterv1.RestartPolicy{MaxRestarts: f.maxRestarts, WindowNs: int64(f.window)}
+	if f.set("restart-window") && f.window <= 0 {
+		return nil, parse.Usagef("--restart-window %v: give a duration above 0, such as 24h", f.window)
+	}
 	switch f.restart {
 	case "never":
-		for _, flag := range []string{"max-restarts", "backoff", "give-up-on"} {
+		for _, flag := range []string{"max-restarts", "restart-window", "backoff", "give-up-on"} {
 			if f.set(flag) {
 				return nil, parse.Usagef("--%s needs --restart all or --restart rank", flag)
 			}

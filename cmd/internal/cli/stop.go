@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"io"
 	"slices"
 	"time"
 
@@ -72,7 +73,7 @@ To stop a single world, use 'muster world stop'.`,
 				if err != nil || !f.wait || !stopping {
 					return err
 				}
-				if err := waitStops(ctx, p, cluster, answer); err != nil || p.JSON {
+				if err := waitStops(ctx, p, cmd.ErrOrStderr(), cluster, answer); err != nil || p.JSON {
 					return err
 				}
 				return p.Line("The system has stopped.")
@@ -106,7 +107,7 @@ func newWorldStop(c *cli) *cobra.Command {
 		Use:   "stop WORLD…",
 		Short: "Stop worlds",
 		Long: `Stop worlds: their procs are asked to exit, and killed after --grace. The command returns as soon
-as the stop has begun, unless --wait is given.`,
+as the stop has begun, unless --wait is given. With --wait it exits with 4 if a proc did not answer.`,
 		Example: `  muster world stop train --reason "new data" --grace 10s --wait
   muster world stop train eval`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -128,7 +129,7 @@ as the stop has begun, unless --wait is given.`,
 				p := c.printer(cmd)
 				err = errors.Join(p.Message(answer, func(t *render.Buffer) { render.StopTable(t, answer) }), render.UnknownWorlds(answer))
 				if f.wait {
-					err = errors.Join(waitStops(ctx, p, cluster, answer), err)
+					err = errors.Join(waitStops(ctx, p, cmd.ErrOrStderr(), cluster, answer), err)
 				}
 				return err
 			})
@@ -139,7 +140,8 @@ as the stop has begun, unless --wait is given.`,
 }
 
 // waitStops waits for the stop operations of an answer and prints their outcomes.
-func waitStops(ctx context.Context, p render.Printer, cluster *client.Cluster, answer *musterv1.StopResponse) error {
+func waitStops(ctx context.Context, p render.Printer, warnings io.Writer, cluster *client.Cluster, answer *musterv1.StopResponse) error {
+	var unconfirmed error
 	operations := []uint64{answer.GetOperation()}
 	for _, world := range answer.GetWorlds() {
 		operations = append(operations, world.GetOperation())
@@ -159,6 +161,7 @@ func waitStops(ctx context.Context, p render.Printer, cluster *client.Cluster, a
 		if err != nil {
 			return err
 		}
+		unconfirmed = errors.Join(unconfirmed, checkConfirmed(stop, warnings))
 	}
-	return nil
+	return unconfirmed
 }

@@ -121,7 +121,9 @@ func closeOnExec() {
 // run runs the program, and reports whether the keeper can take another one.
 func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable bool) {
 	if err := k.files.open(k.spec, passed); err != nil {
-		k.publish(func(s *Status) { s.Ended, s.Code, s.Failure = true, CodeCannotRun, "its log: "+err.Error() })
+		k.publish(func(s *Status) {
+			s.Ended, s.HostFault, s.Code, s.Failure = true, true, CodeCannotRun, "its log: "+err.Error()
+		})
 		return false
 	}
 	exception, err := newErrorFile(k.spec)
@@ -138,22 +140,27 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	k.files.started()
 	if err != nil {
 		unlock()
-		k.publish(func(s *Status) { s.Ended, s.Late, s.Code, s.Failure = true, errors.Is(err, errLate), code, err.Error() })
+		k.publish(func(s *Status) {
+			s.Ended, s.Late, s.HostFault, s.Code, s.Failure = true, errors.Is(err, errLate), isMachineError(err), code, err.Error()
+		})
 		return false
 	}
 	k.publish(func(s *Status) { s.Started, s.Program = true, pid })
 	go k.obey()
-	go k.notice(signals)
+	done := make(chan struct{})
+	defer close(done)
+	go k.notice(signals, done)
 	startup := min(time.Duration(max(k.spec.Ranks, 1))*startupPerRank, maxStartup)
 	defer time.AfterFunc(startup, forgetStartup).Stop()
 	ended := k.reap(pid)
 	left := k.endRest(pid, ended)
+	k.noticeShutdown(shellCode(syscall.WaitStatus(ended)))
 	unlock()
 	lost := k.files.close()
 	reusable = k.spec.Reuse && isClosed(k.reaped) && isClosed(k.files.copied) && controlGroups() == k.groups
 	k.publish(func(s *Status) {
 		k.over = true
-		s.Ended, s.Left, s.Reusable = true, left, reusable
+		s.Ended, s.Left, s.Reusable, s.HostFault = true, left, reusable, k.reason != ""
 		if ended.Signaled() {
 			s.Signal = uint32(ended.Signal())
 		} else {
@@ -345,10 +352,10 @@ func (k *process) obey() {
 }
 
 // notice remembers that a signal went to the keeper's whole group, and so to the program.
-func (k *process) notice(signals <-chan os.Signal) {
+func (k *process) notice(signals <-chan os.Signal, done <-chan struct{}) {
 	for {
 		select {
-		case <-k.reaped:
+		case <-done:
 			return
 		case s := <-signals:
 			k.mu.Lock()

@@ -181,13 +181,14 @@ func (p *Program) Wait(started func()) (Status, error) {
 		}
 		if err != nil {
 			killMarked(p.mark)
-			return Status{Ended: true, Signal: uint32(syscall.SIGKILL), Failure: "its keeper was killed"}, nil
+			return Status{Ended: true, Signal: uint32(syscall.SIGKILL), Failure: "its keeper was killed", HostFault: true}, nil
 		}
 	}
 }
 
 // Stop asks the program to end, and ends it after grace. Only the first call, and shorter times,
-// count. If the program obeys, a reason becomes its Status.Failure.
+// count. A reason means that the host wants the end and the cluster does not. It sets
+// Status.HostFault, and becomes the Status.Failure if the program obeys.
 //
 // The program is asked after a moment. If a signal to all processes of the machine reaches it in
 // that time, it does not get another one.

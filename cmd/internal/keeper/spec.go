@@ -96,6 +96,9 @@ type Status struct {
 	Code    uint32
 	Signal  uint32
 	Failure string
+	// HostFault is true if the program is not the reason: the machine could not start it, was shut
+	// down, or has lost its keeper.
+	HostFault bool `json:",omitempty"`
 	// Error is the exception that the program has left in TORCHELASTIC_ERROR_FILE.
 	Error string
 	// LogError is why the log is incomplete.

@@ -16,7 +16,9 @@ var errLate = errors.New("the time to start the program has passed")
 // start starts the program, or returns an exit code and the reason in words for people.
 func start(s Spec, f files) (pid int, code uint32, err error) {
 	if s.WorkingDirectory != "" {
-		if info, err := os.Stat(s.WorkingDirectory); err != nil || !info.IsDir() {
+		if info, err := os.Stat(s.WorkingDirectory); isMachineError(err) {
+			return 0, CodeCannotRun, fmt.Errorf("working directory: %w", err)
+		} else if err != nil || !info.IsDir() {
 			return 0, CodeCannotRun, fmt.Errorf("working directory %q does not exist on this machine", s.WorkingDirectory)
 		}
 	}

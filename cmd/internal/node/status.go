@@ -106,6 +106,7 @@ func (n *Node) alarms(s *musterv1.NodeStatus, state *musterv1.StateStatus) []*mu
 	}
 	add("disk", s.Name, n.short()...)
 	add("expiry", "", n.expiryAlarms()...)
+	add("host", "", n.unwellAlarms()...)
 	add("saves", s.Name, n.saveAlarms()...)
 	if len(s.FlagsDiffer) > 0 {
 		add("flags", s.Name, fmt.Sprintf("node %s: its flags differ from the cluster settings, which apply: %s", s.Name, strings.Join(s.FlagsDiffer, "; ")))

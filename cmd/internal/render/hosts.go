@@ -47,6 +47,9 @@ func hostState(h *musterv1.HostView) string {
 	} else if state != musterv1.Scheduling_STATE_UNSPECIFIED {
 		states = append(states, fsm.SchedulingName(state))
 	}
+	if h.GetUnwell() != "" && h.GetHealth() == musterv1.Health_HEALTH_ALIVE {
+		states = append(states, "set aside")
+	}
 	if len(states) == 0 {
 		return "alive"
 	}
@@ -60,6 +63,9 @@ func hostReason(h *musterv1.HostView) string {
 	reason := h.GetScheduling().GetReason()
 	if caller := h.GetScheduling().GetCaller(); caller != "" {
 		reason = strings.TrimSpace(reason + " (by " + caller + ")")
+	}
+	if h.GetUnwell() != "" {
+		reason = strings.TrimSuffix(h.GetUnwell()+"; "+reason, "; ")
 	}
 	return reason
 }

@@ -99,7 +99,8 @@ class RestartPolicy(Message):
     pause_ns: b.int
     max_pause_ns: b.int
     give_up_on: t.MutableSequence[b.int]
-    def __init__(_self, *, ranks: b.int | None = ..., max_restarts: b.int | None = ..., pause_ns: b.int | None = ..., max_pause_ns: b.int | None = ..., give_up_on: t.Iterable[b.int] | None = ...) -> None: ...
+    window_ns: b.int
+    def __init__(_self, *, ranks: b.int | None = ..., max_restarts: b.int | None = ..., pause_ns: b.int | None = ..., max_pause_ns: b.int | None = ..., give_up_on: t.Iterable[b.int] | None = ..., window_ns: b.int | None = ...) -> None: ...
 
 class HangPolicy(Message):
     after_ns: b.int
@@ -133,7 +134,8 @@ class Exit(Message):
     last_lines: b.str
     unfit: b.bool
     lost: b.bool
-    def __init__(_self, *, code: b.int | None = ..., signal: b.int | None = ..., failure: b.str | None = ..., last_lines: b.str | None = ..., unfit: b.bool | None = ..., lost: b.bool | None = ...) -> None: ...
+    unwell: b.bool
+    def __init__(_self, *, code: b.int | None = ..., signal: b.int | None = ..., failure: b.str | None = ..., last_lines: b.str | None = ..., unfit: b.bool | None = ..., lost: b.bool | None = ..., unwell: b.bool | None = ...) -> None: ...
 
 class Cause(Message):
     Fault: _Enum
@@ -1171,7 +1173,8 @@ class Scheduling(Message):
     since_ns: b.int
     since_unix_ms: b.int
     caller: b.str
-    def __init__(_self, *, state: b.int | None = ..., reason: b.str | None = ..., since_ns: b.int | None = ..., since_unix_ms: b.int | None = ..., caller: b.str | None = ...) -> None: ...
+    for_failures: b.bool
+    def __init__(_self, *, state: b.int | None = ..., reason: b.str | None = ..., since_ns: b.int | None = ..., since_unix_ms: b.int | None = ..., caller: b.str | None = ..., for_failures: b.bool | None = ...) -> None: ...
 
 class HostRecord(Message):
     number: b.int
@@ -1180,14 +1183,16 @@ class HostRecord(Message):
     failures: t.MutableSequence[HostFailure]
     owner: b.str
     team: b.str
-    def __init__(_self, *, number: b.int | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., failures: t.Iterable[HostFailure] | None = ..., owner: b.str | None = ..., team: b.str | None = ...) -> None: ...
+    unwell: b.str
+    def __init__(_self, *, number: b.int | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., failures: t.Iterable[HostFailure] | None = ..., owner: b.str | None = ..., team: b.str | None = ..., unwell: b.str | None = ...) -> None: ...
 
 class HostFailure(Message):
     world: b.str
     text: b.str
     at_ns: b.int
     at_unix_ms: b.int
-    def __init__(_self, *, world: b.str | None = ..., text: b.str | None = ..., at_ns: b.int | None = ..., at_unix_ms: b.int | None = ...) -> None: ...
+    signature: b.int
+    def __init__(_self, *, world: b.str | None = ..., text: b.str | None = ..., at_ns: b.int | None = ..., at_unix_ms: b.int | None = ..., signature: b.int | None = ...) -> None: ...
 
 class HostsRequest(Request[HostsResponse]):
     hosts: t.MutableSequence[b.str]
@@ -1225,7 +1230,8 @@ class HostView(Message):
     report_age_ns: b.int
     team: b.str
     report_unix_ms: b.int
-    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ...) -> None: ...
+    unwell: b.str
+    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ...) -> None: ...
 
 class HostedPlace(Message):
     world: b.str
@@ -1498,7 +1504,8 @@ class HelloMember(Message):
     again: b.bool
     worlds: t.MutableSequence[ReservedWorld]
     features: t.MutableSequence[b.str]
-    def __init__(_self, *, proc: ProcRef | None = ..., nonce: b.bytes | None = ..., highest_order: b.int | None = ..., held: t.Iterable[b.int] | None = ..., again: b.bool | None = ..., worlds: t.Iterable[ReservedWorld] | None = ..., features: t.Iterable[b.str] | None = ...) -> None: ...
+    unwell: b.str
+    def __init__(_self, *, proc: ProcRef | None = ..., nonce: b.bytes | None = ..., highest_order: b.int | None = ..., held: t.Iterable[b.int] | None = ..., again: b.bool | None = ..., worlds: t.Iterable[ReservedWorld] | None = ..., features: t.Iterable[b.str] | None = ..., unwell: b.str | None = ...) -> None: ...
 
 class WorldEnded(Message):
     world: b.str

@@ -586,8 +586,8 @@ func (x *StatusResponse) GetFailureTolerance() uint32 {
 type Alarm struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One of "no-leader", "unreachable", "node", "disk", "clock", "flags", "saves", "restore",
-	// "brake", "notify", "upgrade", "phase", "open", "security", "refusals", "rotation" and "expiry".
-	// More may follow.
+	// "brake", "notify", "upgrade", "phase", "open", "security", "refusals", "rotation", "expiry"
+	// and "host". More may follow.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// The node that it concerns; empty for the whole cluster.
 	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
@@ -1206,7 +1206,7 @@ type PoolStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Hosts that take places.
 	Open uint32 `protobuf:"varint,1,opt,name=open,proto3" json:"open,omitempty"`
-	// Hosts that an operator or their check has cordoned.
+	// Hosts that are cordoned, or set aside because they cannot start programs.
 	Cordoned uint32 `protobuf:"varint,2,opt,name=cordoned,proto3" json:"cordoned,omitempty"`
 	// Hosts that are drained.
 	Draining uint32 `protobuf:"varint,3,opt,name=draining,proto3" json:"draining,omitempty"`

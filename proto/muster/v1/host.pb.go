@@ -215,7 +215,9 @@ type Scheduling struct {
 	// The same moment in Unix milliseconds, for display.
 	SinceUnixMs int64 `protobuf:"varint,4,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"`
 	// The caller that asked for it, see Command.caller.
-	Caller        string `protobuf:"bytes,5,opt,name=caller,proto3" json:"caller,omitempty"`
+	Caller string `protobuf:"bytes,5,opt,name=caller,proto3" json:"caller,omitempty"`
+	// Whether Settings.max_host_failures has cordoned the host.
+	ForFailures   bool `protobuf:"varint,6,opt,name=for_failures,json=forFailures,proto3" json:"for_failures,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -285,6 +287,13 @@ func (x *Scheduling) GetCaller() string {
 	return ""
 }
 
+func (x *Scheduling) GetForFailures() bool {
+	if x != nil {
+		return x.ForFailures
+	}
+	return false
+}
+
 // HostRecord has what a host's ProcRecord has no field for.
 type HostRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -300,7 +309,9 @@ type HostRecord struct {
 	// The identity of its agent; "root" for the cluster's secret, empty without a credential.
 	Owner string `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`
 	// The team whose worlds it runs; empty = those of all.
-	Team          string `protobuf:"bytes,6,opt,name=team,proto3" json:"team,omitempty"`
+	Team string `protobuf:"bytes,6,opt,name=team,proto3" json:"team,omitempty"`
+	// Why its agent has set it aside, see HelloMember.unwell; empty if it has not.
+	Unwell        string `protobuf:"bytes,7,opt,name=unwell,proto3" json:"unwell,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -377,6 +388,13 @@ func (x *HostRecord) GetTeam() string {
 	return ""
 }
 
+func (x *HostRecord) GetUnwell() string {
+	if x != nil {
+		return x.Unwell
+	}
+	return ""
+}
+
 // HostFailure is one time that a world's trouble began on a host.
 type HostFailure struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -387,7 +405,10 @@ type HostFailure struct {
 	// Cluster clock, nanoseconds.
 	AtNs int64 `protobuf:"varint,3,opt,name=at_ns,json=atNs,proto3" json:"at_ns,omitempty"`
 	// The same moment in Unix milliseconds, for display.
-	AtUnixMs      int64 `protobuf:"varint,4,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"`
+	AtUnixMs int64 `protobuf:"varint,4,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"`
+	// Equal for failures of the same program that look alike; 0 if the host was at fault. Views omit
+	// it.
+	Signature     uint64 `protobuf:"fixed64,5,opt,name=signature,proto3" json:"signature,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -446,6 +467,13 @@ func (x *HostFailure) GetAtNs() int64 {
 func (x *HostFailure) GetAtUnixMs() int64 {
 	if x != nil {
 		return x.AtUnixMs
+	}
+	return 0
+}
+
+func (x *HostFailure) GetSignature() uint64 {
+	if x != nil {
+		return x.Signature
 	}
 	return 0
 }
@@ -683,7 +711,10 @@ type HostView struct {
 	// As HostRecord.team.
 	Team string `protobuf:"bytes,14,opt,name=team,proto3" json:"team,omitempty"`
 	// Time of the last report in Unix milliseconds, for display.
-	ReportUnixMs  int64 `protobuf:"varint,15,opt,name=report_unix_ms,json=reportUnixMs,proto3" json:"report_unix_ms,omitempty"`
+	ReportUnixMs int64 `protobuf:"varint,15,opt,name=report_unix_ms,json=reportUnixMs,proto3" json:"report_unix_ms,omitempty"`
+	// Why the host cannot start programs now; empty if it can. It gets no new work meanwhile,
+	// whatever `scheduling` says.
+	Unwell        string `protobuf:"bytes,16,opt,name=unwell,proto3" json:"unwell,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -821,6 +852,13 @@ func (x *HostView) GetReportUnixMs() int64 {
 		return x.ReportUnixMs
 	}
 	return 0
+}
+
+func (x *HostView) GetUnwell() string {
+	if x != nil {
+		return x.Unwell
+	}
+	return ""
 }
 
 // HostedPlace is a place of a world that a host has.
@@ -1065,18 +1103,19 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x02 \x01(\x04R\n" +
-	"generation\"\xf6\x01\n" +
+	"generation\"\x99\x02\n" +
 	"\n" +
 	"Scheduling\x121\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1b.muster.v1.Scheduling.StateR\x05state\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x19\n" +
 	"\bsince_ns\x18\x03 \x01(\x03R\asinceNs\x12\"\n" +
 	"\rsince_unix_ms\x18\x04 \x01(\x03R\vsinceUnixMs\x12\x16\n" +
-	"\x06caller\x18\x05 \x01(\tR\x06caller\"F\n" +
+	"\x06caller\x18\x05 \x01(\tR\x06caller\x12!\n" +
+	"\ffor_failures\x18\x06 \x01(\bR\vforFailures\"F\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eSTATE_CORDONED\x10\x01\x12\x12\n" +
-	"\x0eSTATE_DRAINING\x10\x02\"\xe2\x01\n" +
+	"\x0eSTATE_DRAINING\x10\x02\"\xfa\x01\n" +
 	"\n" +
 	"HostRecord\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12'\n" +
@@ -1086,13 +1125,15 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"scheduling\x122\n" +
 	"\bfailures\x18\x04 \x03(\v2\x16.muster.v1.HostFailureR\bfailures\x12\x14\n" +
 	"\x05owner\x18\x05 \x01(\tR\x05owner\x12\x12\n" +
-	"\x04team\x18\x06 \x01(\tR\x04team\"j\n" +
+	"\x04team\x18\x06 \x01(\tR\x04team\x12\x16\n" +
+	"\x06unwell\x18\a \x01(\tR\x06unwell\"\x88\x01\n" +
 	"\vHostFailure\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x13\n" +
 	"\x05at_ns\x18\x03 \x01(\x03R\x04atNs\x12\x1c\n" +
 	"\n" +
-	"at_unix_ms\x18\x04 \x01(\x03R\batUnixMs\"\xfa\x01\n" +
+	"at_unix_ms\x18\x04 \x01(\x03R\batUnixMs\x12\x1c\n" +
+	"\tsignature\x18\x05 \x01(\x06R\tsignature\"\xfa\x01\n" +
 	"\fHostsRequest\x12\x14\n" +
 	"\x05hosts\x18\x01 \x03(\tR\x05hosts\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
@@ -1110,7 +1151,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x19\n" +
 	"\bclock_ns\x18\x04 \x01(\x03R\aclockNs\x122\n" +
 	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
-	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\xaf\x04\n" +
+	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\xc7\x04\n" +
 	"\bHostView\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -1130,7 +1171,8 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\bfailures\x18\f \x03(\v2\x16.muster.v1.HostFailureR\bfailures\x12\"\n" +
 	"\rreport_age_ns\x18\r \x01(\x03R\vreportAgeNs\x12\x12\n" +
 	"\x04team\x18\x0e \x01(\tR\x04team\x12$\n" +
-	"\x0ereport_unix_ms\x18\x0f \x01(\x03R\freportUnixMs\"r\n" +
+	"\x0ereport_unix_ms\x18\x0f \x01(\x03R\freportUnixMs\x12\x16\n" +
+	"\x06unwell\x18\x10 \x01(\tR\x06unwell\"r\n" +
 	"\vHostedPlace\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1d\n" +
 	"\n" +

@@ -2095,7 +2095,10 @@ type HelloMember struct {
 	// Hosts only: worlds whose end the host wants to know, at most 16,384.
 	Worlds []*ReservedWorld `protobuf:"bytes,6,rep,name=worlds,proto3" json:"worlds,omitempty"`
 	// Hosts only: HostSpec.features again, since the host may have joined under rules that drop them.
-	Features      []string `protobuf:"bytes,7,rep,name=features,proto3" json:"features,omitempty"`
+	Features []string `protobuf:"bytes,7,rep,name=features,proto3" json:"features,omitempty"`
+	// Hosts only: why the host cannot start programs now, at most 1 KiB; empty if it can. It is set
+	// aside until a later hello lacks this. Rules of version 1 ignore it.
+	Unwell        string `protobuf:"bytes,8,opt,name=unwell,proto3" json:"unwell,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2177,6 +2180,13 @@ func (x *HelloMember) GetFeatures() []string {
 		return x.Features
 	}
 	return nil
+}
+
+func (x *HelloMember) GetUnwell() string {
+	if x != nil {
+		return x.Unwell
+	}
+	return ""
 }
 
 // WorldEnded tells a host that a world has ended. The host must end all programs of that world.
@@ -3402,7 +3412,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x05Hello\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x120\n" +
 	"\amembers\x18\x02 \x03(\v2\x16.muster.v1.HelloMemberR\amembers\x12)\n" +
-	"\x05ranks\x18\x03 \x03(\v2\x13.muster.v1.HeldRankR\x05ranks\"\xe8\x01\n" +
+	"\x05ranks\x18\x03 \x03(\v2\x13.muster.v1.HeldRankR\x05ranks\"\x80\x02\n" +
 	"\vHelloMember\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12#\n" +
@@ -3410,7 +3420,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04held\x18\x04 \x03(\x04R\x04held\x12\x14\n" +
 	"\x05again\x18\x05 \x01(\bR\x05again\x120\n" +
 	"\x06worlds\x18\x06 \x03(\v2\x18.muster.v1.ReservedWorldR\x06worlds\x12\x1a\n" +
-	"\bfeatures\x18\a \x03(\tR\bfeatures\"\x8e\x01\n" +
+	"\bfeatures\x18\a \x03(\tR\bfeatures\x12\x16\n" +
+	"\x06unwell\x18\b \x01(\tR\x06unwell\"\x8e\x01\n" +
 	"\n" +
 	"WorldEnded\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +

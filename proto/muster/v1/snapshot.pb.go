@@ -854,7 +854,11 @@ type WorldRecord struct {
 	// Time in trouble before the present condition, in nanoseconds.
 	LostNs int64 `protobuf:"varint,38,opt,name=lost_ns,json=lostNs,proto3" json:"lost_ns,omitempty"`
 	// Part of the start timeout that passed before the present condition, in nanoseconds.
-	StartUsedNs   int64 `protobuf:"varint,39,opt,name=start_used_ns,json=startUsedNs,proto3" json:"start_used_ns,omitempty"`
+	StartUsedNs int64 `protobuf:"varint,39,opt,name=start_used_ns,json=startUsedNs,proto3" json:"start_used_ns,omitempty"`
+	// The latest 256 of `restarts`, oldest first, if they can cease to count one by one.
+	Counted []*CountedRestart `protobuf:"bytes,40,rep,name=counted,proto3" json:"counted,omitempty"`
+	// Ranks that hosts could not start for reasons of their own, since the world was last Live.
+	Refusals      uint32 `protobuf:"varint,41,opt,name=refusals,proto3" json:"refusals,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1162,6 +1166,84 @@ func (x *WorldRecord) GetStartUsedNs() int64 {
 	return 0
 }
 
+func (x *WorldRecord) GetCounted() []*CountedRestart {
+	if x != nil {
+		return x.Counted
+	}
+	return nil
+}
+
+func (x *WorldRecord) GetRefusals() uint32 {
+	if x != nil {
+		return x.Refusals
+	}
+	return 0
+}
+
+// CountedRestart is a restart that counts toward RestartPolicy.max_restarts.
+type CountedRestart struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Clock at the failure, nanoseconds.
+	AtNs int64 `protobuf:"varint,1,opt,name=at_ns,json=atNs,proto3" json:"at_ns,omitempty"`
+	// The rank that has failed.
+	Rank uint32 `protobuf:"varint,2,opt,name=rank,proto3" json:"rank,omitempty"`
+	// The furthest step that this rank had reported.
+	Step          uint64 `protobuf:"varint,3,opt,name=step,proto3" json:"step,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CountedRestart) Reset() {
+	*x = CountedRestart{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CountedRestart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CountedRestart) ProtoMessage() {}
+
+func (x *CountedRestart) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CountedRestart.ProtoReflect.Descriptor instead.
+func (*CountedRestart) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *CountedRestart) GetAtNs() int64 {
+	if x != nil {
+		return x.AtNs
+	}
+	return 0
+}
+
+func (x *CountedRestart) GetRank() uint32 {
+	if x != nil {
+		return x.Rank
+	}
+	return 0
+}
+
+func (x *CountedRestart) GetStep() uint64 {
+	if x != nil {
+		return x.Step
+	}
+	return 0
+}
+
 // EndedRanks has the outcomes of up to 256 ranks of an ended world.
 type EndedRanks struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1186,7 +1268,7 @@ type EndedRanks struct {
 
 func (x *EndedRanks) Reset() {
 	*x = EndedRanks{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1198,7 +1280,7 @@ func (x *EndedRanks) String() string {
 func (*EndedRanks) ProtoMessage() {}
 
 func (x *EndedRanks) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1211,7 +1293,7 @@ func (x *EndedRanks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedRanks.ProtoReflect.Descriptor instead.
 func (*EndedRanks) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{5}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *EndedRanks) GetGeneration() uint64 {
@@ -1280,7 +1362,7 @@ type Stalled struct {
 
 func (x *Stalled) Reset() {
 	*x = Stalled{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1292,7 +1374,7 @@ func (x *Stalled) String() string {
 func (*Stalled) ProtoMessage() {}
 
 func (x *Stalled) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1305,7 +1387,7 @@ func (x *Stalled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stalled.ProtoReflect.Descriptor instead.
 func (*Stalled) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{6}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Stalled) GetProgress() *RankProgress {
@@ -1353,7 +1435,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1365,7 +1447,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1378,7 +1460,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{7}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Progress) GetStep() uint64 {
@@ -1426,7 +1508,7 @@ type PlaceRecord struct {
 
 func (x *PlaceRecord) Reset() {
 	*x = PlaceRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1438,7 +1520,7 @@ func (x *PlaceRecord) String() string {
 func (*PlaceRecord) ProtoMessage() {}
 
 func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1451,7 +1533,7 @@ func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceRecord.ProtoReflect.Descriptor instead.
 func (*PlaceRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{8}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PlaceRecord) GetWorld() string {
@@ -1530,7 +1612,7 @@ type ProcRecord struct {
 
 func (x *ProcRecord) Reset() {
 	*x = ProcRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1542,7 +1624,7 @@ func (x *ProcRecord) String() string {
 func (*ProcRecord) ProtoMessage() {}
 
 func (x *ProcRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1555,7 +1637,7 @@ func (x *ProcRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcRecord.ProtoReflect.Descriptor instead.
 func (*ProcRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{9}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ProcRecord) GetProc() *ProcRef {
@@ -1716,7 +1798,7 @@ type StopRecord struct {
 
 func (x *StopRecord) Reset() {
 	*x = StopRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1728,7 +1810,7 @@ func (x *StopRecord) String() string {
 func (*StopRecord) ProtoMessage() {}
 
 func (x *StopRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1741,7 +1823,7 @@ func (x *StopRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopRecord.ProtoReflect.Descriptor instead.
 func (*StopRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{10}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *StopRecord) GetOperation() uint64 {
@@ -1834,7 +1916,7 @@ type StopTarget struct {
 
 func (x *StopTarget) Reset() {
 	*x = StopTarget{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1846,7 +1928,7 @@ func (x *StopTarget) String() string {
 func (*StopTarget) ProtoMessage() {}
 
 func (x *StopTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1859,7 +1941,7 @@ func (x *StopTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopTarget.ProtoReflect.Descriptor instead.
 func (*StopTarget) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *StopTarget) GetOperation() uint64 {
@@ -1967,7 +2049,7 @@ type RequestRecord struct {
 
 func (x *RequestRecord) Reset() {
 	*x = RequestRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1979,7 +2061,7 @@ func (x *RequestRecord) String() string {
 func (*RequestRecord) ProtoMessage() {}
 
 func (x *RequestRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1992,7 +2074,7 @@ func (x *RequestRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestRecord.ProtoReflect.Descriptor instead.
 func (*RequestRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RequestRecord) GetId() []byte {
@@ -2054,7 +2136,7 @@ type EndedRanks_Fate struct {
 
 func (x *EndedRanks_Fate) Reset() {
 	*x = EndedRanks_Fate{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2066,7 +2148,7 @@ func (x *EndedRanks_Fate) String() string {
 func (*EndedRanks_Fate) ProtoMessage() {}
 
 func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2079,7 +2161,7 @@ func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedRanks_Fate.ProtoReflect.Descriptor instead.
 func (*EndedRanks_Fate) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{5, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{6, 0}
 }
 
 func (x *EndedRanks_Fate) GetHealth() Health {
@@ -2181,8 +2263,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"place_from\x18\x19 \x01(\x04R\tplaceFrom\x12\x1f\n" +
 	"\vplace_again\x18\x1a \x01(\bR\n" +
-	"placeAgain\"\xfe\n" +
-	"\n" +
+	"placeAgain\"\xcf\v\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -2233,7 +2314,13 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"in_trouble\x18% \x01(\bR\tinTrouble\x12\x17\n" +
 	"\alost_ns\x18& \x01(\x03R\x06lostNs\x12\"\n" +
-	"\rstart_used_ns\x18' \x01(\x03R\vstartUsedNs\"\x98\x03\n" +
+	"\rstart_used_ns\x18' \x01(\x03R\vstartUsedNs\x123\n" +
+	"\acounted\x18( \x03(\v2\x19.muster.v1.CountedRestartR\acounted\x12\x1a\n" +
+	"\brefusals\x18) \x01(\rR\brefusals\"M\n" +
+	"\x0eCountedRestart\x12\x13\n" +
+	"\x05at_ns\x18\x01 \x01(\x03R\x04atNs\x12\x12\n" +
+	"\x04rank\x18\x02 \x01(\rR\x04rank\x12\x12\n" +
+	"\x04step\x18\x03 \x01(\x04R\x04step\"\x98\x03\n" +
 	"\n" +
 	"EndedRanks\x12\x1e\n" +
 	"\n" +
@@ -2340,96 +2427,98 @@ func file_muster_v1_snapshot_proto_rawDescGZIP() []byte {
 	return file_muster_v1_snapshot_proto_rawDescData
 }
 
-var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_muster_v1_snapshot_proto_goTypes = []any{
 	(*SnapshotHeader)(nil),   // 0: muster.v1.SnapshotHeader
 	(*SnapshotTrailer)(nil),  // 1: muster.v1.SnapshotTrailer
 	(*Record)(nil),           // 2: muster.v1.Record
 	(*CoreRecord)(nil),       // 3: muster.v1.CoreRecord
 	(*WorldRecord)(nil),      // 4: muster.v1.WorldRecord
-	(*EndedRanks)(nil),       // 5: muster.v1.EndedRanks
-	(*Stalled)(nil),          // 6: muster.v1.Stalled
-	(*Progress)(nil),         // 7: muster.v1.Progress
-	(*PlaceRecord)(nil),      // 8: muster.v1.PlaceRecord
-	(*ProcRecord)(nil),       // 9: muster.v1.ProcRecord
-	(*StopRecord)(nil),       // 10: muster.v1.StopRecord
-	(*StopTarget)(nil),       // 11: muster.v1.StopTarget
-	(*RequestRecord)(nil),    // 12: muster.v1.RequestRecord
-	(*EndedRanks_Fate)(nil),  // 13: muster.v1.EndedRanks.Fate
-	(*NodeRecord)(nil),       // 14: muster.v1.NodeRecord
-	(*Event)(nil),            // 15: muster.v1.Event
-	(*HostRecord)(nil),       // 16: muster.v1.HostRecord
-	(*AccessRecord)(nil),     // 17: muster.v1.AccessRecord
-	(*BrowserRecord)(nil),    // 18: muster.v1.BrowserRecord
-	(Phase)(0),               // 19: muster.v1.Phase
-	(*Settings)(nil),         // 20: muster.v1.Settings
-	(*Brake)(nil),            // 21: muster.v1.Brake
-	(*Security)(nil),         // 22: muster.v1.Security
-	(*WorldSpec)(nil),        // 23: muster.v1.WorldSpec
-	(*Timeouts)(nil),         // 24: muster.v1.Timeouts
-	(*Label)(nil),            // 25: muster.v1.Label
-	(*Condition)(nil),        // 26: muster.v1.Condition
-	(*Cause)(nil),            // 27: muster.v1.Cause
-	(RestartPolicy_Ranks)(0), // 28: muster.v1.RestartPolicy.Ranks
-	(*RankProgress)(nil),     // 29: muster.v1.RankProgress
-	(*ProcRef)(nil),          // 30: muster.v1.ProcRef
-	(Mode)(0),                // 31: muster.v1.Mode
-	(Health)(0),              // 32: muster.v1.Health
-	(*Assignment)(nil),       // 33: muster.v1.Assignment
-	(*FailedActor)(nil),      // 34: muster.v1.FailedActor
-	(Assignment_State)(0),    // 35: muster.v1.Assignment.State
-	(*Exit)(nil),             // 36: muster.v1.Exit
+	(*CountedRestart)(nil),   // 5: muster.v1.CountedRestart
+	(*EndedRanks)(nil),       // 6: muster.v1.EndedRanks
+	(*Stalled)(nil),          // 7: muster.v1.Stalled
+	(*Progress)(nil),         // 8: muster.v1.Progress
+	(*PlaceRecord)(nil),      // 9: muster.v1.PlaceRecord
+	(*ProcRecord)(nil),       // 10: muster.v1.ProcRecord
+	(*StopRecord)(nil),       // 11: muster.v1.StopRecord
+	(*StopTarget)(nil),       // 12: muster.v1.StopTarget
+	(*RequestRecord)(nil),    // 13: muster.v1.RequestRecord
+	(*EndedRanks_Fate)(nil),  // 14: muster.v1.EndedRanks.Fate
+	(*NodeRecord)(nil),       // 15: muster.v1.NodeRecord
+	(*Event)(nil),            // 16: muster.v1.Event
+	(*HostRecord)(nil),       // 17: muster.v1.HostRecord
+	(*AccessRecord)(nil),     // 18: muster.v1.AccessRecord
+	(*BrowserRecord)(nil),    // 19: muster.v1.BrowserRecord
+	(Phase)(0),               // 20: muster.v1.Phase
+	(*Settings)(nil),         // 21: muster.v1.Settings
+	(*Brake)(nil),            // 22: muster.v1.Brake
+	(*Security)(nil),         // 23: muster.v1.Security
+	(*WorldSpec)(nil),        // 24: muster.v1.WorldSpec
+	(*Timeouts)(nil),         // 25: muster.v1.Timeouts
+	(*Label)(nil),            // 26: muster.v1.Label
+	(*Condition)(nil),        // 27: muster.v1.Condition
+	(*Cause)(nil),            // 28: muster.v1.Cause
+	(RestartPolicy_Ranks)(0), // 29: muster.v1.RestartPolicy.Ranks
+	(*RankProgress)(nil),     // 30: muster.v1.RankProgress
+	(*ProcRef)(nil),          // 31: muster.v1.ProcRef
+	(Mode)(0),                // 32: muster.v1.Mode
+	(Health)(0),              // 33: muster.v1.Health
+	(*Assignment)(nil),       // 34: muster.v1.Assignment
+	(*FailedActor)(nil),      // 35: muster.v1.FailedActor
+	(Assignment_State)(0),    // 36: muster.v1.Assignment.State
+	(*Exit)(nil),             // 37: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	3,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
-	14, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
+	15, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
 	4,  // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
-	9,  // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
-	9,  // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
-	10, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
-	11, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
+	10, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
+	10, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
+	11, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
+	12, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
 	4,  // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
-	12, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
-	15, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
-	16, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
-	8,  // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
-	17, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
-	15, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
-	18, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
-	5,  // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
-	19, // 16: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	20, // 17: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	21, // 18: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	22, // 19: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
-	23, // 20: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	24, // 21: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	25, // 22: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	26, // 23: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	27, // 24: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	27, // 25: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	26, // 26: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	6,  // 27: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	28, // 28: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	13, // 29: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
-	29, // 30: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	30, // 31: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	25, // 32: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	31, // 33: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	32, // 34: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	24, // 35: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	33, // 36: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	34, // 37: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	7,  // 38: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	30, // 39: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	30, // 40: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	32, // 41: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
-	35, // 42: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
-	36, // 43: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
-	44, // [44:44] is the sub-list for method output_type
-	44, // [44:44] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	13, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
+	16, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
+	17, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
+	9,  // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
+	18, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
+	16, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
+	19, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
+	6,  // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
+	20, // 16: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	21, // 17: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	22, // 18: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	23, // 19: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	24, // 20: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	25, // 21: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	26, // 22: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	27, // 23: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	28, // 24: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	28, // 25: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	27, // 26: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	7,  // 27: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	29, // 28: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	5,  // 29: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
+	14, // 30: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	30, // 31: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	31, // 32: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	26, // 33: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	32, // 34: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	33, // 35: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	25, // 36: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	34, // 37: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	35, // 38: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	8,  // 39: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	31, // 40: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	31, // 41: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	33, // 42: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	36, // 43: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	37, // 44: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	45, // [45:45] is the sub-list for method output_type
+	45, // [45:45] is the sub-list for method input_type
+	45, // [45:45] is the sub-list for extension type_name
+	45, // [45:45] is the sub-list for extension extendee
+	0,  // [0:45] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
@@ -2467,7 +2556,7 @@ func file_muster_v1_snapshot_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_snapshot_proto_rawDesc), len(file_muster_v1_snapshot_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

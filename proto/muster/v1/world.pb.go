@@ -515,7 +515,7 @@ type Cause_Fault int32
 const (
 	// The program failed. Counted.
 	Cause_FAULT_UNSPECIFIED Cause_Fault = 0
-	// The host was lost or drained, or no longer had the program.
+	// The host was lost, drained or shut down, could not start the program, or no longer had it.
 	Cause_FAULT_HOST Cause_Fault = 1
 	// Somebody asked for a restart.
 	Cause_FAULT_REQUEST Cause_Fault = 2
@@ -1100,7 +1100,10 @@ type RestartPolicy struct {
 	// The greatest pause, in nanoseconds.
 	MaxPauseNs int64 `protobuf:"varint,4,opt,name=max_pause_ns,json=maxPauseNs,proto3" json:"max_pause_ns,omitempty"`
 	// Exit codes after which no restart helps, at most 256. 128 plus the number stands for a signal.
-	GiveUpOn      []uint32 `protobuf:"varint,5,rep,packed,name=give_up_on,json=giveUpOn,proto3" json:"give_up_on,omitempty"`
+	GiveUpOn []uint32 `protobuf:"varint,5,rep,packed,name=give_up_on,json=giveUpOn,proto3" json:"give_up_on,omitempty"`
+	// How long a restart counts, in nanoseconds; 0 = until the program gets further. With a window,
+	// max_restarts is at most 256.
+	WindowNs      int64 `protobuf:"varint,201,opt,name=window_ns,json=windowNs,proto3" json:"window_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1168,6 +1171,13 @@ func (x *RestartPolicy) GetGiveUpOn() []uint32 {
 		return x.GiveUpOn
 	}
 	return nil
+}
+
+func (x *RestartPolicy) GetWindowNs() int64 {
+	if x != nil {
+		return x.WindowNs
+	}
+	return 0
 }
 
 // HangPolicy determines when ranks that make no progress count as hung.
@@ -1377,7 +1387,7 @@ func (x *Assignment) GetExit() *Exit {
 // Exit describes how a program ended, as its host reported it.
 type Exit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Exit code, 0 to 255. 126 and 127 mean that the program could not be started; see `failure`.
+	// Exit code, 0 to 255. With a `failure`, 126 and 127 mean that the program could not be started.
 	Code uint32 `protobuf:"varint,1,opt,name=code,proto3" json:"code,omitempty"`
 	// Signal that ended the program; 0 if none did.
 	Signal uint32 `protobuf:"varint,2,opt,name=signal,proto3" json:"signal,omitempty"`
@@ -1389,7 +1399,10 @@ type Exit struct {
 	// Another host takes the place.
 	Unfit bool `protobuf:"varint,5,opt,name=unfit,proto3" json:"unfit,omitempty"`
 	// The host no longer has the program, for a reason that is not the program's.
-	Lost          bool `protobuf:"varint,6,opt,name=lost,proto3" json:"lost,omitempty"`
+	Lost bool `protobuf:"varint,6,opt,name=lost,proto3" json:"lost,omitempty"`
+	// The host could not start the program for a reason of its own, see HelloMember.unwell. Another
+	// host takes the place if that is safe. Rules of version 2 then ignore `unfit`.
+	Unwell        bool `protobuf:"varint,7,opt,name=unwell,proto3" json:"unwell,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1462,6 +1475,13 @@ func (x *Exit) GetUnfit() bool {
 func (x *Exit) GetLost() bool {
 	if x != nil {
 		return x.Lost
+	}
+	return false
+}
+
+func (x *Exit) GetUnwell() bool {
+	if x != nil {
+		return x.Unwell
 	}
 	return false
 }
@@ -2206,7 +2226,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fH\x00R\x05value\x88\x01\x01\x12\x16\n" +
 	"\x06sealed\x18\x03 \x01(\fR\x06sealed\x12 \n" +
 	"\vfingerprint\x18\x04 \x01(\tR\vfingerprintB\b\n" +
-	"\x06_value\"\x84\x02\n" +
+	"\x06_value\"\xa2\x02\n" +
 	"\rRestartPolicy\x124\n" +
 	"\x05ranks\x18\x01 \x01(\x0e2\x1e.muster.v1.RestartPolicy.RanksR\x05ranks\x12!\n" +
 	"\fmax_restarts\x18\x02 \x01(\rR\vmaxRestarts\x12\x19\n" +
@@ -2214,7 +2234,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\fmax_pause_ns\x18\x04 \x01(\x03R\n" +
 	"maxPauseNs\x12\x1c\n" +
 	"\n" +
-	"give_up_on\x18\x05 \x03(\rR\bgiveUpOn\"?\n" +
+	"give_up_on\x18\x05 \x03(\rR\bgiveUpOn\x12\x1c\n" +
+	"\twindow_ns\x18\xc9\x01 \x01(\x03R\bwindowNs\"?\n" +
 	"\x05Ranks\x12\x15\n" +
 	"\x11RANKS_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tRANKS_ALL\x10\x01\x12\x10\n" +
@@ -2240,7 +2261,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x0eSTATE_ASSIGNED\x10\x01\x12\x12\n" +
 	"\x0eSTATE_ACCEPTED\x10\x02\x12\x11\n" +
 	"\rSTATE_STARTED\x10\x03\x12\x0f\n" +
-	"\vSTATE_ENDED\x10\x04\"\x95\x01\n" +
+	"\vSTATE_ENDED\x10\x04\"\xad\x01\n" +
 	"\x04Exit\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x16\n" +
 	"\x06signal\x18\x02 \x01(\rR\x06signal\x12\x18\n" +
@@ -2248,7 +2269,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\n" +
 	"last_lines\x18\x04 \x01(\tR\tlastLines\x12\x14\n" +
 	"\x05unfit\x18\x05 \x01(\bR\x05unfit\x12\x12\n" +
-	"\x04lost\x18\x06 \x01(\bR\x04lost\"\xd5\x02\n" +
+	"\x04lost\x18\x06 \x01(\bR\x04lost\x12\x16\n" +
+	"\x06unwell\x18\a \x01(\bR\x06unwell\"\xd5\x02\n" +
 	"\x05Cause\x12\x12\n" +
 	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12#\n" +

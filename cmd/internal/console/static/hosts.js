@@ -9,7 +9,7 @@ import { capital, count, hostLook, plain, plural, ranksText, since, timeText } f
 /** @param {Host} host */
 const slots = ({ usedSlots = 0, spec }) => [bar([["done", usedSlots], ["vacant", (spec?.slots ?? 0) - usedSlots]]), usedSlots, " / ", spec?.slots ?? 0];
 /** @param {Host} host */
-const problem = host => host.cause ?? (host.scheduling?.state && host.scheduling.reason);
+const problem = host => host.cause ?? host.unwell ?? (host.scheduling?.state && host.scheduling.reason);
 
 /** @param {Host} host */
 function row(host) {

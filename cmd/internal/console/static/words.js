@@ -63,7 +63,7 @@ export function hostLook(host) {
   if (host.health !== "HEALTH_ALIVE") return RANK.lost;
   if (host.scheduling?.state === "STATE_CORDONED") return look("hurt", "square", "Cordoned");
   if (host.scheduling?.state === "STATE_DRAINING") return look("hurt", "half", host.usedSlots ? "Draining" : "Drained");
-  return RANK.alive;
+  return host.unwell ? look("hurt", "square", "Set aside") : RANK.alive;
 }
 
 /** @param {Int} ns */

@@ -1,0 +1,59 @@
+package agent
+
+import (
+	"errors"
+
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// Whose fault is it that a rank does not run? Only the host can know, so it tells the cluster:
+//
+//	the check has failed                                     unfitError    the host is cordoned
+//	the host lacks space, a directory, a port or a process   unwellError   the host is set aside
+//	the host was shut down, or has lost the keeper           Exit.Lost     no restart is counted
+//
+// Everything else is the fault of the program, whatever its exit code.
+
+// unfitError says why this host must not run ranks. It is a client.ErrUnfit.
+type unfitError struct{ error }
+
+func (unfitError) Is(target error) bool { return target == client.ErrUnfit }
+
+// unwellError says why this host cannot start programs now. It is a client.ErrUnwell.
+type unwellError struct{ error }
+
+func (unwellError) Is(target error) bool { return target == client.ErrUnwell }
+
+func (e unwellError) Unwrap() error { return e.error }
+
+// cannotStart reports that the program of a rank was not started.
+func (a *Agent) cannotStart(rank *client.Rank, err error) {
+	if errors.Is(err, client.ErrUnwell) {
+		rank.CannotStart(a.blameHost(rank, err))
+		return
+	}
+	a.logOf(rank).Warn("rank cannot be started", "error", err)
+	rank.Exited(&musterv1.Exit{Code: keeper.CodeCannotRun, Failure: err.Error()})
+}
+
+// blameHost returns the error that sets this host aside because it could not start a rank.
+func (a *Agent) blameHost(rank *client.Rank, err error) error {
+	a.logOf(rank).Error("this host cannot start ranks", "error", err)
+	a.fitness.failed()
+	return unwellError{err}
+}
+
+// reportEnd reports how a program has ended, or why its keeper could not start it.
+func (a *Agent) reportEnd(rank *client.Rank, status keeper.Status, lastLines string) {
+	if status.HostFault && !status.Started && status.Signal == 0 {
+		a.cannotStart(rank, unwellError{errors.New(status.Failure)})
+		return
+	}
+	succeeded := status.Code == 0 && status.Signal == 0 && status.Failure == ""
+	hostFault := status.HostFault || status.Failure == stoppedByAgent // older keepers lack the field
+	rank.Exited(&musterv1.Exit{
+		Code: status.Code, Signal: status.Signal, Failure: status.Failure, LastLines: lastLines, Lost: hostFault && !succeeded,
+	})
+}

@@ -1,0 +1,62 @@
+package keeper
+
+import (
+	"errors"
+	"slices"
+	"syscall"
+	"time"
+)
+
+// machineErrors are the errors of a start that any other program would get on this machine, too.
+var machineErrors = []syscall.Errno{
+	syscall.ENOMEM, syscall.EAGAIN, syscall.EMFILE, syscall.ENFILE, syscall.ENOSPC, syscall.EIO, syscall.ESTALE, syscall.ENOTCONN,
+}
+
+// isMachineError reports whether another machine may succeed where a start has failed.
+func isMachineError(err error) bool {
+	var errno syscall.Errno
+	return errors.As(err, &errno) && slices.Contains(machineErrors, errno)
+}
+
+// shutDown is why a program ends when SIGTERM goes to all processes of its machine or service.
+const shutDown = "its host was shut down"
+
+// noticeShutdown makes a SIGTERM that the keeper has got itself the reason for the end of the
+// program, which may not have waited for the agent's order. code is as a shell has it.
+func (k *process) noticeShutdown(code int) {
+	if k.spec.Dir == "" {
+		return // `muster run` gets the signal as well, and stops the whole job
+	}
+	unexplained := func() bool {
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		if !k.asked && time.Since(k.terminated) < broadcastWindow {
+			k.asked, k.reason = true, shutDown
+		}
+		k.sent = k.sent || k.reason != "" && time.Since(k.terminated) < broadcastWindow
+		return !k.asked
+	}
+	if unexplained() && code == 128+int(syscall.SIGTERM) {
+		time.Sleep(broadcastDelay) // the keeper may be among the last that the sender reaches
+		unexplained()
+	}
+}
+
+// shellCode returns how a process has ended, as a shell reports it.
+func shellCode(ended syscall.WaitStatus) int {
+	if ended.Signaled() {
+		return 128 + int(ended.Signal())
+	}
+	return ended.ExitStatus()
+}
+
+// Probe reports why the machine cannot start a keeper now.
+func Probe() error {
+	k, err := newIdle()
+	if err != nil {
+		return err
+	}
+	_ = k.socket.Close()
+	<-k.ended
+	return nil
+}

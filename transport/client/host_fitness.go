@@ -1,0 +1,90 @@
+package client
+
+import (
+	"errors"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// ErrUnfit says that a host cannot run what the cluster gave it, but another host may. The cluster
+// cordons the host.
+var ErrUnfit = errors.New("the check of the host failed")
+
+// ErrUnwell says that a host cannot start a program for a reason of its own that may pass, such as
+// a full disk. The host is set aside until Member.SetUnwell is called with nil. Under rules of
+// version 1 a host of the pool is cordoned instead.
+var ErrUnwell = errors.New("the host cannot start programs")
+
+// SetUnwell tells the cluster why this host cannot start programs, or with nil that it can. The
+// host gets no new ranks meanwhile. It does not block, and has no effect on other members.
+func (m *Member) SetUnwell(why error) {
+	if h := m.host; h != nil {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.setUnwell(why)
+	}
+}
+
+// Unwell returns why this host is set aside; nil if it is not.
+func (m *Member) Unwell() error {
+	if m.host == nil {
+		return nil
+	}
+	m.host.mu.Lock()
+	defer m.host.mu.Unlock()
+	return m.host.unwell
+}
+
+// setUnwell keeps the first reason, since each change costs a new session. h.mu must be held.
+func (h *hosting) setUnwell(why error) {
+	if (why == nil) != (h.unwell == nil) {
+		h.unwell = why
+		h.dropOrders() // the next hello has the change
+	}
+}
+
+// CannotStart reports that the program was not started. err counts as one of HostHandler.Accept.
+func (r *Rank) CannotStart(err error) {
+	r.host.mu.Lock()
+	defer r.host.mu.Unlock()
+	r.host.exited(r, r.host.refusal(err))
+}
+
+// couldNotStart is the exit code that shells use for a program that cannot be run.
+const couldNotStart = 127
+
+// refusal returns the exit of a run that is not started. h.mu must be held.
+func (h *hosting) refusal(err error) *musterv1.Exit {
+	exit := &musterv1.Exit{Code: couldNotStart, Failure: err.Error(), Unfit: errors.Is(err, ErrUnfit)}
+	if errors.Is(err, ErrUnwell) {
+		h.setUnwell(err)
+		// Rules of version 1 know only Unfit, with which the world of a reserved host would wait for ever.
+		exit.Unwell, exit.Unfit = true, len(h.member.cfg.Offer.GetWorlds()) == 0
+	}
+	return exit
+}
+
+// checkFirst begins the check of a run, unless it has had one, and reports whether the run waits
+// for it.
+func (h *hosting) checkFirst(r *Rank) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !r.unchecked || r.checking || r.exit != nil {
+		return r.unchecked
+	}
+	r.checking = true
+	m := h.member
+	m.handlers.Go(func() {
+		err := m.cfg.Check(m.ctx, r)
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		if r.unchecked = false; err != nil {
+			r.refused = h.refusal(err)
+		}
+		if r.portDue = r.masterPort() != 0; r.portDue {
+			h.poke() // the other hosts wait for its port
+		}
+		h.push(func() { h.begin(r) })
+	})
+	return true
+}
