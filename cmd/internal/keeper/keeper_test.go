@@ -504,7 +504,7 @@ func TestProgram_LeavesItsException(t *testing.T) {
 // Each rank has a keeper, so a host with many ranks needs the small one.
 func TestAlone_IsSmall(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "keeper")
-	build := exec.Command("go", "build", "-tags", "alone", "-o", path, "./alone")
+	build := exec.Command("go", "build", "-tags", "alone", "-o", path, "muster/cmd/keeper")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	out, err := build.CombinedOutput()
 	require.NoError(t, err, "%s", out)

@@ -124,7 +124,7 @@ func TestBlame_SlowCheck(t *testing.T) {
 // TestBlame_StopTimesOut: a stop that a frozen agent did not carry out is not reported as done.
 func TestBlame_StopTimesOut(t *testing.T) {
 	t.Parallel()
-	c := OneServer(t, "--stop-margin", "1s", "--lease", "1m")
+	c := OneServer(t, "--stop-margin", "1s", "--lease", "1m", "--delivery-timeout", "1m")
 	agent, _ := startHost(t, c, "machine-a")
 	c.create(t, "w", 1, "exec sleep 1000")
 	c.wait(t, 0, "w", "live")
