@@ -124,6 +124,7 @@ func (s *State) emit(e *musterv1.Event) { s.emitOf(e, true) }
 func (s *State) emitDropped(rec *musterv1.WorldRecord, what string) {
 	s.emitOf(&musterv1.Event{
 		Kind: musterv1.Event_KIND_WORLD_DROPPED, World: rec.World, Generation: rec.Generation, Team: rec.Team, Text: "world " + rec.World + " " + what,
+		Drop: s.dropOf(rec),
 	}, false)
 }
 
