@@ -238,7 +238,14 @@ class Event(Message):
     raft_term: b.int
     position: b.int
     world_position: b.int
-    def __init__(_self, *, number: b.int | None = ..., kind: b.int | None = ..., clock_ns: b.int | None = ..., wall_ms: b.int | None = ..., world: b.str | None = ..., generation: b.int | None = ..., role: b.int | None = ..., ranks: b.bytes | None = ..., more_ranks: b.int | None = ..., status: b.int | None = ..., text: b.str | None = ..., caller: b.str | None = ..., team: b.str | None = ..., health: b.int | None = ..., exit: Exit | None = ..., machine: b.str | None = ..., incarnation: b.int | None = ..., raft_term: b.int | None = ..., position: b.int | None = ..., world_position: b.int | None = ...) -> None: ...
+    drop: WorldDrop
+    def __init__(_self, *, number: b.int | None = ..., kind: b.int | None = ..., clock_ns: b.int | None = ..., wall_ms: b.int | None = ..., world: b.str | None = ..., generation: b.int | None = ..., role: b.int | None = ..., ranks: b.bytes | None = ..., more_ranks: b.int | None = ..., status: b.int | None = ..., text: b.str | None = ..., caller: b.str | None = ..., team: b.str | None = ..., health: b.int | None = ..., exit: Exit | None = ..., machine: b.str | None = ..., incarnation: b.int | None = ..., raft_term: b.int | None = ..., position: b.int | None = ..., world_position: b.int | None = ..., drop: WorldDrop | None = ...) -> None: ...
+
+class WorldDrop(Message):
+    created: b.int
+    displaced: b.bool
+    age_ns: b.int
+    def __init__(_self, *, created: b.int | None = ..., displaced: b.bool | None = ..., age_ns: b.int | None = ...) -> None: ...
 
 class RequestMeta(Message):
     id: b.bytes
@@ -1135,12 +1142,39 @@ class HostOutput(Message):
     problem: b.str
     tails: t.MutableSequence[Excerpt]
     seq: b.int
-    def __init__(_self, *, host: ProcRef | None = ..., now_unix_ms: b.int | None = ..., query: b.int | None = ..., excerpt: Excerpt | None = ..., dump: RankDump | None = ..., problem: b.str | None = ..., tails: t.Iterable[Excerpt] | None = ..., seq: b.int | None = ...) -> None: ...
+    fates: LogFatesQuery
+    def __init__(_self, *, host: ProcRef | None = ..., now_unix_ms: b.int | None = ..., query: b.int | None = ..., excerpt: Excerpt | None = ..., dump: RankDump | None = ..., problem: b.str | None = ..., tails: t.Iterable[Excerpt] | None = ..., seq: b.int | None = ..., fates: LogFatesQuery | None = ...) -> None: ...
 
 class TailsReceipt(Message):
     seq: b.int
     busy: b.bool
-    def __init__(_self, *, seq: b.int | None = ..., busy: b.bool | None = ...) -> None: ...
+    fates: LogFates
+    def __init__(_self, *, seq: b.int | None = ..., busy: b.bool | None = ..., fates: LogFates | None = ...) -> None: ...
+
+class LogFatesQuery(Message):
+    class World(Message):
+        generation: b.int
+        created: b.int
+        cluster_id: b.str
+        def __init__(_self, *, generation: b.int | None = ..., created: b.int | None = ..., cluster_id: b.str | None = ...) -> None: ...
+    worlds: t.MutableSequence[LogFatesQuery.World]
+    def __init__(_self, *, worlds: t.Iterable[LogFatesQuery.World] | None = ...) -> None: ...
+
+class LogFates(Message):
+    Kind: _Enum
+    KIND_UNSPECIFIED: b.int
+    KIND_KEPT: b.int
+    KIND_GONE: b.int
+    KIND_DROPPED: b.int
+    class Fate(Message):
+        kind: b.int
+        ended_by_ns: b.int
+        def __init__(_self, *, kind: b.int | None = ..., ended_by_ns: b.int | None = ...) -> None: ...
+    fates: t.MutableSequence[LogFates.Fate]
+    epoch: b.int
+    last_dropped: b.int
+    expired_before_ns: b.int
+    def __init__(_self, *, fates: t.Iterable[LogFates.Fate] | None = ..., epoch: b.int | None = ..., last_dropped: b.int | None = ..., expired_before_ns: b.int | None = ...) -> None: ...
 
 class TailsRequest(Request[TailsResponse]):
     tails: t.MutableSequence[Excerpt]
@@ -1402,7 +1436,8 @@ class SpawnOrder(Message):
     attempt: b.int
     max_restarts: b.int
     hang: HangPolicy
-    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ...) -> None: ...
+    created: b.int
+    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ...) -> None: ...
 
 class StopRankOrder(Message):
     proc: ProcRef

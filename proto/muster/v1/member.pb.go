@@ -893,7 +893,10 @@ type SpawnOrder struct {
 	// As RestartPolicy.max_restarts.
 	MaxRestarts uint32 `protobuf:"varint,16,opt,name=max_restarts,json=maxRestarts,proto3" json:"max_restarts,omitempty"`
 	// When the rank counts as stalled.
-	Hang          *HangPolicy `protobuf:"bytes,17,opt,name=hang,proto3" json:"hang,omitempty"`
+	Hang *HangPolicy `protobuf:"bytes,17,opt,name=hang,proto3" json:"hang,omitempty"`
+	// Number at which the world was created; 0 from an older leader. Generations repeat in another
+	// cluster and after a restore, but not with the same number.
+	Created       uint64 `protobuf:"varint,215,opt,name=created,proto3" json:"created,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1045,6 +1048,13 @@ func (x *SpawnOrder) GetHang() *HangPolicy {
 		return x.Hang
 	}
 	return nil
+}
+
+func (x *SpawnOrder) GetCreated() uint64 {
+	if x != nil {
+		return x.Created
+	}
+	return 0
 }
 
 // StopRankOrder tells a host to end the program of a rank. The host responds with Exited.
@@ -3315,7 +3325,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04stop\x18\x03 \x01(\v2\x14.muster.v1.StopOrderH\x00R\x04stop\x12-\n" +
 	"\x05spawn\x18\x04 \x01(\v2\x15.muster.v1.SpawnOrderH\x00R\x05spawn\x127\n" +
 	"\tstop_rank\x18\x05 \x01(\v2\x18.muster.v1.StopRankOrderH\x00R\bstopRankB\x06\n" +
-	"\x04what\"\xb4\x04\n" +
+	"\x04what\"\xcf\x04\n" +
 	"\n" +
 	"SpawnOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1e\n" +
@@ -3341,7 +3351,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\adevices\x18\x0e \x03(\tR\adevices\x12\x18\n" +
 	"\aattempt\x18\x0f \x01(\rR\aattempt\x12!\n" +
 	"\fmax_restarts\x18\x10 \x01(\rR\vmaxRestarts\x12)\n" +
-	"\x04hang\x18\x11 \x01(\v2\x15.muster.v1.HangPolicyR\x04hang\"\xb4\x01\n" +
+	"\x04hang\x18\x11 \x01(\v2\x15.muster.v1.HangPolicyR\x04hang\x12\x19\n" +
+	"\acreated\x18\xd7\x01 \x01(\x04R\acreated\"\xb4\x01\n" +
 	"\rStopRankOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1d\n" +
 	"\n" +

@@ -21,6 +21,63 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Kind is the fate of a world.
+type LogFates_Kind int32
+
+const (
+	// The cluster has no evidence: the world belongs to another cluster, or a restore has lost it.
+	LogFates_KIND_UNSPECIFIED LogFates_Kind = 0
+	// The cluster still has the world.
+	LogFates_KIND_KEPT LogFates_Kind = 1
+	// It was deleted, or its retention has passed.
+	LogFates_KIND_GONE LogFates_Kind = 2
+	// It has ended, and the cluster has dropped its record. Its retention may still last.
+	LogFates_KIND_DROPPED LogFates_Kind = 3
+)
+
+// Enum value maps for LogFates_Kind.
+var (
+	LogFates_Kind_name = map[int32]string{
+		0: "KIND_UNSPECIFIED",
+		1: "KIND_KEPT",
+		2: "KIND_GONE",
+		3: "KIND_DROPPED",
+	}
+	LogFates_Kind_value = map[string]int32{
+		"KIND_UNSPECIFIED": 0,
+		"KIND_KEPT":        1,
+		"KIND_GONE":        2,
+		"KIND_DROPPED":     3,
+	}
+)
+
+func (x LogFates_Kind) Enum() *LogFates_Kind {
+	p := new(LogFates_Kind)
+	*p = x
+	return p
+}
+
+func (x LogFates_Kind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (LogFates_Kind) Descriptor() protoreflect.EnumDescriptor {
+	return file_muster_v1_output_proto_enumTypes[0].Descriptor()
+}
+
+func (LogFates_Kind) Type() protoreflect.EnumType {
+	return &file_muster_v1_output_proto_enumTypes[0]
+}
+
+func (x LogFates_Kind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use LogFates_Kind.Descriptor instead.
+func (LogFates_Kind) EnumDescriptor() ([]byte, []int) {
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{12, 0}
+}
+
 // LogsRequest reads the output of ranks. To follow it, repeat the request with the last cursor.
 type LogsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -843,7 +900,9 @@ type HostOutput struct {
 	// New output of runs.
 	Tails []*Excerpt `protobuf:"bytes,7,rep,name=tails,proto3" json:"tails,omitempty"`
 	// Not 0: the host sends no further data in tails until a TailsReceipt has this number.
-	Seq           uint64 `protobuf:"varint,8,opt,name=seq,proto3" json:"seq,omitempty"`
+	Seq uint64 `protobuf:"varint,8,opt,name=seq,proto3" json:"seq,omitempty"`
+	// In place of tails: the host asks which of its logs can go. An older leader ignores it.
+	Fates         *LogFatesQuery `protobuf:"bytes,215,opt,name=fates,proto3" json:"fates,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -934,13 +993,22 @@ func (x *HostOutput) GetSeq() uint64 {
 	return 0
 }
 
+func (x *HostOutput) GetFates() *LogFatesQuery {
+	if x != nil {
+		return x.Fates
+	}
+	return nil
+}
+
 // TailsReceipt is the response to tails.
 type TailsReceipt struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// As HostOutput.seq.
 	Seq uint64 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
 	// The leader has dropped them: send them again later.
-	Busy          bool `protobuf:"varint,2,opt,name=busy,proto3" json:"busy,omitempty"`
+	Busy bool `protobuf:"varint,2,opt,name=busy,proto3" json:"busy,omitempty"`
+	// The answer to HostOutput.fates.
+	Fates         *LogFates `protobuf:"bytes,215,opt,name=fates,proto3" json:"fates,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -989,6 +1057,132 @@ func (x *TailsReceipt) GetBusy() bool {
 	return false
 }
 
+func (x *TailsReceipt) GetFates() *LogFates {
+	if x != nil {
+		return x.Fates
+	}
+	return nil
+}
+
+// LogFatesQuery names worlds whose logs a host has.
+type LogFatesQuery struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// At most 512. It may be empty.
+	Worlds        []*LogFatesQuery_World `protobuf:"bytes,1,rep,name=worlds,proto3" json:"worlds,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LogFatesQuery) Reset() {
+	*x = LogFatesQuery{}
+	mi := &file_muster_v1_output_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LogFatesQuery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LogFatesQuery) ProtoMessage() {}
+
+func (x *LogFatesQuery) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_output_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LogFatesQuery.ProtoReflect.Descriptor instead.
+func (*LogFatesQuery) Descriptor() ([]byte, []int) {
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *LogFatesQuery) GetWorlds() []*LogFatesQuery_World {
+	if x != nil {
+		return x.Worlds
+	}
+	return nil
+}
+
+// LogFates is what the cluster can prove about the worlds of a LogFatesQuery.
+type LogFates struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In the order of the query.
+	Fates []*LogFates_Fate `protobuf:"bytes,1,rep,name=fates,proto3" json:"fates,omitempty"`
+	// The epoch of the state. Fates hold only within it.
+	Epoch uint64 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// Changes whenever the cluster drops a world.
+	LastDropped uint64 `protobuf:"varint,3,opt,name=last_dropped,json=lastDropped,proto3" json:"last_dropped,omitempty"`
+	// The retention of a world has passed if it had ended before this time, nanoseconds.
+	ExpiredBeforeNs int64 `protobuf:"varint,4,opt,name=expired_before_ns,json=expiredBeforeNs,proto3" json:"expired_before_ns,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *LogFates) Reset() {
+	*x = LogFates{}
+	mi := &file_muster_v1_output_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LogFates) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LogFates) ProtoMessage() {}
+
+func (x *LogFates) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_output_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LogFates.ProtoReflect.Descriptor instead.
+func (*LogFates) Descriptor() ([]byte, []int) {
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *LogFates) GetFates() []*LogFates_Fate {
+	if x != nil {
+		return x.Fates
+	}
+	return nil
+}
+
+func (x *LogFates) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *LogFates) GetLastDropped() uint64 {
+	if x != nil {
+		return x.LastDropped
+	}
+	return 0
+}
+
+func (x *LogFates) GetExpiredBeforeNs() int64 {
+	if x != nil {
+		return x.ExpiredBeforeNs
+	}
+	return 0
+}
+
 // TailsRequest copies tails between nodes.
 type TailsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1002,7 +1196,7 @@ type TailsRequest struct {
 
 func (x *TailsRequest) Reset() {
 	*x = TailsRequest{}
-	mi := &file_muster_v1_output_proto_msgTypes[11]
+	mi := &file_muster_v1_output_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1014,7 +1208,7 @@ func (x *TailsRequest) String() string {
 func (*TailsRequest) ProtoMessage() {}
 
 func (x *TailsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[11]
+	mi := &file_muster_v1_output_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1027,7 +1221,7 @@ func (x *TailsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TailsRequest.ProtoReflect.Descriptor instead.
 func (*TailsRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TailsRequest) GetTails() []*Excerpt {
@@ -1055,7 +1249,7 @@ type TailsResponse struct {
 
 func (x *TailsResponse) Reset() {
 	*x = TailsResponse{}
-	mi := &file_muster_v1_output_proto_msgTypes[12]
+	mi := &file_muster_v1_output_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1067,7 +1261,7 @@ func (x *TailsResponse) String() string {
 func (*TailsResponse) ProtoMessage() {}
 
 func (x *TailsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[12]
+	mi := &file_muster_v1_output_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1080,7 +1274,7 @@ func (x *TailsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TailsResponse.ProtoReflect.Descriptor instead.
 func (*TailsResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_output_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TailsResponse) GetTails() []*Excerpt {
@@ -1105,7 +1299,7 @@ type LogsResponse_Chunk struct {
 
 func (x *LogsResponse_Chunk) Reset() {
 	*x = LogsResponse_Chunk{}
-	mi := &file_muster_v1_output_proto_msgTypes[13]
+	mi := &file_muster_v1_output_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1117,7 +1311,7 @@ func (x *LogsResponse_Chunk) String() string {
 func (*LogsResponse_Chunk) ProtoMessage() {}
 
 func (x *LogsResponse_Chunk) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[13]
+	mi := &file_muster_v1_output_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1175,7 +1369,7 @@ type RankDump_Process struct {
 
 func (x *RankDump_Process) Reset() {
 	*x = RankDump_Process{}
-	mi := &file_muster_v1_output_proto_msgTypes[14]
+	mi := &file_muster_v1_output_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1187,7 +1381,7 @@ func (x *RankDump_Process) String() string {
 func (*RankDump_Process) ProtoMessage() {}
 
 func (x *RankDump_Process) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[14]
+	mi := &file_muster_v1_output_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1260,7 +1454,7 @@ type LogsCursor_Position struct {
 
 func (x *LogsCursor_Position) Reset() {
 	*x = LogsCursor_Position{}
-	mi := &file_muster_v1_output_proto_msgTypes[15]
+	mi := &file_muster_v1_output_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1272,7 +1466,7 @@ func (x *LogsCursor_Position) String() string {
 func (*LogsCursor_Position) ProtoMessage() {}
 
 func (x *LogsCursor_Position) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_output_proto_msgTypes[15]
+	mi := &file_muster_v1_output_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1305,6 +1499,125 @@ func (x *LogsCursor_Position) GetOffset() int64 {
 func (x *LogsCursor_Position) GetRank() uint32 {
 	if x != nil {
 		return x.Rank
+	}
+	return 0
+}
+
+// World is one generation of a world.
+type LogFatesQuery_World struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As SpawnOrder.generation.
+	Generation uint64 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
+	// As SpawnOrder.created.
+	Created uint64 `protobuf:"varint,2,opt,name=created,proto3" json:"created,omitempty"`
+	// As SpawnOrder.cluster_id.
+	ClusterId     string `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LogFatesQuery_World) Reset() {
+	*x = LogFatesQuery_World{}
+	mi := &file_muster_v1_output_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LogFatesQuery_World) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LogFatesQuery_World) ProtoMessage() {}
+
+func (x *LogFatesQuery_World) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_output_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LogFatesQuery_World.ProtoReflect.Descriptor instead.
+func (*LogFatesQuery_World) Descriptor() ([]byte, []int) {
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{11, 0}
+}
+
+func (x *LogFatesQuery_World) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *LogFatesQuery_World) GetCreated() uint64 {
+	if x != nil {
+		return x.Created
+	}
+	return 0
+}
+
+func (x *LogFatesQuery_World) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+// Fate is that of one world.
+type LogFates_Fate struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What became of it.
+	Kind LogFates_Kind `protobuf:"varint,1,opt,name=kind,proto3,enum=muster.v1.LogFates_Kind" json:"kind,omitempty"`
+	// With KIND_DROPPED: a time of the cluster clock by which it had ended, nanoseconds.
+	EndedByNs     int64 `protobuf:"varint,2,opt,name=ended_by_ns,json=endedByNs,proto3" json:"ended_by_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LogFates_Fate) Reset() {
+	*x = LogFates_Fate{}
+	mi := &file_muster_v1_output_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LogFates_Fate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LogFates_Fate) ProtoMessage() {}
+
+func (x *LogFates_Fate) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_output_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LogFates_Fate.ProtoReflect.Descriptor instead.
+func (*LogFates_Fate) Descriptor() ([]byte, []int) {
+	return file_muster_v1_output_proto_rawDescGZIP(), []int{12, 0}
+}
+
+func (x *LogFates_Fate) GetKind() LogFates_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return LogFates_KIND_UNSPECIFIED
+}
+
+func (x *LogFates_Fate) GetEndedByNs() int64 {
+	if x != nil {
+		return x.EndedByNs
 	}
 	return 0
 }
@@ -1407,7 +1720,7 @@ const file_muster_v1_output_proto_rawDesc = "" +
 	"last_lines\x18\x04 \x01(\rH\x00R\tlastLines\x88\x01\x01\x12\"\n" +
 	"\runtil_unix_ms\x18\x05 \x01(\x03R\vuntilUnixMs\x12\x12\n" +
 	"\x04dump\x18\x06 \x01(\bR\x04dumpB\r\n" +
-	"\v_last_lines\"\x97\x02\n" +
+	"\v_last_lines\"\xc8\x02\n" +
 	"\n" +
 	"HostOutput\x12&\n" +
 	"\x04host\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04host\x12\x1e\n" +
@@ -1417,10 +1730,34 @@ const file_muster_v1_output_proto_rawDesc = "" +
 	"\x04dump\x18\x05 \x01(\v2\x13.muster.v1.RankDumpR\x04dump\x12\x18\n" +
 	"\aproblem\x18\x06 \x01(\tR\aproblem\x12(\n" +
 	"\x05tails\x18\a \x03(\v2\x12.muster.v1.ExcerptR\x05tails\x12\x10\n" +
-	"\x03seq\x18\b \x01(\x04R\x03seq\"4\n" +
+	"\x03seq\x18\b \x01(\x04R\x03seq\x12/\n" +
+	"\x05fates\x18\xd7\x01 \x01(\v2\x18.muster.v1.LogFatesQueryR\x05fates\"`\n" +
 	"\fTailsReceipt\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x12\n" +
-	"\x04busy\x18\x02 \x01(\bR\x04busy\"d\n" +
+	"\x04busy\x18\x02 \x01(\bR\x04busy\x12*\n" +
+	"\x05fates\x18\xd7\x01 \x01(\v2\x13.muster.v1.LogFatesR\x05fates\"\xa9\x01\n" +
+	"\rLogFatesQuery\x126\n" +
+	"\x06worlds\x18\x01 \x03(\v2\x1e.muster.v1.LogFatesQuery.WorldR\x06worlds\x1a`\n" +
+	"\x05World\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x01 \x01(\x04R\n" +
+	"generation\x12\x18\n" +
+	"\acreated\x18\x02 \x01(\x04R\acreated\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x03 \x01(\tR\tclusterId\"\xc3\x02\n" +
+	"\bLogFates\x12.\n" +
+	"\x05fates\x18\x01 \x03(\v2\x18.muster.v1.LogFates.FateR\x05fates\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12!\n" +
+	"\flast_dropped\x18\x03 \x01(\x04R\vlastDropped\x12*\n" +
+	"\x11expired_before_ns\x18\x04 \x01(\x03R\x0fexpiredBeforeNs\x1aT\n" +
+	"\x04Fate\x12,\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x18.muster.v1.LogFates.KindR\x04kind\x12\x1e\n" +
+	"\vended_by_ns\x18\x02 \x01(\x03R\tendedByNs\"L\n" +
+	"\x04Kind\x12\x14\n" +
+	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
+	"\tKIND_KEPT\x10\x01\x12\r\n" +
+	"\tKIND_GONE\x10\x02\x12\x10\n" +
+	"\fKIND_DROPPED\x10\x03\"d\n" +
 	"\fTailsRequest\x12(\n" +
 	"\x05tails\x18\x01 \x03(\v2\x12.muster.v1.ExcerptR\x05tails\x12*\n" +
 	"\x05after\x18\x02 \x01(\v2\x14.muster.v1.OutputRunR\x05after\"9\n" +
@@ -1439,45 +1776,56 @@ func file_muster_v1_output_proto_rawDescGZIP() []byte {
 	return file_muster_v1_output_proto_rawDescData
 }
 
-var file_muster_v1_output_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_muster_v1_output_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_muster_v1_output_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_muster_v1_output_proto_goTypes = []any{
-	(*LogsRequest)(nil),         // 0: muster.v1.LogsRequest
-	(*LogsResponse)(nil),        // 1: muster.v1.LogsResponse
-	(*DumpRequest)(nil),         // 2: muster.v1.DumpRequest
-	(*DumpResponse)(nil),        // 3: muster.v1.DumpResponse
-	(*RankDump)(nil),            // 4: muster.v1.RankDump
-	(*LogsCursor)(nil),          // 5: muster.v1.LogsCursor
-	(*OutputRun)(nil),           // 6: muster.v1.OutputRun
-	(*Excerpt)(nil),             // 7: muster.v1.Excerpt
-	(*OutputQuery)(nil),         // 8: muster.v1.OutputQuery
-	(*HostOutput)(nil),          // 9: muster.v1.HostOutput
-	(*TailsReceipt)(nil),        // 10: muster.v1.TailsReceipt
-	(*TailsRequest)(nil),        // 11: muster.v1.TailsRequest
-	(*TailsResponse)(nil),       // 12: muster.v1.TailsResponse
-	(*LogsResponse_Chunk)(nil),  // 13: muster.v1.LogsResponse.Chunk
-	(*RankDump_Process)(nil),    // 14: muster.v1.RankDump.Process
-	(*LogsCursor_Position)(nil), // 15: muster.v1.LogsCursor.Position
-	(*ProcRef)(nil),             // 16: muster.v1.ProcRef
+	(LogFates_Kind)(0),          // 0: muster.v1.LogFates.Kind
+	(*LogsRequest)(nil),         // 1: muster.v1.LogsRequest
+	(*LogsResponse)(nil),        // 2: muster.v1.LogsResponse
+	(*DumpRequest)(nil),         // 3: muster.v1.DumpRequest
+	(*DumpResponse)(nil),        // 4: muster.v1.DumpResponse
+	(*RankDump)(nil),            // 5: muster.v1.RankDump
+	(*LogsCursor)(nil),          // 6: muster.v1.LogsCursor
+	(*OutputRun)(nil),           // 7: muster.v1.OutputRun
+	(*Excerpt)(nil),             // 8: muster.v1.Excerpt
+	(*OutputQuery)(nil),         // 9: muster.v1.OutputQuery
+	(*HostOutput)(nil),          // 10: muster.v1.HostOutput
+	(*TailsReceipt)(nil),        // 11: muster.v1.TailsReceipt
+	(*LogFatesQuery)(nil),       // 12: muster.v1.LogFatesQuery
+	(*LogFates)(nil),            // 13: muster.v1.LogFates
+	(*TailsRequest)(nil),        // 14: muster.v1.TailsRequest
+	(*TailsResponse)(nil),       // 15: muster.v1.TailsResponse
+	(*LogsResponse_Chunk)(nil),  // 16: muster.v1.LogsResponse.Chunk
+	(*RankDump_Process)(nil),    // 17: muster.v1.RankDump.Process
+	(*LogsCursor_Position)(nil), // 18: muster.v1.LogsCursor.Position
+	(*LogFatesQuery_World)(nil), // 19: muster.v1.LogFatesQuery.World
+	(*LogFates_Fate)(nil),       // 20: muster.v1.LogFates.Fate
+	(*ProcRef)(nil),             // 21: muster.v1.ProcRef
 }
 var file_muster_v1_output_proto_depIdxs = []int32{
-	13, // 0: muster.v1.LogsResponse.chunks:type_name -> muster.v1.LogsResponse.Chunk
-	4,  // 1: muster.v1.DumpResponse.ranks:type_name -> muster.v1.RankDump
-	14, // 2: muster.v1.RankDump.processes:type_name -> muster.v1.RankDump.Process
-	15, // 3: muster.v1.LogsCursor.positions:type_name -> muster.v1.LogsCursor.Position
-	6,  // 4: muster.v1.Excerpt.run:type_name -> muster.v1.OutputRun
-	6,  // 5: muster.v1.OutputQuery.run:type_name -> muster.v1.OutputRun
-	16, // 6: muster.v1.HostOutput.host:type_name -> muster.v1.ProcRef
-	7,  // 7: muster.v1.HostOutput.excerpt:type_name -> muster.v1.Excerpt
-	4,  // 8: muster.v1.HostOutput.dump:type_name -> muster.v1.RankDump
-	7,  // 9: muster.v1.HostOutput.tails:type_name -> muster.v1.Excerpt
-	7,  // 10: muster.v1.TailsRequest.tails:type_name -> muster.v1.Excerpt
-	6,  // 11: muster.v1.TailsRequest.after:type_name -> muster.v1.OutputRun
-	7,  // 12: muster.v1.TailsResponse.tails:type_name -> muster.v1.Excerpt
-	13, // [13:13] is the sub-list for method output_type
-	13, // [13:13] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	16, // 0: muster.v1.LogsResponse.chunks:type_name -> muster.v1.LogsResponse.Chunk
+	5,  // 1: muster.v1.DumpResponse.ranks:type_name -> muster.v1.RankDump
+	17, // 2: muster.v1.RankDump.processes:type_name -> muster.v1.RankDump.Process
+	18, // 3: muster.v1.LogsCursor.positions:type_name -> muster.v1.LogsCursor.Position
+	7,  // 4: muster.v1.Excerpt.run:type_name -> muster.v1.OutputRun
+	7,  // 5: muster.v1.OutputQuery.run:type_name -> muster.v1.OutputRun
+	21, // 6: muster.v1.HostOutput.host:type_name -> muster.v1.ProcRef
+	8,  // 7: muster.v1.HostOutput.excerpt:type_name -> muster.v1.Excerpt
+	5,  // 8: muster.v1.HostOutput.dump:type_name -> muster.v1.RankDump
+	8,  // 9: muster.v1.HostOutput.tails:type_name -> muster.v1.Excerpt
+	12, // 10: muster.v1.HostOutput.fates:type_name -> muster.v1.LogFatesQuery
+	13, // 11: muster.v1.TailsReceipt.fates:type_name -> muster.v1.LogFates
+	19, // 12: muster.v1.LogFatesQuery.worlds:type_name -> muster.v1.LogFatesQuery.World
+	20, // 13: muster.v1.LogFates.fates:type_name -> muster.v1.LogFates.Fate
+	8,  // 14: muster.v1.TailsRequest.tails:type_name -> muster.v1.Excerpt
+	7,  // 15: muster.v1.TailsRequest.after:type_name -> muster.v1.OutputRun
+	8,  // 16: muster.v1.TailsResponse.tails:type_name -> muster.v1.Excerpt
+	0,  // 17: muster.v1.LogFates.Fate.kind:type_name -> muster.v1.LogFates.Kind
+	18, // [18:18] is the sub-list for method output_type
+	18, // [18:18] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_output_proto_init() }
@@ -1494,13 +1842,14 @@ func file_muster_v1_output_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_output_proto_rawDesc), len(file_muster_v1_output_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   16,
+			NumEnums:      1,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_muster_v1_output_proto_goTypes,
 		DependencyIndexes: file_muster_v1_output_proto_depIdxs,
+		EnumInfos:         file_muster_v1_output_proto_enumTypes,
 		MessageInfos:      file_muster_v1_output_proto_msgTypes,
 	}.Build()
 	File_muster_v1_output_proto = out.File

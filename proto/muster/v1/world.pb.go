@@ -2018,6 +2018,8 @@ type Event struct {
 	Position uint64 `protobuf:"varint,19,opt,name=position,proto3" json:"position,omitempty"`
 	// 1, 2, 3 … among the events of the world; 0 if the cluster no longer has a record of the world.
 	WorldPosition uint64 `protobuf:"varint,20,opt,name=world_position,json=worldPosition,proto3" json:"world_position,omitempty"`
+	// With KIND_WORLD_DROPPED, for a world that had ended. It needs rules of version 2.
+	Drop          *WorldDrop `protobuf:"bytes,215,opt,name=drop,proto3" json:"drop,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2192,6 +2194,77 @@ func (x *Event) GetWorldPosition() uint64 {
 	return 0
 }
 
+func (x *Event) GetDrop() *WorldDrop {
+	if x != nil {
+		return x.Drop
+	}
+	return nil
+}
+
+// WorldDrop describes an ended world whose record the cluster has dropped.
+type WorldDrop struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Number at which the world was created.
+	Created uint64 `protobuf:"varint,1,opt,name=created,proto3" json:"created,omitempty"`
+	// Too many worlds had ended. Else it was deleted, or its retention had passed.
+	Displaced bool `protobuf:"varint,2,opt,name=displaced,proto3" json:"displaced,omitempty"`
+	// Time since its end, nanoseconds.
+	AgeNs         int64 `protobuf:"varint,3,opt,name=age_ns,json=ageNs,proto3" json:"age_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WorldDrop) Reset() {
+	*x = WorldDrop{}
+	mi := &file_muster_v1_world_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorldDrop) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorldDrop) ProtoMessage() {}
+
+func (x *WorldDrop) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_world_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorldDrop.ProtoReflect.Descriptor instead.
+func (*WorldDrop) Descriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *WorldDrop) GetCreated() uint64 {
+	if x != nil {
+		return x.Created
+	}
+	return 0
+}
+
+func (x *WorldDrop) GetDisplaced() bool {
+	if x != nil {
+		return x.Displaced
+	}
+	return false
+}
+
+func (x *WorldDrop) GetAgeNs() int64 {
+	if x != nil {
+		return x.AgeNs
+	}
+	return 0
+}
+
 var File_muster_v1_world_proto protoreflect.FileDescriptor
 
 const file_muster_v1_world_proto_rawDesc = "" +
@@ -2323,7 +2396,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\bsince_ns\x18\x02 \x01(\x03R\asinceNs\x12\"\n" +
 	"\rsince_unix_ms\x18\x03 \x01(\x03R\vsinceUnixMs\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x19\n" +
-	"\bwas_live\x18\x05 \x01(\bR\awasLive\"\xec\b\n" +
+	"\bwas_live\x18\x05 \x01(\bR\awasLive\"\x97\t\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12)\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x15.muster.v1.Event.KindR\x04kind\x12\x19\n" +
@@ -2348,7 +2421,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\vincarnation\x18\x11 \x01(\x04R\vincarnation\x12\x1b\n" +
 	"\traft_term\x18\x12 \x01(\x04R\braftTerm\x12\x1a\n" +
 	"\bposition\x18\x13 \x01(\x04R\bposition\x12%\n" +
-	"\x0eworld_position\x18\x14 \x01(\x04R\rworldPosition\"\x84\x04\n" +
+	"\x0eworld_position\x18\x14 \x01(\x04R\rworldPosition\x12)\n" +
+	"\x04drop\x18\xd7\x01 \x01(\v2\x14.muster.v1.WorldDropR\x04drop\"\x84\x04\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12KIND_WORLD_CREATED\x10\x01\x12\x15\n" +
@@ -2378,7 +2452,11 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x0fKIND_SCHEDULING\x10\x15\x12\x10\n" +
 	"\fKIND_STALLED\x10\x16\x12\x0f\n" +
 	"\vKIND_ACCESS\x10\x17\x12\x0f\n" +
-	"\vKIND_LEADER\x10\x18*<\n" +
+	"\vKIND_LEADER\x10\x18\"Z\n" +
+	"\tWorldDrop\x12\x18\n" +
+	"\acreated\x18\x01 \x01(\x04R\acreated\x12\x1c\n" +
+	"\tdisplaced\x18\x02 \x01(\bR\tdisplaced\x12\x15\n" +
+	"\x06age_ns\x18\x03 \x01(\x03R\x05ageNs*<\n" +
 	"\x04Role\x12\x14\n" +
 	"\x10ROLE_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vROLE_WORKER\x10\x01\x12\r\n" +
@@ -2432,7 +2510,7 @@ func file_muster_v1_world_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_muster_v1_world_proto_goTypes = []any{
 	(Role)(0),                // 0: muster.v1.Role
 	(Mode)(0),                // 1: muster.v1.Mode
@@ -2459,6 +2537,7 @@ var file_muster_v1_world_proto_goTypes = []any{
 	(*WorldSpec)(nil),        // 22: muster.v1.WorldSpec
 	(*Condition)(nil),        // 23: muster.v1.Condition
 	(*Event)(nil),            // 24: muster.v1.Event
+	(*WorldDrop)(nil),        // 25: muster.v1.WorldDrop
 }
 var file_muster_v1_world_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.ProcRef.role:type_name -> muster.v1.Role
@@ -2483,11 +2562,12 @@ var file_muster_v1_world_proto_depIdxs = []int32{
 	3,  // 19: muster.v1.Event.status:type_name -> muster.v1.Status
 	2,  // 20: muster.v1.Event.health:type_name -> muster.v1.Health
 	19, // 21: muster.v1.Event.exit:type_name -> muster.v1.Exit
-	22, // [22:22] is the sub-list for method output_type
-	22, // [22:22] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	25, // 22: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
+	23, // [23:23] is the sub-list for method output_type
+	23, // [23:23] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_world_proto_init() }
@@ -2503,7 +2583,7 @@ func file_muster_v1_world_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_world_proto_rawDesc), len(file_muster_v1_world_proto_rawDesc)),
 			NumEnums:      10,
-			NumMessages:   15,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
