@@ -88,6 +88,17 @@ func (s *State) dropEnded(i int) {
 	s.forgetStops()
 }
 
+// dropOf describes the record of a world that was just dropped, so that hosts can delete its logs.
+// Only dropSurplusEnded leaves the list of ended worlds full.
+func (s *State) dropOf(rec *musterv1.WorldRecord) *musterv1.WorldDrop {
+	if rec.Ended == 0 || !s.follows(version2) {
+		return nil
+	}
+	return &musterv1.WorldDrop{
+		Created: rec.Created, Displaced: len(s.ended) >= int(s.core.Settings.GetEndedWorlds()), AgeNs: s.core.ClockNs - rec.Condition.SinceNs,
+	}
+}
+
 // latestEnded returns the last ended world of a name; nil if there is no record of any.
 func (s *State) latestEnded(name string) *musterv1.WorldRecord {
 	for _, rec := range slices.Backward(s.ended) {

@@ -62,6 +62,20 @@ func join(a, b *musterv1.Excerpt) *musterv1.Excerpt {
 	return joined
 }
 
+// complete continues an excerpt at the end of a host's log with the rest of the tail. A host whose
+// disk is full sends the last output of a run, but cannot store it.
+func complete(e, tail *musterv1.Excerpt) *musterv1.Excerpt {
+	switch {
+	case endOf(e) < e.Size || endOf(tail) <= e.Size:
+		return e
+	case tail.Offset <= e.Size:
+		return join(e, tail)
+	case len(e.Data) == 0:
+		return wholeLines(tail)
+	}
+	return e
+}
+
 // trim returns at most the last n bytes of a tail. It frees the memory of a large rest.
 func trim(e *musterv1.Excerpt, n int) *musterv1.Excerpt {
 	from := endOf(e) - int64(n)

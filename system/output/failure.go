@@ -46,6 +46,7 @@ func (s *Service) AroundFailure(ctx context.Context, w *musterv1.WorldRecord, q 
 			e = one.tail
 			missing.unread(one, err)
 		}
+		e = complete(e, one.tail)
 		always := endOf(e)
 		if cause.Machine != "" && cause.Rank == one.run.Rank {
 			always = lastLines(e, causeLines).Offset

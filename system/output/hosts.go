@@ -16,6 +16,7 @@ import (
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 	"muster/system/clock"
+	"muster/system/output/bounds"
 )
 
 const (
@@ -45,6 +46,10 @@ type queryKey struct {
 
 // Receive handles a message from a session that speaks for its host. It waits for no disk or node.
 func (s *Service) Receive(m *musterv1.HostOutput) {
+	if m.Fates != nil {
+		s.sendFates(m)
+		return
+	}
 	if m.Query == 0 {
 		s.keep(m)
 		return
@@ -55,6 +60,15 @@ func (s *Service) Receive(m *musterv1.HostOutput) {
 	case s.queries[queryKey{m.Query, id.MemberOf(m.Host)}] <- m:
 	default:
 	}
+}
+
+// sendFates answers a host that asks which of its logs can go.
+func (s *Service) sendFates(m *musterv1.HostOutput) {
+	receipt := &musterv1.TailsReceipt{Seq: m.Seq}
+	if len(m.Fates.Worlds) <= bounds.MaxFates {
+		s.cfg.Read(func(st *fsm.State) { receipt.Fates = st.LogFates(m.Host, m.Fates.Worlds) })
+	}
+	s.cfg.Send(m.Host, &musterv1.SessionResponse{Body: &musterv1.SessionResponse_TailsReceipt{TailsReceipt: receipt}})
 }
 
 // query sends a query to the host of its run, and returns the answer.

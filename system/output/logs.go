@@ -139,13 +139,14 @@ func (p *page) read(ctx context.Context, runs []source, at *position) piece {
 		q.LastLines = p.request.LastLines
 	}
 	e, err := p.excerpt(ctx, q)
-	if err != nil {
-		if e = runs[0].tail; e.Offset > q.Offset {
-			e = wholeLines(e)
-		}
-		if q.LastLines != nil {
-			e = lastLines(e, *q.LastLines)
-		}
+	own := e
+	if err == nil {
+		e = complete(e, runs[0].tail)
+	} else if e = runs[0].tail; e.Offset > q.Offset {
+		e = wholeLines(e)
+	}
+	if e != own && q.LastLines != nil {
+		e = lastLines(e, *q.LastLines)
 	}
 	return piece{runs, at, since(e, q.Offset), err}
 }

@@ -9,6 +9,8 @@
 // on its disk, until the state forgets their world.
 //
 // Tails are also the index of runs that have ended: they name the host that has the whole log.
+//
+// Hosts ask for the fates of the worlds whose logs they have, and delete the logs themselves.
 package output
 
 import (

@@ -33,7 +33,10 @@ type OutputHandler interface {
 // dumps at a time, so there are more only if the disk hangs.
 const maxQueries = 16
 
-var errTailsDropped = errors.New("the leader receives too much output")
+var (
+	errTailsDropped = errors.New("the leader receives too much output")
+	errNoFates      = errors.New("query the fates of logs: the leader has sent none; it may be of an older release")
+)
 
 // outputLane holds the tails that wait for a session. The zero value is ready for use.
 type outputLane struct {
@@ -43,7 +46,8 @@ type outputLane struct {
 	announced []*musterv1.Excerpt
 	seq       uint64
 	tails     []*musterv1.Excerpt
-	busy      chan bool // receives the receipt of tails
+	fates     *musterv1.LogFatesQuery // in place of tails
+	receipt   chan *musterv1.TailsReceipt
 }
 
 // AnnounceOutput reports that a run has written size bytes. Call it before Exited, so that a reader
@@ -61,30 +65,49 @@ func (m *Member) SendTails(ctx context.Context, tails []*musterv1.Excerpt) error
 	if m.host == nil {
 		return errors.New("send tails: the member is not a host")
 	}
-	o, busy := &m.host.output, make(chan bool, 1)
+	receipt, err := m.awaitReceipt(ctx, tails, nil)
+	if receipt.GetBusy() {
+		return errTailsDropped
+	}
+	return err
+}
+
+// LogFates returns what has become of at most 512 worlds whose logs a host has. It fails if the
+// leader is of an older release. It must not be called concurrently with itself or SendTails.
+func (m *Member) LogFates(ctx context.Context, worlds []*musterv1.LogFatesQuery_World) (*musterv1.LogFates, error) {
+	if m.host == nil {
+		return nil, errors.New("query the fates of logs: the member is not a host")
+	}
+	receipt, err := m.awaitReceipt(ctx, nil, &musterv1.LogFatesQuery{Worlds: worlds})
+	if fates := receipt.GetFates(); fates != nil && len(fates.GetFates()) == len(worlds) {
+		return fates, nil
+	}
+	return nil, cmp.Or(err, errNoFates)
+}
+
+// awaitReceipt sends tails or a query in each session, until a leader responds.
+func (m *Member) awaitReceipt(ctx context.Context, tails []*musterv1.Excerpt, fates *musterv1.LogFatesQuery) (*musterv1.TailsReceipt, error) {
+	o, receipt := &m.host.output, make(chan *musterv1.TailsReceipt, 1)
 	o.mu.Lock()
-	o.seq, o.tails, o.busy = o.seq+1, tails, busy
+	o.seq, o.tails, o.fates, o.receipt = o.seq+1, tails, fates, receipt
 	o.mu.Unlock()
 	m.poke()
 	select {
-	case dropped := <-busy:
-		if dropped {
-			return errTailsDropped
-		}
-		return nil
+	case r := <-receipt:
+		return r, nil
 	case <-m.done:
-		return cmp.Or(m.Err(), ErrClosed)
+		return nil, cmp.Or(m.Err(), ErrClosed)
 	case <-ctx.Done():
-		return contextError(ctx)
+		return nil, contextError(ctx)
 	}
 }
 
 func (o *outputLane) receive(r *musterv1.TailsReceipt) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.busy != nil && r.GetSeq() == o.seq {
-		o.busy <- r.GetBusy()
-		o.tails, o.busy = nil, nil
+	if o.receipt != nil && r.GetSeq() == o.seq {
+		o.receipt <- r
+		o.tails, o.fates, o.receipt = nil, nil, nil
 	}
 }
 
@@ -139,11 +162,11 @@ func (s *session) sendOutput() {
 	}
 	o := &s.member.host.output
 	o.mu.Lock()
-	seq, tails, waits := o.seq, o.tails, o.busy != nil
+	seq, tails, fates, waits := o.seq, o.tails, o.fates, o.receipt != nil
 	o.mu.Unlock()
 	if waits && seq != s.tails {
 		s.tails = seq
-		s.sendHostOutput(&musterv1.HostOutput{Seq: seq, Tails: tails})
+		s.sendHostOutput(&musterv1.HostOutput{Seq: seq, Tails: tails, Fates: fates})
 	}
 }
 

@@ -6,6 +6,8 @@ const (
 	MaxExcerpt, MaxTail = 32 << 10, 16 << 10
 	// MaxMarks bounds the marks of an excerpt.
 	MaxMarks = 512
+	// MaxFates bounds the worlds of a query for the fates of logs.
+	MaxFates = 512
 	// MaxOffset keeps sums of offsets from overflowing.
 	MaxOffset = 1 << 60
 )
