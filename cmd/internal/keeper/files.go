@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -131,84 +130,10 @@ func (f *files) close() error {
 	return f.log.Close()
 }
 
-// RotatedLog is where a log goes when it is full.
-func RotatedLog(path string) string { return path + ".1" }
-
-// OpenLog opens a log like that of Spec.Log, without marks. Writes never fail; Close returns their
-// first error. Safe for concurrent use.
-func OpenLog(path string, limit int64) (io.WriteCloser, error) {
-	f := &rotatingFile{path: path, limit: limit}
-	return f, f.reopen()
-}
-
-// rotatingFile is a file that is renamed to RotatedLog when it is full. It never fails to take what
-// is written: output that a full disk refuses is lost, and the program goes on.
-type rotatingFile struct {
-	path  string
-	limit int64
-
-	mu    sync.Mutex
-	file  *os.File
-	size  int64
-	times times
-	err   error // the first
-}
-
-func openRotating(path string, limit int64) (*rotatingFile, error) {
-	f := &rotatingFile{path: path, limit: limit, times: times{path: TimesOf(path), limit: limit}}
-	return f, f.reopen()
-}
-
-func (f *rotatingFile) reopen() (err error) {
-	f.file, err = os.OpenFile(f.path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o640)
-	if err != nil {
-		return err
+// unwritten returns the output that the log lacks after close; nil if the log had no error.
+func (f *files) unwritten() *Unwritten {
+	if f.log == nil {
+		return nil
 	}
-	f.size, err = f.file.Seek(0, io.SeekEnd)
-	return err
-}
-
-// Write implements io.Writer; its error is always nil.
-func (f *rotatingFile) Write(p []byte) (int, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.limit > 0 && f.size > 0 && f.size+int64(len(p)) > f.limit {
-		f.rotate()
-	}
-	f.times.mark()
-	n, err := f.file.Write(p)
-	f.times.offset += int64(n)
-	f.size += int64(n)
-	f.note(err)
-	return len(p), nil
-}
-
-func (f *rotatingFile) note(err error) {
-	if f.err == nil {
-		f.err = err
-	}
-}
-
-func (f *rotatingFile) rotate() {
-	full := f.file
-	if err := os.Rename(f.path, RotatedLog(f.path)); err != nil {
-		f.note(err)
-		return
-	}
-	f.times.rotate(TimesOf(RotatedLog(f.path))) // while there is no log, so readers see a consistent set
-	if err := f.reopen(); err != nil {
-		f.note(err)
-		f.file, f.size = full, 0 // better there than nowhere
-		return
-	}
-	_ = full.Close()
-}
-
-// Close returns the first error of the file.
-func (f *rotatingFile) Close() error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	_ = f.file.Close()
-	_ = f.times.file.Close()
-	return f.err
+	return f.log.unwritten
 }

@@ -53,6 +53,9 @@ func (t *times) add(now time.Time) {
 }
 
 func (t *times) flush() {
+	if t.path == "" {
+		return
+	}
 	if t.file == nil {
 		t.file, _ = os.OpenFile(t.path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|syscall.O_NOFOLLOW, 0o640)
 	}
@@ -69,9 +72,14 @@ func (t *times) rotate(older string) {
 		return
 	}
 	t.flush()
-	_ = t.file.Close()
 	_ = os.Rename(t.path, older)
+	t.restart()
+	t.flush()
+}
+
+// restart begins the marks of a new log. The next flush replaces the file.
+func (t *times) restart() {
+	_ = t.file.Close()
 	t.file, t.size, t.pending = nil, 0, t.pending[:0]
 	t.add(time.Now())
-	t.flush()
 }
