@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"errors"
@@ -11,14 +12,15 @@ import (
 	"slices"
 	"sort"
 	"syscall"
+	"time"
 
 	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/system/output/bounds"
 )
 
-// runLog is the output of a run at one moment: the rotated file, if there is one, and the present
-// one. Its offsets count from the start of the run.
+// runLog is the output of a run at one moment: the rotated file, if there is one, the present one,
+// and the end that the disk has refused. Its offsets count from the start of the run.
 type runLog []*logPart
 
 type logFile interface {
@@ -31,6 +33,41 @@ type logPart struct {
 	from, to    int64
 	marks       int
 	modifiedMs  int64
+	gapNote     string // follows the file
+	// undated is true if the time of the part is unknown. Writes that fail change a file's time, too.
+	undated bool
+}
+
+// memoryPart returns output that was written at once.
+func memoryPart(from int64, data []byte, unixMs int64) *logPart {
+	return &logPart{file: inMemory(data), times: inMemory(nil), from: from, to: from + int64(len(data)), marks: 1, modifiedMs: unixMs}
+}
+
+// gapNoteOf returns the text that readers add to a log whose disk refuses writes.
+func gapNoteOf(log io.ReaderAt, info fs.FileInfo) string {
+	if info.Mode()&keeper.GapMode == 0 {
+		return ""
+	}
+	return keeper.MissingGapNote(log, info.Size())
+}
+
+// unwritten is the end of a run's output that the disk has refused.
+type unwritten struct {
+	keeper.Unwritten
+	endedMs int64
+}
+
+func newUnwritten(u *keeper.Unwritten) *unwritten { return &unwritten{*u, time.Now().UnixMilli()} }
+
+// continued returns l with the end that its files lack. l may be empty.
+func (l runLog) continued(u *unwritten) runLog {
+	if len(l) > 0 {
+		if known := l.size() - u.Offset; 0 <= known && known <= int64(len(u.Data)) {
+			return append(l, memoryPart(l.size(), u.Data[known:], u.endedMs))
+		}
+	}
+	l.close()
+	return runLog{memoryPart(u.Offset, u.Data, u.endedMs)}
 }
 
 var errRotating = errors.New("the log is being rotated")
@@ -56,6 +93,12 @@ func openRunLog(path string) (runLog, error) {
 		l.close()
 		return nil, errRotating
 	}
+	if present.gapNote != "" {
+		_, lastMs := present.mark(present.marks - 1)
+		note := memoryPart(present.to, []byte(present.gapNote), lastMs)
+		note.undated = true
+		l = append(l, note)
+	}
 	return l, nil
 }
 
@@ -78,9 +121,11 @@ func openPart(path string) (*logPart, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &logPart{file: file, times: inMemory(nil), marks: 1, modifiedMs: info.ModTime().UnixMilli()}
+	p := &logPart{file: file, times: inMemory(nil), marks: 1, modifiedMs: info.ModTime().UnixMilli(), gapNote: gapNoteOf(file, info)}
+	p.undated = info.Mode()&keeper.GapMode != 0
 	if times, info, err := openRegular(keeper.TimesOf(path)); err == nil {
 		p.times, p.marks = times, max(int(info.Size()/keeper.MarkBytes), 1)
+		p.undated = p.undated && info.Size() < keeper.MarkBytes
 	}
 	p.from, _ = p.mark(0)
 	p.to = p.from + info.Size()
@@ -151,7 +196,7 @@ func (l runLog) readMarked(from, to int64) (*musterv1.Excerpt, error) {
 // offsetAfter returns the offset of the first write after a time.
 func (l runLog) offsetAfter(unixMs int64) int64 {
 	for _, p := range l {
-		if i := sort.Search(p.marks, func(i int) bool { _, at := p.mark(i); return at > unixMs }); i < p.marks {
+		if i := sort.Search(p.marks, func(i int) bool { _, at := p.mark(i); return at > unixMs }); i < p.marks && !p.undated {
 			offset, _ := p.mark(i)
 			return min(offset, p.to)
 		}
@@ -159,12 +204,31 @@ func (l runLog) offsetAfter(unixMs int64) int64 {
 	return l.size()
 }
 
+// gapLeadMs is less than the time before a failure whose output the leader shows.
+const gapLeadMs = 5000
+
+// redateGap moves the note of a gap that lasts at some time close to that time. Else the output
+// around a failure would omit the note of a long gap, and the rank would seem silent.
+func redateGap(e *musterv1.Excerpt, unixMs int64) {
+	note := keeper.GapNote[1:]
+	if len(e.Marks) == 0 || !bytes.HasSuffix(e.Data, []byte(note)) {
+		return
+	}
+	start := e.Offset + int64(len(e.Data)-len(note))
+	at := min(max(e.UnixMs[len(e.UnixMs)-1], unixMs-gapLeadMs), unixMs)
+	before, _ := slices.BinarySearch(e.Marks, start)
+	first := max(before+1-bounds.MaxMarks, 0)
+	e.Marks, e.UnixMs = append(e.Marks[first:before], start), append(e.UnixMs[first:before], at)
+}
+
 // excerpt returns the output that a query selects.
 func (l runLog) excerpt(q *musterv1.OutputQuery) (*musterv1.Excerpt, error) {
 	switch {
 	case q.GetUntilUnixMs() != 0:
 		to := l.offsetAfter(q.UntilUnixMs)
-		return l.readMarked(to-bounds.MaxExcerpt, to)
+		e, err := l.readMarked(to-bounds.MaxExcerpt, to)
+		redateGap(e, q.UntilUnixMs)
+		return e, err
 	case q.LastLines != nil:
 		kept := io.NewSectionReader(l, l[0].from, l.size()-l[0].from)
 		if _, err := seekLines(kept, int(q.GetLastLines())); err != nil {

@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"muster/cmd/internal/atomicfile"
@@ -26,6 +28,8 @@ const followInterval = 100 * time.Millisecond
 // and so on. Logs implements Output.
 type Logs struct {
 	Dir string
+	// MaxBytes bounds all logs in Dir; 0 = see defaultBound.
+	MaxBytes int64
 }
 
 const (
@@ -33,6 +37,12 @@ const (
 	latestFile = "latest"
 	// endedFile is in the directory of a generation that has ended here.
 	endedFile = "ended"
+	// createdFile is in the directory of a generation, and has its SpawnOrder.created. Without it, the
+	// cluster cannot prove what became of the world.
+	createdFile = "created"
+	// runsSuffix replaces ".log" in the name of a file whose size is the highest serial of a deleted
+	// run. The file is sparse, so a full disk accepts it.
+	runsSuffix = ".runs"
 )
 
 // Open returns the file for a rank that is about to start.
@@ -46,12 +56,33 @@ func (l Logs) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, error) {
 	}
 	if err == nil {
 		_ = os.Remove(filepath.Join(filepath.Dir(path), endedFile))
+		noteCreated(filepath.Dir(path), order.GetCreated())
 		err = setAside(path)
 	}
 	if err != nil {
 		return "", nil, fmt.Errorf("its log: %w", err)
 	}
 	return path, nil, nil
+}
+
+// noteCreated writes the createdFile of a directory. If two worlds with the same name and
+// generation use the directory, the file is empty, and neither takes the logs of the other with it.
+// An error only leaves the logs to the bound.
+func noteCreated(dir string, created uint64) {
+	path, text := filepath.Join(dir, createdFile), fmt.Sprintln(created)
+	switch known, _ := lastBytesOf(path, 32); {
+	case created == 0 || string(known) == text:
+	case len(known) > 0:
+		_ = os.Truncate(path, 0)
+	default:
+		f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o640)
+		if err != nil {
+			return
+		}
+		if _, err := f.WriteString(text); errors.Join(err, f.Close()) != nil {
+			_ = os.Remove(path) // the next call tries again
+		}
+	}
 }
 
 // Started implements Output.
@@ -91,11 +122,35 @@ func earlierLog(path string, serial uint32) string {
 
 // serialOf returns the number of the latest run of a rank on this machine, from 1.
 func serialOf(path string) uint32 {
-	for serial := uint32(1); ; serial++ {
+	for serial := deletedRuns(path) + 1; ; serial++ {
 		if _, err := os.Stat(earlierLog(path, serial)); err != nil {
 			return serial
 		}
 	}
+}
+
+func runsFile(path string) string { return strings.TrimSuffix(path, ".log") + runsSuffix }
+
+// deletedRuns returns the highest serial of the deleted runs of a rank; 0 if there is none.
+func deletedRuns(path string) uint32 {
+	info, err := os.Lstat(runsFile(path))
+	if err != nil || !info.Mode().IsRegular() {
+		return 0
+	}
+	return uint32(min(info.Size(), math.MaxInt32))
+}
+
+// noteDeleted keeps later runs from the serial of a deleted one. Else a reader that asks for the
+// deleted run would get their output.
+func noteDeleted(path string, serial uint32) error {
+	if serial <= deletedRuns(path) {
+		return nil
+	}
+	f, err := os.OpenFile(runsFile(path), os.O_WRONLY|os.O_CREATE|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0o640)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Truncate(int64(serial)), f.Close())
 }
 
 // LastLines are the last lines of a rank that has ended.
@@ -135,11 +190,18 @@ func (l Logs) Latest(world string, number uint64) (generation string, err error)
 	if err == nil && (number == 0 || strings.HasPrefix(string(latest), fmt.Sprintf("%d.", number))) {
 		return string(latest), nil
 	}
-	found, err := filepath.Glob(filepath.Join(l.Dir, world, fmt.Sprintf("%d.*", number)))
-	if err != nil || len(found) == 0 {
+	entries, _ := os.ReadDir(filepath.Join(l.Dir, world)) // latestFile may have been deleted
+	highest := uint64(0)
+	for _, e := range entries {
+		digits, _, dotted := strings.Cut(e.Name(), ".")
+		if n, err := strconv.ParseUint(digits, 10, 64); err == nil && dotted && e.IsDir() && (n == number || number == 0 && n >= highest) {
+			generation, highest = e.Name(), n
+		}
+	}
+	if generation == "" {
 		return "", fmt.Errorf("no logs of world %s in %s: omit --state-dir and --log-dir to read them through the cluster", world, l.Dir)
 	}
-	return filepath.Base(found[len(found)-1]), nil
+	return generation, nil
 }
 
 // Ranks are those of a world's generation that have logs here, ascending.
@@ -165,156 +227,3 @@ func (l Logs) Path(world, generation string, rank uint32) string {
 }
 
 func logName(rank uint32) string { return strconv.FormatUint(uint64(rank), 10) + ".log" }
-
-// Copy writes the last lines of a log (all for a negative number), also those in the file that was
-// rotated last. With follow it goes on with what is added until ctx ends, also when the file is
-// emptied, rotated, or not there yet.
-func Copy(ctx context.Context, out io.Writer, path string, last int, follow bool) error {
-	t := &tail{path: path, out: out}
-	defer t.close()
-	if err := t.open(last); err != nil && (!follow || !errors.Is(err, fs.ErrNotExist)) {
-		return fmt.Errorf("log: %w", err)
-	}
-	for {
-		ended := !follow || ctx.Err() != nil // before the read, which then has all output
-		if err := t.copy(); err != nil {
-			return fmt.Errorf("log: %w", err)
-		}
-		if ended {
-			return nil
-		}
-		select {
-		case <-ctx.Done(): // once more, for what was written before the end
-		case <-time.After(followInterval):
-		}
-	}
-}
-
-// tail reads a growing file.
-type tail struct {
-	path string
-	file *os.File
-	out  io.Writer
-}
-
-func (t *tail) open(last int) error {
-	f, err := os.Open(t.path)
-	if err != nil {
-		return err
-	}
-	t.file = f
-	found := 0
-	if last >= 0 {
-		if found, err = seekLines(f, last); err != nil || found == last {
-			return err
-		}
-		last -= found
-	}
-	return t.copyRotated(last)
-}
-
-// copyRotated writes the last lines of the file that was full before this one.
-func (t *tail) copyRotated(last int) error {
-	older, err := os.Open(keeper.RotatedLog(t.path))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	defer older.Close()
-	if now, err := os.Stat(t.path); err != nil || !isSameFile(now, t.file) {
-		return err // rotated meanwhile: what is older has gone
-	}
-	if last >= 0 {
-		if _, err := seekLines(older, last); err != nil {
-			return err
-		}
-	}
-	_, err = io.Copy(t.out, older)
-	return err
-}
-
-func isSameFile(info fs.FileInfo, f *os.File) bool {
-	ours, err := f.Stat()
-	return err == nil && os.SameFile(info, ours)
-}
-
-// copy writes what was added. A file that is shorter than what was read was emptied; one that has
-// another identity than the path's was rotated.
-func (t *tail) copy() error {
-	for {
-		if t.file == nil {
-			f, err := os.Open(t.path)
-			if errors.Is(err, fs.ErrNotExist) {
-				return nil
-			}
-			if err != nil {
-				return err
-			}
-			t.file = f
-		}
-		at, err := t.file.Seek(0, io.SeekCurrent)
-		if err != nil {
-			return err
-		}
-		ours, err := t.file.Stat()
-		if err != nil {
-			return err
-		}
-		if ours.Size() < at {
-			if _, err := t.file.Seek(0, io.SeekStart); err != nil {
-				return err
-			}
-		}
-		if _, err := io.Copy(t.out, t.file); err != nil {
-			return err
-		}
-		if now, err := os.Stat(t.path); err != nil || os.SameFile(now, ours) {
-			return nil
-		}
-		if _, err := io.Copy(t.out, t.file); err != nil { // what was added before the rotation
-			return err
-		}
-		t.close()
-		t.file = nil
-	}
-}
-
-func (t *tail) close() {
-	if t.file != nil {
-		_ = t.file.Close()
-	}
-}
-
-// seekLines sets the offset of f to the start of its last lines, and returns how many there are.
-func seekLines(f interface {
-	io.Seeker
-	io.ReaderAt
-}, last int) (found int, err error) {
-	const block = 64 << 10
-	size, err := f.Seek(0, io.SeekEnd)
-	if err != nil || last == 0 || size == 0 {
-		return 0, err
-	}
-	buf := make([]byte, block)
-	for end := size; end > 0; {
-		start := max(0, end-block)
-		n, err := f.ReadAt(buf[:end-start], start)
-		if err != nil && err != io.EOF {
-			return 0, err
-		}
-		for i := n - 1; i >= 0; i-- {
-			if buf[i] != '\n' || start+int64(i) == size-1 {
-				continue // the end of the last line
-			}
-			if found++; found == last {
-				_, err = f.Seek(start+int64(i)+1, io.SeekStart)
-				return found, err
-			}
-		}
-		end = start
-	}
-	_, err = f.Seek(0, io.SeekStart)
-	return found + 1, err
-}

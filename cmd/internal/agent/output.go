@@ -37,6 +37,8 @@ type tracked struct {
 	sent   atomic.Int64 // the offset that the servers have confirmed
 	ended  atomic.Bool
 	seen   unix.Stat_t // of the log at that offset; guarded by Agent.sending
+
+	unwritten atomic.Pointer[unwritten] // nil unless the run has ended in a gap
 }
 
 // pathOf returns the log of the latest run of a rank.
@@ -67,7 +69,10 @@ func (a *Agent) trackOutput(rank *client.Rank) {
 		if t.path, err = a.pathOf(run); err != nil {
 			return
 		}
+		a.renaming.Lock()
 		run.Serial = serialOf(t.path)
+		a.renaming.Unlock()
+		a.cleaner.touch(t.path)
 	}
 	for _, later := range a.orders { // the earlier agent may have started the next run already
 		if s := later.GetSpawn(); later.GetId() > run.Order && a.adopted[later.GetId()] != nil && s.GetGeneration() == run.Generation && s.GetProc().GetRank() == run.Rank {
@@ -99,6 +104,10 @@ func (a *Agent) endOutput(rank *client.Rank) {
 		return
 	}
 	defer t.ended.Store(true)
+	if t.recent == nil {
+		t.restoreNotes(rank.Order.GetCreated())
+		a.cleaner.touch(t.path)
+	}
 	if t.sent.Load() > 0 {
 		return
 	}
@@ -109,28 +118,50 @@ func (a *Agent) endOutput(rank *client.Rank) {
 	}
 }
 
+// restoreNotes writes the files beside the log of a run that has ended, if they were deleted.
+func (t *tracked) restoreNotes(created uint64) {
+	noteCreated(filepath.Dir(t.path), created)
+	if t.run.Serial > 1 && serialOf(t.path) < t.run.Serial {
+		_ = noteDeleted(t.path, t.run.Serial-1)
+	}
+}
+
 // isSilent reports whether a run that has ended wrote nothing. It opens no file.
 func (t *tracked) isSilent() bool {
 	if t.recent != nil {
 		return t.recent.written() == 0
 	}
 	var log unix.Stat_t
-	return (unix.Stat(t.path, &log) != nil || log.Size == 0) && unix.Stat(earlierLog(t.path, t.run.Serial), &log) != nil
+	return t.unwritten.Load() == nil && (unix.Stat(t.path, &log) != nil || !hasOutput(&log)) &&
+		unix.Stat(earlierLog(t.path, t.run.Serial), &log) != nil
 }
+
+// hasOutput reports whether a log has bytes, or keeper.GapMode.
+func hasOutput(log *unix.Stat_t) bool { return log.Size > 0 || log.Mode&unix.S_ISVTX != 0 }
 
 // hasChanged reports whether a running rank may have new output. It opens no file.
 func (t *tracked) hasChanged(now *unix.Stat_t) bool {
 	if t.recent != nil {
 		return t.recent.written() > t.sent.Load()
 	}
-	return unix.Stat(t.path, now) == nil && now.Size > 0 && (now.Size != t.seen.Size || now.Mtim != t.seen.Mtim)
+	return unix.Stat(t.path, now) == nil && hasOutput(now) && (now.Size != t.seen.Size || now.Mtim != t.seen.Mtim || now.Mode != t.seen.Mode)
 }
 
 // openLog opens the log of a run.
 func (a *Agent) openLog(run *musterv1.OutputRun) (runLog, error) {
-	if t := a.trackedRun(run.GetOrder()); t != nil && t.recent != nil {
+	t := a.trackedRun(run.GetOrder())
+	if t != nil && t.recent != nil {
 		return t.recent.log(), nil
 	}
+	l, err := a.openFiles(run)
+	if t != nil && t.unwritten.Load() != nil {
+		return l.continued(t.unwritten.Load()), nil
+	}
+	return l, err
+}
+
+// openFiles opens the part of a run's log that is on the disk.
+func (a *Agent) openFiles(run *musterv1.OutputRun) (runLog, error) {
 	path, err := a.pathOf(run)
 	if err != nil {
 		return nil, err
@@ -143,8 +174,11 @@ func (a *Agent) openLog(run *musterv1.OutputRun) (runLog, error) {
 			l, err = openRunLog(path)
 		}
 		a.renaming.Unlock()
-		if !errors.Is(err, errRotating) || time.Since(began) > rotationPatience {
+		if !errors.Is(err, errRotating) {
 			return l, err
+		}
+		if time.Since(began) > rotationPatience {
+			return nil, fs.ErrNotExist // only the rotated file is left
 		}
 	}
 }

@@ -1,17 +1,58 @@
 package agent
 
 import (
+	"fmt"
 	"io"
 	"regexp"
 	"strings"
 
 	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
 )
 
 const (
 	lastLines     = 20
 	lastLineBytes = 4 << 10
 )
+
+// lastLines returns the last lines of a rank that has ended, with a note if its log is incomplete.
+// It keeps the output that the disk refused until the servers have it.
+func (a *Agent) lastLines(rank *client.Rank, status keeper.Status) string {
+	lines := a.cfg.Output.LastLines(rank.Order)
+	if status.LogError == "" {
+		return lines
+	}
+	cause := status.LogError[strings.LastIndexByte(status.LogError, ':')+1:] // without the path
+	note := fmt.Sprintf("%sthe log is incomplete: %.80s]\n", keeper.NotePrefix, strings.TrimSpace(cause))
+	if status.Unwritten == nil { // after an older keeper, these lines may be from the middle
+		return LastLines([]byte(strings.TrimSuffix(lines, "\n")+"\n"+note), false)
+	}
+	if t := a.trackedRun(rank.Number); t != nil && len(status.Unwritten.Data) > 0 {
+		t.unwritten.Store(newUnwritten(status.Unwritten))
+		if tail := a.endOf(t); tail != nil {
+			lines = LastLines(tail.Data, tail.Offset > 0)
+		}
+	}
+	if strings.Contains(lines, keeper.NotePrefix) {
+		return lines
+	}
+	return note + lastOf(strings.SplitAfter(strings.TrimSuffix(lines, "\n"), "\n"), lastLines-1, lastLineBytes-len(note)-1) + "\n"
+}
+
+// endOf returns the bytes of a run from which its last lines come; nil if they cannot be read.
+func (a *Agent) endOf(t *tracked) *musterv1.Excerpt {
+	l, err := a.openLog(t.run)
+	if err != nil {
+		return nil
+	}
+	defer l.close()
+	e, err := l.read(l.size()-lastLineBytes, l.size())
+	if err != nil {
+		return nil
+	}
+	return e
+}
 
 // lastLinesOf reads the last lines of a log: at most 20 and 4 KiB, also from the file that was
 // rotated last.
@@ -25,7 +66,8 @@ func lastLinesOf(path string) string {
 	return LastLines(output, cut)
 }
 
-// lastBytesOf returns the end of a file, and whether there is more before it.
+// lastBytesOf returns the end of a file with the note of a gap, and whether there is more before
+// it.
 func lastBytesOf(path string, most int64) (end []byte, cut bool) {
 	f, info, err := openRegular(path)
 	if err != nil {
@@ -39,7 +81,7 @@ func lastBytesOf(path string, most int64) (end []byte, cut bool) {
 	if err != nil && err != io.EOF {
 		return nil, false
 	}
-	return end[:n], start > 0
+	return append(end[:n], gapNoteOf(f, info)...), start > 0
 }
 
 // escapes are the sequences that set colours and move the cursor of a terminal.
@@ -66,9 +108,14 @@ func LastLines(output []byte, cut bool) string {
 	if cut && len(lines) > 1 {
 		lines = lines[1:]
 	}
-	text = strings.Join(lines[max(0, len(lines)-lastLines):], "")
-	if len(text) > lastLineBytes {
-		text = strings.ToValidUTF8(text[len(text)-lastLineBytes:], "")
+	return lastOf(lines, lastLines, lastLineBytes)
+}
+
+// lastOf joins the last lines, up to a number of lines and bytes.
+func lastOf(lines []string, mostLines, mostBytes int) string {
+	text := strings.Join(lines[max(0, len(lines)-mostLines):], "")
+	if len(text) > mostBytes {
+		text = strings.ToValidUTF8(text[len(text)-mostBytes:], "")
 	}
 	return text
 }

@@ -1,0 +1,76 @@
+package agent
+
+import (
+	"errors"
+	"io/fs"
+	"math"
+	"os"
+	"path/filepath"
+	"syscall"
+)
+
+// leastBound is the space that logs may take of a large disk, however full it is. Deleting less
+// would help no one.
+var leastBound = usage{bytes: 64 << 20, files: 10_000}
+
+// defaultBound returns the space that logs may take: a quarter of their file system, and no more
+// than they leave free. A total of 0 means that the file system has no limit.
+func defaultBound(used, free, total usage) usage {
+	bound := func(used, free, total, least int64) int64 {
+		if total == 0 {
+			return math.MaxInt64
+		}
+		return max(min(total/4, used/2+free/2), min(total/100, least))
+	}
+	return usage{bound(used.bytes, free.bytes, total.bytes, leastBound.bytes), bound(used.files, free.files, total.files, leastBound.files)}
+}
+
+// bound returns the space that the logs may take. With probe it tries a write, since the free space
+// of a file system does not show a quota.
+func (l Logs) bound(used usage, probe bool) usage {
+	if l.MaxBytes > 0 {
+		return usage{l.MaxBytes, math.MaxInt64}
+	}
+	free, total := spaceOf(l.Dir)
+	if probe && lacksSpace(l.Dir) {
+		free.bytes = 0
+	}
+	return defaultBound(used, free, total)
+}
+
+// lacksSpace reports whether a directory refuses a small file for want of space.
+func lacksSpace(dir string) bool {
+	f, err := os.CreateTemp(dir, ".muster-probe-")
+	if err == nil {
+		defer os.Remove(f.Name())
+		_, err = f.Write(make([]byte, 4<<10))
+		err = errors.Join(err, f.Close())
+	}
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+}
+
+type fileID struct{ device, inode uint64 }
+
+func idOf(info fs.FileInfo) fileID {
+	stat := info.Sys().(*syscall.Stat_t)
+	return fileID{uint64(stat.Dev), stat.Ino}
+}
+
+// filesOfKeepers returns the files that the keepers of this machine have open. Those of an older
+// release do not lock their logs, and may belong to another agent.
+func filesOfKeepers() map[fileID]bool {
+	open := map[fileID]bool{}
+	names, _ := filepath.Glob("/proc/[0-9]*/comm")
+	for _, name := range names {
+		if comm, _ := os.ReadFile(name); string(comm) != "rank-keeper\n" {
+			continue
+		}
+		descriptors, _ := filepath.Glob(filepath.Join(filepath.Dir(name), "fd", "*"))
+		for _, fd := range descriptors {
+			if info, err := os.Stat(fd); err == nil {
+				open[idOf(info)] = true
+			}
+		}
+	}
+	return open
+}
