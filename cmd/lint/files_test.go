@@ -22,7 +22,7 @@ func TestFiles_AreReplacedDurably(t *testing.T) {
 		in + "agent/statedir.go":        1, // the order of a rank, which ends with its machine
 		in + "agent/spares.go":          1, // its directory
 		in + "agent/logs.go":            4, // logs, and their markers
-		in + "keeper/files.go":          1, // the rotation of a log
+		in + "keeper/log.go":            1, // the rotation of a log
 		in + "keeper/times.go":          1,
 	}, found)
 }

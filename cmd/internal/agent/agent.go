@@ -91,7 +91,8 @@ type Agent struct {
 	monitor monitor
 	fitness fitness
 	keepers keeper.Starter
-	contact contactLog // only Run uses it
+	cleaner *logCleaner // nil if the output goes to no Logs
+	contact contactLog  // only Run uses it
 
 	renaming sync.Mutex  // held while logs are set aside or opened
 	sending  sync.Mutex  // held while tails are sent
@@ -127,6 +128,7 @@ func New(cfg Config) (*Agent, error) {
 		}
 	}
 	a.orders = orders
+	a.cleaner = newLogCleaner(a)
 	return a, nil
 }
 
@@ -198,6 +200,7 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 	a.running.Go(func() { a.followProgress(following) })
 	a.running.Go(func() { a.prepare(following) })
 	a.running.Go(func() { a.followFitness(following, m) })
+	a.running.Go(func() { a.cleanLogs(following, m) })
 	second := time.NewTicker(time.Second)
 	defer second.Stop()
 	orphaned := false

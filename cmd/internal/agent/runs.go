@@ -235,7 +235,7 @@ func (a *Agent) watch(rank *client.Rank, program *keeper.Program) {
 			a.mu.Unlock()
 		}
 		log.Info("rank ended", "code", status.Code, "signal", status.Signal, "failure", status.Failure)
-		lines := a.cfg.Output.LastLines(rank.Order)
+		lines := a.lastLines(rank, status)
 		if status.Error != "" && !strings.Contains(lines, status.Error) {
 			lines = LastLines([]byte(lines+"\n"+status.Error), false)
 		}

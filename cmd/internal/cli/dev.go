@@ -29,6 +29,7 @@ type devFlags struct {
 	port        int
 	dataDir     string
 	logDir      string
+	logBound    logBoundFlag
 	logLevel    string
 	openMetrics bool
 	settings    settingFlags
@@ -55,6 +56,7 @@ func newDev(c *cli) *cobra.Command {
 	flags.StringVar(&f.dataDir, "data-dir", "", "data directory (default: none, data is kept in memory)")
 	flags.StringVar(&f.logDir, "log-dir", filepath.Join(agent.DefaultStateDir(), "logs"), "directory for the output of ranks")
 	describeDefault(flags, "log-dir", "logs in the default --state-dir of 'muster host'")
+	f.logBound.register(flags)
 	flags.StringVar(&f.logLevel, "log-level", "error", logLevelUsage)
 	flags.BoolVar(&f.openMetrics, "open-metrics", false, openMetricsUsage)
 	f.settings.register(flags)
@@ -115,6 +117,9 @@ func (f *devFlags) host(c *client.Client, servers []string, log io.Writer) (*age
 	}
 	cfg.Client, cfg.State, cfg.AnyName = c, agent.NoStateDir(), true
 	cfg.Offer = &musterv1.HostSpec{Slots: devSlots, Devices: agent.Devices()}
-	cfg.Output, cfg.LogBytes = agent.Logs{Dir: f.logDir}, defaultLogBytes
+	if cfg.Output, err = f.logBound.logs(f.logDir); err != nil {
+		return nil, err
+	}
+	cfg.LogBytes = defaultLogBytes
 	return agent.New(cfg)
 }

@@ -30,6 +30,7 @@ type hostFlags struct {
 	check         string
 	stay          bool
 	stateDir      string
+	logBound      logBoundFlag
 	keep          time.Duration
 	machine       string
 	login, user   string
@@ -77,6 +78,7 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 	describeDefault(flags, "state-dir",
 		"/var/lib/muster/host for root, else muster/host in XDG_STATE_HOME or ~/.local/state")
 	flags.StringVar(&f.logDir, "log-dir", "", "directory for the output of ranks (default: STATE-DIR/logs)")
+	f.logBound.register(flags)
 	flags.DurationVar(&f.keep, "keep", 2*time.Minute, "time that ranks run on without an agent before they are stopped")
 	flags.StringVar(&f.machine, "machine", "", "name of this host, which no other one has (default: the host name of the machine)")
 	flags.StringArrayVar(&f.labels, "label", nil, "label key=value of this host; may be repeated")
@@ -188,7 +190,10 @@ func (f *hostFlags) config(servers []string, log io.Writer) (cfg agent.Config, e
 	if cfg, err = f.agentFlags.config("host", f.machine, servers, log); err != nil {
 		return cfg, err
 	}
-	cfg.Output, cfg.LogBytes, cfg.Keep = agent.Logs{Dir: f.logDir}, f.logBytes, f.keep
+	if cfg.Output, err = f.logBound.logs(f.logDir); err != nil {
+		return cfg, err
+	}
+	cfg.LogBytes, cfg.Keep = f.logBytes, f.keep
 	cfg.Offer, cfg.Check, cfg.TakeOver, cfg.Stay = f.offer(), f.check, f.takeOver, f.stay
 	if cfg.Offer.Slots > maxSlots {
 		return cfg, parse.Usagef("--slots %d: give at most %d", cfg.Offer.Slots, maxSlots)

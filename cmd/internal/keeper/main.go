@@ -174,7 +174,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 		}
 		s.Error = exception.message()
 		if lost != nil {
-			s.LogError = lost.Error()
+			s.LogError, s.Unwritten = lost.Error(), k.files.unwritten()
 		}
 	})
 	return reusable

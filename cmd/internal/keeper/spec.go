@@ -103,6 +103,8 @@ type Status struct {
 	Error string
 	// LogError is why the log is incomplete.
 	LogError string
+	// Unwritten comes with LogError, except from the keeper of an older release.
+	Unwritten *Unwritten `json:",omitempty"`
 	// Left names processes that the keeper may not kill.
 	Left string
 	// Late is true if Spec.StartBy had passed. Dir then looks as if it never had a keeper, and can be
@@ -170,6 +172,6 @@ func writeStatus(dir string, s Status) error {
 	if write() == nil {
 		return nil
 	}
-	s.Error, s.LogError, s.Left = "", "", "" // they are of any length
+	s.Error, s.LogError, s.Left, s.Unwritten = "", "", "", nil // they are of any length
 	return write()
 }
