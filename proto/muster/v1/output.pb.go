@@ -1570,7 +1570,7 @@ func (x *LogFatesQuery_World) GetClusterId() string {
 // Fate is that of one world.
 type LogFates_Fate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What became of it.
+	// Kind of the fate.
 	Kind LogFates_Kind `protobuf:"varint,1,opt,name=kind,proto3,enum=muster.v1.LogFates_Kind" json:"kind,omitempty"`
 	// With KIND_DROPPED: a time of the cluster clock by which it had ended, nanoseconds.
 	EndedByNs     int64 `protobuf:"varint,2,opt,name=ended_by_ns,json=endedByNs,proto3" json:"ended_by_ns,omitempty"`
