@@ -34,7 +34,8 @@ func newFated(t *testing.T, cluster string, version uint32) *fated {
 	start.ClusterId, start.MachineVersion = cluster, version
 	f.StartTerm(start)
 	f.host = f.must(&musterv1.Command{Body: &musterv1.Command_Join{Join: &musterv1.JoinRequest{
-		Role: musterv1.Role_ROLE_HOST, Key: "a", Machine: "a", Host: &musterv1.HostSpec{Slots: 1}, Nonce: make([]byte, 16), Issued: f.State.Number(),
+		Role: musterv1.Role_ROLE_HOST, Key: "a", Machine: "a", Host: &musterv1.HostSpec{Slots: 1}, Nonce: make([]byte, 16),
+		Issued: f.State.Number(),
 	}}}).GetJoin().GetProc()
 	return f
 }

@@ -86,10 +86,10 @@ func (m *Member) LogFates(ctx context.Context, worlds []*musterv1.LogFatesQuery_
 }
 
 // awaitReceipt sends tails or a query in each session, until a leader responds.
-func (m *Member) awaitReceipt(ctx context.Context, tails []*musterv1.Excerpt, fates *musterv1.LogFatesQuery) (*musterv1.TailsReceipt, error) {
+func (m *Member) awaitReceipt(ctx context.Context, tails []*musterv1.Excerpt, q *musterv1.LogFatesQuery) (*musterv1.TailsReceipt, error) {
 	o, receipt := &m.host.output, make(chan *musterv1.TailsReceipt, 1)
 	o.mu.Lock()
-	o.seq, o.tails, o.fates, o.receipt = o.seq+1, tails, fates, receipt
+	o.seq, o.tails, o.fates, o.receipt = o.seq+1, tails, q, receipt
 	o.mu.Unlock()
 	m.poke()
 	select {

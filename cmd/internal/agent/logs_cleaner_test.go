@@ -125,7 +125,8 @@ func TestCleaner_SparesRunningRanksAndOtherFiles(t *testing.T) {
 	for _, path := range foreign {
 		require.NoError(t, errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte("x"), 0o600)))
 	}
-	require.NoError(t, errors.Join(os.Symlink(outside, filepath.Join(c.logs.Dir, "link")), os.Symlink(foreign[0], filepath.Join(dir, "1.log")),
+	require.NoError(t, errors.Join(os.Symlink(outside, filepath.Join(c.logs.Dir, "link")),
+		os.Symlink(foreign[0], filepath.Join(dir, "1.log")),
 		os.Symlink(filepath.Dir(foreign[0]), filepath.Join(c.logs.Dir, "ended", "5."+logCluster))))
 
 	require.True(t, c.CleanLogs(t.Context()))
@@ -148,7 +149,8 @@ func TestCleaner_KeepsTheNewestRuns(t *testing.T) {
 	logs, _ := filepath.Glob(filepath.Join(filepath.Dir(path), "*.log"))
 	require.Len(t, logs, maxRuns)
 	for serial, want := range map[uint32]string{1: "", 5: "", 6: "run 6", 104: "run 104", 105: "run 105"} {
-		got, err := c.Query(t.Context(), &musterv1.OutputQuery{Run: &musterv1.OutputRun{World: "w", Generation: 1, ClusterId: logCluster, Serial: serial}})
+		run := &musterv1.OutputRun{World: "w", Generation: 1, ClusterId: logCluster, Serial: serial}
+		got, err := c.Query(t.Context(), &musterv1.OutputQuery{Run: run})
 		require.Equal(t, want, string(got.GetExcerpt().GetData()))
 		require.Equal(t, want == "", err != nil, err)
 	}
@@ -164,7 +166,8 @@ func TestCleaner_DeletesOnlyOnEvidence(t *testing.T) {
 	c.write("drawn-again", 8, 19, "x", 0)
 	c.round()
 	fates := map[uint64]*musterv1.LogFates_Fate{
-		11: {Kind: musterv1.LogFates_KIND_KEPT}, 12: {Kind: musterv1.LogFates_KIND_GONE}, 13: {Kind: musterv1.LogFates_KIND_DROPPED, EndedByNs: 50},
+		11: {Kind: musterv1.LogFates_KIND_KEPT}, 12: {Kind: musterv1.LogFates_KIND_GONE},
+		13: {Kind: musterv1.LogFates_KIND_DROPPED, EndedByNs: 50},
 		14: {}, 15: {Kind: musterv1.LogFates_KIND_GONE}, 16: {Kind: musterv1.LogFates_KIND_KEPT},
 	}
 	epoch, lastDropped, expiredBefore := uint64(1), uint64(1), int64(50)

@@ -22,7 +22,8 @@ import (
 func inGap(t *testing.T) (*Agent, *client.Rank, *tracked) {
 	logs := Logs{Dir: t.TempDir()}
 	a := &Agent{cfg: Config{Output: logs}, tracked: map[uint64]*tracked{}}
-	rank := &client.Rank{Number: 7, Order: &musterv1.SpawnOrder{Proc: &musterv1.ProcRef{World: "w"}, Generation: 1, ClusterId: "c", Created: 5}}
+	order := &musterv1.SpawnOrder{Proc: &musterv1.ProcRef{World: "w"}, Generation: 1, ClusterId: "c", Created: 5}
+	rank := &client.Rank{Number: 7, Order: order}
 	path, _, err := logs.Open(rank.Order)
 	require.NoError(t, err)
 	marks, err := binary.Append(nil, binary.LittleEndian, []int64{0, 1000})
@@ -78,7 +79,8 @@ func TestLogs_DirectoryIsMadeAgain(t *testing.T) {
 	a, rank, run := inGap(t)
 	logs := a.cfg.Output.(Logs)
 	run.run.Serial = 2
-	require.NoError(t, errors.Join(os.RemoveAll(logs.Dir), os.MkdirAll(filepath.Dir(run.path), 0o700), os.WriteFile(run.path, []byte("x"), 0o600)))
+	require.NoError(t, errors.Join(os.RemoveAll(logs.Dir), os.MkdirAll(filepath.Dir(run.path), 0o700),
+		os.WriteFile(run.path, []byte("x"), 0o600)))
 	generation, err := logs.Latest("w", 0)
 	require.NoError(t, err)
 	var out bytes.Buffer

@@ -115,7 +115,8 @@ func TestLog_LeavesThatOfTheNextRunAlone(t *testing.T) {
 
 func TestLog_Gap(t *testing.T) {
 	const kept = heldBytes / 8
-	gap := GapNote[1:] + fmt.Sprintf("[muster: %d bytes of output are lost here: bad file descriptor]\n", 8*(5000-kept)) + numberedLines(5000-kept, 5000)
+	gap := GapNote[1:] + fmt.Sprintf("[muster: %d bytes of output are lost here: bad file descriptor]\n", 8*(5000-kept)) +
+		numberedLines(5000-kept, 5000)
 	begin := func(t *testing.T) (log *rotatingFile, accept func()) {
 		log, err := openRotating(filepath.Join(t.TempDir(), "0.log"), 0)
 		require.NoError(t, err)

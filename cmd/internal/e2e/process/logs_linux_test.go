@@ -71,7 +71,8 @@ func TestLogs_DiskIsFull(t *testing.T) {
 	disk := mount(t, "tmpfs", "tmpfs", "size=512k")
 	c := OneServer(t)
 	a, state := startHost(t, c, "a", "--log-dir", disk)
-	dir := c.create(t, "w", 1, awaitFile+`echo first; await full; seq 20000; await free; echo goes on; await again; seq 200000; echo the reason; exit 3`)
+	dir := c.create(t, "w", 1, awaitFile+`echo first; await full; seq 20000; await free; echo goes on
+await again; seq 200000; echo the reason; exit 3`)
 	c.logsShow("^first\n$", "w/0")
 	ballast := fill(t, disk, 0)
 	touch(t, dir, "full")
@@ -86,7 +87,7 @@ func TestLogs_DiskIsFull(t *testing.T) {
 
 	touch(t, dir, "again")
 	c.wait(t, 0, "w", "ended")
-	require.Regexp(t, `(?s)the log is incomplete: no space left on device.*200000\n *the reason`, c.must("explain", "w"))
+	require.Regexp(t, `(?s)the log is incomplete: no space left on device.*200000\n[ |]*the reason`, c.must("explain", "w"))
 	require.Zero(t, a.Stop()) // the next agent has only the file
 	a, _ = startHost(t, c, "a", "--log-dir", disk, "--state-dir", string(state))
 	c.joined(a)
@@ -122,5 +123,6 @@ func TestLogs_OfRunOnAFullDisk(t *testing.T) {
 	require.Equal(t, 1, run.Ended())
 	log, err := os.ReadFile(filepath.Join(disk, "0.log"))
 	require.NoError(t, err)
-	require.Regexp(t, `^1\n[\d\n]+\[muster: the log is incomplete.*\n\[muster: \d+ bytes of output are lost here: no space.*\n[\d\n]+\nthe reason\n$`, string(log))
+	const gap = `\[muster: the log is incomplete.*\n\[muster: \d+ bytes of output are lost here: no space.*\n`
+	require.Regexp(t, `^1\n[\d\n]+`+gap+`[\d\n]+\nthe reason\n$`, string(log))
 }
