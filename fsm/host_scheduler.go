@@ -260,6 +260,9 @@ func (s *State) choose(w *world) []*host {
 		}
 		return len(chosen) < need
 	})
+	if s.follows(version2) {
+		slices.SortStableFunc(chosen, compareOrderLabels)
+	}
 	if partial {
 		return chosen
 	}
