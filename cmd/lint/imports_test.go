@@ -64,7 +64,7 @@ var rules = []rule{
 		packages: []string{in + "launch"},
 		may: []string{
 			in + "agent", in + "daemon", in + "node", in + "parse", in + "render", in + "slurm", in + "terminal",
-			"fsm", "raftnode/peers", "proto/muster/v1", "transport/client", "transport/tlsconf", grpc, protobuf, hclog, unix, "std",
+			"fsm", "fsm/id", "raftnode/peers", "proto/muster/v1", "transport/client", "transport/tlsconf", grpc, protobuf, hclog, unix, "std",
 		},
 	},
 	// None of these imports fsm or raftnode, so an agent contains no server.
