@@ -27,7 +27,13 @@ var credentialVariables = []string{"MUSTER_TOKEN", "MUSTER_TOKEN_FILE", "MUSTER_
 
 // inherited returns the variables that the program of an order gets from its agent.
 func (a *Agent) inherited(order *musterv1.SpawnOrder) []string {
-	env := os.Environ()
+	env := slices.DeleteFunc(os.Environ(), func(v string) bool {
+		name, _, _ := strings.Cut(v, "=")
+		return name == "PWD" || a.cfg.User != nil && matches(sessionVariables, name)
+	})
+	if dir := workingDirectory(order.GetExec()); dir != "" {
+		env = append(env, "PWD="+dir)
+	}
 	if _, err := tlsconf.ParseToken(order.GetPass()); err != nil || a.cfg.Insecure {
 		env = append(env, "MUSTER_INSECURE=1")
 	}

@@ -27,20 +27,22 @@ func markOf(order uint64, key string) string {
 	return runVariable + "=" + hex.EncodeToString(sum[:8])
 }
 
+// errorFileVariable is set by the keeper, which has the file.
+const errorFileVariable = "TORCHELASTIC_ERROR_FILE"
+
 // environment is what a rank's program gets: defaults, the agent's variables, the world's, and the
 // rank's, of which the later ones win.
 func environment(agents []string, servers []string, order *musterv1.SpawnOrder, mark, progress string) []string {
 	env := map[string]string{
 		"PYTHONUNBUFFERED":                "1", // else prints appear when the program ends
 		"TORCH_NCCL_ASYNC_ERROR_HANDLING": "1", // as torchrun does
+		"ROLE_NAME":                       "default",
 	}
 	if order.GetLocalWorldSize() > 1 {
 		env["OMP_NUM_THREADS"] = "1" // as torchrun does, since ranks would compete for processors
 	}
-	for _, v := range agents {
-		if name, value, ok := strings.Cut(v, "="); ok && name != "" && !slices.Contains(credentialVariables, name) {
-			env[name] = value
-		}
+	for name, value := range inherit(agents, order) {
+		env[name] = value
 	}
 	for _, v := range order.GetExec().GetVariables() {
 		env[v.GetKey()] = v.GetValue()
@@ -51,47 +53,58 @@ func environment(agents []string, servers []string, order *musterv1.SpawnOrder, 
 	if len(order.GetDevices()) > 0 {
 		env[devicesVariable] = strings.Join(order.GetDevices(), ",")
 	}
-	number := func(n uint32) string { return strconv.FormatUint(uint64(n), 10) }
-	attempt := max(order.GetAttempt(), 1)
-	p := order.GetProc()
-	_, run, _ := strings.Cut(mark, "=")
-	for name, value := range map[string]string{
-		"MUSTER_WORLD":       p.GetWorld(),
-		"MUSTER_GENERATION":  strconv.FormatUint(order.GetGeneration(), 10),
-		"MUSTER_ATTEMPT":     number(attempt),
-		"MUSTER_PROC_ID":     id.SeatOf(p).String(),
-		"MUSTER_INCARNATION": strconv.FormatUint(p.GetIncarnation(), 10),
-		"MUSTER_SERVERS":     strings.Join(servers, ","),
-		"MUSTER_TOKEN":       order.GetPass(),
-		"MUSTER_PROGRESS":    progress,
-		runVariable:          run,
-		"RANK":               number(p.GetRank()),
-		"WORLD_SIZE":         number(order.GetWorldSize()),
-		"LOCAL_RANK":         number(order.GetLocalRank()),
-		"LOCAL_WORLD_SIZE":   number(order.GetLocalWorldSize()),
-		"NODE_RANK":          number(order.GetPlace()),
-		"GROUP_RANK":         number(order.GetPlace()),
-		"MASTER_ADDR":        order.GetMasterAddress(),
-		"MASTER_PORT":        number(order.GetMasterPort()),
-
-		// Libraries that know torchrun look for these.
-		"GROUP_WORLD_SIZE":             number(order.GetPlaces()),
-		"ROLE_NAME":                    "default",
-		"ROLE_RANK":                    number(p.GetRank()),
-		"ROLE_WORLD_SIZE":              number(order.GetWorldSize()),
-		"TORCHELASTIC_RUN_ID":          p.GetWorld(),
-		"TORCHELASTIC_RESTART_COUNT":   number(attempt - 1),
-		"TORCHELASTIC_MAX_RESTARTS":    number(order.GetMaxRestarts()),
-		"TORCHELASTIC_USE_AGENT_STORE": "False",
-	} {
+	for name, value := range rankVariables(servers, order, mark, progress) {
 		env[name] = value
 	}
+	delete(env, errorFileVariable) // of two values, most programs would read this one
 	out := make([]string, 0, len(env))
 	for name, value := range env {
 		out = append(out, name+"="+value)
 	}
 	slices.Sort(out)
 	return out
+}
+
+// Overrides reports whether the ranks of a program get their own value of a variable, whatever the
+// world gives them.
+func Overrides(exec *musterv1.Exec, name string) bool {
+	_, own := rankVariables(nil, nil, "", "")[name]
+	return own || name == errorFileVariable || name == devicesVariable && exec.GetDevicesPerProc() > 0
+}
+
+// rankVariables returns the variables that tell a rank its position in its job.
+func rankVariables(servers []string, order *musterv1.SpawnOrder, mark, progress string) map[string]string {
+	attempt := max(order.GetAttempt(), 1)
+	p := order.GetProc()
+	_, run, _ := strings.Cut(mark, "=")
+	return map[string]string{
+		"MUSTER_WORLD":       p.GetWorld(),
+		"MUSTER_GENERATION":  strconv.FormatUint(order.GetGeneration(), 10),
+		"MUSTER_ATTEMPT":     decimal(attempt),
+		"MUSTER_PROC_ID":     id.SeatOf(p).String(),
+		"MUSTER_INCARNATION": strconv.FormatUint(p.GetIncarnation(), 10),
+		"MUSTER_SERVERS":     strings.Join(servers, ","),
+		"MUSTER_TOKEN":       order.GetPass(),
+		"MUSTER_PROGRESS":    progress,
+		runVariable:          run,
+		"RANK":               decimal(p.GetRank()),
+		"WORLD_SIZE":         decimal(order.GetWorldSize()),
+		"LOCAL_RANK":         decimal(order.GetLocalRank()),
+		"LOCAL_WORLD_SIZE":   decimal(order.GetLocalWorldSize()),
+		"NODE_RANK":          decimal(order.GetPlace()),
+		"GROUP_RANK":         decimal(order.GetPlace()),
+		"MASTER_ADDR":        order.GetMasterAddress(),
+		"MASTER_PORT":        decimal(order.GetMasterPort()),
+
+		// Libraries that know torchrun look for these.
+		"GROUP_WORLD_SIZE":             decimal(order.GetPlaces()),
+		"ROLE_RANK":                    decimal(p.GetRank()),
+		"ROLE_WORLD_SIZE":              decimal(order.GetWorldSize()),
+		"TORCHELASTIC_RUN_ID":          p.GetWorld(),
+		"TORCHELASTIC_RESTART_COUNT":   decimal(attempt - 1),
+		"TORCHELASTIC_MAX_RESTARTS":    decimal(order.GetMaxRestarts()),
+		"TORCHELASTIC_USE_AGENT_STORE": "False",
+	}
 }
 
 // deviceFiles matches the files of NVIDIA's devices.
