@@ -1,7 +1,6 @@
 package slurm
 
 import (
-	"cmp"
 	"fmt"
 	"regexp"
 	"strconv"
@@ -13,8 +12,14 @@ var (
 	hostList = regexp.MustCompile(`^` + hostItem.String() + `(?:,` + hostItem.String() + `)*$`)
 )
 
-// maxHostRange limits the hosts of one range in a host list, with what follows it.
-const maxHostRange = 1 << 16
+const (
+	// maxHostRange limits the hosts of one range in a host list, with what follows it.
+	maxHostRange = 1 << 16
+	// maxHosts limits the hosts of a whole list.
+	maxHosts = 1 << 18
+)
+
+var errTooMany = fmt.Errorf("it has more than %d hosts", maxHosts)
 
 // expandHosts returns the hosts of a list as Slurm writes it, such as "v[01-03,7],login".
 func expandHosts(list string) ([]string, error) {
@@ -24,6 +29,9 @@ func expandHosts(list string) ([]string, error) {
 	var hosts []string
 	for _, item := range hostItem.FindAllString(list, -1) {
 		expanded, err := expandHost(item)
+		if len(hosts)+len(expanded) > maxHosts {
+			err = errTooMany
+		}
 		if err != nil {
 			return nil, fmt.Errorf("host list %q: %w", list, err)
 		}
@@ -49,18 +57,21 @@ func expandHost(item string) ([]string, error) {
 		if !isRange {
 			to = from
 		}
-		first, err1 := strconv.ParseUint(from, 10, 32)
-		last, err2 := strconv.ParseUint(to, 10, 32)
-		if err := cmp.Or(err1, err2); err != nil {
-			return nil, err
+		first, err1 := strconv.ParseUint(from, 10, 64)
+		last, err2 := strconv.ParseUint(to, 10, 64)
+		if err1 != nil || err2 != nil {
+			return nil, fmt.Errorf("range %s has a number of more than 64 bits", part)
 		}
 		if last < first || last-first >= maxHostRange/uint64(len(ends)) {
 			return nil, fmt.Errorf("range %s has no hosts, or more than %d", part, maxHostRange)
 		}
-		for n := first; n <= last; n++ {
+		for i := range last - first + 1 {
 			for _, end := range ends {
-				hosts = append(hosts, fmt.Sprintf("%s%0*d%s", before, len(from), n, end)) // zeros as in from
+				hosts = append(hosts, fmt.Sprintf("%s%0*d%s", before, len(from), first+i, end)) // zeros as in from
 			}
+		}
+		if len(hosts) > maxHosts {
+			return nil, errTooMany
 		}
 	}
 	return hosts, nil

@@ -1,6 +1,7 @@
 package slurm
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -15,14 +16,21 @@ func TestExpandHosts(t *testing.T) {
 		"v[08-10]":               {"v08", "v09", "v10"},
 		"v[1,003],login":         {"v1", "v003", "login"},
 		"r[1-2]n[0-1],x[9-10].a": {"r1n0", "r1n1", "r2n0", "r2n1", "x9.a", "x10.a"},
+
+		"gpu[010166024012-010166024013]": {"gpu010166024012", "gpu010166024013"},
+		"v[18446744073709551615]":        {"v18446744073709551615"},
 	} {
 		got, err := expandHosts(list)
 		require.NoError(t, err, list)
 		require.Equal(t, want, got, list)
 	}
-	for _, list := range []string{"", ",", "v[1-", "v1]", "v[]", "v[a-b]", "v[3-1]", "v[0-99999999]", "v[0-65535][0-65535]", "v[99999999999]", "v1,,v2"} {
+	for _, list := range []string{
+		"", ",", "v[1-", "v1]", "v[]", "v[a-b]", "v[3-1]", "v[0-99999999]", "v[0-65535][0-65535]", "v[18446744073709551616]", "v1,,v2",
+		"v[0-18446744073709551615]", "v[" + strings.Repeat("0-65535,", 1000) + "1]", strings.Repeat("v[0-65535],", 1000) + "v",
+	} {
 		_, err := expandHosts(list)
 		require.Error(t, err, list)
+		require.NotContains(t, err.Error(), "strconv")
 	}
 }
 
@@ -44,11 +52,25 @@ func TestSlurmEnvironment(t *testing.T) {
 			Job{Nodes: []string{"v1"}, World: "job-7", Later: true}},
 		{"a requeued job", map[string]string{"SLURM_JOB_ID": "7", "SLURM_JOB_NODELIST": "v1", "SLURM_STEP_ID": "1", "SLURM_RESTART_COUNT": "1"},
 			Job{Node: "", Nodes: []string{"v1"}, World: "job-7-step1-restart1"}},
+		{"a batch script that a larger step has submitted", map[string]string{
+			"SLURM_JOB_ID": "8", "SLURM_JOB_NODELIST": "v1", "SLURM_STEP_NODELIST": "v[1-2]", "SLURM_STEP_ID": "3", "SLURMD_NODENAME": "v1",
+		}, Job{Node: "v1", Nodes: []string{"v1"}, World: "job-8"}},
+		{"a batch script that a step on its second node has submitted", map[string]string{
+			"SLURM_JOB_ID": "8", "SLURM_JOB_NODELIST": "v[1-2]", "SLURM_STEP_NODELIST": "v2", "SLURM_STEP_ID": "3", "SLURMD_NODENAME": "v1",
+		}, Job{Node: "v1", Nodes: []string{"v1", "v2"}, World: "job-8"}},
+		{"a heterogeneous step", map[string]string{
+			"SLURM_JOB_ID": "8", "SLURM_JOB_NODELIST": "v1", "SLURM_STEP_NODELIST": "v[1-2]", "SLURM_HET_SIZE": "2", "SLURMD_NODENAME": "v1",
+		}, Job{Node: "v1", Nodes: []string{"v1", "v2"}, World: "job-8"}},
+		{"inside a rank", map[string]string{"SLURM_JOB_ID": "7", "SLURM_JOB_NODELIST": "v[1-2]", "SLURMD_NODENAME": "v1", "MUSTER_RUN": "x"},
+			Job{Node: "v1"}},
+		{"a step that a rank has started", map[string]string{
+			"SLURM_JOB_ID": "7", "SLURM_JOB_NODELIST": "v[1-2]", "SLURMD_NODENAME": "v1", "MUSTER_RUN": "x", "SLURM_TASK_PID": "99",
+		}, Job{Node: "v1", Nodes: []string{"v1", "v2"}, World: "job-7"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			for _, name := range []string{
 				"SLURM_JOB_ID", "SLURM_JOB_NODELIST", "SLURM_STEP_NODELIST", "SLURM_STEP_ID", "SLURMD_NODENAME", "SLURM_RESTART_COUNT",
-				"SLURM_LOCALID",
+				"SLURM_LOCALID", "SLURM_HET_SIZE", "SLURM_TASK_PID", "MUSTER_RUN",
 			} {
 				t.Setenv(name, test.variables[name])
 			}
@@ -57,4 +79,15 @@ func TestSlurmEnvironment(t *testing.T) {
 			require.Equal(t, test.want, got)
 		})
 	}
+}
+
+func TestSrunHint(t *testing.T) {
+	for name, value := range map[string]string{
+		"SLURM_JOB_ID": "8", "SLURM_JOB_NODELIST": "v[1-2]", "SLURM_STEP_ID": "0", "SLURM_STEP_NODELIST": "v[1-2]", "MUSTER_RUN": "",
+	} {
+		t.Setenv(name, value)
+	}
+	require.Empty(t, SrunHint())
+	t.Setenv("SLURM_STEP_NODELIST", "v[3-4]") // of the step that has submitted this job
+	require.Equal(t, ", so start it with srun", SrunHint())
 }
