@@ -17,6 +17,7 @@ import (
 	"muster/cmd/internal/slurm"
 	"muster/cmd/internal/terminal"
 	musterv1 "muster/proto/muster/v1"
+	"muster/transport/tlsconf"
 )
 
 type runFlags struct {
@@ -48,10 +49,14 @@ the standard input; if that is a terminal, only with --tty.
 
 To use several machines, run the same command on each, with --nnodes and --head. The head nodes
 serve the cluster of the job while it runs. With three of them, one may be lost.
-Under srun, neither flag is needed. With --servers, the job uses a permanent cluster; outside of
-Slurm it then needs --nnodes and --world. The ranks start once all machines have joined.
+Under srun, neither flag is needed: start one task on each node, with a processor for each rank.
+With --servers, the job uses a permanent cluster; outside of Slurm it then needs --nnodes and
+--world. The ranks start once all machines have joined.
 Without --servers, all machines need your secret: a shared home directory has it, or else set
 MUSTER_SECRET to the output of 'muster secret new'.
+
+Restarts and stalled ranks are reported on standard error. --timeout limits each request to the
+cluster, and not the job.
 
 The exit code is 0 if every rank succeeded, else that of the first rank that failed, or 93 if a
 machine was lost (3 if the heads were): then the same job may succeed on other machines.
@@ -59,20 +64,28 @@ Ctrl-C, SIGTERM, SIGQUIT and a closed terminal stop all ranks on all machines; p
 twice kills those of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to the ranks.`,
 		Example: `  muster run -n 8 -- ./train.sh
   muster run -n 8 --restart all --max-restarts 10 -- python3 train.py
-  muster run --nnodes 4 -n 8 --head node1,node2,node3 -- python3 train.py`,
+  muster run --nnodes 4 -n 8 --head node1,node2,node3 -- python3 train.py
+  srun -N 4 --ntasks-per-node 1 --cpus-per-task 8 muster run -n 8 -- python3 train.py`,
 		Args:    cobra.MinimumNArgs(1),
 		PreRunE: needsLinux,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.ArgsLenAtDash() != 0 {
 				return parse.Usagef("give the program after --, such as: muster run -n 2 -- ./train.sh")
 			}
-			ownCluster := !cmd.Flags().Changed("servers") && os.Getenv("MUSTER_SERVERS") == ""
+			if !cmd.Flags().Changed("servers") && f.leavesOuterCluster(c) {
+				c.servers = ""
+			}
+			ownCluster := c.servers == ""
 			if err := f.findNodes(cmd, ownCluster); err != nil {
 				return err
 			}
 			spec, err := f.spec(cmd, args, ownCluster)
 			if err != nil {
 				return err
+			}
+			f.warnUnused(cmd, c, ownCluster)
+			if err := agent.CheckProcessors(f.perNode); err != nil {
+				fmt.Fprintf(cmd.ErrOrStderr(), "muster: warning: %v\n", err)
 			}
 			return f.run(cmd, c, ownCluster, spec)
 		},
@@ -99,6 +112,15 @@ twice kills those of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to 
 	flags.Lookup("cwd").Usage = "working directory of the program (default: the current one)"
 	f.restart.register(flags)
 	return cmd
+}
+
+// leavesOuterCluster reports whether this command runs inside a rank, and MUSTER_SERVERS is only
+// that of the outer job. The pass of a rank cannot create a world there. An open cluster needs no
+// pass, so there only --head shows that the job is meant to have its own.
+func (f *runFlags) leavesOuterCluster(c *cli) bool {
+	onlyPass := strings.HasPrefix(os.Getenv("MUSTER_TOKEN"), string(tlsconf.KindPass)) &&
+		os.Getenv("MUSTER_TOKEN_FILE") == "" && c.access.CertFile == "" && c.access.SecretFile == ""
+	return os.Getenv("MUSTER_RUN") != "" && (onlyPass || f.heads != "")
 }
 
 // spec returns the world to create.

@@ -11,6 +11,7 @@
 //	heads_end.go  keeps the heads until all nodes know how the job has ended
 //	job.go        creates the world, runs the agent, and reads the outcome
 //	waiting.go    tells the user what the job waits for
+//	events.go     tells the user which ranks fail or stall
 //	stop.go       turns signals and lost heads into a stop
 //	notify.go     waits until the last events are posted
 //	errors.go     the ways in which a job can fail; cli gives each its exit code

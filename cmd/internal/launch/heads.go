@@ -30,8 +30,8 @@ import (
 
 const (
 	maxHeads = 3
-	// Linux gives the ports from firstHeadPort on to no outgoing connection. A prime number of
-	// slots, of maxHeads ports each, keeps jobs with adjacent numbers apart.
+	// By default, Linux gives the ports from firstHeadPort on to no outgoing connection. A prime
+	// number of slots, of maxHeads ports each, keeps jobs with adjacent numbers apart.
 	firstHeadPort, headSlots = 61000, 1499
 
 	headTimeout = time.Second // of a question to one head
@@ -48,8 +48,9 @@ type jobCluster struct {
 	heads  []peers.Peer // the name differs in each job
 	hosts  []string     // of the heads, as the user names them
 	nodes  int
-	access client.Config // the credential and the dialer of this process
-	own    *node.Node    // nil if this process is no head
+	access client.Config  // the credential and the dialer of this process
+	own    *node.Node     // nil if this process is no head
+	taken  [maxHeads]bool // the head is on this node, and its port was in use
 	ready  bool
 	links  []*grpc.ClientConn // to the heads, from before they may end
 }
@@ -101,11 +102,12 @@ func (c *jobCluster) addresses() (all []string) {
 
 // start serves the cluster if this process is a head, and returns when the cluster has a leader.
 func (c *jobCluster) start(ctx context.Context, cfg Config) error {
-	if err := c.serve(cfg); err != nil {
+	serve := func() error { return c.serve(cfg) }
+	if err := serve(); err != nil {
 		return err
 	}
 	limit := cmp.Or(cfg.Spec.GetTimeouts().GetStartNs(), fsm.DefaultSettings().GetTimeouts().GetStartNs())
-	return c.await(ctx, time.Duration(limit), cfg.Log)
+	return c.await(ctx, time.Duration(limit), cfg.Log, serve)
 }
 
 // serve starts a server if this process is a head. Of several processes on a head, one serves.
@@ -119,7 +121,7 @@ func (c *jobCluster) serve(cfg Config) error {
 			host = "" // the name may stand for loopback here, and for another address elsewhere
 		}
 		listener, err := net.Listen("tcp", net.JoinHostPort(host, port))
-		if errors.Is(err, syscall.EADDRINUSE) {
+		if c.taken[i] = errors.Is(err, syscall.EADDRINUSE); c.taken[i] {
 			continue // await finds out by whom
 		}
 		if err != nil {
@@ -154,12 +156,13 @@ func isThisNode(host string, allocation slurm.Job) bool {
 }
 
 // await returns when the cluster has a leader, for which all heads must be there. It reports which
-// are not.
-func (c *jobCluster) await(ctx context.Context, limit time.Duration, log io.Writer) error {
-	began, reported := time.Now(), 0
+// are not. It calls serve again while a socket that does not listen has the port of this head.
+func (c *jobCluster) await(ctx context.Context, limit time.Duration, log io.Writer, serve func() error) error {
+	began, reported, reportedPort := time.Now(), 0, ""
 	silentSince := slices.Repeat([]time.Time{began}, len(c.heads)) // of a port that is open
 	for pause := 50 * time.Millisecond; !c.ready; pause = min(2*pause, time.Second) {
 		var missing []string
+		blocked := "" // why this node cannot serve
 		for i, head := range c.heads {
 			status, err := c.headStatus(ctx, head.Address)
 			if !errors.Is(err, errNoServer) {
@@ -173,6 +176,9 @@ func (c *jobCluster) await(ctx context.Context, limit time.Duration, log io.Writ
 			case foreign || time.Since(silentSince[i]) > foreignAfter:
 				return fmt.Errorf("%s does not belong to this job, but to another job or program: give each head a free port with "+
 					"--head %s:PORT,…, and the same --head and --world on all nodes", head.Address, c.hosts[i])
+			case c.taken[i] && errors.Is(err, syscall.ECONNREFUSED):
+				blocked = fmt.Sprintf("the port of head %s is in use on this node, probably by an outgoing connection: give a port outside "+
+					"of net.ipv4.ip_local_port_range with --head %s:PORT,… on all nodes", head.Address, c.hosts[i])
 			case errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, errNoServer):
 				missing = append(missing, c.hosts[i])
 			case err != nil:
@@ -185,7 +191,17 @@ func (c *jobCluster) await(ctx context.Context, limit time.Duration, log io.Writ
 		case ctx.Err() != nil:
 			return &InterruptedError{daemon.SignalOf(ctx), context.Cause(ctx).Error()}
 		case time.Since(began) > limit:
-			return fmt.Errorf("gave up after %v (--start-timeout): %s", limit, now)
+			return fmt.Errorf("gave up after %v (--start-timeout): %s", limit, cmp.Or(blocked, now))
+		case blocked != "":
+			if c.own == nil {
+				if err := serve(); err != nil {
+					return err
+				}
+			}
+			if blocked != reportedPort && time.Since(began) > waitingSoon {
+				reportedPort = blocked
+				fmt.Fprintf(log, "muster: waiting, since %s\n", blocked)
+			}
 		case len(missing) > 0 && len(missing) != reported && time.Since(began) > waitingSoon: // errors of one node alternate
 			reported = len(missing)
 			fmt.Fprintf(log, "muster: %s: each must run this command%s\n", now, slurm.SrunHint())

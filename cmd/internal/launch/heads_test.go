@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net"
+	"strings"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -50,7 +51,7 @@ func TestHeads_SlowHeadIsNotForeign(t *testing.T) {
 				}
 				return conn, err
 			}}
-			require.NoError(t, c.await(t.Context(), time.Minute, io.Discard))
+			require.NoError(t, c.await(t.Context(), time.Minute, io.Discard, nil))
 		}
 		time.Sleep(time.Second) // the last slow writes end
 	})
@@ -70,7 +71,38 @@ func TestHeads_LateHeadGetsItsTime(t *testing.T) {
 			go func() { _, _ = io.Copy(io.Discard, other) }()
 			return conn, nil
 		}}
-		require.ErrorContains(t, c.await(t.Context(), time.Hour, io.Discard), "does not belong to this job")
+		require.ErrorContains(t, c.await(t.Context(), time.Hour, io.Discard, nil), "does not belong to this job")
 		require.WithinDuration(t, opens.Add(foreignAfter), time.Now(), 3*time.Second)
+	})
+}
+
+// TestHeads_PortOfAnOutgoingConnection: a head names that cause, and serves once the port is free.
+func TestHeads_PortOfAnOutgoingConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, err := newJobCluster("w", 1, []string{"10.0.0.1:40000"})
+		require.NoError(t, err)
+		network, head := raftnodetest.NewNetwork(), c.heads[0]
+		c.taken[0] = true
+		c.access = client.Config{Insecure: true, Dial: func(ctx context.Context, address string) (net.Conn, error) {
+			if c.own == nil {
+				return nil, syscall.ECONNREFUSED
+			}
+			return network.Dialer("node")(ctx, address)
+		}}
+		free := time.Now().Add(time.Minute)
+		serve := func() (err error) {
+			if c.taken[0] = time.Now().Before(free); !c.taken[0] {
+				c.own, err = node.StartPeer(head, c.heads, network.Listen(head.Address), "", node.Config{Dial: network.Dialer(head.Address)})
+			}
+			return err
+		}
+		const cause = "the port of head 10.0.0.1:40000 is in use on this node, probably by an outgoing connection"
+		require.ErrorContains(t, c.await(t.Context(), time.Second, io.Discard, serve), "(--start-timeout): "+cause)
+
+		var log strings.Builder
+		require.NoError(t, c.await(t.Context(), time.Hour, &log, serve))
+		(&node.Local{Nodes: []*node.Node{c.own}}).Close()
+		require.Equal(t, 1, strings.Count(log.String(), cause), log.String())
+		require.NotContains(t, log.String(), "each must run")
 	})
 }

@@ -32,6 +32,7 @@ type job struct {
 	leave   func()        // called before the connection to the cluster is closed
 
 	generation uint64 // of the world, once it exists
+	created    uint64 // number of the state when this node created the world, or found it
 	absent     int    // nodes that had not joined, or were lost, when the world was last read
 	ended      bool   // this node knows how the world ended
 }
@@ -53,6 +54,7 @@ func (j *job) run(ctx context.Context, cfg agent.Config) error {
 	if j.spec.GetOnFailure() == musterv1.FailurePolicy_FAILURE_POLICY_KEEP {
 		wait.Go(func() { j.stopWhenAllEnded(background) })
 	}
+	finishEvents := j.reportEvents()
 	stopped := j.awaitStop(ctx, background, local)
 
 	// The agent outlives the order to stop, which ends the world, which ends the agent. Only if the
@@ -79,6 +81,7 @@ func (j *job) run(ctx context.Context, cfg agent.Config) error {
 	end()
 	wait.Wait()
 	if errors.Is(err, agent.ErrSurplus) {
+		finishEvents()
 		return fmt.Errorf("this node is surplus: world %s has its %d nodes already (--nnodes); run this command once on each node, "+
 			"and give another job another --world", j.spec.GetWorld(), j.hosts())
 	}
@@ -87,6 +90,7 @@ func (j *job) run(ctx context.Context, cfg agent.Config) error {
 	} else {
 		err = j.outcome(reason, err)
 	}
+	finishEvents()
 	j.output.Flush(ctx)
 	return errors.Join(err, j.output.Failure())
 }
@@ -116,7 +120,7 @@ func (j *job) create(ctx context.Context) error {
 			j.labelRefusal(ctx, client.RefusalOf(err))
 			return err
 		case reason != musterv1.Reason_REASON_WORLD_STOPPING || !j.replace:
-			j.generation = created.GetGeneration()
+			j.generation, j.created = created.GetGeneration(), created.GetNumber()
 			return err
 		}
 		old, err := j.world(ctx, &musterv1.ViewRequest{OmitProcs: true})

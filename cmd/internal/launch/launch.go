@@ -6,6 +6,8 @@ import (
 	"encoding/hex"
 	"fmt"
 	"io"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -17,6 +19,7 @@ import (
 	"muster/cmd/internal/node"
 	"muster/cmd/internal/slurm"
 	"muster/cmd/internal/terminal"
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 	"muster/transport/tlsconf"
@@ -111,6 +114,10 @@ func (j *job) host(ctx context.Context, cfg Config) error {
 	own.State, own.Output, own.AnyName = agent.NoStateDir(), cfg.Output, true
 	own.Offer = &musterv1.HostSpec{Slots: cfg.Spec.GetProcsPerHost(), Devices: agent.Devices()}
 	own.Exec, own.Insecure = cfg.Spec.GetExec(), cfg.Access.Insecure
+	if index := slices.Index(cfg.Slurm.Nodes, cfg.Slurm.Node); index >= 0 && !j.single {
+		// Programs that know Slurm look for rank 0 on its first node.
+		own.Labels = map[string]string{fsm.OrderLabel: strconv.Itoa(index)}
+	}
 	if own.Client, err = client.New(cfg.Access); err != nil {
 		return err
 	}

@@ -59,7 +59,13 @@ func (j *job) waitsFor(ctx context.Context) (string, error) {
 	condition := why.GetWorld().GetCondition()
 	switch condition.GetStatus() {
 	case musterv1.Status_STATUS_RESTARTING:
-		return fmt.Sprintf("restarting: %s", condition.GetReason()), nil
+		switch {
+		case why.GetWorld().GetPausedUntilNs() != 0 && why.GetWorld().GetStop() == 0:
+			return condition.GetReason(), nil
+		case j.spec.GetRestart() == nil: // on request, and reportEvents may not be watching
+			return "restarting: " + condition.GetReason(), nil
+		}
+		return "waiting for ranks to end before the restart (--grace)", nil
 	case musterv1.Status_STATUS_PENDING, musterv1.Status_STATUS_STARTING, musterv1.Status_STATUS_UNHEALTHY, musterv1.Status_STATUS_LIVE:
 	default:
 		return "", nil

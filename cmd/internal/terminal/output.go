@@ -67,6 +67,20 @@ func (o *Output) NoReader() <-chan struct{} { return o.console.noReader }
 // Failure returns why the output is incomplete; nil if it is not.
 func (o *Output) Failure() error { return o.console.Failure() }
 
+// Message prints a line of Muster's own to standard error, apart from the lines of ranks. It waits
+// while the reader of the output has paused.
+func (o *Output) Message(line string) {
+	o.console.mu.Lock()
+	defer o.console.mu.Unlock()
+	s := o.console.errs
+	if s.drawn > 0 {
+		s.redraw([]byte(line + "\n"))
+		return
+	}
+	s.endOpen()
+	_, _ = fmt.Fprintln(s.file, line) // a failure loses no output of a rank, so the job goes on
+}
+
 // rankOutput is what a rank writes.
 type rankOutput struct {
 	out, errs lastBytes

@@ -1,0 +1,139 @@
+package launch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"muster/cmd/internal/render"
+	"muster/fsm/id"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// eventsLinger is how long a job that has ended waits for its last events.
+const eventsLinger = 2 * time.Second
+
+// errLastEvent ends the watch of a world that has ended.
+var errLastEvent = errors.New("the world has ended")
+
+// reportEvents prints why ranks restart and which ones stall, from the creation of the world on. It
+// watches events, since a poll would miss a short attempt. The caller must call finish.
+func (j *job) reportEvents() (finish func()) {
+	if j.spec.GetHang() == nil && j.spec.GetRestart() == nil {
+		return func() {} // a large job saves a stream for each node
+	}
+	req := &musterv1.WatchRequest{
+		From: j.created, Worlds: []string{j.spec.GetWorld()},
+		Kinds: []musterv1.Event_Kind{musterv1.Event_KIND_WORLD_STATUS, musterv1.Event_KIND_STALLED},
+	}
+	if j.spec.GetRestart().GetRanks() == musterv1.RestartPolicy_RANKS_FAILED {
+		req.Kinds = append(req.Kinds, musterv1.Event_KIND_ENDED, musterv1.Event_KIND_RESTARTED)
+	}
+	n := narrator{generation: j.generation, say: j.output.Message}
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for {
+			compacted, ok := errors.AsType[*client.Compacted](j.cluster.Watch(ctx, req, n.read))
+			if !ok {
+				return // the outcome of the job reports what is wrong with the cluster
+			}
+			req.From = compacted.Number
+		}
+	}()
+	return func() {
+		defer cancel()
+		if j.ended {
+			select {
+			case <-done:
+			case <-time.After(eventsLinger):
+			}
+		}
+	}
+}
+
+// narrator turns the events of one world into messages, one for each failure.
+type narrator struct {
+	generation uint64
+	say        func(line string)
+
+	// With --restart rank, several ranks may fail before one restart, whose cause names only one.
+	failed []*musterv1.Event
+	cause  string
+}
+
+// pauseReason matches the reason of a world that is still Restarting, but not for a new cause.
+var pauseReason = regexp.MustCompile(`^attempt \d+ begins after a pause`)
+
+// read reports the events of an answer. It returns errLastEvent after the end of the world.
+func (n *narrator) read(answer *musterv1.WatchResponse) error {
+	events := answer.GetEvents()
+	for i, e := range events {
+		if e.GetGeneration() != n.generation {
+			continue
+		}
+		switch e.GetKind() {
+		case musterv1.Event_KIND_STALLED:
+			if i+1 == len(events) || !restartsFor(events[i+1], e) {
+				n.print(aboutRanks(e.GetRanks(), e.GetText()))
+			}
+		case musterv1.Event_KIND_ENDED:
+			if e.GetHealth() == musterv1.Health_HEALTH_FAILED {
+				n.failed = append(n.failed, e)
+			}
+		case musterv1.Event_KIND_RESTARTED:
+			n.reportOthers()
+		case musterv1.Event_KIND_WORLD_STATUS:
+			switch e.GetStatus() {
+			case musterv1.Status_STATUS_COMPLETED, musterv1.Status_STATUS_FAILED, musterv1.Status_STATUS_STOPPED:
+				return errLastEvent
+			case musterv1.Status_STATUS_RESTARTING:
+				if !pauseReason.MatchString(e.GetText()) {
+					n.cause = e.GetText()
+					n.print("restarting: " + n.cause)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// restartsFor reports whether an event begins a restart, and repeats the text of a stall as its
+// cause.
+func restartsFor(e, stall *musterv1.Event) bool {
+	_, how, found := strings.Cut(stall.GetText(), ": ")
+	return found && e.GetStatus() == musterv1.Status_STATUS_RESTARTING && strings.HasSuffix(e.GetText(), how)
+}
+
+// reportOthers reports the failed ranks that the cause of their restart has not named.
+func (n *narrator) reportOthers() {
+	for _, e := range n.failed {
+		others := slices.DeleteFunc(slices.Collect(id.Ranks(e.GetRanks())), func(rank uint32) bool {
+			return strings.HasPrefix(n.cause, fmt.Sprintf("rank %d ", rank))
+		})
+		if len(others) > 0 {
+			n.print("restarting: " + aboutRanks(id.AppendRuns(nil, others), e.GetText()))
+		}
+	}
+	n.failed, n.cause = nil, ""
+}
+
+func (n *narrator) print(text string) { n.say("muster: " + render.OneLine(text)) }
+
+// aboutRanks puts some ranks before the text of their event.
+func aboutRanks(runs []byte, text string) string {
+	switch ranks := id.FormatRuns(runs); {
+	case len(runs) == 0:
+		return text
+	case strings.ContainsAny(ranks, ",-"):
+		return "ranks " + ranks + " " + text
+	default:
+		return "rank " + ranks + " " + text
+	}
+}
