@@ -63,8 +63,10 @@ func (f *programFlags) exec(cmd *cobra.Command, command []string) (*musterv1.Exe
 		}
 		secrets = append(secrets, &musterv1.SecretVariable{Name: name, Value: append([]byte{}, value...)})
 	}
-	return &musterv1.Exec{
+	exec := &musterv1.Exec{
 		Program: command[0], Args: command[1:], Variables: variables, Secrets: secrets, WorkingDirectory: f.cwd,
 		ReadyJoin: f.ready == "join", DevicesPerProc: f.devices, MasterPort: uint32(f.masterPort),
-	}, nil
+	}
+	warnOverridden(cmd, exec)
+	return exec, nil
 }
