@@ -78,6 +78,7 @@ func (a *Agent) Spawn(rank *client.Rank) {
 	if a.isClosed() {
 		return
 	}
+	a.warnCrowded(rank)
 	program, err := a.start(rank)
 	if err != nil {
 		a.cannotStart(rank, err)

@@ -203,6 +203,9 @@ func (f *hostFlags) config(servers []string, log io.Writer) (cfg agent.Config, e
 	} else if !checked && f.check == "" {
 		cfg.Logger.Warn("cannot verify that this machine has the devices; give a command that does with --check", "devices", strings.Join(cfg.Offer.Devices, ","))
 	}
+	if err := agent.CheckProcessors(cfg.Offer.Slots); err != nil && len(f.worlds) == 0 { // else the agent checks each place
+		cfg.Logger.Warn("the slots outnumber the allowed processors", "reason", err)
+	}
 	cfg.Labels = make(map[string]string, len(labels))
 	for _, l := range labels {
 		cfg.Labels[l.Key] = l.Value
