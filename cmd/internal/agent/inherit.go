@@ -11,7 +11,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Whatever has started the agent has left variables that describe the agent's process: its number
+// The launcher of the agent has left variables that describe the agent's process: its number
 // among others, its open files, its directory. Libraries believe them, so a rank gets its own value
 // or none. Variables that describe the whole job or the machine pass unchanged.
 
