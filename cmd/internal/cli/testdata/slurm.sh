@@ -18,7 +18,7 @@ CommunicationParameters=NoCtldInAddrAny,NoInAddrAny
 SlurmUser=root
 SlurmdUser=root
 ProctrackType=proctrack/linuxproc
-TaskPlugin=task/none
+TaskPlugin=task/affinity
 JobAcctGatherType=jobacct_gather/none
 AccountingStorageType=accounting_storage/none
 SelectType=select/cons_tres
@@ -64,14 +64,40 @@ for node in v1 v2 v3 v4; do slurmd -N $node; done
 await idle 4
 report 'start of Slurm'
 
+# Each rank first checks that it is a task of its own, and that it has more than one processor.
+cp deploy/examples/slurm/* jobs
+cat >jobs/check.sh <<END
+#!/bin/sh
+test "\$SLURM_PROCID \$SLURM_LOCALID \$SLURM_NTASKS v\$((SLURM_NODEID + 1))" = "\$RANK \$LOCAL_RANK \$WORLD_SIZE \$SLURMD_NODENAME" || exit 8
+test "\$(OMP_NUM_THREADS= nproc)" -ge $(($(OMP_NUM_THREADS= nproc) > 1 ? 2 : 1)) || exit 9
+exec $PWD/deploy/examples/slurm/train.sh
+END
+chmod +x jobs/check.sh
+mv jobs/check.sh jobs/train.sh
+
 readme=$(grep '^srun ' README.md)
-CHECKPOINTS=$PWD/readme bash -c "${readme/python3 train.py/deploy\/examples\/slurm\/train.sh}" >jobs/readme.out
+CHECKPOINTS=$PWD/readme bash -c "${readme/python3 train.py/jobs\/train.sh}" >jobs/readme.out
 await printed 32 'of 32 is done after step 3' jobs/readme.out
 await idle 4
 report "$readme"
 
-cp deploy/examples/slurm/* jobs
 cd jobs
+
+if [ "$(OMP_NUM_THREADS= nproc)" -gt 1 ]; then
+	srun muster run -n 2 -- true 2>crowded.out
+	await printed 1 '2 ranks share only 1 .* --cpus-per-task 2' crowded.out
+fi
+
+# Ranks submit a smaller and a larger job, which inherit the variables of this step, and run a job of their own.
+srun -N 2 --ntasks-per-node 1 muster run -- sh -c 'case $RANK in
+	0) sbatch --nodes 1 --ntasks-per-node 1 --output chained.out --wrap "muster run -n 2 -- printenv SLURM_NTASKS" ;;
+	1) STEPS=0 CHECKPOINTS=larger sbatch --output larger.out job.sh && muster run -n 3 -- printenv SLURM_NTASKS ;;
+	esac' >nested.out 2>&1
+await printed 8 'of 8 is done after step 0' larger.out
+await printed 3 '^\[1\] \[.\] 3$' nested.out
+await printed 2 '^\[.\] 2$' chained.out
+await idle 4
+report 'jobs inside ranks'
 
 sbatch --output job.out job.sh
 await printed 8 'of 8 is done after step 3' job.out
