@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"muster/transport/smallfile"
 	"muster/transport/tlsconf"
 )
 
@@ -34,6 +35,8 @@ type identity struct {
 	token tlsconf.Token
 	plain map[string]net.Conn // the last connection without TLS, by address
 }
+
+var errEmpty = errors.New("the file is empty")
 
 // identity finds the credential of a client, in the order that Config describes.
 func (cfg Config) identity() (i *identity, err error) {
@@ -62,7 +65,8 @@ func (cfg Config) identity() (i *identity, err error) {
 	case cfg.TokenFile != "":
 		var logins []Login
 		if logins, err = ReadLogins(cfg.TokenFile); len(logins) == 0 {
-			return nil, cmp.Or(err, fmt.Errorf("there is no token in %s", cfg.TokenFile))
+			_, missing := os.Stat(cfg.TokenFile)
+			return nil, cmp.Or(err, fmt.Errorf("there is no token in %s: %w", cfg.TokenFile, cmp.Or(errors.Unwrap(missing), errEmpty)))
 		}
 		i.useLogin(logins[len(logins)-1], cfg.TokenFile)
 	case cfg.Keys != nil:
@@ -103,6 +107,9 @@ func (i *identity) useFiles(cfg Config) error {
 }
 
 func (i *identity) useLogin(l Login, file string) {
+	if smallfile.IsPipe(file) {
+		file = "" // it can be neither read again nor updated
+	}
 	i.token, i.servers, i.file = l.Token, l.Servers, file
 	i.tls = tlsconf.Client{Protocol: tlsconf.ProtocolGRPC, Pin: l.Token.Fingerprint}
 }
@@ -227,7 +234,7 @@ func (d dialled) Clone() credentials.TransportCredentials { return d }
 
 // options returns the options of connections whose dialer calls dial.
 func (i *identity) options(dial dialFunc) []grpc.DialOption {
-	options := []grpc.DialOption{grpc.WithTransportCredentials(dialled{insecure.NewCredentials()}), grpc.WithContextDialer(dial)}
+	options := []grpc.DialOption{grpc.WithTransportCredentials(dialled{insecure.NewCredentials()}), grpc.WithContextDialer(dial), textOption}
 	if i.tls.Keys == nil {
 		options = append(options, grpc.WithPerRPCCredentials(i))
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"muster/transport/smallfile"
 	"muster/transport/tlsconf"
 )
 
@@ -18,9 +19,9 @@ type Login struct {
 	Servers []string
 }
 
-// ParseLogin parses TOKEN or TOKEN@SERVER,SERVER.
+// ParseLogin parses TOKEN or TOKEN@SERVER,SERVER, in UTF-8 or UTF-16.
 func ParseLogin(text string) (Login, error) {
-	text, servers, _ := strings.Cut(strings.TrimSpace(text), "@")
+	text, servers, _ := strings.Cut(strings.TrimSpace(smallfile.Text(text)), "@")
 	token, err := tlsconf.ParseToken(text)
 	return Login{token, splitServers(servers)}, err
 }
@@ -48,11 +49,11 @@ func LoginsPath() string {
 
 // ReadLogins reads a file with one login in each line, the latest last. A missing file has none.
 func ReadLogins(path string) (logins []Login, err error) {
-	text, err := os.ReadFile(path)
+	text, err := smallfile.Read(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	for line := range strings.FieldsSeq(string(text)) {
+	for line := range strings.FieldsSeq(text) {
 		l, err := ParseLogin(line)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", path, err)

@@ -106,17 +106,17 @@ func (c Client) verify(chain []*x509.Certificate, peer *Peer) error {
 // cluster, or that of the servers' own certificates. If it is empty, the authorities of the system
 // apply.
 func LoadClient(certFile, keyFile, caFile string) (Client, error) {
+	first, err := reloadPair(nil, certFile, keyFile)
 	load := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { // each time, since it may have been renewed
-		pair, err := tls.LoadX509KeyPair(certFile, keyFile)
-		return &pair, err
+		return reloadPair(first, certFile, keyFile)
 	}
 	c := Client{Protocol: ProtocolGRPC, Own: &tls.Config{GetClientCertificate: load}}
-	if _, err := load(nil); err != nil || caFile == "" {
+	if err != nil || caFile == "" {
 		return c, err
 	}
-	pool, first, err := loadAuthorities(caFile)
-	if err == nil && first.Subject.CommonName == authorityName {
-		c.Pin = fingerprintOf(first)
+	pool, authority, err := loadAuthorities(caFile)
+	if err == nil && authority.Subject.CommonName == authorityName {
+		c.Pin = fingerprintOf(authority)
 	}
 	c.Own.RootCAs = pool
 	return c, err

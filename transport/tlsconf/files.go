@@ -4,14 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/user"
 	"path/filepath"
-)
 
-// maxFile bounds a file of secrets or tokens, in bytes.
-const maxFile = 64 << 10
+	"muster/transport/smallfile"
+)
 
 // UserSecretPath returns the file that all nodes of this user share by default. It is empty for a
 // user without a home directory.
@@ -59,11 +57,10 @@ func ReadPrivate(path string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if mode := info.Mode().Perm(); mode&0o077 != 0 {
+	if mode := info.Mode().Perm(); mode&0o077 != 0 && !info.IsDir() { // the read names a directory as such
 		return "", fmt.Errorf("cannot use %s: others can read it (mode %04o); run chmod 600 on it, and rotate it if others have read it", path, mode)
 	}
-	text, err := io.ReadAll(io.LimitReader(f, maxFile))
-	return string(text), err
+	return smallfile.ReadAll(f, path)
 }
 
 // WritePrivate replaces a file atomically by one that only its owner can read.

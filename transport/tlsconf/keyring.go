@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"muster/transport/smallfile"
 )
 
 // reloadInterval is the least time between two reads of a file.
@@ -52,7 +54,11 @@ func (k *Keyring) Reload() error {
 		return k.problem
 	}
 	k.read = time.Now()
+	loaded := len(k.secrets) > 0
 	k.mu.Unlock()
+	if loaded && smallfile.IsPipe(k.path) {
+		return nil
+	}
 	text, err := ReadPrivate(k.path) // without the lock: handshakes must not wait for a disk
 	k.mu.Lock()
 	defer k.mu.Unlock()

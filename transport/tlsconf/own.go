@@ -6,9 +6,10 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
-	"os"
 	"sync"
 	"time"
+
+	"muster/transport/smallfile"
 )
 
 // Own has an operator's own certificate for external clients, and the authorities of their
@@ -36,13 +37,9 @@ func (o *Own) Reload() error {
 	pair, clients := o.loaded()
 	var problem error
 	if o.certFile != "" {
-		if fresh, err := tls.LoadX509KeyPair(o.certFile, o.keyFile); err == nil {
-			pair = &fresh
-		} else {
-			problem = fmt.Errorf("cannot use %s with %s: %w", o.certFile, o.keyFile, err)
-		}
+		pair, problem = reloadPair(pair, o.certFile, o.keyFile)
 	}
-	if o.clientsFile != "" {
+	if o.clientsFile != "" && (clients == nil || !smallfile.IsPipe(o.clientsFile)) {
 		fresh, _, err := loadAuthorities(o.clientsFile)
 		clients, problem = cmp.Or(fresh, clients), cmp.Or(problem, err)
 	}
@@ -75,14 +72,35 @@ func (o *Own) loaded() (*tls.Certificate, *x509.CertPool) {
 	return o.pair, o.clients
 }
 
+// reloadPair reads a certificate and its key. It returns the earlier pair, which may be nil, with
+// an error, or if that came from a pipe.
+func reloadPair(earlier *tls.Certificate, certFile, keyFile string) (*tls.Certificate, error) {
+	if earlier != nil && (smallfile.IsPipe(certFile) || smallfile.IsPipe(keyFile)) {
+		return earlier, nil
+	}
+	var pair tls.Certificate
+	cert, err := smallfile.Read(certFile)
+	key := cert
+	if err == nil && keyFile != certFile {
+		key, err = smallfile.Read(keyFile)
+	}
+	if err == nil {
+		pair, err = tls.X509KeyPair([]byte(cert), []byte(key))
+	}
+	if err != nil {
+		return earlier, fmt.Errorf("cannot use %s with %s: %w", certFile, keyFile, err)
+	}
+	return &pair, nil
+}
+
 // loadAuthorities reads a file that has only certificates of authorities.
 func loadAuthorities(path string) (pool *x509.CertPool, first *x509.Certificate, err error) {
-	text, err := os.ReadFile(path)
+	text, err := smallfile.Read(path)
 	if err != nil {
 		return nil, nil, err
 	}
 	pool = x509.NewCertPool()
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
 		c, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
 			return nil, nil, fmt.Errorf("cannot use %s: %w", path, err)

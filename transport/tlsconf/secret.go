@@ -22,6 +22,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"muster/transport/smallfile"
 )
 
 const (
@@ -64,10 +66,11 @@ type Secret struct {
 // NewSecret draws a secret.
 func NewSecret() *Secret { return derive(random()) }
 
-// ParseSecrets parses secrets that white space separates. Errors do not repeat the text.
+// ParseSecrets parses secrets that white space separates, in UTF-8 or UTF-16. Errors do not repeat
+// the text.
 func ParseSecrets(text string) ([]*Secret, error) {
 	var secrets []*Secret
-	for word := range strings.FieldsSeq(text) {
+	for word := range strings.FieldsSeq(smallfile.Text(text)) {
 		b, err := digits.DecodeString(strings.TrimPrefix(word, secretPrefix))
 		if err != nil || len(b) < seedBytes || secretText(b[:seedBytes]) != word {
 			return nil, fmt.Errorf("secret %d is damaged; copy it again, or make one with 'muster secret new'", len(secrets)+1)

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -14,7 +13,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
@@ -35,10 +33,16 @@ of the servers in ~/.config/muster/logins. The last login is the default of late
 			if path == "" {
 				return errors.New("cannot keep a login: there is no home directory; set HOME")
 			}
+			ctx, stop := c.ifTimeoutGiven(cmd.Context(), cmd) // the default would hurry a person who pastes
+			defer stop()
+			invitation, err := readInvitation(ctx, args[0], cmd.InOrStdin())
+			if err != nil {
+				return err
+			}
 			machine, _ := os.Hostname()
-			ctx, cancel := context.WithTimeout(cmd.Context(), c.timeout)
+			ctx, cancel := context.WithTimeout(ctx, c.timeout)
 			defer cancel()
-			answer, err := c.logIn(ctx, args[0], cmd.InOrStdin(), machine, path)
+			answer, err := c.take(ctx, invitation, machine, path)
 			if err != nil {
 				return err
 			}
@@ -47,38 +51,19 @@ of the servers in ~/.config/muster/logins. The last login is the default of late
 	}
 }
 
-// readInvitation reads an invitation from an argument, from the file that it names, or from in.
-func readInvitation(arg string, in io.Reader) (client.Login, error) {
-	invitation, err := client.ParseLogin(arg)
-	if invitation.Token.Kind == tlsconf.KindGroupInvitation {
-		return invitation, parse.Usagef("other users can read the arguments of a process: give an invitation for many uses as a file, or with - on the standard input")
-	}
-	if err != nil {
-		if arg != "-" {
-			file, err := os.Open(arg)
-			if err != nil {
-				return invitation, parse.Usagef("%.12q is neither a whole invitation nor a file that you can read", arg)
-			}
-			defer file.Close()
-			in = file
-		}
-		line, _ := bufio.NewReader(io.LimitReader(in, 1<<16)).ReadString('\n')
-		invitation, err = client.ParseLogin(line)
-	}
-	if err == nil && !invitation.Token.IsInvitation() {
-		err = errors.New("this is a token, not an invitation; give it in MUSTER_TOKEN or MUSTER_TOKEN_FILE")
-	}
-	return invitation, err
-}
-
 var notInName = regexp.MustCompile(`[^A-Za-z0-9._-]`)
 
 // logIn uses an invitation, and adds the new token to a file of logins.
 func (c *cli) logIn(ctx context.Context, arg string, in io.Reader, machine, path string) (*musterv1.TakeResponse, error) {
-	invitation, err := readInvitation(arg, in)
+	invitation, err := readInvitation(ctx, arg, in)
 	if err != nil {
 		return nil, err
 	}
+	return c.take(ctx, invitation, machine, path)
+}
+
+// take is logIn for an invitation that has been read.
+func (c *cli) take(ctx context.Context, invitation client.Login, machine, path string) (*musterv1.TakeResponse, error) {
 	muster, err := c.newClient(client.Config{Token: invitation.Text()})
 	if err != nil {
 		return nil, err

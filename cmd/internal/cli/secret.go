@@ -60,6 +60,9 @@ func addSecret(path string, secret *tlsconf.Secret) error {
 	if _, err := tlsconf.ParseSecrets(text); err != nil {
 		return fmt.Errorf("cannot use %s: %w", path, err)
 	}
+	if strings.ContainsRune(text, 0) {
+		return fmt.Errorf("cannot add to %s: it is in UTF-16; save it as UTF-8", path)
+	}
 	file, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err != nil {
 		return err
