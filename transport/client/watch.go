@@ -42,6 +42,9 @@ func (e *Restored) Error() string {
 // Watch returns the error of each, a *Compacted, a *Restored, or an *Error if the request is
 // refused or ctx ends.
 func (c *Cluster) Watch(ctx context.Context, req *musterv1.WatchRequest, each func(*musterv1.WatchResponse) error) error {
+	if refusal := checkText(req); refusal != nil {
+		return &Error{Op: "watch", Refusal: refusal, causes: []error{rpcstatus.Error(refusal)}}
+	}
 	ctx, cancel := c.client.untilClosed(ctx)
 	defer cancel()
 	next := proto.CloneOf(req)
