@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"muster/transport/rpcstatus"
+	"muster/transport/smallfile"
 	"muster/transport/tlsconf"
 )
 
@@ -49,8 +49,8 @@ func rememberedPath(configured []string) string {
 // readServers returns the list that a client with the same configuration has stored. After the
 // configuration was changed, it may belong to another cluster.
 func readServers(path string, configured []string) []string {
-	text, _ := os.ReadFile(path) // they are only hints
-	if list, ok := strings.CutPrefix(string(text), strings.Join(configured, ",")+"\n"); ok {
+	text, _ := smallfile.Read(path) // they are only hints
+	if list, ok := strings.CutPrefix(text, strings.Join(configured, ",")+"\n"); ok {
 		return splitServers(list)
 	}
 	return nil

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -20,6 +21,7 @@ import (
 	"muster/cmd/internal/atomicfile"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
+	"muster/transport/smallfile"
 )
 
 // StateDir is what an agent keeps for the agent after it. Only one agent at a time has it.
@@ -101,8 +103,12 @@ func (d *StateDir) Key() string { return d.key }
 
 func (d *StateDir) readKey() (string, error) {
 	path := filepath.Join(d.path, "key")
-	if b, err := os.ReadFile(path); err == nil && len(bytes.TrimSpace(b)) > 0 {
-		return string(bytes.TrimSpace(b)), nil
+	text, err := smallfile.Read(path)
+	if errors.Is(err, smallfile.ErrTooLarge) {
+		return "", fmt.Errorf("state directory: %w", err)
+	}
+	if key := strings.TrimSpace(text); key != "" {
+		return key, nil
 	}
 	key := randomHex(16)
 	if err := atomicfile.Write(path, []byte(key+"\n")); err != nil {

@@ -22,6 +22,7 @@ import (
 	"muster/cmd/internal/parse"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
+	"muster/transport/smallfile"
 	"muster/transport/tlsconf"
 )
 
@@ -56,8 +57,8 @@ func (f *hostFlags) client(ctx context.Context, c *cli, hasRanks bool, in io.Rea
 // logged in since.
 func (f *hostFlags) usersClient(c *cli, hasRanks bool) (*client.Client, error) {
 	cfg, note := c.access, filepath.Join(f.stateDir, "secret-path")
-	if path, _ := os.ReadFile(note); hasRanks {
-		cfg.SecretFile = cmp.Or(cfg.SecretFile, string(path))
+	if path, _ := smallfile.Read(note); hasRanks {
+		cfg.SecretFile = cmp.Or(cfg.SecretFile, path)
 	}
 	muster, err := c.newClient(cfg)
 	if err == nil && !hasRanks {

@@ -2,32 +2,25 @@ package parse
 
 import (
 	"errors"
-	"fmt"
 	"io"
-	"os"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
-)
 
-// maxConfigFile bounds a configuration file, in bytes.
-const maxConfigFile = 1 << 20
+	"muster/transport/smallfile"
+)
 
 // YAMLMapping returns the keys and values of a YAML file, in turns.
 func YAMLMapping(path string) ([]*yaml.Node, error) {
-	file, err := os.Open(path)
+	text, err := smallfile.Read(path)
 	if err != nil {
 		return nil, errors.Unwrap(err) // without the path
 	}
-	defer file.Close()
-	limited := &io.LimitedReader{R: file, N: maxConfigFile + 1}
-	decoder := yaml.NewDecoder(limited)
+	decoder := yaml.NewDecoder(strings.NewReader(text))
 	var document yaml.Node
 	err = decoder.Decode(&document)
 	single := err == nil && errors.Is(decoder.Decode(new(yaml.Node)), io.EOF)
 	switch {
-	case limited.N == 0:
-		return nil, fmt.Errorf("the file has more than %d bytes", maxConfigFile)
 	case errors.Is(err, io.EOF):
 		return nil, nil
 	case err != nil:
