@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	// tokenKey is the metadata with a credential, after bearer.
-	tokenKey, bearer = "authorization", "Bearer "
+	// tokenKey is the metadata with a credential, after the scheme bearer.
+	tokenKey, bearer = "authorization", "Bearer"
 	// maxWrong is the number of calls without a valid credential that ends a connection. closeDelay
 	// lets the refusals arrive first.
 	maxWrong, closeDelay = 10, 100 * time.Millisecond
@@ -100,7 +100,7 @@ func (c *conn) identify(md metadata.MD) (*musterv1.Caller, *musterv1.Refusal) {
 // identify returns the caller that a connection and a header prove. With a refusal it may return
 // the caller whose credential has ended.
 func (s *Server) identify(from *mux.Remote, header string) (*musterv1.Caller, *musterv1.Refusal) {
-	token, _ := tlsconf.ParseToken(strings.TrimPrefix(header, bearer))
+	token, _ := tlsconf.ParseToken(withoutScheme(header))
 	var caller *musterv1.Caller
 	var hash []byte
 	switch {
@@ -149,6 +149,15 @@ func (s *Server) identify(from *mux.Remote, header string) (*musterv1.Caller, *m
 		s.uses.Store(caller.Name, use{time.Now(), caller.Address, token.Fingerprint})
 	}
 	return caller, nil
+}
+
+// withoutScheme returns the credential of a header. RFC 9110 allows the scheme in any case, and
+// several spaces after it.
+func withoutScheme(header string) string {
+	if scheme, credential, _ := strings.Cut(header, " "); strings.EqualFold(scheme, bearer) {
+		return strings.TrimSpace(credential)
+	}
+	return header
 }
 
 // use is the last call of an identity on this node.

@@ -4,9 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/binary"
 	"encoding/json"
-	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -89,7 +87,7 @@ func (s *Server) serveCall(transcoder http.Handler, w http.ResponseWriter, r *ht
 		return
 	}
 	kind, _, _ := strings.Cut(r.Header.Get("Content-Type"), ";")
-	if !slices.Contains(webTypes, kind) {
+	if kind = strings.ToLower(strings.TrimSpace(kind)); !slices.Contains(webTypes, kind) {
 		http.Error(w, "give the Content-Type application/json, or application/connect+json for a stream", http.StatusUnsupportedMediaType)
 		return
 	}
@@ -101,13 +99,16 @@ func (s *Server) serveCall(transcoder http.Handler, w http.ResponseWriter, r *ht
 	}
 	s.unfinished.add(c, 2*int(size)) // until the end of the call, which decodes it
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, size))
-	stream := strings.Contains(kind, "connect+")
-	if err == nil && stream && (len(body) < 5 || int(binary.BigEndian.Uint32(body[1:])) != len(body)-5) {
-		err = errors.New("a stream takes one message, after a byte 0 and its length in four bytes") // the transcoder would believe the length
+	ignored := ""
+	if err == nil {
+		body, ignored, err = checkBody(r.URL.Path, kind, body)
 	}
 	if err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
+		writeJSON(w, http.StatusBadRequest, map[string]any{"code": connect.CodeInvalidArgument, "message": err.Error()})
 		return
+	}
+	if ignored != "" {
+		w.Header().Set(ignoredHeader, ignored)
 	}
 	control := http.NewResponseController(w)
 	_ = control.SetReadDeadline(time.Time{}) // it would end a stream
@@ -117,7 +118,8 @@ func (s *Server) serveCall(transcoder http.Handler, w http.ResponseWriter, r *ht
 	if timeout := r.Header.Get("Connect-Timeout-Ms"); timeout != "" {
 		call.Header.Set("Connect-Timeout-Ms", timeout)
 	}
-	transcoder.ServeHTTP(timedWriter{w, control, stream}, call)
+	call.ContentLength = int64(len(body))
+	transcoder.ServeHTTP(timedWriter{w, control, strings.Contains(kind, "connect+")}, call)
 }
 
 // webCaller identifies the caller of a request by its Authorization or else its cookie.
