@@ -412,12 +412,16 @@ class RestartRequest(Request[RestartResponse]):
     all: b.bool
     exec: Exec
     generation: b.int
-    def __init__(_self, *, meta: RequestMeta | None = ..., world: b.str | None = ..., ranks: t.Iterable[b.int] | None = ..., all: b.bool | None = ..., exec: Exec | None = ..., generation: b.int | None = ...) -> None: ...
+    merge: b.bool
+    unset_variables: t.MutableSequence[b.str]
+    reset_fields: t.MutableSequence[b.str]
+    def __init__(_self, *, meta: RequestMeta | None = ..., world: b.str | None = ..., ranks: t.Iterable[b.int] | None = ..., all: b.bool | None = ..., exec: Exec | None = ..., generation: b.int | None = ..., merge: b.bool | None = ..., unset_variables: t.Iterable[b.str] | None = ..., reset_fields: t.Iterable[b.str] | None = ...) -> None: ...
 
 class RestartResponse(Message):
     ranks: b.int
     number: b.int
-    def __init__(_self, *, ranks: b.int | None = ..., number: b.int | None = ...) -> None: ...
+    dropped_secrets: t.MutableSequence[b.str]
+    def __init__(_self, *, ranks: b.int | None = ..., number: b.int | None = ..., dropped_secrets: t.Iterable[b.str] | None = ...) -> None: ...
 
 class DeleteWorldRequest(Request[DeleteWorldResponse]):
     meta: RequestMeta

@@ -1648,7 +1648,15 @@ type RestartRequest struct {
 	// With `all`: the world's program from now on.
 	Exec *Exec `protobuf:"bytes,5,opt,name=exec,proto3" json:"exec,omitempty"`
 	// Not 0: the request is refused if the world has another generation.
-	Generation    uint64 `protobuf:"varint,6,opt,name=generation,proto3" json:"generation,omitempty"`
+	Generation uint64 `protobuf:"varint,6,opt,name=generation,proto3" json:"generation,omitempty"`
+	// `exec` has only changes, and the world keeps the fields that are empty there. A new program
+	// replaces the arguments, too. A variable replaces the plain or secret one of the same name.
+	Merge bool `protobuf:"varint,235,opt,name=merge,proto3" json:"merge,omitempty"`
+	// With `merge`: plain or secret variables to remove. The world must have them.
+	UnsetVariables []string `protobuf:"bytes,236,rep,name=unset_variables,json=unsetVariables,proto3" json:"unset_variables,omitempty"`
+	// With `merge`: fields of Exec that get their defaults before `exec` is merged, such as
+	// "working_directory".
+	ResetFields   []string `protobuf:"bytes,237,rep,name=reset_fields,json=resetFields,proto3" json:"reset_fields,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1725,15 +1733,38 @@ func (x *RestartRequest) GetGeneration() uint64 {
 	return 0
 }
 
+func (x *RestartRequest) GetMerge() bool {
+	if x != nil {
+		return x.Merge
+	}
+	return false
+}
+
+func (x *RestartRequest) GetUnsetVariables() []string {
+	if x != nil {
+		return x.UnsetVariables
+	}
+	return nil
+}
+
+func (x *RestartRequest) GetResetFields() []string {
+	if x != nil {
+		return x.ResetFields
+	}
+	return nil
+}
+
 // RestartResponse means that the restart has begun.
 type RestartResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Number of ranks that are restarted.
 	Ranks uint32 `protobuf:"varint,1,opt,name=ranks,proto3" json:"ranks,omitempty"`
 	// The state's number after this request.
-	Number        uint64 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Number uint64 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
+	// Secret variables that `merge` has not kept, because the cluster cannot decrypt them.
+	DroppedSecrets []string `protobuf:"bytes,235,rep,name=dropped_secrets,json=droppedSecrets,proto3" json:"dropped_secrets,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RestartResponse) Reset() {
@@ -1778,6 +1809,13 @@ func (x *RestartResponse) GetNumber() uint64 {
 		return x.Number
 	}
 	return 0
+}
+
+func (x *RestartResponse) GetDroppedSecrets() []string {
+	if x != nil {
+		return x.DroppedSecrets
+	}
+	return nil
 }
 
 // DeleteWorldRequest deletes all generations of an ended world.
@@ -3632,7 +3670,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\rKNOWN_UNKNOWN\x10\x01\x12\x18\n" +
 	"\x14KNOWN_NO_SUPERVISION\x10\x02\x12\x14\n" +
 	"\x10KNOWN_SUPERVISED\x10\x03\x12\x0f\n" +
-	"\vKNOWN_ENDED\x10\x04\"\xbf\x01\n" +
+	"\vKNOWN_ENDED\x10\x04\"\xa4\x02\n" +
 	"\x0eRestartRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x14\n" +
 	"\x05world\x18\x02 \x01(\tR\x05world\x12\x14\n" +
@@ -3641,10 +3679,14 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x04exec\x18\x05 \x01(\v2\x0f.muster.v1.ExecR\x04exec\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x06 \x01(\x04R\n" +
-	"generation\"?\n" +
+	"generation\x12\x15\n" +
+	"\x05merge\x18\xeb\x01 \x01(\bR\x05merge\x12(\n" +
+	"\x0funset_variables\x18\xec\x01 \x03(\tR\x0eunsetVariables\x12\"\n" +
+	"\freset_fields\x18\xed\x01 \x03(\tR\vresetFields\"i\n" +
 	"\x0fRestartResponse\x12\x14\n" +
 	"\x05ranks\x18\x01 \x01(\rR\x05ranks\x12\x16\n" +
-	"\x06number\x18\x02 \x01(\x04R\x06number\"V\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\x12(\n" +
+	"\x0fdropped_secrets\x18\xeb\x01 \x03(\tR\x0edroppedSecrets\"V\n" +
 	"\x12DeleteWorldRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x14\n" +
 	"\x05world\x18\x02 \x01(\tR\x05world\"O\n" +
