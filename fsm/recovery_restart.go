@@ -28,9 +28,12 @@ func (s *State) applyRestart(q *musterv1.RestartRequest) *musterv1.Outcome {
 			return refuse(musterv1.Reason_REASON_WORLD_STOPPING, "world %s is stopping: its ranks cannot be restarted", w.rec.World)
 		}
 		if q.GetExec() != nil {
-			if out := s.replaceProgram(w, q); out != nil {
-				return out
+			dropped, out := s.replaceProgram(w, q)
+			if out == nil {
+				out = s.restartAll(w, q)
+				out.GetRestart().DroppedSecrets = dropped
 			}
+			return out
 		}
 		if w.rec.Stop != 0 || w.rec.PausedUntilNs != 0 || q.GetAll() && w.rec.Spec.GetExec() != nil {
 			return s.restartAll(w, q)
@@ -87,27 +90,39 @@ func (s *State) restartAll(w *world, q *musterv1.RestartRequest) *musterv1.Outco
 }
 
 // replaceProgram gives w another program, which its next attempt runs. Earlier restarts no longer
-// count.
-func (s *State) replaceProgram(w *world, q *musterv1.RestartRequest) *musterv1.Outcome {
-	switch have := w.rec.Spec.GetExec(); {
-	case have == nil || !q.GetAll():
-		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec", "world %s has no program to replace, or only some of its ranks would get the new one", w.rec.World)
-	case proto.Size(w.rec.Spec)-proto.Size(have)+proto.Size(q.Exec) > MaxRequest:
-		return refuseField(musterv1.Reason_REASON_INVALID, "exec", "the specification of world %s would have more than %d bytes", w.rec.World, MaxRequest)
-	case have.DevicesPerProc != q.Exec.DevicesPerProc:
-		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec.devices_per_proc",
-			"world %s has %s for each proc, not %d: create another world for that", w.rec.World, plural(have.DevicesPerProc, "device"), q.Exec.DevicesPerProc)
-	}
-	if out := s.checkSecrets(q.Exec); out != nil {
-		return out
+// count. It returns the names of the secret variables that a merge could not keep.
+func (s *State) replaceProgram(w *world, q *musterv1.RestartRequest) (dropped []string, _ *musterv1.Outcome) {
+	have := w.rec.Spec.GetExec()
+	if have == nil || !q.GetAll() {
+		return nil, refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec",
+			"world %s has no program to replace, or only some of its ranks would get the new one", w.rec.World)
 	}
 	exec := q.Exec
-	if exec.StopSignal == 0 {
+	if q.Merge {
+		var err error
+		if exec, dropped, err = MergeExec(have, q, s.canDecrypt); err != nil {
+			return nil, refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec", "world %s %v", w.rec.World, err)
+		}
+	}
+	switch {
+	case proto.Size(w.rec.Spec)-proto.Size(have)+proto.Size(exec) > MaxRequest:
+		return nil, refuseField(musterv1.Reason_REASON_INVALID, "exec",
+			"the specification of world %s would have more than %d bytes", w.rec.World, MaxRequest)
+	case have.DevicesPerProc != exec.DevicesPerProc:
+		return nil, refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec.devices_per_proc",
+			"world %s has %s for each proc, not %d: create another world for that",
+			w.rec.World, plural(have.DevicesPerProc, "device"), exec.DevicesPerProc)
+	}
+	// Only the new secret variables: during a rotation, the kept ones may have the previous secret.
+	if out := s.checkSecrets(q.Exec); out != nil {
+		return nil, out
+	}
+	if !q.Merge && exec.StopSignal == 0 {
 		exec = proto.CloneOf(exec)
-		exec.StopSignal = w.rec.Spec.Exec.StopSignal
+		exec.StopSignal = have.StopSignal
 	}
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Spec.Exec, rec.Restarts, rec.Counted = exec, 0, nil })
-	return nil
+	return dropped, nil
 }
 
 // leavesOthers reports whether a restart of some ranks leaves others running that could not meet

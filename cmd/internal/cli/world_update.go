@@ -1,37 +1,128 @@
 package cli
 
 import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
 
+// fieldOfFlag names the fields of Exec whose flags can ask for the default again, as --cwd "" does.
+var fieldOfFlag = map[string]string{
+	"cwd": "working_directory", "ready": "ready_join", "devices": "devices_per_proc", "master-port": "master_port",
+}
+
+const droppedSecrets = "muster: the update has dropped the secret variables %s: " +
+	"the cluster follows rules of version 1, or cannot decrypt them; update again with --secret-env\n"
+
+type worldUpdateFlags struct {
+	program programFlags
+	unset   []string
+}
+
 func newWorldUpdate(c *cli) *cobra.Command {
-	var program programFlags
+	f := &worldUpdateFlags{}
 	cmd := &cobra.Command{
-		Use:   "update WORLD -- PROGRAM ARGS…",
-		Short: "Replace the program of a world",
-		Long: `Replace the program of a world. All ranks are asked to end, and start again with the new program on
-the same hosts. The new program gets all restarts that the world allows.`,
-		Example: "  muster world update sweep -- sleep 2000",
+		Use:   "update WORLD [-- PROGRAM ARGS…]",
+		Short: "Change the program of a world, or its variables",
+		Long: `Change the program of a world, or its variables. All ranks are asked to end, and start again on the
+same hosts. The world gets all its restarts again.
+
+The world keeps all that you do not name: its program, its other variables, also the secret ones, and
+the values of the other flags.`,
+		Example: "  muster world update sweep -- sleep 2000\n  muster world update sweep --env LR=0.01",
 		Args:    cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if cmd.ArgsLenAtDash() != 1 {
-				return parse.Usagef("give one world, and its new program after --")
-			}
-			exec, err := program.exec(cmd, args[1:])
+			req, err := f.request(cmd, args)
 			if err != nil {
 				return err
 			}
-			req := &musterv1.RestartRequest{World: args[0], All: true, Exec: exec}
-			return request(c, cmd, (*client.Cluster).Restart, req, func(t *render.Buffer, a *musterv1.RestartResponse) {
-				t.Line("World %s has a new program. Restarting %s.", args[0], render.Plural(a.GetRanks(), "rank"))
+			return c.cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
+				answer, err := updateWorld(ctx, cluster, req)
+				if err != nil {
+					return err
+				}
+				if dropped := answer.GetDroppedSecrets(); len(dropped) > 0 {
+					fmt.Fprintf(cmd.ErrOrStderr(), droppedSecrets, render.OneLine(strings.Join(dropped, ", ")))
+				}
+				return c.printer(cmd).Message(answer, func(t *render.Buffer) {
+					t.Line("World %s has a new program. Restarting %s.", args[0], render.Plural(answer.GetRanks(), "rank"))
+				})
 			})
 		},
 	}
-	program.register(cmd.Flags())
+	f.program.register(cmd.Flags())
+	cmd.Flags().VisitAll(func(flag *pflag.Flag) {
+		if fieldOfFlag[flag.Name] != "" {
+			flag.Usage, _, _ = strings.Cut(flag.Usage, " (default")
+			flag.Usage, flag.DefValue = flag.Usage+" (default: unchanged)", strings.TrimPrefix(flag.DefValue, "start")
+		}
+	})
+	cmd.Flags().StringSliceVar(&f.unset, "unset-env", nil, "name of a variable to remove, also a secret one; may be repeated")
 	return cmd
+}
+
+func (f *worldUpdateFlags) request(cmd *cobra.Command, args []string) (_ *musterv1.RestartRequest, err error) {
+	req := &musterv1.RestartRequest{World: args[0], All: true, Merge: true, UnsetVariables: f.unset}
+	given := false
+	cmd.LocalFlags().VisitAll(func(flag *pflag.Flag) {
+		given = given || flag.Changed
+		if field := fieldOfFlag[flag.Name]; flag.Changed && field != "" {
+			req.ResetFields = append(req.ResetFields, field) // the value of the flag follows the reset
+		}
+	})
+	switch dash := cmd.ArgsLenAtDash(); {
+	case dash == 1:
+		req.Exec, err = f.program.exec(cmd, args[1:])
+	case dash < 0 && len(args) == 1 && given:
+		req.Exec, err = f.program.describe(cmd, []string{""})
+	default:
+		err = parse.Usagef("give one world, and its new program after --, or a flag such as --env")
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range f.unset {
+		isSet := slices.ContainsFunc(req.Exec.Variables, func(v *musterv1.Label) bool { return v.GetKey() == name })
+		if isSet || slices.Contains(f.program.secrets, name) {
+			return nil, parse.Usagef("--unset-env %s: the command also sets that variable; give only one of the flags", name)
+		}
+	}
+	return req, nil
+}
+
+// updateWorld sends a request with the field merge. Rules of version 1 lack that, so for them it
+// merges the program here. It cannot keep secret variables then, since no answer has their values.
+func updateWorld(ctx context.Context, cluster *client.Cluster, req *musterv1.RestartRequest) (*musterv1.RestartResponse, error) {
+	answer, err := cluster.Restart(ctx, req)
+	if client.RefusalOf(err).GetReason() != musterv1.Reason_REASON_UNSUPPORTED {
+		return answer, err
+	}
+	view, err := cluster.View(ctx, &musterv1.ViewRequest{Worlds: []string{req.World}, OmitProcs: true})
+	if err != nil {
+		return nil, err
+	}
+	if len(view.GetWorlds()) == 0 || view.Worlds[0].GetSpec().GetExec() == nil {
+		return nil, fmt.Errorf("cannot update world %s: it does not exist, has ended, or has no program", req.World)
+	}
+	world := view.Worlds[0]
+	exec, dropped, err := fsm.MergeExec(world.Spec.Exec, req, func(*musterv1.SecretVariable) bool { return false })
+	if err != nil {
+		return nil, fmt.Errorf("world %s %w", req.World, err)
+	}
+	answer, err = cluster.Restart(ctx, &musterv1.RestartRequest{World: req.World, All: true, Exec: exec, Generation: world.Generation})
+	if err != nil {
+		return nil, err
+	}
+	answer.DroppedSecrets = dropped
+	return answer, nil
 }
