@@ -25,7 +25,7 @@ func (s *State) runAgain(name string, generation uint64) *musterv1.Outcome {
 		u.Spec.ProcsPerHost = 0
 	}
 	for _, v := range u.Spec.GetExec().GetSecrets() {
-		if sec := s.core.Security; !sec.GetSecured() || v.Fingerprint == "" || v.Fingerprint != sec.Fingerprint && v.Fingerprint != sec.Previous {
+		if !s.canDecrypt(v) {
 			return refuse(musterv1.Reason_REASON_CONTRADICTS, "cannot run world %s again: the cluster is open, or can no longer decrypt %s; create the world with that variable", name, v.Name)
 		}
 	}

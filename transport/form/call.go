@@ -36,7 +36,7 @@ func stop(q *musterv1.StopRequest) error {
 }
 
 func restart(q *musterv1.RestartRequest) error {
-	if err := cmp.Or(write(q, q.GetMeta()), world("world", q.GetWorld()), exec(&musterv1.WorldSpec{Exec: q.GetExec()})); err != nil {
+	if err := cmp.Or(write(q, q.GetMeta()), world("world", q.GetWorld()), update(q)); err != nil {
 		return err
 	}
 	ranks := q.GetRanks()

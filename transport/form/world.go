@@ -131,7 +131,7 @@ func path(field, p string) error {
 
 func hasNUL(text string) bool { return strings.ContainsRune(text, 0) }
 
-const maxSecrets, maxSecretBytes = 64, 16 << 10
+const maxSecrets, maxSecretBytes = fsm.MaxSecrets, 16 << 10
 
 // secrets sorts secret variables. Its errors contain no value.
 func secrets(vs []*musterv1.SecretVariable) error {

@@ -147,7 +147,7 @@ func (f *fake) Status(context.Context, *musterv1.StatusRequest) (*musterv1.Statu
 }
 
 func (f *fake) FindLeader(context.Context, *musterv1.FindLeaderRequest) (*musterv1.FindLeaderResponse, error) {
-	return &musterv1.FindLeaderResponse{}, nil
+	return &musterv1.FindLeaderResponse{MachineVersion: fsm.MachineVersion}, nil
 }
 
 func (f *fake) SaveState(_ *musterv1.SaveStateRequest, stream grpc.ServerStreamingServer[musterv1.SaveStateResponse]) error {

@@ -39,9 +39,15 @@ func (f *programFlags) exec(cmd *cobra.Command, command []string) (*musterv1.Exe
 		}
 		return nil, nil
 	}
-	switch {
-	case len(command) == 0 || command[0] == "":
+	if len(command) == 0 || command[0] == "" {
 		return nil, parse.Usagef("give a program after --, with its arguments")
+	}
+	return f.describe(cmd, command)
+}
+
+// describe returns a command with the values of the flags. An update may leave its program empty.
+func (f *programFlags) describe(cmd *cobra.Command, command []string) (*musterv1.Exec, error) {
+	switch {
 	case f.ready != "start" && f.ready != "join":
 		return nil, parse.Usagef("--ready %q: give start or join", f.ready)
 	case f.cwd != "" && !path.IsAbs(f.cwd):
