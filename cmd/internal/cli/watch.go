@@ -25,7 +25,8 @@ func newWatch(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "watch [WORLD …]",
 		Short: "Print events as they happen",
-		Long: `Print events of all worlds, or of those named, until Ctrl-C. With -o json, each event is one line.
+		Long: `Print events of all worlds, or of those named. With -o json, each event is one line. The command ends
+with Ctrl-C, after a --timeout that was given, or when its output has no reader left.
 
 To resume without a gap, pass the number of the last event that you processed to --from. The command
 exits with 1 if the cluster no longer keeps the events that follow.
@@ -53,13 +54,15 @@ MUSTER_TEXT and MUSTER_NUMBER. If it fails, the watch reports that and continues
 				if _, err := cluster.Status(first, &musterv1.StatusRequest{Local: true}); err != nil {
 					return err
 				}
+				ctx, cancel := whileRead(ctx, cmd.OutOrStdout())
+				defer cancel()
 				err := cluster.Watch(ctx, req, func(a *musterv1.WatchResponse) error {
 					if command != "" {
 						return execEach(cmd.Context(), command, a.GetEvents(), cmd.OutOrStdout(), cmd.ErrOrStderr())
 					}
 					return printEvents(cmd.OutOrStdout(), a.GetEvents(), c.output == "json")
 				})
-				if cmd.Context().Err() != nil || errors.Is(err, context.DeadlineExceeded) && cmd.Flags().Changed("timeout") {
+				if errors.Is(ctx.Err(), context.Canceled) || errors.Is(err, context.DeadlineExceeded) && cmd.Flags().Changed("timeout") {
 					return nil // as the user wanted
 				}
 				return err
