@@ -58,6 +58,9 @@ With --state-dir or --log-dir, read the files of this machine instead. That need
 				}
 				q.AtUnixMs = at.UnixMilli()
 			}
+			if f.follow {
+				defer c.follow(cmd)()
+			}
 			switch local := f.stateDir != "" || f.logDir != ""; {
 			case local && (q.Attempt != 0 || q.AroundFailure || f.at != ""):
 				return parse.Usagef("--attempt, --at and --around-failure need the cluster: omit --state-dir and --log-dir")
@@ -97,7 +100,7 @@ func (f *logsFlags) printRemote(c *cli, cmd *cobra.Command, cluster *client.Clus
 		}
 		page, err := cluster.Logs(ctx, q)
 		cancel()
-		if f.follow && cmd.Context().Err() != nil {
+		if f.follow && followEnded(cmd.Context(), q.Cursor != nil) {
 			return nil
 		}
 		if err != nil {

@@ -58,6 +58,7 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 			}
 			c.access.RememberServers = !cmd.Flags().Changed("servers") // the flag may pick out one node
 			c.parsed = true
+			c.warnOfUnusedFlags(cmd)
 			return nil
 		},
 	}
