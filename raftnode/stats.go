@@ -28,11 +28,12 @@ type Stats struct {
 	Entries       uint64 // log entries applied here, including those replayed at the start
 	Parked        bool   // the node has stopped applying entries; see Status.Problem
 	Fenced        bool   // the disk hangs or refuses writes, so the node neither leads nor votes
-	FreeBytes     int64  // on the disk; 0 if unknown
 	Waiting       int    // commands that wait for an entry; 0 without a published term
 	LogBytes      int64  // size of the log's files; 0 in memory
 	FreshLogBytes int64  // log applied since the newest snapshot began
 	SnapshotBytes int64  // size of the newest snapshot; 0 without one
+	// Space is that of the disk.
+	Space storage.Space
 	// Followers has, on a leader, the time since each follower last accepted a message, by name. It
 	// lacks followers that never did.
 	Followers map[string]time.Duration
@@ -42,7 +43,7 @@ type Stats struct {
 func (n *Node) Stats() Stats {
 	s := Stats{
 		Elections: n.elections.Load(), Entries: n.applier.entries.Load(), Parked: n.applier.problem() != "",
-		Fenced: n.fence.Closed(), FreeBytes: n.Space().Free,
+		Fenced: n.fence.Closed(), Space: n.Space(),
 		LogBytes: n.storage.LogBytes(), FreshLogBytes: n.applier.bytes.Load(), SnapshotBytes: n.storage.SnapshotBytes(),
 		Followers: map[string]time.Duration{},
 	}

@@ -73,7 +73,7 @@ groups:
           manual: deploy/docs/runbooks/README.md
 
       - alert: MusterDiskLow
-        expr: muster_node_disk_free_bytes > 0 < 4 * 2^30
+        expr: muster_node_disk_free_bytes < 4 * 2^30
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -124,13 +124,13 @@ groups:
           description: "Give all servers --save-every and --save-dir."
           manual: deploy/docs/guides/backups.md
 
+      # The brake is on for one lease, which may pass between two scrapes. The counter remembers it.
       - alert: MusterBrakeOn
-        expr: max by (job) (muster_state_brake{state="on"}) == 1
-        for: 1m
+        expr: max by (job) (muster_state_brake{state="on"}) == 1 or sum by (job) (increase(muster_expiries_held_total[5m])) > 0
         labels: {severity: critical}
         annotations:
           summary: "Most agents of {{ $labels.job }} went silent at once"
-          description: "Expiries are suspended. Check the network, then see 'muster alarm list'."
+          description: "The brake has suspended expiries for one lease. Check the network, then see 'muster alarm list'."
           manual: deploy/docs/runbooks/network-cut.md
 
       - alert: MusterHostsLost

@@ -98,13 +98,14 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'muster_node_disk_free_bytes{job="muster", instance="n1"}', values: 5e9x29 4e9x60}
-      - {series: 'muster_node_disk_free_bytes{job="muster", instance="n2"}', values: 0x29 0x60}
+      - {series: 'muster_node_disk_free_bytes{job="muster", instance="n2"}', values: 5e9x29 1e9x2 0x60}
     alert_rule_test:
       - {alertname: MusterDiskLow, eval_time: 34m, exp_alerts: []}
     promql_expr_test:
       - expr: ALERTS{alertname="MusterDiskLow", alertstate="firing"}
         eval_time: 35m
         exp_samples:
+          - {labels: 'ALERTS{alertname="MusterDiskLow", alertstate="firing", severity="warning", job="muster", instance="n2"}', value: 1}
           - {labels: 'ALERTS{alertname="MusterDiskLow", alertstate="firing", severity="warning", job="muster", instance="n1"}', value: 1}
 
   - interval: 1m
@@ -172,10 +173,24 @@ tests:
       - {series: 'muster_state_brake{job="muster", instance="n1", state="on"}', values: 0x29 1x60}
       - {series: 'muster_state_brake{job="muster", instance="n1", state="armed"}', values: 1x29 0x60}
     alert_rule_test:
-      - {alertname: MusterBrakeOn, eval_time: 30m, exp_alerts: []}
+      - {alertname: MusterBrakeOn, eval_time: 29m, exp_alerts: []}
     promql_expr_test:
       - expr: ALERTS{alertname="MusterBrakeOn", alertstate="firing"}
-        eval_time: 31m
+        eval_time: 30m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterBrakeOn", alertstate="firing", severity="critical", job="muster"}', value: 1}
+
+  # No scrape sees this brake while it is on.
+  - interval: 1m
+    input_series:
+      - {series: 'muster_state_brake{job="muster", instance="n1", state="on"}', values: 0x29 0x60}
+      - {series: 'muster_expiries_held_total{job="muster", instance="n1"}', values: 0x29 6x60}
+    alert_rule_test:
+      - {alertname: MusterBrakeOn, eval_time: 29m, exp_alerts: []}
+      - {alertname: MusterBrakeOn, eval_time: 36m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterBrakeOn", alertstate="firing"}
+        eval_time: 30m
         exp_samples:
           - {labels: 'ALERTS{alertname="MusterBrakeOn", alertstate="firing", severity="critical", job="muster"}', value: 1}
 

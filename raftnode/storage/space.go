@@ -34,6 +34,7 @@ func probeDir(dir string) error {
 // Space is how much space the disk has left.
 type Space struct {
 	Free  int64 // bytes; 0 if unknown
+	Known bool  // false if the file system does not report Free
 	Min   int64 // space below this counts as short; 0: never
 	Short bool  // Free is known and below Min
 }
@@ -85,5 +86,5 @@ func (m *SpaceMonitor) measure() {
 // Space returns the latest measurement. It never blocks.
 func (m *SpaceMonitor) Space() Space {
 	free := m.free.Load()
-	return Space{Free: max(free, 0), Min: max(m.min, 0), Short: free >= 0 && free < m.min}
+	return Space{Free: max(free, 0), Known: free >= 0, Min: max(m.min, 0), Short: free >= 0 && free < m.min}
 }

@@ -56,6 +56,19 @@ func TestSpace_IsThatOfTheFileSystem(t *testing.T) {
 	defer s.Close()
 	var fs syscall.Statfs_t
 	require.NoError(t, syscall.Statfs(t.TempDir(), &fs))
-	free := int64(fs.Bavail) * fs.Bsize
+	free := int64(fs.Bavail) * int64(fs.Frsize)
 	require.InEpsilon(t, free, s.MonitorSpace(0, nil, hclog.NewNullLogger()).Space().Free, 0.2)
+}
+
+func TestSpace_CountsInFragments(t *testing.T) {
+	require.EqualValues(t, 4096, blockBytes(&syscall.Statfs_t{Bsize: 1 << 20, Frsize: 4096}))
+	require.EqualValues(t, 512, blockBytes(&syscall.Statfs_t{Bsize: 512}))
+}
+
+func TestSpace_FullIsNotUnknown(t *testing.T) {
+	measure := func(err error) Space {
+		return new(Store).MonitorSpace(1, func() (int64, error) { return 0, err }, hclog.NewNullLogger()).Space()
+	}
+	require.Equal(t, Space{Known: true, Min: 1, Short: true}, measure(nil))
+	require.Equal(t, Space{Min: 1}, measure(syscall.EIO))
 }

@@ -16,6 +16,7 @@ import (
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/raftnode"
+	"muster/raftnode/storage"
 	"muster/system"
 )
 
@@ -25,6 +26,7 @@ func full() *Sample {
 		Raft: raftnode.Status{Name: "n1", ServerID: "n1-0a", ClusterID: "c", Term: 3, Servers: []raftnode.Server{{Voter: true}, {Voter: true}, {}}},
 		Log: raftnode.Stats{
 			Elections: 2, SnapshotBytes: 4096, Followers: map[string]time.Duration{"n2": 20 * time.Millisecond, "n3": time.Minute},
+			Space: storage.Space{Known: true},
 		},
 		Leader: system.Stats{Expired: 5, Held: 7, Uncharged: 1500 * time.Millisecond},
 		Node:   &musterv1.NodeStatus{Role: musterv1.NodeStatus_NODE_ROLE_LEADER, TermPublished: true, Sessions: 9},
@@ -134,5 +136,14 @@ func TestValues_BeforeTheFirstTerm(t *testing.T) {
 				require.Zero(t, series.GetGauge().GetValue(), "%v", series)
 			}
 		}
+	}
+}
+
+// TestFreeSpace_ZeroIsAFullDisk: an alert must be able to distinguish that from an unknown value.
+func TestFreeSpace_ZeroIsAFullDisk(t *testing.T) {
+	for space, want := range map[storage.Space][]float64{{}: nil, {Known: true}: {0}, {Known: true, Free: 7}: {7}} {
+		var got []float64
+		freeSpace(&Sample{Log: raftnode.Stats{Space: space}}, func(value float64, _ ...string) { got = append(got, value) })
+		require.Equal(t, want, got)
 	}
 }

@@ -36,7 +36,7 @@ var ofNode = []metric{
 	{"muster_node_disk_fence", gauge, nil,
 		"1 while the disk hangs or refuses writes and the node stays passive.", flag(func(s *Sample) bool { return s.Log.Fenced })},
 	{"muster_node_disk_free_bytes", gauge, nil,
-		"Free space on the disk of the data directory; 0 if unknown.", value(func(s *Sample) int64 { return s.Log.FreeBytes })},
+		"Free space on the disk of the data directory; absent if unknown.", freeSpace},
 	{"muster_node_alarms", gauge, nil,
 		"Alarms that muster status shows for this node.", value(func(s *Sample) int { return s.Alarms })},
 	{"muster_node_secured", gauge, nil,
@@ -171,6 +171,12 @@ func brake(s *Sample) string {
 		return ""
 	}
 	return fsm.BrakeName(s.State.GetBrake().GetState())
+}
+
+func freeSpace(s *Sample, out emit) {
+	if s.Log.Space.Known {
+		out(float64(s.Log.Space.Free))
+	}
 }
 
 func lastContact(s *Sample, out emit) {
