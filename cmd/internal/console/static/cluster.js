@@ -34,7 +34,7 @@ function columns(nodes) {
     ["Not yet applied", n => n.role && entries(n.appliedIndex, committed)],
     ["Digest", n => n.digest && [h("code", null, n.digest.slice(0, 8)), dim(" at ", count(n.appliedIndex), " "), diverges(n, nodes) && state(look("failed", "bang", "differs"))]],
     ["After the snapshot", n => n.role && entries(n.snapshotIndex, n.appliedIndex)],
-    ["Free disk space", n => n.diskFreeBytes && (Number(n.diskFreeBytes) / 2 ** 30).toFixed(1) + " GiB"],
+    ["Free disk space", n => n.diskFreeBytes ? (Number(n.diskFreeBytes) / 2 ** 30).toFixed(1) + " GiB" : n.role && "none, or unknown"],
     ["Log write, p99", n => n.logWriteP99Ns && (Number(n.logWriteP99Ns) / 1e6).toFixed(1) + " ms"],
     ["Sessions", n => n.role && count(n.sessions)],
     ["Uptime", n => n.startedUnixMs && since(n.startedUnixMs)],
