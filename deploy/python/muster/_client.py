@@ -6,12 +6,14 @@ import math
 import os
 import threading
 import time
+import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Literal, TypeVar, cast
 
-from . import api
-from ._errors import EventsLost, NotFound, Timeout, Unavailable, WorldEnded
+from . import _update, api
+from ._errors import EventsLost, NotFound, Refused, Timeout, Unavailable, WorldEnded
 from ._identity import Identity, split
+from ._input import Duration, StrPath, addresses, local_path, seconds, text
 from ._transport import FAILURES, FIRST_ATTEMPT, Transport, pauses
 
 _R = TypeVar("_R")
@@ -21,36 +23,52 @@ _UNTIL = {"live": {api.STATUS_LIVE, api.STATUS_COMPLETED}, "completed": {api.STA
 _STANDSTILL = 3.0
 
 
-def to_labels(labels: Mapping[str, str] | None) -> list[api.Label]:
-    return [api.Label(key=key, value=value) for key, value in sorted((labels or {}).items())]
+def to_labels(labels: Mapping[str, StrPath] | None, field: str = "labels") -> list[api.Label]:
+    return [api.Label(key=text(field, key), value=text(f"{field}[{key!r}]", value)) for key, value in sorted((labels or {}).items())]
 
 
-def _ns(seconds: float) -> int:
-    return round(seconds * 1e9)
+def _ns(time: Duration) -> int:
+    return round(seconds(time) * 1e9)
+
+
+def _exec(
+    command: Sequence[StrPath], env: Mapping[str, StrPath] | None, secret_env: Mapping[str, StrPath] | None, cwd: StrPath,
+) -> api.Exec:
+    if isinstance(command, (str, os.PathLike)):
+        raise TypeError("cannot use the command: it is a string or a path; give a list of the program and its arguments")
+    words = [text(f"command[{i}]", word) for i, word in enumerate(command or ())]
+    # The value of a secret variable may have any bytes.
+    secrets = [api.SecretVariable(name=text("secret_env", name), value=os.fsencode(v)) for name, v in sorted((secret_env or {}).items())]
+    return api.Exec(
+        program=words[0] if words else "", args=words[1:], variables=to_labels(env, "env"), secrets=secrets,
+        working_directory=text("cwd", cwd),
+    )
 
 
 class Client:
     """A client of one cluster. It connects at its first call. Threads can share it, processes cannot.
 
-    servers has at least one host:port; by default those of MUSTER_SERVERS or of the login, and
-    those that earlier clients and commands have learned from them.
+    servers has at least one host:port, host or https://host:port. The default is those of
+    MUSTER_SERVERS or of the login, and those that earlier clients and commands have learned from them.
 
     The credential is the first of cert (with key and ca), token, token_file, MUSTER_TOKEN,
     MUSTER_TOKEN_FILE and the user's login. insecure allows an open cluster, as MUSTER_INSECURE=1
-    does. A call retries for timeout seconds, and then raises Unavailable. All times are seconds.
+    does. A call retries for timeout seconds, and then raises Unavailable.
+
+    Times are seconds or a timedelta. Files, arguments and the values of variables may be Path objects.
     """
 
     def __init__(
-        self, servers: str | Sequence[str] = (), *, token: str = "", token_file: str = "",
-        cert: str = "", key: str = "", ca: str = "", insecure: bool = False, timeout: float = 30,
+        self, servers: str | Sequence[str] = (), *, token: str = "", token_file: StrPath = "",
+        cert: StrPath = "", key: StrPath = "", ca: StrPath = "", insecure: bool = False, timeout: Duration = 30,
     ) -> None:
-        given, servers = bool(servers), servers or os.environ.get("MUSTER_SERVERS", "")
-        addresses = split(servers) if isinstance(servers, str) else list(servers)
-        identity = Identity(addresses, token, token_file, cert, key, ca, insecure)
+        given, servers = bool(servers), addresses(servers or os.environ.get("MUSTER_SERVERS", ""))
+        token_file, cert, key, ca = (local_path(path or "") for path in (token_file, cert, key, ca))
+        identity = Identity(servers, token, token_file, cert, key, ca, insecure)
         # A hosted program gets the present servers from its agent.
         remember = not given and not (identity.login and identity.login.is_pass)
-        self._transport = Transport(addresses or split(identity.login.servers if identity.login else ""), identity, remember)
-        self.timeout = timeout
+        self._transport = Transport(servers or split(identity.login.servers if identity.login else ""), identity, remember)
+        self.timeout = seconds(timeout)
 
     def __enter__(self) -> Client:
         return self
@@ -86,29 +104,26 @@ class Client:
         return self.call(api.StatusRequest())
 
     def create_world(
-        self, world: str, command: Sequence[str] = (), *, procs: int = 1, procs_per_host: int = 0, devices: int = 0,
-        env: Mapping[str, str] | None = None, secret_env: Mapping[str, str] | None = None, cwd: str = "",
-        labels: Mapping[str, str] | None = None, on: Mapping[str, str] | None = None, priority: int = 0,
-        restart: Literal["never", "rank", "all"] = "never", max_restarts: int = 3, grace: float = 0,
+        self, world: str, command: Sequence[StrPath] = (), *, procs: int = 1, procs_per_host: int = 0, devices: int = 0,
+        env: Mapping[str, StrPath] | None = None, secret_env: Mapping[str, StrPath] | None = None, cwd: StrPath = "",
+        labels: Mapping[str, StrPath] | None = None, on: Mapping[str, str] | None = None, priority: int = 0,
+        restart: Literal["never", "rank", "all"] = "never", max_restarts: int = 3, grace: Duration = 0,
         replace: bool = False, spec: api.WorldSpec | None = None,
     ) -> api.UpsertWorldResponse:
         """Create a world, or confirm that it exists as requested. Without a command, its ranks join by themselves.
 
         The arguments are the flags of `muster world create`. spec is merged in, for all other fields.
         """
-        if isinstance(command, str):
-            raise TypeError("cannot create the world: command is a string; give a list of the program and its arguments")
+        program = _exec(command, env, secret_env, cwd)
         if not command and (env or secret_env or cwd or devices):
             raise ValueError("cannot create the world: env, secret_env, cwd and devices need a program; give a command")
         wanted = api.WorldSpec(
-            world=world, shape=api.Shape(dims=[procs]), procs_per_host=procs_per_host, on=to_labels(on), priority=priority,
-            timeouts=api.Timeouts(proc_timeout_ns=_ns(grace)) if grace else None,
+            world=text("world", world), shape=api.Shape(dims=[procs]), procs_per_host=procs_per_host, on=to_labels(on, "on"),
+            priority=priority, timeouts=api.Timeouts(proc_timeout_ns=_ns(grace)) if grace else None,
         )
         if command:
-            wanted.exec.CopyFrom(api.Exec(
-                program=command[0], args=command[1:], variables=to_labels(env), working_directory=cwd, devices_per_proc=devices,
-                secrets=[api.SecretVariable(name=v.key, value=v.value.encode()) for v in to_labels(secret_env)],
-            ))
+            wanted.exec.CopyFrom(program)
+            wanted.exec.devices_per_proc = devices or 0
         if restart != "never":
             ranks = {"rank": api.RestartPolicy.RANKS_FAILED, "all": api.RestartPolicy.RANKS_ALL}[restart]
             wanted.restart.CopyFrom(api.RestartPolicy(ranks=ranks, max_restarts=max_restarts, pause_ns=_ns(1), max_pause_ns=_ns(300)))
@@ -118,14 +133,44 @@ class Client:
             wanted.MergeFrom(spec)
         return self.call(api.UpsertWorldRequest(spec=wanted, labels=to_labels(labels), replace_ended=replace))
 
-    def worlds(self, *, labels: Mapping[str, str] | None = None, ended: bool = False) -> list[api.WorldView]:
+    def update_world(
+        self, world: str, command: Sequence[StrPath] = (), *, env: Mapping[str, StrPath] | None = None,
+        secret_env: Mapping[str, StrPath] | None = None, unset_env: Sequence[str] = (), cwd: StrPath | None = None,
+    ) -> api.RestartResponse:
+        """Change the program of a world or its variables, and restart all ranks. The world keeps all that is not given.
+
+        The arguments are the flags of `muster world update`. A RuntimeWarning names the secret variables that the
+        cluster could not keep, as the field dropped_secrets of the result does.
+        """
+        if isinstance(unset_env, str):
+            raise TypeError("cannot update the world: unset_env is a string; give a list of names")
+        request = api.RestartRequest(
+            world=text("world", world), all=True, merge=True, exec=_exec(command, env, secret_env, cwd or ""),
+            unset_variables=[text("unset_env", name) for name in unset_env], reset_fields=[] if cwd is None else ["working_directory"],
+        )
+        try:
+            answer = self.call(request)
+        except Refused as refused:
+            if refused.reason != api.REASON_UNSUPPORTED:
+                raise
+            whole, dropped = _update.without_merge(request, self.world(world))
+            answer = self.call(whole)
+            answer.dropped_secrets.extend(dropped)
+        if answer.dropped_secrets:
+            warnings.warn(
+                f"the update of {world} has dropped the secret variables {', '.join(answer.dropped_secrets)}: the cluster follows "
+                "rules of version 1, or cannot decrypt them; update again with secret_env", RuntimeWarning, stacklevel=2,
+            )
+        return answer
+
+    def worlds(self, *, labels: Mapping[str, StrPath] | None = None, ended: bool = False) -> list[api.WorldView]:
         """Return the worlds that have all the labels, without their members. ended includes ended ones."""
         request = api.ViewRequest(world_labels=to_labels(labels), include_ended=ended, omit_procs=True)
         return [view for page in self._pages(request) for view in page.worlds]
 
     def world(self, world: str) -> api.WorldView:
         """Return the newest generation of a world, without its members."""
-        request = api.ViewRequest(worlds=[world], include_ended=True, omit_procs=True)
+        request = api.ViewRequest(worlds=[text("world", world)], include_ended=True, omit_procs=True)
         views: list[api.WorldView] = [view for page in self._pages(request) for view in page.worlds]
         if not views:
             raise NotFound(f"there is no world {world}: it was never created, or was deleted", api.REASON_NOT_FOUND)
@@ -133,15 +178,17 @@ class Client:
 
     def procs(self, world: str, *, generation: int = 0) -> list[api.ProcView]:
         """Return the members of a world by rank, with their addresses. For the outcomes of an ended world, give its generation."""
-        request = api.ViewRequest(worlds=[world], generation=generation)
+        request = api.ViewRequest(worlds=[text("world", world)], generation=generation)
         return list({proc.proc.rank: proc for page in self._pages(request) for view in page.worlds for proc in view.procs}.values())
 
-    def wait(self, world: str, until: Literal["live", "completed", "ended"] = "completed", *, timeout: float = math.inf) -> api.WorldView:
+    def wait(
+        self, world: str, until: Literal["live", "completed", "ended"] = "completed", *, timeout: Duration = math.inf,
+    ) -> api.WorldView:
         """Wait for a status, also through outages. Raise WorldEnded if it can no longer come, or Timeout.
 
         "live" also works before the world exists, and accepts a completed world.
         """
-        wanted, deadline, pause = _UNTIL[until], time.monotonic() + timeout, pauses(0.05, 0.5)
+        wanted, deadline, pause = _UNTIL[until], time.monotonic() + seconds(timeout), pauses(0.05, 0.5)
         while True:
             try:
                 view = self.world(world)
@@ -158,35 +205,35 @@ class Client:
                     ended.world = view
                     raise ended
             if time.monotonic() >= deadline:
-                raise Timeout(f"world {world} is not {until} after {timeout} s: {why}")
+                raise Timeout(f"world {world} is not {until} after {seconds(timeout)} s: {why}")
             time.sleep(next(pause))
 
     def explain(self, world: str, rank: int | None = None) -> api.ExplainResponse:
         """Return why a world or a rank has its status, and what happens next."""
-        return self.call(api.ExplainRequest(world=world, rank=rank, one_rank=rank is not None))
+        return self.call(api.ExplainRequest(world=text("world", world), rank=rank, one_rank=rank is not None))
 
-    def stop(self, world: str, *, reason: str = "", grace: float = 0) -> api.StopResponse:
+    def stop(self, world: str, *, reason: str = "", grace: Duration = 0) -> api.StopResponse:
         """Begin to stop a world. wait(world, "ended") waits for the end."""
-        answer = self.call(api.StopRequest(worlds=[world], reason=reason, proc_timeout_ns=_ns(grace)))
+        answer = self.call(api.StopRequest(worlds=[text("world", world)], reason=text("reason", reason), proc_timeout_ns=_ns(grace)))
         if answer.worlds[0].result == api.WorldStop.RESULT_UNKNOWN:
             raise NotFound(f"cannot stop {world}: there is no such world", api.REASON_NOT_FOUND)
         return answer
 
     def restart(self, world: str, ranks: Sequence[int] = (), *, all: bool = False) -> api.RestartResponse:
         """Restart some ranks, or all; by default those that have failed."""
-        return self.call(api.RestartRequest(world=world, ranks=sorted(ranks), all=all))
+        return self.call(api.RestartRequest(world=text("world", world), ranks=sorted(ranks), all=all))
 
     def run_again(self, world: str) -> api.UpsertWorldResponse:
         """Start an ended world again as it was, also with its secret variables."""
-        return self.call(api.UpsertWorldRequest(spec=api.WorldSpec(world=world), again=True))
+        return self.call(api.UpsertWorldRequest(spec=api.WorldSpec(world=text("world", world)), again=True))
 
     def signal(self, world: str, signal: int, rank: int | None = None) -> api.SignalResponse:
         """Send a signal, by its number on Linux, to all programs or to one. It is never repeated."""
-        return self.call(api.SignalRequest(world=world, signal=signal, rank=rank, one_rank=rank is not None))
+        return self.call(api.SignalRequest(world=text("world", world), signal=signal, rank=rank, one_rank=rank is not None))
 
     def delete_world(self, world: str) -> api.DeleteWorldResponse:
         """Delete an ended world."""
-        return self.call(api.DeleteWorldRequest(world=world))
+        return self.call(api.DeleteWorldRequest(world=text("world", world)))
 
     def hosts(self) -> list[api.HostView]:
         """Return the hosts of the pool."""
@@ -194,15 +241,19 @@ class Client:
 
     def cordon(self, host: str, *, reason: str = "") -> api.ScheduleHostResponse:
         """Give a host no new work."""
-        return self.call(api.ScheduleHostRequest(host=host, state=api.Scheduling.STATE_CORDONED, reason=reason))
+        return self._schedule(host, api.Scheduling.STATE_CORDONED, reason)
 
-    def drain(self, host: str, *, reason: str = "", grace: float = 0) -> api.ScheduleHostResponse:
+    def drain(self, host: str, *, reason: str = "", grace: Duration = 0) -> api.ScheduleHostResponse:
         """Cordon a host, and stop or move the ranks that run there."""
-        return self.call(api.ScheduleHostRequest(host=host, state=api.Scheduling.STATE_DRAINING, reason=reason, proc_timeout_ns=_ns(grace)))
+        return self._schedule(host, api.Scheduling.STATE_DRAINING, reason, grace)
 
     def uncordon(self, host: str) -> api.ScheduleHostResponse:
         """Give a host new work again."""
-        return self.call(api.ScheduleHostRequest(host=host))
+        return self._schedule(host, api.Scheduling.STATE_UNSPECIFIED)
+
+    def _schedule(self, host: str, state: int, reason: str = "", grace: Duration = 0) -> api.ScheduleHostResponse:
+        host, reason = text("host", host), text("reason", reason)
+        return self.call(api.ScheduleHostRequest(host=host, state=state, reason=reason, proc_timeout_ns=_ns(grace)))
 
     def watch(self, *worlds: str, after: int = 0) -> Iterator[api.Event]:
         """Return the events of some worlds or of all, after a number or from now on.
@@ -210,6 +261,7 @@ class Client:
         If a server fails, the watch continues at another one and neither misses nor repeats an
         event. If that is impossible, it raises EventsLost.
         """
+        worlds = tuple(text("world", world) for world in worlds)
         now = self.call(api.ViewRequest(worlds=worlds, omit_procs=True, page_size=1)).number
         return self._watch(api.WatchRequest(worlds=worlds), after or now)
 

@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 
 import grpc
 
+from . import _input
 from ._errors import ConfigError, Untrusted
 
 _SERVER_NAME = "muster"
@@ -65,15 +66,8 @@ def _parse(text: str, source: str) -> Login:
     raise ConfigError(f"cannot use {source}: it is no token of Muster; copy all of it, or give an invitation to 'muster login'")
 
 
-def _read(path: str) -> bytes:
-    try:
-        return Path(path).read_bytes()
-    except OSError as error:
-        raise ConfigError(f"cannot read {path}: {error.strerror}") from None
-
-
 def _logins(path: str) -> list[Login]:
-    return [_parse(line, path) for line in _read(path).decode(errors="replace").split()]
+    return [_parse(line, path) for line in _input.read(path).split()]
 
 
 def config_path(name: str) -> str:
@@ -155,15 +149,18 @@ class Identity:
         self.login: Login | None = None
         self.pin = ""  # the fingerprint that servers must have
         self._authorities: dict[str, bytes] = {}  # anchors by fingerprint
-        self._insecure = insecure or os.environ.get("MUSTER_INSECURE") == "1"
+        self._piped: dict[str, bytes] = {}  # the PEM of files that can be read only once, by path
+        self._insecure = insecure or _input.is_true(os.environ.get("MUSTER_INSECURE", ""))
         self._cert, self._key, self._ca, self._file = cert, key, ca, ""
         self._lock = threading.Lock()
         if cert:
             return
         if not token and not file:
-            token, file = os.environ.get("MUSTER_TOKEN", ""), os.environ.get("MUSTER_TOKEN_FILE", "")
+            token, file = os.environ.get("MUSTER_TOKEN", ""), _input.local_path(os.environ.get("MUSTER_TOKEN_FILE", ""))
             if file and token.startswith(_PASS):
                 token = ""  # every program has a pass, so the file is its own choice
+        if token:
+            token = _input.decode(os.fsencode(token)).lstrip() or token
         if self._insecure and not file and not _LOGIN.match(token):
             return  # the pass of an open cluster is no token
         if token:
@@ -177,13 +174,15 @@ class Identity:
                     "run 'muster login', or set MUSTER_TOKEN to the output of 'muster access add YOU --role operator --lasting'"
                 )
             self.login = ([login for login in logins if set(split(login.servers)) & set(servers)] or logins)[-1]
+            if _input.is_pipe(self._file):
+                self._file = ""  # it can be neither read again nor updated
         self.pin = self.login.fingerprint
 
     def dial(self, address: str, timeout: float) -> tuple[Any, str]:
         """Return a channel and the fingerprint that it verifies. Without one it must get no token."""
         if self._cert:
-            ca = _read(self._ca) if self._ca else None
-            credentials = grpc.ssl_channel_credentials(ca, _read(self._key or self._cert), _read(self._cert))
+            ca = self._pem(self._ca) if self._ca else None
+            credentials = grpc.ssl_channel_credentials(ca, self._pem(self._key or self._cert), self._pem(self._cert))
             if ca and any(b"Muster cluster" in der for der in _certificates(ca.decode("latin-1"))):
                 return _secure(address, credentials), ""
             return grpc.secure_channel(address, credentials, _OPTIONS), ""
@@ -194,6 +193,14 @@ class Identity:
             if not self._insecure:
                 raise Untrusted(f"did not connect to {address}: the server speaks no TLS; give insecure=True if you accept that")
         return grpc.insecure_channel(address, _OPTIONS), ""
+
+    def _pem(self, path: str) -> bytes:
+        """Read a file for each connection, since it may have been renewed."""
+        with self._lock:
+            pem = self._piped.get(path) or _input.read(path).encode()
+            if _input.is_pipe(path):
+                self._piped[path] = pem
+            return pem
 
     def _fetch(self, address: str, pin: str, timeout: float) -> bytes:
         """Return the anchor with a fingerprint; empty if the server speaks no TLS."""
@@ -219,14 +226,14 @@ class Identity:
             self._authorities, self.pin = trusted, current
             if self._file and not self.login.is_pass and self.login.fingerprint != current:
                 # The token changes only if it is stored, so that `muster status` lists callers that would start with the old one.
-                with contextlib.suppress(OSError):
+                with contextlib.suppress(OSError, ConfigError):
                     self._store(self.login, self.login._replace(fingerprint=current))
 
     def _store(self, old: Login, new: Login) -> None:
         path = Path(self._file)
         with tempfile.TemporaryDirectory(dir=path.parent) as scratch:
             with tempfile.NamedTemporaryFile(dir=scratch, delete=False, buffering=0) as file:
-                file.write(path.read_bytes().replace(old.token.encode(), new.token.encode()))
+                file.write(_input.read(path).replace(old.token, new.token).encode())
                 os.fsync(file.fileno())
             os.replace(file.name, path)
         self.login = new

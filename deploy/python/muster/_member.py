@@ -20,6 +20,7 @@ import grpc
 from . import _program, _stop, api
 from ._client import Client, to_labels
 from ._errors import ConfigError, Ended, Error, Refused, Unavailable
+from ._input import Duration, StrPath, seconds, text
 from ._stop import Stop
 from ._transport import FAILURES, FIRST_ATTEMPT, Connection, pauses
 
@@ -37,7 +38,7 @@ def _now() -> float:
 
 
 def join(
-    world: str = "", rank: int = 0, *, address: str = "", labels: Mapping[str, str] | None = None, key: str = "",
+    world: str = "", rank: int = 0, *, address: str = "", labels: Mapping[str, StrPath] | None = None, key: str = "",
     take_over: bool = False, on_stop: Callable[[Stop], object] | None = None, client: Client | None = None,
 ) -> Member:
     """Join a world as a rank. A program that Muster has started needs no arguments.
@@ -49,8 +50,8 @@ def join(
     """
     machine = socket.gethostname()
     request = api.JoinRequest(
-        world=world, rank=rank, role=api.ROLE_WORKER, mode=api.MODE_MANAGED_BY_SYSTEM, key=key or machine, machine=machine,
-        address=address, labels=to_labels(labels), take_over=take_over,
+        world=text("world", world), rank=rank, role=api.ROLE_WORKER, mode=api.MODE_MANAGED_BY_SYSTEM, machine=machine,
+        key=text("key", key) or machine, address=text("address", address), labels=to_labels(labels), take_over=take_over,
     )
     if not world:
         if not _program.hosted():
@@ -106,9 +107,9 @@ class Member:
         """Whether the member was asked to stop, or has ended."""
         return self._latch.stop is not None
 
-    def wait(self, timeout: float | None = None) -> Stop | None:
+    def wait(self, timeout: Duration | None = None) -> Stop | None:
         """Wait until stopping is true. Return None after timeout seconds."""
-        return self._latch.wait(timeout)
+        return self._latch.wait(None if timeout is None else seconds(timeout))
 
     def complete(self) -> None:
         """Report that the work is done, and end the member. For a hosted program, its exit code counts."""

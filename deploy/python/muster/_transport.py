@@ -20,7 +20,7 @@ import grpc
 from google.protobuf.any_pb2 import Any as Detail
 from google.protobuf.message import DecodeError
 
-from . import _version, api
+from . import _input, _version, api
 from ._errors import ConfigError, Denied, Error, NotFound, Refused, Unavailable, Untrusted
 from ._identity import Identity, config_path, split
 
@@ -108,8 +108,8 @@ class ServersFile:
         key = ",".join(configured)
         self._head, self._path = key + "\n", Path(config_path("servers/" + hashlib.sha256(key.encode()).hexdigest()[:16]))
         self.servers: list[str] = []
-        with contextlib.suppress(OSError, UnicodeError):  # they are only hints
-            if (text := self._path.read_text()).startswith(self._head):
+        with contextlib.suppress(ConfigError):  # they are only hints
+            if (text := _input.read(self._path)).startswith(self._head):
                 self.servers = _addresses(split(text.removeprefix(self._head)))
 
     def store(self, servers: list[str]) -> None:

@@ -99,7 +99,7 @@ class Operators(unittest.TestCase):
             (muster.Untrusted, None, muster.Client(SERVERS, token="mt1-" + "0" * 78).status),
             (muster.Unavailable, None, lambda: muster.Client("127.0.0.1:1", timeout=0.1).stop("one")),
             (muster.ConfigError, None, lambda: muster.Client(token="mi1-" + reader[4:])),
-            (muster.ConfigError, None, lambda: muster.Client("no-port")),
+            (muster.ConfigError, None, lambda: muster.Client("host:no-port")),
             (muster.ConfigError, None, muster.join),
         ]:
             with self.subTest(kind=kind, reason=reason):

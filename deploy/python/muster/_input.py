@@ -1,0 +1,108 @@
+"""Input as people give it: paths, times, addresses and small files."""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+from collections.abc import Iterable
+from datetime import timedelta
+from typing import TypeAlias, cast
+
+from ._errors import ConfigError
+
+StrPath: TypeAlias = "str | os.PathLike[str]"
+Duration: TypeAlias = "float | timedelta"
+
+_MAX_BYTES = 1 << 20  # of a file that should be small
+_PORT = 7380
+_MAX_EXPANDED = 1024  # addresses from ranges
+_ITEM = re.compile(r"(?:\[[\d,-]*\]|[^\s,;])+")
+_RANGES = re.compile(r"\[(\d{1,9}(?:-\d{1,9})?(?:,\d{1,9}(?:-\d{1,9})?)*)\]", re.ASCII)
+
+
+def seconds(time: Duration) -> float:
+    return time.total_seconds() if isinstance(time, timedelta) else time
+
+
+def text(field: str, value: StrPath) -> str:
+    """Return a value for a string of a request. Raise ValueError if it is not UTF-8."""
+    given: object = os.fspath(value) if isinstance(value, os.PathLike) else value
+    try:
+        if isinstance(given, bytes):
+            return given.decode()
+        if isinstance(given, str):
+            given.encode()
+    except UnicodeError:
+        raise ValueError(
+            f"cannot use {field}: {given!r:.80} is not UTF-8, so nothing was sent; convert the text, or rename the file that it names"
+        ) from None
+    return cast(str, given)  # protobuf checks other types
+
+
+def local_path(path: StrPath) -> str:
+    """Return a path of this machine, with the home directory for ~ unless the path exists as it is written."""
+    return os.fspath(path) if os.path.lexists(path) else os.path.expanduser(path)
+
+
+def is_true(variable: str) -> bool:
+    """Report whether the value of a variable switches something on."""
+    return variable.strip().lower() in ("1", "true", "t", "yes", "y", "on")
+
+
+def addresses(servers: str | Iterable[str]) -> list[str]:
+    """Return host:port for each server. A server may be a URL, lack its port, or be a range such as node[1-3]."""
+    pending = _ITEM.findall(servers if isinstance(servers, str) else " ".join(servers))[::-1]
+    found: list[str] = []
+    while pending:
+        item = pending.pop()
+        if not (ranges := _RANGES.search(item)):
+            found.append(_address(item))
+            continue
+        for part in reversed(ranges[1].split(",")):
+            first, _, last = part.partition("-")
+            numbers = range(int(last or first), int(first) - 1, -1)
+            if not 0 < len(numbers) <= _MAX_EXPANDED - len(found) - len(pending):
+                raise ConfigError(f"cannot connect: the range {part} of the servers is empty or too long; give one such as node[1-3]")
+            pending += [item[: ranges.start()] + str(n).zfill(len(first)) + item[ranges.end() :] for n in numbers]
+    return found
+
+
+def _address(server: str) -> str:
+    server = re.sub(r"(?i)^https?://([^/?#]*).*", r"\1", server).removesuffix("/")
+    if server.count(":") > 1 and not server.startswith("["):
+        server = f"[{server}]"  # an IPv6 address
+    return server if ":" in server.rpartition("]")[2] else f"{server}:{_PORT}"
+
+
+def decode(content: bytes) -> str:
+    """Return text in UTF-8 or UTF-16 without its byte order marks. Its first character must be ASCII.
+
+    A shell's $(cat FILE) drops the NULs of UTF-16, and leaves the mark.
+    """
+    content = content.removeprefix(b"\xff\xfe").removeprefix(b"\xfe\xff")
+    encoding = "utf-8"
+    if len(content) >= 2 and (content[0] == 0) != (content[1] == 0):
+        encoding, content = "utf-16-le" if content[0] else "utf-16-be", content[: len(content) // 2 * 2]
+    return content.decode(encoding, errors="replace").replace("\ufeff", "")
+
+
+def read(path: StrPath) -> str:
+    """Return the text of a file that should be small."""
+    try:
+        with open(path, "rb") as file:
+            content = file.read(_MAX_BYTES + 1)
+    except OSError as error:
+        raise ConfigError(f"cannot read {path}: {error.strerror}") from None
+    if len(content) > _MAX_BYTES:
+        raise ConfigError(f"cannot read {path}: the file has more than {_MAX_BYTES} bytes; check that it is the right one")
+    return decode(content)
+
+
+def is_pipe(path: StrPath) -> bool:
+    """Report whether a path leads to a pipe or a terminal, which can be read only once."""
+    try:
+        mode = os.stat(path).st_mode
+    except OSError:
+        return False
+    return stat.S_ISFIFO(mode) or stat.S_ISCHR(mode)
