@@ -833,7 +833,8 @@ class Settings(Message):
     max_host_failures: b.int
     shared_members: b.int
     notify: b.str
-    def __init__(_self, *, timeouts: Timeouts | None = ..., grace_ns: b.int | None = ..., orphan_stop: b.bool | None = ..., orphan_ns: b.int | None = ..., stop_margin_ns: b.int | None = ..., brake_percent: b.int | None = ..., brake_minimum: b.int | None = ..., request_window_ns: b.int | None = ..., request_table_size: b.int | None = ..., retention_ns: b.int | None = ..., ended_worlds: b.int | None = ..., events: b.int | None = ..., world_events: b.int | None = ..., reserve_after_ns: b.int | None = ..., max_host_failures: b.int | None = ..., shared_members: b.int | None = ..., notify: b.str | None = ...) -> None: ...
+    notify_allow: b.str
+    def __init__(_self, *, timeouts: Timeouts | None = ..., grace_ns: b.int | None = ..., orphan_stop: b.bool | None = ..., orphan_ns: b.int | None = ..., stop_margin_ns: b.int | None = ..., brake_percent: b.int | None = ..., brake_minimum: b.int | None = ..., request_window_ns: b.int | None = ..., request_table_size: b.int | None = ..., retention_ns: b.int | None = ..., ended_worlds: b.int | None = ..., events: b.int | None = ..., world_events: b.int | None = ..., reserve_after_ns: b.int | None = ..., max_host_failures: b.int | None = ..., shared_members: b.int | None = ..., notify: b.str | None = ..., notify_allow: b.str | None = ...) -> None: ...
 
 class FindLeaderRequest(Request[FindLeaderResponse]):
     def __init__(_self) -> None: ...
@@ -960,7 +961,8 @@ class SettingChange(Message):
     name: b.str
     value: b.int
     text: b.str
-    def __init__(_self, *, name: b.str | None = ..., value: b.int | None = ..., text: b.str | None = ...) -> None: ...
+    list: b.str
+    def __init__(_self, *, name: b.str | None = ..., value: b.int | None = ..., text: b.str | None = ..., list: b.str | None = ...) -> None: ...
 
 class SetResponse(Message):
     settings: Settings

@@ -180,7 +180,11 @@ type Settings struct {
 	SharedMembers uint32 `protobuf:"varint,16,opt,name=shared_members,json=sharedMembers,proto3" json:"shared_members,omitempty"`
 	// URL that gets all events by HTTP POST; empty = none. It begins with "http://" or "https://" and
 	// has at most 1024 bytes.
-	Notify        string `protobuf:"bytes,17,opt,name=notify,proto3" json:"notify,omitempty"`
+	Notify string `protobuf:"bytes,17,opt,name=notify,proto3" json:"notify,omitempty"`
+	// The addresses to which events may be posted, with commas between them: names such as
+	// "hooks.slack.com" or "*.example.org", IP addresses, and networks such as "10.0.0.0/8". At most
+	// 2048 bytes. Empty = any address; "none" = no address.
+	NotifyAllow   string `protobuf:"bytes,240,opt,name=notify_allow,json=notifyAllow,proto3" json:"notify_allow,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -330,6 +334,13 @@ func (x *Settings) GetSharedMembers() uint32 {
 func (x *Settings) GetNotify() string {
 	if x != nil {
 		return x.Notify
+	}
+	return ""
+}
+
+func (x *Settings) GetNotifyAllow() string {
+	if x != nil {
+		return x.NotifyAllow
 	}
 	return ""
 }
@@ -1448,12 +1459,14 @@ type SettingChange struct {
 	// "delivery-timeout", "start-timeout", "eviction-timeout", "proc-timeout", "orphan-timeout",
 	// "orphan-stop", "stop-margin", "brake-percent", "brake-minimum", "request-window",
 	// "request-table", "retention", "ended-worlds", "events", "world-events", "reserve-after",
-	// "max-host-failures", "shared-members" or "notify".
+	// "max-host-failures", "shared-members", "notify" or "notify-allow".
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Nanoseconds for a duration, with -1 for no eviction; 0 or 1 for orphan-stop; otherwise a count.
 	Value int64 `protobuf:"varint,2,opt,name=value,proto3" json:"value,omitempty"`
 	// The value of notify.
-	Text          string `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
+	Text string `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
+	// The value of notify-allow.
+	List          string `protobuf:"bytes,240,opt,name=list,proto3" json:"list,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1505,6 +1518,13 @@ func (x *SettingChange) GetValue() int64 {
 func (x *SettingChange) GetText() string {
 	if x != nil {
 		return x.Text
+	}
+	return ""
+}
+
+func (x *SettingChange) GetList() string {
+	if x != nil {
+		return x.List
 	}
 	return ""
 }
@@ -2394,7 +2414,7 @@ var File_muster_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x17muster/v1/cluster.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x16muster/v1/reason.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xf4\x04\n" +
+	"\x17muster/v1/cluster.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x16muster/v1/reason.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\x98\x05\n" +
 	"\bSettings\x12/\n" +
 	"\btimeouts\x18\x01 \x01(\v2\x13.muster.v1.TimeoutsR\btimeouts\x12\x19\n" +
 	"\bgrace_ns\x18\x02 \x01(\x03R\agraceNs\x12\x1f\n" +
@@ -2414,7 +2434,8 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\x10reserve_after_ns\x18\x0e \x01(\x03R\x0ereserveAfterNs\x12*\n" +
 	"\x11max_host_failures\x18\x0f \x01(\rR\x0fmaxHostFailures\x12%\n" +
 	"\x0eshared_members\x18\x10 \x01(\rR\rsharedMembers\x12\x16\n" +
-	"\x06notify\x18\x11 \x01(\tR\x06notify\"\x13\n" +
+	"\x06notify\x18\x11 \x01(\tR\x06notify\x12\"\n" +
+	"\fnotify_allow\x18\xf0\x01 \x01(\tR\vnotifyAllow\"\x13\n" +
 	"\x11FindLeaderRequest\"l\n" +
 	"\x12FindLeaderResponse\x12-\n" +
 	"\x06leader\x18\x01 \x01(\v2\x15.muster.v1.LeaderHintR\x06leader\x12'\n" +
@@ -2522,11 +2543,12 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"SetRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x122\n" +
-	"\achanges\x18\x02 \x03(\v2\x18.muster.v1.SettingChangeR\achanges\"M\n" +
+	"\achanges\x18\x02 \x03(\v2\x18.muster.v1.SettingChangeR\achanges\"b\n" +
 	"\rSettingChange\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value\x12\x12\n" +
-	"\x04text\x18\x03 \x01(\tR\x04text\"V\n" +
+	"\x04text\x18\x03 \x01(\tR\x04text\x12\x13\n" +
+	"\x04list\x18\xf0\x01 \x01(\tR\x04list\"V\n" +
 	"\vSetResponse\x12/\n" +
 	"\bsettings\x18\x01 \x01(\v2\x13.muster.v1.SettingsR\bsettings\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\"A\n" +

@@ -1505,7 +1505,13 @@ type Notified struct {
 	// Generation of the world whose receiver it is; 0 = that of the cluster.
 	Generation uint64 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
 	// Position of the last confirmed event: Event.world_position, or for the cluster Event.position.
-	Position      uint64 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
+	Position uint64 `protobuf:"varint,2,opt,name=position,proto3" json:"position,omitempty"`
+	// The leader has given up the events up to the position, so the next post counts them as missing.
+	Skipped bool `protobuf:"varint,240,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	// Number of events that the receiver has not got, or not whole.
+	Lost uint64 `protobuf:"varint,241,opt,name=lost,proto3" json:"lost,omitempty"`
+	// Why it has not got them.
+	Cause         string `protobuf:"bytes,242,opt,name=cause,proto3" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1552,6 +1558,27 @@ func (x *Notified) GetPosition() uint64 {
 		return x.Position
 	}
 	return 0
+}
+
+func (x *Notified) GetSkipped() bool {
+	if x != nil {
+		return x.Skipped
+	}
+	return false
+}
+
+func (x *Notified) GetLost() uint64 {
+	if x != nil {
+		return x.Lost
+	}
+	return 0
+}
+
+func (x *Notified) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
 }
 
 // BrakeChange reports how many agents are silent when that may change the mass-expiry brake. It is
@@ -2309,12 +2336,15 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\x06orders\x18\x01 \x03(\v2\x17.muster.v1.OverdueOrderR\x06orders\"L\n" +
 	"\fOverdueOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
-	"\x05order\x18\x02 \x01(\x04R\x05order\"F\n" +
+	"\x05order\x18\x02 \x01(\x04R\x05order\"\x8d\x01\n" +
 	"\bNotified\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
 	"generation\x12\x1a\n" +
-	"\bposition\x18\x02 \x01(\x04R\bposition\"e\n" +
+	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x19\n" +
+	"\askipped\x18\xf0\x01 \x01(\bR\askipped\x12\x13\n" +
+	"\x04lost\x18\xf1\x01 \x01(\x04R\x04lost\x12\x15\n" +
+	"\x05cause\x18\xf2\x01 \x01(\tR\x05cause\"e\n" +
 	"\vBrakeChange\x12&\n" +
 	"\x02to\x18\x01 \x01(\x0e2\x16.muster.v1.Brake.StateR\x02to\x12\x16\n" +
 	"\x06agents\x18\x02 \x01(\rR\x06agents\x12\x16\n" +
