@@ -37,47 +37,89 @@ func ValidateReceiver(url string) error {
 type Notice struct {
 	// URL of the receiver.
 	URL string
+	// Allow is the setting notify-allow.
+	Allow string
 	// Cluster is the cluster's id.
 	Cluster string
-	// World and Generation of the receiver; empty and 0 for that of the cluster.
-	World      string
-	Generation uint64
-	// Missing is the number of events since the last confirmed one that were dropped meanwhile.
-	Missing uint64
+	// World, Team and Generation of the receiver; empty and 0 for that of the cluster.
+	World, Team string
+	Generation  uint64
+	// ForgottenMs is when the record of the world was dropped, in Unix milliseconds; 0 if it exists.
+	ForgottenMs int64
+	// Skipped counts the events that the leader has given up since the last accepted post. Dropped
+	// counts those after them that the state no longer has.
+	Skipped, Dropped uint64
 	// Events is not empty.
 	Events []*musterv1.Event
 	// Position to confirm, see musterv1.Notified.
 	Position uint64
-	// More reports whether there are later events already.
-	More bool
+	// Later is the number of events that follow already.
+	Later int
+}
+
+// Cut leaves at most limit events in the notice. The limit must be positive.
+func (n *Notice) Cut(limit int) {
+	if rest := len(n.Events) - limit; rest > 0 {
+		n.Events, n.Later = n.Events[:limit], n.Later+rest
+	}
+	n.Position = lastPosition(n.Events, n.Generation)
+}
+
+// feed returns the receiver and the events of a world, or with generation 0 of the cluster, in the
+// form in which they outlive a world. It returns nil for an unknown generation.
+func (s *State) feed(generation uint64) *musterv1.Backlog {
+	if generation == 0 {
+		return &musterv1.Backlog{
+			Url: s.core.Settings.GetNotify(), Notified: s.core.Notified, Skipped: s.core.NotifySkipped, Events: s.events.cluster,
+		}
+	}
+	if rec := s.worldRecord(generation); rec != nil {
+		return s.feedOf(rec)
+	}
+	if i, found := s.backlogIndex(generation); found {
+		return s.backlogs[i]
+	}
+	return nil
+}
+
+func (s *State) feedOf(rec *musterv1.WorldRecord) *musterv1.Backlog {
+	return &musterv1.Backlog{
+		Generation: rec.Generation, World: rec.World, Team: rec.Team, Url: rec.Spec.GetNotify(),
+		Notified: rec.Notified, Skipped: rec.NotifySkipped, Events: s.events.worlds[rec.Generation],
+	}
+}
+
+// unconfirmed returns the events of a feed that its receiver has yet to get. The feed may be nil.
+func unconfirmed(f *musterv1.Backlog) []*musterv1.Event {
+	if f.GetUrl() == "" {
+		return nil
+	}
+	next, _ := slices.BinarySearchFunc(f.Events, f.Notified+1, func(e *musterv1.Event, at uint64) int {
+		return cmp.Compare(positionOf(e, f.Generation), at)
+	})
+	return f.Events[next:]
 }
 
 // NextNotice returns the next events for the receiver of a world, or with generation 0 for that of
 // the cluster; nil if there are none, or no receiver.
 func (s *State) NextNotice(generation uint64) *Notice {
-	n := &Notice{Cluster: s.core.ClusterId, Generation: generation}
-	ring := s.events.ring(generation)
-	if generation == 0 {
-		n.URL, n.Position = s.core.Settings.GetNotify(), s.core.Notified
-	} else {
-		rec := s.worldRecord(generation)
-		n.URL, n.World, n.Position = rec.GetSpec().GetNotify(), rec.GetWorld(), rec.GetNotified()
-	}
-	if n.URL == "" || n.Position >= lastPosition(ring, generation) {
+	f := s.feed(generation)
+	events := unconfirmed(f)
+	if len(events) == 0 {
 		return nil
 	}
-	next, _ := slices.BinarySearchFunc(ring, n.Position+1, func(e *musterv1.Event, at uint64) int { return cmp.Compare(positionOf(e, generation), at) })
+	n := &Notice{
+		URL: f.Url, Allow: s.core.Settings.GetNotifyAllow(), Cluster: s.core.ClusterId, World: f.World, Team: f.Team, Generation: generation,
+		ForgottenMs: f.ForgottenUnixMs, Skipped: f.Skipped, Dropped: positionOf(events[0], generation) - f.Notified - 1,
+	}
 	bytes := 0
-	for _, e := range ring[next:] {
+	for _, e := range events {
 		if bytes += proto.Size(e); len(n.Events) == maxNoticed || bytes > maxNoticedBytes && len(n.Events) > 0 {
 			break
 		}
 		n.Events = append(n.Events, e)
 	}
-	confirmed := n.Position
-	n.Position = lastPosition(n.Events, generation)
-	n.Missing = n.Position - confirmed - uint64(len(n.Events))
-	n.More = next+len(n.Events) < len(ring)
+	n.Position, n.Later = lastPosition(n.Events, generation), len(events)-len(n.Events)
 	return n
 }
 
@@ -96,6 +138,9 @@ func (s *State) Unnotified(from string) (generations []uint64, next string) {
 		for _, rec := range s.ended {
 			add(rec)
 		}
+		for _, b := range s.backlogs {
+			generations = append(generations, b.Generation)
+		}
 	}
 	visited := 0
 	for name, w := range s.worldsFrom(from) {
@@ -107,31 +152,54 @@ func (s *State) Unnotified(from string) (generations []uint64, next string) {
 	return generations, ""
 }
 
-// applyNotified records which events a receiver has confirmed.
+// applyNotified records which events a receiver has confirmed, or the leader has given up.
 func (s *State) applyNotified(n *musterv1.Notified) *musterv1.Outcome {
-	rec := s.worldRecord(n.Generation)
-	if n.Generation != 0 && rec == nil {
+	f := s.feed(n.Generation)
+	if f == nil {
 		return &musterv1.Outcome{} // the world was forgotten meanwhile
 	}
-	if last := lastPosition(s.events.ring(n.Generation), n.Generation); n.Position > last {
+	if last := lastPosition(f.Events, n.Generation); n.Position > last {
 		return refuseField(musterv1.Reason_REASON_INVALID, "position", "%d: the last event is at %d", n.Position, last)
 	}
-	if n.Generation == 0 {
-		s.core.Notified = max(s.core.Notified, n.Position)
+	if n.Position <= f.Notified {
 		return &musterv1.Outcome{}
 	}
-	if n.Position <= rec.Notified {
-		return &musterv1.Outcome{}
+	skipped := uint64(0)
+	if s.follows(version2) {
+		if n.Skipped {
+			skipped = f.Skipped + n.Position - f.Notified
+		}
+		s.noteLoss(f.World, min(n.Lost, n.Position-f.Notified), n.Cause)
 	}
-	s.updateRecord(n.Generation, func(rec *musterv1.WorldRecord) { rec.Notified = n.Position })
+	if i, found := s.backlogIndex(n.Generation); found {
+		s.advanceBacklog(i, n.Position, skipped)
+	} else if n.Generation == 0 {
+		s.core.Notified, s.core.NotifySkipped = n.Position, skipped
+	} else {
+		s.updateRecord(n.Generation, func(rec *musterv1.WorldRecord) { rec.Notified, rec.NotifySkipped = n.Position, skipped })
+	}
 	return &musterv1.Outcome{}
 }
+
+// noteLoss records that a receiver will never get some events. It emits no event, since a receiver
+// that refuses that one would cause the next.
+func (s *State) noteLoss(world string, events uint64, cause string) {
+	if events > 0 {
+		s.core.NotifyLoss = &musterv1.NotifyLoss{
+			Events: s.core.NotifyLoss.GetEvents() + events, World: world, Cause: clipTo(cause, MaxName), WallMs: s.entry.wallMs,
+		}
+	}
+}
+
+// NotifyLoss returns the latest loss of events that were meant for a receiver; nil if there was
+// none. The caller must not change it.
+func (s *State) NotifyLoss() *musterv1.NotifyLoss { return s.core.NotifyLoss }
 
 // beginNotify is called when the settings have changed. A first receiver gets the events from now
 // on; one that replaces another continues where that stopped.
 func (s *State) beginNotify(before *musterv1.Settings) {
 	if before.GetNotify() == "" {
-		s.core.Notified = lastPosition(s.events.cluster, 0)
+		s.core.Notified, s.core.NotifySkipped = lastPosition(s.events.cluster, 0), 0
 	}
 }
 
@@ -180,6 +248,9 @@ func (s *State) checkNotified() error {
 		if rec.Notified > lastPosition(s.events.worlds[rec.Generation], rec.Generation) {
 			return fmt.Errorf("the receiver of world %s has confirmed %d events, which is too many", rec.World, rec.Notified)
 		}
+		if _, found := s.backlogIndex(rec.Generation); found {
+			return fmt.Errorf("world %s has a record and a backlog", rec.World)
+		}
 	}
-	return nil
+	return s.checkBacklogs()
 }

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -65,6 +66,7 @@ const (
 	SettingCount
 	SettingSwitch // 0 or 1
 	SettingURL    // text, may be empty
+	SettingList   // addresses with commas between them; empty stands for any
 )
 
 // Setting is a setting by name, which is also the name of the server's flag.
@@ -73,6 +75,7 @@ type Setting struct {
 	Kind  SettingKind
 	Value int64
 	Text  string // of a SettingURL
+	List  string // of a SettingList
 }
 
 // String returns the value as `muster cluster set` accepts it.
@@ -82,6 +85,8 @@ func (s Setting) String() string {
 		return "none"
 	case s.Kind == SettingURL:
 		return s.Text
+	case s.Kind == SettingList:
+		return cmp.Or(s.List, "any")
 	case s.Kind == SettingSwitch:
 		return strconv.FormatBool(s.Value == 1)
 	case s.Kind == SettingCount:
@@ -99,6 +104,8 @@ type settable struct {
 	duration    func(*musterv1.Settings) *int64
 	count       func(*musterv1.Settings) *uint32 // the switch has neither a duration nor a count
 	url         func(*musterv1.Settings) *string
+	list        func(*musterv1.Settings) *string
+	since       uint32 // the version of the rules that has added it; 0 for the first
 }
 
 const (
@@ -135,7 +142,11 @@ var settings = slices.Concat(timeouts, []settable{
 	{name: "events", least: 100, most: 100_000, count: func(s *musterv1.Settings) *uint32 { return &s.Events }},
 	{name: "world-events", least: 1, most: 1000, count: func(s *musterv1.Settings) *uint32 { return &s.WorldEvents }},
 	{name: "notify", url: func(s *musterv1.Settings) *string { return &s.Notify }},
+	{name: "notify-allow", since: version2, list: func(s *musterv1.Settings) *string { return &s.NotifyAllow }},
 })
+
+// maxList limits a SettingList, in bytes.
+const maxList = 2048
 
 func (t settable) kind() SettingKind {
 	switch {
@@ -145,6 +156,8 @@ func (t settable) kind() SettingKind {
 		return SettingCount
 	case t.url != nil:
 		return SettingURL
+	case t.list != nil:
+		return SettingList
 	}
 	return SettingSwitch
 }
@@ -163,6 +176,8 @@ func (t settable) of(s *musterv1.Settings) Setting {
 		}
 	case SettingURL:
 		one.Text = *t.url(s)
+	case SettingList:
+		one.List = *t.list(s)
 	}
 	return one
 }
@@ -188,16 +203,22 @@ func KindOfSetting(name string) (kind SettingKind, ok bool) {
 // ApplyChange changes one setting. It returns an error if there is no such setting, or the value is
 // of another kind. ValidateSettings checks the ranges.
 func ApplyChange(s *musterv1.Settings, c *musterv1.SettingChange) error {
+	return applyChange(s, c, MachineVersion)
+}
+
+// applyChange is ApplyChange with the settings of a version of the rules.
+func applyChange(s *musterv1.Settings, c *musterv1.SettingChange, version uint32) error {
+	known := slices.DeleteFunc(slices.Clone(settings), func(t settable) bool { return t.since > version })
 	name, value := c.GetName(), c.GetValue()
-	i := slices.IndexFunc(settings, func(t settable) bool { return t.name == name })
+	i := slices.IndexFunc(known, func(t settable) bool { return t.name == name })
 	if i < 0 {
 		var names []string
-		for _, t := range settings {
+		for _, t := range known {
 			names = append(names, t.name)
 		}
 		return fmt.Errorf("there is no setting %q: choose from %s", name, strings.Join(names, ", "))
 	}
-	t := settings[i]
+	t := known[i]
 	switch kind := t.kind(); {
 	case kind == SettingDuration:
 		*t.duration(s) = value
@@ -207,6 +228,10 @@ func ApplyChange(s *musterv1.Settings, c *musterv1.SettingChange) error {
 		s.OrphanStop = value == 1
 	case kind == SettingURL:
 		*t.url(s) = c.GetText()
+	case kind == SettingList && value == 0 && c.GetText() == "": // a value in another field must not lift the limit
+		*t.list(s) = c.GetList()
+	case kind == SettingList:
+		return fmt.Errorf("setting %s takes its value in the field list", name)
 	default:
 		return fmt.Errorf("setting %s cannot be %d", name, value)
 	}
@@ -240,6 +265,9 @@ func checkRanges(s *musterv1.Settings, settings []settable) error {
 				return fmt.Errorf("%s %w", t.name, err)
 			}
 			continue
+		}
+		if len(one.List) > maxList {
+			return fmt.Errorf("%s has %d bytes: at most %d", t.name, len(one.List), maxList)
 		}
 		if t.name == evictionTimeout {
 			orNever = ", or -1ns for never"
@@ -295,7 +323,7 @@ func (s *State) applySet(q *musterv1.SetRequest) *musterv1.Outcome {
 		changed := proto.CloneOf(s.core.Settings)
 		var names []string
 		for _, c := range q.GetChanges() {
-			if err := ApplyChange(changed, c); err != nil {
+			if err := applyChange(changed, c, s.core.MachineVersion); err != nil {
 				return refuseField(musterv1.Reason_REASON_INVALID, "changes", "%v", err)
 			}
 			names = append(names, c.GetName())

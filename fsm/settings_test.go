@@ -59,7 +59,7 @@ func TestValidateSettings_Ranges(t *testing.T) {
 		"world-events": "1 to 1000", "reserve-after": "0s to 8760h0m0s", "shared-members": "2 to 1073741824", "max-host-failures": "0 to 16",
 	}
 	for _, setting := range fsm.ListSettings(fsm.DefaultSettings()) {
-		if setting.Kind == fsm.SettingSwitch || setting.Kind == fsm.SettingURL {
+		if setting.Kind == fsm.SettingSwitch || setting.Kind == fsm.SettingURL || setting.Kind == fsm.SettingList {
 			continue
 		}
 		require.Contains(t, ranges, setting.Name)
