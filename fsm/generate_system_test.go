@@ -135,6 +135,7 @@ func (g *generator) set() *musterv1.SetRequest {
 		{Name: "grace", Value: seconds(0, 4)}, {Name: "reserve-after", Value: seconds(0, 100)},
 		{Name: "max-host-failures", Value: int64(g.rng.IntN(4))},
 		{Name: "notify", Text: []string{"", "http://receiver/", "https://other/", "receiver"}[g.rng.IntN(4)]},
+		{Name: "notify-allow", List: "receiver,10.0.0.0/8"},
 	}
 	q := &musterv1.SetRequest{Meta: g.meta()}
 	for range 1 + g.rng.IntN(2) {
@@ -149,6 +150,9 @@ func (g *generator) notified() *musterv1.Command {
 	if due, _ := g.State.Unnotified(""); len(due) > 0 && g.rng.IntN(5) > 0 {
 		n.Generation = due[g.rng.IntN(len(due))]
 		n.Position = g.State.NextNotice(n.Generation).Position
+	}
+	if n.Position%3 == 0 {
+		n.Skipped, n.Lost, n.Cause = n.Position%2 == 0, 1, "refused"
 	}
 	return &musterv1.Command{Body: &musterv1.Command_Notified{Notified: n}}
 }

@@ -33,7 +33,9 @@ func servesTheHonest(s *fsm.State) error {
 	number := m.State.Number()
 	back := &musterv1.SetRequest{Meta: &musterv1.RequestMeta{Id: []byte("an honest setter"), Issued: number}}
 	for _, setting := range fsm.ListSettings(fsm.DefaultSettings()) {
-		back.Changes = append(back.Changes, &musterv1.SettingChange{Name: setting.Name, Value: setting.Value})
+		if setting.Kind != fsm.SettingList || read.MachineVersion() > 1 {
+			back.Changes = append(back.Changes, &musterv1.SettingChange{Name: setting.Name, Value: setting.Value})
+		}
 	}
 	if out := ask(&musterv1.Command{Body: &musterv1.Command_Set{Set: back}}); out.GetSet() == nil {
 		return fmt.Errorf("the settings cannot be changed back: %v", out)

@@ -120,6 +120,7 @@ const (
 	auditKind
 	browserKind
 	endedRanksKind
+	backlogKind kind = 240
 )
 
 // recordKey identifies a record and orders a file. Kinds without a name or a number leave it empty.
@@ -170,6 +171,8 @@ func keyOf(r *musterv1.Record) recordKey {
 		return recordKey{kind: browserKind, name: string(b.Browser.Hash)}
 	case *musterv1.Record_EndedRanks:
 		return recordKey{kind: endedRanksKind, first: b.EndedRanks.Generation, second: uint64(firstRank(b.EndedRanks))}
+	case *musterv1.Record_Backlog:
+		return recordKey{kind: backlogKind, first: b.Backlog.Generation}
 	}
 	return recordKey{}
 }
@@ -251,6 +254,8 @@ func (l *loader) load(r *musterv1.Record) error {
 		s.audit = append(s.audit, b.Audit)
 	case *musterv1.Record_EndedRanks:
 		return l.endedRanks(b.EndedRanks)
+	case *musterv1.Record_Backlog:
+		s.backlogs = append(s.backlogs, b.Backlog)
 	}
 	return nil
 }

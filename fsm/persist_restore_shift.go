@@ -48,6 +48,11 @@ func (s *State) shiftTimes(ns int64) {
 	for _, e := range s.events.all() {
 		shift(&e.ClockNs)
 	}
+	for _, b := range s.backlogs {
+		for _, e := range b.Events {
+			shift(&e.ClockNs)
+		}
+	}
 }
 
 func shifted(atNs, byNs int64) int64 { return max(atNs+byNs, -maxClock) }

@@ -40,6 +40,7 @@ type Frozen struct {
 	audit      []*musterv1.Event
 	browsers   []*musterv1.BrowserRecord // by hash
 	outcomes   []worldOutcomes           // unsorted
+	backlogs   []*musterv1.Backlog       // by generation
 }
 
 // Freeze returns the present state. It copies lists of worlds and pages, but neither members nor
@@ -53,7 +54,7 @@ func (s *State) Freeze() (*Frozen, error) {
 		core: proto.CloneOf(s.core), recs: s.recs.freeze(), lastReport: s.lastReport.freeze(), detached: unsorted(nil, s.detached),
 		ended: slices.Clone(s.ended), requests: slices.Clone(s.requests.oldest), events: s.events.cluster, rings: unsorted(nil, s.events.worlds),
 		access: s.access.byName.Values(), audit: s.audit, browsers: s.access.browsers.Values(),
-		outcomes: unsorted(nil, s.outcomes.worlds),
+		outcomes: unsorted(nil, s.outcomes.worlds), backlogs: slices.Clone(s.backlogs),
 	}
 	f.core.Digest = slices.Clone(s.digest[:])
 	f.header = &musterv1.SnapshotHeader{
@@ -166,5 +167,8 @@ func (f *Frozen) records(w *fileWriter) {
 		for _, part := range o.parts {
 			w.record(&musterv1.Record{Body: &musterv1.Record_EndedRanks{EndedRanks: part}})
 		}
+	}
+	for _, b := range f.backlogs {
+		w.record(&musterv1.Record{Body: &musterv1.Record_Backlog{Backlog: b}})
 	}
 }

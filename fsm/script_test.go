@@ -325,7 +325,7 @@ func (s *script) print(a fsm.Applied) string {
 			for _, one := range fsm.ListSettings(o.Set.Settings) {
 				if one.Kind == fsm.SettingURL {
 					fmt.Fprintf(&b, "%s %s\n", one.Name, one)
-				} else {
+				} else if one.Kind != fsm.SettingList {
 					fmt.Fprintf(&b, "%s %d\n", one.Name, one.Value)
 				}
 			}
@@ -452,7 +452,7 @@ func (s *script) notice(words []string) string {
 	if n == nil {
 		return "nothing to post"
 	}
-	return fmt.Sprintf("to %s, up to position %d, %d missing\n%s", n.URL, n.Position, n.Missing, printEvents(n.Events))
+	return fmt.Sprintf("to %s, up to position %d, %d missing\n%s", n.URL, n.Position, n.Skipped+n.Dropped, printEvents(n.Events))
 }
 
 func printEvents(events []*musterv1.Event) string {

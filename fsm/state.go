@@ -36,6 +36,7 @@ type State struct {
 	outcomes     outcomeTable
 	requests     requestTable
 	events       eventLog
+	backlogs     []*musterv1.Backlog // by generation
 	staged       *staged
 	access       *accessTable
 	audit        []*musterv1.Event // oldest first

@@ -83,6 +83,7 @@ func (s *State) dropEnded(i int) {
 	s.core.LastWorldDropped = s.core.Number
 	s.entry.digest.dropped("ended", rec)
 	s.outcomes.drop(rec.Generation)
+	s.keepBacklog(rec)
 	delete(s.events.worlds, rec.Generation)
 	s.emitDropped(rec, "was forgotten")
 	s.forgetStops()
