@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 
 	"muster/fsm"
 	"muster/fsm/id"
@@ -44,20 +45,47 @@ func Ranks(e *musterv1.Event) string {
 	return fmt.Sprintf("%s (%d in all)", text, n)
 }
 
-// body returns the content of a post.
-func body(n *fsm.Notice) ([]byte, error) {
+// body returns the content of a post. A shortened one has only the outlines of its events.
+func body(n *fsm.Notice, host string, shortened bool) ([]byte, error) {
 	content := struct {
-		Cluster string            `json:"cluster"`
-		World   string            `json:"world,omitempty"`
-		Missing uint64            `json:"missing,omitempty"`
-		Events  []json.RawMessage `json:"events"`
-	}{n.Cluster, n.World, n.Missing, nil}
+		Cluster   string            `json:"cluster"`
+		World     string            `json:"world,omitempty"`
+		Missing   uint64            `json:"missing,omitempty"`
+		Shortened bool              `json:"shortened,omitempty"`
+		Events    []json.RawMessage `json:"events"`
+		chatKeys
+	}{Cluster: n.Cluster, World: n.World, Missing: n.Skipped + n.Dropped, Shortened: shortened}
+	var events []*musterv1.Event
 	for _, e := range n.Events {
+		if shortened {
+			e = outline(e)
+		}
 		event, err := JSON(e)
 		if err != nil {
 			return nil, err
 		}
-		content.Events = append(content.Events, event)
+		events, content.Events = append(events, e), append(content.Events, event)
 	}
+	text := message(events, content.Missing)
+	if host == googleChat {
+		return json.Marshal(map[string]string{"text": codeBlock(text)})
+	}
+	content.chatKeys = chatKeysOf(text, host)
 	return json.Marshal(content)
 }
+
+// outline returns an event without the parts that can be long, or that a program has written.
+func outline(e *musterv1.Event) *musterv1.Event {
+	e = proto.CloneOf(e)
+	e.Text = "(the receiver has refused the text)"
+	if e.Exit != nil {
+		e.Exit.Failure = ""
+	}
+	var more uint32
+	e.Ranks, more = id.CutRuns(e.Ranks, maxOutlineRanks)
+	e.MoreRanks += more
+	return e
+}
+
+// maxOutlineRanks limits the packed ranks of an outline, in bytes.
+const maxOutlineRanks = 32

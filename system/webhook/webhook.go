@@ -8,17 +8,19 @@
 // Each receiver has a goroutine of its own while it has something to get, so a slow or failing one
 // does not delay others. Events stay in the state until they are posted; only one post per receiver
 // is in memory.
+//
+//	webhook.go  schedules the posts, and repeats those that fail
+//	deliver.go  isolates the event that a receiver refuses for good
+//	post.go     sends one post, and reads its answer
+//	json.go     writes the body; chat.go adds the message for people
+//	sign.go     signs it as Standard Webhooks specifies
+//	allow.go    limits the addresses that posts may go to
 package webhook
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"fmt"
-	"io"
 	"math/rand/v2"
-	"net/http"
-	"net/url"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -34,16 +36,14 @@ import (
 const (
 	// batchDelay is how long events wait for others, so that they share a post and a log entry.
 	batchDelay = 50 * time.Millisecond
-	// postTimeout limits a post, from the connection to the end of the answer.
-	postTimeout = 10 * time.Second
+	// refusalPause lies between a post that was refused for good and the next one.
+	refusalPause = 50 * time.Millisecond
 	// A receiver that fails is tried again after minPause, then after twice as long, up to maxPause.
 	minPause = 500 * time.Millisecond
 	maxPause = time.Minute
 	// maxPosts limits the concurrent posts, and so their memory: a post has about 100 KiB. Receivers
 	// that have failed last time have as many of their own, so they cannot take those of others.
 	maxPosts = 64
-	// maxAnswer is how much of an answer is read, in bytes, so that its connection can be used again.
-	maxAnswer = 4 << 10
 )
 
 // Source is the state, and the log that changes it.
@@ -66,7 +66,7 @@ type Counts struct {
 // Notifier posts events during one leadership term. Safe for concurrent use.
 type Notifier struct {
 	source Source
-	client http.Client
+	poster Poster
 	counts *Counts
 	log    hclog.Logger
 	wake   chan struct{} // capacity 1
@@ -95,25 +95,16 @@ type Failure struct {
 	Since time.Time
 	// Err is why the last one failed.
 	Err error
+	// Retry is when the next one is sent.
+	Retry time.Time
 }
 
-// New returns a Notifier that posts through transport.
-func New(source Source, transport http.RoundTripper, counts *Counts, log hclog.Logger) *Notifier {
+// New returns a Notifier that posts through poster.
+func New(source Source, poster Poster, counts *Counts, log hclog.Logger) *Notifier {
 	return &Notifier{
 		source: source, counts: counts, log: log, wake: make(chan struct{}, 1), posts: make(chan struct{}, maxPosts), trials: make(chan struct{}, maxPosts),
-		due: map[uint64]bool{}, receivers: map[string]*receiver{},
-		client: http.Client{Transport: transport, CheckRedirect: func(*http.Request, []*http.Request) error {
-			return http.ErrUseLastResponse // an operator has chosen the receiver, not the receiver another one
-		}},
+		due: map[uint64]bool{}, receivers: map[string]*receiver{}, poster: poster,
 	}
-}
-
-// NewTransport returns the transport for posts over the network. Proxies come from the environment.
-func NewTransport() http.RoundTripper {
-	t := http.DefaultTransport.(*http.Transport).Clone()
-	t.MaxIdleConns, t.MaxIdleConnsPerHost, t.IdleConnTimeout = maxPosts, 1, 30*time.Second
-	t.MaxResponseHeaderBytes = 16 << 10
-	return t
 }
 
 // Add reports that worlds have new events, or with generation 0 that the cluster has. It does not
@@ -136,7 +127,7 @@ func (n *Notifier) Add(generations ...uint64) {
 // Run posts events until ctx ends, and returns when no post is in progress.
 func (n *Notifier) Run(ctx context.Context) {
 	var receivers sync.WaitGroup
-	defer n.client.CloseIdleConnections()
+	defer n.poster.client().CloseIdleConnections()
 	defer receivers.Wait()
 	for {
 		select {
@@ -190,12 +181,14 @@ func (n *Notifier) take(r *receiver) (generation uint64, ok bool) {
 
 // serve posts to r until nothing is due for it.
 func (n *Notifier) serve(ctx context.Context, r *receiver) {
-	pause := minPause
+	pause, cursors := minPause, map[uint64]cursor{}
 	for {
 		generation, ok := n.take(r)
-		if !ok {
+		if !ok || ctx.Err() != nil {
 			return
 		}
+		at := cursors[generation]
+		delete(cursors, generation)
 		next := n.source.Next(generation)
 		if next == nil {
 			continue
@@ -213,87 +206,51 @@ func (n *Notifier) serve(ctx context.Context, r *receiver) {
 			return
 		case slots <- struct{}{}:
 		}
-		err := n.deliver(ctx, next)
+		err := n.deliver(ctx, next, &at)
 		<-slots
 		if ctx.Err() != nil {
 			return
 		}
-		n.note(r, next, err)
-		if err != nil || next.More {
+		if err != nil || next.Later > 0 {
+			cursors[generation] = at
 			n.assign(r.url, generation)
 		}
-		if err == nil {
+		switch {
+		case err == nil:
+			n.note(r, next, nil, 0)
 			pause = minPause
-			continue
+		case errors.Is(err, errRefused):
+			clock.Sleep(ctx, refusalPause)
+		default:
+			wait := max(pause/2+rand.N(pause/2), answerOf(err).retryAfter)
+			n.note(r, next, err, wait)
+			n.await(ctx, next, wait)
+			pause = min(2*pause, maxPause)
 		}
-		if !clock.Sleep(ctx, pause/2+rand.N(pause/2)) {
+	}
+}
+
+// await waits before a post is repeated. It ends early if the events no longer go to that URL, so
+// that a long Retry-After keeps no alarm on.
+func (n *Notifier) await(ctx context.Context, failed *fsm.Notice, wait time.Duration) {
+	for ; wait > 0 && clock.Sleep(ctx, min(wait, maxPause)); wait -= maxPause {
+		if next := n.source.Next(failed.Generation); next == nil || next.URL != failed.URL {
 			return
 		}
-		pause = min(2*pause, maxPause)
 	}
-}
-
-// deliver posts a notice and records that it was accepted.
-func (n *Notifier) deliver(ctx context.Context, next *fsm.Notice) error {
-	if err := n.post(ctx, next); err != nil {
-		n.counts.Failures.Add(1)
-		return err
-	}
-	n.counts.Events.Add(uint64(len(next.Events)))
-	if err := n.source.Confirm(ctx, &musterv1.Notified{Generation: next.Generation, Position: next.Position}); err != nil {
-		return fmt.Errorf("events were accepted, but that could not be recorded: %w", err)
-	}
-	return nil
-}
-
-func (n *Notifier) post(ctx context.Context, next *fsm.Notice) error {
-	content, err := body(next)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, postTimeout)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, next.URL, bytes.NewReader(content))
-	if err != nil {
-		return withoutURL(err)
-	}
-	req.Header.Set("Content-Type", "application/json")
-	req.Header.Set("User-Agent", "muster")
-	resp, err := n.client.Do(req)
-	if errors.Is(err, context.DeadlineExceeded) {
-		return fmt.Errorf("the receiver has not answered within %v", postTimeout)
-	}
-	if err != nil {
-		return withoutURL(err)
-	}
-	defer resp.Body.Close()
-	_, _ = io.CopyN(io.Discard, resp.Body, maxAnswer)
-	if resp.StatusCode < 200 || resp.StatusCode > 299 {
-		return fmt.Errorf("the receiver answered %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
-	}
-	return nil
-}
-
-// withoutURL removes the URL from an error, since it may contain a secret.
-func withoutURL(err error) error {
-	var withURL *url.Error
-	if errors.As(err, &withURL) {
-		return withURL.Err
-	}
-	return err
 }
 
 // note records the result of a post, and logs it if it is another than before.
-func (n *Notifier) note(r *receiver, next *fsm.Notice, err error) {
+func (n *Notifier) note(r *receiver, next *fsm.Notice, err error, wait time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	failed := r.failure.Err != nil
 	switch {
 	case err != nil && !failed:
 		n.log.Warn("a receiver of events fails; it is tried again", "world", next.World, "error", err)
-		r.failure = Failure{World: next.World, Since: time.Now(), Err: err}
+		r.failure = Failure{World: next.World, Since: time.Now(), Err: err, Retry: time.Now().Add(wait)}
 	case err != nil:
-		r.failure.World, r.failure.Err = next.World, err
+		r.failure.World, r.failure.Err, r.failure.Retry = next.World, err, time.Now().Add(wait)
 	case failed:
 		n.log.Info("a receiver of events accepts them again", "world", next.World)
 		r.failure = Failure{}

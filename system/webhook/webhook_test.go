@@ -19,12 +19,16 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// events is a source with one event after each position below last, for one URL.
+// events is a source with one event after each position below last, for one URL. The text of an
+// event is in texts.
 type events struct {
 	mu              sync.Mutex
 	url             string
 	confirmed, last uint64
 	confirms        func() error
+	texts           map[uint64]string
+	forgottenMs     int64
+	skipped, lost   uint64
 }
 
 func (s *events) next(generation uint64) *fsm.Notice {
@@ -33,8 +37,11 @@ func (s *events) next(generation uint64) *fsm.Notice {
 	if s.confirmed == s.last {
 		return nil
 	}
-	at := s.confirmed + 1
-	return &fsm.Notice{URL: s.url, Cluster: "c", Generation: generation, Position: at, More: at < s.last, Events: []*musterv1.Event{{Number: at}}}
+	n := &fsm.Notice{URL: s.url, Cluster: "c", Generation: generation, Position: s.last, Skipped: s.skipped, ForgottenMs: s.forgottenMs}
+	for at := s.confirmed + 1; at <= s.last; at++ {
+		n.Events = append(n.Events, &musterv1.Event{Number: at, Position: at, WorldPosition: at, Text: s.texts[at]})
+	}
+	return n
 }
 
 func (s *events) confirm(_ context.Context, n *musterv1.Notified) error {
@@ -45,7 +52,10 @@ func (s *events) confirm(_ context.Context, n *musterv1.Notified) error {
 			return err
 		}
 	}
-	s.confirmed = n.Position
+	if s.skipped += n.Position - s.confirmed; !n.Skipped {
+		s.skipped = 0
+	}
+	s.confirmed, s.lost = n.Position, s.lost+n.Lost
 	return nil
 }
 
@@ -57,7 +67,7 @@ func answer(status int) *http.Response { return &http.Response{StatusCode: statu
 
 // run runs a Notifier until the bubble's test ends.
 func run(t *testing.T, s *events, through http.RoundTripper) *Notifier {
-	n := New(Source{Next: s.next, Confirm: s.confirm}, through, &Counts{}, hclog.NewNullLogger())
+	n := New(Source{Next: s.next, Confirm: s.confirm}, Poster{Transport: through}, &Counts{}, hclog.NewNullLogger())
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
 	go func() { defer close(ended); n.Run(ctx) }()
@@ -163,20 +173,22 @@ func TestPost(t *testing.T) {
 	})
 	server := httptest.NewServer(mux)
 	defer server.Close()
-	n := New(Source{}, NewTransport(), &Counts{}, hclog.NewNullLogger())
-	defer n.client.CloseIdleConnections()
-	next := &fsm.Notice{Cluster: "c", World: "train", Missing: 2, Events: []*musterv1.Event{
+	p := Poster{Transport: NewTransport()}
+	defer p.client().CloseIdleConnections()
+	next := &fsm.Notice{Cluster: "c", World: "train", Dropped: 2, Events: []*musterv1.Event{
 		{Number: 1763900000000123, Kind: musterv1.Event_KIND_ENDED, World: "train", Ranks: id.AppendRuns(nil, []uint32{3, 5, 6, 7}), Text: `it said "no"`},
 		{Number: 1763900000000124, Kind: musterv1.Event_KIND_WORLD_STATUS, World: "train", Status: musterv1.Status_STATUS_FAILED},
 	}}
-	post := func(url string) error { next.URL = url; return n.post(t.Context(), next) }
+	post := func(url string) error { next.URL = url; return p.post(t.Context(), next, false) }
 	require.ErrorContains(t, post(server.URL+"/moved"), "the receiver answered 307 Temporary Redirect")
 	require.ErrorContains(t, post(server.URL+"/nothing"), "the receiver answered 404 Not Found")
 	require.Empty(t, got)
 	require.NoError(t, post(server.URL+"/accepts"))
+	const said = "```\\n(earlier events that are missing: 2)\\ntrain: Failed\\n```"
 	require.Equal(t, `application/json {"cluster":"c","world":"train","missing":2,"events":[`+
 		`{"number":"1763900000000123","kind":"KIND_ENDED","world":"train","ranks":"AwEBAw==","text":"it said \"no\"","rank_list":"3, 5-7"},`+
-		`{"number":"1763900000000124","kind":"KIND_WORLD_STATUS","world":"train","status":"STATUS_FAILED"}]}`, got)
+		`{"number":"1763900000000124","kind":"KIND_WORLD_STATUS","world":"train","status":"STATUS_FAILED"}],`+
+		`"text":"`+said+`","content":"`+said+`","allowed_mentions":{"parse":[]}}`, got)
 	server.Close()
 	err := post(server.URL + "/secret")
 	require.ErrorContains(t, err, "connect")

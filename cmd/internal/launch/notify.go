@@ -1,32 +1,78 @@
 package launch
 
 import (
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"time"
 
 	"muster/cmd/internal/node"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/tlsconf"
 )
 
 // postLinger is how long a job's cluster outlives the job to post its last events.
 const postLinger = 10 * time.Second
 
-// awaitPosted returns when the receivers of events have got all of them. It reports if they have
-// not after postLinger. n is a node of a cluster that ends with its job, so no later leader posts
-// them; it may be nil.
+// postKeys returns the secrets that sign the posts of a job on one machine. Its server has a random
+// secret, which no receiver could have. Without a secret of the user, posts are not signed.
+func postKeys(cfg Config) *tlsconf.Keyring {
+	if cfg.Spec.GetNotify() == "" {
+		return nil
+	}
+	keys, explicit, err := tlsconf.FindKeyring(cfg.Access.SecretFile)
+	if err == nil {
+		err = keys.Reload()
+	}
+	if err != nil && (explicit || !errors.Is(err, fs.ErrNotExist)) {
+		fmt.Fprintf(cfg.Log, "muster: the posts to --notify are not signed: %v\n", err)
+	}
+	return tlsconf.NewKeyring(keys.Trusted()...)
+}
+
+// awaitPosted returns when the receiver of events has got all of them, or cannot within postLinger.
+// It reports what the receiver has missed. n is a node of a cluster that ends with its job, so no
+// later leader posts them; it may be nil.
 func awaitPosted(n *node.Node, log io.Writer) {
-	for began := time.Now(); n != nil && !hasPosted(n); time.Sleep(20 * time.Millisecond) {
-		if time.Since(began) > postLinger {
-			fmt.Fprintf(log, "muster: the receiver of --notify has not accepted the last events for %v: they are lost\n", postLinger)
-			return
+	if n == nil {
+		return
+	}
+	deadline := time.Now().Add(postLinger)
+	for unposted(n) > 0 && time.Now().Before(deadline) && !retriesAfter(n, deadline) {
+		time.Sleep(20 * time.Millisecond)
+	}
+	var loss *musterv1.NotifyLoss
+	if n.Read(func(at node.StateAt) { loss = at.State.NotifyLoss() }); loss != nil {
+		fmt.Fprintf(log, "muster: the receiver of --notify has missed %d of the job's events: %s\n", loss.Events, loss.Cause)
+	}
+	if count := unposted(n); count > 0 {
+		cause := fmt.Sprintf("it has not accepted them within %v", postLinger)
+		if failures := n.System().Failures(); len(failures) > 0 {
+			cause = failures[0].Err.Error()
 		}
+		fmt.Fprintf(log, "muster: the job's last events (%d) were not delivered to --notify, and are lost: %s\n", count, cause)
 	}
 }
 
-func hasPosted(n *node.Node) (posted bool) {
+// retriesAfter reports whether the next post would come after a deadline. Only a single head may
+// then end early: after one of several, a new leader would post at once, despite Retry-After.
+func retriesAfter(n *node.Node, deadline time.Time) bool {
+	failures := n.System().Failures()
+	return len(failures) > 0 && failures[0].Retry.After(deadline) && len(n.Members()) == 1
+}
+
+// unposted counts the events that wait for their receiver.
+func unposted(n *node.Node) (count int) {
 	n.Read(func(at node.StateAt) {
-		due, next := at.State.Unnotified("")
-		posted = len(due) == 0 && next == ""
+		for from, more := "", true; more; more = from != "" {
+			var due []uint64
+			due, from = at.State.Unnotified(from)
+			for _, generation := range due {
+				next := at.State.NextNotice(generation)
+				count += int(next.Dropped) + len(next.Events) + next.Later
+			}
+		}
 	})
-	return posted
+	return count
 }

@@ -1,0 +1,40 @@
+package node
+
+import (
+	"fmt"
+	"time"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// lossAlarm is how long the alarm about lost events stays on.
+const lossAlarm = time.Hour
+
+// notifyAlarms describes the receiver that has failed longest, and the latest loss of events. It
+// omits their URLs, which may be secret.
+func (n *Node) notifyAlarms() (texts []string) {
+	if failures := n.system.Failures(); len(failures) > 0 {
+		first := failures[0]
+		text := fmt.Sprintf("the events of %s have not been accepted for %v: %v; they are posted again until they are; check the URL of notify",
+			sourceOfEvents(first.World), time.Since(first.Since).Round(time.Second), first.Err)
+		if more := len(failures) - 1; more > 0 {
+			text += fmt.Sprintf("; %d more receivers fail", more)
+		}
+		texts = append(texts, text)
+	}
+	var loss *musterv1.NotifyLoss
+	n.Read(func(at StateAt) { loss = at.State.NotifyLoss() })
+	// Only the leader reports it, so that nodes whose states lag add no alarm with another count.
+	if _, _, leads := n.system.Leading(); leads && loss != nil && time.Since(time.UnixMilli(loss.WallMs)) < lossAlarm {
+		texts = append(texts, fmt.Sprintf("the receiver of %s has missed events: %s; receivers have missed %d so far; "+
+			"this alarm ends an hour after the last one", sourceOfEvents(loss.World), loss.Cause, loss.Events))
+	}
+	return texts
+}
+
+func sourceOfEvents(world string) string {
+	if world == "" {
+		return "the cluster"
+	}
+	return "world " + world
+}

@@ -1,0 +1,108 @@
+package webhook
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// A receiver that refuses the content of a post gets it in halves, until one event is left. It gets
+// that one as an outline, so it still learns that a world has failed. Only if it refuses the
+// outline too, the event is skipped.
+
+const (
+	// forbiddenPatience is how long a post is repeated unchanged after 403. Filters of content
+	// answer with that status, but so does a receiver whose credentials are being replaced.
+	forbiddenPatience = 10 * time.Second
+	// backlogLifetime is how long the events of a forgotten world wait for their receiver. The URL of
+	// such a world cannot be corrected, so its alarm would never end.
+	backlogLifetime = 24 * time.Hour
+)
+
+// errRefused reports that a post was refused for good. The next one has another content, so it
+// needs no long pause.
+var errRefused = errors.New("the content was refused")
+
+// cursor is what the leader remembers of a source from one post to the next.
+type cursor struct {
+	limit     int       // most events in a post; 0 = as many as the notice has
+	repeat    int       // events in the post that has failed; a retry keeps its content and its id
+	shorten   uint64    // position of the event that was refused alone
+	forbidden time.Time // when the receiver first answered 403
+}
+
+// deliver posts the first events of a notice, and records the result. It cuts the notice to them.
+func (n *Notifier) deliver(ctx context.Context, next *fsm.Notice, at *cursor) error {
+	next.Cut(cmp.Or(at.repeat, at.limit, len(next.Events)))
+	at.repeat = len(next.Events)
+	shortened := len(next.Events) == 1 && next.Position == at.shorten
+	err := n.poster.post(ctx, next, shortened)
+	if err == nil {
+		n.counts.Events.Add(uint64(len(next.Events)))
+		return n.confirm(ctx, next, at, accepted(next, shortened))
+	}
+	n.counts.Failures.Add(1)
+	answer := answerOf(err)
+	forbidden := answer.status == http.StatusForbidden
+	if forbidden && at.forbidden.IsZero() {
+		at.forbidden = time.Now()
+	}
+	suspect := answer.final() || forbidden && answer.retryAfter == 0 && time.Since(at.forbidden) >= forbiddenPatience
+	switch {
+	case suspect && len(next.Events) > 1:
+		at.limit, at.repeat = len(next.Events)/2, 0
+		return errRefused
+	case suspect && !shortened:
+		at.shorten = next.Position
+		return errRefused
+	case answer.final():
+		return n.skip(ctx, next, at, 0, err.Error())
+	case next.ForgottenMs != 0 && time.Since(time.UnixMilli(next.ForgottenMs)) > backlogLifetime:
+		return n.skip(ctx, next, at, next.Later, "the world was forgotten a day ago, and its receiver still fails")
+	case forbidden:
+		at.shorten = 0 // it forbids the outline too, so the content is not the cause
+	}
+	return err
+}
+
+// accepted returns the record of a post that the receiver has accepted.
+func accepted(next *fsm.Notice, shortened bool) *musterv1.Notified {
+	done := &musterv1.Notified{Generation: next.Generation, Position: next.Position, Lost: next.Dropped}
+	if shortened {
+		done.Lost, done.Cause = done.Lost+1, "the receiver refused an event, and got it without its text"
+	} else if done.Lost > 0 {
+		done.Cause = "they were dropped before the receiver took them; see the settings events and world-events"
+	}
+	return done
+}
+
+// skip gives up the events of a notice, and some later ones. It returns errRefused if that is
+// recorded.
+func (n *Notifier) skip(ctx context.Context, next *fsm.Notice, at *cursor, later int, cause string) error {
+	return cmp.Or(n.confirm(ctx, next, at, &musterv1.Notified{
+		Generation: next.Generation, Position: next.Position + uint64(later),
+		Skipped: true, Lost: next.Dropped + uint64(len(next.Events)+later), Cause: cause,
+	}), errRefused)
+}
+
+// confirm records that the events of a notice need no further post.
+func (n *Notifier) confirm(ctx context.Context, next *fsm.Notice, at *cursor, done *musterv1.Notified) error {
+	if err := n.source.Confirm(ctx, done); err != nil {
+		return fmt.Errorf("the result of a post could not be recorded: %w", err)
+	}
+	if done.Lost > 0 {
+		n.log.Warn("a receiver has missed events", "world", next.World, "events", done.Lost,
+			"number", next.Events[0].Number, "cause", done.Cause)
+	}
+	at.repeat = 0
+	if at.limit *= 2; at.limit > len(next.Events)+next.Later {
+		at.limit = 0
+	}
+	return nil
+}

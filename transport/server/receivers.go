@@ -1,0 +1,62 @@
+package server
+
+import (
+	"context"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/system/webhook"
+	"muster/transport/form"
+)
+
+// These checks refuse a receiver of events that no post could reach. They need URL parsers and DNS,
+// so they are no rules of the state machine. The limit itself is enforced at each post.
+
+// checkWorldReceiver checks the receiver of a new world.
+func (s *Server) checkWorldReceiver(ctx context.Context, q *musterv1.UpsertWorldRequest) error {
+	url, list, repeated := q.GetSpec().GetNotify(), "", false
+	if url == "" {
+		return nil
+	}
+	s.local(func(st *fsm.State) { list, repeated = st.Settings().GetNotifyAllow(), st.Answered(q.GetMeta()) })
+	if repeated {
+		return nil
+	}
+	return s.checkReceiver(ctx, "spec.notify", url, list)
+}
+
+// checkClusterReceiver checks a new value of notify or notify-allow. A new limit may exclude
+// present receivers, since it must be possible to cut them off.
+func (s *Server) checkClusterReceiver(ctx context.Context, q *musterv1.SetRequest) error {
+	url, list := "", ""
+	s.local(func(st *fsm.State) { list = st.Settings().GetNotifyAllow() })
+	for _, c := range q.GetChanges() {
+		switch c.GetName() {
+		case "notify":
+			url = c.GetText()
+		case "notify-allow":
+			list = c.GetList()
+			if _, err := webhook.ParseAllowed(list); err != nil {
+				return form.Invalid("changes", "%v", err)
+			}
+		}
+	}
+	return s.checkReceiver(ctx, "changes", url, list)
+}
+
+func (s *Server) checkReceiver(ctx context.Context, field, url, list string) error {
+	if url == "" || list == "" {
+		return nil
+	}
+	if _, _, leads := s.cfg.System.Serving(); !leads { // the settings of a follower may be outdated
+		return errNotLeading
+	}
+	allowed, err := webhook.ParseAllowed(list)
+	if err == nil {
+		err = allowed.Check(ctx, url)
+	}
+	if err != nil {
+		return form.Invalid(field, "%v; choose a receiver that it allows (%.200s), or ask an operator to extend it", err, list)
+	}
+	return nil
+}
