@@ -45,4 +45,6 @@ func (s *session) access() {
 	s.until("muster secret rotate", matches(""))
 	s.command("secret retire")
 	s.until("muster secret retire", matches(""))
+	s.command("secret webhook")
+	s.runs("muster secret webhook https://ci.example.org/muster > key")
 }

@@ -80,6 +80,8 @@ func rangeOf(t *testing.T, s fsm.Setting) string {
 		return "true or false"
 	case fsm.SettingURL:
 		return "an HTTP or HTTPS URL, or none"
+	case fsm.SettingList:
+		return "a list with commas, any, or none"
 	case fsm.SettingCount:
 		tooLarge = math.MaxUint32
 	}

@@ -23,7 +23,8 @@ import (
 const anywayUsage = "proceed although callers are cut off"
 
 func newSecret(c *cli) *cobra.Command {
-	return group("secret", "Create and replace the cluster's secret", newSecretNew(c), newSecretRotate(c), newSecretRetire(c))
+	return group("secret", "Create and replace the cluster's secret", newSecretNew(c), newSecretRotate(c), newSecretRetire(c),
+		newSecretWebhook(c))
 }
 
 func newSecretNew(c *cli) *cobra.Command {

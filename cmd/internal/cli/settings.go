@@ -11,6 +11,7 @@ import (
 	"muster/cmd/internal/render"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
+	"muster/system/webhook"
 	"muster/transport/client"
 )
 
@@ -38,6 +39,7 @@ var settingUsage = map[string]string{
 	"events":            "number of events that the cluster keeps",
 	"world-events":      "number of events that each world keeps",
 	"notify":            "URL that gets all events by HTTP POST, or none",
+	"notify-allow":      "names, addresses and networks to which events may be posted, such as hooks.slack.com,10.0.0.0/8; or any, or none",
 }
 
 // settingFlag is the flag of one cluster setting.
@@ -45,7 +47,7 @@ type settingFlag struct{ fsm.Setting }
 
 func (f *settingFlag) Set(text string) (err error) {
 	change, err := parse.Setting(f.Name, f.Kind, text)
-	f.Value, f.Text = change.GetValue(), change.GetText()
+	f.Value, f.Text, f.List = change.GetValue(), change.GetText(), change.GetList()
 	return err
 }
 
@@ -55,7 +57,7 @@ func (f *settingFlag) Type() string {
 		return "bool"
 	case fsm.SettingCount:
 		return "uint"
-	case fsm.SettingURL:
+	case fsm.SettingURL, fsm.SettingList:
 		return "string"
 	}
 	return "duration"
@@ -79,11 +81,14 @@ func (f *settingFlags) register(flags *pflag.FlagSet) {
 func (f settingFlags) settings() (*musterv1.Settings, error) {
 	all := fsm.DefaultSettings()
 	for _, one := range f {
-		if err := fsm.ApplyChange(all, &musterv1.SettingChange{Name: one.Name, Value: one.Value, Text: one.Text}); err != nil {
+		if err := fsm.ApplyChange(all, &musterv1.SettingChange{Name: one.Name, Value: one.Value, Text: one.Text, List: one.List}); err != nil {
 			return nil, &parse.UsageError{Err: err}
 		}
 	}
 	if err := fsm.ValidateSettings(all); err != nil {
+		return nil, &parse.UsageError{Err: err}
+	}
+	if _, err := webhook.ParseAllowed(all.NotifyAllow); err != nil {
 		return nil, &parse.UsageError{Err: err}
 	}
 	return all, nil

@@ -31,6 +31,12 @@ func Change(arg string) (*musterv1.SettingChange, error) {
 }
 
 func Setting(name string, kind fsm.SettingKind, text string) (*musterv1.SettingChange, error) {
+	if kind == fsm.SettingList {
+		if strings.EqualFold(strings.TrimSpace(text), "any") {
+			text = ""
+		}
+		return &musterv1.SettingChange{Name: name, List: text}, nil
+	}
 	if kind != fsm.SettingURL {
 		value, err := parseValue(kind, text)
 		return &musterv1.SettingChange{Name: name, Value: value}, err

@@ -38,7 +38,7 @@ func Diff(a, b *Summary) []Change {
 	changed("system", "detached procs", a.detached.diff(b.detached))
 	after := fsm.ListSettings(b.Core.Settings)
 	for i, before := range fsm.ListSettings(a.Core.Settings) {
-		if before.Value != after[i].Value {
+		if before.Value != after[i].Value || before.List != after[i].List {
 			changed("setting", before.Name, fmt.Sprintf("%s -> %s", before, after[i]))
 		}
 	}
