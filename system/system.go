@@ -27,7 +27,7 @@ type System struct {
 	keys      Keys                       // may be nil
 	onLeading func(bool)
 	onBuild   func() error
-	poster    http.RoundTripper // posts events
+	poster    webhook.Poster
 
 	changes changes
 	counts  counts
@@ -38,7 +38,7 @@ type System struct {
 func New(state State, sessions Sessions, log hclog.Logger) *System {
 	return &System{
 		state: state, sessions: sessions, log: log, now: time.Now, onLeading: func(bool) {}, onBuild: func() error { return nil },
-		poster: webhook.NewTransport(),
+		poster: webhook.Poster{Transport: webhook.NewTransport()},
 	}
 }
 
@@ -50,7 +50,10 @@ func (s *System) OnLeading(f func(leading bool)) { s.onLeading = f }
 func (s *System) UseClock(now func() time.Time) { s.now = now }
 
 // PostThrough replaces the transport of posts to receivers of events. Call it before Lead.
-func (s *System) PostThrough(t http.RoundTripper) { s.poster = t }
+func (s *System) PostThrough(t http.RoundTripper) { s.poster.Transport = t }
+
+// SignPosts sets the keys that sign posts to receivers of events. Call it before Lead.
+func (s *System) SignPosts(keys func(team, url string) [][]byte) { s.poster.Keys = keys }
 
 // Failures returns the receivers of events whose last post failed. Without a published term there
 // are none.

@@ -16,6 +16,7 @@ import (
 // people, write those of certificates and entries, read those of files, or choose the first number
 // of an empty cluster.
 var wallClockReaders = []string{
+	"system/webhook/sign.go", "system/webhook/deliver.go", "cmd/internal/node/notify.go",
 	"transport/server/alarms.go", "cmd/internal/node/jobs.go",
 	"cmd/bench/starts.go", "cmd/internal/render/cluster.go", "cmd/internal/node/members.go", "cmd/internal/cli/server_recover.go",
 	"cmd/internal/node/saves/directory.go", "transport/server/services.go",

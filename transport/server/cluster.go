@@ -117,6 +117,9 @@ func (s *Server) peerStatuses(ctx context.Context) map[string]*musterv1.StatusRe
 }
 
 func (v *clusterService) Set(ctx context.Context, q *musterv1.SetRequest) (*musterv1.SetResponse, error) {
+	if err := v.s.checkClusterReceiver(ctx, q); err != nil {
+		return nil, err
+	}
 	return apply(ctx, v.s, &musterv1.Command{Body: &musterv1.Command_Set{Set: q}}, (*musterv1.Outcome).GetSet)
 }
 

@@ -20,6 +20,9 @@ type systemService struct {
 }
 
 func (v *systemService) UpsertWorld(ctx context.Context, q *musterv1.UpsertWorldRequest) (*musterv1.UpsertWorldResponse, error) {
+	if err := v.s.checkWorldReceiver(ctx, q); err != nil {
+		return nil, err
+	}
 	return apply(ctx, v.s, &musterv1.Command{Body: &musterv1.Command_UpsertWorld{UpsertWorld: q}}, (*musterv1.Outcome).GetUpsertWorld)
 }
 

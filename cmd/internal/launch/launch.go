@@ -68,7 +68,7 @@ func Run(ctx context.Context, cfg Config) error {
 // runAlone runs a job of one node with a server on loopback.
 func runAlone(ctx context.Context, cfg Config) error {
 	keys := tlsconf.NewKeyring(tlsconf.NewSecret()) // no other process needs it
-	local, err := node.StartLocal(1, 0, "", node.Config{Keys: keys, Version: cfg.Version, Logger: cfg.Logger})
+	local, err := node.StartLocal(1, 0, "", node.Config{Keys: keys, PostKeys: postKeys(cfg), Version: cfg.Version, Logger: cfg.Logger})
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -90,6 +91,8 @@ type Config struct {
 	OpenMetrics bool
 	// Poster posts events to their receivers; nil means over the network.
 	Poster http.RoundTripper
+	// PostKeys has the secrets that sign those posts; nil means Keys.
+	PostKeys *tlsconf.Keyring
 	// Build is called before this node starts to lead and can fail that. For tests; may be nil.
 	Build func() error
 	// Now replaces time.Now as the clock of this node's entries. For tests; may be nil.
@@ -176,6 +179,7 @@ func Start(cfg Config) (*Node, error) {
 	if cfg.Keys != nil {
 		n.system.UseKeys(server.Keys{Keyring: cfg.Keys})
 	}
+	n.system.SignPosts(cmp.Or(cfg.PostKeys, cfg.Keys).WebhookKeys)
 	if cfg.Poster != nil {
 		n.system.PostThrough(cfg.Poster)
 	}

@@ -17,7 +17,6 @@ import (
 	"muster/raftnode"
 	"muster/system"
 	"muster/system/clock"
-	"muster/system/webhook"
 	"muster/transport/server"
 	"muster/transport/tlsconf"
 )
@@ -124,9 +123,7 @@ func (n *Node) alarms(s *musterv1.NodeStatus, state *musterv1.StateStatus) []*mu
 		add("brake", "", fmt.Sprintf("expiries have been suspended for %v, since %d of %d agents went silent at once; they resume after "+
 			"one lease, or with 'muster alarm release'", time.Duration(state.ClockNs-b.GetSinceNs()).Round(100*time.Millisecond), b.GetSilent(), b.GetAgents()))
 	}
-	if failures := n.system.Failures(); len(failures) > 0 {
-		add("notify", "", failedReceivers(failures))
-	}
+	add("notify", "", n.notifyAlarms()...)
 	if old := state.HeldBackBy; len(old) > 0 {
 		add("upgrade", "", fmt.Sprintf("the rules stay at version %d until %s run a newer binary and the leader changes after that",
 			state.MachineVersion, strings.Join(old, ", ")))
@@ -135,20 +132,6 @@ func (n *Node) alarms(s *musterv1.NodeStatus, state *musterv1.StateStatus) []*mu
 		add("phase", "", "the system is "+fsm.PhaseName(state.Phase)+": nothing may join or be created")
 	}
 	return out
-}
-
-// failedReceivers describes the one that has failed longest. It omits the URL, which may be secret.
-func failedReceivers(failures []webhook.Failure) string {
-	first, whose := failures[0], "the cluster"
-	if first.World != "" {
-		whose = "world " + first.World
-	}
-	text := fmt.Sprintf("the events of %s have not been accepted for %v: %v; they are posted again until they are; check the URL of notify",
-		whose, time.Since(first.Since).Round(time.Second), first.Err)
-	if more := len(failures) - 1; more > 0 {
-		text += fmt.Sprintf("; %d more receivers fail", more)
-	}
-	return text
 }
 
 func role(r raftnode.Status) musterv1.NodeStatus_NodeRole {
@@ -176,7 +159,7 @@ func differences(flags, state *musterv1.Settings) []string {
 	var out []string
 	inForce := fsm.ListSettings(state)
 	for i, own := range fsm.ListSettings(flags) {
-		if own.Value != inForce[i].Value {
+		if own.Value != inForce[i].Value || own.List != "" && own.List != inForce[i].List {
 			out = append(out, fmt.Sprintf("%s=%s, not %s", own.Name, own, inForce[i]))
 		}
 	}
