@@ -61,7 +61,7 @@ func chatKeysOf(message, host string) chatKeys {
 func codeBlock(message string) string { return "```\n" + message + "\n```" }
 
 // message describes events for people, with one line each. It leaves out routine events unless
-// there are no others. If the rest does not fit, it prefers the ends of worlds, and then the latest.
+// there are no others. If the rest does not fit, it prefers the ends of worlds, then the latest.
 func message(events []*musterv1.Event, missing uint64) string {
 	if rest := slices.DeleteFunc(slices.Clone(events), func(e *musterv1.Event) bool { return weight(e) == routine }); len(rest) > 0 {
 		events = rest
