@@ -17,8 +17,9 @@
 // A keeper does not start its program after the deadline in its Spec, which is the end of the
 // host's lease. The keeper may have been frozen, and the rank may have run elsewhere.
 //
-// A program is asked to end once, by a signal to it alone. When it has ended, its descendants get
-// SIGTERM. When the grace period has ended, the keeper kills them.
+// A program is asked to end once, by a signal to it alone or to its process group. When it has
+// ended, its descendants get that signal unless they have had it. When the grace period has ended,
+// the keeper kills them. If the keeper itself is killed, the agent finds them: see orphans.go.
 //
 // Each rank pays for the memory of its keeper, so the package imports only the standard library and
 // x/sys. cmd/keeper is its main.

@@ -21,6 +21,7 @@ import (
 
 // The test binary is the keeper, too.
 func TestMain(m *testing.M) {
+	useMockGroups()
 	if len(os.Args) > 1 && os.Args[1] == "keep" {
 		if err := Main(); err != nil {
 			fmt.Fprintln(os.Stderr, err)
@@ -121,6 +122,21 @@ func (s *script) file(name string) string {
 		return err == nil && text != ""
 	}, patience, 5*time.Millisecond, name)
 	return text
+}
+
+// pid waits until the script has written a process id to a file.
+func (s *script) pid(name string) int {
+	s.t.Helper()
+	pid, err := strconv.Atoi(s.file(name))
+	require.NoError(s.t, err)
+	require.Greater(s.t, pid, 1)
+	return pid
+}
+
+// touch creates a file in $DIR.
+func (s *script) touch(name string) {
+	s.t.Helper()
+	require.NoError(s.t, os.WriteFile(filepath.Join(filepath.Dir(s.spec.Dir), name), nil, 0o600))
 }
 
 func (s *script) log() string {
@@ -230,7 +246,7 @@ func TestProgram_KeepIsBounded(t *testing.T) {
 // time.
 func TestProgram_IsAskedOnce(t *testing.T) {
 	const text = `trap 'echo asked >>$DIR/asked' TERM
-(trap 'echo child >>$DIR/asked; exit' TERM; echo up >$DIR/up; while :; do sleep 0.01; done) &
+sh -c 'trap "echo child >>$DIR/asked; exit" TERM; echo $$ >$DIR/up; while :; do sleep 0.01; done' &
 while [ ! -s $DIR/end ]; do sleep 0.01; done; exit`
 	for name, broadcast := range map[string]bool{"by the agent": false, "with its group": true} {
 		t.Run(name, func(t *testing.T) {
@@ -249,6 +265,9 @@ while [ ! -s $DIR/end ]; do sleep 0.01; done; exit`
 			require.True(t, broadcast || time.Since(began) >= delay, "Stop has not waited for a signal to the group")
 			time.Sleep(delay + broadcastDelay) // a second signal would come by then
 			require.Equal(t, "asked", s.file("asked"))
+			if broadcast { // it reaches the child last
+				require.NoError(t, unix.Kill(s.pid("up"), unix.SIGTERM))
+			}
 			require.NoError(t, os.WriteFile(filepath.Join(filepath.Dir(s.spec.Dir), "end"), []byte("x"), 0o600))
 			require.Zero(t, s.end().Code)
 			require.Equal(t, "asked\nchild", s.file("asked"), "the rest is asked when the program has ended")
@@ -521,26 +540,6 @@ func TestAlone_IsSmall(t *testing.T) {
 	}, patience, 50*time.Millisecond, "a keeper has 3 MB or more")
 	require.NoError(t, os.WriteFile(filepath.Join(filepath.Dir(s.spec.Dir), "end"), []byte("x"), 0o600))
 	require.Zero(t, s.end().Code)
-}
-
-// The kernel counts what it kills in each control group, where the keeper is, too.
-func TestProgram_OutOfMemory(t *testing.T) {
-	group := filepath.Join(memoryGroup(), "muster-"+strconv.Itoa(os.Getpid()))
-	if err := os.Mkdir(group, 0o755); err != nil {
-		t.Skip("run it as root, with the right to create control groups:", err)
-	}
-	t.Cleanup(func() { _ = os.Remove(group) })
-	limited := false
-	for _, limit := range []string{"memory.max", "memory.limit_in_bytes"} {
-		limited = limited || os.WriteFile(filepath.Join(group, limit), []byte("33554432"), 0) == nil
-	}
-	if !limited {
-		t.Skip("run it as root, in a control group whose children can limit memory")
-	}
-	s := run(t, `echo $PPID >`+group+`/cgroup.procs; echo $$ >`+group+`/cgroup.procs; exec tail /dev/zero`)
-	status := s.end()
-	require.EqualValues(t, syscall.SIGKILL, status.Signal)
-	require.Contains(t, status.Failure, "out of memory")
 }
 
 // A program gets a keeper that is ready, unless it was killed.

@@ -29,3 +29,4 @@ func smallPages(uintptr)                 {}
 func forgetStartup()                     {}
 func timerSlack() time.Duration          { return 0 }
 func setTimerSlack(time.Duration)        {}
+func bequeath(uint64) (restore func())   { return func() {} }

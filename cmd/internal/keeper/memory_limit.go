@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -28,15 +29,26 @@ func countOOMKills(group string) oomKills {
 			return oomKills{group, n}
 		}
 	}
-	n, _ := readCounter("/proc/vmstat", "oom_kill")
-	return oomKills{"", n}
+	return oomKills{"", machineOOMKills()}
 }
 
-// memoryLimit describes how much memory the control group may use, with all groups above it.
-func memoryLimit() string {
+func machineOOMKills() uint64 {
+	n, _ := readCounter("/proc/vmstat", "oom_kill")
+	return n
+}
+
+// Causes of a kill for which no limit is known.
+const machineIsFull, groupIsFull = "the machine has no more", "its control group has reached its limit"
+
+// memoryLimit describes how much memory a control group may use, with all groups above it.
+func memoryLimit(group string) string {
 	const none = 1 << 62 // cgroup 1 has a greater number where there is no limit
 	least := uint64(none)
-	for dir := memoryGroup(); strings.HasPrefix(dir, cgroups+"/"); dir = filepath.Dir(dir) {
+	// cgroup 1 also names the limit of groups that a container cannot see.
+	if n, ok := readCounter(filepath.Join(group, "memory.stat"), "hierarchical_memory_limit"); ok {
+		least = min(least, n)
+	}
+	for dir := group; strings.HasPrefix(dir, cgroups); dir = filepath.Dir(dir) {
 		for _, file := range []string{"memory.max", "memory.limit_in_bytes"} {
 			text, err := os.ReadFile(filepath.Join(dir, file))
 			if n, e := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64); err == nil && e == nil {
@@ -44,13 +56,17 @@ func memoryLimit() string {
 			}
 		}
 	}
-	if least == none {
-		return "the machine has no more"
+	if least < none {
+		return fmt.Sprintf("the limit is %.0f MiB", float64(least)/(1<<20))
 	}
-	return fmt.Sprintf("the limit is %.0f MiB", float64(least)/(1<<20))
+	if _, err := os.Stat(filepath.Join(cgroups, "memory.max")); err == nil { // the machine's own root group lacks that file
+		return machineIsFull + ", or a limit outside this container was reached"
+	}
+	return machineIsFull
 }
 
-const cgroups = "/sys/fs/cgroup"
+// cgroups is where control groups are mounted. Tests change it.
+var cgroups = "/sys/fs/cgroup"
 
 // controlGroups lists the groups of this process, one in each line.
 func controlGroups() string {
@@ -59,28 +75,28 @@ func controlGroups() string {
 }
 
 // memoryGroup is the directory of the control group that limits the memory of this process.
-func memoryGroup() string {
+func memoryGroup() string { return memoryGroupOf(controlGroups()) }
+
+func memoryGroupOf(groups string) string {
 	group := cgroups
-	for line := range strings.Lines(controlGroups()) {
+	for line := range strings.Lines(groups) {
 		parts := strings.SplitN(strings.TrimSpace(line), ":", 3)
 		if len(parts) < 3 {
 			continue
 		}
 		mount := cgroups
-		switch parts[1] {
-		case "memory":
+		if slices.Contains(strings.Split(parts[1], ","), "memory") {
 			mount = cgroups + "/memory"
-		case "":
-		default:
+		} else if parts[1] != "" {
 			continue
 		}
-		// In a container the path may be that of the machine, and the mount that of the group itself.
-		dir := filepath.Join(mount, parts[2])
-		if _, err := os.Stat(dir); err != nil {
-			dir = mount
-		}
-		if _, err := os.Stat(filepath.Join(dir, "memory.stat")); err == nil {
-			group = dir
+		// A group of cgroup 2 may leave memory to one above it. In a container the path may be that of
+		// the machine, and the mount that of the group itself.
+		for dir := filepath.Join(mount, filepath.Clean(parts[2])); strings.HasPrefix(dir, mount); dir = filepath.Dir(dir) {
+			if _, err := os.Stat(filepath.Join(dir, "memory.stat")); err == nil {
+				group = dir
+				break
+			}
 		}
 	}
 	return group

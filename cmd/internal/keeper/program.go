@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -104,6 +105,7 @@ func Adopt(dir, mark string) (*Program, error) {
 	if err := p.open(dir); err != nil {
 		return nil, fmt.Errorf("adopt a keeper: %w", err)
 	}
+	p.reportOOMKills()
 	var err error
 	for alive := true; ; time.Sleep(time.Millisecond) {
 		if p.last, err = readStatus(dir); err != nil || p.last.Keeper != 0 {
@@ -146,6 +148,7 @@ func (p *Program) open(dir string) (err error) {
 
 // Close lets go of the keeper, which goes on by itself for Spec.Keep.
 func (p *Program) Close() {
+	oomWatch.remove(p)
 	_ = p.news.Close()
 	_ = p.control.Close()
 	if k := p.lent.Swap(nil); k != nil {
@@ -159,6 +162,7 @@ func (p *Program) Wait(started func()) (Status, error) {
 	if p.last.Keeper != 0 { // after an agent has replaced itself, its keepers are still its children
 		defer func() { go func() { _, _ = unix.Wait4(p.last.Keeper, nil, 0, nil) }() }()
 	}
+	witness := p.starter != nil || isLocked(p.news) // the keeper has not died unnoticed
 	news := json.NewDecoder(p.news)
 	for s := p.last; ; {
 		p.keeper.Store(int64(s.Keeper))
@@ -173,6 +177,9 @@ func (p *Program) Wait(started func()) (Status, error) {
 			}
 		}
 		if s.Ended {
+			if strings.HasPrefix(s.Failure, outOfMemory) && witness {
+				oomWatch.notify(oomExplained)
+			}
 			return s, nil
 		}
 		err := news.Decode(&s)
@@ -180,7 +187,7 @@ func (p *Program) Wait(started func()) (Status, error) {
 			return s, err
 		}
 		if err != nil {
-			killMarked(p.mark)
+			killMarked(p.mark, sessionOf(s.Keeper, witness)...)
 			return Status{Ended: true, Signal: uint32(syscall.SIGKILL), Failure: "its keeper was killed", HostFault: true}, nil
 		}
 	}
@@ -204,8 +211,11 @@ func (p *Program) StopNow(grace time.Duration) {
 // Kill ends the program and everything that came of it at once.
 func (p *Program) Kill() { p.Stop(0, "") }
 
-// Signal sends the program a signal.
+// Signal sends a signal to the program, or with Spec.SignalGroup to its process group.
 func (p *Program) Signal(s syscall.Signal) { p.order(order{Signal: s}) }
+
+// reportOOMKills tells the keeper of each kill for want of memory, until Close.
+func (p *Program) reportOOMKills() { oomWatch.add(p, func(news oomNews) { p.order(order{OOM: news}) }) }
 
 // order does not wait: the FIFO has space for more orders than an agent has.
 func (p *Program) order(o order) {

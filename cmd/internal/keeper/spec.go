@@ -53,6 +53,10 @@ type Spec struct {
 	// StopSignal asks the program to end; Grace is how long it has when no agent says otherwise.
 	StopSignal syscall.Signal
 	Grace      time.Duration
+	// SignalGroup sends all signals to the process group of the program, and not to it alone.
+	SignalGroup bool
+	// Tag is inherited by all processes of the program, see tagOf. Start sets it.
+	Tag uint64
 }
 
 // Strings may have any bytes but 0. JSON alone would change those that are not UTF-8.
@@ -127,6 +131,7 @@ type order struct {
 	Delay  time.Duration  `json:",omitempty"` // for Stop: time until the program is asked
 	Grace  time.Duration  `json:",omitempty"` // for Stop
 	Reason string         `json:",omitempty"` // for Stop
+	OOM    oomNews        `json:",omitempty"` // the kernel has killed a process for want of memory
 }
 
 const (

@@ -124,12 +124,13 @@ func (s *Starter) Start(spec Spec, mark string, files *Files) (_ *Program, err e
 	s.mu.Lock()
 	spec.Reuse = s.reuse && files == nil
 	s.mu.Unlock()
-	spec.TimerSlack = timerSlack()
+	spec.TimerSlack, spec.Tag = timerSlack(), tagOf(mark)
 	p := &Program{mark: mark, starter: s}
 	news, control, err := p.connect(spec.Dir)
 	if err != nil {
 		return nil, fmt.Errorf("connect to a keeper: %w", err)
 	}
+	p.reportOOMKills()
 	defer news.Close()
 	defer control.Close()
 	defer func() {

@@ -7,15 +7,16 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
 
 // entry is one process of the machine's process table.
 type entry struct {
-	pid, parent int
-	zombie      bool
+	pid, parent, session int
+	born                 uint64 // in clock ticks; tells it from a later process with the same id
+	exiting              bool   // its main thread is ending, or has ended
+	zombie               bool   // all its threads have ended
 }
 
 // table reads /proc. It is expensive, so that only the end of a program needs it.
@@ -42,13 +43,23 @@ func readEntry(name string) (e entry, ok bool) {
 		return e, false
 	}
 	stat, _ := os.ReadFile("/proc/" + name + "/stat")
-	// The name in parentheses may hold anything; state and parent follow the last one.
+	// The name in parentheses may hold anything. These count the fields after it, see proc(5).
+	const state, parent, session, flags, threads, born = 0, 1, 3, 6, 17, 19
+	const exiting = 0x4 // PF_EXITING
 	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
-	if len(fields) < 2 {
+	if len(fields) <= born {
 		return e, false
 	}
-	parent, _ := strconv.Atoi(string(fields[1]))
-	return entry{pid: pid, parent: parent, zombie: fields[0][0] == 'Z' || fields[0][0] == 'X'}, true
+	number := func(field int) uint64 {
+		n, _ := strconv.ParseUint(string(fields[field]), 10, 64)
+		return n
+	}
+	// The state is that of the main thread, which other threads may outlive.
+	ended := fields[state][0] == 'Z' || fields[state][0] == 'X'
+	return entry{
+		pid: pid, parent: int(number(parent)), session: int(number(session)), born: number(born),
+		exiting: number(flags)&exiting != 0, zombie: ended && number(threads) <= 1,
+	}, true
 }
 
 // ownDescendants returns the processes below this one. Where the kernel lists children, it does not
@@ -127,23 +138,11 @@ func killDescendants() string {
 	return strings.Join(left, ", ")
 }
 
-// killMarked kills every process that has a variable in its environment, until none is left. It
-// ends what a keeper that was killed has left.
-func killMarked(variable string) {
-	marked := func(pid int) bool {
-		env, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))
-		return err == nil && bytes.Contains(append([]byte{0}, env...), []byte("\x00"+variable+"\x00"))
-	}
-	for began := time.Now(); time.Since(began) < killPatience; time.Sleep(5 * time.Millisecond) {
-		found := false
-		for _, e := range table() {
-			if !e.zombie && e.pid != os.Getpid() && marked(e.pid) {
-				found = true
-				_ = unix.Kill(e.pid, unix.SIGKILL)
-			}
-		}
-		if !found {
-			return
-		}
-	}
+// isKilled reports whether a process was sent SIGKILL. The signal stays pending until it is reaped.
+func isKilled(pid int) bool {
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	_, rest, _ := strings.Cut(string(status), "\nShdPnd:")
+	mask, _, _ := strings.Cut(rest, "\n")
+	pending, _ := strconv.ParseUint(strings.TrimSpace(mask), 16, 64)
+	return pending&(1<<(unix.SIGKILL-1)) != 0
 }

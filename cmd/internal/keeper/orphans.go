@@ -1,0 +1,121 @@
+package keeper
+
+import (
+	"bytes"
+	"fmt"
+	"hash/fnv"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// When a keeper is killed, the descendants of its program get another parent. The agent recognises
+// them by what they have inherited: a tag, a variable, or a session. A process can drop each of
+// these, but hardly all of them.
+
+// tagOf returns the number that the processes of a program have as their limit on file locks. Linux
+// has ignored that limit since 2.4.25. Unlike a variable it survives `env -i`, and every user can
+// read it.
+func tagOf(mark string) uint64 {
+	hash := fnv.New64a()
+	_, _ = hash.Write([]byte(mark))
+	return 1<<62 | hash.Sum64()>>2 // large, and positive for programs that read it with a sign
+}
+
+func hasTag(pid int, tag uint64) bool {
+	limits, _ := os.ReadFile(fmt.Sprintf("/proc/%d/limits", pid))
+	_, rest, _ := strings.Cut(string(limits), "Max file locks")
+	return strings.HasPrefix(strings.TrimSpace(rest), strconv.FormatUint(tag, 10)+" ")
+}
+
+// hasVariable reports whether a process was started with a variable, given as NAME=value.
+func hasVariable(e entry, variable string) bool {
+	dirs := []string{fmt.Sprintf("/proc/%d", e.pid)}
+	if e.exiting { // only its other threads still have the environment
+		threads, _ := os.ReadDir(dirs[0] + "/task")
+		for _, thread := range threads {
+			dirs = append(dirs, dirs[0]+"/task/"+thread.Name())
+		}
+	}
+	return slices.ContainsFunc(dirs, func(dir string) bool {
+		env, _ := os.ReadFile(dir + "/environ")
+		return bytes.Contains(append([]byte{0}, env...), []byte("\x00"+variable+"\x00"))
+	})
+}
+
+// sessionOf returns the session of a killed keeper, or none. Another process gets that id sooner or
+// later, so only a witness of the keeper's death can rely on it.
+func sessionOf(keeper int, witness bool) []int {
+	if e, exists := readEntry(strconv.Itoa(keeper)); !witness || keeper == 0 || exists && !e.exiting {
+		return nil
+	}
+	return []int{keeper}
+}
+
+// orphans finds the processes of one program.
+type orphans struct {
+	mark     string
+	sessions []int
+	born     map[int]uint64 // of those found so far: a process that is ending shows no environment
+}
+
+// find returns those that have not ended.
+func (o *orphans) find() (found []entry) {
+	rest := slices.DeleteFunc(table(), func(e entry) bool { return e.zombie || e.pid == os.Getpid() })
+	tag, pids := tagOf(o.mark), map[int]bool{}
+	take := func(belongs func(entry) bool) (more bool) {
+		before := len(found)
+		rest = slices.DeleteFunc(rest, func(e entry) bool {
+			if !belongs(e) {
+				return false
+			}
+			found, pids[e.pid], o.born[e.pid] = append(found, e), true, e.born
+			return true
+		})
+		return len(found) > before
+	}
+	more := take(func(e entry) bool {
+		born, known := o.born[e.pid]
+		return known && born == e.born || slices.Contains(o.sessions, e.session) || hasTag(e.pid, tag) || hasVariable(e, o.mark)
+	})
+	// A session counts only through its leader: a person may have copied the variable into a shell.
+	for more {
+		more = take(func(e entry) bool { return pids[e.parent] || pids[e.session] })
+	}
+	return found
+}
+
+// killMarked ends what a killed keeper has left: the processes that have inherited a mark, those in
+// some sessions, and their descendants. It returns when none is left, or after killPatience.
+func killMarked(mark string, sessions ...int) {
+	o := orphans{mark: mark, sessions: sessions, born: map[int]uint64{}}
+	began := time.Now()
+	for pause := time.Millisecond; time.Since(began) < killPatience; pause = min(2*pause, time.Second) {
+		found := o.find()
+		if len(found) == 0 {
+			return
+		}
+		for _, e := range found {
+			e.kill()
+		}
+		// The id of an empty session is free for other processes.
+		o.sessions = slices.DeleteFunc(o.sessions, func(id int) bool {
+			return !slices.ContainsFunc(found, func(e entry) bool { return e.session == id })
+		})
+		time.Sleep(pause)
+	}
+}
+
+// kill kills the process, and no later one with its id.
+func (e entry) kill() {
+	p, err := os.FindProcess(e.pid) // holds a pidfd where the kernel has them
+	if err != nil {
+		return
+	}
+	if now, ok := readEntry(strconv.Itoa(e.pid)); ok && now.born == e.born {
+		_ = p.Kill()
+	}
+	_ = p.Release()
+}
