@@ -63,19 +63,23 @@ func (t thread) dump(ctx context.Context, spy spy) *musterv1.RankDump_Process {
 	}
 	p := &musterv1.RankDump_Process{
 		Pid: uint32(t.pid), Command: strings.ToValidUTF8(t.file("comm"), "?"), State: cmp.Or(dumpStates[t.state], "ended"),
-		CpuNs: int64(processorTime(t.pid)), Stack: t.file("stack"),
+		CpuNs: int64(processorTime(t.pid)),
 	}
-	if at := t.file("wchan"); p.Stack == "" && at != "0" {
-		p.Stack = at
-	}
+	kernel, noKernel := t.kernelStack()
 	if _, known := secretLines(spy.exec); !known {
-		p.Stack += "\n(files and Python stacks are withheld: the agent was restarted, so it cannot remove secret values)"
+		p.Stack = kernel + "\n(files and Python stacks are withheld: the agent was restarted, so it cannot remove secret values)"
 		return p
 	}
-	if t.isPython() {
-		p.Stack = cmp.Or(clean(spy.stack(ctx, t.pid), maxDumpStack), p.Stack)
+	if python, noPython := t.pythonStack(ctx, spy); noPython == nil {
+		p.Stack = clean(python, maxDumpStack)
+	} else {
+		p.Stack = fmt.Sprintf("%s\n(no Python stack: %v)", kernel, noPython)
+		if noKernel != nil {
+			p.Stack += fmt.Sprintf("\n(no kernel stack: %v)", noKernel)
+		}
+		p.Stack = strings.TrimPrefix(p.Stack, "\n")
 	}
-	dir, err := os.Open(fmt.Sprintf("/proc/%d/fd", t.pid))
+	dir, err := os.Open(t.path("fd"))
 	if err != nil {
 		return p
 	}

@@ -1,12 +1,9 @@
 package agent
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -106,53 +103,6 @@ func compareBool(a, b bool) int {
 	return 1
 }
 
-// thread is a thread of a program, with its state as in /proc/PID/stat.
-type thread struct {
-	pid, tid int
-	state    byte
-}
-
-func (t thread) isStopped() bool      { return t.state == 'T' || t.state == 't' }
-func (t thread) waitsForDevice() bool { return t.state == 'D' }
-
-// file returns the content of a file of the thread in /proc; empty if it cannot be read.
-func (t thread) file(name string) string {
-	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/%s", t.pid, t.tid, name))
-	return strings.TrimSpace(string(text))
-}
-
-func (t thread) isPython() bool {
-	program, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", t.pid))
-	return strings.Contains(filepath.Base(program), "python")
-}
-
-func readThread(pid, tid int) thread {
-	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/stat", pid, tid))
-	if _, rest, found := bytes.Cut(stat[bytes.LastIndexByte(stat, ')')+1:], []byte(" ")); found && len(rest) > 0 {
-		return thread{pid, tid, rest[0]}
-	}
-	return thread{pid: pid, tid: tid}
-}
-
-// threadsOf returns one thread of each process: one that is stopped, else one that waits for a
-// device, else the first.
-func threadsOf(pids []int) []thread {
-	var all []thread
-	for _, pid := range pids {
-		tasks, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*", pid))
-		one := readThread(pid, pid)
-		for _, task := range tasks {
-			var tid int
-			_, _ = fmt.Sscan(filepath.Base(task), &tid)
-			if other := readThread(pid, tid); other.isStopped() && !one.isStopped() || other.waitsForDevice() && !one.isStopped() && !one.waitsForDevice() {
-				one = other
-			}
-		}
-		all = append(all, one)
-	}
-	return all
-}
-
 var stateNames = map[byte]string{
 	'R': "is running", 'S': "is sleeping", 'D': "waits for a device", 'T': "was stopped by a signal", 't': "is held by a debugger",
 }
@@ -165,7 +115,8 @@ func describe(ctx context.Context, threads []thread, spy spy) string {
 		return cmp.Or(compareBool(a.isStopped(), b.isStopped()), compareBool(a.waitsForDevice(), b.waitsForDevice()))
 	})
 	var states, stacks strings.Builder
-	python := ""
+	var python string
+	var missing error
 	for _, t := range threads {
 		fmt.Fprintf(&states, "process %d (%s) %s", t.pid, t.file("comm"), cmp.Or(stateNames[t.state], "has ended"))
 		if at := t.file("wchan"); at != "" && at != "0" {
@@ -176,8 +127,11 @@ func describe(ctx context.Context, threads []thread, spy spy) string {
 			fmt.Fprintf(&stacks, "kernel stack of process %d:\n%s\n", t.pid, stack)
 		}
 		if python == "" && t.isPython() {
-			python = spy.stack(ctx, t.pid)
+			python, missing = t.pythonStack(ctx, spy)
 		}
+	}
+	if missing != nil {
+		fmt.Fprintf(&states, "(no Python stack: %v)\n", missing)
 	}
 	text := strings.ToValidUTF8(states.String()+cmp.Or(python, stacks.String()), "?")
 	return strings.ToValidUTF8(text[:min(len(text), maxStack)], "") // drops a rune that was cut
