@@ -131,7 +131,7 @@ func TestSpy_HasOnlyTheRightsOfTheProgram(t *testing.T) {
 		t.Skip("run it as an ordinary user, or as root with CAP_SETUID and CAP_SYS_PTRACE:", err)
 	}
 	var stack string
-	require.Eventually(t, func() bool { stack = s.stack(t.Context(), 1); return stack != "" }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { stack, _ = s.stack(t.Context(), 1); return stack != "" }, time.Minute, time.Millisecond)
 	require.Equal(t, fmt.Sprintln(uid), strings.TrimRight(stack, "\x00"))
 	require.Equal(t, maxSpyOutput, len(stack))
 }

@@ -14,7 +14,8 @@ func newWorldDump(c *cli) *cobra.Command {
 		Use:   "dump WORLD[/RANK]",
 		Short: "Show what the programs of a world are doing",
 		Long: `Show the processes of running ranks: their states, processor time, open files and stacks, and when each
-rank last wrote output. Python stacks need py-spy on the host. Kernel stacks need an agent with CAP_SYS_ADMIN.`,
+rank last wrote output. Python stacks need py-spy on the host. Kernel stacks need an agent with CAP_SYS_ADMIN.
+Where a stack is missing, the dump names the reason.`,
 		Example: "  muster world dump train/1",
 		Args:    exactArgs("a world or WORLD/RANK"),
 		RunE: func(cmd *cobra.Command, args []string) error {
