@@ -22,7 +22,10 @@ x-host: &host
   entrypoint: [muster]
   command: [host, --state-dir=/data/host, --login=/run/secrets/invitation, "--user=65534:65534"]
   user: "0:0"
-  cap_add: [CHOWN, DAC_OVERRIDE, FOWNER, KILL, SETGID, SETUID]
+  # SYS_PTRACE lets the agent inspect the processes of that user, as for "muster world dump".
+  cap_add: [CHOWN, DAC_OVERRIDE, FOWNER, KILL, SETGID, SETUID, SYS_PTRACE]
+  # NCCL and data loaders need more than the default of 64 MB. Only the part in use takes memory.
+  shm_size: 8gb
   tmpfs: ["/tmp:exec,mode=1777"]
   secrets: [invitation]
   healthcheck: {disable: true} # an agent has no port

@@ -44,7 +44,8 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-              add: [CHOWN, DAC_OVERRIDE, FOWNER, KILL, SETGID, SETUID]
+              # SYS_PTRACE lets the agent inspect the processes of that user, as for "muster world dump".
+              add: [CHOWN, DAC_OVERRIDE, FOWNER, KILL, SETGID, SETUID, SYS_PTRACE]
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: invitation, mountPath: /etc/muster, readOnly: true}
