@@ -71,6 +71,10 @@ class Shape(Message):
     def __init__(_self, *, dims: t.Iterable[b.int] | None = ..., open: b.bool | None = ...) -> None: ...
 
 class Exec(Message):
+    SignalTo: _Enum
+    SIGNAL_TO_UNSPECIFIED: b.int
+    SIGNAL_TO_PROGRAM: b.int
+    SIGNAL_TO_GROUP: b.int
     program: b.str
     args: t.MutableSequence[b.str]
     variables: t.MutableSequence[Label]
@@ -80,7 +84,8 @@ class Exec(Message):
     master_port: b.int
     stop_signal: b.int
     secrets: t.MutableSequence[SecretVariable]
-    def __init__(_self, *, program: b.str | None = ..., args: t.Iterable[b.str] | None = ..., variables: t.Iterable[Label] | None = ..., working_directory: b.str | None = ..., ready_join: b.bool | None = ..., devices_per_proc: b.int | None = ..., master_port: b.int | None = ..., stop_signal: b.int | None = ..., secrets: t.Iterable[SecretVariable] | None = ...) -> None: ...
+    signal_to: b.int
+    def __init__(_self, *, program: b.str | None = ..., args: t.Iterable[b.str] | None = ..., variables: t.Iterable[Label] | None = ..., working_directory: b.str | None = ..., ready_join: b.bool | None = ..., devices_per_proc: b.int | None = ..., master_port: b.int | None = ..., stop_signal: b.int | None = ..., secrets: t.Iterable[SecretVariable] | None = ..., signal_to: b.int | None = ...) -> None: ...
 
 class SecretVariable(Message):
     name: b.str
