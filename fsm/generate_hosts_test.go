@@ -95,7 +95,14 @@ func (g *generator) hostJoin() *musterv1.JoinRequest {
 }
 
 // features returns those of a host. Most hosts have all.
-func (g *generator) features() []string { return []string{"f", "g"}[:min(g.rng.IntN(6), 2)] }
+func (g *generator) features() []string {
+	return []string{"f", "g", "signal-group"}[:min(g.rng.IntN(6), 3)]
+}
+
+// signalTo is mostly unspecified, since the group needs a feature.
+func (g *generator) signalTo() musterv1.Exec_SignalTo {
+	return musterv1.Exec_SignalTo(max(g.rng.IntN(8)-5, 0))
+}
 
 // claim returns the join of a program that claims its rank.
 func (g *generator) claim() *musterv1.JoinRequest {

@@ -52,8 +52,8 @@ func (g *generator) upsert() *musterv1.UpsertWorldRequest {
 		u.Spec.Notify = "http://receiver/" + u.Spec.World
 	}
 	if !shape.Open && g.rng.IntN(2) == 0 {
-		u.Spec.Exec = &musterv1.Exec{Program: "p", ReadyJoin: g.rng.IntN(3) == 0, MasterPort: 7000 * g.rng.Uint32N(2)}
-		u.Spec.OnFailure, u.Spec.Needs = musterv1.FailurePolicy(g.rng.IntN(3)), []string{"f", "g"}[len(g.features()):]
+		u.Spec.Exec = &musterv1.Exec{Program: "p", ReadyJoin: g.rng.IntN(3) == 0, MasterPort: 7000 * g.rng.Uint32N(2), SignalTo: g.signalTo()}
+		u.Spec.OnFailure, u.Spec.Needs = musterv1.FailurePolicy(g.rng.IntN(3)), []string{"f", "g"}[min(len(g.features()), 2):]
 		u.Spec.Priority, u.Spec.ReservedOnly = int32(g.rng.IntN(3)-1), g.rng.IntN(12) == 0
 		if g.rng.IntN(3) == 0 {
 			u.Spec.Exec.DevicesPerProc = 1
@@ -108,7 +108,7 @@ func (g *generator) restart() *musterv1.RestartRequest {
 	case 0:
 		q.All = true
 		if g.rng.IntN(3) == 0 {
-			q.Exec = &musterv1.Exec{Program: "newer", DevicesPerProc: g.rng.Uint32N(2)}
+			q.Exec = &musterv1.Exec{Program: "newer", DevicesPerProc: g.rng.Uint32N(2), SignalTo: g.signalTo()}
 		}
 	case 1:
 		for rank := range uint32(4) {

@@ -11,7 +11,8 @@ import (
 )
 
 // An agent drops the parts of an order that it does not know. So it declares its features, and a
-// world only gets hosts that have all those that it needs. The state does not know what they mean.
+// world only gets hosts that have all those that it needs: those that it names, and those that its
+// settings imply.
 
 const (
 	maxFeatures    = 32
@@ -30,6 +31,33 @@ func ValidateFeatures(features []string) error {
 		}
 		if i > 0 && features[i-1] >= name {
 			return fmt.Errorf("feature %s follows %s: sort them, and give each once", name, features[i-1])
+		}
+	}
+	return nil
+}
+
+// featureSignalGroup is that of agents that know Exec.SignalTo.
+const featureSignalGroup = "signal-group"
+
+// needsOf returns the features that the hosts of a world must have.
+func needsOf(spec *musterv1.WorldSpec) []string {
+	needs := spec.GetNeeds()
+	if spec.GetExec().GetSignalTo() != musterv1.Exec_SIGNAL_TO_GROUP || slices.Contains(needs, featureSignalGroup) {
+		return needs
+	}
+	return append(slices.Clip(needs), featureSignalGroup)
+}
+
+// checkSignalTo refuses to change the receiver of signals to one that a host of w does not know. An
+// update keeps the hosts, and the ranks would end to wait for others.
+func (s *State) checkSignalTo(w *world, exec *musterv1.Exec) *musterv1.Outcome {
+	if exec.GetSignalTo() != musterv1.Exec_SIGNAL_TO_GROUP {
+		return nil
+	}
+	for _, p := range w.places.Values() {
+		if h := s.hostAt(p.Host); h.lacks(featureSignalGroup) {
+			return refuseField(musterv1.Reason_REASON_CONTRADICTS, "exec.signal_to",
+				"world %s runs on host %s, whose agent lacks the feature %s: upgrade that agent first", w.rec.World, h.name, featureSignalGroup)
 		}
 	}
 	return nil

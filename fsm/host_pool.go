@@ -218,7 +218,7 @@ func demandOf(w *world) *demand {
 
 // kindOfHost returns what a world asks of a host, apart from room.
 func kindOfHost(spec *musterv1.WorldSpec, team string) *demand {
-	return &demand{on: spec.GetOn(), needs: spec.GetNeeds(), same: spec.GetSame(), team: team}
+	return &demand{on: spec.GetOn(), needs: needsOf(spec), same: spec.GetSame(), team: team}
 }
 
 func (d *demand) equal(o *demand) bool {

@@ -114,12 +114,15 @@ func (s *State) replaceProgram(w *world, q *musterv1.RestartRequest) (dropped []
 			w.rec.World, plural(have.DevicesPerProc, "device"), exec.DevicesPerProc)
 	}
 	// Only the new secret variables: during a rotation, the kept ones may have the previous secret.
-	if out := s.checkSecrets(q.Exec); out != nil {
+	if out := cmp.Or(s.checkSecrets(q.Exec), s.checkSignalTo(w, exec)); out != nil {
 		return nil, out
 	}
-	if !q.Merge && exec.StopSignal == 0 {
+	if !q.Merge {
 		exec = proto.CloneOf(exec)
-		exec.StopSignal = have.StopSignal
+		exec.StopSignal, exec.SignalTo = cmp.Or(exec.StopSignal, have.StopSignal), cmp.Or(exec.SignalTo, have.SignalTo)
+	}
+	if exec.SignalTo != have.SignalTo {
+		s.endWait(w) // other hosts suit it, so its next attempt counts them anew
 	}
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Spec.Exec, rec.Restarts, rec.Counted = exec, 0, nil })
 	return dropped, nil

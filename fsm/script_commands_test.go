@@ -204,6 +204,10 @@ func labels(text string) []*musterv1.Label {
 	return all
 }
 
+func signalTo(o options) musterv1.Exec_SignalTo {
+	return musterv1.Exec_SignalTo(musterv1.Exec_SignalTo_value["SIGNAL_TO_"+strings.ToUpper(o["signal-to"])])
+}
+
 func nonce(name string) []byte { return fmt.Appendf(nil, "%16s", name) }
 
 func (s *script) meta(o options) *musterv1.RequestMeta {
@@ -232,6 +236,7 @@ func (s *script) upsert(name string, o options) *musterv1.UpsertWorldRequest {
 	if o.has("exec") {
 		u.Spec.Exec = &musterv1.Exec{
 			Program: "train", MasterPort: uint32(o.number("port", 0)), ReadyJoin: o["ready"] == "join", DevicesPerProc: uint32(o.number("devices", 0)),
+			SignalTo: signalTo(o),
 		}
 	}
 	if o.has("keep") {

@@ -97,6 +97,8 @@ func TestCheck_Exec(t *testing.T) {
 		{"port 65536", func(e exec) { e.MasterPort = 65536 }, "spec.exec.master_port", "at most 65535"},
 		{"signal 64", func(e exec) { e.StopSignal = 64 }, "", ""},
 		{"signal 65", func(e exec) { e.StopSignal = 65 }, "spec.exec.stop_signal", "at most 64"},
+		{"signals to the group", func(e exec) { e.SignalTo = musterv1.Exec_SIGNAL_TO_GROUP }, "", ""},
+		{"signals to 3", func(e exec) { e.SignalTo = 3 }, "spec.exec.signal_to", "no such receiver"},
 		{"over 128 KiB in all", func(e exec) { e.Program = strings.Repeat("p", 128<<10) }, "request", "at most 131072"},
 	} {
 		forms = append(forms, form[*musterv1.UpsertWorldRequest]{c.name, func(q *musterv1.UpsertWorldRequest) { c.change(q.Spec.Exec) }, c.field, c.message})

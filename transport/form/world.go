@@ -101,6 +101,9 @@ func exec(spec *musterv1.WorldSpec) error {
 	case dir != "" && !strings.HasPrefix(dir, "/"):
 		return Invalid("spec.exec.working_directory", "%.80q: give a path that begins with /, since each host has a directory of its own", dir)
 	}
+	if _, known := musterv1.Exec_SignalTo_name[int32(exec.GetSignalTo())]; !known {
+		return Invalid("spec.exec.signal_to", "%d: no such receiver of signals", exec.GetSignalTo())
+	}
 	size := 0
 	for i, arg := range exec.GetArgs() {
 		if hasNUL(arg) {

@@ -30,10 +30,11 @@ func (k *process) noticeShutdown(code int) {
 	unexplained := func() bool {
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		if !k.asked && time.Since(k.terminated) < broadcastWindow {
+		terminated := time.Since(k.heard[syscall.SIGTERM]) < broadcastWindow
+		if terminated && !k.asked {
 			k.asked, k.reason = true, shutDown
 		}
-		k.sent = k.sent || k.reason != "" && time.Since(k.terminated) < broadcastWindow
+		k.sent = k.sent || terminated && k.reason != ""
 		return !k.asked
 	}
 	if unexplained() && code == 128+int(syscall.SIGTERM) {

@@ -162,10 +162,10 @@ func (k *process) obey() {
 }
 
 // notice remembers that a signal went to the keeper's whole group, and so to the program.
-func (k *process) notice(signals <-chan os.Signal) {
+func (k *process) notice(signals <-chan os.Signal, done <-chan struct{}) {
 	for {
 		select {
-		case <-k.reaped:
+		case <-done:
 			return
 		case s := <-signals:
 			k.mu.Lock()
