@@ -9,7 +9,8 @@ import (
 // features are what this agent does and that of some release does not, sorted. A feature is never
 // removed. The page on compatibility lists them.
 var features = []string{
-	"fencing", // it acts on an order only while its lease is valid by its own clock
+	"fencing",      // it acts on an order only while its lease is valid by its own clock
+	"signal-group", // it knows Exec.SignalTo
 }
 
 // withFeatures returns a copy of an offer that declares the features of this agent.

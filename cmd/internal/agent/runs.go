@@ -144,6 +144,7 @@ func (a *Agent) start(rank *client.Rank) (*keeper.Program, error) {
 	spec.Secrets, _ = secretLines(exec)
 	spec.StartBy = keeper.Uptime() // read first, so that a delay makes the deadline earlier
 	spec.StartBy += rank.StartWithin()
+	spec.SignalGroup = exec.GetSignalTo() == musterv1.Exec_SIGNAL_TO_GROUP
 	spec.Ranks = order.GetLocalWorldSize()
 	if spec.Dir == "" && progress != "" {
 		spec.TempDir = filepath.Dir(progress)

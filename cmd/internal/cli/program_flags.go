@@ -18,6 +18,7 @@ type programFlags struct {
 	cwd, ready   string
 	devices      uint32
 	masterPort   uint16
+	signalTo     signalTo
 }
 
 func (f *programFlags) register(flags *pflag.FlagSet) {
@@ -27,12 +28,13 @@ func (f *programFlags) register(flags *pflag.FlagSet) {
 	flags.StringVar(&f.ready, "ready", "start", "event that makes a rank ready: start (of the program), or join (through the SDK)")
 	flags.Uint32Var(&f.devices, "devices", 0, "number of GPUs for each rank, set in CUDA_VISIBLE_DEVICES; 0 leaves that variable unchanged")
 	flags.Uint16Var(&f.masterPort, "master-port", 0, "port of rank 0 for its peers (MASTER_PORT); 0 picks a free one")
+	flags.Var(&f.signalTo, "signal-to", signalToUsage)
 }
 
 // exec returns the program after --, or nil if there is none.
 func (f *programFlags) exec(cmd *cobra.Command, command []string) (*musterv1.Exec, error) {
 	if cmd.ArgsLenAtDash() < 0 {
-		for _, flag := range []string{"env", "secret-env", "cwd", "ready", "devices", "master-port"} {
+		for _, flag := range []string{"env", "secret-env", "cwd", "ready", "devices", "master-port", "signal-to"} {
 			if cmd.Flags().Changed(flag) {
 				return nil, parse.Usagef("--%s needs a program: give it after --, with its arguments", flag)
 			}
@@ -71,7 +73,7 @@ func (f *programFlags) describe(cmd *cobra.Command, command []string) (*musterv1
 	}
 	exec := &musterv1.Exec{
 		Program: command[0], Args: command[1:], Variables: variables, Secrets: secrets, WorkingDirectory: f.cwd,
-		ReadyJoin: f.ready == "join", DevicesPerProc: f.devices, MasterPort: uint32(f.masterPort),
+		ReadyJoin: f.ready == "join", DevicesPerProc: f.devices, MasterPort: uint32(f.masterPort), SignalTo: musterv1.Exec_SignalTo(f.signalTo),
 	}
 	warnOverridden(cmd, exec)
 	return exec, nil

@@ -33,6 +33,12 @@ class Versions(unittest.TestCase):
         operator.create_world("needs", spec=NEEDS)
         self.assertEqual(["fencing"], list(operator.world("needs").spec.needs))
 
+    def test_signal_to(self) -> None:
+        spec = api.WorldSpec(exec=api.Exec(signal_to=api.Exec.SIGNAL_TO_GROUP))
+        operator.create_world("signal-to", ["true"], on={"no": "host"}, spec=spec)
+        self.addCleanup(operator.stop, "signal-to")
+        self.assertEqual(api.Exec(program="true", signal_to=api.Exec.SIGNAL_TO_GROUP), operator.world("signal-to").spec.exec)
+
     def test_old_cluster(self):
         sent = []
         with as_version_1(sent):
