@@ -153,8 +153,7 @@ func TestOOM_OfASlowDeath(t *testing.T) {
 }
 
 func killRecord(cause string, pid, score int) string {
-	return fmt.Sprintf("3,801,9104,-;%s: Killed process %d (tail) total-vm:35532kB, anon-rss:32512kB, UID:0 pgtables:108kB oom_score_adj:%d\n",
-		cause, pid, score)
+	return fmt.Sprintf("3,801,9104,-;%s: Killed process %d (tail) total-vm:35532kB, UID:0 oom_score_adj:%d\n", cause, pid, score)
 }
 
 func TestOOM_InTheKernelsLog(t *testing.T) {
@@ -199,23 +198,23 @@ func TestParseVictim(t *testing.T) {
 }
 
 func TestMemoryLimit(t *testing.T) {
-	const mib, none = "1048576\n", "9223372036854771712\n"
+	const mib, none, limited = "1048576\n", "9223372036854771712\n", "the limit is 1 MiB"
+	const stat1, limit1, above = "memory/memory.stat", "memory/memory.limit_in_bytes", "hierarchical_memory_limit "
+	const unseen = machineIsFull + ", or a limit outside this container was reached"
+	type files = map[string]string
 	for name, c := range map[string]struct {
 		groups string
-		files  map[string]string
+		files  files
 		want   string
 	}{
 		"2 in a container":      {"0::/\n", container, "the limit is 64 MiB"},
 		"2 with a foreign path": {"0::/../docker/abc\n", container, "the limit is 64 MiB"},
-		"2 in a pod":            {"0::/\n", map[string]string{"memory.stat": "", "memory.max": "max\n"}, machineIsFull + ", or a limit outside this container was reached"},
-		"2 in a slice":          {"0::/a/b/c\n", map[string]string{"a/memory.max": mib, "a/b/memory.stat": "", "a/b/memory.max": "max\n", "a/b/c/cgroup.procs": ""}, "the limit is 1 MiB"},
-		"2 without a limit":     {"0::/a\n", map[string]string{"memory.stat": "", "a/memory.stat": "", "a/memory.max": "max\n"}, machineIsFull},
-		"1 in a container":      {"4:memory:/docker/abc\n0::/\n", map[string]string{"memory/memory.stat": "", "memory/memory.limit_in_bytes": mib}, "the limit is 1 MiB"},
-		"1 in a pod": {
-			"4:cpu,memory:/pod/abc\n", map[string]string{"memory/memory.stat": "hierarchical_memory_limit " + mib, "memory/memory.limit_in_bytes": none},
-			"the limit is 1 MiB",
-		},
-		"1 without a limit": {"4:memory:/\n", map[string]string{"memory/memory.stat": "hierarchical_memory_limit " + none}, machineIsFull},
+		"2 in a pod":            {"0::/\n", files{"memory.stat": "", "memory.max": "max\n"}, unseen},
+		"2 in a slice":          {"0::/a/b/c\n", files{"a/memory.max": mib, "a/b/memory.stat": "", "a/b/c/cgroup.procs": ""}, limited},
+		"2 without a limit":     {"0::/a\n", files{"memory.stat": "", "a/memory.stat": "", "a/memory.max": "max\n"}, machineIsFull},
+		"1 in a container":      {"4:memory:/docker/abc\n0::/\n", files{stat1: "", limit1: mib}, limited},
+		"1 in a pod":            {"4:cpu,memory:/pod/abc\n", files{stat1: above + mib, limit1: none}, limited},
+		"1 without a limit":     {"4:memory:/\n", files{stat1: above + none}, machineIsFull},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withMockGroups(t, c.files, func() { require.Equal(t, c.want, memoryLimit(memoryGroupOf(c.groups))) })

@@ -27,6 +27,7 @@ func (s *script) heardOnly(want string, status Status) {
 
 func TestStop_ChildrenGetTheSignalOnce(t *testing.T) {
 	const dies, traps = trainer + " & wait", "trap 'exit 3' TERM USR1; " + trainer + " & wait"
+	const fails = trainer + " & until [ -e $DIR/fail ]; do sleep 0.02; done"
 	stop := func(s *script) { s.StopNow(patience) }
 	pass := func(s *script) { s.Signal(s.spec.StopSignal) }
 	broadcast := func(s *script) {
@@ -49,7 +50,7 @@ func TestStop_ChildrenGetTheSignalOnce(t *testing.T) {
 		"group, in another group":           {"setsid " + dies, true, stop},
 		"group, with all processes":         {traps, true, broadcast},
 		"group, passed on":                  {dies, true, pass},
-		"group, a script that ends earlier": {trainer + " & until [ -e $DIR/fail ]; do sleep 0.02; done", true, func(s *script) { s.touch("fail") }},
+		"group, a script that ends earlier": {fails, true, func(s *script) { s.touch("fail") }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
