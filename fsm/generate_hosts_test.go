@@ -101,7 +101,7 @@ func (g *generator) features() []string {
 
 // signalTo is mostly unspecified, since the group needs a feature.
 func (g *generator) signalTo() musterv1.Exec_SignalTo {
-	return musterv1.Exec_SignalTo(max(g.rng.IntN(8)-5, 0))
+	return musterv1.Exec_SignalTo(max(int(g.State.Number()%8)-5, 0))
 }
 
 // claim returns the join of a program that claims its rank.
