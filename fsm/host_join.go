@@ -35,6 +35,37 @@ func (s *State) joinPool(j *musterv1.JoinRequest) *musterv1.Outcome {
 	if out := s.checkHostJoin(h, j); out != nil {
 		return out
 	}
+	if renamed := s.renamedHost(j); renamed != nil {
+		return s.renameHost(renamed, j)
+	}
+	return s.admitHost(h, j)
+}
+
+// renamedHost returns the host that keeps its ranks under the name of a join; nil if there is none.
+func (s *State) renamedHost(j *musterv1.JoinRequest) *host {
+	if h := s.pool.byKey[j.Key]; h != nil && h.name != j.Machine && j.Rename && j.Resumes && s.follows(version2) {
+		return h
+	}
+	return nil
+}
+
+// renameHost admits the agent of a host under another name. It replaces a host that has this name,
+// and inherits its cordon as any other agent would.
+func (s *State) renameHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
+	if replaced := s.pool.byName[j.Machine]; replaced != nil {
+		s.removeHost(replaced, "was replaced by host "+h.name)
+		if closed := replaced.rec.Scheduling; closed.GetState() != musterv1.Scheduling_STATE_UNSPECIFIED && !h.isDraining() {
+			s.setScheduling(h, musterv1.Scheduling_STATE_CORDONED, closed.Reason, closed.Caller)
+		}
+	}
+	name := s.shared.pointer(j.Machine)
+	for m, w := range s.ranksOn(h) {
+		if slot, rec := s.lookup(m); rec.isHosted() && rec.machine() == h.name && rec.assigned() != musterv1.Assignment_STATE_ENDED {
+			rec = rec.clone()
+			rec.machineName = name
+			s.replaceMember(w, slot, rec)
+		}
+	}
 	return s.admitHost(h, j)
 }
 
@@ -71,7 +102,11 @@ func checkHostSpec(j *musterv1.JoinRequest) *musterv1.Outcome {
 // checkHostJoin refuses a join that is older than the last change of the host, or whose name
 // another agent holds. h is nil if the name is free.
 func (s *State) checkHostJoin(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
-	if other := s.pool.byKey[j.Key]; other != nil && other != h && s.hostRecord(other).isAlive() {
+	renamed := s.renamedHost(j)
+	if renamed != nil && s.hostRecord(renamed).incarnation > j.Issued {
+		return s.refuseStaleHost(j)
+	}
+	if other := s.pool.byKey[j.Key]; other != nil && other != h && other != renamed && s.hostRecord(other).isAlive() {
 		return refuse(musterv1.Reason_REASON_ALREADY_EXISTS,
 			"host %s has the key of host %s, which is alive: if the state directory was copied from there, give this agent a new one (--state-dir); "+
 				"if the host was renamed, wait %v", j.Machine, other.name, nanoseconds(s.leaseLeft(other)).Round(time.Second))
@@ -79,6 +114,9 @@ func (s *State) checkHostJoin(h *host, j *musterv1.JoinRequest) *musterv1.Outcom
 	if h == nil {
 		if s.core.LastHostRemoval > j.Issued {
 			return s.refuseStaleHost(j)
+		}
+		if renamed != nil {
+			return nil // the pool does not grow
 		}
 		if len(s.pool.hosts) >= maxHosts {
 			return refuse(musterv1.Reason_REASON_FULL, "there are %d hosts: let some leave", len(s.pool.hosts))
@@ -198,6 +236,20 @@ func (s *State) hostReturned(h *host, earlier *record) {
 	if len(s.pending[h.seat()]) > 0 {
 		s.announce(rec)
 	}
+}
+
+// declareAddress stores the address in the hello of a host. Ranks that start from now on get it as
+// that of rank 0.
+func (s *State) declareAddress(hm *musterv1.HelloMember) {
+	h := s.hostAt(hm.Proc.GetRank())
+	if !s.follows(version2) || h == nil || hm.Address == "" || len(hm.Address) > MaxName || hm.Address == s.hostRecord(h).address() {
+		return
+	}
+	earlier := s.hostRecord(h)
+	rec := earlier.clone()
+	rec.setTexts(earlier.key(), hm.Address, []byte(earlier.nonce()))
+	s.replaceMember(s.pool.members, h.slot, rec)
+	s.hostReturned(h, earlier)
 }
 
 // hostRestarted fails the programs that ended with the earlier agent. Spawn orders that it had not

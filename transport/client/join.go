@@ -44,6 +44,10 @@ type MemberConfig struct {
 	// TakeOver takes the rank, or the name of a host, from a holder whose lease still runs. It
 	// applies only to the first join, not to later ones of the same member.
 	TakeOver bool
+	// Rename lets a host with Resumed keep its ranks if the cluster knows its Key under another
+	// Machine. Set it only if the key cannot be a copy from another machine. It needs rules of
+	// version 2.
+	Rename bool
 	// Handler stops the program when the cluster orders it. By default a stop order ends the member
 	// with a *Stopped error.
 	Handler Handler
@@ -168,7 +172,7 @@ func (cfg MemberConfig) request() *musterv1.JoinRequest {
 		Key: cfg.Key, Machine: cfg.Machine, Address: cfg.Address, Mode: cfg.Mode, TakeOver: cfg.TakeOver, Pass: cfg.Pass,
 	}
 	if cfg.Host != nil {
-		req.Role, req.Host = musterv1.Role_ROLE_HOST, cfg.Offer
+		req.Role, req.Host, req.Rename = musterv1.Role_ROLE_HOST, cfg.Offer, cfg.Rename
 	}
 	for _, key := range slices.Sorted(maps.Keys(cfg.Labels)) {
 		req.Labels = append(req.Labels, &musterv1.Label{Key: key, Value: cfg.Labels[key]})

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -35,6 +36,7 @@ type Member struct {
 
 	mu       sync.Mutex
 	joined   membership
+	address  string    // see SetHostAddress
 	lease    time.Time // its end, by Client.now
 	leaving  bool
 	highest  uint64 // the highest order that was accepted
@@ -49,6 +51,7 @@ func newMember(c *Client, cfg MemberConfig, handlers map[listening]MessageHandle
 	m := &Member{
 		client: c, cfg: cfg, done: make(chan struct{}), wake: make(chan struct{}, 1), membershipSlot: make(chan struct{}, 1),
 	}
+	m.address = cfg.Address
 	m.ctx, m.cancel = context.WithCancelCause(c.ctx)
 	m.posts, m.inbox, m.interests = newPostbox(m.poke), newInbox(m), newInterests()
 	m.progress = newProgressFile(cfg)
@@ -113,6 +116,31 @@ func (m *Member) Generation() uint64 {
 // Timeouts returns the member's report interval, lease and other timeouts.
 func (m *Member) Timeouts() *musterv1.Timeouts {
 	return m.membership().GetTimeouts()
+}
+
+// SetHostAddress replaces the MemberConfig.Address of a host, whose ranks go on. A cluster with
+// rules of version 1 keeps the earlier address until its rules move, or the host joins again. The
+// call does not block, and has no effect on other members.
+func (m *Member) SetHostAddress(address string) error {
+	if err := id.Address(address).Validate(); err != nil {
+		return fmt.Errorf("set the address: %w", err)
+	}
+	if m.host == nil {
+		return nil
+	}
+	m.mu.Lock()
+	m.address = address
+	m.mu.Unlock()
+	m.host.mu.Lock()
+	defer m.host.mu.Unlock()
+	m.host.dropOrders() // opens another session, whose hello has the address
+	return nil
+}
+
+func (m *Member) presentAddress() string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.address
 }
 
 // Done returns a channel that is closed when the member has ended.
@@ -283,7 +311,12 @@ func (m *Member) rejoin(expired bool) error {
 		<-m.membershipSlot
 		return nil
 	}
-	now, err := m.client.join(m.ctx, call{op: "join again", staleIsFinal: expired, onFailure: m.noteRefusal}, m.rejoinRequest())
+	again, req := call{op: "join again", staleIsFinal: expired, onFailure: m.noteRefusal}, m.rejoinRequest()
+	now, err := m.client.join(m.ctx, again, req)
+	if req.Rename && RefusalOf(err).GetReason() == musterv1.Reason_REASON_UNSUPPORTED { // a state was restored to older servers
+		req.Rename = false
+		now, err = m.client.join(m.ctx, again, req)
+	}
 	if err == nil {
 		m.setMembership(now)
 	}
@@ -309,7 +342,7 @@ func (m *Member) rejoin(expired bool) error {
 // rejoinRequest binds the member to its generation of the world. A host keeps its ranks.
 func (m *Member) rejoinRequest() *musterv1.JoinRequest {
 	req := m.cfg.request()
-	req.Resumes = m.host != nil
+	req.Resumes, req.Address = m.host != nil, m.presentAddress()
 	if now := m.membership(); now.GetGeneration() != 0 {
 		req.Generation, req.Epoch = now.GetGeneration(), now.GetEpoch()
 	}
