@@ -84,7 +84,7 @@ func (g *generator) hostJoin() *musterv1.JoinRequest {
 	j.Machine = g.hostName()
 	j.Key, j.Resumes = "key of "+j.Machine, g.rng.IntN(2) == 0
 	if g.rng.IntN(8) == 0 {
-		j.Key = "key of " + g.hostName()
+		j.Key, j.Rename = "key of "+g.hostName(), j.Issued%2 == 0
 	}
 	j.Host = &musterv1.HostSpec{Slots: 1 + g.rng.Uint32N(6), Devices: []string{"0", "1", "2"}[:g.rng.IntN(4)]}
 	j.Host.Features = g.features()
@@ -186,6 +186,7 @@ func (g *generator) hostHello() *musterv1.Hello {
 		m.Unwell = "the disk is full"
 	}
 	m.HighestOrder = g.issued()
+	m.Address = []string{"", "tcp:h:1", "tcp:h:2"}[m.HighestOrder%3]
 	for range g.rng.IntN(4) {
 		run := g.run()
 		run.Started = g.rng.IntN(3) > 0

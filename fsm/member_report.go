@@ -212,6 +212,7 @@ func (s *State) applyHello(h *musterv1.Hello) *musterv1.Outcome {
 			s.failLostRanks(hm)
 			s.declareFeatures(hm)
 			s.noteUnwell(hm)
+			s.declareAddress(hm)
 		}
 	}
 	for _, r := range h.Ranks {

@@ -16,7 +16,9 @@ import (
 )
 
 // flags are the words that stand for themselves among the options.
-var flags = []string{"takeover", "resumes", "replace", "exec", "keep", "stops", "run", "held", "reserved", "unfit", "unwell", "hostfault", "again"}
+var flags = []string{
+	"takeover", "resumes", "rename", "replace", "exec", "keep", "stops", "run", "held", "reserved", "unfit", "unwell", "hostfault", "again",
+}
 
 // options are the key=value words of a command, and its flags, which have no value.
 type options map[string]string
@@ -168,7 +170,7 @@ func (s *script) join(name string, o options) *musterv1.JoinRequest {
 	}
 	if host, ok := strings.CutPrefix(name, "host:"); ok {
 		j.Rank, j.Machine, j.Key, j.Resumes = 0, host, cmp.Or(o["key"], host), o.has("resumes")
-		j.Labels = labels(o["label"])
+		j.Labels, j.Rename = labels(o["label"]), o.has("rename")
 		j.Host = &musterv1.HostSpec{Slots: uint32(o.number("slots", 8)), Devices: list(o["devices"]), Features: list(o["features"])}
 		for _, world := range list(o["only"]) {
 			j.Host.Worlds = append(j.Host.Worlds, &musterv1.ReservedWorld{World: world})

@@ -111,7 +111,7 @@ func (s *script) hello(args []string, o options) *musterv1.Hello {
 	for _, a := range args {
 		m := s.Member(s.ref(a))
 		m.HighestOrder, m.Features = o.number("order", 0), list(o["features"])
-		m.Unwell = strings.ReplaceAll(o["why"], "_", " ")
+		m.Unwell, m.Address = strings.ReplaceAll(o["why"], "_", " "), o["address"]
 		if o.has("nonce") {
 			m.Nonce = nonce(o["nonce"])
 		}

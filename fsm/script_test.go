@@ -55,13 +55,13 @@ func TestScripts(t *testing.T) {
 //	join w/0 [key=K nonce=N mode=detached|managing takeover gone=CLOCK issued=N address=A]
 //	join w/0 run[=ORDER]  a program that claims the run of this spawn order
 //	join host:a [slots=8 devices=0,1 only=w,v label=rack:b key=K resumes takeover gone=CLOCK issued=N]
-//	            [features=F,G]
+//	            [features=F,G rename]
 //	leave w/0 [nonce=N]
 //	report w/0 host:a … [number=N]
 //	fail w/0 ACTOR CAUSE [held[=ORDER]]
 //	says w/0 completed | failed CAUSE
 //	hello w/0 … [order=N epoch=N nonce=N]
-//	hello host:a … [port=P held=w/0,w/1:ORDER,w/2:ORDER:CODE features=F,G why=UNWELL]
+//	hello host:a … [port=P held=w/0,w/1:ORDER,w/2:ORDER:CODE features=F,G why=UNWELL address=A]
 //	confirm w/0 | host:a [N] [port=P]
 //	stopresult w/0 [OPERATION]
 //	started w/0 [ORDER] [by=host:b]

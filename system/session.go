@@ -110,7 +110,8 @@ func splitHello(h *musterv1.Hello) []*musterv1.Hello {
 	var hosts []*musterv1.HelloMember
 	for _, m := range h.Members {
 		if len(m.Worlds) > 0 { // only Ended needs them
-			m = &musterv1.HelloMember{Proc: m.Proc, Nonce: m.Nonce, HighestOrder: m.HighestOrder, Held: m.Held, Features: m.Features, Unwell: m.Unwell}
+			m = proto.CloneOf(m)
+			m.Worlds, m.Again = nil, false
 		}
 		reserve(m, nil)
 		part.Members = append(part.Members, m)

@@ -216,7 +216,7 @@ func (s *session) hello() {
 	if m.host != nil {
 		// Read after the highest order, so that the runs of all orders up to it are included.
 		hello.Ranks, self.Held, self.Worlds = m.host.held()
-		self.Features = m.cfg.Offer.GetFeatures()
+		self.Features, self.Address = m.cfg.Offer.GetFeatures(), m.presentAddress()
 		if why := m.Unwell(); why != nil {
 			self.Unwell = shortCause(why)
 		}
