@@ -1,0 +1,174 @@
+package keeper
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// An agent that has lost its state directory finds the keepers of its host by their open files in
+// /proc. Each keeper with a Spec.Dir holds its FIFO open until its program has ended, and so do
+// those of older releases. Beside it, a keeper holds its Spec.Claim in a file in memory.
+
+const (
+	claimName = "muster-claim"
+	maxClaim  = 1 << 20
+	// removedSuffix follows the name of an open file that no directory has.
+	removedSuffix = " (deleted)"
+	// dismissSignal is the last real-time signal. Schedulers and people send the usual ones to all
+	// processes of a job. Keepers of older releases ignore it, as all Go programs do.
+	dismissSignal = syscall.Signal(64)
+)
+
+// holdClaim shows the claim of a program that has started, and obeys Found.Dismiss.
+func (k *process) holdClaim() (release func()) {
+	if k.spec.Claim == "" {
+		return func() {}
+	}
+	fd, err := memoryFile(claimName)
+	if err != nil {
+		return func() {} // an agent takes it for a keeper of an older release
+	}
+	dismissed := make(chan os.Signal, 1)
+	signal.Notify(dismissed, dismissSignal)
+	file := os.NewFile(uintptr(fd), claimName)
+	_, _ = file.WriteString(k.spec.Claim)
+	go func() {
+		for range dismissed {
+			k.stop(k.spec.Grace, broadcastDelay, "another agent has replaced its own")
+		}
+	}()
+	return func() {
+		_ = file.Close()
+		signal.Stop(dismissed)
+		close(dismissed)
+	}
+}
+
+// Kept reports whether the keeper still runs. That is false in a copy of its directory.
+func (p *Program) Kept() bool { return isLocked(p.news) }
+
+// Found is a keeper that an agent has no hold on.
+type Found struct {
+	Pid int
+	// Claim is its Spec.Claim; empty for a keeper of an older release.
+	Claim string
+	// Dir is its Spec.Dir if this process can reach that. RemovedDir is the path if it was removed.
+	Dir, RemovedDir string
+
+	link string // in /proc, to news
+	news fs.FileInfo
+}
+
+// Find returns the keepers of this user that have a program and a Spec.Dir, except those of some
+// programs. It reads the process table of the machine, which is expensive.
+func Find(except []*Program) (all []Found) {
+	var known []fs.FileInfo
+	for _, p := range except {
+		if news, err := p.news.Stat(); err == nil {
+			known = append(known, news)
+		}
+	}
+	processes, _ := os.ReadDir("/proc")
+	for _, process := range processes {
+		pid, err := strconv.Atoi(process.Name())
+		if err != nil || !isOwnKeeper(pid) {
+			continue
+		}
+		found, ok := inspect(pid)
+		if ok && !slices.ContainsFunc(known, func(news fs.FileInfo) bool { return os.SameFile(news, found.news) }) {
+			all = append(all, found)
+		}
+	}
+	return all
+}
+
+// isOwnKeeper also compares the real user, since anyone can start a set-user-ID program under any
+// name.
+func isOwnKeeper(pid int) bool {
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	return bytes.HasPrefix(status, []byte("Name:\trank-keeper\n")) &&
+		bytes.Contains(status, fmt.Appendf(nil, "\nUid:\t%d\t%d\t", os.Getuid(), os.Geteuid()))
+}
+
+// inspect reads the open files of a keeper. ok is false if it has no program, or no directory.
+func inspect(pid int) (f Found, ok bool) {
+	f.Pid = pid
+	for link, target := range openFiles(pid) {
+		path, removed := strings.CutSuffix(target, removedSuffix)
+		info, err := os.Stat(link)
+		switch {
+		case err != nil || int(info.Sys().(*syscall.Stat_t).Uid) != os.Geteuid():
+		case path == "/memfd:"+claimName && info.Mode().IsRegular():
+			f.Claim = readClaim(link)
+		case filepath.Base(path) == newsFile && info.Mode().Type() == fs.ModeNamedPipe:
+			f.link, f.news = link, info
+			if removed {
+				f.RemovedDir = filepath.Dir(path)
+			} else if here, err := os.Stat(path); err == nil && os.SameFile(here, info) { // containers have equal paths
+				f.Dir = filepath.Dir(path)
+			}
+		}
+	}
+	return f, f.news != nil
+}
+
+// openFiles returns the paths of the files that a process has open, by their links in /proc.
+func openFiles(pid int) map[string]string {
+	dir, files := fmt.Sprintf("/proc/%d/fd/", pid), map[string]string{}
+	links, _ := os.ReadDir(dir)
+	for _, link := range links {
+		if target, err := os.Readlink(dir + link.Name()); err == nil {
+			files[dir+link.Name()] = target
+		}
+	}
+	return files
+}
+
+func readClaim(link string) string {
+	file, err := os.OpenFile(link, os.O_RDONLY|unix.O_NONBLOCK, 0) // the number may be a FIFO's by now
+	if err != nil {
+		return ""
+	}
+	defer file.Close()
+	if info, err := file.Stat(); err != nil || !info.Mode().IsRegular() {
+		return ""
+	}
+	claim, _ := io.ReadAll(io.LimitReader(file, maxClaim))
+	return string(claim)
+}
+
+// Running reports whether the keeper still has its program, or processes that came of it.
+func (f Found) Running() bool {
+	news, err := os.Stat(f.link)
+	return err == nil && os.SameFile(news, f.news)
+}
+
+// HasAgent reports whether an agent holds the keeper. Without one, its Spec.Keep runs out.
+func (f Found) HasAgent() bool {
+	for _, target := range openFiles(f.Pid) {
+		if filepath.Base(strings.TrimSuffix(target, removedSuffix)) == controlFile {
+			return true
+		}
+	}
+	return false
+}
+
+// Dismiss makes a keeper with a claim stop its program, with Spec.StopSignal and Spec.Grace. A
+// program that was asked to end already is not asked again.
+func (f Found) Dismiss() {
+	if f.Claim != "" && f.Running() {
+		_ = unix.Kill(f.Pid, dismissSignal)
+		_ = unix.Kill(f.Pid, unix.SIGCONT) // one that is stopped would not notice
+	}
+}
