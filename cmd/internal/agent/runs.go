@@ -141,6 +141,7 @@ func (a *Agent) start(rank *client.Rank) (*keeper.Program, error) {
 		Env: environment(a.inherited(order), a.cfg.Client.Servers(), order, mark, progress), WorkingDirectory: exec.GetWorkingDirectory(),
 		Log: log, LogBytes: a.cfg.LogBytes, Keep: a.cfg.Keep, StopSignal: stopSignal(exec), Grace: time.Duration(order.GetProcTimeoutNs()),
 	}
+	spec.Claim = a.claimOf(order)
 	spec.Secrets, _ = secretLines(exec)
 	spec.StartBy = keeper.Uptime() // read first, so that a delay makes the deadline earlier
 	spec.StartBy += rank.StartWithin()

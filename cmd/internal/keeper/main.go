@@ -148,6 +148,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	}
 	k.publish(func(s *Status) { s.Started, s.Program = true, pid })
 	k.oom.program = pid
+	defer k.holdClaim()()
 	go k.obey()
 	done := make(chan struct{})
 	defer close(done)

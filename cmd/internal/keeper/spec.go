@@ -44,6 +44,8 @@ type Spec struct {
 	TempDir string
 	// Port is held for the program with PortLock; 0 = none.
 	Port uint32
+	// Claim tells other agents whose program this is, see Find; empty = none.
+	Claim string
 	// Ranks is the number of programs that start on this host at about the same time.
 	Ranks uint32
 	// StartBy is the time on the clock of Uptime after which the program is not started; 0 = none.
