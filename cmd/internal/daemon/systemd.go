@@ -1,12 +1,14 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"net"
 	"os"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -45,10 +47,6 @@ func (s *Systemd) Supervise(ctx context.Context, log hclog.Logger, status func()
 	if s.socket == "" {
 		return func() {}
 	}
-	interval := 2 * time.Second
-	if s.watchdog > 0 {
-		interval = min(interval, max(s.watchdog/4, time.Millisecond))
-	}
 	send := func(message string) {
 		if err := s.send(message); err != nil {
 			log.Warn("cannot notify systemd", "error", err)
@@ -61,7 +59,7 @@ func (s *Systemd) Supervise(ctx context.Context, log hclog.Logger, status func()
 		for {
 			send("WATCHDOG=1\nSTATUS=" + strings.ReplaceAll(status(), "\n", " "))
 			select {
-			case <-time.After(interval):
+			case <-time.After(s.interval()):
 				continue
 			case <-ctx.Done():
 			case <-stopped:
@@ -77,6 +75,43 @@ func (s *Systemd) Supervise(ctx context.Context, log hclog.Logger, status func()
 		case <-time.After(time.Second): // status may wait for a disk that hangs
 		}
 	}
+}
+
+// startPatience is how long a step of the start may delay readiness. A mistake that shows within
+// this time still makes "systemctl start" fail.
+const startPatience = 5 * time.Second
+
+// Await covers a step before Supervise that waits for other machines. If the step takes long, Await
+// reports that the service has started, and feeds the watchdog until done is called. Otherwise
+// systemd would kill the service at its start timeout.
+func (s *Systemd) Await(status string) (done func()) {
+	if s.socket == "" {
+		return func() {}
+	}
+	over := make(chan struct{})
+	var sender sync.WaitGroup
+	sender.Go(func() {
+		for pause := min(startPatience, cmp.Or(s.watchdog/4, startPatience)); ; pause = s.interval() {
+			select {
+			case <-over:
+				return
+			case <-time.After(pause):
+				_ = s.send("READY=1\nWATCHDOG=1\nSTATUS=" + status) // Supervise logs a failure
+			}
+		}
+	})
+	return func() {
+		close(over)
+		sender.Wait()
+	}
+}
+
+// interval returns the time between two notifications.
+func (s *Systemd) interval() time.Duration {
+	if s.watchdog > 0 {
+		return min(2*time.Second, max(s.watchdog/4, time.Millisecond))
+	}
+	return 2 * time.Second
 }
 
 func (s *Systemd) send(message string) error {
