@@ -17,16 +17,8 @@ import (
 	"muster/transport/client"
 )
 
-const (
-	// Pauses between attempts to join.
-	firstPause   = time.Second
-	longestPause = 5 * time.Second
-	// holdTimeout is how long an agent waits for the name of a host that another agent still holds.
-	// The cluster frees it two seconds after the session of that agent has ended.
-	holdTimeout = 5 * time.Second
-	// leaveTimeout bounds reporting how programs have ended, and leaving the pool.
-	leaveTimeout = 3 * time.Second
-)
+// leaveTimeout bounds reporting how programs have ended, and leaving the pool.
+const leaveTimeout = 3 * time.Second
 
 // Output decides where the output of ranks goes.
 type Output interface {
@@ -60,6 +52,8 @@ type Config struct {
 	Check string
 	// Advertise is the host name or address at which other machines reach this one.
 	Advertise string
+	// FollowAddress replaces Advertise when the address of the machine changes.
+	FollowAddress bool
 	// Name of the host. With AnyName, a number is added to it if another host has the same.
 	Name     string
 	AnyName  bool
@@ -92,7 +86,8 @@ type Agent struct {
 	fitness fitness
 	keepers keeper.Starter
 	cleaner *logCleaner // nil if the output goes to no Logs
-	contact contactLog  // only Run uses it
+	contact contactLog
+	earlier leftovers
 
 	renaming sync.Mutex  // held while logs are set aside or opened
 	sending  sync.Mutex  // held while tails are sent
@@ -132,43 +127,27 @@ func New(cfg Config) (*Agent, error) {
 	return a, nil
 }
 
-// abandon asks the programs of the earlier agent to end, and waits until they have. It kills those
-// that still run when hurry is closed. The next agent reports how they ended.
-func (a *Agent) abandon(hurry <-chan struct{}, why string) {
-	var running sync.WaitGroup
-	for _, order := range a.orders {
-		program := a.adopted[order.GetId()]
-		if program == nil {
-			continue
-		}
-		spawn := order.GetSpawn()
-		a.log.Warn("ending a program of an earlier agent", "world", spawn.GetProc().GetWorld(), "rank", spawn.GetProc().GetRank(), "reason", why)
-		program.Stop(cmp.Or(a.cfg.Grace, time.Duration(spawn.GetProcTimeoutNs())), why)
-		running.Go(func() {
-			defer program.Close()
-			_, _ = program.Wait(nil)
-		})
-	}
-	ended := make(chan struct{})
-	go func() {
-		running.Wait()
-		close(ended)
-	}()
-	select {
-	case <-ended:
-	case <-hurry:
-		for _, program := range a.adopted {
-			program.Kill()
-		}
-		<-ended
-	}
-}
-
 // Signal passes a signal on to all programs.
 func (a *Agent) Signal(s syscall.Signal) {
 	for _, one := range a.all() {
 		one.program.Signal(s)
 	}
+}
+
+// CheckHandover returns an error if an agent that replaces this one would lose its programs.
+func (a *Agent) CheckHandover() error {
+	if len(a.all()) > 0 && a.cfg.State.wasEmptied() {
+		return errors.New("its state directory was emptied, so the next agent would stop its programs; try again when they have ended")
+	}
+	return nil
+}
+
+// Status is Summary with what the agent waits for.
+func (a *Agent) Status() string {
+	if waits := cmp.Or(a.contact.waitsFor(), a.earlier.waitsFor()); waits != "" {
+		return a.Summary() + "; waiting for " + waits
+	}
+	return a.Summary()
 }
 
 // ErrFailed is what Run returns when a world that the host is reserved for has failed.
@@ -182,21 +161,15 @@ var ErrSurplus = errors.New("the world has all its hosts")
 // them at once. The error is nil if all worlds completed or were stopped, and wraps ErrFailed if
 // one has failed.
 func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
-	m, err := a.join(ctx)
-	if err != nil {
-		if ctx.Err() != nil {
-			a.abandon(hurry, stoppedByAgent)
-			return nil
-		}
-		if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_NOT_ALLOWED && len(a.adopted) > 0 {
-			return fmt.Errorf("%w; its programs go on for --keep: to keep them, start the agent with its earlier credential, and delete a newer token from --state-dir", err)
-		}
-		a.abandon(hurry, "the agent of its host could not join: "+err.Error())
+	m, err := a.join(ctx, hurry)
+	if m == nil {
 		return err
 	}
 	defer a.close(hurry)
 	following, stop := context.WithCancel(ctx)
 	defer stop()
+	a.running.Go(func() { a.endLeftovers(following) })
+	a.running.Go(func() { a.followAddress(following, m) })
 	a.running.Go(func() { a.followProgress(following) })
 	a.running.Go(func() { a.prepare(following) })
 	a.running.Go(func() { a.followFitness(following, m) })
@@ -240,88 +213,6 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 			}
 		}
 	}
-}
-
-// join makes the agent a host, with the ranks of the agent before it. It retries without end while
-// no server answers.
-func (a *Agent) join(ctx context.Context) (*client.Member, error) {
-	cfg := client.MemberConfig{
-		Key: a.cfg.State.Key(), Machine: a.cfg.Name, Address: "tcp:" + a.cfg.Advertise, Labels: a.cfg.Labels, TakeOver: a.cfg.TakeOver,
-		Keepers: func() int { return len(a.all()) + a.keepers.Ready() },
-		Host:    a, Offer: withFeatures(a.cfg.Offer), Resumed: append([]*musterv1.Order{}, a.orders...), OnRejoin: a.joined, Check: a.checker(),
-	}
-	logged, began := "", time.Now()
-	for attempt, pause := 2, firstPause; ; pause = min(2*pause, longestPause) {
-		joining, cancel := context.WithTimeout(ctx, 10*time.Second)
-		m, err := a.cfg.Client.Join(joining, cfg)
-		cancel()
-		held := client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_ALREADY_EXISTS
-		switch {
-		case err == nil:
-			a.log.Info("joined", "host", cfg.Machine, "incarnation", m.Incarnation())
-			if surplus, err := a.isSurplus(ctx, m); err != nil || surplus {
-				leaving, cancel := context.WithTimeout(context.Background(), leaveTimeout)
-				defer cancel()
-				return nil, errors.Join(cmp.Or(err, ErrSurplus), m.Leave(leaving))
-			}
-			return m, nil
-		case a.cfg.AnyName && (held || client.Denied(err) && client.RefusalOf(err).GetField() == "machine"):
-			cfg.Machine = fmt.Sprintf("%s-%d", a.cfg.Name, attempt)
-			attempt++
-			continue
-		case ctx.Err() == nil && client.Unrecognized(err) && len(a.adopted) > 0: // a restore may bring its identity back
-		case ctx.Err() != nil || !mayRetry(err) && (!held || time.Since(began) > holdTimeout):
-			return nil, err
-		}
-		if client.Unrecognized(err) {
-			a.contact.update(true, err)
-		} else if logged != err.Error() {
-			logged = err.Error()
-			a.log.Warn("not joined yet; retrying", "error", err)
-		}
-		select {
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		case <-time.After(pause):
-		}
-	}
-}
-
-func (a *Agent) joined(p *musterv1.ProcRef) {
-	a.mu.Lock()
-	a.again = true
-	a.mu.Unlock()
-	a.log.Info("joined again", "incarnation", p.GetIncarnation())
-}
-
-// isSurplus reports whether all hosts of the world that this one is reserved for are there without
-// it.
-func (a *Agent) isSurplus(ctx context.Context, m *client.Member) (bool, error) {
-	if a.cfg.Hosts == 0 {
-		return false, nil
-	}
-	answer, err := a.cfg.Client.Cluster().Hosts(ctx, &musterv1.HostsRequest{World: a.cfg.Offer.GetWorlds()[0].GetWorld()})
-	others := 0
-	for _, h := range answer.GetHosts() {
-		if len(h.GetPlaces()) > 0 && h.GetProc().GetRank() != m.Proc().GetRank() {
-			others++
-		}
-	}
-	return others >= a.cfg.Hosts, err
-}
-
-// mayRetry reports whether joining can succeed later without a change to this agent.
-func mayRetry(err error) bool {
-	if errors.Is(err, client.ErrNoAnswer) || errors.Is(err, context.DeadlineExceeded) || client.OutcomeUnknown(err) {
-		return true
-	}
-	switch client.RefusalOf(err).GetReason() {
-	case musterv1.Reason_REASON_NO_LEADER, musterv1.Reason_REASON_NOT_LEADER, musterv1.Reason_REASON_NOT_SERVING,
-		musterv1.Reason_REASON_DROPPED, musterv1.Reason_REASON_FULL, musterv1.Reason_REASON_DISK,
-		musterv1.Reason_REASON_RESTORING:
-		return true
-	}
-	return false
 }
 
 // lost returns why a membership has ended that the agent did not end.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -24,11 +25,20 @@ const (
 // The agent ends no program for that. A cluster that awaits its restore, or a wrong server at a
 // known address, refuses it in the same way as a cluster that will never know it.
 type contactLog struct {
-	log hclog.Logger
+	log   hclog.Logger
+	waits atomic.Value // a string; all other fields belong to Run
 
 	pause   time.Duration // until the next entry; 0 while all is well
 	logged  time.Time
 	reasons []string // that were logged since contact was lost
+}
+
+// waitFor stores what the agent needs from the cluster; empty for nothing.
+func (c *contactLog) waitFor(what string) { c.waits.Store(what) }
+
+func (c *contactLog) waitsFor() string {
+	what, _ := c.waits.Load().(string)
+	return what
 }
 
 // update takes the present state; refused may be nil. Refusals within the lease are not logged,
@@ -39,9 +49,15 @@ func (c *contactLog) update(lapsed bool, refused error) {
 			c.log.Info("the cluster accepts this host again")
 		}
 		c.pause, c.reasons = 0, nil
+		c.waitFor("")
 		return
 	}
 	reason := reasonOf(refused)
+	if refused == nil {
+		c.waitFor("a leader")
+	} else {
+		c.waitFor("the cluster to accept this host: " + reason)
+	}
 	switch isNew := !slices.Contains(c.reasons, reason) && len(c.reasons) < maxReasons; {
 	case isNew:
 		c.pause, c.reasons = firstReminder, append(c.reasons, reason)

@@ -30,6 +30,7 @@ import (
 //	token           its credential, if it has logged in
 //	secret-path     else the name of the file with the cluster's secret, if it uses that
 //	servers         the addresses that it was given, and those of the present servers
+//	joined          the name and the servers with which it last joined
 //	ranks/ORDER/    the order of a rank, where its keeper is found, and how far its program has come
 //	spare/          directories that are prepared for the next ranks
 type StateDir struct {
@@ -90,6 +91,13 @@ func (d *StateDir) Close() error {
 		return nil
 	}
 	return d.lock.Close()
+}
+
+// wasEmptied reports whether the directory has lost its key, so that no later agent can take over
+// from this one.
+func (d *StateDir) wasEmptied() bool {
+	key, err := os.ReadFile(filepath.Join(d.path, "key"))
+	return errors.Is(err, fs.ErrNotExist) || err == nil && string(bytes.TrimSpace(key)) != d.key
 }
 
 // HasRanks reports whether an earlier agent has left ranks.

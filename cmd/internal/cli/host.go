@@ -49,7 +49,8 @@ func newHost(c *cli) *cobra.Command {
 cluster gives it work from all worlds, or with --world from some only.
 
 Ranks outlive their agent. If it crashes or is upgraded, start it again with the same --state-dir: it
-takes over the running programs. SIGHUP makes it replace itself by the binary on disk.
+takes over the running programs, also under another name. An agent with a new --state-dir stops them
+before it starts others. SIGHUP makes an agent replace itself by the binary on disk.
 
 With --world, the agent exits when those worlds have ended, with 0 if they completed or were stopped
 and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills them at once.`,
@@ -102,7 +103,9 @@ func (f *hostFlags) run(ctx context.Context, c *cli, in io.Reader, log io.Writer
 		return err
 	}
 	defer state.Close()
+	loggedIn := service.Await("waiting for a leader, to log in")
 	muster, err := f.client(ctx, c, state.HasRanks(), in, log)
+	loggedIn()
 	if err != nil {
 		return err
 	}
@@ -119,7 +122,7 @@ func (f *hostFlags) run(ctx context.Context, c *cli, in io.Reader, log io.Writer
 	if err != nil {
 		return err
 	}
-	defer service.Supervise(ctx, cfg.Logger, running.Summary)()
+	defer service.Supervise(ctx, cfg.Logger, running.Status)()
 	go replaceOnHangup(ctx, hangups, running, service, cfg.Logger)
 	return running.Run(ctx, daemon.SecondInterrupt())
 }
@@ -149,6 +152,10 @@ func replaceOnHangup(ctx context.Context, hangups chan os.Signal, running *agent
 	for range hangups {
 		if daemon.ComesWithStop(ctx) {
 			return
+		}
+		if err := running.CheckHandover(); err != nil {
+			log.Error("not replacing this agent; it goes on", "error", err)
+			continue
 		}
 		log.Info("replacing this agent by the binary on disk", "path", binary)
 		signal.Ignore(syscall.SIGHUP)

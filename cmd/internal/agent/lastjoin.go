@@ -1,0 +1,69 @@
+package agent
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+
+	"muster/cmd/internal/atomicfile"
+)
+
+const joinedFile = "joined"
+
+// lastJoin is what a state directory has of the last agent that the cluster accepted. It is empty
+// in a new directory, and in one of the release 72d4c91.
+type lastJoin struct {
+	Name    string
+	Servers []string
+	// Stamp is that of the directory at the time.
+	Stamp string
+}
+
+// mayBeOf reports whether some servers may be those of the join.
+func (j lastJoin) mayBeOf(servers []string) bool {
+	return len(j.Servers) == 0 || slices.ContainsFunc(servers, func(s string) bool { return slices.Contains(j.Servers, s) })
+}
+
+func readLastJoin(stateDir string) (j lastJoin) {
+	text, _ := os.ReadFile(filepath.Join(stateDir, joinedFile))
+	if json.Unmarshal(text, &j) != nil {
+		return lastJoin{}
+	}
+	return j
+}
+
+func (d *StateDir) lastJoin() lastJoin {
+	if d.path == "" {
+		return lastJoin{}
+	}
+	return readLastJoin(d.path)
+}
+
+// noteJoin stores a join. It ignores errors: a full disk must not keep an agent from its programs.
+func (d *StateDir) noteJoin(name string, servers []string) {
+	if text, err := json.Marshal(lastJoin{name, servers, d.stamp()}); err == nil && d.path != "" {
+		_ = atomicfile.WriteUnsynced(filepath.Join(d.path, joinedFile), append(text, '\n'))
+	}
+}
+
+// isOriginal reports whether a join was made with this very directory, and not with one of which
+// this is a copy. After a reboot it returns false, but no programs are left then.
+func (d *StateDir) isOriginal(j lastJoin) bool { return j.Stamp != "" && j.Stamp == d.stamp() }
+
+// stamp identifies the lock file and the boot of the machine; empty if they are unknown.
+func (d *StateDir) stamp() string {
+	if d.lock == nil {
+		return ""
+	}
+	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	info, err := d.lock.Stat()
+	if err != nil || len(boot) == 0 {
+		return ""
+	}
+	file := info.Sys().(*syscall.Stat_t)
+	return fmt.Sprintf("%s/%d/%d", bytes.TrimSpace(boot), file.Dev, file.Ino)
+}

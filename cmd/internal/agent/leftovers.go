@@ -1,0 +1,206 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// A leftover is a program that an earlier agent has started, and that this one cannot take over
+// because its state directory is new or was emptied. With the join, the cluster takes it for ended
+// and gives its rank and devices away. So the agent stops the leftovers of its host, and starts
+// nothing until they have ended. It cannot do so before the join, which the cluster may refuse.
+//
+// Some programs only may be of this host, such as those below keepers of the release 72d4c91. The
+// agent never stops these. A rank that needs what they have waits until their --keep has passed.
+
+// leftoverInterval is how often a rank that waits checks the leftovers.
+const leftoverInterval = 100 * time.Millisecond
+
+// claim is what a keeper shows of its program. Agents of later releases read it.
+type claim struct {
+	Cluster, Host string
+	World         string
+	Rank          uint32
+	Devices       []string
+}
+
+func newClaim(host string, order *musterv1.SpawnOrder) claim {
+	return claim{order.GetClusterId(), host, order.GetProc().GetWorld(), order.GetProc().GetRank(), order.GetDevices()}
+}
+
+// claimOf returns the keeper.Spec.Claim of a rank; empty if no agent follows this one.
+func (a *Agent) claimOf(order *musterv1.SpawnOrder) string {
+	if a.cfg.State.path == "" {
+		return ""
+	}
+	text, _ := json.Marshal(newClaim(a.cfg.Name, order)) // cannot fail
+	return string(text)
+}
+
+// leftover is a program of another agent. The fields of its claim are empty if they are unknown.
+type leftover struct {
+	keeper.Found
+	claim
+	wasHere bool // its directory was removed from this agent's state directory
+}
+
+// newLeftover adds what the directory of a keeper has to its claim. own is this agent's directory.
+func newLeftover(found keeper.Found, own string) leftover {
+	l := leftover{Found: found, wasHere: found.RemovedDir != "" && stateDirOf(found.RemovedDir) == own}
+	claimed := json.Unmarshal([]byte(found.Claim), &l.claim) == nil
+	if found.Dir == "" {
+		return l
+	}
+	if order := (&musterv1.Order{}); !claimed {
+		if text, err := os.ReadFile(filepath.Join(found.Dir, orderFile)); err == nil && proto.Unmarshal(text, order) == nil {
+			l.claim = newClaim("", order.GetSpawn())
+		}
+	}
+	l.Host = cmp.Or(readLastJoin(stateDirOf(found.Dir)).Name, l.Host) // it may have been renamed since
+	return l
+}
+
+// stateDirOf is the inverse of StateDir.rankDir.
+func stateDirOf(rankDir string) string { return filepath.Dir(filepath.Dir(rankDir)) }
+
+// isOf reports whether the program certainly belongs to a host.
+func (l leftover) isOf(cluster, host string) bool {
+	return l.Cluster != "" && l.Cluster == cluster && l.Host == host
+}
+
+// mayCollide reports whether the program may belong to the host of a rank, and may have that rank
+// or one of its devices.
+func (l leftover) mayCollide(rank claim) bool {
+	if !l.wasHere && (l.Host != "" || l.Cluster == "" || l.Cluster != rank.Cluster) {
+		return false
+	}
+	return l.World == "" || l.World == rank.World && l.Rank == rank.Rank ||
+		slices.ContainsFunc(l.Devices, func(d string) bool { return slices.Contains(rank.Devices, d) })
+}
+
+// leftovers are the programs of other agents of this user at the time of the join.
+type leftovers struct {
+	search sync.Once
+	found  []leftover
+
+	mu      sync.Mutex
+	waiting map[uint64]bool // ranks that wait for some, by spawn order
+}
+
+// others returns the leftovers. The first call follows the join, and precedes the first start.
+func (a *Agent) others() []leftover {
+	a.earlier.search.Do(func() {
+		if a.cfg.State.path == "" {
+			return
+		}
+		own, _ := filepath.EvalSymlinks(a.cfg.State.path) // as the kernel names it
+		for _, found := range keeper.Find(slices.Collect(maps.Values(a.adopted))) {
+			a.earlier.found = append(a.earlier.found, newLeftover(found, own))
+		}
+	})
+	return a.earlier.found
+}
+
+// endLeftovers stops the leftovers of this host.
+func (a *Agent) endLeftovers(ctx context.Context) {
+	if !slices.ContainsFunc(a.others(), func(l leftover) bool { return l.Host == a.cfg.Name }) {
+		return
+	}
+	status, err := a.cfg.Client.Cluster().Status(ctx, &musterv1.StatusRequest{})
+	if err != nil {
+		return // the first order names the cluster, too
+	}
+	for _, l := range a.others() {
+		if l.isOf(status.GetClusterId(), a.cfg.Name) && l.Running() {
+			a.log.Warn("an earlier agent of this host has left a program that the state directory lacks; no rank starts until it has ended",
+				"world", l.World, "rank", l.Rank, "keeper", l.Pid)
+			l.Dismiss()
+		}
+	}
+}
+
+// inTheWay returns the leftovers that must end before a rank starts. A doubtful one counts only if
+// it is about to end. Otherwise its agent is at work, and so is another host.
+func (a *Agent) inTheWay(rank claim) []leftover {
+	return slices.DeleteFunc(slices.Clone(a.others()), func(l leftover) bool {
+		counts := l.isOf(rank.Cluster, rank.Host) || l.mayCollide(rank) && (a.cfg.TakeOver || !l.HasAgent())
+		return !counts || !l.Running()
+	})
+}
+
+// cautious is the client.HostHandler of an agent. It holds ranks back that leftovers are in the way
+// of, without delaying other orders.
+type cautious struct{ *Agent }
+
+// Spawn starts a rank, or returns it to the client when the leftovers have ended.
+func (a cautious) Spawn(rank *client.Rank) {
+	wanted := newClaim(a.cfg.Name, rank.Order)
+	blocking := a.inTheWay(wanted)
+	if len(blocking) == 0 {
+		a.Agent.Spawn(rank)
+		return
+	}
+	for _, l := range blocking {
+		ends := "within its grace period"
+		if l.isOf(wanted.Cluster, wanted.Host) && l.Claim != "" {
+			l.Dismiss()
+		} else {
+			ends = "after the --keep of its agent, or when you end the child of its keeper"
+		}
+		a.logOf(rank).Warn("rank waits for a program of an earlier agent", "keeper", l.Pid, "ends", ends)
+	}
+	a.earlier.setWaiting(rank.Number, true)
+	go func() {
+		for a.earlier.isWaiting(rank.Number) && len(a.inTheWay(wanted)) > 0 {
+			time.Sleep(leftoverInterval)
+		}
+		a.earlier.setWaiting(rank.Number, false)
+		rank.Postpone() // the cluster may no longer want it
+	}()
+}
+
+// StopRank also ends the wait of a rank.
+func (a cautious) StopRank(rank *client.Rank, timeout time.Duration, reason string) {
+	a.earlier.setWaiting(rank.Number, false)
+	a.Agent.StopRank(rank, timeout, reason)
+}
+
+func (l *leftovers) setWaiting(order uint64, waits bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.waiting == nil {
+		l.waiting = map[uint64]bool{}
+	}
+	if delete(l.waiting, order); waits {
+		l.waiting[order] = true
+	}
+}
+
+func (l *leftovers) isWaiting(order uint64) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.waiting[order]
+}
+
+// waitsFor returns an empty text if no rank waits.
+func (l *leftovers) waitsFor() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.waiting) == 0 {
+		return ""
+	}
+	return "programs of an earlier agent to end"
+}

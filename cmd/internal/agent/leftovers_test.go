@@ -1,0 +1,71 @@
+package agent
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func TestLeftover_WhoseItIs(t *testing.T) {
+	t.Parallel()
+	order := func(cluster, world string, devices ...string) *musterv1.SpawnOrder {
+		return &musterv1.SpawnOrder{ClusterId: cluster, Proc: &musterv1.ProcRef{World: world}, Devices: devices}
+	}
+	claimed := func(host string, o *musterv1.SpawnOrder) string {
+		return (&Agent{cfg: Config{Name: host, State: &StateDir{path: "any"}}}).claimOf(o)
+	}
+	// stored returns the directory of a rank. One of an older release has no name.
+	stored := func(host string, o *musterv1.SpawnOrder) string {
+		state := openStateDir(t)
+		require.NoError(t, state.keep(&client.Rank{Number: 7, Order: o}))
+		if host != "" {
+			state.noteJoin(host, nil)
+		}
+		return state.rankDir(7)
+	}
+	const here, elsewhere = "/state/ranks/7", "/other/ranks/7"
+	old, wanted := order("c", "old", "0"), newClaim("a", order("c", "new", "0", "1"))
+	for name, tc := range map[string]struct {
+		found         keeper.Found
+		own, collides bool
+	}{
+		"of this host":            {keeper.Found{Claim: claimed("a", old), RemovedDir: elsewhere}, true, false},
+		"renamed to this host":    {keeper.Found{Claim: claimed("b", old), Dir: stored("a", old)}, true, false},
+		"renamed to another host": {keeper.Found{Claim: claimed("a", old), Dir: stored("b", old)}, false, false},
+		"of another host":         {keeper.Found{Claim: claimed("b", old), RemovedDir: elsewhere}, false, false},
+		"of another cluster":      {keeper.Found{Claim: claimed("a", order("d", "old", "0"))}, false, false},
+		"another name, but here":  {keeper.Found{Claim: claimed("b", old), RemovedDir: here}, false, true},
+		"older, with the device":  {keeper.Found{Dir: stored("", old)}, false, true},
+		"older, with the rank":    {keeper.Found{Dir: stored("", order("c", "new"))}, false, true},
+		"older, with neither":     {keeper.Found{Dir: stored("", order("c", "old", "2"))}, false, false},
+		"older, another cluster":  {keeper.Found{Dir: stored("", order("d", "old", "0"))}, false, false},
+		"older, adopted since":    {keeper.Found{Dir: stored("a", old)}, true, false},
+		"older, emptied":          {keeper.Found{RemovedDir: here}, false, true},
+		"older, and no trace":     {keeper.Found{RemovedDir: elsewhere}, false, false},
+	} {
+		l := newLeftover(tc.found, "/state")
+		require.Equal(t, []bool{tc.own, tc.collides}, []bool{l.isOf("c", "a"), l.mayCollide(wanted)}, name)
+	}
+}
+
+func TestStateDir_CopyIsNoOriginal(t *testing.T) {
+	t.Parallel()
+	state := openStateDir(t)
+	require.False(t, state.isOriginal(state.lastJoin()))
+	state.noteJoin("a", []string{"n1:7380"})
+	require.True(t, state.isOriginal(state.lastJoin()))
+
+	path := filepath.Join(t.TempDir(), "copy")
+	require.NoError(t, os.CopyFS(path, os.DirFS(state.path)))
+	copied, err := OpenStateDir(path)
+	require.NoError(t, err)
+	defer copied.Close()
+	require.Equal(t, "a", copied.lastJoin().Name)
+	require.False(t, copied.isOriginal(copied.lastJoin()))
+}
