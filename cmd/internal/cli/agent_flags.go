@@ -3,7 +3,6 @@ package cli
 import (
 	"fmt"
 	"io"
-	"net"
 	"net/netip"
 	"os"
 	"regexp"
@@ -38,7 +37,7 @@ const (
 // config returns the part of an agent's configuration that these flags determine. An empty machine
 // name means the host name.
 func (f *agentFlags) config(name, machine string, servers []string, log io.Writer) (cfg agent.Config, err error) {
-	cfg = agent.Config{Name: machine, Grace: f.grace}
+	cfg = agent.Config{Name: machine, Grace: f.grace, FollowAddress: f.advertise == ""}
 	if f.grace < 0 {
 		return cfg, parse.Usagef("--grace %v: give a duration above 0, such as 2m", f.grace)
 	}
@@ -69,37 +68,11 @@ var hostName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9_.-]{0,251}[A-Za-z0-9.
 // MASTER_ADDR, with a port that the agent chooses for each world.
 func advertisedAddress(advertise string, servers []string) (string, error) {
 	if advertise == "" {
-		return localAddress(servers), nil
+		return agent.LocalAddress(servers), nil
 	}
 	if _, err := netip.ParseAddr(advertise); err == nil || hostName.MatchString(advertise) {
 		return advertise, nil
 	}
 	return "", parse.Usagef("--advertise %q: give only a host name or IP address, such as 10.0.0.7, without a port or brackets; "+
 		"ports come from --port-range", advertise)
-}
-
-// localAddress returns the address of this machine on the route to the servers. It sends nothing.
-// If the servers are on this machine, that is the loopback address, which ranks of other machines
-// cannot reach; then it is the first other address, if there is one.
-func localAddress(servers []string) string {
-	address := netip.AddrFrom4([4]byte{127, 0, 0, 1})
-	for _, server := range servers {
-		conn, err := net.DialTimeout("udp", server, time.Second)
-		if err != nil {
-			continue
-		}
-		local := conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap().WithZone("")
-		_ = conn.Close()
-		if !local.IsLoopback() {
-			return local.String()
-		}
-		address = local
-	}
-	interfaces, _ := net.InterfaceAddrs()
-	for _, a := range interfaces {
-		if prefix, err := netip.ParsePrefix(a.String()); err == nil && prefix.Addr().IsGlobalUnicast() && prefix.Addr().Is4() {
-			return prefix.Addr().String()
-		}
-	}
-	return address.String()
 }

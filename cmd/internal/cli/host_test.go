@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/internal/agent"
 )
 
 // MASTER_ADDR is a host name or an address. The port is a variable of its own.
@@ -36,7 +38,7 @@ func TestLocalAddress(t *testing.T) {
 		ip := a.(*net.IPNet).IP
 		others = others || ip.IsGlobalUnicast() && ip.To4() != nil
 	}
-	own, err := netip.ParseAddr(localAddress([]string{"127.0.0.1:7380"}))
+	own, err := netip.ParseAddr(agent.LocalAddress([]string{"127.0.0.1:7380"}))
 	require.NoError(t, err)
 	require.Equal(t, !others, own.IsLoopback(), own)
 }

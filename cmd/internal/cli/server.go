@@ -16,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/agent"
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/node"
 	"muster/cmd/internal/parse"
@@ -187,7 +188,7 @@ func (f *serverFlags) config(log io.Writer) (cfg node.Config, err error) {
 	}
 	if host, port, _ := net.SplitHostPort(f.listen); (len(join) > 0 || len(peers) == 0 && port != "") && own == "" &&
 		(host == "" || net.ParseIP(host).IsUnspecified()) {
-		own = net.JoinHostPort(localAddress(join), cmp.Or(port, "7380"))
+		own = net.JoinHostPort(agent.LocalAddress(join), cmp.Or(port, "7380"))
 	}
 	if f.cleanupDeadAfter != 0 && f.cleanupDeadAfter < time.Minute {
 		return cfg, parse.Usagef("--cleanup-dead-after %v: give at least 1m, and more than a reboot takes", f.cleanupDeadAfter)
