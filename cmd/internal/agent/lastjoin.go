@@ -45,8 +45,13 @@ func (d *StateDir) lastJoin() lastJoin {
 
 // noteJoin stores a join. It ignores errors: a full disk must not keep an agent from its programs.
 func (d *StateDir) noteJoin(name string, servers []string) {
-	if text, err := json.Marshal(lastJoin{name, servers, d.stamp()}); err == nil && d.path != "" {
-		_ = atomicfile.WriteUnsynced(filepath.Join(d.path, joinedFile), append(text, '\n'))
+	if d.path == "" {
+		return
+	}
+	text, _ := json.Marshal(lastJoin{name, servers, d.stamp()}) // cannot fail
+	path := filepath.Join(d.path, joinedFile)
+	if stored, _ := os.ReadFile(path); !bytes.Equal(stored, text) {
+		_ = atomicfile.Write(path, text)
 	}
 }
 
