@@ -100,7 +100,8 @@ func (a *Agent) enter(ctx context.Context, last lastJoin) (m *client.Member, ref
 			return m, false, nil
 		case cfg.Rename && cannotRename(err):
 			if cfg.Rename = false; last.Name != "" && last.Name != cfg.Machine && len(a.orders) > 0 {
-				a.log.Warn("this host keeps its earlier name, so that its programs go on", "name", last.Name, "wanted", cfg.Machine, "reason", err)
+				a.log.Warn("this host keeps its earlier name, so that its programs go on",
+					"name", last.Name, "wanted", cfg.Machine, "reason", err)
 				cfg.Machine, a.cfg.Name = last.Name, last.Name
 			}
 			continue
