@@ -1482,7 +1482,9 @@ class RankProgress(Message):
     age_ns: b.int
     step_time_ns: b.int
     stall: Stall
-    def __init__(_self, *, proc: ProcRef | None = ..., order: b.int | None = ..., step: b.int | None = ..., phase: b.str | None = ..., age_ns: b.int | None = ..., step_time_ns: b.int | None = ..., stall: Stall | None = ...) -> None: ...
+    unreadable: b.str
+    no_step_ns: b.int
+    def __init__(_self, *, proc: ProcRef | None = ..., order: b.int | None = ..., step: b.int | None = ..., phase: b.str | None = ..., age_ns: b.int | None = ..., step_time_ns: b.int | None = ..., stall: Stall | None = ..., unreadable: b.str | None = ..., no_step_ns: b.int | None = ...) -> None: ...
 
 class Stall(Message):
     blocked: b.bool

@@ -1330,7 +1330,13 @@ type RankProgress struct {
 	// How long each of the last steps took, in nanoseconds; 0 while that is unknown.
 	StepTimeNs int64 `protobuf:"varint,6,opt,name=step_time_ns,json=stepTimeNs,proto3" json:"step_time_ns,omitempty"`
 	// Set if the rank has made no progress for longer than its world allows.
-	Stall         *Stall `protobuf:"bytes,7,opt,name=stall,proto3" json:"stall,omitempty"`
+	Stall *Stall `protobuf:"bytes,7,opt,name=stall,proto3" json:"stall,omitempty"`
+	// Why the host cannot read the program's progress file, for people; empty if it can. At most 512
+	// bytes. Rules of version 1 ignore it.
+	Unreadable string `protobuf:"bytes,230,opt,name=unreadable,proto3" json:"unreadable,omitempty"`
+	// Time since the start of the program, in nanoseconds, if it has reported no step for longer than
+	// HangPolicy.after_ns; else 0. Rules of version 1 ignore it.
+	NoStepNs      int64 `protobuf:"varint,231,opt,name=no_step_ns,json=noStepNs,proto3" json:"no_step_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1412,6 +1418,20 @@ func (x *RankProgress) GetStall() *Stall {
 		return x.Stall
 	}
 	return nil
+}
+
+func (x *RankProgress) GetUnreadable() string {
+	if x != nil {
+		return x.Unreadable
+	}
+	return ""
+}
+
+func (x *RankProgress) GetNoStepNs() int64 {
+	if x != nil {
+		return x.NoStepNs
+	}
+	return 0
 }
 
 // Stall describes a program that makes no progress.
@@ -3369,7 +3389,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04exit\x18\x03 \x01(\v2\x0f.muster.v1.ExitR\x04exit\"g\n" +
 	"\x0eProgressReport\x12&\n" +
 	"\x04host\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04host\x12-\n" +
-	"\x05ranks\x18\x02 \x03(\v2\x17.muster.v1.RankProgressR\x05ranks\"\xd7\x01\n" +
+	"\x05ranks\x18\x02 \x03(\v2\x17.muster.v1.RankProgressR\x05ranks\"\x97\x02\n" +
 	"\fRankProgress\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\x04R\x05order\x12\x12\n" +
@@ -3378,7 +3398,12 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x06age_ns\x18\x05 \x01(\x03R\x05ageNs\x12 \n" +
 	"\fstep_time_ns\x18\x06 \x01(\x03R\n" +
 	"stepTimeNs\x12&\n" +
-	"\x05stall\x18\a \x01(\v2\x10.muster.v1.StallR\x05stall\"7\n" +
+	"\x05stall\x18\a \x01(\v2\x10.muster.v1.StallR\x05stall\x12\x1f\n" +
+	"\n" +
+	"unreadable\x18\xe6\x01 \x01(\tR\n" +
+	"unreadable\x12\x1d\n" +
+	"\n" +
+	"no_step_ns\x18\xe7\x01 \x01(\x03R\bnoStepNs\"7\n" +
 	"\x05Stall\x12\x18\n" +
 	"\ablocked\x18\x01 \x01(\bR\ablocked\x12\x14\n" +
 	"\x05stack\x18\x02 \x01(\tR\x05stack\"t\n" +

@@ -614,7 +614,8 @@ const (
 	Event_KIND_SETTINGS Event_Kind = 20
 	// A host was cordoned, drained or opened again.
 	Event_KIND_SCHEDULING Event_Kind = 21
-	// A rank makes no progress, or does so again.
+	// A rank makes no progress, or does so again. Also: its first step is overdue, or its progress
+	// file cannot be read.
 	Event_KIND_STALLED Event_Kind = 22
 	// An identity or the security of the cluster has changed.
 	Event_KIND_ACCESS Event_Kind = 23
