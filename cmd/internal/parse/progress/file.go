@@ -1,0 +1,112 @@
+package progress
+
+import (
+	"encoding/json"
+	"errors"
+	"io"
+	"slices"
+	"strings"
+)
+
+const (
+	// window is how much of the end of a file is read, in bytes.
+	window = 8 << 10
+	// maxLines is how many of the last lines are searched for a step.
+	maxLines = 16
+	// lineEnds include the characters with which progress bars return to the start of their line.
+	lineEnds = "\n\r\b"
+)
+
+// ErrLongLine means that the last line of a file does not fit in the part that is read.
+var ErrLongLine = errors.New("its last line has more than 8 KiB")
+
+// Report is the content of a progress file. It is zero for an empty file.
+type Report struct {
+	// Step is the last step in the file, if HasStep is true.
+	Step    uint64
+	HasStep bool
+	// Phase is the phase that the program is in; empty = none.
+	Phase string
+	// Unreadable is the last line as it was written, if it has no known form. Step is then that of an
+	// earlier line.
+	Unreadable string
+	// Partial is a last line that seems half-written. The other fields ignore it.
+	Partial string
+}
+
+// Read reads the end of a file that has size bytes.
+func Read(file io.ReaderAt, size int64) (Report, error) {
+	from := max(size-window, 0)
+	end := make([]byte, max(size-from, 0))
+	n, err := file.ReadAt(end, from)
+	if err != nil && !errors.Is(err, io.EOF) { // the program may have truncated it since
+		return Report{}, err
+	}
+	text := string(end[:n])
+	if from > 0 && n > 0 {
+		cut := strings.IndexAny(text, lineEnds+"\x00") // the first line lacks its start
+		if cut < 0 || strings.TrimSpace(text[cut:]) == "" {
+			return Report{}, ErrLongLine
+		}
+		text = text[cut:]
+	}
+	return Parse(text), nil
+}
+
+// Parse parses the text of a progress file. Its last line counts.
+func Parse(text string) Report {
+	lines, ended := lastLines(text)
+	partial := ""
+	if n := len(lines); n > 1 && !ended && isHalfWritten(lines[n-1], lines[n-2]) {
+		lines, partial = lines[:n-1], lines[n-1]
+	}
+	if len(lines) == 0 {
+		return Report{}
+	}
+	last := lines[len(lines)-1]
+	r, ok := parseLine(last)
+	if !ok {
+		r = Report{Unreadable: last}
+	}
+	r.Partial = partial
+	for i := len(lines) - 2; i >= 0 && !r.HasStep; i-- {
+		if earlier, ok := parseLine(lines[i]); ok {
+			r.Step, r.HasStep = earlier.Step, earlier.HasStep
+		}
+	}
+	return r
+}
+
+// lastLines returns the last lines that have text, and whether the program has ended the last one.
+func lastLines(text string) (lines []string, ended bool) {
+	// Zeros precede the text in a file that was truncated without a seek. Without its zeros and its
+	// byte order mark, UTF-16 is ASCII.
+	text = strings.ReplaceAll(text, "\x00", "")
+	text = strings.TrimPrefix(strings.TrimPrefix(text, "\xff\xfe"), "\xfe\xff")
+	if whole := clean(text); strings.HasPrefix(whole, "{") && json.Valid([]byte(whole)) {
+		return []string{strings.TrimSpace(text)}, true // an indented object is one report
+	}
+	for len(lines) < maxLines && text != "" {
+		start := strings.LastIndexAny(text, lineEnds) + 1
+		if line := text[start:]; clean(line) != "" {
+			lines = append(lines, strings.TrimSpace(line))
+		} else if len(lines) == 0 {
+			ended = true
+		}
+		text = text[:max(start-1, 0)]
+	}
+	slices.Reverse(lines)
+	return lines, ended
+}
+
+// isHalfWritten reports whether a last line without an end is a part of what the program meant to
+// append. A buffer can hold the rest for a long time. Such a line may also be whole, since progress
+// bars end no line.
+func isHalfWritten(last, before string) bool {
+	previous, ok := parseLine(before)
+	if !ok {
+		return false
+	}
+	r, ok := parseLine(last)
+	return !ok || strings.HasPrefix(before, last) || r.HasStep && r.Step < previous.Step
+}

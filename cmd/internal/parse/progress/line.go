@@ -1,0 +1,143 @@
+package progress
+
+import (
+	"cmp"
+	"math/big"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// number matches 1200, 1,200, 1_200, 1200.0 and 1.2e3. Its bounds keep the arithmetic small.
+const number = `\+?(?:\d{1,3}(?:[,_]\d{3}){1,6}|\d{1,128})(?:\.\d{0,40})?(?:[eE][+-]?\d{1,2})?`
+
+var (
+	phaseForm = lazily(`^[A-Za-z][A-Za-z0-9_.-]{0,63}$`)
+	// countForm matches a step, which a total may follow.
+	countForm = lazily(`^(` + number + `)(?:/(?:` + number + `|\?|None))?$`)
+	// ofTotal matches the other ways to write 12/1000.
+	ofTotal = lazily(`(\d)(?: of | ?/ ?)(\d)`)
+	// scalar matches a number as PyTorch, NumPy, JAX and TensorFlow print it.
+	scalar = lazily(`(?i)(?:\w+\.)?(?:tensor|array|u?int\d*|float\d*)\( ?\[?([\d.e+]+)\]?(?:, \w+=(?:[^()]|\(\))*)?\)`)
+	// bar matches the count in a progress bar of tqdm or Keras.
+	bar = lazily(`(?:^| )(\d+)(?:/\d+|it) [\[━]`)
+	// punctuation and comma separate words. A comma before a digit is part of a number.
+	punctuation = lazily(`[=:;|"'{}\[\]()]`)
+	comma       = lazily(`,(\D|$)`)
+	// escape matches the colours and movements of terminals.
+	escape = lazily(`\x1b\[[0-9;?]*[A-Za-z]`)
+)
+
+// lazily compiles an expression at its first use, so that other commands do not start later.
+func lazily(expression string) func() *regexp.Regexp {
+	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expression) })
+}
+
+// stepNames are the names that mark the step among other numbers, the preferred one first.
+var stepNames = []string{"global_step", "step", "train_step", "current_step", "iteration", "iter", "batch_idx"}
+
+// vagueNames mark the step only in a line without another number. Else they may name a total, a
+// size or a coarser count.
+var vagueNames = []string{"steps", "iterations", "it", "batch", "epoch", "progress"}
+
+// clean returns a text without invisible characters, and with one space between its words.
+func clean(text string) string {
+	if strings.Contains(text, "\x1b") {
+		text = escape().ReplaceAllString(text, "")
+	}
+	return strings.Join(strings.Fields(strings.ReplaceAll(text, "\ufeff", "")), " ")
+}
+
+// parseLine parses one report.
+func parseLine(line string) (r Report, ok bool) {
+	line = clean(line)
+	if phaseForm().MatchString(line) {
+		return Report{Phase: line}, true
+	}
+	words := wordsOf(line)
+	if at := findName(words, "phase"); at >= 0 {
+		if phase := words[at+1]; phase != "null" && phase != "None" && phaseForm().MatchString(phase) {
+			r.Phase = phase
+		}
+		if words = slices.Delete(words, at, at+2); len(words) == 0 {
+			return r, r.Phase != ""
+		}
+	}
+	counted := fromStep(line, words)
+	if len(counted) == 0 {
+		return Report{}, false
+	}
+	if r.Step, r.HasStep = parseCount(counted[0]); !r.HasStep {
+		return Report{}, false
+	}
+	if len(counted) != 2 || strings.HasPrefix(line, "{") {
+		return r, true
+	}
+	if phaseForm().MatchString(counted[1]) {
+		r.Phase = cmp.Or(r.Phase, counted[1])
+		return r, true
+	}
+	_, isCount := parseCount(counted[1]) // "step 1 200" may mean 1200
+	return r, len(counted) < len(words) && !isCount
+}
+
+// wordsOf splits a line into names and numbers.
+func wordsOf(line string) []string {
+	line = ofTotal().ReplaceAllString(scalar().ReplaceAllString(line, "$1"), "$1/$2")
+	return strings.Fields(punctuation().ReplaceAllString(comma().ReplaceAllString(line, " $1"), " "))
+}
+
+// fromStep returns the words of a line from its step on; none if it is unclear which word that is.
+func fromStep(line string, words []string) []string {
+	if at := findName(words, stepNames...); at >= 0 {
+		return words[at+1:]
+	}
+	if at := findName(words, "batch"); at >= 0 && findName(words, "epoch") >= 0 {
+		return words[at+1:]
+	}
+	if match := bar().FindStringSubmatch(line); match != nil {
+		return match[1:]
+	}
+	if len(words) == 2 && findName(words, vagueNames...) == 0 {
+		return words[1:]
+	}
+	if len(words) <= 2 || areNamedValues(words[1:]) {
+		return words
+	}
+	return nil
+}
+
+// findName returns the index of the first of the names that a word follows; -1 if there is none.
+func findName(words []string, names ...string) int {
+	for _, name := range names {
+		if at := slices.IndexFunc(words, func(word string) bool { return strings.EqualFold(word, name) }); at >= 0 && at < len(words)-1 {
+			return at
+		}
+	}
+	return -1
+}
+
+// areNamedValues reports whether words are pairs such as "loss 0.3".
+func areNamedValues(words []string) bool {
+	for pair := range slices.Chunk(words, 2) {
+		if len(pair) < 2 || !phaseForm().MatchString(pair[0]) || phaseForm().MatchString(pair[1]) {
+			return false
+		}
+	}
+	return true
+}
+
+// parseCount parses a whole number below 2^63. A fraction is no step: 1.200 may mean 1200, and 0.5
+// half of the work.
+func parseCount(word string) (step uint64, ok bool) {
+	match := countForm().FindStringSubmatch(word)
+	if match == nil {
+		return 0, false
+	}
+	n, ok := new(big.Rat).SetString(strings.ReplaceAll(strings.ReplaceAll(match[1], ",", ""), "_", ""))
+	if !ok || !n.IsInt() || !n.Num().IsInt64() {
+		return 0, false
+	}
+	return n.Num().Uint64(), true
+}
