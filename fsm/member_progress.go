@@ -36,12 +36,14 @@ func (s *State) reportProgress(host *musterv1.ProcRef, p *musterv1.RankProgress)
 		Step: p.Step, Phase: clipTo(p.Phase, maxPhaseName), AtNs: s.core.ClockNs - min(max(p.AgeNs, 0), maxTimeout),
 		StepTimeNs: min(max(p.StepTimeNs, 0), maxTimeout),
 	}
+	s.addWarnings(now, p)
 	w := s.worlds[m.World]
 	rec = rec.clone()
 	rec.setProgress(now)
 	s.replaceMember(w, slot, rec)
 	s.advance(w, now)
 	s.noteStall(w, rec, p, now)
+	s.emitWarnings(w, rec, now)
 	return nil
 }
 
@@ -159,5 +161,5 @@ func describeStall(stalled *musterv1.Stalled, nowNs int64) string {
 
 // fitsProgress checks the progress of a member; nil is allowed.
 func (s *State) fitsProgress(p *musterv1.Progress) bool {
-	return p == nil || fits(p, maxPhaseName) && s.arePast(p.AtNs) && p.StepTimeNs >= 0 && p.StepTimeNs <= maxTimeout
+	return p == nil || fits(p, maxPhaseName+MaxUnreadable) && s.arePast(p.AtNs, p.NoStepSinceNs) && p.StepTimeNs >= 0 && p.StepTimeNs <= maxTimeout
 }

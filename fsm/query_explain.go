@@ -89,6 +89,7 @@ func (s *State) explainWorld(r *musterv1.ExplainResponse, w *world) (next uint32
 	}
 	r.Next = s.nextActions(w.rec)
 	s.explainRestart(r, w)
+	s.explainWarnings(r, w)
 	s.explainWaiting(r, w)
 	return next
 }
@@ -181,6 +182,7 @@ func (s *State) explainMember(r *musterv1.ExplainResponse, w *world, m id.Seat) 
 		if rec.assigned() == musterv1.Assignment_STATE_STARTED && !hasBegun(rec) {
 			note(r, "its program runs, but has not joined yet (ready: join)")
 		}
+		s.explainWarningsOf(r, w, rec)
 	}
 	s.explainOrders(r, orders)
 	s.explainNext(r, Timer{Kind: TimerMember, Slot: slot, ID: rec.incarnation}, "it expires unless it reports before then")

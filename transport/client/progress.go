@@ -1,6 +1,7 @@
 package client
 
 import (
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -20,13 +21,35 @@ type Progress struct {
 	StepTime time.Duration
 	// Stall is not nil if the rank makes no progress, and looks like the reason why others do not.
 	Stall *musterv1.Stall
+	// Unreadable says why the program's progress file cannot be read; empty if it can. At most 512
+	// bytes are sent.
+	Unreadable string
+	// NoStepSince is when the program started, if its first step is overdue; else zero.
+	NoStepSince time.Time
+}
+
+// maxUnreadable is what a leader accepts of Progress.Unreadable, in bytes.
+const maxUnreadable = 512
+
+// isUrgent reports whether the progress of r must not wait for the next regular report. before is
+// what the cluster has; nil = nothing.
+func (r *Rank) isUrgent(p, before *Progress) bool {
+	if before == nil {
+		if r.Order.GetHang() != nil && r.Order.GetProc().GetRank() == 0 {
+			return true // it may excuse ranks on other hosts, whose first step is soon overdue
+		}
+		before = &Progress{}
+	}
+	return p.Stall != nil && before.Stall == nil || p.Unreadable != "" && before.Unreadable == "" ||
+		!p.NoStepSince.IsZero() && before.NoStepSince.IsZero()
 }
 
 // ReportProgress reports how far the program has come. The host sends changes with its regular
-// reports, and a new stall at once. It does not block.
+// reports, and new trouble at once. It does not block.
 func (r *Rank) ReportProgress(p Progress) {
+	p.Unreadable = strings.ToValidUTF8(p.Unreadable[:min(len(p.Unreadable), maxUnreadable)], "")
 	r.host.mu.Lock()
-	urgent := p.Stall != nil && (r.progress == nil || r.progress.Stall == nil)
+	urgent := r.isUrgent(&p, r.progress)
 	r.progress = &p
 	r.host.mu.Unlock()
 	if urgent {
@@ -38,8 +61,7 @@ func (r *Rank) ReportProgress(p Progress) {
 const maxProgress = 48 << 10
 
 // progressSince returns reports of the ranks whose progress is not the given one, and what the
-// cluster knows when it has them. Only a new stall and the last progress of a program that has
-// exited are urgent.
+// cluster knows when it has them. The last progress of a program that has exited is urgent, too.
 func (h *hosting) progressSince(sent map[uint64]*Progress) (reports []*musterv1.ProgressReport, now map[uint64]*Progress, urgent bool) {
 	host := h.member.Proc()
 	h.mu.Lock()
@@ -55,9 +77,13 @@ func (h *hosting) progressSince(sent map[uint64]*Progress) (reports []*musterv1.
 		if p == before {
 			continue
 		}
-		urgent = urgent || r.exit != nil || p.Stall != nil && (before == nil || before.Stall == nil)
+		urgent = urgent || r.exit != nil || r.isUrgent(p, before)
 		one := &musterv1.RankProgress{
 			Proc: r.proc(), Order: r.Number, Step: p.Step, Phase: p.Phase, AgeNs: int64(max(0, time.Since(p.Since))), StepTimeNs: int64(p.StepTime), Stall: p.Stall,
+			Unreadable: p.Unreadable,
+		}
+		if !p.NoStepSince.IsZero() {
+			one.NoStepNs = int64(max(1, time.Since(p.NoStepSince)))
 		}
 		if size >= maxProgress {
 			reports, size = append(reports, &musterv1.ProgressReport{Host: host}), 0

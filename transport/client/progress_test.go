@@ -68,3 +68,18 @@ func TestHosting_ProgressFitsInMessages(t *testing.T) {
 	again, _, _ := h.progressSince(now)
 	require.Empty(t, again)
 }
+
+// Each new warning is sent at once, and so is the first report of rank 0, which may prevent one.
+func TestRank_UrgentProgress(t *testing.T) {
+	rank := func(number uint32) *Rank {
+		return &Rank{Order: &musterv1.SpawnOrder{Proc: &musterv1.ProcRef{Rank: number}, Hang: &musterv1.HangPolicy{AfterNs: -1}}}
+	}
+	step := &Progress{Step: 1}
+	require.True(t, rank(0).isUrgent(step, nil))
+	require.False(t, rank(0).isUrgent(step, step))
+	require.False(t, rank(1).isUrgent(step, nil))
+	for _, warning := range []*Progress{{Unreadable: "it is no regular file"}, {NoStepSince: time.Now()}} {
+		require.True(t, rank(1).isUrgent(warning, nil))
+		require.False(t, rank(1).isUrgent(warning, warning))
+	}
+}
