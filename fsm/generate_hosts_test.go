@@ -156,6 +156,12 @@ func (g *generator) progress(run *musterv1.HeldRank) *musterv1.Answer {
 	if g.rng.IntN(4) > 0 {
 		p.Phase, p.Stall = "save", &musterv1.Stall{Blocked: g.rng.IntN(2) == 0, Stack: "state T\nmain"}
 	}
+	switch p.Step {
+	case 0:
+		p.NoStepNs = p.AgeNs
+	case 1:
+		p.Unreadable = "it is no regular file"
+	}
 	return &musterv1.Answer{Body: &musterv1.Answer_Progress{Progress: &musterv1.ProgressReport{
 		Host: g.State.HostOf(run.Proc), Ranks: []*musterv1.RankProgress{p},
 	}}}

@@ -113,8 +113,9 @@ func progress(p *musterv1.ProgressReport) error {
 		err = cmp.Or(
 			err, heldRank("progress.ranks", r.GetProc(), r.GetOrder()), text("progress.ranks.phase", r.GetPhase(), maxPhase),
 			maxBytes("progress.ranks.stall.stack", len(r.GetStall().GetStack()), maxStack),
+			text("progress.ranks.unreadable", r.GetUnreadable(), fsm.MaxUnreadable),
 		)
-		if r.GetAgeNs() < 0 || r.GetStepTimeNs() < 0 {
+		if r.GetAgeNs() < 0 || r.GetStepTimeNs() < 0 || r.GetNoStepNs() < 0 {
 			err = cmp.Or(err, Invalid("progress.ranks", "a time is negative"))
 		}
 	}

@@ -80,6 +80,7 @@ func TestCheck_SessionMessages(t *testing.T) {
 		{"progress of no order", progress(host, &musterv1.RankProgress{Proc: rank}), "progress.ranks.order"},
 		{"phase", progress(host, &musterv1.RankProgress{Proc: rank, Order: 9, Phase: strings.Repeat("x", 65)}), "progress.ranks.phase"},
 		{"stack", progress(host, &musterv1.RankProgress{Proc: rank, Order: 9, Stall: &musterv1.Stall{Stack: strings.Repeat("x", 4097)}}), "progress.ranks.stall.stack"},
+		{"unreadable", progress(host, &musterv1.RankProgress{Proc: rank, Order: 9, Unreadable: strings.Repeat("x", 513)}), "progress.ranks.unreadable"},
 		{"progress in the future", progress(host, &musterv1.RankProgress{Proc: rank, Order: 9, AgeNs: -1}), "progress.ranks: a time"},
 		{"much progress", progress(host, slices.Repeat([]*musterv1.RankProgress{{Proc: rank, Order: 9}}, 8000)...), "progress: "},
 		{"report for a rank", reports(&musterv1.ProcReport{Proc: rank, HeldOrder: 9}), ""},
