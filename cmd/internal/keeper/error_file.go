@@ -1,29 +1,34 @@
 package keeper
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
+	"syscall"
 )
 
-// errorFile is where programs that know torchrun leave the exception that ended them. It is in
-// memory, unless the program has another user, who cannot open the files of the keeper.
+// errorFile is where programs that know torchrun leave the exception that ended them. As under
+// torchrun, it does not exist at first, and the program may remove or replace it.
 type errorFile struct {
-	file *os.File
 	path string
+	user *syscall.Credential
+	// file is in memory, for a program that has no directory; else nil. Only processes that see the
+	// keeper in /proc can open it.
+	file *os.File
 }
 
 func newErrorFile(s Spec) (errorFile, error) {
-	if s.User != nil {
-		file, err := os.CreateTemp(s.SharedDir, "error-")
-		if err != nil {
-			return errorFile{}, err
-		}
-		return errorFile{file, file.Name()}, file.Chown(int(s.User.Uid), -1)
+	if dir := cmp.Or(s.SharedDir, s.Dir, s.TempDir); dir != "" {
+		return errorFile{path: filepath.Join(dir, "error.json"), user: s.User}, nil
 	}
 	fd, err := memoryFile("error")
-	return errorFile{os.NewFile(uintptr(fd), "error"), fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd)}, err
+	if err != nil {
+		return errorFile{}, err
+	}
+	return errorFile{path: fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd), file: os.NewFile(uintptr(fd), "error")}, nil
 }
 
 func (e errorFile) variable() string {
@@ -33,7 +38,12 @@ func (e errorFile) variable() string {
 // message returns the exception, or an empty text. Its form is that of torch.distributed.elastic.
 func (e errorFile) message() string {
 	const most = 1 << 20
-	text, err := io.ReadAll(io.NewSectionReader(e.file, 0, most))
+	file, size, err := OpenWritten(e.path, e.user)
+	if err != nil {
+		return ""
+	}
+	defer file.Close()
+	text, err := io.ReadAll(io.NewSectionReader(file, 0, min(size, most)))
 	var record struct{ Message json.RawMessage }
 	if err != nil || json.Unmarshal(text, &record) != nil {
 		return ""

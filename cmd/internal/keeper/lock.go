@@ -12,26 +12,21 @@ import (
 // agent's own lock would end with the agent.
 func PortLock(port uint32) string { return fmt.Sprintf("@muster-port-%d-kept", port) }
 
-// lockPortAndTemp keeps other agents from the port and the temporary directory of a program. It
-// ignores errors, since the agent holds locks of its own.
+// lockPortAndTemp keeps other agents from the port of a program, and them and cleaners from its
+// directories. It ignores errors, since the agent holds locks of its own.
 func lockPortAndTemp(s Spec) (unlock func()) {
-	var held []int
-	if s.Port != 0 {
-		if fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|socketCloseOnExec, 0); err == nil {
-			_ = unix.Bind(fd, &unix.SockaddrUnix{Name: PortLock(s.Port)})
-			held = append(held, fd)
-		}
+	release := NewHold(s).keep()
+	if s.Port == 0 {
+		return release
 	}
-	if s.TempDir != "" {
-		if fd, err := unix.Open(filepath.Dir(s.TempDir), unix.O_RDONLY|unix.O_CLOEXEC, 0); err == nil {
-			_ = unix.Flock(fd, unix.LOCK_SH|unix.LOCK_NB)
-			held = append(held, fd)
-		}
+	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|socketCloseOnExec, 0)
+	if err != nil {
+		return release
 	}
+	_ = unix.Bind(fd, &unix.SockaddrUnix{Name: PortLock(s.Port)})
 	return func() {
-		for _, fd := range held {
-			_ = unix.Close(fd)
-		}
+		release()
+		_ = unix.Close(fd)
 	}
 }
 

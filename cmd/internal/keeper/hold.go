@@ -1,0 +1,159 @@
+package keeper
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// TouchInterval is how often the times of a held directory are renewed. Cleaners count in hours or
+	// days.
+	TouchInterval = 10 * time.Minute
+	// maxTouched bounds the files of a directory whose times are renewed. A program can create any
+	// number.
+	maxTouched = 64
+)
+
+// Hold keeps cleaners of /tmp from the directories of a program. systemd-tmpfiles skips a directory
+// that has a flock, and all below it. tmpwatch and find only compare times, so those need Touch.
+//
+// It ignores errors, since the program can run without it. It is not safe for concurrent use.
+type Hold struct {
+	dirs []heldDir // a parent precedes its child
+}
+
+type heldDir struct {
+	path string
+	user *syscall.Credential // may write to it; nil = only its owner
+	// temporary is false in the state directory. A copy without its files would be of no use.
+	temporary bool
+	file      *os.File // nil while it is not held
+}
+
+// NewHold holds the Dir, the SharedDir and the TempDir of a Spec.
+func NewHold(s Spec) *Hold {
+	h := &Hold{}
+	if s.Dir != "" {
+		h.dirs = append(h.dirs, heldDir{path: s.Dir})
+	}
+	if s.SharedDir != "" {
+		h.dirs = append(h.dirs, heldDir{path: s.SharedDir, user: s.User, temporary: true})
+	}
+	if s.TempDir != "" {
+		h.dirs = append(h.dirs, heldDir{path: filepath.Dir(s.TempDir), temporary: true}, heldDir{path: s.TempDir, temporary: true})
+	}
+	h.Renew()
+	return h
+}
+
+// Renew makes the temporary directories again if they were deleted.
+func (h *Hold) Renew() {
+	for i := range h.dirs {
+		d := &h.dirs[i]
+		var err error
+		if d.temporary {
+			if d.file, err = HoldDir(d.file, d.path, d.user); err != nil {
+				return // create nothing below the directory of another user
+			}
+		} else if d.file == nil {
+			d.file, _ = lockDir(d.path, 0)
+		}
+	}
+}
+
+// Touch calls Renew, and sets the times of the directories and their files to the present.
+func (h *Hold) Touch() {
+	h.Renew()
+	for _, d := range h.dirs {
+		if d.file == nil {
+			continue
+		}
+		_, _ = d.file.Seek(0, 0)
+		names, _ := d.file.Readdirnames(maxTouched)
+		for _, name := range append(names, ".") {
+			_ = unix.UtimesNanoAt(int(d.file.Fd()), name, nil, unix.AT_SYMLINK_NOFOLLOW)
+		}
+	}
+}
+
+// Release ends the hold. Later calls of its methods do nothing.
+func (h *Hold) Release() {
+	for _, d := range h.dirs {
+		_ = d.file.Close()
+	}
+	h.dirs = nil
+}
+
+// keep calls Touch regularly, until its result is called to release h.
+func (h *Hold) keep() (release func()) {
+	var mu sync.Mutex
+	var timer *time.Timer
+	mu.Lock()
+	defer mu.Unlock()
+	timer = time.AfterFunc(TouchInterval, func() {
+		mu.Lock()
+		defer mu.Unlock()
+		if h.Touch(); h.dirs != nil {
+			timer.Reset(TouchInterval)
+		}
+	})
+	return func() {
+		mu.Lock()
+		defer mu.Unlock()
+		timer.Stop()
+		h.Release()
+	}
+}
+
+// HoldDir returns the temporary directory at path, with a shared flock. held is an earlier result
+// or nil, and is closed unless it is returned. A missing directory is created, and shared with the
+// group of user if that is not nil.
+func HoldDir(held *os.File, path string, user *syscall.Credential) (*os.File, error) {
+	if held != nil {
+		was, _ := held.Stat()
+		if is, err := os.Lstat(path); err == nil && os.SameFile(was, is) {
+			return held, nil
+		}
+		_ = held.Close()
+	}
+	dir, err := lockDir(path, unix.O_NOFOLLOW)
+	missing := errors.Is(err, fs.ErrNotExist)
+	if missing {
+		_ = os.Mkdir(path, 0o700) // the agent and the keeper may both try
+		dir, err = lockDir(path, unix.O_NOFOLLOW)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if !isOwn(dir) { // any user can take a free name in /tmp
+		_ = dir.Close()
+		return nil, fmt.Errorf("the directory %s belongs to another user", path)
+	}
+	if missing && user != nil {
+		_, _ = dir.Chown(-1, int(user.Gid)), dir.Chmod(0o770)
+	}
+	return dir, nil
+}
+
+// lockDir opens a directory, and takes a shared flock if the file system has locks.
+func lockDir(path string, flags int) (*os.File, error) {
+	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC|flags, 0)
+	if err != nil {
+		return nil, &fs.PathError{Op: "open", Path: path, Err: err}
+	}
+	_ = unix.Flock(fd, unix.LOCK_SH|unix.LOCK_NB)
+	return os.NewFile(uintptr(fd), path), nil
+}
+
+func isOwn(dir *os.File) bool {
+	info, err := dir.Stat()
+	return err == nil && int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid()
+}
