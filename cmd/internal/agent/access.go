@@ -110,7 +110,11 @@ func (d *StateDir) share(order uint64, u *User) (string, error) {
 	if dir := d.shared(order); dir != "" {
 		return dir, nil
 	}
-	dir, err := os.MkdirTemp("", "muster-rank-")
+	parent, err := filepath.Abs(os.TempDir()) // programs may have another working directory
+	if err != nil {
+		return "", err
+	}
+	dir, err := os.MkdirTemp(parent, "muster-rank-")
 	if err != nil {
 		return "", err
 	}

@@ -4,8 +4,8 @@
 // The agent starts a keeper (`muster keep`) for each rank, or for each free slot ahead of time. The
 // keeper leads a session, starts the program in a process group, and reaps whatever the program
 // leaves. Two pipes connect them: on one the agent writes orders, on the other the keeper writes
-// the program's status. The end of either says that the other side has gone. Nothing polls: a
-// keeper uses no processor time while nothing happens.
+// the program's status. The end of either says that the other side has gone. Nothing polls: while
+// nothing happens, a keeper only renews its Hold, a few times an hour.
 //
 // On a host of the pool, a keeper whose program has left nothing waits for another one. So a world
 // that restarts needs no new keepers.
