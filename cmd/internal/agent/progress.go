@@ -1,15 +1,13 @@
 package agent
 
 import (
+	"cmp"
 	"context"
-	"regexp"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/hashicorp/go-hclog"
 
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -35,46 +33,74 @@ const (
 
 // progress is how far a program has come. It belongs to its run.
 type progress struct {
-	path  string        // of the file that the program writes
-	stamp unix.Timespec // of that file, when it was read last
-	text  string        // what it wrote last; empty = nothing
+	path  string // of the file that the program writes
 	step  uint64
 	phase string
 	since time.Time // when step or phase changed
 	stall *musterv1.Stall
 
-	again    bool          // read it again: it may have changed within one tick of the clock that stamps files
+	began   time.Time // when the agent started or adopted the program
+	wrote   bool      // the file has had a text
+	stepped bool      // the program has reported a step
+	overdue bool      // it has not, for longer than a step may take
+	ended   bool      // the program has
+
+	file       fileWatch
+	partial    string // its half-written last line
+	doubted    bool   // the file could not be read last time
+	unreadable string // why it could not be read twice in a row; empty if it can
+	logged     bool   // the agent has logged such a reason
+
 	slowest  time.Duration // the longest time between two steps that it reported
 	stepTime time.Duration // measured until fromStep, which it reported at from
 	fromStep uint64
 	from     time.Time
 }
 
-// update returns whether the program has reported progress since the last call.
-func (p *progress) update(now time.Time) bool {
-	var stat unix.Stat_t
-	if unix.Stat(p.path, &stat) != nil {
-		return false
+// update returns whether the program has reported progress since the last call. It also counts
+// that the file becomes unreadable or readable again, and that a half-written line changes.
+func (r *run) update(now time.Time) bool {
+	p := &r.progress
+	if p.began.IsZero() {
+		p.began = p.since
 	}
-	isNew := stat.Mtim != p.stamp
-	if !isNew && !p.again {
-		return false
-	}
-	p.stamp, p.again = stat.Mtim, isNew
-	text := readProgress(p.path)
-	if text == p.text {
-		return false
-	}
-	step, phase, ok := parseProgress(text, p.step)
+	report, problem, ok := p.file.read(p.path, r.credential(), r.rank.Order.GetExec())
 	if !ok {
 		return false
 	}
-	p.text = text
-	if step == p.step && phase == p.phase {
+	step, phase, unreadable := p.step, p.phase, ""
+	if report.HasStep {
+		step = report.Step
+	}
+	if report.HasStep || report.Phase != "" {
+		phase = report.Phase
+	}
+	if problem != "" && p.doubted { // the first time, the program may be in the middle of a write
+		unreadable = cmp.Or(p.unreadable, problem)
+	}
+	writes := report.Partial != "" && report.Partial != p.partial
+	p.wrote, p.doubted, p.partial = true, problem != "", report.Partial
+	if step == p.step && phase == p.phase && unreadable == p.unreadable && !writes {
 		return false
 	}
 	p.measure(now, step, phase)
-	p.step, p.phase, p.since, p.stall = step, phase, now, nil
+	p.step, p.phase, p.unreadable, p.since, p.stall = step, phase, unreadable, now, nil
+	p.stepped = p.stepped || step > 0 || phase == "" // the SDKs write "0 load" before the first step
+	p.overdue = p.overdue && !p.stepped && unreadable == ""
+	return true
+}
+
+// becomesOverdue returns true once, when the program has reported no step since its start for as
+// long as a step may take. That is only a warning, since loading a checkpoint can take long.
+func (p *progress) becomesOverdue(hang *musterv1.HangPolicy, now time.Time) bool {
+	after := time.Duration(hang.GetAfterNs())
+	if after < 0 {
+		after = leastAuto
+	}
+	if p.overdue || p.stepped || p.doubted || after == 0 || now.Sub(p.began) < after {
+		return false
+	}
+	p.overdue = true
 	return true
 }
 
@@ -93,32 +119,11 @@ func (p *progress) measure(now time.Time, step uint64, phase string) {
 	}
 }
 
-// readProgress returns the start of a file.
-func readProgress(path string) string {
-	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return ""
-	}
-	defer unix.Close(fd)
-	var text [128]byte
-	n, _ := unix.Read(fd, text[:])
-	return string(text[:max(n, 0)])
-}
-
-var phaseForm = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9_.-]{0,63}$`)
-
-// parseProgress parses "STEP", "STEP PHASE" or "PHASE". The last one leaves the step as it was.
-func parseProgress(text string, before uint64) (step uint64, phase string, ok bool) {
-	first, phase, _ := strings.Cut(strings.TrimSpace(text), " ")
-	step, err := strconv.ParseUint(first, 10, 63)
-	if err != nil {
-		return before, first, phase == "" && phaseForm.MatchString(first)
-	}
-	return step, phase, phase == "" || phaseForm.MatchString(phase)
-}
-
 // limit returns how long the program may make no progress; 0 = any time.
 func (p *progress) limit(hang *musterv1.HangPolicy) time.Duration {
+	if p.unreadable != "" {
+		return 0 // the text may name a long phase, so it proves nothing that it stays the same
+	}
 	for _, limit := range hang.GetPhases() {
 		if limit.GetPhase() == p.phase {
 			return time.Duration(limit.GetAfterNs())
@@ -158,6 +163,8 @@ type hang struct {
 // followProgress reports the progress of programs until ctx ends.
 func (a *Agent) followProgress(ctx context.Context) {
 	m := &a.monitor
+	holds := a.cfg.State.newHolds()
+	defer holds.release()
 	for pause := idlePollInterval; ; {
 		select {
 		case <-ctx.Done():
@@ -165,15 +172,19 @@ func (a *Agent) followProgress(ctx context.Context) {
 		case <-time.After(pause):
 		}
 		pause = idlePollInterval
-		if m.poll(a.all(), time.Now(), func(w *hang) { a.running.Go(func() { m.findOrigin(ctx, w) }) }) {
+		runs := a.all()
+		if m.poll(runs, time.Now(), a.logOf, func(w *hang) { a.running.Go(func() { m.findOrigin(ctx, w) }) }) {
 			pause = pollInterval
 		}
+		m.mu.Lock()
+		holds.renew(runs, time.Now())
+		m.mu.Unlock()
 	}
 }
 
 // poll reads the progress of runs, and calls search for each world with a rank that has stalled. It
 // returns whether any program reports progress or has to.
-func (m *monitor) poll(runs []*run, now time.Time, search func(*hang)) (active bool) {
+func (m *monitor) poll(runs []*run, now time.Time, logOf func(*client.Rank) hclog.Logger, search func(*hang)) (active bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	paused := now.Sub(m.last)
@@ -190,15 +201,10 @@ func (m *monitor) poll(runs []*run, now time.Time, search func(*hang)) (active b
 		}
 		w := m.worlds[one.of]
 		w.runs = append(w.runs, one)
-		p := &one.progress
-		p.since = p.since.Add(paused)
-		if p.update(now) {
-			one.reportProgress()
-			if w.origin == one {
-				w.origin, w.resumed = nil, now
-			}
+		if one.follow(now, paused, logOf) && w.origin == one {
+			w.origin, w.resumed = nil, now
 		}
-		active = active || p.text != "" || one.rank.Order.GetHang() != nil
+		active = active || one.progress.wrote || one.rank.Order.GetHang() != nil
 	}
 	for of, w := range m.worlds {
 		if len(w.runs) == 0 {
@@ -222,6 +228,28 @@ func (m *monitor) poll(runs []*run, now time.Time, search func(*hang)) (active b
 	return active
 }
 
+// follow reads the progress of a program, reports any change, and returns whether the program has
+// made progress. It also logs its warnings, since rules of version 1 drop them.
+func (r *run) follow(now time.Time, paused time.Duration, logOf func(*client.Rank) hclog.Logger) (progressed bool) {
+	p := &r.progress
+	if p.since = p.since.Add(paused); !p.began.IsZero() {
+		p.began = p.began.Add(paused)
+	}
+	progressed = r.update(now)
+	overdue := p.becomesOverdue(r.rank.Order.GetHang(), now)
+	if progressed || overdue {
+		r.reportProgress()
+	}
+	if overdue {
+		logOf(r.rank).Info("rank has reported no step since its start; start= in --hang-after limits that time")
+	}
+	if p.unreadable != "" && !p.logged {
+		p.logged = true
+		logOf(r.rank).Warn("rank has an unreadable progress file; write STEP, STEP PHASE or PHASE to it", "problem", p.unreadable)
+	}
+	return progressed
+}
+
 // hasUsed reports whether a program has made no progress for this part of the time that it may.
 func (w *hang) hasUsed(part float64, one *run, now time.Time) bool {
 	since := one.progress.since
@@ -236,7 +264,8 @@ func (w *hang) hasUsed(part float64, one *run, now time.Time) bool {
 func (m *monitor) readLast(one *run) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if one.progress.update(time.Now()) {
+	one.progress.ended = true
+	if one.update(time.Now()) {
 		one.reportProgress()
 	}
 }
@@ -244,5 +273,9 @@ func (m *monitor) readLast(one *run) {
 // reportProgress passes the progress on to the cluster. monitor.mu must be held.
 func (r *run) reportProgress() {
 	p := &r.progress
-	r.rank.ReportProgress(client.Progress{Step: p.step, Phase: p.phase, Since: p.since, StepTime: p.stepTime, Stall: p.stall})
+	report := client.Progress{Step: p.step, Phase: p.phase, Since: p.since, StepTime: p.stepTime, Stall: p.stall, Unreadable: p.unreadable}
+	if p.overdue {
+		report.NoStepSince = p.began
+	}
+	r.rank.ReportProgress(report)
 }

@@ -5,12 +5,14 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/keeper"
@@ -18,38 +20,7 @@ import (
 	"muster/transport/client"
 )
 
-func TestParseProgress(t *testing.T) {
-	for _, c := range []struct {
-		text  string
-		step  uint64
-		phase string
-		ok    bool
-	}{
-		{"120\n", 120, "", true},
-		{"120", 120, "", true},
-		{" 0 \n", 0, "", true},
-		{"120 save\n", 120, "save", true},
-		{"save", 7, "save", true},
-		{"9223372036854775807", 1<<63 - 1, "", true},
-		{"", 0, "", false},
-		{"\n", 0, "", false},
-		{"-1", 0, "", false},
-		{"1.5", 0, "", false},
-		{"9223372036854775808", 0, "", false},
-		{"120\n121\n", 0, "", false},
-		{"120 save now", 0, "", false},
-		{"save 120", 0, "", false},
-		{"120 \xff", 0, "", false},
-		{strings.Repeat("x", 65), 0, "", false},
-	} {
-		step, phase, ok := parseProgress(c.text, 7)
-		require.Equal(t, c.ok, ok, "%q", c.text)
-		if ok {
-			require.Equal(t, c.step, step, "%q", c.text)
-			require.Equal(t, c.phase, phase, "%q", c.text)
-		}
-	}
-}
+func noLog(*client.Rank) hclog.Logger { return hclog.NewNullLogger() }
 
 func TestProgress_Limit(t *testing.T) {
 	policy := func(after time.Duration) *musterv1.HangPolicy {
@@ -80,7 +51,8 @@ func TestProgress_Limit(t *testing.T) {
 }
 
 func TestProgress_Measure(t *testing.T) {
-	p := progress{path: filepath.Join(t.TempDir(), "p"), phase: phaseStart}
+	one := &run{rank: &client.Rank{}, progress: progress{path: filepath.Join(t.TempDir(), "p"), phase: phaseStart}}
+	p := &one.progress
 	began := time.Now()
 	for _, c := range []struct {
 		after             time.Duration
@@ -97,11 +69,11 @@ func TestProgress_Measure(t *testing.T) {
 		{226 * time.Second, "4", 2 * time.Second, 30 * time.Second},
 	} {
 		require.NoError(t, os.WriteFile(p.path, []byte(c.text), 0o600))
-		p.again = true // the clock may not have ticked
-		require.True(t, p.update(began.Add(c.after)), c.text)
+		p.file.again = true // the clock may not have ticked
+		require.True(t, one.update(began.Add(c.after)), c.text)
 		require.Equal(t, c.stepTime, p.stepTime, c.text)
 		require.Equal(t, c.slowest, p.slowest, c.text)
-		require.False(t, p.update(began.Add(c.after)), c.text)
+		require.False(t, one.update(began.Add(c.after)), c.text)
 	}
 }
 
@@ -117,7 +89,7 @@ func testIsReported(t *testing.T, state *StateDir) {
 	next := `; while [ ! -e ` + dir + `/end ]; do sleep 0.01; done; `
 	l, _ := startAgent(t, state, nil,
 		`echo 120 >$MUSTER_PROGRESS`+next+`echo 121 >$MUSTER_PROGRESS`,
-		`echo 120 save >$MUSTER_PROGRESS.new; mv $MUSTER_PROGRESS.new $MUSTER_PROGRESS`+next+`echo nonsense 7 >$MUSTER_PROGRESS`,
+		`echo 120 save >$MUSTER_PROGRESS.new; mv $MUSTER_PROGRESS.new $MUSTER_PROGRESS`+next+`echo 120 save >>$MUSTER_PROGRESS`,
 		`echo $MUSTER_PROGRESS >`+dir+`/path`+next,
 	)
 	l.await(t, 0, func(r *musterv1.RankProgress) bool {
@@ -162,6 +134,7 @@ func TestStall_NamesTheOrigin(t *testing.T) {
 	require.NoError(t, syscall.Kill(pids[1], syscall.SIGSTOP)) // it belongs to this test
 	t.Cleanup(func() { _ = syscall.Kill(pids[1], syscall.SIGCONT) })
 	isStalled := func(r *musterv1.RankProgress) bool { return r.Stall != nil }
+	isOfLastRank := func(r received) bool { return len(r.ranks) == 1 && r.ranks[0].Order == 4 } // its first step is overdue
 	at, rank, number := l.await(t, 0, isStalled)
 	require.EqualValues(t, 3, rank.Order)
 	require.True(t, rank.Stall.Blocked)
@@ -169,7 +142,7 @@ func TestStall_NamesTheOrigin(t *testing.T) {
 	require.Less(t, at.Sub(began), 2*after)
 	require.GreaterOrEqual(t, time.Duration(rank.AgeNs), after/2)
 	time.Sleep(after)
-	require.Len(t, l.reports(), number+1, "nothing changes")
+	require.Len(t, slices.DeleteFunc(slices.Clone(l.reports()[number:]), isOfLastRank), 1, "nothing changes")
 
 	require.NoError(t, os.Remove(filepath.Join(dir, "wait")))
 	require.NoError(t, syscall.Kill(pids[1], syscall.SIGCONT))
@@ -209,10 +182,10 @@ func TestMonitor_Auto(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			began := time.Now()
 			one := &run{rank: &client.Rank{Order: &musterv1.SpawnOrder{Hang: &musterv1.HangPolicy{AfterNs: -1}}}}
-			one.progress = progress{step: 7, since: began, slowest: 10 * time.Second}
+			one.progress = progress{step: 7, stepped: true, since: began, slowest: 10 * time.Second}
 			m, stalled := monitor{worlds: map[generation]*hang{}}, false
 			for _, after := range c.polls {
-				m.poll([]*run{one}, began.Add(after), func(*hang) { stalled = true })
+				m.poll([]*run{one}, began.Add(after), noLog, func(*hang) { stalled = true })
 			}
 			require.Equal(t, c.stalled, stalled)
 		})
@@ -230,11 +203,11 @@ func BenchmarkPoll(b *testing.B) {
 				if reports {
 					require.NoError(b, os.WriteFile(path, []byte("7\n"), 0o600))
 				}
-				runs = append(runs, &run{of: generation{"w", 1}, rank: &client.Rank{Order: &musterv1.SpawnOrder{}}, progress: progress{path: path, step: 7, text: "7\n"}})
+				runs = append(runs, &run{of: generation{"w", 1}, rank: &client.Rank{Order: &musterv1.SpawnOrder{}}, progress: progress{path: path, step: 7}})
 			}
 			m := monitor{worlds: map[generation]*hang{}}
 			for b.Loop() {
-				m.poll(runs, time.Now(), nil)
+				m.poll(runs, time.Now(), noLog, nil)
 			}
 		})
 	}

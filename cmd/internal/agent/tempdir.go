@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/keeper"
 )
 
 // An agent without a state directory keeps the progress files of its ranks in a temporary one. The
@@ -29,6 +31,9 @@ func tempPrefix() string {
 func (d *StateDir) tempDir(order uint64) (dir string, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if d.temp != nil { // a cleaner may have removed it
+		d.temp, _ = keeper.HoldDir(d.temp, d.temp.Name(), nil)
+	}
 	if d.temp == nil {
 		if d.temp, err = createTemp(os.TempDir()); err != nil {
 			if d.temp, _ = createTemp("/dev/shm"); d.temp == nil { // containers have it, even without /tmp
@@ -51,9 +56,9 @@ func createTemp(parent string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	dir, err := os.Open(path)
-	if err == nil {
-		_ = unix.Flock(int(dir.Fd()), unix.LOCK_SH) // without locks, no agent removes it either
+	dir, err := keeper.HoldDir(nil, path, nil)
+	if err != nil {
+		_ = os.Remove(path)
 	}
 	return dir, err
 }
