@@ -57,8 +57,12 @@ func parseLine(line string) (r Report, ok bool) {
 	}
 	words := wordsOf(line)
 	if at := findName(words, "phase"); at >= 0 {
-		if phase := words[at+1]; phase != "null" && phase != "None" && phaseForm().MatchString(phase) {
+		switch phase := words[at+1]; {
+		case phase == "null" || phase == "None" || countForm().MatchString(phase):
+		case phaseForm().MatchString(phase):
 			r.Phase = phase
+		default:
+			return Report{}, false
 		}
 		if words = slices.Delete(words, at, at+2); len(words) == 0 {
 			return r, r.Phase != ""
@@ -84,6 +88,7 @@ func parseLine(line string) (r Report, ok bool) {
 
 // wordsOf splits a line into names and numbers.
 func wordsOf(line string) []string {
+	line = strings.ReplaceAll(strings.ReplaceAll(line, `""`, "null"), `''`, "null") // else the next name would be the value
 	line = ofTotal().ReplaceAllString(scalar().ReplaceAllString(line, "$1"), "$1/$2")
 	return strings.Fields(punctuation().ReplaceAllString(comma().ReplaceAllString(line, " $1"), " "))
 }

@@ -29,6 +29,7 @@ var forms = map[Report][]string{
 		"tensor(12)", "tensor(12.)", "tensor([12])", "tensor(12, device='cuda:0')", "step tensor(12)", "np.int64(12)", "np.float32(12.0)",
 		"Array(12, dtype=int32)", "tf.Tensor(12, shape=(), dtype=int64)",
 		`{"step": 12}`, `{"loss":0.4,"step":12,"tag":""}`, `{'step': 12, 'phase': None}`, "{\n  \"step\": 12,\n  \"loss\": 0.4\n}\n",
+		`{"phase": "", "step": 12}`, "phase 2 step 12",
 		"10\n11\n12\n", "11\r\n12\r\n\r\n", "11\n12", "99\n12\n", "11 save\n12\n", "step,loss\n12\n", "{\"step\": 11}\n{\"step\": 12}\n",
 		"\r10\r11\r12", "11\r12\r", "11/1000\b\b\b\b\b\b\b12/1000",
 		"\r  1%|          | 11/1000 [00:01<01:30, 9.9it/s]\rEpoch 3:   1%|▏         | 12/1000 [00:01<01:30,  9.9it/s]", "12it [00:01,  9.9it/s]",
@@ -54,6 +55,7 @@ var forms = map[Report][]string{
 var unreadable = []string{
 	"-1", "step -1", "1.5", "1.200", "12,5", "45%", "1.2k", "3 12", "12 0.4", "step 1 200", "12:30", "2026-03-01", "03/01 12:00:00", "0x10",
 	"9223372036854775808", "1e99", "1e999999999", "120 save now", "save 120", "120 \xff", "120 a/b", "epoch 3 sample 12", "batch=32 seen=1200",
+	`{"step": 12, "phase": "ｓａｖｅ"}`, `{"step": null}`, `{"step": NaN}`,
 	"steps: 1000, done: 12", "step:", `{"loss": 0.4}`, "{}", "tensor([1, 2])", "...", strings.Repeat("x", 65),
 }
 
