@@ -161,5 +161,6 @@ func describeStall(stalled *musterv1.Stalled, nowNs int64) string {
 
 // fitsProgress checks the progress of a member; nil is allowed.
 func (s *State) fitsProgress(p *musterv1.Progress) bool {
-	return p == nil || fits(p, maxPhaseName+MaxUnreadable) && s.arePast(p.AtNs, p.NoStepSinceNs) && p.StepTimeNs >= 0 && p.StepTimeNs <= maxTimeout
+	return p == nil || fits(p, maxPhaseName+MaxUnreadable) && s.arePast(p.AtNs, p.NoStepSinceNs) &&
+		p.StepTimeNs >= 0 && p.StepTimeNs <= maxTimeout
 }

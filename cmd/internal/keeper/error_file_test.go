@@ -46,7 +46,8 @@ func TestErrorFile_InAPIDNamespace(t *testing.T) {
 	need.Command(t, "allow user namespaces", "unshare", "-rpf", "--mount-proc", "true")
 	t.Parallel()
 	temp := filepath.Join(t.TempDir(), "agent", "7")
-	require.Equal(t, "no data", exceptionOf(t, `unshare -rpf --mount-proc sh -c 'echo $RECORD >$E'`, func(s *Spec) { s.Dir, s.TempDir = "", temp }))
+	got := exceptionOf(t, `unshare -rpf --mount-proc sh -c 'echo $RECORD >$E'`, func(s *Spec) { s.Dir, s.TempDir = "", temp })
+	require.Equal(t, "no data", got)
 }
 
 // The keeper is root, so it could read the private file for the program.

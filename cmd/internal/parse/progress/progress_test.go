@@ -19,10 +19,12 @@ var forms = map[Report][]string{
 	at(0, ""):       {"0", " 0 \n", "0.0", "tensor(0.)"},
 	at(1<<63-1, ""): {"9223372036854775807"},
 	at(12, ""): {
-		"12", "12\n", "012", "+12", "12.0", "12.", "12.000", "1.2e1", "1.200000e+01", "12\r\n", "\ufeff12\r\n", "\t12\t", "\u00a012", `"12"`, "[12]",
+		"12", "12\n", "012", "+12", "12.0", "12.", "12.000", "1.2e1", "1.200000e+01",
+		"12\r\n", "\ufeff12\r\n", "\t12\t", "\u00a012", `"12"`, "[12]",
 		"\xff\xfe1\x002\x00\r\x00\n\x00", "\xfe\xff\x001\x002", "\x00\x00\x0012\n", "\x1b[32m12\x1b[0m\n",
 		"12/1000", "12 / 1000", "12 of 1000", "12/1,000", "12/?", "[12/1000]", "12.0/1000.0",
-		"step 12", "step=12", "Step: 12", "STEP\t12", "step   12", "step = 12", "step 12/1000", "Step [12/1000]", "step 12 (1.2%)", "step 12 0.345",
+		"step 12", "step=12", "Step: 12", "STEP\t12", "step   12", "step = 12", "step 12/1000",
+		"Step [12/1000]", "step 12 (1.2%)", "step 12 0.345",
 		"iter 12", "iteration: 12", "steps=12", "epoch 12", "batch 12", "Training step 12", "12 loss=0.3 lr=1e-4", "12 batch=32",
 		"epoch 3 step 12", "epoch=3,step=12,loss=0.4", "Epoch [3/10], Step [12/1000], Loss: 0.4", "epoch 3 batch 12", "step 2 global_step 12",
 		"2026-03-01 09:30:00,123 INFO step 12", "max_steps=1000 step=12",
@@ -32,12 +34,14 @@ var forms = map[Report][]string{
 		`{"phase": "", "step": 12}`, "phase 2 step 12",
 		"10\n11\n12\n", "11\r\n12\r\n\r\n", "11\n12", "99\n12\n", "11 save\n12\n", "step,loss\n12\n", "{\"step\": 11}\n{\"step\": 12}\n",
 		"\r10\r11\r12", "11\r12\r", "11/1000\b\b\b\b\b\b\b12/1000",
-		"\r  1%|          | 11/1000 [00:01<01:30, 9.9it/s]\rEpoch 3:   1%|▏         | 12/1000 [00:01<01:30,  9.9it/s]", "12it [00:01,  9.9it/s]",
+		"\r  1%|          | 11/1000 [00:01<01:30, 9.9it/s]\rEpoch 3:   1%|▏         | 12/1000 [00:01<01:30,  9.9it/s]",
+		"12it [00:01,  9.9it/s]",
 		"12/1000 [>.....] - ETA: 3s - loss: 0.4", "12/1000 ━━━━ 3s 5ms/step - loss: 0.4",
 	},
 	at(1200, ""): {"1,200", "1_200", "1.2e3", "12E2", "1,200.0", "step 1,200", "1,200/10,000", "tensor(1.2000e+03)"},
 	at(12, "save"): {
-		"12 save\n", "12\tsave", "12   save", "12.0 save", "12/1000 save", "step 12 save", "step=12, save", "12 phase=save", "phase=save step=12",
+		"12 save\n", "12\tsave", "12   save", "12.0 save", "12/1000 save", "step 12 save", "step=12, save",
+		"12 phase=save", "phase=save step=12",
 		`{"step": 12, "phase": "save"}`, "11\n12 save\n", "12\nsave\n", "12\nsave",
 	},
 	// These look like the names of steps, but are phases.
@@ -54,7 +58,8 @@ var forms = map[Report][]string{
 
 var unreadable = []string{
 	"-1", "step -1", "1.5", "1.200", "12,5", "45%", "1.2k", "3 12", "12 0.4", "step 1 200", "12:30", "2026-03-01", "03/01 12:00:00", "0x10",
-	"9223372036854775808", "1e99", "1e999999999", "120 save now", "save 120", "120 \xff", "120 a/b", "epoch 3 sample 12", "batch=32 seen=1200",
+	"9223372036854775808", "1e99", "1e999999999", "120 save now", "save 120", "120 \xff", "120 a/b",
+	"epoch 3 sample 12", "batch=32 seen=1200",
 	`{"step": 12, "phase": "ｓａｖｅ"}`, `{"step": null}`, `{"step": NaN}`,
 	"steps: 1000, done: 12", "step:", `{"loss": 0.4}`, "{}", "tensor([1, 2])", "...", strings.Repeat("x", 65),
 }
