@@ -8,12 +8,14 @@ import (
 	"net"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/singleflight"
 
+	"muster/transport/input"
 	"muster/transport/tlsconf"
 )
 
@@ -26,16 +28,18 @@ type dialFunc = func(ctx context.Context, address string) (net.Conn, error)
 // the user's login for these servers, and the user's secret. So a program that a host has started
 // needs no configuration.
 type Config struct {
-	// Servers are the addresses, host:port, of at least one server. The client learns the others
-	// from it. If empty, MUSTER_SERVERS is used, which separates addresses by commas, or else the
-	// servers of the login.
+	// Servers are the addresses of at least one server: host:port, a host with the port 7380, a URL
+	// such as https://host:7380/, or a range such as node[1-3]. The client learns the others. If
+	// empty, MUSTER_SERVERS is used, which separates addresses by commas, or else the servers of the
+	// login.
 	Servers []string
 	// ServersFile keeps the servers that the client learns, for the next client with the same
 	// Servers. That one finds the cluster even if all of those were replaced.
 	ServersFile string
 	// RememberServers uses a ServersFile beside the user's logins, unless one is given.
 	RememberServers bool
-	// Dial opens a connection to an address. The default is TCP.
+	// Dial opens a connection to an address. It gets those of Servers as they are written. The
+	// default is TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 
 	// CertFile and KeyFile have a certificate of the servers' --client-ca. CAFile has the authority of
@@ -48,7 +52,8 @@ type Config struct {
 	// Keys, or SecretFile, have the cluster's secret, which gives all rights.
 	Keys       *tlsconf.Keyring
 	SecretFile string
-	// Insecure allows connections without TLS, for an open cluster. So does MUSTER_INSECURE=1.
+	// Insecure allows connections without TLS, for an open cluster. So does MUSTER_INSECURE=1,
+	// or true.
 	Insecure bool
 
 	// Logger, such as an hclog.Logger, gets a debug line for each failed attempt of a call.
@@ -62,7 +67,17 @@ var ErrNoServers = errors.New("client: Servers is empty; give at least one host:
 
 func (cfg Config) withDefaults() (Config, *identity, error) {
 	if len(cfg.Servers) == 0 {
-		cfg.Servers = splitServers(os.Getenv("MUSTER_SERVERS"))
+		cfg.Servers = input.Entries(os.Getenv("MUSTER_SERVERS"))
+	}
+	if i := slices.Index(cfg.Servers, ""); i >= 0 {
+		return cfg, nil, fmt.Errorf("client: Servers[%d] is empty; give host:port", i)
+	}
+	if cfg.Dial == nil { // another dialer may have addresses of any form
+		addresses, err := input.Servers(strings.Join(cfg.Servers, ","))
+		if len(addresses) == 0 && err != nil {
+			return cfg, nil, fmt.Errorf("client: Servers or MUSTER_SERVERS: %w", err)
+		}
+		cfg.Servers = addresses
 	}
 	identity, err := cfg.identity()
 	if err != nil {
@@ -73,9 +88,6 @@ func (cfg Config) withDefaults() (Config, *identity, error) {
 	}
 	if len(cfg.Servers) == 0 {
 		return cfg, nil, ErrNoServers
-	}
-	if i := slices.Index(cfg.Servers, ""); i >= 0 {
-		return cfg, nil, fmt.Errorf("client: Servers[%d] is empty; give host:port", i)
 	}
 	if cfg.RememberServers && cfg.ServersFile == "" {
 		cfg.ServersFile = rememberedPath(cfg.Servers)

@@ -1,23 +1,102 @@
 package parse
 
 import (
+	"cmp"
+	"fmt"
 	"net"
+	"net/netip"
 	"strings"
 
 	"muster/raftnode/peers"
+	"muster/transport/input"
 )
 
-func Peers(list string) ([]peers.Peer, error) {
-	var nodes []peers.Peer
-	for _, entry := range strings.Split(list, ",") {
-		if entry = strings.TrimSpace(entry); entry == "" {
-			continue
-		}
-		name, address, ok := strings.Cut(entry, "=")
-		if _, _, err := net.SplitHostPort(address); !ok || name == "" || err != nil {
-			return nil, Usagef("--peers: %q: each peer is name=host:port", entry)
-		}
-		nodes = append(nodes, peers.Peer{Name: name, Address: address})
+// Servers parses a list of addresses of servers. One that works is enough, so it skips wrong
+// entries with a warning if there are others.
+func Servers(flag, list string) (addresses []string, warning string, err error) {
+	switch addresses, err = input.Servers(list); {
+	case err == nil:
+		return addresses, "", nil
+	case len(addresses) == 0:
+		return nil, "", Usagef("%s %w", flag, err)
 	}
-	return nodes, nil
+	return addresses, fmt.Sprintf("%s %v; using the other servers", flag, err), nil
+}
+
+// ReadServer is the Reader of the address of one server.
+func ReadServer(text string) (clean, warning string, err error) {
+	if text == "" {
+		return "", "", nil
+	}
+	clean, err = input.Address(text, input.DefaultPort)
+	return clean, "", err
+}
+
+// ReadHeads is the Reader of the machines of --head. Their clean form is NAME or NAME:PORT, with
+// commas between them. A list in that form stays as it is, since a job's name follows from it.
+func ReadHeads(text string) (clean, warning string, err error) {
+	heads, err := input.Hosts(text)
+	if err != nil {
+		return "", "", err
+	}
+	for i, head := range heads {
+		switch host, port, err := input.HostPort(head); {
+		case err != nil || host == "":
+			return "", "", fmt.Errorf("%.80q: give a node as NAME or NAME:PORT", head)
+		case port != "":
+			heads[i] = net.JoinHostPort(host, port)
+		case head != "["+host+"]":
+			heads[i] = host
+		}
+	}
+	return strings.Join(heads, ","), "", nil
+}
+
+var spacedEquals = lazily(`\s*=\s*`)
+
+// Peers parses a list of NAME=ADDRESS, in which both sides may have ranges: n[1-3]=gpu[4-6]. A peer
+// without a name has that of its host, or else n1, n2 and so on by its position.
+func Peers(list string) (nodes []peers.Peer, warnings []string, err error) {
+	entries := input.Entries(spacedEquals().ReplaceAllString(list, "="))
+	for _, entry := range entries {
+		name, address, named := strings.Cut(entry, "=")
+		if !named {
+			name, address = "", entry
+		}
+		names, err1 := input.Hosts(name)
+		addresses, err2 := input.Hosts(address)
+		switch {
+		case err1 != nil || err2 != nil:
+			return nil, nil, Usagef("--peers: %w", cmp.Or(err1, err2))
+		case named && (len(names) != len(addresses) || len(names) == 0):
+			return nil, nil, Usagef("--peers: %.80q: each peer is name=host:port, and a range needs one on both sides", entry)
+		case len(nodes)+len(addresses) > maxPeers:
+			return nil, nil, Usagef("--peers: give at most %d nodes", maxPeers)
+		}
+		for i, address := range addresses {
+			peer, err := unnamedPeer(address, len(nodes)+1)
+			if _, _, malformed := net.SplitHostPort(address); err != nil && (malformed != nil || !named || len(entries) == 1) {
+				return nil, nil, Usagef("--peers: %.80q: %w", entry, err)
+			} else if err != nil { // earlier releases started, and the other peers may be a majority
+				peer.Address, warnings = address, append(warnings, fmt.Sprintf("--peers: %.80q: %v", entry, err))
+			}
+			if named {
+				peer.Name = names[i]
+			}
+			nodes = append(nodes, peer)
+		}
+	}
+	return nodes, warnings, nil
+}
+
+// maxPeers only bounds the ranges of --peers.
+const maxPeers = 1024
+
+func unnamedPeer(address string, position int) (peers.Peer, error) {
+	address, err := input.Address(address, input.DefaultPort)
+	name, _, _ := net.SplitHostPort(address)
+	if _, notIP := netip.ParseAddr(name); notIP == nil || name == "" {
+		name = fmt.Sprintf("n%d", position)
+	}
+	return peers.Peer{Name: name, Address: address}, err
 }

@@ -1,6 +1,7 @@
 package parse
 
 import (
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -9,8 +10,73 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Labels parses key=value pairs and sorts them by key. flag names their origin in errors.
-func Labels(flag string, pairs []string) ([]*musterv1.Label, error) {
+// Labels parses texts with one or more key=value pairs, and sorts the labels by key. flag names
+// their origin in errors.
+func Labels(flag string, texts []string) ([]*musterv1.Label, error) {
+	labels, _, err := readLabels(flag, texts)
+	return labels, err
+}
+
+// LabelWarnings returns a sentence for each text that Labels may read in an unexpected way.
+func LabelWarnings(flag string, texts []string) []string {
+	_, warnings, _ := readLabels(flag, texts)
+	return warnings
+}
+
+func readLabels(flag string, texts []string) (labels []*musterv1.Label, warnings []string, err error) {
+	var pairs []string
+	for _, text := range texts {
+		split := splitLabels(text)
+		pairs = append(pairs, split...)
+		if len(split) > 1 {
+			warnings = append(warnings, fmt.Sprintf(`%s %.80q is read as %d labels; for a comma in a value, write \,`, flag, text, len(split)))
+		} else if split[0] != strings.ReplaceAll(text, `\,`, ",") {
+			warnings = append(warnings, fmt.Sprintf("%s %.80q is read as %.80q", flag, text, split[0]))
+		}
+	}
+	slices.Sort(pairs)
+	labels, err = literalLabels(flag, slices.Compact(pairs))
+	if len(labels) > max(len(texts), id.MaxLabels) { // the cluster refuses too many texts
+		err = Usagef("%s: there are more than %d labels", flag, id.MaxLabels)
+	}
+	if err == nil {
+		return labels, warnings, nil
+	}
+	// Earlier releases took each text as one label, and such a command line must still succeed.
+	if labels, literalErr := literalLabels(flag, texts); literalErr == nil {
+		return labels, []string{fmt.Sprintf("%v, so each argument is read as one label, as it is written", err)}, nil
+	}
+	return nil, nil, err
+}
+
+// nextLabel matches a comma that separates labels, with the key after it. Any other comma is part
+// of a value, as in zones=a,b. So is one after a backslash.
+var nextLabel = lazily(`(\\?),[,\s]*([\pL\pN_./:-]+\s*=|$)`)
+
+// splitLabels returns the one or more pairs of a text, without white space around keys and values.
+func splitLabels(text string) (pairs []string) {
+	add := func(pair string) {
+		if key, value, ok := strings.Cut(pair, "="); ok {
+			pair = strings.TrimSpace(key) + "=" + strings.TrimSpace(value)
+		}
+		pairs = append(pairs, strings.ReplaceAll(pair, `\,`, ","))
+	}
+	start := 0
+	for _, m := range nextLabel().FindAllStringSubmatchIndex(text, -1) {
+		pair, isEscaped, isLast := text[start:m[0]], m[3] > m[2], m[4] == len(text)
+		if _, value, ok := strings.Cut(pair, "="); ok && !isEscaped && (!isLast || value != "") { // separator=, keeps its comma
+			add(pair)
+			start = m[4]
+		}
+	}
+	if start < len(text) || len(pairs) == 0 {
+		add(text[start:])
+	}
+	return pairs
+}
+
+// literalLabels takes each pair as it is written.
+func literalLabels(flag string, pairs []string) ([]*musterv1.Label, error) {
 	var labels []*musterv1.Label
 	for _, pair := range pairs {
 		key, value, ok := strings.Cut(pair, "=")

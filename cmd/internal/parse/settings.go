@@ -1,13 +1,12 @@
 package parse
 
 import (
-	"errors"
-	"strconv"
+	"math"
 	"strings"
-	"time"
 
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
+	"muster/transport/input"
 )
 
 // Change parses NAME=VALUE.
@@ -16,6 +15,7 @@ func Change(arg string) (*musterv1.SettingChange, error) {
 	if !ok {
 		return nil, Usagef("%q: give NAME=VALUE, such as lease=20s", arg)
 	}
+	name = OptionName(name)
 	kind, known := fsm.KindOfSetting(name)
 	if !known {
 		return nil, Usagef("%w", fsm.ApplyChange(fsm.DefaultSettings(), &musterv1.SettingChange{Name: name}))
@@ -37,11 +37,14 @@ func Setting(name string, kind fsm.SettingKind, text string) (*musterv1.SettingC
 		}
 		return &musterv1.SettingChange{Name: name, List: text}, nil
 	}
+	if text = strings.TrimSpace(text); strings.HasSuffix(name, "-percent") {
+		text = strings.TrimSuffix(text, "%")
+	}
 	if kind != fsm.SettingURL {
 		value, err := parseValue(kind, text)
 		return &musterv1.SettingChange{Name: name, Value: value}, err
 	}
-	if text == "none" {
+	if Word(text) == "none" {
 		text = ""
 	}
 	return &musterv1.SettingChange{Name: name, Text: text}, fsm.ValidateReceiver(text)
@@ -50,27 +53,18 @@ func Setting(name string, kind fsm.SettingKind, text string) (*musterv1.SettingC
 func parseValue(kind fsm.SettingKind, text string) (int64, error) {
 	switch kind {
 	case fsm.SettingSwitch:
-		on, err := strconv.ParseBool(text)
-		if err != nil {
-			return 0, errors.New("give true or false")
-		}
+		on, err := input.Bool(text)
 		if on {
 			return 1, nil
 		}
-		return 0, nil
+		return 0, err
 	case fsm.SettingCount:
-		n, err := strconv.ParseUint(text, 10, 32)
-		if err != nil {
-			return 0, errors.New("give a whole number")
-		}
-		return int64(n), nil
+		n, err := Count(text, math.MaxUint32)
+		return int64(n), err
 	}
-	if text == "never" {
+	if isNever(text) {
 		return fsm.Never, nil
 	}
-	d, err := time.ParseDuration(text)
-	if err != nil {
-		return 0, errors.New("give a duration, such as 10s")
-	}
-	return int64(d), nil
+	d, err := Duration(text)
+	return int64(d), err
 }

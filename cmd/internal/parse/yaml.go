@@ -19,9 +19,9 @@ func YAMLMapping(path string) ([]*yaml.Node, error) {
 	decoder := yaml.NewDecoder(strings.NewReader(text))
 	var document yaml.Node
 	err = decoder.Decode(&document)
-	single := err == nil && errors.Is(decoder.Decode(new(yaml.Node)), io.EOF)
+	single := err == nil && hasEnded(decoder)
 	switch {
-	case errors.Is(err, io.EOF):
+	case errors.Is(err, io.EOF), single && isEmpty(&document):
 		return nil, nil
 	case err != nil:
 		return nil, err
@@ -29,6 +29,20 @@ func YAMLMapping(path string) ([]*yaml.Node, error) {
 		return nil, errors.New(`give one YAML document with lines such as "node: n1"`)
 	}
 	return document.Content[0].Content, nil
+}
+
+// hasEnded reports whether only empty documents follow, as after a final "---".
+func hasEnded(decoder *yaml.Decoder) bool {
+	for {
+		var document yaml.Node
+		if err := decoder.Decode(&document); err != nil || !isEmpty(&document) {
+			return errors.Is(err, io.EOF)
+		}
+	}
+}
+
+func isEmpty(document *yaml.Node) bool {
+	return len(document.Content) == 1 && document.Content[0].Tag == "!!null"
 }
 
 // FlagText returns a scalar as it is written, or the items of a list with commas between them.

@@ -1,0 +1,65 @@
+package parse
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// maxDevices is the number of devices that a host may offer.
+const maxDevices = 1024
+
+// deviceRange matches a device by its number, also as PyTorch names it, or a range of them.
+var deviceRange = lazily(`^(?i:cuda:)?(\d{1,9})(?:-(\d{1,9}))?$`)
+
+// ReadDevices is the Reader of the devices that a host offers. Their clean form is auto, none, or
+// names with commas between them. A name may be any word, since not all devices are NVIDIA's.
+func ReadDevices(text string) (clean, warning string, err error) {
+	written := Items(text)
+	if len(slices.Compact(slices.Sorted(slices.Values(written)))) < len(written) {
+		return text, "", nil // a repeated device may stand for a missing one, so the cluster refuses it
+	}
+	var devices []string
+	switch Word(text) {
+	case "auto", "all":
+		devices = []string{"auto"}
+	case "none", "no", "off", "false":
+		devices = []string{"none"}
+	default:
+		if devices, err = expandDevices(text); err != nil {
+			return "", "", err
+		}
+	}
+	if clean = strings.Join(devices, ","); !slices.Equal(devices, written) {
+		warning = fmt.Sprintf("is read as %q", clean)
+	}
+	return clean, warning, nil
+}
+
+// expandDevices returns the devices of a list with ranges, each once.
+func expandDevices(list string) (devices []string, err error) {
+	for _, item := range rangeItems(list) {
+		names := []string{item}
+		if m := deviceRange().FindStringSubmatch(item); m != nil {
+			first, _ := strconv.Atoi(m[1])
+			last, err := strconv.Atoi(m[2])
+			if err != nil {
+				last = first
+			}
+			names = nil
+			for n := min(first, last); n <= max(first, last) && len(names) <= maxDevices; n++ {
+				names = append(names, strconv.Itoa(n))
+			}
+		}
+		for _, name := range names {
+			if !slices.Contains(devices, name) {
+				devices = append(devices, name)
+			}
+		}
+		if len(devices) > maxDevices {
+			return nil, fmt.Errorf("give at most %d devices", maxDevices)
+		}
+	}
+	return devices, nil
+}

@@ -1,0 +1,43 @@
+package parse
+
+import (
+	"slices"
+	"strings"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// HangAfter parses a duration or auto, and PHASE=DURATION for phases, with commas between them.
+func HangAfter(text string) (*musterv1.HangPolicy, error) {
+	const advice = "give a duration or auto, and for phases NAME=duration, such as 5m,start=20m"
+	h, parts := &musterv1.HangPolicy{}, Items(text)
+	if len(parts) == 0 {
+		return nil, Usagef("--hang-after %q: %s", text, advice)
+	}
+	for _, part := range parts {
+		phase, limit, named := strings.Cut(part, "=")
+		if phase = strings.TrimSpace(phase); !named {
+			phase, limit = "", part
+		}
+		switch after, err := Duration(limit); {
+		case phase == "" && Word(limit) == "auto":
+			h.AfterNs = -1
+		case err != nil || after <= 0 || named && phase == "":
+			return nil, Usagef("--hang-after %q: %w", text, explained(err, advice))
+		case named:
+			h.Phases = append(h.Phases, &musterv1.PhaseLimit{Phase: phase, AfterNs: int64(after)})
+		default:
+			h.AfterNs = int64(after)
+		}
+	}
+	return h, nil
+}
+
+// ReadHangAfter is the Reader of --hang-after. It only warns of parts that have no effect.
+func ReadHangAfter(text string) (clean, warning string, err error) {
+	unnamed := slices.DeleteFunc(Items(text), func(part string) bool { return strings.Contains(part, "=") })
+	if _, err := HangAfter(text); err == nil && len(unnamed) > 1 {
+		warning = "has several times without a phase, and only the last one counts"
+	}
+	return text, warning, nil
+}

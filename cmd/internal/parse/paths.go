@@ -1,0 +1,34 @@
+package parse
+
+import (
+	"fmt"
+	"strings"
+
+	"muster/transport/input"
+)
+
+// ReadPath is the Reader of the paths on this machine.
+func ReadPath(text string) (clean, warning string, err error) {
+	clean = input.Path(text)
+	switch expanded := input.ExpandHome(text); {
+	case clean != expanded:
+		warning = fmt.Sprintf("stays ./%s, since that exists and is not empty; move it to %s, or write ./%[1]s", text, expanded)
+	case clean == "~" || strings.HasPrefix(clean, "~/"):
+		warning = "stays ./" + text + ", since you have no home directory; set HOME, or give the full path"
+	}
+	return clean, warning, nil
+}
+
+// ReadDirectory is ReadPath for directories, which earlier releases have created as written.
+func ReadDirectory(text string) (clean, warning string, err error) {
+	if clean, warning, err = ReadPath(text); clean != text {
+		warning = fmt.Sprintf("is read as %s, not as ./%s", clean, text)
+	}
+	return clean, warning, err
+}
+
+// ReadRemoteDirectory is the Reader of directories on hosts. The home directory is that of the
+// caller, as if a shell had expanded it.
+func ReadRemoteDirectory(text string) (clean, warning string, err error) {
+	return input.ExpandHome(text), "", nil
+}

@@ -1,0 +1,110 @@
+package parse
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+)
+
+var (
+	unixTime = lazily(`^@?(\d{10})(\d{3})?$`)
+	// timeZone matches the zone after the time of day: Z, UTC, +01:00, "+0100 CET" or a name.
+	timeZone = lazily(`(:\d\d(?:[.,]\d+)?) ?(?:(?:UTC|GMT)?([+-]\d\d?):?(\d\d)?(?: [A-Z]{3,5})?|([A-Z]{1,5}))( \d{4})?$`)
+	// dayOrMonthFirst matches dates whose order depends on the country.
+	dayOrMonthFirst = lazily(`^\d\d?[./-]\d\d?[./-]\d{2,4}\b`)
+
+	dateLayouts = []string{
+		"2006-01-02T15:04:05", "2006-01-02 15:04:05", "2006/01/02 15:04:05", "2006-01-02T15:04", "2006-01-02 15:04", "2006-01-02",
+		"Mon Jan 2 15:04:05 2006", "Mon 2006-01-02 15:04:05", "Mon, 2 Jan 2006 15:04:05",
+	}
+	clockLayouts = []string{"15:04:05", "15:04"}
+
+	errNoTime = errors.New(`give a time, such as "2026-03-01 04:12:30 UTC" or "10m ago"`)
+)
+
+// Time parses a time in the past. Without a zone it is in UTC, like all times that Muster prints,
+// and zoned is false. A time of day is the latest such time until now.
+func Time(text string, now time.Time) (t time.Time, zoned bool, err error) {
+	text, _, _ = strings.Cut(strings.ToLower(tidy(text)), " (") // explain adds the age
+	text = strings.TrimPrefix(strings.Trim(text, "()"), "since ")
+	if age, ok := strings.CutSuffix(text, " ago"); ok {
+		d, err := Duration(age)
+		return now.Add(-d), true, err
+	}
+	if m := unixTime().FindStringSubmatch(text); m != nil {
+		seconds, _ := strconv.ParseInt(m[1], 10, 64)
+		ms, _ := strconv.ParseInt("0"+m[2], 10, 64)
+		return time.UnixMilli(1000*seconds + ms), true, nil
+	}
+	switch {
+	case text == "now":
+		return now, true, nil
+	case dayOrMonthFirst().MatchString(text):
+		return t, false, errors.New("this date can begin with the day or with the month; write it as 2026-03-01")
+	}
+	text, zone, err := cutZone(strings.ToUpper(text), now)
+	if err != nil {
+		return t, false, err
+	}
+	if zoned = zone != nil; !zoned {
+		zone = time.UTC
+	}
+	for _, layout := range dateLayouts {
+		if t, err := time.ParseInLocation(layout, text, zone); err == nil {
+			return t, zoned, nil
+		}
+	}
+	for _, layout := range clockLayouts {
+		if clock, err := time.Parse(layout, text); err == nil {
+			year, month, day := now.In(zone).Date()
+			if t = time.Date(year, month, day, clock.Hour(), clock.Minute(), clock.Second(), clock.Nanosecond(), zone); t.After(now) {
+				t = t.AddDate(0, 0, -1)
+			}
+			return t, zoned, nil
+		}
+	}
+	return t, false, errNoTime
+}
+
+// cutZone removes the zone from a time in upper case; nil if it has none. Names of zones are not
+// unique, so it accepts only UTC and the name that now has.
+func cutZone(text string, now time.Time) (rest string, zone *time.Location, err error) {
+	m := timeZone().FindStringSubmatch(text)
+	if m == nil {
+		return text, nil, nil
+	}
+	rest = strings.TrimSuffix(text, m[0]) + m[1] + m[5]
+	switch local, offset := now.Zone(); m[4] {
+	case "":
+		hours, _ := strconv.Atoi(m[2][1:])
+		minutes, _ := strconv.Atoi("0" + m[3])
+		if offset = 3600*hours + 60*minutes; m[2][0] == '-' {
+			offset = -offset
+		}
+		if hours > 24 || minutes > 60 {
+			return "", nil, errNoTime
+		}
+		return rest, time.FixedZone("", offset), nil
+	case "Z", "UTC", "GMT":
+		return rest, time.UTC, nil
+	case local:
+		return rest, time.FixedZone(local, offset), nil
+	case "AM", "PM":
+		return "", nil, errors.New("give the time with 24 hours, such as 16:12:30")
+	}
+	return "", nil, fmt.Errorf("the zone %s is unknown or ambiguous; write UTC, or an offset such as +01:00", m[4])
+}
+
+// ReadTime is the Reader of times. Their clean form is that of RFC 3339.
+func ReadTime(text string) (clean, warning string, err error) {
+	if text == "" {
+		return "", "", nil
+	}
+	t, zoned, err := Time(text, time.Now())
+	if _, offset := t.Local().Zone(); err == nil && !zoned && offset != 0 {
+		warning = "is read as UTC; for your own zone, add " + t.Local().Format("-07:00")
+	}
+	return t.UTC().Format(time.RFC3339Nano), warning, err
+}
