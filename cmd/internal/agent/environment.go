@@ -3,9 +3,6 @@ package agent
 import (
 	"crypto/sha256"
 	"encoding/hex"
-	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -105,54 +102,4 @@ func rankVariables(servers []string, order *musterv1.SpawnOrder, mark, progress 
 		"TORCHELASTIC_MAX_RESTARTS":    decimal(order.GetMaxRestarts()),
 		"TORCHELASTIC_USE_AGENT_STORE": "False",
 	}
-}
-
-// deviceFiles matches the files of NVIDIA's devices.
-var deviceFiles = "/dev/nvidia[0-9]*"
-
-// Devices returns the devices of this machine: those that CUDA_VISIBLE_DEVICES names, else those of
-// NVIDIA's driver. CUDA numbers them from 0, also in a container that has only /dev/nvidia2.
-func Devices() []string {
-	if listed, ok := os.LookupEnv(devicesVariable); ok {
-		return ParseDevices(listed)
-	}
-	return installedDevices()
-}
-
-func installedDevices() (devices []string) {
-	found, _ := filepath.Glob(deviceFiles)
-	for i := range found {
-		devices = append(devices, strconv.Itoa(i))
-	}
-	return devices
-}
-
-// CheckDevices returns an error for a device number that NVIDIA's driver does not have. checked is
-// false if a device is not a number, or if the machine has no such driver.
-func CheckDevices(devices []string) (checked bool, err error) {
-	installed, checked := len(installedDevices()), true
-	for _, device := range devices {
-		switch n, err := strconv.ParseUint(device, 10, 32); {
-		case err != nil || installed == 0:
-			checked = false
-		case n >= uint64(installed):
-			return false, fmt.Errorf("this machine has no device %d, only 0 to %d", n, installed-1)
-		}
-	}
-	return checked, nil
-}
-
-// ParseDevices splits a list such as "0,1" or "GPU-1,GPU-2". As for CUDA, -1 ends it.
-func ParseDevices(listed string) []string {
-	var devices []string
-	for device := range strings.SplitSeq(listed, ",") {
-		device = strings.TrimSpace(device)
-		if device == "-1" {
-			break
-		}
-		if device != "" {
-			devices = append(devices, device)
-		}
-	}
-	return devices
 }
