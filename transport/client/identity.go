@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"muster/transport/smallfile"
+	"muster/transport/input"
 	"muster/transport/tlsconf"
 )
 
@@ -41,11 +42,11 @@ var errEmpty = errors.New("the file is empty")
 // identity finds the credential of a client, in the order that Config describes.
 func (cfg Config) identity() (i *identity, err error) {
 	i = &identity{
-		insecure: cfg.Insecure || os.Getenv("MUSTER_INSECURE") == "1",
+		insecure: cfg.Insecure || input.IsTrue(os.Getenv("MUSTER_INSECURE")),
 		plain:    map[string]net.Conn{},
 	}
 	if cfg.Keys == nil && cfg.CertFile+cfg.Token+cfg.TokenFile+cfg.SecretFile == "" {
-		cfg.Token, cfg.TokenFile = os.Getenv("MUSTER_TOKEN"), os.Getenv("MUSTER_TOKEN_FILE")
+		cfg.Token, cfg.TokenFile = os.Getenv("MUSTER_TOKEN"), input.Path(os.Getenv("MUSTER_TOKEN_FILE"))
 		if cfg.TokenFile != "" && strings.HasPrefix(cfg.Token, string(tlsconf.KindPass)) {
 			cfg.Token = "" // every program has a pass, so the file is its own choice
 		}

@@ -8,6 +8,7 @@ import (
 	"os/user"
 	"path/filepath"
 
+	"muster/transport/input"
 	"muster/transport/smallfile"
 )
 
@@ -42,7 +43,7 @@ func FindKeyring(path string) (k *Keyring, explicit bool, err error) {
 		}
 		return NewKeyring(secrets...), true, nil
 	}
-	path = cmp.Or(path, os.Getenv("MUSTER_SECRET_FILE"))
+	path = input.Path(cmp.Or(path, os.Getenv("MUSTER_SECRET_FILE")))
 	return FileKeyring(cmp.Or(path, UserSecretPath())), path != "", nil
 }
 
