@@ -77,7 +77,7 @@ var rules = []rule{
 	},
 	{packages: []string{in + "parse/progress"}, may: []string{"std"}},
 	{packages: []string{in + "keeper"}, may: []string{unix, "std"}},
-	{packages: []string{in + "parse"}, may: []string{"fsm", "fsm/id", "raftnode/peers", "proto/muster/v1", "transport/client", "transport/smallfile", in + "render", yaml, "std"}},
+	{packages: []string{in + "parse"}, may: []string{"fsm", "fsm/id", "raftnode/peers", "proto/muster/v1", "transport/client", "transport/input", "transport/smallfile", in + "render", yaml, "std"}},
 	{packages: []string{in + "render"}, may: []string{in + "statefile", "fsm", "fsm/id", "proto/muster/v1", "system/webhook", "transport/tlsconf", protobuf, "std"}},
 	{packages: []string{in + "terminal"}, may: []string{in + "agent", in + "keeper", "proto/muster/v1", "github.com/creack/pty", "golang.org/x/**", "std"}},
 	{packages: []string{in + "daemon"}, may: []string{hclog, unix, "std"}},
@@ -114,11 +114,11 @@ var rules = []rule{
 	},
 	{packages: []string{"transport/form"}, may: []string{"fsm", "fsm/id", "proto/**", "transport/rpcstatus", protobuf, "std"}},
 	// A client's binary contains no server code.
-	{packages: []string{"transport/client/**"}, may: []string{"proto/**", "fsm/id", "transport/rpcstatus", "transport/smallfile", "transport/tlsconf", "transport/version", grpc, protobuf, xsync, unix, "std"}},
+	{packages: []string{"transport/client/**"}, may: []string{"proto/**", "fsm/id", "transport/rpcstatus", "transport/input", "transport/smallfile", "transport/tlsconf", "transport/version", grpc, protobuf, xsync, unix, "std"}},
 	{packages: []string{"transport/rpcstatus"}, may: []string{"proto/muster/v1", grpc, genproto, protobuf, "std"}},
 	{packages: []string{"transport/version"}, may: []string{protobuf}},
-	{packages: []string{"transport/smallfile"}, may: []string{"std"}},
-	{packages: []string{"transport/mux", "transport/tlsconf/**"}, may: []string{"transport/tlsconf", "transport/smallfile", "std"}},
+	{packages: []string{"transport/input", "transport/smallfile"}, may: []string{"std"}},
+	{packages: []string{"transport/mux", "transport/tlsconf/**"}, may: []string{"transport/tlsconf", "transport/input", "transport/smallfile", "std"}},
 }
 
 // TestImports checks every file of the tree against rules.
