@@ -35,7 +35,8 @@ func TestConfig_ReadsOrdinaryForms(t *testing.T) {
 func TestConfig_FindsFilesInTheHomeDirectory(t *testing.T) {
 	home := t.TempDir()
 	for name, value := range map[string]string{
-		"HOME": home, "MUSTER_SECRET_FILE": "~/secret", "MUSTER_SECRET": "", "MUSTER_TOKEN": "", "MUSTER_TOKEN_FILE": "", "MUSTER_INSECURE": "no",
+		"HOME": home, "MUSTER_SECRET_FILE": "~/secret", "MUSTER_SECRET": "", "MUSTER_TOKEN": "",
+		"MUSTER_TOKEN_FILE": "", "MUSTER_INSECURE": "no",
 	} {
 		t.Setenv(name, value)
 	}

@@ -45,7 +45,9 @@ func ReadHeads(text string) (clean, warning string, err error) {
 			return "", "", fmt.Errorf("%.80q: give a node as NAME or NAME:PORT", head)
 		case port != "":
 			heads[i] = net.JoinHostPort(host, port)
-		case head != "["+host+"]":
+		case head != host && strings.Contains(host, ":"):
+			heads[i] = "[" + host + "]"
+		default:
 			heads[i] = host
 		}
 	}

@@ -45,7 +45,8 @@ func asReader[T any](parse func(string) (T, error)) Reader {
 
 func TestIntegers(t *testing.T) {
 	forms{
-		"8": "8", " 8\r": "8", "+8": "8", "-8": "-8", "8.0": "8", "007": "7", "08": "8", "010": "10 ! octal form of 8", "-010": "-10 ! of -8",
+		"8": "8", " 8\r": "8", "+8": "8", "-8": "-8", "8.0": "8", "007": "7", "08": "8",
+		"010": "10 ! octal form of 8", "-010": "-10 ! of -8",
 		"0x10": "16", "0o10": "8", "0b10": "2", "1_000": "1000", "1,000": "1000", "10\u00a0000": "10000", "1E3": "1000", "1.5e3": "1500",
 		"65535": "65535", "65536": "? from -10 to 65535", "-11": "? from -10 to 65535", "1e99": "? from -10 to 65535",
 		"1.000": "? a fraction or thousands", "10k": "? 1000 or of 1024", "0,1": "? not a list", "8,5": "? not a list or a fraction",
@@ -58,7 +59,8 @@ func TestIntegers(t *testing.T) {
 
 func TestSizes(t *testing.T) {
 	forms{
-		"4096": "4096", "-1": "-1", "0": "0", "0x10": "16", "010": "10 ! octal", "1e6": "1000000", "100B": "100", "0b": "0", "2 bytes": "2",
+		"4096": "4096", "-1": "-1", "0": "0", "0x10": "16", "010": "10 ! octal",
+		"1e6": "1000000", "100B": "100", "0b": "0", "2 bytes": "2",
 		"64MiB": "67108864", "64 mib": "67108864", "64Mi": "67108864", "512m": "536870912", "1G": "1073741824", "1.5G": "1610612736",
 		"1GB": "1000000000", "1kB": "1000", "1,024K": "1048576", "1T": "1099511627776", "0.0001K": "1",
 		"1,5G": "? with a point", "10%": "? give a size", "G": "? give a size", "1X": "? give a size", "9000P": "? at most",
@@ -80,11 +82,13 @@ func TestDurations(t *testing.T) {
 	forms{"NEVER": "never", "UNLIMITED": "never", "1d": "24h0m0s", "0s": "? above 0", "30": "? no unit"}.check(t, asReader(setTimeout))
 	forms{
 		"1s-5m": "1s 5m0s", "0s": "0s 0s", "0-5m": "0s 5m0s", "1 sec - 5 min": "1s 5m0s", "00:00:01-00:05:00": "1s 5m0s",
-		"1-00:00:00": "24h0m0s 24h0m0s", "2-12": "? 2 has no unit", "5m-1s": "? the first and the longest", "-1s": "? the first and the longest",
+		"1-00:00:00": "24h0m0s 24h0m0s", "2-12": "? 2 has no unit", "5m-1s": "? the first and the longest",
+		"-1s": "? the first and the longest",
 	}.check(t, asReader(backoff))
 	forms{
 		"5m": "5m0s", "AUTO, save = 1d,": "never save=24h0m0s", "5 min,start=00:20:00": "5m0s start=20m0s",
-		"300": "? 300 has no unit", "start=10:00": "? minutes and seconds", ",": "? give a duration or auto", "=5m": "? give a duration or auto",
+		"300": "? 300 has no unit", "start=10:00": "? minutes and seconds",
+		",": "? give a duration or auto", "=5m": "? give a duration or auto",
 	}.check(t, asReader(hangAfter))
 	forms{"1h,30m": "1h,30m ! only the last", "1h,save=2h": "1h,save=2h"}.check(t, ReadHangAfter)
 }
@@ -135,14 +139,16 @@ func TestTimes(t *testing.T) {
 func TestLists(t *testing.T) {
 	forms{
 		"3,5-7": "[3 5 6 7]", "[5-7, 3]": "[3 5 6 7]", "3 5 - 7,": "[3 5 6 7]", "5–7": "[5 6 7]", "{5..7}": "[5 6 7]", "010,8.0": "[8 10]",
-		"": "? give ranks", "-1": "? give ranks", "7-5": "? give ranks", "99999999999999999999": "? give ranks", "0-10000": "? more than 10000",
+		"": "? give ranks", "-1": "? give ranks", "7-5": "? give ranks",
+		"99999999999999999999": "? give ranks", "0-10000": "? more than 10000",
 	}.check(t, asReader(Ranks))
 	forms{"": "[]", "64-66, 2,": "[2 64 65 66]", "0": "? 1 to 255", "256": "? 1 to 255"}.check(t, asReader(ExitCodes))
-	forms{"2,3": "[2 3]", "2x3X4": "[2 3 4]", "(2, 3)": "[2 3]", "010": "[10]", "": "? dimensions", "2,0": "? dimensions", "x3": "? dimensions"}.
-		check(t, asReader(func(text string) ([]uint32, error) {
-			shape, err := Shape(text)
-			return shape.GetDims(), err
-		}))
+	forms{
+		"2,3": "[2 3]", "2x3X4": "[2 3 4]", "(2, 3)": "[2 3]", "010": "[10]", "": "? dimensions", "2,0": "? dimensions", "x3": "? dimensions",
+	}.check(t, asReader(func(text string) ([]uint32, error) {
+		shape, err := Shape(text)
+		return shape.GetDims(), err
+	}))
 	forms{"29500:29599": "29500-29599", " 29500 - 29599": "29500-29599", "1,2": "1,2"}.check(t, ReadPorts)
 	forms{"Live, FAILED,": "live,failed", `"live"`: "live", `a"b`: "? without quotation marks"}.check(t, ReadWords)
 	forms{"w/007": "w 7", "w[00]": "w 0", "w/10": "w 10", "w/-1": "? rank"}.check(t, func(text string) (string, string, error) {
@@ -203,13 +209,15 @@ func peerList(text string) (clean, warning string, err error) {
 func TestAddresses(t *testing.T) {
 	forms{
 		"": "", "n1=a:1,n2=b:2": "n1=a:1,n2=b:2", "n1 = a, n2=https://b:2/ n3=::1,": "n1=a:7380,n2=b:2,n3=[::1]:7380",
-		"n[1,3]=gpu[08-09]:1": "n1=gpu08:1,n3=gpu09:1", "gpu[1-2]": "gpu1=gpu1:7380,gpu2=gpu2:7380", "10.0.0.[7-8]:1": "n1=10.0.0.7:1,n2=10.0.0.8:1",
+		"n[1,3]=gpu[08-09]:1": "n1=gpu08:1,n3=gpu09:1", "gpu[1-2]": "gpu1=gpu1:7380,gpu2=gpu2:7380",
+		"10.0.0.[7-8]:1":    "n1=10.0.0.7:1,n2=10.0.0.8:1",
 		"n1=a:1,n2=b:99999": "n1=a:1,n2=b:99999 ! the port", "n1=b:99999": "? the port", "n1=a,n2=b/c": "? give host:port",
 		"n1=": "? name=host:port", "=a": "? name=host:port", "n1=gpu[1-2]": "? on both sides", "n[1-2000]": "? at most 1024",
 	}.check(t, peerList)
 	forms{
 		"a,b:1,[::1],::2": "a,b:1,[::1],::2", "a, b c,": "a,b,c", "127.0.0.[1-3]:5": "127.0.0.1:5,127.0.0.2:5,127.0.0.3:5",
-		"https://a:1/,http://b": "a:1,b", "": "", "node[1-3": "? NAME or NAME:PORT", ":1": "? NAME or NAME:PORT", "a=b": "? NAME or NAME:PORT",
+		"https://a:1/,http://[::1]": "a:1,[::1]", "": "", "node[1-3": "? NAME or NAME:PORT",
+		":1": "? NAME or NAME:PORT", "a=b": "? NAME or NAME:PORT",
 	}.check(t, ReadHeads)
 	forms{"a, b:1": "a:7380,b:1", "a,b:99999": "a:7380 ! using the other", "7380": `? --join "7380": this is a port`}.
 		check(t, func(text string) (string, string, error) {
@@ -236,14 +244,16 @@ func change(text string) (string, error) {
 
 func TestSettings(t *testing.T) {
 	forms{
-		"retention=7d": "retention=168h0m0s", "Start_Timeout = 01:30:00": "start-timeout=1h30m0s", "eviction-timeout=Never": "eviction-timeout=never",
-		"orphan-stop=Yes": "orphan-stop=true", "events=10,000": "events=10000", "events=0100": "events=100", "brake-percent=30%": "brake-percent=30",
+		"retention=7d": "retention=168h0m0s", "Start_Timeout = 01:30:00": "start-timeout=1h30m0s",
+		"eviction-timeout=Never": "eviction-timeout=never",
+		"orphan-stop=Yes":        "orphan-stop=true", "events=10,000": "events=10000",
+		"events=0100": "events=100", "brake-percent=30%": "brake-percent=30",
 		"notify=NONE": "notify=none", "lease=20": "? no unit", "events=30%": "? whole number", "events=4294967296": "? from 0 to",
 	}.check(t, asReader(change))
 }
 
 // FuzzReaders: no text causes a panic or the message of a library, a clean form is read as itself,
-// and whatever earlier releases accepted is accepted still.
+// and the labels and durations of earlier releases stay valid.
 func FuzzReaders(f *testing.F) {
 	for _, seed := range []string{
 		"010", "1,000", "1.5GiB", "1d 2h", "2-00:00:00", "1s-5m", "5m,start=1h", "[0-3, 7]", "2x3", "a=b,c = d\\,e=f", "yes", "~/x", "lease=1d",

@@ -16,7 +16,7 @@ func YAMLMapping(path string) ([]*yaml.Node, error) {
 	if err != nil {
 		return nil, errors.Unwrap(err) // without the path
 	}
-	decoder := yaml.NewDecoder(strings.NewReader(text))
+	decoder := yaml.NewDecoder(strings.NewReader(withPlainSpaces(text)))
 	var document yaml.Node
 	err = decoder.Decode(&document)
 	single := err == nil && hasEnded(decoder)
@@ -29,6 +29,14 @@ func YAMLMapping(path string) ([]*yaml.Node, error) {
 		return nil, errors.New(`give one YAML document with lines such as "node: n1"`)
 	}
 	return document.Content[0].Content, nil
+}
+
+// lineStart matches the indentation of a line, and its key or dash with the spaces that follow.
+var lineStart = lazily(`(?m)^[ \x{a0}]*(?:(?:[\w-]+:|-)[ \x{a0}]+)?`)
+
+// withPlainSpaces replaces the no-break spaces that text from a web page has outside its values.
+func withPlainSpaces(text string) string {
+	return lineStart().ReplaceAllStringFunc(text, strings.NewReplacer("\u00a0", " ").Replace)
 }
 
 // hasEnded reports whether only empty documents follow, as after a final "---".

@@ -1,0 +1,37 @@
+package parse
+
+import (
+	"encoding/binary"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"unicode/utf16"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestYAMLMapping_AsEditorsSaveIt(t *testing.T) {
+	const clean = "data-dir: a\u00a0b\npeers:\n  - n1\n  - n2\n"
+	wide, err := binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune("\ufeff"+clean)))
+	require.NoError(t, err)
+	for name, text := range map[string]string{
+		"clean":           clean,
+		"byte order mark": "\ufeff" + clean,
+		"UTF-16":          string(wide),
+		"CR LF":           strings.ReplaceAll(clean, "\n", "\r\n"),
+		"no-break spaces": strings.ReplaceAll(clean, " ", "\u00a0"),
+		"markers":         "---\n" + clean + "---\n",
+	} {
+		path := filepath.Join(t.TempDir(), "server.yaml")
+		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
+		nodes, err := YAMLMapping(path)
+		require.NoError(t, err, name)
+		var got []string
+		for _, node := range nodes {
+			text, _ := FlagText(node)
+			got = append(got, text)
+		}
+		require.Equal(t, []string{"data-dir", "a\u00a0b", "peers", "n1,n2"}, got, name)
+	}
+}
