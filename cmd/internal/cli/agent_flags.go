@@ -6,12 +6,14 @@ import (
 	"net/netip"
 	"os"
 	"regexp"
+	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
 
 	"muster/cmd/internal/agent"
 	"muster/cmd/internal/parse"
+	"muster/transport/input"
 )
 
 // agentFlags are the flags of commands that run a host agent: host and run.
@@ -73,6 +75,9 @@ func advertisedAddress(advertise string, servers []string) (string, error) {
 	if _, err := netip.ParseAddr(advertise); err == nil || hostName.MatchString(advertise) {
 		return advertise, nil
 	}
-	return "", parse.Usagef("--advertise %q: give only a host name or IP address, such as 10.0.0.7, without a port or brackets; "+
+	if host, port, _ := input.HostPort(advertise); port == "" && (hostName.MatchString(host) || strings.Contains(host, ":")) {
+		return host, nil
+	}
+	return "", parse.Usagef("--advertise %q: give only a host name or IP address, such as 10.0.0.7, without a port; "+
 		"ports come from --port-range", advertise)
 }

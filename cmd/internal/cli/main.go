@@ -37,6 +37,7 @@ func Main(build string) int {
 	if code, first := daemon.AsFirstProcess(); first {
 		return code
 	}
+	expandDirectoryVariables()
 	ctx, stop := daemon.UntilSignal()
 	defer stop()
 	return run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr)
@@ -67,7 +68,7 @@ func run(ctx context.Context, args []string, in io.Reader, out, errs io.Writer) 
 	}
 	switch code {
 	case exitUsage:
-		fmt.Fprintf(errs, "See '%s --help'.\n", cmd.CommandPath())
+		fmt.Fprintf(errs, "%sSee '%s --help'.\n", booleanHint(cmd, args), cmd.CommandPath())
 	case exitNoAnswer:
 		fmt.Fprintln(errs, "Is a server running there? Start one with 'muster dev', or name others with --servers or MUSTER_SERVERS.")
 	}

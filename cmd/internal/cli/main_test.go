@@ -251,7 +251,7 @@ func TestRun_UsageErrors(t *testing.T) {
 		"status extra":                                      "unknown command \"extra\"",
 		"status -o yaml":                                    "--output \"yaml\": give table or json",
 		"status --timeout 0s":                               "--timeout 0s",
-		"status --servers localhost":                        "--servers \"localhost\": give host:port",
+		"status --servers local/host":                       "--servers \"local/host\": give host:port",
 		"status --servers ,":                                "--servers is empty",
 		"world get":                                         "give one world (got 0 arguments)",
 		"world get 9lives":                                  "9lives",

@@ -1,9 +1,6 @@
 package cli
 
 import (
-	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -70,8 +67,7 @@ func (f *restartFlags) apply(spec *musterv1.WorldSpec) error {
 		spec.FinishWithinNs = int64(f.finishWithin)
 	}
 	if f.set("stop-signal") {
-		name := strings.ToUpper(f.stopSignal)
-		signal := unix.SignalNum("SIG" + strings.TrimPrefix(name, "SIG"))
+		signal := parseSignal(f.stopSignal)
 		if signal == 0 || signal == unix.SIGKILL || signal == unix.SIGSTOP {
 			return parse.Usagef("--stop-signal %q: give the name of a signal that a program can handle, such as TERM or USR1", f.stopSignal)
 		}
@@ -101,33 +97,19 @@ func (f *restartFlags) policy() (*musterv1.RestartPolicy, error) {
 	default:
 		return nil, parse.Usagef("--restart %q: give never, rank or all", f.restart)
 	}
-	first, longest, ranges := strings.Cut(f.backoff, "-")
-	if !ranges {
-		longest = first
-	}
-	pause, err1 := time.ParseDuration(first)
-	limit, err2 := time.ParseDuration(longest)
-	if err1 != nil || err2 != nil || pause < 0 || pause > limit {
-		return nil, parse.Usagef("--backoff %q: give the first and the longest pause, such as 1s-5m, or 0s for none", f.backoff)
+	pause, limit, err := parse.Backoff(f.backoff)
+	if err != nil {
+		return nil, err
 	}
 	p.PauseNs, p.MaxPauseNs = int64(pause), int64(limit)
-	for text := range strings.SplitSeq(f.giveUpOn, ",") {
-		if f.giveUpOn == "" {
-			break
-		}
-		code, err := strconv.ParseUint(strings.TrimSpace(text), 10, 8)
-		if err != nil || code == 0 {
-			return nil, parse.Usagef("--give-up-on %q: give exit codes from 1 to 255, separated by commas", f.giveUpOn)
-		}
-		p.GiveUpOn = append(p.GiveUpOn, uint32(code))
+	if p.GiveUpOn, err = parse.ExitCodes(f.giveUpOn); err != nil {
+		return nil, err
 	}
-	slices.Sort(p.GiveUpOn)
 	return p, nil
 }
 
 // hang returns nil without --hang-after.
 func (f *restartFlags) hang(restart *musterv1.RestartPolicy) (*musterv1.HangPolicy, error) {
-	h := &musterv1.HangPolicy{Restart: f.onHang == "restart"}
 	switch {
 	case f.onHang != "report" && f.onHang != "restart":
 		return nil, parse.Usagef("--on-hang %q: give report or restart", f.onHang)
@@ -135,25 +117,13 @@ func (f *restartFlags) hang(restart *musterv1.RestartPolicy) (*musterv1.HangPoli
 		return nil, parse.Usagef("--on-hang needs --hang-after")
 	case f.hangAfter == "":
 		return nil, nil
-	case h.Restart && restart == nil:
+	case f.onHang == "restart" && restart == nil:
 		return nil, parse.Usagef("--on-hang restart needs --restart all or --restart rank")
 	}
-	for part := range strings.SplitSeq(f.hangAfter, ",") {
-		phase, text, named := strings.Cut(part, "=")
-		if !named {
-			phase, text = "", part
-		}
-		after, err := time.ParseDuration(text)
-		switch {
-		case phase == "" && text == "auto":
-			h.AfterNs = -1
-		case err != nil || after <= 0 || named && phase == "":
-			return nil, parse.Usagef("--hang-after %q: give a duration or auto, and for phases NAME=duration, such as 5m,start=20m", f.hangAfter)
-		case named:
-			h.Phases = append(h.Phases, &musterv1.PhaseLimit{Phase: phase, AfterNs: int64(after)})
-		default:
-			h.AfterNs = int64(after)
-		}
+	h, err := parse.HangAfter(f.hangAfter)
+	if err != nil {
+		return nil, err
 	}
+	h.Restart = f.onHang == "restart"
 	return h, nil
 }

@@ -3,10 +3,8 @@ package cli
 import (
 	"context"
 	"errors"
-	"net"
 	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -15,9 +13,10 @@ import (
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	"muster/transport/client"
+	"muster/transport/input"
 )
 
-const defaultServer = "127.0.0.1:7380"
+const defaultServer = "127.0.0.1:" + input.DefaultPort
 
 // cli holds the global flags.
 type cli struct {
@@ -43,7 +42,11 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
-		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
+		PersistentPreRunE: func(cmd *cobra.Command, args []string) error {
+			if err := readArguments(cmd, args); err != nil {
+				return err
+			}
+			c.warnOfInput(cmd, args)
 			if c.servers == "" && cmd.Flags().Changed("servers") {
 				return parse.Usagef("--servers is empty: give at least one host:port")
 			}
@@ -82,6 +85,8 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 	root.SetHelpCommandGroupID("Tools")
 	root.SetCompletionCommandGroupID("Tools")
 	addFormerNames(root)
+	addReaders(root)
+	root.SetFlagErrorFunc(explainFlagError)
 	return root
 }
 
@@ -97,20 +102,19 @@ func group(use, short string, commands ...*cobra.Command) *cobra.Command {
 
 // serverList parses --servers; nil if it is not set.
 func (c *cli) serverList() ([]string, error) {
-	var servers []string
-	for _, address := range strings.Split(c.servers, ",") {
-		if address = strings.TrimSpace(address); address == "" {
-			continue
-		}
-		if _, _, err := net.SplitHostPort(address); err != nil {
-			return nil, parse.Usagef("--servers %q: give host:port: %w", address, err)
-		}
-		servers = append(servers, address)
+	servers, _, err := parse.Servers(c.serversOrigin(), c.servers)
+	if err == nil && len(servers) == 0 && c.servers != "" {
+		err = parse.Usagef("%s is empty: give at least one host:port", c.serversOrigin())
 	}
-	if len(servers) == 0 && c.servers != "" {
-		return nil, parse.Usagef("--servers is empty: give at least one host:port")
+	return servers, err
+}
+
+// serversOrigin names the flag or the variable that the list of servers is from.
+func (c *cli) serversOrigin() string {
+	if c.servers == os.Getenv("MUSTER_SERVERS") {
+		return "MUSTER_SERVERS"
 	}
-	return servers, nil
+	return "--servers"
 }
 
 // request makes one call to the cluster and prints the answer, as JSON or as the text that write

@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"net"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -90,9 +89,9 @@ The flags for timeouts and limits only seed a new cluster; later, use 'muster cl
 	}
 	flags.StringVar(&f.profile, "profile", node.Profiles[0].Name, "distance between the nodes, which sets the default of --election-timeout: "+strings.Join(profiles, " or "))
 	flags.DurationVar(&f.electionTimeout, "election-timeout", 0, "silence of the leader before an election, the same on each node (default: that of --profile)")
-	flags.Int64Var(&f.snapshotBytes, "snapshot-bytes", node.DefaultSnapshotBytes, "minimum log size between snapshots, in bytes")
+	flags.Int64Var(&f.snapshotBytes, "snapshot-bytes", node.DefaultSnapshotBytes, "minimum log size between snapshots, in bytes or such as 64MiB")
 	flags.BoolVar(&f.awaitRestore, "await-restore", false, "refuse members and worlds in a new cluster until 'muster state restore'")
-	flags.Int64Var(&f.minFree, "min-free", 0, fmt.Sprintf("free disk space, in bytes, below which a leader refuses new members and worlds "+
+	flags.Int64Var(&f.minFree, "min-free", 0, fmt.Sprintf("free disk space, such as 1G, below which a leader refuses new members and worlds "+
 		"(default: 4 times --snapshot-bytes, at least %d; -1 = no limit)", node.DefaultMinFree))
 	f.saves.register(flags)
 	f.settings.register(flags)
@@ -103,7 +102,7 @@ The flags for timeouts and limits only seed a new cluster; later, use 'muster cl
 
 func (f *serverFlags) run(ctx context.Context, c *cli, log io.Writer) error {
 	daemon.SurviveBrokenPipes()
-	cfg, err := f.config(log)
+	cfg, err := f.config(log, log)
 	if err != nil {
 		return err
 	}
@@ -163,43 +162,12 @@ func (f *serverFlags) run(ctx context.Context, c *cli, log io.Writer) error {
 }
 
 // config returns the configuration of the node. Its errors name the wrong flag.
-func (f *serverFlags) config(log io.Writer) (cfg node.Config, err error) {
-	peers, err := parse.Peers(f.peers)
-	if err != nil {
+func (f *serverFlags) config(log, warnings io.Writer) (cfg node.Config, err error) {
+	if err := f.readAddresses(&cfg, warnings); err != nil {
 		return cfg, err
-	}
-	own, isPeer := "", map[string]bool{}
-	for _, p := range peers {
-		isPeer[p.Address] = true
-		if p.Name == f.node {
-			own = p.Address
-		}
-	}
-	join := strings.Fields(strings.ReplaceAll(f.join, ",", " "))
-	for _, address := range join {
-		if _, _, err := net.SplitHostPort(address); err != nil {
-			return cfg, parse.Usagef("--join %q: give host:port", address)
-		}
-	}
-	// All servers may have the same flags, as in a StatefulSet: the peers form the cluster, and others
-	// join them.
-	if own != "" && !slices.ContainsFunc(join, func(address string) bool { return !isPeer[address] }) {
-		join = nil
-	}
-	if host, port, _ := net.SplitHostPort(f.listen); (len(join) > 0 || len(peers) == 0 && port != "") && own == "" &&
-		(host == "" || net.ParseIP(host).IsUnspecified()) {
-		own = net.JoinHostPort(agent.LocalAddress(join), cmp.Or(port, "7380"))
 	}
 	if f.cleanupDeadAfter != 0 && f.cleanupDeadAfter < time.Minute {
 		return cfg, parse.Usagef("--cleanup-dead-after %v: give at least 1m, and more than a reboot takes", f.cleanupDeadAfter)
-	}
-	if len(peers) > 0 && own == "" && len(join) == 0 {
-		return cfg, parse.Usagef("--node %s is not in --peers %s: list all nodes, including this one, or add --join for a later server", f.node, f.peers)
-	}
-	f.listen = cmp.Or(f.listen, own, defaultServer)
-	f.advertise = cmp.Or(f.advertise, own, f.listen)
-	if _, _, err := net.SplitHostPort(f.listen); err != nil {
-		return cfg, parse.Usagef("--listen %q: give host:port: %w", f.listen, err)
 	}
 	if (f.tlsCert == "") != (f.tlsKey == "") {
 		return cfg, parse.Usagef("give --tls-cert and --tls-key together")
@@ -232,7 +200,7 @@ func (f *serverFlags) config(log io.Writer) (cfg node.Config, err error) {
 		return cfg, err
 	}
 	return node.Config{
-		Name: f.node, Advertise: f.advertise, Peers: peers, Join: join, CleanupDeadAfter: f.cleanupDeadAfter,
+		Name: f.node, Advertise: f.advertise, Peers: cfg.Peers, Join: cfg.Join, CleanupDeadAfter: f.cleanupDeadAfter,
 		Dial: node.DialTCP, Settings: settings, Version: version,
 		Timeout: cmp.Or(f.electionTimeout, profile.Timeout), SnapshotBytes: f.snapshotBytes, MinFree: f.minFree, AwaitRestore: f.awaitRestore,
 		Logger: logger, Own: certificates, OpenMetrics: f.openMetrics, NewSecret: f.newSecret, Saves: f.saves.Schedule,

@@ -33,7 +33,7 @@ type serverPlan struct {
 
 // check prints what the server would do at its start. It changes no file and calls no other node.
 func (f *serverFlags) check(c *cli, cmd *cobra.Command, options []option) error {
-	cfg, err := f.config(io.Discard)
+	cfg, err := f.config(io.Discard, cmd.ErrOrStderr())
 	if err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"math"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -29,8 +30,8 @@ it once, or not at all: if some have not, the command names their ranks and fail
 			if err != nil {
 				return err
 			}
-			name := "SIG" + strings.TrimPrefix(strings.ToUpper(args[1]), "SIG")
-			req := &musterv1.SignalRequest{World: world, OneRank: rank != nil, Signal: uint32(unix.SignalNum(name))}
+			signal := parseSignal(args[1])
+			req := &musterv1.SignalRequest{World: world, OneRank: rank != nil, Signal: uint32(signal)}
 			if req.Signal == 0 {
 				return parse.Usagef("%q: give the name of a signal, such as USR1", args[1])
 			}
@@ -43,7 +44,7 @@ it once, or not at all: if some have not, the command names their ranks and fail
 					return err
 				}
 				err = c.printer(cmd).Message(answer, func(t *render.Buffer) {
-					t.Line("Sent %s to %d of %s.", name, answer.GetDelivered(), render.Plural(answer.GetRunning(), "running rank"))
+					t.Line("Sent %s to %d of %s.", unix.SignalName(signal), answer.GetDelivered(), render.Plural(answer.GetRunning(), "running rank"))
 				})
 				if missed := answer.GetRunning() - answer.GetDelivered(); err == nil && missed > 0 {
 					ranks := id.FormatRuns(id.AppendRuns(nil, answer.GetMissed()))
@@ -56,4 +57,12 @@ it once, or not at all: if some have not, the command names their ranks and fail
 			})
 		},
 	}
+}
+
+// parseSignal parses a name such as USR1 or sigusr1, or a number. It returns 0 for an unknown one.
+func parseSignal(text string) unix.Signal {
+	if n, err := parse.Count(text, math.MaxUint8); err == nil {
+		text = unix.SignalName(unix.Signal(n))
+	}
+	return unix.SignalNum("SIG" + strings.TrimPrefix(strings.ToUpper(strings.TrimSpace(text)), "SIG"))
 }
