@@ -229,8 +229,9 @@ Every command accepts these flags, and '--help' or '-h'. Most of them matter onl
 %sCommands that wait for something, such as 'world wait', 'watch' and 'drain', apply the default of '--timeout' only to
 their first request. Give the flag to limit the wait.
 
-A duration is a number with a unit, such as '500ms', '10s' or '1h30m'. A flag of the type bool needs no value. A flag
+A duration is a number with a unit, such as '500ms', '1h30m' or '7d'. A flag of the type bool needs no value. A flag
 of the type stringArray may be repeated, and one of the type stringSlice also takes several values with commas.
+[Forms of values](input.md) has all forms of numbers, sizes, durations, addresses, labels and paths.
 
 ## Exit codes
 
