@@ -19,8 +19,8 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"muster/transport/smallfile"
 	"muster/transport/input"
+	"muster/transport/smallfile"
 	"muster/transport/tlsconf"
 )
 

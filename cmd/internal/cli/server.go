@@ -15,7 +15,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"muster/cmd/internal/agent"
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/node"
 	"muster/cmd/internal/parse"

@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 
+	"muster/cmd/internal/agent"
 	"muster/cmd/internal/node"
 	"muster/cmd/internal/parse"
 	"muster/transport/input"

@@ -1371,7 +1371,8 @@ class JoinRequest(Request[JoinResponse]):
     holder_gone_ns: b.int
     generation: b.int
     epoch: b.int
-    def __init__(_self, *, world: b.str | None = ..., role: b.int | None = ..., rank: b.int | None = ..., host: HostSpec | None = ..., key: b.str | None = ..., machine: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., mode: b.int | None = ..., nonce: b.bytes | None = ..., issued: b.int | None = ..., resumes: b.bool | None = ..., take_over: b.bool | None = ..., holder_gone_ns: b.int | None = ..., generation: b.int | None = ..., epoch: b.int | None = ...) -> None: ...
+    rename: b.bool
+    def __init__(_self, *, world: b.str | None = ..., role: b.int | None = ..., rank: b.int | None = ..., host: HostSpec | None = ..., key: b.str | None = ..., machine: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., mode: b.int | None = ..., nonce: b.bytes | None = ..., issued: b.int | None = ..., resumes: b.bool | None = ..., take_over: b.bool | None = ..., holder_gone_ns: b.int | None = ..., generation: b.int | None = ..., epoch: b.int | None = ..., rename: b.bool | None = ...) -> None: ...
 
 class JoinResponse(Message):
     proc: ProcRef
@@ -1553,7 +1554,8 @@ class HelloMember(Message):
     worlds: t.MutableSequence[ReservedWorld]
     features: t.MutableSequence[b.str]
     unwell: b.str
-    def __init__(_self, *, proc: ProcRef | None = ..., nonce: b.bytes | None = ..., highest_order: b.int | None = ..., held: t.Iterable[b.int] | None = ..., again: b.bool | None = ..., worlds: t.Iterable[ReservedWorld] | None = ..., features: t.Iterable[b.str] | None = ..., unwell: b.str | None = ...) -> None: ...
+    address: b.str
+    def __init__(_self, *, proc: ProcRef | None = ..., nonce: b.bytes | None = ..., highest_order: b.int | None = ..., held: t.Iterable[b.int] | None = ..., again: b.bool | None = ..., worlds: t.Iterable[ReservedWorld] | None = ..., features: t.Iterable[b.str] | None = ..., unwell: b.str | None = ..., address: b.str | None = ...) -> None: ...
 
 class WorldEnded(Message):
     world: b.str

@@ -133,7 +133,10 @@ type JoinRequest struct {
 	// call fails with REASON_NOT_FOUND or REASON_WORLD_ENDED.
 	Generation uint64 `protobuf:"varint,16,opt,name=generation,proto3" json:"generation,omitempty"`
 	// With `generation`: the JoinResponse.epoch of the first join. 0 on a first join.
-	Epoch         uint64 `protobuf:"varint,17,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Epoch uint64 `protobuf:"varint,17,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// Hosts only, with `resumes`: if a host with another name has this key, the caller is its agent
+	// on the same machine. That host takes the new name, and keeps its ranks.
+	Rename        bool `protobuf:"varint,225,opt,name=rename,proto3" json:"rename,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -285,6 +288,13 @@ func (x *JoinRequest) GetEpoch() uint64 {
 		return x.Epoch
 	}
 	return 0
+}
+
+func (x *JoinRequest) GetRename() bool {
+	if x != nil {
+		return x.Rename
+	}
+	return false
 }
 
 // JoinResponse describes the new membership.
@@ -2128,7 +2138,10 @@ type HelloMember struct {
 	Features []string `protobuf:"bytes,7,rep,name=features,proto3" json:"features,omitempty"`
 	// Hosts only: why the host cannot start programs now, at most 1 KiB; empty if it can. It is set
 	// aside until a later hello lacks this. Rules of version 1 ignore it.
-	Unwell        string `protobuf:"bytes,8,opt,name=unwell,proto3" json:"unwell,omitempty"`
+	Unwell string `protobuf:"bytes,8,opt,name=unwell,proto3" json:"unwell,omitempty"`
+	// Hosts only: the present address, which replaces JoinRequest.address. Empty keeps that one, and
+	// so do rules of version 1.
+	Address       string `protobuf:"bytes,226,opt,name=address,proto3" json:"address,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2215,6 +2228,13 @@ func (x *HelloMember) GetFeatures() []string {
 func (x *HelloMember) GetUnwell() string {
 	if x != nil {
 		return x.Unwell
+	}
+	return ""
+}
+
+func (x *HelloMember) GetAddress() string {
+	if x != nil {
+		return x.Address
 	}
 	return ""
 }
@@ -3274,7 +3294,7 @@ var File_muster_v1_member_proto protoreflect.FileDescriptor
 
 const file_muster_v1_member_proto_rawDesc = "" +
 	"\n" +
-	"\x16muster/v1/member.proto\x12\tmuster.v1\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/output.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/relay.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xef\x03\n" +
+	"\x16muster/v1/member.proto\x12\tmuster.v1\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/output.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/relay.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\x88\x04\n" +
 	"\vJoinRequest\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12#\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x0f.muster.v1.RoleR\x04role\x12\x12\n" +
@@ -3295,7 +3315,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x10 \x01(\x04R\n" +
 	"generation\x12\x14\n" +
-	"\x05epoch\x18\x11 \x01(\x04R\x05epoch\"\xf7\x01\n" +
+	"\x05epoch\x18\x11 \x01(\x04R\x05epoch\x12\x17\n" +
+	"\x06rename\x18\xe1\x01 \x01(\bR\x06rename\"\xf7\x01\n" +
 	"\fJoinResponse\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12/\n" +
 	"\btimeouts\x18\x02 \x01(\v2\x13.muster.v1.TimeoutsR\btimeouts\x12\x1e\n" +
@@ -3448,7 +3469,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x05Hello\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x120\n" +
 	"\amembers\x18\x02 \x03(\v2\x16.muster.v1.HelloMemberR\amembers\x12)\n" +
-	"\x05ranks\x18\x03 \x03(\v2\x13.muster.v1.HeldRankR\x05ranks\"\x80\x02\n" +
+	"\x05ranks\x18\x03 \x03(\v2\x13.muster.v1.HeldRankR\x05ranks\"\x9b\x02\n" +
 	"\vHelloMember\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12#\n" +
@@ -3457,7 +3478,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x05again\x18\x05 \x01(\bR\x05again\x120\n" +
 	"\x06worlds\x18\x06 \x03(\v2\x18.muster.v1.ReservedWorldR\x06worlds\x12\x1a\n" +
 	"\bfeatures\x18\a \x03(\tR\bfeatures\x12\x16\n" +
-	"\x06unwell\x18\b \x01(\tR\x06unwell\"\x8e\x01\n" +
+	"\x06unwell\x18\b \x01(\tR\x06unwell\x12\x19\n" +
+	"\aaddress\x18\xe2\x01 \x01(\tR\aaddress\"\x8e\x01\n" +
 	"\n" +
 	"WorldEnded\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +

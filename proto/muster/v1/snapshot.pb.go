@@ -194,6 +194,7 @@ type Record struct {
 	//	*Record_Audit
 	//	*Record_Browser
 	//	*Record_EndedRanks
+	//	*Record_Backlog
 	Body          isRecord_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -380,6 +381,15 @@ func (x *Record) GetEndedRanks() *EndedRanks {
 	return nil
 }
 
+func (x *Record) GetBacklog() *Backlog {
+	if x != nil {
+		if x, ok := x.Body.(*Record_Backlog); ok {
+			return x.Backlog
+		}
+	}
+	return nil
+}
+
 type isRecord_Body interface {
 	isRecord_Body()
 }
@@ -464,6 +474,11 @@ type Record_EndedRanks struct {
 	EndedRanks *EndedRanks `protobuf:"bytes,16,opt,name=ended_ranks,json=endedRanks,proto3,oneof"`
 }
 
+type Record_Backlog struct {
+	// Key: generation.
+	Backlog *Backlog `protobuf:"bytes,240,opt,name=backlog,proto3,oneof"`
+}
+
 func (*Record_Core) isRecord_Body() {}
 
 func (*Record_Node) isRecord_Body() {}
@@ -495,6 +510,8 @@ func (*Record_Audit) isRecord_Body() {}
 func (*Record_Browser) isRecord_Body() {}
 
 func (*Record_EndedRanks) isRecord_Body() {}
+
+func (*Record_Backlog) isRecord_Body() {}
 
 // CoreRecord holds what exists once in a state.
 type CoreRecord struct {
@@ -553,7 +570,11 @@ type CoreRecord struct {
 	// over the waiting worlds was complete.
 	PlaceFrom uint64 `protobuf:"varint,25,opt,name=place_from,json=placeFrom,proto3" json:"place_from,omitempty"`
 	// The pool has changed during that pass, so another one follows.
-	PlaceAgain    bool `protobuf:"varint,26,opt,name=place_again,json=placeAgain,proto3" json:"place_again,omitempty"`
+	PlaceAgain bool `protobuf:"varint,26,opt,name=place_again,json=placeAgain,proto3" json:"place_again,omitempty"`
+	// Number of events up to `notified` that were skipped since the receiver last accepted a post.
+	NotifySkipped uint64 `protobuf:"varint,240,opt,name=notify_skipped,json=notifySkipped,proto3" json:"notify_skipped,omitempty"`
+	// Absent = all receivers have got their events, or still can.
+	NotifyLoss    *NotifyLoss `protobuf:"bytes,241,opt,name=notify_loss,json=notifyLoss,proto3" json:"notify_loss,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -770,6 +791,202 @@ func (x *CoreRecord) GetPlaceAgain() bool {
 	return false
 }
 
+func (x *CoreRecord) GetNotifySkipped() uint64 {
+	if x != nil {
+		return x.NotifySkipped
+	}
+	return 0
+}
+
+func (x *CoreRecord) GetNotifyLoss() *NotifyLoss {
+	if x != nil {
+		return x.NotifyLoss
+	}
+	return nil
+}
+
+// NotifyLoss is the latest loss of events that were meant for a receiver.
+type NotifyLoss struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Number of all events that were lost so far, also at other receivers.
+	Events uint64 `protobuf:"varint,1,opt,name=events,proto3" json:"events,omitempty"`
+	// World whose receiver it is; empty for that of the cluster.
+	World string `protobuf:"bytes,2,opt,name=world,proto3" json:"world,omitempty"`
+	// Why they were lost.
+	Cause string `protobuf:"bytes,3,opt,name=cause,proto3" json:"cause,omitempty"`
+	// Unix milliseconds, for display.
+	WallMs        int64 `protobuf:"varint,4,opt,name=wall_ms,json=wallMs,proto3" json:"wall_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NotifyLoss) Reset() {
+	*x = NotifyLoss{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NotifyLoss) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NotifyLoss) ProtoMessage() {}
+
+func (x *NotifyLoss) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NotifyLoss.ProtoReflect.Descriptor instead.
+func (*NotifyLoss) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *NotifyLoss) GetEvents() uint64 {
+	if x != nil {
+		return x.Events
+	}
+	return 0
+}
+
+func (x *NotifyLoss) GetWorld() string {
+	if x != nil {
+		return x.World
+	}
+	return ""
+}
+
+func (x *NotifyLoss) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *NotifyLoss) GetWallMs() int64 {
+	if x != nil {
+		return x.WallMs
+	}
+	return 0
+}
+
+// Backlog has the events that the receiver of a forgotten world has not confirmed.
+type Backlog struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Generation of the world.
+	Generation uint64 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
+	// World id.
+	World string `protobuf:"bytes,2,opt,name=world,proto3" json:"world,omitempty"`
+	// The team that owned the world; empty = none.
+	Team string `protobuf:"bytes,3,opt,name=team,proto3" json:"team,omitempty"`
+	// As WorldSpec.notify.
+	Url string `protobuf:"bytes,4,opt,name=url,proto3" json:"url,omitempty"`
+	// As WorldRecord.notified.
+	Notified uint64 `protobuf:"varint,5,opt,name=notified,proto3" json:"notified,omitempty"`
+	// As WorldRecord.notify_skipped.
+	Skipped uint64 `protobuf:"varint,6,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	// The world's last events, oldest first.
+	Events []*Event `protobuf:"bytes,7,rep,name=events,proto3" json:"events,omitempty"`
+	// When the world was forgotten, in Unix milliseconds.
+	ForgottenUnixMs int64 `protobuf:"varint,8,opt,name=forgotten_unix_ms,json=forgottenUnixMs,proto3" json:"forgotten_unix_ms,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *Backlog) Reset() {
+	*x = Backlog{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Backlog) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Backlog) ProtoMessage() {}
+
+func (x *Backlog) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
+func (*Backlog) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Backlog) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *Backlog) GetWorld() string {
+	if x != nil {
+		return x.World
+	}
+	return ""
+}
+
+func (x *Backlog) GetTeam() string {
+	if x != nil {
+		return x.Team
+	}
+	return ""
+}
+
+func (x *Backlog) GetUrl() string {
+	if x != nil {
+		return x.Url
+	}
+	return ""
+}
+
+func (x *Backlog) GetNotified() uint64 {
+	if x != nil {
+		return x.Notified
+	}
+	return 0
+}
+
+func (x *Backlog) GetSkipped() uint64 {
+	if x != nil {
+		return x.Skipped
+	}
+	return 0
+}
+
+func (x *Backlog) GetEvents() []*Event {
+	if x != nil {
+		return x.Events
+	}
+	return nil
+}
+
+func (x *Backlog) GetForgottenUnixMs() int64 {
+	if x != nil {
+		return x.ForgottenUnixMs
+	}
+	return 0
+}
+
 // WorldRecord is a world. Its members have ProcRecords.
 type WorldRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -832,8 +1049,14 @@ type WorldRecord struct {
 	EarlierStep uint64 `protobuf:"varint,27,opt,name=earlier_step,json=earlierStep,proto3" json:"earlier_step,omitempty"`
 	// The rank that seems to have stalled first; absent if none has.
 	Stalled *Stalled `protobuf:"bytes,28,opt,name=stalled,proto3" json:"stalled,omitempty"`
+	// The last attempt with an event about a progress file that cannot be read.
+	UnreadableAttempt uint32 `protobuf:"varint,230,opt,name=unreadable_attempt,json=unreadableAttempt,proto3" json:"unreadable_attempt,omitempty"`
+	// The last attempt with an event about a first step that is overdue.
+	NoStepAttempt uint32 `protobuf:"varint,231,opt,name=no_step_attempt,json=noStepAttempt,proto3" json:"no_step_attempt,omitempty"`
 	// World position of the last event that the receiver of WorldSpec.notify has confirmed.
 	Notified uint64 `protobuf:"varint,29,opt,name=notified,proto3" json:"notified,omitempty"`
+	// As CoreRecord.notify_skipped, for that receiver.
+	NotifySkipped uint64 `protobuf:"varint,240,opt,name=notify_skipped,json=notifySkipped,proto3" json:"notify_skipped,omitempty"`
 	// How long one of the last steps took, in nanoseconds; 0 while that is unknown.
 	StepTimeNs int64 `protobuf:"varint,30,opt,name=step_time_ns,json=stepTimeNs,proto3" json:"step_time_ns,omitempty"`
 	// The ranks that start again when the world's stop is complete. If there are none, it ends.
@@ -865,7 +1088,7 @@ type WorldRecord struct {
 
 func (x *WorldRecord) Reset() {
 	*x = WorldRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[4]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -877,7 +1100,7 @@ func (x *WorldRecord) String() string {
 func (*WorldRecord) ProtoMessage() {}
 
 func (x *WorldRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[4]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -890,7 +1113,7 @@ func (x *WorldRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldRecord.ProtoReflect.Descriptor instead.
 func (*WorldRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{4}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *WorldRecord) GetWorld() string {
@@ -1089,9 +1312,30 @@ func (x *WorldRecord) GetStalled() *Stalled {
 	return nil
 }
 
+func (x *WorldRecord) GetUnreadableAttempt() uint32 {
+	if x != nil {
+		return x.UnreadableAttempt
+	}
+	return 0
+}
+
+func (x *WorldRecord) GetNoStepAttempt() uint32 {
+	if x != nil {
+		return x.NoStepAttempt
+	}
+	return 0
+}
+
 func (x *WorldRecord) GetNotified() uint64 {
 	if x != nil {
 		return x.Notified
+	}
+	return 0
+}
+
+func (x *WorldRecord) GetNotifySkipped() uint64 {
+	if x != nil {
+		return x.NotifySkipped
 	}
 	return 0
 }
@@ -1195,7 +1439,7 @@ type CountedRestart struct {
 
 func (x *CountedRestart) Reset() {
 	*x = CountedRestart{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1207,7 +1451,7 @@ func (x *CountedRestart) String() string {
 func (*CountedRestart) ProtoMessage() {}
 
 func (x *CountedRestart) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1220,7 +1464,7 @@ func (x *CountedRestart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountedRestart.ProtoReflect.Descriptor instead.
 func (*CountedRestart) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{5}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CountedRestart) GetAtNs() int64 {
@@ -1268,7 +1512,7 @@ type EndedRanks struct {
 
 func (x *EndedRanks) Reset() {
 	*x = EndedRanks{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1280,7 +1524,7 @@ func (x *EndedRanks) String() string {
 func (*EndedRanks) ProtoMessage() {}
 
 func (x *EndedRanks) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1293,7 +1537,7 @@ func (x *EndedRanks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedRanks.ProtoReflect.Descriptor instead.
 func (*EndedRanks) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{6}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *EndedRanks) GetGeneration() uint64 {
@@ -1362,7 +1606,7 @@ type Stalled struct {
 
 func (x *Stalled) Reset() {
 	*x = Stalled{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1374,7 +1618,7 @@ func (x *Stalled) String() string {
 func (*Stalled) ProtoMessage() {}
 
 func (x *Stalled) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1387,7 +1631,7 @@ func (x *Stalled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stalled.ProtoReflect.Descriptor instead.
 func (*Stalled) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{7}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Stalled) GetProgress() *RankProgress {
@@ -1428,14 +1672,18 @@ type Progress struct {
 	// Clock at the last change, nanoseconds.
 	AtNs int64 `protobuf:"varint,3,opt,name=at_ns,json=atNs,proto3" json:"at_ns,omitempty"`
 	// How long one of the last steps took, in nanoseconds.
-	StepTimeNs    int64 `protobuf:"varint,4,opt,name=step_time_ns,json=stepTimeNs,proto3" json:"step_time_ns,omitempty"`
+	StepTimeNs int64 `protobuf:"varint,4,opt,name=step_time_ns,json=stepTimeNs,proto3" json:"step_time_ns,omitempty"`
+	// Why its host cannot read its progress file; empty if it can.
+	Unreadable string `protobuf:"bytes,230,opt,name=unreadable,proto3" json:"unreadable,omitempty"`
+	// Clock at its start, nanoseconds, if its first step is overdue; else 0.
+	NoStepSinceNs int64 `protobuf:"varint,231,opt,name=no_step_since_ns,json=noStepSinceNs,proto3" json:"no_step_since_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1447,7 +1695,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1460,7 +1708,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{8}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Progress) GetStep() uint64 {
@@ -1491,6 +1739,20 @@ func (x *Progress) GetStepTimeNs() int64 {
 	return 0
 }
 
+func (x *Progress) GetUnreadable() string {
+	if x != nil {
+		return x.Unreadable
+	}
+	return ""
+}
+
+func (x *Progress) GetNoStepSinceNs() int64 {
+	if x != nil {
+		return x.NoStepSinceNs
+	}
+	return 0
+}
+
 // PlaceRecord says which host has a place of a living world. A place without a host has no record.
 type PlaceRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1508,7 +1770,7 @@ type PlaceRecord struct {
 
 func (x *PlaceRecord) Reset() {
 	*x = PlaceRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1520,7 +1782,7 @@ func (x *PlaceRecord) String() string {
 func (*PlaceRecord) ProtoMessage() {}
 
 func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1533,7 +1795,7 @@ func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceRecord.ProtoReflect.Descriptor instead.
 func (*PlaceRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{9}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PlaceRecord) GetWorld() string {
@@ -1612,7 +1874,7 @@ type ProcRecord struct {
 
 func (x *ProcRecord) Reset() {
 	*x = ProcRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1624,7 +1886,7 @@ func (x *ProcRecord) String() string {
 func (*ProcRecord) ProtoMessage() {}
 
 func (x *ProcRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1637,7 +1899,7 @@ func (x *ProcRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcRecord.ProtoReflect.Descriptor instead.
 func (*ProcRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{10}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ProcRecord) GetProc() *ProcRef {
@@ -1798,7 +2060,7 @@ type StopRecord struct {
 
 func (x *StopRecord) Reset() {
 	*x = StopRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1810,7 +2072,7 @@ func (x *StopRecord) String() string {
 func (*StopRecord) ProtoMessage() {}
 
 func (x *StopRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1823,7 +2085,7 @@ func (x *StopRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopRecord.ProtoReflect.Descriptor instead.
 func (*StopRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *StopRecord) GetOperation() uint64 {
@@ -1916,7 +2178,7 @@ type StopTarget struct {
 
 func (x *StopTarget) Reset() {
 	*x = StopTarget{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1928,7 +2190,7 @@ func (x *StopTarget) String() string {
 func (*StopTarget) ProtoMessage() {}
 
 func (x *StopTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1941,7 +2203,7 @@ func (x *StopTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopTarget.ProtoReflect.Descriptor instead.
 func (*StopTarget) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *StopTarget) GetOperation() uint64 {
@@ -2049,7 +2311,7 @@ type RequestRecord struct {
 
 func (x *RequestRecord) Reset() {
 	*x = RequestRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2061,7 +2323,7 @@ func (x *RequestRecord) String() string {
 func (*RequestRecord) ProtoMessage() {}
 
 func (x *RequestRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2074,7 +2336,7 @@ func (x *RequestRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestRecord.ProtoReflect.Descriptor instead.
 func (*RequestRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RequestRecord) GetId() []byte {
@@ -2136,7 +2398,7 @@ type EndedRanks_Fate struct {
 
 func (x *EndedRanks_Fate) Reset() {
 	*x = EndedRanks_Fate{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2148,7 +2410,7 @@ func (x *EndedRanks_Fate) String() string {
 func (*EndedRanks_Fate) ProtoMessage() {}
 
 func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2161,7 +2423,7 @@ func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedRanks_Fate.ProtoReflect.Descriptor instead.
 func (*EndedRanks_Fate) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{6, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{8, 0}
 }
 
 func (x *EndedRanks_Fate) GetHealth() Health {
@@ -2207,7 +2469,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bclock_ns\x18\x06 \x01(\x03R\aclockNs\"9\n" +
 	"\x0fSnapshotTrailer\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x10\n" +
-	"\x03sum\x18\x02 \x01(\fR\x03sum\"\x9d\x06\n" +
+	"\x03sum\x18\x02 \x01(\fR\x03sum\"\xce\x06\n" +
 	"\x06Record\x12+\n" +
 	"\x04core\x18\x01 \x01(\v2\x15.muster.v1.CoreRecordH\x00R\x04core\x12+\n" +
 	"\x04node\x18\x02 \x01(\v2\x15.muster.v1.NodeRecordH\x00R\x04node\x12.\n" +
@@ -2227,8 +2489,9 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x05audit\x18\x0e \x01(\v2\x10.muster.v1.EventH\x00R\x05audit\x124\n" +
 	"\abrowser\x18\x0f \x01(\v2\x18.muster.v1.BrowserRecordH\x00R\abrowser\x128\n" +
 	"\vended_ranks\x18\x10 \x01(\v2\x15.muster.v1.EndedRanksH\x00R\n" +
-	"endedRanksB\x06\n" +
-	"\x04body\"\xc1\a\n" +
+	"endedRanks\x12/\n" +
+	"\abacklog\x18\xf0\x01 \x01(\v2\x12.muster.v1.BacklogH\x00R\abacklogB\x06\n" +
+	"\x04body\"\xa2\b\n" +
 	"\n" +
 	"CoreRecord\x12\x1d\n" +
 	"\n" +
@@ -2263,7 +2526,27 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"place_from\x18\x19 \x01(\x04R\tplaceFrom\x12\x1f\n" +
 	"\vplace_again\x18\x1a \x01(\bR\n" +
-	"placeAgain\"\xcf\v\n" +
+	"placeAgain\x12&\n" +
+	"\x0enotify_skipped\x18\xf0\x01 \x01(\x04R\rnotifySkipped\x127\n" +
+	"\vnotify_loss\x18\xf1\x01 \x01(\v2\x15.muster.v1.NotifyLossR\n" +
+	"notifyLoss\"i\n" +
+	"\n" +
+	"NotifyLoss\x12\x16\n" +
+	"\x06events\x18\x01 \x01(\x04R\x06events\x12\x14\n" +
+	"\x05world\x18\x02 \x01(\tR\x05world\x12\x14\n" +
+	"\x05cause\x18\x03 \x01(\tR\x05cause\x12\x17\n" +
+	"\awall_ms\x18\x04 \x01(\x03R\x06wallMs\"\xf1\x01\n" +
+	"\aBacklog\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x01 \x01(\x04R\n" +
+	"generation\x12\x14\n" +
+	"\x05world\x18\x02 \x01(\tR\x05world\x12\x12\n" +
+	"\x04team\x18\x03 \x01(\tR\x04team\x12\x10\n" +
+	"\x03url\x18\x04 \x01(\tR\x03url\x12\x1a\n" +
+	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
+	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
+	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xd0\f\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -2298,8 +2581,11 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x04step\x18\x19 \x01(\x04R\x04step\x12\x17\n" +
 	"\astep_ns\x18\x1a \x01(\x03R\x06stepNs\x12!\n" +
 	"\fearlier_step\x18\x1b \x01(\x04R\vearlierStep\x12,\n" +
-	"\astalled\x18\x1c \x01(\v2\x12.muster.v1.StalledR\astalled\x12\x1a\n" +
-	"\bnotified\x18\x1d \x01(\x04R\bnotified\x12 \n" +
+	"\astalled\x18\x1c \x01(\v2\x12.muster.v1.StalledR\astalled\x12.\n" +
+	"\x12unreadable_attempt\x18\xe6\x01 \x01(\rR\x11unreadableAttempt\x12'\n" +
+	"\x0fno_step_attempt\x18\xe7\x01 \x01(\rR\rnoStepAttempt\x12\x1a\n" +
+	"\bnotified\x18\x1d \x01(\x04R\bnotified\x12&\n" +
+	"\x0enotify_skipped\x18\xf0\x01 \x01(\x04R\rnotifySkipped\x12 \n" +
 	"\fstep_time_ns\x18\x1e \x01(\x03R\n" +
 	"stepTimeNs\x12>\n" +
 	"\n" +
@@ -2341,13 +2627,17 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bprogress\x18\x01 \x01(\v2\x17.muster.v1.RankProgressR\bprogress\x12\x19\n" +
 	"\bsince_ns\x18\x02 \x01(\x03R\asinceNs\x12\x19\n" +
 	"\bfirst_ns\x18\x03 \x01(\x03R\afirstNs\x12\x14\n" +
-	"\x05named\x18\x04 \x01(\bR\x05named\"k\n" +
+	"\x05named\x18\x04 \x01(\bR\x05named\"\xb6\x01\n" +
 	"\bProgress\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\x04R\x04step\x12\x14\n" +
 	"\x05phase\x18\x02 \x01(\tR\x05phase\x12\x13\n" +
 	"\x05at_ns\x18\x03 \x01(\x03R\x04atNs\x12 \n" +
 	"\fstep_time_ns\x18\x04 \x01(\x03R\n" +
-	"stepTimeNs\"g\n" +
+	"stepTimeNs\x12\x1f\n" +
+	"\n" +
+	"unreadable\x18\xe6\x01 \x01(\tR\n" +
+	"unreadable\x12(\n" +
+	"\x10no_step_since_ns\x18\xe7\x01 \x01(\x03R\rnoStepSinceNs\"g\n" +
 	"\vPlaceRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x14\n" +
 	"\x05place\x18\x02 \x01(\rR\x05place\x12\x12\n" +
@@ -2427,98 +2717,103 @@ func file_muster_v1_snapshot_proto_rawDescGZIP() []byte {
 	return file_muster_v1_snapshot_proto_rawDescData
 }
 
-var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_muster_v1_snapshot_proto_goTypes = []any{
 	(*SnapshotHeader)(nil),   // 0: muster.v1.SnapshotHeader
 	(*SnapshotTrailer)(nil),  // 1: muster.v1.SnapshotTrailer
 	(*Record)(nil),           // 2: muster.v1.Record
 	(*CoreRecord)(nil),       // 3: muster.v1.CoreRecord
-	(*WorldRecord)(nil),      // 4: muster.v1.WorldRecord
-	(*CountedRestart)(nil),   // 5: muster.v1.CountedRestart
-	(*EndedRanks)(nil),       // 6: muster.v1.EndedRanks
-	(*Stalled)(nil),          // 7: muster.v1.Stalled
-	(*Progress)(nil),         // 8: muster.v1.Progress
-	(*PlaceRecord)(nil),      // 9: muster.v1.PlaceRecord
-	(*ProcRecord)(nil),       // 10: muster.v1.ProcRecord
-	(*StopRecord)(nil),       // 11: muster.v1.StopRecord
-	(*StopTarget)(nil),       // 12: muster.v1.StopTarget
-	(*RequestRecord)(nil),    // 13: muster.v1.RequestRecord
-	(*EndedRanks_Fate)(nil),  // 14: muster.v1.EndedRanks.Fate
-	(*NodeRecord)(nil),       // 15: muster.v1.NodeRecord
-	(*Event)(nil),            // 16: muster.v1.Event
-	(*HostRecord)(nil),       // 17: muster.v1.HostRecord
-	(*AccessRecord)(nil),     // 18: muster.v1.AccessRecord
-	(*BrowserRecord)(nil),    // 19: muster.v1.BrowserRecord
-	(Phase)(0),               // 20: muster.v1.Phase
-	(*Settings)(nil),         // 21: muster.v1.Settings
-	(*Brake)(nil),            // 22: muster.v1.Brake
-	(*Security)(nil),         // 23: muster.v1.Security
-	(*WorldSpec)(nil),        // 24: muster.v1.WorldSpec
-	(*Timeouts)(nil),         // 25: muster.v1.Timeouts
-	(*Label)(nil),            // 26: muster.v1.Label
-	(*Condition)(nil),        // 27: muster.v1.Condition
-	(*Cause)(nil),            // 28: muster.v1.Cause
-	(RestartPolicy_Ranks)(0), // 29: muster.v1.RestartPolicy.Ranks
-	(*RankProgress)(nil),     // 30: muster.v1.RankProgress
-	(*ProcRef)(nil),          // 31: muster.v1.ProcRef
-	(Mode)(0),                // 32: muster.v1.Mode
-	(Health)(0),              // 33: muster.v1.Health
-	(*Assignment)(nil),       // 34: muster.v1.Assignment
-	(*FailedActor)(nil),      // 35: muster.v1.FailedActor
-	(Assignment_State)(0),    // 36: muster.v1.Assignment.State
-	(*Exit)(nil),             // 37: muster.v1.Exit
+	(*NotifyLoss)(nil),       // 4: muster.v1.NotifyLoss
+	(*Backlog)(nil),          // 5: muster.v1.Backlog
+	(*WorldRecord)(nil),      // 6: muster.v1.WorldRecord
+	(*CountedRestart)(nil),   // 7: muster.v1.CountedRestart
+	(*EndedRanks)(nil),       // 8: muster.v1.EndedRanks
+	(*Stalled)(nil),          // 9: muster.v1.Stalled
+	(*Progress)(nil),         // 10: muster.v1.Progress
+	(*PlaceRecord)(nil),      // 11: muster.v1.PlaceRecord
+	(*ProcRecord)(nil),       // 12: muster.v1.ProcRecord
+	(*StopRecord)(nil),       // 13: muster.v1.StopRecord
+	(*StopTarget)(nil),       // 14: muster.v1.StopTarget
+	(*RequestRecord)(nil),    // 15: muster.v1.RequestRecord
+	(*EndedRanks_Fate)(nil),  // 16: muster.v1.EndedRanks.Fate
+	(*NodeRecord)(nil),       // 17: muster.v1.NodeRecord
+	(*Event)(nil),            // 18: muster.v1.Event
+	(*HostRecord)(nil),       // 19: muster.v1.HostRecord
+	(*AccessRecord)(nil),     // 20: muster.v1.AccessRecord
+	(*BrowserRecord)(nil),    // 21: muster.v1.BrowserRecord
+	(Phase)(0),               // 22: muster.v1.Phase
+	(*Settings)(nil),         // 23: muster.v1.Settings
+	(*Brake)(nil),            // 24: muster.v1.Brake
+	(*Security)(nil),         // 25: muster.v1.Security
+	(*WorldSpec)(nil),        // 26: muster.v1.WorldSpec
+	(*Timeouts)(nil),         // 27: muster.v1.Timeouts
+	(*Label)(nil),            // 28: muster.v1.Label
+	(*Condition)(nil),        // 29: muster.v1.Condition
+	(*Cause)(nil),            // 30: muster.v1.Cause
+	(RestartPolicy_Ranks)(0), // 31: muster.v1.RestartPolicy.Ranks
+	(*RankProgress)(nil),     // 32: muster.v1.RankProgress
+	(*ProcRef)(nil),          // 33: muster.v1.ProcRef
+	(Mode)(0),                // 34: muster.v1.Mode
+	(Health)(0),              // 35: muster.v1.Health
+	(*Assignment)(nil),       // 36: muster.v1.Assignment
+	(*FailedActor)(nil),      // 37: muster.v1.FailedActor
+	(Assignment_State)(0),    // 38: muster.v1.Assignment.State
+	(*Exit)(nil),             // 39: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	3,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
-	15, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
-	4,  // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
-	10, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
-	10, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
-	11, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
-	12, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
-	4,  // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
-	13, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
-	16, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
-	17, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
-	9,  // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
-	18, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
-	16, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
-	19, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
-	6,  // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
-	20, // 16: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	21, // 17: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	22, // 18: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	23, // 19: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
-	24, // 20: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	25, // 21: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	26, // 22: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	27, // 23: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	28, // 24: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	28, // 25: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	27, // 26: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	7,  // 27: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	29, // 28: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	5,  // 29: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
-	14, // 30: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
-	30, // 31: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	31, // 32: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	26, // 33: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	32, // 34: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	33, // 35: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	25, // 36: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	34, // 37: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	35, // 38: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	8,  // 39: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	31, // 40: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	31, // 41: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	33, // 42: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
-	36, // 43: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
-	37, // 44: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
-	45, // [45:45] is the sub-list for method output_type
-	45, // [45:45] is the sub-list for method input_type
-	45, // [45:45] is the sub-list for extension type_name
-	45, // [45:45] is the sub-list for extension extendee
-	0,  // [0:45] is the sub-list for field type_name
+	17, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
+	6,  // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
+	12, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
+	12, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
+	13, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
+	14, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
+	6,  // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
+	15, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
+	18, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
+	19, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
+	11, // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
+	20, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
+	18, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
+	21, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
+	8,  // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
+	5,  // 16: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
+	22, // 17: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	23, // 18: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	24, // 19: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	25, // 20: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	4,  // 21: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
+	18, // 22: muster.v1.Backlog.events:type_name -> muster.v1.Event
+	26, // 23: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	27, // 24: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	28, // 25: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	29, // 26: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	30, // 27: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	30, // 28: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	29, // 29: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	9,  // 30: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	31, // 31: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	7,  // 32: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
+	16, // 33: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	32, // 34: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	33, // 35: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	28, // 36: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	34, // 37: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	35, // 38: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	27, // 39: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	36, // 40: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	37, // 41: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	10, // 42: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	33, // 43: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	33, // 44: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	35, // 45: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	38, // 46: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	39, // 47: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	48, // [48:48] is the sub-list for method output_type
+	48, // [48:48] is the sub-list for method input_type
+	48, // [48:48] is the sub-list for extension type_name
+	48, // [48:48] is the sub-list for extension extendee
+	0,  // [0:48] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
@@ -2549,6 +2844,7 @@ func file_muster_v1_snapshot_proto_init() {
 		(*Record_Audit)(nil),
 		(*Record_Browser)(nil),
 		(*Record_EndedRanks)(nil),
+		(*Record_Backlog)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2556,7 +2852,7 @@ func file_muster_v1_snapshot_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_snapshot_proto_rawDesc), len(file_muster_v1_snapshot_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -395,6 +395,59 @@ func (FailurePolicy) EnumDescriptor() ([]byte, []int) {
 	return file_muster_v1_world_proto_rawDescGZIP(), []int{5}
 }
 
+// Which processes of a rank get a signal.
+type Exec_SignalTo int32
+
+const (
+	// The program alone. In an update, the world keeps its setting.
+	Exec_SIGNAL_TO_UNSPECIFIED Exec_SignalTo = 0
+	// The program alone.
+	Exec_SIGNAL_TO_PROGRAM Exec_SignalTo = 1
+	// The process group of the program. The world needs hosts with the feature "signal-group".
+	Exec_SIGNAL_TO_GROUP Exec_SignalTo = 2
+)
+
+// Enum value maps for Exec_SignalTo.
+var (
+	Exec_SignalTo_name = map[int32]string{
+		0: "SIGNAL_TO_UNSPECIFIED",
+		1: "SIGNAL_TO_PROGRAM",
+		2: "SIGNAL_TO_GROUP",
+	}
+	Exec_SignalTo_value = map[string]int32{
+		"SIGNAL_TO_UNSPECIFIED": 0,
+		"SIGNAL_TO_PROGRAM":     1,
+		"SIGNAL_TO_GROUP":       2,
+	}
+)
+
+func (x Exec_SignalTo) Enum() *Exec_SignalTo {
+	p := new(Exec_SignalTo)
+	*p = x
+	return p
+}
+
+func (x Exec_SignalTo) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Exec_SignalTo) Descriptor() protoreflect.EnumDescriptor {
+	return file_muster_v1_world_proto_enumTypes[6].Descriptor()
+}
+
+func (Exec_SignalTo) Type() protoreflect.EnumType {
+	return &file_muster_v1_world_proto_enumTypes[6]
+}
+
+func (x Exec_SignalTo) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Exec_SignalTo.Descriptor instead.
+func (Exec_SignalTo) EnumDescriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{3, 0}
+}
+
 // Which ranks start again.
 type RestartPolicy_Ranks int32
 
@@ -432,11 +485,11 @@ func (x RestartPolicy_Ranks) String() string {
 }
 
 func (RestartPolicy_Ranks) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_world_proto_enumTypes[6].Descriptor()
+	return file_muster_v1_world_proto_enumTypes[7].Descriptor()
 }
 
 func (RestartPolicy_Ranks) Type() protoreflect.EnumType {
-	return &file_muster_v1_world_proto_enumTypes[6]
+	return &file_muster_v1_world_proto_enumTypes[7]
 }
 
 func (x RestartPolicy_Ranks) Number() protoreflect.EnumNumber {
@@ -493,11 +546,11 @@ func (x Assignment_State) String() string {
 }
 
 func (Assignment_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_world_proto_enumTypes[7].Descriptor()
+	return file_muster_v1_world_proto_enumTypes[8].Descriptor()
 }
 
 func (Assignment_State) Type() protoreflect.EnumType {
-	return &file_muster_v1_world_proto_enumTypes[7]
+	return &file_muster_v1_world_proto_enumTypes[8]
 }
 
 func (x Assignment_State) Number() protoreflect.EnumNumber {
@@ -550,11 +603,11 @@ func (x Cause_Fault) String() string {
 }
 
 func (Cause_Fault) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_world_proto_enumTypes[8].Descriptor()
+	return file_muster_v1_world_proto_enumTypes[9].Descriptor()
 }
 
 func (Cause_Fault) Type() protoreflect.EnumType {
-	return &file_muster_v1_world_proto_enumTypes[8]
+	return &file_muster_v1_world_proto_enumTypes[9]
 }
 
 func (x Cause_Fault) Number() protoreflect.EnumNumber {
@@ -692,11 +745,11 @@ func (x Event_Kind) String() string {
 }
 
 func (Event_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_world_proto_enumTypes[9].Descriptor()
+	return file_muster_v1_world_proto_enumTypes[10].Descriptor()
 }
 
 func (Event_Kind) Type() protoreflect.EnumType {
-	return &file_muster_v1_world_proto_enumTypes[9]
+	return &file_muster_v1_world_proto_enumTypes[10]
 }
 
 func (x Event_Kind) Number() protoreflect.EnumNumber {
@@ -916,7 +969,9 @@ type Exec struct {
 	// Signal that asks the program to end, 1 to 64; 0 = SIGTERM.
 	StopSignal uint32 `protobuf:"varint,8,opt,name=stop_signal,json=stopSignal,proto3" json:"stop_signal,omitempty"`
 	// Variables whose values only the hosts of the ranks receive, sorted by name; at most 64.
-	Secrets       []*SecretVariable `protobuf:"bytes,9,rep,name=secrets,proto3" json:"secrets,omitempty"`
+	Secrets []*SecretVariable `protobuf:"bytes,9,rep,name=secrets,proto3" json:"secrets,omitempty"`
+	// Which processes get the stop signal, and the signals that are passed on.
+	SignalTo      Exec_SignalTo `protobuf:"varint,210,opt,name=signal_to,json=signalTo,proto3,enum=muster.v1.Exec_SignalTo" json:"signal_to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1012,6 +1067,13 @@ func (x *Exec) GetSecrets() []*SecretVariable {
 		return x.Secrets
 	}
 	return nil
+}
+
+func (x *Exec) GetSignalTo() Exec_SignalTo {
+	if x != nil {
+		return x.SignalTo
+	}
+	return Exec_SIGNAL_TO_UNSPECIFIED
 }
 
 // SecretVariable is an environment variable that is stored encrypted. Answers contain only its
@@ -2281,7 +2343,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\vincarnation\x18\x04 \x01(\x04R\vincarnation\"/\n" +
 	"\x05Shape\x12\x12\n" +
 	"\x04dims\x18\x01 \x03(\rR\x04dims\x12\x12\n" +
-	"\x04open\x18\x02 \x01(\bR\x04open\"\xd1\x02\n" +
+	"\x04open\x18\x02 \x01(\bR\x04open\"\xdc\x03\n" +
 	"\x04Exec\x12\x18\n" +
 	"\aprogram\x18\x01 \x01(\tR\aprogram\x12\x12\n" +
 	"\x04args\x18\x02 \x03(\tR\x04args\x12.\n" +
@@ -2294,7 +2356,12 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"masterPort\x12\x1f\n" +
 	"\vstop_signal\x18\b \x01(\rR\n" +
 	"stopSignal\x123\n" +
-	"\asecrets\x18\t \x03(\v2\x19.muster.v1.SecretVariableR\asecrets\"\x83\x01\n" +
+	"\asecrets\x18\t \x03(\v2\x19.muster.v1.SecretVariableR\asecrets\x126\n" +
+	"\tsignal_to\x18\xd2\x01 \x01(\x0e2\x18.muster.v1.Exec.SignalToR\bsignalTo\"Q\n" +
+	"\bSignalTo\x12\x19\n" +
+	"\x15SIGNAL_TO_UNSPECIFIED\x10\x00\x12\x15\n" +
+	"\x11SIGNAL_TO_PROGRAM\x10\x01\x12\x13\n" +
+	"\x0fSIGNAL_TO_GROUP\x10\x02\"\x83\x01\n" +
 	"\x0eSecretVariable\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\x05value\x18\x02 \x01(\fH\x00R\x05value\x88\x01\x01\x12\x16\n" +
@@ -2510,7 +2577,7 @@ func file_muster_v1_world_proto_rawDescGZIP() []byte {
 	return file_muster_v1_world_proto_rawDescData
 }
 
-var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
+var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
 var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_muster_v1_world_proto_goTypes = []any{
 	(Role)(0),                // 0: muster.v1.Role
@@ -2519,56 +2586,58 @@ var file_muster_v1_world_proto_goTypes = []any{
 	(Status)(0),              // 3: muster.v1.Status
 	(Phase)(0),               // 4: muster.v1.Phase
 	(FailurePolicy)(0),       // 5: muster.v1.FailurePolicy
-	(RestartPolicy_Ranks)(0), // 6: muster.v1.RestartPolicy.Ranks
-	(Assignment_State)(0),    // 7: muster.v1.Assignment.State
-	(Cause_Fault)(0),         // 8: muster.v1.Cause.Fault
-	(Event_Kind)(0),          // 9: muster.v1.Event.Kind
-	(*Label)(nil),            // 10: muster.v1.Label
-	(*ProcRef)(nil),          // 11: muster.v1.ProcRef
-	(*Shape)(nil),            // 12: muster.v1.Shape
-	(*Exec)(nil),             // 13: muster.v1.Exec
-	(*SecretVariable)(nil),   // 14: muster.v1.SecretVariable
-	(*RestartPolicy)(nil),    // 15: muster.v1.RestartPolicy
-	(*HangPolicy)(nil),       // 16: muster.v1.HangPolicy
-	(*PhaseLimit)(nil),       // 17: muster.v1.PhaseLimit
-	(*Assignment)(nil),       // 18: muster.v1.Assignment
-	(*Exit)(nil),             // 19: muster.v1.Exit
-	(*Cause)(nil),            // 20: muster.v1.Cause
-	(*Timeouts)(nil),         // 21: muster.v1.Timeouts
-	(*WorldSpec)(nil),        // 22: muster.v1.WorldSpec
-	(*Condition)(nil),        // 23: muster.v1.Condition
-	(*Event)(nil),            // 24: muster.v1.Event
-	(*WorldDrop)(nil),        // 25: muster.v1.WorldDrop
+	(Exec_SignalTo)(0),       // 6: muster.v1.Exec.SignalTo
+	(RestartPolicy_Ranks)(0), // 7: muster.v1.RestartPolicy.Ranks
+	(Assignment_State)(0),    // 8: muster.v1.Assignment.State
+	(Cause_Fault)(0),         // 9: muster.v1.Cause.Fault
+	(Event_Kind)(0),          // 10: muster.v1.Event.Kind
+	(*Label)(nil),            // 11: muster.v1.Label
+	(*ProcRef)(nil),          // 12: muster.v1.ProcRef
+	(*Shape)(nil),            // 13: muster.v1.Shape
+	(*Exec)(nil),             // 14: muster.v1.Exec
+	(*SecretVariable)(nil),   // 15: muster.v1.SecretVariable
+	(*RestartPolicy)(nil),    // 16: muster.v1.RestartPolicy
+	(*HangPolicy)(nil),       // 17: muster.v1.HangPolicy
+	(*PhaseLimit)(nil),       // 18: muster.v1.PhaseLimit
+	(*Assignment)(nil),       // 19: muster.v1.Assignment
+	(*Exit)(nil),             // 20: muster.v1.Exit
+	(*Cause)(nil),            // 21: muster.v1.Cause
+	(*Timeouts)(nil),         // 22: muster.v1.Timeouts
+	(*WorldSpec)(nil),        // 23: muster.v1.WorldSpec
+	(*Condition)(nil),        // 24: muster.v1.Condition
+	(*Event)(nil),            // 25: muster.v1.Event
+	(*WorldDrop)(nil),        // 26: muster.v1.WorldDrop
 }
 var file_muster_v1_world_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.ProcRef.role:type_name -> muster.v1.Role
-	10, // 1: muster.v1.Exec.variables:type_name -> muster.v1.Label
-	14, // 2: muster.v1.Exec.secrets:type_name -> muster.v1.SecretVariable
-	6,  // 3: muster.v1.RestartPolicy.ranks:type_name -> muster.v1.RestartPolicy.Ranks
-	17, // 4: muster.v1.HangPolicy.phases:type_name -> muster.v1.PhaseLimit
-	7,  // 5: muster.v1.Assignment.state:type_name -> muster.v1.Assignment.State
-	19, // 6: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
-	19, // 7: muster.v1.Cause.exit:type_name -> muster.v1.Exit
-	8,  // 8: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
-	12, // 9: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
-	13, // 10: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
-	5,  // 11: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
-	21, // 12: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
-	10, // 13: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
-	15, // 14: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
-	16, // 15: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
-	3,  // 16: muster.v1.Condition.status:type_name -> muster.v1.Status
-	9,  // 17: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
-	0,  // 18: muster.v1.Event.role:type_name -> muster.v1.Role
-	3,  // 19: muster.v1.Event.status:type_name -> muster.v1.Status
-	2,  // 20: muster.v1.Event.health:type_name -> muster.v1.Health
-	19, // 21: muster.v1.Event.exit:type_name -> muster.v1.Exit
-	25, // 22: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
-	23, // [23:23] is the sub-list for method output_type
-	23, // [23:23] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	11, // 1: muster.v1.Exec.variables:type_name -> muster.v1.Label
+	15, // 2: muster.v1.Exec.secrets:type_name -> muster.v1.SecretVariable
+	6,  // 3: muster.v1.Exec.signal_to:type_name -> muster.v1.Exec.SignalTo
+	7,  // 4: muster.v1.RestartPolicy.ranks:type_name -> muster.v1.RestartPolicy.Ranks
+	18, // 5: muster.v1.HangPolicy.phases:type_name -> muster.v1.PhaseLimit
+	8,  // 6: muster.v1.Assignment.state:type_name -> muster.v1.Assignment.State
+	20, // 7: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
+	20, // 8: muster.v1.Cause.exit:type_name -> muster.v1.Exit
+	9,  // 9: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
+	13, // 10: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
+	14, // 11: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
+	5,  // 12: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
+	22, // 13: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
+	11, // 14: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
+	16, // 15: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
+	17, // 16: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
+	3,  // 17: muster.v1.Condition.status:type_name -> muster.v1.Status
+	10, // 18: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
+	0,  // 19: muster.v1.Event.role:type_name -> muster.v1.Role
+	3,  // 20: muster.v1.Event.status:type_name -> muster.v1.Status
+	2,  // 21: muster.v1.Event.health:type_name -> muster.v1.Health
+	20, // 22: muster.v1.Event.exit:type_name -> muster.v1.Exit
+	26, // 23: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
+	24, // [24:24] is the sub-list for method output_type
+	24, // [24:24] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_world_proto_init() }
@@ -2583,7 +2652,7 @@ func file_muster_v1_world_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_world_proto_rawDesc), len(file_muster_v1_world_proto_rawDesc)),
-			NumEnums:      10,
+			NumEnums:      11,
 			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   0,
