@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"syscall"
@@ -339,9 +338,12 @@ func (h *hosting) signal(o *musterv1.RankSignal) (orders []uint64) {
 func (h *hosting) verdict(v *musterv1.Verdict) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	reason := startedAgain // the order for the next run of the rank may arrive later
-	if kind := v.GetKind(); kind != musterv1.Verdict_KIND_SUPERSEDED {
-		reason = fmt.Sprintf("the cluster reports %v", kind)
+	reason := "the cluster has recorded this run as ended"
+	switch v.GetKind() {
+	case musterv1.Verdict_KIND_SUPERSEDED: // the order for the next run of the rank may arrive later
+		reason = startedAgain
+	case musterv1.Verdict_KIND_UNKNOWN:
+		reason = "the cluster does not know this run: it is new, its state was restored, or the world was deleted"
 	}
 	if r := h.runs[v.GetHeldOrder()]; r != nil {
 		h.endUnordered(r, reason)

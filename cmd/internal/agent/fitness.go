@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"sync"
+	"syscall"
 	"time"
 
 	"muster/cmd/internal/keeper"
@@ -50,12 +51,16 @@ func (a *Agent) followFitness(ctx context.Context, m *client.Member) {
 		if a.fitness.sinceFailure() >= leastAside && (was != nil || time.Since(probed) >= probeInterval) {
 			probed = time.Now()
 			err := a.probe()
+			if isFull(err) {
+				a.setUnwell(m, was, err) // first, since cleaning takes seconds
+				if was = m.Unwell(); a.CleanLogs(ctx) {
+					err = a.probe()
+				}
+			}
 			if err == nil && was != nil {
 				err = errors.Join(a.cfg.Ports.probe(), keeper.Probe())
 			}
-			if !a.isClosed() {
-				a.setUnwell(m, was, err)
-			}
+			a.setUnwell(m, was, err)
 		}
 		select {
 		case <-ctx.Done():
@@ -67,6 +72,7 @@ func (a *Agent) followFitness(ctx context.Context, m *client.Member) {
 
 func (a *Agent) setUnwell(m *client.Member, was, now error) {
 	switch {
+	case a.isClosed():
 	case was == nil && now != nil:
 		a.log.Error("this host is set aside until it can start ranks", "error", now)
 		m.SetUnwell(now)
@@ -104,6 +110,8 @@ func (a *Agent) probe() error {
 	}
 	return nil
 }
+
+func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
 // probeDir writes a file. Free space alone would miss quotas, permissions and read-only mounts.
 func probeDir(dir string) error {

@@ -78,7 +78,7 @@ With --state-dir or --log-dir, read the files of this machine instead. That need
 	flags.BoolVarP(&f.follow, "follow", "f", false, "continue with new output, also of later attempts, until the world has ended")
 	flags.Int32VarP(&f.last, "lines", "n", -1, "number of last lines per rank; -1 = all")
 	flags.Uint32Var(&q.Attempt, "attempt", 0, "attempt, from 1 (default: the latest run of each rank)")
-	flags.StringVar(&f.at, "at", "", "time (RFC 3339) that selects an earlier run of each rank, or an earlier failure")
+	flags.StringVar(&f.at, "at", "", "time, such as \"2026-03-01 04:12:30 UTC\" or \"10m ago\", that selects an earlier run of each rank, or an earlier failure")
 	flags.BoolVar(&q.AroundFailure, "around-failure", false, "only the ten seconds before the first cause, in the order of time (UTC)")
 	flags.Uint64Var(&q.Generation, "generation", 0, "generation of the world (default: the latest)")
 	flags.StringVar(&f.stateDir, "state-dir", "", "state directory of a host agent on this machine")

@@ -16,7 +16,7 @@ import (
 // have. It warns of procs on lost hosts, for which there is nothing more to wait for.
 func checkConfirmed(stop *musterv1.ViewStopResponse, warnings io.Writer) error {
 	if lost := procsWith(stop, fsm.OutcomeHostGone); lost != "" {
-		fmt.Fprintf(warnings, "muster: warning: the end of %s is not confirmed: on a host that is only cut off, programs run until it returns\n", lost)
+		warn(warnings, "the end of "+lost+" is not confirmed: on a host that is only cut off, programs run until it returns")
 	}
 	if silent := procsWith(stop, fsm.OutcomeNoAnswer); silent != "" {
 		return timeoutError("the stop has timed out: " + silent + " did not answer and may still run; look at the machines in 'muster ps'")
@@ -46,7 +46,7 @@ func checkDrained(ctx context.Context, cluster *client.Cluster, now *musterv1.Ho
 	}
 	for _, h := range now.GetHosts() {
 		if h.GetHealth() == musterv1.Health_HEALTH_EXPIRED || h.GetHealth() == musterv1.Health_HEALTH_CONNECTION_FAILURE {
-			fmt.Fprintf(warnings, "muster: warning: host %s is lost: if it is only cut off, its programs run until it returns\n", h.GetName())
+			warn(warnings, "host "+h.GetName()+" is lost: if it is only cut off, its programs run until it returns")
 			return nil
 		}
 	}
