@@ -58,7 +58,7 @@ func (h *hosting) refusal(err error) *musterv1.Exit {
 	exit := &musterv1.Exit{Code: couldNotStart, Failure: err.Error(), Unfit: errors.Is(err, ErrUnfit)}
 	if errors.Is(err, ErrUnwell) {
 		h.setUnwell(err)
-		// Rules of version 1 know only Unfit, with which the world of a reserved host would wait for ever.
+		// Version 1 knows only Unfit, with which the world of a reserved host would wait for ever.
 		exit.Unwell, exit.Unfit = true, len(h.member.cfg.Offer.GetWorlds()) == 0
 	}
 	return exit
