@@ -23,7 +23,7 @@ Standard Webhooks. Give the URL exactly as in --notify.
 
 The key is derived from the last secret in --secret-file, MUSTER_SECRET or your own file. So run this
 where you can read the cluster's secret, or for 'muster run' as the user of the job. No server is called.`,
-		Example: "  muster secret webhook https://ci.example.org/muster\n  muster secret webhook --team vision https://vision.example.org/jobs",
+		Example: "  muster secret webhook https://ci.example.org/muster > key\n  muster secret webhook --team vision https://vision.example.org/jobs",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if args[0] == "" || fsm.ValidateReceiver(args[0]) != nil {
