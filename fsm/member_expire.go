@@ -123,7 +123,7 @@ func (s *State) loseMember(slot Slot, present *record, health musterv1.Health, c
 	return lost
 }
 
-// awaitsStart reports whether a host has accepted a rank and not started it, as during its check.
+// awaitsStart reports whether a host has accepted a rank and not started it yet.
 func (s *State) awaitsStart(rec *record) bool {
 	return s.follows(version2) && rec.assigned() == musterv1.Assignment_STATE_ACCEPTED && !hasBegun(rec)
 }

@@ -15,7 +15,7 @@ func (s *State) nextAttempt(w *world) {
 	all, pause := w.rec.Restarting == musterv1.RestartPolicy_RANKS_ALL, s.nextPause(w)
 	var ranks []uint32 // that start again
 	for rank, slot := range w.members.from(0) {
-		if rec := s.recs.at(slot); all || s.isStopTarget(w, rec) || !rec.isAlive() && !isHealthy(rec) {
+		if rec := s.recs.at(slot); all || s.isStopTarget(w, rec) || !rec.isAlive() && !isHealthy(rec) && !s.isOnItsWay(w, rec) {
 			ranks = append(ranks, rank)
 		}
 	}
@@ -54,6 +54,16 @@ func (s *State) nextAttempt(w *world) {
 		return
 	}
 	s.beginAttempt(w)
+}
+
+// isOnItsWay reports whether a host that stays is starting a rank. The program may run already, so
+// the failure of another rank is no reason to start it again.
+func (s *State) isOnItsWay(w *world, rec *record) bool {
+	if !s.follows(version2) || hasBegun(rec) || rec.order == 0 {
+		return false
+	}
+	p, ok := w.places.Get(placeOf(w.rec.Spec, rec.rank))
+	return ok && s.hostAt(p.Host).size.slots > 0 && s.stillFits(w, p)
 }
 
 // nextPause returns the pause before the next attempt, in nanoseconds. If the program has not

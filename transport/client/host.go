@@ -257,8 +257,8 @@ func (h *hosting) accept(number uint64, order *musterv1.SpawnOrder, round uint64
 		h.dropOrders() // the last hello may have lacked this run
 	}
 	h.mu.Unlock()
-	if order.GetProc().GetRank() == 0 || h.member.cfg.Check != nil {
-		h.poke() // the other hosts wait for its port, and the cluster must not wait for a check
+	if order.GetProc().GetRank() == 0 {
+		h.poke() // the other hosts wait for its port
 	}
 	h.begin(r)
 }

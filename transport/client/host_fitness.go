@@ -64,6 +64,20 @@ func (h *hosting) refusal(err error) *musterv1.Exit {
 	return exit
 }
 
+// beforeChecks returns the highest of the accepted orders that may be confirmed. One that waits for
+// its check is not, so that another host gets the rank if this one is lost meanwhile. Later orders
+// are carried out all the same.
+func (h *hosting) beforeChecks(highest uint64) uint64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, r := range h.runs {
+		if r.unchecked && r.exit == nil {
+			highest = min(highest, r.Number-1)
+		}
+	}
+	return highest
+}
+
 // checkFirst begins the check of a run, unless it has had one, and reports whether the run waits
 // for it.
 func (h *hosting) checkFirst(r *Rank) bool {
@@ -81,9 +95,8 @@ func (h *hosting) checkFirst(r *Rank) bool {
 		if r.unchecked = false; err != nil {
 			r.refused = h.refusal(err)
 		}
-		if r.portDue = r.masterPort() != 0; r.portDue {
-			h.poke() // the other hosts wait for its port
-		}
+		r.portDue = r.masterPort() != 0
+		h.poke() // its order can be confirmed now
 		h.push(func() { h.begin(r) })
 	})
 	return true

@@ -46,7 +46,7 @@ func TestHosting_SlowCheck(t *testing.T) {
 		func() { during = heard.all() }, func() {})
 	require.Subset(t, during, []string{"spawn 702 port 7", "started 702"})
 	require.True(t, slices.Contains(during, "exited 703: 0 15") || slices.Contains(during, "stop 703 in 3s: enough"), "%q", during)
-	require.NotRegexp(t, "29500", fmt.Sprint(during))
+	require.NotRegexp(t, "29500|confirm 70[1-4]", fmt.Sprint(during))
 	require.Subset(t, heard.all(), []string{"spawn 701 port 29500", "confirm 704 w=29500", "started 701"})
 }
 
@@ -64,11 +64,16 @@ func TestHosting_Unwell(t *testing.T) {
 	heard := &timeline{}
 	r := newRecorder(heard)
 	r.slow = 700
+	rank := func() *Rank {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		return r.ranks[700]
+	}
 	hosted(t, r, []func(*fakeSession) error{sendsOrders(heard, spawn(700, 1, 7))},
-		func() { r.ranks[700].CannotStart(fmt.Errorf("disk full: %w", ErrUnwell)) },
+		func() { rank().CannotStart(fmt.Errorf("disk full: %w", ErrUnwell)) },
 		func() {
 			require.Contains(t, heard.all(), "unwell: disk full: the host cannot start programs")
-			m := r.ranks[700].host.member
+			m := rank().host.member
 			require.ErrorIs(t, m.Unwell(), ErrUnwell)
 			m.SetUnwell(nil)
 		}, func() {})

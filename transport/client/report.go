@@ -224,7 +224,11 @@ func (s *session) confirm() {
 	m := s.member
 	highest := m.highestOrder()
 	var ports []*musterv1.MasterPort
-	if m.host != nil && (highest > s.confirmed || m.cfg.Check != nil) {
+	switch {
+	case m.host == nil:
+	case m.cfg.Check != nil:
+		highest, ports = max(m.host.beforeChecks(highest), s.confirmed), m.host.masterPorts(highest)
+	case highest > s.confirmed:
 		ports = m.host.masterPorts(s.confirmed)
 	}
 	if highest <= s.confirmed && len(ports) == 0 {

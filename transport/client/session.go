@@ -215,6 +215,7 @@ func (s *session) hello() {
 	s.epoch = hello.GetEpoch()
 	if m.host != nil {
 		// Read after the highest order, so that the runs of all orders up to it are included.
+		self.HighestOrder = m.host.beforeChecks(self.HighestOrder)
 		hello.Ranks, self.Held, self.Worlds = m.host.held()
 		self.Features, self.Address = m.cfg.Offer.GetFeatures(), m.presentAddress()
 		if why := m.Unwell(); why != nil {

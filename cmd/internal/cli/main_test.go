@@ -130,7 +130,9 @@ func (f *fake) Start(_ context.Context, req *musterv1.StartRequest) (*musterv1.S
 }
 
 func (f *fake) ViewStop(_ context.Context, req *musterv1.ViewStopRequest) (*musterv1.ViewStopResponse, error) {
-	return exampleStop(), nil
+	stop := exampleStop()
+	stop.Targets[3].Outcome = "stopped"
+	return stop, nil
 }
 
 func (f *fake) Explain(_ context.Context, req *musterv1.ExplainRequest) (*musterv1.ExplainResponse, error) {
@@ -453,7 +455,8 @@ func TestExamples_AreValid(t *testing.T) {
 	require.NoError(t, os.WriteFile("muster.state", []byte("MUSTER01"), 0o600))
 	for _, example := range examples(newRoot(&cli{})) {
 		example, _, _ = strings.Cut(example, " > ")
-		args := splitQuoted(example)[1:]
+		args := splitQuoted(example)
+		args = args[slices.Index(args, "muster")+1:] // a launcher such as srun may come first
 		end := slices.Index(args, "--") // the rest belongs to a program
 		if end < 0 {
 			end = len(args)

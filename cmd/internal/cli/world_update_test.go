@@ -20,6 +20,10 @@ type version1 struct {
 	got atomic.Pointer[musterv1.RestartRequest]
 }
 
+func (*version1) FindLeader(context.Context, *musterv1.FindLeaderRequest) (*musterv1.FindLeaderResponse, error) {
+	return &musterv1.FindLeaderResponse{MachineVersion: 1}, nil
+}
+
 func (*version1) Status(context.Context, *musterv1.StatusRequest) (*musterv1.StatusResponse, error) {
 	return &musterv1.StatusResponse{Leader: &musterv1.LeaderHint{}, State: &musterv1.StateStatus{MachineVersion: 1}}, nil
 }

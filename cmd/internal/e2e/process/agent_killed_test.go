@@ -86,7 +86,8 @@ echo $$ > $DIR/$RANK.pid; while ! [ -e $DIR/$RANK.end ]; do sleep 0.05; done; ex
 }
 
 // TestHost_AgentIsKilledBeforeItReportsAStart: the cluster does not know that the rank has started,
-// and loses it with its host. The next agent takes the program over, and starts no second one.
+// and gives it a new incarnation when the lease of the host has ended. The first one ends before
+// the next one starts.
 func TestHost_AgentIsKilledBeforeItReportsAStart(t *testing.T) {
 	t.Parallel()
 	c := OneServer(t)
@@ -104,7 +105,6 @@ while :; do sleep 0.1; done`, "--grace", "20s")
 		return strings.Fields(string(text))
 	}
 	c.Eventually("the host to be checked", func() bool { _, err := os.Stat(filepath.Join(cut, "checked")); return err == nil })
-	c.shows("STATE_ACCEPTED", "ps", "w", "-o", "json")
 	for _, s := range c.Servers {
 		s.Kill()
 	}
@@ -117,7 +117,10 @@ while :; do sleep 0.1; done`, "--grace", "20s")
 	c.lost("machine-a")
 	agent.Again()
 	c.wait(t, 0, "w", "live")
-	require.Len(t, began(), 2, "the program was ended, or started twice")
+	c.Eventually("the rank to begin again", func() bool { return len(began()) >= 6 })
+	log := began()
+	require.Equal(t, []string{"begin", log[1], "end", log[1], "begin", log[5]}, log)
+	require.NotEqual(t, log[1], log[5])
 	require.Zero(t, agent.Stop())
 }
 

@@ -168,7 +168,7 @@ func TestDiskFull_ReadsAndStopGoOn(t *testing.T) {
 	})
 }
 
-// TestDiskFull_OfAHost: a host whose state directory is full is cordoned, and another one takes its
+// TestDiskFull_OfAHost: a host whose state directory is full is set aside, and another one takes its
 // place.
 func TestDiskFull_OfAHost(t *testing.T) {
 	t.Parallel()
@@ -181,7 +181,7 @@ func TestDiskFull_OfAHost(t *testing.T) {
 	c.create(t, "w", 2, "exit 0")
 	c.wait(t, 0, "w", "completed")
 	_, out, _ := c.Muster("hosts")
-	require.Regexp(t, `(?m)^machine-a +cordoned .* no space left on device$`, out)
+	require.Regexp(t, `(?m)^machine-a +set aside .* no space left on device$`, out)
 	require.Zero(t, full.Stop())
 	require.Zero(t, good.Stop())
 }
