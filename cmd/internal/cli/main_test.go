@@ -457,7 +457,7 @@ func TestExamples_AreValid(t *testing.T) {
 		example, _, _ = strings.Cut(example, " > ")
 		args := splitQuoted(example)
 		args = args[slices.Index(args, "muster")+1:] // a launcher such as srun may come first
-		end := slices.Index(args, "--") // the rest belongs to a program
+		end := slices.Index(args, "--")              // the rest belongs to a program
 		if end < 0 {
 			end = len(args)
 		}
