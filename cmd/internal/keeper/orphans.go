@@ -84,38 +84,39 @@ func (o *orphans) find() (found []entry) {
 	for more {
 		more = take(func(e entry) bool { return pids[e.parent] || pids[e.session] })
 	}
+	// A session may get new processes while its leader is killed. The id of an empty one is free.
+	var sessions []int
+	for _, e := range found {
+		if (pids[e.session] || slices.Contains(o.sessions, e.session)) && !slices.Contains(sessions, e.session) {
+			sessions = append(sessions, e.session)
+		}
+	}
+	o.sessions = sessions
 	return found
 }
 
 // killMarked ends what a killed keeper has left: the processes that have inherited a mark, those in
-// some sessions, and their descendants. It returns when none is left, or after killPatience.
-func killMarked(mark string, sessions ...int) {
+// some sessions, and their descendants. It names those that are left after killPatience.
+func killMarked(mark string, sessions ...int) (left string) {
 	o := orphans{mark: mark, sessions: sessions, born: map[int]uint64{}}
 	began := time.Now()
-	for pause := time.Millisecond; time.Since(began) < killPatience; pause = min(2*pause, time.Second) {
-		found := o.find()
-		if len(found) == 0 {
-			return
+	for pause := time.Millisecond; ; pause = min(2*pause, time.Second) {
+		if left = killEach(o.find(), entry.kill); left == "" || time.Since(began) >= killPatience {
+			return left
 		}
-		for _, e := range found {
-			e.kill()
-		}
-		// The id of an empty session is free for other processes.
-		o.sessions = slices.DeleteFunc(o.sessions, func(id int) bool {
-			return !slices.ContainsFunc(found, func(e entry) bool { return e.session == id })
-		})
 		time.Sleep(pause)
 	}
 }
 
 // kill kills the process, and no later one with its id.
-func (e entry) kill() {
+func (e entry) kill() error {
 	p, err := os.FindProcess(e.pid) // holds a pidfd where the kernel has them
 	if err != nil {
-		return
+		return err
 	}
-	if now, ok := readEntry(strconv.Itoa(e.pid)); ok && now.born == e.born {
-		_ = p.Kill()
+	defer func() { _ = p.Release() }()
+	if now, ok := readEntry(strconv.Itoa(e.pid)); !ok || now.born != e.born {
+		return os.ErrProcessDone
 	}
-	_ = p.Release()
+	return p.Kill()
 }

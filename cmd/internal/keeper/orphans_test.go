@@ -1,6 +1,8 @@
 package keeper
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -112,6 +114,44 @@ func TestOrphans_NotOfOtherRanks(t *testing.T) {
 	program := other.status().Program
 	t.Run("killed", func(t *testing.T) { run(t, `sleep 600 & wait`).killKeeper(true) })
 	require.True(t, runs(program))
+}
+
+// The ranks of a nested `muster run` have marks of their own, and may fork while their keeper dies.
+func TestOrphans_OfASessionWhoseLeaderHasEnded(t *testing.T) {
+	t.Parallel()
+	mark := "MUSTER_RUN=" + t.TempDir()
+	leader := exec.Command("sh", "-c", `echo; read go; unset MUSTER_RUN; sh -c 'echo $$; exec sleep 600 >&-' &`)
+	leader.Env, leader.SysProcAttr = append(os.Environ(), mark), &syscall.SysProcAttr{Setsid: true}
+	in, err := leader.StdinPipe()
+	require.NoError(t, err)
+	out, err := leader.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, leader.Start())
+	_, err = out.Read(make([]byte, 1))
+	require.NoError(t, err)
+	o := orphans{mark: mark, born: map[int]uint64{}}
+	require.Len(t, o.find(), 1)
+
+	require.NoError(t, in.Close())
+	var child int
+	_, err = fmt.Fscan(out, &child)
+	require.NoError(t, errors.Join(err, leader.Wait()))
+	defer func() { _ = unix.Kill(child, unix.SIGKILL) }()
+	found := o.find()
+	require.Len(t, found, 1)
+	require.Equal(t, child, found[0].pid)
+}
+
+// The kernel never kills a zombie again, so one stands for a process that hangs in a driver.
+func TestOrphans_AreNamed(t *testing.T) {
+	t.Parallel()
+	child := exec.Command("true")
+	require.NoError(t, child.Start())
+	defer func() { _ = child.Wait() }()
+	e, _ := readEntry(strconv.Itoa(child.Process.Pid))
+	require.Equal(t, fmt.Sprintf("process %d: was killed and has not ended", e.pid), killEach([]entry{e}, entry.kill))
+	e.born++
+	require.ErrorIs(t, e.kill(), os.ErrProcessDone, "a later process with the same id")
 }
 
 func TestProgram_WithoutItsMainThread(t *testing.T) {

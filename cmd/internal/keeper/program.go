@@ -187,8 +187,8 @@ func (p *Program) Wait(started func()) (Status, error) {
 			return s, err
 		}
 		if err != nil {
-			killMarked(p.mark, sessionOf(s.Keeper, witness)...)
-			return Status{Ended: true, Signal: uint32(syscall.SIGKILL), Failure: "its keeper was killed", HostFault: true}, nil
+			left := killMarked(p.mark, sessionOf(s.Keeper, witness)...)
+			return Status{Ended: true, Signal: uint32(syscall.SIGKILL), Failure: "its keeper was killed", HostFault: true, Left: left}, nil
 		}
 	}
 }

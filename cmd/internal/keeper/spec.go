@@ -111,7 +111,7 @@ type Status struct {
 	LogError string
 	// Unwritten comes with LogError, except from the keeper of an older release.
 	Unwritten *Unwritten `json:",omitempty"`
-	// Left names processes that the keeper may not kill.
+	// Left names processes that could not be killed.
 	Left string
 	// Late is true if Spec.StartBy had passed. Dir then looks as if it never had a keeper, and can be
 	// used again after Program.Close.

@@ -127,9 +127,14 @@ func Processes(programs []*Program) [][]int {
 
 // killDescendants kills every process below this one, and names those that still run.
 func killDescendants() string {
+	return killEach(ownDescendants(), func(e entry) error { return unix.Kill(e.pid, unix.SIGKILL) })
+}
+
+// killEach calls kill for some processes, and describes them for Status.Left.
+func killEach(all []entry, kill func(entry) error) string {
 	var left []string
-	for _, e := range ownDescendants() {
-		if err := unix.Kill(e.pid, unix.SIGKILL); err != nil {
+	for _, e := range all {
+		if err := kill(e); err != nil {
 			left = append(left, fmt.Sprintf("process %d: %v", e.pid, err))
 		} else {
 			left = append(left, fmt.Sprintf("process %d: was killed and has not ended", e.pid))
