@@ -25,7 +25,7 @@ const (
 // requested attempt, or else the latest first cause up to the requested time. It returns nil if
 // there is none.
 func (s *Service) AroundFailure(ctx context.Context, w *musterv1.WorldRecord, q *musterv1.LogsRequest) *musterv1.LogsResponse {
-	cause := s.causeOf(w, q.Attempt, q.AtUnixMs)
+	cause := s.causeOf(w, q.Attempt, momentOf(w, q.AtUnixMs))
 	if cause == nil {
 		return nil
 	}
@@ -64,6 +64,21 @@ func (s *Service) AroundFailure(ctx context.Context, w *musterv1.WorldRecord, q 
 		r.Notes = append(r.Notes, omitted(next))
 	}
 	return r
+}
+
+// momentOf returns the time that a request means. Commands print times without their fraction, so a
+// whole second stands for the last cause in it, or else for its end.
+func momentOf(w *musterv1.WorldRecord, unixMs int64) int64 {
+	const second = 1000
+	if unixMs <= 0 || unixMs%second != 0 || unixMs > math.MaxInt64-second {
+		return unixMs
+	}
+	for _, cause := range slices.Backward(causesOf(w)) {
+		if cause.AtUnixMs/second == unixMs/second {
+			return cause.AtUnixMs
+		}
+	}
+	return unixMs + second - 1
 }
 
 // causeOf returns the first cause after an attempt began to write; for attempt 0, the latest cause.

@@ -106,7 +106,7 @@ func (p *page) find(rank uint32) (index int, found bool) {
 func (p *page) begin(ctx context.Context, runs []source) piece {
 	c := p.cursor
 	if p.request.AtUnixMs != 0 {
-		runs = []source{runAt(p.world, runs, p.request.AtUnixMs)}
+		runs = []source{runAt(p.world, runs, momentOf(p.world, p.request.AtUnixMs))}
 	}
 	var at *position
 	if i, found := p.find(runs[0].run.Rank); found {
