@@ -30,6 +30,8 @@ type Logs struct {
 	Dir string
 	// MaxBytes bounds all logs in Dir; 0 = see defaultBound.
 	MaxBytes int64
+
+	private bool // Dir is in the state directory, so it has no files of others
 }
 
 const (

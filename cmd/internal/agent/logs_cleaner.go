@@ -26,8 +26,8 @@ const (
 	// The pause after reading directories is a multiple of the time that it took. That makes many logs
 	// and slow disks cheap. The shorter one applies if there is a reason to read them.
 	reasonPause, routinePause = 100, 1000
-	// newestGrace is how long the logs of the newest world may exceed the bound, so that its owner can
-	// read why it has failed.
+	// newestGrace is how long the world with the newest ended run keeps the last ended run of each
+	// rank beyond the bound, so that its owner can read why it has failed.
 	newestGrace = 10 * time.Minute
 	// tailsPatience is how long CleanLogs waits until the servers have the end of ended runs.
 	tailsPatience = 2 * time.Second
@@ -68,6 +68,7 @@ func newLogCleaner(a *Agent) *logCleaner {
 	if !ok {
 		return nil
 	}
+	logs.private = a.cfg.State != nil && logs.Dir == filepath.Join(a.cfg.State.path, "logs")
 	return &logCleaner{Agent: a, logs: logs, touched: map[string]bool{}, dirs: map[string]*storedDir{}}
 }
 
@@ -216,13 +217,37 @@ func (c *logCleaner) limitRuns(name string) {
 	}
 }
 
+// candidate is a run that the bound may take.
+type candidate struct {
+	dir string
+	storedRun
+}
+
+// withoutNewest removes the runs that newestGrace spares from a list that begins with the oldest.
+// Running ranks do not count as newer: their logs stay anyway.
+func (c *logCleaner) withoutNewest(all []candidate) []candidate {
+	running := map[string]bool{}
+	for _, t := range c.allTracked() {
+		running[t.path] = running[t.path] || !t.ended.Load()
+	}
+	newest, spared := "", map[uint32]bool{}
+	for i, r := range slices.Backward(all) {
+		if running[filepath.Join(c.logs.Dir, r.dir, r.name())] {
+			continue
+		}
+		if newest == "" && time.Since(r.modified).Abs() >= newestGrace {
+			break
+		}
+		if newest = cmp.Or(newest, r.dir); r.dir == newest && !spared[r.rank] {
+			spared[r.rank], all = true, slices.Delete(all, i, i+1)
+		}
+	}
+	return all
+}
+
 // trim deletes the oldest runs until the logs are a tenth below a bound, so that the next run need
 // not trim again.
 func (c *logCleaner) trim(ctx context.Context, bound usage, urgent bool) (deleted bool) {
-	type candidate struct {
-		dir string
-		storedRun
-	}
 	var all []candidate
 	for name, d := range c.dirs {
 		for _, r := range d.runs {
@@ -231,9 +256,8 @@ func (c *logCleaner) trim(ctx context.Context, bound usage, urgent bool) (delete
 		c.deleteIfEmpty(name)
 	}
 	slices.SortFunc(all, func(a, b candidate) int { return a.modified.Compare(b.modified) })
-	if n := len(all); n > 0 && !urgent && time.Since(all[n-1].modified).Abs() < newestGrace {
-		newest := all[n-1].dir
-		all = slices.DeleteFunc(all, func(r candidate) bool { return r.dir == newest && r.serial == 0 })
+	if !urgent {
+		all = c.withoutNewest(all)
 	}
 	open := filesOfKeepers()
 	goal, before, runs := bound.minus(usage{bound.bytes / 10, bound.files / 10}), c.used, 0

@@ -98,6 +98,33 @@ func TestCleaner_DeletesTheOldestBeyondTheBound(t *testing.T) {
 	require.EqualValues(t, 3, serialOf(c.write("living", 1, 7, "", 0)), "no serial is used again")
 }
 
+func TestCleaner_SparesTheLastFailure(t *testing.T) {
+	c := newCleaned(t, 1)
+	c.write("older", 1, 0, "x", 5*time.Minute)
+	c.write("restarted", 2, 0, "first failure", 4*time.Minute)
+	c.write("restarted", 2, 0, "second failure", 3*time.Minute)
+	c.tracked[1] = &tracked{run: &musterv1.OutputRun{Serial: 3}, path: c.write("restarted", 2, 0, "runs", 2*time.Minute)}
+	c.tracked[2] = &tracked{run: &musterv1.OutputRun{Serial: 1}, path: c.write("busy", 3, 0, "runs", 0)}
+	c.round()
+	require.Equal(t, []string{
+		"busy/3.C/0.log", "busy/latest", "restarted/2.C/0.2.log", "restarted/2.C/0.log", "restarted/2.C/0.runs", "restarted/latest",
+	}, c.left())
+}
+
+// The release 5adcc2c has no cluster in the names, so they may be those of `muster run --log-dir`.
+func TestCleaner_TakesTheFirstLayoutOnlyInTheStateDirectory(t *testing.T) {
+	t.Parallel()
+	for dir, stays := range map[string]bool{"logs": false, "shared": true} {
+		state := &StateDir{path: t.TempDir()}
+		log := filepath.Join(state.path, dir, "train", "7", "0.log")
+		require.NoError(t, errors.Join(os.MkdirAll(filepath.Dir(log), 0o700), os.WriteFile(log, []byte(largeLog), 0o600)))
+		a := &Agent{cfg: Config{State: state, Output: Logs{Dir: filepath.Join(state.path, dir), MaxBytes: 1}}, log: hclog.NewNullLogger()}
+		newLogCleaner(a).tidy(t.Context(), true)
+		_, err := os.Stat(log)
+		require.Equal(t, stays, err == nil, dir)
+	}
+}
+
 func TestCleaner_SparesRunningRanksAndOtherFiles(t *testing.T) {
 	c := newCleaned(t, 1)
 	c.tracked[1] = &tracked{run: &musterv1.OutputRun{Serial: 1}, path: c.write("own", 1, 0, "x", time.Hour)}

@@ -19,7 +19,7 @@ import (
 // The directory of logs may be shared with other files. So only regular files count that have one
 // of our names, in a directory with the id of a cluster in its name. No link is followed.
 var (
-	generationName = regexp.MustCompile(`^([1-9]\d{0,18})\.([0-9a-f]{16})$`)
+	generationName = regexp.MustCompile(`^([1-9]\d{0,18})(?:\.([0-9a-f]{16}))?$`)
 	runFileName    = regexp.MustCompile(`^(0|[1-9]\d{0,8})(?:\.([1-9]\d{0,8}))?\.log(?:\.1)?(?:\.times)?$`)
 	noteFileName   = regexp.MustCompile(`^(` + endedFile + `|` + createdFile + `|\d+\` + runsSuffix + `)$`)
 )
@@ -75,6 +75,13 @@ func (l Logs) nameOf(log string) string {
 	return name
 }
 
+// isGeneration reports whether a directory has the name of a generation. The release 5adcc2c named
+// it by a number alone, which proves nothing in a directory that others use too.
+func (l Logs) isGeneration(name string) bool {
+	parts := generationName.FindStringSubmatch(name)
+	return parts != nil && (parts[2] != "" || l.private)
+}
+
 // generations returns the names of all directories of generations.
 func (l Logs) generations(yield func(name string) bool) {
 	worlds, _ := os.ReadDir(l.Dir) // there may be none
@@ -84,7 +91,7 @@ func (l Logs) generations(yield func(name string) bool) {
 		}
 		entries, _ := os.ReadDir(filepath.Join(l.Dir, world.Name()))
 		for _, e := range entries {
-			if e.IsDir() && generationName.MatchString(e.Name()) && !yield(filepath.Join(world.Name(), e.Name())) {
+			if e.IsDir() && l.isGeneration(e.Name()) && !yield(filepath.Join(world.Name(), e.Name())) {
 				return
 			}
 		}
@@ -128,7 +135,7 @@ func regularFiles(dir *os.Root) (self fs.FileInfo, files []fs.FileInfo, err erro
 
 // measure reads the directory of a generation; nil if there is none that it can read.
 func (l Logs) measure(name string) *storedDir {
-	if !generationName.MatchString(filepath.Base(name)) {
+	if !l.isGeneration(filepath.Base(name)) {
 		return nil
 	}
 	dir, err := l.openDir(name)
