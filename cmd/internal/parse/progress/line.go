@@ -96,10 +96,10 @@ func wordsOf(line string) []string {
 // fromStep returns the words of a line from its step on; none if it is unclear which word that is.
 func fromStep(line string, words []string) []string {
 	if at := findName(words, stepNames...); at >= 0 {
-		return words[at+1:]
+		return afterName(words, at)
 	}
 	if at := findName(words, "batch"); at >= 0 && findName(words, "epoch") >= 0 {
-		return words[at+1:]
+		return afterName(words, at)
 	}
 	if match := bar().FindStringSubmatch(line); match != nil {
 		return match[1:]
@@ -113,6 +113,18 @@ func fromStep(line string, words []string) []string {
 	return nil
 }
 
+// afterName returns the words after the name at an index; none if the name returns with another
+// value. A program may append its reports without line ends, and then the first one never changes.
+func afterName(words []string, at int) []string {
+	for i := at + 2; i < len(words)-1; i++ {
+		name := strings.TrimLeft(words[i], "0123456789.") // the number before it may end without a space
+		if strings.EqualFold(name, words[at]) && words[i+1] != words[at+1] && countForm().MatchString(words[i+1]) {
+			return nil
+		}
+	}
+	return words[at+1:]
+}
+
 // findName returns the index of the first of the names that a word follows; -1 if there is none.
 func findName(words []string, names ...string) int {
 	for _, name := range names {
@@ -123,12 +135,14 @@ func findName(words []string, names ...string) int {
 	return -1
 }
 
-// areNamedValues reports whether words are pairs such as "loss 0.3".
+// areNamedValues reports whether words are pairs such as "loss 0.3", each with another name.
 func areNamedValues(words []string) bool {
+	seen := map[string]bool{}
 	for pair := range slices.Chunk(words, 2) {
-		if len(pair) < 2 || !phaseForm().MatchString(pair[0]) || phaseForm().MatchString(pair[1]) {
+		if len(pair) < 2 || !phaseForm().MatchString(pair[0]) || phaseForm().MatchString(pair[1]) || seen[pair[0]] {
 			return false
 		}
+		seen[pair[0]] = true
 	}
 	return true
 }

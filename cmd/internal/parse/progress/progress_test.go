@@ -27,7 +27,7 @@ var forms = map[Report][]string{
 		"Step [12/1000]", "step 12 (1.2%)", "step 12 0.345",
 		"iter 12", "iteration: 12", "steps=12", "epoch 12", "batch 12", "Training step 12", "12 loss=0.3 lr=1e-4", "12 batch=32",
 		"epoch 3 step 12", "epoch=3,step=12,loss=0.4", "Epoch [3/10], Step [12/1000], Loss: 0.4", "epoch 3 batch 12", "step 2 global_step 12",
-		"2026-03-01 09:30:00,123 INFO step 12", "max_steps=1000 step=12",
+		"2026-03-01 09:30:00,123 INFO step 12", "max_steps=1000 step=12", "step 12 took long, step time 3",
 		"tensor(12)", "tensor(12.)", "tensor([12])", "tensor(12, device='cuda:0')", "step tensor(12)", "np.int64(12)", "np.float32(12.0)",
 		"Array(12, dtype=int32)", "tf.Tensor(12, shape=(), dtype=int64)",
 		`{"step": 12}`, `{"loss":0.4,"step":12,"tag":""}`, `{'step': 12, 'phase': None}`, "{\n  \"step\": 12,\n  \"loss\": 0.4\n}\n",
@@ -60,6 +60,8 @@ var unreadable = []string{
 	"-1", "step -1", "1.5", "1.200", "12,5", "45%", "1.2k", "3 12", "12 0.4", "step 1 200", "12:30", "2026-03-01", "03/01 12:00:00", "0x10",
 	"9223372036854775808", "1e99", "1e999999999", "120 save now", "save 120", "120 \xff", "120 a/b",
 	"epoch 3 sample 12", "batch=32 seen=1200",
+	"step 11 step 12", `{"step": 11}{"step": 12}`, `{"best": {"step": 5}, "step": 12}`, "epoch 1 batch 11 epoch 1 batch 12",
+	"step 11step 12", "step=11step=12", "step 11 loss 0.4step 12 loss 0.3", "11 loss=0.412 loss=0.3",
 	`{"step": 12, "phase": "ｓａｖｅ"}`, `{"step": null}`, `{"step": NaN}`,
 	"steps: 1000, done: 12", "step:", `{"loss": 0.4}`, "{}", "tensor([1, 2])", "...", strings.Repeat("x", 65),
 }
