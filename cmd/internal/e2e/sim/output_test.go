@@ -171,6 +171,9 @@ func TestLogs_OfTheRunThatFailed(t *testing.T) {
 		requireRound(t, cl, &musterv1.LogsRequest{World: "w", AroundFailure: true}, "fails\n")
 		requireRound(t, cl, &musterv1.LogsRequest{World: "w", AtUnixMs: failed}, "fails\n")
 		requireRound(t, cl, &musterv1.LogsRequest{World: "w", AtUnixMs: time.Now().UnixMilli()}, "runs\n")
+		printed := failed / 1000 * 1000
+		require.Less(t, printed, failed)
+		requireRound(t, cl, &musterv1.LogsRequest{World: "w", AroundFailure: true, AtUnixMs: printed}, "fails\n")
 	})
 }
 
