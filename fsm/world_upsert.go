@@ -16,11 +16,24 @@ func (s *State) applyUpsertWorld(u *musterv1.UpsertWorldRequest) *musterv1.Outco
 		if u.GetAgain() {
 			return s.runAgain(u.GetSpec().GetWorld(), u.GetEndedGeneration())
 		}
+		if u.GetLabelsOnly() && s.follows(version2) {
+			return s.addLabels(u)
+		}
 		if out := s.checkSecrets(u.GetSpec().GetExec()); out != nil {
 			return out
 		}
 		return s.upsert(u)
 	})
+}
+
+// addLabels is upsert with the spec that the world has.
+func (s *State) addLabels(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
+	name := u.GetSpec().GetWorld()
+	w := s.worlds[name]
+	if w == nil || w.rec.Spec == nil {
+		return refuseField(musterv1.Reason_REASON_NOT_FOUND, "world", "cannot label world %s: it has ended, or has not been created", name)
+	}
+	return s.upsert(&musterv1.UpsertWorldRequest{Spec: w.rec.Spec, Labels: u.Labels, LabelRevision: u.LabelRevision})
 }
 
 // upsert is applyUpsertWorld for a new request whose secret variables are checked.

@@ -30,10 +30,16 @@ var variableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 func upsert(q *musterv1.UpsertWorldRequest) error {
 	spec := q.GetSpec()
 	if q.GetAgain() {
-		if !proto.Equal(spec, &musterv1.WorldSpec{World: spec.GetWorld()}) || len(q.Labels) > 0 || q.LabelRevision != 0 {
+		if !proto.Equal(spec, &musterv1.WorldSpec{World: spec.GetWorld()}) || len(q.Labels) > 0 || q.LabelRevision != 0 || q.LabelsOnly {
 			return Invalid("again", "the world runs as it was: set only spec.world")
 		}
 		return cmp.Or(write(q, q.GetMeta()), world("spec.world", spec.GetWorld()))
+	}
+	if q.GetLabelsOnly() {
+		if !proto.Equal(spec, &musterv1.WorldSpec{World: spec.GetWorld()}) || q.ReplaceEnded {
+			return Invalid("labels_only", "the world stays as it is: set only spec.world, labels and label_revision")
+		}
+		return cmp.Or(write(q, q.GetMeta()), world("spec.world", spec.GetWorld()), labels("labels", q.GetLabels()))
 	}
 	if _, known := musterv1.FailurePolicy_name[int32(spec.GetOnFailure())]; !known {
 		return Invalid("spec.on_failure", "%d: no such policy", spec.GetOnFailure())
