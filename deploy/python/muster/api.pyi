@@ -265,7 +265,8 @@ class UpsertWorldRequest(Request[UpsertWorldResponse]):
     replace_ended: b.bool
     again: b.bool
     ended_generation: b.int
-    def __init__(_self, *, meta: RequestMeta | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., replace_ended: b.bool | None = ..., again: b.bool | None = ..., ended_generation: b.int | None = ...) -> None: ...
+    labels_only: b.bool
+    def __init__(_self, *, meta: RequestMeta | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., replace_ended: b.bool | None = ..., again: b.bool | None = ..., ended_generation: b.int | None = ..., labels_only: b.bool | None = ...) -> None: ...
 
 class UpsertWorldResponse(Message):
     generation: b.int

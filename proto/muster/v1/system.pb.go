@@ -275,8 +275,11 @@ type UpsertWorldRequest struct {
 	Again bool `protobuf:"varint,6,opt,name=again,proto3" json:"again,omitempty"`
 	// With `again`, not 0: the request is refused if another generation has ended last.
 	EndedGeneration uint64 `protobuf:"varint,7,opt,name=ended_generation,json=endedGeneration,proto3" json:"ended_generation,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Only add `labels` to a world that has been created, whatever its spec is. Of `spec`, set only
+	// `world`. A world with secret variables needs this, since no view has its whole spec.
+	LabelsOnly    bool `protobuf:"varint,255,opt,name=labels_only,json=labelsOnly,proto3" json:"labels_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UpsertWorldRequest) Reset() {
@@ -356,6 +359,13 @@ func (x *UpsertWorldRequest) GetEndedGeneration() uint64 {
 		return x.EndedGeneration
 	}
 	return 0
+}
+
+func (x *UpsertWorldRequest) GetLabelsOnly() bool {
+	if x != nil {
+		return x.LabelsOnly
+	}
+	return false
 }
 
 // UpsertWorldResponse describes the world after the request.
@@ -3521,7 +3531,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x16muster/v1/system.proto\x12\tmuster.v1\x1a\x15muster/v1/world.proto\"5\n" +
 	"\vRequestMeta\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
-	"\x06issued\x18\x02 \x01(\x04R\x06issued\"\xa1\x02\n" +
+	"\x06issued\x18\x02 \x01(\x04R\x06issued\"\xc3\x02\n" +
 	"\x12UpsertWorldRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12(\n" +
 	"\x04spec\x18\x02 \x01(\v2\x14.muster.v1.WorldSpecR\x04spec\x12(\n" +
@@ -3529,7 +3539,9 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x0elabel_revision\x18\x04 \x01(\x04R\rlabelRevision\x12#\n" +
 	"\rreplace_ended\x18\x05 \x01(\bR\freplaceEnded\x12\x14\n" +
 	"\x05again\x18\x06 \x01(\bR\x05again\x12)\n" +
-	"\x10ended_generation\x18\a \x01(\x04R\x0fendedGeneration\"\xd6\x01\n" +
+	"\x10ended_generation\x18\a \x01(\x04R\x0fendedGeneration\x12 \n" +
+	"\vlabels_only\x18\xff\x01 \x01(\bR\n" +
+	"labelsOnly\"\xd6\x01\n" +
 	"\x13UpsertWorldResponse\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
