@@ -82,7 +82,8 @@ var rules = []rule{
 	{packages: []string{in + "terminal"}, may: []string{in + "agent", in + "keeper", "proto/muster/v1", "github.com/creack/pty", "golang.org/x/**", "std"}},
 	{packages: []string{in + "daemon"}, may: []string{hclog, unix, "std"}},
 	{packages: []string{in + "statefile"}, may: []string{"fsm", "fsm/id", "proto/muster/v1", protobuf, "std"}},
-	{packages: []string{in + "slurm", in + "atomicfile", in + "console", "system/output/bounds"}, may: []string{"std"}},
+	{packages: []string{in + "slurm"}, may: []string{"transport/input", "std"}},
+	{packages: []string{in + "atomicfile", in + "console", "system/output/bounds"}, may: []string{"std"}},
 	// Tools and tests use the binary and the API, as users do.
 	{
 		packages: []string{"cmd/bench", "cmd/demo", "cmd/compat", "cmd/lint", "cmd/testrun/**", in + "loadgen/**", in + "e2e/**"},

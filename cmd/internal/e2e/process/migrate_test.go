@@ -54,7 +54,7 @@ func TestEarlierRelease_DataDirectories(t *testing.T) {
 	requireEarlierDirectory(t, "n2", filepath.Join(dir, "three-wal"))
 
 	_, _, errs := muster(t, "127.0.0.1:1", []string{"server", "--check", "--insecure", "--data-dir", filepath.Join(dir, "used-boltdb")})
-	require.Regexp(t, `(?m)^Warning: .* began empty on top of the data of the earlier release`, errs)
+	require.Regexp(t, `(?m)^muster: warning: .* began empty on top of the data of the earlier release`, errs)
 }
 
 func TestEarlierRelease_StateFiles(t *testing.T) {
