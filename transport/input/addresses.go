@@ -69,12 +69,22 @@ func Address(address, defaultPort string) (string, error) {
 // Servers returns the addresses of a list as host:port. The error names the first entry that is no
 // address. The others are returned with it, since a client needs only one server.
 func Servers(list string) (addresses []string, err error) {
-	entries, err := Hosts(list)
-	for _, entry := range entries {
-		if address, fault := Address(entry, DefaultPort); fault == nil {
-			addresses = append(addresses, address)
-		} else if err == nil {
-			err = fmt.Errorf("%.80q: %w", entry, fault)
+	left := maxHosts
+	for _, entry := range Entries(list) {
+		hosts, fault := expand(entry, left)
+		if fault != nil {
+			fault = fmt.Errorf("%.80q: %w", entry, fault)
+			if err = cmp.Or(err, fault); errors.Is(fault, errTooMany) {
+				return nil, fault
+			}
+		}
+		left -= len(hosts)
+		for _, host := range hosts {
+			if address, fault := Address(host, DefaultPort); fault == nil {
+				addresses = append(addresses, address)
+			} else if err == nil {
+				err = fmt.Errorf("%.80q: %w", host, fault)
+			}
 		}
 	}
 	return addresses, err

@@ -10,8 +10,8 @@ import (
 
 const (
 	// maxHosts bounds a list after its ranges are expanded.
-	maxHosts = 1 << 16
-	// maxEntry bounds an entry with ranges, in bytes without those.
+	maxHosts = 1 << 18
+	// maxEntry bounds each host of an entry with ranges, in bytes.
 	maxEntry = 512
 )
 
@@ -36,14 +36,14 @@ func Hosts(list string) (hosts []string, err error) {
 	return hosts, nil
 }
 
-var errTooMany = fmt.Errorf("give at most %d hosts", maxHosts)
+var (
+	errTooMany = fmt.Errorf("give at most %d hosts", maxHosts)
+	errTooLong = fmt.Errorf("give names of at most %d bytes", maxEntry)
+)
 
 // expand returns the hosts of one entry, unless they are more than most.
 func expand(entry string, most int) ([]string, error) {
 	ranges, texts := hostRanges().FindAllString(entry, -1), hostRanges().Split(entry, -1)
-	if len(ranges) > 0 && len(strings.Join(texts, "0")) > maxEntry {
-		return nil, errNoAddress
-	}
 	hosts := texts[:1]
 	for i, list := range ranges {
 		numbers, err := expandRanges(strings.Trim(list, "[]"), most/len(hosts))
@@ -53,6 +53,9 @@ func expand(entry string, most int) ([]string, error) {
 		var longer []string
 		for _, host := range hosts {
 			for _, number := range numbers {
+				if len(host)+len(number)+len(texts[i+1]) > maxEntry {
+					return nil, errTooLong
+				}
 				longer = append(longer, host+number+texts[i+1])
 			}
 		}
@@ -69,16 +72,16 @@ func expandRanges(list string, most int) (numbers []string, err error) {
 		if from, to = strings.TrimSpace(from), strings.TrimSpace(to); !isRange {
 			to = from
 		}
-		first, err1 := strconv.ParseUint(from, 10, 63)
-		last, err2 := strconv.ParseUint(to, 10, 63)
-		if err1 != nil || err2 != nil || last < first || len(from) > 20 {
+		first, err1 := strconv.ParseUint(from, 10, 64)
+		last, err2 := strconv.ParseUint(to, 10, 64)
+		if err1 != nil || err2 != nil || last < first || len(from) > maxEntry {
 			return nil, fmt.Errorf("%.40q is no ascending range; write it as Slurm does, such as node[1-4,7]", part)
 		}
 		if last-first >= uint64(max(most-len(numbers), 0)) {
 			return nil, errTooMany
 		}
-		for n := first; n <= last; n++ {
-			numbers = append(numbers, fmt.Sprintf("%0*d", len(from), n))
+		for i := range last - first + 1 {
+			numbers = append(numbers, fmt.Sprintf("%0*d", len(from), first+i))
 		}
 	}
 	return numbers, nil

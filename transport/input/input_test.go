@@ -46,15 +46,17 @@ func TestServers(t *testing.T) {
 		"node[1-3":                  "give host:port",
 		"node[3-1]":                 "no ascending range",
 		"n[0-99999999999999999999]": "no ascending range",
-		"n[0-9223372036854775807]":  "at most 65536 hosts",
-		"n[1-300]m[1-300]":          "at most 65536 hosts",
-		"n[1-65536],m[1]":           "at most 65536 hosts",
+		"n[0-9223372036854775807]":  "at most 262144 hosts",
+		"n[1-600]m[1-600]":          "at most 262144 hosts",
+		"m[1],n[1-262144]":          "at most 262144 hosts",
+
+		strings.Repeat("[0000000001]", 60): "at most 512 bytes",
 	} {
 		got, err := Servers(list)
 		assert.ErrorContains(t, err, cause, list)
 		assert.Empty(t, got, list)
 	}
-	got, err := Servers("a:99999,b")
+	got, err := Servers("a:99999,[3-1]:5,b")
 	require.ErrorContains(t, err, `"a:99999"`)
 	require.Equal(t, []string{"b:7380"}, got)
 }

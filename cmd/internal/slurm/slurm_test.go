@@ -18,12 +18,16 @@ func TestExpandHosts(t *testing.T) {
 		"r[1-2]n[0-1],x[9-10].a": {"r1n0", "r1n1", "r2n0", "r2n1", "x9.a", "x10.a"},
 
 		"gpu[010166024012-010166024013]": {"gpu010166024012", "gpu010166024013"},
+		"v[0000000000000000000000001]":   {"v0000000000000000000000001"},
 		"v[18446744073709551615]":        {"v18446744073709551615"},
 	} {
 		got, err := expandHosts(list)
 		require.NoError(t, err, list)
 		require.Equal(t, want, got, list)
 	}
+	most, err := expandHosts(strings.Repeat("v[0-65535],", 3) + "w[0-65535]")
+	require.NoError(t, err)
+	require.Len(t, most, 1<<18)
 	for _, list := range []string{
 		"", ",", "v[1-", "v1]", "v[]", "v[a-b]", "v[3-1]", "v[0-99999999]", "v[0-65535][0-65535]", "v[18446744073709551616]", "v1,,v2",
 		"v[0-18446744073709551615]", "v[" + strings.Repeat("0-65535,", 1000) + "1]", strings.Repeat("v[0-65535],", 1000) + "v",
