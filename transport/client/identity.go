@@ -74,6 +74,11 @@ func (cfg Config) identity() (i *identity, err error) {
 		i.useSecret(cfg.Keys)
 	case !i.insecure:
 		err = i.useFiles(cfg)
+	case !cfg.Insecure && os.Getenv("MUSTER_INSECURE") != "1":
+		// Earlier releases ignored the other words for true, so a secured cluster must still answer.
+		if i.useFiles(cfg) != nil || i.token.Kind == "" && i.tls.Keys.Current() == nil {
+			i.tls = tlsconf.Client{}
+		}
 	}
 	return i, err
 }

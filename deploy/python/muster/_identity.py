@@ -70,6 +70,13 @@ def _logins(path: str) -> list[Login]:
     return [_parse(line, path) for line in _input.read(path).split()]
 
 
+def _has_login() -> bool:
+    try:
+        return bool(_logins(config_path("logins")))
+    except ConfigError:
+        return False
+
+
 def config_path(name: str) -> str:
     """Return the path of a file that the client shares with the command line."""
     config = "~/Library/Application Support" if sys.platform == "darwin" else os.environ.get("XDG_CONFIG_HOME") or "~/.config"
@@ -162,7 +169,10 @@ class Identity:
         if token:
             token = _input.decode(os.fsencode(token)).lstrip() or token
         if self._insecure and not file and not _LOGIN.match(token):
-            return  # the pass of an open cluster is no token
+            # Earlier releases ignored the other words for true, so a login must still reach a secured cluster.
+            is_word = not insecure and os.environ.get("MUSTER_INSECURE") != "1"
+            if token or not is_word or not _has_login():
+                return  # the pass of an open cluster is no token
         if token:
             self.login = _parse(token, "the token (MUSTER_TOKEN)")
         else:

@@ -18,6 +18,7 @@ _MAX_BYTES = 1 << 20  # of a file that should be small
 _PORT = 7380
 _MAX_EXPANDED = 1024  # addresses from ranges
 _ITEM = re.compile(r"(?:\[[\d,-]*\]|[^\s,;])+")
+_IPV6 = re.compile(r"[0-9A-Fa-f:.]+(?:%.+)?")
 _RANGES = re.compile(r"\[(\d{1,9}(?:-\d{1,9})?(?:,\d{1,9}(?:-\d{1,9})?)*)\]", re.ASCII)
 
 
@@ -70,8 +71,8 @@ def addresses(servers: str | Iterable[str]) -> list[str]:
 
 def _address(server: str) -> str:
     server = re.sub(r"(?i)^https?://([^/?#]*).*", r"\1", server).removesuffix("/")
-    if server.count(":") > 1 and not server.startswith("["):
-        server = f"[{server}]"  # an IPv6 address
+    if server.count(":") > 1 and _IPV6.fullmatch(server):  # and no target of gRPC, such as ipv4:10.0.0.7:7380
+        server = f"[{server}]"
     return server if ":" in server.rpartition("]")[2] else f"{server}:{_PORT}"
 
 

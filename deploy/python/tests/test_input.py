@@ -30,6 +30,7 @@ class Input(unittest.TestCase):
         for given, wanted in {
             "https://a:1/#/worlds, HTTP://b;c": ["a:1", "b:7380", "c:7380"],
             "[::1] ::2,[::3]:4": ["[::1]:7380", "[::2]:7380", "[::3]:4"],
+            "ipv4:127.0.0.1:1": ["ipv4:127.0.0.1:1"],
             "n[08-10,3]:5,m": ["n08:5", "n09:5", "n10:5", "n3:5", "m:7380"],
         }.items():
             self.assertEqual(wanted, muster.Client(given).servers)
@@ -51,6 +52,14 @@ class Input(unittest.TestCase):
             pipe.write(saved)
         with muster.Client(token_file=f"/dev/fd/{reader}", timeout=timedelta(minutes=1)) as client:
             self.assertEqual("saved", client.call(api.WhoAmIRequest()).name)
+
+    def test_a_word_for_insecure_keeps_the_login(self) -> None:
+        config = Path("word").absolute()
+        (config / "muster").mkdir(parents=True)
+        (config / "muster/logins").write_text(token("word", "reader"))
+        variables = {"MUSTER_INSECURE": "true", "MUSTER_TOKEN": "", "MUSTER_TOKEN_FILE": "", "XDG_CONFIG_HOME": str(config)}
+        with mock.patch.dict(os.environ, variables), muster.Client(SERVERS) as client:
+            self.assertEqual("word", client.call(api.WhoAmIRequest()).name)
 
     def test_files_are_bounded(self) -> None:
         with self.assertRaisesRegex(muster.ConfigError, "/dev/zero: the file has more than"):
