@@ -3,7 +3,6 @@ package cli
 import (
 	"errors"
 	"fmt"
-	"io"
 	"math"
 	"slices"
 	"strconv"
@@ -49,16 +48,17 @@ var (
 	}
 	// pathFlags omits the names that end with -dir or -file.
 	pathFlags = []string{"add", "ca", "cert", "client-ca", "config", "key", "login", "save", "tls-cert", "tls-key"}
-	// listFlags take a whole list at once, so a second one replaces the first.
-	listFlags = []string{"devices", "give-up-on", "hang-after", "head", "join", "peers", "quiet-ranks", "ranks", "servers"}
+	// listFlags take a whole list at once, so a second one replaces the first. --servers is
+	// not among them: one server is enough, and a second flag often overrides that of an alias.
+	listFlags = []string{"devices", "give-up-on", "hang-after", "head", "join", "peers", "quiet-ranks", "ranks"}
 	// nameFlags may be repeated, and take names that contain no commas.
-	nameFlags = []string{"kind", "world"}
+	nameFlags = []string{"kind", "secret-env", "world"}
 )
 
 // readerOf returns nil for a flag that takes its text as it is.
-func readerOf(flag *pflag.Flag) parse.Reader {
+func readerOf(cmd *cobra.Command, flag *pflag.Flag) parse.Reader {
 	switch kind := flag.Value.Type(); {
-	case kind == "duration" && strings.HasSuffix(flag.Usage, "(default: never)"):
+	case kind == "duration" && (strings.HasSuffix(flag.Usage, "(default: never)") || strings.HasSuffix(flag.Usage, "(default: no limit)")):
 		return parse.ReadDurationOrNever
 	case kind == "stringSlice" && slices.Contains(choiceFlags, flag.Name):
 		return parse.ReadWords
@@ -66,9 +66,9 @@ func readerOf(flag *pflag.Flag) parse.Reader {
 		return readersByType[kind]
 	case slices.Contains(choiceFlags, flag.Name):
 		return parse.ReadWord
-	case strings.HasSuffix(flag.Name, "-dir"):
+	case strings.HasSuffix(flag.Name, "-dir") && cmd.Name() != "logs": // that command creates none
 		return parse.ReadDirectory
-	case strings.HasSuffix(flag.Name, "-file") || slices.Contains(pathFlags, flag.Name):
+	case strings.HasSuffix(flag.Name, "-dir") || strings.HasSuffix(flag.Name, "-file") || slices.Contains(pathFlags, flag.Name):
 		return parse.ReadPath
 	}
 	return readersByName[flag.Name]
@@ -105,19 +105,27 @@ func addReaders(cmd *cobra.Command) {
 }
 
 func addReader(cmd *cobra.Command, flag *pflag.Flag) {
-	value, read := flag.Value, readerOf(flag)
+	value, read := flag.Value, readerOf(cmd, flag)
 	isList := value.Type() == "string" && slices.Contains(listFlags, flag.Name)
 	switch {
 	case value.Type() == "stringArray" && slices.Contains(nameFlags, flag.Name):
 		flag.Value = &readValue{value, func(text string) error { return setEach(value, text) }}
 	case read != nil || isList:
+		warned := map[string]bool{} // a flag may be repeated
+		warnOnce := func(warning string) {
+			if !warned[warning] {
+				warned[warning] = true
+				warn(cmd.ErrOrStderr(), warning)
+			}
+		}
 		flag.Value = &readValue{value, func(text string) error {
-			clean, err := readText(cmd, "--"+flag.Name, text, read)
+			clean, warning, err := readText("--"+flag.Name, text, read)
 			if err != nil {
 				return err
 			}
+			warnOnce(warning)
 			if isList && flag.Changed && clean != value.String() {
-				warn(cmd.ErrOrStderr(), fmt.Sprintf("--%s is given twice, and only the last one counts; give one list with commas", flag.Name))
+				warnOnce(fmt.Sprintf("--%s is given twice, and only the last one counts; give one list with commas", flag.Name))
 			}
 			return value.Set(clean)
 		}}
@@ -145,25 +153,15 @@ func setEach(value pflag.Value, list string) (err error) {
 	return err
 }
 
-// readText returns the clean form of a text, and prints its warning. read may be nil.
-func readText(cmd *cobra.Command, origin, text string, read parse.Reader) (string, error) {
+// readText returns the clean form of a text, and a whole sentence as its warning. read may be nil.
+func readText(origin, text string, read parse.Reader) (clean, warning string, err error) {
 	if read == nil {
-		return text, nil
+		return text, "", nil
 	}
-	clean, warning, err := read(text)
-	if warning != "" {
-		warn(cmd.ErrOrStderr(), fmt.Sprintf("%s %.200q %s", origin, text, warning))
+	if clean, warning, err = read(text); warning != "" {
+		warning = fmt.Sprintf("%s %.200q %s", origin, text, warning)
 	}
-	return clean, err
-}
-
-// warn prints the warnings that are not empty.
-func warn(log io.Writer, warnings ...string) {
-	for _, warning := range warnings {
-		if warning != "" {
-			fmt.Fprintln(log, "muster: warning:", warning)
-		}
-	}
+	return clean, warning, err
 }
 
 // explainFlagError rewrites the error of a boolean that cobra adds by itself, such as --help.

@@ -105,6 +105,7 @@ func TestInput_GivesTheSameWorld(t *testing.T) {
 	require.True(t, proto.Equal(clean, f.upserted), "%v\n%v", clean, f.upserted)
 	require.True(t, json.Valid([]byte(out)), out)
 	require.Equal(t, `muster: warning: --procs "010" is read as 10, not as the octal form of 8
+muster: warning: --hang-after "5 min, start=01:30:00" is read without the spaces around the names of phases
 muster: warning: --label "zones=x,y,a=1" is read as 2 labels; for a comma in a value, write \,
 muster: warning: --on "gpu = h100" is read as "gpu=h100"
 `, errs)
@@ -129,16 +130,26 @@ func TestInput_OfOtherCommands(t *testing.T) {
 	_, errs := succeeds("world", "label", "train", "a=1,b=2")
 	require.Len(t, f.upserted.GetLabels(), 2)
 	require.Contains(t, errs, "is read as 2 labels")
-	_, errs = succeeds("world", "restart", "train", "--ranks", "1", "--ranks", "2")
-	require.Contains(t, errs, "--ranks is given twice, and only the last one counts")
+	_, errs = succeeds("world", "restart", "train", "--ranks", "1", "--ranks", "2", "--ranks", "3")
+	require.Equal(t, 1, strings.Count(errs, "--ranks is given twice, and only the last one counts"), errs)
 
 	code, _, errs := muster(t, "world", "list", "--ended", "true")
 	require.Equal(t, exitUsage, code)
 	require.Contains(t, errs, "after an equals sign: --ended=true")
 
+	// Variables and the flags of an alias are part of every call, so only a failure names them.
 	t.Setenv("MUSTER_INSECURE", "perhaps")
+	t.Setenv("MUSTER_SERVERS", os.Getenv("MUSTER_SERVERS")+",a:99999")
 	_, errs = succeeds("status")
-	require.Contains(t, errs, `MUSTER_INSECURE "perhaps" is read as false`)
+	require.Empty(t, errs)
+	_, errs = succeeds("--servers", "127.0.0.1:1", "--ca", "ca.pem", "status", "--servers", f.serve(t))
+	require.Empty(t, errs)
+	t.Setenv("MUSTER_SERVERS", "127.0.0.1:1,a:99999")
+	code, _, errs = muster(t, "status", "--timeout", "100ms")
+	require.Equal(t, exitNoAnswer, code)
+	require.Contains(t, errs, `warning: MUSTER_SERVERS "a:99999": the port`)
+	require.Contains(t, errs, `warning: MUSTER_INSECURE "perhaps" is read as false`)
+
 	t.Setenv("MUSTER_SERVERS", "7380")
 	code, _, errs = muster(t, "status")
 	require.Equal(t, exitUsage, code)

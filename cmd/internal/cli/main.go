@@ -14,6 +14,7 @@ import (
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/terminal"
 	"muster/transport/client"
+	"muster/transport/tlsconf"
 )
 
 // Exit codes.
@@ -65,6 +66,9 @@ func run(ctx context.Context, args []string, in io.Reader, out, errs io.Writer) 
 	code := exitCode(err)
 	if coded := new(codedError); errors.As(err, &coded) {
 		return code // often that of a user's program, where our hints would mislead
+	}
+	if code == exitNoAnswer || errors.Is(err, tlsconf.ErrNoTLS) {
+		warnOfVariables(cmd)
 	}
 	switch code {
 	case exitUsage:

@@ -67,20 +67,25 @@ func (f *restartFlags) apply(spec *musterv1.WorldSpec) error {
 		spec.FinishWithinNs = int64(f.finishWithin)
 	}
 	if f.set("stop-signal") {
-		signal := parseSignal(f.stopSignal)
-		if signal == 0 || signal == unix.SIGKILL || signal == unix.SIGSTOP {
-			return parse.Usagef("--stop-signal %q: give the name of a signal that a program can handle, such as TERM or USR1", f.stopSignal)
-		}
-		spec.Exec.StopSignal = uint32(signal)
+		spec.Exec.StopSignal, err = parseStopSignal(f.stopSignal)
 	}
-	return nil
+	return err
+}
+
+// parseStopSignal parses the value of --stop-signal.
+func parseStopSignal(text string) (uint32, error) {
+	signal := parseSignal(text)
+	if signal == 0 || signal == unix.SIGKILL || signal == unix.SIGSTOP {
+		return 0, parse.Usagef("--stop-signal %q: give the name of a signal that a program can handle, such as TERM or USR1", text)
+	}
+	return uint32(signal), nil
 }
 
 // policy returns nil for --restart never.
 func (f *restartFlags) policy() (*musterv1.RestartPolicy, error) {
 	p := &musterv1.RestartPolicy{MaxRestarts: f.maxRestarts, WindowNs: int64(f.window)}
-	if f.set("restart-window") && f.window <= 0 {
-		return nil, parse.Usagef("--restart-window %v: give a duration above 0, such as 24h", f.window)
+	if f.window < 0 {
+		return nil, parse.Usagef("--restart-window %v: give a duration above 0, such as 24h, or unlimited", f.window)
 	}
 	switch f.restart {
 	case "never":

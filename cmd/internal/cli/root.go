@@ -46,7 +46,6 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 			if err := readArguments(cmd, args); err != nil {
 				return err
 			}
-			c.warnOfInput(cmd, args)
 			if c.servers == "" && cmd.Flags().Changed("servers") {
 				return parse.Usagef("--servers is empty: give at least one host:port")
 			}
@@ -61,7 +60,8 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 			}
 			c.access.RememberServers = !cmd.Flags().Changed("servers") // the flag may pick out one node
 			c.parsed = true
-			c.warnOfUnusedFlags(cmd)
+			c.warnOfInput(cmd, args)
+			c.warnOfGlobalFlags(cmd)
 			return nil
 		},
 	}

@@ -83,10 +83,7 @@ twice kills those of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to 
 			if err != nil {
 				return err
 			}
-			f.warnUnused(cmd, c, ownCluster)
-			if err := agent.CheckProcessors(f.perNode); err != nil {
-				fmt.Fprintf(cmd.ErrOrStderr(), "muster: warning: %v\n", err)
-			}
+			f.warnOfFlags(cmd, ownCluster)
 			return f.run(cmd, c, ownCluster, spec)
 		},
 	}
@@ -197,7 +194,7 @@ func (f *runFlags) output(cmd *cobra.Command, shared bool) (_ *terminal.Output, 
 	}
 	cfg.Stdin, _ = cmd.InOrStdin().(*os.File)
 	if f.quietRanks != "" {
-		if cfg.Quiet, err = parse.Ranks(f.quietRanks); err != nil {
+		if cfg.Quiet, err = parse.Ranks("--quiet-ranks", f.quietRanks); err != nil {
 			return nil, err
 		}
 	}

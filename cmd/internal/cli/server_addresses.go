@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"slices"
+	"strings"
 
 	"muster/cmd/internal/agent"
 	"muster/cmd/internal/node"
@@ -22,7 +23,10 @@ func (f *serverFlags) readAddresses(cfg *node.Config, log io.Writer) error {
 	}
 	join, skipped, err := parse.Servers("--join", f.join)
 	if err != nil {
-		return err
+		// Earlier releases only looked for a colon, and a member of a cluster starts without these.
+		if join, skipped = input.Entries(f.join), err.Error(); slices.ContainsFunc(join, lacksColon) {
+			return err
+		}
 	}
 	warn(log, append(warnings, skipped)...)
 	own, isPeer := "", map[string]bool{}
@@ -41,7 +45,7 @@ func (f *serverFlags) readAddresses(cfg *node.Config, log io.Writer) error {
 		return parse.Usagef("--node %s is not in --peers %s: list all nodes, including this one, or add --join for a later server",
 			f.node, f.peers)
 	}
-	if f.listen != "" {
+	if f.listen != "" && (lacksColon(f.listen) || !strings.HasSuffix(f.listen, ":")) { // an empty port is any free one
 		listen, err := input.Address(f.listen, cmp.Or(portOf(own), portOf(f.advertise), input.DefaultPort))
 		if err != nil {
 			return parse.Usagef("--listen %q: %w", f.listen, err)
@@ -62,6 +66,12 @@ func (f *serverFlags) readAddresses(cfg *node.Config, log io.Writer) error {
 	}
 	cfg.Peers, cfg.Join = peers, join
 	return nil
+}
+
+// lacksColon reports whether an address does not have the form HOST:PORT, whatever its parts are.
+func lacksColon(address string) bool {
+	_, _, err := net.SplitHostPort(address)
+	return err != nil
 }
 
 // portOf returns the port of an address; empty if it has none.

@@ -38,9 +38,7 @@ func (f *serverFlags) check(c *cli, cmd *cobra.Command, options []option) error 
 		return err
 	}
 	warning, err := storage.CheckRelease(f.dataDir)
-	if warning != "" {
-		fmt.Fprintln(cmd.ErrOrStderr(), "Warning:", warning)
-	}
+	warn(cmd.ErrOrStderr(), warning)
 	p := &serverPlan{Node: f.node, Listen: f.listen, Advertise: f.advertise, DataDir: f.dataDir, Options: options, Problems: []string{}}
 	p.note(err)
 	id, running, err := storage.Peek(f.dataDir, f.node, f.logStore)

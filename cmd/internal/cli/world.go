@@ -85,7 +85,11 @@ func newWorldLabel(c *cli) *cobra.Command {
 				if world.GetSpec() == nil {
 					return nil, fmt.Errorf("world %s has not been created yet: label it with 'muster world create %s --label …'", name, name)
 				}
-				return cluster.UpsertWorld(ctx, &musterv1.UpsertWorldRequest{Spec: world.GetSpec(), Labels: labels, LabelRevision: revision})
+				req := &musterv1.UpsertWorldRequest{Spec: world.GetSpec(), Labels: labels, LabelRevision: revision}
+				if len(req.Spec.GetExec().GetSecrets()) > 0 { // a view omits their values; other worlds need no new rules
+					req.Spec, req.LabelsOnly = &musterv1.WorldSpec{World: name}, true
+				}
+				return cluster.UpsertWorld(ctx, req)
 			}
 			return request(c, cmd, add, args[0], func(t *render.Buffer, a *musterv1.UpsertWorldResponse) {
 				t.Line("Labels of world %s updated (revision %d).", args[0], a.GetLabelRevision())

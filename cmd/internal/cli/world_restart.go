@@ -30,7 +30,7 @@ Ranks that are still running are stopped first. The command does not wait for th
 					return parse.Usagef("--ranks and --all exclude each other")
 				}
 				var err error
-				if req.Ranks, err = parse.Ranks(ranks); err != nil {
+				if req.Ranks, err = parse.Ranks("--ranks", ranks); err != nil {
 					return err
 				}
 			}

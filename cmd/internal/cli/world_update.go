@@ -21,12 +21,13 @@ var fieldOfFlag = map[string]string{
 	"cwd": "working_directory", "ready": "ready_join", "devices": "devices_per_proc", "master-port": "master_port",
 }
 
-const droppedSecrets = "muster: the update has dropped the secret variables %s: " +
-	"the cluster follows rules of version 1, or cannot decrypt them; update again with --secret-env\n"
+const droppedSecrets = "the update has dropped the secret variables %s: " +
+	"the cluster follows rules of version 1, or cannot decrypt them; update again with --secret-env"
 
 type worldUpdateFlags struct {
-	program programFlags
-	unset   []string
+	program    programFlags
+	unset      []string
+	stopSignal string
 }
 
 func newWorldUpdate(c *cli) *cobra.Command {
@@ -52,7 +53,7 @@ the values of the other flags.`,
 					return err
 				}
 				if dropped := answer.GetDroppedSecrets(); len(dropped) > 0 {
-					fmt.Fprintf(cmd.ErrOrStderr(), droppedSecrets, render.OneLine(strings.Join(dropped, ", ")))
+					warn(cmd.ErrOrStderr(), fmt.Sprintf(droppedSecrets, render.OneLine(strings.Join(dropped, ", "))))
 				}
 				return c.printer(cmd).Message(answer, func(t *render.Buffer) {
 					t.Line("World %s has a new program. Restarting %s.", args[0], render.Plural(answer.GetRanks(), "rank"))
@@ -68,6 +69,7 @@ the values of the other flags.`,
 		}
 	})
 	cmd.Flags().StringSliceVar(&f.unset, "unset-env", nil, "name of a variable to remove, also a secret one; may be repeated")
+	cmd.Flags().StringVar(&f.stopSignal, "stop-signal", "", "signal that asks the new program to end, such as USR1 (default: unchanged)")
 	return cmd
 }
 
@@ -87,6 +89,9 @@ func (f *worldUpdateFlags) request(cmd *cobra.Command, args []string) (_ *muster
 		req.Exec, err = f.program.describe(cmd, []string{""})
 	default:
 		err = parse.Usagef("give one world, and its new program after --, or a flag such as --env")
+	}
+	if err == nil && cmd.Flags().Changed("stop-signal") {
+		req.Exec.StopSignal, err = parseStopSignal(f.stopSignal)
 	}
 	if err != nil {
 		return nil, err

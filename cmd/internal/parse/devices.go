@@ -28,7 +28,7 @@ func ReadDevices(text string) (clean, warning string, err error) {
 		devices = []string{"none"}
 	default:
 		if devices, err = expandDevices(text); err != nil {
-			return "", "", err
+			return text, fmt.Sprintf("is read as it is written, without ranges: %v", err), nil // as earlier releases did
 		}
 	}
 	if clean = strings.Join(devices, ","); !slices.Equal(devices, written) {
@@ -58,7 +58,7 @@ func expandDevices(list string) (devices []string, err error) {
 			}
 		}
 		if len(devices) > maxDevices {
-			return nil, fmt.Errorf("give at most %d devices", maxDevices)
+			return nil, fmt.Errorf("a host has at most %d devices", maxDevices)
 		}
 	}
 	return devices, nil

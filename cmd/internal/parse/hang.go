@@ -33,11 +33,18 @@ func HangAfter(text string) (*musterv1.HangPolicy, error) {
 	return h, nil
 }
 
-// ReadHangAfter is the Reader of --hang-after. It only warns of parts that have no effect.
+// spacedPhase matches the name of a phase with white space around it, which earlier releases kept.
+var spacedPhase = lazily(`(^|,)\s[^,]*=|\s=`)
+
+// ReadHangAfter is the Reader of --hang-after. It only warns.
 func ReadHangAfter(text string) (clean, warning string, err error) {
 	unnamed := slices.DeleteFunc(Items(text), func(part string) bool { return strings.Contains(part, "=") })
-	if _, err := HangAfter(text); err == nil && len(unnamed) > 1 {
+	switch _, err := HangAfter(text); {
+	case err != nil:
+	case len(unnamed) > 1:
 		warning = "has several times without a phase, and only the last one counts"
+	case spacedPhase().MatchString(text):
+		warning = "is read without the spaces around the names of phases"
 	}
 	return text, warning, nil
 }

@@ -30,7 +30,7 @@ func readLabels(flag string, texts []string) (labels []*musterv1.Label, warnings
 		pairs = append(pairs, split...)
 		if len(split) > 1 {
 			warnings = append(warnings, fmt.Sprintf(`%s %.80q is read as %d labels; for a comma in a value, write \,`, flag, text, len(split)))
-		} else if split[0] != strings.ReplaceAll(text, `\,`, ",") {
+		} else if split[0] != text {
 			warnings = append(warnings, fmt.Sprintf("%s %.80q is read as %.80q", flag, text, split[0]))
 		}
 	}

@@ -2,6 +2,8 @@ package parse
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 
 	"muster/transport/input"
@@ -15,14 +17,25 @@ func ReadPath(text string) (clean, warning string, err error) {
 		warning = fmt.Sprintf("stays ./%s, since that exists and is not empty; move it to %s, or write ./%[1]s", text, expanded)
 	case clean == "~" || strings.HasPrefix(clean, "~/"):
 		warning = "stays ./" + text + ", since you have no home directory; set HOME, or give the full path"
+	case clean != text && exists(filepath.Dir(text)): // earlier releases could write there
+		warning = movedWarning(text, clean)
 	}
 	return clean, warning, nil
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+func movedWarning(text, clean string) string {
+	return fmt.Sprintf("is read as %s, not as ./%s", clean, text)
 }
 
 // ReadDirectory is ReadPath for directories, which earlier releases have created as written.
 func ReadDirectory(text string) (clean, warning string, err error) {
 	if clean, warning, err = ReadPath(text); clean != text {
-		warning = fmt.Sprintf("is read as %s, not as ./%s", clean, text)
+		warning = movedWarning(text, clean)
 	}
 	return clean, warning, err
 }

@@ -51,8 +51,9 @@ func Shape(text string) (*musterv1.Shape, error) {
 // maxRestarted is the number of ranks that one request may name.
 const maxRestarted = 10000
 
-// Ranks parses ranks and ranges such as "3,5-7". It returns them sorted, without duplicates.
-func Ranks(text string) ([]uint32, error) {
+// Ranks parses ranks and ranges such as "3,5-7". It returns them sorted, without duplicates. flag
+// names their origin in errors.
+func Ranks(flag, text string) ([]uint32, error) {
 	var ranks []uint32
 	parts := rangeItems(text)
 	if len(parts) == 0 {
@@ -61,10 +62,14 @@ func Ranks(text string) ([]uint32, error) {
 	for _, part := range parts {
 		first, last, ok := span(part, id.MaxRank)
 		if !ok {
-			return nil, Usagef("--ranks %q: give ranks of at most %d, separated by commas, such as 3,5-7", text, id.MaxRank)
+			return nil, Usagef("%s %q: give ranks of at most %d, separated by commas, such as 3,5-7", flag, text, id.MaxRank)
 		}
 		if int(last-first)+len(ranks) >= maxRestarted {
-			return nil, Usagef("--ranks %q: more than %d ranks: give --all, or restart them in several steps", text, maxRestarted)
+			remedy := "give fewer"
+			if flag == "--ranks" {
+				remedy = "give --all, or restart them in several steps"
+			}
+			return nil, Usagef("%s %q: more than %d ranks: %s", flag, text, maxRestarted, remedy)
 		}
 		for rank := first; rank <= last; rank++ {
 			ranks = append(ranks, uint32(rank))

@@ -141,7 +141,7 @@ func TestLists(t *testing.T) {
 		"3,5-7": "[3 5 6 7]", "[5-7, 3]": "[3 5 6 7]", "3 5 - 7,": "[3 5 6 7]", "5–7": "[5 6 7]", "{5..7}": "[5 6 7]", "010,8.0": "[8 10]",
 		"": "? give ranks", "-1": "? give ranks", "7-5": "? give ranks",
 		"99999999999999999999": "? give ranks", "0-10000": "? more than 10000",
-	}.check(t, asReader(Ranks))
+	}.check(t, asReader(ranks))
 	forms{"": "[]", "64-66, 2,": "[2 64 65 66]", "0": "? 1 to 255", "256": "? 1 to 255"}.check(t, asReader(ExitCodes))
 	forms{
 		"2,3": "[2 3]", "2x3X4": "[2 3 4]", "(2, 3)": "[2 3]", "010": "[10]", "": "? dimensions", "2,0": "? dimensions", "x3": "? dimensions",
@@ -160,13 +160,15 @@ func TestLists(t *testing.T) {
 	})
 }
 
+func ranks(text string) ([]uint32, error) { return Ranks("--ranks", text) }
+
 func TestDevices(t *testing.T) {
 	const four = `0,1,2,3 ! is read as "0,1,2,3"`
 	forms{
 		"0,1,2,3": "0,1,2,3", "0, 1,": "0,1", "auto": "auto", "none": "none", "": "", "-1": "-1", "g0,g1": "g0,g1", "0,0": "0,0",
 		"GPU-89-32,MIG-GPU-1/2/0": "GPU-89-32,MIG-GPU-1/2/0", "0-1,GPU-1": "0,1,GPU-1 ! is read as",
 		"0-3": four, "0 1 2 3": four, "[0-1,2,3]": four, "0,1,1-3": four, "00;01;cuda:2;3": four, "3-0": four,
-		"all": "auto ! auto", "AUTO": "auto ! auto", "None": "none ! none", "0-999999999": "? at most 1024",
+		"all": "auto ! auto", "AUTO": "auto ! auto", "None": "none ! none", "0-999999999": "0-999999999 ! at most 1024",
 	}.check(t, ReadDevices)
 }
 
@@ -183,7 +185,7 @@ func labels(text string) (clean, warning string, err error) {
 func TestLabels(t *testing.T) {
 	forms{
 		"b=2|a=1": "a=1|b=2", "a=": "a=", "zones=a,b": "zones=a,b", "note=two words": "note=two words", "separator=,": "separator=,",
-		`json={"a":1,"b":2}`: `json={"a":1,"b":2}`, `dn=cn=a\,ou=b`: "dn=cn=a,ou=b",
+		`json={"a":1,"b":2}`: `json={"a":1,"b":2}`, `dn=cn=a\,ou=b`: `dn=cn=a,ou=b ! is read as "dn=cn=a,ou=b"`,
 		"gpu=h100,rack=b": "gpu=h100|rack=b ! as 2 labels", "zones=a,b, rack = c,": "rack=c|zones=a,b ! as 2 labels",
 		"a=,b=": "a=|b= ! as 2 labels", "a=1,b=2|b=2": "a=1|b=2 ! as 2 labels",
 		"gpu = h100": `gpu=h100 ! is read as "gpu=h100"`, "a=b,": `a=b ! is read as "a=b"`,
@@ -232,7 +234,9 @@ func TestPaths(t *testing.T) {
 	require.NoError(t, os.MkdirAll("~/used/ranks", 0o700))
 	const kept = "~/used ! stays ./~/used, since that exists and is not empty; move it to /home/ann/used"
 	forms{"~/data": "/home/ann/data ! is read as /home/ann/data", "~/used": kept, "./~/used": "./~/used", "": ""}.check(t, ReadDirectory)
-	forms{"~/file": "/home/ann/file", "~/used": kept, "-": "-"}.check(t, ReadPath)
+	forms{
+		"~/new/file": "/home/ann/new/file", "~/file": "/home/ann/file ! not as ./~/file", "~/used": kept, "-": "-",
+	}.check(t, ReadPath)
 	forms{"~/used": "/home/ann/used", "~": "/home/ann"}.check(t, ReadRemoteDirectory)
 }
 
@@ -264,7 +268,7 @@ func FuzzReaders(f *testing.F) {
 	cleaners := []Reader{IntegerReader(math.MinInt64, math.MaxUint64), ReadSize, ReadDuration, ReadBool, ReadWord, ReadServer, ReadHeads}
 	others := []Reader{
 		ReadDevices, ReadTime, ReadPorts, ReadWords, ReadPath, ReadHangAfter, labels, peerList,
-		asReader(Ranks), asReader(Shape), asReader(ExitCodes), asReader(backoff), asReader(hangAfter), asReader(change),
+		asReader(ranks), asReader(Shape), asReader(ExitCodes), asReader(backoff), asReader(hangAfter), asReader(change),
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		for i, read := range append(others, cleaners...) {

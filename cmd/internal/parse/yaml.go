@@ -2,6 +2,7 @@ package parse
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"strings"
 
@@ -24,12 +25,29 @@ func YAMLMapping(path string) ([]*yaml.Node, error) {
 	case errors.Is(err, io.EOF), single && isEmpty(&document):
 		return nil, nil
 	case err != nil:
-		return nil, err
+		return nil, withLine(err, text)
 	case !single || len(document.Content) != 1 || document.Content[0].Kind != yaml.MappingNode:
 		return nil, errors.New(`give one YAML document with lines such as "node: n1"`)
 	}
 	return document.Content[0].Content, nil
 }
+
+// withLine adds the line to a syntax error, which the decoder omits for the first one. It names a
+// fence of Markdown as the cause.
+func withLine(err error, text string) error {
+	for i, line := range strings.Split(text, "\n") {
+		if strings.HasPrefix(strings.TrimSpace(line), "```") {
+			return fmt.Errorf("line %d is a fence of Markdown; remove the lines with ```", i+1)
+		}
+	}
+	// One line further down, the same error has its number.
+	if below := yaml.Unmarshal([]byte("\n"+text), new(yaml.Node)); below != nil && hasLine(below) && !hasLine(err) {
+		return errors.New("yaml: line 1: " + strings.TrimPrefix(err.Error(), "yaml: "))
+	}
+	return err
+}
+
+func hasLine(err error) bool { return strings.HasPrefix(err.Error(), "yaml: line ") }
 
 // lineStart matches the indentation of a line, and its key or dash with the spaces that follow.
 var lineStart = lazily(`(?m)^[ \x{a0}]*(?:(?:[\w-]+:|-)[ \x{a0}]+)?`)

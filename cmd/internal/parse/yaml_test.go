@@ -35,3 +35,18 @@ func TestYAMLMapping_AsEditorsSaveIt(t *testing.T) {
 		require.Equal(t, []string{"data-dir", "a\u00a0b", "peers", "n1,n2"}, got, name)
 	}
 }
+
+func TestYAMLMapping_ErrorsNameTheLine(t *testing.T) {
+	for text, want := range map[string]string{
+		"```yaml\nnode: n1\n```\n": "line 1 is a fence of Markdown",
+		"node: n1\n\n  ```\nx":     "line 3 is a fence of Markdown",
+		"\tnode: n1\n":             "yaml: line 1: found character",
+		"node: a: b\n":             "yaml: line 1: mapping values",
+		"node: n1\nlisten: a: b\n": "yaml: line 2: mapping values",
+	} {
+		path := filepath.Join(t.TempDir(), "server.yaml")
+		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
+		_, err := YAMLMapping(path)
+		require.ErrorContains(t, err, want, text)
+	}
+}
