@@ -134,7 +134,8 @@ func warnOverridden(cmd *cobra.Command, exec *musterv1.Exec) {
 // warnOfFlags names the flags of `muster run` that do nothing, or less than their names suggest.
 func (f *runFlags) warnOfFlags(cmd *cobra.Command, ownCluster bool) {
 	if cmd.Flags().Changed("timeout") {
-		warn(cmd.ErrOrStderr(), "--timeout limits each request to the cluster, and not the job; for that, put 'timeout' before this command")
+		warn(cmd.ErrOrStderr(), "--timeout limits each request to the cluster, and not the job; "+
+			"for that, put 'timeout' before this command")
 	}
 	if err := agent.CheckProcessors(f.perNode); err != nil {
 		warn(cmd.ErrOrStderr(), err.Error())
