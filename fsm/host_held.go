@@ -125,7 +125,7 @@ func (s *State) failLostRanks(member *musterv1.HelloMember) {
 	for m, w := range s.ranksOn(h) {
 		slot, rec := s.lookup(m)
 		if rec.isRunning() && rec.order <= member.GetHighestOrder() && !slices.Contains(member.GetHeld(), rec.order) {
-			s.rankEnded(w, slot, rec, &musterv1.Exit{Failure: "its host no longer runs it", Lost: true})
+			s.rankVanished(w, slot, rec, "its host no longer runs it")
 		}
 	}
 }

@@ -337,7 +337,7 @@ func (s *State) forgetAt(h *host) (atNs int64, ok bool) {
 func (s *State) endRanksOf(h *host, why string, pending func(*world, Slot, *record)) {
 	for m, w := range s.ranksOn(h) {
 		if slot, rec := s.lookup(m); rec.isRunning() {
-			s.rankEnded(w, slot, rec, &musterv1.Exit{Failure: why, Lost: true})
+			s.rankVanished(w, slot, rec, why)
 		}
 	}
 	for m, w := range s.ranksOn(h) { // afterwards, since the end of a rank can order another one

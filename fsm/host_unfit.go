@@ -120,6 +120,13 @@ func (s *State) mayHaveStarted(w *world, moving *musterv1.PlaceRecord) bool {
 	return false
 }
 
+// missesPeers reports whether a program has failed while ranks that it needs wait for another host,
+// because theirs could not start them. The bound on refusals also bounds these failures.
+func (s *State) missesPeers(w *world, exit *musterv1.Exit) bool {
+	waits := w.rec.Refusals > 0 && len(w.vacant) > 0 && w.rec.Stop == 0
+	return waits && exit != nil && !exit.Lost && !wasNotStarted(exit) && !s.areIndependent(w.rec)
+}
+
 // mustLeave reports whether the ranks of w on a host must move in its episode. h may be nil.
 func (w *world) mustLeave(h *host) bool {
 	c := w.rec.FirstCause

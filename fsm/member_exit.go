@@ -13,6 +13,15 @@ const completedText = "completed"
 // rankEnded applies the end of a program that a host ran. A program that its world has asked to
 // stop is Stopped, whatever its exit code.
 func (s *State) rankEnded(w *world, slot Slot, present *record, reported *musterv1.Exit) {
+	s.endRank(w, slot, present, reported, true)
+}
+
+// rankVanished applies that a host no longer has a program, and has not reported its end.
+func (s *State) rankVanished(w *world, slot Slot, present *record, why string) {
+	s.endRank(w, slot, present, &musterv1.Exit{Failure: why, Lost: true}, false)
+}
+
+func (s *State) endRank(w *world, slot Slot, present *record, reported *musterv1.Exit, witnessed bool) {
 	refused := (reported.GetUnfit() || s.isUnwell(reported)) && !hasBegun(present) && w.rec.Stop == 0
 	if refused && s.hostRefused(w, slot, present, reported) {
 		return
@@ -30,7 +39,7 @@ func (s *State) rankEnded(w *world, slot Slot, present *record, reported *muster
 	case hasBegun(rec) && !rec.isAlive() && !isLost(rec):
 	case s.isStopTarget(w, rec):
 		what := fmt.Sprintf("rank %d on %s %s", rec.rank, rec.machine(), text)
-		s.blameLost(w, rec, first, what)
+		s.blameLost(w, rec, first, what, witnessed)
 		s.blameKilled(w, rec, first, what)
 		rec.setHealth(musterv1.Health_HEALTH_STOPPED, s.stops[w.rec.Stop].rec.Reason)
 		text = stoppedText(text)

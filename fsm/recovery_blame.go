@@ -29,15 +29,16 @@ func (s *State) blameHost(w *world, h *host, text string) {
 
 // blameLost corrects the cause of w's trouble: a rank ended through the fault of its host, as in a
 // shutdown. Programs elsewhere then failed because they had lost their connection, and only their
-// hosts were faster to report it.
-func (s *State) blameLost(w *world, rec *record, exit *musterv1.Exit, text string) {
+// hosts were faster to report it. A host that has witnessed the end claims the fault only if it had
+// asked the program to end before the episode did.
+func (s *State) blameLost(w *world, rec *record, exit *musterv1.Exit, text string, witnessed bool) {
 	c, h := w.rec.FirstCause, s.hostOf(w, rec.rank)
 	op, i := s.openTarget(w, rec.ref())
 	if !s.follows(version2) || h == nil || op == nil || c.GetExit() == nil || c.Fault != musterv1.Cause_FAULT_UNSPECIFIED ||
 		w.rec.Restarting == musterv1.RestartPolicy_RANKS_FAILED || s.faultOf(w, rec, exit) != musterv1.Cause_FAULT_HOST {
 		return
 	}
-	if op.targets[i].Accepted && exitCode(exit) == 0 {
+	if op.targets[i].Accepted && !witnessed {
 		return // it still ran when the episode began, and nothing shows that it was ending already
 	}
 	s.correctCause(w, h, &musterv1.Cause{Rank: rec.rank, Machine: rec.machine(), Exit: exit, Text: clip(text), Fault: musterv1.Cause_FAULT_HOST})

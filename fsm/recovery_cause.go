@@ -31,7 +31,7 @@ func (s *State) noteCause(w *world, rec *record, exit *musterv1.Exit, text strin
 	s.cordonOffender(w)
 	cause := s.newCause(fault, text)
 	cause.Rank, cause.Machine, cause.Exit = rec.rank, rec.machine(), exit
-	if h := s.hostOf(w, rec.rank); rec.isHosted() && h != nil && fault != musterv1.Cause_FAULT_EARLIER {
+	if h := s.hostOf(w, rec.rank); rec.isHosted() && h != nil && fault != musterv1.Cause_FAULT_EARLIER && !s.missesPeers(w, exit) {
 		s.noteFailure(h, w, cause)
 	}
 	s.updateWorld(w, func(wrec *musterv1.WorldRecord) {
@@ -44,7 +44,7 @@ func (s *State) noteCause(w *world, rec *record, exit *musterv1.Exit, text strin
 // knows, and never on an exit code. exit may be nil.
 func (s *State) faultOf(w *world, rec *record, exit *musterv1.Exit) musterv1.Cause_Fault {
 	switch {
-	case exit.GetLost() && !s.isLostTooOften(w, exit), rec.isHosted() && isLost(rec) && !rec.claimed:
+	case exit.GetLost() && !s.isLostTooOften(w, exit), rec.isHosted() && isLost(rec) && !rec.claimed, s.missesPeers(w, exit):
 		return musterv1.Cause_FAULT_HOST
 	case w.isOfEpisode(rec):
 		return musterv1.Cause_FAULT_EARLIER
@@ -52,15 +52,16 @@ func (s *State) faultOf(w *world, rec *record, exit *musterv1.Exit) musterv1.Cau
 	return musterv1.Cause_FAULT_UNSPECIFIED
 }
 
-// isLostTooOften reports whether w keeps losing programs by a signal. Without this bound it would
-// start again for ever, and without a pause.
+// isLostTooOften reports whether w keeps losing programs that ran and then failed. Without this
+// bound it would start again for ever, and without a pause.
 func (s *State) isLostTooOften(w *world, exit *musterv1.Exit) bool {
-	if !s.follows(version2) || exit.Signal == 0 {
+	failed := func(e *musterv1.Exit) bool { return e.GetLost() && exitCode(e) != 0 && !wasNotStarted(e) }
+	if !s.follows(version2) || !failed(exit) {
 		return false
 	}
 	n := 0
 	for _, c := range w.rec.EarlierCauses {
-		if c.Exit.GetLost() && c.Exit.Signal != 0 && s.core.ClockNs-c.AtNs < lossesNs {
+		if failed(c.Exit) && s.core.ClockNs-c.AtNs < lossesNs {
 			n++
 		}
 	}
