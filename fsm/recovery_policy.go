@@ -11,7 +11,7 @@ import (
 // host, since they must meet there.
 func (s *State) ranksToRenew(w *world) musterv1.RestartPolicy_Ranks {
 	h := s.hostOf(w, 0)
-	if h == nil || !s.hostRecord(h).isAlive() || w.mustLeave(h) || s.masterMoved(w) {
+	if !s.outlivesMaster(w) && (h == nil || !s.hostRecord(h).isAlive() || w.mustLeave(h) || s.masterMoved(w)) {
 		return musterv1.RestartPolicy_RANKS_ALL
 	}
 	return w.rec.Spec.GetRestart().GetRanks()

@@ -141,7 +141,7 @@ func (s *State) leavesOthers(w *world, ranks []uint32) bool {
 		slices.Sort(with)
 		return s.isAnyRunning(w, with)
 	}
-	return s.masterMoved(w) && s.isAnyRunning(w, ranks)
+	return (s.masterMoved(w) || ranks[0] < to && s.outlivesMaster(w)) && s.isAnyRunning(w, ranks)
 }
 
 // ranksToRestart returns the ranks that a request means, ascending: those that it names, or all, or

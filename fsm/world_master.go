@@ -41,7 +41,21 @@ func (s *State) setMasterPort(h *host, port *musterv1.MasterPort) {
 // meet.
 func (s *State) masterMoved(w *world) bool {
 	host := s.masterOf(w)
-	return w.rec.MasterHost != 0 && (host == nil || host.incarnation != w.rec.MasterHost)
+	return w.rec.MasterHost != 0 && (host == nil || host.incarnation != w.rec.MasterHost) && !s.outlivesMaster(w)
+}
+
+// outlivesMaster reports whether the independent ranks of w go on without the host of rank 0, which
+// has gone after all its ranks had completed. Those need not run again when another one fails.
+func (s *State) outlivesMaster(w *world) bool {
+	if !s.areIndependent(w.rec) || s.hostOf(w, 0) != nil || w.rec.MasterPort == 0 {
+		return false
+	}
+	for rank, to := ranksOf(w.rec.Spec, 0); rank < to; rank++ {
+		if _, rec := s.lookup(id.Worker(w.rec.World, rank)); !rec.isHosted() || rec.health != musterv1.Health_HEALTH_COMPLETED {
+			return false
+		}
+	}
+	return true
 }
 
 // masterOf returns the host of rank 0, or rank 0 itself if it has joined without one; nil if there
