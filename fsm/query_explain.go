@@ -41,6 +41,7 @@ func (s *State) Explain(rights Rights, q *musterv1.ExplainRequest) (r *musterv1.
 	}
 	if w == nil {
 		r.Next = s.nextActions(rec)
+		s.explainUnconfirmed(r, rec)
 		if q.GetOneRank() {
 			s.explainOutcome(r, rec, q.GetRank())
 		}
@@ -61,6 +62,25 @@ func (s *State) explainOutcome(r *musterv1.ExplainResponse, w *musterv1.WorldRec
 		r.Procs = append(r.Procs, notedMember{rec: rec, ended: true}.view(s.calendar()))
 	} else {
 		note(r, "the rank was no member when the world ended, or its outcome is no longer kept")
+	}
+}
+
+// explainUnconfirmed notes that an ended world has not waited for some of its ranks.
+func (s *State) explainUnconfirmed(r *musterv1.ExplainResponse, w *musterv1.WorldRecord) {
+	op := s.stops[w.Stop]
+	if op == nil {
+		return
+	}
+	var first, count uint32
+	for _, t := range op.targets {
+		if t.Outcome == OutcomeNoAnswer && t.Proc.GetWorld() == w.World {
+			if count++; count == 1 {
+				first = t.Proc.GetRank()
+			}
+		}
+	}
+	if count > 0 {
+		note(r, "its stop has timed out: %s did not answer and may still run, such as rank %d", plural(count, "rank"), first)
 	}
 }
 
