@@ -41,7 +41,7 @@ func (a *Agent) cannotStart(rank *client.Rank, err error) {
 // blameHost returns the error that sets this host aside because it could not start a rank.
 func (a *Agent) blameHost(rank *client.Rank, err error) error {
 	a.logOf(rank).Error("this host cannot start ranks", "error", err)
-	a.fitness.failed()
+	a.fitness.failed(generationOf(rank))
 	return unwellError{err}
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -24,31 +25,66 @@ const (
 	leastAside = 2 * time.Second
 	// probeBytes is more than the files that the start of a rank writes.
 	probeBytes = 16 << 10
+	// probeTimeout is how long a directory may take for those. A dead mount takes for ever.
+	probeTimeout = 10 * time.Second
 )
 
-// fitness is when this host last failed to start a rank. Safe for concurrent use.
+// fitness is what keeps this host from starting ranks. Safe for concurrent use.
 type fitness struct {
-	mu   sync.Mutex
-	last time.Time
+	hanging sync.Map // the keys are directories with a probe that is overdue
+
+	mu      sync.Mutex
+	last    time.Time    // when a start failed
+	refused []generation // the worlds of such starts
 }
 
-func (f *fitness) failed() {
+func (f *fitness) failed(of generation) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.last = time.Now()
+	if f.last = time.Now(); !slices.Contains(f.refused, of) {
+		f.refused = append(f.refused, of)
+	}
 }
 
-func (f *fitness) sinceFailure() time.Duration {
+// settle reports whether no start has failed for leastAside. Then it also returns the worlds that
+// were refused, and forgets them.
+func (f *fitness) settle() (refused []generation, settled bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return time.Since(f.last)
+	if time.Since(f.last) < leastAside {
+		return nil, false
+	}
+	refused, f.refused = f.refused, nil
+	return refused, true
+}
+
+// probe returns the result of write, or an error if that takes too long. A directory gets no other
+// probe while one hangs, since each would keep a thread.
+func (f *fitness) probe(dir string, write func(dir string) error) error {
+	if _, hangs := f.hanging.Load(dir); !hangs {
+		result := make(chan error, 1)
+		go func() { result <- write(dir) }()
+		select {
+		case err := <-result:
+			return err
+		case <-time.After(probeTimeout):
+		}
+		f.hanging.Store(dir, nil)
+		go func() {
+			<-result
+			f.hanging.Delete(dir)
+		}()
+	}
+	return fmt.Errorf("cannot write to %s: its file system has not answered within %v", dir, probeTimeout)
 }
 
 // followFitness sets the host aside while it cannot start programs, until ctx ends.
 func (a *Agent) followFitness(ctx context.Context, m *client.Member) {
 	for probed := (time.Time{}); ; {
 		was := m.Unwell()
-		if a.fitness.sinceFailure() >= leastAside && (was != nil || time.Since(probed) >= probeInterval) {
+		refused, settled := a.fitness.settle()
+		a.releasePorts(refused)
+		if settled && (was != nil || time.Since(probed) >= probeInterval) {
 			probed = time.Now()
 			err := a.probe()
 			if isFull(err) {
@@ -66,6 +102,16 @@ func (a *Agent) followFitness(ctx context.Context, m *client.Member) {
 		case <-ctx.Done():
 			return
 		case <-time.After(recoveryInterval):
+		}
+	}
+}
+
+// releasePorts releases the ports of refused worlds that have no rank here. Otherwise those worlds
+// could hold all ports, and wait for this host while it waits for a free port.
+func (a *Agent) releasePorts(refused []generation) {
+	for _, of := range refused {
+		if !slices.ContainsFunc(a.all(), func(one *run) bool { return one.of == of }) {
+			a.cfg.Ports.release(of)
 		}
 	}
 }
@@ -93,18 +139,17 @@ func (a *Agent) stepAside(m *client.Member) {
 // probe returns why this host cannot write the files of a new rank.
 func (a *Agent) probe() error {
 	if dir := a.cfg.State.path; dir != "" {
-		if err := probeDir(dir); err != nil {
+		if err := a.fitness.probe(dir, probeDir); err != nil {
 			return fmt.Errorf("its --state-dir: %w", err)
 		}
 	}
 	if logs, ok := a.cfg.Output.(Logs); ok {
-		_ = os.MkdirAll(logs.Dir, 0o750)
-		if err := probeDir(logs.Dir); err != nil {
+		if err := a.fitness.probe(logs.Dir, probeLogDir); err != nil {
 			return fmt.Errorf("its --log-dir: %w", err)
 		}
 	}
 	if a.cfg.User != nil {
-		if err := probeDir(os.TempDir()); err != nil {
+		if err := a.fitness.probe(os.TempDir(), probeDir); err != nil {
 			return fmt.Errorf("its temporary directory: %w", err)
 		}
 	}
@@ -112,6 +157,11 @@ func (a *Agent) probe() error {
 }
 
 func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
+
+func probeLogDir(dir string) error {
+	_ = os.MkdirAll(dir, 0o750)
+	return probeDir(dir)
+}
 
 // probeDir writes a file. Free space alone would miss quotas, permissions and read-only mounts.
 func probeDir(dir string) error {

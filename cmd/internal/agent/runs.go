@@ -340,7 +340,7 @@ func (a *Agent) isClosed() bool {
 func (a *Agent) close(hurry <-chan struct{}) {
 	a.refuse()
 	a.stopAll(hurry)
-	a.running.Wait()
+	a.awaitChores()
 	a.cfg.Ports.releaseAll()
 	a.cfg.State.removeTemp()
 	if a.owes {
@@ -350,6 +350,26 @@ func (a *Agent) close(hurry <-chan struct{}) {
 	for _, order := range orders { // the cluster does not want to know how these ended
 		a.cfg.State.forget(order.GetId())
 		a.cfg.Output.Close(order.GetSpawn().GetProc().GetWorld())
+	}
+}
+
+// awaitChores waits for the goroutines of an agent whose programs have ended. Those of a service
+// may hang on a dead mount, and must not hold up the shutdown of its machine. Those of `muster run`
+// may have output to pass on.
+func (a *Agent) awaitChores() {
+	if a.cfg.State.path == "" {
+		a.running.Wait()
+		return
+	}
+	done := make(chan struct{})
+	go func() {
+		a.running.Wait()
+		close(done)
+	}()
+	select {
+	case <-done:
+	case <-time.After(probeTimeout):
+		a.log.Warn("leaving without waiting for a file system that does not answer")
 	}
 }
 
