@@ -2,6 +2,8 @@ package keeper
 
 import (
 	"errors"
+	"os"
+	"os/signal"
 	"slices"
 	"syscall"
 	"time"
@@ -20,6 +22,22 @@ func isMachineError(err error) bool {
 
 // shutDown is why a program ends when SIGTERM goes to all processes of its machine or service.
 const shutDown = "its host was shut down"
+
+// watchShutdown returns a noticeShutdown that misses no signal. A program may obey its own SIGTERM
+// before the runtime has passed on the keeper's, and signal.Stop waits for that.
+func (k *process) watchShutdown() (notice func(code int)) {
+	terminated := make(chan os.Signal, 1)
+	signal.Notify(terminated, syscall.SIGTERM)
+	return func(code int) {
+		signal.Stop(terminated)
+		k.mu.Lock()
+		if len(terminated) > 0 && k.heard[syscall.SIGTERM].IsZero() {
+			k.heard[syscall.SIGTERM] = time.Now()
+		}
+		k.mu.Unlock()
+		k.noticeShutdown(code)
+	}
+}
 
 // noticeShutdown makes a SIGTERM that the keeper has got itself the reason for the end of the
 // program, which may not have waited for the agent's order. code is as a shell has it.
