@@ -146,6 +146,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 		})
 		return false
 	}
+	noticeShutdown := k.watchShutdown()
 	k.publish(func(s *Status) { s.Started, s.Program = true, pid })
 	k.oom.program = pid
 	defer k.holdClaim()()
@@ -158,7 +159,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	ended := k.reap(pid)
 	oomFailure := k.oom.verdict(ended)
 	left := k.endRest(pid, ended)
-	k.noticeShutdown(shellCode(syscall.WaitStatus(ended)))
+	noticeShutdown(shellCode(syscall.WaitStatus(ended)))
 	unlock()
 	lost := k.files.close()
 	reusable = k.spec.Reuse && isClosed(k.reaped) && isClosed(k.files.copied) && controlGroups() == k.groups
