@@ -91,23 +91,52 @@ The command waits until nothing runs on the host, without a time limit unless --
 			if err != nil {
 				return err
 			}
-			state, verb := fsm.SchedulingName(answer.GetScheduling().GetState()), "Stopping"
+			state, stopVerb, moveVerb := fsm.SchedulingName(answer.GetScheduling().GetState()), "Stopping", "Moving"
 			if req.State == musterv1.Scheduling_STATE_DRAINING && !noWait {
 				if err := waitDrained(ctx, cluster, args[0], answer.GetOperation(), cmd.ErrOrStderr()); err != nil {
 					return err
 				}
-				state, verb = "drained", "Stopped"
+				state, stopVerb, moveVerb = "drained", "Stopped", "Moved"
 			}
+			stopped, moved := splitDrained(ctx, cluster, answer.GetWorlds())
 			return c.printer(cmd).Message(answer, func(t *render.Buffer) {
 				text := fmt.Sprintf("Host %s is %s.", args[0], state)
-				if len(answer.GetWorlds()) > 0 {
-					text += fmt.Sprintf(" %s: %s.", verb, strings.Join(answer.GetWorlds(), ", "))
+				if len(stopped) > 0 {
+					text += fmt.Sprintf(" %s: %s.", stopVerb, strings.Join(stopped, ", "))
+				}
+				if len(moved) > 0 {
+					text += fmt.Sprintf(" %s: %s.", moveVerb, strings.Join(moved, ", "))
 				}
 				t.Line("%s", text)
 			})
 		})
 	}
 	return cmd
+}
+
+// splitDrained tells the worlds that a drain stops from those that start again elsewhere. It ignores
+// errors, since the drain has succeeded.
+func splitDrained(ctx context.Context, cluster *client.Cluster, worlds []string) (stopped, moved []string) {
+	if len(worlds) == 0 {
+		return nil, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	view, _ := cluster.View(ctx, &musterv1.ViewRequest{Worlds: worlds, OmitProcs: true, IncludeEnded: true})
+	latest := map[string]*musterv1.WorldView{}
+	for _, w := range view.GetWorlds() {
+		if w.GetGeneration() > latest[w.GetWorld()].GetGeneration() {
+			latest[w.GetWorld()] = w
+		}
+	}
+	for _, name := range worlds {
+		if latest[name].GetSpec().GetRestart() != nil {
+			moved = append(moved, name)
+		} else {
+			stopped = append(stopped, name)
+		}
+	}
+	return stopped, moved
 }
 
 // waitDrained waits until nothing runs on a host, or it has gone. That includes worlds that were
