@@ -49,6 +49,26 @@ func TestBlame_HostCannotStart(t *testing.T) {
 	require.NotContains(t, out, "set aside")
 }
 
+// TestBlame_RefusedWorldHoldsNoPort: a host returns although the world that it has refused got its
+// only port. After the drain of that host, the world is named as moved.
+func TestBlame_RefusedWorldHoldsNoPort(t *testing.T) {
+	t.Parallel()
+	c := OneServer(t)
+	logs := t.TempDir()
+	agent, _ := startHost(t, c, "machine-a", "--log-dir", logs, "--port-range", "28417") // no other test has it
+	c.joined(agent)
+	require.NoError(t, os.WriteFile(filepath.Join(logs, "w"), nil, 0o600))
+	c.create(t, "w", 1, "exec sleep 1000", "--restart", "all")
+	c.shows(`could not start it`, "explain", "w")
+	require.NoError(t, os.Remove(filepath.Join(logs, "w")))
+	c.wait(t, 0, "w", "live")
+
+	code, out, errs := c.Muster("drain", "machine-a")
+	require.Zero(t, code, errs)
+	require.Equal(t, "Host machine-a is drained. Moved: w.\n", out)
+	require.Zero(t, agent.Stop())
+}
+
 // TestBlame_HostFindsItsFault: no job has to meet a full disk first.
 func TestBlame_HostFindsItsFault(t *testing.T) {
 	t.Parallel()
@@ -79,6 +99,7 @@ while :; do sleep 0.05; done`, "--restart", "all", "--max-restarts", "0")
 		{0, func(keeper, _ int) { kill(keeper, syscall.SIGKILL) }},
 		{1, func(int, int) { require.Zero(t, agent.Stop()); agent.Again() }},
 		{0, func(keeper, _ int) { agent.Kill(); kill(keeper, syscall.SIGKILL); agent.Again() }}, // a quick reboot
+		{0, func(keeper, program int) { kill(keeper, syscall.SIGTERM); kill(program, syscall.SIGTERM) }},
 		{143, func(keeper, program int) { kill(keeper, syscall.SIGTERM); kill(program, syscall.SIGTERM) }},
 	} {
 		running := pids(t, c, run, 2)
@@ -130,7 +151,9 @@ func TestBlame_StopTimesOut(t *testing.T) {
 	c.wait(t, 0, "w", "live")
 	agent.Signal(syscall.SIGSTOP)
 	code, _, errs := c.Muster("world", "stop", "w", "--wait", "--grace", "100ms", "--timeout", "30s")
+	_, explained, _ := c.Muster("explain", "w")
 	agent.Signal(syscall.SIGCONT)
+	require.Contains(t, explained, "its stop has timed out: 1 rank did not answer and may still run")
 	require.Equal(t, 4, code, errs)
 	require.Contains(t, errs, "w/0 did not answer and may still run")
 	require.Zero(t, agent.Stop())
