@@ -114,8 +114,8 @@ The command waits until nothing runs on the host, without a time limit unless --
 	return cmd
 }
 
-// splitDrained tells the worlds that a drain stops from those that start again elsewhere. It ignores
-// errors, since the drain has succeeded.
+// splitDrained separates the worlds that a drain stops from those that start again elsewhere. It
+// ignores errors, since the drain has succeeded.
 func splitDrained(ctx context.Context, cluster *client.Cluster, worlds []string) (stopped, moved []string) {
 	if len(worlds) == 0 {
 		return nil, nil
