@@ -46,7 +46,8 @@ func (s *Service) sources(w *musterv1.WorldRecord, attempt, from, to uint32, lim
 	for _, run := range running {
 		if i, found := slices.BinarySearchFunc(tails, run, func(e *musterv1.Excerpt, r *musterv1.OutputRun) int { return compareRuns(e.Run, r) }); found {
 			known := proto.CloneOf(all[i].run)
-			known.Owner = run.Owner // the agent may have logged in again
+			// The agent may have logged in again, or have a new name.
+			known.Owner, known.Machine = run.Owner, run.Machine
 			all[i].run, all[i].running = known, true
 		} else if run.Rank < next {
 			all = append(all, source{run: run, tail: &musterv1.Excerpt{}, running: true})
