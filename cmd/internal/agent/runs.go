@@ -240,7 +240,7 @@ func (a *Agent) watch(rank *client.Rank, program *keeper.Program) {
 		log.Info("rank ended", "code", status.Code, "signal", status.Signal, "failure", status.Failure)
 		lines := a.lastLines(rank, status)
 		if status.Error != "" && !strings.Contains(lines, status.Error) {
-			lines = LastLines([]byte(lines+"\n"+status.Error), false)
+			lines = LastLines([]byte(strings.TrimPrefix(lines+"\n"+status.Error, "\n")), false)
 		}
 		a.monitor.readLast(one)
 		a.endOutput(rank)

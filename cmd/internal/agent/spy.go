@@ -72,9 +72,9 @@ func spyFailure(err error, complaint string, scope int) error {
 	case errors.Is(err, syscall.EACCES):
 		return errors.New("the user of the programs may not run py-spy; install it where that user can")
 	case denied && scope == 3:
-		return errors.New("Yama forbids all debuggers until the next boot (kernel.yama.ptrace_scope is 3)")
+		return errors.New("the kernel's Yama forbids all debuggers until the next boot (kernel.yama.ptrace_scope is 3)")
 	case denied && scope > 0:
-		return fmt.Errorf("Yama forbids py-spy to read the process (kernel.yama.ptrace_scope is %d); "+
+		return fmt.Errorf("the kernel's Yama forbids py-spy to read the process (kernel.yama.ptrace_scope is %d); "+
 			"set that to 0, or run the agent as root with CAP_SYS_PTRACE", scope)
 	case denied:
 		return errors.New("py-spy has no permission to read the process; run the agent as root with CAP_SYS_PTRACE")

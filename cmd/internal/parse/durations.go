@@ -50,7 +50,7 @@ func Duration(text string) (time.Duration, error) {
 		return 0, errNoDuration
 	}
 	if m := capitalM().FindStringSubmatch(text); m != nil {
-		return 0, fmt.Errorf("M can mean minutes or months; write %smin, or give days", m[1])
+		return 0, fmt.Errorf("the unit M can mean minutes or months; write %smin, or give days", m[1])
 	}
 	if m := twoFields().FindStringSubmatch(text); m != nil {
 		return 0, fmt.Errorf("this can mean minutes and seconds, or hours and minutes; write %sm%ss or %[1]sh%[2]sm", m[1], m[2])
