@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"errors"
 	"io/fs"
 	"math"
 	"os"
@@ -32,21 +31,10 @@ func (l Logs) bound(used usage, probe bool) usage {
 		return usage{l.MaxBytes, math.MaxInt64}
 	}
 	free, total := spaceOf(l.Dir)
-	if probe && lacksSpace(l.Dir) {
+	if probe && isFull(probeDir(l.Dir)) {
 		free.bytes = 0
 	}
 	return defaultBound(used, free, total)
-}
-
-// lacksSpace reports whether a directory refuses a small file for want of space.
-func lacksSpace(dir string) bool {
-	f, err := os.CreateTemp(dir, ".muster-probe-")
-	if err == nil {
-		defer os.Remove(f.Name())
-		_, err = f.Write(make([]byte, 4<<10))
-		err = errors.Join(err, f.Close())
-	}
-	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
 type fileID struct{ device, inode uint64 }
