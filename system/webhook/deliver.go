@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"time"
 
 	"muster/fsm"
@@ -15,11 +14,16 @@ import (
 // A receiver that refuses the content of a post gets it in halves, until one event is left. It gets
 // that one as an outline, so it still learns that a world has failed. Only if it refuses the
 // outline too, the event is skipped.
+//
+// Some answers leave open whether the content is the cause: a filter answers 403, and so does a
+// receiver whose credentials are being replaced. A handler that one text crashes answers 500, and so
+// does one whose database is down. If such answers last, the receiver gets halves and an outline as
+// well, but no event is skipped.
 
 const (
-	// forbiddenPatience is how long a post is repeated unchanged after 403. Filters of content
-	// answer with that status, but so does a receiver whose credentials are being replaced.
-	forbiddenPatience = 10 * time.Second
+	// enoughDoubts is how many ambiguous answers make the content suspect. In a row, they take about
+	// ten seconds. An accepted post cancels two, so a receiver that fails at random keeps its texts.
+	enoughDoubts = 6
 	// backlogLifetime is how long the events of a forgotten world wait for their receiver. The URL of
 	// such a world cannot be corrected, so its alarm would never end.
 	backlogLifetime = 24 * time.Hour
@@ -31,10 +35,10 @@ var errRefused = errors.New("the content was refused")
 
 // cursor is what the leader remembers of a source from one post to the next.
 type cursor struct {
-	limit     int       // most events in a post; 0 = as many as the notice has
-	repeat    int       // events in the post that has failed; a retry keeps its content and its id
-	shorten   uint64    // position of the event that was refused alone
-	forbidden time.Time // when the receiver first answered 403
+	limit   int    // most events in a post; 0 = as many as the notice has
+	repeat  int    // events in the post that has failed; a retry keeps its content and its id
+	shorten uint64 // position of the event that was refused alone
+	doubts  int    // see enoughDoubts
 }
 
 // deliver posts the first events of a notice, and records the result. It cuts the notice to them.
@@ -48,12 +52,11 @@ func (n *Notifier) deliver(ctx context.Context, next *fsm.Notice, at *cursor) er
 		return n.confirm(ctx, next, at, accepted(next, shortened))
 	}
 	n.counts.Failures.Add(1)
-	answer := answerOf(err)
-	forbidden := answer.status == http.StatusForbidden
-	if forbidden && at.forbidden.IsZero() {
-		at.forbidden = time.Now()
+	final, ambiguous := answerOf(err).final(), isAmbiguous(err)
+	if ambiguous {
+		at.doubts = min(at.doubts+1, enoughDoubts)
 	}
-	suspect := answer.final() || forbidden && answer.retryAfter == 0 && time.Since(at.forbidden) >= forbiddenPatience
+	suspect := final || ambiguous && at.doubts == enoughDoubts
 	switch {
 	case suspect && len(next.Events) > 1:
 		at.limit, at.repeat = len(next.Events)/2, 0
@@ -61,12 +64,12 @@ func (n *Notifier) deliver(ctx context.Context, next *fsm.Notice, at *cursor) er
 	case suspect && !shortened:
 		at.shorten = next.Position
 		return errRefused
-	case answer.final():
+	case final:
 		return n.skip(ctx, next, at, 0, err.Error())
 	case next.ForgottenMs != 0 && time.Since(time.UnixMilli(next.ForgottenMs)) > backlogLifetime:
 		return n.skip(ctx, next, at, next.Later, "the world was forgotten a day ago, and its receiver still fails")
-	case forbidden:
-		at.shorten = 0 // it forbids the outline too, so the content is not the cause
+	case ambiguous:
+		at.shorten = 0 // the outline fails too, so the text is not the cause
 	}
 	return err
 }
@@ -100,7 +103,7 @@ func (n *Notifier) confirm(ctx context.Context, next *fsm.Notice, at *cursor, do
 		n.log.Warn("a receiver has missed events", "world", next.World, "events", done.Lost,
 			"number", next.Events[0].Number, "cause", done.Cause)
 	}
-	at.repeat = 0
+	at.repeat, at.doubts = 0, max(0, at.doubts-2)
 	if at.limit *= 2; at.limit > len(next.Events)+next.Later {
 		at.limit = 0
 	}

@@ -3,14 +3,20 @@ package webhook
 import (
 	"encoding/json"
 	"io"
+	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
 )
 
 // arrival is a post as a receiver sees it.
@@ -87,7 +93,7 @@ func upTo(last uint64) (numbers []uint64) {
 
 // A filter costs only the texts that it dislikes.
 func TestDeliver_RefusedText(t *testing.T) {
-	for _, status := range []int{400, 403, 406, 409, 413, 415, 422, 451} {
+	for _, status := range []int{400, 403, 404, 406, 409, 410, 413, 415, 422, 451, 500, 502} {
 		synctest.Test(t, func(t *testing.T) {
 			s := &events{last: 100, texts: map[uint64]string{37: "DROP TABLE", 38: "DROP TABLE", 100: "DROP TABLE"}}
 			posts, n := receive(t, s, 40*time.Second, func(a arrival) *http.Response {
@@ -146,6 +152,32 @@ func TestDeliver_OutageLosesNothing(t *testing.T) {
 			require.Less(t, len(posts), 70, status)
 		})
 	}
+}
+
+// A receiver that is merely unreliable gets all texts, also after a long outage.
+func TestDeliver_FlakyReceiverKeepsItsTexts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, n := &events{last: 100}, 0
+		posts, _ := receive(t, s, 20*time.Minute, func(a arrival) *http.Response {
+			if n > 0 || a.after > 10*time.Minute && !a.Shortened {
+				n++
+			}
+			return refuseIf(n%2 == 0, http.StatusInternalServerError)
+		})
+		got, shortened, _ := tally(posts)
+		require.Equal(t, upTo(100), got)
+		require.Empty(t, shortened)
+	})
+}
+
+func TestIsAmbiguous_NoAnswer(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
+	defer server.Close()
+	post := func() error {
+		return Poster{Transport: NewTransport()}.post(t.Context(), &fsm.Notice{URL: server.URL, Events: []*musterv1.Event{{}}}, false)
+	}
+	require.True(t, isAmbiguous(post()), "its handler has crashed")
+	require.False(t, isAmbiguous(&net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}), "it has not seen the content")
 }
 
 // A retry has the id and the body of the first attempt, although more events wait by then.

@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"muster/fsm"
@@ -112,9 +113,8 @@ func (a answerError) Error() string {
 	return text
 }
 
-// final reports whether the answer blames the content of the post, so that a retry cannot help. All
-// other answers are about the receiver, and would meet any later post as well. With Retry-After,
-// the receiver itself declares its answer temporary.
+// final reports whether the answer blames the content of the post, so that a retry cannot help.
+// With Retry-After, the receiver itself declares its answer temporary.
 func (a answerError) final() bool {
 	switch a.status {
 	case http.StatusBadRequest, http.StatusNotAcceptable, http.StatusConflict, http.StatusRequestEntityTooLarge,
@@ -122,6 +122,16 @@ func (a answerError) final() bool {
 		return a.retryAfter == 0
 	}
 	return false
+}
+
+// isAmbiguous reports whether either the receiver or the content may have caused an error. That
+// includes a connection that ends without an answer, as after an exception in a handler.
+func isAmbiguous(err error) bool {
+	switch answer := answerOf(err); answer.status {
+	case http.StatusForbidden, http.StatusNotFound, http.StatusGone, http.StatusInternalServerError, http.StatusBadGateway:
+		return answer.retryAfter == 0
+	}
+	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)
 }
 
 // retryAfter returns the pause that an answer asks for, at most maxRetryAfter. A date counts from

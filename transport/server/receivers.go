@@ -12,16 +12,18 @@ import (
 // These checks refuse a receiver of events that no post could reach. They need URL parsers and DNS,
 // so they are no rules of the state machine. The limit itself is enforced at each post.
 
-// checkWorldReceiver checks the receiver of a new world.
+// checkWorldReceiver checks the receiver of a world that is new, or runs again.
 func (s *Server) checkWorldReceiver(ctx context.Context, q *musterv1.UpsertWorldRequest) error {
-	url, list, repeated := q.GetSpec().GetNotify(), "", false
-	if url == "" {
-		return nil
-	}
-	s.local(func(st *fsm.State) { list, repeated = st.Settings().GetNotifyAllow(), st.Answered(q.GetMeta()) })
-	if repeated {
-		return nil
-	}
+	url, list := q.GetSpec().GetNotify(), ""
+	s.local(func(st *fsm.State) {
+		if !st.Answered(q.GetMeta()) { // a retry must get the first answer
+			list = st.Settings().GetNotifyAllow()
+		}
+		if q.GetAgain() {
+			rights, _ := st.RightsOf(callerOf(ctx))
+			url = st.Record(rights, q.GetSpec().GetWorld(), 0).GetSpec().GetNotify()
+		}
+	})
 	return s.checkReceiver(ctx, "spec.notify", url, list)
 }
 

@@ -124,7 +124,13 @@ func TestNotify_Allow(t *testing.T) {
 		require.Contains(t, notifyAlarms(c), refusal)
 		require.True(t, g.got(`"late"`))
 		require.False(t, g.got("STATUS_STOPPED"))
+		runAgain := func() error {
+			_, err := cl.Cluster().UpsertWorld(Soon(t), &musterv1.UpsertWorldRequest{Spec: &musterv1.WorldSpec{World: "early"}, Again: true})
+			return err
+		}
+		require.ErrorContains(t, runAgain(), refusal)
 		require.NoError(t, allow("127.0.0.0/8"))
 		c.Eventually("the end to arrive", func() bool { return g.got("STATUS_STOPPED") })
+		require.NoError(t, runAgain())
 	})
 }
