@@ -16,9 +16,9 @@ import (
 // outline too, the event is skipped.
 //
 // Some answers leave open whether the content is the cause: a filter answers 403, and so does a
-// receiver whose credentials are being replaced. A handler that one text crashes answers 500, and so
-// does one whose database is down. If such answers last, the receiver gets halves and an outline as
-// well, but no event is skipped.
+// receiver whose credentials are being replaced. A handler that one text crashes answers 500, and
+// so does one whose database is down. If such answers last, the receiver gets halves and an outline
+// as well, but no event is skipped.
 
 const (
 	// enoughDoubts is how many ambiguous answers make the content suspect. In a row, they take about

@@ -168,8 +168,8 @@ func TestDiskFull_ReadsAndStopGoOn(t *testing.T) {
 	})
 }
 
-// TestDiskFull_OfAHost: a host whose state directory is full is set aside, and another one takes its
-// place.
+// TestDiskFull_OfAHost: a host whose state directory is full is set aside, and another one takes
+// its place.
 func TestDiskFull_OfAHost(t *testing.T) {
 	t.Parallel()
 	dir := mount(t, "tmpfs", "tmpfs", "size=1m")
