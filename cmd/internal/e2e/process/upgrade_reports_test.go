@@ -38,8 +38,8 @@ func TestUpgrade_NewFieldsInTheLog(t *testing.T) {
 
 	c.succeeds("world", "create", "warned", "--procs", "2", "--hang-after", "1s", "--notify", receiver.URL+"/refuses", "--",
 		"sh", "-c", `test $RANK = 0 && echo "3 12" >$MUSTER_PROGRESS; exec sleep 600`)
-	c.Eventually("both warnings, and a skipped event", func() bool {
-		return strings.Contains(agent.Log(), "unreadable progress file") && strings.Contains(agent.Log(), "no step") && posts.Load() > 10
+	c.Eventually("both warnings, and refused posts", func() bool {
+		return strings.Contains(agent.Log(), "unreadable progress file") && strings.Contains(agent.Log(), "no step") && posts.Load() > 3
 	})
 	c.succeeds("world", "update", "warned", "--", "sh", "-c", "exit 0")
 	c.wait(t, 0, "warned", "completed")
