@@ -41,7 +41,9 @@ func (s *State) blameLost(w *world, rec *record, exit *musterv1.Exit, text strin
 	if op.targets[i].Accepted && !witnessed {
 		return // it still ran when the episode began, and nothing shows that it was ending already
 	}
-	s.correctCause(w, h, &musterv1.Cause{Rank: rec.rank, Machine: rec.machine(), Exit: exit, Text: clip(text), Fault: musterv1.Cause_FAULT_HOST})
+	s.correctCause(w, h, &musterv1.Cause{
+		Rank: rec.rank, Machine: rec.machine(), Exit: exit, Text: clip(text), Fault: musterv1.Cause_FAULT_HOST,
+	})
 }
 
 // blameKilled corrects the cause of w's trouble: a rank was killed, and not because the episode
