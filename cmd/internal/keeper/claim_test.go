@@ -55,7 +55,7 @@ func TestFind_KeeperWithoutItsDirectory(t *testing.T) {
 // TestFind_OnlyOwnUser: two processes have the name and the open FIFO of a keeper.
 func TestFind_OnlyOwnUser(t *testing.T) {
 	t.Parallel()
-	need.Command(t, "run as root, with setpriv of util-linux", "setpriv", "--reuid", "65534", "true")
+	need.Command(t, "run as root, with setpriv of util-linux", "setpriv", "--reuid", "65534", "--clear-groups", "true")
 	for uid, want := range map[uint32]bool{0: true, 65534: false} {
 		dir := t.TempDir()
 		require.NoError(t, MakeDir(dir))
