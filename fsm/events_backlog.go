@@ -32,7 +32,10 @@ func (s *State) keepBacklog(rec *musterv1.WorldRecord) {
 		bytes -= proto.Size(events[0])
 	}
 	b.Events, b.ForgottenUnixMs = slices.Clone(events), s.entry.wallMs
-	i, _ := s.backlogIndex(b.Generation)
+	i, found := s.backlogIndex(b.Generation)
+	if found || !s.fitsBacklog(b) {
+		return // the world came from a damaged file, and nothing of it can be posted
+	}
 	s.backlogs = slices.Insert(s.backlogs, i, b)
 	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Backlog{Backlog: b}})
 	if len(s.backlogs) > maxBacklogs {
@@ -90,10 +93,14 @@ func (s *State) checkBacklogs() error {
 		if err := s.checkRing(b.Events, b.Generation); err != nil {
 			return err
 		}
-		if b.Generation == 0 || b.Generation > s.core.Generation || b.Notified >= lastPosition(b.Events, b.Generation) ||
-			b.Url == "" || ValidateReceiver(b.Url) != nil || !fitsWorldName(b.World) || len(b.Team) > MaxName || !fits(b, 2*maxBacklogBytes) {
+		if !s.fitsBacklog(b) {
 			return fmt.Errorf("the backlog of generation %d: %w", b.Generation, errBounds)
 		}
 	}
 	return nil
+}
+
+func (s *State) fitsBacklog(b *musterv1.Backlog) bool {
+	return b.Generation != 0 && b.Generation <= s.core.Generation && b.Notified < lastPosition(b.Events, b.Generation) &&
+		b.Url != "" && ValidateReceiver(b.Url) == nil && fitsWorldName(b.World) && len(b.Team) <= MaxName && fits(b, 2*maxBacklogBytes)
 }

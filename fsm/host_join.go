@@ -58,6 +58,7 @@ func (s *State) renameHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 			s.setScheduling(h, musterv1.Scheduling_STATE_CORDONED, closed.Reason, closed.Caller)
 		}
 	}
+	s.core.LastHostRemoval = s.core.Number // a late copy of a join must not take the former name
 	name := s.shared.pointer(j.Machine)
 	for m, w := range s.ranksOn(h) {
 		if slot, rec := s.lookup(m); rec.isHosted() && rec.machine() == h.name && rec.assigned() != musterv1.Assignment_STATE_ENDED {
