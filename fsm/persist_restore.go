@@ -146,6 +146,9 @@ func (s *State) applyRestoreCommit(c *musterv1.RestoreCommit) *musterv1.Outcome 
 		Identities: uint32(len(identities)), IdentityNames: identities[:min(len(identities), maxNotes)],
 	}}}
 	s.remember(t.begin.Meta.GetId(), restoreSum(t.begin), out, s.core.Number)
+	if s.follows(version2) {
+		s.pool.grown = true // in an edited file, a world that waits may fit
+	}
 	s.entry.effects.Restored = true
 	return out
 }
