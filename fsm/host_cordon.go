@@ -89,6 +89,7 @@ func (s *State) vacateIdle(h *host) {
 	for _, p := range slices.Clone(h.places) {
 		if w := s.worlds[p.World]; w.rec.Stop == 0 && s.hasEnded(w, p) {
 			s.vacate(w, p)
+			s.wait(w)
 		}
 	}
 }
