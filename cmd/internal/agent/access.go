@@ -22,22 +22,25 @@ type User struct {
 	syscall.Credential
 }
 
+// userOf returns the account of the program of an order; nil means that of the agent.
+func (a *Agent) userOf(*musterv1.SpawnOrder) (*User, error) { return a.cfg.User, nil }
+
 // credentialVariables are those that programs never inherit.
 var credentialVariables = []string{"MUSTER_TOKEN", "MUSTER_TOKEN_FILE", "MUSTER_SECRET", "MUSTER_SECRET_FILE"}
 
 // inherited returns the variables that the program of an order gets from its agent.
-func (a *Agent) inherited(order *musterv1.SpawnOrder) []string {
+func (a *Agent) inherited(order *musterv1.SpawnOrder, u *User) []string {
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool {
 		name, _, _ := strings.Cut(v, "=")
-		return name == "PWD" || a.cfg.User != nil && matches(sessionVariables, name)
+		return name == "PWD" || u != nil && matches(sessionVariables, name)
 	})
-	if dir := workingDirectory(order.GetExec()); dir != "" {
+	if dir := workingDirectory(a.directoryOf(order)); dir != "" {
 		env = append(env, "PWD="+dir)
 	}
 	if _, err := tlsconf.ParseToken(order.GetPass()); err != nil || a.cfg.Insecure {
 		env = append(env, "MUSTER_INSECURE=1")
 	}
-	if u := a.cfg.User; u != nil {
+	if u != nil {
 		env = append(env, "USER="+u.Name, "LOGNAME="+u.Name, "HOME="+u.Home)
 	}
 	return env

@@ -175,8 +175,7 @@ func tasksPerNode(sizes []uint32) string {
 }
 
 // workingDirectory returns the PWD of a program; empty if the agent's directory is gone.
-func workingDirectory(exec *musterv1.Exec) string {
-	dir := exec.GetWorkingDirectory()
+func workingDirectory(dir string) string {
 	if !filepath.IsAbs(dir) {
 		own, err := os.Getwd() // the agent's PWD, unless that is stale
 		if err != nil {

@@ -156,7 +156,7 @@ func TestInherited_DirectoryAndAccount(t *testing.T) {
 	t.Setenv("XDG_RUNTIME_DIR", "/run/user/0")
 	get := func(a *Agent, cwd string) map[string]string {
 		order := &musterv1.SpawnOrder{Exec: &musterv1.Exec{WorkingDirectory: cwd}}
-		return inherit(a.inherited(order), order)
+		return inherit(a.inherited(order, a.cfg.User), order)
 	}
 	require.Equal(t, dir, get(&Agent{}, "")["PWD"])
 	require.Equal(t, "/srv/train", get(&Agent{}, "/srv/train/")["PWD"])

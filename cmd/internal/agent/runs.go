@@ -122,10 +122,13 @@ func (a *Agent) start(rank *client.Rank) (Program, error) {
 	if err := checkSecrets(exec); err != nil {
 		return nil, err
 	}
+	u, err := a.userOf(order)
+	if err != nil {
+		return nil, err
+	}
 	var user *syscall.Credential
 	var shared string
-	if u := a.cfg.User; u != nil {
-		var err error
+	if u != nil {
 		if shared, err = a.cfg.State.share(rank.Number, u); err != nil {
 			return nil, unwellError{fmt.Errorf("a directory for user %s: %w", u.Name, err)}
 		}
@@ -144,7 +147,7 @@ func (a *Agent) start(rank *client.Rank) (Program, error) {
 	}
 	spec := keeper.Spec{
 		Dir: a.cfg.State.rankDir(rank.Number), Program: exec.GetProgram(), Args: exec.GetArgs(), User: user, SharedDir: shared,
-		Env: environment(a.inherited(order), a.cfg.Client.Servers(), order, mark, progress), WorkingDirectory: exec.GetWorkingDirectory(),
+		Env: environment(a.inherited(order, u), a.cfg.Client.Servers(), order, mark, progress), WorkingDirectory: a.directoryOf(order),
 		Log: log, LogBytes: a.cfg.LogBytes, Keep: a.cfg.Keep, StopSignal: stopSignal(exec), Grace: time.Duration(order.GetProcTimeoutNs()),
 	}
 	spec.Claim = a.claimOf(order)
@@ -204,6 +207,11 @@ func (a *Agent) prepare(ctx context.Context) {
 
 // Release ends what only this agent needs, before another one replaces it in its process.
 func (a *Agent) Release() { a.keepers.Release() }
+
+// directoryOf returns where the program of an order starts; empty means the agent's directory.
+func (a *Agent) directoryOf(order *musterv1.SpawnOrder) string {
+	return order.GetExec().GetWorkingDirectory()
+}
 
 // stopSignal returns the signal that asks a program to end.
 func stopSignal(exec *musterv1.Exec) syscall.Signal {

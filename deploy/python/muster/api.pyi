@@ -92,7 +92,8 @@ class SecretVariable(Message):
     value: b.bytes
     sealed: b.bytes
     fingerprint: b.str
-    def __init__(_self, *, name: b.str | None = ..., value: b.bytes | None = ..., sealed: b.bytes | None = ..., fingerprint: b.str | None = ...) -> None: ...
+    sealed_for: b.str
+    def __init__(_self, *, name: b.str | None = ..., value: b.bytes | None = ..., sealed: b.bytes | None = ..., fingerprint: b.str | None = ..., sealed_for: b.str | None = ...) -> None: ...
 
 class RestartPolicy(Message):
     Ranks: _Enum
@@ -193,7 +194,26 @@ class WorldSpec(Message):
     warn: TimeWarning
     preemptible: b.bool
     distinct_hosts: b.bool
-    def __init__(_self, *, world: b.str | None = ..., shape: Shape | None = ..., procs_per_host: b.int | None = ..., exec: Exec | None = ..., on_failure: b.int | None = ..., timeouts: Timeouts | None = ..., address: b.str | None = ..., priority: b.int | None = ..., on: t.Iterable[Label] | None = ..., same: b.str | None = ..., reserved_only: b.bool | None = ..., restart: RestartPolicy | None = ..., hang: HangPolicy | None = ..., replace_after_ns: b.int | None = ..., finish_within_ns: b.int | None = ..., notify: b.str | None = ..., needs: t.Iterable[b.str] | None = ..., resources: Resources | None = ..., time_limit_ns: b.int | None = ..., warn: TimeWarning | None = ..., preemptible: b.bool | None = ..., distinct_hosts: b.bool | None = ...) -> None: ...
+    upload: Upload
+    environment: Environment
+    def __init__(_self, *, world: b.str | None = ..., shape: Shape | None = ..., procs_per_host: b.int | None = ..., exec: Exec | None = ..., on_failure: b.int | None = ..., timeouts: Timeouts | None = ..., address: b.str | None = ..., priority: b.int | None = ..., on: t.Iterable[Label] | None = ..., same: b.str | None = ..., reserved_only: b.bool | None = ..., restart: RestartPolicy | None = ..., hang: HangPolicy | None = ..., replace_after_ns: b.int | None = ..., finish_within_ns: b.int | None = ..., notify: b.str | None = ..., needs: t.Iterable[b.str] | None = ..., resources: Resources | None = ..., time_limit_ns: b.int | None = ..., warn: TimeWarning | None = ..., preemptible: b.bool | None = ..., distinct_hosts: b.bool | None = ..., upload: Upload | None = ..., environment: Environment | None = ...) -> None: ...
+
+class Upload(Message):
+    hash: b.bytes
+    def __init__(_self, *, hash: b.bytes | None = ...) -> None: ...
+
+class Archive(Message):
+    hash: b.bytes
+    bytes: b.int
+    unpacked_bytes: b.int
+    def __init__(_self, *, hash: b.bytes | None = ..., bytes: b.int | None = ..., unpacked_bytes: b.int | None = ...) -> None: ...
+
+class Environment(Message):
+    variables: b.bytes
+    id: b.bytes
+    sealed: b.bytes
+    fingerprint: b.str
+    def __init__(_self, *, variables: b.bytes | None = ..., id: b.bytes | None = ..., sealed: b.bytes | None = ..., fingerprint: b.str | None = ...) -> None: ...
 
 class Resources(Message):
     gpus: b.int
@@ -286,7 +306,8 @@ class UpsertWorldRequest(Request[UpsertWorldResponse]):
     again: b.bool
     ended_generation: b.int
     labels_only: b.bool
-    def __init__(_self, *, meta: RequestMeta | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., replace_ended: b.bool | None = ..., again: b.bool | None = ..., ended_generation: b.int | None = ..., labels_only: b.bool | None = ...) -> None: ...
+    numbered: b.bool
+    def __init__(_self, *, meta: RequestMeta | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., replace_ended: b.bool | None = ..., again: b.bool | None = ..., ended_generation: b.int | None = ..., labels_only: b.bool | None = ..., numbered: b.bool | None = ...) -> None: ...
 
 class UpsertWorldResponse(Message):
     generation: b.int
@@ -295,7 +316,8 @@ class UpsertWorldResponse(Message):
     condition: Condition
     number: b.int
     note: b.str
-    def __init__(_self, *, generation: b.int | None = ..., label_revision: b.int | None = ..., changed: b.bool | None = ..., condition: Condition | None = ..., number: b.int | None = ..., note: b.str | None = ...) -> None: ...
+    world: b.str
+    def __init__(_self, *, generation: b.int | None = ..., label_revision: b.int | None = ..., changed: b.bool | None = ..., condition: Condition | None = ..., number: b.int | None = ..., note: b.str | None = ..., world: b.str | None = ...) -> None: ...
 
 class StopRequest(Request[StopResponse]):
     meta: RequestMeta
@@ -394,7 +416,8 @@ class WorldView(Message):
     gpus: b.int
     preempted_at_ns: b.int
     procs_per_host_chosen: b.bool
-    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., timeouts: Timeouts | None = ..., condition: Condition | None = ..., first_cause: Cause | None = ..., earlier_causes: t.Iterable[Cause] | None = ..., stop: b.int | None = ..., wanted: b.int | None = ..., joined: b.int | None = ..., healthy: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., attempt: b.int | None = ..., restarts: b.int | None = ..., paused_until_ns: b.int | None = ..., step: b.int | None = ..., team: b.str | None = ..., next: NextAction | None = ..., lost_ns: b.int | None = ..., stopped_by: b.str | None = ..., owner: b.str | None = ..., places: t.Iterable[PlaceView] | None = ..., time_used_ns: b.int | None = ..., gpus: b.int | None = ..., preempted_at_ns: b.int | None = ..., procs_per_host_chosen: b.bool | None = ...) -> None: ...
+    unix_user: b.str
+    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., timeouts: Timeouts | None = ..., condition: Condition | None = ..., first_cause: Cause | None = ..., earlier_causes: t.Iterable[Cause] | None = ..., stop: b.int | None = ..., wanted: b.int | None = ..., joined: b.int | None = ..., healthy: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., attempt: b.int | None = ..., restarts: b.int | None = ..., paused_until_ns: b.int | None = ..., step: b.int | None = ..., team: b.str | None = ..., next: NextAction | None = ..., lost_ns: b.int | None = ..., stopped_by: b.str | None = ..., owner: b.str | None = ..., places: t.Iterable[PlaceView] | None = ..., time_used_ns: b.int | None = ..., gpus: b.int | None = ..., preempted_at_ns: b.int | None = ..., procs_per_host_chosen: b.bool | None = ..., unix_user: b.str | None = ...) -> None: ...
 
 class PlaceView(Message):
     first_rank: b.int
@@ -645,10 +668,12 @@ class Grant(Message):
     ROLE_READER: b.int
     ROLE_HOST: b.int
     ROLE_PROC: b.int
+    ROLE_USER: b.int
     role: b.int
     team: b.str
     world: b.str
-    def __init__(_self, *, role: b.int | None = ..., team: b.str | None = ..., world: b.str | None = ...) -> None: ...
+    unix_user: b.str
+    def __init__(_self, *, role: b.int | None = ..., team: b.str | None = ..., world: b.str | None = ..., unix_user: b.str | None = ...) -> None: ...
 
 class Credential(Message):
     hash: b.bytes
@@ -811,6 +836,33 @@ class CloseBrowserRequest(Request[CloseBrowserResponse]):
 
 class CloseBrowserResponse(Message):
     def __init__(_self) -> None: ...
+
+class FindArchiveRequest(Request[FindArchiveResponse]):
+    hash: b.bytes
+    def __init__(_self, *, hash: b.bytes | None = ...) -> None: ...
+
+class FindArchiveResponse(Message):
+    stored: b.bool
+    max_unpacked_bytes: b.int
+    def __init__(_self, *, stored: b.bool | None = ..., max_unpacked_bytes: b.int | None = ...) -> None: ...
+
+class UploadArchiveRequest(Message):
+    archive: Archive
+    data: b.bytes
+    def __init__(_self, *, archive: Archive | None = ..., data: b.bytes | None = ...) -> None: ...
+
+class UploadArchiveResponse(Message):
+    def __init__(_self) -> None: ...
+
+class DownloadArchiveRequest(Message):
+    world: b.str
+    generation: b.int
+    offset: b.int
+    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., offset: b.int | None = ...) -> None: ...
+
+class DownloadArchiveResponse(Message):
+    data: b.bytes
+    def __init__(_self, *, data: b.bytes | None = ...) -> None: ...
 Reason: _Enum
 REASON_UNSPECIFIED: b.int
 REASON_NO_LEADER: b.int
@@ -1496,7 +1548,10 @@ class SpawnOrder(Message):
     created: b.int
     only_devices: b.bool
     resources: Resources
-    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ...) -> None: ...
+    unix_user: b.str
+    upload: Archive
+    environment: Environment
+    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., unix_user: b.str | None = ..., upload: Archive | None = ..., environment: Environment | None = ...) -> None: ...
 
 class StopRankOrder(Message):
     proc: ProcRef

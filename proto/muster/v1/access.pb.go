@@ -100,16 +100,19 @@ const (
 	Grant_ROLE_HOST Grant_Role = 3
 	// Joins worlds.
 	Grant_ROLE_PROC Grant_Role = 4
+	// Creates worlds, changes its own, and has the rights of a reader.
+	Grant_ROLE_USER Grant_Role = 200
 )
 
 // Enum value maps for Grant_Role.
 var (
 	Grant_Role_name = map[int32]string{
-		0: "ROLE_UNSPECIFIED",
-		1: "ROLE_OPERATOR",
-		2: "ROLE_READER",
-		3: "ROLE_HOST",
-		4: "ROLE_PROC",
+		0:   "ROLE_UNSPECIFIED",
+		1:   "ROLE_OPERATOR",
+		2:   "ROLE_READER",
+		3:   "ROLE_HOST",
+		4:   "ROLE_PROC",
+		200: "ROLE_USER",
 	}
 	Grant_Role_value = map[string]int32{
 		"ROLE_UNSPECIFIED": 0,
@@ -117,6 +120,7 @@ var (
 		"ROLE_READER":      2,
 		"ROLE_HOST":        3,
 		"ROLE_PROC":        4,
+		"ROLE_USER":        200,
 	}
 )
 
@@ -247,7 +251,10 @@ type Grant struct {
 	// The rights apply to the worlds and hosts of this team; empty = to all.
 	Team string `protobuf:"bytes,2,opt,name=team,proto3" json:"team,omitempty"`
 	// ROLE_PROC only: the one world that it may join and read; empty = any.
-	World         string `protobuf:"bytes,3,opt,name=world,proto3" json:"world,omitempty"`
+	World string `protobuf:"bytes,3,opt,name=world,proto3" json:"world,omitempty"`
+	// ROLE_USER and ROLE_OPERATOR only: the Unix user that runs the programs of its worlds; empty =
+	// the one that the agent of each host uses. Only an operator without a team may set it.
+	UnixUser      string `protobuf:"bytes,260,opt,name=unix_user,json=unixUser,proto3" json:"unix_user,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -299,6 +306,13 @@ func (x *Grant) GetTeam() string {
 func (x *Grant) GetWorld() string {
 	if x != nil {
 		return x.World
+	}
+	return ""
+}
+
+func (x *Grant) GetUnixUser() string {
+	if x != nil {
+		return x.UnixUser
 	}
 	return ""
 }
@@ -2047,17 +2061,19 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	"\tKIND_ROOT\x10\x02\x12\x11\n" +
 	"\rKIND_IDENTITY\x10\x03\x12\x13\n" +
 	"\x0fKIND_INVITATION\x10\x04\x12\r\n" +
-	"\tKIND_PASS\x10\x05\"\xbc\x01\n" +
+	"\tKIND_PASS\x10\x05\"\xea\x01\n" +
 	"\x05Grant\x12)\n" +
 	"\x04role\x18\x01 \x01(\x0e2\x15.muster.v1.Grant.RoleR\x04role\x12\x12\n" +
 	"\x04team\x18\x02 \x01(\tR\x04team\x12\x14\n" +
-	"\x05world\x18\x03 \x01(\tR\x05world\"^\n" +
+	"\x05world\x18\x03 \x01(\tR\x05world\x12\x1c\n" +
+	"\tunix_user\x18\x84\x02 \x01(\tR\bunixUser\"n\n" +
 	"\x04Role\x12\x14\n" +
 	"\x10ROLE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rROLE_OPERATOR\x10\x01\x12\x0f\n" +
 	"\vROLE_READER\x10\x02\x12\r\n" +
 	"\tROLE_HOST\x10\x03\x12\r\n" +
-	"\tROLE_PROC\x10\x04\"8\n" +
+	"\tROLE_PROC\x10\x04\x12\x0e\n" +
+	"\tROLE_USER\x10\xc8\x01\"8\n" +
 	"\n" +
 	"Credential\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x16\n" +

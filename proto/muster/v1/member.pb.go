@@ -911,7 +911,13 @@ type SpawnOrder struct {
 	// The rank must see no other GPU than those in `devices`, also if there are none.
 	OnlyDevices bool `protobuf:"varint,200,opt,name=only_devices,json=onlyDevices,proto3" json:"only_devices,omitempty"`
 	// The room of the rank, as WorldSpec.resources.
-	Resources     *Resources `protobuf:"bytes,201,opt,name=resources,proto3" json:"resources,omitempty"`
+	Resources *Resources `protobuf:"bytes,201,opt,name=resources,proto3" json:"resources,omitempty"`
+	// As WorldView.unix_user.
+	UnixUser string `protobuf:"bytes,260,opt,name=unix_user,json=unixUser,proto3" json:"unix_user,omitempty"`
+	// The archive of WorldSpec.upload; absent if the world has none.
+	Upload *Archive `protobuf:"bytes,265,opt,name=upload,proto3" json:"upload,omitempty"`
+	// As WorldSpec.environment, with only the variables.
+	Environment   *Environment `protobuf:"bytes,285,opt,name=environment,proto3" json:"environment,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1082,6 +1088,27 @@ func (x *SpawnOrder) GetOnlyDevices() bool {
 func (x *SpawnOrder) GetResources() *Resources {
 	if x != nil {
 		return x.Resources
+	}
+	return nil
+}
+
+func (x *SpawnOrder) GetUnixUser() string {
+	if x != nil {
+		return x.UnixUser
+	}
+	return ""
+}
+
+func (x *SpawnOrder) GetUpload() *Archive {
+	if x != nil {
+		return x.Upload
+	}
+	return nil
+}
+
+func (x *SpawnOrder) GetEnvironment() *Environment {
+	if x != nil {
+		return x.Environment
 	}
 	return nil
 }
@@ -3568,7 +3595,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04stop\x18\x03 \x01(\v2\x14.muster.v1.StopOrderH\x00R\x04stop\x12-\n" +
 	"\x05spawn\x18\x04 \x01(\v2\x15.muster.v1.SpawnOrderH\x00R\x05spawn\x127\n" +
 	"\tstop_rank\x18\x05 \x01(\v2\x18.muster.v1.StopRankOrderH\x00R\bstopRankB\x06\n" +
-	"\x04what\"\xa8\x05\n" +
+	"\x04what\"\xae\x06\n" +
 	"\n" +
 	"SpawnOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1e\n" +
@@ -3597,7 +3624,10 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04hang\x18\x11 \x01(\v2\x15.muster.v1.HangPolicyR\x04hang\x12\x19\n" +
 	"\acreated\x18\xd7\x01 \x01(\x04R\acreated\x12\"\n" +
 	"\fonly_devices\x18\xc8\x01 \x01(\bR\vonlyDevices\x123\n" +
-	"\tresources\x18\xc9\x01 \x01(\v2\x14.muster.v1.ResourcesR\tresources\"\xb4\x01\n" +
+	"\tresources\x18\xc9\x01 \x01(\v2\x14.muster.v1.ResourcesR\tresources\x12\x1c\n" +
+	"\tunix_user\x18\x84\x02 \x01(\tR\bunixUser\x12+\n" +
+	"\x06upload\x18\x89\x02 \x01(\v2\x12.muster.v1.ArchiveR\x06upload\x129\n" +
+	"\venvironment\x18\x9d\x02 \x01(\v2\x16.muster.v1.EnvironmentR\venvironment\"\xb4\x01\n" +
 	"\rStopRankOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1d\n" +
 	"\n" +
@@ -3837,17 +3867,19 @@ var file_muster_v1_member_proto_goTypes = []any{
 	(*Exec)(nil),            // 45: muster.v1.Exec
 	(*HangPolicy)(nil),      // 46: muster.v1.HangPolicy
 	(*Resources)(nil),       // 47: muster.v1.Resources
-	(*Exit)(nil),            // 48: muster.v1.Exit
-	(*ReservedWorld)(nil),   // 49: muster.v1.ReservedWorld
-	(*Post)(nil),            // 50: muster.v1.Post
-	(*Receipt)(nil),         // 51: muster.v1.Receipt
-	(*Interest)(nil),        // 52: muster.v1.Interest
-	(*HostOutput)(nil),      // 53: muster.v1.HostOutput
-	(*LeaderHint)(nil),      // 54: muster.v1.LeaderHint
-	(*Refusal)(nil),         // 55: muster.v1.Refusal
-	(*AddressUpdate)(nil),   // 56: muster.v1.AddressUpdate
-	(*OutputQuery)(nil),     // 57: muster.v1.OutputQuery
-	(*TailsReceipt)(nil),    // 58: muster.v1.TailsReceipt
+	(*Archive)(nil),         // 48: muster.v1.Archive
+	(*Environment)(nil),     // 49: muster.v1.Environment
+	(*Exit)(nil),            // 50: muster.v1.Exit
+	(*ReservedWorld)(nil),   // 51: muster.v1.ReservedWorld
+	(*Post)(nil),            // 52: muster.v1.Post
+	(*Receipt)(nil),         // 53: muster.v1.Receipt
+	(*Interest)(nil),        // 54: muster.v1.Interest
+	(*HostOutput)(nil),      // 55: muster.v1.HostOutput
+	(*LeaderHint)(nil),      // 56: muster.v1.LeaderHint
+	(*Refusal)(nil),         // 57: muster.v1.Refusal
+	(*AddressUpdate)(nil),   // 58: muster.v1.AddressUpdate
+	(*OutputQuery)(nil),     // 59: muster.v1.OutputQuery
+	(*TailsReceipt)(nil),    // 60: muster.v1.TailsReceipt
 }
 var file_muster_v1_member_proto_depIdxs = []int32{
 	36, // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
@@ -3872,69 +3904,71 @@ var file_muster_v1_member_proto_depIdxs = []int32{
 	45, // 19: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
 	46, // 20: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
 	47, // 21: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
-	40, // 22: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
-	40, // 23: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
-	40, // 24: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
-	48, // 25: muster.v1.Exited.exit:type_name -> muster.v1.Exit
-	40, // 26: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
-	14, // 27: muster.v1.ProgressReport.ranks:type_name -> muster.v1.RankProgress
-	40, // 28: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
-	15, // 29: muster.v1.RankProgress.stall:type_name -> muster.v1.Stall
-	40, // 30: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
-	40, // 31: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
-	35, // 32: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
-	40, // 33: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
-	40, // 34: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
-	48, // 35: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
-	21, // 36: muster.v1.Answers.answers:type_name -> muster.v1.Answer
-	27, // 37: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
-	23, // 38: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
-	11, // 39: muster.v1.Answer.started:type_name -> muster.v1.Started
-	12, // 40: muster.v1.Answer.exited:type_name -> muster.v1.Exited
-	13, // 41: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
-	40, // 42: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
-	40, // 43: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
-	25, // 44: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
-	19, // 45: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
-	40, // 46: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
-	49, // 47: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
-	44, // 48: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
-	40, // 49: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
-	28, // 50: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
-	24, // 51: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
-	30, // 52: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
-	27, // 53: muster.v1.SessionRequest.confirm:type_name -> muster.v1.Confirm
-	23, // 54: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
-	11, // 55: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
-	12, // 56: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
-	50, // 57: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
-	51, // 58: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
-	52, // 59: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
-	13, // 60: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
-	18, // 61: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
-	53, // 62: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
-	5,  // 63: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
-	6,  // 64: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
-	34, // 65: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
-	33, // 66: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
-	8,  // 67: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
-	54, // 68: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
-	55, // 69: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
-	50, // 70: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
-	51, // 71: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
-	56, // 72: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
-	26, // 73: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
-	16, // 74: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
-	32, // 75: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
-	57, // 76: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
-	58, // 77: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
-	17, // 78: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
-	7,  // 79: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
-	80, // [80:80] is the sub-list for method output_type
-	80, // [80:80] is the sub-list for method input_type
-	80, // [80:80] is the sub-list for extension type_name
-	80, // [80:80] is the sub-list for extension extendee
-	0,  // [0:80] is the sub-list for field type_name
+	48, // 22: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
+	49, // 23: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
+	40, // 24: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
+	40, // 25: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
+	40, // 26: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
+	50, // 27: muster.v1.Exited.exit:type_name -> muster.v1.Exit
+	40, // 28: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
+	14, // 29: muster.v1.ProgressReport.ranks:type_name -> muster.v1.RankProgress
+	40, // 30: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
+	15, // 31: muster.v1.RankProgress.stall:type_name -> muster.v1.Stall
+	40, // 32: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
+	40, // 33: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
+	35, // 34: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
+	40, // 35: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
+	40, // 36: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
+	50, // 37: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
+	21, // 38: muster.v1.Answers.answers:type_name -> muster.v1.Answer
+	27, // 39: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
+	23, // 40: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
+	11, // 41: muster.v1.Answer.started:type_name -> muster.v1.Started
+	12, // 42: muster.v1.Answer.exited:type_name -> muster.v1.Exited
+	13, // 43: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
+	40, // 44: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
+	40, // 45: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
+	25, // 46: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
+	19, // 47: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
+	40, // 48: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
+	51, // 49: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
+	44, // 50: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
+	40, // 51: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
+	28, // 52: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
+	24, // 53: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
+	30, // 54: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
+	27, // 55: muster.v1.SessionRequest.confirm:type_name -> muster.v1.Confirm
+	23, // 56: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
+	11, // 57: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
+	12, // 58: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
+	52, // 59: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
+	53, // 60: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
+	54, // 61: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
+	13, // 62: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
+	18, // 63: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
+	55, // 64: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
+	5,  // 65: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
+	6,  // 66: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
+	34, // 67: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
+	33, // 68: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
+	8,  // 69: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
+	56, // 70: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
+	57, // 71: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
+	52, // 72: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
+	53, // 73: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
+	58, // 74: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
+	26, // 75: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
+	16, // 76: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
+	32, // 77: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
+	59, // 78: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
+	60, // 79: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
+	17, // 80: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
+	7,  // 81: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
+	82, // [82:82] is the sub-list for method output_type
+	82, // [82:82] is the sub-list for method input_type
+	82, // [82:82] is the sub-list for extension type_name
+	82, // [82:82] is the sub-list for extension extendee
+	0,  // [0:82] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_member_proto_init() }

@@ -197,6 +197,7 @@ type Record struct {
 	//	*Record_Team
 	//	*Record_Usage
 	//	*Record_Backlog
+	//	*Record_Environment
 	Body          isRecord_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -410,6 +411,15 @@ func (x *Record) GetBacklog() *Backlog {
 	return nil
 }
 
+func (x *Record) GetEnvironment() *Environment {
+	if x != nil {
+		if x, ok := x.Body.(*Record_Environment); ok {
+			return x.Environment
+		}
+	}
+	return nil
+}
+
 type isRecord_Body interface {
 	isRecord_Body()
 }
@@ -509,6 +519,11 @@ type Record_Backlog struct {
 	Backlog *Backlog `protobuf:"bytes,240,opt,name=backlog,proto3,oneof"`
 }
 
+type Record_Environment struct {
+	// Without its variables. Key: id.
+	Environment *Environment `protobuf:"bytes,285,opt,name=environment,proto3,oneof"`
+}
+
 func (*Record_Core) isRecord_Body() {}
 
 func (*Record_Node) isRecord_Body() {}
@@ -546,6 +561,8 @@ func (*Record_Team) isRecord_Body() {}
 func (*Record_Usage) isRecord_Body() {}
 
 func (*Record_Backlog) isRecord_Body() {}
+
+func (*Record_Environment) isRecord_Body() {}
 
 // CoreRecord holds what exists once in a state.
 type CoreRecord struct {
@@ -1140,7 +1157,9 @@ type WorldRecord struct {
 	Preemption *Preemption `protobuf:"bytes,210,opt,name=preemption,proto3" json:"preemption,omitempty"`
 	// The room that is kept for it while it waits: that of its victims, or of a host on which it has
 	// failed, in case there is no other.
-	Claim         *Place `protobuf:"bytes,211,opt,name=claim,proto3" json:"claim,omitempty"`
+	Claim *Place `protobuf:"bytes,211,opt,name=claim,proto3" json:"claim,omitempty"`
+	// As WorldView.unix_user: that of its owner at its creation.
+	UnixUser      string `protobuf:"bytes,260,opt,name=unix_user,json=unixUser,proto3" json:"unix_user,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1565,6 +1584,13 @@ func (x *WorldRecord) GetClaim() *Place {
 		return x.Claim
 	}
 	return nil
+}
+
+func (x *WorldRecord) GetUnixUser() string {
+	if x != nil {
+		return x.UnixUser
+	}
+	return ""
 }
 
 // Preemption says that a world must make room for another one.
@@ -2695,7 +2721,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bclock_ns\x18\x06 \x01(\x03R\aclockNs\"9\n" +
 	"\x0fSnapshotTrailer\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x10\n" +
-	"\x03sum\x18\x02 \x01(\fR\x03sum\"\xa7\a\n" +
+	"\x03sum\x18\x02 \x01(\fR\x03sum\"\xe4\a\n" +
 	"\x06Record\x12+\n" +
 	"\x04core\x18\x01 \x01(\v2\x15.muster.v1.CoreRecordH\x00R\x04core\x12+\n" +
 	"\x04node\x18\x02 \x01(\v2\x15.muster.v1.NodeRecordH\x00R\x04node\x12.\n" +
@@ -2718,7 +2744,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"endedRanks\x12,\n" +
 	"\x04team\x18\xc8\x01 \x01(\v2\x15.muster.v1.TeamRecordH\x00R\x04team\x12)\n" +
 	"\x05usage\x18\xc9\x01 \x01(\v2\x10.muster.v1.UsageH\x00R\x05usage\x12/\n" +
-	"\abacklog\x18\xf0\x01 \x01(\v2\x12.muster.v1.BacklogH\x00R\abacklogB\x06\n" +
+	"\abacklog\x18\xf0\x01 \x01(\v2\x12.muster.v1.BacklogH\x00R\abacklog\x12;\n" +
+	"\venvironment\x18\x9d\x02 \x01(\v2\x16.muster.v1.EnvironmentH\x00R\venvironmentB\x06\n" +
 	"\x04body\"\xa2\b\n" +
 	"\n" +
 	"CoreRecord\x12\x1d\n" +
@@ -2774,7 +2801,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xe2\x0f\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\x80\x10\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -2846,7 +2873,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"preemption\x18\xd2\x01 \x01(\v2\x15.muster.v1.PreemptionR\n" +
 	"preemption\x12'\n" +
-	"\x05claim\x18\xd3\x01 \x01(\v2\x10.muster.v1.PlaceR\x05claim\"o\n" +
+	"\x05claim\x18\xd3\x01 \x01(\v2\x10.muster.v1.PlaceR\x05claim\x12\x1c\n" +
+	"\tunix_user\x18\x84\x02 \x01(\tR\bunixUser\"o\n" +
 	"\n" +
 	"Preemption\x12%\n" +
 	"\x0efor_generation\x18\x01 \x01(\x04R\rforGeneration\x12\x19\n" +
@@ -2996,25 +3024,26 @@ var file_muster_v1_snapshot_proto_goTypes = []any{
 	(*BrowserRecord)(nil),    // 22: muster.v1.BrowserRecord
 	(*TeamRecord)(nil),       // 23: muster.v1.TeamRecord
 	(*Usage)(nil),            // 24: muster.v1.Usage
-	(Phase)(0),               // 25: muster.v1.Phase
-	(*Settings)(nil),         // 26: muster.v1.Settings
-	(*Brake)(nil),            // 27: muster.v1.Brake
-	(*Security)(nil),         // 28: muster.v1.Security
-	(*WorldSpec)(nil),        // 29: muster.v1.WorldSpec
-	(*Timeouts)(nil),         // 30: muster.v1.Timeouts
-	(*Label)(nil),            // 31: muster.v1.Label
-	(*Condition)(nil),        // 32: muster.v1.Condition
-	(*Cause)(nil),            // 33: muster.v1.Cause
-	(RestartPolicy_Ranks)(0), // 34: muster.v1.RestartPolicy.Ranks
-	(*Place)(nil),            // 35: muster.v1.Place
-	(*RankProgress)(nil),     // 36: muster.v1.RankProgress
-	(*ProcRef)(nil),          // 37: muster.v1.ProcRef
-	(Mode)(0),                // 38: muster.v1.Mode
-	(Health)(0),              // 39: muster.v1.Health
-	(*Assignment)(nil),       // 40: muster.v1.Assignment
-	(*FailedActor)(nil),      // 41: muster.v1.FailedActor
-	(Assignment_State)(0),    // 42: muster.v1.Assignment.State
-	(*Exit)(nil),             // 43: muster.v1.Exit
+	(*Environment)(nil),      // 25: muster.v1.Environment
+	(Phase)(0),               // 26: muster.v1.Phase
+	(*Settings)(nil),         // 27: muster.v1.Settings
+	(*Brake)(nil),            // 28: muster.v1.Brake
+	(*Security)(nil),         // 29: muster.v1.Security
+	(*WorldSpec)(nil),        // 30: muster.v1.WorldSpec
+	(*Timeouts)(nil),         // 31: muster.v1.Timeouts
+	(*Label)(nil),            // 32: muster.v1.Label
+	(*Condition)(nil),        // 33: muster.v1.Condition
+	(*Cause)(nil),            // 34: muster.v1.Cause
+	(RestartPolicy_Ranks)(0), // 35: muster.v1.RestartPolicy.Ranks
+	(*Place)(nil),            // 36: muster.v1.Place
+	(*RankProgress)(nil),     // 37: muster.v1.RankProgress
+	(*ProcRef)(nil),          // 38: muster.v1.ProcRef
+	(Mode)(0),                // 39: muster.v1.Mode
+	(Health)(0),              // 40: muster.v1.Health
+	(*Assignment)(nil),       // 41: muster.v1.Assignment
+	(*FailedActor)(nil),      // 42: muster.v1.FailedActor
+	(Assignment_State)(0),    // 43: muster.v1.Assignment.State
+	(*Exit)(nil),             // 44: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	3,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
@@ -3036,44 +3065,45 @@ var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	23, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
 	24, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
 	5,  // 18: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
-	25, // 19: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	26, // 20: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	27, // 21: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	28, // 22: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
-	4,  // 23: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
-	19, // 24: muster.v1.Backlog.events:type_name -> muster.v1.Event
-	29, // 25: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	30, // 26: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	31, // 27: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	32, // 28: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	33, // 29: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	33, // 30: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	32, // 31: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	10, // 32: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	34, // 33: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	8,  // 34: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
-	7,  // 35: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
-	35, // 36: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
-	17, // 37: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
-	36, // 38: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	37, // 39: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	31, // 40: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	38, // 41: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	39, // 42: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	30, // 43: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	40, // 44: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	41, // 45: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	11, // 46: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	37, // 47: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	37, // 48: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	39, // 49: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
-	42, // 50: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
-	43, // 51: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
-	52, // [52:52] is the sub-list for method output_type
-	52, // [52:52] is the sub-list for method input_type
-	52, // [52:52] is the sub-list for extension type_name
-	52, // [52:52] is the sub-list for extension extendee
-	0,  // [0:52] is the sub-list for field type_name
+	25, // 19: muster.v1.Record.environment:type_name -> muster.v1.Environment
+	26, // 20: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	27, // 21: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	28, // 22: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	29, // 23: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	4,  // 24: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
+	19, // 25: muster.v1.Backlog.events:type_name -> muster.v1.Event
+	30, // 26: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	31, // 27: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	32, // 28: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	33, // 29: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	34, // 30: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	34, // 31: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	33, // 32: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	10, // 33: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	35, // 34: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	8,  // 35: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
+	7,  // 36: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
+	36, // 37: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
+	17, // 38: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	37, // 39: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	38, // 40: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	32, // 41: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	39, // 42: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	40, // 43: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	31, // 44: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	41, // 45: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	42, // 46: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	11, // 47: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	38, // 48: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	38, // 49: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	40, // 50: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	43, // 51: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	44, // 52: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	53, // [53:53] is the sub-list for method output_type
+	53, // [53:53] is the sub-list for method input_type
+	53, // [53:53] is the sub-list for extension type_name
+	53, // [53:53] is the sub-list for extension extendee
+	0,  // [0:53] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
@@ -3108,6 +3138,7 @@ func file_muster_v1_snapshot_proto_init() {
 		(*Record_Team)(nil),
 		(*Record_Usage)(nil),
 		(*Record_Backlog)(nil),
+		(*Record_Environment)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -277,7 +277,10 @@ type UpsertWorldRequest struct {
 	EndedGeneration uint64 `protobuf:"varint,7,opt,name=ended_generation,json=endedGeneration,proto3" json:"ended_generation,omitempty"`
 	// Only add `labels` to a world that has been created, whatever its spec is. Of `spec`, set only
 	// `world`. A world with secret variables needs this, since no view has its whole spec.
-	LabelsOnly    bool `protobuf:"varint,255,opt,name=labels_only,json=labelsOnly,proto3" json:"labels_only,omitempty"`
+	LabelsOnly bool `protobuf:"varint,255,opt,name=labels_only,json=labelsOnly,proto3" json:"labels_only,omitempty"`
+	// Create a new world in any case. The cluster appends "-" and a number to `spec.world`, which has
+	// at most 42 runes.
+	Numbered      bool `protobuf:"varint,285,opt,name=numbered,proto3" json:"numbered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -368,6 +371,13 @@ func (x *UpsertWorldRequest) GetLabelsOnly() bool {
 	return false
 }
 
+func (x *UpsertWorldRequest) GetNumbered() bool {
+	if x != nil {
+		return x.Numbered
+	}
+	return false
+}
+
 // UpsertWorldResponse describes the world after the request.
 type UpsertWorldResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -382,7 +392,9 @@ type UpsertWorldResponse struct {
 	// The state's number after this request.
 	Number uint64 `protobuf:"varint,5,opt,name=number,proto3" json:"number,omitempty"`
 	// Why the world waits for hosts, in numbers; empty if it does not.
-	Note          string `protobuf:"bytes,6,opt,name=note,proto3" json:"note,omitempty"`
+	Note string `protobuf:"bytes,6,opt,name=note,proto3" json:"note,omitempty"`
+	// With UpsertWorldRequest.numbered: the id of the world.
+	World         string `protobuf:"bytes,285,opt,name=world,proto3" json:"world,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -455,6 +467,13 @@ func (x *UpsertWorldResponse) GetNumber() uint64 {
 func (x *UpsertWorldResponse) GetNote() string {
 	if x != nil {
 		return x.Note
+	}
+	return ""
+}
+
+func (x *UpsertWorldResponse) GetWorld() string {
+	if x != nil {
+		return x.World
 	}
 	return ""
 }
@@ -1097,8 +1116,10 @@ type WorldView struct {
 	PreemptedAtNs int64 `protobuf:"varint,29,opt,name=preempted_at_ns,json=preemptedAtNs,proto3" json:"preempted_at_ns,omitempty"`
 	// Whether the cluster chooses WorldSpec.procs_per_host.
 	ProcsPerHostChosen bool `protobuf:"varint,30,opt,name=procs_per_host_chosen,json=procsPerHostChosen,proto3" json:"procs_per_host_chosen,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// The Unix user of its programs; empty = the one that the agent of each host uses.
+	UnixUser      string `protobuf:"bytes,260,opt,name=unix_user,json=unixUser,proto3" json:"unix_user,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WorldView) Reset() {
@@ -1339,6 +1360,13 @@ func (x *WorldView) GetProcsPerHostChosen() bool {
 		return x.ProcsPerHostChosen
 	}
 	return false
+}
+
+func (x *WorldView) GetUnixUser() string {
+	if x != nil {
+		return x.UnixUser
+	}
+	return ""
 }
 
 // PlaceView is the ranks of a world that run on one host together.
@@ -3668,7 +3696,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x16muster/v1/system.proto\x12\tmuster.v1\x1a\x15muster/v1/world.proto\"5\n" +
 	"\vRequestMeta\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
-	"\x06issued\x18\x02 \x01(\x04R\x06issued\"\xc3\x02\n" +
+	"\x06issued\x18\x02 \x01(\x04R\x06issued\"\xe0\x02\n" +
 	"\x12UpsertWorldRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12(\n" +
 	"\x04spec\x18\x02 \x01(\v2\x14.muster.v1.WorldSpecR\x04spec\x12(\n" +
@@ -3678,7 +3706,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x05again\x18\x06 \x01(\bR\x05again\x12)\n" +
 	"\x10ended_generation\x18\a \x01(\x04R\x0fendedGeneration\x12 \n" +
 	"\vlabels_only\x18\xff\x01 \x01(\bR\n" +
-	"labelsOnly\"\xd6\x01\n" +
+	"labelsOnly\x12\x1b\n" +
+	"\bnumbered\x18\x9d\x02 \x01(\bR\bnumbered\"\xed\x01\n" +
 	"\x13UpsertWorldResponse\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -3687,7 +3716,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\achanged\x18\x03 \x01(\bR\achanged\x122\n" +
 	"\tcondition\x18\x04 \x01(\v2\x14.muster.v1.ConditionR\tcondition\x12\x16\n" +
 	"\x06number\x18\x05 \x01(\x04R\x06number\x12\x12\n" +
-	"\x04note\x18\x06 \x01(\tR\x04note\"\xd1\x01\n" +
+	"\x04note\x18\x06 \x01(\tR\x04note\x12\x15\n" +
+	"\x05world\x18\x9d\x02 \x01(\tR\x05world\"\xd1\x01\n" +
 	"\vStopRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x16\n" +
 	"\x06worlds\x18\x02 \x03(\tR\x06worlds\x12\x1e\n" +
@@ -3753,7 +3783,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x06worlds\x18\x05 \x03(\v2\x14.muster.v1.WorldViewR\x06worlds\x12&\n" +
 	"\x0fnext_page_token\x18\x06 \x01(\tR\rnextPageToken\x122\n" +
 	"\tstaleness\x18\a \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
-	"\vnow_unix_ms\x18\b \x01(\x03R\tnowUnixMs\"\x9c\b\n" +
+	"\vnow_unix_ms\x18\b \x01(\x03R\tnowUnixMs\"\xba\b\n" +
 	"\tWorldView\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -3791,7 +3821,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"timeUsedNs\x12\x12\n" +
 	"\x04gpus\x18\x1c \x01(\rR\x04gpus\x12&\n" +
 	"\x0fpreempted_at_ns\x18\x1d \x01(\x03R\rpreemptedAtNs\x121\n" +
-	"\x15procs_per_host_chosen\x18\x1e \x01(\bR\x12procsPerHostChosen\"h\n" +
+	"\x15procs_per_host_chosen\x18\x1e \x01(\bR\x12procsPerHostChosen\x12\x1c\n" +
+	"\tunix_user\x18\x84\x02 \x01(\tR\bunixUser\"h\n" +
 	"\tPlaceView\x12\x1d\n" +
 	"\n" +
 	"first_rank\x18\x01 \x01(\rR\tfirstRank\x12\x14\n" +

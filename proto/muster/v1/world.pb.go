@@ -774,7 +774,7 @@ func (x Event_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Kind.Descriptor instead.
 func (Event_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{16, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{19, 0}
 }
 
 // Label is a key with its value. A list of labels is sorted by key and has each key once. It has at
@@ -1103,7 +1103,10 @@ type SecretVariable struct {
 	// The ciphertext. Only nodes may send it.
 	Sealed []byte `protobuf:"bytes,3,opt,name=sealed,proto3" json:"sealed,omitempty"`
 	// Fingerprint of the secret that it was made with.
-	Fingerprint   string `protobuf:"bytes,4,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	Fingerprint string `protobuf:"bytes,4,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	// Set by the cluster: the name that the ciphertext is bound to, if it is not that of the world.
+	// See UpsertWorldRequest.numbered.
+	SealedFor     string `protobuf:"bytes,285,opt,name=sealed_for,json=sealedFor,proto3" json:"sealed_for,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1162,6 +1165,13 @@ func (x *SecretVariable) GetSealed() []byte {
 func (x *SecretVariable) GetFingerprint() string {
 	if x != nil {
 		return x.Fingerprint
+	}
+	return ""
+}
+
+func (x *SecretVariable) GetSealedFor() string {
+	if x != nil {
+		return x.SealedFor
 	}
 	return ""
 }
@@ -1831,6 +1841,12 @@ type WorldSpec struct {
 	Preemptible bool `protobuf:"varint,204,opt,name=preemptible,proto3" json:"preemptible,omitempty"`
 	// No host gets two places of the world.
 	DistinctHosts bool `protobuf:"varint,205,opt,name=distinct_hosts,json=distinctHosts,proto3" json:"distinct_hosts,omitempty"`
+	// A directory of which each host gets a copy. The program starts there, unless
+	// Exec.working_directory names another one. The world needs hosts with the feature "upload".
+	Upload *Upload `protobuf:"bytes,265,opt,name=upload,proto3" json:"upload,omitempty"`
+	// The variables of the submitter, which Exec.variables and Exec.secrets override. The world needs
+	// hosts with the feature "environment".
+	Environment   *Environment `protobuf:"bytes,285,opt,name=environment,proto3" json:"environment,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2019,6 +2035,206 @@ func (x *WorldSpec) GetDistinctHosts() bool {
 	return false
 }
 
+func (x *WorldSpec) GetUpload() *Upload {
+	if x != nil {
+		return x.Upload
+	}
+	return nil
+}
+
+func (x *WorldSpec) GetEnvironment() *Environment {
+	if x != nil {
+		return x.Environment
+	}
+	return nil
+}
+
+// Upload names an archive of the world's team, see ArchiveService.
+type Upload struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As Archive.hash.
+	Hash          []byte `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Upload) Reset() {
+	*x = Upload{}
+	mi := &file_muster_v1_world_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Upload) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Upload) ProtoMessage() {}
+
+func (x *Upload) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_world_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Upload.ProtoReflect.Descriptor instead.
+func (*Upload) Descriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *Upload) GetHash() []byte {
+	if x != nil {
+		return x.Hash
+	}
+	return nil
+}
+
+// Archive describes the frozen copy of a directory: a tar file, compressed with gzip.
+type Archive struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// SHA-256 of the compressed bytes.
+	Hash []byte `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"`
+	// Number of those bytes.
+	Bytes uint64 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// Sum of the sizes of its files.
+	UnpackedBytes uint64 `protobuf:"varint,3,opt,name=unpacked_bytes,json=unpackedBytes,proto3" json:"unpacked_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Archive) Reset() {
+	*x = Archive{}
+	mi := &file_muster_v1_world_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Archive) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Archive) ProtoMessage() {}
+
+func (x *Archive) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_world_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Archive.ProtoReflect.Descriptor instead.
+func (*Archive) Descriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *Archive) GetHash() []byte {
+	if x != nil {
+		return x.Hash
+	}
+	return nil
+}
+
+func (x *Archive) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *Archive) GetUnpackedBytes() uint64 {
+	if x != nil {
+		return x.UnpackedBytes
+	}
+	return 0
+}
+
+// Environment is a set of variables that is stored encrypted, once for all worlds of an owner that
+// have an equal one. Answers have none of its fields.
+type Environment struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Set in requests and spawn orders: NAME=value for each variable, each with a byte 0 after it; at
+	// most 100 KiB. Empty in an order: it cannot be decrypted.
+	Variables []byte `protobuf:"bytes,1,opt,name=variables,proto3" json:"variables,omitempty"`
+	// Equal for equal variables of one caller, and reveals nothing of them. Only nodes may send this
+	// and the following fields.
+	Id []byte `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	// The ciphertext.
+	Sealed []byte `protobuf:"bytes,3,opt,name=sealed,proto3" json:"sealed,omitempty"`
+	// Fingerprint of the secret that it was made with.
+	Fingerprint   string `protobuf:"bytes,4,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Environment) Reset() {
+	*x = Environment{}
+	mi := &file_muster_v1_world_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Environment) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Environment) ProtoMessage() {}
+
+func (x *Environment) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_world_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Environment.ProtoReflect.Descriptor instead.
+func (*Environment) Descriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *Environment) GetVariables() []byte {
+	if x != nil {
+		return x.Variables
+	}
+	return nil
+}
+
+func (x *Environment) GetId() []byte {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *Environment) GetSealed() []byte {
+	if x != nil {
+		return x.Sealed
+	}
+	return nil
+}
+
+func (x *Environment) GetFingerprint() string {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return ""
+}
+
 // Resources is what each rank of a world needs. Hosts give none of it twice.
 type Resources struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2036,7 +2252,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_muster_v1_world_proto_msgTypes[13]
+	mi := &file_muster_v1_world_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2048,7 +2264,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[13]
+	mi := &file_muster_v1_world_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2061,7 +2277,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Resources) GetGpus() uint32 {
@@ -2098,7 +2314,7 @@ type TimeWarning struct {
 
 func (x *TimeWarning) Reset() {
 	*x = TimeWarning{}
-	mi := &file_muster_v1_world_proto_msgTypes[14]
+	mi := &file_muster_v1_world_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2110,7 +2326,7 @@ func (x *TimeWarning) String() string {
 func (*TimeWarning) ProtoMessage() {}
 
 func (x *TimeWarning) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[14]
+	mi := &file_muster_v1_world_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2123,7 +2339,7 @@ func (x *TimeWarning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeWarning.ProtoReflect.Descriptor instead.
 func (*TimeWarning) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *TimeWarning) GetSignal() uint32 {
@@ -2160,7 +2376,7 @@ type Condition struct {
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_muster_v1_world_proto_msgTypes[15]
+	mi := &file_muster_v1_world_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2172,7 +2388,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[15]
+	mi := &file_muster_v1_world_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2185,7 +2401,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Condition) GetStatus() Status {
@@ -2275,7 +2491,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_muster_v1_world_proto_msgTypes[16]
+	mi := &file_muster_v1_world_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2287,7 +2503,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[16]
+	mi := &file_muster_v1_world_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2300,7 +2516,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -2465,7 +2681,7 @@ type WorldDrop struct {
 
 func (x *WorldDrop) Reset() {
 	*x = WorldDrop{}
-	mi := &file_muster_v1_world_proto_msgTypes[17]
+	mi := &file_muster_v1_world_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2477,7 +2693,7 @@ func (x *WorldDrop) String() string {
 func (*WorldDrop) ProtoMessage() {}
 
 func (x *WorldDrop) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[17]
+	mi := &file_muster_v1_world_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2490,7 +2706,7 @@ func (x *WorldDrop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldDrop.ProtoReflect.Descriptor instead.
 func (*WorldDrop) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *WorldDrop) GetCreated() uint64 {
@@ -2547,12 +2763,14 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\bSignalTo\x12\x19\n" +
 	"\x15SIGNAL_TO_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11SIGNAL_TO_PROGRAM\x10\x01\x12\x13\n" +
-	"\x0fSIGNAL_TO_GROUP\x10\x02\"\x83\x01\n" +
+	"\x0fSIGNAL_TO_GROUP\x10\x02\"\xa3\x01\n" +
 	"\x0eSecretVariable\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\x05value\x18\x02 \x01(\fH\x00R\x05value\x88\x01\x01\x12\x16\n" +
 	"\x06sealed\x18\x03 \x01(\fR\x06sealed\x12 \n" +
-	"\vfingerprint\x18\x04 \x01(\tR\vfingerprintB\b\n" +
+	"\vfingerprint\x18\x04 \x01(\tR\vfingerprint\x12\x1e\n" +
+	"\n" +
+	"sealed_for\x18\x9d\x02 \x01(\tR\tsealedForB\b\n" +
 	"\x06_value\"\xa2\x02\n" +
 	"\rRestartPolicy\x124\n" +
 	"\x05ranks\x18\x01 \x01(\x0e2\x1e.muster.v1.RestartPolicy.RanksR\x05ranks\x12!\n" +
@@ -2625,7 +2843,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"evictionNs\x12\x1f\n" +
 	"\vdelivery_ns\x18\x05 \x01(\x03R\n" +
 	"deliveryNs\x12&\n" +
-	"\x0fproc_timeout_ns\x18\x06 \x01(\x03R\rprocTimeoutNs\"\xdd\x06\n" +
+	"\x0fproc_timeout_ns\x18\x06 \x01(\x03R\rprocTimeoutNs\"\xc4\a\n" +
 	"\tWorldSpec\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12&\n" +
 	"\x05shape\x18\x02 \x01(\v2\x10.muster.v1.ShapeR\x05shape\x12$\n" +
@@ -2650,8 +2868,21 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\rtime_limit_ns\x18\xca\x01 \x01(\x03R\vtimeLimitNs\x12+\n" +
 	"\x04warn\x18\xcb\x01 \x01(\v2\x16.muster.v1.TimeWarningR\x04warn\x12!\n" +
 	"\vpreemptible\x18\xcc\x01 \x01(\bR\vpreemptible\x12&\n" +
-	"\x0edistinct_hosts\x18\xcd\x01 \x01(\bR\rdistinctHostsB\x13\n" +
-	"\x11_replace_after_ns\"o\n" +
+	"\x0edistinct_hosts\x18\xcd\x01 \x01(\bR\rdistinctHosts\x12*\n" +
+	"\x06upload\x18\x89\x02 \x01(\v2\x11.muster.v1.UploadR\x06upload\x129\n" +
+	"\venvironment\x18\x9d\x02 \x01(\v2\x16.muster.v1.EnvironmentR\venvironmentB\x13\n" +
+	"\x11_replace_after_ns\"\x1c\n" +
+	"\x06Upload\x12\x12\n" +
+	"\x04hash\x18\x01 \x01(\fR\x04hash\"Z\n" +
+	"\aArchive\x12\x12\n" +
+	"\x04hash\x18\x01 \x01(\fR\x04hash\x12\x14\n" +
+	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12%\n" +
+	"\x0eunpacked_bytes\x18\x03 \x01(\x04R\runpackedBytes\"u\n" +
+	"\vEnvironment\x12\x1c\n" +
+	"\tvariables\x18\x01 \x01(\fR\tvariables\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\fR\x02id\x12\x16\n" +
+	"\x06sealed\x18\x03 \x01(\fR\x06sealed\x12 \n" +
+	"\vfingerprint\x18\x04 \x01(\tR\vfingerprint\"o\n" +
 	"\tResources\x12\x17\n" +
 	"\x04gpus\x18\x01 \x01(\rH\x00R\x04gpus\x88\x01\x01\x12\x1d\n" +
 	"\n" +
@@ -2782,7 +3013,7 @@ func file_muster_v1_world_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_muster_v1_world_proto_goTypes = []any{
 	(Role)(0),                // 0: muster.v1.Role
 	(Mode)(0),                // 1: muster.v1.Mode
@@ -2808,11 +3039,14 @@ var file_muster_v1_world_proto_goTypes = []any{
 	(*Cause)(nil),            // 21: muster.v1.Cause
 	(*Timeouts)(nil),         // 22: muster.v1.Timeouts
 	(*WorldSpec)(nil),        // 23: muster.v1.WorldSpec
-	(*Resources)(nil),        // 24: muster.v1.Resources
-	(*TimeWarning)(nil),      // 25: muster.v1.TimeWarning
-	(*Condition)(nil),        // 26: muster.v1.Condition
-	(*Event)(nil),            // 27: muster.v1.Event
-	(*WorldDrop)(nil),        // 28: muster.v1.WorldDrop
+	(*Upload)(nil),           // 24: muster.v1.Upload
+	(*Archive)(nil),          // 25: muster.v1.Archive
+	(*Environment)(nil),      // 26: muster.v1.Environment
+	(*Resources)(nil),        // 27: muster.v1.Resources
+	(*TimeWarning)(nil),      // 28: muster.v1.TimeWarning
+	(*Condition)(nil),        // 29: muster.v1.Condition
+	(*Event)(nil),            // 30: muster.v1.Event
+	(*WorldDrop)(nil),        // 31: muster.v1.WorldDrop
 }
 var file_muster_v1_world_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.ProcRef.role:type_name -> muster.v1.Role
@@ -2832,20 +3066,22 @@ var file_muster_v1_world_proto_depIdxs = []int32{
 	11, // 14: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
 	16, // 15: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
 	17, // 16: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
-	24, // 17: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
-	25, // 18: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
-	3,  // 19: muster.v1.Condition.status:type_name -> muster.v1.Status
-	10, // 20: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
-	0,  // 21: muster.v1.Event.role:type_name -> muster.v1.Role
-	3,  // 22: muster.v1.Event.status:type_name -> muster.v1.Status
-	2,  // 23: muster.v1.Event.health:type_name -> muster.v1.Health
-	20, // 24: muster.v1.Event.exit:type_name -> muster.v1.Exit
-	28, // 25: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
-	26, // [26:26] is the sub-list for method output_type
-	26, // [26:26] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	27, // 17: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
+	28, // 18: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
+	24, // 19: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
+	26, // 20: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
+	3,  // 21: muster.v1.Condition.status:type_name -> muster.v1.Status
+	10, // 22: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
+	0,  // 23: muster.v1.Event.role:type_name -> muster.v1.Role
+	3,  // 24: muster.v1.Event.status:type_name -> muster.v1.Status
+	2,  // 25: muster.v1.Event.health:type_name -> muster.v1.Health
+	20, // 26: muster.v1.Event.exit:type_name -> muster.v1.Exit
+	31, // 27: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
+	28, // [28:28] is the sub-list for method output_type
+	28, // [28:28] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_world_proto_init() }
@@ -2855,14 +3091,14 @@ func file_muster_v1_world_proto_init() {
 	}
 	file_muster_v1_world_proto_msgTypes[4].OneofWrappers = []any{}
 	file_muster_v1_world_proto_msgTypes[12].OneofWrappers = []any{}
-	file_muster_v1_world_proto_msgTypes[13].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[16].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_world_proto_rawDesc), len(file_muster_v1_world_proto_rawDesc)),
 			NumEnums:      11,
-			NumMessages:   18,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
