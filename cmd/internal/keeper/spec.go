@@ -57,6 +57,11 @@ type Spec struct {
 	Grace      time.Duration
 	// SignalGroup sends all signals to the process group of the program, and not to it alone.
 	SignalGroup bool
+	// Group is the control group in which the program starts; nil = that of the keeper.
+	Group *Group
+	// Guest means that Group belongs to another program, such as the rank beside which a command
+	// runs. The keeper then leaves the group and its other processes alone.
+	Guest bool
 	// Tag is inherited by all processes of the program, see tagOf. Start sets it.
 	Tag uint64
 }
