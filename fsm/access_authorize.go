@@ -226,14 +226,14 @@ func (s *State) permitRead(r Rights, name string) *musterv1.Refusal {
 	return r.need(r.Role != 0, "read worlds", roleReader)
 }
 
-// permitChange allows operators to change the worlds that they see.
+// permitChange allows operators to change the worlds that they see, and users their own.
 func (s *State) permitChange(r Rights, verb string, names ...string) *musterv1.Refusal {
 	if r.IsAdmin() {
 		return nil
 	}
-	refusal := r.need(r.has(roleOperator), verb+" world "+strings.Join(names, ", "), roleOperator)
+	refusal := r.need(r.has(roleUser), verb+" world "+strings.Join(names, ", "), roleOperator)
 	for _, name := range names {
-		refusal = cmp.Or(refusal, s.permitRead(r, name))
+		refusal = cmp.Or(refusal, s.permitRead(r, name), r.permitOwn(verb, s.latestRecord(name)))
 	}
 	return refusal
 }

@@ -11,6 +11,7 @@ import (
 // Short names for the rules about access.
 const (
 	roleOperator = musterv1.Grant_ROLE_OPERATOR
+	roleUser     = musterv1.Grant_ROLE_USER
 	roleReader   = musterv1.Grant_ROLE_READER
 	roleHost     = musterv1.Grant_ROLE_HOST
 	roleProc     = musterv1.Grant_ROLE_PROC
@@ -46,7 +47,9 @@ func (r Rights) IsAdmin() bool { return r.Role == roleOperator && r.Team == "" }
 func (r Rights) SeesAll() bool { return r.has(roleReader) && r.Team == "" }
 
 // has reports whether the caller has the rights of a role.
-func (r Rights) has(role musterv1.Grant_Role) bool { return r.Role == role || r.Role == roleOperator }
+func (r Rights) has(role musterv1.Grant_Role) bool {
+	return r.Role == role || r.Role == roleOperator || r.Role == roleUser && role == roleReader
+}
 
 func (r Rights) is(kind musterv1.Caller_Kind) bool { return r.caller.GetKind() == kind }
 
@@ -78,7 +81,10 @@ func CallerName(c *musterv1.Caller) string {
 
 // RoleName returns a role as the command line shows it.
 func RoleName(role musterv1.Grant_Role) string {
-	return cmp.Or(map[musterv1.Grant_Role]string{roleOperator: "operator", roleReader: "reader", roleHost: "host", roleProc: "proc"}[role], "none")
+	names := map[musterv1.Grant_Role]string{
+		roleOperator: "operator", roleUser: "user", roleReader: "reader", roleHost: "host", roleProc: "proc",
+	}
+	return cmp.Or(names[role], "none")
 }
 
 // GrantText describes a grant, for example "a reader of team vision".
