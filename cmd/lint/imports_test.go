@@ -124,7 +124,7 @@ var rules = []rule{
 	{packages: []string{"transport/form"}, may: []string{"fsm", "fsm/id", "proto/**", "transport/rpcstatus", protobuf, "std"}},
 	// A client's binary contains no server code.
 	{packages: []string{"transport/client/**"}, may: []string{"proto/**", "fsm/id", "transport/rpcstatus", "transport/input", "transport/smallfile", "transport/tlsconf", "transport/version", grpc, protobuf, xsync, unix, "std"}},
-	{packages: []string{"transport/archive"}, may: []string{"proto/muster/v1", "transport/smallfile", "github.com/klauspost/compress/gzip", "std"}},
+	{packages: []string{"transport/archive"}, may: []string{"proto/muster/v1", "transport/smallfile", "github.com/klauspost/compress/gzip", "github.com/git-pkgs/gitignore", "std"}},
 	{packages: []string{"transport/rpcstatus"}, may: []string{"proto/muster/v1", grpc, genproto, protobuf, "std"}},
 	{packages: []string{"transport/version"}, may: []string{protobuf}},
 	{packages: []string{"transport/input", "transport/smallfile"}, may: []string{"std"}},

@@ -111,7 +111,7 @@ func (s *source) Read(p []byte) (int, error) {
 	n, err := s.r.Read(p)
 	s.hash.Write(p[:n])
 	s.bytes += uint64(n)
-	switch ended := err == io.EOF; { //nolint:errorlint // a wrapped EOF is the failure of a connection
+	switch ended := err == io.EOF; { // a wrapped EOF is the failure of a connection
 	case s.bytes > s.want.GetBytes():
 		s.err = invalid("it has more than the declared %d bytes", s.want.GetBytes())
 	case ended && s.bytes < s.want.GetBytes():
