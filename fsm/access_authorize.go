@@ -239,7 +239,7 @@ func (s *State) permitChange(r Rights, verb string, names ...string) *musterv1.R
 }
 
 func (s *State) permitUpsert(r Rights, q *musterv1.UpsertWorldRequest) *musterv1.Refusal {
-	name := q.GetSpec().GetWorld()
+	name := s.requestedName(q)
 	if r.has(roleOperator) && !s.coversName(r, name) {
 		return nameTaken("create world", name)
 	}

@@ -121,6 +121,10 @@ func (s *State) SealedWith(fingerprint string) (found []*musterv1.Reseal) {
 }
 
 func (s *State) applyReseal(q *musterv1.Reseal) *musterv1.Outcome {
+	if q.Environment != nil {
+		s.resealEnvironment(q.Environment)
+		return &musterv1.Outcome{}
+	}
 	for _, w := range append(slices.Clone(s.ended), s.latestRecord(q.World)) {
 		if w.GetWorld() != q.World || proto.Size(q.After) != proto.Size(q.Before) {
 			continue
@@ -132,13 +136,22 @@ func (s *State) applyReseal(q *musterv1.Reseal) *musterv1.Outcome {
 	return &musterv1.Outcome{}
 }
 
-// withoutSecrets returns a spec whose secret variables have only names.
+// HasCiphertexts reports whether a spec has parts that views omit.
+func HasCiphertexts(spec *musterv1.WorldSpec) bool {
+	return len(spec.GetExec().GetSecrets()) > 0 || spec.GetEnvironment() != nil
+}
+
+// withoutSecrets returns a spec whose secret variables have only names, and whose environment is
+// empty.
 func withoutSecrets(spec *musterv1.WorldSpec) *musterv1.WorldSpec {
-	if len(spec.GetExec().GetSecrets()) == 0 {
+	if !HasCiphertexts(spec) {
 		return spec
 	}
 	spec = proto.CloneOf(spec)
-	for i, v := range spec.Exec.Secrets {
+	if spec.Environment != nil {
+		spec.Environment = &musterv1.Environment{}
+	}
+	for i, v := range spec.GetExec().GetSecrets() {
 		spec.Exec.Secrets[i] = &musterv1.SecretVariable{Name: v.Name}
 	}
 	return spec

@@ -57,7 +57,7 @@ func (g *teamsGenerator) next() *musterv1.Command {
 	case n < 15:
 		return commandOf(root, []proto.Message{&musterv1.SecureRequest{}, &musterv1.RotateRequest{Fingerprint: name}, &musterv1.RetireRequest{}}[n-12])
 	case n < 16:
-		return commandOf(nil, &musterv1.Reseal{World: g.world()})
+		return commandOf(nil, &musterv1.Reseal{World: g.world(), Environment: g.environment()})
 	case n < 19:
 		g.browser = hash
 		return commandOf(caller, &musterv1.OpenBrowserRequest{Hash: hash, Ticket: n == 16})
@@ -69,6 +69,9 @@ func (g *teamsGenerator) next() *musterv1.Command {
 		caller = other
 	}
 	c := g.command()
+	if u := c.GetUpsertWorld(); u.GetSpec().GetExec() != nil {
+		u.Spec.Environment = g.environment()
+	}
 	m := c.ProtoReflect()
 	if c.Caller = caller; slices.Contains(leadersOwn, string(m.WhichOneof(m.Descriptor().Oneofs().Get(0)).Message().Name())) {
 		c.Caller = nil
@@ -77,6 +80,14 @@ func (g *teamsGenerator) next() *musterv1.Command {
 		c.Caller = root // the leader checks them against the session
 	}
 	return c
+}
+
+// environment draws one of a few environments, or none.
+func (g *teamsGenerator) environment() *musterv1.Environment {
+	if n := g.rng.IntN(4); n > 0 {
+		return sealedEnvironment(byte(n), g.State.Security().GetFingerprint())
+	}
+	return nil
 }
 
 // possessions returns all worlds, hosts and identities of a team.

@@ -82,6 +82,7 @@ func (g *generator) upsert() *musterv1.UpsertWorldRequest {
 		}
 		if g.State.Schedules() { // otherwise the server refuses these fields
 			g.askForRoom(u.Spec)
+			u.Numbered = !u.Again && g.rng.IntN(30) == 0
 		}
 	}
 	if g.rng.IntN(5) == 0 {

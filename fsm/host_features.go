@@ -54,6 +54,7 @@ func needsOf(spec *musterv1.WorldSpec) []string {
 	}
 	add(spec.GetExec().GetSignalTo() == musterv1.Exec_SIGNAL_TO_GROUP, featureSignalGroup)
 	add(spec.GetWarn() != nil, featureNotices)
+	add(spec.GetEnvironment() != nil, featureEnvironment)
 	add(spec.GetResources() != nil && spec.Resources.Gpus != nil, featureGPUs)
 	return needs
 }

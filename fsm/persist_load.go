@@ -51,6 +51,7 @@ type loader struct {
 	members memberReader
 
 	endedGenerations map[uint64]bool
+	environmentUses  map[string]int // nil before the first environment
 	// restoring drops the progress of programs, whose times belong to the clock of the file. Hosts
 	// report it again.
 	restoring bool
@@ -123,6 +124,8 @@ const (
 	teamKind    kind = 200
 	usageKind   kind = 201
 	backlogKind kind = 240
+
+	environmentKind kind = 285
 )
 
 // recordKey identifies a record and orders a file. Kinds without a name or a number leave it empty.
@@ -173,6 +176,8 @@ func keyOf(r *musterv1.Record) recordKey {
 		return recordKey{kind: browserKind, name: string(b.Browser.Hash)}
 	case *musterv1.Record_EndedRanks:
 		return recordKey{kind: endedRanksKind, first: b.EndedRanks.Generation, second: uint64(firstRank(b.EndedRanks))}
+	case *musterv1.Record_Environment:
+		return recordKey{kind: environmentKind, name: string(b.Environment.Id)}
 	case *musterv1.Record_Team:
 		return recordKey{kind: teamKind, name: b.Team.Team}
 	case *musterv1.Record_Usage: // the name comes first in the order, so it has all three parts
@@ -267,6 +272,8 @@ func (l *loader) load(r *musterv1.Record) error {
 		s.audit = append(s.audit, b.Audit)
 	case *musterv1.Record_EndedRanks:
 		return l.endedRanks(b.EndedRanks)
+	case *musterv1.Record_Environment:
+		return l.loadEnvironment(b.Environment)
 	case *musterv1.Record_Team:
 		if checkTeamRecord(b.Team) != nil || s.teams.Len() == maxTeams {
 			return fmt.Errorf("%w: the limits of a team: %w", ErrStateFile, errBounds)

@@ -23,6 +23,7 @@ type Frozen struct {
 	header     *musterv1.SnapshotHeader
 	core       *musterv1.CoreRecord
 	nodes      []*musterv1.NodeRecord
+	sealed     []*musterv1.Environment // by id
 	worlds     []*musterv1.WorldRecord
 	members    []rankTable // the hosts, and then the procs of each world
 	recs       pages[*record]
@@ -58,6 +59,7 @@ func (s *State) Freeze() (*Frozen, error) {
 		access: s.access.byName.Values(), audit: s.audit, browsers: s.access.browsers.Values(),
 		outcomes: unsorted(nil, s.outcomes.worlds), backlogs: slices.Clone(s.backlogs), teams: s.teams.Values(), usage: slices.Clone(s.usage),
 	}
+	f.sealed = s.Environments()
 	f.core.Digest = slices.Clone(s.digest[:])
 	f.header = &musterv1.SnapshotHeader{
 		Format: fileFormat, ClusterId: s.core.ClusterId, Epoch: s.core.Epoch, Number: s.core.Number,
@@ -178,5 +180,8 @@ func (f *Frozen) records(w *fileWriter) {
 	}
 	for _, b := range f.backlogs {
 		w.record(&musterv1.Record{Body: &musterv1.Record_Backlog{Backlog: b}})
+	}
+	for _, e := range f.sealed {
+		w.record(&musterv1.Record{Body: &musterv1.Record_Environment{Environment: e}})
 	}
 }

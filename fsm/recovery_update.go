@@ -75,7 +75,10 @@ func variableNames(exec *musterv1.Exec) map[string]bool {
 }
 
 // canDecrypt reports whether the leader can give hosts the value of a secret variable.
-func (s *State) canDecrypt(v *musterv1.SecretVariable) bool {
+func (s *State) canDecrypt(v *musterv1.SecretVariable) bool { return s.hasSecret(v.Fingerprint) }
+
+// hasSecret reports whether the nodes of a secured cluster have the secret with a fingerprint.
+func (s *State) hasSecret(fingerprint string) bool {
 	sec := s.core.Security
-	return sec.GetSecured() && v.Fingerprint != "" && (v.Fingerprint == sec.Fingerprint || v.Fingerprint == sec.Previous)
+	return sec.GetSecured() && fingerprint != "" && (fingerprint == sec.Fingerprint || fingerprint == sec.Previous)
 }

@@ -36,7 +36,8 @@ type State struct {
 	detached     map[id.Seat]*record
 	inOrder      *btree.BTreeG[id.Seat] // the Detached members, in order
 	stops        map[uint64]*stop
-	ended        []*musterv1.WorldRecord // oldest end first
+	ended        []*musterv1.WorldRecord        // oldest end first
+	environments btree.Map[string, environment] // by id
 	outcomes     outcomeTable
 	requests     requestTable
 	events       eventLog

@@ -29,6 +29,10 @@ func (s *State) runAgain(name string, generation uint64) *musterv1.Outcome {
 			return refuse(musterv1.Reason_REASON_CONTRADICTS, "cannot run world %s again: the cluster is open, or can no longer decrypt %s; create the world with that variable", name, v.Name)
 		}
 	}
+	if old.Spec.Environment != nil && !s.hasSecret(s.environmentOf(old.Spec).GetFingerprint()) {
+		return refuse(musterv1.Reason_REASON_CONTRADICTS,
+			"cannot run world %s again: the cluster is open, or can no longer decrypt its environment; submit it again", name)
+	}
 	own := s.entry.rights.Team
 	s.entry.rights.Team = old.Team
 	out := s.upsert(u)
@@ -46,7 +50,8 @@ func checkGeneration(rec *musterv1.WorldRecord, generation uint64) *musterv1.Out
 
 // forgetSecrets drops the ciphertexts of the last ended world of a name, which has a successor now.
 func (s *State) forgetSecrets(name string) {
-	if old := s.latestEnded(name); len(old.GetSpec().GetExec().GetSecrets()) > 0 {
+	if old := s.latestEnded(name); HasCiphertexts(old.GetSpec()) {
+		s.releaseEnvironment(old.Spec)
 		s.updateRecord(old.Generation, func(rec *musterv1.WorldRecord) { rec.Spec = withoutSecrets(rec.Spec) })
 	}
 }

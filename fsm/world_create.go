@@ -57,8 +57,9 @@ func (s *State) findReserved(w *world) {
 
 // specify sets the spec of w. Its start timeout begins now.
 func (s *State) specify(w *world, spec *musterv1.WorldSpec) {
+	s.holdEnvironment(spec)
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
-		rec.Spec, rec.Attempt = spec, 1
+		rec.Spec, rec.Attempt = asStored(spec), 1
 		rec.AttemptSinceNs = s.core.ClockNs
 		if s.follows(version2) {
 			rec.Owner = s.entry.rights.owner()

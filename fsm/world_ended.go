@@ -90,6 +90,7 @@ func (s *State) dropEnded(i int) {
 	s.ended = slices.Delete(s.ended, i, i+1)
 	s.core.LastWorldDropped = s.core.Number
 	s.entry.digest.dropped("ended", rec)
+	s.releaseEnvironment(rec.Spec)
 	s.outcomes.drop(rec.Generation)
 	s.keepBacklog(rec)
 	delete(s.events.worlds, rec.Generation)

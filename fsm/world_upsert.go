@@ -21,8 +21,11 @@ func (s *State) applyUpsertWorld(u *musterv1.UpsertWorldRequest) *musterv1.Outco
 		if u.GetLabelsOnly() && s.follows(version2) {
 			return s.addLabels(u)
 		}
-		if out := s.checkSecrets(u.GetSpec().GetExec()); out != nil {
+		if out := cmp.Or(s.checkSecrets(u.GetSpec().GetExec()), s.checkEnvironment(u.GetSpec())); out != nil {
 			return out
+		}
+		if u.GetNumbered() && s.follows(version2) {
+			return s.createNumbered(u)
 		}
 		return s.upsert(u)
 	})
@@ -150,7 +153,7 @@ func (s *State) checkUpsert(w *world, u *musterv1.UpsertWorldRequest) *musterv1.
 		if out := w.checkMembersFit(u.Spec); out != nil {
 			return out
 		}
-	} else if field := specDiffers(w.rec.Spec, u.Spec); field != "" {
+	} else if field := specDiffers(w.rec.Spec, asStored(u.Spec)); field != "" {
 		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "spec."+field,
 			"world %s exists (generation %d) and differs in its %s: stop and replace it, or ask for the %s that it has",
 			name, w.rec.Generation, field, field)

@@ -24,18 +24,26 @@ type Keys interface {
 	Pass(rank *musterv1.ProcRef, order uint64, proof string) string
 	// Open decrypts a secret variable of a world; nil if it cannot.
 	Open(world string, v *musterv1.SecretVariable) []byte
+	// OpenEnvironment does the same for the variables of a submitter.
+	OpenEnvironment(e *musterv1.Environment) []byte
 }
 
 // UseKeys sets the keys of this node. Without them, orders are sent as the state has them. Call it
 // before Lead.
 func (s *System) UseKeys(k Keys) { s.keys = k }
 
-// complete adds the pass and the values of secret variables to a spawn order, which may be nil.
+// complete adds the pass and the values of encrypted variables to a spawn order, which may be nil.
 func (l *leadership) complete(o *musterv1.SpawnOrder, order uint64, secured bool) {
 	if o == nil || l.keys == nil {
 		return
 	}
 	o.Pass = l.keys.Pass(o.Proc, order, o.Pass)
+	if sealed := o.Environment; sealed != nil {
+		o.Environment = &musterv1.Environment{}
+		if secured {
+			o.Environment.Variables = l.keys.OpenEnvironment(sealed)
+		}
+	}
 	if len(o.Exec.GetSecrets()) == 0 {
 		return
 	}

@@ -29,6 +29,9 @@ var variableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 
 func upsert(q *musterv1.UpsertWorldRequest) error {
 	spec := q.GetSpec()
+	if err := cmp.Or(numbered(q), environment(spec.GetEnvironment())); err != nil {
+		return err
+	}
 	if q.GetAgain() {
 		if !proto.Equal(spec, &musterv1.WorldSpec{World: spec.GetWorld()}) || len(q.Labels) > 0 || q.LabelRevision != 0 || q.LabelsOnly {
 			return Invalid("again", "the world runs as it was: set only spec.world")

@@ -59,11 +59,14 @@ func checkSecrets(exec *musterv1.Exec) error {
 
 // withoutValues returns an order that may be written to a disk.
 func withoutValues(order *musterv1.SpawnOrder) *musterv1.SpawnOrder {
-	if len(order.GetExec().GetSecrets()) == 0 {
+	if len(order.GetExec().GetSecrets()) == 0 && order.GetEnvironment() == nil {
 		return order
 	}
 	order = proto.CloneOf(order)
-	for _, v := range order.Exec.Secrets {
+	if order.Environment != nil {
+		order.Environment.Variables = nil
+	}
+	for _, v := range order.GetExec().GetSecrets() {
 		v.Value = nil
 	}
 	return order

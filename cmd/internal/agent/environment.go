@@ -3,6 +3,7 @@ package agent
 import (
 	"crypto/sha256"
 	"encoding/hex"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -25,8 +26,8 @@ func markOf(order uint64, key string) string {
 // errorFileVariable is set by the keeper, which has the file.
 const errorFileVariable = "TORCHELASTIC_ERROR_FILE"
 
-// environment is what a rank's program gets: defaults, the agent's variables, the world's, and the
-// rank's, of which the later ones win.
+// environment is what a rank's program gets: defaults, the agent's variables, the submitter's, the
+// world's, and the rank's, of which the later ones win.
 func environment(agents []string, servers []string, order *musterv1.SpawnOrder, mark, progress string) []string {
 	env := map[string]string{
 		"PYTHONUNBUFFERED":                "1", // else prints appear when the program ends
@@ -43,6 +44,7 @@ func environment(agents []string, servers []string, order *musterv1.SpawnOrder, 
 	for name, value := range inherited {
 		env[name] = value
 	}
+	maps.Copy(env, submitted(order))
 	for _, v := range order.GetExec().GetVariables() {
 		env[v.GetKey()] = v.GetValue()
 	}

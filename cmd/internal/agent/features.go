@@ -9,6 +9,7 @@ import (
 // features are what this agent does and that of some release does not, sorted. A feature is never
 // removed. The page on compatibility lists them.
 var features = []string{
+	"environment",  // it knows SpawnOrder.Environment
 	"fencing",      // it acts on an order only while its lease is valid by its own clock
 	"gpus",         // it knows SpawnOrder.OnlyDevices, and the ranks of a place may share their devices
 	"notices",      // it passes Notices on to programs, and reports the end of their saves

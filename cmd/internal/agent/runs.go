@@ -80,6 +80,10 @@ func (a *Agent) Spawn(rank *client.Rank) {
 	if a.isClosed() {
 		return
 	}
+	if exit := a.withoutEnvironment(rank); exit != nil {
+		rank.Exited(exit)
+		return
+	}
 	a.warnCrowded(rank)
 	program, err := a.start(rank)
 	if err != nil {

@@ -47,7 +47,7 @@ var (
 		"status", "to",
 	}
 	// pathFlags omits the names that end with -dir or -file.
-	pathFlags = []string{"add", "ca", "cert", "client-ca", "config", "key", "login", "save", "tls-cert", "tls-key"}
+	pathFlags = []string{"add", "ca", "cert", "client-ca", "config", "key", "login", "save", "tls-cert", "tls-key", "upload"}
 	// listFlags take a whole list at once, so a second one replaces the first. --servers is
 	// not among them: one server is enough, and a second flag often overrides that of an alias.
 	listFlags = []string{"devices", "give-up-on", "hang-after", "head", "join", "peers", "quiet-ranks", "ranks"}

@@ -20,14 +20,16 @@ import (
 	"muster/transport/client"
 )
 
-// logsPause is the time between two requests of `logs --follow`.
-const logsPause = 250 * time.Millisecond
+// logsPause is the time between two requests of `logs --follow`. It begins with firstLogsPause, and
+// grows, since a new world often prints at once.
+const firstLogsPause, logsPause = 10 * time.Millisecond, 250 * time.Millisecond
 
 type logsFlags struct {
 	request          *musterv1.LogsRequest
 	stateDir, logDir string
 	at               string
 	follow           bool
+	patient          bool // the cluster has answered before the first page
 	last             int32
 }
 
@@ -93,9 +95,9 @@ func (f *logsFlags) printRemote(c *cli, cmd *cobra.Command, cluster *client.Clus
 	q, text := f.request, &logsText{request: f.request}
 	noted := map[string]bool{}
 	defer func() { _ = c.printer(cmd).Text(text.endLine) }()
-	for {
+	for pause := firstLogsPause; ; pause = min(pause+pause/4, logsPause) {
 		ctx, cancel := context.WithTimeout(cmd.Context(), c.timeout)
-		if f.follow && q.Cursor != nil {
+		if f.follow && (f.patient || q.Cursor != nil) {
 			ctx = cmd.Context()
 		}
 		page, err := cluster.Logs(ctx, q)
@@ -125,7 +127,7 @@ func (f *logsFlags) printRemote(c *cli, cmd *cobra.Command, cluster *client.Clus
 		}
 		select {
 		case <-cmd.Context().Done():
-		case <-time.After(logsPause):
+		case <-time.After(pause):
 		}
 	}
 }

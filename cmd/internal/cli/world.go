@@ -9,6 +9,7 @@ import (
 
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -86,7 +87,7 @@ func newWorldLabel(c *cli) *cobra.Command {
 					return nil, fmt.Errorf("world %s has not been created yet: label it with 'muster world create %s --label …'", name, name)
 				}
 				req := &musterv1.UpsertWorldRequest{Spec: world.GetSpec(), Labels: labels, LabelRevision: revision}
-				if len(req.Spec.GetExec().GetSecrets()) > 0 { // a view omits their values; other worlds need no new rules
+				if fsm.HasCiphertexts(req.Spec) { // a view omits them; other worlds need no new rules
 					req.Spec, req.LabelsOnly = &musterv1.WorldSpec{World: name}, true
 				}
 				return cluster.UpsertWorld(ctx, req)

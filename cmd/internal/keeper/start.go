@@ -19,7 +19,8 @@ func start(s Spec, f files) (pid int, code uint32, err error) {
 		if info, err := os.Stat(s.WorkingDirectory); isMachineError(err) {
 			return 0, CodeCannotRun, fmt.Errorf("working directory: %w", err)
 		} else if err != nil || !info.IsDir() {
-			return 0, CodeCannotRun, fmt.Errorf("working directory %q does not exist on this machine", s.WorkingDirectory)
+			return 0, CodeCannotRun, fmt.Errorf("working directory %q does not exist on this machine; "+
+				"'muster submit --upload' sends a directory to the hosts", s.WorkingDirectory)
 		}
 	}
 	path, code, err := lookPath(s)

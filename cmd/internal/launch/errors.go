@@ -51,3 +51,23 @@ type HeadsLostError struct{ Silence time.Duration }
 func (e *HeadsLostError) Error() string {
 	return fmt.Sprintf("no server of this job's cluster has answered for %v: its nodes were lost", e.Silence)
 }
+
+// Outcome returns nil if an ended world has completed, else an error that tells how it ended.
+func Outcome(world *musterv1.WorldView) error {
+	exit := world.GetFirstCause().GetExit()
+	switch world.GetFirstCause().GetFault() {
+	case musterv1.Cause_FAULT_HOST:
+		return &HostError{world.GetCondition().GetReason()}
+	case musterv1.Cause_FAULT_TIME_LIMIT:
+		return &TimeLimitError{world.GetCondition().GetReason()}
+	}
+	switch status := world.GetCondition().GetStatus(); {
+	case status == musterv1.Status_STATUS_COMPLETED:
+		return nil
+	case status == musterv1.Status_STATUS_STOPPED && exit != nil: // the failure counts, not the stop
+		return &RankError{exit, world.GetFirstCause().GetText()}
+	case status == musterv1.Status_STATUS_STOPPED:
+		return fmt.Errorf("stopped: %s", world.GetCondition().GetReason())
+	}
+	return &RankError{exit, world.GetCondition().GetReason()}
+}

@@ -226,20 +226,5 @@ func (j *job) outcome(stopped, agentErr error) error {
 	case err != nil:
 		return err
 	}
-	exit := world.GetFirstCause().GetExit()
-	switch world.GetFirstCause().GetFault() {
-	case musterv1.Cause_FAULT_HOST:
-		return &HostError{world.GetCondition().GetReason()}
-	case musterv1.Cause_FAULT_TIME_LIMIT:
-		return &TimeLimitError{world.GetCondition().GetReason()}
-	}
-	switch status := world.GetCondition().GetStatus(); {
-	case status == musterv1.Status_STATUS_COMPLETED:
-		return nil
-	case status == musterv1.Status_STATUS_STOPPED && exit != nil: // the failure counts, not the stop
-		return &RankError{exit, world.GetFirstCause().GetText()}
-	case status == musterv1.Status_STATUS_STOPPED:
-		return fmt.Errorf("stopped: %s", world.GetCondition().GetReason())
-	}
-	return &RankError{exit, world.GetCondition().GetReason()}
+	return Outcome(world)
 }

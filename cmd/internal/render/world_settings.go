@@ -46,6 +46,7 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 	add(spec.ReservedOnly, "Hosts", "only those reserved for it")
 	add(len(spec.Needs) > 0, "Needs", strings.Join(spec.Needs, ", "))
 	add(spec.Notify != "", "Notify", receiverText(spec.Notify))
+	add(spec.Environment != nil, "Environment", "that of its submitter, encrypted")
 	for _, v := range exec.GetSecrets() {
 		add(true, "Secret variable", v.GetName())
 	}

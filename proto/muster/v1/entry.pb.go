@@ -2326,7 +2326,9 @@ type Reseal struct {
 	// The variable as the leader has read it.
 	Before *SecretVariable `protobuf:"bytes,2,opt,name=before,proto3" json:"before,omitempty"`
 	// The same value under the secret in use.
-	After         *SecretVariable `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
+	After *SecretVariable `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"`
+	// In place of the other fields: an environment under the secret in use.
+	Environment   *Environment `protobuf:"bytes,285,opt,name=environment,proto3" json:"environment,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2378,6 +2380,13 @@ func (x *Reseal) GetBefore() *SecretVariable {
 func (x *Reseal) GetAfter() *SecretVariable {
 	if x != nil {
 		return x.After
+	}
+	return nil
+}
+
+func (x *Reseal) GetEnvironment() *Environment {
+	if x != nil {
+		return x.Environment
 	}
 	return nil
 }
@@ -2549,11 +2558,12 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\n" +
 	"restore_id\x18\x01 \x01(\fR\trestoreId\"6\n" +
 	"\tNodeStart\x12)\n" +
-	"\x04node\x18\x01 \x01(\v2\x15.muster.v1.NodeRecordR\x04node\"\x82\x01\n" +
+	"\x04node\x18\x01 \x01(\v2\x15.muster.v1.NodeRecordR\x04node\"\xbd\x01\n" +
 	"\x06Reseal\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x121\n" +
 	"\x06before\x18\x02 \x01(\v2\x19.muster.v1.SecretVariableR\x06before\x12/\n" +
-	"\x05after\x18\x03 \x01(\v2\x19.muster.v1.SecretVariableR\x05afterB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"\x05after\x18\x03 \x01(\v2\x19.muster.v1.SecretVariableR\x05after\x129\n" +
+	"\venvironment\x18\x9d\x02 \x01(\v2\x16.muster.v1.EnvironmentR\venvironmentB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_entry_proto_rawDescOnce sync.Once
@@ -2644,6 +2654,7 @@ var file_muster_v1_entry_proto_goTypes = []any{
 	(*SnapshotTrailer)(nil),      // 72: muster.v1.SnapshotTrailer
 	(*NodeRecord)(nil),           // 73: muster.v1.NodeRecord
 	(*SecretVariable)(nil),       // 74: muster.v1.SecretVariable
+	(*Environment)(nil),          // 75: muster.v1.Environment
 }
 var file_muster_v1_entry_proto_depIdxs = []int32{
 	1,  // 0: muster.v1.Entry.commands:type_name -> muster.v1.Command
@@ -2723,11 +2734,12 @@ var file_muster_v1_entry_proto_depIdxs = []int32{
 	73, // 74: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
 	74, // 75: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
 	74, // 76: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
-	77, // [77:77] is the sub-list for method output_type
-	77, // [77:77] is the sub-list for method input_type
-	77, // [77:77] is the sub-list for extension type_name
-	77, // [77:77] is the sub-list for extension extendee
-	0,  // [0:77] is the sub-list for field type_name
+	75, // 77: muster.v1.Reseal.environment:type_name -> muster.v1.Environment
+	78, // [78:78] is the sub-list for method output_type
+	78, // [78:78] is the sub-list for method input_type
+	78, // [78:78] is the sub-list for extension type_name
+	78, // [78:78] is the sub-list for extension extendee
+	0,  // [0:78] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_entry_proto_init() }

@@ -39,6 +39,13 @@ func malformedCalls() []badCall {
 		malformed("a receiver that is no URL", upsertCall(func(q *musterv1.UpsertWorldRequest) { q.Spec.Notify = "alerts:8000" }), "spec.notify", "http://"),
 		malformed("a receiver without host", upsertCall(func(q *musterv1.UpsertWorldRequest) { q.Spec.Notify = "http:///alerts" }), "spec.notify", "with a host"),
 		malformed("an unknown policy", upsertCall(func(q *musterv1.UpsertWorldRequest) { q.Spec.OnFailure = 9 }), "spec.on_failure", "9"),
+		malformed("an empty environment", upsertCall(withVariables("")), "spec.environment", "is empty"),
+		malformed("a variable without its end", upsertCall(withVariables("A=1\x00B=2")), "spec.environment", "NAME=value"),
+		malformed("a variable without a name", upsertCall(withVariables("=1\x00")), "spec.environment", "NAME=value"),
+		malformed("a large environment", upsertCall(withVariables("A="+strings.Repeat("x", 110<<10)+"\x00")), "spec.environment", "at most 102400"),
+		malformed("no room for a number", upsertCall(func(q *musterv1.UpsertWorldRequest) {
+			q.Numbered, q.Spec.World = true, strings.Repeat("é", 43)
+		}), "spec.world", "at most 42"),
 		malformed("no program", upsertCall(func(q *musterv1.UpsertWorldRequest) { q.Spec.Exec = &musterv1.Exec{} }), "spec.exec.program", "is empty"),
 		malformed("over 128 KiB", upsertCall(func(q *musterv1.UpsertWorldRequest) {
 			q.Spec.Exec = &musterv1.Exec{Program: strings.Repeat("p", 128<<10)}

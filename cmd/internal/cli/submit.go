@@ -1,0 +1,206 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// submitDirVariable names the directory in which a job was submitted.
+const submitDirVariable = "MUSTER_SUBMIT_DIR"
+
+type submitFlags struct {
+	worldCreateFlags
+	name, upload string
+	export       []string
+	wait         bool
+}
+
+func newSubmit(c *cli) *cobra.Command {
+	f := &submitFlags{worldCreateFlags: worldCreateFlags{eviction: parse.Timeout{AllowNever: true}}}
+	cmd := &cobra.Command{
+		Use:   "submit [--procs N] [--upload DIR] [--wait] -- PROGRAM ARGS…",
+		Short: "Run a program on the pool, in your directory and with your environment",
+		Long: `Create a world for a program, and print its name. Unlike with 'muster world create', the program starts
+in your directory and gets your environment, as with sbatch. Variables that describe your machine or
+your login stay behind, and so do those of Muster. The others are stored encrypted.
+
+If the hosts do not have your directory, --upload sends a frozen copy, and the program starts there.
+
+With --wait, print the output of the ranks instead, and exit as 'muster run' does: with 0, the code of
+the first rank that failed, 93 if a machine was lost, or 124 at the time limit. Ctrl-C, or the end of a
+--timeout that you have given, leaves the job running.`,
+		Example: `  muster submit --procs 16 --gpus 1 --time 12h --restart all -- python3 train.py
+  muster submit --wait --upload . -- python3 eval.py
+  muster submit --name baseline --export PATH,HF_TOKEN -- ./train.sh`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req, err := f.request(cmd, args)
+			if err != nil {
+				return err
+			}
+			return c.connect(func(cluster *client.Cluster) error { return f.submit(c, cmd, cluster, req) })
+		},
+	}
+	flags := cmd.Flags()
+	f.register(flags)
+	flags.StringVar(&f.name, "name", "", "name of the world (default: that of the program or its script, with a number)")
+	flags.StringVar(&f.upload, "upload", "", "directory of which the program gets a frozen copy, without the files of .gitignore and .musterignore")
+	flags.StringArrayVar(&f.export, "export", nil,
+		"variables that the program gets: ALL, NONE, or a list of NAME and NAME=value, also after ALL (default ALL)")
+	flags.BoolVar(&f.wait, "wait", false, "print the output of the ranks until the world has ended, and exit with its code")
+	flags.Lookup("cwd").Usage = "working directory of the program (default: yours, or the copy of --upload)"
+	flags.Lookup("procs").Usage = "total number of procs; unlike in 'muster run', not per machine"
+	describeDefault(flags, "procs", "1")
+	_ = flags.MarkHidden("open") // it excludes a program, and says so
+	return cmd
+}
+
+// request checks the flags and arguments. The result lacks the upload.
+func (f *submitFlags) request(cmd *cobra.Command, command []string) (*musterv1.UpsertWorldRequest, error) {
+	given := cmd.Flags().Changed
+	switch {
+	case cmd.ArgsLenAtDash() != 0 || len(command) == 0:
+		return nil, parse.Usagef("give the program after --, such as: muster submit --procs 2 -- python3 train.py; --name names the world")
+	case given("upload") && f.upload == "":
+		return nil, parse.Usagef("--upload is empty: give a directory, such as .")
+	case f.replace && !given("name"):
+		return nil, parse.Usagef("--replace needs --name: without it, each world gets a new name")
+	case given("name"):
+		if err := checkWorlds(cmd, []string{f.name}); err != nil {
+			return nil, err
+		}
+	}
+	if !given("procs") && !given("shape") && !given("open") {
+		_ = cmd.Flags().Set("procs", "1") // a valid value
+	}
+	here, err := os.Getwd()
+	if err != nil {
+		return nil, fmt.Errorf("cannot find your working directory: %w; change to one that exists", err)
+	}
+	if !utf8.ValidString(here) {
+		return nil, fmt.Errorf("the name of your working directory %q is not UTF-8: rename it, or change to another one", here)
+	}
+	if f.upload == "" && !filepath.IsAbs(f.program.cwd) {
+		f.program.cwd = filepath.Join(here, f.program.cwd)
+	}
+	req, err := f.worldCreateFlags.request(cmd, cmp.Or(f.name, parse.NameOfCommand(command, fsm.MaxPrefixRunes)), command)
+	if err != nil {
+		return nil, err
+	}
+	req.Numbered = f.name == ""
+	exec := req.Spec.Exec
+	if !slices.ContainsFunc(exec.Variables, func(v *musterv1.Label) bool { return v.Key == submitDirVariable }) {
+		exec.Variables = append(exec.Variables, &musterv1.Label{Key: submitDirVariable, Value: here})
+	}
+	req.Spec.Environment, err = exportedEnvironment(f.export, exec)
+	return req, err
+}
+
+// exportedEnvironment returns the environment that --export selects; nil if it is empty.
+func exportedEnvironment(export []string, exec *musterv1.Exec) (*musterv1.Environment, error) {
+	variables, err := parse.Export(export, os.Environ())
+	if err != nil {
+		return nil, err
+	}
+	// These are overridden, and must not return when an update removes them.
+	for _, v := range exec.GetVariables() {
+		delete(variables, v.GetKey())
+	}
+	for _, v := range exec.GetSecrets() {
+		delete(variables, v.GetName())
+	}
+	environment, err := client.NewEnvironment(variables)
+	if err != nil {
+		return nil, parse.Usagef("%v; unset such variables, or name the others with --export", err)
+	}
+	return environment, nil
+}
+
+func (f *submitFlags) submit(c *cli, cmd *cobra.Command, cluster *client.Cluster, req *musterv1.UpsertWorldRequest) error {
+	if err := f.keepEnvironmentPrivate(c, cmd, cluster, req.Spec); err != nil {
+		return err
+	}
+	created, err := f.create(c, cmd, cluster, req)
+	if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_WORLD_ENDED {
+		return fmt.Errorf("%w (--replace)", err)
+	}
+	if err != nil {
+		return err
+	}
+	created.World = cmp.Or(created.World, f.name)
+	f.report(cmd, created)
+	err = c.printer(cmd).Message(created, func(t *render.Buffer) {
+		if !f.wait { // the standard output belongs to the program
+			t.Line("%s", created.World)
+		}
+	})
+	if err != nil || !f.wait {
+		return err
+	}
+	return c.attend(cmd, cluster, created, fsm.Size(req.Spec))
+}
+
+// keepEnvironmentPrivate sends no variables to an open cluster, where they would travel without TLS.
+func (f *submitFlags) keepEnvironmentPrivate(c *cli, cmd *cobra.Command, cluster *client.Cluster, spec *musterv1.WorldSpec) error {
+	if spec.Environment == nil || !c.access.Insecure && os.Getenv("MUSTER_INSECURE") == "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), c.timeout)
+	defer cancel()
+	status, err := cluster.Status(ctx, &musterv1.StatusRequest{Local: true})
+	isSecured := func(n *musterv1.NodeStatus) bool { return n.GetSecurity().GetSecured() }
+	switch {
+	case err != nil || slices.ContainsFunc(status.GetNodes(), isSecured):
+		return err
+	case len(f.export) > 0:
+		return fmt.Errorf("--export: %s", fsm.OpenHasNoEnvironment)
+	}
+	warn(cmd.ErrOrStderr(), "your environment stays behind: "+fsm.OpenHasNoEnvironment)
+	spec.Environment = nil
+	return nil
+}
+
+// create uploads the directory, and creates the world.
+func (f *submitFlags) create(
+	c *cli, cmd *cobra.Command, cluster *client.Cluster, req *musterv1.UpsertWorldRequest,
+) (_ *musterv1.UpsertWorldResponse, err error) {
+	// UPLOAD
+	ctx, cancel := context.WithTimeout(cmd.Context(), c.timeout)
+	defer cancel()
+	warnOfNewWorld(ctx, cmd, cluster, req.Spec)
+	return cluster.UpsertWorld(ctx, req)
+}
+
+// report prints what a person should know about a new world. Scripts read the standard output.
+func (f *submitFlags) report(cmd *cobra.Command, created *musterv1.UpsertWorldResponse) {
+	var notes []string
+	switch {
+	case !created.GetChanged():
+		notes = append(notes, fmt.Sprintf("world %s exists already, so nothing new is started", created.World))
+	case f.wait:
+		notes = append(notes, fmt.Sprintf("world %s is created", created.World))
+	}
+	if note := created.GetNote(); note != "" {
+		notes = append(notes, fmt.Sprintf("world %s %s", created.World, render.OneLine(note)))
+	}
+	if f.upload != "" {
+		notes = append(notes, "files that the program writes into its copy of "+render.OneLine(f.upload)+
+			" stay on its host; write results to a shared file system")
+	}
+	if len(notes) > 0 {
+		fmt.Fprintln(cmd.ErrOrStderr(), "muster:", strings.Join(notes, "\nmuster: "))
+	}
+}

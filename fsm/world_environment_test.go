@@ -1,0 +1,107 @@
+package fsm_test
+
+import (
+	"bytes"
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"muster/fsm"
+	"muster/fsm/fsmtest"
+	musterv1 "muster/proto/muster/v1"
+)
+
+func sealedEnvironment(n byte, fingerprint string) *musterv1.Environment {
+	return &musterv1.Environment{Id: bytes.Repeat([]byte{n}, 16), Sealed: fmt.Appendf(nil, "ciphertext %d", n), Fingerprint: fingerprint}
+}
+
+// submitter sends requests to a secured cluster without hosts.
+type submitter struct {
+	*fsmtest.Machine
+	t        *testing.T
+	teams    map[string]*musterv1.Caller
+	requests int
+}
+
+func newSubmitter(t *testing.T) *submitter {
+	m, teams := secured(fsm.DefaultSettings(), "red", "blue")
+	return &submitter{Machine: m, t: t, teams: teams}
+}
+
+func (s *submitter) meta() *musterv1.RequestMeta {
+	s.requests++
+	return &musterv1.RequestMeta{Id: fmt.Append(nil, "request ", s.requests)}
+}
+
+func (s *submitter) job(name string, environment *musterv1.Environment) *musterv1.UpsertWorldRequest {
+	return &musterv1.UpsertWorldRequest{Meta: s.meta(), ReplaceEnded: true, Spec: &musterv1.WorldSpec{
+		World: name, Shape: &musterv1.Shape{Dims: []uint32{1}}, Exec: &musterv1.Exec{Program: "p"}, Environment: environment,
+	}}
+}
+
+func (s *submitter) send(team string, u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
+	return s.Apply(commandOf(s.teams[team], u))
+}
+
+func (s *submitter) stop(name string) {
+	require.Nil(s.t, s.Apply(commandOf(root, &musterv1.StopRequest{Meta: s.meta(), Worlds: []string{name}})).GetRefusal())
+}
+
+// copies returns how often a state file has the ciphertext of an environment.
+func (s *submitter) copies(e *musterv1.Environment) int {
+	file, err := fsmtest.Encode(s.State)
+	require.NoError(s.t, err)
+	_, err = fsm.Decode(bytes.NewReader(file))
+	require.NoError(s.t, err)
+	return bytes.Count(file, e.Sealed)
+}
+
+func TestEnvironment_IsStoredOnceWhileAWorldNamesIt(t *testing.T) {
+	s, first, second := newSubmitter(t), sealedEnvironment(1, "aaaa"), sealedEnvironment(2, "aaaa")
+	for _, name := range []string{"a", "b"} {
+		require.True(t, s.send("red", s.job(name, first)).GetUpsertWorld().GetChanged())
+	}
+	require.Equal(t, 1, s.copies(first))
+	require.False(t, s.send("red", s.job("a", first)).GetUpsertWorld().GetChanged())
+	require.Contains(t, s.send("red", s.job("a", second)).GetRefusal().GetMessage(), "differs in its environment")
+	require.Zero(t, s.copies(second), "of a refused request")
+
+	view, err := s.State.View(&musterv1.ViewRequest{Worlds: []string{"a"}})
+	require.NoError(t, err)
+	require.Empty(t, marshal(view.Worlds[0].Spec.Environment))
+	require.NotNil(t, view.Worlds[0].Spec.Environment)
+
+	s.stop("a")
+	s.stop("b")
+	again := &musterv1.UpsertWorldRequest{Meta: s.meta(), Again: true, Spec: &musterv1.WorldSpec{World: "a"}}
+	require.Nil(t, s.send("red", again).GetRefusal())
+	require.Nil(t, s.send("red", s.job("b", second)).GetRefusal())
+	s.stop("a")
+	require.Equal(t, 1, s.copies(first), "an ended world can run again")
+	require.Nil(t, s.Apply(commandOf(root, &musterv1.DeleteWorldRequest{Meta: s.meta(), World: "a"})).GetRefusal())
+	require.Zero(t, s.copies(first), "the generation of b that had it has a successor")
+	require.Equal(t, 1, s.copies(second))
+}
+
+func TestEnvironment_MustBeEncryptedWithTheSecretInUse(t *testing.T) {
+	s := newSubmitter(t)
+	plain := sealedEnvironment(1, "aaaa")
+	plain.Variables = []byte("KEY=value\x00")
+	require.Equal(t, musterv1.Reason_REASON_INVALID, s.send("red", s.job("a", plain)).GetRefusal().GetReason())
+	require.Equal(t, musterv1.Reason_REASON_DROPPED, s.send("red", s.job("a", sealedEnvironment(1, "bbbb"))).GetRefusal().GetReason())
+	require.Empty(t, s.State.Environments())
+}
+
+func TestNumbered_GetsAFreeName(t *testing.T) {
+	s := newSubmitter(t)
+	for _, name := range []string{"train", "train-3"} {
+		require.Nil(t, s.send("blue", s.job(name, nil)).GetRefusal())
+	}
+	u := s.job("train", nil)
+	u.Numbered = true
+	require.Equal(t, "train-4", s.send("red", u).GetUpsertWorld().GetWorld(), "another team has the prefix, and the next number")
+	require.Equal(t, "train-4", s.send("red", u).GetUpsertWorld().GetWorld(), "a retry")
+	u.Meta = s.meta()
+	require.Equal(t, "train-5", s.send("red", u).GetUpsertWorld().GetWorld(), "an equal job")
+}

@@ -1,0 +1,44 @@
+package form
+
+import (
+	"bytes"
+	"unicode/utf8"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// environment checks the variables of a submitter. Names may be any text, as those of the functions
+// that bash exports. Its errors contain no value.
+func environment(e *musterv1.Environment) error {
+	const field = "spec.environment"
+	switch variables := e.GetVariables(); {
+	case e == nil:
+		return nil
+	case len(variables) == 0 && len(e.Sealed) == 0:
+		return Invalid(field, "is empty: omit it; to label a submitted world, set labels_only")
+	case len(variables) > fsm.MaxEnvironment:
+		return Invalid(field, "%d bytes: at most %d; export fewer variables", len(variables), fsm.MaxEnvironment)
+	}
+	for rest := e.Variables; len(rest) > 0; {
+		variable, after, ends := bytes.Cut(rest, []byte{0})
+		if !ends || bytes.IndexByte(variable, '=') < 1 {
+			return Invalid(field, "each variable must be NAME=value, with a byte 0 after it")
+		}
+		rest = after
+	}
+	return nil
+}
+
+// numbered checks a request that leaves the end of the name to the cluster.
+func numbered(q *musterv1.UpsertWorldRequest) error {
+	switch n := utf8.RuneCountInString(q.GetSpec().GetWorld()); {
+	case !q.GetNumbered():
+		return nil
+	case q.Again || q.LabelsOnly:
+		return Invalid("numbered", "creates a new world, so it excludes again and labels_only")
+	case n > fsm.MaxPrefixRunes:
+		return Invalid("spec.world", "%d runes: at most %d, since the cluster appends a number", n, fsm.MaxPrefixRunes)
+	}
+	return nil
+}
