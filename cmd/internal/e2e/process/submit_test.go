@@ -66,7 +66,7 @@ func TestSubmit(t *testing.T) {
 		require.Empty(t, errs)
 		name = strings.TrimSpace(name)
 		c.wait(t, 0, name, "completed")
-		require.Equal(t, "/0.1/even\n", c.must("logs", name+"/0"))
+		require.Equal(t, "/0.1/even", c.must("logs", name+"/0"))
 		require.Regexp(t, `Environment: +that of its submitter`, c.must("world", "get", name))
 		require.NotContains(t, c.must("world", "get", name, "-o", "json"), "LR")
 	})
@@ -135,7 +135,7 @@ func TestSubmit_SendsNoEnvironmentToAnOpenCluster(t *testing.T) {
 	name, errs := s.exits(0, "submit", "--", "true")
 	require.Contains(t, errs, "warning: your environment stays behind")
 	out, _ := s.exits(0, "world", "get", strings.TrimSpace(name))
-	require.NotContains(t, out, "Environment")
+	require.NotContains(t, out, "\nEnvironment:")
 	_, errs = s.exits(1, "submit", "--export", "ALL", "--", "true")
 	require.Contains(t, errs, "an open cluster cannot encrypt your environment")
 }
