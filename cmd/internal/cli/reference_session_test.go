@@ -233,6 +233,13 @@ func (s *session) restart() {
 	s.runs("muster ps eval")
 	s.runs("muster world run-again eval")
 	s.runs("muster world wait eval --for completed")
+
+	s.command("submit")
+	s.runs("cat train.sh")
+	s.sorted("muster submit --wait --procs 2 -- ./train.sh 2>/dev/null")
+	s.prose("Without `--wait`, the command prints the name of the world. [The guide](../../guides/submit.md) has more.")
+	s.runs("muster submit --name hello -- ./train.sh")
+	s.hidden(func() { s.runs("muster world wait hello --for completed") })
 }
 
 // closeHosts keeps work away from a host, and then ends what runs there.

@@ -177,7 +177,11 @@ func (f *submitFlags) keepEnvironmentPrivate(c *cli, cmd *cobra.Command, cluster
 func (f *submitFlags) create(
 	c *cli, cmd *cobra.Command, cluster *client.Cluster, req *musterv1.UpsertWorldRequest,
 ) (_ *musterv1.UpsertWorldResponse, err error) {
-	// UPLOAD
+	if f.upload != "" {
+		if req.Spec.Upload, err = uploadDirectory(cmd.Context(), cmd, cluster, f.upload); err != nil {
+			return nil, err
+		}
+	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), c.timeout)
 	defer cancel()
 	warnOfNewWorld(ctx, cmd, cluster, req.Spec)
