@@ -79,7 +79,7 @@ func (h *hosting) resume(orders []*musterv1.Order) uint64 {
 		h.mu.Unlock()
 		if !h.handler.Resume(r) {
 			h.mu.Lock()
-			r.spawned, r.unconfirmed, r.unchecked = false, true, h.member.cfg.Check != nil
+			r.spawned, r.unconfirmed, r.unchecked = false, true, h.needsCheck(r)
 			h.mu.Unlock()
 		}
 	}
@@ -271,9 +271,10 @@ func (h *hosting) accept(number uint64, order *musterv1.SpawnOrder, round uint64
 	h.add(r)
 	h.spawnsQueued--
 	h.member.accept(number)
-	if r.unchecked = err == nil && h.member.cfg.Check != nil; err != nil {
+	if r.unchecked = err == nil && h.needsCheck(r); err != nil {
 		r.refused = h.refusal(err)
 	}
+	r.portDue = r.masterPort() != 0
 	if round != h.round {
 		h.dropOrders() // the last hello may have lacked this run
 	}

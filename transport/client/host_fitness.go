@@ -1,6 +1,7 @@
 package client
 
 import (
+	"context"
 	"errors"
 
 	musterv1 "muster/proto/muster/v1"
@@ -78,18 +79,32 @@ func (h *hosting) beforeChecks(highest uint64) uint64 {
 	return highest
 }
 
-// checkFirst begins the check of a run, unless it has had one, and reports whether the run waits
-// for it.
+func (h *hosting) needsCheck(r *Rank) bool { return h.member.cfg.Check != nil || h.needsFetch(r) }
+
+func (h *hosting) needsFetch(r *Rank) bool {
+	return h.member.cfg.Fetch != nil && r.Order.GetUpload() != nil
+}
+
+// checkFirst begins the check and the fetch of a run, unless it has had them, and reports whether
+// the run waits for them.
 func (h *hosting) checkFirst(r *Rank) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !r.unchecked || r.checking || r.exit != nil {
+	if !r.unchecked || r.endFetch != nil || r.exit != nil {
 		return r.unchecked
 	}
-	r.checking = true
 	m := h.member
+	fetching, cancel := context.WithCancel(m.ctx)
+	r.endFetch = cancel
 	m.handlers.Go(func() {
-		err := m.cfg.Check(m.ctx, r)
+		defer cancel()
+		var err error
+		if m.cfg.Check != nil {
+			err = m.cfg.Check(m.ctx, r) // other ranks may share its result
+		}
+		if err == nil && h.needsFetch(r) {
+			err = m.cfg.Fetch(fetching, r)
+		}
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		if r.unchecked = false; err != nil {

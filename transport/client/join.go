@@ -59,6 +59,9 @@ type MemberConfig struct {
 	// called on a goroutine of its own, so it holds up no other order. Its error counts as one of
 	// Accept. ctx ends with the member.
 	Check func(ctx context.Context, rank *Rank) error
+	// Fetch provides the SpawnOrder.Upload of a rank, after Check and in the same way; nil = none. It
+	// is called only for orders that have one. ctx also ends when the rank is stopped.
+	Fetch func(ctx context.Context, rank *Rank) error
 	// Keepers returns the number of a host's keepers, for metrics. It must not block, and may be nil.
 	Keepers func() int
 	// Resumed are the orders that HostHandler.Accept was called with and Forget was not, in earlier

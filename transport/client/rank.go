@@ -35,9 +35,10 @@ type Rank struct {
 	// unconfirmed: the run waits, and the cluster may have given it away since it was accepted.
 	unconfirmed bool
 	startBy     time.Time // the end of the lease under which it is spawned, by Client.now
-	// unchecked: the run waits for MemberConfig.Check. checking: that was called. portDue: it has
-	// passed, and the cluster does not know the port of the run yet.
-	unchecked, checking, portDue bool
+	// unchecked: the run waits for MemberConfig.Check or Fetch. portDue: it does not, and the cluster
+	// does not know the port of the run yet.
+	unchecked, portDue bool
+	endFetch           context.CancelFunc // not nil once the check has begun
 }
 
 // waits reports whether the run has still to be spawned. host.mu must be held.
@@ -68,6 +69,9 @@ func (h *hosting) exited(r *Rank, exit *musterv1.Exit) {
 		return
 	}
 	r.exit = bounded(exit)
+	if r.endFetch != nil {
+		r.endFetch()
+	}
 	for _, next := range h.sorted() {
 		if !next.spawned && len(h.before(next)) == 0 {
 			h.push(func() { h.spawn(next) })

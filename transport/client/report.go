@@ -226,7 +226,7 @@ func (s *session) confirm() {
 	var ports []*musterv1.MasterPort
 	switch {
 	case m.host == nil:
-	case m.cfg.Check != nil:
+	case m.cfg.Check != nil || m.cfg.Fetch != nil:
 		highest, ports = max(m.host.beforeChecks(highest), s.confirmed), m.host.masterPorts(highest)
 	case highest > s.confirmed:
 		ports = m.host.masterPorts(s.confirmed)

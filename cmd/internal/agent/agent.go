@@ -62,6 +62,9 @@ type Config struct {
 	TakeOver bool
 	State    *StateDir
 	Ports    *Ports
+	// UploadDir gets a directory for uploads; empty = the state directory, and for other users
+	// defaultUploadDir.
+	UploadDir string
 	// Output of the ranks. A log is rotated when it has LogBytes; 0 = never.
 	Output   Output
 	LogBytes int64
@@ -89,6 +92,7 @@ type Agent struct {
 	cleaner *logCleaner     // nil if the output goes to no Logs
 	contact contactLog
 	earlier leftovers
+	uploads uploads
 	ordered atomic.Bool // it has got a spawn order
 
 	lastOfEarlierBoot uint64 // of orders
@@ -183,6 +187,7 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 	a.running.Go(func() { a.prepare(following) })
 	a.running.Go(func() { a.followFitness(following, m) })
 	a.running.Go(func() { a.cleanLogs(following, m) })
+	a.running.Go(func() { a.cleanUploads(following) })
 	surplus := make(chan struct{})
 	a.running.Go(func() { a.awaitSurplus(following, m, surplus) })
 	second := time.NewTicker(time.Second)

@@ -14,6 +14,7 @@ var features = []string{
 	"gpus",         // it knows SpawnOrder.OnlyDevices, and the ranks of a place may share their devices
 	"notices",      // it passes Notices on to programs, and reports the end of their saves
 	"signal-group", // it knows Exec.SignalTo
+	"upload",       // it gives programs a copy of SpawnOrder.Upload
 }
 
 // withFeatures returns a copy of an offer that declares the features of this agent.

@@ -94,7 +94,7 @@ func (a *Agent) followFitness(ctx context.Context, m *client.Member) {
 				}
 			}
 			if err == nil && was != nil {
-				err = errors.Join(a.cfg.Ports.probe(), a.probeKeeper())
+				err = errors.Join(a.cfg.Ports.probe(), a.probeKeeper(), a.probeUploads())
 			}
 			a.setUnwell(m, was, err)
 		}

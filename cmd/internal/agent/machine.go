@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
 )
 
 // Machine is what an agent needs to run ranks and to find them again: keepers, the files of its
@@ -32,6 +33,14 @@ type Machine interface {
 	Open(path string, user *syscall.Credential) (file File, size int64, err error)
 	// Probe returns why a directory does not take the files of a new rank.
 	Probe(dir string) error
+
+	// Create replaces a file that is too large for WriteFile. It is not synced.
+	Create(path string) (io.WriteCloser, error)
+	// Unpack creates dir, and in it a directory with a name that has the content of an archive. That
+	// belongs to u, which may be nil, and no other user can enter it. Nothing is synced.
+	Unpack(dir, name string, content io.Reader, a *musterv1.Archive, u *User) error
+	// Sync makes all earlier writes to the file system of a directory durable.
+	Sync(dir string) error
 
 	// Listen takes a port or an abstract socket until its result is closed, or the agent ends.
 	Listen(network, address string) (io.Closer, error)

@@ -108,7 +108,7 @@ func (*localMachine) WriteFile(path string, data []byte, mode WriteMode) error {
 	return errors.Join(err, file.Chmod(0o644), os.Rename(file.Name(), path))
 }
 
-func (*localMachine) RemoveAll(path string) error { return os.RemoveAll(path) }
+func (*localMachine) RemoveAll(path string) error { return removeTree(path) }
 
 func (*localMachine) Stat(path string, followLink bool) (FileStamp, error) {
 	stat, get := unix.Stat_t{}, unix.Lstat

@@ -50,6 +50,7 @@ func (a *Agent) logOf(rank *client.Rank) hclog.Logger {
 // Accept chooses the port of rank 0, and keeps the order for a later agent.
 func (a *Agent) Accept(rank *client.Rank) error {
 	a.ordered.Store(true)
+	a.uploads.use(rank.Number, rank.Order)
 	// The other hosts start their ranks once this one has named a port. After that a world without a
 	// restart policy cannot move, so look for a fault now.
 	if rank.Order.GetMasterPort() == 0 && rank.Order.GetPlaces() > 1 && !a.isClosed() {
@@ -73,7 +74,10 @@ func (a *Agent) Accept(rank *client.Rank) error {
 }
 
 // Forget drops the order, since the cluster knows how the rank ended.
-func (a *Agent) Forget(rank *client.Rank) { a.cfg.State.forget(rank.Number) }
+func (a *Agent) Forget(rank *client.Rank) {
+	a.uploads.release(rank.Number)
+	a.cfg.State.forget(rank.Number)
+}
 
 // Spawn starts a rank's program.
 func (a *Agent) Spawn(rank *client.Rank) {
@@ -95,6 +99,7 @@ func (a *Agent) Spawn(rank *client.Rank) {
 
 // Resume takes over a program from an earlier agent.
 func (a *Agent) Resume(rank *client.Rank) (found bool) {
+	a.uploads.use(rank.Number, rank.Order)
 	a.cfg.Ports.hold(generationOf(rank), rank.Order.GetAttempt(), rank.Order.GetMasterPort())
 	program := a.adopted[rank.Number]
 	if program == nil && rank.Number <= a.lastOfEarlierBoot {
@@ -154,6 +159,7 @@ func (a *Agent) start(rank *client.Rank) (Program, error) {
 		Env: environment(a.inherited(order, u), a.cfg.Client.Servers(), order, mark, progress), WorkingDirectory: a.directoryOf(order),
 		Log: log, LogBytes: a.cfg.LogBytes, Keep: a.cfg.Keep, StopSignal: stopSignal(exec), Grace: time.Duration(order.GetProcTimeoutNs()),
 	}
+	spec.Env = a.withUploadDir(spec.Env, order)
 	spec.Claim = a.claimOf(order)
 	spec.Secrets, _ = secretLines(exec)
 	spec.StartBy = a.cfg.State.machine.Uptime() // read first, so that a delay makes the deadline earlier
@@ -211,11 +217,6 @@ func (a *Agent) prepare(ctx context.Context) {
 
 // Release ends what only this agent needs, before another one replaces it in its process.
 func (a *Agent) Release() { a.keepers.Release() }
-
-// directoryOf returns where the program of an order starts; empty means the agent's directory.
-func (a *Agent) directoryOf(order *musterv1.SpawnOrder) string {
-	return order.GetExec().GetWorkingDirectory()
-}
 
 // stopSignal returns the signal that asks a program to end.
 func stopSignal(exec *musterv1.Exec) syscall.Signal {

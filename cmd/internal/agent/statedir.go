@@ -35,6 +35,7 @@ import (
 //	ranks/ORDER/    the order of a rank, where its keeper is found, and how far its program has come;
 //	                also its last warning, and whether it is to be preempted
 //	spare/          directories that are prepared for the next ranks
+//	uploads/        archives and their copies, see upload.go
 type StateDir struct {
 	path string // empty = nothing is kept, and no agent follows
 	lock *os.File

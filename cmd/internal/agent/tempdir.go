@@ -72,7 +72,7 @@ func removeAbandoned(parent string) {
 			continue
 		}
 		if info, err := dir.Stat(); err == nil && isOwnAndOld(info) && unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
-			_ = os.RemoveAll(dir.Name())
+			_ = removeTree(dir.Name())
 		}
 		_ = dir.Close()
 	}
@@ -87,7 +87,7 @@ func (d *StateDir) removeTemp() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.temp != nil {
-		_ = os.RemoveAll(d.temp.Name())
+		_ = removeTree(d.temp.Name())
 		_ = d.temp.Close()
 		d.temp = nil
 	}

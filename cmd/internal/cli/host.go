@@ -33,6 +33,7 @@ type hostFlags struct {
 	check         string
 	stay          bool
 	stateDir      string
+	uploadDir     string
 	logBound      logBoundFlag
 	keep          time.Duration
 	machine       string
@@ -94,6 +95,8 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 		"/var/lib/muster/host for root, else muster/host in XDG_STATE_HOME or ~/.local/state")
 	flags.StringVar(&f.logDir, "log-dir", "", "directory for the output of ranks (default: STATE-DIR/logs)")
 	f.logBound.register(flags)
+	flags.StringVar(&f.uploadDir, "upload-dir", "", "directory on a local disk for the uploads of worlds "+
+		"(default: STATE-DIR, and /var/lib for programs of other users)")
 	flags.DurationVar(&f.keep, "keep", 2*time.Minute, "time that ranks run on without an agent before they are stopped")
 	flags.StringVar(&f.machine, "machine", "", "name of this host, which no other one has (default: the host name of the machine)")
 	flags.StringArrayVar(&f.labels, "label", nil, "label key=value of this host; may be repeated")
@@ -213,6 +216,11 @@ func (f *hostFlags) config(servers []string, log io.Writer) (cfg agent.Config, e
 	}
 	if cfg.Output, err = f.logBound.logs(f.logDir); err != nil {
 		return cfg, err
+	}
+	if f.uploadDir != "" {
+		if cfg.UploadDir, err = agent.ResolveUploadDir(f.uploadDir, f.user != ""); err != nil {
+			return cfg, parse.Usagef("%w", err)
+		}
 	}
 	cfg.LogBytes, cfg.Keep = f.logBytes, f.keep
 	cfg.Offer, cfg.Check, cfg.TakeOver, cfg.Stay = f.offer(), f.check, f.takeOver, f.stay

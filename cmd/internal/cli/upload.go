@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/render"
 	"muster/cmd/internal/terminal"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/archive"
@@ -48,10 +49,7 @@ func uploadDirectory(ctx context.Context, cmd *cobra.Command, cluster *client.Cl
 	if found, err = find(a.GetHash()); err != nil {
 		return nil, err
 	}
-	content := fmt.Sprintf("%d files, %s", listing.Files, archive.SizeText(a.GetUnpackedBytes()))
-	if listing.Files == 1 {
-		content = "1 file, " + archive.SizeText(a.GetUnpackedBytes())
-	}
+	content := render.Plural(uint32(listing.Files), "file") + ", " + archive.SizeText(a.GetUnpackedBytes())
 	if found.GetStored() {
 		fmt.Fprintf(errs, "The cluster has %s already (%s).\n", dir, content)
 		return &musterv1.Upload{Hash: a.GetHash()}, nil

@@ -87,7 +87,7 @@ var mutants = []mutant{
 		"m.host.confirmed(s.round)", "",
 	}},
 	{"an agent keeps the files of ranks that have ended", "leftovers", "cmd/internal/agent/runs.go", []string{
-		"{ a.cfg.State.forget(rank.Number) }", "{}",
+		"a.cfg.State.forget(rank.Number)", "",
 	}},
 }
 

@@ -38,6 +38,7 @@ const (
 	serverStarted  workload.Situation = "a server started"
 	agentStarted   workload.Situation = "an agent started"
 	orderAccepted  workload.Situation = "an agent was accepting an order"
+	uploadUnpacked workload.Situation = "an agent was unpacking an upload"
 	keeperStarted  workload.Situation = "a keeper was starting its program"
 	programStarted workload.Situation = "a program started"
 	programAsked   workload.Situation = "a program was asked to end"

@@ -1,0 +1,254 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"syscall"
+	"time"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/archive"
+)
+
+const (
+	// sweepInterval is how often the agent syncs new copies, and deletes old copies and archives.
+	sweepInterval = 10 * time.Second
+	// The cache keeps an archive for cacheTime. Beyond cacheBytes it keeps only the newest one.
+	cacheBytes = 1 << 30
+	cacheTime  = 24 * time.Hour
+	// Unused copies go before their logs while less is free than a twentieth of the disk, or than
+	// mostReserve.
+	mostReserve = 1 << 30
+	// shortageTime is how long a host stays aside at most because an upload did not fit. Smaller jobs
+	// may still fit.
+	shortageTime = time.Minute
+)
+
+// Only entries with these names are deleted.
+var (
+	copyName    = regexp.MustCompile(`(?s)^.*\.(\d{1,20})\.[0-9a-f]{16}$`)
+	archiveName = regexp.MustCompile(`^[0-9a-f]{64}$`)
+)
+
+// cleanUploads sweeps until ctx ends.
+func (a *Agent) cleanUploads(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(sweepInterval):
+			a.sweepUploads()
+		}
+	}
+}
+
+// sweepUploads deletes the copies whose logs have gone, bounds the cache, and syncs new copies.
+func (a *Agent) sweepUploads() {
+	for _, dir := range a.uploadDirs() {
+		var unsynced []storedCopy
+		for _, c := range a.copiesIn(dir) {
+			if expired := !c.complete || c.logged.IsZero(); expired && a.deleteUnused(c) {
+				continue
+			}
+			if c.complete && !c.Synced && c.Boot == a.cfg.State.machine.Boot() {
+				unsynced = append(unsynced, c)
+			}
+		}
+		kept := int64(0)
+		for _, one := range slices.Backward(a.archivesIn(dir)) {
+			if kept += one.bytes; kept > max(cacheBytes, one.bytes) || time.Since(one.fetched) > cacheTime {
+				a.deleteArchive(one.path)
+			}
+		}
+		a.makeRoom(dir, 0)
+		a.syncCopies(dir, unsynced)
+	}
+}
+
+// storedCopy is a copy on the disk.
+type storedCopy struct {
+	copyNote
+	dir        string
+	generation uint64
+	complete   bool
+	// noted is when its note was written. logged is when the directory of its logs last changed, as at
+	// each start and at the end of the world; zero if that has gone.
+	noted, logged time.Time
+}
+
+func (c storedCopy) lastUse() time.Time {
+	if c.logged.After(c.noted) {
+		return c.logged
+	}
+	return c.noted
+}
+
+// copiesIn returns the copies in a directory, the one that was used last at the end.
+func (a *Agent) copiesIn(dir string) (all []storedCopy) {
+	names, _ := a.cfg.State.machine.ReadDir(dir) // there may be none
+	for _, name := range names {
+		parts := copyName.FindStringSubmatch(name)
+		if parts == nil {
+			continue
+		}
+		c := storedCopy{dir: filepath.Join(dir, name), noted: a.modified(filepath.Join(dir, name, copyNoteFile))}
+		c.generation, _ = strconv.ParseUint(parts[1], 10, 64)
+		c.copyNote, c.complete = a.readNote(c.dir)
+		if logs, ok := a.cfg.Output.(Logs); ok && c.complete {
+			c.logged = logs.changed(c.Logs)
+		}
+		all = append(all, c)
+	}
+	slices.SortFunc(all, func(a, b storedCopy) int { return a.lastUse().Compare(b.lastUse()) })
+	return all
+}
+
+// withCopy calls do under the lock of a copy, unless that is taken or the copy has been replaced
+// since it was listed.
+func (a *Agent) withCopy(c storedCopy, do func()) {
+	if unlock, _ := a.uploads.locks.try(c.dir); unlock != nil {
+		defer unlock()
+		if a.modified(filepath.Join(c.dir, copyNoteFile)).Equal(c.noted) {
+			do()
+		}
+	}
+}
+
+// deleteUnused deletes a copy unless a run needs it.
+func (a *Agent) deleteUnused(c storedCopy) (deleted bool) {
+	a.withCopy(c, func() {
+		if a.uploads.isUsed(c.generation) {
+			return
+		}
+		if logs, ok := a.cfg.Output.(Logs); ok && c.complete && !logs.changed(c.Logs).Equal(c.logged) {
+			return // a whole run has passed since the listing
+		}
+		err := a.deleteCopy(c.dir)
+		if deleted = err == nil; !deleted {
+			a.log.Debug("deleting the copy of an upload failed", "directory", c.dir, "error", err)
+		}
+	})
+	return deleted
+}
+
+// syncCopies lets copies survive a crash of the machine. One sync serves all their files.
+func (a *Agent) syncCopies(dir string, copies []storedCopy) {
+	if len(copies) == 0 || a.cfg.State.path == "" || a.cfg.State.machine.Sync(dir) != nil {
+		return
+	}
+	for _, c := range copies {
+		c.Synced = true
+		a.withCopy(c, func() { _ = a.writeNote(c.dir, c.copyNote, Durable) }) // the next sweep tries again
+	}
+}
+
+// cachedArchive is a file of the cache.
+type cachedArchive struct {
+	path    string
+	bytes   int64
+	fetched time.Time
+}
+
+// archivesIn returns the archives below a directory, the oldest first.
+func (a *Agent) archivesIn(dir string) (all []cachedArchive) {
+	names, _ := a.cfg.State.machine.ReadDir(filepath.Join(dir, archivesDir)) // there may be none
+	for _, name := range names {
+		path := filepath.Join(dir, archivesDir, name)
+		if stamp, err := a.cfg.State.machine.Stat(path, false); err == nil && archiveName.MatchString(name) {
+			all = append(all, cachedArchive{path, stamp.Size, time.Unix(0, stamp.Modified)})
+		}
+	}
+	slices.SortFunc(all, func(a, b cachedArchive) int { return a.fetched.Compare(b.fetched) })
+	return all
+}
+
+// freeBytes returns the free space of a directory, and how much of it should stay free.
+func (a *Agent) freeBytes(dir string) (free, reserve uint64) {
+	if a.cfg.State.local() != nil {
+		if free, total := spaceOf(dir); total.bytes > 0 {
+			return uint64(free.bytes), uint64(min(total.bytes/20, mostReserve))
+		}
+	}
+	return math.MaxUint64, 0
+}
+
+// makeRoom deletes archives, and then the oldest unused copies, until some bytes and the reserve
+// are free. Copies stay for newestGrace, so that their owners can collect results.
+func (a *Agent) makeRoom(dir string, bytes uint64) {
+	isShort := func() bool {
+		free, reserve := a.freeBytes(dir)
+		return free < bytes+reserve
+	}
+	if !isShort() {
+		return
+	}
+	for _, one := range a.archivesIn(dir) {
+		if isShort() {
+			a.deleteArchive(one.path)
+		}
+	}
+	for _, c := range a.copiesIn(dir) {
+		if time.Since(c.lastUse()) > newestGrace && isShort() && a.deleteUnused(c) {
+			a.log.Warn("deleted the copy of an upload before its logs, since the disk is nearly full", "directory", c.dir)
+		}
+	}
+}
+
+// needSpace returns an error unless some bytes fit into a directory. Filling the disk to find that
+// out would harm the programs that run.
+func (a *Agent) needSpace(dir string, bytes uint64) error {
+	a.makeRoom(dir, bytes)
+	if free, _ := a.freeBytes(dir); free < bytes {
+		return fmt.Errorf("%s needs %s and has %s: %w", dir, archive.SizeText(bytes), archive.SizeText(free), syscall.ENOSPC)
+	}
+	return nil
+}
+
+// shortage is the last upload that did not fit.
+type shortage struct {
+	dir   string
+	bytes uint64
+	err   error
+	at    time.Time
+}
+
+func (a *Agent) noteShortage(dir string, upload *musterv1.Archive, err error) {
+	a.uploads.mu.Lock()
+	defer a.uploads.mu.Unlock()
+	a.uploads.short = shortage{dir, upload.GetBytes() + upload.GetUnpackedBytes(), err, time.Now()}
+}
+
+// probeUploads returns an error while the last upload still does not fit. A small probe would pass,
+// and the world would return to this host at once.
+func (a *Agent) probeUploads() error {
+	a.uploads.mu.Lock()
+	short := a.uploads.short
+	a.uploads.mu.Unlock()
+	if short.err == nil || time.Since(short.at) > shortageTime {
+		return nil
+	}
+	if free, _ := a.freeBytes(short.dir); free >= short.bytes {
+		return nil
+	}
+	return fmt.Errorf("an upload does not fit: %w", short.err)
+}
+
+// changed returns when the directory of a generation last changed; zero only if it has gone.
+func (l Logs) changed(name string) time.Time {
+	info, err := os.Lstat(filepath.Join(l.Dir, name))
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return time.Time{}
+	case err != nil:
+		return time.Now()
+	}
+	return info.ModTime()
+}
