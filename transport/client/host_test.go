@@ -24,6 +24,7 @@ type recorder struct {
 	slow  uint64 // the order whose program takes forever to start
 
 	check   func(context.Context, *Rank) error
+	fetch   func(context.Context, *Rank) error
 	resumed []*musterv1.Order
 	lost    uint64 // of those, the order whose program was never started
 
@@ -96,7 +97,7 @@ func (r *recorder) exit(number uint64, code uint32) {
 
 // host returns the configuration of a host that r runs.
 func (r *recorder) host() MemberConfig {
-	return MemberConfig{Key: "secret", Machine: "machine-a", Host: r, Offer: &musterv1.HostSpec{Slots: 8}, Resumed: r.resumed, Check: r.check}
+	return MemberConfig{Key: "secret", Machine: "machine-a", Host: r, Offer: &musterv1.HostSpec{Slots: 8}, Resumed: r.resumed, Check: r.check, Fetch: r.fetch}
 }
 
 func theHost(incarnation uint64) *musterv1.ProcRef {
