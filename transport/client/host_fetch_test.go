@@ -30,7 +30,7 @@ func TestHosting_SlowFetch(t *testing.T) {
 		func() { during = heard.all() }, func() {})
 	require.Subset(t, during, []string{"fetch 701", "confirm 700 w=29500", "started 702"})
 	require.NotRegexp(t, "fetch 702|spawn 701|confirm 70[12]", fmt.Sprint(during))
-	require.Subset(t, heard.all(), []string{"spawn 701 port 7", "confirm 702", "started 701"})
+	require.Subset(t, heard.all(), []string{"spawn 701 port 7", "confirm 702 w=7", "started 701"})
 }
 
 func TestHosting_StopEndsTheFetch(t *testing.T) {
