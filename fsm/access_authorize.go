@@ -115,6 +115,15 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		return r.need(r.IsAdmin(), "change the cluster", roleOperator)
 	case *musterv1.SaveStateRequest, *musterv1.RestoreStateRequest, *musterv1.RestoreBegin, *musterv1.RestoreChunk, *musterv1.RestoreCommit:
 		return r.need(r.IsAdmin(), "save or restore the state", roleOperator)
+	case *musterv1.FindArchiveRequest, *musterv1.UploadArchiveRequest, *musterv1.KeepArchive:
+		return r.need(r.MayCreateWorlds(), "upload a directory", roleUser)
+	case *musterv1.DownloadArchiveRequest:
+		return s.permitDownload(r, q)
+	case *musterv1.HeldArchivesRequest, *musterv1.CopyArchiveRequest, *musterv1.ReadArchiveRequest, *musterv1.CommitArchiveRequest:
+		if isOpen || isNode {
+			return nil
+		}
+		return notAllowed("cannot reach the archives of a server: only nodes may")
 	case *musterv1.TailsRequest:
 		if isOpen || isNode {
 			return nil

@@ -93,10 +93,12 @@ func (s *State) Apply(index, raftTerm uint64, e *musterv1.Entry) (Applied, error
 			return Applied{Dropped: true}, nil
 		}
 		s.entry.stampNs = min(e.StampNs, maxClock)
+		before := s.core.ClockNs
 		s.core.ClockNs, s.core.WallMs = max(s.core.ClockNs, s.entry.stampNs), e.WallMs
 		s.core.BareTermStarts = 0
 		s.dropStalledRestore()
 		s.dropOldRequests()
+		s.dropOldArchives(before)
 		outcomes = s.applyCommands(e)
 	}
 	s.digest = s.entry.digest.end(s, outcomes)
@@ -241,6 +243,8 @@ func (s *State) applyCommand(c *musterv1.Command) *musterv1.Outcome {
 		return s.applyPreempt(c.Preempt)
 	case *musterv1.Command_Postpone:
 		return s.applyPostpone(c.Postpone)
+	case *musterv1.Command_KeepArchive:
+		return s.applyKeepArchive(c.KeepArchive)
 	case *musterv1.Command_SetTeam:
 		return s.applySetTeam(c.SetTeam)
 	case *musterv1.Command_SetTimeLimit:

@@ -33,6 +33,7 @@
 //	member_*    who joins and leaves; leases, reports, exits, progress and pending orders
 //	host_*      the pool: hosts that join, leave or are cordoned; room, places and preemption
 //	team_*      the limits of teams, and their usage
+//	archive*    the records of uploaded directories: who may use them, their space and their end
 //	recovery_*  what follows a failure: its cause, the episode, the policy, the next attempt
 //	access_*    identities and their lifetimes, rights, secrets, and the shares of teams in the tables
 //	query_*     what callers read: views, status, explanations, watches; the scheduler's pool

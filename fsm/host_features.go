@@ -40,6 +40,7 @@ func ValidateFeatures(features []string) error {
 const (
 	featureSignalGroup = "signal-group" // it knows Exec.SignalTo
 	featureNotices     = "notices"      // it knows Notices
+	featureUpload      = "upload"       // it knows SpawnOrder.Upload
 	// Earlier agents take ranks with the same devices for rivals, and end one for the other.
 	featureGPUs = "gpus"
 )
@@ -54,6 +55,7 @@ func needsOf(spec *musterv1.WorldSpec) []string {
 	}
 	add(spec.GetExec().GetSignalTo() == musterv1.Exec_SIGNAL_TO_GROUP, featureSignalGroup)
 	add(spec.GetWarn() != nil, featureNotices)
+	add(spec.GetUpload() != nil, featureUpload)
 	add(spec.GetEnvironment() != nil, featureEnvironment)
 	add(spec.GetResources() != nil && spec.Resources.Gpus != nil, featureGPUs)
 	return needs

@@ -124,6 +124,7 @@ const (
 	teamKind    kind = 200
 	usageKind   kind = 201
 	backlogKind kind = 240
+	archiveKind kind = 265
 
 	environmentKind kind = 285
 )
@@ -184,6 +185,8 @@ func keyOf(r *musterv1.Record) recordKey {
 		return recordKey{kind: usageKind, name: fmt.Sprintf("%010d%s\x00%s", b.Usage.Day, b.Usage.Team, b.Usage.Owner)}
 	case *musterv1.Record_Backlog:
 		return recordKey{kind: backlogKind, first: b.Backlog.Generation}
+	case *musterv1.Record_Archive:
+		return recordKey{kind: archiveKind, name: archiveKey(b.Archive.Team, b.Archive.Archive.GetHash())}
 	}
 	return recordKey{}
 }
@@ -286,6 +289,8 @@ func (l *loader) load(r *musterv1.Record) error {
 		s.usage = append(s.usage, b.Usage)
 	case *musterv1.Record_Backlog:
 		s.backlogs = append(s.backlogs, b.Backlog)
+	case *musterv1.Record_Archive:
+		return s.loadArchive(b.Archive)
 	}
 	return nil
 }

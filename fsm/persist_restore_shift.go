@@ -48,6 +48,9 @@ func (s *State) shiftTimes(ns int64) {
 	for _, e := range s.events.all() {
 		shift(&e.ClockNs)
 	}
+	for _, a := range s.archives.Values() {
+		shift(&a.UsedNs)
+	}
 	for _, b := range s.backlogs {
 		for _, e := range b.Events {
 			shift(&e.ClockNs)

@@ -42,6 +42,7 @@ type Frozen struct {
 	browsers   []*musterv1.BrowserRecord // by hash
 	outcomes   []worldOutcomes           // unsorted
 	backlogs   []*musterv1.Backlog       // by generation
+	archives   []*musterv1.ArchiveRecord // by team and hash
 	teams      []*musterv1.TeamRecord    // by name
 	usage      []*musterv1.Usage         // by day, team and owner
 }
@@ -56,7 +57,7 @@ func (s *State) Freeze() (*Frozen, error) {
 	f := &Frozen{
 		core: proto.CloneOf(s.core), recs: s.recs.freeze(), lastReport: s.lastReport.freeze(), detached: unsorted(nil, s.detached),
 		ended: slices.Clone(s.ended), requests: slices.Clone(s.requests.oldest), events: s.events.cluster, rings: unsorted(nil, s.events.worlds),
-		access: s.access.byName.Values(), audit: s.audit, browsers: s.access.browsers.Values(),
+		access: s.access.byName.Values(), audit: s.audit, browsers: s.access.browsers.Values(), archives: s.archives.Values(),
 		outcomes: unsorted(nil, s.outcomes.worlds), backlogs: slices.Clone(s.backlogs), teams: s.teams.Values(), usage: slices.Clone(s.usage),
 	}
 	f.sealed = s.Environments()
@@ -180,6 +181,9 @@ func (f *Frozen) records(w *fileWriter) {
 	}
 	for _, b := range f.backlogs {
 		w.record(&musterv1.Record{Body: &musterv1.Record_Backlog{Backlog: b}})
+	}
+	for _, a := range f.archives {
+		w.record(&musterv1.Record{Body: &musterv1.Record_Archive{Archive: a}})
 	}
 	for _, e := range f.sealed {
 		w.record(&musterv1.Record{Body: &musterv1.Record_Environment{Environment: e}})

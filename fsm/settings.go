@@ -79,6 +79,7 @@ const (
 	SettingList   // addresses with commas between them; empty stands for any
 	SettingKeys   // keys of labels with commas between them; empty stands for none
 	SettingChoice // DevicesBySlot or DevicesAll
+	SettingSize   // bytes
 )
 
 // Setting is a setting by name, which is also the name of the server's flag.
@@ -107,6 +108,8 @@ func (s Setting) String() string {
 		return strconv.FormatBool(s.Value == 1)
 	case s.Kind == SettingCount:
 		return strconv.FormatInt(s.Value, 10)
+	case s.Kind == SettingSize:
+		return exactSize(s.Value)
 	case s.Value == Never:
 		return "never"
 	}
@@ -121,6 +124,8 @@ type settable struct {
 	count       func(*musterv1.Settings) *uint32 // the switch has neither a duration nor a count
 	url         func(*musterv1.Settings) *string
 	list        func(*musterv1.Settings) *string
+	size        func(*musterv1.Settings) *int64
+	unset       int64       // with size: the value that 0 stands for
 	listKind    SettingKind // with list
 	since       uint32      // the version of the rules that has added it; 0 for the first
 }
@@ -167,6 +172,14 @@ var settings = slices.Concat(timeouts, []settable{
 	{name: "topology", since: version2, listKind: SettingKeys, list: func(s *musterv1.Settings) *string { return &s.Topology }},
 	{name: "min-run", since: version2, most: year, duration: func(s *musterv1.Settings) *int64 { return &s.MinRunNs }},
 	{name: "preempt-wait", since: version2, most: day, duration: func(s *musterv1.Settings) *int64 { return &s.PreemptWaitNs }},
+	{
+		name: "upload-limit", since: version2, least: 1 << 10, most: maxUploadLimit, unset: defaultUploadLimit,
+		size: func(s *musterv1.Settings) *int64 { return &s.UploadLimitBytes },
+	},
+	{
+		name: "upload-space", since: version2, least: 1 << 10, most: 1 << 40, unset: defaultUploadSpace,
+		size: func(s *musterv1.Settings) *int64 { return &s.UploadSpaceBytes },
+	},
 })
 
 // maxList limits a SettingList, in bytes.
@@ -178,6 +191,8 @@ func (t settable) kind() SettingKind {
 		return SettingDuration
 	case t.count != nil:
 		return SettingCount
+	case t.size != nil:
+		return SettingSize
 	case t.url != nil:
 		return SettingURL
 	case t.list != nil:
@@ -194,6 +209,8 @@ func (t settable) of(s *musterv1.Settings) Setting {
 		one.Value = *t.duration(s)
 	case SettingCount:
 		one.Value = int64(*t.count(s))
+	case SettingSize:
+		one.Value = cmp.Or(*t.size(s), t.unset)
 	case SettingSwitch:
 		if s.OrphanStop {
 			one.Value = 1
@@ -257,6 +274,10 @@ func applyChange(s *musterv1.Settings, c *musterv1.SettingChange, version uint32
 		*t.duration(s) = value
 	case kind == SettingCount && value >= 0 && value <= math.MaxUint32:
 		*t.count(s) = uint32(value)
+	case kind == SettingSize && value == t.unset: // so that equal settings are equal messages
+		*t.size(s) = 0
+	case kind == SettingSize && value > 0:
+		*t.size(s) = value
 	case kind == SettingSwitch && (value == 0 || value == 1):
 		s.OrphanStop = value == 1
 	case kind == SettingURL:

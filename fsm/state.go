@@ -41,7 +41,8 @@ type State struct {
 	outcomes     outcomeTable
 	requests     requestTable
 	events       eventLog
-	backlogs     []*musterv1.Backlog // by generation
+	backlogs     []*musterv1.Backlog                        // by generation
+	archives     btree.Map[string, *musterv1.ArchiveRecord] // by archiveKey
 	staged       *staged
 	access       *accessTable
 	audit        []*musterv1.Event // oldest first

@@ -93,6 +93,7 @@ func (s *State) dropEnded(i int) {
 	s.releaseEnvironment(rec.Spec)
 	s.outcomes.drop(rec.Generation)
 	s.keepBacklog(rec)
+	s.releaseArchive(rec)
 	delete(s.events.worlds, rec.Generation)
 	s.emitDropped(rec, "was forgotten")
 	s.forgetStops()

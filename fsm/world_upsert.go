@@ -21,6 +21,9 @@ func (s *State) applyUpsertWorld(u *musterv1.UpsertWorldRequest) *musterv1.Outco
 		if u.GetLabelsOnly() && s.follows(version2) {
 			return s.addLabels(u)
 		}
+		if out := s.checkUploader(u.GetSpec()); out != nil {
+			return out
+		}
 		if out := cmp.Or(s.checkSecrets(u.GetSpec().GetExec()), s.checkEnvironment(u.GetSpec())); out != nil {
 			return out
 		}
@@ -63,7 +66,7 @@ func (s *State) upsert(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
 	}
 	specified := w == nil || w.rec.Spec == nil
 	if specified && spec.GetExec() != nil {
-		if out := cmp.Or(s.checkMemberShare(hostedRanks(spec)), s.checkTeamLimits(team, spec)); out != nil {
+		if out := cmp.Or(s.checkMemberShare(hostedRanks(spec)), s.checkTeamLimits(team, spec), s.checkUploadTeam(team, spec)); out != nil {
 			return out
 		}
 	}

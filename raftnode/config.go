@@ -39,6 +39,11 @@ type Config struct {
 	// forever.
 	CleanupDeadAfter time.Duration
 
+	// GuardRemoval may refuse the removal of a server, and must be quick. It gets the names of the
+	// voters that would remain, and of all servers that answer. Unless it refuses, done is called
+	// after the change. May be nil.
+	GuardRemoval func(ctx context.Context, remaining, live []string) (done func(), err error)
+
 	// SnapshotBytes is how much log is applied between snapshots.
 	SnapshotBytes int64
 	// TrailingLogs is how many entries a snapshot leaves in the log, for followers that missed few.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -87,8 +88,21 @@ func (n *Node) rearrange(ctx context.Context, plan func(roster) ([]step, error))
 		if err != nil {
 			return err
 		}
+		done, err := n.guard(ctx, r, steps)
+		if err != nil {
+			return err
+		}
+		defer done()
 		return c.carryOut(ctx, steps)
 	})
+}
+
+// guard calls Config.GuardRemoval if the steps remove a server.
+func (n *Node) guard(ctx context.Context, r roster, steps []step) (done func(), err error) {
+	if n.cfg.GuardRemoval == nil || !slices.ContainsFunc(steps, func(s step) bool { return s.verb == remove }) {
+		return func() {}, nil
+	}
+	return n.cfg.GuardRemoval(ctx, r.after(steps...).voters().names(), r.where(func(s seat) bool { return s.live }).names())
 }
 
 func (c *reconfiguration) remove(ctx context.Context, id string) error {

@@ -63,6 +63,13 @@ func (r roster) voters() roster     { return r.where(func(s seat) bool { return 
 func (r roster) deadVoters() roster { return r.where(func(s seat) bool { return s.voter && !s.live }) }
 func (r roster) isOdd() bool        { return len(r.voters())%2 == 1 }
 
+func (r roster) names() (names []string) {
+	for _, s := range r {
+		names = append(names, storage.NodeName(s.id))
+	}
+	return names
+}
+
 // spares returns the servers without a vote that work, the stable ones first.
 func (r roster) spares() (all, stable roster) {
 	stable = r.where(func(s seat) bool { return !s.voter && s.works && s.stable })

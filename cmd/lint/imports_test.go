@@ -119,7 +119,7 @@ var rules = []rule{
 
 	{
 		packages: []string{"transport/server/**", "transport/session/**"},
-		may:      []string{"system/**", "fsm", "fsm/id", "proto/**", "transport/form", "transport/mux", "transport/rpcstatus", "transport/version", "connectrpc.com/**", "transport/tlsconf", grpc, genproto, protobuf, xsync, hclog, "std"},
+		may:      []string{"system/**", "fsm", "fsm/id", "proto/**", "transport/archive", "transport/form", "transport/mux", "transport/rpcstatus", "transport/version", "connectrpc.com/**", "transport/tlsconf", grpc, genproto, protobuf, xsync, hclog, "std"},
 	},
 	{packages: []string{"transport/form"}, may: []string{"fsm", "fsm/id", "proto/**", "transport/rpcstatus", protobuf, "std"}},
 	// A client's binary contains no server code.

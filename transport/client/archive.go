@@ -13,8 +13,9 @@ import (
 	"muster/transport/rpcstatus"
 )
 
-// archivePiece is the size of the parts in which an archive is sent.
-const archivePiece = 64 << 10
+// archivePiece is the size of the parts in which an archive is sent. A server's window is small, but
+// extends to a whole message, so each takes about one round trip.
+const archivePiece = 512 << 10
 
 // ErrArchiveLost is in the chain of an Error if all servers have answered, and none has the
 // archive. Only another upload of the same directory brings it back.
@@ -61,7 +62,7 @@ func (c *Cluster) UploadArchive(ctx context.Context, a *musterv1.Archive, conten
 
 // DownloadArchive writes the archive of a world to w. Generation 0 is the latest. If a server
 // fails, it resumes with another one. The caller verifies the hash. The context needs no deadline:
-// the call fails when it has made no progress for half a minute.
+// the call fails when it has made no progress for half a minute, unless the servers are only busy.
 //
 // Trying again later is of no use after ErrArchiveLost, or after an error of w.
 func (c *Cluster) DownloadArchive(ctx context.Context, world string, generation uint64, w io.Writer) error {
@@ -83,7 +84,10 @@ func (c *Cluster) DownloadArchive(ctx context.Context, world string, generation 
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
-		if refusal := rpcstatus.Refusal(err); refusal.GetReason() == musterv1.Reason_REASON_NOT_FOUND && refusal.GetField() == "archive" {
+		switch refusal := rpcstatus.Refusal(err); {
+		case refusal.GetReason() == musterv1.Reason_REASON_FULL: // other hosts of a large world are ahead
+			t.advanced()
+		case refusal.GetReason() == musterv1.Reason_REASON_NOT_FOUND && refusal.GetField() == "archive":
 			return &final{err: fmt.Errorf("%w: %s", ErrArchiveLost, refusal.GetMessage())}
 		}
 		return err

@@ -71,7 +71,7 @@ func (t *transfer) run(ctx context.Context, send func(context.Context, grpc.Clie
 			}
 			// Another server may have room or a newer release, but waiting does not help this one.
 			local := refusal.GetReason() == musterv1.Reason_REASON_DISK || refusal == nil && status.Code(err) == codes.Unimplemented
-			if refusal.GetFinal() || !local && !rpcstatus.Transient(err) && !errors.Is(err, errStalled) {
+			if !local && !rpcstatus.Transient(err) && !errors.Is(err, errStalled) {
 				return &Error{Op: t.op, Refusal: refusal, causes: []error{err}}
 			}
 			curable = curable || !local

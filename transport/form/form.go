@@ -76,6 +76,9 @@ func Check(m proto.Message) error {
 		return cmp.Or(write(m, m.GetMeta()), text("team", m.GetTeam(), maxName))
 	case *musterv1.SetTimeLimitRequest:
 		return cmp.Or(write(m, m.GetMeta()), world("world", m.GetWorld()))
+	case *musterv1.FindArchiveRequest, *musterv1.DownloadArchiveRequest, *musterv1.HeldArchivesRequest, *musterv1.CopyArchiveRequest,
+		*musterv1.ReadArchiveRequest, *musterv1.CommitArchiveRequest:
+		return archiveRequest(m)
 	case *musterv1.JoinRequest:
 		return join(m)
 	case *musterv1.LeaveRequest:

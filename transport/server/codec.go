@@ -38,7 +38,7 @@ func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
 		m.arrived(data)
 		return nil
 	case *streamMessage:
-		if n := data.Len(); n > maxRequest {
+		if n := data.Len(); n > maxRequest && !m.stream.flat {
 			if err := m.stream.waitTurn(n); err != nil {
 				return err
 			}

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"net"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -142,15 +143,16 @@ func poll(ctx context.Context, done func() bool) bool {
 // peers are connections to other nodes, opened on first use: one to each, at its latest address.
 // Safe for concurrent use.
 type peers struct {
-	dial func(ctx context.Context, address string) (net.Conn, error)
+	dial    func(ctx context.Context, address string) (net.Conn, error)
+	options []grpc.DialOption
 
 	mu     sync.Mutex
 	conns  map[string]*grpc.ClientConn // by node
 	closed bool
 }
 
-func newPeers(dial func(context.Context, string) (net.Conn, error)) *peers {
-	return &peers{dial: dial, conns: map[string]*grpc.ClientConn{}}
+func newPeers(dial func(context.Context, string) (net.Conn, error), options ...grpc.DialOption) *peers {
+	return &peers{dial: dial, options: options, conns: map[string]*grpc.ClientConn{}}
 }
 
 func (p *peers) get(node, address string) (*grpc.ClientConn, error) {
@@ -164,14 +166,14 @@ func (p *peers) get(node, address string) (*grpc.ClientConn, error) {
 	if old != nil && old.Target() == target {
 		return old, nil
 	}
-	c, err := grpc.NewClient(target,
+	c, err := grpc.NewClient(target, append(slices.Clip(p.options),
 		grpc.WithTransportCredentials(insecure.NewCredentials()), // dial does the handshake
 		grpc.WithContextDialer(p.dial),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer)),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 500 * time.Millisecond},
 			MinConnectTimeout: time.Second,
-		}))
+		}))...)
 	if err != nil {
 		return nil, err
 	}

@@ -23,6 +23,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
 	"muster/system"
+	"muster/system/archives"
 	"muster/system/output"
 	"muster/system/share"
 	"muster/transport/form"
@@ -65,10 +66,14 @@ const (
 	LimitPages      = "pages"
 	LimitWrong      = "wrong_credentials"
 	LimitStreams    = "streams"
+	LimitTransfers  = "transfers"
 )
 
 // Limits lists all of them.
-var Limits = []string{LimitUnfinished, LimitArrival, LimitUnread, LimitReading, LimitSaves, LimitRestores, LimitPages, LimitWrong, LimitStreams}
+var Limits = []string{
+	LimitUnfinished, LimitArrival, LimitUnread, LimitReading, LimitSaves, LimitRestores, LimitPages, LimitWrong, LimitStreams,
+	LimitTransfers,
+}
 
 // Node is the node that the server runs on. Safe for concurrent use.
 type Node interface {
@@ -113,6 +118,7 @@ type Config struct {
 	System   *system.System
 	Sessions Sessions
 	Output   *output.Service
+	Archives *archives.Service
 	Node     Node
 	Dial     func(ctx context.Context, address string) (net.Conn, error) // connects to another node
 	Logger   hclog.Logger
@@ -135,6 +141,7 @@ type Server struct {
 	web    *grpc.Server // for calls over HTTP/1, on which GracefulStop would panic
 	health *health.Server
 	peers  *peers
+	bulk   *peers // for archives, so that no forwarded call waits behind one
 
 	unfinished *budget       // requests that have not arrived completely
 	unread     *budget       // responses that have not been written
@@ -160,7 +167,7 @@ type Server struct {
 // New returns a Server that does not listen yet.
 func New(cfg Config) *Server {
 	s := &Server{
-		cfg: cfg, health: health.NewServer(), peers: newPeers(cfg.Dial),
+		cfg: cfg, health: health.NewServer(), peers: newPeers(cfg.Dial), bulk: newPeers(cfg.Dial, bulkOptions...),
 		large: make(chan struct{}, maxLarge), pages: make(chan struct{}, maxPages),
 	}
 	s.queries.turn = make(chan struct{}, 1)
@@ -195,6 +202,7 @@ func (s *Server) newGRPC() *grpc.Server {
 	musterv1grpc.RegisterSystemServiceServer(limitedCalls{g}, &systemService{s: s})
 	musterv1grpc.RegisterMemberServiceServer(limitedCalls{g}, &memberService{s: s})
 	musterv1grpc.RegisterClusterServiceServer(limitedCalls{g}, &clusterService{s: s})
+	musterv1grpc.RegisterArchiveServiceServer(limitedCalls{g}, &archiveService{s: s})
 	musterv1grpc.RegisterAccessServiceServer(limitedCalls{g}, &accessService{s: s})
 	return g
 }
@@ -225,6 +233,7 @@ func (s *Server) Stop(ctx context.Context) {
 	s.grpc.GracefulStop()
 	s.web.Stop()
 	s.peers.close()
+	s.bulk.close()
 }
 
 // untilStopped returns a context that also ends when the server begins to stop, for calls that

@@ -135,7 +135,7 @@ func (v *clusterService) RestoreState(stream grpc.ClientStreamingServer[musterv1
 	if err != nil {
 		return err
 	}
-	return stream.SendAndClose(resp)
+	return stream.SendAndClose(v.s.withMissingUploads(ctx, resp))
 }
 
 // fileReader reads a file from the messages of a stream. It fails when this node's term ends or the

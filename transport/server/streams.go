@@ -29,7 +29,7 @@ func (s *Server) limitStream(srv any, stream grpc.ServerStream, info *grpc.Strea
 	}
 	limited := &limitedStream{
 		ServerStream: stream, s: s, client: connOf(stream.Context()), single: !info.IsClientStream,
-		large: strings.HasPrefix(info.FullMethod, "/muster."),
+		large: strings.HasPrefix(info.FullMethod, "/muster."), flat: info.FullMethod == musterv1grpc.ArchiveService_UploadArchive_FullMethodName,
 	}
 	if info.FullMethod == musterv1grpc.MemberService_Session_FullMethodName {
 		return serveSession(srv, limited, handle)
@@ -46,6 +46,8 @@ type limitedStream struct {
 	// large messages are accepted. gRPC's own services need none, and wait for their clients to read
 	// before the next message ends the turn.
 	large bool
+	// flat messages are no larger when decoded. They need no turn, so a slow disk delays no hello.
+	flat bool
 	// endTurn ends the turn of the last message received; nil if it needed none. Only the receiving
 	// goroutine uses it.
 	endTurn func()

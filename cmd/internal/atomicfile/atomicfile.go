@@ -49,6 +49,14 @@ func (f File) rename(path string) error {
 	return os.Rename(f.Name(), path)
 }
 
+// Mkdir creates a private directory durably, unless it exists.
+func Mkdir(path string) error {
+	if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return syncDir(filepath.Dir(path)) // also if another caller has just created it
+}
+
 // syncDir makes the names in a directory durable, where that is possible. A user may have the right
 // to write to a directory without the right to open it, and some file systems cannot sync one.
 func syncDir(path string) error {

@@ -46,6 +46,8 @@ var settingUsage = map[string]string{
 	"topology":     "keys of the labels that keep the ranks of a world close together, from the widest domain on, such as zone,rack; or none",
 	"min-run":      "time that a world runs before it may be preempted",
 	"preempt-wait": "time that a preempted world may take to finish its next save",
+	"upload-limit": "greatest size of the files in one uploaded directory",
+	"upload-space": "space for all uploads on each server, compressed; each team may have as much as is still free",
 }
 
 // settingFlag is the flag of one cluster setting.
@@ -63,6 +65,8 @@ func (f *settingFlag) Type() string {
 		return "bool"
 	case fsm.SettingCount:
 		return "uint"
+	case fsm.SettingSize:
+		return "size"
 	case fsm.SettingURL, fsm.SettingList, fsm.SettingKeys, fsm.SettingChoice:
 		return "string"
 	}

@@ -103,6 +103,10 @@ func (c *cli) restoreState(cmd *cobra.Command, in io.Reader, adopt bool) error {
 			if names := strings.Join(answer.GetIdentityNames(), ", "); names != "" {
 				t.Line("Identities that are valid again: %d (%s). Revoke those that were revoked after the file was saved.", answer.GetIdentities(), render.OneLine(names))
 			}
+			if names := strings.Join(answer.GetMissingUploadWorlds(), ", "); names != "" {
+				t.Line("Worlds that lack their uploads: %d (%s). New hosts cannot run them until the same directories are submitted again.",
+					answer.GetMissingUploads(), render.OneLine(names))
+			}
 		})
 	})
 }

@@ -11,6 +11,7 @@ import (
 
 	"muster/raftnode/peers"
 	"muster/raftnode/storage"
+	"muster/system/archives"
 )
 
 // Local is a cluster whose nodes run in this process, on loopback.
@@ -51,6 +52,9 @@ func StartPeer(p peers.Peer, all []peers.Peer, listener net.Listener, dataDir st
 		return nil, err
 	}
 	cfg.Name, cfg.Advertise, cfg.Peers, cfg.Storage, cfg.Listener = p.Name, p.Address, all, store, listener
+	if dataDir == "" {
+		cfg.Archives = archives.NewTemporary()
+	}
 	if cfg.Logger != nil {
 		cfg.Logger = cfg.Logger.ResetNamed(p.Name)
 	}

@@ -8,6 +8,7 @@ import (
 
 	musterv1 "muster/proto/muster/v1"
 	"muster/raftnode"
+	"muster/system/archives"
 	"muster/transport/server"
 )
 
@@ -81,7 +82,7 @@ func (n *Node) Rejoin(ctx context.Context, name string) (removed, added string, 
 
 // Remove implements server.Node.
 func (n *Node) Remove(ctx context.Context, serverID, successor string) error {
-	err := n.raft.Remove(ctx, serverID, successor)
+	err := archives.AwaitCopies(ctx, func() error { return n.raft.Remove(ctx, serverID, successor) })
 	if errors.Is(err, raftnode.ErrNotLeader) || errors.Is(err, raftnode.ErrNotServing) {
 		return server.ErrNotLeader
 	}

@@ -24,6 +24,7 @@ import (
 	"muster/raftnode/peers"
 	"muster/raftnode/storage"
 	"muster/system"
+	"muster/system/archives"
 	"muster/system/clock"
 	"muster/system/output"
 	"muster/transport/mux"
@@ -56,6 +57,9 @@ type Config struct {
 	CleanupDeadAfter time.Duration
 	// Storage contains the log, votes, snapshots and identity. The node closes it.
 	Storage *storage.Store
+	// Archives keeps the uploaded directories. Nil means in the directory of Storage, or in memory if
+	// that has none.
+	Archives archives.Store
 	// Listener accepts all connections. The node closes it.
 	Listener net.Listener
 	// Dial connects to another node.
@@ -108,20 +112,21 @@ type Config struct {
 
 // Node is one running server. Safe for concurrent use.
 type Node struct {
-	cfg     Config
-	log     hclog.Logger
-	machine *machine
-	raft    *raftnode.Node
-	system  *system.System
-	hub     *session.Hub
-	output  *output.Service
-	server  *server.Server
-	mux     *mux.Mux
-	metrics *metrics.Metrics
-	web     *http.Server
-	guard   guard
-	saver   *saves.Saver
-	ready   atomic.Bool // the node is in its cluster and knows the leader
+	cfg      Config
+	log      hclog.Logger
+	machine  *machine
+	raft     *raftnode.Node
+	system   *system.System
+	hub      *session.Hub
+	output   *output.Service
+	archives *archives.Service
+	server   *server.Server
+	mux      *mux.Mux
+	metrics  *metrics.Metrics
+	web      *http.Server
+	guard    guard
+	saver    *saves.Saver
+	ready    atomic.Bool // the node is in its cluster and knows the leader
 
 	serverList atomic.Value // string: see ServerList
 	alarmClock server.AlarmClock
@@ -172,14 +177,16 @@ func Start(cfg Config) (*Node, error) {
 		HasRoom: func() bool { return len(n.Disk()) == 0 }, Logger: cfg.Logger.Named("output"),
 	})
 	n.hub.OnOutput(n.output.Receive)
+	n.archives = n.newArchives()
 	n.machine = &machine{
 		state: fsm.New(), applied: n.system.Applied, restored: n.restored, broken: n.metrics.Broke, log: cfg.Logger.Named("state"),
 	}
 	n.mux = mux.New(cfg.Listener, tlsconf.Server{Keys: cfg.Keys, Node: cfg.Name, Own: cfg.Own}, n.metrics.Limited)
 	n.server = server.New(server.Config{
 		System: n.system, Sessions: n.hub, Node: n, Dial: n.dialer(tlsconf.ProtocolCluster), Logger: cfg.Logger.Named("server"), Handled: n.metrics.Handled,
-		Limited: n.metrics.Limited, Keys: cfg.Keys, Refused: n.metrics.Denied, Output: n.output,
+		Limited: n.metrics.Limited, Keys: cfg.Keys, Refused: n.metrics.Denied, Output: n.output, Archives: n.archives,
 	})
+	n.archives.Bind(n.server.ArchivePeers())
 	n.web = n.newWeb()
 	n.system.OnLeading(n.server.SetLeading)
 	if cfg.Keys != nil {
@@ -195,7 +202,7 @@ func Start(cfg Config) (*Node, error) {
 	n.raft, err = raftnode.Start(raftnode.Config{
 		Name: cfg.Name, Advertise: cfg.Advertise, Peers: cfg.Peers, Storage: cfg.Storage, Listener: n.mux.Peers(),
 		Dial: n.dialer(tlsconf.ProtocolPeer), Verify: n.verifyPeer, Join: cfg.Join, CleanupDeadAfter: cfg.CleanupDeadAfter,
-		Machine: n.machine, TermStart: n.termStart, Logger: cfg.Logger,
+		Machine: n.machine, TermStart: n.termStart, Logger: cfg.Logger, GuardRemoval: n.archives.GuardRemoval,
 		Timeout: cfg.Timeout, SnapshotBytes: cfg.SnapshotBytes, TrailingLogs: cfg.TrailingLogs,
 		Observer: n.metrics, DiskFence: fsm.DiskFence, DiskHangs: cfg.DiskHangs, MinFree: cfg.MinFree, FreeBytes: cfg.FreeBytes,
 	})
@@ -212,6 +219,7 @@ func Start(cfg Config) (*Node, error) {
 	n.wait.Go(func() { clock.Every(ctx, watchInterval, n.followState) })
 	n.wait.Go(func() { clock.Every(ctx, time.Second, n.followFiles) })
 	n.wait.Go(func() { n.followRules(ctx) })
+	n.wait.Go(func() { n.archives.Run(ctx) })
 	n.wait.Go(func() { n.saver.Run(ctx) })
 	n.wait.Go(func() {
 		if err := n.server.Serve(n.mux.GRPC()); err != nil && ctx.Err() == nil {

@@ -107,6 +107,7 @@ func (n *Node) alarms(s *musterv1.NodeStatus, state *musterv1.StateStatus) []*mu
 	add("disk", s.Name, n.short()...)
 	add("expiry", "", n.expiryAlarms()...)
 	add("host", "", n.unwellAlarms()...)
+	add("uploads", "", n.uploadAlarms()...)
 	add("saves", s.Name, n.saveAlarms()...)
 	if len(s.FlagsDiffer) > 0 {
 		add("flags", s.Name, fmt.Sprintf("node %s: its flags differ from the cluster settings, which apply: %s", s.Name, strings.Join(s.FlagsDiffer, "; ")))
@@ -164,6 +165,7 @@ func differences(flags, state *musterv1.Settings, rules uint32) []string {
 	}
 	if rules < 2 {
 		flags.Topology, flags.MinRunNs, flags.PreemptWaitNs = state.Topology, state.MinRunNs, state.PreemptWaitNs
+		flags.UploadLimitBytes, flags.UploadSpaceBytes = 0, 0
 	}
 	var out []string
 	inForce := fsm.ListSettings(state)

@@ -113,6 +113,7 @@ func (n *Node) sample() *metrics.Sample {
 	var alarms []*musterv1.Alarm
 	s.Node, s.State, alarms = n.Status()
 	s.Alarms = len(alarms)
+	s.Uploads = n.archives.Stats()
 	if s.Node.GetTermPublished() {
 		s.Worlds, s.Hosts, s.Teams = n.sampleWorlds(), n.sampleHosts(), n.sampleTeams()
 	}

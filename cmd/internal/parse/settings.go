@@ -70,6 +70,8 @@ func parseValue(kind fsm.SettingKind, text string) (int64, error) {
 			return 1, nil
 		}
 		return 0, err
+	case fsm.SettingSize:
+		return Size(text)
 	case fsm.SettingCount:
 		n, err := Count(text, math.MaxUint32)
 		return int64(n), err

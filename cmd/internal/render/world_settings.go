@@ -1,6 +1,7 @@
 package render
 
 import (
+	"fmt"
 	"net/url"
 	"strconv"
 	"strings"
@@ -46,6 +47,7 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 	add(spec.ReservedOnly, "Hosts", "only those reserved for it")
 	add(len(spec.Needs) > 0, "Needs", strings.Join(spec.Needs, ", "))
 	add(spec.Notify != "", "Notify", receiverText(spec.Notify))
+	add(spec.Upload != nil, "Upload", fmt.Sprintf("archive %.6x", spec.Upload.GetHash()))
 	add(spec.Environment != nil, "Environment", "that of its submitter, encrypted")
 	for _, v := range exec.GetSecrets() {
 		add(true, "Secret variable", v.GetName())

@@ -863,6 +863,39 @@ class DownloadArchiveRequest(Message):
 class DownloadArchiveResponse(Message):
     data: b.bytes
     def __init__(_self, *, data: b.bytes | None = ...) -> None: ...
+
+class HeldArchivesRequest(Request[HeldArchivesResponse]):
+    archive: Archive
+    def __init__(_self, *, archive: Archive | None = ...) -> None: ...
+
+class HeldArchivesResponse(Message):
+    hashes: t.MutableSequence[b.bytes]
+    def __init__(_self, *, hashes: t.Iterable[b.bytes] | None = ...) -> None: ...
+
+class CopyArchiveRequest(Request[CopyArchiveResponse]):
+    archive: Archive
+    source: b.str
+    def __init__(_self, *, archive: Archive | None = ..., source: b.str | None = ...) -> None: ...
+
+class CopyArchiveResponse(Message):
+    def __init__(_self) -> None: ...
+
+class ReadArchiveRequest(Message):
+    archive: Archive
+    def __init__(_self, *, archive: Archive | None = ...) -> None: ...
+
+class ReadArchiveResponse(Message):
+    data: b.bytes
+    def __init__(_self, *, data: b.bytes | None = ...) -> None: ...
+
+class CommitArchiveRequest(Request[CommitArchiveResponse]):
+    archive: Archive
+    source: b.str
+    uploader: Caller
+    def __init__(_self, *, archive: Archive | None = ..., source: b.str | None = ..., uploader: Caller | None = ...) -> None: ...
+
+class CommitArchiveResponse(Message):
+    def __init__(_self) -> None: ...
 Reason: _Enum
 REASON_UNSPECIFIED: b.int
 REASON_NO_LEADER: b.int
@@ -930,7 +963,9 @@ class Settings(Message):
     topology: b.str
     min_run_ns: b.int
     preempt_wait_ns: b.int
-    def __init__(_self, *, timeouts: Timeouts | None = ..., grace_ns: b.int | None = ..., orphan_stop: b.bool | None = ..., orphan_ns: b.int | None = ..., stop_margin_ns: b.int | None = ..., brake_percent: b.int | None = ..., brake_minimum: b.int | None = ..., request_window_ns: b.int | None = ..., request_table_size: b.int | None = ..., retention_ns: b.int | None = ..., ended_worlds: b.int | None = ..., events: b.int | None = ..., world_events: b.int | None = ..., reserve_after_ns: b.int | None = ..., max_host_failures: b.int | None = ..., shared_members: b.int | None = ..., notify: b.str | None = ..., notify_allow: b.str | None = ..., unrequested_devices: b.str | None = ..., topology: b.str | None = ..., min_run_ns: b.int | None = ..., preempt_wait_ns: b.int | None = ...) -> None: ...
+    upload_limit_bytes: b.int
+    upload_space_bytes: b.int
+    def __init__(_self, *, timeouts: Timeouts | None = ..., grace_ns: b.int | None = ..., orphan_stop: b.bool | None = ..., orphan_ns: b.int | None = ..., stop_margin_ns: b.int | None = ..., brake_percent: b.int | None = ..., brake_minimum: b.int | None = ..., request_window_ns: b.int | None = ..., request_table_size: b.int | None = ..., retention_ns: b.int | None = ..., ended_worlds: b.int | None = ..., events: b.int | None = ..., world_events: b.int | None = ..., reserve_after_ns: b.int | None = ..., max_host_failures: b.int | None = ..., shared_members: b.int | None = ..., notify: b.str | None = ..., notify_allow: b.str | None = ..., unrequested_devices: b.str | None = ..., topology: b.str | None = ..., min_run_ns: b.int | None = ..., preempt_wait_ns: b.int | None = ..., upload_limit_bytes: b.int | None = ..., upload_space_bytes: b.int | None = ...) -> None: ...
 
 class FindLeaderRequest(Request[FindLeaderResponse]):
     def __init__(_self) -> None: ...
@@ -1098,7 +1133,9 @@ class RestoreStateResponse(Message):
     procs: b.int
     identities: b.int
     identity_names: t.MutableSequence[b.str]
-    def __init__(_self, *, number: b.int | None = ..., worlds: b.int | None = ..., procs: b.int | None = ..., identities: b.int | None = ..., identity_names: t.Iterable[b.str] | None = ...) -> None: ...
+    missing_uploads: b.int
+    missing_upload_worlds: t.MutableSequence[b.str]
+    def __init__(_self, *, number: b.int | None = ..., worlds: b.int | None = ..., procs: b.int | None = ..., identities: b.int | None = ..., identity_names: t.Iterable[b.str] | None = ..., missing_uploads: b.int | None = ..., missing_upload_worlds: t.Iterable[b.str] | None = ...) -> None: ...
 
 class RejoinNodeRequest(Request[RejoinNodeResponse]):
     node: b.str

@@ -21,7 +21,8 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// FindArchiveRequest asks whether the caller's team has an archive.
+// FindArchiveRequest asks whether the caller has uploaded an archive. One that is found stays for
+// another day.
 type FindArchiveRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// As Archive.hash. Empty asks only for the limit.
@@ -201,7 +202,8 @@ type UploadArchiveRequest_Archive struct {
 }
 
 type UploadArchiveRequest_Data struct {
-	// Each further message has its next bytes, at most 64 KiB.
+	// Each further message has its next bytes, at most 512 KiB. Large ones are faster over a
+	// long distance.
 	Data []byte `protobuf:"bytes,2,opt,name=data,proto3,oneof"`
 }
 
@@ -356,11 +358,388 @@ func (x *DownloadArchiveResponse) GetData() []byte {
 	return nil
 }
 
+// HeldArchivesRequest asks a server which archives it has on its disk.
+type HeldArchivesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Ask only for this one; absent = for all.
+	Archive       *Archive `protobuf:"bytes,1,opt,name=archive,proto3" json:"archive,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HeldArchivesRequest) Reset() {
+	*x = HeldArchivesRequest{}
+	mi := &file_muster_v1_archive_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HeldArchivesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HeldArchivesRequest) ProtoMessage() {}
+
+func (x *HeldArchivesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_archive_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HeldArchivesRequest.ProtoReflect.Descriptor instead.
+func (*HeldArchivesRequest) Descriptor() ([]byte, []int) {
+	return file_muster_v1_archive_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *HeldArchivesRequest) GetArchive() *Archive {
+	if x != nil {
+		return x.Archive
+	}
+	return nil
+}
+
+// HeldArchivesResponse lists them.
+type HeldArchivesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As Archive.hash.
+	Hashes        [][]byte `protobuf:"bytes,1,rep,name=hashes,proto3" json:"hashes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HeldArchivesResponse) Reset() {
+	*x = HeldArchivesResponse{}
+	mi := &file_muster_v1_archive_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HeldArchivesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HeldArchivesResponse) ProtoMessage() {}
+
+func (x *HeldArchivesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_archive_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HeldArchivesResponse.ProtoReflect.Descriptor instead.
+func (*HeldArchivesResponse) Descriptor() ([]byte, []int) {
+	return file_muster_v1_archive_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *HeldArchivesResponse) GetHashes() [][]byte {
+	if x != nil {
+		return x.Hashes
+	}
+	return nil
+}
+
+// CopyArchiveRequest makes a server fetch an archive, unless it has it.
+type CopyArchiveRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Required.
+	Archive *Archive `protobuf:"bytes,1,opt,name=archive,proto3" json:"archive,omitempty"`
+	// Name of the server that has it.
+	Source        string `protobuf:"bytes,2,opt,name=source,proto3" json:"source,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyArchiveRequest) Reset() {
+	*x = CopyArchiveRequest{}
+	mi := &file_muster_v1_archive_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyArchiveRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyArchiveRequest) ProtoMessage() {}
+
+func (x *CopyArchiveRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_archive_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyArchiveRequest.ProtoReflect.Descriptor instead.
+func (*CopyArchiveRequest) Descriptor() ([]byte, []int) {
+	return file_muster_v1_archive_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *CopyArchiveRequest) GetArchive() *Archive {
+	if x != nil {
+		return x.Archive
+	}
+	return nil
+}
+
+func (x *CopyArchiveRequest) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+// CopyArchiveResponse means that the archive is on the server's disk.
+type CopyArchiveResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyArchiveResponse) Reset() {
+	*x = CopyArchiveResponse{}
+	mi := &file_muster_v1_archive_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyArchiveResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyArchiveResponse) ProtoMessage() {}
+
+func (x *CopyArchiveResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_archive_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyArchiveResponse.ProtoReflect.Descriptor instead.
+func (*CopyArchiveResponse) Descriptor() ([]byte, []int) {
+	return file_muster_v1_archive_proto_rawDescGZIP(), []int{9}
+}
+
+// ReadArchiveRequest reads the copy of one server.
+type ReadArchiveRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Required.
+	Archive       *Archive `protobuf:"bytes,1,opt,name=archive,proto3" json:"archive,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadArchiveRequest) Reset() {
+	*x = ReadArchiveRequest{}
+	mi := &file_muster_v1_archive_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadArchiveRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadArchiveRequest) ProtoMessage() {}
+
+func (x *ReadArchiveRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_archive_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadArchiveRequest.ProtoReflect.Descriptor instead.
+func (*ReadArchiveRequest) Descriptor() ([]byte, []int) {
+	return file_muster_v1_archive_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ReadArchiveRequest) GetArchive() *Archive {
+	if x != nil {
+		return x.Archive
+	}
+	return nil
+}
+
+// ReadArchiveResponse is a part of that copy.
+type ReadArchiveResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The next bytes, at most 64 KiB.
+	Data          []byte `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadArchiveResponse) Reset() {
+	*x = ReadArchiveResponse{}
+	mi := &file_muster_v1_archive_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadArchiveResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadArchiveResponse) ProtoMessage() {}
+
+func (x *ReadArchiveResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_archive_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadArchiveResponse.ProtoReflect.Descriptor instead.
+func (*ReadArchiveResponse) Descriptor() ([]byte, []int) {
+	return file_muster_v1_archive_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ReadArchiveResponse) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+// CommitArchiveRequest asks the leader to complete an upload that a server has received.
+type CommitArchiveRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Required.
+	Archive *Archive `protobuf:"bytes,1,opt,name=archive,proto3" json:"archive,omitempty"`
+	// Name of that server.
+	Source string `protobuf:"bytes,2,opt,name=source,proto3" json:"source,omitempty"`
+	// The caller of the upload.
+	Uploader      *Caller `protobuf:"bytes,3,opt,name=uploader,proto3" json:"uploader,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CommitArchiveRequest) Reset() {
+	*x = CommitArchiveRequest{}
+	mi := &file_muster_v1_archive_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CommitArchiveRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CommitArchiveRequest) ProtoMessage() {}
+
+func (x *CommitArchiveRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_archive_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CommitArchiveRequest.ProtoReflect.Descriptor instead.
+func (*CommitArchiveRequest) Descriptor() ([]byte, []int) {
+	return file_muster_v1_archive_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *CommitArchiveRequest) GetArchive() *Archive {
+	if x != nil {
+		return x.Archive
+	}
+	return nil
+}
+
+func (x *CommitArchiveRequest) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *CommitArchiveRequest) GetUploader() *Caller {
+	if x != nil {
+		return x.Uploader
+	}
+	return nil
+}
+
+// CommitArchiveResponse means that a majority has the archive, and the state its record.
+type CommitArchiveResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CommitArchiveResponse) Reset() {
+	*x = CommitArchiveResponse{}
+	mi := &file_muster_v1_archive_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CommitArchiveResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CommitArchiveResponse) ProtoMessage() {}
+
+func (x *CommitArchiveResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_archive_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CommitArchiveResponse.ProtoReflect.Descriptor instead.
+func (*CommitArchiveResponse) Descriptor() ([]byte, []int) {
+	return file_muster_v1_archive_proto_rawDescGZIP(), []int{13}
+}
+
 var File_muster_v1_archive_proto protoreflect.FileDescriptor
 
 const file_muster_v1_archive_proto_rawDesc = "" +
 	"\n" +
-	"\x17muster/v1/archive.proto\x12\tmuster.v1\x1a\x15muster/v1/world.proto\"(\n" +
+	"\x17muster/v1/archive.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x15muster/v1/world.proto\"(\n" +
 	"\x12FindArchiveRequest\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\"[\n" +
 	"\x13FindArchiveResponse\x12\x16\n" +
@@ -378,7 +757,24 @@ const file_muster_v1_archive_proto_rawDesc = "" +
 	"generation\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x04R\x06offset\"-\n" +
 	"\x17DownloadArchiveResponse\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04dataB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"\x04data\x18\x01 \x01(\fR\x04data\"C\n" +
+	"\x13HeldArchivesRequest\x12,\n" +
+	"\aarchive\x18\x01 \x01(\v2\x12.muster.v1.ArchiveR\aarchive\".\n" +
+	"\x14HeldArchivesResponse\x12\x16\n" +
+	"\x06hashes\x18\x01 \x03(\fR\x06hashes\"Z\n" +
+	"\x12CopyArchiveRequest\x12,\n" +
+	"\aarchive\x18\x01 \x01(\v2\x12.muster.v1.ArchiveR\aarchive\x12\x16\n" +
+	"\x06source\x18\x02 \x01(\tR\x06source\"\x15\n" +
+	"\x13CopyArchiveResponse\"B\n" +
+	"\x12ReadArchiveRequest\x12,\n" +
+	"\aarchive\x18\x01 \x01(\v2\x12.muster.v1.ArchiveR\aarchive\")\n" +
+	"\x13ReadArchiveResponse\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"\x8b\x01\n" +
+	"\x14CommitArchiveRequest\x12,\n" +
+	"\aarchive\x18\x01 \x01(\v2\x12.muster.v1.ArchiveR\aarchive\x12\x16\n" +
+	"\x06source\x18\x02 \x01(\tR\x06source\x12-\n" +
+	"\buploader\x18\x03 \x01(\v2\x11.muster.v1.CallerR\buploader\"\x17\n" +
+	"\x15CommitArchiveResponseB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_archive_proto_rawDescOnce sync.Once
@@ -392,7 +788,7 @@ func file_muster_v1_archive_proto_rawDescGZIP() []byte {
 	return file_muster_v1_archive_proto_rawDescData
 }
 
-var file_muster_v1_archive_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_muster_v1_archive_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_muster_v1_archive_proto_goTypes = []any{
 	(*FindArchiveRequest)(nil),      // 0: muster.v1.FindArchiveRequest
 	(*FindArchiveResponse)(nil),     // 1: muster.v1.FindArchiveResponse
@@ -400,15 +796,29 @@ var file_muster_v1_archive_proto_goTypes = []any{
 	(*UploadArchiveResponse)(nil),   // 3: muster.v1.UploadArchiveResponse
 	(*DownloadArchiveRequest)(nil),  // 4: muster.v1.DownloadArchiveRequest
 	(*DownloadArchiveResponse)(nil), // 5: muster.v1.DownloadArchiveResponse
-	(*Archive)(nil),                 // 6: muster.v1.Archive
+	(*HeldArchivesRequest)(nil),     // 6: muster.v1.HeldArchivesRequest
+	(*HeldArchivesResponse)(nil),    // 7: muster.v1.HeldArchivesResponse
+	(*CopyArchiveRequest)(nil),      // 8: muster.v1.CopyArchiveRequest
+	(*CopyArchiveResponse)(nil),     // 9: muster.v1.CopyArchiveResponse
+	(*ReadArchiveRequest)(nil),      // 10: muster.v1.ReadArchiveRequest
+	(*ReadArchiveResponse)(nil),     // 11: muster.v1.ReadArchiveResponse
+	(*CommitArchiveRequest)(nil),    // 12: muster.v1.CommitArchiveRequest
+	(*CommitArchiveResponse)(nil),   // 13: muster.v1.CommitArchiveResponse
+	(*Archive)(nil),                 // 14: muster.v1.Archive
+	(*Caller)(nil),                  // 15: muster.v1.Caller
 }
 var file_muster_v1_archive_proto_depIdxs = []int32{
-	6, // 0: muster.v1.UploadArchiveRequest.archive:type_name -> muster.v1.Archive
-	1, // [1:1] is the sub-list for method output_type
-	1, // [1:1] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	14, // 0: muster.v1.UploadArchiveRequest.archive:type_name -> muster.v1.Archive
+	14, // 1: muster.v1.HeldArchivesRequest.archive:type_name -> muster.v1.Archive
+	14, // 2: muster.v1.CopyArchiveRequest.archive:type_name -> muster.v1.Archive
+	14, // 3: muster.v1.ReadArchiveRequest.archive:type_name -> muster.v1.Archive
+	14, // 4: muster.v1.CommitArchiveRequest.archive:type_name -> muster.v1.Archive
+	15, // 5: muster.v1.CommitArchiveRequest.uploader:type_name -> muster.v1.Caller
+	6,  // [6:6] is the sub-list for method output_type
+	6,  // [6:6] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_archive_proto_init() }
@@ -416,6 +826,7 @@ func file_muster_v1_archive_proto_init() {
 	if File_muster_v1_archive_proto != nil {
 		return
 	}
+	file_muster_v1_access_proto_init()
 	file_muster_v1_world_proto_init()
 	file_muster_v1_archive_proto_msgTypes[2].OneofWrappers = []any{
 		(*UploadArchiveRequest_Archive)(nil),
@@ -427,7 +838,7 @@ func file_muster_v1_archive_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_archive_proto_rawDesc), len(file_muster_v1_archive_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -196,8 +196,13 @@ type Settings struct {
 	MinRunNs int64 `protobuf:"varint,202,opt,name=min_run_ns,json=minRunNs,proto3" json:"min_run_ns,omitempty"`
 	// How long a preempted world may take to finish its next save.
 	PreemptWaitNs int64 `protobuf:"varint,203,opt,name=preempt_wait_ns,json=preemptWaitNs,proto3" json:"preempt_wait_ns,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The greatest Archive.unpacked_bytes of an upload; 0 = 256 MiB.
+	UploadLimitBytes int64 `protobuf:"varint,265,opt,name=upload_limit_bytes,json=uploadLimitBytes,proto3" json:"upload_limit_bytes,omitempty"`
+	// The space for all archives on each server; 0 = 16 GiB. A team may have as much as is still
+	// free.
+	UploadSpaceBytes int64 `protobuf:"varint,266,opt,name=upload_space_bytes,json=uploadSpaceBytes,proto3" json:"upload_space_bytes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
@@ -380,6 +385,20 @@ func (x *Settings) GetMinRunNs() int64 {
 func (x *Settings) GetPreemptWaitNs() int64 {
 	if x != nil {
 		return x.PreemptWaitNs
+	}
+	return 0
+}
+
+func (x *Settings) GetUploadLimitBytes() int64 {
+	if x != nil {
+		return x.UploadLimitBytes
+	}
+	return 0
+}
+
+func (x *Settings) GetUploadSpaceBytes() int64 {
+	if x != nil {
+		return x.UploadSpaceBytes
 	}
 	return 0
 }
@@ -636,8 +655,8 @@ func (x *StatusResponse) GetFailureTolerance() uint32 {
 type Alarm struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One of "no-leader", "unreachable", "node", "disk", "clock", "flags", "saves", "restore",
-	// "brake", "notify", "upgrade", "phase", "open", "security", "refusals", "rotation", "expiry"
-	// and "host". More may follow.
+	// "brake", "notify", "upgrade", "phase", "open", "security", "refusals", "rotation", "expiry",
+	// "host" and "uploads". More may follow.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// The node that it concerns; empty for the whole cluster.
 	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
@@ -1517,7 +1536,7 @@ type SettingChange struct {
 	// "orphan-stop", "stop-margin", "brake-percent", "brake-minimum", "request-window",
 	// "request-table", "retention", "ended-worlds", "events", "world-events", "reserve-after",
 	// "max-host-failures", "shared-members", "notify", "notify-allow", "unrequested-devices",
-	// "topology", "min-run" or "preempt-wait".
+	// "topology", "min-run", "preempt-wait", "upload-limit" or "upload-space".
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Nanoseconds for a duration, with -1 for no eviction; 0 or 1 for orphan-stop; otherwise a count.
 	Value int64 `protobuf:"varint,2,opt,name=value,proto3" json:"value,omitempty"`
@@ -1930,8 +1949,12 @@ type RestoreStateResponse struct {
 	Identities uint32 `protobuf:"varint,4,opt,name=identities,proto3" json:"identities,omitempty"`
 	// The first 20 of them.
 	IdentityNames []string `protobuf:"bytes,5,rep,name=identity_names,json=identityNames,proto3" json:"identity_names,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Number of worlds, living or ended, whose upload is on no server that answers.
+	MissingUploads uint32 `protobuf:"varint,265,opt,name=missing_uploads,json=missingUploads,proto3" json:"missing_uploads,omitempty"`
+	// The first 20 of them, the living ones first.
+	MissingUploadWorlds []string `protobuf:"bytes,266,rep,name=missing_upload_worlds,json=missingUploadWorlds,proto3" json:"missing_upload_worlds,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *RestoreStateResponse) Reset() {
@@ -1995,6 +2018,20 @@ func (x *RestoreStateResponse) GetIdentities() uint32 {
 func (x *RestoreStateResponse) GetIdentityNames() []string {
 	if x != nil {
 		return x.IdentityNames
+	}
+	return nil
+}
+
+func (x *RestoreStateResponse) GetMissingUploads() uint32 {
+	if x != nil {
+		return x.MissingUploads
+	}
+	return 0
+}
+
+func (x *RestoreStateResponse) GetMissingUploadWorlds() []string {
+	if x != nil {
+		return x.MissingUploadWorlds
 	}
 	return nil
 }
@@ -2472,7 +2509,7 @@ var File_muster_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x17muster/v1/cluster.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x16muster/v1/reason.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xaf\x06\n" +
+	"\x17muster/v1/cluster.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x16muster/v1/reason.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\x8d\a\n" +
 	"\bSettings\x12/\n" +
 	"\btimeouts\x18\x01 \x01(\v2\x13.muster.v1.TimeoutsR\btimeouts\x12\x19\n" +
 	"\bgrace_ns\x18\x02 \x01(\x03R\agraceNs\x12\x1f\n" +
@@ -2498,7 +2535,9 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\btopology\x18\xc9\x01 \x01(\tR\btopology\x12\x1d\n" +
 	"\n" +
 	"min_run_ns\x18\xca\x01 \x01(\x03R\bminRunNs\x12'\n" +
-	"\x0fpreempt_wait_ns\x18\xcb\x01 \x01(\x03R\rpreemptWaitNs\"\x13\n" +
+	"\x0fpreempt_wait_ns\x18\xcb\x01 \x01(\x03R\rpreemptWaitNs\x12-\n" +
+	"\x12upload_limit_bytes\x18\x89\x02 \x01(\x03R\x10uploadLimitBytes\x12-\n" +
+	"\x12upload_space_bytes\x18\x8a\x02 \x01(\x03R\x10uploadSpaceBytes\"\x13\n" +
 	"\x11FindLeaderRequest\"l\n" +
 	"\x12FindLeaderResponse\x12-\n" +
 	"\x06leader\x18\x01 \x01(\v2\x15.muster.v1.LeaderHintR\x06leader\x12'\n" +
@@ -2631,7 +2670,7 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\x13RestoreStateRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x14\n" +
 	"\x05adopt\x18\x02 \x01(\bR\x05adopt\x12\x12\n" +
-	"\x04data\x18\x03 \x01(\fR\x04data\"\xa3\x01\n" +
+	"\x04data\x18\x03 \x01(\fR\x04data\"\x82\x02\n" +
 	"\x14RestoreStateResponse\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x16\n" +
 	"\x06worlds\x18\x02 \x01(\rR\x06worlds\x12\x14\n" +
@@ -2639,7 +2678,9 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"identities\x18\x04 \x01(\rR\n" +
 	"identities\x12%\n" +
-	"\x0eidentity_names\x18\x05 \x03(\tR\ridentityNames\"'\n" +
+	"\x0eidentity_names\x18\x05 \x03(\tR\ridentityNames\x12(\n" +
+	"\x0fmissing_uploads\x18\x89\x02 \x01(\rR\x0emissingUploads\x123\n" +
+	"\x15missing_upload_worlds\x18\x8a\x02 \x03(\tR\x13missingUploadWorlds\"'\n" +
 	"\x11RejoinNodeRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\"]\n" +
 	"\x12RejoinNodeResponse\x12*\n" +

@@ -173,6 +173,7 @@ type Command struct {
 	//	*Command_Postpone
 	//	*Command_SetTeam
 	//	*Command_SetTimeLimit
+	//	*Command_KeepArchive
 	Body isCommand_Body `protobuf_oneof:"body"`
 	// Absent if the cluster acts by itself.
 	Caller        *Caller `protobuf:"bytes,35,opt,name=caller,proto3" json:"caller,omitempty"`
@@ -568,6 +569,15 @@ func (x *Command) GetSetTimeLimit() *SetTimeLimitRequest {
 	return nil
 }
 
+func (x *Command) GetKeepArchive() *KeepArchive {
+	if x != nil {
+		if x, ok := x.Body.(*Command_KeepArchive); ok {
+			return x.KeepArchive
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetCaller() *Caller {
 	if x != nil {
 		return x.Caller
@@ -774,6 +784,11 @@ type Command_SetTimeLimit struct {
 	SetTimeLimit *SetTimeLimitRequest `protobuf:"bytes,204,opt,name=set_time_limit,json=setTimeLimit,proto3,oneof"`
 }
 
+type Command_KeepArchive struct {
+	// Records an archive.
+	KeepArchive *KeepArchive `protobuf:"bytes,265,opt,name=keep_archive,json=keepArchive,proto3,oneof"`
+}
+
 func (*Command_TermStart) isCommand_Body() {}
 
 func (*Command_Tick) isCommand_Body() {}
@@ -851,6 +866,8 @@ func (*Command_Postpone) isCommand_Body() {}
 func (*Command_SetTeam) isCommand_Body() {}
 
 func (*Command_SetTimeLimit) isCommand_Body() {}
+
+func (*Command_KeepArchive) isCommand_Body() {}
 
 // Outcome is the result of one command, or a refusal. The request table keeps it.
 type Outcome struct {
@@ -1356,6 +1373,53 @@ func (x *TermStart) GetNode() string {
 	return ""
 }
 
+// KeepArchive records that a majority of the voters has an archive that the caller has uploaded. A
+// retry only makes it stay longer.
+type KeepArchive struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Required.
+	Archive       *Archive `protobuf:"bytes,1,opt,name=archive,proto3" json:"archive,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeepArchive) Reset() {
+	*x = KeepArchive{}
+	mi := &file_muster_v1_entry_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeepArchive) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeepArchive) ProtoMessage() {}
+
+func (x *KeepArchive) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_entry_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeepArchive.ProtoReflect.Descriptor instead.
+func (*KeepArchive) Descriptor() ([]byte, []int) {
+	return file_muster_v1_entry_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *KeepArchive) GetArchive() *Archive {
+	if x != nil {
+		return x.Archive
+	}
+	return nil
+}
+
 // Tick moves the cluster clock.
 type Tick struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1368,7 +1432,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_muster_v1_entry_proto_msgTypes[4]
+	mi := &file_muster_v1_entry_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1380,7 +1444,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_entry_proto_msgTypes[4]
+	mi := &file_muster_v1_entry_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1393,7 +1457,7 @@ func (x *Tick) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tick.ProtoReflect.Descriptor instead.
 func (*Tick) Descriptor() ([]byte, []int) {
-	return file_muster_v1_entry_proto_rawDescGZIP(), []int{4}
+	return file_muster_v1_entry_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Tick) GetPaused() bool {
@@ -1417,7 +1481,7 @@ type ReportBatch struct {
 
 func (x *ReportBatch) Reset() {
 	*x = ReportBatch{}
-	mi := &file_muster_v1_entry_proto_msgTypes[5]
+	mi := &file_muster_v1_entry_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1429,7 +1493,7 @@ func (x *ReportBatch) String() string {
 func (*ReportBatch) ProtoMessage() {}
 
 func (x *ReportBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_entry_proto_msgTypes[5]
+	mi := &file_muster_v1_entry_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1442,7 +1506,7 @@ func (x *ReportBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportBatch.ProtoReflect.Descriptor instead.
 func (*ReportBatch) Descriptor() ([]byte, []int) {
-	return file_muster_v1_entry_proto_rawDescGZIP(), []int{5}
+	return file_muster_v1_entry_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ReportBatch) GetGroups() []*ReportGroup {
@@ -1473,7 +1537,7 @@ type ReportGroup struct {
 
 func (x *ReportGroup) Reset() {
 	*x = ReportGroup{}
-	mi := &file_muster_v1_entry_proto_msgTypes[6]
+	mi := &file_muster_v1_entry_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1485,7 +1549,7 @@ func (x *ReportGroup) String() string {
 func (*ReportGroup) ProtoMessage() {}
 
 func (x *ReportGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_entry_proto_msgTypes[6]
+	mi := &file_muster_v1_entry_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1498,7 +1562,7 @@ func (x *ReportGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportGroup.ProtoReflect.Descriptor instead.
 func (*ReportGroup) Descriptor() ([]byte, []int) {
-	return file_muster_v1_entry_proto_rawDescGZIP(), []int{6}
+	return file_muster_v1_entry_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ReportGroup) GetRanks() *RankRuns {
@@ -1527,7 +1591,7 @@ type Undeliverable struct {
 
 func (x *Undeliverable) Reset() {
 	*x = Undeliverable{}
-	mi := &file_muster_v1_entry_proto_msgTypes[7]
+	mi := &file_muster_v1_entry_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1539,7 +1603,7 @@ func (x *Undeliverable) String() string {
 func (*Undeliverable) ProtoMessage() {}
 
 func (x *Undeliverable) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_entry_proto_msgTypes[7]
+	mi := &file_muster_v1_entry_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1552,7 +1616,7 @@ func (x *Undeliverable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Undeliverable.ProtoReflect.Descriptor instead.
 func (*Undeliverable) Descriptor() ([]byte, []int) {
-	return file_muster_v1_entry_proto_rawDescGZIP(), []int{7}
+	return file_muster_v1_entry_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Undeliverable) GetOrders() []*OverdueOrder {
@@ -1575,7 +1639,7 @@ type OverdueOrder struct {
 
 func (x *OverdueOrder) Reset() {
 	*x = OverdueOrder{}
-	mi := &file_muster_v1_entry_proto_msgTypes[8]
+	mi := &file_muster_v1_entry_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1587,7 +1651,7 @@ func (x *OverdueOrder) String() string {
 func (*OverdueOrder) ProtoMessage() {}
 
 func (x *OverdueOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_entry_proto_msgTypes[8]
+	mi := &file_muster_v1_entry_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1600,7 +1664,7 @@ func (x *OverdueOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverdueOrder.ProtoReflect.Descriptor instead.
 func (*OverdueOrder) Descriptor() ([]byte, []int) {
-	return file_muster_v1_entry_proto_rawDescGZIP(), []int{8}
+	return file_muster_v1_entry_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *OverdueOrder) GetProc() *ProcRef {
@@ -1637,7 +1701,7 @@ type Notified struct {
 
 func (x *Notified) Reset() {
 	*x = Notified{}
-	mi := &file_muster_v1_entry_proto_msgTypes[9]
+	mi := &file_muster_v1_entry_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1649,7 +1713,7 @@ func (x *Notified) String() string {
 func (*Notified) ProtoMessage() {}
 
 func (x *Notified) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_entry_proto_msgTypes[9]
+	mi := &file_muster_v1_entry_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1662,7 +1726,7 @@ func (x *Notified) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Notified.ProtoReflect.Descriptor instead.
 func (*Notified) Descriptor() ([]byte, []int) {
-	return file_muster_v1_entry_proto_rawDescGZIP(), []int{9}
+	return file_muster_v1_entry_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Notified) GetGeneration() uint64 {
@@ -1716,7 +1780,7 @@ type BrakeChange struct {
 
 func (x *BrakeChange) Reset() {
 	*x = BrakeChange{}
-	mi := &file_muster_v1_entry_proto_msgTypes[10]
+	mi := &file_muster_v1_entry_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1728,7 +1792,7 @@ func (x *BrakeChange) String() string {
 func (*BrakeChange) ProtoMessage() {}
 
 func (x *BrakeChange) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_entry_proto_msgTypes[10]
+	mi := &file_muster_v1_entry_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1741,7 +1805,7 @@ func (x *BrakeChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrakeChange.ProtoReflect.Descriptor instead.
 func (*BrakeChange) Descriptor() ([]byte, []int) {
-	return file_muster_v1_entry_proto_rawDescGZIP(), []int{10}
+	return file_muster_v1_entry_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *BrakeChange) GetTo() Brake_State {
@@ -1777,7 +1841,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_muster_v1_entry_proto_msgTypes[11]
+	mi := &file_muster_v1_entry_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1789,7 +1853,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_entry_proto_msgTypes[11]
+	mi := &file_muster_v1_entry_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1802,7 +1866,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_muster_v1_entry_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_entry_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Expire) GetProcs() []*ProcRef {
@@ -1847,7 +1911,7 @@ type Due struct {
 
 func (x *Due) Reset() {
 	*x = Due{}
-	mi := &file_muster_v1_entry_proto_msgTypes[12]
+	mi := &file_muster_v1_entry_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1859,7 +1923,7 @@ func (x *Due) String() string {
 func (*Due) ProtoMessage() {}
 
 func (x *Due) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_entry_proto_msgTypes[12]
+	mi := &file_muster_v1_entry_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1872,7 +1936,7 @@ func (x *Due) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Due.ProtoReflect.Descriptor instead.
 func (*Due) Descriptor() ([]byte, []int) {
-	return file_muster_v1_entry_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_entry_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Due) GetStarts() []*WorldSince {
@@ -1980,7 +2044,7 @@ type WorldSince struct {
 
 func (x *WorldSince) Reset() {
 	*x = WorldSince{}
-	mi := &file_muster_v1_entry_proto_msgTypes[13]
+	mi := &file_muster_v1_entry_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1992,7 +2056,7 @@ func (x *WorldSince) String() string {
 func (*WorldSince) ProtoMessage() {}
 
 func (x *WorldSince) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_entry_proto_msgTypes[13]
+	mi := &file_muster_v1_entry_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2005,7 +2069,7 @@ func (x *WorldSince) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldSince.ProtoReflect.Descriptor instead.
 func (*WorldSince) Descriptor() ([]byte, []int) {
-	return file_muster_v1_entry_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_entry_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *WorldSince) GetGeneration() uint64 {
@@ -2041,7 +2105,7 @@ type RestoreBegin struct {
 
 func (x *RestoreBegin) Reset() {
 	*x = RestoreBegin{}
-	mi := &file_muster_v1_entry_proto_msgTypes[14]
+	mi := &file_muster_v1_entry_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2053,7 +2117,7 @@ func (x *RestoreBegin) String() string {
 func (*RestoreBegin) ProtoMessage() {}
 
 func (x *RestoreBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_entry_proto_msgTypes[14]
+	mi := &file_muster_v1_entry_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2066,7 +2130,7 @@ func (x *RestoreBegin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreBegin.ProtoReflect.Descriptor instead.
 func (*RestoreBegin) Descriptor() ([]byte, []int) {
-	return file_muster_v1_entry_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_entry_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RestoreBegin) GetMeta() *RequestMeta {
@@ -2121,7 +2185,7 @@ type RestoreChunk struct {
 
 func (x *RestoreChunk) Reset() {
 	*x = RestoreChunk{}
-	mi := &file_muster_v1_entry_proto_msgTypes[15]
+	mi := &file_muster_v1_entry_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2133,7 +2197,7 @@ func (x *RestoreChunk) String() string {
 func (*RestoreChunk) ProtoMessage() {}
 
 func (x *RestoreChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_entry_proto_msgTypes[15]
+	mi := &file_muster_v1_entry_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2146,7 +2210,7 @@ func (x *RestoreChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreChunk.ProtoReflect.Descriptor instead.
 func (*RestoreChunk) Descriptor() ([]byte, []int) {
-	return file_muster_v1_entry_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_entry_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RestoreChunk) GetRestoreId() []byte {
@@ -2183,7 +2247,7 @@ type RestoreCommit struct {
 
 func (x *RestoreCommit) Reset() {
 	*x = RestoreCommit{}
-	mi := &file_muster_v1_entry_proto_msgTypes[16]
+	mi := &file_muster_v1_entry_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2195,7 +2259,7 @@ func (x *RestoreCommit) String() string {
 func (*RestoreCommit) ProtoMessage() {}
 
 func (x *RestoreCommit) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_entry_proto_msgTypes[16]
+	mi := &file_muster_v1_entry_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2208,7 +2272,7 @@ func (x *RestoreCommit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreCommit.ProtoReflect.Descriptor instead.
 func (*RestoreCommit) Descriptor() ([]byte, []int) {
-	return file_muster_v1_entry_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_entry_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RestoreCommit) GetRestoreId() []byte {
@@ -2236,7 +2300,7 @@ type RestoreAbort struct {
 
 func (x *RestoreAbort) Reset() {
 	*x = RestoreAbort{}
-	mi := &file_muster_v1_entry_proto_msgTypes[17]
+	mi := &file_muster_v1_entry_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2248,7 +2312,7 @@ func (x *RestoreAbort) String() string {
 func (*RestoreAbort) ProtoMessage() {}
 
 func (x *RestoreAbort) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_entry_proto_msgTypes[17]
+	mi := &file_muster_v1_entry_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2261,7 +2325,7 @@ func (x *RestoreAbort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreAbort.ProtoReflect.Descriptor instead.
 func (*RestoreAbort) Descriptor() ([]byte, []int) {
-	return file_muster_v1_entry_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_entry_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RestoreAbort) GetRestoreId() []byte {
@@ -2282,7 +2346,7 @@ type NodeStart struct {
 
 func (x *NodeStart) Reset() {
 	*x = NodeStart{}
-	mi := &file_muster_v1_entry_proto_msgTypes[18]
+	mi := &file_muster_v1_entry_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2294,7 +2358,7 @@ func (x *NodeStart) String() string {
 func (*NodeStart) ProtoMessage() {}
 
 func (x *NodeStart) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_entry_proto_msgTypes[18]
+	mi := &file_muster_v1_entry_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2307,7 +2371,7 @@ func (x *NodeStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStart.ProtoReflect.Descriptor instead.
 func (*NodeStart) Descriptor() ([]byte, []int) {
-	return file_muster_v1_entry_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_entry_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *NodeStart) GetNode() *NodeRecord {
@@ -2335,7 +2399,7 @@ type Reseal struct {
 
 func (x *Reseal) Reset() {
 	*x = Reseal{}
-	mi := &file_muster_v1_entry_proto_msgTypes[19]
+	mi := &file_muster_v1_entry_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2347,7 +2411,7 @@ func (x *Reseal) String() string {
 func (*Reseal) ProtoMessage() {}
 
 func (x *Reseal) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_entry_proto_msgTypes[19]
+	mi := &file_muster_v1_entry_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2360,7 +2424,7 @@ func (x *Reseal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reseal.ProtoReflect.Descriptor instead.
 func (*Reseal) Descriptor() ([]byte, []int) {
-	return file_muster_v1_entry_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_entry_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Reseal) GetWorld() string {
@@ -2403,7 +2467,7 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\bstamp_ns\x18\x04 \x01(\x03R\astampNs\x12\x17\n" +
 	"\awall_ms\x18\x05 \x01(\x03R\x06wallMs\x12\x1c\n" +
 	"\tcommitted\x18\x06 \x01(\x04R\tcommitted\x12.\n" +
-	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\x88\x11\n" +
+	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\xc6\x11\n" +
 	"\aCommand\x125\n" +
 	"\n" +
 	"term_start\x18\x01 \x01(\v2\x14.muster.v1.TermStartH\x00R\ttermStart\x12%\n" +
@@ -2446,7 +2510,8 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\apreempt\x18\xc9\x01 \x01(\v2\x12.muster.v1.PreemptH\x00R\apreempt\x122\n" +
 	"\bpostpone\x18\xca\x01 \x01(\v2\x13.muster.v1.PostponeH\x00R\bpostpone\x127\n" +
 	"\bset_team\x18\xcb\x01 \x01(\v2\x19.muster.v1.SetTeamRequestH\x00R\asetTeam\x12G\n" +
-	"\x0eset_time_limit\x18\xcc\x01 \x01(\v2\x1e.muster.v1.SetTimeLimitRequestH\x00R\fsetTimeLimit\x12)\n" +
+	"\x0eset_time_limit\x18\xcc\x01 \x01(\v2\x1e.muster.v1.SetTimeLimitRequestH\x00R\fsetTimeLimit\x12<\n" +
+	"\fkeep_archive\x18\x89\x02 \x01(\v2\x16.muster.v1.KeepArchiveH\x00R\vkeepArchive\x12)\n" +
 	"\x06caller\x18# \x01(\v2\x11.muster.v1.CallerR\x06callerB\x06\n" +
 	"\x04body\"\xc1\b\n" +
 	"\aOutcome\x12.\n" +
@@ -2485,7 +2550,9 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\n" +
 	"new_secret\x18\t \x01(\bR\tnewSecret\x12\x12\n" +
 	"\x04node\x18\n" +
-	" \x01(\tR\x04node\"\x1e\n" +
+	" \x01(\tR\x04node\";\n" +
+	"\vKeepArchive\x12,\n" +
+	"\aarchive\x18\x01 \x01(\v2\x12.muster.v1.ArchiveR\aarchive\"\x1e\n" +
 	"\x04Tick\x12\x16\n" +
 	"\x06paused\x18\x01 \x01(\bR\x06paused\"n\n" +
 	"\vReportBatch\x12.\n" +
@@ -2577,169 +2644,173 @@ func file_muster_v1_entry_proto_rawDescGZIP() []byte {
 	return file_muster_v1_entry_proto_rawDescData
 }
 
-var file_muster_v1_entry_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_muster_v1_entry_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_muster_v1_entry_proto_goTypes = []any{
 	(*Entry)(nil),                // 0: muster.v1.Entry
 	(*Command)(nil),              // 1: muster.v1.Command
 	(*Outcome)(nil),              // 2: muster.v1.Outcome
 	(*TermStart)(nil),            // 3: muster.v1.TermStart
-	(*Tick)(nil),                 // 4: muster.v1.Tick
-	(*ReportBatch)(nil),          // 5: muster.v1.ReportBatch
-	(*ReportGroup)(nil),          // 6: muster.v1.ReportGroup
-	(*Undeliverable)(nil),        // 7: muster.v1.Undeliverable
-	(*OverdueOrder)(nil),         // 8: muster.v1.OverdueOrder
-	(*Notified)(nil),             // 9: muster.v1.Notified
-	(*BrakeChange)(nil),          // 10: muster.v1.BrakeChange
-	(*Expire)(nil),               // 11: muster.v1.Expire
-	(*Due)(nil),                  // 12: muster.v1.Due
-	(*WorldSince)(nil),           // 13: muster.v1.WorldSince
-	(*RestoreBegin)(nil),         // 14: muster.v1.RestoreBegin
-	(*RestoreChunk)(nil),         // 15: muster.v1.RestoreChunk
-	(*RestoreCommit)(nil),        // 16: muster.v1.RestoreCommit
-	(*RestoreAbort)(nil),         // 17: muster.v1.RestoreAbort
-	(*NodeStart)(nil),            // 18: muster.v1.NodeStart
-	(*Reseal)(nil),               // 19: muster.v1.Reseal
-	(*JoinRequest)(nil),          // 20: muster.v1.JoinRequest
-	(*LeaveRequest)(nil),         // 21: muster.v1.LeaveRequest
-	(*UpsertWorldRequest)(nil),   // 22: muster.v1.UpsertWorldRequest
-	(*StopRequest)(nil),          // 23: muster.v1.StopRequest
-	(*RestartRequest)(nil),       // 24: muster.v1.RestartRequest
-	(*DeleteWorldRequest)(nil),   // 25: muster.v1.DeleteWorldRequest
-	(*StartRequest)(nil),         // 26: muster.v1.StartRequest
-	(*SetRequest)(nil),           // 27: muster.v1.SetRequest
-	(*ReleaseAlarmRequest)(nil),  // 28: muster.v1.ReleaseAlarmRequest
-	(*Hello)(nil),                // 29: muster.v1.Hello
-	(*Answers)(nil),              // 30: muster.v1.Answers
-	(*ScheduleHostRequest)(nil),  // 31: muster.v1.ScheduleHostRequest
-	(*InviteRequest)(nil),        // 32: muster.v1.InviteRequest
-	(*TakeRequest)(nil),          // 33: muster.v1.TakeRequest
-	(*RevokeRequest)(nil),        // 34: muster.v1.RevokeRequest
-	(*SecureRequest)(nil),        // 35: muster.v1.SecureRequest
-	(*RotateRequest)(nil),        // 36: muster.v1.RotateRequest
-	(*RetireRequest)(nil),        // 37: muster.v1.RetireRequest
-	(*OpenBrowserRequest)(nil),   // 38: muster.v1.OpenBrowserRequest
-	(*CloseBrowserRequest)(nil),  // 39: muster.v1.CloseBrowserRequest
-	(*Place)(nil),                // 40: muster.v1.Place
-	(*Preempt)(nil),              // 41: muster.v1.Preempt
-	(*Postpone)(nil),             // 42: muster.v1.Postpone
-	(*SetTeamRequest)(nil),       // 43: muster.v1.SetTeamRequest
-	(*SetTimeLimitRequest)(nil),  // 44: muster.v1.SetTimeLimitRequest
-	(*Caller)(nil),               // 45: muster.v1.Caller
-	(*Refusal)(nil),              // 46: muster.v1.Refusal
-	(*JoinResponse)(nil),         // 47: muster.v1.JoinResponse
-	(*LeaveResponse)(nil),        // 48: muster.v1.LeaveResponse
-	(*UpsertWorldResponse)(nil),  // 49: muster.v1.UpsertWorldResponse
-	(*StopResponse)(nil),         // 50: muster.v1.StopResponse
-	(*RestartResponse)(nil),      // 51: muster.v1.RestartResponse
-	(*DeleteWorldResponse)(nil),  // 52: muster.v1.DeleteWorldResponse
-	(*StartResponse)(nil),        // 53: muster.v1.StartResponse
-	(*SetResponse)(nil),          // 54: muster.v1.SetResponse
-	(*ReleaseAlarmResponse)(nil), // 55: muster.v1.ReleaseAlarmResponse
-	(*Verdicts)(nil),             // 56: muster.v1.Verdicts
-	(*RestoreStateResponse)(nil), // 57: muster.v1.RestoreStateResponse
-	(*ScheduleHostResponse)(nil), // 58: muster.v1.ScheduleHostResponse
-	(*InviteResponse)(nil),       // 59: muster.v1.InviteResponse
-	(*TakeResponse)(nil),         // 60: muster.v1.TakeResponse
-	(*RevokeResponse)(nil),       // 61: muster.v1.RevokeResponse
-	(*Security)(nil),             // 62: muster.v1.Security
-	(*SetTeamResponse)(nil),      // 63: muster.v1.SetTeamResponse
-	(*SetTimeLimitResponse)(nil), // 64: muster.v1.SetTimeLimitResponse
-	(*Settings)(nil),             // 65: muster.v1.Settings
-	(*ProcReport)(nil),           // 66: muster.v1.ProcReport
-	(*RankRuns)(nil),             // 67: muster.v1.RankRuns
-	(*ProcRef)(nil),              // 68: muster.v1.ProcRef
-	(Brake_State)(0),             // 69: muster.v1.Brake.State
-	(*RequestMeta)(nil),          // 70: muster.v1.RequestMeta
-	(*SnapshotHeader)(nil),       // 71: muster.v1.SnapshotHeader
-	(*SnapshotTrailer)(nil),      // 72: muster.v1.SnapshotTrailer
-	(*NodeRecord)(nil),           // 73: muster.v1.NodeRecord
-	(*SecretVariable)(nil),       // 74: muster.v1.SecretVariable
-	(*Environment)(nil),          // 75: muster.v1.Environment
+	(*KeepArchive)(nil),          // 4: muster.v1.KeepArchive
+	(*Tick)(nil),                 // 5: muster.v1.Tick
+	(*ReportBatch)(nil),          // 6: muster.v1.ReportBatch
+	(*ReportGroup)(nil),          // 7: muster.v1.ReportGroup
+	(*Undeliverable)(nil),        // 8: muster.v1.Undeliverable
+	(*OverdueOrder)(nil),         // 9: muster.v1.OverdueOrder
+	(*Notified)(nil),             // 10: muster.v1.Notified
+	(*BrakeChange)(nil),          // 11: muster.v1.BrakeChange
+	(*Expire)(nil),               // 12: muster.v1.Expire
+	(*Due)(nil),                  // 13: muster.v1.Due
+	(*WorldSince)(nil),           // 14: muster.v1.WorldSince
+	(*RestoreBegin)(nil),         // 15: muster.v1.RestoreBegin
+	(*RestoreChunk)(nil),         // 16: muster.v1.RestoreChunk
+	(*RestoreCommit)(nil),        // 17: muster.v1.RestoreCommit
+	(*RestoreAbort)(nil),         // 18: muster.v1.RestoreAbort
+	(*NodeStart)(nil),            // 19: muster.v1.NodeStart
+	(*Reseal)(nil),               // 20: muster.v1.Reseal
+	(*JoinRequest)(nil),          // 21: muster.v1.JoinRequest
+	(*LeaveRequest)(nil),         // 22: muster.v1.LeaveRequest
+	(*UpsertWorldRequest)(nil),   // 23: muster.v1.UpsertWorldRequest
+	(*StopRequest)(nil),          // 24: muster.v1.StopRequest
+	(*RestartRequest)(nil),       // 25: muster.v1.RestartRequest
+	(*DeleteWorldRequest)(nil),   // 26: muster.v1.DeleteWorldRequest
+	(*StartRequest)(nil),         // 27: muster.v1.StartRequest
+	(*SetRequest)(nil),           // 28: muster.v1.SetRequest
+	(*ReleaseAlarmRequest)(nil),  // 29: muster.v1.ReleaseAlarmRequest
+	(*Hello)(nil),                // 30: muster.v1.Hello
+	(*Answers)(nil),              // 31: muster.v1.Answers
+	(*ScheduleHostRequest)(nil),  // 32: muster.v1.ScheduleHostRequest
+	(*InviteRequest)(nil),        // 33: muster.v1.InviteRequest
+	(*TakeRequest)(nil),          // 34: muster.v1.TakeRequest
+	(*RevokeRequest)(nil),        // 35: muster.v1.RevokeRequest
+	(*SecureRequest)(nil),        // 36: muster.v1.SecureRequest
+	(*RotateRequest)(nil),        // 37: muster.v1.RotateRequest
+	(*RetireRequest)(nil),        // 38: muster.v1.RetireRequest
+	(*OpenBrowserRequest)(nil),   // 39: muster.v1.OpenBrowserRequest
+	(*CloseBrowserRequest)(nil),  // 40: muster.v1.CloseBrowserRequest
+	(*Place)(nil),                // 41: muster.v1.Place
+	(*Preempt)(nil),              // 42: muster.v1.Preempt
+	(*Postpone)(nil),             // 43: muster.v1.Postpone
+	(*SetTeamRequest)(nil),       // 44: muster.v1.SetTeamRequest
+	(*SetTimeLimitRequest)(nil),  // 45: muster.v1.SetTimeLimitRequest
+	(*Caller)(nil),               // 46: muster.v1.Caller
+	(*Refusal)(nil),              // 47: muster.v1.Refusal
+	(*JoinResponse)(nil),         // 48: muster.v1.JoinResponse
+	(*LeaveResponse)(nil),        // 49: muster.v1.LeaveResponse
+	(*UpsertWorldResponse)(nil),  // 50: muster.v1.UpsertWorldResponse
+	(*StopResponse)(nil),         // 51: muster.v1.StopResponse
+	(*RestartResponse)(nil),      // 52: muster.v1.RestartResponse
+	(*DeleteWorldResponse)(nil),  // 53: muster.v1.DeleteWorldResponse
+	(*StartResponse)(nil),        // 54: muster.v1.StartResponse
+	(*SetResponse)(nil),          // 55: muster.v1.SetResponse
+	(*ReleaseAlarmResponse)(nil), // 56: muster.v1.ReleaseAlarmResponse
+	(*Verdicts)(nil),             // 57: muster.v1.Verdicts
+	(*RestoreStateResponse)(nil), // 58: muster.v1.RestoreStateResponse
+	(*ScheduleHostResponse)(nil), // 59: muster.v1.ScheduleHostResponse
+	(*InviteResponse)(nil),       // 60: muster.v1.InviteResponse
+	(*TakeResponse)(nil),         // 61: muster.v1.TakeResponse
+	(*RevokeResponse)(nil),       // 62: muster.v1.RevokeResponse
+	(*Security)(nil),             // 63: muster.v1.Security
+	(*SetTeamResponse)(nil),      // 64: muster.v1.SetTeamResponse
+	(*SetTimeLimitResponse)(nil), // 65: muster.v1.SetTimeLimitResponse
+	(*Settings)(nil),             // 66: muster.v1.Settings
+	(*Archive)(nil),              // 67: muster.v1.Archive
+	(*ProcReport)(nil),           // 68: muster.v1.ProcReport
+	(*RankRuns)(nil),             // 69: muster.v1.RankRuns
+	(*ProcRef)(nil),              // 70: muster.v1.ProcRef
+	(Brake_State)(0),             // 71: muster.v1.Brake.State
+	(*RequestMeta)(nil),          // 72: muster.v1.RequestMeta
+	(*SnapshotHeader)(nil),       // 73: muster.v1.SnapshotHeader
+	(*SnapshotTrailer)(nil),      // 74: muster.v1.SnapshotTrailer
+	(*NodeRecord)(nil),           // 75: muster.v1.NodeRecord
+	(*SecretVariable)(nil),       // 76: muster.v1.SecretVariable
+	(*Environment)(nil),          // 77: muster.v1.Environment
 }
 var file_muster_v1_entry_proto_depIdxs = []int32{
 	1,  // 0: muster.v1.Entry.commands:type_name -> muster.v1.Command
 	3,  // 1: muster.v1.Command.term_start:type_name -> muster.v1.TermStart
-	4,  // 2: muster.v1.Command.tick:type_name -> muster.v1.Tick
-	11, // 3: muster.v1.Command.expire:type_name -> muster.v1.Expire
-	12, // 4: muster.v1.Command.due:type_name -> muster.v1.Due
-	7,  // 5: muster.v1.Command.undeliverable:type_name -> muster.v1.Undeliverable
-	10, // 6: muster.v1.Command.brake:type_name -> muster.v1.BrakeChange
-	18, // 7: muster.v1.Command.node_start:type_name -> muster.v1.NodeStart
-	20, // 8: muster.v1.Command.join:type_name -> muster.v1.JoinRequest
-	21, // 9: muster.v1.Command.leave:type_name -> muster.v1.LeaveRequest
-	22, // 10: muster.v1.Command.upsert_world:type_name -> muster.v1.UpsertWorldRequest
-	23, // 11: muster.v1.Command.stop:type_name -> muster.v1.StopRequest
-	24, // 12: muster.v1.Command.restart:type_name -> muster.v1.RestartRequest
-	25, // 13: muster.v1.Command.delete_world:type_name -> muster.v1.DeleteWorldRequest
-	26, // 14: muster.v1.Command.start:type_name -> muster.v1.StartRequest
-	27, // 15: muster.v1.Command.set:type_name -> muster.v1.SetRequest
-	28, // 16: muster.v1.Command.release_alarm:type_name -> muster.v1.ReleaseAlarmRequest
-	29, // 17: muster.v1.Command.hello:type_name -> muster.v1.Hello
-	5,  // 18: muster.v1.Command.report:type_name -> muster.v1.ReportBatch
-	30, // 19: muster.v1.Command.answers:type_name -> muster.v1.Answers
-	14, // 20: muster.v1.Command.restore_begin:type_name -> muster.v1.RestoreBegin
-	15, // 21: muster.v1.Command.restore_chunk:type_name -> muster.v1.RestoreChunk
-	16, // 22: muster.v1.Command.restore_commit:type_name -> muster.v1.RestoreCommit
-	17, // 23: muster.v1.Command.restore_abort:type_name -> muster.v1.RestoreAbort
-	31, // 24: muster.v1.Command.schedule_host:type_name -> muster.v1.ScheduleHostRequest
-	9,  // 25: muster.v1.Command.notified:type_name -> muster.v1.Notified
-	32, // 26: muster.v1.Command.invite:type_name -> muster.v1.InviteRequest
-	33, // 27: muster.v1.Command.take:type_name -> muster.v1.TakeRequest
-	34, // 28: muster.v1.Command.revoke:type_name -> muster.v1.RevokeRequest
-	35, // 29: muster.v1.Command.secure:type_name -> muster.v1.SecureRequest
-	36, // 30: muster.v1.Command.rotate:type_name -> muster.v1.RotateRequest
-	37, // 31: muster.v1.Command.retire:type_name -> muster.v1.RetireRequest
-	19, // 32: muster.v1.Command.reseal:type_name -> muster.v1.Reseal
-	38, // 33: muster.v1.Command.open_browser:type_name -> muster.v1.OpenBrowserRequest
-	39, // 34: muster.v1.Command.close_browser:type_name -> muster.v1.CloseBrowserRequest
-	40, // 35: muster.v1.Command.place:type_name -> muster.v1.Place
-	41, // 36: muster.v1.Command.preempt:type_name -> muster.v1.Preempt
-	42, // 37: muster.v1.Command.postpone:type_name -> muster.v1.Postpone
-	43, // 38: muster.v1.Command.set_team:type_name -> muster.v1.SetTeamRequest
-	44, // 39: muster.v1.Command.set_time_limit:type_name -> muster.v1.SetTimeLimitRequest
-	45, // 40: muster.v1.Command.caller:type_name -> muster.v1.Caller
-	46, // 41: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
-	47, // 42: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
-	48, // 43: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
-	49, // 44: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
-	50, // 45: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
-	51, // 46: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
-	52, // 47: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
-	53, // 48: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
-	54, // 49: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
-	55, // 50: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
-	56, // 51: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
-	57, // 52: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
-	58, // 53: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
-	59, // 54: muster.v1.Outcome.invite:type_name -> muster.v1.InviteResponse
-	60, // 55: muster.v1.Outcome.take:type_name -> muster.v1.TakeResponse
-	61, // 56: muster.v1.Outcome.revoke:type_name -> muster.v1.RevokeResponse
-	62, // 57: muster.v1.Outcome.security:type_name -> muster.v1.Security
-	63, // 58: muster.v1.Outcome.set_team:type_name -> muster.v1.SetTeamResponse
-	64, // 59: muster.v1.Outcome.set_time_limit:type_name -> muster.v1.SetTimeLimitResponse
-	65, // 60: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
-	6,  // 61: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
-	66, // 62: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
-	67, // 63: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
-	8,  // 64: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
-	68, // 65: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
-	69, // 66: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
-	68, // 67: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
-	13, // 68: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
-	13, // 69: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
-	68, // 70: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
-	70, // 71: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
-	71, // 72: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
-	72, // 73: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
-	73, // 74: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
-	74, // 75: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
-	74, // 76: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
-	75, // 77: muster.v1.Reseal.environment:type_name -> muster.v1.Environment
-	78, // [78:78] is the sub-list for method output_type
-	78, // [78:78] is the sub-list for method input_type
-	78, // [78:78] is the sub-list for extension type_name
-	78, // [78:78] is the sub-list for extension extendee
-	0,  // [0:78] is the sub-list for field type_name
+	5,  // 2: muster.v1.Command.tick:type_name -> muster.v1.Tick
+	12, // 3: muster.v1.Command.expire:type_name -> muster.v1.Expire
+	13, // 4: muster.v1.Command.due:type_name -> muster.v1.Due
+	8,  // 5: muster.v1.Command.undeliverable:type_name -> muster.v1.Undeliverable
+	11, // 6: muster.v1.Command.brake:type_name -> muster.v1.BrakeChange
+	19, // 7: muster.v1.Command.node_start:type_name -> muster.v1.NodeStart
+	21, // 8: muster.v1.Command.join:type_name -> muster.v1.JoinRequest
+	22, // 9: muster.v1.Command.leave:type_name -> muster.v1.LeaveRequest
+	23, // 10: muster.v1.Command.upsert_world:type_name -> muster.v1.UpsertWorldRequest
+	24, // 11: muster.v1.Command.stop:type_name -> muster.v1.StopRequest
+	25, // 12: muster.v1.Command.restart:type_name -> muster.v1.RestartRequest
+	26, // 13: muster.v1.Command.delete_world:type_name -> muster.v1.DeleteWorldRequest
+	27, // 14: muster.v1.Command.start:type_name -> muster.v1.StartRequest
+	28, // 15: muster.v1.Command.set:type_name -> muster.v1.SetRequest
+	29, // 16: muster.v1.Command.release_alarm:type_name -> muster.v1.ReleaseAlarmRequest
+	30, // 17: muster.v1.Command.hello:type_name -> muster.v1.Hello
+	6,  // 18: muster.v1.Command.report:type_name -> muster.v1.ReportBatch
+	31, // 19: muster.v1.Command.answers:type_name -> muster.v1.Answers
+	15, // 20: muster.v1.Command.restore_begin:type_name -> muster.v1.RestoreBegin
+	16, // 21: muster.v1.Command.restore_chunk:type_name -> muster.v1.RestoreChunk
+	17, // 22: muster.v1.Command.restore_commit:type_name -> muster.v1.RestoreCommit
+	18, // 23: muster.v1.Command.restore_abort:type_name -> muster.v1.RestoreAbort
+	32, // 24: muster.v1.Command.schedule_host:type_name -> muster.v1.ScheduleHostRequest
+	10, // 25: muster.v1.Command.notified:type_name -> muster.v1.Notified
+	33, // 26: muster.v1.Command.invite:type_name -> muster.v1.InviteRequest
+	34, // 27: muster.v1.Command.take:type_name -> muster.v1.TakeRequest
+	35, // 28: muster.v1.Command.revoke:type_name -> muster.v1.RevokeRequest
+	36, // 29: muster.v1.Command.secure:type_name -> muster.v1.SecureRequest
+	37, // 30: muster.v1.Command.rotate:type_name -> muster.v1.RotateRequest
+	38, // 31: muster.v1.Command.retire:type_name -> muster.v1.RetireRequest
+	20, // 32: muster.v1.Command.reseal:type_name -> muster.v1.Reseal
+	39, // 33: muster.v1.Command.open_browser:type_name -> muster.v1.OpenBrowserRequest
+	40, // 34: muster.v1.Command.close_browser:type_name -> muster.v1.CloseBrowserRequest
+	41, // 35: muster.v1.Command.place:type_name -> muster.v1.Place
+	42, // 36: muster.v1.Command.preempt:type_name -> muster.v1.Preempt
+	43, // 37: muster.v1.Command.postpone:type_name -> muster.v1.Postpone
+	44, // 38: muster.v1.Command.set_team:type_name -> muster.v1.SetTeamRequest
+	45, // 39: muster.v1.Command.set_time_limit:type_name -> muster.v1.SetTimeLimitRequest
+	4,  // 40: muster.v1.Command.keep_archive:type_name -> muster.v1.KeepArchive
+	46, // 41: muster.v1.Command.caller:type_name -> muster.v1.Caller
+	47, // 42: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
+	48, // 43: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
+	49, // 44: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
+	50, // 45: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
+	51, // 46: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
+	52, // 47: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
+	53, // 48: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
+	54, // 49: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
+	55, // 50: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
+	56, // 51: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
+	57, // 52: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
+	58, // 53: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
+	59, // 54: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
+	60, // 55: muster.v1.Outcome.invite:type_name -> muster.v1.InviteResponse
+	61, // 56: muster.v1.Outcome.take:type_name -> muster.v1.TakeResponse
+	62, // 57: muster.v1.Outcome.revoke:type_name -> muster.v1.RevokeResponse
+	63, // 58: muster.v1.Outcome.security:type_name -> muster.v1.Security
+	64, // 59: muster.v1.Outcome.set_team:type_name -> muster.v1.SetTeamResponse
+	65, // 60: muster.v1.Outcome.set_time_limit:type_name -> muster.v1.SetTimeLimitResponse
+	66, // 61: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
+	67, // 62: muster.v1.KeepArchive.archive:type_name -> muster.v1.Archive
+	7,  // 63: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
+	68, // 64: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
+	69, // 65: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
+	9,  // 66: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
+	70, // 67: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
+	71, // 68: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
+	70, // 69: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
+	14, // 70: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
+	14, // 71: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
+	70, // 72: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
+	72, // 73: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
+	73, // 74: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
+	74, // 75: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
+	75, // 76: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
+	76, // 77: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
+	76, // 78: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
+	77, // 79: muster.v1.Reseal.environment:type_name -> muster.v1.Environment
+	80, // [80:80] is the sub-list for method output_type
+	80, // [80:80] is the sub-list for method input_type
+	80, // [80:80] is the sub-list for extension type_name
+	80, // [80:80] is the sub-list for extension extendee
+	0,  // [0:80] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_entry_proto_init() }
@@ -2796,6 +2867,7 @@ func file_muster_v1_entry_proto_init() {
 		(*Command_Postpone)(nil),
 		(*Command_SetTeam)(nil),
 		(*Command_SetTimeLimit)(nil),
+		(*Command_KeepArchive)(nil),
 	}
 	file_muster_v1_entry_proto_msgTypes[2].OneofWrappers = []any{
 		(*Outcome_Refusal)(nil),
@@ -2824,7 +2896,7 @@ func file_muster_v1_entry_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_entry_proto_rawDesc), len(file_muster_v1_entry_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   20,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

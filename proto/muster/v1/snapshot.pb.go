@@ -197,6 +197,7 @@ type Record struct {
 	//	*Record_Team
 	//	*Record_Usage
 	//	*Record_Backlog
+	//	*Record_Archive
 	//	*Record_Environment
 	Body          isRecord_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
@@ -411,6 +412,15 @@ func (x *Record) GetBacklog() *Backlog {
 	return nil
 }
 
+func (x *Record) GetArchive() *ArchiveRecord {
+	if x != nil {
+		if x, ok := x.Body.(*Record_Archive); ok {
+			return x.Archive
+		}
+	}
+	return nil
+}
+
 func (x *Record) GetEnvironment() *Environment {
 	if x != nil {
 		if x, ok := x.Body.(*Record_Environment); ok {
@@ -519,6 +529,11 @@ type Record_Backlog struct {
 	Backlog *Backlog `protobuf:"bytes,240,opt,name=backlog,proto3,oneof"`
 }
 
+type Record_Archive struct {
+	// Key: (team, hash).
+	Archive *ArchiveRecord `protobuf:"bytes,265,opt,name=archive,proto3,oneof"`
+}
+
 type Record_Environment struct {
 	// Without its variables. Key: id.
 	Environment *Environment `protobuf:"bytes,285,opt,name=environment,proto3,oneof"`
@@ -562,7 +577,92 @@ func (*Record_Usage) isRecord_Body() {}
 
 func (*Record_Backlog) isRecord_Body() {}
 
+func (*Record_Archive) isRecord_Body() {}
+
 func (*Record_Environment) isRecord_Body() {}
+
+// ArchiveRecord is an archive of a team. Its content is on the disks of the servers.
+type ArchiveRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty for callers without a team.
+	Team string `protobuf:"bytes,1,opt,name=team,proto3" json:"team,omitempty"`
+	// Required.
+	Archive *Archive `protobuf:"bytes,2,opt,name=archive,proto3" json:"archive,omitempty"`
+	// The last 16 identities that have uploaded it, oldest first. Only they may name it in a new
+	// world, since the whole team sees the hash.
+	Uploaders []string `protobuf:"bytes,3,rep,name=uploaders,proto3" json:"uploaders,omitempty"`
+	// Clock at which it was last uploaded, found or released, nanoseconds.
+	UsedNs int64 `protobuf:"varint,4,opt,name=used_ns,json=usedNs,proto3" json:"used_ns,omitempty"`
+	// The last of those was that a world with it was forgotten.
+	Released      bool `protobuf:"varint,5,opt,name=released,proto3" json:"released,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ArchiveRecord) Reset() {
+	*x = ArchiveRecord{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ArchiveRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ArchiveRecord) ProtoMessage() {}
+
+func (x *ArchiveRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ArchiveRecord.ProtoReflect.Descriptor instead.
+func (*ArchiveRecord) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ArchiveRecord) GetTeam() string {
+	if x != nil {
+		return x.Team
+	}
+	return ""
+}
+
+func (x *ArchiveRecord) GetArchive() *Archive {
+	if x != nil {
+		return x.Archive
+	}
+	return nil
+}
+
+func (x *ArchiveRecord) GetUploaders() []string {
+	if x != nil {
+		return x.Uploaders
+	}
+	return nil
+}
+
+func (x *ArchiveRecord) GetUsedNs() int64 {
+	if x != nil {
+		return x.UsedNs
+	}
+	return 0
+}
+
+func (x *ArchiveRecord) GetReleased() bool {
+	if x != nil {
+		return x.Released
+	}
+	return false
+}
 
 // CoreRecord holds what exists once in a state.
 type CoreRecord struct {
@@ -632,7 +732,7 @@ type CoreRecord struct {
 
 func (x *CoreRecord) Reset() {
 	*x = CoreRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[3]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -644,7 +744,7 @@ func (x *CoreRecord) String() string {
 func (*CoreRecord) ProtoMessage() {}
 
 func (x *CoreRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[3]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -657,7 +757,7 @@ func (x *CoreRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CoreRecord.ProtoReflect.Descriptor instead.
 func (*CoreRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{3}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *CoreRecord) GetClusterId() string {
@@ -873,7 +973,7 @@ type NotifyLoss struct {
 
 func (x *NotifyLoss) Reset() {
 	*x = NotifyLoss{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[4]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -885,7 +985,7 @@ func (x *NotifyLoss) String() string {
 func (*NotifyLoss) ProtoMessage() {}
 
 func (x *NotifyLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[4]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -898,7 +998,7 @@ func (x *NotifyLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotifyLoss.ProtoReflect.Descriptor instead.
 func (*NotifyLoss) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{4}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *NotifyLoss) GetEvents() uint64 {
@@ -954,7 +1054,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -966,7 +1066,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -979,7 +1079,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{5}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Backlog) GetGeneration() uint64 {
@@ -1166,7 +1266,7 @@ type WorldRecord struct {
 
 func (x *WorldRecord) Reset() {
 	*x = WorldRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1178,7 +1278,7 @@ func (x *WorldRecord) String() string {
 func (*WorldRecord) ProtoMessage() {}
 
 func (x *WorldRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1191,7 +1291,7 @@ func (x *WorldRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldRecord.ProtoReflect.Descriptor instead.
 func (*WorldRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{6}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *WorldRecord) GetWorld() string {
@@ -1608,7 +1708,7 @@ type Preemption struct {
 
 func (x *Preemption) Reset() {
 	*x = Preemption{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1620,7 +1720,7 @@ func (x *Preemption) String() string {
 func (*Preemption) ProtoMessage() {}
 
 func (x *Preemption) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1633,7 +1733,7 @@ func (x *Preemption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Preemption.ProtoReflect.Descriptor instead.
 func (*Preemption) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{7}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Preemption) GetForGeneration() uint64 {
@@ -1672,7 +1772,7 @@ type CountedRestart struct {
 
 func (x *CountedRestart) Reset() {
 	*x = CountedRestart{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1684,7 +1784,7 @@ func (x *CountedRestart) String() string {
 func (*CountedRestart) ProtoMessage() {}
 
 func (x *CountedRestart) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1697,7 +1797,7 @@ func (x *CountedRestart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountedRestart.ProtoReflect.Descriptor instead.
 func (*CountedRestart) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{8}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CountedRestart) GetAtNs() int64 {
@@ -1745,7 +1845,7 @@ type EndedRanks struct {
 
 func (x *EndedRanks) Reset() {
 	*x = EndedRanks{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1757,7 +1857,7 @@ func (x *EndedRanks) String() string {
 func (*EndedRanks) ProtoMessage() {}
 
 func (x *EndedRanks) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1770,7 +1870,7 @@ func (x *EndedRanks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedRanks.ProtoReflect.Descriptor instead.
 func (*EndedRanks) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{9}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *EndedRanks) GetGeneration() uint64 {
@@ -1839,7 +1939,7 @@ type Stalled struct {
 
 func (x *Stalled) Reset() {
 	*x = Stalled{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1851,7 +1951,7 @@ func (x *Stalled) String() string {
 func (*Stalled) ProtoMessage() {}
 
 func (x *Stalled) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1864,7 +1964,7 @@ func (x *Stalled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stalled.ProtoReflect.Descriptor instead.
 func (*Stalled) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{10}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Stalled) GetProgress() *RankProgress {
@@ -1918,7 +2018,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1930,7 +2030,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1943,7 +2043,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Progress) GetStep() uint64 {
@@ -2012,7 +2112,7 @@ type PlaceRecord struct {
 
 func (x *PlaceRecord) Reset() {
 	*x = PlaceRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2024,7 +2124,7 @@ func (x *PlaceRecord) String() string {
 func (*PlaceRecord) ProtoMessage() {}
 
 func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2037,7 +2137,7 @@ func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceRecord.ProtoReflect.Descriptor instead.
 func (*PlaceRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PlaceRecord) GetWorld() string {
@@ -2116,7 +2216,7 @@ type ProcRecord struct {
 
 func (x *ProcRecord) Reset() {
 	*x = ProcRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2128,7 +2228,7 @@ func (x *ProcRecord) String() string {
 func (*ProcRecord) ProtoMessage() {}
 
 func (x *ProcRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2141,7 +2241,7 @@ func (x *ProcRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcRecord.ProtoReflect.Descriptor instead.
 func (*ProcRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ProcRecord) GetProc() *ProcRef {
@@ -2302,7 +2402,7 @@ type StopRecord struct {
 
 func (x *StopRecord) Reset() {
 	*x = StopRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2314,7 +2414,7 @@ func (x *StopRecord) String() string {
 func (*StopRecord) ProtoMessage() {}
 
 func (x *StopRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2327,7 +2427,7 @@ func (x *StopRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopRecord.ProtoReflect.Descriptor instead.
 func (*StopRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *StopRecord) GetOperation() uint64 {
@@ -2423,7 +2523,7 @@ type StopTarget struct {
 
 func (x *StopTarget) Reset() {
 	*x = StopTarget{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2435,7 +2535,7 @@ func (x *StopTarget) String() string {
 func (*StopTarget) ProtoMessage() {}
 
 func (x *StopTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2448,7 +2548,7 @@ func (x *StopTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopTarget.ProtoReflect.Descriptor instead.
 func (*StopTarget) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *StopTarget) GetOperation() uint64 {
@@ -2563,7 +2663,7 @@ type RequestRecord struct {
 
 func (x *RequestRecord) Reset() {
 	*x = RequestRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2575,7 +2675,7 @@ func (x *RequestRecord) String() string {
 func (*RequestRecord) ProtoMessage() {}
 
 func (x *RequestRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2588,7 +2688,7 @@ func (x *RequestRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestRecord.ProtoReflect.Descriptor instead.
 func (*RequestRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RequestRecord) GetId() []byte {
@@ -2650,7 +2750,7 @@ type EndedRanks_Fate struct {
 
 func (x *EndedRanks_Fate) Reset() {
 	*x = EndedRanks_Fate{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2662,7 +2762,7 @@ func (x *EndedRanks_Fate) String() string {
 func (*EndedRanks_Fate) ProtoMessage() {}
 
 func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2675,7 +2775,7 @@ func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedRanks_Fate.ProtoReflect.Descriptor instead.
 func (*EndedRanks_Fate) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{9, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{10, 0}
 }
 
 func (x *EndedRanks_Fate) GetHealth() Health {
@@ -2721,7 +2821,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bclock_ns\x18\x06 \x01(\x03R\aclockNs\"9\n" +
 	"\x0fSnapshotTrailer\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x10\n" +
-	"\x03sum\x18\x02 \x01(\fR\x03sum\"\xe4\a\n" +
+	"\x03sum\x18\x02 \x01(\fR\x03sum\"\x9b\b\n" +
 	"\x06Record\x12+\n" +
 	"\x04core\x18\x01 \x01(\v2\x15.muster.v1.CoreRecordH\x00R\x04core\x12+\n" +
 	"\x04node\x18\x02 \x01(\v2\x15.muster.v1.NodeRecordH\x00R\x04node\x12.\n" +
@@ -2744,9 +2844,16 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"endedRanks\x12,\n" +
 	"\x04team\x18\xc8\x01 \x01(\v2\x15.muster.v1.TeamRecordH\x00R\x04team\x12)\n" +
 	"\x05usage\x18\xc9\x01 \x01(\v2\x10.muster.v1.UsageH\x00R\x05usage\x12/\n" +
-	"\abacklog\x18\xf0\x01 \x01(\v2\x12.muster.v1.BacklogH\x00R\abacklog\x12;\n" +
+	"\abacklog\x18\xf0\x01 \x01(\v2\x12.muster.v1.BacklogH\x00R\abacklog\x125\n" +
+	"\aarchive\x18\x89\x02 \x01(\v2\x18.muster.v1.ArchiveRecordH\x00R\aarchive\x12;\n" +
 	"\venvironment\x18\x9d\x02 \x01(\v2\x16.muster.v1.EnvironmentH\x00R\venvironmentB\x06\n" +
-	"\x04body\"\xa2\b\n" +
+	"\x04body\"\xa4\x01\n" +
+	"\rArchiveRecord\x12\x12\n" +
+	"\x04team\x18\x01 \x01(\tR\x04team\x12,\n" +
+	"\aarchive\x18\x02 \x01(\v2\x12.muster.v1.ArchiveR\aarchive\x12\x1c\n" +
+	"\tuploaders\x18\x03 \x03(\tR\tuploaders\x12\x17\n" +
+	"\aused_ns\x18\x04 \x01(\x03R\x06usedNs\x12\x1a\n" +
+	"\breleased\x18\x05 \x01(\bR\breleased\"\xa2\b\n" +
 	"\n" +
 	"CoreRecord\x12\x1d\n" +
 	"\n" +
@@ -2997,113 +3104,117 @@ func file_muster_v1_snapshot_proto_rawDescGZIP() []byte {
 	return file_muster_v1_snapshot_proto_rawDescData
 }
 
-var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_muster_v1_snapshot_proto_goTypes = []any{
 	(*SnapshotHeader)(nil),   // 0: muster.v1.SnapshotHeader
 	(*SnapshotTrailer)(nil),  // 1: muster.v1.SnapshotTrailer
 	(*Record)(nil),           // 2: muster.v1.Record
-	(*CoreRecord)(nil),       // 3: muster.v1.CoreRecord
-	(*NotifyLoss)(nil),       // 4: muster.v1.NotifyLoss
-	(*Backlog)(nil),          // 5: muster.v1.Backlog
-	(*WorldRecord)(nil),      // 6: muster.v1.WorldRecord
-	(*Preemption)(nil),       // 7: muster.v1.Preemption
-	(*CountedRestart)(nil),   // 8: muster.v1.CountedRestart
-	(*EndedRanks)(nil),       // 9: muster.v1.EndedRanks
-	(*Stalled)(nil),          // 10: muster.v1.Stalled
-	(*Progress)(nil),         // 11: muster.v1.Progress
-	(*PlaceRecord)(nil),      // 12: muster.v1.PlaceRecord
-	(*ProcRecord)(nil),       // 13: muster.v1.ProcRecord
-	(*StopRecord)(nil),       // 14: muster.v1.StopRecord
-	(*StopTarget)(nil),       // 15: muster.v1.StopTarget
-	(*RequestRecord)(nil),    // 16: muster.v1.RequestRecord
-	(*EndedRanks_Fate)(nil),  // 17: muster.v1.EndedRanks.Fate
-	(*NodeRecord)(nil),       // 18: muster.v1.NodeRecord
-	(*Event)(nil),            // 19: muster.v1.Event
-	(*HostRecord)(nil),       // 20: muster.v1.HostRecord
-	(*AccessRecord)(nil),     // 21: muster.v1.AccessRecord
-	(*BrowserRecord)(nil),    // 22: muster.v1.BrowserRecord
-	(*TeamRecord)(nil),       // 23: muster.v1.TeamRecord
-	(*Usage)(nil),            // 24: muster.v1.Usage
-	(*Environment)(nil),      // 25: muster.v1.Environment
-	(Phase)(0),               // 26: muster.v1.Phase
-	(*Settings)(nil),         // 27: muster.v1.Settings
-	(*Brake)(nil),            // 28: muster.v1.Brake
-	(*Security)(nil),         // 29: muster.v1.Security
-	(*WorldSpec)(nil),        // 30: muster.v1.WorldSpec
-	(*Timeouts)(nil),         // 31: muster.v1.Timeouts
-	(*Label)(nil),            // 32: muster.v1.Label
-	(*Condition)(nil),        // 33: muster.v1.Condition
-	(*Cause)(nil),            // 34: muster.v1.Cause
-	(RestartPolicy_Ranks)(0), // 35: muster.v1.RestartPolicy.Ranks
-	(*Place)(nil),            // 36: muster.v1.Place
-	(*RankProgress)(nil),     // 37: muster.v1.RankProgress
-	(*ProcRef)(nil),          // 38: muster.v1.ProcRef
-	(Mode)(0),                // 39: muster.v1.Mode
-	(Health)(0),              // 40: muster.v1.Health
-	(*Assignment)(nil),       // 41: muster.v1.Assignment
-	(*FailedActor)(nil),      // 42: muster.v1.FailedActor
-	(Assignment_State)(0),    // 43: muster.v1.Assignment.State
-	(*Exit)(nil),             // 44: muster.v1.Exit
+	(*ArchiveRecord)(nil),    // 3: muster.v1.ArchiveRecord
+	(*CoreRecord)(nil),       // 4: muster.v1.CoreRecord
+	(*NotifyLoss)(nil),       // 5: muster.v1.NotifyLoss
+	(*Backlog)(nil),          // 6: muster.v1.Backlog
+	(*WorldRecord)(nil),      // 7: muster.v1.WorldRecord
+	(*Preemption)(nil),       // 8: muster.v1.Preemption
+	(*CountedRestart)(nil),   // 9: muster.v1.CountedRestart
+	(*EndedRanks)(nil),       // 10: muster.v1.EndedRanks
+	(*Stalled)(nil),          // 11: muster.v1.Stalled
+	(*Progress)(nil),         // 12: muster.v1.Progress
+	(*PlaceRecord)(nil),      // 13: muster.v1.PlaceRecord
+	(*ProcRecord)(nil),       // 14: muster.v1.ProcRecord
+	(*StopRecord)(nil),       // 15: muster.v1.StopRecord
+	(*StopTarget)(nil),       // 16: muster.v1.StopTarget
+	(*RequestRecord)(nil),    // 17: muster.v1.RequestRecord
+	(*EndedRanks_Fate)(nil),  // 18: muster.v1.EndedRanks.Fate
+	(*NodeRecord)(nil),       // 19: muster.v1.NodeRecord
+	(*Event)(nil),            // 20: muster.v1.Event
+	(*HostRecord)(nil),       // 21: muster.v1.HostRecord
+	(*AccessRecord)(nil),     // 22: muster.v1.AccessRecord
+	(*BrowserRecord)(nil),    // 23: muster.v1.BrowserRecord
+	(*TeamRecord)(nil),       // 24: muster.v1.TeamRecord
+	(*Usage)(nil),            // 25: muster.v1.Usage
+	(*Environment)(nil),      // 26: muster.v1.Environment
+	(*Archive)(nil),          // 27: muster.v1.Archive
+	(Phase)(0),               // 28: muster.v1.Phase
+	(*Settings)(nil),         // 29: muster.v1.Settings
+	(*Brake)(nil),            // 30: muster.v1.Brake
+	(*Security)(nil),         // 31: muster.v1.Security
+	(*WorldSpec)(nil),        // 32: muster.v1.WorldSpec
+	(*Timeouts)(nil),         // 33: muster.v1.Timeouts
+	(*Label)(nil),            // 34: muster.v1.Label
+	(*Condition)(nil),        // 35: muster.v1.Condition
+	(*Cause)(nil),            // 36: muster.v1.Cause
+	(RestartPolicy_Ranks)(0), // 37: muster.v1.RestartPolicy.Ranks
+	(*Place)(nil),            // 38: muster.v1.Place
+	(*RankProgress)(nil),     // 39: muster.v1.RankProgress
+	(*ProcRef)(nil),          // 40: muster.v1.ProcRef
+	(Mode)(0),                // 41: muster.v1.Mode
+	(Health)(0),              // 42: muster.v1.Health
+	(*Assignment)(nil),       // 43: muster.v1.Assignment
+	(*FailedActor)(nil),      // 44: muster.v1.FailedActor
+	(Assignment_State)(0),    // 45: muster.v1.Assignment.State
+	(*Exit)(nil),             // 46: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
-	3,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
-	18, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
-	6,  // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
-	13, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
-	13, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
-	14, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
-	15, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
-	6,  // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
-	16, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
-	19, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
-	20, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
-	12, // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
-	21, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
-	19, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
-	22, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
-	9,  // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
-	23, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
-	24, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
-	5,  // 18: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
-	25, // 19: muster.v1.Record.environment:type_name -> muster.v1.Environment
-	26, // 20: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	27, // 21: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	28, // 22: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	29, // 23: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
-	4,  // 24: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
-	19, // 25: muster.v1.Backlog.events:type_name -> muster.v1.Event
-	30, // 26: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	31, // 27: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	32, // 28: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	33, // 29: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	34, // 30: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	34, // 31: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	33, // 32: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	10, // 33: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	35, // 34: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	8,  // 35: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
-	7,  // 36: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
-	36, // 37: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
-	17, // 38: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
-	37, // 39: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	38, // 40: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	32, // 41: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	39, // 42: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	40, // 43: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	31, // 44: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	41, // 45: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	42, // 46: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	11, // 47: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	38, // 48: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	38, // 49: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	40, // 50: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
-	43, // 51: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
-	44, // 52: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
-	53, // [53:53] is the sub-list for method output_type
-	53, // [53:53] is the sub-list for method input_type
-	53, // [53:53] is the sub-list for extension type_name
-	53, // [53:53] is the sub-list for extension extendee
-	0,  // [0:53] is the sub-list for field type_name
+	4,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
+	19, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
+	7,  // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
+	14, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
+	14, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
+	15, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
+	16, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
+	7,  // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
+	17, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
+	20, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
+	21, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
+	13, // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
+	22, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
+	20, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
+	23, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
+	10, // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
+	24, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
+	25, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
+	6,  // 18: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
+	3,  // 19: muster.v1.Record.archive:type_name -> muster.v1.ArchiveRecord
+	26, // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
+	27, // 21: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
+	28, // 22: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	29, // 23: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	30, // 24: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	31, // 25: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	5,  // 26: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
+	20, // 27: muster.v1.Backlog.events:type_name -> muster.v1.Event
+	32, // 28: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	33, // 29: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	34, // 30: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	35, // 31: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	36, // 32: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	36, // 33: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	35, // 34: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	11, // 35: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	37, // 36: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	9,  // 37: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
+	8,  // 38: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
+	38, // 39: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
+	18, // 40: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	39, // 41: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	40, // 42: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	34, // 43: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	41, // 44: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	42, // 45: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	33, // 46: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	43, // 47: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	44, // 48: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	12, // 49: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	40, // 50: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	40, // 51: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	42, // 52: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	45, // 53: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	46, // 54: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	55, // [55:55] is the sub-list for method output_type
+	55, // [55:55] is the sub-list for method input_type
+	55, // [55:55] is the sub-list for extension type_name
+	55, // [55:55] is the sub-list for extension extendee
+	0,  // [0:55] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
@@ -3138,6 +3249,7 @@ func file_muster_v1_snapshot_proto_init() {
 		(*Record_Team)(nil),
 		(*Record_Usage)(nil),
 		(*Record_Backlog)(nil),
+		(*Record_Archive)(nil),
 		(*Record_Environment)(nil),
 	}
 	type x struct{}
@@ -3146,7 +3258,7 @@ func file_muster_v1_snapshot_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_snapshot_proto_rawDesc), len(file_muster_v1_snapshot_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

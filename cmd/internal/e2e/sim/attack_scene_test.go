@@ -204,7 +204,9 @@ func call(t *testing.T, conn *grpc.ClientConn, request proto.Message, pairs ...s
 		j.Nonce, j.Key = random, cmp.Or(j.Key, "intruder")
 	}
 	method := protoreflect.Name(strings.TrimSuffix(string(m.Descriptor().Name()), "Request"))
-	for _, service := range []protoreflect.FullName{"muster.v1.SystemService", "muster.v1.ClusterService", "muster.v1.MemberService", "muster.v1.AccessService"} {
+	for _, service := range []protoreflect.FullName{
+		"muster.v1.SystemService", "muster.v1.ClusterService", "muster.v1.MemberService", "muster.v1.AccessService", "muster.v1.ArchiveService",
+	} {
 		if _, err := protoregistry.GlobalFiles.FindDescriptorByName(service.Append(method)); err == nil {
 			return conn.Invoke(metadata.AppendToOutgoingContext(Soon(t), pairs...), fmt.Sprintf("/%s/%s", service, method), m.Interface(), &emptypb.Empty{})
 		}

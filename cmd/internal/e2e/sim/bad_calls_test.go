@@ -46,6 +46,12 @@ func malformedCalls() []badCall {
 		malformed("no room for a number", upsertCall(func(q *musterv1.UpsertWorldRequest) {
 			q.Numbered, q.Spec.World = true, strings.Repeat("é", 43)
 		}), "spec.world", "at most 42"),
+		malformed("an upload without a program", upsertCall(func(q *musterv1.UpsertWorldRequest) {
+			q.Spec.Upload = &musterv1.Upload{Hash: make([]byte, 32)}
+		}), "spec.upload", "with a program"),
+		malformed("an upload with a short hash", upsertCall(func(q *musterv1.UpsertWorldRequest) {
+			q.Spec.Exec, q.Spec.Upload = &musterv1.Exec{Program: "train"}, &musterv1.Upload{Hash: []byte{1}}
+		}), "spec.upload.hash", "SHA-256"),
 		malformed("no program", upsertCall(func(q *musterv1.UpsertWorldRequest) { q.Spec.Exec = &musterv1.Exec{} }), "spec.exec.program", "is empty"),
 		malformed("over 128 KiB", upsertCall(func(q *musterv1.UpsertWorldRequest) {
 			q.Spec.Exec = &musterv1.Exec{Program: strings.Repeat("p", 128<<10)}

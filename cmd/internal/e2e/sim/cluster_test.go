@@ -13,6 +13,7 @@ import (
 	"muster/raftnode/peers"
 	"muster/raftnode/raftnodetest"
 	"muster/raftnode/storage"
+	"muster/system/archives"
 	"muster/transport/client"
 	"muster/transport/tlsconf"
 )
@@ -47,6 +48,8 @@ type Member struct {
 	Address string
 	Node    *node.Node // nil while it does not run
 	storage *storage.Store
+	// archives outlives the node, as storage does.
+	archives archives.Store
 }
 
 // New starts three nodes n1, n2 and n3. configure may change a node's configuration before each
@@ -72,9 +75,12 @@ func newCluster(t testing.TB, size int, configure func(*node.Config)) *Cluster {
 // Start starts a member that does not run, over the storage that it had.
 func (c *Cluster) Start(m *Member) {
 	c.t.Helper()
+	if m.archives == nil {
+		m.archives = archives.NewMemory()
+	}
 	cfg := node.Config{
 		Name: m.Name, Advertise: m.Address, Storage: m.storage, Listener: c.Network.Listen(m.Address), Dial: c.Network.Dialer(m.Address), Version: "test",
-		Keys: tlsconf.NewKeyring(Secret), OpenMetrics: true,
+		Keys: tlsconf.NewKeyring(Secret), OpenMetrics: true, Archives: m.archives,
 	}
 	for _, p := range c.Members {
 		cfg.Peers = append(cfg.Peers, peers.Peer{Name: p.Name, Address: p.Address})

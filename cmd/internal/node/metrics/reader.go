@@ -8,16 +8,18 @@ import (
 	musterv1 "muster/proto/muster/v1"
 	"muster/raftnode"
 	"muster/system"
+	"muster/system/archives"
 )
 
 // Sample contains the values of a node at one scrape.
 type Sample struct {
-	Raft   raftnode.Status
-	Log    raftnode.Stats
-	Leader system.Stats
-	Saves  saves.Stats
-	Node   *musterv1.NodeStatus
-	State  *musterv1.StateStatus
+	Raft    raftnode.Status
+	Log     raftnode.Stats
+	Leader  system.Stats
+	Saves   saves.Stats
+	Uploads archives.Stats
+	Node    *musterv1.NodeStatus
+	State   *musterv1.StateStatus
 	// OrdersDue is the number of unconfirmed orders.
 	OrdersDue int
 	// Stragglers are the ranks of all worlds that are slower than the others.

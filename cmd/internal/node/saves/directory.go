@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"muster/cmd/internal/atomicfile"
+	"muster/cmd/internal/node/paced"
 	"muster/fsm"
 )
 
@@ -22,9 +23,6 @@ const (
 	timeLayout = "20060102T150405Z"
 	// abandonedAfter is the age at which a partial file has no writer. Nodes may share a directory.
 	abandonedAfter = 10 * time.Minute
-	// pieceBytes is how much is written between two syncs. A sync of the log may have to wait for
-	// all unwritten data of its file system.
-	pieceBytes = 512 << 10
 )
 
 // fileName has the time of a save, its cluster and the number of its state.
@@ -96,7 +94,7 @@ func (d directory) prune(ctx context.Context, keep int, written string) error {
 	files, err := d.list()
 	files = slices.DeleteFunc(files, func(f file) bool { return f.path == written })
 	for _, f := range files[min(keep-1, len(files)):] {
-		if failed := remove(ctx, f.path); !errors.Is(failed, fs.ErrNotExist) {
+		if failed := paced.Remove(ctx, f.path); !errors.Is(failed, fs.ErrNotExist) {
 			err = cmp.Or(err, failed)
 		}
 	}
@@ -116,7 +114,7 @@ type pacedFile struct {
 
 func (p *pacedFile) Write(b []byte) (int, error) {
 	n, err := p.file.Write(b)
-	if p.unsynced += n; err != nil || p.unsynced < pieceBytes {
+	if p.unsynced += n; err != nil || p.unsynced < paced.PieceBytes {
 		return n, err
 	}
 	if err = p.file.Sync(); err == nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/node/paced"
 	"muster/fsm"
 	"muster/fsm/fsmtest"
 )
@@ -97,7 +98,7 @@ func TestPacedFile_PausesAfterEachSync(t *testing.T) {
 		began := time.Now()
 		p := &pacedFile{ctx: t.Context(), file: slowDisk{io.Discard}, began: began}
 		for range 6 {
-			_, err := p.Write(make([]byte, pieceBytes/2))
+			_, err := p.Write(make([]byte, paced.PieceBytes/2))
 			require.NoError(t, err)
 		}
 		require.Equal(t, 6*time.Second, time.Since(began))

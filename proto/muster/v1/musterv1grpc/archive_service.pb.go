@@ -25,32 +25,52 @@ var File_muster_v1_archive_service_proto protoreflect.FileDescriptor
 
 const file_muster_v1_archive_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1fmuster/v1/archive_service.proto\x12\tmuster.v1\x1a\x17muster/v1/archive.proto2\x90\x02\n" +
+	"\x1fmuster/v1/archive_service.proto\x12\tmuster.v1\x1a\x17muster/v1/archive.proto2\xd3\x04\n" +
 	"\x0eArchiveService\x12L\n" +
 	"\vFindArchive\x12\x1d.muster.v1.FindArchiveRequest\x1a\x1e.muster.v1.FindArchiveResponse\x12T\n" +
 	"\rUploadArchive\x12\x1f.muster.v1.UploadArchiveRequest\x1a .muster.v1.UploadArchiveResponse(\x01\x12Z\n" +
-	"\x0fDownloadArchive\x12!.muster.v1.DownloadArchiveRequest\x1a\".muster.v1.DownloadArchiveResponse0\x01B2Z0muster/proto/muster/v1/musterv1grpc;musterv1grpcb\x06proto3"
+	"\x0fDownloadArchive\x12!.muster.v1.DownloadArchiveRequest\x1a\".muster.v1.DownloadArchiveResponse0\x01\x12O\n" +
+	"\fHeldArchives\x12\x1e.muster.v1.HeldArchivesRequest\x1a\x1f.muster.v1.HeldArchivesResponse\x12L\n" +
+	"\vCopyArchive\x12\x1d.muster.v1.CopyArchiveRequest\x1a\x1e.muster.v1.CopyArchiveResponse\x12N\n" +
+	"\vReadArchive\x12\x1d.muster.v1.ReadArchiveRequest\x1a\x1e.muster.v1.ReadArchiveResponse0\x01\x12R\n" +
+	"\rCommitArchive\x12\x1f.muster.v1.CommitArchiveRequest\x1a .muster.v1.CommitArchiveResponseB2Z0muster/proto/muster/v1/musterv1grpc;musterv1grpcb\x06proto3"
 
 var file_muster_v1_archive_service_proto_goTypes = []any{
 	(*v1.FindArchiveRequest)(nil),      // 0: muster.v1.FindArchiveRequest
 	(*v1.UploadArchiveRequest)(nil),    // 1: muster.v1.UploadArchiveRequest
 	(*v1.DownloadArchiveRequest)(nil),  // 2: muster.v1.DownloadArchiveRequest
-	(*v1.FindArchiveResponse)(nil),     // 3: muster.v1.FindArchiveResponse
-	(*v1.UploadArchiveResponse)(nil),   // 4: muster.v1.UploadArchiveResponse
-	(*v1.DownloadArchiveResponse)(nil), // 5: muster.v1.DownloadArchiveResponse
+	(*v1.HeldArchivesRequest)(nil),     // 3: muster.v1.HeldArchivesRequest
+	(*v1.CopyArchiveRequest)(nil),      // 4: muster.v1.CopyArchiveRequest
+	(*v1.ReadArchiveRequest)(nil),      // 5: muster.v1.ReadArchiveRequest
+	(*v1.CommitArchiveRequest)(nil),    // 6: muster.v1.CommitArchiveRequest
+	(*v1.FindArchiveResponse)(nil),     // 7: muster.v1.FindArchiveResponse
+	(*v1.UploadArchiveResponse)(nil),   // 8: muster.v1.UploadArchiveResponse
+	(*v1.DownloadArchiveResponse)(nil), // 9: muster.v1.DownloadArchiveResponse
+	(*v1.HeldArchivesResponse)(nil),    // 10: muster.v1.HeldArchivesResponse
+	(*v1.CopyArchiveResponse)(nil),     // 11: muster.v1.CopyArchiveResponse
+	(*v1.ReadArchiveResponse)(nil),     // 12: muster.v1.ReadArchiveResponse
+	(*v1.CommitArchiveResponse)(nil),   // 13: muster.v1.CommitArchiveResponse
 }
 var file_muster_v1_archive_service_proto_depIdxs = []int32{
-	0, // 0: muster.v1.ArchiveService.FindArchive:input_type -> muster.v1.FindArchiveRequest
-	1, // 1: muster.v1.ArchiveService.UploadArchive:input_type -> muster.v1.UploadArchiveRequest
-	2, // 2: muster.v1.ArchiveService.DownloadArchive:input_type -> muster.v1.DownloadArchiveRequest
-	3, // 3: muster.v1.ArchiveService.FindArchive:output_type -> muster.v1.FindArchiveResponse
-	4, // 4: muster.v1.ArchiveService.UploadArchive:output_type -> muster.v1.UploadArchiveResponse
-	5, // 5: muster.v1.ArchiveService.DownloadArchive:output_type -> muster.v1.DownloadArchiveResponse
-	3, // [3:6] is the sub-list for method output_type
-	0, // [0:3] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	0,  // 0: muster.v1.ArchiveService.FindArchive:input_type -> muster.v1.FindArchiveRequest
+	1,  // 1: muster.v1.ArchiveService.UploadArchive:input_type -> muster.v1.UploadArchiveRequest
+	2,  // 2: muster.v1.ArchiveService.DownloadArchive:input_type -> muster.v1.DownloadArchiveRequest
+	3,  // 3: muster.v1.ArchiveService.HeldArchives:input_type -> muster.v1.HeldArchivesRequest
+	4,  // 4: muster.v1.ArchiveService.CopyArchive:input_type -> muster.v1.CopyArchiveRequest
+	5,  // 5: muster.v1.ArchiveService.ReadArchive:input_type -> muster.v1.ReadArchiveRequest
+	6,  // 6: muster.v1.ArchiveService.CommitArchive:input_type -> muster.v1.CommitArchiveRequest
+	7,  // 7: muster.v1.ArchiveService.FindArchive:output_type -> muster.v1.FindArchiveResponse
+	8,  // 8: muster.v1.ArchiveService.UploadArchive:output_type -> muster.v1.UploadArchiveResponse
+	9,  // 9: muster.v1.ArchiveService.DownloadArchive:output_type -> muster.v1.DownloadArchiveResponse
+	10, // 10: muster.v1.ArchiveService.HeldArchives:output_type -> muster.v1.HeldArchivesResponse
+	11, // 11: muster.v1.ArchiveService.CopyArchive:output_type -> muster.v1.CopyArchiveResponse
+	12, // 12: muster.v1.ArchiveService.ReadArchive:output_type -> muster.v1.ReadArchiveResponse
+	13, // 13: muster.v1.ArchiveService.CommitArchive:output_type -> muster.v1.CommitArchiveResponse
+	7,  // [7:14] is the sub-list for method output_type
+	0,  // [0:7] is the sub-list for method input_type
+	0,  // [0:0] is the sub-list for extension type_name
+	0,  // [0:0] is the sub-list for extension extendee
+	0,  // [0:0] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_archive_service_proto_init() }

@@ -23,6 +23,10 @@ const (
 	ArchiveService_FindArchive_FullMethodName     = "/muster.v1.ArchiveService/FindArchive"
 	ArchiveService_UploadArchive_FullMethodName   = "/muster.v1.ArchiveService/UploadArchive"
 	ArchiveService_DownloadArchive_FullMethodName = "/muster.v1.ArchiveService/DownloadArchive"
+	ArchiveService_HeldArchives_FullMethodName    = "/muster.v1.ArchiveService/HeldArchives"
+	ArchiveService_CopyArchive_FullMethodName     = "/muster.v1.ArchiveService/CopyArchive"
+	ArchiveService_ReadArchive_FullMethodName     = "/muster.v1.ArchiveService/ReadArchive"
+	ArchiveService_CommitArchive_FullMethodName   = "/muster.v1.ArchiveService/CommitArchive"
 )
 
 // ArchiveServiceClient is the client API for ArchiveService service.
@@ -31,13 +35,22 @@ const (
 //
 // ArchiveService stores the frozen copies of directories, outside the Raft log. Any node serves it.
 type ArchiveServiceClient interface {
-	// FindArchive reports whether the caller's team has an archive.
+	// FindArchive reports whether the caller can name an archive in a world.
 	FindArchive(ctx context.Context, in *v1.FindArchiveRequest, opts ...grpc.CallOption) (*v1.FindArchiveResponse, error)
 	// UploadArchive stores an archive for the caller's team on a majority of the servers. Repeating
 	// it is harmless.
 	UploadArchive(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[v1.UploadArchiveRequest, v1.UploadArchiveResponse], error)
-	// DownloadArchive streams the archive of a world.
+	// DownloadArchive streams the archive of a world. REASON_NOT_FOUND with the field "archive"
+	// means that all servers have lost it.
 	DownloadArchive(ctx context.Context, in *v1.DownloadArchiveRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[v1.DownloadArchiveResponse], error)
+	// HeldArchives lists the archives of this server. Only nodes may call it.
+	HeldArchives(ctx context.Context, in *v1.HeldArchivesRequest, opts ...grpc.CallOption) (*v1.HeldArchivesResponse, error)
+	// CopyArchive makes this server fetch an archive. Only nodes may call it.
+	CopyArchive(ctx context.Context, in *v1.CopyArchiveRequest, opts ...grpc.CallOption) (*v1.CopyArchiveResponse, error)
+	// ReadArchive streams this server's copy of an archive. Only nodes may call it.
+	ReadArchive(ctx context.Context, in *v1.ReadArchiveRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[v1.ReadArchiveResponse], error)
+	// CommitArchive copies an archive to a majority, and records it. Only nodes may call it.
+	CommitArchive(ctx context.Context, in *v1.CommitArchiveRequest, opts ...grpc.CallOption) (*v1.CommitArchiveResponse, error)
 }
 
 type archiveServiceClient struct {
@@ -90,19 +103,77 @@ func (c *archiveServiceClient) DownloadArchive(ctx context.Context, in *v1.Downl
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type ArchiveService_DownloadArchiveClient = grpc.ServerStreamingClient[v1.DownloadArchiveResponse]
 
+func (c *archiveServiceClient) HeldArchives(ctx context.Context, in *v1.HeldArchivesRequest, opts ...grpc.CallOption) (*v1.HeldArchivesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.HeldArchivesResponse)
+	err := c.cc.Invoke(ctx, ArchiveService_HeldArchives_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *archiveServiceClient) CopyArchive(ctx context.Context, in *v1.CopyArchiveRequest, opts ...grpc.CallOption) (*v1.CopyArchiveResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.CopyArchiveResponse)
+	err := c.cc.Invoke(ctx, ArchiveService_CopyArchive_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *archiveServiceClient) ReadArchive(ctx context.Context, in *v1.ReadArchiveRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[v1.ReadArchiveResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &ArchiveService_ServiceDesc.Streams[2], ArchiveService_ReadArchive_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[v1.ReadArchiveRequest, v1.ReadArchiveResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type ArchiveService_ReadArchiveClient = grpc.ServerStreamingClient[v1.ReadArchiveResponse]
+
+func (c *archiveServiceClient) CommitArchive(ctx context.Context, in *v1.CommitArchiveRequest, opts ...grpc.CallOption) (*v1.CommitArchiveResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.CommitArchiveResponse)
+	err := c.cc.Invoke(ctx, ArchiveService_CommitArchive_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ArchiveServiceServer is the server API for ArchiveService service.
 // All implementations must embed UnimplementedArchiveServiceServer
 // for forward compatibility.
 //
 // ArchiveService stores the frozen copies of directories, outside the Raft log. Any node serves it.
 type ArchiveServiceServer interface {
-	// FindArchive reports whether the caller's team has an archive.
+	// FindArchive reports whether the caller can name an archive in a world.
 	FindArchive(context.Context, *v1.FindArchiveRequest) (*v1.FindArchiveResponse, error)
 	// UploadArchive stores an archive for the caller's team on a majority of the servers. Repeating
 	// it is harmless.
 	UploadArchive(grpc.ClientStreamingServer[v1.UploadArchiveRequest, v1.UploadArchiveResponse]) error
-	// DownloadArchive streams the archive of a world.
+	// DownloadArchive streams the archive of a world. REASON_NOT_FOUND with the field "archive"
+	// means that all servers have lost it.
 	DownloadArchive(*v1.DownloadArchiveRequest, grpc.ServerStreamingServer[v1.DownloadArchiveResponse]) error
+	// HeldArchives lists the archives of this server. Only nodes may call it.
+	HeldArchives(context.Context, *v1.HeldArchivesRequest) (*v1.HeldArchivesResponse, error)
+	// CopyArchive makes this server fetch an archive. Only nodes may call it.
+	CopyArchive(context.Context, *v1.CopyArchiveRequest) (*v1.CopyArchiveResponse, error)
+	// ReadArchive streams this server's copy of an archive. Only nodes may call it.
+	ReadArchive(*v1.ReadArchiveRequest, grpc.ServerStreamingServer[v1.ReadArchiveResponse]) error
+	// CommitArchive copies an archive to a majority, and records it. Only nodes may call it.
+	CommitArchive(context.Context, *v1.CommitArchiveRequest) (*v1.CommitArchiveResponse, error)
 	mustEmbedUnimplementedArchiveServiceServer()
 }
 
@@ -121,6 +192,18 @@ func (UnimplementedArchiveServiceServer) UploadArchive(grpc.ClientStreamingServe
 }
 func (UnimplementedArchiveServiceServer) DownloadArchive(*v1.DownloadArchiveRequest, grpc.ServerStreamingServer[v1.DownloadArchiveResponse]) error {
 	return status.Error(codes.Unimplemented, "method DownloadArchive not implemented")
+}
+func (UnimplementedArchiveServiceServer) HeldArchives(context.Context, *v1.HeldArchivesRequest) (*v1.HeldArchivesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method HeldArchives not implemented")
+}
+func (UnimplementedArchiveServiceServer) CopyArchive(context.Context, *v1.CopyArchiveRequest) (*v1.CopyArchiveResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CopyArchive not implemented")
+}
+func (UnimplementedArchiveServiceServer) ReadArchive(*v1.ReadArchiveRequest, grpc.ServerStreamingServer[v1.ReadArchiveResponse]) error {
+	return status.Error(codes.Unimplemented, "method ReadArchive not implemented")
+}
+func (UnimplementedArchiveServiceServer) CommitArchive(context.Context, *v1.CommitArchiveRequest) (*v1.CommitArchiveResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CommitArchive not implemented")
 }
 func (UnimplementedArchiveServiceServer) mustEmbedUnimplementedArchiveServiceServer() {}
 func (UnimplementedArchiveServiceServer) testEmbeddedByValue()                        {}
@@ -179,6 +262,71 @@ func _ArchiveService_DownloadArchive_Handler(srv interface{}, stream grpc.Server
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type ArchiveService_DownloadArchiveServer = grpc.ServerStreamingServer[v1.DownloadArchiveResponse]
 
+func _ArchiveService_HeldArchives_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.HeldArchivesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ArchiveServiceServer).HeldArchives(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ArchiveService_HeldArchives_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ArchiveServiceServer).HeldArchives(ctx, req.(*v1.HeldArchivesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ArchiveService_CopyArchive_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.CopyArchiveRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ArchiveServiceServer).CopyArchive(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ArchiveService_CopyArchive_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ArchiveServiceServer).CopyArchive(ctx, req.(*v1.CopyArchiveRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _ArchiveService_ReadArchive_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(v1.ReadArchiveRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(ArchiveServiceServer).ReadArchive(m, &grpc.GenericServerStream[v1.ReadArchiveRequest, v1.ReadArchiveResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type ArchiveService_ReadArchiveServer = grpc.ServerStreamingServer[v1.ReadArchiveResponse]
+
+func _ArchiveService_CommitArchive_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.CommitArchiveRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ArchiveServiceServer).CommitArchive(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: ArchiveService_CommitArchive_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ArchiveServiceServer).CommitArchive(ctx, req.(*v1.CommitArchiveRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // ArchiveService_ServiceDesc is the grpc.ServiceDesc for ArchiveService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -190,6 +338,18 @@ var ArchiveService_ServiceDesc = grpc.ServiceDesc{
 			MethodName: "FindArchive",
 			Handler:    _ArchiveService_FindArchive_Handler,
 		},
+		{
+			MethodName: "HeldArchives",
+			Handler:    _ArchiveService_HeldArchives_Handler,
+		},
+		{
+			MethodName: "CopyArchive",
+			Handler:    _ArchiveService_CopyArchive_Handler,
+		},
+		{
+			MethodName: "CommitArchive",
+			Handler:    _ArchiveService_CommitArchive_Handler,
+		},
 	},
 	Streams: []grpc.StreamDesc{
 		{
@@ -200,6 +360,11 @@ var ArchiveService_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "DownloadArchive",
 			Handler:       _ArchiveService_DownloadArchive_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "ReadArchive",
+			Handler:       _ArchiveService_ReadArchive_Handler,
 			ServerStreams: true,
 		},
 	},

@@ -1,4 +1,4 @@
-package saves
+package paced
 
 import (
 	"io"
@@ -15,7 +15,7 @@ func TestRemove_SparesBackups(t *testing.T) {
 	for _, backup := range []string{"none", "reader", "hard link", "symbolic link"} {
 		t.Run(backup, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				const size = 3 * pieceBytes
+				const size = 3 * PieceBytes
 				path, other := filepath.Join(t.TempDir(), "save"), filepath.Join(t.TempDir(), "backup")
 				require.NoError(t, os.WriteFile(path, make([]byte, size), 0o600))
 				read := func() ([]byte, error) { return os.ReadFile(other) }
@@ -32,7 +32,7 @@ func TestRemove_SparesBackups(t *testing.T) {
 					require.NoError(t, os.Symlink(other, path))
 				}
 				began := time.Now()
-				require.NoError(t, remove(t.Context(), path))
+				require.NoError(t, Remove(t.Context(), path))
 				require.NoFileExists(t, path)
 				if backup == "none" {
 					require.Equal(t, 2*time.Millisecond, time.Since(began), "a pause between two pieces")

@@ -1,4 +1,4 @@
-package saves
+package paced
 
 import (
 	"context"
@@ -6,11 +6,13 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"muster/system/clock"
 )
 
-// remove deletes a file and frees its blocks in pieces. A file system that frees them all at once
+// Remove deletes a file and frees its blocks in pieces. A file system that frees them all at once
 // delays the syncs of the log meanwhile.
-func remove(ctx context.Context, path string) error {
+func Remove(ctx context.Context, path string) error {
 	f, err := os.OpenFile(path, os.O_RDWR|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return os.Remove(path)
@@ -19,9 +21,9 @@ func remove(ctx context.Context, path string) error {
 	if err := os.Remove(path); err != nil {
 		return err
 	}
-	for size := unsharedSize(f) - pieceBytes; size > 0; size -= pieceBytes {
+	for size := unsharedSize(f) - PieceBytes; size > 0; size -= PieceBytes {
 		began := time.Now()
-		if f.Truncate(size) != nil || f.Sync() != nil || sleep(ctx, time.Since(began)+time.Millisecond) != nil {
+		if f.Truncate(size) != nil || f.Sync() != nil || !clock.Sleep(ctx, time.Since(began)+time.Millisecond) {
 			break
 		}
 	}
