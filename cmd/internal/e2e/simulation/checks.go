@@ -104,6 +104,11 @@ func (h *host) leftovers() (left []string) {
 	for _, order := range h.files.list(path.Join(stateDir, "ranks")) {
 		left = append(left, "the directory of order "+order)
 	}
+	for _, name := range h.files.list(path.Join(stateDir, "uploads")) {
+		if name != "archives" { // the programs have no logs that would keep a copy
+			left = append(left, "the copy "+name)
+		}
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return append(left, slices.Sorted(maps.Keys(h.ports))...)

@@ -54,7 +54,7 @@ func execute(p plan) *workload.Record {
 	}
 	users := workload.Start(workload.Config{
 		Seed: p.Seed, Record: c.record, Connect: c.connect, Hosts: c.setup.hosts, Lease: lease, Program: []string{"act"}, Restores: c.setup.restores,
-		ConnectAs: c.connectAs(),
+		ConnectAs: c.connectAs(), Uploads: true,
 	})
 	striking, cancel := context.WithTimeout(context.Background(), faultTime)
 	defer cancel()

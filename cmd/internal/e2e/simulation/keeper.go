@@ -220,6 +220,12 @@ func (k *rankKeeper) act(living context.Context, signals <-chan syscall.Signal) 
 			_, err := h.files.get(name)
 			return err == nil
 		},
+		ReadFile: func(name string) string {
+			if entry, err := h.files.get(path.Join(k.spec.WorkingDirectory, name)); err == nil {
+				return string(entry.data)
+			}
+			return ""
+		},
 		Report: func(run workload.Run) {
 			if update == nil {
 				update = h.cluster.record.AddRun(run)

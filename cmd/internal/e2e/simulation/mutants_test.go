@@ -86,6 +86,9 @@ var mutants = []mutant{
 	{"an order that has waited for a new lease is never executed", "progress", "transport/client/receive.go", []string{
 		"m.host.confirmed(s.round)", "",
 	}},
+	{"the worlds of a host share one copy of their uploads", "frozen", "cmd/internal/agent/upload.go", []string{
+		"short, order.GetGeneration(), id[:8]", "short[:1], 1, id[:0]",
+	}},
 	{"an agent keeps the files of ranks that have ended", "leftovers", "cmd/internal/agent/runs.go", []string{
 		"a.cfg.State.forget(rank.Number)", "",
 	}},

@@ -12,6 +12,7 @@ import (
 	"muster/raftnode/peers"
 	"muster/raftnode/raftnodetest"
 	"muster/raftnode/storage"
+	"muster/system/archives"
 )
 
 // server is a machine that runs a node.
@@ -27,8 +28,9 @@ type server struct {
 	node      atomic.Pointer[node.Node]
 
 	// Only run uses these.
-	content *diskContent
-	store   *storage.Store
+	content  *diskContent
+	store    *storage.Store
+	archives archives.Store // it syncs each one
 }
 
 func (s *server) run(p *process) error {
@@ -38,7 +40,7 @@ func (s *server) run(p *process) error {
 	disk := mount(s, p)
 	defer func() { s.content = disk.detach() }()
 	if s.store == nil {
-		s.store = raftnodetest.NewStorageOn(s.name, disk)
+		s.store, s.archives = raftnodetest.NewStorageOn(s.name, disk), archives.NewMemory()
 	} else {
 		store, err := s.store.Reopen(disk)
 		if err != nil {
@@ -73,7 +75,7 @@ func (s *server) config(p *process) node.Config {
 	cfg := node.Config{
 		Name: s.name, Advertise: addressOf(s.name).String(), Storage: s.store, Listener: p.sockets.listen(), Dial: p.sockets.dial,
 		Version: "simulated", Keys: s.cluster.keys(), Settings: fsm.DefaultSettings(), Logger: s.cluster.logger(s.name, p, s.read),
-		Timeout: setup.raftTimeout, SnapshotBytes: setup.snapshotBytes, TrailingLogs: trailingLogs,
+		Timeout: setup.raftTimeout, SnapshotBytes: setup.snapshotBytes, TrailingLogs: trailingLogs, Archives: s.archives,
 		Now: func() time.Time { return time.Now().Add(time.Duration(s.clock.Load())) },
 		FreeBytes: func() (int64, error) {
 			if s.diskFull.isHeld() || s.diskShort.isHeld() {

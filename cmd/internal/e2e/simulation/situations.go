@@ -47,6 +47,7 @@ const (
 // aims are the moments at which something is under way, so that a fault does most harm.
 var aims = []workload.Situation{
 	leaderElected, serverStarted, snapshotInstalled, agentStarted, programAdopted, orderAccepted, orderAccepted, programStarted, programAsked,
+	uploadUnpacked,
 	workload.RestoreBegan, workload.HostLost, workload.WorldRestarting, workload.WorldPreempted,
 }
 

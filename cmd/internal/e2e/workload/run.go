@@ -20,6 +20,8 @@ type Run struct {
 	// FirstRank is the first rank of its place.
 	FirstRank uint32
 	Devices   []string
+	// Code is what it has found of its upload; empty without one.
+	Code string
 	// Troubled is when it began to crash or to hang, as its Script says; zero if it did not.
 	Troubled time.Time
 	// Signaled is when it first got the signal to stop; zero if it got none.

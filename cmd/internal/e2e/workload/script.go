@@ -50,6 +50,8 @@ type Process struct {
 	Signals   <-chan syscall.Signal
 	WriteFile func(path, text string)
 	Exists    func(path string) bool
+	// ReadFile returns a file of the working directory; empty if it is missing. It may be nil.
+	ReadFile func(name string) string
 	// Report gets the run when it begins, and after each change. It may miss the end of a process
 	// that is killed.
 	Report func(Run)
@@ -64,6 +66,7 @@ func Act(ctx context.Context, argument string, p Process) (code int, err error) 
 	if err := json.Unmarshal([]byte(argument), &a.script); err != nil {
 		return 0, fmt.Errorf("read the script %q: %w", argument, err)
 	}
+	a.run.Code = p.readCode()
 	p.Report(a.run)
 	a.run.End = a.steps(ctx)
 	a.run.To = time.Now()

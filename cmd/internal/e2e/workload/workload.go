@@ -31,6 +31,8 @@ type Config struct {
 	CollectRuns func()
 	// Restores lets users restore states that they have saved.
 	Restores bool
+	// Uploads gives some worlds an upload. Their programs need Process.ReadFile.
+	Uploads bool
 }
 
 // Host is what a host offers.

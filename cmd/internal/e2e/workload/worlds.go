@@ -157,6 +157,9 @@ func (u *owner) prepare(small bool) (create func()) {
 	j := u.job(u.cfg, fmt.Sprint(jobPrefix, len(u.jobs)+1), team, small, !u.version2.IsZero())
 	u.jobs[j.World] = j
 	u.mu.Unlock()
+	if j.upload != nil && !u.store(creator.Cluster(), j) {
+		return func() {}
+	}
 	return func() {
 		_ = submit(u, change{wish: toCreate, subject: j.World}, creator.Cluster().UpsertWorld, &musterv1.UpsertWorldRequest{Spec: j.WorldSpec})
 	}
@@ -276,6 +279,7 @@ func (h *poolHistory) checkAll() {
 		}
 	}
 	h.checkRuns(runs)
+	h.checkFrozen(runs)
 	h.checkWorlds(runs)
 	h.checkPool(runs)
 }

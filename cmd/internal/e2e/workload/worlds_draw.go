@@ -66,6 +66,10 @@ func (d dice) job(cfg *Config, name, team string, small, modern bool) job {
 	if modern {
 		d.resources(j)
 	}
+	if modern && cfg.Uploads && d.percent(30) {
+		j.upload = drawOne(d, uploads()...)
+		j.Upload = &musterv1.Upload{Hash: j.upload.GetHash()}
+	}
 	if _, named := j.gpus(); !named && d.percent(60) {
 		j.Exec.DevicesPerProc = 1
 	}

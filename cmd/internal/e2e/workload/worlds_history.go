@@ -31,6 +31,7 @@ type job struct {
 	*musterv1.WorldSpec
 	team    string
 	script  Script
+	upload  *upload // nil for none
 	created time.Time
 }
 
