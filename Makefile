@@ -28,6 +28,7 @@ HOSTS ?=
 SAVES ?=
 SCALE ?=
 SCHEDULER ?=
+UPLOAD ?=
 SOAK ?= 10m
 
 # The version and the systems of "make dist".
@@ -49,7 +50,7 @@ PYTHON_PACKAGE := deploy/python/muster
 # The Python of "make wheel". It needs setuptools and wheel.
 PYTHON ?= $(firstword $(wildcard /usr/bin/python3) python3)
 
-.PHONY: help build install dist keeper test test-long lint generate check-generate regenerate demo torture failover heal bench bench-saves bench-hosts bench-scale bench-scheduler soak benchmarks cluster cluster-stop fuzz histories clean
+.PHONY: help build install dist keeper test test-long lint generate check-generate regenerate demo torture failover heal bench bench-saves bench-hosts bench-scale bench-scheduler bench-upload soak benchmarks cluster cluster-stop fuzz histories clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -231,6 +232,9 @@ bench: benchmarks ## compare joins, heartbeats and watches with etcd: 6 minutes
 
 bench-hosts: benchmarks ## measure a pool of 15,625 hosts with 1,000,000 ranks, and how soon a world starts: 13 minutes
 	.build/bench hosts $(HOSTS)
+
+bench-upload: benchmarks ## measure submits of 1,000 small files, and an upload of 200 MiB: one minute
+	.build/bench upload $(UPLOAD)
 
 bench-scale: benchmarks ## measure fleets of 1,000 to 1,000,000 procs: 7 minutes
 	.build/bench scale $(SCALE)

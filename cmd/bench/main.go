@@ -63,6 +63,11 @@ func main() {
 	scheduling.Float64Var(&q.load, "load", 1.1, "GPU hours that arrive, as a multiple of those of the pool")
 	scheduling.StringVar(&q.pools, "pools", "1000,2500,10000", "numbers of hosts, and of waiting worlds, with which decisions are timed")
 	scheduling.IntVar(&q.changes, "changes", 300, "timed changes of each pool; 0 times none")
+	u := uploadConfig{}
+	uploading := flag.NewFlagSet("upload", flag.ExitOnError)
+	uploading.IntVar(&u.rounds, "rounds", 10, "submits of each kind with small files")
+	uploading.IntVar(&u.files, "files", 1000, "number of small files")
+	uploading.Int64Var(&u.bytes, "bytes", 200<<20, "size of the large upload")
 	soaking := flag.NewFlagSet("soak", flag.ExitOnError)
 	soakFor := soaking.Duration("duration", 10*time.Minute, "duration of the load")
 
@@ -78,9 +83,10 @@ func main() {
 		"scale":     {scale, s.run},
 		"scheduler": {scheduling, q.run},
 		"soak":      {soaking, func(ctx context.Context) error { return soak(ctx, *soakFor) }},
+		"upload":    {uploading, u.run},
 	}
 	if len(os.Args) < 2 || commands[os.Args[1]].run == nil {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|failover|heal|hosts|saves|scale|scheduler|soak [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|failover|heal|hosts|saves|scale|scheduler|soak|upload [flags]")
 		os.Exit(2)
 	}
 	command := commands[os.Args[1]]
