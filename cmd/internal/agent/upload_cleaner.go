@@ -221,9 +221,13 @@ type shortage struct {
 }
 
 func (a *Agent) noteShortage(dir string, upload *musterv1.Archive, err error) {
+	need := upload.GetBytes() + upload.GetUnpackedBytes()
+	if free, _ := a.freeBytes(dir); free >= need {
+		need = math.MaxUint64 // inodes or a quota have run out, so the free space proves nothing
+	}
 	a.uploads.mu.Lock()
 	defer a.uploads.mu.Unlock()
-	a.uploads.short = shortage{dir, upload.GetBytes() + upload.GetUnpackedBytes(), err, time.Now()}
+	a.uploads.short = shortage{dir, need, err, time.Now()}
 }
 
 // probeUploads returns an error while the last upload still does not fit. A small probe would pass,
