@@ -76,6 +76,9 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		}
 		return s.permitChange(r, "stop", q.GetWorlds()...)
 	case *musterv1.RestartRequest:
+		if q.GetExec() != nil && s.follows(version2) {
+			return s.permitControl(r, "update", q.GetWorld())
+		}
 		return s.permitChange(r, "restart", q.GetWorld())
 	case *musterv1.SetTimeLimitRequest:
 		return s.permitChange(r, "update", q.GetWorld())
@@ -96,16 +99,16 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		if q.GetRole() == musterv1.Role_ROLE_HOST {
 			return s.permitHost(r, q)
 		}
-		return cmp.Or(s.permitRank(r, id.Worker(q.GetWorld(), q.GetRank())),
+		return cmp.Or(s.permitUserJoin(r, q.GetWorld()), s.permitRank(r, id.Worker(q.GetWorld(), q.GetRank())),
 			r.need(q.GetMode() != musterv1.Mode_MODE_MANAGING_SYSTEM || r.IsAdmin(), "manage the system", roleOperator))
 	case *musterv1.LeaveRequest:
 		return s.permitMember(r, q.GetProc())
 	case *musterv1.Hello:
 		return s.permitHello(r, q)
 	case *musterv1.SessionRequest, *musterv1.Answers: // they concern only the members of the session's hello
-		return r.need(r.has(roleProc) || r.has(roleHost), "have a session", roleProc)
+		return r.need(r.mayBeRank() || r.has(roleHost), "have a session", roleProc)
 	case *musterv1.Endpoint: // of a post, or of a query for an address
-		if !r.has(roleProc) || !s.coversSeat(r, id.SeatOf(q.GetProc())) {
+		if !r.mayBeRank() || !s.coversSeat(r, id.SeatOf(q.GetProc())) || s.isClosedTo(r, id.SeatOf(q.GetProc())) {
 			return noWorld(q.GetProc().GetWorld())
 		}
 		return nil
@@ -197,6 +200,8 @@ func (r Rights) need(ok bool, action string, role musterv1.Grant_Role) *musterv1
 		return notAllowed("cannot %s as %s: a node has no rights of its own", action, name)
 	case r.is(musterv1.Caller_KIND_PASS):
 		return notAllowed("cannot %s with the pass of %s; give the program a token in MUSTER_TOKEN_FILE", action, name)
+	case r.Role == roleUser: // another role would cost it this one
+		return notAllowed("cannot %s: %s is only %s; ask an operator", action, name, GrantText(r.Grant()))
 	case r.has(role) || strings.Contains(name, "/"):
 		return notAllowed("cannot %s: %s is only %s; ask an operator without a team", action, name, GrantText(r.Grant()))
 	}
@@ -249,20 +254,21 @@ func (s *State) permitChange(r Rights, verb string, names ...string) *musterv1.R
 
 func (s *State) permitUpsert(r Rights, q *musterv1.UpsertWorldRequest) *musterv1.Refusal {
 	name := s.requestedName(q)
-	if r.has(roleOperator) && !s.coversName(r, name) {
+	if r.has(roleUser) && !s.coversName(r, name) {
 		return nameTaken("create world", name)
 	}
 	spec := q.GetSpec()
 	if q.GetAgain() {
 		spec = s.latestEnded(name).GetSpec()
 	}
-	return cmp.Or(r.need(r.has(roleOperator), "create world "+name, roleOperator),
+	return cmp.Or(r.need(r.has(roleUser), "create world "+name, s.leastCreator()), s.permitName(r, q),
 		r.need(spec.GetPriority() <= 0 || r.IsAdmin(), "set a priority above 0", roleOperator))
 }
 
 // permitRank refuses a caller that may not be the member in a seat of a world.
 func (s *State) permitRank(r Rights, m id.Seat) *musterv1.Refusal {
-	if !r.has(roleProc) || r.World != "" && r.World != m.World || r.is(musterv1.Caller_KIND_PASS) && r.caller.Rank != m.Rank {
+	isOtherRank := r.World != "" && r.World != m.World || r.is(musterv1.Caller_KIND_PASS) && r.caller.Rank != m.Rank
+	if !r.mayBeRank() || isOtherRank || s.isClosedTo(r, m) {
 		return r.need(false, "join as "+m.String(), roleProc)
 	}
 	if !s.coversSeat(r, m) {
@@ -291,7 +297,7 @@ func (s *State) permitHello(r Rights, h *musterv1.Hello) *musterv1.Refusal {
 			return refusal
 		}
 	}
-	return r.need(r.has(roleHost) || r.has(roleProc) && len(h.GetRanks()) == 0, "be a host", roleHost)
+	return r.need(r.has(roleHost) || r.mayBeRank() && len(h.GetRanks()) == 0, "be a host", roleHost)
 }
 
 // owns reports whether the caller is the agent of a host.
@@ -350,6 +356,9 @@ func (s *State) permitInvite(r Rights, q *musterv1.InviteRequest) *musterv1.Refu
 	}
 	if rec := s.access.get(q.GetName()); rec != nil && !r.covers(rec.Grant.Team) {
 		return nameTaken("invite", q.GetName())
+	}
+	if refusal := s.permitUnixUser(r, q); refusal != nil {
+		return refusal
 	}
 	if left := s.timeLeft(r.record); r.record.GetUntilNs() != 0 && (q.GetTtlNs() <= 0 || q.GetTtlNs() > left) {
 		return notAllowed("cannot invite %s for longer than your own access lasts; give a --ttl below %v", q.GetName(), nanoseconds(left).Truncate(time.Second))

@@ -168,9 +168,17 @@ func checkAccessName(field, name string) *musterv1.Outcome {
 	return nil
 }
 
-func checkGrant(g *musterv1.Grant) *musterv1.Outcome {
-	if role := g.GetRole(); role < roleOperator || role > roleProc || len(g.World) > MaxName || g.World != "" && role != roleProc {
-		return refuseField(musterv1.Reason_REASON_INVALID, "grant", "give the role operator, reader, host or proc, and a world only with proc")
+func (s *State) checkGrant(g *musterv1.Grant) *musterv1.Outcome {
+	role, roles := g.GetRole(), "operator, reader, host or proc"
+	isKnown := role >= roleOperator && role <= roleProc
+	if s.follows(version2) {
+		isKnown, roles = isKnown || role == roleUser, "operator, user, reader, host or proc"
+	}
+	if !isKnown || len(g.World) > MaxName || g.World != "" && role != roleProc {
+		return refuseField(musterv1.Reason_REASON_INVALID, "grant", "give the role %s, and a world only with proc", roles)
+	}
+	if out := s.checkUnixUser(g); out != nil {
+		return out
 	}
 	if g.Team == "" {
 		return nil
@@ -179,7 +187,7 @@ func checkGrant(g *musterv1.Grant) *musterv1.Outcome {
 }
 
 // credentialOf returns the hash of the one credential that a request brings.
-func credentialOf(q *musterv1.InviteRequest) ([]byte, *musterv1.Outcome) {
+func (s *State) credentialOf(q *musterv1.InviteRequest) ([]byte, *musterv1.Outcome) {
 	hash, size := slices.Concat(q.InvitationHash, q.TokenHash), sha256.Size
 	if q.Certificate != "" {
 		hash, size = append(hash, CertificateHash(q.Certificate)...), size+1
@@ -192,14 +200,14 @@ func credentialOf(q *musterv1.InviteRequest) ([]byte, *musterv1.Outcome) {
 	case q.TtlNs < 0 || q.TtlNs > maxTTL:
 		return nil, refuseField(musterv1.Reason_REASON_INVALID, "ttl_ns", "ttl %v: must be 0 to ten years", nanoseconds(q.TtlNs))
 	}
-	return hash, cmp.Or(checkAccessName("name", q.Name), checkGrant(q.Grant))
+	return hash, cmp.Or(s.checkIdentityName(q.Name), s.checkGrant(q.Grant))
 }
 
 // applyInvite creates an identity. One that exists gets the new grant at once, and keeps its token
 // until the new invitation is used.
 func (s *State) applyInvite(q *musterv1.InviteRequest) *musterv1.Outcome {
 	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
-		hash, out := credentialOf(q)
+		hash, out := s.credentialOf(q)
 		if out != nil {
 			return out
 		}
@@ -212,6 +220,9 @@ func (s *State) applyInvite(q *musterv1.InviteRequest) *musterv1.Outcome {
 			rec.InvitedBy = append(slices.DeleteFunc(rec.InvitedBy, func(n string) bool { return n == name }), name)
 		}
 		if out := cmp.Or(s.checkInvite(rec, grant, q), s.checkNewCredential(q.Name, grant.Team, hash)); out != nil {
+			return out
+		}
+		if out := s.grantUnixUser(rec, grant, q); out != nil {
 			return out
 		}
 		if rec.Grant = grant; q.TtlNs != 0 {
@@ -231,7 +242,9 @@ func (s *State) applyInvite(q *musterv1.InviteRequest) *musterv1.Outcome {
 			rec.Host = ""
 		}
 		s.putAccess(rec)
-		s.updateGroup(rec, q)
+		if grant.UnixUser == "" {
+			s.updateGroup(rec, q)
+		}
 		s.emitAccess("%s is %s", rec.Name, GrantText(grant))
 		return &musterv1.Outcome{Body: &musterv1.Outcome_Invite{Invite: &musterv1.InviteResponse{
 			Fingerprint: s.core.Security.GetFingerprint(), Number: s.core.Number,
@@ -440,7 +453,7 @@ func (s *State) removeRevokedHosts() (notes []string) {
 // checkAccessRecord checks a record without regard to the others.
 func (s *State) checkAccessRecord(rec *musterv1.AccessRecord) error {
 	i := rec.Invitation
-	if rec.Name == "" || rec.Name == rootOwner || checkGrant(rec.Grant) != nil || !fits(rec, maxText+(maxInviters+8)*MaxName) ||
+	if rec.Name == "" || rec.Name == rootOwner || s.checkGrant(rec.Grant) != nil || !fits(rec, maxText+(maxInviters+8)*MaxName) ||
 		!s.areDrawn(rec.Credential.GetSerial(), i.GetCredential().GetSerial(), rec.Revoked) || i != nil && i.Credential == nil ||
 		rec.UntilNs < -maxClock || rec.UntilNs > s.core.ClockNs+maxTTL || !s.isDeadline(i.GetUntilNs()) ||
 		slices.ContainsFunc(hashesOf(rec), func(h string) bool { return len(h) < sha256.Size }) {

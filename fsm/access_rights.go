@@ -27,6 +27,8 @@ type Rights struct {
 	Role musterv1.Grant_Role
 	// Team and World restrict the role, as in a Grant.
 	Team, World string
+	// UnixUser runs the programs of the caller's worlds; empty = the user that each agent chooses.
+	UnixUser string
 	// Shares reports whether WithinShare applies to the caller.
 	Shares bool
 	// Single reports whether the credential belongs to one process: a pass, or the own token of a
@@ -99,12 +101,15 @@ func GrantText(g *musterv1.Grant) string {
 	if g.GetTeam() != "" {
 		text += " of team " + g.Team
 	}
+	if g.GetUnixUser() != "" {
+		text += " with the Unix user " + g.UnixUser
+	}
 	return text
 }
 
 // Grant returns the role and its restrictions.
 func (r Rights) Grant() *musterv1.Grant {
-	return &musterv1.Grant{Role: r.Role, Team: r.Team, World: r.World}
+	return &musterv1.Grant{Role: r.Role, Team: r.Team, World: r.World, UnixUser: r.UnixUser}
 }
 
 // RightsOf returns the rights of a caller, or why its credential is not valid.
@@ -131,7 +136,7 @@ func (s *State) SessionRightsOf(c *musterv1.Caller) (Rights, *musterv1.Refusal) 
 			return Rights{}, refusal
 		}
 		if g := r.record.Grant; c.Kind == musterv1.Caller_KIND_IDENTITY {
-			r.Role, r.Team, r.World, r.Single = g.Role, g.Team, g.World, isSingleHost(r.record)
+			r.Role, r.Team, r.World, r.UnixUser, r.Single = g.Role, g.Team, g.World, g.UnixUser, isSingleHost(r.record)
 		}
 	case musterv1.Caller_KIND_PASS:
 		_, rec := s.lookup(id.Worker(c.Name, c.Rank))

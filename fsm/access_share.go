@@ -80,11 +80,14 @@ func hostedRanks(spec *musterv1.WorldSpec) int {
 	return int(n)
 }
 
-// account returns the name under which the caller's requests count. The members of a team have
-// their own, so that a program cannot keep its operators from stopping it.
+// account returns the name under which the caller's requests count. The members and the users of a
+// team have their own, so that neither can keep others from stopping a world.
 func (r Rights) account() string {
-	if r.Role == roleOperator {
+	switch r.Role {
+	case roleOperator:
 		return r.Team
+	case roleUser:
+		return r.Team + "/users"
 	}
 	return r.Team + "/members"
 }

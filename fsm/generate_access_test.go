@@ -47,7 +47,7 @@ func (g *teamsGenerator) next() *musterv1.Command {
 		g.hashes = append(g.hashes, hash)
 		return commandOf(caller, &musterv1.InviteRequest{
 			Meta: g.meta(), Name: name, InvitationHash: hash, Uses: g.rng.Uint32N(3), TtlNs: g.rng.Int64N(2) * int64(time.Minute),
-			Grant: &musterv1.Grant{Role: musterv1.Grant_Role(1 + g.rng.IntN(4))},
+			Grant: &musterv1.Grant{Role: []musterv1.Grant_Role{1, 2, 3, 4, musterv1.Grant_ROLE_USER}[g.rng.IntN(5)]},
 		})
 	case n < 10:
 		g.hashes = append(g.hashes, hash)

@@ -16,12 +16,12 @@ import (
 
 var poolTeams = []string{"red", "blue"}
 
-// inviteTeams gives each team a user.
+// inviteTeams gives each team an identity. Only that of red has a Unix user.
 func (g *generator) inviteTeams() {
 	for _, team := range poolTeams {
 		g.Apply(commandOf(root, &musterv1.InviteRequest{
 			Meta: &musterv1.RequestMeta{Id: []byte(team)}, Name: team, TokenHash: hashOf(team),
-			Grant: &musterv1.Grant{Role: musterv1.Grant_ROLE_OPERATOR, Team: team},
+			Grant: &musterv1.Grant{Role: musterv1.Grant_ROLE_OPERATOR, Team: team, UnixUser: map[string]string{"red": "ann"}[team]},
 		}))
 		g.users = append(g.users, g.State.Identify(hashOf(team)))
 	}
@@ -77,7 +77,7 @@ func (g *generator) work(p *musterv1.ProcView) *musterv1.Answer {
 	a, n := p.Assignment, g.rng.IntN(100)
 	switch {
 	case a.GetState() == musterv1.Assignment_STATE_ACCEPTED && n < 8:
-		return exited(p.Proc, a.Order, &musterv1.Exit{Code: 127, Failure: "no such program"})
+		return exited(p.Proc, a.Order, &musterv1.Exit{Code: 127, Failure: "no such program", NoUser: n < 4})
 	case a.GetState() == musterv1.Assignment_STATE_ACCEPTED:
 		return &musterv1.Answer{Body: &musterv1.Answer_Started{Started: &musterv1.Started{Proc: p.Proc, Order: a.Order}}}
 	case a.GetState() != musterv1.Assignment_STATE_STARTED:

@@ -59,7 +59,7 @@ func (s *State) stillFits(w *world, p *musterv1.PlaceRecord) bool {
 	}
 	left, each := h.offered().Minus(h.used), asks.Each
 	isOverfull := left.Slots < 0 || left.MilliCPUs < 0 && each.MilliCPUs > 0 || left.Memory < 0 && each.Memory > 0
-	return suits && value == common && !isOverfull && h.admits(w.rec) && !h.withholds(p)
+	return suits && value == common && !isOverfull && h.admits(w.rec) && !h.withholds(p) && !LacksUser(w.rec, p.Host)
 }
 
 // withholds reports whether the host no longer offers a device of one of its places.

@@ -88,7 +88,8 @@ type Demand struct {
 // DemandOf returns what a world asks of each host.
 func DemandOf(rec *musterv1.WorldRecord) Demand {
 	spec := rec.Spec
-	return Demand{Each: roomOfRank(spec), SlotGPUs: rec.SlotGpus, On: spec.GetOn(), Needs: needsOf(spec), Same: spec.GetSame(), Team: rec.Team}
+	needs := withUserFeature(needsOf(spec), rec)
+	return Demand{Each: roomOfRank(spec), SlotGPUs: rec.SlotGpus, On: spec.GetOn(), Needs: needs, Same: spec.GetSame(), Team: rec.Team}
 }
 
 // roomOfRank returns what a spec names for each rank.

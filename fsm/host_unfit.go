@@ -64,6 +64,7 @@ func (s *State) hostRefused(w *world, slot Slot, rec *record, exit *musterv1.Exi
 		return false
 	}
 	switch h := s.hostAt(p.Host); {
+	case lacksUser(w, exit): // other worlds can run there
 	case s.isUnwell(exit):
 		s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.Refusals = min(wrec.Refusals, w.mostRefusals()) + 1 })
 		if !w.mayMove() || w.rec.Spec.GetRestart() == nil && (h.isReserved() || s.mayHaveStarted(w, p)) {
@@ -83,7 +84,7 @@ func (s *State) hostRefused(w *world, slot Slot, rec *record, exit *musterv1.Exi
 			ordered++
 		}
 	}
-	if ordered == 1 && s.isUnwell(exit) {
+	if ordered == 1 && (s.isUnwell(exit) || lacksUser(w, exit)) {
 		s.emitMember(w, musterv1.Event_KIND_RESTARTED, rec, "because "+rec.machine()+" could not start it: "+exit.Failure)
 	}
 	s.unassign(w, slot, rec)
@@ -140,7 +141,7 @@ func (s *State) orderRefused(w *world, rank uint32) {
 	if !ok {
 		return
 	}
-	if s.hostAt(p.Host).rec.Scheduling.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED && w.rec.Refusals == 0 {
+	if s.hostAt(p.Host).rec.Scheduling.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED && w.rec.Refusals == 0 && !LacksUser(w.rec, p.Host) {
 		return // it has refused nothing
 	}
 	from, to := RanksOf(w.rec, p.Place)

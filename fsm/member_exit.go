@@ -22,6 +22,9 @@ func (s *State) rankVanished(w *world, slot Slot, present *record, why string) {
 }
 
 func (s *State) endRank(w *world, slot Slot, present *record, reported *musterv1.Exit, witnessed bool) {
+	if lacksUser(w, reported) && !hasBegun(present) && w.rec.Stop == 0 && s.hostLacksUser(w, slot, present, reported) {
+		return
+	}
 	refused := (reported.GetUnfit() || s.isUnwell(reported)) && !hasBegun(present) && w.rec.Stop == 0
 	if refused && s.hostRefused(w, slot, present, reported) {
 		return

@@ -132,7 +132,9 @@ func (s *State) viewHost(r Rights, h *host) *musterv1.HostView {
 	for _, p := range h.places[:min(len(h.places), maxListedPlaces)] {
 		from, to := RanksOf(s.worlds[p.World].rec, p.Place)
 		if r.covers(s.worlds[p.World].rec.Team) {
-			v.Places = append(v.Places, &musterv1.HostedPlace{World: p.World, FirstRank: from, Ranks: to - from, Devices: p.Devices})
+			v.Places = append(v.Places, &musterv1.HostedPlace{
+				World: p.World, FirstRank: from, Ranks: to - from, Devices: p.Devices, Owner: s.worlds[p.World].rec.Owner,
+			})
 		}
 		v.UsedDevices = append(v.UsedDevices, p.Devices...)
 	}

@@ -293,7 +293,7 @@ func worldFilter(q *musterv1.ViewRequest) func(*musterv1.WorldRecord) bool {
 	return func(rec *musterv1.WorldRecord) bool {
 		return (len(names) == 0 || names[rec.World]) && hasLabels(rec.Labels, q.GetWorldLabels()) &&
 			(len(statuses) == 0 || statuses[rec.Condition.Status]) && strings.Contains(rec.World, q.GetNameContains()) &&
-			(q.GetGeneration() == 0 || q.Generation == rec.Generation)
+			(q.GetGeneration() == 0 || q.Generation == rec.Generation) && (q.GetOwner() == "" || q.Owner == rec.Owner)
 	}
 }
 
@@ -313,7 +313,7 @@ func hasLabels(have, want []*musterv1.Label) bool {
 const HiddenURL = "(hidden)"
 
 func (s *State) noted(r Rights, rec *musterv1.WorldRecord) notedWorld {
-	n := notedWorld{rec: rec, hidesURL: rec.Spec.GetNotify() != "" && r.Role != roleOperator, lostNs: s.lostNs(rec), restarts: rec.Restarts}
+	n := notedWorld{rec: rec, hidesURL: rec.Spec.GetNotify() != "" && !r.mayChange(rec), lostNs: s.lostNs(rec), restarts: rec.Restarts}
 	n.timeUsedNs = TimeUsed(rec, s.core.ClockNs)
 	if next := s.nextActions(rec); len(next) > 0 {
 		n.next = next[0]
@@ -336,7 +336,7 @@ func (n notedWorld) view() *musterv1.WorldView {
 		Joined: n.joined, Healthy: n.healthy, Team: n.rec.Team, Next: n.next, LostNs: n.lostNs, StoppedBy: n.rec.StoppedBy,
 		Attempt: n.rec.Attempt, Restarts: n.restarts, PausedUntilNs: n.rec.PausedUntilNs, Step: n.rec.Step,
 		Owner: n.rec.Owner, Places: n.places, TimeUsedNs: n.timeUsedNs, Gpus: n.gpus, PreemptedAtNs: n.rec.Preemption.GetDeadlineNs(),
-		ProcsPerHostChosen: n.rec.ProcsPerHostChosen,
+		ProcsPerHostChosen: n.rec.ProcsPerHostChosen, UnixUser: n.rec.UnixUser,
 	}
 	if n.hidesURL {
 		wv.Spec = proto.CloneOf(wv.Spec)

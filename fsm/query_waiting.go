@@ -59,6 +59,11 @@ func (s *State) takeCensus(w *world, asks *demand, perHost, perOwn int) census {
 			count(h, -1, false) // its cohort has counted it for other worlds
 		}
 	}
+	for _, h := range s.hostsWithoutUser(w) {
+		count(h, -1, h.isReserved())
+		c.hosts++
+		c.obstacles[lacksUnixUser]++
+	}
 	return c
 }
 
@@ -146,6 +151,7 @@ const (
 	isSetAside
 	isLostHost
 	isReservedHost
+	lacksUnixUser
 	lacksFeature
 	lacksLabel = lacksFeature + 2*maxFeatures // its settings add some to those that a world names
 )
@@ -217,6 +223,11 @@ func (d *demand) printObstacle(o obstacle) string {
 		return "with less than " + PrintMemory(need.Memory) + " of memory"
 	case isBusy:
 		return "busy"
+	case lacksUnixUser:
+		return "without its Unix user"
+	}
+	if o < lacksLabel && d.Needs[o-lacksFeature] == featureUnprivileged {
+		return "whose agent is old, or runs programs as root (it needs --user, or the owner a Unix user)"
 	}
 	if o < lacksLabel {
 		return "whose agent lacks the feature " + d.Needs[o-lacksFeature] + " (a newer one may have it)"

@@ -72,7 +72,7 @@ func (s *State) hasOtherHost(w *world, p *musterv1.PlaceRecord, failures int) (f
 	s.pool.open.Ascend(&host{free: Room{Slots: int64(to - from)}}, func(h *host) bool {
 		v, suits := asks.suits(h)
 		found = suits && (v == value || w.places.Len() == 1) && h.free.Fit(asks.EachOn(h.rec.Spec)) >= int(to-from) &&
-			!s.hasPlaceOf(h, w) && !slices.Contains(lacking, h.name) && FailuresOn(w.rec, h.name) < failures
+			!s.hasPlaceOf(h, w) && !slices.Contains(lacking, h.name) && FailuresOn(w.rec, h.name) < failures && !LacksUser(w.rec, h.rec.Number)
 		visited++
 		return !found && visited < maxLookedAt
 	})

@@ -18,7 +18,7 @@ import (
 // invited:NAME, node:NAME, or w/0 for the pass of that rank's latest run.
 //
 //	term SECRET … [new]
-//	invite NAME ROLE [team=T world=W ttl=1h uses=N lasting] · take MACHINE [token=T]
+//	invite NAME ROLE [team=T world=W ttl=1h uses=N lasting unix=U nounix] · take MACHINE [token=T]
 //	revoke NAME [below] · secure [off] · rotate SECRET · retire
 //	sees CALLER · audit
 
@@ -72,8 +72,9 @@ func (s *script) callersCommand(words []string) (*musterv1.Command, error) {
 	case "invite":
 		role := musterv1.Grant_Role(musterv1.Grant_Role_value["ROLE_"+strings.ToUpper(args[1])])
 		i := &musterv1.InviteRequest{
-			Meta: s.meta(o), Name: args[0], Grant: &musterv1.Grant{Role: role, Team: o["team"], World: o["world"]},
-			TtlNs: o.duration("ttl"), Uses: uint32(o.number("uses", 0)), InvitationHash: newHash(),
+			Meta: s.meta(o), Name: args[0], Grant: &musterv1.Grant{Role: role, Team: o["team"], World: o["world"], UnixUser: o["unix"]},
+			NoUnixUser: o.has("nounix"),
+			TtlNs:      o.duration("ttl"), Uses: uint32(o.number("uses", 0)), InvitationHash: newHash(),
 		}
 		if q = i; slices.Contains(words, "lasting") {
 			i.TokenHash, i.InvitationHash = i.InvitationHash, nil

@@ -18,7 +18,7 @@ import (
 // flags are the words that stand for themselves among the options.
 var flags = []string{
 	"takeover", "resumes", "rename", "replace", "exec", "keep", "stops", "run", "held", "reserved", "unfit", "unwell", "hostfault", "again",
-	"preemptible", "distinct", "anew", "remove",
+	"preemptible", "distinct", "anew", "remove", "nouser", "nounix", "environment",
 }
 
 // options are the key=value words of a command, and its flags, which have no value.
@@ -260,6 +260,9 @@ func (s *script) upsert(name string, o options) *musterv1.UpsertWorldRequest {
 		if o.has("giveup") {
 			u.Spec.Restart.GiveUpOn = []uint32{uint32(o.number("giveup", 0))}
 		}
+	}
+	if o.has("environment") {
+		u.Spec.Environment = &musterv1.Environment{Id: hashOf(name)[:fsm.EnvironmentIDBytes], Sealed: []byte(name), Fingerprint: "aaaa"}
 	}
 	o.askForRoom(u.Spec)
 	u.Spec.FinishWithinNs = o.duration("finish")

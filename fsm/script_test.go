@@ -67,14 +67,14 @@ func TestScripts(t *testing.T) {
 //	confirm w/0 | host:a [N] [port=P]
 //	stopresult w/0 [OPERATION]
 //	started w/0 [ORDER] [by=host:b]
-//	exited w/0 [ORDER] [code=N signal=N failure=TEXT lines=TEXT unfit unwell hostfault by=host:b]
+//	exited w/0 [ORDER] [code=N signal=N failure=TEXT lines=TEXT unfit unwell hostfault nouser by=host:b]
 //
 // Commands of operators:
 //
 //	upsert w shape=2,3|open [lease=5s report=1s start=… eviction=… proc=2s id=R issued=N]
 //	         [replace label=k:v revision=N per=4 exec port=P ready=join keep stops]
 //	         [devices=N on=k:v same=K priority=N reserved notify=URL again needs=F,G signal-to=group]
-//	         [restart=all|failed max=N window=1h pause=1s giveup=N finish=1m hang=1m]
+//	         [restart=all|failed max=N window=1h pause=1s giveup=N finish=1m hang=1m environment]
 //	stop w … [id=R issued=N timeout=5s reason=R] · stop everything
 //	restart w [all | RANK …] · delete w · start EXECUTION
 //	cordon a · drain a [timeout=5s] · open a [reason=R by=CALLER]

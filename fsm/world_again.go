@@ -37,6 +37,9 @@ func (s *State) runAgain(name string, generation uint64) *musterv1.Outcome {
 	s.entry.rights.Team = old.Team
 	out := s.upsert(u)
 	s.entry.rights.Team = own
+	if w = s.worlds[name]; out.GetRefusal() == nil && w != nil && old.Unprivileged && w.rec.UnixUser == "" {
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Unprivileged = true }) // also if an operator has asked
+	}
 	return out
 }
 

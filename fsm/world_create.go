@@ -62,7 +62,7 @@ func (s *State) specify(w *world, spec *musterv1.WorldSpec) {
 		rec.Spec, rec.Attempt = asStored(spec), 1
 		rec.AttemptSinceNs = s.core.ClockNs
 		if s.follows(version2) {
-			rec.Owner = s.entry.rights.owner()
+			s.entry.rights.sign(rec)
 			rec.SlotGpus = s.core.Settings.GetUnrequestedDevices() == DevicesBySlot && !OnlyReserved(spec) && !namesGPUs(spec)
 		}
 		rec.Timeouts = resolve(spec.GetTimeouts(), s.core.Settings.GetTimeouts())

@@ -22,7 +22,7 @@ func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 	s.charge(w)
 	s.setCondition(w, status, reason)
 	rec := proto.CloneOf(w.rec)
-	rec.Ended, rec.Preemption, rec.FormerHosts = s.core.Number, nil, nil
+	rec.Ended, rec.Preemption, rec.FormerHosts, rec.HostsWithoutUser = s.core.Number, nil, nil, nil
 	s.stopClock(rec)
 	s.dropWorld(w)
 	s.movedWorld(rec)
@@ -158,7 +158,7 @@ func (s *State) applyDeleteWorld(q *musterv1.DeleteWorldRequest) *musterv1.Outco
 		}
 		n := uint32(0)
 		for i := len(s.ended) - 1; i >= 0; i-- {
-			if s.ended[i].World == name && s.entry.rights.covers(s.ended[i].Team) {
+			if r := s.entry.rights; s.ended[i].World == name && r.covers(s.ended[i].Team) && r.mayChange(s.ended[i]) {
 				s.dropEnded(i)
 				n++
 			}

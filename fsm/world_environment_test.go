@@ -41,11 +41,11 @@ func (s *submitter) job(name string, environment *musterv1.Environment) *musterv
 }
 
 func (s *submitter) send(team string, u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
-	return s.Apply(commandOf(s.teams[team], u))
+	return s.Apply(commandOf(s.teams[team], u))[0]
 }
 
 func (s *submitter) stop(name string) {
-	require.Nil(s.t, s.Apply(commandOf(root, &musterv1.StopRequest{Meta: s.meta(), Worlds: []string{name}})).GetRefusal())
+	require.Nil(s.t, s.Apply(commandOf(root, &musterv1.StopRequest{Meta: s.meta(), Worlds: []string{name}}))[0].GetRefusal())
 }
 
 // copies returns how often a state file has the ciphertext of an environment.
@@ -79,7 +79,7 @@ func TestEnvironment_IsStoredOnceWhileAWorldNamesIt(t *testing.T) {
 	require.Nil(t, s.send("red", s.job("b", second)).GetRefusal())
 	s.stop("a")
 	require.Equal(t, 1, s.copies(first), "an ended world can run again")
-	require.Nil(t, s.Apply(commandOf(root, &musterv1.DeleteWorldRequest{Meta: s.meta(), World: "a"})).GetRefusal())
+	require.Nil(t, s.Apply(commandOf(root, &musterv1.DeleteWorldRequest{Meta: s.meta(), World: "a"}))[0].GetRefusal())
 	require.Zero(t, s.copies(first), "the generation of b that had it has a successor")
 	require.Equal(t, 1, s.copies(second))
 }

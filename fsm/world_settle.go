@@ -204,7 +204,7 @@ func (s *State) setCondition(w *world, status musterv1.Status, reason string) {
 		}
 		if isLive {
 			endTrouble(rec, was)
-			rec.Refusals = 0
+			rec.Refusals, rec.HostsWithoutUser = 0, nil
 		}
 	})
 	s.emit(&musterv1.Event{

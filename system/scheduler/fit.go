@@ -117,7 +117,7 @@ func (p *pass) offers(q search, want wish) []*offer {
 			}
 		}
 		ranks := room.Fit(w.eachOn(c.node))
-		if ranks == 0 || slices.Contains(w.lacking, c.Name) {
+		if ranks == 0 || slices.Contains(w.lacking, c.Name) || fsm.LacksUser(w.Record, c.Record.Number) {
 			continue
 		}
 		o := offer{candidate: c, room: ranks, places: own.count}

@@ -18,7 +18,7 @@ type HostHandler interface {
 	// Accept makes sure that the rank is not forgotten when the host is restarted, see
 	// MemberConfig.Resumed. If rank.Order has no MasterPort, it fills in a port of this machine for
 	// rank 0, the same for every rank of one world and generation. An error becomes the failure of the
-	// rank. If it wraps ErrUnfit or ErrUnwell, the cluster gives the ranks to another host.
+	// rank. If it wraps ErrUnfit, ErrUnwell or ErrNoUser, the cluster gives the ranks to another host.
 	Accept(rank *Rank) error
 	// Spawn runs the rank's program. Earlier runs of that rank have ended, and so have those with its
 	// devices, except for the other ranks of its place. It is called once for each order, and again

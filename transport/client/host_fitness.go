@@ -16,6 +16,10 @@ var ErrUnfit = errors.New("the check of the host failed")
 // version 1 a host of the pool is cordoned instead.
 var ErrUnwell = errors.New("the host cannot start programs")
 
+// ErrNoUser says that a host cannot run programs as the Unix user of a world. That world gets
+// another host, and this one stays open for other worlds.
+var ErrNoUser = errors.New("the host lacks the Unix user")
+
 // SetUnwell tells the cluster why this host cannot start programs, or with nil that it can. The
 // host gets no new ranks meanwhile. It does not block, and has no effect on other members.
 func (m *Member) SetUnwell(why error) {
@@ -56,7 +60,7 @@ const couldNotStart = 127
 
 // refusal returns the exit of a run that is not started. h.mu must be held.
 func (h *hosting) refusal(err error) *musterv1.Exit {
-	exit := &musterv1.Exit{Code: couldNotStart, Failure: err.Error(), Unfit: errors.Is(err, ErrUnfit)}
+	exit := &musterv1.Exit{Code: couldNotStart, Failure: err.Error(), Unfit: errors.Is(err, ErrUnfit), NoUser: errors.Is(err, ErrNoUser)}
 	if errors.Is(err, ErrUnwell) {
 		h.setUnwell(err)
 		// Version 1 knows only Unfit, with which the world of a reserved host would wait for ever.
@@ -79,7 +83,12 @@ func (h *hosting) beforeChecks(highest uint64) uint64 {
 	return highest
 }
 
-func (h *hosting) needsCheck(r *Rank) bool { return h.member.cfg.Check != nil || h.needsFetch(r) }
+func (h *hosting) needsCheck(r *Rank) bool { return h.isChecked(r) || h.needsFetch(r) }
+
+func (h *hosting) isChecked(r *Rank) bool {
+	cfg := &h.member.cfg
+	return cfg.Check != nil && (cfg.NeedsCheck == nil || cfg.NeedsCheck(r.Order))
+}
 
 func (h *hosting) needsFetch(r *Rank) bool {
 	return h.member.cfg.Fetch != nil && r.Order.GetUpload() != nil
@@ -99,7 +108,7 @@ func (h *hosting) checkFirst(r *Rank) bool {
 	m.handlers.Go(func() {
 		defer cancel()
 		var err error
-		if m.cfg.Check != nil {
+		if h.isChecked(r) {
 			err = m.cfg.Check(m.ctx, r) // other ranks may share its result
 		}
 		if err == nil && h.needsFetch(r) {

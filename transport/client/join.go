@@ -59,6 +59,8 @@ type MemberConfig struct {
 	// called on a goroutine of its own, so it holds up no other order. Its error counts as one of
 	// Accept. ctx ends with the member.
 	Check func(ctx context.Context, rank *Rank) error
+	// NeedsCheck selects the ranks for Check; nil = all. It must not block.
+	NeedsCheck func(*musterv1.SpawnOrder) bool
 	// Fetch provides the SpawnOrder.Upload of a rank, after Check and in the same way; nil = none. It
 	// is called only for orders that have one. ctx also ends when the rank is stopped.
 	Fetch func(ctx context.Context, rank *Rank) error

@@ -62,6 +62,7 @@ func view(q *musterv1.ViewRequest) error {
 		worlds(q.GetWorlds()), labels("world_labels", q.GetWorldLabels()), labels("proc_labels", q.GetProcLabels()),
 		atMost("statuses", len(q.GetStatuses()), maxKinds), text("name_contains", q.GetNameContains(), maxName),
 		atMost("ranks", len(q.GetRanks()), maxViewedRanks), ascending(q.GetRanks()), text("machine_contains", q.GetMachineContains(), maxName),
+		text("owner", q.GetOwner(), maxName),
 	)
 }
 

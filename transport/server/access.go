@@ -51,6 +51,7 @@ func (v *accessService) WhoAmI(ctx context.Context, q *musterv1.WhoAmIRequest) (
 	r := &musterv1.WhoAmIResponse{Name: fsm.CallerName(callerOf(ctx)), Grant: rights.Grant()}
 	r.MayChangeWorlds, r.MayChangeCluster = rights.Role == musterv1.Grant_ROLE_OPERATOR, rights.IsAdmin()
 	r.MayScheduleHosts, r.MayReadOutput = r.MayChangeWorlds, rights.Role != musterv1.Grant_ROLE_UNSPECIFIED
+	r.Owner, r.MayCreateWorlds = rights.Owner(), rights.MayCreateWorlds()
 	for _, secret := range v.s.cfg.Keys.Trusted() {
 		r.Authority += secret.AuthorityPEM()
 	}

@@ -22,9 +22,6 @@ type User struct {
 	syscall.Credential
 }
 
-// userOf returns the account of the program of an order; nil means that of the agent.
-func (a *Agent) userOf(*musterv1.SpawnOrder) (*User, error) { return a.cfg.User, nil }
-
 // credentialVariables are those that programs never inherit.
 var credentialVariables = []string{"MUSTER_TOKEN", "MUSTER_TOKEN_FILE", "MUSTER_SECRET", "MUSTER_SECRET_FILE"}
 
@@ -111,20 +108,24 @@ func redact(text string, exec *musterv1.Exec) string {
 const sharedLink = "shared"
 
 // share gives the program of another user a directory, since it cannot enter the state directory.
-// The agent stays its owner, so that the program cannot replace it.
 func (d *StateDir) share(order uint64, u *User) (string, error) {
-	if dir := d.shared(order); dir != "" {
-		return dir, nil
+	if dir := d.shared(order); dir != "" { // of a start that was postponed, maybe by an agent with another user
+		if err := errors.Join(os.RemoveAll(keeper.SharedRoot(dir)), os.Remove(filepath.Join(d.rankDir(order), sharedLink))); err != nil {
+			return "", err
+		}
 	}
 	parent, err := filepath.Abs(os.TempDir()) // programs may have another working directory
 	if err != nil {
 		return "", err
 	}
-	dir, err := os.MkdirTemp(parent, "muster-rank-")
+	dir, err := keeper.NewSharedDir(parent)
 	if err != nil {
 		return "", err
 	}
-	return dir, errors.Join(os.Symlink(dir, filepath.Join(d.rankDir(order), sharedLink)), os.Chown(dir, -1, int(u.Gid)), os.Chmod(dir, 0o770))
+	if err := os.Symlink(dir, filepath.Join(d.rankDir(order), sharedLink)); err != nil {
+		return "", errors.Join(err, os.Remove(keeper.SharedRoot(dir)))
+	}
+	return dir, errors.Join(keeper.ShareDir(dir, &u.Credential), d.keepUser(order, u))
 }
 
 // shared returns the directory that share has made; empty if there is none.

@@ -37,7 +37,8 @@ type Config struct {
 	Client *client.Client
 	// Insecure lets programs connect without TLS.
 	Insecure bool
-	// User is that of the programs; nil = the agent's. It needs a State with a directory.
+	// User is that of programs without a Unix user; nil = the agent's. Both need a State with a
+	// directory.
 	User *User
 	// Offer is what the host offers, and the worlds that it is reserved for. Processors and
 	// memory that it leaves at 0 are those of the machine, less a reserve on a host of the pool.
@@ -94,6 +95,8 @@ type Agent struct {
 	earlier leftovers
 	uploads uploads
 	ordered atomic.Bool // it has got a spawn order
+
+	accounts accounts
 
 	lastOfEarlierBoot uint64 // of orders
 

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
 
@@ -29,12 +30,17 @@ type checked struct {
 	ranks map[uint32]bool // that have used it
 }
 
-// checker returns the client.MemberConfig.Check of this host.
-func (a *Agent) checker() func(context.Context, *client.Rank) error {
-	if a.cfg.Check == "" {
-		return nil
+// needsCheck reports whether checkRank has anything to do for an order.
+func (a *Agent) needsCheck(order *musterv1.SpawnOrder) bool {
+	return a.cfg.Check != "" || order.GetUnixUser() != ""
+}
+
+// checkRank is the client.MemberConfig.Check of this host.
+func (a *Agent) checkRank(ctx context.Context, rank *client.Rank) error {
+	if err := a.checkUser(ctx, rank); err != nil || a.cfg.Check == "" {
+		return err
 	}
-	return a.check
+	return a.check(ctx, rank)
 }
 
 // check runs the check of the host before a rank is started. The error is an unfitError.

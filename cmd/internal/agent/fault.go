@@ -12,6 +12,7 @@ import (
 //
 //	the check has failed                                     unfitError    the host is cordoned
 //	the host lacks space, a directory, a port or a process   unwellError   the host is set aside
+//	the host lacks the Unix user of the world                noUserError   the world moves
 //	the host was shut down, or has lost the keeper           Exit.Lost     no restart is counted
 //
 // Everything else is the fault of the program, whatever its exit code.
@@ -35,7 +36,7 @@ func (a *Agent) cannotStart(rank *client.Rank, err error) {
 		return
 	}
 	a.logOf(rank).Warn("rank cannot be started", "error", err)
-	rank.Exited(&musterv1.Exit{Code: keeper.CodeCannotRun, Failure: err.Error()})
+	rank.Exited(&musterv1.Exit{Code: keeper.CodeCannotRun, Failure: err.Error(), NoUser: errors.Is(err, client.ErrNoUser)})
 }
 
 // blameHost returns the error that sets this host aside because it could not start a rank.

@@ -148,7 +148,7 @@ func (a *Agent) probe() error {
 			return fmt.Errorf("its --log-dir: %w", err)
 		}
 	}
-	if a.cfg.User != nil {
+	if a.cfg.User != nil || a.accounts.isUsed() && os.Geteuid() == 0 {
 		if err := a.fitness.probe(os.TempDir(), probeDir); err != nil {
 			return fmt.Errorf("its temporary directory: %w", err)
 		}

@@ -74,8 +74,9 @@ func (a *Agent) enter(ctx context.Context, last lastJoin) (m *client.Member, ref
 	cfg := client.MemberConfig{
 		Key: a.cfg.State.Key(), Machine: a.cfg.Name, Labels: a.cfg.Labels, TakeOver: a.cfg.TakeOver,
 		Keepers: func() int { return len(a.all()) + a.keepers.Ready() },
-		Host:    cautious{a}, Offer: withFeatures(withCapacity(a.cfg.Offer)), Resumed: append([]*musterv1.Order{}, a.orders...),
-		OnRejoin: a.joined, Check: a.checker(), Fetch: a.fetch,
+		Host:    cautious{a}, Offer: a.withUserFeatures(withFeatures(withCapacity(a.cfg.Offer))),
+		Resumed: append([]*musterv1.Order{}, a.orders...), OnRejoin: a.joined, Check: a.checkRank, NeedsCheck: a.needsCheck,
+		Fetch:  a.fetch,
 		Rename: a.cfg.State.isOriginal(last) || a.hasKeepers(), // only a copy of the directory must not take its host along
 	}
 	logged, began := "", time.Now()

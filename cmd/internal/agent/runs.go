@@ -229,7 +229,7 @@ func (a *Agent) watch(rank *client.Rank, program Program) {
 	one := &run{
 		of: generationOf(rank), rank: rank, program: program,
 		progress: progress{machine: a.cfg.State.machine, path: path, phase: phaseStart, since: time.Now()},
-		grace:    time.Duration(rank.Order.GetProcTimeoutNs()), user: a.cfg.User, done: make(chan struct{}),
+		grace:    time.Duration(rank.Order.GetProcTimeoutNs()), user: a.userOfRun(rank), done: make(chan struct{}),
 	}
 	a.mu.Lock()
 	a.runs[rank.Number] = one

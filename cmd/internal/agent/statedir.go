@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 	"muster/transport/smallfile"
@@ -33,7 +34,7 @@ import (
 //	boot            the boot of the machine in which the last agent started, and the last order
 //	                of earlier boots
 //	ranks/ORDER/    the order of a rank, where its keeper is found, and how far its program has come;
-//	                also its last warning, and whether it is to be preempted
+//	                also its user, its last warning, and whether it is to be preempted
 //	spare/          directories that are prepared for the next ranks
 //	uploads/        archives and their copies, see upload.go
 type StateDir struct {
@@ -217,7 +218,7 @@ func (d *StateDir) keep(rank *client.Rank) error {
 
 func (d *StateDir) forget(order uint64) {
 	if dir := d.rankDir(order); dir != "" {
-		_ = d.machine.RemoveAll(d.shared(order))
+		_ = d.machine.RemoveAll(keeper.SharedRoot(d.shared(order)))
 		d.discard(dir)
 		return
 	}

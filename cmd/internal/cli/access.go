@@ -35,19 +35,27 @@ func newAccessAdd(c *cli) *cobra.Command {
 standard output. If NAME exists, it gets the role at once, and keeps its token until it logs in again.
 
   operator  creates and stops worlds, manages hosts, invites others, and may do all of the below
+  user      creates worlds, changes its own, and reads like a reader
   reader    reads worlds and hosts; without a team also metrics
   host      joins the pool and runs ranks
   proc      joins worlds through the SDK
 
-With --team, the role applies only to the worlds and hosts of that team.`,
+With --team, the role applies only to the worlds and hosts of that team. NAME may be a mail address.
+
+With --unix-user, agents of root run the programs of the identity as that user. Only an operator without
+a team may set it, or invite such an identity again. A new Unix user ends the present token of NAME.`,
 		Example: `  muster access add ann --role reader
+  muster access add bob@example.org --role user --team vision --unix-user bob
   muster access add gpu --role host --uses 100 > gpu.invitation
   muster access add prometheus --role reader --lasting > prometheus.token`,
 		Args: exactArgs("one name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Name, req.TtlNs = args[0], int64(ttl)
 			if req.Grant.Role = musterv1.Grant_Role(musterv1.Grant_Role_value["ROLE_"+strings.ToUpper(role)]); req.Grant.Role == 0 {
-				return parse.Usagef("--role %q: give operator, reader, host or proc", role)
+				return parse.Usagef("--role %q: give operator, user, reader, host or proc", role)
+			}
+			if cmd.Flags().Changed("unix-user") && (req.Grant.UnixUser == "" || req.NoUnixUser) {
+				return parse.Usagef("give either --unix-user with a name, or --no-unix-user")
 			}
 			var token tlsconf.Token
 			switch {
@@ -68,7 +76,9 @@ With --team, the role applies only to the worlds and hosts of that team.`,
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&role, "role", "", "rights of the identity: operator, reader, host or proc")
+	flags.StringVar(&role, "role", "", "rights of the identity: operator, user, reader, host or proc")
+	flags.StringVar(&req.Grant.UnixUser, "unix-user", "", "Unix user that runs its programs (default: unchanged, or the --user of each agent)")
+	flags.BoolVar(&req.NoUnixUser, "no-unix-user", false, "remove the Unix user of the identity; its present worlds keep that user")
 	flags.StringVar(&req.Grant.Team, "team", "", "team of the identity (default: yours)")
 	flags.StringVar(&req.Grant.World, "world", "", "with the role proc, the only world that it may join")
 	flags.DurationVar(&ttl, "ttl", 0, "lifetime of the identity, by the calendar (default: unchanged, or for a new one unlimited)")

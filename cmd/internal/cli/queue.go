@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"context"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/codes"
@@ -13,7 +15,8 @@ import (
 )
 
 func newQueue(c *cli) *cobra.Command {
-	return &cobra.Command{
+	var owners ownerFlags
+	cmd := &cobra.Command{
 		Use:   "queue [WORLD…]",
 		Short: "List the worlds that wait for hosts, and why",
 		Long: `List the worlds that wait for hosts, in the order in which they get them. The order is priority, then
@@ -25,10 +28,28 @@ start first if it does not delay that.`,
   muster queue train -o json`,
 		Args: checkWorlds,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			write := func(t *render.Buffer, a *musterv1.QueueResponse) { render.Queue(t, a, len(args) > 0) }
-			return explainOldServers(cmd, request(c, cmd, (*client.Cluster).Queue, &musterv1.QueueRequest{Worlds: args}, write))
+			if err := owners.check(); err != nil {
+				return err
+			}
+			list := func(cluster *client.Cluster, ctx context.Context, req *musterv1.QueueRequest) (*musterv1.QueueResponse, error) {
+				owner, err := owners.resolve(ctx, cluster)
+				if err != nil {
+					return nil, err
+				}
+				queue, err := cluster.Queue(ctx, req)
+				if err == nil && owner != "" {
+					queue.Worlds = slices.DeleteFunc(queue.Worlds, func(w *musterv1.QueuedWorld) bool { return w.GetOwner() != owner })
+				}
+				return queue, err
+			}
+			write := func(t *render.Buffer, a *musterv1.QueueResponse) {
+				render.Queue(t, a, len(args) > 0 || owners != ownerFlags{})
+			}
+			return explainOldServers(cmd, request(c, cmd, list, &musterv1.QueueRequest{Worlds: args}, write))
 		},
 	}
+	owners.register(cmd)
+	return cmd
 }
 
 // explainOldServers replaces the error of a server that lacks a method.

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -26,18 +27,26 @@ func newWorldList(c *cli) *cobra.Command {
 	req := &musterv1.ViewRequest{OmitProcs: true}
 	var statuses []string
 	var order string
+	var owners ownerFlags
 	cmd := &cobra.Command{
 		Use:     "list",
 		Short:   "List worlds",
-		Example: "  muster world list --ended\n  muster world list --status failed --contains train --order newest",
+		Example: "  muster world list --mine --ended\n  muster world list --status failed --contains train --order newest",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := parseListFlags(req, statuses, order); err != nil {
+			if err := cmp.Or(parseListFlags(req, statuses, order), owners.check()); err != nil {
 				return err
 			}
-			return request(c, cmd, (*client.Cluster).ViewAll, req, render.WorldTable)
+			list := func(cluster *client.Cluster, ctx context.Context, req *musterv1.ViewRequest) (_ *musterv1.ViewResponse, err error) {
+				if req.Owner, err = owners.resolve(ctx, cluster); err != nil {
+					return nil, err
+				}
+				return cluster.ViewAll(ctx, req)
+			}
+			return request(c, cmd, list, req, render.WorldTable)
 		},
 	}
+	owners.register(cmd)
 	cmd.Flags().BoolVar(&req.IncludeEnded, "ended", false, endedUsage)
 	cmd.Flags().StringSliceVar(&statuses, "status", nil, "statuses of the worlds to list, such as unhealthy,failed (default: all)")
 	cmd.Flags().StringVar(&req.NameContains, "contains", "", "text that the names of the worlds must contain")

@@ -35,7 +35,9 @@ type heldDir struct {
 	user *syscall.Credential // may write to it; nil = only its owner
 	// temporary is false in the state directory. A copy without its files would be of no use.
 	temporary bool
-	file      *os.File // nil while it is not held
+	// inner is true for the directory that ShareDir creates in the one before.
+	inner bool
+	file  *os.File // nil while it is not held
 }
 
 // NewHold holds the Dir, the SharedDir and the TempDir of a Spec.
@@ -44,7 +46,9 @@ func NewHold(s Spec) *Hold {
 	if s.Dir != "" {
 		h.dirs = append(h.dirs, heldDir{path: s.Dir})
 	}
-	if s.SharedDir != "" {
+	if root := SharedRoot(s.SharedDir); root != s.SharedDir && s.User != nil {
+		h.dirs = append(h.dirs, heldDir{path: root, temporary: true}, heldDir{path: s.SharedDir, user: s.User, inner: true})
+	} else if s.SharedDir != "" {
 		h.dirs = append(h.dirs, heldDir{path: s.SharedDir, user: s.User, temporary: true})
 	}
 	if s.TempDir != "" {
@@ -59,7 +63,10 @@ func (h *Hold) Renew() {
 	for i := range h.dirs {
 		d := &h.dirs[i]
 		var err error
-		if d.temporary {
+		if d.inner {
+			_ = d.file.Close()
+			d.file, _ = openShared(h.dirs[i-1].file, d.user)
+		} else if d.temporary {
 			if d.file, err = HoldDir(d.file, d.path, d.user); err != nil {
 				return // create nothing below the directory of another user
 			}

@@ -54,8 +54,13 @@ func checkProgram(name, path string) error {
 		return fmt.Errorf("program %q: %w", name, err)
 	case info.IsDir():
 		return fmt.Errorf("program %q is a directory", name)
-	case unix.Access(path, unix.X_OK) != nil:
+	case !mayExecute(path):
 		return fmt.Errorf("program %q is not executable", name)
 	}
 	return nil
+}
+
+// mayExecute reports whether the effective user may run a file, or enter a directory.
+func mayExecute(path string) bool {
+	return unix.Faccessat(unix.AT_FDCWD, path, unix.X_OK, unix.AT_EACCESS) == nil
 }

@@ -15,15 +15,15 @@ var errLate = errors.New("the time to start the program has passed")
 
 // start starts the program, or returns an exit code and the reason in words for people.
 func start(s Spec, f files) (pid int, code uint32, err error) {
-	if s.WorkingDirectory != "" {
-		if info, err := os.Stat(s.WorkingDirectory); isMachineError(err) {
-			return 0, CodeCannotRun, fmt.Errorf("working directory: %w", err)
-		} else if err != nil || !info.IsDir() {
-			return 0, CodeCannotRun, fmt.Errorf("working directory %q does not exist on this machine; "+
-				"'muster submit --upload' sends a directory to the hosts", s.WorkingDirectory)
+	var path, line string
+	refused := asUser(s.User, func() {
+		if path, code, err = findProgram(s); err == nil {
+			line, _ = firstLine(path)
 		}
+	})
+	if refused != nil {
+		return 0, CodeCannotRun, refused
 	}
-	path, code, err := lookPath(s)
 	if err != nil {
 		return 0, code, err
 	}
@@ -36,7 +36,6 @@ func start(s Spec, f files) (pid int, code uint32, err error) {
 	}
 	dieWithParent(attributes.Sys)
 	attributes.Sys.Credential = s.User
-	line, _ := firstLine(path)
 	if failsWithCRLF(line) {
 		return 0, CodeCannotRun, fmt.Errorf("program %q cannot be run: its lines end with CR LF; save it with LF alone", s.Program)
 	}
@@ -52,9 +51,26 @@ func start(s Spec, f files) (pid int, code uint32, err error) {
 		pid, err = forkExec("/bin/sh", append([]string{"sh", path}, s.Args...))
 	}
 	if err != nil {
-		return 0, CodeCannotRun, explain(s.Program, path, err)
+		return 0, CodeCannotRun, explain(s.Program, line, err)
 	}
 	return pid, 0, nil
+}
+
+// findProgram checks the working directory, and then is lookPath.
+func findProgram(s Spec) (path string, code uint32, err error) {
+	if s.WorkingDirectory == "" {
+		return lookPath(s)
+	}
+	const remedy = "; 'muster submit --upload' sends a directory to the hosts"
+	switch info, err := os.Stat(s.WorkingDirectory); {
+	case isMachineError(err):
+		return "", CodeCannotRun, fmt.Errorf("working directory: %w", err)
+	case errors.Is(err, os.ErrPermission) || err == nil && info.IsDir() && !mayExecute(s.WorkingDirectory):
+		return "", CodeCannotRun, fmt.Errorf("working directory %q is closed to the program's user on this machine"+remedy, s.WorkingDirectory)
+	case err != nil || !info.IsDir():
+		return "", CodeCannotRun, fmt.Errorf("working directory %q does not exist on this machine"+remedy, s.WorkingDirectory)
+	}
+	return lookPath(s)
 }
 
 // failsWithCRLF reports whether the first line of a script ends in a way that its interpreter would
@@ -63,12 +79,10 @@ func failsWithCRLF(line string) bool {
 	return strings.HasSuffix(line, "\r") && !strings.Contains(line, "\x00") && !strings.Contains(line, "/perl ")
 }
 
-// explain adds what the kernel's error leaves out.
-func explain(name, path string, err error) error {
-	if errors.Is(err, os.ErrNotExist) {
-		if line, _ := firstLine(path); len(line) > 2 && line[:2] == "#!" {
-			return fmt.Errorf("program %q cannot be run: its interpreter %q does not exist on this machine", name, line[2:])
-		}
+// explain adds what the kernel's error leaves out. line is the first of the program's file.
+func explain(name, line string, err error) error {
+	if errors.Is(err, os.ErrNotExist) && len(line) > 2 && line[:2] == "#!" {
+		return fmt.Errorf("program %q cannot be run: its interpreter %q does not exist on this machine", name, line[2:])
 	}
 	if errors.Is(err, syscall.ENOEXEC) {
 		return fmt.Errorf("program %q cannot be run: it is for another kind of machine, or damaged", name)

@@ -33,7 +33,14 @@ func OpenWritten(path string, user *syscall.Credential) (file *os.File, size int
 	}
 	fd, err := unix.Open(path, flags|unix.O_NOFOLLOW, 0)
 	if errors.Is(err, unix.ELOOP) {
-		fd, err = openTarget(path, flags, func(fd int) error { return check(fd, true) })
+		// A path that the user cannot follow counts as missing, whether or not it exists.
+		refused := asUser(user, func() { fd, err = openTarget(path, flags, func(fd int) error { return check(fd, true) }) })
+		if refused != nil {
+			return nil, 0, refused
+		}
+		if user != nil && errors.Is(err, unix.EACCES) {
+			err = unix.ENOENT
+		}
 	}
 	if err != nil {
 		return nil, 0, err

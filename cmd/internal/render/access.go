@@ -30,10 +30,10 @@ func Identities(t *Buffer, list *musterv1.ListResponse) {
 		}
 		rows = append(rows, []string{
 			rec.GetName(), fsm.RoleName(rec.GetGrant().GetRole()), rec.GetGrant().GetTeam(), ago(rec.GetSinceUnixMs()), expires,
-			ago(i.GetSeenUnixMs()), i.GetAddress(), invitation, inviter,
+			ago(i.GetSeenUnixMs()), i.GetAddress(), invitation, inviter, rec.GetGrant().GetUnixUser(),
 		})
 	}
-	t.Table("NAME ROLE TEAM SINCE EXPIRES SEEN FROM INVITATION INVITER", rows)
+	t.Table("NAME ROLE TEAM SINCE EXPIRES SEEN FROM INVITATION INVITER UNIX-USER", rows)
 }
 
 func SecurityText(s *musterv1.Security) string {

@@ -2,6 +2,7 @@ package render
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -28,10 +29,10 @@ func HostTable(t *Buffer, answer *musterv1.HostsResponse) {
 			h.GetName(), state, fmt.Sprintf("%d/%d", h.GetUsedSlots(), h.GetSpec().GetSlots()), devices, LabelsText(h.GetLabels()),
 			HostWorlds(h), strconv.Itoa(len(h.GetFailures())), agoText(answer.GetNowUnixMs(), h.GetReportUnixMs(), h.GetReportAgeNs()), hostReason(h),
 			shareText(h.GetUsedMilliCpus(), uint64(h.GetSpec().GetMilliCpus()), CPUsText),
-			shareText(h.GetUsedMemoryBytes(), h.GetSpec().GetMemoryBytes(), MemoryText),
+			shareText(h.GetUsedMemoryBytes(), h.GetSpec().GetMemoryBytes(), MemoryText), hostOwners(h),
 		})
 	}
-	t.Table("HOST STATE SLOTS DEVICES LABELS WORLDS FAILURES REPORT REASON CPUS MEMORY", rows)
+	t.Table("HOST STATE SLOTS DEVICES LABELS WORLDS FAILURES REPORT REASON CPUS MEMORY OWNERS", rows)
 }
 
 // hostState returns, for example: alive, lost or cordoned.
@@ -70,6 +71,17 @@ func hostReason(h *musterv1.HostView) string {
 		reason = strings.TrimSuffix(h.GetUnwell()+"; "+reason, "; ")
 	}
 	return reason
+}
+
+// hostOwners lists the owners of the worlds that a host runs, each once.
+func hostOwners(h *musterv1.HostView) string {
+	var owners []string
+	for _, p := range h.GetPlaces() {
+		if p.GetOwner() != "" && !slices.Contains(owners, p.GetOwner()) {
+			owners = append(owners, p.GetOwner())
+		}
+	}
+	return strings.Join(owners, ",")
 }
 
 // HostWorlds lists what a host runs, or is reserved for.

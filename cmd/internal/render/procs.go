@@ -27,7 +27,10 @@ func ProcTable(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldView
 	if HasEnded(world) {
 		header = strings.Replace(header, "REPORT", "ENDED", 1)
 	}
-	t.Table(header, rows)
+	for i := range rows {
+		rows[i] = append(rows[i], world.GetOwner())
+	}
+	t.Table(header+" OWNER", rows)
 }
 
 // AbsenceText returns why a rank is not among the procs of a world.

@@ -86,6 +86,9 @@ func WorldDetails(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldV
 	if world.GetOwner() != "" {
 		pairs = append(pairs, [2]string{"Owner", world.GetOwner()})
 	}
+	if world.GetUnixUser() != "" {
+		pairs = append(pairs, [2]string{"Unix user", world.GetUnixUser()})
+	}
 	if world.GetTeam() != "" {
 		pairs = append(pairs, [2]string{"Team", world.GetTeam()})
 	}
@@ -181,6 +184,9 @@ func History(t *Buffer, answer *musterv1.HistoryResponse) {
 			why = ": " + OneLine(reason)
 		}
 		t.Line("generation %d: %s%s", w.GetGeneration(), StatusText(w), why)
+		if w.GetOwner() != "" {
+			t.Line("  owner: %s", OneLine(w.GetOwner()))
+		}
 		for _, cause := range w.GetEarlierCauses() {
 			t.Line("  %s resolved problem: %s", UTCText(cause.GetAtUnixMs(), layout), OneLine(cause.GetText()))
 		}

@@ -141,7 +141,8 @@ class Exit(Message):
     unfit: b.bool
     lost: b.bool
     unwell: b.bool
-    def __init__(_self, *, code: b.int | None = ..., signal: b.int | None = ..., failure: b.str | None = ..., last_lines: b.str | None = ..., unfit: b.bool | None = ..., lost: b.bool | None = ..., unwell: b.bool | None = ...) -> None: ...
+    no_user: b.bool
+    def __init__(_self, *, code: b.int | None = ..., signal: b.int | None = ..., failure: b.str | None = ..., last_lines: b.str | None = ..., unfit: b.bool | None = ..., lost: b.bool | None = ..., unwell: b.bool | None = ..., no_user: b.bool | None = ...) -> None: ...
 
 class Cause(Message):
     Fault: _Enum
@@ -372,7 +373,8 @@ class ViewRequest(Request[ViewResponse]):
     generation: b.int
     machine_contains: b.str
     with_places: b.bool
-    def __init__(_self, *, worlds: t.Iterable[b.str] | None = ..., world_labels: t.Iterable[Label] | None = ..., proc_labels: t.Iterable[Label] | None = ..., omit_empty: b.bool | None = ..., include_ended: b.bool | None = ..., omit_procs: b.bool | None = ..., page_size: b.int | None = ..., page_token: b.str | None = ..., stale: b.bool | None = ..., statuses: t.Iterable[b.int] | None = ..., name_contains: b.str | None = ..., order: b.int | None = ..., ranks: t.Iterable[b.int] | None = ..., generation: b.int | None = ..., machine_contains: b.str | None = ..., with_places: b.bool | None = ...) -> None: ...
+    owner: b.str
+    def __init__(_self, *, worlds: t.Iterable[b.str] | None = ..., world_labels: t.Iterable[Label] | None = ..., proc_labels: t.Iterable[Label] | None = ..., omit_empty: b.bool | None = ..., include_ended: b.bool | None = ..., omit_procs: b.bool | None = ..., page_size: b.int | None = ..., page_token: b.str | None = ..., stale: b.bool | None = ..., statuses: t.Iterable[b.int] | None = ..., name_contains: b.str | None = ..., order: b.int | None = ..., ranks: t.Iterable[b.int] | None = ..., generation: b.int | None = ..., machine_contains: b.str | None = ..., with_places: b.bool | None = ..., owner: b.str | None = ...) -> None: ...
 
 class ViewResponse(Message):
     execution_id: b.str
@@ -723,7 +725,8 @@ class InviteRequest(Request[InviteResponse]):
     uses: b.int
     token_hash: b.bytes
     certificate: b.str
-    def __init__(_self, *, meta: RequestMeta | None = ..., name: b.str | None = ..., grant: Grant | None = ..., ttl_ns: b.int | None = ..., invitation_hash: b.bytes | None = ..., uses: b.int | None = ..., token_hash: b.bytes | None = ..., certificate: b.str | None = ...) -> None: ...
+    no_unix_user: b.bool
+    def __init__(_self, *, meta: RequestMeta | None = ..., name: b.str | None = ..., grant: Grant | None = ..., ttl_ns: b.int | None = ..., invitation_hash: b.bytes | None = ..., uses: b.int | None = ..., token_hash: b.bytes | None = ..., certificate: b.str | None = ..., no_unix_user: b.bool | None = ...) -> None: ...
 
 class InviteResponse(Message):
     fingerprint: b.str
@@ -785,7 +788,9 @@ class WhoAmIResponse(Message):
     may_read_output: b.bool
     may_schedule_hosts: b.bool
     may_change_cluster: b.bool
-    def __init__(_self, *, name: b.str | None = ..., grant: Grant | None = ..., authority: b.str | None = ..., may_change_worlds: b.bool | None = ..., may_read_output: b.bool | None = ..., may_schedule_hosts: b.bool | None = ..., may_change_cluster: b.bool | None = ...) -> None: ...
+    owner: b.str
+    may_create_worlds: b.bool
+    def __init__(_self, *, name: b.str | None = ..., grant: Grant | None = ..., authority: b.str | None = ..., may_change_worlds: b.bool | None = ..., may_read_output: b.bool | None = ..., may_schedule_hosts: b.bool | None = ..., may_change_cluster: b.bool | None = ..., owner: b.str | None = ..., may_create_worlds: b.bool | None = ...) -> None: ...
 
 class SecureRequest(Request[SecureResponse]):
     anyway: b.bool
@@ -1417,7 +1422,8 @@ class HostedPlace(Message):
     first_rank: b.int
     ranks: b.int
     devices: t.MutableSequence[b.str]
-    def __init__(_self, *, world: b.str | None = ..., first_rank: b.int | None = ..., ranks: b.int | None = ..., devices: t.Iterable[b.str] | None = ...) -> None: ...
+    owner: b.str
+    def __init__(_self, *, world: b.str | None = ..., first_rank: b.int | None = ..., ranks: b.int | None = ..., devices: t.Iterable[b.str] | None = ..., owner: b.str | None = ...) -> None: ...
 
 class ScheduleHostRequest(Request[ScheduleHostResponse]):
     meta: RequestMeta
@@ -1586,9 +1592,10 @@ class SpawnOrder(Message):
     only_devices: b.bool
     resources: Resources
     unix_user: b.str
+    unprivileged: b.bool
     upload: Archive
     environment: Environment
-    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., unix_user: b.str | None = ..., upload: Archive | None = ..., environment: Environment | None = ...) -> None: ...
+    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ...) -> None: ...
 
 class StopRankOrder(Message):
     proc: ProcRef

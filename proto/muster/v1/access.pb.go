@@ -253,7 +253,8 @@ type Grant struct {
 	// ROLE_PROC only: the one world that it may join and read; empty = any.
 	World string `protobuf:"bytes,3,opt,name=world,proto3" json:"world,omitempty"`
 	// ROLE_USER and ROLE_OPERATOR only: the Unix user that runs the programs of its worlds; empty =
-	// the one that the agent of each host uses. Only an operator without a team may set it.
+	// the one that the agent of each host uses. Only an operator without a team may set it, or
+	// invite an identity again that has one. A new one ends the present token of the identity.
 	UnixUser      string `protobuf:"bytes,260,opt,name=unix_user,json=unixUser,proto3" json:"unix_user,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -718,7 +719,8 @@ type InviteRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Required.
 	Meta *RequestMeta `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`
-	// 1 to 63 letters, digits, '.', '_' or '-'.
+	// 1 to 63 letters, digits, '.', '_' or '-'. Under rules of version 2 also a mail address of at
+	// most 128 bytes.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// The team is that of the caller by default.
 	Grant *Grant `protobuf:"bytes,3,opt,name=grant,proto3" json:"grant,omitempty"`
@@ -732,7 +734,9 @@ type InviteRequest struct {
 	// Hash of a token that the caller has drawn.
 	TokenHash []byte `protobuf:"bytes,7,opt,name=token_hash,json=tokenHash,proto3" json:"token_hash,omitempty"`
 	// The only URI name of certificates that prove this identity.
-	Certificate   string `protobuf:"bytes,8,opt,name=certificate,proto3" json:"certificate,omitempty"`
+	Certificate string `protobuf:"bytes,8,opt,name=certificate,proto3" json:"certificate,omitempty"`
+	// Remove the Unix user of the identity. Otherwise it keeps that unless the grant names another.
+	NoUnixUser    bool `protobuf:"varint,260,opt,name=no_unix_user,json=noUnixUser,proto3" json:"no_unix_user,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -823,6 +827,13 @@ func (x *InviteRequest) GetCertificate() string {
 	return ""
 }
 
+func (x *InviteRequest) GetNoUnixUser() bool {
+	if x != nil {
+		return x.NoUnixUser
+	}
+	return false
+}
+
 // InviteResponse confirms an identity.
 type InviteResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -884,7 +895,8 @@ type TakeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Hash of a token that the caller has drawn.
 	TokenHash []byte `protobuf:"bytes,1,opt,name=token_hash,json=tokenHash,proto3" json:"token_hash,omitempty"`
-	// Name of the caller's machine, like InviteRequest.name. In a group it names the identity.
+	// Name of the caller's machine: 1 to 63 letters, digits, '.', '_' or '-'. In a group it names the
+	// identity.
 	Machine       string `protobuf:"bytes,2,opt,name=machine,proto3" json:"machine,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1399,8 +1411,12 @@ type WhoAmIResponse struct {
 	MayScheduleHosts bool `protobuf:"varint,6,opt,name=may_schedule_hosts,json=mayScheduleHosts,proto3" json:"may_schedule_hosts,omitempty"`
 	// Whether it may change settings and servers, and release the brake.
 	MayChangeCluster bool `protobuf:"varint,7,opt,name=may_change_cluster,json=mayChangeCluster,proto3" json:"may_change_cluster,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// WorldView.owner of the worlds that it creates; empty for a caller without a credential.
+	Owner string `protobuf:"bytes,260,opt,name=owner,proto3" json:"owner,omitempty"`
+	// Whether it may create worlds, and change its own.
+	MayCreateWorlds bool `protobuf:"varint,261,opt,name=may_create_worlds,json=mayCreateWorlds,proto3" json:"may_create_worlds,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *WhoAmIResponse) Reset() {
@@ -1478,6 +1494,20 @@ func (x *WhoAmIResponse) GetMayScheduleHosts() bool {
 func (x *WhoAmIResponse) GetMayChangeCluster() bool {
 	if x != nil {
 		return x.MayChangeCluster
+	}
+	return false
+}
+
+func (x *WhoAmIResponse) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *WhoAmIResponse) GetMayCreateWorlds() bool {
+	if x != nil {
+		return x.MayCreateWorlds
 	}
 	return false
 }
@@ -2116,7 +2146,7 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	"\breopened\x18\x02 \x01(\bR\breopened\x12 \n" +
 	"\vfingerprint\x18\x03 \x01(\tR\vfingerprint\x12\x1a\n" +
 	"\bprevious\x18\x04 \x01(\tR\bprevious\x12\x16\n" +
-	"\x06number\x18\x05 \x01(\x04R\x06number\"\x8c\x02\n" +
+	"\x06number\x18\x05 \x01(\x04R\x06number\"\xaf\x02\n" +
 	"\rInviteRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12&\n" +
@@ -2126,7 +2156,9 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	"\x04uses\x18\x06 \x01(\rR\x04uses\x12\x1d\n" +
 	"\n" +
 	"token_hash\x18\a \x01(\fR\ttokenHash\x12 \n" +
-	"\vcertificate\x18\b \x01(\tR\vcertificate\"J\n" +
+	"\vcertificate\x18\b \x01(\tR\vcertificate\x12!\n" +
+	"\fno_unix_user\x18\x84\x02 \x01(\bR\n" +
+	"noUnixUser\"J\n" +
 	"\x0eInviteResponse\x12 \n" +
 	"\vfingerprint\x18\x01 \x01(\tR\vfingerprint\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\"F\n" +
@@ -2165,7 +2197,7 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	"\x05nodes\x18\x03 \x03(\tR\x05nodes\x12 \n" +
 	"\vunconfirmed\x18\x04 \x03(\tR\vunconfirmed\x12\x16\n" +
 	"\x06number\x18\x05 \x01(\x04R\x06number\"\x0f\n" +
-	"\rWhoAmIRequest\"\x9a\x02\n" +
+	"\rWhoAmIRequest\"\xde\x02\n" +
 	"\x0eWhoAmIResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12&\n" +
 	"\x05grant\x18\x02 \x01(\v2\x10.muster.v1.GrantR\x05grant\x12\x1c\n" +
@@ -2173,7 +2205,9 @@ const file_muster_v1_access_proto_rawDesc = "" +
 	"\x11may_change_worlds\x18\x04 \x01(\bR\x0fmayChangeWorlds\x12&\n" +
 	"\x0fmay_read_output\x18\x05 \x01(\bR\rmayReadOutput\x12,\n" +
 	"\x12may_schedule_hosts\x18\x06 \x01(\bR\x10mayScheduleHosts\x12,\n" +
-	"\x12may_change_cluster\x18\a \x01(\bR\x10mayChangeCluster\"9\n" +
+	"\x12may_change_cluster\x18\a \x01(\bR\x10mayChangeCluster\x12\x15\n" +
+	"\x05owner\x18\x84\x02 \x01(\tR\x05owner\x12+\n" +
+	"\x11may_create_worlds\x18\x85\x02 \x01(\bR\x0fmayCreateWorlds\"9\n" +
 	"\rSecureRequest\x12\x16\n" +
 	"\x06anyway\x18\x01 \x01(\bR\x06anyway\x12\x10\n" +
 	"\x03off\x18\x02 \x01(\bR\x03off\"A\n" +

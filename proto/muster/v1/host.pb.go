@@ -908,7 +908,9 @@ type HostedPlace struct {
 	// Number of ranks.
 	Ranks uint32 `protobuf:"varint,3,opt,name=ranks,proto3" json:"ranks,omitempty"`
 	// Devices of the place.
-	Devices       []string `protobuf:"bytes,4,rep,name=devices,proto3" json:"devices,omitempty"`
+	Devices []string `protobuf:"bytes,4,rep,name=devices,proto3" json:"devices,omitempty"`
+	// As WorldView.owner.
+	Owner         string `protobuf:"bytes,260,opt,name=owner,proto3" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -969,6 +971,13 @@ func (x *HostedPlace) GetDevices() []string {
 		return x.Devices
 	}
 	return nil
+}
+
+func (x *HostedPlace) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
 }
 
 // ScheduleHostRequest opens, cordons or drains a host. A drain stops the worlds that run there.
@@ -1214,13 +1223,14 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x0ereport_unix_ms\x18\x0f \x01(\x03R\freportUnixMs\x12\x16\n" +
 	"\x06unwell\x18\x10 \x01(\tR\x06unwell\x12&\n" +
 	"\x0fused_milli_cpus\x18\x11 \x01(\x04R\rusedMilliCpus\x12*\n" +
-	"\x11used_memory_bytes\x18\x12 \x01(\x04R\x0fusedMemoryBytes\"r\n" +
+	"\x11used_memory_bytes\x18\x12 \x01(\x04R\x0fusedMemoryBytes\"\x89\x01\n" +
 	"\vHostedPlace\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1d\n" +
 	"\n" +
 	"first_rank\x18\x02 \x01(\rR\tfirstRank\x12\x14\n" +
 	"\x05ranks\x18\x03 \x01(\rR\x05ranks\x12\x18\n" +
-	"\adevices\x18\x04 \x03(\tR\adevices\"\xc8\x01\n" +
+	"\adevices\x18\x04 \x03(\tR\adevices\x12\x15\n" +
+	"\x05owner\x18\x84\x02 \x01(\tR\x05owner\"\xc8\x01\n" +
 	"\x13ScheduleHostRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x121\n" +

@@ -914,6 +914,8 @@ type SpawnOrder struct {
 	Resources *Resources `protobuf:"bytes,201,opt,name=resources,proto3" json:"resources,omitempty"`
 	// As WorldView.unix_user.
 	UnixUser string `protobuf:"bytes,260,opt,name=unix_user,json=unixUser,proto3" json:"unix_user,omitempty"`
+	// The program must not run as root.
+	Unprivileged bool `protobuf:"varint,261,opt,name=unprivileged,proto3" json:"unprivileged,omitempty"`
 	// The archive of WorldSpec.upload; absent if the world has none.
 	Upload *Archive `protobuf:"bytes,265,opt,name=upload,proto3" json:"upload,omitempty"`
 	// As WorldSpec.environment, with only the variables.
@@ -1097,6 +1099,13 @@ func (x *SpawnOrder) GetUnixUser() string {
 		return x.UnixUser
 	}
 	return ""
+}
+
+func (x *SpawnOrder) GetUnprivileged() bool {
+	if x != nil {
+		return x.Unprivileged
+	}
+	return false
 }
 
 func (x *SpawnOrder) GetUpload() *Archive {
@@ -3595,7 +3604,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04stop\x18\x03 \x01(\v2\x14.muster.v1.StopOrderH\x00R\x04stop\x12-\n" +
 	"\x05spawn\x18\x04 \x01(\v2\x15.muster.v1.SpawnOrderH\x00R\x05spawn\x127\n" +
 	"\tstop_rank\x18\x05 \x01(\v2\x18.muster.v1.StopRankOrderH\x00R\bstopRankB\x06\n" +
-	"\x04what\"\xae\x06\n" +
+	"\x04what\"\xd3\x06\n" +
 	"\n" +
 	"SpawnOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1e\n" +
@@ -3625,7 +3634,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\acreated\x18\xd7\x01 \x01(\x04R\acreated\x12\"\n" +
 	"\fonly_devices\x18\xc8\x01 \x01(\bR\vonlyDevices\x123\n" +
 	"\tresources\x18\xc9\x01 \x01(\v2\x14.muster.v1.ResourcesR\tresources\x12\x1c\n" +
-	"\tunix_user\x18\x84\x02 \x01(\tR\bunixUser\x12+\n" +
+	"\tunix_user\x18\x84\x02 \x01(\tR\bunixUser\x12#\n" +
+	"\funprivileged\x18\x85\x02 \x01(\bR\funprivileged\x12+\n" +
 	"\x06upload\x18\x89\x02 \x01(\v2\x12.muster.v1.ArchiveR\x06upload\x129\n" +
 	"\venvironment\x18\x9d\x02 \x01(\v2\x16.muster.v1.EnvironmentR\venvironment\"\xb4\x01\n" +
 	"\rStopRankOrder\x12&\n" +

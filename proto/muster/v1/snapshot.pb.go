@@ -1259,9 +1259,15 @@ type WorldRecord struct {
 	// failed, in case there is no other.
 	Claim *Place `protobuf:"bytes,211,opt,name=claim,proto3" json:"claim,omitempty"`
 	// As WorldView.unix_user: that of its owner at its creation.
-	UnixUser      string `protobuf:"bytes,260,opt,name=unix_user,json=unixUser,proto3" json:"unix_user,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	UnixUser string `protobuf:"bytes,260,opt,name=unix_user,json=unixUser,proto3" json:"unix_user,omitempty"`
+	// With an environment and no Unix user: Credential.serial of the token that has created it.
+	OwnerSerial uint64 `protobuf:"varint,261,opt,name=owner_serial,json=ownerSerial,proto3" json:"owner_serial,omitempty"`
+	// Its program is that of a user without a Unix user, and must not run as root.
+	Unprivileged bool `protobuf:"varint,262,opt,name=unprivileged,proto3" json:"unprivileged,omitempty"`
+	// Numbers of the hosts that have refused its Unix user since it was last Live; at most 256.
+	HostsWithoutUser []uint32 `protobuf:"varint,263,rep,packed,name=hosts_without_user,json=hostsWithoutUser,proto3" json:"hosts_without_user,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *WorldRecord) Reset() {
@@ -1691,6 +1697,27 @@ func (x *WorldRecord) GetUnixUser() string {
 		return x.UnixUser
 	}
 	return ""
+}
+
+func (x *WorldRecord) GetOwnerSerial() uint64 {
+	if x != nil {
+		return x.OwnerSerial
+	}
+	return 0
+}
+
+func (x *WorldRecord) GetUnprivileged() bool {
+	if x != nil {
+		return x.Unprivileged
+	}
+	return false
+}
+
+func (x *WorldRecord) GetHostsWithoutUser() []uint32 {
+	if x != nil {
+		return x.HostsWithoutUser
+	}
+	return nil
 }
 
 // Preemption says that a world must make room for another one.
@@ -2908,7 +2935,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\x80\x10\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xf8\x10\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -2981,7 +3008,10 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"preemption\x18\xd2\x01 \x01(\v2\x15.muster.v1.PreemptionR\n" +
 	"preemption\x12'\n" +
 	"\x05claim\x18\xd3\x01 \x01(\v2\x10.muster.v1.PlaceR\x05claim\x12\x1c\n" +
-	"\tunix_user\x18\x84\x02 \x01(\tR\bunixUser\"o\n" +
+	"\tunix_user\x18\x84\x02 \x01(\tR\bunixUser\x12\"\n" +
+	"\fowner_serial\x18\x85\x02 \x01(\x04R\vownerSerial\x12#\n" +
+	"\funprivileged\x18\x86\x02 \x01(\bR\funprivileged\x12-\n" +
+	"\x12hosts_without_user\x18\x87\x02 \x03(\rR\x10hostsWithoutUser\"o\n" +
 	"\n" +
 	"Preemption\x12%\n" +
 	"\x0efor_generation\x18\x01 \x01(\x04R\rforGeneration\x12\x19\n" +

@@ -791,7 +791,9 @@ type ViewRequest struct {
 	MachineContains string `protobuf:"bytes,15,opt,name=machine_contains,json=machineContains,proto3" json:"machine_contains,omitempty"`
 	// With one world: fill in WorldView.places. That is long for a large world, so do not poll with
 	// it.
-	WithPlaces    bool `protobuf:"varint,16,opt,name=with_places,json=withPlaces,proto3" json:"with_places,omitempty"`
+	WithPlaces bool `protobuf:"varint,16,opt,name=with_places,json=withPlaces,proto3" json:"with_places,omitempty"`
+	// Only worlds with this WorldView.owner; empty = all.
+	Owner         string `protobuf:"bytes,260,opt,name=owner,proto3" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -936,6 +938,13 @@ func (x *ViewRequest) GetWithPlaces() bool {
 		return x.WithPlaces
 	}
 	return false
+}
+
+func (x *ViewRequest) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
 }
 
 // ViewResponse is one page of worlds, sorted by id, with their members, sorted by (role, rank). A
@@ -3745,7 +3754,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x0eRESULT_UNKNOWN\x10\x04\"6\n" +
 	"\tStaleness\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x15\n" +
-	"\x06age_ns\x18\x02 \x01(\x03R\x05ageNs\"\x91\x05\n" +
+	"\x06age_ns\x18\x02 \x01(\x03R\x05ageNs\"\xa8\x05\n" +
 	"\vViewRequest\x12\x16\n" +
 	"\x06worlds\x18\x01 \x03(\tR\x06worlds\x123\n" +
 	"\fworld_labels\x18\x02 \x03(\v2\x10.muster.v1.LabelR\vworldLabels\x121\n" +
@@ -3770,7 +3779,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"generation\x12)\n" +
 	"\x10machine_contains\x18\x0f \x01(\tR\x0fmachineContains\x12\x1f\n" +
 	"\vwith_places\x18\x10 \x01(\bR\n" +
-	"withPlaces\"C\n" +
+	"withPlaces\x12\x15\n" +
+	"\x05owner\x18\x84\x02 \x01(\tR\x05owner\"C\n" +
 	"\x05Order\x12\x15\n" +
 	"\x11ORDER_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fORDER_NEWEST\x10\x01\x12\x11\n" +

@@ -1491,7 +1491,10 @@ type Exit struct {
 	Lost bool `protobuf:"varint,6,opt,name=lost,proto3" json:"lost,omitempty"`
 	// The host could not start the program for a reason of its own, see HelloMember.unwell. Another
 	// host takes the place if that is safe. Rules of version 2 then ignore `unfit`.
-	Unwell        bool `protobuf:"varint,7,opt,name=unwell,proto3" json:"unwell,omitempty"`
+	Unwell bool `protobuf:"varint,7,opt,name=unwell,proto3" json:"unwell,omitempty"`
+	// The host cannot run programs as the Unix user of the world. `failure` has the reason. Another
+	// host takes the place, and this one stays open for other worlds.
+	NoUser        bool `protobuf:"varint,260,opt,name=no_user,json=noUser,proto3" json:"no_user,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1571,6 +1574,13 @@ func (x *Exit) GetLost() bool {
 func (x *Exit) GetUnwell() bool {
 	if x != nil {
 		return x.Unwell
+	}
+	return false
+}
+
+func (x *Exit) GetNoUser() bool {
+	if x != nil {
+		return x.NoUser
 	}
 	return false
 }
@@ -2806,7 +2816,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x0eSTATE_ASSIGNED\x10\x01\x12\x12\n" +
 	"\x0eSTATE_ACCEPTED\x10\x02\x12\x11\n" +
 	"\rSTATE_STARTED\x10\x03\x12\x0f\n" +
-	"\vSTATE_ENDED\x10\x04\"\xad\x01\n" +
+	"\vSTATE_ENDED\x10\x04\"\xc7\x01\n" +
 	"\x04Exit\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x16\n" +
 	"\x06signal\x18\x02 \x01(\rR\x06signal\x12\x18\n" +
@@ -2815,7 +2825,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"last_lines\x18\x04 \x01(\tR\tlastLines\x12\x14\n" +
 	"\x05unfit\x18\x05 \x01(\bR\x05unfit\x12\x12\n" +
 	"\x04lost\x18\x06 \x01(\bR\x04lost\x12\x16\n" +
-	"\x06unwell\x18\a \x01(\bR\x06unwell\"\x84\x03\n" +
+	"\x06unwell\x18\a \x01(\bR\x06unwell\x12\x18\n" +
+	"\ano_user\x18\x84\x02 \x01(\bR\x06noUser\"\x84\x03\n" +
 	"\x05Cause\x12\x12\n" +
 	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12#\n" +

@@ -73,8 +73,9 @@ function one(name) {
           closed ? button("Uncordon…", () => schedule(host, "uncordon")) : button("Cordon…", () => schedule(host, "cordon")),
           closed !== "STATE_DRAINING" && button("Drain…", () => schedule(host, "drain"))))),
       h("div", { class: "stack" },
-        card("Ranks", host.places?.map(({ world, firstRank = 0, ranks = 0, devices }) => h("p", { class: "item" },
-          link(worldLink(world) + "/" + firstRank, world), " ", ranksText([[firstRank, firstRank + ranks]]), devices && dim(", devices ", devices.join(", ")))) ?? notes(["None."])),
+        card("Ranks", host.places?.map(({ world, firstRank = 0, ranks = 0, devices, owner }) => h("p", { class: "item" },
+          link(worldLink(world) + "/" + firstRank, world), " ", ranksText([[firstRank, firstRank + ranks]]), owner && dim(", of ", owner),
+          devices && dim(", devices ", devices.join(", ")))) ?? notes(["None."])),
         card("Failures that began here in the last 24 hours", host.failures?.map(f => h("p", { class: "item" },
           h("time", null, timeText(f.atUnixMs)), " ", f.world ? link(worldLink(f.world), f.world) : "A world of another team", " ", plain(f.text))).reverse() ?? notes(["None."])))),
   ];

@@ -90,7 +90,8 @@ export function account() {
   const { name, grant } = me();
   set({
     dialog: () => dialog("Account", h("h2", null, name),
-      facts([["Role", grant?.role?.replace("ROLE_", "").toLowerCase()], ["Team", grant?.team], ["Server", location.host]]),
+      facts([["Role", grant?.role?.replace("ROLE_", "").toLowerCase()], ["Team", grant?.team],
+        ["Unix user", grant?.unixUser], ["Server", location.host]]),
       h("div", { class: "acts" }, button("Close", closeDialog), button("Log out", logOut))),
   });
 }

@@ -3,7 +3,7 @@ import { restart } from "./acts.js";
 import { atFlag, lastLines, output, stacks } from "./output.js";
 import { button, chip, dim, facts, link, pending, sign } from "./parts.js";
 import { h } from "./preact.js";
-import { about, me, query, readProcs } from "./source.js";
+import { about, mayChange, me, query, readProcs } from "./source.js";
 import { hostLink, option, rankLink, setOptions } from "./state.js";
 import { RANK, capital, ended, labelText, procCause, rankLook, since, timeText } from "./words.js";
 
@@ -65,5 +65,5 @@ export function rankCard(w, rank, m) {
       ["Failed actors", p.failedActors?.map(actor => h("p", null, h("b", null, actor.actor), " ", actor.cause))],
     ]),
     (p || ended(w)) && w.spec?.exec && (me().mayReadOutput ? inside(w, rank, p) : lastLines(p?.assignment?.exit)),
-    h("div", { class: "acts" }, p && w.spec?.exec && !ended(w) && me().mayChangeWorlds && button("Restart this rank…", () => restart(w, [[rank, rank + 1]]))));
+    h("div", { class: "acts" }, p && w.spec?.exec && !ended(w) && mayChange(w) && button("Restart this rank…", () => restart(w, [[rank, rank + 1]]))));
 }

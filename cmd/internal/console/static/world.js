@@ -9,7 +9,7 @@ import { h } from "./preact.js";
 import { turn } from "./queue.js";
 import { machine, rankCard } from "./rank.js";
 import { Roll } from "./roll.js";
-import { about, me, query, readWorlds, troubledProcs, worldEvents } from "./source.js";
+import { about, mayChange, mayRunAgain, me, query, readWorlds, troubledProcs, worldEvents } from "./source.js";
 import { option, rankLink, route, worldLink } from "./state.js";
 import { worldTimeline } from "./timeline.js";
 import {
@@ -49,7 +49,7 @@ function evidence(w, cause, load = false) {
 function why(w, m, explained) {
   const cause = causeOf(w), reason = plain(w.condition?.reason), text = cause ? causeText(cause) : reason;
   const missing = m?.runs("missing") ?? [], broken = m ? union([...m.runs("failed"), ...m.runs("lost")]) : [];
-  const mayAct = me().mayChangeWorlds, exec = w.spec?.exec;
+  const mayAct = mayChange(w), exec = w.spec?.exec;
   const queued = (statusOf(w) === "STATUS_PENDING" || explained?.missingPlaces) && turn(w);
   // Only the leader's explanation has a note on the queue, so that has a row of its own.
   const notes = explained?.notes?.filter(note => !queued || !note.includes(" in the queue: "));
@@ -65,10 +65,10 @@ function why(w, m, explained) {
       ["Missing", missing.length && capital(ranksText(missing))],
       ["Note", notes?.length && notes.map(note => h("p", null, prose(capital(note))))],
       ["Next", (explained?.next ?? (w.next && [w.next]))?.map(next)],
-      ["Add a host", mayAct && explained?.missingPlaces && copy("muster host" + (w.spec?.reservedOnly ? " --world " + w.world : ""))],
+      ["Add a host", me().mayScheduleHosts && explained?.missingPlaces && copy("muster host" + (w.spec?.reservedOnly ? " --world " + w.world : ""))],
       ["Stopped by", w.stoppedBy],
     ]),
-    mayAct && exec && ended(w) && !route().generation && h("div", { class: "acts" }, button("Run again…", () => runAgain(w))),
+    mayRunAgain(w) && exec && ended(w) && !route().generation && h("div", { class: "acts" }, button("Run again…", () => runAgain(w))),
     mayAct && !ended(w) && h("div", { class: "acts" },
       exec && broken.length > 0 && statusOf(w) !== "STATUS_RESTARTING" && button("Restart failed…", () => restart(w, broken), "main"),
       exec && statusOf(w) !== "STATUS_PENDING" && button("Restart all…", () => restart(w)),
@@ -160,6 +160,7 @@ function specification(w) {
     ["Time limit", timeLimitNs && `${duration(w.timeUsedNs)} of ${limit(timeLimitNs)} used`],
     ["Warning", warn && `Signal ${SIGNALS[warn.signal ?? 0] ?? warn.signal}, ${limit(warn.beforeNs)} before the limit`],
     ["Owner", w.owner],
+    ["Unix user", w.unixUser],
     ["Team", w.team],
     ["Generation", w.generation],
   ]));

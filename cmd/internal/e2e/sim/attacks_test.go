@@ -244,6 +244,11 @@ var attacks = map[string]attack{
 		require.NoError(s.t, err)
 		require.True(s.t, proto.Equal(&musterv1.SecretVariable{Name: "KEY"}, r.World.Spec.Exec.Secrets[0]))
 	}),
+	"19 change the world of a colleague as a user": by(musterv1.Grant_ROLE_USER, "red", func(s *scene, eve client.Config) {
+		s.refuses(eve, notAllowed, stopOurs, limitOurs, program("ours"), hostJoin("evil"), &musterv1.RestartRequest{World: "ours"},
+			&musterv1.SignalRequest{World: "ours"}, &musterv1.DeleteWorldRequest{World: "ours"}, &musterv1.JoinRequest{World: "ours"},
+			&musterv1.ScheduleHostRequest{}, &musterv1.InviteRequest{Name: "eve"}, &musterv1.RevokeRequest{Name: "ann"}, &musterv1.ListRequest{})
+	}),
 	"20 report the exit of another rank": func(s *scene) func() {
 		pass := s.host.Pass(0)
 		own := s.member(JoinWith(s.t, s.ClientAs(pass, "a"), client.MemberConfig{World: "ours", Pass: pass.Token}).Proc())

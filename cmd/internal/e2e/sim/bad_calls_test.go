@@ -69,6 +69,7 @@ func malformedCalls() []badCall {
 		malformed("a reason over 1 KiB", stopCall(func(q *musterv1.StopRequest) { q.Reason = strings.Repeat("r", 1025) }), "reason", "at most 1024"),
 
 		malformed("view 1,001 worlds", viewCall(&musterv1.ViewRequest{Worlds: make([]string, 1001)}), "worlds", "at most 1000"),
+		malformed("view by a long owner", viewCall(&musterv1.ViewRequest{Owner: strings.Repeat("o", 257)}), "owner", "256"),
 		malformed("view by 65 labels", viewCall(&musterv1.ViewRequest{ProcLabels: manyLabels(65, 1000)}), "proc_labels", "at most 64"),
 		malformed("an invented page token", viewCall(&musterv1.ViewRequest{PageToken: "next"}), "page_token", "next_page_token"),
 		malformed("a page token that is too long", viewCall(&musterv1.ViewRequest{PageToken: strings.Repeat("t", 100<<10)}), "page_token", "next_page_token"),

@@ -1,0 +1,7 @@
+//go:build !linux
+
+package keeper
+
+import "syscall"
+
+func asUser(*syscall.Credential, func()) error { return Supported() }
