@@ -21,6 +21,7 @@ var wallClockReaders = []string{
 	"cmd/bench/starts.go", "cmd/internal/render/cluster.go", "cmd/internal/node/members.go", "cmd/internal/cli/server_recover.go",
 	"cmd/internal/node/saves/directory.go", "transport/server/services.go",
 	"cmd/internal/agent/recent.go", "cmd/internal/agent/tempdir.go", "cmd/internal/cli/logs.go",
+	"cmd/internal/agent/upload_cleaner.go", "transport/archive/pack.go",
 	"cmd/internal/agent/logs_stored.go", "cmd/internal/agent/notices.go", "cmd/internal/agent/saves.go",
 	"cmd/internal/render/queue.go", "cmd/internal/node/sample_teams.go", "cmd/internal/e2e/simulation/host_files.go",
 	"cmd/internal/keeper/times.go", "cmd/internal/agent/excerpt.go", "system/output/hosts.go", "transport/client/output.go",

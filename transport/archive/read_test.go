@@ -209,7 +209,7 @@ func TestCheck_RefusesBombs(t *testing.T) {
 	}
 }
 
-// Whatever the tar file is, hosts agree with servers, and the copy is bounded and closed.
+// Hosts agree with servers on each tar file, and no link of a copy leads outside.
 func FuzzUnpack(f *testing.F) {
 	f.Add(tarOf(f, directory("a/"), file("a/b", 3), symlink("a/c", "../a/b"), hardLink("d", "a/b"), file(strings.Repeat("e", 200), 1)))
 	for _, bad := range badEntries[:17] {

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
+	"syscall"
 
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/archive"
@@ -76,6 +76,12 @@ func (u *uploads) release(number uint64) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	delete(u.users, number)
+}
+
+func (u *uploads) wereUsed() bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.users != nil
 }
 
 func (u *uploads) isUsed(generation uint64) bool {
@@ -154,7 +160,7 @@ func (a *Agent) fetch(ctx context.Context, rank *client.Rank) error {
 		a.logOf(rank).Warn("rank cannot be started", "error", err)
 		return err
 	}
-	return a.blameHost(rank, fmt.Errorf("the upload of world %s: %w", rank.Order.GetProc().GetWorld(), err))
+	return a.blameHost(rank, err)
 }
 
 // provideCopy makes the copy of an order, unless it exists.
@@ -188,11 +194,23 @@ func (a *Agent) provideCopy(ctx context.Context, order *musterv1.SpawnOrder, u *
 		}
 	}
 	_ = a.deleteCopy(dir) // else the cleaner does
+	return a.blameFor(err, filepath.Dir(dir), order.GetUpload())
+}
+
+// blameFor returns the error to report for a copy that could not be made below a directory. Other
+// teams can read why a host is set aside, so such an error names neither the world nor its files.
+func (a *Agent) blameFor(err error, dir string, upload *musterv1.Archive) error {
+	errno, ofSystem := errors.AsType[syscall.Errno](err)
 	switch {
-	case isFull(err):
-		a.noteShortage(filepath.Dir(dir), order.GetUpload(), err)
 	case errors.Is(err, archive.ErrInvalid):
 		return worldFault{fmt.Errorf("its upload is damaged on the servers: %w", err)}
+	case errno == syscall.EMLINK || errno == syscall.ENAMETOOLONG || errno == syscall.EILSEQ:
+		return worldFault{fmt.Errorf("the file system of its host refuses an entry of its upload: %w", err)}
+	case isFull(err):
+		err = fmt.Errorf("an upload does not fit into %s: %w", dir, errno)
+		a.noteShortage(dir, upload, err)
+	case ofSystem:
+		return fmt.Errorf("cannot store an upload in %s: %w", dir, errno)
 	}
 	return err
 }
@@ -285,13 +303,4 @@ func (l *pathLocks) lock(ctx context.Context, path string) (unlock func(), err e
 		}
 	}
 	return nil, ctx.Err()
-}
-
-// modified returns when a path was last written; the zero time if it is missing.
-func (a *Agent) modified(path string) time.Time {
-	stamp, err := a.cfg.State.machine.Stat(path, false)
-	if err != nil {
-		return time.Time{}
-	}
-	return time.Unix(0, stamp.Modified)
 }

@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"math"
 	"os"
@@ -15,7 +14,6 @@ import (
 	"time"
 
 	musterv1 "muster/proto/muster/v1"
-	"muster/transport/archive"
 )
 
 const (
@@ -207,7 +205,7 @@ func (a *Agent) makeRoom(dir string, bytes uint64) {
 func (a *Agent) needSpace(dir string, bytes uint64) error {
 	a.makeRoom(dir, bytes)
 	if free, _ := a.freeBytes(dir); free < bytes {
-		return fmt.Errorf("%s needs %s and has %s: %w", dir, archive.SizeText(bytes), archive.SizeText(free), syscall.ENOSPC)
+		return syscall.ENOSPC
 	}
 	return nil
 }
@@ -242,7 +240,7 @@ func (a *Agent) probeUploads() error {
 	if free, _ := a.freeBytes(short.dir); free >= short.bytes {
 		return nil
 	}
-	return fmt.Errorf("an upload does not fit: %w", short.err)
+	return short.err
 }
 
 // changed returns when the directory of a generation last changed; zero only if it has gone.
@@ -255,4 +253,13 @@ func (l Logs) changed(name string) time.Time {
 		return time.Now()
 	}
 	return info.ModTime()
+}
+
+// modified returns when a path was last written; the zero time if it is missing.
+func (a *Agent) modified(path string) time.Time {
+	stamp, err := a.cfg.State.machine.Stat(path, false)
+	if err != nil {
+		return time.Time{}
+	}
+	return time.Unix(0, stamp.Modified)
 }

@@ -37,8 +37,8 @@ func (a *Agent) uploadDir(u *User) (string, error) {
 
 // uploadDirs returns the results of uploadDir that exist.
 func (a *Agent) uploadDirs() (dirs []string) {
-	if a.cfg.State.path == "" && !a.cfg.State.hasTemp() {
-		return nil
+	if a.cfg.State.path == "" && !a.uploads.wereUsed() {
+		return nil // the last keeper of `muster run` removes only an empty temporary directory
 	}
 	for _, u := range []*User{nil, {Credential: syscall.Credential{Uid: uint32(os.Geteuid() + 1)}}} {
 		if dir, err := a.uploadDir(u); err == nil && !slices.Contains(dirs, dir) && a.isOwnDir(dir) {
@@ -46,12 +46,6 @@ func (a *Agent) uploadDirs() (dirs []string) {
 		}
 	}
 	return dirs
-}
-
-func (d *StateDir) hasTemp() bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.temp != nil
 }
 
 func isOther(u *User) bool { return u != nil && int(u.Uid) != os.Geteuid() }

@@ -74,11 +74,12 @@ func (a *Agent) download(ctx context.Context, order *musterv1.SpawnOrder, path s
 			a.log.Info("fetched an upload", "world", world, "bytes", upload.GetBytes())
 			return nil
 		case errors.Is(err, client.ErrArchiveLost):
-			return worldFault{errors.New("no server has its upload any more; submit the directory again")}
+			return worldFault{errors.New("all servers have lost its upload; submit the directory again")}
 		case a.contact.waitsFor() != "":
 			began = time.Now()
 		case time.Since(began) > downloadPatience:
-			return err
+			a.log.Error("fetching an upload failed", "world", world, "error", err)
+			return fmt.Errorf("its downloads of an upload have failed for %v; see the log of its agent", downloadPatience)
 		}
 		if !logged {
 			a.log.Warn("fetching an upload failed; retrying", "world", world, "error", err)

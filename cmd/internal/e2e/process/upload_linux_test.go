@@ -92,7 +92,7 @@ func TestUpload(t *testing.T) {
 			require.NoError(t, os.RemoveAll(path))
 		}
 		c.must("uncordon", "a")
-		require.Contains(t, c.wait(t, 1, "lost", "completed"), "no server has its upload any more; submit the directory again")
+		require.Contains(t, c.wait(t, 1, "lost", "completed"), "all servers have lost its upload; submit the directory again")
 	})
 }
 
@@ -150,7 +150,7 @@ func TestUpload_FullDiskAtTheHost(t *testing.T) {
 				s.write(string(name), string(weights))
 			}
 			s.upload("train")
-			c.shows("the upload of world train: .*no space left on device", "hosts", "-o", "json")
+			c.shows("an upload does not fit into [^ ]*-uploads-[0-9a-f]*: no space left on device", "hosts", "-o", "json")
 			require.NoError(t, filepath.WalkDir(disk, func(path string, d os.DirEntry, err error) error {
 				require.True(t, d.IsDir() && !strings.HasPrefix(d.Name(), "train"), path)
 				return err
