@@ -148,6 +148,7 @@ func (g *generator) askForRoom(spec *musterv1.WorldSpec) {
 	spec.Preemptible, spec.DistinctHosts = g.rng.IntN(2) == 0, g.rng.IntN(6) == 0
 	if g.rng.IntN(3) == 0 {
 		spec.Resources = &musterv1.Resources{MilliCpus: 500 * g.rng.Uint32N(3), MemoryBytes: g.rng.Uint64N(3) << 30}
+		spec.Resources.MaxProcesses = spec.Resources.MilliCpus
 		if g.rng.IntN(2) == 0 && (spec.Exec.DevicesPerProc == 0 || g.rng.IntN(10) == 0) {
 			spec.Resources.Gpus = proto.Uint32(g.rng.Uint32N(3))
 		}

@@ -82,6 +82,7 @@ func (s *State) exitedLate(h *musterv1.HeldRank) {
 		return
 	}
 	exit := clipExit(h.Exit, maxText)
+	exit.Usage = s.keptUsage(h.Exit)
 	text := stoppedText(describeExit(exit))
 	machine := s.hostAt(op.targets[i].Via.Rank).name
 	s.reportedLate(op, i, text)

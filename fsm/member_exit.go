@@ -32,6 +32,7 @@ func (s *State) endRank(w *world, slot Slot, present *record, reported *musterv1
 	s.cancelSpawn(w, present)
 	first := clipExit(reported, maxLines) // stored if this is the first cause of the world's trouble; it has more lines
 	exit := clipExit(reported, maxText)
+	exit.Usage = s.keptUsage(reported)
 	if refused && s.follows(version2) {
 		first.Lost, first.Unwell, exit.Lost = true, true, true
 	}

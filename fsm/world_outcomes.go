@@ -110,6 +110,7 @@ func (s *State) correctOutcome(w *musterv1.WorldRecord, rank uint32, exit *muste
 	for rec := range unpack(w, old, 0) {
 		f := fateOf(rec)
 		if rec.rank == rank {
+			rec.setExit(exit) // for its usage
 			f = fate{health: musterv1.Health_HEALTH_STOPPED, state: musterv1.Assignment_STATE_ENDED, exit: exitKeyOf(exit), cause: "its end was reported late"}.brief()
 		}
 		p.add(rec, f, rec.extras().sinceMs)

@@ -42,6 +42,9 @@ type packer struct {
 	fates []fate
 	last  rankNumbers
 	texts int // bytes
+
+	lastUsage usageNumbers
+	hasUsage  bool // some rank of the part has one
 }
 
 func newPacker(generation uint64) *packer {
@@ -64,6 +67,11 @@ func (p *packer) add(rec *record, f fate, sinceMs int64) {
 		p.part.Numbers = binary.AppendVarint(p.part.Numbers, n-p.last[i])
 	}
 	p.last = numbers
+	usage := usageNumbersOf(rec.extras().exit)
+	for i, n := range usage {
+		p.part.Usages = binary.AppendVarint(p.part.Usages, n-p.lastUsage[i])
+	}
+	p.lastUsage, p.hasUsage = usage, p.hasUsage || usage != usageNumbers{}
 }
 
 // addIndexed appends the index of v in a table, and reports whether the table has grown. Equal
@@ -85,6 +93,9 @@ func addIndexed[T comparable](table *[]T, indexes *[]byte, v T) bool {
 func (p *packer) finish() *musterv1.EndedRanks {
 	part := p.part
 	part.Ranks = id.AppendRuns(nil, p.ranks)
+	if !p.hasUsage {
+		part.Usages = nil
+	}
 	for _, f := range p.fates {
 		exit := f.exit.message()
 		if exit != nil {
@@ -100,24 +111,49 @@ func (p *packer) finish() *musterv1.EndedRanks {
 func unpack(w *musterv1.WorldRecord, p *musterv1.EndedRanks, from uint32) iter.Seq[*record] {
 	return func(yield func(*record) bool) {
 		var numbers rankNumbers
-		i, left := -1, p.Numbers
+		var usage usageNumbers
+		i, left, usages := -1, p.Numbers, p.Usages
 		for rank := range id.Ranks(p.Ranks) {
-			for j := range numbers {
-				difference, size := binary.Varint(left)
-				numbers[j], left = numbers[j]+difference, left[size:]
-			}
+			left, usages = addDifferences(numbers[:], left), addDifferences(usage[:], usages)
 			if i++; rank < from {
 				continue
 			}
 			f := p.Fates[p.FateIndexes[i]]
+			exit := f.Exit
+			if exit != nil && usage != (usageNumbers{}) {
+				exit = proto.CloneOf(exit)
+				exit.Usage = usage.message()
+			}
 			if !yield(&record{
 				worldName: &w.World, rank: rank, machineName: &p.Machines[p.MachineIndexes[i]], health: f.Health, run: uint8(f.State),
-				incarnation: uint64(numbers[0]), order: uint64(numbers[1]), extra: &extras{cause: f.Cause, exit: f.Exit, sinceMs: numbers[2]},
+				incarnation: uint64(numbers[0]), order: uint64(numbers[1]), extra: &extras{cause: f.Cause, exit: exit, sinceMs: numbers[2]},
 			}) {
 				return
 			}
 		}
 	}
+}
+
+// addDifferences adds the next varint to each of some numbers, and returns the rest. It changes
+// nothing if there are none.
+func addDifferences(numbers []int64, varints []byte) []byte {
+	for i := range numbers {
+		difference, size := binary.Varint(varints)
+		numbers[i], varints = numbers[i]+difference, varints[size:]
+	}
+	return varints
+}
+
+// countVarints returns -1 if one is malformed.
+func countVarints(varints []byte) (count int) {
+	for ; len(varints) > 0; count++ {
+		_, size := binary.Varint(varints)
+		if size <= 0 {
+			return -1
+		}
+		varints = varints[size:]
+	}
+	return count
 }
 
 func firstRank(p *musterv1.EndedRanks) uint32 {
@@ -127,16 +163,12 @@ func firstRank(p *musterv1.EndedRanks) uint32 {
 
 // isPart reports whether a part from a file is well formed and within its bounds.
 func isPart(p *musterv1.EndedRanks) bool {
-	ranks, numbers := 0, 0
+	ranks, numbers := 0, countVarints(p.Numbers)
 	for from, to := range id.Intervals(p.Ranks) {
 		ranks += int(to - from)
 	}
-	for left := p.Numbers; len(left) > 0; numbers++ {
-		_, size := binary.Varint(left)
-		if size <= 0 {
-			return false
-		}
-		left = left[size:]
+	if len(p.Usages) > 0 && countVarints(p.Usages) != ranks*len(usageNumbers{}) {
+		return false
 	}
 	index := func(indexes []byte, n int) bool {
 		return len(indexes) == ranks && int(slices.Max(indexes)) < n && n <= ranks

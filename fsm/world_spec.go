@@ -109,6 +109,8 @@ func checkResources(spec *musterv1.WorldSpec) *musterv1.Outcome {
 		return refuseField(musterv1.Reason_REASON_INVALID, "spec.resources.gpus", "%d: at most %d", r.GetGpus(), maxDevices)
 	case r.GetMilliCpus() > MaxMilliCPUs || r.GetMemoryBytes() > MaxMemory:
 		return refuseField(musterv1.Reason_REASON_INVALID, "spec.resources", "%s", tooManyResources)
+	case r.GetMaxProcesses() > MaxProcesses:
+		return refuseField(musterv1.Reason_REASON_INVALID, "spec.resources.max_processes", "%d: at most %d", r.GetMaxProcesses(), MaxProcesses)
 	case warn != nil && (warn.Signal == 0 || warn.Signal > maxSignal || warn.BeforeNs <= 0):
 		return refuseField(musterv1.Reason_REASON_INVALID, "spec.warn", "signal %d, %v before the limit: give a signal of 1 to %d, and a time above 0",
 			warn.Signal, nanoseconds(warn.BeforeNs), maxSignal)

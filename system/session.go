@@ -162,6 +162,9 @@ func (s *Session) Report(m *musterv1.SessionReport) error {
 	return s.reporter.report(m)
 }
 
+// SpeaksForHost reports whether a host is among the members of the session. Call it after Hello.
+func (s *Session) SpeaksForHost() bool { return s.reporter.speaksForHost() }
+
 // ErrNotSpeaker means that a session answers for a member without having proven to be that member.
 var ErrNotSpeaker = errors.New("this session does not speak for it")
 

@@ -14,6 +14,11 @@ umask 022
 install -D ../../muster /usr/local/bin/muster.new
 mv -f /usr/local/bin/muster.new /usr/local/bin/muster
 install -D -m 644 -t /etc/systemd/system muster-server.service muster-host.service
+# Earlier versions warn of this setting. With it, ranks keep their limits while the agent restarts.
+if [ "$(systemctl --version | sed -n '1s/^systemd \([0-9]*\).*/\1/p')" -ge 254 ]; then
+	mkdir -p /etc/systemd/system/muster-host.service.d
+	printf '[Service]\nDelegateSubgroup=agent\n' >/etc/systemd/system/muster-host.service.d/subgroup.conf
+fi
 install -D -m 644 muster.sysusers /etc/sysusers.d/muster.conf
 systemd-sysusers /etc/sysusers.d/muster.conf
 

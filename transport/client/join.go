@@ -66,6 +66,9 @@ type MemberConfig struct {
 	Fetch func(ctx context.Context, rank *Rank) error
 	// Keepers returns the number of a host's keepers, for metrics. It must not block, and may be nil.
 	Keepers func() int
+	// Usage returns what the programs of a host use. A new result is sent with the next report, and
+	// must not change afterwards. Usage must not block, and may be nil.
+	Usage func() *musterv1.HostUsage
 	// Resumed are the orders that HostHandler.Accept was called with and Forget was not, in earlier
 	// processes of this host. nil: the host keeps none, so its ranks have ended with it.
 	Resumed []*musterv1.Order

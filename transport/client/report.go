@@ -150,6 +150,11 @@ func (s *session) report() {
 	if m.cfg.Keepers != nil {
 		report.Keepers = uint32(m.cfg.Keepers())
 	}
+	if m.cfg.Usage != nil {
+		if usage := m.cfg.Usage(); usage != s.usage {
+			report.Usage, s.usage = usage, usage
+		}
+	}
 	m.mu.Lock()
 	proc, end, added := m.joined.GetProc(), m.end, m.failures.added
 	own, ofRanks := m.failures.reports()

@@ -49,7 +49,8 @@ type session struct {
 	// leader is nil before the welcome. Until then the session obeys nothing and reports nothing.
 	leader  *musterv1.LeaderHint
 	seq     uint64
-	unacked []sentReport // in ascending order
+	unacked []sentReport        // in ascending order
+	usage   *musterv1.HostUsage // the last one that was sent
 
 	output chan *musterv1.HostOutput // answers to queries
 	tails  uint64                    // the seq of the last tails that were sent

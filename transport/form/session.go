@@ -183,7 +183,7 @@ func report(r *musterv1.SessionReport) error {
 			return err
 		}
 	}
-	return nil
+	return hostUsage(r.GetUsage())
 }
 
 func procReport(p *musterv1.ProcReport) error {

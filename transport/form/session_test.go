@@ -46,6 +46,12 @@ func TestCheck_SessionMessages(t *testing.T) {
 		{"expired by its own word", reports(&musterv1.ProcReport{Proc: worker, Health: musterv1.Health_HEALTH_EXPIRED}), "report.reports.health"},
 		{"a host failed", reports(&musterv1.ProcReport{Proc: host, Health: musterv1.Health_HEALTH_FAILED}), "report.reports.health"},
 		{"a rank completed by its host's word", reports(&musterv1.ProcReport{Proc: rank, HeldOrder: 9, Health: musterv1.Health_HEALTH_COMPLETED}), "report.reports.health"},
+		{"usage", usage("w", 2, 2, ""), ""},
+		{"usage in no world", usage("", 1, 1, ""), "report.usage.worlds.world"},
+		{"usage of no run", usage("w", 0, 0, ""), "report.usage.worlds"},
+		{"usage with a short list", usage("w", 2, 1, ""), "report.usage.worlds"},
+		{"usage of too many runs", usage("w", 4097, 4097, ""), "report.usage.worlds.orders"},
+		{"usage with a long note", usage("w", 1, 1, strings.Repeat("x", 1025)), "report.usage.no_limits"},
 		{"started", started(rank, 9), ""},
 		{"started in no world", started(&musterv1.ProcRef{}, 9), "started.proc.world"},
 		{"started by no order", started(rank, 0), "started.order"},
@@ -94,4 +100,11 @@ func TestCheck_SessionMessages(t *testing.T) {
 			}
 		})
 	}
+}
+
+func usage(world string, runs, times int, note string) *musterv1.SessionRequest {
+	list := make([]uint64, runs)
+	w := &musterv1.HostUsage_World{World: world, Orders: list, MemoryBytes: list, PeakMemoryBytes: list, CpuNs: list[:times]}
+	report := &musterv1.SessionReport{Usage: &musterv1.HostUsage{Worlds: []*musterv1.HostUsage_World{w}, NoLimits: note}}
+	return &musterv1.SessionRequest{Body: &musterv1.SessionRequest_Report{Report: report}}
 }

@@ -111,6 +111,8 @@ type Node interface {
 // Sessions serves the session streams of members.
 type Sessions interface {
 	Serve(*musterv1.Caller, grpc.BidiStreamingServer[musterv1.SessionRequest, musterv1.SessionResponse]) error
+	// Usage returns what a host has last reported; nil if nothing.
+	Usage(host *musterv1.ProcRef) *musterv1.HostUsage
 }
 
 // Config of a Server. All fields are required.

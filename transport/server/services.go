@@ -46,6 +46,7 @@ func (v *systemService) View(ctx context.Context, q *musterv1.ViewRequest) (*mus
 		return nil, form.Invalid("page_token", "%v", badToken)
 	}
 	resp := page.Answer()
+	v.s.addUsage(resp)
 	resp.Staleness, resp.NowUnixMs = staleness, time.Now().UnixMilli()
 	return resp, nil
 }
@@ -180,6 +181,7 @@ func (v *systemService) Hosts(ctx context.Context, q *musterv1.HostsRequest) (*m
 	if badToken != nil {
 		return nil, form.Invalid("page_token", "%v", badToken)
 	}
+	v.s.addNoLimits(resp.Hosts)
 	resp.Staleness, resp.NowUnixMs = staleness, time.Now().UnixMilli()
 	return resp, nil
 }

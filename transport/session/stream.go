@@ -36,6 +36,7 @@ type stream struct {
 	end     context.CancelFunc
 	greeted atomic.Bool   // a hello was applied
 	keepers atomic.Uint32 // of the last report
+	usage   atomic.Pointer[musterv1.HostUsage]
 
 	members []id.Member // guarded by hub.mu
 }
@@ -186,6 +187,7 @@ func (s *stream) handle(ctx context.Context, m *musterv1.SessionRequest, answers
 	}
 	if report := m.GetReport(); report != nil {
 		s.keepers.Store(report.GetKeepers())
+		s.keepUsage(report)
 		if err := s.session.Report(report); err != nil {
 			return rpcstatus.New(musterv1.Reason_REASON_FULL, "%v: connect again and report less often", err)
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"muster/cmd/internal/cgroup"
 	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -69,6 +70,8 @@ type Config struct {
 	// Output of the ranks. A log is rotated when it has LogBytes; 0 = never.
 	Output   Output
 	LogBytes int64
+	// Confinement of the ranks.
+	Confinement Confinement
 	// Keep is how long programs run on without an agent.
 	Keep time.Duration
 	// OrphanTimeout ends what runs when no leader was reached for so long after the lease has ended; 0
@@ -97,6 +100,10 @@ type Agent struct {
 	ordered atomic.Bool // it has got a spawn order
 
 	accounts accounts
+
+	groups   *cgroup.Tree // nil if runs get no control groups
+	noLimits string       // why
+	usage    atomic.Pointer[musterv1.HostUsage]
 
 	lastOfEarlierBoot uint64 // of orders
 
@@ -140,6 +147,7 @@ func New(cfg Config) (*Agent, error) {
 	}
 	a.orders, a.lastOfEarlierBoot = orders, cfg.State.lastOfEarlierBoot(orders)
 	a.cleaner = newLogCleaner(a)
+	a.openGroups()
 	return a, nil
 }
 
@@ -177,6 +185,7 @@ var ErrSurplus = errors.New("the world has all its hosts")
 // them at once. The error is nil if all worlds completed or were stopped, and wraps ErrFailed if
 // one has failed.
 func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
+	defer a.closeGroups()
 	m, err := a.join(ctx, hurry)
 	if m == nil {
 		return err
@@ -187,6 +196,7 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 	a.running.Go(func() { a.endLeftovers(following) })
 	a.running.Go(func() { a.followAddress(following, m) })
 	a.running.Go(func() { a.followProgress(following) })
+	a.running.Go(func() { a.followUsage(following) })
 	a.running.Go(func() { a.prepare(following) })
 	a.running.Go(func() { a.followFitness(following, m) })
 	a.running.Go(func() { a.cleanLogs(following, m) })

@@ -56,5 +56,6 @@ func (a *Agent) reportEnd(rank *client.Rank, status keeper.Status, lastLines str
 	hostFault := status.HostFault || status.Failure == stoppedByAgent // older keepers lack the field
 	rank.Exited(&musterv1.Exit{
 		Code: status.Code, Signal: status.Signal, Failure: status.Failure, LastLines: lastLines, Lost: hostFault && !succeeded,
+		Usage: exitUsage(status.Usage),
 	})
 }

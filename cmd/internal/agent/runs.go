@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -26,6 +27,8 @@ type run struct {
 	user     *User         // nil for that of the agent
 	progress progress      // guarded by monitor.mu
 	warned   uint64        // the last warning that it got; only NoticeRank uses it
+	peak     atomic.Uint64 // the most memory in a sample
+	samples  int           // only followUsage uses it
 	grace    time.Duration // the world's
 	done     chan struct{} // closed when it has ended, and the client knows how
 }
@@ -172,7 +175,7 @@ func (a *Agent) start(rank *client.Rank) (Program, error) {
 	if order.GetProc().GetRank() == 0 {
 		spec.Port = order.GetMasterPort()
 	}
-	program, err := a.cfg.State.machine.Start(spec, mark, files)
+	program, err := a.startInGroup(rank.Number, order, spec, mark, files)
 	if err != nil {
 		return nil, unwellError{err}
 	}
@@ -267,6 +270,7 @@ func (a *Agent) watch(rank *client.Rank, program Program) {
 		}
 		a.monitor.readLast(one)
 		a.endOutput(rank)
+		status.Usage.Memory = max(status.Usage.Memory, one.peak.Load())
 		a.reportEnd(rank, status, redact(lines, rank.Order.GetExec()))
 		a.mu.Lock()
 		defer a.mu.Unlock()

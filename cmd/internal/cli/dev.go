@@ -123,6 +123,6 @@ func (f *devFlags) host(c *client.Client, servers []string, log io.Writer) (*age
 	if cfg.Output, err = f.logBound.logs(f.logDir); err != nil {
 		return nil, err
 	}
-	cfg.LogBytes = defaultLogBytes
+	cfg.LogBytes, cfg.Confinement = defaultLogBytes, agent.Confinement{Enabled: true}
 	return agent.New(cfg)
 }

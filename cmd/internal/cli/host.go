@@ -35,6 +35,7 @@ type hostFlags struct {
 	stateDir      string
 	uploadDir     string
 	logBound      logBoundFlag
+	limits        confinementFlags
 	keep          time.Duration
 	machine       string
 	login, user   string
@@ -97,6 +98,7 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 	f.logBound.register(flags)
 	flags.StringVar(&f.uploadDir, "upload-dir", "", "directory on a local disk for the uploads of worlds "+
 		"(default: STATE-DIR, and /var/lib for programs of other users)")
+	f.limits.register(flags)
 	flags.DurationVar(&f.keep, "keep", 2*time.Minute, "time that ranks run on without an agent before they are stopped")
 	flags.StringVar(&f.machine, "machine", "", "name of this host, which no other one has (default: the host name of the machine)")
 	flags.StringArrayVar(&f.labels, "label", nil, "label key=value of this host; may be repeated")
@@ -221,6 +223,9 @@ func (f *hostFlags) config(servers []string, log io.Writer) (cfg agent.Config, e
 		if cfg.UploadDir, err = agent.ResolveUploadDir(f.uploadDir, f.user != ""); err != nil {
 			return cfg, parse.Usagef("%w", err)
 		}
+	}
+	if cfg.Confinement, err = f.limits.confinement(); err != nil {
+		return cfg, err
 	}
 	cfg.LogBytes, cfg.Keep = f.logBytes, f.keep
 	cfg.Offer, cfg.Check, cfg.TakeOver, cfg.Stay = f.offer(), f.check, f.takeOver, f.stay

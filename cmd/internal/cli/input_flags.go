@@ -43,8 +43,8 @@ var readersByName = map[string]parse.Reader{
 
 var (
 	choiceFlags = []string{
-		"for", "log-store", "mode", "needs", "on-failure", "on-hang", "order", "orphan", "output", "profile", "ready", "restart", "role",
-		"status", "to",
+		"cgroups", "for", "log-store", "mode", "needs", "on-failure", "on-hang", "order", "orphan", "output", "profile", "ready", "restart",
+		"role", "status", "to",
 	}
 	// pathFlags omits the names that end with -dir or -file.
 	pathFlags = []string{"add", "ca", "cert", "client-ca", "config", "key", "login", "save", "tls-cert", "tls-key", "upload"}

@@ -15,6 +15,9 @@ func newPs(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "ps WORLD | WORLD/RANK",
 		Short: "List the procs of a world, or how they ended",
+		Long: `List the procs of a world, or how they ended. For ranks that hosts run, MEMORY is what all processes of
+the rank use now, without the page cache. PEAK is the most that they have used, and CPU is their processor
+time. The numbers of a running rank are a few seconds old.`,
 		Example: `  muster ps train
   muster ps train/0 -o json`,
 		Args: exactArgs("one world, or world/rank"),

@@ -20,14 +20,20 @@ type resourceFlags struct {
 	memory parse.Memory
 	time   parse.TimeLimit
 	warn   string
+
+	processes uint32
 }
 
 // register takes the defaults of --gpus and --time in words.
 func (f *resourceFlags) register(flags *pflag.FlagSet, defaultGPUs, defaultTime string) {
 	flags.Uint32Var(&f.gpus, "gpus", 0, "number of GPUs for each rank; a rank sees all GPUs of its place, "+
 		"so that LOCAL_RANK selects one as under torchrun (default: "+defaultGPUs+")")
-	flags.Var(&f.cpus, "cpus", "processors for each rank, such as 4, 0.5 or 500m; counted, but not enforced (default: not counted)")
-	flags.Var(&f.memory, "memory", "memory for each rank, such as 16G; counted, but not enforced (default: not counted)")
+	flags.Var(&f.cpus, "cpus", "processors for each rank, such as 4, 0.5 or 500m; "+
+		"a host with control groups slows the rank down to them (default: not counted, and no limit)")
+	flags.Var(&f.memory, "memory", "memory for each rank, such as 16G; "+
+		"a host with control groups ends a rank that needs more (default: not counted, and no limit)")
+	flags.Uint32Var(&f.processes, "max-processes", 0, "number of processes and threads that each rank may have; "+
+		"a host with control groups ends a rank that needs more (default: that of the host)")
 	flags.Var(&f.time, "time", "limit of the running time over all attempts, such as 4h or 1-12:00:00 (default: "+defaultTime+")")
 	flags.StringVar(&f.warn, "warn", "", "signal that the programs get before the time limit, and how long before it, such as USR1@5m")
 }
@@ -36,7 +42,7 @@ func (f *resourceFlags) register(flags *pflag.FlagSet, defaultGPUs, defaultTime 
 func (f *resourceFlags) apply(cmd *cobra.Command, spec *musterv1.WorldSpec) (err error) {
 	given := cmd.Flags().Changed
 	if spec.GetExec() == nil {
-		for _, flag := range []string{"gpus", "cpus", "memory", "time", "warn", "preemptible", "distinct-hosts"} {
+		for _, flag := range []string{"gpus", "cpus", "memory", "max-processes", "time", "warn", "preemptible", "distinct-hosts"} {
 			if given(flag) {
 				return parse.Usagef("--%s needs a program: give it after --, with its arguments", flag)
 			}
@@ -50,8 +56,11 @@ func (f *resourceFlags) apply(cmd *cobra.Command, spec *musterv1.WorldSpec) (err
 	case f.gpus > parse.MaxGPUs:
 		return parse.Usagef("--gpus %d: give at most %d; the number is for each rank", f.gpus, parse.MaxGPUs)
 	}
-	if given("gpus") || f.cpus != 0 || f.memory != 0 {
-		spec.Resources = &musterv1.Resources{MilliCpus: uint32(f.cpus), MemoryBytes: uint64(f.memory)}
+	if err := checkMaxProcesses(f.processes); err != nil {
+		return err
+	}
+	if given("gpus") || f.cpus != 0 || f.memory != 0 || f.processes != 0 {
+		spec.Resources = &musterv1.Resources{MilliCpus: uint32(f.cpus), MemoryBytes: uint64(f.memory), MaxProcesses: f.processes}
 	}
 	if given("gpus") {
 		spec.Resources.Gpus = new(f.gpus)

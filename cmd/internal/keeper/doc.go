@@ -21,6 +21,9 @@
 // ended, its descendants get that signal unless they have had it. When the grace period has ended,
 // the keeper kills them. If the keeper itself is killed, the agent finds them: see orphans.go.
 //
+// With a Group the program starts in that control group, and the keeper stays outside. The keeper
+// ends a run that breaches a limit, and removes the group after the run: see guard.go.
+//
 // Each rank pays for the memory of its keeper, so the package imports only the standard library and
 // x/sys. cmd/keeper is its main.
 package keeper

@@ -17,7 +17,7 @@ var machineErrors = []syscall.Errno{
 // isMachineError reports whether another machine may succeed where a start has failed.
 func isMachineError(err error) bool {
 	var errno syscall.Errno
-	return errors.As(err, &errno) && slices.Contains(machineErrors, errno)
+	return errors.Is(err, errGroup) || errors.As(err, &errno) && slices.Contains(machineErrors, errno)
 }
 
 // shutDown is why a program ends when SIGTERM goes to all processes of its machine or service.

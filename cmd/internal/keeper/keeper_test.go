@@ -574,7 +574,7 @@ func TestStarter_Prepare(t *testing.T) {
 		defer p.Close()
 		status, err := p.Wait(nil)
 		require.NoError(t, err)
-		require.Equal(t, Status{Keeper: status.Keeper, Program: status.Program, Started: true, Ended: true, Reusable: s.reuse}, status)
+		require.Equal(t, Status{Keeper: status.Keeper, Program: status.Program, Started: true, Ended: true, Reusable: s.reuse, Usage: status.Usage}, status)
 		return status.Keeper
 	}
 	require.Equal(t, all[1], start())
@@ -622,7 +622,7 @@ func TestStarter_ReusesKeepers(t *testing.T) {
 	require.Equal(t, first.Keeper, stopped.Keeper)
 	require.NotZero(t, stopped.Signal)
 	last, log := run("sleep 0.4; ls /proc/self/fd", func(*Program) {}) // outlasts that grace
-	require.Equal(t, Status{Keeper: first.Keeper, Program: last.Program, Started: true, Ended: true, Reusable: true}, last)
+	require.Equal(t, Status{Keeper: first.Keeper, Program: last.Program, Started: true, Ended: true, Reusable: true, Usage: last.Usage}, last)
 	require.Equal(t, files, log)
 	_, log = run("cat /proc/self/timerslack_ns", func(*Program) {})
 	require.Equal(t, fmt.Sprintln(timerSlack().Nanoseconds()), log)

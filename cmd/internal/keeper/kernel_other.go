@@ -21,12 +21,15 @@ func Uptime() time.Duration { return 0 }
 
 const socketCloseOnExec, receiveCloseOnExec, keeperSlack, gcPercent = 0, 0, 0, 100
 
-func pipe([]int) error                   { return Supported() }
-func memoryFile(string) (int, error)     { return 0, Supported() }
-func becomeReaper() error                { return Supported() }
-func dieWithParent(*syscall.SysProcAttr) {}
-func smallPages(uintptr)                 {}
-func forgetStartup()                     {}
-func timerSlack() time.Duration          { return 0 }
-func setTimerSlack(time.Duration)        {}
-func bequeath(uint64) (restore func())   { return func() {} }
+func pipe([]int) error                    { return Supported() }
+func memoryFile(string) (int, error)      { return 0, Supported() }
+func becomeReaper() error                 { return Supported() }
+func dieWithParent(*syscall.SysProcAttr)  {}
+func isMainThread() bool                  { return false }
+func newEventFD() (int, error)            { return 0, Supported() }
+func cloneInto(*syscall.SysProcAttr, int) {}
+func smallPages(uintptr)                  {}
+func forgetStartup()                      {}
+func timerSlack() time.Duration           { return 0 }
+func setTimerSlack(time.Duration)         {}
+func bequeath(uint64) (restore func())    { return func() {} }

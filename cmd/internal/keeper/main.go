@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -48,6 +49,7 @@ type process struct {
 	files   files
 	groups  string        // controlGroups at the start of the keeper
 	oom     *oomJudge     // for this program
+	guard   *guard        // nil if the program has no group of its own
 	reaped  chan struct{} // closed when no child is left
 
 	mu       sync.Mutex
@@ -61,13 +63,19 @@ type process struct {
 	passed   time.Time                    // when an order last sent the stop signal to the program's group
 	deadline *time.Timer
 	until    time.Time
-	exited   bool // the program was reaped, so another process may have its id
-	over     bool // nothing may be signalled, since the keeper may have another program
+	used     Usage // by the processes that were reaped
+	exited   bool  // the program was reaped, so another process may have its id
+	over     bool  // nothing may be signalled, since the keeper may have another program
 }
 
 // Main is `muster keep`. It returns when nothing of a program is left, and no other one follows.
 func Main() error {
-	runtime.LockOSThread()                                        // the program dies with the thread that started it, if the keeper is killed
+	runtime.LockOSThread() // the program dies with the thread that started it, if the keeper is killed
+	if isMainThread() {    // it must never enter the group of a program, see Group.forkInside
+		result := make(chan error)
+		go func() { result <- Main() }()
+		return <-result
+	}
 	_ = os.WriteFile("/proc/self/comm", []byte("rank-keeper"), 0) // else ps shows a number
 	closeOnExec()
 	// Signals are caught and not ignored, since the program would inherit that.
@@ -96,7 +104,7 @@ func Main() error {
 		}
 		k := &process{
 			spec: spec, news: passed[0], control: passed[1], reaped: make(chan struct{}), status: Status{Keeper: os.Getpid()},
-			got: map[syscall.Signal]time.Time{}, heard: map[syscall.Signal]time.Time{}, groups: groups, oom: newOOMJudge(memory, kernel),
+			got: map[syscall.Signal]time.Time{}, heard: map[syscall.Signal]time.Time{}, groups: groups, oom: newOOMJudgeOf(spec, memory, kernel),
 		}
 		if !k.run(signals, passed[2:]) {
 			return nil
@@ -120,7 +128,9 @@ func closeOnExec() {
 
 // run runs the program, and reports whether the keeper can take another one.
 func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable bool) {
+	k.guard = newGuard(k.spec.ownGroup())
 	if err := k.files.open(k.spec, passed); err != nil {
+		k.guard.close()
 		k.publish(func(s *Status) {
 			s.Ended, s.HostFault, s.Code, s.Failure = true, true, CodeCannotRun, "its log: "+err.Error()
 		})
@@ -141,13 +151,15 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	k.files.started()
 	if err != nil {
 		unlock()
+		k.guard.close()
 		k.publish(func(s *Status) {
 			s.Ended, s.Late, s.HostFault, s.Code, s.Failure = true, errors.Is(err, errLate), isMachineError(err), code, err.Error()
 		})
 		return false
 	}
 	noticeShutdown := k.watchShutdown()
-	k.publish(func(s *Status) { s.Started, s.Program = true, pid })
+	k.publish(func(s *Status) { s.Started, s.Program, s.Group = true, pid, k.spec.ownGroup() })
+	k.guard.watch()
 	k.oom.program = pid
 	defer k.holdClaim()()
 	go k.obey()
@@ -159,10 +171,13 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	ended := k.reap(pid)
 	oomFailure := k.oom.verdict(ended)
 	left := k.endRest(pid, ended)
+	breach := k.guard.enforce()
+	usage := k.finalUsage(breach)
+	left = cmp.Or(left, k.guard.close())
 	noticeShutdown(shellCode(syscall.WaitStatus(ended)))
 	unlock()
 	lost := k.files.close()
-	reusable = k.spec.Reuse && isClosed(k.reaped) && isClosed(k.files.copied) && controlGroups() == k.groups
+	reusable = k.spec.Reuse && isClosed(k.reaped) && isClosed(k.files.copied) && controlGroups() == k.groups && !stranded
 	k.publish(func(s *Status) {
 		k.over = true
 		s.Ended, s.Left, s.Reusable, s.HostFault = true, left, reusable, k.reason != ""
@@ -171,7 +186,10 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 		} else {
 			s.Code = uint32(ended.ExitStatus())
 		}
-		s.Failure = oomFailure
+		s.Failure, s.Usage, s.Group = oomFailure, usage, nil
+		if breach != "" { // whether the program has ended before the guard could kill it is chance
+			s.Code, s.Signal, s.Failure = 0, uint32(syscall.SIGKILL), breach
+		}
 		if k.sent && s.Failure == "" && obeys(*s, k.spec.StopSignal) {
 			s.Failure = k.reason
 		}
@@ -222,7 +240,9 @@ func (k *process) reap(program int) unix.WaitStatus {
 		defer close(k.reaped)
 		for {
 			var status unix.WaitStatus
-			pid, err := unix.Wait4(-1, &status, 0, nil)
+			var used unix.Rusage
+			pid, err := unix.Wait4(-1, &status, 0, &used)
+			k.addUsage(&used)
 			switch {
 			case errors.Is(err, unix.EINTR):
 			case err != nil:

@@ -11,8 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The ranks of a host share a control group, and the kernel only counts its kills in that group. So
-// the agent watches the counter, and each keeper checks whether its program dies when it changes.
+// Ranks without a Group share the control group of their agent, and the kernel only counts its
+// kills in that group. So the agent watches the counter, and each keeper checks whether its program
+// dies when it changes. With a Group, this file judges the kills that its own limit has not caused.
 
 const (
 	// outOfMemory begins the Status.Failure of a program that the kernel has killed.
@@ -48,6 +49,8 @@ const (
 type oomJudge struct {
 	program int // set before any method is called
 	log     kernelLog
+	// counted returns the group that counts the kills, and limited the one whose limits cause them.
+	counted, limited func() string
 
 	mu     sync.Mutex
 	seen   oomKills
@@ -59,7 +62,19 @@ type oomJudge struct {
 // newOOMJudge ignores all kills before now.
 func newOOMJudge(group string, log kernelLog) *oomJudge {
 	log.skip()
-	return &oomJudge{log: log, seen: countOOMKills(group)}
+	return &oomJudge{log: log, seen: countOOMKills(group), counted: memoryGroup, limited: memoryGroup}
+}
+
+// newOOMJudgeOf is newOOMJudge for the program of a Spec. shared is the group of the keeper.
+func newOOMJudgeOf(s Spec, shared string, log kernelLog) *oomJudge {
+	if s.Group == nil {
+		return newOOMJudge(shared, log)
+	}
+	j := newOOMJudge(s.Group.Memory, log)
+	if j.counted = func() string { return s.Group.Memory }; s.Guest {
+		j.limited = j.counted
+	}
+	return j
 }
 
 // recount notes the time of new kills.
@@ -73,7 +88,7 @@ func (j *oomJudge) update(news oomNews) {
 	if j.closed {
 		return
 	}
-	now, wasDying := countOOMKills(memoryGroup()), j.dying
+	now, wasDying := countOOMKills(j.counted()), j.dying
 	if now.since(j.seen) || wasDying {
 		j.until = time.Now().Add(oomWindow)
 	}
@@ -133,8 +148,8 @@ func (j *oomJudge) verdict(ended unix.WaitStatus) string {
 	if j.closed = true; !diedOf(ended, unix.SIGKILL) {
 		return ""
 	}
-	group := memoryGroup()
-	inTime := j.dying || time.Now().Before(j.until) || !closed && countOOMKills(group).since(j.seen)
+	group := j.limited()
+	inTime := j.dying || time.Now().Before(j.until) || !closed && countOOMKills(j.counted()).since(j.seen)
 	victims := j.log.victims()
 	if i := slices.IndexFunc(victims, func(v victim) bool { return v.pid == j.program }); i >= 0 && hasMachinePids() {
 		if !inTime && !victims[i].machine { // it has left the group of the keeper

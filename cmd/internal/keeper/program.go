@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -35,7 +36,11 @@ func (f *Files) all() []*os.File {
 	return all
 }
 
-func (f *Files) close() {
+// Close closes the files that Start would take. f may be nil.
+func (f *Files) Close() {
+	if f == nil {
+		return
+	}
 	for _, file := range []*os.File{f.Stdin, f.Stdout, f.Stderr} {
 		_ = file.Close()
 	}
@@ -46,6 +51,7 @@ type Program struct {
 	mark    string
 	keeper  atomic.Int64 // its process id; 0 before Wait knows it
 	last    Status       // as of the adoption
+	group   *Group       // nil if the program has none of its own
 	news    *os.File
 	control *os.File
 
@@ -121,6 +127,7 @@ func Adopt(dir, mark string) (*Program, error) {
 		p.Close()
 		return nil, fmt.Errorf("adopt a keeper: %w", err)
 	}
+	p.group = p.last.Group
 	return p, nil
 }
 
@@ -187,7 +194,8 @@ func (p *Program) Wait(started func()) (Status, error) {
 			return s, err
 		}
 		if err != nil {
-			left := killMarked(p.mark, sessionOf(s.Keeper, witness)...)
+			left := p.group.Remove()
+			left = cmp.Or(killMarked(p.mark, sessionOf(s.Keeper, witness)...), left)
 			return Status{Ended: true, Signal: uint32(syscall.SIGKILL), Failure: "its keeper was killed", HostFault: true, Left: left}, nil
 		}
 	}

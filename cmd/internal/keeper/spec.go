@@ -123,6 +123,10 @@ type Status struct {
 	Late bool `json:",omitempty"`
 	// Reusable is true if the keeper waits for another Spec.
 	Reusable bool `json:",omitempty"`
+	// Group is Spec.Group while the program runs, unless it is a guest.
+	Group *Group `json:",omitempty"`
+	// Usage is what the program has used, once it has ended.
+	Usage Usage `json:",omitzero"`
 }
 
 // Exit codes of programs that could not be started, as shells have them.

@@ -41,10 +41,12 @@ func start(s Spec, f files) (pid int, code uint32, err error) {
 	}
 	args := append([]string{s.Program}, s.Args...)
 	forkExec := func(path string, args []string) (int, error) {
-		if s.StartBy != 0 && Uptime() >= s.StartBy { // last, since all steps before it may hang
-			return 0, errLate
-		}
-		return syscall.ForkExec(path, args, attributes)
+		return s.Group.forkInside(attributes.Sys, func() (int, error) {
+			if s.StartBy != 0 && Uptime() >= s.StartBy { // last, since all steps before it may hang
+				return 0, errLate
+			}
+			return syscall.ForkExec(path, args, attributes)
+		})
 	}
 	pid, err = forkExec(path, args)
 	if errors.Is(err, syscall.ENOEXEC) && !strings.Contains(line, "\x00") { // a script without #!, which shells run themselves

@@ -118,7 +118,7 @@ func (s *Starter) takeBack(k *idle) {
 // program has. files may be nil if spec has a Log.
 func (s *Starter) Start(spec Spec, mark string, files *Files) (_ *Program, err error) {
 	if files != nil {
-		defer files.close()
+		defer files.Close()
 		spec.Terminal = files.StdoutReader == nil
 	}
 	s.mu.Lock()
@@ -126,6 +126,7 @@ func (s *Starter) Start(spec Spec, mark string, files *Files) (_ *Program, err e
 	s.mu.Unlock()
 	spec.TimerSlack, spec.Tag = timerSlack(), tagOf(mark)
 	p := &Program{mark: mark, starter: s}
+	p.group = spec.ownGroup()
 	news, control, err := p.connect(spec.Dir)
 	if err != nil {
 		return nil, fmt.Errorf("connect to a keeper: %w", err)

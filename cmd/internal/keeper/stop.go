@@ -48,7 +48,7 @@ func (k *process) endRest(program int, ended unix.WaitStatus) string {
 	if k.awaitReaped(time.Until(until)) {
 		return ""
 	}
-	return k.killAll(killDescendants)
+	return k.killAll(k.killEverything)
 }
 
 // noteExit returns which descendants of the program have had the stop signal. From now on only
@@ -202,7 +202,7 @@ func (k *process) stop(grace, delay time.Duration, reason string) {
 	k.until = until
 	k.deadline = time.AfterFunc(grace, func() {
 		k.oom.beforeKill()
-		k.killAll(killDescendants)
+		k.killAll(k.killEverything)
 	})
 	if !k.asked && grace > 0 {
 		k.asked, k.reason = true, reason

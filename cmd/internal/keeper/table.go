@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -14,9 +15,10 @@ import (
 // entry is one process of the machine's process table.
 type entry struct {
 	pid, parent, session int
-	born                 uint64 // in clock ticks; tells it from a later process with the same id
-	exiting              bool   // its main thread is ending, or has ended
-	zombie               bool   // all its threads have ended
+	born                 uint64        // in clock ticks; tells it from a later process with the same id
+	cpu                  time.Duration // with that of the children that it has waited for
+	exiting              bool          // its main thread is ending, or has ended
+	zombie               bool          // all its threads have ended
 }
 
 // table reads /proc. It is expensive, so that only the end of a program needs it.
@@ -45,7 +47,8 @@ func readEntry(name string) (e entry, ok bool) {
 	stat, _ := os.ReadFile("/proc/" + name + "/stat")
 	// The name in parentheses may hold anything. These count the fields after it, see proc(5).
 	const state, parent, session, flags, threads, born = 0, 1, 3, 6, 17, 19
-	const exiting = 0x4 // PF_EXITING
+	const firstTime, tick = 11, 10 * time.Millisecond // utime, stime, cutime and cstime, in USER_HZ
+	const exiting = 0x4                               // PF_EXITING
 	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
 	if len(fields) <= born {
 		return e, false
@@ -59,6 +62,7 @@ func readEntry(name string) (e entry, ok bool) {
 	return entry{
 		pid: pid, parent: int(number(parent)), session: int(number(session)), born: number(born),
 		exiting: number(flags)&exiting != 0, zombie: ended && number(threads) <= 1,
+		cpu: time.Duration(number(firstTime)+number(firstTime+1)+number(firstTime+2)+number(firstTime+3)) * tick,
 	}, true
 }
 
@@ -132,13 +136,19 @@ func killDescendants() string {
 
 // killEach calls kill for some processes, and describes them for Status.Left.
 func killEach(all []entry, kill func(entry) error) string {
+	const named = 16 // a fork bomb has thousands
 	var left []string
-	for _, e := range all {
-		if err := kill(e); err != nil {
+	for i, e := range all {
+		if err := kill(e); i >= named {
+			continue
+		} else if err != nil {
 			left = append(left, fmt.Sprintf("process %d: %v", e.pid, err))
 		} else {
 			left = append(left, fmt.Sprintf("process %d: was killed and has not ended", e.pid))
 		}
+	}
+	if len(all) > named {
+		left = append(left, fmt.Sprintf("and %d more", len(all)-named))
 	}
 	return strings.Join(left, ", ")
 }

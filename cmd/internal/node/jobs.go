@@ -39,11 +39,26 @@ func (n *Node) sampleHosts() map[string]metrics.Host {
 		q.PageSize = uint32(metrics.MaxListed - len(hosts))
 		n.raft.Read(func() { page, _ = n.machine.state.Hosts(fsm.AllRights(), q) })
 		for _, h := range page.GetHosts() {
-			hosts[h.Name] = metrics.Host{HostView: h, Keepers: n.hub.Keepers(h.Proc)}
+			hosts[h.Name] = metrics.Host{HostView: h, Keepers: n.hub.Keepers(h.Proc), Usage: metrics.Usage{}.Plus(n.hub.Usage(h.Proc).GetWorlds()...)}
 		}
 		if q.PageToken = page.GetNextPageToken(); q.PageToken == "" {
 			break
 		}
 	}
 	return hosts
+}
+
+// sampleUsage returns what the running ranks of some worlds use, by name.
+func (n *Node) sampleUsage(listed map[string]*musterv1.WorldView) map[string]metrics.Usage {
+	sums := map[string]metrics.Usage{}
+	for host, usage := range n.hub.AllUsage() {
+		var worlds []*musterv1.HostUsage_World
+		n.raft.Read(func() { worlds = n.machine.state.PlacedUsage(host, usage) })
+		for _, w := range worlds {
+			if listed[w.World] != nil {
+				sums[w.World] = sums[w.World].Plus(w)
+			}
+		}
+	}
+	return sums
 }

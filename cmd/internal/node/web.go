@@ -116,6 +116,7 @@ func (n *Node) sample() *metrics.Sample {
 	s.Uploads = n.archives.Stats()
 	if s.Node.GetTermPublished() {
 		s.Worlds, s.Hosts, s.Teams = n.sampleWorlds(), n.sampleHosts(), n.sampleTeams()
+		s.Usage = n.sampleUsage(s.Worlds)
 	}
 	if notAfter, _ := n.cfg.Own.Status(); !notAfter.IsZero() {
 		s.CertificateEnd = notAfter.Unix()

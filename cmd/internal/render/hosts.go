@@ -29,10 +29,10 @@ func HostTable(t *Buffer, answer *musterv1.HostsResponse) {
 			h.GetName(), state, fmt.Sprintf("%d/%d", h.GetUsedSlots(), h.GetSpec().GetSlots()), devices, LabelsText(h.GetLabels()),
 			HostWorlds(h), strconv.Itoa(len(h.GetFailures())), agoText(answer.GetNowUnixMs(), h.GetReportUnixMs(), h.GetReportAgeNs()), hostReason(h),
 			shareText(h.GetUsedMilliCpus(), uint64(h.GetSpec().GetMilliCpus()), CPUsText),
-			shareText(h.GetUsedMemoryBytes(), h.GetSpec().GetMemoryBytes(), MemoryText), hostOwners(h),
+			shareText(h.GetUsedMemoryBytes(), h.GetSpec().GetMemoryBytes(), MemoryText), hostOwners(h), limitsText(h),
 		})
 	}
-	t.Table("HOST STATE SLOTS DEVICES LABELS WORLDS FAILURES REPORT REASON CPUS MEMORY OWNERS", rows)
+	t.Table("HOST STATE SLOTS DEVICES LABELS WORLDS FAILURES REPORT REASON CPUS MEMORY OWNERS LIMITS", rows)
 }
 
 // hostState returns, for example: alive, lost or cordoned.

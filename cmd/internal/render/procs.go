@@ -2,6 +2,7 @@ package render
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -12,7 +13,8 @@ import (
 func ProcTable(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldView, all bool) {
 	var rows [][]string
 	for _, proc := range world.GetProcs() {
-		rows = append(rows, append([]string{strconv.FormatUint(uint64(proc.GetProc().GetRank()), 10)}, procColumns(view, world, proc)...))
+		rank := strconv.FormatUint(uint64(proc.GetProc().GetRank()), 10)
+		rows = append(rows, slices.Concat([]string{rank}, procColumns(view, world, proc), usageColumns(proc)))
 	}
 	if all {
 		health := "Missing"
@@ -20,10 +22,10 @@ func ProcTable(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldView
 			health = ""
 		}
 		for _, ranks := range unlistedRanks(world) {
-			rows = append(rows, []string{ranks, health, "", "", "", "", AbsenceText(world)})
+			rows = append(rows, []string{ranks, health, "", "", "", "", AbsenceText(world), "", "", ""})
 		}
 	}
-	header := "RANK " + procHeader
+	header := "RANK " + procHeader + " " + usageHeader
 	if HasEnded(world) {
 		header = strings.Replace(header, "REPORT", "ENDED", 1)
 	}

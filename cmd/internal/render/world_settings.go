@@ -32,6 +32,7 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 		add(r.Gpus != nil, "GPUs per proc", strconv.Itoa(int(r.GetGpus())))
 		add(r.MilliCpus != 0, "CPUs per proc", CPUsText(uint64(r.MilliCpus)))
 		add(r.MemoryBytes != 0, "Memory per proc", MemoryText(r.MemoryBytes))
+		add(r.MaxProcesses != 0, "Max processes", strconv.Itoa(int(r.MaxProcesses)))
 	}
 	add(spec.TimeLimitNs != 0, "Time limit", LimitText(spec.TimeLimitNs))
 	add(spec.Warn != nil, "Warn", fsm.SignalName(spec.Warn.GetSignal())+", "+LimitText(spec.Warn.GetBeforeNs())+" before the limit")

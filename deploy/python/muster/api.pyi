@@ -142,7 +142,14 @@ class Exit(Message):
     lost: b.bool
     unwell: b.bool
     no_user: b.bool
-    def __init__(_self, *, code: b.int | None = ..., signal: b.int | None = ..., failure: b.str | None = ..., last_lines: b.str | None = ..., unfit: b.bool | None = ..., lost: b.bool | None = ..., unwell: b.bool | None = ..., no_user: b.bool | None = ...) -> None: ...
+    usage: RankUsage
+    def __init__(_self, *, code: b.int | None = ..., signal: b.int | None = ..., failure: b.str | None = ..., last_lines: b.str | None = ..., unfit: b.bool | None = ..., lost: b.bool | None = ..., unwell: b.bool | None = ..., no_user: b.bool | None = ..., usage: RankUsage | None = ...) -> None: ...
+
+class RankUsage(Message):
+    memory_bytes: b.int
+    peak_memory_bytes: b.int
+    cpu_ns: b.int
+    def __init__(_self, *, memory_bytes: b.int | None = ..., peak_memory_bytes: b.int | None = ..., cpu_ns: b.int | None = ...) -> None: ...
 
 class Cause(Message):
     Fault: _Enum
@@ -220,7 +227,8 @@ class Resources(Message):
     gpus: b.int
     milli_cpus: b.int
     memory_bytes: b.int
-    def __init__(_self, *, gpus: b.int | None = ..., milli_cpus: b.int | None = ..., memory_bytes: b.int | None = ...) -> None: ...
+    max_processes: b.int
+    def __init__(_self, *, gpus: b.int | None = ..., milli_cpus: b.int | None = ..., memory_bytes: b.int | None = ..., max_processes: b.int | None = ...) -> None: ...
 
 class TimeWarning(Message):
     signal: b.int
@@ -442,7 +450,8 @@ class ProcView(Message):
     assignment: Assignment
     since_unix_ms: b.int
     report_unix_ms: b.int
-    def __init__(_self, *, proc: ProcRef | None = ..., health: b.int | None = ..., cause: b.str | None = ..., mode: b.int | None = ..., address: b.str | None = ..., machine: b.str | None = ..., labels: t.Iterable[Label] | None = ..., report_age_ns: b.int | None = ..., failed_actors: t.Iterable[FailedActor] | None = ..., failed_actor_count: b.int | None = ..., assignment: Assignment | None = ..., since_unix_ms: b.int | None = ..., report_unix_ms: b.int | None = ...) -> None: ...
+    usage: RankUsage
+    def __init__(_self, *, proc: ProcRef | None = ..., health: b.int | None = ..., cause: b.str | None = ..., mode: b.int | None = ..., address: b.str | None = ..., machine: b.str | None = ..., labels: t.Iterable[Label] | None = ..., report_age_ns: b.int | None = ..., failed_actors: t.Iterable[FailedActor] | None = ..., failed_actor_count: b.int | None = ..., assignment: Assignment | None = ..., since_unix_ms: b.int | None = ..., report_unix_ms: b.int | None = ..., usage: RankUsage | None = ...) -> None: ...
 
 class FailedActor(Message):
     actor: b.str
@@ -1415,7 +1424,8 @@ class HostView(Message):
     unwell: b.str
     used_milli_cpus: b.int
     used_memory_bytes: b.int
-    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ..., used_milli_cpus: b.int | None = ..., used_memory_bytes: b.int | None = ...) -> None: ...
+    no_limits: b.str
+    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ..., used_milli_cpus: b.int | None = ..., used_memory_bytes: b.int | None = ..., no_limits: b.str | None = ...) -> None: ...
 
 class HostedPlace(Message):
     world: b.str
@@ -1757,7 +1767,20 @@ class SessionReport(Message):
     alive: t.MutableSequence[RankRuns]
     reports: t.MutableSequence[ProcReport]
     keepers: b.int
-    def __init__(_self, *, seq: b.int | None = ..., alive: t.Iterable[RankRuns] | None = ..., reports: t.Iterable[ProcReport] | None = ..., keepers: b.int | None = ...) -> None: ...
+    usage: HostUsage
+    def __init__(_self, *, seq: b.int | None = ..., alive: t.Iterable[RankRuns] | None = ..., reports: t.Iterable[ProcReport] | None = ..., keepers: b.int | None = ..., usage: HostUsage | None = ...) -> None: ...
+
+class HostUsage(Message):
+    class World(Message):
+        world: b.str
+        orders: t.MutableSequence[b.int]
+        memory_bytes: t.MutableSequence[b.int]
+        peak_memory_bytes: t.MutableSequence[b.int]
+        cpu_ns: t.MutableSequence[b.int]
+        def __init__(_self, *, world: b.str | None = ..., orders: t.Iterable[b.int] | None = ..., memory_bytes: t.Iterable[b.int] | None = ..., peak_memory_bytes: t.Iterable[b.int] | None = ..., cpu_ns: t.Iterable[b.int] | None = ...) -> None: ...
+    worlds: t.MutableSequence[HostUsage.World]
+    no_limits: b.str
+    def __init__(_self, *, worlds: t.Iterable[HostUsage.World] | None = ..., no_limits: b.str | None = ...) -> None: ...
 
 class SessionResponse(Message):
     welcome: Welcome

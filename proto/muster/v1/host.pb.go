@@ -738,8 +738,10 @@ type HostView struct {
 	UsedMilliCpus uint64 `protobuf:"varint,17,opt,name=used_milli_cpus,json=usedMilliCpus,proto3" json:"used_milli_cpus,omitempty"`
 	// Bytes of memory that its places have asked for.
 	UsedMemoryBytes uint64 `protobuf:"varint,18,opt,name=used_memory_bytes,json=usedMemoryBytes,proto3" json:"used_memory_bytes,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// As HostUsage.no_limits. Only the leader has it, while the host is connected.
+	NoLimits      string `protobuf:"bytes,280,opt,name=no_limits,json=noLimits,proto3" json:"no_limits,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HostView) Reset() {
@@ -896,6 +898,13 @@ func (x *HostView) GetUsedMemoryBytes() uint64 {
 		return x.UsedMemoryBytes
 	}
 	return 0
+}
+
+func (x *HostView) GetNoLimits() string {
+	if x != nil {
+		return x.NoLimits
+	}
+	return ""
 }
 
 // HostedPlace is a place of a world that a host has.
@@ -1200,7 +1209,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x19\n" +
 	"\bclock_ns\x18\x04 \x01(\x03R\aclockNs\x122\n" +
 	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
-	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\x9b\x05\n" +
+	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\xb9\x05\n" +
 	"\bHostView\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -1223,7 +1232,8 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x0ereport_unix_ms\x18\x0f \x01(\x03R\freportUnixMs\x12\x16\n" +
 	"\x06unwell\x18\x10 \x01(\tR\x06unwell\x12&\n" +
 	"\x0fused_milli_cpus\x18\x11 \x01(\x04R\rusedMilliCpus\x12*\n" +
-	"\x11used_memory_bytes\x18\x12 \x01(\x04R\x0fusedMemoryBytes\"\x89\x01\n" +
+	"\x11used_memory_bytes\x18\x12 \x01(\x04R\x0fusedMemoryBytes\x12\x1c\n" +
+	"\tno_limits\x18\x98\x02 \x01(\tR\bnoLimits\"\x89\x01\n" +
 	"\vHostedPlace\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1d\n" +
 	"\n" +

@@ -2850,7 +2850,10 @@ type SessionReport struct {
 	Reports []*ProcReport `protobuf:"bytes,3,rep,name=reports,proto3" json:"reports,omitempty"`
 	// From a host: the number of its keepers, with those that wait for a rank. It is only for
 	// metrics.
-	Keepers       uint32 `protobuf:"varint,4,opt,name=keepers,proto3" json:"keepers,omitempty"`
+	Keepers uint32 `protobuf:"varint,4,opt,name=keepers,proto3" json:"keepers,omitempty"`
+	// From a host: what its running programs use. Absent = as in the last report of this session.
+	// Only the memory of the leader has it.
+	Usage         *HostUsage `protobuf:"bytes,280,opt,name=usage,proto3" json:"usage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2913,6 +2916,68 @@ func (x *SessionReport) GetKeepers() uint32 {
 	return 0
 }
 
+func (x *SessionReport) GetUsage() *HostUsage {
+	if x != nil {
+		return x.Usage
+	}
+	return nil
+}
+
+// HostUsage is what the running programs of a host use, for at most 4,096 runs.
+type HostUsage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Each world once, with at least one run.
+	Worlds []*HostUsage_World `protobuf:"bytes,1,rep,name=worlds,proto3" json:"worlds,omitempty"`
+	// Why the host lacks the feature "limits", at most 1 KiB; empty if it has it.
+	NoLimits      string `protobuf:"bytes,2,opt,name=no_limits,json=noLimits,proto3" json:"no_limits,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HostUsage) Reset() {
+	*x = HostUsage{}
+	mi := &file_muster_v1_member_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostUsage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostUsage) ProtoMessage() {}
+
+func (x *HostUsage) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_member_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostUsage.ProtoReflect.Descriptor instead.
+func (*HostUsage) Descriptor() ([]byte, []int) {
+	return file_muster_v1_member_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *HostUsage) GetWorlds() []*HostUsage_World {
+	if x != nil {
+		return x.Worlds
+	}
+	return nil
+}
+
+func (x *HostUsage) GetNoLimits() string {
+	if x != nil {
+		return x.NoLimits
+	}
+	return ""
+}
+
 // SessionResponse is a message from the leader. On each connection at least one arrives every 250
 // ms, on any of its sessions.
 type SessionResponse struct {
@@ -2951,7 +3016,7 @@ type SessionResponse struct {
 
 func (x *SessionResponse) Reset() {
 	*x = SessionResponse{}
-	mi := &file_muster_v1_member_proto_msgTypes[30]
+	mi := &file_muster_v1_member_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2963,7 +3028,7 @@ func (x *SessionResponse) String() string {
 func (*SessionResponse) ProtoMessage() {}
 
 func (x *SessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[30]
+	mi := &file_muster_v1_member_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2976,7 +3041,7 @@ func (x *SessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionResponse.ProtoReflect.Descriptor instead.
 func (*SessionResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_member_proto_rawDescGZIP(), []int{30}
+	return file_muster_v1_member_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *SessionResponse) GetBody() isSessionResponse_Body {
@@ -3272,7 +3337,7 @@ type ServerList struct {
 
 func (x *ServerList) Reset() {
 	*x = ServerList{}
-	mi := &file_muster_v1_member_proto_msgTypes[31]
+	mi := &file_muster_v1_member_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3284,7 +3349,7 @@ func (x *ServerList) String() string {
 func (*ServerList) ProtoMessage() {}
 
 func (x *ServerList) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[31]
+	mi := &file_muster_v1_member_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3297,7 +3362,7 @@ func (x *ServerList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerList.ProtoReflect.Descriptor instead.
 func (*ServerList) Descriptor() ([]byte, []int) {
-	return file_muster_v1_member_proto_rawDescGZIP(), []int{31}
+	return file_muster_v1_member_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ServerList) GetAddresses() []string {
@@ -3318,7 +3383,7 @@ type Verdicts struct {
 
 func (x *Verdicts) Reset() {
 	*x = Verdicts{}
-	mi := &file_muster_v1_member_proto_msgTypes[32]
+	mi := &file_muster_v1_member_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3330,7 +3395,7 @@ func (x *Verdicts) String() string {
 func (*Verdicts) ProtoMessage() {}
 
 func (x *Verdicts) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[32]
+	mi := &file_muster_v1_member_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3343,7 +3408,7 @@ func (x *Verdicts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Verdicts.ProtoReflect.Descriptor instead.
 func (*Verdicts) Descriptor() ([]byte, []int) {
-	return file_muster_v1_member_proto_rawDescGZIP(), []int{32}
+	return file_muster_v1_member_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Verdicts) GetVerdicts() []*Verdict {
@@ -3376,7 +3441,7 @@ type Welcome struct {
 
 func (x *Welcome) Reset() {
 	*x = Welcome{}
-	mi := &file_muster_v1_member_proto_msgTypes[33]
+	mi := &file_muster_v1_member_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3388,7 +3453,7 @@ func (x *Welcome) String() string {
 func (*Welcome) ProtoMessage() {}
 
 func (x *Welcome) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[33]
+	mi := &file_muster_v1_member_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3401,7 +3466,7 @@ func (x *Welcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Welcome.ProtoReflect.Descriptor instead.
 func (*Welcome) Descriptor() ([]byte, []int) {
-	return file_muster_v1_member_proto_rawDescGZIP(), []int{33}
+	return file_muster_v1_member_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Welcome) GetEpoch() uint64 {
@@ -3465,7 +3530,7 @@ type Notices_Notice struct {
 
 func (x *Notices_Notice) Reset() {
 	*x = Notices_Notice{}
-	mi := &file_muster_v1_member_proto_msgTypes[34]
+	mi := &file_muster_v1_member_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3477,7 +3542,7 @@ func (x *Notices_Notice) String() string {
 func (*Notices_Notice) ProtoMessage() {}
 
 func (x *Notices_Notice) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[34]
+	mi := &file_muster_v1_member_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3526,6 +3591,88 @@ func (x *Notices_Notice) GetWarnSignal() uint32 {
 		return x.WarnSignal
 	}
 	return 0
+}
+
+// World has the runs of one world. Its lists have one element for each run.
+type HostUsage_World struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// World id.
+	World string `protobuf:"bytes,1,opt,name=world,proto3" json:"world,omitempty"`
+	// The spawn orders.
+	Orders []uint64 `protobuf:"varint,2,rep,packed,name=orders,proto3" json:"orders,omitempty"`
+	// As RankUsage.memory_bytes.
+	MemoryBytes []uint64 `protobuf:"varint,3,rep,packed,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	// As RankUsage.peak_memory_bytes.
+	PeakMemoryBytes []uint64 `protobuf:"varint,4,rep,packed,name=peak_memory_bytes,json=peakMemoryBytes,proto3" json:"peak_memory_bytes,omitempty"`
+	// As RankUsage.cpu_ns.
+	CpuNs         []uint64 `protobuf:"varint,5,rep,packed,name=cpu_ns,json=cpuNs,proto3" json:"cpu_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HostUsage_World) Reset() {
+	*x = HostUsage_World{}
+	mi := &file_muster_v1_member_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostUsage_World) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostUsage_World) ProtoMessage() {}
+
+func (x *HostUsage_World) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_member_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostUsage_World.ProtoReflect.Descriptor instead.
+func (*HostUsage_World) Descriptor() ([]byte, []int) {
+	return file_muster_v1_member_proto_rawDescGZIP(), []int{30, 0}
+}
+
+func (x *HostUsage_World) GetWorld() string {
+	if x != nil {
+		return x.World
+	}
+	return ""
+}
+
+func (x *HostUsage_World) GetOrders() []uint64 {
+	if x != nil {
+		return x.Orders
+	}
+	return nil
+}
+
+func (x *HostUsage_World) GetMemoryBytes() []uint64 {
+	if x != nil {
+		return x.MemoryBytes
+	}
+	return nil
+}
+
+func (x *HostUsage_World) GetPeakMemoryBytes() []uint64 {
+	if x != nil {
+		return x.PeakMemoryBytes
+	}
+	return nil
+}
+
+func (x *HostUsage_World) GetCpuNs() []uint64 {
+	if x != nil {
+		return x.CpuNs
+	}
+	return nil
 }
 
 var File_muster_v1_member_proto protoreflect.FileDescriptor
@@ -3773,12 +3920,22 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	" \x01(\v2\x19.muster.v1.ProgressReportH\x00R\bprogress\x124\n" +
 	"\tsignalled\x18\v \x01(\v2\x14.muster.v1.SignalledH\x00R\tsignalled\x12/\n" +
 	"\x06output\x18\f \x01(\v2\x15.muster.v1.HostOutputH\x00R\x06outputB\x06\n" +
-	"\x04body\"\x97\x01\n" +
+	"\x04body\"\xc4\x01\n" +
 	"\rSessionReport\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12)\n" +
 	"\x05alive\x18\x02 \x03(\v2\x13.muster.v1.RankRunsR\x05alive\x12/\n" +
 	"\areports\x18\x03 \x03(\v2\x15.muster.v1.ProcReportR\areports\x12\x18\n" +
-	"\akeepers\x18\x04 \x01(\rR\akeepers\"\x82\a\n" +
+	"\akeepers\x18\x04 \x01(\rR\akeepers\x12+\n" +
+	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.HostUsageR\x05usage\"\xfa\x01\n" +
+	"\tHostUsage\x122\n" +
+	"\x06worlds\x18\x01 \x03(\v2\x1a.muster.v1.HostUsage.WorldR\x06worlds\x12\x1b\n" +
+	"\tno_limits\x18\x02 \x01(\tR\bnoLimits\x1a\x9b\x01\n" +
+	"\x05World\x12\x14\n" +
+	"\x05world\x18\x01 \x01(\tR\x05world\x12\x16\n" +
+	"\x06orders\x18\x02 \x03(\x04R\x06orders\x12!\n" +
+	"\fmemory_bytes\x18\x03 \x03(\x04R\vmemoryBytes\x12*\n" +
+	"\x11peak_memory_bytes\x18\x04 \x03(\x04R\x0fpeakMemoryBytes\x12\x15\n" +
+	"\x06cpu_ns\x18\x05 \x03(\x04R\x05cpuNs\"\x82\a\n" +
 	"\x0fSessionResponse\x12.\n" +
 	"\awelcome\x18\x01 \x01(\v2\x12.muster.v1.WelcomeH\x00R\awelcome\x12\x1d\n" +
 	"\tacked_seq\x18\x02 \x01(\x04H\x00R\backedSeq\x121\n" +
@@ -3827,7 +3984,7 @@ func file_muster_v1_member_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_member_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_muster_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_muster_v1_member_proto_goTypes = []any{
 	(Verdict_Kind)(0),       // 0: muster.v1.Verdict.Kind
 	(*JoinRequest)(nil),     // 1: muster.v1.JoinRequest
@@ -3860,90 +4017,92 @@ var file_muster_v1_member_proto_goTypes = []any{
 	(*MasterPort)(nil),      // 28: muster.v1.MasterPort
 	(*SessionRequest)(nil),  // 29: muster.v1.SessionRequest
 	(*SessionReport)(nil),   // 30: muster.v1.SessionReport
-	(*SessionResponse)(nil), // 31: muster.v1.SessionResponse
-	(*ServerList)(nil),      // 32: muster.v1.ServerList
-	(*Verdicts)(nil),        // 33: muster.v1.Verdicts
-	(*Welcome)(nil),         // 34: muster.v1.Welcome
-	(*Notices_Notice)(nil),  // 35: muster.v1.Notices.Notice
-	(Role)(0),               // 36: muster.v1.Role
-	(*HostSpec)(nil),        // 37: muster.v1.HostSpec
-	(*Label)(nil),           // 38: muster.v1.Label
-	(Mode)(0),               // 39: muster.v1.Mode
-	(*ProcRef)(nil),         // 40: muster.v1.ProcRef
-	(*Timeouts)(nil),        // 41: muster.v1.Timeouts
-	(Health)(0),             // 42: muster.v1.Health
-	(*FailedActor)(nil),     // 43: muster.v1.FailedActor
-	(Status)(0),             // 44: muster.v1.Status
-	(*Exec)(nil),            // 45: muster.v1.Exec
-	(*HangPolicy)(nil),      // 46: muster.v1.HangPolicy
-	(*Resources)(nil),       // 47: muster.v1.Resources
-	(*Archive)(nil),         // 48: muster.v1.Archive
-	(*Environment)(nil),     // 49: muster.v1.Environment
-	(*Exit)(nil),            // 50: muster.v1.Exit
-	(*ReservedWorld)(nil),   // 51: muster.v1.ReservedWorld
-	(*Post)(nil),            // 52: muster.v1.Post
-	(*Receipt)(nil),         // 53: muster.v1.Receipt
-	(*Interest)(nil),        // 54: muster.v1.Interest
-	(*HostOutput)(nil),      // 55: muster.v1.HostOutput
-	(*LeaderHint)(nil),      // 56: muster.v1.LeaderHint
-	(*Refusal)(nil),         // 57: muster.v1.Refusal
-	(*AddressUpdate)(nil),   // 58: muster.v1.AddressUpdate
-	(*OutputQuery)(nil),     // 59: muster.v1.OutputQuery
-	(*TailsReceipt)(nil),    // 60: muster.v1.TailsReceipt
+	(*HostUsage)(nil),       // 31: muster.v1.HostUsage
+	(*SessionResponse)(nil), // 32: muster.v1.SessionResponse
+	(*ServerList)(nil),      // 33: muster.v1.ServerList
+	(*Verdicts)(nil),        // 34: muster.v1.Verdicts
+	(*Welcome)(nil),         // 35: muster.v1.Welcome
+	(*Notices_Notice)(nil),  // 36: muster.v1.Notices.Notice
+	(*HostUsage_World)(nil), // 37: muster.v1.HostUsage.World
+	(Role)(0),               // 38: muster.v1.Role
+	(*HostSpec)(nil),        // 39: muster.v1.HostSpec
+	(*Label)(nil),           // 40: muster.v1.Label
+	(Mode)(0),               // 41: muster.v1.Mode
+	(*ProcRef)(nil),         // 42: muster.v1.ProcRef
+	(*Timeouts)(nil),        // 43: muster.v1.Timeouts
+	(Health)(0),             // 44: muster.v1.Health
+	(*FailedActor)(nil),     // 45: muster.v1.FailedActor
+	(Status)(0),             // 46: muster.v1.Status
+	(*Exec)(nil),            // 47: muster.v1.Exec
+	(*HangPolicy)(nil),      // 48: muster.v1.HangPolicy
+	(*Resources)(nil),       // 49: muster.v1.Resources
+	(*Archive)(nil),         // 50: muster.v1.Archive
+	(*Environment)(nil),     // 51: muster.v1.Environment
+	(*Exit)(nil),            // 52: muster.v1.Exit
+	(*ReservedWorld)(nil),   // 53: muster.v1.ReservedWorld
+	(*Post)(nil),            // 54: muster.v1.Post
+	(*Receipt)(nil),         // 55: muster.v1.Receipt
+	(*Interest)(nil),        // 56: muster.v1.Interest
+	(*HostOutput)(nil),      // 57: muster.v1.HostOutput
+	(*LeaderHint)(nil),      // 58: muster.v1.LeaderHint
+	(*Refusal)(nil),         // 59: muster.v1.Refusal
+	(*AddressUpdate)(nil),   // 60: muster.v1.AddressUpdate
+	(*OutputQuery)(nil),     // 61: muster.v1.OutputQuery
+	(*TailsReceipt)(nil),    // 62: muster.v1.TailsReceipt
 }
 var file_muster_v1_member_proto_depIdxs = []int32{
-	36, // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
-	37, // 1: muster.v1.JoinRequest.host:type_name -> muster.v1.HostSpec
-	38, // 2: muster.v1.JoinRequest.labels:type_name -> muster.v1.Label
-	39, // 3: muster.v1.JoinRequest.mode:type_name -> muster.v1.Mode
-	40, // 4: muster.v1.JoinResponse.proc:type_name -> muster.v1.ProcRef
-	41, // 5: muster.v1.JoinResponse.timeouts:type_name -> muster.v1.Timeouts
-	40, // 6: muster.v1.LeaveRequest.proc:type_name -> muster.v1.ProcRef
-	36, // 7: muster.v1.RankRuns.role:type_name -> muster.v1.Role
-	40, // 8: muster.v1.ProcReport.proc:type_name -> muster.v1.ProcRef
-	42, // 9: muster.v1.ProcReport.health:type_name -> muster.v1.Health
-	43, // 10: muster.v1.ProcReport.failed_actors:type_name -> muster.v1.FailedActor
-	40, // 11: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
+	38, // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
+	39, // 1: muster.v1.JoinRequest.host:type_name -> muster.v1.HostSpec
+	40, // 2: muster.v1.JoinRequest.labels:type_name -> muster.v1.Label
+	41, // 3: muster.v1.JoinRequest.mode:type_name -> muster.v1.Mode
+	42, // 4: muster.v1.JoinResponse.proc:type_name -> muster.v1.ProcRef
+	43, // 5: muster.v1.JoinResponse.timeouts:type_name -> muster.v1.Timeouts
+	42, // 6: muster.v1.LeaveRequest.proc:type_name -> muster.v1.ProcRef
+	38, // 7: muster.v1.RankRuns.role:type_name -> muster.v1.Role
+	42, // 8: muster.v1.ProcReport.proc:type_name -> muster.v1.ProcRef
+	44, // 9: muster.v1.ProcReport.health:type_name -> muster.v1.Health
+	45, // 10: muster.v1.ProcReport.failed_actors:type_name -> muster.v1.FailedActor
+	42, // 11: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
 	0,  // 12: muster.v1.Verdict.kind:type_name -> muster.v1.Verdict.Kind
-	44, // 13: muster.v1.Verdict.status:type_name -> muster.v1.Status
-	40, // 14: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
+	46, // 13: muster.v1.Verdict.status:type_name -> muster.v1.Status
+	42, // 14: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
 	22, // 15: muster.v1.Order.stop:type_name -> muster.v1.StopOrder
 	9,  // 16: muster.v1.Order.spawn:type_name -> muster.v1.SpawnOrder
 	10, // 17: muster.v1.Order.stop_rank:type_name -> muster.v1.StopRankOrder
-	40, // 18: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
-	45, // 19: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
-	46, // 20: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
-	47, // 21: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
-	48, // 22: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
-	49, // 23: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
-	40, // 24: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
-	40, // 25: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
-	40, // 26: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
-	50, // 27: muster.v1.Exited.exit:type_name -> muster.v1.Exit
-	40, // 28: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
+	42, // 18: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
+	47, // 19: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
+	48, // 20: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
+	49, // 21: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
+	50, // 22: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
+	51, // 23: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
+	42, // 24: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
+	42, // 25: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
+	42, // 26: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
+	52, // 27: muster.v1.Exited.exit:type_name -> muster.v1.Exit
+	42, // 28: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
 	14, // 29: muster.v1.ProgressReport.ranks:type_name -> muster.v1.RankProgress
-	40, // 30: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
+	42, // 30: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
 	15, // 31: muster.v1.RankProgress.stall:type_name -> muster.v1.Stall
-	40, // 32: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
-	40, // 33: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
-	35, // 34: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
-	40, // 35: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
-	40, // 36: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
-	50, // 37: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
+	42, // 32: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
+	42, // 33: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
+	36, // 34: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
+	42, // 35: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
+	42, // 36: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
+	52, // 37: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
 	21, // 38: muster.v1.Answers.answers:type_name -> muster.v1.Answer
 	27, // 39: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
 	23, // 40: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
 	11, // 41: muster.v1.Answer.started:type_name -> muster.v1.Started
 	12, // 42: muster.v1.Answer.exited:type_name -> muster.v1.Exited
 	13, // 43: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
-	40, // 44: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
-	40, // 45: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
+	42, // 44: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
+	42, // 45: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
 	25, // 46: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
 	19, // 47: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
-	40, // 48: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
-	51, // 49: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
-	44, // 50: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
-	40, // 51: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
+	42, // 48: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
+	53, // 49: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
+	46, // 50: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
+	42, // 51: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
 	28, // 52: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
 	24, // 53: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
 	30, // 54: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
@@ -3951,34 +4110,36 @@ var file_muster_v1_member_proto_depIdxs = []int32{
 	23, // 56: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
 	11, // 57: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
 	12, // 58: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
-	52, // 59: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
-	53, // 60: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
-	54, // 61: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
+	54, // 59: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
+	55, // 60: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
+	56, // 61: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
 	13, // 62: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
 	18, // 63: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
-	55, // 64: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
+	57, // 64: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
 	5,  // 65: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
 	6,  // 66: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
-	34, // 67: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
-	33, // 68: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
-	8,  // 69: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
-	56, // 70: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
-	57, // 71: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
-	52, // 72: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
-	53, // 73: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
-	58, // 74: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
-	26, // 75: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
-	16, // 76: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
-	32, // 77: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
-	59, // 78: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
-	60, // 79: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
-	17, // 80: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
-	7,  // 81: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
-	82, // [82:82] is the sub-list for method output_type
-	82, // [82:82] is the sub-list for method input_type
-	82, // [82:82] is the sub-list for extension type_name
-	82, // [82:82] is the sub-list for extension extendee
-	0,  // [0:82] is the sub-list for field type_name
+	31, // 67: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
+	37, // 68: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
+	35, // 69: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
+	34, // 70: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
+	8,  // 71: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
+	58, // 72: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
+	59, // 73: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
+	54, // 74: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
+	55, // 75: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
+	60, // 76: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
+	26, // 77: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
+	16, // 78: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
+	33, // 79: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
+	61, // 80: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
+	62, // 81: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
+	17, // 82: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
+	7,  // 83: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
+	84, // [84:84] is the sub-list for method output_type
+	84, // [84:84] is the sub-list for method input_type
+	84, // [84:84] is the sub-list for extension type_name
+	84, // [84:84] is the sub-list for extension extendee
+	0,  // [0:84] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_member_proto_init() }
@@ -4019,7 +4180,7 @@ func file_muster_v1_member_proto_init() {
 		(*SessionRequest_Signalled)(nil),
 		(*SessionRequest_Output)(nil),
 	}
-	file_muster_v1_member_proto_msgTypes[30].OneofWrappers = []any{
+	file_muster_v1_member_proto_msgTypes[31].OneofWrappers = []any{
 		(*SessionResponse_Welcome)(nil),
 		(*SessionResponse_AckedSeq)(nil),
 		(*SessionResponse_Verdicts)(nil),
@@ -4043,7 +4204,7 @@ func file_muster_v1_member_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_member_proto_rawDesc), len(file_muster_v1_member_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   35,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1865,7 +1865,10 @@ type EndedRanks struct {
 	MachineIndexes []byte `protobuf:"bytes,6,opt,name=machine_indexes,json=machineIndexes,proto3" json:"machine_indexes,omitempty"`
 	// Three signed varints for each rank: incarnation, spawn order and ProcRecord.since_unix_ms. Each
 	// is the difference from the previous rank.
-	Numbers       []byte `protobuf:"bytes,7,opt,name=numbers,proto3" json:"numbers,omitempty"`
+	Numbers []byte `protobuf:"bytes,7,opt,name=numbers,proto3" json:"numbers,omitempty"`
+	// Two signed varints for each rank: the peak in KiB and the processor time in milliseconds of
+	// Exit.usage, as differences from the previous rank. Empty if no rank has a usage.
+	Usages        []byte `protobuf:"bytes,280,opt,name=usages,proto3" json:"usages,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1945,6 +1948,13 @@ func (x *EndedRanks) GetMachineIndexes() []byte {
 func (x *EndedRanks) GetNumbers() []byte {
 	if x != nil {
 		return x.Numbers
+	}
+	return nil
+}
+
+func (x *EndedRanks) GetUsages() []byte {
+	if x != nil {
+		return x.Usages
 	}
 	return nil
 }
@@ -3021,7 +3031,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x0eCountedRestart\x12\x13\n" +
 	"\x05at_ns\x18\x01 \x01(\x03R\x04atNs\x12\x12\n" +
 	"\x04rank\x18\x02 \x01(\rR\x04rank\x12\x12\n" +
-	"\x04step\x18\x03 \x01(\x04R\x04step\"\x98\x03\n" +
+	"\x04step\x18\x03 \x01(\x04R\x04step\"\xb1\x03\n" +
 	"\n" +
 	"EndedRanks\x12\x1e\n" +
 	"\n" +
@@ -3032,7 +3042,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\ffate_indexes\x18\x04 \x01(\fR\vfateIndexes\x12\x1a\n" +
 	"\bmachines\x18\x05 \x03(\tR\bmachines\x12'\n" +
 	"\x0fmachine_indexes\x18\x06 \x01(\fR\x0emachineIndexes\x12\x18\n" +
-	"\anumbers\x18\a \x01(\fR\anumbers\x1a\x9f\x01\n" +
+	"\anumbers\x18\a \x01(\fR\anumbers\x12\x17\n" +
+	"\x06usages\x18\x98\x02 \x01(\fR\x06usages\x1a\x9f\x01\n" +
 	"\x04Fate\x12)\n" +
 	"\x06health\x18\x01 \x01(\x0e2\x11.muster.v1.HealthR\x06health\x121\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1b.muster.v1.Assignment.StateR\x05state\x12\x14\n" +

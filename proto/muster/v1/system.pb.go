@@ -1480,7 +1480,10 @@ type ProcView struct {
 	// started.
 	SinceUnixMs int64 `protobuf:"varint,12,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"`
 	// Time of the last report in Unix milliseconds, for display; 0 in an ended world.
-	ReportUnixMs  int64 `protobuf:"varint,13,opt,name=report_unix_ms,json=reportUnixMs,proto3" json:"report_unix_ms,omitempty"`
+	ReportUnixMs int64 `protobuf:"varint,13,opt,name=report_unix_ms,json=reportUnixMs,proto3" json:"report_unix_ms,omitempty"`
+	// What its running program uses, as its host reported some seconds ago. Only View on the leader
+	// fills it in. After the end, see Exit.usage.
+	Usage         *RankUsage `protobuf:"bytes,280,opt,name=usage,proto3" json:"usage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1604,6 +1607,13 @@ func (x *ProcView) GetReportUnixMs() int64 {
 		return x.ReportUnixMs
 	}
 	return 0
+}
+
+func (x *ProcView) GetUsage() *RankUsage {
+	if x != nil {
+		return x.Usage
+	}
+	return nil
 }
 
 // FailedActor is an actor that has failed.
@@ -3838,7 +3848,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"first_rank\x18\x01 \x01(\rR\tfirstRank\x12\x14\n" +
 	"\x05ranks\x18\x02 \x01(\rR\x05ranks\x12\x12\n" +
 	"\x04host\x18\x03 \x01(\tR\x04host\x12\x12\n" +
-	"\x04gpus\x18\x04 \x01(\rR\x04gpus\"\x86\x04\n" +
+	"\x04gpus\x18\x04 \x01(\rR\x04gpus\"\xb3\x04\n" +
 	"\bProcView\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12)\n" +
 	"\x06health\x18\x02 \x01(\x0e2\x11.muster.v1.HealthR\x06health\x12\x14\n" +
@@ -3855,7 +3865,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"assignment\x18\v \x01(\v2\x15.muster.v1.AssignmentR\n" +
 	"assignment\x12\"\n" +
 	"\rsince_unix_ms\x18\f \x01(\x03R\vsinceUnixMs\x12$\n" +
-	"\x0ereport_unix_ms\x18\r \x01(\x03R\freportUnixMs\"K\n" +
+	"\x0ereport_unix_ms\x18\r \x01(\x03R\freportUnixMs\x12+\n" +
+	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.RankUsageR\x05usage\"K\n" +
 	"\vFailedActor\x12\x14\n" +
 	"\x05actor\x18\x01 \x01(\tR\x05actor\x12\x10\n" +
 	"\x03pid\x18\x02 \x01(\x04R\x03pid\x12\x14\n" +
@@ -4093,10 +4104,11 @@ var file_muster_v1_system_proto_goTypes = []any{
 	(Health)(0),                         // 50: muster.v1.Health
 	(Mode)(0),                           // 51: muster.v1.Mode
 	(*Assignment)(nil),                  // 52: muster.v1.Assignment
-	(*Exec)(nil),                        // 53: muster.v1.Exec
-	(Event_Kind)(0),                     // 54: muster.v1.Event.Kind
-	(*Event)(nil),                       // 55: muster.v1.Event
-	(Assignment_State)(0),               // 56: muster.v1.Assignment.State
+	(*RankUsage)(nil),                   // 53: muster.v1.RankUsage
+	(*Exec)(nil),                        // 54: muster.v1.Exec
+	(Event_Kind)(0),                     // 55: muster.v1.Event.Kind
+	(*Event)(nil),                       // 56: muster.v1.Event
+	(Assignment_State)(0),               // 57: muster.v1.Assignment.State
 }
 var file_muster_v1_system_proto_depIdxs = []int32{
 	3,  // 0: muster.v1.UpsertWorldRequest.meta:type_name -> muster.v1.RequestMeta
@@ -4128,40 +4140,41 @@ var file_muster_v1_system_proto_depIdxs = []int32{
 	43, // 26: muster.v1.ProcView.labels:type_name -> muster.v1.Label
 	15, // 27: muster.v1.ProcView.failed_actors:type_name -> muster.v1.FailedActor
 	52, // 28: muster.v1.ProcView.assignment:type_name -> muster.v1.Assignment
-	2,  // 29: muster.v1.WorldSupervisionResponse.known:type_name -> muster.v1.WorldSupervisionResponse.Known
-	44, // 30: muster.v1.WorldSupervisionResponse.condition:type_name -> muster.v1.Condition
-	14, // 31: muster.v1.WorldSupervisionResponse.procs:type_name -> muster.v1.ProcView
-	9,  // 32: muster.v1.WorldSupervisionResponse.staleness:type_name -> muster.v1.Staleness
-	3,  // 33: muster.v1.RestartRequest.meta:type_name -> muster.v1.RequestMeta
-	53, // 34: muster.v1.RestartRequest.exec:type_name -> muster.v1.Exec
-	3,  // 35: muster.v1.DeleteWorldRequest.meta:type_name -> muster.v1.RequestMeta
-	3,  // 36: muster.v1.StartRequest.meta:type_name -> muster.v1.RequestMeta
-	54, // 37: muster.v1.WatchRequest.kinds:type_name -> muster.v1.Event.Kind
-	55, // 38: muster.v1.WatchResponse.events:type_name -> muster.v1.Event
-	39, // 39: muster.v1.HistoryResponse.generations:type_name -> muster.v1.HistoryResponse.Generation
-	9,  // 40: muster.v1.HistoryResponse.staleness:type_name -> muster.v1.Staleness
-	32, // 41: muster.v1.ViewStopResponse.targets:type_name -> muster.v1.StopOutcome
-	9,  // 42: muster.v1.ViewStopResponse.staleness:type_name -> muster.v1.Staleness
-	49, // 43: muster.v1.StopOutcome.proc:type_name -> muster.v1.ProcRef
-	12, // 44: muster.v1.ExplainResponse.world:type_name -> muster.v1.WorldView
-	14, // 45: muster.v1.ExplainResponse.procs:type_name -> muster.v1.ProcView
-	35, // 46: muster.v1.ExplainResponse.orders:type_name -> muster.v1.DueOrder
-	36, // 47: muster.v1.ExplainResponse.next:type_name -> muster.v1.NextAction
-	55, // 48: muster.v1.ExplainResponse.events:type_name -> muster.v1.Event
-	9,  // 49: muster.v1.ExplainResponse.staleness:type_name -> muster.v1.Staleness
-	49, // 50: muster.v1.DueOrder.to:type_name -> muster.v1.ProcRef
-	40, // 51: muster.v1.RanksResponse.groups:type_name -> muster.v1.RanksResponse.Group
-	41, // 52: muster.v1.RanksResponse.machines:type_name -> muster.v1.RanksResponse.Machine
-	9,  // 53: muster.v1.RanksResponse.staleness:type_name -> muster.v1.Staleness
-	12, // 54: muster.v1.HistoryResponse.Generation.world:type_name -> muster.v1.WorldView
-	55, // 55: muster.v1.HistoryResponse.Generation.events:type_name -> muster.v1.Event
-	50, // 56: muster.v1.RanksResponse.Group.health:type_name -> muster.v1.Health
-	56, // 57: muster.v1.RanksResponse.Group.state:type_name -> muster.v1.Assignment.State
-	58, // [58:58] is the sub-list for method output_type
-	58, // [58:58] is the sub-list for method input_type
-	58, // [58:58] is the sub-list for extension type_name
-	58, // [58:58] is the sub-list for extension extendee
-	0,  // [0:58] is the sub-list for field type_name
+	53, // 29: muster.v1.ProcView.usage:type_name -> muster.v1.RankUsage
+	2,  // 30: muster.v1.WorldSupervisionResponse.known:type_name -> muster.v1.WorldSupervisionResponse.Known
+	44, // 31: muster.v1.WorldSupervisionResponse.condition:type_name -> muster.v1.Condition
+	14, // 32: muster.v1.WorldSupervisionResponse.procs:type_name -> muster.v1.ProcView
+	9,  // 33: muster.v1.WorldSupervisionResponse.staleness:type_name -> muster.v1.Staleness
+	3,  // 34: muster.v1.RestartRequest.meta:type_name -> muster.v1.RequestMeta
+	54, // 35: muster.v1.RestartRequest.exec:type_name -> muster.v1.Exec
+	3,  // 36: muster.v1.DeleteWorldRequest.meta:type_name -> muster.v1.RequestMeta
+	3,  // 37: muster.v1.StartRequest.meta:type_name -> muster.v1.RequestMeta
+	55, // 38: muster.v1.WatchRequest.kinds:type_name -> muster.v1.Event.Kind
+	56, // 39: muster.v1.WatchResponse.events:type_name -> muster.v1.Event
+	39, // 40: muster.v1.HistoryResponse.generations:type_name -> muster.v1.HistoryResponse.Generation
+	9,  // 41: muster.v1.HistoryResponse.staleness:type_name -> muster.v1.Staleness
+	32, // 42: muster.v1.ViewStopResponse.targets:type_name -> muster.v1.StopOutcome
+	9,  // 43: muster.v1.ViewStopResponse.staleness:type_name -> muster.v1.Staleness
+	49, // 44: muster.v1.StopOutcome.proc:type_name -> muster.v1.ProcRef
+	12, // 45: muster.v1.ExplainResponse.world:type_name -> muster.v1.WorldView
+	14, // 46: muster.v1.ExplainResponse.procs:type_name -> muster.v1.ProcView
+	35, // 47: muster.v1.ExplainResponse.orders:type_name -> muster.v1.DueOrder
+	36, // 48: muster.v1.ExplainResponse.next:type_name -> muster.v1.NextAction
+	56, // 49: muster.v1.ExplainResponse.events:type_name -> muster.v1.Event
+	9,  // 50: muster.v1.ExplainResponse.staleness:type_name -> muster.v1.Staleness
+	49, // 51: muster.v1.DueOrder.to:type_name -> muster.v1.ProcRef
+	40, // 52: muster.v1.RanksResponse.groups:type_name -> muster.v1.RanksResponse.Group
+	41, // 53: muster.v1.RanksResponse.machines:type_name -> muster.v1.RanksResponse.Machine
+	9,  // 54: muster.v1.RanksResponse.staleness:type_name -> muster.v1.Staleness
+	12, // 55: muster.v1.HistoryResponse.Generation.world:type_name -> muster.v1.WorldView
+	56, // 56: muster.v1.HistoryResponse.Generation.events:type_name -> muster.v1.Event
+	50, // 57: muster.v1.RanksResponse.Group.health:type_name -> muster.v1.Health
+	57, // 58: muster.v1.RanksResponse.Group.state:type_name -> muster.v1.Assignment.State
+	59, // [59:59] is the sub-list for method output_type
+	59, // [59:59] is the sub-list for method input_type
+	59, // [59:59] is the sub-list for extension type_name
+	59, // [59:59] is the sub-list for extension extendee
+	0,  // [0:59] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_system_proto_init() }

@@ -624,7 +624,7 @@ func (x Cause_Fault) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Cause_Fault.Descriptor instead.
 func (Cause_Fault) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{10, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{11, 0}
 }
 
 // Kind of the event.
@@ -774,7 +774,7 @@ func (x Event_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Kind.Descriptor instead.
 func (Event_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{19, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{20, 0}
 }
 
 // Label is a key with its value. A list of labels is sorted by key and has each key once. It has at
@@ -1494,7 +1494,10 @@ type Exit struct {
 	Unwell bool `protobuf:"varint,7,opt,name=unwell,proto3" json:"unwell,omitempty"`
 	// The host cannot run programs as the Unix user of the world. `failure` has the reason. Another
 	// host takes the place, and this one stays open for other worlds.
-	NoUser        bool `protobuf:"varint,260,opt,name=no_user,json=noUser,proto3" json:"no_user,omitempty"`
+	NoUser bool `protobuf:"varint,260,opt,name=no_user,json=noUser,proto3" json:"no_user,omitempty"`
+	// What the run has used; absent if that is unknown. Rules of version 1 drop it, and so do events
+	// and causes. The state rounds it down to KiB and milliseconds.
+	Usage         *RankUsage `protobuf:"bytes,280,opt,name=usage,proto3" json:"usage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1585,6 +1588,77 @@ func (x *Exit) GetNoUser() bool {
 	return false
 }
 
+func (x *Exit) GetUsage() *RankUsage {
+	if x != nil {
+		return x.Usage
+	}
+	return nil
+}
+
+// RankUsage is what all processes of one run have used. Memory excludes the page cache.
+type RankUsage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Memory in use, in bytes; 0 after the end.
+	MemoryBytes uint64 `protobuf:"varint,1,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	// The most memory that the host has seen in use, in bytes.
+	PeakMemoryBytes uint64 `protobuf:"varint,2,opt,name=peak_memory_bytes,json=peakMemoryBytes,proto3" json:"peak_memory_bytes,omitempty"`
+	// Processor time, in nanoseconds.
+	CpuNs         uint64 `protobuf:"varint,3,opt,name=cpu_ns,json=cpuNs,proto3" json:"cpu_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RankUsage) Reset() {
+	*x = RankUsage{}
+	mi := &file_muster_v1_world_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RankUsage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RankUsage) ProtoMessage() {}
+
+func (x *RankUsage) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_world_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RankUsage.ProtoReflect.Descriptor instead.
+func (*RankUsage) Descriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *RankUsage) GetMemoryBytes() uint64 {
+	if x != nil {
+		return x.MemoryBytes
+	}
+	return 0
+}
+
+func (x *RankUsage) GetPeakMemoryBytes() uint64 {
+	if x != nil {
+		return x.PeakMemoryBytes
+	}
+	return 0
+}
+
+func (x *RankUsage) GetCpuNs() uint64 {
+	if x != nil {
+		return x.CpuNs
+	}
+	return 0
+}
+
 // Cause is what began a world's trouble.
 type Cause struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1612,7 +1686,7 @@ type Cause struct {
 
 func (x *Cause) Reset() {
 	*x = Cause{}
-	mi := &file_muster_v1_world_proto_msgTypes[10]
+	mi := &file_muster_v1_world_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1624,7 +1698,7 @@ func (x *Cause) String() string {
 func (*Cause) ProtoMessage() {}
 
 func (x *Cause) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[10]
+	mi := &file_muster_v1_world_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1637,7 +1711,7 @@ func (x *Cause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cause.ProtoReflect.Descriptor instead.
 func (*Cause) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{10}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Cause) GetRank() uint32 {
@@ -1725,7 +1799,7 @@ type Timeouts struct {
 
 func (x *Timeouts) Reset() {
 	*x = Timeouts{}
-	mi := &file_muster_v1_world_proto_msgTypes[11]
+	mi := &file_muster_v1_world_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1737,7 +1811,7 @@ func (x *Timeouts) String() string {
 func (*Timeouts) ProtoMessage() {}
 
 func (x *Timeouts) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[11]
+	mi := &file_muster_v1_world_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1750,7 +1824,7 @@ func (x *Timeouts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timeouts.ProtoReflect.Descriptor instead.
 func (*Timeouts) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Timeouts) GetReportIntervalNs() int64 {
@@ -1863,7 +1937,7 @@ type WorldSpec struct {
 
 func (x *WorldSpec) Reset() {
 	*x = WorldSpec{}
-	mi := &file_muster_v1_world_proto_msgTypes[12]
+	mi := &file_muster_v1_world_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1875,7 +1949,7 @@ func (x *WorldSpec) String() string {
 func (*WorldSpec) ProtoMessage() {}
 
 func (x *WorldSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[12]
+	mi := &file_muster_v1_world_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1888,7 +1962,7 @@ func (x *WorldSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldSpec.ProtoReflect.Descriptor instead.
 func (*WorldSpec) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *WorldSpec) GetWorld() string {
@@ -2070,7 +2144,7 @@ type Upload struct {
 
 func (x *Upload) Reset() {
 	*x = Upload{}
-	mi := &file_muster_v1_world_proto_msgTypes[13]
+	mi := &file_muster_v1_world_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2082,7 +2156,7 @@ func (x *Upload) String() string {
 func (*Upload) ProtoMessage() {}
 
 func (x *Upload) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[13]
+	mi := &file_muster_v1_world_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2095,7 +2169,7 @@ func (x *Upload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upload.ProtoReflect.Descriptor instead.
 func (*Upload) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Upload) GetHash() []byte {
@@ -2120,7 +2194,7 @@ type Archive struct {
 
 func (x *Archive) Reset() {
 	*x = Archive{}
-	mi := &file_muster_v1_world_proto_msgTypes[14]
+	mi := &file_muster_v1_world_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2132,7 +2206,7 @@ func (x *Archive) String() string {
 func (*Archive) ProtoMessage() {}
 
 func (x *Archive) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[14]
+	mi := &file_muster_v1_world_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2145,7 +2219,7 @@ func (x *Archive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Archive.ProtoReflect.Descriptor instead.
 func (*Archive) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Archive) GetHash() []byte {
@@ -2189,7 +2263,7 @@ type Environment struct {
 
 func (x *Environment) Reset() {
 	*x = Environment{}
-	mi := &file_muster_v1_world_proto_msgTypes[15]
+	mi := &file_muster_v1_world_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2201,7 +2275,7 @@ func (x *Environment) String() string {
 func (*Environment) ProtoMessage() {}
 
 func (x *Environment) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[15]
+	mi := &file_muster_v1_world_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2214,7 +2288,7 @@ func (x *Environment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Environment.ProtoReflect.Descriptor instead.
 func (*Environment) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Environment) GetVariables() []byte {
@@ -2245,24 +2319,27 @@ func (x *Environment) GetFingerprint() string {
 	return ""
 }
 
-// Resources is what each rank of a world needs. Hosts give none of it twice.
+// Resources is what each rank of a world needs. Hosts give none of it twice. Those with the feature
+// "limits" also confine a rank to its processors, memory and processes.
 type Resources struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Number of GPUs, at most 1,024. A rank sees all GPUs of its place, in the order of the ranks.
 	// It needs hosts with the feature "gpus", and excludes Exec.devices_per_proc. If both are absent,
 	// Settings.unrequested_devices decides.
 	Gpus *uint32 `protobuf:"varint,1,opt,name=gpus,proto3,oneof" json:"gpus,omitempty"`
-	// Thousandths of a processor, at most 16,384 processors; 0 = none are counted.
+	// Thousandths of a processor, at most 16,384 processors; 0 = not counted or limited.
 	MilliCpus uint32 `protobuf:"varint,2,opt,name=milli_cpus,json=milliCpus,proto3" json:"milli_cpus,omitempty"`
-	// Memory in bytes, at most 64 TiB; 0 = none is counted.
-	MemoryBytes   uint64 `protobuf:"varint,3,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	// Memory in bytes, at most 64 TiB; 0 = not counted or limited.
+	MemoryBytes uint64 `protobuf:"varint,3,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	// Number of processes and threads at once, at most 4,194,304; 0 = the default of the host.
+	MaxProcesses  uint32 `protobuf:"varint,280,opt,name=max_processes,json=maxProcesses,proto3" json:"max_processes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_muster_v1_world_proto_msgTypes[16]
+	mi := &file_muster_v1_world_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2274,7 +2351,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[16]
+	mi := &file_muster_v1_world_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2287,7 +2364,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Resources) GetGpus() uint32 {
@@ -2311,6 +2388,13 @@ func (x *Resources) GetMemoryBytes() uint64 {
 	return 0
 }
 
+func (x *Resources) GetMaxProcesses() uint32 {
+	if x != nil {
+		return x.MaxProcesses
+	}
+	return 0
+}
+
 // TimeWarning is a signal that each running program gets once, before the time limit of its world.
 type TimeWarning struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2324,7 +2408,7 @@ type TimeWarning struct {
 
 func (x *TimeWarning) Reset() {
 	*x = TimeWarning{}
-	mi := &file_muster_v1_world_proto_msgTypes[17]
+	mi := &file_muster_v1_world_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2336,7 +2420,7 @@ func (x *TimeWarning) String() string {
 func (*TimeWarning) ProtoMessage() {}
 
 func (x *TimeWarning) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[17]
+	mi := &file_muster_v1_world_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2349,7 +2433,7 @@ func (x *TimeWarning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeWarning.ProtoReflect.Descriptor instead.
 func (*TimeWarning) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *TimeWarning) GetSignal() uint32 {
@@ -2386,7 +2470,7 @@ type Condition struct {
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_muster_v1_world_proto_msgTypes[18]
+	mi := &file_muster_v1_world_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2398,7 +2482,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[18]
+	mi := &file_muster_v1_world_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2411,7 +2495,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Condition) GetStatus() Status {
@@ -2501,7 +2585,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_muster_v1_world_proto_msgTypes[19]
+	mi := &file_muster_v1_world_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2513,7 +2597,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[19]
+	mi := &file_muster_v1_world_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2526,7 +2610,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -2691,7 +2775,7 @@ type WorldDrop struct {
 
 func (x *WorldDrop) Reset() {
 	*x = WorldDrop{}
-	mi := &file_muster_v1_world_proto_msgTypes[20]
+	mi := &file_muster_v1_world_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2703,7 +2787,7 @@ func (x *WorldDrop) String() string {
 func (*WorldDrop) ProtoMessage() {}
 
 func (x *WorldDrop) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[20]
+	mi := &file_muster_v1_world_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2716,7 +2800,7 @@ func (x *WorldDrop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldDrop.ProtoReflect.Descriptor instead.
 func (*WorldDrop) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{20}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *WorldDrop) GetCreated() uint64 {
@@ -2816,7 +2900,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x0eSTATE_ASSIGNED\x10\x01\x12\x12\n" +
 	"\x0eSTATE_ACCEPTED\x10\x02\x12\x11\n" +
 	"\rSTATE_STARTED\x10\x03\x12\x0f\n" +
-	"\vSTATE_ENDED\x10\x04\"\xc7\x01\n" +
+	"\vSTATE_ENDED\x10\x04\"\xf4\x01\n" +
 	"\x04Exit\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x16\n" +
 	"\x06signal\x18\x02 \x01(\rR\x06signal\x12\x18\n" +
@@ -2826,7 +2910,12 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x05unfit\x18\x05 \x01(\bR\x05unfit\x12\x12\n" +
 	"\x04lost\x18\x06 \x01(\bR\x04lost\x12\x16\n" +
 	"\x06unwell\x18\a \x01(\bR\x06unwell\x12\x18\n" +
-	"\ano_user\x18\x84\x02 \x01(\bR\x06noUser\"\x84\x03\n" +
+	"\ano_user\x18\x84\x02 \x01(\bR\x06noUser\x12+\n" +
+	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.RankUsageR\x05usage\"q\n" +
+	"\tRankUsage\x12!\n" +
+	"\fmemory_bytes\x18\x01 \x01(\x04R\vmemoryBytes\x12*\n" +
+	"\x11peak_memory_bytes\x18\x02 \x01(\x04R\x0fpeakMemoryBytes\x12\x15\n" +
+	"\x06cpu_ns\x18\x03 \x01(\x04R\x05cpuNs\"\x84\x03\n" +
 	"\x05Cause\x12\x12\n" +
 	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12#\n" +
@@ -2893,12 +2982,13 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\tvariables\x18\x01 \x01(\fR\tvariables\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x16\n" +
 	"\x06sealed\x18\x03 \x01(\fR\x06sealed\x12 \n" +
-	"\vfingerprint\x18\x04 \x01(\tR\vfingerprint\"o\n" +
+	"\vfingerprint\x18\x04 \x01(\tR\vfingerprint\"\x95\x01\n" +
 	"\tResources\x12\x17\n" +
 	"\x04gpus\x18\x01 \x01(\rH\x00R\x04gpus\x88\x01\x01\x12\x1d\n" +
 	"\n" +
 	"milli_cpus\x18\x02 \x01(\rR\tmilliCpus\x12!\n" +
-	"\fmemory_bytes\x18\x03 \x01(\x04R\vmemoryBytesB\a\n" +
+	"\fmemory_bytes\x18\x03 \x01(\x04R\vmemoryBytes\x12$\n" +
+	"\rmax_processes\x18\x98\x02 \x01(\rR\fmaxProcessesB\a\n" +
 	"\x05_gpus\"B\n" +
 	"\vTimeWarning\x12\x16\n" +
 	"\x06signal\x18\x01 \x01(\rR\x06signal\x12\x1b\n" +
@@ -3024,7 +3114,7 @@ func file_muster_v1_world_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_muster_v1_world_proto_goTypes = []any{
 	(Role)(0),                // 0: muster.v1.Role
 	(Mode)(0),                // 1: muster.v1.Mode
@@ -3047,17 +3137,18 @@ var file_muster_v1_world_proto_goTypes = []any{
 	(*PhaseLimit)(nil),       // 18: muster.v1.PhaseLimit
 	(*Assignment)(nil),       // 19: muster.v1.Assignment
 	(*Exit)(nil),             // 20: muster.v1.Exit
-	(*Cause)(nil),            // 21: muster.v1.Cause
-	(*Timeouts)(nil),         // 22: muster.v1.Timeouts
-	(*WorldSpec)(nil),        // 23: muster.v1.WorldSpec
-	(*Upload)(nil),           // 24: muster.v1.Upload
-	(*Archive)(nil),          // 25: muster.v1.Archive
-	(*Environment)(nil),      // 26: muster.v1.Environment
-	(*Resources)(nil),        // 27: muster.v1.Resources
-	(*TimeWarning)(nil),      // 28: muster.v1.TimeWarning
-	(*Condition)(nil),        // 29: muster.v1.Condition
-	(*Event)(nil),            // 30: muster.v1.Event
-	(*WorldDrop)(nil),        // 31: muster.v1.WorldDrop
+	(*RankUsage)(nil),        // 21: muster.v1.RankUsage
+	(*Cause)(nil),            // 22: muster.v1.Cause
+	(*Timeouts)(nil),         // 23: muster.v1.Timeouts
+	(*WorldSpec)(nil),        // 24: muster.v1.WorldSpec
+	(*Upload)(nil),           // 25: muster.v1.Upload
+	(*Archive)(nil),          // 26: muster.v1.Archive
+	(*Environment)(nil),      // 27: muster.v1.Environment
+	(*Resources)(nil),        // 28: muster.v1.Resources
+	(*TimeWarning)(nil),      // 29: muster.v1.TimeWarning
+	(*Condition)(nil),        // 30: muster.v1.Condition
+	(*Event)(nil),            // 31: muster.v1.Event
+	(*WorldDrop)(nil),        // 32: muster.v1.WorldDrop
 }
 var file_muster_v1_world_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.ProcRef.role:type_name -> muster.v1.Role
@@ -3068,31 +3159,32 @@ var file_muster_v1_world_proto_depIdxs = []int32{
 	18, // 5: muster.v1.HangPolicy.phases:type_name -> muster.v1.PhaseLimit
 	8,  // 6: muster.v1.Assignment.state:type_name -> muster.v1.Assignment.State
 	20, // 7: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
-	20, // 8: muster.v1.Cause.exit:type_name -> muster.v1.Exit
-	9,  // 9: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
-	13, // 10: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
-	14, // 11: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
-	5,  // 12: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
-	22, // 13: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
-	11, // 14: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
-	16, // 15: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
-	17, // 16: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
-	27, // 17: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
-	28, // 18: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
-	24, // 19: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
-	26, // 20: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
-	3,  // 21: muster.v1.Condition.status:type_name -> muster.v1.Status
-	10, // 22: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
-	0,  // 23: muster.v1.Event.role:type_name -> muster.v1.Role
-	3,  // 24: muster.v1.Event.status:type_name -> muster.v1.Status
-	2,  // 25: muster.v1.Event.health:type_name -> muster.v1.Health
-	20, // 26: muster.v1.Event.exit:type_name -> muster.v1.Exit
-	31, // 27: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
-	28, // [28:28] is the sub-list for method output_type
-	28, // [28:28] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	21, // 8: muster.v1.Exit.usage:type_name -> muster.v1.RankUsage
+	20, // 9: muster.v1.Cause.exit:type_name -> muster.v1.Exit
+	9,  // 10: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
+	13, // 11: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
+	14, // 12: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
+	5,  // 13: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
+	23, // 14: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
+	11, // 15: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
+	16, // 16: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
+	17, // 17: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
+	28, // 18: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
+	29, // 19: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
+	25, // 20: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
+	27, // 21: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
+	3,  // 22: muster.v1.Condition.status:type_name -> muster.v1.Status
+	10, // 23: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
+	0,  // 24: muster.v1.Event.role:type_name -> muster.v1.Role
+	3,  // 25: muster.v1.Event.status:type_name -> muster.v1.Status
+	2,  // 26: muster.v1.Event.health:type_name -> muster.v1.Health
+	20, // 27: muster.v1.Event.exit:type_name -> muster.v1.Exit
+	32, // 28: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
+	29, // [29:29] is the sub-list for method output_type
+	29, // [29:29] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_world_proto_init() }
@@ -3101,15 +3193,15 @@ func file_muster_v1_world_proto_init() {
 		return
 	}
 	file_muster_v1_world_proto_msgTypes[4].OneofWrappers = []any{}
-	file_muster_v1_world_proto_msgTypes[12].OneofWrappers = []any{}
-	file_muster_v1_world_proto_msgTypes[16].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[13].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[17].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_world_proto_rawDesc), len(file_muster_v1_world_proto_rawDesc)),
 			NumEnums:      11,
-			NumMessages:   21,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

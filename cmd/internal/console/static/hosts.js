@@ -64,6 +64,7 @@ function one(name) {
           ["Devices", host.spec?.devices?.join(", ")],
           ["Processors", cpus(host) && [cpus(host), dim(" requested")]],
           ["Memory", memory(host) && [memory(host), dim(" requested")]],
+          ["Limits", host.spec?.features?.includes("limits") ? "Enforced" : ["Only counted", host.noLimits && dim(": ", host.noLimits)]],
           ["Address", host.address],
           ["Reserved for", host.spec?.worlds?.map(w => w.world).join(", ")],
           ["Team", host.team],

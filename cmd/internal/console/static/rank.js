@@ -5,12 +5,22 @@ import { button, chip, dim, facts, link, pending, sign } from "./parts.js";
 import { h } from "./preact.js";
 import { about, mayChange, me, query, readProcs } from "./source.js";
 import { hostLink, option, rankLink, setOptions } from "./state.js";
-import { RANK, capital, ended, labelText, procCause, rankLook, since, timeText } from "./words.js";
+import { RANK, bytes, capital, duration, ended, labelText, procCause, rankLook, since, timeText } from "./words.js";
 
 const MAX_ATTEMPTS = 50;
 
 /** Only the machines of a world with a program are hosts. @param {World} w */
 export const machine = (w, name = "") => name && (w.spec?.exec ? link(hostLink(name), name) : h("code", null, name));
+
+/** What a rank uses, or has used in all. @param {World} w @param {Proc} p @returns {[string, any][]} */
+function usage(w, p) {
+  const used = p.usage ?? p.assignment?.exit?.usage, asked = w.spec?.resources?.memoryBytes;
+  return !used ? [] : [
+    ["Memory", p.usage && [bytes(used.memoryBytes ?? 0), asked && dim(" of ", bytes(asked))]],
+    ["Peak memory", bytes(used.peakMemoryBytes ?? 0)],
+    ["Processor time", duration(used.cpuNs ?? 0)],
+  ];
+}
 
 /** @param {number} latest @param {number} shown */
 const attempts = (latest, shown) => h("select", {
@@ -59,6 +69,7 @@ export function rankCard(w, rank, m) {
       ["Machine", machine(w, p.machine)],
       ["Since", p.sinceUnixMs && [timeText(p.sinceUnixMs), dim(`, ${since(p.sinceUnixMs)} ago`)]],
       ["Last report", p.health && p.reportUnixMs && [timeText(p.reportUnixMs), dim(`, ${since(p.reportUnixMs)} ago`)]],
+      ...usage(w, p),
       ["Incarnation", p.proc?.incarnation],
       ["Address", p.address],
       ["Labels", p.labels?.map(labelText).join(", ")],

@@ -125,7 +125,7 @@ function attempts(w) {
 function placement(w, m, explained) {
   // The ranks of a world that has given up its places still name their former hosts.
   const waits = explained?.places && explained.missingPlaces === explained.places, machines = !waits && m?.machines || [];
-  const spec = w.spec, { gpus, milliCpus, memoryBytes } = spec?.resources ?? {};
+  const spec = w.spec, { gpus, milliCpus, memoryBytes, maxProcesses } = spec?.resources ?? {};
   const sizes = [...new Set(m?.places.map((first, i, all) => (all[i + 1] ?? m.n) - first))].sort((a, b) => a - b);
   return spec?.exec && card("Placement", facts([
     ["Hosts", machines.length ? h("ul", { class: "places" }, machines.map(({ name, runs }) => h("li", null, machine(w, name), " ", dim(ranksText(runs)))))
@@ -136,6 +136,7 @@ function placement(w, m, explained) {
     ["Devices", spec.exec.devicesPerProc && spec.exec.devicesPerProc + " per rank"],
     ["Processors", milliCpus && processors(milliCpus) + " per rank"],
     ["Memory", memoryBytes && bytes(memoryBytes) + " per rank"],
+    ["Processes", maxProcesses && "at most " + count(maxProcesses) + " per rank"],
     ["Host labels", labels(spec.on, "#/hosts")],
     ["Same label", spec.same],
     ["Priority", spec.priority],

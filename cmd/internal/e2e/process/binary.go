@@ -12,6 +12,7 @@ import (
 	"sync"
 	"testing"
 
+	"muster/cmd/internal/cgroup"
 	"muster/cmd/internal/loadgen/local"
 	"muster/cmd/testrun/scratch"
 	"muster/transport/tlsconf"
@@ -99,6 +100,7 @@ func muster(t testing.TB, servers string, args []string) (code int, out, errs st
 func Main(m interface{ Run() int }) int {
 	temp, err := moveTemp()
 	defer os.RemoveAll(temp)
+	defer cgroup.Sweep() // of agents that the tests have killed
 	if err == nil {
 		state := filepath.Join(temp, "state") // so that tests do not touch the user's secret
 		config, _ := os.UserConfigDir()

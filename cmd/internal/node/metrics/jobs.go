@@ -12,10 +12,11 @@ import (
 // MaxListed bounds the worlds, the hosts, and the teams that have series of their own.
 const MaxListed = 2000
 
-// Host is a host with the number of keepers that it has last reported.
+// Host is a host with the number of keepers and the usage that it has last reported.
 type Host struct {
 	*musterv1.HostView
 	Keepers uint32
+	Usage   Usage
 }
 
 var ofJobs = []metric{

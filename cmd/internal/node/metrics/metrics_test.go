@@ -37,7 +37,10 @@ func full() *Sample {
 			Phase: musterv1.Phase_PHASE_STOPPING, Unhealthy: 4, Brake: &musterv1.Brake{State: musterv1.Brake_STATE_ON},
 			Pool: &musterv1.PoolStatus{Gpus: 24, UsedGpus: 8},
 		},
-		Worlds: map[string]*musterv1.WorldView{"w": {World: "w", LostNs: 25e8}}, Hosts: map[string]Host{"h": {&musterv1.HostView{Name: "h"}, 3}},
+		Worlds: map[string]*musterv1.WorldView{"w": {World: "w", LostNs: 25e8}}, Hosts: map[string]Host{"h": {&musterv1.HostView{Name: "h"}, 3, Usage{}}},
+		Usage: map[string]Usage{"w": Usage{}.Plus(&musterv1.HostUsage_World{
+			Orders: []uint64{1, 2}, MemoryBytes: []uint64{3, 4}, PeakMemoryBytes: []uint64{6, 5}, CpuNs: []uint64{1e9, 5e8},
+		})},
 		OrdersDue: 11, Stragglers: []fsm.Straggler{{World: "w", Rank: 7, Machine: "c", StepTimeNs: 5, OthersNs: 2}},
 	}
 }
@@ -118,6 +121,7 @@ func TestValues_ComeFromTheSample(t *testing.T) {
 		"muster_proposals_refused_total stale": 1, "muster_proposals_refused_total full": 0, "muster_entry_commands": 1,
 		"muster_grpc_requests_total OK /muster.v1.SystemService/View":        1,
 		"muster_grpc_request_duration_seconds /muster.v1.SystemService/View": 1, "muster_world_lost_seconds_total w": 2.5, "muster_host_keepers h": 3,
+		"muster_world_memory_bytes w": 7, "muster_world_rank_peak_memory_bytes w": 6, "muster_world_cpu_seconds w": 1.5,
 		"muster_state_gpus used": 8, "muster_state_gpus free": 16, "muster_team_held gpus vision": 8,
 		"muster_scheduler_plans_total": 6, "muster_scheduler_plan_seconds_total": 0.25, "muster_scheduler_placements_total": 4,
 		"muster_scheduler_preemptions_total": 3, "muster_scheduler_refusals_total": 2,

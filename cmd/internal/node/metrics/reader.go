@@ -28,6 +28,8 @@ type Sample struct {
 	Worlds map[string]*musterv1.WorldView
 	Hosts  map[string]Host
 	Teams  map[string]*Team
+	// Usage is that of those Worlds whose ranks run.
+	Usage map[string]Usage
 	// Alarms is the number of alarms that `muster status` shows for this node.
 	Alarms int
 	// CertificateEnd is the Unix time at which the operator's own certificate expires; 0 without one.

@@ -1,0 +1,91 @@
+package agent
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"slices"
+
+	"muster/cmd/internal/cgroup"
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// featureLimits is declared by an agent that gives each run a control group. Unlike the other
+// features, it depends on the machine.
+const featureLimits = "limits"
+
+// Confinement determines whether runs get control groups. The zero value gives them none.
+type Confinement struct {
+	// Enabled lets the agent use control groups where it may. Otherwise Why is shown to users.
+	Enabled bool
+	Why     string
+	// Delegated and Processes are as in cgroup.Config.
+	Delegated bool
+	Processes uint32
+}
+
+// openGroups prepares the control groups of runs, or notes why there are none. It precedes the
+// first keeper, since the agent may move to another group.
+func (a *Agent) openGroups() {
+	c := a.cfg.Confinement
+	if a.cfg.State.local() == nil {
+		return
+	}
+	a.noLimits = cmp.Or(c.Why, "its agent uses no control groups")
+	if c.Enabled {
+		id := sha256.Sum256([]byte(a.cfg.State.path + "\x00" + a.cfg.State.Key())) // a copy of the directory is another agent
+		var err error
+		if a.groups, err = cgroup.Open(cgroup.Config{ID: hex.EncodeToString(id[:6]), Delegated: c.Delegated, Processes: c.Processes}); err != nil {
+			a.noLimits = err.Error()
+			a.log.Info("memory and processors are only counted, and ranks have no limits", "reason", err)
+		}
+	}
+	if a.groups != nil {
+		a.noLimits = ""
+		runs := map[uint64]cgroup.Limits{}
+		for _, order := range a.orders {
+			runs[order.GetId()] = limitsOf(order.GetSpawn())
+		}
+		if err := a.groups.Resume(runs); err != nil {
+			a.log.Warn("the ranks of the earlier agent may have lost their limits", "error", err)
+		}
+	}
+	a.usage.Store(&musterv1.HostUsage{NoLimits: a.noLimits})
+}
+
+func (a *Agent) closeGroups() {
+	if a.groups != nil {
+		a.groups.Close()
+	}
+}
+
+func limitsOf(order *musterv1.SpawnOrder) cgroup.Limits {
+	r := order.GetResources()
+	return cgroup.Limits{MilliCPUs: r.GetMilliCpus(), MemoryBytes: r.GetMemoryBytes(), Processes: r.GetMaxProcesses()}
+}
+
+// startInGroup is Machine.Start for the program of a rank. It gives the run its control group,
+// which the keeper removes in the end.
+func (a *Agent) startInGroup(number uint64, order *musterv1.SpawnOrder, spec keeper.Spec, mark string, files *keeper.Files) (Program, error) {
+	var err error
+	if a.groups != nil {
+		if spec.Group, err = a.groups.Create(number, limitsOf(order)); err != nil {
+			files.Close()
+			return nil, err
+		}
+	}
+	program, err := a.cfg.State.machine.Start(spec, mark, files)
+	if err != nil {
+		spec.Group.Remove()
+	}
+	return program, err
+}
+
+// withLimits adds featureLimits to an offer of withFeatures, if the agent has it.
+func (a *Agent) withLimits(offer *musterv1.HostSpec) *musterv1.HostSpec {
+	if a.groups != nil {
+		offer.Features = slices.Sorted(slices.Values(append(slices.Clone(offer.Features), featureLimits)))
+	}
+	return offer
+}

@@ -1,0 +1,80 @@
+package agent
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+)
+
+const (
+	// The agent samples the usage of its runs every usageInterval, and every quickUsageInterval during
+	// the first quickSamples of a run.
+	usageInterval, quickUsageInterval, quickSamples = 5 * time.Second, time.Second, 10
+	// usageRest is how many times longer than a sample the pause after it is, at least.
+	usageRest = 50
+	// maxSampled is the number of runs that a leader accepts in a report.
+	maxSampled = 4096
+)
+
+// followUsage samples what the runs use until ctx ends. The next heartbeat takes each sample along.
+func (a *Agent) followUsage(ctx context.Context) {
+	if a.cfg.State.local() == nil {
+		return
+	}
+	var last time.Time
+	for pause := quickUsageInterval; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(pause):
+		}
+		pause = quickUsageInterval
+		runs, sampled := a.all(), countRuns(a.usage.Load())
+		hasNews := len(runs) != sampled || slices.ContainsFunc(runs, func(one *run) bool { return one.samples < quickSamples })
+		if hasNews || sampled > 0 && time.Since(last) >= usageInterval {
+			last = time.Now()
+			a.usage.Store(&musterv1.HostUsage{Worlds: sample(runs), NoLimits: a.noLimits})
+			pause = max(pause, usageRest*time.Since(last))
+		}
+	}
+}
+
+func countRuns(u *musterv1.HostUsage) (n int) {
+	for _, w := range u.GetWorlds() {
+		n += len(w.Orders)
+	}
+	return n
+}
+
+// sample reads what some runs use, and updates their peaks.
+func sample(runs []*run) (worlds []*musterv1.HostUsage_World) {
+	byName := map[string]*musterv1.HostUsage_World{}
+	for _, one := range runs[:min(len(runs), maxSampled)] {
+		program, isLocal := one.program.(*keeper.Program)
+		if !isLocal {
+			continue
+		}
+		w := byName[one.of.world]
+		if w == nil {
+			w = &musterv1.HostUsage_World{World: one.of.world}
+			byName[w.World], worlds = w, append(worlds, w)
+		}
+		used := program.Usage()
+		one.samples++
+		one.peak.Store(max(one.peak.Load(), used.Memory))
+		w.Orders, w.CpuNs = append(w.Orders, one.rank.Number), append(w.CpuNs, uint64(used.CPU))
+		w.MemoryBytes, w.PeakMemoryBytes = append(w.MemoryBytes, used.Memory), append(w.PeakMemoryBytes, one.peak.Load())
+	}
+	return worlds
+}
+
+// exitUsage returns the Exit.Usage of a program; nil if its keeper has reported none.
+func exitUsage(used keeper.Usage) *musterv1.RankUsage {
+	if used == (keeper.Usage{}) {
+		return nil
+	}
+	return &musterv1.RankUsage{PeakMemoryBytes: used.Memory, CpuNs: uint64(used.CPU)}
+}

@@ -1,0 +1,30 @@
+// Package cgroup creates the control groups of runs, and sets their limits. Package keeper starts a
+// program in its group, watches the group, and removes it.
+//
+// All groups are below the one that the agent was given:
+//
+//	muster-host-ID/        all runs of one agent; it bounds the sum of their processes
+//	muster-host-ID/ORDER/  one run
+//	muster-agent/          cgroup 2 only: the agent and its keepers, unless systemd has a leaf for them
+//
+// In cgroup 1 each controller has such a tree. Several agents can share a group, since each has an
+// ID of its own. An agent that starts removes the trees that no agent or keeper holds.
+package cgroup
+
+// Limits are those of one run. 0 means none, and for Processes the default of the Tree.
+type Limits struct {
+	MilliCPUs   uint32
+	MemoryBytes uint64
+	Processes   uint32
+}
+
+// Config describes the Tree of an agent.
+type Config struct {
+	// ID distinguishes the agent from others, and stays the same when it starts again.
+	ID string
+	// Delegated means that the agent may reorganise its group of cgroup 2, even if systemd has not
+	// marked that as delegated.
+	Delegated bool
+	// Processes is the default of Limits.Processes; 0 = a quarter of what the machine allows.
+	Processes uint32
+}

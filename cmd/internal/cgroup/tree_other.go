@@ -1,0 +1,25 @@
+//go:build !linux
+
+package cgroup
+
+import "muster/cmd/internal/keeper"
+
+// This file lets the client commands compile for other systems.
+
+// Tree does not exist on these systems.
+type Tree struct{}
+
+// Open fails.
+func Open(Config) (*Tree, error) { return nil, keeper.Supported() }
+
+// Sweep does nothing.
+func Sweep() {}
+
+// Create fails.
+func (*Tree) Create(uint64, Limits) (*keeper.Group, error) { return nil, keeper.Supported() }
+
+// Resume does nothing.
+func (*Tree) Resume(map[uint64]Limits) error { return nil }
+
+// Close does nothing.
+func (*Tree) Close() {}

@@ -1,0 +1,42 @@
+package cli
+
+import (
+	"github.com/spf13/pflag"
+
+	"muster/cmd/internal/agent"
+	"muster/cmd/internal/parse"
+	"muster/fsm"
+)
+
+// confinementFlags determine whether a host gives its ranks control groups.
+type confinementFlags struct {
+	cgroups   string
+	processes uint32
+}
+
+func (f *confinementFlags) register(flags *pflag.FlagSet) {
+	flags.StringVar(&f.cgroups, "cgroups", "auto", "use of control groups, which enforce the limits of ranks: auto (where the agent may), "+
+		"delegated (also in a group of cgroup 2 that systemd has not marked as the agent's own), or off")
+	flags.Uint32Var(&f.processes, "max-processes", 0, "number of processes and threads that a rank may have if its world gives none "+
+		"(default: a quarter of what the machine allows)")
+}
+
+func (f *confinementFlags) confinement() (agent.Confinement, error) {
+	switch f.cgroups {
+	case "auto", "delegated":
+		return agent.Confinement{Enabled: true, Delegated: f.cgroups == "delegated", Processes: f.processes}, checkMaxProcesses(f.processes)
+	case "off":
+		if f.processes != 0 {
+			return agent.Confinement{}, parse.Usagef("--max-processes needs control groups: omit it, or --cgroups off")
+		}
+		return agent.Confinement{Why: "its agent has --cgroups off"}, nil
+	}
+	return agent.Confinement{}, parse.Usagef("--cgroups %q: give auto, delegated or off", f.cgroups)
+}
+
+func checkMaxProcesses(n uint32) error {
+	if n > fsm.MaxProcesses {
+		return parse.Usagef("--max-processes %d: give at most %d", n, fsm.MaxProcesses)
+	}
+	return nil
+}

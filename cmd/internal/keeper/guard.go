@@ -1,0 +1,252 @@
+package keeper
+
+import (
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// At a limit the kernel only kills one process, or refuses one fork. The rest of the run would
+// hang or go on without that process, so the keeper ends all of it and reports the cause.
+
+const (
+	// tooManyProcesses begins the Status.Failure of a run that has reached its bound on processes.
+	tooManyProcesses = "too many processes: "
+	// guardDelay keeps the setup of the watch away from ranks that start at the same time. The kernel
+	// enforces and counts from the beginning.
+	guardDelay = 100 * time.Millisecond
+)
+
+// guard watches the group of one program. Its methods do nothing if it is nil. Safe for concurrent
+// use.
+type guard struct {
+	group *Group
+
+	mu          sync.Mutex
+	descriptors []int // to close
+	// In cgroup 1 a group is also notified when one above it runs out of memory. Then its parent is
+	// notified first, so only a surplus is due to its own limit.
+	ownOOMs, parentOOMs oomCounter
+	breach              string // the first one
+	settled             bool   // later events change nothing
+	closed              bool   // another run may have the directories
+	wake                int    // an eventfd that ends the watch; 0 while there is none
+}
+
+// newGuard must be called before the program starts. It returns nil without a group.
+func newGuard(group *Group) *guard {
+	if group == nil {
+		return nil
+	}
+	g := &guard{group: group}
+	for _, dir := range group.Dirs() {
+		if fd, locked := tryLock(filepath.Dir(dir), unix.LOCK_SH); locked {
+			g.descriptors = append(g.descriptors, fd)
+		}
+	}
+	if !group.Unified && group.MemoryBytes > 0 {
+		if g.parentOOMs = g.countOOMs(filepath.Dir(group.Memory)); g.parentOOMs.fd != 0 {
+			g.ownOOMs = g.countOOMs(group.Memory)
+		}
+	}
+	return g
+}
+
+// oomCounter counts how often a group of cgroup 1 has run out of memory. The zero value counts
+// nothing; oomJudge then notices if the program itself is killed.
+type oomCounter struct {
+	fd    int
+	count uint64
+}
+
+func (g *guard) countOOMs(dir string) oomCounter {
+	events, err := newEventFD()
+	if err != nil {
+		return oomCounter{}
+	}
+	g.descriptors = append(g.descriptors, events)
+	control, err := unix.Open(filepath.Join(dir, "memory.oom_control"), unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return oomCounter{}
+	}
+	defer unix.Close(control)
+	if writeControl(dir, "cgroup.event_control", fmt.Sprintf("%d %d", events, control)) != nil {
+		return oomCounter{}
+	}
+	return oomCounter{fd: events}
+}
+
+func (c *oomCounter) read() uint64 {
+	var more [8]byte
+	if c.fd != 0 {
+		_, _ = unix.Read(c.fd, more[:])
+	}
+	c.count += binary.NativeEndian.Uint64(more[:])
+	return c.count
+}
+
+// memoryBreach returns a Status.Failure if the group has run out of memory at its own limit.
+func (g *guard) memoryBreach() string {
+	dir, ranOut := g.group.Memory, false
+	switch {
+	case g.group.MemoryBytes == 0:
+	case g.group.Unified:
+		ranOut = sumOf(cmp.Or(readControl(dir, "memory.events.local"), readControl(dir, "memory.events")), "oom") > 0
+	default:
+		own := g.ownOOMs.read() // before that of the parent
+		ranOut = own > g.parentOOMs.read()
+	}
+	if !ranOut {
+		return ""
+	}
+	return fmt.Sprintf("%sthe limit is %s, and the peak was %s; raise --memory", outOfMemory,
+		mebibytes(g.group.MemoryBytes), mebibytes(cmp.Or(g.group.kernelPeak(), g.group.MemoryBytes)))
+}
+
+func mebibytes(bytes uint64) string { return fmt.Sprintf("%.0f MiB", float64(bytes)/(1<<20)) }
+
+// isNearly allows for processes that have ended since a limit was reached.
+func isNearly(count, limit uint64) bool { return limit > 0 && count >= limit-limit/10 }
+
+// processBreach returns a Status.Failure if the kernel has refused a fork, and this run is the
+// reason. Kernels differ in which group counts a refusal, so the numbers of processes decide.
+func (g *guard) processBreach() string {
+	dir, parent := g.group.Pids, filepath.Dir(g.group.Pids)
+	refused := sumOf(readControl(dir, "pids.events"), "max") > 0
+	if !refused && (!g.group.Unified || sumOf(readControl(parent, "pids.events"), "max") == 0) {
+		return ""
+	}
+	own, limit := readNumber(dir, "pids.current"), readNumber(dir, "pids.max")
+	if refused && isNearly(max(own, readNumber(dir, "pids.peak")), limit) {
+		return fmt.Sprintf("%sthe limit is %d, with threads; raise --max-processes", tooManyProcesses, limit)
+	}
+	// Several runs that fork without end reach the bound of the host before their own.
+	all, shared := readNumber(parent, "pids.current"), readNumber(parent, "pids.max")
+	if isNearly(all, shared) && own*uint64(len(subgroups(parent))) >= all {
+		return fmt.Sprintf("%sall ranks of its host may have %d, with threads, and it had more than its share", tooManyProcesses, shared)
+	}
+	return ""
+}
+
+// check returns the first breach. The caller holds g.mu.
+func (g *guard) check() string {
+	if !g.settled {
+		if g.breach = g.memoryBreach(); g.breach == "" {
+			g.breach = g.processBreach()
+		}
+		g.settled = g.breach != ""
+	}
+	return g.breach
+}
+
+// enforce kills the group if it has breached a limit, and returns the Status.Failure for that.
+func (g *guard) enforce() string {
+	if g == nil {
+		return ""
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	breach := g.check()
+	if breach != "" && !g.closed {
+		killGroup(g.group.Pids)
+	}
+	return breach
+}
+
+// kill kills all processes of the group. The forks that fail meanwhile are no breach.
+func (g *guard) kill() {
+	if g == nil {
+		return
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.check()
+	if g.settled = true; !g.closed {
+		killGroup(g.group.Pids)
+	}
+}
+
+// killEverything kills all processes of the program, and names those that still run.
+func (k *process) killEverything() string {
+	k.guard.kill()
+	return killDescendants()
+}
+
+// watch calls enforce after each event of the group, until the first breach or close.
+func (g *guard) watch() {
+	if g == nil {
+		return
+	}
+	time.AfterFunc(guardDelay, func() {
+		wake, err := newEventFD()
+		if err != nil {
+			return // the end of the program still gets its verdict
+		}
+		g.mu.Lock()
+		g.wake = wake
+		g.mu.Unlock()
+		for g.awaitEvent(wake) {
+		}
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		g.wake = 0
+		_ = unix.Close(wake)
+	})
+}
+
+// awaitEvent enforces the limits, and then waits for a change. It returns false once that is
+// pointless. It opens the files each time, since they are replaced when a controller is disabled.
+func (g *guard) awaitEvent(wake int) bool {
+	files := []string{filepath.Join(g.group.Pids, "pids.events")}
+	if g.group.Unified {
+		files = append(files, filepath.Join(g.group.Memory, "memory.events"), filepath.Join(filepath.Dir(g.group.Pids), "pids.events"))
+	}
+	sources, timeoutMs := []unix.PollFd{{Fd: int32(wake), Events: unix.POLLIN}}, -1
+	for _, file := range files {
+		fd, err := unix.Open(file, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+		if err != nil {
+			timeoutMs = 1000
+			continue
+		}
+		defer unix.Close(fd)
+		_, _ = unix.Read(fd, make([]byte, 256)) // poll reports the changes after a read
+		sources = append(sources, unix.PollFd{Fd: int32(fd), Events: unix.POLLPRI})
+	}
+	g.enforce()
+	g.mu.Lock()
+	settled := g.settled
+	if g.ownOOMs.fd != 0 {
+		sources = append(sources, unix.PollFd{Fd: int32(g.ownOOMs.fd), Events: unix.POLLIN})
+	}
+	g.mu.Unlock()
+	if !settled {
+		_, _ = unix.Poll(sources, timeoutMs)
+	}
+	return !settled
+}
+
+// close kills what is left in the group, and removes it. The last keeper of an agent that has gone
+// removes the parent, too. close names the processes that are left.
+func (g *guard) close() (left string) {
+	if g == nil {
+		return ""
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.settled, g.closed = true, true; g.wake != 0 {
+		_, _ = unix.Write(g.wake, binary.NativeEndian.AppendUint64(nil, 1))
+	}
+	left = g.group.Remove()
+	for _, fd := range g.descriptors {
+		_ = unix.Close(fd)
+	}
+	for _, dir := range g.group.Dirs() {
+		RemoveStale(filepath.Dir(dir))
+	}
+	return left
+}

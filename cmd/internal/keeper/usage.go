@@ -1,0 +1,100 @@
+package keeper
+
+import (
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Usage is what all processes of a program have used. Memory is anonymous and shared memory in
+// bytes, without the page cache that the kernel can reclaim.
+type Usage struct {
+	// Memory is the present amount while the program runs, and an estimate of the peak afterwards.
+	Memory uint64
+	CPU    time.Duration
+}
+
+// Usage returns what a running program uses; the zero value if that is unknown.
+func (p *Program) Usage() Usage {
+	if g := p.group; g != nil {
+		used, _ := g.memory()
+		return Usage{Memory: used, CPU: g.cpuTime()}
+	}
+	var sum Usage
+	if keeper := int(p.keeper.Load()); keeper != 0 {
+		for all := childrenOf(keeper); len(all) > 0; all = append(all[1:], childrenOf(all[0].pid)...) {
+			sum.Memory, sum.CPU = sum.Memory+memoryOf(all[0].pid), sum.CPU+all[0].cpu
+		}
+	}
+	return sum
+}
+
+// memoryOf returns the Usage.Memory of a process. Pages that processes share count for each.
+func memoryOf(pid int) (bytes uint64) {
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	for line := range strings.Lines(string(status)) {
+		if f := strings.Fields(line); len(f) == 3 && (f[0] == "RssAnon:" || f[0] == "RssShmem:") {
+			kib, _ := strconv.ParseUint(f[1], 10, 48)
+			bytes += kib << 10
+		}
+	}
+	return bytes
+}
+
+// memory returns the Usage.Memory of the group, and its page cache.
+func (g *Group) memory() (used, cache uint64) {
+	stat := readControl(g.Memory, "memory.stat")
+	if g.Unified {
+		return sumOf(stat, "anon", "shmem"), sumOf(stat, "active_file", "inactive_file")
+	}
+	return sumOf(stat, "total_rss", "total_shmem"), sumOf(stat, "total_active_file", "total_inactive_file")
+}
+
+// kernelPeak includes the page cache. It is 0 in cgroup 2 before Linux 5.19.
+func (g *Group) kernelPeak() uint64 {
+	if g.Unified {
+		return readNumber(g.Memory, "memory.peak")
+	}
+	return readNumber(g.Memory, "memory.max_usage_in_bytes")
+}
+
+func (g *Group) cpuTime() time.Duration {
+	if g.Unified {
+		return time.Duration(sumOf(readControl(g.CPUAcct, "cpu.stat"), "usage_usec")) * time.Microsecond
+	}
+	return time.Duration(readNumber(g.CPUAcct, "cpuacct.usage"))
+}
+
+// addUsage counts a process that was reaped, with the children that it has waited for.
+func (k *process) addUsage(r *unix.Rusage) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.used.Memory = max(k.used.Memory, uint64(r.Maxrss)<<10)
+	k.used.CPU += time.Duration(r.Utime.Nano() + r.Stime.Nano())
+}
+
+// finalUsage returns the Status.Usage of a program that has ended.
+//
+// The kernel keeps no peak without the page cache. That of the largest process includes the files
+// that it has mapped, and that of the group those that were deleted. So the lesser one counts.
+func (k *process) finalUsage(breach string) Usage {
+	k.mu.Lock()
+	used := k.used
+	k.mu.Unlock()
+	g := k.spec.ownGroup()
+	if g == nil {
+		return used
+	}
+	used.CPU = max(used.CPU, g.cpuTime())
+	if strings.HasPrefix(breach, outOfMemory) {
+		used.Memory = g.MemoryBytes
+	} else if peak := g.kernelPeak(); peak > 0 {
+		_, cache := g.memory()
+		used.Memory = min(used.Memory, peak-min(cache, peak))
+	}
+	return used
+}

@@ -1,0 +1,22 @@
+package form
+
+import (
+	"cmp"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+func hostUsage(u *musterv1.HostUsage) error {
+	runs := 0
+	for _, w := range u.GetWorlds() {
+		n := len(w.GetOrders())
+		if n == 0 || len(w.GetMemoryBytes()) != n || len(w.GetPeakMemoryBytes()) != n || len(w.GetCpuNs()) != n {
+			return Invalid("report.usage.worlds", "a world has no run, or its lists differ in length: give one element for each run")
+		}
+		if err := world("report.usage.worlds.world", w.GetWorld()); err != nil {
+			return err
+		}
+		runs += n
+	}
+	return cmp.Or(atMost("report.usage.worlds.orders", runs, maxSlots), maxBytes("report.usage.no_limits", len(u.GetNoLimits()), maxText))
+}

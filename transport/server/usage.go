@@ -1,0 +1,47 @@
+package server
+
+import (
+	"slices"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// addUsage adds to the running ranks of a view what their hosts have last reported. The state names
+// the host of a rank, so no other one can speak for it.
+func (s *Server) addUsage(view *musterv1.ViewResponse) {
+	for _, w := range view.GetWorlds() {
+		var machine string
+		var runs *musterv1.HostUsage_World
+		for _, p := range w.GetProcs() {
+			if p.GetAssignment().GetState() != musterv1.Assignment_STATE_STARTED {
+				continue
+			}
+			if p.Machine != machine { // the ranks of a host are adjacent
+				machine, runs = p.Machine, s.usageBeside(p.Proc)
+			}
+			if i := slices.Index(runs.GetOrders(), p.Assignment.Order); i >= 0 {
+				p.Usage = &musterv1.RankUsage{MemoryBytes: runs.MemoryBytes[i], PeakMemoryBytes: runs.PeakMemoryBytes[i], CpuNs: runs.CpuNs[i]}
+			}
+		}
+	}
+}
+
+// usageBeside returns what the host of a rank has reported for that world; nil if nothing.
+func (s *Server) usageBeside(rank *musterv1.ProcRef) *musterv1.HostUsage_World {
+	var host *musterv1.ProcRef
+	s.local(func(st *fsm.State) { host = st.HostOf(rank) })
+	for _, w := range s.cfg.Sessions.Usage(host).GetWorlds() {
+		if w.World == rank.GetWorld() {
+			return w
+		}
+	}
+	return nil
+}
+
+// addNoLimits adds to hosts why they enforce no limits.
+func (s *Server) addNoLimits(hosts []*musterv1.HostView) {
+	for _, h := range hosts {
+		h.NoLimits = s.cfg.Sessions.Usage(h.Proc).GetNoLimits()
+	}
+}
