@@ -149,7 +149,7 @@ func submitUpload(ctx context.Context, c *cluster.Cluster, dir string, atLine fu
 	cmd := exec.CommandContext(ctx, c.Muster, "submit", "--servers", strings.Join(c.Addresses, ","), "--wait", "--upload", dir,
 		"--", "sh", "-c", "echo started; sleep 1")
 	var errs bytes.Buffer
-	cmd.Stderr = &errs
+	cmd.Stderr, cmd.Env = &errs, append(cmd.Environ(), c.Group.Env...)
 	out, err := cmd.StdoutPipe()
 	start := time.Now()
 	if err := cmp.Or(err, cmd.Start()); err != nil {

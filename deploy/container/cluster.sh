@@ -68,7 +68,7 @@ up() {
 		# The agent is root so that programs can be another user, who cannot read its token.
 		create "$c" --user 0:0 --cap-add={CHOWN,DAC_OVERRIDE,FOWNER,KILL,SETGID,SETUID,SYS_PTRACE} --shm-size 8g \
 			--tmpfs /tmp:exec,mode=1777 --no-healthcheck "$name" \
-			host --state-dir /data/host --login /data/invitation --user 65534:65534
+			host --state-dir /data/host --upload-dir /data --login /data/invitation --user 65534:65534
 		"$engine" cp "$invitation" "$c:/data/invitation"
 	done
 	"$engine" start "${hosts[@]}" >/dev/null

@@ -20,7 +20,7 @@ x-host: &host
   <<: *container
   image: ${MUSTER_HOST_IMAGE:-muster}
   entrypoint: [muster]
-  command: [host, --state-dir=/data/host, --login=/run/secrets/invitation, "--user=65534:65534"]
+  command: [host, --state-dir=/data/host, --upload-dir=/data, --login=/run/secrets/invitation, "--user=65534:65534"]
   user: "0:0"
   # SYS_PTRACE lets the agent inspect the processes of that user, as for "muster world dump".
   cap_add: [CHOWN, DAC_OVERRIDE, FOWNER, KILL, SETGID, SETUID, SYS_PTRACE]

@@ -26,6 +26,7 @@ spec:
             - --machine=$(NODE)
             - --advertise=$(POD_IP)
             - --state-dir=/data/host
+            - --upload-dir=/data
             - --login=/etc/muster/invitation
             - --user=65534:65534
           env:

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -120,11 +121,7 @@ func (a *Agent) filesOf(order *musterv1.SpawnOrder) string {
 
 // directoryOf returns where the program of an order starts; empty means the agent's directory.
 func (a *Agent) directoryOf(order *musterv1.SpawnOrder) string {
-	dir := order.GetExec().GetWorkingDirectory()
-	if order.GetUpload() == nil || filepath.IsAbs(dir) {
-		return dir
-	}
-	return filepath.Join(a.filesOf(order), dir)
+	return cmp.Or(order.GetExec().GetWorkingDirectory(), a.filesOf(order))
 }
 
 // withUploadDir returns the variables of a program with its uploadVariable, and with no other value
@@ -210,7 +207,7 @@ func (a *Agent) blameFor(err error, dir string, upload *musterv1.Archive) error 
 		err = fmt.Errorf("an upload does not fit into %s: %w", dir, errno)
 		a.noteShortage(dir, upload, err)
 	case ofSystem:
-		return fmt.Errorf("cannot store an upload in %s: %w", dir, errno)
+		return fmt.Errorf("cannot store an upload in %s: %w; mend that, or give another --upload-dir", dir, errno)
 	}
 	return err
 }

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 
 	musterv1 "muster/proto/muster/v1"
@@ -65,7 +66,7 @@ func ownerOf(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Uid
 // createUploadDir creates the result of uploadDir, and lets the user pass through it.
 func (a *Agent) createUploadDir(dir string, u *User) error {
 	if isOther(u) {
-		if _, err := ResolveUploadDir(filepath.Dir(dir), true); err != nil {
+		if err := CheckUploadDir(filepath.Dir(dir), a.cfg.State.path); err != nil {
 			return err
 		}
 	}
@@ -81,31 +82,28 @@ func (a *Agent) createUploadDir(dir string, u *User) error {
 	return nil
 }
 
-// ResolveUploadDir returns a directory as Config.UploadDir: absolute, and without links. forOthers
-// means that programs run as other users. These must reach it, and must not be able to replace a
-// part of its path.
-func ResolveUploadDir(dir string, forOthers bool) (string, error) {
-	resolved, err := filepath.Abs(dir)
-	if err == nil {
-		resolved, err = filepath.EvalSymlinks(resolved)
-	}
+// CheckUploadDir returns why a Config.UploadDir does not suit programs of other users. These must
+// reach it, and must not be able to replace a part of its path. It trusts the owners of the
+// directories above the state directory, as the agent does anyway.
+func CheckUploadDir(dir, stateDir string) error {
+	resolved, err := filepath.EvalSymlinks(dir)
 	if err != nil {
-		return "", fmt.Errorf("--upload-dir: %w; give a directory that exists", err)
+		return fmt.Errorf("--upload-dir: %w", err)
 	}
 	for part := resolved; ; part = filepath.Dir(part) {
 		info, err := os.Stat(part)
-		if err != nil || !info.IsDir() {
-			return "", fmt.Errorf("--upload-dir %s is not a directory", dir)
+		if err != nil {
+			return fmt.Errorf("--upload-dir: %w", err)
 		}
-		foreign := ownerOf(info) != 0 && ownerOf(info) != os.Geteuid()
+		trusted := ownerOf(info) == 0 || strings.HasPrefix(stateDir, part+"/")
 		writable := info.Mode()&0o022 != 0 && info.Mode()&fs.ModeSticky == 0
 		switch {
-		case forOthers && (foreign || writable):
-			return "", fmt.Errorf("--upload-dir %s: other users can change %s; give a directory that only root can change", dir, part)
-		case forOthers && info.Mode()&0o001 == 0:
-			return "", fmt.Errorf("--upload-dir %s: programs of other users cannot enter %s; give a directory that they can reach", dir, part)
+		case !trusted || writable:
+			return fmt.Errorf("--upload-dir %s: other users can change %s; give a directory that only root can change", dir, part)
+		case info.Mode()&0o001 == 0:
+			return fmt.Errorf("--upload-dir %s: programs of other users cannot enter %s; give a directory that they can reach", dir, part)
 		case part == filepath.Dir(part):
-			return resolved, nil
+			return nil
 		}
 	}
 }

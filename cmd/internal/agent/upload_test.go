@@ -103,10 +103,8 @@ func TestUpload_EachWorldHasOneCopy(t *testing.T) {
 	first := h.start()
 	require.EqualValues(t, 1, machine.unpacked.Load())
 	require.Equal(t, []string{"A=1", uploadVariable + "=" + first}, h.withUploadDir([]string{uploadVariable + "=/other", "A=1"}, h.order))
-	for cwd, want := range map[string]string{"src": first + "/src", "/srv": "/srv"} {
-		h.order.Exec = &musterv1.Exec{WorkingDirectory: cwd}
-		require.Equal(t, want, h.directoryOf(h.order))
-	}
+	h.order.Exec = &musterv1.Exec{WorkingDirectory: "/srv"}
+	require.Equal(t, "/srv", h.directoryOf(h.order))
 	h.order.Exec, h.order.Created = nil, 2
 	require.NotEqual(t, first, h.start())
 }

@@ -219,10 +219,8 @@ func (f *hostFlags) config(servers []string, log io.Writer) (cfg agent.Config, e
 	if cfg.Output, err = f.logBound.logs(f.logDir); err != nil {
 		return cfg, err
 	}
-	if f.uploadDir != "" {
-		if cfg.UploadDir, err = agent.ResolveUploadDir(f.uploadDir, f.user != ""); err != nil {
-			return cfg, parse.Usagef("%w", err)
-		}
+	if cfg.UploadDir, err = f.resolveUploadDir(cfg.Logger); err != nil {
+		return cfg, err
 	}
 	if cfg.Confinement, err = f.limits.confinement(); err != nil {
 		return cfg, err
@@ -249,6 +247,25 @@ func (f *hostFlags) config(servers []string, log io.Writer) (cfg agent.Config, e
 	}
 	cfg.OrphanTimeout, err = f.parseOrphan()
 	return cfg, err
+}
+
+// resolveUploadDir returns the value of agent.Config.UploadDir. It has no links, which their owners
+// could change later.
+func (f *hostFlags) resolveUploadDir(log hclog.Logger) (string, error) {
+	if f.uploadDir == "" {
+		return "", nil
+	}
+	dir, err := filepath.Abs(f.uploadDir)
+	if err == nil {
+		dir, err = filepath.EvalSymlinks(dir)
+	}
+	if info, missing := os.Stat(dir); err != nil || missing != nil || !info.IsDir() {
+		return "", parse.Usagef("--upload-dir %s: give a directory that exists", f.uploadDir)
+	}
+	if err := agent.CheckUploadDir(dir, f.stateDir); err != nil && os.Geteuid() == 0 {
+		log.Warn("programs of other users cannot get uploads on this host", "reason", err)
+	}
+	return dir, nil
 }
 
 // maxSlots is the greatest number of ranks that a host may run at once.
