@@ -58,7 +58,8 @@ func TestPythonTypes(t *testing.T) {
 	need.Long(t, "test-long")
 	dir := pythonCheckout(t, "mypy", "mypy.main")
 	pythonPage(t, dir)
-	enter(t, dir, need.DebianPython+" -m mypy --config-file deploy/python/pyproject.toml deploy/python/muster deploy/examples/sweep *.py")
+	mypy := need.DebianPython + " -m mypy --enable-incomplete-feature=Unpack" // it is complete from mypy 1.7 on
+	enter(t, dir, mypy+" --config-file deploy/python/pyproject.toml deploy/python/muster deploy/examples/sweep *.py")
 }
 
 // TestExampleScripts runs the commands of deploy/examples/README.md. TestSlurm has the third one.

@@ -7,7 +7,9 @@ library. join() makes any program a member of a world, and Client has the calls 
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from ._errors import ConfigError, Denied, Ended, Error, EventsLost, NotFound, Refused, Timeout, Unavailable, Untrusted, WorldEnded
+from ._errors import (
+    ConfigError, Denied, Ended, Error, EventsLost, NotFound, Refused, Timeout, Unavailable, Untrusted, UploadError, WorldEnded,
+)
 from ._program import (
     attempt, generation, hosted, incarnation, local_rank, local_world_size, master, node_rank, phase, preempted, progress, rank, world,
     world_size,
@@ -17,20 +19,27 @@ from ._stop import Stop, on_stop, stopping
 if TYPE_CHECKING:
     from . import api
     from ._client import Client
+    from ._job import Job
+    from ._logs import LogLine
     from ._member import Member, join
+    from ._settings import WorldSettings
 else:
+    _MODULES = {
+        "Client": "._client", "Job": "._job", "LogLine": "._logs", "Member": "._member", "join": "._member", "WorldSettings": "._settings",
+    }
 
     def __getattr__(name):
         """Import grpc only in programs that call a cluster."""
         if name == "api":
             return import_module(".api", __name__)
-        if name in ("Client", "Member", "join"):
-            return getattr(import_module("._client" if name == "Client" else "._member", __name__), name)
+        if name in _MODULES:
+            return getattr(import_module(_MODULES[name], __name__), name)
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
 __all__ = [
     "attempt", "generation", "hosted", "incarnation", "local_rank", "local_world_size", "master", "node_rank", "rank", "world", "world_size",
     "phase", "preempted", "progress", "Stop", "on_stop", "stopping", "api", "Client", "Member", "join",
+    "Job", "LogLine", "UploadError", "WorldSettings",
     "ConfigError", "Denied", "Ended", "Error", "EventsLost", "NotFound", "Refused", "Timeout", "Unavailable", "Untrusted", "WorldEnded",
 ]

@@ -7,44 +7,32 @@ import os
 import threading
 import time
 import warnings
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import date
-from typing import Any, Literal, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast
 
-from . import _update, api
+from . import _submit, _update, api
 from ._errors import EventsLost, NotFound, Refused, Timeout, Unavailable, WorldEnded
 from ._identity import Identity, split
 from ._input import Duration, StrPath, addresses, local_path, seconds, text
-from ._resources import Span, Warn, limit_ns, resources, since_ms, warning
+from ._job import ENDED, Job
+from ._logs import LogLine, Reader
+from ._resources import Span, limit_ns, since_ms
+from ._settings import MoreSettings, WorldSettings, to_exec, to_labels, upsert_request
 from ._transport import FAILURES, FIRST_ATTEMPT, Transport, pauses
+from ._upload import Progress, upload_directory
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack  # typing has it from Python 3.11 on
 
 _R = TypeVar("_R")
-_ENDED = {api.STATUS_COMPLETED, api.STATUS_FAILED, api.STATUS_STOPPED}
-_UNTIL = {"live": {api.STATUS_LIVE, api.STATUS_COMPLETED}, "completed": {api.STATUS_COMPLETED}, "ended": _ENDED}
+_UNTIL = {"live": {api.STATUS_LIVE, api.STATUS_COMPLETED}, "completed": {api.STATUS_COMPLETED}, "ended": ENDED}
 # Seconds that a watch stays with a server that is silent, or whose clock stands still.
 _STANDSTILL = 3.0
 
 
-def to_labels(labels: Mapping[str, StrPath] | None, field: str = "labels") -> list[api.Label]:
-    return [api.Label(key=text(field, key), value=text(f"{field}[{key!r}]", value)) for key, value in sorted((labels or {}).items())]
-
-
 def _ns(time: Duration) -> int:
     return round(seconds(time) * 1e9)
-
-
-def _exec(
-    command: Sequence[StrPath], env: Mapping[str, StrPath] | None, secret_env: Mapping[str, StrPath] | None, cwd: StrPath,
-) -> api.Exec:
-    if isinstance(command, (str, os.PathLike)):
-        raise TypeError("cannot use the command: it is a string or a path; give a list of the program and its arguments")
-    words = [text(f"command[{i}]", word) for i, word in enumerate(command or ())]
-    # The value of a secret variable may have any bytes.
-    secrets = [api.SecretVariable(name=text("secret_env", name), value=os.fsencode(v)) for name, v in sorted((secret_env or {}).items())]
-    return api.Exec(
-        program=words[0] if words else "", args=words[1:], variables=to_labels(env, "env"), secrets=secrets,
-        working_directory=text("cwd", cwd),
-    )
 
 
 class Client:
@@ -107,39 +95,59 @@ class Client:
 
     def create_world(
         self, world: str, command: Sequence[StrPath] = (), *, procs: int = 1, procs_per_host: int = 0, devices: int = 0,
-        env: Mapping[str, StrPath] | None = None, secret_env: Mapping[str, StrPath] | None = None, cwd: StrPath = "",
+        env: Mapping[str, StrPath] | None = None, secret_env: Mapping[str, StrPath] | Sequence[str] | None = None, cwd: StrPath = "",
         labels: Mapping[str, StrPath] | None = None, on: Mapping[str, str] | None = None, priority: int = 0,
-        restart: Literal["never", "rank", "all"] = "never", max_restarts: int = 3, grace: Duration = 0,
-        gpus: int | None = None, cpus: float = 0, memory: float | str = 0, time: Span | None = None, warn: Warn | None = None,
-        preemptible: bool = False, distinct_hosts: bool = False, replace: bool = False, spec: api.WorldSpec | None = None,
+        restart: Literal["never", "rank", "all"] = "never", max_restarts: int = 3, grace: Span = 0,
+        replace: bool = False, spec: api.WorldSpec | None = None, **more: Unpack[MoreSettings],
     ) -> api.UpsertWorldResponse:
         """Create a world, or confirm that it exists as requested. Without a command, its ranks join by themselves.
 
-        The arguments are the flags of `muster world create`. spec is merged in, for all other fields.
-
-        gpus, cpus and memory are for each rank. memory is bytes, or text such as "16G". time limits the running time, and
-        may be text such as "4h". warn is a signal before that limit: (signal.SIGUSR1, 300) or "USR1@5m".
+        Each flag of `muster world create` is a keyword, such as gpus=1, memory="64G" or time="12h".
+        help(muster.WorldSettings) lists them with their forms. spec is merged in.
         """
-        program = _exec(command, env, secret_env, cwd)
-        if not command and (env or secret_env or cwd or devices):
-            raise ValueError("cannot create the world: env, secret_env, cwd and devices need a program; give a command")
-        wanted = api.WorldSpec(
-            world=text("world", world), shape=api.Shape(dims=[procs]), procs_per_host=procs_per_host, on=to_labels(on, "on"),
-            priority=priority, timeouts=api.Timeouts(proc_timeout_ns=_ns(grace)) if grace else None,
-            resources=resources(gpus, cpus, memory), time_limit_ns=limit_ns("time", time), warn=warning(warn),
-            preemptible=preemptible, distinct_hosts=distinct_hosts,
+        settings = WorldSettings(
+            procs=None if procs == 1 else procs, procs_per_host=procs_per_host, devices=devices, env=env, secret_env=secret_env,
+            cwd=cwd, labels=labels, on=on, priority=priority, restart=restart, grace=grace, replace=replace, spec=spec,
+            max_restarts=None if restart == "never" else max_restarts or 0,
         )
-        if command:
-            wanted.exec.CopyFrom(program)
-            wanted.exec.devices_per_proc = devices or 0
-        if restart != "never":
-            ranks = {"rank": api.RestartPolicy.RANKS_FAILED, "all": api.RestartPolicy.RANKS_ALL}[restart]
-            wanted.restart.CopyFrom(api.RestartPolicy(ranks=ranks, max_restarts=max_restarts, pause_ns=_ns(1), max_pause_ns=_ns(300)))
-        if spec is not None:
-            if spec.HasField("shape"):
-                wanted.ClearField("shape")
-            wanted.MergeFrom(spec)
-        return self.call(api.UpsertWorldRequest(spec=wanted, labels=to_labels(labels), replace_ended=replace))
+        return self.call(upsert_request(world, command, cast(WorldSettings, {**settings, **more})))
+
+    def submit(
+        self, command: Sequence[StrPath], *, name: str | None = None, upload: StrPath | None = None,
+        export: str | Iterable[str] | None = None, wait: bool = False, on_progress: Progress | None = None,
+        **settings: Unpack[WorldSettings],
+    ) -> Job:
+        """Run a program on the pool, in this process's directory and with its environment, as `muster submit` does.
+
+        name defaults to that of the program or its script, with a number. export selects the variables: "ALL", "NONE", or
+        a list of NAME and NAME=value, also after "ALL". With wait, print the output of the ranks until the job has ended.
+        The other keywords are those of create_world: see help(muster.WorldSettings).
+
+        upload is a directory of which the program gets a frozen copy, without the files of .gitignore and .musterignore.
+        The program starts in that copy, and files that it writes there stay on its host. on_progress gets the step, which
+        is "pack" or "send", the bytes that are done, and their total.
+        """
+        request = _submit.submit_request(command, name, upload, export, settings)
+        _submit.keep_environment_private(self, request.spec, export is not None)
+        if upload is not None:
+            request.spec.upload.CopyFrom(upload_directory(self._transport, upload, self.timeout, on_progress))
+        created = self.call(request)
+        job = Job(self, created.world or request.spec.world, created)
+        if wait:
+            _submit.attend(job)
+        return job
+
+    def logs(
+        self, world: str, rank: int | None = None, *, follow: bool = False, attempt: int = 0, generation: int = 0,
+        lines: int | None = None, on_note: Callable[[str], object] | None = None,
+    ) -> Iterator[LogLine]:
+        """Return the output of all ranks or of one, line by line. The arguments are the flags of `muster logs`.
+
+        lines begins with that many last lines of each rank. follow continues until the world has ended, also through
+        outages. A note names output that is missing, and why. Without on_note, it is a RuntimeWarning.
+        """
+        request = api.LogsRequest(world=text("world", world), rank=rank, attempt=attempt, generation=generation, last_lines=lines)
+        return Reader(self._transport, request, self.timeout, on_note).lines(self.call(request), follow)
 
     def update_world(
         self, world: str, command: Sequence[StrPath] = (), *, env: Mapping[str, StrPath] | None = None,
@@ -153,7 +161,7 @@ class Client:
         if isinstance(unset_env, str):
             raise TypeError("cannot update the world: unset_env is a string; give a list of names")
         request = api.RestartRequest(
-            world=text("world", world), all=True, merge=True, exec=_exec(command, env, secret_env, cwd or ""),
+            world=text("world", world), all=True, merge=True, exec=to_exec(command, env, secret_env, cwd or ""),
             unset_variables=[text("unset_env", name) for name in unset_env], reset_fields=[] if cwd is None else ["working_directory"],
         )
         try:
@@ -216,7 +224,7 @@ class Client:
                 if view.condition.status in wanted:
                     return view
                 why = f"it is {api.Status.Name(view.condition.status).removeprefix('STATUS_').lower()} ({view.condition.reason})"
-                if view.condition.status in _ENDED:
+                if view.condition.status in ENDED:
                     ended = WorldEnded(f"world {world} will not be {until}: {why}")
                     ended.world = view
                     raise ended

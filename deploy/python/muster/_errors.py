@@ -56,5 +56,9 @@ class Timeout(Error, TimeoutError):
     """A world has not reached the awaited status in time."""
 
 
+class UploadError(Error):
+    """A directory cannot be packed, for example because it is too large. Nothing was submitted."""
+
+
 class EventsLost(Error):
     """A watch cannot continue, because its next events are gone or the state was restored."""

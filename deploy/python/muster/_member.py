@@ -18,9 +18,10 @@ from typing import Any
 import grpc
 
 from . import _program, _stop, api
-from ._client import Client, to_labels
+from ._client import Client
 from ._errors import ConfigError, Ended, Error, Refused, Unavailable
 from ._input import Duration, StrPath, seconds, text
+from ._settings import to_labels
 from ._stop import Stop
 from ._transport import FAILURES, FIRST_ATTEMPT, Connection, pauses
 

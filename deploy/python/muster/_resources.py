@@ -18,29 +18,59 @@ Warn: TypeAlias = "str | tuple[int | str, Span]"
 
 _NUMBER = r"\d{1,20}(?:\.\d{1,20})?"
 _SIZE = re.compile(rf"({_NUMBER}) ?(?:([kmgt])(i|ib|b)?|b)?", re.ASCII | re.IGNORECASE)
-_UNITS = {"s": 1, "m": 60, "min": 60, "h": 3600, "d": 86400, "w": 7 * 86400}
-_PART = rf"({_NUMBER}) ?(min|[smhdw]) ?"
-_SLURM = re.compile(r"(?:(\d{1,9})-)?(\d{1,9}):([0-5]\d):([0-5]\d)", re.ASCII)
+_SECOND = 10**9
+_UNITS = {
+    name: ns
+    for ns, names in {
+        1: "ns",
+        10**3: "us µs μs",
+        10**6: "ms msec msecs millisecond milliseconds",
+        _SECOND: "s sec secs second seconds",
+        60 * _SECOND: "m min mins minute minutes",
+        3600 * _SECOND: "h hr hrs hour hours",
+        86400 * _SECOND: "d day days",
+        7 * 86400 * _SECOND: "w wk week weeks",
+        365 * 86400 * _SECOND: "y yr year years",
+    }.items()
+    for name in names.split()
+}
+_PART = rf"({_NUMBER}) ?([a-zµμ]+),? ?"
+# Slurm's forms, except for the two that people also use with another meaning.
+_SLURM = re.compile(r"()(\d{1,9}):(\d\d?):(\d\d?)|(\d{1,9})-(\d\d?)(?::(\d\d?)(?::(\d\d?))?)?", re.ASCII)
 _YEAR = 365 * 86400
+_MAX_SIGNAL = 64
 
 
-def _seconds(field: str, span: Span) -> float:
-    if not isinstance(span, str):
-        return seconds(span)
+def _parse_ns(field: str, span: str) -> int:
     if clock := _SLURM.fullmatch(span):
-        return sum(int(n or 0) * _UNITS[unit] for n, unit in zip(clock.groups(), "dhms", strict=True))
-    if not re.fullmatch(f"(?:{_PART})+", span, re.ASCII):
+        return sum(int(n or 0) * _UNITS[unit] for n, unit in zip(clock.groups(), "dhms" * 2, strict=True))
+    parts = re.findall(_PART, span.lower()) if re.fullmatch(f"(?:{_PART})+", span.lower()) else []
+    may_be_months = re.fullmatch(f"{_NUMBER} ?M", span)
+    if span != "0" and (not parts or may_be_months or any(unit not in _UNITS for _, unit in parts)):
         raise ValueError(f"cannot use {field}: {span!r:.80} is not a duration; give seconds, a timedelta, or text such as '1h30m'")
-    return sum(float(n) * _UNITS[unit] for n, unit in re.findall(_PART, span))
+    return int(sum(Fraction(n) * _UNITS[unit] for n, unit in parts))
+
+
+def duration_ns(field: str, span: Span) -> int:
+    """Return a duration of 0 or more in nanoseconds."""
+    ns = _parse_ns(field, span.strip()) if isinstance(span, str) else seconds(span) * _SECOND
+    if not 0 <= ns < 1 << 63:
+        raise ValueError(f"cannot use {field}: {span} is out of range; give a duration from 0 to 292 years")
+    return round(ns)
+
+
+def is_never(span: Span | None) -> bool:
+    """Report whether a text switches a limit off."""
+    return isinstance(span, str) and span.strip().lower() in ("never", "none", "unlimited", "infinite")
 
 
 def limit_ns(field: str, span: Span | None) -> int:
     """Return a limit in nanoseconds, and 0 for None. A limit of 0 is refused, since a server would read it as none."""
-    if span is None:
+    if span is None or is_never(span):
         return 0
-    if not 1 <= (limit := _seconds(field, span)) <= _YEAR:
+    if not _SECOND <= (limit := duration_ns(field, span)) <= _YEAR * _SECOND:
         raise ValueError(f"cannot use {field}: {span} is out of range; give a duration from 1 second to 365 days, or None")
-    return round(limit * 1e9)
+    return limit
 
 
 def _bytes(memory: float | str) -> int:
@@ -62,9 +92,17 @@ def _count(field: str, amount: float, scale: int) -> int:
     return max(round(amount * scale), int(amount > 0))
 
 
-def resources(gpus: int | None, cpus: float, memory: float | str) -> api.Resources | None:
+def _milli_cpus(cpus: float | str) -> int:
+    if not isinstance(cpus, str):
+        return _count("cpus", cpus, 1000)
+    if not (amount := re.fullmatch(f"({_NUMBER}) ?(m?)", cpus.strip())):
+        raise ValueError(f"cannot use cpus: {cpus!r:.80} is not a number of processors; give one such as 4, 0.5 or '500m'")
+    return _count("cpus", float(amount[1]), 1 if amount[2] else 1000)
+
+
+def resources(gpus: int | None, cpus: float | str, memory: float | str, max_processes: int | None = None) -> api.Resources | None:
     """Return None if nothing is requested, so that older clusters accept the world."""
-    wanted = api.Resources(gpus=gpus, milli_cpus=_count("cpus", cpus or 0, 1000), memory_bytes=_bytes(memory or 0))
+    wanted = api.Resources(gpus=gpus, milli_cpus=_milli_cpus(cpus or 0), memory_bytes=_bytes(memory or 0), max_processes=max_processes)
     return None if wanted == api.Resources() else wanted
 
 
@@ -74,16 +112,18 @@ def warning(warn: Warn | None) -> api.TimeWarning | None:
     parts = warn.split("@") if isinstance(warn, str) else warn
     if not isinstance(parts, (tuple, list)) or len(parts) != 2 or parts[1] is None:
         raise ValueError(f"cannot use warn: {warn!r:.80} is not a signal with a time; give 'USR1@5m' or (signal.SIGUSR1, 300)")
-    return api.TimeWarning(signal=_signal(parts[0]), before_ns=limit_ns("warn", parts[1]))
+    return api.TimeWarning(signal=signal_number("warn", parts[0]), before_ns=limit_ns("warn", parts[1]))
 
 
-def _signal(name: int | str) -> int:
+def signal_number(field: str, name: int | str) -> int:
+    """Return the number of a signal that a program can handle."""
     if isinstance(name, int) or name.isdecimal():
-        return int(name)
-    try:
-        return signal.Signals["SIG" + name.upper().removeprefix("SIG")].value
-    except KeyError:
-        raise ValueError(f"cannot use warn: there is no signal {name!r:.80}; give one such as USR1") from None
+        number = int(name)
+    else:
+        number = int(signal.Signals.__members__.get("SIG" + name.strip().upper().removeprefix("SIG"), 0))
+    if not 1 <= number <= _MAX_SIGNAL or number in (signal.SIGKILL, signal.SIGSTOP):
+        raise ValueError(f"cannot use {field}: {name!r:.80} is not a signal that a program can handle; give one such as 'USR1'")
+    return number
 
 
 def since_ms(since: date | Span | None) -> int:
@@ -94,7 +134,7 @@ def since_ms(since: date | Span | None) -> int:
         moment = since.timestamp()
     elif isinstance(since, date):
         moment = datetime(since.year, since.month, since.day, tzinfo=timezone.utc).timestamp()
-    elif 0 <= (ago := _seconds("since", since)) <= 20 * _YEAR:  # a greater number is probably a timestamp
+    elif (ago := duration_ns("since", since) / _SECOND) <= 20 * _YEAR:  # a greater number is probably a timestamp
         moment = time.time() - ago
     else:
         raise ValueError(f"cannot use since: {since} is out of range; give a duration of up to 20 years, a date or a datetime")

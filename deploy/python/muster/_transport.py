@@ -28,6 +28,8 @@ from ._identity import Identity, config_path, split
 FAILURES = (grpc.RpcError, OSError, Untrusted)
 # Seconds that an attempt may take before another server is tried. The limit doubles when it is reached.
 FIRST_ATTEMPT, _LONGEST_ATTEMPT = 2.0, 16.0
+# A server may wait for hosts for five seconds before it answers with their output.
+_FIRST_ATTEMPT_OF = {"LogsRequest": 8.0}
 # The number of retries with an unknown credential, which a follower may not have yet.
 _MAX_UNRECOGNIZED = 4
 # Seconds for which calls reuse a connection. Only a new one notices a rotation of the secret.
@@ -37,7 +39,8 @@ _MAX_SERVERS = 32
 _SERVERS, _FORMER_SERVERS = "muster-servers", "muster-former-servers"
 _ADDRESS = re.compile(r"[\w.:%\[\]-]{1,255}:\d{1,5}", re.ASCII)
 _READS = {
-    name + "Request" for name in "Explain FindLeader History Hosts List Queue Status Teams Usage View ViewStop WhoAmI WorldSupervision".split()
+    name + "Request" for name in
+    "Explain FindArchive FindLeader History Hosts List Logs Queue Status Teams Usage View ViewStop WhoAmI WorldSupervision".split()
 }
 _BUSY = {api.REASON_FULL, api.REASON_DISK, api.REASON_RESTORING}
 _TRANSIENT = {"UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED", "ABORTED"}
@@ -101,6 +104,11 @@ class Connection:
     def stream(self, kind: Any, requests: Iterator[Any]) -> Any:
         path, response = api._methods[kind.__name__]
         return self.channel.stream_stream(path, kind.SerializeToString, response.FromString)(requests, metadata=self._metadata())
+
+    def send(self, kind: Any, requests: Iterator[Any]) -> Any:
+        """Stream requests from another thread, and return the future of their one answer."""
+        path, response = api._methods[kind.__name__]
+        return self.channel.stream_unary(path, kind.SerializeToString, response.FromString).future(requests, metadata=self._metadata())
 
 
 class ServersFile:
@@ -227,7 +235,7 @@ class Transport:
             meta.issued = meta.issued or max(self.number, 1)  # a refusal corrects a number that is too old
         once = meta is None and name not in _READS
 
-        limit, unknown, unrecognized = FIRST_ATTEMPT, False, 0
+        limit, unknown, unrecognized = _FIRST_ATTEMPT_OF.get(name, FIRST_ATTEMPT), False, 0
         untrusted: set[str] = set()
         route, short, long = self.route(), pauses(), pauses(0.1, 2)
         failure = Failure("the client is closed")

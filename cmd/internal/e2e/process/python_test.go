@@ -78,4 +78,9 @@ func TestPython(t *testing.T) {
 	require.NoError(t, err)
 	require.NotContains(t, log.String(), "Ran 0 tests")
 	agent.Stop()
+
+	t.Run("ignore files", func(t *testing.T) { // Python skips their test without pathspec
+		need.Command(t, "install python3-pathspec", python, "-c", "from pathspec import GitIgnoreSpec")
+		require.NotContains(t, log.String(), "skipped")
+	})
 }

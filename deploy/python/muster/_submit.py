@@ -1,0 +1,105 @@
+"""Submitting a program with the directory and the environment of this process."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import sys
+import warnings
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
+
+from . import api
+from ._environment import exported
+from ._errors import ConfigError, Refused
+from ._input import StrPath, text
+from ._job import Job, report
+from ._settings import WorldSettings, to_words, upsert_request
+
+if TYPE_CHECKING:
+    from ._client import Client
+
+_SUBMIT_DIR = "MUSTER_SUBMIT_DIR"
+# The length of a name to which the cluster can append a number.
+MAX_PREFIX = 42
+# These mark the argument of an interpreter that names the job.
+SCRIPT_ENDINGS = ".py", ".sh", ".jl", ".R", ".r", ".js", ".rb", ".pl", ".lua", ".ipynb"
+_OPEN = "an open cluster cannot encrypt your environment; secure it, or give export='NONE' and use env"
+
+
+def submit_request(
+    command: Sequence[StrPath], name: str | None, upload: StrPath | None, export: str | Iterable[str] | None, settings: WorldSettings
+) -> api.UpsertWorldRequest:
+    """Return the request that `muster submit` sends, but without the upload."""
+    words = to_words(command)
+    if not words or not words[0]:
+        raise ValueError("cannot submit: there is no program; give a list such as ['python3', 'train.py']")
+    if upload == "":
+        raise ValueError("cannot use upload: it is empty; give a directory, such as '.'")
+    if settings.get("replace") and name is None:
+        raise ValueError("cannot use replace: without a name, each world gets a new one; give a name")
+    if settings.get("open"):
+        raise ValueError("cannot use open: it excludes a program; give procs or shape")
+    here, cwd = text("the working directory", _working_directory()), text("cwd", settings.get("cwd") or "")
+    if upload is None and not os.path.isabs(cwd):
+        settings = settings.copy()
+        settings["cwd"] = os.path.normpath(os.path.join(here, cwd))
+    request = upsert_request(name_of(words) if name is None else text("name", name), words, settings)
+    request.numbered = name is None
+    program = request.spec.exec
+    if all(variable.key != _SUBMIT_DIR for variable in program.variables):
+        program.variables.append(api.Label(key=_SUBMIT_DIR, value=here))
+    if (environment := exported(export, program)) is not None:
+        request.spec.environment.CopyFrom(environment)
+    return request
+
+
+def _working_directory() -> str:
+    """Prefer the path that the shell shows, as the command does. Hosts may resolve its links differently."""
+    with contextlib.suppress(OSError):
+        if os.path.isabs(shown := os.environ.get("PWD", "")) and os.path.samefile(shown, "."):
+            return shown
+    try:
+        return os.getcwd()
+    except OSError as error:
+        raise ConfigError(f"cannot find your working directory: {error.strerror}; change to one that exists") from None
+
+
+def name_of(command: Sequence[str]) -> str:
+    """Return a valid name of a world: that of a command's script or module, or else of its program."""
+    name = command[0]
+    for i, word in enumerate(command):
+        if word.endswith(SCRIPT_ENDINGS) and not re.search("[ =\n]", word):
+            name = word.rpartition(".")[0]
+            break
+        if i > 1 and command[i - 1] == "-m" and os.path.basename(command[i - 2]).startswith("python"):
+            name = word.rpartition(".")[2]
+            break
+    parts = "".join(c if c.isalpha() or c.isdecimal() or c == "_" else " " for c in os.path.basename(name.rstrip("/"))).split()
+    return re.sub(r"^[\d-]+", "", "-".join(parts))[:MAX_PREFIX] or "job"
+
+
+def keep_environment_private(client: Client, spec: api.WorldSpec, is_requested: bool) -> None:
+    """Send no variables to an open cluster, where they would travel without TLS."""
+    if not spec.HasField("environment") or not client._transport.identity._insecure:
+        return
+    if any(node.security.secured for node in client.call(api.StatusRequest(local=True)).nodes):
+        return
+    if is_requested:
+        raise Refused(f"cannot use export: {_OPEN}", api.REASON_CONTRADICTS)
+    warnings.warn(f"your environment stays behind: {_OPEN}", RuntimeWarning, stacklevel=3)
+    spec.ClearField("environment")
+
+
+def attend(job: Job) -> None:
+    """Print the output of a job until it has ended, as `muster submit --wait` does."""
+    try:
+        report(f"world {job.name} " + ("is created" if job.changed else "exists already, so nothing new is started"))
+        if job.note:
+            report(f"world {job.name} {job.note}")
+        if job.wait(output=sys.stdout):
+            report(f"world {job.name}: {job.view().condition.reason}")
+    except KeyboardInterrupt:  # the caller gets no Job, and so no name
+        report(f"world {job.name} goes on: follow it with 'muster logs {job.name} -f', or stop it with 'muster world stop {job.name}'")
+        raise

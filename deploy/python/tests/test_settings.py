@@ -1,0 +1,128 @@
+"""The keywords of create_world and submit, compared with the flags of the command."""
+
+import math
+import os
+import re
+import shlex
+import signal
+import unittest
+from datetime import timedelta
+from typing import Any
+from unittest import mock
+
+from fake import Server
+from harness import cli, operator
+
+import muster
+from muster import api
+
+# Flags, and keywords that mean the same. Only a fake server gets the URL.
+PROGRAMS: dict[str, dict[str, Any]] = {
+    "--procs 1": {},
+    "--procs 1 --restart rank": dict(restart="rank"),
+    "--procs 4 --procs-per-host 2 --distinct-hosts --preemptible --priority -3 --on no=host --needs gpus,fencing --same rack "
+    "--label b=1 --label a=2 --replace --env B=1 --env A=x,y --secret-env KEY --cwd /srv --ready join --master-port 2000 "
+    "--signal-to group --stop-signal USR2 --gpus 2 --cpus 500m --memory 64G --time 12h --warn USR1@5m --on-failure stop": dict(
+        procs=4, procs_per_host=2, distinct_hosts=True, preemptible=True, priority=-3, on={"no": "host"}, needs=["gpus", "fencing"],
+        same="rack", labels={"b": "1", "a": "2"}, replace=True, env={"B": "1", "A": "x,y"}, secret_env=["KEY"], cwd="/srv", ready="join",
+        master_port=2000, signal_to="group", stop_signal=signal.SIGUSR2, gpus=2, cpus=0.5, memory=64 << 30, time=timedelta(hours=12),
+        warn=(signal.SIGUSR1, 300), on_failure="stop",
+    ),
+    "--shape 2,3 --devices 1 --restart all --max-restarts 0 --restart-window 1d --backoff 500ms-1m --give-up-on 64,2 --replace-after 0s "
+    "--finish-within 90s --hang-after 5m,start=20m --on-hang restart --grace 2m --on no=host": dict(
+        shape=[2, 3], devices=1, restart="all", max_restarts=0, restart_window=86400, backoff=(0.5, 60), give_up_on=[64, 2],
+        replace_after=0, finish_within=90, hang_after={"": 300, "start": "20m"}, on_hang="restart", grace="2m", on={"no": "host"},
+    ),
+    "--procs 1 --restart all --backoff 0s --give-up-on 3 --hang-after 30s --gpus 0 --max-processes 500": dict(
+        restart="all", backoff=0, give_up_on=3, hang_after=30, gpus=0, max_processes=500
+    ),
+    "--procs 1 --notify http://127.0.0.1:1/unused": dict(notify="http://127.0.0.1:1/unused"),
+}  # fmt: skip
+WITHOUT_PROGRAM: dict[str, dict[str, Any]] = {
+    "--open --address tcp:a:1 --lease 9s --report-interval 500ms --start-timeout 1h --eviction never --delivery-timeout 20s": dict(
+        open=True, address="tcp:a:1", lease=9, report_interval=0.5, start_timeout=3600, eviction=math.inf, delivery_timeout=20
+    ),
+}
+# Texts that a flag and its keyword both take.
+TEXTS = [
+    dict(shape="2x3", cpus="1500m", memory="1.5GB", time="1-12", stop_signal="sigint", needs="b,a,b", eviction="never"),
+    dict(shape="4", restart="all", backoff="2 min", give_up_on="7,3-5", restart_window="unlimited", hang_after="auto, save = 1h30m"),
+    dict(shape="4", restart="rank", backoff="1-00:10", time="none", lease="01:00:00", grace="1.5 Hours", replace_after="0"),
+]
+
+
+def keyword(flag: str) -> str:
+    return "labels" if flag == "label" else flag.replace("-", "_")
+
+
+def flags_of(*command: str) -> set[str]:
+    own = cli(*command, "--help").partition("\nFlags:")[2].partition("\n\n")[0]
+    return set(re.findall(r"(?m)^ {2}(?:-\w, | {4})--([\w-]+)", own)) - {"help"}
+
+
+@mock.patch.dict(os.environ, KEY="a key")
+class Settings(unittest.TestCase):
+    def test_each_flag_has_a_keyword(self) -> None:
+        flags = flags_of("world", "create")
+        keywords = set(muster.WorldSettings.__annotations__)
+        self.assertEqual(keywords - {"spec"}, set(map(keyword, flags)), "add the keyword to MoreSettings in _settings.py")
+        compared = set(re.findall(r"--([\w-]+)", " ".join([*PROGRAMS, *WITHOUT_PROGRAM])))
+        self.assertEqual(flags, compared, "add the flag to PROGRAMS")
+        self.assertEqual({"name", "upload", "export", "wait"}, flags_of("submit") - flags, "add the keyword to Client.submit")
+
+    def test_same_request_as_the_command(self) -> None:
+        server = Server(self)
+        client = server.client()
+        cases = [(shlex.split(flags), ["a", "b"], keywords) for flags, keywords in PROGRAMS.items()]
+        cases += [(shlex.split(flags), [], keywords) for flags, keywords in WITHOUT_PROGRAM.items()]
+        cases += [([f"--{name.replace('_', '-')}={value}" for name, value in texts.items()], ["a"], texts) for texts in TEXTS]
+        for flags, command, keywords in cases:
+            with self.subTest(flags=flags):
+                client.create_world("w", command, **keywords)
+                self.assertEqual(server.upserts.pop(), server.command("world", "create", "w", *flags, *["--"][: len(command)], *command))
+                if command:
+                    client.submit(command, name="w", **keywords)
+                    self.assertEqual(server.upserts.pop(), server.command("submit", "--name", "w", *flags, "--", *command))
+
+    def test_cluster_takes_them_for_the_same_world(self) -> None:
+        for i, (flags, keywords) in enumerate(item for item in PROGRAMS.items() if "no=host" in item[0]):
+            self.assertTrue(operator.create_world(f"same-{i}", ["true"], **keywords).changed)
+            self.addCleanup(operator.stop, f"same-{i}")
+            self.assertIn("exists already", cli("world", "create", f"same-{i}", *shlex.split(flags), "--", "true"))
+
+    def test_spec_is_merged(self) -> None:
+        server = Server(self)
+        spec = api.WorldSpec(shape=api.Shape(dims=[5]), exec=api.Exec(program="a"), restart=api.RestartPolicy(max_restarts=9))
+        server.client().create_world("w", procs=2, restart="all", backoff=2, hang_after=1, spec=spec)
+        sent = server.upserts.pop().spec
+        self.assertEqual(([5], "a", 9, 2 * 10**9), (sent.shape.dims, sent.exec.program, sent.restart.max_restarts, sent.restart.pause_ns))
+        server.client().create_world("w", max_restarts=7)  # the first release ignores it without restart
+        self.assertEqual(api.WorldSpec(world="w", shape=api.Shape(dims=[1])), server.upserts.pop().spec)
+
+    def test_bad_input(self) -> None:
+        server = Server(self)
+        client = server.client()
+        for name, values in {
+            "shape": ["", "2,a", [], [0]],
+            "ready": ["soon"],
+            "restart": ["always"],
+            "stop_signal": ["KILL", "NOPE", 0, 65],
+            "backoff": ["5m-1s", "1s-2s-3s", "soon", (-1, 1), ()],
+            "give_up_on": [0, [256], "5-3", "a"],
+            "hang_after": [0, "", "start=", "save=auto", {}],
+            "on_hang": ["report"],
+            "lease": [0, -1, math.nan, math.inf, "3", "5M", "never"],
+            "cpus": ["many"],
+            "secret_env": [["NOT_SET=a value"]],
+        }.items():
+            for value in values:
+                with self.subTest(name=name, value=value), self.assertRaisesRegex(ValueError, f"^cannot use {name}: (?!.*a value)"):
+                    client.create_world("w", ["a"], **{"restart": "all", name: value})
+        self.assertRaisesRegex(ValueError, "one of them", client.create_world, "w", procs=2, open=True)
+        self.assertRaisesRegex(ValueError, "needs restart", client.create_world, "w", ["a"], backoff=1)
+        self.assertRaisesRegex(ValueError, "needs restart", client.create_world, "w", ["a"], hang_after=1, on_hang="restart")
+        self.assertRaisesRegex(ValueError, "needs restart", client.submit, ["a"], max_restarts=3)
+        self.assertRaisesRegex(ValueError, "needs a program", client.create_world, "w", stop_signal="INT")
+        self.assertRaisesRegex(ValueError, "needs a program", client.create_world, "w", finish_within=1)
+        self.assertRaisesRegex(TypeError, "did you mean 'gpus'", client.submit, ["a"], gpu=1)
+        self.assertEqual([], server.upserts)
