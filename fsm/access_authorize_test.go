@@ -96,11 +96,12 @@ func TestAuthorize_MethodsOfEachRole(t *testing.T) {
 	ofMethods, _ := allRequests(t)
 	for role, want := range map[musterv1.Grant_Role]string{
 		musterv1.Grant_ROLE_READER: reads + "Hosts OpenBrowser Queue Usage Teams",
-		musterv1.Grant_ROLE_HOST:   reads + "Hosts Session",
+		musterv1.Grant_ROLE_HOST:   reads + "Hosts Session DownloadArchive",
 		musterv1.Grant_ROLE_PROC:   reads + "Session Join Leave",
 		musterv1.Grant_ROLE_USER: reads + "Hosts OpenBrowser Queue Usage Teams Session Leave " +
-			"UpsertWorld Stop Restart Signal DeleteWorld SetTimeLimit",
+			"FindArchive UploadArchive DownloadArchive UpsertWorld Stop Restart Signal DeleteWorld SetTimeLimit",
 		musterv1.Grant_ROLE_OPERATOR: reads + "Hosts Session Join Leave UpsertWorld Stop Restart Signal DeleteWorld ScheduleHost " +
+			"FindArchive UploadArchive DownloadArchive " +
 			"Invite List Revoke OpenBrowser Queue Usage Teams SetTimeLimit",
 	} {
 		name := fsm.RoleName(role)

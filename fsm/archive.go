@@ -93,10 +93,10 @@ func (s *State) applyKeepArchive(k *musterv1.KeepArchive) *musterv1.Outcome {
 		s.dropArchive(rec)
 	}
 	old := s.archive(r.Team, a.Hash)
-	uploaders := slices.DeleteFunc(slices.Clone(old.GetUploaders()), func(name string) bool { return name == r.owner() })
+	uploaders := slices.DeleteFunc(slices.Clone(old.GetUploaders()), func(name string) bool { return name == r.uploader() })
 	s.putArchive(&musterv1.ArchiveRecord{
 		Team: r.Team, Archive: cmp.Or(old.GetArchive(), a), UsedNs: s.core.ClockNs,
-		Uploaders: append(uploaders[max(len(uploaders)+1-maxUploaders, 0):], r.owner()),
+		Uploaders: append(uploaders[max(len(uploaders)+1-maxUploaders, 0):], r.uploader()),
 	})
 	return &musterv1.Outcome{}
 }
@@ -141,7 +141,7 @@ func (s *State) hasArchiveOf(w *musterv1.WorldRecord) bool {
 }
 
 func (s *State) loadArchive(rec *musterv1.ArchiveRecord) error {
-	isBounded := len(rec.Uploaders) <= maxUploaders && fits(rec, (maxUploaders+1)*MaxName) && s.arePast(rec.UsedNs)
+	isBounded := len(rec.Uploaders) <= maxUploaders && fits(rec, (maxUploaders+1)*2*MaxName) && s.arePast(rec.UsedNs)
 	if !isBounded || ValidateArchive(rec.Archive) != nil || s.archives.Len() == maxArchives {
 		return fmt.Errorf("%w: the record of an archive: %w", ErrStateFile, errBounds)
 	}

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 
 	musterv1 "muster/proto/muster/v1"
@@ -10,9 +11,15 @@ import (
 // A whole team sees the hash of a world's upload, so a hash gives no right to the files. Only an
 // identity that has sent the content may name it in a new world.
 
+// uploader identifies the caller by its credential, since an operator can get any name of its team
+// by a new invitation.
+func (r Rights) uploader() string {
+	return fmt.Sprintf("%s %d", r.owner(), r.record.GetCredential().GetSerial())
+}
+
 // UploadedBy returns an archive that the caller may name in a world; nil if there is none.
 func (s *State) UploadedBy(r Rights, hash []byte) *musterv1.Archive {
-	if rec := s.archive(r.Team, hash); slices.Contains(rec.GetUploaders(), r.owner()) {
+	if rec := s.archive(r.Team, hash); slices.Contains(rec.GetUploaders(), r.uploader()) {
 		return rec.Archive
 	}
 	return nil

@@ -24,7 +24,7 @@ func TestGenerator_DrawsEverything(t *testing.T) {
 		}
 		require.NoError(t, counted.History(g.Log))
 	}
-	for seed := range uint64(20) {
+	for seed := range uint64(40) {
 		g := newTeamsGenerator(seed)
 		for range historyLength {
 			g.note(g.Append(g.Seal(g.next())))

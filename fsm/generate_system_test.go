@@ -82,6 +82,7 @@ func (g *generator) upsert() *musterv1.UpsertWorldRequest {
 		}
 		if g.State.Schedules() { // otherwise the server refuses these fields
 			g.askForRoom(u.Spec)
+			g.askForUpload(u.Spec)
 			u.Numbered = !u.Again && g.rng.IntN(30) == 0
 		}
 	}
@@ -142,6 +143,7 @@ func (g *generator) set() *musterv1.SetRequest {
 		{Name: "notify-allow", List: "receiver,10.0.0.0/8"},
 		{Name: "unrequested-devices", List: []string{"slot", "all", "some"}[g.rng.IntN(3)]},
 		{Name: "topology", List: []string{"", "zone", "zone,rack", "zone,zone"}[g.rng.IntN(4)]},
+		{Name: "upload-limit", Value: g.rng.Int64N(16 << 10)}, {Name: "upload-space", Value: g.rng.Int64N(8 << 10)},
 		{Name: "min-run", Value: seconds(0, 20)}, {Name: "preempt-wait", Value: seconds(0, 30)},
 	}
 	q := &musterv1.SetRequest{Meta: g.meta()}
@@ -168,7 +170,7 @@ func (g *generator) notified() *musterv1.Command {
 func (g *generator) brake() *musterv1.Command {
 	to := musterv1.Brake_State(g.rng.IntN(4))
 	agents, silent := g.State.Agents(0, g.State.Slots(), g.ClockNs)
-	switch g.rng.IntN(4) {
+	switch g.rng.IntN(8) {
 	case 0:
 		agents, silent = g.rng.Uint32N(12), g.rng.Uint32N(12)
 	case 1:

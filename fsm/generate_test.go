@@ -113,6 +113,9 @@ func (g *generator) commandsStep() fsm.Applied {
 	if g.rng.IntN(100) < g.obedient {
 		commands = append(commands, g.allReport())
 	}
+	if g.State.Schedules() && g.rng.IntN(20) == 0 { // otherwise the server does not propose it
+		commands = append(commands, g.keepArchive())
+	}
 	for range 1 + g.rng.IntN(3) {
 		c := g.command()
 		commands = append(commands, c)

@@ -11,7 +11,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-var settingsOfVersion2 = []string{"notify-allow", "unrequested-devices", "topology", "min-run", "preempt-wait"}
+var settingsOfVersion2 = []string{"notify-allow", "unrequested-devices", "topology", "min-run", "preempt-wait", "upload-limit", "upload-space"}
 
 // servesTheHonest returns an error unless the state can be saved and loaded, and a client that
 // follows the protocol can then change all settings back, create a world, join it and report.

@@ -97,6 +97,15 @@ groups:
           summary: "Commits of {{ $labels.job }} take more than half a second"
           description: "Check the disks, processors and network of the servers."
 
+      - alert: MusterUploadsAtRisk
+        expr: sum by (job) (muster_upload_worlds_at_risk) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Uploads of {{ $labels.job }} are not on a majority of the servers"
+          description: "'muster status' names the worlds. Check that all servers run and have space."
+          manual: deploy/docs/guides/servers.md
+
       - alert: MusterSaveFailing
         expr: max by (job) (muster_save_failing) == 1
         for: 5m

@@ -136,6 +136,17 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'muster_upload_worlds_at_risk{job="muster", instance="n1", copies="none"}', values: 0x29 1x60}
+    alert_rule_test:
+      - {alertname: MusterUploadsAtRisk, eval_time: 34m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterUploadsAtRisk", alertstate="firing"}
+        eval_time: 35m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterUploadsAtRisk", alertstate="firing", severity="warning", job="muster"}', value: 1}
+
+  - interval: 1m
+    input_series:
       - {series: 'muster_save_failing{job="muster", instance="n1"}', values: 0x29 1x60}
     alert_rule_test:
       - {alertname: MusterSaveFailing, eval_time: 34m, exp_alerts: []}

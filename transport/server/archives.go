@@ -18,8 +18,9 @@ import (
 )
 
 const (
-	// downloadPiece is the size of the parts in which an archive is sent.
-	downloadPiece = 64 << 10
+	// downloadPiece is the size of the parts in which an archive is sent. For a message above 32 KiB,
+	// gRPC takes a buffer of 1 MiB.
+	downloadPiece = 31 << 10
 	// maxMissingNames bounds the worlds that the answer to a restore names.
 	maxMissingNames = 20
 )

@@ -25,7 +25,7 @@ const copyStall = time.Minute
 
 // bulkOptions bound the memory of a copy by fixed windows, and find out that a server has vanished.
 var bulkOptions = []grpc.DialOption{
-	grpc.WithInitialWindowSize(1 << 20), grpc.WithInitialConnWindowSize(2 << 20),
+	grpc.WithInitialWindowSize(512 << 10), grpc.WithInitialConnWindowSize(1 << 20),
 	grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: idlePing, Timeout: pingTimeout}),
 }
 

@@ -37,7 +37,7 @@ func Summary(t *Buffer, s *statefile.Summary) {
 	if s.LastEventMs != 0 {
 		last = UTCText(s.LastEventMs, time.DateTime+" UTC")
 	}
-	t.Pairs([][2]string{
+	pairs := [][2]string{
 		{"Cluster", s.Header.ClusterId},
 		{"Number", fmt.Sprintf("%d (epoch %d)", s.Header.Number, s.Header.Epoch)},
 		{"Last event", last},
@@ -49,7 +49,11 @@ func Summary(t *Buffer, s *statefile.Summary) {
 		{"Procs", fmt.Sprint(s.Procs)},
 		{"Teams", fmt.Sprintf("%d with limits", len(s.Teams))},
 		{"Usage", Plural(s.UsageDays, "day")},
-	}...)
+	}
+	if s.Uploads > 0 {
+		pairs = append(pairs, [2]string{"Uploads", fmt.Sprintf("%d, whose content is not in the file", s.Uploads)})
+	}
+	t.Pairs(pairs...)
 	var rows [][]string
 	for _, worlds := range []map[string]*statefile.World{s.Worlds, s.Ended} {
 		for _, name := range slices.Sorted(maps.Keys(worlds)) {

@@ -25,6 +25,8 @@ type Summary struct {
 	Hosts         map[string]*musterv1.HostRecord
 	Identities    map[string]*musterv1.AccessRecord
 	Teams         map[string]*musterv1.TeamRecord
+	// Uploads is the number of archives, of which a file has only the records.
+	Uploads uint32
 	// UsageDays is the number of days for which usage is recorded.
 	UsageDays uint32
 
@@ -113,6 +115,8 @@ func (s *Summary) add(record *musterv1.Record) {
 		s.Identities[r.Access.Name] = r.Access
 	case *musterv1.Record_Team:
 		s.Teams[r.Team.Team] = r.Team
+	case *musterv1.Record_Archive:
+		s.Uploads++
 	case *musterv1.Record_Usage:
 		if s.UsageDays == 0 || r.Usage.Day != s.usageDay {
 			s.UsageDays, s.usageDay = s.UsageDays+1, r.Usage.Day

@@ -588,8 +588,8 @@ type ArchiveRecord struct {
 	Team string `protobuf:"bytes,1,opt,name=team,proto3" json:"team,omitempty"`
 	// Required.
 	Archive *Archive `protobuf:"bytes,2,opt,name=archive,proto3" json:"archive,omitempty"`
-	// The last 16 identities that have uploaded it, oldest first. Only they may name it in a new
-	// world, since the whole team sees the hash.
+	// The last 16 identities that have uploaded it, oldest first, each with the serial of its
+	// credential. Only they may name it in a new world, since the whole team sees the hash.
 	Uploaders []string `protobuf:"bytes,3,rep,name=uploaders,proto3" json:"uploaders,omitempty"`
 	// Clock at which it was last uploaded, found or released, nanoseconds.
 	UsedNs int64 `protobuf:"varint,4,opt,name=used_ns,json=usedNs,proto3" json:"used_ns,omitempty"`

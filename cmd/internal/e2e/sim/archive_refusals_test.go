@@ -133,7 +133,7 @@ func reachUpload(s *scene) func() {
 	owner, mate, other := s.Identity("uma", user, "red"), s.Identity("mate", user, "red"), s.Identity("eve", Operator, "blue")
 	reader, runner, idle := s.Identity("reader", Reader, ""), s.Identity("b", HostRole, "red"), s.Identity("c", HostRole, "red")
 	f, host := freeze(s.t, "secret.py", 1000), NewAgent()
-	host.Offer.Features = []string{"upload"}
+	host.Offer.Features = []string{"unprivileged", "upload"}
 	host.JoinAs(s.t, s.Cluster, "b", runner)
 	NewAgent().JoinAs(s.t, s.Cluster, "c", idle)
 	f.submit(s.t, s.ClientAs(owner, "uma"), "code")

@@ -59,7 +59,8 @@ func TestArchive_TransfersGoOnElsewhere(t *testing.T) {
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl, f := c.Client(), freeze(t, "data", 3<<20)
 		leader, first, second := c.leaderAndFollowers()
-		require.False(t, f.isFound(t, cl)) // the client learns the leader, and so begins with a follower
+		_, err := cl.Cluster().FindLeader(Soon(t)) // so that the client begins with a follower
+		require.NoError(t, err)
 		restartFollowers := func() {
 			for _, m := range []*Member{first, second} {
 				c.Kill(m)
@@ -84,7 +85,7 @@ func TestArchive_TransfersGoOnElsewhere(t *testing.T) {
 		require.True(t, bytes.Equal(f.content, got.Bytes()))
 
 		c.Kill(leader)
-		err := cl.Cluster().DownloadArchive(t.Context(), "w", 0, io.Discard)
+		err = cl.Cluster().DownloadArchive(t.Context(), "w", 0, io.Discard)
 		require.ErrorIs(t, err, client.ErrNoAnswer)
 		require.NotErrorIs(t, err, client.ErrArchiveLost)
 	})
@@ -98,6 +99,9 @@ func TestArchive_DamageIsMended(t *testing.T) {
 		c.Eventually("all copies", func() bool { return f.isOn(c.Members...) })
 		f.damage(t, first)
 		f.damage(t, second)
+		for _, m := range []*Member{first, second} {
+			_ = call(t, c.Conn(m), &musterv1.DownloadArchiveRequest{World: "w"}) // the other one may have read it first
+		}
 		f.requireServed(t, cl, "w")
 		c.Eventually("new copies", func() bool { return f.isOn(c.Members...) })
 		require.NotZero(t, total(t, c, "muster_uploads_damaged_total"))
@@ -150,7 +154,7 @@ func TestArchive_AutopilotWaitsForCopies(t *testing.T) {
 		time.Sleep(45 * time.Second)
 		require.Len(t, leader.Node.Members(), 4)
 		require.Contains(t, alarmsOf(leader), "the uploads of these worlds are not on a majority of the servers: w;")
-		require.EqualValues(t, 1, scrape(t, c, leader)[`muster_upload_worlds_at_risk{copies="minority"}`])
+		require.EqualValues(t, 1, scrape(t, c, leader)["muster_upload_worlds_at_risk minority"])
 
 		d.clear()
 		c.Eventually("the removal", func() bool { return len(leader.Node.Members()) == 3 })

@@ -366,11 +366,11 @@ var attacks = map[string]attack{
 			s.refuses(eve, notAllowed, withKey)
 		}
 	},
-	"36 reach another's upload": reachUpload,
 	"31 bring back plain connections": func(s *scene) func() {
 		s.replaceThird(nil, "it speaks no TLS")
 		return func() { s.refuses(client.Config{Insecure: true}, unknown, &musterv1.SecureRequest{Off: true}) }
 	},
+	"36 reach another's upload": reachUpload,
 }
 
 // greet greets the target as node n1. The welcome is nil if the connection ends without one.
