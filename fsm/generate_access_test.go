@@ -70,6 +70,7 @@ func (g *teamsGenerator) next() *musterv1.Command {
 	}
 	c := g.command()
 	if u := c.GetUpsertWorld(); u.GetSpec().GetExec() != nil {
+		u.Spec = proto.CloneOf(u.Spec) // it may be that of a world
 		u.Spec.Environment = g.environment()
 	}
 	m := c.ProtoReflect()

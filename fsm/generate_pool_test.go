@@ -16,12 +16,12 @@ import (
 
 var poolTeams = []string{"red", "blue"}
 
-// inviteTeams gives each team an identity. Only that of red has a Unix user.
+// inviteTeams gives each team an identity. Some have a Unix user, which fewer hosts can serve.
 func (g *generator) inviteTeams() {
 	for _, team := range poolTeams {
 		g.Apply(commandOf(root, &musterv1.InviteRequest{
 			Meta: &musterv1.RequestMeta{Id: []byte(team)}, Name: team, TokenHash: hashOf(team),
-			Grant: &musterv1.Grant{Role: musterv1.Grant_ROLE_OPERATOR, Team: team, UnixUser: map[string]string{"red": "ann"}[team]},
+			Grant: &musterv1.Grant{Role: musterv1.Grant_ROLE_OPERATOR, Team: team, UnixUser: []string{"ann", "", "", ""}[g.rng.IntN(4)]},
 		}))
 		g.users = append(g.users, g.State.Identify(hashOf(team)))
 	}

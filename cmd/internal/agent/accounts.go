@@ -19,7 +19,7 @@ import (
 const (
 	// accountTimeout bounds the wait for a directory service.
 	accountTimeout = 10 * time.Second
-	// accountValid is how long the result of a lookup holds, so that ranks that start together share it.
+	// accountValid is how long a lookup holds, so that ranks that start together share it.
 	accountValid = 2 * time.Second
 
 	// defaultUIDMin is the first id of a person on a machine without /etc/login.defs.
