@@ -77,7 +77,7 @@ a team may set it, or invite such an identity again. A new Unix user ends the pr
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&role, "role", "", "rights of the identity: operator, user, reader, host or proc")
-	flags.StringVar(&req.Grant.UnixUser, "unix-user", "", "Unix user that runs its programs (default: unchanged, or the --user of each agent)")
+	flags.StringVar(&req.Grant.UnixUser, "unix-user", "", "Unix user that runs its programs (default: unchanged; for a new identity none)")
 	flags.BoolVar(&req.NoUnixUser, "no-unix-user", false, "remove the Unix user of the identity; its present worlds keep that user")
 	flags.StringVar(&req.Grant.Team, "team", "", "team of the identity (default: yours)")
 	flags.StringVar(&req.Grant.World, "world", "", "with the role proc, the only world that it may join")

@@ -29,10 +29,13 @@ func ProcTable(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldView
 	if HasEnded(world) {
 		header = strings.Replace(header, "REPORT", "ENDED", 1)
 	}
-	for i := range rows {
-		rows[i] = append(rows[i], world.GetOwner())
+	if owner := world.GetOwner(); owner != "" {
+		header += " OWNER"
+		for i := range rows {
+			rows[i] = append(rows[i], owner)
+		}
 	}
-	t.Table(header+" OWNER", rows)
+	t.Table(header, rows)
 }
 
 // AbsenceText returns why a rank is not among the procs of a world.
