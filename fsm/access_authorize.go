@@ -86,6 +86,10 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		return r.need(r.IsAdmin(), "change the limits of a team", roleOperator)
 	case *musterv1.SignalRequest:
 		return s.permitChange(r, "signal", q.GetWorld())
+	case *musterv1.ExecRequest:
+		return s.permitExec(r, q)
+	case *musterv1.ExecRecord:
+		return s.permitControl(r, "exec into", q.GetWorld())
 	case *musterv1.DeleteWorldRequest:
 		return s.permitChange(r, "delete", q.GetWorld())
 	case *musterv1.ScheduleHostRequest:

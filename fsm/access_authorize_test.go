@@ -102,7 +102,7 @@ func TestAuthorize_MethodsOfEachRole(t *testing.T) {
 			"FindArchive UploadArchive DownloadArchive UpsertWorld Stop Restart Signal DeleteWorld SetTimeLimit",
 		musterv1.Grant_ROLE_OPERATOR: reads + "Hosts Session Join Leave UpsertWorld Stop Restart Signal DeleteWorld ScheduleHost " +
 			"FindArchive UploadArchive DownloadArchive " +
-			"Invite List Revoke OpenBrowser Queue Usage Teams SetTimeLimit",
+			"Invite List Revoke OpenBrowser Queue Usage Teams SetTimeLimit Exec",
 	} {
 		name := fsm.RoleName(role)
 		m.Apply(commandOf(root, &musterv1.InviteRequest{

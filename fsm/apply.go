@@ -249,6 +249,8 @@ func (s *State) applyCommand(c *musterv1.Command) *musterv1.Outcome {
 		return s.applySetTeam(c.SetTeam)
 	case *musterv1.Command_SetTimeLimit:
 		return s.applySetTimeLimit(c.SetTimeLimit)
+	case *musterv1.Command_Exec:
+		return s.applyExec(c.Exec)
 	default: // a TermStart with other commands
 		return refuse(musterv1.Reason_REASON_INVALID, "%T must be the only command of its entry", c)
 	}

@@ -109,8 +109,10 @@ func (g *generator) poolCommand() *musterv1.Command {
 		q := g.restart()
 		q.World = g.poolName()
 		return commandOf(nil, q)
-	case n < 78:
+	case n < 76:
 		return g.limitCommand()
+	case n < 80:
+		return g.execCommand()
 	case n < 88:
 		return g.decision()
 	}

@@ -127,6 +127,11 @@ func (s *script) schedulerCommand(name string, args []string, o options) proto.M
 		p := s.parsePlace(args[:1], o)
 		hosts := slices.Index([]string{"", "release", "give-way"}, strings.Join(args[1:], ""))
 		return &musterv1.Postpone{Generation: p.Generation, Attempt: p.Attempt, Hosts: musterv1.Postpone_Hosts(hosts)}
+	case "exec":
+		return &musterv1.ExecRecord{
+			World: args[0], Generation: o.number("generation", 0), Rank: o.given("rank"), Program: o["program"],
+			Arguments: uint32(o.number("arguments", 0)), Terminal: o.has("terminal"),
+		}
 	case "limit":
 		limit, _ := time.ParseDuration(args[1])
 		return &musterv1.SetTimeLimitRequest{Meta: s.meta(o), World: args[0], TimeLimitNs: int64(limit)}

@@ -73,6 +73,7 @@ var rules = []rule{
 		may: []string{
 			in + "keeper", in + "cgroup", in + "atomicfile", in + "parse/progress", "fsm/id", "system/output/bounds",
 			"proto/muster/v1", "transport/archive", "transport/client", "transport/smallfile", "transport/tlsconf", protobuf, hclog, unix, "std",
+			"github.com/creack/pty",
 		},
 	},
 	{packages: []string{in + "parse/progress"}, may: []string{"std"}},

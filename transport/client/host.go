@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -50,6 +51,8 @@ type hosting struct {
 	member  *Member
 	wake    chan struct{} // there are tasks
 	output  outputLane
+	// commands counts the calls of ExecHandler.Exec that have not returned.
+	commands atomic.Int32
 
 	mu     sync.Mutex
 	runs   map[uint64]*Rank // by spawn order, until the cluster knows that they have exited

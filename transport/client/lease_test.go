@@ -58,6 +58,9 @@ func (s *sleeper) serve(session *fakeSession) error {
 		if o := message.GetOutput(); o != nil {
 			s.heard.add("answer: %s", o.GetProblem())
 		}
+		if exit := message.GetExec().GetOutput().GetExit(); exit != nil {
+			s.heard.add("exit of exec: %s", exit.GetFailure())
+		}
 		if message.GetHello() == nil {
 			return nil
 		}

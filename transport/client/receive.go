@@ -47,6 +47,8 @@ func (s *session) handle(message *musterv1.SessionResponse) error {
 		}
 	case *musterv1.SessionResponse_OutputQuery:
 		s.query(body.OutputQuery)
+	case *musterv1.SessionResponse_Exec:
+		s.exec(body.Exec)
 	case *musterv1.SessionResponse_TailsReceipt:
 		if s.member.host != nil {
 			s.member.host.output.receive(body.TailsReceipt)

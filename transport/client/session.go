@@ -55,6 +55,9 @@ type session struct {
 	output chan *musterv1.HostOutput // answers to queries
 	tails  uint64                    // the seq of the last tails that were sent
 
+	commands    map[uint64]*Command // of a host, by ExecOrder.id
+	execReports chan *musterv1.ExecReport
+
 	// Sent messages about orders.
 	answers     uint64
 	uncommitted []answer
@@ -119,6 +122,7 @@ func (s *session) receive(ctx context.Context) {
 func (s *session) run(ctx context.Context) error {
 	if s.member.host != nil {
 		s.output = make(chan *musterv1.HostOutput, maxQueries)
+		s.commands, s.execReports = map[uint64]*Command{}, make(chan *musterv1.ExecReport)
 	}
 	s.hello()
 	c := s.member.client
@@ -173,6 +177,8 @@ func (s *session) run(ctx context.Context) error {
 			if err := s.handle(message); err != nil {
 				return err
 			}
+		case r := <-s.execReports:
+			s.sendExecReport(r)
 		case <-s.member.wake:
 			s.sendNews()
 		case <-report.C:

@@ -56,6 +56,8 @@ func session(m *musterv1.SessionRequest) error {
 		return cmp.Or(member("signalled.host", body.Signalled.GetHost()), atMost("signalled.orders", len(body.Signalled.GetOrders()), maxHeld))
 	case *musterv1.SessionRequest_Output:
 		return cmp.Or(member("output.host", body.Output.GetHost()), maxBytes("output", proto.Size(body.Output), maxOutput))
+	case *musterv1.SessionRequest_Exec:
+		return execReport(body.Exec)
 	case *musterv1.SessionRequest_Post:
 		return post(body.Post)
 	case *musterv1.SessionRequest_Receipt:

@@ -24,6 +24,7 @@ import (
 	"muster/proto/muster/v1/musterv1grpc"
 	"muster/system"
 	"muster/system/archives"
+	"muster/system/execs"
 	"muster/system/output"
 	"muster/system/share"
 	"muster/transport/form"
@@ -113,6 +114,8 @@ type Sessions interface {
 	Serve(*musterv1.Caller, grpc.BidiStreamingServer[musterv1.SessionRequest, musterv1.SessionResponse]) error
 	// Usage returns what a host has last reported; nil if nothing.
 	Usage(host *musterv1.ProcRef) *musterv1.HostUsage
+	// Execs returns the commands of the session of a host; nil if it has none.
+	Execs(host *musterv1.ProcRef) *execs.Session
 }
 
 // Config of a Server. All fields are required.
@@ -154,6 +157,7 @@ type Server struct {
 
 	readers          share.Lanes // of pages, by caller
 	streams          openStreams
+	execs            execs.Limits
 	refusals         refusals
 	queries          leaderQueries
 	alarms, rotation AlarmClock

@@ -77,8 +77,8 @@ func (r *relayQueue) close() {
 	r.queue, r.bytes, r.closed = nil, 0, true
 }
 
-// relay handles posts, receipts, interests, output and answers to signals, without blocking. It
-// returns false for other messages. A stream may send them only for members that it speaks for.
+// relay handles posts, receipts, interests, output, execs and answers to signals, without blocking.
+// It returns false for other messages. A stream may send them only for members that it speaks for.
 func (s *stream) relay(m *musterv1.SessionRequest) bool {
 	switch body := m.Body.(type) {
 	case *musterv1.SessionRequest_Post:
@@ -95,6 +95,8 @@ func (s *stream) relay(m *musterv1.SessionRequest) bool {
 		if host := body.Output.Host; host.Role == musterv1.Role_ROLE_HOST && s.hub.speaker(host) == s {
 			s.hub.output(body.Output)
 		}
+	case *musterv1.SessionRequest_Exec:
+		s.execs.Load().Receive(body.Exec)
 	case *musterv1.SessionRequest_Interest:
 		if s.hub.speaker(body.Interest.Member) == s {
 			s.session.Interest(body.Interest)

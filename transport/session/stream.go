@@ -13,6 +13,7 @@ import (
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 	"muster/system"
+	"muster/system/execs"
 	"muster/transport/form"
 	"muster/transport/rpcstatus"
 )
@@ -37,6 +38,8 @@ type stream struct {
 	greeted atomic.Bool   // a hello was applied
 	keepers atomic.Uint32 // of the last report
 	usage   atomic.Pointer[musterv1.HostUsage]
+	execs   atomic.Pointer[execs.Session]
+	ended   <-chan struct{}
 
 	members []id.Member // guarded by hub.mu
 }
@@ -56,7 +59,7 @@ func (h *Hub) Serve(caller *musterv1.Caller, g grpc.BidiStreamingServer[musterv1
 	s.session, s.apply, s.out.relayed.reader = session, session.Answer, session.Rights()
 	ctx, cancel := context.WithCancel(g.Context())
 	defer cancel()
-	s.end = cancel
+	s.end, s.ended = cancel, ctx.Done()
 	if !h.enter(s) {
 		return s.redirect()
 	}

@@ -49,6 +49,8 @@ type Config struct {
 	Hosts int
 	// Exec replaces the program of the world; nil = the world's. It may be larger than a world takes.
 	Exec *musterv1.Exec
+	// AllowExec lets callers run commands beside the ranks, as their user.
+	AllowExec bool
 	// Stay keeps the host in the pool when the worlds that it is reserved for have ended.
 	Stay bool
 	// Check is a shell command that must succeed before ranks are started; empty = none.

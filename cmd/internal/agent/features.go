@@ -10,6 +10,7 @@ import (
 // removed. The page on compatibility lists them.
 var features = []string{
 	"environment",  // it knows SpawnOrder.Environment
+	featureExec,    // it runs commands beside ranks; see Agent.withExec
 	"fencing",      // it acts on an order only while its lease is valid by its own clock
 	"gpus",         // it knows SpawnOrder.OnlyDevices, and the ranks of a place may share their devices
 	"notices",      // it passes Notices on to programs, and reports the end of their saves

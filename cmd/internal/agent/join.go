@@ -74,7 +74,7 @@ func (a *Agent) enter(ctx context.Context, last lastJoin) (m *client.Member, ref
 	cfg := client.MemberConfig{
 		Key: a.cfg.State.Key(), Machine: a.cfg.Name, Labels: a.cfg.Labels, TakeOver: a.cfg.TakeOver,
 		Keepers: func() int { return len(a.all()) + a.keepers.Ready() },
-		Host:    cautious{a}, Offer: a.withLimits(a.withUserFeatures(withFeatures(withCapacity(a.cfg.Offer)))),
+		Host:    cautious{a}, Offer: a.withLimits(a.withUserFeatures(a.withExec(withFeatures(withCapacity(a.cfg.Offer))))),
 		Resumed: append([]*musterv1.Order{}, a.orders...), OnRejoin: a.joined, Check: a.checkRank, NeedsCheck: a.needsCheck,
 		Fetch: a.fetch, Usage: a.usage.Load,
 		Rename: a.cfg.State.isOriginal(last) || a.hasKeepers(), // only a copy of the directory must not take its host along

@@ -124,5 +124,6 @@ func (f *devFlags) host(c *client.Client, servers []string, log io.Writer) (*age
 		return nil, err
 	}
 	cfg.LogBytes, cfg.Confinement = defaultLogBytes, agent.Confinement{Enabled: true}
+	cfg.AllowExec = true
 	return agent.New(cfg)
 }

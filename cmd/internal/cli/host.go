@@ -41,6 +41,7 @@ type hostFlags struct {
 	login, user   string
 	labels        []string
 	takeOver      bool
+	noExec        bool
 	orphan        string
 	orphanTimeout time.Duration
 }
@@ -103,6 +104,7 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 	flags.StringVar(&f.machine, "machine", "", "name of this host, which no other one has (default: the host name of the machine)")
 	flags.StringArrayVar(&f.labels, "label", nil, "label key=value of this host; may be repeated")
 	flags.BoolVar(&f.takeOver, "take-over", false, "take the name of this host even if another agent still holds it")
+	flags.BoolVar(&f.noExec, "no-exec", false, "refuse the commands of 'muster exec'")
 	flags.StringVar(&f.orphan, "orphan", "cluster", "policy for ranks when no leader can be reached: cluster (use the cluster's settings), continue, or stop")
 	flags.DurationVar(&f.orphanTimeout, "orphan-timeout", 2*time.Minute, "time after the end of the lease until --orphan stop takes effect")
 	f.register(flags, "info", "time for ranks to exit when this agent stops them by itself, as after SIGTERM; "+
@@ -226,6 +228,7 @@ func (f *hostFlags) config(servers []string, log io.Writer) (cfg agent.Config, e
 		return cfg, err
 	}
 	cfg.LogBytes, cfg.Keep = f.logBytes, f.keep
+	cfg.AllowExec = !f.noExec
 	cfg.Offer, cfg.Check, cfg.TakeOver, cfg.Stay = f.offer(), f.check, f.takeOver, f.stay
 	if cfg.Offer.Slots > maxSlots {
 		return cfg, parse.Usagef("--slots %d: give at most %d", cfg.Offer.Slots, maxSlots)

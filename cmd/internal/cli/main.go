@@ -58,6 +58,9 @@ func run(ctx context.Context, args []string, in io.Reader, out, errs io.Writer) 
 	if err == nil {
 		return exitDone
 	}
+	if code, silent := errors.AsType[silentExit](err); silent {
+		return int(code)
+	}
 	if !c.parsed {
 		err = &parse.UsageError{Err: err}
 	}
@@ -107,6 +110,11 @@ type codedError struct {
 
 func (e *codedError) Error() string { return e.err.Error() }
 func (e *codedError) Unwrap() error { return e.err }
+
+// silentExit is the exit code of a user's command, which has printed its own error.
+type silentExit int
+
+func (e silentExit) Error() string { return fmt.Sprintf("exit code %d", int(e)) }
 
 func exitCode(err error) int {
 	var usage *parse.UsageError

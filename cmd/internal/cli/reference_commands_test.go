@@ -209,7 +209,8 @@ func indexPage(root *cobra.Command) string {
 		{fmt.Sprint(exitNoAnswer), "no server answered"},
 		{fmt.Sprint(exitTimeout), "timeout"},
 		{fmt.Sprint(exitDiskHangs), "the disk of this server hangs"},
-		{fmt.Sprint(exitHostFault), "`muster run`: a machine was at fault and not the program, so the job may succeed elsewhere"},
+		{fmt.Sprint(exitHostFault), "`muster run`: a machine was at fault and not the program, so the job may succeed elsewhere. " +
+			"`muster exec`: the command was cut off"},
 		{fmt.Sprint(exitTimeLimit), "`muster run`: the job has reached its time limit"},
 	})
 	frame := strings.ReplaceAll(indexFrame, "'", "`")

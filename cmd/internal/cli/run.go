@@ -25,6 +25,7 @@ type runFlags struct {
 	tag, noTag bool
 	quietRanks string
 	tty        bool
+	allowExec  bool
 	perNode    uint32
 	nodes      uint32
 	heads      string
@@ -107,6 +108,7 @@ twice kills those of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to 
 	flags.BoolVar(&f.noTag, "no-tag", false, "as --tag=false")
 	flags.StringVar(&f.quietRanks, "quiet-ranks", "", "ranks whose output is not printed, such as 1-7")
 	flags.BoolVar(&f.tty, "tty", false, "give rank 0 a terminal and the standard input, and print its output only")
+	flags.BoolVar(&f.allowExec, "allow-exec", false, "accept 'muster exec', which lets the operators of your team run commands as you")
 	f.register(flags, "error", worldGraceUsage)
 	f.program.register(flags)
 	flags.Lookup("cwd").Usage = "working directory of the program (default: the current one)"
@@ -175,7 +177,11 @@ func (f *runFlags) run(cmd *cobra.Command, c *cli, ownCluster bool, spec *muster
 	log := cmd.ErrOrStderr()
 	cfg := launch.Config{
 		Spec: spec, Replace: f.replace, Slurm: f.slurm, Access: c.access, Timeout: c.timeout, Version: version, Log: log,
-		Agent: func(servers []string) (agent.Config, error) { return f.config("run", f.slurm.Node, servers, log) },
+		Agent: func(servers []string) (agent.Config, error) {
+			host, err := f.config("run", f.slurm.Node, servers, log)
+			host.AllowExec = f.allowExec // otherwise this host runs nothing but the program of its command line
+			return host, err
+		},
 	}
 	// Searching all output for secrets would slow it down, so such a job shares none.
 	shared := !ownCluster && len(spec.GetExec().GetSecrets()) == 0

@@ -96,7 +96,7 @@ func (c *cli) warnOfGlobalFlags(cmd *cobra.Command) {
 	is := func(commands ...string) bool { return slices.Contains(commands, command) }
 	given := cmd.Flags().Changed
 	serves := is("dev") || is("server") && !given("check")
-	onlyText := serves || is("host", "run", "secret new", "server migrate-log", "server recover") ||
+	onlyText := serves || is("host", "run", "exec", "secret new", "server migrate-log", "server recover") ||
 		is("logs") && (given("state-dir") || given("log-dir")) || is("watch") && given("exec")
 	warnUnused(cmd, []unusedFlag{
 		{"timeout", serves || is("host") && !given("login"), "the command runs until it is stopped"},

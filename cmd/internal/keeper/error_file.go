@@ -10,6 +10,8 @@ import (
 	"syscall"
 )
 
+const errorFileVariable = "TORCHELASTIC_ERROR_FILE"
+
 // errorFile is where programs that know torchrun leave the exception that ended them. As under
 // torchrun, it does not exist at first, and the program may remove or replace it.
 type errorFile struct {
@@ -32,7 +34,7 @@ func newErrorFile(s Spec) (errorFile, error) {
 }
 
 func (e errorFile) variable() string {
-	return "TORCHELASTIC_ERROR_FILE=" + e.path
+	return errorFileVariable + "=" + e.path
 }
 
 // message returns the exception, or an empty text. Its form is that of torch.distributed.elastic.

@@ -139,10 +139,15 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	exception, err := newErrorFile(k.spec)
 	if err == nil {
 		defer exception.file.Close()
+	}
+	if err == nil && !k.spec.Guest {
 		k.spec.Env = append(k.spec.Env, exception.variable())
 	}
 	unlock := lockPortAndTemp(k.spec)
 	restore := bequeath(k.spec.Tag)
+	if k.spec.Guest {
+		_ = os.WriteFile(oomScoreFile, []byte(guestScore), 0)
+	}
 	smallPages(0)
 	setTimerSlack(k.spec.TimerSlack)
 	pid, code, err := start(k.spec, k.files)

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -57,6 +58,10 @@ type Program struct {
 
 	starter *Starter
 	lent    atomic.Pointer[idle] // the keeper, while it may return to starter
+
+	dir    string // of an adopted keeper
+	asking sync.Mutex
+	spec   *Spec // nil until an adopted keeper has sent it
 }
 
 // MakeDir creates the files of a Spec.Dir. Start does that, too, and is quicker if they exist.
@@ -107,7 +112,7 @@ func (p *Program) connect(dir string) (news, control *os.File, err error) {
 // Adopt takes hold of the keeper that an earlier agent started in dir, which may have ended. It
 // fails if there never was one.
 func Adopt(dir, mark string) (*Program, error) {
-	p := &Program{mark: mark}
+	p := &Program{mark: mark, dir: dir}
 	if err := p.open(dir); err != nil {
 		return nil, fmt.Errorf("adopt a keeper: %w", err)
 	}

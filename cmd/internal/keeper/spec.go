@@ -143,6 +143,8 @@ type order struct {
 	Grace  time.Duration  `json:",omitempty"` // for Stop
 	Reason string         `json:",omitempty"` // for Stop
 	OOM    oomNews        `json:",omitempty"` // the kernel has killed a process for want of memory
+	// SendSpec requests the Spec, see Program.Beside.
+	SendSpec bool `json:",omitempty"`
 }
 
 const (

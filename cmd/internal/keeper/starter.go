@@ -125,7 +125,7 @@ func (s *Starter) Start(spec Spec, mark string, files *Files) (_ *Program, err e
 	spec.Reuse = s.reuse && files == nil
 	s.mu.Unlock()
 	spec.TimerSlack, spec.Tag = timerSlack(), tagOf(mark)
-	p := &Program{mark: mark, starter: s}
+	p := &Program{mark: mark, starter: s, spec: &spec}
 	p.group = spec.ownGroup()
 	news, control, err := p.connect(spec.Dir)
 	if err != nil {

@@ -136,6 +136,9 @@ func (k *process) obey() {
 			if o.Signal != 0 {
 				time.AfterFunc(broadcastDelay, func() { k.pass(o.Signal) })
 			}
+			if o.SendSpec {
+				go k.sendSpec()
+			}
 			if o.Stop {
 				k.stop(o.Grace, o.Delay, o.Reason)
 			}

@@ -123,6 +123,9 @@ func isDevNull(w io.Writer) bool {
 // Stdout returns the standard output of a rank.
 func (c *Console) Stdout(rank uint32) *Stream { return c.out.stream(rank) }
 
+// Stderr returns the standard error of a rank.
+func (c *Console) Stderr(rank uint32) *Stream { return c.errs.stream(rank) }
+
 func (s *screen) stream(rank uint32) *Stream {
 	one := &Stream{screen: s, tag: s.console.tag(rank)}
 	one.timer = time.AfterFunc(time.Hour, one.showPartial)

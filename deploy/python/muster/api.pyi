@@ -272,6 +272,7 @@ class Event(Message):
     KIND_LEADER: b.int
     KIND_PREEMPTION: b.int
     KIND_TIME_LIMIT: b.int
+    KIND_EXEC: b.int
     number: b.int
     kind: b.int
     clock_ns: b.int
@@ -1340,6 +1341,88 @@ class TailsResponse(Message):
     tails: t.MutableSequence[Excerpt]
     def __init__(_self, *, tails: t.Iterable[Excerpt] | None = ...) -> None: ...
 
+class ExecRequest(Message):
+    start: ExecStart
+    input: ExecInput
+    credit_for_rank: b.int
+    def __init__(_self, *, start: ExecStart | None = ..., input: ExecInput | None = ..., credit_for_rank: b.int | None = ...) -> None: ...
+
+class ExecStart(Message):
+    world: b.str
+    rank: b.int
+    all: b.bool
+    parallel: b.int
+    command: t.MutableSequence[b.bytes]
+    terminal: ExecTerminal
+    def __init__(_self, *, world: b.str | None = ..., rank: b.int | None = ..., all: b.bool | None = ..., parallel: b.int | None = ..., command: t.Iterable[b.bytes] | None = ..., terminal: ExecTerminal | None = ...) -> None: ...
+
+class ExecTerminal(Message):
+    term: b.str
+    size: WindowSize
+    def __init__(_self, *, term: b.str | None = ..., size: WindowSize | None = ...) -> None: ...
+
+class WindowSize(Message):
+    rows: b.int
+    columns: b.int
+    def __init__(_self, *, rows: b.int | None = ..., columns: b.int | None = ...) -> None: ...
+
+class ExecInput(Message):
+    stdin: b.bytes
+    end: b.bool
+    size: WindowSize
+    def __init__(_self, *, stdin: b.bytes | None = ..., end: b.bool | None = ..., size: WindowSize | None = ...) -> None: ...
+
+class ExecResponse(Message):
+    rank: b.int
+    accepted: b.bool
+    output: ExecOutput
+    credit: b.bool
+    def __init__(_self, *, rank: b.int | None = ..., accepted: b.bool | None = ..., output: ExecOutput | None = ..., credit: b.bool | None = ...) -> None: ...
+
+class ExecOutput(Message):
+    stdout: b.bytes
+    stderr: b.bytes
+    exit: ExecExit
+    def __init__(_self, *, stdout: b.bytes | None = ..., stderr: b.bytes | None = ..., exit: ExecExit | None = ...) -> None: ...
+
+class ExecExit(Message):
+    code: b.int
+    signal: b.int
+    failure: b.str
+    aborted: b.bool
+    def __init__(_self, *, code: b.int | None = ..., signal: b.int | None = ..., failure: b.str | None = ..., aborted: b.bool | None = ...) -> None: ...
+
+class ExecRecord(Message):
+    world: b.str
+    generation: b.int
+    rank: b.int
+    program: b.str
+    arguments: b.int
+    terminal: b.bool
+    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., rank: b.int | None = ..., program: b.str | None = ..., arguments: b.int | None = ..., terminal: b.bool | None = ...) -> None: ...
+
+class ExecOrder(Message):
+    id: b.int
+    spawn: ExecSpawn
+    input: ExecInput
+    credit: b.bool
+    cancel: b.bool
+    def __init__(_self, *, id: b.int | None = ..., spawn: ExecSpawn | None = ..., input: ExecInput | None = ..., credit: b.bool | None = ..., cancel: b.bool | None = ...) -> None: ...
+
+class ExecSpawn(Message):
+    order: b.int
+    command: t.MutableSequence[b.bytes]
+    terminal: ExecTerminal
+    caller: b.str
+    no_input: b.bool
+    def __init__(_self, *, order: b.int | None = ..., command: t.Iterable[b.bytes] | None = ..., terminal: ExecTerminal | None = ..., caller: b.str | None = ..., no_input: b.bool | None = ...) -> None: ...
+
+class ExecReport(Message):
+    id: b.int
+    output: ExecOutput
+    credit: b.bool
+    def __init__(_self, *, id: b.int | None = ..., output: ExecOutput | None = ..., credit: b.bool | None = ...) -> None: ...
+
 class HostSpec(Message):
     slots: b.int
     devices: t.MutableSequence[b.str]
@@ -1760,7 +1843,8 @@ class SessionRequest(Message):
     progress: ProgressReport
     signalled: Signalled
     output: HostOutput
-    def __init__(_self, *, hello: Hello | None = ..., report: SessionReport | None = ..., confirm: Confirm | None = ..., stop_result: StopResult | None = ..., started: Started | None = ..., exited: Exited | None = ..., post: Post | None = ..., receipt: Receipt | None = ..., interest: Interest | None = ..., progress: ProgressReport | None = ..., signalled: Signalled | None = ..., output: HostOutput | None = ...) -> None: ...
+    exec: ExecReport
+    def __init__(_self, *, hello: Hello | None = ..., report: SessionReport | None = ..., confirm: Confirm | None = ..., stop_result: StopResult | None = ..., started: Started | None = ..., exited: Exited | None = ..., post: Post | None = ..., receipt: Receipt | None = ..., interest: Interest | None = ..., progress: ProgressReport | None = ..., signalled: Signalled | None = ..., output: HostOutput | None = ..., exec: ExecReport | None = ...) -> None: ...
 
 class SessionReport(Message):
     seq: b.int
@@ -1799,9 +1883,10 @@ class SessionResponse(Message):
     output_query: OutputQuery
     tails_receipt: TailsReceipt
     notices: Notices
+    exec: ExecOrder
     return_within_ms: b.int
     redial_within_ms: b.int
-    def __init__(_self, *, welcome: Welcome | None = ..., acked_seq: b.int | None = ..., verdicts: Verdicts | None = ..., order: Order | None = ..., redirect: LeaderHint | None = ..., refused: Refusal | None = ..., applied_answers: b.int | None = ..., post: Post | None = ..., receipt: Receipt | None = ..., address: AddressUpdate | None = ..., world_ended: WorldEnded | None = ..., signal: RankSignal | None = ..., servers: ServerList | None = ..., output_query: OutputQuery | None = ..., tails_receipt: TailsReceipt | None = ..., notices: Notices | None = ..., return_within_ms: b.int | None = ..., redial_within_ms: b.int | None = ...) -> None: ...
+    def __init__(_self, *, welcome: Welcome | None = ..., acked_seq: b.int | None = ..., verdicts: Verdicts | None = ..., order: Order | None = ..., redirect: LeaderHint | None = ..., refused: Refusal | None = ..., applied_answers: b.int | None = ..., post: Post | None = ..., receipt: Receipt | None = ..., address: AddressUpdate | None = ..., world_ended: WorldEnded | None = ..., signal: RankSignal | None = ..., servers: ServerList | None = ..., output_query: OutputQuery | None = ..., tails_receipt: TailsReceipt | None = ..., notices: Notices | None = ..., exec: ExecOrder | None = ..., return_within_ms: b.int | None = ..., redial_within_ms: b.int | None = ...) -> None: ...
 
 class ServerList(Message):
     addresses: t.MutableSequence[b.str]

@@ -174,6 +174,7 @@ type Command struct {
 	//	*Command_SetTeam
 	//	*Command_SetTimeLimit
 	//	*Command_KeepArchive
+	//	*Command_Exec
 	Body isCommand_Body `protobuf_oneof:"body"`
 	// Absent if the cluster acts by itself.
 	Caller        *Caller `protobuf:"bytes,35,opt,name=caller,proto3" json:"caller,omitempty"`
@@ -578,6 +579,15 @@ func (x *Command) GetKeepArchive() *KeepArchive {
 	return nil
 }
 
+func (x *Command) GetExec() *ExecRecord {
+	if x != nil {
+		if x, ok := x.Body.(*Command_Exec); ok {
+			return x.Exec
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetCaller() *Caller {
 	if x != nil {
 		return x.Caller
@@ -789,6 +799,11 @@ type Command_KeepArchive struct {
 	KeepArchive *KeepArchive `protobuf:"bytes,265,opt,name=keep_archive,json=keepArchive,proto3,oneof"`
 }
 
+type Command_Exec struct {
+	// Records that a caller runs a command beside ranks.
+	Exec *ExecRecord `protobuf:"bytes,275,opt,name=exec,proto3,oneof"`
+}
+
 func (*Command_TermStart) isCommand_Body() {}
 
 func (*Command_Tick) isCommand_Body() {}
@@ -868,6 +883,8 @@ func (*Command_SetTeam) isCommand_Body() {}
 func (*Command_SetTimeLimit) isCommand_Body() {}
 
 func (*Command_KeepArchive) isCommand_Body() {}
+
+func (*Command_Exec) isCommand_Body() {}
 
 // Outcome is the result of one command, or a refusal. The request table keeps it.
 type Outcome struct {
@@ -2459,7 +2476,7 @@ var File_muster_v1_entry_proto protoreflect.FileDescriptor
 
 const file_muster_v1_entry_proto_rawDesc = "" +
 	"\n" +
-	"\x15muster/v1/entry.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x17muster/v1/cluster.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/member.proto\x1a\x16muster/v1/reason.proto\x1a\x19muster/v1/scheduler.proto\x1a\x18muster/v1/snapshot.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xd4\x01\n" +
+	"\x15muster/v1/entry.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x17muster/v1/cluster.proto\x1a\x14muster/v1/exec.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/member.proto\x1a\x16muster/v1/reason.proto\x1a\x19muster/v1/scheduler.proto\x1a\x18muster/v1/snapshot.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xd4\x01\n" +
 	"\x05Entry\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1b\n" +
 	"\traft_term\x18\x02 \x01(\x04R\braftTerm\x12\x14\n" +
@@ -2467,7 +2484,7 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\bstamp_ns\x18\x04 \x01(\x03R\astampNs\x12\x17\n" +
 	"\awall_ms\x18\x05 \x01(\x03R\x06wallMs\x12\x1c\n" +
 	"\tcommitted\x18\x06 \x01(\x04R\tcommitted\x12.\n" +
-	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\xc6\x11\n" +
+	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\xf4\x11\n" +
 	"\aCommand\x125\n" +
 	"\n" +
 	"term_start\x18\x01 \x01(\v2\x14.muster.v1.TermStartH\x00R\ttermStart\x12%\n" +
@@ -2511,7 +2528,8 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\bpostpone\x18\xca\x01 \x01(\v2\x13.muster.v1.PostponeH\x00R\bpostpone\x127\n" +
 	"\bset_team\x18\xcb\x01 \x01(\v2\x19.muster.v1.SetTeamRequestH\x00R\asetTeam\x12G\n" +
 	"\x0eset_time_limit\x18\xcc\x01 \x01(\v2\x1e.muster.v1.SetTimeLimitRequestH\x00R\fsetTimeLimit\x12<\n" +
-	"\fkeep_archive\x18\x89\x02 \x01(\v2\x16.muster.v1.KeepArchiveH\x00R\vkeepArchive\x12)\n" +
+	"\fkeep_archive\x18\x89\x02 \x01(\v2\x16.muster.v1.KeepArchiveH\x00R\vkeepArchive\x12,\n" +
+	"\x04exec\x18\x93\x02 \x01(\v2\x15.muster.v1.ExecRecordH\x00R\x04exec\x12)\n" +
 	"\x06caller\x18# \x01(\v2\x11.muster.v1.CallerR\x06callerB\x06\n" +
 	"\x04body\"\xc1\b\n" +
 	"\aOutcome\x12.\n" +
@@ -2692,38 +2710,39 @@ var file_muster_v1_entry_proto_goTypes = []any{
 	(*Postpone)(nil),             // 43: muster.v1.Postpone
 	(*SetTeamRequest)(nil),       // 44: muster.v1.SetTeamRequest
 	(*SetTimeLimitRequest)(nil),  // 45: muster.v1.SetTimeLimitRequest
-	(*Caller)(nil),               // 46: muster.v1.Caller
-	(*Refusal)(nil),              // 47: muster.v1.Refusal
-	(*JoinResponse)(nil),         // 48: muster.v1.JoinResponse
-	(*LeaveResponse)(nil),        // 49: muster.v1.LeaveResponse
-	(*UpsertWorldResponse)(nil),  // 50: muster.v1.UpsertWorldResponse
-	(*StopResponse)(nil),         // 51: muster.v1.StopResponse
-	(*RestartResponse)(nil),      // 52: muster.v1.RestartResponse
-	(*DeleteWorldResponse)(nil),  // 53: muster.v1.DeleteWorldResponse
-	(*StartResponse)(nil),        // 54: muster.v1.StartResponse
-	(*SetResponse)(nil),          // 55: muster.v1.SetResponse
-	(*ReleaseAlarmResponse)(nil), // 56: muster.v1.ReleaseAlarmResponse
-	(*Verdicts)(nil),             // 57: muster.v1.Verdicts
-	(*RestoreStateResponse)(nil), // 58: muster.v1.RestoreStateResponse
-	(*ScheduleHostResponse)(nil), // 59: muster.v1.ScheduleHostResponse
-	(*InviteResponse)(nil),       // 60: muster.v1.InviteResponse
-	(*TakeResponse)(nil),         // 61: muster.v1.TakeResponse
-	(*RevokeResponse)(nil),       // 62: muster.v1.RevokeResponse
-	(*Security)(nil),             // 63: muster.v1.Security
-	(*SetTeamResponse)(nil),      // 64: muster.v1.SetTeamResponse
-	(*SetTimeLimitResponse)(nil), // 65: muster.v1.SetTimeLimitResponse
-	(*Settings)(nil),             // 66: muster.v1.Settings
-	(*Archive)(nil),              // 67: muster.v1.Archive
-	(*ProcReport)(nil),           // 68: muster.v1.ProcReport
-	(*RankRuns)(nil),             // 69: muster.v1.RankRuns
-	(*ProcRef)(nil),              // 70: muster.v1.ProcRef
-	(Brake_State)(0),             // 71: muster.v1.Brake.State
-	(*RequestMeta)(nil),          // 72: muster.v1.RequestMeta
-	(*SnapshotHeader)(nil),       // 73: muster.v1.SnapshotHeader
-	(*SnapshotTrailer)(nil),      // 74: muster.v1.SnapshotTrailer
-	(*NodeRecord)(nil),           // 75: muster.v1.NodeRecord
-	(*SecretVariable)(nil),       // 76: muster.v1.SecretVariable
-	(*Environment)(nil),          // 77: muster.v1.Environment
+	(*ExecRecord)(nil),           // 46: muster.v1.ExecRecord
+	(*Caller)(nil),               // 47: muster.v1.Caller
+	(*Refusal)(nil),              // 48: muster.v1.Refusal
+	(*JoinResponse)(nil),         // 49: muster.v1.JoinResponse
+	(*LeaveResponse)(nil),        // 50: muster.v1.LeaveResponse
+	(*UpsertWorldResponse)(nil),  // 51: muster.v1.UpsertWorldResponse
+	(*StopResponse)(nil),         // 52: muster.v1.StopResponse
+	(*RestartResponse)(nil),      // 53: muster.v1.RestartResponse
+	(*DeleteWorldResponse)(nil),  // 54: muster.v1.DeleteWorldResponse
+	(*StartResponse)(nil),        // 55: muster.v1.StartResponse
+	(*SetResponse)(nil),          // 56: muster.v1.SetResponse
+	(*ReleaseAlarmResponse)(nil), // 57: muster.v1.ReleaseAlarmResponse
+	(*Verdicts)(nil),             // 58: muster.v1.Verdicts
+	(*RestoreStateResponse)(nil), // 59: muster.v1.RestoreStateResponse
+	(*ScheduleHostResponse)(nil), // 60: muster.v1.ScheduleHostResponse
+	(*InviteResponse)(nil),       // 61: muster.v1.InviteResponse
+	(*TakeResponse)(nil),         // 62: muster.v1.TakeResponse
+	(*RevokeResponse)(nil),       // 63: muster.v1.RevokeResponse
+	(*Security)(nil),             // 64: muster.v1.Security
+	(*SetTeamResponse)(nil),      // 65: muster.v1.SetTeamResponse
+	(*SetTimeLimitResponse)(nil), // 66: muster.v1.SetTimeLimitResponse
+	(*Settings)(nil),             // 67: muster.v1.Settings
+	(*Archive)(nil),              // 68: muster.v1.Archive
+	(*ProcReport)(nil),           // 69: muster.v1.ProcReport
+	(*RankRuns)(nil),             // 70: muster.v1.RankRuns
+	(*ProcRef)(nil),              // 71: muster.v1.ProcRef
+	(Brake_State)(0),             // 72: muster.v1.Brake.State
+	(*RequestMeta)(nil),          // 73: muster.v1.RequestMeta
+	(*SnapshotHeader)(nil),       // 74: muster.v1.SnapshotHeader
+	(*SnapshotTrailer)(nil),      // 75: muster.v1.SnapshotTrailer
+	(*NodeRecord)(nil),           // 76: muster.v1.NodeRecord
+	(*SecretVariable)(nil),       // 77: muster.v1.SecretVariable
+	(*Environment)(nil),          // 78: muster.v1.Environment
 }
 var file_muster_v1_entry_proto_depIdxs = []int32{
 	1,  // 0: muster.v1.Entry.commands:type_name -> muster.v1.Command
@@ -2767,50 +2786,51 @@ var file_muster_v1_entry_proto_depIdxs = []int32{
 	44, // 38: muster.v1.Command.set_team:type_name -> muster.v1.SetTeamRequest
 	45, // 39: muster.v1.Command.set_time_limit:type_name -> muster.v1.SetTimeLimitRequest
 	4,  // 40: muster.v1.Command.keep_archive:type_name -> muster.v1.KeepArchive
-	46, // 41: muster.v1.Command.caller:type_name -> muster.v1.Caller
-	47, // 42: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
-	48, // 43: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
-	49, // 44: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
-	50, // 45: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
-	51, // 46: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
-	52, // 47: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
-	53, // 48: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
-	54, // 49: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
-	55, // 50: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
-	56, // 51: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
-	57, // 52: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
-	58, // 53: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
-	59, // 54: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
-	60, // 55: muster.v1.Outcome.invite:type_name -> muster.v1.InviteResponse
-	61, // 56: muster.v1.Outcome.take:type_name -> muster.v1.TakeResponse
-	62, // 57: muster.v1.Outcome.revoke:type_name -> muster.v1.RevokeResponse
-	63, // 58: muster.v1.Outcome.security:type_name -> muster.v1.Security
-	64, // 59: muster.v1.Outcome.set_team:type_name -> muster.v1.SetTeamResponse
-	65, // 60: muster.v1.Outcome.set_time_limit:type_name -> muster.v1.SetTimeLimitResponse
-	66, // 61: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
-	67, // 62: muster.v1.KeepArchive.archive:type_name -> muster.v1.Archive
-	7,  // 63: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
-	68, // 64: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
-	69, // 65: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
-	9,  // 66: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
-	70, // 67: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
-	71, // 68: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
-	70, // 69: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
-	14, // 70: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
-	14, // 71: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
-	70, // 72: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
-	72, // 73: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
-	73, // 74: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
-	74, // 75: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
-	75, // 76: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
-	76, // 77: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
-	76, // 78: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
-	77, // 79: muster.v1.Reseal.environment:type_name -> muster.v1.Environment
-	80, // [80:80] is the sub-list for method output_type
-	80, // [80:80] is the sub-list for method input_type
-	80, // [80:80] is the sub-list for extension type_name
-	80, // [80:80] is the sub-list for extension extendee
-	0,  // [0:80] is the sub-list for field type_name
+	46, // 41: muster.v1.Command.exec:type_name -> muster.v1.ExecRecord
+	47, // 42: muster.v1.Command.caller:type_name -> muster.v1.Caller
+	48, // 43: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
+	49, // 44: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
+	50, // 45: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
+	51, // 46: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
+	52, // 47: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
+	53, // 48: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
+	54, // 49: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
+	55, // 50: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
+	56, // 51: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
+	57, // 52: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
+	58, // 53: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
+	59, // 54: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
+	60, // 55: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
+	61, // 56: muster.v1.Outcome.invite:type_name -> muster.v1.InviteResponse
+	62, // 57: muster.v1.Outcome.take:type_name -> muster.v1.TakeResponse
+	63, // 58: muster.v1.Outcome.revoke:type_name -> muster.v1.RevokeResponse
+	64, // 59: muster.v1.Outcome.security:type_name -> muster.v1.Security
+	65, // 60: muster.v1.Outcome.set_team:type_name -> muster.v1.SetTeamResponse
+	66, // 61: muster.v1.Outcome.set_time_limit:type_name -> muster.v1.SetTimeLimitResponse
+	67, // 62: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
+	68, // 63: muster.v1.KeepArchive.archive:type_name -> muster.v1.Archive
+	7,  // 64: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
+	69, // 65: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
+	70, // 66: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
+	9,  // 67: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
+	71, // 68: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
+	72, // 69: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
+	71, // 70: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
+	14, // 71: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
+	14, // 72: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
+	71, // 73: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
+	73, // 74: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
+	74, // 75: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
+	75, // 76: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
+	76, // 77: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
+	77, // 78: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
+	77, // 79: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
+	78, // 80: muster.v1.Reseal.environment:type_name -> muster.v1.Environment
+	81, // [81:81] is the sub-list for method output_type
+	81, // [81:81] is the sub-list for method input_type
+	81, // [81:81] is the sub-list for extension type_name
+	81, // [81:81] is the sub-list for extension extendee
+	0,  // [0:81] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_entry_proto_init() }
@@ -2820,6 +2840,7 @@ func file_muster_v1_entry_proto_init() {
 	}
 	file_muster_v1_access_proto_init()
 	file_muster_v1_cluster_proto_init()
+	file_muster_v1_exec_proto_init()
 	file_muster_v1_host_proto_init()
 	file_muster_v1_member_proto_init()
 	file_muster_v1_reason_proto_init()
@@ -2868,6 +2889,7 @@ func file_muster_v1_entry_proto_init() {
 		(*Command_SetTeam)(nil),
 		(*Command_SetTimeLimit)(nil),
 		(*Command_KeepArchive)(nil),
+		(*Command_Exec)(nil),
 	}
 	file_muster_v1_entry_proto_msgTypes[2].OneofWrappers = []any{
 		(*Outcome_Refusal)(nil),

@@ -2600,6 +2600,7 @@ type SessionRequest struct {
 	//	*SessionRequest_Progress
 	//	*SessionRequest_Signalled
 	//	*SessionRequest_Output
+	//	*SessionRequest_Exec
 	Body          isSessionRequest_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2750,6 +2751,15 @@ func (x *SessionRequest) GetOutput() *HostOutput {
 	return nil
 }
 
+func (x *SessionRequest) GetExec() *ExecReport {
+	if x != nil {
+		if x, ok := x.Body.(*SessionRequest_Exec); ok {
+			return x.Exec
+		}
+	}
+	return nil
+}
+
 type isSessionRequest_Body interface {
 	isSessionRequest_Body()
 }
@@ -2814,6 +2824,11 @@ type SessionRequest_Output struct {
 	Output *HostOutput `protobuf:"bytes,12,opt,name=output,proto3,oneof"`
 }
 
+type SessionRequest_Exec struct {
+	// From a host: about a command that runs beside a rank.
+	Exec *ExecReport `protobuf:"bytes,275,opt,name=exec,proto3,oneof"`
+}
+
 func (*SessionRequest_Hello) isSessionRequest_Body() {}
 
 func (*SessionRequest_Report) isSessionRequest_Body() {}
@@ -2837,6 +2852,8 @@ func (*SessionRequest_Progress) isSessionRequest_Body() {}
 func (*SessionRequest_Signalled) isSessionRequest_Body() {}
 
 func (*SessionRequest_Output) isSessionRequest_Body() {}
+
+func (*SessionRequest_Exec) isSessionRequest_Body() {}
 
 // SessionReport reports many members in one message.
 type SessionReport struct {
@@ -3002,6 +3019,7 @@ type SessionResponse struct {
 	//	*SessionResponse_OutputQuery
 	//	*SessionResponse_TailsReceipt
 	//	*SessionResponse_Notices
+	//	*SessionResponse_Exec
 	Body isSessionResponse_Body `protobuf_oneof:"body"`
 	// Heartbeats only: the time in milliseconds over which sessions spread their return after this
 	// leader is lost. A client returns at a random moment within it, and within a quarter of its
@@ -3195,6 +3213,15 @@ func (x *SessionResponse) GetNotices() *Notices {
 	return nil
 }
 
+func (x *SessionResponse) GetExec() *ExecOrder {
+	if x != nil {
+		if x, ok := x.Body.(*SessionResponse_Exec); ok {
+			return x.Exec
+		}
+	}
+	return nil
+}
+
 func (x *SessionResponse) GetReturnWithinMs() uint32 {
 	if x != nil {
 		return x.ReturnWithinMs
@@ -3294,6 +3321,11 @@ type SessionResponse_Notices struct {
 	Notices *Notices `protobuf:"bytes,200,opt,name=notices,proto3,oneof"`
 }
 
+type SessionResponse_Exec struct {
+	// To a host with the feature "exec": about a command that runs beside a rank.
+	Exec *ExecOrder `protobuf:"bytes,275,opt,name=exec,proto3,oneof"`
+}
+
 func (*SessionResponse_Welcome) isSessionResponse_Body() {}
 
 func (*SessionResponse_AckedSeq) isSessionResponse_Body() {}
@@ -3325,6 +3357,8 @@ func (*SessionResponse_OutputQuery) isSessionResponse_Body() {}
 func (*SessionResponse_TailsReceipt) isSessionResponse_Body() {}
 
 func (*SessionResponse_Notices) isSessionResponse_Body() {}
+
+func (*SessionResponse_Exec) isSessionResponse_Body() {}
 
 // ServerList replaces Welcome.servers.
 type ServerList struct {
@@ -3679,7 +3713,7 @@ var File_muster_v1_member_proto protoreflect.FileDescriptor
 
 const file_muster_v1_member_proto_rawDesc = "" +
 	"\n" +
-	"\x16muster/v1/member.proto\x12\tmuster.v1\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/output.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/relay.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\x88\x04\n" +
+	"\x16muster/v1/member.proto\x12\tmuster.v1\x1a\x14muster/v1/exec.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/output.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/relay.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\x88\x04\n" +
 	"\vJoinRequest\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12#\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x0f.muster.v1.RoleR\x04role\x12\x12\n" +
@@ -3904,7 +3938,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"MasterPort\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\x04R\x05order\x12\x12\n" +
-	"\x04port\x18\x03 \x01(\rR\x04port\"\xe7\x04\n" +
+	"\x04port\x18\x03 \x01(\rR\x04port\"\x95\x05\n" +
 	"\x0eSessionRequest\x12(\n" +
 	"\x05hello\x18\x01 \x01(\v2\x10.muster.v1.HelloH\x00R\x05hello\x122\n" +
 	"\x06report\x18\x02 \x01(\v2\x18.muster.v1.SessionReportH\x00R\x06report\x12.\n" +
@@ -3919,7 +3953,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\bprogress\x18\n" +
 	" \x01(\v2\x19.muster.v1.ProgressReportH\x00R\bprogress\x124\n" +
 	"\tsignalled\x18\v \x01(\v2\x14.muster.v1.SignalledH\x00R\tsignalled\x12/\n" +
-	"\x06output\x18\f \x01(\v2\x15.muster.v1.HostOutputH\x00R\x06outputB\x06\n" +
+	"\x06output\x18\f \x01(\v2\x15.muster.v1.HostOutputH\x00R\x06output\x12,\n" +
+	"\x04exec\x18\x93\x02 \x01(\v2\x15.muster.v1.ExecReportH\x00R\x04execB\x06\n" +
 	"\x04body\"\xc4\x01\n" +
 	"\rSessionReport\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12)\n" +
@@ -3935,7 +3970,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x06orders\x18\x02 \x03(\x04R\x06orders\x12!\n" +
 	"\fmemory_bytes\x18\x03 \x03(\x04R\vmemoryBytes\x12*\n" +
 	"\x11peak_memory_bytes\x18\x04 \x03(\x04R\x0fpeakMemoryBytes\x12\x15\n" +
-	"\x06cpu_ns\x18\x05 \x03(\x04R\x05cpuNs\"\x82\a\n" +
+	"\x06cpu_ns\x18\x05 \x03(\x04R\x05cpuNs\"\xaf\a\n" +
 	"\x0fSessionResponse\x12.\n" +
 	"\awelcome\x18\x01 \x01(\v2\x12.muster.v1.WelcomeH\x00R\awelcome\x12\x1d\n" +
 	"\tacked_seq\x18\x02 \x01(\x04H\x00R\backedSeq\x121\n" +
@@ -3954,7 +3989,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\aservers\x18\r \x01(\v2\x15.muster.v1.ServerListH\x00R\aservers\x12;\n" +
 	"\foutput_query\x18\x0e \x01(\v2\x16.muster.v1.OutputQueryH\x00R\voutputQuery\x12>\n" +
 	"\rtails_receipt\x18\x0f \x01(\v2\x17.muster.v1.TailsReceiptH\x00R\ftailsReceipt\x12/\n" +
-	"\anotices\x18\xc8\x01 \x01(\v2\x12.muster.v1.NoticesH\x00R\anotices\x12(\n" +
+	"\anotices\x18\xc8\x01 \x01(\v2\x12.muster.v1.NoticesH\x00R\anotices\x12+\n" +
+	"\x04exec\x18\x93\x02 \x01(\v2\x14.muster.v1.ExecOrderH\x00R\x04exec\x12(\n" +
 	"\x10return_within_ms\x18\x10 \x01(\rR\x0ereturnWithinMs\x12(\n" +
 	"\x10redial_within_ms\x18\x11 \x01(\rR\x0eredialWithinMsB\x06\n" +
 	"\x04body\"*\n" +
@@ -4044,11 +4080,13 @@ var file_muster_v1_member_proto_goTypes = []any{
 	(*Receipt)(nil),         // 55: muster.v1.Receipt
 	(*Interest)(nil),        // 56: muster.v1.Interest
 	(*HostOutput)(nil),      // 57: muster.v1.HostOutput
-	(*LeaderHint)(nil),      // 58: muster.v1.LeaderHint
-	(*Refusal)(nil),         // 59: muster.v1.Refusal
-	(*AddressUpdate)(nil),   // 60: muster.v1.AddressUpdate
-	(*OutputQuery)(nil),     // 61: muster.v1.OutputQuery
-	(*TailsReceipt)(nil),    // 62: muster.v1.TailsReceipt
+	(*ExecReport)(nil),      // 58: muster.v1.ExecReport
+	(*LeaderHint)(nil),      // 59: muster.v1.LeaderHint
+	(*Refusal)(nil),         // 60: muster.v1.Refusal
+	(*AddressUpdate)(nil),   // 61: muster.v1.AddressUpdate
+	(*OutputQuery)(nil),     // 62: muster.v1.OutputQuery
+	(*TailsReceipt)(nil),    // 63: muster.v1.TailsReceipt
+	(*ExecOrder)(nil),       // 64: muster.v1.ExecOrder
 }
 var file_muster_v1_member_proto_depIdxs = []int32{
 	38, // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
@@ -4116,30 +4154,32 @@ var file_muster_v1_member_proto_depIdxs = []int32{
 	13, // 62: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
 	18, // 63: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
 	57, // 64: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
-	5,  // 65: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
-	6,  // 66: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
-	31, // 67: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
-	37, // 68: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
-	35, // 69: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
-	34, // 70: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
-	8,  // 71: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
-	58, // 72: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
-	59, // 73: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
-	54, // 74: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
-	55, // 75: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
-	60, // 76: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
-	26, // 77: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
-	16, // 78: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
-	33, // 79: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
-	61, // 80: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
-	62, // 81: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
-	17, // 82: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
-	7,  // 83: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
-	84, // [84:84] is the sub-list for method output_type
-	84, // [84:84] is the sub-list for method input_type
-	84, // [84:84] is the sub-list for extension type_name
-	84, // [84:84] is the sub-list for extension extendee
-	0,  // [0:84] is the sub-list for field type_name
+	58, // 65: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
+	5,  // 66: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
+	6,  // 67: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
+	31, // 68: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
+	37, // 69: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
+	35, // 70: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
+	34, // 71: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
+	8,  // 72: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
+	59, // 73: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
+	60, // 74: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
+	54, // 75: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
+	55, // 76: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
+	61, // 77: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
+	26, // 78: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
+	16, // 79: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
+	33, // 80: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
+	62, // 81: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
+	63, // 82: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
+	17, // 83: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
+	64, // 84: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
+	7,  // 85: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
+	86, // [86:86] is the sub-list for method output_type
+	86, // [86:86] is the sub-list for method input_type
+	86, // [86:86] is the sub-list for extension type_name
+	86, // [86:86] is the sub-list for extension extendee
+	0,  // [0:86] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_member_proto_init() }
@@ -4147,6 +4187,7 @@ func file_muster_v1_member_proto_init() {
 	if File_muster_v1_member_proto != nil {
 		return
 	}
+	file_muster_v1_exec_proto_init()
 	file_muster_v1_host_proto_init()
 	file_muster_v1_output_proto_init()
 	file_muster_v1_reason_proto_init()
@@ -4179,6 +4220,7 @@ func file_muster_v1_member_proto_init() {
 		(*SessionRequest_Progress)(nil),
 		(*SessionRequest_Signalled)(nil),
 		(*SessionRequest_Output)(nil),
+		(*SessionRequest_Exec)(nil),
 	}
 	file_muster_v1_member_proto_msgTypes[31].OneofWrappers = []any{
 		(*SessionResponse_Welcome)(nil),
@@ -4197,6 +4239,7 @@ func file_muster_v1_member_proto_init() {
 		(*SessionResponse_OutputQuery)(nil),
 		(*SessionResponse_TailsReceipt)(nil),
 		(*SessionResponse_Notices)(nil),
+		(*SessionResponse_Exec)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

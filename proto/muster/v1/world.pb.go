@@ -686,6 +686,8 @@ const (
 	Event_KIND_PREEMPTION Event_Kind = 200
 	// The time limit of a world is near, or was changed.
 	Event_KIND_TIME_LIMIT Event_Kind = 201
+	// A caller runs a command beside ranks.
+	Event_KIND_EXEC Event_Kind = 275
 )
 
 // Enum value maps for Event_Kind.
@@ -718,6 +720,7 @@ var (
 		24:  "KIND_LEADER",
 		200: "KIND_PREEMPTION",
 		201: "KIND_TIME_LIMIT",
+		275: "KIND_EXEC",
 	}
 	Event_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":     0,
@@ -747,6 +750,7 @@ var (
 		"KIND_LEADER":          24,
 		"KIND_PREEMPTION":      200,
 		"KIND_TIME_LIMIT":      201,
+		"KIND_EXEC":            275,
 	}
 )
 
@@ -2998,7 +3002,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\bsince_ns\x18\x02 \x01(\x03R\asinceNs\x12\"\n" +
 	"\rsince_unix_ms\x18\x03 \x01(\x03R\vsinceUnixMs\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x19\n" +
-	"\bwas_live\x18\x05 \x01(\bR\awasLive\"\xc3\t\n" +
+	"\bwas_live\x18\x05 \x01(\bR\awasLive\"\xd3\t\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12)\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x15.muster.v1.Event.KindR\x04kind\x12\x19\n" +
@@ -3024,7 +3028,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\traft_term\x18\x12 \x01(\x04R\braftTerm\x12\x1a\n" +
 	"\bposition\x18\x13 \x01(\x04R\bposition\x12%\n" +
 	"\x0eworld_position\x18\x14 \x01(\x04R\rworldPosition\x12)\n" +
-	"\x04drop\x18\xd7\x01 \x01(\v2\x14.muster.v1.WorldDropR\x04drop\"\xb0\x04\n" +
+	"\x04drop\x18\xd7\x01 \x01(\v2\x14.muster.v1.WorldDropR\x04drop\"\xc0\x04\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12KIND_WORLD_CREATED\x10\x01\x12\x15\n" +
@@ -3056,7 +3060,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\vKIND_ACCESS\x10\x17\x12\x0f\n" +
 	"\vKIND_LEADER\x10\x18\x12\x14\n" +
 	"\x0fKIND_PREEMPTION\x10\xc8\x01\x12\x14\n" +
-	"\x0fKIND_TIME_LIMIT\x10\xc9\x01\"Z\n" +
+	"\x0fKIND_TIME_LIMIT\x10\xc9\x01\x12\x0e\n" +
+	"\tKIND_EXEC\x10\x93\x02\"Z\n" +
 	"\tWorldDrop\x12\x18\n" +
 	"\acreated\x18\x01 \x01(\x04R\acreated\x12\x1c\n" +
 	"\tdisplaced\x18\x02 \x01(\bR\tdisplaced\x12\x15\n" +

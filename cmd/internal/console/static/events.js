@@ -17,6 +17,7 @@ function eventLook(e) {
     case "KIND_LEADER": return look("done", "crown", word);
     case "KIND_PREEMPTION": return look("stopped", "half", word + ":");
     case "KIND_TIME_LIMIT": return look("waiting", "clock", word + ":");
+    case "KIND_EXEC": return look("stopped", "dot", word + ":");
     case "KIND_STARTED": case "KIND_PROC_JOINED": return { ...RANK.alive, word };
     case "KIND_PROC_EXPIRED": case "KIND_UNDELIVERABLE": return { ...RANK.lost, word };
     case "KIND_ACTOR_FAILED": case "KIND_RULE_BROKEN": case "KIND_STALLED": case "KIND_BRAKE": case undefined: return { ...RANK.hurt, word };

@@ -60,6 +60,7 @@ func by(role musterv1.Grant_Role, team string, run func(s *scene, eve client.Con
 var (
 	stopOurs  = &musterv1.StopRequest{Worlds: []string{"ours"}}
 	limitOurs = &musterv1.SetTimeLimitRequest{World: "ours", TimeLimitNs: int64(time.Second)}
+	execOurs  = execRequest(execOf("ours", 0, "evil"))
 	// readPool are the reads that only readers and operators may make.
 	readPool = []proto.Message{&musterv1.QueueRequest{}, &musterv1.UsageRequest{}, &musterv1.TeamsRequest{}}
 )
@@ -161,6 +162,7 @@ var attacks = map[string]attack{
 		return func() {
 			s.refuses(eve, notFound, stopOurs, &musterv1.RestartRequest{World: "ours", All: true}, &musterv1.DeleteWorldRequest{World: "ours"},
 				&musterv1.SignalRequest{World: "ours", Signal: 9}, &musterv1.ScheduleHostRequest{Host: "a"}, limitOurs)
+			s.refusesExec(eve, notFound)
 			require.Equal(s.t, musterv1.Delivery_DELIVERY_UNKNOWN_WORLD, requireBack(s.t, spy.post("chat[0].chat", "hello")).Reason)
 			_, err := spy.Resolve(Within(s.t, time.Second/10), "chat[0]")
 			require.ErrorIs(s.t, err, context.DeadlineExceeded)
@@ -239,7 +241,7 @@ var attacks = map[string]attack{
 	},
 	"19 write or save as a reader": by(Reader, "", func(s *scene, eve client.Config) {
 		s.refuses(eve, notAllowed, stopOurs, program("evil"), hostJoin("evil"), &musterv1.SaveStateRequest{Stale: true}, &musterv1.RestoreStateRequest{}, &musterv1.ListRequest{})
-		s.refuses(eve, notAllowed, limitOurs, &musterv1.SetTeamRequest{Team: "red"})
+		s.refuses(eve, notAllowed, limitOurs, execOurs, &musterv1.SetTeamRequest{Team: "red"})
 		r, err := musterv1grpc.NewSystemServiceClient(s.ConnAs(eve, s.target)).Explain(Soon(s.t), &musterv1.ExplainRequest{World: "ours"})
 		require.NoError(s.t, err)
 		require.True(s.t, proto.Equal(&musterv1.SecretVariable{Name: "KEY"}, r.World.Spec.Exec.Secrets[0]))
@@ -264,7 +266,7 @@ var attacks = map[string]attack{
 			s.session(pass, host, notAllowed)
 			s.session(pass, &musterv1.HelloMember{Proc: s.Proc("ours", 1).Proc, Nonce: host.Nonce}, notAllowed)
 			s.refuses(pass, notAllowed, &musterv1.JoinRequest{World: "ours", Rank: 1, TakeOver: true}, &musterv1.JoinRequest{World: "new"}, hostJoin("a"), stopOurs)
-			s.refuses(pass, notAllowed, append(readPool, limitOurs)...)
+			s.refuses(pass, notAllowed, append(readPool, limitOurs, execOurs)...)
 			s.refuses(client.Config{Token: strings.Replace(pass.Token, ".0.", ".1.", 1)}, unknown, &musterv1.StatusRequest{})
 		}
 	},
@@ -282,7 +284,7 @@ var attacks = map[string]attack{
 		return func() {
 			s.refuses(fresh, notAllowed, hostJoin("a"), hostJoin("evil"), hostJoin("new", "ours"), &musterv1.LeaveRequest{Proc: victim.Proc, Nonce: victim.Nonce})
 			s.refuses(eve, notFound, &musterv1.LogsRequest{World: "ours"}, &musterv1.DumpRequest{World: "ours"})
-			s.refuses(eve, notAllowed, append(readPool, &musterv1.TailsRequest{})...)
+			s.refuses(eve, notAllowed, append(readPool, execOurs, &musterv1.TailsRequest{})...)
 			s.session(eve, victim, notAllowed)
 			s.session(eve, own, musterv1.Reason_REASON_SUPERSEDED, exitOf(s.Proc("ours", 0)))
 		}

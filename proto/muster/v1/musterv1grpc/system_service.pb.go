@@ -25,7 +25,7 @@ var File_muster_v1_system_service_proto protoreflect.FileDescriptor
 
 const file_muster_v1_system_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1emuster/v1/system_service.proto\x12\tmuster.v1\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/output.proto\x1a\x19muster/v1/scheduler.proto\x1a\x16muster/v1/system.proto2\xc0\v\n" +
+	"\x1emuster/v1/system_service.proto\x12\tmuster.v1\x1a\x14muster/v1/exec.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/output.proto\x1a\x19muster/v1/scheduler.proto\x1a\x16muster/v1/system.proto2\xfd\v\n" +
 	"\rSystemService\x12L\n" +
 	"\vUpsertWorld\x12\x1d.muster.v1.UpsertWorldRequest\x1a\x1e.muster.v1.UpsertWorldResponse\x127\n" +
 	"\x04Stop\x12\x16.muster.v1.StopRequest\x1a\x17.muster.v1.StopResponse\x127\n" +
@@ -35,7 +35,8 @@ const file_muster_v1_system_service_proto_rawDesc = "" +
 	"\aRestart\x12\x19.muster.v1.RestartRequest\x1a\x1a.muster.v1.RestartResponse\x12=\n" +
 	"\x06Signal\x12\x18.muster.v1.SignalRequest\x1a\x19.muster.v1.SignalResponse\x127\n" +
 	"\x04Logs\x12\x16.muster.v1.LogsRequest\x1a\x17.muster.v1.LogsResponse\x127\n" +
-	"\x04Dump\x12\x16.muster.v1.DumpRequest\x1a\x17.muster.v1.DumpResponse\x12L\n" +
+	"\x04Dump\x12\x16.muster.v1.DumpRequest\x1a\x17.muster.v1.DumpResponse\x12;\n" +
+	"\x04Exec\x12\x16.muster.v1.ExecRequest\x1a\x17.muster.v1.ExecResponse(\x010\x01\x12L\n" +
 	"\vDeleteWorld\x12\x1d.muster.v1.DeleteWorldRequest\x1a\x1e.muster.v1.DeleteWorldResponse\x12:\n" +
 	"\x05Start\x12\x17.muster.v1.StartRequest\x1a\x18.muster.v1.StartResponse\x12<\n" +
 	"\x05Watch\x12\x17.muster.v1.WatchRequest\x1a\x18.muster.v1.WatchResponse0\x01\x12@\n" +
@@ -60,41 +61,43 @@ var file_muster_v1_system_service_proto_goTypes = []any{
 	(*v1.SignalRequest)(nil),            // 6: muster.v1.SignalRequest
 	(*v1.LogsRequest)(nil),              // 7: muster.v1.LogsRequest
 	(*v1.DumpRequest)(nil),              // 8: muster.v1.DumpRequest
-	(*v1.DeleteWorldRequest)(nil),       // 9: muster.v1.DeleteWorldRequest
-	(*v1.StartRequest)(nil),             // 10: muster.v1.StartRequest
-	(*v1.WatchRequest)(nil),             // 11: muster.v1.WatchRequest
-	(*v1.HistoryRequest)(nil),           // 12: muster.v1.HistoryRequest
-	(*v1.ViewStopRequest)(nil),          // 13: muster.v1.ViewStopRequest
-	(*v1.HostsRequest)(nil),             // 14: muster.v1.HostsRequest
-	(*v1.ScheduleHostRequest)(nil),      // 15: muster.v1.ScheduleHostRequest
-	(*v1.ExplainRequest)(nil),           // 16: muster.v1.ExplainRequest
-	(*v1.QueueRequest)(nil),             // 17: muster.v1.QueueRequest
-	(*v1.UsageRequest)(nil),             // 18: muster.v1.UsageRequest
-	(*v1.TeamsRequest)(nil),             // 19: muster.v1.TeamsRequest
-	(*v1.SetTeamRequest)(nil),           // 20: muster.v1.SetTeamRequest
-	(*v1.SetTimeLimitRequest)(nil),      // 21: muster.v1.SetTimeLimitRequest
-	(*v1.UpsertWorldResponse)(nil),      // 22: muster.v1.UpsertWorldResponse
-	(*v1.StopResponse)(nil),             // 23: muster.v1.StopResponse
-	(*v1.ViewResponse)(nil),             // 24: muster.v1.ViewResponse
-	(*v1.RanksResponse)(nil),            // 25: muster.v1.RanksResponse
-	(*v1.WorldSupervisionResponse)(nil), // 26: muster.v1.WorldSupervisionResponse
-	(*v1.RestartResponse)(nil),          // 27: muster.v1.RestartResponse
-	(*v1.SignalResponse)(nil),           // 28: muster.v1.SignalResponse
-	(*v1.LogsResponse)(nil),             // 29: muster.v1.LogsResponse
-	(*v1.DumpResponse)(nil),             // 30: muster.v1.DumpResponse
-	(*v1.DeleteWorldResponse)(nil),      // 31: muster.v1.DeleteWorldResponse
-	(*v1.StartResponse)(nil),            // 32: muster.v1.StartResponse
-	(*v1.WatchResponse)(nil),            // 33: muster.v1.WatchResponse
-	(*v1.HistoryResponse)(nil),          // 34: muster.v1.HistoryResponse
-	(*v1.ViewStopResponse)(nil),         // 35: muster.v1.ViewStopResponse
-	(*v1.HostsResponse)(nil),            // 36: muster.v1.HostsResponse
-	(*v1.ScheduleHostResponse)(nil),     // 37: muster.v1.ScheduleHostResponse
-	(*v1.ExplainResponse)(nil),          // 38: muster.v1.ExplainResponse
-	(*v1.QueueResponse)(nil),            // 39: muster.v1.QueueResponse
-	(*v1.UsageResponse)(nil),            // 40: muster.v1.UsageResponse
-	(*v1.TeamsResponse)(nil),            // 41: muster.v1.TeamsResponse
-	(*v1.SetTeamResponse)(nil),          // 42: muster.v1.SetTeamResponse
-	(*v1.SetTimeLimitResponse)(nil),     // 43: muster.v1.SetTimeLimitResponse
+	(*v1.ExecRequest)(nil),              // 9: muster.v1.ExecRequest
+	(*v1.DeleteWorldRequest)(nil),       // 10: muster.v1.DeleteWorldRequest
+	(*v1.StartRequest)(nil),             // 11: muster.v1.StartRequest
+	(*v1.WatchRequest)(nil),             // 12: muster.v1.WatchRequest
+	(*v1.HistoryRequest)(nil),           // 13: muster.v1.HistoryRequest
+	(*v1.ViewStopRequest)(nil),          // 14: muster.v1.ViewStopRequest
+	(*v1.HostsRequest)(nil),             // 15: muster.v1.HostsRequest
+	(*v1.ScheduleHostRequest)(nil),      // 16: muster.v1.ScheduleHostRequest
+	(*v1.ExplainRequest)(nil),           // 17: muster.v1.ExplainRequest
+	(*v1.QueueRequest)(nil),             // 18: muster.v1.QueueRequest
+	(*v1.UsageRequest)(nil),             // 19: muster.v1.UsageRequest
+	(*v1.TeamsRequest)(nil),             // 20: muster.v1.TeamsRequest
+	(*v1.SetTeamRequest)(nil),           // 21: muster.v1.SetTeamRequest
+	(*v1.SetTimeLimitRequest)(nil),      // 22: muster.v1.SetTimeLimitRequest
+	(*v1.UpsertWorldResponse)(nil),      // 23: muster.v1.UpsertWorldResponse
+	(*v1.StopResponse)(nil),             // 24: muster.v1.StopResponse
+	(*v1.ViewResponse)(nil),             // 25: muster.v1.ViewResponse
+	(*v1.RanksResponse)(nil),            // 26: muster.v1.RanksResponse
+	(*v1.WorldSupervisionResponse)(nil), // 27: muster.v1.WorldSupervisionResponse
+	(*v1.RestartResponse)(nil),          // 28: muster.v1.RestartResponse
+	(*v1.SignalResponse)(nil),           // 29: muster.v1.SignalResponse
+	(*v1.LogsResponse)(nil),             // 30: muster.v1.LogsResponse
+	(*v1.DumpResponse)(nil),             // 31: muster.v1.DumpResponse
+	(*v1.ExecResponse)(nil),             // 32: muster.v1.ExecResponse
+	(*v1.DeleteWorldResponse)(nil),      // 33: muster.v1.DeleteWorldResponse
+	(*v1.StartResponse)(nil),            // 34: muster.v1.StartResponse
+	(*v1.WatchResponse)(nil),            // 35: muster.v1.WatchResponse
+	(*v1.HistoryResponse)(nil),          // 36: muster.v1.HistoryResponse
+	(*v1.ViewStopResponse)(nil),         // 37: muster.v1.ViewStopResponse
+	(*v1.HostsResponse)(nil),            // 38: muster.v1.HostsResponse
+	(*v1.ScheduleHostResponse)(nil),     // 39: muster.v1.ScheduleHostResponse
+	(*v1.ExplainResponse)(nil),          // 40: muster.v1.ExplainResponse
+	(*v1.QueueResponse)(nil),            // 41: muster.v1.QueueResponse
+	(*v1.UsageResponse)(nil),            // 42: muster.v1.UsageResponse
+	(*v1.TeamsResponse)(nil),            // 43: muster.v1.TeamsResponse
+	(*v1.SetTeamResponse)(nil),          // 44: muster.v1.SetTeamResponse
+	(*v1.SetTimeLimitResponse)(nil),     // 45: muster.v1.SetTimeLimitResponse
 }
 var file_muster_v1_system_service_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.SystemService.UpsertWorld:input_type -> muster.v1.UpsertWorldRequest
@@ -106,43 +109,45 @@ var file_muster_v1_system_service_proto_depIdxs = []int32{
 	6,  // 6: muster.v1.SystemService.Signal:input_type -> muster.v1.SignalRequest
 	7,  // 7: muster.v1.SystemService.Logs:input_type -> muster.v1.LogsRequest
 	8,  // 8: muster.v1.SystemService.Dump:input_type -> muster.v1.DumpRequest
-	9,  // 9: muster.v1.SystemService.DeleteWorld:input_type -> muster.v1.DeleteWorldRequest
-	10, // 10: muster.v1.SystemService.Start:input_type -> muster.v1.StartRequest
-	11, // 11: muster.v1.SystemService.Watch:input_type -> muster.v1.WatchRequest
-	12, // 12: muster.v1.SystemService.History:input_type -> muster.v1.HistoryRequest
-	13, // 13: muster.v1.SystemService.ViewStop:input_type -> muster.v1.ViewStopRequest
-	14, // 14: muster.v1.SystemService.Hosts:input_type -> muster.v1.HostsRequest
-	15, // 15: muster.v1.SystemService.ScheduleHost:input_type -> muster.v1.ScheduleHostRequest
-	16, // 16: muster.v1.SystemService.Explain:input_type -> muster.v1.ExplainRequest
-	17, // 17: muster.v1.SystemService.Queue:input_type -> muster.v1.QueueRequest
-	18, // 18: muster.v1.SystemService.Usage:input_type -> muster.v1.UsageRequest
-	19, // 19: muster.v1.SystemService.Teams:input_type -> muster.v1.TeamsRequest
-	20, // 20: muster.v1.SystemService.SetTeam:input_type -> muster.v1.SetTeamRequest
-	21, // 21: muster.v1.SystemService.SetTimeLimit:input_type -> muster.v1.SetTimeLimitRequest
-	22, // 22: muster.v1.SystemService.UpsertWorld:output_type -> muster.v1.UpsertWorldResponse
-	23, // 23: muster.v1.SystemService.Stop:output_type -> muster.v1.StopResponse
-	24, // 24: muster.v1.SystemService.View:output_type -> muster.v1.ViewResponse
-	25, // 25: muster.v1.SystemService.Ranks:output_type -> muster.v1.RanksResponse
-	26, // 26: muster.v1.SystemService.WorldSupervision:output_type -> muster.v1.WorldSupervisionResponse
-	27, // 27: muster.v1.SystemService.Restart:output_type -> muster.v1.RestartResponse
-	28, // 28: muster.v1.SystemService.Signal:output_type -> muster.v1.SignalResponse
-	29, // 29: muster.v1.SystemService.Logs:output_type -> muster.v1.LogsResponse
-	30, // 30: muster.v1.SystemService.Dump:output_type -> muster.v1.DumpResponse
-	31, // 31: muster.v1.SystemService.DeleteWorld:output_type -> muster.v1.DeleteWorldResponse
-	32, // 32: muster.v1.SystemService.Start:output_type -> muster.v1.StartResponse
-	33, // 33: muster.v1.SystemService.Watch:output_type -> muster.v1.WatchResponse
-	34, // 34: muster.v1.SystemService.History:output_type -> muster.v1.HistoryResponse
-	35, // 35: muster.v1.SystemService.ViewStop:output_type -> muster.v1.ViewStopResponse
-	36, // 36: muster.v1.SystemService.Hosts:output_type -> muster.v1.HostsResponse
-	37, // 37: muster.v1.SystemService.ScheduleHost:output_type -> muster.v1.ScheduleHostResponse
-	38, // 38: muster.v1.SystemService.Explain:output_type -> muster.v1.ExplainResponse
-	39, // 39: muster.v1.SystemService.Queue:output_type -> muster.v1.QueueResponse
-	40, // 40: muster.v1.SystemService.Usage:output_type -> muster.v1.UsageResponse
-	41, // 41: muster.v1.SystemService.Teams:output_type -> muster.v1.TeamsResponse
-	42, // 42: muster.v1.SystemService.SetTeam:output_type -> muster.v1.SetTeamResponse
-	43, // 43: muster.v1.SystemService.SetTimeLimit:output_type -> muster.v1.SetTimeLimitResponse
-	22, // [22:44] is the sub-list for method output_type
-	0,  // [0:22] is the sub-list for method input_type
+	9,  // 9: muster.v1.SystemService.Exec:input_type -> muster.v1.ExecRequest
+	10, // 10: muster.v1.SystemService.DeleteWorld:input_type -> muster.v1.DeleteWorldRequest
+	11, // 11: muster.v1.SystemService.Start:input_type -> muster.v1.StartRequest
+	12, // 12: muster.v1.SystemService.Watch:input_type -> muster.v1.WatchRequest
+	13, // 13: muster.v1.SystemService.History:input_type -> muster.v1.HistoryRequest
+	14, // 14: muster.v1.SystemService.ViewStop:input_type -> muster.v1.ViewStopRequest
+	15, // 15: muster.v1.SystemService.Hosts:input_type -> muster.v1.HostsRequest
+	16, // 16: muster.v1.SystemService.ScheduleHost:input_type -> muster.v1.ScheduleHostRequest
+	17, // 17: muster.v1.SystemService.Explain:input_type -> muster.v1.ExplainRequest
+	18, // 18: muster.v1.SystemService.Queue:input_type -> muster.v1.QueueRequest
+	19, // 19: muster.v1.SystemService.Usage:input_type -> muster.v1.UsageRequest
+	20, // 20: muster.v1.SystemService.Teams:input_type -> muster.v1.TeamsRequest
+	21, // 21: muster.v1.SystemService.SetTeam:input_type -> muster.v1.SetTeamRequest
+	22, // 22: muster.v1.SystemService.SetTimeLimit:input_type -> muster.v1.SetTimeLimitRequest
+	23, // 23: muster.v1.SystemService.UpsertWorld:output_type -> muster.v1.UpsertWorldResponse
+	24, // 24: muster.v1.SystemService.Stop:output_type -> muster.v1.StopResponse
+	25, // 25: muster.v1.SystemService.View:output_type -> muster.v1.ViewResponse
+	26, // 26: muster.v1.SystemService.Ranks:output_type -> muster.v1.RanksResponse
+	27, // 27: muster.v1.SystemService.WorldSupervision:output_type -> muster.v1.WorldSupervisionResponse
+	28, // 28: muster.v1.SystemService.Restart:output_type -> muster.v1.RestartResponse
+	29, // 29: muster.v1.SystemService.Signal:output_type -> muster.v1.SignalResponse
+	30, // 30: muster.v1.SystemService.Logs:output_type -> muster.v1.LogsResponse
+	31, // 31: muster.v1.SystemService.Dump:output_type -> muster.v1.DumpResponse
+	32, // 32: muster.v1.SystemService.Exec:output_type -> muster.v1.ExecResponse
+	33, // 33: muster.v1.SystemService.DeleteWorld:output_type -> muster.v1.DeleteWorldResponse
+	34, // 34: muster.v1.SystemService.Start:output_type -> muster.v1.StartResponse
+	35, // 35: muster.v1.SystemService.Watch:output_type -> muster.v1.WatchResponse
+	36, // 36: muster.v1.SystemService.History:output_type -> muster.v1.HistoryResponse
+	37, // 37: muster.v1.SystemService.ViewStop:output_type -> muster.v1.ViewStopResponse
+	38, // 38: muster.v1.SystemService.Hosts:output_type -> muster.v1.HostsResponse
+	39, // 39: muster.v1.SystemService.ScheduleHost:output_type -> muster.v1.ScheduleHostResponse
+	40, // 40: muster.v1.SystemService.Explain:output_type -> muster.v1.ExplainResponse
+	41, // 41: muster.v1.SystemService.Queue:output_type -> muster.v1.QueueResponse
+	42, // 42: muster.v1.SystemService.Usage:output_type -> muster.v1.UsageResponse
+	43, // 43: muster.v1.SystemService.Teams:output_type -> muster.v1.TeamsResponse
+	44, // 44: muster.v1.SystemService.SetTeam:output_type -> muster.v1.SetTeamResponse
+	45, // 45: muster.v1.SystemService.SetTimeLimit:output_type -> muster.v1.SetTimeLimitResponse
+	23, // [23:46] is the sub-list for method output_type
+	0,  // [0:23] is the sub-list for method input_type
 	0,  // [0:0] is the sub-list for extension type_name
 	0,  // [0:0] is the sub-list for extension extendee
 	0,  // [0:0] is the sub-list for field type_name

@@ -29,6 +29,7 @@ const (
 	SystemService_Signal_FullMethodName           = "/muster.v1.SystemService/Signal"
 	SystemService_Logs_FullMethodName             = "/muster.v1.SystemService/Logs"
 	SystemService_Dump_FullMethodName             = "/muster.v1.SystemService/Dump"
+	SystemService_Exec_FullMethodName             = "/muster.v1.SystemService/Exec"
 	SystemService_DeleteWorld_FullMethodName      = "/muster.v1.SystemService/DeleteWorld"
 	SystemService_Start_FullMethodName            = "/muster.v1.SystemService/Start"
 	SystemService_Watch_FullMethodName            = "/muster.v1.SystemService/Watch"
@@ -69,6 +70,9 @@ type SystemServiceClient interface {
 	Logs(ctx context.Context, in *v1.LogsRequest, opts ...grpc.CallOption) (*v1.LogsResponse, error)
 	// Dump reads the stacks and open files of programs that hosts run.
 	Dump(ctx context.Context, in *v1.DumpRequest, opts ...grpc.CallOption) (*v1.DumpResponse, error)
+	// Exec runs a command beside one rank or all of them. Only the leader serves it. The commands end
+	// with the call.
+	Exec(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[v1.ExecRequest, v1.ExecResponse], error)
 	// DeleteWorld deletes an ended world.
 	DeleteWorld(ctx context.Context, in *v1.DeleteWorldRequest, opts ...grpc.CallOption) (*v1.DeleteWorldResponse, error)
 	// Start starts a stopped system again.
@@ -197,6 +201,19 @@ func (c *systemServiceClient) Dump(ctx context.Context, in *v1.DumpRequest, opts
 	return out, nil
 }
 
+func (c *systemServiceClient) Exec(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[v1.ExecRequest, v1.ExecResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &SystemService_ServiceDesc.Streams[0], SystemService_Exec_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[v1.ExecRequest, v1.ExecResponse]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type SystemService_ExecClient = grpc.BidiStreamingClient[v1.ExecRequest, v1.ExecResponse]
+
 func (c *systemServiceClient) DeleteWorld(ctx context.Context, in *v1.DeleteWorldRequest, opts ...grpc.CallOption) (*v1.DeleteWorldResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(v1.DeleteWorldResponse)
@@ -219,7 +236,7 @@ func (c *systemServiceClient) Start(ctx context.Context, in *v1.StartRequest, op
 
 func (c *systemServiceClient) Watch(ctx context.Context, in *v1.WatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[v1.WatchResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &SystemService_ServiceDesc.Streams[0], SystemService_Watch_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &SystemService_ServiceDesc.Streams[1], SystemService_Watch_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -361,6 +378,9 @@ type SystemServiceServer interface {
 	Logs(context.Context, *v1.LogsRequest) (*v1.LogsResponse, error)
 	// Dump reads the stacks and open files of programs that hosts run.
 	Dump(context.Context, *v1.DumpRequest) (*v1.DumpResponse, error)
+	// Exec runs a command beside one rank or all of them. Only the leader serves it. The commands end
+	// with the call.
+	Exec(grpc.BidiStreamingServer[v1.ExecRequest, v1.ExecResponse]) error
 	// DeleteWorld deletes an ended world.
 	DeleteWorld(context.Context, *v1.DeleteWorldRequest) (*v1.DeleteWorldResponse, error)
 	// Start starts a stopped system again.
@@ -425,6 +445,9 @@ func (UnimplementedSystemServiceServer) Logs(context.Context, *v1.LogsRequest) (
 }
 func (UnimplementedSystemServiceServer) Dump(context.Context, *v1.DumpRequest) (*v1.DumpResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Dump not implemented")
+}
+func (UnimplementedSystemServiceServer) Exec(grpc.BidiStreamingServer[v1.ExecRequest, v1.ExecResponse]) error {
+	return status.Error(codes.Unimplemented, "method Exec not implemented")
 }
 func (UnimplementedSystemServiceServer) DeleteWorld(context.Context, *v1.DeleteWorldRequest) (*v1.DeleteWorldResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteWorld not implemented")
@@ -647,6 +670,13 @@ func _SystemService_Dump_Handler(srv interface{}, ctx context.Context, dec func(
 	}
 	return interceptor(ctx, in, info, handler)
 }
+
+func _SystemService_Exec_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(SystemServiceServer).Exec(&grpc.GenericServerStream[v1.ExecRequest, v1.ExecResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type SystemService_ExecServer = grpc.BidiStreamingServer[v1.ExecRequest, v1.ExecResponse]
 
 func _SystemService_DeleteWorld_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(v1.DeleteWorldRequest)
@@ -968,6 +998,12 @@ var SystemService_ServiceDesc = grpc.ServiceDesc{
 		},
 	},
 	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "Exec",
+			Handler:       _SystemService_Exec_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
 		{
 			StreamName:    "Watch",
 			Handler:       _SystemService_Watch_Handler,

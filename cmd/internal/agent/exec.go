@@ -1,0 +1,150 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// A command of `muster exec` runs below a keeper of its own, without a directory. So it ends with
+// the agent, with all its processes, and nothing that it does counts as an act of the rank.
+
+const (
+	featureExec = "exec"
+	// commandGrace is how long a command has to end when its caller has gone.
+	commandGrace = 2 * time.Second
+	// rankNewsDelay is how long a command that was killed waits for news that its rank has ended. The
+	// keeper of a rank kills its whole control group before it reports that.
+	rankNewsDelay = 500 * time.Millisecond
+)
+
+// rankOnlyVariables would let a command report the progress of the rank, or join in its place.
+var rankOnlyVariables = []string{"MUSTER_PROGRESS", "MUSTER_TOKEN"}
+
+// shellScript runs the shell of the present user. An account of a service has none, and gets bash.
+// getent also finds the users of LDAP.
+const shellScript = `for shell in "$( (getent passwd "$(id -u)" | cut -d: -f7) 2>/dev/null)" /bin/bash /bin/sh; do
+	case $shell in */nologin | */false) continue ;; esac
+	[ -x "$shell" ] && SHELL=$shell exec "$shell"
+done`
+
+// withExec removes the feature "exec" from an offer unless the host allows that.
+func (a *Agent) withExec(offer *musterv1.HostSpec) *musterv1.HostSpec {
+	if !a.cfg.AllowExec {
+		offer.Features = slices.DeleteFunc(slices.Clone(offer.Features), func(f string) bool { return f == featureExec })
+	}
+	return offer
+}
+
+// Exec implements client.ExecHandler.
+func (a *Agent) Exec(ctx context.Context, c *client.Command) *musterv1.ExecExit {
+	one := a.run(c.Rank.Number)
+	program, streams, err := a.startCommand(one, c)
+	if err != nil {
+		return &musterv1.ExecExit{Aborted: true, Failure: err.Error()}
+	}
+	log := a.logOf(c.Rank).With("caller", c.Order.GetCaller())
+	log.Info("exec started")
+	defer program.Close()
+	defer streams.close()
+	defer context.AfterFunc(ctx, func() { program.StopNow(commandGrace) })()
+	streams.relay(c)
+	ended := make(chan struct{})
+	go func() {
+		select {
+		case <-one.done:
+			program.Kill() // the next run may need its devices
+		case <-ended:
+		}
+	}()
+	status, _ := program.Wait(nil) // it fails only after Close
+	close(ended)
+	exit := commandExit(status, one)
+	log.Info("exec ended", "code", status.Code, "signal", status.Signal, "failure", exit.GetFailure())
+	if status.Left != "" {
+		log.Error("an exec left processes that this agent may not end: end them by hand", "left", status.Left)
+	}
+	streams.drain()
+	return exit
+}
+
+// startCommand starts a command beside a run, which may be nil.
+func (a *Agent) startCommand(one *run, c *client.Command) (*keeper.Program, *commandStreams, error) {
+	if !a.cfg.AllowExec {
+		return nil, nil, errors.New("its host refuses exec")
+	}
+	if one == nil {
+		return nil, nil, errors.New("it has ended")
+	}
+	rank, local := one.program.(*keeper.Program)
+	if !local {
+		return nil, nil, errors.New("its host cannot run commands")
+	}
+	spec, err := rank.Beside()
+	if err != nil {
+		return nil, nil, err
+	}
+	mark := markOf(c.Rank.Number, rand.Text()) // after the death of its keeper, only the command is killed
+	spec = commandSpec(spec, c.Order, mark)
+	spec.StartBy = keeper.Uptime() // read first, so that a delay makes the deadline earlier
+	spec.StartBy += c.StartWithin()
+	streams, files, err := openCommandStreams(c.Order, spec.User)
+	if err != nil {
+		return nil, nil, fmt.Errorf("open the files of the command: %w", err)
+	}
+	program, err := new(keeper.Starter).Start(spec, mark, files) // the keepers that are ready are for ranks
+	if err != nil {
+		streams.close()
+		return nil, nil, fmt.Errorf("start a keeper: %w", err)
+	}
+	return program, streams, nil
+}
+
+// commandSpec completes the Spec of a guest.
+func commandSpec(spec keeper.Spec, order *musterv1.ExecSpawn, mark string) keeper.Spec {
+	spec.Program, spec.Args = "/bin/sh", []string{"-c", shellScript}
+	if command := order.GetCommand(); len(command) > 0 {
+		spec.Program, spec.Args = string(command[0]), nil
+		for _, arg := range command[1:] {
+			spec.Args = append(spec.Args, string(arg))
+		}
+	}
+	terminal := order.GetTerminal()
+	spec.Env = slices.DeleteFunc(spec.Env, func(v string) bool {
+		name, _, _ := strings.Cut(v, "=")
+		describesTerminal := name == "TERM" || name == "LINES" || name == "COLUMNS"
+		return slices.Contains(rankOnlyVariables, name) || describesTerminal && terminal != nil
+	})
+	spec.Env = append(spec.Env, mark)
+	spec.StopSignal, spec.SignalGroup, spec.Grace = syscall.SIGTERM, true, commandGrace
+	if terminal != nil {
+		spec.Env = append(spec.Env, "TERM="+cmp.Or(terminal.GetTerm(), "dumb"))
+		spec.StopSignal = syscall.SIGHUP // interactive shells ignore SIGTERM
+	}
+	return spec
+}
+
+// commandExit tells the command's own end from one that its rank or its host has caused.
+func commandExit(status keeper.Status, beside *run) *musterv1.ExecExit {
+	if status.Signal == uint32(syscall.SIGKILL) || !status.Started {
+		select {
+		case <-beside.done:
+			return &musterv1.ExecExit{Aborted: true, Failure: "the rank has ended, and the command with it"}
+		case <-time.After(rankNewsDelay):
+		}
+	}
+	if status.Late || status.HostFault {
+		return &musterv1.ExecExit{Aborted: true, Failure: cmp.Or(status.Failure, "its host has ended the command")}
+	}
+	return &musterv1.ExecExit{Code: status.Code, Signal: status.Signal, Failure: status.Failure}
+}

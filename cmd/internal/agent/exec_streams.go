@@ -1,0 +1,172 @@
+package agent
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"os"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/creack/pty"
+	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// drainTimeout is how long the output of a command that has ended may pause. Only a process that is
+// not the command's, or that cannot be killed, keeps it open.
+const drainTimeout = 2 * time.Second
+
+// commandStreams are the agent's ends of the standard files of a command. Go's poller watches them,
+// so close ends all reads and writes.
+type commandStreams struct {
+	stdin, stdout, stderr *os.File // a terminal is the first two, and has no stderr
+	null                  *os.File // see openPipes
+
+	copying sync.WaitGroup // of the output
+	ended   atomic.Bool    // the command has ended
+}
+
+// openCommandStreams also returns the ends of the command, which belong to its user. Otherwise it
+// could not open /dev/stdout or its terminal by name.
+func openCommandStreams(order *musterv1.ExecSpawn, user *syscall.Credential) (*commandStreams, *keeper.Files, error) {
+	s, files := &commandStreams{}, &keeper.Files{}
+	var err error
+	if terminal := order.GetTerminal(); terminal != nil {
+		err = s.openTerminal(files, terminal.GetSize())
+	} else {
+		err = s.openPipes(files)
+	}
+	theirs := []*os.File{files.Stdin, files.Stdout, files.Stderr}
+	if err != nil {
+		s.close()
+		closeFiles(theirs...)
+		return nil, nil, err
+	}
+	if user != nil {
+		for _, file := range theirs {
+			_ = file.Chown(int(user.Uid), -1) // the descriptors work without it
+		}
+	}
+	if order.GetNoInput() {
+		_ = s.stdin.Close()
+	}
+	return s, files, nil
+}
+
+func (s *commandStreams) openPipes(files *keeper.Files) error {
+	var errs [4]error
+	files.Stdin, s.stdin, errs[0] = os.Pipe()
+	s.stdout, files.Stdout, errs[1] = os.Pipe()
+	s.stderr, files.Stderr, errs[2] = os.Pipe()
+	// The keeper need not read on after the agent's death, and passing a file makes it blocking.
+	s.null, errs[3] = os.Open(os.DevNull)
+	files.StdoutReader, files.StderrReader = s.null, s.null
+	return errors.Join(errs[:]...)
+}
+
+func (s *commandStreams) openTerminal(files *keeper.Files, size *musterv1.WindowSize) error {
+	ours, theirs, err := pty.Open()
+	if err != nil {
+		return err
+	}
+	defer ours.Close()
+	files.Stdin, files.Stdout, files.Stderr = theirs, theirs, theirs
+	fd, err := unix.FcntlInt(ours.Fd(), unix.F_DUPFD_CLOEXEC, 0) // package pty has made its file blocking
+	if err != nil {
+		return err
+	}
+	err = unix.SetNonblock(fd, true)
+	s.stdin = os.NewFile(uintptr(fd), "terminal")
+	s.stdout = s.stdin
+	s.resize(size)
+	return err
+}
+
+func (s *commandStreams) isTerminal() bool { return s.stderr == nil }
+
+func (s *commandStreams) resize(size *musterv1.WindowSize) {
+	if conn, err := s.stdin.SyscallConn(); err == nil && s.isTerminal() {
+		_ = conn.Control(func(fd uintptr) {
+			_ = unix.IoctlSetWinsize(int(fd), unix.TIOCSWINSZ, &unix.Winsize{Row: uint16(size.GetRows()), Col: uint16(size.GetColumns())})
+		})
+	}
+}
+
+// relay starts to copy input and output.
+func (s *commandStreams) relay(c *client.Command) {
+	go s.copyInput(c) // until the handler has returned
+	s.copying.Go(func() { s.copyOutput(c.Stdout(), s.stdout) })
+	if !s.isTerminal() {
+		s.copying.Go(func() { s.copyOutput(c.Stderr(), s.stderr) })
+	}
+}
+
+// copyInput takes no further input once the command has closed its own, so the caller stops reading.
+func (s *commandStreams) copyInput(c *client.Command) {
+	const endOfInput = "\x04" // Ctrl-D; within a line, the first one only ends that
+	withinLine := false
+	for {
+		frame, err := c.Input()
+		switch {
+		case err != nil:
+		case frame.GetSize() != nil:
+			s.resize(frame.GetSize())
+		case frame.GetEnd() && !s.isTerminal():
+			err = s.stdin.Close()
+		case frame.GetEnd() && withinLine:
+			_, err = s.stdin.WriteString(endOfInput + endOfInput)
+		case frame.GetEnd():
+			_, err = s.stdin.WriteString(endOfInput)
+		default:
+			withinLine = !bytes.HasSuffix(frame.GetStdin(), []byte("\n"))
+			_, err = s.stdin.Write(frame.GetStdin())
+		}
+		if err != nil {
+			return
+		}
+	}
+}
+
+// copyOutput discards the output once the caller has gone, so that the command can end in order.
+func (s *commandStreams) copyOutput(to io.Writer, from *os.File) {
+	buffer := make([]byte, 16<<10)
+	for gone := false; !gone || !s.ended.Load(); {
+		if s.ended.Load() {
+			_ = from.SetReadDeadline(time.Now().Add(drainTimeout)) // anew, since the caller may have paused for long
+		}
+		n, err := from.Read(buffer) // a terminal fails when no process has it open
+		if err != nil {
+			return
+		}
+		if !gone {
+			_, err = to.Write(buffer[:n])
+			gone = err != nil
+		}
+	}
+}
+
+// drain waits until the caller has the output of a command that has ended, or has gone.
+func (s *commandStreams) drain() {
+	s.ended.Store(true)
+	for _, file := range []*os.File{s.stdout, s.stderr} {
+		if file != nil {
+			_ = file.SetReadDeadline(time.Now().Add(drainTimeout))
+		}
+	}
+	s.copying.Wait()
+}
+
+func (s *commandStreams) close() { closeFiles(s.stdin, s.stdout, s.stderr, s.null) }
+
+// closeFiles also accepts files that are nil or closed.
+func closeFiles(files ...*os.File) {
+	for _, file := range files {
+		_ = file.Close()
+	}
+}

@@ -1,0 +1,81 @@
+package keeper
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// A command that runs beside a program needs its Spec. That has secrets, so no file has it: an
+// agent that has adopted a keeper gets it from there, through a FIFO of its own. A long message on
+// the FIFO of the news could be cut off, and the next agent would take that for the keeper's death.
+
+const (
+	specFile = "spec"
+	// specTimeout is how long a keeper has to send its Spec.
+	specTimeout = 5 * time.Second
+	// guestScore is the oom_score_adj of a guest, so that the kernel kills it before the rank.
+	guestScore = "1000"
+)
+
+// Beside returns the Spec for a guest of the program: it has the user, the directory, the variables
+// and the control group of the program, and none of its files, ports and claims.
+func (p *Program) Beside() (Spec, error) {
+	p.asking.Lock()
+	defer p.asking.Unlock()
+	if p.spec == nil {
+		spec, err := p.requestSpec()
+		if err != nil {
+			return Spec{}, err
+		}
+		p.spec = spec
+	}
+	env := slices.DeleteFunc(slices.Clone(p.spec.Env), func(v string) bool {
+		return v == p.mark || strings.HasPrefix(v, errorFileVariable+"=")
+	})
+	return Spec{Env: env, WorkingDirectory: p.spec.WorkingDirectory, User: p.spec.User, Group: p.spec.Group, Guest: true}, nil
+}
+
+// requestSpec returns the Spec of an adopted keeper.
+func (p *Program) requestSpec() (*Spec, error) {
+	path := filepath.Join(p.dir, specFile)
+	_ = os.Remove(path) // it may have the rest of an earlier response
+	if err := unix.Mkfifo(path, 0o600); err != nil {
+		return nil, fmt.Errorf("make a FIFO for its keeper: %w", err)
+	}
+	defer os.Remove(path)
+	fifo, err := os.OpenFile(path, os.O_RDWR, 0) // so that it waits for nobody
+	if err != nil {
+		return nil, err
+	}
+	defer fifo.Close()
+	p.order(order{SendSpec: true})
+	spec := &Spec{}
+	if err = fifo.SetReadDeadline(time.Now().Add(specTimeout)); err == nil {
+		err = json.NewDecoder(fifo).Decode(spec)
+	}
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		err = errors.New("its keeper does not respond; if an older release has started the rank, restart it")
+	}
+	return spec, err
+}
+
+// sendSpec responds to requestSpec. It fails if the agent no longer reads.
+func (k *process) sendSpec() {
+	fifo, err := os.OpenFile(filepath.Join(k.spec.Dir, specFile), os.O_WRONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return
+	}
+	defer fifo.Close()
+	if info, err := fifo.Stat(); err == nil && info.Mode()&os.ModeNamedPipe != 0 {
+		_ = json.NewEncoder(fifo).Encode(k.spec)
+	}
+}

@@ -1,0 +1,56 @@
+package terminal
+
+import (
+	"os"
+	"os/signal"
+	"syscall"
+
+	"golang.org/x/term"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// MakeRaw leaves echo, editing and keys such as Ctrl-C to another terminal, until restore is
+// called. It does nothing unless the stream is a terminal.
+func MakeRaw(stream any) (restore func()) {
+	if file, ok := stream.(*os.File); ok {
+		if state, err := term.MakeRaw(int(file.Fd())); err == nil {
+			return func() { _ = term.Restore(int(file.Fd()), state) }
+		}
+	}
+	return func() {}
+}
+
+// Size returns the size of the first of the streams that is a terminal; nil if none is.
+func Size(streams ...any) *musterv1.WindowSize {
+	for _, stream := range streams {
+		if file, ok := stream.(*os.File); ok {
+			if columns, rows, err := term.GetSize(int(file.Fd())); err == nil {
+				return &musterv1.WindowSize{Rows: uint32(rows), Columns: uint32(columns)}
+			}
+		}
+	}
+	return nil
+}
+
+// FollowSize calls resize whenever Size differs from the last one, until that fails or stop is
+// called.
+func FollowSize(last *musterv1.WindowSize, resize func(*musterv1.WindowSize) error, streams ...any) (stop func()) {
+	changed := make(chan os.Signal, 1)
+	signal.Notify(changed, syscall.SIGWINCH)
+	go func() {
+		for more := true; more; _, more = <-changed { // it may have changed before Notify
+			size := Size(streams...)
+			if size == nil || size.GetRows() == last.GetRows() && size.GetColumns() == last.GetColumns() {
+				continue
+			}
+			if last = size; resize(size) != nil {
+				return
+			}
+		}
+	}()
+	return func() {
+		signal.Stop(changed)
+		close(changed)
+	}
+}

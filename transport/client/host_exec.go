@@ -1,0 +1,174 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// ExecHandler is a HostHandler that runs commands beside its ranks. Its host gets them only if it
+// offers the feature "exec".
+type ExecHandler interface {
+	// Exec runs a command, and returns when it has ended and its output is written. It must end the
+	// command when ctx ends: then the caller or the session has gone. Each call has a goroutine of its
+	// own. A command reaches the handler once, and only while the host's lease is valid.
+	Exec(ctx context.Context, c *Command) *musterv1.ExecExit
+}
+
+// maxCommands bounds the commands of a host.
+const maxCommands = 256
+
+// Command is what a caller wants to run beside a rank. Safe for concurrent use.
+type Command struct {
+	// Rank was running when the command arrived.
+	Rank *Rank
+	// Order describes the command. It must not be changed.
+	Order *musterv1.ExecSpawn
+
+	id      uint64
+	ctx     context.Context
+	cancel  context.CancelFunc
+	startBy time.Time // by Client.now
+	reports chan<- *musterv1.ExecReport
+	input   chan *musterv1.ExecInput
+	unacked chan struct{} // one element for each frame of output that is in flight
+}
+
+// StartWithin is Rank.StartWithin for the command.
+func (c *Command) StartWithin() time.Duration { return c.startBy.Sub(c.Rank.host.member.client.now()) }
+
+// Input waits for the next frame from the caller, who is blocked while nobody calls it. The error
+// means that the command has ended, or must end.
+func (c *Command) Input() (*musterv1.ExecInput, error) {
+	select {
+	case frame := <-c.input:
+		return frame, c.report(&musterv1.ExecReport{Body: &musterv1.ExecReport_Credit{Credit: true}})
+	case <-c.ctx.Done():
+		return nil, ErrExecEnded
+	}
+}
+
+// Stdout returns the standard output of the caller. Writes block while the caller does not read.
+// Errors are as in Input.
+func (c *Command) Stdout() io.Writer { return commandOutput{c, false} }
+
+// Stderr is Stdout for the standard error.
+func (c *Command) Stderr() io.Writer { return commandOutput{c, true} }
+
+type commandOutput struct {
+	*Command
+	stderr bool
+}
+
+func (o commandOutput) Write(p []byte) (n int, err error) {
+	for data := range slices.Chunk(p, maxExecFrame) {
+		select {
+		case o.unacked <- struct{}{}:
+		case <-o.ctx.Done():
+			return n, ErrExecEnded
+		}
+		data = bytes.Clone(data)
+		frame := &musterv1.ExecOutput{Body: &musterv1.ExecOutput_Stdout{Stdout: data}}
+		if o.stderr {
+			frame.Body = &musterv1.ExecOutput_Stderr{Stderr: data}
+		}
+		if err := o.report(&musterv1.ExecReport{Body: &musterv1.ExecReport_Output{Output: frame}}); err != nil {
+			return n, err
+		}
+		n += len(data)
+	}
+	return n, nil
+}
+
+// report waits for the session, which takes one report at a time between its other work.
+func (c *Command) report(r *musterv1.ExecReport) error {
+	r.Id = c.id
+	select {
+	case c.reports <- r:
+		return nil
+	case <-c.ctx.Done():
+		return ErrExecEnded
+	}
+}
+
+// exitReport returns a report that a leader accepts. It would end the session for another one.
+func exitReport(id uint64, e *musterv1.ExecExit) *musterv1.ExecReport {
+	const maxCode, maxSignal = 255, 64
+	exit := &musterv1.ExecExit{
+		Code: min(e.GetCode(), maxCode), Signal: min(e.GetSignal(), maxSignal), Failure: shortCause(errors.New(e.GetFailure())),
+		Aborted: e.GetAborted(),
+	}
+	output := &musterv1.ExecOutput{Body: &musterv1.ExecOutput_Exit{Exit: exit}}
+	return &musterv1.ExecReport{Id: id, Body: &musterv1.ExecReport_Output{Output: output}}
+}
+
+// exec handles an order about a command. It never waits for the command.
+func (s *session) exec(o *musterv1.ExecOrder) {
+	c := s.commands[o.GetId()]
+	switch {
+	case s.member.host == nil:
+	case c == nil && o.GetSpawn() != nil:
+		if err := s.spawnCommand(o.GetId(), o.GetSpawn()); err != nil {
+			s.sendExecReport(exitReport(o.GetId(), &musterv1.ExecExit{Aborted: true, Failure: err.Error()}))
+		}
+	case c == nil: // it has just ended
+	case o.GetCancel():
+		s.forgetCommand(c.id)
+	case o.GetInput() != nil && len(c.input) < cap(c.input):
+		c.input <- o.GetInput()
+	case o.GetCredit() && len(c.unacked) > 0:
+		<-c.unacked
+	}
+}
+
+func (s *session) spawnCommand(id uint64, order *musterv1.ExecSpawn) error {
+	h := s.member.host
+	handler, offered := h.handler.(ExecHandler)
+	h.mu.Lock()
+	rank := h.runs[order.GetOrder()]
+	runs := rank != nil && rank.started && rank.exit == nil
+	h.mu.Unlock()
+	switch {
+	case !offered:
+		return errors.New("its host does not offer exec")
+	case !s.mayObey():
+		return errors.New("the lease of its host had ended when the command arrived; try again")
+	case !runs:
+		return errors.New("it has ended")
+	case h.commands.Load() >= maxCommands:
+		return fmt.Errorf("its host runs %d commands already; try again later", maxCommands)
+	}
+	c := &Command{
+		Rank: rank, Order: order, id: id, reports: s.execReports,
+		input: make(chan *musterv1.ExecInput, execWindow), unacked: make(chan struct{}, execWindow),
+	}
+	c.ctx, c.cancel = context.WithCancel(s.stream.Context())
+	c.startBy, _ = s.member.leaseEnd()
+	s.commands[id] = c
+	h.commands.Add(1)
+	go func() {
+		defer h.commands.Add(-1)
+		_ = c.report(exitReport(id, handler.Exec(c.ctx, c)))
+	}()
+	return nil
+}
+
+func (s *session) sendExecReport(r *musterv1.ExecReport) {
+	if r.GetOutput().GetExit() != nil {
+		s.forgetCommand(r.GetId())
+	}
+	s.send(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Exec{Exec: r}})
+}
+
+func (s *session) forgetCommand(id uint64) {
+	if c := s.commands[id]; c != nil {
+		c.cancel()
+		delete(s.commands, id)
+	}
+}

@@ -1,0 +1,72 @@
+package form
+
+import (
+	"bytes"
+	"cmp"
+	"math"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+const (
+	maxExecStart    = 64 << 10
+	maxExecFrame    = 16 << 10
+	maxExecParallel = 128
+)
+
+func execRequest(q *musterv1.ExecRequest) error {
+	switch body := q.GetBody().(type) {
+	case *musterv1.ExecRequest_Start:
+		return execStart(body.Start)
+	case *musterv1.ExecRequest_Input:
+		if body.Input.GetBody() == nil {
+			return Invalid("input", "has nothing that this version knows")
+		}
+		return cmp.Or(maxBytes("input.stdin", len(body.Input.GetStdin()), maxExecFrame), windowSize("input.size", body.Input.GetSize()))
+	case *musterv1.ExecRequest_CreditForRank:
+		return nil
+	}
+	return Invalid("body", "has nothing that this version knows")
+}
+
+func execStart(q *musterv1.ExecStart) error {
+	command, terminal := q.GetCommand(), q.GetTerminal()
+	switch {
+	case len(command) == 0 && terminal == nil:
+		return Invalid("start.command", "is empty: give a program, or a terminal for a shell")
+	case len(command) > 0 && len(command[0]) == 0:
+		return Invalid("start.command", "the name of the program is empty")
+	case slices.ContainsFunc(command, func(arg []byte) bool { return bytes.IndexByte(arg, 0) >= 0 }):
+		return Invalid("start.command", "has a byte 0, which no program can get")
+	case strings.ContainsRune(terminal.GetTerm(), 0):
+		return Invalid("start.terminal.term", "has a byte 0, which no program can get")
+	case q.GetAll() && (terminal != nil || q.GetRank() != 0):
+		return Invalid("start.all", "excludes a rank and a terminal")
+	}
+	return cmp.Or(
+		maxBytes("start", proto.Size(q), maxExecStart), world("start.world", q.GetWorld()), rank("start.rank", q.GetRank()),
+		atMost("start.parallel", q.GetParallel(), maxExecParallel),
+		text("start.terminal.term", terminal.GetTerm(), maxName), windowSize("start.terminal.size", terminal.GetSize()),
+	)
+}
+
+func windowSize(field string, s *musterv1.WindowSize) error {
+	return cmp.Or(atMost(field+".rows", s.GetRows(), math.MaxUint16), atMost(field+".columns", s.GetColumns(), math.MaxUint16))
+}
+
+func execReport(r *musterv1.ExecReport) error {
+	output := r.GetOutput()
+	if r.GetBody() == nil || output != nil && output.GetBody() == nil {
+		return Invalid("exec", "has nothing that this version knows")
+	}
+	exit := output.GetExit()
+	return cmp.Or(
+		maxBytes("exec.output", len(output.GetStdout())+len(output.GetStderr()), maxExecFrame),
+		atMost("exec.output.exit.code", exit.GetCode(), maxCode), atMost("exec.output.exit.signal", exit.GetSignal(), maxSignal),
+		maxBytes("exec.output.exit.failure", len(exit.GetFailure()), maxText),
+	)
+}
