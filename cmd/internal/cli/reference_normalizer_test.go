@@ -63,10 +63,11 @@ var volatile = []struct {
 	{regexp.MustCompile(`(?m)^(Usage: +)2 days$`), "${1}1 day"}, // the session may span midnight
 	{regexp.MustCompile(`\bhas run for \w+`), "has run for 3s"},
 	{regexp.MustCompile(`(?m)^Total since \S+ (.* and )\S+`), "Total since 2026-10-24 ${1}0.25"},
-	{regexp.MustCompile(`(?m) 0/[\d.]+ +0/[\d.]+[MGT] +(enforced|only counted.*)$`), " 0/16  0/60.8G  enforced"}, // of a host
+	{regexp.MustCompile(`(?m) 0/[\d.]+ +0/[\d.]+[MGT]\b`), " 0/16  0/60.8G"}, // processors and memory of a host
+	{regexp.MustCompile(`(?m)  only counted(: .*)?$`), "  enforced"},
 	{regexp.MustCompile(`(?m)^.* memory and processors are only counted, .*\n`), ""},
-	{regexp.MustCompile(`(?m)^(\d+ +Alive .*?)( +\S+){3}$`), "$1  212K  212K  10ms"}, // the usage of a rank
-	{regexp.MustCompile(`(?m)^(\d+ +(?:Failed|Stopped|Completed) .*?)( +\S+){3}$`), "$1  -  1.5M  10ms"},
+	{regexp.MustCompile(`(?m)^(\d+ +Alive .*?)(?: +\S+){3}( +\S+)$`), "$1  212K  212K  10ms$2"}, // the usage of a rank
+	{regexp.MustCompile(`(?m)^(\d+ +(?:Failed|Stopped|Completed) .*?)(?: +\S+){3}( +\S+)$`), "$1  -  1.5M  10ms$2"},
 	{regexp.MustCompile(`\bterm \d+`), "term 2"},
 	{regexp.MustCompile(`\bport 29\d{3}\b`), "port 29500"},
 	{regexp.MustCompile(`"clock_ns":"\d+","wall_ms":"\d+"`), `"clock_ns":"9000000000","wall_ms":"1795426200000"`},

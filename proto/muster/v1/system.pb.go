@@ -1481,7 +1481,7 @@ type ProcView struct {
 	SinceUnixMs int64 `protobuf:"varint,12,opt,name=since_unix_ms,json=sinceUnixMs,proto3" json:"since_unix_ms,omitempty"`
 	// Time of the last report in Unix milliseconds, for display; 0 in an ended world.
 	ReportUnixMs int64 `protobuf:"varint,13,opt,name=report_unix_ms,json=reportUnixMs,proto3" json:"report_unix_ms,omitempty"`
-	// What its running program uses, as its host reported some seconds ago. Only View on the leader
+	// The usage of its running program, as its host reported seconds ago. Only View on the leader
 	// fills it in. After the end, see Exit.usage.
 	Usage         *RankUsage `protobuf:"bytes,280,opt,name=usage,proto3" json:"usage,omitempty"`
 	unknownFields protoimpl.UnknownFields

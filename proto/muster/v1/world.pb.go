@@ -1499,7 +1499,7 @@ type Exit struct {
 	// The host cannot run programs as the Unix user of the world. `failure` has the reason. Another
 	// host takes the place, and this one stays open for other worlds.
 	NoUser bool `protobuf:"varint,260,opt,name=no_user,json=noUser,proto3" json:"no_user,omitempty"`
-	// What the run has used; absent if that is unknown. Rules of version 1 drop it, and so do events
+	// The usage of the run; absent if it is unknown. Rules of version 1 drop it, and so do events
 	// and causes. The state rounds it down to KiB and milliseconds.
 	Usage         *RankUsage `protobuf:"bytes,280,opt,name=usage,proto3" json:"usage,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -142,7 +142,7 @@ func TestLimits(t *testing.T) {
 	for _, o := range offenders {
 		require.Contains(t, c.wait(t, 1, o.world, "completed"), o.cause, o.world)
 	}
-	require.Regexp(t, ` - +32M +\S+s$`, c.must("ps", "allocates"))
+	require.Regexp(t, ` - +32M +\S+s `, c.must("ps", "allocates"))
 
 	// Files far larger than the limit are neither a breach nor use.
 	c.create(t, "writes", 1, "head -c 64000000 /dev/zero | dd of=$FILE bs=1M iflag=fullblock oflag=dsync && cat $FILE >/dev/null",
@@ -165,7 +165,7 @@ echo $PPID >$DIR/keeper; exec sleep 1000`)
 	agent.Again()
 	c.joined(agent)
 	c.Eventually("the usage of the neighbour", func() bool { return c.firstRank("neighbour").GetUsage().GetMemoryBytes() >= 19<<20 })
-	require.Regexp(t, `MEMORY +PEAK +CPU\n.* (19|2\d)(\.\d)?M +\S+M +\S+s$`, c.must("ps", "neighbour"))
+	require.Regexp(t, `MEMORY +PEAK +CPU .*\n.* (19|2\d)(\.\d)?M +\S+M +\S+s `, c.must("ps", "neighbour"))
 	touch(t, dir, "more")
 	require.Contains(t, c.wait(t, 1, "neighbour", "completed"), "out of memory: the limit is 48 MiB")
 
@@ -192,7 +192,7 @@ func TestLimits_OnlyCounted(t *testing.T) {
 		require.GreaterOrEqual(t, all[series], float64(19<<20), series)
 	}
 	c.must("world", "stop", "w")
-	c.wait(t, 0, "w", "stopped")
+	c.wait(t, 0, "w", "ended")
 	require.GreaterOrEqual(t, c.firstRank("w").Assignment.Exit.Usage.GetPeakMemoryBytes(), uint64(19<<20))
 	require.Zero(t, agent.Stop())
 }
