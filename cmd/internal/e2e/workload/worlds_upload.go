@@ -6,6 +6,7 @@ import (
 	"compress/gzip"
 	"crypto/sha256"
 	"fmt"
+	"slices"
 	"sync"
 
 	musterv1 "muster/proto/muster/v1"
@@ -84,8 +85,16 @@ func (h *poolHistory) checkFrozen(runs []Run) {
 				h.record.Reach(UploadRanElsewhere, run.World)
 			}
 		}
-		if run.Code != want {
+		if run.Code != want && !(run.Code == "" && h.lostItsCopy(run)) {
 			h.failRun(Frozen, run.From, run, run, "%v finds the code %q, but its world has %q", run, run.Code, want)
 		}
 	}
+}
+
+// lostItsCopy reports whether a fault has deleted the state directory, which has the copies, while
+// the keeper of a run was starting it.
+func (h *poolHistory) lostItsCopy(run Run) bool {
+	return slices.ContainsFunc(h.record.Outages(), func(o Outage) bool {
+		return o.Fault == StateLost && o.Machine == run.Host && !o.From.After(run.From) && run.From.Sub(o.From) <= h.lease
+	})
 }
