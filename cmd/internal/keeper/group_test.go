@@ -53,7 +53,8 @@ func TestGuard_BlamesOnlyTheOwnLimits(t *testing.T) {
 func TestUsage_ExcludesThePageCache(t *testing.T) {
 	t.Parallel()
 	g := fakeGroup(t, map[string]string{
-		"memory.stat": "anon 1000\nfile 5200\nshmem 200\nactive_file 2000\ninactive_file 3000", "memory.peak": "9000", "cpu.stat": "usage_usec 1500000",
+		"memory.stat": "anon 1000\nfile 5000200\nshmem 200\nactive_file 2000000\ninactive_file 3000000",
+		"memory.peak": "5004000", "cpu.stat": "usage_usec 1500000",
 	})
 	require.Equal(t, Usage{Memory: 1200, CPU: 1500 * time.Millisecond}, (&Program{group: g}).Usage())
 	for largest, want := range map[uint64]uint64{8000: 4000, 3000: 3000} {

@@ -77,6 +77,9 @@ func (k *process) addUsage(r *unix.Rusage) {
 	k.used.CPU += time.Duration(r.Utime.Nano() + r.Stime.Nano())
 }
 
+// smallPeak is a peak whose page cache is not worth reading memory.stat, the slowest file.
+const smallPeak = 2 << 20
+
 // finalUsage returns the Status.Usage of a program that has ended.
 //
 // The kernel keeps no peak without the page cache. That of the largest process includes the files
@@ -93,7 +96,10 @@ func (k *process) finalUsage(breach string) Usage {
 	if strings.HasPrefix(breach, outOfMemory) {
 		used.Memory = g.MemoryBytes
 	} else if peak := g.kernelPeak(); peak > 0 {
-		_, cache := g.memory()
+		var cache uint64
+		if peak > smallPeak {
+			_, cache = g.memory()
+		}
 		used.Memory = min(used.Memory, peak-min(cache, peak))
 	}
 	return used

@@ -158,7 +158,7 @@ echo $PPID >$DIR/keeper; exec sleep 1000`)
 	require.NoError(t, syscall.Kill(found[1], syscall.SIGKILL))
 	requireGone(t, c, found[:1])
 
-	// The next agent and the next leader report the usage of the neighbour, and its limit holds.
+	// The next agent and the next leader report the usage of the neighbour. It keeps its group and limit.
 	require.True(t, alive(neighbour))
 	agent.Kill()
 	c.Leader().Kill()
@@ -166,6 +166,7 @@ echo $PPID >$DIR/keeper; exec sleep 1000`)
 	c.joined(agent)
 	c.Eventually("the usage of the neighbour", func() bool { return c.firstRank("neighbour").GetUsage().GetMemoryBytes() >= 19<<20 })
 	require.Regexp(t, `MEMORY +PEAK +CPU .*\n.* (19|2\d)(\.\d)?M +\S+M +\S+s `, c.must("ps", "neighbour"))
+	require.Regexp(t, fmt.Sprintf(`(?m)/muster-host-\w+/%d$`, rank.Assignment.Order), c.must("exec", "neighbour/0", "--", "cat", "/proc/self/cgroup"))
 	touch(t, dir, "more")
 	require.Contains(t, c.wait(t, 1, "neighbour", "completed"), "out of memory: the limit is 48 MiB")
 
