@@ -39,7 +39,7 @@ echo end`
 func TestPeople(t *testing.T) {
 	t.Parallel()
 	p := newPeoplePool(t)
-	shared := p.host(t, "shared", []string{"ann", "bob", "olga", "backup"}, "--user", "nobody")
+	shared := p.host(t, "shared", []string{"ann", "bob", "olga", "backup"}, "--user", "nobody", "--upload-dir", p.homes)
 	ann := p.add(t, "ann@example.org", "--role", "user", "--unix-user", "ann")
 	bob := p.add(t, "bob", "--role", "user", "--unix-user", "bob")
 	olga := p.add(t, "olga", "--role", "operator", "--unix-user", "olga")
@@ -62,6 +62,16 @@ func TestPeople(t *testing.T) {
 		require.Equal(t, "file environment signal progress error directory end\n", ann.output(t, "own", reach, "--env", state))
 		require.Equal(t, "end\n", bob.output(t, "other", reach, "--env", state))
 		require.Equal(t, "end\n", dan.output(t, "nobody", reach, "--env", state))
+	})
+
+	t.Run("no program reads the upload of another user", func(t *testing.T) {
+		project := t.TempDir()
+		require.NoError(t, os.WriteFile(filepath.Join(project, "code"), nil, 0o644))
+		submit := []string{"submit", "--wait", "--export", "NONE", "--upload", project}
+		copied := strings.TrimSpace(ann.must(t, append(submit, "--", "sh", "-c", `cat code && touch code && echo "$PWD"`)...))
+		const read = `cat code || exit; for path in "$0/code" "$0" "$0/.." "$0/../../archives"; do test -r "$path" && echo "$path"; done; echo end`
+		require.Equal(t, "end\n", bob.must(t, append(submit, "--", "sh", "-c", read, copied)...))
+		require.Equal(t, copied+"/code\n"+copied+"\nend\n", ann.must(t, append(submit, "--", "sh", "-c", read, copied)...))
 	})
 
 	t.Run("the keeper reveals nothing", func(t *testing.T) {
