@@ -41,7 +41,7 @@ func newPeoplePool(t *testing.T) *peoplePool {
 	dir, err := os.MkdirTemp("", "muster-people-") // other users cannot enter t.TempDir
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	c := New(t, "--lease", "15s") // a killed agent returns within it, also on a busy machine
+	c := New(t, "--lease", "10s") // a killed agent returns within it, also on a busy machine
 	p := &peoplePool{Cluster: c, public: filepath.Join(dir, "public"), homes: dir}
 	require.NoError(t, os.Chmod(dir, 0o755))
 	require.NoError(t, os.Mkdir(p.public, 0o700))
