@@ -69,8 +69,8 @@ func (s *Service) Open(ctx context.Context, a *musterv1.Archive) (Content, error
 	return content, nil
 }
 
-// Serve is Open for a host or a user. If this server has no copy, the refusal tells whether another
-// one may.
+// Serve is Open for a host or a user. If this server has no copy, the refusal reports whether
+// another one may.
 func (s *Service) Serve(ctx context.Context, a *musterv1.Archive) (Content, error) {
 	content, err := s.Open(ctx, a)
 	if reasonOf(err) != musterv1.Reason_REASON_NOT_SERVING {

@@ -13,8 +13,8 @@ import (
 	"muster/transport/rpcstatus"
 )
 
-// archivePiece is the size of the parts in which an archive is sent. A server's window is small, but
-// extends to a whole message, so each takes about one round trip.
+// archivePiece is the size of the parts in which an archive is sent. A server's window is small,
+// but extends to a whole message, so each takes about one round trip.
 const archivePiece = 512 << 10
 
 // ErrArchiveLost is in the chain of an Error if all servers have answered, and none has the

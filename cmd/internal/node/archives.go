@@ -39,7 +39,7 @@ func (n *Node) newArchives() *archives.Service {
 	})
 }
 
-// uploadAlarms reports the worlds whose uploads are in danger, and that this node cannot fetch some.
+// uploadAlarms reports the uploads that are in danger, and that this node cannot fetch some.
 func (n *Node) uploadAlarms() (alarms []string) {
 	stats := n.archives.Stats()
 	if lost := stats.Census.Lost; len(lost) > 0 {

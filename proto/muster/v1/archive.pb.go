@@ -68,7 +68,7 @@ func (x *FindArchiveRequest) GetHash() []byte {
 	return nil
 }
 
-// FindArchiveResponse tells whether an archive must be uploaded.
+// FindArchiveResponse reports whether an archive must be uploaded.
 type FindArchiveResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Whether a world can name the archive now.
