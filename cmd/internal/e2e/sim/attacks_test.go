@@ -248,8 +248,9 @@ var attacks = map[string]attack{
 	}),
 	"19 change the world of a colleague as a user": by(musterv1.Grant_ROLE_USER, "red", func(s *scene, eve client.Config) {
 		s.refuses(eve, notAllowed, stopOurs, limitOurs, program("ours"), hostJoin("evil"), &musterv1.RestartRequest{World: "ours"},
-			&musterv1.SignalRequest{World: "ours"}, &musterv1.DeleteWorldRequest{World: "ours"}, &musterv1.JoinRequest{World: "ours"},
-			&musterv1.ScheduleHostRequest{}, &musterv1.InviteRequest{Name: "eve"}, &musterv1.RevokeRequest{Name: "ann"}, &musterv1.ListRequest{})
+			&musterv1.SignalRequest{World: "ours", Signal: 15}, &musterv1.DeleteWorldRequest{World: "ours"}, &musterv1.JoinRequest{World: "ours"},
+			&musterv1.ScheduleHostRequest{Host: "any"}, &musterv1.InviteRequest{Name: "eve"}, &musterv1.RevokeRequest{Name: "ann"},
+			&musterv1.ListRequest{})
 	}),
 	"20 report the exit of another rank": func(s *scene) func() {
 		pass := s.host.Pass(0)
