@@ -99,7 +99,7 @@ func TestAuthorize_MethodsOfEachRole(t *testing.T) {
 		musterv1.Grant_ROLE_HOST:   reads + "Hosts Session DownloadArchive",
 		musterv1.Grant_ROLE_PROC:   reads + "Session Join Leave",
 		musterv1.Grant_ROLE_USER: reads + "Hosts OpenBrowser Queue Usage Teams Session Leave " +
-			"FindArchive UploadArchive DownloadArchive UpsertWorld Stop Restart Signal DeleteWorld SetTimeLimit",
+			"FindArchive UploadArchive DownloadArchive UpsertWorld Stop Restart Signal DeleteWorld SetTimeLimit Exec",
 		musterv1.Grant_ROLE_OPERATOR: reads + "Hosts Session Join Leave UpsertWorld Stop Restart Signal DeleteWorld ScheduleHost " +
 			"FindArchive UploadArchive DownloadArchive " +
 			"Invite List Revoke OpenBrowser Queue Usage Teams SetTimeLimit Exec",

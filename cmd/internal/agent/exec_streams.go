@@ -107,7 +107,8 @@ func (s *commandStreams) relay(c *client.Command) {
 	}
 }
 
-// copyInput takes no further input once the command has closed its own, so the caller stops reading.
+// copyInput takes no further input once the command has closed its own, so the caller stops
+// reading.
 func (s *commandStreams) copyInput(c *client.Command) {
 	const endOfInput = "\x04" // Ctrl-D; within a line, the first one only ends that
 	withinLine := false

@@ -133,7 +133,7 @@ func (w *window) press(keys string) {
 // must notice nothing.
 func TestExec(t *testing.T) {
 	t.Parallel()
-	c := New(t, "--lease", "30s")
+	c := New(t, "--lease", "10s")
 	a, _ := startHost(t, c, "a")
 	startHost(t, c, "closed", "--no-exec", "--world", "closed")
 	cwd := t.TempDir()

@@ -92,6 +92,13 @@ func TestPeople(t *testing.T) {
 		}
 	})
 
+	t.Run("exec runs as the user of the rank", func(t *testing.T) {
+		p.wait(t, 0, "first", "live")
+		require.Equal(t, isAnn, ann.must(t, "exec", "first", "--", "sh", "-c", whoAmI+" >/dev/stdout"))
+		require.Contains(t, ann.must(t, "exec", "first", "-t", "--stdin=false", "--", "sh", "-c", "id -u >$(tty)"), "42001")
+		bob.refused(t, "it belongs to ann@example.org", "exec", "first", "--", "id")
+	})
+
 	t.Run("lists name the owners", func(t *testing.T) {
 		for _, list := range []string{"world list", "ps first", "world get first", "world history first", "hosts"} {
 			require.Contains(t, bob.must(t, strings.Fields(list)...), "ann@example.org", list)
@@ -108,6 +115,7 @@ func TestPeople(t *testing.T) {
 		bob.refused(t, "it belongs to ann@example.org", "world", "stop", "first")
 		for _, operator := range []person{olga, {pool: p}} {
 			operator.refused(t, "only its owner ann@example.org may", "world", "update", "first", "--", "id")
+			operator.refused(t, "only its owner ann@example.org may", "exec", "first", "--", "id")
 			operator.refused(t, "only its owner ann@example.org may", "world", "run-again", "who")
 		}
 		olga.refused(t, "cannot set a Unix user", "access", "add", "olga2", "--role", "user", "--unix-user", "ann")
@@ -129,6 +137,7 @@ func TestPeople(t *testing.T) {
 		p.Eventually("the step behind a link of its user", func() bool {
 			return strings.Contains(ann.must(t, "world", "get", "first", "-o", "json"), `"step": "77"`)
 		})
+		require.Equal(t, isAnn, ann.must(t, "exec", "first", "--", "sh", "-c", whoAmI))
 	})
 
 	t.Run("hosts lack a user", func(t *testing.T) {

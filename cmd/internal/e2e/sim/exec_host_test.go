@@ -14,8 +14,8 @@ import (
 	"muster/transport/client"
 )
 
-// execHost is an Agent that runs these commands: "cat" copies its input, "flood" writes without end,
-// "sleep" does nothing, and any other one prints its rank and exits with it.
+// execHost is an Agent that runs these commands: "cat" copies its input, "flood" writes without
+// end, "sleep" does nothing, and any other one prints its rank and exits with it.
 type execHost struct {
 	*Agent
 	started, running, written atomic.Int64
