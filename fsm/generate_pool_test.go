@@ -109,9 +109,9 @@ func (g *generator) poolCommand() *musterv1.Command {
 		q := g.restart()
 		q.World = g.poolName()
 		return commandOf(nil, q)
-	case n < 76:
+	case n < 75:
 		return g.limitCommand()
-	case n < 80:
+	case n < 78:
 		return g.execCommand()
 	case n < 88:
 		return g.decision()

@@ -71,7 +71,7 @@ func TestScripts(t *testing.T) {
 //
 // Commands of operators:
 //
-//	exec w [rank=N generation=N program=P arguments=N terminal]
+//	exec w [rank=N generation=N program=P arguments=N terminal=yes]
 //	upsert w shape=2,3|open [lease=5s report=1s start=… eviction=… proc=2s id=R issued=N]
 //	         [replace label=k:v revision=N per=4 exec port=P ready=join keep stops]
 //	         [devices=N on=k:v same=K priority=N reserved notify=URL again needs=F,G signal-to=group]
