@@ -1,0 +1,7 @@
+#!/bin/sh
+# Runs a rank in a container of Apptainer, which passes the environment on by itself:
+#   muster submit --procs 8 -- apptainer.sh [OPTIONS OF apptainer exec] IMAGE COMMAND...
+set -eu
+
+# The progress file, the error file and the notice of a preemption are in one directory.
+exec apptainer exec --bind "$(dirname "$MUSTER_PROGRESS")" --bind "$PWD" --pwd "$PWD" "$@"
