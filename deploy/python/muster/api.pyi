@@ -294,13 +294,23 @@ class Event(Message):
     position: b.int
     world_position: b.int
     drop: WorldDrop
-    def __init__(_self, *, number: b.int | None = ..., kind: b.int | None = ..., clock_ns: b.int | None = ..., wall_ms: b.int | None = ..., world: b.str | None = ..., generation: b.int | None = ..., role: b.int | None = ..., ranks: b.bytes | None = ..., more_ranks: b.int | None = ..., status: b.int | None = ..., text: b.str | None = ..., caller: b.str | None = ..., team: b.str | None = ..., health: b.int | None = ..., exit: Exit | None = ..., machine: b.str | None = ..., incarnation: b.int | None = ..., raft_term: b.int | None = ..., position: b.int | None = ..., world_position: b.int | None = ..., drop: WorldDrop | None = ...) -> None: ...
+    job: b.str
+    def __init__(_self, *, number: b.int | None = ..., kind: b.int | None = ..., clock_ns: b.int | None = ..., wall_ms: b.int | None = ..., world: b.str | None = ..., generation: b.int | None = ..., role: b.int | None = ..., ranks: b.bytes | None = ..., more_ranks: b.int | None = ..., status: b.int | None = ..., text: b.str | None = ..., caller: b.str | None = ..., team: b.str | None = ..., health: b.int | None = ..., exit: Exit | None = ..., machine: b.str | None = ..., incarnation: b.int | None = ..., raft_term: b.int | None = ..., position: b.int | None = ..., world_position: b.int | None = ..., drop: WorldDrop | None = ..., job: b.str | None = ...) -> None: ...
 
 class WorldDrop(Message):
     created: b.int
     displaced: b.bool
     age_ns: b.int
     def __init__(_self, *, created: b.int | None = ..., displaced: b.bool | None = ..., age_ns: b.int | None = ...) -> None: ...
+
+class Replica(Message):
+    job: b.str
+    generation: b.int
+    role: b.str
+    number: b.int
+    replicas: b.int
+    is_task: b.bool
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., role: b.str | None = ..., number: b.int | None = ..., replicas: b.int | None = ..., is_task: b.bool | None = ...) -> None: ...
 
 class RequestMeta(Message):
     id: b.bytes
@@ -383,7 +393,8 @@ class ViewRequest(Request[ViewResponse]):
     machine_contains: b.str
     with_places: b.bool
     owner: b.str
-    def __init__(_self, *, worlds: t.Iterable[b.str] | None = ..., world_labels: t.Iterable[Label] | None = ..., proc_labels: t.Iterable[Label] | None = ..., omit_empty: b.bool | None = ..., include_ended: b.bool | None = ..., omit_procs: b.bool | None = ..., page_size: b.int | None = ..., page_token: b.str | None = ..., stale: b.bool | None = ..., statuses: t.Iterable[b.int] | None = ..., name_contains: b.str | None = ..., order: b.int | None = ..., ranks: t.Iterable[b.int] | None = ..., generation: b.int | None = ..., machine_contains: b.str | None = ..., with_places: b.bool | None = ..., owner: b.str | None = ...) -> None: ...
+    job: b.str
+    def __init__(_self, *, worlds: t.Iterable[b.str] | None = ..., world_labels: t.Iterable[Label] | None = ..., proc_labels: t.Iterable[Label] | None = ..., omit_empty: b.bool | None = ..., include_ended: b.bool | None = ..., omit_procs: b.bool | None = ..., page_size: b.int | None = ..., page_token: b.str | None = ..., stale: b.bool | None = ..., statuses: t.Iterable[b.int] | None = ..., name_contains: b.str | None = ..., order: b.int | None = ..., ranks: t.Iterable[b.int] | None = ..., generation: b.int | None = ..., machine_contains: b.str | None = ..., with_places: b.bool | None = ..., owner: b.str | None = ..., job: b.str | None = ...) -> None: ...
 
 class ViewResponse(Message):
     execution_id: b.str
@@ -428,7 +439,8 @@ class WorldView(Message):
     preempted_at_ns: b.int
     procs_per_host_chosen: b.bool
     unix_user: b.str
-    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., timeouts: Timeouts | None = ..., condition: Condition | None = ..., first_cause: Cause | None = ..., earlier_causes: t.Iterable[Cause] | None = ..., stop: b.int | None = ..., wanted: b.int | None = ..., joined: b.int | None = ..., healthy: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., attempt: b.int | None = ..., restarts: b.int | None = ..., paused_until_ns: b.int | None = ..., step: b.int | None = ..., team: b.str | None = ..., next: NextAction | None = ..., lost_ns: b.int | None = ..., stopped_by: b.str | None = ..., owner: b.str | None = ..., places: t.Iterable[PlaceView] | None = ..., time_used_ns: b.int | None = ..., gpus: b.int | None = ..., preempted_at_ns: b.int | None = ..., procs_per_host_chosen: b.bool | None = ..., unix_user: b.str | None = ...) -> None: ...
+    replica: Replica
+    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., timeouts: Timeouts | None = ..., condition: Condition | None = ..., first_cause: Cause | None = ..., earlier_causes: t.Iterable[Cause] | None = ..., stop: b.int | None = ..., wanted: b.int | None = ..., joined: b.int | None = ..., healthy: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., attempt: b.int | None = ..., restarts: b.int | None = ..., paused_until_ns: b.int | None = ..., step: b.int | None = ..., team: b.str | None = ..., next: NextAction | None = ..., lost_ns: b.int | None = ..., stopped_by: b.str | None = ..., owner: b.str | None = ..., places: t.Iterable[PlaceView] | None = ..., time_used_ns: b.int | None = ..., gpus: b.int | None = ..., preempted_at_ns: b.int | None = ..., procs_per_host_chosen: b.bool | None = ..., unix_user: b.str | None = ..., replica: Replica | None = ...) -> None: ...
 
 class PlaceView(Message):
     first_rank: b.int
@@ -535,7 +547,8 @@ class WatchRequest(Message):
     worlds: t.MutableSequence[b.str]
     kinds: t.MutableSequence[b.int]
     access: b.bool
-    def __init__(_self, *, worlds: t.Iterable[b.str] | None = ..., kinds: t.Iterable[b.int] | None = ..., access: b.bool | None = ...) -> None: ...
+    job: b.str
+    def __init__(_self, *, worlds: t.Iterable[b.str] | None = ..., kinds: t.Iterable[b.int] | None = ..., access: b.bool | None = ..., job: b.str | None = ...) -> None: ...
 
 class WatchResponse(Message):
     events: t.MutableSequence[Event]
@@ -1341,6 +1354,168 @@ class TailsResponse(Message):
     tails: t.MutableSequence[Excerpt]
     def __init__(_self, *, tails: t.Iterable[Excerpt] | None = ...) -> None: ...
 
+class JobSpec(Message):
+    job: b.str
+    roles: t.MutableSequence[RoleSpec]
+    primary: t.MutableSequence[b.str]
+    array: Array
+    after: t.MutableSequence[Dependency]
+    environment: Environment
+    def __init__(_self, *, job: b.str | None = ..., roles: t.Iterable[RoleSpec] | None = ..., primary: t.Iterable[b.str] | None = ..., array: Array | None = ..., after: t.Iterable[Dependency] | None = ..., environment: Environment | None = ...) -> None: ...
+
+class RoleSpec(Message):
+    name: b.str
+    world: WorldSpec
+    labels: t.MutableSequence[Label]
+    replicas: b.int
+    min_replicas: b.int
+    after: t.MutableSequence[RoleCondition]
+    job_restarts: b.int
+    def __init__(_self, *, name: b.str | None = ..., world: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., replicas: b.int | None = ..., min_replicas: b.int | None = ..., after: t.Iterable[RoleCondition] | None = ..., job_restarts: b.int | None = ...) -> None: ...
+
+class RoleCondition(Message):
+    Until: _Enum
+    UNTIL_UNSPECIFIED: b.int
+    UNTIL_LIVE: b.int
+    UNTIL_COMPLETED: b.int
+    role: b.str
+    until: b.int
+    def __init__(_self, *, role: b.str | None = ..., until: b.int | None = ...) -> None: ...
+
+class Array(Message):
+    class Range(Message):
+        first: b.int
+        last: b.int
+        step: b.int
+        def __init__(_self, *, first: b.int | None = ..., last: b.int | None = ..., step: b.int | None = ...) -> None: ...
+    ranges: t.MutableSequence[Array.Range]
+    at_once: b.int
+    def __init__(_self, *, ranges: t.Iterable[Array.Range] | None = ..., at_once: b.int | None = ...) -> None: ...
+
+class Dependency(Message):
+    name: b.str
+    any_end: b.bool
+    def __init__(_self, *, name: b.str | None = ..., any_end: b.bool | None = ...) -> None: ...
+
+class SubmitJobRequest(Request[SubmitJobResponse]):
+    meta: RequestMeta
+    spec: JobSpec
+    numbered: b.bool
+    replace_ended: b.bool
+    def __init__(_self, *, meta: RequestMeta | None = ..., spec: JobSpec | None = ..., numbered: b.bool | None = ..., replace_ended: b.bool | None = ...) -> None: ...
+
+class SubmitJobResponse(Message):
+    job: b.str
+    generation: b.int
+    changed: b.bool
+    note: b.str
+    number: b.int
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., changed: b.bool | None = ..., note: b.str | None = ..., number: b.int | None = ...) -> None: ...
+
+class JobsRequest(Request[JobsResponse]):
+    job: b.str
+    generation: b.int
+    include_ended: b.bool
+    page_token: b.str
+    stale: b.bool
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., include_ended: b.bool | None = ..., page_token: b.str | None = ..., stale: b.bool | None = ...) -> None: ...
+
+class JobsResponse(Message):
+    jobs: t.MutableSequence[JobView]
+    next_page_token: b.str
+    number: b.int
+    now_unix_ms: b.int
+    staleness: Staleness
+    def __init__(_self, *, jobs: t.Iterable[JobView] | None = ..., next_page_token: b.str | None = ..., number: b.int | None = ..., now_unix_ms: b.int | None = ..., staleness: Staleness | None = ...) -> None: ...
+
+class JobView(Message):
+    job: b.str
+    generation: b.int
+    spec: JobSpec
+    condition: Condition
+    roles: t.MutableSequence[RoleView]
+    team: b.str
+    owner: b.str
+    restarts: b.int
+    first_cause: Cause
+    failed_world: b.str
+    is_array: b.bool
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., spec: JobSpec | None = ..., condition: Condition | None = ..., roles: t.Iterable[RoleView] | None = ..., team: b.str | None = ..., owner: b.str | None = ..., restarts: b.int | None = ..., first_cause: Cause | None = ..., failed_world: b.str | None = ..., is_array: b.bool | None = ...) -> None: ...
+
+class RoleView(Message):
+    name: b.str
+    replicas: b.int
+    waiting: b.int
+    running: b.int
+    completed: b.int
+    failed: b.int
+    stopped: b.int
+    worlds: t.MutableSequence[ReplicaView]
+    def __init__(_self, *, name: b.str | None = ..., replicas: b.int | None = ..., waiting: b.int | None = ..., running: b.int | None = ..., completed: b.int | None = ..., failed: b.int | None = ..., stopped: b.int | None = ..., worlds: t.Iterable[ReplicaView] | None = ...) -> None: ...
+
+class ReplicaView(Message):
+    replica: b.int
+    world: b.str
+    generation: b.int
+    status: b.int
+    def __init__(_self, *, replica: b.int | None = ..., world: b.str | None = ..., generation: b.int | None = ..., status: b.int | None = ...) -> None: ...
+
+class TasksRequest(Request[TasksResponse]):
+    job: b.str
+    generation: b.int
+    from_index: b.int
+    only_failed: b.bool
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., from_index: b.int | None = ..., only_failed: b.bool | None = ...) -> None: ...
+
+class TasksResponse(Message):
+    class Task(Message):
+        index: b.int
+        status: b.int
+        code: b.int
+        def __init__(_self, *, index: b.int | None = ..., status: b.int | None = ..., code: b.int | None = ...) -> None: ...
+    tasks: t.MutableSequence[TasksResponse.Task]
+    next_index: b.int
+    def __init__(_self, *, tasks: t.Iterable[TasksResponse.Task] | None = ..., next_index: b.int | None = ...) -> None: ...
+
+class ChangeJobRequest(Request[ChangeJobResponse]):
+    class Stop(Message):
+        reason: b.str
+        proc_timeout_ns: b.int
+        def __init__(_self, *, reason: b.str | None = ..., proc_timeout_ns: b.int | None = ...) -> None: ...
+    class Scale(Message):
+        role: b.str
+        replicas: b.int
+        def __init__(_self, *, role: b.str | None = ..., replicas: b.int | None = ...) -> None: ...
+    class Retry(Message):
+        def __init__(_self) -> None: ...
+    class Delete(Message):
+        def __init__(_self) -> None: ...
+    meta: RequestMeta
+    job: b.str
+    generation: b.int
+    stop: ChangeJobRequest.Stop
+    scale: ChangeJobRequest.Scale
+    retry: ChangeJobRequest.Retry
+    delete: ChangeJobRequest.Delete
+    def __init__(_self, *, meta: RequestMeta | None = ..., job: b.str | None = ..., generation: b.int | None = ..., stop: ChangeJobRequest.Stop | None = ..., scale: ChangeJobRequest.Scale | None = ..., retry: ChangeJobRequest.Retry | None = ..., delete: ChangeJobRequest.Delete | None = ...) -> None: ...
+
+class ChangeJobResponse(Message):
+    generation: b.int
+    affected: b.int
+    number: b.int
+    def __init__(_self, *, generation: b.int | None = ..., affected: b.int | None = ..., number: b.int | None = ...) -> None: ...
+
+class RoleAddressRequest(Request[RoleAddressResponse]):
+    job: b.str
+    role: b.str
+    replica: b.int
+    def __init__(_self, *, job: b.str | None = ..., role: b.str | None = ..., replica: b.int | None = ...) -> None: ...
+
+class RoleAddressResponse(Message):
+    address: b.str
+    port: b.int
+    def __init__(_self, *, address: b.str | None = ..., port: b.int | None = ...) -> None: ...
+
 class ExecRequest(Message):
     start: ExecStart
     input: ExecInput
@@ -1688,7 +1863,8 @@ class SpawnOrder(Message):
     unprivileged: b.bool
     upload: Archive
     environment: Environment
-    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ...) -> None: ...
+    replica: Replica
+    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ...) -> None: ...
 
 class StopRankOrder(Message):
     proc: ProcRef

@@ -919,7 +919,9 @@ type SpawnOrder struct {
 	// The archive of WorldSpec.upload; absent if the world has none.
 	Upload *Archive `protobuf:"bytes,265,opt,name=upload,proto3" json:"upload,omitempty"`
 	// As WorldSpec.environment, with only the variables.
-	Environment   *Environment `protobuf:"bytes,285,opt,name=environment,proto3" json:"environment,omitempty"`
+	Environment *Environment `protobuf:"bytes,285,opt,name=environment,proto3" json:"environment,omitempty"`
+	// As WorldView.replica.
+	Replica       *Replica `protobuf:"bytes,290,opt,name=replica,proto3" json:"replica,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1118,6 +1120,13 @@ func (x *SpawnOrder) GetUpload() *Archive {
 func (x *SpawnOrder) GetEnvironment() *Environment {
 	if x != nil {
 		return x.Environment
+	}
+	return nil
+}
+
+func (x *SpawnOrder) GetReplica() *Replica {
+	if x != nil {
+		return x.Replica
 	}
 	return nil
 }
@@ -3785,7 +3794,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04stop\x18\x03 \x01(\v2\x14.muster.v1.StopOrderH\x00R\x04stop\x12-\n" +
 	"\x05spawn\x18\x04 \x01(\v2\x15.muster.v1.SpawnOrderH\x00R\x05spawn\x127\n" +
 	"\tstop_rank\x18\x05 \x01(\v2\x18.muster.v1.StopRankOrderH\x00R\bstopRankB\x06\n" +
-	"\x04what\"\xd3\x06\n" +
+	"\x04what\"\x82\a\n" +
 	"\n" +
 	"SpawnOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1e\n" +
@@ -3818,7 +3827,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\tunix_user\x18\x84\x02 \x01(\tR\bunixUser\x12#\n" +
 	"\funprivileged\x18\x85\x02 \x01(\bR\funprivileged\x12+\n" +
 	"\x06upload\x18\x89\x02 \x01(\v2\x12.muster.v1.ArchiveR\x06upload\x129\n" +
-	"\venvironment\x18\x9d\x02 \x01(\v2\x16.muster.v1.EnvironmentR\venvironment\"\xb4\x01\n" +
+	"\venvironment\x18\x9d\x02 \x01(\v2\x16.muster.v1.EnvironmentR\venvironment\x12-\n" +
+	"\areplica\x18\xa2\x02 \x01(\v2\x12.muster.v1.ReplicaR\areplica\"\xb4\x01\n" +
 	"\rStopRankOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1d\n" +
 	"\n" +
@@ -4074,19 +4084,20 @@ var file_muster_v1_member_proto_goTypes = []any{
 	(*Resources)(nil),       // 49: muster.v1.Resources
 	(*Archive)(nil),         // 50: muster.v1.Archive
 	(*Environment)(nil),     // 51: muster.v1.Environment
-	(*Exit)(nil),            // 52: muster.v1.Exit
-	(*ReservedWorld)(nil),   // 53: muster.v1.ReservedWorld
-	(*Post)(nil),            // 54: muster.v1.Post
-	(*Receipt)(nil),         // 55: muster.v1.Receipt
-	(*Interest)(nil),        // 56: muster.v1.Interest
-	(*HostOutput)(nil),      // 57: muster.v1.HostOutput
-	(*ExecReport)(nil),      // 58: muster.v1.ExecReport
-	(*LeaderHint)(nil),      // 59: muster.v1.LeaderHint
-	(*Refusal)(nil),         // 60: muster.v1.Refusal
-	(*AddressUpdate)(nil),   // 61: muster.v1.AddressUpdate
-	(*OutputQuery)(nil),     // 62: muster.v1.OutputQuery
-	(*TailsReceipt)(nil),    // 63: muster.v1.TailsReceipt
-	(*ExecOrder)(nil),       // 64: muster.v1.ExecOrder
+	(*Replica)(nil),         // 52: muster.v1.Replica
+	(*Exit)(nil),            // 53: muster.v1.Exit
+	(*ReservedWorld)(nil),   // 54: muster.v1.ReservedWorld
+	(*Post)(nil),            // 55: muster.v1.Post
+	(*Receipt)(nil),         // 56: muster.v1.Receipt
+	(*Interest)(nil),        // 57: muster.v1.Interest
+	(*HostOutput)(nil),      // 58: muster.v1.HostOutput
+	(*ExecReport)(nil),      // 59: muster.v1.ExecReport
+	(*LeaderHint)(nil),      // 60: muster.v1.LeaderHint
+	(*Refusal)(nil),         // 61: muster.v1.Refusal
+	(*AddressUpdate)(nil),   // 62: muster.v1.AddressUpdate
+	(*OutputQuery)(nil),     // 63: muster.v1.OutputQuery
+	(*TailsReceipt)(nil),    // 64: muster.v1.TailsReceipt
+	(*ExecOrder)(nil),       // 65: muster.v1.ExecOrder
 }
 var file_muster_v1_member_proto_depIdxs = []int32{
 	38, // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
@@ -4113,73 +4124,74 @@ var file_muster_v1_member_proto_depIdxs = []int32{
 	49, // 21: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
 	50, // 22: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
 	51, // 23: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
-	42, // 24: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
-	42, // 25: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
-	42, // 26: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
-	52, // 27: muster.v1.Exited.exit:type_name -> muster.v1.Exit
-	42, // 28: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
-	14, // 29: muster.v1.ProgressReport.ranks:type_name -> muster.v1.RankProgress
-	42, // 30: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
-	15, // 31: muster.v1.RankProgress.stall:type_name -> muster.v1.Stall
-	42, // 32: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
-	42, // 33: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
-	36, // 34: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
-	42, // 35: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
-	42, // 36: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
-	52, // 37: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
-	21, // 38: muster.v1.Answers.answers:type_name -> muster.v1.Answer
-	27, // 39: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
-	23, // 40: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
-	11, // 41: muster.v1.Answer.started:type_name -> muster.v1.Started
-	12, // 42: muster.v1.Answer.exited:type_name -> muster.v1.Exited
-	13, // 43: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
-	42, // 44: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
-	42, // 45: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
-	25, // 46: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
-	19, // 47: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
-	42, // 48: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
-	53, // 49: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
-	46, // 50: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
-	42, // 51: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
-	28, // 52: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
-	24, // 53: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
-	30, // 54: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
-	27, // 55: muster.v1.SessionRequest.confirm:type_name -> muster.v1.Confirm
-	23, // 56: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
-	11, // 57: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
-	12, // 58: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
-	54, // 59: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
-	55, // 60: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
-	56, // 61: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
-	13, // 62: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
-	18, // 63: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
-	57, // 64: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
-	58, // 65: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
-	5,  // 66: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
-	6,  // 67: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
-	31, // 68: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
-	37, // 69: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
-	35, // 70: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
-	34, // 71: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
-	8,  // 72: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
-	59, // 73: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
-	60, // 74: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
-	54, // 75: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
-	55, // 76: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
-	61, // 77: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
-	26, // 78: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
-	16, // 79: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
-	33, // 80: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
-	62, // 81: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
-	63, // 82: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
-	17, // 83: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
-	64, // 84: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
-	7,  // 85: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
-	86, // [86:86] is the sub-list for method output_type
-	86, // [86:86] is the sub-list for method input_type
-	86, // [86:86] is the sub-list for extension type_name
-	86, // [86:86] is the sub-list for extension extendee
-	0,  // [0:86] is the sub-list for field type_name
+	52, // 24: muster.v1.SpawnOrder.replica:type_name -> muster.v1.Replica
+	42, // 25: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
+	42, // 26: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
+	42, // 27: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
+	53, // 28: muster.v1.Exited.exit:type_name -> muster.v1.Exit
+	42, // 29: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
+	14, // 30: muster.v1.ProgressReport.ranks:type_name -> muster.v1.RankProgress
+	42, // 31: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
+	15, // 32: muster.v1.RankProgress.stall:type_name -> muster.v1.Stall
+	42, // 33: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
+	42, // 34: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
+	36, // 35: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
+	42, // 36: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
+	42, // 37: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
+	53, // 38: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
+	21, // 39: muster.v1.Answers.answers:type_name -> muster.v1.Answer
+	27, // 40: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
+	23, // 41: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
+	11, // 42: muster.v1.Answer.started:type_name -> muster.v1.Started
+	12, // 43: muster.v1.Answer.exited:type_name -> muster.v1.Exited
+	13, // 44: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
+	42, // 45: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
+	42, // 46: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
+	25, // 47: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
+	19, // 48: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
+	42, // 49: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
+	54, // 50: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
+	46, // 51: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
+	42, // 52: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
+	28, // 53: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
+	24, // 54: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
+	30, // 55: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
+	27, // 56: muster.v1.SessionRequest.confirm:type_name -> muster.v1.Confirm
+	23, // 57: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
+	11, // 58: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
+	12, // 59: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
+	55, // 60: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
+	56, // 61: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
+	57, // 62: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
+	13, // 63: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
+	18, // 64: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
+	58, // 65: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
+	59, // 66: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
+	5,  // 67: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
+	6,  // 68: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
+	31, // 69: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
+	37, // 70: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
+	35, // 71: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
+	34, // 72: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
+	8,  // 73: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
+	60, // 74: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
+	61, // 75: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
+	55, // 76: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
+	56, // 77: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
+	62, // 78: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
+	26, // 79: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
+	16, // 80: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
+	33, // 81: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
+	63, // 82: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
+	64, // 83: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
+	17, // 84: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
+	65, // 85: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
+	7,  // 86: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
+	87, // [87:87] is the sub-list for method output_type
+	87, // [87:87] is the sub-list for method input_type
+	87, // [87:87] is the sub-list for extension type_name
+	87, // [87:87] is the sub-list for extension extendee
+	0,  // [0:87] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_member_proto_init() }

@@ -1266,8 +1266,13 @@ type WorldRecord struct {
 	Unprivileged bool `protobuf:"varint,262,opt,name=unprivileged,proto3" json:"unprivileged,omitempty"`
 	// Numbers of the hosts that have refused its Unix user since it was last Live; at most 256.
 	HostsWithoutUser []uint32 `protobuf:"varint,263,rep,packed,name=hosts_without_user,json=hostsWithoutUser,proto3" json:"hosts_without_user,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// As WorldView.replica.
+	Replica *Replica `protobuf:"bytes,290,opt,name=replica,proto3" json:"replica,omitempty"`
+	// Not 0: the world has not had hosts yet, and gets them together with all other living worlds
+	// that have this number, or not at all.
+	Gang          uint64 `protobuf:"varint,216,opt,name=gang,proto3" json:"gang,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WorldRecord) Reset() {
@@ -1718,6 +1723,20 @@ func (x *WorldRecord) GetHostsWithoutUser() []uint32 {
 		return x.HostsWithoutUser
 	}
 	return nil
+}
+
+func (x *WorldRecord) GetReplica() *Replica {
+	if x != nil {
+		return x.Replica
+	}
+	return nil
+}
+
+func (x *WorldRecord) GetGang() uint64 {
+	if x != nil {
+		return x.Gang
+	}
+	return 0
 }
 
 // Preemption says that a world must make room for another one.
@@ -2945,7 +2964,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xf8\x10\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xbc\x11\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -3021,7 +3040,9 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\tunix_user\x18\x84\x02 \x01(\tR\bunixUser\x12\"\n" +
 	"\fowner_serial\x18\x85\x02 \x01(\x04R\vownerSerial\x12#\n" +
 	"\funprivileged\x18\x86\x02 \x01(\bR\funprivileged\x12-\n" +
-	"\x12hosts_without_user\x18\x87\x02 \x03(\rR\x10hostsWithoutUser\"o\n" +
+	"\x12hosts_without_user\x18\x87\x02 \x03(\rR\x10hostsWithoutUser\x12-\n" +
+	"\areplica\x18\xa2\x02 \x01(\v2\x12.muster.v1.ReplicaR\areplica\x12\x13\n" +
+	"\x04gang\x18\xd8\x01 \x01(\x04R\x04gang\"o\n" +
 	"\n" +
 	"Preemption\x12%\n" +
 	"\x0efor_generation\x18\x01 \x01(\x04R\rforGeneration\x12\x19\n" +
@@ -3186,14 +3207,15 @@ var file_muster_v1_snapshot_proto_goTypes = []any{
 	(*Cause)(nil),            // 36: muster.v1.Cause
 	(RestartPolicy_Ranks)(0), // 37: muster.v1.RestartPolicy.Ranks
 	(*Place)(nil),            // 38: muster.v1.Place
-	(*RankProgress)(nil),     // 39: muster.v1.RankProgress
-	(*ProcRef)(nil),          // 40: muster.v1.ProcRef
-	(Mode)(0),                // 41: muster.v1.Mode
-	(Health)(0),              // 42: muster.v1.Health
-	(*Assignment)(nil),       // 43: muster.v1.Assignment
-	(*FailedActor)(nil),      // 44: muster.v1.FailedActor
-	(Assignment_State)(0),    // 45: muster.v1.Assignment.State
-	(*Exit)(nil),             // 46: muster.v1.Exit
+	(*Replica)(nil),          // 39: muster.v1.Replica
+	(*RankProgress)(nil),     // 40: muster.v1.RankProgress
+	(*ProcRef)(nil),          // 41: muster.v1.ProcRef
+	(Mode)(0),                // 42: muster.v1.Mode
+	(Health)(0),              // 43: muster.v1.Health
+	(*Assignment)(nil),       // 44: muster.v1.Assignment
+	(*FailedActor)(nil),      // 45: muster.v1.FailedActor
+	(Assignment_State)(0),    // 46: muster.v1.Assignment.State
+	(*Exit)(nil),             // 47: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	4,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
@@ -3236,26 +3258,27 @@ var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	9,  // 37: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
 	8,  // 38: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
 	38, // 39: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
-	18, // 40: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
-	39, // 41: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	40, // 42: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	34, // 43: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	41, // 44: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	42, // 45: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	33, // 46: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	43, // 47: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	44, // 48: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	12, // 49: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	40, // 50: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	40, // 51: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	42, // 52: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
-	45, // 53: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
-	46, // 54: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
-	55, // [55:55] is the sub-list for method output_type
-	55, // [55:55] is the sub-list for method input_type
-	55, // [55:55] is the sub-list for extension type_name
-	55, // [55:55] is the sub-list for extension extendee
-	0,  // [0:55] is the sub-list for field type_name
+	39, // 40: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
+	18, // 41: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	40, // 42: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	41, // 43: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	34, // 44: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	42, // 45: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	43, // 46: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	33, // 47: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	44, // 48: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	45, // 49: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	12, // 50: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	41, // 51: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	41, // 52: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	43, // 53: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	46, // 54: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	47, // 55: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	56, // [56:56] is the sub-list for method output_type
+	56, // [56:56] is the sub-list for method input_type
+	56, // [56:56] is the sub-list for extension type_name
+	56, // [56:56] is the sub-list for extension extendee
+	0,  // [0:56] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }

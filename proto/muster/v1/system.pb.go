@@ -793,7 +793,9 @@ type ViewRequest struct {
 	// it.
 	WithPlaces bool `protobuf:"varint,16,opt,name=with_places,json=withPlaces,proto3" json:"with_places,omitempty"`
 	// Only worlds with this WorldView.owner; empty = all.
-	Owner         string `protobuf:"bytes,260,opt,name=owner,proto3" json:"owner,omitempty"`
+	Owner string `protobuf:"bytes,260,opt,name=owner,proto3" json:"owner,omitempty"`
+	// Only the worlds of this job.
+	Job           string `protobuf:"bytes,290,opt,name=job,proto3" json:"job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -943,6 +945,13 @@ func (x *ViewRequest) GetWithPlaces() bool {
 func (x *ViewRequest) GetOwner() string {
 	if x != nil {
 		return x.Owner
+	}
+	return ""
+}
+
+func (x *ViewRequest) GetJob() string {
+	if x != nil {
+		return x.Job
 	}
 	return ""
 }
@@ -1126,7 +1135,9 @@ type WorldView struct {
 	// Whether the cluster chooses WorldSpec.procs_per_host.
 	ProcsPerHostChosen bool `protobuf:"varint,30,opt,name=procs_per_host_chosen,json=procsPerHostChosen,proto3" json:"procs_per_host_chosen,omitempty"`
 	// The Unix user of its programs; empty = the one that the agent of each host uses.
-	UnixUser      string `protobuf:"bytes,260,opt,name=unix_user,json=unixUser,proto3" json:"unix_user,omitempty"`
+	UnixUser string `protobuf:"bytes,260,opt,name=unix_user,json=unixUser,proto3" json:"unix_user,omitempty"`
+	// Absent unless the world belongs to a job.
+	Replica       *Replica `protobuf:"bytes,290,opt,name=replica,proto3" json:"replica,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1376,6 +1387,13 @@ func (x *WorldView) GetUnixUser() string {
 		return x.UnixUser
 	}
 	return ""
+}
+
+func (x *WorldView) GetReplica() *Replica {
+	if x != nil {
+		return x.Replica
+	}
+	return nil
 }
 
 // PlaceView is the ranks of a world that run on one host together.
@@ -2382,7 +2400,9 @@ type WatchRequest struct {
 	// Only these kinds, at most 64.
 	Kinds []Event_Kind `protobuf:"varint,3,rep,packed,name=kinds,proto3,enum=muster.v1.Event_Kind" json:"kinds,omitempty"`
 	// Read the audit events instead: the last 1,000 changes of access and settings, and restores.
-	Access        bool `protobuf:"varint,4,opt,name=access,proto3" json:"access,omitempty"`
+	Access bool `protobuf:"varint,4,opt,name=access,proto3" json:"access,omitempty"`
+	// Only the events of this job and of its worlds.
+	Job           string `protobuf:"bytes,290,opt,name=job,proto3" json:"job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2443,6 +2463,13 @@ func (x *WatchRequest) GetAccess() bool {
 		return x.Access
 	}
 	return false
+}
+
+func (x *WatchRequest) GetJob() string {
+	if x != nil {
+		return x.Job
+	}
+	return ""
 }
 
 // WatchResponse has the events since the previous one. At least one arrives every 250 ms, even
@@ -3764,7 +3791,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x0eRESULT_UNKNOWN\x10\x04\"6\n" +
 	"\tStaleness\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x15\n" +
-	"\x06age_ns\x18\x02 \x01(\x03R\x05ageNs\"\xa8\x05\n" +
+	"\x06age_ns\x18\x02 \x01(\x03R\x05ageNs\"\xbb\x05\n" +
 	"\vViewRequest\x12\x16\n" +
 	"\x06worlds\x18\x01 \x03(\tR\x06worlds\x123\n" +
 	"\fworld_labels\x18\x02 \x03(\v2\x10.muster.v1.LabelR\vworldLabels\x121\n" +
@@ -3790,7 +3817,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x10machine_contains\x18\x0f \x01(\tR\x0fmachineContains\x12\x1f\n" +
 	"\vwith_places\x18\x10 \x01(\bR\n" +
 	"withPlaces\x12\x15\n" +
-	"\x05owner\x18\x84\x02 \x01(\tR\x05owner\"C\n" +
+	"\x05owner\x18\x84\x02 \x01(\tR\x05owner\x12\x11\n" +
+	"\x03job\x18\xa2\x02 \x01(\tR\x03job\"C\n" +
 	"\x05Order\x12\x15\n" +
 	"\x11ORDER_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fORDER_NEWEST\x10\x01\x12\x11\n" +
@@ -3803,7 +3831,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x06worlds\x18\x05 \x03(\v2\x14.muster.v1.WorldViewR\x06worlds\x12&\n" +
 	"\x0fnext_page_token\x18\x06 \x01(\tR\rnextPageToken\x122\n" +
 	"\tstaleness\x18\a \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
-	"\vnow_unix_ms\x18\b \x01(\x03R\tnowUnixMs\"\xba\b\n" +
+	"\vnow_unix_ms\x18\b \x01(\x03R\tnowUnixMs\"\xe9\b\n" +
 	"\tWorldView\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -3842,7 +3870,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x04gpus\x18\x1c \x01(\rR\x04gpus\x12&\n" +
 	"\x0fpreempted_at_ns\x18\x1d \x01(\x03R\rpreemptedAtNs\x121\n" +
 	"\x15procs_per_host_chosen\x18\x1e \x01(\bR\x12procsPerHostChosen\x12\x1c\n" +
-	"\tunix_user\x18\x84\x02 \x01(\tR\bunixUser\"h\n" +
+	"\tunix_user\x18\x84\x02 \x01(\tR\bunixUser\x12-\n" +
+	"\areplica\x18\xa2\x02 \x01(\v2\x12.muster.v1.ReplicaR\areplica\"h\n" +
 	"\tPlaceView\x12\x1d\n" +
 	"\n" +
 	"first_rank\x18\x01 \x01(\rR\tfirstRank\x12\x14\n" +
@@ -3923,12 +3952,13 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\fexecution_id\x18\x02 \x01(\tR\vexecutionId\"J\n" +
 	"\rStartResponse\x12!\n" +
 	"\fexecution_id\x18\x01 \x01(\tR\vexecutionId\x12\x16\n" +
-	"\x06number\x18\x02 \x01(\x04R\x06number\"\x7f\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\"\x92\x01\n" +
 	"\fWatchRequest\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x04R\x04from\x12\x16\n" +
 	"\x06worlds\x18\x02 \x03(\tR\x06worlds\x12+\n" +
 	"\x05kinds\x18\x03 \x03(\x0e2\x15.muster.v1.Event.KindR\x05kinds\x12\x16\n" +
-	"\x06access\x18\x04 \x01(\bR\x06access\"\xa6\x01\n" +
+	"\x06access\x18\x04 \x01(\bR\x06access\x12\x11\n" +
+	"\x03job\x18\xa2\x02 \x01(\tR\x03job\"\xa6\x01\n" +
 	"\rWatchResponse\x12(\n" +
 	"\x06events\x18\x01 \x03(\v2\x10.muster.v1.EventR\x06events\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x19\n" +
@@ -4100,15 +4130,16 @@ var file_muster_v1_system_proto_goTypes = []any{
 	(Phase)(0),                          // 46: muster.v1.Phase
 	(*Timeouts)(nil),                    // 47: muster.v1.Timeouts
 	(*Cause)(nil),                       // 48: muster.v1.Cause
-	(*ProcRef)(nil),                     // 49: muster.v1.ProcRef
-	(Health)(0),                         // 50: muster.v1.Health
-	(Mode)(0),                           // 51: muster.v1.Mode
-	(*Assignment)(nil),                  // 52: muster.v1.Assignment
-	(*RankUsage)(nil),                   // 53: muster.v1.RankUsage
-	(*Exec)(nil),                        // 54: muster.v1.Exec
-	(Event_Kind)(0),                     // 55: muster.v1.Event.Kind
-	(*Event)(nil),                       // 56: muster.v1.Event
-	(Assignment_State)(0),               // 57: muster.v1.Assignment.State
+	(*Replica)(nil),                     // 49: muster.v1.Replica
+	(*ProcRef)(nil),                     // 50: muster.v1.ProcRef
+	(Health)(0),                         // 51: muster.v1.Health
+	(Mode)(0),                           // 52: muster.v1.Mode
+	(*Assignment)(nil),                  // 53: muster.v1.Assignment
+	(*RankUsage)(nil),                   // 54: muster.v1.RankUsage
+	(*Exec)(nil),                        // 55: muster.v1.Exec
+	(Event_Kind)(0),                     // 56: muster.v1.Event.Kind
+	(*Event)(nil),                       // 57: muster.v1.Event
+	(Assignment_State)(0),               // 58: muster.v1.Assignment.State
 }
 var file_muster_v1_system_proto_depIdxs = []int32{
 	3,  // 0: muster.v1.UpsertWorldRequest.meta:type_name -> muster.v1.RequestMeta
@@ -4134,47 +4165,48 @@ var file_muster_v1_system_proto_depIdxs = []int32{
 	14, // 20: muster.v1.WorldView.procs:type_name -> muster.v1.ProcView
 	36, // 21: muster.v1.WorldView.next:type_name -> muster.v1.NextAction
 	13, // 22: muster.v1.WorldView.places:type_name -> muster.v1.PlaceView
-	49, // 23: muster.v1.ProcView.proc:type_name -> muster.v1.ProcRef
-	50, // 24: muster.v1.ProcView.health:type_name -> muster.v1.Health
-	51, // 25: muster.v1.ProcView.mode:type_name -> muster.v1.Mode
-	43, // 26: muster.v1.ProcView.labels:type_name -> muster.v1.Label
-	15, // 27: muster.v1.ProcView.failed_actors:type_name -> muster.v1.FailedActor
-	52, // 28: muster.v1.ProcView.assignment:type_name -> muster.v1.Assignment
-	53, // 29: muster.v1.ProcView.usage:type_name -> muster.v1.RankUsage
-	2,  // 30: muster.v1.WorldSupervisionResponse.known:type_name -> muster.v1.WorldSupervisionResponse.Known
-	44, // 31: muster.v1.WorldSupervisionResponse.condition:type_name -> muster.v1.Condition
-	14, // 32: muster.v1.WorldSupervisionResponse.procs:type_name -> muster.v1.ProcView
-	9,  // 33: muster.v1.WorldSupervisionResponse.staleness:type_name -> muster.v1.Staleness
-	3,  // 34: muster.v1.RestartRequest.meta:type_name -> muster.v1.RequestMeta
-	54, // 35: muster.v1.RestartRequest.exec:type_name -> muster.v1.Exec
-	3,  // 36: muster.v1.DeleteWorldRequest.meta:type_name -> muster.v1.RequestMeta
-	3,  // 37: muster.v1.StartRequest.meta:type_name -> muster.v1.RequestMeta
-	55, // 38: muster.v1.WatchRequest.kinds:type_name -> muster.v1.Event.Kind
-	56, // 39: muster.v1.WatchResponse.events:type_name -> muster.v1.Event
-	39, // 40: muster.v1.HistoryResponse.generations:type_name -> muster.v1.HistoryResponse.Generation
-	9,  // 41: muster.v1.HistoryResponse.staleness:type_name -> muster.v1.Staleness
-	32, // 42: muster.v1.ViewStopResponse.targets:type_name -> muster.v1.StopOutcome
-	9,  // 43: muster.v1.ViewStopResponse.staleness:type_name -> muster.v1.Staleness
-	49, // 44: muster.v1.StopOutcome.proc:type_name -> muster.v1.ProcRef
-	12, // 45: muster.v1.ExplainResponse.world:type_name -> muster.v1.WorldView
-	14, // 46: muster.v1.ExplainResponse.procs:type_name -> muster.v1.ProcView
-	35, // 47: muster.v1.ExplainResponse.orders:type_name -> muster.v1.DueOrder
-	36, // 48: muster.v1.ExplainResponse.next:type_name -> muster.v1.NextAction
-	56, // 49: muster.v1.ExplainResponse.events:type_name -> muster.v1.Event
-	9,  // 50: muster.v1.ExplainResponse.staleness:type_name -> muster.v1.Staleness
-	49, // 51: muster.v1.DueOrder.to:type_name -> muster.v1.ProcRef
-	40, // 52: muster.v1.RanksResponse.groups:type_name -> muster.v1.RanksResponse.Group
-	41, // 53: muster.v1.RanksResponse.machines:type_name -> muster.v1.RanksResponse.Machine
-	9,  // 54: muster.v1.RanksResponse.staleness:type_name -> muster.v1.Staleness
-	12, // 55: muster.v1.HistoryResponse.Generation.world:type_name -> muster.v1.WorldView
-	56, // 56: muster.v1.HistoryResponse.Generation.events:type_name -> muster.v1.Event
-	50, // 57: muster.v1.RanksResponse.Group.health:type_name -> muster.v1.Health
-	57, // 58: muster.v1.RanksResponse.Group.state:type_name -> muster.v1.Assignment.State
-	59, // [59:59] is the sub-list for method output_type
-	59, // [59:59] is the sub-list for method input_type
-	59, // [59:59] is the sub-list for extension type_name
-	59, // [59:59] is the sub-list for extension extendee
-	0,  // [0:59] is the sub-list for field type_name
+	49, // 23: muster.v1.WorldView.replica:type_name -> muster.v1.Replica
+	50, // 24: muster.v1.ProcView.proc:type_name -> muster.v1.ProcRef
+	51, // 25: muster.v1.ProcView.health:type_name -> muster.v1.Health
+	52, // 26: muster.v1.ProcView.mode:type_name -> muster.v1.Mode
+	43, // 27: muster.v1.ProcView.labels:type_name -> muster.v1.Label
+	15, // 28: muster.v1.ProcView.failed_actors:type_name -> muster.v1.FailedActor
+	53, // 29: muster.v1.ProcView.assignment:type_name -> muster.v1.Assignment
+	54, // 30: muster.v1.ProcView.usage:type_name -> muster.v1.RankUsage
+	2,  // 31: muster.v1.WorldSupervisionResponse.known:type_name -> muster.v1.WorldSupervisionResponse.Known
+	44, // 32: muster.v1.WorldSupervisionResponse.condition:type_name -> muster.v1.Condition
+	14, // 33: muster.v1.WorldSupervisionResponse.procs:type_name -> muster.v1.ProcView
+	9,  // 34: muster.v1.WorldSupervisionResponse.staleness:type_name -> muster.v1.Staleness
+	3,  // 35: muster.v1.RestartRequest.meta:type_name -> muster.v1.RequestMeta
+	55, // 36: muster.v1.RestartRequest.exec:type_name -> muster.v1.Exec
+	3,  // 37: muster.v1.DeleteWorldRequest.meta:type_name -> muster.v1.RequestMeta
+	3,  // 38: muster.v1.StartRequest.meta:type_name -> muster.v1.RequestMeta
+	56, // 39: muster.v1.WatchRequest.kinds:type_name -> muster.v1.Event.Kind
+	57, // 40: muster.v1.WatchResponse.events:type_name -> muster.v1.Event
+	39, // 41: muster.v1.HistoryResponse.generations:type_name -> muster.v1.HistoryResponse.Generation
+	9,  // 42: muster.v1.HistoryResponse.staleness:type_name -> muster.v1.Staleness
+	32, // 43: muster.v1.ViewStopResponse.targets:type_name -> muster.v1.StopOutcome
+	9,  // 44: muster.v1.ViewStopResponse.staleness:type_name -> muster.v1.Staleness
+	50, // 45: muster.v1.StopOutcome.proc:type_name -> muster.v1.ProcRef
+	12, // 46: muster.v1.ExplainResponse.world:type_name -> muster.v1.WorldView
+	14, // 47: muster.v1.ExplainResponse.procs:type_name -> muster.v1.ProcView
+	35, // 48: muster.v1.ExplainResponse.orders:type_name -> muster.v1.DueOrder
+	36, // 49: muster.v1.ExplainResponse.next:type_name -> muster.v1.NextAction
+	57, // 50: muster.v1.ExplainResponse.events:type_name -> muster.v1.Event
+	9,  // 51: muster.v1.ExplainResponse.staleness:type_name -> muster.v1.Staleness
+	50, // 52: muster.v1.DueOrder.to:type_name -> muster.v1.ProcRef
+	40, // 53: muster.v1.RanksResponse.groups:type_name -> muster.v1.RanksResponse.Group
+	41, // 54: muster.v1.RanksResponse.machines:type_name -> muster.v1.RanksResponse.Machine
+	9,  // 55: muster.v1.RanksResponse.staleness:type_name -> muster.v1.Staleness
+	12, // 56: muster.v1.HistoryResponse.Generation.world:type_name -> muster.v1.WorldView
+	57, // 57: muster.v1.HistoryResponse.Generation.events:type_name -> muster.v1.Event
+	51, // 58: muster.v1.RanksResponse.Group.health:type_name -> muster.v1.Health
+	58, // 59: muster.v1.RanksResponse.Group.state:type_name -> muster.v1.Assignment.State
+	60, // [60:60] is the sub-list for method output_type
+	60, // [60:60] is the sub-list for method input_type
+	60, // [60:60] is the sub-list for extension type_name
+	60, // [60:60] is the sub-list for extension extendee
+	0,  // [0:60] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_system_proto_init() }

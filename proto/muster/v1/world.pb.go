@@ -2582,7 +2582,9 @@ type Event struct {
 	// 1, 2, 3 … among the events of the world; 0 if the cluster no longer has a record of the world.
 	WorldPosition uint64 `protobuf:"varint,20,opt,name=world_position,json=worldPosition,proto3" json:"world_position,omitempty"`
 	// With KIND_WORLD_DROPPED, for a world that had ended. It needs rules of version 2.
-	Drop          *WorldDrop `protobuf:"bytes,215,opt,name=drop,proto3" json:"drop,omitempty"`
+	Drop *WorldDrop `protobuf:"bytes,215,opt,name=drop,proto3" json:"drop,omitempty"`
+	// The job that the event, or its world, belongs to.
+	Job           string `protobuf:"bytes,290,opt,name=job,proto3" json:"job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2764,6 +2766,13 @@ func (x *Event) GetDrop() *WorldDrop {
 	return nil
 }
 
+func (x *Event) GetJob() string {
+	if x != nil {
+		return x.Job
+	}
+	return ""
+}
+
 // WorldDrop describes an ended world whose record the cluster has dropped.
 type WorldDrop struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2826,6 +2835,97 @@ func (x *WorldDrop) GetAgeNs() int64 {
 		return x.AgeNs
 	}
 	return 0
+}
+
+// Replica is the part of a job that a world is.
+type Replica struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Job id.
+	Job string `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
+	// Generation of the job.
+	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
+	// Name of the role.
+	Role string `protobuf:"bytes,3,opt,name=role,proto3" json:"role,omitempty"`
+	// Number of the replica, from 0, or index of the task.
+	Number uint32 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`
+	// Number of replicas or tasks when the world was created.
+	Replicas uint32 `protobuf:"varint,5,opt,name=replicas,proto3" json:"replicas,omitempty"`
+	// Whether the job is an array.
+	IsTask        bool `protobuf:"varint,6,opt,name=is_task,json=isTask,proto3" json:"is_task,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Replica) Reset() {
+	*x = Replica{}
+	mi := &file_muster_v1_world_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Replica) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Replica) ProtoMessage() {}
+
+func (x *Replica) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_world_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Replica.ProtoReflect.Descriptor instead.
+func (*Replica) Descriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *Replica) GetJob() string {
+	if x != nil {
+		return x.Job
+	}
+	return ""
+}
+
+func (x *Replica) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *Replica) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *Replica) GetNumber() uint32 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *Replica) GetReplicas() uint32 {
+	if x != nil {
+		return x.Replicas
+	}
+	return 0
+}
+
+func (x *Replica) GetIsTask() bool {
+	if x != nil {
+		return x.IsTask
+	}
+	return false
 }
 
 var File_muster_v1_world_proto protoreflect.FileDescriptor
@@ -3002,7 +3102,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\bsince_ns\x18\x02 \x01(\x03R\asinceNs\x12\"\n" +
 	"\rsince_unix_ms\x18\x03 \x01(\x03R\vsinceUnixMs\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x19\n" +
-	"\bwas_live\x18\x05 \x01(\bR\awasLive\"\xd3\t\n" +
+	"\bwas_live\x18\x05 \x01(\bR\awasLive\"\xe6\t\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12)\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x15.muster.v1.Event.KindR\x04kind\x12\x19\n" +
@@ -3028,7 +3128,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\traft_term\x18\x12 \x01(\x04R\braftTerm\x12\x1a\n" +
 	"\bposition\x18\x13 \x01(\x04R\bposition\x12%\n" +
 	"\x0eworld_position\x18\x14 \x01(\x04R\rworldPosition\x12)\n" +
-	"\x04drop\x18\xd7\x01 \x01(\v2\x14.muster.v1.WorldDropR\x04drop\"\xc0\x04\n" +
+	"\x04drop\x18\xd7\x01 \x01(\v2\x14.muster.v1.WorldDropR\x04drop\x12\x11\n" +
+	"\x03job\x18\xa2\x02 \x01(\tR\x03job\"\xc0\x04\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12KIND_WORLD_CREATED\x10\x01\x12\x15\n" +
@@ -3065,7 +3166,16 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\tWorldDrop\x12\x18\n" +
 	"\acreated\x18\x01 \x01(\x04R\acreated\x12\x1c\n" +
 	"\tdisplaced\x18\x02 \x01(\bR\tdisplaced\x12\x15\n" +
-	"\x06age_ns\x18\x03 \x01(\x03R\x05ageNs*<\n" +
+	"\x06age_ns\x18\x03 \x01(\x03R\x05ageNs\"\x9c\x01\n" +
+	"\aReplica\x12\x10\n" +
+	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x02 \x01(\x04R\n" +
+	"generation\x12\x12\n" +
+	"\x04role\x18\x03 \x01(\tR\x04role\x12\x16\n" +
+	"\x06number\x18\x04 \x01(\rR\x06number\x12\x1a\n" +
+	"\breplicas\x18\x05 \x01(\rR\breplicas\x12\x17\n" +
+	"\ais_task\x18\x06 \x01(\bR\x06isTask*<\n" +
 	"\x04Role\x12\x14\n" +
 	"\x10ROLE_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vROLE_WORKER\x10\x01\x12\r\n" +
@@ -3119,7 +3229,7 @@ func file_muster_v1_world_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_muster_v1_world_proto_goTypes = []any{
 	(Role)(0),                // 0: muster.v1.Role
 	(Mode)(0),                // 1: muster.v1.Mode
@@ -3154,6 +3264,7 @@ var file_muster_v1_world_proto_goTypes = []any{
 	(*Condition)(nil),        // 30: muster.v1.Condition
 	(*Event)(nil),            // 31: muster.v1.Event
 	(*WorldDrop)(nil),        // 32: muster.v1.WorldDrop
+	(*Replica)(nil),          // 33: muster.v1.Replica
 }
 var file_muster_v1_world_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.ProcRef.role:type_name -> muster.v1.Role
@@ -3206,7 +3317,7 @@ func file_muster_v1_world_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_world_proto_rawDesc), len(file_muster_v1_world_proto_rawDesc)),
 			NumEnums:      11,
-			NumMessages:   22,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
