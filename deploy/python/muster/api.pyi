@@ -85,7 +85,9 @@ class Exec(Message):
     stop_signal: b.int
     secrets: t.MutableSequence[SecretVariable]
     signal_to: b.int
-    def __init__(_self, *, program: b.str | None = ..., args: t.Iterable[b.str] | None = ..., variables: t.Iterable[Label] | None = ..., working_directory: b.str | None = ..., ready_join: b.bool | None = ..., devices_per_proc: b.int | None = ..., master_port: b.int | None = ..., stop_signal: b.int | None = ..., secrets: t.Iterable[SecretVariable] | None = ..., signal_to: b.int | None = ...) -> None: ...
+    mpirun: b.bool
+    jax: b.bool
+    def __init__(_self, *, program: b.str | None = ..., args: t.Iterable[b.str] | None = ..., variables: t.Iterable[Label] | None = ..., working_directory: b.str | None = ..., ready_join: b.bool | None = ..., devices_per_proc: b.int | None = ..., master_port: b.int | None = ..., stop_signal: b.int | None = ..., secrets: t.Iterable[SecretVariable] | None = ..., signal_to: b.int | None = ..., mpirun: b.bool | None = ..., jax: b.bool | None = ...) -> None: ...
 
 class SecretVariable(Message):
     name: b.str
@@ -1529,7 +1531,8 @@ class ExecStart(Message):
     parallel: b.int
     command: t.MutableSequence[b.bytes]
     terminal: ExecTerminal
-    def __init__(_self, *, world: b.str | None = ..., rank: b.int | None = ..., all: b.bool | None = ..., parallel: b.int | None = ..., command: t.Iterable[b.bytes] | None = ..., terminal: ExecTerminal | None = ...) -> None: ...
+    launch: b.str
+    def __init__(_self, *, world: b.str | None = ..., rank: b.int | None = ..., all: b.bool | None = ..., parallel: b.int | None = ..., command: t.Iterable[b.bytes] | None = ..., terminal: ExecTerminal | None = ..., launch: b.str | None = ...) -> None: ...
 
 class ExecTerminal(Message):
     term: b.str
@@ -1590,7 +1593,8 @@ class ExecSpawn(Message):
     terminal: ExecTerminal
     caller: b.str
     no_input: b.bool
-    def __init__(_self, *, order: b.int | None = ..., command: t.Iterable[b.bytes] | None = ..., terminal: ExecTerminal | None = ..., caller: b.str | None = ..., no_input: b.bool | None = ...) -> None: ...
+    launch: b.str
+    def __init__(_self, *, order: b.int | None = ..., command: t.Iterable[b.bytes] | None = ..., terminal: ExecTerminal | None = ..., caller: b.str | None = ..., no_input: b.bool | None = ..., launch: b.str | None = ...) -> None: ...
 
 class ExecReport(Message):
     id: b.int
@@ -1859,12 +1863,13 @@ class SpawnOrder(Message):
     created: b.int
     only_devices: b.bool
     resources: Resources
+    mpirun_slots: t.MutableSequence[b.int]
     unix_user: b.str
     unprivileged: b.bool
     upload: Archive
     environment: Environment
     replica: Replica
-    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ...) -> None: ...
+    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ...) -> None: ...
 
 class StopRankOrder(Message):
     proc: ProcRef

@@ -140,7 +140,12 @@ type ExecStart struct {
 	// The program and its arguments. Empty, with a terminal: the shell of the rank's user.
 	Command [][]byte `protobuf:"bytes,5,rep,name=command,proto3" json:"command,omitempty"`
 	// Present: the command gets a terminal, and all its output is `stdout`. Not with `all`.
-	Terminal      *ExecTerminal `protobuf:"bytes,6,opt,name=terminal,proto3" json:"terminal,omitempty"`
+	Terminal *ExecTerminal `protobuf:"bytes,6,opt,name=terminal,proto3" json:"terminal,omitempty"`
+	// Not empty: the command becomes part of the rank, which must be the first of a place that a world
+	// with Exec.mpirun holds. It outlives the call, and has the rank's output and no input. The rank
+	// starts one command for each value, so a repeated call only waits for its exit. Only rank 0 may
+	// send this, with its pass, and the history omits it. At most 256 bytes.
+	Launch        string `protobuf:"bytes,7,opt,name=launch,proto3" json:"launch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -215,6 +220,13 @@ func (x *ExecStart) GetTerminal() *ExecTerminal {
 		return x.Terminal
 	}
 	return nil
+}
+
+func (x *ExecStart) GetLaunch() string {
+	if x != nil {
+		return x.Launch
+	}
+	return ""
 }
 
 // ExecTerminal describes the terminal of a command.
@@ -958,7 +970,9 @@ type ExecSpawn struct {
 	// Name of the caller, for the host's log.
 	Caller string `protobuf:"bytes,4,opt,name=caller,proto3" json:"caller,omitempty"`
 	// The command gets no input.
-	NoInput       bool `protobuf:"varint,5,opt,name=no_input,json=noInput,proto3" json:"no_input,omitempty"`
+	NoInput bool `protobuf:"varint,5,opt,name=no_input,json=noInput,proto3" json:"no_input,omitempty"`
+	// As ExecStart.launch. Only hosts with the feature "mpirun" get it.
+	Launch        string `protobuf:"bytes,6,opt,name=launch,proto3" json:"launch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1026,6 +1040,13 @@ func (x *ExecSpawn) GetNoInput() bool {
 		return x.NoInput
 	}
 	return false
+}
+
+func (x *ExecSpawn) GetLaunch() string {
+	if x != nil {
+		return x.Launch
+	}
+	return ""
 }
 
 // ExecReport is a message from a host about a command.
@@ -1133,14 +1154,15 @@ const file_muster_v1_exec_proto_rawDesc = "" +
 	"\x05start\x18\x01 \x01(\v2\x14.muster.v1.ExecStartH\x00R\x05start\x12,\n" +
 	"\x05input\x18\x02 \x01(\v2\x14.muster.v1.ExecInputH\x00R\x05input\x12(\n" +
 	"\x0fcredit_for_rank\x18\x03 \x01(\rH\x00R\rcreditForRankB\x06\n" +
-	"\x04body\"\xb2\x01\n" +
+	"\x04body\"\xca\x01\n" +
 	"\tExecStart\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x12\n" +
 	"\x04rank\x18\x02 \x01(\rR\x04rank\x12\x10\n" +
 	"\x03all\x18\x03 \x01(\bR\x03all\x12\x1a\n" +
 	"\bparallel\x18\x04 \x01(\rR\bparallel\x12\x18\n" +
 	"\acommand\x18\x05 \x03(\fR\acommand\x123\n" +
-	"\bterminal\x18\x06 \x01(\v2\x17.muster.v1.ExecTerminalR\bterminal\"M\n" +
+	"\bterminal\x18\x06 \x01(\v2\x17.muster.v1.ExecTerminalR\bterminal\x12\x16\n" +
+	"\x06launch\x18\a \x01(\tR\x06launch\"M\n" +
 	"\fExecTerminal\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\tR\x04term\x12)\n" +
 	"\x04size\x18\x02 \x01(\v2\x15.muster.v1.WindowSizeR\x04size\":\n" +
@@ -1187,13 +1209,14 @@ const file_muster_v1_exec_proto_rawDesc = "" +
 	"\x05input\x18\x03 \x01(\v2\x14.muster.v1.ExecInputH\x00R\x05input\x12\x18\n" +
 	"\x06credit\x18\x04 \x01(\bH\x00R\x06credit\x12\x18\n" +
 	"\x06cancel\x18\x05 \x01(\bH\x00R\x06cancelB\x06\n" +
-	"\x04body\"\xa3\x01\n" +
+	"\x04body\"\xbb\x01\n" +
 	"\tExecSpawn\x12\x14\n" +
 	"\x05order\x18\x01 \x01(\x04R\x05order\x12\x18\n" +
 	"\acommand\x18\x02 \x03(\fR\acommand\x123\n" +
 	"\bterminal\x18\x03 \x01(\v2\x17.muster.v1.ExecTerminalR\bterminal\x12\x16\n" +
 	"\x06caller\x18\x04 \x01(\tR\x06caller\x12\x19\n" +
-	"\bno_input\x18\x05 \x01(\bR\anoInput\"o\n" +
+	"\bno_input\x18\x05 \x01(\bR\anoInput\x12\x16\n" +
+	"\x06launch\x18\x06 \x01(\tR\x06launch\"o\n" +
 	"\n" +
 	"ExecReport\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12/\n" +

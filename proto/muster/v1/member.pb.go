@@ -912,6 +912,8 @@ type SpawnOrder struct {
 	OnlyDevices bool `protobuf:"varint,200,opt,name=only_devices,json=onlyDevices,proto3" json:"only_devices,omitempty"`
 	// The room of the rank, as WorldSpec.resources.
 	Resources *Resources `protobuf:"bytes,201,opt,name=resources,proto3" json:"resources,omitempty"`
+	// For rank 0 with Exec.mpirun: the number of ranks in each place.
+	MpirunSlots []uint32 `protobuf:"varint,247,rep,packed,name=mpirun_slots,json=mpirunSlots,proto3" json:"mpirun_slots,omitempty"`
 	// As WorldView.unix_user.
 	UnixUser string `protobuf:"bytes,260,opt,name=unix_user,json=unixUser,proto3" json:"unix_user,omitempty"`
 	// The program must not run as root.
@@ -1092,6 +1094,13 @@ func (x *SpawnOrder) GetOnlyDevices() bool {
 func (x *SpawnOrder) GetResources() *Resources {
 	if x != nil {
 		return x.Resources
+	}
+	return nil
+}
+
+func (x *SpawnOrder) GetMpirunSlots() []uint32 {
+	if x != nil {
+		return x.MpirunSlots
 	}
 	return nil
 }
@@ -3794,7 +3803,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04stop\x18\x03 \x01(\v2\x14.muster.v1.StopOrderH\x00R\x04stop\x12-\n" +
 	"\x05spawn\x18\x04 \x01(\v2\x15.muster.v1.SpawnOrderH\x00R\x05spawn\x127\n" +
 	"\tstop_rank\x18\x05 \x01(\v2\x18.muster.v1.StopRankOrderH\x00R\bstopRankB\x06\n" +
-	"\x04what\"\x82\a\n" +
+	"\x04what\"\xa6\a\n" +
 	"\n" +
 	"SpawnOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1e\n" +
@@ -3823,7 +3832,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04hang\x18\x11 \x01(\v2\x15.muster.v1.HangPolicyR\x04hang\x12\x19\n" +
 	"\acreated\x18\xd7\x01 \x01(\x04R\acreated\x12\"\n" +
 	"\fonly_devices\x18\xc8\x01 \x01(\bR\vonlyDevices\x123\n" +
-	"\tresources\x18\xc9\x01 \x01(\v2\x14.muster.v1.ResourcesR\tresources\x12\x1c\n" +
+	"\tresources\x18\xc9\x01 \x01(\v2\x14.muster.v1.ResourcesR\tresources\x12\"\n" +
+	"\fmpirun_slots\x18\xf7\x01 \x03(\rR\vmpirunSlots\x12\x1c\n" +
 	"\tunix_user\x18\x84\x02 \x01(\tR\bunixUser\x12#\n" +
 	"\funprivileged\x18\x85\x02 \x01(\bR\funprivileged\x12+\n" +
 	"\x06upload\x18\x89\x02 \x01(\v2\x12.muster.v1.ArchiveR\x06upload\x129\n" +

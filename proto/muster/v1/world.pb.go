@@ -991,7 +991,14 @@ type Exec struct {
 	// Variables whose values only the hosts of the ranks receive, sorted by name; at most 64.
 	Secrets []*SecretVariable `protobuf:"bytes,9,rep,name=secrets,proto3" json:"secrets,omitempty"`
 	// Which processes get the stop signal, and the signals that are passed on.
-	SignalTo      Exec_SignalTo `protobuf:"varint,210,opt,name=signal_to,json=signalTo,proto3,enum=muster.v1.Exec_SignalTo" json:"signal_to,omitempty"`
+	SignalTo Exec_SignalTo `protobuf:"varint,210,opt,name=signal_to,json=signalTo,proto3,enum=muster.v1.Exec_SignalTo" json:"signal_to,omitempty"`
+	// Only rank 0 runs the program, and the world ends with it. The other ranks hold their places for
+	// the daemons of Open MPI's mpirun, see ExecStart.launch. The world needs hosts with the feature
+	// "mpirun".
+	Mpirun bool `protobuf:"varint,247,opt,name=mpirun,proto3" json:"mpirun,omitempty"`
+	// The ranks get the variables from which JAX learns its cluster. The world needs hosts with the
+	// feature "jax".
+	Jax           bool `protobuf:"varint,248,opt,name=jax,proto3" json:"jax,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1094,6 +1101,20 @@ func (x *Exec) GetSignalTo() Exec_SignalTo {
 		return x.SignalTo
 	}
 	return Exec_SIGNAL_TO_UNSPECIFIED
+}
+
+func (x *Exec) GetMpirun() bool {
+	if x != nil {
+		return x.Mpirun
+	}
+	return false
+}
+
+func (x *Exec) GetJax() bool {
+	if x != nil {
+		return x.Jax
+	}
+	return false
 }
 
 // SecretVariable is an environment variable that is stored encrypted. Answers contain only its
@@ -2943,7 +2964,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\vincarnation\x18\x04 \x01(\x04R\vincarnation\"/\n" +
 	"\x05Shape\x12\x12\n" +
 	"\x04dims\x18\x01 \x03(\rR\x04dims\x12\x12\n" +
-	"\x04open\x18\x02 \x01(\bR\x04open\"\xdc\x03\n" +
+	"\x04open\x18\x02 \x01(\bR\x04open\"\x88\x04\n" +
 	"\x04Exec\x12\x18\n" +
 	"\aprogram\x18\x01 \x01(\tR\aprogram\x12\x12\n" +
 	"\x04args\x18\x02 \x03(\tR\x04args\x12.\n" +
@@ -2957,7 +2978,9 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\vstop_signal\x18\b \x01(\rR\n" +
 	"stopSignal\x123\n" +
 	"\asecrets\x18\t \x03(\v2\x19.muster.v1.SecretVariableR\asecrets\x126\n" +
-	"\tsignal_to\x18\xd2\x01 \x01(\x0e2\x18.muster.v1.Exec.SignalToR\bsignalTo\"Q\n" +
+	"\tsignal_to\x18\xd2\x01 \x01(\x0e2\x18.muster.v1.Exec.SignalToR\bsignalTo\x12\x17\n" +
+	"\x06mpirun\x18\xf7\x01 \x01(\bR\x06mpirun\x12\x11\n" +
+	"\x03jax\x18\xf8\x01 \x01(\bR\x03jax\"Q\n" +
 	"\bSignalTo\x12\x19\n" +
 	"\x15SIGNAL_TO_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11SIGNAL_TO_PROGRAM\x10\x01\x12\x13\n" +
