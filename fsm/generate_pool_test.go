@@ -137,7 +137,7 @@ func (g *generator) poolWorld() *musterv1.UpsertWorldRequest {
 		u.Spec.ProcsPerHost = 0
 	}
 	if spec := u.Spec; g.rng.IntN(4) > 0 { // any host suits it, and it yields to others if it may
-		spec.On, spec.Same, spec.ReservedOnly, spec.Timeouts, spec.FinishWithinNs = nil, "", false, nil, 0
+		spec.On, spec.Same, spec.ReservedOnly, spec.Timeouts, spec.FinishWithinNs, spec.Upload = nil, "", false, nil, 0, nil
 		if spec.Priority = 1; spec.Preemptible {
 			spec.Priority = 0
 		}
