@@ -12,6 +12,11 @@ func (g *generator) execCommand() *musterv1.Command {
 	if g.rng.IntN(2) == 0 {
 		q.Rank = proto.Uint32(g.rng.Uint32N(3))
 	}
+	for range g.rng.IntN(8) { // few worlds have hosts
+		if _, _, refusal := g.State.CheckExec(q); refusal != nil {
+			q.World = g.poolName()
+		}
+	}
 	if g.rng.IntN(8) == 0 {
 		q.Generation = g.rng.Uint64N(20)
 	}
