@@ -103,7 +103,7 @@ var allFeatures = []string{"exec", "f", "g", "gpus", "notices", "signal-group", 
 
 // features returns those of a host. Most hosts have all.
 func (g *generator) features() []string {
-	return slices.Clone(allFeatures[:min(g.rng.IntN(12), len(allFeatures))])
+	return slices.Clone(allFeatures[:min(g.rng.IntN(3*len(allFeatures)), len(allFeatures))])
 }
 
 // signalTo is mostly unspecified, since the group needs a feature.

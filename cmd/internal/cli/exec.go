@@ -38,6 +38,7 @@ The exit code is that of the command, or 128 plus the signal that ended it. With
 of the lowest rank whose command failed. It is 93 if the command lost its rank, its host or the leader.
 Muster's own errors begin with "muster:". --timeout limits the start and, if given, the whole command.`,
 		Example: `  muster exec train/3 -- nvidia-smi
+  muster exec train/1 -- printenv RANK LR
   muster exec train -t
   muster exec train --all -- df -h .
   muster exec train/1 -- cat core > core`,
