@@ -69,12 +69,12 @@ func (c *Cluster) Exec(ctx context.Context, start *musterv1.ExecStart) (*Exec, e
 }
 
 // startExec returns a stream whose exec the leader has accepted.
-func startExec(ctx context.Context, conn grpc.ClientConnInterface, start *musterv1.ExecStart) (musterv1grpc.SystemService_ExecClient, error) {
+func startExec(ctx context.Context, conn grpc.ClientConnInterface, q *musterv1.ExecStart) (musterv1grpc.SystemService_ExecClient, error) {
 	stream, err := newSystem(conn).Exec(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotConnected, err)
 	}
-	if err := stream.Send(&musterv1.ExecRequest{Body: &musterv1.ExecRequest_Start{Start: start}}); err != nil && !errors.Is(err, io.EOF) {
+	if err := stream.Send(&musterv1.ExecRequest{Body: &musterv1.ExecRequest_Start{Start: q}}); err != nil && !errors.Is(err, io.EOF) {
 		return nil, &final{err: err}
 	}
 	_, err = stream.Recv()

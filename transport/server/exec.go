@@ -165,7 +165,9 @@ func execRecord(q *musterv1.ExecStart) *musterv1.ExecRecord {
 }
 
 // followExec passes on the later messages of a caller, and returns why the call must end.
-func (s *Server) followExec(ctx context.Context, first *musterv1.ExecRequest, messages <-chan *musterv1.ExecRequest, call *execs.Call) error {
+func (s *Server) followExec(
+	ctx context.Context, first *musterv1.ExecRequest, messages <-chan *musterv1.ExecRequest, call *execs.Call,
+) error {
 	check := time.NewTicker(execCheckInterval)
 	defer check.Stop()
 	for {

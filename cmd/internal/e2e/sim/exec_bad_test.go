@@ -77,9 +77,11 @@ func malformedExecs() []badCall {
 		malformed("exec of nothing", start(func(q *execStart) { q.Command = nil }), "start.command", "is empty"),
 		malformed("exec of an empty name", start(func(q *execStart) { q.Command[0] = nil }), "start.command", "is empty"),
 		malformed("exec of a byte 0", start(func(q *execStart) { q.Command[0][1] = 0 }), "start.command", "byte 0"),
-		malformed("exec of a megabyte", start(func(q *execStart) { q.Command[0] = []byte(strings.Repeat("p", 1<<20)) }), "start", "at most 65536"),
+		malformed("exec of a megabyte", start(func(q *execStart) { q.Command[0] = []byte(strings.Repeat("p", 1<<20)) }),
+			"start", "at most 65536"),
 		malformed("129 execs at a time", start(func(q *execStart) { q.All, q.Parallel = true, 129 }), "start.parallel", "at most 128"),
-		malformed("a terminal for all ranks", start(func(q *execStart) { q.All, q.Terminal = true, &musterv1.ExecTerminal{} }), "start.all", "excludes"),
+		malformed("a terminal for all ranks", start(func(q *execStart) { q.All, q.Terminal = true, &musterv1.ExecTerminal{} }),
+			"start.all", "excludes"),
 		malformed("a huge terminal", start(func(q *execStart) { q.Terminal = &musterv1.ExecTerminal{Size: &musterv1.WindowSize{Rows: 1 << 16}} }),
 			"start.terminal.size.rows", "at most 65535"),
 	}
