@@ -17,7 +17,7 @@ import (
 func TestGenerator_DrawsEverything(t *testing.T) {
 	t.Parallel()
 	counted := newTally()
-	for seed := range uint64(100) {
+	for seed := range uint64(140) {
 		g := newGenerator(seed)
 		for range historyLength {
 			g.Step()
@@ -39,7 +39,7 @@ func TestGenerator_DrawsEverything(t *testing.T) {
 			assert.Zero(t, counted.Counts[name], "%s", name)
 			return
 		}
-		assert.GreaterOrEqual(t, counted.Counts[name], floor, "%s in 100 histories: teach the generator to draw it", name)
+		assert.GreaterOrEqual(t, counted.Counts[name], floor, "%s in 140 histories: teach the generator to draw it", name)
 	}
 	for _, m := range []proto.Message{&musterv1.Command{}, &musterv1.Outcome{}, &musterv1.Order{}, &musterv1.Answer{}} {
 		fields := m.ProtoReflect().Descriptor().Oneofs().Get(0).Fields()

@@ -29,8 +29,8 @@ var localVariables = strings.Fields(`
 // credentialVariables are never sent, not even on request.
 var credentialVariables = []string{"MUSTER_TOKEN", "MUSTER_TOKEN_FILE", "MUSTER_SECRET", "MUSTER_SECRET_FILE"}
 
-// Exportable returns the variables of a list such as os.Environ() that travel with a job by default.
-// Those that describe this machine or login stay behind, and so do those of Muster.
+// Exportable returns the variables of a list such as os.Environ() that travel with a job by
+// default. Those that describe this machine or login stay behind, and so do those of Muster.
 func Exportable(environ []string) map[string]string {
 	variables := map[string]string{}
 	for _, v := range environ {

@@ -183,6 +183,7 @@ func (s *session) read() {
 	s.runs("muster ps train/0")
 	s.command("world list")
 	s.runs("muster world list")
+	s.runs("muster world list --mine")
 	s.command("world get")
 	s.runs("muster world get train")
 	s.command("view")
@@ -241,8 +242,8 @@ func (s *session) restart() {
 	s.runs("cat train.sh")
 	s.sorted("muster submit --wait --procs 2 -- ./train.sh 2>/dev/null")
 	s.prose("Without `--wait`, the command prints the name of the world. [The guide](../../guides/submit.md) has more.")
-	s.runs("muster submit --name hello -- ./train.sh")
-	s.hidden(func() { s.runs("muster world wait hello --for completed") })
+	s.runs("muster submit --name baseline --export PATH,LR=0.1 -- ./train.sh")
+	s.hidden(func() { s.runs("muster world wait baseline --for completed") })
 }
 
 // closeHosts keeps work away from a host, and then ends what runs there.

@@ -45,7 +45,7 @@ the first rank that failed, 93 if a machine was lost, or 124 at the time limit. 
 --timeout that you have given, leaves the job running.`,
 		Example: `  muster submit --procs 16 --gpus 1 --time 12h --restart all -- python3 train.py
   muster submit --wait --upload . -- python3 eval.py
-  muster submit --name baseline --export PATH,HF_TOKEN -- ./train.sh`,
+  muster submit --name baseline --export PATH,LR=0.1 -- ./train.sh`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req, err := f.request(cmd, args)
 			if err != nil {
@@ -153,7 +153,8 @@ func (f *submitFlags) submit(c *cli, cmd *cobra.Command, cluster *client.Cluster
 	return c.attend(cmd, cluster, created, fsm.Size(req.Spec))
 }
 
-// keepEnvironmentPrivate sends no variables to an open cluster, where they would travel without TLS.
+// keepEnvironmentPrivate sends no variables to an open cluster, where they would travel without
+// TLS.
 func (f *submitFlags) keepEnvironmentPrivate(c *cli, cmd *cobra.Command, cluster *client.Cluster, spec *musterv1.WorldSpec) error {
 	if spec.Environment == nil || !c.access.Insecure && os.Getenv("MUSTER_INSECURE") == "" {
 		return nil

@@ -31,7 +31,7 @@ func newWorldList(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list",
 		Short:   "List worlds",
-		Example: "  muster world list --mine --ended\n  muster world list --status failed --contains train --order newest",
+		Example: "  muster world list --ended\n  muster world list --mine\n  muster world list --status failed --contains train --order newest",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := cmp.Or(parseListFlags(req, statuses, order), owners.check()); err != nil {

@@ -46,8 +46,8 @@ func Export(lists, environ []string) (map[string]string, error) {
 // scriptEndings mark the argument of an interpreter that names the job.
 var scriptEndings = []string{".py", ".sh", ".jl", ".R", ".r", ".js", ".rb", ".pl", ".lua", ".ipynb"}
 
-// NameOfCommand returns a valid name of a world for a command: that of its script or module, or else
-// of its program.
+// NameOfCommand returns a valid name of a world for a command: that of its script or module, or
+// else of its program.
 func NameOfCommand(command []string, maxRunes int) string {
 	name := command[0]
 	for i, arg := range command {

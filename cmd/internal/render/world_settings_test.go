@@ -14,7 +14,10 @@ import (
 )
 
 // secretFields hold the value of a secret variable, or data about that value.
-var secretFields = []string{"exec.secrets.value", "exec.secrets.sealed", "exec.secrets.fingerprint"}
+var secretFields = []string{
+	"exec.secrets.value", "exec.secrets.sealed", "exec.secrets.fingerprint", "exec.secrets.sealed_for",
+	"environment.variables", "environment.id", "environment.sealed", "environment.fingerprint",
+}
 
 // TestWorldDetails_ShowsEverySetting sets each field of a WorldSpec, and requires that the output
 // changes. A new field fails here until WorldDetails prints it.

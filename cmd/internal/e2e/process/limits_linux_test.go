@@ -158,7 +158,8 @@ echo $PPID >$DIR/keeper; exec sleep 1000`)
 	require.NoError(t, syscall.Kill(found[1], syscall.SIGKILL))
 	requireGone(t, c, found[:1])
 
-	// The next agent and the next leader report the usage of the neighbour. It keeps its group and limit.
+	// The next agent and the next leader report the usage of the neighbour. It keeps its group and
+	// limit.
 	require.True(t, alive(neighbour))
 	agent.Kill()
 	c.Leader().Kill()
