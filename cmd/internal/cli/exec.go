@@ -38,6 +38,7 @@ The exit code is that of the command, or 128 plus the signal that ended it. With
 of the lowest rank whose command failed. It is 93 if the command lost its rank, its host or the leader.
 Muster's own errors begin with "muster:". --timeout limits the start and, if given, the whole command.`,
 		Example: `  muster exec train/3 -- nvidia-smi
+  muster exec train/1 -- printenv RANK LR
   muster exec train -t
   muster exec train --all -- df -h .
   muster exec train/1 -- cat core > core`,
@@ -59,7 +60,8 @@ Muster's own errors begin with "muster:". --timeout limits the start and, if giv
 	flags := cmd.Flags()
 	flags.BoolVarP(&f.tty, "tty", "t", false, "give the command a terminal, which follows the size of this one")
 	flags.BoolVarP(&f.stdin, "stdin", "i", true, "pass the standard input on; with --stdin=false the command gets none")
-	flags.BoolVar(&f.start.All, "all", false, "run it beside each rank that has not completed, without input, and print the rank before each line")
+	flags.BoolVar(&f.start.All, "all", false,
+		"run it beside each rank that has not completed, without input, and print the rank before each line")
 	flags.Uint32Var(&f.start.Parallel, "parallel", 32, "with --all, number of commands at a time")
 	return cmd
 }
