@@ -37,10 +37,13 @@ func newLogs(c *cli) *cobra.Command {
 	q := &musterv1.LogsRequest{}
 	f := &logsFlags{request: q}
 	cmd := &cobra.Command{
-		Use:   "logs WORLD[/RANK]",
+		Use:   "logs WORLD[/RANK] | JOB",
 		Short: "Print the output of ranks",
 		Long: `Print the output of one rank, or of all ranks of a world. Their hosts send it through the cluster.
 If a host has gone, the servers still have the last output of its ranks.
+
+For a job, print the output of all its worlds. A line begins with [ROLE-REPLICA/RANK], or in an array
+with [INDEX/RANK]. --follow includes the worlds that start later.
 
 With --state-dir or --log-dir, read the files of this machine instead. That needs no cluster.`,
 		Example: `  muster logs train -n 1
@@ -73,7 +76,7 @@ With --state-dir or --log-dir, read the files of this machine instead. That need
 			case f.last >= 0:
 				q.LastLines = new(uint32(f.last))
 			}
-			return c.connect(func(cluster *client.Cluster) error { return f.printRemote(c, cmd, cluster) })
+			return c.connect(func(cluster *client.Cluster) error { return f.printWorldOrJob(c, cmd, cluster) })
 		},
 	}
 	flags := cmd.Flags()
@@ -136,12 +139,16 @@ func (f *logsFlags) printRemote(c *cli, cmd *cobra.Command, cluster *client.Clus
 // rank stays unchanged.
 type logsText struct {
 	request *musterv1.LogsRequest
+	part    string // names the world in the tags of a job that has several
 	open    string // the tag of a line that has no end yet
 }
 
 func (l *logsText) write(t *render.Buffer, page *musterv1.LogsResponse) {
 	for _, chunk := range page.GetChunks() {
 		tag := terminal.RankTag(chunk.GetRank())
+		if l.part != "" {
+			tag = fmt.Sprintf("[%s/%d] ", l.part, chunk.GetRank())
+		}
 		if l.request.AroundFailure {
 			tag = render.UTCText(chunk.GetUnixMs(), "15:04:05.000 ") + tag
 		} else if l.request.Rank != nil {

@@ -74,7 +74,8 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 	flags.DurationVar(&c.timeout, "timeout", 10*time.Second, "time limit of the command")
 	flags.StringVarP(&c.output, "output", "o", "table", "output format: table or json; for 'muster usage' also csv")
 	addSection(root, "Jobs",
-		newRun(c), newSubmit(c), newWorld(c), newPs(c), newLogs(c), newExec(c), newExplain(c), newView(c), newWatch(c), newUI(c))
+		newRun(c), newSubmit(c), newWorld(c), newJob(c), newPs(c), newLogs(c), newExec(c), newExplain(c), newView(c), newWatch(c),
+		newAddress(c), newUI(c))
 	addSection(root, "Sharing", newQueue(c), newUsage(c), newTeam(c))
 	addSection(root, "Hosts",
 		newHost(c), newHosts(c), newSchedule(c, "cordon"), newSchedule(c, "uncordon"), newSchedule(c, "drain"))

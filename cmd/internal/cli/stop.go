@@ -107,7 +107,8 @@ func newWorldStop(c *cli) *cobra.Command {
 		Use:   "stop WORLD…",
 		Short: "Stop worlds",
 		Long: `Stop worlds: their procs are asked to exit, and killed after --grace. The command returns as soon
-as the stop has begun, unless --wait is given. With --wait it exits with 4 if a proc did not answer.`,
+as the stop has begun, unless --wait is given. With --wait it exits with 4 if a proc did not answer.
+The name of a job stops that job.`,
 		Example: `  muster world stop train --reason "new data" --grace 10s --wait
   muster world stop train eval`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -122,14 +123,10 @@ as the stop has begun, unless --wait is given. With --wait it exits with 4 if a 
 				return err
 			}
 			return c.wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
-				answer, err := cluster.Stop(first, req)
-				if err != nil {
-					return err
-				}
-				p := c.printer(cmd)
-				err = errors.Join(p.Message(answer, func(t *render.Buffer) { render.StopTable(t, answer) }), render.UnknownWorlds(answer))
+				s := &stopper{cmd: cmd, printer: c.printer(cmd), cluster: cluster, request: req}
+				err := s.stopWorldsOrJobs(first)
 				if f.wait {
-					err = errors.Join(waitStops(ctx, p, cmd.ErrOrStderr(), cluster, answer), err)
+					err = errors.Join(s.wait(ctx), err)
 				}
 				return err
 			})

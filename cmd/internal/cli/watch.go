@@ -23,10 +23,11 @@ func newWatch(c *cli) *cobra.Command {
 	var kinds []string
 	var access bool
 	cmd := &cobra.Command{
-		Use:   "watch [WORLD …]",
+		Use:   "watch [WORLD | JOB …]",
 		Short: "Print events as they happen",
-		Long: `Print events of all worlds, or of those named. With -o json, each event is one line. The command ends
-with Ctrl-C, after a --timeout that was given, or when its output has no reader left.
+		Long: `Print events of all worlds, or of those named. The name of a job selects its events and those of its
+worlds. With -o json, each event is one line. The command ends with Ctrl-C, after a --timeout that was
+given, or when its output has no reader left.
 
 To resume without a gap, pass the number of the last event that you processed to --from. The command
 exits with 1 if the cluster no longer keeps the events that follow.

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/spf13/cobra"
 
@@ -15,18 +14,27 @@ func newWorldGet(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:     "get WORLD",
 		Short:   "Show the details of a world",
+		Long:    "Show the details of a world. The name of a job shows that job.",
 		Example: "  muster world get train",
 		Args:    oneWorld,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return c.cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
-				view, world, err := getWorld(ctx, cluster, args[0])
-				if err != nil {
-					return err
+				err := printWorld(ctx, c.printer(cmd), cluster, args[0])
+				if job := jobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: args[0]}); job != nil {
+					return printJob(ctx, c.printer(cmd), cluster, job)
 				}
-				return c.printer(cmd).Message(world, func(t *render.Buffer) { render.WorldDetails(t, view, world) })
+				return err
 			})
 		},
 	}
+}
+
+func printWorld(ctx context.Context, p render.Printer, cluster *client.Cluster, name string) error {
+	view, world, err := getWorld(ctx, cluster, name)
+	if err != nil {
+		return err
+	}
+	return p.Message(world, func(t *render.Buffer) { render.WorldDetails(t, view, world) })
 }
 
 // getWorld returns the newest generation of a world, ended or not, with the members that have some
@@ -53,7 +61,7 @@ func newestWorld(ctx context.Context, cluster *client.Cluster, req *musterv1.Vie
 		}
 	}
 	if latest == nil {
-		return nil, nil, fmt.Errorf("there is no world %s; 'muster world list --ended' lists all", req.Worlds[0])
+		return nil, nil, unknownWorld(req.Worlds[0])
 	}
 	view.Worlds = []*musterv1.WorldView{latest}
 	return view, latest, nil

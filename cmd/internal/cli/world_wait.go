@@ -22,6 +22,7 @@ func newWorldWait(c *cli) *cobra.Command {
 		Short: "Wait until a world is live, completed or ended",
 		Long: `Wait until a world is live (all ranks are healthy), completed (all ranks succeeded) or ended in any
 way. '--for live' also works before the world exists; the other conditions need an existing world.
+The name of a job waits for that job.
 
 The command waits without a time limit unless --timeout is given. It exits with 1 if the condition
 can no longer become true, and with 4 after --timeout.`,
@@ -34,8 +35,12 @@ can no longer become true, and with 4 after --timeout.`,
 				return err
 			}
 			return c.wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
-				if _, err := cluster.View(first, &musterv1.ViewRequest{Worlds: args, OmitProcs: true}); err != nil {
+				view, err := cluster.View(first, &musterv1.ViewRequest{Worlds: args, IncludeEnded: true, OmitProcs: true, PageSize: 1})
+				if err != nil {
 					return err
+				}
+				if len(view.GetWorlds()) == 0 && findJob(first, cluster, &musterv1.JobsRequest{Job: args[0]}) != nil {
+					return waitJob(ctx, c.printer(cmd), cluster, args[0], generation, condition)
 				}
 				world, err := cluster.WaitWorld(ctx, args[0], generation, condition)
 				return waited(ctx, c.printer(cmd), cluster, world, condition, err)

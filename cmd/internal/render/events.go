@@ -1,6 +1,7 @@
 package render
 
 import (
+	"cmp"
 	"strconv"
 	"strings"
 
@@ -11,8 +12,8 @@ import (
 // 2026-11-23T09:22:33.123Z 1763900000000123 train: rank 3 ended: on node-b: exited with code 17.
 func EventLine(e *musterv1.Event) string {
 	line := UTCText(e.GetWallMs(), "2006-01-02T15:04:05.000Z") + " " + strconv.FormatUint(e.GetNumber(), 10) + " "
-	if e.GetWorld() != "" {
-		line += e.GetWorld() + ": "
+	if subject := cmp.Or(e.GetWorld(), e.GetJob()); subject != "" {
+		line += subject + ": "
 	}
 	return line + EventText(e)
 }

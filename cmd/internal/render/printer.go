@@ -53,12 +53,19 @@ func (p Printer) Message(message proto.Message, write func(*Buffer)) error {
 	if !p.JSON {
 		return p.Text(write)
 	}
-	// Default values are included, so that a script finds rank 0 like any other rank.
-	encoded, err := protojson.MarshalOptions{EmitDefaultValues: true}.Marshal(message)
+	encoded, err := API{message}.MarshalJSON()
 	if err != nil {
 		return fmt.Errorf("print %s: %w", message.ProtoReflect().Descriptor().Name(), err)
 	}
 	return p.indented(encoded)
+}
+
+// API lets a message of the API be a part of a Value.
+type API struct{ Message proto.Message }
+
+// MarshalJSON includes default values, so that a script finds rank 0 like any other rank.
+func (a API) MarshalJSON() ([]byte, error) {
+	return protojson.MarshalOptions{EmitDefaultValues: true}.Marshal(a.Message)
 }
 
 // Value is message for results that are not API messages.

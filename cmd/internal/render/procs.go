@@ -11,6 +11,21 @@ import (
 
 // ProcTable lists the members of a world. If all is true, it also lists the missing ranks.
 func ProcTable(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldView, all bool) {
+	rows := procRows(view, world, all)
+	header := "RANK " + procHeader + " " + usageHeader
+	if HasEnded(world) {
+		header = strings.Replace(header, "REPORT", "ENDED", 1)
+	}
+	if owner := world.GetOwner(); owner != "" {
+		header += " OWNER"
+		for i := range rows {
+			rows[i] = append(rows[i], owner)
+		}
+	}
+	t.Table(header, rows)
+}
+
+func procRows(view *musterv1.ViewResponse, world *musterv1.WorldView, all bool) [][]string {
 	var rows [][]string
 	for _, proc := range world.GetProcs() {
 		rank := strconv.FormatUint(uint64(proc.GetProc().GetRank()), 10)
@@ -25,17 +40,7 @@ func ProcTable(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldView
 			rows = append(rows, []string{ranks, health, "", "", "", "", AbsenceText(world), "", "", ""})
 		}
 	}
-	header := "RANK " + procHeader + " " + usageHeader
-	if HasEnded(world) {
-		header = strings.Replace(header, "REPORT", "ENDED", 1)
-	}
-	if owner := world.GetOwner(); owner != "" {
-		header += " OWNER"
-		for i := range rows {
-			rows[i] = append(rows[i], owner)
-		}
-	}
-	t.Table(header, rows)
+	return rows
 }
 
 // AbsenceText returns why a rank is not among the procs of a world.

@@ -83,6 +83,9 @@ func WorldDetails(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldV
 		{"Since", since},
 		{"Reason", condition.GetReason()},
 	}
+	if world.GetReplica() != nil {
+		pairs = append(pairs, [2]string{"Job", replicaText(world.GetReplica())})
+	}
 	if world.GetOwner() != "" {
 		pairs = append(pairs, [2]string{"Owner", world.GetOwner()})
 	}

@@ -1,0 +1,138 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func newJob(c *cli) *cobra.Command {
+	return group("job", "Manage jobs of several worlds, and arrays",
+		newJobList(c), newJobGet(c), newJobWait(c), newJobStop(c), newJobScale(c), newJobRetry(c), newJobDelete(c))
+}
+
+// oneJob accepts a single name of a job, which has the form of a world's.
+func oneJob(cmd *cobra.Command, args []string) error {
+	if err := exactArgs("one job")(cmd, args); err != nil {
+		return err
+	}
+	return checkWorlds(cmd, args)
+}
+
+func newJobList(c *cli) *cobra.Command {
+	req := &musterv1.JobsRequest{}
+	var owners ownerFlags
+	cmd := &cobra.Command{
+		Use:   "list",
+		Short: "List jobs",
+		Long: `List jobs, and count their replicas or tasks. 'muster submit' creates a job with -f, --array or --after.
+Otherwise it creates a single world, which 'muster world list' shows.`,
+		Example: "  muster job list --mine --ended",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := owners.check(); err != nil {
+				return err
+			}
+			list := func(cluster *client.Cluster, ctx context.Context, req *musterv1.JobsRequest) (*musterv1.JobsResponse, error) {
+				owner, err := owners.resolve(ctx, cluster)
+				if err != nil {
+					return nil, err
+				}
+				answer, err := cluster.Jobs(ctx, req)
+				if err == nil && owner != "" {
+					answer.Jobs = slices.DeleteFunc(answer.Jobs, func(job *musterv1.JobView) bool { return job.GetOwner() != owner })
+				}
+				return answer, err
+			}
+			return request(c, cmd, list, req, render.JobTable)
+		},
+	}
+	owners.register(cmd)
+	cmd.Flag("owner").Usage = "identity whose jobs to list (default: all)"
+	cmd.Flag("mine").Usage = "list only your own jobs"
+	cmd.Flags().BoolVar(&req.IncludeEnded, "ended", false, "include jobs that have ended")
+	return cmd
+}
+
+func newJobGet(c *cli) *cobra.Command {
+	var tasks bool
+	cmd := &cobra.Command{
+		Use:   "get JOB",
+		Short: "Show a job with its roles and worlds",
+		Long: `Show a job with its roles and worlds. For an array, count the outcomes, and list the tasks that have
+failed by their exit codes. The name of a world shows that world.`,
+		Example: "  muster job get rl\n  muster job get sweep --tasks -o json",
+		Args:    oneJob,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return c.cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
+				answer, err := cluster.Jobs(ctx, &musterv1.JobsRequest{Job: args[0]})
+				switch {
+				case err != nil:
+					return err
+				case len(answer.GetJobs()) > 0 && tasks:
+					return printTasks(ctx, c.printer(cmd), cluster, answer.Jobs[0])
+				case len(answer.GetJobs()) > 0:
+					return printJob(ctx, c.printer(cmd), cluster, answer)
+				case tasks:
+					return noJob(args[0])
+				}
+				if err = printWorld(ctx, c.printer(cmd), cluster, args[0]); isNotFound(err) {
+					return noJob(args[0])
+				}
+				return err
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&tasks, "tasks", false, "list each task of an array with its status and exit code instead")
+	return cmd
+}
+
+// printJob prints the one job of an answer.
+func printJob(ctx context.Context, p render.Printer, cluster *client.Cluster, answer *musterv1.JobsResponse) (err error) {
+	job := answer.Jobs[0]
+	var failed *musterv1.TasksResponse
+	if job.GetIsArray() && !p.JSON {
+		failed, err = readTasks(ctx, cluster, job, true)
+		if err != nil {
+			return err
+		}
+	}
+	return p.Message(job, func(t *render.Buffer) { render.JobDetails(t, answer.GetNowUnixMs(), job, failed.GetTasks()) })
+}
+
+func printTasks(ctx context.Context, p render.Printer, cluster *client.Cluster, job *musterv1.JobView) error {
+	if !job.GetIsArray() {
+		return parse.Usagef("job %s is not an array, so it has no tasks: omit --tasks", job.GetJob())
+	}
+	tasks, err := readTasks(ctx, cluster, job, false)
+	if err != nil {
+		return err
+	}
+	return p.Message(tasks, func(t *render.Buffer) { render.TaskTable(t, tasks) })
+}
+
+// readTasks returns all pages of an array's tasks as one.
+func readTasks(ctx context.Context, cluster *client.Cluster, job *musterv1.JobView, onlyFailed bool) (*musterv1.TasksResponse, error) {
+	all := &musterv1.TasksResponse{}
+	for req := (&musterv1.TasksRequest{Job: job.GetJob(), Generation: job.GetGeneration(), OnlyFailed: onlyFailed}); ; {
+		page, err := cluster.Tasks(ctx, req)
+		if err != nil {
+			return nil, err
+		}
+		if all.Tasks = append(all.Tasks, page.GetTasks()...); page.NextIndex == nil {
+			return all, nil
+		}
+		req.FromIndex = page.GetNextIndex()
+	}
+}
+
+func noJob(name string) error {
+	return fmt.Errorf("there is no job %s; 'muster job list --ended' lists all", name)
+}

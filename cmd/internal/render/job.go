@@ -1,0 +1,204 @@
+package render
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// countsHeader names the columns of countColumns.
+const countsHeader = "WAITING RUNNING COMPLETED FAILED STOPPED"
+
+// maxListedWorlds bounds the table of a job's worlds, since thousands of tasks may run at once.
+const maxListedWorlds = 100
+
+// ConditionText returns the status of a job.
+func ConditionText(c *musterv1.Condition) string { return EnumText(c.GetStatus(), "STATUS_") }
+
+// JobHasEnded reports whether a job has ended.
+func JobHasEnded(job *musterv1.JobView) bool {
+	return HasEnded(&musterv1.WorldView{Condition: job.GetCondition()})
+}
+
+// JobTable lists jobs, and counts their replicas or tasks.
+func JobTable(t *Buffer, answer *musterv1.JobsResponse) {
+	var rows [][]string
+	for _, job := range answer.GetJobs() {
+		c := job.GetCondition()
+		rows = append(rows, slices.Concat(
+			[]string{job.GetJob(), ConditionText(c)},
+			countColumns(job.GetRoles()...),
+			[]string{agoText(answer.GetNowUnixMs(), c.GetSinceUnixMs(), 0), c.GetReason(), job.GetOwner(), job.GetTeam()},
+		))
+	}
+	t.Table("JOB STATUS "+countsHeader+" SINCE REASON OWNER TEAM", rows)
+}
+
+// countColumns adds up the replicas of some roles by their states.
+func countColumns(roles ...*musterv1.RoleView) []string {
+	var sums [5]uint32
+	for _, r := range roles {
+		for i, n := range [...]uint32{r.GetWaiting(), r.GetRunning(), r.GetCompleted(), r.GetFailed(), r.GetStopped()} {
+			sums[i] += n
+		}
+	}
+	var columns []string
+	for _, sum := range sums {
+		columns = append(columns, fmt.Sprint(sum))
+	}
+	return columns
+}
+
+// JobDetails describes a job with its roles and worlds. failed has the tasks of an array that have
+// failed or were stopped.
+func JobDetails(t *Buffer, nowUnixMs int64, job *musterv1.JobView, failed []*musterv1.TasksResponse_Task) {
+	c, spec := job.GetCondition(), job.GetSpec()
+	pairs := [][2]string{
+		{"Job", job.GetJob()},
+		{"Generation", strconv.FormatUint(job.GetGeneration(), 10)},
+		{"Status", ConditionText(c)},
+		{"Since", agoText(nowUnixMs, c.GetSinceUnixMs(), 0) + UTCText(c.GetSinceUnixMs(), " ago (2006-01-02 15:04:05 UTC)")},
+		{"Reason", c.GetReason()},
+	}
+	optional := func(name, value string) {
+		if value != "" {
+			pairs = append(pairs, [2]string{name, value})
+		}
+	}
+	optional("Owner", job.GetOwner())
+	optional("Team", job.GetTeam())
+	optional("After", dependenciesText(spec))
+	optional("Primary", strings.Join(spec.GetPrimary(), ", "))
+	optional("Array", arrayText(spec.GetArray()))
+	if job.GetRestarts() > 0 {
+		optional("Restarts", fmt.Sprint(job.GetRestarts()))
+	}
+	optional("First cause", jobCauseText(job))
+	t.Pairs(pairs...)
+	t.Line("")
+	roleTable(t, job)
+	replicaTable(t, job)
+	if len(failed) > 0 {
+		t.Line("")
+		failedTaskTable(t, failed)
+	}
+	if lines := LastLines(job.GetFirstCause().GetExit()); lines != "" {
+		t.Line("\nLast output of %s/%d:\n%s", OneLine(job.GetFailedWorld()), job.GetFirstCause().GetRank(), strings.TrimSuffix(lines, "\n"))
+	}
+}
+
+// jobCauseText returns the first cause of a job with its world; empty if there is none.
+func jobCauseText(job *musterv1.JobView) string {
+	if job.GetFirstCause() == nil {
+		return ""
+	}
+	return "world " + OneLine(job.GetFailedWorld()) + ": " + CauseSentence(job.GetFirstCause())
+}
+
+func dependenciesText(spec *musterv1.JobSpec) string {
+	var items []string
+	for _, d := range spec.GetAfter() {
+		if d.GetAnyEnd() {
+			items = append(items, d.GetName()+" (any end)")
+		} else {
+			items = append(items, d.GetName())
+		}
+	}
+	return strings.Join(items, ", ")
+}
+
+func roleTable(t *Buffer, job *musterv1.JobView) {
+	var rows [][]string
+	for i, role := range job.GetRoles() {
+		var spec *musterv1.RoleSpec
+		if specs := job.GetSpec().GetRoles(); i < len(specs) {
+			spec = specs[i]
+		}
+		replicas := fmt.Sprint(role.GetReplicas())
+		if spec != nil && spec.MinReplicas != nil && !job.GetIsArray() {
+			replicas += fmt.Sprintf(" (min %d)", spec.GetMinReplicas())
+		}
+		var after []string
+		for _, condition := range spec.GetAfter() {
+			after = append(after, condition.GetRole()+" "+strings.ToLower(EnumText(condition.GetUntil(), "UNTIL_")))
+		}
+		rows = append(rows, slices.Concat(
+			[]string{role.GetName(), replicas},
+			countColumns(role),
+			[]string{shapeText(spec.GetWorld()), strings.Join(after, ", "), commandText(spec.GetWorld().GetExec())},
+		))
+	}
+	header := "ROLE REPLICAS " + countsHeader + " SHAPE AFTER PROGRAM"
+	if job.GetIsArray() {
+		header = strings.Replace(header, "REPLICAS", "TASKS", 1)
+	}
+	t.Table(header, rows)
+}
+
+// replicaTable lists the worlds of a job after an empty line, if it has any.
+func replicaTable(t *Buffer, job *musterv1.JobView) {
+	var rows [][]string
+	for _, role := range job.GetRoles() {
+		for _, r := range role.GetWorlds() {
+			rows = append(rows, []string{r.GetWorld(), role.GetName(), fmt.Sprint(r.GetReplica()), EnumText(r.GetStatus(), "STATUS_")})
+		}
+	}
+	if len(rows) == 0 {
+		return
+	}
+	header := "WORLD ROLE REPLICA STATUS"
+	if job.GetIsArray() {
+		header = "WORLD ROLE INDEX STATUS"
+	}
+	t.Line("")
+	t.Table(header, rows[:min(len(rows), maxListedWorlds)])
+	if more := len(rows) - maxListedWorlds; more > 0 {
+		t.Line("and %d more; 'muster ps %s' lists all", more, job.GetJob())
+	}
+}
+
+// JobExplanation explains a job, and then some of its worlds.
+func JobExplanation(t *Buffer, answer *musterv1.JobsResponse, worlds []*musterv1.ExplainResponse) {
+	job := answer.GetJobs()[0]
+	c := job.GetCondition()
+	t.Line("job %s, generation %d: %s since %s (%s ago)", job.GetJob(), job.GetGeneration(), ConditionText(c),
+		UTCText(c.GetSinceUnixMs(), "2006-01-02 15:04:05 UTC"), agoText(answer.GetNowUnixMs(), c.GetSinceUnixMs(), 0))
+	if c.GetReason() != "" {
+		t.Line("why: %s", OneLine(c.GetReason()))
+	}
+	if cause := jobCauseText(job); cause != "" {
+		t.Line("first cause: %s", cause)
+		t.WriteString(LastLines(job.GetFirstCause().GetExit()))
+	}
+	if age := StalenessText(answer.GetStaleness()); age != "" {
+		t.Line("note: %s", age)
+	}
+	t.Line("")
+	roleTable(t, job)
+	for _, world := range worlds {
+		t.Line("")
+		Explanation(t, &musterv1.ExplainRequest{}, world)
+	}
+}
+
+// JobProcTable lists the procs of the worlds of a view.
+func JobProcTable(t *Buffer, view *musterv1.ViewResponse) {
+	var rows [][]string
+	for _, world := range view.GetWorlds() {
+		for _, row := range procRows(view, world, true) {
+			rows = append(rows, append([]string{world.GetWorld()}, row...))
+		}
+	}
+	t.Table("WORLD RANK "+procHeader+" "+usageHeader, rows)
+}
+
+// replicaText returns the part of a job that a world is, such as: rl, replica 2 of role rollout.
+func replicaText(r *musterv1.Replica) string {
+	if r.GetIsTask() {
+		return fmt.Sprintf("%s, task %d", r.GetJob(), r.GetNumber())
+	}
+	return fmt.Sprintf("%s, replica %d of role %s", r.GetJob(), r.GetNumber(), r.GetRole())
+}
