@@ -47,12 +47,12 @@ var (
 		"role", "status", "to",
 	}
 	// pathFlags omits the names that end with -dir or -file.
-	pathFlags = []string{"add", "ca", "cert", "client-ca", "config", "key", "login", "save", "tls-cert", "tls-key", "upload"}
+	pathFlags = []string{"add", "ca", "cert", "client-ca", "config", "file", "key", "login", "save", "tls-cert", "tls-key", "upload"}
 	// listFlags take a whole list at once, so a second one replaces the first. --servers is
 	// not among them: one server is enough, and a second flag often overrides that of an alias.
-	listFlags = []string{"devices", "give-up-on", "hang-after", "head", "join", "peers", "quiet-ranks", "ranks"}
+	listFlags = []string{"array", "devices", "give-up-on", "hang-after", "head", "join", "peers", "quiet-ranks", "ranks"}
 	// nameFlags may be repeated, and take names that contain no commas.
-	nameFlags = []string{"kind", "secret-env", "world"}
+	nameFlags = []string{"after", "after-any", "kind", "secret-env", "world"}
 )
 
 // readerOf returns nil for a flag that takes its text as it is.

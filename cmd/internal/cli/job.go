@@ -15,7 +15,7 @@ import (
 
 func newJob(c *cli) *cobra.Command {
 	return group("job", "Manage jobs of several worlds, and arrays",
-		newJobList(c), newJobGet(c), newJobWait(c), newJobStop(c), newJobScale(c), newJobRetry(c), newJobDelete(c))
+		newJobList(c), newJobGet(c), newJobWait(c), newJobStop(c), newJobScale(c), newJobRetry(c), newJobDelete(c), newJobSchema())
 }
 
 // oneJob accepts a single name of a job, which has the form of a world's.

@@ -48,7 +48,7 @@ func Main(build string) int {
 
 // run executes a command line and returns the exit code.
 func run(ctx context.Context, args []string, in io.Reader, out, errs io.Writer) int {
-	c := &cli{}
+	c := &cli{args: args}
 	root := newRoot(c)
 	root.SetArgs(args)
 	root.SetIn(in)

@@ -23,7 +23,8 @@ type cli struct {
 	access  client.Config // without Servers
 	timeout time.Duration
 	output  string
-	parsed  bool // the command line was valid: later errors are not about usage
+	args    []string // the command line
+	parsed  bool     // the command line was valid: later errors are not about usage
 }
 
 func newRoot(c *cli) *cobra.Command {

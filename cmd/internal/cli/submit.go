@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
@@ -26,13 +27,20 @@ type submitFlags struct {
 	worldCreateFlags
 	name, upload string
 	export       []string
-	wait         bool
+	wait, dryRun bool
+
+	file, array     string
+	after, afterAny []string
+}
+
+func newSubmitFlags() *submitFlags {
+	return &submitFlags{worldCreateFlags: worldCreateFlags{eviction: parse.Timeout{AllowNever: true}}}
 }
 
 func newSubmit(c *cli) *cobra.Command {
-	f := &submitFlags{worldCreateFlags: worldCreateFlags{eviction: parse.Timeout{AllowNever: true}}}
+	f := newSubmitFlags()
 	cmd := &cobra.Command{
-		Use:   "submit [--procs N] [--upload DIR] [--wait] -- PROGRAM ARGS…",
+		Use:   "submit [--procs N] [--upload DIR] [--wait] (-f FILE | -- PROGRAM ARGS…)",
 		Short: "Run a program on the pool, in your directory and with your environment",
 		Long: `Create a world for a program, and print its name. Unlike with 'muster world create', the program starts
 in your directory and gets your environment, as with sbatch. Variables that describe your machine or
@@ -40,32 +48,51 @@ your login stay behind, and so do those of Muster. The others are stored encrypt
 
 If the hosts do not have your directory, --upload sends a frozen copy, and the program starts there.
 
+With --file, --array, --after or --after-any, create a job: a set of worlds with one name and one fate.
+The keys of a job file are the names of these flags, and flags override the keys at its top.
+'muster job' shows and changes jobs.
+
 With --wait, print the output of the ranks instead, and exit as 'muster run' does: with 0, the code of
 the first rank that failed, 93 if a machine was lost, or 124 at the time limit. Ctrl-C, or the end of a
 --timeout that you have given, leaves the job running.`,
 		Example: `  muster submit --procs 16 --gpus 1 --time 12h --restart all -- python3 train.py
   muster submit --wait --upload . -- python3 eval.py
-  muster submit --name baseline --export PATH,LR=0.1 -- ./train.sh`,
+  muster submit --name baseline --export PATH,LR=0.1 -- ./train.sh
+  muster submit --array 0-9999%64 --after prepare --dry-run -- python3 trial.py`,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if slices.ContainsFunc([]string{"file", "array", "after", "after-any"}, cmd.Flags().Changed) {
+				return f.runJob(c, cmd, args)
+			}
 			req, err := f.request(cmd, args)
 			if err != nil {
 				return err
 			}
+			if f.dryRun {
+				return f.printWorld(c, cmd, req)
+			}
 			return c.connect(func(cluster *client.Cluster) error { return f.submit(c, cmd, cluster, req) })
 		},
 	}
-	flags := cmd.Flags()
-	f.register(flags)
-	flags.StringVar(&f.name, "name", "", "name of the world (default: that of the program or its script, with a number)")
+	f.register(cmd.Flags())
+	return cmd
+}
+
+func (f *submitFlags) register(flags *pflag.FlagSet) {
+	f.worldCreateFlags.register(flags)
+	flags.StringVar(&f.name, "name", "", "name of the world or job (default: that of the program, its script or the job file, with a number)")
 	flags.StringVar(&f.upload, "upload", "", "directory of which the program gets a frozen copy, without the files of .gitignore and .musterignore")
 	flags.StringArrayVar(&f.export, "export", nil,
 		"variables that the program gets: ALL, NONE, or a list of NAME and NAME=value, also after ALL (default ALL)")
 	flags.BoolVar(&f.wait, "wait", false, "print the output of the ranks until the world has ended, and exit with its code")
-	flags.Lookup("cwd").Usage = "working directory of the program (default: yours, or the copy of --upload)"
+	flags.StringVarP(&f.file, "file", "f", "", "job file in YAML or JSON, or - for standard input")
+	flags.StringVarP(&f.array, "array", "a", "", "indexes of tasks that each run the program, such as 1,3,5-9:2, or 0-9999%64 for 64 at once")
+	flags.StringArrayVar(&f.after, "after", nil, "job or world that must complete first; may be repeated")
+	flags.StringArrayVar(&f.afterAny, "after-any", nil, "job or world that must end first, with any outcome; may be repeated")
+	flags.BoolVar(&f.dryRun, "dry-run", false, "check and print what would be submitted, without a cluster")
+	flags.Lookup("cwd").Usage = "working directory of the program (default: yours, that of the job file, or the copy of --upload)"
 	flags.Lookup("procs").Usage = "total number of procs; unlike in 'muster run', not per machine"
 	describeDefault(flags, "procs", "1")
 	_ = flags.MarkHidden("open") // it excludes a program, and says so
-	return cmd
 }
 
 // request checks the flags and arguments. The result lacks the upload.
@@ -129,8 +156,8 @@ func exportedEnvironment(export []string, exec *musterv1.Exec) (*musterv1.Enviro
 	return environment, nil
 }
 
-func (f *submitFlags) submit(c *cli, cmd *cobra.Command, cluster *client.Cluster, req *musterv1.UpsertWorldRequest) error {
-	if err := f.keepEnvironmentPrivate(c, cmd, cluster, req.Spec); err != nil {
+func (f *submitFlags) submit(c *cli, cmd *cobra.Command, cluster *client.Cluster, req *musterv1.UpsertWorldRequest) (err error) {
+	if req.Spec.Environment, err = f.sendableEnvironment(c, cmd, cluster, req.Spec.Environment); err != nil {
 		return err
 	}
 	created, err := f.create(c, cmd, cluster, req)
@@ -153,11 +180,12 @@ func (f *submitFlags) submit(c *cli, cmd *cobra.Command, cluster *client.Cluster
 	return c.attend(cmd, cluster, created, fsm.Size(req.Spec))
 }
 
-// keepEnvironmentPrivate sends no variables to an open cluster, where they would travel without
-// TLS.
-func (f *submitFlags) keepEnvironmentPrivate(c *cli, cmd *cobra.Command, cluster *client.Cluster, spec *musterv1.WorldSpec) error {
-	if spec.Environment == nil || !c.access.Insecure && os.Getenv("MUSTER_INSECURE") == "" {
-		return nil
+// sendableEnvironment returns nil for an open cluster, where variables would travel without TLS.
+func (f *submitFlags) sendableEnvironment(
+	c *cli, cmd *cobra.Command, cluster *client.Cluster, environment *musterv1.Environment,
+) (*musterv1.Environment, error) {
+	if environment == nil || !c.access.Insecure && os.Getenv("MUSTER_INSECURE") == "" {
+		return environment, nil
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), c.timeout)
 	defer cancel()
@@ -165,13 +193,12 @@ func (f *submitFlags) keepEnvironmentPrivate(c *cli, cmd *cobra.Command, cluster
 	isSecured := func(n *musterv1.NodeStatus) bool { return n.GetSecurity().GetSecured() }
 	switch {
 	case err != nil || slices.ContainsFunc(status.GetNodes(), isSecured):
-		return err
+		return environment, err
 	case len(f.export) > 0:
-		return fmt.Errorf("--export: %s", fsm.OpenHasNoEnvironment)
+		return nil, fmt.Errorf("--export: %s", fsm.OpenHasNoEnvironment)
 	}
 	warn(cmd.ErrOrStderr(), "your environment stays behind: "+fsm.OpenHasNoEnvironment)
-	spec.Environment = nil
-	return nil
+	return nil, nil
 }
 
 // create uploads the directory, and creates the world.
@@ -202,10 +229,13 @@ func (f *submitFlags) report(cmd *cobra.Command, created *musterv1.UpsertWorldRe
 		notes = append(notes, fmt.Sprintf("world %s %s", created.World, render.OneLine(note)))
 	}
 	if f.upload != "" {
-		notes = append(notes, "files that the program writes into its copy of "+render.OneLine(f.upload)+
-			" stay on its host; write results to a shared file system")
+		notes = append(notes, uploadNote(f.upload))
 	}
 	if len(notes) > 0 {
 		fmt.Fprintln(cmd.ErrOrStderr(), "muster:", strings.Join(notes, "\nmuster: "))
 	}
+}
+
+func uploadNote(dir string) string {
+	return "files that the program writes into its copy of " + render.OneLine(dir) + " stay on its host; write results to a shared file system"
 }

@@ -17,19 +17,32 @@ func YAMLMapping(path string) ([]*yaml.Node, error) {
 	if err != nil {
 		return nil, errors.Unwrap(err) // without the path
 	}
-	decoder := yaml.NewDecoder(strings.NewReader(withPlainSpaces(text)))
-	var document yaml.Node
-	err = decoder.Decode(&document)
-	single := err == nil && hasEnded(decoder)
+	root, single, err := decodeYAML(withPlainSpaces(text))
 	switch {
-	case errors.Is(err, io.EOF), single && isEmpty(&document):
-		return nil, nil
 	case err != nil:
 		return nil, withLine(err, text)
-	case !single || len(document.Content) != 1 || document.Content[0].Kind != yaml.MappingNode:
+	case root == nil:
+		return nil, nil
+	case !single || root.Kind != yaml.MappingNode:
 		return nil, errors.New(`give one YAML document with lines such as "node: n1"`)
 	}
-	return document.Content[0].Content, nil
+	return root.Content, nil
+}
+
+// decodeYAML returns the value of the first document, and reports whether it is the only one. The
+// value is nil for a text without content.
+func decodeYAML(text string) (root *yaml.Node, single bool, err error) {
+	decoder := yaml.NewDecoder(strings.NewReader(text))
+	var document yaml.Node
+	err = decoder.Decode(&document)
+	single = err == nil && hasEnded(decoder)
+	switch {
+	case errors.Is(err, io.EOF), single && isEmpty(&document):
+		return nil, true, nil
+	case err != nil:
+		return nil, false, err
+	}
+	return document.Content[0], single, nil
 }
 
 // withLine adds the line to a syntax error, which the decoder omits for the first one. It names a

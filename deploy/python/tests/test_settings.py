@@ -68,6 +68,7 @@ class Settings(unittest.TestCase):
         self.assertEqual(keywords - {"spec"}, set(map(keyword, flags)), "add the keyword to MoreSettings in _settings.py")
         compared = set(re.findall(r"--([\w-]+)", " ".join([*PROGRAMS, *WITHOUT_PROGRAM])))
         self.assertEqual(flags, compared, "add the flag to PROGRAMS")
+        flags |= {"file", "array", "after", "after-any", "dry-run"}  # these describe jobs, or submit nothing
         self.assertEqual({"name", "upload", "export", "wait"}, flags_of("submit") - flags, "add the keyword to Client.submit")
 
     def test_same_request_as_the_command(self) -> None:

@@ -1,0 +1,191 @@
+package parse
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// The bounds of a document after its aliases are expanded.
+const (
+	maxValues        = 100_000
+	maxExpandedBytes = 4 << 20
+	maxDepth         = 32
+)
+
+// A Place is a line of a file. Without a line it is the whole file, and without a file it is the
+// command line.
+type Place struct {
+	File string
+	Line int
+}
+
+// Prefix returns the beginning of a message about the place.
+func (p Place) Prefix() string {
+	switch {
+	case p.File == "":
+		return ""
+	case p.Line == 0:
+		return p.File + ": "
+	}
+	return fmt.Sprintf("%s:%d: ", p.File, p.Line)
+}
+
+// Errorf returns a UsageError that names the place.
+func (p Place) Errorf(format string, args ...any) error {
+	return Usagef("%s%w", p.Prefix(), fmt.Errorf(format, args...))
+}
+
+// Kind is the form of a Value.
+type Kind int
+
+const (
+	// Null is an absent value. Its text tells how it is written: empty, "~" or "null".
+	Null Kind = iota
+	// Text is any other scalar, as it is written: 1.10, 010 and no are neither numbers nor booleans.
+	Text
+	// List has items.
+	List
+	// Mapping has items with different keys.
+	Mapping
+)
+
+// A Value is a part of a document. An item of a mapping has the place of its key.
+type Value struct {
+	Place
+	Kind      Kind
+	Key, Text string
+	Items     []Value
+}
+
+// Document parses YAML or JSON, and resolves its aliases and merge keys. file is for errors.
+func Document(file, text string) (Value, error) {
+	root, err := decodeDocument(file, text)
+	if err != nil || root == nil {
+		return Value{Place: Place{File: file}}, err
+	}
+	return (&expansion{file: file}).value(root, 0)
+}
+
+// expansion counts what a document has become so far.
+type expansion struct {
+	file          string
+	values, bytes int
+	// alias is the outermost alias that is being expanded.
+	alias *yaml.Node
+}
+
+var standardTags = []string{"!!str", "!!int", "!!float", "!!bool", "!!null", "!!timestamp", "!!seq", "!!map", "!!merge"}
+
+func (e *expansion) value(node *yaml.Node, depth int) (Value, error) {
+	v := Value{Place: Place{e.file, node.Line}, Text: node.Value}
+	e.values++
+	e.bytes += len(node.Value)
+	switch isTooLarge := e.values > maxValues || e.bytes > maxExpandedBytes || depth > maxDepth; {
+	case isTooLarge && e.alias != nil:
+		return v, Place{e.file, e.alias.Line}.Errorf("the alias *%.40s expands too far: the file may have %d values, %d MiB and %d levels; "+
+			"use fewer aliases, and none within its own anchor", e.alias.Value, maxValues, maxExpandedBytes>>20, maxDepth)
+	case isTooLarge:
+		return v, v.Errorf("the file has more than %d values or %d levels; check that it is the right one", maxValues, maxDepth)
+	case node.Kind == yaml.AliasNode:
+		if e.alias == nil {
+			e.alias = node
+			defer func() { e.alias = nil }()
+		}
+		return e.value(node.Alias, depth+1)
+	case !slices.Contains(standardTags, node.Tag):
+		return v, v.Errorf("YAML reads %.40q as a tag; put the value in quotation marks", node.Tag)
+	case node.Kind == yaml.MappingNode:
+		return e.mapping(node, depth)
+	case node.Kind == yaml.SequenceNode:
+		v.Kind = List
+	case node.Tag != "!!null":
+		v.Kind = Text
+	}
+	for _, child := range node.Content {
+		item, err := e.value(child, depth+1)
+		if err != nil {
+			return v, err
+		}
+		v.Items = append(v.Items, item)
+	}
+	return v, nil
+}
+
+// mapping lets the keys of a mapping override merged ones, and earlier merged keys later ones.
+func (e *expansion) mapping(node *yaml.Node, depth int) (Value, error) {
+	v := Value{Place: Place{e.file, node.Line}, Kind: Mapping}
+	var merged []Value
+	lines := map[string]int{}
+	for pair := range slices.Chunk(node.Content, 2) {
+		key, err := e.value(pair[0], depth+1)
+		if err != nil {
+			return v, err
+		}
+		item, err := e.value(pair[1], depth+1)
+		if err != nil {
+			return v, err
+		}
+		item.Key, item.Line = key.Text, pair[0].Line
+		switch {
+		case key.Kind == List || key.Kind == Mapping:
+			return v, item.Errorf("a key must be text; put a value that begins with { or [ in quotation marks")
+		case pair[0].Tag == "!!merge" && item.Kind == List:
+			merged = append(merged, item.Items...)
+		case pair[0].Tag == "!!merge":
+			merged = append(merged, item)
+		case lines[item.Key] != 0:
+			return v, item.GivenTwice(lines[item.Key])
+		default:
+			lines[item.Key] = item.Line
+			v.Items = append(v.Items, item)
+		}
+	}
+	for _, source := range merged {
+		if source.Kind != Mapping {
+			return v, source.Errorf("<< merges mappings: give the alias of one, such as *defaults")
+		}
+		for _, item := range source.Items {
+			if lines[item.Key] == 0 {
+				lines[item.Key] = item.Line
+				v.Items = append(v.Items, item)
+			}
+		}
+	}
+	return v, nil
+}
+
+// GivenTwice returns the error for an item whose key is also in an earlier line.
+func (v Value) GivenTwice(line int) error {
+	return v.Errorf("%.80q is given twice, first in line %d; remove one", v.Key, line)
+}
+
+// Nearest returns the first of the known words that the fewest typing errors turn into word.
+func Nearest(word string, known []string) string {
+	word = strings.ToLower(word[:min(len(word), 64)])
+	return slices.MinFunc(known, func(a, b string) int { return editDistance(word, a) - editDistance(word, b) })
+}
+
+// editDistance counts the bytes to insert, delete, replace or swap with a neighbour.
+func editDistance(a, b string) int {
+	d := make([][]int, len(a)+1)
+	for i := range d {
+		d[i] = make([]int, len(b)+1)
+		for j := range d[i] {
+			switch {
+			case i == 0 || j == 0:
+				d[i][j] = i + j
+			case a[i-1] == b[j-1]:
+				d[i][j] = d[i-1][j-1]
+			default:
+				d[i][j] = 1 + min(d[i-1][j], d[i][j-1], d[i-1][j-1])
+				if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
+					d[i][j] = min(d[i][j], 1+d[i-2][j-2])
+				}
+			}
+		}
+	}
+	return d[len(a)][len(b)]
+}

@@ -1,0 +1,85 @@
+package parse
+
+import (
+	"encoding/json"
+	"slices"
+	"sort"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"go.yaml.in/yaml/v3"
+)
+
+var (
+	lineEnds = strings.NewReplacer("\r\n", "\n", "\r", "\n")
+	// emptyIndent matches the indentation of a blank line or a comment, where YAML forbids tabs too.
+	emptyIndent = lazily(`(?m)^[ \t]+(#|$)`)
+	tabIndent   = lazily(`^ *\t\s*\S`)
+	jsonString  = lazily(`"(?:[^"\\]|\\.)*"`)
+	errorPrefix = lazily(`^yaml: (?:line (\d+): )?`)
+)
+
+// decodeDocument returns the only value of a text; nil if it has none.
+func decodeDocument(file, text string) (*yaml.Node, error) {
+	text = withPlainSpaces(lineEnds.Replace(text))
+	lines := strings.SplitAfter(text, "\n")
+	if i := slices.IndexFunc(lines, func(line string) bool { return !utf8.ValidString(line) }); i >= 0 {
+		return nil, Place{file, i + 1}.Errorf("the text is not UTF-8; save the file in that encoding")
+	}
+	if json.Valid([]byte(text)) {
+		text = jsonAsYAML(text)
+	}
+	root, single, err := decodeYAML(text)
+	if err != nil {
+		text = emptyIndent().ReplaceAllStringFunc(text, strings.NewReplacer("\t", " ").Replace)
+		root, single, err = decodeYAML(text)
+	}
+	switch {
+	case err != nil:
+		return nil, syntaxError(file, strings.SplitAfter(text, "\n"), err)
+	case !single:
+		first := min(root.Line, len(lines))
+		second := slices.IndexFunc(lines[first:], func(line string) bool { return strings.HasPrefix(line, "---") })
+		return nil, Place{file, first + second + 1}.Errorf("more text follows the first document; give each document a file of its own")
+	}
+	return root, nil
+}
+
+// jsonAsYAML rewrites the parts of JSON that the YAML decoder refuses: tabs, \/ and surrogate pairs.
+func jsonAsYAML(text string) string {
+	return jsonString().ReplaceAllStringFunc(strings.ReplaceAll(text, "\t", " "), func(quoted string) string {
+		var plain string
+		_ = json.Unmarshal([]byte(quoted), &plain) // the whole text is valid
+		return strconv.QuoteToASCII(plain)
+	})
+}
+
+// syntaxError names the line and the likely cause of an error. The decoder reports the line at which
+// the enclosing value begins, or none, so this looks for the shortest text with the same error.
+func syntaxError(file string, lines []string, err error) error {
+	prefix := errorPrefix().FindStringSubmatch(err.Error())
+	from, problem := 0, err.Error()
+	if prefix != nil {
+		reported, _ := strconv.Atoi(prefix[1])
+		from, problem = min(max(reported-1, 0), len(lines)-1), problem[len(prefix[0]):]
+	}
+	i := from + sort.Search(len(lines)-1-from, func(n int) bool {
+		_, _, other := decodeYAML(strings.Join(lines[:from+n+1], ""))
+		return other != nil && other.Error() == err.Error()
+	})
+	at, line := Place{file, i + 1}, strings.TrimSpace(lines[i])
+	switch {
+	case strings.HasPrefix(line, "```"):
+		return at.Errorf("this is a fence of Markdown; remove the lines with ```")
+	case tabIndent().MatchString(lines[i]) && !strings.Contains(problem, "expected ','"):
+		return at.Errorf("a tab indents this line; YAML needs spaces")
+	case strings.Contains(problem, "expected ',' or") && strings.Contains(line, "${"):
+		return at.Errorf("%s; within [ ] and { }, put a value with ${…} in quotation marks", problem)
+	case strings.Contains(problem, "mapping values are not allowed"):
+		return at.Errorf(`%s; check the indentation, and put a value with ": " in quotation marks`, problem)
+	case strings.Contains(problem, "expected key"):
+		return at.Errorf("%s; check the indentation, and that quotation marks enclose a whole value", problem)
+	}
+	return at.Errorf("%.200s; check the syntax of YAML or JSON here", problem)
+}
