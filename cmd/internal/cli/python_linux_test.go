@@ -62,7 +62,8 @@ func TestPythonTypes(t *testing.T) {
 	enter(t, dir, mypy+" --config-file deploy/python/pyproject.toml deploy/python/muster deploy/examples/sweep *.py")
 }
 
-// TestExampleScripts runs the commands of deploy/examples/README.md. TestSlurm has the third one.
+// TestExampleScripts runs the commands of deploy/examples/README.md. Those for Slurm and Dask have
+// tests of their own.
 func TestExampleScripts(t *testing.T) {
 	t.Parallel()
 	need.Long(t, "test-long")
@@ -70,9 +71,8 @@ func TestExampleScripts(t *testing.T) {
 		name, packages, modules string
 		want                    []string
 	}{
-		{"sweep", "python3-grpcio and python3-protobuf", "grpc, google.protobuf.message", []string{
-			"100 of 100 trials completed", "best: rate ",
-		}},
+		{"sweep", "python3", "pathlib", []string{"100 of 100 trials completed", "best: rate "}},
+		{"rollouts", "python3", "socket", []string{"replica 1 crashes", "replica 1 plays in attempt 2", "the best arm is 2"}},
 		{"pytorch", "python3-torch", "torch", []string{
 			"rank 1 of 2 starts after step 20", "rank 1 is done after step 100: mean 0.950951488",
 		}},
