@@ -50,8 +50,8 @@ func (s *State) admitArchive(r Rights, a *musterv1.Archive) (displaced []*muster
 		return nil, refuseField(musterv1.Reason_REASON_INVALID, "archive", "%v", err)
 	}
 	const remedy = "list large files in .musterignore, or ask an administrator to raise upload-limit"
-	switch limit := s.UploadLimit(); {
-	case s.archive(r.Team, a.Hash).GetArchive().GetBytes() == a.Bytes:
+	switch limit, stored := s.UploadLimit(), s.archive(r.Team, a.Hash).GetArchive(); {
+	case stored.GetBytes() == a.Bytes && stored.GetUnpackedBytes() == a.UnpackedBytes:
 		return nil, nil
 	case a.UnpackedBytes > limit:
 		return nil, refuseField(musterv1.Reason_REASON_INVALID, "archive.unpacked_bytes", "the files have %s, and the limit is %s: %s",

@@ -33,10 +33,13 @@ func (s *State) runAgain(name string, generation uint64) *musterv1.Outcome {
 		return refuse(musterv1.Reason_REASON_CONTRADICTS,
 			"cannot run world %s again: the cluster is open, or can no longer decrypt its environment; submit it again", name)
 	}
-	own := s.entry.rights.Team
+	own := s.entry.rights
 	s.entry.rights.Team = old.Team
+	if !own.ownsWorld(old) { // the program of another must not get the caller's files
+		s.entry.rights.UnixUser = ""
+	}
 	out := s.upsert(u)
-	s.entry.rights.Team = own
+	s.entry.rights = own
 	if w = s.worlds[name]; out.GetRefusal() == nil && w != nil && old.Unprivileged && w.rec.UnixUser == "" {
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Unprivileged = true }) // also if an operator has asked
 	}

@@ -134,16 +134,35 @@ func (s *Server) decide(ctx context.Context, stale bool, check func(*fsm.State) 
 func (s *Server) beginTransfer(ctx context.Context, limit transferLimit) (leave func(), err error) {
 	ctx, cancel := context.WithTimeout(ctx, limit.patience)
 	defer cancel()
-	own, err := s.readers.Enter(ctx, fmt.Sprint(limit.kind, " ", callerOf(ctx).GetKind(), callerOf(ctx).GetName()), 1, limit.own)
-	if err == nil {
-		if all, err := s.readers.Enter(ctx, limit.kind, 1, limit.all); err == nil {
-			return func() { all(); own() }, nil
-		}
-		own()
+	type lane struct {
+		name string
+		most int
 	}
-	s.cfg.Limited(LimitTransfers)
-	return nil, rpcstatus.New(musterv1.Reason_REASON_FULL, "server %s serves %d %s at once, and %d for one caller: try again in a moment",
-		s.cfg.Node.Name(), limit.all, limit.kind, limit.own)
+	caller := callerOf(ctx)
+	lanes := []lane{{fmt.Sprint(limit.kind, " ", caller.GetKind(), caller.GetName()), limit.own}}
+	var rights fsm.Rights
+	s.local(func(st *fsm.State) { rights, _ = st.RightsOf(caller) })
+	if rights.Shares && rights.Team != "" { // so that the slow transfers of one team leave room for others
+		lanes = append(lanes, lane{limit.kind + " of team " + rights.Team, limit.all / 2})
+	}
+	var entered []func()
+	leave = func() {
+		for _, one := range entered {
+			one()
+		}
+	}
+	for _, l := range append(lanes, lane{limit.kind, limit.all}) {
+		one, err := s.readers.Enter(ctx, l.name, 1, l.most)
+		if err != nil {
+			leave()
+			s.cfg.Limited(LimitTransfers)
+			return nil, rpcstatus.New(musterv1.Reason_REASON_FULL,
+				"server %s serves %d %s at once, half as many for one team, and %d for one caller: try again in a moment",
+				s.cfg.Node.Name(), limit.all, limit.kind, limit.own)
+		}
+		entered = append(entered, one)
+	}
+	return leave, nil
 }
 
 // withMissingUploads adds to the answer to a restore which worlds lack their uploads.

@@ -21,6 +21,9 @@ const (
 	accountTimeout = 10 * time.Second
 	// accountValid is how long a lookup holds, so that ranks that start together share it.
 	accountValid = 2 * time.Second
+	// accountGrace is how long a known user outlasts the answer that there is none. getent gives that
+	// answer also while a directory service is down.
+	accountGrace = 10 * time.Minute
 
 	// defaultUIDMin is the first id of a person on a machine without /etc/login.defs.
 	defaultUIDMin = 1000
@@ -31,6 +34,9 @@ const (
 
 // errNoAnswer means that a user may exist although it was not found.
 var errNoAnswer = errors.New("the directory service of this machine does not answer")
+
+// errUnknownUser begins the error for a name that no source has.
+var errUnknownUser = errors.New("there is no user")
 
 // accounts has the Unix users that worlds have asked for. Safe for concurrent use.
 type accounts struct {
@@ -47,6 +53,8 @@ type account struct {
 	at   time.Time     // when it did; zero before
 	user *User         // from the last lookup that had an answer
 	err  error
+	// missedSince is when lookups began to miss a user that was known; zero if the last one did not.
+	missedSince time.Time
 }
 
 // known returns the result of the last lookup; nil if that has failed.
@@ -73,7 +81,8 @@ func (c *accounts) refresh(ctx context.Context, name string) (*User, error) {
 	one := c.byName[name]
 	shared := one != nil && (one.at.IsZero() || time.Since(one.at) < accountValid)
 	if !shared {
-		one = &account{done: make(chan struct{}), user: cmp.Or(one, &account{}).user}
+		last := cmp.Or(one, &account{})
+		one = &account{done: make(chan struct{}), user: last.user, missedSince: last.missedSince}
 		if c.byName == nil {
 			c.byName = map[string]*account{}
 		}
@@ -87,14 +96,25 @@ func (c *accounts) refresh(ctx context.Context, name string) (*User, error) {
 		}
 		u, err := lookUp(ctx, name)
 		c.mu.Lock()
-		if one.at = time.Now(); one.user == nil || !errors.Is(err, errNoAnswer) {
-			one.user, one.err = u, err
-		}
+		one.note(u, err)
 		c.mu.Unlock()
 		close(one.done)
 	}
 	<-one.done
 	return one.user, one.err
+}
+
+// note stores the result of a lookup, unless that may be due to an outage.
+func (a *account) note(u *User, err error) {
+	a.at = time.Now()
+	isMissed := errors.Is(err, errUnknownUser)
+	if isMissed && a.missedSince.IsZero() {
+		a.missedSince = a.at
+	}
+	mayBeOutage := errors.Is(err, errNoAnswer) || isMissed && a.at.Sub(a.missedSince) < accountGrace
+	if a.user == nil || !mayBeOutage {
+		a.user, a.err, a.missedSince = u, err, time.Time{}
+	}
 }
 
 // lookUpAccount finds the account of a person, and refuses those of the system.
@@ -131,7 +151,7 @@ func remoteAccount(ctx context.Context, name string) (*User, error) {
 	const keyNotFound = 2 // an exit code of getent
 	entry, err := queryAccounts(ctx, "getent", "passwd", "--", name)
 	if exit := (*exec.ExitError)(nil); errors.Is(err, exec.ErrNotFound) || errors.As(err, &exit) && exit.ExitCode() == keyNotFound {
-		return nil, fmt.Errorf("there is no user %s", name)
+		return nil, fmt.Errorf("%w %s", errUnknownUser, name)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("look up user %s: %w (getent: %w)", name, errNoAnswer, cmp.Or(ctx.Err(), err))

@@ -63,7 +63,8 @@ func TestAccount_SystemUsers(t *testing.T) {
 	}
 }
 
-// A slow lookup holds up no other user. An outage keeps the last answer, but a removal does not.
+// A slow lookup holds up no other user. An outage keeps the last answer, and a removal does for a
+// while.
 func TestAccounts_ShareAndKeepAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var failure error
@@ -94,10 +95,26 @@ func TestAccounts_ShareAndKeepAnswers(t *testing.T) {
 		require.NoError(t, refresh("ann"))
 		require.NotNil(t, c.known("ann"))
 		time.Sleep(accountValid)
-		failure = errors.New("there is no user ann")
+		failure = fmt.Errorf("%w ann", errUnknownUser)
+		require.NoError(t, refresh("ann"), "an outage looks the same")
+		time.Sleep(accountGrace)
 		require.ErrorIs(t, refresh("ann"), failure)
 		require.Nil(t, c.known("ann"))
 	})
+}
+
+// An outage is the fault of the host, and `muster run` needs no account.
+func TestUserOf_WithoutADirectoryService(t *testing.T) {
+	a, order := &Agent{cfg: Config{State: NoStateDir()}}, &musterv1.SpawnOrder{UnixUser: "ann"}
+	a.accounts.lookUp = func(context.Context, string) (*User, error) { return nil, errNoAnswer }
+	_, err := a.userOf(order)
+	require.ErrorAs(t, err, &unwellError{})
+
+	a.cfg.OwnUser = true
+	u, err := a.userOf(order)
+	require.NoError(t, err)
+	require.Nil(t, u)
+	require.Contains(t, a.userFeatures(), "unix-users")
 }
 
 // An agent of root takes any user, and another agent only its own.

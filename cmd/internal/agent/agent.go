@@ -41,6 +41,8 @@ type Config struct {
 	// User is that of programs without a Unix user; nil = the agent's. Both need a State with a
 	// directory.
 	User *User
+	// OwnUser ignores the Unix user of a world. It is for a person who runs a program of their own.
+	OwnUser bool
 	// Offer is what the host offers, and the worlds that it is reserved for. Processors and
 	// memory that it leaves at 0 are those of the machine, less a reserve on a host of the pool.
 	Offer *musterv1.HostSpec

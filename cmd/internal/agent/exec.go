@@ -23,9 +23,9 @@ const (
 	featureExec = "exec"
 	// commandGrace is how long a command has to end when its caller has gone.
 	commandGrace = 2 * time.Second
-	// rankNewsDelay is how long a command that was killed waits for news that its rank has ended. The
-	// keeper of a rank kills its whole control group before it reports that.
-	rankNewsDelay = 500 * time.Millisecond
+	// A command that was killed, or could not start, waits for news that its rank has ended. The
+	// keeper of a rank kills its whole control group and cleans up before it reports that.
+	newsAfterKill, newsAfterFailure = 5 * time.Second, 500 * time.Millisecond
 )
 
 // rankOnlyVariables would let a command report the progress of the rank, or join in its place.
@@ -137,10 +137,14 @@ func commandSpec(spec keeper.Spec, order *musterv1.ExecSpawn, mark string) keepe
 // commandExit tells the command's own end from one that its rank or its host has caused.
 func commandExit(status keeper.Status, beside *run) *musterv1.ExecExit {
 	if status.Signal == uint32(syscall.SIGKILL) || !status.Started {
+		delay := newsAfterFailure
+		if status.Started && !status.HostFault {
+			delay = newsAfterKill
+		}
 		select {
 		case <-beside.done:
 			return &musterv1.ExecExit{Aborted: true, Failure: "the rank has ended, and the command with it"}
-		case <-time.After(rankNewsDelay):
+		case <-time.After(delay):
 		}
 	}
 	if status.Late || status.HostFault {

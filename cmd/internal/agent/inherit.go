@@ -34,6 +34,8 @@ var processVariables = []string{
 	// systemd.
 	"LISTEN_PID", "LISTEN_PIDFDID", "LISTEN_FDS", "LISTEN_FDNAMES", "NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC",
 	"JOURNAL_STREAM", "INVOCATION_ID", "SYSTEMD_EXEC_PID", "MEMORY_PRESSURE_WATCH", "MEMORY_PRESSURE_WRITE",
+	// The group of a rank is not delegated to an agent that the rank may start.
+	"MUSTER_CGROUPS",
 	// An outer torchrun. All its other variables, and those of an outer rank, get new values.
 	"TORCHELASTIC_TIMER_FILE",
 }

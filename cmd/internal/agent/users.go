@@ -28,7 +28,8 @@ func (a *Agent) runsAsRoot() bool {
 
 // userFeatures returns the features that depend on how the agent was started.
 func (a *Agent) userFeatures() (features []string) {
-	if a.cfg.State.local() != nil && (a.cfg.State.path != "" || os.Geteuid() != 0) { // see Config.User
+	canChangeUser := a.cfg.State.path != "" || os.Geteuid() != 0 // see Config.User
+	if a.cfg.OwnUser || a.cfg.State.local() != nil && canChangeUser {
 		features = append(features, "unix-users") // it knows SpawnOrder.UnixUser
 	}
 	if !a.runsAsRoot() {
@@ -41,10 +42,13 @@ func (a *Agent) userFeatures() (features []string) {
 // beside the starts of other ranks.
 func (a *Agent) checkUser(ctx context.Context, rank *client.Rank) error {
 	name := rank.Order.GetUnixUser()
-	if name == "" {
+	if name == "" || a.cfg.OwnUser {
 		return nil
 	}
 	_, err := asAgent(a.accounts.refresh(ctx, name))
+	if errors.Is(err, client.ErrUnwell) && ctx.Err() == nil {
+		return a.blameHost(rank, err)
+	}
 	if err != nil && ctx.Err() == nil {
 		a.logOf(rank).Warn("rank cannot run as its Unix user", "error", err)
 	}
@@ -58,7 +62,7 @@ func (a *Agent) userOf(order *musterv1.SpawnOrder) (*User, error) {
 	switch {
 	case name == "" && order.GetUnprivileged() && a.runsAsRoot():
 		return nil, errors.New("its owner has no Unix user, and this agent would run it as root; start the agent with --user")
-	case name == "":
+	case name == "" || a.cfg.OwnUser:
 		return a.cfg.User, nil
 	}
 	if u := a.accounts.known(name); u != nil {
@@ -70,6 +74,8 @@ func (a *Agent) userOf(order *musterv1.SpawnOrder) (*User, error) {
 // asAgent returns the result of a lookup as this agent can use it: nil if it is that user itself.
 func asAgent(u *User, err error) (*User, error) {
 	switch own := os.Geteuid(); {
+	case errors.Is(err, errNoAnswer): // the world must not avoid this host for good
+		return nil, unwellError{err}
 	case err != nil:
 		return nil, noUserError{err}
 	case own == int(u.Uid):

@@ -7,8 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-
-	"golang.org/x/sys/unix"
 )
 
 // lookPath finds the program as a shell would, in the PATH that the program itself gets. The code
@@ -58,9 +56,4 @@ func checkProgram(name, path string) error {
 		return fmt.Errorf("program %q is not executable", name)
 	}
 	return nil
-}
-
-// mayExecute reports whether the effective user may run a file, or enter a directory.
-func mayExecute(path string) bool {
-	return unix.Faccessat(unix.AT_FDCWD, path, unix.X_OK, unix.AT_EACCESS) == nil
 }

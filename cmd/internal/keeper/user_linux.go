@@ -74,3 +74,13 @@ func mustReturn(err error) {
 		panic(fmt.Sprintf("return to the user of this process: %v", err))
 	}
 }
+
+// mayExecute reports whether the effective user may run a file, or enter a directory. Before Linux
+// 5.8, only the real user can ask. Mode bits would miss an ACL, so the start decides then.
+func mayExecute(path string) bool {
+	err := unix.Faccessat2(unix.AT_FDCWD, path, unix.X_OK, unix.AT_EACCESS)
+	if err == unix.ENOSYS || err == unix.EPERM { // the latter from a seccomp filter
+		err = unix.Access(path, unix.X_OK)
+	}
+	return err == nil
+}

@@ -49,7 +49,7 @@ func (j *job) run(ctx context.Context, cfg agent.Config) error {
 		return j.endUnstarted(ctx)
 	}
 	cfg.Offer.Worlds = []*musterv1.ReservedWorld{{World: j.spec.GetWorld(), Generation: j.generation}}
-	cfg.Hosts = j.hosts()
+	cfg.Hosts, cfg.OwnUser = j.hosts(), true
 	cfg.Confinement = agent.Confinement{Why: "'muster run' leaves limits to Slurm, or whatever has started it"}
 	local, err := agent.New(cfg)
 	if err != nil {

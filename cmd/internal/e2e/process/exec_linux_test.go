@@ -135,10 +135,10 @@ func TestExec(t *testing.T) {
 	t.Parallel()
 	c := New(t, "--lease", "10s")
 	a, _ := startHost(t, c, "a")
-	startHost(t, c, "closed", "--no-exec", "--world", "closed")
+	startHost(t, c, "closed", "--no-exec", "--label", "exec=no", "--world", "closed")
 	cwd := t.TempDir()
 	const rank = `echo $$ >$DIR/$RANK; until [ -e $DIR/end ]; do sleep 0.2; done`
-	c.create(t, "closed", 2, "exec sleep 1000")
+	c.create(t, "closed", 2, "exec sleep 1000", "--on", "exec=no")
 	c.wait(t, 0, "closed", "live")
 	dir := c.create(t, "w", 2, rank, "--cwd", cwd, "--env", "HOME="+cwd, "--secret-env", "PATH")
 	ranks := pids(t, c, dir, 2)

@@ -68,7 +68,7 @@ func TestSubmit(t *testing.T) {
 		c.wait(t, 0, name, "completed")
 		require.Equal(t, "/0.1/even", c.must("logs", name+"/0"))
 		require.Regexp(t, `Environment: +that of its submitter`, c.must("world", "get", name))
-		require.NotContains(t, c.must("world", "get", name, "-o", "json"), "LR")
+		require.NotContains(t, c.must("world", "get", name, "-o", "json"), "LR=")
 	})
 
 	t.Run("wait has the output of all attempts, and the code", func(t *testing.T) {

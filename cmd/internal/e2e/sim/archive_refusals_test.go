@@ -70,6 +70,30 @@ func TestArchive_BadUploads(t *testing.T) {
 	})
 }
 
+// The stalled uploads of one team leave room for those of another.
+func TestArchive_TeamsShareTransfers(t *testing.T) {
+	Bubble(t, nil, func(t *testing.T, c *Cluster) {
+		f, server := freeze(t, "train.py", 1<<10), c.Leader()
+		begin := func(as client.Config) musterv1grpc.ArchiveService_UploadArchiveClient {
+			stream, err := musterv1grpc.NewArchiveServiceClient(c.ConnAs(as, server)).UploadArchive(t.Context())
+			require.NoError(t, err)
+			require.NoError(t, stream.Send(&musterv1.UploadArchiveRequest{Body: &musterv1.UploadArchiveRequest_Archive{Archive: f.Archive}}))
+			return stream
+		}
+		blue := c.Identity("dan", Operator, "blue")
+		ann, bob, cat := c.Identity("ann", Operator, "red"), c.Identity("bob", Operator, "red"), c.Identity("cat", Operator, "red")
+		for _, as := range []client.Config{ann, ann, bob, bob} {
+			begin(as)
+		}
+		time.Sleep(time.Second)
+		require.ErrorContains(t, begin(cat).RecvMsg(&musterv1.UploadArchiveResponse{}), "half as many for one team")
+		stream := begin(blue)
+		require.NoError(t, stream.Send(&musterv1.UploadArchiveRequest{Body: &musterv1.UploadArchiveRequest_Data{Data: f.content}}))
+		_, err := stream.CloseAndRecv()
+		require.NoError(t, err)
+	})
+}
+
 func TestArchive_FullDisks(t *testing.T) {
 	d := &disks{}
 	Bubble(t, d.configure, func(t *testing.T, c *Cluster) {
