@@ -8,6 +8,8 @@ export CGO_ENABLED := 0
 
 # The duration of each fuzz test in "make fuzz".
 FUZZTIME ?= 30s
+# A pattern for the packages that it fuzzes.
+FUZZ ?= .
 # The number of histories in "make histories".
 HISTORIES ?= 10000
 # The seed of "make torture", where 0 draws one, and how often each kind of fault strikes its machines. A round takes about a minute.
@@ -115,8 +117,11 @@ test-install: ## check that the binaries of "make install" and "make dist", from
 	MUSTER_LONG=1 go test -vet=off -v -count=1 -run '^TestInstall_' ./deploy
 
 # A Python without modules is what misleads guards, so one of the two runs keeps it.
-test-bare: ## run test-guarded and test-install with only the tools that the README lists; needs root and Debian
+test-bare: test-bare-user ## run test-guarded and test-install with only the tools that the README lists; needs root and Debian
 	.ci/bare --python make --no-print-directory test-guarded
+
+.PHONY: test-bare-user
+test-bare-user:
 	.ci/bare --user nobody make --no-print-directory test-guarded test-install
 
 # The state machine starts no goroutine and takes no lock, which lint checks. So its own tests need no race detector.
@@ -275,7 +280,7 @@ histories: ## test HISTORIES (10,000) random histories of 200 log entries
 # Sometimes go test reports the end of the fuzz time as a failure, "context deadline exceeded". Then the test runs once more.
 fuzz: ## run every fuzz test for FUZZTIME (30s), one after the other
 	@mkdir -p .build; \
-	grep -roE --include='*_test.go' '^func Fuzz\w*' $$(ls -d */) | sed -E 's|(.*)/.*:func|./\1|' | \
+	grep -roE --include='*_test.go' '^func Fuzz\w*' $$(ls -d */) | sed -E 's|(.*)/.*:func|./\1|' | grep -E '$(FUZZ)' | \
 	while read -r package test; do \
 		echo "== $$package $$test"; \
 		for try in 1 2; do \
