@@ -98,7 +98,7 @@ func isMarkedDelegated(dir string) bool {
 func checkWritable(dir, file string) error {
 	for _, path := range []string{dir, filepath.Join(dir, file)} {
 		if err := unix.Access(path, unix.W_OK); errors.Is(err, unix.EROFS) {
-			return errors.New("control groups are mounted read-only")
+			return errors.New("control groups are mounted read-only; after an upgrade, drain the host and restart its service")
 		} else if err != nil {
 			return errors.New("the agent may not create control groups; run it as root")
 		}

@@ -1,6 +1,9 @@
 package cli
 
 import (
+	"cmp"
+	"os"
+
 	"github.com/spf13/pflag"
 
 	"muster/cmd/internal/agent"
@@ -15,8 +18,9 @@ type confinementFlags struct {
 }
 
 func (f *confinementFlags) register(flags *pflag.FlagSet) {
-	flags.StringVar(&f.cgroups, "cgroups", "auto", "use of control groups, which enforce the limits of ranks: auto (where the agent may), "+
-		"delegated (also in a group of cgroup 2 that systemd has not marked as the agent's own), or off")
+	flags.StringVar(&f.cgroups, "cgroups", cmp.Or(os.Getenv("MUSTER_CGROUPS"), "auto"),
+		"use of control groups, which enforce the limits of ranks: auto (where the agent may), "+
+			"delegated (also in a group of cgroup 2 that systemd has not marked as the agent's own), or off; or set MUSTER_CGROUPS")
 	flags.Uint32Var(&f.processes, "max-processes", 0, "number of processes and threads that a rank may have if its world gives none "+
 		"(default: a quarter of what the machine allows)")
 }

@@ -463,7 +463,7 @@ func TestExamples_AreValid(t *testing.T) {
 		}
 		if slices.Contains([]string{"bench", "dev", "server", "host", "run", "submit", "logs", "exec", "keep", "health", "access", "login", "logout", "whoami", "ui", "secret"}, args[0]) ||
 			args[0] == "cluster" && slices.Contains([]string{"secure", "remove", "replace", "upgrade-check"}, args[1]) ||
-			args[0] == "state" && args[1] != "save" && !slices.Contains(args, "--yes") {
+			slices.Contains(args, "--mine") || args[0] == "state" && args[1] != "save" && !slices.Contains(args, "--yes") {
 			cmd, rest, err := newRoot(&cli{}).Find(args)
 			require.NoError(t, err)
 			require.NoError(t, cmd.ParseFlags(rest), example)
