@@ -99,6 +99,13 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		}
 		return r.need(r.has(roleOperator) && (h == nil || r.covers(h.rec.Team)), "open or close host "+q.GetHost(), roleOperator)
 
+	case *musterv1.SubmitJobRequest:
+		return s.permitSubmitJob(r, q)
+	case *musterv1.ChangeJobRequest:
+		return s.permitChangeJob(r, q)
+	case *musterv1.JobsRequest, *musterv1.TasksRequest, *musterv1.RoleAddressRequest: // they omit what the caller may not see
+		return r.need(r.Role != 0, "read jobs", roleReader)
+
 	case *musterv1.JoinRequest:
 		if q.GetRole() == musterv1.Role_ROLE_HOST {
 			return s.permitHost(r, q)

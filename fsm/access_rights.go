@@ -37,6 +37,7 @@ type Rights struct {
 
 	caller *musterv1.Caller
 	record *musterv1.AccessRecord // of an identity or invitation
+	job    uint64                 // generation of the job of a pass; 0 if it has none
 }
 
 // AllRights returns the rights of a process that reads its own state.
@@ -147,6 +148,7 @@ func (s *State) SessionRightsOf(c *musterv1.Caller) (Rights, *musterv1.Refusal) 
 			return Rights{}, unknownCaller(true, "the pass of %s is no longer valid: that run is over", CallerName(c))
 		}
 		r.Role, r.Team, r.World, r.Single = roleProc, s.worlds[c.Name].rec.Team, c.Name, true
+		r.job = s.worlds[c.Name].rec.Replica.GetGeneration()
 	default:
 		if s.core.Security.GetSecured() {
 			return Rights{}, unknownCaller(false, "this cluster is secured; ask an operator to run 'muster access add YOU', then run 'muster login'")
@@ -193,11 +195,14 @@ func unknownCaller(final bool, format string, args ...any) *musterv1.Refusal {
 	return r
 }
 
-// ownerOf returns the team that has a name. That is the team of the living world, else of the last
-// ended one, else of the first Detached member.
+// ownerOf returns the team that has a name. That is the team of the living world, else of the job,
+// else of the last ended world, else of the first Detached member.
 func (s *State) ownerOf(name string) (team string, taken bool) {
 	if w := s.worlds[name]; w != nil {
 		return w.rec.Team, !w.isUnowned()
+	}
+	if j := s.jobWithName(name); j != nil {
+		return j.rec.Team, true
 	}
 	if old := s.latestEnded(name); old != nil {
 		return old.Team, true
@@ -250,7 +255,7 @@ type readable interface {
 // sees reports whether the caller may read a generation of a world.
 func (s *State) sees(r Rights, of readable) bool {
 	switch {
-	case r.SeesAll():
+	case r.SeesAll(), s.isInJobOfPass(r, of.GetGeneration()):
 		return true
 	case of.GetWorld() == "" || !r.covers(of.GetTeam()) || r.World != "" && r.World != of.GetWorld():
 		return false

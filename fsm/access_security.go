@@ -106,7 +106,7 @@ const OpenHasNoSecrets = "an open cluster cannot keep secret variables; secure i
 
 // SealedWith returns the secret variables that a secret has encrypted, without their field `after`.
 func (s *State) SealedWith(fingerprint string) (found []*musterv1.Reseal) {
-	recs := slices.Clone(s.ended)
+	recs := append(slices.Collect(s.roleTemplates()), s.ended...)
 	for _, w := range s.worldsFrom("") {
 		recs = append(recs, w.rec)
 	}
@@ -125,6 +125,7 @@ func (s *State) applyReseal(q *musterv1.Reseal) *musterv1.Outcome {
 		s.resealEnvironment(q.Environment)
 		return &musterv1.Outcome{}
 	}
+	s.resealJob(q)
 	for _, w := range append(slices.Clone(s.ended), s.latestRecord(q.World)) {
 		if w.GetWorld() != q.World || proto.Size(q.After) != proto.Size(q.Before) {
 			continue

@@ -99,6 +99,7 @@ func (s *State) Apply(index, raftTerm uint64, e *musterv1.Entry) (Applied, error
 		s.dropStalledRestore()
 		s.dropOldRequests()
 		s.dropOldArchives(before)
+		s.dropOldJobs()
 		outcomes = s.applyCommands(e)
 	}
 	s.digest = s.entry.digest.end(s, outcomes)
@@ -137,6 +138,7 @@ func (s *State) applyGuarded(c *musterv1.Command) (out *musterv1.Outcome) {
 	defer func() {
 		if r := recover(); r != nil {
 			s.clearTouched()
+			s.clearTouchedJobs()
 			s.entry.broken = append(s.entry.broken, fmt.Sprintf("%T at number %d: %v", c.Body, s.core.Number, r))
 			s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_RULE_BROKEN, Text: "a rule broke: see the log of any node"})
 			out = refuse(musterv1.Reason_REASON_INTERNAL, "a rule broke while this was applied, at number %d: please report it with the log of a node", s.core.Number)
@@ -251,6 +253,10 @@ func (s *State) applyCommand(c *musterv1.Command) *musterv1.Outcome {
 		return s.applySetTimeLimit(c.SetTimeLimit)
 	case *musterv1.Command_Exec:
 		return s.applyExec(c.Exec)
+	case *musterv1.Command_SubmitJob:
+		return s.applySubmitJob(c.SubmitJob)
+	case *musterv1.Command_ChangeJob:
+		return s.applyChangeJob(c.ChangeJob)
 	default: // a TermStart with other commands
 		return refuse(musterv1.Reason_REASON_INVALID, "%T must be the only command of its entry", c)
 	}

@@ -45,11 +45,17 @@ func (s *State) ArchiveOf(w *musterv1.WorldRecord) *musterv1.Archive {
 // Archives returns the records of all archives.
 func (s *State) Archives() []*musterv1.ArchiveRecord { return s.archives.Values() }
 
-// UploadWorlds yields the worlds that have an upload, the living ones first.
+// UploadWorlds yields the worlds that have an upload, the living ones first. Each role of a job
+// counts as a world with the name of the job.
 func (s *State) UploadWorlds() iter.Seq[*musterv1.WorldRecord] {
 	return func(yield func(*musterv1.WorldRecord) bool) {
 		for _, w := range s.worldsFrom("") {
 			if w.rec.Spec.GetUpload() != nil && !yield(w.rec) {
+				return
+			}
+		}
+		for rec := range s.roleTemplates() {
+			if rec.Spec.GetUpload() != nil && !yield(rec) {
 				return
 			}
 		}

@@ -124,7 +124,7 @@ func (s *State) emit(e *musterv1.Event) { s.emitOf(e, true) }
 func (s *State) emitDropped(rec *musterv1.WorldRecord, what string) {
 	s.emitOf(&musterv1.Event{
 		Kind: musterv1.Event_KIND_WORLD_DROPPED, World: rec.World, Generation: rec.Generation, Team: rec.Team, Text: "world " + rec.World + " " + what,
-		Drop: s.dropOf(rec),
+		Drop: s.dropOf(rec), Job: rec.Replica.GetJob(),
 	}, false)
 }
 
@@ -139,9 +139,9 @@ func (s *State) storeEvent(e *musterv1.Event, known bool) {
 	e.ClockNs = s.core.ClockNs
 	e.WallMs = s.entry.wallMs
 	if w := s.byGeneration[e.Generation]; w != nil {
-		e.Team = w.rec.Team
+		e.Team, e.Job = w.rec.Team, w.rec.Replica.GetJob()
 	}
-	if e.World == "" || s.entry.rights.covers(e.Team) { // a stop can make room for the world of another team
+	if e.World == "" && e.Job == "" || s.entry.rights.covers(e.Team) { // a stop can make room for the world of another team
 		e.Caller = s.entry.caller
 	}
 	e.Text = clip(e.Text)
@@ -184,7 +184,9 @@ func (s *State) emitMembers(w *world, kind musterv1.Event_Kind, role musterv1.Ro
 // eventOfRanks returns an event without a text. The ranks must ascend.
 func eventOfRanks(w *musterv1.WorldRecord, kind musterv1.Event_Kind, role musterv1.Role, ranks []uint32) *musterv1.Event {
 	first, more := id.CutRuns(id.AppendRuns(nil, ranks), maxEventRanks)
-	return &musterv1.Event{Kind: kind, World: w.World, Generation: w.Generation, Team: w.Team, Role: role, Ranks: first, MoreRanks: more}
+	return &musterv1.Event{
+		Kind: kind, Job: w.Replica.GetJob(), World: w.World, Generation: w.Generation, Team: w.Team, Role: role, Ranks: first, MoreRanks: more,
+	}
 }
 
 // maxEventRanks limits the packed ranks of an event, in bytes. Thousands of ranks fit even if none

@@ -217,7 +217,7 @@ func (s *State) reserve(h *host, r *musterv1.ReservedWorld) {
 	if r.Generation == 0 {
 		s.own(w)
 	}
-	if w == nil && r.Generation == 0 && s.coversName(s.entry.rights, name) &&
+	if w == nil && r.Generation == 0 && s.coversName(s.entry.rights, name) && s.jobWithName(name) == nil &&
 		s.latestEnded(name) == nil && s.core.Phase == musterv1.Phase_PHASE_RUNNING && s.checkWorldCount() == nil {
 		w = s.createWorld(name, s.core.Number, nil)
 	}

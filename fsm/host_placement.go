@@ -288,7 +288,7 @@ func (s *State) assignRanks(w *world, place uint32) (assigned []uint32) {
 // of place 0 gets them first and chooses the port at which the processes meet; then the other hosts
 // get theirs. In any other world each host gets its orders at once.
 func (s *State) scheduleSpawns(w *world) {
-	if w.rec.Spec == nil || w.rec.Stop != 0 || w.rec.PausedUntilNs != 0 {
+	if w.rec.Spec == nil || w.rec.Stop != 0 || w.rec.PausedUntilNs != 0 || w.rec.AwaitsRoles {
 		return
 	}
 	places := PlacesOf(w.rec)

@@ -17,9 +17,8 @@ import (
 const (
 	// MaxRoles limits the roles of a job.
 	MaxRoles = 64
-	// MaxReplicas limits the replicas of all roles of a job together, and the tasks of an array that
-	// are worlds at once.
-	MaxReplicas = 4096
+	// MaxReplicas limits the replicas of all roles of a job together. One entry creates their worlds.
+	MaxReplicas = 1024
 	// MaxTasks limits the tasks of an array.
 	MaxTasks = 1_000_000
 
@@ -254,8 +253,8 @@ func checkArray(spec *musterv1.JobSpec) *musterv1.Refusal {
 		return invalidJob("spec.array", "the tasks of an array are independent: it takes no replicas, min-replicas or restart-job")
 	case len(array.Ranges) == 0 || len(array.Ranges) > maxRanges:
 		return invalidJob("spec.array.ranges", "the array has %d ranges: must be 1 to %d", len(array.Ranges), maxRanges)
-	case array.AtOnce > MaxReplicas:
-		return invalidJob("spec.array.at_once", "%d tasks at once: at most %d", array.AtOnce, MaxReplicas)
+	case array.AtOnce > MaxTasks:
+		return invalidJob("spec.array.at_once", "%d tasks at once: at most %d", array.AtOnce, MaxTasks)
 	}
 	tasks := uint64(0)
 	for i, r := range array.Ranges {

@@ -108,7 +108,7 @@ func (s *State) checkJoin(w *world, j *musterv1.JoinRequest, m id.Seat) *musterv
 				"world %s has ended (%s, generation %d): create it again with `replace ended` to use its name",
 				m.World, StatusName(old.Condition.Status), old.Generation)
 		}
-		return nil
+		return s.refuseNameOfJob(m.World)
 	}
 	if w.rec.Stop != 0 {
 		return refuse(musterv1.Reason_REASON_WORLD_STOPPING, "world %s is stopping: no process may join it", m.World)

@@ -77,7 +77,7 @@ func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
 	n, _ := wanted(w.rec.Spec)
 	devices, onlyDevices := s.devicesOf(w, place, rec.rank-from)
 	return &musterv1.SpawnOrder{
-		Proc: rec.ref(), Generation: w.rec.Generation, Exec: w.rec.Spec.Exec, WorldSize: n,
+		Proc: rec.ref(), Generation: w.rec.Generation, Exec: s.programOf(w), Replica: w.rec.Replica, WorldSize: n,
 		LocalRank: rec.rank - from, LocalWorldSize: to - from, Place: place, Places: PlacesOf(w.rec), Devices: devices,
 		MasterAddress: w.rec.MasterAddress, MasterPort: w.rec.MasterPort, ProcTimeoutNs: w.rec.Timeouts.GetProcTimeoutNs(),
 		Pass: s.passOf(w, rec), ClusterId: s.core.ClusterId, Created: w.rec.Created, Upload: s.ArchiveOf(w.rec), Environment: s.environmentOf(w.rec.Spec),

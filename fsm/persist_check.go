@@ -58,7 +58,7 @@ func newChecker(s *State) *checker {
 	}
 	c.stages = []func() (bool, error){
 		once(s.checkCore), c.checkMembers, once(c.checkTotals), once(s.checkDetached), once(s.checkHosts), c.checkWorlds, c.checkStops, c.checkPending,
-		once(s.checkPhase), once(func() error { return cmp.Or(s.checkEnded(), s.checkEnvironments()) }), once(s.checkRequests), once(s.checkEvents), once(s.checkNotified),
+		once(s.checkPhase), once(func() error { return cmp.Or(s.checkEnded(), s.checkEnvironments(), s.checkJobs()) }), once(s.checkRequests), once(s.checkEvents), once(s.checkNotified),
 	}
 	return c
 }
@@ -462,7 +462,7 @@ func (s *State) checkRing(ring []*musterv1.Event, generation uint64) error {
 		if e.Number <= last || e.Number > s.core.Number || generation != 0 && e.Generation != generation {
 			return fmt.Errorf("event %d of generation %d follows %d, and the number is %d", e.Number, e.Generation, last, s.core.Number)
 		}
-		if !fits(e, 5*MaxName+2*maxText+maxEventRanks) || !s.arePast(e.ClockNs) {
+		if !fits(e, 6*MaxName+2*maxText+maxEventRanks) || !s.arePast(e.ClockNs) {
 			return fmt.Errorf("event %d: %w", e.Number, errBounds)
 		}
 		last = e.Number

@@ -127,6 +127,8 @@ const (
 	archiveKind kind = 265
 
 	environmentKind kind = 285
+	jobKind         kind = 290
+	jobOutcomesKind kind = 291
 )
 
 // recordKey identifies a record and orders a file. Kinds without a name or a number leave it empty.
@@ -179,6 +181,10 @@ func keyOf(r *musterv1.Record) recordKey {
 		return recordKey{kind: endedRanksKind, first: b.EndedRanks.Generation, second: uint64(firstRank(b.EndedRanks))}
 	case *musterv1.Record_Environment:
 		return recordKey{kind: environmentKind, name: string(b.Environment.Id)}
+	case *musterv1.Record_Job:
+		return recordKey{kind: jobKind, name: b.Job.Spec.GetJob()}
+	case *musterv1.Record_JobOutcomes:
+		return recordKey{jobOutcomesKind, b.JobOutcomes.Job, uint64(b.JobOutcomes.Role), uint64(b.JobOutcomes.First)}
 	case *musterv1.Record_Team:
 		return recordKey{kind: teamKind, name: b.Team.Team}
 	case *musterv1.Record_Usage: // the name comes first in the order, so it has all three parts
@@ -277,6 +283,10 @@ func (l *loader) load(r *musterv1.Record) error {
 		return l.endedRanks(b.EndedRanks)
 	case *musterv1.Record_Environment:
 		return l.loadEnvironment(b.Environment)
+	case *musterv1.Record_Job:
+		return s.loadJob(b.Job)
+	case *musterv1.Record_JobOutcomes:
+		return s.loadJobOutcomes(b.JobOutcomes)
 	case *musterv1.Record_Team:
 		if checkTeamRecord(b.Team) != nil || s.teams.Len() == maxTeams {
 			return fmt.Errorf("%w: the limits of a team: %w", ErrStateFile, errBounds)
@@ -413,6 +423,7 @@ func (l *loader) check() {
 		slices.SortFunc(s.ended, func(a, b *musterv1.WorldRecord) int { return cmp.Compare(a.Ended, b.Ended) })
 		s.sortPending()
 		l.openPool()
+		s.linkJobs()
 		s.entry.effects = Effects{}
 		l.checker = newChecker(s)
 		return

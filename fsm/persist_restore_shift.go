@@ -17,6 +17,12 @@ func (s *State) shiftTimes(ns int64) {
 	for _, rec := range s.ended {
 		shiftWorld(rec, ns)
 	}
+	for _, j := range s.jobs.byName.Values() {
+		shift(&j.rec.Condition.SinceNs)
+		if j.rec.FirstCause != nil {
+			shift(&j.rec.FirstCause.AtNs)
+		}
+	}
 	for _, op := range sorted(s.stops) {
 		shift(&op.rec.DeadlineNs)
 		if op.rec.Done {

@@ -45,6 +45,7 @@ type Frozen struct {
 	archives   []*musterv1.ArchiveRecord // by team and hash
 	teams      []*musterv1.TeamRecord    // by name
 	usage      []*musterv1.Usage         // by day, team and owner
+	jobs       frozenJobs
 }
 
 // Freeze returns the present state. It copies lists of worlds and pages, but neither members nor
@@ -61,6 +62,7 @@ func (s *State) Freeze() (*Frozen, error) {
 		outcomes: unsorted(nil, s.outcomes.worlds), backlogs: slices.Clone(s.backlogs), teams: s.teams.Values(), usage: slices.Clone(s.usage),
 	}
 	f.sealed = s.Environments()
+	f.jobs = s.freezeJobs()
 	f.core.Digest = slices.Clone(s.digest[:])
 	f.header = &musterv1.SnapshotHeader{
 		Format: fileFormat, ClusterId: s.core.ClusterId, Epoch: s.core.Epoch, Number: s.core.Number,
@@ -188,4 +190,5 @@ func (f *Frozen) records(w *fileWriter) {
 	for _, e := range f.sealed {
 		w.record(&musterv1.Record{Body: &musterv1.Record_Environment{Environment: e}})
 	}
+	f.jobs.write(w)
 }

@@ -16,6 +16,7 @@ func (s *State) stopEverything(timeout int64, reason string) uint64 {
 	}
 	s.setPhase(musterv1.Phase_PHASE_STOPPING, reason)
 	end := stopped("the system was stopped: " + reason)
+	s.endAllJobs(end)
 	var running []*world
 	for _, w := range s.worldsFrom("") {
 		if w.rec.Stop != 0 {

@@ -206,6 +206,8 @@ func (s *State) explainWaiting(r *musterv1.ExplainResponse, w *world) {
 	case w.rec.Stop != 0 || w.rec.PausedUntilNs != 0:
 	case len(w.vacant) > 0:
 		note(r, "it %s", s.whyWaiting(w))
+	case w.rec.AwaitsRoles:
+		note(r, "it has its hosts, and %s", s.whyAwaiting(w))
 	case exec != nil && w.rec.MasterPort == 0:
 		note(r, "the other hosts wait until that of rank 0 has reported the port at which the procs meet")
 	case w.reserved.Len() == 0 && r.MissingCount > 0 && exec == nil:

@@ -293,7 +293,8 @@ func worldFilter(q *musterv1.ViewRequest) func(*musterv1.WorldRecord) bool {
 	return func(rec *musterv1.WorldRecord) bool {
 		return (len(names) == 0 || names[rec.World]) && hasLabels(rec.Labels, q.GetWorldLabels()) &&
 			(len(statuses) == 0 || statuses[rec.Condition.Status]) && strings.Contains(rec.World, q.GetNameContains()) &&
-			(q.GetGeneration() == 0 || q.Generation == rec.Generation) && (q.GetOwner() == "" || q.Owner == rec.Owner)
+			(q.GetGeneration() == 0 || q.Generation == rec.Generation) && (q.GetOwner() == "" || q.Owner == rec.Owner) &&
+			(q.GetJob() == "" || q.Job == rec.Replica.GetJob())
 	}
 }
 
@@ -336,7 +337,7 @@ func (n notedWorld) view() *musterv1.WorldView {
 		Joined: n.joined, Healthy: n.healthy, Team: n.rec.Team, Next: n.next, LostNs: n.lostNs, StoppedBy: n.rec.StoppedBy,
 		Attempt: n.rec.Attempt, Restarts: n.restarts, PausedUntilNs: n.rec.PausedUntilNs, Step: n.rec.Step,
 		Owner: n.rec.Owner, Places: n.places, TimeUsedNs: n.timeUsedNs, Gpus: n.gpus, PreemptedAtNs: n.rec.Preemption.GetDeadlineNs(),
-		ProcsPerHostChosen: n.rec.ProcsPerHostChosen, UnixUser: n.rec.UnixUser,
+		ProcsPerHostChosen: n.rec.ProcsPerHostChosen, UnixUser: n.rec.UnixUser, Replica: n.rec.Replica,
 	}
 	if n.hidesURL {
 		wv.Spec = proto.CloneOf(wv.Spec)

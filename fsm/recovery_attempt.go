@@ -130,6 +130,7 @@ func (s *State) leaveClosedHosts(w *world) {
 
 // beginAttempt lets the ranks of w start.
 func (s *State) beginAttempt(w *world) {
+	s.awaitRoles(w)
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.PausedUntilNs, rec.AttemptSinceNs = 0, s.core.ClockNs })
 	s.setCondition(w, musterv1.Status_STATUS_STARTING, fmt.Sprintf("attempt %d is starting", w.rec.Attempt))
 	s.timer(Timer{AtNs: s.core.ClockNs + w.rec.Timeouts.StartNs, Kind: TimerStart, ID: w.rec.Generation})

@@ -39,6 +39,7 @@ type State struct {
 	ended        []*musterv1.WorldRecord        // oldest end first
 	environments btree.Map[string, environment] // by id
 	outcomes     outcomeTable
+	jobs         jobTable
 	requests     requestTable
 	events       eventLog
 	backlogs     []*musterv1.Backlog                        // by generation
@@ -72,6 +73,7 @@ type entryContext struct {
 	broken   []string
 	digest   digester
 	touched  []*world     // to be settled
+	jobs     []*job       // likewise
 	gathered []*gathering // open events
 }
 
@@ -87,6 +89,7 @@ func New() *State {
 		stops:        map[uint64]*stop{},
 		outcomes:     outcomeTable{worlds: map[uint64]worldOutcomes{}},
 		pool:         newPool(),
+		jobs:         newJobTable(),
 		held:         map[string]Holding{},
 		requests:     newRequestTable(),
 		events:       newEventLog(),

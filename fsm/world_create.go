@@ -11,14 +11,27 @@ import (
 const maxWorlds = 1 << 15
 
 func (s *State) checkWorldCount() *musterv1.Outcome {
-	if len(s.worlds) < maxWorlds {
-		return s.checkShare("worlds", 1, len(s.worlds), maxWorlds, countOf(s.worlds, func(w *world) string { return w.rec.Team }))
+	return s.checkMoreWorlds(1)
+}
+
+// checkMoreWorlds also counts the worlds that jobs may create later, which nothing can refuse then.
+func (s *State) checkMoreWorlds(more int) *musterv1.Outcome {
+	total, living := len(s.worlds)+s.jobs.claimed.worlds, countOf(s.worlds, func(w *world) string { return w.rec.Team })
+	if total+more <= maxWorlds {
+		return s.checkShare("worlds", more, total, maxWorlds, func(team string) int { return living(team) + s.claimOfTeam(team).worlds })
 	}
-	return refuse(musterv1.Reason_REASON_FULL, "there are %d worlds: stop some before you create more", len(s.worlds))
+	return refuse(musterv1.Reason_REASON_FULL, "there are %d worlds: stop some before you create more", total)
 }
 
 // createWorld adds a living world. spec is nil if a member joins a world that was not created.
 func (s *State) createWorld(name string, created uint64, spec *musterv1.WorldSpec) *world {
+	w := s.addNewWorld(name, created, spec)
+	s.emitCreated(w, spec)
+	return w
+}
+
+// addNewWorld is createWorld without the event.
+func (s *State) addNewWorld(name string, created uint64, spec *musterv1.WorldSpec) *world {
 	s.core.Generation++
 	w := newWorld()
 	s.addWorld(name, s.core.Generation, w)
@@ -34,16 +47,21 @@ func (s *State) createWorld(name string, created uint64, spec *musterv1.WorldSpe
 		},
 	})
 	s.findReserved(w)
-	text := "by a member's join"
 	if spec != nil {
 		s.specify(w, spec)
+	}
+	return w
+}
+
+func (s *State) emitCreated(w *world, spec *musterv1.WorldSpec) {
+	text := "by a member's join"
+	if spec != nil {
 		text = "open"
 		if n, definite := wanted(spec); definite {
 			text = fmt.Sprintf("with %d procs", n)
 		}
 	}
-	s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_WORLD_CREATED, World: name, Generation: w.rec.Generation, Text: text})
-	return w
+	s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_WORLD_CREATED, World: w.rec.World, Generation: w.rec.Generation, Text: text})
 }
 
 // findReserved notes the hosts that are reserved for w.

@@ -29,6 +29,8 @@ func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 	s.ended = append(s.ended, rec)
 	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Ended{Ended: rec}})
 	s.armTimer(TimerRetention, rec)
+	s.endReplica(rec)
+	s.resolveDependents("world", rec.Generation, rec.Condition)
 	s.dropSurplusEnded()
 	s.dropSurplusOutcomes()
 }

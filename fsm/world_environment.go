@@ -133,7 +133,7 @@ func (l *loader) loadEnvironment(rec *musterv1.Environment) error {
 	return nil
 }
 
-// countEnvironments returns how many worlds name each environment.
+// countEnvironments returns how many worlds and jobs name each environment.
 func (s *State) countEnvironments() map[string]int {
 	uses := map[string]int{}
 	for _, w := range s.worldsFrom("") {
@@ -144,6 +144,11 @@ func (s *State) countEnvironments() map[string]int {
 	for _, rec := range s.ended {
 		if id := environmentID(rec.Spec); id != "" { // one with a successor has forgotten it
 			uses[id]++
+		}
+	}
+	for _, j := range s.jobs.byName.Values() {
+		if e := j.rec.Spec.Environment; e != nil {
+			uses[string(e.Id)]++
 		}
 	}
 	return uses

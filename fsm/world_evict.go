@@ -20,7 +20,7 @@ func (s *State) startDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	case musterv1.Status_STATUS_STARTING, musterv1.Status_STATUS_UNHEALTHY:
 		ok = !rec.Condition.WasLive
 	}
-	return s.withGrace(since + rec.Timeouts.StartNs), ok
+	return s.withGrace(since + rec.Timeouts.StartNs), ok && !rec.AwaitsRoles
 }
 
 // evictionDeadline returns when a world that was Live has been Unhealthy for too long.

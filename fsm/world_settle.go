@@ -35,14 +35,16 @@ func (s *State) because(w *world, what string) {
 // settle settles the worlds that have changed, and then the stops that have ended with them. A
 // command that returns a world's status or the state's number calls it first.
 func (s *State) settle() {
-	for len(s.entry.touched) > 0 || s.pool.grown {
+	for len(s.entry.touched) > 0 || s.pool.grown || len(s.entry.jobs) > 0 {
 		for _, w := range s.entry.touched {
 			s.settleWorld(w)
 		}
 		for _, w := range s.entry.touched {
 			s.finishStop(s.stops[w.rec.Stop])
+			s.touchJobOf(w)
 		}
 		s.clearTouched()
+		s.settleJobs()
 		s.fillPlaces()
 	}
 	if s.core.Phase == musterv1.Phase_PHASE_STOPPING {

@@ -15,7 +15,7 @@ func (s *State) keepTime(w *world) {
 		return
 	}
 	placed := w.places.Len() > 0
-	runs := placed && (w.alive.all > 0 || w.rec.PausedUntilNs == 0 && len(w.vacant) == 0)
+	runs := placed && (w.alive.all > 0 || w.rec.PausedUntilNs == 0 && len(w.vacant) == 0 && !w.rec.AwaitsRoles)
 	if placed == (w.rec.PlacedNs != 0) && runs == (w.rec.RunningSinceNs != 0) {
 		return
 	}

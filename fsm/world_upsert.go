@@ -140,6 +140,9 @@ func (s *State) notePending(w *world) string {
 func (s *State) checkUpsert(w *world, u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
 	name := u.Spec.GetWorld()
 	if w == nil {
+		if out := s.refuseNameOfJob(name); out != nil {
+			return out
+		}
 		if old := s.latestEnded(name); old != nil && !u.ReplaceEnded {
 			return refuse(musterv1.Reason_REASON_WORLD_ENDED,
 				"world %s has ended (%s, generation %d): say `replace ended` to create it again", name, StatusName(old.Condition.Status), old.Generation)

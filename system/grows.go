@@ -15,6 +15,10 @@ func GrowsState(s *fsm.State, c *musterv1.Command) bool {
 		return s.Holder(b.Join) == nil
 	case *musterv1.Command_UpsertWorld:
 		return !s.Answered(b.UpsertWorld.GetMeta())
+	case *musterv1.Command_SubmitJob:
+		return !s.Answered(b.SubmitJob.GetMeta())
+	case *musterv1.Command_ChangeJob:
+		return (b.ChangeJob.GetScale() != nil || b.ChangeJob.GetRetry() != nil) && !s.Answered(b.ChangeJob.GetMeta())
 	case *musterv1.Command_Restart:
 		return !s.Answered(b.Restart.GetMeta())
 	case *musterv1.Command_Start:

@@ -31,7 +31,7 @@ func Check(m proto.Message) error {
 	case *musterv1.StopRequest:
 		return stop(m)
 	case *musterv1.ViewRequest:
-		return view(m)
+		return cmp.Or(view(m), optionalJob(m.GetJob()))
 	case *musterv1.RanksRequest:
 		return cmp.Or(world("world", m.GetWorld()), rank("from_rank", m.GetFromRank()), atMost("earliest", int(m.GetEarliest()), maxEarliest))
 	case *musterv1.WorldSupervisionRequest:
@@ -54,7 +54,7 @@ func Check(m proto.Message) error {
 	case *musterv1.StartRequest:
 		return start(m)
 	case *musterv1.WatchRequest:
-		return cmp.Or(size(m), worlds(m.GetWorlds()), atMost("kinds", len(m.GetKinds()), maxKinds))
+		return cmp.Or(size(m), worlds(m.GetWorlds()), atMost("kinds", len(m.GetKinds()), maxKinds), optionalJob(m.GetJob()))
 	case *musterv1.HistoryRequest:
 		return world("world", m.GetWorld())
 	case *musterv1.ViewStopRequest:
@@ -81,6 +81,8 @@ func Check(m proto.Message) error {
 	case *musterv1.FindArchiveRequest, *musterv1.DownloadArchiveRequest, *musterv1.HeldArchivesRequest, *musterv1.CopyArchiveRequest,
 		*musterv1.ReadArchiveRequest, *musterv1.CommitArchiveRequest:
 		return archiveRequest(m)
+	case *musterv1.SubmitJobRequest, *musterv1.ChangeJobRequest, *musterv1.JobsRequest, *musterv1.TasksRequest, *musterv1.RoleAddressRequest:
+		return jobRequest(m)
 	case *musterv1.JoinRequest:
 		return join(m)
 	case *musterv1.LeaveRequest:

@@ -20,6 +20,8 @@ func (s *Server) hideSecrets(ctx context.Context, req any, _ *grpc.UnaryServerIn
 	case *musterv1.UpsertWorldRequest:
 		err = seal(s.cfg.Keys.Current(), connOf(ctx).remote.Peer, q.GetSpec().GetWorld(), q.GetSpec().GetExec())
 		err = cmp.Or(err, sealEnvironment(s.cfg.Keys.Current(), connOf(ctx).remote.Peer, callerOf(ctx), q.GetSpec()))
+	case *musterv1.SubmitJobRequest:
+		err = sealJob(s.cfg.Keys.Current(), connOf(ctx).remote.Peer, callerOf(ctx), q.GetSpec())
 	case *musterv1.RestartRequest:
 		err = seal(s.cfg.Keys.Current(), connOf(ctx).remote.Peer, q.GetWorld(), q.GetExec())
 	case *musterv1.JoinRequest:

@@ -210,6 +210,7 @@ func (s *Server) newGRPC() *grpc.Server {
 	musterv1grpc.RegisterClusterServiceServer(limitedCalls{g}, &clusterService{s: s})
 	musterv1grpc.RegisterArchiveServiceServer(limitedCalls{g}, &archiveService{s: s})
 	musterv1grpc.RegisterAccessServiceServer(limitedCalls{g}, &accessService{s: s})
+	musterv1grpc.RegisterJobServiceServer(limitedCalls{g}, &jobService{s: s})
 	return g
 }
 

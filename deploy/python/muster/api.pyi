@@ -275,6 +275,7 @@ class Event(Message):
     KIND_PREEMPTION: b.int
     KIND_TIME_LIMIT: b.int
     KIND_EXEC: b.int
+    KIND_JOB: b.int
     number: b.int
     kind: b.int
     clock_ns: b.int

@@ -175,6 +175,8 @@ type Command struct {
 	//	*Command_SetTimeLimit
 	//	*Command_KeepArchive
 	//	*Command_Exec
+	//	*Command_SubmitJob
+	//	*Command_ChangeJob
 	Body isCommand_Body `protobuf_oneof:"body"`
 	// Absent if the cluster acts by itself.
 	Caller        *Caller `protobuf:"bytes,35,opt,name=caller,proto3" json:"caller,omitempty"`
@@ -588,6 +590,24 @@ func (x *Command) GetExec() *ExecRecord {
 	return nil
 }
 
+func (x *Command) GetSubmitJob() *SubmitJobRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Command_SubmitJob); ok {
+			return x.SubmitJob
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetChangeJob() *ChangeJobRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Command_ChangeJob); ok {
+			return x.ChangeJob
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetCaller() *Caller {
 	if x != nil {
 		return x.Caller
@@ -804,6 +824,16 @@ type Command_Exec struct {
 	Exec *ExecRecord `protobuf:"bytes,275,opt,name=exec,proto3,oneof"`
 }
 
+type Command_SubmitJob struct {
+	// See JobService.
+	SubmitJob *SubmitJobRequest `protobuf:"bytes,290,opt,name=submit_job,json=submitJob,proto3,oneof"`
+}
+
+type Command_ChangeJob struct {
+	// See JobService.
+	ChangeJob *ChangeJobRequest `protobuf:"bytes,291,opt,name=change_job,json=changeJob,proto3,oneof"`
+}
+
 func (*Command_TermStart) isCommand_Body() {}
 
 func (*Command_Tick) isCommand_Body() {}
@@ -886,6 +916,10 @@ func (*Command_KeepArchive) isCommand_Body() {}
 
 func (*Command_Exec) isCommand_Body() {}
 
+func (*Command_SubmitJob) isCommand_Body() {}
+
+func (*Command_ChangeJob) isCommand_Body() {}
+
 // Outcome is the result of one command, or a refusal. The request table keeps it.
 type Outcome struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -912,6 +946,8 @@ type Outcome struct {
 	//	*Outcome_Security
 	//	*Outcome_SetTeam
 	//	*Outcome_SetTimeLimit
+	//	*Outcome_SubmitJob
+	//	*Outcome_ChangeJob
 	Body          isOutcome_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1125,6 +1161,24 @@ func (x *Outcome) GetSetTimeLimit() *SetTimeLimitResponse {
 	return nil
 }
 
+func (x *Outcome) GetSubmitJob() *SubmitJobResponse {
+	if x != nil {
+		if x, ok := x.Body.(*Outcome_SubmitJob); ok {
+			return x.SubmitJob
+		}
+	}
+	return nil
+}
+
+func (x *Outcome) GetChangeJob() *ChangeJobResponse {
+	if x != nil {
+		if x, ok := x.Body.(*Outcome_ChangeJob); ok {
+			return x.ChangeJob
+		}
+	}
+	return nil
+}
+
 type isOutcome_Body interface {
 	isOutcome_Body()
 }
@@ -1224,6 +1278,16 @@ type Outcome_SetTimeLimit struct {
 	SetTimeLimit *SetTimeLimitResponse `protobuf:"bytes,201,opt,name=set_time_limit,json=setTimeLimit,proto3,oneof"`
 }
 
+type Outcome_SubmitJob struct {
+	// Of a SubmitJobRequest.
+	SubmitJob *SubmitJobResponse `protobuf:"bytes,290,opt,name=submit_job,json=submitJob,proto3,oneof"`
+}
+
+type Outcome_ChangeJob struct {
+	// Of a ChangeJobRequest.
+	ChangeJob *ChangeJobResponse `protobuf:"bytes,291,opt,name=change_job,json=changeJob,proto3,oneof"`
+}
+
 func (*Outcome_Refusal) isOutcome_Body() {}
 
 func (*Outcome_Join) isOutcome_Body() {}
@@ -1261,6 +1325,10 @@ func (*Outcome_Security) isOutcome_Body() {}
 func (*Outcome_SetTeam) isOutcome_Body() {}
 
 func (*Outcome_SetTimeLimit) isOutcome_Body() {}
+
+func (*Outcome_SubmitJob) isOutcome_Body() {}
+
+func (*Outcome_ChangeJob) isOutcome_Body() {}
 
 // TermStart is the first entry of a leadership term, and the first after a restore.
 type TermStart struct {
@@ -2476,7 +2544,7 @@ var File_muster_v1_entry_proto protoreflect.FileDescriptor
 
 const file_muster_v1_entry_proto_rawDesc = "" +
 	"\n" +
-	"\x15muster/v1/entry.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x17muster/v1/cluster.proto\x1a\x14muster/v1/exec.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/member.proto\x1a\x16muster/v1/reason.proto\x1a\x19muster/v1/scheduler.proto\x1a\x18muster/v1/snapshot.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xd4\x01\n" +
+	"\x15muster/v1/entry.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x17muster/v1/cluster.proto\x1a\x14muster/v1/exec.proto\x1a\x14muster/v1/host.proto\x1a\x13muster/v1/job.proto\x1a\x16muster/v1/member.proto\x1a\x16muster/v1/reason.proto\x1a\x19muster/v1/scheduler.proto\x1a\x18muster/v1/snapshot.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xd4\x01\n" +
 	"\x05Entry\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1b\n" +
 	"\traft_term\x18\x02 \x01(\x04R\braftTerm\x12\x14\n" +
@@ -2484,7 +2552,7 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\bstamp_ns\x18\x04 \x01(\x03R\astampNs\x12\x17\n" +
 	"\awall_ms\x18\x05 \x01(\x03R\x06wallMs\x12\x1c\n" +
 	"\tcommitted\x18\x06 \x01(\x04R\tcommitted\x12.\n" +
-	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\xf4\x11\n" +
+	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\xf2\x12\n" +
 	"\aCommand\x125\n" +
 	"\n" +
 	"term_start\x18\x01 \x01(\v2\x14.muster.v1.TermStartH\x00R\ttermStart\x12%\n" +
@@ -2529,9 +2597,13 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\bset_team\x18\xcb\x01 \x01(\v2\x19.muster.v1.SetTeamRequestH\x00R\asetTeam\x12G\n" +
 	"\x0eset_time_limit\x18\xcc\x01 \x01(\v2\x1e.muster.v1.SetTimeLimitRequestH\x00R\fsetTimeLimit\x12<\n" +
 	"\fkeep_archive\x18\x89\x02 \x01(\v2\x16.muster.v1.KeepArchiveH\x00R\vkeepArchive\x12,\n" +
-	"\x04exec\x18\x93\x02 \x01(\v2\x15.muster.v1.ExecRecordH\x00R\x04exec\x12)\n" +
+	"\x04exec\x18\x93\x02 \x01(\v2\x15.muster.v1.ExecRecordH\x00R\x04exec\x12=\n" +
+	"\n" +
+	"submit_job\x18\xa2\x02 \x01(\v2\x1b.muster.v1.SubmitJobRequestH\x00R\tsubmitJob\x12=\n" +
+	"\n" +
+	"change_job\x18\xa3\x02 \x01(\v2\x1b.muster.v1.ChangeJobRequestH\x00R\tchangeJob\x12)\n" +
 	"\x06caller\x18# \x01(\v2\x11.muster.v1.CallerR\x06callerB\x06\n" +
-	"\x04body\"\xc1\b\n" +
+	"\x04body\"\xc1\t\n" +
 	"\aOutcome\x12.\n" +
 	"\arefusal\x18\x01 \x01(\v2\x12.muster.v1.RefusalH\x00R\arefusal\x12-\n" +
 	"\x04join\x18\x02 \x01(\v2\x17.muster.v1.JoinResponseH\x00R\x04join\x120\n" +
@@ -2552,7 +2624,11 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\x06revoke\x18\x10 \x01(\v2\x19.muster.v1.RevokeResponseH\x00R\x06revoke\x121\n" +
 	"\bsecurity\x18\x11 \x01(\v2\x13.muster.v1.SecurityH\x00R\bsecurity\x128\n" +
 	"\bset_team\x18\xc8\x01 \x01(\v2\x1a.muster.v1.SetTeamResponseH\x00R\asetTeam\x12H\n" +
-	"\x0eset_time_limit\x18\xc9\x01 \x01(\v2\x1f.muster.v1.SetTimeLimitResponseH\x00R\fsetTimeLimitB\x06\n" +
+	"\x0eset_time_limit\x18\xc9\x01 \x01(\v2\x1f.muster.v1.SetTimeLimitResponseH\x00R\fsetTimeLimit\x12>\n" +
+	"\n" +
+	"submit_job\x18\xa2\x02 \x01(\v2\x1c.muster.v1.SubmitJobResponseH\x00R\tsubmitJob\x12>\n" +
+	"\n" +
+	"change_job\x18\xa3\x02 \x01(\v2\x1c.muster.v1.ChangeJobResponseH\x00R\tchangeJobB\x06\n" +
 	"\x04body\"\xd4\x02\n" +
 	"\tTermStart\x12\x1b\n" +
 	"\tserver_id\x18\x01 \x01(\tR\bserverId\x12\x16\n" +
@@ -2711,38 +2787,42 @@ var file_muster_v1_entry_proto_goTypes = []any{
 	(*SetTeamRequest)(nil),       // 44: muster.v1.SetTeamRequest
 	(*SetTimeLimitRequest)(nil),  // 45: muster.v1.SetTimeLimitRequest
 	(*ExecRecord)(nil),           // 46: muster.v1.ExecRecord
-	(*Caller)(nil),               // 47: muster.v1.Caller
-	(*Refusal)(nil),              // 48: muster.v1.Refusal
-	(*JoinResponse)(nil),         // 49: muster.v1.JoinResponse
-	(*LeaveResponse)(nil),        // 50: muster.v1.LeaveResponse
-	(*UpsertWorldResponse)(nil),  // 51: muster.v1.UpsertWorldResponse
-	(*StopResponse)(nil),         // 52: muster.v1.StopResponse
-	(*RestartResponse)(nil),      // 53: muster.v1.RestartResponse
-	(*DeleteWorldResponse)(nil),  // 54: muster.v1.DeleteWorldResponse
-	(*StartResponse)(nil),        // 55: muster.v1.StartResponse
-	(*SetResponse)(nil),          // 56: muster.v1.SetResponse
-	(*ReleaseAlarmResponse)(nil), // 57: muster.v1.ReleaseAlarmResponse
-	(*Verdicts)(nil),             // 58: muster.v1.Verdicts
-	(*RestoreStateResponse)(nil), // 59: muster.v1.RestoreStateResponse
-	(*ScheduleHostResponse)(nil), // 60: muster.v1.ScheduleHostResponse
-	(*InviteResponse)(nil),       // 61: muster.v1.InviteResponse
-	(*TakeResponse)(nil),         // 62: muster.v1.TakeResponse
-	(*RevokeResponse)(nil),       // 63: muster.v1.RevokeResponse
-	(*Security)(nil),             // 64: muster.v1.Security
-	(*SetTeamResponse)(nil),      // 65: muster.v1.SetTeamResponse
-	(*SetTimeLimitResponse)(nil), // 66: muster.v1.SetTimeLimitResponse
-	(*Settings)(nil),             // 67: muster.v1.Settings
-	(*Archive)(nil),              // 68: muster.v1.Archive
-	(*ProcReport)(nil),           // 69: muster.v1.ProcReport
-	(*RankRuns)(nil),             // 70: muster.v1.RankRuns
-	(*ProcRef)(nil),              // 71: muster.v1.ProcRef
-	(Brake_State)(0),             // 72: muster.v1.Brake.State
-	(*RequestMeta)(nil),          // 73: muster.v1.RequestMeta
-	(*SnapshotHeader)(nil),       // 74: muster.v1.SnapshotHeader
-	(*SnapshotTrailer)(nil),      // 75: muster.v1.SnapshotTrailer
-	(*NodeRecord)(nil),           // 76: muster.v1.NodeRecord
-	(*SecretVariable)(nil),       // 77: muster.v1.SecretVariable
-	(*Environment)(nil),          // 78: muster.v1.Environment
+	(*SubmitJobRequest)(nil),     // 47: muster.v1.SubmitJobRequest
+	(*ChangeJobRequest)(nil),     // 48: muster.v1.ChangeJobRequest
+	(*Caller)(nil),               // 49: muster.v1.Caller
+	(*Refusal)(nil),              // 50: muster.v1.Refusal
+	(*JoinResponse)(nil),         // 51: muster.v1.JoinResponse
+	(*LeaveResponse)(nil),        // 52: muster.v1.LeaveResponse
+	(*UpsertWorldResponse)(nil),  // 53: muster.v1.UpsertWorldResponse
+	(*StopResponse)(nil),         // 54: muster.v1.StopResponse
+	(*RestartResponse)(nil),      // 55: muster.v1.RestartResponse
+	(*DeleteWorldResponse)(nil),  // 56: muster.v1.DeleteWorldResponse
+	(*StartResponse)(nil),        // 57: muster.v1.StartResponse
+	(*SetResponse)(nil),          // 58: muster.v1.SetResponse
+	(*ReleaseAlarmResponse)(nil), // 59: muster.v1.ReleaseAlarmResponse
+	(*Verdicts)(nil),             // 60: muster.v1.Verdicts
+	(*RestoreStateResponse)(nil), // 61: muster.v1.RestoreStateResponse
+	(*ScheduleHostResponse)(nil), // 62: muster.v1.ScheduleHostResponse
+	(*InviteResponse)(nil),       // 63: muster.v1.InviteResponse
+	(*TakeResponse)(nil),         // 64: muster.v1.TakeResponse
+	(*RevokeResponse)(nil),       // 65: muster.v1.RevokeResponse
+	(*Security)(nil),             // 66: muster.v1.Security
+	(*SetTeamResponse)(nil),      // 67: muster.v1.SetTeamResponse
+	(*SetTimeLimitResponse)(nil), // 68: muster.v1.SetTimeLimitResponse
+	(*SubmitJobResponse)(nil),    // 69: muster.v1.SubmitJobResponse
+	(*ChangeJobResponse)(nil),    // 70: muster.v1.ChangeJobResponse
+	(*Settings)(nil),             // 71: muster.v1.Settings
+	(*Archive)(nil),              // 72: muster.v1.Archive
+	(*ProcReport)(nil),           // 73: muster.v1.ProcReport
+	(*RankRuns)(nil),             // 74: muster.v1.RankRuns
+	(*ProcRef)(nil),              // 75: muster.v1.ProcRef
+	(Brake_State)(0),             // 76: muster.v1.Brake.State
+	(*RequestMeta)(nil),          // 77: muster.v1.RequestMeta
+	(*SnapshotHeader)(nil),       // 78: muster.v1.SnapshotHeader
+	(*SnapshotTrailer)(nil),      // 79: muster.v1.SnapshotTrailer
+	(*NodeRecord)(nil),           // 80: muster.v1.NodeRecord
+	(*SecretVariable)(nil),       // 81: muster.v1.SecretVariable
+	(*Environment)(nil),          // 82: muster.v1.Environment
 }
 var file_muster_v1_entry_proto_depIdxs = []int32{
 	1,  // 0: muster.v1.Entry.commands:type_name -> muster.v1.Command
@@ -2787,50 +2867,54 @@ var file_muster_v1_entry_proto_depIdxs = []int32{
 	45, // 39: muster.v1.Command.set_time_limit:type_name -> muster.v1.SetTimeLimitRequest
 	4,  // 40: muster.v1.Command.keep_archive:type_name -> muster.v1.KeepArchive
 	46, // 41: muster.v1.Command.exec:type_name -> muster.v1.ExecRecord
-	47, // 42: muster.v1.Command.caller:type_name -> muster.v1.Caller
-	48, // 43: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
-	49, // 44: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
-	50, // 45: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
-	51, // 46: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
-	52, // 47: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
-	53, // 48: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
-	54, // 49: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
-	55, // 50: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
-	56, // 51: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
-	57, // 52: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
-	58, // 53: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
-	59, // 54: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
-	60, // 55: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
-	61, // 56: muster.v1.Outcome.invite:type_name -> muster.v1.InviteResponse
-	62, // 57: muster.v1.Outcome.take:type_name -> muster.v1.TakeResponse
-	63, // 58: muster.v1.Outcome.revoke:type_name -> muster.v1.RevokeResponse
-	64, // 59: muster.v1.Outcome.security:type_name -> muster.v1.Security
-	65, // 60: muster.v1.Outcome.set_team:type_name -> muster.v1.SetTeamResponse
-	66, // 61: muster.v1.Outcome.set_time_limit:type_name -> muster.v1.SetTimeLimitResponse
-	67, // 62: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
-	68, // 63: muster.v1.KeepArchive.archive:type_name -> muster.v1.Archive
-	7,  // 64: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
-	69, // 65: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
-	70, // 66: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
-	9,  // 67: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
-	71, // 68: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
-	72, // 69: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
-	71, // 70: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
-	14, // 71: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
-	14, // 72: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
-	71, // 73: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
-	73, // 74: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
-	74, // 75: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
-	75, // 76: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
-	76, // 77: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
-	77, // 78: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
-	77, // 79: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
-	78, // 80: muster.v1.Reseal.environment:type_name -> muster.v1.Environment
-	81, // [81:81] is the sub-list for method output_type
-	81, // [81:81] is the sub-list for method input_type
-	81, // [81:81] is the sub-list for extension type_name
-	81, // [81:81] is the sub-list for extension extendee
-	0,  // [0:81] is the sub-list for field type_name
+	47, // 42: muster.v1.Command.submit_job:type_name -> muster.v1.SubmitJobRequest
+	48, // 43: muster.v1.Command.change_job:type_name -> muster.v1.ChangeJobRequest
+	49, // 44: muster.v1.Command.caller:type_name -> muster.v1.Caller
+	50, // 45: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
+	51, // 46: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
+	52, // 47: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
+	53, // 48: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
+	54, // 49: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
+	55, // 50: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
+	56, // 51: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
+	57, // 52: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
+	58, // 53: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
+	59, // 54: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
+	60, // 55: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
+	61, // 56: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
+	62, // 57: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
+	63, // 58: muster.v1.Outcome.invite:type_name -> muster.v1.InviteResponse
+	64, // 59: muster.v1.Outcome.take:type_name -> muster.v1.TakeResponse
+	65, // 60: muster.v1.Outcome.revoke:type_name -> muster.v1.RevokeResponse
+	66, // 61: muster.v1.Outcome.security:type_name -> muster.v1.Security
+	67, // 62: muster.v1.Outcome.set_team:type_name -> muster.v1.SetTeamResponse
+	68, // 63: muster.v1.Outcome.set_time_limit:type_name -> muster.v1.SetTimeLimitResponse
+	69, // 64: muster.v1.Outcome.submit_job:type_name -> muster.v1.SubmitJobResponse
+	70, // 65: muster.v1.Outcome.change_job:type_name -> muster.v1.ChangeJobResponse
+	71, // 66: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
+	72, // 67: muster.v1.KeepArchive.archive:type_name -> muster.v1.Archive
+	7,  // 68: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
+	73, // 69: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
+	74, // 70: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
+	9,  // 71: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
+	75, // 72: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
+	76, // 73: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
+	75, // 74: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
+	14, // 75: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
+	14, // 76: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
+	75, // 77: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
+	77, // 78: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
+	78, // 79: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
+	79, // 80: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
+	80, // 81: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
+	81, // 82: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
+	81, // 83: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
+	82, // 84: muster.v1.Reseal.environment:type_name -> muster.v1.Environment
+	85, // [85:85] is the sub-list for method output_type
+	85, // [85:85] is the sub-list for method input_type
+	85, // [85:85] is the sub-list for extension type_name
+	85, // [85:85] is the sub-list for extension extendee
+	0,  // [0:85] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_entry_proto_init() }
@@ -2842,6 +2926,7 @@ func file_muster_v1_entry_proto_init() {
 	file_muster_v1_cluster_proto_init()
 	file_muster_v1_exec_proto_init()
 	file_muster_v1_host_proto_init()
+	file_muster_v1_job_proto_init()
 	file_muster_v1_member_proto_init()
 	file_muster_v1_reason_proto_init()
 	file_muster_v1_scheduler_proto_init()
@@ -2890,6 +2975,8 @@ func file_muster_v1_entry_proto_init() {
 		(*Command_SetTimeLimit)(nil),
 		(*Command_KeepArchive)(nil),
 		(*Command_Exec)(nil),
+		(*Command_SubmitJob)(nil),
+		(*Command_ChangeJob)(nil),
 	}
 	file_muster_v1_entry_proto_msgTypes[2].OneofWrappers = []any{
 		(*Outcome_Refusal)(nil),
@@ -2911,6 +2998,8 @@ func file_muster_v1_entry_proto_init() {
 		(*Outcome_Security)(nil),
 		(*Outcome_SetTeam)(nil),
 		(*Outcome_SetTimeLimit)(nil),
+		(*Outcome_SubmitJob)(nil),
+		(*Outcome_ChangeJob)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

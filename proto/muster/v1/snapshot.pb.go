@@ -199,6 +199,8 @@ type Record struct {
 	//	*Record_Backlog
 	//	*Record_Archive
 	//	*Record_Environment
+	//	*Record_Job
+	//	*Record_JobOutcomes
 	Body          isRecord_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -430,6 +432,24 @@ func (x *Record) GetEnvironment() *Environment {
 	return nil
 }
 
+func (x *Record) GetJob() *JobRecord {
+	if x != nil {
+		if x, ok := x.Body.(*Record_Job); ok {
+			return x.Job
+		}
+	}
+	return nil
+}
+
+func (x *Record) GetJobOutcomes() *JobOutcomes {
+	if x != nil {
+		if x, ok := x.Body.(*Record_JobOutcomes); ok {
+			return x.JobOutcomes
+		}
+	}
+	return nil
+}
+
 type isRecord_Body interface {
 	isRecord_Body()
 }
@@ -539,6 +559,16 @@ type Record_Environment struct {
 	Environment *Environment `protobuf:"bytes,285,opt,name=environment,proto3,oneof"`
 }
 
+type Record_Job struct {
+	// Living and ended jobs. Key: job id.
+	Job *JobRecord `protobuf:"bytes,290,opt,name=job,proto3,oneof"`
+}
+
+type Record_JobOutcomes struct {
+	// Key: (job id, role, first).
+	JobOutcomes *JobOutcomes `protobuf:"bytes,291,opt,name=job_outcomes,json=jobOutcomes,proto3,oneof"`
+}
+
 func (*Record_Core) isRecord_Body() {}
 
 func (*Record_Node) isRecord_Body() {}
@@ -581,6 +611,258 @@ func (*Record_Archive) isRecord_Body() {}
 
 func (*Record_Environment) isRecord_Body() {}
 
+func (*Record_Job) isRecord_Body() {}
+
+func (*Record_JobOutcomes) isRecord_Body() {}
+
+// JobRecord is a living or ended job. Its worlds name it in WorldRecord.replica.
+type JobRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As submitted or scaled, with its final name, and only the id of its environment.
+	Spec *JobSpec `protobuf:"bytes,1,opt,name=spec,proto3" json:"spec,omitempty"`
+	// Generation of the job.
+	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
+	// Ended jobs only: number at the end.
+	Ended uint64 `protobuf:"varint,3,opt,name=ended,proto3" json:"ended,omitempty"`
+	// Status of the job, its time and its reason.
+	Condition *Condition `protobuf:"bytes,4,opt,name=condition,proto3" json:"condition,omitempty"`
+	// The status and reason that the job will have when its worlds have ended.
+	End *Condition `protobuf:"bytes,5,opt,name=end,proto3" json:"end,omitempty"`
+	// In the order of the spec.
+	Roles []*JobRecord_Role `protobuf:"bytes,6,rep,name=roles,proto3" json:"roles,omitempty"`
+	// No role starts until this is empty.
+	Awaited []*JobRecord_Awaited `protobuf:"bytes,7,rep,name=awaited,proto3" json:"awaited,omitempty"`
+	// As JobView.restarts.
+	Restarts uint32 `protobuf:"varint,8,opt,name=restarts,proto3" json:"restarts,omitempty"`
+	// As JobView.first_cause.
+	FirstCause *Cause `protobuf:"bytes,9,opt,name=first_cause,json=firstCause,proto3" json:"first_cause,omitempty"`
+	// As JobView.failed_world.
+	FailedWorld string `protobuf:"bytes,10,opt,name=failed_world,json=failedWorld,proto3" json:"failed_world,omitempty"`
+	// As WorldRecord.team, for all its worlds.
+	Team string `protobuf:"bytes,11,opt,name=team,proto3" json:"team,omitempty"`
+	// As WorldRecord.owner.
+	Owner string `protobuf:"bytes,12,opt,name=owner,proto3" json:"owner,omitempty"`
+	// As WorldRecord.unix_user.
+	UnixUser string `protobuf:"bytes,13,opt,name=unix_user,json=unixUser,proto3" json:"unix_user,omitempty"`
+	// As WorldRecord.owner_serial.
+	OwnerSerial uint64 `protobuf:"varint,14,opt,name=owner_serial,json=ownerSerial,proto3" json:"owner_serial,omitempty"`
+	// As WorldRecord.unprivileged.
+	Unprivileged  bool `protobuf:"varint,15,opt,name=unprivileged,proto3" json:"unprivileged,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobRecord) Reset() {
+	*x = JobRecord{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobRecord) ProtoMessage() {}
+
+func (x *JobRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobRecord.ProtoReflect.Descriptor instead.
+func (*JobRecord) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *JobRecord) GetSpec() *JobSpec {
+	if x != nil {
+		return x.Spec
+	}
+	return nil
+}
+
+func (x *JobRecord) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *JobRecord) GetEnded() uint64 {
+	if x != nil {
+		return x.Ended
+	}
+	return 0
+}
+
+func (x *JobRecord) GetCondition() *Condition {
+	if x != nil {
+		return x.Condition
+	}
+	return nil
+}
+
+func (x *JobRecord) GetEnd() *Condition {
+	if x != nil {
+		return x.End
+	}
+	return nil
+}
+
+func (x *JobRecord) GetRoles() []*JobRecord_Role {
+	if x != nil {
+		return x.Roles
+	}
+	return nil
+}
+
+func (x *JobRecord) GetAwaited() []*JobRecord_Awaited {
+	if x != nil {
+		return x.Awaited
+	}
+	return nil
+}
+
+func (x *JobRecord) GetRestarts() uint32 {
+	if x != nil {
+		return x.Restarts
+	}
+	return 0
+}
+
+func (x *JobRecord) GetFirstCause() *Cause {
+	if x != nil {
+		return x.FirstCause
+	}
+	return nil
+}
+
+func (x *JobRecord) GetFailedWorld() string {
+	if x != nil {
+		return x.FailedWorld
+	}
+	return ""
+}
+
+func (x *JobRecord) GetTeam() string {
+	if x != nil {
+		return x.Team
+	}
+	return ""
+}
+
+func (x *JobRecord) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *JobRecord) GetUnixUser() string {
+	if x != nil {
+		return x.UnixUser
+	}
+	return ""
+}
+
+func (x *JobRecord) GetOwnerSerial() uint64 {
+	if x != nil {
+		return x.OwnerSerial
+	}
+	return 0
+}
+
+func (x *JobRecord) GetUnprivileged() bool {
+	if x != nil {
+		return x.Unprivileged
+	}
+	return false
+}
+
+// JobOutcomes has the outcomes of up to 512 replicas or tasks. If none of them has one, there is no
+// record.
+type JobOutcomes struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Job id.
+	Job string `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
+	// Index of the role in the spec.
+	Role uint32 `protobuf:"varint,2,opt,name=role,proto3" json:"role,omitempty"`
+	// Position of the first one among those of the role, a multiple of 512.
+	First uint32 `protobuf:"varint,3,opt,name=first,proto3" json:"first,omitempty"`
+	// Two bytes for each, up to the last one with an outcome. The first is 0 for none, 1 for
+	// Completed, 2 for Failed, 3 for Stopped and 4 for Failed with an exit code. The second is that
+	// code.
+	Outcomes      []byte `protobuf:"bytes,4,opt,name=outcomes,proto3" json:"outcomes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobOutcomes) Reset() {
+	*x = JobOutcomes{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobOutcomes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobOutcomes) ProtoMessage() {}
+
+func (x *JobOutcomes) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobOutcomes.ProtoReflect.Descriptor instead.
+func (*JobOutcomes) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *JobOutcomes) GetJob() string {
+	if x != nil {
+		return x.Job
+	}
+	return ""
+}
+
+func (x *JobOutcomes) GetRole() uint32 {
+	if x != nil {
+		return x.Role
+	}
+	return 0
+}
+
+func (x *JobOutcomes) GetFirst() uint32 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *JobOutcomes) GetOutcomes() []byte {
+	if x != nil {
+		return x.Outcomes
+	}
+	return nil
+}
+
 // ArchiveRecord is an archive of a team. Its content is on the disks of the servers.
 type ArchiveRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -601,7 +883,7 @@ type ArchiveRecord struct {
 
 func (x *ArchiveRecord) Reset() {
 	*x = ArchiveRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[3]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -613,7 +895,7 @@ func (x *ArchiveRecord) String() string {
 func (*ArchiveRecord) ProtoMessage() {}
 
 func (x *ArchiveRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[3]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -626,7 +908,7 @@ func (x *ArchiveRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveRecord.ProtoReflect.Descriptor instead.
 func (*ArchiveRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{3}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ArchiveRecord) GetTeam() string {
@@ -732,7 +1014,7 @@ type CoreRecord struct {
 
 func (x *CoreRecord) Reset() {
 	*x = CoreRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[4]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -744,7 +1026,7 @@ func (x *CoreRecord) String() string {
 func (*CoreRecord) ProtoMessage() {}
 
 func (x *CoreRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[4]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -757,7 +1039,7 @@ func (x *CoreRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CoreRecord.ProtoReflect.Descriptor instead.
 func (*CoreRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{4}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CoreRecord) GetClusterId() string {
@@ -973,7 +1255,7 @@ type NotifyLoss struct {
 
 func (x *NotifyLoss) Reset() {
 	*x = NotifyLoss{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -985,7 +1267,7 @@ func (x *NotifyLoss) String() string {
 func (*NotifyLoss) ProtoMessage() {}
 
 func (x *NotifyLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -998,7 +1280,7 @@ func (x *NotifyLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotifyLoss.ProtoReflect.Descriptor instead.
 func (*NotifyLoss) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{5}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *NotifyLoss) GetEvents() uint64 {
@@ -1054,7 +1336,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1066,7 +1348,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1079,7 +1361,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{6}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Backlog) GetGeneration() uint64 {
@@ -1268,6 +1550,10 @@ type WorldRecord struct {
 	HostsWithoutUser []uint32 `protobuf:"varint,263,rep,packed,name=hosts_without_user,json=hostsWithoutUser,proto3" json:"hosts_without_user,omitempty"`
 	// As WorldView.replica.
 	Replica *Replica `protobuf:"bytes,290,opt,name=replica,proto3" json:"replica,omitempty"`
+	// Its hosts get no orders until the roles that it waits for are live.
+	AwaitsRoles bool `protobuf:"varint,291,opt,name=awaits_roles,json=awaitsRoles,proto3" json:"awaits_roles,omitempty"`
+	// Its job has stopped it to restart or to shrink, so its end is not the outcome of the replica.
+	Dismissed bool `protobuf:"varint,292,opt,name=dismissed,proto3" json:"dismissed,omitempty"`
 	// Not 0: the world has not had hosts yet, and gets them together with all other living worlds
 	// that have this number, or not at all.
 	Gang          uint64 `protobuf:"varint,216,opt,name=gang,proto3" json:"gang,omitempty"`
@@ -1277,7 +1563,7 @@ type WorldRecord struct {
 
 func (x *WorldRecord) Reset() {
 	*x = WorldRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1289,7 +1575,7 @@ func (x *WorldRecord) String() string {
 func (*WorldRecord) ProtoMessage() {}
 
 func (x *WorldRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1302,7 +1588,7 @@ func (x *WorldRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldRecord.ProtoReflect.Descriptor instead.
 func (*WorldRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{7}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *WorldRecord) GetWorld() string {
@@ -1732,6 +2018,20 @@ func (x *WorldRecord) GetReplica() *Replica {
 	return nil
 }
 
+func (x *WorldRecord) GetAwaitsRoles() bool {
+	if x != nil {
+		return x.AwaitsRoles
+	}
+	return false
+}
+
+func (x *WorldRecord) GetDismissed() bool {
+	if x != nil {
+		return x.Dismissed
+	}
+	return false
+}
+
 func (x *WorldRecord) GetGang() uint64 {
 	if x != nil {
 		return x.Gang
@@ -1754,7 +2054,7 @@ type Preemption struct {
 
 func (x *Preemption) Reset() {
 	*x = Preemption{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1766,7 +2066,7 @@ func (x *Preemption) String() string {
 func (*Preemption) ProtoMessage() {}
 
 func (x *Preemption) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1779,7 +2079,7 @@ func (x *Preemption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Preemption.ProtoReflect.Descriptor instead.
 func (*Preemption) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{8}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Preemption) GetForGeneration() uint64 {
@@ -1818,7 +2118,7 @@ type CountedRestart struct {
 
 func (x *CountedRestart) Reset() {
 	*x = CountedRestart{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1830,7 +2130,7 @@ func (x *CountedRestart) String() string {
 func (*CountedRestart) ProtoMessage() {}
 
 func (x *CountedRestart) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1843,7 +2143,7 @@ func (x *CountedRestart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountedRestart.ProtoReflect.Descriptor instead.
 func (*CountedRestart) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{9}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *CountedRestart) GetAtNs() int64 {
@@ -1894,7 +2194,7 @@ type EndedRanks struct {
 
 func (x *EndedRanks) Reset() {
 	*x = EndedRanks{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1906,7 +2206,7 @@ func (x *EndedRanks) String() string {
 func (*EndedRanks) ProtoMessage() {}
 
 func (x *EndedRanks) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1919,7 +2219,7 @@ func (x *EndedRanks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedRanks.ProtoReflect.Descriptor instead.
 func (*EndedRanks) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{10}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *EndedRanks) GetGeneration() uint64 {
@@ -1995,7 +2295,7 @@ type Stalled struct {
 
 func (x *Stalled) Reset() {
 	*x = Stalled{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2007,7 +2307,7 @@ func (x *Stalled) String() string {
 func (*Stalled) ProtoMessage() {}
 
 func (x *Stalled) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2020,7 +2320,7 @@ func (x *Stalled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stalled.ProtoReflect.Descriptor instead.
 func (*Stalled) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Stalled) GetProgress() *RankProgress {
@@ -2074,7 +2374,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2086,7 +2386,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2099,7 +2399,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Progress) GetStep() uint64 {
@@ -2168,7 +2468,7 @@ type PlaceRecord struct {
 
 func (x *PlaceRecord) Reset() {
 	*x = PlaceRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2180,7 +2480,7 @@ func (x *PlaceRecord) String() string {
 func (*PlaceRecord) ProtoMessage() {}
 
 func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2193,7 +2493,7 @@ func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceRecord.ProtoReflect.Descriptor instead.
 func (*PlaceRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PlaceRecord) GetWorld() string {
@@ -2272,7 +2572,7 @@ type ProcRecord struct {
 
 func (x *ProcRecord) Reset() {
 	*x = ProcRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2284,7 +2584,7 @@ func (x *ProcRecord) String() string {
 func (*ProcRecord) ProtoMessage() {}
 
 func (x *ProcRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2297,7 +2597,7 @@ func (x *ProcRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcRecord.ProtoReflect.Descriptor instead.
 func (*ProcRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ProcRecord) GetProc() *ProcRef {
@@ -2458,7 +2758,7 @@ type StopRecord struct {
 
 func (x *StopRecord) Reset() {
 	*x = StopRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2470,7 +2770,7 @@ func (x *StopRecord) String() string {
 func (*StopRecord) ProtoMessage() {}
 
 func (x *StopRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2483,7 +2783,7 @@ func (x *StopRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopRecord.ProtoReflect.Descriptor instead.
 func (*StopRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *StopRecord) GetOperation() uint64 {
@@ -2579,7 +2879,7 @@ type StopTarget struct {
 
 func (x *StopTarget) Reset() {
 	*x = StopTarget{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2591,7 +2891,7 @@ func (x *StopTarget) String() string {
 func (*StopTarget) ProtoMessage() {}
 
 func (x *StopTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2604,7 +2904,7 @@ func (x *StopTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopTarget.ProtoReflect.Descriptor instead.
 func (*StopTarget) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *StopTarget) GetOperation() uint64 {
@@ -2719,7 +3019,7 @@ type RequestRecord struct {
 
 func (x *RequestRecord) Reset() {
 	*x = RequestRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2731,7 +3031,7 @@ func (x *RequestRecord) String() string {
 func (*RequestRecord) ProtoMessage() {}
 
 func (x *RequestRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2744,7 +3044,7 @@ func (x *RequestRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestRecord.ProtoReflect.Descriptor instead.
 func (*RequestRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RequestRecord) GetId() []byte {
@@ -2789,6 +3089,134 @@ func (x *RequestRecord) GetTeam() string {
 	return ""
 }
 
+// Role is the progress of a role since the job last started or restarted.
+type JobRecord_Role struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its worlds were created.
+	Started bool `protobuf:"varint,1,opt,name=started,proto3" json:"started,omitempty"`
+	// All its remaining replicas have been Live at once, or have completed.
+	WasLive bool `protobuf:"varint,2,opt,name=was_live,json=wasLive,proto3" json:"was_live,omitempty"`
+	// The latest WorldRecord.master_address of its first living replica.
+	Address string `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
+	// The port at that address.
+	Port          uint32 `protobuf:"varint,4,opt,name=port,proto3" json:"port,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobRecord_Role) Reset() {
+	*x = JobRecord_Role{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobRecord_Role) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobRecord_Role) ProtoMessage() {}
+
+func (x *JobRecord_Role) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobRecord_Role.ProtoReflect.Descriptor instead.
+func (*JobRecord_Role) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{3, 0}
+}
+
+func (x *JobRecord_Role) GetStarted() bool {
+	if x != nil {
+		return x.Started
+	}
+	return false
+}
+
+func (x *JobRecord_Role) GetWasLive() bool {
+	if x != nil {
+		return x.WasLive
+	}
+	return false
+}
+
+func (x *JobRecord_Role) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *JobRecord_Role) GetPort() uint32 {
+	if x != nil {
+		return x.Port
+	}
+	return 0
+}
+
+// Awaited is a job or a world that has not ended as the job requires.
+type JobRecord_Awaited struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Index in JobSpec.after.
+	Index uint32 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	// Its generation.
+	Generation    uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobRecord_Awaited) Reset() {
+	*x = JobRecord_Awaited{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobRecord_Awaited) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobRecord_Awaited) ProtoMessage() {}
+
+func (x *JobRecord_Awaited) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobRecord_Awaited.ProtoReflect.Descriptor instead.
+func (*JobRecord_Awaited) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{3, 1}
+}
+
+func (x *JobRecord_Awaited) GetIndex() uint32 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *JobRecord_Awaited) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
 // Fate is how ranks have ended.
 type EndedRanks_Fate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2806,7 +3234,7 @@ type EndedRanks_Fate struct {
 
 func (x *EndedRanks_Fate) Reset() {
 	*x = EndedRanks_Fate{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2818,7 +3246,7 @@ func (x *EndedRanks_Fate) String() string {
 func (*EndedRanks_Fate) ProtoMessage() {}
 
 func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2831,7 +3259,7 @@ func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedRanks_Fate.ProtoReflect.Descriptor instead.
 func (*EndedRanks_Fate) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{10, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{12, 0}
 }
 
 func (x *EndedRanks_Fate) GetHealth() Health {
@@ -2866,7 +3294,7 @@ var File_muster_v1_snapshot_proto protoreflect.FileDescriptor
 
 const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x18muster/v1/snapshot.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x17muster/v1/cluster.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/member.proto\x1a\x19muster/v1/scheduler.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xa8\x01\n" +
+	"\x18muster/v1/snapshot.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x17muster/v1/cluster.proto\x1a\x14muster/v1/host.proto\x1a\x13muster/v1/job.proto\x1a\x16muster/v1/member.proto\x1a\x19muster/v1/scheduler.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xa8\x01\n" +
 	"\x0eSnapshotHeader\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1d\n" +
 	"\n" +
@@ -2877,7 +3305,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bclock_ns\x18\x06 \x01(\x03R\aclockNs\"9\n" +
 	"\x0fSnapshotTrailer\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x10\n" +
-	"\x03sum\x18\x02 \x01(\fR\x03sum\"\x9b\b\n" +
+	"\x03sum\x18\x02 \x01(\fR\x03sum\"\x84\t\n" +
 	"\x06Record\x12+\n" +
 	"\x04core\x18\x01 \x01(\v2\x15.muster.v1.CoreRecordH\x00R\x04core\x12+\n" +
 	"\x04node\x18\x02 \x01(\v2\x15.muster.v1.NodeRecordH\x00R\x04node\x12.\n" +
@@ -2902,8 +3330,45 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x05usage\x18\xc9\x01 \x01(\v2\x10.muster.v1.UsageH\x00R\x05usage\x12/\n" +
 	"\abacklog\x18\xf0\x01 \x01(\v2\x12.muster.v1.BacklogH\x00R\abacklog\x125\n" +
 	"\aarchive\x18\x89\x02 \x01(\v2\x18.muster.v1.ArchiveRecordH\x00R\aarchive\x12;\n" +
-	"\venvironment\x18\x9d\x02 \x01(\v2\x16.muster.v1.EnvironmentH\x00R\venvironmentB\x06\n" +
-	"\x04body\"\xa4\x01\n" +
+	"\venvironment\x18\x9d\x02 \x01(\v2\x16.muster.v1.EnvironmentH\x00R\venvironment\x12)\n" +
+	"\x03job\x18\xa2\x02 \x01(\v2\x14.muster.v1.JobRecordH\x00R\x03job\x12<\n" +
+	"\fjob_outcomes\x18\xa3\x02 \x01(\v2\x16.muster.v1.JobOutcomesH\x00R\vjobOutcomesB\x06\n" +
+	"\x04body\"\xda\x05\n" +
+	"\tJobRecord\x12&\n" +
+	"\x04spec\x18\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x02 \x01(\x04R\n" +
+	"generation\x12\x14\n" +
+	"\x05ended\x18\x03 \x01(\x04R\x05ended\x122\n" +
+	"\tcondition\x18\x04 \x01(\v2\x14.muster.v1.ConditionR\tcondition\x12&\n" +
+	"\x03end\x18\x05 \x01(\v2\x14.muster.v1.ConditionR\x03end\x12/\n" +
+	"\x05roles\x18\x06 \x03(\v2\x19.muster.v1.JobRecord.RoleR\x05roles\x126\n" +
+	"\aawaited\x18\a \x03(\v2\x1c.muster.v1.JobRecord.AwaitedR\aawaited\x12\x1a\n" +
+	"\brestarts\x18\b \x01(\rR\brestarts\x121\n" +
+	"\vfirst_cause\x18\t \x01(\v2\x10.muster.v1.CauseR\n" +
+	"firstCause\x12!\n" +
+	"\ffailed_world\x18\n" +
+	" \x01(\tR\vfailedWorld\x12\x12\n" +
+	"\x04team\x18\v \x01(\tR\x04team\x12\x14\n" +
+	"\x05owner\x18\f \x01(\tR\x05owner\x12\x1b\n" +
+	"\tunix_user\x18\r \x01(\tR\bunixUser\x12!\n" +
+	"\fowner_serial\x18\x0e \x01(\x04R\vownerSerial\x12\"\n" +
+	"\funprivileged\x18\x0f \x01(\bR\funprivileged\x1ai\n" +
+	"\x04Role\x12\x18\n" +
+	"\astarted\x18\x01 \x01(\bR\astarted\x12\x19\n" +
+	"\bwas_live\x18\x02 \x01(\bR\awasLive\x12\x18\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x12\n" +
+	"\x04port\x18\x04 \x01(\rR\x04port\x1a?\n" +
+	"\aAwaited\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\rR\x05index\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x02 \x01(\x04R\n" +
+	"generation\"e\n" +
+	"\vJobOutcomes\x12\x10\n" +
+	"\x03job\x18\x01 \x01(\tR\x03job\x12\x12\n" +
+	"\x04role\x18\x02 \x01(\rR\x04role\x12\x14\n" +
+	"\x05first\x18\x03 \x01(\rR\x05first\x12\x1a\n" +
+	"\boutcomes\x18\x04 \x01(\fR\boutcomes\"\xa4\x01\n" +
 	"\rArchiveRecord\x12\x12\n" +
 	"\x04team\x18\x01 \x01(\tR\x04team\x12,\n" +
 	"\aarchive\x18\x02 \x01(\v2\x12.muster.v1.ArchiveR\aarchive\x12\x1c\n" +
@@ -2964,7 +3429,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xbc\x11\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xff\x11\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -3041,7 +3506,9 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\fowner_serial\x18\x85\x02 \x01(\x04R\vownerSerial\x12#\n" +
 	"\funprivileged\x18\x86\x02 \x01(\bR\funprivileged\x12-\n" +
 	"\x12hosts_without_user\x18\x87\x02 \x03(\rR\x10hostsWithoutUser\x12-\n" +
-	"\areplica\x18\xa2\x02 \x01(\v2\x12.muster.v1.ReplicaR\areplica\x12\x13\n" +
+	"\areplica\x18\xa2\x02 \x01(\v2\x12.muster.v1.ReplicaR\areplica\x12\"\n" +
+	"\fawaits_roles\x18\xa3\x02 \x01(\bR\vawaitsRoles\x12\x1d\n" +
+	"\tdismissed\x18\xa4\x02 \x01(\bR\tdismissed\x12\x13\n" +
 	"\x04gang\x18\xd8\x01 \x01(\x04R\x04gang\"o\n" +
 	"\n" +
 	"Preemption\x12%\n" +
@@ -3166,119 +3633,132 @@ func file_muster_v1_snapshot_proto_rawDescGZIP() []byte {
 	return file_muster_v1_snapshot_proto_rawDescData
 }
 
-var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_muster_v1_snapshot_proto_goTypes = []any{
-	(*SnapshotHeader)(nil),   // 0: muster.v1.SnapshotHeader
-	(*SnapshotTrailer)(nil),  // 1: muster.v1.SnapshotTrailer
-	(*Record)(nil),           // 2: muster.v1.Record
-	(*ArchiveRecord)(nil),    // 3: muster.v1.ArchiveRecord
-	(*CoreRecord)(nil),       // 4: muster.v1.CoreRecord
-	(*NotifyLoss)(nil),       // 5: muster.v1.NotifyLoss
-	(*Backlog)(nil),          // 6: muster.v1.Backlog
-	(*WorldRecord)(nil),      // 7: muster.v1.WorldRecord
-	(*Preemption)(nil),       // 8: muster.v1.Preemption
-	(*CountedRestart)(nil),   // 9: muster.v1.CountedRestart
-	(*EndedRanks)(nil),       // 10: muster.v1.EndedRanks
-	(*Stalled)(nil),          // 11: muster.v1.Stalled
-	(*Progress)(nil),         // 12: muster.v1.Progress
-	(*PlaceRecord)(nil),      // 13: muster.v1.PlaceRecord
-	(*ProcRecord)(nil),       // 14: muster.v1.ProcRecord
-	(*StopRecord)(nil),       // 15: muster.v1.StopRecord
-	(*StopTarget)(nil),       // 16: muster.v1.StopTarget
-	(*RequestRecord)(nil),    // 17: muster.v1.RequestRecord
-	(*EndedRanks_Fate)(nil),  // 18: muster.v1.EndedRanks.Fate
-	(*NodeRecord)(nil),       // 19: muster.v1.NodeRecord
-	(*Event)(nil),            // 20: muster.v1.Event
-	(*HostRecord)(nil),       // 21: muster.v1.HostRecord
-	(*AccessRecord)(nil),     // 22: muster.v1.AccessRecord
-	(*BrowserRecord)(nil),    // 23: muster.v1.BrowserRecord
-	(*TeamRecord)(nil),       // 24: muster.v1.TeamRecord
-	(*Usage)(nil),            // 25: muster.v1.Usage
-	(*Environment)(nil),      // 26: muster.v1.Environment
-	(*Archive)(nil),          // 27: muster.v1.Archive
-	(Phase)(0),               // 28: muster.v1.Phase
-	(*Settings)(nil),         // 29: muster.v1.Settings
-	(*Brake)(nil),            // 30: muster.v1.Brake
-	(*Security)(nil),         // 31: muster.v1.Security
-	(*WorldSpec)(nil),        // 32: muster.v1.WorldSpec
-	(*Timeouts)(nil),         // 33: muster.v1.Timeouts
-	(*Label)(nil),            // 34: muster.v1.Label
-	(*Condition)(nil),        // 35: muster.v1.Condition
-	(*Cause)(nil),            // 36: muster.v1.Cause
-	(RestartPolicy_Ranks)(0), // 37: muster.v1.RestartPolicy.Ranks
-	(*Place)(nil),            // 38: muster.v1.Place
-	(*Replica)(nil),          // 39: muster.v1.Replica
-	(*RankProgress)(nil),     // 40: muster.v1.RankProgress
-	(*ProcRef)(nil),          // 41: muster.v1.ProcRef
-	(Mode)(0),                // 42: muster.v1.Mode
-	(Health)(0),              // 43: muster.v1.Health
-	(*Assignment)(nil),       // 44: muster.v1.Assignment
-	(*FailedActor)(nil),      // 45: muster.v1.FailedActor
-	(Assignment_State)(0),    // 46: muster.v1.Assignment.State
-	(*Exit)(nil),             // 47: muster.v1.Exit
+	(*SnapshotHeader)(nil),    // 0: muster.v1.SnapshotHeader
+	(*SnapshotTrailer)(nil),   // 1: muster.v1.SnapshotTrailer
+	(*Record)(nil),            // 2: muster.v1.Record
+	(*JobRecord)(nil),         // 3: muster.v1.JobRecord
+	(*JobOutcomes)(nil),       // 4: muster.v1.JobOutcomes
+	(*ArchiveRecord)(nil),     // 5: muster.v1.ArchiveRecord
+	(*CoreRecord)(nil),        // 6: muster.v1.CoreRecord
+	(*NotifyLoss)(nil),        // 7: muster.v1.NotifyLoss
+	(*Backlog)(nil),           // 8: muster.v1.Backlog
+	(*WorldRecord)(nil),       // 9: muster.v1.WorldRecord
+	(*Preemption)(nil),        // 10: muster.v1.Preemption
+	(*CountedRestart)(nil),    // 11: muster.v1.CountedRestart
+	(*EndedRanks)(nil),        // 12: muster.v1.EndedRanks
+	(*Stalled)(nil),           // 13: muster.v1.Stalled
+	(*Progress)(nil),          // 14: muster.v1.Progress
+	(*PlaceRecord)(nil),       // 15: muster.v1.PlaceRecord
+	(*ProcRecord)(nil),        // 16: muster.v1.ProcRecord
+	(*StopRecord)(nil),        // 17: muster.v1.StopRecord
+	(*StopTarget)(nil),        // 18: muster.v1.StopTarget
+	(*RequestRecord)(nil),     // 19: muster.v1.RequestRecord
+	(*JobRecord_Role)(nil),    // 20: muster.v1.JobRecord.Role
+	(*JobRecord_Awaited)(nil), // 21: muster.v1.JobRecord.Awaited
+	(*EndedRanks_Fate)(nil),   // 22: muster.v1.EndedRanks.Fate
+	(*NodeRecord)(nil),        // 23: muster.v1.NodeRecord
+	(*Event)(nil),             // 24: muster.v1.Event
+	(*HostRecord)(nil),        // 25: muster.v1.HostRecord
+	(*AccessRecord)(nil),      // 26: muster.v1.AccessRecord
+	(*BrowserRecord)(nil),     // 27: muster.v1.BrowserRecord
+	(*TeamRecord)(nil),        // 28: muster.v1.TeamRecord
+	(*Usage)(nil),             // 29: muster.v1.Usage
+	(*Environment)(nil),       // 30: muster.v1.Environment
+	(*JobSpec)(nil),           // 31: muster.v1.JobSpec
+	(*Condition)(nil),         // 32: muster.v1.Condition
+	(*Cause)(nil),             // 33: muster.v1.Cause
+	(*Archive)(nil),           // 34: muster.v1.Archive
+	(Phase)(0),                // 35: muster.v1.Phase
+	(*Settings)(nil),          // 36: muster.v1.Settings
+	(*Brake)(nil),             // 37: muster.v1.Brake
+	(*Security)(nil),          // 38: muster.v1.Security
+	(*WorldSpec)(nil),         // 39: muster.v1.WorldSpec
+	(*Timeouts)(nil),          // 40: muster.v1.Timeouts
+	(*Label)(nil),             // 41: muster.v1.Label
+	(RestartPolicy_Ranks)(0),  // 42: muster.v1.RestartPolicy.Ranks
+	(*Place)(nil),             // 43: muster.v1.Place
+	(*Replica)(nil),           // 44: muster.v1.Replica
+	(*RankProgress)(nil),      // 45: muster.v1.RankProgress
+	(*ProcRef)(nil),           // 46: muster.v1.ProcRef
+	(Mode)(0),                 // 47: muster.v1.Mode
+	(Health)(0),               // 48: muster.v1.Health
+	(*Assignment)(nil),        // 49: muster.v1.Assignment
+	(*FailedActor)(nil),       // 50: muster.v1.FailedActor
+	(Assignment_State)(0),     // 51: muster.v1.Assignment.State
+	(*Exit)(nil),              // 52: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
-	4,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
-	19, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
-	7,  // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
-	14, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
-	14, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
-	15, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
-	16, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
-	7,  // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
-	17, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
-	20, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
-	21, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
-	13, // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
-	22, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
-	20, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
-	23, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
-	10, // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
-	24, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
-	25, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
-	6,  // 18: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
-	3,  // 19: muster.v1.Record.archive:type_name -> muster.v1.ArchiveRecord
-	26, // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
-	27, // 21: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
-	28, // 22: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	29, // 23: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	30, // 24: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	31, // 25: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
-	5,  // 26: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
-	20, // 27: muster.v1.Backlog.events:type_name -> muster.v1.Event
-	32, // 28: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	33, // 29: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	34, // 30: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	35, // 31: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	36, // 32: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	36, // 33: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	35, // 34: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	11, // 35: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	37, // 36: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	9,  // 37: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
-	8,  // 38: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
-	38, // 39: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
-	39, // 40: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
-	18, // 41: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
-	40, // 42: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	41, // 43: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	34, // 44: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	42, // 45: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	43, // 46: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	33, // 47: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	44, // 48: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	45, // 49: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	12, // 50: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	41, // 51: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	41, // 52: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	43, // 53: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
-	46, // 54: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
-	47, // 55: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
-	56, // [56:56] is the sub-list for method output_type
-	56, // [56:56] is the sub-list for method input_type
-	56, // [56:56] is the sub-list for extension type_name
-	56, // [56:56] is the sub-list for extension extendee
-	0,  // [0:56] is the sub-list for field type_name
+	6,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
+	23, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
+	9,  // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
+	16, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
+	16, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
+	17, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
+	18, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
+	9,  // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
+	19, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
+	24, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
+	25, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
+	15, // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
+	26, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
+	24, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
+	27, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
+	12, // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
+	28, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
+	29, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
+	8,  // 18: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
+	5,  // 19: muster.v1.Record.archive:type_name -> muster.v1.ArchiveRecord
+	30, // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
+	3,  // 21: muster.v1.Record.job:type_name -> muster.v1.JobRecord
+	4,  // 22: muster.v1.Record.job_outcomes:type_name -> muster.v1.JobOutcomes
+	31, // 23: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
+	32, // 24: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
+	32, // 25: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
+	20, // 26: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
+	21, // 27: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
+	33, // 28: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
+	34, // 29: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
+	35, // 30: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	36, // 31: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	37, // 32: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	38, // 33: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	7,  // 34: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
+	24, // 35: muster.v1.Backlog.events:type_name -> muster.v1.Event
+	39, // 36: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	40, // 37: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	41, // 38: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	32, // 39: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	33, // 40: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	33, // 41: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	32, // 42: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	13, // 43: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	42, // 44: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	11, // 45: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
+	10, // 46: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
+	43, // 47: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
+	44, // 48: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
+	22, // 49: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	45, // 50: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	46, // 51: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	41, // 52: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	47, // 53: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	48, // 54: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	40, // 55: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	49, // 56: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	50, // 57: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	14, // 58: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	46, // 59: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	46, // 60: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	48, // 61: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	51, // 62: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	52, // 63: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	64, // [64:64] is the sub-list for method output_type
+	64, // [64:64] is the sub-list for method input_type
+	64, // [64:64] is the sub-list for extension type_name
+	64, // [64:64] is the sub-list for extension extendee
+	0,  // [0:64] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
@@ -3289,6 +3769,7 @@ func file_muster_v1_snapshot_proto_init() {
 	file_muster_v1_access_proto_init()
 	file_muster_v1_cluster_proto_init()
 	file_muster_v1_host_proto_init()
+	file_muster_v1_job_proto_init()
 	file_muster_v1_member_proto_init()
 	file_muster_v1_scheduler_proto_init()
 	file_muster_v1_system_proto_init()
@@ -3315,6 +3796,8 @@ func file_muster_v1_snapshot_proto_init() {
 		(*Record_Backlog)(nil),
 		(*Record_Archive)(nil),
 		(*Record_Environment)(nil),
+		(*Record_Job)(nil),
+		(*Record_JobOutcomes)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -3322,7 +3805,7 @@ func file_muster_v1_snapshot_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_snapshot_proto_rawDesc), len(file_muster_v1_snapshot_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   19,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

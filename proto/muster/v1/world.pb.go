@@ -688,6 +688,9 @@ const (
 	Event_KIND_TIME_LIMIT Event_Kind = 201
 	// A caller runs a command beside ranks.
 	Event_KIND_EXEC Event_Kind = 275
+	// A job was submitted, changed or forgotten, or has a new status. The event has no world, and
+	// the generation of the job.
+	Event_KIND_JOB Event_Kind = 290
 )
 
 // Enum value maps for Event_Kind.
@@ -721,6 +724,7 @@ var (
 		200: "KIND_PREEMPTION",
 		201: "KIND_TIME_LIMIT",
 		275: "KIND_EXEC",
+		290: "KIND_JOB",
 	}
 	Event_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":     0,
@@ -751,6 +755,7 @@ var (
 		"KIND_PREEMPTION":      200,
 		"KIND_TIME_LIMIT":      201,
 		"KIND_EXEC":            275,
+		"KIND_JOB":             290,
 	}
 )
 
@@ -2580,7 +2585,7 @@ type Event struct {
 	Ranks []byte `protobuf:"bytes,8,opt,name=ranks,proto3" json:"ranks,omitempty"`
 	// Number of ranks that did not fit in `ranks`.
 	MoreRanks uint32 `protobuf:"varint,9,opt,name=more_ranks,json=moreRanks,proto3" json:"more_ranks,omitempty"`
-	// With KIND_WORLD_STATUS: the new status.
+	// With KIND_WORLD_STATUS or KIND_JOB: the new status, if there is one.
 	Status Status `protobuf:"varint,10,opt,name=status,proto3,enum=muster.v1.Status" json:"status,omitempty"`
 	// Description; at most 1 KiB.
 	Text string `protobuf:"bytes,11,opt,name=text,proto3" json:"text,omitempty"`
@@ -3125,7 +3130,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\bsince_ns\x18\x02 \x01(\x03R\asinceNs\x12\"\n" +
 	"\rsince_unix_ms\x18\x03 \x01(\x03R\vsinceUnixMs\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x19\n" +
-	"\bwas_live\x18\x05 \x01(\bR\awasLive\"\xe6\t\n" +
+	"\bwas_live\x18\x05 \x01(\bR\awasLive\"\xf5\t\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12)\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x15.muster.v1.Event.KindR\x04kind\x12\x19\n" +
@@ -3152,7 +3157,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\bposition\x18\x13 \x01(\x04R\bposition\x12%\n" +
 	"\x0eworld_position\x18\x14 \x01(\x04R\rworldPosition\x12)\n" +
 	"\x04drop\x18\xd7\x01 \x01(\v2\x14.muster.v1.WorldDropR\x04drop\x12\x11\n" +
-	"\x03job\x18\xa2\x02 \x01(\tR\x03job\"\xc0\x04\n" +
+	"\x03job\x18\xa2\x02 \x01(\tR\x03job\"\xcf\x04\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12KIND_WORLD_CREATED\x10\x01\x12\x15\n" +
@@ -3185,7 +3190,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\vKIND_LEADER\x10\x18\x12\x14\n" +
 	"\x0fKIND_PREEMPTION\x10\xc8\x01\x12\x14\n" +
 	"\x0fKIND_TIME_LIMIT\x10\xc9\x01\x12\x0e\n" +
-	"\tKIND_EXEC\x10\x93\x02\"Z\n" +
+	"\tKIND_EXEC\x10\x93\x02\x12\r\n" +
+	"\bKIND_JOB\x10\xa2\x02\"Z\n" +
 	"\tWorldDrop\x12\x18\n" +
 	"\acreated\x18\x01 \x01(\x04R\acreated\x12\x1c\n" +
 	"\tdisplaced\x18\x02 \x01(\bR\tdisplaced\x12\x15\n" +

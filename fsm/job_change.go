@@ -1,0 +1,191 @@
+package fsm
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// applyChangeJob stops, scales, retries or deletes a job.
+func (s *State) applyChangeJob(q *musterv1.ChangeJobRequest) *musterv1.Outcome {
+	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
+		j := s.job(q.GetJob())
+		switch {
+		case !s.follows(version2):
+			return refuseVersion1()
+		case j == nil:
+			return refuseNoJob(q.GetJob())
+		case q.Generation != 0 && q.Generation != j.rec.Generation:
+			return refuse(musterv1.Reason_REASON_CONTRADICTS, "job %s is generation %d now, not %d; check it first",
+				j.name(), j.rec.Generation, q.Generation)
+		}
+		affected, out := s.changeJob(j, q)
+		if out != nil {
+			return out
+		}
+		s.settle()
+		answer := &musterv1.ChangeJobResponse{Generation: j.rec.Generation, Affected: affected, Number: s.core.Number}
+		return &musterv1.Outcome{Body: &musterv1.Outcome_ChangeJob{ChangeJob: answer}}
+	})
+}
+
+func refuseNoJob(name string) *musterv1.Outcome {
+	return refuseField(musterv1.Reason_REASON_NOT_FOUND, "job", "there is no job %s", name)
+}
+
+func (s *State) changeJob(j *job, q *musterv1.ChangeJobRequest) (affected uint32, _ *musterv1.Outcome) {
+	switch c := q.Change.(type) {
+	case *musterv1.ChangeJobRequest_Stop_:
+		return s.stopJobOnRequest(j, c.Stop)
+	case *musterv1.ChangeJobRequest_Scale_:
+		return s.scaleJob(j, c.Scale)
+	case *musterv1.ChangeJobRequest_Retry_:
+		return s.retryTasks(j)
+	case *musterv1.ChangeJobRequest_Delete_:
+		return s.deleteJob(j)
+	}
+	return 0, refuseField(musterv1.Reason_REASON_INVALID, "change", "the request has no change: set stop, scale, retry or delete")
+}
+
+// stopJobOnRequest affects the replicas that have no outcome. A job that has ended has none.
+func (s *State) stopJobOnRequest(j *job, q *musterv1.ChangeJobRequest_Stop) (affected uint32, _ *musterv1.Outcome) {
+	timeout := q.GetProcTimeoutNs()
+	if timeout < 0 || timeout > maxTimeout {
+		return 0, refuseField(musterv1.Reason_REASON_INVALID, "stop.proc_timeout_ns", "%v: must be 0 to %v",
+			nanoseconds(timeout), nanoseconds(maxTimeout))
+	}
+	if j.hasEnded() {
+		return 0, nil
+	}
+	for _, r := range j.roles {
+		affected += r.size - r.tally.all()
+	}
+	s.stopJob(j, stopped(cmp.Or(q.GetReason(), "asked for")), timeout)
+	return affected, nil
+}
+
+// refuseEnding refuses a change of a job that has ended, or is about to.
+func refuseEnding(j *job, verb string) *musterv1.Outcome {
+	if j.hasEnded() {
+		return refuse(musterv1.Reason_REASON_WORLD_ENDED, "cannot %s job %s: it has ended (%s)", verb, j.name(), StatusName(j.rec.Condition.Status))
+	}
+	return refuse(musterv1.Reason_REASON_WORLD_STOPPING, "cannot %s job %s: it is stopping; wait until it has ended", verb, j.name())
+}
+
+// scaleJob affects the replicas that it adds or removes. Running tasks of an array are left alone.
+func (s *State) scaleJob(j *job, q *musterv1.ChangeJobRequest_Scale) (affected uint32, _ *musterv1.Outcome) {
+	r, n := j.role(q.GetRole()), q.GetReplicas()
+	if q.GetRole() == "" && len(j.roles) == 1 {
+		r = j.roles[0]
+	}
+	switch {
+	case j.isEnding():
+		return 0, refuseEnding(j, "scale")
+	case r == nil:
+		return 0, refuseNoRole(j, "scale.role", q.GetRole())
+	}
+	spec, text := proto.CloneOf(j.rec.Spec), fmt.Sprintf("role %s has %s now", r.spec().Name, plural(n, "replica"))
+	if !j.isArray() {
+		spec.Roles[r.index].Replicas, affected = n, max(n, r.size)-min(n, r.size)
+	} else if spec.Array.AtOnce, text = n, "runs as many tasks at once as fit now"; n > 0 {
+		text = fmt.Sprintf("runs at most %s at once now", plural(n, "task"))
+	}
+	if out := s.checkScale(r, spec, n); out != nil || proto.Equal(spec, j.rec.Spec) {
+		return 0, out
+	}
+	s.updateJob(j, func(rec *musterv1.JobRecord) { rec.Spec = spec })
+	s.emitJob(j, 0, text)
+	if !j.isArray() {
+		s.clearOutcomes(r, func(position uint32, _ byte) bool { return position >= n })
+		s.dismiss(slices.DeleteFunc(r.worlds.Values(), func(w *world) bool { return w.rec.Replica.Number < n }), text)
+	}
+	s.touchJob(j)
+	return affected, nil
+}
+
+func refuseNoRole(j *job, field, name string) *musterv1.Outcome {
+	return refuseField(musterv1.Reason_REASON_NOT_FOUND, field, "job %s has no role %+.80q: name one of %s", j.name(), name, roleNames(j.rec.Spec))
+}
+
+// checkScale refuses the spec that a job would have with n replicas of r.
+func (s *State) checkScale(r *role, spec *musterv1.JobSpec, n uint32) *musterv1.Outcome {
+	const field, cannot = "scale.replicas", "cannot scale role %s of job %s to %d: "
+	if refusal := ValidateJob(spec); refusal != nil {
+		return refuseField(refusal.Reason, field, cannot+"%s", r.spec().Name, spec.Job, n, refusal.Message)
+	}
+	if spec.Array != nil {
+		return nil
+	}
+	remaining := n
+	for position := range min(n, r.size) {
+		if kind := r.outcomeAt(position).kind; kind != noOutcome && kind != outcomeCompleted {
+			remaining--
+		}
+	}
+	switch {
+	case n == 0:
+		return refuseField(musterv1.Reason_REASON_INVALID, field, cannot+"a role has at least one replica", r.spec().Name, spec.Job, n)
+	case r.isComplete():
+		return refuseField(musterv1.Reason_REASON_CONTRADICTS, field, cannot+"it has completed", r.spec().Name, spec.Job, n)
+	case r.job.isRestarting():
+		return refuseField(musterv1.Reason_REASON_CONTRADICTS, field, cannot+"the job restarts; try again when it runs", r.spec().Name, spec.Job, n)
+	case remaining < r.spec().GetMinReplicas():
+		return refuseField(musterv1.Reason_REASON_CONTRADICTS, field, cannot+"only %d of those are left, and it needs %d",
+			r.spec().Name, spec.Job, n, remaining, r.spec().GetMinReplicas())
+	case n > r.size:
+		return s.checkJobRoom(r.job.rec.Team, r.job.rec, spec)
+	}
+	return nil
+}
+
+// retryTasks lets the tasks of an array wait again that have not completed and do not run.
+func (s *State) retryTasks(j *job) (affected uint32, _ *musterv1.Outcome) {
+	r := j.roles[0]
+	switch {
+	case s.core.Phase != musterv1.Phase_PHASE_RUNNING:
+		return 0, s.refusePhase()
+	case !j.isArray():
+		return 0, refuse(musterv1.Reason_REASON_CONTRADICTS, "cannot retry job %s: it is no array; submit it again", j.name())
+	case j.rec.End != nil:
+		return 0, refuseEnding(j, "retry")
+	case j.hasEnded() && len(j.rec.Awaited) > 0:
+		return 0, refuse(musterv1.Reason_REASON_CONTRADICTS, "cannot retry job %s: it ended while it waited for others; submit it again", j.name())
+	}
+	if affected = r.tally.lost(); j.hasEnded() {
+		affected = r.size - r.tally.completed
+	}
+	if affected == 0 {
+		return 0, nil
+	}
+	if j.hasEnded() {
+		if out := s.checkJobRoom(j.rec.Team, j.rec, j.rec.Spec); out != nil {
+			return 0, out
+		}
+		s.jobs.removeEnded(j)
+	}
+	s.updateJob(j, func(rec *musterv1.JobRecord) { rec.Ended, rec.FirstCause, rec.FailedWorld = 0, nil, "" })
+	s.clearOutcomes(r, func(_ uint32, kind byte) bool { return kind != outcomeCompleted })
+	s.emitJob(j, 0, fmt.Sprintf("runs %s again", plural(affected, "task")))
+	s.touchJob(j)
+	return affected, nil
+}
+
+// deleteJob affects the worlds whose records it drops.
+func (s *State) deleteJob(j *job) (affected uint32, _ *musterv1.Outcome) {
+	if !j.hasEnded() {
+		return 0, refuse(musterv1.Reason_REASON_CONTRADICTS, "job %s is %s: stop it first, and delete it when it has ended",
+			j.name(), StatusName(j.rec.Condition.Status))
+	}
+	for i := len(s.ended) - 1; i >= 0; i-- {
+		if rec, r := s.ended[i], s.entry.rights; rec.Replica.GetJob() == j.name() && rec.Team == j.rec.Team && r.mayChange(rec) {
+			s.dropEnded(i)
+			affected++
+		}
+	}
+	s.dropJob(j, "was deleted")
+	return affected, nil
+}

@@ -1,0 +1,71 @@
+package form
+
+import (
+	"cmp"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/proto"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/rpcstatus"
+)
+
+// jobRequest checks a request of JobService.
+func jobRequest(m proto.Message) error {
+	switch q := m.(type) {
+	case *musterv1.SubmitJobRequest:
+		return submitJob(q)
+	case *musterv1.ChangeJobRequest:
+		if q.GetChange() == nil {
+			return Invalid("change", "is missing: set stop, scale, retry or delete")
+		}
+		return cmp.Or(write(q, q.GetMeta()), world("job", q.GetJob()), text("stop.reason", q.GetStop().GetReason(), maxText),
+			text("scale.role", q.GetScale().GetRole(), maxName))
+	case *musterv1.JobsRequest:
+		if q.GetJob() == "" && q.GetGeneration() != 0 {
+			return Invalid("generation", "is that of one job: name the job")
+		}
+		return cmp.Or(optionalJob(q.GetJob()), text("page_token", q.GetPageToken(), maxName))
+	case *musterv1.TasksRequest:
+		return world("job", q.GetJob())
+	case *musterv1.RoleAddressRequest:
+		return cmp.Or(world("job", q.GetJob()), text("role", q.GetRole(), maxName))
+	}
+	return nil
+}
+
+func optionalJob(name string) error {
+	if name == "" {
+		return nil
+	}
+	return world("job", name)
+}
+
+func submitJob(q *musterv1.SubmitJobRequest) error {
+	spec := q.GetSpec()
+	if n := utf8.RuneCountInString(spec.GetJob()); q.GetNumbered() && n > fsm.MaxPrefixRunes {
+		return Invalid("spec.job", "%d runes: at most %d, since the cluster appends a number", n, fsm.MaxPrefixRunes)
+	}
+	if err := cmp.Or(write(q, q.GetMeta()), world("spec.job", spec.GetJob()), environment(spec.GetEnvironment())); err != nil {
+		return err
+	}
+	if refusal := fsm.ValidateJob(spec); refusal != nil {
+		return rpcstatus.Error(refusal)
+	}
+	for _, d := range spec.After {
+		if err := world("spec.after", d.Name); err != nil {
+			return err
+		}
+	}
+	for i, role := range spec.Roles {
+		role.World.World = spec.Job // only for the check, which sorts the lists of the role in place
+		err := upsert(&musterv1.UpsertWorldRequest{Meta: q.Meta, Spec: role.World, Labels: role.Labels})
+		role.World.World = ""
+		if refusal := rpcstatus.Refusal(err); refusal != nil {
+			fsm.BlameRole(refusal, spec, i)
+			return rpcstatus.Error(refusal)
+		}
+	}
+	return nil
+}

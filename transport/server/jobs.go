@@ -1,0 +1,81 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/proto/muster/v1/musterv1grpc"
+	"muster/transport/rpcstatus"
+	"muster/transport/tlsconf"
+)
+
+type jobService struct {
+	musterv1grpc.UnimplementedJobServiceServer
+	s *Server
+}
+
+func (v *jobService) SubmitJob(ctx context.Context, q *musterv1.SubmitJobRequest) (*musterv1.SubmitJobResponse, error) {
+	allowed := ""
+	v.s.local(func(st *fsm.State) {
+		if !st.Answered(q.GetMeta()) { // a retry must get the first answer
+			allowed = st.Settings().GetNotifyAllow()
+		}
+	})
+	for i, role := range q.GetSpec().GetRoles() {
+		if err := v.s.checkReceiver(ctx, fmt.Sprintf("spec.roles[%d].world.notify", i), role.GetWorld().GetNotify(), allowed); err != nil {
+			return nil, err
+		}
+	}
+	return apply(ctx, v.s, &musterv1.Command{Body: &musterv1.Command_SubmitJob{SubmitJob: q}}, (*musterv1.Outcome).GetSubmitJob)
+}
+
+func (v *jobService) ChangeJob(ctx context.Context, q *musterv1.ChangeJobRequest) (*musterv1.ChangeJobResponse, error) {
+	return apply(ctx, v.s, &musterv1.Command{Body: &musterv1.Command_ChangeJob{ChangeJob: q}}, (*musterv1.Outcome).GetChangeJob)
+}
+
+func (v *jobService) Jobs(ctx context.Context, q *musterv1.JobsRequest) (*musterv1.JobsResponse, error) {
+	var resp *musterv1.JobsResponse
+	staleness, err := v.s.read(ctx, q, func(st *fsm.State, r fsm.Rights) { resp = st.Jobs(r, q) })
+	if err != nil {
+		return nil, err
+	}
+	resp.Staleness, resp.NowUnixMs = staleness, time.Now().UnixMilli()
+	return resp, nil
+}
+
+func (v *jobService) Tasks(ctx context.Context, q *musterv1.TasksRequest) (*musterv1.TasksResponse, error) {
+	return query(ctx, v.s, q, (*fsm.State).Tasks)
+}
+
+func (v *jobService) RoleAddress(ctx context.Context, q *musterv1.RoleAddressRequest) (*musterv1.RoleAddressResponse, error) {
+	return query(ctx, v.s, q, (*fsm.State).RoleAddress)
+}
+
+// query serves a read that the state answers or refuses.
+func query[Q proto.Message, A any](
+	ctx context.Context, s *Server, q Q, read func(*fsm.State, fsm.Rights, Q) (A, *musterv1.Refusal),
+) (answer A, err error) {
+	var refusal *musterv1.Refusal
+	if _, err = s.read(ctx, q, func(st *fsm.State, r fsm.Rights) { answer, refusal = read(st, r, q) }); err == nil {
+		err = rpcstatus.Error(refusal)
+	}
+	return answer, err
+}
+
+// sealJob encrypts the environment of a job, and binds the secret variables of its roles to its name.
+func sealJob(secret *tlsconf.Secret, from tlsconf.Peer, caller *musterv1.Caller, spec *musterv1.JobSpec) error {
+	for _, role := range spec.Roles {
+		if err := seal(secret, from, spec.Job, role.World.Exec); err != nil {
+			return err
+		}
+	}
+	shared := &musterv1.WorldSpec{Environment: spec.Environment}
+	err := sealEnvironment(secret, from, caller, shared)
+	spec.Environment = shared.Environment
+	return err
+}
