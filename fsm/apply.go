@@ -241,6 +241,8 @@ func (s *State) applyCommand(c *musterv1.Command) *musterv1.Outcome {
 		return s.applyReseal(c.Reseal)
 	case *musterv1.Command_Place:
 		return s.applyPlace(c.Place)
+	case *musterv1.Command_PlaceGang:
+		return s.placeTogether(c.PlaceGang.GetPlaces())
 	case *musterv1.Command_Preempt:
 		return s.applyPreempt(c.Preempt)
 	case *musterv1.Command_Postpone:

@@ -31,7 +31,7 @@
 //
 //	world*      how worlds are created, change their status, stop and end; timers and time limits
 //	member_*    who joins and leaves; leases, reports, exits, progress and pending orders
-//	host_*      the pool: hosts that join, leave or are cordoned; room, places and preemption
+//	host_*      the pool: hosts that join, leave or are cordoned; room, places, gangs and preemption
 //	team_*      the limits of teams, and their usage
 //	archive*    the records of uploaded directories: who may use them, their space and their end
 //	recovery_*  what follows a failure: its cause, the episode, the policy, the next attempt

@@ -33,14 +33,11 @@ func refusePlan(err error) *musterv1.Outcome {
 
 // applyPlace gives a waiting world its hosts.
 func (s *State) applyPlace(p *musterv1.Place) *musterv1.Outcome {
-	w, err := s.waitingWorld(p.GetGeneration(), p.GetAttempt())
-	if err != nil {
-		return refusePlan(err)
-	}
-	hosts, err := s.checkPlace(w, p, nil)
-	if err != nil {
-		return refusePlan(err)
-	}
+	return s.placeTogether([]*musterv1.Place{p})
+}
+
+// place applies a Place that checkPlace has accepted.
+func (s *State) place(w *world, p *musterv1.Place, hosts []*host) {
 	if p.Anew {
 		for _, old := range w.places.Values() {
 			s.vacate(w, old)
@@ -58,27 +55,23 @@ func (s *State) applyPlace(p *musterv1.Place) *musterv1.Outcome {
 		s.wait(w)
 	}
 	s.fill(w, hosts)
-	return &musterv1.Outcome{}
 }
 
-// checkPlace returns the hosts of a Place if w may have them, once some victims have gone.
-func (s *State) checkPlace(w *world, p *musterv1.Place, victims []*world) ([]*host, error) {
+// checkPlace returns the hosts of a Place if w may have them, and counts their room in b.
+func (s *State) checkPlace(w *world, p *musterv1.Place, b *balance) ([]*host, error) {
 	sizes, err := s.checkLayout(w, p)
 	if err != nil {
 		return nil, err
 	}
-	leaving := victims
 	places := map[uint32]int{} // of w, by host
 	value, isBound := "", false
-	if p.Anew {
-		leaving = append(slices.Clip(victims), w)
-	} else {
+	if !p.Anew {
 		value, isBound = s.presentValue(w)
 		for _, kept := range w.places.Values() {
 			places[kept.Host]++
 		}
 	}
-	more := s.freedBy(leaving) // than each host has free now
+	more := b.more
 	asks, total, hosts := DemandOf(w.rec), Room{}, make([]*host, len(p.Hosts))
 	for i, number := range p.Hosts {
 		h := s.hostAt(number)
@@ -99,15 +92,10 @@ func (s *State) checkPlace(w *world, p *musterv1.Place, victims []*world) ([]*ho
 		value, isBound = v, true
 		more[number], total, hosts[i] = more[number].Minus(need), total.Plus(need), h
 	}
-	held := s.held[w.rec.Team]
-	for _, v := range leaving {
-		if v.rec.Team == w.rec.Team {
-			held = held.With(v.rec, v.held.Times(-1))
-		}
-	}
-	if held.Exceeds(s.limitsOf(w.rec.Team), w.rec, total) != (Limit{}) {
+	if b.held.Exceeds(s.limitsOf(w.rec.Team), w.rec, total) != (Limit{}) {
 		return nil, fmt.Errorf("world %s would exceed a limit of team %s", w.rec.World, w.rec.Team)
 	}
+	b.held = b.held.With(w.rec, total)
 	return hosts, nil
 }
 

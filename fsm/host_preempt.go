@@ -18,25 +18,23 @@ const (
 	MaxClaimed = 2048
 )
 
-// applyPreempt marks the victims of a waiting world, if it fits without them.
+// applyPreempt marks the victims of a waiting world or gang, if it fits without them.
 func (s *State) applyPreempt(p *musterv1.Preempt) *musterv1.Outcome {
 	w, err := s.waitingWorld(p.GetPlace().GetGeneration(), p.GetPlace().GetAttempt())
 	if err != nil {
 		return refusePlan(err)
 	}
 	if len(p.Place.Hosts) == 0 {
-		s.dropClaim(w)
+		s.dropClaims(w)
 		return &musterv1.Outcome{}
 	}
 	victims, err := s.checkVictims(w, p)
 	if err == nil {
-		_, err = s.checkPlace(w, p.Place, victims)
+		err = s.claimTogether(append([]*musterv1.Place{p.Place}, p.Others...), victims)
 	}
 	if err != nil {
 		return refusePlan(err)
 	}
-	s.keepRoom(w, p.Place)
-	s.beginPending(w)
 	wait := s.core.Settings.GetPreemptWaitNs()
 	for _, v := range victims {
 		s.setPreemption(v, &musterv1.Preemption{ForGeneration: w.rec.Generation, SinceNs: s.core.ClockNs, DeadlineNs: s.core.ClockNs + wait})
@@ -52,7 +50,11 @@ func (s *State) applyPreempt(p *musterv1.Preempt) *musterv1.Outcome {
 // checkVictims returns the victims of a command. Worlds that are ending anyway may be among them,
 // so that their room is kept as well.
 func (s *State) checkVictims(w *world, p *musterv1.Preempt) (victims []*world, _ error) {
-	if w.rec.Claim != nil || len(p.Victims) == 0 || len(p.Place.Hosts) > MaxClaimed {
+	places := len(p.Place.Hosts)
+	for _, other := range p.Others {
+		places += len(other.GetHosts())
+	}
+	if w.rec.Claim != nil || len(p.Victims) == 0 || places > MaxClaimed {
 		return nil, errors.New("the world has a claim already, or no victims, or too many places")
 	}
 	for i, generation := range p.Victims {

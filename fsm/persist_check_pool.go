@@ -96,5 +96,8 @@ func (s *State) checkWaiting(w *world) error {
 	if !slices.Equal(vacant, w.vacant) || (len(vacant) > 0 && !s.follows(version2)) != (w.demand != nil) {
 		return fmt.Errorf("world %s wants hosts for places %v, but waits for %v", w.rec.World, vacant, w.vacant)
 	}
+	if w.rec.Gang != 0 && (w.places.Len() > 0 || w.rec.Spec.GetExec() == nil) {
+		return fmt.Errorf("world %s is in a gang, but has hosts or no program", w.rec.World)
+	}
 	return nil
 }

@@ -18,6 +18,7 @@ func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 		s.dropMember(w, slot)
 	}
 	s.announceEnd(w, status)
+	s.leaveGang(w)
 	s.dropClaim(w)
 	s.charge(w)
 	s.setCondition(w, status, reason)

@@ -103,6 +103,7 @@ func (s *State) settleWorld(w *world) {
 		s.endPending(w)
 	}
 	if len(w.vacant) == 0 {
+		s.leaveGang(w)
 		s.dropClaim(w)
 	} else {
 		s.worldChanged(w) // its ranks decide whether it can give up its hosts

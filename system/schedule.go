@@ -207,6 +207,8 @@ func (l *leadership) decide(ctx context.Context, commands []*musterv1.Command) {
 			l.log.Debug("a plan was refused", "reason", out.GetRefusal().GetMessage())
 		case commands[i].GetPlace() != nil:
 			l.counts.placed.Add(1)
+		case commands[i].GetPlaceGang() != nil:
+			l.counts.placed.Add(uint64(len(commands[i].GetPlaceGang().Places)))
 		default:
 			l.counts.preempted.Add(uint64(len(commands[i].GetPreempt().GetVictims())))
 		}

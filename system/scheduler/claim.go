@@ -21,7 +21,7 @@ type claim struct {
 func (p *pass) keepClaims() {
 	var victims map[uint64][]*world
 	var expected []*world
-	for _, w := range p.pool.waiting {
+	for _, w := range p.entries {
 		if !w.hasClaim {
 			continue
 		}
@@ -70,6 +70,9 @@ func (p *pass) addRunning(more []*world) {
 
 // claimed returns the layout in the claim of w; nil unless w still wants it and its hosts suit w.
 func (p *pass) claimed(w *world) *layout {
+	if w.gang != nil {
+		return p.claimedByGang(w.gang)
+	}
 	m, l := w.Record.Claim, &layout{wish: w.vacantWish()}
 	if m.Anew {
 		l.wish = wish{anew: true, firstRanks: m.FirstRanks}
@@ -138,7 +141,11 @@ func (p *pass) expect(w *world, c claim) (running []*world) {
 		}
 		running, p.victims = append(running, &rest), append(p.victims, &rest)
 	}
-	return append(running, w.running(c.layout, p.awaits(c.victims).startsNs))
+	startsNs := p.awaits(c.victims).startsNs
+	for _, part := range c.layout.partsOf(w) {
+		running = append(running, part.w.running(part.layout, startsNs))
+	}
+	return running
 }
 
 // keep takes the room of a claim, or with by = -1 gives it back.
@@ -146,7 +153,9 @@ func (p *pass) keep(w *world, c claim, by int) {
 	for n, room := range c.kept {
 		n.free = n.free.Minus(room.Times(by))
 	}
-	p.teamOf(w.Record.Team).take(w, c.layout.total(w).Times(by), never)
+	for _, part := range c.layout.partsOf(w) {
+		p.teamOf(w.Record.Team).take(part.w, part.total(part.w).Times(by), never)
+	}
 }
 
 // followClaim places a world with a claim wherever it may start now, or lets it wait for its

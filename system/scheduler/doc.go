@@ -21,6 +21,13 @@
 //  3. It preempts others (prey.go, preempt.go), or lets waiting worlds give way (deadlock.go).
 //  4. It gets a reservation, unless an earlier world has one on the same hosts (reserve.go).
 //
+// # Gangs
+//
+// A gang is waiting worlds that get their hosts together or not at all. During a pass one world
+// stands for all of them (gang.go), and takes the same four steps. Its layout has a part for each
+// member (gang_fit.go). To find out whether the members fit is bin packing, so that search has a
+// bound, and may miss a tight layout of a large gang (gang_divide.go).
+//
 // # Words
 //
 // A wish is the places that a world wants. An offer is the room of one host for them, and a layout

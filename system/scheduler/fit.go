@@ -20,12 +20,16 @@ type search struct {
 	hosts []candidate // of the pool; those that are reserved for w count anyway
 	room  view
 	// slack orders hosts that are otherwise alike; nil prefers the fullest.
-	slack func(*node) int64
+	slack func(*world, *node) int64
 }
 
 // fits reports whether there is a layout. For most worlds it only counts.
 func (p *pass) fits(q search) bool {
 	w := q.w
+	if w.gang != nil {
+		d := p.divide(q, w.gang.groups)
+		return d.fits && d.places() <= maxGangPlaces
+	}
 	if !w.isPlain() {
 		return p.fit(q, w.wish()) != nil
 	}
@@ -47,6 +51,9 @@ func (p *pass) fits(q search) bool {
 
 // fit returns the best layout for a wish; nil if there is none.
 func (p *pass) fit(q search, want wish) *layout {
+	if q.w.gang != nil {
+		return p.fitGang(q)
+	}
 	offers := p.offers(q, want)
 	seats := p.cheapest(q.w, offers, want)
 	port := q.w.Record.Spec.GetExec().GetMasterPort()
@@ -125,7 +132,7 @@ func (p *pass) offers(q search, want wish) []*offer {
 		case c.reserved:
 			o.near = p.levels + 2
 		case q.slack != nil:
-			o.cost, o.near, o.slack = past.costOf(c.node), p.nearness(&past, c.node), q.slack(c.node)
+			o.cost, o.near, o.slack = past.costOf(c.node), p.nearness(&past, c.node), q.slack(w, c.node)
 		default:
 			o.cost, o.near, o.slack = past.costOf(c.node), p.nearness(&past, c.node), int64(ranks)<<32+room.Slots
 		}

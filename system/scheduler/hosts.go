@@ -132,6 +132,9 @@ type choiceKey struct {
 
 // choiceOf returns the hosts of the pool that suit w.
 func (p *pass) choiceOf(w *world) *choice {
+	if w.gang != nil {
+		return p.choiceOfGang(w)
+	}
 	if fsm.OnlyReserved(w.Record.Spec) {
 		return &choice{}
 	}
@@ -154,6 +157,12 @@ func (p *pass) choiceOf(w *world) *choice {
 			c.all = append(c.all, candidate{n, value})
 		}
 	}
+	p.choices[key] = c.complete()
+	return c
+}
+
+// complete derives the other fields from all, and returns c.
+func (c *choice) complete() *choice {
 	c.uncontested = c.all
 	for _, one := range c.all {
 		if c.hasSlotGPUs = c.hasSlotGPUs || one.size.GPUs == one.size.Slots; one.Free.Slots > 0 {
@@ -162,7 +171,6 @@ func (p *pass) choiceOf(w *world) *choice {
 			}
 		}
 	}
-	p.choices[key] = c
 	return c
 }
 

@@ -72,12 +72,17 @@ type seat struct {
 type layout struct {
 	wish
 	nodes []*node
+	// A gang has parts in place of a wish, by generation. Its nodes are those of all parts.
+	parts []part
 }
 
 // eachPlace calls visit with the room of each place on its host.
 func (l *layout) eachPlace(w *world, visit func(*node, fsm.Room)) {
-	for i, n := range l.nodes {
-		visit(n, w.eachOn(n).Times(l.sizes[i]))
+	for _, part := range l.parts {
+		part.eachPlace(part.w, visit)
+	}
+	for i, size := range l.sizes {
+		visit(l.nodes[i], w.eachOn(l.nodes[i]).Times(size))
 	}
 }
 
@@ -90,6 +95,9 @@ func (l *layout) byNode(w *world) map[*node]fsm.Room {
 
 // total returns the room of all its places.
 func (l *layout) total(w *world) (sum fsm.Room) {
+	if w.gang != nil {
+		return totalOf(l.parts)
+	}
 	l.eachPlace(w, func(_ *node, r fsm.Room) { sum = sum.Plus(r) })
 	return sum
 }

@@ -88,25 +88,25 @@ func (u *usage) count(key recordKey, r *musterv1.Usage, by float64) {
 // isFair reports whether the order is by usage.
 func (p *Pool) isFair() bool { return len(p.limits) > 0 }
 
-// order returns the queue. size is that of all hosts.
-func (p *Pool) order(nowNs int64, size fsm.Room) []Waiting {
-	queue := make([]Waiting, len(p.waiting))
+// order returns the queue of some entries. size is that of all hosts.
+func (p *Pool) order(entries []*world, nowNs int64, size fsm.Room) []Waiting {
+	queue := make([]Waiting, len(entries))
 	if !p.isFair() {
-		for i, w := range p.waiting {
+		for i, w := range entries {
 			queue[i].world = w
 		}
 		return queue
 	}
 	// Numbers sort several times faster than worlds. Each has the turn, and then the index.
-	turns, keys := p.turns(nowNs, size), make([]uint64, len(p.waiting))
+	turns, keys := p.turns(nowNs, size), make([]uint64, len(entries))
 	for from, to := 0, 0; from < len(keys); from = to {
-		for ; to < len(keys) && p.waiting[to].priority == p.waiting[from].priority; to++ {
-			keys[to] = uint64(turns[p.waiting[to].account])<<32 | uint64(to)
+		for ; to < len(keys) && entries[to].priority == entries[from].priority; to++ {
+			keys[to] = uint64(turns[entries[to].account])<<32 | uint64(to)
 		}
 		slices.Sort(keys[from:to])
 	}
 	for i, key := range keys {
-		queue[i].world = p.waiting[uint32(key)]
+		queue[i].world = entries[uint32(key)]
 	}
 	return queue
 }

@@ -31,6 +31,7 @@ type pass struct {
 	running   []*world // by compareEnds, with those that this pass has placed
 	victims   []*world // of claims, each with the room that its claim does not need
 	claims    map[*world]claim
+	entries   []*world // see Pool.entries
 	queue     []Waiting
 	teams     map[string]*team
 	pool      *Pool // only until Plan returns
@@ -91,6 +92,9 @@ func Plan(pool *Pool, nowNs int64) *Result {
 	}
 	p.pool = nil
 	queue := slices.DeleteFunc(p.queue, func(w Waiting) bool { return w.reason == started })
+	if pool.inGangs > 0 {
+		queue = listMembers(queue)
+	}
 	return &Result{Commands: p.commands, Queue: queue, Fair: pool.isFair(), Cut: p.cut, NowNs: nowNs, pass: p}
 }
 
@@ -114,7 +118,8 @@ func newPass(pool *Pool, nowNs int64) *pass {
 		}
 	}
 	p.numberDomains()
-	p.queue = pool.order(nowNs, size)
+	p.entries = pool.entries()
+	p.queue = pool.order(p.entries, nowNs, size)
 	return p
 }
 
@@ -221,6 +226,10 @@ func (p *pass) bestLayout(q search) *layout {
 
 // place decides for a layout, and counts its room as taken.
 func (p *pass) place(w *world, l *layout) {
+	if w.gang != nil {
+		p.placeGang(l)
+		return
+	}
 	p.commands = append(p.commands, &musterv1.Command{Body: &musterv1.Command_Place{Place: p.message(w, l)}})
 	p.placed++
 	now := w.running(l, p.nowNs)
@@ -250,6 +259,10 @@ func (w *world) running(l *layout, sinceNs int64) *world {
 }
 
 func (p *pass) postpone(w *world, hosts musterv1.Postpone_Hosts) {
+	if w.gang != nil {
+		p.postponeGang(w.gang)
+		return
+	}
 	if p.postponed++; p.postponed <= maxPostponed {
 		m := &musterv1.Postpone{Generation: w.generation, Attempt: w.Record.Attempt, Hosts: hosts}
 		p.commands = append(p.commands, &musterv1.Command{Body: &musterv1.Command_Postpone{Postpone: m}})

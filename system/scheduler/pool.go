@@ -29,6 +29,7 @@ type Pool struct {
 	worlds  map[uint64]*world
 	running []*world // those with hosts, by compareEnds
 	waiting []*world // those that want some, by compareWaiting
+	inGangs int      // how many of those are in a gang
 	held    map[string]fsm.Holding
 	usage   usage
 
@@ -118,6 +119,12 @@ func (p *Pool) SetWorld(generation uint64, from fsm.PoolWorld) {
 	}
 	p.running = replace(p.running, old.ifPlaced(), w.ifPlaced(), compareEnds)
 	p.waiting = replace(p.waiting, old.ifWaiting(), w.ifWaiting(), compareWaiting)
+	if old.isInGang() {
+		p.inGangs--
+	}
+	if w.isInGang() {
+		p.inGangs++
+	}
 	p.hold(old, -1)
 	p.hold(w, +1)
 	if p.worlds[generation] = w; w == nil {

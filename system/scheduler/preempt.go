@@ -28,10 +28,7 @@ func (p *pass) preempt(w *world, v *verdict, why *reason) []*world {
 	if p.prey == nil {
 		p.prey = p.findPrey()
 	}
-	h := hunt{pass: p, hunter: hunter{priority: w.priority}, team: v.team, need: w.need(), endNs: w.endFrom(p.prey.goneNs)}
-	if w.demand.SlotGPUs && v.choice.hasSlotGPUs {
-		h.need.GPUs = h.need.Slots
-	}
+	h := hunt{pass: p, hunter: hunter{priority: w.priority}, team: v.team, need: p.likelyNeed(w), endNs: w.endFrom(p.prey.goneNs)}
 	if h.standing = v.team.standingOf(w, h.need); h.standing == wouldBorrow {
 		h.hunter.team = w.Record.Team
 	}
@@ -47,18 +44,35 @@ func (p *pass) preempt(w *world, v *verdict, why *reason) []*world {
 	if t.held.All = t.held.All.Minus(g.held[w.Record.Team]); t.refuses(w, w.need(), fsm.Room{}, h.endNs) != nil || !p.fits(h.q) {
 		return nil
 	}
-	h.q.room, h.q.slack = unreserved(p.freedView, h.endNs), func(n *node) int64 { return -freeRanks(w, n) }
+	h.q.room, h.q.slack = unreserved(p.freedView, h.endNs), mostFreeFirst
 	victims, l := h.best(g.worlds)
 	if l == nil {
 		return nil
 	}
-	m := &musterv1.Preempt{Place: p.message(w, l)}
+	places := p.messages(l.partsOf(w))
+	m := &musterv1.Preempt{Place: places[0], Others: places[1:]}
 	for _, victim := range victims {
 		m.Victims = append(m.Victims, victim.generation)
 	}
 	slices.Sort(m.Victims)
 	p.commands = append(p.commands, &musterv1.Command{Body: &musterv1.Command_Preempt{Preempt: m}})
 	return victims
+}
+
+// likelyNeed returns the room that w needs, with the GPUs that its slots may bring.
+func (p *pass) likelyNeed(w *world) (need fsm.Room) {
+	if w.gang != nil {
+		for _, m := range w.gang.members {
+			if !fsm.OnlyReserved(m.Record.Spec) {
+				need = need.Plus(p.likelyNeed(m))
+			}
+		}
+		return need
+	}
+	if need = w.need(); w.demand.SlotGPUs && p.choiceOf(w).hasSlotGPUs {
+		need.GPUs = need.Slots
+	}
+	return need
 }
 
 // best returns few victims, and the layout that they make room for; nil if there is none. It tries

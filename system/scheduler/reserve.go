@@ -79,7 +79,7 @@ func (p *pass) awaitTeam(w *world, v *verdict, need fsm.Room, isOverdue bool) *r
 			held = held.With(o.Record, o.Held.Times(-1))
 		}
 	}
-	if held.Exceeds(t.limits, w.Record, need) != (fsm.Limit{}) {
+	if w.exceeds(t.limits, held, need) != (fsm.Limit{}) {
 		return nil
 	}
 	return p.reserveHosts(w, v, false, t.kept.atNs)
@@ -174,7 +174,7 @@ func (p *pass) afterMinRun(q search, g *ground) (r *reservation, l *layout, spar
 
 // fitFreed returns a layout in the freed view, which may be nil, and what its hosts have left over.
 func (p *pass) fitFreed(q search) (l *layout, spare map[*node]fsm.Room) {
-	q.slack = func(n *node) int64 { return freeRanks(q.w, n) } // it keeps little of what is free now
+	q.slack = freeRanks // it keeps little of what is free now
 	if l = p.fit(q, q.w.wish()); l == nil {
 		return nil, nil
 	}
@@ -187,6 +187,8 @@ func (p *pass) fitFreed(q search) (l *layout, spare map[*node]fsm.Room) {
 
 func freeRanks(w *world, n *node) int64 { return int64(n.free.Fit(w.eachOn(n))) }
 
+func mostFreeFirst(w *world, n *node) int64 { return -freeRanks(w, n) }
+
 // likeliest is earliest where the ends are unknown. It takes the hosts with the most free room, so
 // its choice only changes for a better one. But if it can, it avoids worlds that have run for half
 // of its wait: they may be services, and as the wait grows no other worlds are that old.
@@ -196,7 +198,7 @@ func (p *pass) likeliest(q search) (r *reservation, l *layout, spare map[*node]f
 	young := slices.DeleteFunc(slices.Clone(mayEnd), func(v *world) bool {
 		return v.endNs == never && v.Record.PlacedNs != 0 && p.nowNs-v.Record.PlacedNs > w.waitedNs(p.nowNs)/2
 	})
-	q.room, q.slack = p.freedView, func(n *node) int64 { return -freeRanks(w, n) }
+	q.room, q.slack = p.freedView, mostFreeFirst
 	for _, worlds := range [][]*world{young, mayEnd} {
 		ending := without{p: p, worlds: worlds}
 		if ending.set(len(worlds)); p.fits(q) {
@@ -242,7 +244,7 @@ func compareRooms(a, b fsm.Room) int {
 // reserveInTeam keeps some room within the limits of a team for its first world, so that its later
 // ones do not take that. r is the world's reservation of hosts; nil if it waits for the limits.
 func (p *pass) reserveInTeam(w *world, t *team, need fsm.Room, r *reservation, isOverdue bool) {
-	allows := func(held fsm.Holding) bool { return held.Exceeds(t.limits, w.Record, need) == fsm.Limit{} }
+	allows := func(held fsm.Holding) bool { return w.exceeds(t.limits, held, need) == fsm.Limit{} }
 	if t.limits == nil || t.kept != nil || !allows(fsm.Holding{}) {
 		return
 	}
@@ -267,7 +269,7 @@ func (p *pass) reserveInTeam(w *world, t *team, need fsm.Room, r *reservation, i
 			return
 		}
 	}
-	t.kept, t.then = kept, then.With(w.Record, need)
+	t.kept, t.then = kept, w.addTo(then, need)
 }
 
 // Delays reports whether a running world would delay a reservation if it had another time limit.

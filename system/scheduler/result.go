@@ -47,7 +47,9 @@ func (w Waiting) Reservation() (startsByNs int64, ok bool) {
 }
 
 // LacksHosts reports whether hosts alone are why the world waits, which the state can explain.
-func (w Waiting) LacksHosts() bool { return w.reason == nil || w.reason.kind == lacksRoom }
+func (w Waiting) LacksHosts() bool {
+	return w.reason == nil || w.reason.kind == lacksRoom && w.reason.together == nil
+}
 
 type reasonKind uint8
 
@@ -73,6 +75,8 @@ type reason struct {
 	limit         fsm.Limit // with overLimit
 	need          fsm.Room  // with overLimit
 	victims       int       // with hasVictims
+
+	together *together // nil unless the world is in a gang
 }
 
 // started stands for a world that waits no longer.
@@ -114,6 +118,13 @@ func (r *Result) Why(i int) string {
 	if why == nil {
 		return "earlier worlds are getting their hosts"
 	}
+	if why.together != nil {
+		return r.whyTogether(why)
+	}
+	return r.why(w, why)
+}
+
+func (r *Result) why(w *world, why *reason) string {
 	switch why.kind {
 	case overLimit:
 		return printLimit(w, why)
@@ -136,6 +147,10 @@ func (r *Result) Why(i int) string {
 	if why.lacksSlotGPUs {
 		text += "; other slots are free but not their GPUs, and --gpus 0 needs none"
 	}
+	return text + printReservation(why)
+}
+
+func printReservation(why *reason) (text string) {
 	if why.isReserved {
 		text += "; reserved"
 	}
@@ -215,15 +230,21 @@ func printEach(each fsm.Room) (text string) {
 }
 
 func printLimit(w *world, why *reason) string {
-	l, team, need := why.limit, w.Record.Team, why.need.Slots
+	l, team, room, needs := why.limit, w.Record.Team, why.need, "it needs"
+	if w.gang != nil {
+		if needs = "they need"; l.IsAmount {
+			room = w.gang.firmPart(room)
+		}
+	}
+	need := room.Slots
 	if l.Unit == "GPU" {
-		need = why.need.GPUs
+		need = room.GPUs
 	}
 	most := plural(int(l.Most), l.Unit)
 	text := fmt.Sprintf("team %s holds %d of its %s", team, l.Held, most)
 	switch {
 	case need > l.Most:
-		text = fmt.Sprintf("it needs %s, and team %s may hold %d", plural(int(need), l.Unit), team, l.Most)
+		text = fmt.Sprintf("%s %s, and team %s may hold %d", needs, plural(int(need), l.Unit), team, l.Most)
 	case l.Held > l.Most:
 		text = fmt.Sprintf("team %s holds %d, above its %s", team, l.Held, most)
 	case l.Held == l.Most:

@@ -29,10 +29,10 @@ func (t *team) refuses(w *world, room, instead fsm.Room, endNs int64) *reason {
 	if t.limits == nil {
 		return nil
 	}
-	if limit := t.held.With(w.Record, instead.Times(-1)).Exceeds(t.limits, w.Record, room); limit != (fsm.Limit{}) {
+	if limit := w.exceeds(t.limits, t.held.With(w.Record, instead.Times(-1)), room); limit != (fsm.Limit{}) {
 		return &reason{kind: overLimit, limit: limit, need: room}
 	}
-	if t.kept != nil && endNs != 0 && !t.kept.outlasts(endNs) && t.then.Exceeds(t.limits, w.Record, room) != (fsm.Limit{}) {
+	if t.kept != nil && endNs != 0 && !t.kept.outlasts(endNs) && w.exceeds(t.limits, t.then, room) != (fsm.Limit{}) {
 		return &reason{kind: isBehindInTeam}
 	}
 	return nil

@@ -37,6 +37,8 @@ type world struct {
 	filter  unique.Handle[string]
 	// kind is zero if the world has hosts, reserved hosts or a past that limit its choice.
 	kind unique.Handle[kind]
+	// gang is nil unless this stands for all worlds of a gang, during a pass.
+	gang *gang
 }
 
 // kind is all that decides whether a world without hosts fits, and whom it may preempt.
@@ -141,7 +143,12 @@ func (w *world) givenPerHost() uint32 {
 }
 
 // need returns the least room that its ranks without a host need. Their slots may bring GPUs.
-func (w *world) need() fsm.Room { return w.demand.Each.Times(w.ranks) }
+func (w *world) need() fsm.Room {
+	if w.gang != nil {
+		return w.gang.need
+	}
+	return w.demand.Each.Times(w.ranks)
+}
 
 // eachOn returns the room of one rank on a host, if it can without a read of the host's record.
 func (w *world) eachOn(n *node) fsm.Room {

@@ -2205,10 +2205,15 @@ class Place(Message):
     anew: b.bool
     def __init__(_self, *, generation: b.int | None = ..., attempt: b.int | None = ..., number: b.int | None = ..., first_ranks: t.Iterable[b.int] | None = ..., hosts: t.Iterable[b.int] | None = ..., anew: b.bool | None = ...) -> None: ...
 
+class PlaceGang(Message):
+    places: t.MutableSequence[Place]
+    def __init__(_self, *, places: t.Iterable[Place] | None = ...) -> None: ...
+
 class Preempt(Message):
     place: Place
     victims: t.MutableSequence[b.int]
-    def __init__(_self, *, place: Place | None = ..., victims: t.Iterable[b.int] | None = ...) -> None: ...
+    others: t.MutableSequence[Place]
+    def __init__(_self, *, place: Place | None = ..., victims: t.Iterable[b.int] | None = ..., others: t.Iterable[Place] | None = ...) -> None: ...
 
 class Postpone(Message):
     Hosts: _Enum

@@ -173,6 +173,7 @@ type Command struct {
 	//	*Command_Postpone
 	//	*Command_SetTeam
 	//	*Command_SetTimeLimit
+	//	*Command_PlaceGang
 	//	*Command_KeepArchive
 	//	*Command_Exec
 	//	*Command_SubmitJob
@@ -572,6 +573,15 @@ func (x *Command) GetSetTimeLimit() *SetTimeLimitRequest {
 	return nil
 }
 
+func (x *Command) GetPlaceGang() *PlaceGang {
+	if x != nil {
+		if x, ok := x.Body.(*Command_PlaceGang); ok {
+			return x.PlaceGang
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetKeepArchive() *KeepArchive {
 	if x != nil {
 		if x, ok := x.Body.(*Command_KeepArchive); ok {
@@ -814,6 +824,11 @@ type Command_SetTimeLimit struct {
 	SetTimeLimit *SetTimeLimitRequest `protobuf:"bytes,204,opt,name=set_time_limit,json=setTimeLimit,proto3,oneof"`
 }
 
+type Command_PlaceGang struct {
+	// Gives hosts to several worlds together.
+	PlaceGang *PlaceGang `protobuf:"bytes,216,opt,name=place_gang,json=placeGang,proto3,oneof"`
+}
+
 type Command_KeepArchive struct {
 	// Records an archive.
 	KeepArchive *KeepArchive `protobuf:"bytes,265,opt,name=keep_archive,json=keepArchive,proto3,oneof"`
@@ -911,6 +926,8 @@ func (*Command_Postpone) isCommand_Body() {}
 func (*Command_SetTeam) isCommand_Body() {}
 
 func (*Command_SetTimeLimit) isCommand_Body() {}
+
+func (*Command_PlaceGang) isCommand_Body() {}
 
 func (*Command_KeepArchive) isCommand_Body() {}
 
@@ -2552,7 +2569,7 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\bstamp_ns\x18\x04 \x01(\x03R\astampNs\x12\x17\n" +
 	"\awall_ms\x18\x05 \x01(\x03R\x06wallMs\x12\x1c\n" +
 	"\tcommitted\x18\x06 \x01(\x04R\tcommitted\x12.\n" +
-	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\xf2\x12\n" +
+	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\xaa\x13\n" +
 	"\aCommand\x125\n" +
 	"\n" +
 	"term_start\x18\x01 \x01(\v2\x14.muster.v1.TermStartH\x00R\ttermStart\x12%\n" +
@@ -2595,7 +2612,9 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\apreempt\x18\xc9\x01 \x01(\v2\x12.muster.v1.PreemptH\x00R\apreempt\x122\n" +
 	"\bpostpone\x18\xca\x01 \x01(\v2\x13.muster.v1.PostponeH\x00R\bpostpone\x127\n" +
 	"\bset_team\x18\xcb\x01 \x01(\v2\x19.muster.v1.SetTeamRequestH\x00R\asetTeam\x12G\n" +
-	"\x0eset_time_limit\x18\xcc\x01 \x01(\v2\x1e.muster.v1.SetTimeLimitRequestH\x00R\fsetTimeLimit\x12<\n" +
+	"\x0eset_time_limit\x18\xcc\x01 \x01(\v2\x1e.muster.v1.SetTimeLimitRequestH\x00R\fsetTimeLimit\x126\n" +
+	"\n" +
+	"place_gang\x18\xd8\x01 \x01(\v2\x14.muster.v1.PlaceGangH\x00R\tplaceGang\x12<\n" +
 	"\fkeep_archive\x18\x89\x02 \x01(\v2\x16.muster.v1.KeepArchiveH\x00R\vkeepArchive\x12,\n" +
 	"\x04exec\x18\x93\x02 \x01(\v2\x15.muster.v1.ExecRecordH\x00R\x04exec\x12=\n" +
 	"\n" +
@@ -2786,43 +2805,44 @@ var file_muster_v1_entry_proto_goTypes = []any{
 	(*Postpone)(nil),             // 43: muster.v1.Postpone
 	(*SetTeamRequest)(nil),       // 44: muster.v1.SetTeamRequest
 	(*SetTimeLimitRequest)(nil),  // 45: muster.v1.SetTimeLimitRequest
-	(*ExecRecord)(nil),           // 46: muster.v1.ExecRecord
-	(*SubmitJobRequest)(nil),     // 47: muster.v1.SubmitJobRequest
-	(*ChangeJobRequest)(nil),     // 48: muster.v1.ChangeJobRequest
-	(*Caller)(nil),               // 49: muster.v1.Caller
-	(*Refusal)(nil),              // 50: muster.v1.Refusal
-	(*JoinResponse)(nil),         // 51: muster.v1.JoinResponse
-	(*LeaveResponse)(nil),        // 52: muster.v1.LeaveResponse
-	(*UpsertWorldResponse)(nil),  // 53: muster.v1.UpsertWorldResponse
-	(*StopResponse)(nil),         // 54: muster.v1.StopResponse
-	(*RestartResponse)(nil),      // 55: muster.v1.RestartResponse
-	(*DeleteWorldResponse)(nil),  // 56: muster.v1.DeleteWorldResponse
-	(*StartResponse)(nil),        // 57: muster.v1.StartResponse
-	(*SetResponse)(nil),          // 58: muster.v1.SetResponse
-	(*ReleaseAlarmResponse)(nil), // 59: muster.v1.ReleaseAlarmResponse
-	(*Verdicts)(nil),             // 60: muster.v1.Verdicts
-	(*RestoreStateResponse)(nil), // 61: muster.v1.RestoreStateResponse
-	(*ScheduleHostResponse)(nil), // 62: muster.v1.ScheduleHostResponse
-	(*InviteResponse)(nil),       // 63: muster.v1.InviteResponse
-	(*TakeResponse)(nil),         // 64: muster.v1.TakeResponse
-	(*RevokeResponse)(nil),       // 65: muster.v1.RevokeResponse
-	(*Security)(nil),             // 66: muster.v1.Security
-	(*SetTeamResponse)(nil),      // 67: muster.v1.SetTeamResponse
-	(*SetTimeLimitResponse)(nil), // 68: muster.v1.SetTimeLimitResponse
-	(*SubmitJobResponse)(nil),    // 69: muster.v1.SubmitJobResponse
-	(*ChangeJobResponse)(nil),    // 70: muster.v1.ChangeJobResponse
-	(*Settings)(nil),             // 71: muster.v1.Settings
-	(*Archive)(nil),              // 72: muster.v1.Archive
-	(*ProcReport)(nil),           // 73: muster.v1.ProcReport
-	(*RankRuns)(nil),             // 74: muster.v1.RankRuns
-	(*ProcRef)(nil),              // 75: muster.v1.ProcRef
-	(Brake_State)(0),             // 76: muster.v1.Brake.State
-	(*RequestMeta)(nil),          // 77: muster.v1.RequestMeta
-	(*SnapshotHeader)(nil),       // 78: muster.v1.SnapshotHeader
-	(*SnapshotTrailer)(nil),      // 79: muster.v1.SnapshotTrailer
-	(*NodeRecord)(nil),           // 80: muster.v1.NodeRecord
-	(*SecretVariable)(nil),       // 81: muster.v1.SecretVariable
-	(*Environment)(nil),          // 82: muster.v1.Environment
+	(*PlaceGang)(nil),            // 46: muster.v1.PlaceGang
+	(*ExecRecord)(nil),           // 47: muster.v1.ExecRecord
+	(*SubmitJobRequest)(nil),     // 48: muster.v1.SubmitJobRequest
+	(*ChangeJobRequest)(nil),     // 49: muster.v1.ChangeJobRequest
+	(*Caller)(nil),               // 50: muster.v1.Caller
+	(*Refusal)(nil),              // 51: muster.v1.Refusal
+	(*JoinResponse)(nil),         // 52: muster.v1.JoinResponse
+	(*LeaveResponse)(nil),        // 53: muster.v1.LeaveResponse
+	(*UpsertWorldResponse)(nil),  // 54: muster.v1.UpsertWorldResponse
+	(*StopResponse)(nil),         // 55: muster.v1.StopResponse
+	(*RestartResponse)(nil),      // 56: muster.v1.RestartResponse
+	(*DeleteWorldResponse)(nil),  // 57: muster.v1.DeleteWorldResponse
+	(*StartResponse)(nil),        // 58: muster.v1.StartResponse
+	(*SetResponse)(nil),          // 59: muster.v1.SetResponse
+	(*ReleaseAlarmResponse)(nil), // 60: muster.v1.ReleaseAlarmResponse
+	(*Verdicts)(nil),             // 61: muster.v1.Verdicts
+	(*RestoreStateResponse)(nil), // 62: muster.v1.RestoreStateResponse
+	(*ScheduleHostResponse)(nil), // 63: muster.v1.ScheduleHostResponse
+	(*InviteResponse)(nil),       // 64: muster.v1.InviteResponse
+	(*TakeResponse)(nil),         // 65: muster.v1.TakeResponse
+	(*RevokeResponse)(nil),       // 66: muster.v1.RevokeResponse
+	(*Security)(nil),             // 67: muster.v1.Security
+	(*SetTeamResponse)(nil),      // 68: muster.v1.SetTeamResponse
+	(*SetTimeLimitResponse)(nil), // 69: muster.v1.SetTimeLimitResponse
+	(*SubmitJobResponse)(nil),    // 70: muster.v1.SubmitJobResponse
+	(*ChangeJobResponse)(nil),    // 71: muster.v1.ChangeJobResponse
+	(*Settings)(nil),             // 72: muster.v1.Settings
+	(*Archive)(nil),              // 73: muster.v1.Archive
+	(*ProcReport)(nil),           // 74: muster.v1.ProcReport
+	(*RankRuns)(nil),             // 75: muster.v1.RankRuns
+	(*ProcRef)(nil),              // 76: muster.v1.ProcRef
+	(Brake_State)(0),             // 77: muster.v1.Brake.State
+	(*RequestMeta)(nil),          // 78: muster.v1.RequestMeta
+	(*SnapshotHeader)(nil),       // 79: muster.v1.SnapshotHeader
+	(*SnapshotTrailer)(nil),      // 80: muster.v1.SnapshotTrailer
+	(*NodeRecord)(nil),           // 81: muster.v1.NodeRecord
+	(*SecretVariable)(nil),       // 82: muster.v1.SecretVariable
+	(*Environment)(nil),          // 83: muster.v1.Environment
 }
 var file_muster_v1_entry_proto_depIdxs = []int32{
 	1,  // 0: muster.v1.Entry.commands:type_name -> muster.v1.Command
@@ -2865,56 +2885,57 @@ var file_muster_v1_entry_proto_depIdxs = []int32{
 	43, // 37: muster.v1.Command.postpone:type_name -> muster.v1.Postpone
 	44, // 38: muster.v1.Command.set_team:type_name -> muster.v1.SetTeamRequest
 	45, // 39: muster.v1.Command.set_time_limit:type_name -> muster.v1.SetTimeLimitRequest
-	4,  // 40: muster.v1.Command.keep_archive:type_name -> muster.v1.KeepArchive
-	46, // 41: muster.v1.Command.exec:type_name -> muster.v1.ExecRecord
-	47, // 42: muster.v1.Command.submit_job:type_name -> muster.v1.SubmitJobRequest
-	48, // 43: muster.v1.Command.change_job:type_name -> muster.v1.ChangeJobRequest
-	49, // 44: muster.v1.Command.caller:type_name -> muster.v1.Caller
-	50, // 45: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
-	51, // 46: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
-	52, // 47: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
-	53, // 48: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
-	54, // 49: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
-	55, // 50: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
-	56, // 51: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
-	57, // 52: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
-	58, // 53: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
-	59, // 54: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
-	60, // 55: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
-	61, // 56: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
-	62, // 57: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
-	63, // 58: muster.v1.Outcome.invite:type_name -> muster.v1.InviteResponse
-	64, // 59: muster.v1.Outcome.take:type_name -> muster.v1.TakeResponse
-	65, // 60: muster.v1.Outcome.revoke:type_name -> muster.v1.RevokeResponse
-	66, // 61: muster.v1.Outcome.security:type_name -> muster.v1.Security
-	67, // 62: muster.v1.Outcome.set_team:type_name -> muster.v1.SetTeamResponse
-	68, // 63: muster.v1.Outcome.set_time_limit:type_name -> muster.v1.SetTimeLimitResponse
-	69, // 64: muster.v1.Outcome.submit_job:type_name -> muster.v1.SubmitJobResponse
-	70, // 65: muster.v1.Outcome.change_job:type_name -> muster.v1.ChangeJobResponse
-	71, // 66: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
-	72, // 67: muster.v1.KeepArchive.archive:type_name -> muster.v1.Archive
-	7,  // 68: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
-	73, // 69: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
-	74, // 70: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
-	9,  // 71: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
-	75, // 72: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
-	76, // 73: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
-	75, // 74: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
-	14, // 75: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
-	14, // 76: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
-	75, // 77: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
-	77, // 78: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
-	78, // 79: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
-	79, // 80: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
-	80, // 81: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
-	81, // 82: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
-	81, // 83: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
-	82, // 84: muster.v1.Reseal.environment:type_name -> muster.v1.Environment
-	85, // [85:85] is the sub-list for method output_type
-	85, // [85:85] is the sub-list for method input_type
-	85, // [85:85] is the sub-list for extension type_name
-	85, // [85:85] is the sub-list for extension extendee
-	0,  // [0:85] is the sub-list for field type_name
+	46, // 40: muster.v1.Command.place_gang:type_name -> muster.v1.PlaceGang
+	4,  // 41: muster.v1.Command.keep_archive:type_name -> muster.v1.KeepArchive
+	47, // 42: muster.v1.Command.exec:type_name -> muster.v1.ExecRecord
+	48, // 43: muster.v1.Command.submit_job:type_name -> muster.v1.SubmitJobRequest
+	49, // 44: muster.v1.Command.change_job:type_name -> muster.v1.ChangeJobRequest
+	50, // 45: muster.v1.Command.caller:type_name -> muster.v1.Caller
+	51, // 46: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
+	52, // 47: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
+	53, // 48: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
+	54, // 49: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
+	55, // 50: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
+	56, // 51: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
+	57, // 52: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
+	58, // 53: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
+	59, // 54: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
+	60, // 55: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
+	61, // 56: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
+	62, // 57: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
+	63, // 58: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
+	64, // 59: muster.v1.Outcome.invite:type_name -> muster.v1.InviteResponse
+	65, // 60: muster.v1.Outcome.take:type_name -> muster.v1.TakeResponse
+	66, // 61: muster.v1.Outcome.revoke:type_name -> muster.v1.RevokeResponse
+	67, // 62: muster.v1.Outcome.security:type_name -> muster.v1.Security
+	68, // 63: muster.v1.Outcome.set_team:type_name -> muster.v1.SetTeamResponse
+	69, // 64: muster.v1.Outcome.set_time_limit:type_name -> muster.v1.SetTimeLimitResponse
+	70, // 65: muster.v1.Outcome.submit_job:type_name -> muster.v1.SubmitJobResponse
+	71, // 66: muster.v1.Outcome.change_job:type_name -> muster.v1.ChangeJobResponse
+	72, // 67: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
+	73, // 68: muster.v1.KeepArchive.archive:type_name -> muster.v1.Archive
+	7,  // 69: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
+	74, // 70: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
+	75, // 71: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
+	9,  // 72: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
+	76, // 73: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
+	77, // 74: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
+	76, // 75: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
+	14, // 76: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
+	14, // 77: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
+	76, // 78: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
+	78, // 79: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
+	79, // 80: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
+	80, // 81: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
+	81, // 82: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
+	82, // 83: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
+	82, // 84: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
+	83, // 85: muster.v1.Reseal.environment:type_name -> muster.v1.Environment
+	86, // [86:86] is the sub-list for method output_type
+	86, // [86:86] is the sub-list for method input_type
+	86, // [86:86] is the sub-list for extension type_name
+	86, // [86:86] is the sub-list for extension extendee
+	0,  // [0:86] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_entry_proto_init() }
@@ -2973,6 +2994,7 @@ func file_muster_v1_entry_proto_init() {
 		(*Command_Postpone)(nil),
 		(*Command_SetTeam)(nil),
 		(*Command_SetTimeLimit)(nil),
+		(*Command_PlaceGang)(nil),
 		(*Command_KeepArchive)(nil),
 		(*Command_Exec)(nil),
 		(*Command_SubmitJob)(nil),

@@ -71,7 +71,7 @@ func (x Postpone_Hosts) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Postpone_Hosts.Descriptor instead.
 func (Postpone_Hosts) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{17, 0}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{18, 0}
 }
 
 // TeamLimits is what the worlds of a team may hold together. Worlds that only run on hosts reserved
@@ -1313,6 +1313,53 @@ func (x *Place) GetAnew() bool {
 	return false
 }
 
+// PlaceGang gives hosts to all waiting worlds that have the same WorldRecord.gang, or to none. They
+// are ordinary worlds from then on, so a retry is refused.
+type PlaceGang struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One for each of those worlds, by ascending generation.
+	Places        []*Place `protobuf:"bytes,1,rep,name=places,proto3" json:"places,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PlaceGang) Reset() {
+	*x = PlaceGang{}
+	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlaceGang) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlaceGang) ProtoMessage() {}
+
+func (x *PlaceGang) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlaceGang.ProtoReflect.Descriptor instead.
+func (*PlaceGang) Descriptor() ([]byte, []int) {
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *PlaceGang) GetPlaces() []*Place {
+	if x != nil {
+		return x.Places
+	}
+	return nil
+}
+
 // Preempt stops preemptible worlds for one that waits, and keeps their room for it. A repeated
 // command is refused, since its victims are taken.
 type Preempt struct {
@@ -1321,14 +1368,17 @@ type Preempt struct {
 	// the world's claim, and spares those of its victims that still run.
 	Place *Place `protobuf:"bytes,1,opt,name=place,proto3" json:"place,omitempty"`
 	// Generations of the victims, ascending.
-	Victims       []uint64 `protobuf:"varint,2,rep,packed,name=victims,proto3" json:"victims,omitempty"`
+	Victims []uint64 `protobuf:"varint,2,rep,packed,name=victims,proto3" json:"victims,omitempty"`
+	// If the world is the first of a gang: where the others will run, as in PlaceGang. The limit of
+	// places is for all together.
+	Others        []*Place `protobuf:"bytes,216,rep,name=others,proto3" json:"others,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Preempt) Reset() {
 	*x = Preempt{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1340,7 +1390,7 @@ func (x *Preempt) String() string {
 func (*Preempt) ProtoMessage() {}
 
 func (x *Preempt) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1353,7 +1403,7 @@ func (x *Preempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Preempt.ProtoReflect.Descriptor instead.
 func (*Preempt) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Preempt) GetPlace() *Place {
@@ -1366,6 +1416,13 @@ func (x *Preempt) GetPlace() *Place {
 func (x *Preempt) GetVictims() []uint64 {
 	if x != nil {
 		return x.Victims
+	}
+	return nil
+}
+
+func (x *Preempt) GetOthers() []*Place {
+	if x != nil {
+		return x.Others
 	}
 	return nil
 }
@@ -1385,7 +1442,7 @@ type Postpone struct {
 
 func (x *Postpone) Reset() {
 	*x = Postpone{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1397,7 +1454,7 @@ func (x *Postpone) String() string {
 func (*Postpone) ProtoMessage() {}
 
 func (x *Postpone) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1410,7 +1467,7 @@ func (x *Postpone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Postpone.ProtoReflect.Descriptor instead.
 func (*Postpone) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Postpone) GetGeneration() uint64 {
@@ -1543,10 +1600,13 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\vfirst_ranks\x18\x04 \x03(\rR\n" +
 	"firstRanks\x12\x14\n" +
 	"\x05hosts\x18\x05 \x03(\rR\x05hosts\x12\x12\n" +
-	"\x04anew\x18\x06 \x01(\bR\x04anew\"K\n" +
+	"\x04anew\x18\x06 \x01(\bR\x04anew\"5\n" +
+	"\tPlaceGang\x12(\n" +
+	"\x06places\x18\x01 \x03(\v2\x10.muster.v1.PlaceR\x06places\"v\n" +
 	"\aPreempt\x12&\n" +
 	"\x05place\x18\x01 \x01(\v2\x10.muster.v1.PlaceR\x05place\x12\x18\n" +
-	"\avictims\x18\x02 \x03(\x04R\avictims\"\xbc\x01\n" +
+	"\avictims\x18\x02 \x03(\x04R\avictims\x12)\n" +
+	"\x06others\x18\xd8\x01 \x03(\v2\x10.muster.v1.PlaceR\x06others\"\xbc\x01\n" +
 	"\bPostpone\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -1571,7 +1631,7 @@ func file_muster_v1_scheduler_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_scheduler_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_muster_v1_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_muster_v1_scheduler_proto_goTypes = []any{
 	(Postpone_Hosts)(0),          // 0: muster.v1.Postpone.Hosts
 	(*TeamLimits)(nil),           // 1: muster.v1.TeamLimits
@@ -1590,31 +1650,34 @@ var file_muster_v1_scheduler_proto_goTypes = []any{
 	(*UsageRequest)(nil),         // 14: muster.v1.UsageRequest
 	(*UsageResponse)(nil),        // 15: muster.v1.UsageResponse
 	(*Place)(nil),                // 16: muster.v1.Place
-	(*Preempt)(nil),              // 17: muster.v1.Preempt
-	(*Postpone)(nil),             // 18: muster.v1.Postpone
-	(*RequestMeta)(nil),          // 19: muster.v1.RequestMeta
-	(*Staleness)(nil),            // 20: muster.v1.Staleness
+	(*PlaceGang)(nil),            // 17: muster.v1.PlaceGang
+	(*Preempt)(nil),              // 18: muster.v1.Preempt
+	(*Postpone)(nil),             // 19: muster.v1.Postpone
+	(*RequestMeta)(nil),          // 20: muster.v1.RequestMeta
+	(*Staleness)(nil),            // 21: muster.v1.Staleness
 }
 var file_muster_v1_scheduler_proto_depIdxs = []int32{
 	1,  // 0: muster.v1.TeamRecord.limits:type_name -> muster.v1.TeamLimits
-	19, // 1: muster.v1.SetTeamRequest.meta:type_name -> muster.v1.RequestMeta
+	20, // 1: muster.v1.SetTeamRequest.meta:type_name -> muster.v1.RequestMeta
 	1,  // 2: muster.v1.SetTeamRequest.limits:type_name -> muster.v1.TeamLimits
 	7,  // 3: muster.v1.SetTeamResponse.team:type_name -> muster.v1.TeamView
 	7,  // 4: muster.v1.TeamsResponse.teams:type_name -> muster.v1.TeamView
-	20, // 5: muster.v1.TeamsResponse.staleness:type_name -> muster.v1.Staleness
+	21, // 5: muster.v1.TeamsResponse.staleness:type_name -> muster.v1.Staleness
 	1,  // 6: muster.v1.TeamView.limits:type_name -> muster.v1.TeamLimits
-	19, // 7: muster.v1.SetTimeLimitRequest.meta:type_name -> muster.v1.RequestMeta
+	20, // 7: muster.v1.SetTimeLimitRequest.meta:type_name -> muster.v1.RequestMeta
 	12, // 8: muster.v1.QueueResponse.worlds:type_name -> muster.v1.QueuedWorld
 	13, // 9: muster.v1.UsageResponse.totals:type_name -> muster.v1.Usage
 	13, // 10: muster.v1.UsageResponse.days:type_name -> muster.v1.Usage
-	20, // 11: muster.v1.UsageResponse.staleness:type_name -> muster.v1.Staleness
-	16, // 12: muster.v1.Preempt.place:type_name -> muster.v1.Place
-	0,  // 13: muster.v1.Postpone.hosts:type_name -> muster.v1.Postpone.Hosts
-	14, // [14:14] is the sub-list for method output_type
-	14, // [14:14] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	21, // 11: muster.v1.UsageResponse.staleness:type_name -> muster.v1.Staleness
+	16, // 12: muster.v1.PlaceGang.places:type_name -> muster.v1.Place
+	16, // 13: muster.v1.Preempt.place:type_name -> muster.v1.Place
+	16, // 14: muster.v1.Preempt.others:type_name -> muster.v1.Place
+	0,  // 15: muster.v1.Postpone.hosts:type_name -> muster.v1.Postpone.Hosts
+	16, // [16:16] is the sub-list for method output_type
+	16, // [16:16] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_scheduler_proto_init() }
@@ -1630,7 +1693,7 @@ func file_muster_v1_scheduler_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_scheduler_proto_rawDesc), len(file_muster_v1_scheduler_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

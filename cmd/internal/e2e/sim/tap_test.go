@@ -66,7 +66,7 @@ func (l *tappedLog) StoreLogs(logs []*raft.Log) error {
 }
 
 func (p *tap) see(node string, e *musterv1.Entry) {
-	places := slices.ContainsFunc(e.Commands, func(c *musterv1.Command) bool { return c.GetPlace() != nil })
+	places := slices.ContainsFunc(e.Commands, func(c *musterv1.Command) bool { return c.GetPlace() != nil || c.GetPlaceGang() != nil })
 	if places || slices.ContainsFunc(e.Commands, func(c *musterv1.Command) bool { return c.GetPreempt() != nil || c.GetPostpone() != nil }) {
 		p.decisions.Add(1)
 	}

@@ -1,0 +1,80 @@
+package scheduler
+
+import (
+	"fmt"
+	"sync"
+
+	"muster/fsm"
+)
+
+// together is what the members of a waiting gang share in a Result.
+type together struct {
+	w    *world // stands for the gang
+	once sync.Once
+	text string
+}
+
+// listMembers replaces each gang in a queue with its members, which users know by name.
+func listMembers(queue []Waiting) (listed []Waiting) {
+	for _, entry := range queue {
+		if entry.world.gang == nil {
+			listed = append(listed, entry)
+			continue
+		}
+		if entry.reason != nil {
+			why := *entry.reason
+			why.together, entry.reason = &together{w: entry.world}, &why
+		}
+		for _, m := range entry.world.gang.members {
+			listed = append(listed, Waiting{m, entry.reason})
+		}
+	}
+	return listed
+}
+
+// whyTogether says why a gang waits. It may name a member, since all have the same owner.
+func (r *Result) whyTogether(why *reason) string {
+	t := why.together
+	t.once.Do(func() {
+		if t.text = fmt.Sprintf("%d worlds start together: ", len(t.w.gang.members)); why.kind == lacksRoom {
+			t.text += r.whyNoRoom(t.w, why)
+		} else {
+			t.text += r.why(t.w, why)
+		}
+	})
+	return t.text
+}
+
+// whyNoRoom says whether a gang lacks room now or for ever.
+func (r *Result) whyNoRoom(w *world, why *reason) string {
+	var need fsm.Room
+	for _, members := range w.gang.groups {
+		m := members[0]
+		if !r.fitsAlone(m) {
+			return fmt.Sprintf("%s cannot run: %s", m.Record.World, r.whyNever(m))
+		}
+		need = need.Plus(m.need().Times(len(members)))
+	}
+	sum := plural(int(need.Slots), "slot")
+	if need.GPUs+need.MilliCPUs+need.Memory > 0 {
+		sum += " with " + printEach(need)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch d := r.pass.divide(search{w: w, hosts: r.pass.choiceOf(w).all, room: idleView}, w.gang.groups); {
+	case d.isImpossible:
+		return fmt.Sprintf("each would fit alone, but they could never fit together, even if all hosts were idle; they need %s", sum)
+	case !d.fits:
+		return fmt.Sprintf("each would fit alone, but no way was found to fit them together, even if all hosts were idle; they need %s", sum)
+	case d.places() > maxGangPlaces:
+		return fmt.Sprintf("they would have %d places: at most %d, so put more procs on a host", d.places(), maxGangPlaces)
+	}
+	return fmt.Sprintf("they need %s, and the free room cannot take them all", sum) + printReservation(why)
+}
+
+// fitsAlone reports whether a member would fit if all hosts were idle.
+func (r *Result) fitsAlone(m *world) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.pass.fits(search{w: m, hosts: r.pass.choiceOf(m).all, room: idleView})
+}
