@@ -70,6 +70,13 @@ func (g *generator) decision() *musterv1.Command {
 	switch body := c.Body.(type) {
 	case *musterv1.Command_Place:
 		g.mutatePlace(body.Place)
+	case *musterv1.Command_PlaceGang:
+		places := body.PlaceGang.Places
+		if at := g.rng.IntN(len(places)); g.rng.IntN(2) == 0 {
+			g.mutatePlace(places[at])
+		} else {
+			body.PlaceGang.Places = slices.Delete(places, at, at+1)
+		}
 	case *musterv1.Command_Preempt:
 		if g.rng.IntN(2) == 0 {
 			g.mutatePlace(body.Preempt.Place)

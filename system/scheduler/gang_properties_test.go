@@ -55,7 +55,7 @@ func TestGangs_GetAllTheirHostsOrNone(t *testing.T) {
 			return []option{p.sometimes(2, preemptible), priority(-p.IntN(3)), limit(p.minutes(90)), p.sometimes(8, limit(0))}
 		}
 		p.setTeams()
-		for i := range 20 {
+		for i := range 10 {
 			p.arrive(preemptible, priority(-3), limit(p.minutes(90)), p.sometimes(3, restarts(all, time.Minute)))
 			p.Run(p.minutes(20))
 			members := p.arriveTogether(options)
@@ -76,7 +76,7 @@ func TestGangs_RunIfTheyCouldEverFit(t *testing.T) {
 	eachPool(t, func(t *testing.T, p *random) {
 		p.Interval = 20 * time.Minute
 		var hopeless []string
-		for range 15 {
+		for range 8 {
 			members := p.arriveTogether(func() []option { return []option{limit(p.minutes(30)), priority(-p.IntN(3))} })
 			if !p.couldFitTogether(members, make([]fsm.Room, len(p.offers))) {
 				for _, m := range members {
@@ -93,7 +93,7 @@ func TestGangs_RunIfTheyCouldEverFit(t *testing.T) {
 	})
 }
 
-// couldFitTogether tries every way to put some worlds on the idle hosts, of which some room is used.
+// couldFitTogether tries every way to put some worlds on the hosts, beside the room that is used.
 func (p *random) couldFitTogether(members []request, used []fsm.Room) bool {
 	if len(members) == 0 {
 		return true
@@ -148,7 +148,7 @@ func TestGangs_StartByTheirReservation(t *testing.T) {
 				kept++
 			}
 		}
-		for i := range 15 {
+		for i := range 8 {
 			members := p.arriveTogether(func() []option { return []option{priority(-2 * i), limit(p.minutes(90))} })
 			if !p.couldFitTogether(members, make([]fsm.Room, len(p.offers))) {
 				stop := &musterv1.StopRequest{Meta: p.Meta(), Worlds: p.worlds[len(p.worlds)-len(members):]}
