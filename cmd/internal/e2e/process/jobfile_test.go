@@ -12,8 +12,8 @@ import (
 	"muster/cmd/testrun/need"
 )
 
-// write creates a file in the directory of a shell.
-func (s shell) write(name, text string) {
+// put creates a file below the directory of a shell, with its parents.
+func (s shell) put(name, text string) {
 	s.t.Helper()
 	require.NoError(s.t, os.MkdirAll(filepath.Dir(filepath.Join(s.dir, name)), 0o700))
 	require.NoError(s.t, os.WriteFile(filepath.Join(s.dir, name), []byte(text), 0o600))
@@ -63,8 +63,8 @@ func TestJobFiles(t *testing.T) {
 
 	t.Run("a killed replica restarts alone, and a failed trainer ends all", func(t *testing.T) {
 		s := newShell(t)
-		s.write("rl/job.yaml", rolloutJob)
-		s.write("rl/rollout.sh", `echo "$1 $LR" >called.$MUSTER_REPLICA; echo $$ >rollout/$MUSTER_REPLICA.$MUSTER_ATTEMPT; exec sleep 600`)
+		s.put("rl/job.yaml", rolloutJob)
+		s.put("rl/rollout.sh", `echo "$1 $LR" >called.$MUSTER_REPLICA; echo $$ >rollout/$MUSTER_REPLICA.$MUSTER_ATTEMPT; exec sleep 600`)
 		require.Equal(t, "rl", s.submit("-f", "rl/job.yaml"))
 		trainerDir, rolloutDir := filepath.Join(s.dir, "rl/trainer"), filepath.Join(s.dir, "rl/rollout")
 		trainer, rollouts := pids(t, c, trainerDir, 1), pids(t, c, rolloutDir, 2)
@@ -79,7 +79,7 @@ func TestJobFiles(t *testing.T) {
 		c.Eventually("the address of the trainer", func() bool { return s.read("rl/listens") != "" })
 		require.Equal(t, strings.TrimSpace(s.read("rl/listens"))+" 0.1\n", s.read("rl/called.1"))
 
-		s.write("rl/fail", "")
+		s.put("rl/fail", "")
 		_, errs = s.exits(1, "job", "wait", "rl")
 		require.Contains(t, errs, "code 17")
 		requireGone(t, c, append(trainer, rollouts...))
@@ -91,9 +91,9 @@ func TestJobFiles(t *testing.T) {
 
 	t.Run("restart-job starts all roles of an upload again", func(t *testing.T) {
 		s := newShell(t)
-		s.write("code/run.sh", `echo "$MUSTER_ROLE" >>"$MUSTER_SUBMIT_DIR/runs"; test "$MUSTER_ROLE" = server && exec sleep 600
+		s.put("code/run.sh", `echo "$MUSTER_ROLE" >>"$MUSTER_SUBMIT_DIR/runs"; test "$MUSTER_ROLE" = server && exec sleep 600
 			until test "$(grep -c server "$MUSTER_SUBMIT_DIR/runs")" = "$(grep -c driver "$MUSTER_SUBMIT_DIR/runs")"; do sleep 0.05; done; exit 9`)
-		s.write("job.json", `{"upload": "code", "command": "sh run.sh", "primary": "driver",
+		s.put("job.json", `{"upload": "code", "command": "sh run.sh", "primary": "driver",
 			"roles": {"server": {}, "driver": {"on-failure": "restart-job", "max-restarts": 1}}}`)
 		s.exits(9, "submit", "--wait", "-f", "job.json")
 		require.ElementsMatch(t, []string{"server", "driver", "server", "driver"}, strings.Fields(s.read("runs")))
@@ -104,7 +104,7 @@ func TestJobFiles(t *testing.T) {
 		name := s.submit("--array", "1,3-5:2%2", "--", "sh", "-c", `echo $MUSTER_ARRAY_INDEX >>runs; test $MUSTER_ARRAY_INDEX != 3 || test -e mended`)
 		s.exits(1, "job", "wait", name)
 		require.ElementsMatch(t, []string{"1", "3", "5"}, strings.Fields(s.read("runs")))
-		s.write("mended", "")
+		s.put("mended", "")
 		s.exits(0, "job", "retry", name)
 		s.exits(0, "job", "wait", name)
 		require.ElementsMatch(t, []string{"1", "3", "5", "3"}, strings.Fields(s.read("runs")))
@@ -116,7 +116,7 @@ func TestJobFiles(t *testing.T) {
 		second := s.submit("--after", first, "--", "sh", "-c", "echo second >>order; exit 3")
 		never := s.submit("--after", second, "--", "sh", "-c", "echo never >>order")
 		last := s.submit("--after-any", second, "--", "sh", "-c", "echo last >>order")
-		s.write("go", "")
+		s.put("go", "")
 		s.exits(0, "job", "wait", last)
 		_, errs := s.exits(1, "job", "wait", never)
 		require.Contains(t, errs, second)
@@ -131,7 +131,7 @@ func TestJobFiles(t *testing.T) {
 
 	t.Run("roles that do not fit together hold no host", func(t *testing.T) {
 		s := newShell(t)
-		s.write("large.yaml", "name: large\ncommand: touch started\nprocs: 10\nroles: {a: , b: }")
+		s.put("large.yaml", "name: large\ncommand: touch started\nprocs: 10\nroles: {a: , b: }")
 		s.submit("-f", "large.yaml")
 		c.Eventually("the reason", func() bool { return strings.Contains(c.must("explain", "large"), "together") })
 		s.exits(0, "job", "stop", "large", "--wait")
