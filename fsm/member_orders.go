@@ -76,7 +76,7 @@ func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
 	from, to := RanksOf(w.rec, place)
 	n, _ := wanted(w.rec.Spec)
 	devices, onlyDevices := s.devicesOf(w, place, rec.rank-from)
-	return &musterv1.SpawnOrder{
+	return describeMpirun(w, &musterv1.SpawnOrder{
 		Proc: rec.ref(), Generation: w.rec.Generation, Exec: s.programOf(w), Replica: w.rec.Replica, WorldSize: n,
 		LocalRank: rec.rank - from, LocalWorldSize: to - from, Place: place, Places: PlacesOf(w.rec), Devices: devices,
 		MasterAddress: w.rec.MasterAddress, MasterPort: w.rec.MasterPort, ProcTimeoutNs: w.rec.Timeouts.GetProcTimeoutNs(),
@@ -84,7 +84,7 @@ func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
 		UnixUser: w.rec.UnixUser, Unprivileged: w.rec.Unprivileged,
 		Attempt: w.rec.Attempt, MaxRestarts: w.rec.Spec.GetRestart().GetMaxRestarts(), Hang: w.rec.Spec.GetHang(),
 		OnlyDevices: onlyDevices, Resources: w.rec.Spec.Resources,
-	}
+	})
 }
 
 // devicesOf returns the devices that a rank of a place sees, and whether it must see no others. An

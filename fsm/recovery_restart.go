@@ -114,13 +114,14 @@ func (s *State) replaceProgram(w *world, q *musterv1.RestartRequest) (dropped []
 			w.rec.World, plural(have.DevicesPerProc, "device"), exec.DevicesPerProc)
 	}
 	// Only the new secret variables: during a rotation, the kept ones may have the previous secret.
-	if out := cmp.Or(s.checkSecrets(q.Exec), s.checkSignalTo(w, exec)); out != nil {
+	if out := cmp.Or(s.checkSecrets(q.Exec), s.checkSignalTo(w, exec), checkKeptStartup(w, exec)); out != nil {
 		return nil, out
 	}
 	if !q.Merge {
 		exec = proto.CloneOf(exec)
 		exec.StopSignal, exec.SignalTo = cmp.Or(exec.StopSignal, have.StopSignal), cmp.Or(exec.SignalTo, have.SignalTo)
 	}
+	exec.Mpirun, exec.Jax = have.Mpirun, have.Jax
 	if exec.SignalTo != have.SignalTo {
 		s.endWait(w) // other hosts suit it, so its next attempt counts them anew
 	}

@@ -28,8 +28,11 @@ type ExecTarget struct {
 
 // permitExec checks the first message of an exec. A stream is also checked before it has one.
 func (s *State) permitExec(r Rights, q *musterv1.ExecRequest) *musterv1.Refusal {
-	if q.GetStart() == nil {
-		return r.need(r.has(roleUser), "exec into worlds", roleUser)
+	switch {
+	case q.GetStart() == nil:
+		return r.need(r.has(roleUser) || s.runsMpirun(r), "exec into worlds", roleUser)
+	case q.GetStart().GetLaunch() != "":
+		return s.permitLaunch(r, q.GetStart().GetWorld())
 	}
 	return s.permitControl(r, "exec into", q.GetStart().GetWorld())
 }
@@ -65,14 +68,14 @@ func (s *State) checkExec(w *world, q *musterv1.ExecRecord) *musterv1.Outcome {
 		return refuseField(contradicts, "world", "world %s has no hosts now; see 'muster explain %[1]s'", name)
 	}
 	if q.Rank != nil {
-		if problem := s.execTarget(w, q.GetRank()).Problem; problem != "" {
+		if problem := s.execTarget(w, q.GetRank(), featureExec).Problem; problem != "" {
 			return refuseField(contradicts, "rank", "rank %d of world %s: %s", q.GetRank(), q.GetWorld(), problem)
 		}
 	}
 	return checkGeneration(w.rec, q.GetGeneration())
 }
 
-func (s *State) execTarget(w *world, rank uint32) ExecTarget {
+func (s *State) execTarget(w *world, rank uint32, feature string) ExecTarget {
 	_, rec := s.lookup(id.Worker(w.rec.World, rank))
 	h, t := s.hostOf(w, rank), ExecTarget{Rank: rank}
 	switch {
@@ -82,7 +85,7 @@ func (s *State) execTarget(w *world, rank uint32) ExecTarget {
 		t.Problem = fmt.Sprintf("it has no host; see 'muster explain %s'", w.rec.World)
 	case !s.hostRecord(h).isAlive():
 		t.Problem = fmt.Sprintf("its host %s is lost", h.name)
-	case h.lacks(featureExec):
+	case h.lacks(feature):
 		t.Problem = fmt.Sprintf("its host %s refuses exec: that is an agent with --no-exec, 'muster run' without --allow-exec, "+
 			"or an older release", h.name)
 	case rec.assigned() != musterv1.Assignment_STATE_STARTED:
@@ -95,11 +98,15 @@ func (s *State) execTarget(w *world, rank uint32) ExecTarget {
 
 // ExecTarget returns the run of a rank.
 func (s *State) ExecTarget(generation uint64, rank uint32) ExecTarget {
+	return s.targetWith(featureExec, generation, rank)
+}
+
+func (s *State) targetWith(feature string, generation uint64, rank uint32) ExecTarget {
 	w := s.byGeneration[generation]
 	if w == nil {
 		return ExecTarget{Rank: rank, Problem: "its world has ended"}
 	}
-	return s.execTarget(w, rank)
+	return s.execTarget(w, rank, feature)
 }
 
 // ExecRanks returns a page of the ranks from a rank on, except those whose programs have completed.

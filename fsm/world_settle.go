@@ -62,6 +62,7 @@ func (s *State) clearTouched() {
 }
 
 func (s *State) settleWorld(w *world) {
+	s.finishMpirun(w)
 	s.heal(w)
 	s.limitFinish(w)
 	s.settlePreemption(w)

@@ -49,7 +49,7 @@ func (s *State) checkSpec(spec *musterv1.WorldSpec) *musterv1.Outcome {
 	if err := ValidateReceiver(spec.GetNotify()); err != nil {
 		return refuseField(musterv1.Reason_REASON_INVALID, "spec.notify", "%v", err)
 	}
-	if out := cmp.Or(checkRestartPolicy(spec), checkResources(spec)); out != nil {
+	if out := cmp.Or(checkRestartPolicy(spec), checkResources(spec), checkMpirun(spec)); out != nil {
 		return out
 	}
 	if spec.GetExec() != nil {

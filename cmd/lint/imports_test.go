@@ -71,13 +71,14 @@ var rules = []rule{
 	{
 		packages: []string{in + "agent"},
 		may: []string{
-			in + "keeper", in + "cgroup", in + "atomicfile", in + "parse/progress", "fsm/id", "system/output/bounds",
+			in + "keeper", in + "cgroup", in + "mpirun", in + "atomicfile", in + "parse/progress", "fsm/id", "system/output/bounds",
 			"proto/muster/v1", "transport/archive", "transport/client", "transport/smallfile", "transport/tlsconf", protobuf, hclog, unix, "std",
 			"github.com/creack/pty",
 		},
 	},
 	{packages: []string{in + "parse/progress"}, may: []string{"std"}},
 	{packages: []string{in + "cgroup"}, may: []string{in + "keeper", "github.com/opencontainers/cgroups/**", unix, "std"}},
+	{packages: []string{in + "mpirun"}, may: []string{in + "keeper", "proto/muster/v1", "transport/client", unix, "std"}},
 	{packages: []string{in + "keeper"}, may: []string{unix, "std"}},
 	{packages: []string{in + "parse"}, may: []string{"fsm", "fsm/id", "raftnode/peers", "proto/muster/v1", "transport/client", "transport/input", "transport/smallfile", in + "render", yaml, "std"}},
 	{packages: []string{in + "render"}, may: []string{in + "statefile", "fsm", "fsm/id", "proto/muster/v1", "system/webhook", "transport/tlsconf", protobuf, "std"}},

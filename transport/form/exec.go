@@ -46,10 +46,14 @@ func execStart(q *musterv1.ExecStart) error {
 		return Invalid("start.terminal.term", "has a byte 0, which no program can get")
 	case q.GetAll() && (terminal != nil || q.GetRank() != 0):
 		return Invalid("start.all", "excludes a rank and a terminal")
+	case q.GetLaunch() != "" && (q.GetAll() || terminal != nil):
+		return Invalid("start.launch", "excludes all ranks and a terminal")
+	case strings.ContainsRune(q.GetLaunch(), 0):
+		return Invalid("start.launch", "has a byte 0, which no program can get")
 	}
 	return cmp.Or(
 		maxBytes("start", proto.Size(q), maxExecStart), world("start.world", q.GetWorld()), rank("start.rank", q.GetRank()),
-		atMost("start.parallel", q.GetParallel(), maxExecParallel),
+		atMost("start.parallel", q.GetParallel(), maxExecParallel), text("start.launch", q.GetLaunch(), maxName),
 		text("start.terminal.term", terminal.GetTerm(), maxName), windowSize("start.terminal.size", terminal.GetSize()),
 	)
 }

@@ -53,10 +53,14 @@ func (v *systemService) Exec(stream execStream) error {
 	defer release()
 	defer context.AfterFunc(term, func() { end(errExecTerm) })()
 	defer context.AfterFunc(s.stopping, func() { end(errExecTerm) })()
+	find := (*fsm.State).ExecTarget
+	if start.GetLaunch() != "" {
+		find = (*fsm.State).LaunchTarget
+	}
 	call := execs.NewCall(execs.Config{
 		Start: start, Caller: fsm.CallerName(callerOf(ctx)), Session: s.cfg.Sessions.Execs, Send: stream.Send,
 		Target: func(rank uint32) (target fsm.ExecTarget) {
-			s.local(func(st *fsm.State) { target = st.ExecTarget(generation, rank) })
+			s.local(func(st *fsm.State) { target = find(st, generation, rank) })
 			return target
 		},
 	})
@@ -115,12 +119,17 @@ func awaitExecStart(ctx context.Context, messages <-chan *musterv1.ExecRequest) 
 func (s *Server) admitExec(ctx context.Context, q *musterv1.ExecRequest) (generation uint64, parallel int, release func(), err error) {
 	ctx, cancel := context.WithTimeout(ctx, execStartTimeout)
 	defer cancel()
-	record := execRecord(q.GetStart())
+	record, isLaunch := execRecord(q.GetStart()), q.GetStart().GetLaunch() != ""
 	var rights fsm.Rights
 	var refusal *musterv1.Refusal
 	if _, err := s.read(ctx, q, func(st *fsm.State, r fsm.Rights) {
 		rights = r
-		record.Generation, parallel, refusal = st.CheckExec(record)
+		if isLaunch {
+			record.Generation, refusal = st.CheckLaunch(q.GetStart())
+			parallel = 1
+		} else {
+			record.Generation, parallel, refusal = st.CheckExec(record)
+		}
 	}); err != nil || refusal != nil {
 		return 0, 0, nil, notStarted(cmp.Or(err, rpcstatus.Error(refusal)))
 	}
@@ -130,6 +139,9 @@ func (s *Server) admitExec(ctx context.Context, q *musterv1.ExecRequest) (genera
 	if release, err = s.execs.Take(name, rights, parallel); err != nil {
 		s.cfg.Limited(LimitStreams)
 		return 0, 0, nil, rpcstatus.New(musterv1.Reason_REASON_FULL, "%v", err)
+	}
+	if isLaunch { // it is part of the program, and one for each host would displace the history
+		return record.Generation, parallel, release, nil
 	}
 	command := &musterv1.Command{Body: &musterv1.Command_Exec{Exec: record}}
 	if _, err := apply(ctx, s, command, (*musterv1.Outcome).GetRefusal); err != nil {

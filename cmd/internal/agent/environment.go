@@ -55,6 +55,7 @@ func environment(agents []string, servers []string, order *musterv1.SpawnOrder, 
 	for name, value := range rankVariables(servers, order, mark, progress) {
 		env[name] = value
 	}
+	describeToJAX(env, order)
 	delete(env, errorFileVariable) // of two values, most programs would read this one
 	out := make([]string, 0, len(env))
 	for name, value := range env {

@@ -80,7 +80,8 @@ func (a *Agent) Exec(ctx context.Context, c *client.Command) *musterv1.ExecExit 
 
 // startCommand starts a command beside a run, which may be nil.
 func (a *Agent) startCommand(one *run, c *client.Command) (*keeper.Program, *commandStreams, error) {
-	if !a.cfg.AllowExec {
+	order := c.Order
+	if !a.cfg.AllowExec && order.GetLaunch() == "" {
 		return nil, nil, errors.New("its host refuses exec")
 	}
 	if one == nil {
@@ -94,11 +95,16 @@ func (a *Agent) startCommand(one *run, c *client.Command) (*keeper.Program, *com
 	if err != nil {
 		return nil, nil, err
 	}
+	if order.GetLaunch() != "" {
+		if order, err = a.asDelivery(one, order); err != nil {
+			return nil, nil, err
+		}
+	}
 	mark := markOf(c.Rank.Number, rand.Text()) // after the death of its keeper, only the command is killed
-	spec = commandSpec(spec, c.Order, mark)
+	spec = commandSpec(spec, order, mark)
 	spec.StartBy = keeper.Uptime() // read first, so that a delay makes the deadline earlier
 	spec.StartBy += c.StartWithin()
-	streams, files, err := openCommandStreams(c.Order, spec.User)
+	streams, files, err := openCommandStreams(order, spec.User)
 	if err != nil {
 		return nil, nil, fmt.Errorf("open the files of the command: %w", err)
 	}

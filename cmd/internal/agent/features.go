@@ -13,6 +13,8 @@ var features = []string{
 	featureExec,    // it runs commands beside ranks; see Agent.withExec
 	"fencing",      // it acts on an order only while its lease is valid by its own clock
 	"gpus",         // it knows SpawnOrder.OnlyDevices, and the ranks of a place may share their devices
+	featureJAX,     // it knows Exec.Jax
+	featureMpirun,  // it knows Exec.Mpirun and ExecSpawn.Launch
 	"notices",      // it passes Notices on to programs, and reports the end of their saves
 	"signal-group", // it knows Exec.SignalTo
 	"upload",       // it gives programs a copy of SpawnOrder.Upload

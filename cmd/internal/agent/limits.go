@@ -61,7 +61,7 @@ func (a *Agent) closeGroups() {
 }
 
 func limitsOf(order *musterv1.SpawnOrder) cgroup.Limits {
-	r := order.GetResources()
+	r := roomOf(order)
 	return cgroup.Limits{MilliCPUs: r.GetMilliCpus(), MemoryBytes: r.GetMemoryBytes(), Processes: r.GetMaxProcesses()}
 }
 

@@ -175,6 +175,10 @@ func (a *Agent) start(rank *client.Rank) (Program, error) {
 	if order.GetProc().GetRank() == 0 {
 		spec.Port = order.GetMasterPort()
 	}
+	if err := forMpirun(&spec, order, progress); err != nil {
+		files.Close()
+		return nil, unwellError{err}
+	}
 	program, err := a.startInGroup(rank.Number, order, spec, mark, files)
 	if err != nil {
 		return nil, unwellError{err}

@@ -19,6 +19,7 @@ type programFlags struct {
 	devices      uint32
 	masterPort   uint16
 	signalTo     signalTo
+	mpirun, jax  bool
 }
 
 func (f *programFlags) register(flags *pflag.FlagSet) {
@@ -35,7 +36,7 @@ func (f *programFlags) register(flags *pflag.FlagSet) {
 // exec returns the program after --, or nil if there is none.
 func (f *programFlags) exec(cmd *cobra.Command, command []string) (*musterv1.Exec, error) {
 	if cmd.ArgsLenAtDash() < 0 {
-		for _, flag := range []string{"env", "secret-env", "cwd", "ready", "devices", "master-port", "signal-to"} {
+		for _, flag := range []string{"env", "secret-env", "cwd", "ready", "devices", "master-port", "signal-to", "mpirun", "jax"} {
 			if cmd.Flags().Changed(flag) {
 				return nil, parse.Usagef("--%s needs a program: give it after --, with its arguments", flag)
 			}
@@ -75,6 +76,7 @@ func (f *programFlags) describe(cmd *cobra.Command, command []string) (*musterv1
 	exec := &musterv1.Exec{
 		Program: command[0], Args: command[1:], Variables: variables, Secrets: secrets, WorkingDirectory: f.cwd,
 		ReadyJoin: f.ready == "join", DevicesPerProc: f.devices, MasterPort: uint32(f.masterPort), SignalTo: musterv1.Exec_SignalTo(f.signalTo),
+		Mpirun: f.mpirun, Jax: f.jax,
 	}
 	warnOverridden(cmd, exec)
 	return exec, nil

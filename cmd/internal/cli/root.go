@@ -83,7 +83,7 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 	addSection(root, "Servers", newServer(c), newDev(c), newHealth(c))
 	addSection(root, "Cluster", newStatus(c), newAlarm(c), newCluster(c), newState(c), newStop(c), newStart(c))
 	addSection(root, "Access", newAccess(c), newLogin(c), newLogout(c), newWhoAmI(c), newSecret(c))
-	addSection(root, "Tools", newBench(c), newKeep(), newVersion(c))
+	addSection(root, "Tools", newBench(c), newKeep(), newMpirun(c), newVersion(c))
 	root.SetHelpCommandGroupID("Tools")
 	root.SetCompletionCommandGroupID("Tools")
 	addFormerNames(root)

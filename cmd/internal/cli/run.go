@@ -111,6 +111,7 @@ twice kills those of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to 
 	flags.BoolVar(&f.allowExec, "allow-exec", false, "accept 'muster exec', which lets the operators of your team run commands as you")
 	f.register(flags, "error", worldGraceUsage)
 	f.program.register(flags)
+	f.program.registerStartup(flags)
 	flags.Lookup("cwd").Usage = "working directory of the program (default: the current one)"
 	f.restart.register(flags)
 	f.resources.register(flags, "the ranks see what this command sees", "no limit")

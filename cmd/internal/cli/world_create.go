@@ -115,6 +115,7 @@ func (f *worldCreateFlags) register(flags *pflag.FlagSet) {
 	flags.Var(&f.procTimeout, "grace", worldGraceUsage)
 	flags.BoolVar(&f.replace, "replace", false, "replace an ended world of the same name with a new generation")
 	f.program.register(flags)
+	f.program.registerStartup(flags)
 	f.restart.register(flags)
 	f.resources.register(flags, "as the cluster's setting unrequested-devices decides", "that of your team, else no limit")
 }

@@ -54,6 +54,9 @@ func (e *HeadsLostError) Error() string {
 
 // Outcome returns nil if an ended world has completed, else an error that tells how it ended.
 func Outcome(world *musterv1.WorldView) error {
+	if world.GetCondition().GetStatus() == musterv1.Status_STATUS_COMPLETED {
+		return nil // with --mpirun, a held rank may have been lost
+	}
 	exit := world.GetFirstCause().GetExit()
 	switch world.GetFirstCause().GetFault() {
 	case musterv1.Cause_FAULT_HOST:
@@ -62,8 +65,6 @@ func Outcome(world *musterv1.WorldView) error {
 		return &TimeLimitError{world.GetCondition().GetReason()}
 	}
 	switch status := world.GetCondition().GetStatus(); {
-	case status == musterv1.Status_STATUS_COMPLETED:
-		return nil
 	case status == musterv1.Status_STATUS_STOPPED && exit != nil: // the failure counts, not the stop
 		return &RankError{exit, world.GetFirstCause().GetText()}
 	case status == musterv1.Status_STATUS_STOPPED:

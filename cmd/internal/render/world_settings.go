@@ -41,6 +41,8 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 	add(exec.GetMasterPort() != 0, "Master port", strconv.Itoa(int(exec.GetMasterPort())))
 	add(exec.GetStopSignal() != 0, "Stop signal", fsm.SignalName(exec.GetStopSignal()))
 	add(exec.GetSignalTo() != 0, "Signal to", strings.ToLower(strings.TrimPrefix(exec.GetSignalTo().String(), "SIGNAL_TO_")))
+	add(exec.GetMpirun(), "Mpirun", "only rank 0 runs the program")
+	add(exec.GetJax(), "JAX", "yes")
 	add(spec.FinishWithinNs != 0, "Finish within", time.Duration(spec.FinishWithinNs).String())
 	add(hang != nil, "Hang after", hangAfterText(hang))
 	add(hang != nil, "On hang", onHangText(hang))

@@ -38,6 +38,8 @@ class MoreSettings(TypedDict, total=False):
     master_port: int | None
     stop_signal: int | str | None
     signal_to: Literal["program", "group"] | None
+    mpirun: bool
+    jax: bool
     on_failure: Literal["stop", "keep"] | None
     restart_window: Span | None
     backoff: Span | tuple[Span, Span] | None
@@ -87,7 +89,7 @@ class WorldSettings(MoreSettings, total=False):
     spec: api.WorldSpec | None
 
 
-_OF_COMMAND = "env", "secret_env", "cwd", "devices", "ready", "master_port", "stop_signal", "signal_to"
+_OF_COMMAND = "env", "secret_env", "cwd", "devices", "ready", "master_port", "stop_signal", "signal_to", "mpirun", "jax"
 _OF_PROGRAM = "hang_after", "replace_after", "finish_within"
 _OF_RESTART = "max_restarts", "restart_window", "backoff", "give_up_on"
 _NEVER = _AUTO = -1
@@ -210,6 +212,7 @@ def _program(command: Sequence[StrPath], settings: WorldSettings) -> api.Exec | 
         return None
     program.devices_per_proc, program.master_port = settings.get("devices") or 0, settings.get("master_port") or 0
     program.ready_join = bool(_choice("ready", settings.get("ready"), start=False, join=True))
+    program.mpirun, program.jax = bool(settings.get("mpirun")), bool(settings.get("jax"))
     program.signal_to = (
         _choice("signal_to", settings.get("signal_to"), program=api.Exec.SIGNAL_TO_PROGRAM, group=api.Exec.SIGNAL_TO_GROUP) or 0
     )

@@ -1,0 +1,78 @@
+package mpirun
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// hostPrefix begins the name of a held place, and its first rank follows. Names of machines would
+// not do, since a machine may have several places.
+const hostPrefix = "rank-"
+
+// HostFile returns the host file of a world whose places have these numbers of ranks.
+func HostFile(slots []uint32) []byte {
+	var text []byte
+	name, first := "localhost", uint32(0)
+	for _, n := range slots {
+		text = fmt.Appendf(text, "%s slots=%d\n", name, n)
+		first += n
+		name = fmt.Sprint(hostPrefix, first)
+	}
+	return text
+}
+
+// rankOf returns the rank that holds a host of HostFile.
+func rankOf(host string) (uint32, error) {
+	number, ok := strings.CutPrefix(host, hostPrefix)
+	rank, err := strconv.ParseUint(number, 10, 24)
+	if !ok || err != nil || rank == 0 {
+		return 0, fmt.Errorf("host %.80q is no place of this world: omit --host and --hostfile, since Muster gives mpirun its hosts", host)
+	}
+	return uint32(rank), nil
+}
+
+// Separators are the characters at which Open MPI splits the paths that Variables gets.
+const Separators = " :,"
+
+// Variables returns the MCA parameters for mpirun. Open MPI 4 reads those that begin with OMPI, and
+// Open MPI 5 the others. A user's value replaces one of the defaults.
+func Variables(muster, hostFile string) (required, defaults map[string]string) {
+	const batchSystems = "^slurm,gridengine,tm,pbs,lsf,alps" // their allocation is not that of the world
+	launch := muster + " mpirun launch"
+	required = map[string]string{
+		"OMPI_MCA_orte_default_hostfile": hostFile, "PRTE_MCA_prte_default_hostfile": hostFile,
+		"OMPI_MCA_plm_rsh_agent": launch, "PRTE_MCA_plm_ssh_agent": launch,
+		"OMPI_MCA_plm_rsh_no_tree_spawn": "1", "PRTE_MCA_plm_ssh_no_tree_spawn": "1", // only rank 0 may launch
+		"OMPI_MCA_if_base_do_not_resolve": "1", "PRTE_MCA_prte_do_not_resolve": "1", // no name server knows the hosts
+		"OMPI_MCA_ras": batchSystems, "PRTE_MCA_ras": batchSystems,
+		"OMPI_MCA_plm": batchSystems, "PRTE_MCA_plm": batchSystems,
+	}
+	// Each mpirun would bind its processes to the first cores of a host, which worlds share.
+	defaults = map[string]string{"OMPI_MCA_hwloc_base_binding_policy": "none", "PRTE_MCA_hwloc_default_binding_policy": "none"}
+	return required, defaults
+}
+
+// InOwnDirectories returns the arguments with which mpirun starts each process in the directory of
+// its place. By default it uses the path of its own, and the home directory where that is missing.
+// No MCA parameter changes that. The arguments of any other program stay as they are.
+func InOwnDirectories(program string, args []string) []string {
+	name := strings.TrimSuffix(filepath.Base(program), ".openmpi")
+	namesDirectory := func(arg string) bool {
+		option, _, _ := strings.Cut(strings.TrimLeft(arg, "-"), "=")
+		return strings.HasPrefix(arg, "-") && (option == "wdir" || option == "wd")
+	}
+	if name != "mpirun" && name != "mpiexec" || slices.ContainsFunc(args, namesDirectory) {
+		return args
+	}
+	inOwn := []string{"--wdir", "/proc/self/cwd"}
+	all := slices.Clone(inOwn)
+	for _, arg := range args {
+		if all = append(all, arg); arg == ":" { // another program follows
+			all = append(all, inOwn...)
+		}
+	}
+	return all
+}
