@@ -241,6 +241,10 @@ bench-hosts: benchmarks ## measure a pool of 15,625 hosts with 1,000,000 ranks, 
 bench-upload: benchmarks ## measure submits of 1,000 small files, and an upload of 200 MiB: one minute
 	.build/bench upload $(UPLOAD)
 
+.PHONY: bench-mpi
+bench-mpi: build ## compare MPI_Init and a barrier of 64 ranks on 8 agents with MPICH's mpiexec
+	go run ./cmd/bench mpi $(BENCH_MPI)
+
 bench-scale: benchmarks ## measure fleets of 1,000 to 1,000,000 procs: 7 minutes
 	.build/bench scale $(SCALE)
 

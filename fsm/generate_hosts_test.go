@@ -99,7 +99,7 @@ func (g *generator) hostJoin() *musterv1.JoinRequest {
 	return j
 }
 
-var allFeatures = []string{"exec", "f", "g", "gpus", "jax", "mpirun", "notices", "signal-group", "unix-users", "unprivileged", "upload"}
+var allFeatures = []string{"exec", "f", "g", "gpus", "jax", "mpirun", "notices", "pmi", "signal-group", "unix-users", "unprivileged", "upload"}
 
 // features returns those of a host. Most hosts have all.
 func (g *generator) features() []string {
@@ -109,6 +109,14 @@ func (g *generator) features() []string {
 // signalTo is mostly unspecified, since the group needs a feature.
 func (g *generator) signalTo() musterv1.Exec_SignalTo {
 	return musterv1.Exec_SignalTo(max(int(g.State.Number()%8)-5, 0))
+}
+
+// mpi is mostly absent, since it needs a feature and excludes restarts of single ranks.
+func (g *generator) mpi() *bool {
+	if n := g.State.Number() % 23; n < 2 {
+		return new(n == 0)
+	}
+	return nil
 }
 
 // claim returns the join of a program that claims its rank.

@@ -56,6 +56,7 @@ func needsOf(spec *musterv1.WorldSpec) []string {
 	add(spec.GetExec().GetSignalTo() == musterv1.Exec_SIGNAL_TO_GROUP, featureSignalGroup)
 	add(spec.GetExec().GetMpirun(), featureMpirun)
 	add(spec.GetExec().GetJax(), featureJAX)
+	add(spec.GetExec().GetMpi(), featurePMI)
 	add(spec.GetWarn() != nil, featureNotices)
 	add(spec.GetUpload() != nil, featureUpload)
 	add(spec.GetEnvironment() != nil, featureEnvironment)

@@ -81,7 +81,7 @@ func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
 		LocalRank: rec.rank - from, LocalWorldSize: to - from, Place: place, Places: PlacesOf(w.rec), Devices: devices,
 		MasterAddress: w.rec.MasterAddress, MasterPort: w.rec.MasterPort, ProcTimeoutNs: w.rec.Timeouts.GetProcTimeoutNs(),
 		Pass: s.passOf(w, rec), ClusterId: s.core.ClusterId, Created: w.rec.Created, Upload: s.ArchiveOf(w.rec), Environment: s.environmentOf(w.rec.Spec),
-		UnixUser: w.rec.UnixUser, Unprivileged: w.rec.Unprivileged,
+		UnixUser: w.rec.UnixUser, Unprivileged: w.rec.Unprivileged, RelaysPmi: s.follows(version2),
 		Attempt: w.rec.Attempt, MaxRestarts: w.rec.Spec.GetRestart().GetMaxRestarts(), Hang: w.rec.Spec.GetHang(),
 		OnlyDevices: onlyDevices, Resources: w.rec.Spec.Resources,
 	})

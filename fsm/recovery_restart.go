@@ -122,6 +122,13 @@ func (s *State) replaceProgram(w *world, q *musterv1.RestartRequest) (dropped []
 		exec.StopSignal, exec.SignalTo = cmp.Or(exec.StopSignal, have.StopSignal), cmp.Or(exec.SignalTo, have.SignalTo)
 	}
 	exec.Mpirun, exec.Jax = have.Mpirun, have.Jax
+	exec.Mpi = cmp.Or(exec.Mpi, have.Mpi)
+	if out := s.checkMPIUpdate(w, exec); out != nil {
+		return nil, out
+	}
+	if exec.GetMpi() != have.GetMpi() {
+		s.endWait(w)
+	}
 	if exec.SignalTo != have.SignalTo {
 		s.endWait(w) // other hosts suit it, so its next attempt counts them anew
 	}

@@ -211,6 +211,13 @@ func labels(text string) []*musterv1.Label {
 	return all
 }
 
+func mpiOption(o options) *bool {
+	if !o.has("mpi") {
+		return nil
+	}
+	return new(o["mpi"] != "false")
+}
+
 func signalTo(o options) musterv1.Exec_SignalTo {
 	return musterv1.Exec_SignalTo(musterv1.Exec_SignalTo_value["SIGNAL_TO_"+strings.ToUpper(o["signal-to"])])
 }
@@ -245,6 +252,7 @@ func (s *script) upsert(name string, o options) *musterv1.UpsertWorldRequest {
 			Program: "train", MasterPort: uint32(o.number("port", 0)), ReadyJoin: o["ready"] == "join", DevicesPerProc: uint32(o.number("devices", 0)),
 			SignalTo: signalTo(o),
 		}
+		u.Spec.Exec.Mpi = mpiOption(o)
 	}
 	if o.has("keep") {
 		u.Spec.OnFailure = musterv1.FailurePolicy_FAILURE_POLICY_KEEP

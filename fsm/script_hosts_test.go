@@ -62,6 +62,7 @@ func (s *script) hostCommand(name string, args []string, o options) (*musterv1.C
 		q := &musterv1.RestartRequest{Meta: s.meta(o), World: args[0]}
 		if o.has("exec") {
 			q.Exec = &musterv1.Exec{Program: o["exec"], MasterPort: 7000, SignalTo: signalTo(o)}
+			q.Exec.Mpi = mpiOption(o)
 		}
 		for _, a := range args[1:] {
 			rank, err := strconv.ParseUint(a, 10, 32)

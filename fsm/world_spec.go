@@ -52,6 +52,9 @@ func (s *State) checkSpec(spec *musterv1.WorldSpec) *musterv1.Outcome {
 	if out := cmp.Or(checkRestartPolicy(spec), checkResources(spec), checkMpirun(spec)); out != nil {
 		return out
 	}
+	if out := checkMPI(spec.GetExec(), spec.GetRestart()); out != nil {
+		return out
+	}
 	if spec.GetExec() != nil {
 		return checkProcsPerHost(spec)
 	}

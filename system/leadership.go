@@ -16,6 +16,7 @@ import (
 	"muster/system/clock"
 	"muster/system/deliver"
 	"muster/system/health"
+	"muster/system/pmi"
 	"muster/system/route"
 	"muster/system/share"
 	"muster/system/webhook"
@@ -58,6 +59,7 @@ type leadership struct {
 	timers    *health.Index
 	orders    *deliver.Queue
 	routes    *route.Table
+	pmi       *pmi.Table
 	collector *collector
 	notifier  *webhook.Notifier
 	absent    *absentees
@@ -81,6 +83,7 @@ func newLeadership(t Term, s *System) *leadership {
 	}
 	l.collector = newCollector(s.state, t.Poke)
 	l.routes = route.NewTable(l.locate, s.sessions.SendAddress)
+	l.pmi = pmi.NewTable(pmiState{l})
 	l.notifier = webhook.New(webhook.Source{Next: l.nextNotice, Confirm: l.confirmNotice}, s.poster, &s.counts.notified, s.log.Named("notify"))
 	return l
 }
@@ -134,6 +137,7 @@ func (l *leadership) run() {
 	g.Go(func() error { l.orders.Run(ctx, l.sendOrders); return nil })
 	g.Go(func() error { l.routes.Run(ctx); return nil })
 	g.Go(func() error { l.notifier.Run(ctx); return nil })
+	g.Go(func() error { l.pmi.Run(ctx); return nil })
 	if l.schedules {
 		g.Go(func() error { l.schedule(ctx); return nil })
 	}

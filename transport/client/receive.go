@@ -49,6 +49,8 @@ func (s *session) handle(message *musterv1.SessionResponse) error {
 		s.query(body.OutputQuery)
 	case *musterv1.SessionResponse_Exec:
 		s.exec(body.Exec)
+	case *musterv1.SessionResponse_Pmi:
+		s.receivePMI(body.Pmi)
 	case *musterv1.SessionResponse_TailsReceipt:
 		if s.member.host != nil {
 			s.member.host.output.receive(body.TailsReceipt)

@@ -221,6 +221,7 @@ func (s *session) sendNews() {
 		s.sendInterests()
 		s.sendPosts() // last, because they may be many
 		s.sendOutput()
+		s.sendPMI()
 	}
 }
 

@@ -57,6 +57,7 @@ type session struct {
 
 	commands    map[uint64]*Command // of a host, by ExecOrder.id
 	execReports chan *musterv1.ExecReport
+	pmiBegun    bool // PMIHandler knows of this session
 
 	// Sent messages about orders.
 	answers     uint64

@@ -58,6 +58,8 @@ func session(m *musterv1.SessionRequest) error {
 		return cmp.Or(member("output.host", body.Output.GetHost()), maxBytes("output", proto.Size(body.Output), maxOutput))
 	case *musterv1.SessionRequest_Exec:
 		return execReport(body.Exec)
+	case *musterv1.SessionRequest_Pmi:
+		return pmiReport(body.Pmi)
 	case *musterv1.SessionRequest_Post:
 		return post(body.Post)
 	case *musterv1.SessionRequest_Receipt:

@@ -97,6 +97,8 @@ func (s *stream) relay(m *musterv1.SessionRequest) bool {
 		}
 	case *musterv1.SessionRequest_Exec:
 		s.execs.Load().Receive(body.Exec)
+	case *musterv1.SessionRequest_Pmi:
+		s.pmi(body.Pmi)
 	case *musterv1.SessionRequest_Interest:
 		if s.hub.speaker(body.Interest.Member) == s {
 			s.session.Interest(body.Interest)

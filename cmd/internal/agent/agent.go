@@ -101,6 +101,7 @@ type Agent struct {
 	contact contactLog
 	earlier leftovers
 	uploads uploads
+	pmi     pmiHost
 	ordered atomic.Bool // it has got a spawn order
 
 	accounts accounts
@@ -318,6 +319,7 @@ func (a *Agent) WorldEnded(e *musterv1.WorldEnded) {
 			}
 		}
 		a.cfg.Ports.release(generation{e.GetWorld(), e.GetGeneration()})
+		a.pmi.worldEnded(generation{e.GetWorld(), e.GetGeneration()})
 		a.cfg.Output.Close(e.GetWorld())
 		a.mu.Lock()
 		defer a.mu.Unlock()

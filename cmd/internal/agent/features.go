@@ -16,6 +16,7 @@ var features = []string{
 	featureJAX,     // it knows Exec.Jax
 	featureMpirun,  // it knows Exec.Mpirun and ExecSpawn.Launch
 	"notices",      // it passes Notices on to programs, and reports the end of their saves
+	"pmi",          // it knows Exec.Mpi
 	"signal-group", // it knows Exec.SignalTo
 	"upload",       // it gives programs a copy of SpawnOrder.Upload
 }

@@ -164,6 +164,7 @@ func (a *Agent) start(rank *client.Rank) (Program, error) {
 	}
 	spec.Env = a.withUploadDir(spec.Env, order)
 	spec.Claim = a.claimOf(order)
+	spec.MPI = mpiOf(order)
 	spec.Secrets, _ = secretLines(exec)
 	spec.StartBy = a.cfg.State.machine.Uptime() // read first, so that a delay makes the deadline earlier
 	spec.StartBy += rank.StartWithin()
@@ -243,6 +244,7 @@ func (a *Agent) watch(rank *client.Rank, program Program) {
 	a.mu.Unlock()
 	log := a.logOf(rank)
 	a.trackOutput(rank)
+	endPMI := a.relayPMI(rank, program)
 	a.running.Go(func() {
 		defer close(one.done)
 		defer program.Close()
@@ -251,6 +253,7 @@ func (a *Agent) watch(rank *client.Rank, program Program) {
 			a.cfg.Output.Started(rank.Order.GetProc().GetRank())
 			rank.Started()
 		})
+		endPMI()
 		if err != nil {
 			return // the agent is being replaced
 		}

@@ -18,6 +18,7 @@ type programFlags struct {
 	cwd, ready   string
 	devices      uint32
 	masterPort   uint16
+	mpi          bool
 	signalTo     signalTo
 	mpirun, jax  bool
 }
@@ -30,13 +31,14 @@ func (f *programFlags) register(flags *pflag.FlagSet) {
 	flags.Uint32Var(&f.devices, "devices", 0,
 		"number of GPUs for each rank, which sees only its own in CUDA_VISIBLE_DEVICES; programs for torchrun need --gpus")
 	flags.Uint16Var(&f.masterPort, "master-port", 0, "port of rank 0 for its peers (MASTER_PORT); 0 picks a free one")
+	flags.BoolVar(&f.mpi, "mpi", false, mpiUsage)
 	flags.Var(&f.signalTo, "signal-to", signalToUsage)
 }
 
 // exec returns the program after --, or nil if there is none.
 func (f *programFlags) exec(cmd *cobra.Command, command []string) (*musterv1.Exec, error) {
 	if cmd.ArgsLenAtDash() < 0 {
-		for _, flag := range []string{"env", "secret-env", "cwd", "ready", "devices", "master-port", "signal-to", "mpirun", "jax"} {
+		for _, flag := range []string{"env", "secret-env", "cwd", "ready", "devices", "master-port", "signal-to", "mpi", "mpirun", "jax"} {
 			if cmd.Flags().Changed(flag) {
 				return nil, parse.Usagef("--%s needs a program: give it after --, with its arguments", flag)
 			}
@@ -78,6 +80,7 @@ func (f *programFlags) describe(cmd *cobra.Command, command []string) (*musterv1
 		ReadyJoin: f.ready == "join", DevicesPerProc: f.devices, MasterPort: uint32(f.masterPort), SignalTo: musterv1.Exec_SignalTo(f.signalTo),
 		Mpirun: f.mpirun, Jax: f.jax,
 	}
+	f.applyMPI(cmd, exec)
 	warnOverridden(cmd, exec)
 	return exec, nil
 }

@@ -18,7 +18,7 @@ import (
 
 // fieldOfFlag names the fields of Exec whose flags can ask for the default again, as --cwd "" does.
 var fieldOfFlag = map[string]string{
-	"cwd": "working_directory", "ready": "ready_join", "devices": "devices_per_proc", "master-port": "master_port",
+	"cwd": "working_directory", "ready": "ready_join", "devices": "devices_per_proc", "master-port": "master_port", "mpi": "mpi",
 }
 
 const droppedSecrets = "the update has dropped the secret variables %s: " +

@@ -24,6 +24,8 @@
 // With a Group the program starts in that control group, and the keeper stays outside. The keeper
 // ends a run that breaches a limit, and removes the group after the run: see guard.go.
 //
+// The keeper of an MPI program serves its PMI socket: see pmi.go.
+//
 // Each rank pays for the memory of its keeper, so the package imports only the standard library and
 // x/sys. cmd/keeper is its main.
 package keeper

@@ -50,6 +50,7 @@ type process struct {
 	groups  string        // controlGroups at the start of the keeper
 	oom     *oomJudge     // for this program
 	guard   *guard        // nil if the program has no group of its own
+	pmi     *pmiServer    // nil if the program has no PMI
 	reaped  chan struct{} // closed when no child is left
 
 	mu       sync.Mutex
@@ -150,12 +151,13 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	}
 	smallPages(0)
 	setTimerSlack(k.spec.TimerSlack)
-	pid, code, err := start(k.spec, k.files)
+	pid, code, err := k.start()
 	smallPages(1)
 	restore()
 	k.files.started()
 	if err != nil {
 		unlock()
+		k.pmi.close()
 		k.guard.close()
 		k.publish(func(s *Status) {
 			s.Ended, s.Late, s.HostFault, s.Code, s.Failure = true, errors.Is(err, errLate), isMachineError(err), code, err.Error()
@@ -167,6 +169,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	k.guard.watch()
 	k.oom.program = pid
 	defer k.holdClaim()()
+	k.servePMI()
 	go k.obey()
 	done := make(chan struct{})
 	defer close(done)
@@ -181,6 +184,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	left = cmp.Or(left, k.guard.close())
 	noticeShutdown(shellCode(syscall.WaitStatus(ended)))
 	unlock()
+	k.pmi.finish()
 	lost := k.files.close()
 	reusable = k.spec.Reuse && isClosed(k.reaped) && isClosed(k.files.copied) && controlGroups() == k.groups && !stranded
 	k.publish(func(s *Status) {
@@ -198,6 +202,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 		if k.sent && s.Failure == "" && obeys(*s, k.spec.StopSignal) {
 			s.Failure = k.reason
 		}
+		k.pmi.judge(s, k.asked)
 		s.Error = exception.message()
 		if lost != nil {
 			s.LogError, s.Unwritten = lost.Error(), k.files.unwritten()

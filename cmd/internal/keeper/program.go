@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"bufio"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -55,6 +56,7 @@ type Program struct {
 	group   *Group       // nil if the program has none of its own
 	news    *os.File
 	control *os.File
+	onPMI   func(PMINews) // may be nil
 
 	starter *Starter
 	lent    atomic.Pointer[idle] // the keeper, while it may return to starter
@@ -175,7 +177,7 @@ func (p *Program) Wait(started func()) (Status, error) {
 		defer func() { go func() { _, _ = unix.Wait4(p.last.Keeper, nil, 0, nil) }() }()
 	}
 	witness := p.starter != nil || isLocked(p.news) // the keeper has not died unnoticed
-	news := json.NewDecoder(p.news)
+	news := bufio.NewReader(p.news)
 	for s := p.last; ; {
 		p.keeper.Store(int64(s.Keeper))
 		if s.Started && started != nil {
@@ -194,7 +196,7 @@ func (p *Program) Wait(started func()) (Status, error) {
 			}
 			return s, nil
 		}
-		err := news.Decode(&s)
+		err := p.readNews(news, &s)
 		if errors.Is(err, os.ErrClosed) {
 			return s, err
 		}
@@ -202,6 +204,26 @@ func (p *Program) Wait(started func()) (Status, error) {
 			left := p.group.Remove()
 			left = cmp.Or(killMarked(p.mark, sessionOf(s.Keeper, witness)...), left)
 			return Status{Ended: true, Signal: uint32(syscall.SIGKILL), Failure: "its keeper was killed", HostFault: true, Left: left}, nil
+		}
+	}
+}
+
+// readNews reads up to the next status, and passes on news of PMI. It skips the rest of a line that
+// an earlier agent had begun to read.
+func (p *Program) readNews(news *bufio.Reader, s *Status) error {
+	for {
+		text, err := news.ReadBytes('\n')
+		if err != nil {
+			return err
+		}
+		line := newsLine{Status: *s}
+		switch {
+		case json.Unmarshal(text, &line) != nil:
+		case line.PMI == nil:
+			*s = line.Status
+			return nil
+		case p.onPMI != nil:
+			p.onPMI(*line.PMI)
 		}
 	}
 }

@@ -62,6 +62,8 @@ type Spec struct {
 	// Guest means that Group belongs to another program, such as the rank beside which a command
 	// runs. The keeper then leaves the group and its other processes alone.
 	Guest bool
+	// MPI gives the program PMI, see pmi.go; nil = none.
+	MPI *MPI `json:",omitempty"`
 	// Tag is inherited by all processes of the program, see tagOf. Start sets it.
 	Tag uint64
 }
@@ -145,6 +147,8 @@ type order struct {
 	OOM    oomNews        `json:",omitempty"` // the kernel has killed a process for want of memory
 	// SendSpec requests the Spec, see Program.Beside.
 	SendSpec bool `json:",omitempty"`
+	// PMI concerns the PMI of the program.
+	PMI *PMIOrder `json:",omitempty"`
 }
 
 const (

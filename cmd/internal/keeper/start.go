@@ -14,11 +14,16 @@ import (
 var errLate = errors.New("the time to start the program has passed")
 
 // start starts the program, or returns an exit code and the reason in words for people.
-func start(s Spec, f files) (pid int, code uint32, err error) {
+func (k *process) start() (pid int, code uint32, err error) {
+	s, f := k.spec, k.files
 	var path, line string
+	var linked mpiFamily
 	refused := asUser(s.User, func() {
 		if path, code, err = findProgram(s); err == nil {
 			line, _ = firstLine(path)
+		}
+		if s.MPI != nil && strings.HasPrefix(line, elfMagic) {
+			linked = linkedMPI(path)
 		}
 	})
 	if refused != nil {
@@ -30,6 +35,12 @@ func start(s Spec, f files) (pid int, code uint32, err error) {
 	attributes := &syscall.ProcAttr{
 		Dir: s.WorkingDirectory, Env: s.Env, Files: []uintptr{f.stdin.Fd(), f.stdout.Fd(), f.stderr.Fd()},
 		Sys: &syscall.SysProcAttr{Setpgid: true},
+	}
+	if k.pmi, err = offerPMI(s.MPI, linked, f.stderr); err != nil {
+		return 0, CodeCannotRun, err
+	}
+	if k.pmi != nil {
+		attributes.Env, attributes.Files = k.pmi.environment(s.Env), append(attributes.Files, k.pmi.theirs.Fd())
 	}
 	if f.terminal {
 		attributes.Sys = &syscall.SysProcAttr{Setsid: true, Setctty: true}

@@ -136,6 +136,9 @@ func (k *process) obey() {
 			if o.Signal != 0 {
 				time.AfterFunc(broadcastDelay, func() { k.pass(o.Signal) })
 			}
+			if o.PMI != nil {
+				k.pmi.obey(*o.PMI)
+			}
 			if o.SendSpec {
 				go k.sendSpec()
 			}

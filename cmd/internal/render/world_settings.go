@@ -39,6 +39,8 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 	add(spec.Preemptible, "Preemptible", "yes")
 	add(spec.DistinctHosts, "Distinct hosts", "yes")
 	add(exec.GetMasterPort() != 0, "Master port", strconv.Itoa(int(exec.GetMasterPort())))
+	add(exec.GetMpi(), "MPI", "yes")
+	add(exec != nil && exec.Mpi != nil && !*exec.Mpi, "MPI", "no")
 	add(exec.GetStopSignal() != 0, "Stop signal", fsm.SignalName(exec.GetStopSignal()))
 	add(exec.GetSignalTo() != 0, "Signal to", strings.ToLower(strings.TrimPrefix(exec.GetSignalTo().String(), "SIGNAL_TO_")))
 	add(exec.GetMpirun(), "Mpirun", "only rank 0 runs the program")

@@ -35,6 +35,7 @@ class MoreSettings(TypedDict, total=False):
     time: Span | None
     warn: Warn | None
     ready: Literal["start", "join"] | None
+    mpi: bool | None
     master_port: int | None
     stop_signal: int | str | None
     signal_to: Literal["program", "group"] | None
@@ -89,7 +90,7 @@ class WorldSettings(MoreSettings, total=False):
     spec: api.WorldSpec | None
 
 
-_OF_COMMAND = "env", "secret_env", "cwd", "devices", "ready", "master_port", "stop_signal", "signal_to", "mpirun", "jax"
+_OF_COMMAND = "env", "secret_env", "cwd", "devices", "ready", "master_port", "stop_signal", "signal_to", "mpi", "mpirun", "jax"
 _OF_PROGRAM = "hang_after", "replace_after", "finish_within"
 _OF_RESTART = "max_restarts", "restart_window", "backoff", "give_up_on"
 _NEVER = _AUTO = -1
@@ -216,6 +217,8 @@ def _program(command: Sequence[StrPath], settings: WorldSettings) -> api.Exec | 
     program.signal_to = (
         _choice("signal_to", settings.get("signal_to"), program=api.Exec.SIGNAL_TO_PROGRAM, group=api.Exec.SIGNAL_TO_GROUP) or 0
     )
+    if (mpi := settings.get("mpi")) is not None:
+        program.mpi = mpi
     if (stop_signal := settings.get("stop_signal")) is not None:
         program.stop_signal = signal_number("stop_signal", stop_signal)
     return program

@@ -84,10 +84,11 @@ class Exec(Message):
     master_port: b.int
     stop_signal: b.int
     secrets: t.MutableSequence[SecretVariable]
+    mpi: b.bool
     signal_to: b.int
     mpirun: b.bool
     jax: b.bool
-    def __init__(_self, *, program: b.str | None = ..., args: t.Iterable[b.str] | None = ..., variables: t.Iterable[Label] | None = ..., working_directory: b.str | None = ..., ready_join: b.bool | None = ..., devices_per_proc: b.int | None = ..., master_port: b.int | None = ..., stop_signal: b.int | None = ..., secrets: t.Iterable[SecretVariable] | None = ..., signal_to: b.int | None = ..., mpirun: b.bool | None = ..., jax: b.bool | None = ...) -> None: ...
+    def __init__(_self, *, program: b.str | None = ..., args: t.Iterable[b.str] | None = ..., variables: t.Iterable[Label] | None = ..., working_directory: b.str | None = ..., ready_join: b.bool | None = ..., devices_per_proc: b.int | None = ..., master_port: b.int | None = ..., stop_signal: b.int | None = ..., secrets: t.Iterable[SecretVariable] | None = ..., mpi: b.bool | None = ..., signal_to: b.int | None = ..., mpirun: b.bool | None = ..., jax: b.bool | None = ...) -> None: ...
 
 class SecretVariable(Message):
     name: b.str
@@ -1712,6 +1713,43 @@ class ScheduleHostResponse(Message):
     worlds: t.MutableSequence[b.str]
     number: b.int
     def __init__(_self, *, scheduling: Scheduling | None = ..., operation: b.int | None = ..., worlds: t.Iterable[b.str] | None = ..., number: b.int | None = ...) -> None: ...
+
+class PMIReport(Message):
+    host: ProcRef
+    id: b.int
+    generation: b.int
+    ranks: t.MutableSequence[PMIRank]
+    cursor: PMICursor
+    def __init__(_self, *, host: ProcRef | None = ..., id: b.int | None = ..., generation: b.int | None = ..., ranks: t.Iterable[PMIRank] | None = ..., cursor: PMICursor | None = ...) -> None: ...
+
+class PMIRank(Message):
+    rank: b.int
+    order: b.int
+    entered: b.int
+    first_key: b.int
+    keys: t.MutableSequence[PMIKey]
+    def __init__(_self, *, rank: b.int | None = ..., order: b.int | None = ..., entered: b.int | None = ..., first_key: b.int | None = ..., keys: t.Iterable[PMIKey] | None = ...) -> None: ...
+
+class PMIKey(Message):
+    key: b.bytes
+    value: b.bytes
+    round: b.int
+    def __init__(_self, *, key: b.bytes | None = ..., value: b.bytes | None = ..., round: b.int | None = ...) -> None: ...
+
+class PMICursor(Message):
+    round: b.int
+    offset: b.int
+    def __init__(_self, *, round: b.int | None = ..., offset: b.int | None = ...) -> None: ...
+
+class PMIReply(Message):
+    id: b.int
+    acknowledges: b.bool
+    cursor: PMICursor
+    keys: t.MutableSequence[PMIKey]
+    complete: b.int
+    failure: b.str
+    warning: b.str
+    def __init__(_self, *, id: b.int | None = ..., acknowledges: b.bool | None = ..., cursor: PMICursor | None = ..., keys: t.Iterable[PMIKey] | None = ..., complete: b.int | None = ..., failure: b.str | None = ..., warning: b.str | None = ...) -> None: ...
 Delivery: _Enum
 DELIVERY_UNSPECIFIED: b.int
 DELIVERY_DELIVERED: b.int
@@ -1864,13 +1902,14 @@ class SpawnOrder(Message):
     created: b.int
     only_devices: b.bool
     resources: Resources
+    relays_pmi: b.bool
     mpirun_slots: t.MutableSequence[b.int]
     unix_user: b.str
     unprivileged: b.bool
     upload: Archive
     environment: Environment
     replica: Replica
-    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ...) -> None: ...
+    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., relays_pmi: b.bool | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ...) -> None: ...
 
 class StopRankOrder(Message):
     proc: ProcRef
@@ -2026,7 +2065,8 @@ class SessionRequest(Message):
     signalled: Signalled
     output: HostOutput
     exec: ExecReport
-    def __init__(_self, *, hello: Hello | None = ..., report: SessionReport | None = ..., confirm: Confirm | None = ..., stop_result: StopResult | None = ..., started: Started | None = ..., exited: Exited | None = ..., post: Post | None = ..., receipt: Receipt | None = ..., interest: Interest | None = ..., progress: ProgressReport | None = ..., signalled: Signalled | None = ..., output: HostOutput | None = ..., exec: ExecReport | None = ...) -> None: ...
+    pmi: PMIReport
+    def __init__(_self, *, hello: Hello | None = ..., report: SessionReport | None = ..., confirm: Confirm | None = ..., stop_result: StopResult | None = ..., started: Started | None = ..., exited: Exited | None = ..., post: Post | None = ..., receipt: Receipt | None = ..., interest: Interest | None = ..., progress: ProgressReport | None = ..., signalled: Signalled | None = ..., output: HostOutput | None = ..., exec: ExecReport | None = ..., pmi: PMIReport | None = ...) -> None: ...
 
 class SessionReport(Message):
     seq: b.int
@@ -2066,9 +2106,10 @@ class SessionResponse(Message):
     tails_receipt: TailsReceipt
     notices: Notices
     exec: ExecOrder
+    pmi: PMIReply
     return_within_ms: b.int
     redial_within_ms: b.int
-    def __init__(_self, *, welcome: Welcome | None = ..., acked_seq: b.int | None = ..., verdicts: Verdicts | None = ..., order: Order | None = ..., redirect: LeaderHint | None = ..., refused: Refusal | None = ..., applied_answers: b.int | None = ..., post: Post | None = ..., receipt: Receipt | None = ..., address: AddressUpdate | None = ..., world_ended: WorldEnded | None = ..., signal: RankSignal | None = ..., servers: ServerList | None = ..., output_query: OutputQuery | None = ..., tails_receipt: TailsReceipt | None = ..., notices: Notices | None = ..., exec: ExecOrder | None = ..., return_within_ms: b.int | None = ..., redial_within_ms: b.int | None = ...) -> None: ...
+    def __init__(_self, *, welcome: Welcome | None = ..., acked_seq: b.int | None = ..., verdicts: Verdicts | None = ..., order: Order | None = ..., redirect: LeaderHint | None = ..., refused: Refusal | None = ..., applied_answers: b.int | None = ..., post: Post | None = ..., receipt: Receipt | None = ..., address: AddressUpdate | None = ..., world_ended: WorldEnded | None = ..., signal: RankSignal | None = ..., servers: ServerList | None = ..., output_query: OutputQuery | None = ..., tails_receipt: TailsReceipt | None = ..., notices: Notices | None = ..., exec: ExecOrder | None = ..., pmi: PMIReply | None = ..., return_within_ms: b.int | None = ..., redial_within_ms: b.int | None = ...) -> None: ...
 
 class ServerList(Message):
     addresses: t.MutableSequence[b.str]

@@ -20,6 +20,8 @@ from muster import api
 PROGRAMS: dict[str, dict[str, Any]] = {
     "--procs 1": {},
     "--procs 1 --restart rank": dict(restart="rank"),
+    "--procs 1 --mpi": dict(mpi=True),
+    "--procs 1 --mpi=false": dict(mpi=False),
     "--procs 4 --procs-per-host 2 --distinct-hosts --preemptible --priority -3 --on no=host --needs gpus,fencing --same rack "
     "--label b=1 --label a=2 --replace --env B=1 --env A=x,y --secret-env KEY --cwd /srv --ready join --master-port 2000 "
     "--signal-to group --stop-signal USR2 --gpus 2 --cpus 500m --memory 64G --time 12h --warn USR1@5m --on-failure stop": dict(

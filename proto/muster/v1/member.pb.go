@@ -912,6 +912,8 @@ type SpawnOrder struct {
 	OnlyDevices bool `protobuf:"varint,200,opt,name=only_devices,json=onlyDevices,proto3" json:"only_devices,omitempty"`
 	// The room of the rank, as WorldSpec.resources.
 	Resources *Resources `protobuf:"bytes,201,opt,name=resources,proto3" json:"resources,omitempty"`
+	// The leader accepts PMIReport, so the host may follow Exec.mpi.
+	RelaysPmi bool `protobuf:"varint,243,opt,name=relays_pmi,json=relaysPmi,proto3" json:"relays_pmi,omitempty"`
 	// For rank 0 with Exec.mpirun: the number of ranks in each place.
 	MpirunSlots []uint32 `protobuf:"varint,247,rep,packed,name=mpirun_slots,json=mpirunSlots,proto3" json:"mpirun_slots,omitempty"`
 	// As WorldView.unix_user.
@@ -1096,6 +1098,13 @@ func (x *SpawnOrder) GetResources() *Resources {
 		return x.Resources
 	}
 	return nil
+}
+
+func (x *SpawnOrder) GetRelaysPmi() bool {
+	if x != nil {
+		return x.RelaysPmi
+	}
+	return false
 }
 
 func (x *SpawnOrder) GetMpirunSlots() []uint32 {
@@ -2619,6 +2628,7 @@ type SessionRequest struct {
 	//	*SessionRequest_Signalled
 	//	*SessionRequest_Output
 	//	*SessionRequest_Exec
+	//	*SessionRequest_Pmi
 	Body          isSessionRequest_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2778,6 +2788,15 @@ func (x *SessionRequest) GetExec() *ExecReport {
 	return nil
 }
 
+func (x *SessionRequest) GetPmi() *PMIReport {
+	if x != nil {
+		if x, ok := x.Body.(*SessionRequest_Pmi); ok {
+			return x.Pmi
+		}
+	}
+	return nil
+}
+
 type isSessionRequest_Body interface {
 	isSessionRequest_Body()
 }
@@ -2847,6 +2866,11 @@ type SessionRequest_Exec struct {
 	Exec *ExecReport `protobuf:"bytes,275,opt,name=exec,proto3,oneof"`
 }
 
+type SessionRequest_Pmi struct {
+	// From a host: the keys and barriers of an MPI program. Requires SpawnOrder.relays_pmi.
+	Pmi *PMIReport `protobuf:"bytes,243,opt,name=pmi,proto3,oneof"`
+}
+
 func (*SessionRequest_Hello) isSessionRequest_Body() {}
 
 func (*SessionRequest_Report) isSessionRequest_Body() {}
@@ -2872,6 +2896,8 @@ func (*SessionRequest_Signalled) isSessionRequest_Body() {}
 func (*SessionRequest_Output) isSessionRequest_Body() {}
 
 func (*SessionRequest_Exec) isSessionRequest_Body() {}
+
+func (*SessionRequest_Pmi) isSessionRequest_Body() {}
 
 // SessionReport reports many members in one message.
 type SessionReport struct {
@@ -3038,6 +3064,7 @@ type SessionResponse struct {
 	//	*SessionResponse_TailsReceipt
 	//	*SessionResponse_Notices
 	//	*SessionResponse_Exec
+	//	*SessionResponse_Pmi
 	Body isSessionResponse_Body `protobuf_oneof:"body"`
 	// Heartbeats only: the time in milliseconds over which sessions spread their return after this
 	// leader is lost. A client returns at a random moment within it, and within a quarter of its
@@ -3240,6 +3267,15 @@ func (x *SessionResponse) GetExec() *ExecOrder {
 	return nil
 }
 
+func (x *SessionResponse) GetPmi() *PMIReply {
+	if x != nil {
+		if x, ok := x.Body.(*SessionResponse_Pmi); ok {
+			return x.Pmi
+		}
+	}
+	return nil
+}
+
 func (x *SessionResponse) GetReturnWithinMs() uint32 {
 	if x != nil {
 		return x.ReturnWithinMs
@@ -3344,6 +3380,11 @@ type SessionResponse_Exec struct {
 	Exec *ExecOrder `protobuf:"bytes,275,opt,name=exec,proto3,oneof"`
 }
 
+type SessionResponse_Pmi struct {
+	// To a host that has sent a PMIReport.
+	Pmi *PMIReply `protobuf:"bytes,243,opt,name=pmi,proto3,oneof"`
+}
+
 func (*SessionResponse_Welcome) isSessionResponse_Body() {}
 
 func (*SessionResponse_AckedSeq) isSessionResponse_Body() {}
@@ -3377,6 +3418,8 @@ func (*SessionResponse_TailsReceipt) isSessionResponse_Body() {}
 func (*SessionResponse_Notices) isSessionResponse_Body() {}
 
 func (*SessionResponse_Exec) isSessionResponse_Body() {}
+
+func (*SessionResponse_Pmi) isSessionResponse_Body() {}
 
 // ServerList replaces Welcome.servers.
 type ServerList struct {
@@ -3731,7 +3774,7 @@ var File_muster_v1_member_proto protoreflect.FileDescriptor
 
 const file_muster_v1_member_proto_rawDesc = "" +
 	"\n" +
-	"\x16muster/v1/member.proto\x12\tmuster.v1\x1a\x14muster/v1/exec.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/output.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/relay.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\x88\x04\n" +
+	"\x16muster/v1/member.proto\x12\tmuster.v1\x1a\x14muster/v1/exec.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/output.proto\x1a\x13muster/v1/pmi.proto\x1a\x16muster/v1/reason.proto\x1a\x15muster/v1/relay.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\x88\x04\n" +
 	"\vJoinRequest\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12#\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x0f.muster.v1.RoleR\x04role\x12\x12\n" +
@@ -3803,7 +3846,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04stop\x18\x03 \x01(\v2\x14.muster.v1.StopOrderH\x00R\x04stop\x12-\n" +
 	"\x05spawn\x18\x04 \x01(\v2\x15.muster.v1.SpawnOrderH\x00R\x05spawn\x127\n" +
 	"\tstop_rank\x18\x05 \x01(\v2\x18.muster.v1.StopRankOrderH\x00R\bstopRankB\x06\n" +
-	"\x04what\"\xa6\a\n" +
+	"\x04what\"\xc6\a\n" +
 	"\n" +
 	"SpawnOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1e\n" +
@@ -3832,7 +3875,9 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04hang\x18\x11 \x01(\v2\x15.muster.v1.HangPolicyR\x04hang\x12\x19\n" +
 	"\acreated\x18\xd7\x01 \x01(\x04R\acreated\x12\"\n" +
 	"\fonly_devices\x18\xc8\x01 \x01(\bR\vonlyDevices\x123\n" +
-	"\tresources\x18\xc9\x01 \x01(\v2\x14.muster.v1.ResourcesR\tresources\x12\"\n" +
+	"\tresources\x18\xc9\x01 \x01(\v2\x14.muster.v1.ResourcesR\tresources\x12\x1e\n" +
+	"\n" +
+	"relays_pmi\x18\xf3\x01 \x01(\bR\trelaysPmi\x12\"\n" +
 	"\fmpirun_slots\x18\xf7\x01 \x03(\rR\vmpirunSlots\x12\x1c\n" +
 	"\tunix_user\x18\x84\x02 \x01(\tR\bunixUser\x12#\n" +
 	"\funprivileged\x18\x85\x02 \x01(\bR\funprivileged\x12+\n" +
@@ -3958,7 +4003,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"MasterPort\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\x04R\x05order\x12\x12\n" +
-	"\x04port\x18\x03 \x01(\rR\x04port\"\x95\x05\n" +
+	"\x04port\x18\x03 \x01(\rR\x04port\"\xc0\x05\n" +
 	"\x0eSessionRequest\x12(\n" +
 	"\x05hello\x18\x01 \x01(\v2\x10.muster.v1.HelloH\x00R\x05hello\x122\n" +
 	"\x06report\x18\x02 \x01(\v2\x18.muster.v1.SessionReportH\x00R\x06report\x12.\n" +
@@ -3974,7 +4019,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	" \x01(\v2\x19.muster.v1.ProgressReportH\x00R\bprogress\x124\n" +
 	"\tsignalled\x18\v \x01(\v2\x14.muster.v1.SignalledH\x00R\tsignalled\x12/\n" +
 	"\x06output\x18\f \x01(\v2\x15.muster.v1.HostOutputH\x00R\x06output\x12,\n" +
-	"\x04exec\x18\x93\x02 \x01(\v2\x15.muster.v1.ExecReportH\x00R\x04execB\x06\n" +
+	"\x04exec\x18\x93\x02 \x01(\v2\x15.muster.v1.ExecReportH\x00R\x04exec\x12)\n" +
+	"\x03pmi\x18\xf3\x01 \x01(\v2\x14.muster.v1.PMIReportH\x00R\x03pmiB\x06\n" +
 	"\x04body\"\xc4\x01\n" +
 	"\rSessionReport\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12)\n" +
@@ -3990,7 +4036,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x06orders\x18\x02 \x03(\x04R\x06orders\x12!\n" +
 	"\fmemory_bytes\x18\x03 \x03(\x04R\vmemoryBytes\x12*\n" +
 	"\x11peak_memory_bytes\x18\x04 \x03(\x04R\x0fpeakMemoryBytes\x12\x15\n" +
-	"\x06cpu_ns\x18\x05 \x03(\x04R\x05cpuNs\"\xaf\a\n" +
+	"\x06cpu_ns\x18\x05 \x03(\x04R\x05cpuNs\"\xd9\a\n" +
 	"\x0fSessionResponse\x12.\n" +
 	"\awelcome\x18\x01 \x01(\v2\x12.muster.v1.WelcomeH\x00R\awelcome\x12\x1d\n" +
 	"\tacked_seq\x18\x02 \x01(\x04H\x00R\backedSeq\x121\n" +
@@ -4011,6 +4057,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\rtails_receipt\x18\x0f \x01(\v2\x17.muster.v1.TailsReceiptH\x00R\ftailsReceipt\x12/\n" +
 	"\anotices\x18\xc8\x01 \x01(\v2\x12.muster.v1.NoticesH\x00R\anotices\x12+\n" +
 	"\x04exec\x18\x93\x02 \x01(\v2\x14.muster.v1.ExecOrderH\x00R\x04exec\x12(\n" +
+	"\x03pmi\x18\xf3\x01 \x01(\v2\x13.muster.v1.PMIReplyH\x00R\x03pmi\x12(\n" +
 	"\x10return_within_ms\x18\x10 \x01(\rR\x0ereturnWithinMs\x12(\n" +
 	"\x10redial_within_ms\x18\x11 \x01(\rR\x0eredialWithinMsB\x06\n" +
 	"\x04body\"*\n" +
@@ -4102,12 +4149,14 @@ var file_muster_v1_member_proto_goTypes = []any{
 	(*Interest)(nil),        // 57: muster.v1.Interest
 	(*HostOutput)(nil),      // 58: muster.v1.HostOutput
 	(*ExecReport)(nil),      // 59: muster.v1.ExecReport
-	(*LeaderHint)(nil),      // 60: muster.v1.LeaderHint
-	(*Refusal)(nil),         // 61: muster.v1.Refusal
-	(*AddressUpdate)(nil),   // 62: muster.v1.AddressUpdate
-	(*OutputQuery)(nil),     // 63: muster.v1.OutputQuery
-	(*TailsReceipt)(nil),    // 64: muster.v1.TailsReceipt
-	(*ExecOrder)(nil),       // 65: muster.v1.ExecOrder
+	(*PMIReport)(nil),       // 60: muster.v1.PMIReport
+	(*LeaderHint)(nil),      // 61: muster.v1.LeaderHint
+	(*Refusal)(nil),         // 62: muster.v1.Refusal
+	(*AddressUpdate)(nil),   // 63: muster.v1.AddressUpdate
+	(*OutputQuery)(nil),     // 64: muster.v1.OutputQuery
+	(*TailsReceipt)(nil),    // 65: muster.v1.TailsReceipt
+	(*ExecOrder)(nil),       // 66: muster.v1.ExecOrder
+	(*PMIReply)(nil),        // 67: muster.v1.PMIReply
 }
 var file_muster_v1_member_proto_depIdxs = []int32{
 	38, // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
@@ -4177,31 +4226,33 @@ var file_muster_v1_member_proto_depIdxs = []int32{
 	18, // 64: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
 	58, // 65: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
 	59, // 66: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
-	5,  // 67: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
-	6,  // 68: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
-	31, // 69: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
-	37, // 70: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
-	35, // 71: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
-	34, // 72: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
-	8,  // 73: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
-	60, // 74: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
-	61, // 75: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
-	55, // 76: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
-	56, // 77: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
-	62, // 78: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
-	26, // 79: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
-	16, // 80: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
-	33, // 81: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
-	63, // 82: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
-	64, // 83: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
-	17, // 84: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
-	65, // 85: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
-	7,  // 86: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
-	87, // [87:87] is the sub-list for method output_type
-	87, // [87:87] is the sub-list for method input_type
-	87, // [87:87] is the sub-list for extension type_name
-	87, // [87:87] is the sub-list for extension extendee
-	0,  // [0:87] is the sub-list for field type_name
+	60, // 67: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
+	5,  // 68: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
+	6,  // 69: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
+	31, // 70: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
+	37, // 71: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
+	35, // 72: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
+	34, // 73: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
+	8,  // 74: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
+	61, // 75: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
+	62, // 76: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
+	55, // 77: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
+	56, // 78: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
+	63, // 79: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
+	26, // 80: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
+	16, // 81: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
+	33, // 82: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
+	64, // 83: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
+	65, // 84: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
+	17, // 85: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
+	66, // 86: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
+	67, // 87: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
+	7,  // 88: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
+	89, // [89:89] is the sub-list for method output_type
+	89, // [89:89] is the sub-list for method input_type
+	89, // [89:89] is the sub-list for extension type_name
+	89, // [89:89] is the sub-list for extension extendee
+	0,  // [0:89] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_member_proto_init() }
@@ -4212,6 +4263,7 @@ func file_muster_v1_member_proto_init() {
 	file_muster_v1_exec_proto_init()
 	file_muster_v1_host_proto_init()
 	file_muster_v1_output_proto_init()
+	file_muster_v1_pmi_proto_init()
 	file_muster_v1_reason_proto_init()
 	file_muster_v1_relay_proto_init()
 	file_muster_v1_system_proto_init()
@@ -4243,6 +4295,7 @@ func file_muster_v1_member_proto_init() {
 		(*SessionRequest_Signalled)(nil),
 		(*SessionRequest_Output)(nil),
 		(*SessionRequest_Exec)(nil),
+		(*SessionRequest_Pmi)(nil),
 	}
 	file_muster_v1_member_proto_msgTypes[31].OneofWrappers = []any{
 		(*SessionResponse_Welcome)(nil),
@@ -4262,6 +4315,7 @@ func file_muster_v1_member_proto_init() {
 		(*SessionResponse_TailsReceipt)(nil),
 		(*SessionResponse_Notices)(nil),
 		(*SessionResponse_Exec)(nil),
+		(*SessionResponse_Pmi)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -995,6 +995,10 @@ type Exec struct {
 	StopSignal uint32 `protobuf:"varint,8,opt,name=stop_signal,json=stopSignal,proto3" json:"stop_signal,omitempty"`
 	// Variables whose values only the hosts of the ranks receive, sorted by name; at most 64.
 	Secrets []*SecretVariable `protobuf:"bytes,9,rep,name=secrets,proto3" json:"secrets,omitempty"`
+	// Whether the ranks get PMI-1, through which MPICH and its relatives start. If true, the world
+	// needs hosts with the feature "pmi". Absent = if the world has several ranks, and the program is
+	// linked against such a library. In an update, absent keeps the setting.
+	Mpi *bool `protobuf:"varint,243,opt,name=mpi,proto3,oneof" json:"mpi,omitempty"`
 	// Which processes get the stop signal, and the signals that are passed on.
 	SignalTo Exec_SignalTo `protobuf:"varint,210,opt,name=signal_to,json=signalTo,proto3,enum=muster.v1.Exec_SignalTo" json:"signal_to,omitempty"`
 	// Only rank 0 runs the program, and the world ends with it. The other ranks hold their places for
@@ -1099,6 +1103,13 @@ func (x *Exec) GetSecrets() []*SecretVariable {
 		return x.Secrets
 	}
 	return nil
+}
+
+func (x *Exec) GetMpi() bool {
+	if x != nil && x.Mpi != nil {
+		return *x.Mpi
+	}
+	return false
 }
 
 func (x *Exec) GetSignalTo() Exec_SignalTo {
@@ -2969,7 +2980,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\vincarnation\x18\x04 \x01(\x04R\vincarnation\"/\n" +
 	"\x05Shape\x12\x12\n" +
 	"\x04dims\x18\x01 \x03(\rR\x04dims\x12\x12\n" +
-	"\x04open\x18\x02 \x01(\bR\x04open\"\x88\x04\n" +
+	"\x04open\x18\x02 \x01(\bR\x04open\"\xa8\x04\n" +
 	"\x04Exec\x12\x18\n" +
 	"\aprogram\x18\x01 \x01(\tR\aprogram\x12\x12\n" +
 	"\x04args\x18\x02 \x03(\tR\x04args\x12.\n" +
@@ -2982,14 +2993,16 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"masterPort\x12\x1f\n" +
 	"\vstop_signal\x18\b \x01(\rR\n" +
 	"stopSignal\x123\n" +
-	"\asecrets\x18\t \x03(\v2\x19.muster.v1.SecretVariableR\asecrets\x126\n" +
+	"\asecrets\x18\t \x03(\v2\x19.muster.v1.SecretVariableR\asecrets\x12\x16\n" +
+	"\x03mpi\x18\xf3\x01 \x01(\bH\x00R\x03mpi\x88\x01\x01\x126\n" +
 	"\tsignal_to\x18\xd2\x01 \x01(\x0e2\x18.muster.v1.Exec.SignalToR\bsignalTo\x12\x17\n" +
 	"\x06mpirun\x18\xf7\x01 \x01(\bR\x06mpirun\x12\x11\n" +
 	"\x03jax\x18\xf8\x01 \x01(\bR\x03jax\"Q\n" +
 	"\bSignalTo\x12\x19\n" +
 	"\x15SIGNAL_TO_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11SIGNAL_TO_PROGRAM\x10\x01\x12\x13\n" +
-	"\x0fSIGNAL_TO_GROUP\x10\x02\"\xa3\x01\n" +
+	"\x0fSIGNAL_TO_GROUP\x10\x02B\x06\n" +
+	"\x04_mpi\"\xa3\x01\n" +
 	"\x0eSecretVariable\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\x05value\x18\x02 \x01(\fH\x00R\x05value\x88\x01\x01\x12\x16\n" +
@@ -3337,6 +3350,7 @@ func file_muster_v1_world_proto_init() {
 	if File_muster_v1_world_proto != nil {
 		return
 	}
+	file_muster_v1_world_proto_msgTypes[3].OneofWrappers = []any{}
 	file_muster_v1_world_proto_msgTypes[4].OneofWrappers = []any{}
 	file_muster_v1_world_proto_msgTypes[13].OneofWrappers = []any{}
 	file_muster_v1_world_proto_msgTypes[17].OneofWrappers = []any{}
