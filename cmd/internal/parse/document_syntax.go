@@ -70,6 +70,8 @@ func syntaxError(file string, lines []string, err error) error {
 	})
 	at, line := Place{file, i + 1}, strings.TrimSpace(lines[i])
 	switch {
+	case strings.HasPrefix(strings.TrimSpace(lines[max(i-1, 0)]), "//") || strings.HasPrefix(line, "//"):
+		return at.Errorf("%.200s; begin a comment with #, not with //", problem)
 	case strings.HasPrefix(line, "```"):
 		return at.Errorf("this is a fence of Markdown; remove the lines with ```")
 	case tabIndent().MatchString(lines[i]) && !strings.Contains(problem, "expected ','"):
