@@ -60,6 +60,10 @@ func (s *session) local() {
 	s.runs("muster version")
 	s.runs("muster version -o json")
 
+	s.command("job schema")
+	s.prose("[Job files](../job-files.md#check-a-file) shows how to give the schema to an editor.")
+	s.runs("muster job schema > job.schema.json")
+
 	s.command("run")
 	s.runs("cat train.sh")
 	s.sorted("muster run -n 8 -- ./train.sh")
