@@ -104,7 +104,7 @@ func (h *hosting) checkFirst(r *Rank) bool {
 	}
 	m := h.member
 	fetching, cancel := context.WithCancel(m.ctx)
-	r.endFetch = cancel
+	r.endFetch = &cancel
 	m.handlers.Go(func() {
 		defer cancel()
 		var err error

@@ -38,7 +38,7 @@ type Rank struct {
 	// unchecked: the run waits for MemberConfig.Check or Fetch. portDue: it does not, and the cluster
 	// does not know the port of the run yet.
 	unchecked, portDue bool
-	endFetch           context.CancelFunc // not nil once the check has begun
+	endFetch           *context.CancelFunc // set when the check begins; a func would not be comparable
 }
 
 // waits reports whether the run has still to be spawned. host.mu must be held.
@@ -70,7 +70,7 @@ func (h *hosting) exited(r *Rank, exit *musterv1.Exit) {
 	}
 	r.exit = bounded(exit)
 	if r.endFetch != nil {
-		r.endFetch()
+		(*r.endFetch)()
 	}
 	for _, next := range h.sorted() {
 		if !next.spawned && len(h.before(next)) == 0 {
