@@ -23,6 +23,7 @@ func TestFiles_AreReplacedDurably(t *testing.T) {
 		in + "agent/statedir.go":        1, // the order of a rank, which ends with its machine
 		in + "agent/notices.go":         2, // notices for a program, which ends with its machine
 		in + "agent/machine_local.go":   2, // for those two
+		in + "agent/mpirun.go":          1, // files for a program, which ends with its machine
 		in + "agent/spares.go":          1, // its directory
 		in + "agent/upload.go":          1, // the note of a copy, which is valid only in this boot
 		in + "agent/users.go":           1, // the user of a program, which ends with its machine

@@ -141,8 +141,8 @@ type ExecStart struct {
 	Command [][]byte `protobuf:"bytes,5,rep,name=command,proto3" json:"command,omitempty"`
 	// Present: the command gets a terminal, and all its output is `stdout`. Not with `all`.
 	Terminal *ExecTerminal `protobuf:"bytes,6,opt,name=terminal,proto3" json:"terminal,omitempty"`
-	// Not empty: the command becomes part of the rank, which must be the first of a place that a world
-	// with Exec.mpirun holds. It outlives the call, and has the rank's output and no input. The rank
+	// Not empty: the command becomes part of the rank, which must be the first of a place held
+	// for Exec.mpirun. It outlives the call, and has the rank's output and no input. The rank
 	// starts one command for each value, so a repeated call only waits for its exit. Only rank 0 may
 	// send this, with its pass, and the history omits it. At most 256 bytes.
 	Launch        string `protobuf:"bytes,7,opt,name=launch,proto3" json:"launch,omitempty"`
