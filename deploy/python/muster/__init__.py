@@ -20,12 +20,14 @@ if TYPE_CHECKING:
     from . import api
     from ._client import Client
     from ._job import Job
+    from ._job_set import JobSet, address
     from ._logs import LogLine
     from ._member import Member, join
     from ._settings import WorldSettings
 else:
     _MODULES = {
         "Client": "._client", "Job": "._job", "LogLine": "._logs", "Member": "._member", "join": "._member", "WorldSettings": "._settings",
+        "JobSet": "._job_set", "address": "._job_set",
     }
 
     def __getattr__(name):
@@ -40,6 +42,6 @@ else:
 __all__ = [
     "attempt", "generation", "hosted", "incarnation", "local_rank", "local_world_size", "master", "node_rank", "rank", "world", "world_size",
     "phase", "preempted", "progress", "Stop", "on_stop", "stopping", "api", "Client", "Member", "join",
-    "Job", "LogLine", "UploadError", "WorldSettings",
+    "Job", "JobSet", "LogLine", "address", "UploadError", "WorldSettings",
     "ConfigError", "Denied", "Ended", "Error", "EventsLost", "NotFound", "Refused", "Timeout", "Unavailable", "Untrusted", "WorldEnded",
 ]

@@ -9,16 +9,19 @@ import time
 import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import date
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar, cast, overload
 
 from . import _submit, _update, api
+from ._array import Indexes
 from ._errors import EventsLost, NotFound, Refused, Timeout, Unavailable, WorldEnded
 from ._identity import Identity, split
 from ._input import Duration, StrPath, addresses, local_path, seconds, text
 from ._job import ENDED, Job
+from ._job_set import JobSet
+from ._job_spec import job_request
 from ._logs import LogLine, Reader
 from ._resources import Span, limit_ns, since_ms
-from ._settings import MoreSettings, WorldSettings, to_exec, to_labels, upsert_request
+from ._settings import MoreSettings, WorldSettings, to_exec, to_labels, to_words, upsert_request
 from ._transport import FAILURES, FIRST_ATTEMPT, Transport, pauses
 from ._upload import Progress, upload_directory
 
@@ -26,6 +29,7 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack  # typing has it from Python 3.11 on
 
 _R = TypeVar("_R")
+_After: TypeAlias = "str | Job | JobSet | Iterable[str | Job | JobSet]"
 _UNTIL = {"live": {api.STATUS_LIVE, api.STATUS_COMPLETED}, "completed": {api.STATUS_COMPLETED}, "ended": ENDED}
 # Seconds that a watch stays with a server that is silent, or whose clock stands still.
 _STANDSTILL = 3.0
@@ -82,7 +86,7 @@ class Client:
             self.call(api.ViewRequest(worlds=["_"], omit_procs=True))
         return cast(_R, self._transport.call(request, self.timeout))
 
-    def _pages(self, request: api.ViewRequest | api.HostsRequest | api.QueueRequest) -> Iterator[Any]:
+    def _pages(self, request: api.ViewRequest | api.HostsRequest | api.QueueRequest | api.JobsRequest) -> Iterator[Any]:
         while True:
             yield (page := self._transport.call(request, self.timeout))
             if not page.next_page_token:
@@ -112,11 +116,27 @@ class Client:
         )
         return self.call(upsert_request(world, command, cast(WorldSettings, {**settings, **more})))
 
+    @overload
     def submit(
         self, command: Sequence[StrPath], *, name: str | None = None, upload: StrPath | None = None,
         export: str | Iterable[str] | None = None, wait: bool = False, on_progress: Progress | None = None,
         **settings: Unpack[WorldSettings],
-    ) -> Job:
+    ) -> Job: ...
+
+    @overload
+    def submit(
+        self, command: Sequence[StrPath], *, name: str | None = None, upload: StrPath | None = None,
+        export: str | Iterable[str] | None = None, wait: bool = False, on_progress: Progress | None = None,
+        array: Indexes = ..., at_once: int | None = ..., after: _After = ..., after_any: _After = ...,
+        **settings: Unpack[WorldSettings],
+    ) -> JobSet: ...
+
+    def submit(
+        self, command: Sequence[StrPath], *, name: str | None = None, upload: StrPath | None = None,
+        export: str | Iterable[str] | None = None, wait: bool = False, on_progress: Progress | None = None,
+        array: Indexes | None = None, at_once: int | None = None, after: _After | None = None, after_any: _After | None = None,
+        **settings: Unpack[WorldSettings],
+    ) -> Job | JobSet:
         """Run a program on the pool, in this process's directory and with its environment, as `muster submit` does.
 
         name defaults to that of the program or its script, with a number. export selects the variables: "ALL", "NONE", or
@@ -126,7 +146,14 @@ class Client:
         upload is a directory of which the program gets a frozen copy, without the files of .gitignore and .musterignore.
         The program starts in that copy, and files that it writes there stay on its host. on_progress gets the step, which
         is "pack" or "send", the bytes that are done, and their total.
+
+        array, such as range(100) or "0-99%8", runs the program once for each index, and at_once limits how many run together.
+        after waits until jobs or worlds have completed, and after_any for any end. With one of these, the result is a JobSet.
         """
+        of_job = {"array": array, "at_once": at_once, "after": after, "after_any": after_any}
+        if any(value is not None for value in of_job.values()):
+            keys = {**settings, **of_job, "command": to_words(command), "name": name, "upload": upload, "export": export}
+            return self.submit_job(keys, wait=wait, on_progress=on_progress)
         request = _submit.submit_request(command, name, upload, export, settings)
         _submit.keep_environment_private(self, request.spec, export is not None)
         if upload is not None:
@@ -136,6 +163,35 @@ class Client:
         if wait:
             _submit.attend(job)
         return job
+
+    def submit_job(
+        self, job: Mapping[str, Any] | None = None, /, *, wait: bool = False, on_progress: Progress | None = None, **keys: Any,
+    ) -> JobSet:
+        """Submit a job of roles, as `muster submit -f` does. job has the keys of a job file, and keywords override its top.
+
+        A key may have _ for -, and takes the forms of the keywords of submit. Paths are relative to this process's directory.
+        """
+        request, uploads = job_request({} if job is None else job, keys)
+        _submit.keep_environment_private(self, request.spec, keys.get("export", (job or {}).get("export")) is not None)
+        sent = {path: upload_directory(self._transport, path, self.timeout, on_progress) for path in dict.fromkeys(uploads) if path}
+        for role, path in zip(request.spec.roles, uploads):
+            if path:
+                role.world.upload.CopyFrom(sent[path])
+        submitted = JobSet(self, self.call(request))
+        if wait:
+            _submit.attend(submitted)
+        return submitted
+
+    def jobs(self, *, ended: bool = False) -> list[api.JobView]:
+        """Return the jobs of roles and the arrays, without their specs and worlds. ended includes ended ones."""
+        return [view for page in self._pages(api.JobsRequest(include_ended=ended)) for view in page.jobs]
+
+    def job(self, name: str) -> JobSet:
+        """Return the newest generation of a job that jobs() lists, to read or change it."""
+        views = self.call(api.JobsRequest(job=text("name", name))).jobs if name else []
+        if not views:
+            raise NotFound(f"there is no job {name}: it was never submitted, or was deleted", api.REASON_NOT_FOUND)
+        return JobSet(self, api.SubmitJobResponse(job=name, generation=views[0].generation))
 
     def logs(
         self, world: str, rank: int | None = None, *, follow: bool = False, attempt: int = 0, generation: int = 0,
@@ -323,7 +379,7 @@ class Client:
         return self.call(api.SetTeamRequest(team=text("team", team), remove=True))
 
     def watch(self, *worlds: str, after: int = 0) -> Iterator[api.Event]:
-        """Return the events of some worlds or of all, after a number or from now on.
+        """Return the events of some worlds and jobs or of all, after a number or from now on.
 
         If a server fails, the watch continues at another one and neither misses nor repeats an
         event. If that is impossible, it raises EventsLost.

@@ -23,7 +23,7 @@ ENDED = {api.STATUS_COMPLETED, api.STATUS_FAILED, api.STATUS_STOPPED}
 _EXIT_OF_FAULT = {api.Cause.FAULT_HOST: 93, api.Cause.FAULT_TIME_LIMIT: 124}
 _EXIT_BY_SIGNAL = 128
 # The number of ranks whose output the cluster can follow at once.
-_MAX_FOLLOWED = 1024
+MAX_FOLLOWED = 1024
 # Control characters, other than those of colours and progress bars.
 _CONTROL = re.compile(r"(?!\x1b\[[\d;:]*[mKA])[\x00-\x07\x0b\x0c\x0e-\x1f\x7f-\x9f]")
 
@@ -59,8 +59,7 @@ class Job:
         lost, 124 at the time limit, or 1 after a stop. output, such as sys.stdout, gets the output
         of the ranks meanwhile. Timeout and KeyboardInterrupt leave the job running.
         """
-        deadline = math.inf if timeout is None or timeout == math.inf else time.monotonic() + duration_ns("timeout", timeout) / 1e9
-        transport, pause = self._client._transport, pauses(0.02, 0.5)
+        deadline, transport, pause = deadline_of(timeout), self._client._transport, pauses(0.02, 0.5)
 
         def read(request: api.ViewRequest) -> api.ViewResponse:
             return read_patiently(transport, request, self._client.timeout, deadline)
@@ -107,15 +106,19 @@ class Job:
     def _print(self, output: TextIO, ranks: int, deadline: float) -> None:
         transport, timeout = self._client._transport, self._client.timeout
         request = api.LogsRequest(world=self.name, generation=self.generation)
-        if ranks > _MAX_FOLLOWED:
+        if ranks > MAX_FOLLOWED:
             report(f"showing only rank 0; 'muster logs {self.name}/RANK' shows another one")
             request.rank = 0
         first = read_patiently(transport, request, timeout, deadline)
         for line in Reader(transport, request, timeout, report).lines(first, True, deadline):
             shown = line.text
-            if 1 < ranks <= _MAX_FOLLOWED:
+            if 1 < ranks <= MAX_FOLLOWED:
                 shown = f"[{line.rank}] {shown}" + ("" if shown.endswith(("\n", "\r")) else "\n")
-            _write(output, shown)
+            write(output, shown)
+
+
+def deadline_of(timeout: Span | None) -> float:
+    return math.inf if timeout is None or timeout == math.inf else time.monotonic() + duration_ns("timeout", timeout) / 1e9
 
 
 def exit_code(world: api.WorldView) -> int | None:
@@ -132,10 +135,10 @@ def exit_code(world: api.WorldView) -> int | None:
 
 def report(note: str) -> None:
     """Print a line for the person who waits for a job."""
-    _write(sys.stderr, f"muster: {' '.join(note.splitlines())}\n")
+    write(sys.stderr, f"muster: {' '.join(note.splitlines())}\n")
 
 
-def _write(output: TextIO, shown: str) -> None:
+def write(output: TextIO, shown: str) -> None:
     if output.isatty():  # a program must not control the terminal of its reader
         shown = _CONTROL.sub("\ufffd", shown)
     encoding = getattr(output, "encoding", None) or "utf-8"

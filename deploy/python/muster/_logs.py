@@ -7,7 +7,7 @@ import math
 import time
 import warnings
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TypeVar, cast
 
 from . import api
@@ -24,11 +24,12 @@ class LogLine:
     """A line of a rank's output. str() returns its text without the line end.
 
     data has the bytes as the program wrote them, with the LF, CR or CR LF. The last line may lack
-    an end, and so do the parts of a line of more than 64 KiB.
+    an end, and so do the parts of a line of more than 64 KiB. world tells the worlds of a job apart.
     """
 
     rank: int
     data: bytes
+    world: str = field(default="", compare=False)
 
     @property
     def text(self) -> str:
@@ -56,32 +57,38 @@ class Reader:
     """One pass over the output. The cursor is in the request, so any leader can continue it."""
 
     def __init__(self, transport: Transport, request: api.LogsRequest, timeout: float, on_note: Callable[[str], object] | None) -> None:
-        self._transport, self._request, self._timeout = transport, request, timeout
-        self._on_note = on_note or _warn
+        self._transport, self.request, self._timeout = transport, request, timeout
+        self._on_note = on_note or warn
         self._noted: set[str] = set()
         self._unfinished: dict[int, bytes] = {}  # by rank
+        self.more = self.ended = False  # as of the last page
 
     def lines(self, page: api.LogsResponse, follow: bool, deadline: float = math.inf) -> Iterator[LogLine]:
         """Yield the lines of the first page, and of those after it."""
         pause = pauses(0.01, 0.25)
         while True:
-            self._pass_notes(page)
-            for chunk in page.chunks:
-                if not follow and chunk.rank not in self._unfinished:  # the rank before is complete
-                    yield from self._flush()
-                yield from self._split(chunk)
-            if not page.more and (page.ended or not follow):
-                yield from self._flush()
+            yield from self.take(page, follow)
+            if self.ended:
                 return
             if time.monotonic() >= deadline:
-                raise Timeout(f"the output of world {self._request.world} has not ended")
+                raise Timeout(f"the output of world {self.request.world} has not ended")
             if not page.more:
                 self._transport.closed.wait(next(pause))
-            self._request.cursor = page.cursor
             if follow:
-                page = read_patiently(self._transport, self._request, self._timeout, deadline)
+                page = read_patiently(self._transport, self.request, self._timeout, deadline)
             else:
-                page = self._transport.call(self._request, self._timeout)
+                page = self._transport.call(self.request, self._timeout)
+
+    def take(self, page: api.LogsResponse, follow: bool) -> Iterator[LogLine]:
+        """Yield the lines that a page completes, and move the request past it."""
+        self._pass_notes(page)
+        for chunk in page.chunks:
+            if not follow and chunk.rank not in self._unfinished:  # the rank before is complete
+                yield from self._flush()
+            yield from self._split(chunk)
+        self.request.cursor, self.more, self.ended = page.cursor, page.more, not page.more and (page.ended or not follow)
+        if self.ended:
+            yield from self._flush()
 
     def _pass_notes(self, page: api.LogsResponse) -> None:
         for note in page.notes:
@@ -99,12 +106,12 @@ class Reader:
             rest = rest[whole:]
         if rest:
             self._unfinished[chunk.rank] = rest
-        return (LogLine(chunk.rank, line) for line in lines)
+        return (LogLine(chunk.rank, line, self.request.world) for line in lines)
 
     def _flush(self) -> Iterator[LogLine]:
         unfinished, self._unfinished = self._unfinished, {}
-        return (LogLine(rank, rest) for rank, rest in sorted(unfinished.items()))
+        return (LogLine(rank, rest, self.request.world) for rank, rest in sorted(unfinished.items()))
 
 
-def _warn(note: str) -> None:
-    warnings.warn(note, RuntimeWarning, stacklevel=4)  # the loop that reads the lines
+def warn(note: str) -> None:
+    warnings.warn(note, RuntimeWarning, stacklevel=5)  # the loop that reads the lines

@@ -19,6 +19,7 @@ from ._settings import WorldSettings, to_words, upsert_request
 
 if TYPE_CHECKING:
     from ._client import Client
+    from ._job_set import JobSet
 
 _SUBMIT_DIR = "MUSTER_SUBMIT_DIR"
 # The length of a name to which the cluster can append a number.
@@ -80,7 +81,7 @@ def name_of(command: Sequence[str]) -> str:
     return re.sub(r"^[\d-]+", "", "-".join(parts))[:MAX_PREFIX] or "job"
 
 
-def keep_environment_private(client: Client, spec: api.WorldSpec, is_requested: bool) -> None:
+def keep_environment_private(client: Client, spec: api.WorldSpec | api.JobSpec, is_requested: bool) -> None:
     """Send no variables to an open cluster, where they would travel without TLS."""
     if not spec.HasField("environment") or not client._transport.identity._insecure:
         return
@@ -92,14 +93,15 @@ def keep_environment_private(client: Client, spec: api.WorldSpec, is_requested: 
     spec.ClearField("environment")
 
 
-def attend(job: Job) -> None:
+def attend(job: Job | JobSet) -> None:
     """Print the output of a job until it has ended, as `muster submit --wait` does."""
+    kind = "world" if isinstance(job, Job) else "job"
     try:
-        report(f"world {job.name} " + ("is created" if job.changed else "exists already, so nothing new is started"))
+        report(f"{kind} {job.name} " + ("is created" if job.changed else "exists already, so nothing new is started"))
         if job.note:
-            report(f"world {job.name} {job.note}")
+            report(f"{kind} {job.name} {job.note}")
         if job.wait(output=sys.stdout):
-            report(f"world {job.name}: {job.view().condition.reason}")
+            report(f"{kind} {job.name}: {job.view().condition.reason}")
     except KeyboardInterrupt:  # the caller gets no Job, and so no name
-        report(f"world {job.name} goes on: follow it with 'muster logs {job.name} -f', or stop it with 'muster world stop {job.name}'")
+        report(f"{kind} {job.name} goes on: follow it with 'muster logs {job.name} -f', or stop it with 'muster {kind} stop {job.name}'")
         raise

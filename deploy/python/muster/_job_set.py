@@ -1,0 +1,156 @@
+"""A job of several worlds: roles with their replicas, or the tasks of an array."""
+
+from __future__ import annotations
+
+import math
+import os
+import time
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, TextIO
+
+from . import api
+from ._errors import ConfigError, NotFound, Timeout
+from ._input import text
+from ._job import ENDED, deadline_of, exit_code, report, write
+from ._job_logs import JobReader
+from ._logs import LogLine, read_patiently
+from ._resources import Span, duration_ns
+from ._transport import pauses
+
+if TYPE_CHECKING:
+    from ._client import Client
+
+
+class JobSet:
+    """A job of roles, an array, or a job that waits for others. It runs on if this object or this process ends.
+
+    It has the members of Job, and those that only several worlds need. The methods concern only its
+    generation, and never a later job of the same name.
+    """
+
+    def __init__(self, client: Client, created: api.SubmitJobResponse) -> None:
+        self.name, self.generation, self.note, self.changed = created.job, created.generation, created.note, created.changed
+        self._client = client
+
+    def __repr__(self) -> str:
+        return f"<muster.JobSet {self.name}, generation {self.generation}>"
+
+    def view(self) -> api.JobView:
+        """Return the job with its status, its first cause, and the counts and worlds of its roles."""
+        return self._view(self._client.call)
+
+    def exit_code(self) -> int | None:
+        """Return the code that wait() returns, or None if the job has not ended."""
+        return _exit_code(self.view())
+
+    def wait(self, timeout: Span | None = None, *, output: TextIO | None = None) -> int:
+        """Wait for the end, also through outages, and return the exit code of `muster submit --wait`.
+
+        That is 0, the code that Job.wait gives for the world that has failed the job, or else 1. output, such
+        as sys.stdout, gets the output of the ranks meanwhile. Timeout and KeyboardInterrupt leave the job running.
+        """
+        deadline, transport, pause = deadline_of(timeout), self._client._transport, pauses(0.02, 0.5)
+
+        def read(request: api.JobsRequest) -> api.JobsResponse:
+            return read_patiently(transport, request, self._client.timeout, deadline)
+
+        try:
+            if output is not None:
+                self._print(output, self._view(read), deadline)
+            while (code := _exit_code(view := self._view(read))) is None:
+                if time.monotonic() >= deadline:
+                    raise Timeout(f"it is {api.Status.Name(view.condition.status).removeprefix('STATUS_').lower()}")
+                transport.closed.wait(next(pause))
+        except Timeout as error:
+            raise Timeout(f"job {self.name} has not ended in time, and goes on: {error}") from None
+        return code
+
+    def logs(self, *, follow: bool = False, lines: int | None = None, on_note: Callable[[str], object] | None = None) -> Iterator[LogLine]:
+        """Return the output of all worlds, as Client.logs does for one. follow includes those that start later."""
+        return JobReader(self, follow, on_note).lines(lines)
+
+    def stop(self, *, reason: str = "", grace: Span = 0) -> api.ChangeJobResponse:
+        """Begin to stop all worlds, and start no others. wait() waits for the end."""
+        stop = api.ChangeJobRequest.Stop(reason=text("reason", reason), proc_timeout_ns=duration_ns("grace", grace))
+        return self._change(api.ChangeJobRequest(stop=stop))
+
+    def scale(self, replicas: int, *, role: str = "") -> api.ChangeJobResponse:
+        """Change the number of replicas of a role, or how many tasks of an array may run at once."""
+        return self._change(api.ChangeJobRequest(scale=api.ChangeJobRequest.Scale(role=text("role", role), replicas=replicas)))
+
+    def retry(self) -> api.ChangeJobResponse:
+        """Run the tasks of an array again that have failed or were stopped."""
+        return self._change(api.ChangeJobRequest(retry=api.ChangeJobRequest.Retry()))
+
+    def delete(self) -> api.ChangeJobResponse:
+        """Delete the job with its worlds. It must have ended."""
+        return self._change(api.ChangeJobRequest(delete=api.ChangeJobRequest.Delete()))
+
+    def tasks(self, *, failed: bool = False) -> list[api.TasksResponse.Task]:
+        """Return the tasks of an array with their exit codes, by index. failed selects those that retry() would run."""
+        request = api.TasksRequest(job=self.name, generation=self.generation, only_failed=failed)
+        tasks: list[api.TasksResponse.Task] = []
+        while True:
+            page = self._client.call(request)
+            tasks += page.tasks
+            if not page.HasField("next_index"):
+                return tasks
+            request.from_index = page.next_index
+
+    def address(self, role: str, replica: int = 0, *, port: bool = False, timeout: Span | None = None) -> str:
+        """Wait until a replica runs, and return the address of its rank 0, as muster.address does inside the job."""
+        return _address(self._client, self.name, role, replica, port, timeout)
+
+    def _change(self, request: api.ChangeJobRequest) -> api.ChangeJobResponse:
+        request.job, request.generation = self.name, self.generation
+        return self._client.call(request)
+
+    def _view(self, read: Callable[[api.JobsRequest], api.JobsResponse]) -> api.JobView:
+        views = read(api.JobsRequest(job=self.name, generation=self.generation)).jobs
+        if not views:
+            raise NotFound(f"job {self.name} is gone: it was deleted or replaced, or an older state was restored", api.REASON_NOT_FOUND)
+        return views[0]
+
+    def _print(self, output: TextIO, view: api.JobView, deadline: float) -> None:
+        """Tag the lines as the command does. A job of one world looks like that world."""
+        has_one_world = not view.is_array and [role.replicas for role in view.roles] == [1]
+        is_plain = has_one_world and math.prod(view.spec.roles[0].world.shape.dims) == 1
+        for line in JobReader(self, True, report, deadline).lines(None):
+            shown = line.text
+            if not is_plain:
+                part = "" if has_one_world else line.world.removeprefix(self.name + "-") + "/"
+                shown = f"[{part}{line.rank}] {shown}" + ("" if shown.endswith(("\n", "\r")) else "\n")
+            write(output, shown)
+
+
+def _exit_code(job: api.JobView) -> int | None:
+    if job.condition.status not in ENDED:
+        return None
+    has_failed = job.condition.status == api.STATUS_FAILED  # otherwise the job has survived its first cause
+    return exit_code(api.WorldView(condition=job.condition, first_cause=job.first_cause if has_failed else None))
+
+
+def address(role: str, replica: int = 0, *, port: bool = False, timeout: Span | None = None) -> str:
+    """Wait until a replica of this program's job runs, and return the address of its rank 0.
+
+    With port, return ADDRESS:PORT, with the MASTER_PORT of the replica. A restart may move the replica, so ask
+    again when a connection breaks. Raise Refused if it will never run again, or Timeout.
+    """
+    from ._client import Client  # which imports this module
+
+    if not (job := os.environ.get("MUSTER_JOB")):
+        raise ConfigError("cannot find the address: this program is not part of a job; use Client.job(name).address(role)")
+    with Client() as client:
+        return _address(client, job, role, replica, port, timeout)
+
+
+def _address(client: Client, job: str, role: str, replica: int, port: bool, timeout: Span | None) -> str:
+    request = api.RoleAddressRequest(job=job, role=text("role", role), replica=replica)
+    deadline, pause = deadline_of(timeout), pauses(0.05, 0.5)
+    while not (answer := read_patiently(client._transport, request, client.timeout, deadline)).address:
+        if time.monotonic() >= deadline:
+            raise Timeout(f"replica {replica} of role {role} has no address in time: it does not run; see 'muster explain {job}'")
+        client._transport.closed.wait(next(pause))
+    if not port:
+        return answer.address
+    return f"[{answer.address}]:{answer.port}" if ":" in answer.address else f"{answer.address}:{answer.port}"

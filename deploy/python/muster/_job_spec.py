@@ -1,0 +1,174 @@
+"""The keys of a job file as a mapping, and the request that they make."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any, cast
+
+from . import api
+from ._array import to_array
+from ._environment import exported
+from ._input import StrPath, text
+from ._settings import WorldSettings, to_words
+from ._submit import name_of, submit_request
+
+_ONLY_ROLE = "main"
+# The length of a name before its number. It leaves room for the names of the worlds.
+_MAX_PREFIX = 24
+# These keys are no defaults for roles. The key "after" of a role has another meaning.
+_OF_JOB = "after", "after_any", "array", "at_once", "export", "name", "primary", "replace", "roles"
+# A role adds to the items of these defaults.
+_PAIRS, _NAMES = ("env", "labels", "on"), ("needs", "secret_env")
+# A key replaces this default besides its own.
+_DISPLACED = {"procs": "shape", "shape": "procs", "gpus": "devices", "devices": "gpus"}
+_OF_RESTART = "backoff", "give_up_on", "max_restarts", "on_hang", "restart_window"
+_UNTIL = {"live": api.RoleCondition.UNTIL_LIVE, "completed": api.RoleCondition.UNTIL_COMPLETED}
+# Reserved words and built-in commands, which exec cannot start.
+SHELL_WORDS = """
+    . alias bg break case cd command continue eval exec exit export fg for getopts hash if jobs local read
+    readonly return set shift source time times trap type ulimit umask unalias unset until wait while
+""".split()
+
+
+def job_request(job: Mapping[str, Any], overrides: Mapping[str, Any]) -> tuple[api.SubmitJobRequest, list[StrPath | None]]:
+    """Return the request that `muster submit -f` sends, without its uploads, and the directory to upload for each role."""
+    top = _over(_keys("the job", overrides), _over(_keys("the job", job), {}))
+    if top.get("replace") and "name" not in top:
+        raise ValueError("cannot use replace: without a name, each job gets a new one; give a name")
+    if "at_once" in top and "array" not in top:
+        raise ValueError("cannot use at_once: it needs an array")
+    roles = top.get("roles", {_ONLY_ROLE: {}})
+    if not isinstance(roles, Mapping) or not roles:
+        raise ValueError("cannot use roles: give a mapping from names to roles, such as {'trainer': {'command': 'python3 train.py'}}")
+    spec = api.JobSpec(primary=_names("primary", top.get("primary", ())))
+    if "array" in top:
+        spec.array.CopyFrom(to_array(top["array"], top.get("at_once")))
+    for key in "after", "after_any":
+        spec.after.extend([api.Dependency(name=name, any_end=key == "after_any") for name in sorted(set(_names(key, top.get(key, ()))))])
+    defaults = {key: value for key, value in top.items() if key not in _OF_JOB}
+    uploads = []
+    for name, given in roles.items():
+        try:
+            values = _over(_keys("the role", given or {}), defaults)
+            uploads.append(values.pop("upload", None))
+            spec.roles.append(_role(text("roles", name), values, uploads[-1]))
+        except (TypeError, ValueError) as error:
+            if "roles" in top:
+                error.args = (f"role {name!r:.80}: {error}",)
+            raise
+    spec.job = text("name", top["name"]) if "name" in top else _default_name(top)
+    # A variable that one role overrides is still there for the others.
+    overriding = spec.roles[0].world.exec if len(roles) == 1 else api.Exec()
+    if (environment := exported(top.get("export"), overriding)) is not None:
+        spec.environment.CopyFrom(environment)
+    return api.SubmitJobRequest(spec=spec, numbered="name" not in top, replace_ended=top.get("replace")), uploads
+
+
+def _default_name(top: Mapping[str, Any]) -> str:
+    command = top.get("command")
+    return name_of(_command(command))[:_MAX_PREFIX] if command and not isinstance(command, str) else "job"
+
+
+def _keys(subject: str, given: Mapping[Any, Any]) -> dict[str, Any]:
+    """Return values by their keywords. Keys may be spelled as in a job file."""
+    if not isinstance(given, Mapping):
+        raise TypeError(f"cannot use {subject}: it is not a mapping; give one with the keys of a job file")
+    values: dict[str, Any] = {}
+    for key, value in given.items():
+        if str(key).startswith("x-") or key == "$schema":  # these hold anchors, or are for editors
+            continue
+        keyword = "on" if key is True else str(key).replace("-", "_")  # PyYAML reads on as True
+        keyword = "labels" if keyword == "label" else keyword
+        if keyword in values:
+            raise ValueError(f"cannot use {keyword}: it is given twice; remove one spelling")
+        values[keyword] = _pairs(keyword, value) if keyword in _PAIRS and value is not None else value
+    return values
+
+
+def _pairs(keyword: str, given: Any) -> dict[str, StrPath]:
+    """Accept a mapping, or NAME=value alone or in a list."""
+    if isinstance(given, Mapping):
+        return {name: _word(value) for name, value in given.items()}
+    items = [str(item).partition("=") for item in ([given] if isinstance(given, str) else given)]
+    if not all(has_value for _, has_value, _ in items):
+        raise ValueError(f"cannot use {keyword}: an item has no value; give a mapping, or a list of NAME=value")
+    return {name: value for name, _, value in items}
+
+
+def _word(value: Any) -> StrPath:
+    """Accept a number where text is expected. The spelling of a boolean is lost, so it is refused."""
+    if value is None or isinstance(value, bool):
+        raise TypeError(f"cannot use {value} as text: give a string; in YAML, put it in quotation marks")
+    return str(value) if isinstance(value, (int, float)) else cast(StrPath, value)
+
+
+def _names(keyword: str, given: Any) -> list[str]:
+    """Accept a name, names with commas, a submitted job, or a list of names and jobs."""
+    if isinstance(given, str):
+        given = given.replace(",", " ").split()
+    return [text(keyword, getattr(item, "name", item)) for item in ([given] if hasattr(given, "name") else given)]
+
+
+def _over(values: Mapping[str, Any], defaults: Mapping[str, Any]) -> dict[str, Any]:
+    """Return values together with the defaults that they do not override. None removes a default."""
+    dropped = {_DISPLACED.get(key) for key, value in values.items() if value is not None}
+    if values.get("restart", "") in ("never", None):
+        restarts_job = values.get("on_failure", defaults.get("on_failure")) == "restart-job"
+        dropped |= {key for key in _OF_RESTART if key != "max_restarts" or not restarts_job}
+    merged = {key: value for key, value in defaults.items() if key not in dropped} | dict(values)
+    for key in values.keys() & defaults.keys():
+        if isinstance(values[key], Mapping) and isinstance(defaults[key], Mapping) and key in (*_PAIRS, *_NAMES):
+            merged[key] = {**defaults[key], **values[key]}
+        elif key in _NAMES and values[key] is not None:
+            merged[key] = _merge_names(key, defaults[key], values[key])
+    return {key: value for key, value in merged.items() if value is not None}
+
+
+def _merge_names(keyword: str, first: Any, second: Any) -> list[str]:
+    if isinstance(first, Mapping) or isinstance(second, Mapping):
+        raise TypeError(f"cannot use {keyword}: its default has another form; give two mappings, or two lists")
+    return list(dict.fromkeys(_names(keyword, first) + _names(keyword, second)))
+
+
+def _role(name: str, values: dict[str, Any], upload: StrPath | None) -> api.RoleSpec:
+    role = api.RoleSpec(name=name, replicas=values.get("replicas"), min_replicas=values.pop("min_replicas", None))
+    if values.pop("replicas", 1) < 1:
+        raise ValueError("cannot use replicas: give at least 1")
+    role.after.extend(_conditions(values.pop("after", {})))
+    if misplaced := sorted(values.keys() & set(_OF_JOB)):
+        raise ValueError(f"cannot use {misplaced[0]}: it applies to the whole job; move it to the top")
+    if values.get("on_failure") == "restart-job":
+        del values["on_failure"]
+        role.job_restarts = values.get("max_restarts", 3)
+        if values.get("restart", "never") == "never":
+            values.pop("max_restarts", None)  # it is only the budget of the job
+    command = _command(values.pop("command", ()))
+    request = submit_request(command, None, upload, "NONE", cast(WorldSettings, values))  # the job has the environment
+    request.spec.ClearField("world")
+    role.world.CopyFrom(request.spec)
+    role.labels.extend(request.labels)
+    return role
+
+
+def _conditions(given: Any) -> list[api.RoleCondition]:
+    states = given if isinstance(given, Mapping) else dict.fromkeys(_names("after", given), "completed")
+    for state in states.values():
+        if state not in _UNTIL:
+            raise ValueError(f"cannot use after: {state!r:.80} is not a state; give 'live' or 'completed'")
+    return [api.RoleCondition(role=text("after", name), until=_UNTIL[state]) for name, state in states.items()]
+
+
+def _command(given: Any) -> list[str]:
+    """Return the words of a list, or those that run a script."""
+    if not isinstance(given, str):
+        return to_words([_word(word) for word in given])
+    line = given.strip()
+    if not line:
+        return []
+    # Without exec, some shells would remain as the parent of a single program, and take its stop signal.
+    is_compound = re.search(r"[;&|(\n]", line.replace("\\\n", "").replace(">&", ""))
+    first = re.match(r"""[\w./~$"'][^\s=]*(?=\s|$)""", line, re.ASCII)
+    if first and not is_compound and first[0] not in SHELL_WORDS:
+        given = "exec " + given.lstrip(" \t\n")
+    return ["sh", "-c", given]

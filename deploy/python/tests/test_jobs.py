@@ -1,0 +1,139 @@
+"""Jobs of several worlds: roles, arrays and dependencies."""
+
+import io
+import json
+import os
+import sys
+import unittest
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+from fake import Server, directory
+from harness import PATIENCE, operator
+
+import muster
+from muster import api
+
+JOB = {
+    "x-anchors": {},
+    "name": "rl",
+    "time": "12h",
+    "restart": "all",
+    "max-restarts": 5,
+    "backoff": "2s-1m",
+    "procs": 2,
+    "env": {"LR": 0.1, "SEED": "1"},
+    "label": ["team=vision"],
+    "after-any": ["b", "a"],
+    "export": "NONE",
+    "primary": ["trainer"],
+    "roles": {
+        "prepare": {"command": "cd data && ./prepare", "restart": "never", "time": None},
+        "trainer": {"command": ["python3", "train.py", 3], "shape": "2,2", "after": ["prepare"], "on-failure": "restart-job"},
+        "rollout": {
+            "command": "python3 rollout.py ${trainer.address}",
+            "replicas": 8,
+            "min-replicas": 4,
+            "env": ["SEED=2"],
+            "after": {"trainer": "live"},
+        },
+    },
+}
+
+
+class Requests(unittest.TestCase):
+    def setUp(self) -> None:
+        def submit(request: api.SubmitJobRequest, _: Any) -> api.SubmitJobResponse:
+            request.ClearField("meta")
+            self.server.upserts.append(request)
+            return api.SubmitJobResponse(job=request.spec.job, generation=1, changed=True)
+
+        self.server = Server(self, SubmitJob=submit)
+        self.client = self.server.client()
+
+    def test_same_request_as_a_file(self) -> None:
+        file = Path("job.json")
+        self.addCleanup(file.unlink)
+        file.write_text(json.dumps(JOB))
+        self.client.submit_job(JOB, priority=3)
+        self.assertEqual(self.server.upserts.pop(), self.server.command("submit", "-f", str(file), "--priority", "3"))
+
+    def test_same_request_as_the_flags(self) -> None:
+        cases: list[tuple[list[str], dict[str, Any]]] = [
+            (["--array", "0-99%8"], {"array": range(100), "at_once": 8}),
+            (["--array", "9,1-7:2,20,21%2", "--gpus", "1"], {"array": "9,1-7:2,20,21%2", "gpus": 1}),
+            (["--after", "b,a", "--after-any", "c"], {"after": ["b", "a"], "after_any": "c"}),
+        ]
+        for flags, keywords in cases:
+            with self.subTest(flags=flags):
+                self.client.submit(["python3", "trial.py"], export="PATH", **keywords)
+                sent = self.server.upserts.pop()
+                self.assertEqual(sent, self.server.command("submit", "--export", "PATH", *flags, "--", "python3", "trial.py"))
+
+    def test_bad_input(self) -> None:
+        for message, keys in {
+            "not a list of indexes": {"array": 100},
+            "1 to 1000000 tasks": {"array": range(10**12)},
+            "'9-1' is not a range": {"array": "9-1"},
+            "out of range": {"array": [-1]},
+            "needs an array": {"at_once": 2},
+            "role 'a': .* did you mean 'procs'": {"roles": {"a": {"prcs": 2}}},
+            "role 'a': .* move it to the top": {"roles": {"a": {"primary": "a"}}},
+            "'up' is not a state": {"roles": {"a": {"after": {"b": "up"}}}},
+            "given twice": {"min-replicas": 1, "min_replicas": 1},
+            "False as text": {"env": {"DEBUG": False}},
+            "there is no program": {"command": " "},
+        }.items():
+            with self.subTest(message), self.assertRaisesRegex((TypeError, ValueError), message):
+                self.client.submit_job({"command": "true", **keys})
+        self.assertEqual([], self.server.upserts)
+        with mock.patch.dict(os.environ, MUSTER_JOB=""), self.assertRaisesRegex(muster.ConfigError, "not part of a job"):
+            muster.address("trainer")
+
+
+class Jobs(unittest.TestCase):
+    def test_roles_find_each_other(self) -> None:
+        find = [sys.executable, "-c", "import muster; print(muster.address('head', port=True))"]
+        job = operator.submit_job(
+            roles={
+                "head": {"command": "echo $MASTER_ADDR:$MASTER_PORT; exec sleep 600"},
+                "driver": {"command": find, "after": {"head": "live"}},
+            },
+            primary="driver",
+        )
+        lines = {line.world.removeprefix(job.name): str(line) for line in job.logs(follow=True)}
+        self.assertEqual(0, job.wait(PATIENCE))
+        self.assertRegex(lines["-head-0"], r".:\d+$")
+        self.assertEqual(lines["-head-0"], lines["-driver-0"])
+        with self.assertRaises(muster.Refused):
+            job.address("head")
+
+    def test_array_and_retry(self) -> None:
+        fixed = Path(directory(self), "fixed")
+        job = operator.submit(["sh", "-c", f"echo task; test -e {fixed} || exit $MUSTER_ARRAY_INDEX"], array=[0, 7], at_once=1)
+        output = io.StringIO()
+        self.assertEqual(7, job.wait(PATIENCE, output=output))
+        self.assertEqual("[0/0] task\n[7/0] task\n", output.getvalue())
+        self.assertEqual([(7, 7)], [(task.index, task.code) for task in job.tasks(failed=True)])
+        fixed.touch()
+        self.assertEqual(1, operator.job(job.name).retry().affected)
+        self.assertEqual(0, job.wait(PATIENCE))
+        self.assertEqual([job.name + "-0", job.name + "-7"], [line.world for line in job.logs()])
+        self.assertIn(job.name, [view.job for view in operator.jobs(ended=True)])
+        job.delete()
+        with self.assertRaises(muster.NotFound):
+            operator.job(job.name)
+
+    def test_scale_and_stop(self) -> None:
+        job = operator.submit_job(command=["sleep", 600], on={"rack": "none"})
+        later = operator.submit(["true"], after=job)
+        job.scale(2)
+        self.assertEqual(2, job.view().roles[0].replicas)
+        with self.assertRaises(muster.Timeout):
+            job.address("main", timeout=0.01)
+        with self.assertRaisesRegex(muster.Timeout, "goes on: it is pending"):
+            later.wait(0.01)
+        job.stop(reason="enough")
+        self.assertEqual((1, 1), (job.wait(PATIENCE), later.wait(PATIENCE)))
+        self.assertEqual(api.STATUS_FAILED, later.view().condition.status)
