@@ -100,6 +100,26 @@ export const runAgain = ({ world, generation, wanted = 0 }) => confirm({
   send: meta => call("SystemService/UpsertWorld", { meta, again: true, endedGeneration: generation, spec: { world } }),
 });
 
+/** @param {Job} j */
+export const stopJob = ({ job = "", generation }) => confirm({
+  verb: "Stop",
+  target: job,
+  effect: "This stops all worlds of the job, and starts no others.",
+  command: "muster job stop " + job,
+  type: job, // a job ends whole worlds, of any size
+  harmful: true,
+  send: meta => call("JobService/ChangeJob", { meta, job, generation, stop: {} }),
+});
+
+/** @param {Job} j @param {number} tasks */
+export const retry = ({ job, generation }, tasks) => confirm({
+  verb: "Retry",
+  target: `${plural(tasks, "task")} of ${job}`,
+  effect: "The tasks that have failed or were stopped run again.",
+  command: "muster job retry " + job,
+  send: meta => call("JobService/ChangeJob", { meta, job, generation, retry: {} }),
+});
+
 /** @param {Host} host @param {"cordon" | "uncordon" | "drain"} verb */
 export function schedule({ name = "", places = [] }, verb) {
   const worlds = [...new Set(places.map(place => place.world))].join(", ");

@@ -4,6 +4,7 @@ import { Events, togglePause } from "./events.js";
 import { find } from "./find.js";
 import { Fleet, alarms, needy } from "./fleet.js";
 import { Hosts } from "./hosts.js";
+import { Jobs } from "./jobs.js";
 import { Login, account, logIn } from "./login.js";
 import { button, closeDialog, dialog, facts, sign } from "./parts.js";
 import { h, render } from "./preact.js";
@@ -16,6 +17,7 @@ import { WorldPage } from "./world.js";
 
 const TABS = [
   { page: "", name: "Fleet", view: Fleet, badge: () => needy().length },
+  { page: "jobs", name: "Jobs", view: Jobs, badge: () => 0 },
   { page: "queue", name: "Queue", view: Queue, badge: () => 0 },
   { page: "usage", name: "Usage", view: Usage, badge: () => 0 },
   { page: "hosts", name: "Hosts", view: Hosts, badge: () => status().data?.state?.pool?.lost ?? 0 },
@@ -92,7 +94,7 @@ function help() {
   set({
     dialog: () => dialog("Keys", h("h2", null, "Keys"), facts([
       ["/", "Find a world, rank, machine or label"],
-      ["g, then f q u h e c", "Go to Fleet, Queue, Usage, Hosts, Events or Cluster"],
+      ["g, then f j q u h e c", "Go to Fleet, Jobs, Queue, Usage, Hosts, Events or Cluster"],
       ["j k Enter", "Move through a list, and open an entry"],
       ["n p", "Select the next or previous rank in trouble"],
       ["← ↑ → ↓", "Move among the squares of the ranks"],
@@ -124,7 +126,7 @@ function onKey(e) {
   lastKey = e.key;
   if (tab) go("#/" + tab.page);
   else if (link) go(link);
-  else if (e.key === "Escape") go(rank >= 0 ? rankLink() : page === "hosts" && name ? "#/hosts" : "#/");
+  else if (e.key === "Escape") go(rank >= 0 ? rankLink() : name && page !== "w" ? "#/" + page : "#/");
   else if (e.key === "/") find();
   else if (e.key === "?") help();
   else if (e.key === "t") toggleTheme();

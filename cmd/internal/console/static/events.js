@@ -2,7 +2,7 @@
 import { button, chip, dim, filter, head, link, notes, sign } from "./parts.js";
 import { h } from "./preact.js";
 import { feed } from "./source.js";
-import { option, set, ui, worldLink } from "./state.js";
+import { jobLink, option, set, ui, worldLink } from "./state.js";
 import { RANK, STATUS, count, isBad, look, plain, plural, rankLook, ranksText, timeText, union, unpack } from "./words.js";
 
 const MAX_LINES = 200;
@@ -59,7 +59,8 @@ export const eventList = (list, most, withWorld = false) => h("ol", { class: "ev
   h("li", { key: e.number + look.word },
     h("time", null, timeText(at)),
     sign(look),
-    withWorld && h("span", { class: "who" }, e.world ? link(worldLink(e.world, e.generation), e.world) : dim(e.role === "ROLE_HOST" ? "pool" : "cluster")),
+    withWorld && h("span", { class: "who" }, e.world ? link(worldLink(e.world, e.generation), e.world)
+      : e.job ? link(jobLink(e.job), e.job) : dim(e.role === "ROLE_HOST" ? "pool" : "cluster")),
     h("span", { class: "what" }, e.role === "ROLE_HOST" || e.kind === "KIND_LEADER" ? text : [
       runs.length > 0 && h("b", null, ranksText(runs, 4, more), " "), h("span", { class: "ink " + look.kind }, look.word), " ", dim(text),
     ], e.caller && dim(` (by ${e.caller})`)))));
@@ -78,7 +79,7 @@ export const togglePause = () => set({ held: ui.held ? null : feed.events });
 export function Events() {
   const events = ui.held ?? feed.events, words = option("q").trim().toLowerCase();
   const ofKind = KINDS.find(([name]) => name === option("kind"))?.[1] ?? Boolean;
-  const matching = words ? events.filter(e => [e.world, e.machine, e.caller, eventLook(e).word, e.text].join(" ").toLowerCase().includes(words)) : events;
+  const matching = words ? events.filter(e => [e.world, e.job, e.machine, e.caller, eventLook(e).word, e.text].join(" ").toLowerCase().includes(words)) : events;
   const shown = lines(matching).filter(ofKind), unseen = feed.events.length - 1 - feed.events.lastIndexOf(events[events.length - 1]);
   return [
     head("Events", plural(events.length, "event"), events.length > 0 && " since " + timeText(events[0].wallMs), ", the latest first."),

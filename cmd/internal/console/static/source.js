@@ -174,9 +174,9 @@ function receive(events) {
 }
 
 export const me = () => query("me", { on: e => e.kind === "KIND_ACCESS" }, () => call("AccessService/WhoAmI", {})).data ?? {};
-/** @param {World} w */
+/** @param {World | Job} w */
 const isMine = w => Boolean(w.owner) && w.owner === me().owner;
-/** An operator changes all worlds that it sees, and a user its own. @param {World} w */
+/** An operator changes all worlds that it sees, and a user its own. @param {World | Job} w */
 export const mayChange = w => me().mayChangeWorlds || me().mayCreateWorlds && isMine(w);
 /** Only its owner runs a world again that has a Unix user or a submitted environment. @param {World} w */
 export const mayRunAgain = w => mayChange(w) && (isMine(w) || !w.owner || !w.unixUser && !w.spec?.environment);

@@ -3,6 +3,7 @@
 import type * as access from "api/access_pb";
 import type * as cluster from "api/cluster_pb";
 import type * as host from "api/host_pb";
+import type * as job from "api/job_pb";
 import type * as output from "api/output_pb";
 import type * as scheduler from "api/scheduler_pb";
 import type * as system from "api/system_pb";
@@ -12,6 +13,8 @@ declare global {
   type World = system.WorldViewJson;
   type Proc = system.ProcViewJson;
   type Host = host.HostViewJson;
+  type Job = job.JobViewJson;
+  type Role = job.RoleViewJson;
   type Queued = scheduler.QueuedWorldJson;
   type Usage = scheduler.UsageJson;
   type Server = cluster.NodeStatusJson;
@@ -32,6 +35,9 @@ declare global {
     "ClusterService/ReleaseAlarm": [cluster.ReleaseAlarmRequestJson, cluster.ReleaseAlarmResponseJson];
     "ClusterService/Status": [cluster.StatusRequestJson, cluster.StatusResponseJson];
     "ClusterService/TransferLeader": [cluster.TransferLeaderRequestJson, cluster.TransferLeaderResponseJson];
+    "JobService/ChangeJob": [job.ChangeJobRequestJson, job.ChangeJobResponseJson];
+    "JobService/Jobs": [job.JobsRequestJson, job.JobsResponseJson];
+    "JobService/Tasks": [job.TasksRequestJson, job.TasksResponseJson];
     "SystemService/Dump": [output.DumpRequestJson, output.DumpResponseJson];
     "SystemService/Explain": [system.ExplainRequestJson, system.ExplainResponseJson];
     "SystemService/History": [system.HistoryRequestJson, system.HistoryResponseJson];

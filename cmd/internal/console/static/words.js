@@ -49,13 +49,13 @@ export const STATUS = {
   STATUS_UNSPECIFIED: look("stopped", "ring", "Unknown"),
 };
 
-/** @param {World} w */
+/** @param {World | Job} w */
 export const statusOf = w => w.condition?.status ?? "STATUS_UNSPECIFIED";
-/** @param {World} w */
+/** @param {World | Job} w */
 export const worldLook = w => STATUS[statusOf(w)];
 /** @param {Status} [status] */
 export const isFinal = status => status === "STATUS_COMPLETED" || status === "STATUS_FAILED" || status === "STATUS_STOPPED";
-/** @param {World} w */
+/** @param {World | Job} w */
 export const ended = w => isFinal(statusOf(w));
 
 /** @param {Host} host */

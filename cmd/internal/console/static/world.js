@@ -4,13 +4,13 @@ import { call } from "./api.js";
 import { eventList, lines } from "./events.js";
 import { members } from "./members.js";
 import { atFlag, lastLines, output } from "./output.js";
-import { button, card, chip, copy, dim, facts, head, labels, next, pending, pill, prose, sign, state } from "./parts.js";
+import { button, card, chip, copy, dim, facts, head, labels, link, next, pending, pill, prose, sign, state } from "./parts.js";
 import { h } from "./preact.js";
 import { turn } from "./queue.js";
 import { machine, rankCard } from "./rank.js";
 import { Roll } from "./roll.js";
 import { about, mayChange, mayRunAgain, me, query, readWorlds, troubledProcs, worldEvents } from "./source.js";
-import { option, rankLink, route, worldLink } from "./state.js";
+import { jobLink, option, rankLink, route, worldLink } from "./state.js";
 import { worldTimeline } from "./timeline.js";
 import {
   bytes, capital, causeOf, causeText, count, duration, ended, labelText, limit, plain, plural, procCause, processors, program, rankLook,
@@ -186,6 +186,7 @@ export function WorldPage() {
     head([h("span", { class: "mono" }, world), " ", pill(worldLook(w)), " ", h("small", null, ended(w) ? age + " ago" : "for " + age)],
       ended(w) ? plural(w.wanted ?? m?.n, "rank") : [h("b", null, count(w.healthy)), " of ", plural(w.wanted ?? w.joined, "rank"), " healthy"],
       (w.attempt ?? 1) > 1 && ", attempt " + w.attempt, step && ", step " + count(step), ". ",
+      w.replica && [w.replica.isTask ? "A task" : "A replica", " of job ", link(jobLink(w.replica.job), w.replica.job), ". "],
       w.preemptedAtNs && h("b", null, "It is about to be preempted. "), labels(w.labels, "#/")),
     h("div", { key: w.generation, class: "split" },
       h("div", { class: "stack" }, rank < 0 ? why(w, m, explained) : rankCard(w, rank, m), attempts(w), placement(w, m, explained), specification(w)),

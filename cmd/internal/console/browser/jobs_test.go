@@ -1,0 +1,38 @@
+package browser
+
+import "testing"
+
+// TestJobs follows an array from the list to a world and back, retries a task, and stops the job.
+func TestJobs(t *testing.T) {
+	t.Parallel()
+	axe := readAxe(t)
+	play(t, func(s *stage) {
+		s.host("gpu-a", 3)
+		p := s.logIn(axe)
+		p.visit("#/jobs")
+		p.see("h1", "0 active jobs")
+		s.muster("submit --name sweep --array 0-2 --export NONE --cwd", s.Dir, "--", "./train")
+		p.see(".jobs tr", "sweep", "3 running")
+		p.click(".jobs a", "sweep")
+		s.cue("sweep-1.0.fail", traceback)
+		p.see(".facts div", "Exit code 17Task 1", "First causesweep-1")
+		p.see(".why", lastLine)
+		p.accessible("job")
+		p.keep("job")
+
+		p.click(".troubles a", "sweep-2")
+		p.see(".head", "A task of job sweep")
+		p.click(".head a", "sweep")
+		p.act("Retry failed…", "muster job retry sweep")
+		p.see(".head", "3 running")
+		p.phone()
+		p.fits()
+		p.keep("phone")
+
+		p.click("main button", "Stop…")
+		p.focus("dialog input", "")
+		p.press("sweep")
+		p.confirm()
+		p.see("h1", "Stopped")
+	})
+}
