@@ -1,0 +1,43 @@
+package cli
+
+// roles is the job file of the session.
+const roles = `name: rl
+roles:
+  trainer:
+    command: sleep 1000
+  rollout:
+    command: sleep 1000
+    after: {trainer: live}
+`
+
+// operateJobs records the commands for jobs of several worlds, on the two slots of host c. It leaves
+// no job behind.
+func (s *session) operateJobs() {
+	s.write("rl.yaml", roles)
+	s.command("job wait")
+	s.runs("cat rl.yaml")
+	s.runs("muster submit -f rl.yaml 2>/dev/null")
+	s.runs("muster job wait rl --for live")
+	s.command("job list")
+	s.until("muster job list", matches(`rl +Live +0 +2 `))
+	s.command("address")
+	s.prose("The programs of a job can omit `--job`:")
+	s.runs("muster address trainer --job rl")
+	s.command("job get")
+	s.until("muster job get rl", matches(`rl-rollout-0 .* Live`))
+	s.command("job scale")
+	s.runs("muster job scale rl rollout 2")
+	s.command("job stop")
+	s.runs(`muster job stop rl --reason "new data" --wait`)
+	s.command("job delete")
+	s.runs("muster job delete rl")
+
+	s.command("job retry")
+	s.runs(`muster submit --name trials --array 0-3%1 -- sh -c 'test $MUSTER_ARRAY_INDEX != 2 -o -e fixed' 2>/dev/null`)
+	s.runs("muster job wait trials --for ended")
+	s.runs("muster job get trials --tasks")
+	s.runs("touch fixed")
+	s.runs("muster job retry trials")
+	s.runs("muster job wait trials")
+	s.hidden(func() { s.runs("muster job delete trials") })
+}
