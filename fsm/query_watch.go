@@ -44,7 +44,8 @@ func (s *State) Watch(r Rights, q *musterv1.WatchRequest) *musterv1.WatchRespons
 		if i == maxScanned || len(out.Events) == maxWatched {
 			return out
 		}
-		isWanted := (len(worlds) == 0 || worlds[e.World]) && (len(kinds) == 0 || kinds[e.Kind]) && (q.Job == "" || q.Job == e.Job)
+		isNamed := len(worlds) == 0 || worlds[e.World] || e.Job != "" && worlds[e.Job] // no job has the name of a world
+		isWanted := isNamed && (len(kinds) == 0 || kinds[e.Kind]) && (q.Job == "" || q.Job == e.Job)
 		if isWanted && (s.sees(r, e) || e.Kind == musterv1.Event_KIND_JOB && r.seesJob(e.Team, e.Generation)) {
 			if bytes += proto.Size(e); bytes > maxWatchedBytes && len(out.Events) > 0 {
 				return out

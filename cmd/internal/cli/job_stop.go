@@ -119,7 +119,11 @@ func (s *stopper) print() (err error) {
 	}
 	for _, job := range s.jobs {
 		err = errors.Join(err, s.printer.Message(job.answer, func(t *render.Buffer) {
-			t.Line("Stopping job %s (%s).", job.name, render.Plural(job.answer.GetAffected(), "world"))
+			if job.answer.GetAffected() == 0 {
+				t.Line("Job %s has nothing left to stop.", job.name)
+			} else {
+				t.Line("Stopping job %s.", job.name)
+			}
 		}))
 	}
 	return err

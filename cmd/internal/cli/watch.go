@@ -33,8 +33,8 @@ To resume without a gap, pass the number of the last event that you processed to
 exits with 1 if the cluster no longer keeps the events that follow.
 
 With --exec, a shell command runs for each event instead, one after the other. It reads the event as
-JSON from its standard input, and has MUSTER_EVENT (the kind), MUSTER_WORLD, MUSTER_STATUS,
-MUSTER_TEXT and MUSTER_NUMBER. If it fails, the watch reports that and continues.`,
+JSON from its standard input, and has MUSTER_EVENT (the kind), MUSTER_WORLD, MUSTER_JOB,
+MUSTER_STATUS, MUSTER_TEXT and MUSTER_NUMBER. If it fails, the watch reports that and continues.`,
 		Example: `  muster watch train
   muster watch --kind world-status --kind proc-expired
   muster watch eval -o json --from 1763900000000123 --timeout 2s

@@ -48,6 +48,7 @@ func eventVariables(e *musterv1.Event) []string {
 		"MUSTER_EVENT=" + render.KindText(e.GetKind()),
 		"MUSTER_NUMBER=" + strconv.FormatUint(e.GetNumber(), 10),
 		"MUSTER_WORLD=" + e.GetWorld(),
+		"MUSTER_JOB=" + e.GetJob(),
 		"MUSTER_STATUS=" + render.EnumText(e.GetStatus(), "STATUS_"),
 		"MUSTER_TEXT=" + render.EventText(e),
 	}

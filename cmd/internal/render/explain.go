@@ -236,6 +236,8 @@ func EventText(event *musterv1.Event) string {
 		return OneLine(text)
 	case event.GetKind() == musterv1.Event_KIND_WORLD_STATUS:
 		what = EnumText(event.GetStatus(), "STATUS_")
+	case event.GetKind() == musterv1.Event_KIND_JOB:
+		what = strings.TrimSpace("job " + EnumText(event.GetStatus(), "STATUS_"))
 	}
 	if len(event.GetRanks()) > 0 {
 		subject := "rank"

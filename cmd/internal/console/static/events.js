@@ -14,6 +14,7 @@ function eventLook(e) {
   const word = (e.kind ?? "").replace(/^KIND_(PROC_|WORLD_)?/, "").replaceAll("_", " ").toLowerCase();
   switch (e.kind) {
     case "KIND_WORLD_STATUS": return STATUS[e.status ?? "STATUS_UNSPECIFIED"];
+    case "KIND_JOB": return e.status ? STATUS[e.status] : look("stopped", "dot", word + ":");
     case "KIND_LEADER": return look("done", "crown", word);
     case "KIND_PREEMPTION": return look("stopped", "half", word + ":");
     case "KIND_TIME_LIMIT": return look("waiting", "clock", word + ":");
@@ -68,10 +69,10 @@ export const eventList = (list, most, withWorld = false) => h("ol", { class: "ev
 /** @type {[string, (line: Line) => unknown][]} */
 const KINDS = [
   ["Trouble", line => isBad(line.look.kind)],
-  ["Worlds", line => line.e.world && !line.runs.length],
+  ["Worlds", line => (line.e.world ?? line.e.job) && !line.runs.length],
   ["Ranks", line => line.runs.length],
   ["Hosts", line => line.e.role === "ROLE_HOST"],
-  ["Cluster", line => !line.e.world && line.e.role !== "ROLE_HOST"],
+  ["Cluster", line => !line.e.world && !line.e.job && line.e.role !== "ROLE_HOST"],
 ];
 
 export const togglePause = () => set({ held: ui.held ? null : feed.events });

@@ -181,7 +181,7 @@ export const mayChange = w => me().mayChangeWorlds || me().mayCreateWorlds && is
 /** Only its owner runs a world again that has a Unix user or a submitted environment. @param {World} w */
 export const mayRunAgain = w => mayChange(w) && (isMine(w) || !w.owner || !w.unixUser && !w.spec?.environment);
 
-export const status = () => query("status", { every: 4000, on: e => !e.world, hidden: true }, () => call("ClusterService/Status", {}));
+export const status = () => query("status", { every: 4000, on: e => !e.world && !e.job, hidden: true }, () => call("ClusterService/Status", {}));
 
 /** @typedef {Methods["SystemService/View"][0]} WorldFilter */
 /** @typedef {{list: World[], more: boolean, number?: string}} Worlds */
