@@ -46,7 +46,7 @@ func decodeDocument(file, text string) (*yaml.Node, error) {
 	return root, nil
 }
 
-// jsonAsYAML rewrites the parts of JSON that the YAML decoder refuses: tabs, \/ and surrogate pairs.
+// jsonAsYAML rewrites the JSON that the YAML decoder refuses: tabs, \/ and surrogate pairs.
 func jsonAsYAML(text string) string {
 	return jsonString().ReplaceAllStringFunc(strings.ReplaceAll(text, "\t", " "), func(quoted string) string {
 		var plain string
@@ -55,8 +55,8 @@ func jsonAsYAML(text string) string {
 	})
 }
 
-// syntaxError names the line and the likely cause of an error. The decoder reports the line at which
-// the enclosing value begins, or none, so this looks for the shortest text with the same error.
+// syntaxError names the line and the likely cause of an error. The decoder reports the line at
+// which the enclosing value begins, or none, so this finds the shortest text with the same error.
 func syntaxError(file string, lines []string, err error) error {
 	prefix := errorPrefix().FindStringSubmatch(err.Error())
 	from, problem := 0, err.Error()
