@@ -1,7 +1,7 @@
 package cli
 
-// roles is the job file of the session.
-const roles = `name: rl
+// rolesFile is the job file of the session.
+const rolesFile = `name: rl
 roles:
   trainer:
     command: sleep 1000
@@ -10,10 +10,10 @@ roles:
     after: {trainer: live}
 `
 
-// operateJobs records the commands for jobs of several worlds, on the two slots of host c. It leaves
-// no job behind.
+// operateJobs records the commands for jobs of several worlds, on the two slots of host c. It
+// leaves no job behind.
 func (s *session) operateJobs() {
-	s.write("rl.yaml", roles)
+	s.write("rl.yaml", rolesFile)
 	s.command("job wait")
 	s.runs("cat rl.yaml")
 	s.runs("muster submit -f rl.yaml 2>/dev/null")
