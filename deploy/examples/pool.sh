@@ -14,4 +14,4 @@ MUSTER_SECRET=$(muster secret new)
 export MUSTER_SECRET MUSTER_SERVERS=127.0.0.1:${PORT:-7390}
 start server --node n1 --peers "n1=$MUSTER_SERVERS" --data-dir "$scratch/n1"
 muster world list --timeout 30s >/dev/null # only a leader answers
-for host in a b; do start host --machine $host --slots 4 --state-dir "$scratch/$host"; done
+for host in a b; do start host --machine $host --slots 4 --advertise 127.0.0.1 --state-dir "$scratch/$host"; done

@@ -145,8 +145,8 @@ func TestJobFiles_DaskCompletesWithItsDriver(t *testing.T) {
 	file, err := filepath.Abs("../../../../deploy/examples/dask/job.yaml")
 	require.NoError(t, err)
 	c := New(t)
-	a, _ := startHost(t, c, "a")
-	b, _ := startHost(t, c, "b")
+	a, _ := startHost(t, c, "a", "--advertise", "127.0.0.1")
+	b, _ := startHost(t, c, "b", "--advertise", "127.0.0.1")
 	c.joined(a, b)
 	s := shell{t, c.Addresses(), t.TempDir(), []string{"PYTHON=" + python, "DASK_TEMPORARY_DIRECTORY=" + t.TempDir()}}
 	name := s.submit("-f", file)
