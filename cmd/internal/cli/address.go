@@ -28,7 +28,7 @@ restart may move the replica, so ask again when a connection breaks.
 
 The command waits without a time limit unless --timeout is given. It exits with 1 if the replica will
 never run again, and with 4 after --timeout.`,
-		Example: "  muster address trainer\n  muster address rollout/3 --job rl --port",
+		Example: "  muster address trainer\n  muster address trainer --job rl\n  muster address rollout/3 --job rl --port",
 		Args:    exactArgs("a role or ROLE/REPLICA"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req, err := parseReplica(args[0])

@@ -34,7 +34,7 @@ func newJobList(c *cli) *cobra.Command {
 		Short: "List jobs",
 		Long: `List jobs, and count their replicas or tasks. 'muster submit' creates a job with -f, --array or --after.
 Otherwise it creates a single world, which 'muster world list' shows.`,
-		Example: "  muster job list --mine --ended",
+		Example: "  muster job list\n  muster job list --mine --ended",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := owners.check(); err != nil {

@@ -18,7 +18,7 @@ func newJobScale(c *cli) *cobra.Command {
 		Short: "Change the number of replicas of a role",
 		Long: `Change the number of replicas of a role. Those with the greatest numbers are stopped first. A job of one
 role needs no ROLE. For an array, change how many tasks may run at once; 0 removes that limit.`,
-		Example: "  muster job scale rl rollout 16\n  muster job scale sweep 128",
+		Example: "  muster job scale rl rollout 2\n  muster job scale sweep 128",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			scale, err := parseScale(cmd, args)
 			if err != nil {
@@ -59,7 +59,7 @@ func newJobRetry(c *cli) *cobra.Command {
 		Use:     "retry JOB",
 		Short:   "Run the failed tasks of an array again",
 		Long:    "Run the tasks of an array again that have failed or were stopped. A completed task never runs again.",
-		Example: "  muster job retry sweep",
+		Example: "  muster job retry trials",
 		Args:    oneJob,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req := &musterv1.ChangeJobRequest{Job: args[0], Change: &musterv1.ChangeJobRequest_Retry_{Retry: &musterv1.ChangeJobRequest_Retry{}}}
@@ -74,7 +74,7 @@ func newJobDelete(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:     "delete JOB",
 		Short:   "Delete an ended job with its worlds",
-		Example: "  muster job delete sweep",
+		Example: "  muster job delete rl",
 		Args:    oneJob,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req := &musterv1.ChangeJobRequest{Job: args[0], Change: &musterv1.ChangeJobRequest_Delete_{Delete: &musterv1.ChangeJobRequest_Delete{}}}

@@ -26,7 +26,7 @@ func newJobWait(c *cli) *cobra.Command {
 
 The command waits without a time limit unless --timeout is given. It exits with 1 if the condition
 can no longer become true, and with 4 after --timeout.`,
-		Example: "  muster job wait rl\n  muster job wait sweep --for ended --timeout 1h",
+		Example: "  muster job wait rl\n  muster job wait rl --for live\n  muster job wait sweep --for ended --timeout 1h",
 		Args:    oneJob,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			condition, err := parse.Until(until)
