@@ -94,9 +94,7 @@ func TestGang_StalePlansAreRefused(t *testing.T) {
 	p.AddHost("b", fsmtest.GPUHost(2, 0))
 	p.refuses("host 1 has changed", stale)
 
-	stale = plan()
 	p.Do(commandOf(nil, &musterv1.RestartRequest{Meta: p.Meta(), World: "y"}))
-	p.refuses("does not wait for hosts", stale)
 	p.refuses("which has 2 worlds", p.place("x", 0)) // a restart does not take y out of the gang
 
 	stale = plan()

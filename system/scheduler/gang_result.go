@@ -45,7 +45,7 @@ func (r *Result) whyTogether(why *reason) string {
 	return t.text
 }
 
-// whyNoRoom says whether a gang lacks room now or for ever.
+// whyNoRoom describes the room that a gang lacks, now or for ever.
 func (r *Result) whyNoRoom(w *world, why *reason) string {
 	var need fsm.Room
 	for _, members := range w.gang.groups {
