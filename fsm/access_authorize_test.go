@@ -91,7 +91,7 @@ func TestAuthorize_NobodyMayNothing(t *testing.T) {
 
 // TestAuthorize_MethodsOfEachRole lists all methods that a role may call at all.
 func TestAuthorize_MethodsOfEachRole(t *testing.T) {
-	const reads = "FindLeader Status WhoAmI View Ranks ViewStop Watch History Explain WorldSupervision Logs Dump "
+	const reads = "FindLeader Status WhoAmI View Ranks ViewStop Watch History Explain WorldSupervision Logs Dump Jobs Tasks RoleAddress "
 	m, _ := secured(nil)
 	ofMethods, _ := allRequests(t)
 	for role, want := range map[musterv1.Grant_Role]string{
@@ -99,10 +99,10 @@ func TestAuthorize_MethodsOfEachRole(t *testing.T) {
 		musterv1.Grant_ROLE_HOST:   reads + "Hosts Session DownloadArchive",
 		musterv1.Grant_ROLE_PROC:   reads + "Session Join Leave",
 		musterv1.Grant_ROLE_USER: reads + "Hosts OpenBrowser Queue Usage Teams Session Leave " +
-			"FindArchive UploadArchive DownloadArchive UpsertWorld Stop Restart Signal DeleteWorld SetTimeLimit Exec",
+			"FindArchive UploadArchive DownloadArchive UpsertWorld Stop Restart Signal DeleteWorld SubmitJob ChangeJob SetTimeLimit Exec",
 		musterv1.Grant_ROLE_OPERATOR: reads + "Hosts Session Join Leave UpsertWorld Stop Restart Signal DeleteWorld ScheduleHost " +
 			"FindArchive UploadArchive DownloadArchive " +
-			"Invite List Revoke OpenBrowser Queue Usage Teams SetTimeLimit Exec",
+			"Invite List Revoke OpenBrowser Queue Usage Teams SubmitJob ChangeJob SetTimeLimit Exec",
 	} {
 		name := fsm.RoleName(role)
 		m.Apply(commandOf(root, &musterv1.InviteRequest{

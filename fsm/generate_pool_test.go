@@ -81,6 +81,8 @@ func (g *generator) work(p *musterv1.ProcView) *musterv1.Answer {
 	case a.GetState() == musterv1.Assignment_STATE_ACCEPTED:
 		return &musterv1.Answer{Body: &musterv1.Answer_Started{Started: &musterv1.Started{Proc: p.Proc, Order: a.Order}}}
 	case a.GetState() != musterv1.Assignment_STATE_STARTED:
+	case g.endsSoon(p):
+		return exited(p.Proc, a.Order, &musterv1.Exit{})
 	case n < 1:
 		return exited(p.Proc, a.Order, g.exit())
 	case n < 3:
@@ -101,6 +103,8 @@ func (g *generator) poolCommand() *musterv1.Command {
 		j.Issued, j.Host.Features = g.State.Number(), slices.Clone(allFeatures)
 		j.Host.MilliCpus, j.Host.MemoryBytes = j.Host.MilliCpus+2000, j.Host.MemoryBytes+4<<30
 		return commandOf(nil, j)
+	case n < 16:
+		return g.jobCommand()
 	case n < 50:
 		return commandOf(g.users[g.rng.IntN(len(g.users))], g.poolWorld())
 	case n < 61:

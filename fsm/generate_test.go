@@ -173,6 +173,8 @@ func (g *generator) anyCommand() *musterv1.Command {
 		return g.decision()
 	case 1:
 		return g.limitCommand()
+	case 2:
+		return g.jobCommand()
 	}
 	if g.rng.IntN(5) < 2 {
 		return g.hostCommand()

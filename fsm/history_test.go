@@ -140,6 +140,9 @@ func (h *history) step(step int) error {
 			return err
 		}
 	}
+	if !jobsAddUp(h.g.State) {
+		return fmt.Errorf("the counts of a role do not add up to its replicas")
+	}
 	if h.mirror.Digest() != h.g.State.Digest() {
 		return fmt.Errorf("the replicas' digests differ")
 	}

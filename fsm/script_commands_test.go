@@ -97,6 +97,9 @@ func (s *script) command(words []string) (*musterv1.Command, error) {
 			Proc: s.ref(args[0]), Operation: n, ActorsStopped: 1,
 		}}}), nil
 	}
+	if q := s.jobCommand(words); q != nil {
+		return commandOf(nil, q), nil
+	}
 	if q := s.schedulerCommand(words[0], args, o); q != nil {
 		return commandOf(nil, q), nil
 	}

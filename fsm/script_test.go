@@ -94,7 +94,7 @@ func TestScripts(t *testing.T) {
 //	notice [GENERATION] · unnotified · next w · ranks w · fields GENERATION
 //	orders w/0 | host:a · explain w | w/0 · targets [OPERATION]
 //
-// script_access_test.go and script_scheduler_test.go describe more.
+// script_access_test.go, script_jobs_test.go and script_scheduler_test.go describe more.
 func play(t *testing.T, path string) {
 	t.Helper()
 	src, err := os.ReadFile(path)
@@ -184,6 +184,9 @@ func (s *script) roundTrip() error {
 
 func (s *script) line(line string) (string, error) {
 	words := strings.Fields(line)
+	if printed, ok := s.jobQuery(words); ok {
+		return printed, nil
+	}
 	if printed, ok := s.schedulerLine(words); ok {
 		return printed, nil
 	}
@@ -352,6 +355,11 @@ func (s *script) print(a fsm.Applied) string {
 					fmt.Fprintf(&b, "%s %d\n", one.Name, one.Value)
 				}
 			}
+		case *musterv1.Outcome_SubmitJob:
+			j := o.SubmitJob
+			fmt.Fprintf(&b, "job %s, generation %d, changed %t\n%s\n", j.Job, j.Generation, j.Changed, j.Note)
+		case *musterv1.Outcome_ChangeJob:
+			fmt.Fprintf(&b, "affects %d\n", o.ChangeJob.Affected)
 		case *musterv1.Outcome_SetTeam:
 			b.WriteString(printTeam(o.SetTeam.Team))
 		case *musterv1.Outcome_SetTimeLimit:

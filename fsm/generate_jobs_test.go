@@ -1,0 +1,90 @@
+package fsm_test
+
+import (
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// jobName returns one of a few names. The last ones collide with worlds, and with those of a role.
+func (g *generator) jobName() string { return []string{"j", "j", "k", "k", "l", "j-x", "a"}[g.rng.IntN(7)] }
+
+// jobCommand submits or changes a job, or does something to one of its worlds.
+func (g *generator) jobCommand() *musterv1.Command {
+	q := &musterv1.ChangeJobRequest{Meta: g.meta(), Job: g.jobName()}
+	replica := q.Job + []string{"-x-0", "-y-1", "-1"}[g.rng.IntN(3)]
+	switch n := g.rng.IntN(20); {
+	case n < 9:
+		var caller *musterv1.Caller
+		if g.users != nil {
+			caller = g.users[g.rng.IntN(len(g.users))]
+		}
+		return commandOf(caller, g.submitJob())
+	case n < 11:
+		q.Change = &musterv1.ChangeJobRequest_Stop_{Stop: &musterv1.ChangeJobRequest_Stop{ProcTimeoutNs: g.seconds(0, 3)}}
+	case n < 14:
+		q.Change = &musterv1.ChangeJobRequest_Scale_{Scale: &musterv1.ChangeJobRequest_Scale{Role: "x", Replicas: g.rng.Uint32N(4)}}
+	case n < 16:
+		q.Change = &musterv1.ChangeJobRequest_Retry_{Retry: &musterv1.ChangeJobRequest_Retry{}}
+	case n < 17:
+		q.Change = &musterv1.ChangeJobRequest_Delete_{Delete: &musterv1.ChangeJobRequest_Delete{}}
+	case n < 18:
+		return commandOf(nil, &musterv1.StopRequest{Meta: q.Meta, Worlds: []string{replica}})
+	case n < 19:
+		return commandOf(nil, &musterv1.RestartRequest{Meta: q.Meta, World: replica, All: true})
+	default:
+		u := g.poolWorld()
+		u.Spec.World = replica
+		return commandOf(nil, u)
+	}
+	return commandOf(nil, q)
+}
+
+func (g *generator) submitJob() *musterv1.SubmitJobRequest {
+	spec, isArray := &musterv1.JobSpec{Job: g.jobName()}, g.rng.IntN(3) == 0
+	for i, name := range []string{"x", "y", "z"}[:1+g.rng.IntN(3)] {
+		world := g.poolWorld().Spec
+		spec.Environment, world.Environment = world.Environment, nil
+		world.World, world.Shape, world.Priority = "", &musterv1.Shape{Dims: []uint32{1 + g.rng.Uint32N(2)}}, 0
+		role := &musterv1.RoleSpec{Name: name, World: world}
+		if spec.Roles = append(spec.Roles, role); isArray {
+			spec.Array = &musterv1.Array{Ranges: []*musterv1.Array_Range{{Last: g.rng.Uint32N(7), Step: g.rng.Uint32N(3)}}, AtOnce: g.rng.Uint32N(3)}
+			break
+		}
+		role.Replicas, role.JobRestarts = g.rng.Uint32N(3), g.rng.Uint32N(3)
+		if g.rng.IntN(3) == 0 {
+			role.MinReplicas = proto.Uint32(g.rng.Uint32N(2))
+		}
+		if i > 0 && g.rng.IntN(3) > 0 {
+			other := spec.Roles[g.rng.IntN(i)].Name
+			role.After = []*musterv1.RoleCondition{{Role: other, Until: musterv1.RoleCondition_Until(1 + g.rng.IntN(2))}}
+			world.Exec.Args = []string{"${" + other + ".address}"}
+		}
+		if g.rng.IntN(4) == 0 {
+			spec.Primary = append(spec.Primary, name)
+		}
+	}
+	if g.rng.IntN(4) == 0 {
+		spec.After = []*musterv1.Dependency{{Name: g.jobName(), AnyEnd: g.rng.IntN(2) == 0}}
+	}
+	meta := &musterv1.RequestMeta{Id: g.bytes(), Issued: g.State.Number()}
+	return &musterv1.SubmitJobRequest{Meta: meta, Spec: spec, ReplaceEnded: g.rng.IntN(8) > 0, Numbered: g.rng.IntN(12) == 0}
+}
+
+// endsSoon reports whether a rank completes now. Those of jobs often do, so that later roles start.
+func (g *generator) endsSoon(p *musterv1.ProcView) bool {
+	return strings.Contains(p.Proc.World, "-") && g.rng.IntN(4) == 0
+}
+
+// jobsAddUp reports whether each replica of each job is counted once.
+func jobsAddUp(s *fsm.State) bool {
+	return !slices.ContainsFunc(s.Jobs(fsm.AllRights(), &musterv1.JobsRequest{IncludeEnded: true}).Jobs, func(j *musterv1.JobView) bool {
+		return slices.ContainsFunc(j.Roles, func(r *musterv1.RoleView) bool {
+			return uint64(r.Waiting)+uint64(r.Running)+uint64(r.Completed)+uint64(r.Failed)+uint64(r.Stopped) != uint64(r.Replicas)
+		})
+	})
+}
