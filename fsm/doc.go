@@ -21,6 +21,9 @@
 // (system/scheduler) proposes Place, Preempt and Postpone, and the rules check that each is safe:
 // no room is given twice, and no team exceeds its limits. Preferences belong to the scheduler.
 //
+// A job is a record above ordinary worlds. It creates one for each replica of its roles, or for
+// each task of an array when that is next. It stops them, and keeps how each has ended.
+//
 // Numbers identify whatever happens: incarnations, orders, stop operations, events. The state draws
 // them from one counter, so a greater number is always later. The cluster clock is the latest time
 // that a leader has written to an entry. It never goes back.
@@ -32,6 +35,9 @@
 //	world*      how worlds are created, change their status, stop and end; timers and time limits
 //	member_*    who joins and leaves; leases, reports, exits, progress and pending orders
 //	host_*      the pool: hosts that join, leave or are cordoned; room, places, gangs and preemption
+//
+//	host_*      the pool: hosts that join, leave or are cordoned; room, places and preemption
+//	job*        jobs of several worlds: roles, arrays, dependencies, their names and their end
 //	team_*      the limits of teams, and their usage
 //	archive*    the records of uploaded directories: who may use them, their space and their end
 //	recovery_*  what follows a failure: its cause, the episode, the policy, the next attempt

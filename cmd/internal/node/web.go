@@ -121,7 +121,7 @@ func (n *Node) sample() *metrics.Sample {
 	if notAfter, _ := n.cfg.Own.Status(); !notAfter.IsZero() {
 		s.CertificateEnd = notAfter.Unix()
 	}
-	n.Read(func(at StateAt) { s.OrdersDue = at.State.PendingOrders() })
+	n.Read(func(at StateAt) { s.OrdersDue, s.Jobs = at.State.PendingOrders(), at.State.JobsByStatus() })
 	for from, more := "", true; more; more = from != "" { // so that the lock is held briefly
 		n.Read(func(at StateAt) {
 			var found []fsm.Straggler

@@ -50,6 +50,9 @@ func Summary(t *Buffer, s *statefile.Summary) {
 		{"Teams", fmt.Sprintf("%d with limits", len(s.Teams))},
 		{"Usage", Plural(s.UsageDays, "day")},
 	}
+	if len(s.Jobs) > 0 {
+		pairs = append(pairs, [2]string{"Jobs", fmt.Sprintf("%d, with the ended ones", len(s.Jobs))})
+	}
 	if s.Uploads > 0 {
 		pairs = append(pairs, [2]string{"Uploads", fmt.Sprintf("%d, whose content is not in the file", s.Uploads)})
 	}

@@ -16,7 +16,7 @@ import (
 type Change struct {
 	// Action is "added", "removed" or "changed".
 	Action string `json:"action"`
-	// Kind is "system", "setting", "world", "ended world", "host", "team" or KindIdentity.
+	// Kind is "system", "setting", "world", "ended world", "job", "host", "team" or KindIdentity.
 	Kind   string `json:"kind"`
 	Name   string `json:"name"`
 	Detail string `json:"detail"`
@@ -48,6 +48,7 @@ func Diff(a, b *Summary) []Change {
 	return append(changes, slices.Concat(
 		compare("world", a.Worlds, b.Worlds, (*World).describe, (*World).diff),
 		compare("ended world", a.Ended, b.Ended, (*World).Status, (*World).diff),
+		compare("job", a.Jobs, b.Jobs, (*Job).Status, (*Job).diff),
 		compare("host", a.Hosts, b.Hosts, func(*musterv1.HostRecord) string { return "" }, diffHost),
 		compare("team", a.Teams, b.Teams, func(*musterv1.TeamRecord) string { return "" }, diffTeam),
 		compare(KindIdentity, a.Identities, b.Identities, func(*musterv1.AccessRecord) string { return "" }, diffIdentity),

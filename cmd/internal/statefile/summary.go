@@ -25,6 +25,7 @@ type Summary struct {
 	Hosts         map[string]*musterv1.HostRecord
 	Identities    map[string]*musterv1.AccessRecord
 	Teams         map[string]*musterv1.TeamRecord
+	Jobs          map[string]*Job
 	// Uploads is the number of archives, of which a file has only the records.
 	Uploads uint32
 	// UsageDays is the number of days for which usage is recorded.
@@ -68,7 +69,7 @@ func Read(r io.Reader, visit func(proto.Message) error) (*Summary, error) {
 	s := &Summary{
 		Header: file.Header(), Worlds: map[string]*World{}, Ended: map[string]*World{},
 		Hosts: map[string]*musterv1.HostRecord{}, Identities: map[string]*musterv1.AccessRecord{}, detached: members{}, hostNames: map[uint32]string{},
-		Teams: map[string]*musterv1.TeamRecord{},
+		Teams: map[string]*musterv1.TeamRecord{}, Jobs: map[string]*Job{},
 	}
 	if err := visit(s.Header); err != nil {
 		return nil, err
@@ -115,6 +116,10 @@ func (s *Summary) add(record *musterv1.Record) {
 		s.Identities[r.Access.Name] = r.Access
 	case *musterv1.Record_Team:
 		s.Teams[r.Team.Team] = r.Team
+	case *musterv1.Record_Job:
+		s.Jobs[r.Job.Spec.Job] = &Job{JobRecord: r.Job}
+	case *musterv1.Record_JobOutcomes:
+		s.Jobs[r.JobOutcomes.Job].add(r.JobOutcomes)
 	case *musterv1.Record_Archive:
 		s.Uploads++
 	case *musterv1.Record_Usage:

@@ -206,6 +206,7 @@ func call(t *testing.T, conn *grpc.ClientConn, request proto.Message, pairs ...s
 	method := protoreflect.Name(strings.TrimSuffix(string(m.Descriptor().Name()), "Request"))
 	for _, service := range []protoreflect.FullName{
 		"muster.v1.SystemService", "muster.v1.ClusterService", "muster.v1.MemberService", "muster.v1.AccessService", "muster.v1.ArchiveService",
+		"muster.v1.JobService",
 	} {
 		if _, err := protoregistry.GlobalFiles.FindDescriptorByName(service.Append(method)); err == nil {
 			return conn.Invoke(metadata.AppendToOutgoingContext(Soon(t), pairs...), fmt.Sprintf("/%s/%s", service, method), m.Interface(), &emptypb.Empty{})

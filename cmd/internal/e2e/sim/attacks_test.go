@@ -239,6 +239,19 @@ var attacks = map[string]attack{
 			s.refuses(s.ann, s.byRule(0), noise)
 		}
 	},
+	"19 change or read the job of another": func(s *scene) func() {
+		waits := jobOf("later", "a")
+		waits.Spec.After = []*musterv1.Dependency{{Name: "ours"}}
+		_, err := s.ClientAs(s.ann, "ann").Cluster().SubmitJob(Soon(s.t), waits)
+		require.NoError(s.t, err)
+		eve, bob, reader := s.Identity("eve", Operator, "blue"), s.Identity("bob", musterv1.Grant_ROLE_USER, "red"), s.Identity("rita", Reader, "")
+		return func() {
+			s.refuses(eve, notFound, stopOfJob("later"), &musterv1.TasksRequest{Job: "later"}, &musterv1.RoleAddressRequest{Job: "later", Role: "a"})
+			s.refuses(eve, notAllowed, jobOf("later", "a"), program("later-a-0"))
+			s.refuses(bob, notAllowed, stopOfJob("later"), jobOf("later", "a"))
+			s.refuses(reader, notAllowed, stopOfJob("later"), jobOf("evil", "a"))
+		}
+	},
 	"19 write or save as a reader": by(Reader, "", func(s *scene, eve client.Config) {
 		s.refuses(eve, notAllowed, stopOurs, program("evil"), hostJoin("evil"), &musterv1.SaveStateRequest{Stale: true}, &musterv1.RestoreStateRequest{}, &musterv1.ListRequest{})
 		s.refuses(eve, notAllowed, limitOurs, execOurs, &musterv1.SetTeamRequest{Team: "red"})

@@ -130,7 +130,7 @@ func malformedCalls() []badCall {
 			malformed("explain "+name, explainCall(name), "world", says),
 		)
 	}
-	return append(calls, malformedExecs()...)
+	return append(append(calls, malformedJobs()...), malformedExecs()...)
 }
 
 // refusedCalls are refused when they are applied. reused is the meta of an earlier request.

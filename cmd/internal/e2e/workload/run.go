@@ -17,6 +17,8 @@ type Run struct {
 	Rank        uint32
 	Attempt     uint32
 	Incarnation uint64
+	// Job is empty unless its world belongs to one.
+	Job string
 	// FirstRank is the first rank of its place.
 	FirstRank uint32
 	Devices   []string
@@ -49,8 +51,8 @@ func NewRun(host string, getenv func(name string) string) Run {
 	return Run{
 		Span: Span{From: time.Now()}, Host: host, World: getenv("MUSTER_WORLD"), Generation: number("MUSTER_GENERATION"),
 		Rank: uint32(number("RANK")), Attempt: uint32(number("MUSTER_ATTEMPT")), Incarnation: number("MUSTER_INCARNATION"),
-		FirstRank: uint32(number("RANK") - number("LOCAL_RANK")),
-		Devices:   strings.FieldsFunc(getenv("CUDA_VISIBLE_DEVICES"), func(r rune) bool { return r == ',' }),
+		FirstRank: uint32(number("RANK") - number("LOCAL_RANK")), Job: getenv("MUSTER_JOB"),
+		Devices: strings.FieldsFunc(getenv("CUDA_VISIBLE_DEVICES"), func(r rune) bool { return r == ',' }),
 	}
 }
 

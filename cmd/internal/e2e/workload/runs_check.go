@@ -133,7 +133,7 @@ func (h *poolHistory) checkShared(earlier, run Run) {
 
 // checkSignal checks that something has happened to a world whose program is asked to end.
 func (h *poolHistory) checkSignal(run Run, runs []Run) {
-	if run.Signaled.IsZero() {
+	if run.Signaled.IsZero() || run.Job != "" { // a job stops its worlds by itself
 		return
 	}
 	j, life, hosts := h.jobs[run.World], h.lifeUntil(run.World, run.Signaled), h.placed[run.Generation]

@@ -6,5 +6,5 @@ var Situations = []Situation{
 	HostLost, WorldRestarting, WorldPreempted, MemberExpired, MemberRejoined,
 	WorldCompleted, OutOfRestarts, HangDetected, KilledAfterGrace, PreemptedResumed, TimeLimitReached,
 	RankRanTwice, WaitedForDevices, DrainMovedWorld, LostHostReplaced, UpdateRestarted,
-	UploadRan, UploadRanElsewhere,
+	UploadRan, UploadRanElsewhere, JobCompleted, JobRestarted, ArrayCompleted,
 }

@@ -64,7 +64,8 @@ func actors(cfg *Config) []actor {
 	// The checks of the watchers and the members use what those before them have seen.
 	operations := newOperations(cfg)
 	watchers := newWatchers(cfg, operations)
-	return []actor{operations, watchers, newMembers(cfg, operations, watchers), newOwners(cfg)}
+	owners := newOwners(cfg)
+	return []actor{operations, watchers, newMembers(cfg, operations, watchers), owners, newSubmitter(cfg, owners.poolHistory)}
 }
 
 func (cfg *Config) random(stream uint64) *rand.Rand { return rand.New(rand.NewPCG(cfg.Seed, stream)) }

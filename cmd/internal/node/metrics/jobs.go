@@ -43,6 +43,17 @@ var ofJobs = []metric{
 	perHost("muster_host_keepers", "Keepers of a host, with those that wait for a rank.", func(h Host) int { return int(h.Keepers) }),
 }
 
+var jobStatuses = []musterv1.Status{
+	musterv1.Status_STATUS_PENDING, musterv1.Status_STATUS_LIVE, musterv1.Status_STATUS_RESTARTING, musterv1.Status_STATUS_STOPPING,
+	musterv1.Status_STATUS_COMPLETED, musterv1.Status_STATUS_FAILED, musterv1.Status_STATUS_STOPPED,
+}
+
+func jobsByStatus(s *Sample, out emit) {
+	for _, status := range jobStatuses {
+		out(float64(s.Jobs[status]), strings.ToLower(strings.TrimPrefix(status.String(), "STATUS_")))
+	}
+}
+
 func perWorld(name string, kind prometheus.ValueType, help string, read func(*musterv1.WorldView, emit), labels ...string) metric {
 	return metric{name, kind, append(labels, "world"), help, func(s *Sample, out emit) {
 		for _, w := range s.Worlds {

@@ -22,6 +22,8 @@ type Sample struct {
 	State   *musterv1.StateStatus
 	// OrdersDue is the number of unconfirmed orders.
 	OrdersDue int
+	// Jobs counts the living and the ended jobs.
+	Jobs map[musterv1.Status]int
 	// Stragglers are the ranks of all worlds that are slower than the others.
 	Stragglers []fsm.Straggler
 	// Worlds, Hosts and Teams are by name. Only the leader has them, so that sums count each once.

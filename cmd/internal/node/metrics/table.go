@@ -89,6 +89,8 @@ var ofState = []metric{
 		"Worlds that have not ended.", value(func(s *Sample) uint32 { return s.State.GetWorlds() })},
 	{"muster_state_ended_worlds", gauge, nil,
 		"Ended worlds that can still be read.", value(func(s *Sample) uint32 { return s.State.GetEndedWorlds() })},
+	{"muster_state_jobs", gauge, []string{"state"},
+		"Jobs by status, with the ended ones that can still be read.", jobsByStatus},
 	{"muster_state_members", gauge, nil,
 		"Procs and hosts.", value(members)},
 	{"muster_state_hosts", gauge, []string{"state"},
