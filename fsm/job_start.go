@@ -160,6 +160,7 @@ func (s *State) releaseReplicas(r *role) {
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 			rec.AwaitsRoles, rec.AttemptSinceNs = false, s.core.ClockNs
 			if isStarting(rec.Condition) {
+				rec.LostNs = s.lostNs(rec)
 				rec.Condition.SinceNs, rec.Condition.SinceUnixMs, rec.StartUsedNs = s.core.ClockNs, s.entry.wallMs, 0
 			}
 		})

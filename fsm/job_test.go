@@ -44,7 +44,7 @@ func (s *sweep) finish(code uint32) (world string) {
 
 func TestArray_TakesFewBytesForEachTask(t *testing.T) {
 	t.Parallel()
-	const tasks, before, measured = 100_000, 100, 500
+	const tasks, before, measured = 100_000, 50, 250
 	s := newSweep(tasks)
 	size := func() int {
 		file, err := fsmtest.Encode(s.State)
@@ -60,7 +60,7 @@ func TestArray_TakesFewBytesForEachTask(t *testing.T) {
 		}
 		ran[s.finish(uint32(i%7))] = true
 	}
-	require.Less(t, size()-from, 8*measured)
+	require.Less(t, size()-from, 16*measured)
 	require.Len(t, ran, before+measured, "no task runs twice")
 	require.NoError(t, s.State.Check())
 
