@@ -71,7 +71,8 @@ func (s *State) stopJobOnRequest(j *job, q *musterv1.ChangeJobRequest_Stop) (aff
 // refuseEnding refuses a change of a job that has ended, or is about to.
 func refuseEnding(j *job, verb string) *musterv1.Outcome {
 	if j.hasEnded() {
-		return refuse(musterv1.Reason_REASON_WORLD_ENDED, "cannot %s job %s: it has ended (%s)", verb, j.name(), StatusName(j.rec.Condition.Status))
+		return refuse(musterv1.Reason_REASON_WORLD_ENDED, "cannot %s job %s: it has ended (%s)", verb, j.name(),
+			StatusName(j.rec.Condition.Status))
 	}
 	return refuse(musterv1.Reason_REASON_WORLD_STOPPING, "cannot %s job %s: it is stopping; wait until it has ended", verb, j.name())
 }
@@ -108,7 +109,8 @@ func (s *State) scaleJob(j *job, q *musterv1.ChangeJobRequest_Scale) (affected u
 }
 
 func refuseNoRole(j *job, field, name string) *musterv1.Outcome {
-	return refuseField(musterv1.Reason_REASON_NOT_FOUND, field, "job %s has no role %+.80q: name one of %s", j.name(), name, roleNames(j.rec.Spec))
+	return refuseField(musterv1.Reason_REASON_NOT_FOUND, field, "job %s has no role %+.80q: name one of %s", j.name(), name,
+		roleNames(j.rec.Spec))
 }
 
 // checkScale refuses the spec that a job would have with n replicas of r.
@@ -132,7 +134,8 @@ func (s *State) checkScale(r *role, spec *musterv1.JobSpec, n uint32) *musterv1.
 	case r.isComplete():
 		return refuseField(musterv1.Reason_REASON_CONTRADICTS, field, cannot+"it has completed", r.spec().Name, spec.Job, n)
 	case r.job.isRestarting():
-		return refuseField(musterv1.Reason_REASON_CONTRADICTS, field, cannot+"the job restarts; try again when it runs", r.spec().Name, spec.Job, n)
+		return refuseField(musterv1.Reason_REASON_CONTRADICTS, field, cannot+"the job restarts; try again when it runs", r.spec().Name,
+			spec.Job, n)
 	case remaining < r.spec().GetMinReplicas():
 		return refuseField(musterv1.Reason_REASON_CONTRADICTS, field, cannot+"only %d of those are left, and it needs %d",
 			r.spec().Name, spec.Job, n, remaining, r.spec().GetMinReplicas())
@@ -153,7 +156,8 @@ func (s *State) retryTasks(j *job) (affected uint32, _ *musterv1.Outcome) {
 	case j.rec.End != nil:
 		return 0, refuseEnding(j, "retry")
 	case j.hasEnded() && len(j.rec.Awaited) > 0:
-		return 0, refuse(musterv1.Reason_REASON_CONTRADICTS, "cannot retry job %s: it ended while it waited for others; submit it again", j.name())
+		return 0, refuse(musterv1.Reason_REASON_CONTRADICTS, "cannot retry job %s: it ended while it waited for others; submit it again",
+			j.name())
 	}
 	if affected = r.tally.lost(); j.hasEnded() {
 		affected = r.size - r.tally.completed

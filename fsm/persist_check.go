@@ -58,7 +58,8 @@ func newChecker(s *State) *checker {
 	}
 	c.stages = []func() (bool, error){
 		once(s.checkCore), c.checkMembers, once(c.checkTotals), once(s.checkDetached), once(s.checkHosts), c.checkWorlds, c.checkStops, c.checkPending,
-		once(s.checkPhase), once(func() error { return cmp.Or(s.checkEnded(), s.checkEnvironments(), s.checkJobs()) }), once(s.checkRequests), once(s.checkEvents), once(s.checkNotified),
+		once(s.checkPhase), once(func() error { return cmp.Or(s.checkEnded(), s.checkEnvironments(), s.checkJobs()) }),
+		once(s.checkRequests), once(s.checkEvents), once(s.checkNotified),
 	}
 	return c
 }

@@ -63,7 +63,8 @@ func (s *script) submitJob(parts []string) *musterv1.SubmitJobRequest {
 	for _, r := range list(o["array"]) {
 		r, step, _ := strings.Cut(r, ":")
 		first, last, _ := strings.Cut(r, "-")
-		spec.Array.Ranges = append(spec.Array.Ranges, &musterv1.Array_Range{First: atou(first), Last: atou(cmp.Or(last, first)), Step: atou(step)})
+		spec.Array.Ranges = append(spec.Array.Ranges,
+			&musterv1.Array_Range{First: atou(first), Last: atou(cmp.Or(last, first)), Step: atou(step)})
 	}
 	for _, part := range parts[1:] {
 		args, o := split(strings.Fields(part + " exec"))

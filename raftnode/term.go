@@ -169,7 +169,8 @@ func (t *Term) enqueue(ctx context.Context, p *proposal) error {
 // beginsWork reports whether a command adds a member, a world or a program.
 func beginsWork(c *musterv1.Command) bool {
 	switch c.GetBody().(type) {
-	case *musterv1.Command_Join, *musterv1.Command_UpsertWorld, *musterv1.Command_SubmitJob, *musterv1.Command_Restart, *musterv1.Command_Start:
+	case *musterv1.Command_Join, *musterv1.Command_UpsertWorld, *musterv1.Command_Restart, *musterv1.Command_Start,
+		*musterv1.Command_SubmitJob:
 		return true
 	}
 	return false

@@ -67,7 +67,7 @@ func query[Q proto.Message, A any](
 	return answer, err
 }
 
-// sealJob encrypts the environment of a job, and binds the secret variables of its roles to its name.
+// sealJob encrypts the environment and the secret variables of a job, which are bound to its name.
 func sealJob(secret *tlsconf.Secret, from tlsconf.Peer, caller *musterv1.Caller, spec *musterv1.JobSpec) error {
 	for _, role := range spec.Roles {
 		if err := seal(secret, from, spec.Job, role.World.Exec); err != nil {

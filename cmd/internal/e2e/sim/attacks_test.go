@@ -244,7 +244,8 @@ var attacks = map[string]attack{
 		waits.Spec.After = []*musterv1.Dependency{{Name: "ours"}}
 		_, err := s.ClientAs(s.ann, "ann").Cluster().SubmitJob(Soon(s.t), waits)
 		require.NoError(s.t, err)
-		eve, bob, reader := s.Identity("eve", Operator, "blue"), s.Identity("bob", musterv1.Grant_ROLE_USER, "red"), s.Identity("rita", Reader, "")
+		eve, reader := s.Identity("eve", Operator, "blue"), s.Identity("rita", Reader, "")
+		bob := s.Identity("bob", musterv1.Grant_ROLE_USER, "red")
 		return func() {
 			s.refuses(eve, notFound, stopOfJob("later"), &musterv1.TasksRequest{Job: "later"}, &musterv1.RoleAddressRequest{Job: "later", Role: "a"})
 			s.refuses(eve, notAllowed, jobOf("later", "a"), program("later-a-0"))

@@ -62,7 +62,8 @@ func (u *submitter) role(name string, steps uint32, after ...*musterv1.RoleCondi
 		script.Trouble, script.At, script.Attempts = Crash, 1, drawOne[uint32](u.dice, 1, 100)
 	}
 	world := &musterv1.WorldSpec{
-		Shape: &musterv1.Shape{Dims: []uint32{1}}, Exec: execOf(u.cfg, script), Timeouts: &musterv1.Timeouts{ProcTimeoutNs: int64(u.seconds(1, 4))},
+		Shape: &musterv1.Shape{Dims: []uint32{1}}, Exec: execOf(u.cfg, script),
+		Timeouts: &musterv1.Timeouts{ProcTimeoutNs: int64(u.seconds(1, 4))},
 	}
 	if u.percent(60) {
 		world.Restart = &musterv1.RestartPolicy{Ranks: musterv1.RestartPolicy_RANKS_ALL, MaxRestarts: 1}
@@ -110,7 +111,8 @@ func (u *submitter) change(j *musterv1.JobView) {
 	case j.IsArray:
 		q.Change = &musterv1.ChangeJobRequest_Retry_{Retry: &musterv1.ChangeJobRequest_Retry{}}
 	default:
-		q.Change = &musterv1.ChangeJobRequest_Scale_{Scale: &musterv1.ChangeJobRequest_Scale{Role: "rollout", Replicas: u.between(1, mostRollouts)}}
+		scale := &musterv1.ChangeJobRequest_Scale{Role: "rollout", Replicas: u.between(1, mostRollouts)}
+		q.Change = &musterv1.ChangeJobRequest_Scale_{Scale: scale}
 	}
 	ctx, cancel := patiently()
 	defer cancel()

@@ -66,7 +66,8 @@ func (h *jobHistory) see(j *musterv1.JobView, tasks []*musterv1.TasksResponse_Ta
 		}
 	}
 	r := j.Roles[0]
-	if j.IsArray && j.Condition.Status == musterv1.Status_STATUS_COMPLETED && (r.Completed != fsm.TasksOf(s.Array) || len(tasks) != int(r.Completed)) {
+	hasAll := r.Completed == fsm.TasksOf(s.Array) && len(tasks) == int(r.Completed)
+	if j.IsArray && j.Condition.Status == musterv1.Status_STATUS_COMPLETED && !hasAll {
 		h.record.Failf(Outcome, now, []string{j.Job}, "array %s has completed without all its tasks: {%v}", j.Job, r)
 	}
 }
