@@ -35,8 +35,6 @@
 //	world*      how worlds are created, change their status, stop and end; timers and time limits
 //	member_*    who joins and leaves; leases, reports, exits, progress and pending orders
 //	host_*      the pool: hosts that join, leave or are cordoned; room, places, gangs and preemption
-//
-//	host_*      the pool: hosts that join, leave or are cordoned; room, places and preemption
 //	job*        jobs of several worlds: roles, arrays, dependencies, their names and their end
 //	team_*      the limits of teams, and their usage
 //	archive*    the records of uploaded directories: who may use them, their space and their end
