@@ -19,7 +19,7 @@ var wallClockReaders = []string{
 	"system/webhook/sign.go", "system/webhook/deliver.go", "cmd/internal/node/notify.go",
 	"transport/server/alarms.go", "cmd/internal/node/jobs.go", "cmd/internal/parse/times.go",
 	"cmd/bench/starts.go", "cmd/internal/render/cluster.go", "cmd/internal/node/members.go", "cmd/internal/cli/server_recover.go",
-	"cmd/internal/node/saves/directory.go", "transport/server/services.go",
+	"cmd/internal/node/saves/directory.go", "transport/server/services.go", "transport/server/jobs.go",
 	"cmd/internal/agent/recent.go", "cmd/internal/agent/tempdir.go", "cmd/internal/cli/logs.go",
 	"cmd/internal/agent/upload_cleaner.go", "transport/archive/pack.go",
 	"cmd/internal/agent/logs_stored.go", "cmd/internal/agent/notices.go", "cmd/internal/agent/saves.go",

@@ -172,7 +172,7 @@ type RoleSpec struct {
 	// An ASCII letter, then ASCII letters, digits, "_" and "-".
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// The spec of each replica, with a program, and without `world` and `environment`. In its
-	// arguments and variables, ${ROLE.address} and ${ROLE.port} stand for the place at which rank 0 of
+	// arguments and variables, ${ROLE.address} and ${ROLE.port} stand for the place where rank 0 of
 	// a role in `after` listens.
 	World *WorldSpec `protobuf:"bytes,2,opt,name=world,proto3" json:"world,omitempty"`
 	// Labels of each replica.
@@ -516,7 +516,7 @@ type SubmitJobResponse struct {
 	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
 	// False if the job was already as requested.
 	Changed bool `protobuf:"varint,3,opt,name=changed,proto3" json:"changed,omitempty"`
-	// What the job waits for, continuing a sentence whose subject is the job; empty if nothing.
+	// Why the job does not start now, continuing a sentence whose subject is the job; or empty.
 	Note string `protobuf:"bytes,4,opt,name=note,proto3" json:"note,omitempty"`
 	// The state's number after this request.
 	Number        uint64 `protobuf:"varint,5,opt,name=number,proto3" json:"number,omitempty"`
