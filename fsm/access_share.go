@@ -71,13 +71,12 @@ func (s *State) checkJoinShare(m id.Seat) *musterv1.Outcome {
 	return s.checkMemberShare(1)
 }
 
-// hostedRanks returns the number of ranks of a world with a program; 0 for other worlds.
+// hostedRanks returns the most ranks of a world with a program; 0 for other worlds.
 func hostedRanks(spec *musterv1.WorldSpec) int {
 	if spec.GetExec() == nil {
 		return 0
 	}
-	n, _ := wanted(spec)
-	return int(n)
+	return int(MaxSize(spec))
 }
 
 // account returns the name under which the caller's requests count. The members and the users of a

@@ -245,6 +245,8 @@ func (s *State) applyCommand(c *musterv1.Command) *musterv1.Outcome {
 		return s.placeTogether(c.PlaceGang.GetPlaces())
 	case *musterv1.Command_Preempt:
 		return s.applyPreempt(c.Preempt)
+	case *musterv1.Command_Grow:
+		return s.applyGrow(c.Grow)
 	case *musterv1.Command_Postpone:
 		return s.applyPostpone(c.Postpone)
 	case *musterv1.Command_KeepArchive:

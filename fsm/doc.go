@@ -32,7 +32,7 @@
 //
 // The prefix of a file is its subject. Start at apply.go, which has the function of each command.
 //
-//	world*      how worlds are created, change their status, stop and end; timers and time limits
+//	world*      how worlds are created, change their status, stop and end; timers, time limits, size
 //	member_*    who joins and leaves; leases, reports, exits, progress and pending orders
 //	host_*      the pool: hosts that join, leave or are cordoned; room, places, gangs and preemption
 //	job*        jobs of several worlds: roles, arrays, dependencies, their names and their end

@@ -146,6 +146,9 @@ func (g *generator) poolWorld() *musterv1.UpsertWorldRequest {
 			spec.Priority = 0
 		}
 	}
+	if g.rng.IntN(4) == 0 {
+		g.makeElastic(u.Spec)
+	}
 	return u
 }
 

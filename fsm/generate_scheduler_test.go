@@ -83,6 +83,8 @@ func (g *generator) decision() *musterv1.Command {
 		} else {
 			body.Preempt.Victims = g.victims()
 		}
+	case *musterv1.Command_Grow:
+		body.Grow.Hosts = append(body.Grow.Hosts[:g.rng.IntN(len(body.Grow.Hosts)+1)], g.rng.Uint32N(6))
 	case *musterv1.Command_Postpone:
 		body.Postpone.Hosts = musterv1.Postpone_Hosts(g.rng.IntN(4))
 	}

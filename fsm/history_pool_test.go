@@ -44,7 +44,8 @@ func (l *ledger) check(s *fsm.State, e *musterv1.Entry, a fsm.Applied, extreme b
 		now.hosts[number], _ = s.PoolHost(number)
 	}
 	if l.epoch == now.epoch {
-		err = cmp.Or(now.checkEffects(l, a.Effects.Pool), now.checkPlaces(l, s, e), now.checkVictims(l), now.checkUsage(l))
+		err = cmp.Or(now.checkEffects(l, a.Effects.Pool), now.checkPlaces(l, s, e), now.checkVictims(l),
+			now.checkSizes(l), now.checkUsage(l))
 	}
 	*l = now
 	return err

@@ -20,7 +20,8 @@ func (s *State) HeldVerdict(p *musterv1.ProcRef, order uint64) *musterv1.Verdict
 	switch {
 	case order == 0 || rec.spawnedBy() != order || !rec.isHosted():
 		v = s.unknownOrEnded(m, order, 0)
-		if v.Kind == musterv1.Verdict_KIND_UNKNOWN && order != 0 && rec != nil && order < rec.incarnation {
+		isReplaced := order != 0 && rec != nil && order < rec.incarnation || s.wasResizedAway(m, order)
+		if v.Kind == musterv1.Verdict_KIND_UNKNOWN && isReplaced {
 			v.Kind = musterv1.Verdict_KIND_SUPERSEDED
 		}
 	case rec.assigned() != musterv1.Assignment_STATE_ENDED:

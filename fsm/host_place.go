@@ -42,6 +42,7 @@ func (s *State) place(w *world, p *musterv1.Place, hosts []*host) {
 		for _, old := range w.places.Values() {
 			s.vacate(w, old)
 		}
+		s.resize(w, s.sizeWith(w, p))
 		greatest, regular := divide(p.FirstRanks, Size(w.rec.Spec))
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 			rec.FirstRanks, rec.FormerHosts = nil, nil
@@ -63,6 +64,11 @@ func (s *State) checkPlace(w *world, p *musterv1.Place, b *balance) ([]*host, er
 	if err != nil {
 		return nil, err
 	}
+	return s.checkHostsOf(w, p, sizes, b)
+}
+
+// checkHostsOf is checkPlace for places of some sizes, whichever ranks they have.
+func (s *State) checkHostsOf(w *world, p *musterv1.Place, sizes []int, b *balance) ([]*host, error) {
 	places := map[uint32]int{} // of w, by host
 	value, isBound := "", false
 	if !p.Anew {
@@ -108,7 +114,7 @@ func MayShareHosts(w *musterv1.WorldRecord) bool {
 // a program takes its hosts as they come.
 func (s *State) checkLayout(w *world, p *musterv1.Place) (sizes []int, _ error) {
 	wrong := fmt.Errorf("world %s wants other places", w.rec.World)
-	n, count := Size(w.rec.Spec), len(p.FirstRanks)
+	n, count := s.sizeWith(w, p), len(p.FirstRanks)
 	if count == 0 || count != len(p.Hosts) {
 		return nil, wrong
 	}

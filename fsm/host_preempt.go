@@ -108,18 +108,20 @@ func (s *State) settlePreemption(w *world) {
 	}
 }
 
-// awaitsSave reports whether a victim has reported saves, and has yet to end the next one. All
-// ranks that save must have done so, since a part of a checkpoint is of no use.
+// awaitsSave reports whether a victim has time left for a save that it has yet to end.
 func (s *State) awaitsSave(w *world) bool {
-	if w.alive.all == 0 || w.rec.Preemption.DeadlineNs <= s.core.ClockNs {
-		return false
-	}
+	return w.alive.all > 0 && w.rec.Preemption.DeadlineNs > s.core.ClockNs && s.awaitsSaveAfter(w, w.rec.Preemption.SinceNs)
+}
+
+// awaitsSaveAfter reports whether w has reported saves, and has yet to end one after a time. All
+// ranks that save must have done so, since a part of a checkpoint is of no use.
+func (s *State) awaitsSaveAfter(w *world, sinceNs int64) bool {
 	saved := false
 	for _, slot := range w.members.from(0) {
 		rec := s.recs.at(slot)
 		switch p := rec.extras().progress; {
 		case p == nil || !rec.isRunning():
-		case p.SavedNs != 0 && p.SavedNs > w.rec.Preemption.SinceNs:
+		case p.SavedNs != 0 && p.SavedNs > sinceNs:
 			saved = true
 		case p.SavedNs != 0 || p.Phase == PhaseSave:
 			return true

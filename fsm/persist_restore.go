@@ -33,7 +33,8 @@ func (s *State) applyWhileStaged(c *musterv1.Command) (out *musterv1.Outcome, ha
 	case *musterv1.Command_Expire, *musterv1.Command_Due, *musterv1.Command_Undeliverable, *musterv1.Command_Brake:
 		return &musterv1.Outcome{}, true
 	case *musterv1.Command_NodeStart, *musterv1.Command_Answers, *musterv1.Command_Notified, *musterv1.Command_Reseal,
-		*musterv1.Command_Place, *musterv1.Command_PlaceGang, *musterv1.Command_Preempt, *musterv1.Command_Postpone:
+		*musterv1.Command_Place, *musterv1.Command_PlaceGang, *musterv1.Command_Preempt, *musterv1.Command_Postpone,
+		*musterv1.Command_Grow:
 	default:
 		s.draw() // every client request draws a number
 	}

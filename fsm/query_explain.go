@@ -112,6 +112,7 @@ func (s *State) explainWorld(r *musterv1.ExplainResponse, w *world) (next uint32
 	s.explainWarnings(r, w)
 	s.explainWaiting(r, w)
 	s.explainUnixUser(r, w)
+	s.explainSize(r, w)
 	explainPlaces(r, w)
 	s.explainTopology(r, w)
 	return next

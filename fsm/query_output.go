@@ -79,6 +79,6 @@ func (s *State) AttributeOutput(host *musterv1.ProcRef, run *musterv1.OutputRun)
 
 // HasRank reports whether a world with a spec, which may be nil, can have a rank.
 func HasRank(spec *musterv1.WorldSpec, rank uint32) bool {
-	n, definite := wanted(spec)
-	return !definite || rank < n
+	_, definite := wanted(spec)
+	return !definite || rank < MaxSize(spec)
 }

@@ -70,12 +70,15 @@ type PoolWorld struct {
 
 	// Vacant has the places that want a host. The other fields are set only if there are some.
 	Vacant []uint32
-	// Reserved has the numbers of the hosts that are reserved for it.
+	// Reserved has the numbers of the hosts that are reserved for it. It is always set
+	// for an elastic world.
 	Reserved []uint32
 	// Unannounced is true if it must be postponed to become Pending.
 	Unannounced bool
 	// RunsNothing is true if it may release its hosts, and Anew if a Place may be anew.
 	RunsNothing, Anew bool
+	// MayResize is true if such a Place may also have any size in its range.
+	MayResize bool
 }
 
 // PoolPlace is a place that has a host.
@@ -98,10 +101,13 @@ func (s *State) PoolWorld(generation uint64) (_ PoolWorld, ok bool) {
 	if op := s.stops[w.rec.Stop]; op != nil {
 		pw.StopsByNs = op.rec.DeadlineNs
 	}
-	if len(w.vacant) > 0 {
+	if len(w.vacant) > 0 || w.rec.Spec.GetElastic() != nil {
 		for _, h := range w.reserved.Values() {
 			pw.Reserved = append(pw.Reserved, h.rec.Number)
 		}
+	}
+	if len(w.vacant) > 0 {
+		pw.MayResize = s.mayResize(w)
 		pw.Unannounced, pw.RunsNothing, pw.Anew = w.mayBePending(), s.runsNothing(w), s.mayStartAnew(w)
 	}
 	return pw, true

@@ -337,7 +337,7 @@ func (n notedWorld) view() *musterv1.WorldView {
 		Joined: n.joined, Healthy: n.healthy, Team: n.rec.Team, Next: n.next, LostNs: n.lostNs, StoppedBy: n.rec.StoppedBy,
 		Attempt: n.rec.Attempt, Restarts: n.restarts, PausedUntilNs: n.rec.PausedUntilNs, Step: n.rec.Step,
 		Owner: n.rec.Owner, Places: n.places, TimeUsedNs: n.timeUsedNs, Gpus: n.gpus, PreemptedAtNs: n.rec.Preemption.GetDeadlineNs(),
-		ProcsPerHostChosen: n.rec.ProcsPerHostChosen, UnixUser: n.rec.UnixUser, Replica: n.rec.Replica,
+		ProcsPerHostChosen: n.rec.ProcsPerHostChosen, UnixUser: n.rec.UnixUser, Replica: n.rec.Replica, GrowsTo: growsTo(n.rec),
 	}
 	if n.hidesURL {
 		wv.Spec = proto.CloneOf(wv.Spec)

@@ -52,6 +52,7 @@ func (s *State) nextAttempt(w *world) {
 		s.setMaster(w, nil, 0)
 	}
 	s.emitMembers(w, musterv1.Event_KIND_RESTARTED, musterv1.Role_ROLE_WORKER, ranks, fmt.Sprintf("for attempt %d", w.rec.Attempt))
+	s.takeGrowth(w)
 	if h := s.drainedHost(w); h != nil { // since the episode began
 		s.beginStop([]ending{s.leave(w, h, "")}, false, 0, w.rec.FirstCause.Text)
 		return

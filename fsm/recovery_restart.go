@@ -105,7 +105,7 @@ func (s *State) replaceProgram(w *world, q *musterv1.RestartRequest) (dropped []
 		}
 	}
 	switch {
-	case proto.Size(w.rec.Spec)-proto.Size(have)+proto.Size(exec) > MaxRequest:
+	case proto.Size(w.rec.Spec)-proto.Size(have)+proto.Size(exec)+roomForShape(w.rec.Spec) > MaxRequest:
 		return nil, refuseField(musterv1.Reason_REASON_INVALID, "exec",
 			"the specification of world %s would have more than %d bytes", w.rec.World, MaxRequest)
 	case have.DevicesPerProc != exec.DevicesPerProc:

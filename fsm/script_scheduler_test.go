@@ -32,6 +32,7 @@ import (
 //	       [default-time=1h max-time=1h reset=F remove]
 //	limit w 1h · due all
 //	upsert w [gpus=N cpus=N memory=GIB time=1h warn=5m preemptible distinct]
+//	upsert w [elastic=MIN:MAX grow-after=1m] · grow w [HOST …]
 //	join host:a [cpus=N memory=GIB] · progress w/0 [saved=AGE]
 //
 // Queries:
@@ -123,6 +124,13 @@ func (s *script) schedulerCommand(name string, args []string, o options) proto.M
 			p.Victims = append(p.Victims, s.State.Generation(victim))
 		}
 		return p
+	case "grow":
+		w, _ := s.State.PoolWorld(s.State.Generation(args[0]))
+		g := &musterv1.Grow{Generation: w.Record.Generation, Attempt: w.Record.Attempt, Number: s.State.Number(), Stop: w.Record.Stop}
+		for _, host := range args[1:] {
+			g.Hosts = append(g.Hosts, s.present["host:"+host].Rank)
+		}
+		return g
 	case "postpone":
 		p := s.parsePlace(args[:1], o)
 		hosts := slices.Index([]string{"", "release", "give-way"}, strings.Join(args[1:], ""))
@@ -184,6 +192,10 @@ func (o options) askForRoom(spec *musterv1.WorldSpec) {
 			Gpus: o.given("gpus"), MilliCpus: 1000 * uint32(o.number("cpus", 0)), MemoryBytes: o.number("memory", 0) << 30,
 		}
 	}
+	if least, most, ok := strings.Cut(o["elastic"], ":"); ok {
+		ends := options{"min": least, "max": most}
+		spec.Elastic = &musterv1.Elastic{MinProcs: *ends.given("min"), MaxProcs: *ends.given("max"), GrowAfterNs: o.duration("grow-after")}
+	}
 	if o.has("warn") {
 		spec.Warn = &musterv1.TimeWarning{Signal: 10, BeforeNs: o.duration("warn")}
 	}
@@ -222,6 +234,12 @@ func (s *script) printPlan() (text string) {
 				victims = append(victims, s.nameOf(generation))
 			}
 			text += fmt.Sprintf("preempt %s victims=%s\n", printPlace(c.Preempt.Place), strings.Join(victims, ","))
+		case *musterv1.Command_Grow:
+			text += "grow " + s.nameOf(c.Grow.Generation)
+			for _, number := range c.Grow.Hosts {
+				text += " " + s.names[number]
+			}
+			text += "\n"
 		case *musterv1.Command_Postpone:
 			text += "postpone " + s.nameOf(c.Postpone.Generation) + []string{"", " release", " give-way"}[c.Postpone.Hosts] + "\n"
 		}

@@ -27,6 +27,7 @@ const (
 	TimerWarning                     // the warning before a world's time limit; ID = generation
 	TimerTimeLimit                   // a world's time limit; ID = generation
 	TimerPreemption                  // the time for a preempted world to save; ID = generation
+	TimerGrowth                      // the time for an elastic world to save for the first time; ID = generation
 
 	timerKinds // the number of kinds
 )

@@ -57,7 +57,9 @@ func (s *State) emitCreated(w *world, spec *musterv1.WorldSpec) {
 	text := "by a member's join"
 	if spec != nil {
 		text = "open"
-		if n, definite := wanted(spec); definite {
+		if e := spec.Elastic; e != nil {
+			text = fmt.Sprintf("with %d to %d procs", e.MinProcs, e.MaxProcs)
+		} else if n, definite := wanted(spec); definite {
 			text = fmt.Sprintf("with %d procs", n)
 		}
 	}

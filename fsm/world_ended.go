@@ -20,6 +20,7 @@ func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 	s.announceEnd(w, status)
 	s.leaveGang(w)
 	s.dropClaim(w)
+	s.dropGrowth(w)
 	s.charge(w)
 	s.setCondition(w, status, reason)
 	rec := proto.CloneOf(w.rec)

@@ -60,7 +60,7 @@ func (s *State) checkExec(w *world, q *musterv1.ExecRecord) *musterv1.Outcome {
 		return refuse(musterv1.Reason_REASON_WORLD_ENDED, "world %s has ended; see 'muster logs %[1]s'", name)
 	case w == nil:
 		return s.refuseNoWorld(name)
-	case q.Rank != nil && !HasRank(w.rec.Spec, q.GetRank()):
+	case q.Rank != nil && Size(w.rec.Spec) != 0 && q.GetRank() >= Size(w.rec.Spec):
 		return refuseField(musterv1.Reason_REASON_NOT_FOUND, "rank", "world %s has no rank %d", name, q.GetRank())
 	case w.rec.Spec.GetExec() == nil && w.places.Len() == 0:
 		return refuseField(contradicts, "world", "no host runs world %s: it has no program", name)

@@ -66,6 +66,7 @@ func (s *State) settleWorld(w *world) {
 	s.heal(w)
 	s.limitFinish(w)
 	s.settlePreemption(w)
+	s.settleSize(w)
 	switch {
 	case w.rec.Stop != 0:
 		switch {
@@ -90,6 +91,7 @@ func (s *State) settleWorld(w *world) {
 	case w.isLive():
 		if w.rec.Condition.Status != musterv1.Status_STATUS_LIVE {
 			s.setCondition(w, musterv1.Status_STATUS_LIVE, "every wanted rank is there and healthy")
+			s.armTimer(TimerGrowth, w.rec)
 		}
 	case isStarting(w.rec.Condition):
 		s.settleStart(w)
@@ -147,7 +149,8 @@ func isInTrouble(rec *musterv1.WorldRecord, status musterv1.Status) bool {
 	case musterv1.Status_STATUS_UNHEALTHY:
 		return true
 	case musterv1.Status_STATUS_RESTARTING:
-		return rec.InTrouble || fault != musterv1.Cause_FAULT_REQUEST && fault != musterv1.Cause_FAULT_PREEMPTION
+		return rec.InTrouble || fault != musterv1.Cause_FAULT_REQUEST && fault != musterv1.Cause_FAULT_PREEMPTION &&
+			fault != musterv1.Cause_FAULT_GROWTH
 	case musterv1.Status_STATUS_STOPPING:
 		return rec.InTrouble || rec.End.GetStatus() == musterv1.Status_STATUS_FAILED && fault != musterv1.Cause_FAULT_TIME_LIMIT
 	case musterv1.Status_STATUS_PENDING, musterv1.Status_STATUS_STARTING:

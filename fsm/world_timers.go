@@ -187,6 +187,19 @@ func init() {
 			}
 			return worldTimes{&rec.Preemption.SinceNs, &rec.Preemption.DeadlineNs}
 		},
+	}, {
+		kind:     TimerGrowth,
+		brake:    waitsForBrake,
+		field:    generationField(func(d *musterv1.Due) *[]uint64 { return &d.Growths }),
+		deadline: (*State).growthDeadline,
+		act:      onLiving((*State).growUnsaved),
+		explain:  fixedText("its ranks end so that it grows, unless it has reported a save before"),
+		shift: func(rec *musterv1.WorldRecord) worldTimes {
+			if rec.Growth == nil {
+				return worldTimes{}
+			}
+			return worldTimes{&rec.Condition.SinceNs, &rec.Growth.SinceNs}
+		},
 	}}
 }
 

@@ -47,7 +47,7 @@ func (s *State) addLabels(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
 // upsert is applyUpsertWorld for a new request whose secret variables are checked.
 func (s *State) upsert(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
 	w := s.worlds[u.GetSpec().GetWorld()]
-	u, chosen := s.withProcsPerHost(w, u)
+	u, chosen := s.withProcsPerHost(w, withSize(w, u))
 	team := s.entry.rights.Team
 	if w != nil && !w.isUnowned() {
 		team = w.rec.Team
@@ -98,7 +98,7 @@ func (s *State) upsert(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
 // withProcsPerHost fills in the number of procs per host if a request leaves it open. w is the
 // present world of that name, which may be nil.
 func (s *State) withProcsPerHost(w *world, u *musterv1.UpsertWorldRequest) (_ *musterv1.UpsertWorldRequest, chosen bool) {
-	if _, definite := wanted(u.GetSpec()); !definite || u.Spec.ProcsPerHost != 0 {
+	if _, definite := wanted(u.GetSpec()); !definite || u.Spec.ProcsPerHost != 0 || u.Spec.Elastic != nil {
 		return u, false
 	}
 	u = proto.CloneOf(u)

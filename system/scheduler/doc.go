@@ -21,6 +21,9 @@
 //  3. It preempts others (prey.go, preempt.go), or lets waiting worlds give way (deadlock.go).
 //  4. It gets a reservation, unless an earlier world has one on the same hosts (reserve.go).
 //
+// An elastic world starts with as many places as fit (elastic.go). Room that is left at the end of
+// a pass is kept for those that run below their maximum (growth.go).
+//
 // # Gangs
 //
 // A gang is waiting worlds that get their hosts together or not at all. During a pass one world

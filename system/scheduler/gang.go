@@ -195,7 +195,7 @@ func (p *pass) placeGang(l *layout) {
 	for _, part := range l.parts {
 		p.place(part.w, part.layout)
 	}
-	m := &musterv1.PlaceGang{Places: p.messages(l.parts)}
+	m := &musterv1.PlaceGang{Places: p.messages(p.enlarge(l.parts))}
 	p.commands = append(p.commands[:before], &musterv1.Command{Body: &musterv1.Command_PlaceGang{PlaceGang: m}})
 }
 

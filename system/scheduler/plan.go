@@ -40,6 +40,7 @@ type pass struct {
 	placed, postponed, visited int
 	cut                        bool // the rest of the queue is left to the next pass
 	reservations               []*reservation
+	needs                      needs
 
 	// Caches and buffers.
 	kinds       map[unique.Handle[kind]]*verdict
@@ -72,10 +73,11 @@ type verdict struct {
 // Plan decides for the waiting worlds of a pool at a time of the cluster clock. It does not change
 // the pool.
 func Plan(pool *Pool, nowNs int64) *Result {
-	if len(pool.waiting) == 0 {
+	if len(pool.waiting)+len(pool.growing) == 0 {
 		return &Result{Fair: pool.isFair(), NowNs: nowNs}
 	}
 	p := newPass(pool, nowNs)
+	p.keepGrowths()
 	p.keepClaims()
 	for i := range p.queue {
 		if p.cut = p.cut || p.placed >= maxPlaced || p.placed > 0 && p.visited > maxVisited; p.cut {
@@ -90,6 +92,7 @@ func Plan(pool *Pool, nowNs int64) *Result {
 			waiting.reason = p.consider(waiting.world, i)
 		}
 	}
+	p.grow()
 	p.pool = nil
 	queue := slices.DeleteFunc(p.queue, func(w Waiting) bool { return w.reason == started })
 	if pool.inGangs > 0 {
@@ -143,6 +146,8 @@ func (p *pass) consider(w *world, position int) *reason {
 		return why
 	case w.Record.PausedUntilNs != 0: // a lost host may return meanwhile
 		return &reason{kind: pauses}
+	case p.reclaimGrowths(w, v):
+		return why
 	case len(w.Places) > 0 && w.RunsNothing:
 		p.postpone(w, musterv1.Postpone_HOSTS_RELEASE)
 		return why
@@ -181,6 +186,9 @@ func (p *pass) start(w *world, v *verdict) *reason {
 }
 
 func (p *pass) tryToStart(w *world, v *verdict, endNs int64) *reason {
+	if why := p.startElastic(w, v, endNs); why != nil {
+		return why
+	}
 	if why := v.team.refuses(w, w.need(), fsm.Room{}, endNs); why != nil {
 		return why
 	}

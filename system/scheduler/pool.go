@@ -30,6 +30,7 @@ type Pool struct {
 	running []*world // those with hosts, by compareEnds
 	waiting []*world // those that want some, by compareWaiting
 	inGangs int      // how many of those are in a gang
+	growing []*world // see ifGrowing; by compareWaiting
 	held    map[string]fsm.Holding
 	usage   usage
 
@@ -125,12 +126,13 @@ func (p *Pool) SetWorld(generation uint64, from fsm.PoolWorld) {
 	if w.isInGang() {
 		p.inGangs++
 	}
+	p.growing = replace(p.growing, old.ifGrowing(), w.ifGrowing(), compareWaiting)
 	p.hold(old, -1)
 	p.hold(w, +1)
 	if p.worlds[generation] = w; w == nil {
 		delete(p.worlds, generation)
 	}
-	p.changed = p.changed || !old.runsAs(w)
+	p.changed = p.changed || !old.runsAs(w) || !old.growsAs(w)
 }
 
 // hold counts what a world, which may be nil, holds for its team. by is +1 or -1.

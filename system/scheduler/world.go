@@ -30,7 +30,7 @@ type world struct {
 	// that it has. Both may be never.
 	lengthNs, endNs int64
 
-	// Set while it waits.
+	// Set while it waits, or if it is elastic.
 	demand  fsm.Demand
 	ranks   int      // without a host
 	lacking []string // hosts on which its program is missing
@@ -59,7 +59,7 @@ func newWorld(from fsm.PoolWorld, settings *musterv1.Settings) *world {
 	w.chargedNs = rec.ChargedNs
 	w.lengthNs = lengthOf(rec, spec.GetTimeLimitNs(), settings)
 	w.endNs = w.endWith(w.lengthNs)
-	if len(w.Vacant) == 0 {
+	if len(w.Vacant) == 0 && spec.GetElastic() == nil {
 		return w
 	}
 	w.demand, w.lacking = fsm.DemandOf(rec), fsm.Lacking(rec)

@@ -58,6 +58,8 @@ var (
 // readerOf returns nil for a flag that takes its text as it is.
 func readerOf(cmd *cobra.Command, flag *pflag.Flag) parse.Reader {
 	switch kind := flag.Value.Type(); {
+	case isCountRange(flag):
+		return parse.ReadCountRange
 	case kind == "duration" && (strings.HasSuffix(flag.Usage, "(default: never)") || strings.HasSuffix(flag.Usage, "(default: no limit)")):
 		return parse.ReadDurationOrNever
 	case kind == "stringSlice" && slices.Contains(choiceFlags, flag.Name):
@@ -72,6 +74,11 @@ func readerOf(cmd *cobra.Command, flag *pflag.Flag) parse.Reader {
 		return parse.ReadPath
 	}
 	return readersByName[flag.Name]
+}
+
+func isCountRange(flag *pflag.Flag) bool {
+	_, is := flag.Value.(*parse.CountRange)
+	return is
 }
 
 func readLogLevel(text string) (clean, warning string, err error) {
@@ -93,7 +100,7 @@ func (v *readValue) Set(text string) error { return v.set(text) }
 // The variables and the file of a server set flags, so they accept the same forms.
 func addReaders(cmd *cobra.Command) {
 	add := func(flag *pflag.Flag) {
-		if strings.HasPrefix(fmt.Sprintf("%T", flag.Value), "*pflag.") { // our own types parse for themselves
+		if strings.HasPrefix(fmt.Sprintf("%T", flag.Value), "*pflag.") || isCountRange(flag) { // other types parse for themselves
 			addReader(cmd, flag)
 		}
 	}

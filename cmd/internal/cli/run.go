@@ -27,7 +27,7 @@ type runFlags struct {
 	tty        bool
 	allowExec  bool
 	perNode    uint32
-	nodes      uint32
+	nodes      parse.CountRange
 	heads      string
 	slurm      slurm.Job
 	world      string
@@ -38,11 +38,12 @@ type runFlags struct {
 	eviction   parse.Timeout
 	program    programFlags
 	restart    restartFlags
+	elastic    elasticFlags
 	resources  resourceFlags
 }
 
 func newRun(c *cli) *cobra.Command {
-	f := &runFlags{eviction: parse.Timeout{AllowNever: true}}
+	f := &runFlags{nodes: parse.CountRange{Min: 1, Max: 1}, eviction: parse.Timeout{AllowNever: true}}
 	cmd := &cobra.Command{
 		Use:   "run [-n N] [--nnodes M --head NODES] -- PROGRAM ARGS…",
 		Short: "Run a program as N ranks and wait for them",
@@ -54,6 +55,8 @@ serve the cluster of the job while it runs. With three of them, one may be lost.
 Under srun, neither flag is needed: start one task on each node, with a processor for each rank.
 With --servers, the job uses a permanent cluster; outside of Slurm it then needs --nnodes and
 --world. The ranks start once all machines have joined.
+With --nnodes MIN:MAX and --restart all, the job goes on without a lost machine, and grows when
+another one joins.
 Without --servers, all machines need your secret: a shared home directory has it, or else set
 MUSTER_SECRET to the output of 'muster secret new'.
 
@@ -69,6 +72,7 @@ twice kills those of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to 
   muster run -n 8 --gpus 1 --time 4h --warn USR1@5m -- python3 train.py
   muster run -n 8 --restart all --max-restarts 10 -- python3 train.py
   muster run --nnodes 4 -n 8 --head node1,node2,node3 -- python3 train.py
+  muster run --nnodes 3:6 -n 8 --head node1,node2,node3 --restart all -- python3 train.py
   srun -N 4 --ntasks-per-node 1 --cpus-per-task 8 muster run -n 8 -- python3 train.py`,
 		Args:    cobra.MinimumNArgs(1),
 		PreRunE: needsLinux,
@@ -94,7 +98,7 @@ twice kills those of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to 
 	flags := cmd.Flags()
 	flags.Uint32VarP(&f.perNode, "procs", "n", 1,
 		"number of ranks on each machine; unlike in 'muster world create', not the total")
-	flags.Uint32Var(&f.nodes, "nnodes", 1, "number of machines that run this command; under srun, by default all that do")
+	flags.Var(&f.nodes, "nnodes", "number of machines that run this command, or MIN:MAX; under srun, by default all that do")
 	flags.StringVar(&f.heads, "head", "", "machines that serve the job's cluster, as NAME or NAME:PORT: the first three, or the first of fewer (default: the nodes of the Slurm job)")
 	flags.StringVar(&f.world, "world", "", "name of the job, the same on all machines and not used before "+
 		"(default: from the id of the Slurm job, else from --head, else random)")
@@ -114,6 +118,7 @@ twice kills those of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to 
 	f.program.registerStartup(flags)
 	flags.Lookup("cwd").Usage = "working directory of the program (default: the current one)"
 	f.restart.register(flags)
+	f.elastic.register(flags)
 	f.resources.register(flags, "the ranks see what this command sees", "no limit")
 	return cmd
 }
@@ -130,14 +135,15 @@ func (f *runFlags) leavesOuterCluster(c *cli) bool {
 // spec returns the world to create.
 func (f *runFlags) spec(cmd *cobra.Command, args []string, ownCluster bool) (*musterv1.WorldSpec, error) {
 	switch {
-	case f.perNode == 0 || f.nodes == 0:
+	case f.perNode == 0 || f.nodes.Min == 0:
 		return nil, parse.Usagef("-n and --nnodes must be at least 1")
-	case uint64(f.perNode)*uint64(f.nodes) > 1<<24:
-		return nil, parse.Usagef("-n %d on %d nodes: at most %d ranks", f.perNode, f.nodes, 1<<24)
-	case f.nodes > 1 && f.world == "" && !ownCluster:
-		return nil, parse.Usagef("--nnodes %d needs --world: the same name on all machines, such as \"job-$SLURM_JOB_ID\"", f.nodes)
-	case f.nodes > 1 && ownCluster && f.heads == "":
-		return nil, parse.Usagef("--nnodes %d needs --head with the names of up to three of the machines, or --servers with a cluster that all can reach", f.nodes)
+	case uint64(f.perNode)*uint64(f.nodes.Max) > 1<<24:
+		return nil, parse.Usagef("-n %d on %d nodes: at most %d ranks", f.perNode, f.nodes.Max, 1<<24)
+	case f.nodes.Max > 1 && f.world == "" && !ownCluster:
+		return nil, parse.Usagef("--nnodes %v needs --world: the same name on all machines, such as \"job-$SLURM_JOB_ID\"", &f.nodes)
+	case f.nodes.Max > 1 && ownCluster && f.heads == "":
+		return nil, parse.Usagef("--nnodes %v needs --head with the names of up to three of the machines, "+
+			"or --servers with a cluster that all can reach", &f.nodes)
 	case f.world == "":
 		f.world = launch.DefaultWorld(f.heads)
 	}
@@ -145,7 +151,8 @@ func (f *runFlags) spec(cmd *cobra.Command, args []string, ownCluster bool) (*mu
 		return nil, err
 	}
 	spec := &musterv1.WorldSpec{
-		World: f.world, Shape: &musterv1.Shape{Dims: []uint32{f.perNode * f.nodes}}, ProcsPerHost: f.perNode, ReservedOnly: true, Notify: f.notify,
+		World: f.world, Shape: &musterv1.Shape{Dims: []uint32{f.perNode * f.nodes.Min}}, ProcsPerHost: f.perNode,
+		ReservedOnly: true, Notify: f.notify,
 	}
 	if f.eviction.Ns == 0 {
 		f.eviction.Ns = int64(runEviction)
@@ -167,7 +174,10 @@ func (f *runFlags) spec(cmd *cobra.Command, args []string, ownCluster bool) (*mu
 	if hasGPUsFlag(spec) {
 		warnOfGPUVariables(cmd, spec.Exec, setByRequest)
 	}
-	return spec, f.restart.apply(spec)
+	if err := f.restart.apply(spec); err != nil {
+		return nil, err
+	}
+	return spec, f.elastic.apply(spec, "--nnodes", f.nodes, f.perNode)
 }
 
 // runEviction is how long the ranks of `muster run` wait for a machine that is silent.
@@ -256,12 +266,12 @@ func (f *runFlags) findNodes(cmd *cobra.Command, ownCluster bool) (err error) {
 	}
 	known := uint32(len(f.slurm.Nodes))
 	if known > 0 && !cmd.Flags().Changed("nnodes") {
-		f.nodes = known
+		f.nodes = parse.CountRange{Min: known, Max: known}
 	}
-	if ownCluster || f.nodes > 1 {
+	if ownCluster || f.nodes.Max > 1 {
 		f.world = cmp.Or(f.world, f.slurm.World)
 	}
-	if f.nodes == 1 || f.nodes != known {
+	if f.nodes.Max == 1 || known < f.nodes.Min || known > f.nodes.Max {
 		return nil
 	}
 	if f.slurm.Later {

@@ -177,7 +177,7 @@ func (f *submitFlags) submit(c *cli, cmd *cobra.Command, cluster *client.Cluster
 	if err != nil || !f.wait {
 		return err
 	}
-	return c.attend(cmd, cluster, created, fsm.Size(req.Spec))
+	return c.attend(cmd, cluster, created, fsm.MaxSize(req.Spec))
 }
 
 // sendableEnvironment returns nil for an open cluster, where variables would travel without TLS.

@@ -141,7 +141,7 @@ func (f *runFlags) warnOfFlags(cmd *cobra.Command, ownCluster bool) {
 		warn(cmd.ErrOrStderr(), err.Error())
 	}
 	quiet, _ := parse.Ranks("--quiet-ranks", f.quietRanks) // its error comes later
-	ranks := f.perNode * f.nodes
+	ranks := f.perNode * f.nodes.Max
 	warnUnused(cmd, []unusedFlag{
 		{"cert", ownCluster, "without --servers, the job has a cluster of its own"},
 		{"log-bytes", f.logDir == "", "no logs are kept without --log-dir"},

@@ -15,7 +15,7 @@ import (
 
 // noteDevices points to --gpus if ranks with --devices may share a host.
 func noteDevices(cmd *cobra.Command, spec *musterv1.WorldSpec) {
-	several := slices.ContainsFunc(spec.GetShape().GetDims(), func(dim uint32) bool { return dim > 1 })
+	several := slices.ContainsFunc(spec.GetShape().GetDims(), func(dim uint32) bool { return dim > 1 }) || spec.GetElastic() != nil
 	if spec.GetExec().GetDevicesPerProc() > 0 && several && spec.GetProcsPerHost() != 1 {
 		fmt.Fprintln(cmd.ErrOrStderr(), "muster: note: with --devices, each rank sees only its own GPUs; "+
 			"programs for torchrun select theirs by LOCAL_RANK, and need --gpus")

@@ -20,7 +20,8 @@ import (
 type worldCreateFlags struct {
 	shape, onFailure, address, notify                     string
 	open, replace, preemptible, distinctHosts             bool
-	procs, procsPerHost                                   uint32
+	procs                                                 parse.CountRange
+	procsPerHost                                          uint32
 	priority                                              int32
 	on, needs                                             []string
 	same                                                  string
@@ -28,6 +29,7 @@ type worldCreateFlags struct {
 	lease, report, start, eviction, delivery, procTimeout parse.Timeout
 	program                                               programFlags
 	restart                                               restartFlags
+	elastic                                               elasticFlags
 	resources                                             resourceFlags
 }
 
@@ -43,6 +45,7 @@ have room; 'muster queue' and 'muster explain' show what is missing. Without a p
 themselves through the SDK.`,
 		Example: `  muster world create train --procs 32 --procs-per-host 8 --env LR=0.1 --cwd /srv/train -- python3 train.py --epochs 3
   muster world create sturdy --procs 64 --restart all --max-restarts 5 --grace 2m -- python3 train.py
+  muster world create supple --procs 16:64 --procs-per-host 8 --restart all -- python3 train.py
   muster world create tune --procs 16 --gpus 1 --cpus 8 --memory 64G --time 4h --warn USR1@5m --preemptible -- python3 train.py
   muster world create grid --shape 2,3 --lease 3s --report-interval 500ms --label team=vision
   muster world create crowd --open`,
@@ -86,8 +89,8 @@ themselves through the SDK.`,
 
 func (f *worldCreateFlags) register(flags *pflag.FlagSet) {
 	flags.StringVar(&f.shape, "shape", "", "dimensions, such as 2,3; their product is the number of procs")
-	flags.Uint32Var(&f.procs, "procs", 0,
-		"total number of procs, as a shape of one dimension; unlike in 'muster run', not per machine")
+	flags.Var(&f.procs, "procs",
+		"total number of procs, or MIN:MAX for as many as fit; unlike in 'muster run', not per machine")
 	describeDefault(flags, "procs", "none")
 	flags.BoolVar(&f.open, "open", false, "accept any number of procs")
 	flags.Uint32Var(&f.procsPerHost, "procs-per-host", 0,
@@ -117,6 +120,7 @@ func (f *worldCreateFlags) register(flags *pflag.FlagSet) {
 	f.program.register(flags)
 	f.program.registerStartup(flags)
 	f.restart.register(flags)
+	f.elastic.register(flags)
 	f.resources.register(flags, "as the cluster's setting unrequested-devices decides", "that of your team, else no limit")
 }
 
@@ -168,6 +172,9 @@ func (f *worldCreateFlags) request(cmd *cobra.Command, world string, command []s
 	case cmd.Flags().Changed("procs-per-host") && f.procsPerHost == 0:
 		return nil, parse.Usagef("--procs-per-host must be at least 1")
 	}
+	if err := f.elastic.apply(spec, "--procs", f.procs, 1); err != nil {
+		return nil, err
+	}
 	if spec.OnFailure, err = parse.OnFailure(f.onFailure); err != nil {
 		return nil, err
 	}
@@ -200,8 +207,8 @@ func (f *worldCreateFlags) parsedShape(flags *pflag.FlagSet) (*musterv1.Shape, e
 		return &musterv1.Shape{Open: true}, nil
 	case flags.Changed("shape"):
 		return parse.Shape(f.shape)
-	case f.procs == 0:
+	case f.procs.Min == 0:
 		return nil, parse.Usagef("--procs must be at least 1")
 	}
-	return &musterv1.Shape{Dims: []uint32{f.procs}}, nil
+	return &musterv1.Shape{Dims: []uint32{f.procs.Min}}, nil
 }

@@ -38,6 +38,9 @@ func (j *job) reportEvents() (finish func()) {
 	if j.spec.GetTimeLimitNs() != 0 { // older clusters refuse the kind
 		req.Kinds = append(req.Kinds, musterv1.Event_KIND_TIME_LIMIT)
 	}
+	if j.spec.GetElastic() != nil {
+		req.Kinds = append(req.Kinds, musterv1.Event_KIND_SIZE)
+	}
 	n := narrator{generation: j.generation, say: j.output.Message}
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
@@ -91,7 +94,7 @@ func (n *narrator) read(answer *musterv1.WatchResponse) error {
 			if e.GetHealth() == musterv1.Health_HEALTH_FAILED {
 				n.failed = append(n.failed, e)
 			}
-		case musterv1.Event_KIND_TIME_LIMIT:
+		case musterv1.Event_KIND_TIME_LIMIT, musterv1.Event_KIND_SIZE:
 			n.print(render.EventText(e))
 		case musterv1.Event_KIND_RESTARTED:
 			n.reportOthers()

@@ -13,6 +13,7 @@ import (
 	"muster/cmd/internal/agent"
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/terminal"
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -102,8 +103,13 @@ func (j *job) run(ctx context.Context, cfg agent.Config) error {
 	return errors.Join(err, j.output.Failure())
 }
 
-// hosts returns how many nodes the job has.
-func (j *job) hosts() int { return int(j.spec.GetShape().GetDims()[0] / j.spec.GetProcsPerHost()) }
+// hosts returns how many nodes the job has at most.
+func (j *job) hosts() int { return int(fsm.MaxSize(j.spec) / j.spec.GetProcsPerHost()) }
+
+// leastHosts returns how many nodes the job needs.
+func (j *job) leastHosts() int {
+	return int(cmp.Or(j.spec.GetElastic().GetMinProcs(), fsm.Size(j.spec)) / j.spec.GetProcsPerHost())
+}
 
 // create creates the world or joins the one that another machine created. With --replace, it waits
 // for an old world that is still stopping, and ends one whose machines have all crashed.
@@ -170,7 +176,7 @@ func (j *job) endCrashed(ctx context.Context) error {
 			return err
 		}
 		answer, err := j.cluster.Hosts(attempt, &musterv1.HostsRequest{World: j.spec.GetWorld()})
-		if err != nil || len(answer.GetHosts()) < j.hosts() {
+		if err != nil || len(answer.GetHosts()) < j.leastHosts() {
 			return err // it waits for this machine
 		}
 		lost := true

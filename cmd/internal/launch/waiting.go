@@ -78,9 +78,12 @@ func (j *job) waitsFor(ctx context.Context) (string, error) {
 	switch {
 	case why.GetWorld().GetFirstCause() != nil && condition.GetStatus() == musterv1.Status_STATUS_UNHEALTHY:
 		return fmt.Sprintf("%s; if that lasts, all ranks are stopped (--eviction)", condition.GetReason()), nil
-	case j.absent > 0:
+	case len(present) < j.leastHosts():
 		return fmt.Sprintf("waiting for %d of %d nodes: %seach must run this command with --world %s%s%s",
-			j.absent, j.hosts(), j.missingNodes(present), j.spec.GetWorld(), slurm.SrunHint(), refusals(why.GetWorld())), nil
+			j.leastHosts()-len(present), j.leastHosts(), j.missingNodes(present), j.spec.GetWorld(),
+			slurm.SrunHint(), refusals(why.GetWorld())), nil
+	case j.absent > 0 && condition.GetStatus() == musterv1.Status_STATUS_PENDING:
+		return fmt.Sprintf("%d of up to %d nodes have joined: waiting a moment for more", len(present), j.hosts()), nil
 	}
 	return "", nil
 }
@@ -98,7 +101,7 @@ func (j *job) presentNodes(ctx context.Context) (names []string, err error) {
 
 // missingNodes names the nodes that are not present, if the names are known.
 func (j *job) missingNodes(present []string) string {
-	if len(j.nodes) != j.hosts() {
+	if len(j.nodes) < j.leastHosts() || len(j.nodes) > j.hosts() {
 		return ""
 	}
 	missing := slices.DeleteFunc(slices.Clone(j.nodes), func(node string) bool { return slices.Contains(present, node) })

@@ -38,6 +38,8 @@ func StatusText(world *musterv1.WorldView) string {
 	switch {
 	case condition.GetStatus() == musterv1.Status_STATUS_RESTARTING && preempted:
 		return "Restarting (" + attempt + "making room for another world)"
+	case condition.GetStatus() == musterv1.Status_STATUS_RESTARTING && world.GetFirstCause().GetFault() == musterv1.Cause_FAULT_GROWTH:
+		return "Restarting (" + attempt + "growing)"
 	case condition.GetStatus() == musterv1.Status_STATUS_RESTARTING:
 		return fmt.Sprintf("Restarting (%s%d of %d restarts used)", attempt, world.GetRestarts(), world.GetSpec().GetRestart().GetMaxRestarts())
 	case condition.GetStatus() == musterv1.Status_STATUS_STARTING:
@@ -74,6 +76,8 @@ func shapeText(spec *musterv1.WorldSpec) string {
 		return ""
 	case spec.GetShape().GetOpen():
 		return "open"
+	case spec.Elastic != nil:
+		return fmt.Sprintf("%d (%d:%d)", fsm.Size(spec), spec.Elastic.MinProcs, spec.Elastic.MaxProcs)
 	case len(spec.GetShape().GetDims()) == 0:
 		return "1"
 	}

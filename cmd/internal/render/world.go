@@ -110,6 +110,9 @@ func WorldDetails(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldV
 		[2]string{"Procs per host", perHost},
 		[2]string{"On failure", onFailure},
 	)
+	if n := world.GetGrowsTo(); n != 0 {
+		pairs = append(pairs, [2]string{"Grows to", strconv.FormatUint(uint64(n), 10)})
+	}
 	pairs = append(pairs, programPairs(world)...)
 	pairs = append(pairs, optionalPairs(spec)...)
 	pairs = append(pairs, holdingPairs(view, world)...)

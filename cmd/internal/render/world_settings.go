@@ -36,6 +36,7 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 	}
 	add(spec.TimeLimitNs != 0, "Time limit", LimitText(spec.TimeLimitNs))
 	add(spec.Warn != nil, "Warn", fsm.SignalName(spec.Warn.GetSignal())+", "+LimitText(spec.Warn.GetBeforeNs())+" before the limit")
+	add(spec.Elastic != nil, "Grow after", time.Duration(fsm.GrowAfterNs(spec.Elastic)).String())
 	add(spec.Preemptible, "Preemptible", "yes")
 	add(spec.DistinctHosts, "Distinct hosts", "yes")
 	add(exec.GetMasterPort() != 0, "Master port", strconv.Itoa(int(exec.GetMasterPort())))

@@ -21,7 +21,7 @@ from ._job_set import JobSet
 from ._job_spec import job_request
 from ._logs import LogLine, Reader
 from ._resources import Span, limit_ns, since_ms
-from ._settings import MoreSettings, WorldSettings, to_exec, to_labels, to_words, upsert_request
+from ._settings import MoreSettings, Procs, WorldSettings, to_exec, to_labels, to_words, upsert_request
 from ._transport import FAILURES, FIRST_ATTEMPT, Transport, pauses
 from ._upload import Progress, upload_directory
 
@@ -98,7 +98,7 @@ class Client:
         return self.call(api.StatusRequest())
 
     def create_world(
-        self, world: str, command: Sequence[StrPath] = (), *, procs: int = 1, procs_per_host: int = 0, devices: int = 0,
+        self, world: str, command: Sequence[StrPath] = (), *, procs: Procs = 1, procs_per_host: int = 0, devices: int = 0,
         env: Mapping[str, StrPath] | None = None, secret_env: Mapping[str, StrPath] | Sequence[str] | None = None, cwd: StrPath = "",
         labels: Mapping[str, StrPath] | None = None, on: Mapping[str, str] | None = None, priority: int = 0,
         restart: Literal["never", "rank", "all"] = "never", max_restarts: int = 3, grace: Span = 0,

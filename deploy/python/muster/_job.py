@@ -66,7 +66,8 @@ class Job:
 
         try:
             if output is not None:
-                self._print(output, math.prod(self._view(read).spec.shape.dims), deadline)
+                spec = self._view(read).spec
+                self._print(output, spec.elastic.max_procs or math.prod(spec.shape.dims), deadline)
             while (code := exit_code(view := self._view(read))) is None:
                 if time.monotonic() >= deadline:
                     raise Timeout(f"it is {api.Status.Name(view.condition.status).removeprefix('STATUS_').lower()}")

@@ -17,6 +17,7 @@ from ._input import StrPath, text
 from ._resources import Span, Warn, duration_ns, is_never, limit_ns, resources, signal_number, warning
 
 _T = TypeVar("_T")
+Procs: TypeAlias = "int | tuple[int, int] | str"
 
 
 class MoreSettings(TypedDict, total=False):
@@ -47,6 +48,7 @@ class MoreSettings(TypedDict, total=False):
     give_up_on: Iterable[int] | int | str | None
     replace_after: Span | None
     finish_within: Span | None
+    grow_after: Span | None
     hang_after: Span | Mapping[str, Span] | None
     on_hang: Literal["report", "restart"] | None
     address: str | None
@@ -66,6 +68,7 @@ class WorldSettings(MoreSettings, total=False):
         durations          seconds, a timedelta, "12h" or "1-12:00:00"; eviction="never"
         memory, cpus       bytes or "64G"; 0.5 or "500m"
         signals            signal.SIGUSR1 or "USR1"; warn=(signal.SIGUSR1, 300) or "USR1@5m"
+        procs              16, or for an elastic size (16, 64) or "16:64"
         shape, give_up_on  [2, 3] or "2,3"
         backoff            (1, 300) or "1s-5m"
         hang_after         a duration, "auto", {"": "5m", "start": "20m"} or "5m,start=20m"
@@ -74,7 +77,7 @@ class WorldSettings(MoreSettings, total=False):
     spec is merged into the result.
     """
 
-    procs: int | None
+    procs: Procs | None
     procs_per_host: int | None
     devices: int | None
     env: Mapping[str, StrPath] | None
@@ -104,6 +107,7 @@ def upsert_request(world: str, command: Sequence[StrPath], settings: WorldSettin
     spec = api.WorldSpec(
         world=text("world", world),
         shape=_shape(settings),
+        elastic=_elastic(settings),
         exec=program,
         procs_per_host=settings.get("procs_per_host"),
         distinct_hosts=settings.get("distinct_hosts"),
@@ -192,6 +196,26 @@ def _positive_ns(field: str, span: Span | None) -> int:
     return ns
 
 
+def _proc_range(procs: Procs | None) -> tuple[int, int]:
+    """Return the least and the greatest number of procs."""
+    if procs is None:
+        return 1, 1
+    if not isinstance(procs, (str, tuple, list)):
+        return procs, procs
+    ends = [int(end) if end.strip().isdecimal() else 0 for end in procs.split(":")] if isinstance(procs, str) else list(procs)
+    if len(ends) not in (1, 2) or not 0 < ends[0] <= ends[-1]:
+        raise ValueError(f"cannot use procs: {procs!r:.80} is no number or range; give one such as 16 or (16, 64)")
+    return ends[0], ends[-1]
+
+
+def _elastic(settings: WorldSettings) -> api.Elastic | None:
+    least, most = _proc_range(settings.get("procs"))
+    if least == most:
+        _refuse_any(settings, ["grow_after"], "needs a range of sizes; give one such as procs=(16, 64)")
+        return None
+    return api.Elastic(min_procs=least, max_procs=most, grow_after_ns=_positive_ns("grow_after", settings.get("grow_after")))
+
+
 def _shape(settings: WorldSettings) -> api.Shape:
     procs, shape, is_open = settings.get("procs"), settings.get("shape"), bool(settings.get("open"))
     if (procs is not None) + (shape is not None) + is_open > 1:
@@ -199,7 +223,7 @@ def _shape(settings: WorldSettings) -> api.Shape:
     if is_open:
         return api.Shape(open=True)
     if shape is None:
-        return api.Shape(dims=[1 if procs is None else procs])
+        return api.Shape(dims=[_proc_range(procs)[0]])
     dims = [int(dim) if dim.isdecimal() else 0 for dim in _items(shape.replace("x", ","))] if isinstance(shape, str) else list(shape)
     if min(dims, default=0) < 1:
         raise ValueError(f"cannot use shape: {shape!r:.80} is not one; give dimensions of at least 1, such as [2, 3]")

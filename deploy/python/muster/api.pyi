@@ -162,6 +162,7 @@ class Cause(Message):
     FAULT_EARLIER: b.int
     FAULT_PREEMPTION: b.int
     FAULT_TIME_LIMIT: b.int
+    FAULT_GROWTH: b.int
     rank: b.int
     machine: b.str
     exit: Exit
@@ -205,9 +206,16 @@ class WorldSpec(Message):
     warn: TimeWarning
     preemptible: b.bool
     distinct_hosts: b.bool
+    elastic: Elastic
     upload: Upload
     environment: Environment
-    def __init__(_self, *, world: b.str | None = ..., shape: Shape | None = ..., procs_per_host: b.int | None = ..., exec: Exec | None = ..., on_failure: b.int | None = ..., timeouts: Timeouts | None = ..., address: b.str | None = ..., priority: b.int | None = ..., on: t.Iterable[Label] | None = ..., same: b.str | None = ..., reserved_only: b.bool | None = ..., restart: RestartPolicy | None = ..., hang: HangPolicy | None = ..., replace_after_ns: b.int | None = ..., finish_within_ns: b.int | None = ..., notify: b.str | None = ..., needs: t.Iterable[b.str] | None = ..., resources: Resources | None = ..., time_limit_ns: b.int | None = ..., warn: TimeWarning | None = ..., preemptible: b.bool | None = ..., distinct_hosts: b.bool | None = ..., upload: Upload | None = ..., environment: Environment | None = ...) -> None: ...
+    def __init__(_self, *, world: b.str | None = ..., shape: Shape | None = ..., procs_per_host: b.int | None = ..., exec: Exec | None = ..., on_failure: b.int | None = ..., timeouts: Timeouts | None = ..., address: b.str | None = ..., priority: b.int | None = ..., on: t.Iterable[Label] | None = ..., same: b.str | None = ..., reserved_only: b.bool | None = ..., restart: RestartPolicy | None = ..., hang: HangPolicy | None = ..., replace_after_ns: b.int | None = ..., finish_within_ns: b.int | None = ..., notify: b.str | None = ..., needs: t.Iterable[b.str] | None = ..., resources: Resources | None = ..., time_limit_ns: b.int | None = ..., warn: TimeWarning | None = ..., preemptible: b.bool | None = ..., distinct_hosts: b.bool | None = ..., elastic: Elastic | None = ..., upload: Upload | None = ..., environment: Environment | None = ...) -> None: ...
+
+class Elastic(Message):
+    min_procs: b.int
+    max_procs: b.int
+    grow_after_ns: b.int
+    def __init__(_self, *, min_procs: b.int | None = ..., max_procs: b.int | None = ..., grow_after_ns: b.int | None = ...) -> None: ...
 
 class Upload(Message):
     hash: b.bytes
@@ -275,6 +283,7 @@ class Event(Message):
     KIND_LEADER: b.int
     KIND_PREEMPTION: b.int
     KIND_TIME_LIMIT: b.int
+    KIND_SIZE: b.int
     KIND_EXEC: b.int
     KIND_JOB: b.int
     number: b.int
@@ -442,9 +451,10 @@ class WorldView(Message):
     gpus: b.int
     preempted_at_ns: b.int
     procs_per_host_chosen: b.bool
+    grows_to: b.int
     unix_user: b.str
     replica: Replica
-    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., timeouts: Timeouts | None = ..., condition: Condition | None = ..., first_cause: Cause | None = ..., earlier_causes: t.Iterable[Cause] | None = ..., stop: b.int | None = ..., wanted: b.int | None = ..., joined: b.int | None = ..., healthy: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., attempt: b.int | None = ..., restarts: b.int | None = ..., paused_until_ns: b.int | None = ..., step: b.int | None = ..., team: b.str | None = ..., next: NextAction | None = ..., lost_ns: b.int | None = ..., stopped_by: b.str | None = ..., owner: b.str | None = ..., places: t.Iterable[PlaceView] | None = ..., time_used_ns: b.int | None = ..., gpus: b.int | None = ..., preempted_at_ns: b.int | None = ..., procs_per_host_chosen: b.bool | None = ..., unix_user: b.str | None = ..., replica: Replica | None = ...) -> None: ...
+    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., timeouts: Timeouts | None = ..., condition: Condition | None = ..., first_cause: Cause | None = ..., earlier_causes: t.Iterable[Cause] | None = ..., stop: b.int | None = ..., wanted: b.int | None = ..., joined: b.int | None = ..., healthy: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., procs: t.Iterable[ProcView] | None = ..., attempt: b.int | None = ..., restarts: b.int | None = ..., paused_until_ns: b.int | None = ..., step: b.int | None = ..., team: b.str | None = ..., next: NextAction | None = ..., lost_ns: b.int | None = ..., stopped_by: b.str | None = ..., owner: b.str | None = ..., places: t.Iterable[PlaceView] | None = ..., time_used_ns: b.int | None = ..., gpus: b.int | None = ..., preempted_at_ns: b.int | None = ..., procs_per_host_chosen: b.bool | None = ..., grows_to: b.int | None = ..., unix_user: b.str | None = ..., replica: Replica | None = ...) -> None: ...
 
 class PlaceView(Message):
     first_rank: b.int
@@ -2255,6 +2265,14 @@ class Preempt(Message):
     victims: t.MutableSequence[b.int]
     others: t.MutableSequence[Place]
     def __init__(_self, *, place: Place | None = ..., victims: t.Iterable[b.int] | None = ..., others: t.Iterable[Place] | None = ...) -> None: ...
+
+class Grow(Message):
+    generation: b.int
+    attempt: b.int
+    number: b.int
+    stop: b.int
+    hosts: t.MutableSequence[b.int]
+    def __init__(_self, *, generation: b.int | None = ..., attempt: b.int | None = ..., number: b.int | None = ..., stop: b.int | None = ..., hosts: t.Iterable[b.int] | None = ...) -> None: ...
 
 class Postpone(Message):
     Hosts: _Enum

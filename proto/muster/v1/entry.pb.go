@@ -174,6 +174,7 @@ type Command struct {
 	//	*Command_SetTeam
 	//	*Command_SetTimeLimit
 	//	*Command_PlaceGang
+	//	*Command_Grow
 	//	*Command_KeepArchive
 	//	*Command_Exec
 	//	*Command_SubmitJob
@@ -582,6 +583,15 @@ func (x *Command) GetPlaceGang() *PlaceGang {
 	return nil
 }
 
+func (x *Command) GetGrow() *Grow {
+	if x != nil {
+		if x, ok := x.Body.(*Command_Grow); ok {
+			return x.Grow
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetKeepArchive() *KeepArchive {
 	if x != nil {
 		if x, ok := x.Body.(*Command_KeepArchive); ok {
@@ -829,6 +839,11 @@ type Command_PlaceGang struct {
 	PlaceGang *PlaceGang `protobuf:"bytes,216,opt,name=place_gang,json=placeGang,proto3,oneof"`
 }
 
+type Command_Grow struct {
+	// Keeps room for an elastic world.
+	Grow *Grow `protobuf:"bytes,220,opt,name=grow,proto3,oneof"`
+}
+
 type Command_KeepArchive struct {
 	// Records an archive.
 	KeepArchive *KeepArchive `protobuf:"bytes,265,opt,name=keep_archive,json=keepArchive,proto3,oneof"`
@@ -928,6 +943,8 @@ func (*Command_SetTeam) isCommand_Body() {}
 func (*Command_SetTimeLimit) isCommand_Body() {}
 
 func (*Command_PlaceGang) isCommand_Body() {}
+
+func (*Command_Grow) isCommand_Body() {}
 
 func (*Command_KeepArchive) isCommand_Body() {}
 
@@ -2006,7 +2023,9 @@ type Due struct {
 	// Generations of worlds that must be warned of their time limit.
 	Warnings []uint64 `protobuf:"varint,201,rep,packed,name=warnings,proto3" json:"warnings,omitempty"`
 	// Generations of preempted worlds whose time to save is over.
-	Preemptions   []uint64 `protobuf:"varint,202,rep,packed,name=preemptions,proto3" json:"preemptions,omitempty"`
+	Preemptions []uint64 `protobuf:"varint,202,rep,packed,name=preemptions,proto3" json:"preemptions,omitempty"`
+	// Generations of elastic worlds that no longer wait for a first save before they grow.
+	Growths       []uint64 `protobuf:"varint,220,rep,packed,name=growths,proto3" json:"growths,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2128,6 +2147,13 @@ func (x *Due) GetWarnings() []uint64 {
 func (x *Due) GetPreemptions() []uint64 {
 	if x != nil {
 		return x.Preemptions
+	}
+	return nil
+}
+
+func (x *Due) GetGrowths() []uint64 {
+	if x != nil {
+		return x.Growths
 	}
 	return nil
 }
@@ -2569,7 +2595,7 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\bstamp_ns\x18\x04 \x01(\x03R\astampNs\x12\x17\n" +
 	"\awall_ms\x18\x05 \x01(\x03R\x06wallMs\x12\x1c\n" +
 	"\tcommitted\x18\x06 \x01(\x04R\tcommitted\x12.\n" +
-	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\xaa\x13\n" +
+	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\xd2\x13\n" +
 	"\aCommand\x125\n" +
 	"\n" +
 	"term_start\x18\x01 \x01(\v2\x14.muster.v1.TermStartH\x00R\ttermStart\x12%\n" +
@@ -2614,7 +2640,8 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\bset_team\x18\xcb\x01 \x01(\v2\x19.muster.v1.SetTeamRequestH\x00R\asetTeam\x12G\n" +
 	"\x0eset_time_limit\x18\xcc\x01 \x01(\v2\x1e.muster.v1.SetTimeLimitRequestH\x00R\fsetTimeLimit\x126\n" +
 	"\n" +
-	"place_gang\x18\xd8\x01 \x01(\v2\x14.muster.v1.PlaceGangH\x00R\tplaceGang\x12<\n" +
+	"place_gang\x18\xd8\x01 \x01(\v2\x14.muster.v1.PlaceGangH\x00R\tplaceGang\x12&\n" +
+	"\x04grow\x18\xdc\x01 \x01(\v2\x0f.muster.v1.GrowH\x00R\x04grow\x12<\n" +
 	"\fkeep_archive\x18\x89\x02 \x01(\v2\x16.muster.v1.KeepArchiveH\x00R\vkeepArchive\x12,\n" +
 	"\x04exec\x18\x93\x02 \x01(\v2\x15.muster.v1.ExecRecordH\x00R\x04exec\x12=\n" +
 	"\n" +
@@ -2692,7 +2719,7 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\x06agents\x18\x02 \x01(\rR\x06agents\x12\x16\n" +
 	"\x06silent\x18\x03 \x01(\rR\x06silent\"2\n" +
 	"\x06Expire\x12(\n" +
-	"\x05procs\x18\x01 \x03(\v2\x12.muster.v1.ProcRefR\x05procs\"\xb3\x03\n" +
+	"\x05procs\x18\x01 \x03(\v2\x12.muster.v1.ProcRefR\x05procs\"\xce\x03\n" +
 	"\x03Due\x12-\n" +
 	"\x06starts\x18\x01 \x03(\v2\x15.muster.v1.WorldSinceR\x06starts\x123\n" +
 	"\tevictions\x18\x02 \x03(\v2\x15.muster.v1.WorldSinceR\tevictions\x12\x14\n" +
@@ -2710,7 +2737,8 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\vtime_limits\x18\xc8\x01 \x03(\x04R\n" +
 	"timeLimits\x12\x1b\n" +
 	"\bwarnings\x18\xc9\x01 \x03(\x04R\bwarnings\x12!\n" +
-	"\vpreemptions\x18\xca\x01 \x03(\x04R\vpreemptions\"G\n" +
+	"\vpreemptions\x18\xca\x01 \x03(\x04R\vpreemptions\x12\x19\n" +
+	"\agrowths\x18\xdc\x01 \x03(\x04R\agrowths\"G\n" +
 	"\n" +
 	"WorldSince\x12\x1e\n" +
 	"\n" +
@@ -2806,43 +2834,44 @@ var file_muster_v1_entry_proto_goTypes = []any{
 	(*SetTeamRequest)(nil),       // 44: muster.v1.SetTeamRequest
 	(*SetTimeLimitRequest)(nil),  // 45: muster.v1.SetTimeLimitRequest
 	(*PlaceGang)(nil),            // 46: muster.v1.PlaceGang
-	(*ExecRecord)(nil),           // 47: muster.v1.ExecRecord
-	(*SubmitJobRequest)(nil),     // 48: muster.v1.SubmitJobRequest
-	(*ChangeJobRequest)(nil),     // 49: muster.v1.ChangeJobRequest
-	(*Caller)(nil),               // 50: muster.v1.Caller
-	(*Refusal)(nil),              // 51: muster.v1.Refusal
-	(*JoinResponse)(nil),         // 52: muster.v1.JoinResponse
-	(*LeaveResponse)(nil),        // 53: muster.v1.LeaveResponse
-	(*UpsertWorldResponse)(nil),  // 54: muster.v1.UpsertWorldResponse
-	(*StopResponse)(nil),         // 55: muster.v1.StopResponse
-	(*RestartResponse)(nil),      // 56: muster.v1.RestartResponse
-	(*DeleteWorldResponse)(nil),  // 57: muster.v1.DeleteWorldResponse
-	(*StartResponse)(nil),        // 58: muster.v1.StartResponse
-	(*SetResponse)(nil),          // 59: muster.v1.SetResponse
-	(*ReleaseAlarmResponse)(nil), // 60: muster.v1.ReleaseAlarmResponse
-	(*Verdicts)(nil),             // 61: muster.v1.Verdicts
-	(*RestoreStateResponse)(nil), // 62: muster.v1.RestoreStateResponse
-	(*ScheduleHostResponse)(nil), // 63: muster.v1.ScheduleHostResponse
-	(*InviteResponse)(nil),       // 64: muster.v1.InviteResponse
-	(*TakeResponse)(nil),         // 65: muster.v1.TakeResponse
-	(*RevokeResponse)(nil),       // 66: muster.v1.RevokeResponse
-	(*Security)(nil),             // 67: muster.v1.Security
-	(*SetTeamResponse)(nil),      // 68: muster.v1.SetTeamResponse
-	(*SetTimeLimitResponse)(nil), // 69: muster.v1.SetTimeLimitResponse
-	(*SubmitJobResponse)(nil),    // 70: muster.v1.SubmitJobResponse
-	(*ChangeJobResponse)(nil),    // 71: muster.v1.ChangeJobResponse
-	(*Settings)(nil),             // 72: muster.v1.Settings
-	(*Archive)(nil),              // 73: muster.v1.Archive
-	(*ProcReport)(nil),           // 74: muster.v1.ProcReport
-	(*RankRuns)(nil),             // 75: muster.v1.RankRuns
-	(*ProcRef)(nil),              // 76: muster.v1.ProcRef
-	(Brake_State)(0),             // 77: muster.v1.Brake.State
-	(*RequestMeta)(nil),          // 78: muster.v1.RequestMeta
-	(*SnapshotHeader)(nil),       // 79: muster.v1.SnapshotHeader
-	(*SnapshotTrailer)(nil),      // 80: muster.v1.SnapshotTrailer
-	(*NodeRecord)(nil),           // 81: muster.v1.NodeRecord
-	(*SecretVariable)(nil),       // 82: muster.v1.SecretVariable
-	(*Environment)(nil),          // 83: muster.v1.Environment
+	(*Grow)(nil),                 // 47: muster.v1.Grow
+	(*ExecRecord)(nil),           // 48: muster.v1.ExecRecord
+	(*SubmitJobRequest)(nil),     // 49: muster.v1.SubmitJobRequest
+	(*ChangeJobRequest)(nil),     // 50: muster.v1.ChangeJobRequest
+	(*Caller)(nil),               // 51: muster.v1.Caller
+	(*Refusal)(nil),              // 52: muster.v1.Refusal
+	(*JoinResponse)(nil),         // 53: muster.v1.JoinResponse
+	(*LeaveResponse)(nil),        // 54: muster.v1.LeaveResponse
+	(*UpsertWorldResponse)(nil),  // 55: muster.v1.UpsertWorldResponse
+	(*StopResponse)(nil),         // 56: muster.v1.StopResponse
+	(*RestartResponse)(nil),      // 57: muster.v1.RestartResponse
+	(*DeleteWorldResponse)(nil),  // 58: muster.v1.DeleteWorldResponse
+	(*StartResponse)(nil),        // 59: muster.v1.StartResponse
+	(*SetResponse)(nil),          // 60: muster.v1.SetResponse
+	(*ReleaseAlarmResponse)(nil), // 61: muster.v1.ReleaseAlarmResponse
+	(*Verdicts)(nil),             // 62: muster.v1.Verdicts
+	(*RestoreStateResponse)(nil), // 63: muster.v1.RestoreStateResponse
+	(*ScheduleHostResponse)(nil), // 64: muster.v1.ScheduleHostResponse
+	(*InviteResponse)(nil),       // 65: muster.v1.InviteResponse
+	(*TakeResponse)(nil),         // 66: muster.v1.TakeResponse
+	(*RevokeResponse)(nil),       // 67: muster.v1.RevokeResponse
+	(*Security)(nil),             // 68: muster.v1.Security
+	(*SetTeamResponse)(nil),      // 69: muster.v1.SetTeamResponse
+	(*SetTimeLimitResponse)(nil), // 70: muster.v1.SetTimeLimitResponse
+	(*SubmitJobResponse)(nil),    // 71: muster.v1.SubmitJobResponse
+	(*ChangeJobResponse)(nil),    // 72: muster.v1.ChangeJobResponse
+	(*Settings)(nil),             // 73: muster.v1.Settings
+	(*Archive)(nil),              // 74: muster.v1.Archive
+	(*ProcReport)(nil),           // 75: muster.v1.ProcReport
+	(*RankRuns)(nil),             // 76: muster.v1.RankRuns
+	(*ProcRef)(nil),              // 77: muster.v1.ProcRef
+	(Brake_State)(0),             // 78: muster.v1.Brake.State
+	(*RequestMeta)(nil),          // 79: muster.v1.RequestMeta
+	(*SnapshotHeader)(nil),       // 80: muster.v1.SnapshotHeader
+	(*SnapshotTrailer)(nil),      // 81: muster.v1.SnapshotTrailer
+	(*NodeRecord)(nil),           // 82: muster.v1.NodeRecord
+	(*SecretVariable)(nil),       // 83: muster.v1.SecretVariable
+	(*Environment)(nil),          // 84: muster.v1.Environment
 }
 var file_muster_v1_entry_proto_depIdxs = []int32{
 	1,  // 0: muster.v1.Entry.commands:type_name -> muster.v1.Command
@@ -2886,56 +2915,57 @@ var file_muster_v1_entry_proto_depIdxs = []int32{
 	44, // 38: muster.v1.Command.set_team:type_name -> muster.v1.SetTeamRequest
 	45, // 39: muster.v1.Command.set_time_limit:type_name -> muster.v1.SetTimeLimitRequest
 	46, // 40: muster.v1.Command.place_gang:type_name -> muster.v1.PlaceGang
-	4,  // 41: muster.v1.Command.keep_archive:type_name -> muster.v1.KeepArchive
-	47, // 42: muster.v1.Command.exec:type_name -> muster.v1.ExecRecord
-	48, // 43: muster.v1.Command.submit_job:type_name -> muster.v1.SubmitJobRequest
-	49, // 44: muster.v1.Command.change_job:type_name -> muster.v1.ChangeJobRequest
-	50, // 45: muster.v1.Command.caller:type_name -> muster.v1.Caller
-	51, // 46: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
-	52, // 47: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
-	53, // 48: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
-	54, // 49: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
-	55, // 50: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
-	56, // 51: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
-	57, // 52: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
-	58, // 53: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
-	59, // 54: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
-	60, // 55: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
-	61, // 56: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
-	62, // 57: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
-	63, // 58: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
-	64, // 59: muster.v1.Outcome.invite:type_name -> muster.v1.InviteResponse
-	65, // 60: muster.v1.Outcome.take:type_name -> muster.v1.TakeResponse
-	66, // 61: muster.v1.Outcome.revoke:type_name -> muster.v1.RevokeResponse
-	67, // 62: muster.v1.Outcome.security:type_name -> muster.v1.Security
-	68, // 63: muster.v1.Outcome.set_team:type_name -> muster.v1.SetTeamResponse
-	69, // 64: muster.v1.Outcome.set_time_limit:type_name -> muster.v1.SetTimeLimitResponse
-	70, // 65: muster.v1.Outcome.submit_job:type_name -> muster.v1.SubmitJobResponse
-	71, // 66: muster.v1.Outcome.change_job:type_name -> muster.v1.ChangeJobResponse
-	72, // 67: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
-	73, // 68: muster.v1.KeepArchive.archive:type_name -> muster.v1.Archive
-	7,  // 69: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
-	74, // 70: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
-	75, // 71: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
-	9,  // 72: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
-	76, // 73: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
-	77, // 74: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
-	76, // 75: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
-	14, // 76: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
-	14, // 77: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
-	76, // 78: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
-	78, // 79: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
-	79, // 80: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
-	80, // 81: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
-	81, // 82: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
-	82, // 83: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
-	82, // 84: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
-	83, // 85: muster.v1.Reseal.environment:type_name -> muster.v1.Environment
-	86, // [86:86] is the sub-list for method output_type
-	86, // [86:86] is the sub-list for method input_type
-	86, // [86:86] is the sub-list for extension type_name
-	86, // [86:86] is the sub-list for extension extendee
-	0,  // [0:86] is the sub-list for field type_name
+	47, // 41: muster.v1.Command.grow:type_name -> muster.v1.Grow
+	4,  // 42: muster.v1.Command.keep_archive:type_name -> muster.v1.KeepArchive
+	48, // 43: muster.v1.Command.exec:type_name -> muster.v1.ExecRecord
+	49, // 44: muster.v1.Command.submit_job:type_name -> muster.v1.SubmitJobRequest
+	50, // 45: muster.v1.Command.change_job:type_name -> muster.v1.ChangeJobRequest
+	51, // 46: muster.v1.Command.caller:type_name -> muster.v1.Caller
+	52, // 47: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
+	53, // 48: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
+	54, // 49: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
+	55, // 50: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
+	56, // 51: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
+	57, // 52: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
+	58, // 53: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
+	59, // 54: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
+	60, // 55: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
+	61, // 56: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
+	62, // 57: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
+	63, // 58: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
+	64, // 59: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
+	65, // 60: muster.v1.Outcome.invite:type_name -> muster.v1.InviteResponse
+	66, // 61: muster.v1.Outcome.take:type_name -> muster.v1.TakeResponse
+	67, // 62: muster.v1.Outcome.revoke:type_name -> muster.v1.RevokeResponse
+	68, // 63: muster.v1.Outcome.security:type_name -> muster.v1.Security
+	69, // 64: muster.v1.Outcome.set_team:type_name -> muster.v1.SetTeamResponse
+	70, // 65: muster.v1.Outcome.set_time_limit:type_name -> muster.v1.SetTimeLimitResponse
+	71, // 66: muster.v1.Outcome.submit_job:type_name -> muster.v1.SubmitJobResponse
+	72, // 67: muster.v1.Outcome.change_job:type_name -> muster.v1.ChangeJobResponse
+	73, // 68: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
+	74, // 69: muster.v1.KeepArchive.archive:type_name -> muster.v1.Archive
+	7,  // 70: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
+	75, // 71: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
+	76, // 72: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
+	9,  // 73: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
+	77, // 74: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
+	78, // 75: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
+	77, // 76: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
+	14, // 77: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
+	14, // 78: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
+	77, // 79: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
+	79, // 80: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
+	80, // 81: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
+	81, // 82: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
+	82, // 83: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
+	83, // 84: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
+	83, // 85: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
+	84, // 86: muster.v1.Reseal.environment:type_name -> muster.v1.Environment
+	87, // [87:87] is the sub-list for method output_type
+	87, // [87:87] is the sub-list for method input_type
+	87, // [87:87] is the sub-list for extension type_name
+	87, // [87:87] is the sub-list for extension extendee
+	0,  // [0:87] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_entry_proto_init() }
@@ -2995,6 +3025,7 @@ func file_muster_v1_entry_proto_init() {
 		(*Command_SetTeam)(nil),
 		(*Command_SetTimeLimit)(nil),
 		(*Command_PlaceGang)(nil),
+		(*Command_Grow)(nil),
 		(*Command_KeepArchive)(nil),
 		(*Command_Exec)(nil),
 		(*Command_SubmitJob)(nil),

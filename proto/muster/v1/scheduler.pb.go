@@ -71,7 +71,7 @@ func (x Postpone_Hosts) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Postpone_Hosts.Descriptor instead.
 func (Postpone_Hosts) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{18, 0}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{19, 0}
 }
 
 // TeamLimits is what the worlds of a team may hold together. Worlds that only run on hosts reserved
@@ -1235,7 +1235,8 @@ type Place struct {
 	FirstRanks []uint32 `protobuf:"varint,4,rep,packed,name=first_ranks,json=firstRanks,proto3" json:"first_ranks,omitempty"`
 	// Number of the host for each of those places.
 	Hosts []uint32 `protobuf:"varint,5,rep,packed,name=hosts,proto3" json:"hosts,omitempty"`
-	// The world runs nothing. It gives up the places that it has, and its ranks are divided anew.
+	// The world runs nothing. It gives up the places that it has, and its ranks are divided anew. An
+	// elastic world gets the size that the places have together.
 	Anew          bool `protobuf:"varint,6,opt,name=anew,proto3" json:"anew,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1427,6 +1428,90 @@ func (x *Preempt) GetOthers() []*Place {
 	return nil
 }
 
+// Grow replaces the room that is kept for the next attempt of an elastic world. A retry changes
+// nothing.
+type Grow struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Generation of the world.
+	Generation uint64 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
+	// Its present attempt.
+	Attempt uint32 `protobuf:"varint,2,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	// As Place.number.
+	Number uint64 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
+	// WorldRecord.stop when the plan read it. So a late plan takes no room from a world whose ranks
+	// have begun to end for it.
+	Stop uint64 `protobuf:"varint,4,opt,name=stop,proto3" json:"stop,omitempty"`
+	// Number of the host for each further place, at most 2,048; empty = the world keeps its size.
+	Hosts         []uint32 `protobuf:"varint,5,rep,packed,name=hosts,proto3" json:"hosts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Grow) Reset() {
+	*x = Grow{}
+	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Grow) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Grow) ProtoMessage() {}
+
+func (x *Grow) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Grow.ProtoReflect.Descriptor instead.
+func (*Grow) Descriptor() ([]byte, []int) {
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *Grow) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *Grow) GetAttempt() uint32 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *Grow) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *Grow) GetStop() uint64 {
+	if x != nil {
+		return x.Stop
+	}
+	return 0
+}
+
+func (x *Grow) GetHosts() []uint32 {
+	if x != nil {
+		return x.Hosts
+	}
+	return nil
+}
+
 // Postpone says that a world gets no hosts now, which makes it Pending. A retry changes nothing.
 type Postpone struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1442,7 +1527,7 @@ type Postpone struct {
 
 func (x *Postpone) Reset() {
 	*x = Postpone{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1454,7 +1539,7 @@ func (x *Postpone) String() string {
 func (*Postpone) ProtoMessage() {}
 
 func (x *Postpone) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1467,7 +1552,7 @@ func (x *Postpone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Postpone.ProtoReflect.Descriptor instead.
 func (*Postpone) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Postpone) GetGeneration() uint64 {
@@ -1606,7 +1691,15 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\aPreempt\x12&\n" +
 	"\x05place\x18\x01 \x01(\v2\x10.muster.v1.PlaceR\x05place\x12\x18\n" +
 	"\avictims\x18\x02 \x03(\x04R\avictims\x12)\n" +
-	"\x06others\x18\xd8\x01 \x03(\v2\x10.muster.v1.PlaceR\x06others\"\xbc\x01\n" +
+	"\x06others\x18\xd8\x01 \x03(\v2\x10.muster.v1.PlaceR\x06others\"\x82\x01\n" +
+	"\x04Grow\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x01 \x01(\x04R\n" +
+	"generation\x12\x18\n" +
+	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x16\n" +
+	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x12\n" +
+	"\x04stop\x18\x04 \x01(\x04R\x04stop\x12\x14\n" +
+	"\x05hosts\x18\x05 \x03(\rR\x05hosts\"\xbc\x01\n" +
 	"\bPostpone\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -1631,7 +1724,7 @@ func file_muster_v1_scheduler_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_scheduler_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_muster_v1_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_muster_v1_scheduler_proto_goTypes = []any{
 	(Postpone_Hosts)(0),          // 0: muster.v1.Postpone.Hosts
 	(*TeamLimits)(nil),           // 1: muster.v1.TeamLimits
@@ -1652,23 +1745,24 @@ var file_muster_v1_scheduler_proto_goTypes = []any{
 	(*Place)(nil),                // 16: muster.v1.Place
 	(*PlaceGang)(nil),            // 17: muster.v1.PlaceGang
 	(*Preempt)(nil),              // 18: muster.v1.Preempt
-	(*Postpone)(nil),             // 19: muster.v1.Postpone
-	(*RequestMeta)(nil),          // 20: muster.v1.RequestMeta
-	(*Staleness)(nil),            // 21: muster.v1.Staleness
+	(*Grow)(nil),                 // 19: muster.v1.Grow
+	(*Postpone)(nil),             // 20: muster.v1.Postpone
+	(*RequestMeta)(nil),          // 21: muster.v1.RequestMeta
+	(*Staleness)(nil),            // 22: muster.v1.Staleness
 }
 var file_muster_v1_scheduler_proto_depIdxs = []int32{
 	1,  // 0: muster.v1.TeamRecord.limits:type_name -> muster.v1.TeamLimits
-	20, // 1: muster.v1.SetTeamRequest.meta:type_name -> muster.v1.RequestMeta
+	21, // 1: muster.v1.SetTeamRequest.meta:type_name -> muster.v1.RequestMeta
 	1,  // 2: muster.v1.SetTeamRequest.limits:type_name -> muster.v1.TeamLimits
 	7,  // 3: muster.v1.SetTeamResponse.team:type_name -> muster.v1.TeamView
 	7,  // 4: muster.v1.TeamsResponse.teams:type_name -> muster.v1.TeamView
-	21, // 5: muster.v1.TeamsResponse.staleness:type_name -> muster.v1.Staleness
+	22, // 5: muster.v1.TeamsResponse.staleness:type_name -> muster.v1.Staleness
 	1,  // 6: muster.v1.TeamView.limits:type_name -> muster.v1.TeamLimits
-	20, // 7: muster.v1.SetTimeLimitRequest.meta:type_name -> muster.v1.RequestMeta
+	21, // 7: muster.v1.SetTimeLimitRequest.meta:type_name -> muster.v1.RequestMeta
 	12, // 8: muster.v1.QueueResponse.worlds:type_name -> muster.v1.QueuedWorld
 	13, // 9: muster.v1.UsageResponse.totals:type_name -> muster.v1.Usage
 	13, // 10: muster.v1.UsageResponse.days:type_name -> muster.v1.Usage
-	21, // 11: muster.v1.UsageResponse.staleness:type_name -> muster.v1.Staleness
+	22, // 11: muster.v1.UsageResponse.staleness:type_name -> muster.v1.Staleness
 	16, // 12: muster.v1.PlaceGang.places:type_name -> muster.v1.Place
 	16, // 13: muster.v1.Preempt.place:type_name -> muster.v1.Place
 	16, // 14: muster.v1.Preempt.others:type_name -> muster.v1.Place
@@ -1693,7 +1787,7 @@ func file_muster_v1_scheduler_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_scheduler_proto_rawDesc), len(file_muster_v1_scheduler_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   19,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

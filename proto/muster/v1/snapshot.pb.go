@@ -1540,6 +1540,8 @@ type WorldRecord struct {
 	// The room that is kept for it while it waits: that of its victims, or of a host on which it has
 	// failed, in case there is no other.
 	Claim *Place `protobuf:"bytes,211,opt,name=claim,proto3" json:"claim,omitempty"`
+	// Absent unless it is elastic, and room is kept for more ranks.
+	Growth *Growth `protobuf:"bytes,220,opt,name=growth,proto3" json:"growth,omitempty"`
 	// As WorldView.unix_user: that of its owner at its creation.
 	UnixUser string `protobuf:"bytes,260,opt,name=unix_user,json=unixUser,proto3" json:"unix_user,omitempty"`
 	// With an environment and no Unix user: Credential.serial of the token that has created it.
@@ -1983,6 +1985,13 @@ func (x *WorldRecord) GetClaim() *Place {
 	return nil
 }
 
+func (x *WorldRecord) GetGrowth() *Growth {
+	if x != nil {
+		return x.Growth
+	}
+	return nil
+}
+
 func (x *WorldRecord) GetUnixUser() string {
 	if x != nil {
 		return x.UnixUser
@@ -2103,6 +2112,70 @@ func (x *Preemption) GetDeadlineNs() int64 {
 	return 0
 }
 
+// Growth is the room that an elastic world adds in its next attempt.
+type Growth struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Number of the host for each further place; at most 2,048.
+	Hosts []uint32 `protobuf:"varint,1,rep,packed,name=hosts,proto3" json:"hosts,omitempty"`
+	// Clock since which there is such room, nanoseconds. The world waits for a later save.
+	SinceNs int64 `protobuf:"varint,2,opt,name=since_ns,json=sinceNs,proto3" json:"since_ns,omitempty"`
+	// Elastic.grow_after_ns has passed.
+	Overdue       bool `protobuf:"varint,3,opt,name=overdue,proto3" json:"overdue,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Growth) Reset() {
+	*x = Growth{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Growth) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Growth) ProtoMessage() {}
+
+func (x *Growth) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Growth.ProtoReflect.Descriptor instead.
+func (*Growth) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *Growth) GetHosts() []uint32 {
+	if x != nil {
+		return x.Hosts
+	}
+	return nil
+}
+
+func (x *Growth) GetSinceNs() int64 {
+	if x != nil {
+		return x.SinceNs
+	}
+	return 0
+}
+
+func (x *Growth) GetOverdue() bool {
+	if x != nil {
+		return x.Overdue
+	}
+	return false
+}
+
 // CountedRestart is a restart that counts toward RestartPolicy.max_restarts.
 type CountedRestart struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2118,7 +2191,7 @@ type CountedRestart struct {
 
 func (x *CountedRestart) Reset() {
 	*x = CountedRestart{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2130,7 +2203,7 @@ func (x *CountedRestart) String() string {
 func (*CountedRestart) ProtoMessage() {}
 
 func (x *CountedRestart) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2143,7 +2216,7 @@ func (x *CountedRestart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountedRestart.ProtoReflect.Descriptor instead.
 func (*CountedRestart) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *CountedRestart) GetAtNs() int64 {
@@ -2194,7 +2267,7 @@ type EndedRanks struct {
 
 func (x *EndedRanks) Reset() {
 	*x = EndedRanks{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2206,7 +2279,7 @@ func (x *EndedRanks) String() string {
 func (*EndedRanks) ProtoMessage() {}
 
 func (x *EndedRanks) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2219,7 +2292,7 @@ func (x *EndedRanks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedRanks.ProtoReflect.Descriptor instead.
 func (*EndedRanks) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *EndedRanks) GetGeneration() uint64 {
@@ -2295,7 +2368,7 @@ type Stalled struct {
 
 func (x *Stalled) Reset() {
 	*x = Stalled{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2307,7 +2380,7 @@ func (x *Stalled) String() string {
 func (*Stalled) ProtoMessage() {}
 
 func (x *Stalled) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2320,7 +2393,7 @@ func (x *Stalled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stalled.ProtoReflect.Descriptor instead.
 func (*Stalled) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Stalled) GetProgress() *RankProgress {
@@ -2374,7 +2447,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2386,7 +2459,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2399,7 +2472,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Progress) GetStep() uint64 {
@@ -2468,7 +2541,7 @@ type PlaceRecord struct {
 
 func (x *PlaceRecord) Reset() {
 	*x = PlaceRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2480,7 +2553,7 @@ func (x *PlaceRecord) String() string {
 func (*PlaceRecord) ProtoMessage() {}
 
 func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2493,7 +2566,7 @@ func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceRecord.ProtoReflect.Descriptor instead.
 func (*PlaceRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PlaceRecord) GetWorld() string {
@@ -2572,7 +2645,7 @@ type ProcRecord struct {
 
 func (x *ProcRecord) Reset() {
 	*x = ProcRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2584,7 +2657,7 @@ func (x *ProcRecord) String() string {
 func (*ProcRecord) ProtoMessage() {}
 
 func (x *ProcRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2597,7 +2670,7 @@ func (x *ProcRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcRecord.ProtoReflect.Descriptor instead.
 func (*ProcRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ProcRecord) GetProc() *ProcRef {
@@ -2758,7 +2831,7 @@ type StopRecord struct {
 
 func (x *StopRecord) Reset() {
 	*x = StopRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2770,7 +2843,7 @@ func (x *StopRecord) String() string {
 func (*StopRecord) ProtoMessage() {}
 
 func (x *StopRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2783,7 +2856,7 @@ func (x *StopRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopRecord.ProtoReflect.Descriptor instead.
 func (*StopRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *StopRecord) GetOperation() uint64 {
@@ -2879,7 +2952,7 @@ type StopTarget struct {
 
 func (x *StopTarget) Reset() {
 	*x = StopTarget{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2891,7 +2964,7 @@ func (x *StopTarget) String() string {
 func (*StopTarget) ProtoMessage() {}
 
 func (x *StopTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2904,7 +2977,7 @@ func (x *StopTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopTarget.ProtoReflect.Descriptor instead.
 func (*StopTarget) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *StopTarget) GetOperation() uint64 {
@@ -3019,7 +3092,7 @@ type RequestRecord struct {
 
 func (x *RequestRecord) Reset() {
 	*x = RequestRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3031,7 +3104,7 @@ func (x *RequestRecord) String() string {
 func (*RequestRecord) ProtoMessage() {}
 
 func (x *RequestRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3044,7 +3117,7 @@ func (x *RequestRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestRecord.ProtoReflect.Descriptor instead.
 func (*RequestRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RequestRecord) GetId() []byte {
@@ -3106,7 +3179,7 @@ type JobRecord_Role struct {
 
 func (x *JobRecord_Role) Reset() {
 	*x = JobRecord_Role{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3118,7 +3191,7 @@ func (x *JobRecord_Role) String() string {
 func (*JobRecord_Role) ProtoMessage() {}
 
 func (x *JobRecord_Role) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3175,7 +3248,7 @@ type JobRecord_Awaited struct {
 
 func (x *JobRecord_Awaited) Reset() {
 	*x = JobRecord_Awaited{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3187,7 +3260,7 @@ func (x *JobRecord_Awaited) String() string {
 func (*JobRecord_Awaited) ProtoMessage() {}
 
 func (x *JobRecord_Awaited) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3234,7 +3307,7 @@ type EndedRanks_Fate struct {
 
 func (x *EndedRanks_Fate) Reset() {
 	*x = EndedRanks_Fate{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3246,7 +3319,7 @@ func (x *EndedRanks_Fate) String() string {
 func (*EndedRanks_Fate) ProtoMessage() {}
 
 func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3259,7 +3332,7 @@ func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedRanks_Fate.ProtoReflect.Descriptor instead.
 func (*EndedRanks_Fate) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{12, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13, 0}
 }
 
 func (x *EndedRanks_Fate) GetHealth() Health {
@@ -3429,7 +3502,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xff\x11\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xab\x12\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -3501,7 +3574,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"preemption\x18\xd2\x01 \x01(\v2\x15.muster.v1.PreemptionR\n" +
 	"preemption\x12'\n" +
-	"\x05claim\x18\xd3\x01 \x01(\v2\x10.muster.v1.PlaceR\x05claim\x12\x1c\n" +
+	"\x05claim\x18\xd3\x01 \x01(\v2\x10.muster.v1.PlaceR\x05claim\x12*\n" +
+	"\x06growth\x18\xdc\x01 \x01(\v2\x11.muster.v1.GrowthR\x06growth\x12\x1c\n" +
 	"\tunix_user\x18\x84\x02 \x01(\tR\bunixUser\x12\"\n" +
 	"\fowner_serial\x18\x85\x02 \x01(\x04R\vownerSerial\x12#\n" +
 	"\funprivileged\x18\x86\x02 \x01(\bR\funprivileged\x12-\n" +
@@ -3515,7 +3589,11 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x0efor_generation\x18\x01 \x01(\x04R\rforGeneration\x12\x19\n" +
 	"\bsince_ns\x18\x02 \x01(\x03R\asinceNs\x12\x1f\n" +
 	"\vdeadline_ns\x18\x03 \x01(\x03R\n" +
-	"deadlineNs\"M\n" +
+	"deadlineNs\"S\n" +
+	"\x06Growth\x12\x14\n" +
+	"\x05hosts\x18\x01 \x03(\rR\x05hosts\x12\x19\n" +
+	"\bsince_ns\x18\x02 \x01(\x03R\asinceNs\x12\x18\n" +
+	"\aoverdue\x18\x03 \x01(\bR\aoverdue\"M\n" +
 	"\x0eCountedRestart\x12\x13\n" +
 	"\x05at_ns\x18\x01 \x01(\x03R\x04atNs\x12\x12\n" +
 	"\x04rank\x18\x02 \x01(\rR\x04rank\x12\x12\n" +
@@ -3633,7 +3711,7 @@ func file_muster_v1_snapshot_proto_rawDescGZIP() []byte {
 	return file_muster_v1_snapshot_proto_rawDescData
 }
 
-var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_muster_v1_snapshot_proto_goTypes = []any{
 	(*SnapshotHeader)(nil),    // 0: muster.v1.SnapshotHeader
 	(*SnapshotTrailer)(nil),   // 1: muster.v1.SnapshotTrailer
@@ -3646,119 +3724,121 @@ var file_muster_v1_snapshot_proto_goTypes = []any{
 	(*Backlog)(nil),           // 8: muster.v1.Backlog
 	(*WorldRecord)(nil),       // 9: muster.v1.WorldRecord
 	(*Preemption)(nil),        // 10: muster.v1.Preemption
-	(*CountedRestart)(nil),    // 11: muster.v1.CountedRestart
-	(*EndedRanks)(nil),        // 12: muster.v1.EndedRanks
-	(*Stalled)(nil),           // 13: muster.v1.Stalled
-	(*Progress)(nil),          // 14: muster.v1.Progress
-	(*PlaceRecord)(nil),       // 15: muster.v1.PlaceRecord
-	(*ProcRecord)(nil),        // 16: muster.v1.ProcRecord
-	(*StopRecord)(nil),        // 17: muster.v1.StopRecord
-	(*StopTarget)(nil),        // 18: muster.v1.StopTarget
-	(*RequestRecord)(nil),     // 19: muster.v1.RequestRecord
-	(*JobRecord_Role)(nil),    // 20: muster.v1.JobRecord.Role
-	(*JobRecord_Awaited)(nil), // 21: muster.v1.JobRecord.Awaited
-	(*EndedRanks_Fate)(nil),   // 22: muster.v1.EndedRanks.Fate
-	(*NodeRecord)(nil),        // 23: muster.v1.NodeRecord
-	(*Event)(nil),             // 24: muster.v1.Event
-	(*HostRecord)(nil),        // 25: muster.v1.HostRecord
-	(*AccessRecord)(nil),      // 26: muster.v1.AccessRecord
-	(*BrowserRecord)(nil),     // 27: muster.v1.BrowserRecord
-	(*TeamRecord)(nil),        // 28: muster.v1.TeamRecord
-	(*Usage)(nil),             // 29: muster.v1.Usage
-	(*Environment)(nil),       // 30: muster.v1.Environment
-	(*JobSpec)(nil),           // 31: muster.v1.JobSpec
-	(*Condition)(nil),         // 32: muster.v1.Condition
-	(*Cause)(nil),             // 33: muster.v1.Cause
-	(*Archive)(nil),           // 34: muster.v1.Archive
-	(Phase)(0),                // 35: muster.v1.Phase
-	(*Settings)(nil),          // 36: muster.v1.Settings
-	(*Brake)(nil),             // 37: muster.v1.Brake
-	(*Security)(nil),          // 38: muster.v1.Security
-	(*WorldSpec)(nil),         // 39: muster.v1.WorldSpec
-	(*Timeouts)(nil),          // 40: muster.v1.Timeouts
-	(*Label)(nil),             // 41: muster.v1.Label
-	(RestartPolicy_Ranks)(0),  // 42: muster.v1.RestartPolicy.Ranks
-	(*Place)(nil),             // 43: muster.v1.Place
-	(*Replica)(nil),           // 44: muster.v1.Replica
-	(*RankProgress)(nil),      // 45: muster.v1.RankProgress
-	(*ProcRef)(nil),           // 46: muster.v1.ProcRef
-	(Mode)(0),                 // 47: muster.v1.Mode
-	(Health)(0),               // 48: muster.v1.Health
-	(*Assignment)(nil),        // 49: muster.v1.Assignment
-	(*FailedActor)(nil),       // 50: muster.v1.FailedActor
-	(Assignment_State)(0),     // 51: muster.v1.Assignment.State
-	(*Exit)(nil),              // 52: muster.v1.Exit
+	(*Growth)(nil),            // 11: muster.v1.Growth
+	(*CountedRestart)(nil),    // 12: muster.v1.CountedRestart
+	(*EndedRanks)(nil),        // 13: muster.v1.EndedRanks
+	(*Stalled)(nil),           // 14: muster.v1.Stalled
+	(*Progress)(nil),          // 15: muster.v1.Progress
+	(*PlaceRecord)(nil),       // 16: muster.v1.PlaceRecord
+	(*ProcRecord)(nil),        // 17: muster.v1.ProcRecord
+	(*StopRecord)(nil),        // 18: muster.v1.StopRecord
+	(*StopTarget)(nil),        // 19: muster.v1.StopTarget
+	(*RequestRecord)(nil),     // 20: muster.v1.RequestRecord
+	(*JobRecord_Role)(nil),    // 21: muster.v1.JobRecord.Role
+	(*JobRecord_Awaited)(nil), // 22: muster.v1.JobRecord.Awaited
+	(*EndedRanks_Fate)(nil),   // 23: muster.v1.EndedRanks.Fate
+	(*NodeRecord)(nil),        // 24: muster.v1.NodeRecord
+	(*Event)(nil),             // 25: muster.v1.Event
+	(*HostRecord)(nil),        // 26: muster.v1.HostRecord
+	(*AccessRecord)(nil),      // 27: muster.v1.AccessRecord
+	(*BrowserRecord)(nil),     // 28: muster.v1.BrowserRecord
+	(*TeamRecord)(nil),        // 29: muster.v1.TeamRecord
+	(*Usage)(nil),             // 30: muster.v1.Usage
+	(*Environment)(nil),       // 31: muster.v1.Environment
+	(*JobSpec)(nil),           // 32: muster.v1.JobSpec
+	(*Condition)(nil),         // 33: muster.v1.Condition
+	(*Cause)(nil),             // 34: muster.v1.Cause
+	(*Archive)(nil),           // 35: muster.v1.Archive
+	(Phase)(0),                // 36: muster.v1.Phase
+	(*Settings)(nil),          // 37: muster.v1.Settings
+	(*Brake)(nil),             // 38: muster.v1.Brake
+	(*Security)(nil),          // 39: muster.v1.Security
+	(*WorldSpec)(nil),         // 40: muster.v1.WorldSpec
+	(*Timeouts)(nil),          // 41: muster.v1.Timeouts
+	(*Label)(nil),             // 42: muster.v1.Label
+	(RestartPolicy_Ranks)(0),  // 43: muster.v1.RestartPolicy.Ranks
+	(*Place)(nil),             // 44: muster.v1.Place
+	(*Replica)(nil),           // 45: muster.v1.Replica
+	(*RankProgress)(nil),      // 46: muster.v1.RankProgress
+	(*ProcRef)(nil),           // 47: muster.v1.ProcRef
+	(Mode)(0),                 // 48: muster.v1.Mode
+	(Health)(0),               // 49: muster.v1.Health
+	(*Assignment)(nil),        // 50: muster.v1.Assignment
+	(*FailedActor)(nil),       // 51: muster.v1.FailedActor
+	(Assignment_State)(0),     // 52: muster.v1.Assignment.State
+	(*Exit)(nil),              // 53: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	6,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
-	23, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
+	24, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
 	9,  // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
-	16, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
-	16, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
-	17, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
-	18, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
+	17, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
+	17, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
+	18, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
+	19, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
 	9,  // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
-	19, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
-	24, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
-	25, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
-	15, // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
-	26, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
-	24, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
-	27, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
-	12, // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
-	28, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
-	29, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
+	20, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
+	25, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
+	26, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
+	16, // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
+	27, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
+	25, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
+	28, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
+	13, // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
+	29, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
+	30, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
 	8,  // 18: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
 	5,  // 19: muster.v1.Record.archive:type_name -> muster.v1.ArchiveRecord
-	30, // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
+	31, // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
 	3,  // 21: muster.v1.Record.job:type_name -> muster.v1.JobRecord
 	4,  // 22: muster.v1.Record.job_outcomes:type_name -> muster.v1.JobOutcomes
-	31, // 23: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
-	32, // 24: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
-	32, // 25: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
-	20, // 26: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
-	21, // 27: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
-	33, // 28: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
-	34, // 29: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
-	35, // 30: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	36, // 31: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	37, // 32: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	38, // 33: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	32, // 23: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
+	33, // 24: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
+	33, // 25: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
+	21, // 26: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
+	22, // 27: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
+	34, // 28: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
+	35, // 29: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
+	36, // 30: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	37, // 31: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	38, // 32: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	39, // 33: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
 	7,  // 34: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
-	24, // 35: muster.v1.Backlog.events:type_name -> muster.v1.Event
-	39, // 36: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	40, // 37: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	41, // 38: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	32, // 39: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	33, // 40: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	33, // 41: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	32, // 42: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	13, // 43: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	42, // 44: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	11, // 45: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
+	25, // 35: muster.v1.Backlog.events:type_name -> muster.v1.Event
+	40, // 36: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	41, // 37: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	42, // 38: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	33, // 39: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	34, // 40: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	34, // 41: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	33, // 42: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	14, // 43: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	43, // 44: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	12, // 45: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
 	10, // 46: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
-	43, // 47: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
-	44, // 48: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
-	22, // 49: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
-	45, // 50: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	46, // 51: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	41, // 52: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	47, // 53: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	48, // 54: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	40, // 55: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	49, // 56: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	50, // 57: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	14, // 58: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	46, // 59: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	46, // 60: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	48, // 61: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
-	51, // 62: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
-	52, // 63: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
-	64, // [64:64] is the sub-list for method output_type
-	64, // [64:64] is the sub-list for method input_type
-	64, // [64:64] is the sub-list for extension type_name
-	64, // [64:64] is the sub-list for extension extendee
-	0,  // [0:64] is the sub-list for field type_name
+	44, // 47: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
+	11, // 48: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
+	45, // 49: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
+	23, // 50: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	46, // 51: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	47, // 52: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	42, // 53: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	48, // 54: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	49, // 55: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	41, // 56: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	50, // 57: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	51, // 58: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	15, // 59: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	47, // 60: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	47, // 61: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	49, // 62: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	52, // 63: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	53, // 64: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	65, // [65:65] is the sub-list for method output_type
+	65, // [65:65] is the sub-list for method input_type
+	65, // [65:65] is the sub-list for extension type_name
+	65, // [65:65] is the sub-list for extension extendee
+	0,  // [0:65] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
@@ -3805,7 +3885,7 @@ func file_muster_v1_snapshot_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_snapshot_proto_rawDesc), len(file_muster_v1_snapshot_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   23,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1134,6 +1134,8 @@ type WorldView struct {
 	PreemptedAtNs int64 `protobuf:"varint,29,opt,name=preempted_at_ns,json=preemptedAtNs,proto3" json:"preempted_at_ns,omitempty"`
 	// Whether the cluster chooses WorldSpec.procs_per_host.
 	ProcsPerHostChosen bool `protobuf:"varint,30,opt,name=procs_per_host_chosen,json=procsPerHostChosen,proto3" json:"procs_per_host_chosen,omitempty"`
+	// The size for which room is kept for an elastic world; 0 if none is.
+	GrowsTo uint32 `protobuf:"varint,220,opt,name=grows_to,json=growsTo,proto3" json:"grows_to,omitempty"`
 	// The Unix user of its programs; empty = the one that the agent of each host uses.
 	UnixUser string `protobuf:"bytes,260,opt,name=unix_user,json=unixUser,proto3" json:"unix_user,omitempty"`
 	// Absent unless the world belongs to a job.
@@ -1380,6 +1382,13 @@ func (x *WorldView) GetProcsPerHostChosen() bool {
 		return x.ProcsPerHostChosen
 	}
 	return false
+}
+
+func (x *WorldView) GetGrowsTo() uint32 {
+	if x != nil {
+		return x.GrowsTo
+	}
+	return 0
 }
 
 func (x *WorldView) GetUnixUser() string {
@@ -3831,7 +3840,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x06worlds\x18\x05 \x03(\v2\x14.muster.v1.WorldViewR\x06worlds\x12&\n" +
 	"\x0fnext_page_token\x18\x06 \x01(\tR\rnextPageToken\x122\n" +
 	"\tstaleness\x18\a \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
-	"\vnow_unix_ms\x18\b \x01(\x03R\tnowUnixMs\"\xe9\b\n" +
+	"\vnow_unix_ms\x18\b \x01(\x03R\tnowUnixMs\"\x85\t\n" +
 	"\tWorldView\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -3869,7 +3878,8 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"timeUsedNs\x12\x12\n" +
 	"\x04gpus\x18\x1c \x01(\rR\x04gpus\x12&\n" +
 	"\x0fpreempted_at_ns\x18\x1d \x01(\x03R\rpreemptedAtNs\x121\n" +
-	"\x15procs_per_host_chosen\x18\x1e \x01(\bR\x12procsPerHostChosen\x12\x1c\n" +
+	"\x15procs_per_host_chosen\x18\x1e \x01(\bR\x12procsPerHostChosen\x12\x1a\n" +
+	"\bgrows_to\x18\xdc\x01 \x01(\rR\agrowsTo\x12\x1c\n" +
 	"\tunix_user\x18\x84\x02 \x01(\tR\bunixUser\x12-\n" +
 	"\areplica\x18\xa2\x02 \x01(\v2\x12.muster.v1.ReplicaR\areplica\"h\n" +
 	"\tPlaceView\x12\x1d\n" +

@@ -578,6 +578,8 @@ const (
 	Cause_FAULT_PREEMPTION Cause_Fault = 200
 	// The world has reached its time limit. No restart follows.
 	Cause_FAULT_TIME_LIMIT Cause_Fault = 201
+	// The world is elastic, and its next attempt gets more ranks.
+	Cause_FAULT_GROWTH Cause_Fault = 220
 )
 
 // Enum value maps for Cause_Fault.
@@ -589,6 +591,7 @@ var (
 		3:   "FAULT_EARLIER",
 		200: "FAULT_PREEMPTION",
 		201: "FAULT_TIME_LIMIT",
+		220: "FAULT_GROWTH",
 	}
 	Cause_Fault_value = map[string]int32{
 		"FAULT_UNSPECIFIED": 0,
@@ -597,6 +600,7 @@ var (
 		"FAULT_EARLIER":     3,
 		"FAULT_PREEMPTION":  200,
 		"FAULT_TIME_LIMIT":  201,
+		"FAULT_GROWTH":      220,
 	}
 )
 
@@ -686,6 +690,8 @@ const (
 	Event_KIND_PREEMPTION Event_Kind = 200
 	// The time limit of a world is near, or was changed.
 	Event_KIND_TIME_LIMIT Event_Kind = 201
+	// The size of an elastic world has changed, is to change, or no longer is.
+	Event_KIND_SIZE Event_Kind = 220
 	// A caller runs a command beside ranks.
 	Event_KIND_EXEC Event_Kind = 275
 	// A job was submitted, changed or forgotten, or has a new status. The event has no world, and
@@ -723,6 +729,7 @@ var (
 		24:  "KIND_LEADER",
 		200: "KIND_PREEMPTION",
 		201: "KIND_TIME_LIMIT",
+		220: "KIND_SIZE",
 		275: "KIND_EXEC",
 		290: "KIND_JOB",
 	}
@@ -754,6 +761,7 @@ var (
 		"KIND_LEADER":          24,
 		"KIND_PREEMPTION":      200,
 		"KIND_TIME_LIMIT":      201,
+		"KIND_SIZE":            220,
 		"KIND_EXEC":            275,
 		"KIND_JOB":             290,
 	}
@@ -783,7 +791,7 @@ func (x Event_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Kind.Descriptor instead.
 func (Event_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{20, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{21, 0}
 }
 
 // Label is a key with its value. A list of labels is sorted by key and has each key once. It has at
@@ -1966,6 +1974,9 @@ type WorldSpec struct {
 	Preemptible bool `protobuf:"varint,204,opt,name=preemptible,proto3" json:"preemptible,omitempty"`
 	// No host gets two places of the world.
 	DistinctHosts bool `protobuf:"varint,205,opt,name=distinct_hosts,json=distinctHosts,proto3" json:"distinct_hosts,omitempty"`
+	// Present: the cluster chooses the size of each attempt, and stores it in `shape`. The world
+	// needs procs_per_host, and a policy that restarts all ranks.
+	Elastic *Elastic `protobuf:"bytes,220,opt,name=elastic,proto3" json:"elastic,omitempty"`
 	// A directory of which each host gets a copy. The program starts there, unless
 	// Exec.working_directory names another one. The world needs hosts with the feature "upload".
 	Upload *Upload `protobuf:"bytes,265,opt,name=upload,proto3" json:"upload,omitempty"`
@@ -2160,6 +2171,13 @@ func (x *WorldSpec) GetDistinctHosts() bool {
 	return false
 }
 
+func (x *WorldSpec) GetElastic() *Elastic {
+	if x != nil {
+		return x.Elastic
+	}
+	return nil
+}
+
 func (x *WorldSpec) GetUpload() *Upload {
 	if x != nil {
 		return x.Upload
@@ -2174,6 +2192,71 @@ func (x *WorldSpec) GetEnvironment() *Environment {
 	return nil
 }
 
+// Elastic is the range of a world's size. Both ends are multiples of WorldSpec.procs_per_host. The
+// shape of a request is one dimension within the range, and has no effect.
+type Elastic struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The world waits while there is no room for this many procs; at least 1.
+	MinProcs uint32 `protobuf:"varint,1,opt,name=min_procs,json=minProcs,proto3" json:"min_procs,omitempty"`
+	// The greatest size, above min_procs.
+	MaxProcs uint32 `protobuf:"varint,2,opt,name=max_procs,json=maxProcs,proto3" json:"max_procs,omitempty"`
+	// How long a world that has reported no save is Live before it grows, in nanoseconds; 0 = 10 min.
+	GrowAfterNs   int64 `protobuf:"varint,3,opt,name=grow_after_ns,json=growAfterNs,proto3" json:"grow_after_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Elastic) Reset() {
+	*x = Elastic{}
+	mi := &file_muster_v1_world_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Elastic) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Elastic) ProtoMessage() {}
+
+func (x *Elastic) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_world_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Elastic.ProtoReflect.Descriptor instead.
+func (*Elastic) Descriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *Elastic) GetMinProcs() uint32 {
+	if x != nil {
+		return x.MinProcs
+	}
+	return 0
+}
+
+func (x *Elastic) GetMaxProcs() uint32 {
+	if x != nil {
+		return x.MaxProcs
+	}
+	return 0
+}
+
+func (x *Elastic) GetGrowAfterNs() int64 {
+	if x != nil {
+		return x.GrowAfterNs
+	}
+	return 0
+}
+
 // Upload names an archive of the world's team, see ArchiveService.
 type Upload struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2185,7 +2268,7 @@ type Upload struct {
 
 func (x *Upload) Reset() {
 	*x = Upload{}
-	mi := &file_muster_v1_world_proto_msgTypes[14]
+	mi := &file_muster_v1_world_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2197,7 +2280,7 @@ func (x *Upload) String() string {
 func (*Upload) ProtoMessage() {}
 
 func (x *Upload) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[14]
+	mi := &file_muster_v1_world_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2210,7 +2293,7 @@ func (x *Upload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upload.ProtoReflect.Descriptor instead.
 func (*Upload) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Upload) GetHash() []byte {
@@ -2235,7 +2318,7 @@ type Archive struct {
 
 func (x *Archive) Reset() {
 	*x = Archive{}
-	mi := &file_muster_v1_world_proto_msgTypes[15]
+	mi := &file_muster_v1_world_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2247,7 +2330,7 @@ func (x *Archive) String() string {
 func (*Archive) ProtoMessage() {}
 
 func (x *Archive) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[15]
+	mi := &file_muster_v1_world_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2260,7 +2343,7 @@ func (x *Archive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Archive.ProtoReflect.Descriptor instead.
 func (*Archive) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Archive) GetHash() []byte {
@@ -2304,7 +2387,7 @@ type Environment struct {
 
 func (x *Environment) Reset() {
 	*x = Environment{}
-	mi := &file_muster_v1_world_proto_msgTypes[16]
+	mi := &file_muster_v1_world_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2316,7 +2399,7 @@ func (x *Environment) String() string {
 func (*Environment) ProtoMessage() {}
 
 func (x *Environment) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[16]
+	mi := &file_muster_v1_world_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2329,7 +2412,7 @@ func (x *Environment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Environment.ProtoReflect.Descriptor instead.
 func (*Environment) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Environment) GetVariables() []byte {
@@ -2380,7 +2463,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_muster_v1_world_proto_msgTypes[17]
+	mi := &file_muster_v1_world_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2392,7 +2475,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[17]
+	mi := &file_muster_v1_world_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2405,7 +2488,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Resources) GetGpus() uint32 {
@@ -2449,7 +2532,7 @@ type TimeWarning struct {
 
 func (x *TimeWarning) Reset() {
 	*x = TimeWarning{}
-	mi := &file_muster_v1_world_proto_msgTypes[18]
+	mi := &file_muster_v1_world_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2461,7 +2544,7 @@ func (x *TimeWarning) String() string {
 func (*TimeWarning) ProtoMessage() {}
 
 func (x *TimeWarning) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[18]
+	mi := &file_muster_v1_world_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2474,7 +2557,7 @@ func (x *TimeWarning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeWarning.ProtoReflect.Descriptor instead.
 func (*TimeWarning) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *TimeWarning) GetSignal() uint32 {
@@ -2511,7 +2594,7 @@ type Condition struct {
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_muster_v1_world_proto_msgTypes[19]
+	mi := &file_muster_v1_world_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2523,7 +2606,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[19]
+	mi := &file_muster_v1_world_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2536,7 +2619,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Condition) GetStatus() Status {
@@ -2628,7 +2711,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_muster_v1_world_proto_msgTypes[20]
+	mi := &file_muster_v1_world_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2640,7 +2723,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[20]
+	mi := &file_muster_v1_world_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2653,7 +2736,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{20}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -2825,7 +2908,7 @@ type WorldDrop struct {
 
 func (x *WorldDrop) Reset() {
 	*x = WorldDrop{}
-	mi := &file_muster_v1_world_proto_msgTypes[21]
+	mi := &file_muster_v1_world_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2837,7 +2920,7 @@ func (x *WorldDrop) String() string {
 func (*WorldDrop) ProtoMessage() {}
 
 func (x *WorldDrop) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[21]
+	mi := &file_muster_v1_world_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2850,7 +2933,7 @@ func (x *WorldDrop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldDrop.ProtoReflect.Descriptor instead.
 func (*WorldDrop) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{21}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *WorldDrop) GetCreated() uint64 {
@@ -2895,7 +2978,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_muster_v1_world_proto_msgTypes[22]
+	mi := &file_muster_v1_world_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2907,7 +2990,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[22]
+	mi := &file_muster_v1_world_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2920,7 +3003,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{22}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Replica) GetJob() string {
@@ -3060,7 +3143,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\tRankUsage\x12!\n" +
 	"\fmemory_bytes\x18\x01 \x01(\x04R\vmemoryBytes\x12*\n" +
 	"\x11peak_memory_bytes\x18\x02 \x01(\x04R\x0fpeakMemoryBytes\x12\x15\n" +
-	"\x06cpu_ns\x18\x03 \x01(\x04R\x05cpuNs\"\x84\x03\n" +
+	"\x06cpu_ns\x18\x03 \x01(\x04R\x05cpuNs\"\x97\x03\n" +
 	"\x05Cause\x12\x12\n" +
 	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12#\n" +
@@ -3071,7 +3154,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"at_unix_ms\x18\x06 \x01(\x03R\batUnixMs\x12,\n" +
 	"\x05fault\x18\a \x01(\x0e2\x16.muster.v1.Cause.FaultR\x05fault\x12\x16\n" +
 	"\x06caller\x18\b \x01(\tR\x06caller\x12\x16\n" +
-	"\x06number\x18\t \x01(\x04R\x06number\"\x82\x01\n" +
+	"\x06number\x18\t \x01(\x04R\x06number\"\x95\x01\n" +
 	"\x05Fault\x12\x15\n" +
 	"\x11FAULT_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -3079,7 +3162,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\rFAULT_REQUEST\x10\x02\x12\x11\n" +
 	"\rFAULT_EARLIER\x10\x03\x12\x15\n" +
 	"\x10FAULT_PREEMPTION\x10\xc8\x01\x12\x15\n" +
-	"\x10FAULT_TIME_LIMIT\x10\xc9\x01\"\xd8\x01\n" +
+	"\x10FAULT_TIME_LIMIT\x10\xc9\x01\x12\x11\n" +
+	"\fFAULT_GROWTH\x10\xdc\x01\"\xd8\x01\n" +
 	"\bTimeouts\x12,\n" +
 	"\x12report_interval_ns\x18\x01 \x01(\x03R\x10reportIntervalNs\x12\x19\n" +
 	"\blease_ns\x18\x02 \x01(\x03R\aleaseNs\x12\x19\n" +
@@ -3088,7 +3172,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"evictionNs\x12\x1f\n" +
 	"\vdelivery_ns\x18\x05 \x01(\x03R\n" +
 	"deliveryNs\x12&\n" +
-	"\x0fproc_timeout_ns\x18\x06 \x01(\x03R\rprocTimeoutNs\"\xc4\a\n" +
+	"\x0fproc_timeout_ns\x18\x06 \x01(\x03R\rprocTimeoutNs\"\xf3\a\n" +
 	"\tWorldSpec\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12&\n" +
 	"\x05shape\x18\x02 \x01(\v2\x10.muster.v1.ShapeR\x05shape\x12$\n" +
@@ -3113,10 +3197,15 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\rtime_limit_ns\x18\xca\x01 \x01(\x03R\vtimeLimitNs\x12+\n" +
 	"\x04warn\x18\xcb\x01 \x01(\v2\x16.muster.v1.TimeWarningR\x04warn\x12!\n" +
 	"\vpreemptible\x18\xcc\x01 \x01(\bR\vpreemptible\x12&\n" +
-	"\x0edistinct_hosts\x18\xcd\x01 \x01(\bR\rdistinctHosts\x12*\n" +
+	"\x0edistinct_hosts\x18\xcd\x01 \x01(\bR\rdistinctHosts\x12-\n" +
+	"\aelastic\x18\xdc\x01 \x01(\v2\x12.muster.v1.ElasticR\aelastic\x12*\n" +
 	"\x06upload\x18\x89\x02 \x01(\v2\x11.muster.v1.UploadR\x06upload\x129\n" +
 	"\venvironment\x18\x9d\x02 \x01(\v2\x16.muster.v1.EnvironmentR\venvironmentB\x13\n" +
-	"\x11_replace_after_ns\"\x1c\n" +
+	"\x11_replace_after_ns\"g\n" +
+	"\aElastic\x12\x1b\n" +
+	"\tmin_procs\x18\x01 \x01(\rR\bminProcs\x12\x1b\n" +
+	"\tmax_procs\x18\x02 \x01(\rR\bmaxProcs\x12\"\n" +
+	"\rgrow_after_ns\x18\x03 \x01(\x03R\vgrowAfterNs\"\x1c\n" +
 	"\x06Upload\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\"Z\n" +
 	"\aArchive\x12\x12\n" +
@@ -3143,7 +3232,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\bsince_ns\x18\x02 \x01(\x03R\asinceNs\x12\"\n" +
 	"\rsince_unix_ms\x18\x03 \x01(\x03R\vsinceUnixMs\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x19\n" +
-	"\bwas_live\x18\x05 \x01(\bR\awasLive\"\xf5\t\n" +
+	"\bwas_live\x18\x05 \x01(\bR\awasLive\"\x85\n" +
+	"\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12)\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x15.muster.v1.Event.KindR\x04kind\x12\x19\n" +
@@ -3170,7 +3260,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\bposition\x18\x13 \x01(\x04R\bposition\x12%\n" +
 	"\x0eworld_position\x18\x14 \x01(\x04R\rworldPosition\x12)\n" +
 	"\x04drop\x18\xd7\x01 \x01(\v2\x14.muster.v1.WorldDropR\x04drop\x12\x11\n" +
-	"\x03job\x18\xa2\x02 \x01(\tR\x03job\"\xcf\x04\n" +
+	"\x03job\x18\xa2\x02 \x01(\tR\x03job\"\xdf\x04\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12KIND_WORLD_CREATED\x10\x01\x12\x15\n" +
@@ -3203,6 +3293,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\vKIND_LEADER\x10\x18\x12\x14\n" +
 	"\x0fKIND_PREEMPTION\x10\xc8\x01\x12\x14\n" +
 	"\x0fKIND_TIME_LIMIT\x10\xc9\x01\x12\x0e\n" +
+	"\tKIND_SIZE\x10\xdc\x01\x12\x0e\n" +
 	"\tKIND_EXEC\x10\x93\x02\x12\r\n" +
 	"\bKIND_JOB\x10\xa2\x02\"Z\n" +
 	"\tWorldDrop\x12\x18\n" +
@@ -3271,7 +3362,7 @@ func file_muster_v1_world_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_muster_v1_world_proto_goTypes = []any{
 	(Role)(0),                // 0: muster.v1.Role
 	(Mode)(0),                // 1: muster.v1.Mode
@@ -3298,15 +3389,16 @@ var file_muster_v1_world_proto_goTypes = []any{
 	(*Cause)(nil),            // 22: muster.v1.Cause
 	(*Timeouts)(nil),         // 23: muster.v1.Timeouts
 	(*WorldSpec)(nil),        // 24: muster.v1.WorldSpec
-	(*Upload)(nil),           // 25: muster.v1.Upload
-	(*Archive)(nil),          // 26: muster.v1.Archive
-	(*Environment)(nil),      // 27: muster.v1.Environment
-	(*Resources)(nil),        // 28: muster.v1.Resources
-	(*TimeWarning)(nil),      // 29: muster.v1.TimeWarning
-	(*Condition)(nil),        // 30: muster.v1.Condition
-	(*Event)(nil),            // 31: muster.v1.Event
-	(*WorldDrop)(nil),        // 32: muster.v1.WorldDrop
-	(*Replica)(nil),          // 33: muster.v1.Replica
+	(*Elastic)(nil),          // 25: muster.v1.Elastic
+	(*Upload)(nil),           // 26: muster.v1.Upload
+	(*Archive)(nil),          // 27: muster.v1.Archive
+	(*Environment)(nil),      // 28: muster.v1.Environment
+	(*Resources)(nil),        // 29: muster.v1.Resources
+	(*TimeWarning)(nil),      // 30: muster.v1.TimeWarning
+	(*Condition)(nil),        // 31: muster.v1.Condition
+	(*Event)(nil),            // 32: muster.v1.Event
+	(*WorldDrop)(nil),        // 33: muster.v1.WorldDrop
+	(*Replica)(nil),          // 34: muster.v1.Replica
 }
 var file_muster_v1_world_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.ProcRef.role:type_name -> muster.v1.Role
@@ -3327,22 +3419,23 @@ var file_muster_v1_world_proto_depIdxs = []int32{
 	11, // 15: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
 	16, // 16: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
 	17, // 17: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
-	28, // 18: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
-	29, // 19: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
-	25, // 20: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
-	27, // 21: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
-	3,  // 22: muster.v1.Condition.status:type_name -> muster.v1.Status
-	10, // 23: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
-	0,  // 24: muster.v1.Event.role:type_name -> muster.v1.Role
-	3,  // 25: muster.v1.Event.status:type_name -> muster.v1.Status
-	2,  // 26: muster.v1.Event.health:type_name -> muster.v1.Health
-	20, // 27: muster.v1.Event.exit:type_name -> muster.v1.Exit
-	32, // 28: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
-	29, // [29:29] is the sub-list for method output_type
-	29, // [29:29] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	29, // 18: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
+	30, // 19: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
+	25, // 20: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
+	26, // 21: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
+	28, // 22: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
+	3,  // 23: muster.v1.Condition.status:type_name -> muster.v1.Status
+	10, // 24: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
+	0,  // 25: muster.v1.Event.role:type_name -> muster.v1.Role
+	3,  // 26: muster.v1.Event.status:type_name -> muster.v1.Status
+	2,  // 27: muster.v1.Event.health:type_name -> muster.v1.Health
+	20, // 28: muster.v1.Event.exit:type_name -> muster.v1.Exit
+	33, // 29: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
+	30, // [30:30] is the sub-list for method output_type
+	30, // [30:30] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_world_proto_init() }
@@ -3353,14 +3446,14 @@ func file_muster_v1_world_proto_init() {
 	file_muster_v1_world_proto_msgTypes[3].OneofWrappers = []any{}
 	file_muster_v1_world_proto_msgTypes[4].OneofWrappers = []any{}
 	file_muster_v1_world_proto_msgTypes[13].OneofWrappers = []any{}
-	file_muster_v1_world_proto_msgTypes[17].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[18].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_world_proto_rawDesc), len(file_muster_v1_world_proto_rawDesc)),
 			NumEnums:      11,
-			NumMessages:   23,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -17,6 +17,7 @@ function eventLook(e) {
     case "KIND_JOB": return e.status ? STATUS[e.status] : look("stopped", "dot", word + ":");
     case "KIND_LEADER": return look("done", "crown", word);
     case "KIND_PREEMPTION": return look("stopped", "half", word + ":");
+    case "KIND_SIZE": return look("waiting", "half", word + ":");
     case "KIND_TIME_LIMIT": return look("waiting", "clock", word + ":");
     case "KIND_EXEC": return look("stopped", "dot", word + ":");
     case "KIND_STARTED": case "KIND_PROC_JOINED": return { ...RANK.alive, word };

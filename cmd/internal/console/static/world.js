@@ -21,7 +21,7 @@ import {
 const MAX_GROUPS = 6;
 const MAX_RUNS = 10;
 /** Headings for causes that are no failure of a rank. @type {Record<string, string>} */
-const FAULTS = { FAULT_PREEMPTION: "Made room for another world", FAULT_TIME_LIMIT: "Time limit" };
+const FAULTS = { FAULT_PREEMPTION: "Made room for another world", FAULT_TIME_LIMIT: "Time limit", FAULT_GROWTH: "Grew" };
 /** Names of the signals that usually warn, by their numbers on Linux. @type {Record<number, string>} */
 const SIGNALS = { 1: "HUP", 2: "INT", 10: "USR1", 12: "USR2", 15: "TERM" };
 
@@ -147,7 +147,7 @@ function placement(w, m, explained) {
 
 /** @param {World} w */
 function specification(w) {
-  const { exec, shape, restart, onFailure, timeLimitNs, warn } = w.spec ?? {}, t = w.timeouts ?? {};
+  const { exec, shape, elastic, restart, onFailure, timeLimitNs, warn } = w.spec ?? {}, t = w.timeouts ?? {};
   const stops = onFailure ? onFailure === "FAILURE_POLICY_STOP" : exec;
   return card("Specification", facts([
     ["Program", exec && h("code", null, program(w))],
@@ -155,6 +155,7 @@ function specification(w) {
     ["Environment", exec?.variables?.map(v => h("p", { class: "mono" }, v.value ? labelText(v) : v.key))],
     ["Secrets", exec?.secrets?.map(secret => secret.name).join(", ")],
     ["Shape", shape && (shape.open ? "open" : shape.dims?.join(" × ") ?? "1")],
+    ["Elastic", elastic && `${count(elastic.minProcs)} to ${plural(elastic.maxProcs, "rank")}${w.growsTo ? `, grows to ${count(w.growsTo)}` : ""}`],
     ["After a failure", restart?.ranks ? `${restart.ranks === "RANKS_ALL" ? "All" : "Failed"} ranks restart after ${limit(restart.pauseNs)} to ${limit(restart.maxPauseNs)}`
       : stops ? "All ranks are stopped" : "The other ranks continue"],
     ["Timeouts", `lease ${limit(t.leaseNs)}, start ${limit(t.startNs)}, eviction ${limit(t.evictionNs)}, grace ${limit(t.procTimeoutNs)}`],

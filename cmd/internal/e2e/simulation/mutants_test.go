@@ -68,6 +68,9 @@ var mutants = []mutant{
 	{"a preemption is counted as a restart", "restarts", "fsm/host_preempt.go", []string{
 		"s.newCause(musterv1.Cause_FAULT_PREEMPTION, why)", "s.newCause(musterv1.Cause_FAULT_UNSPECIFIED, why)",
 	}},
+	{"hosts of an elastic world get different sizes", "size", "fsm/member_orders.go", []string{
+		"WorldSize: n,", "WorldSize: max(n, min(place, 1)*MaxSize(w.rec.Spec)),",
+	}},
 	{"a program is killed before its grace period has ended", "outcome", "cmd/internal/agent/runs.go", []string{
 		"one.program.StopNow(timeout)", "one.program.StopNow(timeout / 2)",
 	}},

@@ -20,6 +20,7 @@ const (
 	Expiry       Check = "expiry"       // no healthy member expires
 	Restarts     Check = "restarts"     // only a program's own failures use its restarts
 	Outcome      Check = "outcome"      // a world ends as its programs and users have decided
+	Size         Check = "size"         // the ranks of an attempt agree on a size within the range
 	Frozen       Check = "frozen"       // a program runs in the upload of its world
 	Watch        Check = "watch"        // watchers miss nothing
 	Replicas     Check = "replicas"     // replicas are equal

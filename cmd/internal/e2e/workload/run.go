@@ -16,6 +16,7 @@ type Run struct {
 	Generation  uint64
 	Rank        uint32
 	Attempt     uint32
+	Size        uint32
 	Incarnation uint64
 	// Job is empty unless its world belongs to one.
 	Job string
@@ -51,7 +52,7 @@ func NewRun(host string, getenv func(name string) string) Run {
 	return Run{
 		Span: Span{From: time.Now()}, Host: host, World: getenv("MUSTER_WORLD"), Generation: number("MUSTER_GENERATION"),
 		Rank: uint32(number("RANK")), Attempt: uint32(number("MUSTER_ATTEMPT")), Incarnation: number("MUSTER_INCARNATION"),
-		FirstRank: uint32(number("RANK") - number("LOCAL_RANK")), Job: getenv("MUSTER_JOB"),
+		FirstRank: uint32(number("RANK") - number("LOCAL_RANK")), Job: getenv("MUSTER_JOB"), Size: uint32(number("WORLD_SIZE")),
 		Devices: strings.FieldsFunc(getenv("CUDA_VISIBLE_DEVICES"), func(r rune) bool { return r == ',' }),
 	}
 }

@@ -18,8 +18,10 @@ func (h *poolHistory) checkRuns(runs []Run) {
 			h.checkOnce(earlier, run)
 			h.checkOvertaken(earlier, run)
 			h.checkShared(earlier, run)
+			h.checkSameSize(earlier, run)
 		}
 		h.checkGivenAway(run)
+		h.checkSize(run)
 		h.checkSignal(run, runs)
 		h.checkKill(run)
 	}
@@ -138,7 +140,8 @@ func (h *poolHistory) checkSignal(run Run, runs []Run) {
 	}
 	j, life, hosts := h.jobs[run.World], h.lifeUntil(run.World, run.Signaled), h.placed[run.Generation]
 	outOfTime := j.TimeLimitNs != 0 && run.Signaled.Sub(j.created) >= time.Duration(j.TimeLimitNs)
-	mayEnd := outOfTime || j.Preemptible || j.Timeouts.StartNs != 0 || h.ownFailures(j, run.Generation, runs, run.Signaled) > 0
+	mayEnd := outOfTime || j.Preemptible || j.Elastic != nil || j.Timeouts.StartNs != 0 ||
+		h.ownFailures(j, run.Generation, runs, run.Signaled) > 0
 	if !mayEnd && len(h.asked(run.World, life, toStop, toRestart, toUpdate, toLimitTime)) == 0 && len(h.drains(hosts, life)) == 0 &&
 		!h.disturbed(life, hosts...) {
 		h.failRun(Outcome, run.Signaled, run, run, "%v is asked to end without a cause", run)

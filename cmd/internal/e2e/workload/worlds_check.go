@@ -39,7 +39,7 @@ func (h *poolHistory) judge(s sighting, w *musterv1.WorldView, runs []Run) (_ Ch
 	}
 	switch w.Condition.Status {
 	case musterv1.Status_STATUS_COMPLETED:
-		for rank := range j.size() {
+		for rank := range max(j.size(), w.Wanted) {
 			if last := lastRun(runs, w.Generation, rank, s.To); last.End != Completed && !h.record.restoredDuring(life) {
 				return Outcome, fmt.Sprintf("has completed, but not the last run of rank %d", rank)
 			}

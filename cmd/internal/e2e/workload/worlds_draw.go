@@ -66,6 +66,9 @@ func (d dice) job(cfg *Config, name, team string, small, modern bool) job {
 	if modern {
 		d.resources(j)
 	}
+	if modern && !small && j.Restart.GetRanks() == musterv1.RestartPolicy_RANKS_ALL && d.percent(40) {
+		d.elastic(j)
+	}
 	if modern && cfg.Uploads && d.percent(30) {
 		j.upload = drawOne(d, uploads()...)
 		j.Upload = &musterv1.Upload{Hash: j.upload.GetHash()}

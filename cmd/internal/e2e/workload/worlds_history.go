@@ -147,6 +147,7 @@ func worldEnded(w *musterv1.WorldView) bool {
 	return status == musterv1.Status_STATUS_COMPLETED || status == musterv1.Status_STATUS_FAILED || status == musterv1.Status_STATUS_STOPPED
 }
 
+// size returns the number of ranks, or the least one of an elastic world.
 func (j job) size() uint32 { return j.Shape.Dims[0] }
 
 // gpus returns the number of GPUs for each rank, if the world names one.

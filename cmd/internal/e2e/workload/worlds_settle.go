@@ -84,6 +84,7 @@ func (h *poolHistory) progress(s sighting, runs []Run) (late map[string]string, 
 	hostsKnown, busy := len(late) == 0, 0
 	for _, w := range s.living() {
 		j := h.jobs[w.World]
+		size := max(j.size(), w.Wanted) // more if it is elastic
 		running, completed, lost := countRanks(s, w, runs)
 		// Muster does not replace a lost host while the other ranks make steps, and lets no such
 		// world give way.
@@ -92,7 +93,7 @@ func (h *poolHistory) progress(s sighting, runs []Run) (late map[string]string, 
 			busy++
 		}
 		switch fits := h.fits(s, w, running+completed > 0); {
-		case running > 0 && running+completed == j.size(), makesSteps && !j.restartsRanksAlone() && running+completed+lost == j.size():
+		case running > 0 && running+completed == size, makesSteps && !j.restartsRanksAlone() && running+completed+lost == size:
 			done = append(done, w)
 		case j.OnFailure == musterv1.FailurePolicy_FAILURE_POLICY_KEEP && w.Condition.Status == musterv1.Status_STATUS_UNHEALTHY:
 			done = append(done, w) // it waits for its owner
@@ -101,7 +102,7 @@ func (h *poolHistory) progress(s sighting, runs []Run) (late map[string]string, 
 		case !fits && w.Condition.Status == musterv1.Status_STATUS_PENDING:
 			continue
 		}
-		late[w.World] = fmt.Sprintf("%s has %d of %d ranks running, and is %v: %s", w.World, running, j.size(), w.Condition.Status, w.Condition.Reason)
+		late[w.World] = fmt.Sprintf("%s has %d of %d ranks running, and is %v: %s", w.World, running, size, w.Condition.Status, w.Condition.Reason)
 	}
 	return late, done
 }

@@ -47,6 +47,7 @@ func (h *poolHistory) countSituations() {
 				live, ofHost := status == musterv1.Status_STATUS_LIVE, c.Fault == musterv1.Cause_FAULT_HOST
 				seen(HangDetected, c.Exit.GetFailure() == "no progress")
 				seen(PreemptedResumed, live && c.Fault == musterv1.Cause_FAULT_PREEMPTION && w.Spec.Preemptible)
+				seen(WorldGrew, live && c.Fault == musterv1.Cause_FAULT_GROWTH)
 				seen(DrainMovedWorld, live && ofHost && strings.Contains(c.Text, "drained"))
 				seen(LostHostReplaced, live && ofHost && c.Machine != "" && w.Attempt > 1)
 				seen(UpdateRestarted, live && c.Fault == musterv1.Cause_FAULT_REQUEST && c.Text == "it gets another program")
@@ -64,6 +65,9 @@ func (h *poolHistory) countSituations() {
 	for _, run := range runs {
 		killedByKeeper := run.End == Killed && !run.Signaled.IsZero() && !h.disturbed(Span{run.To, run.To}, run.Host)
 		count(KilledAfterGrace, run.World, run.Generation, killedByKeeper)
+		count(WorldShrank, run.World, run.Generation, slices.ContainsFunc(runs, func(other Run) bool {
+			return other.Generation == run.Generation && other.Attempt < run.Attempt && other.Size > run.Size
+		}))
 		count(RankRanTwice, run.World, run.Generation, slices.ContainsFunc(runs, func(other Run) bool {
 			return sameRank(run, other) && run.Host != other.Host && run.Overlaps(other.Span)
 		}))

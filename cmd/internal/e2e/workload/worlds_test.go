@@ -111,6 +111,13 @@ func TestPoolChecks_TellBadFromGood(t *testing.T) {
 			s.record.outages = append(s.record.outages, Outage{Span{second(21), second(22)}, "h1", PowerLost})
 			s.start("h1", 30, 1, 100)
 		}, func(s *poolStory) { s.world.Procs[0].Health = musterv1.Health_HEALTH_UNSPECIFIED }},
+		{Size, "has the size 2, but", func(s *poolStory) {
+			other := s.start("h2", 11, 1, 101)
+			other.Rank, other.Size = 1, 2
+		}, func(s *poolStory) { s.first.Size = 2 }},
+		{Size, "outside of the range", func(s *poolStory) {
+			s.job.Elastic, s.first.Size = &musterv1.Elastic{MinProcs: 1, MaxProcs: 2}, 3
+		}, func(s *poolStory) { s.first.Size = 2 }},
 		{Once, "repeats the attempt", func(s *poolStory) { s.start("h2", 30, 1, 101) }, func(s *poolStory) { s.strike("h1", 10, 30) }},
 		{Once, "starts while", func(s *poolStory) { s.start("h1", 30, 2, 101).Devices = []string{"1"} }, func(s *poolStory) { s.end(Crashed, 30) }},
 		{Fencing, "starts after", func(s *poolStory) { s.start("h2", 11, 0, 99) }, func(s *poolStory) { s.version2 = time.Time{} }},

@@ -1,0 +1,152 @@
+package fsm
+
+import (
+	"fmt"
+	"slices"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// The scheduler keeps free room for an elastic world that is below its maximum. The world finishes
+// its next save, and its ranks end as for a restart, which is not counted. The next attempt then
+// has that room too, whatever has ended this one. The room is in the state, so the next leader
+// keeps it. The scheduler may take it back for a waiting world until the ranks begin to end.
+
+// MayGrow reports whether a world is elastic, below its maximum, and not about to lose its hosts.
+func MayGrow(w *musterv1.WorldRecord) bool {
+	return Size(w.Spec) < MaxSize(w.Spec) && w.End == nil && w.Preemption == nil && w.Warned == 0
+}
+
+// growsTo returns the size of a world with the room that is kept for it; 0 if none is.
+func growsTo(w *musterv1.WorldRecord) uint32 {
+	if w.Growth == nil {
+		return 0
+	}
+	return Size(w.Spec) + uint32(len(w.Growth.Hosts))*w.Spec.ProcsPerHost
+}
+
+// describeGrowth continues a sentence whose subject is a world with a growth.
+func describeGrowth(w *musterv1.WorldRecord) string {
+	when := "after its next save"
+	switch {
+	case w.Stop != 0 && w.FirstCause.GetFault() != musterv1.Cause_FAULT_GROWTH: // it may lose hosts
+		return fmt.Sprintf("gets further room for %s in its next attempt", plural(growsTo(w)-Size(w.Spec), "rank"))
+	case w.Stop != 0 || w.PausedUntilNs != 0:
+		when = "with its next attempt"
+	case w.SavedNs == 0:
+		when = fmt.Sprintf("after its first save, or when it has been Live for %v", nanoseconds(GrowAfterNs(w.Spec.Elastic)))
+	}
+	return fmt.Sprintf("grows to %d ranks %s", growsTo(w), when)
+}
+
+// applyGrow replaces the room that is kept for an elastic world.
+func (s *State) applyGrow(g *musterv1.Grow) *musterv1.Outcome {
+	w := s.byGeneration[g.GetGeneration()]
+	if w == nil || w.rec.Spec.GetElastic() == nil || w.rec.Attempt != g.Attempt || w.rec.Stop != g.Stop {
+		return refusePlan(fmt.Errorf("generation %d is not elastic, or has changed", g.GetGeneration()))
+	}
+	before := growsTo(w.rec)
+	if len(g.Hosts) == 0 {
+		if s.dropGrowth(w); before != 0 {
+			s.emitWorld(w, musterv1.Event_KIND_SIZE, "it keeps its size: the room has gone, or a waiting world needs it")
+		}
+		return &musterv1.Outcome{}
+	}
+	if err := s.checkGrow(w, g); err != nil {
+		return refusePlan(err)
+	}
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		if rec.Growth == nil {
+			rec.Growth = &musterv1.Growth{SinceNs: s.core.ClockNs}
+		}
+		rec.Growth.Hosts = g.Hosts
+	})
+	if growsTo(w.rec) != before {
+		s.emitWorld(w, musterv1.Event_KIND_SIZE, "it "+describeGrowth(w.rec))
+	}
+	s.armTimer(TimerGrowth, w.rec)
+	s.touch(w)
+	return &musterv1.Outcome{}
+}
+
+// checkGrow returns an error unless w could have further places on the hosts of a command now.
+func (s *State) checkGrow(w *world, g *musterv1.Grow) error {
+	if !MayGrow(w.rec) || w.places.Len() == 0 || len(w.vacant) > 0 || !fitsGrowth(w.rec.Spec, g.Hosts) {
+		return fmt.Errorf("world %s cannot grow by %d places", w.rec.World, len(g.Hosts))
+	}
+	sizes := slices.Repeat([]int{int(w.rec.Spec.ProcsPerHost)}, len(g.Hosts))
+	_, err := s.checkHostsOf(w, &musterv1.Place{Number: g.Number, Hosts: g.Hosts}, sizes, &balance{s.freedBy(nil), s.held[w.rec.Team]})
+	return err
+}
+
+// fitsGrowth reports whether an elastic world can have a further place on each of some hosts.
+func fitsGrowth(spec *musterv1.WorldSpec, hosts []uint32) bool {
+	n := uint64(Size(spec)) + uint64(len(hosts))*uint64(spec.ProcsPerHost)
+	return len(hosts) > 0 && len(hosts) <= MaxClaimed && isInRange(spec, n)
+}
+
+// fitsElastic checks the parts of a world's record that concern its size.
+func (s *State) fitsElastic(w *musterv1.WorldRecord) bool {
+	if w.Spec.GetElastic() == nil {
+		return w.Growth == nil
+	}
+	g := w.Growth
+	return checkElastic(w.Spec) == nil && len(w.FirstRanks) == 0 && !w.ProcsPerHostChosen &&
+		(g == nil || fitsGrowth(w.Spec, g.Hosts) && s.arePast(g.SinceNs) && fits(g, 3*MaxClaimed))
+}
+
+func (s *State) dropGrowth(w *world) {
+	if w.rec.Growth != nil {
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Growth = nil })
+	}
+}
+
+// settleGrowth ends the attempt of w once there is no save to wait for.
+func (s *State) settleGrowth(w *world) {
+	switch g := w.rec.Growth; {
+	case g == nil:
+	case !MayGrow(w.rec):
+		s.dropGrowth(w)
+	case w.rec.Stop != 0:
+	case len(w.vacant) > 0 || s.mayResize(w): // such as during a pause
+		s.takeGrowth(w)
+	case w.rec.Condition.Status != musterv1.Status_STATUS_LIVE || !w.isLive() || w.completed > 0:
+	case (w.rec.SavedNs != 0 || g.Overdue) && !s.awaitsSaveAfter(w, g.SinceNs):
+		why := fmt.Sprintf("it grows from %d to %d ranks", Size(w.rec.Spec), growsTo(w.rec))
+		s.blame(w, s.newCause(musterv1.Cause_FAULT_GROWTH, why))
+		s.beginStop([]ending{{world: w, restarting: musterv1.RestartPolicy_RANKS_ALL}}, false, 0, why)
+	}
+}
+
+// growthDeadline returns when a world that has reported no save no longer waits for one.
+func (*State) growthDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
+	waits := rec.Growth != nil && !rec.Growth.Overdue && rec.SavedNs == 0 && rec.Condition.Status == musterv1.Status_STATUS_LIVE
+	return rec.Condition.SinceNs + GrowAfterNs(rec.Spec.GetElastic()), waits
+}
+
+// growUnsaved lets settleGrowth end the attempt, unless the first save is in progress.
+func (s *State) growUnsaved(w *world) {
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Growth.Overdue = true })
+	s.touch(w)
+}
+
+// takeGrowth adds the room that is kept for w after the hosts that it still has. If it has lost
+// more than that, or cannot have the room, the scheduler decides anew.
+func (s *State) takeGrowth(w *world) {
+	g := w.rec.Growth
+	if s.dropGrowth(w); g == nil || !s.mayResize(w) || w.places.Len() == 0 {
+		return
+	}
+	p := &musterv1.Place{Number: s.core.Number, Anew: true}
+	for _, place := range w.places.Values() {
+		p.Hosts = append(p.Hosts, place.Host)
+	}
+	p.Hosts = append(p.Hosts, g.Hosts...)
+	for i := range p.Hosts {
+		p.FirstRanks = append(p.FirstRanks, uint32(i)*w.rec.Spec.ProcsPerHost)
+	}
+	without := &balance{s.freedBy([]*world{w}), s.held[w.rec.Team].With(w.rec, w.held.Times(-1))}
+	if hosts, err := s.checkPlace(w, p, without); err == nil && len(hosts) >= int(PlacesOf(w.rec)) {
+		s.place(w, p, hosts)
+	}
+}
