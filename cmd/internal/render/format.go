@@ -70,6 +70,14 @@ func outOf(count, wanted uint32) string {
 	return fmt.Sprintf("%d/%d", count, wanted)
 }
 
+// presentShapeText is shapeText for a world that exists: an elastic one also has a size.
+func presentShapeText(spec *musterv1.WorldSpec) string {
+	if spec.GetElastic() == nil {
+		return shapeText(spec)
+	}
+	return fmt.Sprintf("%d (%s)", fsm.Size(spec), shapeText(spec))
+}
+
 func shapeText(spec *musterv1.WorldSpec) string {
 	switch {
 	case spec == nil:
@@ -77,7 +85,7 @@ func shapeText(spec *musterv1.WorldSpec) string {
 	case spec.GetShape().GetOpen():
 		return "open"
 	case spec.Elastic != nil:
-		return fmt.Sprintf("%d (%d:%d)", fsm.Size(spec), spec.Elastic.MinProcs, spec.Elastic.MaxProcs)
+		return fmt.Sprintf("%d:%d", spec.Elastic.MinProcs, spec.Elastic.MaxProcs)
 	case len(spec.GetShape().GetDims()) == 0:
 		return "1"
 	}

@@ -33,7 +33,7 @@ func WorldTable(t *Buffer, view *musterv1.ViewResponse) {
 	var rows [][]string
 	for _, world := range view.GetWorlds() {
 		rows = append(rows, []string{
-			world.GetWorld(), StatusText(world), shapeText(world.GetSpec()),
+			world.GetWorld(), StatusText(world), presentShapeText(world.GetSpec()),
 			outOf(world.GetJoined(), world.GetWanted()), outOf(world.GetHealthy(), world.GetWanted()),
 			sinceText(view, world.GetCondition()),
 			strconv.FormatUint(world.GetGeneration(), 10), world.GetCondition().GetReason(), world.GetOwner(), world.GetTeam(),
@@ -105,7 +105,7 @@ func WorldDetails(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldV
 		pairs = append(pairs, [2]string{"First cause", CauseSentence(world.GetFirstCause())})
 	}
 	pairs = append(pairs,
-		[2]string{"Shape", shapeText(spec)},
+		[2]string{"Shape", presentShapeText(spec)},
 		[2]string{"Address", spec.GetAddress()},
 		[2]string{"Procs per host", perHost},
 		[2]string{"On failure", onFailure},
