@@ -74,7 +74,7 @@ func TestScripts(t *testing.T) {
 //	exec w [rank=N generation=N program=P arguments=N terminal=yes]
 //	upsert w shape=2,3|open [lease=5s report=1s start=… eviction=… proc=2s id=R issued=N]
 //	         [replace label=k:v revision=N per=4 exec port=P ready=join keep stops]
-//	         [devices=N on=k:v same=K priority=N reserved notify=URL again needs=F,G signal-to=group mpi]
+//	         [devices=N on=k:v same=K priority=N reserved notify=URL again needs=F,G signal-to=group mpi=true]
 //	         [restart=all|failed max=N window=1h pause=1s giveup=N finish=1m hang=1m environment]
 //	stop w … [id=R issued=N timeout=5s reason=R] · stop everything
 //	restart w [all | RANK …] · delete w · start EXECUTION

@@ -105,7 +105,7 @@ func (cfg *mpiConfig) startAgents(ctx context.Context, c *cluster.Cluster, m *me
 	})
 }
 
-// measure returns the time from the first call of MPI_Init until the last rank has left the barrier.
+// measure returns the time from the first MPI_Init until the last rank has left the barrier.
 func (cfg *mpiConfig) measure(ctx context.Context, c *cluster.Cluster, launcher []string, program string) (time.Duration, error) {
 	path := filepath.Join(c.Dir, "times")
 	defer os.Remove(path)

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// Bounds on the keys of a rank, of an attempt and of the leader. Each key and each rank counts with
-	// overhead.
+	// Bounds on the keys of a rank, of an attempt and of the leader. Each key and each rank counts
+	// with overhead.
 	maxRankBytes, maxAttemptBytes, maxBytes = 1 << 20, 64 << 20, 512 << 20
 	overhead                                = 64
 	// maxRanks bounds the work of a check.

@@ -6,8 +6,8 @@ import musterv1 "muster/proto/muster/v1"
 // must have "pmi" among the features of its offer. The session calls these methods, so they must
 // return soon.
 type PMIHandler interface {
-	// PMIReports returns the reports to send now. The client fills in their host. newSession means that
-	// the leader may have none of the earlier reports, and that no reply to them will arrive.
+	// PMIReports returns the reports to send now. The client fills in their host. newSession means
+	// that the leader may have none of the earlier reports, and that no reply to them will arrive.
 	PMIReports(newSession bool) []*musterv1.PMIReport
 	// PMIReply receives a reply. A call of PMIReports follows.
 	PMIReply(*musterv1.PMIReply)

@@ -22,8 +22,8 @@ const (
 	pmiReportBytes, maxPMIInFlight = 32 << 10, 2
 	// pmiRetry is the time after which a host repeats a report, since its reply may be dropped.
 	pmiRetry = 2 * time.Second
-	// pmiRetention is how long the keys of an attempt outlive its last run on this host. The end of the
-	// world may come much later, or on other hosts.
+	// pmiRetention is how long the keys of an attempt outlive its last run on this host. The end of
+	// the world may come much later, or on other hosts.
 	pmiRetention = 10 * time.Minute
 )
 

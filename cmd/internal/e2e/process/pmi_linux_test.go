@@ -72,7 +72,7 @@ func startThreeHosts(t *testing.T, c *Cluster) (agents []*Program) {
 func TestMPI_SurvivesLeaderRankAndAgents(t *testing.T) {
 	t.Parallel()
 	program := compileAllreduce(t, "mpicc.mpich", "mpich and libmpich-dev")
-	c := New(t, "--lease", "20s") // ranks spin, and a killed agent must return within it
+	c := New(t, "--lease", "10s") // ranks spin, and a killed agent must return within it
 	agents := startThreeHosts(t, c)
 	dir := newMPIDir(t, "hold-init", "hold-end.1", "hold-end.2")
 	c.succeeds("world", "create", "sum", "--procs", "5", "--procs-per-host", "2", "--restart", "all", "--backoff", "0s", dir.flag(), "--", program)
@@ -139,7 +139,7 @@ init() { pmi cmd=init pmi_version=1 pmi_subversion=1; pmi cmd=get_my_kvsname; kv
 // TestPMI_Clients needs no MPI.
 func TestPMI_Clients(t *testing.T) {
 	t.Parallel()
-	c := OneServer(t, "--lease", "20s")
+	c := OneServer(t, "--lease", "10s")
 	for _, name := range []string{"a", "b"} {
 		startHost(t, c, name, "--slots", "16")
 	}
@@ -180,7 +180,7 @@ func TestMPI_Python(t *testing.T) {
 	t.Parallel()
 	python := filepath.Join(need.Conda(t, "mpich"), "bin", "python")
 	const script = "from mpi4py import MPI; c = MPI.COMM_WORLD; print(f'{c.rank} has {c.allreduce(c.rank + 1)}')"
-	c := New(t, "--lease", "20s")
+	c := New(t, "--lease", "10s")
 	t.Run("run on two machines", func(t *testing.T) {
 		var launchers []*Program
 		for _, name := range []string{"x", "y"} {
