@@ -241,6 +241,10 @@ bench-hosts: benchmarks ## measure a pool of 15,625 hosts with 1,000,000 ranks, 
 bench-upload: benchmarks ## measure submits of 1,000 small files, and an upload of 200 MiB: one minute
 	.build/bench upload $(UPLOAD)
 
+.PHONY: bench-jobs
+bench-jobs: build ## compare the rate of one-line jobs with xargs and, as root, with Slurm: 3 minutes
+	go run ./cmd/bench jobs $(BENCH_JOBS)
+
 .PHONY: bench-mpi
 bench-mpi: build ## compare MPI_Init and a barrier of 64 ranks on 8 agents with MPICH's mpiexec
 	go run ./cmd/bench mpi $(BENCH_MPI)

@@ -68,6 +68,8 @@ func main() {
 	uploading.IntVar(&u.rounds, "rounds", 10, "submits of each kind with small files")
 	uploading.IntVar(&u.files, "files", 1000, "number of small files")
 	uploading.Int64Var(&u.bytes, "bytes", 200<<20, "size of the large upload")
+	var j jobsConfig
+	jobs := j.flags()
 	var i mpiConfig
 	mpi := flag.NewFlagSet("mpi", flag.ExitOnError)
 	mpi.IntVar(&i.rounds, "rounds", 5, "jobs under each launcher; the result is the median")
@@ -86,6 +88,7 @@ func main() {
 		"failover":  {failover, func(ctx context.Context) error { return failovers(ctx, *percent) }},
 		"heal":      {healing, func(ctx context.Context) error { return measureHealing(ctx, *healPercent, *healOnly) }},
 		"hosts":     {hosts, h.run},
+		"jobs":      {jobs, j.run},
 		"mpi":       {mpi, i.run},
 		"saves":     {saves, v.run},
 		"scale":     {scale, s.run},
@@ -94,7 +97,7 @@ func main() {
 		"upload":    {uploading, u.run},
 	}
 	if len(os.Args) < 2 || commands[os.Args[1]].run == nil {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|failover|heal|hosts|mpi|saves|scale|scheduler|soak|upload [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|failover|heal|hosts|jobs|mpi|saves|scale|scheduler|soak|upload [flags]")
 		os.Exit(2)
 	}
 	command := commands[os.Args[1]]
