@@ -163,8 +163,12 @@ func (l Logs) LastLines(order *musterv1.SpawnOrder) string {
 
 // Close marks the logs of a world as complete.
 func (l Logs) Close(world string) {
-	if generation, err := l.Latest(world, 0); err == nil {
-		_ = atomicfile.WriteUnsynced(filepath.Join(l.Dir, world, generation, endedFile), nil)
+	generation, err := l.Latest(world, 0)
+	if err != nil {
+		return
+	}
+	if f, err := os.OpenFile(filepath.Join(l.Dir, world, generation, endedFile), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600); err == nil {
+		_ = f.Close()
 	}
 }
 

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"maps"
@@ -22,6 +23,7 @@ type Ports struct {
 
 	mu    sync.Mutex
 	taken map[generation]port
+	last  uint32 // the port that was given last
 }
 
 type port struct {
@@ -53,7 +55,10 @@ func (p *Ports) take(g generation, attempt uint32) (uint32, error) {
 	if ok && held.attempt >= attempt {
 		return held.number, nil
 	}
-	next := p.lockNext(int(held.number))
+	if len(p.taken) == 0 {
+		p.last = 0
+	}
+	next := p.lockNext(int(cmp.Or(held.number, p.last))) // a busy host would else try the ports of all its worlds each time
 	switch {
 	case next.number != 0:
 		held.unlock()
@@ -63,7 +68,7 @@ func (p *Ports) take(g generation, attempt uint32) (uint32, error) {
 		return 0, p.noneFree()
 	}
 	next.attempt = attempt
-	p.taken[g] = next
+	p.taken[g], p.last = next, next.number
 	return next.number, nil
 }
 

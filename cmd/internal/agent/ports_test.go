@@ -94,3 +94,19 @@ func TestPorts_OfAttempts(t *testing.T) {
 		p.releaseAll()
 	}
 }
+
+// A busy host does not try the ports of its worlds again, and an idle one begins with the first.
+func TestPorts_OfABusyHost(t *testing.T) {
+	from := freeRange(t, 3)
+	p := portsOf(t, from, from+2)
+	for i, port := range []int{from, from + 1, from + 2, from, from + 1} {
+		got, err := p.take(generation{"a", uint64(i + 1)}, 1)
+		require.NoError(t, err)
+		require.EqualValues(t, port, got)
+		p.release(generation{"a", uint64(i)})
+	}
+	p.releaseAll()
+	got, err := p.take(generation{"b", 1}, 1)
+	require.NoError(t, err)
+	require.EqualValues(t, from, got)
+}

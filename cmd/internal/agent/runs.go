@@ -203,7 +203,8 @@ func (a *Agent) prepare(ctx context.Context) {
 	if a.cfg.State.local() == nil {
 		return
 	}
-	_ = a.keepers.Prepare(0) // starts none, but lets those of the first ranks return
+	_ = a.keepers.Prepare(0)         // starts none, but lets those of the first ranks return
+	_ = a.cfg.State.prepareSpares(0) // the same for directories
 	for {
 		select {
 		case <-ctx.Done():

@@ -10,6 +10,9 @@ import (
 	"muster/cmd/internal/keeper"
 )
 
+// maxUsed bounds the directories of ended runs that wait for another run.
+const maxUsed = 256
+
 // prepareSpares makes sure that the directories of n more ranks exist. Creating their files is most
 // of an agent's work at the start of a rank.
 func (d *StateDir) prepareSpares(n int) error {
@@ -22,6 +25,9 @@ func (d *StateDir) prepareSpares(n int) error {
 	d.mu.Unlock()
 	for _, dir := range used {
 		_ = os.RemoveAll(dir)
+	}
+	if err := os.Mkdir(filepath.Join(d.path, spareDir), 0o700); err != nil && !errors.Is(err, os.ErrExist) {
+		return err
 	}
 	for range missing {
 		dir := filepath.Join(d.path, spareDir, randomHex(8))
@@ -44,7 +50,7 @@ func (d *StateDir) useSpare(dir string, order []byte) bool {
 	f, err := os.OpenFile(filepath.Join(spare, orderFile), os.O_WRONLY, 0) // after O_TRUNC, ext4 would flush it
 	if err == nil {
 		_, err = f.Write(order)
-		err = errors.Join(err, f.Close())
+		err = errors.Join(err, f.Truncate(int64(len(order))), f.Close())
 	}
 	if err != nil || os.Rename(spare, dir) != nil {
 		_ = os.RemoveAll(spare)
@@ -53,25 +59,38 @@ func (d *StateDir) useSpare(dir string, order []byte) bool {
 	return true
 }
 
-// discard removes the directory of a rank. Other ranks may be starting, so it leaves the files of a
-// few directories to prepareSpares.
+// discard removes the directory of a rank. Other ranks may be starting, so it leaves the files to
+// one of them, or to prepareSpares.
 func (d *StateDir) discard(dir string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	aside := filepath.Join(d.path, spareDir, randomHex(8))
-	if d.local() != nil && len(d.used) < maxReady && unix.Rename(dir, aside) == nil {
+	if d.local() != nil && len(d.used) < maxUsed && unix.Rename(dir, aside) == nil {
 		d.used = append(d.used, aside)
 	} else {
 		_ = d.machine.RemoveAll(dir)
 	}
 }
 
-// takeSpare returns an empty text if there is none.
-func (d *StateDir) takeSpare() (dir string) {
+// takeSpare returns an empty text if there is none. A host that starts one short program after the
+// other never prepares any, and uses those of ended runs again.
+func (d *StateDir) takeSpare() string {
+	if dir := d.takeFirst(&d.spares); dir != "" {
+		return dir
+	}
+	dir := d.takeFirst(&d.used)
+	if dir == "" || keeper.ResetDir(dir, orderFile) {
+		return dir
+	}
+	_ = d.machine.RemoveAll(dir)
+	return ""
+}
+
+func (d *StateDir) takeFirst(dirs *[]string) (dir string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if len(d.spares) > 0 {
-		dir, d.spares = d.spares[0], d.spares[1:]
+	if len(*dirs) > 0 {
+		dir, *dirs = (*dirs)[0], (*dirs)[1:]
 	}
 	return dir
 }

@@ -35,7 +35,7 @@ import (
 //	                of earlier boots
 //	ranks/ORDER/    the order of a rank, where its keeper is found, and how far its program has come;
 //	                also its user, its last warning, and whether it is to be preempted
-//	spare/          directories that are prepared for the next ranks
+//	spare/          directories that are prepared for the next ranks, or left by ended ones
 //	uploads/        archives and their copies, see upload.go
 type StateDir struct {
 	path string // empty = nothing is kept, and no agent follows
@@ -47,7 +47,7 @@ type StateDir struct {
 	mu     sync.Mutex
 	temp   *os.File // a locked directory for the progress of ranks, if there is no path
 	spares []string // directories below spareDir
-	used   []string // directories below spareDir that wait for their removal
+	used   []string // directories below spareDir of ended runs
 }
 
 // DefaultStateDir returns the default directory of the current user.
@@ -229,6 +229,12 @@ func (d *StateDir) forget(order uint64) {
 	}
 }
 
+// isOrderOf reports whether an order belongs in a directory. After a crash of the machine, one that
+// was used again may have the order of its earlier run.
+func (d *StateDir) isOrderOf(dir string, order *musterv1.Order) bool {
+	return order.GetSpawn() != nil && d.rankDir(order.GetId()) == dir
+}
+
 // orders are those that were kept and not forgotten, by their numbers. One that was cut off is
 // dropped: it was never accepted, or its program has ended with a crash of the machine.
 func (d *StateDir) orders() ([]*musterv1.Order, error) {
@@ -244,7 +250,7 @@ func (d *StateDir) orders() ([]*musterv1.Order, error) {
 		dir := filepath.Join(d.path, "ranks", name)
 		text, err := d.machine.ReadFile(filepath.Join(dir, orderFile))
 		order := &musterv1.Order{}
-		if errors.Is(err, fs.ErrNotExist) || err == nil && (proto.Unmarshal(text, order) != nil || order.GetSpawn() == nil) {
+		if errors.Is(err, fs.ErrNotExist) || err == nil && (proto.Unmarshal(text, order) != nil || !d.isOrderOf(dir, order)) {
 			_ = d.machine.RemoveAll(dir)
 			continue
 		}

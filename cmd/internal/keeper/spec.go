@@ -165,8 +165,9 @@ func readStatus(dir string) (s Status, err error) {
 		return s, err
 	}
 	for _, line := range slices.Backward(bytes.Split(text, []byte("\n"))) {
-		if json.Unmarshal(line, &s) == nil {
-			break
+		var stored storedStatus
+		if json.Unmarshal(line, &stored) == nil && (stored.Of == "" || stored.Of == filepath.Base(dir)) {
+			return stored.Status, nil
 		}
 	}
 	return s, nil
@@ -185,7 +186,7 @@ func writeStatus(dir string, s Status) error {
 		return err
 	}
 	write := func() error {
-		text, err := json.Marshal(s)
+		text, err := json.Marshal(storedStatus{s, filepath.Base(dir)})
 		if err == nil {
 			_, err = f.WriteAt(append(text, '\n'), end)
 		}
