@@ -253,7 +253,7 @@ func (l *loader) load(r *musterv1.Record) error {
 		if b.Ended.Condition == nil {
 			return fmt.Errorf("%w: ended world %q without condition", ErrStateFile, b.Ended.World)
 		}
-		s.ended = append(s.ended, b.Ended)
+		s.addEnded(b.Ended)
 		l.endedGenerations[b.Ended.Generation] = true
 	case *musterv1.Record_Request:
 		s.requests.add(b.Request)

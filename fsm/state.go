@@ -37,6 +37,7 @@ type State struct {
 	inOrder      *btree.BTreeG[id.Seat] // the Detached members, in order
 	stops        map[uint64]*stop
 	ended        []*musterv1.WorldRecord        // oldest end first
+	endedNames   map[string]int                 // how many of those have each name
 	environments btree.Map[string, environment] // by id
 	outcomes     outcomeTable
 	jobs         jobTable
@@ -87,6 +88,7 @@ func New() *State {
 		detached:     map[id.Seat]*record{},
 		inOrder:      btree.NewBTreeGOptions(func(a, b id.Seat) bool { return a.Compare(b) < 0 }, btree.Options{NoLocks: true}),
 		stops:        map[uint64]*stop{},
+		endedNames:   map[string]int{},
 		outcomes:     outcomeTable{worlds: map[uint64]worldOutcomes{}},
 		pool:         newPool(),
 		jobs:         newJobTable(),

@@ -28,13 +28,18 @@ func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 	s.stopClock(rec)
 	s.dropWorld(w)
 	s.movedWorld(rec)
-	s.ended = append(s.ended, rec)
+	s.addEnded(rec)
 	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_Ended{Ended: rec}})
 	s.armTimer(TimerRetention, rec)
 	s.endReplica(rec)
 	s.resolveDependents("world", rec.Generation, rec.Condition)
 	s.dropSurplusEnded()
 	s.dropSurplusOutcomes()
+}
+
+func (s *State) addEnded(rec *musterv1.WorldRecord) {
+	s.ended = append(s.ended, rec)
+	addCount(s.endedNames, rec.World, +1)
 }
 
 // announceEnd adds to the effects which hosts must learn that w has ended.
@@ -92,6 +97,7 @@ func (s *State) dropSurplusEnded() {
 func (s *State) dropEnded(i int) {
 	rec := s.ended[i]
 	s.ended = slices.Delete(s.ended, i, i+1)
+	addCount(s.endedNames, rec.World, -1)
 	s.core.LastWorldDropped = s.core.Number
 	s.entry.digest.dropped("ended", rec)
 	s.releaseEnvironment(rec.Spec)
@@ -116,6 +122,9 @@ func (s *State) dropOf(rec *musterv1.WorldRecord) *musterv1.WorldDrop {
 
 // latestEnded returns the last ended world of a name; nil if there is no record of any.
 func (s *State) latestEnded(name string) *musterv1.WorldRecord {
+	if s.endedNames[name] == 0 { // as for most new worlds
+		return nil
+	}
 	for _, rec := range slices.Backward(s.ended) {
 		if rec.World == name {
 			return rec

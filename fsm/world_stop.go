@@ -439,9 +439,14 @@ func (s *State) stopTimedOut(op *stop) {
 
 // forgetStops drops finished operations whose worlds were dropped.
 func (s *State) forgetStops() {
-	kept := make(map[uint64]bool, len(s.ended))
+	if len(s.stops) == 0 {
+		return
+	}
+	kept := make(map[uint64]bool, len(s.stops))
 	for _, rec := range s.ended {
-		kept[rec.Stop] = true
+		if rec.Stop != 0 {
+			kept[rec.Stop] = true
+		}
 	}
 	unneeded := slices.DeleteFunc(unsortedKeys(s.stops), func(operation uint64) bool { return kept[operation] || operation == s.core.SystemStop })
 	slices.Sort(unneeded)

@@ -19,7 +19,7 @@ type stuckWorld struct {
 }
 
 func (p *pass) isOverdue(w *world) bool {
-	return w.Record.PausedUntilNs == 0 && w.waitedNs(p.nowNs) >= p.settings.GetReserveAfterNs()
+	return !w.isPaused && w.waitedNs(p.nowNs) >= p.settings.GetReserveAfterNs()
 }
 
 // findStuck returns the stuck worlds, the last in the queue first. The result is not nil.

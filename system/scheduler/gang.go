@@ -66,7 +66,7 @@ func standFor(members []*world) *world {
 		Generation: first.generation, Attempt: first.Record.Attempt, AttemptSinceNs: first.Record.AttemptSinceNs,
 		Team: first.Record.Team, Spec: spec,
 	}
-	w.demand = fsm.Demand{Each: first.demand.Each, Team: first.Record.Team}
+	w.demand, w.attemptSinceNs = fsm.Demand{Each: first.demand.Each, Team: first.Record.Team}, first.attemptSinceNs
 	for _, m := range members {
 		w.priority, w.lengthNs, w.ranks = min(w.priority, m.priority), max(w.lengthNs, m.lengthNs), w.ranks+m.ranks
 		w.hasClaim, w.Unannounced = w.hasClaim || m.hasClaim, w.Unannounced || m.Unannounced

@@ -144,7 +144,7 @@ func (p *pass) consider(w *world, position int) *reason {
 	switch {
 	case why == started:
 		return why
-	case w.Record.PausedUntilNs != 0: // a lost host may return meanwhile
+	case w.isPaused: // a lost host may return meanwhile
 		return &reason{kind: pauses}
 	case p.reclaimGrowths(w, v):
 		return why

@@ -21,11 +21,12 @@ const (
 // world is a world with what the scheduler derives from it. It does not change.
 type world struct {
 	fsm.PoolWorld
-	generation                          uint64
-	priority                            int32
-	account                             int   // see usage
-	chargedNs                           int64 // as in the record, which a pass over all worlds should not have to read
-	hasClaim, hasProgram, isPreemptible bool
+	generation uint64
+	priority   int32
+	account    int // see usage
+	// These are as in the record, which a pass over all worlds should not have to read.
+	chargedNs, attemptSinceNs                     int64
+	hasClaim, hasProgram, isPreemptible, isPaused bool
 	// lengthNs is how long it may hold hosts once it runs again, and endNs when it has given up those
 	// that it has. Both may be never.
 	lengthNs, endNs int64
@@ -56,7 +57,7 @@ func newWorld(from fsm.PoolWorld, settings *musterv1.Settings) *world {
 	rec, spec := from.Record, from.Record.Spec
 	w := &world{PoolWorld: from, generation: rec.Generation, priority: spec.GetPriority(), hasClaim: rec.Claim != nil}
 	w.hasProgram, w.isPreemptible = spec.GetExec() != nil, spec.GetPreemptible() && !fsm.OnlyReserved(spec)
-	w.chargedNs = rec.ChargedNs
+	w.chargedNs, w.attemptSinceNs, w.isPaused = rec.ChargedNs, rec.AttemptSinceNs, rec.PausedUntilNs != 0
 	w.lengthNs = lengthOf(rec, spec.GetTimeLimitNs(), settings)
 	w.endNs = w.endWith(w.lengthNs)
 	if len(w.Vacant) == 0 && spec.GetElastic() == nil {
@@ -162,10 +163,10 @@ func (w *world) isPlain() bool { return w.kind != unique.Handle[kind]{} }
 
 // waitedNs returns how long it has waited for hosts.
 func (w *world) waitedNs(nowNs int64) int64 {
-	if w.Record.PausedUntilNs != 0 {
+	if w.isPaused {
 		return 0
 	}
-	return max(nowNs-w.Record.AttemptSinceNs, 0)
+	return max(nowNs-w.attemptSinceNs, 0)
 }
 
 // ifPlaced returns w if it has hosts; else nil. w may be nil.
