@@ -124,11 +124,14 @@ await idle 4
 report requeue.sh
 
 export CHECKPOINTS=limit
-job=$(STEPS=30 sbatch --parsable --time 1 --signal USR1@45 --output limit.out time-limit.sh)
+job=$(STEPS=1000 sbatch --parsable --time 1 --signal USR1@45 --output limit.out time-limit.sh)
 await printed 8 'starts at step 0' limit.out
+await state "$job" PD
+# The first run can end only by the signal, and the second must end before it, however slow the machine is.
+for rank in {0..7}; do echo 999 >limit/$rank; done
 again "$job"
-await printed 8 'starts at step [1-9]' limit.out
-await printed 8 'is done after step 30' limit.out
+await printed 8 'starts at step 999' limit.out
+await printed 8 'is done after step 1000' limit.out
 await idle 4
 report time-limit.sh
 
