@@ -102,15 +102,30 @@ func (s *State) checkRequestShare() *musterv1.Outcome {
 }
 
 // surplusEnded returns the index of the ended world to forget first: the oldest of the team that
-// has the most.
+// has the most. If most of those are completed tasks, it is the oldest of these, so that a large
+// array displaces neither its own failures nor everything else.
 func (s *State) surplusEnded() int {
-	if !s.hasTeams() {
-		return 0
+	belongs := func(*musterv1.WorldRecord) bool { return true }
+	if s.hasTeams() {
+		held := map[string]int{}
+		for _, rec := range s.ended {
+			held[rec.Team]++
+		}
+		greatest := most(held)
+		belongs = func(rec *musterv1.WorldRecord) bool { return held[rec.Team] == greatest }
 	}
-	held := map[string]int{}
-	for _, rec := range s.ended {
-		held[rec.Team]++
+	var oldest, oldestTask, all, tasks int
+	for i, rec := range slices.Backward(s.ended) {
+		if !belongs(rec) {
+			continue
+		}
+		oldest, all = i, all+1
+		if rec.Replica.GetIsTask() && rec.Condition.Status == musterv1.Status_STATUS_COMPLETED {
+			oldestTask, tasks = i, tasks+1
+		}
 	}
-	greatest := most(held)
-	return slices.IndexFunc(s.ended, func(rec *musterv1.WorldRecord) bool { return held[rec.Team] == greatest })
+	if 2*tasks > all {
+		return oldestTask
+	}
+	return oldest
 }

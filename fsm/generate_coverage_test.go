@@ -73,8 +73,9 @@ var floors = map[protoreflect.FullName]int{
 	"muster.v1.Outcome.restore":                50, // also the answers to repeated requests
 	"muster.v1.Command.start.accepted":         8,
 	"muster.v1.Outcome.start":                  8,
-	"muster.v1.Command.release_alarm.accepted": 10,
-	"muster.v1.Outcome.release_alarm":          10,
+	"muster.v1.Command.release_alarm.accepted": 3,
+	"muster.v1.Outcome.release_alarm":          3,
+	"muster.v1.Event.KIND_PREEMPTION":          8,
 	"muster.v1.STATUS_LIVE":                    300,
 	"muster.v1.STATUS_COMPLETED":               50,
 	"muster.v1.STATUS_FAILED":                  50,

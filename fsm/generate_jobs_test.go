@@ -11,7 +11,9 @@ import (
 )
 
 // jobName returns one of a few names. The last ones collide with worlds, and with those of a role.
-func (g *generator) jobName() string { return []string{"j", "j", "k", "k", "l", "j-x", "a"}[g.rng.IntN(7)] }
+func (g *generator) jobName() string {
+	return []string{"j", "j", "k", "k", "l", "j-x", "a"}[g.rng.IntN(7)]
+}
 
 // jobCommand submits or changes a job, or does something to one of its worlds.
 func (g *generator) jobCommand() *musterv1.Command {

@@ -8,7 +8,8 @@ import (
 )
 
 // Only a host knows its Unix users, and a directory service may not list them. So a world learns
-// from refusals which hosts lack its user, and avoids those until it is Live.
+// from refusals which hosts lack its user, and avoids those until it is Live. An elastic one
+// goes on avoiding them, since it would grow onto them again and again.
 
 const (
 	featureUnixUsers    = "unix-users"   // it knows SpawnOrder.UnixUser
@@ -75,7 +76,7 @@ func (s *State) fitsOtherHosts(w *world) bool {
 			ranks += h.offered().Fit(asks.EachOn(h.rec.Spec))
 		}
 	}
-	return ranks >= int(Size(w.rec.Spec))
+	return ranks >= int(minSize(w.rec.Spec))
 }
 
 // hostsWithoutUser returns the hosts that w could have if they had its Unix user.

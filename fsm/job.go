@@ -230,3 +230,18 @@ func (s *State) roleTemplates() iter.Seq[*musterv1.WorldRecord] {
 		}
 	}
 }
+
+// FirstQueued returns the generation of the first world of a job that waits for hosts, or 0.
+func (s *State) FirstQueued(name string, generation uint64) uint64 {
+	j := s.job(name)
+	if j == nil || j.rec.Generation != generation {
+		return 0
+	}
+	for _, r := range j.roles {
+		if position, ok := r.queued.Min(); ok {
+			w, _ := r.worlds.Get(position)
+			return w.rec.Generation
+		}
+	}
+	return 0
+}

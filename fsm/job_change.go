@@ -165,17 +165,36 @@ func (s *State) retryTasks(j *job) (affected uint32, _ *musterv1.Outcome) {
 	if affected == 0 {
 		return 0, nil
 	}
+	if out := s.checkRetry(j); out != nil {
+		return 0, out
+	}
 	if j.hasEnded() {
 		if out := s.checkJobRoom(j.rec.Team, j.rec, j.rec.Spec); out != nil {
 			return 0, out
 		}
 		s.jobs.removeEnded(j)
 	}
-	s.updateJob(j, func(rec *musterv1.JobRecord) { rec.Ended, rec.FirstCause, rec.FailedWorld = 0, nil, "" })
+	s.updateJob(j, func(rec *musterv1.JobRecord) {
+		rec.Ended, rec.FirstCause, rec.FailedWorld = 0, nil, ""
+		if s.entry.rights.Role == roleUser && rec.UnixUser == "" { // the owner may have been an operator at first
+			rec.Unprivileged = true
+		}
+	})
 	s.clearOutcomes(r, func(_ uint32, kind byte) bool { return kind != outcomeCompleted })
 	s.emitJob(j, 0, fmt.Sprintf("runs %s again", plural(affected, "task")))
 	s.touchJob(j)
 	return affected, nil
+}
+
+// checkRetry refuses an array whose tasks could not run as they were submitted.
+func (s *State) checkRetry(j *job) *musterv1.Outcome {
+	u, _ := s.upsertOfRole(j.rec.Team, j.rec.Spec, j.roles[0].spec())
+	isLost := slices.ContainsFunc(u.Spec.Exec.Secrets, func(v *musterv1.SecretVariable) bool { return !s.canDecrypt(v) })
+	if isLost || u.Spec.Environment != nil && !s.hasSecret(s.environmentOf(u.Spec).GetFingerprint()) {
+		return refuse(musterv1.Reason_REASON_CONTRADICTS,
+			"cannot retry job %s: the cluster is open, or can no longer decrypt its variables; submit it again", j.name())
+	}
+	return s.checkTeamLimits(j.rec.Team, u.Spec)
 }
 
 // deleteJob affects the worlds whose records it drops.

@@ -176,6 +176,8 @@ func (s *State) handleLoss(j *job, w *musterv1.WorldRecord) {
 	}
 	s.blameReplica(j, w)
 	switch most := r.spec().JobRestarts; {
+	case forbidsRestart(w):
+		s.stopJob(j, failed(reason), 0)
 	case j.rec.Restarts < most:
 		s.updateJob(j, func(rec *musterv1.JobRecord) { rec.Restarts++ })
 		s.setJobCondition(j, musterv1.Status_STATUS_RESTARTING, reason)
@@ -185,6 +187,13 @@ func (s *State) handleLoss(j *job, w *musterv1.WorldRecord) {
 	default:
 		s.stopJob(j, failed(reason), 0)
 	}
+}
+
+// forbidsRestart reports whether a world has ended in a way that its own policy never restarts.
+func forbidsRestart(w *musterv1.WorldRecord) bool {
+	c := w.FirstCause
+	givesUp := c.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED && slices.Contains(w.Spec.GetRestart().GetGiveUpOn(), exitCode(c.GetExit()))
+	return givesUp || c.GetFault() == musterv1.Cause_FAULT_TIME_LIMIT
 }
 
 // resetRoles lets all roles that have not completed start again. The job has no worlds.

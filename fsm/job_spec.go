@@ -119,6 +119,10 @@ func checkRoles(spec *musterv1.JobSpec) *musterv1.Refusal {
 		if refusal := cmp.Or(checkReplicaNames(spec, role), checkConditions(spec, i), checkPlaceholders(spec, i)); refusal != nil {
 			return refusal
 		}
+		if refusal := cmp.Or(checkMpirun(role.World), checkMPI(role.World.Exec, role.World.Restart)).GetRefusal(); refusal != nil {
+			BlameRole(refusal, spec, i)
+			return refusal
+		}
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,6 +27,9 @@ func (s *State) startRoles(j *job) {
 				rec.Roles[r.index].Started = true
 			}
 		})
+		for _, w := range j.worlds() {
+			s.worldChanged(w) // see keepsMinimum
+		}
 	}
 	gang := uint64(0)
 	if worlds > 1 {
@@ -33,8 +37,8 @@ func (s *State) startRoles(j *job) {
 	}
 	for _, r := range j.roles {
 		own := gang
-		if !slices.Contains(admitted, r) { // a replica that was added starts by itself
-			own = 0
+		if _, isAdded := r.nextWaiting(); isAdded && !slices.Contains(admitted, r) {
+			own = s.openGang(r)
 		}
 		for position, ok := r.nextWaiting(); ok && r.progress().Started; position, ok = r.nextWaiting() {
 			if !s.createReplica(r, position, own) {
@@ -42,6 +46,36 @@ func (s *State) startRoles(j *job) {
 			}
 		}
 	}
+}
+
+// openGang returns the gang in which a role still waits, so that added replicas wait with it; else
+// 0. The gang loses its claims, which would be too small.
+func (s *State) openGang(r *role) uint64 {
+	for _, w := range r.worlds.Values() {
+		if w.rec.Gang != 0 {
+			s.dropClaims(w)
+			return w.rec.Gang
+		}
+	}
+	return 0
+}
+
+// keepsMinimum reports whether w is elastic, and a role of its job will ask for hosts while it
+// runs. It would never give that room back.
+func (s *State) keepsMinimum(w *world) bool {
+	if w.rec.Spec.GetElastic() == nil {
+		return false
+	}
+	r, _ := s.roleOf(w.rec)
+	if r == nil || r.job.isArray() {
+		return false
+	}
+	for i, stage := range stagesOf(r.job.rec.Spec) {
+		if !r.job.roles[i].progress().Started && stage&(1<<r.index) == 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // admitted returns the roles that have not started, and need wait for no completion.
@@ -63,13 +97,13 @@ func (j *job) admitted() (roles []*role) {
 	return roles
 }
 
-// createReplica creates the world at a position. If the settings of the cluster no longer allow
-// that world, it fails the job and returns false.
+// createReplica creates the world at a position. If the settings or the room of the cluster no longer
+// allow that world, it fails the job and returns false.
 func (s *State) createReplica(r *role, position uint32, gang uint64) bool {
 	j, number := r.job.rec, r.numberAt(position)
 	u, chosen := s.upsertOfRole(j.Team, j.Spec, r.spec())
 	u.Spec.World = ReplicaName(j.Spec, r.spec(), number)
-	if out := s.checkSpec(u.Spec); out != nil {
+	if out := cmp.Or(s.checkSpec(u.Spec), s.checkMemberShare(hostedRanks(u.Spec))); out != nil {
 		s.stopJob(r.job, failed("cannot create world "+u.Spec.World+": "+out.GetRefusal().Message), 0)
 		return false
 	}

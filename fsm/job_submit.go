@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
@@ -113,7 +114,7 @@ func BlameRole(r *musterv1.Refusal, spec *musterv1.JobSpec, i int) {
 func (s *State) upsertOfRole(team string, spec *musterv1.JobSpec, role *musterv1.RoleSpec) (_ *musterv1.UpsertWorldRequest, chosen bool) {
 	u := &musterv1.UpsertWorldRequest{Spec: proto.CloneOf(role.World)}
 	u.Spec.World, u.Spec.Environment = ReplicaName(spec, role, 0), spec.Environment
-	u, chosen = s.withProcsPerHost(nil, u)
+	u, chosen = s.withProcsPerHost(nil, withSize(nil, u))
 	return s.withTimeLimit(nil, team, u), chosen
 }
 
@@ -173,24 +174,49 @@ func stagesOf(spec *musterv1.JobSpec) []uint64 {
 	return stages
 }
 
-// checkStages refuses roles that must start together, and that their team could never hold at once.
+// checkStages refuses roles that must run together, and that their team could never hold at once.
 func (s *State) checkStages(team string, spec *musterv1.JobSpec) *musterv1.Outcome {
-	limits := s.limitsOf(team)
-	held, names := map[uint64]Holding{}, map[uint64][]string{}
-	for i, stage := range stagesOf(spec) {
-		role := spec.Roles[i]
-		w, need := &musterv1.WorldRecord{Spec: role.World}, roomOfRank(role.World).Times(int(Size(role.World))*int(replicasOf(role)))
-		names[stage] = append(names[stage], role.Name)
-		if l := held[stage].Exceeds(limits, w, need); l != (Limit{}) {
+	stages := stagesOf(spec)
+	for _, stage := range slices.Compact(slices.Sorted(slices.Values(stages))) {
+		together := uint64(0)
+		for i, role := range spec.Roles {
+			if stages[i] != stage {
+				continue
+			}
+			together |= 1 << i
+			for _, c := range role.After {
+				if k := roleIndex(spec, c.Role); c.Until == untilLive && stage&(1<<k) == 0 {
+					together |= 1 << k
+				}
+			}
+		}
+		if out := s.checkRolesFit(team, spec, together); out != nil {
+			return out
+		}
+	}
+	return nil
+}
+
+// checkRolesFit is checkStages for one set of roles.
+func (s *State) checkRolesFit(team string, spec *musterv1.JobSpec, roles uint64) *musterv1.Outcome {
+	var held Holding
+	var names []string
+	for i, role := range spec.Roles {
+		if roles&(1<<i) == 0 {
+			continue
+		}
+		w, need := &musterv1.WorldRecord{Spec: role.World}, roomOfRank(role.World).Times(int(minSize(role.World))*int(replicasOf(role)))
+		names = append(names, role.Name)
+		if l := held.Exceeds(s.limitsOf(team), w, need); l != (Limit{}) {
 			n := need.Slots
 			if l.Unit == "GPU" {
 				n = need.GPUs
 			}
 			return refuseField(musterv1.Reason_REASON_CONTRADICTS, roleField(i, "replicas"),
-				"job %s could never start: the replicas of %s start together and need %d %ss, and team %s may hold %d; ask for fewer",
-				spec.Job, printNames(names[stage]), l.Held+n, l.Unit, team, l.Most)
+				"job %s could never start: the replicas of %s run together and need %d %ss, and team %s may hold %d; ask for fewer",
+				spec.Job, printNames(names), l.Held+n, l.Unit, team, l.Most)
 		}
-		held[stage] = held[stage].With(w, need)
+		held = held.With(w, need)
 	}
 	return nil
 }

@@ -79,6 +79,9 @@ type PoolWorld struct {
 	RunsNothing, Anew bool
 	// MayResize is true if such a Place may also have any size in its range.
 	MayResize bool
+	// KeepsMinimum is true for an elastic world whose job will need room for further roles beside it.
+	// It is always set.
+	KeepsMinimum bool
 }
 
 // PoolPlace is a place that has a host.
@@ -106,6 +109,7 @@ func (s *State) PoolWorld(generation uint64) (_ PoolWorld, ok bool) {
 			pw.Reserved = append(pw.Reserved, h.rec.Number)
 		}
 	}
+	pw.KeepsMinimum = s.keepsMinimum(w)
 	if len(w.vacant) > 0 {
 		pw.MayResize = s.mayResize(w)
 		pw.Unannounced, pw.RunsNothing, pw.Anew = w.mayBePending(), s.runsNothing(w), s.mayStartAnew(w)

@@ -23,6 +23,22 @@ func MaxSize(spec *musterv1.WorldSpec) uint32 {
 	return cmp.Or(spec.GetElastic().GetMaxProcs(), Size(spec))
 }
 
+// minSize is MaxSize for the least number.
+func minSize(spec *musterv1.WorldSpec) uint32 {
+	return cmp.Or(spec.GetElastic().GetMinProcs(), Size(spec))
+}
+
+// maySpare reports whether w is elastic, and has its minimum without a host.
+func (w *world) maySpare(h *host) bool {
+	left := Size(w.rec.Spec)
+	for _, p := range h.places {
+		if p.World == w.rec.World {
+			left -= w.rec.Spec.ProcsPerHost
+		}
+	}
+	return w.rec.Spec.GetElastic() != nil && left >= minSize(w.rec.Spec)
+}
+
 // GrowAfterNs returns how long an elastic world that reports no saves runs before it grows.
 func GrowAfterNs(e *musterv1.Elastic) int64 { return cmp.Or(e.GetGrowAfterNs(), defaultGrowAfter) }
 
@@ -148,6 +164,8 @@ func (s *State) explainSize(r *musterv1.ExplainResponse, w *world) {
 	}
 	text := fmt.Sprintf("it has %d of %d to %d ranks", n, e.MinProcs, e.MaxProcs)
 	switch {
+	case s.keepsMinimum(w):
+		text += ", and leaves the other room to the roles of its job that have yet to start"
 	case len(w.vacant) > 0:
 		text = fmt.Sprintf("it starts with as many of %d to %d ranks as fit", e.MinProcs, e.MaxProcs)
 	case w.rec.Growth != nil:

@@ -211,7 +211,9 @@ func (s *State) setCondition(w *world, status musterv1.Status, reason string) {
 		}
 		if isLive {
 			endTrouble(rec, was)
-			rec.Refusals, rec.HostsWithoutUser = 0, nil
+			if rec.Refusals = 0; rec.Spec.GetElastic() == nil {
+				rec.HostsWithoutUser = nil
+			}
 		}
 	})
 	s.emit(&musterv1.Event{

@@ -129,6 +129,19 @@ func (s *System) AwaitDecision(ctx context.Context, answer *musterv1.UpsertWorld
 	}
 }
 
+// AwaitJobDecision is AwaitDecision for a job. It adds a note if its first worlds must wait.
+func (s *System) AwaitJobDecision(ctx context.Context, answer *musterv1.SubmitJobResponse) *musterv1.SubmitJobResponse {
+	l, err := s.admitted()
+	if err != nil || !answer.GetChanged() || answer.GetNote() != "" {
+		return answer
+	}
+	first := &musterv1.UpsertWorldResponse{Changed: true}
+	l.state.Read(func(st *fsm.State) { first.Generation = st.FirstQueued(answer.Job, answer.Generation) })
+	answer = proto.CloneOf(answer) // the state keeps it for a retry
+	answer.Note = s.AwaitDecision(ctx, first).GetNote()
+	return answer
+}
+
 // whyNotInTurn says why a world waits; empty if it only lacks hosts, which the state explains.
 func whyNotInTurn(plan *scheduler.Result, generation uint64) string {
 	if i := indexOf(plan, generation); i >= 0 && !plan.Queue[i].LacksHosts() {

@@ -70,6 +70,9 @@ func (p *pass) enlarge(parts []part) []part {
 }
 
 func (w *world) mostPlaces() int {
+	if w.KeepsMinimum {
+		return int(w.Record.Spec.Elastic.MinProcs / w.Record.Spec.ProcsPerHost)
+	}
 	return int(w.Record.Spec.Elastic.MaxProcs / w.Record.Spec.ProcsPerHost)
 }
 

@@ -42,7 +42,7 @@ func (w *world) growsAs(o *world) bool {
 	}
 	a, b := w.Record, o.Record
 	return a.Attempt == b.Attempt && a.Stop == b.Stop && fsm.MayGrow(a) == fsm.MayGrow(b) && proto.Equal(a.Growth, b.Growth) &&
-		slices.Equal(w.Reserved, o.Reserved)
+		slices.Equal(w.Reserved, o.Reserved) && w.KeepsMinimum == o.KeepsMinimum
 }
 
 // growthOf returns the hosts of the growth of w that the pool has.

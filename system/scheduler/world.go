@@ -118,7 +118,7 @@ func (w *world) endWith(lengthNs int64) int64 {
 		return never
 	case rec.End != nil:
 		return w.StopsByNs
-	case lengthNs == never:
+	case lengthNs == never || rec.AwaitsRoles: // its time has not begun
 		return never
 	case rec.RunningSinceNs != 0:
 		return rec.RunningSinceNs + lengthNs

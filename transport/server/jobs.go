@@ -31,7 +31,11 @@ func (v *jobService) SubmitJob(ctx context.Context, q *musterv1.SubmitJobRequest
 			return nil, err
 		}
 	}
-	return apply(ctx, v.s, &musterv1.Command{Body: &musterv1.Command_SubmitJob{SubmitJob: q}}, (*musterv1.Outcome).GetSubmitJob)
+	resp, err := apply(ctx, v.s, &musterv1.Command{Body: &musterv1.Command_SubmitJob{SubmitJob: q}}, (*musterv1.Outcome).GetSubmitJob)
+	if err != nil {
+		return nil, err
+	}
+	return v.s.cfg.System.AwaitJobDecision(ctx, resp), nil
 }
 
 func (v *jobService) ChangeJob(ctx context.Context, q *musterv1.ChangeJobRequest) (*musterv1.ChangeJobResponse, error) {

@@ -64,6 +64,7 @@ type jobLogs struct {
 
 	job    *musterv1.JobView
 	listed bool         // the worlds have been listed before
+	seen   int          // the number of those worlds
 	newest uint64       // the greatest generation among them
 	worlds []*worldLogs // those that may have more output
 	text   logsText
@@ -79,6 +80,7 @@ type worldLogs struct {
 func (l *jobLogs) print() error {
 	l.cmd.SetOut(terminal.Guarded(l.cmd.OutOrStdout(), l.cmd.OutOrStdout()))
 	defer func() { _ = l.c.printer(l.cmd).Text(l.text.endLine) }()
+	defer l.noteForgotten()
 	if !l.follow {
 		return l.printOnce()
 	}
@@ -97,6 +99,17 @@ func (l *jobLogs) print() error {
 		case <-l.cmd.Context().Done():
 		case <-time.After(max(pause, min(time.Since(began), time.Second))): // many worlds are read less often
 		}
+	}
+}
+
+// noteForgotten says so if worlds have run whose records were dropped before they were listed.
+func (l *jobLogs) noteForgotten() {
+	missed := -l.seen
+	for _, role := range l.job.GetRoles() {
+		missed += int(role.GetCompleted() + role.GetFailed())
+	}
+	if l.listed && missed > 0 && l.cmd.Context().Err() == nil {
+		fmt.Fprintf(l.cmd.ErrOrStderr(), "muster: the output of %d worlds is missing: see the settings ended-worlds and retention\n", missed)
 	}
 }
 
@@ -169,7 +182,7 @@ func (l *jobLogs) findWorlds() error {
 			l.add(w)
 		}
 	}
-	l.listed = true
+	l.listed, l.seen = true, l.seen+len(found)
 	return nil
 }
 
@@ -203,7 +216,7 @@ func (l *jobLogs) add(world *musterv1.WorldView) {
 	if l.listed {
 		q.LastLines = nil // all its output is new
 	}
-	switch ranks := fsm.Size(world.GetSpec()); {
+	switch ranks := fsm.MaxSize(world.GetSpec()); {
 	case q.Rank == nil && l.follow && ranks > maxFollowedRanks:
 		fmt.Fprintf(l.cmd.ErrOrStderr(), "muster: showing only rank 0 of %s; 'muster logs %[1]s/RANK' shows another one\n", q.World)
 		q.Rank = new(uint32(0))

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 
 	"muster/cmd/internal/parse"
 	"muster/fsm"
@@ -63,7 +64,11 @@ func (file *jobFile) plan(commandLine jobValues, log io.Writer) (*jobPlan, error
 		spec.Roles, plan.uploads = append(spec.Roles, role), append(plan.uploads, upload)
 	}
 	spec.Job = cmp.Or(spec.Job, file.defaultName(roles))
-	if refusal := fsm.ValidateJob(spec); refusal != nil {
+	named := proto.CloneOf(spec)
+	if plan.request.Numbered {
+		named.Job += "-1" // the least that the cluster adds
+	}
+	if refusal := fsm.ValidateJob(named); refusal != nil {
 		return nil, placeOfField(refusal.GetField(), top, roles, file.Place).Errorf("%s", refusalText(refusal))
 	}
 	var overriding *musterv1.Exec // a variable that one role overrides is still there for the others

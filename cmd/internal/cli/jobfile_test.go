@@ -187,17 +187,19 @@ func aliasBomb() string {
 
 // badJobFiles has the beginning of the error of each file, after the name of the file.
 var badJobFiles = map[string]string{
-	"":                                             ": this is no job file",
-	"#!/bin/sh\npython3 a.py":                      ":2: this is no job file",
-	"procs: 2":                                     ": the command is missing",
-	"command: []":                                  ":1: the command is empty",
-	"command: a\nporcs: 2":                         `:2: unknown key "porcs"; the nearest known key is procs`,
-	"cmd: a":                                       `:1: unknown key "cmd"; the nearest known key is command`,
-	"roles:\n a:\n  replica: 2":                    `:3: unknown key "replica"; the nearest known key is replicas`,
-	"roles:\n a:\n  name: b":                       ":3: name applies to the whole job",
-	"roles:\n a:\n command: b":                     `:3: role "command": give its keys`,
-	"roles: [a]":                                   ":1: roles: give a mapping",
-	"roles:\n a:\n b: {command: c}":                `:2: role "a": the command is missing`,
+	"":                                     ": this is no job file",
+	"#!/bin/sh\npython3 a.py":              ":2: this is no job file",
+	"procs: 2":                             ": the command is missing",
+	"command: []":                          ":1: the command is empty",
+	"command: a\nporcs: 2":                 `:2: unknown key "porcs"; the nearest known key is procs`,
+	"cmd: a":                               `:1: unknown key "cmd"; the nearest known key is command`,
+	"roles:\n a:\n  replica: 2":            `:3: unknown key "replica"; the nearest known key is replicas`,
+	"roles:\n a:\n  name: b":               ":3: name applies to the whole job",
+	"roles:\n a:\n command: b":             `:3: role "command": give its keys`,
+	"roles: [a]":                           ":1: roles: give a mapping",
+	"roles:\n a:\n b: {command: c}":        `:2: role "a": the command is missing`,
+	"command: a\nrestart: rank\nmpi: true": ":3: role main: a rank of an MPI program cannot start again alone",
+	"command: a\nmpirun: true\nrestart: rank": ":2: role main: mpirun cannot replace",
 	"wait: true":                                   ":1: wait is no key",
 	"procs: 1\ncommand: a\nprocs: 2":               `:3: "procs" is given twice, first in line 1`,
 	"min-replicas: 1\nmin_replicas: 1":             `:2: "min_replicas" is given twice`,
@@ -253,7 +255,7 @@ func TestJobFile_Errors(t *testing.T) {
 	files["command: a\n"+strings.Repeat("#", 1<<20)] = ": the file has more than 1048576 bytes"
 	files["x-a: &a "+strings.Repeat("a", 1<<16)+"\ncommand: ["+strings.Repeat("*a,", 100)+"]"] = ":2: the alias *a expands too far"
 	files["command: "+strings.Repeat("[", 100)+strings.Repeat("]", 100)] = ":1: the file has more than"
-	files["command: "+strings.Repeat("a", 1<<16)] = ": the command: 65"
+	files["command: p "+strings.Repeat("a", 1<<16)] = ": the command: 65"
 	for text, want := range files {
 		code, out, errs := submitText(t, text)
 		assert.Equal(t, exitUsage, code, "%.200q", text)

@@ -16,10 +16,10 @@ var thousands = lazily(`[1-9]\d*,000\b`)
 // any order, and one that is given twice counts once.
 func Array(text string) (*musterv1.Array, error) {
 	list, limit, hasLimit := strings.Cut(strings.Trim(tidy(text), "[]"), "%")
-	atOnce, err := Count(limit, fsm.MaxReplicas)
+	atOnce, err := Count(limit, fsm.MaxTasks)
 	switch {
 	case hasLimit && err != nil:
-		return nil, Usagef("--array %.80q: after the %%, give the number of tasks that may run at once, up to %d", text, fsm.MaxReplicas)
+		return nil, Usagef("--array %.80q: after the %%, give the number of tasks that may run at once, up to %d", text, fsm.MaxTasks)
 	case thousands().MatchString(list):
 		return nil, Usagef("--array %.80q: a comma separates indexes; write thousands without it", text)
 	}

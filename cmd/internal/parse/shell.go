@@ -9,15 +9,36 @@ import (
 var shellWords = strings.Fields(`. alias bg break case cd command continue eval exec exit export fg for getopts hash if jobs local read
 	readonly return set shift source time times trap type ulimit umask unalias unset until wait while`)
 
-var programWord = lazily(`^[\w./~$"'][^\s=]*(\s|$)`)
+var (
+	plainWords = lazily(`^[\w./:,=+@% \t-]*$`)
+	// inert matches the parts of a script in which no character ends a command.
+	inert = lazily(`(?ms)(^|[ \t])#[^\n]*|\\.|'[^']*'|"(\\.|[^"\\])*"|\$\([^()'"\\#]*\)|>&`)
+	// oneProgram matches a masked script that has only assignments and a program with its arguments.
+	oneProgram = lazily(`^\s*(?:\w+=[^\s;&|('"]*[ \t]+)*([\w./~$][^\s=;&|('"]*)(?:[ \t][^\n;&|('"]*)?\s*$`)
+)
 
-// ShellCommand returns the command that runs a script. A script that only starts one program gets
-// an exec, because some shells would remain as its parent and take its stop signal.
+// ShellCommand returns the command that runs a script. Plain words need no shell, so the host can
+// see whether their program uses MPI. Any other script that only starts one program gets an exec,
+// because some shells would remain as its parent and take its stop signal.
 func ShellCommand(script string) []string {
-	line := strings.TrimSpace(script)
-	isCompound := strings.ContainsAny(strings.NewReplacer("\\\n", "", ">&", "").Replace(line), ";&|(\n")
-	if first := strings.TrimSpace(programWord().FindString(line)); first != "" && !isCompound && !slices.Contains(shellWords, first) {
-		script = "exec " + strings.TrimLeft(script, " \t\n")
+	at := oneProgram().FindStringSubmatchIndex(inert().ReplaceAllStringFunc(script, mask))
+	if at == nil || slices.Contains(shellWords, script[at[2]:at[3]]) {
+		return []string{"sh", "-c", script}
 	}
-	return []string{"sh", "-c", script}
+	before, rest := script[:at[2]], script[at[2]:]
+	if strings.TrimSpace(before) == "" && plainWords().MatchString(strings.TrimSpace(rest)) {
+		return strings.Fields(rest)
+	}
+	return []string{"sh", "-c", before + "exec " + rest}
+}
+
+// mask returns a text of the same length that means nothing to a shell.
+func mask(part string) string {
+	switch {
+	case part == "\\\n" || strings.HasPrefix(strings.TrimLeft(part, " \t"), "#"):
+		return strings.Repeat(" ", len(part))
+	case part == ">&":
+		return ">>"
+	}
+	return strings.Repeat("$", len(part))
 }

@@ -67,7 +67,7 @@ class Job:
         try:
             if output is not None:
                 spec = self._view(read).spec
-                self._print(output, spec.elastic.max_procs or math.prod(spec.shape.dims), deadline)
+                self._print(output, max_size(spec), deadline)
             while (code := exit_code(view := self._view(read))) is None:
                 if time.monotonic() >= deadline:
                     raise Timeout(f"it is {api.Status.Name(view.condition.status).removeprefix('STATUS_').lower()}")
@@ -118,6 +118,11 @@ class Job:
             write(output, shown)
 
 
+def max_size(spec: api.WorldSpec) -> int:
+    """Return the greatest number of ranks that a world can have."""
+    return spec.elastic.max_procs or math.prod(spec.shape.dims)
+
+
 def deadline_of(timeout: Span | None) -> float:
     return math.inf if timeout is None or timeout == math.inf else time.monotonic() + duration_ns("timeout", timeout) / 1e9
 
@@ -127,10 +132,10 @@ def exit_code(world: api.WorldView) -> int | None:
     if world.condition.status not in ENDED:
         return None
     cause = world.first_cause
+    if world.condition.status == api.STATUS_COMPLETED:  # first: a held rank of mpirun may have been lost
+        return 0
     if cause.fault in _EXIT_OF_FAULT:
         return _EXIT_OF_FAULT[cause.fault]
-    if world.condition.status == api.STATUS_COMPLETED:
-        return 0
     return _EXIT_BY_SIGNAL + cause.exit.signal if cause.exit.signal else cause.exit.code or 1
 
 

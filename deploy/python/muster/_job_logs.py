@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from . import api
 from ._errors import NotFound, Timeout
-from ._job import ENDED, MAX_FOLLOWED
+from ._job import ENDED, MAX_FOLLOWED, max_size
 from ._logs import LogLine, Reader, read_patiently, warn
 from ._transport import pauses
 
@@ -28,6 +28,7 @@ class JobReader:
         self._job, self._client, self._follow, self._deadline = job, job._client, follow, deadline
         self._on_note = on_note or warn
         self._newest = 0  # the greatest generation among the worlds so far
+        self._seen = 0  # their number
 
     def lines(self, last_lines: int | None) -> Iterator[LogLine]:
         """Yield the lines of the latest world of each replica, and to follow, those of all later worlds."""
@@ -43,13 +44,15 @@ class JobReader:
                 yield from self._page(reader)
             readers = [reader for reader in readers if not reader.ended]
             if job.condition.status in ENDED and not readers:
-                return
+                break
             if time.monotonic() >= self._deadline:
                 raise Timeout(f"the output of job {job.job} has not ended")
             if not any(reader.more for reader in readers):
                 self._client._transport.closed.wait(next(pause))
             job = self._job._view(self._call)  # first: if it has ended, no world can follow those that are listed now
             readers += [self._reader(world, None) for world in self._new_worlds(job)]
+        if (missed := sum(role.completed + role.failed for role in job.roles) - self._seen) > 0:
+            self._on_note(f"the output of {missed} worlds is missing: see the settings ended-worlds and retention")
 
     def _call(self, request: api.Request[_R]) -> _R:
         if not self._follow:
@@ -60,6 +63,7 @@ class JobReader:
         """Return the worlds that were created since the last call, by role, replica and age."""
         found = [world for world in self._newer_worlds() if world.replica.generation == job.generation]
         self._newest = max([self._newest, *(world.generation for world in found)])
+        self._seen += len(found)
         roles = [role.name for role in job.roles]
         return sorted(found, key=lambda world: (roles.index(world.replica.role), world.replica.number, world.generation))
 
@@ -81,7 +85,7 @@ class JobReader:
             self._on_note(f"world {world.world}: {note}")
 
         request = api.LogsRequest(world=world.world, generation=world.generation, last_lines=last_lines)
-        if self._follow and math.prod(world.spec.shape.dims) > MAX_FOLLOWED:
+        if self._follow and max_size(world.spec) > MAX_FOLLOWED:
             on_note(f"showing only rank 0; 'muster logs {world.world}/RANK' shows another one")
             request.rank = 0
         return Reader(self._client._transport, request, self._client.timeout, on_note)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import os
 import time
 from collections.abc import Callable, Iterator
@@ -11,7 +10,7 @@ from typing import TYPE_CHECKING, TextIO
 from . import api
 from ._errors import ConfigError, NotFound, Timeout
 from ._input import text
-from ._job import ENDED, deadline_of, exit_code, report, write
+from ._job import ENDED, deadline_of, exit_code, max_size, report, write
 from ._job_logs import JobReader
 from ._logs import LogLine, read_patiently
 from ._resources import Span, duration_ns
@@ -114,7 +113,7 @@ class JobSet:
     def _print(self, output: TextIO, view: api.JobView, deadline: float) -> None:
         """Tag the lines as the command does. A job of one world looks like that world."""
         has_one_world = not view.is_array and [role.replicas for role in view.roles] == [1]
-        is_plain = has_one_world and math.prod(view.spec.roles[0].world.shape.dims) == 1
+        is_plain = has_one_world and max_size(view.spec.roles[0].world) == 1
         for line in JobReader(self, True, report, deadline).lines(None):
             shown = line.text
             if not is_plain:

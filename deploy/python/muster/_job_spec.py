@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from typing import Any, cast
 
@@ -11,6 +10,7 @@ from ._array import to_array
 from ._environment import exported
 from ._input import StrPath, text
 from ._settings import WorldSettings, to_words
+from ._shell import shell_command
 from ._submit import name_of, submit_request
 
 _ONLY_ROLE = "main"
@@ -24,11 +24,6 @@ _PAIRS, _NAMES = ("env", "labels", "on"), ("needs", "secret_env")
 _DISPLACED = {"procs": "shape", "shape": "procs", "gpus": "devices", "devices": "gpus"}
 _OF_RESTART = "backoff", "give_up_on", "max_restarts", "on_hang", "restart_window"
 _UNTIL = {"live": api.RoleCondition.UNTIL_LIVE, "completed": api.RoleCondition.UNTIL_COMPLETED}
-# Reserved words and built-in commands, which exec cannot start.
-SHELL_WORDS = """
-    . alias bg break case cd command continue eval exec exit export fg for getopts hash if jobs local read
-    readonly return set shift source time times trap type ulimit umask unalias unset until wait while
-""".split()
 
 
 def job_request(job: Mapping[str, Any], overrides: Mapping[str, Any]) -> tuple[api.SubmitJobRequest, list[StrPath | None]]:
@@ -60,7 +55,10 @@ def job_request(job: Mapping[str, Any], overrides: Mapping[str, Any]) -> tuple[a
     spec.job = text("name", top["name"]) if "name" in top else _default_name(top)
     # A variable that one role overrides is still there for the others.
     overriding = spec.roles[0].world.exec if len(roles) == 1 else api.Exec()
-    if (environment := exported(top.get("export"), overriding)) is not None:
+    export = top.get("export")
+    if isinstance(export, Mapping):
+        export = [f"{name}={value}" for name, value in _pairs("export", export).items()]
+    if (environment := exported(export, overriding)) is not None:
         spec.environment.CopyFrom(environment)
     return api.SubmitJobRequest(spec=spec, numbered="name" not in top, replace_ended=top.get("replace")), uploads
 
@@ -163,12 +161,4 @@ def _command(given: Any) -> list[str]:
     """Return the words of a list, or those that run a script."""
     if not isinstance(given, str):
         return to_words([_word(word) for word in given])
-    line = given.strip()
-    if not line:
-        return []
-    # Without exec, some shells would remain as the parent of a single program, and take its stop signal.
-    is_compound = re.search(r"[;&|(\n]", line.replace("\\\n", "").replace(">&", ""))
-    first = re.match(r"""[\w./~$"'][^\s=]*(?=\s|$)""", line, re.ASCII)
-    if first and not is_compound and first[0] not in SHELL_WORDS:
-        given = "exec " + given.lstrip(" \t\n")
-    return ["sh", "-c", given]
+    return shell_command(given) if given.strip() else []

@@ -26,11 +26,14 @@ JOB = {
     "env": {"LR": 0.1, "SEED": "1"},
     "label": ["team=vision"],
     "after-any": ["b", "a"],
-    "export": "NONE",
+    "export": {"RATE": 0.1},
     "primary": ["trainer"],
     "roles": {
         "prepare": {"command": "cd data && ./prepare", "restart": "never", "time": None},
         "trainer": {"command": ["python3", "train.py", 3], "shape": "2,2", "after": ["prepare"], "on-failure": "restart-job"},
+        "plain": {"command": " ./solver  in.dat --lr=1\n"},
+        "quoted": {"command": """# it's one\nA="b c" ./a 'd&e' $(f) 2>&1 \\\n g # h; i\n"""},
+        "two": {"command": "a # it's\nb # isn't"},
         "rollout": {
             "command": "python3 rollout.py ${trainer.address}",
             "replicas": 8,

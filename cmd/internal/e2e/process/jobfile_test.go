@@ -132,10 +132,20 @@ func TestJobFiles(t *testing.T) {
 	t.Run("roles that do not fit together hold no host", func(t *testing.T) {
 		s := newShell(t)
 		s.put("large.yaml", "name: large\ncommand: touch started\nprocs: 10\nroles: {a: , b: }")
-		s.submit("-f", "large.yaml")
-		c.Eventually("the reason", func() bool { return strings.Contains(c.must("explain", "large"), "together") })
+		_, errs := s.exits(0, "submit", "-f", "large.yaml")
+		require.Contains(t, errs, "they could never fit together")
+		require.Contains(t, c.must("explain", "large"), "together")
 		s.exits(0, "job", "stop", "large", "--wait")
 		require.NoFileExists(t, filepath.Join(s.dir, "started"))
+	})
+
+	t.Run("logs count the tasks that are forgotten", func(t *testing.T) {
+		s := newShell(t)
+		s.exits(0, "cluster", "set", "ended-worlds=2")
+		name := s.submit("--array", "0-4", "--", "echo", "done")
+		s.exits(0, "job", "wait", name)
+		_, errs := s.exits(0, "logs", name)
+		require.Regexp(t, "the output of [34] worlds is missing", errs)
 	})
 }
 

@@ -97,6 +97,12 @@ func TestMPI_SurvivesLeaderRankAndAgents(t *testing.T) {
 	agents[1].Again()
 	c.wait(t, 0, "sum", "completed")
 	require.Empty(t, dir.read("pid", 3, 5), "MPI_Finalize needed no further attempt")
+
+	dir = newMPIDir(t)
+	file := filepath.Join(t.TempDir(), "job.yaml")
+	require.NoError(t, os.WriteFile(file, []byte("procs: 2\nprocs-per-host: 2\ncommand: "+program), 0o600))
+	c.succeeds("submit", "--wait", dir.flag(), "-f", file)
+	require.Equal(t, []string{"3 with 2", "3 with 2"}, dir.read("sum", 1, 2), "as the command of a job file")
 }
 
 func TestMPI_Run(t *testing.T) {
@@ -159,7 +165,7 @@ func TestPMI_Clients(t *testing.T) {
 			0, "0 of 2: 1 5 (vector,(0,2,1)) cmd=get_result rc=-1"},
 		"no finalize": {`init; [ $RANK = 1 ] || pmi cmd=barrier_in`, 1, "it exited without calling MPI_Finalize"},
 		"no init":     {`[ $RANK = 1 ] || { init; pmi cmd=barrier_in; }`, 1, "has ended without calling MPI_Init"},
-		"a flood":     {`init; yes "cmd=put $kvs key=k value=$(printf "%01000d" 0)" >&$PMI_FD & cat <&$PMI_FD >/dev/null`, 1, "more than 1 MiB of keys"},
+		"a flood":     {`init; value=$(printf "%01000d" 0); while pmi cmd=put $kvs key=k value=$value; do :; done; sleep 600`, 1, "more than 1 MiB of keys"},
 		"deaf":        {`yes cmd=get_maxes >&$PMI_FD`, 1, "does not read its responses"},
 	} {
 		t.Run(name, func(t *testing.T) {
