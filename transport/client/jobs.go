@@ -102,7 +102,9 @@ func conditionText(c *musterv1.Condition) string {
 // errors are those of WaitWorld, with a *JobMissed in place of a *Missed.
 func (c *Cluster) WaitJob(ctx context.Context, job string, generation uint64, until Until) (*musterv1.JobView, error) {
 	var last *musterv1.JobView
-	notYet := func() error { return fmt.Errorf("job %s is not %s: it is %s", job, until, conditionText(last.GetCondition())) }
+	notYet := func() error {
+		return fmt.Errorf("job %s is not %s: it is %s", job, until, conditionText(last.GetCondition()))
+	}
 	for pause := newWait(); ; {
 		read, err := c.Jobs(ctx, &musterv1.JobsRequest{Job: job, Generation: generation})
 		switch {
