@@ -19,6 +19,9 @@ func (s *State) Record(r Rights, name string, generation uint64) *musterv1.World
 	if w := s.worlds[name]; w != nil && matches(w.rec) {
 		return w.rec
 	}
+	if s.endedNames[name] == 0 {
+		return nil
+	}
 	for _, rec := range slices.Backward(s.ended) {
 		if matches(rec) {
 			return rec

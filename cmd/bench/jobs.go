@@ -181,14 +181,25 @@ func (cfg *jobsConfig) onPool(submit submitter) func(context.Context, batch) (ti
 		defaults := []string{"--report-interval", "2s", "--lease", "10s"}
 		err = onCluster(ctx, jobsLimit, defaults, func(ctx context.Context, c *cluster.Cluster, m *members.Client) error {
 			return cfg.withAgents(ctx, c, m, jobHosts, func() error {
-				if err = load.Sleep(ctx, idleTime); err == nil {
-					took, err = timeBatch(ctx, m.Cluster, submit, b)
+				if err := load.Sleep(ctx, idleTime); err != nil {
+					return err
+				}
+				before := lastEntry(ctx, c)
+				if took, err = timeBatch(ctx, m.Cluster, submit, b); err == nil {
+					fmt.Fprintf(os.Stderr, "%.2f log entries for each job\n", float64(lastEntry(ctx, c)-before)/float64(b.jobs))
 				}
 				return err
 			})
 		})
 		return took, err
 	}
+}
+
+func lastEntry(ctx context.Context, c *cluster.Cluster) (index uint64) {
+	for _, node := range c.Nodes(ctx) {
+		index = max(index, node.GetCommitIndex())
+	}
+	return index
 }
 
 // withAgents calls do while the pool has its hosts. They then end in order, so that they remove
@@ -242,7 +253,7 @@ func runArray(ctx context.Context, c *client.Cluster, b batch) (func() (bool, er
 	}, err
 }
 
-// runWorlds submits all jobs as fast as the cluster takes them, so most of them wait in its queue.
+// runWorlds submits all jobs as fast as the cluster takes them.
 func runWorlds(ctx context.Context, c *client.Cluster, b batch) (func() (bool, error), error) {
 	var next atomic.Int64
 	var all sync.WaitGroup

@@ -198,17 +198,18 @@ func (h *hosting) push(t func()) {
 	}
 }
 
-// take queues an order unless it was queued before.
-func (h *hosting) take(o *musterv1.Order, round uint64) {
+// take queues an order unless it was queued before, and reports whether it has.
+func (h *hosting) take(o *musterv1.Order, round uint64) (isNew bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if round == h.round && o.GetId() > h.queued {
+	if isNew = round == h.round && o.GetId() > h.queued; isNew {
 		h.queued = o.GetId()
 		if o.GetSpawn() != nil {
 			h.spawnsQueued++
 		}
 		h.push(func() { h.execute(o, round) })
 	}
+	return isNew
 }
 
 // loop runs one task after another until the member ends.
@@ -282,7 +283,7 @@ func (h *hosting) accept(number uint64, order *musterv1.SpawnOrder, round uint64
 		h.dropOrders() // the last hello may have lacked this run
 	}
 	h.mu.Unlock()
-	if order.GetProc().GetRank() == 0 {
+	if order.GetProc().GetRank() == 0 && order.GetPlaces() != 1 {
 		h.poke() // the other hosts wait for its port
 	}
 	h.begin(r)

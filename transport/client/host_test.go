@@ -397,6 +397,32 @@ func index(all []string, what string) int {
 	return -1
 }
 
+// Each early report would cost a log entry. Only the port of a world with other hosts is urgent.
+func TestHosting_StartsShareAReport(t *testing.T) {
+	for places, want := range map[uint32]time.Duration{1: maxStartsDelay, 2: 0} {
+		var heard timeline
+		r := newRecorder(&heard)
+		r.slow = 700
+		slow, waited := spawn(700, 0, 0), make(chan time.Duration, 1)
+		slow.GetSpawn().Places = places
+		hosted(t, r, []func(*fakeSession) error{func(s *fakeSession) error {
+			began := time.Now()
+			return s.serve(100, 2, func(message *musterv1.SessionRequest) error {
+				if message.GetConfirm() != nil && len(waited) == 0 {
+					waited <- time.Since(began)
+				}
+				if message.GetHello() == nil {
+					return nil
+				}
+				err := s.order(slow)
+				time.Sleep(time.Nanosecond) // the host has accepted it when the next order arrives
+				return errors.Join(err, s.order(spawn(701, 1, 7)))
+			})
+		}}, func() { time.Sleep(time.Second) })
+		require.InDelta(t, want, <-waited, float64(time.Millisecond), "%d places", places)
+	}
+}
+
 func TestHosting_OnlyGoodNewsWaitsForStarts(t *testing.T) {
 	for code, want := range []time.Duration{0: maxStartsDelay, 1: 0} {
 		var heard timeline

@@ -174,9 +174,10 @@ func (s *session) order(order *musterv1.Order) error {
 	if !s.mayObey() {
 		return errLapsed
 	}
-	if m.host != nil {
-		m.host.take(order, s.round)
-	} else if m.accept(order.GetId()) {
+	if m.host != nil && m.host.take(order, s.round) {
+		return nil // its execution sends the news, see pokeAfterStarts
+	}
+	if m.host == nil && m.accept(order.GetId()) {
 		if stop := order.GetStop(); stop != nil { // other orders are for hosts
 			m.beginStop(stop)
 		}
