@@ -242,7 +242,7 @@ bench-upload: benchmarks ## measure submits of 1,000 small files, and an upload 
 	.build/bench upload $(UPLOAD)
 
 .PHONY: bench-jobs
-bench-jobs: build ## compare the rate of one-line jobs with xargs and, as root, with Slurm: 3 minutes
+bench-jobs: build ## compare the rate of one-line jobs with xargs and, as root, with Slurm: 7 minutes
 	go run ./cmd/bench jobs $(BENCH_JOBS)
 
 .PHONY: bench-mpi

@@ -41,7 +41,7 @@ type jobsConfig struct {
 func (cfg *jobsConfig) flags() *flag.FlagSet {
 	f := flag.NewFlagSet("jobs", flag.ExitOnError)
 	f.StringVar(&cfg.sizes, "jobs", "2000,20000", "numbers of jobs")
-	f.IntVar(&cfg.slurm, "slurm", 400, "number of jobs for Slurm; 0 leaves it out")
+	f.IntVar(&cfg.slurm, "slurm", 300, "number of jobs for Slurm; 0 leaves it out")
 	f.IntVar(&cfg.rounds, "rounds", 1, "number of rounds; the result is the median")
 	f.StringVar(&cfg.only, "only", "", "rows to measure, separated by commas: xargs, array, worlds, slurm-array, slurm-jobs")
 	f.StringVar(&cfg.more, "more", "", "further shell commands of each job, such as 'echo done'")
