@@ -99,9 +99,12 @@ func (cfg *jobsConfig) launchers() ([]launcher, error) {
 	if err := checkSlurm(); err != nil && cfg.slurm > 0 {
 		fmt.Fprintln(os.Stderr, "Slurm is left out:", err)
 	} else if cfg.slurm > 0 {
-		all = append(all, launcher{"slurm-array", []int{cfg.slurm}, runSlurm("array")}, launcher{"slurm-jobs", []int{cfg.slurm}, runSlurm("jobs")})
+		for _, mode := range []string{"array", "jobs"} {
+			all = append(all, launcher{"slurm-" + mode, []int{cfg.slurm}, runSlurm(mode)})
+		}
 	}
-	return slices.DeleteFunc(all, func(l launcher) bool { return cfg.only != "" && !slices.Contains(strings.Split(cfg.only, ","), l.name) }), nil
+	isLeftOut := func(l launcher) bool { return cfg.only != "" && !slices.Contains(strings.Split(cfg.only, ","), l.name) }
+	return slices.DeleteFunc(all, isLeftOut), nil
 }
 
 func (cfg *jobsConfig) run(ctx context.Context) error {
@@ -139,7 +142,8 @@ func (cfg *jobsConfig) run(ctx context.Context) error {
 			if len(rates[row{"xargs", jobs}]) > 0 {
 				ofXargs = rate / rateOf("xargs", jobs)
 			}
-			table = append(table, []string{l.name, strconv.Itoa(jobs), load.Number(rate), load.Number(ofXargs), load.Number(rate / rateOf(l.name, l.sizes[0]))})
+			ofFirst := rate / rateOf(l.name, l.sizes[0])
+			table = append(table, []string{l.name, strconv.Itoa(jobs), load.Number(rate), load.Number(ofXargs), load.Number(ofFirst)})
 		}
 	}
 	load.Table(os.Stdout, table)
