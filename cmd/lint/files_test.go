@@ -27,7 +27,7 @@ func TestFiles_AreReplacedDurably(t *testing.T) {
 		in + "agent/spares.go":          1, // its directory
 		in + "agent/upload.go":          1, // the note of a copy, which is valid only in this boot
 		in + "agent/users.go":           1, // the user of a program, which ends with its machine
-		in + "agent/logs.go":            4, // logs, and their markers
+		in + "agent/logs.go":            3, // logs, and their markers
 		in + "keeper/log.go":            1, // the rotation of a log
 		in + "keeper/times.go":          1,
 	}, found)
