@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,6 +20,7 @@ import (
 type compareConfig struct {
 	rounds   int
 	duration time.Duration
+	only     string // a pattern for the names of the loads
 }
 
 // benchmark is a load on Muster, with the loads on etcd that compare to it.
@@ -65,13 +67,20 @@ const openStore = "boltdb --insecure"
 
 // run measures all benchmarks in turn, round by round, and prints the medians.
 func (c *compareConfig) run(ctx context.Context) error {
+	only, err := regexp.Compile(c.only)
+	if err != nil {
+		return fmt.Errorf("-only: %w", err)
+	}
 	results := map[string][]load.Result{} // by name, one per round
 	measure := func(name string, run func() (load.Result, error)) error {
+		if !only.MatchString(name) {
+			return nil
+		}
 		result, err := run()
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
-		fmt.Fprintf(os.Stderr, "%s: %.0f/s, p50 %.2f ms\n", name, result.PerSecond, result.P50)
+		fmt.Fprintf(os.Stderr, "%s: %.0f/s, p50 %.2f ms, %.0f µs of CPU each\n", name, result.PerSecond, result.P50, result.CPU)
 		results[name] = append(results[name], result)
 		return nil
 	}
@@ -97,10 +106,16 @@ func (c *compareConfig) run(ctx context.Context) error {
 			}
 		}
 	}
+	if len(results) == 0 {
+		return fmt.Errorf("-only %q matches no load: try 'joins, boltdb$|etcd grant$'", c.only)
+	}
 	rows := [][]string{{"MUSTER : ETCD", "LOG", "MUSTER", "ETCD", "RATIO", "CPU µs", "ETCD CPU µs"}}
 	for _, row := range comparisons {
 		for _, store := range logStores {
 			ours, theirs := results[row.muster+", "+store], results["etcd "+row.etcd]
+			if len(ours) == 0 || len(theirs) == 0 {
+				continue
+			}
 			cpu := func(r load.Result) float64 { return r.CPU }
 			rows = append(rows, []string{
 				row.name, store, load.Number(median(ours, row.figure)), load.Number(median(theirs, row.figure)),
@@ -111,7 +126,7 @@ func (c *compareConfig) run(ctx context.Context) error {
 	load.Table(os.Stdout, rows)
 	rows = [][]string{{"PER SECOND", "TLS", "OPEN", "RATIO"}}
 	for _, b := range benchmarks {
-		if secured, open := results[b.name+", "+logStores[0]], results[b.name+", "+openStore]; len(open) > 0 {
+		if secured, open := results[b.name+", "+logStores[0]], results[b.name+", "+openStore]; len(secured) > 0 && len(open) > 0 {
 			rows = append(rows, []string{b.name, load.Number(median(secured, rate)), load.Number(median(open, rate)), load.Number(medianRatio(secured, open, rate))})
 		}
 	}

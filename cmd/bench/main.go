@@ -25,6 +25,7 @@ func main() {
 	compare := flag.NewFlagSet("compare", flag.ExitOnError)
 	compare.IntVar(&c.rounds, "rounds", 3, "number of rounds; the result is the median")
 	compare.DurationVar(&c.duration, "duration", 5*time.Second, "duration of each measurement")
+	compare.StringVar(&c.only, "only", "", "regular expression for the loads to measure, such as 'joins, boltdb$|etcd grant$'")
 	failover := flag.NewFlagSet("failover", flag.ExitOnError)
 	percent := failover.Int("percent", 100, "percentage of the trials")
 	healing := flag.NewFlagSet("heal", flag.ExitOnError)
