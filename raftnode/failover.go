@@ -33,7 +33,7 @@ const (
 	// preVoteShare is the part of the timeout that a round waits: at least two round trips.
 	preVoteShare = 5
 	// exitTimeout limits finding out whether the leader's process has exited. A port that is being
-	// closed gives varying answers, so it is probed again after exitInterval.
+	// closed resets the first probe, so the second follows at once, and others after exitInterval.
 	exitTimeout  = 250 * time.Millisecond
 	exitInterval = 2 * time.Millisecond
 	// electionTimeout limits handing Raft the order to stand for election.
@@ -45,6 +45,7 @@ const (
 type failover struct {
 	n           *Node
 	disconnects chan process
+	agreed      chan struct{} // capacity one: a voter that must yield suspects the leader, too
 
 	mu        sync.Mutex
 	suspected *suspicion // nil without one
@@ -78,7 +79,17 @@ type preVote struct {
 func (v preVote) binds(term uint64) bool { return v.term == term && time.Now().Before(v.expires) }
 
 // disconnected reports that a server has closed a connection. It never blocks.
+//
+// Only the leader counts. A pre-vote can find a connection to an earlier process of the candidate
+// closed. Examined after the election, that would put the new leader under suspicion.
 func (f *failover) disconnected(server string, id uint64) {
+	r := f.n.raft.Load()
+	if r == nil {
+		return
+	}
+	if _, leader := r.LeaderWithID(); string(leader) != server {
+		return
+	}
 	select {
 	case f.disconnects <- process{server, id}:
 	default:
@@ -101,9 +112,6 @@ func (f *failover) run() {
 // requests pre-votes until a leader is found, by itself or by Raft.
 func (f *failover) examine(p process) {
 	r := f.n.raft.Load()
-	if r == nil {
-		return
-	}
 	_, leader := r.LeaderWithID()
 	s := suspicion{leader: string(leader), term: r.CurrentTerm(), since: time.Now()}
 	if s.leader != p.server || !f.isOpen(r, s) || !f.hasExited(p) {
@@ -118,7 +126,11 @@ func (f *failover) examine(p process) {
 			f.stand(r, "a majority agrees that the leader has crashed")
 			return
 		}
-		f.n.sleep(interval - time.Since(round))
+		select {
+		case <-time.After(interval - time.Since(round)):
+		case <-f.agreed:
+		case <-f.n.ctx.Done():
+		}
 	}
 }
 
@@ -135,7 +147,7 @@ func (f *failover) isOpen(r *engine, s suspicion) bool {
 func (f *failover) hasExited(p process) bool {
 	ctx, cancel := context.WithTimeout(f.n.ctx, exitTimeout)
 	defer cancel()
-	for ctx.Err() == nil {
+	for pause := time.Duration(0); ctx.Err() == nil; pause = exitInterval {
 		w, err := f.n.network.ProbeLatest(ctx, storage.NodeName(p.server))
 		switch {
 		case errors.Is(err, syscall.ECONNREFUSED):
@@ -143,7 +155,7 @@ func (f *failover) hasExited(p process) bool {
 		case err == nil:
 			return w.GetServerId() == p.server && w.GetProcessId() != p.id
 		}
-		f.n.sleep(exitInterval)
+		f.n.sleep(pause)
 	}
 	return false
 }
@@ -263,6 +275,8 @@ func (f *failover) answerPreVote(q *raft.RequestPreVoteRequest) (granted, ok boo
 	}
 	if granted {
 		f.granted = preVote{s.term, time.Now().Add(f.n.cfg.Timeout), candidate}
+	} else {
+		signal(f.agreed) // that voter would now grant the pre-vote of this one
 	}
 	return granted, true
 }

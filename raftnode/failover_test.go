@@ -1,7 +1,11 @@
 package raftnode_test
 
 import (
+	"context"
 	"fmt"
+	"net"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -38,6 +42,37 @@ func TestFailover_CrashedLeaderIsReplacedAtOnce(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The election begins as soon as the second voter has detected the crash. Neither a probe that the
+// closing port resets nor a pre-vote that came too early costs the first voter a pause.
+func TestFailover_BeginsWhenBothVotersSuspect(t *testing.T) {
+	const later = time.Millisecond
+	var crashed, early atomic.Value // addresses
+	var reset atomic.Bool
+	cfg := clusterConfig{Configure: func(rc *raftnode.Config) {
+		self, dial := rc.Advertise, rc.Dial
+		rc.Dial = func(ctx context.Context, address string) (net.Conn, error) {
+			switch {
+			case crashed.Load() != address:
+			case early.Load() != self:
+				time.Sleep(later)
+			case reset.CompareAndSwap(false, true):
+				return nil, syscall.ECONNRESET
+			}
+			return dial(ctx, address)
+		}
+	}}
+	inCluster(t, cfg, func(t *testing.T, c *cluster) {
+		write(t, c, "before")
+		settle()
+		leader, others := followers(c)
+		early.Store(others[0].Address) // with equal logs the lower id wins
+		crashed.Store(leader.Address)
+		c.Network.Kill(leader.Address)
+		time.Sleep(later + later/2)
+		require.NotNil(t, others[0].Term())
+	})
 }
 
 // A node that cannot reach the leader, and is even refused by its address, changes nothing: no

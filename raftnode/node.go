@@ -100,7 +100,7 @@ func Start(cfg Config) (*Node, error) {
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.applier = &applier{machine: cfg.Machine, logger: n.logger, snapshotBytes: cfg.SnapshotBytes, snapshotDue: make(chan struct{}, 1),
 		onPark: func() { signal(n.parked) }, onCommit: n.announceCommit}
-	n.failover = &failover{n: n, disconnects: make(chan process, 16)}
+	n.failover = &failover{n: n, disconnects: make(chan process, 16), agreed: make(chan struct{}, 1)}
 	n.fence = n.storage.Fence(cfg.DiskFence, storage.Events{
 		Changed:  func() { signal(n.fenceChanged) },
 		Hung:     n.diskHung,

@@ -101,6 +101,11 @@ func (s *spares) fill(ctx context.Context) {
 		case <-s.wake:
 		case <-ctx.Done():
 		}
+		// An election takes spares, and must not compete with the handshakes that replace them.
+		select {
+		case <-time.After(minRefillPause):
+		case <-ctx.Done():
+		}
 	}
 }
 
