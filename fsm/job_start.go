@@ -97,8 +97,8 @@ func (j *job) admitted() (roles []*role) {
 	return roles
 }
 
-// createReplica creates the world at a position. If the settings or the room of the cluster no longer
-// allow that world, it fails the job and returns false.
+// createReplica creates the world at a position. If the cluster no longer allows that world, it
+// fails the job and returns false.
 func (s *State) createReplica(r *role, position uint32, gang uint64) bool {
 	j, number := r.job.rec, r.numberAt(position)
 	u, chosen := s.upsertOfRole(j.Team, j.Spec, r.spec())

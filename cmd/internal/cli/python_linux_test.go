@@ -62,8 +62,8 @@ func TestPythonTypes(t *testing.T) {
 	enter(t, dir, mypy+" --config-file deploy/python/pyproject.toml deploy/python/muster deploy/examples/sweep *.py")
 }
 
-// TestExampleScripts runs the commands of deploy/examples/README.md. The files for Slurm and Dask have
-// tests of their own.
+// TestExampleScripts runs the commands of deploy/examples/README.md. The files for Slurm and Dask
+// have tests of their own.
 func TestExampleScripts(t *testing.T) {
 	t.Parallel()
 	need.Long(t, "test-long")
