@@ -41,6 +41,8 @@ type Effects struct {
 	Vacated []Vacated
 	// Number of members that expired.
 	Expired int
+	// Number of hosts that reported after most of their time to do so had passed.
+	LateHosts int
 	// Workers whose address or incarnation may have changed, and worlds in which that holds for all of
 	// them.
 	Moved       []*musterv1.ProcRef

@@ -61,7 +61,7 @@ func (s *State) reportGroup(g *musterv1.ReportGroup, verdicts *verdictList) {
 			}
 			// Nearly every report takes the first branch, which does not touch the record.
 			if present && s.alive[slot] != 0 && s.alive[slot] <= g.Number {
-				s.lastReport.set(slot, s.core.ClockNs)
+				s.noteReport(slot, m.Role)
 			} else if present {
 				verdicts.add(s.reportMember(g, w, slot))
 			} else {
@@ -69,6 +69,18 @@ func (s *State) reportGroup(g *musterv1.ReportGroup, verdicts *verdictList) {
 			}
 		}
 	}
+}
+
+// noteReport starts the lease of a member anew. A host counts as late if the report comes nearer to
+// the end of its lease than to the time when it was due.
+func (s *State) noteReport(slot Slot, role musterv1.Role) {
+	if role == musterv1.Role_ROLE_HOST {
+		t := s.recs.at(slot).timeouts
+		if s.core.ClockNs-s.lastReport.at(slot) > (t.GetReportIntervalNs()+t.GetLeaseNs())/2 {
+			s.entry.effects.LateHosts++
+		}
+	}
+	s.lastReport.set(slot, s.core.ClockNs)
 }
 
 // reportMember applies the report of a group about one member.
@@ -125,7 +137,7 @@ func (s *State) SupersededVerdict(p *musterv1.ProcRef) *musterv1.Verdict {
 func (s *State) renew(w *world, slot Slot, rec *record) *musterv1.Verdict {
 	switch rec.health {
 	case musterv1.Health_HEALTH_ALIVE:
-		s.lastReport.set(slot, s.core.ClockNs)
+		s.noteReport(slot, rec.role())
 		return nil
 	case musterv1.Health_HEALTH_UNSPECIFIED:
 		return nil // its host has not started it yet

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -31,6 +32,12 @@ const (
 	// starts about that far behind.
 	tickInterval    = 100 * time.Millisecond
 	maxTickInterval = 500 * time.Millisecond
+
+	// lateHostHold is how long the clock stands still for each host that reports late. The leader
+	// cannot see the reports that wait in sockets, handshakes and queues. But while late ones keep
+	// arriving, the remaining silent hosts most likely wait there, too. A host is late at most
+	// once in half a lease of cluster time, and a dead one never, so the clock always goes on.
+	lateHostHold = 10 * time.Millisecond
 
 	// maxObserved and maxObservedBytes bound one observation, so that it fits in an entry.
 	maxObserved      = 100
@@ -64,9 +71,10 @@ type leadership struct {
 	notifier  *webhook.Notifier
 	absent    *absentees
 	signals   signals
-	waiting   share.Table // bytes of proposals
-	lanes     share.Lanes // by team
-	brake     brakeWatch  // belongs to watch
+	waiting   share.Table  // bytes of proposals
+	lanes     share.Lanes  // by team
+	brake     brakeWatch   // belongs to watch
+	lateHosts atomic.Int64 // since the last check of the deadlines
 
 	mu           sync.Mutex
 	observations []observation
@@ -171,6 +179,7 @@ func (l *leadership) watch(ctx context.Context) {
 // observe checks at most health.MaxRound timers, proposes what has expired, and returns how many
 // it checked.
 func (l *leadership) observe() int {
+	l.clock.Hold(time.Duration(l.lateHosts.Swap(0)) * lateHostHold)
 	now := l.clock.NowNs()
 	due := l.timers.Due(now)
 	if len(due) == 0 {
@@ -336,6 +345,7 @@ func (l *leadership) applied(e fsm.Effects) {
 	l.orders.Add(e.Notices...)
 	l.planner.note(e.Pool)
 	l.counts.expired.Add(uint64(e.Expired))
+	l.lateHosts.Add(int64(e.LateHosts))
 	l.routes.Moved(e.Moved, e.MovedWorlds)
 	l.notifier.Add(e.Notify...)
 	for _, v := range e.Verdicts {

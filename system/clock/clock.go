@@ -4,7 +4,8 @@
 // there and adds the real (monotonic) time in which members could report: at most MaxStep per
 // step, and nothing while a proposal has been waiting for its commit for longer than Stalled. So
 // cluster time never goes back, ignores changes of the wall clock, and stands still without a
-// leader. If the leader pauses, members lose no time.
+// leader. If the leader pauses, members lose no time. The same holds if it is too busy to receive
+// their reports: see Clock.Hold.
 package clock
 
 import (
@@ -23,6 +24,8 @@ const (
 	// Paused is the step length at which members may have left this leader. They expect a sign of it
 	// every 250 ms and leave after 750 ms without one.
 	Paused = 500 * time.Millisecond
+	// MaxHold is the longest time for which the clock stands still after the last call of Hold.
+	MaxHold = time.Second
 )
 
 // Clock is the clock of one leadership term. Safe for concurrent use.
@@ -34,6 +37,7 @@ type Clock struct {
 	last      time.Time     // real time of the last step
 	now       int64         // cluster time, nanoseconds
 	uncharged time.Duration // real time not added
+	hold      time.Duration // real time to come that will not be added
 	paused    bool          // since TakePaused
 	stopped   bool          // by a stalled proposal, as of the last call of Step
 }
@@ -84,9 +88,20 @@ func (c *Clock) advance() {
 	if c.stopped {
 		charged = 0
 	}
+	held := min(elapsed, c.hold)
+	c.hold -= held
+	charged = min(charged, elapsed-held)
 	c.now += int64(charged)
 	c.uncharged += elapsed - charged
 	c.paused = c.paused || elapsed >= Paused
+}
+
+// Hold stops the clock for d. Calls add up, to at most MaxHold from now.
+func (c *Clock) Hold(d time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.advance()
+	c.hold = min(c.hold+d, MaxHold)
 }
 
 // TakePaused reports whether this process has been paused for at least Paused since the last call.

@@ -43,6 +43,22 @@ func TestClock_RunFollowsRealTime(t *testing.T) {
 	})
 }
 
+func TestClock_Hold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := New(0, time.Now, func() (time.Time, bool) { return time.Time{}, false })
+		go c.Run(t.Context())
+		c.Hold(30 * time.Millisecond)
+		c.Hold(40 * time.Millisecond)
+		time.Sleep(time.Second)
+		require.Equal(t, 930*time.Millisecond, time.Duration(c.NowNs()), "holds add up")
+		c.Hold(time.Hour)
+		time.Sleep(MaxHold + 70*time.Millisecond)
+		require.Equal(t, time.Second, time.Duration(c.NowNs()), "a hold is bounded")
+		require.Equal(t, MaxHold+70*time.Millisecond, c.Uncharged())
+		require.False(t, c.TakePaused(), "a hold begins no grace")
+	})
+}
+
 func TestClock_TakePaused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(0, time.Now, func() (time.Time, bool) { return time.Time{}, false })
