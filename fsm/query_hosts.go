@@ -19,6 +19,9 @@ const (
 	failuresNs = day
 )
 
+// HostCount returns the number of hosts, including lost ones.
+func (s *State) HostCount() int { return len(s.pool.hosts) }
+
 // Hosts returns a page of hosts, in order of their numbers. Its cost is bounded, since its caller
 // holds a lock.
 func (s *State) Hosts(rights Rights, q *musterv1.HostsRequest) (*musterv1.HostsResponse, error) {

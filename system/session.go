@@ -40,10 +40,11 @@ func (s *Session) Context() context.Context { return s.l.term.Context() }
 // Term returns the epoch and the Raft term, by which clients compare sessions.
 func (s *Session) Term() (epoch, raftTerm uint64) { return s.l.epoch, s.l.term.Number() }
 
-// Grace returns the time that members have to reconnect after a leader change.
-func (s *Session) Grace() (grace time.Duration) {
-	s.l.state.Read(func(st *fsm.State) { grace = time.Duration(st.Settings().GetGraceNs()) })
-	return grace
+// Fleet returns the number of hosts, and the time that members have to reconnect after a leader
+// change.
+func (s *Session) Fleet() (hosts int, grace time.Duration) {
+	s.l.state.Read(func(st *fsm.State) { hosts, grace = st.HostCount(), time.Duration(st.Settings().GetGraceNs()) })
+	return hosts, grace
 }
 
 // Hello applies a hello. From then on the session speaks for all of its members without a

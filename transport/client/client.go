@@ -108,6 +108,7 @@ type Client struct {
 	leader    leader
 	number    atomic.Uint64 // the greatest in any answer
 	reconnect spread
+	impatient atomic.Bool // see declarePatience
 	created   time.Time
 	searches  singleflight.Group
 	suspended func() time.Duration // machineSuspended, except in tests

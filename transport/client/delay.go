@@ -73,6 +73,12 @@ func (s *spread) setWindow(milliseconds uint32) {
 	s.window = min(time.Duration(milliseconds)*time.Millisecond, maxSpread)
 }
 
+func (s *spread) announced() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.window
+}
+
 // pause returns how long a member with these timeouts waits before it reconnects.
 func (s *spread) pause(timeouts *musterv1.Timeouts) time.Duration {
 	s.mu.Lock()

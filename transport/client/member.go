@@ -242,6 +242,7 @@ func (m *Member) run() {
 func (m *Member) runSessions() error {
 	pause := delay{first: firstPause, longest: longestPause}
 	for attempt := 1; ; attempt++ {
+		searched := time.Now()
 		address := m.nextAddress(attempt)
 		began := time.Now()
 		welcome, err := m.session(address)
@@ -272,7 +273,7 @@ func (m *Member) runSessions() error {
 			m.client.leader.setSuspect(address, true)
 			wait = pause.take()
 		}
-		if welcome {
+		if overloaded := m.client.patience() > 0 && time.Since(searched) > maxSilence; welcome || overloaded {
 			wait = max(wait, m.client.reconnect.pause(m.Timeouts()))
 		}
 		if err := sleep(m.ctx, wait); err != nil {
@@ -286,7 +287,7 @@ func (m *Member) nextAddress(attempt int) string {
 	if address := m.client.leader.address(); address != "" {
 		return address
 	}
-	leader, confirmed := m.client.findLeaderShared(m.ctx, newestLeader)
+	leader, confirmed := m.client.findLeaderShared(m.ctx, m.client.memberSearch())
 	if confirmed {
 		return leader.GetAddress()
 	}

@@ -296,27 +296,27 @@ func (a *activity) now() { a.last.Store(int64(time.Since(a.created))) }
 
 func (a *activity) at() time.Time { return a.created.Add(time.Duration(a.last.Load())) }
 
-// silent returns a channel that is closed when nothing has been received for maxSilence from now
-// on.
-func (a *activity) silent() <-chan struct{} {
+// silent returns a channel that is closed when nothing has been received for a time from now on.
+// That limit may change meanwhile.
+func (a *activity) silent(limit func() time.Duration) <-chan struct{} {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.silence == nil {
 		a.silence = make(chan struct{})
 		start := time.Now()
-		a.timer = time.AfterFunc(maxSilence, func() { a.check(start) })
+		a.timer = time.AfterFunc(limit(), func() { a.check(start, limit()) })
 	}
 	return a.silence
 }
 
-// check closes the channel of silent, or waits for the rest of maxSilence.
-func (a *activity) check(start time.Time) {
+// check closes the channel of silent, or waits for the rest of the limit.
+func (a *activity) check(start time.Time, limit time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if last := a.at(); last.After(start) {
 		start = last
 	}
-	if rest := maxSilence - time.Since(start); rest > 0 {
+	if rest := limit - time.Since(start); rest > 0 {
 		a.timer.Reset(rest)
 		return
 	}

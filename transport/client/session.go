@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// maxSilences is how many periods of maxSilence end a session although the leader answers that it
+	// maxSilences is how many periods of silence end a session although the leader answers that it
 	// leads. Such a leader is slow, and new sessions would make it slower. But the stream may also
 	// be stuck.
 	maxSilences = 4
@@ -81,7 +81,7 @@ func (m *Member) session(address string) (welcome bool, err error) {
 	}
 	ctx, cancel := context.WithCancel(m.ctx)
 	defer cancel()
-	stream, err := newMembers(conn).Session(ctx)
+	stream, err := newMembers(conn).Session(m.client.declarePatience(ctx, m.Timeouts()))
 	if err != nil {
 		return false, err
 	}
@@ -127,7 +127,7 @@ func (s *session) run(ctx context.Context) error {
 	}
 	s.hello()
 	c := s.member.client
-	silent := s.received.silent()
+	silent := s.received.silent(c.silenceLimit)
 	silences, lastReceived := 0, time.Time{} // periods of silence since the last message
 	leads := make(chan bool)
 	interval := cmp.Or(time.Duration(s.member.Timeouts().GetReportIntervalNs()), defaultInterval)
@@ -151,8 +151,8 @@ func (s *session) run(ctx context.Context) error {
 			}
 			return err
 		case <-silent:
-			if silent = nil; s.silence() < maxSilence { // this session is younger than the silence
-				silent = s.received.silent()
+			if silent = nil; s.silence() < c.silenceLimit() { // this session is younger than the silence
+				silent = s.received.silent(c.silenceLimit)
 				continue
 			}
 			if last := s.received.at(); last != lastReceived {
@@ -163,17 +163,17 @@ func (s *session) run(ctx context.Context) error {
 			}
 			leader := s.leader
 			s.goroutines.Go(func() {
-				newest, confirmed := c.findLeaderShared(ctx, newestLeader)
+				newest, confirmed := c.findLeaderShared(ctx, c.memberSearch())
 				select {
 				case leads <- confirmed && compareLeaders(newest, leader) == 0:
 				case <-ctx.Done():
 				}
 			})
 		case still := <-leads:
-			if !still && s.silence() >= maxSilence {
+			if !still && s.silence() >= c.silenceLimit() {
 				return errLost
 			}
-			silent = s.received.silent()
+			silent = s.received.silent(c.silenceLimit)
 		case message := <-s.messages:
 			if err := s.handle(message); err != nil {
 				return err

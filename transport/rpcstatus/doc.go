@@ -4,6 +4,8 @@
 // Refusal back with Refusal. It is the detail of the status, so clients never depend on the text of
 // a message.
 //
+// The package also has the keys of metadata, and the pace of a session, on which both sides agree.
+//
 // Definite and OutcomeUnknown report whether a failed call may have been applied. All functions are
 // safe for concurrent use.
 package rpcstatus

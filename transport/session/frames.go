@@ -9,11 +9,12 @@ import (
 	"google.golang.org/grpc/peer"
 
 	musterv1 "muster/proto/muster/v1"
+	"muster/transport/rpcstatus"
 )
 
 const (
-	// frameInterval is the longest time without a message on a connection.
-	frameInterval = 250 * time.Millisecond
+	// frameInterval is the longest time without a message for a client that is not patient.
+	frameInterval = rpcstatus.MinFrameInterval
 	// frameStep divides frameInterval. Frames are sent at its multiples, so that the leader wakes once
 	// for many connections.
 	frameStep = 50 * time.Millisecond
@@ -35,6 +36,17 @@ func frame(streams int, grace time.Duration) *musterv1.SessionResponse {
 	return &musterv1.SessionResponse{ReturnWithinMs: uint32(within.Milliseconds()), RedialWithinMs: uint32((time.Duration(streams) * redialCost).Milliseconds())}
 }
 
+// frame returns the present frame. Hosts count before they have returned to a new leader.
+func (s *stream) frame() *musterv1.SessionResponse {
+	hosts, grace := s.session.Fleet()
+	return frame(max(s.hub.Open(), hosts), grace)
+}
+
+// intervalAfter returns the time for which a patient client waits after a frame.
+func intervalAfter(frame *musterv1.SessionResponse) time.Duration {
+	return rpcstatus.FrameInterval(time.Duration(frame.ReturnWithinMs) * time.Millisecond)
+}
+
 // connection sends frames on the streams that share a client connection. The client accepts a
 // message on any of them as a sign of the leader, so one stream at a time sends a frame. A frame
 // per stream would take a whole CPU with ten thousand members. Safe for concurrent use.
@@ -42,10 +54,12 @@ type connection struct {
 	began     time.Time
 	lastWrite atomic.Int64 // nanoseconds since began
 
-	mu      sync.Mutex
-	streams []*stream
-	turn    int
-	due     *time.Timer
+	mu        sync.Mutex
+	streams   []*stream
+	impatient int           // of streams
+	announced time.Duration // intervalAfter the last frame; 0 before the first
+	turn      int
+	due       *time.Timer
 }
 
 // connectionOf returns a key for the connection of a stream: its remote address, of which package
@@ -66,6 +80,12 @@ func (c *connection) add(s *stream) {
 		c.began = time.Now()
 		c.due = time.AfterFunc(frameInterval, c.sendFrame)
 	}
+	if s.patient {
+		return
+	}
+	if c.impatient++; c.impatient == 1 && c.announced > frameInterval {
+		c.due.Reset(frameInterval)
+	}
 }
 
 // remove reports whether no stream is left. The caller must then drop the connection.
@@ -75,6 +95,9 @@ func (c *connection) remove(s *stream) (last bool) {
 	if i := slices.Index(c.streams, s); i >= 0 {
 		c.streams[i] = c.streams[len(c.streams)-1]
 		c.streams = c.streams[:len(c.streams)-1]
+		if !s.patient {
+			c.impatient--
+		}
 	}
 	if len(c.streams) > 0 {
 		return false
@@ -86,21 +109,47 @@ func (c *connection) remove(s *stream) (last bool) {
 // wrote records that a stream has sent a message.
 func (c *connection) wrote() { c.lastWrite.Store(int64(time.Since(c.began))) }
 
-// sendFrame requests a frame on the next stream, unless a message was sent within frameInterval.
+// announce records that a stream sends a frame.
+func (c *connection) announce(frame *musterv1.SessionResponse) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.announced = intervalAfter(frame)
+}
+
+// sendFrame requests a frame on the next stream, unless a message was sent within the interval. It
+// also requests one to announce another interval.
 func (c *connection) sendFrame() {
+	wanted := c.wantedInterval()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.streams) == 0 {
 		return
 	}
 	now := time.Now()
-	left := roundToStep(now, frameInterval-(now.Sub(c.began)-time.Duration(c.lastWrite.Load())))
-	if left <= 0 {
+	interval, changes := frameInterval, false
+	if c.impatient == 0 {
+		announced := max(c.announced, frameInterval)
+		interval, changes = min(announced, wanted), announced != wanted
+	}
+	left := roundToStep(now, interval-(now.Sub(c.began)-time.Duration(c.lastWrite.Load())))
+	if left <= 0 || changes {
 		c.turn++
 		c.streams[c.turn%len(c.streams)].out.requestFrame()
-		left = roundToStep(now, frameInterval)
+		left = roundToStep(now, interval)
 	}
 	c.due.Reset(left)
+}
+
+// wantedInterval returns the interval that suits the client and the present size of the fleet.
+func (c *connection) wantedInterval() time.Duration {
+	c.mu.Lock()
+	if c.impatient > 0 || len(c.streams) == 0 {
+		c.mu.Unlock()
+		return frameInterval
+	}
+	s := c.streams[0]
+	c.mu.Unlock() // the locks of the hub and the state come before this one
+	return intervalAfter(s.frame())
 }
 
 // roundToStep shortens a delay so that it ends at a multiple of frameStep.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
@@ -31,6 +32,7 @@ type stream struct {
 	caller  *musterv1.Caller
 	grpc    grpc.BidiStreamingServer[musterv1.SessionRequest, musterv1.SessionResponse]
 	out     *outbox
+	patient bool        // see rpcstatus.PatientKey
 	conn    *connection // set by Hub.enter
 	session *system.Session
 	apply   func(context.Context, *musterv1.Answers) (*musterv1.Outcome, error) // session.Answer
@@ -48,6 +50,7 @@ type stream struct {
 // node does not lead, Serve redirects the client to the leader.
 func (h *Hub) Serve(caller *musterv1.Caller, g grpc.BidiStreamingServer[musterv1.SessionRequest, musterv1.SessionResponse]) error {
 	s := &stream{hub: h, caller: caller, grpc: g, out: newOutbox(&h.relayed)}
+	s.patient = len(metadata.ValueFromIncomingContext(g.Context(), rpcstatus.PatientKey)) > 0
 	defer s.out.close()
 	session, err := h.sys.Attach(caller, s.out.ackReports, s.out.verdicts)
 	if errors.Is(err, system.ErrUnbuilt) {
@@ -147,7 +150,8 @@ func (s *stream) flush() error {
 		return rpcstatus.New(musterv1.Reason_REASON_FULL, "more than %d messages wait: read faster, then connect again", maxQueued)
 	}
 	if due := s.out.takeFrame(); due && len(responses) == 0 {
-		responses = []*musterv1.SessionResponse{frame(s.hub.Open(), s.session.Grace())}
+		responses = []*musterv1.SessionResponse{s.frame()}
+		s.conn.announce(responses[0])
 	}
 	for _, r := range responses {
 		if err := s.grpc.Send(r); err != nil {

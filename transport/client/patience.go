@@ -1,0 +1,49 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc/metadata"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/rpcstatus"
+)
+
+// The leader of a large fleet is slow while its members reconnect. If they gave up as early as in a
+// small one, their searches and new sessions would keep it slow.
+
+// patientMargin is the least time between a due report and the end of the lease that lets a member
+// be patient. It must be enough to notice a hung leader, to find the next, and to wait for a turn.
+const patientMargin = 8 * time.Second
+
+// declarePatience returns the context for a session of a member with these timeouts. The members of
+// a client share its connections, so one with a short lease ends the patience of all.
+func (c *Client) declarePatience(ctx context.Context, t *musterv1.Timeouts) context.Context {
+	if time.Duration(t.GetLeaseNs()-t.GetReportIntervalNs()) < patientMargin {
+		c.impatient.Store(true)
+	}
+	if c.impatient.Load() {
+		return ctx
+	}
+	return metadata.AppendToOutgoingContext(ctx, rpcstatus.PatientKey, "1")
+}
+
+// patience returns the time that members add to their waits for a server. It is 0 unless the last
+// leader has announced a large fleet.
+func (c *Client) patience() time.Duration {
+	if c.impatient.Load() {
+		return 0
+	}
+	return 2 * (rpcstatus.FrameInterval(c.reconnect.announced()) - rpcstatus.MinFrameInterval)
+}
+
+// silenceLimit returns how long a connection with sessions may receive nothing.
+func (c *Client) silenceLimit() time.Duration { return maxSilence + c.patience() }
+
+// memberSearch returns how members search for the leader.
+func (c *Client) memberSearch() search {
+	s := newestLeader
+	s.timeout += c.patience()
+	return s
+}
