@@ -24,6 +24,9 @@ const (
 	minSilence = 10 * time.Millisecond
 	// maxHTTP bounds the connections of HTTP/1. Scrapes and probes need one each, a browser six.
 	maxHTTP = 512
+	// maxReserved bounds the files that connections may not use. The needs of a node do not grow
+	// with the number of its clients.
+	maxReserved = 2048
 
 	// maxHandshakes bounds the connections between their greeting and the end of their handshake.
 	maxHandshakes = 8192
@@ -39,7 +42,7 @@ const (
 // maxOpen returns how many connections may be open if the process can open so many files. The rest
 // is for its own files and for nodes: without files, a node can neither write snapshots nor elect a
 // leader.
-func maxOpen(files int) int { return files / 4 * 3 }
+func maxOpen(files int) int { return files - min(files/4, maxReserved) }
 
 // Names of the limits that New reports.
 const (

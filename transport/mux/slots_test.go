@@ -133,3 +133,8 @@ func TestMux_OpenConnections(t *testing.T) {
 		}
 	})
 }
+
+func TestMaxOpen_ReservesFilesForTheNode(t *testing.T) {
+	require.Equal(t, 768, maxOpen(1024))
+	require.Equal(t, 20_000-maxReserved, maxOpen(20_000))
+}
