@@ -252,6 +252,10 @@ bench-mpi: build ## compare MPI_Init and a barrier of 64 ranks on 8 agents with 
 bench-scale: benchmarks ## measure fleets of 1,000 to 1,000,000 procs: 7 minutes
 	.build/bench scale $(SCALE)
 
+.PHONY: bench-storm
+bench-storm: build ## kill the leader of 16,384, 32,768 and 65,536 hosts: 5 minutes
+	go run ./cmd/bench storm $(STORM)
+
 bench-saves: build ## measure scheduled saves of 1,000,000 procs, and how soon a new server votes: 4 minutes
 	go run ./cmd/bench saves $(SAVES)
 

@@ -18,7 +18,13 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-func TestMain(m *testing.M) { os.Exit(process.Main(m)) }
+func TestMain(m *testing.M) {
+	if len(os.Args) == 2 && os.Args[1] == rackCommand {
+		main()
+		return
+	}
+	os.Exit(process.Main(m))
+}
 
 // run calls test with three servers and a client of the leader.
 func run(t *testing.T, test func(ctx context.Context, c *cluster.Cluster, m *members.Client)) {

@@ -129,10 +129,7 @@ func (cfg *hostsConfig) joinHosts(ctx context.Context, conn *client.Client) erro
 	group.SetLimit(joiningHosts)
 	for range cfg.hosts / cfg.connections {
 		group.Go(func() error {
-			name := fmt.Sprintf("host-%05d", hostNumbers.Add(1))
-			_, err := conn.Join(ctx, client.MemberConfig{
-				Machine: name, Key: "key of " + name, Address: "tcp:" + name, Host: simulated{}, Offer: &musterv1.HostSpec{Slots: uint32(cfg.slots)},
-			})
+			_, err := conn.Join(ctx, simulatedHost(fmt.Sprintf("host-%05d", hostNumbers.Add(1)), cfg.slots))
 			return err
 		})
 	}

@@ -20,6 +20,11 @@ import (
 const muster, etcd = "./muster", ".build/etcd"
 
 func main() {
+	if len(os.Args) == 2 && os.Args[1] == rackCommand {
+		local.Main(rackCommand, serveRack)
+		return
+	}
+	var large stormConfig
 	var c compareConfig
 	var s scaleConfig
 	compare := flag.NewFlagSet("compare", flag.ExitOnError)
@@ -95,10 +100,11 @@ func main() {
 		"scale":     {scale, s.run},
 		"scheduler": {scheduling, q.run},
 		"soak":      {soaking, func(ctx context.Context) error { return soak(ctx, *soakFor) }},
+		"storm":     {large.flags(), large.run},
 		"upload":    {uploading, u.run},
 	}
 	if len(os.Args) < 2 || commands[os.Args[1]].run == nil {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|failover|heal|hosts|jobs|mpi|saves|scale|scheduler|soak|upload [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|failover|heal|hosts|jobs|mpi|saves|scale|scheduler|soak|storm|upload [flags]")
 		os.Exit(2)
 	}
 	command := commands[os.Args[1]]
