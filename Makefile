@@ -229,8 +229,12 @@ torture: ## check real processes while leaders, agents and, as root, machines an
 failover: benchmarks ## measure leader changes, and those of etcd: 15 minutes, or FAILOVER (100) percent of that
 	.build/bench failover -percent $(FAILOVER)
 
-heal: benchmarks ## measure how soon jobs run again after failures, also with PyTorch and torchrun: 15 minutes, or HEAL (100) percent of that
-	.build/bench heal -percent $(HEAL)
+# The environment is that of need.Conda. Without it and micromamba, the benchmark uses the torch of python3.
+HEAL_TORCH = $(or $(MUSTER_TEST_CONDA),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/muster-test-conda)/torch
+heal: benchmarks ## measure how soon jobs run again after failures, also with PyTorch and torchrun: 25 minutes, or HEAL (100) percent of that
+	@[ -x '$(HEAL_TORCH)/bin/python' ] || ! command -v micromamba >/dev/null || micromamba create --quiet --yes --prefix '$(HEAL_TORCH)' \
+		--override-channels --channel conda-forge python=3.12 pytorch-cpu lightning accelerate
+	PATH='$(HEAL_TORCH)/bin':"$$PATH" .build/bench heal -percent $(HEAL)
 
 bench: benchmarks ## compare joins, heartbeats and watches with etcd: 6 minutes
 	.build/bench compare $(BENCH)

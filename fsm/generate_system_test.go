@@ -66,6 +66,8 @@ func (g *generator) upsert() *musterv1.UpsertWorldRequest {
 				Ranks: musterv1.RestartPolicy_Ranks(1 + g.rng.IntN(2)), MaxRestarts: g.rng.Uint32N(5), PauseNs: pause, MaxPauseNs: 3 * pause, GiveUpOn: []uint32{3},
 				WindowNs: int64(g.rng.IntN(2)) * int64(20*time.Second),
 			}
+			u.Spec.Exec.Standby = g.State.Number()%3 == 0 && !u.Spec.Exec.Mpirun && !u.Spec.Exec.GetMpi()
+			u.Spec.Restart.FirstAtOnce = u.Spec.Exec.Standby
 		}
 		if g.rng.IntN(2) == 0 {
 			u.Spec.Hang = &musterv1.HangPolicy{AfterNs: int64(time.Minute), Restart: true}

@@ -115,6 +115,7 @@ func (s *State) explainWorld(r *musterv1.ExplainResponse, w *world) (next uint32
 	s.explainSize(r, w)
 	explainPlaces(r, w)
 	s.explainTopology(r, w)
+	s.explainStandby(r, w)
 	return next
 }
 

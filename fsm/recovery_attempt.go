@@ -86,8 +86,11 @@ func (s *State) nextPause(w *world) int64 {
 	case cause.GetFault() != musterv1.Cause_FAULT_UNSPECIFIED:
 		return max(w.rec.PausedUntilNs-s.core.ClockNs, 0)
 	}
-	before := w.rec.PauseNs
-	if w.rec.Restarts == 0 || cause.GetAtNs()-w.rec.AttemptSinceNs >= pausesLived*before {
+	before, lived := w.rec.PauseNs, cause.GetAtNs()-w.rec.AttemptSinceNs
+	if policy.FirstAtOnce && s.follows(version2) && (w.rec.Restarts == 0 || lived >= pausesLived*max(before, policy.PauseNs)) {
+		return 0
+	}
+	if w.rec.Restarts == 0 || lived >= pausesLived*before {
 		return policy.PauseNs
 	}
 	return max(policy.PauseNs, min(2*before, policy.MaxPauseNs))

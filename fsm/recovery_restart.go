@@ -122,8 +122,8 @@ func (s *State) replaceProgram(w *world, q *musterv1.RestartRequest) (dropped []
 		exec.StopSignal, exec.SignalTo = cmp.Or(exec.StopSignal, have.StopSignal), cmp.Or(exec.SignalTo, have.SignalTo)
 	}
 	exec.Mpirun, exec.Jax = have.Mpirun, have.Jax
-	exec.Mpi = cmp.Or(exec.Mpi, have.Mpi)
-	if out := s.checkMPIUpdate(w, exec); out != nil {
+	exec.Mpi, exec.Standby = cmp.Or(exec.Mpi, have.Mpi), exec.Standby || have.Standby
+	if out := cmp.Or(s.checkMPIUpdate(w, exec), checkStandby(exec, w.rec.Spec.GetRestart())); out != nil {
 		return nil, out
 	}
 	if exec.GetMpi() != have.GetMpi() {

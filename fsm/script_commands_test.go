@@ -255,7 +255,7 @@ func (s *script) upsert(name string, o options) *musterv1.UpsertWorldRequest {
 			Program: "train", MasterPort: uint32(o.number("port", 0)), ReadyJoin: o["ready"] == "join", DevicesPerProc: uint32(o.number("devices", 0)),
 			SignalTo: signalTo(o),
 		}
-		u.Spec.Exec.Mpi = mpiOption(o)
+		u.Spec.Exec.Mpi, u.Spec.Exec.Standby = mpiOption(o), o.has("standby")
 	}
 	if o.has("keep") {
 		u.Spec.OnFailure = musterv1.FailurePolicy_FAILURE_POLICY_KEEP
@@ -266,7 +266,7 @@ func (s *script) upsert(name string, o options) *musterv1.UpsertWorldRequest {
 		ranks := map[string]musterv1.RestartPolicy_Ranks{"all": musterv1.RestartPolicy_RANKS_ALL, "failed": musterv1.RestartPolicy_RANKS_FAILED}
 		u.Spec.Restart = &musterv1.RestartPolicy{
 			Ranks: ranks[o["restart"]], MaxRestarts: uint32(o.number("max", 3)), PauseNs: o.duration("pause"), MaxPauseNs: 8 * o.duration("pause"),
-			WindowNs: o.duration("window"),
+			WindowNs: o.duration("window"), FirstAtOnce: o.has("at-once"),
 		}
 		if o.has("giveup") {
 			u.Spec.Restart.GiveUpOn = []uint32{uint32(o.number("giveup", 0))}

@@ -51,6 +51,9 @@ func TestCheck_SessionMessages(t *testing.T) {
 		{"usage of no run", usage("w", 0, 0, ""), "report.usage.worlds"},
 		{"usage with a short list", usage("w", 2, 1, ""), "report.usage.worlds"},
 		{"usage of too many runs", usage("w", 4097, 4097, ""), "report.usage.worlds.orders"},
+		{"usage with a standby", withStandbys(usage("w", 1, 1, ""), &musterv1.Standby{}), ""},
+		{"usage with too few standbys", withStandbys(usage("w", 2, 2, ""), &musterv1.Standby{}), "report.usage.worlds.standbys"},
+		{"usage with a long reason", withStandbys(usage("w", 1, 1, ""), &musterv1.Standby{ColdReason: strings.Repeat("x", 257)}), "report.usage.worlds.standbys"},
 		{"usage with a long note", usage("w", 1, 1, strings.Repeat("x", 1025)), "report.usage.no_limits"},
 		{"started", started(rank, 9), ""},
 		{"started in no world", started(&musterv1.ProcRef{}, 9), "started.proc.world"},
@@ -107,4 +110,9 @@ func usage(world string, runs, times int, note string) *musterv1.SessionRequest 
 	w := &musterv1.HostUsage_World{World: world, Orders: list, MemoryBytes: list, PeakMemoryBytes: list, CpuNs: list[:times]}
 	report := &musterv1.SessionReport{Usage: &musterv1.HostUsage{Worlds: []*musterv1.HostUsage_World{w}, NoLimits: note}}
 	return &musterv1.SessionRequest{Body: &musterv1.SessionRequest_Report{Report: report}}
+}
+
+func withStandbys(r *musterv1.SessionRequest, standbys ...*musterv1.Standby) *musterv1.SessionRequest {
+	r.GetReport().Usage.Worlds[0].Standbys = standbys
+	return r
 }

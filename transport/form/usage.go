@@ -16,7 +16,25 @@ func hostUsage(u *musterv1.HostUsage) error {
 		if err := world("report.usage.worlds.world", w.GetWorld()); err != nil {
 			return err
 		}
+		if err := standbys(w.GetStandbys(), n); err != nil {
+			return err
+		}
 		runs += n
 	}
 	return cmp.Or(atMost("report.usage.worlds.orders", runs, maxSlots), maxBytes("report.usage.no_limits", len(u.GetNoLimits()), maxText))
+}
+
+// maxStandbyText bounds each text of a Standby.
+const maxStandbyText = 256
+
+func standbys(all []*musterv1.Standby, runs int) error {
+	if len(all) != 0 && len(all) != runs {
+		return Invalid("report.usage.worlds.standbys", "its length differs from that of orders: give one element for each run, or none")
+	}
+	for _, s := range all {
+		if err := maxBytes("report.usage.worlds.standbys", max(len(s.GetNote()), len(s.GetColdReason())), maxStandbyText); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -22,6 +22,7 @@ func (s *Server) addUsage(view *musterv1.ViewResponse) {
 			}
 			if i := slices.Index(runs.GetOrders(), p.Assignment.Order); i >= 0 {
 				p.Usage = &musterv1.RankUsage{MemoryBytes: runs.MemoryBytes[i], PeakMemoryBytes: runs.PeakMemoryBytes[i], CpuNs: runs.CpuNs[i]}
+				p.Usage.Standby = standbyOf(runs, p.Assignment.Order)
 			}
 		}
 	}

@@ -105,6 +105,7 @@ type Agent struct {
 	ordered atomic.Bool // it has got a spawn order
 
 	accounts accounts
+	standbys standbys
 
 	groups   *cgroup.Tree // nil if runs get no control groups
 	noLimits string       // why
@@ -312,6 +313,7 @@ func (a *Agent) leave(hurry <-chan struct{}, m *client.Member) {
 // WorldEnded cleans up after a world. Its programs have ended, or were asked to.
 func (a *Agent) WorldEnded(e *musterv1.WorldEnded) {
 	a.log.Info("the world has ended", "world", e.GetWorld(), "generation", e.GetGeneration(), "status", e.GetStatus())
+	a.standbys.dismiss(func(s *standby) bool { return s.run.of == generation{e.GetWorld(), e.GetGeneration()} })
 	a.running.Go(func() {
 		for _, one := range a.all() {
 			if one.of == (generation{e.GetWorld(), e.GetGeneration()}) {

@@ -18,6 +18,7 @@ var features = []string{
 	"notices",      // it passes Notices on to programs, and reports the end of their saves
 	"pmi",          // it knows Exec.Mpi
 	"signal-group", // it knows Exec.SignalTo
+	"standby",      // it knows Exec.Standby
 	"upload",       // it gives programs a copy of SpawnOrder.Upload
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"slices"
 
 	"muster/cmd/internal/cgroup"
@@ -43,11 +44,15 @@ func (a *Agent) openGroups() {
 	}
 	if a.groups != nil {
 		a.noLimits = ""
+		var err error
 		runs := map[uint64]cgroup.Limits{}
 		for _, order := range a.orders {
 			runs[order.GetId()] = limitsOf(order.GetSpawn())
+			if program, ok := a.adopted[order.GetId()].(*keeper.Program); ok {
+				err = errors.Join(err, a.groups.ResumeStandby(program.Group(), runs[order.GetId()]))
+			}
 		}
-		if err := a.groups.Resume(runs); err != nil {
+		if err := errors.Join(err, a.groups.Resume(runs)); err != nil {
 			a.log.Warn("the ranks of the earlier agent may have lost their limits", "error", err)
 		}
 	}

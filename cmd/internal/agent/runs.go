@@ -31,6 +31,7 @@ type run struct {
 	samples  int           // only followUsage uses it
 	grace    time.Duration // the world's
 	done     chan struct{} // closed when it has ended, and the client knows how
+	standby  *standby      // nil unless its world has one
 }
 
 // generation is one life of a world.
@@ -180,7 +181,7 @@ func (a *Agent) start(rank *client.Rank) (Program, error) {
 		files.Close()
 		return nil, unwellError{err}
 	}
-	program, err := a.startInGroup(rank.Number, order, spec, mark, files)
+	program, err := a.startOrWake(rank.Number, order, spec, mark, files)
 	if err != nil {
 		return nil, unwellError{err}
 	}
@@ -225,7 +226,10 @@ func (a *Agent) prepare(ctx context.Context) {
 }
 
 // Release ends what only this agent needs, before another one replaces it in its process.
-func (a *Agent) Release() { a.keepers.Release() }
+func (a *Agent) Release() {
+	a.standbys.discardAll()
+	a.keepers.Release()
+}
 
 // stopSignal returns the signal that asks a program to end.
 func stopSignal(exec *musterv1.Exec) syscall.Signal {
@@ -240,6 +244,7 @@ func (a *Agent) watch(rank *client.Rank, program Program) {
 		progress: progress{machine: a.cfg.State.machine, path: path, phase: phaseStart, since: time.Now()},
 		grace:    time.Duration(rank.Order.GetProcTimeoutNs()), user: a.userOfRun(rank), done: make(chan struct{}),
 	}
+	a.addStandby(one)
 	a.mu.Lock()
 	a.runs[rank.Number] = one
 	a.mu.Unlock()
@@ -251,6 +256,7 @@ func (a *Agent) watch(rank *client.Rank, program Program) {
 		defer program.Close()
 		status, err := program.Wait(func() {
 			log.Info("rank started")
+			one.standby.noteStart(log)
 			a.cfg.Output.Started(rank.Order.GetProc().GetRank())
 			rank.Started()
 		})
@@ -374,6 +380,7 @@ func (a *Agent) isClosed() bool {
 // must report how they ended.
 func (a *Agent) close(hurry <-chan struct{}) {
 	a.refuse()
+	a.standbys.dismiss(func(*standby) bool { return true })
 	a.stopAll(hurry)
 	a.awaitChores()
 	a.cfg.Ports.releaseAll()

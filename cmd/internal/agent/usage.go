@@ -33,7 +33,7 @@ func (a *Agent) followUsage(ctx context.Context) {
 		}
 		pause = quickUsageInterval
 		runs, sampled := a.all(), countRuns(a.usage.Load())
-		hasNews := len(runs) != sampled || slices.ContainsFunc(runs, func(one *run) bool { return one.samples < quickSamples })
+		hasNews := len(runs) != sampled || slices.ContainsFunc(runs, func(one *run) bool { return one.isChanging() })
 		if hasNews || sampled > 0 && time.Since(last) >= usageInterval {
 			last = time.Now()
 			a.usage.Store(&musterv1.HostUsage{Worlds: sample(runs), NoLimits: a.noLimits})
@@ -41,6 +41,9 @@ func (a *Agent) followUsage(ctx context.Context) {
 		}
 	}
 }
+
+// isChanging reports whether a run is sampled often. Users wait for its parked process to be ready.
+func (one *run) isChanging() bool { return one.samples < quickSamples || one.standby != nil }
 
 func countRuns(u *musterv1.HostUsage) (n int) {
 	for _, w := range u.GetWorlds() {
@@ -63,6 +66,14 @@ func sample(runs []*run) (worlds []*musterv1.HostUsage_World) {
 			byName[w.World], worlds = w, append(worlds, w)
 		}
 		used := program.Usage()
+		if one.standby != nil || len(w.Standbys) > 0 { // a new world of that name may differ
+			report := one.standby.report()
+			used.Memory += report.MemoryBytes
+			for len(w.Standbys) < len(w.Orders) {
+				w.Standbys = append(w.Standbys, &musterv1.Standby{})
+			}
+			w.Standbys = append(w.Standbys, report)
+		}
 		one.samples++
 		one.peak.Store(max(one.peak.Load(), used.Memory))
 		w.Orders, w.CpuNs = append(w.Orders, one.rank.Number), append(w.CpuNs, uint64(used.CPU))

@@ -3,9 +3,10 @@
 //
 // All groups are below the one that the agent was given:
 //
-//	muster-host-ID/        all runs of one agent; it bounds the sum of their processes
-//	muster-host-ID/ORDER/  one run
-//	muster-agent/          cgroup 2 only: the agent and its keepers, unless systemd has a leaf for them
+//	muster-host-ID/               all runs of one agent; it bounds the sum of their processes
+//	muster-host-ID/ORDER/         one run
+//	muster-host-ID/standby-NAME/  a parked process, and the run that it becomes
+//	muster-agent/                 cgroup 2 only: the agent and its keepers, unless systemd has a leaf
 //
 // In cgroup 1 each controller has such a tree. Several agents can share a group, since each has an
 // ID of its own. An agent that starts removes the trees that no agent or keeper holds.

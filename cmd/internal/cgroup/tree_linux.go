@@ -16,7 +16,7 @@ import (
 	"muster/cmd/internal/keeper"
 )
 
-const treePrefix = "muster-host-"
+const treePrefix, standbyPrefix = "muster-host-", "standby-"
 
 // Tree has the groups of one agent's runs. Safe for concurrent use.
 type Tree struct {
@@ -153,7 +153,11 @@ func closeAll(files []*os.File) {
 
 // groupOf returns the group of a run, which may not exist.
 func (t *Tree) groupOf(order uint64, l Limits) *keeper.Group {
-	g := below(t.parent, strconv.FormatUint(order, 10))
+	return t.named(strconv.FormatUint(order, 10), l)
+}
+
+func (t *Tree) named(name string, l Limits) *keeper.Group {
+	g := below(t.parent, name)
 	if l.MemoryBytes > 0 {
 		g.MemoryBytes = max(l.MemoryBytes, leastMemory)
 	}
@@ -165,7 +169,24 @@ func (t *Tree) groupOf(order uint64, l Limits) *keeper.Group {
 
 // Create creates the group of the run with a spawn order.
 func (t *Tree) Create(order uint64, l Limits) (*keeper.Group, error) {
-	g := t.groupOf(order, l)
+	return t.create(t.groupOf(order, l), l)
+}
+
+// CreateStandby creates the group of a parked process, which gets its order later. A process cannot
+// take the charges for its memory to another group, so its run stays in this one.
+func (t *Tree) CreateStandby(name string, l Limits) (*keeper.Group, error) {
+	return t.create(t.named(standbyPrefix+name, l), l)
+}
+
+// ResumeStandby is Resume for a run in a group of CreateStandby. It ignores other groups.
+func (t *Tree) ResumeStandby(g *keeper.Group, l Limits) error {
+	if g == nil || !g.Unified || !strings.HasPrefix(filepath.Base(g.Pids), standbyPrefix) || !cgroups.PathExists(g.Pids) {
+		return nil
+	}
+	return t.limit(g, l)
+}
+
+func (t *Tree) create(g *keeper.Group, l Limits) (*keeper.Group, error) {
 	err := makeDirs(g)
 	if errors.Is(err, os.ErrExist) || errors.Is(err, os.ErrNotExist) {
 		// An earlier agent has died before it started the program, or somebody has removed the parent.
@@ -202,7 +223,7 @@ func (t *Tree) Resume(runs map[uint64]Limits) (err error) {
 		for _, e := range entries {
 			order, notOfRun := strconv.ParseUint(e.Name(), 10, 64)
 			switch l, adopted := runs[order]; {
-			case notOfRun != nil:
+			case notOfRun != nil && !strings.HasPrefix(e.Name(), standbyPrefix):
 			case !adopted:
 				_ = unix.Rmdir(filepath.Join(dir, e.Name()))
 			case t.parent.Unified:

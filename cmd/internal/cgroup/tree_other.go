@@ -18,6 +18,12 @@ func Sweep() {}
 // Create fails.
 func (*Tree) Create(uint64, Limits) (*keeper.Group, error) { return nil, keeper.Supported() }
 
+// CreateStandby fails.
+func (*Tree) CreateStandby(string, Limits) (*keeper.Group, error) { return nil, keeper.Supported() }
+
+// ResumeStandby does nothing.
+func (*Tree) ResumeStandby(*keeper.Group, Limits) error { return nil }
+
 // Resume does nothing.
 func (*Tree) Resume(map[uint64]Limits) error { return nil }
 

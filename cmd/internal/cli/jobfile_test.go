@@ -99,6 +99,7 @@ procs: 4
 time: 1h
 restart: all
 backoff: 2s-4s
+standby: true
 env: {A: top, B: top, C: top}
 label: a=top,b=top
 roles:
@@ -109,10 +110,10 @@ roles:
 primary: [own, both]
 `, "--name", "b", "--time", "2h", "--env", "B=typed", "--after", "y,z", "--after-any", "w", "--", "r")
 	const inherited = "--procs 4 --time 2h --env A=top --env B=typed --env C=top --label a=top,b=top"
-	requireRole(t, job.Roles[0], inherited+" --restart all --backoff 2s-4s -- r")
+	requireRole(t, job.Roles[0], inherited+" --restart all --backoff 2s-4s --standby -- r")
 	requireRole(t, job.Roles[1], "--shape 2,2 --env A=own --env B=own --env C=top --label a=top,b=own -- q")
 	requireRole(t, job.Roles[2], inherited+" -- r")
-	requireRole(t, job.Roles[3], inherited+" --restart all --backoff 2s-4s -- r")
+	requireRole(t, job.Roles[3], inherited+" --restart all --backoff 2s-4s --standby -- r")
 	job.Environment = nil
 	for _, role := range job.Roles {
 		role.World, role.Labels = nil, nil

@@ -52,7 +52,7 @@ var (
 	// displacedKeys names the default that a key replaces besides its own.
 	displacedKeys = map[string]string{"procs": "shape", "shape": "procs", "gpus": "devices", "devices": "gpus"}
 	// restartKeys need a restart policy.
-	restartKeys = []string{"backoff", "give-up-on", "max-restarts", "on-hang", "restart-window"}
+	restartKeys = []string{"backoff", "give-up-on", "max-restarts", "on-hang", "restart-window", "standby"}
 )
 
 // over returns these values together with the defaults that they do not override.

@@ -19,7 +19,8 @@ func newPs(c *cli) *cobra.Command {
 		Short: "List the procs of a world, or how they ended",
 		Long: `List the procs of a world, or how they ended. For ranks that hosts run, MEMORY is what all processes of
 the rank use now, without the page cache. PEAK is the most that they have used, and CPU is their processor
-time. The numbers of a running rank are a few seconds old.
+time. The numbers of a running rank are a few seconds old. With --standby, START is warm or cold, and STANDBY
+is the process that is parked for the next start. Its memory is a part of MEMORY.
 
 For a job, list the procs of all its worlds; for an array, those of the tasks that are worlds now.`,
 		Example: `  muster ps train

@@ -19,6 +19,7 @@ type restartFlags struct {
 	replaceAfter, finishWithin time.Duration
 	hangAfter, onHang          string
 	stopSignal                 string
+	standby                    bool
 
 	set func(flag string) bool
 }
@@ -29,6 +30,9 @@ func (f *restartFlags) register(flags *pflag.FlagSet) {
 	flags.Uint32Var(&f.maxRestarts, "max-restarts", 3, "failures that the job survives; lost hosts do not count, and it starts afresh when the program gets further than before")
 	flags.DurationVar(&f.window, "restart-window", 0, "time for which a restart counts toward --max-restarts, such as 24h (default: no limit)")
 	flags.StringVar(&f.backoff, "backoff", "1s-5m", "first and longest pause before a restart; it doubles each time")
+	flags.BoolVar(&f.standby, "standby", false,
+		"park a second Python beside each rank, with its libraries imported, to become the rank at a restart; "+
+			"the first restart has no pause without --backoff")
 	flags.StringVar(&f.giveUpOn, "give-up-on", "", "exit codes after which no restart helps, such as 2,64")
 	flags.DurationVar(&f.replaceAfter, "replace-after", 0, "time to wait for a lost host before the job restarts without it, or fails (default: 0s with --restart, else 30s)")
 	flags.DurationVar(&f.finishWithin, "finish-within", 0, "time for the other ranks to complete after the first one has (default: any)")
@@ -40,7 +44,7 @@ func (f *restartFlags) register(flags *pflag.FlagSet) {
 // apply checks the flags and adds them to the spec of a world.
 func (f *restartFlags) apply(spec *musterv1.WorldSpec) error {
 	if spec.GetExec() == nil {
-		for _, flag := range []string{"restart", "max-restarts", "restart-window", "backoff", "give-up-on", "replace-after", "finish-within", "hang-after", "on-hang", "stop-signal"} {
+		for _, flag := range []string{"restart", "max-restarts", "restart-window", "backoff", "give-up-on", "replace-after", "finish-within", "hang-after", "on-hang", "stop-signal", "standby"} {
 			if f.set(flag) {
 				return parse.Usagef("--%s needs a program: give it after --, with its arguments", flag)
 			}
@@ -50,6 +54,12 @@ func (f *restartFlags) apply(spec *musterv1.WorldSpec) error {
 	var err error
 	if spec.Restart, err = f.policy(); err != nil {
 		return err
+	}
+	if f.standby {
+		if spec.Restart == nil {
+			return parse.Usagef("--standby needs --restart all or --restart rank")
+		}
+		spec.Exec.Standby, spec.Restart.FirstAtOnce = true, !f.set("backoff")
 	}
 	if spec.Hang, err = f.hang(spec.Restart); err != nil {
 		return err

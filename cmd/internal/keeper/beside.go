@@ -29,6 +29,18 @@ const (
 // Beside returns the Spec for a guest of the program: it has the user, the directory, the variables
 // and the control group of the program, and none of its files, ports and claims.
 func (p *Program) Beside() (Spec, error) {
+	spec, err := p.Spec()
+	if err != nil {
+		return Spec{}, err
+	}
+	env := slices.DeleteFunc(slices.Clone(spec.Env), func(v string) bool {
+		return v == p.mark || strings.HasPrefix(v, errorFileVariable+"=")
+	})
+	return Spec{Env: env, WorkingDirectory: spec.WorkingDirectory, User: spec.User, Group: spec.Group, Guest: true}, nil
+}
+
+// Spec returns what the keeper runs. The caller must not change its lists.
+func (p *Program) Spec() (Spec, error) {
 	p.asking.Lock()
 	defer p.asking.Unlock()
 	if p.spec == nil {
@@ -38,10 +50,7 @@ func (p *Program) Beside() (Spec, error) {
 		}
 		p.spec = spec
 	}
-	env := slices.DeleteFunc(slices.Clone(p.spec.Env), func(v string) bool {
-		return v == p.mark || strings.HasPrefix(v, errorFileVariable+"=")
-	})
-	return Spec{Env: env, WorkingDirectory: p.spec.WorkingDirectory, User: p.spec.User, Group: p.spec.Group, Guest: true}, nil
+	return *p.spec, nil
 }
 
 // requestSpec returns the Spec of an adopted keeper.

@@ -26,6 +26,8 @@
 //
 // The keeper of an MPI program serves its PMI socket: see pmi.go.
 //
+// A keeper may get its program before the Spec of the run, and park it: see standby.go.
+//
 // Each rank pays for the memory of its keeper, so the package imports only the standard library and
 // x/sys. cmd/keeper is its main.
 package keeper

@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"fmt"
 	"os"
 	"strconv"
 
@@ -26,6 +27,27 @@ func bequeath(tag uint64) (restore func()) {
 			_ = unix.Setrlimit(unix.RLIMIT_LOCKS, &locks)
 		}
 	}
+}
+
+// bequeathTo gives the same to a process that was parked. Call it before the restore of bequeath.
+func bequeathTo(pid int, tag uint64) {
+	var locks unix.Rlimit
+	if unix.Prlimit(pid, unix.RLIMIT_LOCKS, nil, &locks) == nil {
+		_ = unix.Prlimit(pid, unix.RLIMIT_LOCKS, &unix.Rlimit{Cur: tag, Max: locks.Max}, nil)
+	}
+	if own, known := oomScore(); known {
+		_ = os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte(strconv.Itoa(own)), 0)
+	}
+}
+
+// ownNice returns the nice value of this thread, and whether it may undo a greater one. That needs
+// a privilege, so it tries a smaller one for a moment.
+func ownNice() (nice int, reversible bool) {
+	inverted, err := unix.Getpriority(unix.PRIO_PROCESS, 0)
+	if nice = 20 - inverted; err != nil || unix.Setpriority(unix.PRIO_PROCESS, 0, nice-1) != nil {
+		return nice, false
+	}
+	return nice, unix.Setpriority(unix.PRIO_PROCESS, 0, nice) == nil
 }
 
 func setOOMScore(score int) { _ = os.WriteFile(oomScoreFile, []byte(strconv.Itoa(score)), 0) }

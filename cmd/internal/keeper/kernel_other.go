@@ -33,3 +33,5 @@ func forgetStartup()                      {}
 func timerSlack() time.Duration           { return 0 }
 func setTimerSlack(time.Duration)         {}
 func bequeath(uint64) (restore func())    { return func() {} }
+func bequeathTo(int, uint64)              {}
+func ownNice() (int, bool)                { return 0, false }

@@ -52,6 +52,8 @@ type process struct {
 	guard   *guard        // nil if the program has no group of its own
 	pmi     *pmiServer    // nil if the program has no PMI
 	reaped  chan struct{} // closed when no child is left
+	parked  *parked       // nil unless a process waits to become the program
+	standby standbyFiles
 
 	mu       sync.Mutex
 	status   Status
@@ -92,6 +94,8 @@ func Main() error {
 	defer socket.Close()
 	groups, memory := controlGroups(), memoryGroup() // a keeper whose groups change takes no other program
 	kernel := openKernelLog()
+	var waiting *parked
+	defer func() { waiting.discard() }()
 	for runs := 1; ; runs++ {
 		spec, passed, err := receive(socket)
 		if errors.Is(err, io.EOF) {
@@ -100,6 +104,10 @@ func Main() error {
 		if err != nil {
 			return fmt.Errorf("%w: %w", errNotByHand, err)
 		}
+		if spec.Standby.parks() {
+			waiting = park(spec, passed[0], passed[1])
+			continue
+		}
 		for len(signals) > 0 {
 			<-signals // there was no program yet
 		}
@@ -107,6 +115,7 @@ func Main() error {
 			spec: spec, news: passed[0], control: passed[1], reaped: make(chan struct{}), status: Status{Keeper: os.Getpid()},
 			got: map[syscall.Signal]time.Time{}, heard: map[syscall.Signal]time.Time{}, groups: groups, oom: newOOMJudgeOf(spec, memory, kernel),
 		}
+		k.parked, waiting = waiting, nil
 		if !k.run(signals, passed[2:]) {
 			return nil
 		}
@@ -130,6 +139,12 @@ func closeOnExec() {
 // run runs the program, and reports whether the keeper can take another one.
 func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable bool) {
 	k.guard = newGuard(k.spec.ownGroup())
+	defer k.standby.close()
+	defer func() {
+		if k.parked != nil && !k.status.Started {
+			k.parked.kill()
+		}
+	}()
 	if err := k.files.open(k.spec, passed); err != nil {
 		k.guard.close()
 		k.publish(func(s *Status) {

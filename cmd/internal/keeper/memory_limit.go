@@ -43,6 +43,24 @@ const machineIsFull, groupIsFull = "the machine has no more", "its control group
 // MemoryLimit returns how many bytes the control groups of this process allow, if they set a limit.
 func MemoryLimit() (bytes uint64, limited bool) { return leastLimit(memoryGroup()) }
 
+// MemoryIsShort reports whether less than a twentieth of the memory is left, on the machine or in a
+// control group of this process.
+func MemoryIsShort() bool {
+	total, _ := readCounter("/proc/meminfo", "MemTotal:")
+	if available, known := readCounter("/proc/meminfo", "MemAvailable:"); known && available < total/20 {
+		return true
+	}
+	for dir := memoryGroup(); strings.HasPrefix(dir, cgroups); dir = filepath.Dir(dir) {
+		unified := readNumber(dir, "memory.max")
+		if limit := max(unified, readNumber(dir, "memory.limit_in_bytes")); limit > 0 && limit>>10 < total {
+			if used, _ := (&Group{Unified: unified > 0, Memory: dir}).memory(); used > limit-limit/20 {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // leastLimit returns how many bytes a control group may use, with all groups above it.
 func leastLimit(group string) (bytes uint64, limited bool) {
 	const none = 1 << 62 // cgroup 1 has a greater number where there is no limit

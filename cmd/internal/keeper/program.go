@@ -57,6 +57,7 @@ type Program struct {
 	news    *os.File
 	control *os.File
 	onPMI   func(PMINews) // may be nil
+	standby atomic.Pointer[StandbyStatus]
 
 	starter *Starter
 	lent    atomic.Pointer[idle] // the keeper, while it may return to starter
@@ -181,6 +182,7 @@ func (p *Program) Wait(started func()) (Status, error) {
 	for s := p.last; ; {
 		p.keeper.Store(int64(s.Keeper))
 		if s.Started && started != nil {
+			p.standby.Store(s.Standby)
 			started()
 			started = nil
 		}
@@ -217,6 +219,7 @@ func (p *Program) readNews(news *bufio.Reader, s *Status) error {
 			return err
 		}
 		line := newsLine{Status: *s}
+		line.Standby = nil // others read the earlier one
 		switch {
 		case json.Unmarshal(text, &line) != nil:
 		case line.PMI == nil:

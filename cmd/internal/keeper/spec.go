@@ -64,6 +64,8 @@ type Spec struct {
 	Guest bool
 	// MPI gives the program PMI, see pmi.go; nil = none.
 	MPI *MPI `json:",omitempty"`
+	// Standby lets a process be parked for the next run, see standby.go; nil = none.
+	Standby *Standby `json:",omitempty"`
 	// Tag is inherited by all processes of the program, see tagOf. Start sets it.
 	Tag uint64
 }
@@ -129,6 +131,8 @@ type Status struct {
 	Group *Group `json:",omitempty"`
 	// Usage is what the program has used, once it has ended.
 	Usage Usage `json:",omitzero"`
+	// Standby is nil unless the Spec has one.
+	Standby *StandbyStatus `json:",omitempty"`
 }
 
 // Exit codes of programs that could not be started, as shells have them.

@@ -18,12 +18,16 @@ func (k *process) start() (pid int, code uint32, err error) {
 	s, f := k.spec, k.files
 	var path, line string
 	var linked mpiFamily
+	var stamp Stamp
 	refused := asUser(s.User, func() {
 		if path, code, err = findProgram(s); err == nil {
 			line, _ = firstLine(path)
 		}
 		if s.MPI != nil && strings.HasPrefix(line, elfMagic) {
 			linked = linkedMPI(path)
+		}
+		if s.Standby != nil {
+			stamp = stampOf(path, s.WorkingDirectory)
 		}
 	})
 	if refused != nil {
@@ -49,6 +53,13 @@ func (k *process) start() (pid int, code uint32, err error) {
 	attributes.Sys.Credential = s.User
 	if failsWithCRLF(line) {
 		return 0, CodeCannotRun, fmt.Errorf("program %q cannot be run: its lines end with CR LF; save it with LF alone", s.Program)
+	}
+	if s.Standby != nil {
+		if pid, err = k.prepareStandby(attributes, line, stamp); err != nil {
+			return 0, CodeCannotRun, err
+		} else if pid != 0 {
+			return pid, 0, nil
+		}
 	}
 	args := append([]string{s.Program}, s.Args...)
 	forkExec := func(path string, args []string) (int, error) {

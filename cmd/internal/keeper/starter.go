@@ -116,7 +116,12 @@ func (s *Starter) takeBack(k *idle) {
 
 // Start starts the program of spec below a keeper. mark is a variable of spec.Env that no other
 // program has. files may be nil if spec has a Log.
-func (s *Starter) Start(spec Spec, mark string, files *Files) (_ *Program, err error) {
+func (s *Starter) Start(spec Spec, mark string, files *Files) (*Program, error) {
+	return s.start(nil, spec, mark, files)
+}
+
+// start tries the keeper first before any other, unless that is nil.
+func (s *Starter) start(first *idle, spec Spec, mark string, files *Files) (_ *Program, err error) {
 	if files != nil {
 		defer files.Close()
 		spec.Terminal = files.StdoutReader == nil
@@ -152,6 +157,9 @@ func (s *Starter) Start(spec Spec, mark string, files *Files) (_ *Program, err e
 			_ = k.socket.Close()
 		}
 		return err
+	}
+	if first != nil && run(first) == nil {
+		return p, nil
 	}
 	for k := s.take(); k != nil; k = s.take() {
 		if run(k) == nil {

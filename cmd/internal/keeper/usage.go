@@ -19,13 +19,16 @@ type Usage struct {
 }
 
 // Usage returns what a running program uses; the zero value if that is unknown.
-func (p *Program) Usage() Usage {
-	if g := p.group; g != nil {
+func (p *Program) Usage() Usage { return usageOf(p.group, int(p.keeper.Load())) }
+
+// usageOf reads a group or, if that is nil, the processes below a keeper.
+func usageOf(g *Group, keeper int) Usage {
+	if g != nil {
 		used, _ := g.memory()
 		return Usage{Memory: used, CPU: g.cpuTime()}
 	}
 	var sum Usage
-	if keeper := int(p.keeper.Load()); keeper != 0 {
+	if keeper != 0 {
 		for all := childrenOf(keeper); len(all) > 0; all = append(all[1:], childrenOf(all[0].pid)...) {
 			sum.Memory, sum.CPU = sum.Memory+memoryOf(all[0].pid), sum.CPU+all[0].cpu
 		}

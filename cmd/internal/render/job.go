@@ -187,12 +187,20 @@ func JobExplanation(t *Buffer, answer *musterv1.JobsResponse, worlds []*musterv1
 // JobProcTable lists the procs of the worlds of a view.
 func JobProcTable(t *Buffer, view *musterv1.ViewResponse) {
 	var rows [][]string
+	header, standby := "WORLD RANK "+procHeader+" "+usageHeader, slices.ContainsFunc(view.GetWorlds(), hasStandby)
+	if standby {
+		header += standbyHeader
+	}
 	for _, world := range view.GetWorlds() {
-		for _, row := range procRows(view, world, true) {
+		own := procRows(view, world, true)
+		if standby {
+			own = withStandby(own, world)
+		}
+		for _, row := range own {
 			rows = append(rows, append([]string{world.GetWorld()}, row...))
 		}
 	}
-	t.Table("WORLD RANK "+procHeader+" "+usageHeader, rows)
+	t.Table(header, rows)
 }
 
 // replicaText returns the part of a job that a world is, such as: rl, replica 2 of role rollout.

@@ -16,6 +16,9 @@ func ProcTable(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldView
 	if HasEnded(world) {
 		header = strings.Replace(header, "REPORT", "ENDED", 1)
 	}
+	if hasStandby(world) {
+		header, rows = header+standbyHeader, withStandby(rows, world)
+	}
 	if owner := world.GetOwner(); owner != "" {
 		header += " OWNER"
 		for i := range rows {

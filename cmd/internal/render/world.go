@@ -20,6 +20,9 @@ func restartText(world *musterv1.WorldView) string {
 		ranks = "failed ranks"
 	}
 	text := fmt.Sprintf("%s, %d of %d used, pauses of %v to %v", ranks, world.GetRestarts(), p.GetMaxRestarts(), time.Duration(p.GetPauseNs()), time.Duration(p.GetMaxPauseNs()))
+	if p.GetFirstAtOnce() {
+		text += " from the second on"
+	}
 	if window := time.Duration(p.GetWindowNs()); window > 0 {
 		text += fmt.Sprintf(", each counts for %v", window)
 	}

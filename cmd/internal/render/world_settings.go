@@ -46,6 +46,7 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 	add(exec.GetSignalTo() != 0, "Signal to", strings.ToLower(strings.TrimPrefix(exec.GetSignalTo().String(), "SIGNAL_TO_")))
 	add(exec.GetMpirun(), "Mpirun", "only rank 0 runs the program")
 	add(exec.GetJax(), "JAX", "yes")
+	add(exec.GetStandby(), "Standby", "yes")
 	add(spec.FinishWithinNs != 0, "Finish within", time.Duration(spec.FinishWithinNs).String())
 	add(hang != nil, "Hang after", hangAfterText(hang))
 	add(hang != nil, "On hang", onHangText(hang))

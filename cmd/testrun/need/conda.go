@@ -16,6 +16,7 @@ var condaPackages = map[string]string{
 	"jax":   "jax",
 	"mpich": "mpich mpi4py",
 	"ompi5": "openmpi=5 mpi4py",
+	"torch": "pytorch-cpu lightning accelerate",
 }
 
 var creating sync.Mutex

@@ -11,8 +11,8 @@ from ._errors import (
     ConfigError, Denied, Ended, Error, EventsLost, NotFound, Refused, Timeout, Unavailable, Untrusted, UploadError, WorldEnded,
 )
 from ._program import (
-    attempt, generation, hosted, incarnation, local_rank, local_world_size, master, node_rank, phase, preempted, progress, rank, world,
-    world_size,
+    attempt, generation, hosted, incarnation, local_rank, local_world_size, master, node_rank, phase, preempted, progress, rank, standby,
+    world, world_size,
 )
 from ._stop import Stop, on_stop, stopping
 
@@ -41,7 +41,7 @@ else:
 
 __all__ = [
     "attempt", "generation", "hosted", "incarnation", "local_rank", "local_world_size", "master", "node_rank", "rank", "world", "world_size",
-    "phase", "preempted", "progress", "Stop", "on_stop", "stopping", "api", "Client", "Member", "join",
+    "phase", "preempted", "progress", "standby", "Stop", "on_stop", "stopping", "api", "Client", "Member", "join",
     "Job", "JobSet", "LogLine", "address", "UploadError", "WorldSettings",
     "ConfigError", "Denied", "Ended", "Error", "EventsLost", "NotFound", "Refused", "Timeout", "Unavailable", "Untrusted", "WorldEnded",
 ]

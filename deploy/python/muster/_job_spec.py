@@ -22,7 +22,7 @@ _OF_JOB = "after", "after_any", "array", "at_once", "export", "name", "primary",
 _PAIRS, _NAMES = ("env", "labels", "on"), ("needs", "secret_env")
 # A key replaces this default besides its own.
 _DISPLACED = {"procs": "shape", "shape": "procs", "gpus": "devices", "devices": "gpus"}
-_OF_RESTART = "backoff", "give_up_on", "max_restarts", "on_hang", "restart_window"
+_OF_RESTART = "backoff", "give_up_on", "max_restarts", "on_hang", "restart_window", "standby"
 _UNTIL = {"live": api.RoleCondition.UNTIL_LIVE, "completed": api.RoleCondition.UNTIL_COMPLETED}
 
 

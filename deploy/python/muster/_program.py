@@ -2,9 +2,11 @@
 
 import atexit
 import contextlib
+import functools
 import operator
 import os
 import re
+import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -78,13 +80,29 @@ def preempted() -> bool:
     return os.path.exists(os.environ.get("MUSTER_PREEMPTED", ""))
 
 
+def standby() -> bool:
+    """Mark the point at which a process waits for the next attempt, in a world with --standby.
+
+    In a rank it returns False at once. Its host then runs the program a second time, up to this
+    call, which returns True when that process has become the rank. So the code before the call must
+    be harmless beside the running rank: it may import and load, but not write, connect or use a GPU.
+    Without the call, only installed libraries are imported ahead of time.
+    """
+    hook = sys.modules.get("_muster_standby")  # the host has put it there
+    return bool(hook and hook.standby())
+
+
 class _ProgressFile:
     """The file from which the host reads the progress."""
 
     def __init__(self) -> None:
-        self.path = os.environ.get("MUSTER_PROGRESS", "")
         self.step, self.phase = 0, ""
         self.reset()
+
+    @functools.cached_property
+    def path(self) -> str:
+        """Read the variable at its first use, since a parked process imports this before its run."""
+        return os.environ.get("MUSTER_PROGRESS", "")
 
     def reset(self) -> None:
         self._lock = threading.RLock()

@@ -42,6 +42,7 @@ class MoreSettings(TypedDict, total=False):
     signal_to: Literal["program", "group"] | None
     mpirun: bool
     jax: bool
+    standby: bool
     on_failure: Literal["stop", "keep"] | None
     restart_window: Span | None
     backoff: Span | tuple[Span, Span] | None
@@ -93,7 +94,7 @@ class WorldSettings(MoreSettings, total=False):
     spec: api.WorldSpec | None
 
 
-_OF_COMMAND = "env", "secret_env", "cwd", "devices", "ready", "master_port", "stop_signal", "signal_to", "mpi", "mpirun", "jax"
+_OF_COMMAND = "env", "secret_env", "cwd", "devices", "ready", "master_port", "stop_signal", "signal_to", "mpi", "mpirun", "jax", "standby"
 _OF_PROGRAM = "hang_after", "replace_after", "finish_within"
 _OF_RESTART = "max_restarts", "restart_window", "backoff", "give_up_on"
 _NEVER = _AUTO = -1
@@ -238,6 +239,7 @@ def _program(command: Sequence[StrPath], settings: WorldSettings) -> api.Exec | 
     program.devices_per_proc, program.master_port = settings.get("devices") or 0, settings.get("master_port") or 0
     program.ready_join = bool(_choice("ready", settings.get("ready"), start=False, join=True))
     program.mpirun, program.jax = bool(settings.get("mpirun")), bool(settings.get("jax"))
+    program.standby = bool(settings.get("standby"))
     program.signal_to = (
         _choice("signal_to", settings.get("signal_to"), program=api.Exec.SIGNAL_TO_PROGRAM, group=api.Exec.SIGNAL_TO_GROUP) or 0
     )
@@ -261,7 +263,7 @@ def _secrets(given: Mapping[str, StrPath] | Sequence[str]) -> Mapping[str, StrPa
 def _restart(settings: WorldSettings) -> api.RestartPolicy | None:
     ranks = _choice("restart", settings.get("restart"), never=0, rank=api.RestartPolicy.RANKS_FAILED, all=api.RestartPolicy.RANKS_ALL)
     if not ranks:
-        _refuse_any(settings, _OF_RESTART, "needs restart='all' or restart='rank'")
+        _refuse_any({**settings, "standby": settings.get("standby") or None}, [*_OF_RESTART, "standby"], "needs restart='all' or restart='rank'")
         return None
     max_restarts, window = settings.get("max_restarts"), settings.get("restart_window")
     pause, max_pause = _backoff(settings.get("backoff"))
@@ -271,6 +273,7 @@ def _restart(settings: WorldSettings) -> api.RestartPolicy | None:
         window_ns=0 if window is None or is_never(window) else duration_ns("restart_window", window),
         pause_ns=pause,
         max_pause_ns=max_pause,
+        first_at_once=bool(settings.get("standby")) and settings.get("backoff") is None,
         give_up_on=_exit_codes(settings.get("give_up_on")),
     )
 

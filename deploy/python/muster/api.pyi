@@ -88,7 +88,8 @@ class Exec(Message):
     signal_to: b.int
     mpirun: b.bool
     jax: b.bool
-    def __init__(_self, *, program: b.str | None = ..., args: t.Iterable[b.str] | None = ..., variables: t.Iterable[Label] | None = ..., working_directory: b.str | None = ..., ready_join: b.bool | None = ..., devices_per_proc: b.int | None = ..., master_port: b.int | None = ..., stop_signal: b.int | None = ..., secrets: t.Iterable[SecretVariable] | None = ..., mpi: b.bool | None = ..., signal_to: b.int | None = ..., mpirun: b.bool | None = ..., jax: b.bool | None = ...) -> None: ...
+    standby: b.bool
+    def __init__(_self, *, program: b.str | None = ..., args: t.Iterable[b.str] | None = ..., variables: t.Iterable[Label] | None = ..., working_directory: b.str | None = ..., ready_join: b.bool | None = ..., devices_per_proc: b.int | None = ..., master_port: b.int | None = ..., stop_signal: b.int | None = ..., secrets: t.Iterable[SecretVariable] | None = ..., mpi: b.bool | None = ..., signal_to: b.int | None = ..., mpirun: b.bool | None = ..., jax: b.bool | None = ..., standby: b.bool | None = ...) -> None: ...
 
 class SecretVariable(Message):
     name: b.str
@@ -109,7 +110,8 @@ class RestartPolicy(Message):
     max_pause_ns: b.int
     give_up_on: t.MutableSequence[b.int]
     window_ns: b.int
-    def __init__(_self, *, ranks: b.int | None = ..., max_restarts: b.int | None = ..., pause_ns: b.int | None = ..., max_pause_ns: b.int | None = ..., give_up_on: t.Iterable[b.int] | None = ..., window_ns: b.int | None = ...) -> None: ...
+    first_at_once: b.bool
+    def __init__(_self, *, ranks: b.int | None = ..., max_restarts: b.int | None = ..., pause_ns: b.int | None = ..., max_pause_ns: b.int | None = ..., give_up_on: t.Iterable[b.int] | None = ..., window_ns: b.int | None = ..., first_at_once: b.bool | None = ...) -> None: ...
 
 class HangPolicy(Message):
     after_ns: b.int
@@ -152,7 +154,21 @@ class RankUsage(Message):
     memory_bytes: b.int
     peak_memory_bytes: b.int
     cpu_ns: b.int
-    def __init__(_self, *, memory_bytes: b.int | None = ..., peak_memory_bytes: b.int | None = ..., cpu_ns: b.int | None = ...) -> None: ...
+    standby: Standby
+    def __init__(_self, *, memory_bytes: b.int | None = ..., peak_memory_bytes: b.int | None = ..., cpu_ns: b.int | None = ..., standby: Standby | None = ...) -> None: ...
+
+class Standby(Message):
+    State: _Enum
+    STATE_UNSPECIFIED: b.int
+    STATE_WARMING: b.int
+    STATE_PARKED: b.int
+    state: b.int
+    pid: b.int
+    memory_bytes: b.int
+    note: b.str
+    started_warm: b.bool
+    cold_reason: b.str
+    def __init__(_self, *, state: b.int | None = ..., pid: b.int | None = ..., memory_bytes: b.int | None = ..., note: b.str | None = ..., started_warm: b.bool | None = ..., cold_reason: b.str | None = ...) -> None: ...
 
 class Cause(Message):
     Fault: _Enum
@@ -2093,7 +2109,8 @@ class HostUsage(Message):
         memory_bytes: t.MutableSequence[b.int]
         peak_memory_bytes: t.MutableSequence[b.int]
         cpu_ns: t.MutableSequence[b.int]
-        def __init__(_self, *, world: b.str | None = ..., orders: t.Iterable[b.int] | None = ..., memory_bytes: t.Iterable[b.int] | None = ..., peak_memory_bytes: t.Iterable[b.int] | None = ..., cpu_ns: t.Iterable[b.int] | None = ...) -> None: ...
+        standbys: t.MutableSequence[Standby]
+        def __init__(_self, *, world: b.str | None = ..., orders: t.Iterable[b.int] | None = ..., memory_bytes: t.Iterable[b.int] | None = ..., peak_memory_bytes: t.Iterable[b.int] | None = ..., cpu_ns: t.Iterable[b.int] | None = ..., standbys: t.Iterable[Standby] | None = ...) -> None: ...
     worlds: t.MutableSequence[HostUsage.World]
     no_limits: b.str
     def __init__(_self, *, worlds: t.Iterable[HostUsage.World] | None = ..., no_limits: b.str | None = ...) -> None: ...

@@ -20,6 +20,8 @@ from muster import api
 PROGRAMS: dict[str, dict[str, Any]] = {
     "--procs 1": {},
     "--procs 1 --restart rank": dict(restart="rank"),
+    "--procs 1 --restart all --standby": dict(restart="all", standby=True),
+    "--procs 1 --restart all --standby --backoff 1s-5m": dict(restart="all", standby=True, backoff="1s-5m"),
     "--procs 1 --mpi": dict(mpi=True),
     "--procs 1 --mpi=false": dict(mpi=False),
     "--procs 4 --procs-per-host 2 --distinct-hosts --preemptible --priority -3 --on no=host --needs gpus,fencing --same rack "

@@ -3700,7 +3700,9 @@ type HostUsage_World struct {
 	// As RankUsage.peak_memory_bytes.
 	PeakMemoryBytes []uint64 `protobuf:"varint,4,rep,packed,name=peak_memory_bytes,json=peakMemoryBytes,proto3" json:"peak_memory_bytes,omitempty"`
 	// As RankUsage.cpu_ns.
-	CpuNs         []uint64 `protobuf:"varint,5,rep,packed,name=cpu_ns,json=cpuNs,proto3" json:"cpu_ns,omitempty"`
+	CpuNs []uint64 `protobuf:"varint,5,rep,packed,name=cpu_ns,json=cpuNs,proto3" json:"cpu_ns,omitempty"`
+	// As RankUsage.standby. The list is empty for a world without Exec.standby.
+	Standbys      []*Standby `protobuf:"bytes,249,rep,name=standbys,proto3" json:"standbys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3766,6 +3768,13 @@ func (x *HostUsage_World) GetPeakMemoryBytes() []uint64 {
 func (x *HostUsage_World) GetCpuNs() []uint64 {
 	if x != nil {
 		return x.CpuNs
+	}
+	return nil
+}
+
+func (x *HostUsage_World) GetStandbys() []*Standby {
+	if x != nil {
+		return x.Standbys
 	}
 	return nil
 }
@@ -4027,16 +4036,17 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x05alive\x18\x02 \x03(\v2\x13.muster.v1.RankRunsR\x05alive\x12/\n" +
 	"\areports\x18\x03 \x03(\v2\x15.muster.v1.ProcReportR\areports\x12\x18\n" +
 	"\akeepers\x18\x04 \x01(\rR\akeepers\x12+\n" +
-	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.HostUsageR\x05usage\"\xfa\x01\n" +
+	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.HostUsageR\x05usage\"\xab\x02\n" +
 	"\tHostUsage\x122\n" +
 	"\x06worlds\x18\x01 \x03(\v2\x1a.muster.v1.HostUsage.WorldR\x06worlds\x12\x1b\n" +
-	"\tno_limits\x18\x02 \x01(\tR\bnoLimits\x1a\x9b\x01\n" +
+	"\tno_limits\x18\x02 \x01(\tR\bnoLimits\x1a\xcc\x01\n" +
 	"\x05World\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x16\n" +
 	"\x06orders\x18\x02 \x03(\x04R\x06orders\x12!\n" +
 	"\fmemory_bytes\x18\x03 \x03(\x04R\vmemoryBytes\x12*\n" +
 	"\x11peak_memory_bytes\x18\x04 \x03(\x04R\x0fpeakMemoryBytes\x12\x15\n" +
-	"\x06cpu_ns\x18\x05 \x03(\x04R\x05cpuNs\"\xd9\a\n" +
+	"\x06cpu_ns\x18\x05 \x03(\x04R\x05cpuNs\x12/\n" +
+	"\bstandbys\x18\xf9\x01 \x03(\v2\x12.muster.v1.StandbyR\bstandbys\"\xd9\a\n" +
 	"\x0fSessionResponse\x12.\n" +
 	"\awelcome\x18\x01 \x01(\v2\x12.muster.v1.WelcomeH\x00R\awelcome\x12\x1d\n" +
 	"\tacked_seq\x18\x02 \x01(\x04H\x00R\backedSeq\x121\n" +
@@ -4157,6 +4167,7 @@ var file_muster_v1_member_proto_goTypes = []any{
 	(*TailsReceipt)(nil),    // 65: muster.v1.TailsReceipt
 	(*ExecOrder)(nil),       // 66: muster.v1.ExecOrder
 	(*PMIReply)(nil),        // 67: muster.v1.PMIReply
+	(*Standby)(nil),         // 68: muster.v1.Standby
 }
 var file_muster_v1_member_proto_depIdxs = []int32{
 	38, // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
@@ -4248,11 +4259,12 @@ var file_muster_v1_member_proto_depIdxs = []int32{
 	66, // 86: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
 	67, // 87: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
 	7,  // 88: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
-	89, // [89:89] is the sub-list for method output_type
-	89, // [89:89] is the sub-list for method input_type
-	89, // [89:89] is the sub-list for extension type_name
-	89, // [89:89] is the sub-list for extension extendee
-	0,  // [0:89] is the sub-list for field type_name
+	68, // 89: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
+	90, // [90:90] is the sub-list for method output_type
+	90, // [90:90] is the sub-list for method input_type
+	90, // [90:90] is the sub-list for extension type_name
+	90, // [90:90] is the sub-list for extension extendee
+	0,  // [0:90] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_member_proto_init() }

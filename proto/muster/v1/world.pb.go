@@ -562,6 +562,59 @@ func (Assignment_State) EnumDescriptor() ([]byte, []int) {
 	return file_muster_v1_world_proto_rawDescGZIP(), []int{8, 0}
 }
 
+// State is how far the parked process has come.
+type Standby_State int32
+
+const (
+	// There is none.
+	Standby_STATE_UNSPECIFIED Standby_State = 0
+	// It imports libraries, or has not reached the call of the SDK.
+	Standby_STATE_WARMING Standby_State = 1
+	// It waits for the next start.
+	Standby_STATE_PARKED Standby_State = 2
+)
+
+// Enum value maps for Standby_State.
+var (
+	Standby_State_name = map[int32]string{
+		0: "STATE_UNSPECIFIED",
+		1: "STATE_WARMING",
+		2: "STATE_PARKED",
+	}
+	Standby_State_value = map[string]int32{
+		"STATE_UNSPECIFIED": 0,
+		"STATE_WARMING":     1,
+		"STATE_PARKED":      2,
+	}
+)
+
+func (x Standby_State) Enum() *Standby_State {
+	p := new(Standby_State)
+	*p = x
+	return p
+}
+
+func (x Standby_State) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Standby_State) Descriptor() protoreflect.EnumDescriptor {
+	return file_muster_v1_world_proto_enumTypes[9].Descriptor()
+}
+
+func (Standby_State) Type() protoreflect.EnumType {
+	return &file_muster_v1_world_proto_enumTypes[9]
+}
+
+func (x Standby_State) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Standby_State.Descriptor instead.
+func (Standby_State) EnumDescriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{11, 0}
+}
+
 // Fault determines whether the restart that follows is counted.
 type Cause_Fault int32
 
@@ -615,11 +668,11 @@ func (x Cause_Fault) String() string {
 }
 
 func (Cause_Fault) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_world_proto_enumTypes[9].Descriptor()
+	return file_muster_v1_world_proto_enumTypes[10].Descriptor()
 }
 
 func (Cause_Fault) Type() protoreflect.EnumType {
-	return &file_muster_v1_world_proto_enumTypes[9]
+	return &file_muster_v1_world_proto_enumTypes[10]
 }
 
 func (x Cause_Fault) Number() protoreflect.EnumNumber {
@@ -628,7 +681,7 @@ func (x Cause_Fault) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Cause_Fault.Descriptor instead.
 func (Cause_Fault) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{11, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{12, 0}
 }
 
 // Kind of the event.
@@ -778,11 +831,11 @@ func (x Event_Kind) String() string {
 }
 
 func (Event_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_muster_v1_world_proto_enumTypes[10].Descriptor()
+	return file_muster_v1_world_proto_enumTypes[11].Descriptor()
 }
 
 func (Event_Kind) Type() protoreflect.EnumType {
-	return &file_muster_v1_world_proto_enumTypes[10]
+	return &file_muster_v1_world_proto_enumTypes[11]
 }
 
 func (x Event_Kind) Number() protoreflect.EnumNumber {
@@ -791,7 +844,7 @@ func (x Event_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Kind.Descriptor instead.
 func (Event_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{21, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{22, 0}
 }
 
 // Label is a key with its value. A list of labels is sorted by key and has each key once. It has at
@@ -1015,7 +1068,10 @@ type Exec struct {
 	Mpirun bool `protobuf:"varint,247,opt,name=mpirun,proto3" json:"mpirun,omitempty"`
 	// The ranks get the variables from which JAX learns its cluster. The world needs hosts with the
 	// feature "jax".
-	Jax           bool `protobuf:"varint,248,opt,name=jax,proto3" json:"jax,omitempty"`
+	Jax bool `protobuf:"varint,248,opt,name=jax,proto3" json:"jax,omitempty"`
+	// Hosts park a second process beside each rank, which becomes the rank at its next start. The
+	// world needs a restart policy. A host without the feature "standby" starts its ranks cold.
+	Standby       bool `protobuf:"varint,249,opt,name=standby,proto3" json:"standby,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1141,6 +1197,13 @@ func (x *Exec) GetJax() bool {
 	return false
 }
 
+func (x *Exec) GetStandby() bool {
+	if x != nil {
+		return x.Standby
+	}
+	return false
+}
+
 // SecretVariable is an environment variable that is stored encrypted. Answers contain only its
 // name.
 type SecretVariable struct {
@@ -1241,7 +1304,10 @@ type RestartPolicy struct {
 	GiveUpOn []uint32 `protobuf:"varint,5,rep,packed,name=give_up_on,json=giveUpOn,proto3" json:"give_up_on,omitempty"`
 	// How long a restart counts, in nanoseconds; 0 = until the program gets further. With a window,
 	// max_restarts is at most 256.
-	WindowNs      int64 `protobuf:"varint,201,opt,name=window_ns,json=windowNs,proto3" json:"window_ns,omitempty"`
+	WindowNs int64 `protobuf:"varint,201,opt,name=window_ns,json=windowNs,proto3" json:"window_ns,omitempty"`
+	// The first restart has no pause, and pause_ns precedes the second. An attempt that has lived for
+	// ten times pause_ns, and ten times its own pause, is again followed by none.
+	FirstAtOnce   bool `protobuf:"varint,202,opt,name=first_at_once,json=firstAtOnce,proto3" json:"first_at_once,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1316,6 +1382,13 @@ func (x *RestartPolicy) GetWindowNs() int64 {
 		return x.WindowNs
 	}
 	return 0
+}
+
+func (x *RestartPolicy) GetFirstAtOnce() bool {
+	if x != nil {
+		return x.FirstAtOnce
+	}
+	return false
 }
 
 // HangPolicy determines when ranks that make no progress count as hung.
@@ -1652,7 +1725,9 @@ type RankUsage struct {
 	// The most memory that the host has seen in use, in bytes.
 	PeakMemoryBytes uint64 `protobuf:"varint,2,opt,name=peak_memory_bytes,json=peakMemoryBytes,proto3" json:"peak_memory_bytes,omitempty"`
 	// Processor time, in nanoseconds.
-	CpuNs         uint64 `protobuf:"varint,3,opt,name=cpu_ns,json=cpuNs,proto3" json:"cpu_ns,omitempty"`
+	CpuNs uint64 `protobuf:"varint,3,opt,name=cpu_ns,json=cpuNs,proto3" json:"cpu_ns,omitempty"`
+	// Only while the rank runs, and with Exec.standby. Its memory is a part of memory_bytes.
+	Standby       *Standby `protobuf:"bytes,249,opt,name=standby,proto3" json:"standby,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1708,6 +1783,104 @@ func (x *RankUsage) GetCpuNs() uint64 {
 	return 0
 }
 
+func (x *RankUsage) GetStandby() *Standby {
+	if x != nil {
+		return x.Standby
+	}
+	return nil
+}
+
+// Standby describes how a run has started, and the process that is parked for the next one.
+type Standby struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The state of the parked process.
+	State Standby_State `protobuf:"varint,1,opt,name=state,proto3,enum=muster.v1.Standby_State" json:"state,omitempty"`
+	// Its id on its host; 0 if there is none.
+	Pid uint32 `protobuf:"varint,2,opt,name=pid,proto3" json:"pid,omitempty"`
+	// Its memory, in bytes.
+	MemoryBytes uint64 `protobuf:"varint,3,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	// Why there is none, or which libraries it has left out; at most 256 bytes.
+	Note string `protobuf:"bytes,4,opt,name=note,proto3" json:"note,omitempty"`
+	// The running program was parked before.
+	StartedWarm bool `protobuf:"varint,5,opt,name=started_warm,json=startedWarm,proto3" json:"started_warm,omitempty"`
+	// Why it was not, at most 256 bytes; empty in the first attempt.
+	ColdReason    string `protobuf:"bytes,6,opt,name=cold_reason,json=coldReason,proto3" json:"cold_reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Standby) Reset() {
+	*x = Standby{}
+	mi := &file_muster_v1_world_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Standby) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Standby) ProtoMessage() {}
+
+func (x *Standby) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_world_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Standby.ProtoReflect.Descriptor instead.
+func (*Standby) Descriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *Standby) GetState() Standby_State {
+	if x != nil {
+		return x.State
+	}
+	return Standby_STATE_UNSPECIFIED
+}
+
+func (x *Standby) GetPid() uint32 {
+	if x != nil {
+		return x.Pid
+	}
+	return 0
+}
+
+func (x *Standby) GetMemoryBytes() uint64 {
+	if x != nil {
+		return x.MemoryBytes
+	}
+	return 0
+}
+
+func (x *Standby) GetNote() string {
+	if x != nil {
+		return x.Note
+	}
+	return ""
+}
+
+func (x *Standby) GetStartedWarm() bool {
+	if x != nil {
+		return x.StartedWarm
+	}
+	return false
+}
+
+func (x *Standby) GetColdReason() string {
+	if x != nil {
+		return x.ColdReason
+	}
+	return ""
+}
+
 // Cause is what began a world's trouble.
 type Cause struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1735,7 +1908,7 @@ type Cause struct {
 
 func (x *Cause) Reset() {
 	*x = Cause{}
-	mi := &file_muster_v1_world_proto_msgTypes[11]
+	mi := &file_muster_v1_world_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1747,7 +1920,7 @@ func (x *Cause) String() string {
 func (*Cause) ProtoMessage() {}
 
 func (x *Cause) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[11]
+	mi := &file_muster_v1_world_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1760,7 +1933,7 @@ func (x *Cause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cause.ProtoReflect.Descriptor instead.
 func (*Cause) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Cause) GetRank() uint32 {
@@ -1848,7 +2021,7 @@ type Timeouts struct {
 
 func (x *Timeouts) Reset() {
 	*x = Timeouts{}
-	mi := &file_muster_v1_world_proto_msgTypes[12]
+	mi := &file_muster_v1_world_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1860,7 +2033,7 @@ func (x *Timeouts) String() string {
 func (*Timeouts) ProtoMessage() {}
 
 func (x *Timeouts) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[12]
+	mi := &file_muster_v1_world_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1873,7 +2046,7 @@ func (x *Timeouts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timeouts.ProtoReflect.Descriptor instead.
 func (*Timeouts) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Timeouts) GetReportIntervalNs() int64 {
@@ -1989,7 +2162,7 @@ type WorldSpec struct {
 
 func (x *WorldSpec) Reset() {
 	*x = WorldSpec{}
-	mi := &file_muster_v1_world_proto_msgTypes[13]
+	mi := &file_muster_v1_world_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2001,7 +2174,7 @@ func (x *WorldSpec) String() string {
 func (*WorldSpec) ProtoMessage() {}
 
 func (x *WorldSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[13]
+	mi := &file_muster_v1_world_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2014,7 +2187,7 @@ func (x *WorldSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldSpec.ProtoReflect.Descriptor instead.
 func (*WorldSpec) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *WorldSpec) GetWorld() string {
@@ -2208,7 +2381,7 @@ type Elastic struct {
 
 func (x *Elastic) Reset() {
 	*x = Elastic{}
-	mi := &file_muster_v1_world_proto_msgTypes[14]
+	mi := &file_muster_v1_world_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2220,7 +2393,7 @@ func (x *Elastic) String() string {
 func (*Elastic) ProtoMessage() {}
 
 func (x *Elastic) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[14]
+	mi := &file_muster_v1_world_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2233,7 +2406,7 @@ func (x *Elastic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Elastic.ProtoReflect.Descriptor instead.
 func (*Elastic) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Elastic) GetMinProcs() uint32 {
@@ -2268,7 +2441,7 @@ type Upload struct {
 
 func (x *Upload) Reset() {
 	*x = Upload{}
-	mi := &file_muster_v1_world_proto_msgTypes[15]
+	mi := &file_muster_v1_world_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2280,7 +2453,7 @@ func (x *Upload) String() string {
 func (*Upload) ProtoMessage() {}
 
 func (x *Upload) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[15]
+	mi := &file_muster_v1_world_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2293,7 +2466,7 @@ func (x *Upload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upload.ProtoReflect.Descriptor instead.
 func (*Upload) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Upload) GetHash() []byte {
@@ -2318,7 +2491,7 @@ type Archive struct {
 
 func (x *Archive) Reset() {
 	*x = Archive{}
-	mi := &file_muster_v1_world_proto_msgTypes[16]
+	mi := &file_muster_v1_world_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2330,7 +2503,7 @@ func (x *Archive) String() string {
 func (*Archive) ProtoMessage() {}
 
 func (x *Archive) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[16]
+	mi := &file_muster_v1_world_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2343,7 +2516,7 @@ func (x *Archive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Archive.ProtoReflect.Descriptor instead.
 func (*Archive) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Archive) GetHash() []byte {
@@ -2387,7 +2560,7 @@ type Environment struct {
 
 func (x *Environment) Reset() {
 	*x = Environment{}
-	mi := &file_muster_v1_world_proto_msgTypes[17]
+	mi := &file_muster_v1_world_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2399,7 +2572,7 @@ func (x *Environment) String() string {
 func (*Environment) ProtoMessage() {}
 
 func (x *Environment) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[17]
+	mi := &file_muster_v1_world_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2412,7 +2585,7 @@ func (x *Environment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Environment.ProtoReflect.Descriptor instead.
 func (*Environment) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Environment) GetVariables() []byte {
@@ -2463,7 +2636,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_muster_v1_world_proto_msgTypes[18]
+	mi := &file_muster_v1_world_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2475,7 +2648,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[18]
+	mi := &file_muster_v1_world_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2488,7 +2661,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Resources) GetGpus() uint32 {
@@ -2532,7 +2705,7 @@ type TimeWarning struct {
 
 func (x *TimeWarning) Reset() {
 	*x = TimeWarning{}
-	mi := &file_muster_v1_world_proto_msgTypes[19]
+	mi := &file_muster_v1_world_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2544,7 +2717,7 @@ func (x *TimeWarning) String() string {
 func (*TimeWarning) ProtoMessage() {}
 
 func (x *TimeWarning) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[19]
+	mi := &file_muster_v1_world_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2557,7 +2730,7 @@ func (x *TimeWarning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeWarning.ProtoReflect.Descriptor instead.
 func (*TimeWarning) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *TimeWarning) GetSignal() uint32 {
@@ -2594,7 +2767,7 @@ type Condition struct {
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_muster_v1_world_proto_msgTypes[20]
+	mi := &file_muster_v1_world_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2606,7 +2779,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[20]
+	mi := &file_muster_v1_world_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2619,7 +2792,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{20}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Condition) GetStatus() Status {
@@ -2711,7 +2884,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_muster_v1_world_proto_msgTypes[21]
+	mi := &file_muster_v1_world_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2723,7 +2896,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[21]
+	mi := &file_muster_v1_world_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2736,7 +2909,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{21}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -2908,7 +3081,7 @@ type WorldDrop struct {
 
 func (x *WorldDrop) Reset() {
 	*x = WorldDrop{}
-	mi := &file_muster_v1_world_proto_msgTypes[22]
+	mi := &file_muster_v1_world_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2920,7 +3093,7 @@ func (x *WorldDrop) String() string {
 func (*WorldDrop) ProtoMessage() {}
 
 func (x *WorldDrop) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[22]
+	mi := &file_muster_v1_world_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2933,7 +3106,7 @@ func (x *WorldDrop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldDrop.ProtoReflect.Descriptor instead.
 func (*WorldDrop) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{22}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *WorldDrop) GetCreated() uint64 {
@@ -2978,7 +3151,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_muster_v1_world_proto_msgTypes[23]
+	mi := &file_muster_v1_world_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2990,7 +3163,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[23]
+	mi := &file_muster_v1_world_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3003,7 +3176,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{23}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Replica) GetJob() string {
@@ -3063,7 +3236,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\vincarnation\x18\x04 \x01(\x04R\vincarnation\"/\n" +
 	"\x05Shape\x12\x12\n" +
 	"\x04dims\x18\x01 \x03(\rR\x04dims\x12\x12\n" +
-	"\x04open\x18\x02 \x01(\bR\x04open\"\xa8\x04\n" +
+	"\x04open\x18\x02 \x01(\bR\x04open\"\xc3\x04\n" +
 	"\x04Exec\x12\x18\n" +
 	"\aprogram\x18\x01 \x01(\tR\aprogram\x12\x12\n" +
 	"\x04args\x18\x02 \x03(\tR\x04args\x12.\n" +
@@ -3080,7 +3253,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x03mpi\x18\xf3\x01 \x01(\bH\x00R\x03mpi\x88\x01\x01\x126\n" +
 	"\tsignal_to\x18\xd2\x01 \x01(\x0e2\x18.muster.v1.Exec.SignalToR\bsignalTo\x12\x17\n" +
 	"\x06mpirun\x18\xf7\x01 \x01(\bR\x06mpirun\x12\x11\n" +
-	"\x03jax\x18\xf8\x01 \x01(\bR\x03jax\"Q\n" +
+	"\x03jax\x18\xf8\x01 \x01(\bR\x03jax\x12\x19\n" +
+	"\astandby\x18\xf9\x01 \x01(\bR\astandby\"Q\n" +
 	"\bSignalTo\x12\x19\n" +
 	"\x15SIGNAL_TO_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11SIGNAL_TO_PROGRAM\x10\x01\x12\x13\n" +
@@ -3093,7 +3267,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\vfingerprint\x18\x04 \x01(\tR\vfingerprint\x12\x1e\n" +
 	"\n" +
 	"sealed_for\x18\x9d\x02 \x01(\tR\tsealedForB\b\n" +
-	"\x06_value\"\xa2\x02\n" +
+	"\x06_value\"\xc7\x02\n" +
 	"\rRestartPolicy\x124\n" +
 	"\x05ranks\x18\x01 \x01(\x0e2\x1e.muster.v1.RestartPolicy.RanksR\x05ranks\x12!\n" +
 	"\fmax_restarts\x18\x02 \x01(\rR\vmaxRestarts\x12\x19\n" +
@@ -3102,7 +3276,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"maxPauseNs\x12\x1c\n" +
 	"\n" +
 	"give_up_on\x18\x05 \x03(\rR\bgiveUpOn\x12\x1c\n" +
-	"\twindow_ns\x18\xc9\x01 \x01(\x03R\bwindowNs\"?\n" +
+	"\twindow_ns\x18\xc9\x01 \x01(\x03R\bwindowNs\x12#\n" +
+	"\rfirst_at_once\x18\xca\x01 \x01(\bR\vfirstAtOnce\"?\n" +
 	"\x05Ranks\x12\x15\n" +
 	"\x11RANKS_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tRANKS_ALL\x10\x01\x12\x10\n" +
@@ -3139,11 +3314,24 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x04lost\x18\x06 \x01(\bR\x04lost\x12\x16\n" +
 	"\x06unwell\x18\a \x01(\bR\x06unwell\x12\x18\n" +
 	"\ano_user\x18\x84\x02 \x01(\bR\x06noUser\x12+\n" +
-	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.RankUsageR\x05usage\"q\n" +
+	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.RankUsageR\x05usage\"\xa0\x01\n" +
 	"\tRankUsage\x12!\n" +
 	"\fmemory_bytes\x18\x01 \x01(\x04R\vmemoryBytes\x12*\n" +
 	"\x11peak_memory_bytes\x18\x02 \x01(\x04R\x0fpeakMemoryBytes\x12\x15\n" +
-	"\x06cpu_ns\x18\x03 \x01(\x04R\x05cpuNs\"\x97\x03\n" +
+	"\x06cpu_ns\x18\x03 \x01(\x04R\x05cpuNs\x12-\n" +
+	"\astandby\x18\xf9\x01 \x01(\v2\x12.muster.v1.StandbyR\astandby\"\x8b\x02\n" +
+	"\aStandby\x12.\n" +
+	"\x05state\x18\x01 \x01(\x0e2\x18.muster.v1.Standby.StateR\x05state\x12\x10\n" +
+	"\x03pid\x18\x02 \x01(\rR\x03pid\x12!\n" +
+	"\fmemory_bytes\x18\x03 \x01(\x04R\vmemoryBytes\x12\x12\n" +
+	"\x04note\x18\x04 \x01(\tR\x04note\x12!\n" +
+	"\fstarted_warm\x18\x05 \x01(\bR\vstartedWarm\x12\x1f\n" +
+	"\vcold_reason\x18\x06 \x01(\tR\n" +
+	"coldReason\"C\n" +
+	"\x05State\x12\x15\n" +
+	"\x11STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
+	"\rSTATE_WARMING\x10\x01\x12\x10\n" +
+	"\fSTATE_PARKED\x10\x02\"\x97\x03\n" +
 	"\x05Cause\x12\x12\n" +
 	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12#\n" +
@@ -3361,8 +3549,8 @@ func file_muster_v1_world_proto_rawDescGZIP() []byte {
 	return file_muster_v1_world_proto_rawDescData
 }
 
-var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
+var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_muster_v1_world_proto_goTypes = []any{
 	(Role)(0),                // 0: muster.v1.Role
 	(Mode)(0),                // 1: muster.v1.Mode
@@ -3373,69 +3561,73 @@ var file_muster_v1_world_proto_goTypes = []any{
 	(Exec_SignalTo)(0),       // 6: muster.v1.Exec.SignalTo
 	(RestartPolicy_Ranks)(0), // 7: muster.v1.RestartPolicy.Ranks
 	(Assignment_State)(0),    // 8: muster.v1.Assignment.State
-	(Cause_Fault)(0),         // 9: muster.v1.Cause.Fault
-	(Event_Kind)(0),          // 10: muster.v1.Event.Kind
-	(*Label)(nil),            // 11: muster.v1.Label
-	(*ProcRef)(nil),          // 12: muster.v1.ProcRef
-	(*Shape)(nil),            // 13: muster.v1.Shape
-	(*Exec)(nil),             // 14: muster.v1.Exec
-	(*SecretVariable)(nil),   // 15: muster.v1.SecretVariable
-	(*RestartPolicy)(nil),    // 16: muster.v1.RestartPolicy
-	(*HangPolicy)(nil),       // 17: muster.v1.HangPolicy
-	(*PhaseLimit)(nil),       // 18: muster.v1.PhaseLimit
-	(*Assignment)(nil),       // 19: muster.v1.Assignment
-	(*Exit)(nil),             // 20: muster.v1.Exit
-	(*RankUsage)(nil),        // 21: muster.v1.RankUsage
-	(*Cause)(nil),            // 22: muster.v1.Cause
-	(*Timeouts)(nil),         // 23: muster.v1.Timeouts
-	(*WorldSpec)(nil),        // 24: muster.v1.WorldSpec
-	(*Elastic)(nil),          // 25: muster.v1.Elastic
-	(*Upload)(nil),           // 26: muster.v1.Upload
-	(*Archive)(nil),          // 27: muster.v1.Archive
-	(*Environment)(nil),      // 28: muster.v1.Environment
-	(*Resources)(nil),        // 29: muster.v1.Resources
-	(*TimeWarning)(nil),      // 30: muster.v1.TimeWarning
-	(*Condition)(nil),        // 31: muster.v1.Condition
-	(*Event)(nil),            // 32: muster.v1.Event
-	(*WorldDrop)(nil),        // 33: muster.v1.WorldDrop
-	(*Replica)(nil),          // 34: muster.v1.Replica
+	(Standby_State)(0),       // 9: muster.v1.Standby.State
+	(Cause_Fault)(0),         // 10: muster.v1.Cause.Fault
+	(Event_Kind)(0),          // 11: muster.v1.Event.Kind
+	(*Label)(nil),            // 12: muster.v1.Label
+	(*ProcRef)(nil),          // 13: muster.v1.ProcRef
+	(*Shape)(nil),            // 14: muster.v1.Shape
+	(*Exec)(nil),             // 15: muster.v1.Exec
+	(*SecretVariable)(nil),   // 16: muster.v1.SecretVariable
+	(*RestartPolicy)(nil),    // 17: muster.v1.RestartPolicy
+	(*HangPolicy)(nil),       // 18: muster.v1.HangPolicy
+	(*PhaseLimit)(nil),       // 19: muster.v1.PhaseLimit
+	(*Assignment)(nil),       // 20: muster.v1.Assignment
+	(*Exit)(nil),             // 21: muster.v1.Exit
+	(*RankUsage)(nil),        // 22: muster.v1.RankUsage
+	(*Standby)(nil),          // 23: muster.v1.Standby
+	(*Cause)(nil),            // 24: muster.v1.Cause
+	(*Timeouts)(nil),         // 25: muster.v1.Timeouts
+	(*WorldSpec)(nil),        // 26: muster.v1.WorldSpec
+	(*Elastic)(nil),          // 27: muster.v1.Elastic
+	(*Upload)(nil),           // 28: muster.v1.Upload
+	(*Archive)(nil),          // 29: muster.v1.Archive
+	(*Environment)(nil),      // 30: muster.v1.Environment
+	(*Resources)(nil),        // 31: muster.v1.Resources
+	(*TimeWarning)(nil),      // 32: muster.v1.TimeWarning
+	(*Condition)(nil),        // 33: muster.v1.Condition
+	(*Event)(nil),            // 34: muster.v1.Event
+	(*WorldDrop)(nil),        // 35: muster.v1.WorldDrop
+	(*Replica)(nil),          // 36: muster.v1.Replica
 }
 var file_muster_v1_world_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.ProcRef.role:type_name -> muster.v1.Role
-	11, // 1: muster.v1.Exec.variables:type_name -> muster.v1.Label
-	15, // 2: muster.v1.Exec.secrets:type_name -> muster.v1.SecretVariable
+	12, // 1: muster.v1.Exec.variables:type_name -> muster.v1.Label
+	16, // 2: muster.v1.Exec.secrets:type_name -> muster.v1.SecretVariable
 	6,  // 3: muster.v1.Exec.signal_to:type_name -> muster.v1.Exec.SignalTo
 	7,  // 4: muster.v1.RestartPolicy.ranks:type_name -> muster.v1.RestartPolicy.Ranks
-	18, // 5: muster.v1.HangPolicy.phases:type_name -> muster.v1.PhaseLimit
+	19, // 5: muster.v1.HangPolicy.phases:type_name -> muster.v1.PhaseLimit
 	8,  // 6: muster.v1.Assignment.state:type_name -> muster.v1.Assignment.State
-	20, // 7: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
-	21, // 8: muster.v1.Exit.usage:type_name -> muster.v1.RankUsage
-	20, // 9: muster.v1.Cause.exit:type_name -> muster.v1.Exit
-	9,  // 10: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
-	13, // 11: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
-	14, // 12: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
-	5,  // 13: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
-	23, // 14: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
-	11, // 15: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
-	16, // 16: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
-	17, // 17: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
-	29, // 18: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
-	30, // 19: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
-	25, // 20: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
-	26, // 21: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
-	28, // 22: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
-	3,  // 23: muster.v1.Condition.status:type_name -> muster.v1.Status
-	10, // 24: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
-	0,  // 25: muster.v1.Event.role:type_name -> muster.v1.Role
-	3,  // 26: muster.v1.Event.status:type_name -> muster.v1.Status
-	2,  // 27: muster.v1.Event.health:type_name -> muster.v1.Health
-	20, // 28: muster.v1.Event.exit:type_name -> muster.v1.Exit
-	33, // 29: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
-	30, // [30:30] is the sub-list for method output_type
-	30, // [30:30] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	21, // 7: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
+	22, // 8: muster.v1.Exit.usage:type_name -> muster.v1.RankUsage
+	23, // 9: muster.v1.RankUsage.standby:type_name -> muster.v1.Standby
+	9,  // 10: muster.v1.Standby.state:type_name -> muster.v1.Standby.State
+	21, // 11: muster.v1.Cause.exit:type_name -> muster.v1.Exit
+	10, // 12: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
+	14, // 13: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
+	15, // 14: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
+	5,  // 15: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
+	25, // 16: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
+	12, // 17: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
+	17, // 18: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
+	18, // 19: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
+	31, // 20: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
+	32, // 21: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
+	27, // 22: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
+	28, // 23: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
+	30, // 24: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
+	3,  // 25: muster.v1.Condition.status:type_name -> muster.v1.Status
+	11, // 26: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
+	0,  // 27: muster.v1.Event.role:type_name -> muster.v1.Role
+	3,  // 28: muster.v1.Event.status:type_name -> muster.v1.Status
+	2,  // 29: muster.v1.Event.health:type_name -> muster.v1.Health
+	21, // 30: muster.v1.Event.exit:type_name -> muster.v1.Exit
+	35, // 31: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
+	32, // [32:32] is the sub-list for method output_type
+	32, // [32:32] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_world_proto_init() }
@@ -3445,15 +3637,15 @@ func file_muster_v1_world_proto_init() {
 	}
 	file_muster_v1_world_proto_msgTypes[3].OneofWrappers = []any{}
 	file_muster_v1_world_proto_msgTypes[4].OneofWrappers = []any{}
-	file_muster_v1_world_proto_msgTypes[13].OneofWrappers = []any{}
-	file_muster_v1_world_proto_msgTypes[18].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[14].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[19].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_world_proto_rawDesc), len(file_muster_v1_world_proto_rawDesc)),
-			NumEnums:      11,
-			NumMessages:   24,
+			NumEnums:      12,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -158,6 +158,7 @@ function specification(w) {
     ["Elastic", elastic && `${count(elastic.minProcs)} to ${plural(elastic.maxProcs, "rank")}${w.growsTo ? `, grows to ${count(w.growsTo)}` : ""}`],
     ["After a failure", restart?.ranks ? `${restart.ranks === "RANKS_ALL" ? "All" : "Failed"} ranks restart after ${limit(restart.pauseNs)} to ${limit(restart.maxPauseNs)}`
       : stops ? "All ranks are stopped" : "The other ranks continue"],
+    ["Standby", exec?.standby && (restart?.firstAtOnce ? "yes, and the first restart has no pause" : "yes")],
     ["Timeouts", `lease ${limit(t.leaseNs)}, start ${limit(t.startNs)}, eviction ${limit(t.evictionNs)}, grace ${limit(t.procTimeoutNs)}`],
     ["Time limit", timeLimitNs && `${duration(w.timeUsedNs)} of ${limit(timeLimitNs)} used`],
     ["Warning", warn && `Signal ${SIGNALS[warn.signal ?? 0] ?? warn.signal}, ${limit(warn.beforeNs)} before the limit`],

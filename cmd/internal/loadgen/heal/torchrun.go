@@ -47,20 +47,7 @@ func Torchrun(ctx context.Context, _ string, rounds int) (Result, error) {
 func killUnderTorchrun(ctx context.Context, hosts, perHost int, program, script string) (time.Duration, error) {
 	var took time.Duration
 	var hung bool
-	err := local.Run(ctx, time.Hour, func(ctx context.Context, g *local.Group) error {
-		pipe, err := openStarts(g.Dir)
-		if err != nil {
-			return err
-		}
-		// The ranks end with the pipe. They have sessions of their own, so they outlive a killed agent.
-		defer pipe.close()
-		if err := startTorchrun(g, hosts, perHost, program, script, pipe.path); err != nil {
-			return err
-		}
-		job := ranks{pipe, make([]start, hosts*perHost)}
-		if _, err := job.await(ctx); err != nil {
-			return err
-		}
+	err := underTorchrun(ctx, hosts, perHost, program, script, func(ctx context.Context, job *ranks) error {
 		ctx, cancel := context.WithTimeoutCause(ctx, Deadline, errHung)
 		defer cancel()
 		begun := time.Now()
@@ -80,6 +67,26 @@ func killUnderTorchrun(ctx context.Context, hosts, perHost int, program, script 
 	return took, err
 }
 
+// underTorchrun calls do with a job whose ranks have all reported.
+func underTorchrun(ctx context.Context, hosts, perHost int, program, script string, do func(context.Context, *ranks) error) error {
+	return local.Run(ctx, time.Hour, func(ctx context.Context, g *local.Group) error {
+		pipe, err := openStarts(g.Dir)
+		if err != nil {
+			return err
+		}
+		// The ranks end with the pipe. They have sessions of their own, so they outlive a killed agent.
+		defer pipe.close()
+		if err := startTorchrun(g, hosts, perHost, program, script, pipe.path); err != nil {
+			return err
+		}
+		job := &ranks{pipe, make([]start, hosts*perHost)}
+		if _, err := job.await(ctx); err != nil {
+			return err
+		}
+		return do(ctx, job)
+	})
+}
+
 // startTorchrun starts an agent for each host. Its ranks run "program -c script pipe".
 func startTorchrun(g *local.Group, hosts, perHost int, program, script, pipe string) error {
 	addresses, err := scratch.FreeAddresses(1)
@@ -91,7 +98,7 @@ func startTorchrun(g *local.Group, hosts, perHost int, program, script, pipe str
 		agent := exec.Command(python, "-m", torchrun,
 			"--nnodes", fmt.Sprint(hosts), "--nproc_per_node", fmt.Sprint(perHost),
 			"--rdzv_backend", "c10d", "--rdzv_id", "heal", "--rdzv_endpoint", addresses[0],
-			"--max_restarts", "10", "--monitor_interval", "0.1",
+			"--max_restarts", "1000", "--monitor_interval", "0.1",
 			"--redirects", "1", "--tee", "1", // torch 1.13 fails on their defaults under Python 3.11
 			"--no_python", program, "-c", script, pipe)
 		// The caller's environment can override newStore. TMPDIR receives the logs of the ranks.

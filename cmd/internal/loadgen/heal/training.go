@@ -34,6 +34,9 @@ def step():
     optimizer.zero_grad()
     model(torch.ones(8)).square().sum().backward()
     optimizer.step()
+    if os.environ["RANK"] == "0":
+        with open(sys.argv[1] + ".steps", "a") as steps:
+            print(time.time_ns(), file=steps)
 
 step()
 with open(sys.argv[1], "w") as pipe:

@@ -1,0 +1,304 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// A run with Exec.Standby gets a parked process, which outlasts it and becomes the next run of its
+// rank. The process belongs to this agent: nothing on the disk names it, and it ends with the
+// agent. The next one parks another beside the run that it has adopted.
+
+const (
+	// parkAfter keeps the imports away from the start of a run, and spares short runs.
+	parkAfter = time.Second
+	// standbyInterval is how often the memory and the state of a parked process are checked.
+	standbyInterval = 250 * time.Millisecond
+	// maxParks bounds the processes that are parked for one run, one after the other.
+	maxParks = 8
+	// A process whose run has ended stays while its rank has a place here. The agent checks that after
+	// firstPlaceCheck, and then ever less often. Without an answer the process stays for
+	// maxUnconfirmed.
+	firstPlaceCheck, lastPlaceCheck, maxUnconfirmed = time.Second, 15 * time.Second, 10 * time.Minute
+	// maxStandbyText is what the cluster takes, in bytes.
+	maxStandbyText = 256
+
+	tooSoon     = "the rank has only just started"
+	takesNoPart = "the program is not run as 'python SCRIPT' or 'python -m MODULE', and has not called standby() of an SDK"
+)
+
+// withheldVariables would let a parked process act as the rank that runs.
+var withheldVariables = []string{"MUSTER_TOKEN", "MUSTER_PROGRESS", "MUSTER_PREEMPTED"}
+
+// standby is the parked process of one run, or the reason why it has none.
+type standby struct {
+	run     *run
+	program *keeper.Program
+	since   time.Time
+	started chan struct{} // closed when the program of the run has started
+	// ctx ends when the next run has taken the process, or none will.
+	ctx    context.Context
+	cancel context.CancelFunc
+
+	mu     sync.Mutex
+	parked *keeper.Parked // nil if there is none
+	spec   keeper.Spec    // of the run, once a process was parked
+	note   string         // why there is none
+}
+
+// seat is a rank through all its attempts.
+type seat struct {
+	of   generation
+	rank uint32
+}
+
+// standbys has the latest standby of each rank.
+type standbys struct {
+	mu     sync.Mutex
+	bySeat map[seat]*standby
+}
+
+func (s *standby) seat() seat { return seat{s.run.of, s.run.rank.Order.GetProc().GetRank()} }
+
+func (all *standbys) at(where seat) *standby {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	return all.bySeat[where]
+}
+
+// dismiss ends the standbys that match, and does not wait for their processes.
+func (all *standbys) dismiss(matches func(*standby) bool) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	maps.DeleteFunc(all.bySeat, func(_ seat, s *standby) bool {
+		if matches(s) {
+			s.cancel()
+		}
+		return s.ctx.Err() != nil
+	})
+}
+
+// discardAll ends the processes that are parked now, and waits for them.
+func (all *standbys) discardAll() {
+	all.mu.Lock()
+	present := slices.Collect(maps.Values(all.bySeat))
+	all.mu.Unlock()
+	var discarding sync.WaitGroup
+	for _, s := range present {
+		discarding.Go(func() { s.discard(keeper.Gone) })
+	}
+	discarding.Wait()
+}
+
+// addStandby parks a process beside a run, if its world wants that.
+func (a *Agent) addStandby(one *run) {
+	program, isLocal := one.program.(*keeper.Program)
+	if !isLocal || !one.rank.Order.GetExec().GetStandby() {
+		return
+	}
+	s := &standby{run: one, program: program, since: time.Now(), started: make(chan struct{}), note: tooSoon}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	one.standby = s
+	a.standbys.mu.Lock()
+	if earlier := a.standbys.bySeat[s.seat()]; earlier != nil {
+		earlier.cancel()
+	}
+	if a.standbys.bySeat == nil {
+		a.standbys.bySeat = map[seat]*standby{}
+	}
+	a.standbys.bySeat[s.seat()] = s
+	a.standbys.mu.Unlock()
+	a.running.Go(func() {
+		a.tendDuringRun(s)
+		a.tendAfterRun(s)
+		a.standbys.dismiss(func(other *standby) bool { return other == s })
+		s.discard(keeper.Gone)
+	})
+}
+
+// noteStart is called when the program of the run has started. s may be nil.
+func (s *standby) noteStart(log hclog.Logger) {
+	if s == nil {
+		return
+	}
+	close(s.started)
+	if how := s.program.Standby(); how != nil && how.Cold != "" {
+		log.Info("rank starts cold", "reason", how.Cold)
+	}
+}
+
+// pause returns false if the standby is no longer needed, or when until is closed.
+func (s *standby) pause(until <-chan struct{}) bool {
+	select {
+	case <-s.ctx.Done():
+		return false
+	case <-until:
+		return false
+	case <-time.After(standbyInterval):
+		return true
+	}
+}
+
+// tendDuringRun parks a process, and another one if that has ended by chance.
+func (a *Agent) tendDuringRun(s *standby) {
+	for parks := 0; s.pause(s.run.done) && !a.isClosed(); {
+		switch present, mayReplace := s.check(s.program); {
+		case !mayReplace:
+			parks = maxParks
+		case !present && parks < maxParks && time.Since(s.since) >= parkAfter:
+			if a.park(s) {
+				parks++
+			}
+		}
+	}
+}
+
+// tendAfterRun returns when no further run will take the process. A host gets no message when it
+// loses a place, as after a drain or a preemption.
+func (a *Agent) tendAfterRun(s *standby) {
+	wait, checked, confirmed := firstPlaceCheck, time.Now(), time.Now()
+	for s.pause(nil) && !a.isClosed() && time.Since(confirmed) < maxUnconfirmed {
+		if s.check(nil); time.Since(checked) < wait {
+			continue
+		}
+		if placed, err := a.hasPlace(s); err == nil && !placed {
+			return
+		} else if err == nil {
+			confirmed = time.Now()
+		}
+		wait, checked = min(2*wait, lastPlaceCheck), time.Now()
+	}
+}
+
+// hasPlace reports whether the rank of a standby is still one of this host.
+func (a *Agent) hasPlace(s *standby) (bool, error) {
+	if len(a.cfg.Offer.GetWorlds()) > 0 {
+		return true, nil // the memory is of no use to other worlds
+	}
+	ctx, cancel := context.WithTimeout(s.ctx, leaveTimeout)
+	defer cancel()
+	answer, err := a.cfg.Client.Cluster().Hosts(ctx, &musterv1.HostsRequest{Hosts: []string{a.cfg.Name}})
+	at := s.seat()
+	return slices.ContainsFunc(answer.GetHosts(), func(h *musterv1.HostView) bool {
+		return slices.ContainsFunc(h.GetPlaces(), func(p *musterv1.HostedPlace) bool {
+			return p.World == at.of.world && at.rank >= p.FirstRank && at.rank-p.FirstRank < p.Ranks
+		})
+	}), err
+}
+
+// check discards a process that has ended, or whose memory is needed. running is nil after the run.
+//
+// The process has a group of its own, so the kernel never kills the rank on its account.
+func (s *standby) check(running *keeper.Program) (present, mayReplace bool) {
+	s.mu.Lock()
+	parked := s.parked
+	s.mu.Unlock()
+	if parked == nil {
+		return false, true
+	}
+	status, limit := parked.Status(), limitsOf(s.run.rank.Order).MemoryBytes
+	switch {
+	case status.Ended:
+		s.discard(status.Note)
+		return false, !status.Refused
+	case limit > 0 && running != nil && running.Usage().Memory+parked.Memory() > limit:
+		s.discard(fmt.Sprintf("the rank and its parked process needed more than %d MiB together; raise --memory", limit>>20))
+	case keeper.MemoryIsShort():
+		s.discard("the parked process was ended, since its host was short of memory")
+	default:
+		return true, true
+	}
+	return false, false
+}
+
+// park starts a process, if the program has stated that it can be parked.
+func (a *Agent) park(s *standby) (tried bool) {
+	how := s.program.Standby()
+	if how == nil {
+		return false
+	}
+	journal, err := s.program.Journal()
+	if err != nil {
+		s.discard("cannot park a process: " + err.Error())
+		return false
+	}
+	if journal == nil {
+		s.discard(cmp.Or(how.Unfit, takesNoPart))
+		return false
+	}
+	defer journal.Close()
+	name := randomHex(8)
+	var parked *keeper.Parked
+	var group *keeper.Group
+	spec, err := s.program.Spec()
+	if err == nil && a.groups != nil {
+		group, err = a.groups.CreateStandby(name, limitsOf(s.run.rank.Order))
+	}
+	if err == nil {
+		parked, err = s.program.Park(journal, runVariable+"="+name, group, withheldVariables)
+	}
+	if err != nil {
+		group.Remove()
+		s.discard("cannot park a process: " + err.Error())
+		return true
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.parked, s.spec = parked, spec
+	return true
+}
+
+// take removes the process from s. It returns nil and the reason if there is none.
+func (s *standby) take(note string) (parked *keeper.Parked, of keeper.Spec, why string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	parked, why = s.parked, s.note
+	s.parked, s.note = nil, note
+	return parked, s.spec, why
+}
+
+// discard ends the process, if there is one, and notes why there is none.
+func (s *standby) discard(why string) {
+	if parked, _, _ := s.take(why); parked != nil {
+		parked.Discard()
+	}
+}
+
+// report describes a standby for the leader. s may be nil.
+func (s *standby) report() *musterv1.Standby {
+	r := &musterv1.Standby{}
+	if s == nil {
+		return r
+	}
+	s.mu.Lock()
+	parked, note := s.parked, s.note
+	s.mu.Unlock()
+	if parked != nil {
+		status := parked.Status()
+		if note = status.Note; !status.Ended {
+			r.State, r.Pid, r.MemoryBytes = musterv1.Standby_STATE_WARMING, uint32(status.Pid), parked.Memory()
+		}
+		if status.Ready && !status.Ended {
+			r.State = musterv1.Standby_STATE_PARKED
+		}
+	}
+	clip := func(text string) string {
+		return strings.ToValidUTF8(text[:min(len(text), maxStandbyText)], "")
+	}
+	if how := s.program.Standby(); how != nil {
+		r.StartedWarm, r.ColdReason = how.Warm, clip(how.Cold)
+	}
+	r.Note = clip(note)
+	return r
+}

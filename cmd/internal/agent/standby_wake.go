@@ -1,0 +1,124 @@
+package agent
+
+import (
+	"archive/zip"
+	"bytes"
+	_ "embed"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+)
+
+const (
+	// headStart is how much later than rank 0 the other ranks wake. A rank of PyTorch that finds the
+	// port of rank 0 closed sleeps for about half a second.
+	headStart = 10 * time.Millisecond
+	// firstPatience bounds how long the other ranks of its host wait for rank 0 to start.
+	firstPatience = time.Second
+)
+
+//go:embed standby_hook.py
+var hookSource []byte
+
+// hook returns the keeper.Standby.Hook. It is not compressed, since a Python may lack zlib.
+var hook = sync.OnceValue(func() []byte {
+	var archive bytes.Buffer // so no step can fail
+	w := zip.NewWriter(&archive)
+	file, _ := w.CreateHeader(&zip.FileHeader{Name: "sitecustomize.py", Method: zip.Store})
+	_, _ = file.Write(hookSource)
+	_ = w.Close()
+	return archive.Bytes()
+})
+
+// startOrWake is startInGroup, unless a parked process can become the program.
+func (a *Agent) startOrWake(number uint64, order *musterv1.SpawnOrder, spec keeper.Spec, mark string, files *keeper.Files) (Program, error) {
+	if !order.GetExec().GetStandby() || a.cfg.State.local() == nil {
+		return a.startInGroup(number, order, spec, mark, files)
+	}
+	at := seat{generation{order.GetProc().GetWorld(), order.GetGeneration()}, order.GetProc().GetRank()}
+	parked, cold := a.takeParked(at, order, spec)
+	spec.Standby = &keeper.Standby{Hook: hook(), Cold: cold}
+	if parked == nil {
+		return a.startInGroup(number, order, spec, mark, files)
+	}
+	if at.rank != 0 {
+		a.standbys.at(seat{at.of, 0}).awaitStart()
+		spec.Standby.Delay = headStart
+	}
+	return asProgram(a.keepers.Wake(parked, spec, mark, files))
+}
+
+// takeParked returns the process that was parked for a rank, or nil and the reason.
+func (a *Agent) takeParked(at seat, order *musterv1.SpawnOrder, spec keeper.Spec) (_ *keeper.Parked, cold string) {
+	s := a.standbys.at(at)
+	if s == nil && order.GetAttempt() <= 1 {
+		return nil, ""
+	} else if s == nil {
+		return nil, "no process was parked for the rank on this host"
+	}
+	parked, earlier, cold := s.take(keeper.Gone)
+	s.cancel()
+	switch {
+	case parked == nil && cold == tooSoon:
+		return nil, "the run before has ended before a process was parked"
+	case parked == nil:
+		return nil, cold
+	case parked.Status().Ended:
+		cold = parked.Status().Note
+	case limitsOf(s.run.rank.Order) != limitsOf(order):
+		cold = "the limits have changed"
+	default:
+		if cold = differs(earlier, spec); cold == "" {
+			return parked, ""
+		}
+	}
+	a.running.Go(parked.Discard)
+	return nil, cold
+}
+
+// awaitStart waits for the program of a run that is new. s may be nil.
+func (s *standby) awaitStart() {
+	if s == nil {
+		return
+	}
+	select {
+	case <-s.started:
+	case <-time.After(firstPatience - time.Since(s.since)):
+	}
+}
+
+// attemptVariables differ between attempts, as do those of rankVariables.
+var attemptVariables = []string{errorFileVariable, "JAX_COORDINATOR_ADDRESS", "OMPI_COMM_WORLD_*", "SLURM_*"}
+
+// differs returns why a process of one Spec cannot become that of the next; empty if it can.
+//
+// Only the variables of an attempt may change. The process can watch which of those it reads. Any
+// other one may have been read by the loader, the interpreter or a library in C.
+func differs(earlier, next keeper.Spec) string {
+	switch {
+	case earlier.Program != next.Program || !slices.Equal(earlier.Args, next.Args):
+		return "the program or its arguments have changed"
+	case earlier.WorkingDirectory != next.WorkingDirectory:
+		return "the working directory has changed"
+	case !reflect.DeepEqual(earlier.User, next.User):
+		return "the Unix user or its groups have changed"
+	}
+	ofRank := rankVariables(nil, nil, "", "")
+	for _, v := range slices.Concat(earlier.Env, next.Env) {
+		name, _, _ := strings.Cut(v, "=")
+		_, mayChange := ofRank[name]
+		isSame := slices.Contains(earlier.Env, v) && slices.Contains(next.Env, v)
+		if !isSame && SelectsDevices(name) {
+			return "the devices have changed"
+		}
+		if !isSame && !mayChange && !matches(attemptVariables, name) {
+			return "the variable " + name + " has changed"
+		}
+	}
+	return ""
+}

@@ -1,0 +1,197 @@
+package keeper
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// With a Standby, a second keeper runs the program of a rank once more. That process prepares
+// itself and waits: it is parked. Its keeper gets the Spec of the next run, and wakes it in place
+// of a start. Until then both end with the agent.
+//
+// A program learns its part from standbyVariable, which has the id of its keeper and the words
+// "parked" and "python". It inherits these files:
+//
+//	journalFD  a file in memory. A rank that can be parked appends to it, and the parked one reads
+//	channelFD  only if it is parked: a socket to its keeper
+//	hookFD     a zip archive at the head of PYTHONPATH, with which Python does all this by itself
+//
+// This is the dialogue on the socket. Programs contain the SDK of any release, so it cannot change.
+//
+//	program  "ready NOTE\n" or "busy\n", at any time
+//	keeper   the changed variables: "NAME=value\0" or "NAME\0" for each, and then "\0"
+//	program  "yes\n", or at any time "no REASON\n"
+//	keeper   one byte, with standard input, output and error, and the journal of the new run
+
+const (
+	standbyVariable = "MUSTER_STANDBY"
+	// The numbers are above those that scripts use.
+	journalFD, channelFD, hookFD = 60, 61, 62
+)
+
+// Standby lets a process be parked for the next run of a program.
+type Standby struct {
+	// Hook is the content of hookFD.
+	Hook []byte
+	// Cold is why no process is woken for this run; empty if that needs no explanation.
+	Cold string `json:",omitempty"`
+	// Delay is how long a process that is ready to wake leaves to rank 0.
+	Delay time.Duration `json:",omitempty"`
+	// Beside makes this Spec that of a parked process. It has the stamp of the rank. Park sets it.
+	Beside *Stamp `json:",omitempty"`
+}
+
+func (s *Standby) parks() bool { return s != nil && s.Beside != nil }
+
+// StandbyStatus is how a program with a Standby has started.
+type StandbyStatus struct {
+	// Journal is the descriptor of that file in the keeper; 0 if the program has none.
+	Journal int
+	Stamp   Stamp
+	// Warm is true if the program was parked before. Otherwise Cold may have the reason.
+	Warm bool   `json:",omitempty"`
+	Cold string `json:",omitempty"`
+	// Unfit is why no process can be parked for it.
+	Unfit string `json:",omitempty"`
+}
+
+// Stamp changes when the file of a program, or its working directory, is replaced.
+type Stamp struct{ Program, Directory string }
+
+func stampOf(program, directory string) (s Stamp) {
+	var stat unix.Stat_t
+	if unix.Stat(program, &stat) == nil {
+		s.Program = fmt.Sprint(stat.Dev, stat.Ino, stat.Size, stat.Mtim.Nano())
+	}
+	if unix.Stat(cmp.Or(directory, "."), &stat) == nil {
+		s.Directory = fmt.Sprint(stat.Dev, stat.Ino)
+	}
+	return s
+}
+
+// since returns what has changed; empty if nothing has.
+func (s Stamp) since(earlier Stamp) string {
+	switch {
+	case s.Program != earlier.Program:
+		return "the file of the program has changed"
+	case s.Directory != earlier.Directory:
+		return "the working directory was replaced"
+	}
+	return ""
+}
+
+// standbyFiles are the keeper's copies of the files that a program with a Standby inherits.
+type standbyFiles struct{ journal, channel, hook *os.File }
+
+func (f *standbyFiles) close() {
+	for _, file := range []*os.File{f.journal, f.channel, f.hook} {
+		_ = file.Close()
+	}
+}
+
+// journalName differs for each run, since a keeper may have another one by the time it is opened.
+func journalName(tag uint64) string { return fmt.Sprint("muster-standby-", tag) }
+
+func newMemoryFile(name string, content []byte) (*os.File, error) {
+	fd, err := memoryFile(name)
+	if err != nil {
+		return nil, err
+	}
+	file := os.NewFile(uintptr(fd), name)
+	if _, err = unix.FcntlInt(uintptr(fd), unix.F_SETFL, unix.O_APPEND); err == nil {
+		_, err = file.Write(content)
+	}
+	if err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	return file, nil
+}
+
+// isPython reports whether a program is the interpreter, or a script for it. A parked wrapper would
+// repeat whatever it does before it runs Python.
+func isPython(program, firstLine string) bool {
+	names := []string{program}
+	if interpreter, isScript := strings.CutPrefix(firstLine, "#!"); isScript {
+		names = append(names, strings.Fields(interpreter)...)
+	}
+	return slices.ContainsFunc(names, func(name string) bool {
+		version, ok := strings.CutPrefix(filepath.Base(name), "python")
+		return ok && strings.Trim(version, "0123456789.t") == ""
+	})
+}
+
+// prepareStandby wakes the parked process and returns its id, or else adds the files and variables
+// of a Standby to those of a new one. line is the first of the program's file.
+func (k *process) prepareStandby(attributes *syscall.ProcAttr, line string, stamp Stamp) (woken int, err error) {
+	s, f := k.spec.Standby, &k.standby
+	status := &StandbyStatus{Stamp: stamp, Cold: s.Cold}
+	k.status.Standby = status
+	switch {
+	case s.parks() && stamp != *s.Beside: // it may not wait, and would run as a second rank
+		return 0, errors.New(stamp.since(*s.Beside))
+	case k.pmi != nil:
+		status.Unfit = "the program uses PMI"
+	case k.files.terminal:
+		status.Unfit = "the rank has a terminal"
+	default:
+		if f.hook, err = newMemoryFile("muster-hook", s.Hook); err == nil && f.journal == nil {
+			f.journal, err = newMemoryFile(journalName(k.spec.Tag), nil)
+		}
+		if err != nil && s.parks() {
+			return 0, err
+		} else if err != nil {
+			status.Unfit = "create a file in memory: " + err.Error()
+		} else {
+			status.Journal = int(f.journal.Fd())
+		}
+	}
+	if k.parked != nil {
+		if status.Cold = cmp.Or(status.Unfit, stamp.since(k.parked.stamp)); status.Cold == "" {
+			status.Cold, err = k.parked.wake(k.spec, &k.files, f.journal)
+		}
+		if status.Warm = status.Cold == "" && err == nil; status.Warm {
+			return k.parked.pid, nil
+		}
+		if k.parked.kill(); errors.Is(err, errLate) {
+			return 0, err
+		}
+	}
+	if status.Cold != "" {
+		_, _ = fmt.Fprintln(k.files.stderr, "muster: cold start:", status.Cold)
+	}
+	if status.Unfit == "" {
+		f.pass(attributes, isPython(k.spec.Program, line))
+	}
+	return 0, nil
+}
+
+// pass adds the files, and the variables that announce them.
+func (f *standbyFiles) pass(attributes *syscall.ProcAttr, python bool) {
+	const closed = ^uintptr(0)
+	attributes.Files = append(attributes.Files, slices.Repeat([]uintptr{closed}, hookFD+1-len(attributes.Files))...)
+	attributes.Files[journalFD], attributes.Files[hookFD] = f.journal.Fd(), f.hook.Fd()
+	part, search := fmt.Sprint(standbyVariable, "=", os.Getpid()), fmt.Sprint("PYTHONPATH=/proc/self/fd/", hookFD)
+	if f.channel != nil {
+		attributes.Files[channelFD], part = f.channel.Fd(), part+",parked"
+	}
+	if python {
+		part += ",python"
+	}
+	attributes.Env = slices.DeleteFunc(slices.Clone(attributes.Env), func(v string) bool {
+		name, value, _ := strings.Cut(v, "=")
+		if name == "PYTHONPATH" && value != "" {
+			search += ":" + value
+		}
+		return name == "PYTHONPATH" || name == standbyVariable
+	})
+	attributes.Env = append(attributes.Env, part, search)
+}

@@ -1,0 +1,6 @@
+//go:build !linux
+
+package client
+
+// Only Linux runs ranks.
+func standby() bool { return false }
