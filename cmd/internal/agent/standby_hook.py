@@ -79,7 +79,9 @@ class Program:
             self.package, self.directory = "" if package in getattr(sys, "stdlib_module_names", ()) else package, os.getcwd()
         elif sys.argv[0] not in ("-c", "-", ""):
             self.script = os.path.abspath(sys.argv[0])
-            self.directory = os.path.realpath(self.script) if os.path.isdir(self.script) else os.path.dirname(os.path.realpath(self.script))
+            self.directory = (
+                os.path.realpath(self.script) if os.path.isdir(self.script) else os.path.dirname(os.path.realpath(self.script))
+            )
 
     def is_installed(self, name: str, path: str) -> bool:
         inside = self.directory + "/"
@@ -173,7 +175,7 @@ class Reads:
         # The latest iteration: the names that it has yet to read by their ids, and the values so far.
         self._unread: dict[int, str] = {}
         self._scanned: list[tuple[str, str]] = []
-        self._kind: Any = type(os.environ)
+        self._kind: Any = vars(os)["_Environ"]
         self._plain = get, iterate = self._kind.__getitem__, self._kind.__iter__
 
         def watched_get(environ: object, name: Any) -> Any:

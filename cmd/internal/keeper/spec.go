@@ -199,6 +199,6 @@ func writeStatus(dir string, s Status) error {
 	if write() == nil {
 		return nil
 	}
-	s.Error, s.LogError, s.Left, s.Unwritten = "", "", "", nil // they are of any length
+	s.Error, s.LogError, s.Left, s.Unwritten, s.Standby = "", "", "", nil, nil // they are of any length
 	return write()
 }

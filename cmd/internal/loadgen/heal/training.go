@@ -36,7 +36,7 @@ def step():
     optimizer.step()
     if os.environ["RANK"] == "0":
         with open(sys.argv[1] + ".steps", "a") as steps:
-            print(time.time_ns(), file=steps)
+            print(time.monotonic_ns(), file=steps)
 
 step()
 with open(sys.argv[1], "w") as pipe:

@@ -93,22 +93,22 @@ func (t *tally) percent(rounds int) float64 {
 }
 
 func (t *tally) calibrate(ctx context.Context, job *ranks) error {
-	begun := time.Now()
+	before := len(stepsOf(job))
 	if err := load.Sleep(ctx, calibration); err != nil {
 		return err
 	}
-	steps, err := stepsBetween(job, begun, time.Now())
+	steps := stepsOf(job)[before:]
 	if len(steps) < 2 {
-		return errors.Join(err, fmt.Errorf("the training has made %d steps in %v", len(steps), calibration))
+		return fmt.Errorf("the training has made %d steps in %v", len(steps), calibration)
 	}
-	t.step = steps[len(steps)-1].Sub(steps[0]) / time.Duration(len(steps)-1)
+	t.step = (steps[len(steps)-1] - steps[0]) / time.Duration(len(steps)-1)
 	return nil
 }
 
 // round kills a rank, and counts the steps of the KillInterval that follows. It returns how soon
 // all ranks had made one.
 func (t *tally) round(ctx context.Context, job *ranks) (time.Duration, error) {
-	begun := time.Now()
+	before, begun := len(stepsOf(job)), time.Now()
 	end := begun.Add(KillInterval)
 	if err := job.killOne(); err != nil {
 		return 0, err
@@ -122,19 +122,16 @@ func (t *tally) round(ctx context.Context, job *ranks) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
-	steps, err := stepsBetween(job, begun, end)
-	t.steps += len(steps)
-	return last.Sub(begun), err
+	t.steps += len(stepsOf(job)) - before
+	return last.Sub(begun), nil
 }
 
-// stepsBetween returns the times at which rank 0 has completed steps.
-func stepsBetween(job *ranks, from, to time.Time) (steps []time.Time, err error) {
-	text, err := os.ReadFile(job.path + ".steps")
+// stepsOf returns when rank 0 has completed each step, on the monotonic clock of Python.
+func stepsOf(job *ranks) (steps []time.Duration) {
+	text, _ := os.ReadFile(job.path + ".steps") // calibrate reports the lack of steps
 	for word := range strings.FieldsSeq(string(text)) {
 		ns, _ := strconv.ParseInt(word, 10, 64)
-		if at := time.Unix(0, ns); at.After(from) && !at.After(to) {
-			steps = append(steps, at)
-		}
+		steps = append(steps, time.Duration(ns))
 	}
-	return steps, err
+	return steps
 }
