@@ -74,6 +74,7 @@ func TestStandby_WarmIsAsCold(t *testing.T) {
 		for _, name := range []string{"MASTER_PORT", "MUSTER_TOKEN", "MUSTER_RUN", "MUSTER_PROGRESS", "TORCHELASTIC_ERROR_FILE"} {
 			require.NotContains(t, []string{"", cold.Variables[name]}, warm.Variables[name], name)
 		}
+		w.describe(0, 2)
 		for _, attempt := range []string{"1", "2"} {
 			require.Equal(t, 1, strings.Count(c.must("logs", w.name+"/0", "--attempt", attempt), "early is imported"))
 		}
@@ -86,7 +87,6 @@ func TestStandby_WarmIsAsCold(t *testing.T) {
 	// A warm rank imports nothing, and yet the next process knows the libraries.
 	script.explains("ranks 0-1 started warm")
 	next := []int{script.parked(0, "early", "late"), script.parked(1, "early", "late"), module.parked(0, "early", "late")}
-	script.describe(0, 2)
 	c.must("world", "signal", "script", "USR1")
 	require.Contains(t, c.wait(t, 1, "script", "completed"), "exited with code 17")
 	c.must("world", "stop", "module")
@@ -306,26 +306,27 @@ sys.exit(9 if warm else 1)`})
 func TestStandby_PyTorch(t *testing.T) {
 	t.Parallel()
 	need.Command(t, "install python3-torch", need.DebianPython, "-c", "import importlib.util as u; assert u.find_spec('torch')")
-	requireEqualLosses(t, need.DebianPython, "torch")
+	requireEqualLosses(t, need.DebianPython, "torch", 1) // each rank costs four imports
 }
 
 func TestStandby_Frameworks(t *testing.T) {
 	python := filepath.Join(need.Conda(t, "torch"), "bin", "python")
 	for _, framework := range []string{"torch", "lightning", "accelerate"} {
-		t.Run(framework, func(t *testing.T) { requireEqualLosses(t, python, framework) })
+		t.Run(framework, func(t *testing.T) { requireEqualLosses(t, python, framework, 2) })
 	}
 }
 
 // requireEqualLosses resumes a training from one checkpoint after a warm and after a cold start.
-func requireEqualLosses(t *testing.T, python, framework string) {
+func requireEqualLosses(t *testing.T, python, framework string, ranks int) {
 	c := OneServer(t)
-	c.patience = 5 * time.Minute // the imports leave a busy machine to others
+	c.patience = 3 * time.Minute // the imports leave a busy machine to others
 	startStandbyHost(t, c)
 	w := newStandbyWorld(t, c, "w", map[string]string{
 		"train.py": strings.Replace(standbyTestdata(t, "train.py"), "\nprint(", "\nimport last\nprint(", 1), "site-packages/last.py": "",
-	}).create("--procs 2 --max-restarts 0 -- " + python + " train.py " + framework)
+	}).create(fmt.Sprintf("--procs %d --max-restarts 0 -- %s train.py %s", ranks, python, framework))
 	losses := func(attempt int, warm string) (byRank []string) {
-		for _, rank := range []string{"w/0", "w/1"} {
+		for i := range ranks {
+			rank := fmt.Sprint("w/", i)
 			found := w.eventually(fmt.Sprintf(`losses (0x.+) in attempt %d, warm (\w+)`, attempt), "logs", rank)
 			require.Equal(t, warm, found[2], c.must("logs", rank))
 			byRank = append(byRank, found[1])
@@ -333,8 +334,9 @@ func requireEqualLosses(t *testing.T, python, framework string) {
 		return byRank
 	}
 	first := losses(1, "False")
-	w.parked(0, "last")
-	w.parked(1, "last")
+	for rank := range ranks {
+		w.parked(rank, "last")
+	}
 	t.Log(c.must("ps", "w"))
 	c.must("world", "restart", "w", "--all")
 	afterWarm := losses(2, "True")
