@@ -127,7 +127,8 @@ func (cfg *stormConfig) measure(ctx context.Context, c *cluster.Cluster, pool st
 			rack.close()
 		}
 	}()
-	c.Flags = append(c.Flags, "--report-interval", cfg.interval.String(), "--lease", cfg.lease.String(), "--election-timeout", cfg.election.String())
+	c.Flags = append(c.Flags, "--report-interval", cfg.interval.String(), "--lease", cfg.lease.String(),
+		"--delivery-timeout", cfg.lease.String(), "--election-timeout", cfg.election.String())
 	if err := c.Start(ctx); err != nil {
 		return r, err
 	}
