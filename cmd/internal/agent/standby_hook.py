@@ -83,6 +83,16 @@ class Program:
                 os.path.realpath(self.script) if os.path.isdir(self.script) else os.path.dirname(os.path.realpath(self.script))
             )
 
+    def packages(self) -> set[str]:
+        """Return the entries of the directories of libraries. Those of pip and conda include the versions."""
+        found: set[str] = set()
+        for directory in self.libraries:
+            try:
+                found.update(directory + name for name in os.listdir(directory) if name != "__pycache__")
+            except OSError:
+                continue
+        return found
+
     def is_installed(self, name: str, path: str) -> bool:
         inside = self.directory + "/"
         is_beside_script = inside.startswith(self.libraries) and path.startswith(inside)
@@ -94,6 +104,7 @@ class Observer:
 
     def __init__(self) -> None:
         self.notice: Callable[[str, str, bool], None] = lambda name, path, is_imported: None
+        self.miss: Callable[[str], None] = lambda name: None
         self._searching: set[str] = set()
 
     def find_spec(self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None) -> ModuleSpec | None:
@@ -111,6 +122,8 @@ class Observer:
             # Libraries search for many modules that they never import.
             caller = sys._getframe(1).f_back
             self.notice(name, spec.origin, caller is not None and caller.f_code.co_name == "_find_and_load_unlocked")
+        elif not spec:
+            self.miss(name)
         return spec
 
 
@@ -132,7 +145,7 @@ class Rank:
     def __init__(self, is_announced: bool, inherited: bytes = b"") -> None:
         self._pid, self._journal, self._variables = os.getpid(), os.fstat(JOURNAL), variables.copy()
         self._is_announced, self._unwritten, self._known = is_announced, inherited, set(inherited.splitlines(keepends=True))
-        observer.notice = self.notice
+        observer.notice, observer.miss = self.notice, lambda name: None
         self._write(record("own", "__main__", program.script, stamp_of(program.script)))
 
     def notice(self, name: str, path: str, is_imported: bool) -> None:
@@ -221,7 +234,9 @@ class Parked:
         self._due: list[tuple[str, list[bytes]]] = []
         self._skipped: dict[str, str] = {}
         self._own: set[str] = set()
+        self._missed: set[str] = set()
         self._stamps: dict[str, str] = {}
+        self._packages = program.packages()
         self._has_call = False
         self._importing = ""
         self._ran = self._waited = 0
@@ -229,7 +244,7 @@ class Parked:
         self._first, self._lasting = variables.copy(), variables.copy()
         self._path = [*sys.path, program.directory or os.getcwd()]
         self._reads = Reads()
-        observer.notice = self._notice
+        observer.notice, observer.miss = self._notice, self._miss
 
     def preload(self) -> None:
         """Import until this process is the rank, or until it is known that the program calls standby."""
@@ -323,6 +338,13 @@ class Parked:
                 self._skip(f"imports {name} of the program")
         self._give_way()
 
+    def _miss(self, name: str) -> None:
+        """The rank may find a module that this process cannot, in a directory that the program adds to sys.path."""
+        if self._importing:
+            self._missed.add(name)
+            if name in self._own:
+                self._skip(f"imports {name} of the program")
+
     def _skip(self, why: str) -> NoReturn:
         """No import can be undone, so the next parked process has to do without this one."""
         os.write(JOURNAL, record("skip", self._importing, why))
@@ -350,10 +372,14 @@ class Parked:
         os._exit(0)
 
     def _changed_file(self) -> str:
+        if changed := self._packages ^ program.packages():
+            return f"{min(changed)} was installed or removed"
         # A file that has gone may be one that a library had generated.
         return next((f"{path} has changed" for path, stamp in self._stamps.items() if stamp_of(path) not in (stamp, "")), "")
 
     def _shadowed_library(self) -> str:
+        if missed := self._missed & self._own:
+            return f"a library has not found the module {min(missed)} of the program"
         try:
             beside = {name[:-3] for name in os.listdir(program.directory or ".") if name.endswith(".py")}
         except OSError:

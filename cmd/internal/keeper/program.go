@@ -205,6 +205,9 @@ func (p *Program) Wait(started func()) (Status, error) {
 		if err != nil {
 			left := p.group.Remove()
 			left = cmp.Or(killMarked(p.mark, sessionOf(s.Keeper, witness)...), left)
+			if s.Standby != nil && s.Standby.Mark != "" {
+				left = cmp.Or(killMarked(s.Standby.Mark), left)
+			}
 			return Status{Ended: true, Signal: uint32(syscall.SIGKILL), Failure: "its keeper was killed", HostFault: true, Left: left}, nil
 		}
 	}

@@ -60,6 +60,8 @@ type StandbyStatus struct {
 	// Warm is true if the program was parked before. Otherwise Cold may have the reason.
 	Warm bool   `json:",omitempty"`
 	Cold string `json:",omitempty"`
+	// Mark is the one with which a warm program was parked. Its forks keep that.
+	Mark string `json:",omitempty"`
 	// Unfit is why no process can be parked for it.
 	Unfit string `json:",omitempty"`
 }
@@ -67,10 +69,19 @@ type StandbyStatus struct {
 // Stamp changes when the file of a program, or its working directory, is replaced.
 type Stamp struct{ Program, Directory string }
 
-func stampOf(program, directory string) (s Stamp) {
+// stampOf takes the script of a shell for a part of the program.
+func stampOf(program string, args []string, directory string) (s Stamp) {
+	files := []string{program}
+	if len(args) > 0 && slices.Contains([]string{"sh", "bash", "dash", "ksh", "zsh"}, filepath.Base(program)) {
+		if files = append(files, args[0]); !filepath.IsAbs(args[0]) {
+			files[1] = filepath.Join(directory, args[0])
+		}
+	}
 	var stat unix.Stat_t
-	if unix.Stat(program, &stat) == nil {
-		s.Program = fmt.Sprint(stat.Dev, stat.Ino, stat.Size, stat.Mtim.Nano())
+	for _, file := range files {
+		if unix.Stat(file, &stat) == nil {
+			s.Program += fmt.Sprintln(stat.Dev, stat.Ino, stat.Size, stat.Mtim.Nano())
+		}
 	}
 	if unix.Stat(cmp.Or(directory, "."), &stat) == nil {
 		s.Directory = fmt.Sprint(stat.Dev, stat.Ino)
@@ -159,6 +170,7 @@ func (k *process) prepareStandby(attributes *syscall.ProcAttr, line string, stam
 			status.Cold, err = k.parked.wake(k.spec, &k.files, f.journal)
 		}
 		if status.Warm = status.Cold == "" && err == nil; status.Warm {
+			status.Mark = k.parked.spec.Env[len(k.parked.spec.Env)-1] // see Park
 			return k.parked.pid, nil
 		}
 		if k.parked.kill(); errors.Is(err, errLate) {

@@ -1,6 +1,8 @@
 package keeper
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -28,4 +30,15 @@ func TestHeldOutput_IsBounded(t *testing.T) {
 		require.Equal(t, maxHeldOutput-1, n)
 	}
 	require.Len(t, h.held, maxHeldOutput)
+}
+
+func TestStamp_IncludesTheScriptOfAShell(t *testing.T) {
+	dir := t.TempDir()
+	stamps := func(script string) [2]Stamp {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "run.sh"), []byte(script), 0o600))
+		return [2]Stamp{stampOf("/bin/sh", []string{"run.sh"}, dir), stampOf("/bin/cat", []string{"run.sh"}, dir)}
+	}
+	before, after := stamps("a"), stamps("a --more")
+	require.Equal(t, "the file of the program has changed", after[0].since(before[0]))
+	require.Empty(t, after[1].since(before[1]))
 }

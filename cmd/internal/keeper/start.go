@@ -27,7 +27,7 @@ func (k *process) start() (pid int, code uint32, err error) {
 			linked = linkedMPI(path)
 		}
 		if s.Standby != nil {
-			stamp = stampOf(path, s.WorkingDirectory)
+			stamp = stampOf(path, s.Args, s.WorkingDirectory)
 		}
 	})
 	if refused != nil {

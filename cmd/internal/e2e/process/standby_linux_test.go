@@ -132,6 +132,7 @@ func TestStandby_StartsCold(t *testing.T) {
 		{"picks", `[int(os.environ[k]) for k in os.environ if k == "MASTER_PORT"]`, "", restart, "imports: MASTER_PORT"},
 		{"edited", "", "", writes("main.py", importsLibrary+"\n"), "main.py has changed"},
 		{"upgraded", "", "", writes("site-packages/library.py", ""), "library.py has changed"},
+		{"installed", "", "", writes("site-packages/other-1.0.dist-info/RECORD", ""), "other-1.0.dist-info was installed or removed"},
 		{"shadowed", "", "", writes("library.py", ""), "the program has a module library of its own"},
 		{"variable", "", "", updates("--env", "OMP_NUM_THREADS=7"), "the variable OMP_NUM_THREADS has changed"},
 		{"arguments", "", "", updates("--", need.DebianPython, "main.py", "more"), "the program or its arguments have changed"},
@@ -193,7 +194,8 @@ func TestStandby_OnAHost(t *testing.T) {
 	// A file in /dev/shm stands for the device, and is only there while a process has it open.
 	gpu := fmt.Sprintf("/dev/shm/nvidia-of-test-%d-", os.Getpid())
 	picky := newStandbyWorld(t, c, "picky", map[string]string{
-		"main.py": "import eager, plugin" + importsLibrary, "mine.py": "import os\nopen(f'imported-mine-{os.getpid()}', 'w').close()",
+		"more/extra.py": "", "site-packages/optional.py": "try:\n import extra\nexcept ImportError:\n pass",
+		"main.py": "import sys; sys.path.append('more'); import eager, plugin, optional" + importsLibrary, "mine.py": "import os\nopen(f'imported-mine-{os.getpid()}', 'w').close()",
 		"site-packages/eager.py":  fmt.Sprintf("GPU = open(f'%s{os.getpid()}', 'w')\nos.remove(GPU.name)", gpu),
 		"site-packages/plugin.py": "import mine", "site-packages/library.py": "",
 	}).create("-- python main.py")
@@ -217,6 +219,7 @@ while True: signal.pause()`}
 		w := picky.on(t)
 		parked := w.parked(0, "library")
 		w.eventually("it leaves out eager, which opens /dev/shm/nvidia.*; it leaves out plugin, which imports mine of the program", "explain", w.name)
+		w.explains("it leaves out optional, which imports extra of the program")
 		require.False(t, w.hasImported(parked, "eager"))
 		importers, _ := filepath.Glob(w.dir + "/imported-mine-*")
 		require.Len(t, importers, 1)
