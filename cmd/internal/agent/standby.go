@@ -25,8 +25,8 @@ const (
 	parkAfter = time.Second
 	// standbyInterval is how often the memory and the state of a parked process are checked.
 	standbyInterval = 250 * time.Millisecond
-	// maxParks bounds the processes that are parked for one run, one after the other. Each library that
-	// must be left out costs one.
+	// maxParks bounds the processes that are parked for one run, one after the other. Each library
+	// that must be left out costs one.
 	maxParks = 32
 	// A process whose run has ended stays while its rank has a place here. The agent checks that after
 	// firstPlaceCheck, and then ever less often. Without an answer the process stays for

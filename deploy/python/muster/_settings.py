@@ -263,7 +263,8 @@ def _secrets(given: Mapping[str, StrPath] | Sequence[str]) -> Mapping[str, StrPa
 def _restart(settings: WorldSettings) -> api.RestartPolicy | None:
     ranks = _choice("restart", settings.get("restart"), never=0, rank=api.RestartPolicy.RANKS_FAILED, all=api.RestartPolicy.RANKS_ALL)
     if not ranks:
-        _refuse_any({**settings, "standby": settings.get("standby") or None}, [*_OF_RESTART, "standby"], "needs restart='all' or restart='rank'")
+        given = {**settings, "standby": settings.get("standby") or None}
+        _refuse_any(given, [*_OF_RESTART, "standby"], "needs restart='all' or restart='rank'")
         return None
     max_restarts, window = settings.get("max_restarts"), settings.get("restart_window")
     pause, max_pause = _backoff(settings.get("backoff"))
