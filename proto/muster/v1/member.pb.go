@@ -3040,7 +3040,8 @@ func (x *HostUsage) GetNoLimits() string {
 }
 
 // SessionResponse is a message from the leader. On each connection at least one arrives every 250
-// ms, on any of its sessions.
+// ms, on any of its sessions. In a large fleet, a client that sends the metadata "muster-patient"
+// waits up to 1.25 s.
 type SessionResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The content. Absent = a heartbeat.
