@@ -284,17 +284,18 @@ class Parked:
             self._read_journal()
             if self._has_call:
                 return
-            if is_ready and not self._due:
+            if not self._due:  # not earlier, since the rank may have imported more meanwhile
+                if not is_ready:
+                    self._send("ready " + "; ".join(f"it leaves out {name}, which {why}" for name, why in self._skipped.items()))
+                is_ready = True
                 continue
             self._send("busy")
-            due, self._due = self._due, []
+            due, self._due, is_ready = self._due, [], False
             for kind, fields in due:
                 if kind == "set":
                     set_variable(fields[0], fields[1] if len(fields) > 1 else None)
                 elif not self._is_offered(0):
                     self._import(os.fsdecode(fields[0]))
-            self._send("ready " + "; ".join(f"it leaves out {name}, which {why}" for name, why in self._skipped.items()))
-            is_ready = True
 
     def _read_journal(self) -> None:
         more = os.pread(JOURNAL, os.fstat(JOURNAL).st_size - len(self._journal), len(self._journal))
