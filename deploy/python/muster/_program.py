@@ -98,10 +98,12 @@ class _ProgressFile:
     def __init__(self) -> None:
         self.step, self.phase = 0, ""
         self.reset()
+        if "_muster_standby" not in sys.modules:
+            _ = self.path  # the program may clear its environment later
 
     @functools.cached_property
     def path(self) -> str:
-        """Read the variable at its first use, since a parked process imports this before its run."""
+        """With --standby it is read at its first use, since a parked process imports this before its run."""
         return os.environ.get("MUSTER_PROGRESS", "")
 
     def reset(self) -> None:
