@@ -142,7 +142,7 @@ test-plain: $(TESTRUN)
 	GOGC=400 nice -n 5 go test -vet=off -timeout 20m $(PLAIN) $(REPORT)
 
 # Clusters in virtual time take six times as long with the race detector. They use one processor, so their tests run in two halves.
-test-race: keeper ## run the tests of whole clusters again, with the race detector, as CI does
+test-race: keeper ## run the tests of whole clusters again, with the race detector
 	@$(MAKE) --no-print-directory -j2 test-race-first test-race-second
 
 test-race-first:
