@@ -80,7 +80,7 @@ type PoolWorld struct {
 	// MayResize is true if such a Place may also have any size in its range.
 	MayResize bool
 	// KeepsMinimum is true for an elastic world whose job will need room for further roles beside it.
-	// It is always set.
+	// Unlike the fields above, it is also set if no place is vacant.
 	KeepsMinimum bool
 }
 

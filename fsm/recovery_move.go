@@ -55,7 +55,8 @@ func (s *State) triesElsewhere(w *world, rank uint32, exit *musterv1.Exit) bool 
 		return false
 	}
 	noneHasRun := PlacesOf(w.rec) == 1 && w.alive.all+w.completed == 0 && !w.rec.Condition.WasLive
-	return (w.rec.Spec.GetRestart() != nil || noneHasRun) && (w.maySpare(s.hostAt(p.Host)) || s.hasOtherHost(w, p, maxEarlierCauses+1))
+	mayStartAgain := w.rec.Spec.GetRestart() != nil || noneHasRun
+	return mayStartAgain && (w.canDoWithout(s.hostAt(p.Host)) || s.hasOtherHost(w, p, maxEarlierCauses+1))
 }
 
 // hasOtherHost reports whether a host of the pool could take a place instead now, and has seen

@@ -23,20 +23,23 @@ func MaxSize(spec *musterv1.WorldSpec) uint32 {
 	return cmp.Or(spec.GetElastic().GetMaxProcs(), Size(spec))
 }
 
-// minSize is MaxSize for the least number.
+// minSize returns the least number of ranks with which a world can run.
 func minSize(spec *musterv1.WorldSpec) uint32 {
 	return cmp.Or(spec.GetElastic().GetMinProcs(), Size(spec))
 }
 
-// maySpare reports whether w is elastic, and has its minimum without a host.
-func (w *world) maySpare(h *host) bool {
+// canDoWithout reports whether w is elastic, and still has its minimum without its ranks on h.
+func (w *world) canDoWithout(h *host) bool {
+	if w.rec.Spec.GetElastic() == nil {
+		return false
+	}
 	left := Size(w.rec.Spec)
 	for _, p := range h.places {
 		if p.World == w.rec.World {
 			left -= w.rec.Spec.ProcsPerHost
 		}
 	}
-	return w.rec.Spec.GetElastic() != nil && left >= minSize(w.rec.Spec)
+	return left >= minSize(w.rec.Spec)
 }
 
 // GrowAfterNs returns how long an elastic world that reports no saves runs before it grows.

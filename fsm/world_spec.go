@@ -49,10 +49,10 @@ func (s *State) checkSpec(spec *musterv1.WorldSpec) *musterv1.Outcome {
 	if err := ValidateReceiver(spec.GetNotify()); err != nil {
 		return refuseField(musterv1.Reason_REASON_INVALID, "spec.notify", "%v", err)
 	}
-	if out := cmp.Or(checkRestartPolicy(spec), checkResources(spec), checkMpirun(spec), checkElastic(spec), checkStandby(spec.GetExec(), spec.GetRestart())); out != nil {
+	if out := cmp.Or(checkRestartPolicy(spec), checkResources(spec), checkMpirun(spec), checkElastic(spec)); out != nil {
 		return out
 	}
-	if out := checkMPI(spec.GetExec(), spec.GetRestart()); out != nil {
+	if out := cmp.Or(checkStandby(spec.GetExec(), spec.GetRestart()), checkMPI(spec.GetExec(), spec.GetRestart())); out != nil {
 		return out
 	}
 	if spec.GetExec() != nil {

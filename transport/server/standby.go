@@ -22,7 +22,7 @@ func standbyOf(runs *musterv1.HostUsage_World, order uint64) *musterv1.Standby {
 }
 
 // explainStandbys notes how the running ranks have started, and how they would start next. Ranks
-// with the same story share a note. It covers one page of fsm.State.Programs.
+// with the same text share a note. It covers one page of fsm.State.Programs.
 func (s *Server) explainStandbys(q *musterv1.ExplainRequest, r *musterv1.ExplainResponse) {
 	if !r.GetWorld().GetSpec().GetExec().GetStandby() {
 		return
@@ -33,7 +33,7 @@ func (s *Server) explainStandbys(q *musterv1.ExplainRequest, r *musterv1.Explain
 			programs, _ = st.Programs(q.GetWorld(), q.GetRank())
 		}
 	})
-	var stories []string
+	var texts []string
 	ranks := map[string][]uint32{}
 	for _, p := range programs {
 		if q.GetOneRank() && p.Rank != q.GetRank() {
@@ -43,37 +43,37 @@ func (s *Server) explainStandbys(q *musterv1.ExplainRequest, r *musterv1.Explain
 			if runs.World != q.GetWorld() {
 				continue
 			}
-			for _, story := range storiesOf(standbyOf(runs, p.Order)) {
-				if ranks[story] = append(ranks[story], p.Rank); len(ranks[story]) == 1 {
-					stories = append(stories, story)
+			for _, text := range standbyTexts(standbyOf(runs, p.Order)) {
+				if ranks[text] = append(ranks[text], p.Rank); len(ranks[text]) == 1 {
+					texts = append(texts, text)
 				}
 			}
 		}
 	}
-	for _, story := range stories[:min(len(stories), maxStandbyNotes)] {
+	for _, text := range texts[:min(len(texts), maxStandbyNotes)] {
 		subject := "rank"
-		if len(ranks[story]) > 1 {
+		if len(ranks[text]) > 1 {
 			subject = "ranks"
 		}
-		r.Notes = append(r.Notes, fmt.Sprint(subject, " ", id.FormatRuns(id.AppendRuns(nil, ranks[story])), " ", story))
+		r.Notes = append(r.Notes, fmt.Sprint(subject, " ", id.FormatRuns(id.AppendRuns(nil, ranks[text])), " ", text))
 	}
 }
 
-// storiesOf returns the predicates of sentences about a rank. s may be nil.
-func storiesOf(s *musterv1.Standby) (stories []string) {
+// standbyTexts returns the rest of each note after "rank N". s may be nil.
+func standbyTexts(s *musterv1.Standby) (texts []string) {
 	switch {
 	case s.GetStartedWarm():
-		stories = append(stories, "started warm")
+		texts = append(texts, "started warm")
 	case s.GetColdReason() != "":
-		stories = append(stories, "started cold: "+s.ColdReason)
+		texts = append(texts, "started cold: "+s.ColdReason)
 	}
 	switch {
 	case s.GetState() == musterv1.Standby_STATE_PARKED:
-		stories = append(stories, strings.TrimSuffix("can start warm: a process is parked; "+s.Note, "; "))
+		texts = append(texts, strings.TrimSuffix("can start warm: a process is parked; "+s.Note, "; "))
 	case s.GetState() == musterv1.Standby_STATE_WARMING:
-		stories = append(stories, "would start cold: the parked process is not ready yet")
+		texts = append(texts, "would start cold: the parked process is not ready yet")
 	case s.GetNote() != "":
-		stories = append(stories, "would start cold: "+s.Note)
+		texts = append(texts, "would start cold: "+s.Note)
 	}
-	return stories
+	return texts
 }
