@@ -105,27 +105,19 @@ func (s *State) checkRequestShare() *musterv1.Outcome {
 // has the most. If most of those are completed tasks, it is the oldest of these, so that a large
 // array displaces neither its own failures nor everything else.
 func (s *State) surplusEnded() int {
-	belongs := func(*musterv1.WorldRecord) bool { return true }
-	if s.hasTeams() {
-		held := map[string]int{}
-		for _, rec := range s.ended {
-			held[rec.Team]++
-		}
-		greatest := most(held)
-		belongs = func(rec *musterv1.WorldRecord) bool { return held[rec.Team] == greatest }
-	}
-	var oldest, oldestTask, all, tasks int
-	for i, rec := range slices.Backward(s.ended) {
-		if !belongs(rec) {
-			continue
-		}
-		oldest, all = i, all+1
-		if rec.Replica.GetIsTask() && rec.Condition.Status == musterv1.Status_STATUS_COMPLETED {
-			oldestTask, tasks = i, tasks+1
+	everyTeam, greatest := !s.hasTeams(), most(s.endedOfTeam)
+	belongs := func(team string) bool { return everyTeam || s.endedOfTeam[team] == greatest }
+	var all, tasks int
+	for _, team := range unsortedKeys(s.endedOfTeam) {
+		if belongs(team) {
+			all, tasks = all+s.endedOfTeam[team], tasks+s.endedTasks[team]
 		}
 	}
-	if 2*tasks > all {
-		return oldestTask
-	}
-	return oldest
+	return slices.IndexFunc(s.ended, func(rec *musterv1.WorldRecord) bool {
+		return belongs(rec.Team) && (2*tasks <= all || isCompletedTask(rec))
+	})
+}
+
+func isCompletedTask(rec *musterv1.WorldRecord) bool {
+	return rec.GetReplica().GetIsTask() && rec.GetCondition().GetStatus() == musterv1.Status_STATUS_COMPLETED
 }

@@ -38,6 +38,8 @@ type State struct {
 	stops        map[uint64]*stop
 	ended        []*musterv1.WorldRecord        // oldest end first
 	endedNames   map[string]int                 // how many of those have each name
+	endedOfTeam  map[string]int                 // and each team
+	endedTasks   map[string]int                 // the same for completed tasks
 	environments btree.Map[string, environment] // by id
 	outcomes     outcomeTable
 	jobs         jobTable
@@ -89,6 +91,8 @@ func New() *State {
 		inOrder:      btree.NewBTreeGOptions(func(a, b id.Seat) bool { return a.Compare(b) < 0 }, btree.Options{NoLocks: true}),
 		stops:        map[uint64]*stop{},
 		endedNames:   map[string]int{},
+		endedOfTeam:  map[string]int{},
+		endedTasks:   map[string]int{},
 		outcomes:     outcomeTable{worlds: map[uint64]worldOutcomes{}},
 		pool:         newPool(),
 		jobs:         newJobTable(),

@@ -39,7 +39,15 @@ func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 
 func (s *State) addEnded(rec *musterv1.WorldRecord) {
 	s.ended = append(s.ended, rec)
-	addCount(s.endedNames, rec.World, +1)
+	s.countEnded(rec, +1)
+}
+
+func (s *State) countEnded(rec *musterv1.WorldRecord, by int) {
+	addCount(s.endedNames, rec.World, by)
+	addCount(s.endedOfTeam, rec.Team, by)
+	if isCompletedTask(rec) {
+		addCount(s.endedTasks, rec.Team, by)
+	}
 }
 
 // announceEnd adds to the effects which hosts must learn that w has ended.
@@ -97,7 +105,7 @@ func (s *State) dropSurplusEnded() {
 func (s *State) dropEnded(i int) {
 	rec := s.ended[i]
 	s.ended = slices.Delete(s.ended, i, i+1)
-	addCount(s.endedNames, rec.World, -1)
+	s.countEnded(rec, -1)
 	s.core.LastWorldDropped = s.core.Number
 	s.entry.digest.dropped("ended", rec)
 	s.releaseEnvironment(rec.Spec)

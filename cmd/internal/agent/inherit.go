@@ -61,7 +61,7 @@ func matches(list []string, name string) bool {
 
 // inherit returns the agent's variables as the rank of an order gets them.
 func inherit(agents []string, order *musterv1.SpawnOrder) map[string]string {
-	env := map[string]string{}
+	env := make(map[string]string, len(agents))
 	for _, v := range agents {
 		name, value, ok := strings.Cut(v, "=")
 		withheld := slices.Contains(credentialVariables, name) || matches(processVariables, name) && !matches(settingVariables, name)

@@ -35,7 +35,8 @@ type Logs struct {
 }
 
 const (
-	// latestFile names the directory of the world's generation that ran last.
+	// latestFile names the directory of the world's generation that ran last. The first run of a world
+	// does not write it.
 	latestFile = "latest"
 	// endedFile is in the directory of a generation that has ended here.
 	endedFile = "ended"
@@ -52,6 +53,10 @@ func (l Logs) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, error) {
 	world := filepath.Join(l.Dir, order.GetProc().GetWorld())
 	generation := fmt.Sprintf("%d.%s", order.GetGeneration(), order.GetClusterId())
 	path := l.Path(order.GetProc().GetWorld(), generation, order.GetProc().GetRank())
+	if os.Mkdir(world, 0o750) == nil && os.Mkdir(filepath.Dir(path), 0o750) == nil { // there are no earlier logs
+		noteCreated(filepath.Dir(path), order.GetCreated())
+		return path, nil, nil
+	}
 	err := os.MkdirAll(filepath.Dir(path), 0o750)
 	if latest, _ := os.ReadFile(filepath.Join(world, latestFile)); err == nil && string(latest) != generation {
 		err = atomicfile.WriteUnsynced(filepath.Join(world, latestFile), []byte(generation))
@@ -196,7 +201,7 @@ func (l Logs) Latest(world string, number uint64) (generation string, err error)
 	if err == nil && (number == 0 || strings.HasPrefix(string(latest), fmt.Sprintf("%d.", number))) {
 		return string(latest), nil
 	}
-	entries, _ := os.ReadDir(filepath.Join(l.Dir, world)) // latestFile may have been deleted
+	entries, _ := os.ReadDir(filepath.Join(l.Dir, world)) // latestFile may be missing
 	highest := uint64(0)
 	for _, e := range entries {
 		digits, _, dotted := strings.Cut(e.Name(), ".")

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net"
@@ -130,5 +131,10 @@ func (*localMachine) Open(path string, user *syscall.Credential) (File, int64, e
 func (*localMachine) Probe(dir string) error { return probeDir(dir) }
 
 func (*localMachine) Listen(network, address string) (io.Closer, error) {
-	return net.Listen(network, address)
+	if network == "unix" {
+		return keeper.LockName(address)
+	}
+	var plain net.ListenConfig
+	plain.SetMultipathTCP(false) // Go's default creates two sockets
+	return plain.Listen(context.Background(), network, address)
 }

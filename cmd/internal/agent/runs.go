@@ -212,6 +212,9 @@ func (a *Agent) prepare(ctx context.Context) {
 			return
 		case <-time.After(prepareInterval):
 		}
+		if a.groups != nil {
+			a.groups.Trim()
+		}
 		free := int(a.cfg.Offer.GetSlots()) - len(a.all())
 		if err := a.keepers.Prepare(min(free, maxReady)); err != nil {
 			a.log.Debug("no keeper is ready", "error", err)
@@ -263,6 +266,9 @@ func (a *Agent) watch(rank *client.Rank, program Program) {
 		endPMI()
 		if err != nil {
 			return // the agent is being replaced
+		}
+		if status.Group != nil && a.groups != nil {
+			a.groups.Recycle(status.Group, limitsOf(rank.Order))
 		}
 		if status.Late {
 			a.postpone(one)

@@ -24,8 +24,9 @@ type Tree struct {
 	// The bounds on the processes of a run by default, and on those of all runs.
 	each, all uint32
 
-	mu    sync.Mutex
-	locks []*os.File
+	mu     sync.Mutex
+	locks  []*os.File
+	spares []spare // the oldest first
 }
 
 // Open creates the tree of an agent, or takes over that of its predecessor. The error tells an
@@ -169,7 +170,11 @@ func (t *Tree) named(name string, l Limits) *keeper.Group {
 
 // Create creates the group of the run with a spawn order.
 func (t *Tree) Create(order uint64, l Limits) (*keeper.Group, error) {
-	return t.create(t.groupOf(order, l), l)
+	g := t.groupOf(order, l)
+	if t.reuse(g, l) {
+		return g, nil
+	}
+	return t.create(g, l)
 }
 
 // CreateStandby creates the group of a parked process, which gets its order later. A process cannot
@@ -236,6 +241,7 @@ func (t *Tree) Resume(runs map[uint64]Limits) (err error) {
 
 // Close removes the tree, unless keepers still hold it.
 func (t *Tree) Close() {
+	t.trim(0)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	closeAll(t.locks)

@@ -27,5 +27,11 @@ func (*Tree) ResumeStandby(*keeper.Group, Limits) error { return nil }
 // Resume does nothing.
 func (*Tree) Resume(map[uint64]Limits) error { return nil }
 
+// Recycle does nothing.
+func (*Tree) Recycle(*keeper.Group, Limits) {}
+
+// Trim does nothing.
+func (*Tree) Trim() {}
+
 // Close does nothing.
 func (*Tree) Close() {}

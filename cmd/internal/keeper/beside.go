@@ -30,6 +30,9 @@ const (
 // and the control group of the program, and none of its files, ports and claims.
 func (p *Program) Beside() (Spec, error) {
 	spec, err := p.Spec()
+	if err == nil {
+		err = p.admitGuest()
+	}
 	if err != nil {
 		return Spec{}, err
 	}

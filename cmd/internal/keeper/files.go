@@ -1,50 +1,10 @@
 package keeper
 
 import (
-	"bytes"
-	"encoding/json"
-	"errors"
-	"fmt"
 	"io"
 	"os"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
-
-// specFD is the socket on which a keeper receives its Spec, with files: those for the news and the
-// orders, and what Files has.
-const specFD = 3
-
-// maxSpecFiles is the greatest number of files that come with a Spec.
-const maxSpecFiles = 7
-
-// receive waits for the agent's Spec. It returns io.EOF if the agent has gone or needs no keeper.
-func receive(socket *os.File) (spec Spec, files []*os.File, err error) {
-	text, rights := make([]byte, 4<<10), make([]byte, unix.CmsgSpace(4*maxSpecFiles))
-	var n, control int
-	for err = unix.EINTR; errors.Is(err, unix.EINTR); {
-		n, control, _, _, err = unix.Recvmsg(specFD, text, rights, receiveCloseOnExec)
-	}
-	if err != nil {
-		return spec, nil, err
-	}
-	if n == 0 {
-		return spec, nil, io.EOF
-	}
-	if err := json.NewDecoder(io.MultiReader(bytes.NewReader(text[:n]), socket)).Decode(&spec); err != nil {
-		return spec, nil, err
-	}
-	messages, err := unix.ParseSocketControlMessage(rights[:control])
-	if err != nil || len(messages) != 1 {
-		return spec, nil, fmt.Errorf("%d messages with files: %w", len(messages), err)
-	}
-	descriptors, err := unix.ParseUnixRights(&messages[0])
-	for _, fd := range descriptors {
-		files = append(files, os.NewFile(uintptr(fd), "passed"))
-	}
-	return spec, files, err
-}
 
 // files are the program's standard files, and the way of its output.
 type files struct {
@@ -69,7 +29,7 @@ func (f *files) open(s Spec, passed []*os.File) error {
 	if err != nil {
 		return err
 	}
-	if f.stdin, err = os.Open(os.DevNull); err != nil {
+	if f.stdin, err = openRaw(os.DevNull, os.O_RDONLY, 0); err != nil {
 		return err
 	}
 	read, write, err := Pipe()

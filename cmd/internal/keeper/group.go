@@ -91,29 +91,6 @@ func (g *Group) visit(members string, homeOf func(dir string) string, fork func(
 	return fork()
 }
 
-// writeControl writes to a file of a group. Unlike package os, it does not involve Go's poller.
-func writeControl(dir, file, text string) error {
-	fd, err := unix.Open(filepath.Join(dir, file), unix.O_WRONLY|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return err
-	}
-	defer unix.Close(fd)
-	_, err = unix.Write(fd, []byte(text))
-	return err
-}
-
-// readControl returns the first 4 KiB of a file of a group; empty if it cannot be read.
-func readControl(dir, file string) string {
-	fd, err := unix.Open(filepath.Join(dir, file), unix.O_RDONLY|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return ""
-	}
-	defer unix.Close(fd)
-	var text [4 << 10]byte
-	n, _ := unix.Read(fd, text[:])
-	return string(text[:max(n, 0)])
-}
-
 // readNumber returns 0 unless a file of a group has one number.
 func readNumber(dir, file string) uint64 {
 	n, _ := strconv.ParseUint(strings.TrimSpace(readControl(dir, file)), 10, 64)

@@ -33,6 +33,7 @@ type guard struct {
 	// notified first, so only a surplus is due to its own limit.
 	ownOOMs, parentOOMs oomCounter
 	breach              string // the first one
+	refused             bool   // the kernel has refused a fork, as of the last check
 	settled             bool   // later events change nothing
 	closed              bool   // another run may have the directories
 	wake                int    // an eventfd that ends the watch; 0 while there is none
@@ -117,12 +118,12 @@ func isNearly(count, limit uint64) bool { return limit > 0 && count >= limit-lim
 // reason. Kernels differ in which group counts a refusal, so the numbers of processes decide.
 func (g *guard) processBreach() string {
 	dir, parent := g.group.Pids, filepath.Dir(g.group.Pids)
-	refused := sumOf(readControl(dir, "pids.events"), "max") > 0
-	if !refused && (!g.group.Unified || sumOf(readControl(parent, "pids.events"), "max") == 0) {
+	g.refused = sumOf(readControl(dir, "pids.events"), "max") > 0
+	if !g.refused && (!g.group.Unified || sumOf(readControl(parent, "pids.events"), "max") == 0) {
 		return ""
 	}
 	own, limit := readNumber(dir, "pids.current"), readNumber(dir, "pids.max")
-	if refused && isNearly(max(own, readNumber(dir, "pids.peak")), limit) {
+	if g.refused && isNearly(max(own, readNumber(dir, "pids.peak")), limit) {
 		return fmt.Sprintf("%sthe limit is %d, with threads; raise --max-processes", tooManyProcesses, limit)
 	}
 	// Several runs that fork without end reach the bound of the host before their own.
@@ -236,12 +237,26 @@ func (g *guard) close() (left string) {
 	if g == nil {
 		return ""
 	}
+	return g.end(g.group.Remove)
+}
+
+// leave is close for an empty group that stays.
+func (g *guard) leave() { g.end(func() string { return "" }) }
+
+// isUntouched reports whether the kernel has refused no fork, and the guard has killed nothing.
+func (g *guard) isUntouched() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return !g.settled && !g.refused
+}
+
+func (g *guard) end(remove func() (left string)) (left string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.settled, g.closed = true, true; g.wake != 0 {
 		_, _ = unix.Write(g.wake, binary.NativeEndian.AppendUint64(nil, 1))
 	}
-	left = g.group.Remove()
+	left = remove()
 	for _, fd := range g.descriptors {
 		_ = unix.Close(fd)
 	}

@@ -1,7 +1,9 @@
 package keeper
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 
@@ -19,15 +21,26 @@ func lockPortAndTemp(s Spec) (unlock func()) {
 	if s.Port == 0 {
 		return release
 	}
-	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|socketCloseOnExec, 0)
+	lock, err := LockName(PortLock(s.Port))
 	if err != nil {
 		return release
 	}
-	_ = unix.Bind(fd, &unix.SockaddrUnix{Name: PortLock(s.Port)})
 	return func() {
 		release()
-		_ = unix.Close(fd)
+		_ = lock.Close()
 	}
+}
+
+// LockName binds an abstract socket, whose name begins with @. It fails if another socket has it.
+func LockName(name string) (io.Closer, error) {
+	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|socketCloseOnExec, 0)
+	if err != nil {
+		return nil, err
+	}
+	if err := unix.Bind(fd, &unix.SockaddrUnix{Name: name}); err != nil {
+		return nil, errors.Join(err, unix.Close(fd))
+	}
+	return os.NewFile(uintptr(fd), name), nil
 }
 
 // removeTemp removes a Spec.TempDir, and its parent if that is empty then.

@@ -68,10 +68,10 @@ func openRotating(path string, limit int64) (*rotatingFile, error) {
 func (f *rotatingFile) reopen() error {
 	const flags = os.O_RDWR | os.O_CREATE | os.O_APPEND | syscall.O_NOFOLLOW
 	f.file, f.size, f.flagged = nil, 0, false
-	file, err := os.OpenFile(f.path, flags, 0o640)
+	file, err := openRaw(f.path, flags, 0o640)
 	if errors.Is(err, fs.ErrNotExist) {
 		if err = os.MkdirAll(filepath.Dir(f.path), 0o750); err == nil {
-			file, err = os.OpenFile(f.path, flags, 0o640)
+			file, err = openRaw(f.path, flags, 0o640)
 		}
 	}
 	if err != nil {

@@ -162,7 +162,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	unlock := lockPortAndTemp(k.spec)
 	restore := bequeath(k.spec.Tag)
 	if k.spec.Guest {
-		_ = os.WriteFile(oomScoreFile, []byte(guestScore), 0)
+		_ = writeControl(ownProc, oomScoreFile, guestScore)
 	}
 	smallPages(0)
 	setTimerSlack(k.spec.TimerSlack)
@@ -195,8 +195,14 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	oomFailure := k.oom.verdict(ended)
 	left := k.endRest(pid, ended)
 	breach := k.guard.enforce()
-	usage := k.finalUsage(breach)
-	left = cmp.Or(left, k.guard.close())
+	usage, peak := k.finalUsage(breach)
+	var spare *Group
+	if left == "" && k.mayLeaveGroup(peak) {
+		spare = k.spec.Group
+		k.guard.leave()
+	} else {
+		left = cmp.Or(left, k.guard.close())
+	}
 	noticeShutdown(shellCode(syscall.WaitStatus(ended)))
 	unlock()
 	k.pmi.finish()
@@ -210,7 +216,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 		} else {
 			s.Code = uint32(ended.ExitStatus())
 		}
-		s.Failure, s.Usage, s.Group = oomFailure, usage, nil
+		s.Failure, s.Usage, s.Group = oomFailure, usage, spare
 		if breach != "" { // whether the program has ended before the guard could kill it is chance
 			s.Code, s.Signal, s.Failure = 0, uint32(syscall.SIGKILL), breach
 		}

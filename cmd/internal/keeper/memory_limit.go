@@ -3,6 +3,7 @@ package keeper
 import (
 	"bufio"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -96,7 +97,12 @@ var cgroups = "/sys/fs/cgroup"
 
 // controlGroups lists the groups of this process, one in each line.
 func controlGroups() string {
-	text, _ := os.ReadFile("/proc/self/cgroup")
+	file, err := openRaw("/proc/self/cgroup", os.O_RDONLY, 0)
+	if err != nil {
+		return ""
+	}
+	defer file.Close()
+	text, _ := io.ReadAll(file)
 	return string(text)
 }
 
@@ -130,7 +136,7 @@ func memoryGroupOf(groups string) string {
 
 // readCounter reads the number in a line that begins with a name.
 func readCounter(path, name string) (uint64, bool) {
-	f, err := os.Open(path)
+	f, err := openRaw(path, os.O_RDONLY, 0)
 	if err != nil {
 		return 0, false
 	}

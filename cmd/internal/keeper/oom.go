@@ -1,7 +1,6 @@
 package keeper
 
 import (
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,7 +22,7 @@ const (
 	// oomWindow is the time that a script has to exit after the kernel has killed its child.
 	oomWindow = time.Second
 
-	oomScoreFile = "/proc/self/oom_score_adj"
+	ownProc, oomScoreFile = "/proc/self", "oom_score_adj"
 )
 
 // rankScore returns the oom_score_adj of a rank. The kernel chooses it as if it used half of all
@@ -32,8 +31,7 @@ func rankScore(keeper int) int { return min(max(keeper+500, 0), 1000) }
 
 // oomScore returns the oom_score_adj of this process.
 func oomScore() (score int, known bool) {
-	text, _ := os.ReadFile(oomScoreFile)
-	score, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	score, err := strconv.Atoi(strings.TrimSpace(readControl(ownProc, oomScoreFile)))
 	return score, err == nil
 }
 

@@ -59,6 +59,8 @@ type Program struct {
 	onPMI   func(PMINews) // may be nil
 	standby atomic.Pointer[StandbyStatus]
 
+	groupState atomic.Int32 // see groupOpen
+
 	starter *Starter
 	lent    atomic.Pointer[idle] // the keeper, while it may return to starter
 
@@ -99,7 +101,7 @@ func (p *Program) connect(dir string) (news, control *os.File, err error) {
 		return nil, nil, err
 	}
 	// Opened for reading and writing, a FIFO waits for nobody.
-	if news, err = os.OpenFile(filepath.Join(dir, newsFile), os.O_RDWR, 0); err != nil {
+	if news, err = openRaw(filepath.Join(dir, newsFile), os.O_RDWR, 0); err != nil {
 		return nil, nil, err
 	}
 	if err = unix.Flock(int(news.Fd()), unix.LOCK_EX); err != nil { // the keeper inherits the lock
@@ -108,7 +110,7 @@ func (p *Program) connect(dir string) (news, control *os.File, err error) {
 	if err = p.open(dir); err != nil {
 		return nil, nil, err
 	}
-	control, err = os.OpenFile(filepath.Join(dir, controlFile), os.O_RDONLY, 0)
+	control, err = openRaw(filepath.Join(dir, controlFile), os.O_RDONLY, 0)
 	return news, control, err
 }
 
@@ -196,6 +198,7 @@ func (p *Program) Wait(started func()) (Status, error) {
 			if strings.HasPrefix(s.Failure, outOfMemory) && witness {
 				oomWatch.notify(oomExplained)
 			}
+			s.Group = p.returnGroup(s.Group)
 			return s, nil
 		}
 		err := p.readNews(news, &s)
@@ -222,7 +225,7 @@ func (p *Program) readNews(news *bufio.Reader, s *Status) error {
 			return err
 		}
 		line := newsLine{Status: *s}
-		line.Standby = nil // others read the earlier one
+		line.Standby, line.Group = nil, nil // others read the earlier ones
 		switch {
 		case json.Unmarshal(text, &line) != nil:
 		case line.PMI == nil:

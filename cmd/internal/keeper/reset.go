@@ -31,7 +31,7 @@ func ResetDir(dir, callersFile string) bool {
 	if err != nil || len(entries) != 4 || slices.ContainsFunc(entries, func(e os.DirEntry) bool { return !isPlain(e) }) {
 		return false
 	}
-	status, err := os.OpenFile(filepath.Join(dir, statusFile), os.O_WRONLY, 0)
+	status, err := openRaw(filepath.Join(dir, statusFile), os.O_WRONLY, 0)
 	if err != nil {
 		return false
 	}

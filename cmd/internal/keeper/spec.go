@@ -74,28 +74,30 @@ type Spec struct {
 type Strings []string
 
 // MarshalJSON implements json.Marshaler.
-func (s Strings) MarshalJSON() ([]byte, error) {
-	var all []byte
-	for _, one := range s {
-		all = append(append(all, one...), 0)
-	}
-	return json.Marshal(all)
-}
+func (s Strings) MarshalJSON() ([]byte, error) { return json.Marshal(s.join()) }
 
 // UnmarshalJSON implements json.Unmarshaler.
 func (s *Strings) UnmarshalJSON(text []byte) error {
 	var all []byte
-	if err := json.Unmarshal(text, &all); err != nil {
-		return err
+	err := json.Unmarshal(text, &all)
+	*s = splitStrings(all)
+	return err
+}
+
+// join ends each string with a 0.
+func (s Strings) join() []byte {
+	if len(s) == 0 {
+		return nil
 	}
-	*s = nil
-	for one := range strings.SplitSeq(strings.TrimSuffix(string(all), "\x00"), "\x00") {
-		*s = append(*s, one)
-	}
+	return []byte(strings.Join(s, "\x00") + "\x00")
+}
+
+// splitStrings reverses join.
+func splitStrings(all []byte) Strings {
 	if len(all) == 0 {
-		*s = nil
+		return nil
 	}
-	return nil
+	return strings.Split(strings.TrimSuffix(string(all), "\x00"), "\x00")
 }
 
 // Status is how a program is.
@@ -127,7 +129,8 @@ type Status struct {
 	Late bool `json:",omitempty"`
 	// Reusable is true if the keeper waits for another Spec.
 	Reusable bool `json:",omitempty"`
-	// Group is Spec.Group while the program runs, unless it is a guest.
+	// Group is Spec.Group while the program runs, unless it is a guest. Afterwards it is set if the
+	// keeper has left the group for another run. The caller of Program.Wait then owns it.
 	Group *Group `json:",omitempty"`
 	// Usage is what the program has used, once it has ended.
 	Usage Usage `json:",omitzero"`
@@ -180,7 +183,7 @@ func readStatus(dir string) (s Status, err error) {
 // writeStatus adds a line to the status file. On a disk that is full, the short one still fits in
 // the block that the file has.
 func writeStatus(dir string, s Status) error {
-	f, err := os.OpenFile(filepath.Join(dir, statusFile), os.O_WRONLY|os.O_CREATE, 0o600)
+	f, err := openRaw(filepath.Join(dir, statusFile), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}

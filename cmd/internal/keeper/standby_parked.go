@@ -75,7 +75,7 @@ func (p *Program) Park(journal *os.File, mark string, group *Group, withheld []s
 		name, _, _ := strings.Cut(v, "=")
 		return v == p.mark || name == errorFileVariable || slices.Contains(withheld, name)
 	})
-	text, err := json.Marshal(Spec{
+	text, err := encodeSpec(Spec{
 		Program: rank.Program, Args: rank.Args, Env: append(env, mark), WorkingDirectory: rank.WorkingDirectory, User: rank.User,
 		Group: group, TimerSlack: rank.TimerSlack, Tag: tagOf(mark), Standby: &Standby{Hook: rank.Standby.Hook, Beside: &p.Standby().Stamp},
 	})

@@ -115,12 +115,12 @@ func explain(name, line string, err error) error {
 }
 
 func firstLine(path string) (string, error) {
-	f, err := os.Open(path)
+	f, err := openRaw(path, os.O_RDONLY, 0)
 	if err != nil {
 		return "", err
 	}
 	defer f.Close()
-	line, err := bufio.NewReader(io.LimitReader(f, 256)).ReadString('\n')
+	line, err := bufio.NewReaderSize(io.LimitReader(f, 256), 256).ReadString('\n')
 	if err == nil {
 		line = line[:len(line)-1]
 	}

@@ -1,7 +1,6 @@
 package keeper
 
 import (
-	"encoding/json"
 	"fmt"
 	"os"
 	"os/exec"
@@ -98,8 +97,9 @@ func (s *Starter) take() *idle {
 	if len(s.ready) == 0 {
 		return nil
 	}
-	k := s.ready[0]
-	s.ready = s.ready[1:]
+	last := len(s.ready) - 1 // the processor's caches may still have its memory
+	k := s.ready[last]
+	s.ready = s.ready[:last]
 	return k
 }
 
@@ -144,7 +144,7 @@ func (s *Starter) start(first *idle, spec Spec, mark string, files *Files) (_ *P
 			p.Close()
 		}
 	}()
-	text, err := json.Marshal(spec)
+	text, err := encodeSpec(spec)
 	if err != nil {
 		return nil, err
 	}

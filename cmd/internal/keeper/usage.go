@@ -83,27 +83,27 @@ func (k *process) addUsage(r *unix.Rusage) {
 // smallPeak is a peak whose page cache is not worth reading memory.stat, the slowest file.
 const smallPeak = 2 << 20
 
-// finalUsage returns the Status.Usage of a program that has ended.
+// finalUsage returns the Status.Usage of a program that has ended, and the kernelPeak of its group.
 //
 // The kernel keeps no peak without the page cache. That of the largest process includes the files
 // that it has mapped, and that of the group those that were deleted. So the lesser one counts.
-func (k *process) finalUsage(breach string) Usage {
+func (k *process) finalUsage(breach string) (used Usage, peak uint64) {
 	k.mu.Lock()
-	used := k.used
+	used = k.used
 	k.mu.Unlock()
 	g := k.spec.ownGroup()
 	if g == nil {
-		return used
+		return used, 0
 	}
 	used.CPU = max(used.CPU, g.cpuTime())
 	if strings.HasPrefix(breach, outOfMemory) {
 		used.Memory = g.MemoryBytes
-	} else if peak := g.kernelPeak(); peak > 0 {
+	} else if peak = g.kernelPeak(); peak > 0 {
 		var cache uint64
 		if peak > smallPeak {
 			_, cache = g.memory()
 		}
 		used.Memory = min(used.Memory, peak-min(cache, peak))
 	}
-	return used
+	return used, peak
 }

@@ -79,7 +79,7 @@ func freezeKeepers(t *testing.T, c *Cluster, agent *Program) (wake func()) {
 func awaitAccepted(c *Cluster, state hostDir) {
 	c.t.Helper()
 	c.Eventually("the log of the rank to be prepared", func() bool {
-		_, err := os.Stat(filepath.Join(string(state), "logs", "w", "latest"))
+		_, err := os.Stat(filepath.Join(string(state), "logs", "w"))
 		return err == nil
 	})
 }

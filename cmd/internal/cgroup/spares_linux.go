@@ -1,0 +1,59 @@
+package cgroup
+
+import (
+	"slices"
+	"time"
+
+	"muster/cmd/internal/keeper"
+)
+
+// spareTime is how long the group of an ended run waits for another run.
+const spareTime = time.Second
+
+// spare is a group that keeper.Program.Wait has returned.
+type spare struct {
+	group  *keeper.Group
+	limits Limits
+	since  time.Time
+}
+
+// Recycle lets Create use the group of an ended run again, which was created with these limits.
+func (t *Tree) Recycle(g *keeper.Group, l Limits) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.spares = append(t.spares, spare{g, l, time.Now()})
+}
+
+// Trim removes the groups of Recycle that no run has needed for a while.
+func (t *Tree) Trim() { t.trim(spareTime) }
+
+func (t *Tree) trim(age time.Duration) {
+	t.mu.Lock()
+	var old []spare
+	for len(t.spares) > 0 && time.Since(t.spares[0].since) >= age {
+		old, t.spares = append(old, t.spares[0]), t.spares[1:]
+	}
+	t.mu.Unlock()
+	for _, s := range old {
+		s.group.Remove()
+	}
+}
+
+// reuse turns a spare group into g, and reports whether it could.
+func (t *Tree) reuse(g *keeper.Group, l Limits) bool {
+	t.mu.Lock()
+	i := slices.IndexFunc(t.spares, func(s spare) bool { return s.limits == l })
+	if i < 0 {
+		t.mu.Unlock()
+		return false
+	}
+	used := t.spares[i].group
+	t.spares = slices.Delete(t.spares, i, i+1)
+	t.mu.Unlock()
+	if used.Become(g) != nil {
+		used.Remove()
+		g.Remove()
+		return false
+	}
+	return true
+}

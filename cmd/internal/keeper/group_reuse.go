@@ -1,0 +1,67 @@
+package keeper
+
+import (
+	"errors"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// In cgroup 1, creating and removing a group takes half as long as a program such as `true`. So the
+// keeper of a small program leaves its group, and the agent gives that to the next run. The group
+// of a large one would bring along its page cache and its files in memory. cgroup 2 can neither
+// rename a group nor reset its counters.
+
+// What becomes of the group of a Program.
+const (
+	groupOpen     int32 = iota
+	groupHasGuest       // which may still be entering it
+	groupReturned       // by Wait
+)
+
+// mayLeaveGroup reports whether the group of a program that has ended is as good as new, given the
+// result of kernelPeak. A limit on memory must not count the remains of another run.
+func (k *process) mayLeaveGroup(peak uint64) bool {
+	g := k.spec.ownGroup()
+	if g == nil || g.Unified || g.MemoryBytes > 0 || !k.spec.Reuse || k.spec.Standby != nil || peak == 0 || peak > smallPeak {
+		return false
+	}
+	return k.guard.isUntouched() && strings.TrimSpace(readControl(g.Pids, "pids.current")) == "0" &&
+		!slices.ContainsFunc(g.Dirs(), hasSubgroups)
+}
+
+func hasSubgroups(dir string) bool {
+	var stat unix.Stat_t
+	return unix.Stat(dir, &stat) != nil || stat.Nlink != 2
+}
+
+// returnGroup returns a group that the keeper has left, if another run may have it. Otherwise it
+// removes the group. An earlier agent may have sent a guest.
+func (p *Program) returnGroup(left *Group) *Group {
+	if left == nil || p.starter != nil && p.groupState.CompareAndSwap(groupOpen, groupReturned) {
+		return left
+	}
+	left.Remove()
+	return nil
+}
+
+// admitGuest fails if the group may belong to another run.
+func (p *Program) admitGuest() error {
+	if p.groupState.CompareAndSwap(groupOpen, groupHasGuest); p.groupState.Load() == groupReturned {
+		return errors.New("it has ended")
+	}
+	return nil
+}
+
+// Become gives a group from Program.Wait the directories of another with the same limits, and resets
+// its counters. After an error the caller removes both.
+func (g *Group) Become(next *Group) error {
+	to := next.Dirs()
+	for i, dir := range g.Dirs() {
+		if err := unix.Rename(dir, to[i]); err != nil {
+			return err
+		}
+	}
+	return errors.Join(writeControl(next.Memory, "memory.max_usage_in_bytes", "0"), writeControl(next.CPUAcct, "cpuacct.usage", "0"))
+}
