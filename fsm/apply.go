@@ -141,6 +141,7 @@ func (s *State) applyGuarded(c *musterv1.Command) (out *musterv1.Outcome) {
 		if r := recover(); r != nil {
 			s.clearTouched()
 			s.clearTouchedJobs()
+			s.entry.digest.takeWorlds() // one of them may be what cannot be encoded
 			s.entry.broken = append(s.entry.broken, fmt.Sprintf("%T at number %d: %v", c.Body, s.core.Number, r))
 			s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_RULE_BROKEN, Text: "a rule broke: see the log of any node"})
 			out = refuse(musterv1.Reason_REASON_INTERNAL, "a rule broke while this was applied, at number %d: please report it with the log of a node", s.core.Number)
@@ -148,6 +149,7 @@ func (s *State) applyGuarded(c *musterv1.Command) (out *musterv1.Outcome) {
 	}()
 	out = s.applyCommand(c)
 	s.settle()
+	s.entry.digest.flushWorlds() // here, where a record that cannot be encoded only breaks this command
 	return out
 }
 

@@ -19,6 +19,8 @@ type digester struct {
 	sum  hash.Hash // nil: idle
 	buf  []byte
 	word [8]byte // a local one would be allocated for each number
+	// A command changes the record of a world many times, and only the last one needs hashing.
+	worlds []*world
 }
 
 func (d *digester) begin(previous [32]byte, index uint64) {
@@ -38,6 +40,29 @@ func (d *digester) number(n uint64) {
 func (d *digester) message(m proto.Message) {
 	if d.sum != nil {
 		d.encoded(deterministic.MarshalAppend(d.buf[:0], m))
+	}
+}
+
+// world notes that the record of w has changed.
+func (d *digester) world(w *world) {
+	if d.sum != nil && !w.undigested {
+		w.undigested, d.worlds = true, append(d.worlds, w)
+	}
+}
+
+// takeWorlds returns the worlds that have changed, in the order of their first changes.
+func (d *digester) takeWorlds() []*world {
+	worlds := d.worlds
+	d.worlds = nil
+	for _, w := range worlds {
+		w.undigested = false
+	}
+	return worlds
+}
+
+func (d *digester) flushWorlds() {
+	for _, w := range d.takeWorlds() {
+		d.message(&musterv1.Record{Body: &musterv1.Record_World{World: w.rec}})
 	}
 }
 
@@ -73,6 +98,7 @@ func (d *digester) dropped(kind string, key proto.Message) {
 }
 
 func (d *digester) end(s *State, outcomes []*musterv1.Outcome) [32]byte {
+	d.flushWorlds()
 	for _, o := range outcomes {
 		if j := o.GetJoin(); j != nil {
 			d.encoded(appendJoined(d.buf[:0], j), nil)

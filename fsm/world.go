@@ -69,7 +69,8 @@ type world struct {
 	touched bool
 	reason  string
 
-	gathering *gathering // its open event, while an entry is applied
+	gathering  *gathering // its open event, while an entry is applied
+	undigested bool       // it is among digester.worlds
 }
 
 func newWorld() *world { return &world{} }
@@ -99,5 +100,7 @@ func (s *State) putWorld(w *world, rec *musterv1.WorldRecord) {
 	if w.places.Len()+len(w.vacant) > 0 {
 		s.worldChanged(w)
 	}
-	s.entry.digest.message(&musterv1.Record{Body: &musterv1.Record_World{World: rec}})
+	if s.entry.digest.world(w); !s.follows(version2) {
+		s.entry.digest.flushWorlds()
+	}
 }
