@@ -36,6 +36,9 @@ type jobsConfig struct {
 	rounds       int
 	slurm        int
 	more, agents string
+	// stateDirs has those of all agents until the end. After a deletion, ext4 without a journal creates
+	// files slowly for minutes, so each batch would slow down the next.
+	stateDirs string
 }
 
 func (cfg *jobsConfig) flags() *flag.FlagSet {
@@ -115,6 +118,10 @@ func (cfg *jobsConfig) run(ctx context.Context) error {
 	if len(launchers) == 0 || cfg.rounds < 1 {
 		return errors.New("nothing to measure: check -only and -rounds")
 	}
+	if cfg.stateDirs, err = os.MkdirTemp("", "muster-bench-"); err != nil {
+		return err
+	}
+	defer os.RemoveAll(cfg.stateDirs)
 	type row struct {
 		name string
 		jobs int
@@ -209,10 +216,14 @@ func lastEntry(ctx context.Context, c *cluster.Cluster) (index uint64) {
 // withAgents calls do while the pool has its hosts. They then end in order, so that they remove
 // their control groups.
 func (cfg *jobsConfig) withAgents(ctx context.Context, c *cluster.Cluster, m *members.Client, hosts int, do func() error) (err error) {
+	dir := c.Dir
+	if cfg.stateDirs != "" {
+		dir = filepath.Join(cfg.stateDirs, filepath.Base(c.Dir))
+	}
 	for i := range hosts {
 		name := fmt.Sprint("agent", i)
 		cmd := exec.Command(c.Muster, "host", "--servers", strings.Join(c.Addresses, ","), "--machine", name,
-			"--slots", strconv.Itoa(jobSlots), "--state-dir", filepath.Join(c.Dir, name))
+			"--slots", strconv.Itoa(jobSlots), "--state-dir", filepath.Join(dir, name))
 		cmd.Args = append(cmd.Args, strings.Fields(cfg.agents)...)
 		agent, failed := c.Group.Start(name, cmd)
 		if failed != nil {

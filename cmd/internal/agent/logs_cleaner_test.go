@@ -81,12 +81,12 @@ func TestCleaner_DeletesTheOldestBeyondTheBound(t *testing.T) {
 	c.write("living", 1, 7, largeLog, 3*time.Hour)
 	newest := c.write("new", 3, 9, largeLog, time.Minute)
 	c.round()
-	require.Len(t, c.left(), 9, "below the bound")
+	require.Len(t, c.left(), 7, "below the bound")
 
 	c.logs.MaxBytes = c.spaceOf(newest) * 29 / 10
 	c.round()
 	require.Equal(t, []string{
-		"living/1.C/0.log", "living/1.C/0.runs", "living/1.C/created", "living/latest", "new/3.C/0.log", "new/3.C/created", "new/latest",
+		"living/1.C/0.log", "living/1.C/0.runs", "living/1.C/created", "living/latest", "new/3.C/0.log", "new/3.C/created",
 	}, c.left())
 
 	c.logs.MaxBytes = 1
@@ -107,7 +107,7 @@ func TestCleaner_SparesTheLastFailure(t *testing.T) {
 	c.tracked[2] = &tracked{run: &musterv1.OutputRun{Serial: 1}, path: c.write("busy", 3, 0, "runs", 0)}
 	c.round()
 	require.Equal(t, []string{
-		"busy/3.C/0.log", "busy/latest", "restarted/2.C/0.2.log", "restarted/2.C/0.log", "restarted/2.C/0.runs", "restarted/latest",
+		"busy/3.C/0.log", "restarted/2.C/0.2.log", "restarted/2.C/0.log", "restarted/2.C/0.runs", "restarted/latest",
 	}, c.left())
 }
 
@@ -160,8 +160,8 @@ func TestCleaner_SparesRunningRanksAndOtherFiles(t *testing.T) {
 	require.FileExists(t, foreign[0])
 	require.Equal(t, []string{
 		"0.log", "ended/4.C/0.log.gz", "ended/4.C/1.log", "ended/4.C/2.log/0.log", "ended/4.C/notes.txt", "ended/5.C", "link",
-		"of-an-older-keeper/3.C/0.log", "of-an-older-keeper/latest", "of-another-agent/2.C/0.log", "of-another-agent/latest",
-		"own/1.C/0.log", "own/latest", "results/1.0/0.log", "results/latest", "run/0.1.log",
+		"of-an-older-keeper/3.C/0.log", "of-another-agent/2.C/0.log",
+		"own/1.C/0.log", "results/1.0/0.log", "results/latest", "run/0.1.log",
 	}, c.left())
 }
 

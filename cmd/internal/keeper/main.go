@@ -162,7 +162,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	unlock := lockPortAndTemp(k.spec)
 	restore := bequeath(k.spec.Tag)
 	if k.spec.Guest {
-		_ = writeControl(ownProc, oomScoreFile, guestScore)
+		_ = writeControl("", oomScoreFile, guestScore)
 	}
 	smallPages(0)
 	setTimerSlack(k.spec.TimerSlack)

@@ -22,7 +22,7 @@ const (
 	// oomWindow is the time that a script has to exit after the kernel has killed its child.
 	oomWindow = time.Second
 
-	ownProc, oomScoreFile = "/proc/self", "oom_score_adj"
+	oomScoreFile = "/proc/self/oom_score_adj"
 )
 
 // rankScore returns the oom_score_adj of a rank. The kernel chooses it as if it used half of all
@@ -31,7 +31,7 @@ func rankScore(keeper int) int { return min(max(keeper+500, 0), 1000) }
 
 // oomScore returns the oom_score_adj of this process.
 func oomScore() (score int, known bool) {
-	score, err := strconv.Atoi(strings.TrimSpace(readControl(ownProc, oomScoreFile)))
+	score, err := strconv.Atoi(strings.TrimSpace(readControl("", oomScoreFile)))
 	return score, err == nil
 }
 

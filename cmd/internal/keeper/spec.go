@@ -22,14 +22,14 @@ type Spec struct {
 	// Program with its Args runs with the variables Env in WorkingDirectory; empty = the keeper's.
 	Program          string
 	Args             Strings
-	Env              Strings
+	Env              Strings `json:",omitempty"`
 	WorkingDirectory string
 	// Log is the file for the output; empty = the agent passes files, see Files. It is renamed to
 	// Log.1 when it has LogBytes; 0 = never.
 	Log      string
 	LogBytes int64
 	// Secrets are replaced with *** in Log. The longest comes first.
-	Secrets Strings
+	Secrets Strings `json:",omitempty"`
 	// Terminal says that Files are one terminal, which becomes the program's own. Start sets it.
 	Terminal bool
 	// TimerSlack is the agent's, which the program inherits. Start sets it.

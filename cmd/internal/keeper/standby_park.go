@@ -73,7 +73,7 @@ func (p *parked) start(journal *os.File) (err error) {
 		return err
 	}
 	defer bequeath(p.spec.Tag)()
-	_ = os.WriteFile(oomScoreFile, []byte(guestScore), 0)
+	_ = writeControl("", oomScoreFile, guestScore)
 	smallPages(0)
 	defer smallPages(1)
 	setTimerSlack(p.spec.TimerSlack)
