@@ -563,8 +563,8 @@ func TestStarter_Prepare(t *testing.T) {
 	}
 	all := ready()
 	require.Len(t, all, 3)
-	require.NoError(t, unix.Kill(all[0], unix.SIGKILL))
-	<-s.ready[0].ended
+	require.NoError(t, unix.Kill(all[2], unix.SIGKILL))
+	<-s.ready[2].ended
 
 	dir := t.TempDir()
 	mark := "MUSTER_RUN=" + dir
