@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -41,7 +42,7 @@ func (cfg *stormConfig) flags() *flag.FlagSet {
 	f.IntVar(&cfg.busy, "busy", stormWorld, "hosts that run ranks")
 	f.IntVar(&cfg.slots, "slots", 1, "ranks on each of those")
 	f.DurationVar(&cfg.interval, "interval", 10*time.Second, "report interval")
-	f.DurationVar(&cfg.lease, "lease", 30*time.Second, "lease of the hosts")
+	f.DurationVar(&cfg.lease, "lease", 0, "lease of the hosts; 0 = 30s, and 2m for more than 32,768")
 	f.DurationVar(&cfg.election, "election-timeout", 2*time.Second, "election timeout; long, as the hosts share this machine")
 	f.DurationVar(&cfg.quiet, "quiet", 5*time.Second, "how long the pool is measured before the kill")
 	f.DurationVar(&cfg.within, "within", 10*time.Minute, "time limit for each pool")
@@ -50,6 +51,14 @@ func (cfg *stormConfig) flags() *flag.FlagSet {
 
 // stormPool is a number of hosts, and of the clients that they share.
 type stormPool struct{ hosts, clients int }
+
+// lease is long enough for two cores. Hosts spread their return over at most a quarter of it.
+func (p stormPool) lease() time.Duration {
+	if p.hosts > 32768 {
+		return 2 * time.Minute
+	}
+	return 30 * time.Second
+}
 
 func parsePools(text string) (pools []stormPool, err error) {
 	for part := range strings.SplitSeq(text, ",") {
@@ -127,8 +136,9 @@ func (cfg *stormConfig) measure(ctx context.Context, c *cluster.Cluster, pool st
 			rack.close()
 		}
 	}()
-	c.Flags = append(c.Flags, "--report-interval", cfg.interval.String(), "--lease", cfg.lease.String(),
-		"--delivery-timeout", cfg.lease.String(), "--election-timeout", cfg.election.String())
+	lease := cmp.Or(cfg.lease, pool.lease()).String()
+	c.Flags = append(c.Flags, "--report-interval", cfg.interval.String(), "--lease", lease,
+		"--delivery-timeout", lease, "--election-timeout", cfg.election.String())
 	if err := c.Start(ctx); err != nil {
 		return r, err
 	}

@@ -79,15 +79,16 @@ func (s *spread) announced() time.Duration {
 	return s.window
 }
 
-// pause returns how long a member with these timeouts waits before it reconnects.
-func (s *spread) pause(timeouts *musterv1.Timeouts) time.Duration {
+// pause returns how long a member with these timeouts waits before it reconnects. It uses the
+// announced window unless the given one is wider.
+func (s *spread) pause(timeouts *musterv1.Timeouts, window time.Duration) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.window == 0 {
+	if window = max(window, s.window); window == 0 {
 		return 0
 	}
 	if time.Until(s.turn) <= 0 {
-		s.turn = time.Now().Add(rand.N(s.window))
+		s.turn = time.Now().Add(rand.N(window))
 	}
 	pause := time.Until(s.turn)
 	if lease := time.Duration(timeouts.GetLeaseNs()); lease > 0 && pause > lease/leaseShare {

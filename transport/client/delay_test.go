@@ -21,11 +21,11 @@ func TestSpread_Pause(t *testing.T) {
 		early, late := 0, 0
 		for range clients {
 			c := &spread{}
-			require.Zero(t, c.pause(longLease), "no window was announced")
+			require.Zero(t, c.pause(longLease, 0), "no window was announced")
 			c.setWindow(uint32(within.Milliseconds()))
-			first := c.pause(longLease)
-			require.Equal(t, first, c.pause(longLease))
-			require.LessOrEqual(t, c.pause(shortLease), 100*time.Millisecond)
+			first := c.pause(longLease, 0)
+			require.Equal(t, first, c.pause(longLease, 0))
+			require.LessOrEqual(t, c.pause(shortLease, 0), 100*time.Millisecond)
 			require.Less(t, first, within)
 			if first < within/2 {
 				early++
@@ -33,16 +33,16 @@ func TestSpread_Pause(t *testing.T) {
 				late++
 			}
 			time.Sleep(first / 2)
-			require.Equal(t, first-first/2, c.pause(longLease), "a member that loses its session later reconnects with the others")
+			require.Equal(t, first-first/2, c.pause(longLease, 0), "a member that loses its session later reconnects with the others")
 			time.Sleep(within)
-			require.LessOrEqual(t, c.pause(longLease), within, "the next leader gets another random time")
+			require.LessOrEqual(t, c.pause(longLease, 0), within, "the next leader gets another random time")
 		}
 		require.Greater(t, early, clients/4)
 		require.Greater(t, late, clients/4)
 
 		c := &spread{}
 		c.setWindow(1 << 31)
-		require.LessOrEqual(t, c.pause(nil), maxSpread)
+		require.LessOrEqual(t, c.pause(nil, 0), maxSpread)
 	})
 }
 

@@ -241,6 +241,7 @@ func (m *Member) run() {
 // leader does not.
 func (m *Member) runSessions() error {
 	pause := delay{first: firstPause, longest: longestPause}
+	slowAttempts := 0
 	for attempt := 1; ; attempt++ {
 		searched := time.Now()
 		address := m.nextAddress(attempt)
@@ -273,8 +274,14 @@ func (m *Member) runSessions() error {
 			m.client.leader.setSuspect(address, true)
 			wait = pause.take()
 		}
-		if overloaded := m.client.patience() > 0 && time.Since(searched) > maxSilence; welcome || overloaded {
-			wait = max(wait, m.client.reconnect.pause(m.Timeouts()))
+		if welcome && time.Since(began) > patientMargin {
+			slowAttempts = 0
+		} else if time.Since(searched) > maxSilence {
+			slowAttempts++
+		}
+		// A member that has just learned of the next leader has had its turn.
+		if window := m.client.returnWindow(m.Timeouts(), slowAttempts); welcome || window > 0 && !errors.Is(err, errNewerLeader) {
+			wait = max(wait, m.client.reconnect.pause(m.Timeouts(), window))
 		}
 		if err := sleep(m.ctx, wait); err != nil {
 			return err

@@ -38,6 +38,31 @@ func (c *Client) patience() time.Duration {
 	return 2 * (rpcstatus.FrameInterval(c.reconnect.announced()) - rpcstatus.MinFrameInterval)
 }
 
+const (
+	// redialsPerReturn relates the two windows that a leader announces. Only that for redials grows
+	// with the fleet without a bound.
+	redialsPerReturn = 4
+	// maxReturnWindow bounds returnWindow for members with long leases.
+	maxReturnWindow = 30 * time.Second
+	// maxDoublings is enough to reach that from the least window of a large fleet.
+	maxDoublings = 7
+)
+
+// returnWindow returns the time over which members of a large fleet spread their next attempts; 0
+// in a small one. It doubles with each attempt that servers were too slow for. At a constant rate,
+// the attempts that time out would take all the time that the others need.
+func (c *Client) returnWindow(t *musterv1.Timeouts, slowAttempts int) time.Duration {
+	if c.patience() == 0 {
+		return 0
+	}
+	window := max(c.reconnect.announced(), time.Duration(c.servers.redialMs.Load())*time.Millisecond/redialsPerReturn)
+	spare := time.Duration(t.GetLeaseNs() - t.GetReportIntervalNs())
+	if delivery := time.Duration(t.GetDeliveryNs()); delivery > 0 { // an order may wait for the member
+		spare = min(spare, delivery)
+	}
+	return min(window<<min(slowAttempts, maxDoublings), spare/2, maxReturnWindow)
+}
+
 // silenceLimit returns how long a connection with sessions may receive nothing.
 func (c *Client) silenceLimit() time.Duration { return maxSilence + c.patience() }
 

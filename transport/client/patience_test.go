@@ -1,6 +1,7 @@
 package client
 
 import (
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -60,4 +61,57 @@ func TestMember_IsPatientInALargeFleet(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestReturnWindow_GrowsWithinTheTimeouts(t *testing.T) {
+	const s = time.Second
+	for name, tt := range map[string]struct {
+		returnMs, redialMs    uint32
+		slow                  int
+		lease, delivery, want time.Duration
+	}{
+		"small fleet":           {240, 960, 3, 120 * s, 0, 0},
+		"as announced":          {600, 2400, 0, 120 * s, 0, 600 * time.Millisecond},
+		"two slow attempts":     {600, 2400, 2, 120 * s, 0, 2400 * time.Millisecond},
+		"beyond the grace":      {2000, 40000, 0, 120 * s, 0, 10 * s},
+		"endless slow attempts": {2000, 1<<32 - 1, 1000, 120 * s, 0, 30 * s},
+		"rest of the lease":     {2000, 40000, 5, 20 * s, 0, 5 * s},
+		"timeout of the orders": {2000, 40000, 5, 120 * s, 8 * s, 4 * s},
+	} {
+		c := &Client{servers: &servers{}}
+		c.reconnect.setWindow(tt.returnMs)
+		c.servers.redialMs.Store(tt.redialMs)
+		timeouts := &musterv1.Timeouts{LeaseNs: int64(tt.lease), ReportIntervalNs: int64(10 * s), DeliveryNs: int64(tt.delivery)}
+		require.Equal(t, tt.want, c.returnWindow(timeouts, tt.slow), name)
+	}
+}
+
+// TestMember_BacksOffFromASlowLeader: the leader of a large fleet answers no hello after the first.
+func TestMember_BacksOffFromASlowLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakes(t, "n1")
+		f.lead("n1", 100, 2, "n1")
+		n1 := f.nodes["n1"]
+		n1.join = func(req *musterv1.JoinRequest) (*musterv1.JoinResponse, error) {
+			answer := joined(req, 501)
+			answer.Timeouts.LeaseNs, answer.Timeouts.DeliveryNs = int64(time.Hour), int64(time.Hour)
+			return answer, nil
+		}
+		var sessions atomic.Int64
+		n1.session = func(s *fakeSession) error {
+			if sessions.Add(1) > 1 {
+				<-s.Context().Done()
+				return nil
+			}
+			if err := s.welcome(100, 2, 500); err != nil {
+				return err
+			}
+			return s.Send(&musterv1.SessionResponse{ReturnWithinMs: 2000})
+		}
+		m := joinW(t, f.client(t, "n1"), MemberConfig{})
+		time.Sleep(30 * time.Minute)
+		// An attempt takes 2.75 s. The mean pause is 15 s, and would be 1 s without the backoff.
+		require.InDelta(t, 105, sessions.Load(), 45)
+		require.NoError(t, m.Leave(t.Context()))
+	})
 }
