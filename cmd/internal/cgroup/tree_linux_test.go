@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -173,10 +174,11 @@ func BenchmarkStart(b *testing.B) {
 	var starter keeper.Starter
 	require.NoError(b, starter.Prepare(ranks))
 	defer starter.Release()
+	var orders atomic.Uint64
 	run := func(rank uint64, limits *Limits) (err error) {
 		spec := keeper.Spec{Program: "/bin/true", Log: filepath.Join(dir, fmt.Sprint(rank)), StopSignal: unix.SIGTERM}
 		if limits != nil {
-			if spec.Group, err = tree.Create(rank, *limits); err != nil {
+			if spec.Group, err = tree.Create(orders.Add(1), *limits); err != nil {
 				return err
 			}
 		}
@@ -185,8 +187,12 @@ func BenchmarkStart(b *testing.B) {
 			return err
 		}
 		defer p.Close()
-		if status, err := p.Wait(nil); err != nil || status.Failure != "" {
+		status, err := p.Wait(nil)
+		if err != nil || status.Failure != "" {
 			return fmt.Errorf("%s: %w", status.Failure, err)
+		}
+		if status.Group != nil {
+			tree.Recycle(status.Group, *limits)
 		}
 		return nil
 	}

@@ -22,7 +22,8 @@
 // the keeper kills them. If the keeper itself is killed, the agent finds them: see orphans.go.
 //
 // With a Group the program starts in that control group, and the keeper stays outside. The keeper
-// ends a run that breaches a limit, and removes the group after the run: see guard.go.
+// ends a run that breaches a limit, and removes the group after the run: see guard.go. It may leave
+// the group for the next run: see group_reuse.go.
 //
 // The keeper of an MPI program serves its PMI socket: see pmi.go.
 //
