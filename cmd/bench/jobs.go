@@ -36,8 +36,8 @@ type jobsConfig struct {
 	rounds       int
 	slurm        int
 	more, agents string
-	// stateDirs has those of all agents until the end. After a deletion, ext4 without a journal creates
-	// files slowly for minutes, so each batch would slow down the next.
+	// stateDirs has those of all agents until the end. After a deletion, ext4 without a journal
+	// creates files slowly for minutes, so each batch would slow down the next.
 	stateDirs string
 }
 

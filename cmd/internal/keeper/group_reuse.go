@@ -13,7 +13,7 @@ import (
 // of a large one would bring along its page cache and its files in memory. cgroup 2 can neither
 // rename a group nor reset its counters.
 
-// What becomes of the group of a Program.
+// The states of the group of a Program.
 const (
 	groupOpen     int32 = iota
 	groupHasGuest       // which may still be entering it
@@ -54,8 +54,8 @@ func (p *Program) admitGuest() error {
 	return nil
 }
 
-// Become gives a group from Program.Wait the directories of another with the same limits, and resets
-// its counters. After an error the caller removes both.
+// Become gives a group from Program.Wait the directories of another with the same limits, and
+// resets its counters. After an error the caller removes both.
 func (g *Group) Become(next *Group) error {
 	to := next.Dirs()
 	for i, dir := range g.Dirs() {
