@@ -80,7 +80,7 @@ dist: build ## build the archives of a release for PLATFORMS in .build/dist, and
 # The keeper of a rank is a program of its own, since it takes less memory than muster. The binary contains the last one that was built, so
 # build it again before tests that start programs.
 keeper:
-	go build -tags alone -ldflags "-s -w" -o cmd/internal/keeper/binary/keeper ./cmd/keeper
+	go build -tags alone -ldflags "-s -w" -o cmd/internal/keeper/binary/rank-keeper ./cmd/keeper
 
 # Muster has no unsafe pointers to check, and Raft's codec and the arithmetic of TLS share nothing. "make test-long" leaves none of these out.
 RACE := -race -gcflags=all=-d=checkptr=0 -gcflags=github.com/hashicorp/go-msgpack/...=-race=false -gcflags=crypto/internal/fips140/...=-race=false

@@ -115,5 +115,5 @@ func (d *digester) end(s *State, outcomes []*musterv1.Outcome) [32]byte {
 // Digest returns a hash that identifies the state after the last entry. It covers the previous
 // digest, the entry's Raft index and outcomes, and the records that the entry changed or dropped.
 // Two replicas with equal digests at the same index have equal states, except for the times of last
-// reports.
+// reports, and for the worlds of a command that broke a rule.
 func (s *State) Digest() [32]byte { return s.digest }

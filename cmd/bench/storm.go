@@ -52,7 +52,7 @@ func (cfg *stormConfig) flags() *flag.FlagSet {
 // stormPool is a number of hosts, and of the clients that they share.
 type stormPool struct{ hosts, clients int }
 
-// lease is long enough for two cores. Hosts spread their return over at most a quarter of it.
+// lease is long enough for two cores. Hosts pause for at most a quarter of it between attempts.
 func (p stormPool) lease() time.Duration {
 	if p.hosts > 32768 {
 		return 2 * time.Minute

@@ -274,13 +274,14 @@ func (m *Member) runSessions() error {
 			m.client.leader.setSuspect(address, true)
 			wait = pause.take()
 		}
+		slow := time.Since(searched) > maxSilence
 		if welcome && time.Since(began) > patientMargin {
 			slowAttempts = 0
-		} else if time.Since(searched) > maxSilence {
+		} else if slow {
 			slowAttempts++
 		}
-		// A member that has just learned of the next leader has had its turn.
-		if window := m.client.returnWindow(m.Timeouts(), slowAttempts); welcome || window > 0 && !errors.Is(err, errNewerLeader) {
+		if welcome || slow && m.client.patience() > 0 {
+			window := m.client.returnWindow(time.Until(m.Lease()), slowAttempts)
 			wait = max(wait, m.client.reconnect.pause(m.Timeouts(), window))
 		}
 		if err := sleep(m.ctx, wait); err != nil {

@@ -51,16 +51,19 @@ const (
 // returnWindow returns the time over which members of a large fleet spread their next attempts; 0
 // in a small one. It doubles with each attempt that servers were too slow for. At a constant rate,
 // the attempts that time out would take all the time that the others need.
-func (c *Client) returnWindow(t *musterv1.Timeouts, slowAttempts int) time.Duration {
+//
+// left is the rest of the member's lease, which the wait must not use up. After its end, either the
+// cluster's clock has stopped or haste is of no use.
+func (c *Client) returnWindow(left time.Duration, slowAttempts int) time.Duration {
 	if c.patience() == 0 {
 		return 0
 	}
 	window := max(c.reconnect.announced(), time.Duration(c.servers.redialMs.Load())*time.Millisecond/redialsPerReturn)
-	spare := time.Duration(t.GetLeaseNs() - t.GetReportIntervalNs())
-	if delivery := time.Duration(t.GetDeliveryNs()); delivery > 0 { // an order may wait for the member
-		spare = min(spare, delivery)
+	window = min(window<<min(slowAttempts, maxDoublings), maxReturnWindow)
+	if left > 0 {
+		return min(window, left/2)
 	}
-	return min(window<<min(slowAttempts, maxDoublings), spare/2, maxReturnWindow)
+	return window
 }
 
 // silenceLimit returns how long a connection with sessions may receive nothing.

@@ -63,26 +63,25 @@ func TestMember_IsPatientInALargeFleet(t *testing.T) {
 	}
 }
 
-func TestReturnWindow_GrowsWithinTheTimeouts(t *testing.T) {
+func TestReturnWindow_GrowsWithinTheLease(t *testing.T) {
 	const s = time.Second
 	for name, tt := range map[string]struct {
-		returnMs, redialMs    uint32
-		slow                  int
-		lease, delivery, want time.Duration
+		returnMs, redialMs uint32
+		slow               int
+		left, want         time.Duration
 	}{
-		"small fleet":           {240, 960, 3, 120 * s, 0, 0},
-		"as announced":          {600, 2400, 0, 120 * s, 0, 600 * time.Millisecond},
-		"two slow attempts":     {600, 2400, 2, 120 * s, 0, 2400 * time.Millisecond},
-		"beyond the grace":      {2000, 40000, 0, 120 * s, 0, 10 * s},
-		"endless slow attempts": {2000, 1<<32 - 1, 1000, 120 * s, 0, 30 * s},
-		"rest of the lease":     {2000, 40000, 5, 20 * s, 0, 5 * s},
-		"timeout of the orders": {2000, 40000, 5, 120 * s, 8 * s, 4 * s},
+		"small fleet":           {240, 960, 3, 120 * s, 0},
+		"as announced":          {600, 2400, 0, 120 * s, 600 * time.Millisecond},
+		"two slow attempts":     {600, 2400, 2, 120 * s, 2400 * time.Millisecond},
+		"beyond the grace":      {2000, 40000, 0, 120 * s, 10 * s},
+		"endless slow attempts": {2000, 1<<32 - 1, 1000, 120 * s, 30 * s},
+		"the lease ends soon":   {2000, 40000, 5, 3 * s, 1500 * time.Millisecond},
+		"the lease has ended":   {2000, 40000, 1, -s, 20 * s},
 	} {
 		c := &Client{servers: &servers{}}
 		c.reconnect.setWindow(tt.returnMs)
 		c.servers.redialMs.Store(tt.redialMs)
-		timeouts := &musterv1.Timeouts{LeaseNs: int64(tt.lease), ReportIntervalNs: int64(10 * s), DeliveryNs: int64(tt.delivery)}
-		require.Equal(t, tt.want, c.returnWindow(timeouts, tt.slow), name)
+		require.Equal(t, tt.want, c.returnWindow(tt.left, tt.slow), name)
 	}
 }
 

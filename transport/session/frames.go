@@ -30,7 +30,7 @@ const (
 
 // frame returns the message that is sent when nothing else is. It contains the time over which
 // clients spread their return after a leader change. That time is at most one grace, because the
-// next leader expires absent members after the grace.
+// next leader expires absent members after the grace. Clients with lease to spare may take longer.
 func frame(streams int, grace time.Duration) *musterv1.SessionResponse {
 	within := min(time.Duration(streams)*returnCost, max(grace, minReturnLimit))
 	return &musterv1.SessionResponse{ReturnWithinMs: uint32(within.Milliseconds()), RedialWithinMs: uint32((time.Duration(streams) * redialCost).Milliseconds())}

@@ -29,7 +29,7 @@ func executables() []string {
 // smallKeeper is the path of the small keeper, in memory; empty if there is none. Some machines
 // forbid to run programs from there.
 var smallKeeper = sync.OnceValue(func() string {
-	program, err := embedded.ReadFile("binary/keeper")
+	program, err := embedded.ReadFile("binary/rank-keeper")
 	if err != nil {
 		return ""
 	}

@@ -13,11 +13,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// fakeGroup returns a group of cgroup 2 with 64 MiB, beside another one. Names are relative to it.
+// fakeGroup returns a group of cgroup 2 with 64 MiB, beside two others. Names are relative to it.
 func fakeGroup(t *testing.T, files map[string]string) *Group {
 	dir := filepath.Join(t.TempDir(), "7")
 	require.NoError(t, os.Mkdir(dir, 0o700))
 	require.NoError(t, os.Mkdir(filepath.Join(dir, "../8"), 0o700))
+	require.NoError(t, os.Mkdir(filepath.Join(dir, "../9"), 0o700))
 	for name, text := range files {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text+"\n"), 0o600))
 	}
@@ -29,7 +30,10 @@ func TestGuard_BlamesOnlyTheOwnLimits(t *testing.T) {
 	type files = map[string]string
 	const own = "too many processes: the limit is 100, with threads; raise --max-processes"
 	full := func(count string) files {
-		return files{"../pids.events": "max 1", "../pids.current": "150", "../pids.max": "150", "pids.max": "100", "pids.current": count}
+		return files{
+			"../pids.events": "max 1", "../pids.current": "150", "../pids.max": "150", "pids.max": "100", "pids.current": count,
+			"../8/pids.current": "75", "../9/pids.current": "0",
+		}
 	}
 	for name, c := range map[string]struct {
 		files files

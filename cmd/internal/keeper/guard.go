@@ -128,10 +128,18 @@ func (g *guard) processBreach() string {
 	}
 	// Several runs that fork without end reach the bound of the host before their own.
 	all, shared := readNumber(parent, "pids.current"), readNumber(parent, "pids.max")
-	if isNearly(all, shared) && own*uint64(len(subgroups(parent))) >= all {
+	if isNearly(all, shared) && own*runsBelow(parent) >= all {
 		return fmt.Sprintf("%sall ranks of its host may have %d, with threads, and it had more than its share", tooManyProcesses, shared)
 	}
 	return ""
+}
+
+// runsBelow does not count the empty groups that wait for another run.
+func runsBelow(parent string) (runs uint64) {
+	for _, dir := range subgroups(parent) {
+		runs += min(readNumber(dir, "pids.current"), 1)
+	}
+	return runs
 }
 
 // check returns the first breach. The caller holds g.mu.

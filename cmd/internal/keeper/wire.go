@@ -12,9 +12,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// An agent only sends a Spec to keepers of its own binary, so this format may change. A message
-// has the sizes of its two parts as little-endian uint32, the Spec without its Env as JSON, and the
-// Env. That is most of a Spec, and JSON would scan it four times.
+// A message has the sizes of its two parts as little-endian uint32, the Spec without its Env as
+// JSON, and the Env. That is most of a Spec, and JSON would scan it four times.
+//
+// An agent only sends it to keepers of its own build, so the format may change. Then rename the
+// file of smallKeeper, or a plain `go build` would embed one that an earlier `make` has left.
 
 const (
 	// specFD is the socket on which a keeper receives its Spec, with files: those for the news and the
