@@ -71,7 +71,7 @@ func limitsOf(order *musterv1.SpawnOrder) cgroup.Limits {
 }
 
 // startInGroup is Machine.Start for the program of a rank. It gives the run its control group,
-// which the keeper removes or returns in the end.
+// which the keeper removes in the end, or leaves for the next run.
 func (a *Agent) startInGroup(number uint64, order *musterv1.SpawnOrder, spec keeper.Spec, mark string, files *keeper.Files) (Program, error) {
 	var err error
 	if a.groups != nil {

@@ -15,9 +15,9 @@ import (
 
 // The states of the group of a Program.
 const (
-	groupOpen     int32 = iota
-	groupHasGuest       // which may still be entering it
-	groupReturned       // by Wait
+	groupOpen     int32 = iota // only the program has used it
+	groupHasGuest              // a command of Beside may be in it, so no other run gets it
+	groupReturned              // Wait has returned it for another run
 )
 
 // mayLeaveGroup reports whether the group of a program that has ended is as good as new, given the

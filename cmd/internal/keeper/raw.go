@@ -24,7 +24,7 @@ func openRaw(path string, flags int, mode uint32) (*os.File, error) {
 	}
 }
 
-// writeControl writes to a file of the kernel, such as one of a group.
+// writeControl writes to a file of the kernel, such as one of a group. dir may be empty.
 func writeControl(dir, file, text string) error {
 	fd, err := unix.Open(filepath.Join(dir, file), unix.O_WRONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
