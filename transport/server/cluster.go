@@ -167,10 +167,12 @@ func (v *clusterService) RejoinNode(ctx context.Context, q *musterv1.RejoinNodeR
 		return nil, errNotLeading
 	}
 	removed, added, err := v.s.cfg.Node.Rejoin(ctx, q.GetNode())
-	if errors.Is(err, ErrUnknownNode) {
+	switch {
+	case errors.Is(err, ErrUnknownNode):
 		return nil, unknownNode(q.GetNode())
-	}
-	if err != nil {
+	case errors.Is(err, ErrNotLeader):
+		return nil, errNotLeading
+	case err != nil:
 		return nil, rpcstatus.New(musterv1.Reason_REASON_CONTRADICTS, "%v", err)
 	}
 	return &musterv1.RejoinNodeResponse{RemovedServerId: removed, ServerId: added}, nil

@@ -105,7 +105,7 @@ type Node interface {
 	// Rejoin adds a wiped node to the cluster again. It returns the old and the new server id.
 	Rejoin(ctx context.Context, name string) (removed, added string, err error)
 	// TransferLeadership makes the named node leader, or any other node if the name is empty. After an
-	// error this node continues to lead.
+	// error other than ErrNotLeader this node continues to lead.
 	TransferLeadership(ctx context.Context, to string) error
 }
 

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -38,7 +39,10 @@ func (v *clusterService) TransferLeader(ctx context.Context, q *musterv1.Transfe
 	}
 	limited, cancel := context.WithTimeout(ctx, transferTimeout)
 	defer cancel()
-	if err := node.TransferLeadership(limited, q.GetNode()); err != nil {
+	switch err := node.TransferLeadership(limited, q.GetNode()); {
+	case errors.Is(err, ErrNotLeader):
+		return nil, errNotLeading
+	case err != nil:
 		return nil, rpcstatus.New(musterv1.Reason_REASON_CONTRADICTS, "node %s continues to lead: %v", self, err)
 	}
 	return &musterv1.TransferLeaderResponse{From: self, To: v.successor(ctx, self)}, nil

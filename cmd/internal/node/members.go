@@ -74,15 +74,22 @@ func (n *Node) announceServers(r raftnode.Status) {
 
 // Rejoin replaces the server id of a node whose data directory was lost.
 func (n *Node) Rejoin(ctx context.Context, name string) (removed, added string, err error) {
-	if removed, added, err = n.raft.Rejoin(ctx, name); errors.Is(err, raftnode.ErrUnknownNode) {
+	switch removed, added, err = n.raft.Rejoin(ctx, name); {
+	case errors.Is(err, raftnode.ErrUnknownNode):
 		err = server.ErrUnknownNode
+	case added == "": // once it has begun, a repetition might find nothing to do
+		err = lostLeadership(err)
 	}
 	return removed, added, err
 }
 
 // Remove implements server.Node.
 func (n *Node) Remove(ctx context.Context, serverID, successor string) error {
-	err := archives.AwaitCopies(ctx, func() error { return n.raft.Remove(ctx, serverID, successor) })
+	return lostLeadership(archives.AwaitCopies(ctx, func() error { return n.raft.Remove(ctx, serverID, successor) }))
+}
+
+// lostLeadership translates the errors after which a caller should ask the next leader.
+func lostLeadership(err error) error {
 	if errors.Is(err, raftnode.ErrNotLeader) || errors.Is(err, raftnode.ErrNotServing) {
 		return server.ErrNotLeader
 	}
