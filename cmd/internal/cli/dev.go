@@ -19,7 +19,7 @@ import (
 
 const (
 	devNodes = 3
-	// devReady is the time limit for the nodes to elect a leader.
+	// devReady is the time limit for the nodes to elect a leader, once their timeouts have passed.
 	devReady = 20 * time.Second
 	// devSlots is how many ranks the host of a development cluster runs at once.
 	devSlots = 64
@@ -32,6 +32,7 @@ type devFlags struct {
 	logBound    logBoundFlag
 	logLevel    string
 	openMetrics bool
+	election    time.Duration
 	settings    settingFlags
 }
 
@@ -59,6 +60,7 @@ func newDev(c *cli) *cobra.Command {
 	f.logBound.register(flags)
 	flags.StringVar(&f.logLevel, "log-level", "error", logLevelUsage)
 	flags.BoolVar(&f.openMetrics, "open-metrics", false, openMetricsUsage)
+	flags.DurationVar(&f.election, "election-timeout", node.Profiles[0].Timeout, "silence of the leader before an election; raise it on a busy machine")
 	f.settings.register(flags)
 	return cmd
 }
@@ -70,7 +72,7 @@ func (f *devFlags) run(ctx context.Context, access client.Config, out, log io.Wr
 		return err
 	}
 	start := time.Now()
-	cfg := node.Config{Version: version, Settings: settings, Keys: access.Keys, OpenMetrics: f.openMetrics}
+	cfg := node.Config{Version: version, Settings: settings, Keys: access.Keys, OpenMetrics: f.openMetrics, Timeout: f.election}
 	if cfg.Logger, err = newLogger("", f.logLevel, log); err != nil {
 		return err
 	}
@@ -85,7 +87,7 @@ func (f *devFlags) run(ctx context.Context, access client.Config, out, log io.Wr
 		return err
 	}
 	defer c.Close()
-	ready, cancel := context.WithTimeout(ctx, devReady)
+	ready, cancel := context.WithTimeout(ctx, devReady+2*f.election)
 	defer cancel()
 	leader, err := c.Cluster().FindLeader(ready)
 	if ctx.Err() != nil {

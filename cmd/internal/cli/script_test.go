@@ -100,7 +100,8 @@ func dev(t *testing.T) (servers string) {
 	var out, errs lockedBuffer
 	var code int
 	var running sync.WaitGroup
-	args := []string{"dev", "--port", "0", "--log-dir", t.TempDir(), "--open-metrics"}
+	// The nodes share this process with all other tests, which can stall it for a second.
+	args := []string{"dev", "--port", "0", "--log-dir", t.TempDir(), "--open-metrics", "--election-timeout", "3s"}
 	running.Go(func() { code = run(ctx, args, nil, &out, &errs) })
 	t.Cleanup(func() {
 		stop()
