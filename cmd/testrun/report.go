@@ -26,6 +26,9 @@ var (
 	logged = regexp.MustCompile(`(?m)^ {4}\S+\.go:\d+: (.*\S)`)
 	// unindented matches output that bypassed t.Log, such as a report of the race detector.
 	unindented = regexp.MustCompile(`(?m)^\S`)
+	// passedSteps matches the transcript of a script up to the heading of its last step. With -json
+	// that has all variables and steps, behind which the cause of a failure is hard to find.
+	passedSteps = regexp.MustCompile(`(?ms)WORK=\$WORK$.*^( +# [^\n]* \([0-9.]+s\))$`)
 )
 
 // results is the output of one package, by test.
@@ -110,6 +113,7 @@ func (r results) all() string {
 		if test == "" || text == "" {
 			continue
 		}
+		text = passedSteps.ReplaceAllString(text, "\n$1")
 		heading := cmp.Or(failure.FindString(text), "--- during "+test+"\n")
 		all.WriteString(heading + strings.Replace(text, heading, "", 1))
 	}

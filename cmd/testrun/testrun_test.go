@@ -59,6 +59,7 @@ func TestReport_KeepsWhatExplainsAFailure(t *testing.T) {
 			func TestPasses(t *testing.T) { t.Log("chatter") }
 			func TestBystander(t *testing.T) { println("WARNING: DATA RACE\n  at a.go") }
 			func TestSkips(t *testing.T) { t.Skip("install a") }
+			func TestScript(t *testing.T) { t.Fatal("WORK=$WORK\nA=chatter\n# One. (0.1s)\n> chatter\n# Two. (1.5s)\n> false\nFAIL: a.txt:4") }
 			func TestFails(t *testing.T) { t.Run("sub", func(t *testing.T) { t.Fatal("wrong value") }) }`,
 		"ends": `import "os"
 			func TestEnds(t *testing.T) { t.Log("last words"); println("ThreadSanitizer: CHECK failed"); os.Exit(66) }`,
@@ -66,6 +67,7 @@ func TestReport_KeepsWhatExplainsAFailure(t *testing.T) {
 	}))
 	for _, want := range []string{
 		`--- FAIL: TestFails .*\n--- FAIL: TestFails/sub .*\n +a_test.go:\d+: wrong value\n`,
+		`--- FAIL: TestScript .*\n.*\n +# Two. \(1.5s\)\n +> false\n +FAIL: a.txt:4\n`,
 		"WARNING: DATA RACE\n  at a.go\n", "FAIL\tsample/fails\t",
 		"--- during TestEnds\n.*last words\nThreadSanitizer: CHECK failed\n", "FAIL\tsample/ends\t",
 		`\S+ undefined: missing`, "FAIL\tsample/broken ",
