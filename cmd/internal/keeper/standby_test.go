@@ -22,6 +22,18 @@ func TestChangedVariables(t *testing.T) {
 	require.Equal(t, "GONE\x00A=2\x00AB=\x00\x00", changedVariables([]string{"A=1", "GONE=1", "SAME=a=b"}, []string{"A=2", "AB=", "SAME=a=b"}))
 }
 
+func TestStandby_NotWithPMI(t *testing.T) {
+	t.Parallel()
+	withStandby := func(s *Spec) { s.Standby = &Standby{Hook: []byte("hook")} }
+	const script = `echo "${` + standbyVariable + `:+takes part}"`
+	plain := run(t, script, withStandby)
+	require.Empty(t, plain.end().Standby.Unfit)
+	require.Contains(t, plain.log(), "takes part")
+	mpi := run(t, script, withStandby, func(s *Spec) { s.MPI = &MPI{Size: 2, Name: "job"} })
+	require.Equal(t, "the program uses PMI", mpi.end().Standby.Unfit)
+	require.NotContains(t, mpi.log(), "takes part")
+}
+
 func TestHeldOutput_IsBounded(t *testing.T) {
 	var h heldOutput
 	for range 3 {

@@ -36,7 +36,7 @@ func newCage(t *testing.T) cage {
 				t.Skip(remedy, err)
 			}
 		}
-		dir := filepath.Join(parent, fmt.Sprint("muster-test-", os.Getpid()))
+		dir := filepath.Join(parent, fmt.Sprint("muster-test-", os.Getpid(), "-", t.Name()))
 		if err := os.Mkdir(dir, 0o755); err != nil && !os.IsExist(err) {
 			t.Skip(remedy, err)
 		}

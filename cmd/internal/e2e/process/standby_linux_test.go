@@ -306,6 +306,46 @@ sys.exit(9 if warm else 1)`})
 	require.Contains(t, p.Log(), "[0] warm True\n")
 }
 
+// TestStandby_NotOnATerminal restarts the rank until its agent has had the time to park a process.
+func TestStandby_NotOnATerminal(t *testing.T) {
+	t.Parallel()
+	needPython(t)
+	w := newStandbyWorld(t, nil, "", map[string]string{"main.py": `
+import os, sys, time
+print("on a terminal:", os.isatty(1), flush=True)
+time.sleep(2 * int(os.environ["MUSTER_ATTEMPT"]))
+sys.exit(1)`})
+	p := Start(t, "run", "run", "--tty", "--standby", "--restart", "all", "--cwd", w.dir, "--", need.DebianPython, "main.py")
+	defer p.Stop()
+	require.Eventually(t, func() bool {
+		return regexp.MustCompile(`muster: cold start: the rank has a terminal\s+on a terminal: True`).MatchString(p.Log())
+	}, 2*patience, 50*time.Millisecond)
+}
+
+// TestStandby_HostIsShortOfMemory: the rank has no limit, and fills its agent's cage to 96 %.
+func TestStandby_HostIsShortOfMemory(t *testing.T) {
+	t.Parallel()
+	needPython(t)
+	cage, c := newCage(t), OneServer(t)
+	cage.start(t, "host", "--servers", c.Addresses(), "--machine", "a", "--state-dir", t.TempDir(), "--cgroups", "delegated")
+	w := newStandbyWorld(t, c, "w", map[string]string{"site-packages/library.py": "", "main.py": `
+import signal
+held = []
+def used():
+    stat = dict(line.split() for line in open("` + cage["memory"] + `/memory.stat"))
+    return sum(int(stat[name]) for name in (("anon", "shmem") if "anon" in stat else ("total_rss", "total_shmem")))
+def fill(*_):
+    while used() < 0.96 * (512 << 20):
+        held.append(b"x" * (1 << 20))
+signal.signal(signal.SIGUSR1, fill)` + importsLibrary + `
+while True: signal.pause()`}).create("-- python main.py")
+	rank, parked := w.pid(1), w.parked(0, "library")
+	require.NoError(t, syscall.Kill(rank, syscall.SIGUSR1))
+	w.explains("would start cold: the parked process was ended, since its host was short of memory")
+	requireGone(t, c, []int{parked})
+	require.True(t, alive(rank))
+}
+
 func TestStandby_PyTorch(t *testing.T) {
 	t.Parallel()
 	need.Command(t, "install python3-torch", need.DebianPython, "-c", "import importlib.util as u; assert u.find_spec('torch')")
