@@ -38,11 +38,11 @@ const (
 
 func (cfg *stormConfig) flags() *flag.FlagSet {
 	f := flag.NewFlagSet("storm", flag.ExitOnError)
-	f.StringVar(&cfg.pools, "pools", "16384/256,32768/256,65536/256", "numbers of hosts; HOSTS/N share N connections to each server")
+	f.StringVar(&cfg.pools, "pools", "4096,16384/256,32768/256,65536/256", "numbers of hosts; HOSTS/N share N connections to each server")
 	f.IntVar(&cfg.busy, "busy", stormWorld, "hosts that run ranks")
 	f.IntVar(&cfg.slots, "slots", 1, "ranks on each of those")
 	f.DurationVar(&cfg.interval, "interval", 10*time.Second, "report interval")
-	f.DurationVar(&cfg.lease, "lease", 0, "lease of the hosts; 0 = 30s, and 2m for more than 32,768")
+	f.DurationVar(&cfg.lease, "lease", 0, "lease of the hosts; 0 = 30s, and 2m for more than 32,768 or more than 1,024 connections")
 	f.DurationVar(&cfg.election, "election-timeout", 2*time.Second, "election timeout; long, as the hosts share this machine")
 	f.DurationVar(&cfg.quiet, "quiet", 5*time.Second, "how long the pool is measured before the kill")
 	f.DurationVar(&cfg.within, "within", 10*time.Minute, "time limit for each pool")
@@ -54,7 +54,7 @@ type stormPool struct{ hosts, clients int }
 
 // lease is long enough for two cores. Hosts pause for at most a quarter of it between attempts.
 func (p stormPool) lease() time.Duration {
-	if p.hosts > 32768 {
+	if p.hosts > 32768 || p.clients > 1024 {
 		return 2 * time.Minute
 	}
 	return 30 * time.Second

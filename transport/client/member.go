@@ -241,7 +241,7 @@ func (m *Member) run() {
 // leader does not.
 func (m *Member) runSessions() error {
 	pause := delay{first: firstPause, longest: longestPause}
-	slowAttempts := 0
+	failures := 0
 	for attempt := 1; ; attempt++ {
 		searched := time.Now()
 		address := m.nextAddress(attempt)
@@ -274,14 +274,14 @@ func (m *Member) runSessions() error {
 			m.client.leader.setSuspect(address, true)
 			wait = pause.take()
 		}
-		slow := time.Since(searched) > maxSilence
+		failed := wait > 0 || time.Since(searched) > maxSilence // and not referred at once
 		if welcome && time.Since(began) > patientMargin {
-			slowAttempts = 0
-		} else if slow {
-			slowAttempts++
+			failures = 0
+		} else if failed {
+			failures++
 		}
-		if welcome || slow && m.client.patience() > 0 {
-			window := m.client.returnWindow(time.Until(m.Lease()), slowAttempts)
+		if welcome || failed && m.client.patience() > 0 {
+			window := m.client.returnWindow(leaseLeft(time.Until(m.Lease()), m.Timeouts()), failures)
 			wait = max(wait, m.client.reconnect.pause(m.Timeouts(), window))
 		}
 		if err := sleep(m.ctx, wait); err != nil {
@@ -299,8 +299,9 @@ func (m *Member) nextAddress(attempt int) string {
 	if confirmed {
 		return leader.GetAddress()
 	}
-	if attempt%4 == 0 {
+	if attempt%4 == 0 || leader != nil && m.client.patience() > 0 {
 		// The leader may be reachable under a configured address, but not under its advertised one.
+		// In a large fleet, four attempts could take the whole lease.
 		return m.client.servers.next("")
 	}
 	return ""

@@ -49,21 +49,24 @@ const (
 )
 
 // returnWindow returns the time over which members of a large fleet spread their next attempts; 0
-// in a small one. It doubles with each attempt that servers were too slow for. At a constant rate,
-// the attempts that time out would take all the time that the others need.
-//
-// left is the rest of the member's lease, which the wait must not use up. After its end, either the
-// cluster's clock has stopped or haste is of no use.
-func (c *Client) returnWindow(left time.Duration, slowAttempts int) time.Duration {
+// in a small one. It doubles with each attempt that has failed. At a constant rate, those would
+// take all the time that an election and the other attempts need. left is from leaseLeft.
+func (c *Client) returnWindow(left time.Duration, failures int) time.Duration {
 	if c.patience() == 0 {
 		return 0
 	}
 	window := max(c.reconnect.announced(), time.Duration(c.servers.redialMs.Load())*time.Millisecond/redialsPerReturn)
-	window = min(window<<min(slowAttempts, maxDoublings), maxReturnWindow)
-	if left > 0 {
-		return min(window, left/2)
+	return min(window<<min(failures, maxDoublings), maxReturnWindow, left/2)
+}
+
+// leaseLeft returns the time that a member has to return, given the rest of its lease by its own
+// clock. After the end of that, haste is only of use if the cluster's clock has stopped for want of
+// a leader. It stopped at most one interval after the last report.
+func leaseLeft(own time.Duration, t *musterv1.Timeouts) time.Duration {
+	if own > 0 {
+		return own
 	}
-	return window
+	return time.Duration(t.GetLeaseNs() - t.GetReportIntervalNs())
 }
 
 // silenceLimit returns how long a connection with sessions may receive nothing.
@@ -72,6 +75,6 @@ func (c *Client) silenceLimit() time.Duration { return maxSilence + c.patience()
 // memberSearch returns how members search for the leader.
 func (c *Client) memberSearch() search {
 	s := newestLeader
-	s.timeout += c.patience()
+	s.timeout, s.rest = s.timeout+c.patience(), s.rest+c.patience()
 	return s
 }

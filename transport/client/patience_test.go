@@ -65,52 +65,81 @@ func TestMember_IsPatientInALargeFleet(t *testing.T) {
 
 func TestReturnWindow_GrowsWithinTheLease(t *testing.T) {
 	const s = time.Second
+	timeouts := &musterv1.Timeouts{LeaseNs: int64(120 * s), ReportIntervalNs: int64(110 * s)}
 	for name, tt := range map[string]struct {
 		returnMs, redialMs uint32
-		slow               int
+		failures           int
 		left, want         time.Duration
 	}{
-		"small fleet":           {240, 960, 3, 120 * s, 0},
-		"as announced":          {600, 2400, 0, 120 * s, 600 * time.Millisecond},
-		"two slow attempts":     {600, 2400, 2, 120 * s, 2400 * time.Millisecond},
-		"beyond the grace":      {2000, 40000, 0, 120 * s, 10 * s},
-		"endless slow attempts": {2000, 1<<32 - 1, 1000, 120 * s, 30 * s},
-		"the lease ends soon":   {2000, 40000, 5, 3 * s, 1500 * time.Millisecond},
-		"the lease has ended":   {2000, 40000, 1, -s, 20 * s},
+		"small fleet":         {240, 960, 3, 120 * s, 0},
+		"as announced":        {600, 2400, 0, 120 * s, 600 * time.Millisecond},
+		"two failures":        {600, 2400, 2, 120 * s, 2400 * time.Millisecond},
+		"beyond the grace":    {2000, 40000, 0, 120 * s, 10 * s},
+		"endless failures":    {2000, 1<<32 - 1, 1000, 120 * s, 30 * s},
+		"the lease ends soon": {2000, 40000, 5, 3 * s, 1500 * time.Millisecond},
+		"the lease has ended": {2000, 40000, 1, -s, 5 * s},
 	} {
 		c := &Client{servers: &servers{}}
 		c.reconnect.setWindow(tt.returnMs)
 		c.servers.redialMs.Store(tt.redialMs)
-		require.Equal(t, tt.want, c.returnWindow(tt.left, tt.slow), name)
+		require.Equal(t, tt.want, c.returnWindow(leaseLeft(tt.left, timeouts), tt.failures), name)
 	}
 }
 
-// TestMember_BacksOffFromASlowLeader: the leader of a large fleet answers no hello after the first.
-func TestMember_BacksOffFromASlowLeader(t *testing.T) {
+// inLargeFleet lets n1 admit a member with a lease of an hour, announce a large fleet, and end the
+// session. It returns the number of later sessions, which later serves.
+func inLargeFleet(f *fakes, later func(*fakeSession) error) *atomic.Int64 {
+	f.lead("n1", 100, 2, "n1")
+	n1 := f.nodes["n1"]
+	n1.join = func(req *musterv1.JoinRequest) (*musterv1.JoinResponse, error) {
+		answer := joined(req, 501)
+		answer.Timeouts.LeaseNs, answer.Timeouts.DeliveryNs = int64(time.Hour), int64(time.Hour)
+		return answer, nil
+	}
+	var sessions atomic.Int64
+	sessions.Store(-1)
+	n1.session = func(s *fakeSession) error {
+		if sessions.Add(1) > 0 {
+			return later(s)
+		}
+		if err := s.welcome(100, 2, 500); err != nil {
+			return err
+		}
+		return s.Send(&musterv1.SessionResponse{ReturnWithinMs: 2000})
+	}
+	return &sessions
+}
+
+// The mean pause is 15 s. Without the backoff it would be 1 s, or 0.1 s after a quick refusal.
+func TestMember_BacksOffInALargeFleet(t *testing.T) {
+	for name, later := range map[string]func(*fakeSession) error{
+		"slow leader": func(s *fakeSession) error { <-s.Context().Done(); return nil },
+		"no leader":   func(*fakeSession) error { return rpcstatus.New(musterv1.Reason_REASON_NO_LEADER, "an election") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := newFakes(t, "n1")
+				sessions := inLargeFleet(f, later)
+				m := joinW(t, f.client(t, "n1"), MemberConfig{})
+				time.Sleep(30 * time.Minute)
+				require.InDelta(t, 115, sessions.Load(), 55)
+				require.NoError(t, m.Leave(t.Context()))
+			})
+		})
+	}
+}
+
+// TestMember_TriesAProxySoonInALargeFleet: n1 names a leader whose address cannot be reached.
+func TestMember_TriesAProxySoonInALargeFleet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakes(t, "n1")
-		f.lead("n1", 100, 2, "n1")
-		n1 := f.nodes["n1"]
-		n1.join = func(req *musterv1.JoinRequest) (*musterv1.JoinResponse, error) {
-			answer := joined(req, 501)
-			answer.Timeouts.LeaseNs, answer.Timeouts.DeliveryNs = int64(time.Hour), int64(time.Hour)
-			return answer, nil
-		}
-		var sessions atomic.Int64
-		n1.session = func(s *fakeSession) error {
-			if sessions.Add(1) > 1 {
-				<-s.Context().Done()
-				return nil
-			}
-			if err := s.welcome(100, 2, 500); err != nil {
-				return err
-			}
-			return s.Send(&musterv1.SessionResponse{ReturnWithinMs: 2000})
-		}
+		sessions := inLargeFleet(f, func(*fakeSession) error { return errNotFaked })
 		m := joinW(t, f.client(t, "n1"), MemberConfig{})
+		time.Sleep(time.Minute)
+		f.lead("hidden", 100, 3, "n1")
+		before := sessions.Load()
 		time.Sleep(30 * time.Minute)
-		// An attempt takes 2.75 s. The mean pause is 15 s, and would be 1 s without the backoff.
-		require.InDelta(t, 105, sessions.Load(), 45)
+		require.Greater(t, sessions.Load()-before, int64(60), "of about 120 attempts")
 		require.NoError(t, m.Leave(t.Context()))
 	})
 }
