@@ -257,7 +257,7 @@ bench-scale: benchmarks ## measure fleets of 1,000 to 1,000,000 procs: 7 minutes
 	.build/bench scale $(SCALE)
 
 .PHONY: bench-storm
-bench-storm: build ## kill the leader of 16,384, 32,768 and 65,536 hosts: at most 10 minutes each
+bench-storm: build ## kill the leader of 4,096 to 65,536 hosts: at most 10 minutes each
 	go run ./cmd/bench storm $(STORM)
 
 bench-saves: build ## measure scheduled saves of 1,000,000 procs, and how soon a new server votes: 4 minutes

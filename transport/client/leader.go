@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	musterv1 "muster/proto/muster/v1"
@@ -18,6 +19,9 @@ type leader struct {
 	replaced chan struct{}
 	// suspect: the leader did not answer, or answered that it does not lead.
 	suspect bool
+
+	// witness is the server that has named the result of the latest search. It may be a proxy.
+	witness atomic.Pointer[string]
 }
 
 // compareLeaders orders leaders by (epoch, raft term). nil is the oldest.
@@ -197,6 +201,7 @@ func (c *Client) findLeader(ctx context.Context, s search) (best *musterv1.Leade
 		}
 		if best == nil || compareLeaders(reply.leader, best) > 0 || corrects(reply.leader, best) {
 			best = reply.leader
+			c.leader.witness.Store(&reply.server)
 		}
 		own, known := queried[best.GetAddress()]
 		confirmed = own != nil && compareLeaders(own, best) == 0 && !corrects(own, best)

@@ -281,8 +281,7 @@ func (m *Member) runSessions() error {
 			failures++
 		}
 		if welcome || failed && m.client.patience() > 0 {
-			window := m.client.returnWindow(leaseLeft(time.Until(m.Lease()), m.Timeouts()), failures)
-			wait = max(wait, m.client.reconnect.pause(m.Timeouts(), window))
+			wait = max(wait, m.client.returnPause(m.Timeouts(), time.Until(m.Lease()), failures))
 		}
 		if err := sleep(m.ctx, wait); err != nil {
 			return err
@@ -299,9 +298,12 @@ func (m *Member) nextAddress(attempt int) string {
 	if confirmed {
 		return leader.GetAddress()
 	}
-	if attempt%4 == 0 || leader != nil && m.client.patience() > 0 {
-		// The leader may be reachable under a configured address, but not under its advertised one.
-		// In a large fleet, four attempts could take the whole lease.
+	// The leader may be reachable under a configured address, but not under its advertised one. In a
+	// large fleet, trying all addresses in turn could take the whole lease.
+	if leader != nil && m.client.patience() > 0 {
+		return *m.client.leader.witness.Load()
+	}
+	if attempt%4 == 0 {
 		return m.client.servers.next("")
 	}
 	return ""

@@ -42,31 +42,28 @@ const (
 	// redialsPerReturn relates the two windows that a leader announces. Only that for redials grows
 	// with the fleet without a bound.
 	redialsPerReturn = 4
-	// maxReturnWindow bounds returnWindow for members with long leases.
+	// maxReturnWindow bounds returnPause for members with long leases.
 	maxReturnWindow = 30 * time.Second
 	// maxDoublings is enough to reach that from the least window of a large fleet.
 	maxDoublings = 7
+	// A member waits for at most this part of a lease that has ended by its own clock.
+	lapsedLeaseShare = 8
 )
 
-// returnWindow returns the time over which members of a large fleet spread their next attempts; 0
-// in a small one. It doubles with each attempt that has failed. At a constant rate, those would
-// take all the time that an election and the other attempts need. left is from leaseLeft.
-func (c *Client) returnWindow(left time.Duration, failures int) time.Duration {
+// returnPause returns how long a member waits before its next attempt. left is the rest of its
+// lease. In a large fleet the window doubles with each attempt that has failed. At a constant rate,
+// those would take all the time that an election and the other attempts need.
+func (c *Client) returnPause(t *musterv1.Timeouts, left time.Duration, failures int) time.Duration {
 	if c.patience() == 0 {
-		return 0
+		return c.reconnect.pause(t, 0)
 	}
-	window := max(c.reconnect.announced(), time.Duration(c.servers.redialMs.Load())*time.Millisecond/redialsPerReturn)
-	return min(window<<min(failures, maxDoublings), maxReturnWindow, left/2)
-}
-
-// leaseLeft returns the time that a member has to return, given the rest of its lease by its own
-// clock. After the end of that, haste is only of use if the cluster's clock has stopped for want of
-// a leader. It stopped at most one interval after the last report.
-func leaseLeft(own time.Duration, t *musterv1.Timeouts) time.Duration {
-	if own > 0 {
-		return own
+	announced, limit := c.reconnect.announced(), left/2
+	if left <= 0 { // the cluster's clock may have stopped, and a new leader's grace covers announced
+		limit = max(announced, time.Duration(t.GetLeaseNs())/lapsedLeaseShare)
 	}
-	return time.Duration(t.GetLeaseNs() - t.GetReportIntervalNs())
+	window := max(announced, time.Duration(c.servers.redialMs.Load())*time.Millisecond/redialsPerReturn)
+	window = min(window<<min(failures, maxDoublings), maxReturnWindow, limit)
+	return min(c.reconnect.pause(t, window), limit) // another member may have drawn the turn
 }
 
 // silenceLimit returns how long a connection with sessions may receive nothing.

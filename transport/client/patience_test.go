@@ -63,26 +63,31 @@ func TestMember_IsPatientInALargeFleet(t *testing.T) {
 	}
 }
 
-func TestReturnWindow_GrowsWithinTheLease(t *testing.T) {
+func TestReturnPause_GrowsWithinTheLease(t *testing.T) {
 	const s = time.Second
-	timeouts := &musterv1.Timeouts{LeaseNs: int64(120 * s), ReportIntervalNs: int64(110 * s)}
+	timeouts := &musterv1.Timeouts{LeaseNs: int64(120 * s)}
 	for name, tt := range map[string]struct {
 		returnMs, redialMs uint32
 		failures           int
-		left, want         time.Duration
+		left, longest      time.Duration
 	}{
-		"small fleet":         {240, 960, 3, 120 * s, 0},
+		"small fleet":         {240, 960, 3, 120 * s, 240 * time.Millisecond},
 		"as announced":        {600, 2400, 0, 120 * s, 600 * time.Millisecond},
 		"two failures":        {600, 2400, 2, 120 * s, 2400 * time.Millisecond},
 		"beyond the grace":    {2000, 40000, 0, 120 * s, 10 * s},
 		"endless failures":    {2000, 1<<32 - 1, 1000, 120 * s, 30 * s},
-		"the lease ends soon": {2000, 40000, 5, 3 * s, 1500 * time.Millisecond},
-		"the lease has ended": {2000, 40000, 1, -s, 5 * s},
+		"the lease ends soon": {2000, 40000, 5, s, 500 * time.Millisecond},
+		"the lease has ended": {2000, 40000, 1, -s, 15 * s},
 	} {
-		c := &Client{servers: &servers{}}
-		c.reconnect.setWindow(tt.returnMs)
-		c.servers.redialMs.Store(tt.redialMs)
-		require.Equal(t, tt.want, c.returnWindow(leaseLeft(tt.left, timeouts), tt.failures), name)
+		var longest time.Duration
+		for range 1000 {
+			c := &Client{servers: &servers{}}
+			c.reconnect.setWindow(tt.returnMs)
+			c.servers.redialMs.Store(tt.redialMs)
+			longest = max(longest, c.returnPause(timeouts, tt.left, tt.failures))
+		}
+		require.LessOrEqual(t, longest, tt.longest, name)
+		require.Greater(t, longest, tt.longest*9/10, name)
 	}
 }
 
@@ -139,7 +144,7 @@ func TestMember_TriesAProxySoonInALargeFleet(t *testing.T) {
 		f.lead("hidden", 100, 3, "n1")
 		before := sessions.Load()
 		time.Sleep(30 * time.Minute)
-		require.Greater(t, sessions.Load()-before, int64(60), "of about 120 attempts")
+		require.Greater(t, sessions.Load()-before, int64(85), "of about 120 attempts")
 		require.NoError(t, m.Leave(t.Context()))
 	})
 }

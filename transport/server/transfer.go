@@ -40,6 +40,7 @@ func (v *clusterService) TransferLeader(ctx context.Context, q *musterv1.Transfe
 	limited, cancel := context.WithTimeout(ctx, transferTimeout)
 	defer cancel()
 	switch err := node.TransferLeadership(limited, q.GetNode()); {
+	case errors.Is(err, ErrNotLeader) && q.GetNode() == "": // the next leader might hand it back
 	case errors.Is(err, ErrNotLeader):
 		return nil, errNotLeading
 	case err != nil:

@@ -329,16 +329,17 @@ func TestStandby_HostIsShortOfMemory(t *testing.T) {
 	cage, c := newCage(t), OneServer(t)
 	cage.start(t, "host", "--servers", c.Addresses(), "--machine", "a", "--state-dir", t.TempDir(), "--cgroups", "delegated")
 	w := newStandbyWorld(t, c, "w", map[string]string{"site-packages/library.py": "", "main.py": `
-import signal
+import signal, time
 held = []
 def used():
     stat = dict(line.split() for line in open("` + cage["memory"] + `/memory.stat"))
     return sum(int(stat[name]) for name in (("anon", "shmem") if "anon" in stat else ("total_rss", "total_shmem")))
 def fill(*_):
-    while used() < 0.96 * (512 << 20):
-        held.append(b"x" * (1 << 20))
-signal.signal(signal.SIGUSR1, fill)` + importsLibrary + `
-while True: signal.pause()`}).create("-- python main.py")
+    while True:
+        while used() < 0.96 * (512 << 20):
+            held.append(b"x" * (1 << 20))
+        time.sleep(0.05)
+signal.signal(signal.SIGUSR1, fill)` + importsLibrary}).create("-- python main.py")
 	rank, parked := w.pid(1), w.parked(0, "library")
 	require.NoError(t, syscall.Kill(rank, syscall.SIGUSR1))
 	w.explains("would start cold: the parked process was ended, since its host was short of memory")

@@ -29,3 +29,12 @@ func TestDeposedLeader_RefersOperatorsToTheNext(t *testing.T) {
 		})
 	}
 }
+
+func TestDeposedLeader_NeedsNoTransferToAnyNode(t *testing.T) {
+	Bubble(t, Open, func(t *testing.T, c *Cluster) {
+		leader, first, second := c.leaderAndFollowers()
+		c.Network.Cut(leader.Address, first.Address)
+		c.Network.Cut(leader.Address, second.Address)
+		require.NoError(t, call(t, c.Conn(leader), &musterv1.TransferLeaderRequest{}))
+	})
+}
