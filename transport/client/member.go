@@ -270,11 +270,12 @@ func (m *Member) runSessions() error {
 			continue
 		}
 		var wait time.Duration
-		if !errors.Is(err, errNewerLeader) {
+		referred := errors.Is(err, errNewerLeader)
+		if !referred {
 			m.client.leader.setSuspect(address, true)
 			wait = pause.take()
 		}
-		failed := wait > 0 || time.Since(searched) > maxSilence // and not referred at once
+		failed := !referred || time.Since(searched) > maxSilence // a slow referral shows overload, too
 		if welcome && time.Since(began) > patientMargin {
 			failures = 0
 		} else if failed {

@@ -39,12 +39,12 @@ func (c *Client) patience() time.Duration {
 }
 
 const (
-	// redialsPerReturn relates the two windows that a leader announces. Only that for redials grows
-	// with the fleet without a bound.
+	// A leader caps the window for returns at its grace, but not the one for redials, which is this
+	// many times as wide. So the latter gives the window that the size of the fleet calls for.
 	redialsPerReturn = 4
 	// maxReturnWindow bounds returnPause for members with long leases.
 	maxReturnWindow = 30 * time.Second
-	// maxDoublings is enough to reach that from the least window of a large fleet.
+	// maxDoublings is enough to reach maxReturnWindow from the least window of a large fleet.
 	maxDoublings = 7
 	// A member waits for at most this part of a lease that has ended by its own clock.
 	lapsedLeaseShare = 8
@@ -58,7 +58,9 @@ func (c *Client) returnPause(t *musterv1.Timeouts, left time.Duration, failures 
 		return c.reconnect.pause(t, 0)
 	}
 	announced, limit := c.reconnect.announced(), left/2
-	if left <= 0 { // the cluster's clock may have stopped, and a new leader's grace covers announced
+	if left <= 0 {
+		// The cluster's clock stops without a leader, so the lease may still hold there. The next
+		// leader's grace covers the announced window.
 		limit = max(announced, time.Duration(t.GetLeaseNs())/lapsedLeaseShare)
 	}
 	window := max(announced, time.Duration(c.servers.redialMs.Load())*time.Millisecond/redialsPerReturn)

@@ -92,8 +92,8 @@ func TestReturnPause_GrowsWithinTheLease(t *testing.T) {
 }
 
 // inLargeFleet lets n1 admit a member with a lease of an hour, announce a large fleet, and end the
-// session. It returns the number of later sessions, which later serves.
-func inLargeFleet(f *fakes, later func(*fakeSession) error) *atomic.Int64 {
+// session. It counts the sessions after that one, and passes them to serve.
+func inLargeFleet(f *fakes, serve func(*fakeSession) error) *atomic.Int64 {
 	f.lead("n1", 100, 2, "n1")
 	n1 := f.nodes["n1"]
 	n1.join = func(req *musterv1.JoinRequest) (*musterv1.JoinResponse, error) {
@@ -105,7 +105,7 @@ func inLargeFleet(f *fakes, later func(*fakeSession) error) *atomic.Int64 {
 	sessions.Store(-1)
 	n1.session = func(s *fakeSession) error {
 		if sessions.Add(1) > 0 {
-			return later(s)
+			return serve(s)
 		}
 		if err := s.welcome(100, 2, 500); err != nil {
 			return err
@@ -117,14 +117,14 @@ func inLargeFleet(f *fakes, later func(*fakeSession) error) *atomic.Int64 {
 
 // The mean pause is 15 s. Without the backoff it would be 1 s, or 0.1 s after a quick refusal.
 func TestMember_BacksOffInALargeFleet(t *testing.T) {
-	for name, later := range map[string]func(*fakeSession) error{
+	for name, serve := range map[string]func(*fakeSession) error{
 		"slow leader": func(s *fakeSession) error { <-s.Context().Done(); return nil },
 		"no leader":   func(*fakeSession) error { return rpcstatus.New(musterv1.Reason_REASON_NO_LEADER, "an election") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newFakes(t, "n1")
-				sessions := inLargeFleet(f, later)
+				sessions := inLargeFleet(f, serve)
 				m := joinW(t, f.client(t, "n1"), MemberConfig{})
 				time.Sleep(30 * time.Minute)
 				require.InDelta(t, 115, sessions.Load(), 55)

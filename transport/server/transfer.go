@@ -40,7 +40,8 @@ func (v *clusterService) TransferLeader(ctx context.Context, q *musterv1.Transfe
 	limited, cancel := context.WithTimeout(ctx, transferTimeout)
 	defer cancel()
 	switch err := node.TransferLeadership(limited, q.GetNode()); {
-	case errors.Is(err, ErrNotLeader) && q.GetNode() == "": // the next leader might hand it back
+	case errors.Is(err, ErrNotLeader) && q.GetNode() == "":
+		// This node no longer leads, as was asked. A transfer by the next leader might undo that.
 	case errors.Is(err, ErrNotLeader):
 		return nil, errNotLeading
 	case err != nil:

@@ -26,14 +26,14 @@ const (
 )
 
 type devFlags struct {
-	port        int
-	dataDir     string
-	logDir      string
-	logBound    logBoundFlag
-	logLevel    string
-	openMetrics bool
-	election    time.Duration
-	settings    settingFlags
+	port            int
+	dataDir         string
+	logDir          string
+	logBound        logBoundFlag
+	logLevel        string
+	openMetrics     bool
+	electionTimeout time.Duration
+	settings        settingFlags
 }
 
 func newDev(c *cli) *cobra.Command {
@@ -60,7 +60,8 @@ func newDev(c *cli) *cobra.Command {
 	f.logBound.register(flags)
 	flags.StringVar(&f.logLevel, "log-level", "error", logLevelUsage)
 	flags.BoolVar(&f.openMetrics, "open-metrics", false, openMetricsUsage)
-	flags.DurationVar(&f.election, "election-timeout", node.Profiles[0].Timeout, "silence of the leader before an election; raise it on a busy machine")
+	flags.DurationVar(&f.electionTimeout, "election-timeout", node.Profiles[0].Timeout,
+		"silence of the leader before an election; raise it on a busy machine")
 	f.settings.register(flags)
 	return cmd
 }
@@ -72,7 +73,7 @@ func (f *devFlags) run(ctx context.Context, access client.Config, out, log io.Wr
 		return err
 	}
 	start := time.Now()
-	cfg := node.Config{Version: version, Settings: settings, Keys: access.Keys, OpenMetrics: f.openMetrics, Timeout: f.election}
+	cfg := node.Config{Version: version, Settings: settings, Keys: access.Keys, OpenMetrics: f.openMetrics, Timeout: f.electionTimeout}
 	if cfg.Logger, err = newLogger("", f.logLevel, log); err != nil {
 		return err
 	}
@@ -87,7 +88,7 @@ func (f *devFlags) run(ctx context.Context, access client.Config, out, log io.Wr
 		return err
 	}
 	defer c.Close()
-	ready, cancel := context.WithTimeout(ctx, devReady+2*f.election)
+	ready, cancel := context.WithTimeout(ctx, devReady+2*f.electionTimeout)
 	defer cancel()
 	leader, err := c.Cluster().FindLeader(ready)
 	if ctx.Err() != nil {

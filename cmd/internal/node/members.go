@@ -77,19 +77,19 @@ func (n *Node) Rejoin(ctx context.Context, name string) (removed, added string, 
 	switch removed, added, err = n.raft.Rejoin(ctx, name); {
 	case errors.Is(err, raftnode.ErrUnknownNode):
 		err = server.ErrUnknownNode
-	case added == "": // once it has begun, a repetition might find nothing to do
-		err = lostLeadership(err)
+	case added == "": // it has changed nothing yet, so the next leader can start over
+		err = asNotLeader(err)
 	}
 	return removed, added, err
 }
 
 // Remove implements server.Node.
 func (n *Node) Remove(ctx context.Context, serverID, successor string) error {
-	return lostLeadership(archives.AwaitCopies(ctx, func() error { return n.raft.Remove(ctx, serverID, successor) }))
+	return asNotLeader(archives.AwaitCopies(ctx, func() error { return n.raft.Remove(ctx, serverID, successor) }))
 }
 
-// lostLeadership translates the errors after which a caller should ask the next leader.
-func lostLeadership(err error) error {
+// asNotLeader returns server.ErrNotLeader if the caller should ask the next leader, and else err.
+func asNotLeader(err error) error {
 	if errors.Is(err, raftnode.ErrNotLeader) || errors.Is(err, raftnode.ErrNotServing) {
 		return server.ErrNotLeader
 	}

@@ -243,5 +243,5 @@ func (n *Node) Read(f func(StateAt)) {
 
 // TransferLeadership transfers leadership to the named node, or to any other one for "".
 func (n *Node) TransferLeadership(ctx context.Context, to string) error {
-	return lostLeadership(n.raft.TransferLeadership(ctx, to))
+	return asNotLeader(n.raft.TransferLeadership(ctx, to))
 }

@@ -9,8 +9,8 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// The leader has lost its majority, and learns of that during the call. Clients only ask the next
-// leader after this reason.
+// The leader has lost its majority, and learns of that during the call. Its refusal must be one
+// that clients retry, since they repeat these calls after no other error.
 func TestDeposedLeader_RefersOperatorsToTheNext(t *testing.T) {
 	for name, request := range map[string]func(c *Cluster, follower *Member) proto.Message{
 		"rejoin":   func(_ *Cluster, m *Member) proto.Message { return &musterv1.RejoinNodeRequest{Node: m.Name} },
