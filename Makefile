@@ -289,6 +289,10 @@ sim: ## simulate servers, agents and users under faults for SEEDS (1-100), in vi
 sim-mutants: ## check that the simulation catches each of some faults that are planted in the source: 15 minutes
 	cd cmd/internal/e2e/simulation && MUSTER_LONG=1 go test -vet=off -count=1 -timeout 0 -run '^TestMutants_AreCaught' $(SIM)
 
+.PHONY: check-gates
+check-gates: ## check that a golden log depends on each use of a released gate: one minute
+	MUSTER_LONG=1 go test -vet=off -count=1 -run '^TestGates_' ./fsm
+
 # Histories allocate much and keep little, so a rare garbage collection saves time.
 histories: ## test HISTORIES (10,000) random histories of 200 log entries
 	GOGC=400 go test -vet=off -count=1 -timeout 30m -run '^TestHistories$$' ./fsm -histories $(HISTORIES)

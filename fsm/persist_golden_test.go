@@ -1,12 +1,13 @@
 package fsm_test
 
 import (
-	"bytes"
-	"encoding/base64"
+	"archive/zip"
 	"encoding/hex"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -14,71 +15,109 @@ import (
 
 	"muster/fsm"
 	"muster/fsm/fsmtest"
+	musterv1 "muster/proto/muster/v1"
 )
 
-// Logs and state files of every released version always lead to the same state. Write a golden
-// once, with MUSTER_GOLDEN=name go test ./fsm -run TestGolden, and never change it after a release.
-// Each line of NAME.log is an entry (index, term, base64), NAME.state the state after the last one,
-// and NAME.digest its digest.
+const goldenDir = "testdata/golden"
+
+// TestGolden: the logs of every released version lead to the same states as in their release. A
+// golden is these files, in goldenDir or in a zip file there:
+//
+//	NAME.log     an entry on each line: index, term, base64
+//	NAME.trace   the result of traceEntry for each entry; version 1 has none
+//	NAME.state   the state after the last entry
+//	NAME.digest  its digest
+//
+// MUSTER_GOLDEN=v3 writes v3.zip. Do that once, for a release.
 func TestGolden(t *testing.T) {
-	const dir = "testdata/golden"
 	if name := os.Getenv("MUSTER_GOLDEN"); name != "" {
-		writeGolden(t, filepath.Join(dir, name))
+		writeGoldens(t, filepath.Join(goldenDir, name+".zip"))
 	}
-	logs, err := filepath.Glob(dir + "/*.log")
+	checkGoldens(t, goldenDir)
+	archives, err := filepath.Glob(goldenDir + "/*.zip")
+	require.NoError(t, err)
+	require.NotEmpty(t, archives)
+	for _, path := range archives {
+		t.Run(filepath.Base(path), func(t *testing.T) {
+			archive, err := zip.OpenReader(path)
+			require.NoError(t, err)
+			defer archive.Close()
+			dir := t.TempDir()
+			require.NoError(t, os.CopyFS(dir, archive))
+			checkGoldens(t, dir)
+		})
+	}
+}
+
+func checkGoldens(t *testing.T, dir string) {
+	logs, err := fs.Glob(os.DirFS(dir), "*.log")
 	require.NoError(t, err)
 	require.NotEmpty(t, logs)
-	for _, path := range logs {
-		base := strings.TrimSuffix(path, ".log")
-		t.Run(filepath.Base(base), func(t *testing.T) { checkGolden(t, base) })
+	for _, log := range logs {
+		name := strings.TrimSuffix(log, ".log")
+		t.Run(name, func(t *testing.T) { checkGolden(t, filepath.Join(dir, name)) })
 	}
 }
 
 func checkGolden(t *testing.T, base string) {
+	read := func(suffix string) string {
+		content, err := os.ReadFile(base + suffix)
+		require.NoError(t, err)
+		return string(content)
+	}
 	log, err := fsmtest.ReadLog(base + ".log")
 	require.NoError(t, err)
-	file, err := os.ReadFile(base + ".state")
-	require.NoError(t, err)
-	want, err := os.ReadFile(base + ".digest")
-	require.NoError(t, err)
-
-	replayed := fsm.New()
-	for _, l := range log {
-		_, err = l.Apply(replayed)
-		require.NoError(t, err)
+	replayed, trace := replay(t, log)
+	if filepath.Dir(base) != goldenDir && trace != read(".trace") {
+		t.Fatalf("a released rule has changed, so give the change a gate: %s", firstDifference(read(".trace"), trace))
 	}
-	require.Equal(t, string(want), digestLine(replayed))
-	loaded, err := fsm.Decode(bytes.NewReader(file))
+	file := read(".state")
+	loaded, err := fsm.Decode(strings.NewReader(file))
 	require.NoError(t, err)
-	require.Equal(t, string(want), digestLine(loaded))
 	for _, s := range []*fsm.State{replayed, loaded} {
+		require.Equal(t, read(".digest"), digestLine(s))
 		again, err := fsmtest.Encode(s)
 		require.NoError(t, err)
-		require.True(t, bytes.Equal(file, again), "the state encodes differently")
+		require.True(t, file == string(again), "the state encodes differently")
 	}
+}
+
+func replay(t *testing.T, log []fsmtest.Logged) (*fsm.State, string) {
+	s := fsm.New()
+	var trace strings.Builder
+	for _, l := range log {
+		applied, err := l.Apply(s)
+		require.NoError(t, err)
+		trace.WriteString(traceEntry(s, applied.Effects) + "\n")
+	}
+	return s, trace.String()
+}
+
+// traceEntry returns the start of the digest, which locates a difference. It adds the few facts that
+// depend on the version and are in no record. Later releases may add to orders and views, so it
+// takes nothing else from them.
+func traceEntry(s *fsm.State, effects fsm.Effects) string {
+	line := fmt.Sprintf("%.6s schedules=%t", digestLine(s), s.Schedules())
+	for _, host := range effects.Orders {
+		for _, order := range s.Orders(host) {
+			if spawn := order.GetSpawn(); spawn != nil {
+				line += fmt.Sprintf(" order=%d,pmi=%t,only-devices=%t", order.Id, spawn.RelaysPmi, spawn.OnlyDevices)
+			}
+		}
+	}
+	if len(effects.Vacated) > 0 {
+		line += fmt.Sprintf(" replans=%t,%t", len(effects.Pool.Hosts) > 0, len(effects.Pool.Worlds) > 0)
+	}
+	view, _ := s.View(&musterv1.ViewRequest{})
+	for _, w := range view.GetWorlds() {
+		if slices.ContainsFunc(w.Procs, func(p *musterv1.ProcView) bool { return p.Machine == "" }) {
+			line += fmt.Sprintf(" unplaced=%d", w.Generation)
+		}
+	}
+	return line
 }
 
 func digestLine(s *fsm.State) string {
 	d := s.Digest()
 	return hex.EncodeToString(d[:]) + "\n"
-}
-
-func writeGolden(t *testing.T, base string) {
-	_, err := os.Stat(base + ".log")
-	require.ErrorIs(t, err, os.ErrNotExist, "goldens are never changed")
-	g := newGenerator(2026)
-	for range 400 {
-		g.Step()
-	}
-	g.Start(nil)
-	file, err := fsmtest.Encode(g.State)
-	require.NoError(t, err)
-	var log strings.Builder
-	for _, l := range g.Log {
-		fmt.Fprintf(&log, "%d %d %s\n", l.Index, l.Term, base64.StdEncoding.EncodeToString(l.Entry))
-	}
-	require.NoError(t, os.MkdirAll(filepath.Dir(base), 0o755))
-	for suffix, data := range map[string][]byte{".log": []byte(log.String()), ".state": file, ".digest": []byte(digestLine(g.State))} {
-		require.NoError(t, os.WriteFile(base+suffix, data, 0o644))
-	}
 }

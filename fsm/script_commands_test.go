@@ -18,7 +18,7 @@ import (
 // flags are the words that stand for themselves among the options.
 var flags = []string{
 	"takeover", "resumes", "rename", "replace", "exec", "keep", "stops", "run", "held", "reserved", "unfit", "unwell", "hostfault", "again",
-	"preemptible", "distinct", "anew", "remove", "nouser", "nounix", "environment",
+	"preemptible", "distinct", "anew", "remove", "nouser", "nounix", "environment", "starting", "labels-only", "merge",
 }
 
 // options are the key=value words of a command, and its flags, which have no value.
@@ -245,6 +245,7 @@ func (s *script) upsert(name string, o options) *musterv1.UpsertWorldRequest {
 	}
 	u := &musterv1.UpsertWorldRequest{
 		Meta: s.meta(o), ReplaceEnded: o.has("replace"), Again: o.has("again"), LabelRevision: o.number("revision", 0),
+		LabelsOnly: o.has("labels-only"),
 		Spec: &musterv1.WorldSpec{World: name, Shape: shape, ProcsPerHost: uint32(o.number("per", 8))},
 	}
 	u.Spec.Notify, u.Spec.Needs = o["notify"], list(o["needs"])

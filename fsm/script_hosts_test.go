@@ -63,6 +63,10 @@ func (s *script) hostCommand(name string, args []string, o options) (*musterv1.C
 		if o.has("exec") {
 			q.Exec = &musterv1.Exec{Program: o["exec"], MasterPort: 7000, SignalTo: signalTo(o)}
 			q.Exec.Mpi = mpiOption(o)
+			q.Merge, q.UnsetVariables, q.ResetFields = o.has("merge"), list(o["unset"]), list(o["reset"])
+			for _, name := range list(o["env"]) {
+				q.Exec.Variables = append(q.Exec.Variables, &musterv1.Label{Key: name, Value: o["exec"]})
+			}
 		}
 		for _, a := range args[1:] {
 			rank, err := strconv.ParseUint(a, 10, 32)
@@ -128,7 +132,7 @@ func (s *script) hello(args []string, o options) *musterv1.Hello {
 		}
 		for _, one := range list(o["held"]) {
 			parts := append(strings.Split(one, ":"), "", "")
-			run := &musterv1.HeldRank{Proc: s.ref(parts[0] + "@0"), Order: s.order(parts[0], parts[1]), Started: true, MasterPort: uint32(o.number("port", 0))}
+			run := &musterv1.HeldRank{Proc: s.ref(parts[0] + "@0"), Order: s.order(parts[0], parts[1]), Started: !o.has("starting"), MasterPort: uint32(o.number("port", 0))}
 			if code, err := strconv.ParseUint(parts[2], 10, 32); err == nil {
 				run.Exit = &musterv1.Exit{Code: uint32(code)}
 			}

@@ -64,6 +64,7 @@ func TestScripts(t *testing.T) {
 //	says w/0 completed | failed CAUSE
 //	hello w/0 … [order=N epoch=N nonce=N]
 //	hello host:a … [port=P held=w/0,w/1:ORDER,w/2:ORDER:CODE features=F,G why=UNWELL address=A]
+//	               [starting]
 //	confirm w/0 | host:a [N] [port=P]
 //	stopresult w/0 [OPERATION]
 //	started w/0 [ORDER] [by=host:b]
@@ -76,9 +77,10 @@ func TestScripts(t *testing.T) {
 //	         [replace label=k:v revision=N per=4 exec port=P ready=join keep stops]
 //	         [devices=N on=k:v same=K priority=N reserved notify=URL again needs=F,G signal-to=group mpi=true]
 //	         [restart=all|failed max=N window=1h pause=1s giveup=N finish=1m hang=1m environment]
-//	         [standby=yes at-once=yes]
+//	         [standby=yes at-once=yes labels-only]
 //	stop w … [id=R issued=N timeout=5s reason=R] · stop everything
 //	restart w [all | RANK …] · delete w · start EXECUTION
+//	restart w all exec=PROGRAM [merge env=A,B unset=A,B reset=FIELD]
 //	cordon a · drain a [timeout=5s] · open a [reason=R by=CALLER]
 //	set NAME:VALUE … · release
 //
@@ -96,7 +98,7 @@ func TestScripts(t *testing.T) {
 //	orders w/0 | host:a · explain w | w/0 · targets [OPERATION]
 //
 // script_access_test.go, script_jobs_test.go and script_scheduler_test.go describe more.
-func play(t *testing.T, path string) {
+func play(t *testing.T, path string) *fsmtest.Machine {
 	t.Helper()
 	src, err := os.ReadFile(path)
 	if err != nil {
@@ -130,11 +132,10 @@ func play(t *testing.T, path string) {
 		if err := os.WriteFile(path, out.Bytes(), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		return
-	}
-	if got := out.String(); got != string(src) {
+	} else if got := out.String(); got != string(src) {
 		t.Errorf("%s: the output differs; first difference:\n%s", path, firstDifference(string(src), got))
 	}
+	return s.Machine
 }
 
 func firstDifference(want, got string) string {

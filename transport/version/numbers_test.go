@@ -2,7 +2,11 @@ package version_test
 
 import (
 	"fmt"
+	"maps"
 	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -14,7 +18,7 @@ import (
 	"muster/transport/version"
 )
 
-// droppable are the new fields of requests that a server of version 1 may drop, and why.
+// droppable are the new fields of requests that a released server may drop, and why.
 var droppable = map[protoreflect.FullName]string{
 	"muster.v1.HostSpec.features":       "no world needs a feature under version 1",
 	"muster.v1.HelloMember.features":    "the same",
@@ -25,52 +29,119 @@ var droppable = map[protoreflect.FullName]string{
 	"muster.v1.Exit.unwell":             "the same",
 }
 
-// released reads the highest number in each message and enum of the requests of version 1.
-func released(t *testing.T) map[protoreflect.FullName]int32 {
-	text, err := os.ReadFile("testdata/version1.txt")
-	require.NoError(t, err)
-	highest := map[protoreflect.FullName]int32{}
-	for line := range strings.Lines(string(text)) {
-		var name protoreflect.FullName
-		var number int32
-		_, err := fmt.Sscan(line, &name, &number)
-		require.NoError(t, err)
-		highest[name] = number
-	}
-	return highest
+// numbered is a field, or a value of an enum.
+type numbered struct {
+	name   protoreflect.FullName
+	number int
 }
 
-// misnumbered lists the additions to released messages and enums whose numbers name no version.
-func misnumbered(t *testing.T, highest map[protoreflect.FullName]int32) (names []protoreflect.FullName) {
-	for parent, last := range highest {
-		check := func(name protoreflect.FullName, number int32) {
-			versioned := number >= 200 && number < 100*(version.Current+1)
-			if number > last && !versioned && droppable[name] == "" {
-				names = append(names, name)
+// present returns the fields of each message of the protocol, and the values of each enum.
+func present() map[protoreflect.FullName][]numbered {
+	all := map[protoreflect.FullName][]numbered{}
+	protoregistry.GlobalTypes.RangeMessages(func(m protoreflect.MessageType) bool {
+		d := m.Descriptor()
+		all[d.FullName()] = nil
+		for i := range d.Fields().Len() {
+			f := d.Fields().Get(i)
+			all[d.FullName()] = append(all[d.FullName()], numbered{f.FullName(), int(f.Number())})
+		}
+		return true
+	})
+	protoregistry.GlobalTypes.RangeEnums(func(e protoreflect.EnumType) bool {
+		d := e.Descriptor()
+		for i := range d.Values().Len() {
+			v := d.Values().Get(i)
+			all[d.FullName()] = append(all[d.FullName()], numbered{v.FullName(), int(v.Number())})
+		}
+		return true
+	})
+	maps.DeleteFunc(all, func(name protoreflect.FullName, _ []numbered) bool { return !strings.HasPrefix(string(name), "muster.v1.") })
+	return all
+}
+
+func listOf(rules int) string { return fmt.Sprintf("testdata/version%d.txt", rules) }
+
+// released reads the numbers in each message and enum of a version. The list of version 1 has only
+// those of requests, and only the highest number of each.
+func released(t *testing.T, rules int) map[protoreflect.FullName][]int {
+	text, err := os.ReadFile(listOf(rules))
+	require.NoError(t, err)
+	known := map[protoreflect.FullName][]int{}
+	for line := range strings.Lines(string(text)) {
+		words := strings.Fields(line)
+		var numbers []int
+		for _, word := range words[1:] {
+			number, err := strconv.Atoi(word)
+			require.NoError(t, err)
+			numbers = append(numbers, number)
+		}
+		if rules == 1 {
+			for lower := range numbers[0] {
+				numbers = append(numbers, lower)
 			}
 		}
-		found, err := protoregistry.GlobalFiles.FindDescriptorByName(parent)
-		require.NoError(t, err)
-		switch d := found.(type) {
-		case protoreflect.MessageDescriptor:
-			for i := range d.Fields().Len() {
-				check(d.Fields().Get(i).FullName(), int32(d.Fields().Get(i).Number()))
-			}
-		case protoreflect.EnumDescriptor:
-			for i := range d.Values().Len() {
-				check(d.Values().Get(i).FullName(), int32(d.Values().Get(i).Number()))
+		known[protoreflect.FullName(words[0])] = numbers
+	}
+	return known
+}
+
+// misnumbered lists the additions to the messages and enums of a released version whose numbers
+// name no later one.
+func misnumbered(t *testing.T, rules int, known map[protoreflect.FullName][]int) (names []protoreflect.FullName) {
+	all := present()
+	for parent, numbers := range known {
+		require.Contains(t, all, parent)
+		for _, n := range all[parent] {
+			isLater := n.number/100 > rules && n.number/100 <= version.Current
+			if !slices.Contains(numbers, n.number) && !isLater && droppable[n.name] == "" {
+				names = append(names, n.name)
 			}
 		}
 	}
 	return names
 }
 
-// TestNumbers_TellTheVersion: no new part of a request escapes the check of clients.
+// TestNumbers_TellTheVersion: no new part of a request escapes the check of clients. With
+// MUSTER_GOLDEN set, it first writes the list of the current version. Do that once, for a release.
 func TestNumbers_TellTheVersion(t *testing.T) {
-	highest := released(t)
-	require.Empty(t, misnumbered(t, highest), "give these a number from %d00 on, or add them to droppable", version.Current)
+	if os.Getenv("MUSTER_GOLDEN") != "" {
+		writeList(t)
+	}
+	lists, err := filepath.Glob("testdata/version*.txt")
+	require.NoError(t, err)
+	for rules := 1; rules <= max(len(lists), version.Current-1); rules++ {
+		require.Empty(t, misnumbered(t, rules, released(t, rules)), "give these a number from %d00 on, or add them to droppable", len(lists)+1)
+	}
+}
 
-	highest["muster.v1.WorldSpec"]--
-	highest["muster.v1.Grant.Role"]--
-	require.ElementsMatch(t, []protoreflect.FullName{"muster.v1.WorldSpec.notify", "muster.v1.Grant.ROLE_PROC"}, misnumbered(t, highest))
+// TestNumbers_PlantedBreaks takes a number out of a list, as if it had been added after the release.
+func TestNumbers_PlantedBreaks(t *testing.T) {
+	for _, c := range []struct {
+		rules        int
+		parent, name protoreflect.FullName
+	}{
+		{1, "muster.v1.WorldSpec", "muster.v1.WorldSpec.notify"},
+		{1, "muster.v1.Grant.Role", "muster.v1.Grant.ROLE_PROC"},
+		{2, "muster.v1.WorldSpec", "muster.v1.WorldSpec.needs"},
+		{2, "muster.v1.Grant.Role", "muster.v1.Grant.ROLE_USER"},
+		{2, "muster.v1.SubmitJobRequest", "muster.v1.SubmitJobRequest.spec"},
+	} {
+		known, all := released(t, c.rules), present()
+		known[c.parent] = slices.DeleteFunc(known[c.parent], func(n int) bool { return slices.Contains(all[c.parent], numbered{c.name, n}) })
+		require.Equal(t, []protoreflect.FullName{c.name}, misnumbered(t, c.rules, known))
+	}
+}
+
+func writeList(t *testing.T) {
+	require.NoFileExists(t, listOf(version.Current), "the list of a release is never changed")
+	var lines []string
+	for parent, parts := range present() {
+		line := string(parent)
+		for _, n := range parts {
+			line += " " + strconv.Itoa(n.number)
+		}
+		lines = append(lines, line+"\n")
+	}
+	slices.Sort(lines)
+	require.NoError(t, os.WriteFile(listOf(version.Current), []byte(strings.Join(lines, "")), 0o644))
 }
