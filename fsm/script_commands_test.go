@@ -246,7 +246,7 @@ func (s *script) upsert(name string, o options) *musterv1.UpsertWorldRequest {
 	u := &musterv1.UpsertWorldRequest{
 		Meta: s.meta(o), ReplaceEnded: o.has("replace"), Again: o.has("again"), LabelRevision: o.number("revision", 0),
 		LabelsOnly: o.has("labels-only"),
-		Spec: &musterv1.WorldSpec{World: name, Shape: shape, ProcsPerHost: uint32(o.number("per", 8))},
+		Spec:       &musterv1.WorldSpec{World: name, Shape: shape, ProcsPerHost: uint32(o.number("per", 8))},
 	}
 	u.Spec.Notify, u.Spec.Needs = o["notify"], list(o["needs"])
 	u.Spec.On, u.Spec.Same, u.Spec.ReservedOnly = labels(o["on"]), o["same"], o.has("reserved")

@@ -55,7 +55,9 @@ func present() map[protoreflect.FullName][]numbered {
 		}
 		return true
 	})
-	maps.DeleteFunc(all, func(name protoreflect.FullName, _ []numbered) bool { return !strings.HasPrefix(string(name), "muster.v1.") })
+	maps.DeleteFunc(all, func(name protoreflect.FullName, _ []numbered) bool {
+		return !strings.HasPrefix(string(name), "muster.v1.")
+	})
 	return all
 }
 
