@@ -49,15 +49,9 @@ func (c *cluster) startServer(i int) {
 
 // startHost starts an agent with three slots and devices, and waits until it has joined.
 func (c *cluster) startHost(name string) *local.Process {
-	agent := c.start(name, "host --slots 3 --devices 0,1,2 --advertise 127.0.0.1", "--machine", name, "--state-dir", c.path(name))
+	agent := c.start(name, "host --slots 3 --devices 0,1,2 --cpus 6 --advertise 127.0.0.1", "--machine", name, "--state-dir", c.path(name))
 	c.await("hosts", name)
 	return agent
-}
-
-// has reports whether the product knows a command with its flags. An older release may lack it.
-func (c *cluster) has(line string) bool {
-	r := c.run(line + " --help")
-	return r.code == 0 && strings.Contains(r.out, "Usage:\n  muster "+strings.Fields(line)[0])
 }
 
 // await repeats a command of the set-up until it succeeds.

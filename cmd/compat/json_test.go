@@ -3,6 +3,7 @@ package compat
 import (
 	"encoding/json"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -85,7 +86,10 @@ func observeJSON(t *testing.T, p product, _ []string) surface {
 	o := tour{startCluster(t, p, 3, "--report-interval 200ms"), surface{}}
 	agent := o.startHost("a")
 	o.must("state save empty.state")
+	o.show("team set", "vision --gpus 1 --max-gpus 2 --slots 1 --max-slots 2 --weight 2 --default-time 1m --max-time 1h")
 	o.failedWorld()
+	o.array()
+	o.roles()
 	o.liveWorld()
 	o.sharing()
 	o.access()
@@ -104,14 +108,17 @@ func observeJSON(t *testing.T, p product, _ []string) surface {
 func (o tour) failedWorld() {
 	var mu sync.Mutex
 	var posts strings.Builder
+	headers := http.Header{}
 	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		mu.Lock()
 		defer mu.Unlock()
 		posts.Write(body)
+		maps.Copy(headers, r.Header)
 	}))
 	defer receiver.Close()
 	created := o.must("world create failed -o json --procs 1 --notify "+receiver.URL+" -- sh -c", "echo no data; exit 17")
+	o.show("secret webhook", receiver.URL)
 	o.show("world wait", "failed --for ended")
 	o.show("world get", "failed")
 	o.show("world history", "failed")
@@ -123,6 +130,11 @@ func (o tour) failedWorld() {
 		mu.Lock()
 		defer mu.Unlock()
 		addKeys(o.found, "webhook", posts.String())
+		for name := range headers {
+			if strings.HasPrefix(name, "Webhook-") {
+				o.found.add("webhook: header %s", name)
+			}
+		}
 		return strings.Contains(posts.String(), lastEvent)
 	})
 	watch := o.start("watch", "watch failed -o json --from", field(o.t, created, "number"))
@@ -134,9 +146,57 @@ func (o tour) failedWorld() {
 	o.show("world delete", "failed")
 }
 
+// showJob is show for a command that prints other keys for a job than for a world.
+func (o tour) showJob(name, arguments string, more ...string) string {
+	o.t.Helper()
+	out := tour{o.cluster, surface{}}.show(name, arguments, more...)
+	addKeys(o.found, "muster "+name+" of a job", out)
+	return out
+}
+
+// array covers a submitted world with an upload, and an array after it whose task fails.
+func (o tour) array() {
+	o.write("code/fail.sh", "echo no data; exit 17")
+	o.show("submit --dry-run", "--procs 1:2 --procs-per-host 1 --restart all --upload code -- true")
+	o.show("submit --wait", "--upload code -- echo done")
+	created := o.show("submit", "--name first -- true")
+	o.showJob("submit --wait", "--name sweep --array 0%1 --after first --upload code -- sh fail.sh")
+	o.show("job get", "sweep")
+	o.show("job get --tasks", "sweep")
+	o.showJob("explain", "sweep")
+	o.showJob("logs", "sweep")
+	watch := o.start("events", "watch sweep --kind job -o json --from", field(o.t, created, "number"))
+	eventually(func() bool { return strings.Contains(o.read("events.log"), "STATUS_FAILED") || watch.Ended() })
+	addKeys(o.found, "muster watch of a job", o.read("events.log"))
+	stop(watch)
+	o.show("job retry", "sweep")
+	o.show("job wait", "sweep --for ended")
+}
+
+// awaitUsage waits until the host has measured a rank, which adds keys to several commands.
+func (o tour) awaitUsage(name string) {
+	eventually(func() bool { return strings.Contains(o.must("ps -o json", name), `"usage"`) })
+}
+
+func (o tour) roles() {
+	o.write("rl.yaml", "{name: rl, command: sleep 600, primary: a, roles: {a: {label: b=c}, b: {min-replicas: 1, after: {a: live}}}}")
+	o.showJob("submit --dry-run", "-f rl.yaml")
+	o.showJob("submit", "-f rl.yaml")
+	o.show("address", "b --job rl")
+	o.awaitUsage("rl")
+	o.showJob("ps", "rl")
+	o.showJob("explain", "rl")
+	o.show("job get", "rl")
+	o.show("job list", "--ended")
+	o.show("job scale", "rl b 2")
+	o.show("job stop", "rl --wait")
+	o.show("job delete", "rl")
+}
+
 func (o tour) liveWorld() {
 	o.show("world create", "live --procs 2 --devices 1 --label a=b --env A=b --restart all --grace 1s -- sleep 600")
 	o.show("world wait", "live --for live")
+	o.awaitUsage("live")
 	o.show("world label", "live c=d")
 	o.show("world get", "live")
 	o.show("world list", "")
@@ -157,10 +217,6 @@ func (o tour) liveWorld() {
 
 // sharing covers teams, the queue and usage. The only host is drained, so a new world waits.
 func (o tour) sharing() {
-	if !o.has("queue") {
-		return
-	}
-	o.show("team set", "vision --gpus 1 --max-gpus 2 --slots 1 --max-slots 2 --max-time 1h")
 	o.show("team list", "")
 	o.show("team delete", "vision")
 	o.must("world create queued --procs 1 --gpus 1 --cpus 1 --memory 1G --time 1h --warn USR1@1m --preemptible -- true")
@@ -168,6 +224,10 @@ func (o tour) sharing() {
 	o.show("world update", "queued --time 2h")
 	o.show("queue", "")
 	o.show("usage", "")
+	header, _, _ := strings.Cut(o.must("usage -o csv"), "\n")
+	for i, column := range strings.Split(strings.TrimSpace(header), ",") {
+		o.found.add("muster usage -o csv: column %d is %s", i+1, column)
+	}
 	o.must("world stop queued --wait")
 }
 

@@ -14,7 +14,7 @@ import (
 
 var (
 	// enumerations are the labels whose values are words of Muster, by which queries select.
-	enumerations = []string{"limit", "phase", "reason", "role", "state", "suffrage", "use"}
+	enumerations = []string{"copies", "limit", "phase", "reason", "resource", "role", "state", "suffrage", "use"}
 	// standardMetrics stand for the collectors of the client library, which owns their names.
 	standardMetrics = []string{"go_goroutines", "go_gc_heap_live_bytes", "process_cpu_seconds_total"}
 )
@@ -27,7 +27,9 @@ while :; do step=$((step + (RANK == 0 ? 10 : 1))); echo $step >"$MUSTER_PROGRESS
 func observeMetrics(t *testing.T, p product, _ []string) surface {
 	found, c := surface{}, startCluster(t, p, 3, "--open-metrics --report-interval 200ms")
 	c.startHost("a")
-	c.must("world create job --procs 2 --grace 1s -- sh -c", straggling)
+	c.must("team set vision --gpus 2 --max-gpus 3 --slots 2 --max-slots 3")
+	token := strings.TrimSpace(c.must("access add ann --role operator --team vision --lasting"))
+	c.with("MUSTER_TOKEN="+token).must("world create job --procs 2 --grace 1s -- sh -c", straggling)
 	c.await("world wait job --for live")
 	eventually(func() bool {
 		for _, address := range c.addresses {
@@ -42,7 +44,7 @@ func observeMetrics(t *testing.T, p product, _ []string) surface {
 				}
 			}
 		}
-		return found["muster_state_straggler_ratio gauge"]
+		return found["muster_state_straggler_ratio gauge"] && found["muster_world_memory_bytes gauge"]
 	})
 	return found
 }

@@ -34,7 +34,8 @@ var wellFormed = []string{
 	`"meta": {"id": "AAAAAAAAAAAAAAAAAAAAAA=="}`, `"nonce": "AAAAAAAAAAAAAAAAAAAAAA=="`, `"executionId": "absent"`, `"key": "absent"`,
 	`"world": "absent"`, `"worlds": ["absent"]`, `"host": "absent"`, `"signal": 1`, `"operation": 1`, `"role": "ROLE_WORKER"`,
 	`"proc": {"world": "absent", "role": "ROLE_WORKER", "incarnation": 1}`, `"spec": {"world": "new", "shape": {"dims": [1]}}`,
-	`"changes": [{"name": "absent"}]`, `"mode": 1`,
+	`"changes": [{"name": "absent"}]`, `"mode": 1`, `"job": "absent"`, `"role": "absent"`, `"team": "absent"`, `"retry": {}`,
+	`"spec": {"job": "new", "roles": [{"name": "a", "world": {"shape": {}, "exec": {"program": "true"}}}]}`,
 }
 
 // observeRoutes calls each route of an open cluster. A refusal also shows that a route is served.

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-var freeze = flag.String("freeze", "", "tag or commit of a new release, whose lists TestFreeze writes")
+var freeze = flag.String("freeze", "", "commit of a new release, whose lists TestFreeze writes")
 
 // A surface is a set of entries, each one a line of a list.
 type surface map[string]bool
@@ -38,6 +38,7 @@ var guards = []guard{
 	{"exit-codes", observeExitCodes, "exit with the same code in each of these cases"},
 	{"options", observeOptions, "accept each name again, beside its successor"},
 	{"commands", observeCommands, "keep each old name as an alias or a hidden flag, with its type and shorthand"},
+	{"job-files", observeJobFiles, "accept each key again with the same meaning, beside its successor"},
 	{"routes", observeRoutes, "serve each route again, and put its successor beside it"},
 	{"python", observePython, "keep each name and parameter; a new parameter needs a default and comes last"},
 }
@@ -90,7 +91,7 @@ func TestNothingVanishes(t *testing.T) {
 // TestFreeze writes the lists of a new release from its own tree.
 func TestFreeze(t *testing.T) {
 	if *freeze == "" {
-		t.Skip("only for a new release: run make freeze-surface RELEASE=TAG")
+		t.Skip("only for a new release: run make freeze-surface RELEASE=NUMBER")
 	}
 	p := build(t, checkOut(t, *freeze))
 	for _, g := range guards {

@@ -15,7 +15,9 @@ import (
 // varying are the variables whose values differ from run to run.
 var varying = []string{
 	"MASTER_PORT", "MUSTER_GENERATION", "MUSTER_INCARNATION", "MUSTER_NUMBER", "MUSTER_PROC_ID", "MUSTER_PROGRESS", "MUSTER_RUN",
-	"MUSTER_SERVERS", "MUSTER_TEXT", "MUSTER_TOKEN", "TORCHELASTIC_ERROR_FILE",
+	"MUSTER_SERVERS", "MUSTER_TEXT", "MUSTER_TOKEN", "TORCHELASTIC_ERROR_FILE", "MUSTER_PREEMPTED", "MUSTER_SUBMIT_DIR",
+	"MUSTER_UPLOAD_DIR", "PMI_FD", "JAX_COORDINATOR_ADDRESS", "OMPI_MCA_orte_default_hostfile", "PRTE_MCA_prte_default_hostfile",
+	"OMPI_MCA_plm_rsh_agent", "PRTE_MCA_plm_ssh_agent",
 }
 
 func observeVariables(t *testing.T, p product, _ []string) surface {
@@ -51,6 +53,36 @@ func addVariablesSet(found surface, c *cluster) {
 
 	c.with("MUSTER_SERVERS=").must("run -n 2 --world local -- sh -c", "env >local-$RANK")
 	add("rank 1 of muster run -n 2", "local-1")
+
+	const task = `SLURM_JOB_ID=11 SLURM_STEP_ID=0 SLURM_JOB_NODELIST=localhost SLURM_STEP_NODELIST=localhost SLURMD_NODENAME=localhost
+		SLURM_PROCID=0 SLURM_LOCALID=0 SLURM_NODEID=0 SLURM_GTIDS=0 SLURM_NTASKS=1 SLURM_NPROCS=1 SLURM_STEP_NUM_TASKS=1
+		SLURM_TASKS_PER_NODE=1 SLURM_STEP_TASKS_PER_NODE=1 SLURM_STEP_NUM_NODES=1 MUSTER_SERVERS=`
+	c.with(strings.Fields(task)...).must("run -n 3 -- sh -c", "env | grep ^SLURM_ >slurm-$RANK")
+	add("rank 2 of muster run -n 3 under Slurm", "slurm-2")
+
+	c.write("code/job.yaml", "{upload: ., roles: {actor: {replicas: 3}}}")
+	for _, job := range []struct{ receiver, name, flags, last string }{
+		{"replica 2 of 3 with an upload", "roles", "-f code/job.yaml", "2.0"},
+		{"task 7 of 5,7", "array", "--array 5,7", "7.0"},
+		{"rank 5 of 2x3 with --gpus, --jax and --mpi", "jax", "--procs 6 --procs-per-host 3 --gpus 1 --jax --mpi", ".5"},
+		{"rank 0 with --mpirun and --cpus 2", "mpirun", "--procs 2 --procs-per-host 2 --mpirun --cpus 2", ".0"},
+	} {
+		// Without --gpus, a rank gets the GPU of whichever slot is free.
+		script := `test $0 = jax || unset CUDA_VISIBLE_DEVICES HIP_VISIBLE_DEVICES; env >"$HOME/$0$MUSTER_REPLICA.${RANK:-0}"`
+		c.with("OF_SUBMITTER=yes").must("submit --wait --name "+job.name+" "+job.flags+" -- sh -c", script, job.name)
+		add(job.receiver, job.name+job.last)
+	}
+
+	c.must("submit --name idle --gpus 3 -f", c.write("idle.yaml", "command: sleep 600"))
+	c.must("job wait idle --for live")
+	c.write("beside", c.must("exec idle-main-0 -- env"))
+	add("muster exec", "beside")
+	if c.with("MUSTER_JOB=idle").run("address main").code == 0 {
+		found.add("muster reads MUSTER_JOB")
+	}
+	if strings.Contains(c.with("TERM=vt52").run("exec idle-main-0 -t -- printenv TERM").out, "vt52") {
+		found.add("muster reads TERM")
+	}
 
 	watch := c.start("watch", "watch job --kind world-status --from", field(c.t, created, "number"),
 		"--exec", `env >next; if grep -qi =completed next; then mv next event; fi`)
@@ -112,6 +144,12 @@ func addVariablesOfMachines(found surface, c *cluster) {
 	c.await("hosts gpu")
 	readsIf(strings.Contains(c.must("hosts gpu -o json"), "GPU-7"), "CUDA_VISIBLE_DEVICES")
 	stop(agent)
+	refused := c.with("MUSTER_CGROUPS=made-up").run("host --machine refused --state-dir", c.path("refused"))
+	readsIf(refused.code == usageError, "MUSTER_CGROUPS")
+	nvidia, _ := filepath.Glob("/dev/nvidia[0-9]*") // with these, Muster rightly ignores AMD's variables
+	for _, name := range []string{"HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES"} {
+		readsIf(len(nvidia) > 0 || c.with("MUSTER_SERVERS=", name+"=0,1").run("run --gpus 2 -- true").code == 0, name)
+	}
 
 	slurm := c.with("MUSTER_SERVERS=", "SLURM_JOB_ID=11", "SLURM_STEP_ID=22", "SLURM_RESTART_COUNT=33")
 	for _, list := range []string{"SLURM_JOB_NODELIST", "SLURM_STEP_NODELIST"} {
@@ -120,6 +158,12 @@ func addVariablesOfMachines(found surface, c *cluster) {
 		readsIf(strings.Contains(out, "-step22"), "SLURM_STEP_ID")
 		readsIf(strings.Contains(out, "-restart33"), "SLURM_RESTART_COUNT")
 	}
+	nested := slurm.with("SLURM_JOB_NODELIST=localhost", "SLURMD_NODENAME=localhost", "MUSTER_RUN=outer")
+	world := func(u user) string { return u.run("run -- printenv MUSTER_WORLD").out }
+	readsIf(!strings.Contains(world(nested), "job-11"), "MUSTER_RUN")
+	readsIf(strings.Contains(world(nested.with("SLURM_TASK_PID=1")), "job-11"), "SLURM_TASK_PID")
+	spanning := slurm.with("SLURM_JOB_NODELIST=127.0.0.1", "SLURM_STEP_NODELIST=localhost", "SLURMD_NODENAME=localhost", "SLURM_HET_SIZE=2")
+	readsIf(strings.Contains(world(spanning), "-step22"), "SLURM_HET_SIZE")
 	second := c.with("SLURM_JOB_ID=11", "SLURM_JOB_NODELIST=a,b", "SLURM_LOCALID=1")
 	readsIf(second.run("run --advertise 127.0.0.1 --start-timeout 1s -- true").code == usageError, "SLURM_LOCALID")
 }
@@ -137,6 +181,9 @@ func addVariablesOfSDK(found surface, c *cluster, member string) {
 	}
 	if r := program.with("RANK=1", "MUSTER_GENERATION=text").run(""); strings.Contains(r.errs, "MUSTER_GENERATION") {
 		found.add("the Go SDK reads MUSTER_GENERATION")
+	}
+	if program.with("MUSTER_PREEMPTED="+c.write("notice", "")).run("").out == "preempted\n" {
+		found.add("the Go SDK reads MUSTER_PREEMPTED")
 	}
 	// Only the pass in MUSTER_TOKEN lets a program claim the rank that a host has started.
 	c.startHost("a")

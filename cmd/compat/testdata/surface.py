@@ -63,7 +63,7 @@ def members(name: str, cls: type) -> Iterator[str]:
     for constructor in ("__new__", "__init__"):
         function = getattr(cls, constructor)
         if inspect.isfunction(function):
-            if name != "muster.Member":  # only join() makes one
+            if name not in ("muster.Member", "muster.Job", "muster.JobSet"):  # only the package makes these
                 yield from parameters(name, function)
             names |= {step.argval for step in dis.get_instructions(function) if step.opname == "STORE_ATTR"}
     for member in names:
@@ -88,14 +88,14 @@ def public_names(package: ModuleType) -> Iterator[str]:
 
 
 def variables(package: ModuleType, environment: Environment) -> Iterator[str]:
-    """Call all that needs no argument and no cluster, and yield the variables that it reads."""
+    """Call all that needs no cluster, and yield the variables that it reads."""
     yield from (f"muster reads {variable}" for variable in environment.read)
     for public in package.__all__:
         value = getattr(package, public, None)
-        if public == "Client" or inspect.isfunction(value) and not inspect.signature(value).parameters:
+        if public in ("Client", "address") or inspect.isfunction(value) and not inspect.signature(value).parameters:
             environment.read.clear()
             with contextlib.suppress(package.ConfigError):
-                getattr(package, public)()
+                getattr(package, public)(*(["role"] if public == "address" else []))
             yield from (f"muster.{public}() reads {variable}" for variable in environment.read)
 
 

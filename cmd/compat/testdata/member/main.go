@@ -11,6 +11,10 @@ import (
 )
 
 func main() {
+	if client.Preempted() {
+		fmt.Println("preempted")
+		return
+	}
 	muster, err := client.New(client.Config{})
 	if err != nil {
 		log.Fatal(err)
