@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -28,6 +29,8 @@ import (
 //	secret, n1, n2, n3  their cluster, and saved.state its last state
 //	invited             the state directory of an agent that has logged in
 //	rooted              that of an agent with the cluster's secret
+//	shared              from v1.1.0 on, that of an agent that runs a teamWork
+//	teams               the files of keepAnswers for that work
 //	config              XDG_CONFIG_HOME of the user ann, with her login
 //	ci.token            a file for MUSTER_TOKEN_FILE
 //
@@ -129,6 +132,7 @@ func TestFormats_WriteAgents(t *testing.T) {
 	if *release == "" {
 		t.Skip("it writes the archive of a new release: make formats RELEASE=NAME")
 	}
+	t.Setenv("MUSTER_CGROUPS", "off") // else the archive names control groups of this machine
 	dir := t.TempDir()
 	require.NoError(t, tlsconf.WritePrivate(filepath.Join(dir, "secret"), tlsconf.NewSecret().Text()))
 	a := openAgentArchive(t, dir)
@@ -137,6 +141,16 @@ func TestFormats_WriteAgents(t *testing.T) {
 		a.startAgent("invited", "--login", a.asRoot("access", "add", "invited", "--role", "host")),
 		a.startAgent("rooted", "--secret-file", "secret"),
 	}
+	shared := a.startAgent("shared", append([]string{"--secret-file", "secret"}, teamHost...)...)
+	work := teamWork{a.Cluster, t, "vision", a.path("teams")}
+	work.begin(Binary(t))
+	a.Eventually("copies of the upload that survive a crash", func() bool {
+		notes, _ := filepath.Glob(a.path("shared/uploads/*/copy.json"))
+		return len(notes) > 0 && !slices.ContainsFunc(notes, func(file string) bool {
+			note, _ := os.ReadFile(file)
+			return !strings.Contains(string(note), `"Synced":true`)
+		})
+	})
 	var ending []int
 	for _, host := range archivedHosts {
 		a.launch(host, "rotated", "completed", fmt.Sprintf("echo %s; sleep 1; echo %s", rotatedLines[0], rotatedLines[1]))
@@ -161,6 +175,8 @@ func TestFormats_WriteAgents(t *testing.T) {
 	require.Zero(t, code, errs)
 	require.Contains(t, printed(t, exec.Command(Binary(t), "whoami")), "ann") // stores the other servers
 
+	shared.Kill()
+	keepAnswers(work)
 	a.asRoot("state", "save", a.path("saved.state"))
 	a.RequireConverged()
 	for _, s := range a.Servers {
@@ -172,6 +188,8 @@ func TestFormats_WriteAgents(t *testing.T) {
 		require.NoError(t, syscall.Kill(program, syscall.SIGTERM))
 		requireGone(t, a.Cluster, []int{keeper})
 	}
+	a.start(a.Servers...)
+	require.Zero(t, a.startAgent("shared", teamHost...).Stop()) // ends its programs
 }
 
 // printed runs a command that must succeed, and returns its standard output.
@@ -199,6 +217,11 @@ func TestFormats_AgentsOfAllReleases(t *testing.T) {
 		a := openAgentArchive(t, dir)
 		a.start(a.Servers[1:]...)
 		a.asRoot("state", "diff", a.path("saved.state"))
+		for _, w := range archivedWork(t, a.Cluster, a.path("teams")) {
+			agent := a.startAgent("shared", teamHost...)
+			w.finish(2, "used")
+			require.Zero(t, agent.Stop())
+		}
 		for _, host := range archivedHosts {
 			before := a.keptOutput(host, "running")
 			require.Equal(t, strings.Join(rotatedLines, "\n"), a.keptOutput(host, "rotated"))

@@ -1,8 +1,10 @@
 package process
 
 import (
+	"encoding/json"
 	"errors"
 	"flag"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -21,6 +23,7 @@ import (
 var release = flag.String("release", "", "write the archives of this release below testdata/formats")
 
 // An archive of a release has a secret, and for each log store a data directory with a state file.
+// From v1.1.0 on, STORE.teams has the files of keepAnswers.
 const archives = "testdata/formats"
 
 var logStores = []string{"boltdb", "wal"}
@@ -31,7 +34,7 @@ func archived(t *testing.T, dir, store string) (c *Cluster, run func(...string) 
 	require.NoError(t, err)
 	secret := filepath.Join(dir, "secret")
 	s := NewServer(t, "n1", addresses[0], "--secret-file", secret, "--log-store", store, "--open-metrics",
-		"--snapshot-bytes", "8000", "--lease", "10m", "--delivery-timeout", "10m")
+		"--snapshot-bytes", "160000", "--lease", "10m", "--delivery-timeout", "10m")
 	s.Dir = filepath.Join(dir, store)
 	c = &Cluster{t: t, Servers: []*Server{s}, access: client.Config{SecretFile: secret}}
 	c.client = c.Client()
@@ -70,6 +73,33 @@ func forEachArchive(t *testing.T, folder string, test func(t *testing.T, dir str
 	}
 }
 
+// keepAnswers stores what the release reports of some work, beside the token of its team.
+func keepAnswers(w teamWork) {
+	text, err := json.MarshalIndent(w.answers(), "", " ")
+	require.NoError(w.t, errors.Join(err, os.WriteFile(filepath.Join(w.dir, w.team+".json"), text, 0o600)))
+}
+
+// archivedWork returns the work whose answers a directory has, after it has checked them.
+func archivedWork(t *testing.T, c *Cluster, dir string) (all []teamWork) {
+	files, _ := filepath.Glob(filepath.Join(dir, "*.json"))
+	require.Equal(t, strings.Contains(t.Name(), "72d4c91"), len(files) == 0, "only v1.0.0 has no jobs")
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		require.NoError(t, err)
+		w := teamWork{c, t, strings.TrimSuffix(filepath.Base(file), ".json"), dir}
+		w.requireWhole(decoded(t, string(text)))
+		all = append(all, w)
+	}
+	return all
+}
+
+// startArchivedHost starts the host of the servers' archives, with an empty state directory.
+func startArchivedHost(t *testing.T, c *Cluster) *Program {
+	agent, _ := startHost(t, c, "machine-a", append([]string{"--secret-file", c.access.SecretFile, "--keep", "100ms", "--take-over"}, teamHost...)...)
+	c.joined(agent)
+	return agent
+}
+
 // TestFormats_WriteServers is a part of "make formats". Both the snapshot and the log after it get
 // each kind of work.
 func TestFormats_WriteServers(t *testing.T) {
@@ -80,21 +110,32 @@ func TestFormats_WriteServers(t *testing.T) {
 	require.NoError(t, tlsconf.WritePrivate(filepath.Join(dir, "secret"), tlsconf.NewSecret().Text()))
 	for _, store := range logStores {
 		c, run := archived(t, dir, store)
-		agent, _ := startHost(t, c, "machine-a", "--secret-file", filepath.Join(dir, "secret"), "--slots", "8", "--keep", "100ms")
-		work := func(part string) {
-			for _, w := range [][2]string{{"live", "exec sleep 100"}, {"completed", "true"}, {"ended", "exit 17"}} {
+		agent := startArchivedHost(t, c)
+		work := func(part string) teamWork {
+			for _, w := range [][2]string{{"live", "exec sleep 600"}, {"completed", "true"}, {"ended", "exit 17"}} {
 				run("world", "create", part+"-"+w[0], "--procs", "2", "--label", "part="+part, "--cwd", "/", "--", "sh", "-c", w[1])
 				run("world", "wait", part+"-"+w[0], "--for", w[0], "--timeout", "30s")
 			}
 			run("access", "add", part, "--role", "reader")
+			w := teamWork{c, t, part, filepath.Join(dir, store+".teams")}
+			w.begin(Binary(t))
+			return w
 		}
-		work("snapshot")
-		run("world", "create", "large", "--procs", "100", "--cwd", "/", "--", "echo", strings.Repeat("x", 8000))
-		c.Eventually("a snapshot", func() bool { return c.Servers[0].metric("muster_state_bytes") > 8000 })
-		work("log")
+		snapshotBytes := func() float64 { return c.Servers[0].metric("muster_state_bytes") }
+		inSnapshot := work("snapshot")
+		before := snapshotBytes()
+		for i := range 20 {
+			run("world", "create", fmt.Sprint("large-", i), "--procs", "100", "--cwd", "/", "--", "echo", strings.Repeat("x", 8000))
+		}
+		c.Eventually("a snapshot", func() bool { return snapshotBytes() > before })
+		before = snapshotBytes()
+		inLog := work("log")
 		run("cordon", "machine-a")
 		run("cluster", "set", "retention=48h")
 		agent.Kill()
+		keepAnswers(inSnapshot)
+		keepAnswers(inLog)
+		require.Equal(t, before, snapshotBytes(), "a second snapshot has the work of the log; raise --snapshot-bytes")
 		run("state", "save", filepath.Join(dir, store+".state"))
 		require.Zero(t, c.Servers[0].Stop())
 	}
@@ -102,7 +143,7 @@ func TestFormats_WriteServers(t *testing.T) {
 }
 
 // TestFormats_OfAllReleases: this binary reaches the saved state from the data directory of each
-// release, and restores its state file.
+// release, and restores its state file. Then a new agent finishes the work of the teams.
 func TestFormats_OfAllReleases(t *testing.T) {
 	t.Parallel()
 	forEachArchive(t, archives, func(t *testing.T, dir string) {
@@ -110,11 +151,24 @@ func TestFormats_OfAllReleases(t *testing.T) {
 			c, run := archived(t, dir, store)
 			saved := filepath.Join(dir, store+".state")
 			run("state", "diff", saved)
+			teams := filepath.Join(dir, store+".teams")
+			for _, w := range archivedWork(t, c, teams) {
+				w.administer("team delete TEAM")
+				w.run("job stop TEAM-after")
+			}
 			run("world", "delete", "snapshot-ended")
 			run("state", "restore", saved, "--yes")
 			run("state", "diff", saved)
 			require.Regexp(t, `log-live +Live`, run("world", "list"))
 			require.Contains(t, run("explain", "snapshot-ended"), "exited with code 17")
+			if work := archivedWork(t, c, teams); len(work) > 0 {
+				run("uncordon", "machine-a")
+				agent := startArchivedHost(t, c)
+				for _, w := range work {
+					w.finish(2, "new")
+				}
+				require.Zero(t, agent.Stop())
+			}
 			require.Zero(t, c.Servers[0].Stop())
 		}
 	})
