@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -12,6 +11,7 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/metadata"
 
+	"muster/transport/input"
 	"muster/transport/rpcstatus"
 	"muster/transport/smallfile"
 	"muster/transport/tlsconf"
@@ -40,10 +40,7 @@ func (s *servers) useful() []string {
 
 // rememberedPath returns the file for Config.RememberServers; empty without a home directory.
 func rememberedPath(configured []string) string {
-	if LoginsPath() == "" {
-		return ""
-	}
-	return filepath.Join(filepath.Dir(LoginsPath()), "servers", fmt.Sprintf("%.8x", sha256.Sum256([]byte(strings.Join(configured, ",")))))
+	return input.ConfigPath(fmt.Sprintf("servers/%.8x", sha256.Sum256([]byte(strings.Join(configured, ",")))))
 }
 
 // readServers returns the list that a client with the same configuration has stored. After the

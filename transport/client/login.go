@@ -4,11 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
+	"muster/transport/input"
 	"muster/transport/smallfile"
 	"muster/transport/tlsconf"
 )
@@ -40,11 +39,9 @@ func splitServers(list string) []string { return strings.Fields(strings.ReplaceA
 // LoginsPath returns the file in which `muster login` keeps the logins of this user. It is empty
 // for a user without a home directory.
 func LoginsPath() string {
-	dir, err := os.UserConfigDir()
-	if err != nil {
-		return ""
-	}
-	return filepath.Join(dir, "muster", "logins")
+	path := input.ConfigPath("logins")
+	input.ConfigHome.WarnIfRelative(path)
+	return path
 }
 
 // ReadLogins reads a file with one login in each line, the latest last. A missing file has none.

@@ -15,8 +15,8 @@ import (
 // UserSecretPath returns the file that all nodes of this user share by default. It is empty for a
 // user without a home directory.
 func UserSecretPath() string {
-	if base := os.Getenv("XDG_STATE_HOME"); base != "" {
-		return filepath.Join(base, "muster", "secret")
+	if path := input.StateHome.Path("secret"); path != "" {
+		return path
 	}
 	if os.Getuid() == 0 {
 		return "/var/lib/muster/secret"
@@ -44,7 +44,11 @@ func FindKeyring(path string) (k *Keyring, explicit bool, err error) {
 		return NewKeyring(secrets...), true, nil
 	}
 	path = input.Path(cmp.Or(path, os.Getenv("MUSTER_SECRET_FILE")))
-	return FileKeyring(cmp.Or(path, UserSecretPath())), path != "", nil
+	if explicit = path != ""; !explicit {
+		path = UserSecretPath()
+		input.StateHome.WarnIfRelative(path)
+	}
+	return FileKeyring(path), explicit, nil
 }
 
 // ReadPrivate reads a file to which only its owner has access.

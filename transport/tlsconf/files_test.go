@@ -67,3 +67,16 @@ func TestFiles_FromWindowsAndPipes(t *testing.T) {
 		}
 	})
 }
+
+func TestUserSecretPath_IgnoresARelativeVariable(t *testing.T) {
+	t.Chdir(t.TempDir())
+	t.Setenv("HOME", "/home/ann")
+	t.Setenv("XDG_STATE_HOME", "")
+	for value, want := range map[string]string{"state": UserSecretPath(), "~/state": "/home/ann/state/muster/secret"} {
+		t.Setenv("XDG_STATE_HOME", value)
+		require.NoError(t, WritePrivate(value+"/muster/other", "x"))
+		require.Equal(t, want, UserSecretPath())
+		require.NoError(t, WritePrivate(value+"/muster/secret", "x"))
+		require.Equal(t, value+"/muster/secret", UserSecretPath())
+	}
+}

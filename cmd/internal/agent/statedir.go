@@ -50,22 +50,6 @@ type StateDir struct {
 	used   []string // directories below spareDir of ended runs
 }
 
-// DefaultStateDir returns the default directory of the current user.
-func DefaultStateDir() string {
-	if os.Getuid() == 0 {
-		return "/var/lib/muster/host"
-	}
-	base := os.Getenv("XDG_STATE_HOME")
-	if base == "" {
-		home, err := os.UserHomeDir()
-		if err != nil {
-			return filepath.Join(os.TempDir(), fmt.Sprintf("muster-host-%d", os.Getuid()))
-		}
-		base = filepath.Join(home, ".local", "state")
-	}
-	return filepath.Join(base, "muster", "host")
-}
-
 // NoStateDir is the state of an agent that no other one follows. It needs no disk.
 func NoStateDir() *StateDir { return &StateDir{key: randomHex(16), machine: &localMachine{}} }
 

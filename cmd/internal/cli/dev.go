@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 	"strings"
 	"time"
@@ -55,7 +56,7 @@ func newDev(c *cli) *cobra.Command {
 	flags := cmd.Flags()
 	flags.IntVar(&f.port, "port", 7380, "port of the first node; the others use the next two; 0 picks free ports")
 	flags.StringVar(&f.dataDir, "data-dir", "", "data directory (default: none, data is kept in memory)")
-	flags.StringVar(&f.logDir, "log-dir", filepath.Join(agent.DefaultStateDir(), "logs"), "directory for the output of ranks")
+	flags.StringVar(&f.logDir, "log-dir", filepath.Join(defaultStateDir(os.Getuid()), "logs"), "directory for the output of ranks")
 	describeDefault(flags, "log-dir", "logs in the default --state-dir of 'muster host'")
 	f.logBound.register(flags)
 	flags.StringVar(&f.logLevel, "log-level", "error", logLevelUsage)

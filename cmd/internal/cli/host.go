@@ -92,7 +92,7 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 		"(default: that of the machine or container; without --world, less 5 % and at least 256M)")
 	flags.StringVar(&f.check, "check", "", "shell command that must succeed before ranks are started; if it fails, the host is cordoned")
 	flags.BoolVar(&f.stay, "stay", false, "with --world, wait until an ended world is created again")
-	flags.StringVar(&f.stateDir, "state-dir", agent.DefaultStateDir(), "directory for the agent's identity and running ranks; one for each agent of a machine")
+	flags.StringVar(&f.stateDir, "state-dir", defaultStateDir(os.Getuid()), "directory for the agent's identity and running ranks; one for each agent of a machine")
 	describeDefault(flags, "state-dir",
 		"/var/lib/muster/host for root, else muster/host in XDG_STATE_HOME or ~/.local/state")
 	flags.StringVar(&f.logDir, "log-dir", "", "directory for the output of ranks (default: STATE-DIR/logs)")

@@ -17,6 +17,7 @@ import (
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
+	"muster/transport/input"
 	"muster/transport/tlsconf"
 )
 
@@ -32,6 +33,9 @@ of the servers in ~/.config/muster/logins. The last login is the default of late
 			path := client.LoginsPath()
 			if path == "" {
 				return errors.New("cannot keep a login: there is no home directory; set HOME")
+			}
+			if input.ConfigHome.IsRelative(path) { // that file would hide a login that is stored elsewhere
+				return fmt.Errorf("cannot keep a login: XDG_CONFIG_HOME is relative; set it to an absolute path, or move %s to ~/.config/muster", path)
 			}
 			ctx, stop := c.ifTimeoutGiven(cmd.Context(), cmd) // the default would hurry a person who pastes
 			defer stop()

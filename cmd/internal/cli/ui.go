@@ -7,7 +7,6 @@ import (
 	"net/url"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"runtime"
 
 	"github.com/spf13/cobra"
@@ -16,6 +15,7 @@ import (
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
+	"muster/transport/input"
 	"muster/transport/tlsconf"
 )
 
@@ -77,8 +77,8 @@ func openBrowser(link string) bool {
 			return false
 		}
 	}
-	page := filepath.Join(filepath.Dir(client.LoginsPath()), "console.html")
-	return client.LoginsPath() != "" &&
+	page := input.ConfigPath("console.html")
+	return page != "" &&
 		tlsconf.WritePrivate(page, `<meta http-equiv="refresh" content="0;url=`+html.EscapeString(link)+`">`) == nil &&
 		exec.Command(program, page).Start() == nil // the browser outlives this process
 }

@@ -45,6 +45,9 @@ func (c *cli) warnOfInput(cmd *cobra.Command, args []string) {
 		_, skipped, _ := parse.Servers("--servers", c.servers) // serverList returns the error
 		warn(log, skipped)
 	}
+	if path := cmd.CommandPath(); path == "muster host" && !flags.Changed("state-dir") || path == "muster dev" && !flags.Changed("log-dir") {
+		input.StateHome.WarnIfRelative(defaultStateDir(os.Getuid()))
+	}
 	if offersVisibleDevices(cmd) {
 		warn(log, agent.DevicesWarning())
 	}

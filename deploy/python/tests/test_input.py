@@ -61,6 +61,23 @@ class Input(unittest.TestCase):
         with mock.patch.dict(os.environ, variables), muster.Client(SERVERS) as client:
             self.assertEqual("word", client.call(api.WhoAmIRequest()).name)
 
+    def test_a_relative_config_home(self) -> None:
+        home = Path("own").absolute()
+        login = token("relative", "reader")
+        for value, base in {"relative": ".config", "~/a": "a", "$HOME/b": "b", "${HOME}/c": "c"}.items():
+            usual, stray = home / base / "muster", Path(value, "muster")
+            usual.mkdir(parents=True)
+            stray.mkdir(parents=True)
+            (usual / "logins").write_text(login)
+            with mock.patch.dict(os.environ, HOME=str(home), XDG_CONFIG_HOME=value, MUSTER_TOKEN="", MUSTER_TOKEN_FILE=""):
+                with muster.Client(SERVERS) as client:
+                    self.assertEqual("relative", client.call(api.WhoAmIRequest()).name)
+                (usual / "logins").rename(stray / "logins")
+                with self.assertWarnsRegex(RuntimeWarning, "XDG_CONFIG_HOME is relative"), muster.Client(SERVERS) as client:
+                    self.assertEqual("relative", client.call(api.WhoAmIRequest()).name)
+                muster._transport.ServersFile(["127.0.0.1:1"]).store(["127.0.0.1:2"])
+            self.assertEqual((["servers"], ["logins"]), (os.listdir(usual), os.listdir(stray)))
+
     def test_files_are_bounded(self) -> None:
         with self.assertRaisesRegex(muster.ConfigError, "/dev/zero: the file has more than"):
             muster.Client(token_file="/dev/zero")
