@@ -170,6 +170,9 @@ func replaceOnHangup(ctx context.Context, hangups chan os.Signal, running *agent
 	if err != nil {
 		log.Error("SIGHUP will have no effect", "error", err)
 	}
+	if signal.Ignored(syscall.SIGHUP) {
+		log.Warn("SIGHUP will not upgrade this agent: it was started with that signal ignored; start it with setsid instead of nohup")
+	}
 	for range hangups {
 		if daemon.ComesWithStop(ctx) {
 			return

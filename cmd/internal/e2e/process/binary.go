@@ -8,8 +8,10 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"sync"
+	"syscall"
 	"testing"
 
 	"muster/cmd/internal/cgroup"
@@ -96,8 +98,19 @@ func muster(t testing.TB, servers string, args []string) (code int, out, errs st
 	return cmd.ProcessState.ExitCode(), stdout.String(), stderr.String()
 }
 
+// catchIgnoredSignals gives the processes of tests the default actions, also under nohup and in a
+// background job. A child inherits an ignored signal, but no handler.
+func catchIgnoredSignals() {
+	for _, s := range []os.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT} {
+		if signal.Ignored(s) {
+			signal.Notify(make(chan os.Signal, 1), s)
+		}
+	}
+}
+
 // Main runs a package's tests, removes their temporary files, and returns the exit code.
 func Main(m interface{ Run() int }) int {
+	catchIgnoredSignals()
 	temp, err := moveTemp()
 	defer os.RemoveAll(temp)
 	defer cgroup.Sweep() // of agents that the tests have killed

@@ -23,6 +23,19 @@ await() { until grep -qs "$2" "$1"; do sleep 0.1; done; }
 trap 'kill -KILL $(jobs -p) 2>/dev/null' EXIT
 `
 
+// TestIgnoredSignals_AreNotInherited runs itself again, as a background job under nohup would.
+func TestIgnoredSignals_AreNotInherited(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"HUP", "INT", "QUIT"} {
+		require.ErrorContains(t, exec.Command("sh", "-c", "ulimit -c 0; kill -"+name+" $$").Run(), "signal: ", name)
+	}
+	if os.Getenv("TEST_IGNORES_SIGNALS") == "" {
+		const script = `trap '' HUP INT QUIT; TEST_IGNORES_SIGNALS=1 "$0" -test.run "$1"`
+		out, err := exec.Command("sh", "-c", script, os.Args[0], t.Name()).CombinedOutput()
+		require.NoError(t, err, "%s", out)
+	}
+}
+
 // TestLauncher runs scripts that treat Muster as other programs do, and compares their output.
 func TestLauncher(t *testing.T) {
 	t.Parallel()
@@ -44,6 +57,10 @@ func TestLauncher(t *testing.T) {
 			$M host --state-dir h 2> >(true) & $M world create w --procs 1 --cwd $PWD -- sh -c "$rank" >&2; await up .
 			kill $!; await got TERM; kill -HUP $!; touch saved; wait $!; echo $? $(cat got)`,
 			"0 TERM end"},
+		"an agent under nohup logs that it ignores SIGHUP": {`
+			$M server --listen $FREE --data-dir d &
+			nohup $M host --servers $FREE --state-dir h >log 2>&1 & await log 'SIGHUP will not upgrade'; await log joined; kill $!; wait $!; echo $?`,
+			"0"},
 		"a reader that has paused does not prevent the end": {`
 			mkfifo out; exec 3<>out; $M run -- sh -c 'yes & sleep 1; echo up >up; wait' >out 2>&1 & await up .; kill $!; wait $!; echo $?`,
 			"143"},
