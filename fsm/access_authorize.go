@@ -76,7 +76,7 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		}
 		return s.permitChange(r, "stop", q.GetWorlds()...)
 	case *musterv1.RestartRequest:
-		if q.GetExec() != nil && s.follows(version2) {
+		if q.GetExec() != nil && s.follows(usersOwnWorlds) {
 			return s.permitControl(r, "update", q.GetWorld())
 		}
 		return s.permitChange(r, "restart", q.GetWorld())

@@ -171,7 +171,7 @@ func checkAccessName(field, name string) *musterv1.Outcome {
 func (s *State) checkGrant(g *musterv1.Grant) *musterv1.Outcome {
 	role, roles := g.GetRole(), "operator, reader, host or proc"
 	isKnown := role >= roleOperator && role <= roleProc
-	if s.follows(version2) {
+	if s.follows(usersOwnWorlds) {
 		isKnown, roles = isKnown || role == roleUser, "operator, user, reader, host or proc"
 	}
 	if !isKnown || len(g.World) > MaxName || g.World != "" && role != roleProc {
@@ -465,7 +465,7 @@ func (s *State) checkAccessRecord(rec *musterv1.AccessRecord) error {
 // restoreAccess adds the identities of a file to a cluster that is being rebuilt, and returns the
 // valid ones. Their cluster times move to this clock, but their dates stay. Invitations expire.
 func (s *State) restoreAccess(file *State) (names []string) {
-	if s.follows(version2) && !file.follows(version2) {
+	if s.follows(CredentialsExpireByDate) && !file.follows(CredentialsExpireByDate) {
 		file.dateCredentials(file.core.WallMs)
 	}
 	shiftNs := s.core.ClockNs - file.core.ClockNs

@@ -26,7 +26,7 @@ const nsPerMs = int64(time.Millisecond)
 
 // expiryIn returns both deadlines of a lifetime that begins now.
 func (s *State) expiryIn(lifetimeNs int64) (untilNs, untilUnixMs int64) {
-	if s.follows(version2) {
+	if s.follows(CredentialsExpireByDate) {
 		untilUnixMs = dateAfter(s.core.WallMs, lifetimeNs)
 	}
 	return s.core.ClockNs + lifetimeNs, untilUnixMs
@@ -108,7 +108,7 @@ func groupOf(identity string) string {
 // refuses an agent whose identity has expired.
 func (s *State) blameExpiry(h *host, observed string) string {
 	owner := s.access.get(h.rec.Owner)
-	if !s.follows(version2) || owner == nil || s.isValid(owner) {
+	if !s.follows(lostHostNamesExpiry) || owner == nil || s.isValid(owner) {
 		return observed
 	}
 	expired := "the access of " + groupOf(owner.Name) + " has expired"

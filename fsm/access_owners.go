@@ -19,7 +19,7 @@ func (r Rights) Owner() string { return r.owner() }
 
 // leastCreator returns the role that a refusal suggests for the creation of worlds.
 func (s *State) leastCreator() musterv1.Grant_Role {
-	if s.follows(version2) {
+	if s.follows(usersOwnWorlds) {
 		return roleUser
 	}
 	return roleOperator

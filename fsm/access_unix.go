@@ -25,7 +25,7 @@ func consistsOf(text, others string) bool {
 // the cluster's secret as USER@MACHINE, so no address begins with root.
 func (s *State) checkIdentityName(name string) *musterv1.Outcome {
 	local, domain, isMail := strings.Cut(name, "@")
-	if !isMail || !s.follows(version2) {
+	if !isMail || !s.follows(namesMayBeMail) {
 		return checkAccessName("name", name)
 	}
 	if len(name) > maxMailAddress || !consistsOf(local, "._-+") || !consistsOf(domain, ".-") || local == rootOwner {
@@ -46,7 +46,7 @@ func IsUnixUser(name string) bool {
 func (s *State) checkUnixUser(g *musterv1.Grant) *musterv1.Outcome {
 	const field = "grant.unix_user"
 	switch {
-	case g.UnixUser == "" || !s.follows(version2):
+	case g.UnixUser == "" || !s.follows(grantsHaveUnixUsers):
 	case g.Role != roleUser && g.Role != roleOperator:
 		return refuseField(musterv1.Reason_REASON_INVALID, field, "a %s creates no worlds, so it needs no Unix user", RoleName(g.Role))
 	case !IsUnixUser(g.UnixUser) || g.UnixUser == "root":
@@ -59,7 +59,7 @@ func (s *State) checkUnixUser(g *musterv1.Grant) *musterv1.Outcome {
 // permitUnixUser refuses an invitation that would give its caller a Unix user.
 func (s *State) permitUnixUser(r Rights, q *musterv1.InviteRequest) *musterv1.Refusal {
 	switch rec := s.access.get(q.GetName()); {
-	case r.IsAdmin() || !r.has(roleOperator) || !s.follows(version2):
+	case r.IsAdmin() || !r.has(roleOperator) || !s.follows(grantsHaveUnixUsers):
 	case q.GetGrant().GetUnixUser() != "":
 		return r.need(false, "set a Unix user", roleOperator)
 	case s.isValid(rec) && rec.Grant.UnixUser != "":
@@ -73,7 +73,7 @@ func (s *State) permitUnixUser(r Rights, q *musterv1.InviteRequest) *musterv1.Re
 func (s *State) grantUnixUser(rec *musterv1.AccessRecord, grant *musterv1.Grant, q *musterv1.InviteRequest) *musterv1.Outcome {
 	had, asked := rec.Grant.GetUnixUser(), q.Grant.UnixUser
 	switch {
-	case !s.follows(version2):
+	case !s.follows(grantsHaveUnixUsers):
 	case asked != "" && q.NoUnixUser:
 		return refuseField(musterv1.Reason_REASON_INVALID, "no_unix_user", "set a Unix user or remove it, but not both")
 	case asked != "" && q.Uses > 1:

@@ -281,8 +281,8 @@ func (s *State) applyTermStart(t *musterv1.TermStart, raftTerm uint64) error {
 	if version > MachineVersion {
 		return fmt.Errorf("the rules are at version %d, this binary knows %d: run a newer version", version, MachineVersion)
 	}
-	upgrades := s.core.MachineVersion < version2 && version >= version2
-	if upgrades {
+	upgrades := !s.follows(LeaderSchedules) && version >= LeaderSchedules
+	if !s.follows(CredentialsExpireByDate) && version >= CredentialsExpireByDate {
 		// The later of two leaders' clocks, since only one that is behind would do harm.
 		s.dateCredentials(max(s.core.WallMs, s.entry.wallMs))
 	}
@@ -294,7 +294,7 @@ func (s *State) applyTermStart(t *musterv1.TermStart, raftTerm uint64) error {
 		s.core.Number = s.core.Epoch
 		s.core.ExecutionId = t.ExecutionId
 		defaults := DefaultSettings()
-		if !s.follows(version2) {
+		if !s.follows(LeaderSchedules) {
 			defaults = version1Settings()
 		}
 		s.core.Settings = cmp.Or(t.Settings, defaults)

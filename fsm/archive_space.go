@@ -43,7 +43,7 @@ func (s *State) AdmitArchive(caller *musterv1.Caller, a *musterv1.Archive) *must
 
 // admitArchive refuses an archive, or returns those that must go to make room for it.
 func (s *State) admitArchive(r Rights, a *musterv1.Archive) (displaced []*musterv1.ArchiveRecord, _ *musterv1.Outcome) {
-	if !s.follows(version2) {
+	if !s.follows(StoresUploads) {
 		return nil, refuseVersion1()
 	}
 	if err := ValidateArchive(a); err != nil {

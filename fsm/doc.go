@@ -88,13 +88,13 @@
 //  4. Let the generator reach the timer. TestHistories then finds a missing call of armTimer, and
 //     the tests named TestWorldTimers find a missing row, column or shift.
 //
-// A new timer changes the rules, so it has no deadline before its MachineVersion applies.
+// A new timer changes the rules, so it has no deadline before its gate applies.
 //
 // # How to change a rule
 //
 // Nodes replay old entries, and nodes of different versions run together. So once a rule was
-// released, it must keep its effect on the entries that follow it. A changed rule gets a new
-// MachineVersion and applies only while State.MachineVersion is that or later; the state moves to a
-// version when all voters know it. Texts that are stored (reasons, causes, events, answers) are
-// part of the rules. TestGolden fails if a rule changes without a new version.
+// released, it must keep its effect on the entries that follow it. A changed rule gets a gate of
+// the open version in versions.go, and applies only if State.follows that gate. The state moves to
+// a version when all voters know it. Texts that are stored (reasons, causes, events, answers) are
+// part of the rules. TestGolden fails if a rule changes without a gate.
 package fsm

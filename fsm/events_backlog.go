@@ -25,7 +25,7 @@ const (
 func (s *State) keepBacklog(rec *musterv1.WorldRecord) {
 	b := s.feedOf(rec)
 	events := unconfirmed(b)
-	if !s.follows(version2) || len(events) == 0 {
+	if !s.follows(eventsOutliveWorlds) || len(events) == 0 {
 		return
 	}
 	for bytes := sizeOfEvents(events); bytes > maxBacklogBytes && len(events) > 1; events = events[1:] {
@@ -86,7 +86,7 @@ func (s *State) advanceBacklog(i int, position, skipped uint64) {
 
 // checkBacklogs checks that each backlog has something to post, within the bounds.
 func (s *State) checkBacklogs() error {
-	if len(s.backlogs) > maxBacklogs || len(s.backlogs) > 0 && !s.follows(version2) {
+	if len(s.backlogs) > maxBacklogs || len(s.backlogs) > 0 && !s.follows(eventsOutliveWorlds) {
 		return fmt.Errorf("%d backlogs: %w", len(s.backlogs), errBounds)
 	}
 	for _, b := range s.backlogs {

@@ -165,7 +165,7 @@ func (s *State) applyNotified(n *musterv1.Notified) *musterv1.Outcome {
 		return &musterv1.Outcome{}
 	}
 	skipped := uint64(0)
-	if s.follows(version2) {
+	if s.follows(countsSkippedEvents) {
 		if n.Skipped {
 			skipped = f.Skipped + n.Position - f.Notified
 		}

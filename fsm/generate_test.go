@@ -40,7 +40,7 @@ type generator struct {
 }
 
 // newGenerator starts a cluster with small tables, which overflow soon. Every fifth one begins
-// under rules of version 1, and teams share the pool of two in seven.
+// under rules of version 1, every tenth under version 2, and teams share the pool of two in seven.
 func newGenerator(seed uint64) *generator {
 	g := &generator{Machine: fsmtest.NewMachine(), rng: rand.New(rand.NewPCG(seed, 1))}
 	s := fsm.DefaultSettings()
@@ -57,6 +57,9 @@ func newGenerator(seed uint64) *generator {
 	start := fsmtest.TermStart(s)
 	if seed%5 == 4 {
 		start.MachineVersion, s.UnrequestedDevices, s.MinRunNs, s.PreemptWaitNs = 1, "", 0, 0
+	}
+	if seed%10 == 3 {
+		start.MachineVersion = 2
 	}
 	if seed%7 < 2 {
 		start.Fingerprints, g.ending, g.obedient = []string{"aaaa"}, 1, 90
@@ -90,7 +93,7 @@ func (g *generator) Step() fsm.Applied {
 		return g.restoreStep()
 	case n < 10:
 		return g.impostorStep()
-	case n < 11 && !g.State.Schedules():
+	case n < 11 && g.State.MachineVersion() < fsm.MachineVersion:
 		upgrade(g.Machine)
 		return fsm.Applied{}
 	}

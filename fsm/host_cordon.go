@@ -83,7 +83,7 @@ func (s *State) drain(h *host, q *musterv1.ScheduleHostRequest) (operation uint6
 
 // vacateIdle takes the places from a host in which all programs have ended.
 func (s *State) vacateIdle(h *host) {
-	if !s.follows(version2) {
+	if !s.follows(drainVacatesIdlePlaces) {
 		return
 	}
 	for _, p := range slices.Clone(h.places) {

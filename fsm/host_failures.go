@@ -44,7 +44,7 @@ func (s *State) noteFailure(h *host, w *world, cause *musterv1.Cause) {
 // signatureOf returns the HostFailure.signature of a cause. It ignores arguments and digits, in
 // which the jobs of a sweep differ.
 func (s *State) signatureOf(w *world, cause *musterv1.Cause) uint64 {
-	if !s.follows(version2) || cause.Fault != musterv1.Cause_FAULT_UNSPECIFIED {
+	if !s.follows(cordonNeedsOwnFailures) || cause.Fault != musterv1.Cause_FAULT_UNSPECIFIED {
 		return 0
 	}
 	end := strings.Map(func(r rune) rune {
@@ -84,14 +84,14 @@ func (s *State) cordonOffender(w *world) {
 	if h == nil || limit == 0 {
 		return
 	}
-	if s.follows(version2) {
+	if s.follows(cordonNeedsOwnFailures) {
 		s.acquit(h, s.signatureOf(w, w.rec.FirstCause), limit)
 	}
 	failures := s.recentFailures(h)
 	if len(failures) < limit || h.rec.Scheduling.GetState() != musterv1.Scheduling_STATE_UNSPECIFIED {
 		return
 	}
-	if s.follows(version2) {
+	if s.follows(cordonNeedsOwnFailures) {
 		if failures = s.ownFailures(h); len(failures) < limit || !s.canSpare(h) {
 			return
 		}
@@ -99,7 +99,7 @@ func (s *State) cordonOffender(w *world) {
 	last := failures[len(failures)-1]
 	s.setScheduling(h, musterv1.Scheduling_STATE_CORDONED,
 		fmt.Sprintf("%s within 24 hours, the last in world %s: %s", plural(uint32(len(failures)), "failure"), last.World, last.Text), "")
-	if s.follows(version2) {
+	if s.follows(cordonNeedsOwnFailures) {
 		s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Scheduling.ForFailures = true })
 	}
 }

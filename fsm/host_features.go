@@ -86,7 +86,7 @@ func (h *host) lacks(feature string) bool { return !slices.Contains(h.rec.Spec.G
 // servers need not join again.
 func (s *State) declareFeatures(hm *musterv1.HelloMember) {
 	h := s.hostAt(hm.Proc.GetRank())
-	if !s.follows(version2) || h == nil {
+	if !s.follows(HostsDeclareFeatures) || h == nil {
 		return
 	}
 	spec := h.rec.Spec

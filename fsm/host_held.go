@@ -67,7 +67,7 @@ func (s *State) reportHeld(h *musterv1.HeldRank, byItsHost bool) *musterv1.Verdi
 	if h.Started && rec.assigned() != musterv1.Assignment_STATE_STARTED {
 		rec = s.rankStarted(w, slot, rec)
 	}
-	runs := rec.assigned() == musterv1.Assignment_STATE_STARTED || !s.follows(version2)
+	runs := rec.assigned() == musterv1.Assignment_STATE_STARTED || !s.follows(startingRankIsLostWithHost)
 	if runs && isLost(rec) && !rec.claimed && w.rec.Stop == 0 {
 		s.rankReturned(w, slot, rec)
 	}

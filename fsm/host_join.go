@@ -43,7 +43,7 @@ func (s *State) joinPool(j *musterv1.JoinRequest) *musterv1.Outcome {
 
 // renamedHost returns the host that keeps its ranks under the name of a join; nil if there is none.
 func (s *State) renamedHost(j *musterv1.JoinRequest) *host {
-	if h := s.pool.byKey[j.Key]; h != nil && h.name != j.Machine && j.Rename && j.Resumes && s.follows(version2) {
+	if h := s.pool.byKey[j.Key]; h != nil && h.name != j.Machine && j.Rename && j.Resumes && s.follows(hostsMayRename) {
 		return h
 	}
 	return nil
@@ -246,7 +246,7 @@ func (s *State) hostReturned(h *host, earlier *record) {
 // that of rank 0.
 func (s *State) declareAddress(hm *musterv1.HelloMember) {
 	h := s.hostAt(hm.Proc.GetRank())
-	if !s.follows(version2) || h == nil || hm.Address == "" || len(hm.Address) > MaxName || hm.Address == s.hostRecord(h).address() {
+	if !s.follows(hostsMayChangeAddress) || h == nil || hm.Address == "" || len(hm.Address) > MaxName || hm.Address == s.hostRecord(h).address() {
 		return
 	}
 	earlier := s.hostRecord(h)
@@ -260,7 +260,7 @@ func (s *State) declareAddress(hm *musterv1.HelloMember) {
 // accepted get a new incarnation, because the agent may have acted on them.
 func (s *State) hostRestarted(h *host) {
 	s.endRanksOf(h, "its host was restarted", s.unassign)
-	if s.follows(version2) {
+	if s.follows(restartAwaitsOrders) {
 		s.hostTargetsDone(h, false) // those of mayStillStart: the new agent never had their orders
 	}
 	for _, p := range h.places {

@@ -18,7 +18,7 @@ const maxFormerHosts = 2048
 // waitingWorld returns the world that a command of the scheduler means, if it still waits.
 func (s *State) waitingWorld(generation uint64, attempt uint32) (*world, error) {
 	switch w := s.byGeneration[generation]; {
-	case !s.follows(version2):
+	case !s.follows(LeaderSchedules):
 		return nil, errors.New("rules of version 1 place worlds by themselves")
 	case w == nil || w.rec.Attempt != attempt || len(w.vacant) == 0 || s.core.Phase != musterv1.Phase_PHASE_RUNNING:
 		return nil, fmt.Errorf("attempt %d of generation %d does not wait for hosts", attempt, generation)

@@ -214,7 +214,7 @@ func (s *State) putPlace(w *world, place uint32, h *host) {
 // beforePlacesChange records the usage of the places that w has had, and lets the scheduler and the
 // world's time follow the change.
 func (s *State) beforePlacesChange(w *world) {
-	if s.follows(version2) {
+	if s.follows(LeaderSchedules) {
 		s.charge(w)
 		s.worldChanged(w)
 		s.touch(w)

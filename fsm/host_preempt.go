@@ -159,7 +159,7 @@ func wasPreempted(w *musterv1.WorldRecord) bool {
 // noteSave adds to the progress of a rank when it last ended a save. For agents that do not say so,
 // it is when the rank left the phase. Others know that a save can contain further phases.
 func (s *State) noteSave(w *world, rec *record, now *musterv1.Progress, p *musterv1.RankProgress) {
-	if !s.follows(version2) {
+	if !s.follows(preemptionAwaitsSaves) {
 		return
 	}
 	switch before := rec.extras().progress; {

@@ -20,7 +20,7 @@ const maxMoves = 10
 // noteUnwell stores whether a host says in its hello that it cannot start programs.
 func (s *State) noteUnwell(hm *musterv1.HelloMember) {
 	h, why := s.hostAt(hm.Proc.GetRank()), clip(hm.Unwell)
-	if !s.follows(version2) || h == nil || h.rec.Unwell == why {
+	if !s.follows(unwellHostsAreSetAside) || h == nil || h.rec.Unwell == why {
 		return
 	}
 	was := h.rec.Unwell
@@ -53,7 +53,9 @@ func (s *State) UnwellHosts() (hosts []UnwellHost) {
 }
 
 // isUnwell reports whether an exit says that its host could not start the program.
-func (s *State) isUnwell(exit *musterv1.Exit) bool { return exit.GetUnwell() && s.follows(version2) }
+func (s *State) isUnwell(exit *musterv1.Exit) bool {
+	return exit.GetUnwell() && s.follows(unwellHostsAreSetAside)
+}
 
 // hostRefused applies that a host did not start a rank of w. The place goes to another host if no
 // other rank there has started. It stays until the host has refused all ranks there, since it may

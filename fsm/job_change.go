@@ -15,7 +15,7 @@ func (s *State) applyChangeJob(q *musterv1.ChangeJobRequest) *musterv1.Outcome {
 	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
 		j := s.job(q.GetJob())
 		switch {
-		case !s.follows(version2):
+		case !s.follows(runsJobs):
 			return refuseVersion1()
 		case j == nil:
 			return refuseNoJob(q.GetJob())

@@ -21,7 +21,7 @@ const (
 func (s *State) applySubmitJob(q *musterv1.SubmitJobRequest) *musterv1.Outcome {
 	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
 		switch {
-		case !s.follows(version2):
+		case !s.follows(runsJobs):
 			return refuseVersion1()
 		case s.core.Phase != musterv1.Phase_PHASE_RUNNING:
 			return s.refusePhase()

@@ -33,7 +33,7 @@ func (s *State) endRank(w *world, slot Slot, present *record, reported *musterv1
 	first := clipExit(reported, maxLines) // stored if this is the first cause of the world's trouble; it has more lines
 	exit := clipExit(reported, maxText)
 	exit.Usage = s.keptUsage(reported)
-	if refused && s.follows(version2) {
+	if refused && s.follows(unwellHostsAreSetAside) {
 		first.Lost, first.Unwell, exit.Lost = true, true, true
 	}
 	text := clip(describeExit(exit))

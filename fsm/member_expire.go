@@ -40,7 +40,7 @@ func (s *State) emitLost(kind musterv1.Event_Kind, what string, lost []*record) 
 		first, n := lost[0], 0
 		var ranks []uint32
 		alike := func(rec *record) bool {
-			return rec.world() == first.world() && rec.role() == first.role() && (rec.cause() == first.cause() || !s.follows(version2))
+			return rec.world() == first.world() && rec.role() == first.role() && (rec.cause() == first.cause() || !s.follows(lostEventsSplitByCause))
 		}
 		for ; n < len(lost) && alike(lost[n]); n++ {
 			ranks = append(ranks, lost[n].rank)
@@ -125,7 +125,7 @@ func (s *State) loseMember(slot Slot, present *record, health musterv1.Health, c
 
 // awaitsStart reports whether a host has accepted a rank and not started it yet.
 func (s *State) awaitsStart(rec *record) bool {
-	return s.follows(version2) && rec.assigned() == musterv1.Assignment_STATE_ACCEPTED && !hasBegun(rec)
+	return s.follows(startingRankIsLostWithHost) && rec.assigned() == musterv1.Assignment_STATE_ACCEPTED && !hasBegun(rec)
 }
 
 // returned returns a copy of a rank whose program no longer speaks for it.

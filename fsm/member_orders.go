@@ -81,7 +81,7 @@ func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
 		LocalRank: rec.rank - from, LocalWorldSize: to - from, Place: place, Places: PlacesOf(w.rec), Devices: devices,
 		MasterAddress: w.rec.MasterAddress, MasterPort: w.rec.MasterPort, ProcTimeoutNs: w.rec.Timeouts.GetProcTimeoutNs(),
 		Pass: s.passOf(w, rec), ClusterId: s.core.ClusterId, Created: w.rec.Created, Upload: s.ArchiveOf(w.rec), Environment: s.environmentOf(w.rec.Spec),
-		UnixUser: w.rec.UnixUser, Unprivileged: w.rec.Unprivileged, RelaysPmi: s.follows(version2),
+		UnixUser: w.rec.UnixUser, Unprivileged: w.rec.Unprivileged, RelaysPmi: s.follows(relaysPMI),
 		Attempt: w.rec.Attempt, MaxRestarts: w.rec.Spec.GetRestart().GetMaxRestarts(), Hang: w.rec.Spec.GetHang(),
 		OnlyDevices: onlyDevices, Resources: w.rec.Spec.Resources,
 	})
@@ -93,7 +93,7 @@ func (s *State) devicesOf(w *world, place, localRank uint32) (devices []string, 
 	p, _ := w.places.Get(place)
 	switch each, h := w.rec.Spec.GetExec().GetDevicesPerProc(), s.hostAt(p.Host); {
 	case each > 0:
-		return p.Devices[localRank*each : (localRank+1)*each], s.follows(version2)
+		return p.Devices[localRank*each : (localRank+1)*each], s.follows(ordersHideOtherDevices)
 	case h.lacks(featureGPUs):
 		return nil, false
 	default:
@@ -193,7 +193,7 @@ func (s *State) accepted(addressee id.Seat, highest uint64) {
 		} else {
 			op := s.stops[d.operation]
 			s.updateTarget(op, op.index[d.subject], func(t *musterv1.StopTarget) { t.Accepted = true })
-			if _, rec := s.lookup(d.subject); s.follows(version2) && d.kind == orderStopRank && rec.assigned() == musterv1.Assignment_STATE_ENDED {
+			if _, rec := s.lookup(d.subject); s.follows(restartAwaitsOrders) && d.kind == orderStopRank && rec.assigned() == musterv1.Assignment_STATE_ENDED {
 				s.targetDone(s.worlds[d.subject.World], rec.ref(), notStarted) // see mayStillStart
 			}
 		}

@@ -23,7 +23,7 @@ const (
 
 // addWarnings copies the warnings of a host's report to the progress that is stored.
 func (s *State) addWarnings(now *musterv1.Progress, p *musterv1.RankProgress) {
-	if !s.follows(version2) {
+	if !s.follows(progressHasWarnings) {
 		return
 	}
 	now.Unreadable = clipTo(p.Unreadable, MaxUnreadable)

@@ -30,7 +30,7 @@ func (n usageNumbers) message() *musterv1.RankUsage {
 
 // keptUsage returns what the state stores of the usage in an exit.
 func (s *State) keptUsage(reported *musterv1.Exit) *musterv1.RankUsage {
-	if !s.follows(version2) {
+	if !s.follows(exitsKeepUsage) {
 		return nil
 	}
 	return usageNumbersOf(reported).message()

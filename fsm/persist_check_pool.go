@@ -93,7 +93,7 @@ func (s *State) checkWaiting(w *world) error {
 	if w.rec.Stop == 0 {
 		vacant = s.vacantPlaces(w)
 	}
-	if !slices.Equal(vacant, w.vacant) || (len(vacant) > 0 && !s.follows(version2)) != (w.demand != nil) {
+	if !slices.Equal(vacant, w.vacant) || (len(vacant) > 0 && !s.follows(LeaderSchedules)) != (w.demand != nil) {
 		return fmt.Errorf("world %s wants hosts for places %v, but waits for %v", w.rec.World, vacant, w.vacant)
 	}
 	if w.rec.Gang != 0 && (w.places.Len() > 0 || w.rec.Spec.GetExec() == nil) {

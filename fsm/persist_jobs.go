@@ -58,7 +58,7 @@ func (s *State) checkJobRecord(rec *musterv1.JobRecord) error {
 		return fmt.Errorf("%s: %s", refusal.Field, refusal.Message)
 	}
 	cause := rec.FirstCause
-	ok := s.follows(version2) && rec.Condition != nil && len(rec.Roles) == len(rec.Spec.Roles) && proto.Size(rec.Spec) <= MaxRequest &&
+	ok := s.follows(runsJobs) && rec.Condition != nil && len(rec.Roles) == len(rec.Spec.Roles) && proto.Size(rec.Spec) <= MaxRequest &&
 		rec.Generation != 0 && rec.Generation <= s.core.Generation && s.areDrawn(rec.Ended, cause.GetNumber()) &&
 		s.arePast(rec.Condition.SinceNs, cause.GetAtNs()) && isFinal(rec.Condition.Status) == (rec.Ended != 0) &&
 		(rec.End == nil || isFinal(rec.End.Status)) && fits(rec.Condition, maxText) && fits(rec.End, maxText) &&

@@ -157,7 +157,7 @@ func (s *State) applyRestoreCommit(c *musterv1.RestoreCommit) *musterv1.Outcome 
 // does not visit every member.
 func (s *State) adopt(file *State, unixMicros uint64) {
 	shift := s.core.ClockNs - file.core.ClockNs
-	upgrades := s.follows(version2) && !file.follows(version2)
+	upgrades := s.follows(LeaderSchedules) && !file.follows(LeaderSchedules)
 	core := file.core
 	core.ClusterId = s.core.ClusterId
 	core.ClockNs, core.WallMs = s.core.ClockNs, s.core.WallMs

@@ -19,20 +19,20 @@ type PoolChanges struct {
 
 func (s *State) hostChanged(h *host) {
 	c := &s.entry.effects.Pool
-	if n := len(c.Hosts); s.follows(version2) && (n == 0 || c.Hosts[n-1] != h.rec.Number) {
+	if n := len(c.Hosts); s.follows(LeaderSchedules) && (n == 0 || c.Hosts[n-1] != h.rec.Number) {
 		c.Hosts = append(c.Hosts, h.rec.Number)
 	}
 }
 
 func (s *State) worldChanged(w *world) {
 	c := &s.entry.effects.Pool
-	if n := len(c.Worlds); s.follows(version2) && (n == 0 || c.Worlds[n-1] != w.rec.Generation) {
+	if n := len(c.Worlds); s.follows(LeaderSchedules) && (n == 0 || c.Worlds[n-1] != w.rec.Generation) {
 		c.Worlds = append(c.Worlds, w.rec.Generation)
 	}
 }
 
 // Schedules reports whether the rules leave placement to the leader's scheduler.
-func (s *State) Schedules() bool { return s.follows(version2) }
+func (s *State) Schedules() bool { return s.follows(LeaderSchedules) }
 
 // WholePool returns changes that name all hosts and worlds.
 func (s *State) WholePool() PoolChanges {

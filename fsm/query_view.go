@@ -425,7 +425,7 @@ func (s *State) noteMember(w *world, slot Slot) notedMember {
 		if h := s.hostOf(w, m.rec.rank); h != nil {
 			m.lastReport = s.lastReport.at(h.slot)
 		} else {
-			m.waits = s.follows(version2) && m.rec.assigned() == musterv1.Assignment_STATE_ASSIGNED
+			m.waits = s.follows(waitingRankHasNoMachine) && m.rec.assigned() == musterv1.Assignment_STATE_ASSIGNED
 		}
 	}
 	return m

@@ -79,7 +79,7 @@ func (s *State) whyWaiting(w *world) string {
 	asks, need, perHost, perOwn := demandOf(w), len(w.vacant), maxPerHost, 1
 	onlyReserved, format := OnlyReserved(w.rec.Spec), "waits for %d of %d hosts"
 	switch whole := need == int(PlacesOf(w.rec)); {
-	case !s.follows(version2):
+	case !s.follows(LeaderSchedules):
 	case w.rec.ProcsPerHostChosen && whole && w.rec.Spec.GetExec() != nil && Size(w.rec.Spec) > 1:
 		asks.ranks, need, perOwn, format = 1, int(Size(w.rec.Spec)), maxPerHost, "waits for hosts for %d of %d ranks"
 	case !MayShareHosts(w.rec):
@@ -93,7 +93,7 @@ func (s *State) whyWaiting(w *world) string {
 	}
 	text := fmt.Sprintf(format, max(need-places, 1), need)
 	switch {
-	case places >= need && s.follows(version2):
+	case places >= need && s.follows(LeaderSchedules):
 		return WaitsForTurn
 	case w.rec.Spec.GetReservedOnly():
 		text += fmt.Sprintf(" that are reserved for it: the pool has %d", c.hosts)
@@ -109,7 +109,7 @@ func (s *State) whyWaiting(w *world) string {
 			text += fmt.Sprintf(", %d %s", n, asks.printObstacle(o))
 		}
 	}
-	if len(c.obstacles) == 0 && len(c.fit) == 1 && most(c.idle) >= need && s.follows(version2) {
+	if len(c.obstacles) == 0 && len(c.fit) == 1 && most(c.idle) >= need && s.follows(LeaderSchedules) {
 		text += ", partly busy"
 	}
 	if places >= need {

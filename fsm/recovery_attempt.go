@@ -69,7 +69,7 @@ func (s *State) nextAttempt(w *world) {
 // isOnItsWay reports whether a host that stays is starting a rank. The program may run already, so
 // the failure of another rank is no reason to start it again.
 func (s *State) isOnItsWay(w *world, rec *record) bool {
-	if !s.follows(version2) || hasBegun(rec) || rec.order == 0 {
+	if !s.follows(restartSparesStartingRanks) || hasBegun(rec) || rec.order == 0 {
 		return false
 	}
 	p, ok := w.places.Get(placeOf(w.rec, rec.rank))
@@ -87,7 +87,7 @@ func (s *State) nextPause(w *world) int64 {
 		return max(w.rec.PausedUntilNs-s.core.ClockNs, 0)
 	}
 	before, lived := w.rec.PauseNs, cause.GetAtNs()-w.rec.AttemptSinceNs
-	if policy.FirstAtOnce && s.follows(version2) && (w.rec.Restarts == 0 || lived >= pausesLived*max(before, policy.PauseNs)) {
+	if policy.FirstAtOnce && s.follows(firstRestartMaySkipPause) && (w.rec.Restarts == 0 || lived >= pausesLived*max(before, policy.PauseNs)) {
 		return 0
 	}
 	if w.rec.Restarts == 0 || lived >= pausesLived*before {

@@ -34,7 +34,7 @@ func (s *State) blameHost(w *world, h *host, text string) {
 func (s *State) blameLost(w *world, rec *record, exit *musterv1.Exit, text string, witnessed bool) {
 	c, h := w.rec.FirstCause, s.hostOf(w, rec.rank)
 	op, i := s.openTarget(w, rec.ref())
-	if !s.follows(version2) || h == nil || op == nil || c.GetExit() == nil || c.Fault != musterv1.Cause_FAULT_UNSPECIFIED ||
+	if !s.follows(shutdownTakesTheBlame) || h == nil || op == nil || c.GetExit() == nil || c.Fault != musterv1.Cause_FAULT_UNSPECIFIED ||
 		w.rec.Restarting == musterv1.RestartPolicy_RANKS_FAILED || s.faultOf(w, rec, exit) != musterv1.Cause_FAULT_HOST {
 		return
 	}

@@ -60,7 +60,7 @@ func (s *State) faultOf(w *world, rec *record, exit *musterv1.Exit) musterv1.Cau
 // bound it would start again for ever, and without a pause.
 func (s *State) isLostTooOften(w *world, exit *musterv1.Exit) bool {
 	failed := func(e *musterv1.Exit) bool { return e.GetLost() && exitCode(e) != 0 && !wasNotStarted(e) }
-	if !s.follows(version2) || !failed(exit) {
+	if !s.follows(repeatedLossesCount) || !failed(exit) {
 		return false
 	}
 	n := 0

@@ -15,7 +15,7 @@ const maxCounted = 256
 
 // areIndependent reports whether the steps of one rank of a world say nothing about the others.
 func (s *State) areIndependent(rec *musterv1.WorldRecord) bool {
-	return s.follows(version2) && rec.Spec.GetRestart().GetRanks() == musterv1.RestartPolicy_RANKS_FAILED
+	return s.follows(restartsCountPerRank) && rec.Spec.GetRestart().GetRanks() == musterv1.RestartPolicy_RANKS_FAILED
 }
 
 // restartsUsed returns the number of restarts that count now.
@@ -56,7 +56,7 @@ func (s *State) countRestart(w *world) (n uint32, listed []*musterv1.CountedRest
 	n, listed = s.countedRestarts(w)
 	cause := w.rec.FirstCause
 	counts := cause.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED
-	if !counts && !s.follows(version2) {
+	if !counts && !s.follows(freeRestartRecounts) {
 		return w.rec.Restarts, nil
 	}
 	if counts {

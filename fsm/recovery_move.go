@@ -51,7 +51,7 @@ func Lacking(w *musterv1.WorldRecord) (hosts []string) {
 // restart policy no program may run twice, so none must have started.
 func (s *State) triesElsewhere(w *world, rank uint32, exit *musterv1.Exit) bool {
 	p, placed := w.places.Get(placeOf(w.rec, rank))
-	if !s.follows(version2) || !placed || !wasNotStarted(exit) || !stopsOnFailure(w.rec.Spec) || len(Lacking(w.rec)) >= maxLacking {
+	if !s.follows(failuresTryOtherHosts) || !placed || !wasNotStarted(exit) || !stopsOnFailure(w.rec.Spec) || len(Lacking(w.rec)) >= maxLacking {
 		return false
 	}
 	noneHasRun := PlacesOf(w.rec) == 1 && w.alive.all+w.completed == 0 && !w.rec.Condition.WasLive
@@ -86,7 +86,7 @@ func (s *State) hasOtherHost(w *world, p *musterv1.PlaceRecord, failures int) (f
 func (s *State) leaveFailingHost(w *world, cause *musterv1.Cause) {
 	h, failures := s.pool.byName[cause.GetMachine()], FailuresOn(w.rec, cause.GetMachine())
 	failsOften := cause.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED && failures >= FailuresToMove
-	if !s.follows(version2) || h == nil || !isMissing(cause) && (!failsOften || w.places.Len() < int(PlacesOf(w.rec))) {
+	if !s.follows(failuresTryOtherHosts) || h == nil || !isMissing(cause) && (!failsOften || w.places.Len() < int(PlacesOf(w.rec))) {
 		return
 	}
 	claim, othersRun := &musterv1.Place{}, w.alive.all > 0 || s.mayRunAny(w, 0, Size(w.rec.Spec))

@@ -24,7 +24,7 @@ func (s *State) ranksToRenew(w *world) musterv1.RestartPolicy_Ranks {
 func (s *State) mustMove(w *world, rank uint32) bool {
 	c := w.rec.FirstCause
 	p, placed := w.places.Get(placeOf(w.rec, rank))
-	if s.follows(version2) && placed && c.GetMachine() != "" && placeOf(w.rec, c.Rank) == p.Place && s.hostAt(p.Host).withholds(p) {
+	if s.follows(withheldDevicesMovePlace) && placed && c.GetMachine() != "" && placeOf(w.rec, c.Rank) == p.Place && s.hostAt(p.Host).withholds(p) {
 		return true
 	}
 	return w.mustLeave(s.hostOf(w, rank)) || c.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED && c.GetMachine() != "" && c.GetRank() == rank
@@ -45,7 +45,7 @@ func (s *State) judge(w *world) *musterv1.Condition {
 	case policy == nil, cause.GetExit().GetUnwell() && !w.mayMove():
 	case cause.GetFault() != musterv1.Cause_FAULT_UNSPECIFIED:
 		return nil
-	case isFirst && (code == 126 || code == 127) && (wasNotStarted(cause.GetExit()) || !s.follows(version2)):
+	case isFirst && (code == 126 || code == 127) && (wasNotStarted(cause.GetExit()) || !s.follows(onlyUnstartedGivesUpAtOnce)):
 	case slices.Contains(policy.GiveUpOn, code):
 		text = fmt.Sprintf("exit code %d ends it: %s", code, text)
 	case s.restartsUsed(w) < policy.MaxRestarts:

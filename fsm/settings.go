@@ -164,20 +164,20 @@ var settings = slices.Concat(timeouts, []settable{
 	{name: "events", least: 100, most: 100_000, count: func(s *musterv1.Settings) *uint32 { return &s.Events }},
 	{name: "world-events", least: 1, most: 1000, count: func(s *musterv1.Settings) *uint32 { return &s.WorldEvents }},
 	{name: "notify", url: func(s *musterv1.Settings) *string { return &s.Notify }},
-	{name: "notify-allow", since: version2, listKind: SettingList, list: func(s *musterv1.Settings) *string { return &s.NotifyAllow }},
+	{name: "notify-allow", since: limitsReceivers, listKind: SettingList, list: func(s *musterv1.Settings) *string { return &s.NotifyAllow }},
 	{
-		name: "unrequested-devices", since: version2, listKind: SettingChoice,
+		name: "unrequested-devices", since: LeaderSchedules, listKind: SettingChoice,
 		list: func(s *musterv1.Settings) *string { return &s.UnrequestedDevices },
 	},
-	{name: "topology", since: version2, listKind: SettingKeys, list: func(s *musterv1.Settings) *string { return &s.Topology }},
-	{name: "min-run", since: version2, most: year, duration: func(s *musterv1.Settings) *int64 { return &s.MinRunNs }},
-	{name: "preempt-wait", since: version2, most: day, duration: func(s *musterv1.Settings) *int64 { return &s.PreemptWaitNs }},
+	{name: "topology", since: LeaderSchedules, listKind: SettingKeys, list: func(s *musterv1.Settings) *string { return &s.Topology }},
+	{name: "min-run", since: LeaderSchedules, most: year, duration: func(s *musterv1.Settings) *int64 { return &s.MinRunNs }},
+	{name: "preempt-wait", since: LeaderSchedules, most: day, duration: func(s *musterv1.Settings) *int64 { return &s.PreemptWaitNs }},
 	{
-		name: "upload-limit", since: version2, least: 1 << 10, most: maxUploadLimit, unset: defaultUploadLimit,
+		name: "upload-limit", since: StoresUploads, least: 1 << 10, most: maxUploadLimit, unset: defaultUploadLimit,
 		size: func(s *musterv1.Settings) *int64 { return &s.UploadLimitBytes },
 	},
 	{
-		name: "upload-space", since: version2, least: 1 << 10, most: 1 << 40, unset: defaultUploadSpace,
+		name: "upload-space", since: StoresUploads, least: 1 << 10, most: 1 << 40, unset: defaultUploadSpace,
 		size: func(s *musterv1.Settings) *int64 { return &s.UploadSpaceBytes },
 	},
 })

@@ -7,16 +7,6 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// MachineVersion is the newest version of the rules that this binary knows.
-const MachineVersion = 2
-
-// version2 leaves placement to the leader's scheduler, lets credentials expire by the calendar,
-// worlds need features of hosts, and restarts wait for orders that are on their way.
-const version2 = 2
-
-// follows reports whether the rules of a version apply.
-func (s *State) follows(version uint32) bool { return s.core.MachineVersion >= version }
-
 // State is the replicated state of a cluster. Create it with New. It is not safe for concurrent
 // use.
 type State struct {

@@ -114,7 +114,7 @@ func (s *State) checkTeamTime(field, team string, spec *musterv1.WorldSpec, limi
 // applySetTeam changes the limits of a team.
 func (s *State) applySetTeam(q *musterv1.SetTeamRequest) *musterv1.Outcome {
 	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
-		if !s.follows(version2) {
+		if !s.follows(teamsHaveLimits) {
 			return refuseVersion1()
 		}
 		present, exists := s.teams.Get(q.GetTeam())

@@ -68,7 +68,7 @@ func (c calendar) uncharged(rec *musterv1.WorldRecord, held Room) iter.Seq[*must
 // charge records the usage of w up to now.
 func (s *State) charge(w *world) {
 	now := nonZero(s.core.ClockNs)
-	if !s.follows(version2) || OnlyReserved(w.rec.Spec) || w.rec.ChargedNs == now {
+	if !s.follows(teamsAreCharged) || OnlyReserved(w.rec.Spec) || w.rec.ChargedNs == now {
 		return
 	}
 	for u := range s.calendar().uncharged(w.rec, w.held) {

@@ -197,7 +197,7 @@ func (s *State) Deadline(t Timer) (atNs int64, ok bool) {
 		}
 		return s.expiryDeadline(rec, s.lastReport.at(t.Slot)), hasLease(rec)
 	case TimerPlacement:
-		return 0, s.core.PlaceFrom == t.ID && s.byGeneration[t.ID] != nil && !s.follows(version2)
+		return 0, s.core.PlaceFrom == t.ID && s.byGeneration[t.ID] != nil && !s.follows(LeaderSchedules)
 	case TimerStop:
 		if op := s.stops[t.ID]; op != nil && !op.rec.Done {
 			return s.withGrace(op.rec.DeadlineNs), true

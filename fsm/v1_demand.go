@@ -33,7 +33,7 @@ func (d *countedDemand) count(h *host, by int) {
 
 // countDemandFor makes sure that w has counts. New counts take a visit of every cohort.
 func (s *State) countDemandFor(w *world) {
-	if w.demand != nil || s.follows(version2) {
+	if w.demand != nil || s.follows(LeaderSchedules) {
 		return
 	}
 	asks := demandOf(w)

@@ -19,7 +19,7 @@ const maxSearched = 2_000
 // gets all its hosts at once, or none.
 func (s *State) fillPlaces() {
 	grown := s.pool.grown
-	if s.pool.grown = false; !grown || s.follows(version2) {
+	if s.pool.grown = false; !grown || s.follows(LeaderSchedules) {
 		return
 	}
 	rest := s.placeFrom(0)

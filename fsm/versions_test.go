@@ -6,12 +6,14 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/testrun/need"
+	"muster/fsm"
 )
 
 // closableGates replaces State.follows. The use of a gate that CLOSED_GATE names never applies.
@@ -47,6 +49,22 @@ func TestGates_AreHeldByGoldens(t *testing.T) {
 	}
 }
 
+// releasedGates returns the gates of all versions but the open one, which has no goldens yet.
+func releasedGates(t *testing.T) (gates []string) {
+	source, err := os.ReadFile("versions.go")
+	require.NoError(t, err)
+	open := fmt.Sprint(fsm.MachineVersion)
+	if _, err := os.Stat(goldenDir + "/v" + open + ".zip"); err == nil {
+		open = ""
+	}
+	for _, gate := range regexp.MustCompile(`(?m)^\t(\w+) += version(\d+)`).FindAllStringSubmatch(string(source), -1) {
+		if gate[2] != open {
+			gates = append(gates, gate[1])
+		}
+	}
+	return gates
+}
+
 // buildWithClosableGates returns the binary of these tests, and the uses of gates as FILE:LINE.N.
 func buildWithClosableGates(t *testing.T) (binary string, uses []string) {
 	dir, replace := t.TempDir(), map[string]string{}
@@ -55,6 +73,7 @@ func buildWithClosableGates(t *testing.T) (binary string, uses []string) {
 		require.NoError(t, os.WriteFile(replace[name], []byte(text), 0o600))
 	}
 	overlay("closable_gates.go", closableGates)
+	released := regexp.MustCompile(`\.follows\((` + strings.Join(releasedGates(t), "|") + `)\)`)
 	names, err := filepath.Glob("*.go")
 	require.NoError(t, err)
 	for _, name := range names {
@@ -65,9 +84,10 @@ func buildWithClosableGates(t *testing.T) (binary string, uses []string) {
 		require.NoError(t, err)
 		lines := strings.Split(string(source), "\n")
 		for i := range lines {
-			for n := range strings.Count(lines[i], ".follows(") {
-				uses = append(uses, fmt.Sprintf("%s:%d.%d", name, i+1, n+1))
-				lines[i] = strings.Replace(lines[i], ".follows(", fmt.Sprintf(".followsAt(%q, ", uses[len(uses)-1]), 1)
+			for n, call := range released.FindAllStringSubmatch(lines[i], -1) {
+				use := fmt.Sprintf("%s:%d.%d", name, i+1, n+1)
+				lines[i] = strings.Replace(lines[i], call[0], fmt.Sprintf(".followsAt(%q, %s)", use, call[1]), 1)
+				uses = append(uses, use)
 			}
 		}
 		overlay(name, strings.Join(lines, "\n"))

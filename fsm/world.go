@@ -100,7 +100,7 @@ func (s *State) putWorld(w *world, rec *musterv1.WorldRecord) {
 	if w.places.Len()+len(w.vacant) > 0 {
 		s.worldChanged(w)
 	}
-	if s.entry.digest.world(w); !s.follows(version2) {
+	if s.entry.digest.world(w); !s.follows(hashesWorldOncePerCommand) {
 		s.entry.digest.flushWorlds()
 	}
 }

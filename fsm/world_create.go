@@ -81,8 +81,10 @@ func (s *State) specify(w *world, spec *musterv1.WorldSpec) {
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 		rec.Spec, rec.Attempt = asStored(spec), 1
 		rec.AttemptSinceNs = s.core.ClockNs
-		if s.follows(version2) {
+		if s.follows(usersOwnWorlds) {
 			s.entry.rights.sign(rec)
+		}
+		if s.follows(LeaderSchedules) {
 			rec.SlotGpus = s.core.Settings.GetUnrequestedDevices() == DevicesBySlot && !OnlyReserved(spec) && !namesGPUs(spec)
 		}
 		rec.Timeouts = resolve(spec.GetTimeouts(), s.core.Settings.GetTimeouts())

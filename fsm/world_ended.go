@@ -120,7 +120,7 @@ func (s *State) dropEnded(i int) {
 // dropOf describes the record of a world that was just dropped, so that hosts can delete its logs.
 // Only dropSurplusEnded leaves the list of ended worlds full.
 func (s *State) dropOf(rec *musterv1.WorldRecord) *musterv1.WorldDrop {
-	if rec.Ended == 0 || !s.follows(version2) {
+	if rec.Ended == 0 || !s.follows(dropsDescribeWorlds) {
 		return nil
 	}
 	return &musterv1.WorldDrop{

@@ -50,7 +50,7 @@ func (s *State) evictUnstarted(w *world) {
 
 // evictUnhealthy evicts a world whose eviction timeout has passed.
 func (s *State) evictUnhealthy(w *world) {
-	if at, lost := s.lostDeadline(w.rec); lost && at <= s.core.ClockNs && w.rec.Spec.GetRestart() != nil && s.follows(version2) {
+	if at, lost := s.lostDeadline(w.rec); lost && at <= s.core.ClockNs && w.rec.Spec.GetRestart() != nil && s.follows(restartPrecedesEviction) {
 		s.beginEpisode(w, false) // its steps have put off both, and its policy comes first
 		return
 	}

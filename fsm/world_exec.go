@@ -54,7 +54,7 @@ func (s *State) CheckExec(q *musterv1.ExecRecord) (generation uint64, commands i
 func (s *State) checkExec(w *world, q *musterv1.ExecRecord) *musterv1.Outcome {
 	const contradicts = musterv1.Reason_REASON_CONTRADICTS
 	switch name := q.GetWorld(); {
-	case !s.follows(version2):
+	case !s.follows(allowsExec):
 		return refuseVersion1()
 	case w == nil && s.latestEnded(name) != nil:
 		return refuse(musterv1.Reason_REASON_WORLD_ENDED, "world %s has ended; see 'muster logs %[1]s'", name)

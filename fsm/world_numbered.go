@@ -19,7 +19,7 @@ const (
 // generation as its number, unless somebody has chosen that name by hand.
 func (s *State) requestedName(u *musterv1.UpsertWorldRequest) string {
 	prefix := u.GetSpec().GetWorld()
-	if !u.GetNumbered() || u.Again || u.LabelsOnly || !s.follows(version2) {
+	if !u.GetNumbered() || u.Again || u.LabelsOnly || !s.follows(numbersWorlds) {
 		return prefix
 	}
 	for i := range uint64(maxNameTries) {

@@ -135,7 +135,7 @@ func (s *State) endInstead(w *world, end *musterv1.Condition) {
 		s.setCondition(w, musterv1.Status_STATUS_STOPPING, end.Reason)
 		s.touch(w)
 	}
-	if op := s.stops[w.rec.Stop]; restarts && partly && !op.rec.Done && s.follows(version2) {
+	if op := s.stops[w.rec.Stop]; restarts && partly && !op.rec.Done && s.follows(stopWidensPartialRestart) {
 		s.targetRest(op, w)
 	}
 }
@@ -164,7 +164,7 @@ func (s *State) beginStop(endings []ending, everything bool, timeout int64, reas
 	}
 	for _, e := range endings {
 		deadline = max(deadline, s.core.ClockNs+s.procTimeout(timeout, e.world), e.notBeforeNs)
-		if e.end == nil && s.follows(version2) { // see mayStillStart
+		if e.end == nil && s.follows(restartAwaitsOrders) { // see mayStillStart
 			deadline = max(deadline, s.leasesEnd(e.world))
 		}
 	}
@@ -242,7 +242,7 @@ const notStarted = "was not started"
 // agent whose lease is valid. Then a restart waits until the host has accepted a later order, or is
 // lost. Otherwise the rank could run there after its next attempt has run elsewhere.
 func (s *State) mayStillStart(w *world, p *record) bool {
-	return s.follows(version2) && p.order != 0 && s.hostRecord(s.hostOf(w, p.rank)).isAlive()
+	return s.follows(restartAwaitsOrders) && p.order != 0 && s.hostRecord(s.hostOf(w, p.rank)).isAlive()
 }
 
 // stopThroughHost orders the host of a target to stop it. Without a host the target counts as done.

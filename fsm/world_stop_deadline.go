@@ -13,7 +13,7 @@ import (
 // deadline, unless the timeout is for all of them. Hosts then enforce the shorter time. A member
 // that has joined by itself may ignore it, so for such a one the whole operation is hastened.
 func (s *State) hastenWorld(op *stop, w *world, timeout int64, forAll bool) {
-	if forAll || op.open[w.rec.Generation] == op.left || !s.follows(version2) || s.awaitsUnhosted(op, w) {
+	if forAll || op.open[w.rec.Generation] == op.left || !s.follows(stopHastensOnlyItsWorld) || s.awaitsUnhosted(op, w) {
 		s.hasten(op, timeout)
 		return
 	}

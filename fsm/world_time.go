@@ -11,7 +11,7 @@ import (
 
 // keepTime notes since when w has hosts, and since when it runs.
 func (s *State) keepTime(w *world) {
-	if !s.follows(version2) || w.rec.Spec.GetExec() == nil {
+	if !s.follows(worldsHaveTimeLimits) || w.rec.Spec.GetExec() == nil {
 		return
 	}
 	placed := w.places.Len() > 0
@@ -55,7 +55,7 @@ func (s *State) armTimeLimit(w *world) {
 // the limit was lowered, or passed while the ranks ended for a restart.
 func (s *State) timeLimitDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	limit := rec.Spec.GetTimeLimitNs()
-	ok = limit != 0 && rec.Stop == 0 && s.follows(version2)
+	ok = limit != 0 && rec.Stop == 0 && s.follows(worldsHaveTimeLimits)
 	if rec.RunningSinceNs == 0 {
 		return rec.AttemptSinceNs, ok && rec.RanNs >= limit
 	}
@@ -115,7 +115,7 @@ func (s *State) applySetTimeLimit(q *musterv1.SetTimeLimitRequest) *musterv1.Out
 // exceed that of the team.
 func (s *State) checkSetTimeLimit(w *world, q *musterv1.SetTimeLimitRequest) *musterv1.Outcome {
 	switch {
-	case !s.follows(version2):
+	case !s.follows(worldsHaveTimeLimits):
 		return refuseVersion1()
 	case w == nil:
 		return s.refuseNoWorld(q.GetWorld())

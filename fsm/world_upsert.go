@@ -18,7 +18,7 @@ func (s *State) applyUpsertWorld(u *musterv1.UpsertWorldRequest) *musterv1.Outco
 		if u.GetAgain() {
 			return s.runAgain(u.GetSpec().GetWorld(), u.GetEndedGeneration())
 		}
-		if u.GetLabelsOnly() && s.follows(version2) {
+		if u.GetLabelsOnly() && s.follows(labelsNeedNoSpec) {
 			return s.addLabels(u)
 		}
 		if out := s.checkUploader(u.GetSpec()); out != nil {
@@ -27,7 +27,7 @@ func (s *State) applyUpsertWorld(u *musterv1.UpsertWorldRequest) *musterv1.Outco
 		if out := cmp.Or(s.checkSecrets(u.GetSpec().GetExec()), s.checkEnvironment(u.GetSpec())); out != nil {
 			return out
 		}
-		if u.GetNumbered() && s.follows(version2) {
+		if u.GetNumbered() && s.follows(numbersWorlds) {
 			return s.createNumbered(u)
 		}
 		return s.upsert(u)
@@ -105,7 +105,7 @@ func (s *State) withProcsPerHost(w *world, u *musterv1.UpsertWorldRequest) (_ *m
 	switch {
 	case w != nil && w.rec.Spec != nil:
 		u.Spec.ProcsPerHost = w.rec.Spec.ProcsPerHost
-	case s.follows(version2): // until the scheduler divides the ranks
+	case s.follows(LeaderSchedules): // until the scheduler divides the ranks
 		u.Spec.ProcsPerHost = max(min(mostChosen, Size(u.Spec)), 1)
 	default:
 		u.Spec.ProcsPerHost = s.chooseProcsPerHost(u.Spec, s.entry.rights.Team)

@@ -117,6 +117,6 @@ func TestVersion_IsSentWithCallsAndStreams(t *testing.T) {
 		require.NoError(t, err)
 		_, err = stream.Recv()
 		require.NoError(t, err)
-		require.Equal(t, []string{"2", "2"}, append(nodes["old"].versions, nodes["new"].versions...))
+		require.Equal(t, []string{"3", "3"}, append(nodes["old"].versions, nodes["new"].versions...))
 	})
 }

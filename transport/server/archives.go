@@ -53,7 +53,7 @@ func (v *archiveService) FindArchive(ctx context.Context, q *musterv1.FindArchiv
 	switch {
 	case err != nil:
 		return nil, err
-	case rules < 2:
+	case rules < fsm.StoresUploads:
 		return nil, rpcstatus.New(musterv1.Reason_REASON_UNSUPPORTED, "uploads require rules of version 2; see 'muster cluster upgrade-check'")
 	case a != nil:
 		if resp.Stored, err = v.s.cfg.Archives.Renew(ctx, callerOf(ctx), a); err != nil {

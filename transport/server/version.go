@@ -47,7 +47,7 @@ func (s *Server) checkVersion(ctx context.Context, req any, _ *grpc.UnaryServerI
 // dropEarlyFeatures removes features, processors and memory from the join of a host under rules of
 // version 1, which must not store them. Its hello declares them again.
 func (s *Server) dropEarlyFeatures(q *musterv1.JoinRequest) {
-	if q.GetHost() != nil && s.rules() < 2 {
+	if q.GetHost() != nil && s.rules() < fsm.HostsDeclareFeatures {
 		q.Host.Features, q.Host.MilliCpus, q.Host.MemoryBytes = nil, 0, 0
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 	"muster/transport/tlsconf"
@@ -98,7 +99,7 @@ func (c *cli) invite(ctx context.Context, cmd *cobra.Command, cluster *client.Cl
 	if err != nil {
 		return err
 	}
-	if rules := status.GetState().GetMachineVersion(); req.TtlNs != 0 && rules == 1 {
+	if rules := status.GetState().GetMachineVersion(); req.TtlNs != 0 && rules != 0 && rules < fsm.CredentialsExpireByDate {
 		fmt.Fprintln(cmd.ErrOrStderr(), "The cluster follows rules of version 1, so --ttl stands still while the servers are down, until they are upgraded.")
 	}
 	if token.Kind == "" {

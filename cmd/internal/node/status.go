@@ -163,7 +163,7 @@ func differences(flags, state *musterv1.Settings, rules uint32) []string {
 	if state.UnrequestedDevices == "" {
 		flags.UnrequestedDevices = ""
 	}
-	if rules < 2 {
+	if rules < fsm.LeaderSchedules {
 		flags.Topology, flags.MinRunNs, flags.PreemptWaitNs = state.Topology, state.MinRunNs, state.PreemptWaitNs
 		flags.UploadLimitBytes, flags.UploadSpaceBytes = 0, 0
 	}

@@ -53,7 +53,7 @@ func Status(t *Buffer, status *musterv1.StatusResponse) {
 // sharesGPUs reports whether worlds may use each other's GPUs, and the cluster could prevent that.
 func sharesGPUs(state *musterv1.StateStatus) bool {
 	seesAll := state.GetSettings() != nil && state.Settings.UnrequestedDevices != fsm.DevicesBySlot
-	return seesAll && state.GetMachineVersion() > 1 && state.GetPool().GetGpus() > 0
+	return seesAll && state.GetMachineVersion() >= fsm.LeaderSchedules && state.GetPool().GetGpus() > 0
 }
 
 // accessText describes the least protected node that has answered.

@@ -59,7 +59,7 @@ func Diff(a, b *Summary) []Change {
 // when its rules move. That is no difference.
 func (s *Summary) settings() []fsm.Setting {
 	settings := proto.CloneOf(s.Core.Settings)
-	if defaults := fsm.DefaultSettings(); s.Core.MachineVersion < 2 {
+	if defaults := fsm.DefaultSettings(); s.Core.MachineVersion < fsm.LeaderSchedules {
 		settings.MinRunNs, settings.PreemptWaitNs = defaults.MinRunNs, defaults.PreemptWaitNs
 	}
 	return fsm.ListSettings(settings)

@@ -12,7 +12,7 @@ from . import api
 from ._errors import Refused
 
 # Sent with every call: the newest version of the rules whose requests this package can make.
-METADATA = ("muster-version", "2")
+METADATA = ("muster-version", "3")
 _NUMBERS_PER_VERSION = 100
 
 

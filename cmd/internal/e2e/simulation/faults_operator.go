@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"muster/cmd/internal/e2e/workload"
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -59,7 +60,7 @@ var serverChanges = []kind{
 	}),
 }
 
-// upgrade restarts each server with the rules of version 2. They apply from the next leader on.
+// upgrade restarts each server with the newest rules. They apply from the next leader on.
 var upgrade = oneAtATime("the servers are upgraded", func(s *strike) {
 	defer s.begin("all", true)()
 	for _, one := range s.allServers() {
@@ -70,7 +71,7 @@ var upgrade = oneAtATime("the servers are upgraded", func(s *strike) {
 	}
 	if s.insist("move the rules", func(ctx context.Context) error {
 		status, err := s.admin.Status(ctx, &musterv1.StatusRequest{})
-		if err != nil || status.GetState().GetMachineVersion() == 2 {
+		if err != nil || status.GetState().GetMachineVersion() == fsm.MachineVersion {
 			return err
 		}
 		_, err = s.admin.TransferLeader(ctx, &musterv1.TransferLeaderRequest{})

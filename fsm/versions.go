@@ -1,0 +1,81 @@
+package fsm
+
+// MachineVersion is the newest version of the rules that this binary knows.
+const MachineVersion = version3
+
+// Only this file names a version. Other code names a gate: a behaviour, whose value is the version
+// that has introduced it.
+const (
+	version2 = 2
+	version3 = 3
+)
+
+// follows reports whether the behaviour of a gate applies.
+func (s *State) follows(gate uint32) bool { return s.core.MachineVersion >= gate }
+
+// The gates of version 2, which is released and closed.
+const (
+	// Access.
+
+	CredentialsExpireByDate = version2
+	lostHostNamesExpiry     = version2
+	usersOwnWorlds          = version2
+	namesMayBeMail          = version2
+	grantsHaveUnixUsers     = version2
+
+	// The pool.
+
+	LeaderSchedules         = version2
+	teamsHaveLimits         = version2
+	teamsAreCharged         = version2
+	worldsHaveTimeLimits    = version2
+	preemptionAwaitsSaves   = version2
+	ordersHideOtherDevices  = version2
+	waitingRankHasNoMachine = version2
+
+	// Hosts.
+
+	HostsDeclareFeatures       = version2
+	hostsMayRename             = version2
+	hostsMayChangeAddress      = version2
+	unwellHostsAreSetAside     = version2
+	drainVacatesIdlePlaces     = version2
+	cordonNeedsOwnFailures     = version2
+	startingRankIsLostWithHost = version2
+	lostEventsSplitByCause     = version2
+
+	// Restarts and stops.
+
+	restartAwaitsOrders        = version2
+	restartSparesStartingRanks = version2
+	firstRestartMaySkipPause   = version2
+	shutdownTakesTheBlame      = version2
+	repeatedLossesCount        = version2
+	restartsCountPerRank       = version2
+	freeRestartRecounts        = version2
+	failuresTryOtherHosts      = version2
+	withheldDevicesMovePlace   = version2
+	onlyUnstartedGivesUpAtOnce = version2
+	restartPrecedesEviction    = version2
+	stopWidensPartialRestart   = version2
+	stopHastensOnlyItsWorld    = version2
+
+	// Worlds and jobs.
+
+	runsJobs            = version2
+	StoresUploads       = version2
+	allowsExec          = version2
+	relaysPMI           = version2
+	numbersWorlds       = version2
+	labelsNeedNoSpec    = version2
+	progressHasWarnings = version2
+	exitsKeepUsage      = version2
+
+	// Events and the digest.
+
+	eventsOutliveWorlds       = version2
+	countsSkippedEvents       = version2
+	limitsReceivers           = version2
+	dropsDescribeWorlds       = version2
+	hashesWorldOncePerCommand = version2
+)
