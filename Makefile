@@ -33,8 +33,10 @@ SCHEDULER ?=
 UPLOAD ?=
 SOAK ?= 10m
 
-# The version and the systems of "make dist".
-VERSION ?= $(shell git describe --tags --match "v*" --always --dirty)
+# The version and the systems of "make dist". As in "muster version", a number that is not released yet gets the commit.
+NUMBER = $(shell sed -n 's/^const release = "\(.*\)"/\1/p' cmd/internal/cli/version.go)
+BUILT_FROM = $(shell commit=$$(git rev-parse HEAD 2>/dev/null) && echo "+$${commit:0:8}$$(git status --porcelain | sed -n '1s/.*/.dirty/p')")
+VERSION ?= $(NUMBER)$(if $(filter %-dev,$(NUMBER)),$(BUILT_FROM))
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64
 
 # "make install" writes below DESTDIR and PREFIX.
@@ -194,8 +196,8 @@ regenerate: $(BUF) $(PLUGINS)
 		--as-file-descriptor-set --exclude-source-info --output $(GENERATED)/api.binpb
 	go run ./deploy/python/stubs <$(GENERATED)/api.binpb >$(GENERATED)/api.pyi
 
-# VERSION in Python's form: v1.2.3 is 1.2.3, v1.2.3-4-gabc is 1.2.3+4.gabc, and abc is 0+abc.
-WHEEL_VERSION = $(shell echo '$(VERSION)' | sed -E -e 's/^v([0-9.]+(-?(alpha|beta|rc)\.?[0-9]+)?)-?/\1+/' -e '/\+/!s/^/0+/' -e 's/\+$$//')
+# VERSION in Python's form: v1.2.3 is 1.2.3, v1.2.3-dev+abc is 1.2.3.dev0+abc, v1.2.3-4-gabc is 1.2.3+4.gabc, and abc is 0+abc.
+WHEEL_VERSION = $(shell echo '$(VERSION)' | sed -E -e 's/^v([0-9.]+(-?(alpha|beta|rc)\.?[0-9]+|-dev)?)[-+]?/\1+/' -e '/\+/!s/^/0+/' -e 's/\+$$//')
 
 # setuptools writes beside its sources, so it gets a copy.
 .PHONY: wheel

@@ -8,8 +8,8 @@ import (
 	"muster/cmd/internal/cli"
 )
 
-// version is set by release builds: -ldflags "-X main.version=…".
-var version = "dev"
+// version overrides the number of the source tree: -ldflags "-X main.version=…".
+var version string
 
 func main() {
 	os.Exit(cli.Main(version))

@@ -1,4 +1,4 @@
-// Package earlier recognizes and decodes what the earlier release, 5adcc2c, stored. That release
+// Package earlier recognizes and decodes what the earlier release, v0.1.0, stored. That release
 // also calls its format 1, but many of its fields have other numbers. Protobuf would decode its
 // records without an error and with the wrong meaning.
 //
@@ -6,4 +6,4 @@
 package earlier
 
 // Release names the earlier release in messages.
-const Release = "5adcc2c"
+const Release = "v0.1.0"

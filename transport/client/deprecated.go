@@ -9,7 +9,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// This file keeps programs working that were written for the release 5adcc2c.
+// This file keeps programs working that were written for the release v0.1.0.
 
 // AwaitTold waits until the cluster has committed how each program of a host has exited.
 //

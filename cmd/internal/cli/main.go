@@ -1,11 +1,13 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"runtime/debug"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -33,10 +35,11 @@ const (
 	exitTimeLimit = 124
 )
 
-// Main executes the command line of this process and returns the exit code. build is the version
-// that the binary reports.
+// Main executes the command line of this process and returns the exit code. A build that is not
+// empty replaces the version that the binary reports.
 func Main(build string) int {
-	version = build
+	info, _ := debug.ReadBuildInfo()
+	version = cmp.Or(build, buildName(release, info))
 	if code, first := daemon.AsFirstProcess(); first {
 		return code
 	}

@@ -79,6 +79,7 @@ var volatile = []struct {
 	{regexp.MustCompile(` \(after \d+ attempts\)`), ""},                                 // depends on the server that was asked first
 	{regexp.MustCompile(`(?m)^note: the leader's log does not take entries: .*\n`), ""}, // a busy disk
 	{regexp.MustCompile(`\bgo1\.\d+[a-z0-9.]*`), "go1.26"},
+	{regexp.MustCompile(`-dev\+[0-9a-f]{8}(\.dirty)?`), "-dev"},
 }
 
 // text returns output as the page shows it.

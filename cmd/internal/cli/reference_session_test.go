@@ -137,7 +137,7 @@ func (s *session) lead(name string) {
 
 // settled reports whether three healthy nodes have the same state.
 func settled(status string) bool {
-	rows := regexp.MustCompile(`(?m)^n\d +(?:leader|follower) .* ([0-9a-f]{12}) +0 +dev +-$`).FindAllStringSubmatch(status, -1)
+	rows := regexp.MustCompile(`(?m)^n\d +(?:leader|follower) .* ([0-9a-f]{12}) +0 +v\S+ +-$`).FindAllStringSubmatch(status, -1)
 	return len(rows) == 3 && rows[0][1] == rows[1][1] && rows[1][1] == rows[2][1] && !strings.Contains(status, "Alarms")
 }
 

@@ -9,7 +9,7 @@ import (
 	"muster/cmd/internal/loadgen/members"
 )
 
-// A formerName is a command, flag or argument of the release 5adcc2c that no help shows. It has
+// A formerName is a command, flag or argument of the release v0.1.0 that no help shows. It has
 // one of flag and argument, or neither for the whole command.
 type formerName struct {
 	command  string

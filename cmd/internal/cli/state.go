@@ -67,7 +67,7 @@ Their programs get the stop signal, and are killed after the --grace of their wo
 
 The command shows what would change and asks for confirmation. Scripts and pipes need --yes.
 
-A file of the earlier release 5adcc2c is converted. Its worlds with running programs end.`,
+A file of the earlier release v0.1.0 is converted. Its worlds with running programs end.`,
 		Example: `  muster state restore muster.state
   muster state restore muster.state --plan
   muster state restore muster.state --yes`,

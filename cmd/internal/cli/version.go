@@ -1,15 +1,39 @@
 package cli
 
 import (
+	"fmt"
 	"runtime"
+	"runtime/debug"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/render"
 )
 
+// release is the number of this source tree, and the first row in reference/releases.md. The
+// Makefile reads it here.
+const release = "v1.2.0-dev"
+
 // version is the name of this build. Main sets it.
-var version = "dev"
+var version = release
+
+// buildName adds the commit to a number that is not released yet, since upgrade-check distinguishes
+// binaries by their names. info may be nil.
+func buildName(number string, info *debug.BuildInfo) string {
+	if info == nil || !strings.HasSuffix(number, "-dev") {
+		return number
+	}
+	var commit, dirty string
+	for _, s := range info.Settings {
+		if s.Key == "vcs.revision" {
+			commit = fmt.Sprintf("+%.8s", s.Value)
+		} else if s.Key == "vcs.modified" && s.Value == "true" {
+			dirty = ".dirty"
+		}
+	}
+	return number + commit + dirty
+}
 
 func newVersion(c *cli) *cobra.Command {
 	return &cobra.Command{

@@ -27,7 +27,7 @@ const (
 	earlierStateFile   = "../../../../system/migrate/testdata/cluster.state"
 	earlierDirectories = "../../../../raftnode/storage/testdata/5adcc2c.zip"
 
-	conversionNote = "The file is of the earlier release 5adcc2c and was converted"
+	conversionNote = "The file is of the earlier release v0.1.0 and was converted"
 	endedNote      = "running programs cannot be taken over: train\n"
 	endedReason    = "running programs of its agents cannot be taken over"
 )
@@ -40,7 +40,7 @@ func requireEarlierDirectory(t *testing.T, node, dir string) {
 	} {
 		code, _, errs := muster(t, "127.0.0.1:1", append(strings.Fields("server "+args), "--data-dir", dir))
 		require.Equal(t, 1, code, args)
-		require.Regexp(t, `has the data of the earlier release 5adcc2c.*nothing was changed.*runbook: migrate.md`, errs, args)
+		require.Regexp(t, `has the data of the earlier release v0.1.0.*nothing was changed.*runbook: migrate.md`, errs, args)
 	}
 }
 
