@@ -104,6 +104,21 @@ func groupOf(identity string) string {
 	return group
 }
 
+// whyRefused returns why the credential with which a host has joined no longer lets it join; empty
+// if it still does.
+func (s *State) whyRefused(h *host) string {
+	switch owner, name := s.access.get(h.rec.Owner), groupOf(h.rec.Owner); {
+	case owner == nil:
+	case !s.isValid(owner) || owner.Credential == nil: // a new invitation has dropped the expired one
+		return "the access of " + name + " has expired"
+	case !(Rights{Role: owner.Grant.Role}).has(roleHost):
+		return name + " no longer has the role host"
+	case owner.Certificate == "" && owner.Credential.Serial > s.hostRecord(h).incarnation:
+		return "the token of " + name + " was replaced"
+	}
+	return ""
+}
+
 // blameExpiry returns why a host no longer responds, given what was observed. The cluster itself
 // refuses an agent whose identity has expired.
 func (s *State) blameExpiry(h *host, observed string) string {

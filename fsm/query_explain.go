@@ -39,6 +39,9 @@ func (s *State) Explain(rights Rights, q *musterv1.ExplainRequest) (r *musterv1.
 		note(r, "the mass-expiry brake is on: %d of %d agents are silent at once, so no member expires and no world is evicted "+
 			"until one lease has passed or `muster alarm release` is run", s.core.Brake.Silent, s.core.Brake.Agents)
 	}
+	if w == nil || !q.GetOneRank() {
+		s.explainRefused(r, rights, rec)
+	}
 	if w == nil {
 		r.Next = s.nextActions(rec)
 		s.explainUnconfirmed(r, rec)
@@ -258,7 +261,8 @@ func (s *State) explainMember(r *musterv1.ExplainResponse, w *world, m id.Seat) 
 func (s *State) explainHost(r *musterv1.ExplainResponse, h *host) {
 	rec := s.hostRecord(h)
 	if !rec.isAlive() {
-		note(r, "its host %s is %s: %s", h.name, strings.ToLower(HealthName(rec.health)), rec.cause())
+		cause, _ := s.describeLoss(h)
+		note(r, "its host %s is %s: %s", h.name, strings.ToLower(HealthName(rec.health)), cause)
 		return
 	}
 	s.explainNext(r, Timer{Kind: TimerMember, Slot: h.slot, ID: rec.incarnation}, "it is lost unless its host "+h.name+" reports before then")

@@ -102,7 +102,7 @@ func TestLifetime_OfHosts(t *testing.T) {
 		require.ErrorContains(t, a.Member.Err(), "has expired")
 		hosts, err := c.Client().Cluster().Hosts(Soon(t), &musterv1.HostsRequest{})
 		require.NoError(t, err)
-		require.Equal(t, "the access of gpu has expired", hosts.Hosts[0].Cause)
+		require.Equal(t, "the access of gpu has expired; start its agent with a new invitation or token for gpu, from `muster access add`", hosts.Hosts[0].Cause)
 		why, err := c.Client().Cluster().Explain(Soon(t), &musterv1.ExplainRequest{World: "w"})
 		require.NoError(t, err)
 		require.Contains(t, why.World.Condition.Reason, "the access of gpu has expired")
