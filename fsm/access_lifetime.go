@@ -119,8 +119,24 @@ func (s *State) whyRefused(h *host) string {
 	return ""
 }
 
-// blameExpiry returns why a host no longer responds, given what was observed. The cluster itself
-// refuses an agent whose identity has expired.
+// blameRefusal returns why a host no longer responds, given what was observed. The cluster itself
+// refuses an agent whose credential has ended.
+func (s *State) blameRefusal(h *host, observed string) string {
+	if !s.follows(lostHostNamesRefusal) {
+		return s.blameExpiry(h, observed)
+	}
+	why, owner := s.whyRefused(h), s.access.get(h.rec.Owner)
+	missedNs := s.lastReport.at(h.slot) + 2*s.hostRecord(h).timeouts.GetReportIntervalNs() // a living host may be late once
+	switch {
+	case why == "", !s.isValid(owner) && missedNs < s.core.ClockNs+s.timeLeft(owner):
+		return observed
+	case s.lasts(owner): // the end of its session is not known, so the machine may have failed, too
+		return observed + ", and " + why
+	}
+	return why
+}
+
+// blameExpiry is blameRefusal under earlier rules. It also blames an expiry after the host's death.
 func (s *State) blameExpiry(h *host, observed string) string {
 	owner := s.access.get(h.rec.Owner)
 	if !s.follows(lostHostNamesExpiry) || owner == nil || s.isValid(owner) {

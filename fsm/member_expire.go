@@ -96,7 +96,7 @@ func (s *State) loseMember(slot Slot, present *record, health musterv1.Health, c
 		return []*record{rec}
 	}
 	h := s.hostAt(present.rank)
-	cause = s.blameExpiry(h, cause)
+	cause = s.blameRefusal(h, cause)
 	s.withdraw(h)
 	rec := present.clone()
 	rec.setHealth(health, cause)

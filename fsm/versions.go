@@ -79,3 +79,8 @@ const (
 	dropsDescribeWorlds       = version2
 	hashesWorldOncePerCommand = version2
 )
+
+// The gates of version 3.
+const (
+	lostHostNamesRefusal = version3
+)
