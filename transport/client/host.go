@@ -55,7 +55,8 @@ type hosting struct {
 	commands atomic.Int32
 
 	mu     sync.Mutex
-	runs   map[uint64]*Rank // by spawn order, until the cluster knows that they have exited
+	runs   map[uint64]*Rank        // by spawn order, until the cluster knows that they have exited
+	stops  map[uint64]receivedStop // by spawn order
 	tasks  []func()
 	queued uint64            // the highest order that was queued as a task
 	worlds map[string]uint64 // generations of the worlds whose end matters; 0 = any
@@ -69,7 +70,10 @@ type hosting struct {
 }
 
 func newHosting(m *Member, handler HostHandler) *hosting {
-	return &hosting{handler: handler, member: m, wake: make(chan struct{}, 1), runs: map[uint64]*Rank{}, worlds: map[string]uint64{}, told: make(chan struct{})}
+	return &hosting{
+		handler: handler, member: m, wake: make(chan struct{}, 1), told: make(chan struct{}),
+		runs: map[uint64]*Rank{}, stops: map[uint64]receivedStop{}, worlds: map[string]uint64{},
+	}
 }
 
 // resume takes over the ranks of an earlier process, and returns the highest of their orders.
@@ -206,10 +210,20 @@ func (h *hosting) take(o *musterv1.Order, round uint64) (isNew bool) {
 		h.queued = o.GetId()
 		if o.GetSpawn() != nil {
 			h.spawnsQueued++
+		} else if o.GetStopRank() != nil {
+			h.noteStop(o)
 		}
 		h.push(func() { h.execute(o, round) })
 	}
 	return isNew
+}
+
+// NewestOrder returns the highest number of the orders that the host has received. A handler can
+// use it to sync its disk once for all ranks that are about to start.
+func (r *Rank) NewestOrder() uint64 {
+	r.host.mu.Lock()
+	defer r.host.mu.Unlock()
+	return r.host.queued
 }
 
 // loop runs one task after another until the member ends.
@@ -313,7 +327,7 @@ const startedAgain = "the rank, or another one with its devices, is started"
 // exit calls spawn again: until then no other host may get the rank.
 func (h *hosting) spawn(r *Rank) {
 	h.mu.Lock()
-	ready := len(h.before(r)) == 0 && h.mayStart(r)
+	ready := len(h.before(r)) == 0 && !h.hasStop(r) && h.mayStart(r)
 	if ready && r.refused != nil {
 		h.exited(r, r.refused)
 		ready = false

@@ -70,14 +70,17 @@ func (h *hosting) refusal(err error) *musterv1.Exit {
 }
 
 // beforeChecks returns the highest of the accepted orders that may be confirmed. One that waits for
-// its check is not, so that another host gets the rank if this one is lost meanwhile. Later orders
-// are carried out all the same.
+// its check is not, so that another host gets the rank if this one is lost meanwhile. Nor is the
+// stop of a run that is starting. Later orders are carried out all the same.
 func (h *hosting) beforeChecks(highest uint64) uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, r := range h.runs {
 		if r.unchecked && r.exit == nil {
 			highest = min(highest, r.Number-1)
+		}
+		if stop, found := h.stops[r.Number]; found && r.isStarting() {
+			highest = min(highest, stop.order-1)
 		}
 	}
 	return highest

@@ -305,7 +305,7 @@ func TestHosting_StopBeforeItBegins(t *testing.T) {
 func TestHosting_StopRank(t *testing.T) {
 	var heard timeline
 	r := newRecorder(&heard)
-	hosted(t, r, []func(*fakeSession) error{orders(&heard, spawn(700, 0, 7), stopRank(720, 700), stopRank(730, 999))})
+	hosted(t, r, []func(*fakeSession) error{spawnThen(&heard, stopRank(720, 700), stopRank(730, 999))})
 	require.Contains(t, heard.all(), "stop 700 in 3s: enough")
 	require.Contains(t, strings.Join(heard.all(), "\n"), "confirm 730", "an order for an unknown run is accepted, too")
 }

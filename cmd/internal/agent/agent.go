@@ -112,6 +112,7 @@ type Agent struct {
 	usage    atomic.Pointer[musterv1.HostUsage]
 
 	lastOfEarlierBoot uint64 // of orders
+	watermark         watermark
 
 	renaming sync.Mutex  // held while logs are set aside or opened
 	sending  sync.Mutex  // held while tails are sent
@@ -152,6 +153,7 @@ func New(cfg Config) (*Agent, error) {
 		}
 	}
 	a.orders, a.lastOfEarlierBoot = orders, cfg.State.lastOfEarlierBoot(orders)
+	a.watermark = cfg.State.readWatermark()
 	a.cleaner = newLogCleaner(a)
 	a.openGroups()
 	return a, nil

@@ -35,3 +35,8 @@ func (d *StateDir) lastOfEarlierBoot(orders []*musterv1.Order) (last uint64) {
 	}
 	return last
 }
+
+// lostWithBoot is the exit of an order that may have run in an earlier boot.
+func lostWithBoot() *musterv1.Exit {
+	return &musterv1.Exit{Failure: "its machine was started again", Lost: true}
+}

@@ -74,6 +74,8 @@ const (
 	Unsynced WriteMode = iota
 	// Durable files are on the disk when the write returns.
 	Durable
+	// InPlace is Durable with the conditions of atomicfile.Overwrite.
+	InPlace
 	// ForProgram files are unsynced, and every user can read them. On a full disk they may be empty.
 	ForProgram
 )

@@ -97,6 +97,8 @@ func (*localMachine) WriteFile(path string, data []byte, mode WriteMode) error {
 	switch mode {
 	case Durable:
 		return atomicfile.Write(path, data)
+	case InPlace:
+		return atomicfile.Overwrite(path, data)
 	case Unsynced:
 		return atomicfile.WriteUnsynced(path, data)
 	}

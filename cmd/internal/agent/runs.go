@@ -88,6 +88,10 @@ func (a *Agent) Spawn(rank *client.Rank) {
 	if a.isClosed() {
 		return
 	}
+	if a.watermark.mayHaveRun(rank) {
+		rank.Exited(lostWithBoot())
+		return
+	}
 	if exit := a.withoutEnvironment(rank); exit != nil {
 		rank.Exited(exit)
 		return
@@ -107,7 +111,7 @@ func (a *Agent) Resume(rank *client.Rank) (found bool) {
 	a.cfg.Ports.hold(generationOf(rank), rank.Order.GetAttempt(), rank.Order.GetMasterPort())
 	program := a.adopted[rank.Number]
 	if program == nil && rank.Number <= a.lastOfEarlierBoot {
-		rank.Exited(&musterv1.Exit{Failure: "its machine was started again", Lost: true})
+		rank.Exited(lostWithBoot())
 		return true
 	}
 	if program == nil {
@@ -138,6 +142,9 @@ func (a *Agent) start(rank *client.Rank) (Program, error) {
 	u, err := a.userOf(order)
 	if err != nil {
 		return nil, err
+	}
+	if err := a.watermark.cover(rank, rank.NewestOrder()); err != nil {
+		return nil, unwellError{err}
 	}
 	var user *syscall.Credential
 	var shared string

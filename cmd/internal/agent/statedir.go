@@ -33,6 +33,7 @@ import (
 //	joined          the name and the servers with which it last joined
 //	boot            the boot of the machine in which the last agent started, and the last order
 //	                of earlier boots
+//	watermark       the highest order that may have started, see watermark.go
 //	ranks/ORDER/    the order of a rank, where its keeper is found, and how far its program has come;
 //	                also its user, its last warning, and whether it is to be preempted
 //	spare/          directories that are prepared for the next ranks, or left by ended ones
@@ -192,7 +193,7 @@ func (d *StateDir) keep(rank *client.Rank) error {
 		err = d.machine.MkdirAll(dir)
 	}
 	if err == nil {
-		err = d.machine.WriteFile(filepath.Join(dir, orderFile), text, Unsynced) // no rank survives its machine
+		err = d.machine.WriteFile(filepath.Join(dir, orderFile), text, Unsynced) // see watermark
 	}
 	if err != nil {
 		return fmt.Errorf("keep the order of a rank: %w", err)

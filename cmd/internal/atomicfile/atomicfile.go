@@ -80,6 +80,18 @@ func Write(path string, data []byte) error { return write(path, data, File.Commi
 // process, but may be empty after a crash of the machine.
 func WriteUnsynced(path string, data []byte) error { return write(path, data, File.rename) }
 
+// Overwrite is a quicker Write, which does not wait for the journal of the file system. If the file
+// exists, Write must have given it the length of data. That is at most 512 bytes, which a disk
+// writes in one step.
+func Overwrite(path string, data []byte) error {
+	file, err := os.OpenFile(path, os.O_WRONLY|syscall.O_DSYNC, 0)
+	if err != nil {
+		return Write(path, data)
+	}
+	_, err = file.Write(data)
+	return cmp.Or(err, file.Close())
+}
+
 func write(path string, data []byte, commit func(File, string) error) error {
 	file, err := Beside(path)
 	if err != nil {

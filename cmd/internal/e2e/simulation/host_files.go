@@ -91,6 +91,18 @@ func (f *files) write(name string, data []byte, sync bool) error {
 	return nil
 }
 
+// overwrite syncs the new content of a file, but commits no names. It reports whether the file
+// exists.
+func (f *files) overwrite(name string, data []byte) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	old := f.entries[name]
+	if old != nil {
+		f.put(name, &file{data: data, synced: true, inode: old.inode, written: time.Now()})
+	}
+	return old != nil
+}
+
 // removeAll removes children before their parents.
 func (f *files) removeAll(name string) {
 	f.mu.Lock()
@@ -173,7 +185,10 @@ func (m *agentMachine) WriteFile(name string, data []byte, mode agent.WriteMode)
 	if m.process.alive.Err() != nil {
 		return errKilled
 	}
-	return m.files.write(name, data, mode == agent.Durable)
+	if mode == agent.InPlace && m.files.overwrite(name, data) {
+		return nil
+	}
+	return m.files.write(name, data, mode == agent.Durable || mode == agent.InPlace)
 }
 
 func (m *agentMachine) RemoveAll(name string) error {

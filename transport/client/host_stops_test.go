@@ -1,0 +1,69 @@
+package client
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// spawnThen returns a session that sends the spawn order 700, and other orders a moment later.
+func spawnThen(heard *timeline, later ...*musterv1.Order) func(*fakeSession) error {
+	return func(s *fakeSession) error {
+		return s.serve(100, 2, func(message *musterv1.SessionRequest) (err error) {
+			if record(heard, message); message.GetHello() == nil {
+				return nil
+			}
+			err = s.order(spawn(700, 0, 7))
+			time.Sleep(10 * time.Millisecond)
+			for i := 0; i < len(later) && err == nil; i++ {
+				err = s.order(later[i])
+			}
+			return err
+		})
+	}
+}
+
+func TestHosting_ConfirmsNoStopWhileItsRunIsStarting(t *testing.T) {
+	for _, outcome := range []func(*Rank){(*Rank).Started, (*Rank).Postpone} {
+		var heard timeline
+		r := newRecorder(&heard)
+		r.slow, r.check = 700, func(context.Context, *Rank) error { return nil }
+		hosted(t, r, []func(*fakeSession) error{spawnThen(&heard, stopRank(720, 700), spawn(730, 1, 7))}, func() {
+			require.Subset(t, heard.all(), []string{"stop 700 in 3s: enough", "started 730"})
+			require.NotRegexp(t, "confirm 7[23]", strings.Join(heard.all(), "\n"))
+			outcome(r.ranks[700])
+		})
+		require.Contains(t, heard.all(), "confirm 730")
+	}
+}
+
+type slowToAccept struct{ *recorder }
+
+func (slowToAccept) Accept(*Rank) error {
+	time.Sleep(time.Second)
+	return nil
+}
+
+func TestHosting_SpawnsNoRunWhoseStopIsQueued(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var heard timeline
+		f, r := newFakes(t, "n1"), newRecorder(&heard)
+		f.nodes["n1"].admit(501)
+		f.lead("n1", 100, 2, "n1")
+		f.nodes["n1"].session = spawnThen(&heard, stopRank(720, 700))
+		cfg := r.host()
+		cfg.Host = slowToAccept{r}
+		m, err := f.client(t, "n1").Join(t.Context(), cfg)
+		require.NoError(t, err)
+		time.Sleep(2 * time.Second)
+		require.NoError(t, m.Leave(t.Context()))
+		require.NotContains(t, heard.all(), "spawn 700 port 7")
+		require.Contains(t, heard.all(), "exited 700: 0 15")
+	})
+}
