@@ -286,7 +286,7 @@ cluster-stop: ## stop the servers that "make cluster" started, and keep their da
 # The test prints as it goes only if it runs in the directory of its package.
 sim: ## simulate servers, agents and users under faults for SEEDS (1-100), in virtual time: three minutes
 	cd cmd/internal/e2e/simulation && go test -vet=off -count=1 -timeout 0 -run '^TestSeeds$$' \
-		-seeds '$(SEEDS)' -confirm 0 -timelines '$(CURDIR)/.build/sim' $(SIM)
+		-seeds '$(SEEDS)' $(if $(filter true,$(CI)),-guarded) -timelines '$(CURDIR)/.build/sim' $(SIM)
 
 sim-mutants: ## check that the simulation catches each of some faults that are planted in the source: 15 minutes
 	cd cmd/internal/e2e/simulation && MUSTER_LONG=1 go test -vet=off -count=1 -timeout 0 -run '^TestMutants_AreCaught' $(SIM)

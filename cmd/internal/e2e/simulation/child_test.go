@@ -27,9 +27,9 @@ var (
 	profile = flag.String("profile", "", "write a profile of the last run's processor time to this file")
 )
 
-// A run takes a few seconds of processor time. The kernel kills one that loops. On a busy machine
-// it may have to wait long for those seconds.
-const childSeconds, childTimeout = 120, 30 * time.Minute
+// A run takes a few seconds of processor time, and far more with the race detector. The kernel
+// kills one that loops. On a busy machine it may have to wait long for those seconds.
+const childSeconds, childTimeout = 300, 30 * time.Minute
 
 // result is the outcome of one run of a plan.
 type result struct {
@@ -100,8 +100,8 @@ func runPlan(p plan) result {
 	cmd := exec.CommandContext(ctx, os.Args[0], "-test.run=^TestSeeds$", "-child", fmt.Sprint("-logs=", *logs), "-profile="+*profile)
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) } // prints all stacks
 	// No login of the user is read, handshakes are cheap, and no signal changes the order of
-	// goroutines.
-	cmd.Env = []string{"GOMAXPROCS=1", "GOGC=800", "GODEBUG=tlsmlkem=0,asyncpreemptoff=1", "HOME=/nonexistent"}
+	// goroutines. The first report of the race detector ends the run.
+	cmd.Env = []string{"GOMAXPROCS=1", "GOGC=800", "GODEBUG=tlsmlkem=0,asyncpreemptoff=1", "HOME=/nonexistent", "GORACE=halt_on_error=1"}
 	var stdout, stderr bytes.Buffer
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(input), &stdout, &stderr
 	var r result
@@ -111,7 +111,7 @@ func runPlan(p plan) result {
 	}
 	if err != nil {
 		output := stdout.String() + stderr.String()
-		first, _, _ := strings.Cut(output, "\n")
+		first, _, _ := strings.Cut(strings.TrimLeft(output, "=\n"), "\n") // a rule precedes the report of a race
 		r.Violations = []workload.Violation{{Check: crashed, Text: fmt.Sprintf("%v: %s", err, first)}}
 		r.Timeline, r.WholeTimeline = culprits(output), output
 	}

@@ -31,6 +31,7 @@ type cluster struct {
 	moments moments
 	secret  *tlsconf.Secret
 	hosts   []*host
+	users   *workload.Workload
 	// admin changes the servers. No fault strikes its machine.
 	admin *client.Cluster
 	// changing has a value while servers are changed, which operators do one at a time.
@@ -52,7 +53,7 @@ func execute(p plan) *workload.Record {
 		c.record.Failf(workload.Progress, time.Now(), nil, "a new cluster has no leader after %v", leaderTime)
 		return c.record
 	}
-	users := workload.Start(workload.Config{
+	c.users = workload.Start(workload.Config{
 		Seed: p.Seed, Record: c.record, Connect: c.connect, Hosts: c.setup.hosts, Lease: lease, Program: []string{"act"}, Restores: c.setup.restores,
 		ConnectAs: c.connectAs(), Uploads: true,
 	})
@@ -66,7 +67,7 @@ func execute(p plan) *workload.Record {
 	c.checkLeader()
 	faults.Wait() // an operator may still be changing servers
 	c.record.Notef("", "the faults have ended")
-	users.Finish(progressTime)
+	c.users.Finish(progressTime)
 	c.checkLeftovers()
 	c.checkConverged()
 	return c.record

@@ -105,16 +105,41 @@ func onHost(name string, do func(*host) (undo func())) kind {
 	}}
 }
 
-// outlasting returns a kind that waits for a situation, and then lasts longer than a lease. Those
-// moments are too short for the aims of a plan to meet them often.
-func outlasting(situation workload.Situation, k kind) kind {
-	return kind{fmt.Sprintf("%s for a lease, as %s", k.name, situation), func(s *strike) {
+// aimed returns a kind that waits for a situation. It is for moments that are too short for the
+// aims of a plan to meet them often.
+func aimed(situation workload.Situation, name string, do func(*strike)) kind {
+	return kind{fmt.Sprintf("%s, as %s", name, situation), func(s *strike) {
 		var came bool
 		if s.subject, came = s.moments.await(s.ctx, situation); came {
-			s.fault.Kind, s.fault.For = k.name, s.fault.For+lease
-			k.strike(s)
+			do(s)
 		}
 	}}
+}
+
+// outlasting returns an aimed kind that lasts longer than a lease.
+func outlasting(situation workload.Situation, k kind) kind {
+	return aimed(situation, k.name+" for a lease", func(s *strike) {
+		s.fault.Kind, s.fault.For = k.name, s.fault.For+lease
+		k.strike(s)
+	})
+}
+
+// losePowerUnreported lets a host start a program that the cluster does not learn of. The host
+// returns within its lease, so it gets the order again.
+func losePowerUnreported(s *strike) {
+	target := s.someHost()
+	end, mend := s.begin(target.name, false), s.network.impair(impairment{from: target.name, cut: true})
+	sleep(s.ctx, between(s.random, 0, 200*time.Millisecond))
+	s.fault.For = min(s.fault.For, lease/4)
+	s.last(target.powerOff(), mend, end)
+}
+
+// drainWhileStarting moves a rank to another host while a disk holds up its start.
+func drainWhileStarting(s *strike) {
+	target := s.someHost()
+	s.fault.Kind = workload.DiskHangs
+	end := s.begin(target.name, false)
+	s.last(target.diskHangs.hold(), end, s.users.Drain(target.name))
 }
 
 var serverFaults = []kind{
@@ -155,7 +180,10 @@ var hostFaults = []kind{
 		defer h.loseState()
 		return h.kill()
 	}),
-	onHost(workload.PowerLost, (*host).powerOff),
+	onHost("a host loses power", (*host).powerOff),
+	aimed(orderAccepted, "a host loses power briefly", losePowerUnreported),
+	aimed(keeperStarted, "a host with a hung disk is drained", drainWhileStarting),
+	aimed(orderAccepted, "a host with a hung disk is drained", drainWhileStarting),
 	onHost(workload.DiskFull, func(h *host) func() { return h.diskFull.hold() }),
 	onHost(workload.DiskSlow, func(h *host) func() { return h.diskSlow.hold() }),
 	onHost(workload.DiskHangs, func(h *host) func() { return h.diskHangs.hold() }),

@@ -18,10 +18,6 @@ import (
 // mutantSeeds pass without a mutant. Most mutants fail one of the first few.
 const mutantSeeds = "1-400"
 
-// mutantRepeats is how often the seed that has caught a mutant runs again, to measure how often it
-// does.
-const mutantRepeats = 5
-
 // mutant is a small fault in one file of Muster.
 type mutant struct {
 	name string
@@ -56,7 +52,7 @@ var mutants = []mutant{
 	{"a Place is not verified", "devices", "fsm/host_place.go", []string{
 		" || h.closed != noObstacle", "",
 		"!h.unused().Plus(more[number]).Covers(need)", "false",
-		"held.Exceeds(s.limitsOf(w.rec.Team), w.rec, total) != (Limit{})", "false",
+		"b.held.Exceeds(s.limitsOf(w.rec.Team), w.rec, total) != (Limit{})", "false",
 	}},
 	{"a device is freed before its process has ended", "devices", "transport/client/rank.go", []string{
 		" || other.competesWith(r)", "",
@@ -76,6 +72,18 @@ var mutants = []mutant{
 	}},
 	{"an agent starts an adopted order again", "once", "cmd/internal/agent/runs.go", []string{
 		"if program == nil {", "if program == nil || program.Running() {",
+	}},
+	{"an order is not synced before its start", "once", "cmd/internal/agent/watermark.go", []string{
+		"mode = InPlace", "mode = Unsynced",
+	}},
+	{"a stop is confirmed while its run is starting", "fencing", "transport/client/host_fitness.go", []string{
+		"found && r.isStarting()", "found && false",
+	}},
+	{"a run is spawned while its stop is queued", "fencing", "transport/client/host.go", []string{
+		" && !h.hasStop(r)", "",
+	}},
+	{"the end of a world stops the programs of jobs on its host", "outcome", "transport/client/host.go", []string{
+		"r.Order.GetGeneration() == e.GetGeneration()", "r.Order.GetGeneration() == e.GetGeneration() || r.started && r.Order.GetReplica() != nil",
 	}},
 	{"a new leader takes its election for a lease of silence", "expiry", "system/leadership.go", []string{
 		"s.Number(), s.ClockNs()", "s.Number(), s.ClockNs()+min(s.ShortestLeaseNs(), 10e9)",
@@ -111,10 +119,24 @@ func (m mutant) apply(t *testing.T) (path, text string) {
 	return path, text
 }
 
-// TestMutants_FitTheSource notices at once when a change has outdated a mutant.
-func TestMutants_FitTheSource(t *testing.T) {
+// overlay returns the flag of the go command that applies the mutant.
+func (m mutant) overlay(t *testing.T) string {
+	dir := t.TempDir()
+	path, text := m.apply(t)
+	mutated, overlay := filepath.Join(dir, "mutated.go"), filepath.Join(dir, "overlay.json")
+	replace, err := json.Marshal(map[string]map[string]string{"Replace": {path: mutated}})
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(mutated, []byte(text), 0o600))
+	require.NoError(t, os.WriteFile(overlay, replace, 0o600))
+	return "-overlay=" + overlay
+}
+
+// TestMutants_Compile notices at once when a change has outdated a mutant. It compiles only the
+// package of each, without optimization.
+func TestMutants_Compile(t *testing.T) {
 	for _, m := range mutants {
-		m.apply(t)
+		output, err := exec.CommandContext(t.Context(), "go", "build", m.overlay(t), "-gcflags=-N -l -dwarf=false", "muster/"+filepath.Dir(m.file)).CombinedOutput()
+		require.NoError(t, err, "adapt the mutant %q: %s", m.name, output)
 	}
 }
 
@@ -123,15 +145,8 @@ func TestMutants_AreCaught(t *testing.T) {
 	need.Long(t, "sim-mutants")
 	for _, m := range mutants {
 		t.Run(m.name, func(t *testing.T) {
-			dir := t.TempDir()
-			path, text := m.apply(t)
-			mutated, overlay := filepath.Join(dir, "mutated.go"), filepath.Join(dir, "overlay.json")
-			replace, err := json.Marshal(map[string]map[string]string{"Replace": {path: mutated}})
-			require.NoError(t, err)
-			require.NoError(t, os.WriteFile(mutated, []byte(text), 0o600))
-			require.NoError(t, os.WriteFile(overlay, replace, 0o600))
-			output, err := exec.CommandContext(t.Context(), "go", "test", "-overlay", overlay, "-vet=off", "-v", "-count=1", "-timeout=0",
-				"-run=^TestSeeds$", ".", "-seeds", mutantSeeds, "-expect", m.checks, "-confirm=0", fmt.Sprint("-workers=", *workers)).CombinedOutput()
+			output, err := exec.CommandContext(t.Context(), "go", "test", m.overlay(t), "-vet=off", "-v", "-count=1", "-timeout=0",
+				"-run=^TestSeeds$", ".", "-seeds", mutantSeeds, "-expect", m.checks, fmt.Sprint("-workers=", *workers)).CombinedOutput()
 			require.NoError(t, err, "%s", output)
 			fmt.Printf("%s: %s\n", m.name, regexp.MustCompile(`(?m)^caught by .*`).Find(output))
 		})

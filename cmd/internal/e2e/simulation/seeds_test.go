@@ -28,7 +28,7 @@ var (
 	budget    = flag.Duration("budget", 0, "begin no run after this time")
 	shrinks   = flag.Int("shrink", 1, "shrink the plans of this many failures")
 	timelines = flag.String("timelines", "", "write the whole timeline of each failure to this directory")
-	confirm   = flag.Int("confirm", 5, "count a failure only if it occurs again in one of this many further runs")
+	guarded   = flag.Bool("guarded", false, "fail with too few seeds to demand the rare situations")
 	expected  = flag.String("expect", "", "for mutants: pass as soon as one of these checks fails, and only then")
 )
 
@@ -50,7 +50,7 @@ func TestSeeds(t *testing.T) {
 		running.Go(func() {
 			for seed := range seeds {
 				p := keepFaults(newPlan(seed), *only)
-				sum.add(p, confirmed(p, *confirm, runPlan))
+				sum.add(p, runPlan(p))
 			}
 		})
 	}
@@ -62,13 +62,7 @@ func TestSeeds(t *testing.T) {
 	if *expected != "" {
 		caught := sum.catcher()
 		require.NotNil(t, caught, "no seed fails one of the checks %s", *expected)
-		again := 0
-		for range mutantRepeats {
-			if runPlan(caught.plan).fails(caught.violation.Check) {
-				again++
-			}
-		}
-		fmt.Printf("caught by seed %d, and again in %d of %d runs: %v\n", caught.plan.Seed, again, mutantRepeats, caught.violation)
+		fmt.Printf("caught by seed %d: %v\n", caught.plan.Seed, caught.violation)
 		return
 	}
 	fmt.Print(sum.String())
@@ -78,45 +72,14 @@ func TestSeeds(t *testing.T) {
 			fmt.Print(explain(f.plan, f.violation.Check, runPlan))
 		}
 	}
+	if *guarded && sum.runs < manySeeds {
+		t.Errorf("only %d seeds have run: the rare situations are demanded from %d on; run that many", sum.runs, manySeeds)
+	}
 	for _, situation := range required {
 		if sum.runs >= manySeeds && sum.reached[situation] == 0 {
 			t.Errorf("no seed has reached the situation %q", situation)
 		}
 	}
-}
-
-// confirmed runs a plan. If it fails, and then passes some further runs, the failure is only
-// printed: it is a finding, but hardly one of the change under test.
-func confirmed(p plan, further int, run func(plan) result) result {
-	first := run(p)
-	if !first.failed() || further == 0 {
-		return first
-	}
-	var later result
-	for range further {
-		if later = run(p); later.failed() {
-			return first
-		}
-	}
-	fmt.Printf("WARNING: seed %d has failed once, and then passed %d times: %v\n%s%s", p.Seed, further, first.Violations[0],
-		first.Timeline, keepTimeline(p.Seed, first))
-	return later
-}
-
-func TestConfirmed_CountsAFailureThatRecurs(t *testing.T) {
-	failing := func(runs ...int) func(plan) result {
-		n := 0
-		return func(plan) (r result) {
-			if n++; slices.Contains(runs, n) {
-				r.Violations = []workload.Violation{{Check: workload.Once, Text: "of this test"}}
-			}
-			return r
-		}
-	}
-	require.True(t, confirmed(plan{}, 0, failing(1)).failed())
-	require.True(t, confirmed(plan{}, 3, failing(1, 4)).failed())
-	require.False(t, confirmed(plan{}, 3, failing(1, 5)).failed())
-	require.False(t, confirmed(plan{}, 3, failing(2)).failed())
 }
 
 func parseSeeds(text string) (first, count uint64, err error) {

@@ -20,6 +20,8 @@ const (
 	livingSets = 2
 	// mostRollouts is the greatest number of replicas after a scale.
 	mostRollouts = 3
+	// taskRole is the role of an array. Each other job ends with its primaryRole.
+	taskRole, primaryRole = "task", "trainer"
 )
 
 // submitter is the actor that runs jobs of several roles, and arrays. Every job ends by itself.
@@ -63,7 +65,7 @@ func (u *submitter) role(name string, steps uint32, after ...*musterv1.RoleCondi
 	}
 	world := &musterv1.WorldSpec{
 		Shape: &musterv1.Shape{Dims: []uint32{1}}, Exec: execOf(u.cfg, script),
-		Timeouts: &musterv1.Timeouts{ProcTimeoutNs: int64(u.seconds(1, 4))},
+		Timeouts: &musterv1.Timeouts{ProcTimeoutNs: int64(u.grace(u.cfg, 4))},
 	}
 	if u.percent(60) {
 		world.Restart = &musterv1.RestartPolicy{Ranks: musterv1.RestartPolicy_RANKS_ALL, MaxRestarts: 1}
@@ -75,12 +77,12 @@ func (u *submitter) role(name string, steps uint32, after ...*musterv1.RoleCondi
 func (u *submitter) draw(name string) *musterv1.JobSpec {
 	if u.percent(50) {
 		array := &musterv1.Array{Ranges: []*musterv1.Array_Range{{Last: u.between(1, 5)}}, AtOnce: u.between(1, 3)}
-		return &musterv1.JobSpec{Job: name, Array: array, Roles: []*musterv1.RoleSpec{u.role("task", u.between(1, 2))}}
+		return &musterv1.JobSpec{Job: name, Array: array, Roles: []*musterv1.RoleSpec{u.role(taskRole, u.between(1, 2))}}
 	}
-	trainer := u.role("trainer", u.between(2, 6), &musterv1.RoleCondition{Role: "prepare", Until: musterv1.RoleCondition_UNTIL_COMPLETED})
-	rollout := u.role("rollout", 0, &musterv1.RoleCondition{Role: "trainer", Until: musterv1.RoleCondition_UNTIL_LIVE})
+	trainer := u.role(primaryRole, u.between(2, 6), &musterv1.RoleCondition{Role: "prepare", Until: musterv1.RoleCondition_UNTIL_COMPLETED})
+	rollout := u.role("rollout", 0, &musterv1.RoleCondition{Role: primaryRole, Until: musterv1.RoleCondition_UNTIL_LIVE})
 	trainer.JobRestarts, rollout.JobRestarts, rollout.Replicas, rollout.MinReplicas = u.between(0, 2), u.between(0, 1), 2, proto.Uint32(1)
-	return &musterv1.JobSpec{Job: name, Primary: []string{"trainer"}, Roles: []*musterv1.RoleSpec{u.role("prepare", 1), trainer, rollout}}
+	return &musterv1.JobSpec{Job: name, Primary: []string{primaryRole}, Roles: []*musterv1.RoleSpec{u.role("prepare", 1), trainer, rollout}}
 }
 
 func (u *submitter) submit(living []*musterv1.JobView) {
@@ -92,7 +94,7 @@ func (u *submitter) submit(living []*musterv1.JobView) {
 	u.pool.mu.Lock()
 	for _, role := range spec.Roles {
 		for number := range max(fsm.TasksOf(spec.Array), mostRollouts) {
-			u.pool.jobs[fsm.ReplicaName(spec, role, number)] = job{WorldSpec: role.World, created: time.Now()}
+			u.pool.jobs[fsm.ReplicaName(spec, role, number)] = job{WorldSpec: role.World, set: spec.Job, role: role.Name, created: time.Now()}
 		}
 	}
 	u.pool.mu.Unlock()
@@ -104,19 +106,20 @@ func (u *submitter) submit(living []*musterv1.JobView) {
 
 // change stops, scales or retries a job. The cluster may refuse it.
 func (u *submitter) change(j *musterv1.JobView) {
-	q := &musterv1.ChangeJobRequest{Job: j.Job}
+	q, c := &musterv1.ChangeJobRequest{Job: j.Job}, change{Span: Span{From: time.Now()}, subject: j.Job}
 	switch {
 	case u.percent(25):
-		q.Change = &musterv1.ChangeJobRequest_Stop_{Stop: &musterv1.ChangeJobRequest_Stop{}}
+		c.wish, q.Change = toStop, &musterv1.ChangeJobRequest_Stop_{Stop: &musterv1.ChangeJobRequest_Stop{}}
 	case j.IsArray:
-		q.Change = &musterv1.ChangeJobRequest_Retry_{Retry: &musterv1.ChangeJobRequest_Retry{}}
+		c.wish, q.Change = toRunAgain, &musterv1.ChangeJobRequest_Retry_{Retry: &musterv1.ChangeJobRequest_Retry{}}
 	default:
 		scale := &musterv1.ChangeJobRequest_Scale{Role: "rollout", Replicas: u.between(1, mostRollouts)}
-		q.Change = &musterv1.ChangeJobRequest_Scale_{Scale: scale}
+		c.wish, q.Change = toScale, &musterv1.ChangeJobRequest_Scale_{Scale: scale}
 	}
 	ctx, cancel := patiently()
 	defer cancel()
 	answer, err := u.client.Cluster().ChangeJob(ctx, q)
+	u.pool.noteChange(c, err)
 	u.record.Notef(j.Job, "gets the request {%v}: {%v}; error: %v", q, answer, err)
 	if q.GetRetry() != nil && (answer.GetAffected() > 0 || client.OutcomeUnknown(err)) {
 		u.sets[j.Job].retries++

@@ -151,13 +151,15 @@ func (h *poolHistory) seeEvent(e *musterv1.Event, closed map[string]bool) {
 	if !strings.HasPrefix(e.World, jobPrefix) {
 		return
 	}
-	// An event about several hosts names them only in its text.
-	for name := range strings.FieldsSeq(strings.ReplaceAll(e.Text, ",", " ")) {
-		if h.hostNamed(name).Slots > 0 {
-			h.notePlaced(e.Generation, name)
-		}
+	for _, name := range h.hostsIn(e) {
+		h.notePlaced(e.Generation, name)
 		if closed[name] {
 			h.record.Failf(Devices, time.Now(), []string{e.World, name}, "event %d gives %s the host %s, which is closed", e.Number, e.World, name)
 		}
 	}
+}
+
+// hostsIn returns the hosts of an event. One about several hosts names them only in its text.
+func (h *poolHistory) hostsIn(e *musterv1.Event) []string {
+	return slices.DeleteFunc(strings.Fields(strings.ReplaceAll(e.Text, ",", " ")), func(name string) bool { return h.hostNamed(name).Slots == 0 })
 }

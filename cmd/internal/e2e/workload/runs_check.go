@@ -7,9 +7,6 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// PowerLost is the Fault of an outage in which a host loses the writes that it has not synced.
-const PowerLost = "a host loses power"
-
 // checkRuns checks what the programs have seen.
 func (h *poolHistory) checkRuns(runs []Run) {
 	runs = slices.SortedStableFunc(slices.Values(runs), func(a, b Run) int { return a.From.Compare(b.From) })
@@ -41,7 +38,6 @@ func (h *poolHistory) checkOnce(earlier, run Run) {
 	case earlier.World == run.World && earlier.Rank == run.Rank && earlier.Host == run.Host && earlier.Overlaps(run.Span):
 		h.failRun(Once, run.From, run, earlier, "%v starts while %v runs", run, earlier)
 	case !sameRank(earlier, run) || h.record.restoredDuring(life):
-	case earlier.Incarnation == run.Incarnation && h.mayBeForgotten(earlier, run):
 	case earlier.Incarnation == run.Incarnation:
 		h.failRun(Once, run.From, run, earlier, "%v repeats the incarnation of %v", run, earlier)
 	case earlier.Attempt != run.Attempt || h.jobs[run.World].restartsRanksAlone() || len(h.asked(run.World, life, toRestart)) > 0:
@@ -51,41 +47,16 @@ func (h *poolHistory) checkOnce(earlier, run Run) {
 	}
 }
 
-// mayBeForgotten reports whether a crash of its machine has ended a run of which the cluster may
-// not have known. The machine may have lost the order too, and then gets it again.
-func (h *poolHistory) mayBeForgotten(earlier, run Run) bool {
-	struck := func(o Outage) bool {
-		return o.Fault == PowerLost && o.Machine == earlier.Host && o.From.Sub(earlier.To).Abs() <= leeway
-	}
-	if earlier.Host != run.Host || earlier.End != Killed || !slices.ContainsFunc(h.record.Outages(), struck) {
-		return false
-	}
-	return !slices.ContainsFunc(h.sightings, func(s sighting) bool {
-		return s.To.Before(run.From) && slices.ContainsFunc(s.generation(run.Generation).GetProcs(), func(p *musterv1.ProcView) bool {
-			return p.Proc.Incarnation == run.Incarnation && p.Health == musterv1.Health_HEALTH_ALIVE
-		})
-	})
-}
-
 // checkOvertaken checks that no run starts after a later incarnation has. Rules of version 1 do not
 // wait for a frozen agent whose lease is valid, so on other hosts that holds only after a lease.
 func (h *poolHistory) checkOvertaken(earlier, run Run) {
 	if !sameRank(earlier, run) || earlier.Incarnation <= run.Incarnation || h.record.restoredDuring(h.lifeUntil(run.World, run.From)) {
 		return
 	}
-	waits := !h.version2.IsZero() && h.version2.Before(h.jobs[run.World].created) && !h.wasStoppedWhileStarting(run)
+	waits := !h.version2.IsZero() && h.version2.Before(h.jobs[run.World].created)
 	if waits || earlier.Host == run.Host || run.From.Sub(earlier.From) > h.lease {
 		h.failRun(Fencing, run.From, run, earlier, "%v starts after %v", run, earlier)
 	}
-}
-
-// wasStoppedWhileStarting reports whether a run got its signal at once, on a host with a slow disk.
-// The agent confirms a stop without waiting for a keeper that is still starting the program.
-func (h *poolHistory) wasStoppedWhileStarting(run Run) bool {
-	slow := func(o Outage) bool {
-		return o.Machine == run.Host && (o.Fault == DiskSlow || o.Fault == DiskHangs) && o.Overlaps(Span{run.From.Add(-h.lease), run.From})
-	}
-	return !run.Signaled.IsZero() && run.Signaled.Sub(run.From) <= leeway && slices.ContainsFunc(h.record.Outages(), slow)
 }
 
 // checkGivenAway checks that no run starts after a user has seen that its host is lost, and has
@@ -130,21 +101,6 @@ func (h *poolHistory) checkShared(earlier, run Run) {
 	samePlace := earlier.Generation == run.Generation && earlier.FirstRank == run.FirstRank && slices.Equal(earlier.Devices, run.Devices)
 	if !samePlace || h.jobs[run.World].Exec.DevicesPerProc > 0 {
 		h.failRun(Devices, run.From, run, earlier, "%v starts with %v while %v has %v", run, run.Devices, earlier, earlier.Devices)
-	}
-}
-
-// checkSignal checks that something has happened to a world whose program is asked to end.
-func (h *poolHistory) checkSignal(run Run, runs []Run) {
-	if run.Signaled.IsZero() || run.Job != "" { // a job stops its worlds by itself
-		return
-	}
-	j, life, hosts := h.jobs[run.World], h.lifeUntil(run.World, run.Signaled), h.placed[run.Generation]
-	outOfTime := j.TimeLimitNs != 0 && run.Signaled.Sub(j.created) >= time.Duration(j.TimeLimitNs)
-	mayEnd := outOfTime || j.Preemptible || j.Elastic != nil || j.Timeouts.StartNs != 0 ||
-		h.ownFailures(j, run.Generation, runs, run.Signaled) > 0
-	if !mayEnd && len(h.asked(run.World, life, toStop, toRestart, toUpdate, toLimitTime)) == 0 && len(h.drains(hosts, life)) == 0 &&
-		!h.disturbed(life, hosts...) {
-		h.failRun(Outcome, run.Signaled, run, run, "%v is asked to end without a cause", run)
 	}
 }
 

@@ -3,6 +3,7 @@ package workload
 import (
 	"context"
 	"errors"
+	"iter"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -50,10 +51,10 @@ type watchedHost struct {
 
 // stretch is what one call of Watch has delivered: the events above from, up to and including to.
 type stretch struct {
-	from, to uint64
-	events   []seenEvent
-	err      error // why it ended
-	ended    time.Time
+	from, to     uint64
+	events       []seenEvent
+	err          error // why it ended
+	began, ended time.Time
 }
 
 type seenEvent struct {
@@ -105,7 +106,7 @@ func (a *watchers) follow(ctx context.Context, w *watcher) {
 }
 
 func (a *watchers) watch(ctx context.Context, w *watcher, from uint64) error {
-	s := &stretch{from: from, to: from}
+	s := &stretch{from: from, to: from, began: time.Now()}
 	w.stretches = append(w.stretches, s)
 	s.err = w.client.Cluster().Watch(ctx, &musterv1.WatchRequest{From: from}, func(r *musterv1.WatchResponse) error {
 		for _, e := range r.Events {
@@ -193,4 +194,34 @@ func (a *watchers) check() {
 		w.checkWrites(a.cfg.Record, a.operations.history)
 	}
 	a.all[0].checkSame(a.cfg.Record, a.all[1])
+}
+
+// seen yields the events of each watcher. The watchers must have ended.
+func (a *watchers) seen() iter.Seq[*musterv1.Event] {
+	return func(yield func(*musterv1.Event) bool) {
+		for _, w := range a.all {
+			for _, s := range w.stretches {
+				for _, e := range s.events {
+					if !yield(e.Event) {
+						return
+					}
+				}
+			}
+		}
+	}
+}
+
+// mayHaveMissed reports whether the events of some moment may lie in a gap of each watcher. A gap
+// precedes each stretch.
+func (a *watchers) mayHaveMissed(at time.Time) bool {
+	for _, w := range a.all {
+		for i, s := range w.stretches {
+			// The last event before a gap may have been long on its way.
+			reaches := i == len(w.stretches)-1 || len(s.events) > 0 && s.events[len(s.events)-1].at.After(at.Add(a.cfg.Lease))
+			if s.began.Before(at) && reaches {
+				return false
+			}
+		}
+	}
+	return len(a.all) > 0
 }

@@ -60,12 +60,12 @@ const cleanupTime = time.Minute
 
 // actors returns one actor of each kind. Each has a generator of its own, so that its choices do
 // not depend on the others.
-func actors(cfg *Config) []actor {
-	// The checks of the watchers and the members use what those before them have seen.
+func actors(cfg *Config) (all []actor, admin *owner) {
+	// The checks of later actors use what those before them have seen.
 	operations := newOperations(cfg)
 	watchers := newWatchers(cfg, operations)
-	owners := newOwners(cfg)
-	return []actor{operations, watchers, newMembers(cfg, operations, watchers), owners, newSubmitter(cfg, owners.poolHistory)}
+	owners := newOwners(cfg, watchers)
+	return []actor{operations, watchers, newMembers(cfg, operations, watchers), owners, newSubmitter(cfg, owners.poolHistory)}, owners.users[0]
 }
 
 func (cfg *Config) random(stream uint64) *rand.Rand { return rand.New(rand.NewPCG(cfg.Seed, stream)) }
@@ -74,6 +74,7 @@ func (cfg *Config) random(stream uint64) *rand.Rand { return rand.New(rand.NewPC
 type Workload struct {
 	cfg    *Config
 	actors []actor
+	admin  *owner
 	stop   context.CancelFunc
 	acting sync.WaitGroup
 }
@@ -81,11 +82,19 @@ type Workload struct {
 // Start starts the users. The caller must call Finish.
 func Start(cfg Config) *Workload {
 	ctx, stop := context.WithCancel(context.Background())
-	w := &Workload{cfg: &cfg, actors: actors(&cfg), stop: stop}
+	w := &Workload{cfg: &cfg, stop: stop}
+	w.actors, w.admin = actors(&cfg)
 	for _, a := range w.actors {
 		w.acting.Go(func() { a.act(ctx) })
 	}
 	return w
+}
+
+// Drain drains a host as the administrator among the users. It is for a fault that needs a restart
+// at a certain moment. Both calls must precede Finish.
+func (w *Workload) Drain(host string) (reopen func()) {
+	w.admin.schedule(host, toDrain, 0)
+	return func() { w.admin.schedule(host, toOpen, 0) }
 }
 
 // Finish is called when the last fault has ended. It gives the cluster some time to make progress,

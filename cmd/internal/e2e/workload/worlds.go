@@ -46,8 +46,8 @@ type owner struct {
 	member *client.Client
 }
 
-func newOwners(cfg *Config) *owners {
-	o := &owners{cfg: cfg, poolHistory: newPoolHistory(cfg)}
+func newOwners(cfg *Config, events *watchers) *owners {
+	o := &owners{cfg: cfg, poolHistory: newPoolHistory(cfg, events)}
 	for i, team := range ownerTeams {
 		machine := fmt.Sprintf("owner-%d", i+1)
 		o.users = append(o.users, &owner{owners: o, dice: dice{cfg.random(uint64(1000 + i))}, machine: machine, team: team, admin: cfg.Connect(machine)})
@@ -55,8 +55,10 @@ func newOwners(cfg *Config) *owners {
 	return o
 }
 
-func newPoolHistory(cfg *Config) *poolHistory {
-	return &poolHistory{record: cfg.Record, hosts: cfg.Hosts, lease: cfg.Lease, stall: cfg.Stall, jobs: map[string]job{}, placed: map[uint64][]string{}}
+func newPoolHistory(cfg *Config, events *watchers) *poolHistory {
+	return &poolHistory{
+		record: cfg.Record, events: events, hosts: cfg.Hosts, lease: cfg.Lease, stall: cfg.Stall, jobs: map[string]job{}, placed: map[uint64][]string{},
+	}
 }
 
 func (o *owners) act(ctx context.Context) {
@@ -105,15 +107,20 @@ func submit[Q, A any](u *owner, c change, call func(context.Context, Q) (A, erro
 	}
 	text := fmt.Sprintf("%s asks to %s %s {%v}: %s at %s", u.machine, c.wish, c.subject, request, result, u.record.Since(time.Now()))
 	u.record.noteAt(c.From, c.subject, text)
+	u.noteChange(c, err)
+	return err
+}
+
+// noteChange is called when a request has returned.
+func (h *poolHistory) noteChange(c change, err error) {
 	if err == nil {
 		c.To = time.Now()
 	}
 	if err == nil || client.OutcomeUnknown(err) {
-		u.mu.Lock()
-		defer u.mu.Unlock()
-		u.changes = append(u.changes, c)
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.changes = append(h.changes, c)
 	}
-	return err
 }
 
 // step does one thing, by what the owner has seen last.
@@ -210,7 +217,7 @@ func (u *owner) change(w *musterv1.WorldView) {
 		_ = submit(u, as(toUpdate), cluster.Restart, restart)
 	case n < 10:
 		request := &musterv1.SetTimeLimitRequest{World: w.World, Generation: w.Generation, TimeLimitNs: int64(u.seconds(5, 40))}
-		_ = submit(u, as(toLimitTime), cluster.SetTimeLimit, request)
+		_ = submit(u, change{wish: toLimitTime, subject: w.World, timeLimit: time.Duration(request.TimeLimitNs)}, cluster.SetTimeLimit, request)
 	default:
 		_ = submit(u, as(toSignal), cluster.Signal, &musterv1.SignalRequest{World: w.World, Signal: harmlessSignal})
 	}
@@ -223,7 +230,7 @@ func (o *owners) jobNamed(name string) job {
 }
 
 // drawGrace draws the grace period of a stop or a drain. Most leave the worlds their own.
-func (u *owner) drawGrace() time.Duration { return drawOne(u.dice, 0, 0, u.seconds(1, 6)) }
+func (u *owner) drawGrace() time.Duration { return drawOne(u.dice, 0, 0, u.grace(u.cfg, 6)) }
 
 func (u *owner) stop(w *musterv1.WorldView, grace time.Duration) {
 	_ = submit(u, change{wish: toStop, subject: w.World, generation: w.Generation, grace: grace}, u.admin.Cluster().Stop,

@@ -23,6 +23,10 @@ func (d dice) seconds(least, most int) time.Duration {
 	return time.Duration(d.between(least, most)) * time.Second
 }
 
+// grace draws a grace period. checkKill cannot tell an early kill from a stall, so half of the
+// period must be longer than one.
+func (d dice) grace(cfg *Config, most int) time.Duration { return d.seconds(1, most) + 2*cfg.Stall }
+
 func drawOne[T any](d dice, choices ...T) T { return choices[d.IntN(len(choices))] }
 
 // script draws a program for a world of some size.
@@ -51,7 +55,7 @@ func (d dice) job(cfg *Config, name, team string, small, modern bool) job {
 	j.WorldSpec = &musterv1.WorldSpec{
 		World: name, Shape: &musterv1.Shape{Dims: []uint32{size}}, Exec: execOf(cfg, j.script),
 		ProcsPerHost: min(size, drawOne[uint32](d, 0, 0, 1, 2)), Priority: drawOne[int32](d, -1, 0, 0, 1),
-		Timeouts: &musterv1.Timeouts{ProcTimeoutNs: int64(d.seconds(1, 8))},
+		Timeouts: &musterv1.Timeouts{ProcTimeoutNs: int64(d.grace(cfg, 8))},
 	}
 	if team != "" {
 		j.Priority = min(j.Priority, 0)

@@ -12,6 +12,7 @@ import (
 // The checks read it without the lock, since the owners have ended by then.
 type poolHistory struct {
 	record *Record
+	events *watchers
 	hosts  []Host
 	lease  time.Duration
 	stall  time.Duration
@@ -29,10 +30,11 @@ type poolHistory struct {
 // job is a world with a program, as its owner has asked for it.
 type job struct {
 	*musterv1.WorldSpec
-	team    string
-	script  Script
-	upload  *upload // nil for none
-	created time.Time
+	team      string
+	set, role string // empty unless it belongs to a job
+	script    Script
+	upload    *upload // nil for none
+	created   time.Time
 }
 
 // change is a request that may have been applied. To is zero if it had no answer: it may then take
@@ -40,12 +42,13 @@ type job struct {
 type change struct {
 	Span
 	wish    wish
-	subject string // a world, a host or a team
+	subject string // a world, a job, a host or a team
 	// generation is that of a stop.
 	generation uint64
 	// grace is that of a stop or a drain; 0 if the worlds keep their own.
-	grace  time.Duration
-	limits *musterv1.TeamLimits
+	grace     time.Duration
+	timeLimit time.Duration
+	limits    *musterv1.TeamLimits
 }
 
 type wish string
@@ -57,6 +60,7 @@ const (
 	toRestart   wish = "restart"
 	toUpdate    wish = "update"
 	toLimitTime wish = "set the time limit of"
+	toScale     wish = "scale"
 	toSignal    wish = "signal"
 	toDelete    wish = "delete"
 	toCordon    wish = "cordon"

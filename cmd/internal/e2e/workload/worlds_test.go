@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -28,7 +29,7 @@ type poolStory struct {
 
 func newPoolStory() *poolStory {
 	hosts := []Host{{"h1", 2, []string{"0", "1"}, map[string]string{"rack": "a"}}, {"h2", 2, []string{"0", "1"}, map[string]string{"rack": "b"}}}
-	s := &poolStory{poolHistory: newPoolHistory(&Config{Record: NewRecord(), Hosts: hosts, Lease: 10 * time.Second})}
+	s := &poolStory{poolHistory: newPoolHistory(&Config{Record: NewRecord(), Hosts: hosts, Lease: 10 * time.Second}, &watchers{})}
 	s.version2 = second(0)
 	for _, name := range []string{"job-2", "job-1"} {
 		s.job = job{team: "red", created: second(1), WorldSpec: &musterv1.WorldSpec{
@@ -80,6 +81,12 @@ func (s *poolStory) strike(host string, from, to float64) {
 	s.record.outages = append(s.record.outages, Outage{Span{second(from), second(to)}, host, "fault"})
 }
 
+// announce makes an event about job-1 the only one.
+func (s *poolStory) announce(number uint64, text string) {
+	e := seenEvent{Event: &musterv1.Event{Generation: 1, Number: number, Text: text}}
+	s.events.all = []*watcher{{stretches: []*stretch{{events: []seenEvent{e}}}}}
+}
+
 func (s *poolStory) is(status musterv1.Status) { s.world.Condition.Status = status }
 
 func (s *poolStory) allRuns() (runs []Run) {
@@ -108,9 +115,9 @@ func TestPoolChecks_TellBadFromGood(t *testing.T) {
 		{Once, "repeats the incarnation", func(s *poolStory) { s.start("h2", 30, 2, 100) }, func(s *poolStory) { s.runs[1].Incarnation++ }},
 		{Once, "repeats the incarnation", func(s *poolStory) {
 			s.end(Killed, 21)
-			s.record.outages = append(s.record.outages, Outage{Span{second(21), second(22)}, "h1", PowerLost})
+			s.strike("h1", 10, 22)
 			s.start("h1", 30, 1, 100)
-		}, func(s *poolStory) { s.world.Procs[0].Health = musterv1.Health_HEALTH_UNSPECIFIED }},
+		}, func(s *poolStory) { s.runs[1].Incarnation++ }},
 		{Size, "has the size 2, but", func(s *poolStory) {
 			other := s.start("h2", 11, 1, 101)
 			other.Rank, other.Size = 1, 2
@@ -124,7 +131,7 @@ func TestPoolChecks_TellBadFromGood(t *testing.T) {
 		{Fencing, "starts after", func(s *poolStory) {
 			s.start("h2", 11, 0, 99).Signaled = second(11)
 			s.strike("h2", 5, 12)
-		}, func(s *poolStory) { s.record.outages[0].Fault = DiskSlow }},
+		}, func(s *poolStory) { s.runs[1].From = second(9) }},
 		{Fencing, "the host was lost", func(s *poolStory) {
 			s.first.From, s.host.Health, s.host.Places = second(21), musterv1.Health_HEALTH_EXPIRED, nil
 			s.world.Procs[0].Proc.Incarnation++
@@ -157,6 +164,19 @@ func TestPoolChecks_TellBadFromGood(t *testing.T) {
 		{Outcome, "nobody has asked", func(s *poolStory) { s.is(musterv1.Status_STATUS_STOPPED) }, func(s *poolStory) { s.ask(stop, 15) }},
 		{Outcome, "goes on after the stop", func(s *poolStory) { s.ask(stop, 15) }, func(s *poolStory) { s.changes[0].To = time.Time{} }},
 		{Outcome, "without a cause", func(s *poolStory) { s.first.Signaled = second(30); s.strike("h2", 25, 29) }, func(s *poolStory) { s.strike("h1", 25, 29) }},
+		{Outcome, "without a cause", func(s *poolStory) { s.first.Signaled = second(60); s.strike("h1", 25, 29) }, func(s *poolStory) { s.strike("", 30, 55) }},
+		{Outcome, "without a cause", func(s *poolStory) {
+			s.first.Signaled, s.job.Preemptible = second(30), true
+			s.announce(99, "preempted")
+		}, func(s *poolStory) { s.announce(101, "preempted") }},
+		{Outcome, "without a cause", func(s *poolStory) {
+			s.first.Signaled, s.first.Size, s.job.Elastic = second(30), 1, &musterv1.Elastic{MinProcs: 1, MaxProcs: 2}
+			s.announce(101, "preempted")
+		}, func(s *poolStory) { s.announce(101, "it grows from 1 to 2 ranks") }},
+		{Outcome, "without a cause", func(s *poolStory) {
+			s.first.Signaled, s.first.Job = second(30), "set-1"
+			s.ask(change{wish: toScale, subject: "set-1"}, 15)
+		}, func(s *poolStory) { s.ask(change{wish: toScale, subject: "set-1"}, 29) }},
 		{Outcome, "without a signal", func(s *poolStory) { s.end(Killed, 30) }, func(s *poolStory) { s.strike("h1", 30, 40) }},
 		{Outcome, "its grace is 5s", func(s *poolStory) {
 			s.ask(stop, 30)
@@ -175,6 +195,16 @@ func TestPoolChecks_TellBadFromGood(t *testing.T) {
 			require.Empty(t, s.violations())
 		})
 	}
+}
+
+func TestPoolChecks_NoticeHalfOfAGraceDespiteStalls(t *testing.T) {
+	s := newPoolStory()
+	s.stall = 5 * time.Second
+	grace := dice{rand.New(rand.NewPCG(1, 1))}.grace(&Config{Stall: s.stall}, 1) // the shortest
+	s.ask(change{wish: toStop, subject: "job-1"}, 30)
+	s.job.Timeouts.ProcTimeoutNs, s.first.Signaled = int64(grace), second(30)
+	s.end(Killed, 29.9+grace.Seconds()/2)
+	require.Len(t, s.violations(), 1)
 }
 
 func TestPoolChecks_NoWorldGetsAClosedHost(t *testing.T) {

@@ -1,0 +1,109 @@
+package workload
+
+import (
+	"slices"
+	"strings"
+	"time"
+)
+
+// reactionTime is how long a working cluster may take from a cause to its signal. It includes the
+// time in which an agent reconnects after a fault.
+const reactionTime = 10 * time.Second
+
+// checkSignal checks that a program is asked to end only shortly after a cause.
+func (h *poolHistory) checkSignal(run Run, runs []Run) {
+	if run.Signaled.IsZero() {
+		return
+	}
+	near := h.lately(run.Signaled, time.Duration(h.jobs[run.World].FinishWithinNs))
+	if h.wasStoppedAs(run, runs, "evicted: unhealthy", "it gives up its hosts") {
+		near = h.lifeUntil(run.World, run.Signaled) // the world has not recovered from its cause
+	}
+	if !h.hasCause(run, runs, near) && !h.jobHasCause(run, runs, near) && !h.isOutOfTime(run) && !h.followsPolicy(run, runs) {
+		h.failRun(Outcome, run.Signaled, run, run, "%v is asked to end without a cause since %s", run, h.record.Since(near.From))
+	}
+}
+
+// lately returns the span that has the cause of a signal, if the cluster waits for some time after
+// a cause. A fault of the servers is no cause, but delays the reaction to one.
+func (h *poolHistory) lately(signaled time.Time, wait time.Duration) Span {
+	wait += reactionTime + h.stall
+	near, outages := Span{signaled.Add(-wait), signaled}, h.record.Outages()
+	for _, o := range slices.Backward(outages) {
+		if o.Machine == "" && o.Overlaps(near) {
+			near.From = o.From.Add(-wait)
+		}
+	}
+	return near
+}
+
+// hasCause reports whether a user, a fault or a program has given a cause to stop a run in a span.
+func (h *poolHistory) hasCause(run Run, runs []Run, span Span) bool {
+	j, hosts := h.jobs[run.World], h.placed[run.Generation]
+	failed := func(other Run) bool {
+		switch {
+		case other.Generation != run.Generation:
+			return false
+		case !other.Troubled.IsZero():
+			return (other.End == Crashed || j.Hang.GetRestart()) && Span{other.Troubled, other.To}.Overlaps(widened(span, 0, leeway))
+		}
+		// A rank that starts alone stays completed in all later attempts.
+		return other.End == Completed && j.FinishWithinNs != 0 && other.To.Before(span.To) && (other.To.After(span.From) || j.restartsRanksAlone())
+	}
+	return len(h.asked(run.World, span, toStop, toRestart, toUpdate)) > 0 || len(h.drains(hosts, span)) > 0 ||
+		h.disturbed(span, hosts...) || slices.ContainsFunc(runs, failed)
+}
+
+// jobHasCause is hasCause for the job of a run. Roles depend on each other, and tasks do not.
+func (h *poolHistory) jobHasCause(run Run, runs []Run, span Span) bool {
+	if run.Job == "" {
+		return false
+	}
+	ended := func(other Run) bool {
+		decides := other.End == Crashed || other.End == Completed && h.jobs[other.World].role == primaryRole
+		return other.Job == run.Job && decides && Span{other.To, other.To}.Overlaps(widened(span, 0, leeway))
+	}
+	var hosts []string
+	for _, other := range runs {
+		if other.Job == run.Job {
+			hosts = append(hosts, other.Host)
+		}
+	}
+	for e := range h.events.seen() { // a world can fail without a run
+		if h.jobs[e.World].set == run.Job {
+			hosts = append(hosts, h.hostsIn(e)...)
+		}
+	}
+	return len(h.asked(run.Job, span, toStop, toScale)) > 0 ||
+		h.jobs[run.World].role != taskRole && (slices.ContainsFunc(runs, ended) || h.disturbed(span, hosts...) || len(h.drains(hosts, span)) > 0)
+}
+
+// isOutOfTime reports whether the world of a run may have reached a time limit at its signal.
+func (h *poolHistory) isOutOfTime(run Run) bool {
+	j := h.jobs[run.World]
+	age := run.Signaled.Sub(j.created)
+	return j.TimeLimitNs != 0 && age >= time.Duration(j.TimeLimitNs) ||
+		slices.ContainsFunc(h.asked(run.World, h.lifeUntil(run.World, run.Signaled), toLimitTime), func(c change) bool { return age >= c.timeLimit })
+}
+
+// followsPolicy reports whether the cluster has stopped a run for a reason that its world allows.
+func (h *poolHistory) followsPolicy(run Run, runs []Run) bool {
+	j := h.jobs[run.World]
+	return j.Preemptible && h.wasStoppedAs(run, runs, "preempted") || j.Elastic != nil && h.wasStoppedAs(run, runs, "it grows from") ||
+		j.Timeouts.StartNs != 0 && h.wasStoppedAs(run, runs, "evicted: not Live within")
+}
+
+// wasStoppedAs reports whether an event with one of some beginnings lies between the incarnation of
+// a run and the next one of its rank, or may have been lost.
+func (h *poolHistory) wasStoppedAs(run Run, runs []Run, beginnings ...string) bool {
+	for e := range h.events.seen() {
+		begins := func(text string) bool { return strings.HasPrefix(e.Text, text) }
+		replaced := func(next Run) bool {
+			return sameRank(run, next) && run.Incarnation < next.Incarnation && next.Incarnation < e.Number
+		}
+		if e.Generation == run.Generation && e.Number > run.Incarnation && slices.ContainsFunc(beginnings, begins) && !slices.ContainsFunc(runs, replaced) {
+			return true
+		}
+	}
+	return h.events.mayHaveMissed(run.Signaled)
+}
