@@ -134,12 +134,14 @@ func losePowerUnreported(s *strike) {
 	s.last(target.powerOff(), mend, end)
 }
 
-// drainWhileStarting moves a rank to another host while a disk holds up its start.
-func drainWhileStarting(s *strike) {
-	target := s.someHost()
-	s.fault.Kind = workload.DiskHangs
-	end := s.begin(target.name, false)
-	s.last(target.diskHangs.hold(), end, s.users.Drain(target.name))
+// drainWhileStarting moves a rank to another host while a disk holds up its start for some time.
+func drainWhileStarting(least, most time.Duration) func(*strike) {
+	return func(s *strike) {
+		target := s.someHost()
+		s.fault.Kind, s.fault.For = workload.DiskHangs, between(s.random, least, most)
+		end := s.begin(target.name, false)
+		s.last(target.diskHangs.hold(), end, s.users.Drain(target.name))
+	}
 }
 
 var serverFaults = []kind{
@@ -182,8 +184,8 @@ var hostFaults = []kind{
 	}),
 	onHost("a host loses power", (*host).powerOff),
 	aimed(orderAccepted, "a host loses power briefly", losePowerUnreported),
-	aimed(keeperStarted, "a host with a hung disk is drained", drainWhileStarting),
-	aimed(orderAccepted, "a host with a hung disk is drained", drainWhileStarting),
+	aimed(keeperStarted, "a host is drained while its disk hangs briefly", drainWhileStarting(lease/2, lease)),
+	aimed(orderAccepted, "a host is drained while its disk hangs long", drainWhileStarting(2*lease, 3*lease)),
 	onHost(workload.DiskFull, func(h *host) func() { return h.diskFull.hold() }),
 	onHost(workload.DiskSlow, func(h *host) func() { return h.diskSlow.hold() }),
 	onHost(workload.DiskHangs, func(h *host) func() { return h.diskHangs.hold() }),

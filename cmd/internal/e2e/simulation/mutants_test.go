@@ -15,8 +15,8 @@ import (
 	"muster/cmd/testrun/need"
 )
 
-// mutantSeeds pass without a mutant. Most mutants fail one of the first few.
-const mutantSeeds = "1-400"
+// mutantSeeds bound the search. Most mutants fail one of the first few.
+const mutantSeeds = "1-1000"
 
 // mutant is a small fault in one file of Muster.
 type mutant struct {
@@ -105,6 +105,16 @@ var mutants = []mutant{
 	}},
 }
 
+// neededFaults has the value of -having for each mutant that few kinds of faults reveal.
+var neededFaults = map[string]string{
+	"an order is executed after the lease":          "for a lease",
+	"a write is acknowledged before it is synced":   "all servers lose power",
+	"an agent starts an adopted order again":        "an agent crashes",
+	"an order is not synced before its start":       "loses power briefly",
+	"a stop is confirmed while its run is starting": "hangs briefly",
+	"a run is spawned while its stop is queued":     "hangs long",
+}
+
 // apply returns the path of the mutant's file, and its text.
 func (m mutant) apply(t *testing.T) (path, text string) {
 	path, err := filepath.Abs(filepath.Join("../../../..", m.file))
@@ -146,7 +156,8 @@ func TestMutants_AreCaught(t *testing.T) {
 	for _, m := range mutants {
 		t.Run(m.name, func(t *testing.T) {
 			output, err := exec.CommandContext(t.Context(), "go", "test", m.overlay(t), "-vet=off", "-v", "-count=1", "-timeout=0",
-				"-run=^TestSeeds$", ".", "-seeds", mutantSeeds, "-expect", m.checks, fmt.Sprint("-workers=", *workers)).CombinedOutput()
+				"-run=^TestSeeds$", ".", "-seeds", mutantSeeds, "-expect", m.checks, "-having", neededFaults[m.name],
+				fmt.Sprint("-workers=", *workers)).CombinedOutput()
 			require.NoError(t, err, "%s", output)
 			fmt.Printf("%s: %s\n", m.name, regexp.MustCompile(`(?m)^caught by .*`).Find(output))
 		})

@@ -24,6 +24,7 @@ import (
 var (
 	seedsFlag = flag.String("seeds", "1-2", "a range such as 1-100 or 7-7, or a number of fresh seeds")
 	only      = flag.String("faults", "", "keep only the faults with these numbers, such as 2,5; \"none\" keeps none")
+	having    = flag.String("having", "", "skip the seeds without a fault whose kind has this text")
 	workers   = flag.Int("workers", runtime.NumCPU(), "runs at a time")
 	budget    = flag.Duration("budget", 0, "begin no run after this time")
 	shrinks   = flag.Int("shrink", 1, "shrink the plans of this many failures")
@@ -50,7 +51,9 @@ func TestSeeds(t *testing.T) {
 		running.Go(func() {
 			for seed := range seeds {
 				p := keepFaults(newPlan(seed), *only)
-				sum.add(p, runPlan(p))
+				if *having == "" || slices.ContainsFunc(p.Faults, func(f fault) bool { return strings.Contains(f.Kind, *having) }) {
+					sum.add(p, runPlan(p))
+				}
 			}
 		})
 	}
