@@ -21,8 +21,11 @@ func (s *State) Authorize(c *musterv1.Caller, request proto.Message) (Rights, *m
 		rightsOf = s.SessionRightsOf
 	}
 	r, refusal := rightsOf(c)
-	if refusal == nil {
-		refusal = s.permit(r, request)
+	if refusal != nil {
+		return r, refusal
+	}
+	if refusal = s.permit(r, request); refusal != nil && s.follows(retriesOutlastRights) && s.isRetry(r, request) {
+		return r, nil // it only gets its answer again
 	}
 	return r, refusal
 }

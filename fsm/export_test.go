@@ -11,6 +11,13 @@ import (
 
 var SplitRecords = splitRecords
 
+const RetriesOutlastRights = retriesOutlastRights
+
+// Remembered returns the encoded answer that the state has for a request id; nil if it has none.
+func (s *State) Remembered(meta *musterv1.RequestMeta) []byte {
+	return s.requests.byID[string(meta.GetId())].GetOutcome()
+}
+
 // UncheckedStages returns how many stages are left in the check of a staged restore; -1 before it
 // begins.
 func (s *State) UncheckedStages() int {

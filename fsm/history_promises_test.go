@@ -29,6 +29,7 @@ const leastWindow = int64(30 * time.Second)
 
 type promise struct {
 	clockNs       int64
+	caller        *musterv1.Caller
 	body, outcome []byte
 	number        uint64
 	reused        bool // the id was also used for another request
@@ -38,9 +39,10 @@ func newPromises() promises {
 	return promises{requests: map[string]*promise{}, joins: map[string]givenJoin{}}
 }
 
-// check compares the answers of an entry, after which the state is at a number. A request that
-// claims a later number has no guarantee.
-func (p *promises) check(e *musterv1.Entry, a fsm.Applied, number uint64) error {
+// check compares the answers of an entry, which has led to the state s. A request that claims a
+// later number than that of s has no guarantee.
+func (p *promises) check(e *musterv1.Entry, a fsm.Applied, s *fsm.State) error {
+	number := s.Number()
 	p.clockNs = max(p.clockNs, e.StampNs)
 	for i, o := range a.Outcomes {
 		c := e.Commands[i]
@@ -51,6 +53,7 @@ func (p *promises) check(e *musterv1.Entry, a fsm.Applied, number uint64) error 
 		case meta == nil, c.GetRestoreBegin() != nil:
 		case meta.Issued > number:
 			p.requests[string(meta.Id)] = &promise{reused: true}
+		case p.lacksRights(s, c, o):
 		default:
 			if err := p.request(c, meta, o); err != nil {
 				return err
@@ -61,6 +64,20 @@ func (p *promises) check(e *musterv1.Entry, a fsm.Applied, number uint64) error 
 		clear(p.joins) // the restore has undone them
 	}
 	return nil
+}
+
+// lacksRights reports whether a request was refused before its id was looked up, and rightly so.
+// That applies nothing, and promises nothing.
+func (p *promises) lacksRights(s *fsm.State, c *musterv1.Command, o *musterv1.Outcome) bool {
+	if reason := o.GetRefusal().GetReason(); reason != musterv1.Reason_REASON_NOT_ALLOWED && reason != musterv1.Reason_REASON_NOT_FOUND {
+		return false
+	}
+	remembered, before := s.Remembered(metaOf(c)), p.requests[string(metaOf(c).Id)]
+	if remembered == nil || string(remembered) == string(marshal(o)) {
+		return remembered == nil
+	}
+	isRetry := before != nil && string(before.body) == string(marshalBody(c)) && proto.Equal(before.caller, c.Caller)
+	return !isRetry || s.MachineVersion() < fsm.RetriesOutlastRights
 }
 
 // mayBeForgotten reports whether a request without a number may count as new when it is repeated.
@@ -103,17 +120,13 @@ func (p *promises) request(c *musterv1.Command, meta *musterv1.RequestMeta, o *m
 	if o.GetRefusal().GetField() == "request" {
 		return nil // too large to be remembered
 	}
-	issued := meta.Issued
-	meta.Issued = 0
-	meta.ProtoReflect().SetUnknown(nil)
-	body, outcome := marshalBody(c), marshal(o)
-	meta.Issued = issued
+	issued, body, outcome := meta.Issued, marshalBody(c), marshal(o)
 	before := p.requests[string(meta.Id)]
 	if before == nil || (issued >= before.number || p.mayBeForgotten(issued, before.clockNs)) && reason != musterv1.Reason_REASON_REQUEST_ID_REUSED {
 		if before != nil && string(before.body) == string(body) && string(before.outcome) == string(outcome) {
 			return nil
 		}
-		p.requests[string(meta.Id)] = &promise{clockNs: p.clockNs, body: body, outcome: outcome, number: issued + 1, reused: before != nil}
+		p.requests[string(meta.Id)] = &promise{clockNs: p.clockNs, caller: c.Caller, body: body, outcome: outcome, number: issued + 1, reused: before != nil}
 		return nil
 	}
 	switch same := string(before.body) == string(body); {
@@ -143,11 +156,11 @@ func metaOf(c *musterv1.Command) *musterv1.RequestMeta {
 	return m.GetMeta()
 }
 
-// marshalBody encodes a command without its caller, since whoever repeats a request gets its
-// answer.
+// marshalBody encodes a command without what may differ in a retry.
 func marshalBody(c *musterv1.Command) []byte {
 	c = proto.CloneOf(c)
-	c.Caller = nil
+	c.Caller, metaOf(c).Issued = nil, 0
+	metaOf(c).ProtoReflect().SetUnknown(nil)
 	c.ProtoReflect().SetUnknown(nil)
 	return marshal(c)
 }

@@ -181,7 +181,7 @@ func (h *history) entry(e *musterv1.Entry, a fsm.Applied) error {
 		return fmt.Errorf("epoch %d does not exceed the last number of the previous one, %d", s.Epoch(), h.number)
 	}
 	h.number, h.epoch, h.clockNs = s.Number(), s.Epoch(), s.ClockNs()
-	if err := h.promises.check(e, a, h.number); err != nil {
+	if err := h.promises.check(e, a, s); err != nil {
 		return err
 	}
 	if err := h.watching.read(s); err != nil {

@@ -71,7 +71,7 @@ func (s *State) once(meta *musterv1.RequestMeta, body proto.Message, apply func(
 	if out := checkRequest(meta.GetId(), proto.Size(body)); out != nil {
 		return out
 	}
-	sum := append(bodySum(body), s.entry.rights.owner()...) // so that no other caller gets the answer
+	sum := requestSum(s.entry.rights, body)
 	if r := s.requests.byID[string(meta.GetId())]; r != nil {
 		return s.repeated(r, sum)
 	}
@@ -88,6 +88,22 @@ func (s *State) once(meta *musterv1.RequestMeta, body proto.Message, apply func(
 		s.remember(meta.GetId(), sum, outcome, number)
 	}
 	return outcome
+}
+
+// isRetry reports whether once has answered this very request of this caller. An invitation has the
+// name of its identity, and all passes have none, so neither proves who has asked.
+func (s *State) isRetry(r Rights, request proto.Message) bool {
+	q, hasID := request.(interface{ GetMeta() *musterv1.RequestMeta })
+	if !hasID || r.is(musterv1.Caller_KIND_INVITATION) || r.owner() == "" && !r.IsAdmin() {
+		return false
+	}
+	answered := s.requests.byID[string(q.GetMeta().GetId())]
+	return answered != nil && bytes.Equal(answered.Body, requestSum(r, request))
+}
+
+// requestSum includes the caller, so that no other one gets the answer.
+func requestSum(r Rights, request proto.Message) []byte {
+	return append(bodySum(request), r.owner()...)
 }
 
 // refuseOld refuses a request whose record may have been dropped.

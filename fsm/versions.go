@@ -13,6 +13,11 @@ const (
 // follows reports whether the behaviour of a gate applies.
 func (s *State) follows(gate uint32) bool { return s.core.MachineVersion >= gate }
 
+// The gates of version 3, which is open.
+const (
+	retriesOutlastRights = version3
+)
+
 // The gates of version 2, which is released and closed.
 const (
 	// Access.

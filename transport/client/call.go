@@ -175,7 +175,7 @@ func (a *attempts) afterFailure(ctx context.Context, err error) error {
 
 	switch rejection := a.client.servers.rejection(); {
 	case rejection != nil:
-		a.last, a.connected, a.count = rejection, true, 1
+		a.last, a.connected, a.count, a.unknown = rejection, true, 1, a.unknown || unknown
 		return a.error(nil)
 	case errors.As(err, &last):
 		a.last, a.unknown = last.err, a.unknown || last.unknown
@@ -197,11 +197,8 @@ func (a *attempts) afterFailure(ctx context.Context, err error) error {
 		a.unrecognized++
 		a.client.leader.setSuspect(a.address, true)
 		return a.wait(ctx, a.pause.take())
-	case reason == musterv1.Reason_REASON_UNKNOWN_CALLER, reason == musterv1.Reason_REASON_NOT_ALLOWED:
-		return a.error(nil) // an earlier attempt may still have had the right
-	case !rpcstatus.Transient(err) && sent:
-		// The request id was refused for good, so no earlier attempt was applied, either.
-		a.unknown = unknown
+	case !rpcstatus.Transient(err) && sent, reason == musterv1.Reason_REASON_UNKNOWN_CALLER, reason == musterv1.Reason_REASON_NOT_ALLOWED:
+		a.unknown = unknown || a.unknown && !coversEarlierAttempts(reason)
 		return a.error(nil)
 	case unknown && a.call.once:
 		a.unknown = true
@@ -221,6 +218,19 @@ func (a *attempts) afterFailure(ctx context.Context, err error) error {
 	}
 	a.client.leader.setSuspect(a.address, true)
 	return a.awaitLeader(ctx, reason == musterv1.Reason_REASON_NO_LEADER || reason == musterv1.Reason_REASON_NOT_LEADER)
+}
+
+// coversEarlierAttempts reports whether a final refusal shows that no attempt was applied. A server
+// can give the reasons below in place of the remembered answer. For example, the name of the world
+// now belongs to another team, or a new secret has changed the request's ciphertext.
+func coversEarlierAttempts(reason musterv1.Reason) bool {
+	switch reason {
+	case musterv1.Reason_REASON_UNSPECIFIED, musterv1.Reason_REASON_UNKNOWN_CALLER, musterv1.Reason_REASON_NOT_ALLOWED,
+		musterv1.Reason_REASON_NOT_FOUND, musterv1.Reason_REASON_INVALID, musterv1.Reason_REASON_UNSUPPORTED,
+		musterv1.Reason_REASON_REQUEST_ID_REUSED, musterv1.Reason_REASON_INTERNAL:
+		return false
+	}
+	return true
 }
 
 // awaitLeader polls for a leader until one is known or the next pause is over. Then any server is

@@ -88,6 +88,29 @@ func TestCall_RequestTooOld(t *testing.T) {
 	}
 }
 
+// After a lost answer, only a refusal that is certainly the remembered one means "not applied".
+func TestCall_RefusalAfterALostAnswer(t *testing.T) {
+	for reason, unknown := range map[musterv1.Reason]bool{
+		musterv1.Reason_REASON_NOT_FOUND: true, musterv1.Reason_REASON_NOT_ALLOWED: true, musterv1.Reason_REASON_INVALID: true,
+		musterv1.Reason_REASON_REQUEST_ID_REUSED: true, musterv1.Reason_REASON_UNSUPPORTED: true, musterv1.Reason_REASON_INTERNAL: true,
+		musterv1.Reason_REASON_CONTRADICTS: false, musterv1.Reason_REASON_WORLD_ENDED: false,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f, next := newFakes(t, "n1"), musterv1.Reason_REASON_OUTCOME_UNKNOWN
+			f.nodes["n1"].upsert = func(*musterv1.UpsertWorldRequest) (*musterv1.UpsertWorldResponse, error) {
+				defer func() { next = reason }()
+				return nil, rpcstatus.New(next, "no")
+			}
+			cluster := f.client(t, "n1").Cluster()
+			_, err := cluster.UpsertWorld(t.Context(), upsert("a"))
+			require.Equal(t, reason, RefusalOf(err).GetReason())
+			require.Equal(t, unknown, OutcomeUnknown(err), reason.String())
+			_, err = cluster.UpsertWorld(t.Context(), upsert("a"))
+			require.False(t, OutcomeUnknown(err), "%v at the first attempt", reason)
+		})
+	}
+}
+
 // A client that knows no number of the state reads one before its first write. Servers can then
 // tell the write from one whose id they have forgotten.
 func TestCall_FirstWriteReadsTheNumber(t *testing.T) {

@@ -20,12 +20,7 @@ type jobService struct {
 }
 
 func (v *jobService) SubmitJob(ctx context.Context, q *musterv1.SubmitJobRequest) (*musterv1.SubmitJobResponse, error) {
-	allowed := ""
-	v.s.local(func(st *fsm.State) {
-		if !st.Answered(q.GetMeta()) { // a retry must get the first answer
-			allowed = st.Settings().GetNotifyAllow()
-		}
-	})
+	allowed := v.s.allowedReceivers(q.GetMeta())
 	for i, role := range q.GetSpec().GetRoles() {
 		if err := v.s.checkReceiver(ctx, fmt.Sprintf("spec.roles[%d].world.notify", i), role.GetWorld().GetNotify(), allowed); err != nil {
 			return nil, err

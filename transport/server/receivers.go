@@ -14,24 +14,30 @@ import (
 
 // checkWorldReceiver checks the receiver of a world that is new, or runs again.
 func (s *Server) checkWorldReceiver(ctx context.Context, q *musterv1.UpsertWorldRequest) error {
-	url, list := q.GetSpec().GetNotify(), ""
-	s.local(func(st *fsm.State) {
-		if !st.Answered(q.GetMeta()) { // a retry must get the first answer
-			list = st.Settings().GetNotifyAllow()
-		}
-		if q.GetAgain() {
+	url := q.GetSpec().GetNotify()
+	if q.GetAgain() {
+		s.local(func(st *fsm.State) {
 			rights, _ := st.RightsOf(callerOf(ctx))
 			url = st.Record(rights, q.GetSpec().GetWorld(), 0).GetSpec().GetNotify()
+		})
+	}
+	return s.checkReceiver(ctx, "spec.notify", url, s.allowedReceivers(q.GetMeta()))
+}
+
+// allowedReceivers returns notify-allow. A retry has no limit, since it must get the first answer.
+func (s *Server) allowedReceivers(meta *musterv1.RequestMeta) (list string) {
+	s.local(func(st *fsm.State) {
+		if !st.Answered(meta) {
+			list = st.Settings().GetNotifyAllow()
 		}
 	})
-	return s.checkReceiver(ctx, "spec.notify", url, list)
+	return list
 }
 
 // checkClusterReceiver checks a new value of notify or notify-allow. A new limit may exclude
 // present receivers, since it must be possible to cut them off.
 func (s *Server) checkClusterReceiver(ctx context.Context, q *musterv1.SetRequest) error {
-	url, list := "", ""
-	s.local(func(st *fsm.State) { list = st.Settings().GetNotifyAllow() })
+	url, list := "", s.allowedReceivers(q.GetMeta())
 	for _, c := range q.GetChanges() {
 		switch c.GetName() {
 		case "notify":

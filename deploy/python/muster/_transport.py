@@ -30,6 +30,11 @@ FAILURES = (grpc.RpcError, OSError, Untrusted)
 FIRST_ATTEMPT, _LONGEST_ATTEMPT = 2.0, 16.0
 # A server may wait for hosts for five seconds before it answers with their output.
 _FIRST_ATTEMPT_OF = {"LogsRequest": 8.0}
+# A server can give these refusals in place of the remembered answer, so an earlier attempt may have been applied.
+_INCONCLUSIVE = (
+    api.REASON_UNSPECIFIED, api.REASON_REQUEST_TOO_OLD, api.REASON_UNKNOWN_CALLER, api.REASON_NOT_ALLOWED, api.REASON_NOT_FOUND,
+    api.REASON_INVALID, api.REASON_UNSUPPORTED, api.REASON_REQUEST_ID_REUSED, api.REASON_INTERNAL,
+)
 # The number of retries with an unknown credential, which a follower may not have yet.
 _MAX_UNRECOGNIZED = 4
 # Seconds for which calls reuse a connection. Only a new one notices a rotation of the secret.
@@ -263,7 +268,7 @@ class Transport:
             elif failure.code == "UNAUTHENTICATED" and not failure.denied and unrecognized < _MAX_UNRECOGNIZED:
                 unrecognized += 1
             elif not failure.transient:
-                if failure.reason not in (0, api.REASON_REQUEST_TOO_OLD, api.REASON_UNKNOWN_CALLER, api.REASON_NOT_ALLOWED):
+                if failure.reason not in _INCONCLUSIVE:
                     unknown = False  # a rule refused the request id, so no earlier attempt was applied
                 break
             if failure.code == "DEADLINE_EXCEEDED":

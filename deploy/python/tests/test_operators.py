@@ -8,6 +8,9 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
+import grpc
+
+import fake
 import muster
 from harness import PATIENCE, SERVERS, eventually, operator, token
 from muster import api
@@ -44,6 +47,15 @@ class Operators(unittest.TestCase):
             with mock.patch.dict(os.environ, MUSTER_SERVERS=gone):
                 read()
         self.assertEqual(muster.Client(gone).servers, [gone])
+
+    def test_refusal_after_a_lost_answer(self):
+        """Only a refusal that is certainly the remembered one means "not applied"."""
+        for reason, unknown in (api.REASON_NOT_FOUND, True), (api.REASON_REQUEST_ID_REUSED, True), (api.REASON_CONTRADICTS, False):
+            answers = [(grpc.StatusCode.FAILED_PRECONDITION, reason), (grpc.StatusCode.UNAVAILABLE, api.REASON_OUTCOME_UNKNOWN)]
+            server = fake.Server(self, Stop=lambda _, context, left=answers: fake.refuse(context, *left.pop()))
+            with self.assertRaises(muster.Refused) as caught:
+                server.client().stop("w")
+            self.assertEqual((reason, unknown), (caught.exception.reason, caught.exception.outcome_unknown))
 
     def test_life_of_a_world(self):
         operator.cordon("a", reason="repair")

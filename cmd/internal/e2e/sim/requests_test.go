@@ -288,3 +288,41 @@ func TestRestore_MembersJoinAgain(t *testing.T) {
 		c.RequireConverged()
 	})
 }
+
+// TestRetry_OutlastsTheChecksOfServers: servers check rights and receivers before the log. Neither
+// check keeps a valid caller from its remembered answer, also under the next leader.
+func TestRetry_OutlastsTheChecksOfServers(t *testing.T) {
+	Bubble(t, func(cfg *node.Config) { cfg.Poster = &gate{} }, func(t *testing.T, c *Cluster) {
+		cl := c.Client()
+		ann, eve := c.Identity("ann", musterv1.Grant_ROLE_USER, "red"), c.Identity("eve", musterv1.Grant_ROLE_USER, "blue")
+		meta := func(id string) *musterv1.RequestMeta { return &musterv1.RequestMeta{Id: Sixteen(id)} }
+		as := func(caller client.Config, m *Member) musterv1grpc.SystemServiceClient {
+			return musterv1grpc.NewSystemServiceClient(c.ConnAs(caller, m))
+		}
+		require.NoError(t, call(t, c.ConnAs(ann, c.Leader()), program("w")))
+		StopWorld(t, cl, "w")
+		remove := &musterv1.DeleteWorldRequest{Meta: meta("delete"), World: "w"}
+		first, err := as(ann, c.Leader()).DeleteWorld(Soon(t), remove)
+		require.NoError(t, err)
+		require.NoError(t, call(t, c.ConnAs(eve, c.Leader()), program("w")))
+		notify := &musterv1.SetRequest{Meta: meta("set"), Changes: []*musterv1.SettingChange{{Name: "notify", Text: "http://127.0.0.1/"}}}
+		_, err = cl.Cluster().Set(Soon(t), notify)
+		require.NoError(t, err)
+		require.NoError(t, changeSettings(t, cl, &musterv1.SettingChange{Name: "notify-allow", List: "127.0.0.2"}))
+
+		c.ReplaceLeader()
+		c.RequireConverged()
+		_, err = cl.Cluster().Set(Soon(t), notify)
+		require.NoError(t, err)
+		for _, m := range c.Running() {
+			again, err := as(ann, m).DeleteWorld(Soon(t), remove)
+			require.NoError(t, err)
+			require.True(t, proto.Equal(first, again), "%v, then %v", first, again)
+		}
+
+		_, err = cl.Cluster().Revoke(Soon(t), &musterv1.RevokeRequest{Name: "ann"})
+		require.NoError(t, err)
+		_, err = as(ann, c.Leader()).DeleteWorld(Soon(t), remove)
+		require.Equal(t, musterv1.Reason_REASON_UNKNOWN_CALLER, Reason(err))
+	})
+}
