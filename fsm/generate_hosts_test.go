@@ -197,7 +197,7 @@ func (g *generator) exit() *musterv1.Exit {
 	case 1, 2:
 		return &musterv1.Exit{Code: 1 + g.rng.Uint32N(3), LastLines: "bad\nworse\n"}
 	case 3, 4:
-		return &musterv1.Exit{Signal: 9, Usage: &musterv1.RankUsage{PeakMemoryBytes: g.rng.Uint64() >> g.rng.IntN(64), CpuNs: g.rng.Uint64()}}
+		return &musterv1.Exit{Signal: 9, Ordered: true, Usage: &musterv1.RankUsage{PeakMemoryBytes: g.rng.Uint64() >> g.rng.IntN(64), CpuNs: g.rng.Uint64()}}
 	}
 	return &musterv1.Exit{}
 }

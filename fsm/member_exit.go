@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -36,6 +37,11 @@ func (s *State) endRank(w *world, slot Slot, present *record, reported *musterv1
 	if refused && s.follows(unwellHostsAreSetAside) {
 		first.Lost, first.Unwell, exit.Lost = true, true, true
 	}
+	if s.isUndoneStop(w, present, reported) {
+		// With a failure it does not complete: a program may exit with 0 when it is asked to end.
+		exit.Failure = cmp.Or(exit.Failure, "a restore has undone the stop that it had received")
+		first.Failure, first.Ordered = exit.Failure, true
+	}
 	text := clip(describeExit(exit))
 	rec := present.clone()
 	rec.setExit(exit)
@@ -58,6 +64,12 @@ func (s *State) endRank(w *world, slot Slot, present *record, reported *musterv1
 		s.reportedLate(op, i, text)
 	}
 	s.orderRefused(w, rec.rank)
+}
+
+// isUndoneStop reports whether a run from before the last restore has ended by an order that this
+// state has not given.
+func (s *State) isUndoneStop(w *world, rec *record, exit *musterv1.Exit) bool {
+	return s.follows(undoneStopsAreFree) && exit.GetOrdered() && rec.order < s.core.Epoch && !s.isStopTarget(w, rec)
 }
 
 // clipExit returns what the state stores of an exit, with at most that many bytes of last lines.

@@ -34,7 +34,7 @@ func (s *State) noteCause(w *world, rec *record, exit *musterv1.Exit, text strin
 	s.cordonOffender(w)
 	cause := s.newCause(fault, text)
 	cause.Rank, cause.Machine, cause.Exit = rec.rank, rec.machine(), exit
-	countsForHost := fault != musterv1.Cause_FAULT_EARLIER && !s.missesPeers(w, exit) && !isMissing(cause)
+	countsForHost := fault != musterv1.Cause_FAULT_EARLIER && !exit.GetOrdered() && !s.missesPeers(w, exit) && !isMissing(cause)
 	if h := s.hostOf(w, rec.rank); rec.isHosted() && h != nil && countsForHost {
 		s.noteFailure(h, w, cause)
 	}
@@ -48,6 +48,8 @@ func (s *State) noteCause(w *world, rec *record, exit *musterv1.Exit, text strin
 // knows, and never on an exit code. exit may be nil.
 func (s *State) faultOf(w *world, rec *record, exit *musterv1.Exit) musterv1.Cause_Fault {
 	switch {
+	case exit.GetOrdered():
+		return musterv1.Cause_FAULT_REQUEST
 	case exit.GetLost() && !s.isLostTooOften(w, exit), rec.isHosted() && isLost(rec) && !rec.claimed, s.missesPeers(w, exit):
 		return musterv1.Cause_FAULT_HOST
 	case w.isOfEpisode(rec) && len(Lacking(w.rec)) == 0: // that episode was not counted, and had no pause

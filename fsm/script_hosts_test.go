@@ -23,7 +23,7 @@ func (s *script) hostCommand(name string, args []string, o options) (*musterv1.C
 			a.Body = &musterv1.Answer_Exited{Exited: &musterv1.Exited{Proc: s.ref(args[0] + "@0"), Order: order, Exit: &musterv1.Exit{
 				Code: uint32(o.number("code", 0)), Signal: uint32(o.number("signal", 0)),
 				Failure: strings.ReplaceAll(o["failure"], "_", " "), LastLines: strings.ReplaceAll(o["lines"], "_", " "),
-				Unfit: o.has("unfit"), Unwell: o.has("unwell"), Lost: o.has("hostfault"), NoUser: o.has("nouser"),
+				Unfit: o.has("unfit"), Unwell: o.has("unwell"), Lost: o.has("hostfault"), NoUser: o.has("nouser"), Ordered: o.has("ordered"),
 			}}}
 		}
 		answers := s.Answers(a)

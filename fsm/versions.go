@@ -16,6 +16,7 @@ func (s *State) follows(gate uint32) bool { return s.core.MachineVersion >= gate
 // The gates of version 3, which is open.
 const (
 	retriesOutlastRights = version3
+	undoneStopsAreFree   = version3
 )
 
 // The gates of version 2, which is released and closed.

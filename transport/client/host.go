@@ -356,7 +356,7 @@ func (h *hosting) end(r *Rank, timeout time.Duration, reason string) {
 }
 
 func neverStarted() *musterv1.Exit {
-	return &musterv1.Exit{Signal: 15, Failure: "stopped before it was started"}
+	return &musterv1.Exit{Signal: 15, Failure: "stopped before it was started", Ordered: true}
 }
 
 // signal signals programs, and returns the orders of those that run.

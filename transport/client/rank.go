@@ -68,7 +68,9 @@ func (h *hosting) exited(r *Rank, exit *musterv1.Exit) {
 	if r.exit != nil {
 		return
 	}
-	r.exit = bounded(exit)
+	if r.exit = bounded(exit); r.stopping && exit != nil {
+		r.exit.Ordered = true
+	}
 	if r.endFetch != nil {
 		(*r.endFetch)()
 	}

@@ -14,6 +14,7 @@ import (
 //	the host lacks space, a directory, a port or a process   unwellError   the host is set aside
 //	the host lacks the Unix user of the world                noUserError   the world moves
 //	the host was shut down, or has lost the keeper           Exit.Lost     no restart is counted
+//	the cluster has asked for the end                        Exit.Ordered  none, even after a restore
 //
 // Everything else is the fault of the program, whatever its exit code.
 
@@ -56,6 +57,6 @@ func (a *Agent) reportEnd(rank *client.Rank, status keeper.Status, lastLines str
 	hostFault := status.HostFault || status.Failure == stoppedByAgent // older keepers lack the field
 	rank.Exited(&musterv1.Exit{
 		Code: status.Code, Signal: status.Signal, Failure: status.Failure, LastLines: lastLines, Lost: hostFault && !succeeded,
-		Usage: exitUsage(status.Usage),
+		Ordered: status.Ordered, Usage: exitUsage(status.Usage),
 	})
 }

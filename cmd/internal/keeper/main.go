@@ -211,6 +211,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	k.publish(func(s *Status) {
 		k.over = true
 		s.Ended, s.Left, s.Reusable, s.HostFault = true, left, reusable, k.reason != ""
+		s.Ordered = k.asked && k.reason == ""
 		if ended.Signaled() {
 			s.Signal = uint32(ended.Signal())
 		} else {

@@ -116,6 +116,9 @@ type Status struct {
 	// HostFault is true if the program is not the reason: the machine could not start it, was shut
 	// down, or has lost its keeper.
 	HostFault bool `json:",omitempty"`
+	// Ordered is true if the program was asked to end without a reason, as the cluster does. The
+	// agent that has passed that on may be gone.
+	Ordered bool `json:",omitempty"`
 	// Error is the exception that the program has left in TORCHELASTIC_ERROR_FILE.
 	Error string
 	// LogError is why the log is incomplete.

@@ -148,7 +148,8 @@ class Exit(Message):
     unwell: b.bool
     no_user: b.bool
     usage: RankUsage
-    def __init__(_self, *, code: b.int | None = ..., signal: b.int | None = ..., failure: b.str | None = ..., last_lines: b.str | None = ..., unfit: b.bool | None = ..., lost: b.bool | None = ..., unwell: b.bool | None = ..., no_user: b.bool | None = ..., usage: RankUsage | None = ...) -> None: ...
+    ordered: b.bool
+    def __init__(_self, *, code: b.int | None = ..., signal: b.int | None = ..., failure: b.str | None = ..., last_lines: b.str | None = ..., unfit: b.bool | None = ..., lost: b.bool | None = ..., unwell: b.bool | None = ..., no_user: b.bool | None = ..., usage: RankUsage | None = ..., ordered: b.bool | None = ...) -> None: ...
 
 class RankUsage(Message):
     memory_bytes: b.int

@@ -623,7 +623,7 @@ const (
 	Cause_FAULT_UNSPECIFIED Cause_Fault = 0
 	// The host was lost, drained or shut down, could not start the program, or no longer had it.
 	Cause_FAULT_HOST Cause_Fault = 1
-	// Somebody asked for a restart.
+	// Somebody asked for a restart, or a restore has undone the stop that ended the rank.
 	Cause_FAULT_REQUEST Cause_Fault = 2
 	// The failure before: the world was not Live again since.
 	Cause_FAULT_EARLIER Cause_Fault = 3
@@ -1619,7 +1619,10 @@ type Exit struct {
 	NoUser bool `protobuf:"varint,260,opt,name=no_user,json=noUser,proto3" json:"no_user,omitempty"`
 	// The usage of the run; absent if it is unknown. Rules of version 1 drop it, and so do events
 	// and causes. The state rounds it down to KiB and milliseconds.
-	Usage         *RankUsage `protobuf:"bytes,280,opt,name=usage,proto3" json:"usage,omitempty"`
+	Usage *RankUsage `protobuf:"bytes,280,opt,name=usage,proto3" json:"usage,omitempty"`
+	// The cluster had asked for this end. Rules before version 3 drop it, and later ones keep it only
+	// in a cause, if a restore has undone that request.
+	Ordered       bool `protobuf:"varint,300,opt,name=ordered,proto3" json:"ordered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1715,6 +1718,13 @@ func (x *Exit) GetUsage() *RankUsage {
 		return x.Usage
 	}
 	return nil
+}
+
+func (x *Exit) GetOrdered() bool {
+	if x != nil {
+		return x.Ordered
+	}
+	return false
 }
 
 // RankUsage is what all processes of one run have used. Memory excludes the page cache.
@@ -3303,7 +3313,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x0eSTATE_ASSIGNED\x10\x01\x12\x12\n" +
 	"\x0eSTATE_ACCEPTED\x10\x02\x12\x11\n" +
 	"\rSTATE_STARTED\x10\x03\x12\x0f\n" +
-	"\vSTATE_ENDED\x10\x04\"\xf4\x01\n" +
+	"\vSTATE_ENDED\x10\x04\"\x8f\x02\n" +
 	"\x04Exit\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x16\n" +
 	"\x06signal\x18\x02 \x01(\rR\x06signal\x12\x18\n" +
@@ -3314,7 +3324,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x04lost\x18\x06 \x01(\bR\x04lost\x12\x16\n" +
 	"\x06unwell\x18\a \x01(\bR\x06unwell\x12\x18\n" +
 	"\ano_user\x18\x84\x02 \x01(\bR\x06noUser\x12+\n" +
-	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.RankUsageR\x05usage\"\xa0\x01\n" +
+	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.RankUsageR\x05usage\x12\x19\n" +
+	"\aordered\x18\xac\x02 \x01(\bR\aordered\"\xa0\x01\n" +
 	"\tRankUsage\x12!\n" +
 	"\fmemory_bytes\x18\x01 \x01(\x04R\vmemoryBytes\x12*\n" +
 	"\x11peak_memory_bytes\x18\x02 \x01(\x04R\x0fpeakMemoryBytes\x12\x15\n" +

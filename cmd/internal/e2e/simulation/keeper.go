@@ -193,7 +193,7 @@ func (k *rankKeeper) keep(signals chan<- syscall.Signal, kill func(), exited <-c
 		case <-deadline:
 			time.AfterFunc(k.host.cluster.chance.upTo(maxDying), kill)
 		case code := <-exited:
-			status := keeper.Status{Started: true, Ended: true, Code: uint32(code), HostFault: reason != ""}
+			status := keeper.Status{Started: true, Ended: true, Code: uint32(code), HostFault: reason != "", Ordered: asked && reason == ""}
 			if code > 128 {
 				status.Code, status.Signal = 0, uint32(code-128)
 			}
