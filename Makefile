@@ -232,7 +232,7 @@ failover: benchmarks ## measure leader changes, and those of etcd: 15 minutes, o
 	.build/bench failover -percent $(FAILOVER)
 
 # The environment is that of need.Conda. Without it and micromamba, the benchmark uses the torch of python3.
-HEAL_TORCH = $(or $(MUSTER_TEST_CONDA),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/muster-test-conda)/torch
+HEAL_TORCH = $(or $(MUSTER_TEST_CONDA),$(or $(filter /%,$(XDG_CACHE_HOME)),$(HOME)/.cache)/muster-test-conda)/torch
 heal: benchmarks ## measure how soon jobs run again after failures, also with PyTorch and torchrun: 25 minutes, or HEAL (100) percent of that
 	@[ -x '$(HEAL_TORCH)/bin/python' ] || ! command -v micromamba >/dev/null || micromamba create --quiet --yes --prefix '$(HEAL_TORCH)' \
 		--override-channels --channel conda-forge python=3.12 pytorch-cpu lightning accelerate

@@ -40,7 +40,7 @@ type generator struct {
 }
 
 // newGenerator starts a cluster with small tables, which overflow soon. Every fifth one begins
-// under rules of version 1, every tenth under version 2, and teams share the pool of two in seven.
+// under rules of version 1, every tenth under version 2, and teams share two pools in seven.
 func newGenerator(seed uint64) *generator {
 	g := &generator{Machine: fsmtest.NewMachine(), rng: rand.New(rand.NewPCG(seed, 1))}
 	s := fsm.DefaultSettings()

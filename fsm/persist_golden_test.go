@@ -93,7 +93,7 @@ func replay(t *testing.T, log []fsmtest.Logged) (*fsm.State, string) {
 	return s, trace.String()
 }
 
-// traceEntry returns the start of the digest, which locates a difference. It adds the few facts that
+// traceEntry returns the start of the digest, which locates a difference. It adds the facts that
 // depend on the version and are in no record. Later releases may add to orders and views, so it
 // takes nothing else from them.
 func traceEntry(s *fsm.State, effects fsm.Effects) string {

@@ -15,6 +15,7 @@ func (s *State) follows(gate uint32) bool { return s.core.MachineVersion >= gate
 
 // The gates of version 3, which is open.
 const (
+	lostHostNamesRefusal = version3
 	retriesOutlastRights = version3
 	undoneStopsAreFree   = version3
 )
@@ -84,9 +85,4 @@ const (
 	limitsReceivers           = version2
 	dropsDescribeWorlds       = version2
 	hashesWorldOncePerCommand = version2
-)
-
-// The gates of version 3.
-const (
-	lostHostNamesRefusal = version3
 )

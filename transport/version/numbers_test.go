@@ -116,7 +116,7 @@ func TestNumbers_TellTheVersion(t *testing.T) {
 	}
 }
 
-// TestNumbers_PlantedBreaks takes a number out of a list, as if it had been added after the release.
+// TestNumbers_PlantedBreaks takes a number out of a list, as if it were new.
 func TestNumbers_PlantedBreaks(t *testing.T) {
 	for _, c := range []struct {
 		rules        int
