@@ -185,7 +185,8 @@ var hostFaults = []kind{
 	onHost("a host loses power", (*host).powerOff),
 	aimed(orderAccepted, "a host loses power briefly", losePowerUnreported),
 	aimed(keeperStarted, "a host is drained while its disk hangs briefly", drainWhileStarting(lease/2, lease)),
-	aimed(orderAccepted, "a host is drained while its disk hangs long", drainWhileStarting(2*lease, 3*lease)),
+	// The stop has passed its deadline by then, but the host may not have set itself aside yet.
+	aimed(orderAccepted, "a host is drained while its disk hangs long", drainWhileStarting(lease*14/10, lease*17/10)),
 	onHost(workload.DiskFull, func(h *host) func() { return h.diskFull.hold() }),
 	onHost(workload.DiskSlow, func(h *host) func() { return h.diskSlow.hold() }),
 	onHost(workload.DiskHangs, func(h *host) func() { return h.diskHangs.hold() }),
