@@ -1,5 +1,3 @@
-//go:build linux
-
 package process
 
 import (
@@ -14,7 +12,7 @@ import (
 // stop. Only their keepers still know of it, since the agent and the leader are killed, too.
 func TestRestore_UndoneStopUsesNoRestart(t *testing.T) {
 	t.Parallel()
-	c := New(t, "--lease", "30s")
+	c := New(t, "--lease", "10s")
 	agent, _ := startHost(t, c, "a", "--slots", "4")
 	const script = `trap 'touch $DIR/asked; until [ -e $DIR/saved ]; do sleep 0.1; done; exit $CODE' TERM
 echo $$ >> $DIR/runs; while :; do sleep 0.1; done`
