@@ -61,6 +61,9 @@ var mutants = []mutant{
 		"counts := cause.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED",
 		`counts := cause.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED || cause.GetMachine() != ""`,
 	}},
+	{"a stop that a restore has undone is counted as a restart", "restarts", "fsm/recovery_cause.go", []string{
+		"case exit.GetOrdered():", "case false:",
+	}},
 	{"a preemption is counted as a restart", "restarts", "fsm/host_preempt.go", []string{
 		"s.newCause(musterv1.Cause_FAULT_PREEMPTION, why)", "s.newCause(musterv1.Cause_FAULT_UNSPECIFIED, why)",
 	}},

@@ -92,8 +92,8 @@ func (h *poolHistory) ownFailures(j job, generation uint64, runs []Run, by time.
 		case run.Generation != generation:
 		case !run.Troubled.IsZero() && !run.Troubled.After(by) && (run.End == Crashed || j.Hang.GetRestart()):
 			n++
-		case !run.Signaled.IsZero() && run.Signaled.Before(by) && h.record.restoredDuring(Span{run.Signaled, by}):
-			n++ // the restored state may not know that the program was asked to end
+		case h.undoneUnderVersion1(run, by):
+			n++
 		case run.End == Completed && !run.To.After(by) && j.FinishWithinNs != 0:
 			if j.restartsRanksAlone() {
 				return math.MaxUint32 // the rank stays completed in all later attempts
@@ -102,6 +102,15 @@ func (h *poolHistory) ownFailures(j job, generation uint64, runs []Run, by time.
 		}
 	}
 	return n + uint32(len(finishing))
+}
+
+// undoneUnderVersion1 reports whether a restore may have undone the stop of a run before the rules
+// moved. Those rules are released, so they still charge the program for it.
+func (h *poolHistory) undoneUnderVersion1(run Run, by time.Time) bool {
+	if !h.version2.IsZero() && h.version2.Before(by) {
+		by = h.version2
+	}
+	return !run.Signaled.IsZero() && run.Signaled.Before(by) && h.record.restoredDuring(Span{run.Signaled, by})
 }
 
 // blamedForItsHost reports whether a world may have met a full disk under rules of version 1. Those

@@ -150,7 +150,8 @@ func TestPoolChecks_TellBadFromGood(t *testing.T) {
 		{Restarts, "after 0 failures", func(s *poolStory) {
 			s.ask(change{wish: toUpdate, subject: "job-1"}, 12)
 			s.world.Restarts, s.first.Signaled = 1, second(12)
-		}, func(s *poolStory) { s.record.restores = []Span{{second(13), second(14)}} }},
+			s.record.restores = []Span{{second(13), second(14)}}
+		}, func(s *poolStory) { s.version2 = second(15) }},
 		{Restarts, "has given up", func(s *poolStory) { s.end(Crashed, 12); s.is(musterv1.Status_STATUS_FAILED) }, func(s *poolStory) { s.job.Restart.MaxRestarts = 0 }},
 		{Outcome, "has failed", func(s *poolStory) { s.job.Restart = nil; s.is(musterv1.Status_STATUS_FAILED) }, func(s *poolStory) { s.strike("h1", 11, 19) }},
 		{Outcome, "time limit", func(s *poolStory) {
