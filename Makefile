@@ -18,6 +18,7 @@ ROUNDS ?= 1
 
 # The seeds of "make sim": a range such as 7-7, or a number of fresh ones. SIM has its other flags.
 SEEDS ?= 1-100
+RACED_SEEDS ?= 1-8
 SIM ?=
 
 # The percentage of the trials that "make failover" runs.
@@ -163,6 +164,16 @@ test-long: build $(TESTRUN) ## run all tests, also those that take minutes
 test-long-run:
 	CGO_ENABLED=1 MUSTER_LONG=1 go test -race -count=1 -timeout 60m ./... $(REPORT)
 
+# The tests that it leaves out have targets of their own. One package runs at a time, since many of these tests fill the machine.
+.PHONY: test-long-only test-long-only-run
+test-long-only: build $(TESTRUN) ## run only the tests that take minutes or have a long form, without the race detector
+	$(call with_skips,test-long-only-run)
+
+test-long-only-run:
+	@selection=$$($(TESTRUN) long $$($(PACKAGES))); \
+	MUSTER_LONG=1 MUSTER_TEST_BINARY='$(CURDIR)/muster' go test -vet=off -count=1 -p 1 -timeout 60m \
+		-skip '^Test(Mutants_|Gates_|Torture|Upgrade_|Install_)' $$selection $(REPORT)
+
 # The last step bypasses the test cache, because these tests read every file of the tree.
 lint: $(STATICCHECK) ## check formatting, vet, staticcheck, imports, purity and English
 	@unformatted=$$(find . -name '*.go' -not -path './.*' -print0 | xargs -0 gofmt -l); \
@@ -282,11 +293,15 @@ cluster: build ## start three servers on this machine in the background, with th
 cluster-stop: ## stop the servers that "make cluster" started, and keep their data
 	@deploy/cluster.sh stop
 
-.PHONY: sim sim-mutants
+.PHONY: sim sim-race sim-mutants
 # The test prints as it goes only if it runs in the directory of its package.
 sim: ## simulate servers, agents and users under faults for SEEDS (1-100), in virtual time: three minutes
 	cd cmd/internal/e2e/simulation && go test -vet=off -count=1 -timeout 0 -run '^TestSeeds$$' \
 		-seeds '$(SEEDS)' $(if $(filter true,$(CI)),-guarded) -timelines '$(CURDIR)/.build/sim' $(SIM)
+
+sim-race: ## simulate RACED_SEEDS (1-8) with the race detector: two minutes
+	cd cmd/internal/e2e/simulation && $(TEST_RACE) -count=1 -timeout 0 -run '^TestSeeds$$' \
+		-seeds '$(RACED_SEEDS)' -timelines '$(CURDIR)/.build/sim' $(SIM)
 
 sim-mutants: ## check that the simulation catches each of some faults that are planted in the source: 15 minutes
 	cd cmd/internal/e2e/simulation && MUSTER_LONG=1 go test -vet=off -count=1 -timeout 0 -run '^TestMutants_AreCaught' $(SIM)

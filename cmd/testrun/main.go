@@ -4,6 +4,7 @@
 //	                        appends the skipped tests to FILE
 //	testrun guarded DIR...  prints the arguments of "go test" that select the tests that can skip
 //	testrun bulk DIR...     prints those that select the tests that package bulk marks
+//	testrun long DIR...     prints those that select the tests that depend on MUSTER_LONG
 package main
 
 import (
@@ -31,6 +32,8 @@ func run(args []string) error {
 		return printSelection(os.Stdout, args[1:], guards)
 	case len(args) >= 2 && args[0] == "bulk":
 		return printSelection(os.Stdout, args[1:], bulkMarks)
+	case len(args) >= 2 && args[0] == "long":
+		return printSelection(os.Stdout, args[1:], longMarks)
 	}
-	return errors.New("usage: testrun report FILE | guarded DIR [DIR...] | bulk DIR [DIR...]")
+	return errors.New("usage: testrun report FILE | guarded DIR [DIR...] | bulk DIR [DIR...] | long DIR [DIR...]")
 }

@@ -16,6 +16,7 @@ var (
 	// guards can skip a test. A script of testscript can skip, too.
 	guards    = []string{".Skip", ".Skipf", ".SkipNow", "need.", "testscript."}
 	bulkMarks = []string{"bulk."}
+	longMarks = []string{".Long", ".Conda", `"MUSTER_LONG"`}
 )
 
 // printSelection prints, one on each line, the arguments of "go test" that select the tests of
@@ -77,6 +78,7 @@ func testsThatCall(dir string, callees []string) (tests []string, err error) {
 }
 
 // calls returns what a function calls or passes to a call: "f" for f, and "x." and ".f" for x.f.
+// A literal keeps its quotes.
 func calls(f *ast.FuncDecl) (names []string) {
 	ast.Inspect(f, func(node ast.Node) bool {
 		call, ok := node.(*ast.CallExpr)
@@ -85,6 +87,8 @@ func calls(f *ast.FuncDecl) (names []string) {
 		}
 		for _, used := range append([]ast.Expr{call.Fun}, call.Args...) {
 			switch used := used.(type) {
+			case *ast.BasicLit:
+				names = append(names, used.Value)
 			case *ast.Ident:
 				names = append(names, used.Name)
 			case *ast.SelectorExpr:

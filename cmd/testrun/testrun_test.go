@@ -103,3 +103,13 @@ func TestGuarded(t *testing.T) {
 	require.NoError(t, printSelection(&out, []string{"./plain", "./some"}, bulkMarks))
 	require.Equal(t, "-run=^(TestBulk)$\n./some\n", out.String())
 }
+
+func TestLong(t *testing.T) {
+	dir := module(t, map[string]string{"some": `
+		func TestOnlyLong(t *testing.T) { need.Long(t, "a") }
+		func TestLarger(t *testing.T) { _ = os.Getenv("MUSTER_LONG") }
+		func TestShort(t *testing.T) { need.Command(t, os.Getenv("HOME")) }`})
+	tests, err := testsThatCall(filepath.Join(dir, "some"), longMarks)
+	require.NoError(t, err)
+	require.Equal(t, []string{"TestLarger", "TestOnlyLong"}, tests)
+}
