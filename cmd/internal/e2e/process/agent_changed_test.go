@@ -233,10 +233,10 @@ func TestSystemd_HostWaitsForItsLogin(t *testing.T) {
 	require.Zero(t, agent.Stop())
 }
 
-// TestUpgrade_StateDirectoryIsLost: the keeper of the last release runs out its --keep.
+// TestUpgrade_StateDirectoryIsLost: the keeper of the release runs out its --keep.
 func TestUpgrade_StateDirectoryIsLost(t *testing.T) {
 	t.Parallel()
-	old := lastRelease(t)
+	old := oldRelease(t)
 	for name, emptied := range map[string]bool{"new": false, "emptied": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -261,7 +261,7 @@ func TestUpgrade_StateDirectoryIsLost(t *testing.T) {
 // TestUpgrade_RenamedUnderOldRules: the host keeps its name, and so its program.
 func TestUpgrade_RenamedUnderOldRules(t *testing.T) {
 	t.Parallel()
-	c := releasedCluster(t)
+	c := clusterOfVersion1(t)
 	agent, _ := startHost(t, c, "a", withDevice...)
 	_, pid := runOnDevice(t, c, "w")
 	agent.Kill()

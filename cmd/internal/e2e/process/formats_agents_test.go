@@ -130,7 +130,7 @@ var rotatedLines = []string{strings.Repeat("a", 60), strings.Repeat("b", 60)}
 // TestFormats_WriteAgents is a part of "make formats".
 func TestFormats_WriteAgents(t *testing.T) {
 	if *release == "" {
-		t.Skip("it writes the archive of a new release: make formats RELEASE=NAME")
+		t.Skip("it writes the archive of a new release: make formats RELEASE=NUMBER")
 	}
 	t.Setenv("MUSTER_CGROUPS", "off") // else the archive names control groups of this machine
 	dir := t.TempDir()

@@ -104,7 +104,7 @@ func startArchivedHost(t *testing.T, c *Cluster) *Program {
 // each kind of work.
 func TestFormats_WriteServers(t *testing.T) {
 	if *release == "" {
-		t.Skip("it writes the archive of a new release: make formats RELEASE=NAME")
+		t.Skip("it writes the archive of a new release: make formats RELEASE=NUMBER")
 	}
 	dir := t.TempDir()
 	require.NoError(t, tlsconf.WritePrivate(filepath.Join(dir, "secret"), tlsconf.NewSecret().Text()))

@@ -192,3 +192,11 @@ func lostValues(path string, earlier, later any) (lost []string) {
 	}
 	return []string{fmt.Sprintf("%s was %v, and is %v", path, earlier, later)}
 }
+
+func TestLostValues(t *testing.T) {
+	earlier := decoded(t, `{"number": 1, "teams": [{"gpus": 2}]}`)
+	require.Empty(t, lostValues("", earlier, decoded(t, `{"number": 2, "teams": [{"gpus": 2, "new": 1}]}`)))
+	for _, teams := range []string{`[{"gpus": 3}]`, `[{"gpus": "2"}]`, `[{}]`, `[]`, `null`} {
+		require.Len(t, lostValues("", earlier, decoded(t, `{"teams": `+teams+`}`)), 1, teams)
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -17,24 +18,21 @@ import (
 	"muster/transport/tlsconf"
 )
 
-// TestUpgrade_OldClients: the agent, the command line and both SDKs of the last release work with
+// TestUpgrade_OldClients: the agent, the command line and both SDKs of the release work with
 // servers of this binary, before and after the rules move.
 func TestUpgrade_OldClients(t *testing.T) {
 	t.Parallel()
 	for _, rules := range []string{"old rules", "new rules"} {
 		t.Run(rules, func(t *testing.T) {
 			t.Parallel()
-			old, c := lastRelease(t), releasedCluster(t)
+			old, c := oldRelease(t), releasedCluster(t)
 			before := c.rulesInForce()
 			c.roll(Binary(t))
 			if rules == "new rules" {
 				c.beginNewRules()
 			}
-			agent := startInstalledAgent(t, c, old, "a")
-			t.Run("Python", func(t *testing.T) { useReleasedPython(t, c.in(t)) })
-			t.Run("Go", func(t *testing.T) { useReleasedGo(t, c.in(t)) })
-			t.Run("command line", func(t *testing.T) { useCommandLine(t, c.in(t), old) })
-			require.Zero(t, agent.Stop())
+			tree := filepath.Dir(old)
+			useClients(t, c, old, filepath.Join(tree, "member"), tree)
 			c.RequireConverged()
 			if rules == "old rules" {
 				require.Equal(t, before, c.rulesInForce(), "an election has moved the rules too early")
@@ -43,13 +41,24 @@ func TestUpgrade_OldClients(t *testing.T) {
 	}
 }
 
-// TestUpgrade_OldServers: the agent and the command line of this binary work with servers of the
-// last release.
+// TestUpgrade_OldServers: the agent, the command line and both SDKs of this tree work with servers
+// of the release. So none of them may send unasked what needs newer rules.
 func TestUpgrade_OldServers(t *testing.T) {
 	t.Parallel()
-	c := releasedCluster(t)
-	agent := startInstalledAgent(t, c, Binary(t), "a")
-	useCommandLine(t, c, Binary(t))
+	c, member := releasedCluster(t), filepath.Join(t.TempDir(), "member")
+	require.NoError(t, build(member, "muster/deploy/member"))
+	useClients(t, c, Binary(t), member, "../../../..")
+	c.RequireConverged()
+}
+
+// useClients uses the agent and the command line of a binary, a build of deploy/member, and the
+// Python package of a source tree.
+func useClients(t *testing.T, c *Cluster, binary, member, tree string) {
+	agent := startInstalledAgent(t, c, binary, "a", teamHost...)
+	t.Run("Python", func(t *testing.T) { usePython(t, c.in(t), binary, tree) })
+	t.Run("Go", func(t *testing.T) { useGo(t, c.in(t), member) })
+	t.Run("command line", func(t *testing.T) { useCommandLine(t, c.in(t), binary) })
+	t.Run("team", func(t *testing.T) { startTeamWork(t, c.in(t), binary)() })
 	require.Zero(t, agent.Stop())
 }
 
@@ -116,6 +125,20 @@ func useCommandLine(t *testing.T, c *Cluster, binary string) {
 	prints("view --ended", "broken +Failed")
 	fails("world get none", 1, "none")
 
+	if hasJobs(t) {
+		prints("submit --wait -- printenv KEY", "^hush$")
+		prints("submit --name tasks --array 0-1 -- sh -c", "tasks", "test -e mended")
+		fails("job wait tasks", 1, "2 of 2 tasks failed")
+		touch(t, dir, "mended")
+		prints("job retry tasks", "2 tasks")
+		prints("job wait tasks", "Completed")
+		prints("job list --ended --mine", "tasks")
+		prints("job delete tasks", "tasks")
+		prints("team set audio --gpus 1", "audio")
+		prints("queue -o json", "worlds")
+		prints("usage", "olga")
+	}
+
 	prints("logout", "Logged out") // from now on it uses the secret
 	prints("access revoke olga", "olga")
 	prints("cluster set retention=48h", "retention")
@@ -124,11 +147,11 @@ func useCommandLine(t *testing.T, c *Cluster, binary string) {
 	require.Contains(t, c.succeeds("state", "inspect", filepath.Join(dir, "saved")), "broken")
 }
 
-// useReleasedGo lets two programs join, exchange a message and be stopped.
-func useReleasedGo(t *testing.T, c *Cluster) {
+// useGo lets two programs join, exchange a message and be stopped.
+func useGo(t *testing.T, c *Cluster, binary string) {
 	c.succeeds("world", "create", "chat", "--procs", "2")
-	receiver := startReleasedMember(t, c, "chat", "0")
-	sender := startReleasedMember(t, c, "chat", "1", "-post", "chat/0=hello")
+	receiver := startGoMember(t, c, binary, "chat", "0")
+	sender := startGoMember(t, c, binary, "chat", "1", "-post", "chat/0=hello")
 	c.wait(t, 0, "chat", "live")
 	c.Eventually("the message", func() bool { return strings.Contains(receiver.Log(), ": hello") })
 	c.succeeds("world", "stop", "chat", "--wait", "--reason", "enough", "--timeout", "30s")
@@ -146,19 +169,30 @@ var releasedPythonTests = []string{
 	"test_members.Hosted.test_progress_and_drain", "test_members.Hosted.test_exit_code_counts",
 }
 
-// useReleasedPython runs tests of the last release with its package and its command line.
-func useReleasedPython(t *testing.T, c *Cluster) {
-	python, old, dir := grpcPython(t), lastRelease(t), t.TempDir()
+// releasedPythonJobTests are those that need a release with jobs.
+var releasedPythonJobTests = []string{
+	"test_submit.Submit.test_directory_and_environment", "test_upload.Arrival.test_frozen_and_sent_once",
+	"test_jobs.Jobs.test_roles_find_each_other", "test_jobs.Jobs.test_array_and_retry", "test_jobs.Jobs.test_scale_and_stop",
+}
+
+// usePython runs tests of the release with the package of a source tree, and with a command line.
+func usePython(t *testing.T, c *Cluster, binary, tree string) {
+	python, dir, tests := grpcPython(t), t.TempDir(), releasedPythonTests
+	if hasJobs(t) {
+		tests = slices.Concat(tests, releasedPythonJobTests)
+	}
 	secret, err := tlsconf.ReadPrivate(tlsconf.UserSecretPath())
 	require.NoError(t, errors.Join(err, tlsconf.WritePrivate(filepath.Join(dir, "secret"), secret)))
-	require.NoError(t, os.CopyFS(dir, os.DirFS(filepath.Join(filepath.Dir(old), "deploy", "python"))))
+	for part, source := range map[string]string{"muster": tree, "tests": filepath.Dir(oldRelease(t))} {
+		require.NoError(t, os.CopyFS(filepath.Join(dir, part), os.DirFS(filepath.Join(source, "deploy", "python", part))))
+	}
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, python, append([]string{"-m", "unittest"}, releasedPythonTests...)...)
+	cmd := exec.CommandContext(ctx, python, append([]string{"-m", "unittest"}, tests...)...)
 	cmd.Dir, cmd.SysProcAttr, cmd.WaitDelay = dir, local.Attributes(), time.Second
 	cmd.Env = append(os.Environ(), "PYTHONPATH="+dir+":"+filepath.Join(dir, "tests"), "XDG_CONFIG_HOME="+dir,
-		"TEST_MUSTER="+old, "TEST_SERVERS="+c.Addresses())
+		"TEST_MUSTER="+binary, "TEST_SERVERS="+c.Addresses())
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	require.Contains(t, string(out), fmt.Sprintf("Ran %d tests", len(releasedPythonTests)))
+	require.Contains(t, string(out), fmt.Sprintf("Ran %d tests", len(tests)))
 }

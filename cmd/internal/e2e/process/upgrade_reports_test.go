@@ -14,10 +14,7 @@ import (
 // the reports of a new agent and from its own posts. Rules of version 1 must ignore them all.
 func TestUpgrade_NewFieldsInTheLog(t *testing.T) {
 	t.Parallel()
-	c := releasedCluster(t)
-	if c.rulesInForce() != 1 {
-		t.Skip("it needs a release of version 1: make test-upgrade FROM=72d4c91")
-	}
+	c := clusterOfVersion1(t)
 	leader := c.Leader()
 	for _, s := range c.Servers {
 		if s != leader {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -41,20 +42,20 @@ func (c *Cluster) roll(binary string) {
 	}
 }
 
-// lastRelease returns the binary of the release that upgrades start from, or skips the test. It
+// oldRelease returns the binary of the release that upgrades start from, or skips the test. It
 // lies in its source tree, beside the program "member" that was built there.
-func lastRelease(t *testing.T) string {
+func oldRelease(t *testing.T) string {
 	old := os.Getenv("MUSTER_OLD_BINARY")
 	if old == "" {
-		t.Skip("it needs the binary of the last release: make test-upgrade")
+		t.Skip("it needs the binary of a release: make test-upgrade")
 	}
 	return old
 }
 
-// releasedCluster starts three servers of the last release. A busy machine must cause neither an
+// releasedCluster starts three servers of the release. A busy machine must cause neither an
 // expiry nor an election, which could move the rules.
 func releasedCluster(t *testing.T) *Cluster {
-	old := lastRelease(t)
+	old := oldRelease(t)
 	c := &Cluster{t: t}
 	addresses, err := scratch.FreeAddresses(3)
 	require.NoError(t, err)
@@ -69,6 +70,19 @@ func releasedCluster(t *testing.T) *Cluster {
 	c.client = c.Client()
 	c.WaitReady()
 	return c
+}
+
+// clusterOfVersion1 is releasedCluster for tests of the step from rules of version 1.
+func clusterOfVersion1(t *testing.T) *Cluster {
+	if hasJobs(t) {
+		t.Skip("it needs a release of version 1: make test-upgrade FROM=v1.0.0")
+	}
+	return releasedCluster(t)
+}
+
+// hasJobs reports whether the release has submit, jobs, teams and uploads, as all from v1.1.0 on.
+func hasJobs(t *testing.T) bool {
+	return strings.Contains(printed(t, exec.Command(oldRelease(t), "--help")), "\n  submit ")
 }
 
 // rulesInForce returns the version of the rules.
@@ -124,20 +138,39 @@ func (a installedAgent) reload(binary string) {
 	a.c.joined(a.Program)
 }
 
-// startReleasedMember joins a world with the Go SDK of the last release.
-func startReleasedMember(t *testing.T, c *Cluster, world, rank string, flags ...string) *Program {
-	binary := filepath.Join(filepath.Dir(lastRelease(t)), "member")
+// startGoMember joins a world with a build of deploy/member.
+func startGoMember(t *testing.T, c *Cluster, binary, world, rank string, flags ...string) *Program {
 	member := startBinary(t, binary, world+"-"+rank, append([]string{"-servers", c.Addresses(), "-world", world, "-rank", rank}, flags...)...)
 	c.Eventually("a member of "+world, func() bool { return strings.Contains(member.Log(), "joined "+world) })
 	return member
 }
 
-// startWork is startJob with a member of the old SDK beside it, which must keep its incarnation.
+// startTeamWork begins a teamWork with a binary, if the release has jobs. No program of it may
+// restart.
+func startTeamWork(t *testing.T, c *Cluster, binary string) (finish func()) {
+	if !hasJobs(t) {
+		return func() {}
+	}
+	w := teamWork{c, t, "vision", t.TempDir()}
+	w.begin(binary)
+	before := w.answers()
+	return func() {
+		w.requireWhole(before)
+		require.Equal(t, "0.25", w.member(binary, "exec TEAM-rl-trainer-0", "--", "printenv", "RATE"))
+		w.release()
+		w.finish(1, "new")
+	}
+}
+
+// startWork is startJob with a member of the old SDK beside it, which must keep its incarnation. It
+// adds the work of a team, from the command line of the release.
 func startWork(t *testing.T, c *Cluster) (finish func()) {
 	finishJob := startJob(t, c)
 	c.succeeds("world", "create", "members", "--procs", "1")
-	member := startReleasedMember(t, c, "members", "0")
+	member := startGoMember(t, c, filepath.Join(filepath.Dir(oldRelease(t)), "member"), "members", "0")
+	finishTeam := startTeamWork(t, c, oldRelease(t))
 	return func() {
+		finishTeam()
 		finishJob()
 		c.wait(t, 0, "members", "live")
 		c.succeeds("world", "stop", "members", "--wait", "--reason", "upgraded", "--timeout", "30s")
@@ -148,17 +181,18 @@ func startWork(t *testing.T, c *Cluster) (finish func()) {
 	}
 }
 
-// TestUpgrade_FromTheLastRelease: a job runs while its servers and its host go from the last
+// TestUpgrade_FromTheLastRelease: a job runs while its servers and its host go from the
 // release to this binary, and back.
 func TestUpgrade_FromTheLastRelease(t *testing.T) {
 	t.Parallel()
-	old, c := lastRelease(t), releasedCluster(t)
-	agent := startInstalledAgent(t, c, old, "machine-a")
+	old, c := oldRelease(t), releasedCluster(t)
+	agent := startInstalledAgent(t, c, old, "machine-a", teamHost...)
 	finish := startWork(t, c)
 	rules := c.rulesInForce()
 	require.Contains(t, c.succeeds("cluster", "upgrade-check", "--timeout", "30s"), "Next: upgrade n")
 	c.roll(Binary(t))
-	require.Contains(t, c.succeeds("cluster", "upgrade-check", "--timeout", "30s"), "All run dev")
+	version := strings.TrimSuffix(strings.Fields(c.must("version"))[1], ",")
+	require.Contains(t, c.succeeds("cluster", "upgrade-check", "--timeout", "30s"), "All run "+version)
 	agent.reload(Binary(t))
 	require.Equal(t, rules, c.rulesInForce())
 	agent.reload(old)
@@ -170,12 +204,12 @@ func TestUpgrade_FromTheLastRelease(t *testing.T) {
 // have moved. Then it is refused.
 func TestUpgrade_RulesMove(t *testing.T) {
 	t.Parallel()
-	old, c := lastRelease(t), releasedCluster(t)
+	old, c := oldRelease(t), releasedCluster(t)
 	rules := c.rulesInForce()
 	if rules == fsm.MachineVersion {
 		t.Skip("the release has the rules of this binary: make test-upgrade FROM=AN-EARLIER-RELEASE")
 	}
-	agent := startInstalledAgent(t, c, old, "machine-a")
+	agent := startInstalledAgent(t, c, old, "machine-a", teamHost...)
 	finish := startWork(t, c)
 	s := c.Leader()
 	c.roll(Binary(t))
@@ -200,7 +234,7 @@ func TestUpgrade_RulesMove(t *testing.T) {
 // get signals, and end with their exit codes.
 func TestUpgrade_NewAgentTakesOverOldKeepers(t *testing.T) {
 	t.Parallel()
-	old := lastRelease(t)
+	old := oldRelease(t)
 	const script = `trap 'echo signal in $$' USR1; trap 'echo stopped in $$; exit' TERM
 echo started as $$; echo $PPID $$ >$DIR/pids
 until [ -e $DIR/end ]; do sleep 0.1; done; echo failed in $$; exit 17`

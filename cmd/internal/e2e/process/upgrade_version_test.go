@@ -40,11 +40,8 @@ func uncheckedConn(t *testing.T, s *Server) *grpc.ClientConn {
 // it only gets agents that have the feature, also one that was upgraded before the servers.
 func TestUpgrade_NewRequests(t *testing.T) {
 	t.Parallel()
-	c := releasedCluster(t)
-	if c.rulesInForce() != 1 {
-		t.Skip("it needs a release of version 1: make test-upgrade FROM=72d4c91")
-	}
-	old := startInstalledAgent(t, c, lastRelease(t), "old")
+	c := clusterOfVersion1(t)
+	old := startInstalledAgent(t, c, oldRelease(t), "old")
 	startInstalledAgent(t, c, Binary(t), "early")
 	create := []string{"world", "create", "w", "--procs", "4", "--procs-per-host", "2", "--needs", "fencing", "--", "true"}
 	refused := func(remedy string) {
