@@ -17,9 +17,11 @@
 //	commands    each command and alias, with the names, shorthands and types of its flags;
 //	            a hidden command or flag counts while the binary accepts it
 //	options     the keys of a server's file, its MUSTER_ variables, and the cluster's settings
-//	json        the paths and types of keys in -o json, in webhooks, and in answers to logins
+//	json        the paths and types of keys in -o json, in webhooks, and in answers to logins;
+//	            the headers of webhooks, and the columns of -o csv
+//	job-files   the keys of job files, and the requests that the files in testdata/jobs stand for
 //	exit-codes  the code of each case that the guard brings about
-//	variables   the environment of a rank and of "watch --exec", with the values that are fixed;
+//	variables   the environment of ranks, of "exec" and of "watch --exec", with the fixed values;
 //	            the variables that muster and the Go SDK read
 //	metrics     the name, type and labels of each series, and the values of enumerated labels
 //	routes      each method over gRPC and over HTTP, and the other paths of HTTP
@@ -47,10 +49,6 @@
 //
 // First extend the guards that cannot find additions by themselves. A new command that prints JSON
 // needs a step in json_test.go. A new exit code, path of HTTP or variable that Muster reads needs a
-// case in its guard. Then tag the release, and run
-//
-//	make freeze-surface RELEASE=v1.2.0
-//
-// It builds that tag, and writes its lists to a new directory. Read them, run "make check-compat"
-// and commit them. From then on, all guards also check that release. Its lists never change again.
+// case in its guard. A step must give the same keys on each run and machine, since a list never
+// changes. deploy/docs/internals/formats.md has the other steps of a release.
 package compat

@@ -53,15 +53,15 @@ var plants = map[string]plant{
 	"a key of a struct": {".go", `json:"commonRules"`, `json:"planted"`, by("json", `^muster cluster upgrade-check: .commonRules number$`)},
 	"a key of a map":    {".go", `"endedProcs"`, `"planted"`, by("json", `^muster state restore --plan: .endedProcs number$`)},
 	"a key's type":      {".go", `json:"per_second"`, `json:"per_second,string"`, by("json", `^muster bench \w+: .per_second number$`)},
-	"a key of an event": {".go", `"rank_list"`, `"planted"`, by("json", `^(webhook|muster watch): .*rank_list string$`)},
+	"a key of an event": {".go", `"rank_list"`, `"planted"`, by("json", `^(webhook|muster watch[^:]*): .*rank_list string$`)},
 	"other keys of protobuf": {
 		".go", `(?s)(EmitDefaultValues: true)(\}.{0,200}prefixes\[)`, `$1, UseProtoNames: true$2`, by("json", `^muster state inspect: .*[A-Z]`),
 	},
 
-	"a changed exit code": {".go", `(?m)(xit\w+ += )93$`, `${1}94`, by("exit-codes", `^run: a machine is at fault: 93$`)},
+	"a changed exit code": {".go", `(?m)(xit\w+ += )93$`, `${1}94`, by("exit-codes", `: 93$`)},
 
 	"a dropped variable":    {".go", `"ROLE_RANK":.*`, ``, by("variables", ` gets ROLE_RANK=`)},
-	"another value":         {".go", `("GROUP_RANK": +).*`, `$1"0",`, by("variables", `^rank 5 of 2x3 gets GROUP_RANK=1$`)},
+	"another value":         {".go", `("GROUP_RANK": +).*`, `$1"0",`, by("variables", `^rank 5 of 2x3 .*gets GROUP_RANK=1$`)},
 	"a variable of Slurm":   {".go", `"SLURM_RESTART_COUNT"`, `"PLANTED"`, by("variables", `^muster reads SLURM_RESTART_COUNT$`)},
 	"a variable of the SDK": {".go", `Getenv\("MUSTER_PROGRESS"\)`, `Getenv("PLANTED")`, by("variables", `SDK reads MUSTER_PROGRESS$`)},
 
@@ -76,6 +76,26 @@ var plants = map[string]plant{
 	"a required parameter":  {".py", `def status\(self`, `$0, planted`, by("python", `^muster\.Client\.status\(\) needs at most 0`)},
 	"an optional parameter": {".py", `def run_again\(self, world: str`, `$0, planted: int = 0`, nil},
 	"a variable of Python":  {".py", `"NODE_RANK"`, `"PLANTED"`, by("python", `^muster\.node_rank\(\) reads NODE_RANK$`)},
+
+	// v1.0.0 has none of these, so only the lists and the tree of v1.1.0 can show them.
+	"a field of jobs":     {".proto", `uint32 at_once = 2;`, `uint32 at_once = 999;`, by("protocol", `"at_once" on message "Array"`)},
+	"a function for jobs": {".go", `\bWaitAddress\b`, `PlantedAddress`, by("sdk", `WaitAddress: removed`)},
+	"a flag of exec":      {".go", `"parallel"`, `"planted"`, by("commands", `^muster exec: --parallel `)},
+	"a setting of preemption": {".go", `"preempt-wait"`, `"planted-wait"`, map[string]string{
+		"commands": `^muster (dev|server): --preempt-wait duration$`,
+		"options":  `^(setting preempt-wait|config key preempt-wait|server variable MUSTER_PREEMPT_WAIT)$`,
+	}},
+	"a key of a job's logs":    {".go", `json:"page"`, `json:"planted"`, by("json", `^muster (logs|submit --wait) of a job: \.page`)},
+	"a column of usage":        {".go", `"lost_gpu_hours"`, `"planted"`, by("json", `column 5 is lost_gpu_hours$`)},
+	"the code of a time limit": {".go", `(?m)(xit\w+ += )124$`, `${1}125`, by("exit-codes", `the time limit is reached: 124$`)},
+	"a variable of arrays":     {".go", `"MUSTER_ARRAY_INDEX"`, `"PLANTED"`, by("variables", `gets MUSTER_ARRAY_INDEX=7$`)},
+	"a metric of teams":        {".go", `"muster_team_amount"`, `"muster_team_planted"`, by("metrics", `^muster_team_amount`)},
+	"a method for uploads":     {".go", `(Service\) )HeldArchives\(`, `${1}Planted(`, by("routes", `ArchiveService/HeldArchives$`)},
+	"a key of job files":       {".go", `commandLineFlags = \[\]string\{`, `$0"notify", `, by("job-files", `^(top|role) key notify$`)},
+	"a meaning in job files": {".go", `role.MinReplicas, err =`, `_, err =`, map[string]string{
+		"job-files": `\.minReplicas = 2$`, "json": `\.minReplicas number$`,
+	}},
+	"a Python name for jobs": {".py", `\bsubmit_job\b`, `planted_job`, by("python", `^muster\.Client\.submit_job`)},
 }
 
 // TestPlantedBreaks builds one copy of the tree with all plants. Each guard must name its breaks,

@@ -49,7 +49,7 @@ func (p product) member(t *testing.T) string {
 func checkOut(t *testing.T, release string) string {
 	archive, dir := filepath.Join(t.TempDir(), "release.tar"), t.TempDir()
 	out, err := exec.Command("git", "-C", "../..", "archive", "--output", archive, release).CombinedOutput()
-	require.NoError(t, err, "cannot read the release %s: %s; fetch the history with 'git fetch --unshallow --tags'", release, out)
+	require.NoError(t, err, "cannot read the release %s: %s; fetch the history with 'git fetch --unshallow'", release, out)
 	tool(t, dir, "tar", "-xf", archive)
 	return dir
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// releasesDir has a directory of lists for each release, named by its tag or commit.
+// releasesDir has a directory of lists for each release, named by its commit.
 const releasesDir = "testdata/releases"
 
 func releases(t *testing.T) (names []string) {
