@@ -138,6 +138,13 @@ func (a installedAgent) reload(binary string) {
 	a.c.joined(a.Program)
 }
 
+// awaitSession waits until the host of a world answers the leader. An agent opens its session after
+// it has logged its join, and signals and commands do not wait for that.
+func (c *Cluster) awaitSession(world string) {
+	c.t.Helper()
+	c.shows("to 1 of 1 ", "world", "signal", world, "CONT")
+}
+
 // startGoMember joins a world with a build of deploy/member.
 func startGoMember(t *testing.T, c *Cluster, binary, world, rank string, flags ...string) *Program {
 	member := startBinary(t, binary, world+"-"+rank, append([]string{"-servers", c.Addresses(), "-world", world, "-rank", rank}, flags...)...)
@@ -155,6 +162,7 @@ func startTeamWork(t *testing.T, c *Cluster, binary string) (finish func()) {
 	w.begin(binary)
 	before := w.answers()
 	return func() {
+		c.awaitSession("vision-rl-trainer-0")
 		w.requireWhole(before)
 		require.Equal(t, "0.25", w.member(binary, "exec TEAM-rl-trainer-0", "--", "printenv", "RATE"))
 		w.release()
@@ -260,6 +268,7 @@ until [ -e $DIR/end ]; do sleep 0.1; done; echo failed in $$; exit 17`
 				agent.Again()
 				c.joined(agent.Program)
 			}
+			c.awaitSession("later")
 			output := func(world string) string {
 				return strings.ReplaceAll(c.must("logs", world+"/0"), strconv.Itoa(ids[world][1]), "PID")
 			}
