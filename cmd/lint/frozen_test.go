@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path"
+	"regexp"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -13,12 +13,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// formats has the archives of each release, and in RELEASE.sha256 the checksums of those and of the
-// golden files. "make formats" writes them.
+// formats has the archives of each release, and in COMMIT.sha256 the checksums of those and of the
+// golden files and lists. "make formats" writes them.
 const formats = "cmd/internal/e2e/process/testdata/formats"
 
-// firstList is the checksum of the list of 72d4c91, so that no line can vanish with its file.
-const firstList = "3fba86d49b0cc052e8689ce05d18daea88e383c5aa6e54bcc35ec0ec21b685ec  " + formats + "/72d4c91.sha256\n"
+// checksums has the checksum of each of those files, so that no line can vanish with its file.
+const checksums = "3fba86d49b0cc052e8689ce05d18daea88e383c5aa6e54bcc35ec0ec21b685ec  " + formats + "/72d4c91.sha256\n" +
+	"2729bb4eb5194e055e0ad23596db25e39a68c0d74b920e4343461ebdcd2c03bd  " + formats + "/fdcbaa64.sha256\n"
 
 // moved maps the paths in the list of 72d4c91 to today's, since the list itself never changes.
 var moved = strings.NewReplacer(
@@ -40,7 +41,7 @@ func thawed(tree fs.FS, list string) (files []string) {
 // TestReleases_FilesAreFrozen: the archives and golden files of a release show what it has written,
 // so a new binary must never write them again.
 func TestReleases_FilesAreFrozen(t *testing.T) {
-	tree, frozen := os.DirFS(root), firstList
+	tree, frozen := os.DirFS(root), checksums
 	lists, _ := fs.Glob(tree, formats+"/*.sha256")
 	for _, name := range lists {
 		list, err := fs.ReadFile(tree, name)
@@ -49,11 +50,27 @@ func TestReleases_FilesAreFrozen(t *testing.T) {
 	}
 	require.Empty(t, thawed(tree, frozen), "these files of a release have changed or vanished; restore them with git, and mend the code")
 	require.NoError(t, fs.WalkDir(tree, formats, func(name string, entry fs.DirEntry, err error) error {
-		if err == nil && !entry.IsDir() && path.Ext(name) != ".sha256" && !strings.Contains(frozen, "  "+name+"\n") {
-			t.Errorf("%s is in no list of checksums; add it to RELEASE.sha256", name)
+		if err == nil && !entry.IsDir() && !strings.Contains(frozen, "  "+name+"\n") {
+			t.Errorf("%s is in no list of checksums; see deploy/docs/internals/formats.md", name)
 		}
 		return err
 	}))
+}
+
+// TestReleases_AllAreFrozen: each release in the manual's table has archives and lists. That with
+// the earlier format has a migration instead.
+func TestReleases_AllAreFrozen(t *testing.T) {
+	tree := os.DirFS(root)
+	table, err := fs.ReadFile(tree, "deploy/docs/reference/releases.md")
+	require.NoError(t, err)
+	rows := regexp.MustCompile(`(?m)^\| (v[1-9][0-9.]+) \| ([0-9a-f]+) \|`).FindAllStringSubmatch(string(table), -1)
+	require.Len(t, rows, strings.Count(checksums, "\n"), "the table must have the frozen releases; make test-upgrade reads its rows")
+	for _, row := range rows {
+		for _, name := range []string{formats + "/%s.tar.gz", formats + "/agents/%s.tar.gz", "cmd/compat/testdata/releases/%s"} {
+			_, err := fs.Stat(tree, fmt.Sprintf(name, row[2]))
+			require.NoError(t, err, "%s is not frozen; see deploy/docs/internals/formats.md", row[1])
+		}
+	}
 }
 
 func TestReleases_FilesAreFrozen_Snippets(t *testing.T) {
