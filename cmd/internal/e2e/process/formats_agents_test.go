@@ -273,7 +273,8 @@ func TestFormats_LoginsOfAllReleases(t *testing.T) {
 	forEachArchive(t, agentArchives, func(t *testing.T, dir string) {
 		a := openAgentArchive(t, dir)
 		a.start(a.Servers[1:]...)
-		require.Contains(t, a.asRoot("access", "list"), "guest")
+		a.asRoot("state", "save", a.path("now.state")) // "access list" omits guest after its date
+		require.Regexp(t, `(?m)^\{"access":\{"name":"guest"`, a.asRoot("state", "inspect", a.path("now.state"), "-o", "json"))
 		for name, ask := range whoAmI {
 			t.Run(name, func(t *testing.T) {
 				config := filepath.Join(t.TempDir(), "config") // a copy, since a client may rewrite the files

@@ -1,8 +1,10 @@
 package process
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -10,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/transport/client"
 	"muster/transport/tlsconf"
 )
 
@@ -134,6 +137,14 @@ func (w teamWork) requireWhole(earlier any) {
 	w.t.Helper()
 	require.Empty(w.t, lostValues("", earlier, w.answers()))
 	require.Regexp(w.t, w.team+"-queued .*team", w.run("queue"))
+
+	// A host may have the upload in its cache, so only a download shows that the servers have it.
+	sdk, err := client.New(client.Config{Servers: strings.Split(w.c.Addresses(), ","), TokenFile: w.tokenFile()})
+	require.NoError(w.t, err)
+	defer sdk.Close()
+	ctx, cancel := context.WithTimeout(w.t.Context(), patience)
+	defer cancel()
+	require.NoError(w.t, sdk.Cluster().DownloadArchive(ctx, w.team+"-queued", 0, io.Discard))
 }
 
 // release lets the programs complete that still run their first attempt.
