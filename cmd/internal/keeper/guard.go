@@ -233,10 +233,23 @@ func (g *guard) awaitEvent(wake int) bool {
 		sources = append(sources, unix.PollFd{Fd: int32(g.ownOOMs.fd), Events: unix.POLLIN})
 	}
 	g.mu.Unlock()
-	if !settled {
+	switch {
+	case settled:
+	case g.group.Unified && timeoutMs < 0:
+		awaitChangeOrRemoval(sources)
+	default:
 		_, _ = unix.Poll(sources, timeoutMs)
 	}
 	return !settled
+}
+
+// awaitChangeOrRemoval polls files of cgroup 2. The kernel does not wake a poll when it removes the
+// files of a controller, and only reports that to the next one.
+func awaitChangeOrRemoval(sources []unix.PollFd) {
+	const intervalMs = 5000
+	for ready := 0; ready == 0; {
+		ready, _ = unix.Poll(sources, intervalMs)
+	}
 }
 
 // close kills what is left in the group, and removes it. The last keeper of an agent that has gone
