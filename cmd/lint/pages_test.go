@@ -130,3 +130,19 @@ func TestPages_DiagramHasEveryStatus(t *testing.T) {
 func TestReadme_IsShort(t *testing.T) {
 	require.LessOrEqual(t, len(strings.Fields(textFiles(t)["README.md"])), 600)
 }
+
+// TestPages_NameReleasesByNumber allows a commit only in the table and in paths.
+func TestPages_NameReleasesByNumber(t *testing.T) {
+	pages := pagesOf(t)
+	row := regexp.MustCompile(`(?m)^\| (v\S+) \| ([0-9a-f]{7})[0-9a-f]* \|`)
+	releases := row.FindAllStringSubmatch(pages[manual+"/reference/releases.md"], -1)
+	require.NotEmpty(t, releases)
+	for _, release := range releases {
+		commit := regexp.MustCompile(`[^\w/]` + release[2])
+		for name, text := range pages {
+			if commit.MatchString(row.ReplaceAllString(text, "")) {
+				t.Errorf("%s names the commit %s; write %s", name, release[2], release[1])
+			}
+		}
+	}
+}
