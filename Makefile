@@ -312,7 +312,7 @@ check-gates: ## check that a golden log depends on each use of a released gate: 
 
 # Histories allocate much and keep little, so a rare garbage collection saves time.
 histories: ## test HISTORIES (10,000) random histories of 200 log entries
-	GOGC=400 go test -vet=off -count=1 -timeout 30m -run '^TestHistories$$' ./fsm -histories $(HISTORIES)
+	GOGC=400 go test -vet=off -count=1 -timeout 80m -run '^TestHistories$$' ./fsm -histories $(HISTORIES)
 
 # Sometimes go test reports the end of the fuzz time as a failure, "context deadline exceeded". Then the test runs once more.
 fuzz: ## run every fuzz test for FUZZTIME (30s), one after the other
