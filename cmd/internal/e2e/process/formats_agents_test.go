@@ -97,7 +97,7 @@ func (a agentArchive) startAgent(name string, flags ...string) *Program {
 	agent := &Program{prefix: []string{"sh", "-c", `cd "$0" && exec "$@"`, a.dir}}
 	agent.init(a.t, name)
 	agent.start(append([]string{"host", "--servers", archivedAddresses[0], "--machine", name, "--label", "name=" + name,
-		"--state-dir", name, "--slots", "4", "--log-bytes", "100", "--keep", "20s"}, flags...))
+		"--state-dir", name, "--slots", "4", "--log-bytes", "100", "--keep", "2m"}, flags...))
 	a.joined(agent)
 	return agent
 }
@@ -155,7 +155,7 @@ func TestFormats_WriteAgents(t *testing.T) {
 	for _, host := range archivedHosts {
 		a.launch(host, "rotated", "completed", fmt.Sprintf("echo %s; sleep 1; echo %s", rotatedLines[0], rotatedLines[1]))
 		a.launch(host, "retried", "ended", `echo attempt $MUSTER_ATTEMPT; exit 3`, "--restart", "all", "--max-restarts", "1")
-		a.launch(host, "running", "live", `echo started $PPID $$; exec sleep 100`)
+		a.launch(host, "running", "live", `echo started $PPID $$; exec sleep 600`)
 		a.launch(host, "unreported", "live", `trap 'echo bad data; exit 17' USR1; echo started $PPID $$; for i in $(seq 100); do sleep 1; done`)
 		a.processes(host, "running")
 		keeper, program := a.processes(host, "unreported")
