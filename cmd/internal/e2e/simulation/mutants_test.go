@@ -144,9 +144,18 @@ func (m mutant) overlay(t *testing.T) string {
 	return "-overlay=" + overlay
 }
 
-// TestMutants_Compile notices at once when a change has outdated a mutant. It compiles only the
-// package of each, without optimization.
+// TestMutants_FitTheSource notices at once when a change has outdated the text of a mutant.
+func TestMutants_FitTheSource(t *testing.T) {
+	for _, m := range mutants {
+		m.apply(t)
+	}
+}
+
+// TestMutants_Compile compiles only the package of each mutant, without optimization.
 func TestMutants_Compile(t *testing.T) {
+	if os.Getenv("CI") != "true" {
+		need.Long(t, "test-long")
+	}
 	for _, m := range mutants {
 		output, err := exec.CommandContext(t.Context(), "go", "build", m.overlay(t), "-gcflags=-N -l -dwarf=false", "muster/"+filepath.Dir(m.file)).CombinedOutput()
 		require.NoError(t, err, "adapt the mutant %q: %s", m.name, output)
