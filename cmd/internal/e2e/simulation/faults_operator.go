@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -57,6 +58,7 @@ var serverChanges = []kind{
 			s.record.Reach(serverReplaced, "")
 		}
 		s.dropServer(old)
+		s.insist("see all servers vote", s.allVote)
 	}),
 }
 
@@ -109,6 +111,18 @@ func (s *strike) insist(what string, step func(context.Context) error) bool {
 		}
 		time.Sleep(2 * time.Second)
 	}
+}
+
+// allVote returns an error while a server lacks its vote. A successor can take the vote of a third
+// server that is down. Until that has it back, the loss of one disk would leave no majority.
+func (s *strike) allVote(context.Context) error {
+	for _, one := range s.allServers() {
+		n := one.node.Load()
+		if n == nil || slices.ContainsFunc(n.Members(), func(m *musterv1.ClusterMember) bool { return !m.Voter }) {
+			return fmt.Errorf("%s is down, or lists a server without a vote", one.name)
+		}
+	}
+	return nil
 }
 
 // serverID returns the id that Raft's configuration has for a server.
