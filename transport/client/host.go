@@ -213,7 +213,8 @@ func (h *hosting) take(o *musterv1.Order, round uint64) (isNew bool) {
 		} else if o.GetStopRank() != nil {
 			h.noteStop(o)
 		}
-		h.push(func() { h.execute(o, round) })
+		lease, _ := h.member.leaseEnd()
+		h.push(func() { h.execute(o, round, lease) })
 	}
 	return isNew
 }
@@ -261,12 +262,13 @@ func (h *hosting) isDue(order *musterv1.Order, round uint64) (due bool) {
 	return due
 }
 
-func (h *hosting) execute(order *musterv1.Order, round uint64) {
+// execute carries out an order. lease is the end of the lease in which it has arrived.
+func (h *hosting) execute(order *musterv1.Order, round uint64, lease time.Time) {
 	if !h.isDue(order, round) {
 		return
 	}
 	if spawn := order.GetSpawn(); spawn != nil {
-		h.accept(order.GetId(), spawn, round)
+		h.accept(order.GetId(), spawn, round, lease)
 		return
 	}
 	if stop := order.GetStopRank(); stop != nil {
@@ -282,7 +284,7 @@ func (h *hosting) execute(order *musterv1.Order, round uint64) {
 }
 
 // accept takes a spawn order: from then on the rank is held, whatever comes of it.
-func (h *hosting) accept(number uint64, order *musterv1.SpawnOrder, round uint64) {
+func (h *hosting) accept(number uint64, order *musterv1.SpawnOrder, round uint64, lease time.Time) {
 	r := &Rank{Number: number, Order: order, host: h}
 	err := h.handler.Accept(r)
 	h.mu.Lock()
@@ -293,8 +295,10 @@ func (h *hosting) accept(number uint64, order *musterv1.SpawnOrder, round uint64
 		r.refused = h.refusal(err)
 	}
 	r.portDue = r.masterPort() != 0
-	if round != h.round {
-		h.dropOrders() // the last hello may have lacked this run
+	// The last hello may have lacked this run. Or a slow disk has held it up, and the cluster has
+	// withdrawn the order without a stop.
+	if round != h.round || h.member.client.now().After(lease) {
+		h.dropOrders()
 	}
 	h.mu.Unlock()
 	if order.GetProc().GetRank() == 0 && order.GetPlaces() != 1 {

@@ -43,27 +43,40 @@ func TestHosting_ConfirmsNoStopWhileItsRunIsStarting(t *testing.T) {
 	}
 }
 
-type slowToAccept struct{ *recorder }
+type slowToAccept struct {
+	*recorder
+	takes time.Duration
+}
 
-func (slowToAccept) Accept(*Rank) error {
-	time.Sleep(time.Second)
+func (s slowToAccept) Accept(*Rank) error {
+	time.Sleep(s.takes)
 	return nil
 }
 
-func TestHosting_SpawnsNoRunWhoseStopIsQueued(t *testing.T) {
+// acceptSlowly returns the timeline of a host that takes some time to accept the order 700.
+func acceptSlowly(t *testing.T, takes time.Duration, later ...*musterv1.Order) []string {
+	var heard timeline
 	synctest.Test(t, func(t *testing.T) {
-		var heard timeline
 		f, r := newFakes(t, "n1"), newRecorder(&heard)
 		f.nodes["n1"].admit(501)
 		f.lead("n1", 100, 2, "n1")
-		f.nodes["n1"].session = spawnThen(&heard, stopRank(720, 700))
+		f.nodes["n1"].session = spawnThen(&heard, later...)
 		cfg := r.host()
-		cfg.Host = slowToAccept{r}
+		cfg.Host = slowToAccept{r, takes}
 		m, err := f.client(t, "n1").Join(t.Context(), cfg)
 		require.NoError(t, err)
-		time.Sleep(2 * time.Second)
+		time.Sleep(takes + 5*time.Second)
 		require.NoError(t, m.Leave(t.Context()))
-		require.NotContains(t, heard.all(), "spawn 700 port 7")
-		require.Contains(t, heard.all(), "exited 700: 0 15")
 	})
+	return heard.all()
+}
+
+func TestHosting_SpawnsNoRunWhoseStopIsQueued(t *testing.T) {
+	heard := acceptSlowly(t, time.Second, stopRank(720, 700))
+	require.NotContains(t, heard, "spawn 700 port 7")
+	require.Contains(t, heard, "exited 700: 0 15")
+}
+
+func TestHosting_AsksAgainForAnOrderThatHasOutlastedItsLease(t *testing.T) {
+	require.Regexp(t, "hello highest=700.*spawn 700", strings.Join(acceptSlowly(t, time.Minute), "; "))
 }

@@ -84,6 +84,7 @@ var mutants = []mutant{
 	}},
 	{"a run is spawned while its stop is queued", "fencing", "transport/client/host.go", []string{
 		" && !h.hasStop(r)", "",
+		" || h.member.client.now().After(lease)", "",
 	}},
 	{"the end of a world stops the programs of jobs on its host", "outcome", "transport/client/host.go", []string{
 		"r.Order.GetGeneration() == e.GetGeneration()", "r.Order.GetGeneration() == e.GetGeneration() || r.started && r.Order.GetReplica() != nil",
