@@ -164,7 +164,7 @@ func (s *State) beginStop(endings []ending, everything bool, timeout int64, reas
 	}
 	for _, e := range endings {
 		deadline = max(deadline, s.core.ClockNs+s.procTimeout(timeout, e.world), e.notBeforeNs)
-		if e.end == nil && s.follows(restartAwaitsOrders) { // see mayStillStart
+		if s.mayRunAgain(e.world, e.end) && s.follows(restartAwaitsOrders) { // see mayStillStart
 			deadline = max(deadline, s.leasesEnd(e.world))
 		}
 	}
@@ -225,7 +225,7 @@ func (s *State) targetWorker(op *stop, w *world, p *record) {
 	case state == musterv1.Assignment_STATE_ASSIGNED:
 		i := s.addTarget(op, w, p)
 		s.cancelRank(w, p, op.rec.Reason)
-		if w.rec.End == nil && s.mayStillStart(w, p) {
+		if s.mayRunAgain(w, w.rec.End) && s.mayStillStart(w, p) {
 			s.stopThroughHost(op, w, i)
 		} else {
 			s.finishTarget(op, w, i, notStarted)
@@ -237,6 +237,12 @@ func (s *State) targetWorker(op *stop, w *world, p *record) {
 
 // notStarted is the outcome of a target whose host had not accepted the order to start it.
 const notStarted = "was not started"
+
+// mayRunAgain reports whether the ranks of w may run again after a stop with some end. A job can
+// replace a world that has ended.
+func (s *State) mayRunAgain(w *world, end *musterv1.Condition) bool {
+	return end == nil || w.rec.Replica != nil && s.follows(jobsAwaitOrders)
+}
 
 // mayStillStart reports whether the order to start a rank may be on its way, or wait in a frozen
 // agent whose lease is valid. Then a restart waits until the host has accepted a later order, or is
