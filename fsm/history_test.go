@@ -22,6 +22,7 @@ import (
 
 var (
 	histories = flag.Int("histories", 100, "number of histories to draw")
+	firstSeed = flag.Int64("from", 0, "seed of the first history, to go on after one that has failed")
 	oneSeed   = flag.Int64("seed", -1, "seed of a single history to draw")
 )
 
@@ -46,12 +47,13 @@ func TestHistories(t *testing.T) {
 	}
 	t.Parallel()
 	var next atomic.Int64
+	next.Store(*firstSeed)
 	var wg sync.WaitGroup
 	for range runtime.GOMAXPROCS(0) {
 		wg.Go(func() {
 			for !t.Failed() {
 				seed := next.Add(1) - 1
-				if seed >= int64(*histories) {
+				if seed >= *firstSeed+int64(*histories) {
 					return
 				}
 				if err := runHistory(uint64(seed), seed%thorough == 0); err != nil {

@@ -88,7 +88,7 @@ func (p *pass) keptNodes(w *world) (nodes []*node) {
 	past, taken := p.pastOf(w), map[*node]fsm.Room{}
 	for _, place := range w.Places {
 		n := p.nodeOf(place.Host)
-		if !p.admits(w, n, past.value) {
+		if _, again := taken[n]; !p.admits(w, n, past.value) || again && n.reserved {
 			continue
 		}
 		need := taken[n].Plus(w.placeOn(n))

@@ -144,6 +144,9 @@ func (p *pass) grow() {
 
 // mayKeep reports whether w may still have a further place on each of some hosts.
 func (p *pass) mayKeep(w *world, nodes []*node) bool {
+	if p.doublesReserved(w, nodes, false) {
+		return false
+	}
 	l, value := w.wholeLayout(nodes), p.pastOf(w).value
 	for n, need := range l.byNode(w) {
 		if !p.admits(w, n, value) || !n.free.Covers(need) {
