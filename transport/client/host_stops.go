@@ -30,6 +30,9 @@ func (h *hosting) hasStop(r *Rank) bool {
 	return found && stop.round == h.round
 }
 
-// isStarting reports whether the handler has neither started the program nor given up. host.mu must
-// be held.
-func (r *Rank) isStarting() bool { return r.spawned && !r.started && r.exit == nil }
+// isStarting reports whether the handler has neither started the program nor given up. After its
+// lease it may not start, and a start that hangs for ever must not hold back the confirmations of
+// other worlds. host.mu must be held.
+func (r *Rank) isStarting() bool {
+	return r.spawned && !r.started && r.exit == nil && r.host.member.client.now().Before(r.startBy)
+}

@@ -30,7 +30,8 @@ func spawnThen(heard *timeline, later ...*musterv1.Order) func(*fakeSession) err
 }
 
 func TestHosting_ConfirmsNoStopWhileItsRunIsStarting(t *testing.T) {
-	for _, outcome := range []func(*Rank){(*Rank).Started, (*Rank).Postpone} {
+	hangs := func(r *Rank) { time.Sleep(r.StartWithin()) }
+	for _, outcome := range []func(*Rank){(*Rank).Started, (*Rank).Postpone, hangs} {
 		var heard timeline
 		r := newRecorder(&heard)
 		r.slow, r.check = 700, func(context.Context, *Rank) error { return nil }
