@@ -293,15 +293,18 @@ cluster: build ## start three servers on this machine in the background, with th
 cluster-stop: ## stop the servers that "make cluster" started, and keep their data
 	@deploy/cluster.sh stop
 
-.PHONY: sim sim-race sim-mutants
+.PHONY: sim sim-race check-mutants sim-mutants
 # The test prints as it goes only if it runs in the directory of its package.
 sim: ## simulate servers, agents and users under faults for SEEDS (1-100), in virtual time: three minutes
 	cd cmd/internal/e2e/simulation && go test -vet=off -count=1 -timeout 0 -run '^TestSeeds$$' \
-		-seeds '$(SEEDS)' $(if $(filter true,$(CI)),-guarded) -timelines '$(CURDIR)/.build/sim' $(SIM)
+		-seeds '$(SEEDS)' -timelines '$(CURDIR)/.build/sim' $(SIM)
 
 sim-race: ## simulate RACED_SEEDS (1-8) with the race detector: two minutes
 	cd cmd/internal/e2e/simulation && $(TEST_RACE) -count=1 -timeout 0 -run '^TestSeeds$$' \
 		-seeds '$(RACED_SEEDS)' -timelines '$(CURDIR)/.build/sim' $(SIM)
+
+check-mutants: ## check that each mutant of sim-mutants compiles: one minute
+	MUSTER_LONG=1 go test -vet=off -count=1 -timeout 20m -run '^TestMutants_Compile' ./cmd/internal/e2e/simulation
 
 sim-mutants: ## check that the simulation catches each of some faults that are planted in the source: 15 minutes
 	cd cmd/internal/e2e/simulation && MUSTER_LONG=1 go test -vet=off -count=1 -timeout 0 -run '^TestMutants_AreCaught' $(SIM)

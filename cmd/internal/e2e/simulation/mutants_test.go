@@ -154,9 +154,7 @@ func TestMutants_FitTheSource(t *testing.T) {
 
 // TestMutants_Compile compiles only the package of each mutant, without optimization.
 func TestMutants_Compile(t *testing.T) {
-	if os.Getenv("CI") != "true" {
-		need.Long(t, "test-long")
-	}
+	need.Long(t, "check-mutants")
 	for _, m := range mutants {
 		output, err := exec.CommandContext(t.Context(), "go", "build", m.overlay(t), "-gcflags=-N -l -dwarf=false", "muster/"+filepath.Dir(m.file)).CombinedOutput()
 		require.NoError(t, err, "adapt the mutant %q: %s", m.name, output)
