@@ -100,21 +100,23 @@ func (p *pass) claimed(w *world) *layout {
 		}
 		l.nodes, value = append(l.nodes, n), c.value
 	}
-	if p.doublesReserved(w, l.nodes, m.Anew) {
+	if p.sharesWrongly(w, l.nodes, m.Anew) {
 		return nil
 	}
 	return l
 }
 
-// doublesReserved reports whether further places on some hosts would give w two on a reserved one.
-// The state refuses that, and a host can become reserved after its room was kept.
-func (p *pass) doublesReserved(w *world, nodes []*node, anew bool) bool {
-	if len(w.Reserved) == 0 {
+// sharesWrongly reports whether further places on some hosts would give w two where it may have
+// only one. A host can become reserved after its room was kept, and a world can claim again the
+// places that rules of version 1 have put on one host.
+func (p *pass) sharesWrongly(w *world, nodes []*node, anew bool) bool {
+	mayShare := fsm.MayShareHosts(w.Record)
+	if mayShare && len(w.Reserved) == 0 {
 		return false
 	}
 	present, seen := p.pastOf(w).places, map[*node]bool{}
 	for _, n := range nodes {
-		if n.reserved && (seen[n] || !anew && present[n].count > 0) {
+		if (n.reserved || !mayShare) && (seen[n] || !anew && present[n].count > 0) {
 			return true
 		}
 		seen[n] = true

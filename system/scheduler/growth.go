@@ -144,7 +144,7 @@ func (p *pass) grow() {
 
 // mayKeep reports whether w may still have a further place on each of some hosts.
 func (p *pass) mayKeep(w *world, nodes []*node) bool {
-	if p.doublesReserved(w, nodes, false) {
+	if p.sharesWrongly(w, nodes, false) {
 		return false
 	}
 	l, value := w.wholeLayout(nodes), p.pastOf(w).value
