@@ -443,7 +443,7 @@ func TestRun_Commands(t *testing.T) {
 
 	code, out, _ = muster(t, "version")
 	require.Equal(t, exitDone, code)
-	require.Contains(t, out, "muster dev (go1.")
+	require.Regexp(t, `^muster v\d+\.\d+\.\d+\S* \(go1\.`, out)
 }
 
 // The examples of all help texts are valid. Those of commands that start processes, change access
