@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	musterv1 "muster/proto/muster/v1"
 )
 
 // An edited file of version 2 can say that a pass over the waiting worlds is unfinished. Only rules
@@ -14,6 +16,16 @@ func TestPlacementTimer_OnlyUnderVersion1(t *testing.T) {
 		s.core.MachineVersion, s.core.PlaceFrom = version, 1
 		s.addWorld("w", 1, newWorld())
 		_, ok := s.Deadline(Timer{Kind: TimerPlacement, ID: 1})
+		require.Equal(t, isSet, ok, "version %d", version)
+	}
+}
+
+// An edited file can give a pause to a world that awaits its creation. It has nothing to start.
+func TestPauseTimer_NeedsASpec(t *testing.T) {
+	for version, isSet := range map[uint32]bool{version2: true, pauseNeedsSpec: false} {
+		s := New()
+		s.core.MachineVersion = version
+		_, ok := worldTimerOf(TimerPause).deadline(s, &musterv1.WorldRecord{PausedUntilNs: 1})
 		require.Equal(t, isSet, ok, "version %d", version)
 	}
 }

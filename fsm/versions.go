@@ -17,6 +17,7 @@ func (s *State) follows(gate uint32) bool { return s.core.MachineVersion >= gate
 const (
 	jobsAwaitOrders      = version3
 	lostHostNamesRefusal = version3
+	pauseNeedsSpec       = version3
 	retriesOutlastRights = version3
 	undoneStopsAreFree   = version3
 )

@@ -89,8 +89,9 @@ func init() {
 		kind:  TimerPause,
 		brake: ignoresBrake,
 		field: generationField(func(d *musterv1.Due) *[]uint64 { return &d.Restarts }),
-		deadline: func(_ *State, rec *musterv1.WorldRecord) (int64, bool) {
-			return rec.PausedUntilNs, rec.PausedUntilNs != 0 && rec.Stop == 0
+		deadline: func(s *State, rec *musterv1.WorldRecord) (int64, bool) {
+			canStart := rec.Spec != nil || !s.follows(pauseNeedsSpec) // an edited file can pause any world
+			return rec.PausedUntilNs, rec.PausedUntilNs != 0 && rec.Stop == 0 && canStart
 		},
 		act: onLiving((*State).beginAttempt),
 		explain: func(rec *musterv1.WorldRecord, _ int64) string {
