@@ -13,9 +13,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	musterv1 "muster/proto/muster/v1"
-	"muster/raftnode"
 	"muster/raftnode/raftnodetest"
 	"muster/transport/client"
+	"muster/transport/server"
 )
 
 // Leadership changes again and again, to other nodes and back to the same one within a moment,
@@ -122,7 +122,7 @@ func loseAndWin(t *testing.T, c *Cluster, round int) {
 		bounce(t, c, leader, 1+round%5)
 	case 2: // to another node, by a transfer
 		if err := leader.Node.TransferLeadership(Within(t, 10*time.Second), ""); err != nil {
-			require.ErrorIs(t, err, raftnode.ErrNotLeader) // an earlier bounce still has effects
+			require.ErrorIs(t, err, server.ErrNotLeader) // an earlier bounce still has effects
 		}
 	case 3: // to the first node that notices
 		bounce(t, c, leader, 0)
