@@ -128,7 +128,7 @@ test-bare-user:
 	.ci/bare --user nobody make --no-print-directory test-guarded test-install
 
 # The state machine starts no goroutine and takes no lock, which lint checks. So its own tests need no race detector.
-PLAIN := ./cmd/internal/e2e/sim ./cmd/internal/e2e/simulation ./fsm ./cmd/lint
+PLAIN := ./cmd/testing/e2e/inprocess ./cmd/testing/e2e/simulation ./fsm ./cmd/testing/lint
 PACKAGES := go list ./... | sed 's/^muster/./'
 RACED := $(PACKAGES) | grep -vxF $(addprefix -e ,$(PLAIN))
 
@@ -136,10 +136,10 @@ RACED := $(PACKAGES) | grep -vxF $(addprefix -e ,$(PLAIN))
 # The longest packages come first.
 test-waiting: $(TESTRUN)
 	MUSTER_TEST_BINARY='$(CURDIR)/muster' $(TEST_RACE) -p $$(($$(nproc) + 1)) \
-		./cmd/internal/e2e/process ./cmd/internal/cli ./raftnode ./cmd/bench \
+		./cmd/testing/e2e/process ./cmd/internal/cli ./raftnode ./cmd/testing/bench \
 		$$($(RACED)) $(REPORT)
 
-# The first step runs the tests that test-waiting skips because of their bulk (cmd/testrun/bulk).
+# The first step runs the tests that test-waiting skips because of their bulk (cmd/testing/bulk).
 test-plain: $(TESTRUN)
 	@selection=$$($(TESTRUN) bulk $$($(RACED))); go test -vet=off -timeout 20m $$selection $(REPORT)
 	GOGC=400 nice -n 5 go test -vet=off -timeout 20m $(PLAIN) $(REPORT)
@@ -149,14 +149,14 @@ test-race: keeper ## run the tests of whole clusters again, with the race detect
 	@$(MAKE) --no-print-directory -j2 test-race-first test-race-second
 
 test-race-first:
-	$(TEST_RACE) -run '^Test[A-M]' ./cmd/internal/e2e/sim
+	$(TEST_RACE) -run '^Test[A-M]' ./cmd/testing/e2e/inprocess
 
 test-race-second:
-	$(TEST_RACE) -skip '^Test[A-M]' ./cmd/internal/e2e/sim
+	$(TEST_RACE) -skip '^Test[A-M]' ./cmd/testing/e2e/inprocess
 
 test-long: build $(TESTRUN) ## run all tests, also those that take minutes
 	$(call with_skips,test-long-run)
-	MUSTER_LONG=1 go test -count=1 -timeout 10m -run '^TestReconnectStorm_10000Sessions$$' ./cmd/internal/e2e/process
+	MUSTER_LONG=1 go test -count=1 -timeout 10m -run '^TestReconnectStorm_10000Sessions$$' ./cmd/testing/e2e/process
 	@$(MAKE) --no-print-directory test-upgrade
 	MUSTER_LONG=1 $(MAKE) --no-print-directory test-browser
 
@@ -180,7 +180,7 @@ lint: $(STATICCHECK) ## check formatting, vet, staticcheck, imports, purity and 
 	if [ -n "$$unformatted" ]; then echo "not formatted; run gofmt -w on:"; echo "$$unformatted"; exit 1; fi
 	go vet ./...
 	$(STATICCHECK) ./...
-	go test -count=1 ./cmd/lint
+	go test -count=1 ./cmd/testing/lint
 
 .PHONY: lint-python
 lint-python: ## check new Python files with ruff and mypy; needs both, or micromamba
@@ -226,17 +226,17 @@ check-console: $(BUF) $(NODE_TOOLS) ## check the types of the console against th
 	$(NODE_TOOLS)/.bin/tsc --project .ci/tools/ui
 
 test-browser: build $(NODE_TOOLS) ## test the console in Chromium, and keep pictures in .build/console; needs npm
-	cd cmd/internal/console/browser && go test -v -count=1 -parallel 3 -timeout 15m
+	cd cmd/testing/e2e/browser && go test -v -count=1 -parallel 3 -timeout 15m
 
 console-pictures: build ## make the pictures of deploy/docs/guides/console.md again
-	cd cmd/internal/console/browser && go test -count=1 -run '^TestPictures$$' -pictures $(CURDIR)/deploy/docs/guides/console
+	cd cmd/testing/e2e/browser && go test -count=1 -run '^TestPictures$$' -pictures $(CURDIR)/deploy/docs/guides/console
 
 demo: build ## show a job, a killed leader, a job that heals itself and a restore, with real processes: half a minute
-	go build -o .build/ ./cmd/demo ./deploy/wordcount ./deploy/member ./deploy/examples/train
+	go build -o .build/ ./cmd/testing/demo ./deploy/wordcount ./deploy/member ./deploy/examples/train
 	.build/demo
 
 torture: ## check real processes while leaders, agents and, as root, machines and networks fail: two minutes
-	MUSTER_LONG=1 go test -vet=off -v -count=1 -timeout $$((8 + 2 * $(ROUNDS)))m -run '^TestTorture' ./cmd/internal/e2e/process \
+	MUSTER_LONG=1 go test -vet=off -v -count=1 -timeout $$((8 + 2 * $(ROUNDS)))m -run '^TestTorture' ./cmd/testing/e2e/process \
 		-seed $(SEED) -rounds $(ROUNDS)
 
 failover: benchmarks ## measure leader changes, and those of etcd: 15 minutes, or FAILOVER (100) percent of that
@@ -260,32 +260,32 @@ bench-upload: benchmarks ## measure submits of 1,000 small files, and an upload 
 
 .PHONY: bench-jobs
 bench-jobs: build ## compare the rate of one-line jobs with xargs and, as root, with Slurm: 7 minutes
-	go run ./cmd/bench jobs $(BENCH_JOBS)
+	go run ./cmd/testing/bench jobs $(BENCH_JOBS)
 
 .PHONY: bench-mpi
 bench-mpi: build ## compare MPI_Init and a barrier of 64 ranks on 8 agents with MPICH's mpiexec
-	go run ./cmd/bench mpi $(BENCH_MPI)
+	go run ./cmd/testing/bench mpi $(BENCH_MPI)
 
 bench-scale: benchmarks ## measure fleets of 1,000 to 1,000,000 procs: 7 minutes
 	.build/bench scale $(SCALE)
 
 .PHONY: bench-storm
 bench-storm: build ## kill the leader of 4,096 to 65,536 hosts: at most 10 minutes each
-	go run ./cmd/bench storm $(STORM)
+	go run ./cmd/testing/bench storm $(STORM)
 
 bench-saves: build ## measure scheduled saves of 1,000,000 procs, and how soon a new server votes: 4 minutes
-	go run ./cmd/bench saves $(SAVES)
+	go run ./cmd/testing/bench saves $(SAVES)
 
 bench-scheduler: ## replay 20,000 jobs on 1,000 hosts in virtual time, and time decisions for 10,000 hosts: 7 minutes
-	go run ./cmd/bench scheduler $(SCHEDULER)
+	go run ./cmd/testing/bench scheduler $(SCHEDULER)
 
 soak: benchmarks ## check that the leader stays under full load for SOAK (10m)
 	.build/bench soak -duration $(SOAK)
 
 # The benchmarks of etcd are a module of their own, so that Muster does not depend on etcd.
 benchmarks: build
-	go build -o .build/ ./cmd/bench
-	cd cmd/bench/etcd && go build -o ../../../.build/ .
+	go build -o .build/ ./cmd/testing/bench
+	cd cmd/testing/bench/etcd && go build -o $(CURDIR)/.build/ .
 
 cluster: build ## start three servers on this machine in the background, with their data in .muster/
 	deploy/cluster.sh start
@@ -296,18 +296,18 @@ cluster-stop: ## stop the servers that "make cluster" started, and keep their da
 .PHONY: sim sim-race check-mutants sim-mutants
 # The test prints as it goes only if it runs in the directory of its package.
 sim: ## simulate servers, agents and users under faults for SEEDS (1-100), in virtual time: three minutes
-	cd cmd/internal/e2e/simulation && go test -vet=off -count=1 -timeout 0 -run '^TestSeeds$$' \
+	cd cmd/testing/e2e/simulation && go test -vet=off -count=1 -timeout 0 -run '^TestSeeds$$' \
 		-seeds '$(SEEDS)' -timelines '$(CURDIR)/.build/sim' $(SIM)
 
 sim-race: ## simulate RACED_SEEDS (1-8) with the race detector: two minutes
-	cd cmd/internal/e2e/simulation && $(TEST_RACE) -count=1 -timeout 0 -run '^TestSeeds$$' \
+	cd cmd/testing/e2e/simulation && $(TEST_RACE) -count=1 -timeout 0 -run '^TestSeeds$$' \
 		-seeds '$(RACED_SEEDS)' -timelines '$(CURDIR)/.build/sim' $(SIM)
 
 check-mutants: ## check that each mutant of sim-mutants compiles: one minute
-	MUSTER_LONG=1 go test -vet=off -count=1 -timeout 20m -run '^TestMutants_Compile' ./cmd/internal/e2e/simulation
+	MUSTER_LONG=1 go test -vet=off -count=1 -timeout 20m -run '^TestMutants_Compile' ./cmd/testing/e2e/simulation
 
 sim-mutants: ## check that the simulation catches each of some faults that are planted in the source: 15 minutes
-	cd cmd/internal/e2e/simulation && MUSTER_LONG=1 go test -vet=off -count=1 -timeout 0 -run '^TestMutants_AreCaught' $(SIM)
+	cd cmd/testing/e2e/simulation && MUSTER_LONG=1 go test -vet=off -count=1 -timeout 0 -run '^TestMutants_AreCaught' $(SIM)
 
 .PHONY: check-gates
 check-gates: ## check that a golden log depends on each use of a released gate: one minute
@@ -335,8 +335,8 @@ clean: cluster-stop ## remove everything that these targets created, also the da
 # The targets that compare this tree with the releases.
 include $(wildcard .ci/*.mk)
 
-$(TESTRUN): $(wildcard cmd/testrun/*.go cmd/testrun/bulk/*.go)
-	go build -o $@ ./cmd/testrun
+$(TESTRUN): $(wildcard cmd/testing/testrun/*.go cmd/testing/bulk/*.go)
+	go build -o $@ ./cmd/testing/testrun
 
 # The tools have modfiles of their own, so that Muster does not depend on them.
 

@@ -10,5 +10,5 @@ test-systemd: build ## install Muster under systemd in qemu, and check users, li
 	@command -v qemu-system-x86_64 >/dev/null || { echo "cannot boot Debian: qemu-system-x86_64 is missing; run .ci/packages as root" >&2; exit 1; }
 	deploy/dist.sh '$(SYSTEMD_BUILD)/dist' v1.2.3 linux/amd64
 	tar -C '$(SYSTEMD_BUILD)/dist' -cf '$(SYSTEMD_BUILD)/dist.tar' .
-	image=$$(.ci/systemd-image '$(DEBIAN)'); cd cmd/internal/e2e/systemd; go test -vet=off -v -count=1 -failfast -timeout 0 \
+	image=$$(.ci/systemd-image '$(DEBIAN)'); cd cmd/testing/e2e/systemd; go test -vet=off -v -count=1 -failfast -timeout 0 \
 		-image "$$image" -files '$(SYSTEMD_BUILD)/dist.tar' -journal '$(SYSTEMD_BUILD)/journal' $(SYSTEMD)

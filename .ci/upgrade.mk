@@ -12,7 +12,7 @@ tree_of = $(CURDIR)/.build/released/$(shell git rev-parse --quiet --verify '$(1)
 released_tree = $(call tree_of,$(or $(call commit_of,$(1)),$(1)))
 OLD_MEMBERS := $(sort $(foreach from,$(FROM),$(call released_tree,$(from))/member))
 EARLIER_BINARY := $(call released_tree,$(EARLIER))/muster
-TEST_UPGRADE = MUSTER_LONG=1 MUSTER_TEST_BINARY='$(CURDIR)/muster' go test -vet=off -count=1 -run '^TestUpgrade_' ./cmd/internal/e2e/process
+TEST_UPGRADE = MUSTER_LONG=1 MUSTER_TEST_BINARY='$(CURDIR)/muster' go test -vet=off -count=1 -run '^TestUpgrade_' ./cmd/testing/e2e/process
 
 .PHONY: test-upgrade formats
 
@@ -40,10 +40,10 @@ RELEASE_COMMIT := $(call commit_of,$(RELEASE))
 RELEASE_BINARY := $(if $(RELEASE_COMMIT),$(call tree_of,$(RELEASE_COMMIT))/muster)
 NEED_RELEASE = [ -n '$(RELEASE_COMMIT)' ] || \
 	{ echo "cannot freeze RELEASE=$(RELEASE): deploy/docs/reference/releases.md has no commit for that number; add it" >&2; exit 1; }
-ARCHIVES := cmd/internal/e2e/process/testdata/formats
+ARCHIVES := cmd/testing/e2e/process/testdata/formats
 NEW_ARCHIVES = $(ARCHIVES)/$(RELEASE_COMMIT).tar.gz $(ARCHIVES)/agents/$(RELEASE_COMMIT).tar.gz
 NEW_CHECKSUMS = $(ARCHIVES)/$(RELEASE_COMMIT).sha256
-LISTS = $(sort $(wildcard cmd/compat/testdata/releases/*/* cmd/compat/testdata/jobs/* transport/version/testdata/version*.txt))
+LISTS = $(sort $(wildcard cmd/testing/compat/testdata/releases/*/* cmd/testing/compat/testdata/jobs/* transport/version/testdata/version*.txt))
 
 # A failure removes the new archives, so that the command can run again.
 formats: $(RELEASE_BINARY) ## keep the files that the release RELEASE stores, and freeze them with all golden files and lists
@@ -51,6 +51,6 @@ formats: $(RELEASE_BINARY) ## keep the files that the release RELEASE stores, an
 	@for file in $(NEW_ARCHIVES) $(NEW_CHECKSUMS); do \
 		if [ -e $$file ]; then echo "$$file exists: the files of a release are never made again; give another RELEASE" >&2; exit 1; fi; \
 	done
-	MUSTER_TEST_BINARY='$(RELEASE_BINARY)' go test -vet=off -count=1 -run '^TestFormats_' ./cmd/internal/e2e/process -release $(RELEASE_COMMIT) || \
+	MUSTER_TEST_BINARY='$(RELEASE_BINARY)' go test -vet=off -count=1 -run '^TestFormats_' ./cmd/testing/e2e/process -release $(RELEASE_COMMIT) || \
 		{ rm -f $(NEW_ARCHIVES); exit 1; }
 	sha256sum $(NEW_ARCHIVES) $$(find */ -path '*/testdata/golden/*' -type f | LC_ALL=C sort) $(LISTS) >$(NEW_CHECKSUMS)

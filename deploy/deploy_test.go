@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
 
-	"muster/cmd/testrun/need"
+	"muster/cmd/testing/need"
 )
 
 func read(t *testing.T, path string) string {

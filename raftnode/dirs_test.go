@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/testrun/scratch"
+	"muster/cmd/testing/need"
 	"muster/raftnode"
 	"muster/raftnode/storage"
 	"muster/transport/mux"
@@ -28,7 +28,7 @@ type dirs struct {
 }
 
 func newDirs(t *testing.T) *dirs {
-	base, err := os.MkdirTemp(scratch.MemoryDir(), "muster-")
+	base, err := os.MkdirTemp(need.MemoryDir(), "muster-")
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(base)) })
 	return &dirs{base: base, addresses: map[string]string{}}
@@ -43,7 +43,7 @@ func (d *dirs) wipe(t *testing.T, name string) {
 
 func (d *dirs) cluster(t testing.TB, nodes int) *cluster {
 	t.Helper()
-	free, err := scratch.FreeAddresses(nodes)
+	free, err := need.FreeAddresses(nodes)
 	require.NoError(t, err)
 	for i, name := range []string{"n1", "n2", "n3"}[:nodes] {
 		d.addresses[name] = free[i]

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/testrun/bulk"
+	"muster/cmd/testing/bulk"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 )

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
-	"muster/cmd/testrun/bulk"
+	"muster/cmd/testing/bulk"
 	"muster/fsm"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"

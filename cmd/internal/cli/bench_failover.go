@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"muster/cmd/internal/loadgen/failover"
-	"muster/cmd/internal/loadgen/load"
+	"muster/cmd/internal/bench/failover"
+	"muster/cmd/internal/bench/load"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 )

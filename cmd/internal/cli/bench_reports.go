@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"muster/cmd/internal/loadgen/load"
-	"muster/cmd/internal/loadgen/members"
+	"muster/cmd/internal/bench/load"
+	"muster/cmd/internal/bench/members"
 	"muster/cmd/internal/parse"
 )
 

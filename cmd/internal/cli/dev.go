@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"muster/cmd/internal/agent"
 	"muster/cmd/internal/daemon"
+	"muster/cmd/internal/host/agent"
 	"muster/cmd/internal/node"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"

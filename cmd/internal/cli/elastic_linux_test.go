@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/testrun/need"
+	"muster/cmd/testing/need"
 )
 
 // TestElastic_PyTorch runs the example: a training goes from four hosts to three and back.

@@ -16,8 +16,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/spf13/cobra"
 
-	"muster/cmd/internal/agent"
 	"muster/cmd/internal/daemon"
+	"muster/cmd/internal/host/agent"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"

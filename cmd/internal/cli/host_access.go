@@ -17,8 +17,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/agent"
 	"muster/cmd/internal/atomicfile"
+	"muster/cmd/internal/host/agent"
 	"muster/cmd/internal/parse"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"

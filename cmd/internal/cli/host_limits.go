@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"muster/cmd/internal/agent"
+	"muster/cmd/internal/host/agent"
 	"muster/cmd/internal/parse"
 	"muster/fsm"
 )

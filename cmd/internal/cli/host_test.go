@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/internal/agent"
+	"muster/cmd/internal/host/agent"
 )
 
 // MASTER_ADDR is a host name or an address. The port is a variable of its own.

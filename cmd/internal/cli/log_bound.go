@@ -3,7 +3,7 @@ package cli
 import (
 	"github.com/spf13/pflag"
 
-	"muster/cmd/internal/agent"
+	"muster/cmd/internal/host/agent"
 	"muster/cmd/internal/parse"
 )
 

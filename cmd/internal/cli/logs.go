@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"muster/cmd/internal/agent"
+	"muster/cmd/internal/host/agent"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	"muster/cmd/internal/terminal"

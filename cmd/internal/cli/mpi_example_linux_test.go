@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/testrun/need"
+	"muster/cmd/testing/need"
 )
 
 func TestExampleScripts_MPI(t *testing.T) {

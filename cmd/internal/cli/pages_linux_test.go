@@ -18,7 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/e2e/process"
+	"muster/cmd/testing/e2e/process"
 )
 
 // playedElsewhere are the pages that have a test of their own.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/testrun/need"
+	"muster/cmd/testing/need"
 )
 
 // pythonCheckout returns a checkout with a .build of its own. It skips the test unless Debian's

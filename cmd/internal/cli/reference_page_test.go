@@ -17,8 +17,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/internal/e2e/process"
-	"muster/cmd/testrun/scratch"
+	"muster/cmd/internal/bench/scratch"
+	"muster/cmd/testing/e2e/process"
 	"muster/transport/tlsconf"
 )
 

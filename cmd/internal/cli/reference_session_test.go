@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/internal/e2e/process"
+	"muster/cmd/testing/e2e/process"
 )
 
 // The programs of the session.

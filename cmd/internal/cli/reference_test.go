@@ -13,7 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/internal/e2e/process"
+	"muster/cmd/testing/e2e/process"
 )
 
 var referenceDir = filepath.Join("..", "..", "..", "deploy", "docs", "reference")

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"muster/cmd/internal/loadgen/members"
+	"muster/cmd/internal/bench/members"
 )
 
 // A formerName is a command, flag or argument of the release v0.1.0 that no help shows. It has

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"muster/cmd/internal/agent"
 	"muster/cmd/internal/daemon"
+	"muster/cmd/internal/host/agent"
 	"muster/cmd/internal/launch"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/slurm"

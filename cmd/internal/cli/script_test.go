@@ -23,8 +23,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/internal/e2e/process"
-	"muster/cmd/testrun/scratch"
+	"muster/cmd/internal/bench/scratch"
+	"muster/cmd/testing/e2e/process"
 	"muster/transport/client"
 )
 

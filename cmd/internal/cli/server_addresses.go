@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"muster/cmd/internal/agent"
+	"muster/cmd/internal/host/agent"
 	"muster/cmd/internal/node"
 	"muster/cmd/internal/parse"
 	"muster/transport/input"

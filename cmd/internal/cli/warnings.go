@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"muster/cmd/internal/agent"
+	"muster/cmd/internal/host/agent"
 	"muster/cmd/internal/parse"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/input"

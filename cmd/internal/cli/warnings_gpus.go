@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"muster/cmd/internal/agent"
+	"muster/cmd/internal/host/agent"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"

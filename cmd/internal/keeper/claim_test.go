@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/testrun/need"
+	"muster/cmd/testing/need"
 )
 
 // find returns the keeper with a process id, if Find does.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/testrun/need"
+	"muster/cmd/testing/need"
 )
 
 // exceptionOf runs a script with the error file in $E and a record in $RECORD.

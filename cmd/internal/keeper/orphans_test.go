@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/testrun/need"
+	"muster/cmd/testing/need"
 )
 
 // runs reports whether any thread of a process runs.

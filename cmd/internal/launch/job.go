@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"muster/cmd/internal/agent"
 	"muster/cmd/internal/daemon"
+	"muster/cmd/internal/host/agent"
 	"muster/cmd/internal/terminal"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"

@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"google.golang.org/protobuf/proto"
 
-	"muster/cmd/internal/agent"
+	"muster/cmd/internal/host/agent"
 	"muster/cmd/internal/node"
 	"muster/cmd/internal/slurm"
 	"muster/cmd/internal/terminal"

@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/agent"
 	"muster/cmd/internal/daemon"
+	"muster/cmd/internal/host/agent"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 )

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 	"golang.org/x/text/width"
 
-	"muster/cmd/internal/agent"
+	"muster/cmd/internal/host/agent"
 )
 
 // RankTag is what output of a rank begins with.

@@ -1,4 +1,4 @@
-"""The cluster that TestPython in cmd/internal/e2e/process provides."""
+"""The cluster that TestPython in cmd/testing/e2e/process provides."""
 
 import contextlib
 import os

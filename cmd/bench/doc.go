@@ -1,9 +1,0 @@
-// Command bench measures Muster and compares it with etcd, on clusters that it starts on this
-// machine. "make bench", "make failover", "make heal", "make bench-hosts", "make bench-jobs", "make
-// bench-mpi", "make bench-saves", "make bench-scale", "make bench-scheduler", "make bench-upload"
-// and "make soak" run it. The page deploy/docs/reference/benchmarks.md explains the figures.
-//
-// It runs from the top of the tree, where it finds ./muster and .build/etcd. It touches only the
-// processes that it starts, their ports and temporary directories. The loads are below
-// cmd/internal/loadgen; this package chooses their sizes and prints the tables.
-package main

@@ -1,0 +1,243 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"muster/cmd/internal/bench/local"
+	"muster/cmd/internal/bench/scratch"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+	"muster/transport/tlsconf"
+)
+
+// The timeouts of the servers are short, so that a demonstration is, too. The lease has room
+// for two report intervals and the grace.
+const (
+	reportInterval = 400 * time.Millisecond
+	Lease          = 3 * time.Second
+	Grace          = 2 * time.Second
+)
+
+const size = 3
+
+// Cluster is three servers. Only the goroutine that got it from Run may start and end processes.
+type Cluster struct {
+	*local.Group
+	Muster  string // the binary
+	Servers []*Server
+	Client  *client.Client // connected while the servers run
+
+	// Insecure makes it an open cluster.
+	Insecure bool
+	// Flags are added to the command line of each server.
+	Flags []string
+	// Addresses are those of the servers; nil chooses free loopback ports.
+	Addresses []string
+	// Prefix, if not nil, returns a command line that runs the command of a server, such as "ip
+	// netns exec".
+	Prefix func(server string) []string
+
+	secret *tlsconf.Secret
+	added  int // servers
+}
+
+// Server is one node, whether it runs or not.
+type Server struct {
+	Name    string
+	Address string
+	Process *local.Process
+	data    string
+	join    string // an address, for a server that came later
+}
+
+// Run calls do with a cluster that is not started. Afterwards it ends all processes and removes
+// their data.
+func Run(ctx context.Context, muster string, limit time.Duration, do func(ctx context.Context, c *Cluster) error) error {
+	muster, err := filepath.Abs(muster)
+	if err != nil {
+		return fmt.Errorf("find the muster binary: %w", err)
+	}
+	return local.Run(ctx, limit, func(ctx context.Context, g *local.Group) error {
+		c := &Cluster{Group: g, Muster: muster, secret: tlsconf.NewSecret()}
+		g.Env = []string{"MUSTER_SECRET=" + c.secret.Text(), "MUSTER_TOKEN=", "MUSTER_TOKEN_FILE=", "MUSTER_INSECURE="}
+		return errors.Join(do(ctx, c), c.disconnect())
+	})
+}
+
+// Start starts the servers with empty data directories and waits until they form a cluster.
+func (c *Cluster) Start(ctx context.Context) (err error) {
+	if c.Addresses == nil {
+		if c.Addresses, err = scratch.FreeAddresses(size); err != nil {
+			return err
+		}
+	}
+	c.Servers = nil
+	for i, address := range c.Addresses {
+		name := fmt.Sprintf("n%d", i+1)
+		c.Servers = append(c.Servers, &Server{Name: name, Address: address, data: filepath.Join(c.Dir, name)})
+	}
+	for _, s := range c.Servers {
+		if err := errors.Join(os.RemoveAll(s.data), c.StartServer(s)); err != nil {
+			return err
+		}
+	}
+	if c.Client, err = client.New(c.Root()); err != nil {
+		return err
+	}
+	return c.AwaitHealthy(ctx)
+}
+
+// Root returns the configuration of a client with the cluster's secret.
+func (c *Cluster) Root() client.Config {
+	if c.Insecure {
+		return client.Config{Servers: c.Addresses, Insecure: true}
+	}
+	return client.Config{Servers: c.Addresses, Keys: tlsconf.NewKeyring(c.secret)}
+}
+
+// Operator returns the configuration of a client with a new token. That costs more than the secret,
+// since each call carries it.
+func (c *Cluster) Operator(ctx context.Context) (client.Config, error) {
+	if c.Insecure {
+		return c.Root(), nil
+	}
+	token := tlsconf.NewToken(tlsconf.KindIdentity, c.secret.Fingerprint())
+	_, err := c.Client.Cluster().Invite(ctx, &musterv1.InviteRequest{
+		Name: "bench", Grant: &musterv1.Grant{Role: musterv1.Grant_ROLE_OPERATOR}, TokenHash: token.Hash(),
+	})
+	return client.Config{Servers: c.Addresses, Token: token.Text()}, err
+}
+
+// StartServer starts a server, also again after a crash.
+func (c *Cluster) StartServer(s *Server) (err error) {
+	var peers []string
+	for _, peer := range c.Servers {
+		peers = append(peers, peer.Name+"="+peer.Address)
+	}
+	line := []string{
+		c.Muster, "server", "--node", s.Name, "--peers", strings.Join(peers, ","), "--data-dir", s.data,
+		"--report-interval", reportInterval.String(), "--lease", Lease.String(), "--grace", Grace.String(), "--open-metrics", fmt.Sprint("--insecure=", c.Insecure),
+	}
+	if s.join != "" {
+		line = append(line, "--join", s.join)
+	}
+	line = append(line, c.Flags...)
+	if c.Prefix != nil {
+		line = append(c.Prefix(s.Name), line...)
+	}
+	s.Process, err = c.Group.Start(s.Name, exec.Command(line[0], line[1:]...))
+	return err
+}
+
+// Replace starts an empty server with a new name and address. When that votes, it removes old.
+func (c *Cluster) Replace(ctx context.Context, old *Server) error {
+	free, err := scratch.FreeAddresses(1)
+	if err != nil {
+		return err
+	}
+	c.added++
+	name, i := fmt.Sprint("n", size+c.added), slices.Index(c.Servers, old)
+	c.Servers[i], c.Addresses[i] = &Server{Name: name, Address: free[0], data: filepath.Join(c.Dir, name), join: old.Address}, free[0]
+	if err := c.StartServer(c.Servers[i]); err != nil {
+		return err
+	}
+	request := &musterv1.RemoveNodeRequest{ServerId: c.Nodes(ctx)[old.Name].GetServerId(), Successor: name}
+	if _, err := c.Client.Cluster().RemoveNode(ctx, request); err != nil {
+		return err
+	}
+	return old.Process.Terminate(ctx)
+}
+
+// Leader returns the server that leads.
+func (c *Cluster) Leader(ctx context.Context) (*Server, error) {
+	ctx, cancel := context.WithTimeout(ctx, local.Patience)
+	defer cancel()
+	leader, err := c.Client.Cluster().FindLeader(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range c.Servers {
+		if s.Name == leader.GetNode() {
+			return s, nil
+		}
+	}
+	return nil, fmt.Errorf("unknown leader %q", leader.GetNode())
+}
+
+// Nodes returns the status of each server that answers, by name.
+func (c *Cluster) Nodes(ctx context.Context) map[string]*musterv1.NodeStatus {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	nodes := map[string]*musterv1.NodeStatus{}
+	status, _ := c.Client.Cluster().Status(ctx, &musterv1.StatusRequest{}) // callers poll
+	for _, node := range status.GetNodes() {
+		nodes[node.GetName()] = node
+	}
+	return nodes
+}
+
+// Term returns the latest Raft term that any server has seen.
+func (c *Cluster) Term(ctx context.Context) (term uint64) {
+	for _, node := range c.Nodes(ctx) {
+		term = max(term, node.GetRaftTerm())
+	}
+	return term
+}
+
+// AwaitHealthy waits until one server leads and the others follow and have caught up with what was
+// committed when it was called.
+func (c *Cluster) AwaitHealthy(ctx context.Context) error {
+	committed := uint64(0)
+	for _, node := range c.Nodes(ctx) {
+		committed = max(committed, node.GetCommitIndex())
+	}
+	return c.Await(ctx, "a healthy cluster", func(ctx context.Context) (bool, error) {
+		nodes, leaders := c.Nodes(ctx), 0
+		for _, s := range c.Servers {
+			node := nodes[s.Name]
+			leads := node.GetRole() == musterv1.NodeStatus_NODE_ROLE_LEADER && node.GetTermPublished()
+			follows := node.GetRole() == musterv1.NodeStatus_NODE_ROLE_FOLLOWER && node.GetLastContactMs() >= 0
+			if !leads && !follows || node.GetProblem() != "" || node.GetAppliedIndex() < committed {
+				return false, nil
+			}
+			if leads {
+				leaders++
+			}
+		}
+		return leaders == 1, nil
+	})
+}
+
+// Stop asks all servers to end and waits for them.
+func (c *Cluster) Stop(ctx context.Context) error {
+	err := c.disconnect()
+	for _, s := range c.Servers {
+		err = errors.Join(err, s.Process.Terminate(ctx))
+	}
+	return err
+}
+
+func (c *Cluster) disconnect() error {
+	if c.Client == nil {
+		return nil
+	}
+	err := c.Client.Close()
+	c.Client = nil
+	return err
+}
+
+// URLs returns the base URL of each server, for local.ReadUsage.
+func (c *Cluster) URLs() (urls []string) {
+	for _, address := range c.Addresses {
+		urls = append(urls, "http://"+address)
+	}
+	return urls
+}

@@ -1,0 +1,10 @@
+// Package bench has no code. The packages below it put load on Muster and measure it, for
+// "muster bench" and for cmd/testing. No server or agent depends on them.
+//
+//	load      repeats operations and summarizes their times
+//	scratch   finds free ports and a fast directory
+//	local     runs processes on this machine and ends them
+//	cluster   runs three servers as such processes
+//	members   joins, reports and watches through the API
+//	failover  measures leader changes
+package bench

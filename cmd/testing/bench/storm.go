@@ -1,0 +1,311 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"muster/cmd/internal/bench/cluster"
+	"muster/cmd/internal/bench/load"
+	"muster/cmd/internal/bench/local"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// stormConfig is for the measurement of large pools through a kill of the leader.
+type stormConfig struct {
+	pools                     string
+	busy, slots               int
+	interval, lease, election time.Duration
+	quiet, within             time.Duration
+}
+
+const (
+	// stormWorld is how many hosts a world of the pool runs on.
+	stormWorld = 4096
+	// doomedHost dies together with the leader. Its expiry shows that leases still end, and that any
+	// other silent host would have expired by then.
+	doomedHost = "doomed"
+)
+
+func (cfg *stormConfig) flags() *flag.FlagSet {
+	f := flag.NewFlagSet("storm", flag.ExitOnError)
+	f.StringVar(&cfg.pools, "pools", "4096,16384/256,32768/256,65536/256", "numbers of hosts; HOSTS/N share N connections to each server")
+	f.IntVar(&cfg.busy, "busy", stormWorld, "hosts that run ranks")
+	f.IntVar(&cfg.slots, "slots", 1, "ranks on each of those")
+	f.DurationVar(&cfg.interval, "interval", 10*time.Second, "report interval")
+	f.DurationVar(&cfg.lease, "lease", 0, "lease of the hosts; 0 = 30s, and 2m for more than 32,768 or more than 1,024 connections")
+	f.DurationVar(&cfg.election, "election-timeout", 2*time.Second, "election timeout; long, as the hosts share this machine")
+	f.DurationVar(&cfg.quiet, "quiet", 5*time.Second, "how long the pool is measured before the kill")
+	f.DurationVar(&cfg.within, "within", 10*time.Minute, "time limit for each pool")
+	return f
+}
+
+// stormPool is a number of hosts, and of the clients that they share.
+type stormPool struct{ hosts, clients int }
+
+// lease is long enough for two cores. Hosts pause for at most a quarter of it between attempts.
+func (p stormPool) lease() time.Duration {
+	if p.hosts > 32768 || p.clients > 1024 {
+		return 2 * time.Minute
+	}
+	return 30 * time.Second
+}
+
+func parsePools(text string) (pools []stormPool, err error) {
+	for part := range strings.SplitSeq(text, ",") {
+		hosts, clients, shared := strings.Cut(part, "/")
+		if !shared {
+			clients = hosts
+		}
+		h, errHosts := strconv.Atoi(hosts)
+		c, errClients := strconv.Atoi(clients)
+		if errHosts != nil || errClients != nil || h < 2 || c < 1 || c > h {
+			return nil, fmt.Errorf("-pools: %q is no pool; give at least 2 hosts and at most as many connections, such as 4096/64", part)
+		}
+		pools = append(pools, stormPool{h, c})
+	}
+	return pools, nil
+}
+
+// stormResult is what a kill of the leader has cost.
+type stormResult struct {
+	cores            float64       // of all servers, before the kill
+	leader, follower float64       // resident bytes before the kill
+	successor        float64       // resident bytes when all hosts are back
+	back, doomed     time.Duration // from the kill until all hosts are back, and until doomedHost is lost
+	elections        uint64        // since the cluster began
+	expired          int           // of healthy hosts, since the cluster began
+}
+
+// run measures each pool in a new cluster. It fails if a healthy host expires.
+func (cfg *stormConfig) run(ctx context.Context) error {
+	pools, err := parsePools(cfg.pools)
+	if err != nil {
+		return err
+	}
+	rows := [][]string{{"HOSTS", "CONNECTIONS", "CORES", "LEADER MiB", "FOLLOWER MiB", "NEXT LEADER MiB", "ALL BACK s", "DEAD HOST LOST s",
+		"ELECTIONS", "FALSE EXPIRIES"}}
+	var failed error
+	for _, pool := range pools {
+		var r stormResult
+		err := cluster.Run(ctx, muster, cfg.within, func(ctx context.Context, c *cluster.Cluster) (err error) {
+			r, err = cfg.measure(ctx, c, pool)
+			return err
+		})
+		if err == nil {
+			rows = append(rows, []string{
+				fmt.Sprint(pool.hosts), fmt.Sprint(pool.clients), load.Number(r.cores), load.Number(r.leader / (1 << 20)),
+				load.Number(r.follower / (1 << 20)), load.Number(r.successor / (1 << 20)), load.Number(r.back.Seconds()),
+				load.Number(r.doomed.Seconds()), fmt.Sprint(r.elections), fmt.Sprint(r.expired),
+			})
+		}
+		if err == nil && r.expired > 0 {
+			err = fmt.Errorf("%d healthy hosts have expired", r.expired)
+		}
+		if err != nil {
+			failed = errors.Join(failed, fmt.Errorf("pool of %d hosts: %w", pool.hosts, err))
+		}
+	}
+	load.Table(os.Stdout, rows)
+	return failed
+}
+
+// storm is one pool in its cluster.
+type storm struct {
+	*stormConfig
+	stormPool
+	c     *cluster.Cluster
+	racks []*rack
+	began time.Time
+}
+
+// measure starts a cluster, fills it, and kills its leader.
+func (cfg *stormConfig) measure(ctx context.Context, c *cluster.Cluster, pool stormPool) (r stormResult, err error) {
+	s := &storm{stormConfig: cfg, stormPool: pool, c: c, began: time.Now()}
+	defer func() {
+		for _, rack := range s.racks {
+			rack.close()
+		}
+	}()
+	lease := cmp.Or(cfg.lease, pool.lease()).String()
+	c.Flags = append(c.Flags, "--report-interval", cfg.interval.String(), "--lease", lease,
+		"--delivery-timeout", lease, "--election-timeout", cfg.election.String())
+	if err := c.Start(ctx); err != nil {
+		return r, err
+	}
+	firstTerm := c.Term(ctx)
+	doomed, err := client.New(c.Root())
+	if err != nil {
+		return r, err
+	}
+	defer doomed.Close()
+	if err := s.fill(ctx, doomed); err != nil {
+		return r, err
+	}
+	leader, err := s.measureQuiet(ctx, &r)
+	if err != nil {
+		return r, err
+	}
+
+	killed := time.Now()
+	if err := errors.Join(leader.Process.Kill(), doomed.Close()); err != nil {
+		return r, err
+	}
+	dead := time.Now() // later acknowledgements are those of another leader
+	group, waiting := errgroup.WithContext(ctx)
+	group.Go(func() error {
+		err := s.awaitReports(waiting, dead)
+		r.back = time.Since(killed)
+		if err == nil {
+			s.logf("all hosts are back")
+		}
+		return err
+	})
+	group.Go(func() error {
+		err := s.awaitDoomed(waiting)
+		r.doomed = time.Since(killed)
+		return err
+	})
+	if err := group.Wait(); err != nil {
+		return r, err
+	}
+	r.expired-- // doomedHost
+	for _, server := range c.Servers {
+		if server == leader {
+			continue
+		}
+		metrics, err := local.Metrics(ctx, "http://"+server.Address)
+		if err != nil {
+			return r, err
+		}
+		r.successor, r.expired = max(r.successor, metrics["process_resident_memory_bytes"]), r.expired+int(metrics["muster_expiries_total"])
+		r.elections = max(r.elections, uint64(metrics["muster_raft_term"])-firstTerm)
+	}
+	return r, nil
+}
+
+func (s *storm) logf(format string, args ...any) {
+	fmt.Fprintf(os.Stderr, "%d hosts, %5.1f s: %s\n", s.hosts, time.Since(s.began).Seconds(), fmt.Sprintf(format, args...))
+}
+
+// fill adds the hosts, and starts their ranks. doomedHost is the last host, and runs nothing.
+func (s *storm) fill(ctx context.Context, doomed *client.Client) error {
+	operator, err := s.c.Operator(ctx)
+	if err != nil {
+		return err
+	}
+	for from := 0; from < s.clients; from += rackClients {
+		rack, err := startRack(s.c.Group, rackConfig{
+			Servers: operator.Servers, Token: operator.Token, From: from, To: min(from+rackClients, s.clients),
+			Clients: s.clients, Hosts: s.hosts - 1, Slots: s.slots,
+		})
+		if err != nil {
+			return err
+		}
+		s.racks = append(s.racks, rack)
+		if err := rack.awaitReports(ctx, s.began); err != nil {
+			return err
+		}
+		s.logf("%d of %d clients have joined their hosts", min(from+rackClients, s.clients), s.clients)
+	}
+	for left := min(s.busy, s.hosts-1); left > 0; left -= stormWorld {
+		world := fmt.Sprint("world-", left)
+		if err := createWorld(ctx, s.c.Client.Cluster(), world, min(left, stormWorld)*s.slots, s.slots); err != nil {
+			return err
+		}
+		if _, err := s.c.Client.Cluster().WaitWorld(ctx, world, 0, client.UntilLive); err != nil {
+			return err
+		}
+	}
+	s.logf("all ranks run")
+	if _, err := doomed.Join(ctx, simulatedHost(doomedHost, 1)); err != nil {
+		return err
+	}
+	return s.awaitConnections(ctx)
+}
+
+// awaitConnections waits until each server has the connections that clients keep in reserve.
+func (s *storm) awaitConnections(ctx context.Context) error {
+	for _, url := range s.c.URLs() {
+		for {
+			metrics, err := local.Metrics(ctx, url)
+			if err != nil {
+				return err
+			}
+			if metrics[`muster_limited_total{limit="open_connections"}`] > 0 {
+				return fmt.Errorf("a server may not open %d connections; raise ulimit -n, or share them: -pools %d/1024", s.clients, s.hosts)
+			}
+			if int(metrics["process_open_fds"]) >= s.clients {
+				break
+			}
+			if err := load.Sleep(ctx, time.Second); err != nil {
+				return fmt.Errorf("wait for the connections of all clients: %w", err)
+			}
+		}
+	}
+	s.logf("all servers have their connections")
+	return nil
+}
+
+// measureQuiet measures the pool while nothing changes, and returns its leader.
+func (s *storm) measureQuiet(ctx context.Context, r *stormResult) (*cluster.Server, error) {
+	start := time.Now()
+	before, err := local.ReadUsage(ctx, s.c.URLs()...)
+	if err != nil {
+		return nil, err
+	}
+	if err := load.Sleep(ctx, s.quiet); err != nil {
+		return nil, err
+	}
+	leader, err := s.c.Leader(ctx)
+	if err != nil {
+		return nil, err
+	}
+	used := -before.CPU
+	for _, server := range s.c.Servers {
+		metrics, err := local.Metrics(ctx, "http://"+server.Address)
+		if err != nil {
+			return nil, err
+		}
+		used += metrics["process_cpu_seconds_total"]
+		if server == leader {
+			r.leader, r.expired = metrics["process_resident_memory_bytes"], int(metrics["muster_expiries_total"])
+		} else {
+			r.follower = max(r.follower, metrics["process_resident_memory_bytes"])
+		}
+	}
+	r.cores = used / time.Since(start).Seconds()
+	s.logf("the leader is killed; it had %.0f MiB, and the servers used %.2f cores", r.leader/(1<<20), r.cores)
+	return leader, nil
+}
+
+// awaitReports waits until the leader has acknowledged a message that each host sent after a time.
+func (s *storm) awaitReports(ctx context.Context, after time.Time) error {
+	group, ctx := errgroup.WithContext(ctx)
+	for _, rack := range s.racks {
+		group.Go(func() error { return rack.awaitReports(ctx, after) })
+	}
+	return group.Wait()
+}
+
+// awaitDoomed waits until doomedHost has expired.
+func (s *storm) awaitDoomed(ctx context.Context) error {
+	for {
+		view, err := s.c.Client.Cluster().Hosts(ctx, &musterv1.HostsRequest{Hosts: []string{doomedHost}})
+		if hosts := view.GetHosts(); len(hosts) == 1 && hosts[0].GetHealth() == musterv1.Health_HEALTH_EXPIRED {
+			return nil
+		}
+		if ended := load.Sleep(ctx, 250*time.Millisecond); ended != nil {
+			return fmt.Errorf("wait for the expiry of the dead host: %w", errors.Join(ended, err))
+		}
+	}
+}

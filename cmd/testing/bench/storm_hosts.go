@@ -1,0 +1,156 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"runtime/debug"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"muster/cmd/internal/bench/load"
+	"muster/cmd/internal/bench/local"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// The hosts of "bench storm" run in processes of their own, because a client keeps a connection to
+// each server and one process may not open enough files for all.
+
+const (
+	// rackCommand is the first argument of such a process.
+	rackCommand = "storm-rack"
+	// rackClients is the number of clients in one of them.
+	rackClients = 4096
+	// joiningClients bounds the clients that join at the same time. More would wait so long for their
+	// handshakes that they poll all servers.
+	joiningClients = 8
+	// rackPoll is the time between two checks of the hosts, and so the precision of the results.
+	rackPoll = 50 * time.Millisecond
+)
+
+// rackConfig describes the hosts of one process. Client i has the hosts i, i+Clients, and so on.
+type rackConfig struct {
+	Servers               []string
+	Token                 string
+	From, To              int // its clients
+	Clients, Hosts, Slots int // of the whole pool
+}
+
+// rack is a process with simulated hosts. It reads its configuration, and then times. It answers
+// each time once the leader has acknowledged a later message of every host.
+type rack struct {
+	questions, answers *os.File
+}
+
+func startRack(g *local.Group, cfg rackConfig) (*rack, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+	input, questions, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+	defer input.Close()
+	answers, output, err := os.Pipe()
+	if err != nil {
+		return nil, errors.Join(err, questions.Close())
+	}
+	defer output.Close()
+	r, cmd := &rack{questions, answers}, exec.Command(self, rackCommand)
+	cmd.Stdin, cmd.ExtraFiles = input, []*os.File{output}
+	if _, err = g.Start(fmt.Sprint("rack-", cfg.From/rackClients), cmd); err == nil {
+		err = json.NewEncoder(questions).Encode(cfg)
+	}
+	if err != nil {
+		r.close()
+		return nil, err
+	}
+	return r, nil
+}
+
+func (r *rack) close() { _, _ = r.questions.Close(), r.answers.Close() }
+
+// awaitReports waits until the leader has acknowledged a message that each host sent after a time.
+func (r *rack) awaitReports(ctx context.Context, after time.Time) error {
+	defer context.AfterFunc(ctx, r.close)()
+	err := json.NewEncoder(r.questions).Encode(after)
+	if err == nil {
+		_, err = r.answers.Read(make([]byte, 1))
+	}
+	if err != nil {
+		return fmt.Errorf("wait for the reports of all hosts: %w", errors.Join(context.Cause(ctx), err))
+	}
+	return nil
+}
+
+// serveRack is the process of a rack. It runs until it is killed.
+func serveRack(ctx context.Context) error {
+	debug.SetGCPercent(200) // a collection delays all hosts at once, which no real fleet suffers
+	questions, answers := json.NewDecoder(os.Stdin), os.NewFile(3, "answers")
+	var cfg rackConfig
+	if err := questions.Decode(&cfg); err != nil {
+		return err
+	}
+	hosts, err := cfg.join(ctx)
+	if err != nil {
+		return err
+	}
+	for {
+		var after time.Time
+		if err := questions.Decode(&after); errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		for away := slices.Clone(hosts); len(away) > 0; {
+			if err := errors.Join(load.Sleep(ctx, rackPoll), away[0].Err()); err != nil {
+				return err
+			}
+			for len(away) > 0 && away[0].Lease().After(after.Add(time.Duration(away[0].Timeouts().GetLeaseNs()))) {
+				away = away[1:]
+			}
+		}
+		if _, err := answers.Write([]byte{'\n'}); err != nil {
+			return err
+		}
+	}
+}
+
+// join adds the hosts to the pool. Each has a session of its own.
+func (cfg rackConfig) join(ctx context.Context) ([]*client.Member, error) {
+	hosts := make([]*client.Member, cfg.Hosts)
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(min(joiningClients*max(cfg.Hosts/cfg.Clients, 1), 2*joiningHosts))
+	for i := cfg.From; i < cfg.To; i++ {
+		// Each client has its own address, as a machine has. One address would run short of ports.
+		dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, byte(1+i>>16), byte(i>>8), byte(i))}}
+		dial := func(ctx context.Context, to string) (net.Conn, error) { return dialer.DialContext(ctx, "tcp", to) }
+		conn, err := client.New(client.Config{Servers: cfg.Servers, Token: cfg.Token, Dial: dial})
+		if err != nil {
+			return nil, err
+		}
+		for n := i; n < cfg.Hosts; n += cfg.Clients {
+			group.Go(func() (err error) {
+				hosts[n], err = conn.Join(ctx, simulatedHost(fmt.Sprintf("host-%05d", n), cfg.Slots))
+				return err
+			})
+		}
+	}
+	err := group.Wait()
+	return slices.DeleteFunc(hosts, func(m *client.Member) bool { return m == nil }), err
+}
+
+func simulatedHost(name string, slots int) client.MemberConfig {
+	return client.MemberConfig{
+		Machine: name, Key: "key of " + name, Address: "tcp:" + name, Host: simulated{}, Offer: &musterv1.HostSpec{Slots: uint32(slots)},
+	}
+}

@@ -1,0 +1,174 @@
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"muster/cmd/internal/bench/cluster"
+	"muster/cmd/internal/bench/load"
+	"muster/cmd/internal/bench/members"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// uploadConfig is for the measurement of `muster submit --upload`.
+type uploadConfig struct {
+	rounds, files int
+	bytes         int64
+}
+
+func (cfg *uploadConfig) run(ctx context.Context) error {
+	return onCluster(ctx, 10*time.Minute, nil, func(ctx context.Context, c *cluster.Cluster, m *members.Client) error {
+		agent, err := c.Group.Start("agent", exec.Command(c.Muster, "host", "--servers", c.Addresses[0], "--machine", "agent",
+			"--state-dir", filepath.Join(c.Dir, "agent")))
+		if err != nil {
+			return err
+		}
+		if err := c.Await(ctx, "an idle agent", func(ctx context.Context) (bool, error) {
+			pool, err := m.Cluster.Hosts(ctx, &musterv1.HostsRequest{})
+			return len(pool.GetHosts()) == 1, err
+		}); err != nil {
+			return err
+		}
+		if err := cfg.measureSmall(ctx, c); err != nil {
+			return err
+		}
+		return cfg.measureLarge(ctx, c, m, agent.PID())
+	})
+}
+
+// measureSmall submits a directory of source files after an edit, and again without one.
+func (cfg *uploadConfig) measureSmall(ctx context.Context, c *cluster.Cluster) error {
+	dir := filepath.Join(c.Dir, "small")
+	write := func(i int) error {
+		path, text := filepath.Join(dir, fmt.Sprint("package", i%50), fmt.Sprint("module", i, ".py")), ""
+		for range 50 {
+			text += fmt.Sprintf("    value = compute(%q)\n", rand.Text()[:16])
+		}
+		return cmp.Or(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600))
+	}
+	for i := range cfg.files {
+		if err := write(i); err != nil {
+			return err
+		}
+	}
+	rows := [][]string{{fmt.Sprint(cfg.files, " FILES"), "FIRST LINE", "FIRST LINE"}, {"", "p50 ms", "max ms"}}
+	for _, kind := range []string{"edited", "unchanged"} {
+		var samples []time.Duration
+		for range cfg.rounds {
+			err := load.Sleep(ctx, idleTime)
+			if kind == "edited" {
+				err = cmp.Or(err, write(0))
+			}
+			took, failed := submitUpload(ctx, c, dir, func(int) {})
+			if err := cmp.Or(err, failed); err != nil {
+				return err
+			}
+			samples = append(samples, took)
+		}
+		summary := load.Summarize(samples)
+		rows = append(rows, []string{kind, load.Number(summary.P50), load.Number(summary.Max)})
+	}
+	load.Table(os.Stdout, rows)
+	return nil
+}
+
+// measureLarge submits a file that does not compress. Joins stand for heartbeats meanwhile: both
+// are entries of the log, and joins can be timed one by one.
+func (cfg *uploadConfig) measureLarge(ctx context.Context, c *cluster.Cluster, m *members.Client, agent int) error {
+	dir := filepath.Join(c.Dir, "large")
+	if err := writeRandom(dir, cfg.bytes); err != nil {
+		return err
+	}
+	world, err := m.NewWorld(ctx, time.Minute, 10*time.Minute)
+	if err != nil {
+		return err
+	}
+	writes := &load.Repeater{Pause: 20 * time.Millisecond}
+	writing, stop := context.WithCancel(ctx)
+	defer stop()
+	go writes.Run(writing, func(ctx context.Context, n int) bool {
+		_, err := m.Join(ctx, world, n)
+		return err == nil
+	})
+	idle := load.Span{Start: time.Now()}
+	if err := load.Sleep(ctx, idleTime); err != nil {
+		return err
+	}
+	names, pids := []string{"agent"}, []int{agent}
+	for _, s := range c.Servers {
+		names, pids = append(names, s.Name), append(pids, s.Process.PID())
+	}
+	var memory [][]string
+	var before []float64
+	for _, pid := range pids {
+		before = append(before, memoryOf(pid, "VmRSS"))
+	}
+	idle.End = time.Now()
+	took, err := submitUpload(ctx, c, dir, func(pid int) {
+		memory = [][]string{{"PROCESS", "BEFORE", "PEAK"}, {"", "MiB", "MiB"}, {"submit", "", load.Number(memoryOf(pid, "VmHWM"))}}
+	})
+	if err := cmp.Or(err, writes.Flow(ctx, time.Now())); err != nil {
+		return err
+	}
+	for i, pid := range pids {
+		memory = append(memory, []string{names[i], load.Number(before[i]), load.Number(memoryOf(pid, "VmHWM"))})
+	}
+	during, without := latencies(writes, load.Span{Start: idle.End, End: idle.End.Add(took)}), latencies(writes, idle)
+	fmt.Printf("\n%d MiB: the first line after %v. Writes took up to %s ms meanwhile (p99 %s), and up to %s ms before.\n",
+		cfg.bytes>>20, took.Round(time.Millisecond), load.Number(during.Max), load.Number(during.P99), load.Number(without.Max))
+	load.Table(os.Stdout, memory)
+	return nil
+}
+
+func writeRandom(dir string, size int64) error {
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return err
+	}
+	file, err := os.Create(filepath.Join(dir, "weights"))
+	if err != nil {
+		return err
+	}
+	_, err = io.CopyN(file, rand.Reader, size)
+	return errors.Join(err, file.Sync(), file.Close())
+}
+
+// submitUpload returns the time until `submit --wait` shows the first line of its program. It calls
+// atLine then, while that command still runs.
+func submitUpload(ctx context.Context, c *cluster.Cluster, dir string, atLine func(pid int)) (time.Duration, error) {
+	cmd := exec.CommandContext(ctx, c.Muster, "submit", "--servers", strings.Join(c.Addresses, ","), "--wait", "--upload", dir,
+		"--", "sh", "-c", "echo started; sleep 1")
+	var errs bytes.Buffer
+	cmd.Stderr, cmd.Env = &errs, append(cmd.Environ(), c.Group.Env...)
+	out, err := cmd.StdoutPipe()
+	start := time.Now()
+	if err := cmp.Or(err, cmd.Start()); err != nil {
+		return 0, err
+	}
+	_, err = bufio.NewReader(out).ReadString('\n')
+	took := time.Since(start)
+	atLine(cmd.Process.Pid)
+	if err := errors.Join(err, cmd.Wait()); err != nil {
+		return 0, fmt.Errorf("submit: %w: %s", err, &errs)
+	}
+	return took, nil
+}
+
+// memoryOf returns a field of the status of a process, in MiB; 0 if it is unknown.
+func memoryOf(pid int, field string) float64 {
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	_, rest, _ := strings.Cut(string(status), field+":")
+	var kib float64
+	_, _ = fmt.Sscan(rest, &kib)
+	return kib / 1024
+}

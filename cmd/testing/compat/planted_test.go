@@ -1,0 +1,173 @@
+package compat
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// A plant is an edit of all source files with an extension. It finds its place by content, so that
+// it still applies after a file has moved.
+type plant struct {
+	extension, pattern, replacement string
+	// reports has, by guard, a pattern of the breaks that it must name. A compatible change has none.
+	reports map[string]string
+}
+
+func by(guard, report string) map[string]string { return map[string]string{guard: report} }
+
+var plants = map[string]plant{
+	"a renumbered field": {".proto", `uint32 slots = 1;`, `uint32 slots = 999;`, by("protocol", `"slots" on message "HostSpec"`)},
+	"a stored field":     {".proto", `(uint32 machine_version) = 3;`, `$1 = 999;`, by("protocol", `snapshot.proto.*"machine_version"`)},
+	"another JSON name":  {".proto", `(uint32 used_slots = 9);`, `$1 [json_name = "busy"];`, by("protocol", `"usedSlots" to "busy"`)},
+	"another type":       {".proto", `uint64 (used_slots = 6)`, `string $1`, by("protocol", `"used_slots".*"uint64" to "string"`)},
+	"a removed method":   {".proto", `rpc Explain\(.*`, ``, by("protocol", `RPC "Explain"`)},
+	"a new field":        {".proto", `message HostSpec \{`, `$0 string planted = 998;`, nil},
+
+	"a function of client":    {".go", `\bLoginsPath\b`, `PlantedPath`, by("sdk", `transport/client: LoginsPath: removed`)},
+	"a function of id":        {".go", `\bFormatRuns\b`, `PlantedRuns`, by("sdk", `fsm/id: FormatRuns: removed`)},
+	"a function of rpcstatus": {".go", `\bDefinite\b`, `Planted`, by("sdk", `rpcstatus: Definite: removed`)},
+	"a function of tlsconf":   {".go", `\bUserSecretPath\b`, `PlantedPath`, by("sdk", `tlsconf: UserSecretPath: removed`)},
+
+	"a renamed command":   {".go", `(Use: +)"migrate-log"`, `$1"planted"`, by("commands", `^muster server migrate-log`)},
+	"a renamed flag":      {".go", `"quiet-ranks"`, `"planted"`, by("commands", `^muster run: --quiet-ranks string$`)},
+	"a changed shorthand": {".go", `"follow", "f"`, `"follow", "F"`, by("commands", `^muster logs: -f bool$`)},
+	"a flag of another type": {
+		".go", `(\w+)\.BoolVar\(.*"include-uncommitted".*`, `$1.String("include-uncommitted", "", "planted")`,
+		by("commands", `^muster server recover: --include-uncommitted bool$`),
+	},
+	"an alias":      {".go", `Use: +"whoami",`, `Use: "planted", Aliases: []string{"whoami"}, Hidden: true,`, nil},
+	"a hidden flag": {".go", `(\w+)\.BoolVar\(.*"take-over".*`, `$0; _ = $1.MarkHidden("take-over")`, nil},
+	"a renamed setting": {".go", `"world-events"`, `"planted-events"`, map[string]string{
+		"commands": `^muster (dev|server): --world-events uint$`,
+		"options":  `^(setting world-events|config key world-events|server variable MUSTER_WORLD_EVENTS)$`,
+	}},
+
+	"a key of a struct": {".go", `json:"commonRules"`, `json:"planted"`, by("json", `^muster cluster upgrade-check: .commonRules number$`)},
+	"a key of a map":    {".go", `"endedProcs"`, `"planted"`, by("json", `^muster state restore --plan: .endedProcs number$`)},
+	"a key's type":      {".go", `json:"per_second"`, `json:"per_second,string"`, by("json", `^muster bench \w+: .per_second number$`)},
+	"a key of an event": {".go", `"rank_list"`, `"planted"`, by("json", `^(webhook|muster watch[^:]*): .*rank_list string$`)},
+	"other keys of protobuf": {
+		".go", `(?s)(EmitDefaultValues: true)(\}.{0,200}prefixes\[)`, `$1, UseProtoNames: true$2`, by("json", `^muster state inspect: .*[A-Z]`),
+	},
+
+	"a changed exit code": {".go", `(?m)(xit\w+ += )93$`, `${1}94`, by("exit-codes", `: 93$`)},
+
+	"a dropped variable":    {".go", `"ROLE_RANK":.*`, ``, by("variables", ` gets ROLE_RANK=`)},
+	"another value":         {".go", `("GROUP_RANK": +).*`, `$1"0",`, by("variables", `^rank 5 of 2x3 .*gets GROUP_RANK=1$`)},
+	"a variable of Slurm":   {".go", `"SLURM_RESTART_COUNT"`, `"PLANTED"`, by("variables", `^muster reads SLURM_RESTART_COUNT$`)},
+	"a variable of the SDK": {".go", `Getenv\("MUSTER_PROGRESS"\)`, `Getenv("PLANTED")`, by("variables", `SDK reads MUSTER_PROGRESS$`)},
+
+	"a renamed metric": {".go", `"muster_raft_term"`, `"muster_planted"`, by("metrics", `^muster_raft_term gauge$`)},
+	"a metric's type":  {".go", `("muster_sessions", )gauge`, `${1}counter`, by("metrics", `^muster_sessions gauge$`)},
+	"a renamed label":  {".go", `\[\]string\{"follower"\}`, `[]string{"planted"}`, by("metrics", `_contact_seconds\{follower\}$`)},
+
+	"a removed route":       {".go", `"POST /logout"`, `"POST /planted"`, by("routes", `^POST /logout$`)},
+	"an unserved method":    {".go", `(Service\) )Ranks\(`, `${1}Planted(`, by("routes", `^(gRPC|POST) /muster.v1.SystemService/Ranks$`)},
+	"a removed Python name": {".py", `\bstopping\b`, `planted`, by("python", `^muster\.(Member\.)?stopping`)},
+	"a renamed parameter":   {".py", `\btoken_file\b`, `planted`, by("python", `^muster\.Client\(token_file\)`)},
+	"a required parameter":  {".py", `def status\(self`, `$0, planted`, by("python", `^muster\.Client\.status\(\) needs at most 0`)},
+	"an optional parameter": {".py", `def run_again\(self, world: str`, `$0, planted: int = 0`, nil},
+	"a variable of Python":  {".py", `"NODE_RANK"`, `"PLANTED"`, by("python", `^muster\.node_rank\(\) reads NODE_RANK$`)},
+
+	// v1.0.0 has none of these, so only the lists and the tree of v1.1.0 can show them.
+	"a field of jobs":     {".proto", `uint32 at_once = 2;`, `uint32 at_once = 999;`, by("protocol", `"at_once" on message "Array"`)},
+	"a function for jobs": {".go", `\bWaitAddress\b`, `PlantedAddress`, by("sdk", `WaitAddress: removed`)},
+	"a flag of exec":      {".go", `"parallel"`, `"planted"`, by("commands", `^muster exec: --parallel `)},
+	"a setting of preemption": {".go", `"preempt-wait"`, `"planted-wait"`, map[string]string{
+		"commands": `^muster (dev|server): --preempt-wait duration$`,
+		"options":  `^(setting preempt-wait|config key preempt-wait|server variable MUSTER_PREEMPT_WAIT)$`,
+	}},
+	"a key of a job's logs":    {".go", `json:"page"`, `json:"planted"`, by("json", `^muster (logs|submit --wait) of a job: \.page`)},
+	"a column of usage":        {".go", `"lost_gpu_hours"`, `"planted"`, by("json", `column 5 is lost_gpu_hours$`)},
+	"the code of a time limit": {".go", `(?m)(xit\w+ += )124$`, `${1}125`, by("exit-codes", `the time limit is reached: 124$`)},
+	"a variable of arrays":     {".go", `"MUSTER_ARRAY_INDEX"`, `"PLANTED"`, by("variables", `gets MUSTER_ARRAY_INDEX=7$`)},
+	"a metric of teams":        {".go", `"muster_team_amount"`, `"muster_team_planted"`, by("metrics", `^muster_team_amount`)},
+	"a method for uploads":     {".go", `(Service\) )HeldArchives\(`, `${1}Planted(`, by("routes", `ArchiveService/HeldArchives$`)},
+	"a key of job files":       {".go", `commandLineFlags = \[\]string\{`, `$0"notify", `, by("job-files", `^(top|role) key notify$`)},
+	"a meaning in job files": {".go", `role.MinReplicas, err =`, `_, err =`, map[string]string{
+		"job-files": `\.minReplicas = 2$`, "json": `\.minReplicas number$`,
+	}},
+	"a Python name for jobs": {".py", `\bsubmit_job\b`, `planted_job`, by("python", `^muster\.Client\.submit_job`)},
+}
+
+// TestPlantedBreaks builds one copy of the tree with all plants. Each guard must name its breaks,
+// and nothing else.
+func TestPlantedBreaks(t *testing.T) {
+	t.Parallel()
+	toolsDir(t)
+	p := build(t, plantedTree(t))
+	for _, g := range guards {
+		t.Run(g.name, func(t *testing.T) {
+			t.Parallel()
+			requirePlanted(t, g.name, g.check(t, p))
+		})
+	}
+	for _, c := range comparisons {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			requirePlanted(t, c.name, c.check(t, p))
+		})
+	}
+}
+
+func requirePlanted(t *testing.T, guard string, failures []*failure) {
+	require.NotEmpty(t, failures, "the guard has found none of the planted breaks")
+	var breaks []string
+	for _, f := range failures {
+		breaks = append(breaks, f.breaks...)
+	}
+	others := slices.Clone(breaks)
+	for name, p := range plants {
+		if pattern, ok := p.reports[guard]; ok {
+			report := regexp.MustCompile(pattern)
+			assert.True(t, slices.ContainsFunc(breaks, report.MatchString), "the guard has missed %s; it reports %v", name, failures)
+			others = slices.DeleteFunc(others, report.MatchString)
+		}
+	}
+	assert.Empty(t, others, "the guard reports what no plant has broken")
+}
+
+// plantedTree returns a copy of what a build needs, with all plants.
+func plantedTree(t *testing.T) string {
+	dir, tree, planted := t.TempDir(), os.DirFS("../../.."), map[string]bool{}
+	patterns := map[string]*regexp.Regexp{}
+	for name, p := range plants {
+		patterns[name] = regexp.MustCompile(p.pattern)
+	}
+	require.NoError(t, fs.WalkDir(tree, ".", func(path string, entry fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		if isHidden := path != "." && strings.HasPrefix(entry.Name(), "."); entry.IsDir() && (isHidden || entry.Name() == "testdata") {
+			return fs.SkipDir
+		}
+		if entry.IsDir() {
+			return os.MkdirAll(filepath.Join(dir, path), 0o777)
+		}
+		if !entry.Type().IsRegular() || path == "muster" || path == ".git" || strings.HasSuffix(path, "_test.go") {
+			return nil
+		}
+		content, err := fs.ReadFile(tree, path)
+		if err != nil {
+			return err
+		}
+		for name, p := range plants {
+			if filepath.Ext(path) == p.extension && !strings.HasSuffix(path, ".pb.go") && patterns[name].Match(content) {
+				content, planted[name] = patterns[name].ReplaceAll(content, []byte(p.replacement)), true
+			}
+		}
+		return os.WriteFile(filepath.Join(dir, path), content, 0o666)
+	}))
+	for name, p := range plants {
+		require.True(t, planted[name], "cannot plant %s: no file matches %s; adapt the plant to the source", name, p.pattern)
+	}
+	return dir
+}

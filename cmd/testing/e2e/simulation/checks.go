@@ -1,0 +1,115 @@
+package simulation
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"time"
+
+	"muster/cmd/internal/node"
+	"muster/cmd/testing/e2e/workload"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// The checks that only the simulation has.
+const (
+	bugReported workload.Check = "bug"   // no server logs that it has found a bug
+	crashed     workload.Check = "crash" // nothing panics, and no goroutine waits for ever with a mutex
+)
+
+// leftoverTime is how long processes and files may outlast the last world. A keeper without an
+// agent waits for --keep, and then for the grace period.
+const leftoverTime = keep + time.Minute
+
+// replica is the state of a server.
+type replica struct {
+	server string
+	index  uint64
+	digest [32]byte
+}
+
+func (c *cluster) replicas() (all []replica) {
+	for _, s := range c.allServers() {
+		if n := s.node.Load(); n != nil {
+			n.Read(func(at node.StateAt) { all = append(all, replica{s.name, at.Index, at.State.Digest()}) })
+		}
+	}
+	return all
+}
+
+// compareReplicas compares the states at equal indexes, also across restarts. It returns after a
+// difference.
+func (c *cluster) compareReplicas() {
+	seen := map[uint64]replica{}
+	for range time.Tick(500 * time.Millisecond) {
+		for _, r := range c.replicas() {
+			if other, found := seen[r.index]; found && other.digest != r.digest {
+				c.record.Failf(workload.Replicas, time.Now(), []string{r.server, other.server},
+					"%s and %s have different states at index %d", r.server, other.server, r.index)
+				return
+			}
+			seen[r.index] = r
+		}
+	}
+}
+
+// checkConverged demands that all servers run, and reach one state.
+func (c *cluster) checkConverged() {
+	var all []replica
+	converged := eventually(leaderTime, func() bool {
+		all = c.replicas()
+		differs := func(r replica) bool { return r.index != all[0].index || r.digest != all[0].digest }
+		return len(all) == len(c.allServers()) && !slices.ContainsFunc(all, differs)
+	})
+	if !converged {
+		var states []string
+		for _, r := range all {
+			states = append(states, fmt.Sprintf("%s has %x at index %d", r.server, r.digest[:4], r.index))
+		}
+		c.record.Failf(workload.Replicas, time.Now(), nil, "the %d servers reach no common state: %q", len(c.allServers()), states)
+	}
+}
+
+// checkLeader makes a read, which only a leader with a majority answers.
+func (c *cluster) checkLeader() {
+	ctx, cancel := context.WithTimeout(context.Background(), leaderTime)
+	defer cancel()
+	if _, err := c.admin.Hosts(ctx, &musterv1.HostsRequest{}); err != nil {
+		c.record.Failf(workload.Progress, time.Now(), nil, "no leader answers %v after the last fault: %v", leaderTime, err)
+	}
+}
+
+// checkLeftovers is called when all worlds have ended.
+func (c *cluster) checkLeftovers() {
+	if eventually(leftoverTime, func() bool { return !slices.ContainsFunc(c.hosts, func(h *host) bool { return h.leftovers() != nil }) }) {
+		return
+	}
+	for _, h := range c.hosts {
+		if left := h.leftovers(); left != nil {
+			c.record.Failf(workload.Leftovers, time.Now(), []string{h.name}, "%v after the last world, %s still has %q", leftoverTime, h.name, left)
+		}
+	}
+}
+
+// leftovers names the processes, files and ports of ranks. Only an agent can remove the files.
+func (h *host) leftovers() (left []string) {
+	for _, k := range h.running() {
+		left = append(left, "the keeper of "+k.spec.Claim)
+	}
+	if h.down.isHeld() {
+		return left
+	}
+	for _, order := range h.files.list(path.Join(stateDir, "ranks")) {
+		left = append(left, "the directory of order "+order)
+	}
+	for _, name := range h.files.list(path.Join(stateDir, "uploads")) {
+		if name != "archives" { // the programs have no logs that would keep a copy
+			left = append(left, "the copy "+name)
+		}
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return append(left, slices.Sorted(maps.Keys(h.ports))...)
+}

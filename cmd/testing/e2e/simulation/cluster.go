@@ -1,0 +1,183 @@
+package simulation
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"muster/cmd/testing/e2e/workload"
+	"muster/transport/client"
+	"muster/transport/tlsconf"
+)
+
+// The times in which the cluster must recover, from the end of the last fault.
+const (
+	leaderTime   = 30 * time.Second
+	progressTime = 3 * time.Minute
+)
+
+var firstServers = []string{"n1", "n2", "n3"}
+
+// cluster is all machines of one run.
+type cluster struct {
+	setup   setup
+	record  *workload.Record
+	network *network
+	chance  *chance
+	moments moments
+	secret  *tlsconf.Secret
+	hosts   []*host
+	users   *workload.Workload
+	// admin changes the servers. No fault strikes its machine.
+	admin *client.Cluster
+	// changing has a value while servers are changed, which operators do one at a time.
+	changing    chan struct{}
+	wasReplaced atomic.Bool // some server, so the first ones are no longer the peers
+	hostIsGone  atomic.Bool // one will never return
+
+	mu      sync.Mutex
+	servers []*server // without those that were removed
+	named   int       // servers so far
+	clients []string  // the machines of the workload
+}
+
+// execute runs a plan. It must be called in a synctest bubble, and leaves the cluster running.
+func execute(p plan) *workload.Record {
+	c := newCluster(p.Seed)
+	go c.compareReplicas()
+	if !eventually(leaderTime, func() bool { return c.leader() != nil }) {
+		c.record.Failf(workload.Progress, time.Now(), nil, "a new cluster has no leader after %v", leaderTime)
+		return c.record
+	}
+	c.users = workload.Start(workload.Config{
+		Seed: p.Seed, Record: c.record, Connect: c.connect, Hosts: c.setup.hosts, Lease: lease, Program: []string{"act"}, Restores: c.setup.restores,
+		ConnectAs: c.connectAs(), Uploads: true,
+	})
+	striking, cancel := context.WithTimeout(context.Background(), faultTime)
+	defer cancel()
+	var faults sync.WaitGroup
+	for _, f := range p.Faults {
+		faults.Go(func() { c.strike(striking, f) })
+	}
+	<-striking.Done()
+	c.checkLeader()
+	faults.Wait() // an operator may still be changing servers
+	c.record.Notef("", "the faults have ended")
+	c.users.Finish(progressTime)
+	c.checkLeftovers()
+	c.checkConverged()
+	return c.record
+}
+
+func newCluster(seed uint64) *cluster {
+	c := &cluster{
+		setup: newSetup(seed), record: workload.NewRecord(), chance: &chance{random: rand.New(rand.NewPCG(seed, chanceStream))},
+		secret: tlsconf.NewSecret(), changing: make(chan struct{}, 1),
+	}
+	c.network, c.record.OnReach = newNetwork(c.setup.networkDelay), c.moments.pass
+	for range firstServers {
+		c.addServer(!c.setup.oldRules)
+	}
+	for _, offer := range c.setup.hosts {
+		h := &host{machine: machine{name: offer.Name, cluster: c}, offer: offer, ports: map[string]bool{}}
+		c.hosts = append(c.hosts, h)
+		go h.supervise(h.run)
+	}
+	c.admin = c.newClient(&sockets{network: c.network, machine: "admin"}).Cluster()
+	return c
+}
+
+func (c *cluster) addServer(upgraded bool) *server {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.named++
+	s := &server{machine: machine{name: fmt.Sprint("n", c.named), cluster: c}, joins: c.named > len(firstServers)}
+	s.upgraded.Store(upgraded)
+	c.servers = append(c.servers, s)
+	go s.supervise(s.run)
+	return s
+}
+
+// dropServer takes a server away for ever.
+func (c *cluster) dropServer(s *server) {
+	s.powerOff()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.servers = slices.DeleteFunc(c.servers, func(other *server) bool { return other == s })
+}
+
+func (c *cluster) allServers() []*server {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Clone(c.servers)
+}
+
+// addresses returns those that an operator would configure now.
+func (c *cluster) addresses() (all []string) {
+	for _, s := range c.allServers() {
+		all = append(all, addressOf(s.name).String())
+	}
+	return all
+}
+
+// leader returns the server that leads in the highest term; nil if none leads.
+func (c *cluster) leader() (leader *server) {
+	var highest uint64
+	for _, s := range c.allServers() {
+		if term := s.term(); term > highest {
+			leader, highest = s, term
+		}
+	}
+	return leader
+}
+
+// keys returns nil for an open cluster.
+func (c *cluster) keys() *tlsconf.Keyring {
+	if !c.setup.secured {
+		return nil
+	}
+	return tlsconf.NewKeyring(c.secret)
+}
+
+func (c *cluster) newClient(s *sockets) *client.Client {
+	cl, err := client.New(client.Config{Servers: c.addresses(), Dial: s.dial, Keys: c.keys(), Insecure: !c.setup.secured})
+	if err != nil {
+		panic(fmt.Sprintf("make a client for %s: %v", s.machine, err))
+	}
+	return cl
+}
+
+// connect is workload.Config.Connect.
+func (c *cluster) connect(machine string) *client.Client {
+	c.mu.Lock()
+	if !slices.Contains(c.clients, machine) {
+		c.clients = append(c.clients, machine)
+	}
+	c.mu.Unlock()
+	return c.newClient(&sockets{network: c.network, machine: machine})
+}
+
+// connectAs returns workload.Config.ConnectAs. An open cluster knows no callers, and so no teams.
+func (c *cluster) connectAs() func(machine, token string) *client.Client {
+	if !c.setup.secured {
+		return nil
+	}
+	return func(machine, token string) *client.Client {
+		s := &sockets{network: c.network, machine: machine}
+		cl, err := client.New(client.Config{Servers: c.addresses(), Dial: s.dial, Token: token})
+		if err != nil {
+			panic(fmt.Sprintf("make a client with a token for %s: %v", machine, err))
+		}
+		return cl
+	}
+}
+
+func (c *cluster) clientMachines() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Sorted(slices.Values(c.clients))
+}

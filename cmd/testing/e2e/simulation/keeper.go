@@ -1,0 +1,240 @@
+package simulation
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"muster/cmd/internal/keeper"
+	"muster/cmd/testing/e2e/workload"
+)
+
+const (
+	statusFile = "status"
+	// askDelay is how long a keeper waits before it passes on a stop of Program.Stop.
+	askDelay = 100 * time.Millisecond
+	// maxDying is how long a process may hold its devices after SIGKILL.
+	maxDying = time.Second
+)
+
+// rankKeeper does what the process of package keeper does, for a program that acts a
+// workload.Script.
+type rankKeeper struct {
+	host   *host
+	spec   keeper.Spec
+	pid    int
+	orders chan keeperOrder
+	// published is closed at its first status, or at its end.
+	published  chan struct{}
+	publishing sync.Once
+	dirRemoved atomic.Bool
+	alive      context.Context
+	end        context.CancelFunc
+	done       chan struct{} // closed when nothing of it is left
+
+	mu      sync.Mutex
+	status  keeper.Status
+	agents  int // that hold it
+	changed news
+}
+
+// keeperOrder without any field only says that the number of agents has changed.
+type keeperOrder struct {
+	signal       syscall.Signal
+	stop         bool
+	grace, delay time.Duration
+	reason       string
+}
+
+func (h *host) newKeeper(spec keeper.Spec) *rankKeeper {
+	k := &rankKeeper{host: h, spec: spec, orders: make(chan keeperOrder, 64), published: make(chan struct{}), done: make(chan struct{})}
+	k.alive, k.end = context.WithCancel(context.Background())
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.lastPid++
+	k.pid, h.keepers = h.lastPid, append(h.keepers, k)
+	return k
+}
+
+// endedKeeper returns what the directory of a keeper has of it.
+func (h *host) endedKeeper(dir string) (k *rankKeeper, found bool) {
+	k = &rankKeeper{host: h, done: make(chan struct{})}
+	close(k.done)
+	status, err := h.files.get(path.Join(dir, statusFile))
+	return k, err == nil && json.Unmarshal(status.data, &k.status) == nil
+}
+
+// kill ends the keeper and its program at once.
+func (k *rankKeeper) kill() {
+	k.end()
+	<-k.done
+}
+
+func (k *rankKeeper) hasEnded() bool {
+	select {
+	case <-k.done:
+		return true
+	default:
+		return false
+	}
+}
+
+func (k *rankKeeper) current() keeper.Status {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.status
+}
+
+func (k *rankKeeper) hasAgent() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.agents > 0
+}
+
+// order does not wait: the FIFO has space for more orders than an agent has.
+func (k *rankKeeper) order(o keeperOrder) {
+	select {
+	case k.orders <- o:
+	default:
+	}
+}
+
+func (k *rankKeeper) publish(status keeper.Status) {
+	status.Keeper = k.pid
+	if text, _ := json.Marshal(status); !status.Late && !k.dirRemoved.Load() {
+		_ = k.host.files.write(path.Join(k.spec.Dir, statusFile), text, false) // the directory may be gone
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.status = status
+	k.changed.announce()
+	k.publishing.Do(func() { close(k.published) })
+}
+
+func (k *rankKeeper) run() {
+	h := k.host
+	defer func() {
+		h.mu.Lock()
+		h.keepers = slices.DeleteFunc(h.keepers, func(other *rankKeeper) bool { return other == k })
+		h.mu.Unlock()
+		k.publishing.Do(func() { close(k.published) })
+		close(k.done)
+	}()
+	h.cluster.moments.pass(keeperStarted, h.name)
+	if !h.awaitDisk(k.alive) { // it opens the program
+		return
+	}
+	if h.uptime() >= k.spec.StartBy {
+		h.cluster.record.Reach(startTooLate, h.name)
+		k.publish(keeper.Status{Ended: true, Late: true, Code: keeper.CodeCannotRun})
+		return
+	}
+	living, kill := context.WithCancel(k.alive)
+	defer kill()
+	signals, exited := make(chan syscall.Signal, 16), make(chan int, 1)
+	go func() { exited <- k.act(living, signals) }()
+	k.publish(keeper.Status{Started: true})
+	h.cluster.moments.pass(programStarted, h.name)
+	if status := k.keep(signals, kill, exited); k.alive.Err() == nil {
+		k.publish(status)
+	}
+}
+
+// keep carries out orders until the program has exited, and returns how it did.
+func (k *rankKeeper) keep(signals chan<- syscall.Signal, kill func(), exited <-chan int) keeper.Status {
+	var (
+		ask, deadline, alone <-chan time.Time
+		until                time.Time
+		asked, sent          bool
+		reason               string
+	)
+	send := func(s syscall.Signal) {
+		select {
+		case signals <- s:
+		default: // signals that are pending become one
+		}
+	}
+	stop := func(o keeperOrder) {
+		if until.IsZero() || time.Until(until) > o.grace {
+			until, deadline = time.Now().Add(o.grace), time.After(o.grace)
+		}
+		if !asked && o.grace > 0 {
+			asked, reason, ask = true, o.reason, time.After(o.delay)
+		}
+	}
+	for {
+		if k.hasAgent() {
+			alone = nil
+		} else if alone == nil && !asked {
+			alone = time.After(k.spec.Keep)
+		}
+		select {
+		case o := <-k.orders:
+			if o.signal != 0 {
+				send(o.signal)
+			}
+			if o.stop {
+				stop(o)
+			}
+		case <-alone:
+			k.host.cluster.record.Reach(keepRanOut, k.host.name)
+			stop(keeperOrder{grace: k.spec.Grace, delay: askDelay, reason: "its agent was away for longer than --keep"})
+		case <-ask:
+			sent = true
+			send(k.spec.StopSignal)
+			k.host.cluster.moments.pass(programAsked, k.host.name)
+		case <-deadline:
+			time.AfterFunc(k.host.cluster.chance.upTo(maxDying), kill)
+		case code := <-exited:
+			status := keeper.Status{Started: true, Ended: true, Code: uint32(code), HostFault: reason != "", Ordered: asked && reason == ""}
+			if code > 128 {
+				status.Code, status.Signal = 0, uint32(code-128)
+			}
+			if sent && status.Code == 0 {
+				status.Failure = reason
+			}
+			return status
+		}
+	}
+}
+
+// act runs the program, and returns its exit code as a shell would.
+func (k *rankKeeper) act(living context.Context, signals <-chan syscall.Signal) int {
+	h, env := k.host, map[string]string{}
+	for _, variable := range k.spec.Env {
+		name, value, _ := strings.Cut(variable, "=")
+		env[name] = value
+	}
+	var update func(workload.Run)
+	code, err := workload.Act(living, k.spec.Args[len(k.spec.Args)-1], workload.Process{
+		Host: h.name, Signals: signals, Getenv: func(name string) string { return env[name] },
+		WriteFile: func(name, text string) { _ = h.files.write(name, []byte(text), false) },
+		Exists: func(name string) bool {
+			_, err := h.files.get(name)
+			return err == nil
+		},
+		ReadFile: func(name string) string {
+			if entry, err := h.files.get(path.Join(k.spec.WorkingDirectory, name)); err == nil {
+				return string(entry.data)
+			}
+			return ""
+		},
+		Report: func(run workload.Run) {
+			if update == nil {
+				update = h.cluster.record.AddRun(run)
+			}
+			update(run)
+		},
+	})
+	if err != nil {
+		panic(fmt.Sprintf("%s was told to run a program that no user has asked for: %v", h.name, err))
+	}
+	return code
+}

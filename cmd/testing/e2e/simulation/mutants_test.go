@@ -1,0 +1,176 @@
+package simulation
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
+)
+
+// mutantSeeds bound the search. Most mutants fail one of the first few.
+const mutantSeeds = "1-1000"
+
+// mutant is a small fault in one file of Muster.
+type mutant struct {
+	name string
+	// checks are those of which one must catch it. A panic or a complaint in a log does not count.
+	checks string
+	file   string
+	// edits are pairs of a text that the file has once, and its replacement.
+	edits []string
+}
+
+var mutants = []mutant{
+	{"an order is executed after the lease", "fencing", "transport/client/lease.go", []string{
+		"return m.lease, m.client.now().Before(m.lease)", "return m.lease.Add(time.Hour), true",
+	}},
+	{"a write is acknowledged before it is synced", "linearizable", "raftnode/storage/log.go", []string{
+		"func() error { return s.LogStore.StoreLogs(logs) }",
+		`func() error {
+			synced := make(chan error, 1)
+			go func() { synced <- s.LogStore.StoreLogs(logs) }()
+			select {
+			case err := <-synced:
+				return err
+			case <-time.After(10 * time.Millisecond):
+				return nil
+			}
+		}`,
+		"err := s.closeGap(logs)", "err := s.closeGap(nil)",
+	}},
+	{"a request id is forgotten", "linearizable", "fsm/requests.go", []string{
+		"s.remember(meta.GetId(), sum, outcome, number)", "_ = number",
+	}},
+	{"a Place is not verified", "devices", "fsm/host_place.go", []string{
+		" || h.closed != noObstacle", "",
+		"!h.unused().Plus(more[number]).Covers(need)", "false",
+		"b.held.Exceeds(s.limitsOf(w.rec.Team), w.rec, total) != (Limit{})", "false",
+	}},
+	{"a device is freed before its process has ended", "devices", "transport/client/rank.go", []string{
+		" || other.competesWith(r)", "",
+	}},
+	{"a lost host is counted as a restart", "restarts", "fsm/recovery_count.go", []string{
+		"counts := cause.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED",
+		`counts := cause.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED || cause.GetMachine() != ""`,
+	}},
+	{"a stop that a restore has undone is counted as a restart", "restarts", "fsm/recovery_cause.go", []string{
+		"case exit.GetOrdered():", "case false:",
+	}},
+	{"a preemption is counted as a restart", "restarts", "fsm/host_preempt.go", []string{
+		"s.newCause(musterv1.Cause_FAULT_PREEMPTION, why)", "s.newCause(musterv1.Cause_FAULT_UNSPECIFIED, why)",
+	}},
+	{"hosts of an elastic world get different sizes", "size", "fsm/member_orders.go", []string{
+		"WorldSize: n,", "WorldSize: max(n, min(place, 1)*MaxSize(w.rec.Spec)),",
+	}},
+	{"a program is killed before its grace period has ended", "outcome", "cmd/internal/host/agent/runs.go", []string{
+		"one.program.StopNow(timeout)", "one.program.StopNow(timeout / 2)",
+	}},
+	{"an agent starts an adopted order again", "once", "cmd/internal/host/agent/runs.go", []string{
+		"if program == nil {", "if program == nil || program.Running() {",
+	}},
+	{"an order is not synced before its start", "once", "cmd/internal/host/agent/watermark.go", []string{
+		"mode = InPlace", "mode = Unsynced",
+	}},
+	{"a stop is confirmed while its run is starting", "fencing", "transport/client/host_fitness.go", []string{
+		"found && r.isStarting()", "found && false",
+	}},
+	{"a run is spawned while its stop is queued", "fencing", "transport/client/host.go", []string{
+		" && !h.hasStop(r)", "",
+		" || h.member.client.now().After(lease)", "",
+	}},
+	{"the end of a world stops the programs of jobs on its host", "outcome", "transport/client/host.go", []string{
+		"r.Order.GetGeneration() == e.GetGeneration()", "r.Order.GetGeneration() == e.GetGeneration() || r.started && r.Order.GetReplica() != nil",
+	}},
+	{"a new leader takes its election for a lease of silence", "expiry", "system/leadership.go", []string{
+		"s.Number(), s.ClockNs()", "s.Number(), s.ClockNs()+min(s.ShortestLeaseNs(), 10e9)",
+	}},
+	{"a watch goes on from now after a reconnect", "watch", "transport/client/watch.go", []string{
+		"pause.reset()", "pause.reset()\nnext.From = 0",
+	}},
+	{"the state machine reads a clock", "replicas", "fsm/recovery_attempt.go", []string{
+		"rec.PausedUntilNs = s.core.ClockNs + pause", "rec.PausedUntilNs = s.core.ClockNs + pause - time.Now().UnixMilli()%100",
+	}},
+	{"an order that has waited for a new lease is never executed", "progress", "transport/client/receive.go", []string{
+		"m.host.confirmed(s.round)", "",
+	}},
+	{"the worlds of a host share one copy of their uploads", "frozen", "cmd/internal/host/agent/upload.go", []string{
+		"short, order.GetGeneration(), id[:8]", "short[:1], 1, id[:0]",
+	}},
+	{"an agent keeps the files of ranks that have ended", "leftovers", "cmd/internal/host/agent/runs.go", []string{
+		"a.cfg.State.forget(rank.Number)", "",
+	}},
+}
+
+// neededFaults has the value of -having for each mutant that few kinds of faults reveal.
+var neededFaults = map[string]string{
+	"an order is executed after the lease":          "for a lease",
+	"a write is acknowledged before it is synced":   "all servers lose power",
+	"an agent starts an adopted order again":        "an agent crashes",
+	"an order is not synced before its start":       "loses power briefly",
+	"a stop is confirmed while its run is starting": "hangs briefly",
+	"a run is spawned while its stop is queued":     "hangs long",
+}
+
+// apply returns the path of the mutant's file, and its text.
+func (m mutant) apply(t *testing.T) (path, text string) {
+	path, err := filepath.Abs(filepath.Join("../../../..", m.file))
+	require.NoError(t, err)
+	source, err := os.ReadFile(path)
+	require.NoError(t, err)
+	text = string(source)
+	for i := 0; i < len(m.edits); i += 2 {
+		require.Equal(t, 1, strings.Count(text, m.edits[i]), "%s must have %q once: adapt the mutant %q", m.file, m.edits[i], m.name)
+		text = strings.Replace(text, m.edits[i], m.edits[i+1], 1)
+	}
+	return path, text
+}
+
+// overlay returns the flag of the go command that applies the mutant.
+func (m mutant) overlay(t *testing.T) string {
+	dir := t.TempDir()
+	path, text := m.apply(t)
+	mutated, overlay := filepath.Join(dir, "mutated.go"), filepath.Join(dir, "overlay.json")
+	replace, err := json.Marshal(map[string]map[string]string{"Replace": {path: mutated}})
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(mutated, []byte(text), 0o600))
+	require.NoError(t, os.WriteFile(overlay, replace, 0o600))
+	return "-overlay=" + overlay
+}
+
+// TestMutants_FitTheSource notices at once when a change has outdated the text of a mutant.
+func TestMutants_FitTheSource(t *testing.T) {
+	for _, m := range mutants {
+		m.apply(t)
+	}
+}
+
+// TestMutants_Compile compiles only the package of each mutant, without optimization.
+func TestMutants_Compile(t *testing.T) {
+	need.Long(t, "check-mutants")
+	for _, m := range mutants {
+		output, err := exec.CommandContext(t.Context(), "go", "build", m.overlay(t), "-gcflags=-N -l -dwarf=false", "muster/"+filepath.Dir(m.file)).CombinedOutput()
+		require.NoError(t, err, "adapt the mutant %q: %s", m.name, output)
+	}
+}
+
+// TestMutants_AreCaught builds the simulation with each mutant. "make sim-mutants" runs it.
+func TestMutants_AreCaught(t *testing.T) {
+	need.Long(t, "sim-mutants")
+	for _, m := range mutants {
+		t.Run(m.name, func(t *testing.T) {
+			output, err := exec.CommandContext(t.Context(), "go", "test", m.overlay(t), "-vet=off", "-v", "-count=1", "-timeout=0",
+				"-run=^TestSeeds$", ".", "-seeds", mutantSeeds, "-expect", m.checks, "-having", neededFaults[m.name],
+				fmt.Sprint("-workers=", *workers)).CombinedOutput()
+			require.NoError(t, err, "%s", output)
+			fmt.Printf("%s: %s\n", m.name, regexp.MustCompile(`(?m)^caught by .*`).Find(output))
+		})
+	}
+}

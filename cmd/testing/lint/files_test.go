@@ -1,0 +1,34 @@
+package lint
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// TestFiles_AreReplacedDurably counts the calls below cmd that do not wait for the disk. A file
+// that must survive a crash of the machine, such as a key, needs atomicfile.Write.
+func TestFiles_AreReplacedDurably(t *testing.T) {
+	texts, found := textFiles(t), map[string]int{}
+	for _, name := range goFiles(t) {
+		calls := strings.Count(texts[name], "os.Rename(") + strings.Count(texts[name], "atomicfile.WriteUnsynced(")
+		calls += strings.Count(texts[name], ", Unsynced)") + strings.Count(texts[name], ", ForProgram)") // of agent.Machine
+		if calls > 0 && match("cmd/**", name) {
+			found[name] = calls
+		}
+	}
+	require.Equal(t, map[string]int{
+		in + "atomicfile/atomicfile.go":    1,
+		in + "host/agent/statedir.go":      1, // the order of a rank, which ends with its machine
+		in + "host/agent/notices.go":       2, // notices for a program, which ends with its machine
+		in + "host/agent/machine_local.go": 2, // for those two
+		in + "host/agent/mpirun.go":        1, // files for a program, which ends with its machine
+		in + "host/agent/spares.go":        1, // its directory
+		in + "host/agent/upload.go":        1, // the note of a copy, which is valid only in this boot
+		in + "host/agent/users.go":         1, // the user of a program, which ends with its machine
+		in + "host/agent/logs.go":          3, // logs, and their markers
+		in + "keeper/log.go":               1, // the rotation of a log
+		in + "keeper/times.go":             1,
+	}, found)
+}

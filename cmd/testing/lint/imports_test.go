@@ -1,0 +1,328 @@
+package lint
+
+import (
+	"fmt"
+	"go/parser"
+	"go/token"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// A rule lists the imports that packages may have. Muster's own packages have no prefix. "x/**" is
+// x and everything below it, "std" is the standard library, and "*" is any package.
+type rule struct {
+	packages []string
+	may      []string
+	mayNot   []string // exceptions from may
+}
+
+const (
+	in = "cmd/internal/"
+
+	cobra     = "github.com/spf13/**" // with its package of flags
+	yaml      = "go.yaml.in/yaml/v3"
+	grpc      = "google.golang.org/grpc/**"
+	genproto  = "google.golang.org/genproto/googleapis/rpc/**"
+	protobuf  = "google.golang.org/protobuf/**"
+	s2        = "github.com/klauspost/compress/s2"
+	xsync     = "golang.org/x/sync/**"
+	unix      = "golang.org/x/sys/unix"
+	hclog     = "github.com/hashicorp/go-hclog"
+	hashicorp = "github.com/hashicorp/**"
+	hraft     = "github.com/hashicorp/raft"
+)
+
+// impure are the packages that could make replicas of the state machine differ. The text and JSON
+// printers of protobuf are among them because they vary white space on purpose.
+var impure = []string{
+	"C", "context", "crypto/rand", "hash/maphash", "io/ioutil", "log/**", "math/rand/**", "net/**", "os/**", "plugin", "reflect", "runtime/**",
+	"sync/**", "syscall/**", "testing/**", "unique", "unsafe", "weak",
+	"google.golang.org/protobuf/encoding/prototext", "google.golang.org/protobuf/encoding/protojson",
+}
+
+// serverParts are the packages from which node assembles a server.
+var serverParts = []string{"raftnode", "system", "transport/server", "transport/session", "transport/mux"}
+
+// rules describes the architecture. The first rule that names a package applies to it, and each
+// package needs one.
+var rules = []rule{
+	// Examples show what users can write.
+	{packages: []string{"deploy/**"}, may: []string{"*"}, mayNot: slices.Concat([]string{"cmd/**", cobra}, serverParts)},
+
+	{packages: []string{"cmd/muster"}, may: []string{in + "cli", "std"}},
+	{packages: []string{"cmd/keeper"}, may: []string{in + "keeper", "std"}},
+	{packages: []string{in + "cli"}, may: []string{"*"}, mayNot: slices.Concat([]string{"cmd/testing/**"}, serverParts)},
+	{packages: []string{in + "node/**"}, may: []string{"*"}, mayNot: []string{cobra, in + "cli", in + "launch", in + "host/agent"}},
+	{
+		packages: []string{in + "launch"},
+		may: []string{
+			in + "host/agent", in + "daemon", in + "node", in + "parse", in + "render", in + "slurm", in + "terminal",
+			"fsm", "fsm/id", "raftnode/peers", "proto/muster/v1", "transport/client", "transport/tlsconf", grpc, protobuf, hclog, unix, "std",
+		},
+	},
+	// None of these imports fsm or raftnode, so an agent contains no server.
+	{
+		packages: []string{in + "host/agent"},
+		may: []string{
+			in + "keeper", in + "cgroup", in + "mpirun", in + "atomicfile", in + "parse/progress", "fsm/id", "system/output/bounds",
+			"proto/muster/v1", "transport/archive", "transport/client", "transport/smallfile", "transport/tlsconf", protobuf, hclog, unix, "std",
+			"github.com/creack/pty",
+		},
+	},
+	{packages: []string{in + "parse/progress"}, may: []string{"std"}},
+	{packages: []string{in + "cgroup"}, may: []string{in + "keeper", "github.com/opencontainers/cgroups/**", unix, "std"}},
+	{packages: []string{in + "mpirun"}, may: []string{in + "keeper", "proto/muster/v1", "transport/client", unix, "std"}},
+	{packages: []string{in + "keeper"}, may: []string{unix, "std"}},
+	{packages: []string{in + "parse"}, may: []string{"fsm", "fsm/id", "raftnode/peers", "proto/muster/v1", "transport/client", "transport/input", "transport/smallfile", in + "render", yaml, "std"}},
+	{packages: []string{in + "render"}, may: []string{in + "statefile", "fsm", "fsm/id", "proto/muster/v1", "system/webhook", "transport/tlsconf", protobuf, "std"}},
+	{packages: []string{in + "terminal"}, may: []string{in + "host/agent", in + "keeper", "proto/muster/v1", "github.com/creack/pty", "golang.org/x/**", "std"}},
+	{packages: []string{in + "daemon"}, may: []string{hclog, unix, "std"}},
+	{packages: []string{in + "statefile"}, may: []string{"fsm", "fsm/id", "proto/muster/v1", protobuf, "std"}},
+	{packages: []string{in + "slurm"}, may: []string{"transport/input", "std"}},
+	{packages: []string{in + "atomicfile", in + "console", "system/output/bounds"}, may: []string{"std"}},
+	// The simulation runs servers and agents in one process.
+	{packages: []string{"cmd/testing/e2e/simulation"}, may: []string{"*"}, mayNot: slices.Concat([]string{cobra, in + "cli", in + "launch"}, serverParts)},
+	// Tools and tests use the binary and the API, as users do.
+	{
+		packages: []string{"cmd/testing/**", in + "bench/**"},
+		may:      []string{"*"},
+		mayNot:   slices.Concat([]string{cobra, in + "cli", in + "launch", in + "node/**"}, serverParts),
+	},
+
+	{packages: []string{"proto/muster/v1"}, may: []string{protobuf, "std"}}, // no gRPC: the state machine imports it
+	{packages: []string{"proto/muster/v1/musterv1grpc"}, may: []string{"proto/muster/v1", grpc, protobuf, "std"}},
+	{packages: []string{"proto/earlier"}, may: []string{"proto/muster/v1", protobuf, "std"}},
+
+	{packages: []string{"fsm/id"}, may: []string{"proto/muster/v1", "std"}, mayNot: impure},
+	// The state machine only uses the functions of s2 for single blocks, which are pure.
+	{packages: []string{"fsm"}, may: []string{"fsm/id", "proto/muster/v1", protobuf, "github.com/tidwall/btree", s2, "std"}, mayNot: impure},
+	{packages: []string{"fsm/fsmtest"}, may: []string{"fsm", "fsm/id", "system/scheduler", "proto/muster/v1", protobuf, "std"}},
+
+	// These packages replicate any state machine, so they do not import fsm.
+	{packages: []string{"raftnode/raftnodetest"}, may: []string{"raftnode/storage", "proto/muster/v1", hashicorp, protobuf, "std"}},
+	{packages: []string{"raftnode/storage"}, may: []string{"proto/muster/v1", "proto/earlier", hashicorp, "go.etcd.io/bbolt/**", protobuf, "std"}},
+	{packages: []string{"raftnode/peers"}, may: []string{"raftnode/storage", "proto/muster/v1", hraft, hclog, protobuf, "std"}},
+	{packages: []string{"raftnode"}, may: []string{"raftnode/peers", "raftnode/storage", "proto/muster/v1", hraft, hraft + "-autopilot", hclog, protobuf, "std"}},
+
+	// A plan is a function of the pool and the time.
+	{
+		packages: []string{"system/scheduler"},
+		may:      []string{"fsm", "proto/muster/v1", protobuf, "std"},
+		mayNot:   []string{"context", "crypto/rand", "log/**", "math/rand/**", "net/**", "os/**"},
+	},
+	// It declares interfaces for what it needs of raftnode and transport.
+	{packages: []string{"system/**"}, may: []string{"system/**", "fsm", "fsm/id", "proto/muster/v1", "proto/earlier", "github.com/google/btree", xsync, hclog, protobuf, "std"}},
+
+	{
+		packages: []string{"transport/server/**", "transport/session/**"},
+		may:      []string{"system/**", "fsm", "fsm/id", "proto/**", "transport/archive", "transport/form", "transport/mux", "transport/rpcstatus", "transport/version", "connectrpc.com/**", "transport/tlsconf", grpc, genproto, protobuf, xsync, hclog, "std"},
+	},
+	{packages: []string{"transport/form"}, may: []string{"fsm", "fsm/id", "proto/**", "transport/rpcstatus", protobuf, "std"}},
+	// A client's binary contains no server code.
+	{packages: []string{"transport/client/**"}, may: []string{"proto/**", "fsm/id", "transport/rpcstatus", "transport/input", "transport/smallfile", "transport/tlsconf", "transport/version", grpc, protobuf, xsync, unix, "std"}},
+	{packages: []string{"transport/archive"}, may: []string{"proto/muster/v1", "transport/smallfile", "github.com/klauspost/compress/gzip", "github.com/git-pkgs/gitignore", "std"}},
+	{packages: []string{"transport/rpcstatus"}, may: []string{"proto/muster/v1", grpc, genproto, protobuf, "std"}},
+	{packages: []string{"transport/version"}, may: []string{protobuf}},
+	{packages: []string{"transport/input", "transport/smallfile"}, may: []string{"std"}},
+	{packages: []string{"transport/mux", "transport/tlsconf/**"}, may: []string{"transport/tlsconf", "transport/input", "transport/smallfile", "std"}},
+}
+
+// TestImports checks every file of the tree against rules.
+func TestImports(t *testing.T) {
+	for _, name := range goFiles(t) {
+		imports, err := importsOf(filepath.Join(root, name), nil)
+		require.NoError(t, err)
+		for _, complaint := range checkImports(path.Dir(name), imports) {
+			t.Errorf("%s: %s", name, complaint)
+		}
+	}
+}
+
+// importsOf returns the import paths of a file, or of src if that is not nil.
+func importsOf(name string, src any) ([]string, error) {
+	file, err := parser.ParseFile(token.NewFileSet(), name, src, parser.ImportsOnly)
+	if err != nil {
+		return nil, err
+	}
+	var imports []string
+	for _, spec := range file.Imports {
+		imported, err := strconv.Unquote(spec.Path.Value)
+		if err != nil {
+			return nil, err
+		}
+		imports = append(imports, imported)
+	}
+	return imports, nil
+}
+
+// checkImports returns an error text for each import that a file of package pkg must not have.
+func checkImports(pkg string, imports []string) []string {
+	i := slices.IndexFunc(rules, func(r rule) bool { return matchAny(r.packages, pkg) })
+	if i < 0 {
+		return []string{fmt.Sprintf("package %s has no rule; add one to rules in cmd/testing/lint/imports_test.go", pkg)}
+	}
+	var complaints []string
+	for _, imported := range imports {
+		local := strings.TrimPrefix(imported, module+"/")
+		if !matchAny(rules[i].may, local) || matchAny(rules[i].mayNot, local) {
+			complaints = append(complaints, fmt.Sprintf("package %s must not import %s; the rules are in cmd/testing/lint/imports_test.go", pkg, imported))
+		}
+	}
+	return complaints
+}
+
+func matchAny(patterns []string, name string) bool {
+	return slices.ContainsFunc(patterns, func(p string) bool { return match(p, name) })
+}
+
+func match(pattern, name string) bool {
+	if dir, below := strings.CutSuffix(pattern, "/**"); below {
+		return name == dir || strings.HasPrefix(name, dir+"/")
+	}
+	return pattern == "*" || pattern == name || pattern == "std" && isStandard(name)
+}
+
+// isStandard reports whether a package is in the standard library: its path has no domain and does
+// not begin with a directory of this module.
+func isStandard(name string) bool {
+	first, _, _ := strings.Cut(name, "/")
+	return !strings.Contains(first, ".") && !slices.Contains([]string{"cmd", "deploy", "fsm", "proto", "raftnode", "system", "transport", "C"}, first)
+}
+
+func TestImports_Rules(t *testing.T) {
+	for _, test := range []struct {
+		pkg, imported string
+		allowed       bool
+	}{
+		{"cmd/muster", "muster/cmd/internal/cli", true},
+		{"cmd/muster", "muster/raftnode", false},
+		{"cmd/internal/keeper", "golang.org/x/sys/unix", true},
+		{"cmd/internal/keeper", "muster/proto/muster/v1", false},
+		{"cmd/internal/host/agent", "muster/fsm/id", true},
+		{"cmd/internal/host/agent", "muster/fsm", false},
+		{"cmd/internal/host/agent", "muster/raftnode", false},
+		{"cmd/internal/host/agent", "muster/system/output", false},
+		{"cmd/internal/node", "muster/transport/server", true},
+		{"cmd/internal/cli", "muster/transport/server", false},
+		{"cmd/internal/cli", "muster/raftnode", false},
+		{"cmd/internal/launch", "muster/system", false},
+		{"cmd/internal/new", "fmt", false},
+		{"deploy/member", "muster/transport/client", true},
+		{"deploy/member", "muster/cmd/testing/need", false},
+		{"proto/muster/v1", "google.golang.org/protobuf/proto", true},
+		{"proto/muster/v1", "google.golang.org/grpc", false},
+		{"proto/muster/v1", "muster/proto/muster/v1/musterv1grpc", false},
+		{"proto/muster/v1/musterv1grpc", "google.golang.org/grpc", true},
+		{"proto/muster/v1/musterv1grpc", "muster/fsm", false},
+		{"fsm/id", "strings", true},
+		{"fsm/id", "os", false},
+		{"fsm/id", "muster/proto/muster/v1", true},
+		{"fsm/id", "github.com/tidwall/btree", false},
+		{"fsm", "muster/fsm/id", true},
+		{"fsm", "muster/proto/muster/v1", true},
+		{"fsm", "google.golang.org/protobuf/proto", true},
+		{"fsm", "google.golang.org/protobuf/encoding/prototext", false},
+		{"fsm", "github.com/tidwall/btree", true},
+		{"fsm", "github.com/klauspost/compress/s2", true},
+		{"fsm", "github.com/klauspost/compress/zstd", false},
+		{"fsm", "time", true},
+		{"fsm", "os", false},
+		{"fsm", "net/netip", false},
+		{"fsm", "sync/atomic", false},
+		{"fsm", "log", false},
+		{"fsm", "log/slog", false},
+		{"fsm", "math", true},
+		{"fsm", "math/rand", false},
+		{"fsm", "math/rand/v2", false},
+		{"fsm", "crypto/rand", false},
+		{"fsm", "crypto/sha256", true},
+		{"fsm", "hash/maphash", false},
+		{"fsm", "unsafe", false},
+		{"fsm", "C", false},
+		{"fsm", "muster/proto/muster/v1/musterv1grpc", false},
+		{"fsm", "muster/fsm/fsmtest", false},
+		{"fsm", "muster/system", false},
+		{"fsm", "github.com/hashicorp/go-hclog", false},
+		{"fsm", "google.golang.org/grpc/codes", false},
+		{"fsm/fsmtest", "muster/fsm", true},
+		{"fsm/fsmtest", "math/rand/v2", true},
+		{"fsm/fsmtest", "muster/raftnode", false},
+		{"raftnode", "github.com/hashicorp/raft", true},
+		{"raftnode", "github.com/hashicorp/raft-boltdb/v2", false},
+		{"raftnode", "muster/raftnode/peers", true},
+		{"raftnode/peers", "muster/raftnode/storage", true},
+		{"raftnode/peers", "muster/raftnode", false},
+		{"raftnode/peers", "go.etcd.io/bbolt", false},
+		{"raftnode/storage", "github.com/hashicorp/raft-boltdb/v2", true},
+		{"raftnode/storage", "go.etcd.io/bbolt", true},
+		{"raftnode/storage", "muster/raftnode/peers", false},
+		{"raftnode/storage", "muster/fsm", false},
+		{"raftnode", "net", true},
+		{"raftnode", "muster/proto/muster/v1", true},
+		{"raftnode", "muster/fsm", false},
+		{"raftnode", "muster/fsm/id", false},
+		{"raftnode", "google.golang.org/grpc", false},
+		{"raftnode", "muster/transport/mux", false},
+		{"raftnode/raftnodetest", "muster/raftnode/storage", true},
+		{"raftnode/raftnodetest", "muster/fsm", false},
+		{"system", "muster/system/health", true},
+		{"system/health", "github.com/google/btree", true},
+		{"system/deliver", "muster/raftnode", false},
+		{"system", "muster/transport/session", false},
+		{"system", "github.com/hashicorp/raft", false},
+		{"system", "github.com/hashicorp/go-hclog", true},
+		{"system", "google.golang.org/grpc", false},
+		{"transport/server", "muster/system", true},
+		{"transport/server", "muster/raftnode", false},
+		{"transport/server", "muster/transport/client", false},
+		{"transport/session", "google.golang.org/grpc/codes", true},
+		{"transport/session", "github.com/hashicorp/raft", false},
+		{"transport/client", "muster/fsm/id", true},
+		{"transport/client", "muster/fsm", false},
+		{"transport/client", "muster/system", false},
+		{"transport/rpcstatus", "muster/proto/muster/v1", true},
+		{"transport/rpcstatus", "muster/fsm", false},
+		{"transport/mux", "net", true},
+		{"transport/mux", "google.golang.org/grpc", false},
+		{"newpackage", "fmt", false},
+	} {
+		complaints := checkImports(test.pkg, []string{test.imported})
+		require.Equal(t, test.allowed, len(complaints) == 0, "%s imports %s", test.pkg, test.imported)
+	}
+}
+
+// TestImports_Layers: no rule, also no later one, lets a package reach above itself.
+func TestImports_Layers(t *testing.T) {
+	allowed := func(pkg, imported string) bool { return len(checkImports(pkg, []string{imported})) == 0 }
+	for _, pkg := range packages(t) {
+		require.Equal(t, pkg == in+"cli", allowed(pkg, "github.com/spf13/cobra"), "%s imports cobra", pkg)
+		require.Equal(t, pkg == "cmd/muster" || pkg == in+"cli", allowed(pkg, "muster/"+in+"cli"), "%s imports cli", pkg)
+	}
+	for _, pkg := range []string{"parse", "render", "terminal", "slurm", "daemon", "host/agent", "keeper"} {
+		require.False(t, allowed(in+pkg, "muster/"+in+"launch"), "%s imports launch", pkg)
+		require.False(t, allowed(in+pkg, "muster/"+in+"node"), "%s imports node", pkg)
+	}
+}
+
+// TestImports_AgentContainsNoServer also follows the imports of imports.
+func TestImports_AgentContainsNoServer(t *testing.T) {
+	out, err := exec.Command("go", "list", "-deps", module+"/"+in+"host/agent").Output()
+	require.NoError(t, err)
+	reached := strings.Fields(string(out))
+	require.Contains(t, reached, "muster/fsm/id")
+	require.NotContains(t, reached, "muster/fsm")
+	require.NotContains(t, reached, "muster/raftnode")
+}
+
+func TestImports_Snippet(t *testing.T) {
+	imports, err := importsOf("a.go", "package fsm\nimport (\n\tclock \"time\"\n\t. \"os\"\n\t_ \"muster/system\"\n)\nthis is not Go")
+	require.NoError(t, err)
+	require.Len(t, checkImports("fsm", imports), 2)
+}
