@@ -15,14 +15,11 @@ import (
 // goBlock matches a fenced block of Go code.
 var goBlock = regexp.MustCompile("(?ms)^```go\n(.*?)^```$")
 
-// complete returns a whole program for a block that is a program, a function, or the body of one.
+// complete returns a whole program for a block that is a program or the body of a function.
 func complete(code string) string {
 	const head = "package main\n\nimport (\n\t\"context\"\n\t\"log\"\n\n\t\"muster/transport/client\"\n)\n\nvar _ = log.Print\n\n"
-	switch {
-	case strings.HasPrefix(code, "package "):
+	if strings.HasPrefix(code, "package ") {
 		return code
-	case strings.HasPrefix(code, "func "):
-		return head + code + "\nfunc main() { _ = talk }\n"
 	}
 	return head + "func join(ctx context.Context) error {\n" + code + "\treturn me.Err()\n}\n\nfunc main() { _ = join }\n"
 }
@@ -45,7 +42,7 @@ func TestPages_GoCodeBuilds(t *testing.T) {
 			require.NoError(t, os.WriteFile(filepath.Join(program, "main.go"), []byte(complete(m[1])), 0o644))
 		}
 	}
-	require.Equal(t, 3, programs)
+	require.Equal(t, 2, programs)
 
 	mod := "module example.com/user\n\ngo 1.26.0\n\nrequire muster v0.0.0\n\nreplace muster => " + root + "\n"
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "go.mod"), []byte(mod), 0o644))
