@@ -16,6 +16,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/host/hardware"
+	"muster/cmd/internal/host/statedir"
 	"muster/cmd/internal/node"
 	"muster/cmd/internal/slurm"
 	"muster/cmd/internal/terminal"
@@ -56,8 +58,8 @@ type Config struct {
 // Run runs this node's ranks of a job, and returns nil if the job has completed. The errors in
 // errors.go tell how else it has ended. The end of ctx stops the job on all nodes.
 func Run(ctx context.Context, cfg Config) error {
-	offer := &musterv1.HostSpec{Devices: agent.Devices()}
-	offer.MilliCpus, offer.MemoryBytes = agent.Capacity()
+	offer := &musterv1.HostSpec{Devices: hardware.Devices()}
+	offer.MilliCpus, offer.MemoryBytes = hardware.Capacity()
 	j := newJob(cfg)
 	if lack := checkCapacity(cfg.Spec, offer, len(cfg.Slurm.Nodes) > 0); lack != nil {
 		if !j.single {
@@ -124,8 +126,8 @@ func (j *job) host(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return err
 	}
-	own.State, own.Output, own.AnyName = agent.NoStateDir(), cfg.Output, true
-	own.Offer = &musterv1.HostSpec{Slots: cfg.Spec.GetProcsPerHost(), Devices: agent.Devices()}
+	own.State, own.Output, own.AnyName = statedir.None(), cfg.Output, true
+	own.Offer = &musterv1.HostSpec{Slots: cfg.Spec.GetProcsPerHost(), Devices: hardware.Devices()}
 	own.Exec, own.Insecure = cfg.Spec.GetExec(), cfg.Access.Insecure
 	if index := slices.Index(cfg.Slurm.Nodes, cfg.Slurm.Node); index >= 0 && !j.single {
 		// Programs that know Slurm look for rank 0 on its first node.

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 	"golang.org/x/text/width"
 
-	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/host/logs"
 )
 
 // RankTag is what output of a rank begins with.
@@ -437,5 +437,5 @@ func (l *lastBytes) Write(p []byte) (int, error) {
 func (l *lastBytes) lines() (string, time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return agent.LastLines(l.bytes, l.cut), l.at
+	return logs.LastLines(l.bytes, l.cut), l.at
 }

@@ -13,13 +13,13 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/host/logs"
 	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 )
 
 // Output passes the output of ranks through pipes to the console of `muster run`. It needs no
-// disk. It implements agent.Output.
+// disk. It implements logs.Output.
 type Output struct {
 	console  *Console
 	quiet    func(rank uint32) bool // not shown
@@ -84,7 +84,7 @@ func (o *Output) Message(line string) {
 // rankOutput is what a rank writes.
 type rankOutput struct {
 	out, errs lastBytes
-	recent    *agent.Recent // nil unless the output is shared
+	recent    *logs.Recent // nil unless the output is shared
 	reading   sync.WaitGroup
 	read      chan struct{} // closed when there is no more
 }
@@ -105,12 +105,12 @@ func (o *Output) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, error)
 	r := &rankOutput{read: make(chan struct{})}
 	var kept []io.Writer
 	if o.shared {
-		r.recent = &agent.Recent{}
+		r.recent = &logs.Recent{}
 		kept = append(kept, r.recent)
 	}
 	closeLog := func() {}
 	if o.logDir != "" {
-		log, err := agent.OpenLog(o.logDir, rank, o.logBytes)
+		log, err := logs.OpenLog(o.logDir, rank, o.logBytes)
 		if err != nil {
 			return "", nil, err
 		}
@@ -202,7 +202,7 @@ func (r *batchReader) Read(p []byte) (n int, err error) {
 }
 
 // Recent returns the output of the latest run of a rank; nil if it is not shared.
-func (o *Output) Recent(rank uint32) *agent.Recent {
+func (o *Output) Recent(rank uint32) *logs.Recent {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if r := o.readers[rank]; r != nil {
@@ -211,7 +211,7 @@ func (o *Output) Recent(rank uint32) *agent.Recent {
 	return nil
 }
 
-// Close implements agent.Output.
+// Close implements logs.Output.
 func (o *Output) Close(string) {}
 
 // openStdin returns standard input for rank 0, unless that is a terminal, and nothing for the
@@ -260,7 +260,7 @@ func (o *Output) LastLines(order *musterv1.SpawnOrder) string {
 	if first != "" && !strings.HasSuffix(first, "\n") {
 		first += "\n"
 	}
-	return agent.LastLines([]byte(first+second), false)
+	return logs.LastLines([]byte(first+second), false)
 }
 
 // Flush waits until all output of ranks that have ended is shown. It gives up when ctx ends, or

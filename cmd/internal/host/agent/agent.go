@@ -13,6 +13,12 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"muster/cmd/internal/cgroup"
+	"muster/cmd/internal/host/logs"
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/pmi"
+	"muster/cmd/internal/host/rankenv"
+	"muster/cmd/internal/host/statedir"
+	"muster/cmd/internal/host/uploads"
 	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -21,18 +27,6 @@ import (
 // leaveTimeout bounds reporting how programs have ended, and leaving the pool.
 const leaveTimeout = 3 * time.Second
 
-// Output decides where the output of ranks goes.
-type Output interface {
-	// Open returns the log of a rank that is about to start, or the files that its program gets.
-	Open(order *musterv1.SpawnOrder) (log string, files *keeper.Files, err error)
-	// Started is called when the program of a rank runs. Until then, Open may be called again for it.
-	Started(rank uint32)
-	// LastLines are the last lines that the rank wrote. It is called when the rank has ended.
-	LastLines(order *musterv1.SpawnOrder) string
-	// Close is called when the ranks of a world have ended and no other one will start.
-	Close(world string)
-}
-
 // Config is what an agent is told.
 type Config struct {
 	Client *client.Client
@@ -40,7 +34,7 @@ type Config struct {
 	Insecure bool
 	// User is that of programs without a Unix user; nil = the agent's. Both need a State with a
 	// directory.
-	User *User
+	User *machine.User
 	// OwnUser ignores the Unix user of a world. It is for a person who runs a program of their own.
 	OwnUser bool
 	// Offer is what the host offers, and the worlds that it is reserved for. Processors and
@@ -66,13 +60,12 @@ type Config struct {
 	AnyName  bool
 	Labels   map[string]string
 	TakeOver bool
-	State    *StateDir
-	Ports    *Ports
-	// UploadDir gets a directory for uploads; empty = the state directory, and for other users
-	// defaultUploadDir.
+	State    *statedir.Dir
+	Ports    *machine.Ports
+	// UploadDir is the uploads.Config.Dir.
 	UploadDir string
 	// Output of the ranks. A log is rotated when it has LogBytes; 0 = never.
-	Output   Output
+	Output   logs.Output
 	LogBytes int64
 	// Confinement of the ranks.
 	Confinement Confinement
@@ -92,19 +85,20 @@ type Agent struct {
 	cfg     Config
 	log     hclog.Logger
 	orders  []*musterv1.Order // of the agent before it
-	adopted map[uint64]Program
+	adopted map[uint64]machine.Program
 	done    chan struct{} // closed when all worlds that the host is reserved for have ended
 	monitor monitor
 	fitness fitness
 	keepers *keeper.Starter // those that are ready ahead of time
-	cleaner *logCleaner     // nil if the output goes to no Logs
+	cleaner *logs.Cleaner   // nil if the output goes to no logs.Store
 	contact contactLog
 	earlier leftovers
-	uploads uploads
-	pmi     pmiHost
+	uploads *uploads.Store
+	pmi     pmi.Host
 	ordered atomic.Bool // it has got a spawn order
 
-	accounts accounts
+	users    users
+	checks   checks
 	standbys standbys
 
 	groups   *cgroup.Tree // nil if runs get no control groups
@@ -112,49 +106,49 @@ type Agent struct {
 	usage    atomic.Pointer[musterv1.HostUsage]
 
 	lastOfEarlierBoot uint64 // of orders
-	watermark         watermark
+	watermark         statedir.Watermark
 
-	renaming sync.Mutex  // held while logs are set aside or opened
-	sending  sync.Mutex  // held while tails are sent
-	tailing  atomic.Bool // the goroutine of startTails runs
+	output  *logs.Tracker
+	tailing atomic.Bool // the goroutine of startTails runs
 
 	mu      sync.Mutex
 	runs    map[uint64]*run                 // by spawn order
-	tracked map[uint64]*tracked             // by spawn order
 	closed  bool                            // starts nothing more
 	ended   map[string]*musterv1.WorldEnded // worlds that the host was reserved for
 	again   bool                            // it has joined more than once
 	unsaved error                           // why a log is incomplete
 	owes    bool                            // the next agent must report how programs ended
-	checked map[generation]*checked
 	running sync.WaitGroup
 }
 
 // New returns an agent that has taken over the programs of the agent before it. Run runs it.
 func New(cfg Config) (*Agent, error) {
 	a := &Agent{
-		cfg: cfg, log: cfg.Logger, adopted: map[uint64]Program{}, done: make(chan struct{}), runs: map[uint64]*run{},
-		tracked: map[uint64]*tracked{}, contact: contactLog{log: cfg.Logger},
-		ended: map[string]*musterv1.WorldEnded{}, checked: map[generation]*checked{}, monitor: monitor{worlds: map[generation]*hang{}},
+		cfg: cfg, log: cfg.Logger, adopted: map[uint64]machine.Program{}, done: make(chan struct{}), runs: map[uint64]*run{},
+		users: users{state: cfg.State, fallback: cfg.User, ownOnly: cfg.OwnUser}, contact: contactLog{log: cfg.Logger},
+		ended: map[string]*musterv1.WorldEnded{}, monitor: monitor{worlds: map[machine.Generation]*hang{}},
+		checks: checks{byWorld: map[machine.Generation]*checked{}},
 	}
-	a.keepers = &keeper.Starter{}
-	if local := cfg.State.local(); local != nil {
-		a.keepers = &local.keepers
-	}
-	cfg.Ports.machine = cfg.State.machine
-	orders, err := cfg.State.orders()
+	a.keepers = cmp.Or(machine.Keepers(cfg.State.Machine()), &keeper.Starter{})
+	cfg.Ports.UseMachine(cfg.State.Machine())
+	orders, err := cfg.State.Orders()
 	if err != nil {
 		return nil, err
 	}
 	for _, order := range orders {
-		program, err := cfg.State.machine.Adopt(cfg.State.rankDir(order.GetId()), markOf(order.GetId(), cfg.State.Key()))
+		program, err := cfg.State.Machine().Adopt(cfg.State.RankDir(order.GetId()), rankenv.Mark(order.GetId(), cfg.State.Key()))
 		if err == nil {
 			a.adopted[order.GetId()] = program
 		}
 	}
-	a.orders, a.lastOfEarlierBoot = orders, cfg.State.lastOfEarlierBoot(orders)
-	a.watermark = cfg.State.readWatermark()
-	a.cleaner = newLogCleaner(a)
+	a.orders, a.lastOfEarlierBoot = orders, cfg.State.LastOfEarlierBoot(orders)
+	a.watermark = cfg.State.ReadWatermark()
+	a.output = logs.NewTracker(cfg.Output, func(order uint64) bool { return a.run(order) != nil })
+	a.cleaner = logs.NewCleaner(a.output, cfg.State.Path(), cfg.Logger)
+	a.uploads = uploads.New(uploads.Config{
+		State: cfg.State, Dir: cfg.UploadDir, Output: cfg.Output, Client: cfg.Client, Logger: cfg.Logger,
+		CutOff: func() bool { return a.contact.waitsFor() != "" },
+	})
 	a.openGroups()
 	return a, nil
 }
@@ -168,7 +162,7 @@ func (a *Agent) Signal(s syscall.Signal) {
 
 // CheckHandover returns an error if an agent that replaces this one would lose its programs.
 func (a *Agent) CheckHandover() error {
-	if len(a.all()) > 0 && a.cfg.State.wasEmptied() {
+	if len(a.all()) > 0 && a.cfg.State.WasEmptied() {
 		return errors.New("its state directory was emptied, so the next agent would stop its programs; try again when they have ended")
 	}
 	return nil
@@ -207,8 +201,8 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 	a.running.Go(func() { a.followUsage(following) })
 	a.running.Go(func() { a.prepare(following) })
 	a.running.Go(func() { a.followFitness(following, m) })
-	a.running.Go(func() { a.cleanLogs(following, m) })
-	a.running.Go(func() { a.cleanUploads(following) })
+	a.running.Go(func() { a.cleaner.Run(following, m) })
+	a.running.Go(func() { a.uploads.Clean(following) })
 	surplus := make(chan struct{})
 	a.running.Go(func() { a.awaitSurplus(following, m, surplus) })
 	second := time.NewTicker(time.Second)
@@ -301,7 +295,7 @@ func (a *Agent) leave(hurry <-chan struct{}, m *client.Member) {
 	if unreported != nil {
 		a.log.Warn("reporting how programs ended failed", "error", unreported)
 	}
-	if err := a.sendTails(reporting, m); err != nil {
+	if err := a.output.SendTails(reporting, m); err != nil {
 		a.log.Warn("sending the last output to the servers failed", "error", err)
 	}
 	leaving, cancel := context.WithTimeout(context.Background(), leaveTimeout)
@@ -315,19 +309,20 @@ func (a *Agent) leave(hurry <-chan struct{}, m *client.Member) {
 // WorldEnded cleans up after a world. Its programs have ended, or were asked to.
 func (a *Agent) WorldEnded(e *musterv1.WorldEnded) {
 	a.log.Info("the world has ended", "world", e.GetWorld(), "generation", e.GetGeneration(), "status", e.GetStatus())
-	a.standbys.dismiss(func(s *standby) bool { return s.run.of == generation{e.GetWorld(), e.GetGeneration()} })
+	of := machine.Generation{World: e.GetWorld(), Number: e.GetGeneration()}
+	a.standbys.dismiss(func(s *standby) bool { return s.run.of == of })
 	a.running.Go(func() {
 		for _, one := range a.all() {
-			if one.of == (generation{e.GetWorld(), e.GetGeneration()}) {
+			if one.of == of {
 				<-one.done
 			}
 		}
-		a.cfg.Ports.release(generation{e.GetWorld(), e.GetGeneration()})
-		a.pmi.worldEnded(generation{e.GetWorld(), e.GetGeneration()})
+		a.cfg.Ports.Release(of)
+		a.pmi.WorldEnded(of)
 		a.cfg.Output.Close(e.GetWorld())
+		a.checks.forget(of)
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		delete(a.checked, generation{e.GetWorld(), e.GetGeneration()})
 		if len(a.ended) == len(a.cfg.Offer.GetWorlds()) {
 			return // in the pool, or done already
 		}

@@ -2,13 +2,17 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
+	"muster/cmd/internal/host/logs"
+	"muster/cmd/internal/host/machine"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -22,7 +26,19 @@ const (
 	checkOutput = 4 << 10
 )
 
-// checked is one run of the check. Agent.mu guards at and ranks.
+// checks has the latest check for each world. Safe for concurrent use.
+type checks struct {
+	mu      sync.Mutex
+	byWorld map[machine.Generation]*checked
+}
+
+func (all *checks) forget(of machine.Generation) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	delete(all.byWorld, of)
+}
+
+// checked is one run of the check. checks.mu guards at and ranks.
 type checked struct {
 	done  chan struct{} // closed when err is set
 	err   error
@@ -40,28 +56,28 @@ func (a *Agent) checkRank(ctx context.Context, rank *client.Rank) error {
 	if err := a.checkUser(ctx, rank); err != nil || a.cfg.Check == "" {
 		return err
 	}
-	return a.check(ctx, rank)
+	return a.checks.check(ctx, a.cfg.Check, rank, a.logOf)
 }
 
 // check runs the check of the host before a rank is started. The error is an unfitError.
-func (a *Agent) check(ctx context.Context, rank *client.Rank) error {
+func (all *checks) check(ctx context.Context, command string, rank *client.Rank, logOf rankLogger) error {
 	number := rank.Order.GetProc().GetRank()
-	a.mu.Lock()
-	c := a.checked[generationOf(rank)]
+	all.mu.Lock()
+	c := all.byWorld[machine.GenerationOf(rank.Order)]
 	shared := c != nil && (c.at.IsZero() || time.Since(c.at) < checkValid) && !c.ranks[number]
 	if !shared {
 		c = &checked{done: make(chan struct{}), ranks: map[uint32]bool{}}
-		a.checked[generationOf(rank)] = c
+		all.byWorld[machine.GenerationOf(rank.Order)] = c
 	}
 	c.ranks[number] = true
-	a.mu.Unlock()
+	all.mu.Unlock()
 	if !shared {
-		if c.err = runCheck(ctx, a.cfg.Check); c.err != nil && ctx.Err() == nil {
-			a.logOf(rank).Error("this host cannot start ranks", "error", c.err)
+		if c.err = runCheck(ctx, command); c.err != nil && ctx.Err() == nil {
+			logOf(rank).Error("this host cannot start ranks", "error", c.err)
 		}
-		a.mu.Lock()
+		all.mu.Lock()
 		c.at = time.Now()
-		a.mu.Unlock()
+		all.mu.Unlock()
 		close(c.done)
 	}
 	<-c.done
@@ -85,7 +101,7 @@ func runCheck(ctx context.Context, command string) error {
 	if ctx.Err() != nil {
 		err = fmt.Errorf("it did not end within %v", checkTimeout)
 	}
-	if text := strings.TrimSpace(LastLines(output, false)); text != "" {
+	if text := strings.TrimSpace(logs.LastLines(output, false)); text != "" {
 		err = fmt.Errorf("%s (%w)", text[strings.LastIndexByte(text, '\n')+1:], err)
 	}
 	return unfitError{fmt.Errorf("check failed: %w", err)}
@@ -98,4 +114,21 @@ func (o *outputEnd) Write(p []byte) (int, error) {
 	*o = append(*o, p...)
 	*o = (*o)[max(0, len(*o)-checkOutput):]
 	return len(p), nil
+}
+
+// checkUser refreshes the account of an order. It may wait for a directory service, so it runs
+// beside the starts of other ranks.
+func (a *Agent) checkUser(ctx context.Context, rank *client.Rank) error {
+	name := rank.Order.GetUnixUser()
+	if name == "" || a.cfg.OwnUser {
+		return nil
+	}
+	_, err := asAgent(a.users.accounts.Refresh(ctx, name))
+	if errors.Is(err, client.ErrUnwell) && ctx.Err() == nil {
+		return a.blameHost(rank, err)
+	}
+	if err != nil && ctx.Err() == nil {
+		a.logOf(rank).Warn("rank cannot run as its Unix user", "error", err)
+	}
+	return err
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/host/machine"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -16,9 +17,10 @@ import (
 // has mended the host, is checked again.
 func TestCheck(t *testing.T) {
 	mended := filepath.Join(t.TempDir(), "mended")
-	a := &Agent{cfg: Config{Check: "test -e " + mended}, checked: map[generation]*checked{}, log: hclog.NewNullLogger()}
+	a := &Agent{cfg: Config{Check: "test -e " + mended}, log: hclog.NewNullLogger()}
+	a.checks.byWorld = map[machine.Generation]*checked{}
 	check := func(rank uint32) error {
-		return a.check(t.Context(), &client.Rank{Order: &musterv1.SpawnOrder{Proc: &musterv1.ProcRef{World: "w", Rank: rank}}})
+		return a.checkRank(t.Context(), &client.Rank{Order: &musterv1.SpawnOrder{Proc: &musterv1.ProcRef{World: "w", Rank: rank}}})
 	}
 	require.ErrorIs(t, check(0), client.ErrUnfit)
 	require.NoError(t, os.WriteFile(mended, nil, 0o600))

@@ -6,11 +6,10 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 	"syscall"
 	"time"
 
+	"muster/cmd/internal/host/rankenv"
 	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -37,14 +36,6 @@ const shellScript = `for shell in "$( (getent passwd "$(id -u)" | cut -d: -f7) 2
 	case $shell in */nologin | */false) continue ;; esac
 	[ -x "$shell" ] && SHELL=$shell exec "$shell"
 done`
-
-// withExec removes the feature "exec" from an offer unless the host allows that.
-func (a *Agent) withExec(offer *musterv1.HostSpec) *musterv1.HostSpec {
-	if !a.cfg.AllowExec {
-		offer.Features = slices.DeleteFunc(slices.Clone(offer.Features), func(f string) bool { return f == featureExec })
-	}
-	return offer
-}
 
 // Exec implements client.ExecHandler.
 func (a *Agent) Exec(ctx context.Context, c *client.Command) *musterv1.ExecExit {
@@ -100,7 +91,7 @@ func (a *Agent) startCommand(one *run, c *client.Command) (*keeper.Program, *com
 			return nil, nil, err
 		}
 	}
-	mark := markOf(c.Rank.Number, rand.Text()) // after the death of its keeper, only the command is killed
+	mark := rankenv.Mark(c.Rank.Number, rand.Text()) // after the death of its keeper, only the command is killed
 	spec = commandSpec(spec, order, mark)
 	spec.StartBy = keeper.Uptime() // read first, so that a delay makes the deadline earlier
 	spec.StartBy += c.StartWithin()
@@ -125,16 +116,10 @@ func commandSpec(spec keeper.Spec, order *musterv1.ExecSpawn, mark string) keepe
 			spec.Args = append(spec.Args, string(arg))
 		}
 	}
-	terminal := order.GetTerminal()
-	spec.Env = slices.DeleteFunc(spec.Env, func(v string) bool {
-		name, _, _ := strings.Cut(v, "=")
-		describesTerminal := name == "TERM" || name == "LINES" || name == "COLUMNS"
-		return slices.Contains(rankOnlyVariables, name) || describesTerminal && terminal != nil
-	})
-	spec.Env = append(spec.Env, mark)
+	spec.Env = append(rankenv.Delete(spec.Env, rankOnlyVariables...), mark)
 	spec.StopSignal, spec.SignalGroup, spec.Grace = syscall.SIGTERM, true, commandGrace
-	if terminal != nil {
-		spec.Env = append(spec.Env, "TERM="+cmp.Or(terminal.GetTerm(), "dumb"))
+	if terminal := order.GetTerminal(); terminal != nil {
+		spec.Env = append(rankenv.Delete(spec.Env, "TERM", "LINES", "COLUMNS"), "TERM="+cmp.Or(terminal.GetTerm(), "dumb"))
 		spec.StopSignal = syscall.SIGHUP // interactive shells ignore SIGTERM
 	}
 	return spec

@@ -2,7 +2,9 @@ package agent
 
 import (
 	"errors"
+	"slices"
 
+	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -43,7 +45,7 @@ func (a *Agent) cannotStart(rank *client.Rank, err error) {
 // blameHost returns the error that sets this host aside because it could not start a rank.
 func (a *Agent) blameHost(rank *client.Rank, err error) error {
 	a.logOf(rank).Error("this host cannot start ranks", "error", err)
-	a.fitness.failed(generationOf(rank))
+	a.fitness.failed(machine.GenerationOf(rank.Order))
 	return unwellError{err}
 }
 
@@ -59,4 +61,23 @@ func (a *Agent) reportEnd(rank *client.Rank, status keeper.Status, lastLines str
 		Code: status.Code, Signal: status.Signal, Failure: status.Failure, LastLines: lastLines, Lost: hostFault && !succeeded,
 		Ordered: status.Ordered, Usage: exitUsage(status.Usage),
 	})
+}
+
+// withoutEnvironment returns how a rank ends whose order lacks the variables of its submitter; nil
+// if it has them, or needs none.
+func (a *Agent) withoutEnvironment(rank *client.Rank) *musterv1.Exit {
+	if e := rank.Order.GetEnvironment(); e == nil || len(e.GetVariables()) > 0 {
+		return nil
+	}
+	exit := &musterv1.Exit{Code: keeper.CodeCannotRun, Failure: "the cluster cannot decrypt the environment of the job: submit it again"}
+	// An order from the disk never has them. The cluster answers this exit with a new order.
+	if slices.ContainsFunc(a.orders, func(o *musterv1.Order) bool { return o.GetId() == rank.Number }) {
+		exit.Failure, exit.Unwell = "its agent was restarted just before the start", true
+	}
+	return exit
+}
+
+// lostWithBoot is the exit of an order that may have run in an earlier boot.
+func lostWithBoot() *musterv1.Exit {
+	return &musterv1.Exit{Failure: "its machine was started again", Lost: true}
 }

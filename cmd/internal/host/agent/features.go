@@ -1,8 +1,9 @@
 package agent
 
 import (
-	"google.golang.org/protobuf/proto"
+	"slices"
 
+	"muster/cmd/internal/host/hardware"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -10,10 +11,10 @@ import (
 // removed. The page on compatibility lists them.
 var features = []string{
 	"environment",  // it knows SpawnOrder.Environment
-	featureExec,    // it runs commands beside ranks; see Agent.withExec
+	featureExec,    // it runs commands beside ranks; see Agent.offer
 	"fencing",      // it acts on an order only while its lease is valid by its own clock
 	"gpus",         // it knows SpawnOrder.OnlyDevices, and the ranks of a place may share their devices
-	featureJAX,     // it knows Exec.Jax
+	"jax",          // it knows Exec.Jax
 	featureMpirun,  // it knows Exec.Mpirun and ExecSpawn.Launch
 	"notices",      // it passes Notices on to programs, and reports the end of their saves
 	"pmi",          // it knows Exec.Mpi
@@ -22,9 +23,14 @@ var features = []string{
 	"upload",       // it gives programs a copy of SpawnOrder.Upload
 }
 
-// withFeatures returns a copy of an offer that declares the features of this agent.
-func withFeatures(offer *musterv1.HostSpec) *musterv1.HostSpec {
-	declared := &musterv1.HostSpec{Features: features}
-	proto.Merge(declared, offer)
-	return declared
+// offer returns Config.Offer with the capacity of the machine and the features of this agent.
+func (a *Agent) offer() *musterv1.HostSpec {
+	offer := hardware.WithCapacity(a.cfg.Offer)
+	offer.Features = slices.DeleteFunc(slices.Concat(features, offer.Features, a.users.features()),
+		func(f string) bool { return f == featureExec && !a.cfg.AllowExec })
+	if a.groups != nil {
+		offer.Features = append(offer.Features, featureLimits)
+	}
+	slices.Sort(offer.Features)
+	return offer
 }

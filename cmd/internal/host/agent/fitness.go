@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 
+	"muster/cmd/internal/host/logs"
+	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/keeper"
 	"muster/transport/client"
 )
@@ -23,9 +23,7 @@ const (
 	// leastAside is how long a host is set aside after a failed start, even if it finds no fault.
 	// Meanwhile another host gets the world.
 	leastAside = 2 * time.Second
-	// probeBytes is more than the files that the start of a rank writes.
-	probeBytes = 16 << 10
-	// probeTimeout is how long a directory may take for those. A dead mount takes for ever.
+	// probeTimeout is how long a directory may take for a probe. A dead mount takes for ever.
 	probeTimeout = 10 * time.Second
 )
 
@@ -34,11 +32,11 @@ type fitness struct {
 	hanging sync.Map // the keys are directories with a probe that is overdue
 
 	mu      sync.Mutex
-	last    time.Time    // when a start failed
-	refused []generation // the worlds of such starts
+	last    time.Time            // when a start failed
+	refused []machine.Generation // the worlds of such starts
 }
 
-func (f *fitness) failed(of generation) {
+func (f *fitness) failed(of machine.Generation) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.last = time.Now(); !slices.Contains(f.refused, of) {
@@ -48,7 +46,7 @@ func (f *fitness) failed(of generation) {
 
 // settle reports whether no start has failed for leastAside. Then it also returns the worlds that
 // were refused, and forgets them.
-func (f *fitness) settle() (refused []generation, settled bool) {
+func (f *fitness) settle() (refused []machine.Generation, settled bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if time.Since(f.last) < leastAside {
@@ -87,14 +85,14 @@ func (a *Agent) followFitness(ctx context.Context, m *client.Member) {
 		if settled && (was != nil || time.Since(probed) >= probeInterval) {
 			probed = time.Now()
 			err := a.probe()
-			if isFull(err) {
+			if machine.IsFull(err) {
 				a.setUnwell(m, was, err) // first, since cleaning takes seconds
-				if was = m.Unwell(); a.CleanLogs(ctx) {
+				if was = m.Unwell(); a.cleaner.CleanNow(ctx) {
 					err = a.probe()
 				}
 			}
 			if err == nil && was != nil {
-				err = errors.Join(a.cfg.Ports.probe(), a.probeKeeper(), a.probeUploads())
+				err = errors.Join(a.cfg.Ports.Probe(), a.probeKeeper(), a.uploads.Probe())
 			}
 			a.setUnwell(m, was, err)
 		}
@@ -108,10 +106,10 @@ func (a *Agent) followFitness(ctx context.Context, m *client.Member) {
 
 // releasePorts releases the ports of refused worlds that have no rank here. Otherwise those worlds
 // could hold all ports, and wait for this host while it waits for a free port.
-func (a *Agent) releasePorts(refused []generation) {
+func (a *Agent) releasePorts(refused []machine.Generation) {
 	for _, of := range refused {
 		if !slices.ContainsFunc(a.all(), func(one *run) bool { return one.of == of }) {
-			a.cfg.Ports.release(of)
+			a.cfg.Ports.Release(of)
 		}
 	}
 }
@@ -138,18 +136,18 @@ func (a *Agent) stepAside(m *client.Member) {
 
 // probe returns why this host cannot write the files of a new rank.
 func (a *Agent) probe() error {
-	if dir := a.cfg.State.path; dir != "" {
-		if err := a.fitness.probe(dir, a.cfg.State.machine.Probe); err != nil {
+	if dir := a.cfg.State.Path(); dir != "" {
+		if err := a.fitness.probe(dir, a.cfg.State.Machine().Probe); err != nil {
 			return fmt.Errorf("its --state-dir: %w", err)
 		}
 	}
-	if logs, ok := a.cfg.Output.(Logs); ok {
-		if err := a.fitness.probe(logs.Dir, probeLogDir); err != nil {
+	if store, ok := a.cfg.Output.(logs.Store); ok {
+		if err := a.fitness.probe(store.Dir, probeLogDir); err != nil {
 			return fmt.Errorf("its --log-dir: %w", err)
 		}
 	}
-	if a.cfg.User != nil || a.accounts.isUsed() && os.Geteuid() == 0 {
-		if err := a.fitness.probe(os.TempDir(), probeDir); err != nil {
+	if a.cfg.User != nil || a.users.accounts.IsUsed() && os.Geteuid() == 0 {
+		if err := a.fitness.probe(os.TempDir(), machine.ProbeDir); err != nil {
 			return fmt.Errorf("its temporary directory: %w", err)
 		}
 	}
@@ -158,29 +156,13 @@ func (a *Agent) probe() error {
 
 // probeKeeper returns why this host cannot start a process.
 func (a *Agent) probeKeeper() error {
-	if a.cfg.State.local() == nil {
+	if !a.cfg.State.IsLocal() {
 		return nil
 	}
 	return keeper.Probe()
 }
 
-func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
-
 func probeLogDir(dir string) error {
 	_ = os.MkdirAll(dir, 0o750)
-	return probeDir(dir)
-}
-
-// probeDir writes a file. Free space alone would miss quotas, permissions and read-only mounts.
-func probeDir(dir string) error {
-	f, err := os.CreateTemp(dir, ".muster-probe-")
-	if err == nil {
-		_ = os.Remove(f.Name())
-		_, err = f.Write(make([]byte, probeBytes))
-		_ = f.Close()
-	}
-	if failed := (*fs.PathError)(nil); errors.As(err, &failed) {
-		return fmt.Errorf("cannot write to %s: %w", dir, failed.Err)
-	}
-	return err
+	return machine.ProbeDir(dir)
 }

@@ -4,6 +4,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"muster/cmd/internal/host/statedir"
 	"muster/cmd/internal/keeper"
 )
 
@@ -11,16 +12,16 @@ import (
 // those of their programs, too. But a keeper of an older release does not, and no keeper notices a
 // deleted directory for minutes.
 type holds struct {
-	state   *StateDir
+	state   *statedir.Dir
 	own     *keeper.Hold // of the state directory, which may be below /tmp as well
 	runs    map[*run]*keeper.Hold
 	touched time.Time
 }
 
-func (d *StateDir) newHolds() *holds {
+func newHolds(d *statedir.Dir) *holds {
 	own := keeper.Spec{}
-	if d.local() != nil {
-		own.Dir = d.path
+	if d.IsLocal() {
+		own.Dir = d.Path()
 	}
 	return &holds{state: d, own: keeper.NewHold(own), runs: map[*run]*keeper.Hold{}, touched: time.Now()}
 }
@@ -58,10 +59,10 @@ func (h *holds) renew(runs []*run, now time.Time) {
 
 // temporary names the directory of a run, unless that is in the state directory.
 func (h *holds) temporary(one *run) keeper.Spec {
-	if h.state.path == "" && one.progress.path != "" {
+	if h.state.Path() == "" && one.progress.path != "" {
 		return keeper.Spec{TempDir: filepath.Dir(one.progress.path)}
 	}
-	return keeper.Spec{SharedDir: h.state.shared(one.rank.Number), User: one.credential()}
+	return keeper.Spec{SharedDir: h.state.Shared(one.rank.Number), User: one.credential()}
 }
 
 func (h *holds) release() {

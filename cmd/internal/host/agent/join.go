@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"muster/cmd/internal/host/statedir"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -29,12 +30,12 @@ const (
 // the earlier agent to the next one, and so does an operator who interrupts such a start. Only an
 // agent that is stopped while its own servers are away ends them, as it would after its join.
 func (a *Agent) join(ctx context.Context, hurry <-chan struct{}) (*client.Member, error) {
-	last := a.cfg.State.lastJoin()
+	last := a.cfg.State.LastJoin()
 	m, refused, err := a.enter(ctx, last)
 	if err == nil {
 		return m, nil
 	}
-	if ctx.Err() != nil && !refused && last.mayBeOf(a.cfg.Client.Servers()) {
+	if ctx.Err() != nil && !refused && last.MayBeOf(a.cfg.Client.Servers()) {
 		a.abandon(hurry)
 		return nil, nil
 	}
@@ -70,14 +71,14 @@ func (a *Agent) hasKeepers() bool {
 
 // enter sends joins, without end while no server answers. refused reports whether servers have
 // refused one of them.
-func (a *Agent) enter(ctx context.Context, last lastJoin) (m *client.Member, refused bool, err error) {
+func (a *Agent) enter(ctx context.Context, last statedir.LastJoin) (m *client.Member, refused bool, err error) {
 	cfg := client.MemberConfig{
 		Key: a.cfg.State.Key(), Machine: a.cfg.Name, Labels: a.cfg.Labels, TakeOver: a.cfg.TakeOver,
 		Keepers: func() int { return len(a.all()) + a.keepers.Ready() },
-		Host:    cautious{a}, Offer: a.withLimits(a.withUserFeatures(a.withExec(withFeatures(withCapacity(a.cfg.Offer))))),
+		Host:    cautious{a}, Offer: a.offer(),
 		Resumed: append([]*musterv1.Order{}, a.orders...), OnRejoin: a.joined, Check: a.checkRank, NeedsCheck: a.needsCheck,
 		Fetch: a.fetch, Usage: a.usage.Load,
-		Rename: a.cfg.State.isOriginal(last) || a.hasKeepers(), // only a copy of the directory must not take its host along
+		Rename: a.cfg.State.IsOriginal(last) || a.hasKeepers(), // only a copy of the directory must not take its host along
 	}
 	logged, began := "", time.Now()
 	a.contact.waitFor("a leader")
@@ -90,7 +91,7 @@ func (a *Agent) enter(ctx context.Context, last lastJoin) (m *client.Member, ref
 		held := client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_ALREADY_EXISTS
 		switch {
 		case err == nil:
-			a.cfg.State.noteJoin(cfg.Machine, a.cfg.Client.Servers())
+			a.cfg.State.NoteJoin(cfg.Machine, a.cfg.Client.Servers())
 			a.contact.waitFor("")
 			a.log.Info("joined", "host", cfg.Machine, "incarnation", m.Incarnation())
 			if surplus, err := a.isSurplus(ctx, m); err != nil || surplus {

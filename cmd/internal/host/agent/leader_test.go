@@ -11,6 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 
+	"muster/cmd/internal/host/logs"
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/statedir"
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
 	"muster/transport/client"
@@ -41,7 +44,7 @@ var theHost = &musterv1.ProcRef{Role: musterv1.Role_ROLE_HOST, Incarnation: 1}
 
 // startAgent starts an agent, and on it a shell script for each rank of world w. The order numbers
 // are the ranks plus 1. stop ends the agent.
-func startAgent(t testing.TB, state *StateDir, hang *musterv1.HangPolicy, scripts ...string) (l *leader, agent *Agent) {
+func startAgent(t testing.TB, state *statedir.Dir, hang *musterv1.HangPolicy, scripts ...string) (l *leader, agent *Agent) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	l = &leader{address: listener.Addr().String()}
@@ -58,8 +61,10 @@ func startAgent(t testing.TB, state *StateDir, hang *musterv1.HangPolicy, script
 	}
 	c, err := client.New(client.Config{Servers: []string{l.address}, Insecure: true})
 	require.NoError(t, err)
+	ports, err := machine.ParsePorts("1")
+	require.NoError(t, err)
 	agent, err = New(Config{
-		Client: c, Name: "a", Offer: &musterv1.HostSpec{Slots: 64}, State: state, Ports: portsOf(t, 1, 1), Output: Logs{Dir: t.TempDir()},
+		Client: c, Name: "a", Offer: &musterv1.HostSpec{Slots: 64}, State: state, Ports: ports, Output: logs.Store{Dir: t.TempDir()},
 		Keep: time.Minute, Logger: hclog.NewNullLogger(),
 	})
 	require.NoError(t, err)

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/statedir"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -41,7 +41,7 @@ func newClaim(host string, order *musterv1.SpawnOrder) claim {
 
 // claimOf returns the keeper.Spec.Claim of a rank; empty if no agent follows this one.
 func (a *Agent) claimOf(order *musterv1.SpawnOrder) string {
-	if a.cfg.State.path == "" {
+	if a.cfg.State.Path() == "" {
 		return ""
 	}
 	text, _ := json.Marshal(newClaim(a.cfg.Name, order)) // cannot fail
@@ -50,30 +50,27 @@ func (a *Agent) claimOf(order *musterv1.SpawnOrder) string {
 
 // leftover is a program of another agent. The fields of its claim are empty if they are unknown.
 type leftover struct {
-	Stray
+	machine.Stray
 	claim
 	wasHere bool // its directory was removed from this agent's state directory
 }
 
 // newLeftover adds what the directory of a keeper has to its claim. own is this agent's directory.
-func newLeftover(machine Machine, stray Stray, own string) leftover {
+func newLeftover(m machine.Machine, stray machine.Stray, own string) leftover {
 	found := stray.Describe()
-	l := leftover{Stray: stray, wasHere: found.RemovedDir != "" && stateDirOf(found.RemovedDir) == own}
+	l := leftover{Stray: stray, wasHere: found.RemovedDir != "" && statedir.PathOf(found.RemovedDir) == own}
 	claimed := json.Unmarshal([]byte(found.Claim), &l.claim) == nil
 	if found.Dir == "" {
 		return l
 	}
-	if order := (&musterv1.Order{}); !claimed {
-		if text, err := machine.ReadFile(filepath.Join(found.Dir, orderFile)); err == nil && proto.Unmarshal(text, order) == nil {
+	if !claimed {
+		if order := statedir.ReadOrder(m, found.Dir); order != nil {
 			l.claim = newClaim("", order.GetSpawn())
 		}
 	}
-	l.Host = cmp.Or(readLastJoin(machine, stateDirOf(found.Dir)).Name, l.Host) // it may have been renamed since
+	l.Host = cmp.Or(statedir.ReadLastJoin(m, statedir.PathOf(found.Dir)).Name, l.Host) // it may have been renamed since
 	return l
 }
-
-// stateDirOf is the inverse of StateDir.rankDir.
-func stateDirOf(rankDir string) string { return filepath.Dir(filepath.Dir(rankDir)) }
 
 // isOf reports whether the program certainly belongs to a host.
 func (l leftover) isOf(cluster, host string) bool {
@@ -102,15 +99,15 @@ type leftovers struct {
 // others returns the leftovers. The first call follows the join, and precedes the first start.
 func (a *Agent) others() []leftover {
 	a.earlier.search.Do(func() {
-		if a.cfg.State.path == "" {
+		if a.cfg.State.Path() == "" {
 			return
 		}
-		machine, own := a.cfg.State.machine, a.cfg.State.path
-		if a.cfg.State.local() != nil {
+		m, own := a.cfg.State.Machine(), a.cfg.State.Path()
+		if a.cfg.State.IsLocal() {
 			own, _ = filepath.EvalSymlinks(own) // as the kernel names it
 		}
-		for _, found := range machine.Find(slices.Collect(maps.Values(a.adopted))) {
-			a.earlier.found = append(a.earlier.found, newLeftover(machine, found, own))
+		for _, found := range m.Find(slices.Collect(maps.Values(a.adopted))) {
+			a.earlier.found = append(a.earlier.found, newLeftover(m, found, own))
 		}
 	})
 	return a.earlier.found

@@ -1,16 +1,19 @@
 package agent
 
 import (
-	"os"
-	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
+
+type stray struct{ keeper.Found }
+
+func (s stray) Describe() keeper.Found { return s.Found }
 
 func TestLeftover_WhoseItIs(t *testing.T) {
 	t.Parallel()
@@ -18,16 +21,16 @@ func TestLeftover_WhoseItIs(t *testing.T) {
 		return &musterv1.SpawnOrder{ClusterId: cluster, Proc: &musterv1.ProcRef{World: world}, Devices: devices}
 	}
 	claimed := func(host string, o *musterv1.SpawnOrder) string {
-		return (&Agent{cfg: Config{Name: host, State: &StateDir{path: "any"}}}).claimOf(o)
+		return (&Agent{cfg: Config{Name: host, State: openStateDir(t)}}).claimOf(o)
 	}
 	// stored returns the directory of a rank. One of an older release has no name.
 	stored := func(host string, o *musterv1.SpawnOrder) string {
 		state := openStateDir(t)
-		require.NoError(t, state.keep(&client.Rank{Number: 7, Order: o}))
+		require.NoError(t, state.Keep(&client.Rank{Number: 7, Order: o}))
 		if host != "" {
-			state.noteJoin(host, nil)
+			state.NoteJoin(host, nil)
 		}
-		return state.rankDir(7)
+		return state.RankDir(7)
 	}
 	const here, elsewhere = "/state/ranks/7", "/other/ranks/7"
 	old, wanted := order("c", "old", "0"), newClaim("a", order("c", "new", "0", "1"))
@@ -49,23 +52,7 @@ func TestLeftover_WhoseItIs(t *testing.T) {
 		"older, emptied":          {keeper.Found{RemovedDir: here}, false, true},
 		"older, and no trace":     {keeper.Found{RemovedDir: elsewhere}, false, false},
 	} {
-		l := newLeftover(&localMachine{}, localStray{tc.found}, "/state")
+		l := newLeftover(machine.Local(), stray{tc.found}, "/state")
 		require.Equal(t, []bool{tc.own, tc.collides}, []bool{l.isOf("c", "a"), l.mayCollide(wanted)}, name)
 	}
-}
-
-func TestStateDir_CopyIsNoOriginal(t *testing.T) {
-	t.Parallel()
-	state := openStateDir(t)
-	require.False(t, state.isOriginal(state.lastJoin()))
-	state.noteJoin("a", []string{"n1:7380"})
-	require.True(t, state.isOriginal(state.lastJoin()))
-
-	path := filepath.Join(t.TempDir(), "copy")
-	require.NoError(t, os.CopyFS(path, os.DirFS(state.path)))
-	copied, err := OpenStateDir(path)
-	require.NoError(t, err)
-	defer copied.Close()
-	require.Equal(t, "a", copied.lastJoin().Name)
-	require.False(t, copied.isOriginal(copied.lastJoin()))
 }

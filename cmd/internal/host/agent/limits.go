@@ -5,11 +5,13 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
-	"slices"
 
 	"muster/cmd/internal/cgroup"
+	"muster/cmd/internal/host/hardware"
+	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
 )
 
 // featureLimits is declared by an agent that gives each run a control group. Unlike the other
@@ -30,12 +32,12 @@ type Confinement struct {
 // first keeper, since the agent may move to another group.
 func (a *Agent) openGroups() {
 	c := a.cfg.Confinement
-	if a.cfg.State.local() == nil {
+	if !a.cfg.State.IsLocal() {
 		return
 	}
 	a.noLimits = cmp.Or(c.Why, "its agent uses no control groups")
 	if c.Enabled {
-		id := sha256.Sum256([]byte(a.cfg.State.path + "\x00" + a.cfg.State.Key())) // a copy of the directory is another agent
+		id := sha256.Sum256([]byte(a.cfg.State.Path() + "\x00" + a.cfg.State.Key())) // a copy of the directory is another agent
 		var err error
 		if a.groups, err = cgroup.Open(cgroup.Config{ID: hex.EncodeToString(id[:6]), Delegated: c.Delegated, Processes: c.Processes}); err != nil {
 			a.noLimits = err.Error()
@@ -72,7 +74,9 @@ func limitsOf(order *musterv1.SpawnOrder) cgroup.Limits {
 
 // startInGroup is Machine.Start for the program of a rank. It gives the run its control group,
 // which the keeper removes in the end, or leaves for the next run.
-func (a *Agent) startInGroup(number uint64, order *musterv1.SpawnOrder, spec keeper.Spec, mark string, files *keeper.Files) (Program, error) {
+func (a *Agent) startInGroup(
+	number uint64, order *musterv1.SpawnOrder, spec keeper.Spec, mark string, files *keeper.Files,
+) (machine.Program, error) {
 	var err error
 	if a.groups != nil {
 		if spec.Group, err = a.groups.Create(number, limitsOf(order)); err != nil {
@@ -80,17 +84,19 @@ func (a *Agent) startInGroup(number uint64, order *musterv1.SpawnOrder, spec kee
 			return nil, err
 		}
 	}
-	program, err := a.cfg.State.machine.Start(spec, mark, files)
+	program, err := a.cfg.State.Machine().Start(spec, mark, files)
 	if err != nil {
 		spec.Group.Remove()
 	}
 	return program, err
 }
 
-// withLimits adds featureLimits to an offer of withFeatures, if the agent has it.
-func (a *Agent) withLimits(offer *musterv1.HostSpec) *musterv1.HostSpec {
-	if a.groups != nil {
-		offer.Features = slices.Sorted(slices.Values(append(slices.Clone(offer.Features), featureLimits)))
+// warnCrowded checks a place of a reserved host, whose size was unknown when the agent started.
+func (a *Agent) warnCrowded(rank *client.Rank) {
+	if len(a.cfg.Offer.GetWorlds()) == 0 || a.cfg.Hosts != 0 || rank.Order.GetLocalRank() != 0 { // `muster run` has checked
+		return
 	}
-	return offer
+	if err := hardware.CheckProcessors(rank.Order.GetLocalWorldSize()); err != nil {
+		a.logOf(rank).Warn("the ranks outnumber the allowed processors", "reason", err)
+	}
 }

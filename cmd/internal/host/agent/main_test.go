@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/host/statedir"
 	"muster/cmd/internal/keeper"
 )
 
@@ -26,9 +27,9 @@ func TestMain(m *testing.M) {
 
 const patience = 30 * time.Second
 
-func openStateDir(t *testing.T) *StateDir {
+func openStateDir(t *testing.T) *statedir.Dir {
 	t.Helper()
-	dir, err := OpenStateDir(t.TempDir())
+	dir, err := statedir.Open(t.TempDir())
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = dir.Close() })
 	return dir

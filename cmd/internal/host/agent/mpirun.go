@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/host/rankenv"
 	"muster/cmd/internal/keeper"
 	"muster/cmd/internal/mpirun"
 	musterv1 "muster/proto/muster/v1"
@@ -45,10 +46,7 @@ func forMpirun(spec *keeper.Spec, order *musterv1.SpawnOrder, progress string) e
 	if !order.GetExec().GetMpirun() {
 		return nil
 	}
-	spec.Env = slices.DeleteFunc(spec.Env, func(v string) bool {
-		name, _, _ := strings.Cut(v, "=")
-		return matches(singleRankVariables, name)
-	})
+	spec.Env = rankenv.Delete(spec.Env, singleRankVariables...)
 	if order.GetLocalRank() > 0 {
 		spec.Program, spec.Args, spec.StopSignal = "/bin/sh", []string{"-c", sleepScript}, syscall.SIGTERM
 		return nil

@@ -5,23 +5,13 @@ import (
 	"path/filepath"
 	"strconv"
 
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/rankenv"
 	"muster/transport/client"
 )
 
-const (
-	// preemptedFile is beside the progress file while the world of the program is to be preempted.
-	preemptedFile = "preempted"
-	// warnedFile in the directory of a rank has the number of the last warning that its program got.
-	warnedFile = "warned"
-)
-
-// preemptedPath returns an empty text for a program without a progress file.
-func preemptedPath(progressPath string) string {
-	if progressPath == "" {
-		return ""
-	}
-	return filepath.Join(filepath.Dir(progressPath), preemptedFile)
-}
+// warnedFile in the directory of a rank has the number of the last warning that its program got.
+const warnedFile = "warned"
 
 // NoticeRank passes a notice on to a program. It implements client.NoticeHandler.
 func (a *Agent) NoticeRank(rank *client.Rank, notice client.Notice) {
@@ -39,9 +29,9 @@ func (a *Agent) NoticeRank(rank *client.Rank, notice client.Notice) {
 	}
 	if notice.Preempted != one.progress.saves.preempted {
 		a.logOf(rank).Info("rank has a notice", "preempted", notice.Preempted)
-		a.setPreempted(one, notice.Preempted)
+		a.monitor.setPreempted(one, notice.Preempted, a.logOf)
 	}
-	if err := showPreemption(a.cfg.State.machine, preemptedPath(one.progress.path), notice); err != nil {
+	if err := showPreemption(a.cfg.State.Machine(), rankenv.PreemptedPath(one.progress.path), notice); err != nil {
 		a.logOf(rank).Warn("rank cannot be told whether it is preempted", "error", err)
 	}
 }
@@ -50,12 +40,12 @@ func (a *Agent) NoticeRank(rank *client.Rank, notice client.Notice) {
 // since a second signal may end a program that is saving.
 func (a *Agent) warn(one *run, notice client.Notice) {
 	one.warned = notice.Warning
-	if dir := a.cfg.State.rankDir(one.rank.Number); dir != "" {
+	if dir := a.cfg.State.RankDir(one.rank.Number); dir != "" {
 		path, number := filepath.Join(dir, warnedFile), strconv.FormatUint(notice.Warning, 10)
-		if stored, _ := a.cfg.State.machine.ReadFile(path); string(stored) == number {
+		if stored, _ := a.cfg.State.Machine().ReadFile(path); string(stored) == number {
 			return
 		}
-		if err := a.cfg.State.machine.WriteFile(path, []byte(number), Unsynced); err != nil {
+		if err := a.cfg.State.Machine().WriteFile(path, []byte(number), machine.Unsynced); err != nil {
 			a.logOf(one.rank).Warn("the next agent may repeat the warning of a rank", "error", err)
 		}
 	}
@@ -64,12 +54,12 @@ func (a *Agent) warn(one *run, notice client.Notice) {
 }
 
 // showPreemption writes the deadline of a preemption to a file, or removes that file.
-func showPreemption(machine Machine, path string, notice client.Notice) error {
+func showPreemption(m machine.Machine, path string, notice client.Notice) error {
 	if path == "" {
 		return nil
 	}
 	if !notice.Preempted {
-		return machine.RemoveAll(path)
+		return m.RemoveAll(path)
 	}
-	return machine.WriteFile(path, fmt.Appendln(nil, notice.Deadline.Unix()), ForProgram) // an empty file is still a notice
+	return m.WriteFile(path, fmt.Appendln(nil, notice.Deadline.Unix()), machine.ForProgram) // an empty file is still a notice
 }

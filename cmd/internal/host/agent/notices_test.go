@@ -11,6 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/statedir"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -24,10 +26,10 @@ func (l *leader) notify(runs ...*musterv1.Notices_Notice) {
 // A script sees a preemption come and go, and gets each warning once.
 func TestNotices_ReachTheProgram(t *testing.T) {
 	t.Run("with a state directory", func(t *testing.T) { testNotices(t, openStateDir(t)) })
-	t.Run("without one", func(t *testing.T) { testNotices(t, NoStateDir()) })
+	t.Run("without one", func(t *testing.T) { testNotices(t, statedir.None()) })
 }
 
-func testNotices(t *testing.T, state *StateDir) {
+func testNotices(t *testing.T, state *statedir.Dir) {
 	log := filepath.Join(t.TempDir(), "log")
 	l, _ := startAgent(t, state, nil, `exec >`+log+`; trap 'echo USR1' USR1; trap 'echo USR2' USR2; echo ready
 		until [ -e "$MUSTER_PREEMPTED" ]; do sleep 0.01; done; echo "until $(cat $MUSTER_PREEMPTED)"
@@ -71,19 +73,19 @@ func TestSaves_Update(t *testing.T) {
 		require.NoError(t, os.Chtimes(path+savesSuffix, at(seconds), at(seconds)))
 	}
 	var s saves
-	require.False(t, s.update(&localMachine{}, path, false, at(1)))
-	require.True(t, s.update(&localMachine{}, path, true, at(2)))
+	require.False(t, s.update(machine.Local(), path, false, at(1)))
+	require.True(t, s.update(machine.Local(), path, true, at(2)))
 	require.WithinDuration(t, at(1), s.ended, 0, "it was last seen saving then")
 
 	count(0, 3)
-	require.False(t, s.update(&localMachine{}, path, true, at(4)), "a phase within the save of an SDK")
+	require.False(t, s.update(machine.Local(), path, true, at(4)), "a phase within the save of an SDK")
 	count(2, 5)
-	require.True(t, s.update(&localMachine{}, path, false, at(6)), "saves between two polls")
+	require.True(t, s.update(machine.Local(), path, false, at(6)), "saves between two polls")
 	require.WithinDuration(t, at(5), s.ended, 0)
-	require.False(t, s.update(&localMachine{}, path, false, at(7)))
+	require.False(t, s.update(machine.Local(), path, false, at(7)))
 
 	s.preempted = true
 	count(3, 6)
-	require.True(t, s.update(&localMachine{}, path, false, at(8)))
+	require.True(t, s.update(machine.Local(), path, false, at(8)))
 	require.WithinDuration(t, at(8), s.ended, 0, "the clock of the file system may lag")
 }

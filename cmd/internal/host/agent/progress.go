@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"muster/cmd/internal/host/machine"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -33,7 +34,7 @@ const (
 
 // progress is how far a program has come. It belongs to its run.
 type progress struct {
-	machine Machine // has its files
+	machine machine.Machine // has its files
 
 	path  string // of the file that the program writes
 	step  uint64
@@ -161,8 +162,11 @@ func (p *progress) limit(hang *musterv1.HangPolicy) time.Duration {
 type monitor struct {
 	mu     sync.Mutex
 	last   time.Time // poll
-	worlds map[generation]*hang
+	worlds map[machine.Generation]*hang
 }
+
+// rankLogger is Agent.logOf.
+type rankLogger func(*client.Rank) hclog.Logger
 
 // hang is what a monitor knows of the ranks of one world on this host.
 type hang struct {
@@ -178,7 +182,7 @@ type hang struct {
 // followProgress reports the progress of programs until ctx ends.
 func (a *Agent) followProgress(ctx context.Context) {
 	m := &a.monitor
-	holds := a.cfg.State.newHolds()
+	holds := newHolds(a.cfg.State)
 	defer holds.release()
 	for pause := idlePollInterval; ; {
 		select {
@@ -199,7 +203,7 @@ func (a *Agent) followProgress(ctx context.Context) {
 
 // poll reads the progress of runs, and calls search for each world with a rank that has stalled. It
 // returns whether any program reports progress or has to.
-func (m *monitor) poll(runs []*run, now time.Time, logOf func(*client.Rank) hclog.Logger, search func(*hang)) (active bool) {
+func (m *monitor) poll(runs []*run, now time.Time, logOf rankLogger, search func(*hang)) (active bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	paused := now.Sub(m.last)
@@ -245,7 +249,7 @@ func (m *monitor) poll(runs []*run, now time.Time, logOf func(*client.Rank) hclo
 
 // follow reads the progress of a program, reports any change, and returns whether the program has
 // made progress. It also logs its warnings, since rules of version 1 drop them.
-func (r *run) follow(now time.Time, paused time.Duration, logOf func(*client.Rank) hclog.Logger) (progressed bool) {
+func (r *run) follow(now time.Time, paused time.Duration, logOf rankLogger) (progressed bool) {
 	p := &r.progress
 	if p.since = p.since.Add(paused); !p.began.IsZero() {
 		p.began = p.began.Add(paused)

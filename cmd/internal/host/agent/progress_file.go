@@ -6,23 +6,25 @@ import (
 	"io/fs"
 	"syscall"
 
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/rankenv"
 	parse "muster/cmd/internal/parse/progress"
 	musterv1 "muster/proto/muster/v1"
 )
 
 // fileWatch reads a progress file when it has changed.
 type fileWatch struct {
-	stamp   FileStamp // when it was read last
-	again   bool      // read it again: it may have changed within one tick of the clock that stamps files
-	missing bool      // it did not exist last time
+	stamp   machine.FileStamp // when it was read last
+	again   bool              // read it again: it may have changed within one tick of the clock that stamps files
+	missing bool              // it did not exist last time
 }
 
 // read returns the report in a file, and why that or a part of it cannot be read. ok is false if
 // the file is unchanged, missing or empty. Programs empty or remove it before they write it.
 func (w *fileWatch) read(
-	machine Machine, path string, user *syscall.Credential, exec *musterv1.Exec,
+	m machine.Machine, path string, user *syscall.Credential, exec *musterv1.Exec,
 ) (report parse.Report, problem string, ok bool) {
-	stamp, err := machine.Stat(path, true)
+	stamp, err := m.Stat(path, true)
 	if w.missing = err != nil; w.missing {
 		return report, "", false
 	}
@@ -31,7 +33,7 @@ func (w *fileWatch) read(
 		return report, "", false
 	}
 	w.stamp, w.again = stamp, isNew
-	file, size, err := machine.Open(path, user)
+	file, size, err := m.Open(path, user)
 	if err == nil {
 		defer file.Close()
 		report, err = parse.Read(file, size)
@@ -42,7 +44,7 @@ func (w *fileWatch) read(
 	case err != nil:
 		return report, err.Error(), true
 	case report.Unreadable != "":
-		return report, describeLine(redact(report.Unreadable, exec)), true
+		return report, describeLine(rankenv.Redact(report.Unreadable, exec)), true
 	}
 	return report, "", report != parse.Report{}
 }

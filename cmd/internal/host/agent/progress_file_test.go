@@ -10,6 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/statedir"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -25,7 +27,7 @@ var oneMinute = &musterv1.HangPolicy{AfterNs: int64(time.Minute)}
 
 func newFollowed(t *testing.T, exec *musterv1.Exec) *followed {
 	f := &followed{run: &run{rank: &client.Rank{Order: &musterv1.SpawnOrder{Hang: oneMinute, Exec: exec}}}, t: t, now: time.Now()}
-	f.progress = progress{machine: &localMachine{}, path: filepath.Join(t.TempDir(), "progress"), phase: phaseStart, since: f.now}
+	f.progress = progress{machine: machine.Local(), path: filepath.Join(t.TempDir(), "progress"), phase: phaseStart, since: f.now}
 	return f
 }
 
@@ -164,10 +166,10 @@ func TestProgress_FirstStepIsOverdue(t *testing.T) {
 func TestHolds_DirectoryIsMadeAgain(t *testing.T) {
 	temp, signal := t.TempDir(), filepath.Join(t.TempDir(), "go")
 	t.Setenv("TMPDIR", temp)
-	l, _ := startAgent(t, NoStateDir(), nil,
+	l, _ := startAgent(t, statedir.None(), nil,
 		`echo 1 >$MUSTER_PROGRESS; until [ -e `+signal+` ] && echo 2 >$MUSTER_PROGRESS; do sleep 0.05; done; exec sleep 1000`)
 	l.await(t, 0, func(r *musterv1.RankProgress) bool { return r.Step == 1 })
-	dirs, err := filepath.Glob(filepath.Join(temp, tempPrefix()+"*"))
+	dirs, err := filepath.Glob(filepath.Join(temp, "muster-progress-*"))
 	require.NoError(t, err)
 	require.Len(t, dirs, 1)
 	require.NoError(t, os.Rename(dirs[0], filepath.Join(temp, "deleted")))

@@ -1,9 +1,7 @@
 package agent
 
 import (
-	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -15,6 +13,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/statedir"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -50,7 +50,7 @@ func TestProgress_Limit(t *testing.T) {
 }
 
 func TestProgress_Measure(t *testing.T) {
-	one := &run{rank: &client.Rank{}, progress: progress{machine: &localMachine{}, path: filepath.Join(t.TempDir(), "p"), phase: phaseStart}}
+	one := &run{rank: &client.Rank{}, progress: progress{machine: machine.Local(), path: filepath.Join(t.TempDir(), "p"), phase: phaseStart}}
 	p := &one.progress
 	began := time.Now()
 	for _, c := range []struct {
@@ -80,10 +80,10 @@ func TestProgress_Measure(t *testing.T) {
 // they count as ended. While nothing changes, nothing is sent.
 func TestProgress_IsReported(t *testing.T) {
 	t.Run("with a state directory", func(t *testing.T) { testIsReported(t, openStateDir(t)) })
-	t.Run("without one", func(t *testing.T) { testIsReported(t, NoStateDir()) })
+	t.Run("without one", func(t *testing.T) { testIsReported(t, statedir.None()) })
 }
 
-func testIsReported(t *testing.T, state *StateDir) {
+func testIsReported(t *testing.T, state *statedir.Dir) {
 	dir := t.TempDir()
 	next := `; while [ ! -e ` + dir + `/end ]; do sleep 0.01; done; `
 	l, _ := startAgent(t, state, nil,
@@ -126,7 +126,7 @@ func TestStall_NamesTheOrigin(t *testing.T) {
 	l, agent := startAgent(t, openStateDir(t), &musterv1.HangPolicy{AfterNs: int64(after)}, `i=0; `+step, `i=0; `+step, stopped, `sleep 1000`)
 	l.await(t, 0, func(r *musterv1.RankProgress) bool { return r.Order == 3 })
 
-	pids := processesOf(agent.run(3).program)[0]
+	pids := machine.Processes(agent.run(3).program)[0]
 	require.GreaterOrEqual(t, len(pids), 2, "a shell, its child, and mostly sleep")
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "wait"), nil, 0o600))
 	began := time.Now()
@@ -181,8 +181,8 @@ func TestMonitor_Auto(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			began := time.Now()
 			one := &run{rank: &client.Rank{Order: &musterv1.SpawnOrder{Hang: &musterv1.HangPolicy{AfterNs: -1}}}}
-			one.progress = progress{machine: &localMachine{}, step: 7, stepped: true, since: began, slowest: 10 * time.Second}
-			m, stalled := monitor{worlds: map[generation]*hang{}}, false
+			one.progress = progress{machine: machine.Local(), step: 7, stepped: true, since: began, slowest: 10 * time.Second}
+			m, stalled := monitor{worlds: map[machine.Generation]*hang{}}, false
 			for _, after := range c.polls {
 				m.poll([]*run{one}, began.Add(after), noLog, func(*hang) { stalled = true })
 			}
@@ -202,49 +202,15 @@ func BenchmarkPoll(b *testing.B) {
 				if reports {
 					require.NoError(b, os.WriteFile(path, []byte("7\n"), 0o600))
 				}
-				runs = append(runs, &run{of: generation{"w", 1}, rank: &client.Rank{Order: &musterv1.SpawnOrder{}}, progress: progress{machine: &localMachine{}, path: path, step: 7}})
+				runs = append(runs, &run{
+					of: machine.Generation{World: "w", Number: 1}, rank: &client.Rank{Order: &musterv1.SpawnOrder{}},
+					progress: progress{machine: machine.Local(), path: path, step: 7},
+				})
 			}
-			m := monitor{worlds: map[generation]*hang{}}
+			m := monitor{worlds: map[machine.Generation]*hang{}}
 			for b.Loop() {
 				m.poll(runs, time.Now(), noLog, nil)
 			}
 		})
-	}
-}
-
-// A Python program is described by py-spy if the host has it and it answers in time.
-func TestDescribe_Python(t *testing.T) {
-	dir := t.TempDir()
-	sleep, err := exec.LookPath("sleep")
-	require.NoError(t, err)
-	binary, err := os.ReadFile(sleep)
-	require.NoError(t, err)
-	python := filepath.Join(dir, "python3")
-	require.NoError(t, os.WriteFile(python, binary, 0o700))
-	program := exec.Command(python, "1000")
-	require.NoError(t, program.Start())
-	t.Cleanup(func() {
-		_ = program.Process.Kill()
-		_ = program.Wait()
-	})
-	pid := program.Process.Pid
-	require.Eventually(t, func() bool {
-		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-		return strings.Contains(string(stat), "(python3) S")
-	}, 30*time.Second, time.Millisecond)
-	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
-	for _, c := range []struct{ spy, want, not string }{
-		{`echo "train (train.py:3) $*"`, "train (train.py:3) dump --nonblocking --pid " + strconv.Itoa(pid), "kernel stack"},
-		{`echo half; exit 1`, "(python3) is sleeping", "half"},
-		{`echo half; exec sleep 1000`, "(python3) is sleeping", "half"},
-		{`yes | head -c 10000`, "y\ny\n", ""},
-	} {
-		require.NoError(t, os.WriteFile(filepath.Join(dir, "py-spy"), []byte("#!/bin/sh\n"+c.spy+"\n"), 0o700))
-		text := describe(t.Context(), threadsOf([]int{pid}), spy{})
-		require.Contains(t, text, c.want)
-		require.LessOrEqual(t, len(text), maxStack)
-		if c.not != "" {
-			require.NotContains(t, text, c.not)
-		}
 	}
 }

@@ -14,6 +14,11 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/host/logs"
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/pmi"
+	"muster/cmd/internal/host/rankenv"
+	"muster/cmd/internal/host/uploads"
 	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -21,10 +26,10 @@ import (
 
 // run is a program that has not ended.
 type run struct {
-	of       generation
+	of       machine.Generation
 	rank     *client.Rank
-	program  Program
-	user     *User         // nil for that of the agent
+	program  machine.Program
+	user     *machine.User // nil for that of the agent
 	progress progress      // guarded by monitor.mu
 	warned   uint64        // the last warning that it got; only NoticeRank uses it
 	peak     atomic.Uint64 // the most memory in a sample
@@ -32,16 +37,6 @@ type run struct {
 	grace    time.Duration // the world's
 	done     chan struct{} // closed when it has ended, and the client knows how
 	standby  *standby      // nil unless its world has one
-}
-
-// generation is one life of a world.
-type generation struct {
-	world  string
-	number uint64
-}
-
-func generationOf(rank *client.Rank) generation {
-	return generation{rank.Order.GetProc().GetWorld(), rank.Order.GetGeneration()}
 }
 
 // stoppedByAgent is why programs end that their agent has ended by itself.
@@ -54,7 +49,7 @@ func (a *Agent) logOf(rank *client.Rank) hclog.Logger {
 // Accept chooses the port of rank 0, and keeps the order for a later agent.
 func (a *Agent) Accept(rank *client.Rank) error {
 	a.ordered.Store(true)
-	a.uploads.use(rank.Number, rank.Order)
+	a.uploads.Use(rank.Number, rank.Order)
 	// The other hosts start their ranks once this one has named a port. After that a world without a
 	// restart policy cannot move, so look for a fault now.
 	if rank.Order.GetMasterPort() == 0 && rank.Order.GetPlaces() > 1 && !a.isClosed() {
@@ -63,15 +58,15 @@ func (a *Agent) Accept(rank *client.Rank) error {
 		}
 	}
 	if rank.Order.GetExec() != nil && rank.Order.GetMasterPort() == 0 {
-		port, err := a.cfg.Ports.take(generationOf(rank), rank.Order.GetAttempt())
+		port, err := a.cfg.Ports.Take(machine.GenerationOf(rank.Order), rank.Order.GetAttempt())
 		if err != nil {
 			return a.blameHost(rank, err)
 		}
 		rank.Order.MasterPort = port
 	} else if rank.Order.GetProc().GetRank() == 0 {
-		a.cfg.Ports.hold(generationOf(rank), rank.Order.GetAttempt(), rank.Order.GetMasterPort())
+		a.cfg.Ports.Hold(machine.GenerationOf(rank.Order), rank.Order.GetAttempt(), rank.Order.GetMasterPort())
 	}
-	if err := a.cfg.State.keep(rank); err != nil {
+	if err := a.cfg.State.Keep(rank); err != nil {
 		return a.blameHost(rank, err)
 	}
 	return nil
@@ -79,8 +74,8 @@ func (a *Agent) Accept(rank *client.Rank) error {
 
 // Forget drops the order, since the cluster knows how the rank ended.
 func (a *Agent) Forget(rank *client.Rank) {
-	a.uploads.release(rank.Number)
-	a.cfg.State.forget(rank.Number)
+	a.uploads.Release(rank.Number)
+	a.cfg.State.Forget(rank.Number)
 }
 
 // Spawn starts a rank's program.
@@ -88,7 +83,7 @@ func (a *Agent) Spawn(rank *client.Rank) {
 	if a.isClosed() {
 		return
 	}
-	if a.watermark.mayHaveRun(rank) {
+	if a.watermark.MayHaveRun(rank) {
 		rank.Exited(lostWithBoot())
 		return
 	}
@@ -107,8 +102,8 @@ func (a *Agent) Spawn(rank *client.Rank) {
 
 // Resume takes over a program from an earlier agent.
 func (a *Agent) Resume(rank *client.Rank) (found bool) {
-	a.uploads.use(rank.Number, rank.Order)
-	a.cfg.Ports.hold(generationOf(rank), rank.Order.GetAttempt(), rank.Order.GetMasterPort())
+	a.uploads.Use(rank.Number, rank.Order)
+	a.cfg.Ports.Hold(machine.GenerationOf(rank.Order), rank.Order.GetAttempt(), rank.Order.GetMasterPort())
 	program := a.adopted[rank.Number]
 	if program == nil && rank.Number <= a.lastOfEarlierBoot {
 		rank.Exited(lostWithBoot())
@@ -126,7 +121,7 @@ func (a *Agent) Resume(rank *client.Rank) (found bool) {
 }
 
 // start starts the keeper of a rank. The error is an unwellError unless the world is the reason.
-func (a *Agent) start(rank *client.Rank) (Program, error) {
+func (a *Agent) start(rank *client.Rank) (machine.Program, error) {
 	order := rank.Order
 	if a.cfg.Exec != nil {
 		order = proto.CloneOf(order)
@@ -136,45 +131,44 @@ func (a *Agent) start(rank *client.Rank) (Program, error) {
 	if exec == nil {
 		return nil, errors.New("the world has no program for a host to run: its procs join by themselves")
 	}
-	if err := checkSecrets(exec); err != nil {
+	if err := rankenv.CheckSecrets(exec); err != nil {
 		return nil, err
 	}
-	u, err := a.userOf(order)
+	u, err := a.users.ofOrder(order)
 	if err != nil {
 		return nil, err
 	}
-	if err := a.watermark.cover(rank, rank.NewestOrder()); err != nil {
+	if err := a.watermark.Cover(rank, rank.NewestOrder()); err != nil {
 		return nil, unwellError{err}
 	}
 	var user *syscall.Credential
 	var shared string
 	if u != nil {
-		if shared, err = a.cfg.State.share(rank.Number, u); err != nil {
+		if shared, err = a.cfg.State.Share(rank.Number, u); err != nil {
 			return nil, unwellError{fmt.Errorf("a directory for user %s: %w", u.Name, err)}
 		}
 		user = &u.Credential
 	}
-	mark := markOf(rank.Number, a.cfg.State.Key())
-	a.renaming.Lock()
-	log, files, err := a.cfg.Output.Open(order)
-	a.renaming.Unlock()
+	mark := rankenv.Mark(rank.Number, a.cfg.State.Key())
+	log, files, err := a.output.Open(order)
 	if err != nil {
 		return nil, unwellError{err}
 	}
-	progress, err := a.cfg.State.progressPath(rank.Number)
+	progress, err := a.cfg.State.ProgressPath(rank.Number)
 	if err != nil {
 		a.logOf(rank).Warn("rank cannot report its progress", "error", err)
 	}
+	dir := a.uploads.WorkingDirectory(order, u)
+	env := rankenv.Build(rankenv.Inherited(order, u, dir, a.cfg.Insecure), a.cfg.Client.Servers(), order, mark, progress)
 	spec := keeper.Spec{
-		Dir: a.cfg.State.rankDir(rank.Number), Program: exec.GetProgram(), Args: exec.GetArgs(), User: user, SharedDir: shared,
-		Env: environment(a.inherited(order, u), a.cfg.Client.Servers(), order, mark, progress), WorkingDirectory: a.directoryOf(order),
+		Dir: a.cfg.State.RankDir(rank.Number), Program: exec.GetProgram(), Args: exec.GetArgs(), User: user, SharedDir: shared,
+		Env: a.uploads.WithVariable(env, order, u), WorkingDirectory: dir,
 		Log: log, LogBytes: a.cfg.LogBytes, Keep: a.cfg.Keep, StopSignal: stopSignal(exec), Grace: time.Duration(order.GetProcTimeoutNs()),
 	}
-	spec.Env = a.withUploadDir(spec.Env, order)
 	spec.Claim = a.claimOf(order)
-	spec.MPI = mpiOf(order)
-	spec.Secrets, _ = secretLines(exec)
-	spec.StartBy = a.cfg.State.machine.Uptime() // read first, so that a delay makes the deadline earlier
+	spec.MPI = pmi.Offer(order)
+	spec.Secrets, _ = rankenv.SecretLines(exec)
+	spec.StartBy = a.cfg.State.Machine().Uptime() // read first, so that a delay makes the deadline earlier
 	spec.StartBy += rank.StartWithin()
 	spec.SignalGroup = exec.GetSignalTo() == musterv1.Exec_SIGNAL_TO_GROUP
 	spec.Ranks = order.GetLocalWorldSize()
@@ -208,11 +202,11 @@ func (a *Agent) prepare(ctx context.Context) {
 	if len(a.cfg.Offer.GetWorlds()) > 0 {
 		return // it gets all its ranks at once
 	}
-	if a.cfg.State.local() == nil {
+	if !a.cfg.State.IsLocal() {
 		return
 	}
 	_ = a.keepers.Prepare(0)         // starts none, but lets those of the first ranks return
-	_ = a.cfg.State.prepareSpares(0) // the same for directories
+	_ = a.cfg.State.PrepareSpares(0) // the same for directories
 	for {
 		select {
 		case <-ctx.Done():
@@ -229,7 +223,7 @@ func (a *Agent) prepare(ctx context.Context) {
 		if !a.keepers.Quiet() {
 			continue
 		}
-		if err := a.cfg.State.prepareSpares(min(free, maxReady)); err != nil {
+		if err := a.cfg.State.PrepareSpares(min(free, maxReady)); err != nil {
 			a.log.Debug("no directory is ready", "error", err)
 		}
 	}
@@ -247,20 +241,20 @@ func stopSignal(exec *musterv1.Exec) syscall.Signal {
 }
 
 // watch reports how a program is until it has ended.
-func (a *Agent) watch(rank *client.Rank, program Program) {
-	path, _ := a.cfg.State.progressPath(rank.Number)
+func (a *Agent) watch(rank *client.Rank, program machine.Program) {
+	path, _ := a.cfg.State.ProgressPath(rank.Number)
 	one := &run{
-		of: generationOf(rank), rank: rank, program: program,
-		progress: progress{machine: a.cfg.State.machine, path: path, phase: phaseStart, since: time.Now()},
-		grace:    time.Duration(rank.Order.GetProcTimeoutNs()), user: a.userOfRun(rank), done: make(chan struct{}),
+		of: machine.GenerationOf(rank.Order), rank: rank, program: program,
+		progress: progress{machine: a.cfg.State.Machine(), path: path, phase: phaseStart, since: time.Now()},
+		grace:    time.Duration(rank.Order.GetProcTimeoutNs()), user: a.users.ofRun(rank), done: make(chan struct{}),
 	}
 	a.addStandby(one)
 	a.mu.Lock()
 	a.runs[rank.Number] = one
 	a.mu.Unlock()
 	log := a.logOf(rank)
-	a.trackOutput(rank)
-	endPMI := a.relayPMI(rank, program)
+	a.output.Track(rank, a.laterRuns(rank))
+	endPMI := a.pmi.Relay(rank, program)
 	a.running.Go(func() {
 		defer close(one.done)
 		defer program.Close()
@@ -287,18 +281,18 @@ func (a *Agent) watch(rank *client.Rank, program Program) {
 		if status.LogError != "" {
 			log.Error("the log of a rank is incomplete", "error", status.LogError)
 			a.mu.Lock()
-			a.unsaved = fmt.Errorf("world %s: the log of rank %d is incomplete: %s", one.of.world, rank.Order.GetProc().GetRank(), status.LogError)
+			a.unsaved = fmt.Errorf("world %s: the log of rank %d is incomplete: %s", one.of.World, rank.Order.GetProc().GetRank(), status.LogError)
 			a.mu.Unlock()
 		}
 		log.Info("rank ended", "code", status.Code, "signal", status.Signal, "failure", status.Failure)
-		lines := a.lastLines(rank, status)
+		lines := a.output.LastLines(rank, status)
 		if status.Error != "" && !strings.Contains(lines, status.Error) {
-			lines = LastLines([]byte(strings.TrimPrefix(lines+"\n"+status.Error, "\n")), false)
+			lines = logs.LastLines([]byte(strings.TrimPrefix(lines+"\n"+status.Error, "\n")), false)
 		}
 		a.monitor.readLast(one)
-		a.endOutput(rank)
+		a.output.End(rank)
 		status.Usage.Memory = max(status.Usage.Memory, one.peak.Load())
-		a.reportEnd(rank, status, redact(lines, rank.Order.GetExec()))
+		a.reportEnd(rank, status, rankenv.Redact(lines, rank.Order.GetExec()))
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		delete(a.runs, rank.Number) // not earlier: stopAll waits for the runs that are here
@@ -310,9 +304,9 @@ func (a *Agent) postpone(one *run) {
 	a.logOf(one.rank).Warn("the rank was not started within a lease, and starts only if the cluster still wants it; " +
 		"if that repeats, check the file system of its program")
 	one.program.Close() // the next keeper needs its directory
+	a.output.Untrack(one.rank.Number)
 	a.mu.Lock()
 	delete(a.runs, one.rank.Number)
-	delete(a.tracked, one.rank.Number)
 	a.mu.Unlock()
 	one.rank.Postpone()
 }
@@ -396,14 +390,14 @@ func (a *Agent) close(hurry <-chan struct{}) {
 	a.standbys.dismiss(func(*standby) bool { return true })
 	a.stopAll(hurry)
 	a.awaitChores()
-	a.cfg.Ports.releaseAll()
-	a.cfg.State.removeTemp()
+	a.cfg.Ports.ReleaseAll()
+	a.cfg.State.RemoveTemp()
 	if a.owes {
 		return
 	}
-	orders, _ := a.cfg.State.orders()
+	orders, _ := a.cfg.State.Orders()
 	for _, order := range orders { // the cluster does not want to know how these ended
-		a.cfg.State.forget(order.GetId())
+		a.cfg.State.Forget(order.GetId())
 		a.cfg.Output.Close(order.GetSpawn().GetProc().GetWorld())
 	}
 }
@@ -412,7 +406,7 @@ func (a *Agent) close(hurry <-chan struct{}) {
 // may hang on a dead mount, and must not hold up the shutdown of its machine. Those of `muster run`
 // may have output to pass on.
 func (a *Agent) awaitChores() {
-	if a.cfg.State.path == "" {
+	if a.cfg.State.Path() == "" {
 		a.running.Wait()
 		return
 	}
@@ -430,3 +424,32 @@ func (a *Agent) awaitChores() {
 
 // Summary describes the agent in a few words. It blocks while the agent hangs.
 func (a *Agent) Summary() string { return fmt.Sprintf("ranks: %d", len(a.all())) }
+
+// PMIReports implements client.PMIHandler.
+func (a *Agent) PMIReports(newSession bool) []*musterv1.PMIReport { return a.pmi.Reports(newSession) }
+
+// PMIReply implements client.PMIHandler.
+func (a *Agent) PMIReply(r *musterv1.PMIReply) { a.pmi.Receive(r) }
+
+// fetch is the client.MemberConfig.Fetch of this host. It returns when ctx ends, even if a disk
+// hangs.
+func (a *Agent) fetch(ctx context.Context, rank *client.Rank) error {
+	u, err := a.users.ofOrder(rank.Order)
+	if err != nil || a.isClosed() {
+		return nil // Spawn handles both
+	}
+	result := make(chan error, 1)
+	a.running.Go(func() { result <- a.uploads.Provide(ctx, rank.Order, u) })
+	select {
+	case err = <-result:
+	case <-ctx.Done():
+	}
+	if err == nil || ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if uploads.IsWorldFault(err) {
+		a.logOf(rank).Warn("rank cannot be started", "error", err)
+		return err
+	}
+	return a.blameHost(rank, err)
+}

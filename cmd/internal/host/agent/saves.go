@@ -1,6 +1,10 @@
 package agent
 
-import "time"
+import (
+	"time"
+
+	"muster/cmd/internal/host/machine"
+)
 
 const (
 	// savesSuffix leads from the name of a progress file to that of a file with one byte for each
@@ -24,10 +28,10 @@ type saves struct {
 //
 // A save that has ended before a preemption must not pass for a later one, so the time errs on the
 // early side. A save that has ended after the notice must count, so its time is now.
-func (s *saves) update(machine Machine, progressPath string, left bool, now time.Time) bool {
+func (s *saves) update(m machine.Machine, progressPath string, left bool, now time.Time) bool {
 	at := s.polled
 	s.polled = now
-	if info, err := machine.Stat(progressPath+savesSuffix, false); err == nil && progressPath != "" {
+	if info, err := m.Stat(progressPath+savesSuffix, false); err == nil && progressPath != "" {
 		left, s.count = info.Size != s.count && info.Size > 0, info.Size
 		at = now.Add(-max(now.Sub(time.Unix(0, info.Modified)), 0)) // on the monotonic clock
 	}
@@ -42,33 +46,33 @@ func (s *saves) update(machine Machine, progressPath string, left bool, now time
 
 // setPreempted makes the monitor follow the saves of a program closely, or ends that. monitor.mu
 // must be held.
-func (a *Agent) setPreempted(one *run, preempted bool) {
+func (m *monitor) setPreempted(one *run, preempted bool, logOf rankLogger) {
 	s := &one.progress.saves
-	a.pollOne(one) // for the saves before the notice
+	m.pollOne(one, logOf) // for the saves before the notice
 	if s.preempted = preempted; preempted && !s.followed {
 		s.followed = true
-		go a.followSaves(one)
+		go m.followSaves(one, logOf)
 	}
 }
 
 // followSaves polls a program until it has ended, or is no longer preempted.
-func (a *Agent) followSaves(one *run) {
+func (m *monitor) followSaves(one *run, logOf rankLogger) {
 	p := &one.progress
 	for follows := true; follows; {
 		time.Sleep(preemptedPollInterval)
-		a.monitor.mu.Lock()
+		m.mu.Lock()
 		if follows = p.saves.preempted && !p.ended; follows {
-			a.pollOne(one)
+			m.pollOne(one, logOf)
 		}
 		p.saves.followed = follows
-		a.monitor.mu.Unlock()
+		m.mu.Unlock()
 	}
 }
 
 // pollOne reads the progress of one program between the regular polls. monitor.mu must be held.
-func (a *Agent) pollOne(one *run) {
+func (m *monitor) pollOne(one *run, logOf rankLogger) {
 	now := time.Now()
-	if w := a.monitor.worlds[one.of]; one.follow(now, 0, a.logOf) && w != nil && w.origin == one {
+	if w := m.worlds[one.of]; one.follow(now, 0, logOf) && w != nil && w.origin == one {
 		w.origin, w.resumed = nil, now
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -12,6 +13,9 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"muster/cmd/internal/cgroup"
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/rankenv"
 	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -60,7 +64,7 @@ type standby struct {
 
 // seat is a rank through all its attempts.
 type seat struct {
-	of   generation
+	of   machine.Generation
 	rank uint32
 }
 
@@ -121,8 +125,8 @@ func (a *Agent) addStandby(one *run) {
 	a.standbys.bySeat[s.seat()] = s
 	a.standbys.mu.Unlock()
 	a.running.Go(func() {
-		a.tendDuringRun(s)
-		a.tendAfterRun(s)
+		s.tendDuringRun(a.isClosed, a.groups)
+		s.tendAfterRun(a.isClosed, a.hasPlace)
 		a.standbys.dismiss(func(other *standby) bool { return other == s })
 		s.discard(keeper.Gone)
 	})
@@ -152,13 +156,13 @@ func (s *standby) pause(until <-chan struct{}) bool {
 }
 
 // tendDuringRun parks a process, and another one if that has ended by chance.
-func (a *Agent) tendDuringRun(s *standby) {
-	for parks := 0; s.pause(s.run.done) && !a.isClosed(); {
+func (s *standby) tendDuringRun(isClosed func() bool, groups *cgroup.Tree) {
+	for parks := 0; s.pause(s.run.done) && !isClosed(); {
 		switch present, mayReplace := s.check(s.program); {
 		case !mayReplace:
 			parks = maxParks
 		case !present && parks < maxParks && time.Since(s.since) >= parkAfter:
-			if a.park(s) {
+			if s.park(groups) {
 				parks++
 			}
 		}
@@ -167,13 +171,13 @@ func (a *Agent) tendDuringRun(s *standby) {
 
 // tendAfterRun returns when no further run will take the process. A host gets no message when it
 // loses a place, as after a drain or a preemption.
-func (a *Agent) tendAfterRun(s *standby) {
+func (s *standby) tendAfterRun(isClosed func() bool, hasPlace func(*standby) (bool, error)) {
 	wait, checked, confirmed := firstPlaceCheck, time.Now(), time.Now()
-	for s.pause(nil) && !a.isClosed() && time.Since(confirmed) < maxUnconfirmed {
+	for s.pause(nil) && !isClosed() && time.Since(confirmed) < maxUnconfirmed {
 		if s.check(nil); time.Since(checked) < wait {
 			continue
 		}
-		if placed, err := a.hasPlace(s); err == nil && !placed {
+		if placed, err := hasPlace(s); err == nil && !placed {
 			return
 		} else if err == nil {
 			confirmed = time.Now()
@@ -193,7 +197,7 @@ func (a *Agent) hasPlace(s *standby) (bool, error) {
 	at := s.seat()
 	return slices.ContainsFunc(answer.GetHosts(), func(h *musterv1.HostView) bool {
 		return slices.ContainsFunc(h.GetPlaces(), func(p *musterv1.HostedPlace) bool {
-			return p.World == at.of.world && at.rank >= p.FirstRank && at.rank-p.FirstRank < p.Ranks
+			return p.World == at.of.World && at.rank >= p.FirstRank && at.rank-p.FirstRank < p.Ranks
 		})
 	}), err
 }
@@ -224,7 +228,7 @@ func (s *standby) check(running *keeper.Program) (present, mayReplace bool) {
 }
 
 // park starts a process, if the program has stated that it can be parked.
-func (a *Agent) park(s *standby) (tried bool) {
+func (s *standby) park(groups *cgroup.Tree) (tried bool) {
 	how := s.program.Standby()
 	if how == nil {
 		return false
@@ -239,15 +243,15 @@ func (a *Agent) park(s *standby) (tried bool) {
 		return false
 	}
 	defer journal.Close()
-	name := randomHex(8)
+	name := fmt.Sprintf("%016x", rand.Uint64())
 	var parked *keeper.Parked
 	var group *keeper.Group
 	spec, err := s.program.Spec()
-	if err == nil && a.groups != nil {
-		group, err = a.groups.CreateStandby(name, limitsOf(s.run.rank.Order))
+	if err == nil && groups != nil {
+		group, err = groups.CreateStandby(name, limitsOf(s.run.rank.Order))
 	}
 	if err == nil {
-		parked, err = s.program.Park(journal, runVariable+"="+name, group, withheldVariables)
+		parked, err = s.program.Park(journal, rankenv.RunVariable+"="+name, group, withheldVariables)
 	}
 	if err != nil {
 		group.Remove()

@@ -1,11 +1,13 @@
 package agent
 
 import (
+	"fmt"
 	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/host/rankenv"
 	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -13,10 +15,10 @@ import (
 func TestStandby_OnlyTheVariablesOfAnAttemptMayChange(t *testing.T) {
 	specOf := func(attempt, size uint32, devices ...string) keeper.Spec {
 		order := &musterv1.SpawnOrder{
-			Exec: &musterv1.Exec{Jax: true}, Attempt: attempt, MasterPort: 29500 + attempt, Pass: decimal(attempt), WorldSize: size,
+			Exec: &musterv1.Exec{Jax: true}, Attempt: attempt, MasterPort: 29500 + attempt, Pass: fmt.Sprint(attempt), WorldSize: size,
 			LocalWorldSize: 2, Places: size / 2, Devices: devices,
 		}
-		return keeper.Spec{Env: environment([]string{"SLURM_NTASKS=1"}, nil, order, markOf(uint64(attempt), ""), "/"+decimal(attempt))}
+		return keeper.Spec{Env: rankenv.Build([]string{"SLURM_NTASKS=1"}, nil, order, rankenv.Mark(uint64(attempt), ""), "/"+fmt.Sprint(attempt))}
 	}
 	first := specOf(1, 2, "0")
 	require.Empty(t, differs(first, specOf(2, 4, "0")), "an elastic world has grown")

@@ -10,6 +10,9 @@ import (
 	"sync"
 	"time"
 
+	"muster/cmd/internal/host/hardware"
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/rankenv"
 	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -36,11 +39,13 @@ var hook = sync.OnceValue(func() []byte {
 })
 
 // startOrWake is startInGroup, unless a parked process can become the program.
-func (a *Agent) startOrWake(number uint64, order *musterv1.SpawnOrder, spec keeper.Spec, mark string, files *keeper.Files) (Program, error) {
-	if !order.GetExec().GetStandby() || a.cfg.State.local() == nil {
+func (a *Agent) startOrWake(
+	number uint64, order *musterv1.SpawnOrder, spec keeper.Spec, mark string, files *keeper.Files,
+) (machine.Program, error) {
+	if !order.GetExec().GetStandby() || !a.cfg.State.IsLocal() {
 		return a.startInGroup(number, order, spec, mark, files)
 	}
-	at := seat{generation{order.GetProc().GetWorld(), order.GetGeneration()}, order.GetProc().GetRank()}
+	at := seat{machine.GenerationOf(order), order.GetProc().GetRank()}
 	parked, cold := a.takeParked(at, order, spec)
 	spec.Standby = &keeper.Standby{Hook: hook(), Cold: cold}
 	if parked == nil {
@@ -50,7 +55,7 @@ func (a *Agent) startOrWake(number uint64, order *musterv1.SpawnOrder, spec keep
 		a.standbys.at(seat{at.of, 0}).awaitStart()
 		spec.Standby.Delay = headStart
 	}
-	return asProgram(a.keepers.Wake(parked, spec, mark, files))
+	return machine.AsProgram(a.keepers.Wake(parked, spec, mark, files))
 }
 
 // takeParked returns the process that was parked for a rank, or nil and the reason.
@@ -92,9 +97,6 @@ func (s *standby) awaitStart() {
 	}
 }
 
-// attemptVariables differ between attempts, as do those of rankVariables.
-var attemptVariables = []string{errorFileVariable, "JAX_COORDINATOR_ADDRESS", "OMPI_COMM_WORLD_*", "SLURM_*"}
-
 // differs returns why a process of one Spec cannot become that of the next; empty if it can.
 //
 // Only the variables of an attempt may change. The process can watch which of those it reads. Any
@@ -108,15 +110,13 @@ func differs(earlier, next keeper.Spec) string {
 	case !reflect.DeepEqual(earlier.User, next.User):
 		return "the Unix user or its groups have changed"
 	}
-	ofRank := rankVariables(nil, nil, "", "")
 	for _, v := range slices.Concat(earlier.Env, next.Env) {
 		name, _, _ := strings.Cut(v, "=")
-		_, mayChange := ofRank[name]
 		isSame := slices.Contains(earlier.Env, v) && slices.Contains(next.Env, v)
-		if !isSame && SelectsDevices(name) {
+		if !isSame && hardware.SelectsDevices(name) {
 			return "the devices have changed"
 		}
-		if !isSame && !mayChange && !matches(attemptVariables, name) {
+		if !isSame && !rankenv.ChangesWithAttempt(name) {
 			return "the variable " + name + " has changed"
 		}
 	}

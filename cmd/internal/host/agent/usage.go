@@ -21,7 +21,7 @@ const (
 
 // followUsage samples what the runs use until ctx ends. The next heartbeat takes each sample along.
 func (a *Agent) followUsage(ctx context.Context) {
-	if a.cfg.State.local() == nil {
+	if !a.cfg.State.IsLocal() {
 		return
 	}
 	var last time.Time
@@ -60,9 +60,9 @@ func sample(runs []*run) (worlds []*musterv1.HostUsage_World) {
 		if !isLocal {
 			continue
 		}
-		w := byName[one.of.world]
+		w := byName[one.of.World]
 		if w == nil {
-			w = &musterv1.HostUsage_World{World: one.of.world}
+			w = &musterv1.HostUsage_World{World: one.of.World}
 			byName[w.World], worlds = w, append(worlds, w)
 		}
 		used := program.Usage()

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"muster/cmd/internal/host/agent"
+	hostmachine "muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/statedir"
 	"muster/cmd/internal/keeper"
 	"muster/cmd/testing/e2e/workload"
 	musterv1 "muster/proto/muster/v1"
@@ -37,11 +39,11 @@ func (h *host) run(p *process) error {
 		started = sync.OnceFunc(c.record.BeginOutage(h.name, "its agent needs the disk to start"))
 	}
 	defer started()
-	state, err := agent.StateDirOn(&agentMachine{h, p}, stateDir)
+	state, err := statedir.On(&agentMachine{h, p}, stateDir)
 	if err != nil {
 		return err
 	}
-	ports, err := agent.ParsePorts("29500-29599")
+	ports, err := hostmachine.ParsePorts("29500-29599")
 	if err != nil {
 		return err
 	}
@@ -103,7 +105,7 @@ func (h *host) running() []*rankKeeper {
 	return slices.Clone(h.keepers)
 }
 
-// agentMachine is the agent.Machine of one process. host_files.go has its files.
+// agentMachine is the hostmachine.Machine of one process. host_files.go has its files.
 type agentMachine struct {
 	*host
 	process *process
@@ -122,7 +124,7 @@ func (m *agentMachine) write() error {
 	return nil
 }
 
-func (m *agentMachine) Start(spec keeper.Spec, _ string, _ *keeper.Files) (agent.Program, error) {
+func (m *agentMachine) Start(spec keeper.Spec, _ string, _ *keeper.Files) (hostmachine.Program, error) {
 	if err := m.write(); err != nil {
 		return nil, err
 	}
@@ -132,7 +134,7 @@ func (m *agentMachine) Start(spec keeper.Spec, _ string, _ *keeper.Files) (agent
 	return hold, nil
 }
 
-func (m *agentMachine) Adopt(dir, _ string) (agent.Program, error) {
+func (m *agentMachine) Adopt(dir, _ string) (hostmachine.Program, error) {
 	for _, k := range m.running() {
 		if k.spec.Dir == dir && !k.dirRemoved.Load() {
 			select {
@@ -153,9 +155,9 @@ func (m *agentMachine) Adopt(dir, _ string) (agent.Program, error) {
 	return m.hold(k), nil
 }
 
-func (m *agentMachine) Find(except []agent.Program) (all []agent.Stray) {
+func (m *agentMachine) Find(except []hostmachine.Program) (all []hostmachine.Stray) {
 	for _, k := range m.running() {
-		if !slices.ContainsFunc(except, func(p agent.Program) bool { return p.(*keeperHold).keeper == k }) {
+		if !slices.ContainsFunc(except, func(p hostmachine.Program) bool { return p.(*keeperHold).keeper == k }) {
 			all = append(all, stray{k, m.process})
 		}
 	}
@@ -199,7 +201,7 @@ func (c closer) Close() error {
 	return nil
 }
 
-// noOutput is the agent.Output of programs that print nothing.
+// noOutput is the logs.Output of programs that print nothing.
 type noOutput struct{}
 
 func (noOutput) Open(*musterv1.SpawnOrder) (string, *keeper.Files, error) { return "", nil, nil }

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"muster/cmd/internal/host/agent"
+	hostmachine "muster/cmd/internal/host/machine"
 )
 
 // As in ext4, changes of names reach the disk in their order within commitInterval, and the content
@@ -173,11 +173,11 @@ func (m *agentMachine) ReadFile(name string) ([]byte, error) {
 	return entry.data, nil
 }
 
-func (m *agentMachine) WriteFile(name string, data []byte, mode agent.WriteMode) error {
+func (m *agentMachine) WriteFile(name string, data []byte, mode hostmachine.WriteMode) error {
 	if path.Base(name) == "order" {
 		m.cluster.moments.pass(orderAccepted, m.name)
 	}
-	if mode != agent.ForProgram { // the agent writes those under a mutex
+	if mode != hostmachine.ForProgram { // the agent writes those under a mutex
 		if err := m.write(); err != nil {
 			return err
 		}
@@ -185,10 +185,10 @@ func (m *agentMachine) WriteFile(name string, data []byte, mode agent.WriteMode)
 	if m.process.alive.Err() != nil {
 		return errKilled
 	}
-	if mode == agent.InPlace && m.files.overwrite(name, data) {
+	if mode == hostmachine.InPlace && m.files.overwrite(name, data) {
 		return nil
 	}
-	return m.files.write(name, data, mode == agent.Durable || mode == agent.InPlace)
+	return m.files.write(name, data, mode == hostmachine.Durable || mode == hostmachine.InPlace)
 }
 
 func (m *agentMachine) RemoveAll(name string) error {
@@ -201,16 +201,16 @@ func (m *agentMachine) RemoveAll(name string) error {
 	return nil
 }
 
-func (m *agentMachine) Stat(name string, _ bool) (agent.FileStamp, error) {
+func (m *agentMachine) Stat(name string, _ bool) (hostmachine.FileStamp, error) {
 	entry, err := m.files.get(name)
 	if err != nil {
-		return agent.FileStamp{}, err
+		return hostmachine.FileStamp{}, err
 	}
 	at := entry.written.UnixNano()
-	return agent.FileStamp{Inode: entry.inode, Size: int64(len(entry.data)), Changed: at, Modified: at}, nil
+	return hostmachine.FileStamp{Inode: entry.inode, Size: int64(len(entry.data)), Changed: at, Modified: at}, nil
 }
 
-func (m *agentMachine) Open(name string, _ *syscall.Credential) (agent.File, int64, error) {
+func (m *agentMachine) Open(name string, _ *syscall.Credential) (hostmachine.File, int64, error) {
 	data, err := m.ReadFile(name)
 	return openFile{bytes.NewReader(data)}, int64(len(data)), err
 }

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"muster/cmd/internal/host/agent"
+	hostmachine "muster/cmd/internal/host/machine"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/archive"
 )
@@ -33,7 +33,7 @@ type growingFile struct {
 
 func (f *growingFile) Write(p []byte) (int, error) {
 	f.data = slices.Concat(f.data, p)
-	if err := f.machine.WriteFile(f.name, f.data, agent.Unsynced); err != nil {
+	if err := f.machine.WriteFile(f.name, f.data, hostmachine.Unsynced); err != nil {
 		return 0, err
 	}
 	return len(p), nil
@@ -42,7 +42,7 @@ func (f *growingFile) Write(p []byte) (int, error) {
 func (*growingFile) Close() error { return nil }
 
 // Unpack knows only archives with regular files at their top, as the workload makes them.
-func (m *agentMachine) Unpack(dir, name string, content io.Reader, a *musterv1.Archive, _ *agent.User) error {
+func (m *agentMachine) Unpack(dir, name string, content io.Reader, a *musterv1.Archive, _ *hostmachine.User) error {
 	var packed bytes.Buffer
 	if err := archive.Check(io.TeeReader(content, &packed), a); err != nil {
 		return err
@@ -57,7 +57,7 @@ func (m *agentMachine) Unpack(dir, name string, content io.Reader, a *musterv1.A
 		if h, err = files.Next(); err == nil {
 			time.Sleep(m.cluster.chance.upTo(maxUnpacking))
 			data, _ := io.ReadAll(files) // it was checked
-			err = m.WriteFile(path.Join(dir, name, h.Name), data, agent.Unsynced)
+			err = m.WriteFile(path.Join(dir, name, h.Name), data, hostmachine.Unsynced)
 		}
 	}
 	if errors.Is(err, io.EOF) {

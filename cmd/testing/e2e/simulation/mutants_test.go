@@ -76,8 +76,8 @@ var mutants = []mutant{
 	{"an agent starts an adopted order again", "once", "cmd/internal/host/agent/runs.go", []string{
 		"if program == nil {", "if program == nil || program.Running() {",
 	}},
-	{"an order is not synced before its start", "once", "cmd/internal/host/agent/watermark.go", []string{
-		"mode = InPlace", "mode = Unsynced",
+	{"an order is not synced before its start", "once", "cmd/internal/host/statedir/watermark.go", []string{
+		"mode = machine.InPlace", "mode = machine.Unsynced",
 	}},
 	{"a stop is confirmed while its run is starting", "fencing", "transport/client/host_fitness.go", []string{
 		"found && r.isStarting()", "found && false",
@@ -101,11 +101,11 @@ var mutants = []mutant{
 	{"an order that has waited for a new lease is never executed", "progress", "transport/client/receive.go", []string{
 		"m.host.confirmed(s.round)", "",
 	}},
-	{"the worlds of a host share one copy of their uploads", "frozen", "cmd/internal/host/agent/upload.go", []string{
+	{"the worlds of a host share one copy of their uploads", "frozen", "cmd/internal/host/uploads/store.go", []string{
 		"short, order.GetGeneration(), id[:8]", "short[:1], 1, id[:0]",
 	}},
 	{"an agent keeps the files of ranks that have ended", "leftovers", "cmd/internal/host/agent/runs.go", []string{
-		"a.cfg.State.forget(rank.Number)", "",
+		"a.cfg.State.Forget(rank.Number)", "",
 	}},
 }
 

@@ -1,0 +1,15 @@
+// Package host has no code. The packages below it make a machine a host of the pool:
+//
+//	agent     turns orders into processes, and takes them over after a crash; start here
+//	uploads   fetches and keeps the directories that were submitted with jobs
+//	logs      stores, reads and deletes the output of ranks
+//	stacks    reads the states and stacks of processes
+//	pmi       exchanges the keys of MPI programs
+//	statedir  stores what the next agent needs
+//	rankenv   computes the variables of a rank
+//	hardware  finds processors, memory and GPUs
+//	machine   is the operating system, which the simulation replaces
+//
+// A package imports only those below it in this list. A host reaches the cluster through
+// transport/client alone, and imports neither fsm nor raftnode.
+package host

@@ -1,0 +1,85 @@
+package hardware
+
+import (
+	"cmp"
+	"io/fs"
+	"os"
+	"path"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// MaxMilliCPUs and MaxMemoryBytes are the most that a host may offer.
+const (
+	MaxMilliCPUs   = 16384 * 1000
+	MaxMemoryBytes = 64 << 40
+)
+
+// Capacity returns the thousandths of processors and the bytes of memory that this process may
+// use: those of its machine, within its affinity and the limits of its control groups.
+func Capacity() (milliCPUs uint32, memoryBytes uint64) {
+	memoryBytes = min(machineMemory(), MaxMemoryBytes)
+	if limit, limited := keeper.MemoryLimit(); limited {
+		memoryBytes = min(memoryBytes, limit)
+	}
+	return uint32(min(uint64(runtime.NumCPU())*1000, processorQuota(os.DirFS("/")))), memoryBytes
+}
+
+// WithCapacity returns a copy of an offer that has processors and memory. A host that is reserved
+// for worlds keeps nothing back, since its user has sized the machine or allocation for them.
+func WithCapacity(offer *musterv1.HostSpec) *musterv1.HostSpec {
+	milliCPUs, memoryBytes := Capacity()
+	if len(offer.GetWorlds()) == 0 {
+		milliCPUs, memoryBytes = lessReserve(milliCPUs, memoryBytes)
+	}
+	filled := &musterv1.HostSpec{MilliCpus: milliCPUs, MemoryBytes: memoryBytes}
+	proto.Merge(filled, offer)
+	return filled
+}
+
+// lessReserve subtracts what the system, the agent and the keepers need. A small machine reserves
+// no processor: processes can share one, and it would lose a large part of its ranks.
+func lessReserve(milliCPUs uint32, memoryBytes uint64) (uint32, uint64) {
+	if milliCPUs > 16*1000 {
+		milliCPUs -= 1000
+	}
+	reserve := min(max(memoryBytes/20, 256<<20), memoryBytes/4)
+	return milliCPUs, (memoryBytes - reserve) >> 20 << 20
+}
+
+// processorQuota returns the least quota of the control groups of this process and of those above
+// them, in thousandths of a processor. It returns MaxMilliCPUs if none has one.
+func processorQuota(root fs.FS) uint64 {
+	read := func(elements ...string) string {
+		text, _ := fs.ReadFile(root, path.Join(elements...))
+		return strings.TrimSpace(string(text))
+	}
+	least := uint64(MaxMilliCPUs)
+	for line := range strings.Lines(read("proc/self/cgroup")) {
+		parts := strings.SplitN(strings.TrimSpace(line), ":", 3)
+		if len(parts) < 3 || parts[1] != "" && !slices.Contains(strings.Split(parts[1], ","), "cpu") {
+			continue
+		}
+		mount := "sys/fs/cgroup"
+		if parts[1] != "" {
+			mount += "/cpu" // cgroup 1 has a link of that name where controllers share a mount
+		}
+		// In a container the path may be that of the machine, and the mount that of the group itself.
+		for dir := path.Join(mount, path.Clean("/"+parts[2])); strings.HasPrefix(dir, mount); dir = path.Dir(dir) {
+			limit := cmp.Or(read(dir, "cpu.max"), read(dir, "cpu.cfs_quota_us")+" "+read(dir, "cpu.cfs_period_us"))
+			quotaText, periodText, _ := strings.Cut(limit, " ")
+			quota, err := strconv.ParseUint(quotaText, 10, 48) // "max" and -1 mean none
+			if period, _ := strconv.ParseUint(periodText, 10, 48); err == nil && period > 0 {
+				least = min(least, quota*1000/period)
+			}
+		}
+	}
+	return least
+}

@@ -1,0 +1,122 @@
+package hardware
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// deviceFiles matches the files of NVIDIA's devices.
+var deviceFiles = "/dev/nvidia[0-9]*"
+
+// maxDevices is the number of devices that a host may offer.
+const maxDevices = 1024
+
+// Devices returns the devices of this machine: those that its variables name, else those of
+// NVIDIA's driver, else AMD's. CUDA numbers them from 0, also in a container that has only
+// /dev/nvidia2.
+func Devices() []string {
+	if listed, ok := os.LookupEnv(listingVariable()); ok {
+		return visibleDevices(listed)
+	}
+	if devices := installedDevices(); len(devices) > 0 {
+		return devices
+	}
+	return amdDevices()
+}
+
+// listingVariable returns the variable that names the devices of this process. HIP prefers its own
+// to that of CUDA, unless it is empty.
+func listingVariable() string {
+	hip, hasHIP := os.LookupEnv(hipVariable)
+	_, hasCUDA := os.LookupEnv(devicesVariable)
+	if hasHIP && (hip != "" || !hasCUDA) && len(installedDevices()) == 0 {
+		return hipVariable
+	}
+	return devicesVariable
+}
+
+// DevicesWarning returns a sentence if that variable has other devices than it seems to.
+func DevicesWarning() string {
+	name := listingVariable()
+	listed := os.Getenv(name)
+	visible := visibleDevices(listed)
+	if slices.Equal(visible, ParseDevices(listed)) {
+		return ""
+	}
+	return fmt.Sprintf("%s %.200q is read as %q, as CUDA does: it knows no ranges, stops at an invalid entry, and sees no device if one is "+
+		"repeated", name, listed, strings.Join(visible, ","))
+}
+
+// visibleDevice matches an entry that CUDA accepts: a UUID, or any text that begins with a number.
+const visibleDevice = `^(?:((?:GPU|MIG)-[\w/-]{1,100})$|\+?0*(\d{1,9})(?:\D|$))`
+
+// visibleDevices reads CUDA_VISIBLE_DEVICES as CUDA does. The cluster accepts any result, so the
+// variable cannot fail a job that needs no device.
+func visibleDevices(listed string) (devices []string) {
+	valid := regexp.MustCompile(visibleDevice)
+	for entry := range strings.SplitSeq(listed, ",") {
+		m := valid.FindStringSubmatch(strings.TrimSpace(entry))
+		switch {
+		case m == nil || len(devices) == maxDevices:
+			return devices
+		case slices.Contains(devices, m[1]+m[2]):
+			return nil
+		}
+		devices = append(devices, m[1]+m[2])
+	}
+	return devices
+}
+
+// installedDevices returns the devices of NVIDIA's driver.
+func installedDevices() []string {
+	found, _ := filepath.Glob(deviceFiles)
+	return numbered(len(found))
+}
+
+// numbered returns the names of a number of devices.
+func numbered(count int) (devices []string) {
+	for i := range count {
+		devices = append(devices, strconv.Itoa(i))
+	}
+	return devices
+}
+
+// CheckDevices returns an error for a device number that NVIDIA's driver does not have. checked is
+// false if a device is not a number, or if no driver has it: it may be of another maker.
+func CheckDevices(devices []string) (checked bool, err error) {
+	installed, amd, checked := len(installedDevices()), len(amdGPUs()), true
+	if listed, ok := os.LookupEnv(rocrVariable); ok {
+		amd = min(amd, len(visibleDevices(listed)))
+	}
+	for _, device := range devices {
+		switch n, err := strconv.ParseUint(device, 10, 32); {
+		case err != nil:
+			checked = false
+		case installed == 0:
+			checked = checked && n < uint64(amd)
+		case n >= uint64(installed):
+			return false, fmt.Errorf("this machine has no device %d, only 0 to %d", n, installed-1)
+		}
+	}
+	return checked, nil
+}
+
+// ParseDevices splits a list of any names, such as "0,1" or "g0,g1". As for CUDA, -1 ends it.
+func ParseDevices(listed string) []string {
+	var devices []string
+	for device := range strings.SplitSeq(listed, ",") {
+		device = strings.TrimSpace(device)
+		if device == "-1" {
+			break
+		}
+		if device != "" {
+			devices = append(devices, device)
+		}
+	}
+	return devices
+}

@@ -1,0 +1,53 @@
+package hardware
+
+import (
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+)
+
+// amdRoot is the directory that has sys and dev. Tests change it.
+var amdRoot = "/"
+
+// integratedSIMDs is the size up to which a GPU is taken for the graphics of a processor. A desktop
+// that offered it would have only one slot.
+const integratedSIMDs = 48
+
+// amdDevices returns the GPUs that ROCm shows this process, as HIP numbers them.
+func amdDevices() (devices []string) {
+	if listed, ok := os.LookupEnv(rocrVariable); ok {
+		return numbered(len(visibleDevices(listed)))
+	}
+	for i, simds := range amdGPUs() {
+		if simds > integratedSIMDs {
+			devices = append(devices, strconv.Itoa(i))
+		}
+	}
+	return devices
+}
+
+// amdGPUs returns the number of SIMD units of each GPU of AMD's driver that this process may open.
+// ROCm skips the others, too: the driver lists all GPUs of the machine, also in a container.
+func amdGPUs() (simds []int) {
+	for node := 0; ; node++ {
+		dir := filepath.Join(amdRoot, "sys/class/kfd/kfd/topology/nodes", strconv.Itoa(node))
+		if _, err := os.Stat(dir); err != nil {
+			return simds
+		}
+		text, _ := os.ReadFile(filepath.Join(dir, "properties")) // a control group may deny it
+		properties := map[string]string{}
+		for line := range strings.Lines(string(text)) {
+			name, value, _ := strings.Cut(strings.TrimSpace(line), " ")
+			properties[name] = value
+		}
+		count, _ := strconv.Atoi(properties["simd_count"]) // 0 for a processor
+		if count == 0 {
+			continue
+		}
+		if device, err := os.OpenFile(filepath.Join(amdRoot, "dev/dri/renderD"+properties["drm_render_minor"]), os.O_RDWR, 0); err == nil {
+			_ = device.Close()
+			simds = append(simds, count)
+		}
+	}
+}

@@ -1,0 +1,55 @@
+package hardware
+
+import (
+	"slices"
+	"strings"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// AMD's libraries filter the GPUs twice. The runtime applies rocrVariable. HIP then takes the
+// numbers of hipVariable, or else those of devicesVariable, as positions in the rest. The devices
+// of a host are such positions, so they go to the last two, and the first stays the agent's.
+const (
+	devicesVariable = "CUDA_VISIBLE_DEVICES"
+	hipVariable     = "HIP_VISIBLE_DEVICES"
+	rocrVariable    = "ROCR_VISIBLE_DEVICES"
+)
+
+var (
+	// listVariables name the devices of a rank.
+	listVariables = []string{devicesVariable, hipVariable}
+	// numberingVariables decide which GPU a number in those lists means.
+	numberingVariables = []string{rocrVariable, "CUDA_DEVICE_ORDER"}
+)
+
+// ListsDevices reports whether a variable names the devices of a rank.
+func ListsDevices(name string) bool { return slices.Contains(listVariables, name) }
+
+// SelectsDevices reports whether a variable is one that a world with GPUs cannot set.
+func SelectsDevices(name string) bool {
+	return ListsDevices(name) || slices.Contains(numberingVariables, name)
+}
+
+// ShowDevices changes the variables of a rank so that it sees the devices of its order. agents has
+// those of the agent.
+func ShowDevices(env, agents map[string]string, order *musterv1.SpawnOrder) {
+	if len(order.GetDevices()) == 0 && !order.GetOnlyDevices() {
+		return
+	}
+	for _, name := range listVariables {
+		env[name] = strings.Join(order.GetDevices(), ",")
+	}
+	if !order.GetOnlyDevices() {
+		return
+	}
+	for _, name := range numberingVariables {
+		delete(env, name)
+		if value, ok := agents[name]; ok {
+			env[name] = value
+		}
+	}
+	if len(order.GetDevices()) == 0 {
+		env[rocrVariable] = "" // some versions of HIP take an empty list of their own for all GPUs
+	}
+}

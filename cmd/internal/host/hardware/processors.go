@@ -1,0 +1,45 @@
+package hardware
+
+import (
+	"fmt"
+	"os"
+	"runtime"
+	"strconv"
+	"strings"
+)
+
+// CheckProcessors returns an error if this process is bound to a part of its machine that has fewer
+// processors than ranks. Ranks inherit the binding, and then only run slowly. On a whole machine it
+// reports nothing, since its user has chosen the number of ranks for that machine.
+func CheckProcessors(ranks uint32) error {
+	online, _ := os.ReadFile("/sys/devices/system/cpu/online") // without it, no binding is known
+	return checkProcessors(int(ranks), runtime.NumCPU(), countProcessors(string(online)), os.Getenv("SLURM_JOB_ID") != "")
+}
+
+func checkProcessors(ranks, allowed, online int, inSlurm bool) error {
+	if ranks <= allowed || allowed >= online {
+		return nil
+	}
+	remedy := "widen the CPU affinity of this command, or the cpuset of its container"
+	if inSlurm {
+		remedy = fmt.Sprintf("give srun and sbatch --cpus-per-task %d or more", ranks)
+	}
+	return fmt.Errorf("%d ranks share only %d of this machine's %d processors: %s", ranks, allowed, online, remedy)
+}
+
+// countProcessors counts a list of the kernel, such as "0-3,8". It returns 0 for any other text.
+func countProcessors(list string) (count int) {
+	for part := range strings.SplitSeq(strings.TrimSpace(list), ",") {
+		from, to, isRange := strings.Cut(part, "-")
+		if !isRange {
+			to = from
+		}
+		first, err1 := strconv.Atoi(from)
+		last, err2 := strconv.Atoi(to)
+		if err1 != nil || err2 != nil {
+			return 0
+		}
+		count += last - first + 1
+	}
+	return count
+}

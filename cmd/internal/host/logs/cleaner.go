@@ -1,0 +1,306 @@
+package logs
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+const (
+	// maxRuns is the number of runs of a rank whose logs a host keeps.
+	maxRuns = 100
+	// The cleaner checks the bound within touchDelay after a run has started or ended, and else once
+	// in boundInterval.
+	touchDelay, boundInterval = time.Second, 10 * time.Second
+	// scanInterval is the least time between two routine scans of all logs.
+	scanInterval = time.Minute
+	// The pause after reading directories is a multiple of the time that it took. That makes many logs
+	// and slow disks cheap. The shorter one applies if there is a reason to read them.
+	reasonPause, routinePause = 100, 1000
+	// NewestGrace is how long the world with the newest ended run keeps the last ended run of each
+	// rank beyond the bound, so that its owner can read why it has failed.
+	NewestGrace = 10 * time.Minute
+	// tailsPatience is how long CleanNow waits until the servers have the end of ended runs.
+	tailsPatience = 2 * time.Second
+)
+
+// Cleaner deletes logs: those of worlds that are gone (expiry.go), runs beyond maxRuns, and
+// the oldest ones beyond the bound. It works from an index, so a round reads only directories that
+// have changed. A start waits for it at most while it unlinks the files of one run.
+type Cleaner struct {
+	tracker *Tracker
+	logs    Store
+	log     hclog.Logger
+
+	indexing          sync.Mutex // guards the rest
+	dirs              map[string]*storedDir
+	used              usage
+	scanned, measured pacing
+	epoch             uint64 // of the fates in dirs
+}
+
+// pacing is when directories were last read, and how long that took.
+type pacing struct {
+	ended time.Time
+	took  time.Duration
+}
+
+func pacingSince(began time.Time) pacing { return pacing{time.Now(), time.Since(began)} }
+
+func (r pacing) isDue(least, multiple time.Duration) bool {
+	return time.Since(r.ended) >= max(least, multiple*r.took)
+}
+
+// NewCleaner returns nil unless the output goes to a Store. So `muster run` deletes nothing.
+func NewCleaner(tracker *Tracker, stateDir string, log hclog.Logger) *Cleaner {
+	logs, ok := tracker.output.(Store)
+	if !ok {
+		return nil
+	}
+	logs.private = logs.Dir == filepath.Join(stateDir, "logs")
+	return &Cleaner{tracker: tracker, logs: logs, log: log, dirs: map[string]*storedDir{}}
+}
+
+// touch notes that the run with a log has started or ended. Only a Store has such runs.
+func (k *Tracker) touch(log string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.touched[k.output.(Store).nameOf(log)] = true
+}
+
+func (k *Tracker) isTouched() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return len(k.touched) > 0
+}
+
+// Run deletes logs until ctx ends. c may be nil.
+func (c *Cleaner) Run(ctx context.Context, m *client.Member) {
+	if c == nil {
+		return
+	}
+	var fates sync.WaitGroup
+	defer fates.Wait()
+	fates.Go(func() { c.followFates(ctx, m) }) // apart, since the bound holds without a leader
+	for last := (time.Time{}); ; {
+		if c.tracker.isTouched() || time.Since(last) >= boundInterval {
+			c.tidy(ctx, false)
+			last = time.Now()
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(touchDelay):
+		}
+	}
+}
+
+// CleanNow applies the bound of the logs now, and reports whether it has deleted any. It is for a
+// start that has failed for want of space, so it also finds a quota, and does not spare the newest
+// world. It can take seconds. c may be nil.
+func (c *Cleaner) CleanNow(ctx context.Context) (deleted bool) {
+	if c == nil {
+		return false
+	}
+	unsent := func(t *tracked) bool { return t.ended.Load() }
+	for began := time.Now(); ctx.Err() == nil && time.Since(began) < tailsPatience && slices.ContainsFunc(c.tracker.allTracked(), unsent); {
+		time.Sleep(followInterval)
+	}
+	return c.tidy(ctx, true)
+}
+
+// tidy updates the index, and deletes the logs beyond maxRuns and the bound.
+func (c *Cleaner) tidy(ctx context.Context, urgent bool) (deleted bool) {
+	c.indexing.Lock()
+	defer c.indexing.Unlock()
+	if c.scanned.isDue(scanInterval, routinePause) {
+		c.scan(ctx)
+	}
+	if urgent || c.tracker.isTouched() && c.measured.isDue(0, reasonPause) || c.measured.isDue(boundInterval, routinePause) {
+		c.measureActive()
+	}
+	// The index may lack the logs of other agents, or have some that were deleted by hand.
+	if (urgent || !c.used.within(c.logs.bound(c.used, false))) && c.scanned.isDue(0, reasonPause) {
+		c.scan(ctx)
+	}
+	bound := c.logs.bound(c.used, urgent)
+	return !c.used.within(bound) && c.trim(ctx, bound, urgent)
+}
+
+// scan measures all directories.
+func (c *Cleaner) scan(ctx context.Context) {
+	began, unseen := time.Now(), maps.Clone(c.dirs)
+	for name := range c.logs.generations {
+		if ctx.Err() != nil {
+			return
+		}
+		c.measure(name)
+		delete(unseen, name)
+	}
+	for name := range unseen {
+		c.measure(name)
+	}
+	c.scanned = pacingSince(began)
+}
+
+// measureActive measures the directories of runs that have started, run or ended since its last
+// call, and limits their runs.
+func (c *Cleaner) measureActive() {
+	for _, t := range c.tracker.allTracked() {
+		c.tracker.touch(t.path)
+	}
+	c.tracker.mu.Lock()
+	names := c.tracker.touched
+	c.tracker.touched = map[string]bool{}
+	c.tracker.mu.Unlock()
+	began := time.Now()
+	for name := range names {
+		c.measure(name)
+	}
+	c.measured = pacingSince(began)
+	for name := range names {
+		c.limitRuns(name)
+	}
+}
+
+// measure updates the index for one directory, and returns its entry; nil if it has gone.
+func (c *Cleaner) measure(name string) *storedDir {
+	old, d := c.dirs[name], c.logs.measure(name)
+	c.used = c.used.minus(old.used()).plus(d.used())
+	if d == nil {
+		delete(c.dirs, name)
+		return nil
+	}
+	if old != nil && old.created == d.created {
+		d.fate, d.askedAt = old.fate, old.askedAt
+	}
+	c.dirs[name] = d
+	return d
+}
+
+// limitRuns deletes all but the newest maxRuns runs of each rank in a directory.
+func (c *Cleaner) limitRuns(name string) {
+	d := c.dirs[name]
+	if d == nil || len(d.runs) < maxRuns {
+		return
+	}
+	earlier, changed := map[uint32]int{}, false
+	for _, r := range slices.SortedFunc(slices.Values(d.runs), func(a, b storedRun) int { return cmp.Compare(b.serial, a.serial) }) {
+		if r.serial == 0 {
+			continue
+		}
+		if earlier[r.rank]++; earlier[r.rank] >= maxRuns { // the latest run is one of them
+			changed = c.deleteRun(name, r, nil) == nil || changed
+		}
+	}
+	if changed {
+		c.measure(name)
+	}
+}
+
+// candidate is a run that the bound may take.
+type candidate struct {
+	dir string
+	storedRun
+}
+
+// withoutNewest removes the runs that NewestGrace spares from a list that begins with the oldest.
+// Running ranks do not count as newer: their logs stay anyway.
+func (c *Cleaner) withoutNewest(all []candidate) []candidate {
+	running := map[string]bool{}
+	for _, t := range c.tracker.allTracked() {
+		running[t.path] = running[t.path] || !t.ended.Load()
+	}
+	newest, spared := "", map[uint32]bool{}
+	for i, r := range slices.Backward(all) {
+		if running[filepath.Join(c.logs.Dir, r.dir, r.name())] {
+			continue
+		}
+		if newest == "" && time.Since(r.modified).Abs() >= NewestGrace {
+			break
+		}
+		if newest = cmp.Or(newest, r.dir); r.dir == newest && !spared[r.rank] {
+			spared[r.rank], all = true, slices.Delete(all, i, i+1)
+		}
+	}
+	return all
+}
+
+// trim deletes the oldest runs until the logs are a tenth below a bound, so that the next run need
+// not trim again.
+func (c *Cleaner) trim(ctx context.Context, bound usage, urgent bool) (deleted bool) {
+	var all []candidate
+	for name, d := range c.dirs {
+		for _, r := range d.runs {
+			all = append(all, candidate{name, r})
+		}
+		c.deleteIfEmpty(name)
+	}
+	slices.SortFunc(all, func(a, b candidate) int { return a.modified.Compare(b.modified) })
+	if !urgent {
+		all = c.withoutNewest(all)
+	}
+	open := filesOfKeepers()
+	goal, before, runs := bound.minus(usage{bound.bytes / 10, bound.files / 10}), c.used, 0
+	for _, r := range all {
+		if c.used.within(goal) || ctx.Err() != nil {
+			break
+		}
+		d := c.dirs[r.dir]
+		err := c.deleteRun(r.dir, r.storedRun, open)
+		if d == nil || err != nil && !errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		d.runs = slices.DeleteFunc(d.runs, func(other storedRun) bool { return other == r.storedRun })
+		c.used, runs = c.used.minus(r.used), runs+1
+		c.deleteIfEmpty(r.dir)
+	}
+	if runs > 0 {
+		c.log.Info("deleted the oldest logs, since all exceeded their bound (--log-dir-bytes)", "runs", runs, "bytes", before.bytes-c.used.bytes)
+	}
+	return runs > 0
+}
+
+// deleteRun deletes the files of a run, unless it runs or the servers lack its end. open is as for
+// unlinkRun. The caller updates the index.
+func (c *Cleaner) deleteRun(name string, r storedRun, open map[fileID]bool) error {
+	log := filepath.Join(c.logs.Dir, name, logName(r.rank))
+	isRun := func(t *tracked) bool { return t.path == log && (r.serial == 0 || r.serial == t.run.Serial) }
+	c.tracker.renaming.Lock()
+	release, err := func() {}, errLogInUse
+	if !slices.ContainsFunc(c.tracker.allTracked(), isRun) {
+		release, err = c.logs.unlinkRun(name, r, open)
+	}
+	c.tracker.renaming.Unlock()
+	release()
+	if err != nil && !errors.Is(err, errLogInUse) && !errors.Is(err, fs.ErrNotExist) {
+		c.log.Debug("deleting a log failed", "log", log, "error", err)
+	}
+	return err
+}
+
+// deleteIfEmpty deletes a directory without runs. That of a world that may run here again stays,
+// since it has the serials of the runs.
+func (c *Cleaner) deleteIfEmpty(name string) {
+	d := c.dirs[name]
+	if d == nil || len(d.runs) > 0 || d.created != 0 && (d.fate == nil || d.fate.GetKind() == musterv1.LogFates_KIND_KEPT) {
+		return
+	}
+	c.tracker.renaming.Lock()
+	if !slices.ContainsFunc(c.tracker.allTracked(), func(t *tracked) bool { return c.logs.nameOf(t.path) == name }) {
+		c.logs.removeDir(name)
+	}
+	c.tracker.renaming.Unlock()
+	c.measure(name)
+}

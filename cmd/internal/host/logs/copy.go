@@ -1,0 +1,189 @@
+package logs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"time"
+
+	"muster/cmd/internal/keeper"
+)
+
+// Copy writes the last lines of a log (all for a negative number), also those in the file that was
+// rotated last. With follow it goes on with what is added until ctx ends, also when the file is
+// emptied, rotated, or not there yet.
+func Copy(ctx context.Context, out io.Writer, path string, last int, follow bool) error {
+	t := &tail{path: path, out: out}
+	defer t.close()
+	if err := t.open(last); err != nil && (!follow || !errors.Is(err, fs.ErrNotExist)) {
+		return fmt.Errorf("log: %w", err)
+	}
+	for {
+		ended := !follow || ctx.Err() != nil // before the read, which then has all output
+		if err := t.copy(); err != nil {
+			return fmt.Errorf("log: %w", err)
+		}
+		if ended {
+			return nil
+		}
+		select {
+		case <-ctx.Done(): // once more, for what was written before the end
+		case <-time.After(followInterval):
+		}
+	}
+}
+
+// tail reads a growing file.
+type tail struct {
+	path string
+	file *os.File
+	out  io.Writer
+	// noted is the size that the file has with the note of a gap. That note was written already.
+	noted int64
+}
+
+func (t *tail) open(last int) error {
+	f, err := os.Open(t.path)
+	if err != nil {
+		return err
+	}
+	t.file = f
+	found := 0
+	if last >= 0 {
+		if found, err = seekLines(f, last); err != nil || found == last {
+			return err
+		}
+		last -= found
+	}
+	return t.copyRotated(last)
+}
+
+// copyRotated writes the last lines of the file that was full before this one.
+func (t *tail) copyRotated(last int) error {
+	older, err := os.Open(keeper.RotatedLog(t.path))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer older.Close()
+	if now, err := os.Stat(t.path); err != nil || !isSameFile(now, t.file) {
+		return err // rotated meanwhile: what is older has gone
+	}
+	if last >= 0 {
+		if _, err := seekLines(older, last); err != nil {
+			return err
+		}
+	}
+	_, err = io.Copy(t.out, older)
+	return err
+}
+
+func isSameFile(info fs.FileInfo, f *os.File) bool {
+	ours, err := f.Stat()
+	return err == nil && os.SameFile(info, ours)
+}
+
+// copy writes what was added. A file that is shorter than what was read was emptied; one that has
+// another identity than the path's was rotated.
+func (t *tail) copy() error {
+	for {
+		if t.file == nil {
+			f, err := os.Open(t.path)
+			if errors.Is(err, fs.ErrNotExist) {
+				return nil
+			}
+			if err != nil {
+				return err
+			}
+			t.file = f
+		}
+		at, err := t.file.Seek(0, io.SeekCurrent)
+		if err != nil {
+			return err
+		}
+		ours, err := t.file.Stat()
+		if err != nil {
+			return err
+		}
+		if ours.Size() < at {
+			at, t.noted = 0, 0
+		}
+		if err := t.copyFrom(at, ours); err != nil {
+			return err
+		}
+		if now, err := os.Stat(t.path); err != nil || os.SameFile(now, ours) {
+			return nil
+		}
+		if ours, err = t.file.Stat(); err == nil { // what was added before the rotation
+			at, _ = t.file.Seek(0, io.SeekCurrent)
+			err = t.copyFrom(at, ours)
+		}
+		if err != nil {
+			return err
+		}
+		t.close()
+		t.file, t.noted = nil, 0
+	}
+}
+
+// copyFrom writes the file from an offset up to the size in info, and the note of a gap at its end.
+func (t *tail) copyFrom(at int64, info fs.FileInfo) error {
+	size := info.Size()
+	at = min(max(at, t.noted), size)
+	if _, err := t.file.Seek(at, io.SeekStart); err != nil {
+		return err
+	}
+	if _, err := io.Copy(t.out, io.LimitReader(t.file, size-at)); err != nil || size < t.noted {
+		return err
+	}
+	note := gapNoteOf(t.file, info)
+	if note == "" {
+		return nil
+	}
+	t.noted = size + int64(len(note))
+	_, err := io.WriteString(t.out, note)
+	return err
+}
+
+func (t *tail) close() {
+	if t.file != nil {
+		_ = t.file.Close()
+	}
+}
+
+// seekLines sets the offset of f to the start of its last lines, and returns how many there are.
+func seekLines(f interface {
+	io.Seeker
+	io.ReaderAt
+}, last int) (found int, err error) {
+	const block = 64 << 10
+	size, err := f.Seek(0, io.SeekEnd)
+	if err != nil || last == 0 || size == 0 {
+		return 0, err
+	}
+	buf := make([]byte, block)
+	for end := size; end > 0; {
+		start := max(0, end-block)
+		n, err := f.ReadAt(buf[:end-start], start)
+		if err != nil && err != io.EOF {
+			return 0, err
+		}
+		for i := n - 1; i >= 0; i-- {
+			if buf[i] != '\n' || start+int64(i) == size-1 {
+				continue // the end of the last line
+			}
+			if found++; found == last {
+				_, err = f.Seek(start+int64(i)+1, io.SeekStart)
+				return found, err
+			}
+		}
+		end = start
+	}
+	_, err = f.Seek(0, io.SeekStart)
+	return found + 1, err
+}

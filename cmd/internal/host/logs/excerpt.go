@@ -1,0 +1,241 @@
+package logs
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+	"sort"
+	"syscall"
+	"time"
+
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+	"muster/system/output/bounds"
+)
+
+// runLog is the output of a run at one moment: the rotated file, if there is one, the present one,
+// and the end that the disk has refused. Its offsets count from the start of the run.
+type runLog []*logPart
+
+type logFile interface {
+	io.ReaderAt
+	io.Closer
+}
+
+type logPart struct {
+	file, times logFile
+	from, to    int64
+	marks       int
+	modifiedMs  int64
+	gapNote     string // follows the file
+	// undated is true if the time of the part is unknown. Writes that fail change a file's time, too.
+	undated bool
+}
+
+// memoryPart returns output that was written at once.
+func memoryPart(from int64, data []byte, unixMs int64) *logPart {
+	return &logPart{file: inMemory(data), times: inMemory(nil), from: from, to: from + int64(len(data)), marks: 1, modifiedMs: unixMs}
+}
+
+// gapNoteOf returns the text that readers add to a log whose disk refuses writes.
+func gapNoteOf(log io.ReaderAt, info fs.FileInfo) string {
+	if info.Mode()&keeper.GapMode == 0 {
+		return ""
+	}
+	return keeper.MissingGapNote(log, info.Size())
+}
+
+// unwritten is the end of a run's output that the disk has refused.
+type unwritten struct {
+	keeper.Unwritten
+	endedMs int64
+}
+
+func newUnwritten(u *keeper.Unwritten) *unwritten { return &unwritten{*u, time.Now().UnixMilli()} }
+
+// continued returns l with the end that its files lack. l may be empty.
+func (l runLog) continued(u *unwritten) runLog {
+	if len(l) > 0 {
+		if known := l.size() - u.Offset; 0 <= known && known <= int64(len(u.Data)) {
+			return append(l, memoryPart(l.size(), u.Data[known:], u.endedMs))
+		}
+	}
+	l.close()
+	return runLog{memoryPart(u.Offset, u.Data, u.endedMs)}
+}
+
+var errRotating = errors.New("the log is being rotated")
+
+// openRunLog opens the files of a log.
+func openRunLog(path string) (runLog, error) {
+	present, err := openPart(path)
+	if err != nil {
+		if _, missing := os.Stat(keeper.RotatedLog(path)); missing == nil && errors.Is(err, fs.ErrNotExist) {
+			return nil, errRotating
+		}
+		return nil, err
+	}
+	l := runLog{present}
+	if older, err := openPart(keeper.RotatedLog(path)); err == nil {
+		if older.to == present.from {
+			l = runLog{older, present}
+		} else {
+			runLog{older}.close()
+		}
+	}
+	if now, err := os.Stat(path); err != nil || !isSameFile(now, present.file.(*os.File)) {
+		l.close()
+		return nil, errRotating
+	}
+	if present.gapNote != "" {
+		_, lastMs := present.mark(present.marks - 1)
+		note := memoryPart(present.to, []byte(present.gapNote), lastMs)
+		note.undated = true
+		l = append(l, note)
+	}
+	return l, nil
+}
+
+// openRegular refuses links and FIFOs, which a program may have put in the place of its log.
+func openRegular(path string) (*os.File, fs.FileInfo, error) {
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return nil, nil, err
+	}
+	info, err := f.Stat()
+	if err != nil || !info.Mode().IsRegular() {
+		_ = f.Close()
+		return nil, nil, cmp.Or(err, fmt.Errorf("%s is not a regular file", path))
+	}
+	return f, info, nil
+}
+
+func openPart(path string) (*logPart, error) {
+	file, info, err := openRegular(path)
+	if err != nil {
+		return nil, err
+	}
+	p := &logPart{file: file, times: inMemory(nil), marks: 1, modifiedMs: info.ModTime().UnixMilli(), gapNote: gapNoteOf(file, info)}
+	p.undated = info.Mode()&keeper.GapMode != 0
+	if times, info, err := openRegular(keeper.TimesOf(path)); err == nil {
+		p.times, p.marks = times, max(int(info.Size()/keeper.MarkBytes), 1)
+		p.undated = p.undated && info.Size() < keeper.MarkBytes
+	}
+	p.from, _ = p.mark(0)
+	p.to = p.from + info.Size()
+	return p, nil
+}
+
+// mark returns a mark. A log without marks was written at once.
+func (p *logPart) mark(i int) (offset, unixMs int64) {
+	var b [keeper.MarkBytes]byte
+	if _, err := p.times.ReadAt(b[:], int64(i)*keeper.MarkBytes); err != nil {
+		return p.from, p.modifiedMs
+	}
+	return int64(min(binary.LittleEndian.Uint64(b[:]), bounds.MaxOffset)), int64(binary.LittleEndian.Uint64(b[8:]))
+}
+
+func (l runLog) close() {
+	for _, p := range l {
+		_ = p.file.Close()
+		_ = p.times.Close()
+	}
+}
+
+func (l runLog) size() int64 { return l[len(l)-1].to }
+
+// ReadAt implements io.ReaderAt.
+func (l runLog) ReadAt(b []byte, offset int64) (n int, err error) {
+	for _, p := range l {
+		if at := offset + int64(n); p.from <= at && at < p.to {
+			got, err := p.file.ReadAt(b[n:n+int(min(int64(len(b)-n), p.to-at))], at-p.from)
+			if n += got; err != nil {
+				return n, err
+			}
+		}
+	}
+	if n < len(b) {
+		return n, io.EOF
+	}
+	return n, nil
+}
+
+// read returns the part of [from, to) that is kept, or its first MaxExcerpt bytes.
+func (l runLog) read(from, to int64) (*musterv1.Excerpt, error) {
+	from = min(max(from, l[0].from), l.size())
+	e := &musterv1.Excerpt{Offset: from, Size: l.size(), Data: make([]byte, max(min(to-from, l.size()-from, bounds.MaxExcerpt), 0))}
+	_, err := l.ReadAt(e.Data, from)
+	return e, err
+}
+
+// readMarked is read with marks. It omits the start of the range if that has too many.
+func (l runLog) readMarked(from, to int64) (*musterv1.Excerpt, error) {
+	var marks, times []int64
+	start := to
+	for _, p := range slices.Backward(l) {
+		i := sort.Search(p.marks, func(i int) bool { offset, _ := p.mark(i); return offset >= to })
+		for ; i > 0 && start > from && len(marks) < bounds.MaxMarks; i-- {
+			if offset, at := p.mark(i - 1); offset < start {
+				start, marks, times = offset, append(marks, offset), append(times, at)
+			}
+		}
+	}
+	slices.Reverse(marks)
+	slices.Reverse(times)
+	e, err := l.read(max(from, start), to)
+	e.Marks, e.UnixMs = marks, times
+	return e, err
+}
+
+// offsetAfter returns the offset of the first write after a time.
+func (l runLog) offsetAfter(unixMs int64) int64 {
+	for _, p := range l {
+		if i := sort.Search(p.marks, func(i int) bool { _, at := p.mark(i); return at > unixMs }); i < p.marks && !p.undated {
+			offset, _ := p.mark(i)
+			return min(offset, p.to)
+		}
+	}
+	return l.size()
+}
+
+// gapLeadMs is less than the time before a failure whose output the leader shows.
+const gapLeadMs = 5000
+
+// redateGap moves the note of a gap that lasts at some time close to that time. Else the output
+// around a failure would omit the note of a long gap, and the rank would seem silent.
+func redateGap(e *musterv1.Excerpt, unixMs int64) {
+	note := keeper.GapNote[1:]
+	if len(e.Marks) == 0 || !bytes.HasSuffix(e.Data, []byte(note)) {
+		return
+	}
+	start := e.Offset + int64(len(e.Data)-len(note))
+	at := min(max(e.UnixMs[len(e.UnixMs)-1], unixMs-gapLeadMs), unixMs)
+	before, _ := slices.BinarySearch(e.Marks, start)
+	first := max(before+1-bounds.MaxMarks, 0)
+	e.Marks, e.UnixMs = append(e.Marks[first:before], start), append(e.UnixMs[first:before], at)
+}
+
+// excerpt returns the output that a query selects.
+func (l runLog) excerpt(q *musterv1.OutputQuery) (*musterv1.Excerpt, error) {
+	switch {
+	case q.GetUntilUnixMs() != 0:
+		to := l.offsetAfter(q.UntilUnixMs)
+		e, err := l.readMarked(to-bounds.MaxExcerpt, to)
+		redateGap(e, q.UntilUnixMs)
+		return e, err
+	case q.LastLines != nil:
+		kept := io.NewSectionReader(l, l[0].from, l.size()-l[0].from)
+		if _, err := seekLines(kept, int(q.GetLastLines())); err != nil {
+			return nil, err
+		}
+		at, _ := kept.Seek(0, io.SeekCurrent)
+		return l.read(l[0].from+at, l.size())
+	}
+	return l.read(q.GetOffset(), l.size())
+}

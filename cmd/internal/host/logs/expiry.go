@@ -1,0 +1,149 @@
+package logs
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"time"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/system/output/bounds"
+	"muster/transport/client"
+)
+
+const (
+	// The pause between two rounds of questions to the leader grows with their worlds, which bounds
+	// its load.
+	fatesInterval, fatesPausePerWorld, longestFatesPause = 5 * time.Second, 10 * time.Millisecond, time.Minute
+	// fatesTimeout bounds the wait for one answer. Tails wait meanwhile.
+	fatesTimeout = 5 * time.Second
+)
+
+// askFates is client.Member.LogFates.
+type askFates func(context.Context, []*musterv1.LogFatesQuery_World) (*musterv1.LogFates, error)
+
+// followFates deletes the logs of worlds that were deleted, or whose retention has passed, until
+// ctx ends. The host asks and stores no answer, so it misses nothing while it is away.
+func (c *Cleaner) followFates(ctx context.Context, m *client.Member) {
+	ask := func(ctx context.Context, worlds []*musterv1.LogFatesQuery_World) (*musterv1.LogFates, error) {
+		c.tracker.sending.Lock()
+		defer c.tracker.sending.Unlock()
+		ctx, cancel := context.WithTimeout(ctx, fatesTimeout)
+		defer cancel()
+		return m.LogFates(ctx, worlds)
+	}
+	for asked := 0; ; asked = c.expire(ctx, ask) {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(min(fatesInterval+time.Duration(asked)*fatesPausePerWorld, longestFatesPause)):
+		}
+	}
+}
+
+// expire is one round of followFates. It returns the number of worlds that it has asked about.
+func (c *Cleaner) expire(ctx context.Context, ask askFates) (asked int) {
+	if !c.hasFates() {
+		return 0
+	}
+	now, err := ask(ctx, nil)
+	if err != nil {
+		return 0
+	}
+	open := c.undecided(now)
+	for names := range slices.Chunk(slices.Collect(maps.Keys(open)), bounds.MaxFates) {
+		var worlds []*musterv1.LogFatesQuery_World
+		for _, name := range names {
+			worlds = append(worlds, open[name])
+		}
+		answer, err := ask(ctx, worlds)
+		if err != nil || answer.GetEpoch() != now.GetEpoch() {
+			return len(open)
+		}
+		c.decide(names, worlds, answer)
+	}
+	for name, created := range c.expired(now) {
+		if ctx.Err() == nil {
+			c.deleteWorld(name, created)
+		}
+	}
+	return len(open)
+}
+
+// hasFates reports whether the leader can know the fate of any directory.
+func (c *Cleaner) hasFates() bool {
+	c.indexing.Lock()
+	defer c.indexing.Unlock()
+	for _, d := range c.dirs {
+		if d.created != 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// undecided returns the worlds whose fate may have changed, by the names of their directories.
+func (c *Cleaner) undecided(now *musterv1.LogFates) map[string]*musterv1.LogFatesQuery_World {
+	c.indexing.Lock()
+	defer c.indexing.Unlock()
+	open := map[string]*musterv1.LogFatesQuery_World{}
+	for name, d := range c.dirs {
+		if c.epoch != now.GetEpoch() { // a restore can bring a world back
+			d.fate = nil
+		}
+		if d.created != 0 && (d.fate == nil || d.fate.GetKind() == musterv1.LogFates_KIND_KEPT && d.askedAt != now.GetLastDropped()) {
+			parts := generationName.FindStringSubmatch(filepath.Base(name))
+			generation, _ := strconv.ParseUint(parts[1], 10, 64)
+			open[name] = &musterv1.LogFatesQuery_World{Generation: generation, Created: d.created, ClusterId: parts[2]}
+		}
+	}
+	c.epoch = now.GetEpoch()
+	return open
+}
+
+func (c *Cleaner) decide(names []string, worlds []*musterv1.LogFatesQuery_World, answer *musterv1.LogFates) {
+	c.indexing.Lock()
+	defer c.indexing.Unlock()
+	for i, name := range names {
+		if d := c.dirs[name]; d != nil && d.created == worlds[i].GetCreated() {
+			d.fate, d.askedAt = answer.GetFates()[i], answer.GetLastDropped()
+		}
+	}
+}
+
+// expired returns the directories that can go, with the numbers at which their worlds were created.
+func (c *Cleaner) expired(now *musterv1.LogFates) map[string]uint64 {
+	c.indexing.Lock()
+	defer c.indexing.Unlock()
+	expired := map[string]uint64{}
+	for name, d := range c.dirs {
+		kind := d.fate.GetKind()
+		if kind == musterv1.LogFates_KIND_GONE || kind == musterv1.LogFates_KIND_DROPPED && d.fate.GetEndedByNs() < now.GetExpiredBeforeNs() {
+			expired[name] = d.created
+		}
+	}
+	return expired
+}
+
+// deleteWorld deletes the directory of a generation. The next round takes logs that are in use now.
+func (c *Cleaner) deleteWorld(name string, created uint64) {
+	c.indexing.Lock()
+	defer c.indexing.Unlock()
+	d := c.measure(name)
+	if d == nil || d.created != created {
+		return
+	}
+	inUse := false
+	for _, r := range d.runs {
+		inUse = errors.Is(c.deleteRun(name, r, nil), errLogInUse) || inUse
+	}
+	c.measure(name)
+	c.deleteIfEmpty(name)
+	if d := c.dirs[name]; d != nil && d.created == created && len(d.runs) > 0 && !inUse {
+		c.log.Warn("the logs of a world that is gone cannot be deleted: delete them by hand", "directory", filepath.Join(c.logs.Dir, name))
+		d.fate = &musterv1.LogFates_Fate{}
+	}
+}

@@ -1,0 +1,244 @@
+package logs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"muster/cmd/internal/atomicfile"
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// followInterval is the interval at which Copy checks a log for new output.
+const followInterval = 100 * time.Millisecond
+
+// Store has the output of ranks that ran on this machine: one file for each attempt of a rank,
+// named DIR/WORLD/GENERATION.CLUSTER/RANK.log. The files of earlier attempts are RANK.1.log,
+// RANK.2.log and so on. Store implements Output.
+type Store struct {
+	Dir string
+	// MaxBytes bounds all logs in Dir; 0 = see defaultBound.
+	MaxBytes int64
+
+	private bool // Dir is in the state directory, so it has no files of others
+}
+
+const (
+	// latestFile names the directory of the world's generation that ran last. The first run of a world
+	// does not write it.
+	latestFile = "latest"
+	// endedFile is in the directory of a generation that has ended here.
+	endedFile = "ended"
+	// createdFile is in the directory of a generation, and has its SpawnOrder.created. Without it, the
+	// cluster cannot prove what became of the world.
+	createdFile = "created"
+	// runsSuffix replaces ".log" in the name of a file whose size is the highest serial of a deleted
+	// run. The file is sparse, so a full disk accepts it.
+	runsSuffix = ".runs"
+)
+
+// Open returns the file for a rank that is about to start.
+func (l Store) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, error) {
+	world := filepath.Join(l.Dir, order.GetProc().GetWorld())
+	generation := fmt.Sprintf("%d.%s", order.GetGeneration(), order.GetClusterId())
+	path := l.Path(order.GetProc().GetWorld(), generation, order.GetProc().GetRank())
+	if os.Mkdir(world, 0o750) == nil && os.Mkdir(filepath.Dir(path), 0o750) == nil { // there are no earlier logs
+		noteCreated(filepath.Dir(path), order.GetCreated())
+		return path, nil, nil
+	}
+	err := os.MkdirAll(filepath.Dir(path), 0o750)
+	if latest, _ := os.ReadFile(filepath.Join(world, latestFile)); err == nil && string(latest) != generation {
+		err = atomicfile.WriteUnsynced(filepath.Join(world, latestFile), []byte(generation))
+	}
+	if err == nil {
+		_ = os.Remove(filepath.Join(filepath.Dir(path), endedFile))
+		noteCreated(filepath.Dir(path), order.GetCreated())
+		err = setAside(path)
+	}
+	if err != nil {
+		return "", nil, fmt.Errorf("its log: %w", err)
+	}
+	return path, nil, nil
+}
+
+// noteCreated writes the createdFile of a directory. If two worlds with the same name and
+// generation use the directory, the file is empty, and neither takes the logs of the other with it.
+// An error only leaves the logs to the bound.
+func noteCreated(dir string, created uint64) {
+	path, text := filepath.Join(dir, createdFile), fmt.Sprintln(created)
+	switch known, _ := lastBytesOf(path, 32); {
+	case created == 0 || string(known) == text:
+	case len(known) > 0:
+		_ = os.Truncate(path, 0)
+	default:
+		f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o640)
+		if err != nil {
+			return
+		}
+		if _, err := f.WriteString(text); errors.Join(err, f.Close()) != nil {
+			_ = os.Remove(path) // the next call tries again
+		}
+	}
+}
+
+// Started implements Output.
+func (Store) Started(uint32) {}
+
+// OpenLog opens DIR/RANK.log for a new run, like a log that Open returns. See keeper.OpenLog.
+func OpenLog(dir string, rank uint32, limit int64) (io.WriteCloser, error) {
+	path := filepath.Join(dir, logName(rank))
+	if err := setAside(path); err != nil {
+		return nil, err
+	}
+	return keeper.OpenLog(path, limit)
+}
+
+// setAside renames the log of an earlier attempt.
+func setAside(path string) error {
+	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	earlier := earlierLog(path, serialOf(path))
+	for _, names := range [][2]string{{keeper.RotatedLog(path), keeper.RotatedLog(earlier)}, {path, earlier}} {
+		err := os.Rename(names[0], names[1])
+		if err == nil {
+			err = os.Rename(keeper.TimesOf(names[0]), keeper.TimesOf(names[1]))
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}
+
+// earlierLog returns the name that the log of a run gets when the next run starts.
+func earlierLog(path string, serial uint32) string {
+	return fmt.Sprintf("%s.%d.log", strings.TrimSuffix(path, ".log"), serial)
+}
+
+// serialOf returns the number of the latest run of a rank on this machine, from 1.
+func serialOf(path string) uint32 {
+	for serial := deletedRuns(path) + 1; ; serial++ {
+		if _, err := os.Stat(earlierLog(path, serial)); err != nil {
+			return serial
+		}
+	}
+}
+
+func runsFile(path string) string { return strings.TrimSuffix(path, ".log") + runsSuffix }
+
+// deletedRuns returns the highest serial of the deleted runs of a rank; 0 if there is none.
+func deletedRuns(path string) uint32 {
+	info, err := os.Lstat(runsFile(path))
+	if err != nil || !info.Mode().IsRegular() {
+		return 0
+	}
+	return uint32(min(info.Size(), math.MaxInt32))
+}
+
+// noteDeleted keeps later runs from the serial of a deleted one. Else a reader that asks for the
+// deleted run would get their output.
+func noteDeleted(path string, serial uint32) error {
+	if serial <= deletedRuns(path) {
+		return nil
+	}
+	f, err := os.OpenFile(runsFile(path), os.O_WRONLY|os.O_CREATE|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0o640)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Truncate(int64(serial)), f.Close())
+}
+
+// LastLines are the last lines of a rank that has ended.
+func (l Store) LastLines(order *musterv1.SpawnOrder) string {
+	return lastLinesOf(filepath.Join(l.Dir, DirOf(order), logName(order.GetProc().GetRank())))
+}
+
+// Close marks the logs of a world as complete.
+func (l Store) Close(world string) {
+	generation, err := l.Latest(world, 0)
+	if err != nil {
+		return
+	}
+	if f, err := os.OpenFile(filepath.Join(l.Dir, world, generation, endedFile), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600); err == nil {
+		_ = f.Close()
+	}
+}
+
+// UntilClosed returns a context that ends when the logs of a generation are complete.
+func (l Store) UntilClosed(ctx context.Context, world, generation string) context.Context {
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		defer cancel()
+		for ctx.Err() == nil {
+			if _, err := os.Stat(filepath.Join(l.Dir, world, generation, endedFile)); err == nil {
+				return
+			}
+			time.Sleep(followInterval)
+		}
+	}()
+	return ctx
+}
+
+// Latest is the generation of a world that ran here last, or the newest with a number.
+func (l Store) Latest(world string, number uint64) (generation string, err error) {
+	latest, err := os.ReadFile(filepath.Join(l.Dir, world, latestFile))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return "", fmt.Errorf("logs: %w", err)
+	}
+	if err == nil && (number == 0 || strings.HasPrefix(string(latest), fmt.Sprintf("%d.", number))) {
+		return string(latest), nil
+	}
+	entries, _ := os.ReadDir(filepath.Join(l.Dir, world)) // latestFile may be missing
+	highest := uint64(0)
+	for _, e := range entries {
+		digits, _, dotted := strings.Cut(e.Name(), ".")
+		if n, err := strconv.ParseUint(digits, 10, 64); err == nil && dotted && e.IsDir() && (n == number || number == 0 && n >= highest) {
+			generation, highest = e.Name(), n
+		}
+	}
+	if generation == "" {
+		return "", fmt.Errorf("no logs of world %s in %s: omit --state-dir and --log-dir to read them through the cluster", world, l.Dir)
+	}
+	return generation, nil
+}
+
+// Ranks are those of a world's generation that have logs here, ascending.
+func (l Store) Ranks(world, generation string) ([]uint32, error) {
+	entries, err := os.ReadDir(filepath.Join(l.Dir, world, generation))
+	if err != nil {
+		return nil, fmt.Errorf("logs: %w", err)
+	}
+	var ranks []uint32
+	for _, e := range entries {
+		name, ok := strings.CutSuffix(e.Name(), ".log")
+		if n, err := strconv.ParseUint(name, 10, 32); err == nil && ok {
+			ranks = append(ranks, uint32(n))
+		}
+	}
+	slices.Sort(ranks)
+	return ranks, nil
+}
+
+// Path is where the log of a rank is, or would be.
+func (l Store) Path(world, generation string, rank uint32) string {
+	return filepath.Join(l.Dir, world, generation, logName(rank))
+}
+
+func logName(rank uint32) string { return strconv.FormatUint(uint64(rank), 10) + ".log" }
+
+// DirOf returns the directory of an order's generation below Store.Dir.
+func DirOf(order *musterv1.SpawnOrder) string {
+	return filepath.Join(order.GetProc().GetWorld(), fmt.Sprintf("%d.%s", order.GetGeneration(), order.GetClusterId()))
+}

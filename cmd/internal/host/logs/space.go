@@ -1,0 +1,66 @@
+package logs
+
+import (
+	"io/fs"
+	"math"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"muster/cmd/internal/host/machine"
+)
+
+// leastBound is the space that logs may take of a large disk, however full it is. Deleting less
+// would help no one.
+var leastBound = usage{bytes: 64 << 20, files: 10_000}
+
+// defaultBound returns the space that logs may take: a quarter of their file system, and no more
+// than they leave free. A total of 0 means that the file system has no limit.
+func defaultBound(used, free, total usage) usage {
+	bound := func(used, free, total, least int64) int64 {
+		if total == 0 {
+			return math.MaxInt64
+		}
+		return max(min(total/4, used/2+free/2), min(total/100, least))
+	}
+	return usage{bound(used.bytes, free.bytes, total.bytes, leastBound.bytes), bound(used.files, free.files, total.files, leastBound.files)}
+}
+
+// bound returns the space that the logs may take. With probe it tries a write, since the free space
+// of a file system does not show a quota.
+func (l Store) bound(used usage, probe bool) usage {
+	if l.MaxBytes > 0 {
+		return usage{l.MaxBytes, math.MaxInt64}
+	}
+	free, total := machine.SpaceOf(l.Dir)
+	if probe && machine.IsFull(machine.ProbeDir(l.Dir)) {
+		free.Bytes = 0
+	}
+	return defaultBound(used, usage{free.Bytes, free.Files}, usage{total.Bytes, total.Files})
+}
+
+type fileID struct{ device, inode uint64 }
+
+func idOf(info fs.FileInfo) fileID {
+	stat := info.Sys().(*syscall.Stat_t)
+	return fileID{uint64(stat.Dev), stat.Ino}
+}
+
+// filesOfKeepers returns the files that the keepers of this machine have open. Those of an older
+// release do not lock their logs, and may belong to another agent.
+func filesOfKeepers() map[fileID]bool {
+	open := map[fileID]bool{}
+	names, _ := filepath.Glob("/proc/[0-9]*/comm")
+	for _, name := range names {
+		if comm, _ := os.ReadFile(name); string(comm) != "rank-keeper\n" {
+			continue
+		}
+		descriptors, _ := filepath.Glob(filepath.Join(filepath.Dir(name), "fd", "*"))
+		for _, fd := range descriptors {
+			if info, err := os.Stat(fd); err == nil {
+				open[idOf(info)] = true
+			}
+		}
+	}
+	return open
+}

@@ -1,0 +1,273 @@
+package logs
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// The directory of logs may be shared with other files. So only regular files count that have one
+// of our names, in a directory with the id of a cluster in its name. No link is followed.
+var (
+	generationName = regexp.MustCompile(`^([1-9]\d{0,18})(?:\.([0-9a-f]{16}))?$`)
+	runFileName    = regexp.MustCompile(`^(0|[1-9]\d{0,8})(?:\.([1-9]\d{0,8}))?\.log(?:\.1)?(?:\.times)?$`)
+	noteFileName   = regexp.MustCompile(`^(` + endedFile + `|` + createdFile + `|\d+\` + runsSuffix + `)$`)
+)
+
+var errLogInUse = errors.New("the log is in use")
+
+// usage is space on a disk.
+type usage struct{ bytes, files int64 }
+
+func usageOf(info fs.FileInfo) usage { return usage{info.Sys().(*syscall.Stat_t).Blocks * 512, 1} }
+
+func (u usage) plus(v usage) usage  { return usage{u.bytes + v.bytes, u.files + v.files} }
+func (u usage) minus(v usage) usage { return usage{u.bytes - v.bytes, u.files - v.files} }
+func (u usage) within(v usage) bool { return u.bytes <= v.bytes && u.files <= v.files }
+
+// storedRun is the files of one run.
+type storedRun struct {
+	rank, serial uint32 // serial is 0 for the latest run of the rank
+	used         usage
+	modified     time.Time
+}
+
+func (r storedRun) name() string {
+	if r.serial == 0 {
+		return logName(r.rank)
+	}
+	return earlierLog(logName(r.rank), r.serial)
+}
+
+// storedDir is the directory of a generation. Its name is WORLD/GENERATION.CLUSTER.
+type storedDir struct {
+	runs    []storedRun
+	notes   usage  // of the directory itself, and the files that belong to no run
+	created uint64 // from createdFile; 0 if unknown
+
+	fate    *musterv1.LogFates_Fate // nil until the leader was asked
+	askedAt uint64                  // LogFates.last_dropped of that answer
+}
+
+func (d *storedDir) used() (sum usage) {
+	if d == nil {
+		return sum
+	}
+	for _, r := range d.runs {
+		sum = sum.plus(r.used)
+	}
+	return sum.plus(d.notes)
+}
+
+// nameOf returns the name of the directory that has a log.
+func (l Store) nameOf(log string) string {
+	name, _ := filepath.Rel(l.Dir, filepath.Dir(log))
+	return name
+}
+
+// isGeneration reports whether a directory has the name of a generation. The release 5adcc2c named
+// it by a number alone, which proves nothing in a directory that others use too.
+func (l Store) isGeneration(name string) bool {
+	parts := generationName.FindStringSubmatch(name)
+	return parts != nil && (parts[2] != "" || l.private)
+}
+
+// generations returns the names of all directories of generations.
+func (l Store) generations(yield func(name string) bool) {
+	worlds, _ := os.ReadDir(l.Dir) // there may be none
+	for _, world := range worlds {
+		if !world.IsDir() {
+			continue
+		}
+		entries, _ := os.ReadDir(filepath.Join(l.Dir, world.Name()))
+		for _, e := range entries {
+			if e.IsDir() && l.isGeneration(e.Name()) && !yield(filepath.Join(world.Name(), e.Name())) {
+				return
+			}
+		}
+	}
+}
+
+// openDir opens a directory below Dir. If one of its parts is swapped for a link meanwhile, that
+// still cannot lead out of Dir.
+func (l Store) openDir(name string) (*os.Root, error) {
+	top, err := os.OpenRoot(l.Dir)
+	if err != nil {
+		return nil, err
+	}
+	defer top.Close()
+	for dir := name; dir != "."; dir = filepath.Dir(dir) {
+		if info, err := top.Lstat(dir); err != nil || !info.IsDir() {
+			return nil, fs.ErrNotExist
+		}
+	}
+	return top.OpenRoot(name)
+}
+
+// regularFiles returns a directory itself, and the regular files in it.
+func regularFiles(dir *os.Root) (self fs.FileInfo, files []fs.FileInfo, err error) {
+	f, err := dir.Open(".")
+	if err != nil {
+		return nil, nil, err
+	}
+	defer f.Close()
+	if self, err = f.Stat(); err != nil {
+		return nil, nil, err
+	}
+	names, err := f.Readdirnames(0)
+	for _, name := range names {
+		if info, err := dir.Lstat(name); err == nil && info.Mode().IsRegular() {
+			files = append(files, info)
+		}
+	}
+	return self, files, err
+}
+
+// measure reads the directory of a generation; nil if there is none that it can read.
+func (l Store) measure(name string) *storedDir {
+	if !l.isGeneration(filepath.Base(name)) {
+		return nil
+	}
+	dir, err := l.openDir(name)
+	if err != nil {
+		return nil
+	}
+	defer dir.Close()
+	self, files, err := regularFiles(dir)
+	if err != nil {
+		return nil
+	}
+	d, index := &storedDir{notes: usageOf(self)}, map[[2]uint64]int{}
+	for _, info := range files {
+		m := runFileName.FindStringSubmatch(info.Name())
+		if m == nil {
+			if noteFileName.MatchString(info.Name()) {
+				d.notes = d.notes.plus(usageOf(info))
+			}
+			if info.Name() == createdFile {
+				d.created = readCreated(filepath.Join(l.Dir, name, createdFile))
+			}
+			continue
+		}
+		rank, _ := strconv.ParseUint(m[1], 10, 32)
+		serial, _ := strconv.ParseUint(m[2], 10, 32)
+		i, known := index[[2]uint64{rank, serial}]
+		if !known {
+			i, index[[2]uint64{rank, serial}] = len(d.runs), len(d.runs)
+			d.runs = append(d.runs, storedRun{rank: uint32(rank), serial: uint32(serial)})
+		}
+		r := &d.runs[i]
+		if r.used = r.used.plus(usageOf(info)); info.ModTime().After(r.modified) {
+			r.modified = info.ModTime()
+		}
+	}
+	return d
+}
+
+// readCreated returns the number in a createdFile; 0 if it has no complete one.
+func readCreated(path string) uint64 {
+	text, _ := lastBytesOf(path, 32)
+	digits, complete := strings.CutSuffix(string(text), "\n")
+	if created, err := strconv.ParseUint(digits, 10, 64); err == nil && complete {
+		return created
+	}
+	return 0
+}
+
+// unlinkRun deletes the files of a run, unless one has changed since it was measured, is locked by
+// a keeper, or is in open. Freeing their blocks can take long, so that waits for release.
+func (l Store) unlinkRun(name string, r storedRun, open map[fileID]bool) (release func(), err error) {
+	dir, err := l.openDir(name)
+	if err != nil {
+		return func() {}, err
+	}
+	defer dir.Close()
+	var files []*os.File
+	var names []string
+	release = func() {
+		for _, f := range files {
+			_ = f.Close()
+		}
+	}
+	older := keeper.RotatedLog(r.name())
+	for _, file := range []string{older, keeper.TimesOf(older), r.name(), keeper.TimesOf(r.name())} {
+		info, err := dir.Lstat(file)
+		if err != nil || !info.Mode().IsRegular() {
+			continue
+		}
+		f, err := dir.OpenFile(file, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+		if err != nil {
+			return release, err
+		}
+		files, names = append(files, f), append(names, file)
+		if info.ModTime().After(r.modified) || keeper.IsWritten(f) || open[idOf(info)] {
+			return release, errLogInUse
+		}
+	}
+	if len(names) == 0 {
+		return release, fs.ErrNotExist
+	}
+	log, serial := filepath.Join(l.Dir, name, logName(r.rank)), r.serial
+	if serial == 0 {
+		serial = serialOf(log)
+	}
+	if noteDeleted(log, serial) != nil { // the disk may lack an inode
+		closeFiles := release
+		release = func() { closeFiles(); _ = noteDeleted(log, serial) }
+	}
+	for _, file := range names {
+		err = errors.Join(err, dir.Remove(file))
+	}
+	return release, err
+}
+
+// removeDir deletes the directory of a generation that has no runs, and that of its world if that
+// is empty then. Directories with the files of others stay.
+func (l Store) removeDir(name string) {
+	dir, err := l.openDir(name)
+	if err != nil {
+		return
+	}
+	defer dir.Close()
+	_, files, err := regularFiles(dir)
+	if err != nil || slices.ContainsFunc(files, func(f fs.FileInfo) bool { return runFileName.MatchString(f.Name()) }) {
+		return
+	}
+	for _, info := range files {
+		if noteFileName.MatchString(info.Name()) {
+			_ = dir.Remove(info.Name())
+		}
+	}
+	world, err := l.openDir(filepath.Dir(name))
+	if err != nil {
+		return
+	}
+	defer world.Close()
+	_ = world.Remove(filepath.Base(name))
+	if latest, _ := lastBytesOf(filepath.Join(l.Dir, filepath.Dir(name), latestFile), 64); string(latest) == filepath.Base(name) {
+		_ = world.Remove(latestFile)
+	}
+	_ = syscall.Rmdir(filepath.Join(l.Dir, filepath.Dir(name)))
+}
+
+// Changed returns when the directory of a generation last changed; zero only if it has gone.
+func (l Store) Changed(name string) time.Time {
+	info, err := os.Lstat(filepath.Join(l.Dir, name))
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return time.Time{}
+	case err != nil:
+		return time.Now()
+	}
+	return info.ModTime()
+}

@@ -1,0 +1,317 @@
+package logs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+	"google.golang.org/protobuf/proto"
+
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+	"muster/system/output/bounds"
+	"muster/transport/client"
+)
+
+// rotationPatience is how long a reader waits for a keeper to rotate a log.
+const rotationPatience = 500 * time.Millisecond
+
+var errNoLogs = errors.New("its 'muster run' prints the output, and shares only its end, with --servers and without --secret-env")
+
+// Output decides where the output of ranks goes.
+type Output interface {
+	// Open returns the log of a rank that is about to start, or the files that its program gets.
+	Open(order *musterv1.SpawnOrder) (log string, files *keeper.Files, err error)
+	// Started is called when the program of a rank runs. Until then, Open may be called again for it.
+	Started(rank uint32)
+	// LastLines are the last lines that the rank wrote. It is called when the rank has ended.
+	LastLines(order *musterv1.SpawnOrder) string
+	// Close is called when the ranks of a world have ended and no other one will start.
+	Close(world string)
+}
+
+// Tracker follows the output of each run until the servers have its end, and reads it for them.
+// Safe for concurrent use.
+type Tracker struct {
+	output    Output
+	isRunning func(order uint64) bool
+
+	sending  sync.Mutex // held while tails are sent
+	renaming sync.Mutex // held while logs are set aside or opened
+
+	mu      sync.Mutex
+	tracked map[uint64]*tracked // by spawn order
+	touched map[string]bool     // directories in which a run has started or ended, for the Cleaner
+}
+
+// NewTracker returns a tracker. isRunning reports whether the program of a spawn order runs.
+func NewTracker(output Output, isRunning func(order uint64) bool) *Tracker {
+	return &Tracker{output: output, isRunning: isRunning, tracked: map[uint64]*tracked{}, touched: map[string]bool{}}
+}
+
+// Open calls Output.Open while no log is being opened or deleted.
+func (k *Tracker) Open(order *musterv1.SpawnOrder) (log string, files *keeper.Files, err error) {
+	k.renaming.Lock()
+	defer k.renaming.Unlock()
+	return k.output.Open(order)
+}
+
+// tracked is a run that may have output that the servers lack.
+type tracked struct {
+	run    *musterv1.OutputRun // never changes
+	path   string
+	recent *Recent      // not nil: there is no file
+	sent   atomic.Int64 // the offset that the servers have confirmed
+	ended  atomic.Bool
+	seen   unix.Stat_t // of the log at that offset; guarded by Tracker.sending
+
+	unwritten atomic.Pointer[unwritten] // nil unless the run has ended in a gap
+}
+
+// pathOf returns the log of the latest run of a rank.
+func (k *Tracker) pathOf(run *musterv1.OutputRun) (string, error) {
+	logs, ok := k.output.(Store)
+	if !ok {
+		return "", errNoLogs
+	}
+	if !filepath.IsLocal(run.GetWorld()) || strings.Contains(run.GetWorld()+run.GetClusterId(), "/") {
+		return "", errors.New("the name of the world or cluster is malformed")
+	}
+	return logs.Path(run.GetWorld(), fmt.Sprintf("%d.%s", run.GetGeneration(), run.GetClusterId()), run.GetRank()), nil
+}
+
+// Track notes a run that was started or adopted. later is the number of runs of its rank that have
+// started since.
+func (k *Tracker) Track(rank *client.Rank, later uint32) {
+	o := rank.Order
+	run := &musterv1.OutputRun{
+		World: o.GetProc().GetWorld(), Generation: o.GetGeneration(), Rank: o.GetProc().GetRank(), Order: rank.Number,
+		Attempt: o.GetAttempt(), ClusterId: o.GetClusterId(), Pass: o.GetPass(),
+	}
+	t := &tracked{run: run}
+	if r, ok := k.output.(recorder); ok {
+		t.recent = r.Recent(run.Rank)
+	}
+	if t.recent == nil {
+		var err error
+		if t.path, err = k.pathOf(run); err != nil {
+			return
+		}
+		k.renaming.Lock()
+		run.Serial = serialOf(t.path)
+		k.renaming.Unlock()
+		k.touch(t.path)
+	}
+	run.Serial -= later
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.tracked[run.Order] = t
+}
+
+func (k *Tracker) trackedRun(order uint64) *tracked {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.tracked[order]
+}
+
+func (k *Tracker) allTracked() []*tracked {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return slices.Collect(maps.Values(k.tracked))
+}
+
+// IsIdle reports whether no run can have output to send.
+func (k *Tracker) IsIdle() bool { return len(k.allTracked()) == 0 }
+
+// Untrack forgets the run of a spawn order.
+func (k *Tracker) Untrack(order uint64) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	delete(k.tracked, order)
+}
+
+// End announces the output of a run that has ended, if the servers do not know of it. The
+// tail follows later, so that it does not delay a restart.
+func (k *Tracker) End(rank *client.Rank) {
+	t := k.trackedRun(rank.Number)
+	if t == nil {
+		return
+	}
+	defer t.ended.Store(true)
+	if t.recent == nil {
+		t.restoreNotes(rank.Order.GetCreated())
+		k.touch(t.path)
+	}
+	if t.sent.Load() > 0 {
+		return
+	}
+	if t.isSilent() {
+		k.Untrack(t.run.Order)
+	} else if tail := k.tailOf(t, 0); tail != nil {
+		rank.AnnounceOutput(tail.Run, tail.Size)
+	}
+}
+
+// restoreNotes writes the files beside the log of a run that has ended, if they were deleted.
+func (t *tracked) restoreNotes(created uint64) {
+	noteCreated(filepath.Dir(t.path), created)
+	if t.run.Serial > 1 && serialOf(t.path) < t.run.Serial {
+		_ = noteDeleted(t.path, t.run.Serial-1)
+	}
+}
+
+// isSilent reports whether a run that has ended wrote nothing. It opens no file.
+func (t *tracked) isSilent() bool {
+	if t.recent != nil {
+		return t.recent.written() == 0
+	}
+	var log unix.Stat_t
+	return t.unwritten.Load() == nil && (unix.Stat(t.path, &log) != nil || !hasOutput(&log)) &&
+		unix.Stat(earlierLog(t.path, t.run.Serial), &log) != nil
+}
+
+// hasOutput reports whether a log has bytes, or keeper.GapMode.
+func hasOutput(log *unix.Stat_t) bool { return log.Size > 0 || log.Mode&unix.S_ISVTX != 0 }
+
+// hasChanged reports whether a running rank may have new output. It opens no file.
+func (t *tracked) hasChanged(now *unix.Stat_t) bool {
+	if t.recent != nil {
+		return t.recent.written() > t.sent.Load()
+	}
+	return unix.Stat(t.path, now) == nil && hasOutput(now) && (now.Size != t.seen.Size || now.Mtim != t.seen.Mtim || now.Mode != t.seen.Mode)
+}
+
+// openLog opens the log of a run.
+func (k *Tracker) openLog(run *musterv1.OutputRun) (runLog, error) {
+	t := k.trackedRun(run.GetOrder())
+	if t != nil && t.recent != nil {
+		return t.recent.log(), nil
+	}
+	l, err := k.openFiles(run)
+	if t != nil && t.unwritten.Load() != nil {
+		return l.continued(t.unwritten.Load()), nil
+	}
+	return l, err
+}
+
+// openFiles opens the part of a run's log that is on the disk.
+func (k *Tracker) openFiles(run *musterv1.OutputRun) (runLog, error) {
+	path, err := k.pathOf(run)
+	if err != nil {
+		return nil, err
+	}
+	running := run.GetSerial() != 0 && k.isRunning(run.GetOrder()) // earlier logs may have been deleted
+	for began := time.Now(); ; time.Sleep(time.Millisecond) {
+		k.renaming.Lock()
+		l, err := openRunLog(earlierLog(path, run.GetSerial()))
+		if errors.Is(err, fs.ErrNotExist) && (running || serialOf(path) == run.GetSerial()) {
+			l, err = openRunLog(path)
+		}
+		k.renaming.Unlock()
+		if !errors.Is(err, errRotating) {
+			return l, err
+		}
+		if time.Since(began) > rotationPatience {
+			return nil, fs.ErrNotExist // only the rotated file is left
+		}
+	}
+}
+
+// tailOf returns the last bytes of a run's new output; nil if there is none.
+func (k *Tracker) tailOf(t *tracked, most int64) *musterv1.Excerpt {
+	l, err := k.openLog(t.run)
+	if err != nil {
+		return nil
+	}
+	defer l.close()
+	sent := t.sent.Load()
+	if l.size() <= sent {
+		return nil
+	}
+	tail, err := l.readMarked(max(sent, l.size()-most), l.size())
+	if err != nil {
+		return nil
+	}
+	tail.Run = proto.CloneOf(t.run)
+	_, tail.Run.BeganUnixMs = l[0].mark(0)
+	return tail
+}
+
+// SendTails sends the new output of all runs, and forgets those that have ended.
+func (k *Tracker) SendTails(ctx context.Context, m *client.Member) error {
+	k.sending.Lock()
+	defer k.sending.Unlock()
+	for rest := k.allTracked(); len(rest) > 0; {
+		var tails []*musterv1.Excerpt
+		var confirmations []func()
+		for size := 0; len(rest) > 0 && size < bounds.MaxTail/2; rest = rest[1:] {
+			t, ended := rest[0], rest[0].ended.Load()
+			var now unix.Stat_t
+			if !ended && !t.hasChanged(&now) {
+				continue
+			}
+			tail := k.tailOf(t, bounds.MaxTail)
+			if tail != nil {
+				tails, size = append(tails, tail), size+proto.Size(tail)
+			}
+			confirmations = append(confirmations, func() {
+				t.sent.Store(max(t.sent.Load(), tail.GetSize()))
+				if t.seen = now; ended {
+					k.Untrack(t.run.Order)
+				}
+			})
+		}
+		if len(tails) > 0 {
+			if err := m.SendTails(ctx, tails); err != nil {
+				return err
+			}
+		}
+		for _, confirm := range confirmations {
+			confirm()
+		}
+	}
+	return nil
+}
+
+// resolve completes the run of a query, whose serial the servers may lack.
+func (k *Tracker) resolve(run *musterv1.OutputRun) *musterv1.OutputRun {
+	if t := k.trackedRun(run.GetOrder()); t != nil {
+		return t.run
+	}
+	return run
+}
+
+// LastWrite returns the time of a run's last output; 0 if it has none.
+func (k *Tracker) LastWrite(run *musterv1.OutputRun) (unixMs int64) {
+	l, err := k.openLog(k.resolve(run))
+	defer l.close()
+	if err != nil || l.size() == 0 {
+		return 0
+	}
+	return l[len(l)-1].modifiedMs
+}
+
+// Query returns the output that a query selects.
+func (k *Tracker) Query(q *musterv1.OutputQuery) (*musterv1.HostOutput, error) {
+	l, err := k.openLog(k.resolve(q.GetRun()))
+	switch missing := errors.Is(err, fs.ErrNotExist); {
+	case missing && q.GetRun().GetSerial() == 0: // it has not started yet
+		return &musterv1.HostOutput{Excerpt: &musterv1.Excerpt{}}, nil
+	case missing:
+		return nil, errors.New("it no longer has the log")
+	case err != nil:
+		return nil, err
+	}
+	defer l.close()
+	e, err := l.excerpt(q)
+	return &musterv1.HostOutput{Excerpt: e}, err
+}

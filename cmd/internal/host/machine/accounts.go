@@ -1,0 +1,219 @@
+package machine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/user"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"muster/transport/smallfile"
+)
+
+const (
+	// accountTimeout bounds the wait for a directory service.
+	accountTimeout = 10 * time.Second
+	// accountValid is how long a lookup holds, so that ranks that start together share it.
+	accountValid = 2 * time.Second
+	// accountGrace is how long a known user outlasts the answer that there is none. getent gives that
+	// answer also while a directory service is down.
+	accountGrace = 10 * time.Minute
+
+	// defaultUIDMin is the first id of a person on a machine without /etc/login.defs.
+	defaultUIDMin = 1000
+	// Nobody is the id of the user and the group without rights.
+	Nobody = 65534
+	// From firstDynamic to 65535, ids belong to systemd's DynamicUser or stand for no user.
+	firstDynamic = 61184
+)
+
+// User is an account for programs, other than that of the agent.
+type User struct {
+	Name, Home string
+	syscall.Credential
+}
+
+// IsOther reports whether u, which may be nil, differs from the user of this process.
+func (u *User) IsOther() bool { return u != nil && int(u.Uid) != os.Geteuid() }
+
+// ErrNoAnswer means that a user may exist although it was not found.
+var ErrNoAnswer = errors.New("the directory service of this machine does not answer")
+
+// errUnknownUser begins the error for a name that no source has.
+var errUnknownUser = errors.New("there is no user")
+
+// Accounts has the Unix users that worlds have asked for. Safe for concurrent use.
+type Accounts struct {
+	// LookUp replaces lookUpAccount in tests.
+	LookUp func(ctx context.Context, name string) (*User, error)
+
+	mu     sync.Mutex
+	byName map[string]*account
+}
+
+// account is the latest lookup of a name. Accounts.mu guards all but done.
+type account struct {
+	done chan struct{} // closed when the lookup has ended
+	at   time.Time     // when it did; zero before
+	user *User         // from the last lookup that had an answer
+	err  error
+	// missedSince is when lookups began to miss a user that was known; zero if the last one did not.
+	missedSince time.Time
+}
+
+// Known returns the result of the last lookup; nil if that has failed.
+func (c *Accounts) Known(name string) *User {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if one := c.byName[name]; one != nil {
+		return one.user
+	}
+	return nil
+}
+
+// IsUsed reports whether any world has asked for a user.
+func (c *Accounts) IsUsed() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.byName) > 0
+}
+
+// Refresh looks a user up, or shares a recent lookup. While the directory service does not answer,
+// its last answer holds, so that its outage ends no job at a restart.
+func (c *Accounts) Refresh(ctx context.Context, name string) (*User, error) {
+	c.mu.Lock()
+	one := c.byName[name]
+	shared := one != nil && (one.at.IsZero() || time.Since(one.at) < accountValid)
+	if !shared {
+		last := cmp.Or(one, &account{})
+		one = &account{done: make(chan struct{}), user: last.user, missedSince: last.missedSince}
+		if c.byName == nil {
+			c.byName = map[string]*account{}
+		}
+		c.byName[name] = one
+	}
+	c.mu.Unlock()
+	if !shared {
+		lookUp := c.LookUp
+		if lookUp == nil {
+			lookUp = lookUpAccount
+		}
+		u, err := lookUp(ctx, name)
+		c.mu.Lock()
+		one.note(u, err)
+		c.mu.Unlock()
+		close(one.done)
+	}
+	<-one.done
+	return one.user, one.err
+}
+
+// note stores the result of a lookup, unless that may be due to an outage.
+func (a *account) note(u *User, err error) {
+	a.at = time.Now()
+	isMissed := errors.Is(err, errUnknownUser)
+	if isMissed && a.missedSince.IsZero() {
+		a.missedSince = a.at
+	}
+	mayBeOutage := errors.Is(err, ErrNoAnswer) || isMissed && a.at.Sub(a.missedSince) < accountGrace
+	if a.user == nil || !mayBeOutage {
+		a.user, a.err, a.missedSince = u, err, time.Time{}
+	}
+}
+
+// lookUpAccount finds the account of a person, and refuses those of the system.
+func lookUpAccount(ctx context.Context, name string) (*User, error) {
+	u, err := localAccount(name)
+	if u == nil && err == nil {
+		u, err = remoteAccount(ctx, name)
+	}
+	if err != nil {
+		return nil, err
+	}
+	defs, _ := smallfile.Read("/etc/login.defs")
+	if isSystemUser(u.Uid, defs) {
+		return nil, fmt.Errorf("%s is a system user (id %d), and programs run only as the users of people", name, u.Uid)
+	}
+	return u, nil
+}
+
+// localAccount reads /etc/passwd and /etc/group. It returns nil if they lack the user.
+func localAccount(name string) (*User, error) {
+	found, err := user.Lookup(name)
+	if err != nil {
+		return nil, nil
+	}
+	groups, _ := found.GroupIds() // without them it has fewer rights
+	return newUser(name, found.HomeDir, append([]string{found.Uid, found.Gid}, groups...))
+}
+
+// remoteAccount queries a directory service, such as LDAP. A static binary needs other programs for
+// that.
+func remoteAccount(ctx context.Context, name string) (*User, error) {
+	ctx, cancel := context.WithTimeout(ctx, accountTimeout)
+	defer cancel()
+	const keyNotFound = 2 // an exit code of getent
+	entry, err := queryAccounts(ctx, "getent", "passwd", "--", name)
+	if exit := (*exec.ExitError)(nil); errors.Is(err, exec.ErrNotFound) || errors.As(err, &exit) && exit.ExitCode() == keyNotFound {
+		return nil, fmt.Errorf("%w %s", errUnknownUser, name)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("look up user %s: %w (getent: %w)", name, ErrNoAnswer, cmp.Or(ctx.Err(), err))
+	}
+	groups, err := queryAccounts(ctx, "id", "-G", "--", name)
+	if err != nil {
+		return nil, fmt.Errorf("look up the groups of user %s: %w (id: %w)", name, ErrNoAnswer, cmp.Or(ctx.Err(), err))
+	}
+	const uid, gid, home, count = 2, 3, 5, 7 // the fields of passwd(5)
+	line, _, _ := strings.Cut(entry, "\n")
+	fields := strings.Split(line, ":")
+	if len(fields) != count {
+		return nil, fmt.Errorf("look up user %s: getent has printed %d fields instead of %d", name, len(fields), count)
+	}
+	return newUser(name, fields[home], append([]string{fields[uid], fields[gid]}, strings.Fields(groups)...))
+}
+
+// queryAccounts returns the output of a command, which gets none of the agent's credentials.
+func queryAccounts(ctx context.Context, program string, args ...string) (string, error) {
+	var out ToolOutput
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Env, cmd.Dir, cmd.Stdout, cmd.WaitDelay = []string{"PATH=" + os.Getenv("PATH")}, "/", &out, time.Second
+	err := cmd.Run()
+	return string(out), err
+}
+
+// newUser parses the ids of a user: its own, that of its group, and those of further groups.
+func newUser(name, home string, ids []string) (*User, error) {
+	numbers := make([]uint32, len(ids))
+	for i, text := range ids {
+		n, err := strconv.ParseUint(text, 10, 32)
+		if err != nil || n == 1<<32-1 { // the kernel reads that as "unchanged"
+			return nil, fmt.Errorf("user %s has the invalid id %.20q", name, text)
+		}
+		numbers[i] = uint32(n)
+	}
+	u := &User{Name: name, Home: cmp.Or(home, "/")}
+	u.Uid, u.Gid, u.Groups = numbers[0], numbers[1], numbers[2:]
+	return u, nil
+}
+
+// isSystemUser reports whether an id is not that of a person, given the text of /etc/login.defs.
+func isSystemUser(uid uint32, loginDefs string) bool {
+	first := uint64(defaultUIDMin)
+	for line := range strings.Lines(loginDefs) {
+		if fields := strings.Fields(line); len(fields) >= 2 && fields[0] == "UID_MIN" {
+			if n, err := strconv.ParseUint(fields[1], 0, 32); err == nil {
+				first = n
+			}
+		}
+	}
+	const nfsNobody = 1<<32 - 2
+	return uid == 0 || uint64(uid) < first || uid >= firstDynamic && uid < 1<<16 || uid == nfsNobody
+}

@@ -1,0 +1,80 @@
+package machine
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/archive"
+)
+
+// probeBytes is more than the files that the start of a rank writes.
+const probeBytes = 16 << 10
+
+// ProbeDir writes a file. Free space alone would miss quotas, permissions and read-only mounts.
+func ProbeDir(dir string) error {
+	f, err := os.CreateTemp(dir, ".muster-probe-")
+	if err == nil {
+		_ = os.Remove(f.Name())
+		_, err = f.Write(make([]byte, probeBytes))
+		_ = f.Close()
+	}
+	if failed := (*fs.PathError)(nil); errors.As(err, &failed) {
+		return fmt.Errorf("cannot write to %s: %w", dir, failed.Err)
+	}
+	return err
+}
+
+// IsFull reports whether a disk or a quota is full.
+func IsFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
+
+func (*localMachine) Create(path string) (io.WriteCloser, error) {
+	_ = os.Remove(path) // a reader may still have it open
+	return os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+}
+
+func (*localMachine) Unpack(dir, name string, content io.Reader, a *musterv1.Archive, u *User) error {
+	if err := cmp.Or(os.Mkdir(dir, 0o700), os.Mkdir(filepath.Join(dir, name), 0o700)); err != nil {
+		return err
+	}
+	root, err := os.OpenRoot(filepath.Join(dir, name))
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	if err := archive.Unpack(content, a, root); err != nil || !u.IsOther() {
+		return err
+	}
+	err = filepath.WalkDir(root.Name(), func(path string, _ fs.DirEntry, err error) error {
+		return cmp.Or(err, os.Lchown(path, int(u.Uid), int(u.Gid)))
+	})
+	if err != nil {
+		return err
+	}
+	return os.Chmod(dir, 0o711) // last, so that no process of the user can have changed the tree
+}
+
+// RemoveTree is os.RemoveAll, which follows no link, also for the read-only directories that some
+// tools make.
+func RemoveTree(path string) error {
+	err := os.RemoveAll(path)
+	if !errors.Is(err, fs.ErrPermission) || os.Geteuid() == 0 { // modes do not hinder root
+		return err
+	}
+	_ = filepath.WalkDir(path, func(path string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.IsDir() {
+			_ = os.Chmod(path, 0o700) // the next removal reports what is left
+		}
+		return nil
+	})
+	return os.RemoveAll(path)
+}
+
+// Space is room on a file system.
+type Space struct{ Bytes, Files int64 }

@@ -1,0 +1,30 @@
+package machine
+
+import (
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+func (*localMachine) Sync(dir string) error {
+	f, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return unix.Syncfs(int(f.Fd()))
+}
+
+// SpaceOf returns the space on the file system of a directory; zeros if it is unknown.
+func SpaceOf(dir string) (free, total Space) {
+	var fs unix.Statfs_t
+	if unix.Statfs(dir, &fs) != nil {
+		return free, total
+	}
+	const most = 1 << 62 // some file systems report the greatest number
+	block := max(uint64(fs.Frsize), 1)
+	of := func(blocks, files uint64) Space {
+		return Space{int64(min(blocks, most/block) * block), int64(min(files, most))}
+	}
+	return of(fs.Bavail, fs.Ffree), of(fs.Blocks, fs.Files)
+}

@@ -1,0 +1,10 @@
+//go:build !linux
+
+package machine
+
+import "errors"
+
+func (*localMachine) Sync(string) error { return errors.ErrUnsupported }
+
+// SpaceOf returns zeros, since the space is unknown.
+func SpaceOf(string) (free, total Space) { return free, total }

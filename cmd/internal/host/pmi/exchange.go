@@ -1,0 +1,298 @@
+package pmi
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+)
+
+const (
+	// maxPMIHost bounds the keys of all worlds on a host. Each counts with pmiKeyOverhead.
+	maxPMIHost, pmiKeyOverhead = 256 << 20, 64
+	// pmiReportBytes is the size at which a report is full, and maxPMIInFlight bounds the reports
+	// without a reply. So other messages of the session never wait long.
+	pmiReportBytes, maxPMIInFlight = 32 << 10, 2
+	// pmiRetry is the time after which a host repeats a report, since its reply may be dropped.
+	pmiRetry = 2 * time.Second
+	// pmiRetention is how long the keys of an attempt outlive its last run on this host. The end of
+	// the world may come much later, or on other hosts.
+	pmiRetention = 10 * time.Minute
+)
+
+// pmiRun is a run whose program may use PMI.
+type pmiRun struct {
+	of      machine.Generation
+	attempt uint32
+	rank    uint32
+	number  uint64
+	order   func(keeper.PMIOrder)
+	wake    func() // makes the session call Reports
+
+	// Guarded by Host.mu.
+	exchange    *pmiExchange // nil before its first news
+	keys        []*musterv1.PMIKey
+	entered     uint32
+	request     uint64 // waits for the round `entered`; 0 = none
+	get         []byte
+	over        bool
+	sentKeys    int // in this session
+	sentEntered uint32
+}
+
+// pmiExchange is one attempt of a world on this host.
+type pmiExchange struct {
+	id      uint64
+	attempt uint32
+	runs    []*pmiRun
+	values  map[string][]byte // of complete rounds
+	bytes   int
+	failure string
+
+	complete, offset uint32 // as PMICursor
+	asked            bool   // the leader has that cursor
+	inFlight         bool
+	retry            *time.Timer
+}
+
+// Host has the exchanges of a host. The zero value is ready for use. Safe for concurrent use.
+type Host struct {
+	mu        sync.Mutex
+	exchanges map[machine.Generation]*pmiExchange
+	lastID    uint64
+}
+
+// update applies the news of a keeper.
+func (h *Host) update(r *pmiRun, news keeper.PMINews) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if r.exchange == nil {
+		h.join(r)
+	}
+	x := r.exchange
+	for i, key := range news.Keys {
+		if news.First+i == len(r.keys) && h.charge(x, len(key.Key)+len(key.Value)+pmiKeyOverhead) {
+			r.keys = append(r.keys, &musterv1.PMIKey{Key: key.Key, Value: key.Value, Round: key.Round})
+		}
+	}
+	if len(r.keys) < news.Total && x.failure == "" {
+		r.order(keeper.PMIOrder{Read: true, From: len(r.keys)})
+		return
+	}
+	r.entered, r.request, r.get = max(r.entered, news.Round), news.Request, news.Get
+	if x.respond(r); x.isDue() {
+		r.wake()
+	}
+}
+
+// join adds a run to the exchange of its attempt. A later attempt replaces an earlier one.
+func (h *Host) join(r *pmiRun) {
+	x := h.exchanges[r.of]
+	sameRank := func(other *pmiRun) bool { return other.rank == r.rank }
+	if x != nil && r.attempt < x.attempt {
+		x = &pmiExchange{failure: attemptOver}
+	} else if x == nil || r.attempt > x.attempt || slices.ContainsFunc(x.runs, sameRank) {
+		h.drop(r.of)
+		h.lastID++
+		x = &pmiExchange{id: h.lastID, attempt: r.attempt, values: map[string][]byte{}}
+		if h.exchanges == nil {
+			h.exchanges = map[machine.Generation]*pmiExchange{}
+		}
+		h.exchanges[r.of] = x
+	}
+	r.exchange, x.runs = x, append(x.runs, r)
+}
+
+const attemptOver = "MPI cannot continue: other ranks were started again without this one; use --restart all"
+
+// drop removes the exchange of a world. h.mu must be held.
+func (h *Host) drop(of machine.Generation) {
+	if x := h.exchanges[of]; x != nil {
+		x.fail(attemptOver)
+		delete(h.exchanges, of)
+	}
+}
+
+// WorldEnded frees the keys of a world whose runs have ended.
+func (h *Host) WorldEnded(of machine.Generation) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.drop(of)
+}
+
+// ended notes the end of a run.
+func (h *Host) ended(r *pmiRun) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	r.over, r.request = true, 0
+	if r.exchange == nil || r.exchange.isRunning() {
+		return
+	}
+	of, id := r.of, r.exchange.id // the timer must not keep the keys
+	time.AfterFunc(pmiRetention, func() {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		if x := h.exchanges[of]; x != nil && x.id == id && !x.isRunning() {
+			h.drop(of)
+		}
+	})
+}
+
+// charge counts bytes for an exchange, or fails it if the host has no room.
+func (h *Host) charge(x *pmiExchange, bytes int) bool {
+	total := bytes
+	for _, other := range h.exchanges {
+		total += other.bytes
+	}
+	if total > maxPMIHost {
+		x.fail(fmt.Sprintf("MPI cannot continue: the worlds on its host have more than %d MiB of PMI keys", maxPMIHost>>20))
+	}
+	if x.failure == "" {
+		x.bytes += bytes
+	}
+	return x.failure == ""
+}
+
+// Reports returns the reports that the session must send now, without their host.
+func (h *Host) Reports(newSession bool) (reports []*musterv1.PMIReport) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	inFlight := 0
+	for _, x := range h.exchanges {
+		if newSession {
+			x.offset, x.asked, x.inFlight = 0, false, false
+			for _, r := range x.runs {
+				r.sentKeys, r.sentEntered = 0, 0
+			}
+		}
+		if x.inFlight {
+			inFlight++
+		}
+	}
+	for of, x := range h.exchanges { // in random order, so that each gets its turn
+		if x.isDue() && inFlight+len(reports) < maxPMIInFlight {
+			reports = append(reports, x.report(of.Number))
+			h.retryLater(x)
+		}
+	}
+	return reports
+}
+
+func (h *Host) retryLater(x *pmiExchange) {
+	if x.retry != nil {
+		x.retry.Reset(pmiRetry)
+		return
+	}
+	x.retry = time.AfterFunc(pmiRetry, func() {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		x.asked, x.inFlight = false, false
+		x.runs[0].wake()
+	})
+}
+
+// Receive applies a reply of the leader.
+func (h *Host) Receive(reply *musterv1.PMIReply) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, x := range h.exchanges {
+		if x.id == reply.GetId() {
+			h.apply(x, reply)
+		}
+	}
+}
+
+func (h *Host) apply(x *pmiExchange, reply *musterv1.PMIReply) {
+	x.inFlight = x.inFlight && !reply.GetAcknowledges()
+	if i := slices.IndexFunc(x.runs, func(r *pmiRun) bool { return !r.over }); i >= 0 && reply.GetWarning() != "" {
+		x.runs[i].order(keeper.PMIOrder{Warning: reply.GetWarning()})
+	}
+	if reply.GetFailure() != "" {
+		x.fail(reply.GetFailure())
+	}
+	if at := reply.GetCursor(); at == nil || at.GetRound() != x.complete || at.GetOffset() != x.offset {
+		return // a repetition
+	}
+	for _, key := range reply.GetKeys() {
+		grows := len(key.GetKey()) + len(key.GetValue()) + pmiKeyOverhead
+		if old, has := x.values[string(key.GetKey())]; has {
+			grows = len(key.GetValue()) - len(old)
+		}
+		if !h.charge(x, grows) {
+			return
+		}
+		x.values[string(key.GetKey())] = key.GetValue()
+	}
+	x.offset, x.asked = x.offset+uint32(len(reply.GetKeys())), false
+	if reply.GetComplete() > x.complete {
+		x.complete, x.offset = reply.GetComplete(), 0
+	}
+	for _, r := range x.runs {
+		x.respond(r)
+	}
+}
+
+// respond completes the request of a run, if it can.
+func (x *pmiExchange) respond(r *pmiRun) {
+	if r.request == 0 || x.failure == "" && r.entered > x.complete {
+		return
+	}
+	value, found := x.values[string(r.get)]
+	r.order(keeper.PMIOrder{Request: r.request, Found: found, Value: value, Failure: x.failure})
+	r.request = 0
+}
+
+// fail frees the keys, and fails each rank when it next needs them.
+func (x *pmiExchange) fail(why string) {
+	if x.failure == "" {
+		x.failure = why
+	}
+	x.values, x.bytes, x.inFlight = nil, 0, false
+	for _, r := range x.runs {
+		r.keys = nil
+		x.respond(r)
+	}
+}
+
+func (x *pmiExchange) isRunning() bool {
+	return slices.ContainsFunc(x.runs, func(r *pmiRun) bool { return !r.over })
+}
+
+func (x *pmiExchange) waits() bool {
+	return slices.ContainsFunc(x.runs, func(r *pmiRun) bool { return r.request != 0 })
+}
+
+func (r *pmiRun) hasNews() bool { return r.sentEntered < r.entered }
+
+// isDue reports whether the leader needs a report.
+func (x *pmiExchange) isDue() bool {
+	return x.failure == "" && !x.inFlight && (!x.asked && x.waits() || slices.ContainsFunc(x.runs, (*pmiRun).hasNews))
+}
+
+// report returns the next report, and counts it as sent.
+func (x *pmiExchange) report(generation uint64) *musterv1.PMIReport {
+	report := &musterv1.PMIReport{Id: x.id, Generation: generation}
+	size := 0
+	for i, r := range x.runs {
+		if size >= pmiReportBytes || !r.hasNews() && i > 0 { // the first one proves that the host runs the attempt
+			continue
+		}
+		rank := &musterv1.PMIRank{Rank: r.rank, Order: r.number, FirstKey: uint32(r.sentKeys)}
+		for size += pmiKeyOverhead; r.sentKeys < len(r.keys) && size < pmiReportBytes; r.sentKeys++ {
+			key := r.keys[r.sentKeys]
+			rank.Keys, size = append(rank.Keys, key), size+len(key.Key)+len(key.Value)+pmiKeyOverhead
+		}
+		if r.sentKeys == len(r.keys) {
+			r.sentEntered = r.entered
+		}
+		rank.Entered, report.Ranks = r.sentEntered, append(report.Ranks, rank)
+	}
+	if x.inFlight, x.asked = true, x.waits(); x.asked {
+		report.Cursor = &musterv1.PMICursor{Round: x.complete, Offset: x.offset}
+	}
+	return report
+}

@@ -1,0 +1,38 @@
+package pmi
+
+import (
+	"crypto/sha256"
+	"fmt"
+
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// Offer returns how the keeper of a rank offers PMI; nil if it does not. An older leader would end
+// a session that reports keys. A single rank runs correctly without PMI.
+func Offer(order *musterv1.SpawnOrder) *keeper.MPI {
+	exec := order.GetExec()
+	ifLinked := exec.Mpi == nil && order.GetWorldSize() > 1 && !exec.GetMpirun()
+	if !order.GetRelaysPmi() || !ifLinked && !exec.GetMpi() {
+		return nil
+	}
+	attempt := sha256.Sum256(fmt.Appendln(nil,
+		order.GetClusterId(), order.GetProc().GetWorld(), order.GetGeneration(), order.GetCreated(), order.GetAttempt()))
+	return &keeper.MPI{IfLinked: ifLinked, Rank: order.GetProc().GetRank(), Size: order.GetWorldSize(), Name: fmt.Sprintf("muster_%x", attempt[:8])}
+}
+
+// Relay connects the keeper of a run to the exchange of its attempt, until ended is called.
+func (h *Host) Relay(rank *client.Rank, program machine.Program) (ended func()) {
+	local, ok := program.(*keeper.Program)
+	if !ok || !rank.Order.GetRelaysPmi() {
+		return func() {}
+	}
+	run := &pmiRun{
+		of: machine.GenerationOf(rank.Order), attempt: rank.Order.GetAttempt(), rank: rank.Order.GetProc().GetRank(), number: rank.Number,
+		order: local.OrderPMI, wake: rank.WakePMI,
+	}
+	local.OnPMI(func(news keeper.PMINews) { h.update(run, news) })
+	return func() { h.ended(run) }
+}

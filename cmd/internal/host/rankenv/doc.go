@@ -1,0 +1,5 @@
+// Package rankenv computes the variables of a rank's program.
+//
+// Build has their precedence. inherit.go lists those of the agent that a rank must not get, and
+// secrets.go keeps secret values out of the texts that go to the cluster.
+package rankenv

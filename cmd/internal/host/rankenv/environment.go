@@ -1,0 +1,144 @@
+package rankenv
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"muster/cmd/internal/host/hardware"
+	"muster/fsm/id"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// RunVariable names one run of one rank. Every process that comes of the program inherits it, and
+// is known by it.
+const RunVariable = "MUSTER_RUN"
+
+// Mark is the RunVariable of a spawn order. No other run has it, of any agent or cluster, and the
+// key of the agent cannot be learned from it.
+func Mark(order uint64, key string) string {
+	sum := sha256.Sum256([]byte(key + "/" + strconv.FormatUint(order, 10)))
+	return RunVariable + "=" + hex.EncodeToString(sum[:8])
+}
+
+// errorFileVariable is set by the keeper, which has the file.
+const errorFileVariable = "TORCHELASTIC_ERROR_FILE"
+
+// Build returns what a rank's program gets: defaults, the agent's variables, the submitter's, the
+// world's, and the rank's, of which the later ones win.
+func Build(agents []string, servers []string, order *musterv1.SpawnOrder, mark, progress string) []string {
+	env := map[string]string{
+		"PYTHONUNBUFFERED":                "1", // else prints appear when the program ends
+		"TORCH_NCCL_ASYNC_ERROR_HANDLING": "1", // as torchrun does
+		"ROLE_NAME":                       "default",
+	}
+	if order.GetLocalWorldSize() > 1 {
+		env["OMP_NUM_THREADS"] = "1" // as torchrun does, since ranks would compete for processors
+	}
+	if milliCPUs := order.GetResources().GetMilliCpus(); milliCPUs > 0 {
+		env["OMP_NUM_THREADS"] = decimal(max(milliCPUs/1000, 1))
+	}
+	inherited := inherit(agents, order)
+	maps.Copy(env, inherited)
+	maps.Copy(env, submitted(order))
+	for _, v := range order.GetExec().GetVariables() {
+		env[v.GetKey()] = v.GetValue()
+	}
+	for _, v := range order.GetExec().GetSecrets() {
+		env[v.GetName()] = string(v.GetValue())
+	}
+	hardware.ShowDevices(env, inherited, order)
+	maps.Copy(env, rankVariables(servers, order, mark, progress))
+	describeToJAX(env, order)
+	delete(env, errorFileVariable) // of two values, most programs would read this one
+	out := make([]string, 0, len(env))
+	for name, value := range env {
+		out = append(out, name+"="+value)
+	}
+	slices.Sort(out)
+	return out
+}
+
+// Overrides reports whether the ranks of a program get their own value of a variable, whatever the
+// world gives them.
+func Overrides(exec *musterv1.Exec, name string) bool {
+	_, own := rankVariables(nil, nil, "", "")[name]
+	return own || name == errorFileVariable || hardware.ListsDevices(name) && exec.GetDevicesPerProc() > 0
+}
+
+// rankVariables returns the variables that tell a rank its position in its job.
+func rankVariables(servers []string, order *musterv1.SpawnOrder, mark, progress string) map[string]string {
+	attempt := max(order.GetAttempt(), 1)
+	p := order.GetProc()
+	_, run, _ := strings.Cut(mark, "=")
+	return map[string]string{
+		"MUSTER_WORLD":       p.GetWorld(),
+		"MUSTER_GENERATION":  strconv.FormatUint(order.GetGeneration(), 10),
+		"MUSTER_ATTEMPT":     decimal(attempt),
+		"MUSTER_PROC_ID":     id.SeatOf(p).String(),
+		"MUSTER_INCARNATION": strconv.FormatUint(p.GetIncarnation(), 10),
+		"MUSTER_SERVERS":     strings.Join(servers, ","),
+		"MUSTER_TOKEN":       order.GetPass(),
+		"MUSTER_PROGRESS":    progress,
+		"MUSTER_PREEMPTED":   PreemptedPath(progress),
+		RunVariable:          run,
+		"RANK":               decimal(p.GetRank()),
+		"WORLD_SIZE":         decimal(order.GetWorldSize()),
+		"LOCAL_RANK":         decimal(order.GetLocalRank()),
+		"LOCAL_WORLD_SIZE":   decimal(order.GetLocalWorldSize()),
+		"NODE_RANK":          decimal(order.GetPlace()),
+		"GROUP_RANK":         decimal(order.GetPlace()),
+		"MASTER_ADDR":        order.GetMasterAddress(),
+		"MASTER_PORT":        decimal(order.GetMasterPort()),
+
+		// Libraries that know torchrun look for these.
+		"GROUP_WORLD_SIZE":             decimal(order.GetPlaces()),
+		"ROLE_RANK":                    decimal(p.GetRank()),
+		"ROLE_WORLD_SIZE":              decimal(order.GetWorldSize()),
+		"TORCHELASTIC_RUN_ID":          p.GetWorld(),
+		"TORCHELASTIC_RESTART_COUNT":   decimal(attempt - 1),
+		"TORCHELASTIC_MAX_RESTARTS":    decimal(order.GetMaxRestarts()),
+		"TORCHELASTIC_USE_AGENT_STORE": "False",
+	}
+}
+
+// submitted returns the variables that the submitter of a world had.
+func submitted(order *musterv1.SpawnOrder) map[string]string {
+	env := map[string]string{}
+	for v := range strings.SplitSeq(string(order.GetEnvironment().GetVariables()), "\x00") {
+		if name, value, ok := strings.Cut(v, "="); ok {
+			env[name] = value
+		}
+	}
+	return env
+}
+
+// PreemptedPath names the file that exists while the world of a program is to be preempted. It
+// returns an empty text for a program without a progress file.
+func PreemptedPath(progressPath string) string {
+	if progressPath == "" {
+		return ""
+	}
+	return filepath.Join(filepath.Dir(progressPath), "preempted")
+}
+
+// attemptVariables differ between attempts, as do those of rankVariables.
+var attemptVariables = []string{errorFileVariable, "JAX_COORDINATOR_ADDRESS", "OMPI_COMM_WORLD_*", "SLURM_*"}
+
+// ChangesWithAttempt reports whether a variable may differ between two attempts of a rank.
+func ChangesWithAttempt(name string) bool {
+	_, own := rankVariables(nil, nil, "", "")[name]
+	return own || matches(attemptVariables, name)
+}
+
+// Delete removes variables from env, like slices.DeleteFunc. A final * stands for any text.
+func Delete(env []string, names ...string) []string {
+	return slices.DeleteFunc(env, func(v string) bool {
+		name, _, _ := strings.Cut(v, "=")
+		return matches(names, name)
+	})
+}

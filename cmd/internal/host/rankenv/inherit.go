@@ -1,0 +1,210 @@
+package rankenv
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"muster/cmd/internal/host/machine"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/tlsconf"
+)
+
+// The launcher of the agent has left variables that describe the agent's process: its number
+// among others, its open files, its directory. Libraries believe them, so a rank gets its own value
+// or none. Variables that describe the whole job or the machine pass unchanged.
+
+// processVariables are those that no rank inherits. A final * stands for any text.
+var processVariables = []string{
+	// Shells.
+	"OLDPWD", "_",
+	// Slurm. The package slurm recognizes a rank by the absence of this one.
+	"SLURM_TASK_PID",
+	// MPI's launchers. A rank cannot reach their servers, so with its own numbers it would only
+	// pretend to be an MPI process. Accelerate and DeepSpeed read RANK instead.
+	"PMI_*", "PMIX_*", "PRTE_LAUNCHED", "HYDI_CONTROL_FD", "MPI_LOCALRANKID", "MPI_LOCALNRANKS", "MPIRUN_RANK", "MV2_COMM_WORLD_*",
+	"OMPI_COMM_WORLD_*", "OMPI_WORLD_*", "OMPI_UNIVERSE_SIZE", "OMPI_APP_CTX_NUM_PROCS", "OMPI_NUM_APP_CTX", "OMPI_FIRST_RANKS",
+	"OMPI_ARGV", "OMPI_COMMAND", "OMPI_MCA_ess", "OMPI_MCA_ess_base_*", "OMPI_MCA_orte_ess_*", "OMPI_MCA_orte_launch",
+	"OMPI_MCA_orte_hnp_uri", "OMPI_MCA_orte_local_daemon_uri",
+	// Flux, Cray's PALS and ALPS, and IBM's jsrun.
+	"FLUX_TASK_*", "FLUX_JOB_SIZE", "FLUX_PMI_LIBRARY_PATH",
+	"PALS_RANKID", "PALS_LOCAL_RANKID", "PALS_LOCAL_SIZE", "PALS_NODEID", "PALS_APID", "PALS_APINFO", "PALS_FD",
+	"ALPS_APP_PE", "JSM_NAMESPACE_*",
+	// systemd.
+	"LISTEN_PID", "LISTEN_PIDFDID", "LISTEN_FDS", "LISTEN_FDNAMES", "NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC",
+	"JOURNAL_STREAM", "INVOCATION_ID", "SYSTEMD_EXEC_PID", "MEMORY_PRESSURE_WATCH", "MEMORY_PRESSURE_WRITE",
+	// The group of a rank is not delegated to an agent that the rank may start.
+	"MUSTER_CGROUPS",
+	// An outer torchrun. All its other variables, and those of an outer rank, get new values.
+	"TORCHELASTIC_TIMER_FILE",
+}
+
+// settingVariables are exceptions from processVariables: people set them for an mpirun that their
+// program may start.
+var settingVariables = []string{"PMIX_MCA_*", "PMIX_INSTALL_PREFIX"}
+
+// bindingVariables have the processors and the memory of the agent's task. An srun below the rank,
+// or in a job that the rank submits, would take them as its options.
+var bindingVariables = []string{"SLURM_CPU_BIND*", "SLURM_MEM_BIND*"}
+
+// sessionVariables belong to the agent's account, so programs of another one cannot use them.
+var sessionVariables = []string{"XDG_RUNTIME_DIR", "XDG_SESSION_ID", "DBUS_SESSION_BUS_ADDRESS", "MAIL"}
+
+// credentialVariables are those that programs never inherit.
+var credentialVariables = []string{"MUSTER_TOKEN", "MUSTER_TOKEN_FILE", "MUSTER_SECRET", "MUSTER_SECRET_FILE"}
+
+// Inherited returns the variables that the program of an order gets from its agent.
+// dir is its working directory, and u is nil for the user of the agent.
+func Inherited(order *musterv1.SpawnOrder, u *machine.User, dir string, insecure bool) []string {
+	env := Delete(os.Environ(), "PWD")
+	if dir := workingDirectory(dir); dir != "" {
+		env = append(env, "PWD="+dir)
+	}
+	if _, err := tlsconf.ParseToken(order.GetPass()); err != nil || insecure {
+		env = append(env, "MUSTER_INSECURE=1")
+	}
+	if u != nil {
+		env = append(Delete(env, sessionVariables...), "USER="+u.Name, "LOGNAME="+u.Name, "HOME="+u.Home)
+	}
+	return env
+}
+
+// matches reports whether a variable is in a list such as processVariables.
+func matches(list []string, name string) bool {
+	return slices.ContainsFunc(list, func(pattern string) bool {
+		prefix, open := strings.CutSuffix(pattern, "*")
+		return name == pattern || open && strings.HasPrefix(name, prefix)
+	})
+}
+
+// inherit returns the agent's variables as the rank of an order gets them.
+func inherit(agents []string, order *musterv1.SpawnOrder) map[string]string {
+	env := make(map[string]string, len(agents))
+	for _, v := range agents {
+		name, value, ok := strings.Cut(v, "=")
+		withheld := slices.Contains(credentialVariables, name) || matches(processVariables, name) && !matches(settingVariables, name)
+		if ok && name != "" && !withheld {
+			env[name] = value
+		}
+	}
+	if _, launched := env["ROLE_RANK"]; launched {
+		delete(env, "ROLE_NAME") // an outer launcher has set it, and not the user
+	}
+	if isUnderSlurm(env) && !standsForBatchScript(env, order) {
+		becomeSlurmTask(env, order)
+	}
+	return env
+}
+
+func isUnderSlurm(env map[string]string) bool {
+	for name := range env {
+		if strings.HasPrefix(name, "SLURM_") {
+			return true
+		}
+	}
+	return false
+}
+
+// standsForBatchScript reports whether the only rank of a world runs in a batch script, outside of
+// any step. Slurm's counts then describe the allocation, and the rank may need them for an srun.
+func standsForBatchScript(env map[string]string, order *musterv1.SpawnOrder) bool {
+	return order.GetWorldSize() == 1 && env["SLURM_STEP_ID"] == "" && (env["SLURM_PROCID"] == "" || env["SLURM_PROCID"] == "0")
+}
+
+// becomeSlurmTask changes Slurm's variables as if srun had started each rank as a task. It does not
+// unset them, since programs such as submitit then take every rank for the only one.
+func becomeSlurmTask(env map[string]string, order *musterv1.SpawnOrder) {
+	for name := range env {
+		if matches(bindingVariables, name) {
+			delete(env, name)
+		}
+	}
+	if _, ok := env["SLURM_NTASKS"]; ok {
+		env["SLURM_NTASKS_PER_NODE"] = "" // Lightning refuses several tasks without it
+	}
+	rank, size, local := order.GetProc().GetRank(), order.GetWorldSize(), order.GetLocalWorldSize()
+	first, sizes := rank-order.GetLocalRank(), placeSizes(order)
+	for name, value := range map[string]uint32{
+		"SLURM_PROCID": rank, "SLURM_LOCALID": order.GetLocalRank(), "SLURM_NODEID": order.GetPlace(),
+		"SLURM_NTASKS": size, "SLURM_NPROCS": size, "SLURM_STEP_NUM_TASKS": size,
+		"SLURM_NTASKS_PER_NODE": slices.Max(sizes), "SLURM_STEP_NUM_NODES": order.GetPlaces(),
+	} {
+		replace(env, name, decimal(value))
+	}
+	replace(env, "SLURM_TASKS_PER_NODE", tasksPerNode(sizes))
+	replace(env, "SLURM_STEP_TASKS_PER_NODE", tasksPerNode(sizes))
+	if _, ok := env["SLURM_GTIDS"]; ok {
+		var ranks []string
+		for i := range local {
+			ranks = append(ranks, decimal(first+i))
+		}
+		env["SLURM_GTIDS"] = strings.Join(ranks, ",")
+	}
+	if node := env["SLURMD_NODENAME"]; node != "" && order.GetPlaces() == 1 {
+		replace(env, "SLURM_STEP_NODELIST", node) // JAX looks for rank 0 on the first of them
+	}
+}
+
+// replace changes a variable if it is set.
+func replace(env map[string]string, name, value string) {
+	if _, ok := env[name]; ok {
+		env[name] = value
+	}
+}
+
+func decimal(n uint32) string { return strconv.FormatUint(uint64(n), 10) }
+
+// placeSizes returns the number of ranks in each place. An order only has the size of its own, so
+// the others are taken to be equal but for the last. If they cannot be, the result is an estimate
+// with the right sums before and after this place.
+func placeSizes(order *musterv1.SpawnOrder) []uint32 {
+	local, first := order.GetLocalWorldSize(), order.GetProc().GetRank()-order.GetLocalRank()
+	sizes := append(spread(first, order.GetPlace()), local)
+	if order.GetPlaces() <= order.GetPlace()+1 || order.GetWorldSize() <= first+local {
+		return sizes
+	}
+	ranks, places := order.GetWorldSize()-first-local, order.GetPlaces()-order.GetPlace()-1
+	if full := (places - 1) * local; full < ranks && ranks <= full+local {
+		return slices.Concat(sizes, spread(full, places-1), []uint32{ranks - full})
+	}
+	return append(sizes, spread(ranks, places)...)
+}
+
+// spread divides ranks among places as evenly as possible, the greater places first.
+func spread(ranks, places uint32) (sizes []uint32) {
+	for i := range places {
+		sizes = append(sizes, (ranks+places-1-i)/places)
+	}
+	return sizes
+}
+
+// tasksPerNode writes the sizes of all places as Slurm does, such as "8(x3),2".
+func tasksPerNode(sizes []uint32) string {
+	var parts []string
+	for len(sizes) > 0 {
+		part, equal := decimal(sizes[0]), 1
+		for equal < len(sizes) && sizes[equal] == sizes[0] {
+			equal++
+		}
+		if equal > 1 {
+			part += fmt.Sprintf("(x%d)", equal)
+		}
+		parts, sizes = append(parts, part), sizes[equal:]
+	}
+	return strings.Join(parts, ",")
+}
+
+// workingDirectory returns the PWD of a program; empty if the agent's directory is gone.
+func workingDirectory(dir string) string {
+	if !filepath.IsAbs(dir) {
+		own, err := os.Getwd() // the agent's PWD, unless that is stale
+		if err != nil {
+			return ""
+		}
+		dir = filepath.Join(own, dir)
+	}
+	return filepath.Clean(dir)
+}

@@ -1,0 +1,56 @@
+package rankenv
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// CheckSecrets refuses to start a program without the value of a secret variable.
+func CheckSecrets(exec *musterv1.Exec) error {
+	for _, v := range exec.GetSecrets() {
+		if v.Value == nil {
+			return fmt.Errorf("the secret variable %s has no value: the cluster cannot decrypt it, or the agent was restarted just before the start; "+
+				"give --secret-env again with 'muster world update' or a new world", v.GetName())
+		}
+	}
+	return nil
+}
+
+// minSecretLine is the length below which a line of a longer value, such as a brace, reveals
+// nothing.
+const minSecretLine = 4
+
+// SecretLines returns the lines of the values of secret variables, the longest first. An agent that
+// has taken over the program does not know them.
+func SecretLines(exec *musterv1.Exec) (lines []string, known bool) {
+	for _, v := range exec.GetSecrets() {
+		if v.Value == nil {
+			return nil, false
+		}
+		for line := range strings.Lines(string(v.Value)) {
+			if line = strings.TrimSpace(line); len(line) >= min(minSecretLine, len(v.Value)) {
+				lines = append(lines, line)
+			}
+		}
+	}
+	slices.SortFunc(lines, func(a, b string) int { return len(b) - len(a) }) // one may begin with another
+	return lines, true
+}
+
+// Redact removes the values of secret variables from a text that goes to the cluster. If they are
+// unknown, it returns no text.
+func Redact(text string, exec *musterv1.Exec) string {
+	lines, known := SecretLines(exec)
+	if !known {
+		return ""
+	}
+	var pairs []string
+	for _, line := range lines {
+		pairs = append(pairs, line, keeper.Redacted)
+	}
+	return strings.NewReplacer(pairs...).Replace(text)
+}

@@ -1,0 +1,7 @@
+//go:build !linux
+
+package stacks
+
+import "syscall"
+
+func allowTracing(*syscall.SysProcAttr) {}

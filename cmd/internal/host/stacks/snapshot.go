@@ -1,0 +1,82 @@
+package stacks
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+const (
+	// deviceWait is how long a thread waits for a device before it counts as blocked. Reads and writes
+	// take less.
+	deviceWait = 300 * time.Millisecond
+	// Timeout bounds reading the stack of a Python program.
+	Timeout = 2 * time.Second
+	// maxStack is what the cluster takes, in bytes.
+	maxStack = 4 << 10
+)
+
+// Snapshot is the state of the processes of one program.
+type Snapshot struct {
+	// Blocked is true if a thread is stopped. If no program has such a thread, a long wait for a
+	// device counts.
+	Blocked bool
+	threads []thread
+}
+
+// Inspect returns a snapshot of each program of a world, given the ids of their processes.
+func Inspect(programs [][]int) []Snapshot {
+	all := make([]Snapshot, len(programs))
+	stopped, waits := false, false
+	for i, pids := range programs {
+		all[i].threads = threadsOf(pids)
+		stopped = stopped || slices.ContainsFunc(all[i].threads, thread.isStopped)
+		waits = waits || slices.ContainsFunc(all[i].threads, thread.waitsForDevice)
+	}
+	if waits && !stopped {
+		time.Sleep(deviceWait)
+	}
+	for i, s := range all {
+		all[i].Blocked = slices.ContainsFunc(s.threads, func(t thread) bool {
+			return t.isStopped() || !stopped && t.waitsForDevice() && readThread(t.pid, t.tid).waitsForDevice()
+		})
+	}
+	return all
+}
+
+var stateNames = map[byte]string{
+	'R': "is running", 'S': "is sleeping", 'D': "waits for a device", 'T': "was stopped by a signal", 't': "is held by a debugger",
+}
+
+// Describe returns what a program does: the state of each process, and the stack of the first
+// Python program, or those of the kernel.
+func (s Reader) Describe(ctx context.Context, program Snapshot) string {
+	threads := slices.Clone(program.threads)
+	slices.SortStableFunc(threads, func(a, b thread) int {
+		return cmp.Compare(max(b.interest(), 1), max(a.interest(), 1)) // ended ones keep their position
+	})
+	var states, stacks strings.Builder
+	var python string
+	var missing error
+	for _, t := range threads {
+		fmt.Fprintf(&states, "process %d (%s) %s", t.pid, t.file("comm"), cmp.Or(stateNames[t.state], "has ended"))
+		if at := t.file("wchan"); at != "" && at != "0" {
+			fmt.Fprintf(&states, " in %s", at)
+		}
+		states.WriteByte('\n')
+		if stack := t.file("stack"); stack != "" {
+			fmt.Fprintf(&stacks, "kernel stack of process %d:\n%s\n", t.pid, stack)
+		}
+		if python == "" && t.isPython() {
+			python, missing = t.pythonStack(ctx, s)
+		}
+	}
+	if missing != nil {
+		fmt.Fprintf(&states, "(no Python stack: %v)\n", missing)
+	}
+	text := strings.ToValidUTF8(states.String()+cmp.Or(python, stacks.String()), "?")
+	return strings.ToValidUTF8(text[:min(len(text), maxStack)], "") // drops a rune that was cut
+}

@@ -1,0 +1,118 @@
+package stacks
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// thread is a thread of a program, with its state as in /proc/PID/stat.
+type thread struct {
+	pid, tid int
+	state    byte
+}
+
+func (t thread) isStopped() bool      { return t.state == 'T' || t.state == 't' }
+func (t thread) waitsForDevice() bool { return t.state == 'D' }
+func (t thread) hasEnded() bool       { return t.state == 'Z' || t.state == 'X' || t.state == 0 }
+
+// path returns that of a file of the thread in /proc. The files of the process itself are empty
+// once its main thread has exited.
+func (t thread) path(name string) string {
+	return fmt.Sprintf("/proc/%d/task/%d/%s", t.pid, t.tid, name)
+}
+
+// file returns the content of a file of the thread in /proc; empty if it cannot be read.
+func (t thread) file(name string) string {
+	text, _ := os.ReadFile(t.path(name))
+	return strings.TrimSpace(string(text))
+}
+
+func (t thread) isPython() bool { return t.checkPython() == nil }
+
+// checkPython returns why the thread is not known to run Python.
+func (t thread) checkPython() error {
+	switch program, err := os.Readlink(t.path("exe")); {
+	case errors.Is(err, fs.ErrPermission):
+		return errors.New("the agent has no permission to inspect the process, or to list its files; give the agent CAP_SYS_PTRACE")
+	case err != nil:
+		return errors.New("the process has ended")
+	case !strings.Contains(filepath.Base(program), "python"):
+		return errors.New("the program is not Python")
+	}
+	return nil
+}
+
+// pythonStack returns the stacks of the thread's process, or why there are none.
+func (t thread) pythonStack(ctx context.Context, s Reader) (string, error) {
+	if err := t.checkPython(); err != nil {
+		return "", err
+	}
+	if readThread(t.pid, t.pid).hasEnded() {
+		return s.stack(ctx, t.tid) // /proc also knows a process by the ids of its other threads
+	}
+	return s.stack(ctx, t.pid)
+}
+
+// kernelStack returns the stack of the thread in the kernel. If there is none, it returns the
+// reason, and the function in which the thread waits if that is known.
+func (t thread) kernelStack() (string, error) {
+	stack, err := os.ReadFile(t.path("stack"))
+	at := strings.TrimPrefix(t.file("wchan"), "0")
+	switch {
+	case len(stack) > 0:
+		return strings.TrimSpace(string(stack)), nil
+	case errors.Is(err, fs.ErrPermission):
+		return at, errors.New("the agent needs CAP_SYS_ADMIN and CAP_SYS_PTRACE for that")
+	case readThread(t.pid, t.tid).hasEnded():
+		return at, errors.New("the thread has ended")
+	case err != nil:
+		return at, errors.New("this kernel shows none")
+	}
+	return at, errors.New("the thread is running")
+}
+
+func readThread(pid, tid int) thread {
+	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/stat", pid, tid))
+	if _, rest, found := bytes.Cut(stat[bytes.LastIndexByte(stat, ')')+1:], []byte(" ")); found && len(rest) > 0 {
+		return thread{pid, tid, rest[0]}
+	}
+	return thread{pid: pid, tid: tid}
+}
+
+// threadsOf returns one thread of each process: one that is stopped, else one that waits for a
+// device, else the first that has not ended.
+func threadsOf(pids []int) []thread {
+	var all []thread
+	for _, pid := range pids {
+		tasks, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*", pid))
+		one := readThread(pid, pid)
+		for _, task := range tasks {
+			var tid int
+			_, _ = fmt.Sscan(filepath.Base(task), &tid)
+			if other := readThread(pid, tid); other.interest() > one.interest() {
+				one = other
+			}
+		}
+		all = append(all, one)
+	}
+	return all
+}
+
+// interest is greater for a thread that says more about why its process hangs.
+func (t thread) interest() int {
+	switch {
+	case t.isStopped():
+		return 3
+	case t.waitsForDevice():
+		return 2
+	case t.hasEnded():
+		return 0
+	}
+	return 1
+}

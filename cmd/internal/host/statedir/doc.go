@@ -1,0 +1,15 @@
+// Package statedir stores what an agent needs to continue where an earlier one has stopped.
+//
+//	key             the secret that proves to the cluster that the agent is the same one
+//	token           its credential, if it has logged in
+//	secret-path     else the name of the file with the cluster's secret, if it uses that
+//	servers         the addresses that it was given, and those of the present servers
+//	joined          the name and the servers with which it last joined
+//	boot            the boot of the machine in which the last agent started, and the last order
+//	                of earlier boots
+//	watermark       the highest order that may have started, see watermark.go
+//	ranks/ORDER/    the order of a rank, where its keeper is found, and how far its program has come;
+//	                also its user, its last warning, and whether it is to be preempted
+//	spare/          directories that are prepared for the next ranks, or left by ended ones
+//	uploads/        archives and their copies, see package uploads
+package statedir

@@ -1,0 +1,65 @@
+package statedir
+
+import (
+	"encoding/json"
+	"errors"
+	"os"
+	"path/filepath"
+
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/keeper"
+)
+
+// sharedLink in the directory of a rank leads to a directory that its program can write to.
+const sharedLink = "shared"
+
+// Share gives the program of another user a directory, since it cannot enter the state directory.
+func (d *Dir) Share(order uint64, u *machine.User) (string, error) {
+	if dir := d.Shared(order); dir != "" { // of a start that was postponed, maybe by an agent with another user
+		if err := errors.Join(os.RemoveAll(keeper.SharedRoot(dir)), os.Remove(filepath.Join(d.RankDir(order), sharedLink))); err != nil {
+			return "", err
+		}
+	}
+	parent, err := filepath.Abs(os.TempDir()) // programs may have another working directory
+	if err != nil {
+		return "", err
+	}
+	dir, err := keeper.NewSharedDir(parent)
+	if err != nil {
+		return "", err
+	}
+	if err := os.Symlink(dir, filepath.Join(d.RankDir(order), sharedLink)); err != nil {
+		return "", errors.Join(err, os.Remove(keeper.SharedRoot(dir)))
+	}
+	return dir, errors.Join(keeper.ShareDir(dir, &u.Credential), d.keepUser(order, u))
+}
+
+// Shared returns the directory that Share has made; empty if there is none.
+func (d *Dir) Shared(order uint64) string {
+	if d.path == "" || !d.IsLocal() {
+		return ""
+	}
+	dir, _ := os.Readlink(filepath.Join(d.RankDir(order), sharedLink))
+	return dir
+}
+
+// userFile in the directory of a rank has the account of its program. The next agent may have
+// another --user, and the account may have changed or gone.
+const userFile = "user"
+
+func (d *Dir) keepUser(order uint64, u *machine.User) error {
+	text, err := json.Marshal(u)
+	if err != nil {
+		return err
+	}
+	return d.machine.WriteFile(filepath.Join(d.RankDir(order), userFile), text, machine.Unsynced)
+}
+
+// UserOf returns the account that Share has stored; nil if it cannot be read.
+func (d *Dir) UserOf(order uint64) (u *machine.User) {
+	text, err := d.machine.ReadFile(filepath.Join(d.RankDir(order), userFile))
+	if err != nil || json.Unmarshal(text, &u) != nil {
+		return nil
+	}
+	return u
+}

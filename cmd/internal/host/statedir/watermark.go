@@ -1,0 +1,70 @@
+package statedir
+
+import (
+	"fmt"
+	"path/filepath"
+
+	"muster/cmd/internal/host/machine"
+	"muster/transport/client"
+)
+
+const watermarkFile = "watermark"
+
+// Watermark keeps an order from running twice if the machine loses power. The files of a rank are
+// not synced, and the leader repeats an order whose confirmation it has not received. So before a
+// program starts, the disk has a number that is at least that of its order. One write covers all
+// orders that have arrived, and changes no directory.
+//
+// Only Agent.Spawn uses it, so it needs no lock.
+type Watermark struct {
+	machine machine.Machine
+	path    string // empty if no agent follows, or if the boot is unknown
+	boot    string
+
+	cluster string // the numbers of different clusters are unrelated
+	// No order above highest has started, and none above earlier has started in an earlier boot.
+	highest, earlier uint64
+	synced           bool // by this agent: the last one may have died in the middle of a write
+}
+
+// ReadWatermark returns the watermark that the last agent has left.
+func (d *Dir) ReadWatermark() Watermark {
+	w := Watermark{machine: d.machine, boot: d.machine.Boot()}
+	if d.path == "" || w.boot == "" {
+		return w
+	}
+	w.path = filepath.Join(d.path, watermarkFile)
+	var boot string
+	text, _ := d.machine.ReadFile(w.path) // it is missing until the first start
+	_, _ = fmt.Sscan(string(text), &boot, &w.highest, &w.earlier, &w.cluster)
+	if boot != w.boot {
+		w.earlier = w.highest
+	}
+	return w
+}
+
+// MayHaveRun reports whether an order may have started in an earlier boot.
+func (w *Watermark) MayHaveRun(rank *client.Rank) bool {
+	return rank.Order.GetClusterId() == w.cluster && rank.Number <= w.earlier
+}
+
+// Cover returns when the watermark on the disk covers an order. If it has to write, it also covers
+// the later ones up to newest.
+func (w *Watermark) Cover(rank *client.Rank, newest uint64) error {
+	if cluster := rank.Order.GetClusterId(); cluster != w.cluster {
+		w.cluster, w.highest, w.earlier, w.synced = cluster, 0, 0, false
+	}
+	if w.path == "" || w.synced && rank.Number <= w.highest {
+		return nil
+	}
+	mode := machine.Durable
+	if w.synced {
+		mode = machine.InPlace
+	}
+	w.highest = max(w.highest, rank.Number, newest)
+	err := w.machine.WriteFile(w.path, fmt.Appendf(nil, "%s %20d %20d %s\n", w.boot, w.highest, w.earlier, w.cluster), mode)
+	if w.synced = err == nil; err != nil {
+		return fmt.Errorf("sync the order of a rank: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,252 @@
+package uploads
+
+import (
+	"context"
+	"math"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"syscall"
+	"time"
+
+	"muster/cmd/internal/host/logs"
+	"muster/cmd/internal/host/machine"
+	musterv1 "muster/proto/muster/v1"
+)
+
+const (
+	// sweepInterval is how often the agent syncs new copies, and deletes old copies and archives.
+	sweepInterval = 10 * time.Second
+	// The cache keeps an archive for cacheTime. Beyond cacheBytes it keeps only the newest one.
+	cacheBytes = 1 << 30
+	cacheTime  = 24 * time.Hour
+	// Unused copies go before their logs while less is free than a twentieth of the disk, or than
+	// mostReserve.
+	mostReserve = 1 << 30
+	// shortageTime is how long a host stays aside at most because an upload did not fit. Smaller jobs
+	// may still fit.
+	shortageTime = time.Minute
+)
+
+// Only entries with these names are deleted.
+var (
+	copyName    = regexp.MustCompile(`(?s)^.*\.(\d{1,20})\.[0-9a-f]{16}$`)
+	archiveName = regexp.MustCompile(`^[0-9a-f]{64}$`)
+)
+
+// Clean sweeps until ctx ends.
+func (s *Store) Clean(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(sweepInterval):
+			s.sweep()
+		}
+	}
+}
+
+// sweep deletes the copies whose logs have gone, bounds the cache, and syncs new copies.
+func (s *Store) sweep() {
+	for _, dir := range s.uploadDirs() {
+		var unsynced []storedCopy
+		for _, c := range s.copiesIn(dir) {
+			if expired := !c.complete || c.logged.IsZero(); expired && s.deleteUnused(c) {
+				continue
+			}
+			if c.complete && !c.Synced && c.Boot == s.machine.Boot() {
+				unsynced = append(unsynced, c)
+			}
+		}
+		kept := int64(0)
+		for _, one := range slices.Backward(s.archivesIn(dir)) {
+			if kept += one.bytes; kept > max(cacheBytes, one.bytes) || time.Since(one.fetched) > cacheTime {
+				s.deleteArchive(one.path)
+			}
+		}
+		s.makeRoom(dir, 0)
+		s.syncCopies(dir, unsynced)
+	}
+}
+
+// storedCopy is a copy on the disk.
+type storedCopy struct {
+	copyNote
+	dir        string
+	generation uint64
+	complete   bool
+	// noted is when its note was written. logged is when the directory of its logs last changed, as at
+	// each start and at the end of the world; zero if that has gone.
+	noted, logged time.Time
+}
+
+func (c storedCopy) lastUse() time.Time {
+	if c.logged.After(c.noted) {
+		return c.logged
+	}
+	return c.noted
+}
+
+// copiesIn returns the copies in a directory, the one that was used last at the end.
+func (s *Store) copiesIn(dir string) (all []storedCopy) {
+	names, _ := s.machine.ReadDir(dir) // there may be none
+	for _, name := range names {
+		parts := copyName.FindStringSubmatch(name)
+		if parts == nil {
+			continue
+		}
+		c := storedCopy{dir: filepath.Join(dir, name), noted: s.modified(filepath.Join(dir, name, copyNoteFile))}
+		c.generation, _ = strconv.ParseUint(parts[1], 10, 64)
+		c.copyNote, c.complete = s.readNote(c.dir)
+		if store, ok := s.cfg.Output.(logs.Store); ok && c.complete {
+			c.logged = store.Changed(c.Logs)
+		}
+		all = append(all, c)
+	}
+	slices.SortFunc(all, func(a, b storedCopy) int { return a.lastUse().Compare(b.lastUse()) })
+	return all
+}
+
+// withCopy calls do under the lock of a copy, unless that is taken or the copy has been replaced
+// since it was listed.
+func (s *Store) withCopy(c storedCopy, do func()) {
+	if unlock, _ := s.locks.try(c.dir); unlock != nil {
+		defer unlock()
+		if s.modified(filepath.Join(c.dir, copyNoteFile)).Equal(c.noted) {
+			do()
+		}
+	}
+}
+
+// deleteUnused deletes a copy unless a run needs it.
+func (s *Store) deleteUnused(c storedCopy) (deleted bool) {
+	s.withCopy(c, func() {
+		if s.isUsed(c.generation) {
+			return
+		}
+		if store, ok := s.cfg.Output.(logs.Store); ok && c.complete && !store.Changed(c.Logs).Equal(c.logged) {
+			return // a whole run has passed since the listing
+		}
+		err := s.deleteCopy(c.dir)
+		if deleted = err == nil; !deleted {
+			s.cfg.Logger.Debug("deleting the copy of an upload failed", "directory", c.dir, "error", err)
+		}
+	})
+	return deleted
+}
+
+// syncCopies lets copies survive a crash of the machine. One sync serves all their files.
+func (s *Store) syncCopies(dir string, copies []storedCopy) {
+	if len(copies) == 0 || s.cfg.State.Path() == "" || s.machine.Sync(dir) != nil {
+		return
+	}
+	for _, c := range copies {
+		c.Synced = true
+		s.withCopy(c, func() { _ = s.writeNote(c.dir, c.copyNote, machine.Durable) }) // the next sweep tries again
+	}
+}
+
+// cachedArchive is a file of the cache.
+type cachedArchive struct {
+	path    string
+	bytes   int64
+	fetched time.Time
+}
+
+// archivesIn returns the archives below a directory, the oldest first.
+func (s *Store) archivesIn(dir string) (all []cachedArchive) {
+	names, _ := s.machine.ReadDir(filepath.Join(dir, archivesDir)) // there may be none
+	for _, name := range names {
+		path := filepath.Join(dir, archivesDir, name)
+		if stamp, err := s.machine.Stat(path, false); err == nil && archiveName.MatchString(name) {
+			all = append(all, cachedArchive{path, stamp.Size, time.Unix(0, stamp.Modified)})
+		}
+	}
+	slices.SortFunc(all, func(a, b cachedArchive) int { return a.fetched.Compare(b.fetched) })
+	return all
+}
+
+// freeBytes returns the free space of a directory, and how much of it should stay free.
+func (s *Store) freeBytes(dir string) (free, reserve uint64) {
+	if s.cfg.State.IsLocal() {
+		if free, total := machine.SpaceOf(dir); total.Bytes > 0 {
+			return uint64(free.Bytes), uint64(min(total.Bytes/20, mostReserve))
+		}
+	}
+	return math.MaxUint64, 0
+}
+
+// makeRoom deletes archives, and then the oldest unused copies, until some bytes and the reserve
+// are free. Copies stay for logs.NewestGrace, so that their owners can collect results.
+func (s *Store) makeRoom(dir string, bytes uint64) {
+	isShort := func() bool {
+		free, reserve := s.freeBytes(dir)
+		return free < bytes+reserve
+	}
+	if !isShort() {
+		return
+	}
+	for _, one := range s.archivesIn(dir) {
+		if isShort() {
+			s.deleteArchive(one.path)
+		}
+	}
+	for _, c := range s.copiesIn(dir) {
+		if time.Since(c.lastUse()) > logs.NewestGrace && isShort() && s.deleteUnused(c) {
+			s.cfg.Logger.Warn("deleted the copy of an upload before its logs, since the disk is nearly full", "directory", c.dir)
+		}
+	}
+}
+
+// needSpace returns an error unless some bytes fit into a directory. Filling the disk to find that
+// out would harm the programs that run.
+func (s *Store) needSpace(dir string, bytes uint64) error {
+	s.makeRoom(dir, bytes)
+	if free, _ := s.freeBytes(dir); free < bytes {
+		return syscall.ENOSPC
+	}
+	return nil
+}
+
+// shortage is the last upload that did not fit.
+type shortage struct {
+	dir   string
+	bytes uint64
+	err   error
+	at    time.Time
+}
+
+func (s *Store) noteShortage(dir string, upload *musterv1.Archive, err error) {
+	need := upload.GetBytes() + upload.GetUnpackedBytes()
+	if free, _ := s.freeBytes(dir); free >= need {
+		need = math.MaxUint64 // inodes or a quota have run out, so the free space proves nothing
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.short = shortage{dir, need, err, time.Now()}
+}
+
+// Probe returns an error while the last upload still does not fit. A small probe would pass,
+// and the world would return to this host at once.
+func (s *Store) Probe() error {
+	s.mu.Lock()
+	short := s.short
+	s.mu.Unlock()
+	if short.err == nil || time.Since(short.at) > shortageTime {
+		return nil
+	}
+	if free, _ := s.freeBytes(short.dir); free >= short.bytes {
+		return nil
+	}
+	return short.err
+}
+
+// modified returns when a path was last written; the zero time if it is missing.
+func (s *Store) modified(path string) time.Time {
+	stamp, err := s.machine.Stat(path, false)
+	if err != nil {
+		return time.Time{}
+	}
+	return time.Unix(0, stamp.Modified)
+}

@@ -1,0 +1,104 @@
+package uploads
+
+import (
+	"cmp"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"muster/cmd/internal/host/machine"
+)
+
+// defaultUploadDir is the Config.Dir for the copies of other users, who cannot enter the
+// state directory.
+const defaultUploadDir = "/var/lib"
+
+// uploadDir returns the directory with the copies of a user. That of the agent, nil, also has the
+// cache.
+func (s *Store) uploadDir(u *machine.User) (string, error) {
+	state := s.cfg.State
+	switch {
+	case state.Path() == "":
+		return state.TempDir(0) // no order has that number
+	case s.cfg.Dir == "" && !u.IsOther():
+		return filepath.Join(state.Path(), "uploads"), nil
+	}
+	// The agents of a machine must not delete each other's copies.
+	own := fmt.Sprintf("muster-uploads-%08x", crc32.ChecksumIEEE([]byte(state.Path())))
+	return filepath.Join(cmp.Or(s.cfg.Dir, defaultUploadDir), own), nil
+}
+
+// uploadDirs returns the results of uploadDir that exist.
+func (s *Store) uploadDirs() (dirs []string) {
+	if s.cfg.State.Path() == "" && !s.wereUsed() {
+		return nil // the last keeper of `muster run` removes only an empty temporary directory
+	}
+	for _, u := range []*machine.User{nil, {Credential: syscall.Credential{Uid: uint32(os.Geteuid() + 1)}}} {
+		if dir, err := s.uploadDir(u); err == nil && !slices.Contains(dirs, dir) && s.isOwnDir(dir) {
+			dirs = append(dirs, dir)
+		}
+	}
+	return dirs
+}
+
+// isOwnDir reports whether a directory exists, and no other user has put it there. Its parent may
+// be open to all, as /tmp is.
+func (s *Store) isOwnDir(dir string) bool {
+	if !s.cfg.State.IsLocal() {
+		return true
+	}
+	info, err := os.Lstat(dir)
+	return err == nil && info.IsDir() && ownerOf(info) == os.Geteuid()
+}
+
+func ownerOf(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Uid) }
+
+// createUploadDir creates the result of uploadDir, and lets the user pass through it.
+func (s *Store) createUploadDir(dir string, u *machine.User) error {
+	if u.IsOther() {
+		if err := CheckDir(filepath.Dir(dir), s.cfg.State.Path()); err != nil {
+			return err
+		}
+	}
+	if err := s.machine.MkdirAll(dir); err != nil {
+		return err
+	}
+	if !s.isOwnDir(dir) {
+		return fmt.Errorf("%s is a link or belongs to another user; delete it", dir)
+	}
+	if u.IsOther() {
+		return os.Chmod(dir, 0o711)
+	}
+	return nil
+}
+
+// CheckDir returns why a Config.Dir does not suit programs of other users. These must
+// reach it, and must not be able to replace a part of its path. It trusts the owners of the
+// directories above the state directory, as the agent does anyway.
+func CheckDir(dir, stateDir string) error {
+	resolved, err := filepath.EvalSymlinks(dir)
+	if err != nil {
+		return fmt.Errorf("--upload-dir: %w", err)
+	}
+	for part := resolved; ; part = filepath.Dir(part) {
+		info, err := os.Stat(part)
+		if err != nil {
+			return fmt.Errorf("--upload-dir: %w", err)
+		}
+		trusted := ownerOf(info) == 0 || strings.HasPrefix(stateDir, part+"/")
+		writable := info.Mode()&0o022 != 0 && info.Mode()&fs.ModeSticky == 0
+		switch {
+		case !trusted || writable:
+			return fmt.Errorf("--upload-dir %s: other users can change %s; give a directory that only root can change", dir, part)
+		case info.Mode()&0o001 == 0:
+			return fmt.Errorf("--upload-dir %s: programs of other users cannot enter %s; give a directory that they can reach", dir, part)
+		case part == filepath.Dir(part):
+			return nil
+		}
+	}
+}

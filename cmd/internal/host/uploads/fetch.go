@@ -1,0 +1,120 @@
+package uploads
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"time"
+
+	"muster/cmd/internal/host/machine"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/archive"
+	"muster/transport/client"
+)
+
+const (
+	// downloadPause is the time between two downloads that fail.
+	downloadPause = time.Second
+	// downloadPatience is how long downloads may fail although the host reaches a leader. Then another
+	// host gets the world.
+	downloadPatience = 2 * time.Minute
+)
+
+// openArchive opens the archive of an order in the cache, after a download if that lacks it. The
+// caller verifies it. copies is the directory that will get its copy.
+func (s *Store) openArchive(ctx context.Context, order *musterv1.SpawnOrder, copies string) (file machine.File, path string, err error) {
+	own, err := s.uploadDir(nil)
+	if err != nil {
+		return nil, "", err
+	}
+	upload := order.GetUpload()
+	path = filepath.Join(own, archivesDir, hex.EncodeToString(upload.GetHash()))
+	unlock, err := s.locks.lock(ctx, path)
+	if err != nil {
+		return nil, "", err
+	}
+	defer unlock()
+	if stamp, err := s.machine.Stat(path, false); err != nil || uint64(stamp.Size) != upload.GetBytes() {
+		need := upload.GetBytes()
+		if copies == own { // else the download could be in vain
+			need += upload.GetUnpackedBytes()
+		}
+		if err = s.createUploadDir(own, nil); err == nil {
+			err = cmp.Or(s.needSpace(own, need), s.machine.MkdirAll(filepath.Dir(path)))
+		}
+		if err == nil {
+			err = s.download(ctx, order, path)
+		}
+		if err != nil {
+			_ = s.machine.RemoveAll(path)
+			return nil, "", err
+		}
+	}
+	file, _, err = s.machine.Open(path, nil)
+	return file, path, err
+}
+
+// download writes the archive of an order to a file. It waits out a cluster without a leader.
+func (s *Store) download(ctx context.Context, order *musterv1.SpawnOrder, path string) error {
+	world, upload := order.GetProc().GetWorld(), order.GetUpload()
+	for began, logged := time.Now(), false; ; logged = true {
+		file, err := s.machine.Create(path)
+		if err != nil {
+			return err
+		}
+		into := &boundedFile{w: file, left: upload.GetBytes()}
+		err = s.cfg.Client.Cluster().DownloadArchive(ctx, world, order.GetGeneration(), into)
+		switch local := cmp.Or(into.err, file.Close(), ctx.Err()); {
+		case local != nil:
+			return local
+		case err == nil:
+			s.cfg.Logger.Info("fetched an upload", "world", world, "bytes", upload.GetBytes())
+			return nil
+		case errors.Is(err, client.ErrArchiveLost):
+			return worldFault{errors.New("all servers have lost its upload; submit the directory again")}
+		case s.cfg.CutOff():
+			began = time.Now()
+		case time.Since(began) > downloadPatience:
+			s.cfg.Logger.Error("fetching an upload failed", "world", world, "error", err)
+			return fmt.Errorf("its downloads of an upload have failed for %v; see the log of its agent", downloadPatience)
+		}
+		if !logged {
+			s.cfg.Logger.Warn("fetching an upload failed; retrying", "world", world, "error", err)
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(downloadPause):
+		}
+	}
+}
+
+// boundedFile takes no more than the size of an archive, and keeps its error.
+type boundedFile struct {
+	w    io.Writer
+	left uint64
+	err  error
+}
+
+func (f *boundedFile) Write(p []byte) (n int, _ error) {
+	if uint64(len(p)) > f.left {
+		f.err = fmt.Errorf("%w: it is longer than declared", archive.ErrInvalid)
+		return 0, f.err
+	}
+	n, f.err = f.w.Write(p)
+	f.left -= uint64(n)
+	return n, f.err
+}
+
+// deleteArchive deletes an archive from the cache, unless it is being fetched. Readers keep it
+// open.
+func (s *Store) deleteArchive(path string) {
+	if unlock, _ := s.locks.try(path); unlock != nil {
+		defer unlock()
+		_ = s.machine.RemoveAll(path) // the cleaner tries again
+	}
+}

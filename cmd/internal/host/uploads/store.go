@@ -1,0 +1,291 @@
+package uploads
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+
+	"github.com/hashicorp/go-hclog"
+
+	"muster/cmd/internal/host/logs"
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/rankenv"
+	"muster/cmd/internal/host/statedir"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/archive"
+	"muster/transport/client"
+)
+
+const (
+	archivesDir  = "archives"
+	filesDir     = "files"
+	copyNoteFile = "copy.json"
+)
+
+// uploadVariable names the copy for its programs.
+const uploadVariable = "MUSTER_UPLOAD_DIR"
+
+// copyNote describes a complete copy. Agents of later releases read it.
+type copyNote struct {
+	// Logs is the directory of its generation below --log-dir.
+	Logs string
+	// Boot is the Machine.Boot in which it was unpacked. It is valid only in that one until it is
+	// Synced: a start does not wait for the disk.
+	Boot   string
+	Synced bool
+}
+
+// Config is what a Store needs of its agent.
+type Config struct {
+	State *statedir.Dir
+	// Dir gets a directory for uploads; empty = State, and for other users defaultUploadDir.
+	Dir string
+	// Output keeps a copy for as long as it has the logs of its world.
+	Output logs.Output
+	Client *client.Client
+	// CutOff reports whether the host waits for the cluster. A download then has no deadline.
+	CutOff func() bool
+	Logger hclog.Logger
+}
+
+// Store has the archives and copies of a host. Safe for concurrent use.
+type Store struct {
+	cfg     Config
+	machine machine.Machine
+	locks   pathLocks
+
+	mu    sync.Mutex
+	users map[uint64]uint64 // the generations of the runs with an upload, by spawn order
+	short shortage
+}
+
+// New returns a store. Clean deletes from it.
+func New(cfg Config) *Store { return &Store{cfg: cfg, machine: cfg.State.Machine()} }
+
+// Use keeps the copy of a run until Release.
+func (s *Store) Use(number uint64, order *musterv1.SpawnOrder) {
+	if order.GetUpload() == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.users == nil {
+		s.users = map[uint64]uint64{}
+	}
+	s.users[number] = order.GetGeneration()
+}
+
+// Release ends the Use of a run.
+func (s *Store) Release(number uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.users, number)
+}
+
+func (s *Store) wereUsed() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.users != nil
+}
+
+func (s *Store) isUsed(generation uint64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, used := range s.users {
+		if used == generation {
+			return true
+		}
+	}
+	return false
+}
+
+// copyOf returns the directory of an order's copy. Its name differs for each cluster, archive and
+// user, so that no world inherits the copy of another.
+func (s *Store) copyOf(order *musterv1.SpawnOrder, u *machine.User) (string, error) {
+	parent, err := s.uploadDir(u)
+	world, uid := order.GetProc().GetWorld(), -1
+	if u != nil {
+		uid = int(u.Uid)
+	}
+	id := sha256.Sum256(fmt.Appendln(nil, order.GetClusterId(), order.GetCreated(), world, order.GetUpload().GetHash(), uid))
+	short := strings.ToValidUTF8(world[:min(len(world), 128)], "")
+	return filepath.Join(parent, fmt.Sprintf("%s.%d.%x", short, order.GetGeneration(), id[:8])), err
+}
+
+// filesOf returns the copy that the programs of an order see; empty if they have none.
+func (s *Store) filesOf(order *musterv1.SpawnOrder, u *machine.User) string {
+	if order.GetUpload() == nil {
+		return ""
+	}
+	dir, _ := s.copyOf(order, u) // Provide reports this error
+	return filepath.Join(dir, filesDir)
+}
+
+// WorkingDirectory returns where the program of an order starts; empty means the agent's directory.
+func (s *Store) WorkingDirectory(order *musterv1.SpawnOrder, u *machine.User) string {
+	return cmp.Or(order.GetExec().GetWorkingDirectory(), s.filesOf(order, u))
+}
+
+// WithVariable returns the variables of a program with its uploadVariable, and with no other value
+// of that.
+func (s *Store) WithVariable(env []string, order *musterv1.SpawnOrder, u *machine.User) []string {
+	env = rankenv.Delete(env, uploadVariable)
+	if files := s.filesOf(order, u); files != "" {
+		env = append(env, uploadVariable+"="+files)
+	}
+	return env
+}
+
+// worldFault is a failure that another host would have, too.
+type worldFault struct{ error }
+
+// IsWorldFault reports whether an error of Provide is such a failure.
+func IsWorldFault(err error) bool { return errors.As(err, &worldFault{}) }
+
+// Provide makes the copy of an order, unless it exists.
+func (s *Store) Provide(ctx context.Context, order *musterv1.SpawnOrder, u *machine.User) error {
+	dir, err := s.copyOf(order, u)
+	if err != nil {
+		return err
+	}
+	unlock, err := s.locks.lock(ctx, dir)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	if s.isUsable(dir) {
+		return nil
+	}
+	if err := s.createUploadDir(filepath.Dir(dir), u); err != nil {
+		return err
+	}
+	// The cache is not synced, and the disk of a server may have damaged its archive.
+	const tries = 3
+	for try := 1; ; try++ {
+		if err = s.deleteCopy(dir); err == nil {
+			err = s.makeCopy(ctx, dir, order, u)
+		}
+		if err == nil {
+			return nil
+		}
+		if !errors.Is(err, archive.ErrInvalid) || try == tries {
+			break
+		}
+	}
+	_ = s.deleteCopy(dir) // else the cleaner does
+	return s.blameFor(err, filepath.Dir(dir), order.GetUpload())
+}
+
+// blameFor returns the error to report for a copy that could not be made below a directory. Other
+// teams can read why a host is set aside, so such an error names neither the world nor its files.
+func (s *Store) blameFor(err error, dir string, upload *musterv1.Archive) error {
+	errno, ofSystem := errors.AsType[syscall.Errno](err)
+	switch {
+	case errors.Is(err, archive.ErrInvalid):
+		return worldFault{fmt.Errorf("its upload is damaged on the servers: %w", err)}
+	case errno == syscall.EMLINK || errno == syscall.ENAMETOOLONG || errno == syscall.EILSEQ:
+		return worldFault{fmt.Errorf("the file system of its host refuses an entry of its upload: %w", err)}
+	case machine.IsFull(err):
+		err = fmt.Errorf("an upload does not fit into %s: %w", dir, errno)
+		s.noteShortage(dir, upload, err)
+	case ofSystem:
+		return fmt.Errorf("cannot store an upload in %s: %w; mend that, or give another --upload-dir", dir, errno)
+	}
+	return err
+}
+
+func (s *Store) makeCopy(ctx context.Context, dir string, order *musterv1.SpawnOrder, u *machine.User) error {
+	upload := order.GetUpload()
+	file, path, err := s.openArchive(ctx, order, filepath.Dir(dir))
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	if err = s.needSpace(filepath.Dir(dir), upload.GetUnpackedBytes()); err == nil {
+		err = s.machine.Unpack(dir, filesDir, interruptible{ctx, io.NewSectionReader(file, 0, int64(upload.GetBytes()))}, upload, u)
+	}
+	if err == nil {
+		err = s.writeNote(dir, copyNote{Logs: logs.DirOf(order), Boot: s.machine.Boot()}, machine.Unsynced)
+	}
+	if errors.Is(err, archive.ErrInvalid) || machine.IsFull(err) {
+		s.deleteArchive(path)
+	}
+	return err
+}
+
+// isUsable reports whether a copy is complete, and no crash of the machine can have damaged it.
+func (s *Store) isUsable(dir string) bool {
+	note, complete := s.readNote(dir)
+	_, err := s.machine.Stat(filepath.Join(dir, filesDir), false)
+	return complete && err == nil && (note.Synced || note.Boot == s.machine.Boot())
+}
+
+func (s *Store) readNote(dir string) (note copyNote, found bool) {
+	text, err := s.machine.ReadFile(filepath.Join(dir, copyNoteFile))
+	return note, err == nil && json.Unmarshal(text, &note) == nil
+}
+
+func (s *Store) writeNote(dir string, note copyNote, mode machine.WriteMode) error {
+	text, _ := json.Marshal(note) // cannot fail
+	return s.machine.WriteFile(filepath.Join(dir, copyNoteFile), text, mode)
+}
+
+// deleteCopy deletes the note first, so that a part of the copy never counts as complete.
+func (s *Store) deleteCopy(dir string) error {
+	if err := s.machine.RemoveAll(filepath.Join(dir, copyNoteFile)); err != nil {
+		return err
+	}
+	return s.machine.RemoveAll(dir)
+}
+
+// interruptible is a reader that fails when its context has ended.
+type interruptible struct {
+	ctx context.Context
+	r   io.Reader
+}
+
+func (i interruptible) Read(p []byte) (int, error) {
+	if err := i.ctx.Err(); err != nil {
+		return 0, err
+	}
+	return i.r.Read(p)
+}
+
+// pathLocks has a lock for each path. The zero value is ready for use.
+type pathLocks struct {
+	held sync.Map // channels that are closed at the unlock
+}
+
+// try returns nil and the channel of the holder if the lock is taken.
+func (l *pathLocks) try(path string) (unlock func(), released <-chan struct{}) {
+	own := make(chan struct{})
+	if other, taken := l.held.LoadOrStore(path, own); taken {
+		return nil, other.(chan struct{})
+	}
+	return func() {
+		l.held.Delete(path)
+		close(own)
+	}, nil
+}
+
+func (l *pathLocks) lock(ctx context.Context, path string) (unlock func(), err error) {
+	for ctx.Err() == nil {
+		unlock, released := l.try(path)
+		if unlock != nil {
+			return unlock, nil
+		}
+		select {
+		case <-released:
+		case <-ctx.Done():
+		}
+	}
+	return nil, ctx.Err()
+}
