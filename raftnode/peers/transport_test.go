@@ -2,11 +2,11 @@ package peers
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"io"
 	"math"
 	"net"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"muster/raftnode/raftnodetest"
 	"muster/raftnode/storage"
 )
 
@@ -49,41 +50,22 @@ func newTestNetwork(t *testing.T) *Network {
 	return New(Config{Storage: s, Fence: s.Fence(time.Second, storage.Events{}), Logger: hclog.NewNullLogger()})
 }
 
-// pipes is a StreamLayer of one transport that is connected with that of another.
-type pipes struct {
-	accepted, dialled chan net.Conn
-	once              sync.Once
-	closed            chan struct{}
+// bareStreams is a StreamLayer without greetings.
+type bareStreams struct {
+	net.Listener
+	network *raftnodetest.Network
 }
 
-func (p *pipes) Accept() (net.Conn, error) {
-	select {
-	case c := <-p.accepted:
-		return c, nil
-	case <-p.closed:
-		return nil, net.ErrClosed
-	}
+func (s bareStreams) Dial(address raft.ServerAddress, _ time.Duration) (net.Conn, error) {
+	return s.network.Dialer(s.Addr().String())(context.Background(), string(address))
 }
-
-func (p *pipes) Dial(raft.ServerAddress, time.Duration) (net.Conn, error) {
-	here, there := net.Pipe()
-	p.dialled <- there
-	return here, nil
-}
-
-func (p *pipes) Close() error {
-	p.once.Do(func() { close(p.closed) })
-	return nil
-}
-
-func (p *pipes) Addr() net.Addr { return serverAddr("n1") }
 
 // TestTransport_ImplausibleTermInResponse: Raft would adopt the greatest term, so it does not
 // receive the response.
 func TestTransport_ImplausibleTermInResponse(t *testing.T) {
-	conns := make(chan net.Conn)
+	network := raftnodetest.NewNetwork()
 	server := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: &pipes{accepted: conns, closed: make(chan struct{})}, Logger: hclog.NewNullLogger(),
+		Stream: bareStreams{network.Listen("n2"), network}, Logger: hclog.NewNullLogger(),
 	})
 	defer server.Close()
 	go func() {
@@ -109,7 +91,7 @@ func TestTransport_ImplausibleTermInResponse(t *testing.T) {
 			}
 		}
 	}()
-	trans := newTransport(newTestNetwork(t), &pipes{dialled: conns, closed: make(chan struct{})})
+	trans := newTransport(newTestNetwork(t), bareStreams{network.Listen("n1"), network})
 	defer trans.Close()
 	trans.network.cfg.Voters = func() []string { return []string{string(trans.LocalAddr())} }
 	for name, err := range map[string]error{

@@ -1,116 +1,196 @@
 package raftnodetest
 
 import (
+	"bytes"
+	"cmp"
+	"io"
 	"net"
+	"os"
 	"sync"
 	"time"
 )
 
-// conn is one end of a connection.
+// bufferSize is how many unread bytes a connection holds in each direction before writes block.
+const bufferSize = 64 << 10
+
+// conn is one end of a connection. Its private methods are called with the network's mutex held.
 type conn struct {
-	network       *Network
-	local, remote string
-	in, out       *pipe
-	peer          *conn // the other end
+	network *Network
+	owner   *Sockets
+	peer    *conn
 
-	mu      sync.Mutex
-	dropped bool // data that was written here
-	closed  bool // by Close
+	queue              []segment // on their way here, or unread
+	queued             int       // bytes
+	lostData, closed   bool
+	readable, writable direction
 }
 
-// pair returns both ends of a new connection.
-func (n *Network) pair(from, to string) (client, server *conn) {
-	up, down := newPipe(n.Delay), newPipe(n.Delay)
-	client = &conn{network: n, local: from, remote: to, in: down, out: up}
-	server = &conn{network: n, local: to, remote: from, in: up, out: down}
-	client.peer, server.peer = server, client
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.conns[client], n.conns[server] = struct{}{}, struct{}{}
-	return client, server
+// segment is some data, or the end of a connection.
+type segment struct {
+	at   time.Time // of its arrival
+	data []byte
+	err  error
 }
 
-func (c *conn) isCut() bool {
+// direction is where the readers of a connection wait, or its writers.
+type direction struct {
+	news
+	deadline time.Time
+}
+
+// link returns the faults on the way to the other end.
+func (c *conn) link() Fault { return c.network.link(c.owner.machine, c.peer.owner.machine) }
+
+func (c *conn) Read(b []byte) (int, error) {
 	c.network.mu.Lock()
 	defer c.network.mu.Unlock()
-	return c.network.isCut(c.local, c.remote)
+	for {
+		wake := c.readable.deadline
+		switch link := c.peer.link(); {
+		case c.closed:
+			return 0, net.ErrClosed
+		case hasPassed(wake):
+			return 0, os.ErrDeadlineExceeded
+		case len(b) == 0:
+			return 0, nil
+		case len(c.queue) == 0 || link.Blocked || link.Paused:
+		case hasPassed(c.queue[0].at):
+			return c.take(b)
+		case isSooner(c.queue[0].at, wake):
+			wake = c.queue[0].at
+		}
+		c.readable.await(&c.network.mu, wake, nil)
+	}
 }
 
-// hasLostData reports whether a cut has dropped data, or the closing of one end.
-func (c *conn) hasLostData() bool {
-	for _, end := range []*conn{c, c.peer} {
-		end.mu.Lock()
-		lost := end.dropped || end.closed
-		end.mu.Unlock()
-		if lost {
-			return true
+// take reads the segments that have arrived.
+func (c *conn) take(b []byte) (read int, err error) {
+	if err := c.queue[0].err; err != nil {
+		return 0, err
+	}
+	for len(c.queue) > 0 && read < len(b) && c.queue[0].err == nil && hasPassed(c.queue[0].at) {
+		first := &c.queue[0]
+		n := copy(b[read:], first.data)
+		if read, first.data = read+n, first.data[n:]; len(first.data) == 0 {
+			c.queue = c.queue[1:]
 		}
 	}
-	return false
+	c.queued -= read
+	c.peer.writable.announce()
+	return read, nil
 }
 
-func (c *conn) Read(b []byte) (int, error) { return c.in.read(b) }
+func (c *conn) Write(b []byte) (written int, err error) {
+	c.network.mu.Lock()
+	defer c.network.mu.Unlock()
+	for {
+		n := len(b) - written
+		switch {
+		case c.closed:
+			return written, net.ErrClosed
+		case c.network.Unbounded || c.link().drops:
+		case c.peer.closed:
+			return written, io.ErrClosedPipe
+		case hasPassed(c.writable.deadline):
+			return written, os.ErrDeadlineExceeded
+		default:
+			n = min(n, bufferSize-c.peer.queued)
+		}
+		if n > 0 {
+			c.send(segment{data: bytes.Clone(b[written:][:n])})
+		}
+		if written += n; written == len(b) {
+			return written, nil
+		}
+		c.writable.await(&c.network.mu, c.writable.deadline, nil)
+	}
+}
 
-func (c *conn) Write(b []byte) (int, error) {
-	if !c.isCut() {
-		return c.out.write(b)
+func (c *conn) send(s segment) {
+	link, to := c.link(), c.peer
+	if link.drops || to.closed {
+		c.lostData = true
+		return
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.closed {
-		return 0, net.ErrClosed
+	s.at = time.Now().Add(link.Delay)
+	if to.queue, to.queued = append(to.queue, s), to.queued+len(s.data); len(to.queue) == 1 {
+		to.readable.announce()
 	}
-	c.dropped = true
-	return len(b), nil
 }
 
 // Close closes this end. Over a cut link the other end detects it only after Heal.
 func (c *conn) Close() error {
-	c.mu.Lock()
-	c.closed = true
-	c.mu.Unlock()
-	c.in.closeReader()
-	if c.isCut() {
-		c.out.setDeadline(&c.out.writeDeadline, time.Unix(1, 0)) // interrupts a write
-		return nil
-	}
-	c.destroy()
+	c.network.mu.Lock()
+	defer c.network.mu.Unlock()
+	c.close()
 	return nil
 }
 
-// destroy closes both directions and removes this end from the network.
-func (c *conn) destroy() {
-	c.network.mu.Lock()
+func (c *conn) close() {
+	if c.closed {
+		return
+	}
+	c.closed = true
 	delete(c.network.conns, c)
-	c.network.mu.Unlock()
-	c.in.closeReader()
-	c.out.closeWriter()
+	c.send(segment{err: io.EOF})
+	c.readable.announce()
+	c.writable.announce()
+	c.peer.writable.announce()
 }
 
 func (c *conn) SetDeadline(t time.Time) error {
-	if err := c.SetReadDeadline(t); err != nil {
-		return err
-	}
-	return c.SetWriteDeadline(t)
+	return cmp.Or(c.SetReadDeadline(t), c.SetWriteDeadline(t))
 }
 
-func (c *conn) SetReadDeadline(t time.Time) error {
-	return c.setDeadline(c.in, &c.in.readDeadline, t)
-}
+func (c *conn) SetReadDeadline(t time.Time) error  { return c.readable.setDeadline(c, t) }
+func (c *conn) SetWriteDeadline(t time.Time) error { return c.writable.setDeadline(c, t) }
+func (c *conn) LocalAddr() net.Addr                { return addr(c.owner.address) }
+func (c *conn) RemoteAddr() net.Addr               { return c.peer.LocalAddr() }
 
-func (c *conn) SetWriteDeadline(t time.Time) error {
-	return c.setDeadline(c.out, &c.out.writeDeadline, t)
-}
-
-func (c *conn) setDeadline(p *pipe, deadline *time.Time, t time.Time) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (d *direction) setDeadline(c *conn, t time.Time) error {
+	c.network.mu.Lock()
+	defer c.network.mu.Unlock()
 	if c.closed {
 		return net.ErrClosed
 	}
-	p.setDeadline(deadline, t)
+	if isSooner(t, d.deadline) { // else a caller that waits finds it when the old one has passed
+		d.announce()
+	}
+	d.deadline = t
 	return nil
 }
 
-func (c *conn) LocalAddr() net.Addr  { return addr(c.local) }
-func (c *conn) RemoteAddr() net.Addr { return addr(c.remote) }
+// For hasPassed and isSooner, the zero time means never.
+func hasPassed(t time.Time) bool      { return !t.IsZero() && !time.Now().Before(t) }
+func isSooner(t, than time.Time) bool { return !t.IsZero() && (than.IsZero() || t.Before(than)) }
+
+// news wakes goroutines that wait for a change. The mutex of its owner guards it.
+type news struct{ next chan struct{} }
+
+func (n *news) announce() {
+	if n.next != nil {
+		close(n.next)
+		n.next = nil
+	}
+}
+
+// await releases mu until the next announcement, or until a time unless that is zero.
+func (n *news) await(mu *sync.Mutex, until time.Time, done <-chan struct{}) {
+	if n.next == nil {
+		n.next = make(chan struct{})
+	}
+	next := n.next
+	mu.Unlock()
+	defer mu.Lock()
+	var expired <-chan time.Time
+	if !until.IsZero() {
+		timer := time.NewTimer(time.Until(until))
+		defer timer.Stop()
+		expired = timer.C
+	}
+	select {
+	case <-next:
+	case <-expired:
+	case <-done:
+	}
+}

@@ -50,7 +50,7 @@ func (i Intruder) Greet(ctx context.Context, address string, p musterv1.PeerHell
 
 // Transport returns a transport that sends Raft messages.
 func (i Intruder) Transport() *raft.NetworkTransport {
-	silent := &listener{network: i.Network, address: "intruder", closed: make(chan struct{})}
+	silent := NewNetwork().Listen("intruder")
 	return raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: intruderStreams{silent, i}, MaxPool: 1, Timeout: time.Second, Logger: hclog.NewNullLogger(), MsgpackUseNewTimeFormat: true,
 	})

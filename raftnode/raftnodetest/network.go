@@ -1,225 +1,138 @@
 package raftnodetest
 
 import (
-	"context"
-	"fmt"
-	"net"
-	"os"
+	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
 )
 
-// Network connects listeners and dialers in memory. A cut link drops everything that is sent and
-// returns no error, like an unplugged cable. Its methods may be called concurrently.
+// Network connects machines in memory. An address is the name of a machine, with or without a port.
+// Its methods may be called concurrently.
 type Network struct {
-	mu        sync.Mutex
-	listeners map[string]*listener
-	cut       map[link]bool
-	refused   map[link]bool
-	isolated  map[string]bool
-	dead      map[string]bool
-	conns     map[*conn]struct{}
-	healed    chan struct{} // closed and replaced by each Heal
+	// Unbounded lets every write to an open end succeed at once. It is for faults that hold data
+	// back: writers hold mutexes, and virtual time stops while a goroutine waits for one. Set it
+	// before the first dial.
+	Unbounded bool
+
+	mu        sync.Mutex // also guards all sockets, listeners and connections
 	delay     time.Duration
+	faults    []*Fault
+	sockets   map[string]*Sockets // the newest of each address
+	listeners map[string]*listener
+	conns     map[*conn]struct{}
+	mended    news
 }
 
-// link is a pair of addresses, the lesser first.
-type link struct{ a, b string }
+// Fault impairs the links from one machine to another. An empty name stands for all machines.
+type Fault struct {
+	From, To string
+	Delay    time.Duration
+	// Blocked holds dials and data back until the link is mended, as TCP does by sending again.
+	Blocked bool
+	// Paused holds data back too, but the kernel still accepts connections.
+	Paused bool
 
-func linkOf(a, b string) link { return link{min(a, b), max(a, b)} }
+	drops, refuses bool // only Heal mends these
+}
 
 // NewNetwork returns a network without listeners.
 func NewNetwork() *Network {
-	return &Network{
-		listeners: map[string]*listener{}, cut: map[link]bool{}, refused: map[link]bool{}, isolated: map[string]bool{},
-		dead: map[string]bool{}, conns: map[*conn]struct{}{}, healed: make(chan struct{}),
-	}
+	return &Network{sockets: map[string]*Sockets{}, listeners: map[string]*listener{}, conns: map[*conn]struct{}{}}
 }
 
-// Listen listens at an address. It panics if the address is in use.
-func (n *Network) Listen(address string) net.Listener {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.listeners[address] != nil {
-		panic("address in use: " + address)
-	}
-	l := &listener{network: n, address: address, incoming: make(chan net.Conn), closed: make(chan struct{})}
-	n.listeners[address] = l
-	delete(n.dead, address)
-	return l
-}
-
-// Dialer returns a function that dials from an address. Without a listener it returns ECONNREFUSED
-// at once. Over a cut link it waits until the link is healed or the context ends.
-func (n *Network) Dialer(from string) func(ctx context.Context, address string) (net.Conn, error) {
-	return func(ctx context.Context, address string) (net.Conn, error) {
-		c, err := n.dial(ctx, from, address)
-		if err != nil {
-			return nil, &net.OpError{Op: "dial", Net: "mem", Addr: addr(address), Err: err}
-		}
-		return c, nil
-	}
-}
-
-func (n *Network) dial(ctx context.Context, from, to string) (net.Conn, error) {
-	if d := n.Delay(); d > 0 {
-		select {
-		case <-time.After(2 * d):
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		}
-	}
-	for {
-		n.mu.Lock()
-		cut, healed, l, dead := n.isCut(from, to), n.healed, n.listeners[to], n.dead[from]
-		refused := n.refused[linkOf(from, to)]
-		n.mu.Unlock()
-		if dead {
-			return nil, os.NewSyscallError("connect", syscall.ENETDOWN)
-		}
-		if cut {
-			select {
-			case <-healed:
-				continue
-			case <-ctx.Done():
-				return nil, ctx.Err()
-			}
-		}
-		if l == nil || refused {
-			return nil, os.NewSyscallError("connect", syscall.ECONNREFUSED)
-		}
-		client, server := n.pair(from, to)
-		select {
-		case l.incoming <- server:
-			return client, nil
-		case <-l.closed:
-			client.Close()
-			server.Close()
-		case <-ctx.Done():
-			client.Close()
-			server.Close()
-			return nil, ctx.Err()
-		}
-	}
-}
-
-// SetDelay sets how long data takes from one address to another. A dial takes twice as long.
+// SetDelay sets how long data takes over a sound link. A dial takes twice as long.
 func (n *Network) SetDelay(d time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.delay = d
 }
 
-// Delay returns the delay set by SetDelay.
-func (n *Network) Delay() time.Duration {
+// Impair adds a fault. Faults may overlap.
+func (n *Network) Impair(f Fault) (mend func()) { return n.add(&f) }
+
+// ImpairBoth is Impair in both directions.
+func (n *Network) ImpairBoth(f Fault) (mend func()) {
+	back := f
+	back.From, back.To = f.To, f.From
+	return n.add(&f, &back)
+}
+
+func (n *Network) add(faults ...*Fault) (mend func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.delay
+	n.faults = append(n.faults, faults...)
+	return func() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.faults = slices.DeleteFunc(n.faults, func(f *Fault) bool { return slices.Contains(faults, f) })
+		n.mended.announce()
+		for c := range n.conns {
+			c.readable.announce()
+		}
+	}
+}
+
+// Cut drops all that the machines of two addresses send each other, without an error, until Heal.
+func (n *Network) Cut(a, b string) {
+	n.ImpairBoth(Fault{From: machineOf(a), To: machineOf(b), drops: true})
 }
 
 // Isolate cuts all links of an address.
-func (n *Network) Isolate(address string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.isolated[address] = true
-}
-
-// Cut cuts the link between two addresses.
-func (n *Network) Cut(a, b string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.cut[linkOf(a, b)] = true
-}
+func (n *Network) Isolate(address string) { n.Cut(address, "") }
 
 // Refuse closes the connections between two addresses, and refuses new ones until Heal.
 func (n *Network) Refuse(a, b string) {
+	n.ImpairBoth(Fault{From: machineOf(a), To: machineOf(b), refuses: true})
 	n.mu.Lock()
-	n.refused[linkOf(a, b)] = true
-	conns := n.match(func(c *conn) bool { return linkOf(c.local, c.remote) == linkOf(a, b) })
-	n.mu.Unlock()
-	for _, c := range conns {
-		c.Close()
-	}
+	defer n.mu.Unlock()
+	n.closeConns(func(c *conn) bool { return c.link().refuses })
 }
 
-// Heal restores all links. It closes connections that have lost data, at both ends.
+// Heal undoes Cut, Isolate and Refuse. It closes connections that have lost data, at both ends.
 func (n *Network) Heal() {
 	n.mu.Lock()
-	n.cut, n.refused, n.isolated = map[link]bool{}, map[link]bool{}, map[string]bool{}
-	close(n.healed)
-	n.healed = make(chan struct{})
-	conns := n.match(func(*conn) bool { return true })
-	n.mu.Unlock()
-	for _, c := range conns { // without mu: a connection that is written to holds its own lock and waits for mu
-		if c.hasLostData() {
-			c.destroy()
+	defer n.mu.Unlock()
+	n.faults = slices.DeleteFunc(n.faults, func(f *Fault) bool { return f.drops || f.refuses })
+	n.mended.announce()
+	n.closeConns(func(c *conn) bool { return c.lostData || c.peer.lostData || c.peer.closed })
+}
+
+// Reset breaks all connections of a machine. Data that has not been read is lost.
+func (n *Network) Reset(machine string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for c := range n.conns {
+		if c.owner.machine == machine || c.peer.owner.machine == machine {
+			c.queue = []segment{{at: time.Now(), err: syscall.ECONNRESET}}
+			c.readable.announce()
 		}
 	}
 }
 
-// Kill closes the listener and all connections of an address, like the end of its process. Dials
-// from there fail until the next Listen.
-func (n *Network) Kill(address string) {
-	n.mu.Lock()
-	n.dead[address] = true
-	l := n.listeners[address]
-	conns := n.match(func(c *conn) bool { return c.local == address })
-	n.mu.Unlock()
-	if l != nil {
-		l.Close()
+// link returns the sum of all faults from one machine to another. It is called with mu held.
+func (n *Network) link(from, to string) Fault {
+	sum := Fault{Delay: n.delay}
+	for _, f := range n.faults {
+		if from != to && (f.From == "" || f.From == from) && (f.To == "" || f.To == to) {
+			sum.Delay, sum.Blocked, sum.Paused = sum.Delay+f.Delay, sum.Blocked || f.Blocked, sum.Paused || f.Paused
+			sum.drops, sum.refuses = sum.drops || f.drops, sum.refuses || f.refuses
+		}
 	}
-	for _, c := range conns {
-		c.Close()
-	}
+	return sum
 }
 
-// isCut is called with mu held.
-func (n *Network) isCut(a, b string) bool {
-	return a != b && (n.cut[linkOf(a, b)] || n.isolated[a] || n.isolated[b])
-}
-
-// match is called with mu held.
-func (n *Network) match(matches func(*conn) bool) []*conn {
-	var conns []*conn
+// closeConns is called with mu held.
+func (n *Network) closeConns(matches func(*conn) bool) {
 	for c := range n.conns {
 		if matches(c) {
-			conns = append(conns, c)
+			c.close()
 		}
 	}
-	return conns
 }
 
-type listener struct {
-	network  *Network
-	address  string
-	incoming chan net.Conn
-	once     sync.Once
-	closed   chan struct{}
+func machineOf(address string) string {
+	machine, _, _ := strings.Cut(address, ":")
+	return machine
 }
-
-func (l *listener) Accept() (net.Conn, error) {
-	select {
-	case c := <-l.incoming:
-		return c, nil
-	case <-l.closed:
-		return nil, fmt.Errorf("accept at %s: %w", l.address, net.ErrClosed)
-	}
-}
-
-func (l *listener) Close() error {
-	l.once.Do(func() {
-		l.network.mu.Lock()
-		delete(l.network.listeners, l.address)
-		l.network.mu.Unlock()
-		close(l.closed)
-	})
-	return nil
-}
-
-func (l *listener) Addr() net.Addr { return addr(l.address) }
-
-type addr string
-
-func (addr) Network() string  { return "mem" }
-func (a addr) String() string { return string(a) }

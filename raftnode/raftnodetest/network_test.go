@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net"
+	"os"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -15,15 +16,11 @@ import (
 // connected dials from a to a listener at b and returns both ends.
 func connected(t *testing.T, n *Network, l net.Listener) (client, server net.Conn) {
 	t.Helper()
-	accepted := make(chan net.Conn)
-	go func() {
-		c, err := l.Accept()
-		require.NoError(t, err)
-		accepted <- c
-	}()
 	client, err := n.Dialer("a")(context.Background(), "b")
 	require.NoError(t, err)
-	return client, <-accepted
+	server, err = l.Accept()
+	require.NoError(t, err)
+	return client, server
 }
 
 func TestNetwork_RefusesWithoutListener(t *testing.T) {
@@ -126,5 +123,21 @@ func TestNetwork_Kill(t *testing.T) {
 		_, err = n.Dialer("b")(context.Background(), "a")
 		require.ErrorIs(t, err, syscall.ECONNREFUSED)
 		client.Close()
+	})
+}
+
+func TestNetwork_BlockedLinkHoldsDataAndWritersBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, b := NewNetwork(), make([]byte, bufferSize+1)
+		client, server := connected(t, n, n.Listen("b"))
+		began := time.Now()
+		time.AfterFunc(time.Minute, n.Impair(Fault{From: "a", Blocked: true}))
+		require.NoError(t, client.SetDeadline(began.Add(time.Second)))
+		_, err := client.Write(b)
+		require.ErrorIs(t, err, os.ErrDeadlineExceeded)
+		read, err := server.Read(b)
+		require.NoError(t, err)
+		require.Equal(t, bufferSize, read)
+		require.Equal(t, time.Minute, time.Since(began))
 	})
 }

@@ -14,19 +14,20 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/test/bufconn"
 
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
+	"muster/raftnode/raftnodetest"
 	"muster/transport/rpcstatus"
 )
 
 // fakes is a network of fake nodes in this process. Their answers are function fields. Calls whose
 // field is nil are refused.
 type fakes struct {
-	mu    sync.Mutex
-	nodes map[string]*fakeNode
-	dials map[string]int
+	network *raftnodetest.Network
+	mu      sync.Mutex
+	nodes   map[string]*fakeNode
+	dials   map[string]int
 }
 
 type fakeNode struct {
@@ -35,9 +36,8 @@ type fakeNode struct {
 	musterv1grpc.UnimplementedClusterServiceServer
 	fakeVerbs
 
-	address  string
-	listener *bufconn.Listener
-	server   *grpc.Server
+	address string
+	server  *grpc.Server
 
 	// hangs: the node never answers a FindLeader.
 	hangs atomic.Bool
@@ -62,15 +62,16 @@ type fakeNode struct {
 
 // newFakes starts a node for each address and stops them after the test.
 func newFakes(t *testing.T, addresses ...string) *fakes {
-	f := &fakes{nodes: make(map[string]*fakeNode), dials: make(map[string]int)}
+	f := &fakes{network: raftnodetest.NewNetwork(), nodes: make(map[string]*fakeNode), dials: make(map[string]int)}
 	for _, address := range addresses {
-		node := &fakeNode{address: address, listener: bufconn.Listen(64 << 10), server: grpc.NewServer(grpc.WaitForHandlers(true))}
+		node := &fakeNode{address: address, server: grpc.NewServer(grpc.WaitForHandlers(true))}
 		musterv1grpc.RegisterSystemServiceServer(node.server, node)
 		musterv1grpc.RegisterMemberServiceServer(node.server, node)
 		musterv1grpc.RegisterClusterServiceServer(node.server, node)
 		f.nodes[address] = node
+		listener := f.network.Listen(address)
 		var serving sync.WaitGroup
-		serving.Go(func() { _ = node.server.Serve(node.listener) })
+		serving.Go(func() { _ = node.server.Serve(listener) })
 		t.Cleanup(func() {
 			node.server.Stop()
 			serving.Wait()
@@ -87,7 +88,7 @@ func (f *fakes) dial(ctx context.Context, address string) (net.Conn, error) {
 	if node == nil {
 		return nil, errors.New("connection refused")
 	}
-	return node.listener.DialContext(ctx)
+	return f.network.Dialer("client")(ctx, address)
 }
 
 // client returns a client with these servers. It is closed after the test.

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"net"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -11,10 +10,10 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/test/bufconn"
 
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
+	"muster/raftnode/raftnodetest"
 )
 
 // mixedNode is a server of a cluster with the leader "new", and a follower "old" with a binary of
@@ -59,18 +58,15 @@ func (n *mixedNode) Watch(_ *musterv1.WatchRequest, stream grpc.ServerStreamingS
 // mixedCluster returns its nodes, and a client that only knows the old one.
 func mixedCluster(t *testing.T, rules uint32) (nodes map[string]*mixedNode, _ *Cluster) {
 	nodes = map[string]*mixedNode{"old": {rules: rules}, "new": {own: rules, rules: rules}}
-	listeners := map[string]*bufconn.Listener{}
+	network := raftnodetest.NewNetwork()
 	for name, node := range nodes {
-		listener, server := bufconn.Listen(64<<10), grpc.NewServer()
+		listener, server := network.Listen(name), grpc.NewServer()
 		musterv1grpc.RegisterSystemServiceServer(server, node)
 		musterv1grpc.RegisterClusterServiceServer(server, node)
-		listeners[name] = listener
 		go func() { _ = server.Serve(listener) }()
 		t.Cleanup(server.Stop)
 	}
-	c, err := New(Config{Servers: []string{"old"}, Insecure: true, Dial: func(ctx context.Context, address string) (net.Conn, error) {
-		return listeners[address].DialContext(ctx)
-	}})
+	c, err := New(Config{Servers: []string{"old"}, Insecure: true, Dial: network.Dialer("client")})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	return nodes, c.Cluster()

@@ -164,10 +164,8 @@ func TestAccess_Ends(t *testing.T) {
 		require.ErrorContains(t, err, "has expired")
 
 		ann, last := c.Identity("ann", Reader, ""), c.Leader()
-		for _, m := range c.Members {
-			if m != last {
-				c.Kill(m)
-			}
+		for _, m := range c.Others(last) {
+			c.Kill(m)
 		}
 		stale := &musterv1.ViewRequest{Stale: true}
 		time.Sleep(50 * time.Second)
@@ -262,7 +260,8 @@ func TestRestore_RebuildsAccessWithTheSameSecret(t *testing.T) {
 				c.Kill(m)
 			}
 			for _, m := range c.Members {
-				rebuilt, m.storage = true, raftnodetest.NewStorage(m.Name)
+				rebuilt = true
+				m.Wipe()
 				c.Start(m)
 			}
 			time.Sleep(5 * time.Second)
@@ -345,7 +344,7 @@ func TestOwnCertificates(t *testing.T) {
 		pair, ci := corp.Issue(t, 6*24*time.Hour, "n1", "n2", "n3"), corp.Issue(t, 10*time.Second, "spiffe://corp/ci")
 		own, err := tlsconf.LoadOwn(pair.CertFile, pair.KeyFile, corp.CertFile)
 		require.NoError(t, err)
-		c := New(t, func(cfg *node.Config) { cfg.Own = own })
+		c := newCluster(t, 3, func(cfg *node.Config) { cfg.Own = own })
 		defer c.Close()
 		c.Invite(&musterv1.InviteRequest{Name: "ci", Grant: &musterv1.Grant{Role: Operator}, Certificate: "spiffe://corp/ci"})
 		conn := c.ConnAs(client.Config{CertFile: ci.CertFile, KeyFile: ci.KeyFile, CAFile: corp.CertFile}, c.Leader())
@@ -426,7 +425,7 @@ func TestRotate_NodesThatWereAway(t *testing.T) {
 			})
 			c.RequireConverged()
 			c.Kill(away)
-			away.storage = raftnodetest.NewStorage(away.Name)
+			away.Wipe()
 		}
 	})
 }

@@ -16,7 +16,6 @@ import (
 	"muster/cmd/internal/node"
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
-	"muster/raftnode/raftnodetest"
 	"muster/system/archives"
 	"muster/transport/client"
 )
@@ -148,8 +147,7 @@ func (d *disks) clear()           { d.free.Clear() }
 
 // addServer starts an empty server that joins. The cluster must use disks.configure.
 func (c *Cluster) addServer(name string) *Member {
-	m := &Member{Name: name, Address: name + ":7380", storage: raftnodetest.NewStorage(name)}
-	c.Members = append(c.Members, m)
+	m := c.addMember(name)
 	c.Start(m)
 	return m
 }

@@ -11,7 +11,6 @@ import (
 
 	"muster/cmd/internal/node"
 	musterv1 "muster/proto/muster/v1"
-	"muster/raftnode/raftnodetest"
 	"muster/transport/client"
 )
 
@@ -27,7 +26,7 @@ func TestArchive_SurvivesItsServer(t *testing.T) {
 		CreateGang(t, cl, "w", 1, 1, f.name)
 
 		c.Kill(taker)
-		taker.storage, taker.archives = raftnodetest.NewStorage(taker.Name), nil
+		taker.Wipe()
 		c.Start(absent)
 		f.requireServed(t, cl, "w")
 		c.Eventually("the copy of the server that was away", func() bool { return f.isOn(absent) })

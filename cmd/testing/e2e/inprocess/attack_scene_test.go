@@ -62,7 +62,7 @@ func (prepare attack) play(t *testing.T) {
 	s := &scene{t: t, corp: tlsconftest.NewAuthority(t)}
 	own, err := tlsconf.LoadOwn("", "", s.corp.CertFile)
 	require.NoError(t, err)
-	s.Cluster = New(t, func(cfg *node.Config) {
+	s.Cluster = newCluster(t, 3, func(cfg *node.Config) {
 		cfg.Own, cfg.OpenMetrics, cfg.FreeBytes = own, false, func() (int64, error) { return free.Load(), nil }
 		cfg.Settings = fsm.DefaultSettings()
 		cfg.Settings.RequestTableSize, cfg.Settings.GraceNs = 1024, 0

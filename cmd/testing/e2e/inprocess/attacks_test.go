@@ -29,7 +29,6 @@ import (
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
-	"muster/raftnode/raftnodetest"
 	"muster/transport/client"
 	"muster/transport/tlsconf"
 	"muster/transport/tlsconf/tlsconftest"
@@ -408,7 +407,8 @@ func (s *scene) greet(conn net.Conn, purpose musterv1.PeerHello_Purpose) *muster
 func (s *scene) replaceThird(keys *tlsconf.Keyring, alarm string) {
 	third := s.Members[(slices.Index(s.Members, s.Leader())+2)%3]
 	s.Kill(third)
-	third.storage, s.configure = raftnodetest.NewStorage(third.Name), func(cfg *node.Config) { cfg.Keys = keys }
+	third.Wipe()
+	s.configure = func(cfg *node.Config) { cfg.Keys = keys }
 	s.Start(third)
 	s.Eventually(alarm, func() bool { return strings.Contains(alarmsOf(s.Leader()), alarm) })
 	require.Error(s.t, call(s.t, s.ConnAs(Root, s.Leader()), &musterv1.RejoinNodeRequest{Node: third.Name}))

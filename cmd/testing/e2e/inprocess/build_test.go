@@ -72,12 +72,7 @@ func TestBuild_FailsOnOneNode(t *testing.T) {
 		cl := c.Client()
 		time.Sleep(10 * time.Second) // all nodes are registered, and nothing writes to the log
 		first := c.Leader()
-		var bad *Member
-		for _, m := range c.Members {
-			if m != first {
-				bad = m
-			}
-		}
+		bad := c.Others(first)[1]
 		b.set(true, bad.Name)
 		var took []time.Duration
 		for i := range 6 {

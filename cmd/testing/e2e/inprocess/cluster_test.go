@@ -2,18 +2,15 @@ package inprocess
 
 import (
 	"context"
-	"encoding/hex"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc"
 
 	"muster/cmd/internal/node"
-	"muster/raftnode/peers"
 	"muster/raftnode/raftnodetest"
-	"muster/raftnode/storage"
-	"muster/system/archives"
 	"muster/transport/client"
 	"muster/transport/tlsconf"
 )
@@ -44,27 +41,17 @@ type Cluster struct {
 
 // Member is one node, running or not.
 type Member struct {
-	Name    string
-	Address string
-	Node    *node.Node // nil while it does not run
-	storage *storage.Store
-	// archives outlives the node, as storage does.
-	archives archives.Store
+	Server
+	Node *node.Node // nil while it does not run
 }
 
-// New starts three nodes n1, n2 and n3. configure may change a node's configuration before each
-// start. Close the cluster before the test ends.
-func New(t testing.TB, configure func(*node.Config)) *Cluster {
-	t.Helper()
-	return newCluster(t, 3, configure)
-}
-
+// newCluster starts the nodes n1, n2, and so on. configure may change a node's configuration before
+// each start. Close the cluster before the test ends.
 func newCluster(t testing.TB, size int, configure func(*node.Config)) *Cluster {
 	t.Helper()
 	c := &Cluster{Network: raftnodetest.NewNetwork(), Access: Root, t: t, configure: configure, away: map[string]bool{}}
 	for i := range size {
-		name := fmt.Sprintf("n%d", i+1)
-		c.Members = append(c.Members, &Member{Name: name, Address: name + ":7380", storage: raftnodetest.NewStorage(name)})
+		c.addMember(fmt.Sprint("n", i+1))
 	}
 	for _, m := range c.Members {
 		c.Start(m)
@@ -72,18 +59,19 @@ func newCluster(t testing.TB, size int, configure func(*node.Config)) *Cluster {
 	return c
 }
 
+func (c *Cluster) addMember(name string) *Member {
+	m := &Member{Server: Server{Peer: PeerAt(name)}}
+	c.Members = append(c.Members, m)
+	return m
+}
+
 // Start starts a member that does not run, over the storage that it had.
 func (c *Cluster) Start(m *Member) {
 	c.t.Helper()
-	if m.archives == nil {
-		m.archives = archives.NewMemory()
-	}
-	cfg := node.Config{
-		Name: m.Name, Advertise: m.Address, Storage: m.storage, Listener: c.Network.Listen(m.Address), Dial: c.Network.Dialer(m.Address), Version: "test",
-		Keys: tlsconf.NewKeyring(Secret), OpenMetrics: true, Archives: m.archives,
-	}
+	cfg := m.Config(c.Network.NewSockets(m.Address))
+	cfg.Keys, cfg.OpenMetrics = tlsconf.NewKeyring(Secret), true
 	for _, p := range c.Members {
-		cfg.Peers = append(cfg.Peers, peers.Peer{Name: p.Name, Address: p.Address})
+		cfg.Peers = append(cfg.Peers, p.Peer)
 	}
 	if c.configure != nil {
 		c.configure(&cfg)
@@ -127,15 +115,14 @@ func (c *Cluster) ClientAs(cfg client.Config, address string) *client.Client {
 	return cl
 }
 
-// Running reports whether the program was started and not ended through its methods.
+// Running returns the members that run.
 func (c *Cluster) Running() []*Member {
-	var out []*Member
-	for _, m := range c.Members {
-		if m.Node != nil {
-			out = append(out, m)
-		}
-	}
-	return out
+	return slices.DeleteFunc(slices.Clone(c.Members), func(m *Member) bool { return m.Node == nil })
+}
+
+// Others returns all members but one.
+func (c *Cluster) Others(but *Member) []*Member {
+	return slices.DeleteFunc(slices.Clone(c.Members), func(m *Member) bool { return m == but })
 }
 
 // Leader waits for a node that runs, is not isolated, and has the greatest published term.
@@ -143,13 +130,8 @@ func (c *Cluster) Leader() *Member {
 	c.t.Helper()
 	var leader *Member
 	c.Eventually("a leader", func() bool {
-		var term uint64
-		leader = nil
-		for _, m := range c.Running() {
-			if _, t, ok := m.Node.System().Leading(); ok && t > term && !c.away[m.Name] {
-				leader, term = m, t
-			}
-		}
+		reachable := slices.DeleteFunc(c.Running(), func(m *Member) bool { return c.away[m.Name] })
+		leader = LeaderOf(reachable, func(m *Member) *node.Node { return m.Node })
 		return leader != nil
 	})
 	return leader
@@ -207,14 +189,11 @@ func (c *Cluster) Eventually(what string, holds func() bool) {
 func (c *Cluster) RequireConverged() {
 	c.t.Helper()
 	c.Eventually("equal digests at one index", func() bool {
-		seen := map[string]bool{}
+		var all []Replica
 		for _, m := range c.Running() {
-			var digest [32]byte
-			var index uint64
-			m.Node.Read(func(s node.StateAt) { digest, index = s.State.Digest(), s.Index })
-			seen[fmt.Sprint(index, hex.EncodeToString(digest[:]))] = true
+			all = append(all, m.Replica(m.Node))
 		}
-		return len(seen) == 1
+		return Converged(all)
 	})
 }
 

@@ -10,7 +10,6 @@ import (
 
 	"muster/cmd/internal/node"
 	musterv1 "muster/proto/muster/v1"
-	"muster/raftnode/raftnodetest"
 	"muster/transport/client"
 )
 
@@ -155,7 +154,7 @@ func TestRestore_AfterAllDisksWereLost(t *testing.T) {
 
 		for _, m := range c.Members {
 			c.Kill(m)
-			m.storage = raftnodetest.NewStorage(m.Name)
+			m.Wipe()
 		}
 		for _, m := range c.Members {
 			c.Start(m)

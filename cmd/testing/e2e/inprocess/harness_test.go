@@ -20,7 +20,7 @@ import (
 // Bubble runs a test of a cluster in virtual time.
 func Bubble(t *testing.T, configure func(*node.Config), test func(t *testing.T, c *Cluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := New(t, configure)
+		c := newCluster(t, 3, configure)
 		defer c.Close()
 		test(t, c)
 	})

@@ -11,7 +11,6 @@ import (
 	reflectiongrpc "google.golang.org/grpc/reflection/grpc_reflection_v1"
 
 	musterv1 "muster/proto/muster/v1"
-	"muster/raftnode/raftnodetest"
 	"muster/transport/server"
 )
 
@@ -62,10 +61,8 @@ func TestHealth_LeaderIsExactlyOne(t *testing.T) {
 
 		// The leader is cut off; the test still reaches it.
 		second := c.Leader()
-		for _, m := range c.Members {
-			if m != second {
-				c.Network.Cut(second.Address, m.Address)
-			}
+		for _, m := range c.Others(second) {
+			c.Network.Cut(second.Address, m.Address)
 		}
 		c.Eventually("the lonely leader to serve nothing, and another one to lead", func() bool {
 			leaders := p.serving(server.LeaderService)
@@ -111,7 +108,7 @@ func TestHealth_WaitingNode(t *testing.T) {
 			lost = c.Members[1]
 		}
 		c.Kill(lost)
-		lost.storage = raftnodetest.NewStorage(lost.Name)
+		lost.Wipe()
 		c.Start(lost)
 		told := func() bool {
 			_, _, alarms := leader.Node.Status()

@@ -111,10 +111,8 @@ func TestMetrics_TellWhatHappens(t *testing.T) {
 		} {
 			require.Greater(t, after[grows], before[grows], grows)
 		}
-		for _, m := range c.Members {
-			if m != leader {
-				require.Less(t, after["muster_raft_follower_last_contact_seconds "+m.Name], 1.0)
-			}
+		for _, m := range c.Others(leader) {
+			require.Less(t, after["muster_raft_follower_last_contact_seconds "+m.Name], 1.0)
 		}
 
 		c.Network.Isolate("far")
@@ -170,18 +168,14 @@ func TestMetrics_UnchargedTime(t *testing.T) {
 		Join(t, cl, "w", 0)
 		leader := c.Leader()
 		require.Zero(t, scrape(t, c, leader)["muster_clock_uncharged_seconds_total"])
-		for _, m := range c.Members {
-			if m != leader {
-				c.Network.Cut(leader.Address, m.Address)
-			}
+		for _, m := range c.Others(leader) {
+			c.Network.Cut(leader.Address, m.Address)
 		}
 		time.Sleep(10 * time.Second)
 		cut := scrape(t, c, leader)
 		require.InDelta(t, 9, cut["muster_clock_uncharged_seconds_total"], 0.75)
-		for _, m := range c.Members {
-			if m != leader {
-				require.InDelta(t, 10, cut["muster_raft_follower_last_contact_seconds "+m.Name], 3)
-			}
+		for _, m := range c.Others(leader) {
+			require.InDelta(t, 10, cut["muster_raft_follower_last_contact_seconds "+m.Name], 3)
 		}
 		c.Heal()
 	})
@@ -196,10 +190,8 @@ func TestWeb_Readiness(t *testing.T) {
 			status, _ := get(t, c, leader, "/readyz")
 			return status == http.StatusOK
 		})
-		for _, m := range c.Members {
-			if m != leader {
-				c.Kill(m)
-			}
+		for _, m := range c.Others(leader) {
+			c.Kill(m)
 		}
 		c.Eventually("a lonely node that is not ready", func() bool {
 			status, _ := get(t, c, leader, "/readyz")

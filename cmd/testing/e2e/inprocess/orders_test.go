@@ -43,10 +43,8 @@ func oldStreamSpawns(t *testing.T, c *Cluster, deaf bool) {
 	cl := c.Client()
 	old := c.Leader()
 	cut := func(from string) {
-		for _, m := range c.Members {
-			if m != old {
-				c.Network.Cut(from, m.Address)
-			}
+		for _, m := range c.Others(old) {
+			c.Network.Cut(from, m.Address)
 		}
 	}
 	a := NewAgent()

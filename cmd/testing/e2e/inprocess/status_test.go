@@ -13,7 +13,6 @@ import (
 	"muster/cmd/internal/node"
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
-	"muster/raftnode/raftnodetest"
 )
 
 // TestStatus_DigestIsOfItsIndex: operators compare digests of nodes at the same index, so status
@@ -89,10 +88,8 @@ func TestStaleReads_TellTheirAge(t *testing.T) {
 			require.NoError(t, err)
 			require.Nil(t, view.Staleness)
 		}
-		for _, m := range c.Members {
-			if m != follower {
-				c.Kill(m)
-			}
+		for _, m := range c.Others(follower) {
+			c.Kill(m)
 		}
 		time.Sleep(10 * time.Second)
 		view, err := at(follower).View(t.Context(), &musterv1.ViewRequest{Stale: true})
@@ -138,13 +135,11 @@ func TestStatus_NodeOfAnotherCluster(t *testing.T) {
 	Bubble(t, alone, func(t *testing.T, c *Cluster) {
 		CreateWorld(t, c.Client(), "w", 1)
 		leader := c.Leader()
-		for _, m := range c.Members {
-			if m != leader {
-				stranger = m
-			}
+		for _, m := range c.Others(leader) {
+			stranger = m
 		}
 		c.Kill(stranger)
-		stranger.storage = raftnodetest.NewStorage(stranger.Name)
+		stranger.Wipe()
 		c.Start(stranger)
 		c.Eventually("the other cluster", func() bool { _, _, leads := stranger.Node.System().Leading(); return leads })
 		status, err := musterv1grpc.NewClusterServiceClient(c.Conn(leader)).Status(Soon(t), &musterv1.StatusRequest{})

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"muster/cmd/internal/node"
+	"muster/cmd/testing/e2e/inprocess"
 	"muster/cmd/testing/e2e/workload"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -23,17 +23,10 @@ const (
 // agent waits for --keep, and then for the grace period.
 const leftoverTime = keep + time.Minute
 
-// replica is the state of a server.
-type replica struct {
-	server string
-	index  uint64
-	digest [32]byte
-}
-
-func (c *cluster) replicas() (all []replica) {
+func (c *cluster) replicas() (all []inprocess.Replica) {
 	for _, s := range c.allServers() {
 		if n := s.node.Load(); n != nil {
-			n.Read(func(at node.StateAt) { all = append(all, replica{s.name, at.Index, at.State.Digest()}) })
+			all = append(all, s.Replica(n))
 		}
 	}
 	return all
@@ -42,31 +35,30 @@ func (c *cluster) replicas() (all []replica) {
 // compareReplicas compares the states at equal indexes, also across restarts. It returns after a
 // difference.
 func (c *cluster) compareReplicas() {
-	seen := map[uint64]replica{}
+	seen := map[uint64]inprocess.Replica{}
 	for range time.Tick(500 * time.Millisecond) {
 		for _, r := range c.replicas() {
-			if other, found := seen[r.index]; found && other.digest != r.digest {
-				c.record.Failf(workload.Replicas, time.Now(), []string{r.server, other.server},
-					"%s and %s have different states at index %d", r.server, other.server, r.index)
+			if other, found := seen[r.Index]; found && other.Digest != r.Digest {
+				c.record.Failf(workload.Replicas, time.Now(), []string{r.Server, other.Server},
+					"%s and %s have different states at index %d", r.Server, other.Server, r.Index)
 				return
 			}
-			seen[r.index] = r
+			seen[r.Index] = r
 		}
 	}
 }
 
 // checkConverged demands that all servers run, and reach one state.
 func (c *cluster) checkConverged() {
-	var all []replica
+	var all []inprocess.Replica
 	converged := eventually(leaderTime, func() bool {
 		all = c.replicas()
-		differs := func(r replica) bool { return r.index != all[0].index || r.digest != all[0].digest }
-		return len(all) == len(c.allServers()) && !slices.ContainsFunc(all, differs)
+		return len(all) == len(c.allServers()) && inprocess.Converged(all)
 	})
 	if !converged {
 		var states []string
 		for _, r := range all {
-			states = append(states, fmt.Sprintf("%s has %x at index %d", r.server, r.digest[:4], r.index))
+			states = append(states, fmt.Sprintf("%s has %x at index %d", r.Server, r.Digest[:4], r.Index))
 		}
 		c.record.Failf(workload.Replicas, time.Now(), nil, "the %d servers reach no common state: %q", len(c.allServers()), states)
 	}

@@ -9,7 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"muster/cmd/internal/node"
+	"muster/cmd/testing/e2e/inprocess"
 	"muster/cmd/testing/e2e/workload"
+	"muster/raftnode/raftnodetest"
 	"muster/transport/client"
 	"muster/transport/tlsconf"
 )
@@ -26,7 +29,7 @@ var firstServers = []string{"n1", "n2", "n3"}
 type cluster struct {
 	setup   setup
 	record  *workload.Record
-	network *network
+	network *raftnodetest.Network
 	chance  *chance
 	moments moments
 	secret  *tlsconf.Secret
@@ -76,9 +79,10 @@ func execute(p plan) *workload.Record {
 func newCluster(seed uint64) *cluster {
 	c := &cluster{
 		setup: newSetup(seed), record: workload.NewRecord(), chance: &chance{random: rand.New(rand.NewPCG(seed, chanceStream))},
-		secret: tlsconf.NewSecret(), changing: make(chan struct{}, 1),
+		secret: tlsconf.NewSecret(), changing: make(chan struct{}, 1), network: raftnodetest.NewNetwork(),
 	}
-	c.network, c.record.OnReach = newNetwork(c.setup.networkDelay), c.moments.pass
+	c.network.Unbounded, c.record.OnReach = true, c.moments.pass
+	c.network.SetDelay(c.setup.networkDelay)
 	for range firstServers {
 		c.addServer(!c.setup.oldRules)
 	}
@@ -87,7 +91,7 @@ func newCluster(seed uint64) *cluster {
 		c.hosts = append(c.hosts, h)
 		go h.supervise(h.run)
 	}
-	c.admin = c.newClient(&sockets{network: c.network, machine: "admin"}).Cluster()
+	c.admin = c.newClient(c.newSockets("admin")).Cluster()
 	return c
 }
 
@@ -96,6 +100,7 @@ func (c *cluster) addServer(upgraded bool) *server {
 	defer c.mu.Unlock()
 	c.named++
 	s := &server{machine: machine{name: fmt.Sprint("n", c.named), cluster: c}, joins: c.named > len(firstServers)}
+	s.Peer = inprocess.PeerAt(s.name)
 	s.upgraded.Store(upgraded)
 	c.servers = append(c.servers, s)
 	go s.supervise(s.run)
@@ -119,20 +124,14 @@ func (c *cluster) allServers() []*server {
 // addresses returns those that an operator would configure now.
 func (c *cluster) addresses() (all []string) {
 	for _, s := range c.allServers() {
-		all = append(all, addressOf(s.name).String())
+		all = append(all, s.Address)
 	}
 	return all
 }
 
 // leader returns the server that leads in the highest term; nil if none leads.
-func (c *cluster) leader() (leader *server) {
-	var highest uint64
-	for _, s := range c.allServers() {
-		if term := s.term(); term > highest {
-			leader, highest = s, term
-		}
-	}
-	return leader
+func (c *cluster) leader() *server {
+	return inprocess.LeaderOf(c.allServers(), func(s *server) *node.Node { return s.node.Load() })
 }
 
 // keys returns nil for an open cluster.
@@ -143,10 +142,19 @@ func (c *cluster) keys() *tlsconf.Keyring {
 	return tlsconf.NewKeyring(c.secret)
 }
 
-func (c *cluster) newClient(s *sockets) *client.Client {
-	cl, err := client.New(client.Config{Servers: c.addresses(), Dial: s.dial, Keys: c.keys(), Insecure: !c.setup.secured})
+func (c *cluster) newSockets(machine string) *raftnodetest.Sockets {
+	return c.network.NewSockets(inprocess.PeerAt(machine).Address)
+}
+
+func (c *cluster) newClient(s *raftnodetest.Sockets) *client.Client {
+	return c.newClientAs(client.Config{Keys: c.keys(), Insecure: !c.setup.secured}, s)
+}
+
+func (c *cluster) newClientAs(cfg client.Config, s *raftnodetest.Sockets) *client.Client {
+	cfg.Servers, cfg.Dial = c.addresses(), s.Dial
+	cl, err := client.New(cfg)
 	if err != nil {
-		panic(fmt.Sprintf("make a client for %s: %v", s.machine, err))
+		panic(fmt.Sprintf("make a client: %v", err))
 	}
 	return cl
 }
@@ -158,7 +166,7 @@ func (c *cluster) connect(machine string) *client.Client {
 		c.clients = append(c.clients, machine)
 	}
 	c.mu.Unlock()
-	return c.newClient(&sockets{network: c.network, machine: machine})
+	return c.newClient(c.newSockets(machine))
 }
 
 // connectAs returns workload.Config.ConnectAs. An open cluster knows no callers, and so no teams.
@@ -167,12 +175,7 @@ func (c *cluster) connectAs() func(machine, token string) *client.Client {
 		return nil
 	}
 	return func(machine, token string) *client.Client {
-		s := &sockets{network: c.network, machine: machine}
-		cl, err := client.New(client.Config{Servers: c.addresses(), Dial: s.dial, Token: token})
-		if err != nil {
-			panic(fmt.Sprintf("make a client with a token for %s: %v", machine, err))
-		}
-		return cl
+		return c.newClientAs(client.Config{Token: token}, c.newSockets(machine))
 	}
 }
 

@@ -128,7 +128,7 @@ func outlasting(situation workload.Situation, k kind) kind {
 // returns within its lease, so it gets the order again.
 func losePowerUnreported(s *strike) {
 	target := s.someHost()
-	end, mend := s.begin(target.name, false), s.network.impair(impairment{from: target.name, cut: true})
+	end, mend := s.begin(target.name, false), s.network.Impair(impairment{From: target.name, Blocked: true})
 	sleep(s.ctx, between(s.random, 0, 200*time.Millisecond))
 	s.fault.For = min(s.fault.For, lease/4)
 	s.last(target.powerOff(), mend, end)

@@ -5,17 +5,26 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"muster/raftnode/raftnodetest"
 )
 
+type impairment = raftnodetest.Fault
+
+// cut blocks the links between two machines. An empty name stands for all.
+func (c *cluster) cut(a, b string) (mend func()) {
+	return c.network.ImpairBoth(impairment{From: a, To: b, Blocked: true})
+}
+
 var networkFaults = []kind{
-	onServer("a server is cut off", func(s *server) func() { return s.cluster.network.impairBoth(impairment{from: s.name, cut: true}) }),
-	onServer("a server cannot send", func(s *server) func() { return s.cluster.network.impair(impairment{from: s.name, cut: true}) }),
-	onServer("a server cannot receive", func(s *server) func() { return s.cluster.network.impair(impairment{to: s.name, cut: true}) }),
+	onServer("a server is cut off", func(s *server) func() { return s.cluster.cut(s.name, "") }),
+	onServer("a server cannot send", func(s *server) func() { return s.cluster.network.Impair(impairment{From: s.name, Blocked: true}) }),
+	onServer("a server cannot receive", func(s *server) func() { return s.cluster.network.Impair(impairment{To: s.name, Blocked: true}) }),
 	{"a server is cut off from the others, but not from its clients", func(s *strike) {
 		target := s.someServer()
 		mend := []func(){s.begin(target.name, true)}
 		for _, other := range s.allServers() {
-			mend = append(mend, s.network.impairBoth(impairment{from: target.name, to: other.name, cut: true}))
+			mend = append(mend, s.cut(target.name, other.name))
 		}
 		s.last(mend...)
 	}},
@@ -24,47 +33,45 @@ var networkFaults = []kind{
 		from := s.someServer()
 		to := pick(s.random, slices.DeleteFunc(s.allServers(), func(other *server) bool { return other == from })...)
 		end := s.begin(from.name+" to "+to.name, true)
-		s.last(pick(s.random, s.network.impair, s.network.impairBoth)(impairment{from: from.name, to: to.name, cut: true}), end)
+		s.last(pick(s.random, s.network.Impair, s.network.ImpairBoth)(impairment{From: from.name, To: to.name, Blocked: true}), end)
 	}},
 	{"a server's answers are lost", func(s *strike) {
 		target := s.someServer()
-		mend := []func(){func() { s.network.reset(target.name) }, s.begin(target.name, true)}
+		mend := []func(){func() { s.network.Reset(target.name) }, s.begin(target.name, true)}
 		for _, other := range s.clientMachines() {
-			mend = append(mend, s.network.impair(impairment{from: target.name, to: other, cut: true}), s.record.BeginOutage(other, s.fault.Kind))
+			mend = append(mend, s.network.Impair(impairment{From: target.name, To: other, Blocked: true}), s.record.BeginOutage(other, s.fault.Kind))
 		}
 		s.fault.For = min(s.fault.For, lease/4)
 		s.last(mend...)
 	}},
-	onLinks("a machine is cut off", func(s *strike, machine string) func() {
-		return s.network.impairBoth(impairment{from: machine, cut: true})
-	}),
+	onLinks("a machine is cut off", func(s *strike, machine string) func() { return s.cut(machine, "") }),
 	onLinks("a machine cannot send", func(s *strike, machine string) func() {
-		return s.network.impair(impairment{from: machine, cut: true})
+		return s.network.Impair(impairment{From: machine, Blocked: true})
 	}),
 	onLinks("answers to a machine are lost", func(s *strike, machine string) func() {
-		return together(func() { s.network.reset(machine) }, s.network.impair(impairment{to: machine, cut: true}))
+		return together(func() { s.network.Reset(machine) }, s.network.Impair(impairment{To: machine, Blocked: true}))
 	}),
 	onLinks("answers to a machine are late", func(s *strike, machine string) func() {
 		delay := between(s.random, 50*time.Millisecond, 3*time.Second)
-		return together(s.network.impair(impairment{to: machine, delay: delay}), func() { time.Sleep(delay) }) // until the last has arrived
+		return together(s.network.Impair(impairment{To: machine, Delay: delay}), func() { time.Sleep(delay) }) // until the last has arrived
 	}),
 	{"a member is cut off", func(s *strike) {
 		members := slices.DeleteFunc(s.clientMachines(), func(name string) bool { return !strings.HasPrefix(name, "member-") })
 		target := pick(s.random, members...)
 		end := s.begin(target, false)
-		s.last(s.network.impairBoth(impairment{from: target, cut: true}), end)
+		s.last(s.cut(target, ""), end)
 	}},
 	{"all hosts are cut off", func(s *strike) {
 		var mend []func()
 		for _, h := range s.hosts {
-			mend = append(mend, s.begin(h.name, false), s.network.impairBoth(impairment{from: h.name, cut: true}))
+			mend = append(mend, s.begin(h.name, false), s.cut(h.name, ""))
 		}
 		s.last(mend...)
 	}},
 	{"the links of a server are slow", func(s *strike) {
 		target, delay := s.someServer(), between(s.random, 5*time.Millisecond, 200*time.Millisecond)
 		end := s.begin(fmt.Sprintf("%s, by %v", target.name, delay), true)
-		s.last(s.network.impairBoth(impairment{from: target.name, delay: delay}), end)
+		s.last(s.network.ImpairBoth(impairment{From: target.name, Delay: delay}), end)
 	}},
 }
 
@@ -84,7 +91,7 @@ func onLinks(name string, impair func(s *strike, machine string) (mend func())) 
 func split(s *strike) {
 	target := s.someServer()
 	mend := []func(){s.begin(target.name, true)}
-	cut := func(a, b string) { mend = append(mend, s.network.impairBoth(impairment{from: a, to: b, cut: true})) }
+	cut := func(a, b string) { mend = append(mend, s.cut(a, b)) }
 	servers := slices.DeleteFunc(s.allServers(), func(other *server) bool { return other == target })
 	machines := s.clientMachines()
 	for _, h := range s.hosts {

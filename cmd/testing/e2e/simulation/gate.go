@@ -55,37 +55,6 @@ func (g *gate) pass(ctx context.Context, step func()) bool {
 	return false
 }
 
-// news wakes goroutines that wait for a change. The mutex of its owner guards it.
-type news struct{ next chan struct{} }
-
-func (n *news) announce() {
-	if n.next != nil {
-		close(n.next)
-		n.next = nil
-	}
-}
-
-// await releases mu until the next announcement, or until a time unless that is zero.
-func (n *news) await(mu *sync.Mutex, until time.Time, done <-chan struct{}) {
-	if n.next == nil {
-		n.next = make(chan struct{})
-	}
-	next := n.next
-	mu.Unlock()
-	defer mu.Lock()
-	var expired <-chan time.Time
-	if !until.IsZero() {
-		timer := time.NewTimer(time.Until(until))
-		defer timer.Stop()
-		expired = timer.C
-	}
-	select {
-	case <-next:
-	case <-expired:
-	case <-done:
-	}
-}
-
 // sleep reports false if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {

@@ -41,8 +41,8 @@ type rankKeeper struct {
 
 	mu      sync.Mutex
 	status  keeper.Status
-	agents  int // that hold it
-	changed news
+	agents  int       // that hold it
+	changed sync.Cond // also at its end
 }
 
 // keeperOrder without any field only says that the number of agents has changed.
@@ -55,6 +55,7 @@ type keeperOrder struct {
 
 func (h *host) newKeeper(spec keeper.Spec) *rankKeeper {
 	k := &rankKeeper{host: h, spec: spec, orders: make(chan keeperOrder, 64), published: make(chan struct{}), done: make(chan struct{})}
+	k.changed.L = &k.mu
 	k.alive, k.end = context.WithCancel(context.Background())
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -114,7 +115,7 @@ func (k *rankKeeper) publish(status keeper.Status) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.status = status
-	k.changed.announce()
+	k.changed.Broadcast()
 	k.publishing.Do(func() { close(k.published) })
 }
 
@@ -125,7 +126,10 @@ func (k *rankKeeper) run() {
 		h.keepers = slices.DeleteFunc(h.keepers, func(other *rankKeeper) bool { return other == k })
 		h.mu.Unlock()
 		k.publishing.Do(func() { close(k.published) })
+		k.mu.Lock()
 		close(k.done)
+		k.changed.Broadcast()
+		k.mu.Unlock()
 	}()
 	h.cluster.moments.pass(keeperStarted, h.name)
 	if !h.awaitDisk(k.alive) { // it opens the program

@@ -23,7 +23,7 @@ func (m *agentMachine) hold(k *rankKeeper) *keeperHold {
 	count := func(agents int) {
 		k.mu.Lock()
 		k.agents += agents
-		k.changed.announce()
+		k.changed.Broadcast()
 		k.mu.Unlock()
 		k.order(keeperOrder{})
 	}
@@ -64,7 +64,7 @@ func (p *keeperHold) next(seen keeper.Status) (status keeper.Status, ended bool)
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for k.status == seen && !k.hasEnded() && p.open.Err() == nil {
-		k.changed.await(&k.mu, time.Time{}, k.done)
+		k.changed.Wait()
 	}
 	return k.status, k.hasEnded()
 }

@@ -5,6 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"muster/raftnode/raftnodetest"
 )
 
 const (
@@ -28,7 +30,7 @@ type machine struct {
 
 // process is one life of a service.
 type process struct {
-	sockets *sockets
+	sockets *raftnodetest.Sockets
 	// alive ends when the process has ended or was killed, and wanted when it is asked to end.
 	alive, wanted context.Context
 	end, stop     context.CancelFunc
@@ -41,7 +43,7 @@ type process struct {
 // supervise runs one process after the other, for ever.
 func (m *machine) supervise(run func(*process) error) {
 	for {
-		p := &process{sockets: &sockets{network: m.cluster.network, machine: m.name}, exited: make(chan struct{})}
+		p := &process{sockets: m.cluster.newSockets(m.name), exited: make(chan struct{})}
 		p.alive, p.end = context.WithCancel(context.Background())
 		p.wanted, p.stop = context.WithCancel(p.alive)
 		m.down.pass(context.Background(), func() { m.current.Store(p) })
@@ -71,7 +73,7 @@ func (p *process) atEnd(step func()) {
 func (p *process) kill() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.sockets.close()
+	p.sockets.Close()
 	for _, step := range p.cleanup {
 		step()
 	}
@@ -100,14 +102,14 @@ func (m *machine) stop() (restart func()) {
 
 // powerOff is kill without any sign to other machines.
 func (m *machine) powerOff() (restart func()) {
-	mend := m.cluster.network.impairBoth(impairment{from: m.name, cut: true})
+	mend := m.cluster.cut(m.name, "")
 	restart = m.kill()
-	m.cluster.network.reset(m.name)
+	m.cluster.network.Reset(m.name)
 	return together(mend, restart)
 }
 
 func (m *machine) pause() (resume func()) {
-	return together(m.paused.hold(), m.cluster.network.impairBoth(impairment{from: m.name, paused: true}))
+	return together(m.paused.hold(), m.cluster.network.ImpairBoth(impairment{From: m.name, Paused: true}))
 }
 
 // awaitDisk takes the time of one access to the disk. It reports false if ctx ends first.

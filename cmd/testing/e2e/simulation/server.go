@@ -8,16 +8,14 @@ import (
 	"time"
 
 	"muster/cmd/internal/node"
+	"muster/cmd/testing/e2e/inprocess"
 	"muster/fsm"
-	"muster/raftnode/peers"
-	"muster/raftnode/raftnodetest"
-	"muster/raftnode/storage"
-	"muster/system/archives"
 )
 
 // server is a machine that runs a node.
 type server struct {
 	machine
+	inprocess.Server // only run uses its disk
 	// joins is true unless it is one of the first three.
 	joins bool
 
@@ -27,26 +25,18 @@ type server struct {
 	diskLost  atomic.Bool  // the next process finds an empty one
 	node      atomic.Pointer[node.Node]
 
-	// Only run uses these.
-	content  *diskContent
-	store    *storage.Store
-	archives archives.Store // it syncs each one
+	content *diskContent // only run uses it
 }
 
 func (s *server) run(p *process) error {
 	if s.diskLost.Swap(false) {
-		s.content, s.store = nil, nil
+		s.content = nil
+		s.Wipe()
 	}
 	disk := mount(s, p)
 	defer func() { s.content = disk.detach() }()
-	if s.store == nil {
-		s.store, s.archives = raftnodetest.NewStorageOn(s.name, disk), archives.NewMemory()
-	} else {
-		store, err := s.store.Reopen(disk)
-		if err != nil {
-			return fmt.Errorf("open its storage: %w", err)
-		}
-		s.store = store
+	if err := s.Mount(disk); err != nil {
+		return fmt.Errorf("open its storage: %w", err)
 	}
 	hangs, hung := context.WithCancelCause(p.wanted)
 	defer hung(nil)
@@ -71,18 +61,15 @@ func (s *server) run(p *process) error {
 }
 
 func (s *server) config(p *process) node.Config {
-	setup := s.cluster.setup
-	cfg := node.Config{
-		Name: s.name, Advertise: addressOf(s.name).String(), Storage: s.store, Listener: p.sockets.listen(), Dial: p.sockets.dial,
-		Version: "simulated", Keys: s.cluster.keys(), Settings: fsm.DefaultSettings(), Logger: s.cluster.logger(s.name, p, s.read),
-		Timeout: setup.raftTimeout, SnapshotBytes: setup.snapshotBytes, TrailingLogs: trailingLogs, Archives: s.archives,
-		Now: func() time.Time { return time.Now().Add(time.Duration(s.clock.Load())) },
-		FreeBytes: func() (int64, error) {
-			if s.diskFull.isHeld() || s.diskShort.isHeld() {
-				return 0, nil
-			}
-			return 1 << 40, nil
-		},
+	setup, cfg := s.cluster.setup, s.Config(p.sockets)
+	cfg.Keys, cfg.Settings, cfg.Logger = s.cluster.keys(), fsm.DefaultSettings(), s.cluster.logger(s.name, p, s.read)
+	cfg.Timeout, cfg.SnapshotBytes, cfg.TrailingLogs = setup.raftTimeout, setup.snapshotBytes, trailingLogs
+	cfg.Now = func() time.Time { return time.Now().Add(time.Duration(s.clock.Load())) }
+	cfg.FreeBytes = func() (int64, error) {
+		if s.diskFull.isHeld() || s.diskShort.isHeld() {
+			return 0, nil
+		}
+		return 1 << 40, nil
 	}
 	cfg.Settings.Timeouts.LeaseNs, cfg.Settings.OrphanNs = int64(lease), int64(setup.orphanAfter)
 	if !s.upgraded.Load() {
@@ -94,7 +81,7 @@ func (s *server) config(p *process) node.Config {
 		return cfg
 	}
 	for _, name := range firstServers {
-		cfg.Peers = append(cfg.Peers, peers.Peer{Name: name, Address: addressOf(name).String()})
+		cfg.Peers = append(cfg.Peers, inprocess.PeerAt(name))
 	}
 	return cfg
 }
@@ -113,14 +100,4 @@ func (s *server) read(message string) {
 func (s *server) hasJoined() bool {
 	n := s.node.Load()
 	return n != nil && len(n.Members()) > 0
-}
-
-// term returns that in which the server leads; 0 if it does not.
-func (s *server) term() uint64 {
-	if n := s.node.Load(); n != nil {
-		if _, term, leads := n.System().Leading(); leads {
-			return term
-		}
-	}
-	return 0
 }
