@@ -64,9 +64,7 @@ func TestFailover_BeginsWhenBothVotersSuspect(t *testing.T) {
 		}
 	}}
 	inCluster(t, cfg, func(t *testing.T, c *cluster) {
-		write(t, c, "before")
-		settle()
-		leader, others := followers(c)
+		leader, others := settled(t, c)
 		early.Store(others[0].Address) // with equal logs the lower id wins
 		crashed.Store(leader.Address)
 		c.Network.Kill(leader.Address)
@@ -79,9 +77,7 @@ func TestFailover_BeginsWhenBothVotersSuspect(t *testing.T) {
 // other node agrees, and no term is used.
 func TestFailover_OneFollowerRefused_NoElection(t *testing.T) {
 	inCluster(t, clusterConfig{}, func(t *testing.T, c *cluster) {
-		write(t, c, "before")
-		settle()
-		leader, others := followers(c)
+		leader, others := settled(t, c)
 		term := leader.Term().Number()
 		c.Network.Refuse(others[0].Address, leader.Address)
 		never(t, time.Minute, "leadership or term changed", func() bool {
@@ -98,9 +94,7 @@ func TestFailover_OneFollowerRefused_NoElection(t *testing.T) {
 // Followers that crash and restart as other processes do not cost the leader its leadership.
 func TestFailover_FollowersCrash(t *testing.T) {
 	inCluster(t, clusterConfig{}, func(t *testing.T, c *cluster) {
-		write(t, c, "before")
-		settle()
-		leader, others := followers(c)
+		leader, others := settled(t, c)
 		term := leader.Term().Number()
 		for range 5 {
 			c.Kill(others[0].Name)
@@ -117,9 +111,7 @@ func TestFailover_FollowersCrash(t *testing.T) {
 // replaced at once.
 func TestFailover_LeaderRestartedAtOnce(t *testing.T) {
 	inCluster(t, clusterConfig{}, func(t *testing.T, c *cluster) {
-		write(t, c, "before")
-		settle()
-		old := c.Leader()
+		old, _ := settled(t, c)
 		term := old.Term().Number()
 		began := time.Now()
 		c.Kill(old.Name)
@@ -139,9 +131,7 @@ func TestFailover_LeaderRestartedAtOnce(t *testing.T) {
 // first.
 func TestFailover_LongerLogWins(t *testing.T) {
 	inCluster(t, clusterConfig{}, func(t *testing.T, c *cluster) {
-		write(t, c, "before")
-		settle()
-		leader, others := followers(c)
+		leader, others := settled(t, c)
 		behind, whole := others[0], others[1] // with equal logs the lower id would win
 		c.Network.Cut(leader.Address, behind.Address)
 		for i := range 5 {
@@ -162,9 +152,7 @@ func TestFailover_LongerLogWins(t *testing.T) {
 // A node without a vote neither stands for election nor counts.
 func TestFailover_NonVoter(t *testing.T) {
 	inCluster(t, clusterConfig{}, func(t *testing.T, c *cluster) {
-		write(t, c, "before")
-		settle()
-		leader, others := followers(c)
+		leader, others := settled(t, c)
 		require.NoError(t, leader.Node.Raft().DemoteVoter(raft.ServerID(others[0].Node.Status().ServerID), 0, 0).Error())
 		write(t, c, "with two voters")
 		c.RequireConverged()

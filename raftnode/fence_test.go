@@ -131,9 +131,7 @@ func propose(m *member, text string) (outcome <-chan error) {
 // a follower.
 func TestFence_400msStall_NoElection(t *testing.T) {
 	onDisks(t, 3, func(t *testing.T, c *cluster, disks map[string]*disk, _ *hangReports) {
-		write(t, c, "before")
-		settle()
-		leader, others := followers(c)
+		leader, others := settled(t, c)
 		number := leader.Term().Number()
 		for _, m := range []*member{leader, others[0]} {
 			resume := disks[m.Name].hang()
@@ -209,9 +207,7 @@ func TestFence_Hang_EndsAfter10s(t *testing.T) {
 // disk works again.
 func TestFence_HungFollower_DoesNotVote(t *testing.T) {
 	onDisks(t, 3, func(t *testing.T, c *cluster, disks map[string]*disk, _ *hangReports) {
-		write(t, c, "before")
-		settle()
-		leader, others := followers(c)
+		leader, others := settled(t, c)
 		resume := disks[others[0].Name].hang()
 		defer resume()
 		write(t, c, "during")
@@ -230,9 +226,7 @@ func TestFence_HungFollower_DoesNotVote(t *testing.T) {
 // even if no other node is left.
 func TestFence_FailedWrite(t *testing.T) {
 	onDisks(t, 3, func(t *testing.T, c *cluster, disks map[string]*disk, h *hangReports) {
-		write(t, c, "before")
-		settle()
-		old, others := followers(c)
+		old, others := settled(t, c)
 		began := time.Now()
 		disks[old.Name].refuse(errFull)
 		require.ErrorIs(t, <-propose(old, "refused by the disk"), raftnode.ErrOutcomeUnknown)
@@ -326,9 +320,7 @@ func TestFence_AllDisksFull_ComeBack(t *testing.T) {
 // The transport of a node whose disk hangs sends nothing.
 func TestFence_SilentNodeRefuses(t *testing.T) {
 	onDisks(t, 3, func(t *testing.T, c *cluster, disks map[string]*disk, _ *hangReports) {
-		write(t, c, "before")
-		settle()
-		leader, others := followers(c)
+		leader, others := settled(t, c)
 		hung := others[0]
 		resume := disks[hung.Name].hang()
 		defer resume()
@@ -348,9 +340,7 @@ func TestFence_SilentNodeRefuses(t *testing.T) {
 // A node whose disk has refused a write grants no vote until a probe has succeeded.
 func TestFence_NoVoteBeforeAProbe(t *testing.T) {
 	onDisks(t, 3, func(t *testing.T, c *cluster, disks map[string]*disk, _ *hangReports) {
-		write(t, c, "before")
-		settle()
-		_, others := followers(c)
+		_, others := settled(t, c)
 		m := others[0]
 		disks[m.Name].refuse(errFull)
 		write(t, c, "refused there")

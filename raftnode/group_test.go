@@ -24,17 +24,19 @@ type gate struct {
 	pass   chan struct{} // Seal continues after a value
 }
 
-// gated returns a configuration with one node whose Sealers are gates. The map has the gate of its
-// first term.
-func gated() (map[string]*gate, clusterConfig) {
-	gates := map[string]*gate{}
-	return gates, clusterConfig{Nodes: 1, Sealer: func(m *member, _ *raftnode.Term) raftnode.Sealer {
+// behindGate runs a cluster of one node. The Sealer of its first term is a gate that blocks.
+func behindGate(t *testing.T, f func(t *testing.T, c *cluster, leader *member, g *gate)) {
+	var first atomic.Pointer[gate]
+	cfg := clusterConfig{Nodes: 1, Sealer: func(*member, *raftnode.Term) raftnode.Sealer {
 		g := newGate()
-		if gates[m.Name] == nil {
-			gates[m.Name] = g
-		}
+		first.CompareAndSwap(nil, g)
 		return g
 	}}
+	inCluster(t, cfg, func(t *testing.T, c *cluster) {
+		leader := c.Leader()
+		first.Load().blocks.Store(true)
+		f(t, c, leader, first.Load())
+	})
 }
 
 func newGate() *gate { return &gate{at: make(chan struct{}, 1), pass: make(chan struct{})} }
@@ -72,11 +74,7 @@ func TestGroup_CallersGetTheirOwnOutcomesInOrder(t *testing.T) {
 }
 
 func TestGroup_KeepsTheOrderOfOneCaller(t *testing.T) {
-	gates, cfg := gated()
-	inCluster(t, cfg, func(t *testing.T, c *cluster) {
-		leader := c.Leader()
-		g := gates[leader.Name]
-		g.blocks.Store(true)
+	behindGate(t, func(t *testing.T, c *cluster, leader *member, g *gate) {
 		var want []string
 		var wg sync.WaitGroup
 		for i := range 50 {
@@ -156,11 +154,7 @@ func TestGroup_WaitsForAsManyProposals(t *testing.T) {
 }
 
 func TestGroup_BoundsEntries(t *testing.T) {
-	gates, cfg := gated()
-	inCluster(t, cfg, func(t *testing.T, c *cluster) {
-		leader := c.Leader()
-		g := gates[leader.Name]
-		g.blocks.Store(true)
+	behindGate(t, func(t *testing.T, c *cluster, leader *member, g *gate) {
 		var wg sync.WaitGroup
 		for range 9 {
 			wg.Go(func() {
@@ -185,11 +179,8 @@ func TestGroup_BoundsEntries(t *testing.T) {
 }
 
 func TestGroup_QueueIsBounded(t *testing.T) {
-	gates, cfg := gated()
-	inCluster(t, cfg, func(t *testing.T, c *cluster) {
-		term := c.Leader().Term()
-		g := gates["n1"]
-		g.blocks.Store(true)
+	behindGate(t, func(t *testing.T, c *cluster, leader *member, g *gate) {
+		term := leader.Term()
 		var full atomic.Int32
 		var wg sync.WaitGroup
 		for range 300 {
@@ -213,11 +204,7 @@ func TestGroup_QueueIsBounded(t *testing.T) {
 
 // A flood of new worlds leaves room in the queue for other commands, such as a stop.
 func TestGroup_RoomToEndThings(t *testing.T) {
-	gates, cfg := gated()
-	inCluster(t, cfg, func(t *testing.T, c *cluster) {
-		leader := c.Leader()
-		g := gates[leader.Name]
-		g.blocks.Store(true)
+	behindGate(t, func(t *testing.T, c *cluster, leader *member, g *gate) {
 		var wg sync.WaitGroup
 		propose := func(text string) {
 			wg.Go(func() {
@@ -255,11 +242,7 @@ func TestGroup_RoomToEndThings(t *testing.T) {
 }
 
 func TestGroup_WithdrawnBeforeSealing(t *testing.T) {
-	gates, cfg := gated()
-	inCluster(t, cfg, func(t *testing.T, c *cluster) {
-		leader := c.Leader()
-		g := gates[leader.Name]
-		g.blocks.Store(true)
+	behindGate(t, func(t *testing.T, c *cluster, leader *member, g *gate) {
 		sealed, queued := make(chan error), make(chan error)
 		ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
 		defer cancel()
@@ -387,12 +370,8 @@ func TestGroup_LeavesRoomForTheSealer(t *testing.T) {
 // An entry that reaches the log in a later term than it was sealed in is dropped, and its caller
 // gets an error.
 func TestGroup_StaleSealIsDropped(t *testing.T) {
-	gates, cfg := gated()
-	inCluster(t, cfg, func(t *testing.T, c *cluster) {
-		leader := c.Leader()
+	behindGate(t, func(t *testing.T, c *cluster, leader *member, g *gate) {
 		old := leader.Term()
-		g := gates[leader.Name]
-		g.blocks.Store(true)
 		result := make(chan error)
 		go func() {
 			_, err := old.Propose(context.Background(), line("stale"))

@@ -180,6 +180,14 @@ func never(t *testing.T, d time.Duration, what string, holds func() bool) {
 // settle waits until the cluster has finished its start.
 func settle() { time.Sleep(5 * time.Second) }
 
+// settled writes the line "before", settles, and returns the leader and its followers.
+func settled(t *testing.T, c *cluster) (leader *member, others []*member) {
+	t.Helper()
+	write(t, c, "before")
+	settle()
+	return followers(c)
+}
+
 func leads(m *member) bool {
 	return m.Node != nil && m.Node.Status().Role == raftnode.RoleLeader
 }

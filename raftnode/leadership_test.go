@@ -27,9 +27,7 @@ func TestLeadership_LostAndWonUnseen(t *testing.T) {
 		})
 	}
 	inCluster(t, clusterConfig{Configure: configure}, func(t *testing.T, c *cluster) {
-		write(t, c, "before")
-		settle()
-		leader := c.Leader()
+		leader, _ := settled(t, c)
 		held, resume = make(chan *raftnode.Term), make(chan struct{})
 		miss.Store(true)
 		leader.Term().Renew() // causes an event

@@ -116,9 +116,7 @@ func TestMembership_FastFailoverAfterChange(t *testing.T) {
 func TestMembership_RemovedNodeIsNotAsked(t *testing.T) {
 	book := &logbook{}
 	inCluster(t, clusterConfig{Configure: book.configure}, func(t *testing.T, c *cluster) {
-		write(t, c, "before")
-		settle()
-		leader, others := followers(c)
+		leader, others := settled(t, c)
 		removed, left := others[0], others[1]
 		require.NoError(t, leader.Node.Raft().RemoveServer(raft.ServerID(removed.Node.Status().ServerID), 0, 0).Error())
 		write(t, c, "with two")

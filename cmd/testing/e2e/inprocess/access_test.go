@@ -164,9 +164,7 @@ func TestAccess_Ends(t *testing.T) {
 		require.ErrorContains(t, err, "has expired")
 
 		ann, last := c.Identity("ann", Reader, ""), c.Leader()
-		for _, m := range c.Others(last) {
-			c.Kill(m)
-		}
+		c.Kill(c.Others(last)...)
 		stale := &musterv1.ViewRequest{Stale: true}
 		time.Sleep(50 * time.Second)
 		require.NoError(t, call(t, c.ConnAs(ann, last), stale))
@@ -251,14 +249,11 @@ func TestRestore_RebuildsAccessWithTheSameSecret(t *testing.T) {
 	rebuilt, keys := false, Root.Keys
 	Bubble(t, func(cfg *node.Config) { cfg.AwaitRestore, cfg.Keys = rebuilt, tlsconf.NewKeyring(keys.Current()) }, func(t *testing.T, c *Cluster) {
 		a := NewAgent().JoinAs(t, c, "a", c.Identity("gpu", HostRole, ""))
-		CreateGang(t, c.Client(), "w", 1, 1, nil)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, c.Client(), "w", 1, 1, nil)
 		program := JoinWith(t, c.ClientAs(a.Pass(0), "a"), client.MemberConfig{World: "w", Pass: a.Pass(0).Token})
 		file := saved(t, c)
 		rebuild := func() []string {
-			for _, m := range c.Members {
-				c.Kill(m)
-			}
+			c.Kill(c.Members...)
 			for _, m := range c.Members {
 				rebuilt = true
 				m.Wipe()
@@ -284,9 +279,7 @@ func TestOffForThreeYears(t *testing.T) {
 		guest := c.Take(c.Invite(&musterv1.InviteRequest{Name: "guest", Grant: &musterv1.Grant{Role: Operator}, TtlNs: int64(time.Hour)}))
 		c.Close()
 		time.Sleep(3 * 365 * 24 * time.Hour)
-		for _, m := range c.Members {
-			c.Start(m)
-		}
+		c.Start(c.Members...)
 		CreateWorld(t, c.ClientAs(ann, "ann"), "w", 1)
 		_, err := c.ClientAs(guest, "guest").Cluster().View(Soon(t), &musterv1.ViewRequest{})
 		require.ErrorContains(t, err, "the access of guest has expired")
@@ -305,8 +298,7 @@ func TestPass_OutlastsChangesOfTheSecret(t *testing.T) {
 		}
 	}, func(t *testing.T, c *Cluster) {
 		a := NewAgent().Join(t, c, "a")
-		CreateGang(t, c.Client(), "w", 1, 1, nil)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, c.Client(), "w", 1, 1, nil)
 		program := JoinWith(t, c.ClientAt("program"), client.MemberConfig{World: "w", Pass: a.Pass(0).Token})
 		open = false
 		for _, m := range c.Members {
@@ -365,8 +357,7 @@ func TestOwnCertificates(t *testing.T) {
 func TestHost_SurvivesAnyExit(t *testing.T) {
 	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		a, text := NewAgent().Join(t, c, "a"), strings.Repeat("é\xff", 5000)
-		CreateGang(t, c.Client(), "w", 1, 1, nil)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, c.Client(), "w", 1, 1, nil)
 		a.Run(0).Exited(&musterv1.Exit{Code: 7, Failure: text, LastLines: text})
 		c.AwaitStatus("w", musterv1.Status_STATUS_FAILED)
 		require.EqualValues(t, 7, c.World("w").GetFirstCause().GetExit().GetCode())
@@ -434,9 +425,7 @@ func TestRotate_NodesThatWereAway(t *testing.T) {
 func TestToken_WorksWhileNodesRestart(t *testing.T) {
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
 		ann := c.Identity("ann", Operator, "")
-		for _, m := range c.Members {
-			c.Kill(m)
-		}
+		c.Kill(c.Members...)
 		c.Start(c.Members[0])
 		cl, joined := c.ClientAs(ann, "ann"), make(chan error, 1)
 		go func() {

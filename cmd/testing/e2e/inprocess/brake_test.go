@@ -36,8 +36,7 @@ func TestBrake_OneOfTwoHosts_NotHeld(t *testing.T) {
 		events := Watch(t, cl, &musterv1.WatchRequest{})
 		NewAgent().Join(t, c, "a")
 		NewAgent().Join(t, c, "b")
-		CreateGang(t, cl, "w", 4, 2, nil)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, cl, "w", 4, 2, nil)
 		time.Sleep(3 * time.Second) // the grace of the first term is over
 		lease := time.Duration(fsm.DefaultSettings().Timeouts.LeaseNs)
 		for _, key := range []string{"a", "b"} {

@@ -53,9 +53,7 @@ func newCluster(t testing.TB, size int, configure func(*node.Config)) *Cluster {
 	for i := range size {
 		c.addMember(fmt.Sprint("n", i+1))
 	}
-	for _, m := range c.Members {
-		c.Start(m)
-	}
+	c.Start(c.Members...)
 	return c
 }
 
@@ -65,8 +63,15 @@ func (c *Cluster) addMember(name string) *Member {
 	return m
 }
 
-// Start starts a member that does not run, over the storage that it had.
-func (c *Cluster) Start(m *Member) {
+// Start starts members that do not run, over the storage that they had.
+func (c *Cluster) Start(members ...*Member) {
+	c.t.Helper()
+	for _, m := range members {
+		c.start(m)
+	}
+}
+
+func (c *Cluster) start(m *Member) {
 	c.t.Helper()
 	cfg := m.Config(c.Network.NewSockets(m.Address))
 	cfg.Keys, cfg.OpenMetrics = tlsconf.NewKeyring(Secret), true
@@ -149,11 +154,13 @@ func (c *Cluster) Heal() {
 	c.Network.Heal()
 }
 
-// Kill ends a node as a crash would: nobody is told, its storage stays.
-func (c *Cluster) Kill(m *Member) {
+// Kill ends nodes as a crash would: no peer is told, and their storage stays.
+func (c *Cluster) Kill(members ...*Member) {
 	c.t.Helper()
-	c.Network.Kill(m.Address)
-	c.stop(m)
+	for _, m := range members {
+		c.Network.Kill(m.Address)
+		c.stop(m)
+	}
 }
 
 func (c *Cluster) stop(m *Member) {

@@ -92,8 +92,7 @@ func malformedExecs() []badCall {
 func TestExec_EndsACallerThatBreaksTheRules(t *testing.T) {
 	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		a := joinExecHost(t, c, "a")
-		CreateGang(t, c.Client(), "w", 1, 1, nil)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, c.Client(), "w", 1, 1, nil)
 		sleep, all := execRequest(execOf("w", 0, "sleep")), execRequest(execOf("w", 0, "sleep"))
 		all.GetStart().All = true
 		credit := &musterv1.ExecRequest{Body: &musterv1.ExecRequest_CreditForRank{}}
@@ -119,11 +118,9 @@ func TestExec_EndsACallerThatBreaksTheRules(t *testing.T) {
 func TestExec_AHostReachesOnlyItsOwnCommands(t *testing.T) {
 	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl, a := c.Client(), joinExecHost(t, c, "a")
-		CreateGang(t, cl, "ours", 8, 8, nil)
-		c.AwaitStatus("ours", Live)
+		c.LiveGang(t, cl, "ours", 8, 8, nil)
 		b := joinExecHost(t, c, "b")
-		CreateGang(t, cl, "theirs", 1, 1, nil)
-		c.AwaitStatus("theirs", Live)
+		c.LiveGang(t, cl, "theirs", 1, 1, nil)
 		order := b.Run(0).Number
 		ours := startExec(t, cl, execOf("ours", 0, "cat"))
 		a.awaitRunning(c, 1)

@@ -60,14 +60,12 @@ func TestExec_RefusesAtOnce(t *testing.T) {
 		cl, a := c.Client(), joinExecHost(t, c, "a")
 		a.Start = func(r *client.Rank) bool { return r.Order.Proc.Rank != 2 }
 		CreateGang(t, cl, "w", 3, 3, nil)
-		CreateGang(t, cl, "ended", 1, 1, nil)
-		c.AwaitStatus("ended", Live)
+		c.LiveGang(t, cl, "ended", 1, 1, nil)
 		a.Run(0).Exited(&musterv1.Exit{})
 		a.Run(1).Exited(&musterv1.Exit{})
 		c.AwaitStatus("ended", musterv1.Status_STATUS_COMPLETED)
 		NewAgent("old").Join(t, c, "b")
-		CreateGang(t, cl, "old", 8, 8, nil)
-		c.AwaitStatus("old", Live)
+		c.LiveGang(t, cl, "old", 8, 8, nil)
 		CreateGang(t, cl, "waits", 9, 9, nil)
 		CreateWorld(t, cl, "members", 1)
 		for says, q := range map[string]*musterv1.ExecStart{
@@ -144,8 +142,7 @@ func TestExec_OnlyForOwnersAndOperators(t *testing.T) {
 func TestExec_ASideThatDoesNotReadBlocksOnlyItself(t *testing.T) {
 	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl, a := c.Client(), joinExecHost(t, c, "a")
-		CreateGang(t, cl, "w", 1, 1, nil)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, cl, "w", 1, 1, nil)
 		incarnation := a.Member.Incarnation()
 		unread, deaf := startExec(t, cl, execOf("w", 0, "flood")), startExec(t, cl, execOf("w", 0, "sleep"))
 		var sent atomic.Int64
@@ -162,8 +159,7 @@ func TestExec_ASideThatDoesNotReadBlocksOnlyItself(t *testing.T) {
 
 		began := time.Now()
 		require.Equal(t, "rank 0", runExec(t, cl, execOf("w", 0, "ls"))[0].Stdout)
-		CreateGang(t, cl, "next", 1, 1, nil)
-		c.AwaitStatus("next", Live)
+		c.LiveGang(t, cl, "next", 1, 1, nil)
 		require.Less(t, time.Since(began), time.Second)
 		require.Equal(t, incarnation, a.Member.Incarnation())
 
@@ -181,8 +177,7 @@ func TestExec_ASideThatDoesNotReadBlocksOnlyItself(t *testing.T) {
 func TestExec_HasLimitsForCallersAndHosts(t *testing.T) {
 	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl, a := c.Client(), joinExecHost(t, c, "a")
-		CreateGang(t, cl, "w", 8, 8, nil)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, cl, "w", 8, 8, nil)
 		all := execOf("w", 0, "sleep")
 		all.All = true
 		var last *client.Exec
@@ -205,8 +200,7 @@ func TestExec_HasLimitsForCallersAndHosts(t *testing.T) {
 func TestExec_EndsWithCallerHostAndLeader(t *testing.T) {
 	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl, a := c.Client(), joinExecHost(t, c, "a")
-		CreateGang(t, cl, "w", 1, 1, nil)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, cl, "w", 1, 1, nil)
 		start := func(cl *client.Client) *client.Exec {
 			e := startExec(t, cl, execOf("w", 0, "sleep"))
 			a.awaitRunning(c, 1)

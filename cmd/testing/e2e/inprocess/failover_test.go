@@ -30,8 +30,7 @@ func TestFailover_ChangesNothing(t *testing.T) {
 			members, incarnations = append(members, m), append(incarnations, m.Incarnation())
 		}
 		a := NewAgent().Join(t, c, "a")
-		CreateGang(t, cl, "gang", 2, 2, nil)
-		c.AwaitStatus("gang", Live)
+		c.LiveGang(t, cl, "gang", 2, 2, nil)
 		c.RequireConverged() // a watch of a slower node would begin earlier
 		events := Watch(t, cl, &musterv1.WatchRequest{})
 		before := c.View()
@@ -94,13 +93,9 @@ func TestClock_LeaderlessGapIsNotJumped(t *testing.T) {
 		incarnation := m.Incarnation()
 		time.Sleep(5 * time.Second)
 		before := c.View().ClockNs
-		for _, m := range c.Members {
-			c.Kill(m)
-		}
+		c.Kill(c.Members...)
 		time.Sleep(time.Minute)
-		for _, m := range c.Members {
-			c.Start(m)
-		}
+		c.Start(c.Members...)
 		c.Leader()
 		after := c.View().ClockNs
 		require.Less(t, time.Duration(after-before), 3*time.Second, "the gap was charged")

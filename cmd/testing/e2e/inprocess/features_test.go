@@ -16,13 +16,11 @@ func TestFeatures_OutlastALeaderChange(t *testing.T) {
 		capable.Offer.Features = []string{"fencing"}
 		capable.Join(t, c, "b")
 		needy := func(u *musterv1.UpsertWorldRequest) { u.Spec.Needs = []string{"fencing"} }
-		CreateGang(t, c.Client(), "before", 1, 1, needy)
-		c.AwaitStatus("before", Live)
+		c.LiveGang(t, c.Client(), "before", 1, 1, needy)
 
 		c.Kill(c.Leader())
 		time.Sleep(5 * time.Second)
-		CreateGang(t, c.Client(), "after", 1, 1, needy)
-		c.AwaitStatus("after", Live)
+		c.LiveGang(t, c.Client(), "after", 1, 1, needy)
 		spawned, _ := old.Counts()
 		require.Empty(t, spawned)
 	})

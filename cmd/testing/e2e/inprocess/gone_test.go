@@ -59,8 +59,7 @@ func TestRestore_MembersOfGoneWorlds(t *testing.T) {
 		require.Error(t, ofNew.Post(client.Post{To: "named[0].chat"}).Wait(Soon(t)))
 		c.Eventually("the detached member to join again", func() bool { return detached.Incarnation() != before })
 
-		CreateGang(t, cl, "later", 1, 1, nil)
-		c.AwaitStatus("later", Live)
+		c.LiveGang(t, cl, "later", 1, 1, nil)
 		for _, a := range []*Agent{busy, idle} {
 			require.NoError(t, a.Member.Err())
 		}
@@ -145,8 +144,7 @@ func TestRestore_AfterAllDisksWereLost(t *testing.T) {
 		CreateWorld(t, cl, "w", 1)
 		member := Join(t, cl, "w", 0)
 		agent := NewAgent().Join(t, c, "a")
-		CreateGang(t, cl, "gang", 2, 2, nil)
-		c.AwaitStatus("gang", Live)
+		c.LiveGang(t, cl, "gang", 2, 2, nil)
 		var file bytes.Buffer
 		save(t, cl, &file)
 		CreateWorld(t, cl, "new", 1)
@@ -156,9 +154,7 @@ func TestRestore_AfterAllDisksWereLost(t *testing.T) {
 			c.Kill(m)
 			m.Wipe()
 		}
-		for _, m := range c.Members {
-			c.Start(m)
-		}
+		c.Start(c.Members...)
 		c.Leader()
 		time.Sleep(time.Minute)
 		for _, m := range []*client.Member{member, agent.Member, unsaved} {

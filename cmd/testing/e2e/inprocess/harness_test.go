@@ -86,6 +86,13 @@ func CreateGang(t *testing.T, cl *client.Client, world string, procs, perHost ui
 	return r.Generation
 }
 
+// LiveGang is CreateGang, and waits until the world is live.
+func (c *Cluster) LiveGang(t *testing.T, cl *client.Client, world string, procs, perHost uint32, edit func(*musterv1.UpsertWorldRequest)) {
+	t.Helper()
+	CreateGang(t, cl, world, procs, perHost, edit)
+	c.AwaitStatus(world, Live)
+}
+
 // Join makes a member that reports by itself and ends when it is asked to.
 func Join(t *testing.T, cl *client.Client, world string, rank uint32) *client.Member {
 	t.Helper()

@@ -171,8 +171,7 @@ func TestHost_ReportsExitsAtOnce(t *testing.T) {
 			return !missing.Load()
 		}
 		a.Join(t, c, "a")
-		CreateGang(t, cl, "w", 2, 2, keep)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, cl, "w", 2, 2, keep)
 		a.Run(1).Exited(&musterv1.Exit{Signal: 9, LastLines: "step 17\n"})
 		exited := time.Now()
 		failed := func() bool { return c.Health("w", 1) == musterv1.Health_HEALTH_FAILED }
@@ -204,8 +203,7 @@ func TestHost_ReportsExitsAtOnce(t *testing.T) {
 func TestHost_BlinkRestartsNothing(t *testing.T) {
 	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		a := NewAgent().Join(t, c, "a")
-		CreateGang(t, c.Client(), "w", 2, 2, nil)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, c.Client(), "w", 2, 2, nil)
 		incarnation := healthyIncarnation(t, c)
 		for range 2 {
 			c.Network.Isolate("a")
@@ -242,8 +240,7 @@ func TestHost_RebootFailsItsRanks(t *testing.T) {
 		cl := c.Client()
 		NewAgent().Join(t, c, "a")
 		NewAgent().Join(t, c, "b")
-		CreateGang(t, cl, "w", 4, 2, keep)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, cl, "w", 4, 2, keep)
 		c.Network.Isolate("a")
 		again := NewAgent().JoinFrom(t, c, "a", "a after its reboot")
 		c.AwaitStatus("w", Unhealthy)
@@ -277,8 +274,7 @@ func TestExpired_ComesBackWithoutRestart(t *testing.T) {
 	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		a := NewAgent().Join(t, c, "a")
-		CreateGang(t, cl, "w", 2, 2, nil)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, cl, "w", 2, 2, nil)
 		before := healthyIncarnation(t, c)
 		c.Network.Isolate("a")
 		c.Eventually("the expiry", func() bool {
@@ -303,8 +299,7 @@ func TestStop_ExitCode143IsStopped(t *testing.T) {
 	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		a := NewAgent().Join(t, c, "a")
-		CreateGang(t, cl, "w", 2, 2, nil)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, cl, "w", 2, 2, nil)
 		operation := StopWorld(t, cl, "w")
 		c.AwaitStatus("w", Stopped)
 		v, err := cl.Cluster().ViewStop(Soon(t), operation)
@@ -315,8 +310,7 @@ func TestStop_ExitCode143IsStopped(t *testing.T) {
 		require.NoError(t, a.Member.Err())
 
 		b := NewAgent("v").Join(t, c, "b")
-		CreateGang(t, cl, "v", 2, 2, nil)
-		c.AwaitStatus("v", Live)
+		c.LiveGang(t, cl, "v", 2, 2, nil)
 		b.Run(1).Exited(&musterv1.Exit{Code: 143, LastLines: "Terminated\n"})
 		c.AwaitStatus("v", Failed)
 		_, stopped := b.Counts()
@@ -338,8 +332,7 @@ func TestStop_RecreatedWorldIsNotHitByOldAnswers(t *testing.T) {
 	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		a := NewAgent().Join(t, c, "a")
-		CreateGang(t, cl, "w", 1, 1, nil)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, cl, "w", 1, 1, nil)
 		c.Network.Isolate("a")
 		StopWorld(t, cl, "w")
 		c.AwaitStatus("w", Stopped)
@@ -366,8 +359,7 @@ func TestHost_ExitSurvivesARestore(t *testing.T) {
 	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		a := NewAgent().Join(t, c, "a")
-		CreateGang(t, cl, "w", 2, 2, keep)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, cl, "w", 2, 2, keep)
 		var file bytes.Buffer
 		save(t, cl, &file)
 		c.Network.Isolate("a")
@@ -389,8 +381,7 @@ func TestHost_RunsOnOverRestores(t *testing.T) {
 	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		agents := map[string]*Agent{"a": NewAgent().Join(t, c, "a"), "b": NewAgent().Join(t, c, "b")}
-		CreateGang(t, cl, "w", 4, 2, nil)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, cl, "w", 4, 2, nil)
 		var first, between bytes.Buffer
 		save(t, cl, &first)
 		for i, file := range []*bytes.Buffer{&first, &first, nil, &first, &between, &between, &first} {
@@ -428,8 +419,7 @@ func TestHost_TellsOfFailedActors(t *testing.T) {
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		a := NewAgent().Join(t, c, "a")
-		CreateGang(t, cl, "w", 2, 2, keep)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, cl, "w", 2, 2, keep)
 		require.ErrorContains(t, a.Run(1).ReportFailure("w[1].trainer[", errors.New("lost")), "report failure")
 		c.Kill(c.Leader())
 		require.NoError(t, a.Run(1).ReportFailure("trainer[2]", errors.New("loss is NaN")))

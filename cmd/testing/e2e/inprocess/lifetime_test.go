@@ -42,8 +42,7 @@ func TestLifetime_LeaderWithAWrongClock(t *testing.T) {
 		require.ErrorContains(t, err, "the access of ann has expired, 8759h0m")
 		require.Contains(t, alarmsOf(c.Leader()), "the access of gpu has expired by the leader's clock")
 		time.Sleep(25 * time.Second) // more than a lease and its grace
-		CreateGang(t, c.Client(), "meanwhile", 1, 1, nil)
-		c.AwaitStatus("meanwhile", Live)
+		c.LiveGang(t, c.Client(), "meanwhile", 1, 1, nil)
 
 		lead(right)
 		CreateGang(t, ann, "after", 1, 1, nil)
@@ -84,8 +83,7 @@ func TestLifetime_AlarmKeepsTheTeam(t *testing.T) {
 func TestLifetime_OfHosts(t *testing.T) {
 	LongBubble(t, nil, func(t *testing.T, c *Cluster) {
 		a := NewAgent().JoinAs(t, c, "a", c.Take(c.Invite(forHosts(20*time.Second))))
-		CreateGang(t, c.Client(), "w", 1, 1, nil)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, c.Client(), "w", 1, 1, nil)
 		_, _, alarms := c.Leader().Node.Status()
 		require.Len(t, alarms, 1)
 		require.Equal(t, "expiry", alarms[0].Kind)

@@ -136,9 +136,7 @@ func TestMember_Orphans(t *testing.T) {
 				handled, err := cl.Join(Soon(t), client.MemberConfig{World: "w", Rank: 1, Key: "k", Machine: "m", Handler: StopTold{1, told}})
 				require.NoError(t, err)
 				time.Sleep(5 * time.Second)
-				for _, m := range c.Members {
-					c.Kill(m)
-				}
+				c.Kill(c.Members...)
 				time.Sleep(55 * time.Second)
 				require.NoError(t, errors.Join(plain.Err(), handled.Err()))
 				time.Sleep(time.Minute)

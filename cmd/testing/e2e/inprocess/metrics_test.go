@@ -190,9 +190,7 @@ func TestWeb_Readiness(t *testing.T) {
 			status, _ := get(t, c, leader, "/readyz")
 			return status == http.StatusOK
 		})
-		for _, m := range c.Others(leader) {
-			c.Kill(m)
-		}
+		c.Kill(c.Others(leader)...)
 		c.Eventually("a lonely node that is not ready", func() bool {
 			status, _ := get(t, c, leader, "/readyz")
 			return status == http.StatusServiceUnavailable

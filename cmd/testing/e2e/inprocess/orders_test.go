@@ -17,8 +17,7 @@ func TestOrders_TwoInOneEntry(t *testing.T) {
 	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl := c.Client()
 		a := NewAgent().Join(t, c, "a")
-		CreateGang(t, cl, "w", 2, 2, nil)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, cl, "w", 2, 2, nil)
 		spawned, _ := a.Counts()
 		require.Equal(t, map[uint32]int{0: 1, 1: 1}, spawned)
 		require.Less(t, a.Run(0).Number, a.Run(1).Number)

@@ -91,13 +91,9 @@ func TestAges_IncludeTimeWithoutALeader(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		c.Network.Isolate("cut")
 		heard := c.Proc("w", 1).ReportUnixMs
-		for _, m := range c.Members {
-			c.Kill(m)
-		}
+		c.Kill(c.Members...)
 		time.Sleep(20 * time.Second)
-		for _, m := range c.Members {
-			c.Start(m)
-		}
+		c.Start(c.Members...)
 		c.AwaitExpiry("w", 1)
 		view := c.View()
 		alive, expired := view.Worlds[0].Procs[0], view.Worlds[0].Procs[1]

@@ -94,8 +94,7 @@ func TestLogs_Pages(t *testing.T) {
 		for i := range 8 {
 			hosts = append(hosts, joinWriter(t, c, fmt.Sprint("h", i), ranks/8))
 		}
-		CreateGang(t, cl, "w", ranks, ranks/8, nil)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, cl, "w", ranks, ranks/8, nil)
 		var want strings.Builder
 		for rank := range uint32(ranks) {
 			h, text := hosts[slices.IndexFunc(hosts, func(h *writer) bool { return h.Run(rank) != nil })], fmt.Sprintln(rank)
@@ -123,8 +122,7 @@ func TestLogs_Pages(t *testing.T) {
 func TestLogs_Follow(t *testing.T) {
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl, a, q := c.Client(), joinWriter(t, c, "a", 2), &musterv1.LogsRequest{World: "w"}
-		CreateGang(t, cl, "w", 2, 2, nil)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, cl, "w", 2, 2, nil)
 		a.write(t, a.Run(0), "one\n")
 		requireRound(t, cl, q, "one\n")
 		before := a.queries.Load()
@@ -182,8 +180,7 @@ func TestLogs_OutliveHostAndLeader(t *testing.T) {
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl, a, leader := c.Client(), joinWriter(t, c, "a", 1), c.Leader()
 		away := c.Members[(slices.Index(c.Members, leader)+1)%3]
-		CreateGang(t, cl, "w", 1, 1, nil)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, cl, "w", 1, 1, nil)
 		c.Kill(away)
 		a.write(t, a.Run(0), strings.Repeat("x", 200)+"\nlast words\n")
 		require.NoError(t, a.Member.Leave(Soon(t)))
@@ -201,8 +198,7 @@ func TestLogs_OutliveHostAndLeader(t *testing.T) {
 func TestLogs_OnlyFromTheHostOfTheRun(t *testing.T) {
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl, a := c.Client(), joinWriter(t, c, "a", 2)
-		CreateGang(t, cl, "w", 2, 2, nil)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, cl, "w", 2, 2, nil)
 		evil := joinWriter(t, c, "evil", 1)
 		evil.write(t, a.Run(0), "forged with a stolen pass while the rank runs\n")
 		StopWorld(t, cl, "w")

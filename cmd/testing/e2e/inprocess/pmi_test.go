@@ -12,11 +12,9 @@ import (
 func TestPMI_AHostReachesOnlyItsOwnWorlds(t *testing.T) {
 	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl, a := c.Client(), joinExecHost(t, c, "a")
-		CreateGang(t, cl, "ours", 8, 8, nil)
-		c.AwaitStatus("ours", Live)
+		c.LiveGang(t, cl, "ours", 8, 8, nil)
 		b := joinExecHost(t, c, "b")
-		CreateGang(t, cl, "theirs", 1, 1, nil)
-		c.AwaitStatus("theirs", Live)
+		c.LiveGang(t, cl, "theirs", 1, 1, nil)
 		ours, theirs := a.Run(0), b.Run(0)
 
 		// From here on this session speaks for host b.

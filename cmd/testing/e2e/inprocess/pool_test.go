@@ -131,11 +131,9 @@ func TestPool_Drain(t *testing.T) {
 		cl := c.Client()
 		a := NewAgent().Join(t, c, "a")
 		CreateGang(t, cl, "w", 4, 8, nil)
-		CreateGang(t, cl, "v", 4, 8, nil)
-		c.AwaitStatus("v", Live)
+		c.LiveGang(t, cl, "v", 4, 8, nil)
 		NewAgent().Join(t, c, "b")
-		CreateGang(t, cl, "other", 8, 8, nil)
-		c.AwaitStatus("other", Live)
+		c.LiveGang(t, cl, "other", 8, 8, nil)
 
 		r := schedule(t, cl, "a", musterv1.Scheduling_STATE_DRAINING)
 		require.Equal(t, []string{"v", "w"}, r.Worlds)

@@ -93,9 +93,7 @@ func TestRelay_ComesBackInTime(t *testing.T) {
 		require.True(t, back.MayHaveArrived, "it was handed to a session of which nothing was heard")
 
 		before := c.Proc("w", 1).Proc.Incarnation
-		for _, m := range c.Members {
-			c.Kill(m)
-		}
+		c.Kill(c.Members...)
 		began = time.Now()
 		var posted []*client.Posted
 		for i := range 100 {
@@ -107,9 +105,7 @@ func TestRelay_ComesBackInTime(t *testing.T) {
 		}
 		require.LessOrEqual(t, time.Since(began), delivery+100*time.Millisecond)
 		require.NoError(t, a.Err(), "the sender goes on")
-		for _, m := range c.Members {
-			c.Start(m)
-		}
+		c.Start(c.Members...)
 		require.Equal(t, before, c.Proc("w", 1).Proc.Incarnation)
 		require.NotEqual(t, musterv1.Health_HEALTH_CONNECTION_FAILURE, c.Health("w", 1))
 		c.Heal()

@@ -60,8 +60,7 @@ func speaksForItsMembersOnly(t *testing.T, configure func(*node.Config)) {
 		Bubble(t, configure, func(t *testing.T, c *Cluster) {
 			cl := c.Client()
 			a, b := NewAgent().Join(t, c, "a"), NewAgent().Join(t, c, "b")
-			CreateGang(t, cl, "w", 2, 1, nil)
-			c.AwaitStatus("w", Live)
+			c.LiveGang(t, cl, "w", 2, 1, nil)
 			victim := c.Proc("w", 1)
 			member := Join(t, cl, "other", 0)
 			for name, speaker := range map[string]*musterv1.ProcRef{"a member of another world": member.Proc(), "the other host": a.Member.Proc()} {
@@ -137,8 +136,7 @@ func speaksForItsMembersOnly(t *testing.T, configure func(*node.Config)) {
 func TestSession_Progress(t *testing.T) {
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
 		a := NewAgent().Join(t, c, "a")
-		CreateGang(t, c.Client(), "w", 1, 1, nil)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, c.Client(), "w", 1, 1, nil)
 		rank := c.Proc("w", 0)
 		s, end := bareSession(t, c, a.Member.Proc(), c.NonceOf(a.Member.Proc()))
 		defer end()

@@ -88,9 +88,7 @@ func TestStaleReads_TellTheirAge(t *testing.T) {
 			require.NoError(t, err)
 			require.Nil(t, view.Staleness)
 		}
-		for _, m := range c.Others(follower) {
-			c.Kill(m)
-		}
+		c.Kill(c.Others(follower)...)
 		time.Sleep(10 * time.Second)
 		view, err := at(follower).View(t.Context(), &musterv1.ViewRequest{Stale: true})
 		require.NoError(t, err)

@@ -97,8 +97,7 @@ func TestStop_EndsWithTheLastRank(t *testing.T) {
 		late.Linger = true
 		early.Join(t, c, "early")
 		late.Join(t, c, "late")
-		CreateGang(t, cl, "w", 4, 2, nil)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, cl, "w", 4, 2, nil)
 		operation := StopWorld(t, cl, "w")
 		time.Sleep(10 * time.Second)
 		late.Run(2).Exited(&musterv1.Exit{Code: 3})
@@ -134,8 +133,7 @@ func TestStop_Everything(t *testing.T) {
 		a := NewAgent()
 		a.At = func(step string) { mu.Lock(); steps = append(steps, step); mu.Unlock() }
 		a.Join(t, c, "a")
-		CreateGang(t, cl, "w", 2, 2, nil)
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, cl, "w", 2, 2, nil)
 		told := make(chan uint32, 8)
 		members := []*client.Member{Join(t, cl, "plain", 0)}
 		for rank, mode := range []musterv1.Mode{musterv1.Mode_MODE_DETACHED, musterv1.Mode_MODE_MANAGING_SYSTEM} {
@@ -168,8 +166,7 @@ func TestStop_Everything(t *testing.T) {
 		_, err := cl.Cluster().Start(Soon(t), &musterv1.StartRequest{})
 		require.NoError(t, err)
 		require.NotEqual(t, execution, c.View().ExecutionId)
-		CreateGang(t, cl, "next", 1, 1, nil)
-		c.AwaitStatus("next", Live)
+		c.LiveGang(t, cl, "next", 1, 1, nil)
 		StopWorld(t, cl, "next")
 		time.Sleep(10 * time.Second)
 		require.Equal(t, musterv1.Phase_PHASE_RUNNING, c.View().Phase, "this stop was of one world")

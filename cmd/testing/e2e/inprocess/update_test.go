@@ -12,8 +12,7 @@ import (
 func TestUpdate_HostsGetTheKeptSecrets(t *testing.T) {
 	Bubble(t, nil, func(t *testing.T, c *Cluster) {
 		cl, a := c.Client(), NewAgent().Join(t, c, "a")
-		CreateGang(t, cl, "w", 1, 1, withSecret("hunter2"))
-		c.AwaitStatus("w", Live)
+		c.LiveGang(t, cl, "w", 1, 1, withSecret("hunter2"))
 		update := func(merge bool, exec *musterv1.Exec) *musterv1.Exec {
 			before := a.Run(0)
 			_, err := cl.Cluster().Restart(Soon(t), &musterv1.RestartRequest{World: "w", All: true, Merge: merge, Exec: exec})
