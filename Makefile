@@ -244,7 +244,7 @@ failover: benchmarks ## measure leader changes, and those of etcd: 15 minutes, o
 
 # The environment is that of need.Conda. Without it and micromamba, the benchmark uses the torch of python3.
 HEAL_TORCH = $(or $(MUSTER_TEST_CONDA),$(or $(filter /%,$(XDG_CACHE_HOME)),$(HOME)/.cache)/muster-test-conda)/torch
-heal: benchmarks ## measure how soon jobs run again after failures, also with PyTorch and torchrun: 25 minutes, or HEAL (100) percent of that
+heal: benchmarks ## measure how soon jobs run again after failures, also with PyTorch and torchrun: 15 minutes, or HEAL (100) percent of that
 	@[ -x '$(HEAL_TORCH)/bin/python' ] || ! command -v micromamba >/dev/null || micromamba create --quiet --yes --prefix '$(HEAL_TORCH)' \
 		--override-channels --channel conda-forge python=3.12 pytorch-cpu lightning accelerate
 	PATH='$(HEAL_TORCH)/bin':"$$PATH" .build/bench heal -percent $(HEAL)
@@ -261,10 +261,6 @@ bench-upload: benchmarks ## measure submits of 1,000 small files, and an upload 
 .PHONY: bench-jobs
 bench-jobs: build ## compare the rate of one-line jobs with xargs and, as root, with Slurm: 7 minutes
 	go run ./cmd/testing/bench jobs $(BENCH_JOBS)
-
-.PHONY: bench-mpi
-bench-mpi: build ## compare MPI_Init and a barrier of 64 ranks on 8 agents with MPICH's mpiexec
-	go run ./cmd/testing/bench mpi $(BENCH_MPI)
 
 bench-scale: benchmarks ## measure fleets of 1,000 to 1,000,000 procs: 7 minutes
 	.build/bench scale $(SCALE)

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"os"
-	"strings"
 	"testing"
 	"time"
 
@@ -134,13 +133,12 @@ func TestHeal_MeasuresTraining(t *testing.T) {
 	need.Command(t, "install python3-torch", "python3", "-c", "import torch.distributed.run")
 	for name, measure := range map[string]func(context.Context, string, int) (heal.Result, error){
 		"muster": heal.Training, "torchrun": heal.TrainingTorchrun, "import": heal.ImportTorch,
-		"standby": heal.TrainingStandby, "useful": heal.Useful, "useful-standby": heal.UsefulStandby, "useful-torchrun": heal.UsefulTorchrun,
+		"standby": heal.TrainingStandby,
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, err := measure(t.Context(), process.Binary(t), 1)
 			require.NoError(t, err)
 			require.Equal(t, r.Hung == 0, r.P50 > 0, "a round has a time unless it hung")
-			require.Equal(t, r.Hung == 0 && strings.HasPrefix(name, "useful"), r.Useful > 0)
 		})
 	}
 }

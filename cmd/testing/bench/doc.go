@@ -1,6 +1,6 @@
 // Command bench measures Muster and compares it with etcd, on clusters that it starts on this
 // machine. "make bench", "make failover", "make heal", "make bench-hosts", "make bench-jobs", "make
-// bench-mpi", "make bench-saves", "make bench-scale", "make bench-scheduler", "make bench-upload"
+// bench-saves", "make bench-scale", "make bench-scheduler", "make bench-storm", "make bench-upload"
 // and "make soak" run it. The page deploy/docs/reference/benchmarks.md explains the figures.
 //
 // It runs from the top of the tree, where it finds ./muster and .build/etcd. It touches only the

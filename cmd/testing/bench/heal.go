@@ -26,9 +26,6 @@ var healings = []struct {
 	{"training", "a rank of a DDP training is killed: its next step", 10, heal.Training, true},
 	{"training-standby", "the same with --standby", 10, heal.TrainingStandby, true},
 	{"training-torchrun", "the same with torchrun", 10, heal.TrainingTorchrun, true},
-	{"useful", "a rank of that training is killed every 15 s", 12, heal.Useful, true},
-	{"useful-standby", "the same with --standby", 12, heal.UsefulStandby, true},
-	{"useful-torchrun", "the same with torchrun", 12, heal.UsefulTorchrun, true},
 	{"import", "python3 -c 'import torch'", 10, heal.ImportTorch, true},
 	{"thousand", "a rank of 1,000 is killed", 5, heal.Thousand, false},
 	{"host", "a host is killed, one is spare: after the lease", 50, heal.Host, false},
@@ -41,7 +38,7 @@ var healings = []struct {
 // measureHealing prints a table, and the same as JSON in the last line. It measures the failures
 // whose names are in only, or all if that is empty.
 func measureHealing(ctx context.Context, percent int, only string) error {
-	rows := [][]string{{"FAILURE, ms", "ROUNDS", "HUNG", "P50", "P99", "MAX", "USEFUL STEPS", "LOAD"}}
+	rows := [][]string{{"FAILURE, ms", "ROUNDS", "HUNG", "P50", "P99", "MAX", "LOAD"}}
 	results := map[string]heal.Result{}
 	torch := heal.TorchVersion(ctx)
 	var broken []error
@@ -50,7 +47,7 @@ func measureHealing(ctx context.Context, percent int, only string) error {
 			continue
 		}
 		if h.needsTorch && torch == "" {
-			rows = append(rows, []string{h.title, "skipped", "", "", "", "", "", ""})
+			rows = append(rows, []string{h.title, "skipped", "", "", "", "", ""})
 			continue
 		}
 		r, err := h.measure(ctx, muster, max(1, h.rounds*percent/100))
@@ -59,20 +56,16 @@ func measureHealing(ctx context.Context, percent int, only string) error {
 			continue
 		}
 		results[h.name] = r
-		useful := ""
-		if r.Useful > 0 {
-			useful = fmt.Sprintf("%.1f %%", r.Useful)
-		}
 		rows = append(rows, []string{
 			h.title, strconv.Itoa(r.Rounds), strconv.Itoa(r.Hung),
-			load.Number(r.P50), load.Number(r.P99), load.Number(r.Max), useful, r.Load,
+			load.Number(r.P50), load.Number(r.P99), load.Number(r.Max), r.Load,
 		})
 	}
 	load.Table(os.Stdout, rows)
 	if torch == "" {
 		fmt.Println("python3 has no torch (Debian: python3-torch)")
 	} else {
-		fmt.Printf("torch %s; a hung job did not run again within %v or by the next kill, and is not in the times\n", torch, heal.Deadline)
+		fmt.Printf("torch %s; a hung job did not run again within %v, and is not in the times\n", torch, heal.Deadline)
 	}
 	line, err := json.Marshal(results)
 	if err != nil {

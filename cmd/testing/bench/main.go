@@ -76,13 +76,6 @@ func main() {
 	uploading.Int64Var(&u.bytes, "bytes", 200<<20, "size of the large upload")
 	var j jobsConfig
 	jobs := j.flags()
-	var i mpiConfig
-	mpi := flag.NewFlagSet("mpi", flag.ExitOnError)
-	mpi.IntVar(&i.rounds, "rounds", 5, "jobs under each launcher; the result is the median")
-	mpi.IntVar(&i.hosts, "hosts", 8, "number of agents")
-	mpi.IntVar(&i.perHost, "slots", 8, "ranks on each")
-	mpi.StringVar(&i.mpicc, "mpicc", "mpicc.mpich", "compiler of MPICH")
-	mpi.StringVar(&i.mpiexec, "mpiexec", "mpiexec.mpich", "launcher of MPICH")
 	soaking := flag.NewFlagSet("soak", flag.ExitOnError)
 	soakFor := soaking.Duration("duration", 10*time.Minute, "duration of the load")
 
@@ -95,7 +88,6 @@ func main() {
 		"heal":      {healing, func(ctx context.Context) error { return measureHealing(ctx, *healPercent, *healOnly) }},
 		"hosts":     {hosts, h.run},
 		"jobs":      {jobs, j.run},
-		"mpi":       {mpi, i.run},
 		"saves":     {saves, v.run},
 		"scale":     {scale, s.run},
 		"scheduler": {scheduling, q.run},
@@ -104,7 +96,7 @@ func main() {
 		"upload":    {uploading, u.run},
 	}
 	if len(os.Args) < 2 || commands[os.Args[1]].run == nil {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|failover|heal|hosts|jobs|mpi|saves|scale|scheduler|soak|storm|upload [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|failover|heal|hosts|jobs|saves|scale|scheduler|soak|storm|upload [flags]")
 		os.Exit(2)
 	}
 	command := commands[os.Args[1]]

@@ -3,7 +3,7 @@
 // once.
 //
 // The programs are shell scripts, so the times end when processes run. Only the functions Training…
-// and Useful… wait for a step of PyTorch, which includes Python's imports.
+// wait for a step of PyTorch, which includes Python's imports.
 //
 // It signals only the servers, agents and ranks of the jobs that it has started. It needs Linux,
 // and for the comparisons a python3 with torch.

@@ -36,8 +36,6 @@ type Result struct {
 	// Hung is the number of rounds that missed the Deadline. The summary is of the others.
 	Hung int `json:"hung"`
 	load.Summary
-	// Useful is the percentage of useful steps; 0 unless that was measured.
-	Useful float64 `json:"useful,omitempty"`
 	// Load is the number of processes that wanted a processor in the minute before.
 	Load string `json:"load"`
 }

@@ -8,17 +8,12 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// withStandby returns the world of a training with --standby.
-func withStandby() *musterv1.WorldSpec {
-	spec := restarted(trainer)
-	spec.Exec.Program, spec.Exec.Standby = python, true
-	return spec
-}
-
 // TrainingStandby does the same as Training with --standby. It kills when both ranks have a parked
 // process, and all rounds share one job.
 func TrainingStandby(ctx context.Context, muster string, rounds int) (r Result, err error) {
-	return r, onCluster(ctx, muster, 1, 0, trainers, withStandby(), func(ctx context.Context, j *job) (err error) {
+	spec := restarted(trainer)
+	spec.Exec.Program, spec.Exec.Standby = python, true
+	return r, onCluster(ctx, muster, 1, 0, trainers, spec, func(ctx context.Context, j *job) (err error) {
 		r, err = measure(rounds, func() (time.Duration, error) {
 			if err := j.awaitParked(ctx); err != nil {
 				return 0, err

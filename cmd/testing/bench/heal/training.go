@@ -4,8 +4,6 @@ import (
 	"context"
 	"os/exec"
 	"time"
-
-	musterv1 "muster/proto/muster/v1"
 )
 
 // trainers is the number of ranks of a training. They share one host.
@@ -34,9 +32,6 @@ def step():
     optimizer.zero_grad()
     model(torch.ones(8)).square().sum().backward()
     optimizer.step()
-    if os.environ["RANK"] == "0":
-        with open(sys.argv[1] + ".steps", "a") as steps:
-            print(time.monotonic_ns(), file=steps)
 
 step()
 with open(sys.argv[1], "w") as pipe:
@@ -47,13 +42,9 @@ while True:
 `
 
 // Training kills a rank of a training with PyTorch. The times are until all ranks have completed
-// their next step.
+// their next step. As under torchrun, each round has a new job.
 func Training(ctx context.Context, muster string, rounds int) (Result, error) {
-	return train(ctx, muster, rounds, restarted(trainer))
-}
-
-// train measures a world whose script is for Python. As under torchrun, each round has a new job.
-func train(ctx context.Context, muster string, rounds int, spec *musterv1.WorldSpec) (Result, error) {
+	spec := restarted(trainer)
 	spec.Exec.Program = python
 	return measure(rounds, func() (took time.Duration, err error) {
 		err = onCluster(ctx, muster, 1, 0, trainers, spec, func(ctx context.Context, j *job) (err error) {
