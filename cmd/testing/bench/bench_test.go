@@ -99,7 +99,7 @@ func TestHosts_RunEveryRank(t *testing.T) {
 	t.Parallel()
 	cfg := &hostsConfig{hosts: 20, slots: 4, connections: 2, duration: time.Second}
 	run(t, func(ctx context.Context, c *cluster.Cluster, m *members.Client) {
-		used, err := cfg.measurePool(ctx, c, m)
+		used, err := cfg.measurePool(ctx, c)
 		require.NoError(t, err)
 		require.Positive(t, used.cores)
 		require.NoError(t, m.Disconnect())

@@ -191,7 +191,7 @@ func (cfg *jobsConfig) onPool(submit submitter) func(context.Context, batch) (ti
 	return func(ctx context.Context, b batch) (took time.Duration, err error) {
 		defaults := []string{"--report-interval", "2s", "--lease", "10s"}
 		err = onCluster(ctx, jobsLimit, defaults, func(ctx context.Context, c *cluster.Cluster, m *members.Client) error {
-			return cfg.withAgents(ctx, c, m, jobHosts, func() error {
+			return cfg.withAgents(ctx, c, jobHosts, func() error {
 				if err := load.Sleep(ctx, idleTime); err != nil {
 					return err
 				}
@@ -215,26 +215,16 @@ func lastEntry(ctx context.Context, c *cluster.Cluster) (index uint64) {
 
 // withAgents calls do while the pool has its hosts. They then end in order, so that they remove
 // their control groups.
-func (cfg *jobsConfig) withAgents(ctx context.Context, c *cluster.Cluster, m *members.Client, hosts int, do func() error) (err error) {
+func (cfg *jobsConfig) withAgents(ctx context.Context, c *cluster.Cluster, hosts int, do func() error) (err error) {
 	dir := c.Dir
 	if cfg.stateDirs != "" {
 		dir = filepath.Join(cfg.stateDirs, filepath.Base(c.Dir))
 	}
-	for i := range hosts {
-		name := fmt.Sprint("agent", i)
-		cmd := exec.Command(c.Muster, "host", "--servers", strings.Join(c.Addresses, ","), "--machine", name,
-			"--slots", strconv.Itoa(jobSlots), "--state-dir", filepath.Join(dir, name))
-		cmd.Args = append(cmd.Args, strings.Fields(cfg.agents)...)
-		agent, failed := c.Group.Start(name, cmd)
-		if failed != nil {
-			return failed
-		}
+	agents, err := startAgents(ctx, c, hosts, dir, append([]string{"--slots", strconv.Itoa(jobSlots)}, strings.Fields(cfg.agents)...)...)
+	for _, agent := range agents {
 		defer func() { err = errors.Join(err, agent.Terminate(context.WithoutCancel(ctx))) }()
 	}
-	if err := c.Await(ctx, "the agents", func(ctx context.Context) (bool, error) {
-		pool, err := m.Cluster.Hosts(ctx, &musterv1.HostsRequest{})
-		return len(pool.GetHosts()) == hosts, err
-	}); err != nil {
+	if err != nil {
 		return err
 	}
 	return do()

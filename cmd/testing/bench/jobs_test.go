@@ -18,7 +18,7 @@ import (
 func TestJobs_RunOnceEach(t *testing.T) {
 	t.Parallel()
 	run(t, func(ctx context.Context, c *cluster.Cluster, m *members.Client) {
-		require.NoError(t, new(jobsConfig).withAgents(ctx, c, m, 1, func() error {
+		require.NoError(t, new(jobsConfig).withAgents(ctx, c, 1, func() error {
 			for jobs, submit := range map[int]submitter{3 * jobSlots: runArray, 3: runWorlds} {
 				b := batch{jobs: jobs, file: filepath.Join(t.TempDir(), "ran")}
 				_, err := timeBatch(ctx, m.Cluster, submit, b)

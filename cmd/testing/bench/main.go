@@ -8,12 +8,9 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"slices"
 	"time"
 
-	"muster/cmd/internal/bench/cluster"
 	"muster/cmd/internal/bench/local"
-	"muster/cmd/internal/bench/members"
 )
 
 // The binaries that the Makefile builds, seen from the top of the tree.
@@ -102,26 +99,6 @@ func main() {
 	command := commands[os.Args[1]]
 	_ = command.flags.Parse(os.Args[2:]) // it exits after an error
 	local.Main("bench", command.run)
-}
-
-// onCluster calls do with three new servers, which get more flags, and with a client of them.
-func onCluster(ctx context.Context, limit time.Duration, flags []string, do func(context.Context, *cluster.Cluster, *members.Client) error) error {
-	return cluster.Run(ctx, muster, limit, func(ctx context.Context, c *cluster.Cluster) error {
-		c.Flags, c.Insecure = flags, slices.Contains(flags, "--insecure")
-		if err := c.Start(ctx); err != nil {
-			return err
-		}
-		operator, err := c.Operator(ctx)
-		if err != nil {
-			return err
-		}
-		m, err := members.Dial(ctx, operator)
-		if err != nil {
-			return err
-		}
-		defer m.Disconnect()
-		return do(ctx, c, m)
-	})
 }
 
 // runJSON runs a program and decodes the JSON that it prints.

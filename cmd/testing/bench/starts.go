@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"os/exec"
-	"path/filepath"
 	"time"
 
 	"muster/cmd/internal/bench/cluster"
@@ -36,17 +35,7 @@ func measureStarts(ctx context.Context, c *cluster.Cluster, m *members.Client, s
 	if err != nil {
 		return took, err
 	}
-	for i := range startingAgents {
-		name := fmt.Sprint("agent-", i)
-		if _, err := c.Group.Start(name, exec.Command(c.Muster, "host", "--servers", c.Addresses[0], "--machine", name,
-			"--slots", fmt.Sprint(procsPerAgent), "--state-dir", filepath.Join(c.Dir, name))); err != nil {
-			return took, err
-		}
-	}
-	if err := c.Await(ctx, "idle agents", func(ctx context.Context) (bool, error) {
-		pool, err := m.Cluster.Hosts(ctx, &musterv1.HostsRequest{})
-		return len(pool.GetHosts()) == startingAgents, err
-	}); err != nil {
+	if _, err := startAgents(ctx, c, startingAgents, c.Dir, "--slots", fmt.Sprint(procsPerAgent)); err != nil {
 		return took, err
 	}
 	started := make(chan time.Time, startingAgents*procsPerAgent)

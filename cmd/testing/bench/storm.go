@@ -123,19 +123,13 @@ func (cfg *stormConfig) run(ctx context.Context) error {
 type storm struct {
 	*stormConfig
 	stormPool
-	c     *cluster.Cluster
-	racks []*rack
-	began time.Time
+	simulatedPool
 }
 
 // measure starts a cluster, fills it, and kills its leader.
 func (cfg *stormConfig) measure(ctx context.Context, c *cluster.Cluster, pool stormPool) (r stormResult, err error) {
-	s := &storm{stormConfig: cfg, stormPool: pool, c: c, began: time.Now()}
-	defer func() {
-		for _, rack := range s.racks {
-			rack.close()
-		}
-	}()
+	s := &storm{stormConfig: cfg, stormPool: pool, simulatedPool: simulatedPool{c: c, began: time.Now()}}
+	defer s.close()
 	lease := cmp.Or(cfg.lease, pool.lease()).String()
 	c.Flags = append(c.Flags, "--report-interval", cfg.interval.String(), "--lease", lease,
 		"--delivery-timeout", lease, "--election-timeout", cfg.election.String())
@@ -151,11 +145,18 @@ func (cfg *stormConfig) measure(ctx context.Context, c *cluster.Cluster, pool st
 	if err := s.fill(ctx, doomed); err != nil {
 		return r, err
 	}
-	leader, err := s.measureQuiet(ctx, &r)
+	quiet, err := s.usage(ctx, cfg.quiet)
+	if err != nil {
+		return r, err
+	}
+	r.cores, r.leader, r.expired = quiet.cores, quiet.leader[resident], int(quiet.leader[expiries])
+	r.follower = max(quiet.followers[0][resident], quiet.followers[1][resident])
+	leader, err := c.Leader(ctx)
 	if err != nil {
 		return r, err
 	}
 
+	s.logf("the leader is killed; it had %.0f MiB, and the servers used %.2f cores", r.leader/(1<<20), r.cores)
 	killed := time.Now()
 	if err := errors.Join(leader.Process.Kill(), doomed.Close()); err != nil {
 		return r, err
@@ -187,14 +188,10 @@ func (cfg *stormConfig) measure(ctx context.Context, c *cluster.Cluster, pool st
 		if err != nil {
 			return r, err
 		}
-		r.successor, r.expired = max(r.successor, metrics["process_resident_memory_bytes"]), r.expired+int(metrics["muster_expiries_total"])
+		r.successor, r.expired = max(r.successor, metrics[resident]), r.expired+int(metrics[expiries])
 		r.elections = max(r.elections, uint64(metrics["muster_raft_term"])-firstTerm)
 	}
 	return r, nil
-}
-
-func (s *storm) logf(format string, args ...any) {
-	fmt.Fprintf(os.Stderr, "%d hosts, %5.1f s: %s\n", s.hosts, time.Since(s.began).Seconds(), fmt.Sprintf(format, args...))
 }
 
 // fill adds the hosts, and starts their ranks. doomedHost is the last host, and runs nothing.
@@ -203,30 +200,12 @@ func (s *storm) fill(ctx context.Context, doomed *client.Client) error {
 	if err != nil {
 		return err
 	}
-	for from := 0; from < s.clients; from += rackClients {
-		rack, err := startRack(s.c.Group, rackConfig{
-			Servers: operator.Servers, Token: operator.Token, From: from, To: min(from+rackClients, s.clients),
-			Clients: s.clients, Hosts: s.hosts - 1, Slots: s.slots,
-		})
-		if err != nil {
-			return err
-		}
-		s.racks = append(s.racks, rack)
-		if err := rack.awaitReports(ctx, s.began); err != nil {
-			return err
-		}
-		s.logf("%d of %d clients have joined their hosts", min(from+rackClients, s.clients), s.clients)
+	if err := s.join(ctx, rackConfig{Token: operator.Token, Clients: s.clients, Hosts: s.hosts - 1, Slots: s.slots}); err != nil {
+		return err
 	}
-	for left := min(s.busy, s.hosts-1); left > 0; left -= stormWorld {
-		world := fmt.Sprint("world-", left)
-		if err := createWorld(ctx, s.c.Client.Cluster(), world, min(left, stormWorld)*s.slots, s.slots); err != nil {
-			return err
-		}
-		if _, err := s.c.Client.Cluster().WaitWorld(ctx, world, 0, client.UntilLive); err != nil {
-			return err
-		}
+	if err := s.occupy(ctx, min(s.busy, s.hosts-1), stormWorld, s.slots); err != nil {
+		return err
 	}
-	s.logf("all ranks run")
 	if _, err := doomed.Join(ctx, simulatedHost(doomedHost, 1)); err != nil {
 		return err
 	}
@@ -254,47 +233,6 @@ func (s *storm) awaitConnections(ctx context.Context) error {
 	}
 	s.logf("all servers have their connections")
 	return nil
-}
-
-// measureQuiet measures the pool while nothing changes, and returns its leader.
-func (s *storm) measureQuiet(ctx context.Context, r *stormResult) (*cluster.Server, error) {
-	start := time.Now()
-	before, err := local.ReadUsage(ctx, s.c.URLs()...)
-	if err != nil {
-		return nil, err
-	}
-	if err := load.Sleep(ctx, s.quiet); err != nil {
-		return nil, err
-	}
-	leader, err := s.c.Leader(ctx)
-	if err != nil {
-		return nil, err
-	}
-	used := -before.CPU
-	for _, server := range s.c.Servers {
-		metrics, err := local.Metrics(ctx, "http://"+server.Address)
-		if err != nil {
-			return nil, err
-		}
-		used += metrics["process_cpu_seconds_total"]
-		if server == leader {
-			r.leader, r.expired = metrics["process_resident_memory_bytes"], int(metrics["muster_expiries_total"])
-		} else {
-			r.follower = max(r.follower, metrics["process_resident_memory_bytes"])
-		}
-	}
-	r.cores = used / time.Since(start).Seconds()
-	s.logf("the leader is killed; it had %.0f MiB, and the servers used %.2f cores", r.leader/(1<<20), r.cores)
-	return leader, nil
-}
-
-// awaitReports waits until the leader has acknowledged a message that each host sent after a time.
-func (s *storm) awaitReports(ctx context.Context, after time.Time) error {
-	group, ctx := errgroup.WithContext(ctx)
-	for _, rack := range s.racks {
-		group.Go(func() error { return rack.awaitReports(ctx, after) })
-	}
-	return group.Wait()
 }
 
 // awaitDoomed waits until doomedHost has expired.

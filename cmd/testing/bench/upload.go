@@ -18,7 +18,6 @@ import (
 	"muster/cmd/internal/bench/cluster"
 	"muster/cmd/internal/bench/load"
 	"muster/cmd/internal/bench/members"
-	musterv1 "muster/proto/muster/v1"
 )
 
 // uploadConfig is for the measurement of `muster submit --upload`.
@@ -29,21 +28,14 @@ type uploadConfig struct {
 
 func (cfg *uploadConfig) run(ctx context.Context) error {
 	return onCluster(ctx, 10*time.Minute, nil, func(ctx context.Context, c *cluster.Cluster, m *members.Client) error {
-		agent, err := c.Group.Start("agent", exec.Command(c.Muster, "host", "--servers", c.Addresses[0], "--machine", "agent",
-			"--state-dir", filepath.Join(c.Dir, "agent")))
+		agents, err := startAgents(ctx, c, 1, c.Dir)
 		if err != nil {
-			return err
-		}
-		if err := c.Await(ctx, "an idle agent", func(ctx context.Context) (bool, error) {
-			pool, err := m.Cluster.Hosts(ctx, &musterv1.HostsRequest{})
-			return len(pool.GetHosts()) == 1, err
-		}); err != nil {
 			return err
 		}
 		if err := cfg.measureSmall(ctx, c); err != nil {
 			return err
 		}
-		return cfg.measureLarge(ctx, c, m, agent.PID())
+		return cfg.measureLarge(ctx, c, m, agents[0].PID())
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"runtime/debug"
 	"slices"
+	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -21,17 +22,19 @@ import (
 	"muster/transport/client"
 )
 
-// The hosts of "bench storm" run in processes of their own, because a client keeps a connection to
+// Simulated hosts run in processes of their own, because a client keeps a connection to
 // each server and one process may not open enough files for all.
 
 const (
 	// rackCommand is the first argument of such a process.
-	rackCommand = "storm-rack"
+	rackCommand = "rack"
 	// rackClients is the number of clients in one of them.
 	rackClients = 4096
 	// joiningClients bounds the clients that join at the same time. More would wait so long for their
 	// handshakes that they poll all servers.
 	joiningClients = 8
+	// joiningHosts bounds the hosts that do so.
+	joiningHosts = 512
 	// rackPoll is the time between two checks of the hosts, and so the precision of the results.
 	rackPoll = 50 * time.Millisecond
 )
@@ -39,9 +42,9 @@ const (
 // rackConfig describes the hosts of one process. Client i has the hosts i, i+Clients, and so on.
 type rackConfig struct {
 	Servers               []string
-	Token                 string
-	From, To              int // its clients
-	Clients, Hosts, Slots int // of the whole pool
+	Token                 string // empty for the secret of the cluster
+	From, To              int    // its clients
+	Clients, Hosts, Slots int    // of the whole pool
 }
 
 // rack is a process with simulated hosts. It reads its configuration, and then times. It answers
@@ -129,7 +132,7 @@ func serveRack(ctx context.Context) error {
 func (cfg rackConfig) join(ctx context.Context) ([]*client.Member, error) {
 	hosts := make([]*client.Member, cfg.Hosts)
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(min(joiningClients*max(cfg.Hosts/cfg.Clients, 1), 2*joiningHosts))
+	group.SetLimit(min(joiningClients*max(cfg.Hosts/cfg.Clients, 1), joiningHosts))
 	for i := cfg.From; i < cfg.To; i++ {
 		// Each client has its own address, as a machine has. One address would run short of ports.
 		dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, byte(1+i>>16), byte(i>>8), byte(i))}}
@@ -154,3 +157,19 @@ func simulatedHost(name string, slots int) client.MemberConfig {
 		Machine: name, Key: "key of " + name, Address: "tcp:" + name, Host: simulated{}, Offer: &musterv1.HostSpec{Slots: uint32(slots)},
 	}
 }
+
+// simulated is a host without programs.
+type simulated struct{}
+
+func (simulated) Accept(r *client.Rank) error {
+	if r.Order.GetMasterPort() == 0 {
+		r.Order.MasterPort = 29500
+	}
+	return nil
+}
+func (simulated) Spawn(r *client.Rank)                               { r.Started() }
+func (simulated) Resume(*client.Rank) bool                           { return false }
+func (simulated) Forget(*client.Rank)                                {}
+func (simulated) StopRank(r *client.Rank, _ time.Duration, _ string) { r.Exited(&musterv1.Exit{}) }
+func (simulated) SignalRank(*client.Rank, syscall.Signal)            {}
+func (simulated) WorldEnded(*musterv1.WorldEnded)                    {}
