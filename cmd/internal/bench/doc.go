@@ -2,8 +2,9 @@
 // "muster bench" and for cmd/testing. No server or agent depends on them.
 //
 //	load      repeats operations and summarizes their times
-//	scratch   finds free ports and a fast directory
+//	scratch   finds free ports
 //	local     runs processes on this machine and ends them
+//	netns     connects network namespaces by a bridge
 //	cluster   runs three servers as such processes
 //	members   joins, reports and watches through the API
 //	failover  measures leader changes

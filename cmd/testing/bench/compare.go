@@ -12,8 +12,8 @@ import (
 
 	"muster/cmd/internal/bench/cluster"
 	"muster/cmd/internal/bench/load"
-	"muster/cmd/internal/bench/local"
 	"muster/cmd/internal/bench/members"
+	"muster/cmd/testing/rig"
 )
 
 // compareConfig is for the comparison of loads with etcd.
@@ -118,20 +118,20 @@ func (c *compareConfig) run(ctx context.Context) error {
 			}
 			cpu := func(r load.Result) float64 { return r.CPU }
 			rows = append(rows, []string{
-				row.name, store, load.Number(median(ours, row.figure)), load.Number(median(theirs, row.figure)),
-				load.Number(medianRatio(ours, theirs, row.figure)), load.Number(median(ours, cpu)), load.Number(median(theirs, cpu)),
+				row.name, store, rig.Number(median(ours, row.figure)), rig.Number(median(theirs, row.figure)),
+				rig.Number(medianRatio(ours, theirs, row.figure)), rig.Number(median(ours, cpu)), rig.Number(median(theirs, cpu)),
 			})
 		}
 	}
-	load.Table(os.Stdout, rows)
+	rig.Table(os.Stdout, rows)
 	rows = [][]string{{"PER SECOND", "TLS", "OPEN", "RATIO"}}
 	for _, b := range benchmarks {
 		if secured, open := results[b.name+", "+logStores[0]], results[b.name+", "+openStore]; len(secured) > 0 && len(open) > 0 {
-			rows = append(rows, []string{b.name, load.Number(median(secured, rate)), load.Number(median(open, rate)), load.Number(medianRatio(secured, open, rate))})
+			rows = append(rows, []string{b.name, rig.Number(median(secured, rate)), rig.Number(median(open, rate)), rig.Number(medianRatio(secured, open, rate))})
 		}
 	}
 	fmt.Println()
-	load.Table(os.Stdout, rows)
+	rig.Table(os.Stdout, rows)
 	return nil
 }
 
@@ -139,7 +139,7 @@ func (c *compareConfig) run(ctx context.Context) error {
 func (c *compareConfig) muster(ctx context.Context, b benchmark, store string) (result load.Result, err error) {
 	err = onCluster(ctx, 10*time.Minute, strings.Fields("--log-store "+store), func(ctx context.Context, servers *cluster.Cluster, m *members.Client) error {
 		result, err = b.measure(m, ctx, load.Callers{Number: b.callers, Duration: c.duration, CPU: func(ctx context.Context) (float64, error) {
-			usage, err := local.ReadUsage(ctx, servers.URLs()...)
+			usage, err := rig.ReadUsage(ctx, servers.URLs()...)
 			return usage.CPU, err
 		}})
 		return err

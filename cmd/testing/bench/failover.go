@@ -10,6 +10,7 @@ import (
 
 	"muster/cmd/internal/bench/failover"
 	"muster/cmd/internal/bench/load"
+	"muster/cmd/testing/rig"
 )
 
 // trials are the leader changes of "make failover".
@@ -32,7 +33,7 @@ const etcdTrials = 15
 func failovers(ctx context.Context, percent int) error {
 	rows := [][]string{{"PAUSE, ms", "CHANGES", "P50", "P99", "MAX", "SLOW DISK", "LATE EXPIRY"}}
 	row := func(name string, changes int, s load.Summary, more ...string) {
-		rows = append(rows, append([]string{name, strconv.Itoa(changes), load.Number(s.P50), load.Number(s.P99), load.Number(s.Max)}, more...))
+		rows = append(rows, append([]string{name, strconv.Itoa(changes), rig.Number(s.P50), rig.Number(s.P99), rig.Number(s.Max)}, more...))
 	}
 	var broken []error
 	for _, t := range trials {
@@ -41,7 +42,7 @@ func failovers(ctx context.Context, percent int) error {
 		if err := runJSON(ctx, &r, muster, strings.Fields("bench failover --output json --trials "+number+" --mode "+t.mode)...); err != nil {
 			return err
 		}
-		row(t.mode, r.Changes, r.Summary, strconv.Itoa(r.SlowDisk), load.Number(r.LateExpiry))
+		row(t.mode, r.Changes, r.Summary, strconv.Itoa(r.SlowDisk), rig.Number(r.LateExpiry))
 		if r.SlowDisk > 0 {
 			row("  without a slow disk", r.Changes-r.SlowDisk, r.WithoutSlowDisk, "", "")
 		}
@@ -55,6 +56,6 @@ func failovers(ctx context.Context, percent int) error {
 		return err
 	}
 	row("kill of an etcd leader", number, s)
-	load.Table(os.Stdout, rows)
+	rig.Table(os.Stdout, rows)
 	return errors.Join(broken...)
 }

@@ -15,8 +15,8 @@ import (
 
 	"muster/cmd/internal/bench/cluster"
 	"muster/cmd/internal/bench/load"
-	"muster/cmd/internal/bench/local"
 	"muster/cmd/internal/bench/members"
+	"muster/cmd/testing/rig"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -47,7 +47,7 @@ type fleet struct {
 func (cfg *scaleConfig) fleet(ctx context.Context, c *cluster.Cluster, m *members.Client, procs int) (scaled, error) {
 	f := &fleet{scaleConfig: cfg, members: m, start: time.Now(), dead: map[string]map[uint32]time.Time{}}
 	s := scaled{procs: procs}
-	empty, err := local.ReadUsage(ctx, c.URLs()...)
+	empty, err := rig.ReadUsage(ctx, c.URLs()...)
 	if err != nil {
 		return s, err
 	}
@@ -64,14 +64,14 @@ func (cfg *scaleConfig) fleet(ctx context.Context, c *cluster.Cluster, m *member
 	f.samples, f.reports = nil, 0
 	f.mu.Unlock()
 	start := time.Now()
-	before, err := local.ReadUsage(ctx, c.URLs()...)
+	before, err := rig.ReadUsage(ctx, c.URLs()...)
 	if err != nil {
 		return s, err
 	}
 	_ = load.Sleep(reporting, cfg.duration/2)
 	f.dying.Store(cfg.die > 0)
 	_ = load.Sleep(reporting, cfg.duration/2)
-	after, err := local.ReadUsage(ctx, c.URLs()...)
+	after, err := rig.ReadUsage(ctx, c.URLs()...)
 	if err != nil {
 		return s, err
 	}

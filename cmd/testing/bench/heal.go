@@ -10,8 +10,8 @@ import (
 	"strconv"
 	"strings"
 
-	"muster/cmd/internal/bench/load"
 	"muster/cmd/testing/bench/heal"
+	"muster/cmd/testing/rig"
 )
 
 // healings are the failures of "make heal".
@@ -58,10 +58,10 @@ func measureHealing(ctx context.Context, percent int, only string) error {
 		results[h.name] = r
 		rows = append(rows, []string{
 			h.title, strconv.Itoa(r.Rounds), strconv.Itoa(r.Hung),
-			load.Number(r.P50), load.Number(r.P99), load.Number(r.Max), r.Load,
+			rig.Number(r.P50), rig.Number(r.P99), rig.Number(r.Max), r.Load,
 		})
 	}
-	load.Table(os.Stdout, rows)
+	rig.Table(os.Stdout, rows)
 	if torch == "" {
 		fmt.Println("python3 has no torch (Debian: python3-torch)")
 	} else {

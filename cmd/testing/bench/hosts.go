@@ -10,6 +10,7 @@ import (
 	"muster/cmd/internal/bench/cluster"
 	"muster/cmd/internal/bench/load"
 	"muster/cmd/internal/bench/members"
+	"muster/cmd/testing/rig"
 )
 
 // hostsConfig is for the measurement of a pool of hosts.
@@ -43,20 +44,20 @@ func (cfg *hostsConfig) run(ctx context.Context) error {
 		return fmt.Errorf("starts: %w", err)
 	}
 	ranks := float64(cfg.hosts * cfg.slots)
-	load.Table(os.Stdout, [][]string{
+	rig.Table(os.Stdout, [][]string{
 		{"FIGURE", "MEASURED"},
-		{fmt.Sprintf("cores of three servers, %d ranks on %d hosts", cfg.hosts*cfg.slots, cfg.hosts), load.Number(pool.cores)},
-		{"heap per rank, bytes, of a follower", load.Number(pool.followers[0][liveHeap] / ranks)},
-		{"of the leader, which has a session for each host", load.Number(pool.leader[liveHeap] / ranks)},
-		{"Apply: a host comes or goes, 1,000 worlds wait: p50 ms", load.Number(load.Summarize(placing.hosts).P50)},
-		{"p99.9 ms", load.Number(load.Permille(slices.Sorted(slices.Values(placing.hosts)), 999))},
-		{"a world is created: p50 ms", load.Number(load.Summarize(placing.created).P50)},
-		{"p99 ms", load.Number(load.Summarize(placing.created).P99)},
-		{"a plan gives others the hosts of an ended world: p50 ms", load.Number(load.Summarize(placing.placed).P50)},
-		{"p99 ms", load.Number(load.Summarize(placing.placed).P99)},
-		{"64 procs on 8 hosts have run: p50 ms", load.Number(load.Summarize(starting.ran).P50)},
-		{"max ms", load.Number(load.Summarize(starting.ran).Max)},
-		{"the leader has their reports: p50 ms", load.Number(load.Summarize(starting.reported).P50)},
+		{fmt.Sprintf("cores of three servers, %d ranks on %d hosts", cfg.hosts*cfg.slots, cfg.hosts), rig.Number(pool.cores)},
+		{"heap per rank, bytes, of a follower", rig.Number(pool.followers[0][liveHeap] / ranks)},
+		{"of the leader, which has a session for each host", rig.Number(pool.leader[liveHeap] / ranks)},
+		{"Apply: a host comes or goes, 1,000 worlds wait: p50 ms", rig.Number(load.Summarize(placing.hosts).P50)},
+		{"p99.9 ms", rig.Number(load.Permille(slices.Sorted(slices.Values(placing.hosts)), 999))},
+		{"a world is created: p50 ms", rig.Number(load.Summarize(placing.created).P50)},
+		{"p99 ms", rig.Number(load.Summarize(placing.created).P99)},
+		{"a plan gives others the hosts of an ended world: p50 ms", rig.Number(load.Summarize(placing.placed).P50)},
+		{"p99 ms", rig.Number(load.Summarize(placing.placed).P99)},
+		{"64 procs on 8 hosts have run: p50 ms", rig.Number(load.Summarize(starting.ran).P50)},
+		{"max ms", rig.Number(load.Summarize(starting.ran).Max)},
+		{"the leader has their reports: p50 ms", rig.Number(load.Summarize(starting.reported).P50)},
 	})
 	return nil
 }

@@ -19,6 +19,7 @@ import (
 	"muster/cmd/internal/bench/load"
 	"muster/cmd/internal/bench/local"
 	"muster/cmd/internal/bench/members"
+	"muster/cmd/testing/rig"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -150,10 +151,10 @@ func (cfg *jobsConfig) run(ctx context.Context) error {
 				ofXargs = rate / rateOf("xargs", jobs)
 			}
 			ofFirst := rate / rateOf(l.name, l.sizes[0])
-			table = append(table, []string{l.name, strconv.Itoa(jobs), load.Number(rate), load.Number(ofXargs), load.Number(ofFirst)})
+			table = append(table, []string{l.name, strconv.Itoa(jobs), rig.Number(rate), rig.Number(ofXargs), rig.Number(ofFirst)})
 		}
 	}
-	load.Table(os.Stdout, table)
+	rig.Table(os.Stdout, table)
 	return nil
 }
 

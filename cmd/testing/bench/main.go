@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"muster/cmd/internal/bench/local"
+	"muster/cmd/testing/rig"
 )
 
 // The binaries that the Makefile builds, seen from the top of the tree.
@@ -18,7 +19,7 @@ const muster, etcd = "./muster", ".build/etcd"
 
 func main() {
 	if len(os.Args) == 2 && os.Args[1] == rackCommand {
-		local.Main(rackCommand, serveRack)
+		rig.Main(rackCommand, serveRack)
 		return
 	}
 	var large stormConfig
@@ -98,7 +99,7 @@ func main() {
 	}
 	command := commands[os.Args[1]]
 	_ = command.flags.Parse(os.Args[2:]) // it exits after an error
-	local.Main("bench", command.run)
+	rig.Main("bench", command.run)
 }
 
 // runJSON runs a program and decodes the JSON that it prints.

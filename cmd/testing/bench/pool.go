@@ -10,7 +10,7 @@ import (
 
 	"muster/cmd/internal/bench/cluster"
 	"muster/cmd/internal/bench/load"
-	"muster/cmd/internal/bench/local"
+	"muster/cmd/testing/rig"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -95,7 +95,7 @@ type poolUsage struct {
 // usage measures the servers for some time.
 func (p *simulatedPool) usage(ctx context.Context, duration time.Duration) (u poolUsage, err error) {
 	start := time.Now()
-	before, err := local.ReadUsage(ctx, p.c.URLs()...)
+	before, err := rig.ReadUsage(ctx, p.c.URLs()...)
 	if err != nil {
 		return u, err
 	}
@@ -108,7 +108,7 @@ func (p *simulatedPool) usage(ctx context.Context, duration time.Duration) (u po
 	}
 	used := -before.CPU
 	for _, server := range p.c.Servers {
-		metrics, err := local.Metrics(ctx, "http://"+server.Address)
+		metrics, err := rig.Metrics(ctx, "http://"+server.Address)
 		if err != nil {
 			return u, err
 		}

@@ -13,9 +13,9 @@ import (
 
 	"muster/cmd/internal/bench/cluster"
 	"muster/cmd/internal/bench/load"
-	"muster/cmd/internal/bench/local"
 	"muster/cmd/internal/bench/members"
 	"muster/cmd/internal/bench/scratch"
+	"muster/cmd/testing/rig"
 )
 
 // savesConfig is for the measurement of scheduled saves and of a new server, with a large state.
@@ -52,7 +52,7 @@ func (cfg *savesConfig) run(ctx context.Context) error {
 		}
 		fmt.Printf("%d procs have joined\n", joined.Load())
 		if cfg.awake {
-			if err := c.Group.KeepAwake(); err != nil {
+			if err := rig.KeepAwake(c.Group); err != nil {
 				return fmt.Errorf("%w; give -awake=false to measure without it", err)
 			}
 		}
@@ -78,20 +78,20 @@ func (cfg *savesConfig) measureSaves(ctx context.Context, c *cluster.Cluster, wr
 		return err
 	}
 	for range cfg.saves {
-		stolen := local.Stolen()
+		stolen := rig.Stolen()
 		save, size, err := cfg.nextSave(ctx, c)
 		if err := cmp.Or(err, writes.Flow(ctx, time.Now())); err != nil {
 			return err
 		}
 		during, before := latencies(writes, save), latencies(writes, load.Span{Start: previous.End, End: save.Start})
 		rows = append(rows, []string{
-			load.Number(save.Duration().Seconds()), load.Number(size / (1 << 20)),
-			load.Number(during.P99), load.Number(during.Max), load.Number(before.P99), load.Number(before.Max),
-			fmt.Sprint((local.Stolen() - stolen).Milliseconds()),
+			rig.Number(save.Duration().Seconds()), rig.Number(size / (1 << 20)),
+			rig.Number(during.P99), rig.Number(during.Max), rig.Number(before.P99), rig.Number(before.Max),
+			fmt.Sprint((rig.Stolen() - stolen).Milliseconds()),
 		})
 		previous = save
 	}
-	load.Table(os.Stdout, rows)
+	rig.Table(os.Stdout, rows)
 	return nil
 }
 
@@ -114,7 +114,7 @@ func (cfg *savesConfig) nextSave(ctx context.Context, c *cluster.Cluster) (save 
 		return save, 0, err
 	}
 	now := time.Now()
-	metrics, err := local.Metrics(ctx, "http://"+leader.Address)
+	metrics, err := rig.Metrics(ctx, "http://"+leader.Address)
 	age := time.Duration(metrics["muster_save_age_seconds"] * float64(time.Second))
 	return load.Span{Start: now.Add(-age), End: now}, metrics["muster_save_bytes"], err
 }

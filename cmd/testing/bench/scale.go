@@ -13,8 +13,8 @@ import (
 
 	"muster/cmd/internal/bench/cluster"
 	"muster/cmd/internal/bench/load"
-	"muster/cmd/internal/bench/local"
 	"muster/cmd/internal/bench/members"
+	"muster/cmd/testing/rig"
 )
 
 // scaleConfig is for the measurement of large fleets.
@@ -57,12 +57,12 @@ func (cfg *scaleConfig) run(ctx context.Context) error {
 		}
 		wrong += s.wrong
 		rows = append(rows, []string{
-			size, load.Number(s.joining.Seconds()), load.Number(s.reports.PerSecond), load.Number(s.cores), load.Number(s.heap), load.Number(s.reports.P99),
-			load.Number(s.expiry.P50), load.Number(s.expiry.P99), load.Number(s.save.Seconds()), load.Number(load.Milliseconds(s.savePause)),
-			load.Number(s.restore.Seconds()), load.Number(s.restart.Seconds()), load.Number(load.Milliseconds(s.ready)),
+			size, rig.Number(s.joining.Seconds()), rig.Number(s.reports.PerSecond), rig.Number(s.cores), rig.Number(s.heap), rig.Number(s.reports.P99),
+			rig.Number(s.expiry.P50), rig.Number(s.expiry.P99), rig.Number(s.save.Seconds()), rig.Number(load.Milliseconds(s.savePause)),
+			rig.Number(s.restore.Seconds()), rig.Number(s.restart.Seconds()), rig.Number(load.Milliseconds(s.ready)),
 		})
 	}
-	load.Table(os.Stdout, rows)
+	rig.Table(os.Stdout, rows)
 	if wrong > 0 {
 		return fmt.Errorf("%d procs expired while they reported, or died and did not expire", wrong)
 	}
@@ -157,7 +157,7 @@ func (s *scaled) replaceServers(ctx context.Context, c *cluster.Cluster) error {
 			if server == leader {
 				continue
 			}
-			metrics, err := local.Metrics(ctx, "http://"+server.Address)
+			metrics, err := rig.Metrics(ctx, "http://"+server.Address)
 			if err != nil {
 				return false, err
 			}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"muster/cmd/internal/bench/load"
+	"muster/cmd/testing/rig"
 )
 
 // schedulerConfig is for the measurement of the scheduler, which needs no servers.
@@ -45,9 +46,9 @@ func (cfg *schedulerConfig) printDecisions(ctx context.Context, out io.Writer) e
 			return err
 		}
 		plans, changes := load.Summarize(took.plans), load.Summarize(took.changes)
-		rows = append(rows, []string{size, load.Number(plans.P50), load.Number(plans.P99), load.Number(changes.P50), load.Number(changes.P99)})
+		rows = append(rows, []string{size, rig.Number(plans.P50), rig.Number(plans.P99), rig.Number(changes.P50), rig.Number(changes.P99)})
 	}
-	load.Table(out, rows)
+	rig.Table(out, rows)
 	fmt.Fprintln(out)
 	return nil
 }
@@ -84,11 +85,11 @@ func (cfg *schedulerConfig) printReplays(ctx context.Context, out io.Writer) err
 		rows = append(rows, row)
 	}
 	percent := func(t gpuTime) string {
-		return load.Number(100 * t.used / max(t.hours, 1e-9) / float64(cfg.hosts*gpusPerHost))
+		return rig.Number(100 * t.used / max(t.hours, 1e-9) / float64(cfg.hosts*gpusPerHost))
 	}
 	add("GPUs in use while jobs wait, %", func(r replayed) string { return percent(r.waiting) })
 	add("the same until the last arrival, %", func(r replayed) string { return percent(r.arriving) })
-	add("hours until the last job has ended", func(r replayed) string { return load.Number(r.took.Hours()) })
+	add("hours until the last job has ended", func(r replayed) string { return rig.Number(r.took.Hours()) })
 	for _, class := range sizeClasses {
 		add(fmt.Sprintf("wait with %s GPUs, minutes: p50, p99, max", printClass(class)), func(r replayed) string {
 			var waits []time.Duration
@@ -106,7 +107,7 @@ func (cfg *schedulerConfig) printReplays(ctx context.Context, out io.Writer) err
 	add("GPU hours lost since the last save", func(r replayed) string { return fmt.Sprintf("%.0f", r.lost) })
 	add("GPU hours to load that save", func(r replayed) string { return fmt.Sprintf("%.0f", r.loading) })
 	add("jobs that reached their limit", func(r replayed) string { return fmt.Sprint(len(trace) - r.completed) })
-	load.Table(out, rows)
+	rig.Table(out, rows)
 	return nil
 }
 
@@ -125,8 +126,8 @@ func printTrace(out io.Writer, trace []job) {
 		for _, j := range jobs {
 			hours += float64(j.gpus) * j.work.Hours()
 		}
-		rows = append(rows, []string{printClass(class), fmt.Sprint(len(jobs)), load.Number(hours)})
+		rows = append(rows, []string{printClass(class), fmt.Sprint(len(jobs)), rig.Number(hours)})
 	}
-	load.Table(out, rows)
+	rig.Table(out, rows)
 	fmt.Fprintf(out, "They arrive within %.0f hours.\n\n", trace[len(trace)-1].arrives.Hours())
 }

@@ -8,8 +8,8 @@ import (
 
 	"muster/cmd/internal/bench/cluster"
 	"muster/cmd/internal/bench/load"
-	"muster/cmd/internal/bench/local"
 	"muster/cmd/internal/bench/members"
+	"muster/cmd/testing/rig"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -55,7 +55,7 @@ func measureStarts(ctx context.Context, c *cluster.Cluster, m *members.Client, s
 		if err := load.Sleep(ctx, idleTime); err != nil {
 			return took, err
 		}
-		lastExit, err := local.WatchExits(program)
+		lastExit, err := rig.WatchExits(program)
 		if err != nil {
 			return took, err
 		}

@@ -15,7 +15,7 @@ import (
 
 	"muster/cmd/internal/bench/cluster"
 	"muster/cmd/internal/bench/load"
-	"muster/cmd/internal/bench/local"
+	"muster/cmd/testing/rig"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -103,9 +103,9 @@ func (cfg *stormConfig) run(ctx context.Context) error {
 		})
 		if err == nil {
 			rows = append(rows, []string{
-				fmt.Sprint(pool.hosts), fmt.Sprint(pool.clients), load.Number(r.cores), load.Number(r.leader / (1 << 20)),
-				load.Number(r.follower / (1 << 20)), load.Number(r.successor / (1 << 20)), load.Number(r.back.Seconds()),
-				load.Number(r.doomed.Seconds()), fmt.Sprint(r.elections), fmt.Sprint(r.expired),
+				fmt.Sprint(pool.hosts), fmt.Sprint(pool.clients), rig.Number(r.cores), rig.Number(r.leader / (1 << 20)),
+				rig.Number(r.follower / (1 << 20)), rig.Number(r.successor / (1 << 20)), rig.Number(r.back.Seconds()),
+				rig.Number(r.doomed.Seconds()), fmt.Sprint(r.elections), fmt.Sprint(r.expired),
 			})
 		}
 		if err == nil && r.expired > 0 {
@@ -115,7 +115,7 @@ func (cfg *stormConfig) run(ctx context.Context) error {
 			failed = errors.Join(failed, fmt.Errorf("pool of %d hosts: %w", pool.hosts, err))
 		}
 	}
-	load.Table(os.Stdout, rows)
+	rig.Table(os.Stdout, rows)
 	return failed
 }
 
@@ -184,7 +184,7 @@ func (cfg *stormConfig) measure(ctx context.Context, c *cluster.Cluster, pool st
 		if server == leader {
 			continue
 		}
-		metrics, err := local.Metrics(ctx, "http://"+server.Address)
+		metrics, err := rig.Metrics(ctx, "http://"+server.Address)
 		if err != nil {
 			return r, err
 		}
@@ -216,7 +216,7 @@ func (s *storm) fill(ctx context.Context, doomed *client.Client) error {
 func (s *storm) awaitConnections(ctx context.Context) error {
 	for _, url := range s.c.URLs() {
 		for {
-			metrics, err := local.Metrics(ctx, url)
+			metrics, err := rig.Metrics(ctx, url)
 			if err != nil {
 				return err
 			}

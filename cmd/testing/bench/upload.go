@@ -18,6 +18,7 @@ import (
 	"muster/cmd/internal/bench/cluster"
 	"muster/cmd/internal/bench/load"
 	"muster/cmd/internal/bench/members"
+	"muster/cmd/testing/rig"
 )
 
 // uploadConfig is for the measurement of `muster submit --upload`.
@@ -69,9 +70,9 @@ func (cfg *uploadConfig) measureSmall(ctx context.Context, c *cluster.Cluster) e
 			samples = append(samples, took)
 		}
 		summary := load.Summarize(samples)
-		rows = append(rows, []string{kind, load.Number(summary.P50), load.Number(summary.Max)})
+		rows = append(rows, []string{kind, rig.Number(summary.P50), rig.Number(summary.Max)})
 	}
-	load.Table(os.Stdout, rows)
+	rig.Table(os.Stdout, rows)
 	return nil
 }
 
@@ -108,18 +109,18 @@ func (cfg *uploadConfig) measureLarge(ctx context.Context, c *cluster.Cluster, m
 	}
 	idle.End = time.Now()
 	took, err := submitUpload(ctx, c, dir, func(pid int) {
-		memory = [][]string{{"PROCESS", "BEFORE", "PEAK"}, {"", "MiB", "MiB"}, {"submit", "", load.Number(memoryOf(pid, "VmHWM"))}}
+		memory = [][]string{{"PROCESS", "BEFORE", "PEAK"}, {"", "MiB", "MiB"}, {"submit", "", rig.Number(memoryOf(pid, "VmHWM"))}}
 	})
 	if err := cmp.Or(err, writes.Flow(ctx, time.Now())); err != nil {
 		return err
 	}
 	for i, pid := range pids {
-		memory = append(memory, []string{names[i], load.Number(before[i]), load.Number(memoryOf(pid, "VmHWM"))})
+		memory = append(memory, []string{names[i], rig.Number(before[i]), rig.Number(memoryOf(pid, "VmHWM"))})
 	}
 	during, without := latencies(writes, load.Span{Start: idle.End, End: idle.End.Add(took)}), latencies(writes, idle)
 	fmt.Printf("\n%d MiB: the first line after %v. Writes took up to %s ms meanwhile (p99 %s), and up to %s ms before.\n",
-		cfg.bytes>>20, took.Round(time.Millisecond), load.Number(during.Max), load.Number(during.P99), load.Number(without.Max))
-	load.Table(os.Stdout, memory)
+		cfg.bytes>>20, took.Round(time.Millisecond), rig.Number(during.Max), rig.Number(during.P99), rig.Number(without.Max))
+	rig.Table(os.Stdout, memory)
 	return nil
 }
 

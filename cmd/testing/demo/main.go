@@ -10,6 +10,7 @@ import (
 
 	"muster/cmd/internal/bench/cluster"
 	"muster/cmd/internal/bench/local"
+	"muster/cmd/testing/rig"
 )
 
 const limit = 3 * time.Minute
@@ -26,7 +27,7 @@ type demo struct {
 }
 
 func main() {
-	local.Main("demo", func(ctx context.Context) error {
+	rig.Main("demo", func(ctx context.Context) error {
 		return cluster.Run(ctx, "muster", limit, func(ctx context.Context, c *cluster.Cluster) error {
 			wordcount, err1 := filepath.Abs(".build/wordcount")
 			member, err2 := filepath.Abs(".build/member")

@@ -1,9 +1,8 @@
 package need
 
-import "muster/cmd/internal/bench/scratch"
-
-// Tests outside cmd cannot import scratch, and must still reserve their ports as all others do.
-var (
-	FreeAddresses = scratch.FreeAddresses
-	MemoryDir     = scratch.MemoryDir
+import (
+	"muster/cmd/internal/bench/scratch"
 )
+
+// FreeAddresses lets tests outside cmd, which cannot import scratch, reserve ports as others do.
+var FreeAddresses = scratch.FreeAddresses

@@ -234,7 +234,7 @@ func (c *Cluster) disconnect() error {
 	return err
 }
 
-// URLs returns the base URL of each server, for local.ReadUsage.
+// URLs returns the base URL of each server, where its metrics are.
 func (c *Cluster) URLs() (urls []string) {
 	for _, address := range c.Addresses {
 		urls = append(urls, "http://"+address)

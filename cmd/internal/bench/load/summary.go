@@ -2,12 +2,9 @@ package load
 
 import (
 	"fmt"
-	"io"
 	"math"
 	"slices"
-	"strconv"
 	"strings"
-	"text/tabwriter"
 	"time"
 )
 
@@ -62,24 +59,4 @@ func Histogram(samples []time.Duration) string {
 		fmt.Fprintf(&text, "  more    %d\n", n)
 	}
 	return text.String()
-}
-
-// Table prints rows in aligned columns. The first row is the header.
-func Table(w io.Writer, rows [][]string) {
-	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	for _, row := range rows {
-		fmt.Fprintln(table, strings.Join(row, "\t"))
-	}
-	_ = table.Flush()
-}
-
-// Number formats a figure with three significant digits or more; 0 becomes "-".
-func Number(v float64) string {
-	switch {
-	case v == 0:
-		return "-"
-	case math.Abs(v) >= 100:
-		return strconv.FormatFloat(v, 'f', 0, 64)
-	}
-	return strconv.FormatFloat(v, 'g', 3, 64)
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"os/signal"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -21,17 +20,6 @@ const (
 	// logTail is how much of each log is shown after a failure.
 	logTail = 2 << 10
 )
-
-// Main runs a program until it returns or is interrupted, and exits with its code.
-func Main(name string, run func(ctx context.Context) error) {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
-	err := run(ctx)
-	stop()
-	if err != nil {
-		fmt.Fprintf(os.Stderr, "%s: %v\n", name, err)
-		os.Exit(1)
-	}
-}
 
 // Group is a set of processes with a temporary directory. Only the goroutine that got it from Run
 // may start processes.

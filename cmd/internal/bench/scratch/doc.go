@@ -1,2 +1,2 @@
-// Package scratch finds free ports and a fast temporary directory for benchmarks and tests.
+// Package scratch finds free ports for benchmarks and tests.
 package scratch

@@ -21,6 +21,7 @@ import (
 
 	"muster/cmd/internal/bench/load"
 	"muster/cmd/internal/bench/local"
+	"muster/cmd/testing/rig"
 )
 
 const (
@@ -35,10 +36,10 @@ func main() {
 	trials := flag.Int("trials", 15, "number of leaders that the failover benchmark kills")
 	flag.Parse()
 	if flag.Arg(0) == "node" {
-		local.Main("etcd node", func(ctx context.Context) error { return runNode(ctx, flag.Args()[1:]) })
+		rig.Main("etcd node", func(ctx context.Context) error { return runNode(ctx, flag.Args()[1:]) })
 		return
 	}
-	local.Main("etcd", func(ctx context.Context) error {
+	rig.Main("etcd", func(ctx context.Context) error {
 		limit := startLimit + *duration + time.Duration(*trials)*trialLimit
 		return local.Run(ctx, limit, func(ctx context.Context, g *local.Group) error {
 			c, err := startCluster(ctx, g)
@@ -79,7 +80,7 @@ func (c *cluster) load(ctx context.Context, name string, number int, duration ti
 		clients = append(clients, client)
 	}
 	callers := load.Callers{Number: number, Duration: duration, CPU: func(ctx context.Context) (float64, error) {
-		usage, err := local.ReadUsage(ctx, c.clientURLs()...)
+		usage, err := rig.ReadUsage(ctx, c.clientURLs()...)
 		return usage.CPU, err
 	}}
 	calls := make([]func(ctx context.Context, n int) error, number)

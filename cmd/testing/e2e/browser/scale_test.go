@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
-	"muster/cmd/internal/bench/local"
+	"muster/cmd/testing/rig"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -193,13 +193,13 @@ func TestLeaderLoad(t *testing.T) {
 		cores := func(step func()) float64 {
 			time.Sleep(3 * time.Second)
 			began, ticks := time.Now(), time.Tick(500*time.Millisecond)
-			before, err := local.ReadUsage(s.ctx, s.URLs()[0])
+			before, err := rig.ReadUsage(s.ctx, s.URLs()[0])
 			require.NoError(t, err)
 			for range 40 {
 				step()
 				<-ticks
 			}
-			after, err := local.ReadUsage(s.ctx, s.URLs()[0])
+			after, err := rig.ReadUsage(s.ctx, s.URLs()[0])
 			require.NoError(t, err)
 			t.Logf("40 steps took %.1f s (20 on a quiet machine)", time.Since(began).Seconds())
 			return (after.CPU - before.CPU) / time.Since(began).Seconds()

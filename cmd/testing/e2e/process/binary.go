@@ -15,8 +15,8 @@ import (
 	"testing"
 
 	"muster/cmd/internal/bench/local"
-	"muster/cmd/internal/bench/scratch"
 	"muster/cmd/internal/cgroup"
+	"muster/cmd/testing/need"
 	"muster/transport/tlsconf"
 )
 
@@ -77,7 +77,7 @@ func DiskDir(t testing.TB) string {
 
 // moveTemp gives the tests and their processes a new directory for temporary files.
 func moveTemp() (dir string, err error) {
-	if dir, err = os.MkdirTemp(scratch.MemoryDir(), "muster-"); err != nil {
+	if dir, err = os.MkdirTemp(need.MemoryDir(), "muster-"); err != nil {
 		return "", err
 	}
 	return dir, errors.Join(os.Chmod(dir, os.ModeSticky|0o777), os.Setenv("TMPDIR", dir), os.Setenv("GOTMPDIR", dir))

@@ -13,7 +13,7 @@ import (
 	"github.com/opencontainers/cgroups"
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/internal/bench/local"
+	"muster/cmd/testing/rig"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -190,7 +190,7 @@ func TestLimits_OnlyCounted(t *testing.T) {
 	c.create(t, "w", 1, holds, "--memory", "8M")
 	c.Eventually("its usage", func() bool { return c.firstRank("w").GetUsage().GetMemoryBytes() >= 19<<20 })
 	require.Contains(t, c.must("hosts"), "only counted: its agent has --cgroups off")
-	all, err := local.Metrics(t.Context(), "http://"+c.Leader().Address)
+	all, err := rig.Metrics(t.Context(), "http://"+c.Leader().Address)
 	require.NoError(t, err)
 	for _, series := range []string{`muster_world_memory_bytes{world="w"}`, `muster_host_rank_memory_bytes{host="a"}`} {
 		require.GreaterOrEqual(t, all[series], float64(19<<20), series)

@@ -3,7 +3,7 @@ package process
 import (
 	"testing"
 
-	"muster/cmd/internal/bench/local"
+	"muster/cmd/testing/rig"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -22,7 +22,7 @@ func TestMetrics_OfJobsAndHosts(t *testing.T) {
 		`muster_state_hosts{state="open"}`: 1, `muster_state_slots{use="used"}`: 2, `muster_state_waiting_worlds`: 1,
 	} {
 		c.Eventually(series, func() bool {
-			all, _ := local.Metrics(t.Context(), "http://"+c.Leader().Address)
+			all, _ := rig.Metrics(t.Context(), "http://"+c.Leader().Address)
 			return all[series] == want
 		})
 	}

@@ -17,8 +17,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/bench/failover"
-	"muster/cmd/internal/bench/local"
 	"muster/cmd/testing/need"
+	"muster/cmd/testing/rig"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -47,7 +47,7 @@ func (c *Cluster) onTerminal(typed string, args ...string) (code int, shown stri
 
 func (s *Server) metric(name string) float64 {
 	s.t.Helper()
-	metrics, err := local.Metrics(s.t.Context(), "http://"+s.Address)
+	metrics, err := rig.Metrics(s.t.Context(), "http://"+s.Address)
 	require.NoError(s.t, err)
 	require.Contains(s.t, metrics, name)
 	return metrics[name]

@@ -1,4 +1,4 @@
-package local
+package rig
 
 import (
 	"bufio"

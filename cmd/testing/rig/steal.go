@@ -1,4 +1,4 @@
-package local
+package rig
 
 import (
 	"fmt"
@@ -6,11 +6,13 @@ import (
 	"os/exec"
 	"runtime"
 	"time"
+
+	"muster/cmd/internal/bench/local"
 )
 
 // KeepAwake keeps all processors from sleeping, by loops that yield to any other process. A virtual
 // processor that sleeps can need tens of milliseconds to wake up. It needs chrt.
-func (g *Group) KeepAwake() error {
+func KeepAwake(g *local.Group) error {
 	for range runtime.NumCPU() {
 		if _, err := g.Start("awake", exec.Command("chrt", "--idle", "0", "sh", "-c", "while :; do :; done")); err != nil {
 			return err
