@@ -142,7 +142,8 @@ func measureReplacement(ctx context.Context, c *cluster.Cluster, writes *load.Re
 	}
 	follower := c.Servers[(slices.Index(c.Servers, leader)+1)%len(c.Servers)]
 	span := load.Span{Start: time.Now()}
-	if _, err := c.Group.Start("n4", exec.Command(c.Muster, "server", "--node", "n4", "--listen", free[0], "--join", leader.Address)); err != nil {
+	empty := cluster.Node{Name: "n4", Address: free[0], Dir: filepath.Join(c.Dir, "n4"), Flags: []string{"--join", leader.Address}}
+	if _, err := c.Group.Start(empty.Name, exec.Command(c.Muster, empty.Args()...)); err != nil {
 		return err
 	}
 	replace := exec.CommandContext(ctx, c.Muster, "cluster", "replace", follower.Name, "--with", "n4", "--servers", leader.Address)

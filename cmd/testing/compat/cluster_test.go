@@ -1,39 +1,38 @@
 package compat
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/bench/cluster"
 	"muster/cmd/internal/bench/local"
 	"muster/cmd/internal/bench/scratch"
 )
 
-// A cluster has real servers on the loopback interface. Its user is their operator.
-type cluster struct {
+// A site has real servers on the loopback interface. Its user is their operator.
+type site struct {
 	user
 	addresses []string
 	servers   []*local.Process
-	flags     string // of all servers
+	planned   []cluster.Node
 }
 
 // startCluster starts servers with more flags, and waits for a leader. With --insecure, its user
 // calls them without TLS, too.
-func startCluster(t *testing.T, p product, size int, flags string) *cluster {
+func startCluster(t *testing.T, p product, size int, flags string) *site {
 	u := newUser(t, p)
 	u.write("muster/secret", u.must("secret new"))
-	c := &cluster{addresses: freeAddresses(t, size), servers: make([]*local.Process, size)}
+	c := &site{addresses: freeAddresses(t, size), servers: make([]*local.Process, size)}
 	c.user = u.with("MUSTER_SERVERS=" + strings.Join(c.addresses, ","))
 	if strings.Contains(flags, "--insecure") {
 		c.user = c.with("MUSTER_INSECURE=1")
 	}
-	var peers []string
-	for i, address := range c.addresses {
-		peers = append(peers, nodeName(i)+"="+address)
-	}
-	c.flags = fmt.Sprintf("--peers %s --min-free -1 --election-timeout 1s %s", strings.Join(peers, ","), flags)
+	plan := cluster.Plan{Size: size, Addresses: c.addresses, Flags: strings.Fields("--min-free -1 --election-timeout 1s " + flags)}
+	var err error
+	c.planned, err = plan.Nodes()
+	require.NoError(t, err)
 	for i := range size {
 		c.startServer(i)
 	}
@@ -41,21 +40,19 @@ func startCluster(t *testing.T, p product, size int, flags string) *cluster {
 	return c
 }
 
-func nodeName(i int) string { return fmt.Sprint("n", i+1) }
-
-func (c *cluster) startServer(i int) {
-	c.servers[i] = c.start(nodeName(i), "server "+c.flags, "--node", nodeName(i), "--data-dir", nodeName(i))
+func (c *site) startServer(i int) {
+	c.servers[i] = c.start(c.planned[i].Name, "", c.planned[i].Args()...)
 }
 
 // startHost starts an agent with three slots and devices, and waits until it has joined.
-func (c *cluster) startHost(name string) *local.Process {
+func (c *site) startHost(name string) *local.Process {
 	agent := c.start(name, "host --slots 3 --devices 0,1,2 --cpus 6 --advertise 127.0.0.1", "--machine", name, "--state-dir", c.path(name))
 	c.await("hosts", name)
 	return agent
 }
 
 // await repeats a command of the set-up until it succeeds.
-func (c *cluster) await(line string, more ...string) {
+func (c *site) await(line string, more ...string) {
 	c.t.Helper()
 	var last result
 	succeeded := eventually(func() bool { last = c.run(line, more...); return last.code == 0 })

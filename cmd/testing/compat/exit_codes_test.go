@@ -66,13 +66,13 @@ func observeExitCodes(t *testing.T, p product, _ []string) surface {
 
 // timesOut returns the code of a command that waits in vain. On a slow machine, the time may be
 // over before the first answer.
-func (c *cluster) timesOut(line string) (code int) {
+func (c *site) timesOut(line string) (code int) {
 	eventually(func() bool { code = c.run("--timeout 1s " + line).code; return code != noAnswer })
 	return code
 }
 
 // addExitCodesOfJobs adds those of the commands that need a pool.
-func addExitCodesOfJobs(found surface, c *cluster) {
+func addExitCodesOfJobs(found surface, c *site) {
 	exits := func(meaning, line string, more ...string) { found.add("%s: %d", meaning, c.run(line, more...).code) }
 	exits("submit: a job file is wrong", "submit -f", c.write("wrong.yaml", "made-up: 1"))
 	exits("submit: the job waits", "submit --name waits -f", c.write("job.yaml", "command: sleep 600"))

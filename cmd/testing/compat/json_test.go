@@ -64,7 +64,7 @@ func field(t *testing.T, document string, path ...string) string {
 
 // A tour runs each command that prints JSON, in a state that fills as many keys as possible.
 type tour struct {
-	*cluster
+	*site
 	found surface
 }
 
@@ -149,7 +149,7 @@ func (o tour) failedWorld() {
 // showJob is show for a command that prints other keys for a job than for a world.
 func (o tour) showJob(name, arguments string, more ...string) string {
 	o.t.Helper()
-	out := tour{o.cluster, surface{}}.show(name, arguments, more...)
+	out := tour{o.site, surface{}}.show(name, arguments, more...)
 	addKeys(o.found, "muster "+name+" of a job", out)
 	return out
 }
@@ -233,7 +233,7 @@ func (o tour) sharing() {
 
 func (o tour) access() {
 	invitation := field(o.t, o.show("access add", "ann --role reader"), "credential")
-	ann := tour{&cluster{user: o.with("XDG_STATE_HOME="+o.path("ann"), "XDG_CONFIG_HOME="+o.path("ann"))}, o.found}
+	ann := tour{&site{user: o.with("XDG_STATE_HOME="+o.path("ann"), "XDG_CONFIG_HOME="+o.path("ann"))}, o.found}
 	ann.show("login", "", o.write("ann.invitation", invitation))
 	ann.show("whoami", "")
 	ann.show("logout", "")
@@ -277,7 +277,7 @@ func (o tour) nodes() {
 	o.show("cluster transfer-leader", "n1")
 
 	stop(o.servers[2])
-	o.show("server --check", "--node n3 --data-dir n3 "+o.flags)
+	o.show("server --check", "--node n3 --data-dir n3 "+strings.Join(o.planned[2].Flags, " "))
 	o.show("server recover", "--data-dir n3 --save recovered.state")
 	require.NoError(o.t, os.RemoveAll(o.path("n3")))
 	o.startServer(2)

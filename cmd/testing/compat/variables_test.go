@@ -31,7 +31,7 @@ func observeVariables(t *testing.T, p product, _ []string) surface {
 }
 
 // addVariablesSet adds the environment of programs that Muster starts.
-func addVariablesSet(found surface, c *cluster) {
+func addVariablesSet(found surface, c *site) {
 	add := func(receiver, file string) {
 		for _, line := range lines(c.read(file)) {
 			name, _, _ := strings.Cut(line, "=")
@@ -91,9 +91,9 @@ func addVariablesSet(found surface, c *cluster) {
 }
 
 // addVariablesOfClients gives a new user the servers and a credential in nothing but variables.
-func addVariablesOfClients(found surface, c, open *cluster) {
+func addVariablesOfClients(found surface, c, open *site) {
 	stranger := func() user { return newUser(c.t, product{binary: c.binary}) }
-	reads := func(servers *cluster, name, value string) {
+	reads := func(servers *site, name, value string) {
 		if stranger().with(name+"="+value).run("world list --servers", servers.addresses[0]).code == 0 {
 			found.add("muster reads %s", name)
 		}
@@ -113,7 +113,7 @@ func addVariablesOfClients(found surface, c, open *cluster) {
 }
 
 // addVariablesOfMachines adds what CUDA, systemd and Slurm give to Muster.
-func addVariablesOfMachines(found surface, c *cluster) {
+func addVariablesOfMachines(found surface, c *site) {
 	readsIf := func(effect bool, names ...string) {
 		for _, name := range names {
 			if effect {
@@ -170,7 +170,7 @@ func addVariablesOfMachines(found surface, c *cluster) {
 
 // addVariablesOfSDK runs a Go program that has nothing but variables. The command line shares its
 // code for credentials.
-func addVariablesOfSDK(found surface, c *cluster, member string) {
+func addVariablesOfSDK(found surface, c *site, member string) {
 	generation := field(c.t, c.must("world create sdk --procs 3 -o json"), "generation")
 	program := c.with("MUSTER_WORLD=sdk", "MUSTER_GENERATION="+generation)
 	program.binary = member

@@ -8,10 +8,10 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"muster/cmd/internal/bench/local"
+	"muster/cmd/internal/bench/netns"
 	"muster/cmd/internal/bench/scratch"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -26,7 +26,8 @@ const (
 	Grace          = 2 * time.Second
 )
 
-const size = 3
+// Size is the number of servers of a Cluster.
+const Size = 3
 
 // Cluster is three servers. Only the goroutine that got it from Run may start and end processes.
 type Cluster struct {
@@ -39,11 +40,10 @@ type Cluster struct {
 	Insecure bool
 	// Flags are added to the command line of each server.
 	Flags []string
-	// Addresses are those of the servers; nil chooses free loopback ports.
+	// Addresses are those of the servers. The first Start chooses them.
 	Addresses []string
-	// Prefix, if not nil, returns a command line that runs the command of a server, such as "ip
-	// netns exec".
-	Prefix func(server string) []string
+	// Network, if not nil, gives each server a machine.
+	Network *netns.Network
 
 	secret *tlsconf.Secret
 	added  int // servers
@@ -51,11 +51,8 @@ type Cluster struct {
 
 // Server is one node, whether it runs or not.
 type Server struct {
-	Name    string
-	Address string
+	Node
 	Process *local.Process
-	data    string
-	join    string // an address, for a server that came later
 }
 
 // Run calls do with a cluster that is not started. Afterwards it ends all processes and removes
@@ -73,19 +70,16 @@ func Run(ctx context.Context, muster string, limit time.Duration, do func(ctx co
 }
 
 // Start starts the servers with empty data directories and waits until they form a cluster.
-func (c *Cluster) Start(ctx context.Context) (err error) {
-	if c.Addresses == nil {
-		if c.Addresses, err = scratch.FreeAddresses(size); err != nil {
-			return err
-		}
+func (c *Cluster) Start(ctx context.Context) error {
+	nodes, err := Plan{Size: Size, Dir: c.Dir, Addresses: c.Addresses, Network: c.Network}.Nodes()
+	if err != nil {
+		return err
 	}
-	c.Servers = nil
-	for i, address := range c.Addresses {
-		name := fmt.Sprintf("n%d", i+1)
-		c.Servers = append(c.Servers, &Server{Name: name, Address: address, data: filepath.Join(c.Dir, name)})
-	}
-	for _, s := range c.Servers {
-		if err := errors.Join(os.RemoveAll(s.data), c.StartServer(s)); err != nil {
+	c.Servers, c.Addresses = nil, nil
+	for _, node := range nodes {
+		s := &Server{Node: node}
+		c.Servers, c.Addresses = append(c.Servers, s), append(c.Addresses, s.Address)
+		if err := errors.Join(os.RemoveAll(s.Dir), c.StartServer(s)); err != nil {
 			return err
 		}
 	}
@@ -118,21 +112,10 @@ func (c *Cluster) Operator(ctx context.Context) (client.Config, error) {
 
 // StartServer starts a server, also again after a crash.
 func (c *Cluster) StartServer(s *Server) (err error) {
-	var peers []string
-	for _, peer := range c.Servers {
-		peers = append(peers, peer.Name+"="+peer.Address)
-	}
-	line := []string{
-		c.Muster, "server", "--node", s.Name, "--peers", strings.Join(peers, ","), "--data-dir", s.data,
-		"--report-interval", reportInterval.String(), "--lease", Lease.String(), "--grace", Grace.String(), "--open-metrics", fmt.Sprint("--insecure=", c.Insecure),
-	}
-	if s.join != "" {
-		line = append(line, "--join", s.join)
-	}
-	line = append(line, c.Flags...)
-	if c.Prefix != nil {
-		line = append(c.Prefix(s.Name), line...)
-	}
+	line := slices.Concat(s.Prefix, []string{c.Muster}, s.Args(), []string{
+		"--report-interval", reportInterval.String(), "--lease", Lease.String(), "--grace", Grace.String(),
+		"--open-metrics", fmt.Sprint("--insecure=", c.Insecure),
+	}, c.Flags)
 	s.Process, err = c.Group.Start(s.Name, exec.Command(line[0], line[1:]...))
 	return err
 }
@@ -144,12 +127,17 @@ func (c *Cluster) Replace(ctx context.Context, old *Server) error {
 		return err
 	}
 	c.added++
-	name, i := fmt.Sprint("n", size+c.added), slices.Index(c.Servers, old)
-	c.Servers[i], c.Addresses[i] = &Server{Name: name, Address: free[0], data: filepath.Join(c.Dir, name), join: old.Address}, free[0]
-	if err := c.StartServer(c.Servers[i]); err != nil {
+	s, i := &Server{Node: newNode(c.Dir, Size+c.added)}, slices.Index(c.Servers, old)
+	s.Address, c.Addresses[i], c.Servers[i] = free[0], free[0], s
+	var peers []Node
+	for _, peer := range c.Servers {
+		peers = append(peers, peer.Node)
+	}
+	s.Flags = append(peersFlag(peers), "--join", old.Address)
+	if err := c.StartServer(s); err != nil {
 		return err
 	}
-	request := &musterv1.RemoveNodeRequest{ServerId: c.Nodes(ctx)[old.Name].GetServerId(), Successor: name}
+	request := &musterv1.RemoveNodeRequest{ServerId: c.Nodes(ctx)[old.Name].GetServerId(), Successor: s.Name}
 	if _, err := c.Client.Cluster().RemoveNode(ctx, request); err != nil {
 		return err
 	}

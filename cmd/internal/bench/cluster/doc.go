@@ -1,6 +1,6 @@
-// Package cluster runs Muster servers as processes of this machine, for benchmarks and
-// demonstrations.
+// Package cluster runs Muster servers as processes of this machine.
 //
-// It starts a given muster binary with a new secret and reaches the servers as any client does.
-// Their data and logs are in the temporary directory of a local.Group, and are removed with it.
+// Every such cluster starts from a Plan, which yields the names, addresses and command lines. Run
+// starts one with a new secret, in a local.Group that ends the servers and removes their data.
+// A test that ends its processes itself passes each Node to local.Start.
 package cluster

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os/exec"
 	"slices"
 	"syscall"
 	"time"
 
 	"muster/cmd/internal/bench/cluster"
 	"muster/cmd/internal/bench/load"
+	"muster/cmd/internal/bench/netns"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -74,11 +76,21 @@ func (r Result) Err() error {
 type trials struct {
 	*cluster.Cluster
 	*workload
-	cfg     Config
-	network *network
-	result  Result
-	pauses  []load.Span
+	cfg    Config
+	result Result
+	pauses []load.Span
 }
+
+// Servers is the number of machines that Run needs.
+const Servers = cluster.Size
+
+// Enter runs a command in a new network of some machines.
+func Enter(ctx context.Context, machines int, cmd *exec.Cmd) error {
+	return netns.Enter(ctx, machines, cmd)
+}
+
+// InNetwork reports whether Enter has started this process.
+func InNetwork() bool { return netns.Current() != nil }
 
 // Run measures. For the mode "partition" it must run inside a network: see Enter.
 func Run(ctx context.Context, cfg Config) (Result, error) {
@@ -88,10 +100,9 @@ func Run(ctx context.Context, cfg Config) (Result, error) {
 		c.Insecure = cfg.Insecure
 		t.Cluster = c
 		if cfg.Mode == "partition" {
-			if t.network, err = currentNetwork(); err != nil {
-				return err
+			if c.Network = netns.Current(); c.Network == nil {
+				return errors.New("the mode partition must run in a network of its own: see Enter")
 			}
-			c.Addresses, c.Prefix = t.network.addresses(), t.network.prefix
 		}
 		if err := c.Start(ctx); err != nil {
 			return err
@@ -180,10 +191,11 @@ func (t *trials) replace(ctx context.Context, s *cluster.Server) error {
 		}
 		return errors.Join(load.Sleep(ctx, outage), s.Process.Signal(syscall.SIGCONT))
 	case "partition":
-		if err := t.network.connect(s.Name, false); err != nil {
+		machine := slices.Index(t.Servers, s) + 1
+		if err := t.Network.Connect(machine, false); err != nil {
 			return err
 		}
-		return errors.Join(load.Sleep(ctx, outage), t.network.connect(s.Name, true))
+		return errors.Join(load.Sleep(ctx, outage), t.Network.Connect(machine, true))
 	case "transfer":
 		_, err := t.Client.Cluster().TransferLeader(ctx, &musterv1.TransferLeaderRequest{})
 		return err

@@ -4,14 +4,15 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"muster/cmd/internal/bench/scratch"
+	"github.com/stretchr/testify/require"
+
+	"muster/cmd/internal/bench/cluster"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -55,24 +56,28 @@ func NewIn(t testing.TB, dir string, flags ...string) *Cluster {
 
 func newCluster(t testing.TB, size int, dir string, flags []string) *Cluster {
 	t.Helper()
-	c := &Cluster{t: t, access: client.Config{Insecure: slices.Contains(flags, "--insecure")}}
-	addresses, err := scratch.FreeAddresses(size)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var peers []string
-	for i, address := range addresses {
-		peers = append(peers, fmt.Sprintf("n%d=%s", i+1, address))
-	}
-	flags = append(append([]string{"--peers", strings.Join(peers, ",")}, settings...), flags...)
-	for i, address := range addresses {
-		c.Servers = append(c.Servers, NewServer(t, fmt.Sprintf("n%d", i+1), address, flags...))
+	access := client.Config{Insecure: slices.Contains(flags, "--insecure")}
+	return planned(t, access, cluster.Plan{Size: size, Dir: dir, Flags: slices.Concat(settings, flags)}).startAll()
+}
+
+// planned returns a cluster whose servers do not run yet.
+func planned(t testing.TB, access client.Config, plan cluster.Plan) *Cluster {
+	t.Helper()
+	plan.Dir = cmp.Or(plan.Dir, t.TempDir())
+	nodes, err := plan.Nodes()
+	require.NoError(t, err)
+	c := &Cluster{t: t, access: access}
+	for _, node := range nodes {
+		c.Servers = append(c.Servers, serverOf(t, node))
 	}
 	c.client = c.Client()
+	return c
+}
+
+// startAll starts all servers, and waits until they have a leader.
+func (c *Cluster) startAll() *Cluster {
+	c.t.Helper()
 	for _, s := range c.Servers {
-		if dir != "" {
-			s.Dir = filepath.Join(dir, s.Name)
-		}
 		s.Start()
 	}
 	c.WaitReady()
@@ -104,6 +109,14 @@ func (c *Cluster) Client() *client.Client {
 func (c *Cluster) Muster(args ...string) (code int, out, errs string) {
 	c.t.Helper()
 	return muster(c.t, c.Addresses(), args)
+}
+
+// must runs a command line that succeeds, and returns its output.
+func (c *Cluster) must(args ...string) string {
+	c.t.Helper()
+	code, out, errs := c.Muster(args...)
+	require.Zero(c.t, code, "%v: %s", args, errs)
+	return strings.TrimSpace(out)
 }
 
 // Status is the cluster as some server sees it; nil if none answers at the moment.

@@ -18,6 +18,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/bench/cluster"
 	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -64,15 +65,9 @@ type agentArchive struct {
 func openAgentArchive(t *testing.T, dir string) agentArchive {
 	reserveArchivedAddresses(t)
 	secret := filepath.Join(dir, "secret")
-	c := &Cluster{t: t, access: client.Config{SecretFile: secret}}
-	peers := fmt.Sprintf("n1=%s,n2=%s,n3=%s", archivedAddresses[0], archivedAddresses[1], archivedAddresses[2])
-	for i, address := range archivedAddresses {
-		s := NewServer(t, fmt.Sprint("n", i+1), address, "--peers", peers, "--secret-file", secret,
-			"--lease", "10m", "--delivery-timeout", "10m")
-		s.Dir = filepath.Join(dir, s.Name)
-		c.Servers = append(c.Servers, s)
-	}
-	c.client = c.Client()
+	c := planned(t, client.Config{SecretFile: secret}, cluster.Plan{
+		Size: 3, Dir: dir, Addresses: archivedAddresses, Flags: []string{"--secret-file", secret, "--lease", "10m", "--delivery-timeout", "10m"},
+	})
 	return agentArchive{c, dir}
 }
 

@@ -181,7 +181,7 @@ func TestFormats_NewerRulesAreRefused(t *testing.T) {
 	store, err := storage.Open(s.Dir, s.Name, storage.Bolt)
 	require.NoError(t, err)
 	require.NoError(t, errors.Join(store.SetRules(fsm.MachineVersion+1), store.Close()))
-	for _, s.flags = range [][]string{nil, {"--check"}} {
+	for _, s.Flags = range [][]string{nil, {"--check"}} {
 		s.Start()
 		require.Equal(t, 1, s.Ended())
 		require.Contains(t, s.Log()[s.from:], "this binary is too old")

@@ -23,7 +23,7 @@ func runsIn(dir string) []string {
 // logs waits until the present run of a program has logged a text.
 func (c *Cluster) logs(p *Program, text string) {
 	c.t.Helper()
-	c.Eventually(fmt.Sprintf("%s to log %q", p.Name, text), func() bool { return strings.Contains(p.Log()[p.from:], text) })
+	c.Eventually(fmt.Sprintf("%s to log %q", p.name, text), func() bool { return strings.Contains(p.Log()[p.from:], text) })
 }
 
 // TestFrozen_DuringTheCheck: the agent is frozen between the order and the start, and another host

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"muster/cmd/internal/bench/scratch"
-
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/internal/bench/scratch"
 )
 
 // jobs counts the jobs of this process, so that each has an id of its own.
@@ -57,7 +57,7 @@ func (j *slurmJob) startAll(script string) (all []*Program) {
 
 func requireText(t *testing.T, p *Program, text string, count int) {
 	t.Helper()
-	require.Eventually(t, func() bool { return strings.Count(p.Log(), text) >= count }, patience, 10*time.Millisecond, "%s: no %q", p.Name, text)
+	require.Eventually(t, func() bool { return strings.Count(p.Log(), text) >= count }, patience, 10*time.Millisecond, "%s: no %q", p.name, text)
 }
 
 // TestRun_Heads: several nodes need no cluster but the one that their job brings.

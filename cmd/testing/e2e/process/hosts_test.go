@@ -33,7 +33,7 @@ func startHost(t *testing.T, c *Cluster, machine string, args ...string) (*Progr
 func (c *Cluster) joined(agents ...*Program) {
 	c.t.Helper()
 	for _, agent := range agents {
-		c.Eventually(agent.Name+" to join", func() bool { return strings.Contains(agent.Log()[agent.from:], " joined: ") })
+		c.Eventually(agent.name+" to join", func() bool { return strings.Contains(agent.Log()[agent.from:], " joined: ") })
 	}
 }
 

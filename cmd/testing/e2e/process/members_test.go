@@ -14,18 +14,20 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/internal/bench/failover"
+	"muster/cmd/internal/bench/cluster"
+	"muster/cmd/internal/bench/netns"
 	"muster/cmd/internal/bench/scratch"
 	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
 )
 
 // TestMembers changes the servers under a job. Each has a network namespace, where that is allowed.
 func TestMembers(t *testing.T) {
 	t.Parallel()
-	if !failover.InNetwork() && failover.Enter(t.Context(), 1, exec.Command("true")) == nil {
+	if netns.Current() == nil && netns.Enter(t.Context(), 1, exec.Command("true")) == nil {
 		again := exec.Command("env", binaryVariable+"="+Binary(t), os.Args[0], "-test.run=^TestMembers$", "-test.timeout=5m")
 		again.Stdout, again.Stderr = t.Output(), t.Output()
-		require.NoError(t, failover.Enter(t.Context(), 16, again))
+		require.NoError(t, netns.Enter(t.Context(), 16, again))
 		return
 	}
 	var machines atomic.Int32
@@ -51,7 +53,7 @@ func growAndShrink(t *testing.T, f *fleet) {
 	defer f.write(t)()
 	for _, name := range []string{"n4", "n5"} {
 		s := f.add(name)
-		s.flags = append(s.flags, "--join", f.Servers[0].Address)
+		s.Flags = append(s.Flags, "--join", f.Servers[0].Address)
 		s.Start()
 		f.killAt("AddNonvoter server-id=" + name)
 		f.WaitReady()
@@ -120,6 +122,9 @@ func majorityLost(t *testing.T, f *fleet) {
 	f.awaitVoters(3)
 }
 
+// rareElections is a flag for the servers of a fleet, where an election would delay promotions.
+const rareElections = "--election-timeout=1s"
+
 // fleet is a cluster with a job, whose host knows one address.
 type fleet struct {
 	*Cluster
@@ -128,19 +133,10 @@ type fleet struct {
 }
 
 func newFleet(t *testing.T, machines *atomic.Int32) *fleet {
-	f := &fleet{Cluster: &Cluster{t: t}, machines: machines}
-	var peers []string
-	for _, name := range []string{"n1", "n2", "n3"} {
-		peers = append(peers, name+"="+f.add(name).Address)
-	}
-	for _, s := range f.Servers {
-		s.flags = append(s.flags, "--peers", strings.Join(peers, ","))
-		s.Start()
-	}
-	f.client = f.Client()
-	f.WaitReady()
-	args := []string{"--servers", f.Servers[0].Address, "--slots", "3", "--login", strings.TrimSpace(f.must("access", "add", "gpu", "--role", "host"))}
-	if failover.InNetwork() {
+	plan := cluster.Plan{Size: 3, Flags: []string{rareElections}, Network: netns.Current(), Skip: int(machines.Add(3)) - 3}
+	f := &fleet{Cluster: planned(t, client.Config{}, plan).startAll(), machines: machines}
+	args := []string{"--servers", f.Servers[0].Address, "--slots", "3", "--login", f.must("access", "add", "gpu", "--role", "host")}
+	if netns.Current() != nil {
 		args = append(args, "--user", "nobody")
 	}
 	f.host, _ = startHost(t, f.Cluster, "machine-a", args...)
@@ -150,20 +146,13 @@ func newFleet(t *testing.T, machines *atomic.Int32) *fleet {
 	return f
 }
 
-func (f *fleet) must(args ...string) string {
-	f.t.Helper()
-	code, out, errs := f.Muster(args...)
-	require.Zero(f.t, code, errs)
-	return out
-}
-
 // add returns a server on a new machine.
 func (f *fleet) add(name string) *Server {
 	free, err := scratch.FreeAddresses(1)
 	require.NoError(f.t, err)
-	s := NewServer(f.t, name, free[0], "--election-timeout", "1s") // an election would delay promotions
-	if failover.InNetwork() {
-		s.Address, s.prefix = failover.Machine(int(f.machines.Add(1)))
+	s := NewServer(f.t, name, free[0], rareElections)
+	if netns.Current() != nil {
+		s.Address, s.Prefix = netns.Current().Machine(int(f.machines.Add(1)))
 	}
 	f.Servers = append(f.Servers, s)
 	return s
@@ -171,7 +160,7 @@ func (f *fleet) add(name string) *Server {
 
 func (f *fleet) join(name string) *Server {
 	s := f.add(name)
-	s.flags = append(s.flags, "--join", f.Servers[0].Address)
+	s.Flags = append(s.Flags, "--join", f.Servers[0].Address)
 	s.Start()
 	f.Eventually(name+" to join", func() bool { return len(f.Status().GetMembers()) == len(f.Servers) })
 	f.WaitReady()

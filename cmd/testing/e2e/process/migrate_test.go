@@ -183,10 +183,10 @@ func TestUpgrade_From5adcc2c(t *testing.T) {
 	}
 	c := New(t)
 	old := earlierCluster{c, binary}
-	present := c.Servers[0].flags
+	present := c.Servers[0].Flags
 	startAll := func(binary string, flags func(i int) []string) {
 		for i, s := range c.Servers {
-			s.binary, s.flags = binary, flags(i)
+			s.binary, s.Flags = binary, flags(i)
 			s.Start()
 		}
 	}

@@ -21,8 +21,7 @@ const patience = local.Patience
 
 // Program is a muster process, running or not. All of its runs write to one log file.
 type Program struct {
-	Name string
-
+	name   string
 	t      testing.TB
 	binary string         // path
 	prefix []string       // a command line that runs the binary
@@ -48,7 +47,7 @@ func startBinary(t testing.TB, binary, name string, args ...string) *Program {
 }
 
 func (p *Program) init(t testing.TB, name string) {
-	p.Name, p.t, p.binary, p.log = name, t, cmp.Or(p.binary, Binary(t)), filepath.Join(t.TempDir(), name+".log")
+	p.name, p.t, p.binary, p.log = name, t, cmp.Or(p.binary, Binary(t)), filepath.Join(t.TempDir(), name+".log")
 	t.Cleanup(p.cleanup)
 }
 
@@ -59,7 +58,7 @@ func (p *Program) Running() bool { return p.run != nil }
 func (p *Program) start(args []string) {
 	p.t.Helper()
 	if p.run != nil {
-		p.t.Fatalf("%s runs already", p.Name)
+		p.t.Fatalf("%s runs already", p.name)
 	}
 	p.from = len(p.Log())
 	line := slices.Concat(p.prefix, []string{p.binary}, args)
@@ -95,7 +94,7 @@ func (p *Program) Stop() int {
 func (p *Program) Signal(sig syscall.Signal) {
 	p.t.Helper()
 	if p.run == nil || p.run.Ended() {
-		p.t.Fatalf("%s does not run", p.Name)
+		p.t.Fatalf("%s does not run", p.name)
 	}
 	if err := p.run.Signal(sig); err != nil {
 		p.t.Fatal(err)
@@ -106,7 +105,7 @@ func (p *Program) Signal(sig syscall.Signal) {
 func (p *Program) Ended() int {
 	p.t.Helper()
 	if p.run == nil {
-		p.t.Fatalf("%s does not run", p.Name)
+		p.t.Fatalf("%s does not run", p.name)
 	}
 	err := p.run.Wait(context.Background())
 	exit, failed := errors.AsType[*exec.ExitError](err)
@@ -133,12 +132,12 @@ func (p *Program) Log() string {
 // cleanup ends what still runs, and shows the log if the test failed.
 func (p *Program) cleanup() {
 	if p.run != nil && p.run.Ended() {
-		p.t.Errorf("%s has ended by itself: %v", p.Name, p.run.Wait(context.Background()))
+		p.t.Errorf("%s has ended by itself: %v", p.name, p.run.Wait(context.Background()))
 	} else if p.run != nil {
 		_ = p.run.Kill() // a paused one, too: SIGKILL does not wait for SIGCONT
 	}
 	if p.t.Failed() {
-		p.t.Logf("last lines of %s:\n%s", p.Name, lastLines(p.Log(), 60))
+		p.t.Logf("last lines of %s:\n%s", p.name, lastLines(p.Log(), 60))
 	}
 }
 

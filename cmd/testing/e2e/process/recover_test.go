@@ -45,7 +45,7 @@ func TestTwoDisksLost(t *testing.T) {
 
 	for _, s := range c.Servers {
 		s.Wipe()
-		s.flags = append(s.flags, "--await-restore")
+		s.Flags = append(s.Flags, "--await-restore")
 		s.Start()
 	}
 	c.WaitReady()

@@ -17,7 +17,7 @@ func (c *Cluster) loseAll(flags ...string) {
 		s.Wipe()
 	}
 	for _, s := range c.Servers {
-		s.flags = slices.Concat(s.flags, flags)
+		s.Flags = slices.Concat(s.Flags, flags)
 		s.Start()
 	}
 }

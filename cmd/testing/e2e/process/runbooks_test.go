@@ -16,7 +16,7 @@ import (
 	"github.com/creack/pty"
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/internal/bench/failover"
+	"muster/cmd/internal/bench/netns"
 	"muster/cmd/testing/need"
 	"muster/cmd/testing/rig"
 	musterv1 "muster/proto/muster/v1"
@@ -95,7 +95,7 @@ func TestRunbook_AllLost(t *testing.T) {
 	require.Contains(t, c.succeeds("state", "verify", file), "1 world with 2 procs")
 	require.Regexp(t, `job +1 +Live +2 +sh`, c.succeeds("state", "inspect", file))
 	for _, s := range c.Servers {
-		s.flags = append(slices.Clone(s.flags), "--await-restore")
+		s.Flags = append(slices.Clone(s.Flags), "--await-restore")
 		s.Start()
 	}
 	c.WaitReady()
@@ -198,7 +198,7 @@ func TestRunbook_NetworkCut(t *testing.T) {
 	var out bytes.Buffer
 	cmd := exec.Command("unshare", "--pid", "--kill-child", "--mount-proc", "bash", "testdata/network-cut.sh", Binary(t), t.TempDir())
 	cmd.Stdout, cmd.Stderr = &out, &out
-	err := failover.Enter(t.Context(), 3, cmd)
+	err := netns.Enter(t.Context(), 3, cmd)
 	if err != nil && strings.Contains(err.Error(), "needs root") {
 		t.Skip("run it as root, on a kernel with veth and bridges:", err)
 	}

@@ -23,14 +23,6 @@ import (
 	"muster/transport/tlsconf"
 )
 
-// must runs a command line that succeeds, and returns its output.
-func (c *Cluster) must(args ...string) string {
-	c.t.Helper()
-	code, out, errs := c.Muster(args...)
-	require.Zero(c.t, code, "%v: %s", args, errs)
-	return strings.TrimSpace(out)
-}
-
 // underLoad creates and stops worlds until end is called. No request may fail.
 func underLoad(t *testing.T, id int, cl *client.Client) (end func()) {
 	stop, cancel := context.WithCancel(t.Context())
@@ -61,7 +53,7 @@ func TestSecure_RollingWithoutAFailedRequest(t *testing.T) {
 	end := underLoad(t, 0, c.Client())
 	for _, s := range c.Servers {
 		require.Zero(t, s.Stop())
-		s.flags = append(slices.Clone(s.flags), "--insecure=false")
+		s.Flags = append(slices.Clone(s.Flags), "--insecure=false")
 		s.Start()
 		c.WaitReady()
 	}
@@ -83,7 +75,7 @@ func TestSecure_RollingWithoutAFailedRequest(t *testing.T) {
 		return len(nodes) > 0 && nodes[0].GetSecurity().GetSecured()
 	})
 	s.Kill()
-	s.flags = append(s.flags, "--insecure")
+	s.Flags = append(s.Flags, "--insecure")
 	s.Start()
 	c.WaitReady()
 	end()
@@ -148,7 +140,7 @@ func TestSecret_LostOnAllNodes(t *testing.T) {
 		s.Start()
 		require.Equal(t, 1, s.Ended())
 		require.Contains(t, s.Log(), "give --new-secret")
-		s.flags = append(slices.Clone(s.flags), "--new-secret")
+		s.Flags = append(slices.Clone(s.Flags), "--new-secret")
 		s.Start()
 	}
 	root := "--secret-file=" + filepath.Join(c.Servers[0].Dir, "secret")

@@ -4,29 +4,33 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"muster/cmd/internal/bench/cluster"
 )
 
 // Server is one node's program, running or not.
 type Server struct {
 	Program
-	Address string
-	Dir     string // its data directory
-
-	flags []string
+	cluster.Node
 }
 
 // NewServer returns a server that does not run yet, with a data directory of its own.
 func NewServer(t testing.TB, name, address string, flags ...string) *Server {
 	t.Helper()
-	s := &Server{Address: address, Dir: filepath.Join(t.TempDir(), name), flags: flags}
-	s.init(t, name)
+	return serverOf(t, cluster.Node{Name: name, Address: address, Dir: filepath.Join(t.TempDir(), name), Flags: flags})
+}
+
+func serverOf(t testing.TB, node cluster.Node) *Server {
+	s := &Server{Node: node}
+	s.init(t, node.Name)
 	return s
 }
 
 // Start starts a server that does not run, over the data that it has.
 func (s *Server) Start() {
 	s.t.Helper()
-	s.start(append([]string{"server", "--node", s.Name, "--listen", s.Address, "--data-dir", s.Dir}, s.flags...))
+	s.prefix = s.Prefix
+	s.start(s.Args())
 }
 
 // Wipe empties the data directory of a server that does not run.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/bench/cluster"
 	"muster/cmd/testing/e2e/workload"
 	"muster/cmd/testing/need"
 	"muster/transport/client"
@@ -86,26 +87,22 @@ type site struct {
 
 type siteHost struct {
 	*Program
+	Name   string
 	dir    string     // the disk
 	struck sync.Mutex // held by the fault that has it
 }
 
 func newSite(t *testing.T) *site {
-	s := &site{Cluster: &Cluster{t: t, patience: tortureProgress}, t: t, network: newNetwork(t), record: workload.NewRecord()}
+	machines := []string{"n1", "n2", "n3"}
+	for _, offer := range tortureHosts {
+		machines = append(machines, offer.Name)
+	}
+	s := &site{t: t, network: newNetwork(t, machines), record: workload.NewRecord()}
 	s.journal = newJournal(t, s.record)
-	var peers []string
-	for _, name := range []string{"n1", "n2", "n3"} {
-		address, prefix := s.network.add(name)
-		server := NewServer(t, name, address+":7380", "--election-timeout", "1s", "--lease", tortureLease.String())
-		server.prefix = prefix
-		s.Servers, peers = append(s.Servers, server), append(peers, name+"="+server.Address)
-	}
-	for _, server := range s.Servers {
-		server.flags = append(server.flags, "--peers", strings.Join(peers, ","))
-		server.Start()
-	}
-	s.client = s.Client()
-	s.WaitReady()
+	flags := []string{"--election-timeout", "1s", "--lease", tortureLease.String()}
+	s.Cluster = planned(t, client.Config{}, cluster.Plan{Size: 3, Flags: flags, Network: s.network.Network})
+	s.patience = tortureProgress
+	s.startAll()
 	for _, offer := range tortureHosts {
 		s.addHost(offer)
 	}
@@ -116,11 +113,11 @@ func newSite(t *testing.T) *site {
 }
 
 func (s *site) addHost(offer workload.Host) {
-	_, prefix := s.network.add(offer.Name)
+	_, prefix := s.network.Machine(s.network.number(offer.Name))
 	dir := filepath.Join(isolatedDir, offer.Name)
 	prefix = append(prefix, "env", hostVariable+"="+offer.Name, "TMPDIR="+dir+"/tmp", // ip gives each command its own mounts
 		"sh", "-c", `mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@"`, dir+"/boot")
-	h := &siteHost{Program: &Program{prefix: prefix}, dir: dir}
+	h := &siteHost{Program: &Program{prefix: prefix}, Name: offer.Name, dir: dir}
 	// Without --take-over, an agent that has lost its state would exit while the cluster still has
 	// the session of the last one.
 	args := []string{

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/bench/local"
+	"muster/cmd/internal/bench/netns"
 	"muster/cmd/testing/need"
 )
 
@@ -57,9 +58,9 @@ func isolate(t *testing.T, flags ...string) (inside bool) {
 	return false
 }
 
-// network is a bridge in the namespace of an isolated test. Each machine is a further namespace
-// with a wire to it.
+// network names the machines of an isolated test, and strikes them with faults.
 type network struct {
+	*netns.Network
 	t    *testing.T
 	cuts atomic.Int32
 
@@ -68,14 +69,12 @@ type network struct {
 	users    []string // the machines that have a dialer
 }
 
-// subnet has all addresses. No route leads out of it.
-const subnet = "10.213.78."
-
-func newNetwork(t *testing.T) *network {
+// newNetwork gives a namespace to each of some machines.
+func newNetwork(t *testing.T, machines []string) *network {
 	require.NotEmpty(t, os.Getenv(isolatedVariable), "the test would change the network of the machine")
-	n := &network{t: t}
-	n.ip("link set lo up", "link add bridge type bridge forward_delay 0", "address add "+subnet+"254/24 dev bridge", "link set bridge up")
-	return n
+	namespaces, err := netns.Here(len(machines))
+	require.NoError(t, err)
+	return &network{Network: namespaces, t: t, machines: machines}
 }
 
 func (n *network) run(command ...string) string {
@@ -84,36 +83,21 @@ func (n *network) run(command ...string) string {
 	return string(out)
 }
 
-func (n *network) ip(lines ...string) {
-	for _, line := range lines {
-		n.run(strings.Fields("ip " + line)...)
-	}
-}
-
-// address returns the address of a machine, which gets one at the first call.
-func (n *network) address(machine string) string {
+// number returns the number of a machine, which gets one at the first call.
+func (n *network) number(machine string) int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if !slices.Contains(n.machines, machine) {
 		n.machines = append(n.machines, machine)
 	}
-	return fmt.Sprint(subnet, slices.Index(n.machines, machine)+1)
-}
-
-// add creates a machine, and returns its address and a command line that runs a command there.
-func (n *network) add(machine string) (address string, prefix []string) {
-	address = n.address(machine)
-	at := "-n " + machine + " "
-	n.ip("netns add "+machine, "link add to-"+machine+" type veth peer name wire netns "+machine, "link set to-"+machine+" master bridge up",
-		at+"link set lo up", at+"address add "+address+"/24 dev wire", at+"link set wire up")
-	return address, []string{"ip", "netns", "exec", machine}
+	return slices.Index(n.machines, machine) + 1
 }
 
 // dialer connects the clients of a machine. They run in this process, so their machine is only an
 // address of the bridge.
 func (n *network) dialer(machine string) func(context.Context, string) (net.Conn, error) {
-	address := n.address(machine)
-	n.ip("address replace " + address + "/24 dev bridge")
+	address := netns.IP(n.number(machine))
+	n.run("ip", "address", "replace", address+"/24", "dev", "bridge")
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.users = append(n.users, machine)
@@ -132,11 +116,11 @@ func (n *network) userMachines() []string {
 func (n *network) cut(from, to []string) (mend func()) {
 	set := func(machines []string) string {
 		if len(machines) == 0 {
-			return subnet + "0/24"
+			return netns.IP(0) + "/24"
 		}
 		var addresses []string
 		for _, machine := range machines {
-			addresses = append(addresses, n.address(machine))
+			addresses = append(addresses, netns.IP(n.number(machine)))
 		}
 		return strings.Join(addresses, ",")
 	}
@@ -159,7 +143,7 @@ func cutRules(table, from, to string) string {
 
 // pids returns the processes of a machine.
 func (n *network) pids(machine string) (pids []int) {
-	for word := range strings.FieldsSeq(n.run("ip", "netns", "pids", machine)) {
+	for word := range strings.FieldsSeq(n.run("ip", "netns", "pids", n.Namespace(n.number(machine)))) {
 		pid, err := strconv.Atoi(word)
 		require.NoError(n.t, err)
 		pids = append(pids, pid)

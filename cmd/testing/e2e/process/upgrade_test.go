@@ -15,8 +15,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"muster/cmd/internal/bench/scratch"
+	"muster/cmd/internal/bench/cluster"
 	"muster/fsm"
+	"muster/transport/client"
 )
 
 // restartWith is one step of runbooks/upgrade.md.
@@ -56,20 +57,12 @@ func oldRelease(t *testing.T) string {
 // expiry nor an election, which could move the rules.
 func releasedCluster(t *testing.T) *Cluster {
 	old := oldRelease(t)
-	c := &Cluster{t: t}
-	addresses, err := scratch.FreeAddresses(3)
-	require.NoError(t, err)
-	peers := fmt.Sprintf("n1=%s,n2=%s,n3=%s", addresses[0], addresses[1], addresses[2])
-	flags := slices.Concat(settings, []string{"--peers", peers, "--election-timeout", "2s", "--lease", "10s", "--snapshot-bytes", "2000"})
-	for i, address := range addresses {
-		s := NewServer(t, fmt.Sprint("n", i+1), address, flags...)
+	flags := slices.Concat(settings, []string{"--election-timeout", "2s", "--lease", "10s", "--snapshot-bytes", "2000"})
+	c := planned(t, client.Config{}, cluster.Plan{Size: 3, Flags: flags})
+	for _, s := range c.Servers {
 		s.binary = old
-		s.Start()
-		c.Servers = append(c.Servers, s)
 	}
-	c.client = c.Client()
-	c.WaitReady()
-	return c
+	return c.startAll()
 }
 
 // clusterOfVersion1 is releasedCluster for tests of the step from rules of version 1.
