@@ -16,7 +16,9 @@ import (
 )
 
 // onCluster calls do with three new servers, which get more flags, and with a client of them.
-func onCluster(ctx context.Context, limit time.Duration, flags []string, do func(context.Context, *cluster.Cluster, *members.Client) error) error {
+func onCluster(ctx context.Context, limit time.Duration, flags []string,
+	do func(context.Context, *cluster.Cluster, *members.Client) error,
+) error {
 	return cluster.Run(ctx, muster, limit, func(ctx context.Context, c *cluster.Cluster) error {
 		c.Flags, c.Insecure = flags, slices.Contains(flags, "--insecure")
 		if err := c.Start(ctx); err != nil {

@@ -52,7 +52,8 @@ func (p *simulatedPool) close() {
 // occupy fills some hosts with worlds, and waits until all their ranks run.
 func (p *simulatedPool) occupy(ctx context.Context, hosts, perWorld, slots int) error {
 	for i := 0; i*perWorld < hosts; i++ {
-		if err := createWorld(ctx, p.c.Client.Cluster(), fmt.Sprint("world-", i), min(hosts-i*perWorld, perWorld)*slots, slots); err != nil {
+		ranks := min(hosts-i*perWorld, perWorld) * slots
+		if err := createWorld(ctx, p.c.Client.Cluster(), fmt.Sprint("world-", i), ranks, slots); err != nil {
 			return err
 		}
 	}

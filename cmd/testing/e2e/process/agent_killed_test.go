@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -15,10 +14,7 @@ import (
 // lost waits until the lease of a host has ended.
 func (c *Cluster) lost(machine string) {
 	c.t.Helper()
-	c.Eventually(machine+" to be lost", func() bool {
-		_, out, _ := c.Muster("hosts")
-		return regexp.MustCompile(`(?m)^` + machine + ` +lost `).MatchString(out)
-	})
+	c.shows(`(?m)^`+machine+` +lost `, "hosts")
 }
 
 // TestHost_AgentIsKilledDuringAStop: the next agent reports how the ranks ended, also those that
@@ -32,8 +28,7 @@ trap 'touch $DIR/$RANK.asked; while ! [ -e $DIR/$RANK.end ]; do sleep 0.05; done
 echo $$ > $DIR/$RANK.pid; while :; do sleep 0.1; done`)
 	c.wait(t, 0, "w", "live")
 	all := pids(t, c, dir, 2)
-	code, _, errs := c.Muster("world", "stop", "w", "--grace", "30s")
-	require.Zero(t, code, errs)
+	c.succeeds("world", "stop", "w", "--grace", "30s")
 	c.Eventually("the ranks to be asked to end", func() bool {
 		asked, _ := filepath.Glob(filepath.Join(dir, "*.asked"))
 		return len(asked) == 2
@@ -70,8 +65,7 @@ echo $$ > $DIR/$RANK.pid; while ! [ -e $DIR/$RANK.end ]; do sleep 0.05; done; ex
 			if lost {
 				c.lost("machine-a")
 			}
-			code, _, errs := c.Muster("world", "stop", "w")
-			require.Zero(t, code, errs)
+			c.succeeds("world", "stop", "w")
 			touch(t, dir, "0.end")
 			c.Eventually("rank 0 to end", func() bool { return !alive(all[0]) })
 			c.wait(t, 0, "w", "ended")
@@ -251,8 +245,7 @@ while :; do sleep 0.1; done`, "--grace", "30s")
 	}
 	c.wait(t, 0, "w", "live")
 	log(1)
-	code, _, errs := c.Muster("world", "restart", "w", "--ranks", "0")
-	require.Zero(t, code, errs)
+	c.succeeds("world", "restart", "w", "--ranks", "0")
 	log(2)
 	agent.Kill()
 	agent.Again()

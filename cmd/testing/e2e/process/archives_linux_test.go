@@ -99,8 +99,7 @@ func TestArchives_OnDisks(t *testing.T) {
 
 	second.Kill()
 	require.Zero(t, third.Stop())
-	code, _, errs := c.Muster("server", "recover", "--data-dir", third.Dir)
-	require.Zero(t, code, errs)
+	c.succeeds("server", "recover", "--data-dir", third.Dir)
 	third.Start()
 	a.requireServed(t, c.Client(), "w")
 }
@@ -119,13 +118,11 @@ func TestArchives_FullDisk(t *testing.T) {
 	small := newArchiveFile(t, 1<<20)
 	small.submit(t, cl, "w")
 	file := filepath.Join(t.TempDir(), "state")
-	code, _, errs := c.Muster("state", "save", file)
-	require.Zero(t, code, errs)
+	c.succeeds("state", "save", file)
 	_, out, _ := c.Muster("state", "inspect", file)
 	require.Regexp(t, `Uploads:? +1, whose content`, out)
 	require.NoError(t, os.Remove(small.pathOn(server)))
-	code, out, errs = c.Muster("state", "restore", file, "--yes")
-	require.Zero(t, code, errs)
+	out = c.succeeds("state", "restore", file, "--yes")
 	require.Contains(t, out, "Worlds that lack their uploads: 1 (w).")
 }
 

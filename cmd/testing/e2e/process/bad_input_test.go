@@ -56,8 +56,7 @@ func TestBadInput_AgentForAWorldThatIsStopping(t *testing.T) {
 	dir := c.create(t, "w", 2, `trap '' TERM; echo $$ > $DIR/$RANK.pid; while :; do sleep 0.1; done`)
 	c.wait(t, 0, "w", "live")
 	pids(t, c, dir, 2)
-	code, _, errs := c.Muster("world", "stop", "w", "--grace", "10s")
-	require.Zero(t, code, errs)
+	c.succeeds("world", "stop", "w", "--grace", "10s")
 
 	late, _ := startHost(t, c, "machine-b", "--world", "w")
 	require.Zero(t, late.Ended())

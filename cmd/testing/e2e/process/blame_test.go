@@ -3,22 +3,12 @@ package process
 import (
 	"os"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
-
-// shows waits until the output of a command matches a pattern.
-func (c *Cluster) shows(pattern string, args ...string) {
-	c.t.Helper()
-	c.Eventually(pattern, func() bool {
-		_, out, _ := c.Muster(args...)
-		return regexp.MustCompile(pattern).MatchString(out)
-	})
-}
 
 // TestBlame_HostCannotStart: the host is set aside with an alarm, its jobs run elsewhere without a
 // restart, and it returns by itself.
@@ -63,8 +53,7 @@ func TestBlame_RefusedWorldHoldsNoPort(t *testing.T) {
 	require.NoError(t, os.Remove(filepath.Join(logs, "w")))
 	c.wait(t, 0, "w", "live")
 
-	code, out, errs := c.Muster("drain", "machine-a")
-	require.Zero(t, code, errs)
+	out := c.succeeds("drain", "machine-a")
 	require.Equal(t, "Host machine-a is drained. Moved: w.\n", out)
 	require.Zero(t, agent.Stop())
 }
@@ -131,8 +120,7 @@ func TestBlame_SlowCheck(t *testing.T) {
 		_, err := os.Stat(filepath.Join(files, "checking"))
 		return err == nil
 	})
-	code, out, errs := c.Muster("world", "stop", "old", "--wait", "--timeout", "20s")
-	require.Zero(t, code, errs)
+	out := c.succeeds("world", "stop", "old", "--wait", "--timeout", "20s")
 	require.Contains(t, out, "was ended by SIGTERM")
 	c.create(t, "other", 1, "exit 0")
 	c.wait(t, 0, "other", "completed")

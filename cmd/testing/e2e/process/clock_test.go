@@ -72,8 +72,7 @@ func TestClocks_AnHourOff(t *testing.T) {
 		begun, _ := filepath.Glob(filepath.Join(dir, "*.begun"))
 		return len(begun) == 2
 	})
-	code, out, errs := c.Muster("world", "stop", "stops", "--wait", "--grace", "20s", "--timeout", "30s")
-	require.Zero(t, code, errs)
+	out := c.succeeds("world", "stop", "stops", "--wait", "--grace", "20s", "--timeout", "30s")
 	for _, rank := range []string{"0", "1"} {
 		require.FileExists(t, filepath.Join(dir, rank+".ended"), out)
 	}

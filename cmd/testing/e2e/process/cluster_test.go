@@ -111,12 +111,27 @@ func (c *Cluster) Muster(args ...string) (code int, out, errs string) {
 	return muster(c.t, c.Addresses(), args)
 }
 
-// must runs a command line that succeeds, and returns its output.
-func (c *Cluster) must(args ...string) string {
+// succeeds runs a verb that must succeed, and returns its output.
+func (c *Cluster) succeeds(args ...string) string {
 	c.t.Helper()
 	code, out, errs := c.Muster(args...)
-	require.Zero(c.t, code, "%v: %s", args, errs)
-	return strings.TrimSpace(out)
+	require.Zero(c.t, code, "%v: %s%s", args, out, errs)
+	return out
+}
+
+// must is succeeds without the white space around the output.
+func (c *Cluster) must(args ...string) string {
+	c.t.Helper()
+	return strings.TrimSpace(c.succeeds(args...))
+}
+
+// shows waits until the output of a command matches a pattern.
+func (c *Cluster) shows(pattern string, args ...string) {
+	c.t.Helper()
+	c.Eventually(pattern, func() bool {
+		_, out, _ := c.Muster(args...)
+		return regexp.MustCompile(pattern).MatchString(out)
+	})
 }
 
 // Status is the cluster as some server sees it; nil if none answers at the moment.

@@ -15,20 +15,17 @@ import (
 func TestWipedNode_Rejoins(t *testing.T) {
 	t.Parallel()
 	c := New(t)
-	code, _, errs := c.Muster("world", "create", "before", "--procs", "2")
-	require.Zero(t, code, errs)
+	c.succeeds("world", "create", "before", "--procs", "2")
 	n2 := c.Servers[1]
 	n2.Kill()
 	n2.Wipe()
-	code, _, errs = c.Muster("world", "create", "meanwhile", "--procs", "2")
-	require.Zero(t, code, errs)
+	c.succeeds("world", "create", "meanwhile", "--procs", "2")
 	n2.Start()
 
 	const words = "muster cluster rejoin n2"
 	var out string
 	c.Eventually("the words to type", func() bool {
-		code, out, errs = c.Muster("status")
-		require.Zero(t, code, errs)
+		out = c.succeeds("status")
 		return regexp.MustCompile(`(?m)^n2 +waiting .*` + words).MatchString(out)
 	})
 	require.Regexp(t, `(?m)^ +node n2: cluster [0-9a-f]{16} exists .*this node's data directory is empty.*`+words, out)
@@ -40,19 +37,16 @@ func TestWipedNode_Rejoins(t *testing.T) {
 			require.Zero(t, node.GetLastIndex())
 		}
 	}
-	code, out, errs = c.Muster("cluster", "rejoin", "n2", "--timeout", "30s")
-	require.Zero(t, code, errs)
+	out = c.succeeds("cluster", "rejoin", "n2", "--timeout", "30s")
 	require.Regexp(t, `^Node n2 is a voter with server id n2-[0-9a-f]{8}, which replaces n2-[0-9a-f]{8}\.\n$`, out)
 	c.WaitReady()
 	c.RequireConverged()
 
 	// It has a vote: with another node away, the two others go on.
 	c.Servers[2].Kill()
-	code, _, errs = c.Muster("world", "create", "after", "--procs", "2", "--timeout", "20s")
-	require.Zero(t, code, errs)
+	c.succeeds("world", "create", "after", "--procs", "2", "--timeout", "20s")
 	for _, world := range []string{"before", "meanwhile", "after"} {
-		code, out, errs = c.Muster("world", "get", world)
-		require.Zero(t, code, errs)
+		out = c.succeeds("world", "get", world)
 		require.Contains(t, out, world)
 	}
 }
@@ -63,8 +57,7 @@ func TestDataDirectory_OfAnotherNodeOrCluster(t *testing.T) {
 	t.Parallel()
 	c := New(t, "--election-timeout", "3s")
 	n1, n2, n3 := c.Servers[0], c.Servers[1], c.Servers[2]
-	code, _, errs := c.Muster("world", "create", "w", "--procs", "2")
-	require.Zero(t, code, errs)
+	c.succeeds("world", "create", "w", "--procs", "2")
 	own := c.Status().GetClusterId()
 
 	t.Log("of another node: the server does not start")
@@ -95,7 +88,7 @@ func TestDataDirectory_OfAnotherNodeOrCluster(t *testing.T) {
 		return true
 	})
 	require.NotEqual(t, own, other)
-	code, _, errs = alone.Muster("world", "create", "elsewhere", "--procs", "2", "--timeout", "30s")
+	code, _, errs := alone.Muster("world", "create", "elsewhere", "--procs", "2", "--timeout", "30s")
 	require.Zero(t, code, errs)
 	require.Zero(t, alone.Stop())
 	leader := c.Leader()

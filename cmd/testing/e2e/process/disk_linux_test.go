@@ -86,8 +86,7 @@ func TestDiskFull_ReadsAndStopGoOn(t *testing.T) {
 		return cl.Join(ctx, client.MemberConfig{World: world, Rank: rank, Key: "key"})
 	}
 	for _, world := range []string{"kept", "ended"} {
-		code, _, errs := c.Muster("world", "create", world, "--procs", "2")
-		require.Zero(t, code, errs)
+		c.succeeds("world", "create", world, "--procs", "2")
 	}
 	var kept [2]*client.Member
 	var err error
@@ -117,10 +116,8 @@ func TestDiskFull_ReadsAndStopGoOn(t *testing.T) {
 	_, err = join(ctx, "kept", 0) // the same holder, as a new incarnation
 	require.NoError(t, err)
 	require.NoError(t, leaves.Leave(ctx))
-	code, _, errs := c.Muster("world", "stop", "ended")
-	require.Zero(t, code, errs)
-	code, out, errs := c.Muster("ps", "kept")
-	require.Zero(t, code, errs)
+	c.succeeds("world", "stop", "ended")
+	out := c.succeeds("ps", "kept")
 	require.Regexp(t, `(?m)^1 +Alive`, out)
 
 	t.Log("no byte left")
@@ -142,15 +139,14 @@ func TestDiskFull_ReadsAndStopGoOn(t *testing.T) {
 		})
 	})
 	for _, s := range c.Servers {
-		code, out, errs = s.Muster("view", "--stale")
+		code, out, errs := s.Muster("view", "--stale")
 		require.Zero(t, code, errs)
 		require.Contains(t, out, "kept")
 	}
 
 	t.Log("room again")
 	require.NoError(t, os.Remove(ballast))
-	code, _, errs = c.Muster("world", "create", "new", "--procs", "2", "--timeout", "30s")
-	require.Zero(t, code, errs)
+	c.succeeds("world", "create", "new", "--procs", "2", "--timeout", "30s")
 	c.WaitReady()
 	c.RequireConverged()
 	select {
@@ -158,10 +154,7 @@ func TestDiskFull_ReadsAndStopGoOn(t *testing.T) {
 		t.Fatalf("a member that lived was ended: %v", kept[1].Err())
 	default:
 	}
-	c.Eventually("health", func() bool {
-		_, out, _ := c.Muster("ps", "kept")
-		return regexp.MustCompile(`(?m)^1 +Alive`).MatchString(out)
-	})
+	c.shows(`(?m)^1 +Alive`, "ps", "kept")
 	c.Eventually("no unfinished snapshot", func() bool {
 		leftovers, err := filepath.Glob(filepath.Join(dir, "*", "snapshots", "*.tmp"))
 		return err == nil && len(leftovers) == 0
@@ -239,8 +232,7 @@ func diskHangs(t *testing.T, asked bool) {
 		}
 		c.WaitReady()
 	}
-	code, _, errs := c.Muster("world", "create", "before", "--procs", "2")
-	require.Zero(t, code, errs)
+	c.succeeds("world", "create", "before", "--procs", "2")
 
 	thawed := false
 	thaw := func() {
@@ -252,8 +244,7 @@ func diskHangs(t *testing.T, asked bool) {
 	t.Cleanup(thaw)
 	run("fsfreeze", "--freeze", dir)
 	frozen := time.Now()
-	code, _, errs = c.Muster("world", "create", "during", "--procs", "2", "--timeout", "20s")
-	require.Zero(t, code, errs)
+	c.succeeds("world", "create", "during", "--procs", "2", "--timeout", "20s")
 	t.Logf("a world was created %v after the disk began to hang", time.Since(frozen))
 	require.EqualValues(t, 1, leader.metric("muster_node_disk_fence"))
 	_, out, _ := leader.Muster("status", "--local")
@@ -273,7 +264,6 @@ func diskHangs(t *testing.T, asked bool) {
 	c.WaitReady()
 	c.RequireConverged()
 	for _, world := range []string{"before", "during"} {
-		code, _, errs = c.Muster("world", "get", world)
-		require.Zero(t, code, errs)
+		c.succeeds("world", "get", world)
 	}
 }

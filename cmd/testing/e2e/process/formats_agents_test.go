@@ -66,7 +66,8 @@ func openAgentArchive(t *testing.T, dir string) agentArchive {
 	reserveArchivedAddresses(t)
 	secret := filepath.Join(dir, "secret")
 	c := planned(t, client.Config{SecretFile: secret}, cluster.Plan{
-		Size: 3, Dir: dir, Addresses: archivedAddresses, Flags: []string{"--secret-file", secret, "--lease", "10m", "--delivery-timeout", "10m"},
+		Size: 3, Dir: dir, Addresses: archivedAddresses,
+		Flags: []string{"--secret-file", secret, "--lease", "10m", "--delivery-timeout", "10m"},
 	})
 	return agentArchive{c, dir}
 }

@@ -160,8 +160,7 @@ func TestJobFiles_DaskCompletesWithItsDriver(t *testing.T) {
 	c.joined(a, b)
 	s := shell{t, c.Addresses(), t.TempDir(), []string{"PYTHON=" + python, "DASK_TEMPORARY_DIRECTORY=" + t.TempDir()}}
 	name := s.submit("-f", file)
-	code, _, errs := c.Muster("job", "wait", name, "--timeout", "5m")
-	require.Zero(t, code, errs)
+	c.succeeds("job", "wait", name, "--timeout", "5m")
 	require.Contains(t, c.must("logs", name+"-driver-0/0"), "the sum is 332833500, from 2 workers")
 	require.NotContains(t, c.must("world", "list"), name)
 }

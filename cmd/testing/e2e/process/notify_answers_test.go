@@ -74,11 +74,9 @@ func TestNotify_Signed(t *testing.T) {
 	require.EqualValues(t, 1, ends.Load())
 
 	c := OneServer(t)
-	code, out, errs := c.Muster("secret", "webhook", receiver.URL)
-	require.Zero(t, code, errs)
+	out := c.succeeds("secret", "webhook", receiver.URL)
 	useKey(out)
-	code, _, errs = c.Muster("cluster", "set", "notify-allow=127.0.0.1", "notify="+receiver.URL)
-	require.Zero(t, code, errs)
+	c.succeeds("cluster", "set", "notify-allow=127.0.0.1", "notify="+receiver.URL)
 	c.Eventually("the post", func() bool { return ends.Load() == 2 })
 	c.refuses(`notify-allow does not allow posts to "127.0.0.2"`, "world", "create", "w", "--procs", "1", "--notify", "http://127.0.0.2/")
 }

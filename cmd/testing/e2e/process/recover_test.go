@@ -58,8 +58,7 @@ func TestTwoDisksLost(t *testing.T) {
 		return strings.Contains(string(metrics), `muster_proposals_refused_total{reason="restoring"}`) &&
 			!strings.Contains(string(metrics), `muster_proposals_refused_total{reason="restoring"} 0`)
 	})
-	code, _, errs = c.Muster("state", "restore", file, "--yes")
-	require.Zero(t, code, errs)
+	c.succeeds("state", "restore", file, "--yes")
 	c.wait(t, 0, "w", "live")
 	c.RequireConverged()
 	require.Equal(t, [4]int{1, 1}, lines(dir, "begun"), "the programs were started again")

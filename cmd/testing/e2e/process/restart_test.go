@@ -36,8 +36,7 @@ func TestRestart_OfProgramsThatEndSlowly(t *testing.T) {
 	dir := c.create(t, "w", 4, slowly, "--grace", "20s")
 	restart := func() {
 		t.Helper()
-		code, _, errs := c.Muster("world", "restart", "w", "--all")
-		require.Zero(t, code, errs)
+		c.succeeds("world", "restart", "w", "--all")
 	}
 	begun := func(want [4]int) {
 		t.Helper()
@@ -57,8 +56,7 @@ func TestRestart_OfProgramsThatEndSlowly(t *testing.T) {
 	require.Equal(t, [4]int{2, 2, 2, 2}, lines(dir, "ended"))
 	c.wait(t, 0, "w", "live")
 
-	code, _, errs := c.Muster("world", "stop", "w", "--wait", "--grace", "20s", "--timeout", "30s")
-	require.Zero(t, code, errs)
+	c.succeeds("world", "stop", "w", "--wait", "--grace", "20s", "--timeout", "30s")
 	require.Equal(t, [4]int{3, 3, 3, 3}, lines(dir, "begun"))
 	require.Equal(t, [4]int{3, 3, 3, 3}, lines(dir, "ended"))
 	require.NoFileExists(t, filepath.Join(dir, "overlap"), "two runs of a rank at once")

@@ -267,10 +267,7 @@ func TestRun_Again(t *testing.T) {
 		c.Eventually("output", func() bool { return strings.Count(n.Log(), "ready") == 2 })
 	}
 	nodes[0].Signal(syscall.SIGINT)
-	c.Eventually("the world to be stopping", func() bool {
-		_, out, _ := c.Muster("world", "get", "job")
-		return strings.Contains(out, "Stopping")
-	})
+	c.shows("Stopping", "world", "get", "job")
 	touch(t, dir, "seen")
 	for _, n := range run(t, "exit 0", "--replace") {
 		require.Zero(t, n.Ended(), n.Log())
@@ -295,8 +292,7 @@ func TestRun_StateWasRestored(t *testing.T) {
 	t.Parallel()
 	c := OneServer(t)
 	file := filepath.Join(t.TempDir(), "state")
-	code, _, errs := c.Muster("state", "save", file)
-	require.Zero(t, code, errs)
+	c.succeeds("state", "save", file)
 	dir := c.create(t, "served", 2, "echo $$ > $DIR/$RANK.parent; exec sleep 1000")
 	host, _ := startHost(t, c, "leaves", "--world", "served")
 	c.create(t, "stays", 2, "exec sleep 1000")
@@ -312,8 +308,7 @@ func TestRun_StateWasRestored(t *testing.T) {
 		_, out, _ := c.Muster("hosts")
 		return strings.Contains(out, "only early") && strings.Contains(ended[1].Log(), "ready")
 	})
-	code, _, errs = c.Muster("state", "restore", file, "--yes")
-	require.Zero(t, code, errs)
+	c.succeeds("state", "restore", file, "--yes")
 	for _, p := range ended {
 		require.Equal(t, 1, p.Ended(), p.Log())
 		require.Contains(t, p.Log(), "is gone: a restored state or a new cluster does not have it")

@@ -22,14 +22,6 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// succeeds runs a verb that must succeed, and returns its output.
-func (c *Cluster) succeeds(args ...string) string {
-	c.t.Helper()
-	code, out, errs := c.Muster(args...)
-	require.Zero(c.t, code, "%s%s", out, errs)
-	return out
-}
-
 // onTerminal runs a verb on a terminal, at which the user types a line.
 func (c *Cluster) onTerminal(typed string, args ...string) (code int, shown string) {
 	c.t.Helper()

@@ -95,10 +95,7 @@ func TestTTL_CountsWhileServersAreDown(t *testing.T) {
 		s.Kill()
 	}
 	<-ended // the calendar itself is under test
-	for _, s := range c.Servers {
-		s.Start()
-	}
-	c.WaitReady()
+	c.startAll()
 	guest, err := client.New(client.Config{Servers: strings.Split(c.Addresses(), ","), Token: token})
 	require.NoError(t, err)
 	defer guest.Close()
