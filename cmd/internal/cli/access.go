@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	"muster/fsm"
@@ -76,16 +77,15 @@ a team may set it, or invite such an identity again. A new Unix user ends the pr
 			})
 		},
 	}
-	flags := cmd.Flags()
-	flags.StringVar(&role, "role", "", "rights of the identity: operator, user, reader, host or proc")
-	flags.StringVar(&req.Grant.UnixUser, "unix-user", "", "Unix user that runs its programs (default: unchanged; for a new identity none)")
-	flags.BoolVar(&req.NoUnixUser, "no-unix-user", false, "remove the Unix user of the identity; its present worlds keep that user")
-	flags.StringVar(&req.Grant.Team, "team", "", "team of the identity (default: yours)")
-	flags.StringVar(&req.Grant.World, "world", "", "with the role proc, the only world that it may join")
-	flags.DurationVar(&ttl, "ttl", 0, "lifetime of the identity, by the calendar (default: unchanged, or for a new one unlimited)")
-	flags.Uint32Var(&req.Uses, "uses", 1, "number of machines that may use the invitation; each becomes NAME/MACHINE")
-	flags.BoolVar(&lasting, "lasting", false, "print a token for MUSTER_TOKEN instead, for callers without a persistent disk")
-	flags.StringVar(&req.Certificate, "certificate", "", "URI name of a certificate of --client-ca that proves the identity instead")
+	flagdef.Choice(cmd, &role, "role", "", "rights of the identity: operator, user, reader, host or proc")
+	flagdef.Text(cmd, &req.Grant.UnixUser, "unix-user", "", "Unix user that runs its programs (default: unchanged; for a new identity none)")
+	flagdef.Bool(cmd, &req.NoUnixUser, "no-unix-user", false, "remove the Unix user of the identity; its present worlds keep that user")
+	flagdef.Text(cmd, &req.Grant.Team, "team", "", "team of the identity (default: yours)")
+	flagdef.Text(cmd, &req.Grant.World, "world", "", "with the role proc, the only world that it may join")
+	flagdef.Duration(cmd, &ttl, "ttl", 0, "lifetime of the identity, by the calendar (default: unchanged, or for a new one unlimited)")
+	flagdef.Uint32(cmd, &req.Uses, "uses", 1, "number of machines that may use the invitation; each becomes NAME/MACHINE")
+	flagdef.Bool(cmd, &lasting, "lasting", false, "print a token for MUSTER_TOKEN instead, for callers without a persistent disk")
+	flagdef.Text(cmd, &req.Certificate, "certificate", "", "URI name of a certificate of --client-ca that proves the identity instead")
 	return cmd
 }
 
@@ -172,7 +172,7 @@ nodes. Their hosts count as lost, and leave the pool.`,
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&req.AllBelow, "all-below", false, "also revoke the identities that it has invited, directly or through others")
+	flagdef.Bool(cmd, &req.AllBelow, "all-below", false, "also revoke the identities that it has invited, directly or through others")
 	return cmd
 }
 

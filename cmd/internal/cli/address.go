@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
@@ -57,8 +58,8 @@ never run again, and with 4 after --timeout.`,
 			})
 		},
 	}
-	cmd.Flags().StringVar(&job, "job", "", "name of the job (default: MUSTER_JOB)")
-	cmd.Flags().BoolVar(&withPort, "port", false, "print ADDRESS:PORT, with the MASTER_PORT of the replica")
+	flagdef.Text(cmd, &job, "job", "", "name of the job (default: MUSTER_JOB)")
+	flagdef.Bool(cmd, &withPort, "port", false, "print ADDRESS:PORT, with the MASTER_PORT of the replica")
 	return cmd
 }
 

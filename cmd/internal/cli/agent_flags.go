@@ -9,8 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spf13/pflag"
+	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/host/agent"
 	"muster/cmd/internal/parse"
 	"muster/transport/input"
@@ -23,12 +24,13 @@ type agentFlags struct {
 	grace                                  time.Duration
 }
 
-func (f *agentFlags) register(flags *pflag.FlagSet, logLevel, graceUsage string) {
-	flags.StringVar(&f.advertise, "advertise", "", "host name or IP address of this machine for ranks on others, without a port (default: the address that reaches the servers)")
-	flags.StringVar(&f.portRange, "port-range", defaultPorts, "ports from which rank 0 gets its MASTER_PORT")
-	flags.DurationVar(&f.grace, "grace", 0, graceUsage)
-	flags.Int64Var(&f.logBytes, "log-bytes", defaultLogBytes, "size at which the log of a rank is rotated; one older file is kept")
-	flags.StringVar(&f.logLevel, "log-level", logLevel, logLevelUsage)
+func (f *agentFlags) register(cmd *cobra.Command, logLevel, graceUsage string) {
+	flagdef.Text(cmd, &f.advertise, "advertise", "",
+		"host name or IP address of this machine for ranks on others, without a port (default: the address that reaches the servers)")
+	flagdef.TextOf(parse.ReadPorts)(cmd, &f.portRange, "port-range", defaultPorts, "ports from which rank 0 gets its MASTER_PORT")
+	flagdef.Duration(cmd, &f.grace, "grace", 0, graceUsage)
+	flagdef.Size(cmd, &f.logBytes, "log-bytes", defaultLogBytes, "size at which the log of a rank is rotated; one older file is kept")
+	flagdef.TextOf(readLogLevel)(cmd, &f.logLevel, "log-level", logLevel, logLevelUsage)
 }
 
 const (

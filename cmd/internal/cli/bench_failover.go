@@ -12,6 +12,7 @@ import (
 
 	"muster/cmd/internal/bench/failover"
 	"muster/cmd/internal/bench/load"
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 )
@@ -55,8 +56,8 @@ healthy member expired. Mode "partition" needs root, because it creates network 
 			return r.Err()
 		},
 	}
-	cmd.Flags().StringVar(&cfg.Mode, "mode", "kill", "way to replace the leader: "+modes)
-	cmd.Flags().IntVar(&cfg.Trials, "trials", 10, "number of trials")
+	flagdef.Choice(cmd, &cfg.Mode, "mode", "kill", "way to replace the leader: "+modes)
+	flagdef.Int(cmd, &cfg.Trials, "trials", 10, "number of trials")
 	return cmd
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"muster/cmd/internal/bench/load"
 	"muster/cmd/internal/bench/members"
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 )
 
@@ -27,7 +28,7 @@ which a majority of the nodes stores. The members join a new world, which is rem
 			return c.benchCluster(cmd, callers, "joins", (*members.Client).Joins)
 		},
 	}
-	cmd.Flags().IntVar(&callers.Number, "callers", 256, "number of concurrent requests")
-	cmd.Flags().DurationVar(&callers.Duration, "duration", 10*time.Second, durationUsage)
+	flagdef.Int(cmd, &callers.Number, "callers", 256, "number of concurrent requests")
+	flagdef.Duration(cmd, &callers.Duration, "duration", 10*time.Second, durationUsage)
 	return cmd
 }

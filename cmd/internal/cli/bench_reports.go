@@ -8,6 +8,7 @@ import (
 
 	"muster/cmd/internal/bench/load"
 	"muster/cmd/internal/bench/members"
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 )
 
@@ -36,9 +37,9 @@ members join a new world, which is removed afterwards.`,
 			return c.benchCluster(cmd, callers, "reports", members.Reports(procs, perMessage))
 		},
 	}
-	cmd.Flags().IntVar(&callers.Number, "sessions", 256, "number of concurrent sessions")
-	cmd.Flags().IntVar(&procs, "procs", 64,
+	flagdef.Int(cmd, &callers.Number, "sessions", 256, "number of concurrent sessions")
+	flagdef.Int(cmd, &procs, "procs", 64,
 		"number of members per session; unlike in 'muster world create', not the total")
-	cmd.Flags().DurationVar(&callers.Duration, "duration", 10*time.Second, durationUsage)
+	flagdef.Duration(cmd, &callers.Duration, "duration", 10*time.Second, durationUsage)
 	return cmd
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
@@ -61,7 +62,7 @@ It waits for at most 5 minutes, unless you give --timeout. If it is interrupted,
 			return c.removeNode(cmd, args[0], successor)
 		},
 	}
-	cmd.Flags().StringVar(&successor, "with", "", "name of the new node")
+	flagdef.Text(cmd, &successor, "with", "", "name of the new node")
 	return cmd
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/host/agent"
 	"muster/cmd/internal/node"
@@ -53,17 +54,16 @@ func newDev(c *cli) *cobra.Command {
 			return f.run(cmd.Context(), access, cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}
-	flags := cmd.Flags()
-	flags.IntVar(&f.port, "port", 7380, "port of the first node; the others use the next two; 0 picks free ports")
-	flags.StringVar(&f.dataDir, "data-dir", "", "data directory (default: none, data is kept in memory)")
-	flags.StringVar(&f.logDir, "log-dir", filepath.Join(defaultStateDir(os.Getuid()), "logs"), "directory for the output of ranks")
-	describeDefault(flags, "log-dir", "logs in the default --state-dir of 'muster host'")
-	f.logBound.register(flags)
-	flags.StringVar(&f.logLevel, "log-level", "error", logLevelUsage)
-	flags.BoolVar(&f.openMetrics, "open-metrics", false, openMetricsUsage)
-	flags.DurationVar(&f.electionTimeout, "election-timeout", node.Profiles[0].Timeout,
+	flagdef.Int(cmd, &f.port, "port", 7380, "port of the first node; the others use the next two; 0 picks free ports")
+	flagdef.Directory(cmd, &f.dataDir, "data-dir", "", "data directory (default: none, data is kept in memory)")
+	flagdef.Directory(cmd, &f.logDir, "log-dir", filepath.Join(defaultStateDir(os.Getuid()), "logs"), "directory for the output of ranks")
+	describeDefault(cmd, "log-dir", "logs in the default --state-dir of 'muster host'")
+	f.logBound.register(cmd)
+	flagdef.TextOf(readLogLevel)(cmd, &f.logLevel, "log-level", "error", logLevelUsage)
+	flagdef.Bool(cmd, &f.openMetrics, "open-metrics", false, openMetricsUsage)
+	flagdef.Duration(cmd, &f.electionTimeout, "election-timeout", node.Profiles[0].Timeout,
 		"silence of the leader before an election; raise it on a busy machine")
-	f.settings.register(flags)
+	f.settings.register(cmd)
 	return cmd
 }
 

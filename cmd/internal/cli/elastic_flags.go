@@ -3,8 +3,9 @@ package cli
 import (
 	"time"
 
-	"github.com/spf13/pflag"
+	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -16,9 +17,9 @@ type elasticFlags struct {
 	set func(flag string) bool
 }
 
-func (f *elasticFlags) register(flags *pflag.FlagSet) {
-	f.set = flags.Changed
-	flags.DurationVar(&f.growAfter, "grow-after", 0,
+func (f *elasticFlags) register(cmd *cobra.Command) {
+	f.set = cmd.Flags().Changed
+	flagdef.Duration(cmd, &f.growAfter, "grow-after", 0,
 		"time that a job with a range of sizes runs before it restarts to grow, if it reports no saves (default: 10m)")
 }
 

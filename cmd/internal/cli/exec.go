@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
@@ -57,12 +58,11 @@ Muster's own errors begin with "muster:". --timeout limits the start and, if giv
 			})
 		},
 	}
-	flags := cmd.Flags()
-	flags.BoolVarP(&f.tty, "tty", "t", false, "give the command a terminal, which follows the size of this one")
-	flags.BoolVarP(&f.stdin, "stdin", "i", true, "pass the standard input on; with --stdin=false the command gets none")
-	flags.BoolVar(&f.start.All, "all", false,
+	flagdef.Bool(cmd, &f.tty, "tty,t", false, "give the command a terminal, which follows the size of this one")
+	flagdef.Bool(cmd, &f.stdin, "stdin,i", true, "pass the standard input on; with --stdin=false the command gets none")
+	flagdef.Bool(cmd, &f.start.All, "all", false,
 		"run it beside each rank that has not completed, without input, and print the rank before each line")
-	flags.Uint32Var(&f.start.Parallel, "parallel", 32, "with --all, number of commands at a time")
+	flagdef.Uint32(cmd, &f.start.Parallel, "parallel", 32, "with --all, number of commands at a time")
 	return cmd
 }
 

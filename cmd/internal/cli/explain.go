@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
@@ -45,7 +46,7 @@ func newExplain(c *cli) *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&stale, "stale", false, staleUsage)
+	flagdef.Bool(cmd, &stale, "stale", false, staleUsage)
 	return cmd
 }
 

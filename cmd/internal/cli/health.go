@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 )
@@ -24,7 +25,7 @@ func newHealth(c *cli) *cobra.Command {
 no credential. A supervisor may restart a server that fails the check, but not one that only fails
 --ready: that also happens when the other servers are down.`,
 		Example: "  muster health\n  muster health --ready 127.0.0.1:7381",
-		Args:    cobra.MaximumNArgs(1),
+		Args:    flagdef.Arguments(parse.ReadServer, cobra.MaximumNArgs(1)),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			address, path := cmp.Or(cmp.Or(args...), defaultServer), "/healthz"
 			if _, _, err := net.SplitHostPort(address); err != nil || cmd.Flags().Changed("servers") {
@@ -39,7 +40,7 @@ no credential. A supervisor may restart a server that fails the check, but not o
 			return c.printer(cmd).Value(map[string]bool{"ok": true}, func(t *render.Buffer) { t.Line("ok") })
 		},
 	}
-	cmd.Flags().BoolVar(&ready, "ready", false, "also require that the server is in its cluster and knows a leader")
+	flagdef.Bool(cmd, &ready, "ready", false, "also require that the server is in its cluster and knows a leader")
 	return cmd
 }
 

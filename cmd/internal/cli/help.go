@@ -1,9 +1,6 @@
 package cli
 
-import (
-	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
-)
+import "github.com/spf13/cobra"
 
 // addSection adds commands to root, under a heading of its help.
 func addSection(root *cobra.Command, title string, commands ...*cobra.Command) {
@@ -19,6 +16,6 @@ const defaultInWords = "default"
 
 // describeDefault gives the manual words for a default that depends on the machine. The help still
 // prints the value.
-func describeDefault(flags *pflag.FlagSet, name, words string) {
-	flags.Lookup(name).Annotations = map[string][]string{defaultInWords: {words}}
+func describeDefault(cmd *cobra.Command, name, words string) {
+	cmd.Flags().Lookup(name).Annotations = map[string][]string{defaultInWords: {words}}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/host/agent"
 	"muster/cmd/internal/parse"
@@ -79,35 +80,40 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 			return f.run(cmd.Context(), c, cmd.InOrStdin(), cmd.ErrOrStderr())
 		},
 	}
-	flags := cmd.Flags()
-	flags.StringArrayVar(&f.worlds, "world", nil, "run ranks of this world only; may be repeated (default: all worlds)")
-	flags.StringVar(&f.login, "login", "", "invitation of 'muster access add', its file, or -; needed once, since the agent keeps its token in --state-dir")
-	flags.StringVar(&f.user, "user", "", "user that programs run as, by name or as UID:GID,GID…, for an agent of root (default: that of the agent)")
-	flags.Uint32Var(&f.slots, "slots", 0, "number of ranks to run at once (default: that of the devices, else of the processors; with --world, no limit)")
-	flags.StringVar(&f.devices, "devices", "auto", "devices to give to ranks, such as 0-3 or 0,2, or none; "+
+	flagdef.Names(cmd, &f.worlds, "world", nil, "run ranks of this world only; may be repeated (default: all worlds)")
+	flagdef.Path(cmd, &f.login, "login", "",
+		"invitation of 'muster access add', its file, or -; needed once, since the agent keeps its token in --state-dir")
+	flagdef.Text(cmd, &f.user, "user", "",
+		"user that programs run as, by name or as UID:GID,GID…, for an agent of root (default: that of the agent)")
+	flagdef.Uint32(cmd, &f.slots, "slots", 0,
+		"number of ranks to run at once (default: that of the devices, else of the processors; with --world, no limit)")
+	flagdef.ListOf(parse.ReadDevices)(cmd, &f.devices, "devices", "auto", "devices to give to ranks, such as 0-3 or 0,2, or none; "+
 		"auto takes those in CUDA_VISIBLE_DEVICES, else all of NVIDIA's or AMD's")
-	flags.Var(&f.cpus, "cpus", "processors to offer to worlds with --cpus "+
+	cmd.Flags().Var(&f.cpus, "cpus", "processors to offer to worlds with --cpus "+
 		"(default: those of the machine or container; without --world, one less if it has more than 16)")
-	flags.Var(&f.memory, "memory", "memory to offer to worlds with --memory, such as 500G "+
+	cmd.Flags().Var(&f.memory, "memory", "memory to offer to worlds with --memory, such as 500G "+
 		"(default: that of the machine or container; without --world, less 5 % and at least 256M)")
-	flags.StringVar(&f.check, "check", "", "shell command that must succeed before ranks are started; if it fails, the host is cordoned")
-	flags.BoolVar(&f.stay, "stay", false, "with --world, wait until an ended world is created again")
-	flags.StringVar(&f.stateDir, "state-dir", defaultStateDir(os.Getuid()), "directory for the agent's identity and running ranks; one for each agent of a machine")
-	describeDefault(flags, "state-dir",
+	flagdef.Text(cmd, &f.check, "check", "", "shell command that must succeed before ranks are started; if it fails, the host is cordoned")
+	flagdef.Bool(cmd, &f.stay, "stay", false, "with --world, wait until an ended world is created again")
+	flagdef.Directory(cmd, &f.stateDir, "state-dir", defaultStateDir(os.Getuid()),
+		"directory for the agent's identity and running ranks; one for each agent of a machine")
+	describeDefault(cmd, "state-dir",
 		"/var/lib/muster/host for root, else muster/host in XDG_STATE_HOME or ~/.local/state")
-	flags.StringVar(&f.logDir, "log-dir", "", "directory for the output of ranks (default: STATE-DIR/logs)")
-	f.logBound.register(flags)
-	flags.StringVar(&f.uploadDir, "upload-dir", "", "directory on a local disk for the uploads of worlds "+
+	flagdef.Directory(cmd, &f.logDir, "log-dir", "", "directory for the output of ranks (default: STATE-DIR/logs)")
+	f.logBound.register(cmd)
+	flagdef.Directory(cmd, &f.uploadDir, "upload-dir", "", "directory on a local disk for the uploads of worlds "+
 		"(default: STATE-DIR, and /var/lib for programs of other users)")
-	f.limits.register(flags)
-	flags.DurationVar(&f.keep, "keep", 2*time.Minute, "time that ranks run on without an agent before they are stopped")
-	flags.StringVar(&f.machine, "machine", "", "name of this host, which no other one has (default: the host name of the machine)")
-	flags.StringArrayVar(&f.labels, "label", nil, "label key=value of this host; may be repeated")
-	flags.BoolVar(&f.takeOver, "take-over", false, "take the name of this host even if another agent still holds it")
-	flags.BoolVar(&f.noExec, "no-exec", false, "refuse the commands of 'muster exec'")
-	flags.StringVar(&f.orphan, "orphan", "cluster", "policy for ranks when no leader can be reached: cluster (use the cluster's settings), continue, or stop")
-	flags.DurationVar(&f.orphanTimeout, "orphan-timeout", 2*time.Minute, "time after the end of the lease until --orphan stop takes effect")
-	f.register(flags, "info", "time for ranks to exit when this agent stops them by itself, as after SIGTERM; "+
+	f.limits.register(cmd)
+	flagdef.Duration(cmd, &f.keep, "keep", 2*time.Minute, "time that ranks run on without an agent before they are stopped")
+	flagdef.Text(cmd, &f.machine, "machine", "", "name of this host, which no other one has (default: the host name of the machine)")
+	flagdef.Labels(cmd, &f.labels, "label", nil, "label key=value of this host; may be repeated")
+	flagdef.Bool(cmd, &f.takeOver, "take-over", false, "take the name of this host even if another agent still holds it")
+	flagdef.Bool(cmd, &f.noExec, "no-exec", false, "refuse the commands of 'muster exec'")
+	flagdef.Choice(cmd, &f.orphan, "orphan", "cluster",
+		"policy for ranks when no leader can be reached: cluster (use the cluster's settings), continue, or stop")
+	flagdef.Duration(cmd, &f.orphanTimeout, "orphan-timeout", 2*time.Minute,
+		"time after the end of the lease until --orphan stop takes effect")
+	f.register(cmd, "info", "time for ranks to exit when this agent stops them by itself, as after SIGTERM; "+
 		"unlike --grace of a world, it does not apply to stops by the cluster (default: the world's)")
 	return cmd
 }

@@ -4,8 +4,9 @@ import (
 	"cmp"
 	"os"
 
-	"github.com/spf13/pflag"
+	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/host/agent"
 	"muster/cmd/internal/parse"
 	"muster/fsm"
@@ -17,11 +18,11 @@ type confinementFlags struct {
 	processes uint32
 }
 
-func (f *confinementFlags) register(flags *pflag.FlagSet) {
-	flags.StringVar(&f.cgroups, "cgroups", cmp.Or(os.Getenv("MUSTER_CGROUPS"), "auto"),
+func (f *confinementFlags) register(cmd *cobra.Command) {
+	flagdef.Choice(cmd, &f.cgroups, "cgroups", cmp.Or(os.Getenv("MUSTER_CGROUPS"), "auto"),
 		"use of control groups, which enforce the limits of ranks: auto (where the agent may), "+
 			"delegated (also in a group of cgroup 2 that systemd has not marked as the agent's own), or off; or set MUSTER_CGROUPS")
-	flags.Uint32Var(&f.processes, "max-processes", 0, "number of processes and threads that a rank may have if its world gives none "+
+	flagdef.Uint32(cmd, &f.processes, "max-processes", 0, "number of processes and threads that a rank may have if its world gives none "+
 		"(default: a quarter of what the machine allows)")
 }
 

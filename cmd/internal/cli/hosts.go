@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	"muster/fsm"
@@ -42,8 +43,8 @@ func newHosts(c *cli) *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().StringVar(&contains, "contains", "", "text that the names of the hosts must contain")
-	cmd.Flags().BoolVar(&stale, "stale", false, staleUsage)
+	flagdef.Text(cmd, &contains, "contains", "", "text that the names of the hosts must contain")
+	flagdef.Bool(cmd, &stale, "stale", false, staleUsage)
 	return cmd
 }
 
@@ -75,11 +76,11 @@ stopped as a whole, also on its other hosts.
 
 The command waits until nothing runs on the host, without a time limit unless --timeout is given.`
 		cmd.Example += ` --grace 5m --reason "new disk"`
-		cmd.Flags().DurationVar(&grace, "grace", 0, "time for each proc to exit before it is killed (default: the world's)")
-		cmd.Flags().BoolVar(&noWait, "no-wait", false, "return without waiting for the ranks to end")
+		flagdef.Duration(cmd, &grace, "grace", 0, "time for each proc to exit before it is killed (default: the world's)")
+		flagdef.Bool(cmd, &noWait, "no-wait", false, "return without waiting for the ranks to end")
 	}
 	if verb != "uncordon" {
-		cmd.Flags().StringVar(&req.Reason, "reason", "", "reason to show to people")
+		flagdef.Text(cmd, &req.Reason, "reason", "", "reason to show to people")
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if grace < 0 {

@@ -1,33 +1,17 @@
 package cli
 
 import (
+	"errors"
+	"fmt"
 	"os"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
-	"muster/cmd/internal/parse"
 	"muster/transport/input"
 )
-
-// readArguments replaces the arguments that are paths or addresses by their clean forms.
-func readArguments(cmd *cobra.Command, args []string) (err error) {
-	var read parse.Reader
-	switch path := cmd.CommandPath(); {
-	case path == "muster login" || strings.HasPrefix(path, "muster state "):
-		read = parse.ReadPath
-	case path == "muster health":
-		read = parse.ReadServer
-	}
-	for i, arg := range args {
-		var warning string
-		if args[i], warning, err = readText("the argument", arg, read); err != nil {
-			return parse.Usagef("%q: %w", arg, err)
-		}
-		warn(cmd.ErrOrStderr(), warning)
-	}
-	return nil
-}
 
 // expandDirectoryVariables replaces ~ in the variables from which default paths follow, also for
 // the programs that this process starts.
@@ -37,4 +21,25 @@ func expandDirectoryVariables() {
 			_ = os.Setenv(name, path)
 		}
 	}
+}
+
+// explainFlagError rewrites the error of a boolean that cobra adds by itself, such as --help.
+func explainFlagError(_ *cobra.Command, err error) error {
+	invalid, ok := errors.AsType[*pflag.InvalidValueError](err)
+	if _, ofStrconv := errors.AsType[*strconv.NumError](err); ok && ofStrconv && invalid.GetFlag().Value.Type() == "bool" {
+		return fmt.Errorf("--%s takes no value", invalid.GetFlag().Name)
+	}
+	return err
+}
+
+// booleanHint returns advice if a boolean flag has its value as the next argument, where pflag does
+// not look for it.
+func booleanHint(cmd *cobra.Command, args []string) string {
+	for i := 0; i+1 < len(args) && args[i] != "--"; i++ {
+		name, isFlag := strings.CutPrefix(args[i], "--")
+		if _, err := input.Bool(args[i+1]); isFlag && err == nil && cmd.Flag(name) != nil && cmd.Flag(name).Value.Type() == "bool" {
+			return fmt.Sprintf("A boolean flag takes its value after an equals sign: --%s=%s.\n", name, args[i+1])
+		}
+	}
+	return ""
 }

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"encoding/json"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -14,6 +15,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
+
+	"muster/cmd/internal/parse"
 )
 
 // eachFlag calls visit with every flag of every command.
@@ -28,6 +31,14 @@ func eachFlag(visit func(cmd *cobra.Command, flag *pflag.Flag)) {
 		}
 	}
 	walk(root)
+}
+
+func TestFlags_DeclareTheirParsers(t *testing.T) {
+	t.Parallel()
+	eachFlag(func(cmd *cobra.Command, flag *pflag.Flag) {
+		assert.NotContains(t, fmt.Sprintf("%T", flag.Value), "pflag.", "declare %s --%s with package flagdef", cmd.CommandPath(), flag.Name)
+		assert.IsNotType(t, &parse.CountRange{}, flag.Value, "declare %s --%s with flagdef.CountRange", cmd.CommandPath(), flag.Name)
+	})
 }
 
 func TestFlags_ErrorsAreOurOwn(t *testing.T) {
@@ -45,7 +56,7 @@ func TestFlags_ErrorsAreOurOwn(t *testing.T) {
 }
 
 // The type and the help of a flag show what it takes, so this also finds a new flag that
-// input_flags.go does not know.
+// is declared with the wrong kind.
 func TestFlags_AcceptOrdinaryForms(t *testing.T) {
 	t.Parallel()
 	choices := regexp.MustCompile(`: ([a-z]+)(?: \([^)]*\))?(?:,? or |, [a-z]+(?:,| or| \())`)
@@ -77,7 +88,7 @@ func TestFlags_AcceptOrdinaryForms(t *testing.T) {
 func TestFlags_HelpOmitsEmptyDefaults(t *testing.T) {
 	t.Parallel()
 	eachFlag(func(cmd *cobra.Command, flag *pflag.Flag) {
-		if _, isRead := flag.Value.(*readValue); isRead {
+		if strings.HasPrefix(fmt.Sprintf("%T", flag.Value), "*flagdef.") {
 			one := pflag.NewFlagSet("", pflag.ContinueOnError)
 			one.AddFlag(flag)
 			assert.NotRegexp(t, `\(default (0s|0|false|""|\[\])\)`, one.FlagUsages(), cmd.CommandPath())

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
@@ -57,7 +58,7 @@ Otherwise it creates a single world, which 'muster world list' shows.`,
 	owners.register(cmd)
 	cmd.Flag("owner").Usage = "identity whose jobs to list (default: all)"
 	cmd.Flag("mine").Usage = "list only your own jobs"
-	cmd.Flags().BoolVar(&req.IncludeEnded, "ended", false, "include jobs that have ended")
+	flagdef.Bool(cmd, &req.IncludeEnded, "ended", false, "include jobs that have ended")
 	return cmd
 }
 
@@ -90,7 +91,7 @@ failed by their exit codes. The name of a world shows that world.`,
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&tasks, "tasks", false, "list each task of an array with its status and exit code instead")
+	flagdef.Bool(cmd, &tasks, "tasks", false, "list each task of an array with its status and exit code instead")
 	return cmd
 }
 

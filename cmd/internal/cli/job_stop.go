@@ -41,7 +41,7 @@ command returns as soon as the stop has begun, unless --wait is given. The name 
 			})
 		},
 	}
-	f.register(cmd.Flags())
+	f.register(cmd)
 	return cmd
 }
 

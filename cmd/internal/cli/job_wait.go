@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/launch"
 	"muster/cmd/internal/parse"
@@ -52,8 +53,8 @@ can no longer become true, and with 4 after --timeout.`,
 			})
 		},
 	}
-	cmd.Flags().StringVar(&until, "for", "completed", "condition to wait for: live, completed or ended")
-	cmd.Flags().Uint64Var(&generation, "generation", 0, "generation to wait for (default: the latest)")
+	flagdef.Choice(cmd, &until, "for", "completed", "condition to wait for: live, completed or ended")
+	flagdef.Uint64(cmd, &generation, "generation", 0, "generation to wait for (default: the latest)")
 	return cmd
 }
 

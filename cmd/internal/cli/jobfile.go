@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/fsm"
 	"muster/transport/smallfile"
@@ -170,17 +171,15 @@ func pairTexts(mapping parse.Value) (texts []string, err error) {
 			return nil, item.Errorf(`%s: a name has "="; write NAME: value, or a list of NAME=value`, mapping.Key)
 		case err != nil:
 			return nil, err
-		case mapping.Key == "export" && strings.Contains(text, ","):
+		case hasFlagForm(mapping.Key, flagdef.FormExports) && strings.Contains(text, ","):
 			return nil, item.Errorf("export %.80q: its value cannot have a comma; give it in env", item.Key)
-		case isLabelFlag(mapping.Key):
+		case hasFlagForm(mapping.Key, flagdef.FormLabels):
 			text = escapeLabel(text)
 		}
 		texts = append(texts, item.Key+"="+text)
 	}
 	return texts, nil
 }
-
-func isLabelFlag(name string) bool { return name == "label" || name == "on" }
 
 // escapeLabel keeps the value of a label from being split.
 func escapeLabel(value string) string { return strings.ReplaceAll(value, ",", `\,`) }

@@ -6,8 +6,10 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 )
 
@@ -40,7 +42,6 @@ var (
 	commandLineFlags = []string{"dry-run", "file", "wait"}
 	// wholeJobKeys are no defaults for roles. The key "after" of a role has another meaning.
 	wholeJobKeys = []string{"after", "after-any", "array", "export", "name", "primary", "replace", "roles"}
-	pairFlags    = []string{"env", "export", "label", "on"}
 )
 
 // topKeys returns the keys at the top of a job file. Each flag of submit is one.
@@ -52,12 +53,13 @@ var topKeys = sync.OnceValue(func() jobKeys {
 		"primary":      {form: formRepeated, usage: "roles whose completion completes the job (default: all)"},
 		"roles":        {form: formRoles, usage: "parts of the job, by their names (default: one role, main)"},
 	}
-	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	newSubmitFlags().register(flags)
+	cmd := &cobra.Command{}
+	flags := cmd.Flags()
+	newSubmitFlags().register(cmd)
 	flags.Lookup("on-failure").Usage = "action when a rank fails: stop or keep the other ranks of its replica, or restart-job (default: stop)"
 	flags.VisitAll(func(flag *pflag.Flag) {
 		if !flag.Hidden && !slices.Contains(commandLineFlags, flag.Name) {
-			keys[flag.Name] = jobKey{formOf(flag), flag.Usage, flag}
+			keys[flag.Name] = jobKey{keyForms[flagdef.FormOf(flag)], flag.Usage, flag}
 		}
 	})
 	return keys
@@ -73,16 +75,16 @@ var roleKeys = sync.OnceValue(func() jobKeys {
 	return keys
 })
 
-func formOf(flag *pflag.Flag) keyForm {
-	switch _, isRepeated := flag.Value.(pflag.SliceValue); {
-	case slices.Contains(pairFlags, flag.Name):
-		return formPairs
-	case isRepeated:
-		return formRepeated
-	case flag.Name == "shape" || slices.Contains(listFlags, flag.Name) && flag.Value.Type() == "string":
-		return formJoined
-	}
-	return formScalar
+// keyForms has the form of a key for that of its flag.
+var keyForms = map[flagdef.Form]keyForm{
+	flagdef.FormSingle: formScalar, flagdef.FormList: formJoined, flagdef.FormRepeated: formRepeated,
+	flagdef.FormLabels: formPairs, flagdef.FormVariable: formPairs, flagdef.FormExports: formPairs,
+}
+
+// hasFlagForm reports whether a key is a flag that was declared with a form.
+func hasFlagForm(key string, form flagdef.Form) bool {
+	flag := topKeys()[key].flag
+	return flag != nil && flagdef.FormOf(flag) == form
 }
 
 // foreignKeys maps the words of other schedulers to our keys, where the spelling would mislead.

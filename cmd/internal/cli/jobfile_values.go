@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 )
 
@@ -110,10 +111,10 @@ func addItems(flag string, defaults, items []string) []string {
 
 // singleItems splits the texts of a flag that may each have several items.
 func singleItems(flag string, texts []string) (items []string) {
-	if flag == "env" {
+	if hasFlagForm(flag, flagdef.FormVariable) {
 		return slices.Clone(texts)
 	}
-	if !isLabelFlag(flag) {
+	if !hasFlagForm(flag, flagdef.FormLabels) {
 		return parse.Items(strings.Join(texts, ","))
 	}
 	labels, err := parse.Labels(flag, texts)
@@ -130,8 +131,7 @@ func singleItems(flag string, texts []string) (items []string) {
 // code. Warnings go to log.
 func (values jobValues) asFlags(log io.Writer) (*submitFlags, *cobra.Command, error) {
 	f, cmd := newSubmitFlags(), &cobra.Command{Use: "submit"}
-	f.register(cmd.Flags())
-	addReaders(cmd)
+	f.register(cmd)
 	_ = cmd.Flags().Parse([]string{"--"}) // a program follows
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		value, flag := values[name], cmd.Flags().Lookup(name)

@@ -1,8 +1,9 @@
 package cli
 
 import (
-	"github.com/spf13/pflag"
+	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/host/agent"
 	"muster/cmd/internal/parse"
 )
@@ -10,8 +11,8 @@ import (
 // logBoundFlag is --log-dir-bytes of the commands that keep logs: host and dev.
 type logBoundFlag struct{ bytes int64 }
 
-func (f *logBoundFlag) register(flags *pflag.FlagSet) {
-	flags.Int64Var(&f.bytes, "log-dir-bytes", 0, "size of all logs in --log-dir beyond which the oldest ones of ended runs are deleted "+
+func (f *logBoundFlag) register(cmd *cobra.Command) {
+	flagdef.Size(cmd, &f.bytes, "log-dir-bytes", 0, "size of all logs in --log-dir beyond which the oldest ones of ended runs are deleted "+
 		"(default: a quarter of the file system, and no more than the logs leave free)")
 }
 

@@ -45,3 +45,10 @@ func newLogger(name, level string, out io.Writer) (hclog.Logger, error) {
 	}
 	return hclog.New(options), nil
 }
+
+func readLogLevel(text string) (clean, warning string, err error) {
+	if parse.Word(text) == "warning" {
+		text = "warn"
+	}
+	return parse.ReadWord(text)
+}

@@ -13,6 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
@@ -28,7 +30,7 @@ func newLogin(c *cli) *cobra.Command {
 		Long: `Log in with an invitation of 'muster access add'. This draws a token, and keeps it with the addresses
 of the servers in ~/.config/muster/logins. The last login is the default of later commands.`,
 		Example: "  muster login ann.invitation",
-		Args:    exactArgs("one invitation, its file, or -"),
+		Args:    flagdef.Arguments(parse.ReadPath, exactArgs("one invitation, its file, or -")),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			path := client.LoginsPath()
 			if path == "" {

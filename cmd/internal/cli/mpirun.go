@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/mpirun"
 	"muster/cmd/internal/parse"
@@ -15,10 +15,10 @@ import (
 )
 
 // registerStartup adds the flags that `world update` lacks, since a world keeps them.
-func (f *programFlags) registerStartup(flags *pflag.FlagSet) {
-	flags.BoolVar(&f.mpirun, "mpirun", false,
+func (f *programFlags) registerStartup(cmd *cobra.Command) {
+	flagdef.Bool(cmd, &f.mpirun, "mpirun", false,
 		"run the program only as rank 0, and hold the other ranks for the processes that Open MPI's mpirun starts from there")
-	flags.BoolVar(&f.jax, "jax", false, "set the variables with which jax.distributed.initialize() needs no arguments")
+	flagdef.Bool(cmd, &f.jax, "jax", false, "set the variables with which jax.distributed.initialize() needs no arguments")
 }
 
 // newMpirun returns the verbs of package mpirun. Their arguments pass unchanged.

@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -17,8 +18,8 @@ type ownerFlags struct {
 }
 
 func (f *ownerFlags) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.owner, "owner", "", "identity whose worlds to list (default: all)")
-	cmd.Flags().BoolVar(&f.mine, "mine", false, "list only your own worlds")
+	flagdef.Text(cmd, &f.owner, "owner", "", "identity whose worlds to list (default: all)")
+	flagdef.Bool(cmd, &f.mine, "mine", false, "list only your own worlds")
 }
 
 func (f *ownerFlags) check() error {

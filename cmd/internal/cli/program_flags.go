@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -23,16 +23,17 @@ type programFlags struct {
 	mpirun, jax  bool
 }
 
-func (f *programFlags) register(flags *pflag.FlagSet) {
-	flags.StringArrayVar(&f.env, "env", nil, "environment variable NAME=value for the program; may be repeated")
-	flags.StringArrayVar(&f.secrets, "secret-env", nil, "name of a variable of your environment that the program gets, and that is stored encrypted; may be repeated")
-	flags.StringVar(&f.cwd, "cwd", "", "working directory of the program (default: that of the host agent)")
-	flags.StringVar(&f.ready, "ready", "start", "event that makes a rank ready: start (of the program), or join (through the SDK)")
-	flags.Uint32Var(&f.devices, "devices", 0,
+func (f *programFlags) register(cmd *cobra.Command) {
+	flagdef.Variables(cmd, &f.env, "env", nil, "environment variable NAME=value for the program; may be repeated")
+	flagdef.Names(cmd, &f.secrets, "secret-env", nil,
+		"name of a variable of your environment that the program gets, and that is stored encrypted; may be repeated")
+	flagdef.TextOf(parse.ReadRemoteDirectory)(cmd, &f.cwd, "cwd", "", "working directory of the program (default: that of the host agent)")
+	flagdef.Choice(cmd, &f.ready, "ready", "start", "event that makes a rank ready: start (of the program), or join (through the SDK)")
+	flagdef.Uint32(cmd, &f.devices, "devices", 0,
 		"number of GPUs for each rank, which sees only its own in CUDA_VISIBLE_DEVICES; programs for torchrun need --gpus")
-	flags.Uint16Var(&f.masterPort, "master-port", 0, "port of rank 0 for its peers (MASTER_PORT); 0 picks a free one")
-	flags.BoolVar(&f.mpi, "mpi", false, mpiUsage)
-	flags.Var(&f.signalTo, "signal-to", signalToUsage)
+	flagdef.Uint16(cmd, &f.masterPort, "master-port", 0, "port of rank 0 for its peers (MASTER_PORT); 0 picks a free one")
+	flagdef.Bool(cmd, &f.mpi, "mpi", false, mpiUsage)
+	cmd.Flags().Var(&f.signalTo, "signal-to", signalToUsage)
 }
 
 // exec returns the program after --, or nil if there is none.

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/bench/members"
+	"muster/cmd/internal/cli/flagdef"
 )
 
 // A formerName is a command, flag or argument of the release v0.1.0 that no help shows. It has
@@ -85,21 +86,20 @@ func addFormerNames(root *cobra.Command) {
 }
 
 func (n formerName) defineFlag(cmd *cobra.Command) {
-	flags := cmd.Flags()
 	switch initial := n.initial.(type) {
 	case int:
-		flags.Int(n.flag, initial, "")
+		flagdef.Int(cmd, new(int), n.flag, initial, "")
 	case bool:
-		flags.Bool(n.flag, initial, "")
+		flagdef.Bool(cmd, new(bool), n.flag, initial, "")
 	default:
 		if n.aliasOf != "" {
-			flags.Var(flags.Lookup(n.aliasOf).Value, n.flag, "")
+			flagdef.Alias(cmd, n.flag, n.aliasOf)
 		} else {
-			flags.String(n.flag, "", "")
-			flags.Lookup(n.flag).NoOptDefVal = "given" // it is refused with a value or without one
+			flagdef.Text(cmd, new(string), n.flag, "", "")
+			cmd.Flags().Lookup(n.flag).NoOptDefVal = "given" // it is refused with a value or without one
 		}
 	}
-	flags.Lookup(n.flag).Hidden = true
+	cmd.Flags().Lookup(n.flag).Hidden = true
 }
 
 // check refuses a name that is gone, and an alias beside its flag.

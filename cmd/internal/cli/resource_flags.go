@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
@@ -25,17 +25,17 @@ type resourceFlags struct {
 }
 
 // register takes the defaults of --gpus and --time in words.
-func (f *resourceFlags) register(flags *pflag.FlagSet, defaultGPUs, defaultTime string) {
-	flags.Uint32Var(&f.gpus, "gpus", 0, "number of GPUs for each rank; a rank sees all GPUs of its place, "+
+func (f *resourceFlags) register(cmd *cobra.Command, defaultGPUs, defaultTime string) {
+	flagdef.Uint32(cmd, &f.gpus, "gpus", 0, "number of GPUs for each rank; a rank sees all GPUs of its place, "+
 		"so that LOCAL_RANK selects one as under torchrun (default: "+defaultGPUs+")")
-	flags.Var(&f.cpus, "cpus", "processors for each rank, such as 4, 0.5 or 500m; "+
+	cmd.Flags().Var(&f.cpus, "cpus", "processors for each rank, such as 4, 0.5 or 500m; "+
 		"a host with control groups slows the rank down to them (default: not counted, and no limit)")
-	flags.Var(&f.memory, "memory", "memory for each rank, such as 16G; "+
+	cmd.Flags().Var(&f.memory, "memory", "memory for each rank, such as 16G; "+
 		"a host with control groups ends a rank that needs more (default: not counted, and no limit)")
-	flags.Uint32Var(&f.processes, "max-processes", 0, "number of processes and threads that each rank may have; "+
+	flagdef.Uint32(cmd, &f.processes, "max-processes", 0, "number of processes and threads that each rank may have; "+
 		"a host with control groups ends a rank that needs more (default: that of the host)")
-	flags.Var(&f.time, "time", "limit of the running time over all attempts, such as 4h or 1-12:00:00 (default: "+defaultTime+")")
-	flags.StringVar(&f.warn, "warn", "", "signal that the programs get before the time limit, and how long before it, such as USR1@5m")
+	cmd.Flags().Var(&f.time, "time", "limit of the running time over all attempts, such as 4h or 1-12:00:00 (default: "+defaultTime+")")
+	flagdef.Text(cmd, &f.warn, "warn", "", "signal that the programs get before the time limit, and how long before it, such as USR1@5m")
 }
 
 // apply checks the flags and adds them to the spec of a world, which has its program and shape.

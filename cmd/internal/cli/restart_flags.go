@@ -3,10 +3,11 @@ package cli
 import (
 	"time"
 
-	"github.com/spf13/pflag"
+	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -24,21 +25,25 @@ type restartFlags struct {
 	set func(flag string) bool
 }
 
-func (f *restartFlags) register(flags *pflag.FlagSet) {
-	f.set = flags.Changed
-	flags.StringVar(&f.restart, "restart", "never", "ranks to start again after a failure: never, rank (the failed one) or all")
-	flags.Uint32Var(&f.maxRestarts, "max-restarts", 3, "failures that the job survives; lost hosts do not count, and it starts afresh when the program gets further than before")
-	flags.DurationVar(&f.window, "restart-window", 0, "time for which a restart counts toward --max-restarts, such as 24h (default: no limit)")
-	flags.StringVar(&f.backoff, "backoff", "1s-5m", "first and longest pause before a restart; it doubles each time")
-	flags.BoolVar(&f.standby, "standby", false,
+func (f *restartFlags) register(cmd *cobra.Command) {
+	f.set = cmd.Flags().Changed
+	flagdef.Choice(cmd, &f.restart, "restart", "never", "ranks to start again after a failure: never, rank (the failed one) or all")
+	flagdef.Uint32(cmd, &f.maxRestarts, "max-restarts", 3,
+		"failures that the job survives; lost hosts do not count, and it starts afresh when the program gets further than before")
+	flagdef.DurationOrNever(cmd, &f.window, "restart-window", 0,
+		"time for which a restart counts toward --max-restarts, such as 24h (default: no limit)")
+	flagdef.Text(cmd, &f.backoff, "backoff", "1s-5m", "first and longest pause before a restart; it doubles each time")
+	flagdef.Bool(cmd, &f.standby, "standby", false,
 		"park a second Python beside each rank, with its libraries imported, to become the rank at a restart; "+
 			"the first restart has no pause without --backoff")
-	flags.StringVar(&f.giveUpOn, "give-up-on", "", "exit codes after which no restart helps, such as 2,64")
-	flags.DurationVar(&f.replaceAfter, "replace-after", 0, "time to wait for a lost host before the job restarts without it, or fails (default: 0s with --restart, else 30s)")
-	flags.DurationVar(&f.finishWithin, "finish-within", 0, "time for the other ranks to complete after the first one has (default: any)")
-	flags.StringVar(&f.hangAfter, "hang-after", "", "time without progress after which a rank counts as hung, or auto; other times for phases, such as 5m,start=20m,save=30m")
-	flags.StringVar(&f.onHang, "on-hang", "report", "action when a rank hangs: report or restart")
-	flags.StringVar(&f.stopSignal, "stop-signal", "TERM", "signal that asks the program to end")
+	flagdef.List(cmd, &f.giveUpOn, "give-up-on", "", "exit codes after which no restart helps, such as 2,64")
+	flagdef.Duration(cmd, &f.replaceAfter, "replace-after", 0,
+		"time to wait for a lost host before the job restarts without it, or fails (default: 0s with --restart, else 30s)")
+	flagdef.Duration(cmd, &f.finishWithin, "finish-within", 0, "time for the other ranks to complete after the first one has (default: any)")
+	flagdef.ListOf(parse.ReadHangAfter)(cmd, &f.hangAfter, "hang-after", "",
+		"time without progress after which a rank counts as hung, or auto; other times for phases, such as 5m,start=20m,save=30m")
+	flagdef.Choice(cmd, &f.onHang, "on-hang", "report", "action when a rank hangs: report or restart")
+	flagdef.Text(cmd, &f.stopSignal, "stop-signal", "TERM", "signal that asks the program to end")
 }
 
 // apply checks the flags and adds them to the spec of a world.

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	"muster/transport/client"
@@ -43,9 +44,6 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 		SilenceUsage:  true,
 		RunE:          func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 		PersistentPreRunE: func(cmd *cobra.Command, args []string) error {
-			if err := readArguments(cmd, args); err != nil {
-				return err
-			}
 			if c.servers == "" && cmd.Flags().Changed("servers") {
 				return parse.Usagef("--servers is empty: give at least one host:port")
 			}
@@ -65,15 +63,7 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 			return nil
 		},
 	}
-	flags := root.PersistentFlags()
-	flags.StringVar(&c.servers, "servers", os.Getenv("MUSTER_SERVERS"), "addresses (host:port) of some or all servers, separated by commas; or set MUSTER_SERVERS (default: those of your login, or "+defaultServer+")")
-	flags.BoolVar(&c.access.Insecure, "insecure", false, "run or call an open cluster, without TLS, in which every caller is an operator")
-	flags.StringVar(&c.access.SecretFile, "secret-file", "", "file with the cluster's secret; or set MUSTER_SECRET_FILE (default: DATA-DIR/secret, or that of your user)")
-	flags.StringVar(&c.access.CertFile, "cert", "", "your certificate of the servers' --client-ca, instead of a login")
-	flags.StringVar(&c.access.KeyFile, "key", "", "key of --cert")
-	flags.StringVar(&c.access.CAFile, "ca", "", "with --cert, the authority of the servers (default: those of the system)")
-	flags.DurationVar(&c.timeout, "timeout", 10*time.Second, "time limit of the command")
-	flags.StringVarP(&c.output, "output", "o", "table", "output format: table or json; for 'muster usage' also csv")
+	c.register(root)
 	addSection(root, "Jobs",
 		newRun(c), newSubmit(c), newWorld(c), newJob(c), newPs(c), newLogs(c), newExec(c), newExplain(c), newView(c), newWatch(c),
 		newAddress(c), newUI(c))
@@ -87,9 +77,24 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 	root.SetHelpCommandGroupID("Tools")
 	root.SetCompletionCommandGroupID("Tools")
 	addFormerNames(root)
-	addReaders(root)
 	root.SetFlagErrorFunc(explainFlagError)
 	return root
+}
+
+// register declares the flags for cmd and all commands below it.
+func (c *cli) register(cmd *cobra.Command) {
+	// --servers is no List: one server is enough, and a second flag often overrides that of an alias.
+	flagdef.Text(cmd, &c.servers, "servers", os.Getenv("MUSTER_SERVERS"),
+		"addresses (host:port) of some or all servers, separated by commas; or set MUSTER_SERVERS (default: those of your login, or "+defaultServer+")")
+	flagdef.Bool(cmd, &c.access.Insecure, "insecure", false, "run or call an open cluster, without TLS, in which every caller is an operator")
+	flagdef.Path(cmd, &c.access.SecretFile, "secret-file", "",
+		"file with the cluster's secret; or set MUSTER_SECRET_FILE (default: DATA-DIR/secret, or that of your user)")
+	flagdef.Path(cmd, &c.access.CertFile, "cert", "", "your certificate of the servers' --client-ca, instead of a login")
+	flagdef.Path(cmd, &c.access.KeyFile, "key", "", "key of --cert")
+	flagdef.Path(cmd, &c.access.CAFile, "ca", "", "with --cert, the authority of the servers (default: those of the system)")
+	flagdef.Duration(cmd, &c.timeout, "timeout", 10*time.Second, "time limit of the command")
+	flagdef.Choice(cmd, &c.output, "output,o", "table", "output format: table or json; for 'muster usage' also csv")
+	cmd.PersistentFlags().AddFlagSet(cmd.Flags())
 }
 
 // checkOutput accepts the formats that a command can print.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/host/agent"
 	"muster/cmd/internal/launch"
@@ -96,30 +97,32 @@ twice kills those of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to 
 		},
 	}
 	flags := cmd.Flags()
-	flags.Uint32VarP(&f.perNode, "procs", "n", 1,
+	flagdef.Uint32(cmd, &f.perNode, "procs,n", 1,
 		"number of ranks on each machine; unlike in 'muster world create', not the total")
-	flags.Var(&f.nodes, "nnodes", "number of machines that run this command, or MIN:MAX; under srun, by default all that do")
-	flags.StringVar(&f.heads, "head", "", "machines that serve the job's cluster, as NAME or NAME:PORT: the first three, or the first of fewer (default: the nodes of the Slurm job)")
-	flags.StringVar(&f.world, "world", "", "name of the job, the same on all machines and not used before "+
+	flagdef.CountRange(cmd, &f.nodes, "nnodes", "number of machines that run this command, or MIN:MAX; under srun, by default all that do")
+	flagdef.ListOf(parse.ReadHeads)(cmd, &f.heads, "head", "",
+		"machines that serve the job's cluster, as NAME or NAME:PORT: the first three, or the first of fewer (default: the nodes of the Slurm job)")
+	flagdef.Text(cmd, &f.world, "world", "", "name of the job, the same on all machines and not used before "+
 		"(default: from the id of the Slurm job, else from --head, else random)")
-	flags.BoolVar(&f.replace, "replace", false, "reuse the name of an ended world; give it on all machines")
-	flags.StringVar(&f.onFailure, "on-failure", "stop", "action on the other ranks when one fails: stop or keep")
-	flags.StringVar(&f.notify, "notify", "", notifyUsage)
+	flagdef.Bool(cmd, &f.replace, "replace", false, "reuse the name of an ended world; give it on all machines")
+	flagdef.Choice(cmd, &f.onFailure, "on-failure", "stop", "action on the other ranks when one fails: stop or keep")
+	flagdef.Text(cmd, &f.notify, "notify", "", notifyUsage)
 	flags.Var(&f.start, "start-timeout", "time limit for all machines to join, in each attempt (default: 10m for the heads, none for the others)")
 	flags.Var(&f.eviction, "eviction", "time that the job may be unhealthy, or its heads silent, before all ranks are stopped, or never (default 30s)")
-	flags.StringVar(&f.logDir, "log-dir", "", "directory to keep the ranks' output in, as RANK.log; earlier runs become RANK.1.log and so on (default: not kept)")
-	flags.BoolVar(&f.tag, "tag", true, "print the rank before each output line")
-	flags.BoolVar(&f.noTag, "no-tag", false, "as --tag=false")
-	flags.StringVar(&f.quietRanks, "quiet-ranks", "", "ranks whose output is not printed, such as 1-7")
-	flags.BoolVar(&f.tty, "tty", false, "give rank 0 a terminal and the standard input, and print its output only")
-	flags.BoolVar(&f.allowExec, "allow-exec", false, "accept 'muster exec', which lets the operators of your team run commands as you")
-	f.register(flags, "error", worldGraceUsage)
-	f.program.register(flags)
-	f.program.registerStartup(flags)
+	flagdef.Directory(cmd, &f.logDir, "log-dir", "",
+		"directory to keep the ranks' output in, as RANK.log; earlier runs become RANK.1.log and so on (default: not kept)")
+	flagdef.Bool(cmd, &f.tag, "tag", true, "print the rank before each output line")
+	flagdef.Bool(cmd, &f.noTag, "no-tag", false, "as --tag=false")
+	flagdef.List(cmd, &f.quietRanks, "quiet-ranks", "", "ranks whose output is not printed, such as 1-7")
+	flagdef.Bool(cmd, &f.tty, "tty", false, "give rank 0 a terminal and the standard input, and print its output only")
+	flagdef.Bool(cmd, &f.allowExec, "allow-exec", false, "accept 'muster exec', which lets the operators of your team run commands as you")
+	f.register(cmd, "error", worldGraceUsage)
+	f.program.register(cmd)
+	f.program.registerStartup(cmd)
 	flags.Lookup("cwd").Usage = "working directory of the program (default: the current one)"
-	f.restart.register(flags)
-	f.elastic.register(flags)
-	f.resources.register(flags, "the ranks see what this command sees", "no limit")
+	f.restart.register(cmd)
+	f.elastic.register(cmd)
+	f.resources.register(cmd, "the ranks see what this command sees", "no limit")
 	return cmd
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/node"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
@@ -48,7 +49,7 @@ a node and copy the file to the others. Then run 'muster secret rotate' and 'mus
 			return c.printer(cmd).Line("Added the secret %v. Copy %s to the other nodes, then run 'muster secret rotate'.", secret, path)
 		},
 	}
-	cmd.Flags().StringVar(&path, "add", "", "file of a node's secret, to which the new one is appended")
+	flagdef.Path(cmd, &path, "add", "", "file of a node's secret, to which the new one is appended")
 	return cmd
 }
 
@@ -97,7 +98,7 @@ func newSecretRetire(c *cli) *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&req.Anyway, "anyway", false, anywayUsage)
+	flagdef.Bool(cmd, &req.Anyway, "anyway", false, anywayUsage)
 	return cmd
 }
 
@@ -121,8 +122,8 @@ func newClusterSecure(c *cli) *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&req.Anyway, "anyway", false, anywayUsage)
-	cmd.Flags().BoolVar(&req.Off, "off", false, "open the cluster again; needs the secret")
+	flagdef.Bool(cmd, &req.Anyway, "anyway", false, anywayUsage)
+	flagdef.Bool(cmd, &req.Off, "off", false, "open the cluster again; needs the secret")
 	return cmd
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	"muster/fsm"
@@ -40,7 +41,7 @@ where you can read the cluster's secret, or for 'muster run' as the user of the 
 			return c.printer(cmd).Value(map[string]string{"key": key}, func(t *render.Buffer) { t.Line("%s", key) })
 		},
 	}
-	cmd.Flags().StringVar(&team, "team", "", "team that owns the worlds which post to the URL (default: worlds without a team, and the cluster)")
+	flagdef.Text(cmd, &team, "team", "", "team that owns the worlds which post to the URL (default: worlds without a team, and the cluster)")
 	return cmd
 }
 

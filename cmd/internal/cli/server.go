@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/node"
 	"muster/cmd/internal/parse"
@@ -67,33 +68,43 @@ The flags for timeouts and limits only seed a new cluster; later, use 'muster cl
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd.Context(), c, cmd.ErrOrStderr()) },
 	}
-	flags := cmd.Flags()
-	flags.StringVar(&f.node, "node", "n1", "name of this node, as in --peers")
-	flags.StringVar(&f.peers, "peers", "", "nodes that form a new cluster: n1=host:port,n2=host:port,n3=host:port (default: only this one)")
-	flags.StringVar(&f.join, "join", "", "addresses (host:port) of servers whose cluster this one joins, instead of forming one with --peers")
-	flags.DurationVar(&f.cleanupDeadAfter, "cleanup-dead-after", 0, "silence after which a server is removed if three remain, the same on each node (default: never)")
-	flags.StringVar(&f.listen, "listen", "", "address to listen on (default: this node's address in --peers, or the one that reaches --join, or "+defaultServer+")")
-	flags.StringVar(&f.advertise, "advertise", "", "address at which other nodes reach this one (default: its address in --peers, or --listen)")
-	flags.StringVar(&f.dataDir, "data-dir", "", "directory for the log, votes and snapshots (default: NODE.muster)")
-	flags.StringVar((*string)(&f.logStore), "log-store", string(storage.Bolt), "log store: boltdb, or wal, which is faster but newer; 'muster server migrate-log' converts it")
-	flags.StringVar(&f.tlsCert, "tls-cert", "", "your own certificate for browsers and other external clients; changes are loaded within a second")
-	flags.StringVar(&f.tlsKey, "tls-key", "", "key of --tls-cert")
-	flags.StringVar(&f.clientCA, "client-ca", "", "authority of client certificates; see 'muster access add --certificate'")
-	flags.BoolVar(&f.openMetrics, "open-metrics", false, openMetricsUsage)
-	flags.BoolVar(&f.newSecret, "new-secret", false, "accept another secret after all nodes have lost theirs; all callers must log in again")
-	flags.StringVar(&f.logLevel, "log-level", "info", logLevelUsage)
+	flagdef.Text(cmd, &f.node, "node", "n1", "name of this node, as in --peers")
+	flagdef.List(cmd, &f.peers, "peers", "", "nodes that form a new cluster: n1=host:port,n2=host:port,n3=host:port (default: only this one)")
+	flagdef.List(cmd, &f.join, "join", "",
+		"addresses (host:port) of servers whose cluster this one joins, instead of forming one with --peers")
+	flagdef.DurationOrNever(cmd, &f.cleanupDeadAfter, "cleanup-dead-after", 0,
+		"silence after which a server is removed if three remain, the same on each node (default: never)")
+	flagdef.Text(cmd, &f.listen, "listen", "",
+		"address to listen on (default: this node's address in --peers, or the one that reaches --join, or "+defaultServer+")")
+	flagdef.Text(cmd, &f.advertise, "advertise", "",
+		"address at which other nodes reach this one (default: its address in --peers, or --listen)")
+	flagdef.Directory(cmd, &f.dataDir, "data-dir", "", "directory for the log, votes and snapshots (default: NODE.muster)")
+	flagdef.Choice(cmd, (*string)(&f.logStore), "log-store", string(storage.Bolt),
+		"log store: boltdb, or wal, which is faster but newer; 'muster server migrate-log' converts it")
+	flagdef.Path(cmd, &f.tlsCert, "tls-cert", "",
+		"your own certificate for browsers and other external clients; changes are loaded within a second")
+	flagdef.Path(cmd, &f.tlsKey, "tls-key", "", "key of --tls-cert")
+	flagdef.Path(cmd, &f.clientCA, "client-ca", "", "authority of client certificates; see 'muster access add --certificate'")
+	flagdef.Bool(cmd, &f.openMetrics, "open-metrics", false, openMetricsUsage)
+	flagdef.Bool(cmd, &f.newSecret, "new-secret", false,
+		"accept another secret after all nodes have lost theirs; all callers must log in again")
+	flagdef.TextOf(readLogLevel)(cmd, &f.logLevel, "log-level", "info", logLevelUsage)
 	var profiles []string
 	for _, p := range node.Profiles {
 		profiles = append(profiles, fmt.Sprintf("%s (%s: %v)", p.Name, p.Distance, p.Timeout))
 	}
-	flags.StringVar(&f.profile, "profile", node.Profiles[0].Name, "distance between the nodes, which sets the default of --election-timeout: "+strings.Join(profiles, " or "))
-	flags.DurationVar(&f.electionTimeout, "election-timeout", 0, "silence of the leader before an election, the same on each node (default: that of --profile)")
-	flags.Int64Var(&f.snapshotBytes, "snapshot-bytes", node.DefaultSnapshotBytes, "minimum log size between snapshots, in bytes or such as 64MiB")
-	flags.BoolVar(&f.awaitRestore, "await-restore", false, "refuse members and worlds in a new cluster until 'muster state restore'")
-	flags.Int64Var(&f.minFree, "min-free", 0, fmt.Sprintf("free disk space, such as 1G, below which a leader refuses new members and worlds "+
-		"(default: 4 times --snapshot-bytes, at least %d; -1 = no limit)", node.DefaultMinFree))
-	f.saves.register(flags)
-	f.settings.register(flags)
+	flagdef.Choice(cmd, &f.profile, "profile", node.Profiles[0].Name,
+		"distance between the nodes, which sets the default of --election-timeout: "+strings.Join(profiles, " or "))
+	flagdef.Duration(cmd, &f.electionTimeout, "election-timeout", 0,
+		"silence of the leader before an election, the same on each node (default: that of --profile)")
+	flagdef.Size(cmd, &f.snapshotBytes, "snapshot-bytes", node.DefaultSnapshotBytes,
+		"minimum log size between snapshots, in bytes or such as 64MiB")
+	flagdef.Bool(cmd, &f.awaitRestore, "await-restore", false, "refuse members and worlds in a new cluster until 'muster state restore'")
+	flagdef.Size(cmd, &f.minFree, "min-free", 0,
+		fmt.Sprintf("free disk space, such as 1G, below which a leader refuses new members and worlds "+
+			"(default: 4 times --snapshot-bytes, at least %d; -1 = no limit)", node.DefaultMinFree))
+	f.saves.register(cmd)
+	f.settings.register(cmd)
 	f.configurable(c, cmd)
 	cmd.AddCommand(newMigrateLog(c), newRecover(c))
 	return cmd

@@ -28,7 +28,7 @@ func (f *serverFlags) readAddresses(cfg *node.Config, log io.Writer) error {
 			return err
 		}
 	}
-	warn(log, append(warnings, skipped)...)
+	parse.Warn(log, append(warnings, skipped)...)
 	own, isPeer := "", map[string]bool{}
 	for _, p := range peers {
 		isPeer[p.Address] = true
@@ -62,7 +62,7 @@ func (f *serverFlags) readAddresses(cfg *node.Config, log io.Writer) error {
 	} else if advertise, err := input.Address(f.advertise, cmp.Or(portOf(own), portOf(f.listen))); err == nil {
 		f.advertise = advertise
 	} else { // a single server works without it
-		warn(log, fmt.Sprintf("--advertise %q: %v", f.advertise, err))
+		parse.Warn(log, fmt.Sprintf("--advertise %q: %v", f.advertise, err))
 	}
 	cfg.Peers, cfg.Join = peers, join
 	return nil

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"muster/cmd/internal/node"
+	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	"muster/raftnode/storage"
 )
@@ -38,7 +39,7 @@ func (f *serverFlags) check(c *cli, cmd *cobra.Command, options []option) error 
 		return err
 	}
 	warning, err := storage.CheckRelease(f.dataDir)
-	warn(cmd.ErrOrStderr(), warning)
+	parse.Warn(cmd.ErrOrStderr(), warning)
 	p := &serverPlan{Node: f.node, Listen: f.listen, Advertise: f.advertise, DataDir: f.dataDir, Options: options, Problems: []string{}}
 	p.note(err)
 	id, running, err := storage.Peek(f.dataDir, f.node, f.logStore)

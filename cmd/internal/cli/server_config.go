@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 )
 
@@ -25,15 +26,16 @@ func (f *serverFlags) configurable(c *cli, cmd *cobra.Command) {
 
 Each flag can also be a variable, such as MUSTER_DATA_DIR, or a line in the YAML file of --config,
 such as "data-dir: /data". Flags override variables, and variables override the file.`
-	cmd.Flags().String("config", "", "YAML file with values of these flags, by their names")
-	check := cmd.Flags().Bool("check", false, "report what the server would do and what is wrong, without starting it")
+	flagdef.Path(cmd, new(string), "config", "", "YAML file with values of these flags, by their names")
+	var check bool
+	flagdef.Bool(cmd, &check, "check", false, "report what the server would do and what is wrong, without starting it")
 	serve := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		options, err := loadOptions(cmd)
 		if err != nil {
 			return &parse.UsageError{Err: err}
 		}
-		if *check {
+		if check {
 			return f.check(c, cmd, options)
 		}
 		return serve(cmd, args)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/node"
 	"muster/cmd/internal/parse"
 	"muster/raftnode/storage"
@@ -38,8 +39,8 @@ interrupted, run it again.`,
 			return c.printer(cmd).Line("Moved %d log entries in %s to %s. Next: start the server with --log-store %s.", entries, dir, to, to)
 		},
 	}
-	cmd.Flags().StringVar(&dir, "data-dir", "", "data directory of the stopped server")
-	cmd.Flags().StringVar(&to, "to", "", "new log store: boltdb or wal")
+	flagdef.Directory(cmd, &dir, "data-dir", "", "data directory of the stopped server")
+	flagdef.Choice(cmd, &to, "to", "", "new log store: boltdb or wal")
 	return cmd
 }
 
@@ -72,10 +73,9 @@ It also prints where the log ends. Of several survivors, choose the highest term
 			return c.recoverState(cmd, dir, file, uncommitted)
 		},
 	}
-	flags := cmd.Flags()
-	flags.StringVar(&dir, "data-dir", "", "data directory of the stopped server")
-	flags.StringVar(&file, "save", "", "state file to write instead; - is standard output")
-	flags.BoolVar(&uncommitted, "include-uncommitted", false, "with --save, include log entries that are not known to be committed")
+	flagdef.Directory(cmd, &dir, "data-dir", "", "data directory of the stopped server")
+	flagdef.Path(cmd, &file, "save", "", "state file to write instead; - is standard output")
+	flagdef.Bool(cmd, &uncommitted, "include-uncommitted", false, "with --save, include log entries that are not known to be committed")
 	return cmd
 }
 

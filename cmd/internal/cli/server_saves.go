@@ -3,8 +3,9 @@ package cli
 import (
 	"time"
 
-	"github.com/spf13/pflag"
+	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/node/saves"
 	"muster/cmd/internal/parse"
 )
@@ -12,10 +13,10 @@ import (
 // saveFlags configure the scheduled saves of a server.
 type saveFlags struct{ saves.Schedule }
 
-func (f *saveFlags) register(flags *pflag.FlagSet) {
-	flags.DurationVar(&f.Every, "save-every", 0, "interval at which the leader saves the state to --save-dir (default: never)")
-	flags.IntVar(&f.Keep, "save-keep", 48, "number of scheduled saves to keep")
-	flags.StringVar(&f.Dir, "save-dir", "", "directory for scheduled saves, best on another machine's disk")
+func (f *saveFlags) register(cmd *cobra.Command) {
+	flagdef.DurationOrNever(cmd, &f.Every, "save-every", 0, "interval at which the leader saves the state to --save-dir (default: never)")
+	flagdef.Int(cmd, &f.Keep, "save-keep", 48, "number of scheduled saves to keep")
+	flagdef.Directory(cmd, &f.Dir, "save-dir", "", "directory for scheduled saves, best on another machine's disk")
 }
 
 func (f *saveFlags) check() error {

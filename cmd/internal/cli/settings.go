@@ -5,7 +5,6 @@ import (
 	"errors"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
@@ -76,11 +75,11 @@ func (f *settingFlag) Type() string {
 // settingFlags are the settings that a server proposes for a new cluster.
 type settingFlags []*settingFlag
 
-func (f *settingFlags) register(flags *pflag.FlagSet) {
+func (f *settingFlags) register(cmd *cobra.Command) {
 	for _, s := range fsm.ListSettings(fsm.DefaultSettings()) {
 		one := &settingFlag{s}
 		*f = append(*f, one)
-		flag := flags.VarPF(one, s.Name, "", settingUsage[s.Name])
+		flag := cmd.Flags().VarPF(one, s.Name, "", settingUsage[s.Name])
 		if s.Kind == fsm.SettingSwitch {
 			flag.NoOptDefVal = "true"
 		}

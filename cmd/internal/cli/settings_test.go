@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spf13/pflag"
+	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
@@ -13,8 +13,9 @@ import (
 
 // Every setting has a flag with a description, and the flags have the default values.
 func TestSettingFlags_CoverAllSettings(t *testing.T) {
-	f, flags := &settingFlags{}, pflag.NewFlagSet("server", pflag.ContinueOnError)
-	f.register(flags)
+	f, cmd := &settingFlags{}, &cobra.Command{}
+	f.register(cmd)
+	flags := cmd.Flags()
 	got, err := f.settings()
 	require.NoError(t, err)
 	require.True(t, proto.Equal(fsm.DefaultSettings(), got))

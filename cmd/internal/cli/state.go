@@ -8,6 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	"muster/cmd/internal/terminal"
 	"muster/transport/client"
@@ -28,7 +30,7 @@ is complete.
 If most servers are lost, --stale saves the state of a single running server; select it with
 --servers. For a server that has stopped or restarted since, use 'muster server recover'.`,
 		Example: "  muster state save muster.state",
-		Args:    exactArgs("one file, or -"),
+		Args:    flagdef.Arguments(parse.ReadPath, exactArgs("one file, or -")),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return c.transfer(cmd, func(ctx context.Context, progress progressFunc, cluster *client.Cluster) error {
 				var saved client.SavedState
@@ -51,7 +53,7 @@ If most servers are lost, --stale saves the state of a single running server; se
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&stale, "stale", false, "save the state of one server without asking the leader; it may be outdated")
+	flagdef.Bool(cmd, &stale, "stale", false, "save the state of one server without asking the leader; it may be outdated")
 	return cmd
 }
 
@@ -71,7 +73,7 @@ A file of the earlier release v0.1.0 is converted. Its worlds with running progr
 		Example: `  muster state restore muster.state
   muster state restore muster.state --plan
   muster state restore muster.state --yes`,
-		Args: exactArgs("one file, or -"),
+		Args: flagdef.Arguments(parse.ReadPath, exactArgs("one file, or -")),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return c.withInput(cmd, args[0], func(in io.Reader) error {
 				if plan {
@@ -86,9 +88,9 @@ A file of the earlier release v0.1.0 is converted. Its worlds with running progr
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&plan, "plan", false, "show what would change, and change nothing")
-	cmd.Flags().BoolVar(&yes, "yes", false, "restore without showing the plan or asking")
-	cmd.Flags().BoolVar(&adopt, "adopt", false, "accept the file of another cluster, even if this one has had worlds of its own")
+	flagdef.Bool(cmd, &plan, "plan", false, "show what would change, and change nothing")
+	flagdef.Bool(cmd, &yes, "yes", false, "restore without showing the plan or asking")
+	flagdef.Bool(cmd, &adopt, "adopt", false, "accept the file of another cluster, even if this one has had worlds of its own")
 	return cmd
 }
 

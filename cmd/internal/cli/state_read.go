@@ -15,6 +15,8 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	"muster/cmd/internal/statefile"
 	"muster/cmd/internal/terminal"
@@ -27,7 +29,7 @@ func newStateInspect(c *cli) *cobra.Command {
 		Short:   "Show what a state file contains; - is standard input",
 		Long:    "Show the header, counts and worlds of a state file. With -o json, show all its records. No cluster is needed.",
 		Example: "  muster state inspect muster.state",
-		Args:    exactArgs("one file, or -"),
+		Args:    flagdef.Arguments(parse.ReadPath, exactArgs("one file, or -")),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if c.printer(cmd).JSON {
 				return c.printRecords(cmd, args[0])
@@ -72,7 +74,7 @@ func newStateVerify(c *cli) *cobra.Command {
 		Long: `Check the checksums of a state file, and load it as a server would. No cluster is needed. If the file
 is damaged, the command names the offset and exits with code 1.`,
 		Example: "  muster state verify muster.state",
-		Args:    exactArgs("one file, or -"),
+		Args:    flagdef.Arguments(parse.ReadPath, exactArgs("one file, or -")),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, err := c.readStateFile(cmd, args[0], nil)
 			if err != nil {
@@ -97,7 +99,7 @@ The command compares settings, worlds, procs, hosts, teams and identities. It ig
 progress, usage, events and the servers.`,
 		Example: `  muster state diff muster.state
   muster state diff monday.state tuesday.state`,
-		Args: cobra.RangeArgs(1, 2),
+		Args: flagdef.Arguments(parse.ReadPath, cobra.RangeArgs(1, 2)),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			a, err := c.readStateFile(cmd, args[0], nil)
 			if err != nil {

@@ -3,6 +3,7 @@ package cli
 import (
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -21,6 +22,6 @@ func newStatus(c *cli) *cobra.Command {
 			return request(c, cmd, (*client.Cluster).Status, req, render.Status)
 		},
 	}
-	cmd.Flags().BoolVar(&req.Local, "local", false, "query one server only, without its peers")
+	flagdef.Bool(cmd, &req.Local, "local", false, "query one server only, without its peers")
 	return cmd
 }

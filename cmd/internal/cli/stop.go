@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
@@ -23,10 +23,10 @@ type stopFlags struct {
 	wait        bool
 }
 
-func (f *stopFlags) register(flags *pflag.FlagSet) {
-	flags.DurationVar(&f.procTimeout, "grace", 0, "time for each proc to exit before it is killed (default: the world's)")
-	flags.StringVar(&f.reason, "reason", "", "reason to show to people")
-	flags.BoolVar(&f.wait, "wait", false, "wait until all procs have ended, without a time limit unless --timeout is given")
+func (f *stopFlags) register(cmd *cobra.Command) {
+	flagdef.Duration(cmd, &f.procTimeout, "grace", 0, "time for each proc to exit before it is killed (default: the world's)")
+	flagdef.Text(cmd, &f.reason, "reason", "", "reason to show to people")
+	flagdef.Bool(cmd, &f.wait, "wait", false, "wait until all procs have ended, without a time limit unless --timeout is given")
 }
 
 func (f *stopFlags) request(worlds []string) (*musterv1.StopRequest, error) {
@@ -80,8 +80,8 @@ To stop a single world, use 'muster world stop'.`,
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&all, "all", false, "confirm that everything is to be stopped (required)")
-	f.register(cmd.Flags())
+	flagdef.Bool(cmd, &all, "all", false, "confirm that everything is to be stopped (required)")
+	f.register(cmd)
 	return cmd
 }
 
@@ -132,7 +132,7 @@ The name of a job stops that job.`,
 			})
 		},
 	}
-	f.register(cmd.Flags())
+	f.register(cmd)
 	return cmd
 }
 

@@ -7,6 +7,7 @@ import (
 	"io"
 	"strings"
 
+	"muster/cmd/internal/parse"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -16,7 +17,7 @@ import (
 // have. It warns of procs on lost hosts, for which there is nothing more to wait for.
 func checkConfirmed(stop *musterv1.ViewStopResponse, warnings io.Writer) error {
 	if lost := procsWith(stop, fsm.OutcomeHostGone); lost != "" {
-		warn(warnings, "the end of "+lost+" is not confirmed: on a host that is only cut off, programs run until it returns")
+		parse.Warn(warnings, "the end of "+lost+" is not confirmed: on a host that is only cut off, programs run until it returns")
 	}
 	if silent := procsWith(stop, fsm.OutcomeNoAnswer); silent != "" {
 		return timeoutError("the stop has timed out: " + silent + " did not answer and may still run; look at the machines in 'muster ps'")
@@ -46,7 +47,7 @@ func checkDrained(ctx context.Context, cluster *client.Cluster, now *musterv1.Ho
 	}
 	for _, h := range now.GetHosts() {
 		if h.GetHealth() == musterv1.Health_HEALTH_EXPIRED || h.GetHealth() == musterv1.Health_HEALTH_CONNECTION_FAILURE {
-			warn(warnings, "host "+h.GetName()+" is lost: if it is only cut off, its programs run until it returns")
+			parse.Warn(warnings, "host "+h.GetName()+" is lost: if it is only cut off, its programs run until it returns")
 			return nil
 		}
 	}

@@ -11,8 +11,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	"muster/fsm"
@@ -73,26 +73,28 @@ the first rank that failed, 93 if a machine was lost, or 124 at the time limit. 
 			return c.connect(func(cluster *client.Cluster) error { return f.submit(c, cmd, cluster, req) })
 		},
 	}
-	f.register(cmd.Flags())
+	f.register(cmd)
 	return cmd
 }
 
-func (f *submitFlags) register(flags *pflag.FlagSet) {
-	f.worldCreateFlags.register(flags)
-	flags.StringVar(&f.name, "name", "", "name of the world or job (default: that of the program, its script or the job file, with a number)")
-	flags.StringVar(&f.upload, "upload", "", "directory of which the program gets a frozen copy, without the files of .gitignore and .musterignore")
-	flags.StringArrayVar(&f.export, "export", nil,
+func (f *submitFlags) register(cmd *cobra.Command) {
+	f.worldCreateFlags.register(cmd)
+	flagdef.Text(cmd, &f.name, "name", "",
+		"name of the world or job (default: that of the program, its script or the job file, with a number)")
+	flagdef.Path(cmd, &f.upload, "upload", "",
+		"directory of which the program gets a frozen copy, without the files of .gitignore and .musterignore")
+	flagdef.Exports(cmd, &f.export, "export", nil,
 		"variables that the program gets: ALL, NONE, or a list of NAME and NAME=value, also after ALL (default ALL)")
-	flags.BoolVar(&f.wait, "wait", false, "print the output of the ranks until the world has ended, and exit with its code")
-	flags.StringVarP(&f.file, "file", "f", "", "job file in YAML or JSON, or - for standard input")
-	flags.StringVarP(&f.array, "array", "a", "", "indexes of tasks that each run the program, such as 1,3,5-9:2, or 0-9999%64 for 64 at once")
-	flags.StringArrayVar(&f.after, "after", nil, "job or world that must complete first; may be repeated")
-	flags.StringArrayVar(&f.afterAny, "after-any", nil, "job or world that must end first, with any outcome; may be repeated")
-	flags.BoolVar(&f.dryRun, "dry-run", false, "check and print what would be submitted, without a cluster")
-	flags.Lookup("cwd").Usage = "working directory of the program (default: yours, that of the job file, or the copy of --upload)"
-	flags.Lookup("procs").Usage = "total number of procs; unlike in 'muster run', not per machine"
-	describeDefault(flags, "procs", "1")
-	_ = flags.MarkHidden("open") // it excludes a program, and says so
+	flagdef.Bool(cmd, &f.wait, "wait", false, "print the output of the ranks until the world has ended, and exit with its code")
+	flagdef.Path(cmd, &f.file, "file,f", "", "job file in YAML or JSON, or - for standard input")
+	flagdef.List(cmd, &f.array, "array,a", "", "indexes of tasks that each run the program, such as 1,3,5-9:2, or 0-9999%64 for 64 at once")
+	flagdef.Names(cmd, &f.after, "after", nil, "job or world that must complete first; may be repeated")
+	flagdef.Names(cmd, &f.afterAny, "after-any", nil, "job or world that must end first, with any outcome; may be repeated")
+	flagdef.Bool(cmd, &f.dryRun, "dry-run", false, "check and print what would be submitted, without a cluster")
+	cmd.Flags().Lookup("cwd").Usage = "working directory of the program (default: yours, that of the job file, or the copy of --upload)"
+	cmd.Flags().Lookup("procs").Usage = "total number of procs; unlike in 'muster run', not per machine"
+	describeDefault(cmd, "procs", "1")
+	_ = cmd.Flags().MarkHidden("open") // it excludes a program, and says so
 }
 
 // request checks the flags and arguments. The result lacks the upload.
@@ -197,7 +199,7 @@ func (f *submitFlags) sendableEnvironment(
 	case len(f.export) > 0:
 		return nil, fmt.Errorf("--export: %s", fsm.OpenHasNoEnvironment)
 	}
-	warn(cmd.ErrOrStderr(), "your environment stays behind: "+fsm.OpenHasNoEnvironment)
+	parse.Warn(cmd.ErrOrStderr(), "your environment stays behind: "+fsm.OpenHasNoEnvironment)
 	return nil, nil
 }
 

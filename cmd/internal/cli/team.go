@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	"muster/fsm"
@@ -61,7 +62,7 @@ Once a team has limits, the queue prefers the teams and users with the least rec
 					return err
 				}
 				team := answer.GetTeam()
-				warn(cmd.ErrOrStderr(),
+				parse.Warn(cmd.ErrOrStderr(),
 					excess(team, team.GetGpus(), "GPU", f.gpus, f.maxGPUs), excess(team, team.GetSlots(), "slot", f.slots, f.maxSlots))
 				return c.printer(cmd).Message(answer, func(t *render.Buffer) { render.TeamTable(t, team) })
 			})
@@ -122,7 +123,7 @@ func newTeamList(c *cli) *cobra.Command {
 			return explainOldServers(cmd, request(c, cmd, (*client.Cluster).Teams, req, render.Teams))
 		},
 	}
-	cmd.Flags().BoolVar(&req.Stale, "stale", false, staleUsage)
+	flagdef.Bool(cmd, &req.Stale, "stale", false, staleUsage)
 	return cmd
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/render"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
@@ -47,7 +48,7 @@ The browser warns of the cluster's own certificate, unless the servers have a --
 			return c.printer(cmd).Value(map[string]string{"url": link}, func(t *render.Buffer) { t.Line("%s", link) })
 		},
 	}
-	cmd.Flags().BoolVar(&printOnly, "print", false, "only print the link")
+	flagdef.Bool(cmd, &printOnly, "print", false, "only print the link")
 	return cmd
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	"muster/fsm"
@@ -41,7 +42,7 @@ day counts whole. With -o csv, the table is for spreadsheets; -o json also has e
 					return explainOldServers(cmd, err)
 				}
 				if answer.GetTruncated() && (c.output == "json" || len(answer.GetTotals()) >= fsm.MaxUsageTotals) {
-					warn(cmd.ErrOrStderr(), "the answer is incomplete, since it has too many rows; give --team, or a shorter --since")
+					parse.Warn(cmd.ErrOrStderr(), "the answer is incomplete, since it has too many rows; give --team, or a shorter --since")
 				}
 				if c.output == "csv" {
 					return render.UsageCSV(cmd.OutOrStdout(), answer)
@@ -50,8 +51,8 @@ day counts whole. With -o csv, the table is for spreadsheets; -o json also has e
 			})
 		},
 	}
-	cmd.Flags().StringVar(&since, "since", "30d", "length of the period until now, or its first day, such as 2026-03-01, or all")
-	cmd.Flags().StringVar(&req.Team, "team", "", "team whose usage is shown (default: all that you may see)")
-	cmd.Flags().BoolVar(&req.Stale, "stale", false, staleUsage)
+	flagdef.Text(cmd, &since, "since", "30d", "length of the period until now, or its first day, such as 2026-03-01, or all")
+	flagdef.Text(cmd, &req.Team, "team", "", "team whose usage is shown (default: all that you may see)")
+	flagdef.Bool(cmd, &req.Stale, "stale", false, staleUsage)
 	return cmd
 }

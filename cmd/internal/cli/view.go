@@ -3,6 +3,7 @@ package cli
 import (
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
@@ -35,11 +36,10 @@ rest is read in pages that may be newer.`,
 			return request(c, cmd, (*client.Cluster).ViewAll, req, render.View)
 		},
 	}
-	flags := cmd.Flags()
-	flags.StringArrayVar(&req.Worlds, "world", nil, "name of a world to show; may be repeated (default: all)")
-	flags.StringArrayVar(&worldLabels, "label", nil, "label key=value that worlds must have; may be repeated")
-	flags.StringArrayVar(&procLabels, "proc-label", nil, "label key=value that procs must have; may be repeated")
-	flags.BoolVar(&req.IncludeEnded, "ended", false, endedUsage)
-	flags.BoolVar(&req.Stale, "stale", false, staleUsage)
+	flagdef.Names(cmd, &req.Worlds, "world", nil, "name of a world to show; may be repeated (default: all)")
+	flagdef.Labels(cmd, &worldLabels, "label", nil, "label key=value that worlds must have; may be repeated")
+	flagdef.Labels(cmd, &procLabels, "proc-label", nil, "label key=value that procs must have; may be repeated")
+	flagdef.Bool(cmd, &req.IncludeEnded, "ended", false, endedUsage)
+	flagdef.Bool(cmd, &req.Stale, "stale", false, staleUsage)
 	return cmd
 }

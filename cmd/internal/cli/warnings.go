@@ -3,14 +3,13 @@ package cli
 import (
 	"cmp"
 	"fmt"
-	"io"
 	"os"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/host/agent"
 	"muster/cmd/internal/parse"
 	musterv1 "muster/proto/muster/v1"
@@ -21,35 +20,22 @@ import (
 // they get a warning and no refusal. Input that is harmless and may be part of every call, such as
 // an exported variable or a flag in a shell's alias, gets none.
 
-// warn prints each warning that is not empty, once. log is the standard error of a command.
-func warn(log io.Writer, warnings ...string) {
-	for i, warning := range warnings {
-		if warning != "" && !slices.Contains(warnings[:i], warning) {
-			fmt.Fprintln(log, "muster: warning:", warning)
-		}
-	}
-}
-
 // warnOfInput prints the warnings about input that is read in several places, or by other packages.
 func (c *cli) warnOfInput(cmd *cobra.Command, args []string) {
 	flags, log := cmd.Flags(), cmd.ErrOrStderr()
-	for _, name := range []string{"label", "on", "proc-label"} {
-		if flags.Changed(name) {
-			warn(log, parse.LabelWarnings("--"+name, flags.Lookup(name).Value.(pflag.SliceValue).GetSlice())...)
-		}
-	}
+	flagdef.WarnOfLabels(cmd)
 	if cmd.CommandPath() == "muster world label" {
-		warn(log, parse.LabelWarnings("label", args[1:])...)
+		parse.Warn(log, parse.LabelWarnings("label", args[1:])...)
 	}
 	if flags.Changed("servers") {
 		_, skipped, _ := parse.Servers("--servers", c.servers) // serverList returns the error
-		warn(log, skipped)
+		parse.Warn(log, skipped)
 	}
 	if path := cmd.CommandPath(); path == "muster host" && !flags.Changed("state-dir") || path == "muster dev" && !flags.Changed("log-dir") {
 		input.StateHome.WarnIfRelative(defaultStateDir(os.Getuid()))
 	}
 	if offersVisibleDevices(cmd) {
-		warn(log, agent.DevicesWarning())
+		parse.Warn(log, agent.DevicesWarning())
 	}
 }
 
@@ -68,11 +54,11 @@ func offersVisibleDevices(cmd *cobra.Command) bool {
 func warnOfVariables(cmd *cobra.Command) {
 	if !cmd.Flags().Changed("servers") {
 		_, skipped, _ := parse.Servers("MUSTER_SERVERS", os.Getenv("MUSTER_SERVERS"))
-		warn(cmd.ErrOrStderr(), skipped)
+		parse.Warn(cmd.ErrOrStderr(), skipped)
 	}
 	if text := os.Getenv("MUSTER_INSECURE"); text != "" {
 		if _, err := input.Bool(text); err != nil {
-			warn(cmd.ErrOrStderr(), fmt.Sprintf("MUSTER_INSECURE %.80q is read as false; %v", text, err))
+			parse.Warn(cmd.ErrOrStderr(), fmt.Sprintf("MUSTER_INSECURE %.80q is read as false; %v", text, err))
 		}
 	}
 }
@@ -88,7 +74,7 @@ type unusedFlag struct {
 func warnUnused(cmd *cobra.Command, rules []unusedFlag) {
 	for _, rule := range rules {
 		if rule.unused && cmd.Flags().Changed(rule.name) {
-			warn(cmd.ErrOrStderr(), fmt.Sprintf("--%s has no effect: %s", rule.name, rule.why))
+			parse.Warn(cmd.ErrOrStderr(), fmt.Sprintf("--%s has no effect: %s", rule.name, rule.why))
 		}
 	}
 }
@@ -124,7 +110,7 @@ func warnOverridden(cmd *cobra.Command, exec *musterv1.Exec) {
 	check := func(flag, name string) {
 		if agent.Overrides(exec, name) {
 			remedy := cmp.Or(variableRemedies[name], "use another name, or set it in a wrapper script")
-			warn(cmd.ErrOrStderr(), fmt.Sprintf("%s %s has no effect: Muster sets that variable for each rank; %s", flag, name, remedy))
+			parse.Warn(cmd.ErrOrStderr(), fmt.Sprintf("%s %s has no effect: Muster sets that variable for each rank; %s", flag, name, remedy))
 		}
 	}
 	for _, v := range exec.GetVariables() {
@@ -138,10 +124,10 @@ func warnOverridden(cmd *cobra.Command, exec *musterv1.Exec) {
 // warnOfFlags names the flags of `muster run` that do nothing, or less than their names suggest.
 func (f *runFlags) warnOfFlags(cmd *cobra.Command, ownCluster bool) {
 	if cmd.Flags().Changed("timeout") {
-		warn(cmd.ErrOrStderr(), "--timeout limits each request to the cluster, and not the job; for that, give --time")
+		parse.Warn(cmd.ErrOrStderr(), "--timeout limits each request to the cluster, and not the job; for that, give --time")
 	}
 	if err := agent.CheckProcessors(f.perNode); err != nil {
-		warn(cmd.ErrOrStderr(), err.Error())
+		parse.Warn(cmd.ErrOrStderr(), err.Error())
 	}
 	quiet, _ := parse.Ranks("--quiet-ranks", f.quietRanks) // its error comes later
 	ranks := f.perNode * f.nodes.Max

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/parse"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -44,7 +45,7 @@ func ownGPUVariables(exec *musterv1.Exec) (flags []string) {
 // warnOfGPUVariables warns of each variable with which a program would select its GPUs in vain.
 func warnOfGPUVariables(cmd *cobra.Command, exec *musterv1.Exec, why string) {
 	for _, flag := range ownGPUVariables(exec) {
-		warn(cmd.ErrOrStderr(), flag+" has no effect: "+why)
+		parse.Warn(cmd.ErrOrStderr(), flag+" has no effect: "+why)
 	}
 }
 

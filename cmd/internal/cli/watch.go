@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
@@ -70,10 +71,11 @@ MUSTER_STATUS, MUSTER_TEXT and MUSTER_NUMBER. If it fails, the watch reports tha
 			})
 		},
 	}
-	cmd.Flags().StringVar(&from, "from", "now", "number of the event after which to start, or now")
-	cmd.Flags().StringArrayVar(&kinds, "kind", nil, "kind of events to print, such as world-status; may be repeated (default: all)")
-	cmd.Flags().BoolVar(&access, "access", false, "print the audit events instead: changes of access and settings, and restores; --from 1 begins with the first")
-	cmd.Flags().StringVar(&command, "exec", "", "shell command to run for each event")
+	flagdef.TextOf(parse.ReadNumberOrWord)(cmd, &from, "from", "now", "number of the event after which to start, or now")
+	flagdef.Names(cmd, &kinds, "kind", nil, "kind of events to print, such as world-status; may be repeated (default: all)")
+	flagdef.Bool(cmd, &access, "access", false,
+		"print the audit events instead: changes of access and settings, and restores; --from 1 begins with the first")
+	flagdef.Text(cmd, &command, "exec", "", "shell command to run for each event")
 	return cmd
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	"muster/fsm"
@@ -47,10 +48,10 @@ func newWorldList(c *cli) *cobra.Command {
 		},
 	}
 	owners.register(cmd)
-	cmd.Flags().BoolVar(&req.IncludeEnded, "ended", false, endedUsage)
-	cmd.Flags().StringSliceVar(&statuses, "status", nil, "statuses of the worlds to list, such as unhealthy,failed (default: all)")
-	cmd.Flags().StringVar(&req.NameContains, "contains", "", "text that the names of the worlds must contain")
-	cmd.Flags().StringVar(&order, "order", "name", "order of the worlds: name, newest or trouble")
+	flagdef.Bool(cmd, &req.IncludeEnded, "ended", false, endedUsage)
+	flagdef.Choices(cmd, &statuses, "status", nil, "statuses of the worlds to list, such as unhealthy,failed (default: all)")
+	flagdef.Text(cmd, &req.NameContains, "contains", "", "text that the names of the worlds must contain")
+	flagdef.Choice(cmd, &order, "order", "name", "order of the worlds: name, newest or trouble")
 	return cmd
 }
 
@@ -106,7 +107,8 @@ func newWorldLabel(c *cli) *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().Uint64Var(&revision, "revision", 0, "label revision that the world must still have, as this command and 'world get' print it; 0 = any")
+	flagdef.Uint64(cmd, &revision, "revision", 0,
+		"label revision that the world must still have, as this command and 'world get' print it; 0 = any")
 	return cmd
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/pflag"
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	"muster/fsm"
@@ -83,45 +84,48 @@ themselves through the SDK.`,
 			return err
 		},
 	}
-	f.register(cmd.Flags())
+	f.register(cmd)
 	return cmd
 }
 
-func (f *worldCreateFlags) register(flags *pflag.FlagSet) {
-	flags.StringVar(&f.shape, "shape", "", "dimensions, such as 2,3; their product is the number of procs")
-	flags.Var(&f.procs, "procs",
+func (f *worldCreateFlags) register(cmd *cobra.Command) {
+	flagdef.Shape(cmd, &f.shape, "shape", "", "dimensions, such as 2,3; their product is the number of procs")
+	flagdef.CountRange(cmd, &f.procs, "procs",
 		"total number of procs, or MIN:MAX for as many as fit; unlike in 'muster run', not per machine")
-	describeDefault(flags, "procs", "none")
-	flags.BoolVar(&f.open, "open", false, "accept any number of procs")
-	flags.Uint32Var(&f.procsPerHost, "procs-per-host", 0,
+	describeDefault(cmd, "procs", "none")
+	flagdef.Bool(cmd, &f.open, "open", false, "accept any number of procs")
+	flagdef.Uint32(cmd, &f.procsPerHost, "procs-per-host", 0,
 		"number of ranks in each place; places share a host only if too few hosts have room "+
 			"(default: one place on each host, with few hosts and equal places if possible)")
-	flags.BoolVar(&f.distinctHosts, "distinct-hosts", false, "never put two places of the world on one host")
-	flags.BoolVar(&f.preemptible, "preemptible", false,
+	flagdef.Bool(cmd, &f.distinctHosts, "distinct-hosts", false, "never put two places of the world on one host")
+	flagdef.Bool(cmd, &f.preemptible, "preemptible", false,
 		"let the world borrow beyond the amount of its team; it may be stopped for others, and then waits again")
-	flags.StringArrayVar(&f.on, "on", nil, "label key=value that a host must have to run the program; may be repeated")
-	flags.StringSliceVar(&f.needs, "needs", nil, "feature, such as fencing, that the agent of a host must have to run the program; may be repeated")
-	flags.StringVar(&f.same, "same", "", "label, such as rack, that must have the same value on all hosts of the world")
-	flags.Int32Var(&f.priority, "priority", 0,
+	flagdef.Labels(cmd, &f.on, "on", nil, "label key=value that a host must have to run the program; may be repeated")
+	flagdef.Choices(cmd, &f.needs, "needs", nil,
+		"feature, such as fencing, that the agent of a host must have to run the program; may be repeated")
+	flagdef.Text(cmd, &f.same, "same", "", "label, such as rack, that must have the same value on all hosts of the world")
+	flagdef.Int32(cmd, &f.priority, "priority", 0,
 		"which waiting world gets hosts first: the one with the greatest number; 'muster queue' shows the order")
-	flags.StringArrayVar(&f.labels, "label", nil, "label key=value; may be repeated")
-	flags.StringVar(&f.onFailure, "on-failure", "", "action on the other ranks when one fails: stop or keep (default: stop with a program, else keep)")
-	flags.StringVar(&f.address, "address", "", "address (scheme:rest) of procs that join without their own")
-	flags.StringVar(&f.notify, "notify", "", notifyUsage)
-	flags.Var(&f.lease, "lease",
+	flagdef.Labels(cmd, &f.labels, "label", nil, "label key=value; may be repeated")
+	flagdef.Choice(cmd, &f.onFailure, "on-failure", "",
+		"action on the other ranks when one fails: stop or keep (default: stop with a program, else keep)")
+	flagdef.Text(cmd, &f.address, "address", "", "address (scheme:rest) of procs that join without their own")
+	flagdef.Text(cmd, &f.notify, "notify", "", notifyUsage)
+	cmd.Flags().Var(&f.lease, "lease",
 		"silence after which a proc that has joined by itself expires (default: the cluster's setting)")
-	flags.Var(&f.report, "report-interval", "interval between heartbeats (default: the cluster's setting)")
-	flags.Var(&f.start, "start-timeout", "time limit for the world to become live, from its creation (default: the cluster's setting, from when it has hosts)")
-	flags.Var(&f.eviction, "eviction",
+	cmd.Flags().Var(&f.report, "report-interval", "interval between heartbeats (default: the cluster's setting)")
+	cmd.Flags().Var(&f.start, "start-timeout",
+		"time limit for the world to become live, from its creation (default: the cluster's setting, from when it has hosts)")
+	cmd.Flags().Var(&f.eviction, "eviction",
 		"time that the world may be unhealthy before it is stopped, or never (default: the cluster's eviction-timeout)")
-	flags.Var(&f.delivery, "delivery-timeout", "time limit for the delivery of an order (default: the cluster's setting)")
-	flags.Var(&f.procTimeout, "grace", worldGraceUsage)
-	flags.BoolVar(&f.replace, "replace", false, "replace an ended world of the same name with a new generation")
-	f.program.register(flags)
-	f.program.registerStartup(flags)
-	f.restart.register(flags)
-	f.elastic.register(flags)
-	f.resources.register(flags, "as the cluster's setting unrequested-devices decides", "that of your team, else no limit")
+	cmd.Flags().Var(&f.delivery, "delivery-timeout", "time limit for the delivery of an order (default: the cluster's setting)")
+	cmd.Flags().Var(&f.procTimeout, "grace", worldGraceUsage)
+	flagdef.Bool(cmd, &f.replace, "replace", false, "replace an ended world of the same name with a new generation")
+	f.program.register(cmd)
+	f.program.registerStartup(cmd)
+	f.restart.register(cmd)
+	f.elastic.register(cmd)
+	f.resources.register(cmd, "as the cluster's setting unrequested-devices decides", "that of your team, else no limit")
 }
 
 // worldGraceUsage describes --grace of the commands that create worlds.
@@ -161,7 +165,7 @@ func (f *worldCreateFlags) request(cmd *cobra.Command, world string, command []s
 		return nil, err
 	}
 	if cmd.Flags().Changed("time") && spec.TimeLimitNs == 0 {
-		warn(cmd.ErrOrStderr(), "--time names no limit, so the world gets the default of your team if that has one")
+		parse.Warn(cmd.ErrOrStderr(), "--time names no limit, so the world gets the default of your team if that has one")
 	}
 	spec.Preemptible, spec.DistinctHosts = f.preemptible, f.distinctHosts
 	switch {

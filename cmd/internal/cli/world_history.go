@@ -3,6 +3,7 @@ package cli
 import (
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -20,6 +21,6 @@ func newWorldHistory(c *cli) *cobra.Command {
 			return request(c, cmd, (*client.Cluster).History, &musterv1.HistoryRequest{World: args[0], Stale: stale}, render.History)
 		},
 	}
-	cmd.Flags().BoolVar(&stale, "stale", false, staleUsage)
+	flagdef.Bool(cmd, &stale, "stale", false, staleUsage)
 	return cmd
 }

@@ -3,6 +3,7 @@ package cli
 import (
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
@@ -43,7 +44,7 @@ Ranks that are still running are stopped first. The command does not wait for th
 			})
 		},
 	}
-	cmd.Flags().StringVar(&ranks, "ranks", "", "ranks to restart, such as 3,5-7")
-	cmd.Flags().BoolVar(&all, "all", false, "restart all ranks, including running ones")
+	flagdef.List(cmd, &ranks, "ranks", "", "ranks to restart, such as 3,5-7")
+	flagdef.Bool(cmd, &all, "all", false, "restart all ranks, including running ones")
 	return cmd
 }

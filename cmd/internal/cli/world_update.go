@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	"muster/fsm"
@@ -71,7 +72,7 @@ later.`,
 					return err
 				}
 				if dropped := answer.GetDroppedSecrets(); len(dropped) > 0 {
-					warn(cmd.ErrOrStderr(), fmt.Sprintf(droppedSecrets, render.OneLine(strings.Join(dropped, ", "))))
+					parse.Warn(cmd.ErrOrStderr(), fmt.Sprintf(droppedSecrets, render.OneLine(strings.Join(dropped, ", "))))
 				}
 				return c.printer(cmd).Message(answer, func(t *render.Buffer) {
 					t.WriteString(limited)
@@ -80,15 +81,15 @@ later.`,
 			})
 		},
 	}
-	f.program.register(cmd.Flags())
+	f.program.register(cmd)
 	cmd.Flags().VisitAll(func(flag *pflag.Flag) {
 		if fieldOfFlag[flag.Name] != "" {
 			flag.Usage, _, _ = strings.Cut(flag.Usage, " (default")
 			flag.Usage, flag.DefValue = flag.Usage+" (default: unchanged)", strings.TrimPrefix(flag.DefValue, "start")
 		}
 	})
-	cmd.Flags().StringSliceVar(&f.unset, "unset-env", nil, "name of a variable to remove, also a secret one; may be repeated")
-	cmd.Flags().StringVar(&f.stopSignal, "stop-signal", "", "signal that asks the new program to end, such as USR1 (default: unchanged)")
+	flagdef.Words(cmd, &f.unset, "unset-env", nil, "name of a variable to remove, also a secret one; may be repeated")
+	flagdef.Text(cmd, &f.stopSignal, "stop-signal", "", "signal that asks the new program to end, such as USR1 (default: unchanged)")
 	cmd.Flags().Var(&f.time, "time", "limit of the running time over all attempts, such as 8h, or none (default: unchanged)")
 	return cmd
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
@@ -47,8 +48,9 @@ can no longer become true, and with 4 after --timeout.`,
 			})
 		},
 	}
-	cmd.Flags().StringVar(&until, "for", "", "condition to wait for: live, completed or ended (required)")
-	cmd.Flags().Uint64Var(&generation, "generation", 0, "generation to wait for, as 'world create' prints it (default: the newest, even if the world is replaced)")
+	flagdef.Choice(cmd, &until, "for", "", "condition to wait for: live, completed or ended (required)")
+	flagdef.Uint64(cmd, &generation, "generation", 0,
+		"generation to wait for, as 'world create' prints it (default: the newest, even if the world is replaced)")
 	return cmd
 }
 

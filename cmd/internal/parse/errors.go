@@ -1,6 +1,10 @@
 package parse
 
-import "fmt"
+import (
+	"fmt"
+	"io"
+	"slices"
+)
 
 // UsageError is an invalid command line.
 type UsageError struct{ Err error }
@@ -10,4 +14,13 @@ func (e *UsageError) Unwrap() error { return e.Err }
 
 func Usagef(format string, args ...any) error {
 	return &UsageError{fmt.Errorf(format, args...)}
+}
+
+// Warn prints each warning that is not empty, once. log is the standard error of a command.
+func Warn(log io.Writer, warnings ...string) {
+	for i, warning := range warnings {
+		if warning != "" && !slices.Contains(warnings[:i], warning) {
+			fmt.Fprintln(log, "muster: warning:", warning)
+		}
+	}
 }

@@ -1,0 +1,99 @@
+package flagdef
+
+import (
+	"math"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"muster/cmd/internal/parse"
+)
+
+// A Kind declares a flag of cmd that sets *p. A name such as "file,f" also gives a shorthand.
+type Kind[T any] func(cmd *cobra.Command, p *T, name string, initial T, usage string)
+
+// The kinds of flags with one value.
+var (
+	Bool            = kind((*pflag.FlagSet).BoolVarP, parser{read: parse.ReadBool})
+	Duration        = kind((*pflag.FlagSet).DurationVarP, parser{read: parse.ReadDuration})
+	DurationOrNever = kind((*pflag.FlagSet).DurationVarP, parser{read: parse.ReadDurationOrNever})
+	Size            = kind((*pflag.FlagSet).Int64VarP, parser{read: parse.ReadSize})
+	Int             = kind((*pflag.FlagSet).IntVarP, parser{read: parse.IntegerReader(math.MinInt, math.MaxInt)})
+	Int32           = kind((*pflag.FlagSet).Int32VarP, parser{read: parse.IntegerReader(math.MinInt32, math.MaxInt32)})
+	Uint16          = kind((*pflag.FlagSet).Uint16VarP, parser{read: parse.IntegerReader(0, math.MaxUint16)})
+	Uint32          = kind((*pflag.FlagSet).Uint32VarP, parser{read: parse.IntegerReader(0, math.MaxUint32)})
+	Uint64          = kind((*pflag.FlagSet).Uint64VarP, parser{read: parse.IntegerReader(0, math.MaxUint64)})
+	Shape           = kind((*pflag.FlagSet).StringVarP, parser{form: FormList})
+
+	Text      = TextOf(nil) // as it was typed
+	List      = ListOf(nil)
+	Choice    = TextOf(parse.ReadWord)
+	Path      = TextOf(parse.ReadPath)
+	Directory = TextOf(parse.ReadDirectory) // one that the command may create
+)
+
+// The kinds of flags that may be repeated. Unlike Words, Names keeps quotation marks and an empty
+// value, so that the command can refuse them.
+var (
+	Names     = kind((*pflag.FlagSet).StringArrayVarP, parser{form: FormRepeated, splits: true})
+	Words     = kind((*pflag.FlagSet).StringSliceVarP, parser{form: FormRepeated, read: parse.ReadList})
+	Choices   = kind((*pflag.FlagSet).StringSliceVarP, parser{form: FormRepeated, read: parse.ReadWords})
+	Labels    = kind((*pflag.FlagSet).StringArrayVarP, parser{form: FormLabels})
+	Variables = kind((*pflag.FlagSet).StringArrayVarP, parser{form: FormVariable})
+	Exports   = kind((*pflag.FlagSet).StringArrayVarP, parser{form: FormExports})
+)
+
+// TextOf returns the kind of a text that has its own reader.
+func TextOf(read parse.Reader) Kind[string] {
+	return kind((*pflag.FlagSet).StringVarP, parser{read: read})
+}
+
+// ListOf is TextOf for a flag that takes a whole list at once. It warns if a second list replaces
+// the first.
+func ListOf(read parse.Reader) Kind[string] {
+	return kind((*pflag.FlagSet).StringVarP, parser{read: read, form: FormList, warnsOfSecond: true})
+}
+
+// CountRange declares a flag that takes a number, or MIN:MAX.
+func CountRange(cmd *cobra.Command, p *parse.CountRange, name, usage string) {
+	parser{read: parse.ReadCountRange}.attach(cmd, cmd.Flags().VarPF(p, name, "", usage))
+}
+
+// Alias declares a second name for a flag of cmd.
+func Alias(cmd *cobra.Command, name, of string) {
+	flag := cmd.Flags().VarPF(cmd.Flags().Lookup(of).Value, name, "", "")
+	if v, ok := flag.Value.(*value); ok { // warnings quote the name that was typed
+		flag.Value = v.Value
+		v.attach(cmd, flag)
+	}
+}
+
+func kind[T any](define func(*pflag.FlagSet, *T, string, string, T, string), with parser) Kind[T] {
+	return func(cmd *cobra.Command, p *T, name string, initial T, usage string) {
+		name, shorthand, _ := strings.Cut(name, ",")
+		define(cmd.Flags(), p, name, shorthand, initial, usage)
+		with.attach(cmd, cmd.Flags().Lookup(name))
+	}
+}
+
+// A Form describes the items in the text of a flag. It determines the YAML of its key.
+type Form int
+
+// The forms. Flags with those from FormRepeated on may be repeated.
+const (
+	FormSingle   Form = iota
+	FormList          // all items, with commas
+	FormRepeated      // some items, with commas
+	FormLabels        // key=value with commas; a backslash protects a comma in a value
+	FormVariable      // one NAME=value, whose value may have commas
+	FormExports       // NAME or NAME=value with commas, so a value has none
+)
+
+// FormOf returns the form that a flag was declared with.
+func FormOf(flag *pflag.Flag) Form {
+	if v, ok := flag.Value.(*value); ok {
+		return v.form
+	}
+	return FormSingle
+}
