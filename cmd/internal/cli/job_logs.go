@@ -272,3 +272,12 @@ func (l *jobLogs) printPage(w *worldLogs, page *musterv1.LogsResponse) error {
 	}{world, render.API{Message: page}}
 	return l.c.printer(l.cmd).Value(named, func(t *render.Buffer) { l.text.write(t, page) })
 }
+
+// followJob prints the output of a new job until it has ended.
+func followJob(c *cli, cmd *cobra.Command, cluster *client.Cluster, name string, generation uint64) error {
+	logs := &jobLogs{
+		c: c, cmd: cmd, cluster: cluster, follow: true, attends: true,
+		name: name, generation: generation, template: &musterv1.LogsRequest{},
+	}
+	return logs.print()
+}

@@ -227,3 +227,18 @@ func copyRanks(ranks []uint32, follow bool, show func(rank uint32) error) error 
 	}
 	return first
 }
+
+// maxFollowedRanks is the number of ranks whose output the cluster can follow at once.
+const maxFollowedRanks = 1024
+
+// followWorld prints the output of a new world until it has ended.
+func followWorld(c *cli, cmd *cobra.Command, cluster *client.Cluster, name string, generation uint64, ranks uint32) error {
+	logs := &logsFlags{follow: true, patient: true, request: &musterv1.LogsRequest{World: name, Generation: generation}}
+	if ranks > maxFollowedRanks {
+		fmt.Fprintf(cmd.ErrOrStderr(), "muster: showing only rank 0; 'muster logs %s/RANK' shows another one\n", name)
+	}
+	if ranks == 1 || ranks > maxFollowedRanks {
+		logs.request.Rank = new(uint32(0))
+	}
+	return logs.printRemote(c, cmd, cluster)
+}

@@ -7,14 +7,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
-	"muster/cmd/internal/render"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -170,16 +168,12 @@ func (f *submitFlags) submit(c *cli, cmd *cobra.Command, cluster *client.Cluster
 		return err
 	}
 	created.World = cmp.Or(created.World, f.name)
-	f.report(cmd, created)
-	err = c.printer(cmd).Message(created, func(t *render.Buffer) {
-		if !f.wait { // the standard output belongs to the program
-			t.Line("%s", created.World)
-		}
-	})
-	if err != nil || !f.wait {
-		return err
-	}
-	return c.attend(cmd, cluster, created, fsm.MaxSize(req.Spec))
+	return submission[*musterv1.WorldView]{
+		noun: "world", name: created.World, created: created, uploads: []string{f.upload}, wait: cluster.WaitWorld, outcome: worldOutcome,
+		follow: func() error {
+			return followWorld(c, cmd, cluster, created.World, created.Generation, fsm.MaxSize(req.Spec))
+		},
+	}.report(c, cmd, f.wait)
 }
 
 // sendableEnvironment returns nil for an open cluster, where variables would travel without TLS.
@@ -216,28 +210,4 @@ func (f *submitFlags) create(
 	defer cancel()
 	warnOfNewWorld(ctx, cmd, cluster, req.Spec)
 	return cluster.UpsertWorld(ctx, req)
-}
-
-// report prints what a person should know about a new world. Scripts read the standard output.
-func (f *submitFlags) report(cmd *cobra.Command, created *musterv1.UpsertWorldResponse) {
-	var notes []string
-	switch {
-	case !created.GetChanged():
-		notes = append(notes, fmt.Sprintf("world %s exists already, so nothing new is started", created.World))
-	case f.wait:
-		notes = append(notes, fmt.Sprintf("world %s is created", created.World))
-	}
-	if note := created.GetNote(); note != "" {
-		notes = append(notes, fmt.Sprintf("world %s %s", created.World, render.OneLine(note)))
-	}
-	if f.upload != "" {
-		notes = append(notes, uploadNote(f.upload))
-	}
-	if len(notes) > 0 {
-		fmt.Fprintln(cmd.ErrOrStderr(), "muster:", strings.Join(notes, "\nmuster: "))
-	}
-}
-
-func uploadNote(dir string) string {
-	return "files that the program writes into its copy of " + render.OneLine(dir) + " stay on its host; write results to a shared file system"
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/parse"
-	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -66,16 +65,10 @@ func (p *jobPlan) submit(c *cli, cmd *cobra.Command, cluster *client.Cluster, wa
 	if err != nil {
 		return err
 	}
-	p.report(cmd, created, wait)
-	err = c.printer(cmd).Message(created, func(t *render.Buffer) {
-		if !wait { // the standard output belongs to the programs
-			t.Line("%s", created.GetJob())
-		}
-	})
-	if err != nil || !wait {
-		return err
-	}
-	return c.attendJob(cmd, cluster, created)
+	return submission[*musterv1.JobView]{
+		noun: "job", name: created.Job, created: created, uploads: p.uploads, wait: cluster.WaitJob, outcome: jobOutcome,
+		follow: func() error { return followJob(c, cmd, cluster, created.Job, created.Generation) },
+	}.report(c, cmd, wait)
 }
 
 // create uploads each directory once, and creates the job.
@@ -93,23 +86,6 @@ func (p *jobPlan) create(c *cli, cmd *cobra.Command, cluster *client.Cluster) (_
 		warnOfNewWorld(ctx, cmd, cluster, role.World)
 	}
 	return cluster.SubmitJob(ctx, p.request)
-}
-
-// report prints what a person should know about a new job. Scripts read the standard output.
-func (p *jobPlan) report(cmd *cobra.Command, created *musterv1.SubmitJobResponse, wait bool) {
-	log := cmd.ErrOrStderr()
-	switch {
-	case !created.GetChanged():
-		fmt.Fprintf(log, "muster: job %s exists already, so nothing new is started\n", created.GetJob())
-	case wait:
-		fmt.Fprintf(log, "muster: job %s is created\n", created.GetJob())
-	}
-	if note := created.GetNote(); note != "" {
-		fmt.Fprintf(log, "muster: job %s %s\n", created.GetJob(), render.OneLine(note))
-	}
-	for _, dir := range distinct(p.uploads) {
-		fmt.Fprintln(log, "muster:", uploadNote(dir))
-	}
 }
 
 // checkUploadDirectory refuses a path of --upload that is no directory. An empty one is valid.
