@@ -1,9 +1,26 @@
-// Package cli has the commands of the muster binary. It is the only package that imports cobra, and
-// only cmd/muster imports it.
+// Package cli is the command line of the muster binary. It assembles the tree of commands in
+// root.go, runs one, and turns its error into a message and an exit code. Only cmd/muster imports
+// it, and only it and the packages below it import cobra.
 //
-// The file of a command reads its flags and arguments (parse), calls transport/client and prints
-// the answer (render). The commands that keep running hand a configuration to node, agent or
-// launch. Results go to standard output, as text or JSON. Errors and hints go to standard error.
-// main.go has the exit codes. input_flags.go lets all flags accept the forms that people type, so
-// the file of a command sees only the clean ones.
+// These packages have the commands:
+//
+//	submit     submit
+//	jobs       world, job, stop, start, address
+//	inspect    ps, view, explain, watch, logs, exec
+//	admin      cluster, state, hosts, team, queue, access, login and the like
+//	serve      server, host, dev, run, keep, mpirun
+//	bench      bench
+//
+// They share these:
+//
+//	flagdef    declares a flag with its parser
+//	base       global flags, the connection, exit codes
+//	lookup     finds the world or the job that a name means
+//	specflags  turns flags into the spec of a world; start there to add a flag to submit
+//	jobfile    turns a job file into a request
+//
+// A command reads its flags and arguments (parse), calls transport/client and prints the answer
+// (render). Results go to standard output, as text or JSON. Errors and hints go to standard error.
+//
+// The tests here run whole command lines, the scripts in testdata and the examples of the manual.
 package cli

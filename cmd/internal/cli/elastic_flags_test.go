@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/cli/base"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -21,7 +22,7 @@ func TestElastic_Flags(t *testing.T) {
 		"--procs 16:16":                 nil,
 	} {
 		code, _, errs := muster(t, strings.Fields(create+flags+" --procs-per-host 8 --restart all -- p")...)
-		require.Equal(t, exitDone, code, errs)
+		require.Equal(t, base.ExitDone, code, errs)
 		require.True(t, proto.Equal(want, f.upserted.Spec.Elastic), "%s: %v", flags, f.upserted)
 		require.Equal(t, []uint32{16}, f.upserted.Spec.Shape.Dims)
 	}
@@ -40,7 +41,7 @@ func TestElastic_Flags(t *testing.T) {
 		"run --nnodes 2:4 --head a -- p":                             "--nnodes 2:4 needs --restart all",
 	} {
 		code, _, errs := muster(t, strings.Fields(command)...)
-		require.Equal(t, exitUsage, code, "%s: %s", command, errs)
+		require.Equal(t, base.ExitUsage, code, "%s: %s", command, errs)
 		require.Contains(t, errs, want, command)
 	}
 }

@@ -7,23 +7,19 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/host/agent"
 )
 
 // MASTER_ADDR is a host name or an address. The port is a variable of its own.
 func TestAdvertisedAddress_HasNoPort(t *testing.T) {
-	for _, good := range []string{"10.0.0.7", "node-7", "node-7.cluster.local", "node_7", "fe80::1", "::1"} {
-		got, err := advertisedAddress(good, nil)
-		require.NoError(t, err)
-		require.Equal(t, good, got)
-	}
 	for _, bad := range []string{"10.0.0.7:9000", "node-7:9000", "[::1]:9000", "tcp:10.0.0.7", "http://node-7:9000", "node 7", "-", "a/b"} {
 		for _, verb := range [][]string{
 			{"host", "--world", "w", "--state-dir", t.TempDir(), "--advertise", bad},
 			{"run", "--servers", "127.0.0.1:1", "--advertise", bad, "--", "true"},
 		} {
 			code, _, errs := muster(t, verb...)
-			require.Equal(t, exitUsage, code, "%s: %s", verb, errs)
+			require.Equal(t, base.ExitUsage, code, "%s: %s", verb, errs)
 			require.Contains(t, errs, "without a port", bad)
 		}
 	}
@@ -47,7 +43,7 @@ func TestLocalAddress(t *testing.T) {
 func TestHost_RefusesAnOfferOfNothing(t *testing.T) {
 	for _, flag := range []string{"--cpus", "--memory"} {
 		code, _, errs := muster(t, "host", "--state-dir", t.TempDir(), flag, "0")
-		require.Equal(t, exitUsage, code, errs)
+		require.Equal(t, base.ExitUsage, code, errs)
 		require.Contains(t, errs, flag+" 0: give more")
 	}
 }

@@ -16,12 +16,13 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
+	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/parse"
 )
 
 // eachFlag calls visit with every flag of every command.
 func eachFlag(visit func(cmd *cobra.Command, flag *pflag.Flag)) {
-	root := newRoot(&cli{})
+	root := newRoot(&base.Globals{})
 	root.SetErr(io.Discard)
 	var walk func(cmd *cobra.Command)
 	walk = func(cmd *cobra.Command) {
@@ -51,7 +52,7 @@ func TestFlags_ErrorsAreOurOwn(t *testing.T) {
 		}
 	})
 	code, _, errs := muster(t, "status", "--help=please")
-	require.Equal(t, exitUsage, code)
+	require.Equal(t, base.ExitUsage, code)
 	require.Contains(t, errs, "--help takes no value")
 }
 
@@ -103,7 +104,7 @@ func TestInput_GivesTheSameWorld(t *testing.T) {
 	code, _, errs := muster(t, strings.Fields("--servers "+address+" world create w --procs 10 --label a=1 --label zones=x,y --on gpu=h100 "+
 		"--restart all --backoff 1s-5m --give-up-on 2,64,65 --hang-after 5m,start=90m --on-hang restart --stop-signal USR1 --grace 48h "+
 		"--eviction never --cwd /home/ann/job --env A=b,c=d --ready join --on-failure keep --replace -- p")...)
-	require.Equal(t, exitDone, code, errs)
+	require.Equal(t, base.ExitDone, code, errs)
 	require.Empty(t, errs)
 	clean := f.upserted
 
@@ -111,7 +112,7 @@ func TestInput_GivesTheSameWorld(t *testing.T) {
 		"--label", "zones=x,y,a=1", "--on", "gpu = h100", "--restart", "ALL", "--backoff", "1sec-5min", "--give-up-on", "64-65 2",
 		"--hang-after", "5 min, start=01:30:00", "--on-hang", "Restart", "--stop-signal", "sigusr1", "--proc-timeout", "2-00:00:00",
 		"--eviction", "Never", "--cwd=~/job", "--env", "A=b,c=d", "--ready", "JOIN", "--on-failure", "Keep", "--replace=yes", "--", "p")
-	require.Equal(t, exitDone, code, errs)
+	require.Equal(t, base.ExitDone, code, errs)
 	clean.Meta, f.upserted.Meta = nil, nil
 	require.True(t, proto.Equal(clean, f.upserted), "%v\n%v", clean, f.upserted)
 	require.True(t, json.Valid([]byte(out)), out)
@@ -129,7 +130,7 @@ func TestInput_OfOtherCommands(t *testing.T) {
 	t.Setenv("MUSTER_SERVERS", "http://"+f.serve(t))
 	succeeds := func(args ...string) (out, errs string) {
 		code, out, errs := muster(t, args...)
-		require.Equal(t, exitDone, code, errs)
+		require.Equal(t, base.ExitDone, code, errs)
 		return out, errs
 	}
 	succeeds("view", "--world", "a, b")
@@ -145,7 +146,7 @@ func TestInput_OfOtherCommands(t *testing.T) {
 	require.Equal(t, 1, strings.Count(errs, "--ranks is given twice, and only the last one counts"), errs)
 
 	code, _, errs := muster(t, "world", "list", "--ended", "true")
-	require.Equal(t, exitUsage, code)
+	require.Equal(t, base.ExitUsage, code)
 	require.Contains(t, errs, "after an equals sign: --ended=true")
 
 	// Variables and the flags of an alias are part of every call, so only a failure names them.
@@ -157,12 +158,12 @@ func TestInput_OfOtherCommands(t *testing.T) {
 	require.Empty(t, errs)
 	t.Setenv("MUSTER_SERVERS", "127.0.0.1:1,a:99999")
 	code, _, errs = muster(t, "status", "--timeout", "100ms")
-	require.Equal(t, exitNoAnswer, code)
+	require.Equal(t, base.ExitNoAnswer, code)
 	require.Contains(t, errs, `warning: MUSTER_SERVERS "a:99999": the port`)
 	require.Contains(t, errs, `warning: MUSTER_INSECURE "perhaps" is read as false`)
 
 	t.Setenv("MUSTER_SERVERS", "7380")
 	code, _, errs = muster(t, "status")
-	require.Equal(t, exitUsage, code)
+	require.Equal(t, base.ExitUsage, code)
 	require.Contains(t, errs, `MUSTER_SERVERS "7380": this is a port without a host`)
 }

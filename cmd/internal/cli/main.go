@@ -12,27 +12,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/terminal"
-	"muster/transport/client"
 	"muster/transport/tlsconf"
-)
-
-// Exit codes.
-const (
-	exitDone     = 0
-	exitFailed   = 1
-	exitUsage    = 2
-	exitNoAnswer = 3
-	exitTimeout  = 4
-	// exitDiskHangs: the disk of a server did not respond for storage.HangLimit.
-	exitDiskHangs = 5
-	// exitHostFault means that a machine was at fault and not the program, so scripts can run the job
-	// again.
-	exitHostFault = 93
-	// exitTimeLimit means that a job has reached its time limit. timeout(1) has the same code.
-	exitTimeLimit = 124
 )
 
 // Main executes the command line of this process and returns the exit code. A build that is not
@@ -51,7 +35,7 @@ func Main(build string) int {
 
 // run executes a command line and returns the exit code.
 func run(ctx context.Context, args []string, in io.Reader, out, errs io.Writer) int {
-	c := &cli{args: args}
+	c := &base.Globals{Args: args, Version: version}
 	root := newRoot(c)
 	root.SetArgs(args)
 	root.SetIn(in)
@@ -59,29 +43,29 @@ func run(ctx context.Context, args []string, in io.Reader, out, errs io.Writer) 
 	root.SetErr(errs)
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {
-		return exitDone
+		return base.ExitDone
 	}
-	if code, silent := errors.AsType[silentExit](err); silent {
+	if code, silent := errors.AsType[base.SilentExit](err); silent {
 		return int(code)
 	}
-	if !c.parsed {
+	if !c.Parsed {
 		err = &parse.UsageError{Err: err}
 	}
 	if s := daemon.SignalOf(ctx); s != 0 && errors.Is(err, context.Canceled) {
-		err = &codedError{daemon.SignalExit + int(s), errors.New("interrupted by " + unix.SignalName(s))}
+		err = base.WithCode(daemon.SignalExit+int(s), errors.New("interrupted by "+unix.SignalName(s)))
 	}
 	printError(ctx, errs, err)
-	code := exitCode(err)
-	if coded := new(codedError); errors.As(err, &coded) {
+	code := base.ExitCode(err)
+	if coded := new(base.CodedError); errors.As(err, &coded) {
 		return code // often that of a user's program, where our hints would mislead
 	}
-	if code == exitNoAnswer || errors.Is(err, tlsconf.ErrNoTLS) {
+	if code == base.ExitNoAnswer || errors.Is(err, tlsconf.ErrNoTLS) {
 		warnOfVariables(cmd)
 	}
 	switch code {
-	case exitUsage:
+	case base.ExitUsage:
 		fmt.Fprintf(errs, "%sSee '%s --help'.\n", booleanHint(cmd, args), cmd.CommandPath())
-	case exitNoAnswer:
+	case base.ExitNoAnswer:
 		fmt.Fprintln(errs, "Is a server running there? Start one with 'muster dev', or name others with --servers or MUSTER_SERVERS.")
 	}
 	return code
@@ -103,36 +87,4 @@ func printError(ctx context.Context, errs io.Writer, err error) {
 		case <-time.After(terminal.Patience):
 		}
 	}
-}
-
-// codedError sets the exit code, for example to that of a rank.
-type codedError struct {
-	code int
-	err  error
-}
-
-func (e *codedError) Error() string { return e.err.Error() }
-func (e *codedError) Unwrap() error { return e.err }
-
-// silentExit is the exit code of a user's command, which has printed its own error.
-type silentExit int
-
-func (e silentExit) Error() string { return fmt.Sprintf("exit code %d", int(e)) }
-
-func exitCode(err error) int {
-	var usage *parse.UsageError
-	var coded *codedError
-	switch {
-	case err == nil:
-		return exitDone
-	case errors.As(err, &coded):
-		return coded.code
-	case errors.As(err, &usage):
-		return exitUsage
-	case errors.Is(err, client.ErrNoAnswer):
-		return exitNoAnswer
-	case errors.Is(err, context.DeadlineExceeded):
-		return exitTimeout
-	}
-	return exitFailed
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 
+	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/parse"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
@@ -229,19 +230,19 @@ func requireTimeout(t *testing.T, text string, args ...string) {
 	var errs string
 	for timeout := shortTimeout; timeout < scriptTimeout && !strings.Contains(errs, text); timeout *= 2 {
 		code, _, errs = muster(t, append(args, "--timeout", timeout.String())...)
-		require.Contains(t, []int{exitTimeout, exitNoAnswer}, code, errs)
+		require.Contains(t, []int{base.ExitTimeout, base.ExitNoAnswer}, code, errs)
 	}
 	require.Contains(t, errs, text)
-	require.Equal(t, exitTimeout, code)
+	require.Equal(t, base.ExitTimeout, code)
 }
 
 func TestExitCode(t *testing.T) {
-	require.Equal(t, exitDone, exitCode(nil))
-	require.Equal(t, exitFailed, exitCode(errors.New("odd")))
-	require.Equal(t, exitFailed, exitCode(context.Canceled))
-	require.Equal(t, exitUsage, exitCode(fmt.Errorf("world: %w", parse.Usagef("bad id"))))
-	require.Equal(t, exitTimeout, exitCode(fmt.Errorf("stop: %w", context.DeadlineExceeded)))
-	require.Equal(t, exitNoAnswer, exitCode(errors.Join(context.DeadlineExceeded, client.ErrNoAnswer)))
+	require.Equal(t, base.ExitDone, base.ExitCode(nil))
+	require.Equal(t, base.ExitFailed, base.ExitCode(errors.New("odd")))
+	require.Equal(t, base.ExitFailed, base.ExitCode(context.Canceled))
+	require.Equal(t, base.ExitUsage, base.ExitCode(fmt.Errorf("world: %w", parse.Usagef("bad id"))))
+	require.Equal(t, base.ExitTimeout, base.ExitCode(fmt.Errorf("stop: %w", context.DeadlineExceeded)))
+	require.Equal(t, base.ExitNoAnswer, base.ExitCode(errors.Join(context.DeadlineExceeded, client.ErrNoAnswer)))
 }
 
 // A usage error names the wrong argument and needs no server.
@@ -322,7 +323,7 @@ func TestRun_UsageErrors(t *testing.T) {
 	} {
 		t.Run(line, func(t *testing.T) {
 			code, out, errs := muster(t, strings.Fields(line)...)
-			require.Equal(t, exitUsage, code, errs)
+			require.Equal(t, base.ExitUsage, code, errs)
 			require.Empty(t, out)
 			require.Contains(t, errs, told)
 			require.Contains(t, errs, "--help'.")
@@ -332,7 +333,7 @@ func TestRun_UsageErrors(t *testing.T) {
 
 func TestRun_NoServerAnswers(t *testing.T) {
 	code, out, errs := muster(t, "status", "--servers", "127.0.0.1:1", "--timeout", "300ms")
-	require.Equal(t, exitNoAnswer, code)
+	require.Equal(t, base.ExitNoAnswer, code)
 	require.Empty(t, out)
 	require.Contains(t, errs, "no server answered")
 	require.Contains(t, errs, "server 127.0.0.1:1: cannot connect: dial tcp 127.0.0.1:1: connect: connection refused")
@@ -345,7 +346,7 @@ func TestRun_Commands(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "muster.state")
 
 	code, out, _ := muster(t, servers, "world", "create", "train", "--shape", "2,3", "--label", "b=2", "--label", "a=1", "--eviction", "never", "--lease", "3s")
-	require.Equal(t, exitDone, code)
+	require.Equal(t, base.ExitDone, code)
 	require.Equal(t, "World train is created (generation 4).\n", out)
 	require.Equal(t, []uint32{2, 3}, f.upserted.GetSpec().GetShape().GetDims())
 	require.Zero(t, f.upserted.GetSpec().GetProcsPerHost())
@@ -354,95 +355,95 @@ func TestRun_Commands(t *testing.T) {
 	require.Equal(t, "a", f.upserted.GetLabels()[0].GetKey())
 
 	code, _, errs := muster(t, servers, "world", "create", "taken", "--procs", "3")
-	require.Equal(t, exitFailed, code)
+	require.Equal(t, base.ExitFailed, code)
 	require.Equal(t, "muster: create or change world: world taken exists and its shape is 2, not 3\n", errs)
 	require.Nil(t, f.upserted.GetSpec().GetTimeouts())
 
 	code, _, errs = muster(t, servers, "world", "get", "nowhere")
-	require.Equal(t, exitFailed, code)
+	require.Equal(t, base.ExitFailed, code)
 	require.Contains(t, errs, "there is no world nowhere")
 
 	code, out, errs = muster(t, servers, "world", "stop", "train", "nowhere")
-	require.Equal(t, exitFailed, code)
+	require.Equal(t, base.ExitFailed, code)
 	require.Equal(t, "WORLD    RESULT    OPERATION\ntrain    Stopping  12\nnowhere  Unknown   -\n", out)
 	require.Contains(t, errs, "there is no world nowhere")
 
 	requireTimeout(t, "may have been applied", servers, "world", "stop", "train", "--reason", "hang")
 
 	code, out, errs = muster(t, servers, "world", "signal", "half", "USR1")
-	require.Equal(t, exitFailed, code)
+	require.Equal(t, base.ExitFailed, code)
 	require.Equal(t, "Sent SIGUSR1 to 2 of 4 running ranks.\n", out)
 	require.Contains(t, errs, "not sent to ranks 2-3: their hosts did not answer")
 
 	code, out, _ = muster(t, servers, "ps", "train/1", "-o", "json")
-	require.Equal(t, exitDone, code)
+	require.Equal(t, base.ExitDone, code)
 	require.Contains(t, out, `"incarnation": "101"`)
 	require.NotContains(t, out, `"incarnation": "100"`)
 	code, _, errs = muster(t, servers, "ps", "train/4")
-	require.Equal(t, exitFailed, code)
+	require.Equal(t, base.ExitFailed, code)
 	require.Contains(t, errs, "train[4] has not joined")
 
 	code, _, _ = muster(t, servers, "view", "--world", "train", "--label", "team=vision", "--ended", "--stale")
-	require.Equal(t, exitDone, code)
+	require.Equal(t, base.ExitDone, code)
 	require.True(t, f.viewed.Load().GetStale() && f.viewed.Load().GetIncludeEnded())
 	require.Equal(t, "vision", f.viewed.Load().GetWorldLabels()[0].GetValue())
 
 	code, out, _ = muster(t, servers, "state", "save", file)
-	require.Equal(t, exitDone, code)
+	require.Equal(t, base.ExitDone, code)
 	require.Equal(t, "Saved 18 bytes to "+file+".\n", out)
 	left, err := os.ReadDir(filepath.Dir(file))
 	require.NoError(t, err)
 	require.Len(t, left, 1, "something was left beside the file")
 	code, out, _ = muster(t, servers, "state", "save", "-")
-	require.Equal(t, exitDone, code)
+	require.Equal(t, base.ExitDone, code)
 	require.Equal(t, "MUSTER01 and so on", out)
 
 	code, out, _ = muster(t, servers, "state", "restore", file, "--adopt", "--yes")
-	require.Equal(t, exitDone, code)
+	require.Equal(t, base.ExitDone, code)
 	require.Equal(t, "Restored 2 worlds with 7 procs.\n", out)
 	require.True(t, f.adopted)
 	require.Equal(t, "MUSTER01 and so on", string(f.restored))
 	code, _, _ = muster(t, servers, "state", "restore", "-", "--yes")
-	require.Equal(t, exitDone, code)
+	require.Equal(t, base.ExitDone, code)
 	require.Equal(t, "a file from standard input", string(f.restored))
 	code, _, errs = muster(t, servers, "state", "restore", file+".not", "--yes")
-	require.Equal(t, exitFailed, code)
+	require.Equal(t, base.ExitFailed, code)
 	require.Contains(t, errs, "no such file")
 
 	code, out, errs = muster(t, servers, "hosts", "node-b", "node-x", "node-y")
-	require.Equal(t, exitFailed, code)
+	require.Equal(t, base.ExitFailed, code)
 	require.Empty(t, out)
 	require.Equal(t, "muster: there is no host node-x, node-y; 'muster hosts' lists all\n", errs)
 	code, out, _ = muster(t, servers, "cordon", "node-a", "--reason", "new disk")
-	require.Equal(t, exitDone, code)
+	require.Equal(t, base.ExitDone, code)
 	require.Equal(t, "Host node-a is cordoned.\n", out)
 	require.Equal(t, "new disk", f.scheduled.GetReason())
 	code, out, _ = muster(t, servers, "uncordon", "node-a")
-	require.Equal(t, exitDone, code)
+	require.Equal(t, base.ExitDone, code)
 	require.Equal(t, "Host node-a is open.\n", out)
 	code, out, _ = muster(t, servers, "drain", "node-a", "--no-wait")
-	require.Equal(t, exitDone, code)
+	require.Equal(t, base.ExitDone, code)
 	require.Equal(t, "Host node-a is draining. Stopping: eval, train.\n", out)
 	code, out, _ = muster(t, servers, "drain", "node-a", "--grace", "5m")
-	require.Equal(t, exitDone, code)
+	require.Equal(t, base.ExitDone, code)
 	require.Equal(t, "Host node-a is drained. Stopped: eval, train.\n", out)
 	require.Equal(t, int64(5*time.Minute), f.scheduled.GetProcTimeoutNs())
 
 	code, out, _ = muster(t, servers, "cluster", "rejoin", "n2")
-	require.Equal(t, exitDone, code)
+	require.Equal(t, base.ExitDone, code)
 	require.Equal(t, "Node n2 is a voter with server id n2-00000002, which replaces n2-00000001.\n", out)
 
 	for node, says := range map[string]string{"n1": "Node n1 is already the leader.\n", "n2": "Leadership moved from node n1 to node n2.\n"} {
 		code, out, _ = muster(t, servers, "cluster", "transfer-leader", node)
-		require.Equal(t, exitDone, code)
+		require.Equal(t, base.ExitDone, code)
 		require.Equal(t, says, out)
 	}
 	code, out, _ = muster(t, servers, "cluster", "transfer-leader")
-	require.Equal(t, exitDone, code)
+	require.Equal(t, base.ExitDone, code)
 	require.Equal(t, "Node n1 has resigned; 'muster status' shows the new leader.\n", out)
 
 	code, out, _ = muster(t, "version")
-	require.Equal(t, exitDone, code)
+	require.Equal(t, base.ExitDone, code)
 	require.Regexp(t, `^muster v\d+\.\d+\.\d+\S* \(go1\.`, out)
 }
 
@@ -453,7 +454,7 @@ func TestExamples_AreValid(t *testing.T) {
 	address := f.serve(t)
 	t.Chdir(t.TempDir())
 	require.NoError(t, os.WriteFile("muster.state", []byte("MUSTER01"), 0o600))
-	for _, example := range examples(newRoot(&cli{})) {
+	for _, example := range examples(newRoot(&base.Globals{})) {
 		example, _, _ = strings.Cut(example, " > ")
 		args := splitQuoted(example)
 		args = args[slices.Index(args, "muster")+1:] // a launcher such as srun may come first
@@ -465,7 +466,7 @@ func TestExamples_AreValid(t *testing.T) {
 		if slices.Contains(strings.Fields(onlyParsed), args[0]) ||
 			args[0] == "cluster" && slices.Contains([]string{"secure", "remove", "replace", "upgrade-check"}, args[1]) ||
 			slices.Contains(args, "--mine") || args[0] == "state" && args[1] != "save" && !slices.Contains(args, "--yes") {
-			cmd, rest, err := newRoot(&cli{}).Find(args)
+			cmd, rest, err := newRoot(&base.Globals{}).Find(args)
 			require.NoError(t, err)
 			require.NoError(t, cmd.ParseFlags(rest), example)
 			require.NoError(t, cmd.ValidateArgs(cmd.Flags().Args()), example)
@@ -475,6 +476,6 @@ func TestExamples_AreValid(t *testing.T) {
 			args = slices.Insert(args, end, "--timeout", "3s") // would run until Ctrl-C
 		}
 		code, _, errs := muster(t, slices.Insert(args, end, "--servers", address)...)
-		require.Equal(t, exitDone, code, "%s: %s", example, errs)
+		require.Equal(t, base.ExitDone, code, "%s: %s", example, errs)
 	}
 }

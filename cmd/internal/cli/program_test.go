@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -83,7 +84,7 @@ func TestRun_Program(t *testing.T) {
 	servers := "--servers=" + f.serve(t)
 	code, _, errs := muster(t, servers, "world", "create", "train", "--procs", "4", "--env", "B=x=1", "--env", "A=", "--cwd", "/srv",
 		"--ready", "join", "--devices", "2", "--master-port", "29500", "--", "python3", "train.py", "--procs", "7", "--", "x")
-	require.Equal(t, exitDone, code, errs)
+	require.Equal(t, base.ExitDone, code, errs)
 	spec := f.upserted.GetSpec()
 	require.Equal(t, []uint32{4}, spec.GetShape().GetDims())
 	require.Equal(t, "python3", spec.GetExec().GetProgram())
@@ -95,38 +96,38 @@ func TestRun_Program(t *testing.T) {
 	require.Equal(t, uint32(29500), spec.GetExec().GetMasterPort())
 
 	code, out, _ := muster(t, servers, "world", "restart", "train", "--ranks", "5-7,3,6")
-	require.Equal(t, exitDone, code)
+	require.Equal(t, base.ExitDone, code)
 	require.Equal(t, "Restarting 4 ranks of world train.\n", out)
 	require.Equal(t, []uint32{3, 5, 6, 7}, f.restarted.GetRanks())
 	code, out, _ = muster(t, servers, "world", "restart", "train")
-	require.Equal(t, exitDone, code)
+	require.Equal(t, base.ExitDone, code)
 	require.Contains(t, out, "Nothing to restart: no rank of world train")
 
 	code, out, _ = muster(t, servers, "world", "delete", "train")
-	require.Equal(t, exitDone, code)
+	require.Equal(t, base.ExitDone, code)
 	require.Equal(t, "World train is deleted (2 generations).\n", out)
 	code, out, _ = muster(t, servers, "start")
-	require.Equal(t, exitDone, code)
+	require.Equal(t, base.ExitDone, code)
 	require.Regexp(t, "^The system is running \\(execution [0-9a-f]{16}\\)\\.\n$", out)
 
 	code, out, _ = muster(t, servers, "stop", "--all", "--wait")
-	require.Equal(t, exitDone, code)
+	require.Equal(t, base.ExitDone, code)
 	require.Contains(t, out, "Stopping all worlds (operation 12).\n")
 	require.Contains(t, out, "train[0]  was ended by SIGTERM\n")
 	require.Contains(t, out, "The system has stopped.\n")
 	code, out, errs = muster(t, servers, "world", "stop", "train", "nowhere", "--wait")
-	require.Equal(t, exitFailed, code)
+	require.Equal(t, base.ExitFailed, code)
 	require.Contains(t, out, "nowhere  Unknown   -\n\nPROC ")
 	require.Contains(t, errs, "there is no world nowhere")
 
 	code, out, _ = muster(t, servers, "explain", "train")
-	require.Equal(t, exitDone, code)
+	require.Equal(t, base.ExitDone, code)
 	require.Contains(t, out, "why: rank 3 on node-b exited with code 17\n  | Traceback")
 	code, out, _ = muster(t, servers, "explain", "train", "-o", "json")
-	require.Equal(t, exitDone, code)
+	require.Equal(t, base.ExitDone, code)
 	require.Contains(t, out, `"firstCause": {`)
 	code, _, errs = muster(t, servers, "explain", "nowhere")
-	require.Equal(t, exitFailed, code)
+	require.Equal(t, base.ExitFailed, code)
 	require.Contains(t, errs, "there is no world nowhere")
 }
 
@@ -136,13 +137,13 @@ func TestRun_WorldWait(t *testing.T) {
 	f.ended = musterv1.Status_STATUS_COMPLETED
 	for _, until := range []string{"live", "completed", "ended"} {
 		code, out, errs := muster(t, servers, "world", "wait", "train", "--for", until)
-		require.Equal(t, exitDone, code, errs)
+		require.Equal(t, base.ExitDone, code, errs)
 		require.Equal(t, "World train is Completed (generation 7).\n", out)
 	}
 
 	f.ended = musterv1.Status_STATUS_FAILED
 	code, out, errs := muster(t, servers, "world", "wait", "train", "--for", "completed")
-	require.Equal(t, exitFailed, code)
+	require.Equal(t, base.ExitFailed, code)
 	require.Empty(t, out)
 	require.Equal(t, `muster: world train (generation 7) will not be completed: it is Failed: rank 3 on node-b exited with code 17: ValueError: no data
   | Traceback (most recent call last):
@@ -151,20 +152,20 @@ func TestRun_WorldWait(t *testing.T) {
   | ValueError:  [31mno data
 `, errs)
 	code, out, errs = muster(t, servers, "world", "wait", "train", "--for", "ended")
-	require.Equal(t, exitDone, code, errs)
+	require.Equal(t, base.ExitDone, code, errs)
 	require.Contains(t, out, "World train is Failed (generation 7): rank 3 on node-b exited with code 17: ValueError: no data\n\nPROC ")
 	code, out, _ = muster(t, servers, "world", "wait", "train", "--for", "live", "-o", "json")
-	require.Equal(t, exitFailed, code)
+	require.Equal(t, base.ExitFailed, code)
 	require.Contains(t, out, `"status": "STATUS_FAILED"`)
 
 	f.ended = 0 // train is starting
 	requireTimeout(t, "world train is not live yet: it is Starting (3/6 joined): ranks 3-5 have not joined; see 'muster explain train'",
 		servers, "world", "wait", "train", "--for", "live")
 	code, _, errs = muster(t, servers, "world", "wait", "train", "--for", "ended", "--generation", "6")
-	require.Equal(t, exitFailed, code)
+	require.Equal(t, base.ExitFailed, code)
 	require.Contains(t, errs, "there is no world train of generation 6")
 	code, _, _ = muster(t, "world", "wait", "train", "--for", "live", "--servers", "127.0.0.1:1", "--timeout", "300ms")
-	require.Equal(t, exitNoAnswer, code)
+	require.Equal(t, base.ExitNoAnswer, code)
 }
 
 func TestHealthText(t *testing.T) {

@@ -10,6 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"muster/cmd/internal/cli/base"
 )
 
 const regenerate = "go test ./cmd/internal/cli -run TestReference -update"
@@ -22,7 +24,7 @@ type recordings map[string]string
 
 // documentedRoot returns the root with the commands that cobra adds when it runs.
 func documentedRoot() *cobra.Command {
-	root := newRoot(&cli{})
+	root := newRoot(&base.Globals{})
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()
 	return root
@@ -142,7 +144,7 @@ func meaningOf(flag *pflag.Flag) string {
 
 // defaultOf returns the default of a flag as Markdown: in words if there are any, else its value.
 func defaultOf(flag *pflag.Flag) string {
-	if words := flag.Annotations[defaultInWords]; words != nil {
+	if words := flag.Annotations[base.DefaultInWords]; words != nil {
 		return markdown(words[0])
 	}
 	if m := defaultInUsage.FindStringSubmatch(flag.Usage); m != nil {
@@ -203,15 +205,15 @@ func indexPage(root *cobra.Command) string {
 		groups += "## " + strings.TrimSuffix(g.Title, ":") + "\n\n" + commandTable("commands/", commands)
 	}
 	codes := markdownTable([]string{"code", "meaning"}, [][]string{
-		{fmt.Sprint(exitDone), "success"},
-		{fmt.Sprint(exitFailed), "failure: the command was refused, or a world or rank failed"},
-		{fmt.Sprint(exitUsage), "usage error"},
-		{fmt.Sprint(exitNoAnswer), "no server answered"},
-		{fmt.Sprint(exitTimeout), "timeout"},
-		{fmt.Sprint(exitDiskHangs), "the disk of this server hangs"},
-		{fmt.Sprint(exitHostFault), "`muster run`: a machine was at fault and not the program, so the job may succeed elsewhere. " +
+		{fmt.Sprint(base.ExitDone), "success"},
+		{fmt.Sprint(base.ExitFailed), "failure: the command was refused, or a world or rank failed"},
+		{fmt.Sprint(base.ExitUsage), "usage error"},
+		{fmt.Sprint(base.ExitNoAnswer), "no server answered"},
+		{fmt.Sprint(base.ExitTimeout), "timeout"},
+		{fmt.Sprint(base.ExitDiskHangs), "the disk of this server hangs"},
+		{fmt.Sprint(base.ExitHostFault), "`muster run`: a machine was at fault and not the program, so the job may succeed elsewhere. " +
 			"`muster exec`: the command was cut off"},
-		{fmt.Sprint(exitTimeLimit), "`muster run`: the job has reached its time limit"},
+		{fmt.Sprint(base.ExitTimeLimit), "`muster run`: the job has reached its time limit"},
 	})
 	frame := strings.ReplaceAll(indexFrame, "'", "`")
 	return generatedNotice + fmt.Sprintf(frame, groups, flagTable(ownFlags(root)), codes, flagIndex(root))

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/bench/scratch"
+	"muster/cmd/internal/cli/base"
 	"muster/cmd/testing/e2e/process"
 	"muster/transport/tlsconf"
 )
@@ -45,16 +46,16 @@ func newPage(t *testing.T) *page {
 	dir := t.TempDir()
 	pairs := [][2]string{{"/var/lib/muster", filepath.Join(dir, stateDir)}, {"/srv", filepath.Join(dir, "srv")}}
 	require.NoError(t, tlsconf.WritePrivate(filepath.Join(dir, stateDir, "secret"), tlsconf.NewSecret().Text()))
-	base := freeRow(t, 3)
+	firstPort := freeRow(t, 3)
 	for i := range 3 {
-		pairs = append(pairs, [2]string{fmt.Sprintf("127.0.0.1:%d", 7380+i), fmt.Sprintf("127.0.0.1:%d", base+i)})
+		pairs = append(pairs, [2]string{fmt.Sprintf("127.0.0.1:%d", 7380+i), fmt.Sprintf("127.0.0.1:%d", firstPort+i)})
 	}
-	return &page{t: t, root: newRoot(&cli{}), normalizer: newNormalizer(pairs...), dir: dir, recorded: recordings{}}
+	return &page{t: t, root: newRoot(&base.Globals{}), normalizer: newNormalizer(pairs...), dir: dir, recorded: recordings{}}
 }
 
 // port returns the real port of the first server.
 func (p *page) port() string {
-	_, port, _ := strings.Cut(p.normalizer.real.Replace(defaultServer), ":")
+	_, port, _ := strings.Cut(p.normalizer.real.Replace(base.DefaultServer), ":")
 	return port
 }
 

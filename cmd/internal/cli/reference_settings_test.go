@@ -13,6 +13,8 @@ import (
 	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/serve"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -57,7 +59,7 @@ func TestReference_LeastValues(t *testing.T) {
 		for value, accepted := range map[string]bool{least: true, below: false} {
 			exit, out, errs := muster(t, "server", "--check", "--insecure", "--listen=127.0.0.1:0",
 				"--data-dir", t.TempDir(), "--save-dir", t.TempDir(), "--save-every=1h", "--"+key, value)
-			require.Equal(t, accepted, exit == exitDone, "%s: %s\n%s%s", key, value, out, errs)
+			require.Equal(t, accepted, exit == base.ExitDone, "%s: %s\n%s%s", key, value, out, errs)
 		}
 	}
 }
@@ -65,7 +67,7 @@ func TestReference_LeastValues(t *testing.T) {
 func replicatedTable(t *testing.T) string {
 	var rows [][]string
 	for _, s := range fsm.ListSettings(fsm.DefaultSettings()) {
-		rows = append(rows, []string{code(s.Name), shortened(s.String()), rangeOf(t, s), markdown(settingUsage[s.Name])})
+		rows = append(rows, []string{code(s.Name), shortened(s.String()), rangeOf(t, s), markdown(serve.NewServer(&base.Globals{}).Flag(s.Name).Usage)})
 	}
 	return markdownTable([]string{"setting", "default", "range", "meaning"}, rows)
 }
@@ -109,10 +111,10 @@ func shortened(value string) string {
 
 // optionsTable lists the keys of a server's configuration file that are no settings.
 func optionsTable(t *testing.T) string {
-	server, _, err := newRoot(&cli{}).Find([]string{"server"})
+	server, _, err := newRoot(&base.Globals{}).Find([]string{"server"})
 	require.NoError(t, err)
 	var rows [][]string
-	optionFlags(server).VisitAll(func(flag *pflag.Flag) {
+	serve.OptionFlags(server).VisitAll(func(flag *pflag.Flag) {
 		if _, isSetting := fsm.KindOfSetting(flag.Name); !isSetting && flag.Name != "config" {
 			rows = append(rows, []string{code(flag.Name), flag.Value.Type(), defaultOf(flag), meaningOf(flag)})
 		}

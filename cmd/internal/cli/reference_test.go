@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/cli/base"
 	"muster/cmd/testing/e2e/process"
 )
 
@@ -47,7 +48,7 @@ func TestReference_Session(t *testing.T) {
 // example of its help runs in the session.
 func requireAllRecorded(t *testing.T, recorded recordings) {
 	whole := strings.Join(slices.Collect(maps.Values(recorded)), "")
-	for _, cmd := range family(newRoot(&cli{})) {
+	for _, cmd := range family(newRoot(&base.Globals{})) {
 		name := cmd.CommandPath()
 		require.NotEmpty(t, cmd.Short, name)
 		if onlyGroups(cmd) {
@@ -134,7 +135,7 @@ func TestPageFaults(t *testing.T) {
 	require.Empty(t, pageFaults(storedPages(t, dir), generated))
 }
 
-// TestReference_IsTheSameOnEveryMachine finds defaults that need describeDefault.
+// TestReference_IsTheSameOnEveryMachine finds defaults that need base.DescribeDefault.
 func TestReference_IsTheSameOnEveryMachine(t *testing.T) {
 	before := commandPages(nil)
 	for _, name := range []string{"HOME", "TMPDIR", "USER", "XDG_STATE_HOME", "XDG_CONFIG_HOME", "MUSTER_SERVERS"} {

@@ -15,6 +15,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/internal/cli/base"
 )
 
 // renamedRows returns the rows of renamed.md by their names: whether each works, and its last cell.
@@ -92,7 +94,7 @@ func TestRenamed_PageMatchesTheCode(t *testing.T) {
 
 	for _, name := range earlierNames(t) {
 		command, flag, hasFlag := strings.Cut(name, "--")
-		cmd, missing, _ := newRoot(&cli{}).Find(strings.Fields(command))
+		cmd, missing, _ := newRoot(&base.Globals{}).Find(strings.Fields(command))
 		require.Empty(t, missing, name)
 		if cmd.Hidden {
 			refused = append(refused, name)
@@ -120,7 +122,7 @@ func TestRenamed_GoneNamesGiveAdvice(t *testing.T) {
 			}
 			line := strings.Replace(name, "…", "train/0", 1) + ending
 			code, out, errs := muster(t, strings.Fields("--servers "+server+" "+line)...)
-			require.Equal(t, exitUsage, code, line)
+			require.Equal(t, base.ExitUsage, code, line)
 			require.Empty(t, out, line)
 			require.Contains(t, errs, "is gone: "+advice+"\n", line)
 		}
@@ -135,7 +137,7 @@ func TestRenamed_HelpHidesThem(t *testing.T) {
 			command, word = command[:last], "\n  "+command[last:]+n.argument+" "
 		}
 		code, out, errs := muster(t, strings.Fields(command+" --help")...)
-		require.Equal(t, exitDone, code, errs)
+		require.Equal(t, base.ExitDone, code, errs)
 		require.NotContains(t, out, word)
 	}
 }

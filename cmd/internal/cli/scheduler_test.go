@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 
+	"muster/cmd/internal/cli/base"
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
 )
@@ -62,7 +63,7 @@ func TestScheduler_UsageErrors(t *testing.T) {
 		"cluster set unrequested-devices=":       "give slot or all",
 	} {
 		code, _, errs := muster(t, strings.Fields(line)...)
-		require.Equal(t, exitUsage, code, "%s: %s", line, errs)
+		require.Equal(t, base.ExitUsage, code, "%s: %s", line, errs)
 		require.Contains(t, errs, told, line)
 	}
 }
@@ -81,7 +82,7 @@ func TestScheduler_OnOldServers(t *testing.T) {
 		"world create w --procs 1 --gpus 0 -- p",
 	} {
 		code, _, errs := muster(t, strings.Fields("--insecure --timeout 1m --servers "+listener.Addr().String()+" "+line)...)
-		require.Equal(t, exitFailed, code, "%s: %s", line, errs)
+		require.Equal(t, base.ExitFailed, code, "%s: %s", line, errs)
 		require.Contains(t, errs, "requires rules of version 2", line)
 	}
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/bench/scratch"
+	"muster/cmd/internal/cli/base"
 	"muster/cmd/testing/e2e/process"
 	"muster/transport/client"
 )
@@ -106,7 +107,7 @@ func dev(t *testing.T) (servers string) {
 	t.Cleanup(func() {
 		stop()
 		running.Wait()
-		assert.Equal(t, exitDone, code, errs.String())
+		assert.Equal(t, base.ExitDone, code, errs.String())
 		assert.NotContains(t, errs.String(), "[ERROR]")
 	})
 	line := regexp.MustCompile(`^A cluster of 3 nodes is ready after \S+; node n[123] leads\. Ctrl-C ends it\. In another terminal:
@@ -177,11 +178,11 @@ func expires(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(err)
 	for timeout := shortTimeout; timeout < scriptTimeout; timeout *= 2 {
 		code := execute(ts, slices.Concat(args[1:], []string{"--timeout", timeout.String()}))
-		if code == exitTimeout && pattern.MatchString(ts.ReadFile("stderr")) {
+		if code == base.ExitTimeout && pattern.MatchString(ts.ReadFile("stderr")) {
 			return
 		}
-		if code != exitTimeout && code != exitNoAnswer {
-			ts.Fatalf("exit code %d, expected %d", code, exitTimeout)
+		if code != base.ExitTimeout && code != base.ExitNoAnswer {
+			ts.Fatalf("exit code %d, expected %d", code, base.ExitTimeout)
 		}
 	}
 	ts.Fatalf("no timeout matches %s", args[0])

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/render"
 )
 
@@ -35,7 +36,7 @@ func buildName(number string, info *debug.BuildInfo) string {
 	return number + commit + dirty
 }
 
-func newVersion(c *cli) *cobra.Command {
+func newVersion(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
 		Use:   "version",
 		Short: "Show the version of this binary",
@@ -43,7 +44,7 @@ func newVersion(c *cli) *cobra.Command {
   muster version -o json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return c.printer(cmd).Value(map[string]string{"version": version, "go": runtime.Version()}, func(t *render.Buffer) {
+			return c.Printer(cmd).Value(map[string]string{"version": version, "go": runtime.Version()}, func(t *render.Buffer) {
 				t.Line("muster %s (%s)", version, runtime.Version())
 			})
 		},

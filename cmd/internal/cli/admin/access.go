@@ -1,0 +1,199 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+	"muster/transport/tlsconf"
+)
+
+func NewAccess(c *base.Globals) *cobra.Command {
+	return base.Group("access", "Manage the identities of people, hosts and programs", newAccessAdd(c), newAccessList(c), newAccessRevoke(c), newAccessCA(c))
+}
+
+func newAccessAdd(c *base.Globals) *cobra.Command {
+	req := &musterv1.InviteRequest{Grant: &musterv1.Grant{}}
+	var role string
+	var ttl time.Duration
+	var lasting bool
+	cmd := &cobra.Command{
+		Use:   "add NAME --role ROLE",
+		Short: "Invite a person, hosts or a program",
+		Long: `Invite a person, hosts or a program. The invitation is valid for a day, and is the only thing on the
+standard output. If NAME exists, it gets the role at once, and keeps its token until it logs in again.
+
+  operator  creates and stops worlds, manages hosts, invites others, and may do all of the below
+  user      creates worlds, changes its own, and reads like a reader
+  reader    reads worlds and hosts; without a team also metrics
+  host      joins the pool and runs ranks
+  proc      joins worlds through the SDK
+
+With --team, the role applies only to the worlds and hosts of that team. NAME may be a mail address.
+
+With --unix-user, agents of root run the programs of the identity as that user. Only an operator without
+a team may set it, or invite such an identity again. A new Unix user ends the present token of NAME.`,
+		Example: `  muster access add ann --role reader
+  muster access add bob@example.org --role user --team vision --unix-user bob
+  muster access add gpu --role host --uses 100 > gpu.invitation
+  muster access add prometheus --role reader --lasting > prometheus.token`,
+		Args: base.ExactArgs("one name"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req.Name, req.TtlNs = args[0], int64(ttl)
+			if req.Grant.Role = musterv1.Grant_Role(musterv1.Grant_Role_value["ROLE_"+strings.ToUpper(role)]); req.Grant.Role == 0 {
+				return parse.Usagef("--role %q: give operator, user, reader, host or proc", role)
+			}
+			if cmd.Flags().Changed("unix-user") && (req.Grant.UnixUser == "" || req.NoUnixUser) {
+				return parse.Usagef("give either --unix-user with a name, or --no-unix-user")
+			}
+			var token tlsconf.Token
+			switch {
+			case req.Uses == 0 || lasting && req.Certificate != "" || req.Uses > 1 && (lasting || req.Certificate != ""):
+				return parse.Usagef("give only one of --lasting, --certificate and --uses, which must be at least 1")
+			case lasting:
+				token = tlsconf.NewToken(tlsconf.KindIdentity, "")
+				req.TokenHash = token.Hash()
+			case req.Certificate == "":
+				if token = tlsconf.NewToken(tlsconf.KindInvitation, ""); req.Uses > 1 {
+					token.Kind = tlsconf.KindGroupInvitation
+				}
+				req.InvitationHash = token.Hash()
+			}
+			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
+				return invite(ctx, c, cmd, cluster, req, token)
+			})
+		},
+	}
+	flagdef.Choice(cmd, &role, "role", "", "rights of the identity: operator, user, reader, host or proc")
+	flagdef.Text(cmd, &req.Grant.UnixUser, "unix-user", "", "Unix user that runs its programs (default: unchanged; for a new identity none)")
+	flagdef.Bool(cmd, &req.NoUnixUser, "no-unix-user", false, "remove the Unix user of the identity; its present worlds keep that user")
+	flagdef.Text(cmd, &req.Grant.Team, "team", "", "team of the identity (default: yours)")
+	flagdef.Text(cmd, &req.Grant.World, "world", "", "with the role proc, the only world that it may join")
+	flagdef.Duration(cmd, &ttl, "ttl", 0, "lifetime of the identity, by the calendar (default: unchanged, or for a new one unlimited)")
+	flagdef.Uint32(cmd, &req.Uses, "uses", 1, "number of machines that may use the invitation; each becomes NAME/MACHINE")
+	flagdef.Bool(cmd, &lasting, "lasting", false, "print a token for MUSTER_TOKEN instead, for callers without a persistent disk")
+	flagdef.Text(cmd, &req.Certificate, "certificate", "", "URI name of a certificate of --client-ca that proves the identity instead")
+	return cmd
+}
+
+// invite sends a request, and prints its credential and what to do with it.
+func invite(
+	ctx context.Context, c *base.Globals, cmd *cobra.Command, cluster *client.Cluster, req *musterv1.InviteRequest, token tlsconf.Token,
+) error {
+	status, err := cluster.Status(ctx, &musterv1.StatusRequest{})
+	if err != nil {
+		return err
+	}
+	answer, err := cluster.Invite(ctx, req)
+	if err != nil {
+		return err
+	}
+	if rules := status.GetState().GetMachineVersion(); req.TtlNs != 0 && rules != 0 && rules < fsm.CredentialsExpireByDate {
+		fmt.Fprintln(cmd.ErrOrStderr(), "The cluster follows rules of version 1, so --ttl stands still while the servers are down, until they are upgraded.")
+	}
+	if token.Kind == "" {
+		return c.Printer(cmd).Message(answer, func(t *render.Buffer) { t.Line("Certificates for %s are %s now.", req.Certificate, req.Name) })
+	}
+	token.Fingerprint = answer.GetFingerprint()
+	login := client.Login{Token: token}
+	for _, n := range status.GetNodes() {
+		login.Servers = append(login.Servers, n.GetAddress())
+	}
+	text, use := login.Text(), "muster login"
+	if req.Grant.Role == musterv1.Grant_ROLE_HOST {
+		use = "muster host --login"
+	}
+	switch token.Kind {
+	case tlsconf.KindIdentity:
+		text = token.Text()
+		fmt.Fprintf(cmd.ErrOrStderr(), "This token of %s is shown once. Give it in MUSTER_TOKEN or MUSTER_TOKEN_FILE.\n", req.Name)
+	case tlsconf.KindGroupInvitation:
+		fmt.Fprintf(cmd.ErrOrStderr(), "Copy this invitation as a file to up to %d machines and run there, within a day: %s FILE\n", req.Uses, use)
+	default:
+		fmt.Fprintf(cmd.ErrOrStderr(), "%s runs this once, within a day: %s INVITATION\n", req.Name, use)
+	}
+	keepPrivate(cmd.OutOrStdout())
+	return c.Printer(cmd).Value(map[string]string{"name": req.Name, "credential": text}, func(t *render.Buffer) { t.Line("%s", text) })
+}
+
+// keepPrivate takes the access of others from an empty file that a shell has just created for a
+// credential.
+func keepPrivate(out io.Writer) {
+	if file, ok := out.(*os.File); ok {
+		if info, err := file.Stat(); err == nil && info.Mode().IsRegular() && info.Size() == 0 {
+			_ = file.Chmod(0o600) // it may belong to another user
+		}
+	}
+}
+
+func newAccessList(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use: "list", Short: "List identities", Example: "  muster access list", Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return base.Request(c, cmd, (*client.Cluster).Identities, &musterv1.ListRequest{}, render.Identities)
+		},
+	}
+}
+
+func newAccessRevoke(c *base.Globals) *cobra.Command {
+	req := &musterv1.RevokeRequest{}
+	cmd := &cobra.Command{
+		Use:   "revoke NAME",
+		Short: "Revoke an identity",
+		Long: `Revoke an identity, or all that have used the invitation of that name. Their sessions end on all
+nodes. Their hosts count as lost, and leave the pool.`,
+		Example: "  muster access revoke ann",
+		Args:    base.ExactArgs("one name"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req.Name = args[0]
+			return base.Request(c, cmd, (*client.Cluster).Revoke, req, func(t *render.Buffer, a *musterv1.RevokeResponse) {
+				subject := req.Name + " is"
+				if a.GetRevoked() > 1 {
+					subject = fmt.Sprintf("%s and %s are", req.Name, render.Plural(a.GetRevoked()-1, "other"))
+				}
+				t.Line("%s revoked on %s.", subject, strings.Join(a.GetNodes(), ", "))
+				if late := a.GetUnconfirmed(); len(late) > 0 {
+					t.Line("No confirmation from %s. Such a node may serve old state to it until the node has a leader again.", strings.Join(late, ", "))
+				}
+				for _, note := range a.GetNotes() {
+					t.Line("%s", render.OneLine(note))
+				}
+			})
+		},
+	}
+	flagdef.Bool(cmd, &req.AllBelow, "all-below", false, "also revoke the identities that it has invited, directly or through others")
+	return cmd
+}
+
+func newAccessCA(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use:     "ca",
+		Short:   "Print the certificate of the cluster's authority",
+		Long:    "Print the certificate of the cluster's authority. Other programs verify servers with it, under the\nserver name \"muster\".",
+		Example: "  muster access ca > ca.pem",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
+				a, err := cluster.WhoAmI(ctx, &musterv1.WhoAmIRequest{})
+				if a.GetAuthority() == "" {
+					return cmp.Or(err, errors.New("the cluster is open, and has no authority"))
+				}
+				return c.Printer(cmd).Message(a, func(t *render.Buffer) { t.WriteString(a.GetAuthority()) })
+			})
+		},
+	}
+}

@@ -1,0 +1,102 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func newClusterMembers(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "members",
+		Short: "List the servers of the cluster",
+		Long: `List the servers of the cluster. LAG counts the log entries that a server has not applied yet. HEALTHY
+is the time for which the present leader has seen it keep up.
+
+To add a server, start it with 'muster server --join ADDRESS'.`,
+		Example: "  muster cluster members",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return base.Request(c, cmd, (*client.Cluster).Status, &musterv1.StatusRequest{}, render.Members)
+		},
+	}
+}
+
+func newClusterRemove(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "remove NODE",
+		Short: "Remove a server from the cluster",
+		Long: `Remove a server from the cluster, whether it runs or not. A leader first transfers its leadership. The
+command is refused if the remaining voters would have no healthy majority.`,
+		Example: "  muster cluster remove n3",
+		Args:    base.ExactArgs("one node's name"),
+		RunE:    func(cmd *cobra.Command, args []string) error { return removeNode(c, cmd, args[0], "") },
+	}
+}
+
+func newClusterReplace(c *base.Globals) *cobra.Command {
+	var successor string
+	cmd := &cobra.Command{
+		Use:   "replace NODE --with NEW",
+		Short: "Replace a server by a new one",
+		Long: `Replace a server by a new one, which you have started with 'muster server --join ADDRESS'. The command
+waits until the new server has kept up for 10 s, gives it a vote, and then removes the old one.
+
+It waits for at most 5 minutes, unless you give --timeout. If it is interrupted, run it again.`,
+		Example: "  muster cluster replace n2 --with n4",
+		Args:    base.ExactArgs("one node's name"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if successor == "" {
+				return parse.Usagef("--with is missing: give the name of the new node")
+			}
+			return removeNode(c, cmd, args[0], successor)
+		},
+	}
+	flagdef.Text(cmd, &successor, "with", "", "name of the new node")
+	return cmd
+}
+
+func removeNode(c *base.Globals, cmd *cobra.Command, name, successor string) error {
+	return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
+		if _, err := cluster.FindLeader(first); err != nil {
+			return fmt.Errorf("%w; members change only with a majority, so start more servers, or see 'muster server recover --help'", err)
+		}
+		status, err := cluster.Status(first, &musterv1.StatusRequest{Local: true})
+		if err != nil {
+			return err
+		}
+		find := func(name string) int {
+			return slices.IndexFunc(status.Members, func(m *musterv1.ClusterMember) bool { return m.GetName() == name })
+		}
+		if find(name) < 0 {
+			return fmt.Errorf("node %q is no member: see 'muster cluster members'", name)
+		}
+		if successor != "" && find(successor) < 0 {
+			fmt.Fprintf(cmd.ErrOrStderr(), "Waiting for node %s: start it with 'muster server --node %s --join %s'.\n", successor, successor, status.GetLeader().GetAddress())
+		}
+		if _, limited := ctx.Deadline(); !limited {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, 5*time.Minute)
+			defer cancel()
+		}
+		answer, err := cluster.RemoveNode(ctx, &musterv1.RemoveNodeRequest{ServerId: status.Members[find(name)].GetServerId(), Successor: successor})
+		if err != nil {
+			return err
+		}
+		return c.Printer(cmd).Message(answer, func(t *render.Buffer) {
+			t.Line("Removed node %s. Voters: %s.", name, strings.Join(render.VoterNames(answer.GetMembers()), ", "))
+			t.Line("Next: stop and disable its server, and delete its data directory.")
+		})
+	})
+}

@@ -1,0 +1,162 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+const (
+	upgradePoll = 100 * time.Millisecond
+	// recentContact is more than the interval between heartbeats in all profiles.
+	recentContact = 2 * time.Second
+)
+
+func newClusterUpgradeCheck(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "upgrade-check",
+		Short: "Check whether the next server may stop for an upgrade",
+		Long: `Check whether the next server may stop for an upgrade. It may when all servers answer, have no problem
+and have caught up, and the others are a majority. The command waits up to --timeout for that; then it
+lists the obstacles and exits with code 1.
+
+Run it with the new binary: it names the next server that has another version, the leader last.`,
+		Example: "  muster cluster upgrade-check --timeout 1m",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
+				check, err := awaitUpgrade(ctx, cluster, c.Version)
+				if err != nil {
+					return err
+				}
+				if err := c.Printer(cmd).Value(check, check.write); err != nil || check.Ready {
+					return err
+				}
+				return fmt.Errorf("do not stop a server now: %s", render.OneLine(strings.Join(check.Obstacles, "; ")))
+			})
+		},
+	}
+}
+
+// upgradeCheck is the progress of an upgrade.
+type upgradeCheck struct {
+	Ready     bool     `json:"ready"`
+	Obstacles []string `json:"obstacles"`
+	// Next is a server with another version than this binary; empty if there is none.
+	Next string `json:"next"`
+	// Rules is the version in force, and CommonRules the newest that all servers support.
+	Rules       uint32 `json:"rules"`
+	CommonRules uint32 `json:"commonRules"`
+
+	target string // the version of this binary
+	nodes  []*musterv1.NodeStatus
+}
+
+// awaitUpgrade returns the first check without obstacles, or the last one before ctx ends.
+func awaitUpgrade(ctx context.Context, cluster *client.Cluster, version string) (check *upgradeCheck, _ error) {
+	var committed uint64 // of the first leader that answers; under load, followers never have the latest
+	for {
+		status, err := cluster.Status(ctx, &musterv1.StatusRequest{})
+		if err != nil && check == nil {
+			return nil, err
+		} else if err != nil {
+			return check, nil
+		}
+		committed = cmp.Or(committed, servingLeader(status).GetCommitIndex())
+		if check = checkUpgrade(status, committed, version); check.Ready {
+			return check, nil
+		}
+		select {
+		case <-ctx.Done():
+			return check, nil
+		case <-time.After(upgradePoll):
+		}
+	}
+}
+
+// servingLeader returns the node that accepts requests, or nil.
+func servingLeader(status *musterv1.StatusResponse) *musterv1.NodeStatus {
+	if i := slices.IndexFunc(status.GetNodes(), (*musterv1.NodeStatus).GetTermPublished); i >= 0 {
+		return status.Nodes[i]
+	}
+	return nil
+}
+
+// checkUpgrade checks an upgrade to the version target. All nodes must have applied committed.
+func checkUpgrade(status *musterv1.StatusResponse, committed uint64, target string) *upgradeCheck {
+	state, leader := status.GetState(), servingLeader(status)
+	c := &upgradeCheck{
+		Obstacles: []string{}, Rules: state.GetMachineVersion(), CommonRules: leader.GetMachineVersion(),
+		target: target, nodes: status.GetNodes(),
+	}
+	obstacle := func(format string, args ...any) { c.Obstacles = append(c.Obstacles, fmt.Sprintf(format, args...)) }
+	if leader == nil {
+		obstacle("there is no leader")
+	}
+	if state.GetRestoring() {
+		obstacle("a restore is in progress")
+	}
+	hasNewRules := func(n *musterv1.NodeStatus) bool { return n.MachineVersion > c.Rules }
+	voters := 0
+	for _, n := range c.nodes {
+		switch {
+		case n.Problem != "":
+			obstacle("node %s: %s", n.Name, n.Problem)
+		case leader == nil:
+		case n.RaftTerm != leader.RaftTerm || n.LastContactMs < 0 || n.LastContactMs > recentContact.Milliseconds():
+			obstacle("node %s has no contact with the leader", n.Name)
+		case n.AppliedIndex < committed:
+			obstacle("node %s has applied %d of %d log entries", n.Name, n.AppliedIndex, committed)
+		case slices.ContainsFunc(c.nodes, hasNewRules) && hasNewRules(n) == slices.Contains(state.GetHeldBackBy(), n.Name):
+			obstacle("the cluster has not registered the rules of node %s yet", n.Name) // a leader change would use its former ones
+		}
+		if n.Role != musterv1.NodeStatus_NODE_ROLE_NONVOTER {
+			voters++
+		}
+		if n.Version != target && (c.Next == "" || c.Next == leader.GetName()) {
+			c.Next = n.Name
+		}
+		c.CommonRules = min(c.CommonRules, n.MachineVersion)
+	}
+	if voters < 3 {
+		obstacle("with fewer than 3 voters, writes pause while one is down")
+	}
+	if c.Ready = len(c.Obstacles) == 0; !c.Ready {
+		c.Next = ""
+	}
+	return c
+}
+
+func (c *upgradeCheck) write(t *render.Buffer) {
+	var rows [][]string
+	for _, n := range c.nodes {
+		rules := ""
+		if n.MachineVersion > 0 {
+			rules = fmt.Sprint(n.MachineVersion)
+		}
+		rows = append(rows, []string{n.Name, render.RoleText(n), n.Version, rules})
+	}
+	t.Table("NODE ROLE VERSION RULES", rows)
+	if !c.Ready {
+		return
+	}
+	t.Line("\nThe rules are at version %d. A server can go back to any binary that supports them.", c.Rules)
+	if c.CommonRules > c.Rules {
+		t.Line("Version %d begins with the next leader change, and then older binaries are refused: 'muster cluster transfer-leader'.", c.CommonRules)
+	}
+	if c.Next == "" {
+		t.Line("One server may stop now. All run %s, like this binary.", c.target)
+	} else {
+		t.Line("One server may stop now. Next: upgrade %s to %s.", render.OneLine(c.Next), c.target)
+	}
+}

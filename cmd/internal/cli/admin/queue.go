@@ -1,0 +1,62 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func NewQueue(c *base.Globals) *cobra.Command {
+	var owners base.OwnerFlags
+	cmd := &cobra.Command{
+		Use:   "queue [WORLD…]",
+		Short: "List the worlds that wait for hosts, and why",
+		Long: `List the worlds that wait for hosts, in the order in which they get them. The order is priority, then
+age. Once a team has limits, the recent usage of teams and their users comes before age.
+
+STARTS is the latest start in UTC that the time limits of running worlds allow. A later world may
+start first if it does not delay that.`,
+		Example: `  muster queue
+  muster queue train -o json`,
+		Args: base.CheckWorlds,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := owners.Check(); err != nil {
+				return err
+			}
+			list := func(cluster *client.Cluster, ctx context.Context, req *musterv1.QueueRequest) (*musterv1.QueueResponse, error) {
+				owner, err := owners.Resolve(ctx, cluster)
+				if err != nil {
+					return nil, err
+				}
+				queue, err := cluster.Queue(ctx, req)
+				if err == nil && owner != "" {
+					queue.Worlds = slices.DeleteFunc(queue.Worlds, func(w *musterv1.QueuedWorld) bool { return w.GetOwner() != owner })
+				}
+				return queue, err
+			}
+			write := func(t *render.Buffer, a *musterv1.QueueResponse) {
+				render.Queue(t, a, len(args) > 0 || owners != base.OwnerFlags{})
+			}
+			return explainOldServers(cmd, base.Request(c, cmd, list, &musterv1.QueueRequest{Worlds: args}, write))
+		},
+	}
+	owners.Register(cmd)
+	return cmd
+}
+
+// explainOldServers replaces the error of a server that lacks a method.
+func explainOldServers(cmd *cobra.Command, err error) error {
+	if status.Code(err) == codes.Unimplemented && client.RefusalOf(err) == nil {
+		return fmt.Errorf("the servers are too old for '%s', which requires rules of version 2; upgrade them", cmd.CommandPath())
+	}
+	return err
+}

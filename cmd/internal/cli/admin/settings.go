@@ -1,0 +1,68 @@
+package admin
+
+import (
+	"context"
+	"errors"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func newClusterSettings(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "settings",
+		Short: "Show the cluster settings",
+		Example: `  muster cluster settings
+  muster cluster settings -o json`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return base.Request(c, cmd, currentSettings, struct{}{}, render.SettingsTable)
+		},
+	}
+}
+
+func currentSettings(cluster *client.Cluster, ctx context.Context, _ struct{}) (*musterv1.Settings, error) {
+	status, err := cluster.Status(ctx, &musterv1.StatusRequest{})
+	if err != nil {
+		return nil, err
+	}
+	settings := status.GetState().GetSettings()
+	if settings == nil {
+		return nil, errors.New("the cluster is not ready yet; see 'muster status'")
+	}
+	return settings, nil
+}
+
+func newClusterSet(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "set NAME=VALUE …",
+		Short: "Change cluster settings",
+		Long: `Change cluster settings; 'muster cluster settings' lists them. If one value is invalid, nothing
+changes.
+
+New timeouts apply to new worlds and members. Existing ones keep theirs.`,
+		Example: `  muster cluster set lease=20s delivery-timeout=20s
+  muster cluster set eviction-timeout=never brake-percent=30
+  muster cluster set topology=zone,rack unrequested-devices=slot
+  muster cluster set notify=http://10.0.0.9:8000/muster`,
+		Args: cobra.MinimumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req := &musterv1.SetRequest{}
+			for _, arg := range args {
+				change, err := parse.Change(arg)
+				if err != nil {
+					return err
+				}
+				req.Changes = append(req.Changes, change)
+			}
+			return base.Request(c, cmd, (*client.Cluster).Set, req, func(t *render.Buffer, a *musterv1.SetResponse) {
+				render.SettingsTable(t, a.GetSettings())
+			})
+		},
+	}
+}

@@ -1,0 +1,115 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	"muster/cmd/internal/terminal"
+	"muster/transport/client"
+)
+
+func NewState(c *base.Globals) *cobra.Command {
+	return base.Group("state", "Save, examine and restore the cluster state", newStateSave(c), newStateInspect(c), newStateVerify(c), newStateDiff(c), newStateRestore(c))
+}
+
+func newStateSave(c *base.Globals) *cobra.Command {
+	stale := false
+	cmd := &cobra.Command{
+		Use:   "save FILE",
+		Short: "Save the cluster state to a file; - is standard output",
+		Long: `Save the cluster state to a file; - is standard output. An existing file is replaced once the new one
+is complete.
+
+If most servers are lost, --stale saves the state of a single running server; select it with
+--servers. For a server that has stopped or restarted since, use 'muster server recover'.`,
+		Example: "  muster state save muster.state",
+		Args:    flagdef.Arguments(parse.ReadPath, base.ExactArgs("one file, or -")),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return transfer(c, cmd, func(ctx context.Context, progress progressFunc, cluster *client.Cluster) error {
+				var saved client.SavedState
+				save := func(w io.Writer) (_ int64, err error) {
+					if terminal.IsTerminal(cmd.ErrOrStderr()) {
+						bar := newSaveBar(ctx, cmd.ErrOrStderr(), cluster)
+						defer bar.erase()
+						w = io.MultiWriter(w, bar)
+					}
+					saved, err = cluster.SaveState(ctx, progressWriter{w, progress}, stale)
+					return saved.Bytes, err
+				}
+				if err := SaveState(ctx, c, cmd, args[0], save); err != nil {
+					return err
+				}
+				if age := render.StalenessText(saved.Staleness); age != "" {
+					fmt.Fprintf(cmd.ErrOrStderr(), "This is the state at number %d, %s. Newer changes may be missing.\n", saved.Number, age)
+				}
+				return nil
+			})
+		},
+	}
+	flagdef.Bool(cmd, &stale, "stale", false, "save the state of one server without asking the leader; it may be outdated")
+	return cmd
+}
+
+func newStateRestore(c *base.Globals) *cobra.Command {
+	var adopt, plan, yes bool
+	cmd := &cobra.Command{
+		Use:   "restore FILE",
+		Short: "Replace the cluster state with a saved one; - is standard input",
+		Long: `Replace the cluster state with a saved one; - is standard input.
+
+Processes that are in the file and still running continue. Worlds that are not in the file are gone.
+Their programs get the stop signal, and are killed after the --grace of their world.
+
+The command shows what would change and asks for confirmation. Scripts and pipes need --yes.
+
+A file of the earlier release v0.1.0 is converted. Its worlds with running programs end.`,
+		Example: `  muster state restore muster.state
+  muster state restore muster.state --plan
+  muster state restore muster.state --yes`,
+		Args: flagdef.Arguments(parse.ReadPath, base.ExactArgs("one file, or -")),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return withInput(c, cmd, args[0], func(in io.Reader) error {
+				if plan {
+					return planRestore(c, cmd, in, adopt, c.Printer(cmd))
+				}
+				if !yes {
+					if err := confirmRestore(c, cmd, in, adopt); err != nil {
+						return err
+					}
+				}
+				return restoreState(c, cmd, in, adopt)
+			})
+		},
+	}
+	flagdef.Bool(cmd, &plan, "plan", false, "show what would change, and change nothing")
+	flagdef.Bool(cmd, &yes, "yes", false, "restore without showing the plan or asking")
+	flagdef.Bool(cmd, &adopt, "adopt", false, "accept the file of another cluster, even if this one has had worlds of its own")
+	return cmd
+}
+
+func restoreState(c *base.Globals, cmd *cobra.Command, in io.Reader, adopt bool) error {
+	return transfer(c, cmd, func(ctx context.Context, progress progressFunc, cluster *client.Cluster) error {
+		answer, err := cluster.RestoreState(ctx, &progressReader{Reader: in, progress: progress}, adopt)
+		if err != nil {
+			return err
+		}
+		return c.Printer(cmd).Message(answer, func(t *render.Buffer) {
+			t.Line("Restored %s with %s.", render.Plural(answer.GetWorlds(), "world"), render.Plural(answer.GetProcs(), "proc"))
+			if names := strings.Join(answer.GetIdentityNames(), ", "); names != "" {
+				t.Line("Identities that are valid again: %d (%s). Revoke those that were revoked after the file was saved.", answer.GetIdentities(), render.OneLine(names))
+			}
+			if names := strings.Join(answer.GetMissingUploadWorlds(), ", "); names != "" {
+				t.Line("Worlds that lack their uploads: %d (%s). New hosts cannot run them until the same directories are submitted again.",
+					answer.GetMissingUploads(), render.OneLine(names))
+			}
+		})
+	})
+}

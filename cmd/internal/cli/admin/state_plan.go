@@ -1,0 +1,90 @@
+package admin
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	"muster/cmd/internal/statefile"
+	"muster/cmd/internal/terminal"
+)
+
+// planRestore prints what the restore of a file would change. It fails if the file needs --adopt.
+func planRestore(c *base.Globals, cmd *cobra.Command, in io.Reader, adopt bool, p render.Printer) error {
+	file, err := statefile.Read(in, nil)
+	if err != nil {
+		return err
+	}
+	live, err := readLiveState(c, cmd)
+	if err != nil {
+		return err
+	}
+	isNew := live.Core.Generation == 0 && live.Core.RestoreEpoch == 0
+	takesIdentities := isNew && live.Core.Security.GetSecured() && live.Core.Security.Fingerprint == file.Core.Security.GetFingerprint()
+	changes := slices.DeleteFunc(statefile.Diff(live, file), func(c statefile.Change) bool {
+		return c.Kind == statefile.KindIdentity && (!takesIdentities || c.Action != "added")
+	})
+	var gone uint32
+	for name, w := range live.Worlds {
+		if saved := file.Worlds[name]; saved == nil || saved.Generation != w.Generation {
+			gone += w.Procs()
+		}
+	}
+	forecast := statefile.Predict(live, file)
+	plan := map[string]any{
+		"changes": changes, "endedProcs": gone,
+		"worlds": forecast.Worlds, "endedPrograms": forecast.EndedPrograms, "unknown": forecast.Unknown,
+	}
+	err = p.Value(plan, func(t *render.Buffer) {
+		t.Line("Plan: replace the state of cluster %s with %s and %s.\n",
+			render.OneLine(live.Header.ClusterId), render.Plural(uint32(len(file.Worlds)), "world"), render.Plural(file.Procs, "proc"))
+		render.Changes(t, changes)
+		render.Forecast(t, forecast)
+		if gone > 0 {
+			t.Line("\nThis ends %s of worlds that are not in the file.", render.Plural(gone, "proc"))
+		}
+	})
+	if err == nil && !adopt && file.Header.ClusterId != live.Header.ClusterId && live.Core.Generation > 0 {
+		return fmt.Errorf("the file is from cluster %s, and this cluster has had worlds of its own; add --adopt to replace them", render.OneLine(file.Header.ClusterId))
+	}
+	return err
+}
+
+// confirmRestore shows the plan and asks the user. After a yes, the file is at its start again.
+func confirmRestore(c *base.Globals, cmd *cobra.Command, in io.Reader, adopt bool) error {
+	file, seeks := in.(io.Seeker)
+	if seeks {
+		_, err := file.Seek(0, io.SeekCurrent)
+		seeks = err == nil
+	}
+	if !seeks || !terminal.IsTerminal(cmd.InOrStdin()) {
+		return parse.Usagef("cannot ask for confirmation: that needs a terminal and a regular file; review the changes with --plan, then add --yes")
+	}
+	if err := planRestore(c, cmd, in, adopt, render.Printer{Out: cmd.ErrOrStderr()}); err != nil {
+		return err
+	}
+	fmt.Fprint(cmd.ErrOrStderr(), "\nRestore? Type yes: ")
+	answers := make(chan string, 1)
+	go func() { // after an interrupt, it ends with the process
+		line, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n')
+		answers <- strings.TrimSpace(line)
+	}()
+	select {
+	case <-cmd.Context().Done():
+		return cmd.Context().Err()
+	case answer := <-answers:
+		if answer != "yes" {
+			return errors.New("the restore was not confirmed; nothing was changed")
+		}
+	}
+	_, err := file.Seek(0, io.SeekStart)
+	return err
+}

@@ -1,0 +1,180 @@
+package admin
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	"muster/cmd/internal/statefile"
+	"muster/cmd/internal/terminal"
+	"muster/transport/client"
+)
+
+func newStateInspect(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use:     "inspect FILE",
+		Short:   "Show what a state file contains; - is standard input",
+		Long:    "Show the header, counts and worlds of a state file. With -o json, show all its records. No cluster is needed.",
+		Example: "  muster state inspect muster.state",
+		Args:    flagdef.Arguments(parse.ReadPath, base.ExactArgs("one file, or -")),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if c.Printer(cmd).JSON {
+				return printRecords(c, cmd, args[0])
+			}
+			s, err := readStateFile(c, cmd, args[0], nil)
+			if err != nil {
+				return err
+			}
+			return c.Printer(cmd).Text(func(t *render.Buffer) { render.Summary(t, s) })
+		},
+	}
+}
+
+// printRecords prints a file as one JSON object, with a line for each record. The object stays
+// incomplete if the file is damaged.
+func printRecords(c *base.Globals, cmd *cobra.Command, name string) error {
+	out := bufio.NewWriter(cmd.OutOrStdout())
+	prefixes, printed := []string{`{"header":`, ",\"records\":[\n", ",\n"}, 0
+	_, err := readStateFile(c, cmd, name, func(m proto.Message) error {
+		encoded, err := protojson.MarshalOptions{EmitDefaultValues: true}.Marshal(m)
+		if err != nil {
+			return err
+		}
+		line := bytes.NewBufferString(prefixes[min(printed, len(prefixes)-1)])
+		printed++
+		if err := json.Compact(line, encoded); err != nil {
+			return err
+		}
+		_, err = line.WriteTo(out)
+		return err
+	})
+	if err == nil {
+		_, err = out.WriteString("\n]}\n")
+	}
+	return cmp.Or(err, out.Flush())
+}
+
+func newStateVerify(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "verify FILE",
+		Short: "Check that a state file is intact; - is standard input",
+		Long: `Check the checksums of a state file, and load it as a server would. No cluster is needed. If the file
+is damaged, the command names the offset and exits with code 1.`,
+		Example: "  muster state verify muster.state",
+		Args:    flagdef.Arguments(parse.ReadPath, base.ExactArgs("one file, or -")),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			s, err := readStateFile(c, cmd, args[0], nil)
+			if err != nil {
+				return err
+			}
+			result := map[string]any{"file": args[0], "records": s.Records, "worlds": len(s.Worlds), "procs": s.Procs}
+			return c.Printer(cmd).Value(result, func(t *render.Buffer) {
+				t.Line("The file is intact: %s with %s.", render.Plural(uint32(len(s.Worlds)), "world"), render.Plural(s.Procs, "proc"))
+			})
+		},
+	}
+}
+
+func newStateDiff(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "diff A [B]",
+		Short: "Compare two state files, or one with the cluster",
+		Long: `Show the changes from state file A to state file B, or to the state of the cluster if B is omitted. The
+exit code is 1 if they differ.
+
+The command compares settings, worlds, procs, hosts, teams and identities. It ignores clocks, reports,
+progress, usage, events and the servers.`,
+		Example: `  muster state diff muster.state
+  muster state diff monday.state tuesday.state`,
+		Args: flagdef.Arguments(parse.ReadPath, cobra.RangeArgs(1, 2)),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			a, err := readStateFile(c, cmd, args[0], nil)
+			if err != nil {
+				return err
+			}
+			var b *statefile.Summary
+			if len(args) == 2 {
+				b, err = readStateFile(c, cmd, args[1], nil)
+			} else {
+				b, err = readLiveState(c, cmd)
+			}
+			if err != nil {
+				return err
+			}
+			changes := statefile.Diff(a, b)
+			err = c.Printer(cmd).Value(map[string]any{"changes": changes}, func(t *render.Buffer) { render.Changes(t, changes) })
+			if err == nil && len(changes) > 0 {
+				return errors.New("the states differ")
+			}
+			return err
+		},
+	}
+}
+
+// withInput calls do with a state file in the present format, which is standard input for "-".
+// Errors name the file.
+func withInput(c *base.Globals, cmd *cobra.Command, name string, do func(io.Reader) error) error {
+	read := func(in io.Reader) error {
+		in, err := converted(c, cmd, in)
+		if err != nil {
+			return err
+		}
+		return do(in)
+	}
+	if name == "-" && terminal.IsTerminal(cmd.InOrStdin()) { // do may refuse it without waiting for input
+		return do(cmd.InOrStdin())
+	}
+	if name == "-" {
+		return read(cmd.InOrStdin())
+	}
+	file, err := os.Open(name)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	if err := read(file); err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	return nil
+}
+
+func readStateFile(c *base.Globals, cmd *cobra.Command, name string, visit func(proto.Message) error) (s *statefile.Summary, err error) {
+	err = withInput(c, cmd, name, func(in io.Reader) error {
+		s, err = statefile.Read(in, visit)
+		return err
+	})
+	return s, err
+}
+
+// readLiveState reads the leader's state while it arrives.
+func readLiveState(c *base.Globals, cmd *cobra.Command) (s *statefile.Summary, err error) {
+	r, w := io.Pipe()
+	read := make(chan error, 1)
+	go func() {
+		var err error
+		s, err = statefile.Read(r, nil)
+		r.CloseWithError(err)
+		read <- err
+	}()
+	err = transfer(c, cmd, func(ctx context.Context, progress progressFunc, cluster *client.Cluster) error {
+		_, err := cluster.SaveState(ctx, progressWriter{w, progress}, false)
+		return err
+	})
+	w.CloseWithError(err)
+	err = cmp.Or(err, <-read)
+	return s, err
+}

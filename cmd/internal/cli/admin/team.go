@@ -1,0 +1,145 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func NewTeam(c *base.Globals) *cobra.Command {
+	return base.Group("team", "Manage the limits of teams", newTeamSet(c), newTeamList(c), newTeamDelete(c))
+}
+
+// oneTeam accepts a single name of a team. The cluster checks its form.
+func oneTeam(cmd *cobra.Command, args []string) error {
+	if len(args) == 1 && args[0] == "" {
+		return parse.Usagef("give the name of a team: worlds without one have no limits")
+	}
+	return base.ExactArgs("one team")(cmd, args)
+}
+
+type teamFlags struct {
+	gpus, maxGPUs, slots, maxSlots, weight parse.Amount
+	defaultTime, maxTime                   parse.TimeLimit
+}
+
+func newTeamSet(c *base.Globals) *cobra.Command {
+	count := parse.Amount{Most: math.MaxUint32}
+	f := &teamFlags{gpus: count, maxGPUs: count, slots: count, maxSlots: count, weight: parse.Amount{Least: 1, Most: fsm.MaxWeight}}
+	cmd := &cobra.Command{
+		Use:   "set TEAM",
+		Short: "Change the limits of a team",
+		Long: `Change the limits of a team. The team keeps those that you do not name, and the value none removes one.
+A world belongs to the team of the identity that has created it; see 'muster access add'.
+
+The worlds of a team may hold --gpus together. Preemptible worlds may borrow idle GPUs up to
+--max-gpus, and give them back when another team needs its own amount. Slots work in the same way.
+Running worlds go on if you lower a limit.
+
+Once a team has limits, the queue prefers the teams and users with the least recent usage.`,
+		Example: `  muster team set vision --gpus 64 --max-gpus 128 --weight 2 --default-time 12h --max-time 7d
+  muster team set vision --max-gpus none`,
+		Args: oneTeam,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req, err := f.request(cmd, args[0])
+			if err != nil {
+				return err
+			}
+			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
+				answer, err := cluster.SetTeam(ctx, req)
+				if err != nil {
+					return err
+				}
+				team := answer.GetTeam()
+				parse.Warn(cmd.ErrOrStderr(),
+					excess(team, team.GetGpus(), "GPU", f.gpus, f.maxGPUs), excess(team, team.GetSlots(), "slot", f.slots, f.maxSlots))
+				return c.Printer(cmd).Message(answer, func(t *render.Buffer) { render.TeamTable(t, team) })
+			})
+		},
+	}
+	flags := cmd.Flags()
+	flags.Var(&f.gpus, "gpus", "GPUs that the worlds of the team may hold together without borrowing (default: unchanged)")
+	flags.Var(&f.maxGPUs, "max-gpus", "GPUs that they may hold together, the borrowed ones included (default: unchanged)")
+	flags.Var(&f.slots, "slots", "as --gpus, for slots (default: unchanged)")
+	flags.Var(&f.maxSlots, "max-slots", "as --max-gpus, for slots (default: unchanged)")
+	flags.Var(&f.weight, "weight", "share of the team in the fair order of the queue (default: unchanged, at first 1)")
+	flags.Var(&f.defaultTime, "default-time", "time limit of new worlds without --time (default: unchanged, at first --max-time)")
+	flags.Var(&f.maxTime, "max-time", "greatest time limit of a world (default: unchanged)")
+	return cmd
+}
+
+// request clears each limit that has a flag, and then sets those that are not none.
+func (f *teamFlags) request(cmd *cobra.Command, team string) (*musterv1.SetTeamRequest, error) {
+	req := &musterv1.SetTeamRequest{Team: team, Limits: &musterv1.TeamLimits{
+		Gpus: f.gpus.Value, MaxGpus: f.maxGPUs.Value, Slots: f.slots.Value, MaxSlots: f.maxSlots.Value,
+		DefaultTimeNs: int64(f.defaultTime), MaxTimeNs: int64(f.maxTime),
+	}}
+	if f.weight.Value != nil {
+		req.Limits.Weight = *f.weight.Value
+	}
+	fieldOf := strings.NewReplacer("-time", "_time_ns", "-", "_").Replace
+	cmd.LocalFlags().VisitAll(func(flag *pflag.Flag) {
+		if flag.Changed && flag.Name != "help" {
+			req.ResetFields = append(req.ResetFields, fieldOf(flag.Name))
+		}
+	})
+	if len(req.ResetFields) == 0 {
+		return nil, parse.Usagef("give a limit to change, such as --gpus 64; 'muster team list' shows the present ones")
+	}
+	return req, nil
+}
+
+// excess returns a warning if a team holds more than one of its new limits.
+func excess(team *musterv1.TeamView, held uint32, noun string, limits ...parse.Amount) string {
+	for _, limit := range limits {
+		if limit.Value != nil && held > *limit.Value {
+			return fmt.Sprintf("team %s holds %s, more than its new limit of %d; its running worlds go on",
+				render.OneLine(team.GetTeam()), render.Plural(held, noun), *limit.Value)
+		}
+	}
+	return ""
+}
+
+func newTeamList(c *base.Globals) *cobra.Command {
+	req := &musterv1.TeamsRequest{}
+	cmd := &cobra.Command{
+		Use:     "list",
+		Short:   "List the limits of teams, and what they hold",
+		Long:    "List the limits of teams, and what they hold. The row without a team counts the worlds that have none.",
+		Example: "  muster team list",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return explainOldServers(cmd, base.Request(c, cmd, (*client.Cluster).Teams, req, render.Teams))
+		},
+	}
+	flagdef.Bool(cmd, &req.Stale, "stale", false, base.StaleUsage)
+	return cmd
+}
+
+func newTeamDelete(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use:     "delete TEAM",
+		Short:   "Delete all limits of a team",
+		Long:    "Delete all limits of a team, and its weight. Its identities, worlds and usage stay.",
+		Example: "  muster team delete vision",
+		Args:    oneTeam,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req := &musterv1.SetTeamRequest{Team: args[0], Remove: true}
+			return base.Request(c, cmd, (*client.Cluster).SetTeam, req, func(t *render.Buffer, _ *musterv1.SetTeamResponse) {
+				t.Line("Team %s has no limits.", render.OneLine(args[0]))
+			})
+		},
+	}
+}

@@ -1,0 +1,56 @@
+package admin
+
+import (
+	"context"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func NewUsage(c *base.Globals) *cobra.Command {
+	req := &musterv1.UsageRequest{}
+	var since string
+	cmd := &cobra.Command{
+		Use:   "usage",
+		Short: "Show GPU hours and slot hours by team and user",
+		Long: `Show the GPU hours and slot hours that worlds have held, by team and user. The lost hours are the part
+between a failure and the next time that the world was live.
+
+The cluster keeps usage for 400 days, also of deleted worlds. It counts by days in UTC, so the first
+day counts whole. With -o csv, the table is for spreadsheets; -o json also has each day.`,
+		Example: `  muster usage --since 30d
+  muster usage --since 2026-03-01 --team vision -o csv > usage.csv`,
+		Args:        cobra.NoArgs,
+		Annotations: map[string]string{base.PrintsCSV: "yes"},
+		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			if req.SinceUnixMs, err = parse.Since(since, time.Now()); err != nil {
+				return parse.Usagef("--since %q: %w", since, err)
+			}
+			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
+				answer, err := cluster.Usage(ctx, req)
+				if err != nil {
+					return explainOldServers(cmd, err)
+				}
+				if answer.GetTruncated() && (c.Output == "json" || len(answer.GetTotals()) >= fsm.MaxUsageTotals) {
+					parse.Warn(cmd.ErrOrStderr(), "the answer is incomplete, since it has too many rows; give --team, or a shorter --since")
+				}
+				if c.Output == "csv" {
+					return render.UsageCSV(cmd.OutOrStdout(), answer)
+				}
+				return c.Printer(cmd).Message(answer, func(t *render.Buffer) { render.Usage(t, req, answer) })
+			})
+		},
+	}
+	flagdef.Text(cmd, &since, "since", "30d", "length of the period until now, or its first day, such as 2026-03-01, or all")
+	flagdef.Text(cmd, &req.Team, "team", "", "team whose usage is shown (default: all that you may see)")
+	flagdef.Bool(cmd, &req.Stale, "stale", false, base.StaleUsage)
+	return cmd
+}

@@ -1,0 +1,16 @@
+package base
+
+import (
+	"fmt"
+	"strings"
+	"time"
+)
+
+// Bar returns a progress bar. total is above 0.
+func Bar(done, total uint64) string {
+	const width = 30
+	return fmt.Sprintf("[%-*s]", width, strings.Repeat("=", int(min(width*done/total, width-1)))+">")
+}
+
+// BarInterval is the least time between two drawings of a progress bar.
+const BarInterval = 100 * time.Millisecond

@@ -1,0 +1,74 @@
+package base
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/parse"
+	"muster/fsm/id"
+)
+
+// StaleUsage is the help of --stale, for commands that read.
+const StaleUsage = "read from any server without asking the leader; the answer may be outdated"
+
+// ExactArgs is cobra.ExactArgs with an error that names the missing arguments.
+func ExactArgs(names ...string) cobra.PositionalArgs {
+	return func(_ *cobra.Command, args []string) error {
+		if len(args) != len(names) {
+			return fmt.Errorf("give %s (got %d arguments)", strings.Join(names, " and "), len(args))
+		}
+		return nil
+	}
+}
+
+// OneWorld accepts a single world name.
+func OneWorld(cmd *cobra.Command, args []string) error {
+	if err := ExactArgs("one world")(cmd, args); err != nil {
+		return err
+	}
+	return CheckWorlds(cmd, args)
+}
+
+// CheckWorlds accepts any number of valid world names.
+func CheckWorlds(_ *cobra.Command, names []string) error {
+	for _, name := range names {
+		if _, err := id.ParseWorldID(name); err != nil {
+			return &parse.UsageError{Err: err}
+		}
+	}
+	return nil
+}
+
+// EndedUsage is the help of --ended.
+const EndedUsage = "include worlds that have ended"
+
+// Group returns a command that only has subcommands.
+func Group(use, short string, commands ...*cobra.Command) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: use, Short: short, Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	cmd.AddCommand(commands...)
+	return cmd
+}
+
+// DescribeDefault gives the manual words for a default that depends on the machine. The help still
+// prints the value.
+func DescribeDefault(cmd *cobra.Command, name, words string) {
+	cmd.Flags().Lookup(name).Annotations = map[string][]string{DefaultInWords: {words}}
+}
+
+// DefaultInWords is the key of the annotation that DescribeDefault sets.
+const DefaultInWords = "default"
+
+// PrintsCSV is the key of the annotation of a command that accepts -o csv.
+const PrintsCSV = "csv"
+
+// WarnUnused warns of a flag that was given, if it is unused in this command line.
+func WarnUnused(cmd *cobra.Command, flag string, unused bool, why string) {
+	if unused && cmd.Flags().Changed(flag) {
+		parse.Warn(cmd.ErrOrStderr(), fmt.Sprintf("--%s has no effect: %s", flag, why))
+	}
+}

@@ -1,0 +1,135 @@
+package base
+
+import (
+	"context"
+	"errors"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	"muster/transport/client"
+	"muster/transport/input"
+)
+
+// DefaultServer is the server of a caller that names none and has no login.
+const DefaultServer = "127.0.0.1:" + input.DefaultPort
+
+// Globals holds the global flags.
+type Globals struct {
+	Servers string
+	Access  client.Config // without Servers
+	Timeout time.Duration
+	Output  string
+	Version string   // the name of this build
+	Args    []string // the command line
+	Parsed  bool     // the command line was valid: later errors are not about usage
+}
+
+// Register declares the flags for cmd and all commands below it.
+func (c *Globals) Register(cmd *cobra.Command) {
+	// --servers is no List: one server is enough, and a second flag often overrides that of an alias.
+	flagdef.Text(cmd, &c.Servers, "servers", os.Getenv("MUSTER_SERVERS"),
+		"addresses (host:port) of some or all servers, separated by commas; or set MUSTER_SERVERS (default: those of your login, or "+DefaultServer+")")
+	flagdef.Bool(cmd, &c.Access.Insecure, "insecure", false, "run or call an open cluster, without TLS, in which every caller is an operator")
+	flagdef.Path(cmd, &c.Access.SecretFile, "secret-file", "",
+		"file with the cluster's secret; or set MUSTER_SECRET_FILE (default: DATA-DIR/secret, or that of your user)")
+	flagdef.Path(cmd, &c.Access.CertFile, "cert", "", "your certificate of the servers' --client-ca, instead of a login")
+	flagdef.Path(cmd, &c.Access.KeyFile, "key", "", "key of --cert")
+	flagdef.Path(cmd, &c.Access.CAFile, "ca", "", "with --cert, the authority of the servers (default: those of the system)")
+	flagdef.Duration(cmd, &c.Timeout, "timeout", 10*time.Second, "time limit of the command")
+	flagdef.Choice(cmd, &c.Output, "output,o", "table", "output format: table or json; for 'muster usage' also csv")
+	cmd.PersistentFlags().AddFlagSet(cmd.Flags())
+}
+
+// ServerList parses --servers; nil if it is not set.
+func (c *Globals) ServerList() ([]string, error) {
+	servers, _, err := parse.Servers(c.serversOrigin(), c.Servers)
+	if err == nil && len(servers) == 0 && c.Servers != "" {
+		err = parse.Usagef("%s is empty: give at least one host:port", c.serversOrigin())
+	}
+	return servers, err
+}
+
+// serversOrigin names the flag or the variable that the list of servers is from.
+func (c *Globals) serversOrigin() string {
+	if c.Servers == os.Getenv("MUSTER_SERVERS") {
+		return "MUSTER_SERVERS"
+	}
+	return "--servers"
+}
+
+// Request makes one call to the cluster and prints the answer, as JSON or as the text that write
+// produces.
+func Request[Q any, A proto.Message](
+	c *Globals, cmd *cobra.Command, call func(*client.Cluster, context.Context, Q) (A, error), req Q, write func(*render.Buffer, A),
+) error {
+	return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
+		answer, err := call(cluster, ctx, req)
+		if err != nil {
+			return err
+		}
+		return c.Printer(cmd).Message(answer, func(t *render.Buffer) { write(t, answer) })
+	})
+}
+
+// Cluster connects to the cluster and calls do with a context that ends after --timeout.
+func (c *Globals) Cluster(cmd *cobra.Command, do func(context.Context, *client.Cluster) error) error {
+	return c.Connect(func(cluster *client.Cluster) error {
+		ctx, cancel := context.WithTimeout(cmd.Context(), c.Timeout)
+		defer cancel()
+		return do(ctx, cluster)
+	})
+}
+
+// Wait is cluster for commands that wait for events: ctx has a deadline only if the user set
+// --timeout. The first call uses first, which always has one, so that a cluster that does not
+// answer ends the command.
+func (c *Globals) Wait(cmd *cobra.Command, do func(ctx, first context.Context, cluster *client.Cluster) error) error {
+	return c.Cluster(cmd, func(first context.Context, cluster *client.Cluster) error {
+		if cmd.Flags().Changed("timeout") {
+			return do(first, first, cluster)
+		}
+		return do(cmd.Context(), first, cluster)
+	})
+}
+
+// NewClient returns a client with a credential, for the servers of the flags, else those of the
+// credential, else the default.
+func (c *Globals) NewClient(cfg client.Config) (muster *client.Client, err error) {
+	if cfg.Servers, err = c.ServerList(); err != nil {
+		return nil, err
+	}
+	if muster, err = client.New(cfg); errors.Is(err, client.ErrNoServers) {
+		cfg.Servers, cfg.RememberServers = []string{DefaultServer}, false
+		return client.New(cfg)
+	}
+	return muster, err
+}
+
+// Connect calls do with a client of the cluster.
+func (c *Globals) Connect(do func(*client.Cluster) error) error {
+	muster, err := c.NewClient(c.Access)
+	if err != nil {
+		return err
+	}
+	defer muster.Close()
+	return do(muster.Cluster())
+}
+
+// Printer prints to the output of cmd in the format of --output.
+func (c *Globals) Printer(cmd *cobra.Command) render.Printer {
+	return render.Printer{Out: cmd.OutOrStdout(), JSON: c.Output == "json"}
+}
+
+// IfTimeoutGiven returns a context that ends after --timeout, unless that has its default.
+func (c *Globals) IfTimeoutGiven(ctx context.Context, cmd *cobra.Command) (context.Context, context.CancelFunc) {
+	if cmd.Flags().Changed("timeout") {
+		return context.WithTimeout(ctx, c.Timeout)
+	}
+	return context.WithCancel(ctx)
+}

@@ -1,0 +1,35 @@
+package bench
+
+import (
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/bench/load"
+	"muster/cmd/internal/bench/members"
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/parse"
+)
+
+func newBenchJoins(c *base.Globals) *cobra.Command {
+	var callers load.Callers
+	cmd := &cobra.Command{
+		Use:   "joins",
+		Short: "Measure how many members can join per second",
+		Long: `Measure how many members can join per second. Each join is a separate request,
+which a majority of the nodes stores. The members join a new world, which is removed afterwards.`,
+		Example: "  muster bench joins\n  muster bench joins --callers 1 --duration 1s",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			callers.Calls, _ = cmd.Flags().GetInt("count") // formerNames defines it
+			if callers.Calls < 1 && cmd.Flags().Changed("count") {
+				return parse.Usagef("--count %d: give at least 1", callers.Calls)
+			}
+			return benchCluster(c, cmd, callers, "joins", (*members.Client).Joins)
+		},
+	}
+	flagdef.Int(cmd, &callers.Number, "callers", 256, "number of concurrent requests")
+	flagdef.Duration(cmd, &callers.Duration, "duration", 10*time.Second, durationUsage)
+	return cmd
+}

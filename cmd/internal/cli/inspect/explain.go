@@ -1,0 +1,103 @@
+package inspect
+
+import (
+	"context"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/cli/lookup"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func NewExplain(c *base.Globals) *cobra.Command {
+	var stale bool
+	cmd := &cobra.Command{
+		Use:   "explain WORLD | WORLD/RANK | JOB",
+		Short: "Explain the status of a world, proc or job, and what happens next",
+		Example: `  muster explain train
+  muster explain train/3 -o json`,
+		Args: base.ExactArgs("one world, or world/rank"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			world, rank, err := parse.WorldOrProc(args[0])
+			if err != nil {
+				return err
+			}
+			req := &musterv1.ExplainRequest{World: world, OneRank: rank != nil, Stale: stale}
+			if rank != nil {
+				req.Rank = *rank
+			}
+			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
+				err := explainWorld(ctx, c.Printer(cmd), cluster, req)
+				found := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: world, Stale: stale})
+				switch {
+				case found == nil:
+					return err
+				case rank == nil:
+					return explainJob(ctx, c.Printer(cmd), cluster, found, stale)
+				}
+				if req.World, err = lookup.OnlyWorld(found.Jobs[0]); err != nil {
+					return err
+				}
+				return explainWorld(ctx, c.Printer(cmd), cluster, req)
+			})
+		},
+	}
+	flagdef.Bool(cmd, &stale, "stale", false, base.StaleUsage)
+	return cmd
+}
+
+func explainWorld(ctx context.Context, p render.Printer, cluster *client.Cluster, req *musterv1.ExplainRequest) error {
+	answer, err := cluster.Explain(ctx, req)
+	if err != nil {
+		return err
+	}
+	return p.Message(answer, func(t *render.Buffer) { render.Explanation(t, req, answer) })
+}
+
+// explainJob explains the one job of an answer, and of each role the world that needs it most.
+func explainJob(ctx context.Context, p render.Printer, cluster *client.Cluster, answer *musterv1.JobsResponse, stale bool) error {
+	job := answer.Jobs[0]
+	var worlds []*musterv1.ExplainResponse
+	for _, role := range job.GetRoles() {
+		replica := mostTroubled(role.GetWorlds())
+		if replica == nil && lookup.HasOneWorld(job) && len(role.GetWorlds()) > 0 {
+			replica = role.Worlds[0]
+		}
+		if replica == nil {
+			continue
+		}
+		world, err := cluster.Explain(ctx, &musterv1.ExplainRequest{World: replica.GetWorld(), Stale: stale, OmitEvents: !lookup.HasOneWorld(job)})
+		if err == nil {
+			worlds = append(worlds, world)
+		} else if !lookup.IsNotFound(err) { // an ended world may have been dropped
+			return err
+		}
+	}
+	both := struct {
+		Job    render.API   `json:"job"`
+		Worlds []render.API `json:"worlds"`
+	}{render.API{Message: job}, []render.API{}}
+	for _, world := range worlds {
+		both.Worlds = append(both.Worlds, render.API{Message: world})
+	}
+	return p.Value(both, func(t *render.Buffer) { render.JobExplanation(t, answer, worlds) })
+}
+
+// mostTroubled returns nil if all worlds run, or have ended as they should.
+func mostTroubled(worlds []*musterv1.ReplicaView) *musterv1.ReplicaView {
+	for _, status := range []musterv1.Status{
+		musterv1.Status_STATUS_UNHEALTHY, musterv1.Status_STATUS_RESTARTING, musterv1.Status_STATUS_STOPPING,
+		musterv1.Status_STATUS_PENDING, musterv1.Status_STATUS_STARTING, musterv1.Status_STATUS_FAILED,
+	} {
+		if i := slices.IndexFunc(worlds, func(w *musterv1.ReplicaView) bool { return w.GetStatus() == status }); i >= 0 {
+			return worlds[i]
+		}
+	}
+	return nil
+}

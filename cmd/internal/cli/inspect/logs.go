@@ -1,0 +1,246 @@
+package inspect
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	"muster/cmd/internal/terminal"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// logsPause is the time between two requests of `logs --follow`. It begins with firstLogsPause, and
+// grows, since a new world often prints at once.
+const firstLogsPause, logsPause = 10 * time.Millisecond, 250 * time.Millisecond
+
+type logsFlags struct {
+	request          *musterv1.LogsRequest
+	stateDir, logDir string
+	at               string
+	follow           bool
+	patient          bool // the cluster has answered before the first page
+	last             int32
+}
+
+func NewLogs(c *base.Globals) *cobra.Command {
+	q := &musterv1.LogsRequest{}
+	f := &logsFlags{request: q}
+	cmd := &cobra.Command{
+		Use:   "logs WORLD[/RANK] | JOB",
+		Short: "Print the output of ranks",
+		Long: `Print the output of one rank, or of all ranks of a world. Their hosts send it through the cluster.
+If a host has gone, the servers still have the last output of its ranks.
+
+For a job, print the output of all its worlds. A line begins with [ROLE-REPLICA/RANK], or in an array
+with [INDEX/RANK]. --follow includes the worlds that start later.
+
+With --state-dir or --log-dir, read the files of this machine instead. That needs no cluster.`,
+		Example: `  muster logs train -n 1
+  muster logs train/3 -f
+  muster logs train/3 --attempt 1
+  muster logs train --around-failure
+  muster logs train/1 --state-dir /var/lib/muster/host`,
+		Args: base.ExactArgs("a world or WORLD/RANK"),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if q.World, q.Rank, err = parse.WorldOrProc(args[0]); err != nil {
+				return err
+			}
+			if f.at != "" {
+				at, err := time.Parse(time.RFC3339, f.at)
+				if err != nil {
+					return parse.Usagef("--at %q is no time: write it as 2026-03-01T04:12:30Z", f.at)
+				}
+				q.AtUnixMs = at.UnixMilli()
+			}
+			if f.follow {
+				defer startFollowing(c, cmd)()
+			}
+			switch local := f.stateDir != "" || f.logDir != ""; {
+			case local && (q.Attempt != 0 || q.AroundFailure || f.at != ""):
+				return parse.Usagef("--attempt, --at and --around-failure need the cluster: omit --state-dir and --log-dir")
+			case q.AroundFailure && (f.follow || f.last >= 0):
+				return parse.Usagef("--around-failure selects the lines itself: omit --follow and --lines")
+			case local:
+				return f.printLocal(cmd.Context(), cmd.OutOrStdout())
+			case f.last >= 0:
+				q.LastLines = new(uint32(f.last))
+			}
+			return c.Connect(func(cluster *client.Cluster) error { return f.printWorldOrJob(c, cmd, cluster) })
+		},
+	}
+	flagdef.Bool(cmd, &f.follow, "follow,f", false, "continue with new output, also of later attempts, until the world has ended")
+	flagdef.Int32(cmd, &f.last, "lines,n", -1, "number of last lines per rank; -1 = all")
+	flagdef.Uint32(cmd, &q.Attempt, "attempt", 0, "attempt, from 1 (default: the latest run of each rank)")
+	flagdef.TextOf(parse.ReadTime)(cmd, &f.at, "at", "",
+		"time, such as \"2026-03-01 04:12:30 UTC\" or \"10m ago\", that selects an earlier run of each rank, or an earlier failure")
+	flagdef.Bool(cmd, &q.AroundFailure, "around-failure", false, "only the ten seconds before the first cause, in the order of time (UTC)")
+	flagdef.Uint64(cmd, &q.Generation, "generation", 0, "generation of the world (default: the latest)")
+	flagdef.Path(cmd, &f.stateDir, "state-dir", "", "state directory of a host agent on this machine")
+	flagdef.Path(cmd, &f.logDir, "log-dir", "", "log directory of a host agent on this machine")
+	return cmd
+}
+
+// printRemote prints page after page. --timeout applies to each, but a reader that follows waits
+// for a cluster that has answered before.
+func (f *logsFlags) printRemote(c *base.Globals, cmd *cobra.Command, cluster *client.Cluster) error {
+	cmd.SetOut(terminal.Guarded(cmd.OutOrStdout(), cmd.OutOrStdout()))
+	q, text := f.request, &logsText{request: f.request}
+	noted := map[string]bool{}
+	defer func() { _ = c.Printer(cmd).Text(text.endLine) }()
+	for pause := firstLogsPause; ; pause = min(pause+pause/4, logsPause) {
+		ctx, cancel := context.WithTimeout(cmd.Context(), c.Timeout)
+		if f.follow && (f.patient || q.Cursor != nil) {
+			ctx = cmd.Context()
+		}
+		page, err := cluster.Logs(ctx, q)
+		cancel()
+		if f.follow && followEnded(cmd.Context(), q.Cursor != nil) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		for _, note := range page.GetNotes() {
+			if !noted[note] {
+				noted[note] = true
+				fmt.Fprintln(cmd.ErrOrStderr(), "muster:", render.OneLine(note))
+			}
+		}
+		if !f.follow || len(page.GetChunks()) > 0 {
+			if err := c.Printer(cmd).Message(page, func(t *render.Buffer) { text.write(t, page) }); err != nil {
+				return err
+			}
+		}
+		if q.Cursor = page.GetCursor(); page.GetMore() {
+			continue
+		}
+		if !f.follow || page.GetEnded() {
+			return nil
+		}
+		select {
+		case <-cmd.Context().Done():
+		case <-time.After(pause):
+		}
+	}
+}
+
+// logsText puts the rank, and the time if it is known, before each line. The output of a single
+// rank stays unchanged.
+type logsText struct {
+	request *musterv1.LogsRequest
+	part    string // names the world in the tags of a job that has several
+	open    string // the tag of a line that has no end yet
+}
+
+func (l *logsText) write(t *render.Buffer, page *musterv1.LogsResponse) {
+	for _, chunk := range page.GetChunks() {
+		tag := terminal.RankTag(chunk.GetRank())
+		if l.part != "" {
+			tag = fmt.Sprintf("[%s/%d] ", l.part, chunk.GetRank())
+		}
+		if l.request.AroundFailure {
+			tag = render.UTCText(chunk.GetUnixMs(), "15:04:05.000 ") + tag
+		} else if l.request.Rank != nil {
+			t.Write(chunk.GetData())
+			continue
+		}
+		for line := range strings.Lines(string(chunk.GetData())) {
+			if l.open != tag {
+				l.endLine(t)
+				t.WriteString(tag)
+			}
+			body := strings.TrimRight(line, "\r\n")
+			t.WriteString(strings.ReplaceAll(body, "\r", "\r"+tag) + line[len(body):])
+			if l.open = tag; strings.HasSuffix(line, "\n") {
+				l.open = ""
+			}
+		}
+	}
+}
+
+func (l *logsText) endLine(t *render.Buffer) {
+	if l.open != "" {
+		t.WriteByte('\n')
+		l.open = ""
+	}
+}
+
+// printLocal prints the files of this machine.
+func (f *logsFlags) printLocal(ctx context.Context, out io.Writer) error {
+	l, world := agent.Logs{Dir: cmp.Or(f.logDir, filepath.Join(f.stateDir, "logs"))}, f.request.World
+	directory, err := l.Latest(world, f.request.Generation)
+	if err != nil {
+		return err
+	}
+	if f.follow {
+		ctx = l.UntilClosed(ctx, world, directory)
+	}
+	if rank := f.request.Rank; rank != nil {
+		if err := agent.Copy(ctx, terminal.Guarded(out, out), l.Path(world, directory, *rank), int(f.last), f.follow); err != nil {
+			return fmt.Errorf("%w; omit --state-dir and --log-dir if another machine ran the rank", err)
+		}
+		return nil
+	}
+	ranks, err := l.Ranks(world, directory)
+	if err != nil {
+		return err
+	}
+	c := terminal.NewConsole(out, out, uint32(len(ranks)), terminal.RankTag)
+	err = copyRanks(ranks, f.follow, func(rank uint32) error {
+		s := c.Stdout(rank)
+		defer s.Close()
+		return agent.Copy(ctx, terminal.Guarded(s, out), l.Path(world, directory, rank), int(f.last), f.follow)
+	})
+	return errors.Join(err, c.Failure())
+}
+
+// copyRanks calls show for each rank, one after the other or, to follow them, concurrently.
+func copyRanks(ranks []uint32, follow bool, show func(rank uint32) error) error {
+	if !follow {
+		for _, rank := range ranks {
+			if err := show(rank); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	errs := make(chan error, len(ranks))
+	for _, rank := range ranks {
+		go func() { errs <- show(rank) }()
+	}
+	var first error
+	for range ranks {
+		if err := <-errs; first == nil {
+			first = err
+		}
+	}
+	return first
+}
+
+// maxFollowedRanks is the number of ranks whose output the cluster can follow at once.
+const maxFollowedRanks = 1024
+
+// FollowWorld prints the output of a new world until it has ended.
+func FollowWorld(c *base.Globals, cmd *cobra.Command, cluster *client.Cluster, name string, generation uint64, ranks uint32) error {
+	logs := &logsFlags{follow: true, patient: true, request: &musterv1.LogsRequest{World: name, Generation: generation}}
+	if ranks > maxFollowedRanks {
+		fmt.Fprintf(cmd.ErrOrStderr(), "muster: showing only rank 0; 'muster logs %s/RANK' shows another one\n", name)
+	}
+	if ranks == 1 || ranks > maxFollowedRanks {
+		logs.request.Rank = new(uint32(0))
+	}
+	return logs.printRemote(c, cmd, cluster)
+}

@@ -1,0 +1,85 @@
+package inspect
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/lookup"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func NewPs(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "ps WORLD | WORLD/RANK | JOB",
+		Short: "List the procs of a world, or how they ended",
+		Long: `List the procs of a world, or how they ended. For ranks that hosts run, MEMORY is what all processes of
+the rank use now, without the page cache. PEAK is the most that they have used, and CPU is their processor
+time. The numbers of a running rank are a few seconds old. With --standby, START is warm or cold, and STANDBY
+is the process that is parked for the next start. Its memory is a part of MEMORY.
+
+For a job, list the procs of all its worlds; for an array, those of the tasks that are worlds now.`,
+		Example: `  muster ps train
+  muster ps train/0 -o json`,
+		Args: base.ExactArgs("one world, or world/rank"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			name, rank, err := parse.WorldOrProc(args[0])
+			if err != nil {
+				return err
+			}
+			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
+				err := printProcs(ctx, c.Printer(cmd), cluster, name, rank)
+				found := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: name})
+				switch {
+				case found == nil:
+					return err
+				case rank == nil:
+					return printJobProcs(ctx, c.Printer(cmd), cluster, found.Jobs[0])
+				}
+				if name, err = lookup.OnlyWorld(found.Jobs[0]); err != nil {
+					return err
+				}
+				return printProcs(ctx, c.Printer(cmd), cluster, name, rank)
+			})
+		},
+	}
+}
+
+// printProcs lists one rank of a world, or all for nil.
+func printProcs(ctx context.Context, p render.Printer, cluster *client.Cluster, name string, rank *uint32) error {
+	var ranks []uint32
+	if rank != nil {
+		ranks = append(ranks, *rank)
+	}
+	view, world, err := lookup.World(ctx, cluster, name, ranks...)
+	if err != nil {
+		return err
+	}
+	if rank != nil && len(world.Procs) == 0 {
+		return fmt.Errorf("%s[%d] %s; 'muster ps %s' lists the other procs", name, *rank, render.AbsenceText(world), name)
+	}
+	return p.Message(view, func(t *render.Buffer) { render.ProcTable(t, view, world, rank == nil) })
+}
+
+// printJobProcs lists the procs of the worlds that the view of a job names, in its order.
+func printJobProcs(ctx context.Context, p render.Printer, cluster *client.Cluster, job *musterv1.JobView) error {
+	view, err := cluster.ViewAll(ctx, &musterv1.ViewRequest{Job: job.GetJob(), IncludeEnded: !job.GetIsArray()})
+	if err != nil {
+		return err
+	}
+	position := map[uint64]int{} // by generation, from 1
+	for _, role := range job.GetRoles() {
+		for _, replica := range role.GetWorlds() {
+			position[replica.GetGeneration()] = len(position) + 1
+		}
+	}
+	view.Worlds = slices.DeleteFunc(view.Worlds, func(w *musterv1.WorldView) bool { return position[w.GetGeneration()] == 0 })
+	slices.SortFunc(view.Worlds, func(a, b *musterv1.WorldView) int { return position[a.GetGeneration()] - position[b.GetGeneration()] })
+	return p.Message(view, func(t *render.Buffer) { render.JobProcTable(t, view) })
+}

@@ -1,0 +1,119 @@
+package inspect
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+	"muster/system/webhook"
+	"muster/transport/client"
+)
+
+func NewWatch(c *base.Globals) *cobra.Command {
+	var from, command string
+	var kinds []string
+	var access bool
+	cmd := &cobra.Command{
+		Use:   "watch [WORLD | JOB …]",
+		Short: "Print events as they happen",
+		Long: `Print events of all worlds, or of those named. The name of a job selects its events and those of its
+worlds. With -o json, each event is one line. The command ends with Ctrl-C, after a --timeout that was
+given, or when its output has no reader left.
+
+To resume without a gap, pass the number of the last event that you processed to --from. The command
+exits with 1 if the cluster no longer keeps the events that follow.
+
+With --exec, a shell command runs for each event instead, one after the other. It reads the event as
+JSON from its standard input, and has MUSTER_EVENT (the kind), MUSTER_WORLD, MUSTER_JOB,
+MUSTER_STATUS, MUSTER_TEXT and MUSTER_NUMBER. If it fails, the watch reports that and continues.`,
+		Example: `  muster watch train
+  muster watch --kind world-status --kind proc-expired
+  muster watch eval -o json --from 1763900000000123 --timeout 2s
+  muster watch train --kind world-status --exec 'notify-send "$MUSTER_WORLD" "$MUSTER_TEXT"'`,
+		Args: base.CheckWorlds,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req := &musterv1.WatchRequest{Worlds: args, Access: access}
+			var err error
+			if from != "now" {
+				if req.From, err = strconv.ParseUint(from, 10, 64); err != nil || req.From == 0 {
+					return parse.Usagef("--from %q: give now, or the number of an event", from)
+				}
+			}
+			if req.Kinds, err = parseKinds(kinds); err != nil {
+				return err
+			}
+			return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
+				if _, err := cluster.Status(first, &musterv1.StatusRequest{Local: true}); err != nil {
+					return err
+				}
+				ctx, cancel := whileRead(ctx, cmd.OutOrStdout())
+				defer cancel()
+				err := cluster.Watch(ctx, req, func(a *musterv1.WatchResponse) error {
+					if command != "" {
+						return execEach(cmd.Context(), command, a.GetEvents(), cmd.OutOrStdout(), cmd.ErrOrStderr())
+					}
+					return printEvents(cmd.OutOrStdout(), a.GetEvents(), c.Output == "json")
+				})
+				if errors.Is(ctx.Err(), context.Canceled) || errors.Is(err, context.DeadlineExceeded) && cmd.Flags().Changed("timeout") {
+					return nil // as the user wanted
+				}
+				return err
+			})
+		},
+	}
+	flagdef.TextOf(parse.ReadNumberOrWord)(cmd, &from, "from", "now", "number of the event after which to start, or now")
+	flagdef.Names(cmd, &kinds, "kind", nil, "kind of events to print, such as world-status; may be repeated (default: all)")
+	flagdef.Bool(cmd, &access, "access", false,
+		"print the audit events instead: changes of access and settings, and restores; --from 1 begins with the first")
+	flagdef.Text(cmd, &command, "exec", "", "shell command to run for each event")
+	return cmd
+}
+
+// parseKinds parses names such as world-status.
+func parseKinds(texts []string) ([]musterv1.Event_Kind, error) {
+	var kinds []musterv1.Event_Kind
+	for _, text := range texts {
+		kind, ok := musterv1.Event_Kind_value["KIND_"+strings.ToUpper(strings.ReplaceAll(text, "-", "_"))]
+		if !ok || kind == 0 {
+			var names []string
+			for number := range musterv1.Event_Kind_name {
+				if number != 0 {
+					names = append(names, render.KindText(musterv1.Event_Kind(number)))
+				}
+			}
+			slices.Sort(names)
+			return nil, parse.Usagef("--kind %q: give one of %s", text, strings.Join(names, ", "))
+		}
+		kinds = append(kinds, musterv1.Event_Kind(kind))
+	}
+	return kinds, nil
+}
+
+// printEvents prints one line for each event.
+func printEvents(out io.Writer, events []*musterv1.Event, asJSON bool) error {
+	for _, e := range events {
+		line := render.EventLine(e)
+		if asJSON {
+			text, err := webhook.JSON(e)
+			if err != nil {
+				return err
+			}
+			line = string(text)
+		}
+		if _, err := fmt.Fprintln(out, line); err != nil {
+			return err
+		}
+	}
+	return nil
+}

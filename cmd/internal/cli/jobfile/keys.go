@@ -1,0 +1,114 @@
+package jobfile
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/cli/specflags"
+	"muster/cmd/internal/parse"
+)
+
+// keyForm is the form of the value of a key.
+type keyForm int
+
+const (
+	formScalar     keyForm = iota
+	formJoined             // a scalar, or a list that stands for its items with commas
+	formRepeated           // a scalar, or a list that stands for a repeated flag
+	formPairs              // as formRepeated, or a mapping that stands for NAME=value
+	formCommand            // a list, or a script for the shell
+	formConditions         // a mapping from roles to states, or roles that must complete
+	formRoles
+)
+
+// A jobKey is a key of a job file.
+type jobKey struct {
+	form  keyForm
+	usage string
+	// flag is nil for a key that only files have.
+	flag *pflag.Flag
+}
+
+// jobKeys has the keys of one level of a job file, by their names.
+type jobKeys map[string]jobKey
+
+var (
+	// commandLineFlags are the flags of submit that are no keys.
+	commandLineFlags = []string{"dry-run", "file", "wait"}
+	// wholeJobKeys are no defaults for roles. The key "after" of a role has another meaning.
+	wholeJobKeys = []string{"after", "after-any", "array", "export", "name", "primary", "replace", "roles"}
+)
+
+// topKeys returns the keys at the top of a job file. Each flag of submit is one.
+var topKeys = sync.OnceValue(func() jobKeys {
+	keys := jobKeys{
+		"command":      {form: formCommand, usage: "program and arguments as a list, or a script for sh"},
+		"replicas":     {usage: "number of worlds of the role (default: 1)"},
+		"min-replicas": {usage: "number of replicas that must not have failed for the job to go on (default: all)"},
+		"primary":      {form: formRepeated, usage: "roles whose completion completes the job (default: all)"},
+		"roles":        {form: formRoles, usage: "parts of the job, by their names (default: one role, main)"},
+	}
+	cmd := &cobra.Command{}
+	flags := cmd.Flags()
+	new(specflags.Submit).Register(cmd)
+	flags.Lookup("on-failure").Usage = "action when a rank fails: stop or keep the other ranks of its replica, or restart-job (default: stop)"
+	flags.VisitAll(func(flag *pflag.Flag) {
+		if !flag.Hidden && !slices.Contains(commandLineFlags, flag.Name) {
+			keys[flag.Name] = jobKey{keyForms[flagdef.FormOf(flag)], flag.Usage, flag}
+		}
+	})
+	return keys
+})
+
+// roleKeys returns the keys of a role.
+var roleKeys = sync.OnceValue(func() jobKeys {
+	keys := maps.Clone(topKeys())
+	for _, name := range wholeJobKeys {
+		delete(keys, name)
+	}
+	keys["after"] = jobKey{form: formConditions, usage: "roles to wait for, each with live or completed; a list means completed"}
+	return keys
+})
+
+// keyForms has the form of a key for that of its flag.
+var keyForms = map[flagdef.Form]keyForm{
+	flagdef.FormSingle: formScalar, flagdef.FormList: formJoined, flagdef.FormRepeated: formRepeated,
+	flagdef.FormLabels: formPairs, flagdef.FormVariable: formPairs, flagdef.FormExports: formPairs,
+}
+
+// hasFlagForm reports whether a key is a flag that was declared with a form.
+func hasFlagForm(key string, form flagdef.Form) bool {
+	flag := topKeys()[key].flag
+	return flag != nil && flagdef.FormOf(flag) == form
+}
+
+// foreignKeys maps the words of other schedulers to our keys, where the spelling would mislead.
+var foreignKeys = map[string]string{
+	"args": "command", "cmd": "command", "entrypoint": "command", "run": "command", "script": "command",
+	"chdir": "cwd", "workdir": "cwd", "working-dir": "cwd", "depends-on": "after", "dependency": "after",
+	"environment": "env", "mem": "memory", "ntasks": "procs", "services": "roles", "tasks": "roles", "timeout": "time",
+}
+
+// unknown returns the error for an item whose key is not among these.
+func (keys jobKeys) unknown(item parse.Value) error {
+	name := parse.OptionName(item.Key)
+	nearest := foreignKeys[name]
+	if _, ok := keys[nearest]; !ok {
+		nearest = parse.Nearest(name, slices.Sorted(maps.Keys(keys)))
+	}
+	switch {
+	case slices.Contains(commandLineFlags, name):
+		return item.Errorf("%s is no key; give --%[1]s on the command line", name)
+	case slices.Contains(wholeJobKeys, name):
+		return item.Errorf("%s applies to the whole job; move it to the top of the file", name)
+	case strings.Contains(name, ":"):
+		return item.Errorf("unknown key %.80q; put a space after the colon", item.Key)
+	}
+	return item.Errorf("unknown key %.80q; the nearest known key is %s", item.Key, nearest)
+}

@@ -1,0 +1,216 @@
+package jobfile
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+
+	"muster/cmd/internal/cli/specflags"
+	"muster/cmd/internal/parse"
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// onlyRole is the name of the role of a job that names none.
+const onlyRole = "main"
+
+// A Plan is a checked job.
+type Plan struct {
+	// Request lacks the uploads.
+	Request *musterv1.SubmitJobRequest
+	// Uploads has the directory of each role, which may be empty.
+	Uploads []string
+	// Flags has the values of the whole job.
+	Flags *specflags.Submit
+}
+
+// Load returns the job of a submit command, which has parsed commandLine. command is the program
+// after --. Without --file, the command line is the top of an empty file. Warnings go to log.
+func Load(cmd *cobra.Command, commandLine, command []string, log io.Writer) (_ *Plan, err error) {
+	file := &jobFile{}
+	if path := cmd.Flag("file"); path.Changed {
+		if file, err = readJobFile(path.Value.String(), cmd.InOrStdin()); err != nil {
+			return nil, err
+		}
+	}
+	values := commandLineValues(cmd, commandLine)
+	if len(command) > 0 {
+		values["command"] = jobValue{texts: command}
+	}
+	return file.plan(values, log)
+}
+
+// plan returns the job of the file, whose top the command line overrides. Warnings go to log.
+func (file *jobFile) plan(commandLine jobValues, log io.Writer) (*Plan, error) {
+	top := commandLine.over(file.top.over(jobValues{}))
+	flags, cmd, err := top.asFlags(log)
+	if err != nil {
+		return nil, err
+	}
+	request, err := flags.JobRequest(cmd, func(flag string) parse.Place { return top[flag].Place })
+	if err != nil {
+		return nil, err
+	}
+	plan, spec := &Plan{Request: request, Flags: flags}, request.Spec
+	spec.Primary = singleItems("primary", top["primary"].texts)
+	defaults := maps.Clone(top)
+	maps.DeleteFunc(defaults, func(name string, _ jobValue) bool { return slices.Contains(wholeJobKeys, name) })
+	roles := slices.Clone(file.roles)
+	if len(roles) == 0 {
+		roles = []jobRole{{Place: file.Place, name: onlyRole}}
+	}
+	for i := range roles {
+		roles[i].values = roles[i].values.over(defaults)
+		role, upload, err := roles[i].spec(file.dir, log)
+		if err != nil {
+			return nil, err
+		}
+		spec.Roles, plan.Uploads = append(spec.Roles, role), append(plan.Uploads, upload)
+	}
+	spec.Job = cmp.Or(spec.Job, file.defaultName(roles))
+	named := proto.CloneOf(spec)
+	if plan.Request.Numbered {
+		named.Job += "-1" // the least that the cluster adds
+	}
+	if refusal := fsm.ValidateJob(named); refusal != nil {
+		return nil, placeOfField(refusal.GetField(), top, roles, file.Place).Errorf("%s", specflags.RefusalText(refusal))
+	}
+	var overriding *musterv1.Exec // a variable that one role overrides is still there for the others
+	if len(roles) == 1 {
+		overriding = spec.Roles[0].World.Exec
+	}
+	if spec.Environment, err = specflags.ExportedEnvironment(flags.Export, overriding); err != nil {
+		return nil, top["export"].Errorf("%w", err)
+	}
+	return plan, nil
+}
+
+// defaultName returns the name of a job before its number. It leaves room for the names of worlds.
+func (file *jobFile) defaultName(roles []jobRole) string {
+	const maxRunes = 24
+	command := roles[0].values["command"]
+	switch {
+	case file.stem != "":
+		return parse.NameOfCommand([]string{file.stem}, maxRunes)
+	case command.File == "":
+		return parse.NameOfCommand(command.texts, maxRunes)
+	}
+	return "job"
+}
+
+// spec returns a role with all its values, and the directory to upload for it.
+func (r jobRole) spec(dir string, log io.Writer) (role *musterv1.RoleSpec, upload string, err error) {
+	role = &musterv1.RoleSpec{Name: r.name}
+	if err := r.applyOwnKeys(role); err != nil {
+		return nil, "", err
+	}
+	values := maps.Clone(r.values)
+	delete(values, "after")
+	values["export"] = jobValue{texts: []string{"NONE"}} // the job has the environment
+	f, cmd, err := values.asFlags(log)
+	if err != nil {
+		return nil, "", err
+	}
+	if role.JobRestarts, err = f.TakeJobRestarts(cmd); err != nil {
+		return nil, "", values["on-failure"].Errorf("%w", err)
+	}
+	if dir != "" {
+		f.ResolvePaths(dir, values.isTyped)
+	}
+	req, err := f.Request(cmd, values["command"].texts)
+	if err == nil {
+		err = f.Check(req)
+	}
+	if err != nil {
+		return nil, "", r.explain(values.placeOf(err, r.Place), err)
+	}
+	role.World, role.Labels = req.Spec, req.Labels
+	role.World.World = ""
+	return role, f.Upload, nil
+}
+
+// explain adds the place and the role to an error.
+func (r jobRole) explain(at parse.Place, err error) error {
+	if r.Line == 0 { // the job names no roles
+		return at.Errorf("%w", err)
+	}
+	return at.Errorf("role %.80q: %w", r.name, err)
+}
+
+// applyOwnKeys checks the keys that are no flags, and adds them to a spec.
+func (r jobRole) applyOwnKeys(role *musterv1.RoleSpec) (err error) {
+	switch command, ok := r.values["command"]; {
+	case !ok:
+		return r.explain(r.Place, errors.New(`the command is missing; give one, such as "command: python3 train.py"`))
+	case len(command.texts) == 0 || strings.TrimSpace(command.texts[0]) == "":
+		return r.explain(command.Place, errors.New("the command is empty; give a program with its arguments"))
+	}
+	count := func(key string, least int64) (*uint32, error) {
+		value, ok := r.values[key]
+		if !ok {
+			return nil, nil
+		}
+		clean, _, err := parse.IntegerReader(least, fsm.MaxReplicas)(value.texts[0])
+		if err != nil {
+			return nil, value.Errorf("%s %.80q: %w", key, value.texts[0], err)
+		}
+		n, err := strconv.ParseUint(clean, 10, 32)
+		return new(uint32(n)), err
+	}
+	replicas, err := count("replicas", 1)
+	if err != nil {
+		return err
+	}
+	if replicas != nil {
+		role.Replicas = *replicas
+	}
+	if role.MinReplicas, err = count("min-replicas", 0); err != nil {
+		return err
+	}
+	after := r.values["after"]
+	for _, text := range after.texts {
+		name, state, hasState := strings.Cut(text, "=")
+		until := roleStates[parse.Word(state)]
+		if !hasState {
+			until = musterv1.RoleCondition_UNTIL_COMPLETED
+		} else if until == 0 {
+			return r.explain(after.Place, fmt.Errorf("after %.80q: %.80q is no state; give live or completed", name, state))
+		}
+		role.After = append(role.After, &musterv1.RoleCondition{Role: name, Until: until})
+	}
+	return nil
+}
+
+var roleStates = map[string]musterv1.RoleCondition_Until{
+	"live": musterv1.RoleCondition_UNTIL_LIVE, "completed": musterv1.RoleCondition_UNTIL_COMPLETED,
+}
+
+// jobField matches the field of a refusal, with the index of its role.
+var jobField = regexp.MustCompile(`^spec\.(?:roles\[(\d+)\]\.(?:world\.exec\.)?)?(\w+)`)
+
+// keyOfField has the fields of a job whose keys have other names.
+var keyOfField = map[string]string{"job": "name", "args": "command", "variables": "env"}
+
+// placeOfField returns the place at which a field of a job is written.
+func placeOfField(field string, values jobValues, roles []jobRole, at parse.Place) parse.Place {
+	match := jobField.FindStringSubmatch(field)
+	if match == nil {
+		return at
+	}
+	if i, err := strconv.Atoi(match[1]); err == nil && i < len(roles) {
+		values, at = roles[i].values, roles[i].Place
+	}
+	if value, ok := values[cmp.Or(keyOfField[match[2]], parse.OptionName(match[2]))]; ok {
+		return value.Place
+	}
+	return at
+}

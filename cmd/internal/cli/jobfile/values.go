@@ -1,0 +1,174 @@
+package jobfile
+
+import (
+	"cmp"
+	"io"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/cli/specflags"
+	"muster/cmd/internal/parse"
+)
+
+// A jobValue is the value of a key or a flag, and its origin.
+type jobValue struct {
+	parse.Place
+	texts []string
+	// isRemoved is true for null, which removes a default.
+	isRemoved bool
+}
+
+// word returns the value of a choice.
+func (v jobValue) word() string {
+	if len(v.texts) == 0 {
+		return ""
+	}
+	return parse.Word(v.texts[len(v.texts)-1])
+}
+
+// jobValues has the values of one level by their keys: those of the top of a file, of the command
+// line or of a role.
+type jobValues map[string]jobValue
+
+// isTyped reports whether the value of a key is from the command line.
+func (values jobValues) isTyped(key string) bool {
+	value, ok := values[key]
+	return ok && value.File == ""
+}
+
+// commandLineValues returns the flags that are keys, as they were typed.
+func commandLineValues(cmd *cobra.Command, commandLine []string) jobValues {
+	values := jobValues{}
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags.AddFlagSet(cmd.Flags())
+	_ = flags.ParseAll(commandLine, func(flag *pflag.Flag, text string) error { // cobra has accepted it
+		if _, isKey := topKeys()[flag.Name]; isKey || flag.Name == "open" {
+			values[flag.Name] = jobValue{texts: append(values[flag.Name].texts, text)}
+		}
+		return nil
+	})
+	return values
+}
+
+var (
+	// displacedKeys names the default that a key replaces besides its own.
+	displacedKeys = map[string]string{"procs": "shape", "shape": "procs", "gpus": "devices", "devices": "gpus"}
+	// restartKeys need a restart policy.
+	restartKeys = []string{"backoff", "give-up-on", "max-restarts", "on-hang", "restart-window", "standby"}
+)
+
+// over returns these values together with the defaults that they do not override.
+func (values jobValues) over(defaults jobValues) jobValues {
+	merged := maps.Clone(defaults)
+	for name, value := range values {
+		if !value.isRemoved {
+			delete(merged, displacedKeys[name])
+		}
+	}
+	for name, value := range values {
+		form := roleKeys()[name].form
+		if form == formPairs || form == formRepeated {
+			value.texts = addItems(name, defaults[name].texts, value.texts)
+		}
+		if merged[name] = value; value.isRemoved {
+			delete(merged, name)
+		}
+	}
+	merged.dropUnusedRestartKeys(values)
+	return merged
+}
+
+// dropUnusedRestartKeys removes the defaults that only tune the restarts that own has switched off.
+func (values jobValues) dropUnusedRestartKeys(own jobValues) {
+	_, hasRestart := own["restart"]
+	_, hasOnFailure := own["on-failure"]
+	if restartsRanks := cmp.Or(values["restart"].word(), "never") != "never"; restartsRanks || !hasRestart && !hasOnFailure {
+		return
+	}
+	for _, name := range restartKeys {
+		isBudgetOfJob := name == "max-restarts" && values["on-failure"].word() == specflags.RestartJob
+		if _, isOwn := own[name]; !isOwn && !isBudgetOfJob {
+			delete(values, name)
+		}
+	}
+}
+
+// addItems returns the items of a repeated flag after those defaults that have other names.
+func addItems(flag string, defaults, items []string) []string {
+	if len(defaults) == 0 {
+		return items
+	}
+	named := map[string]bool{}
+	for _, item := range singleItems(flag, items) {
+		name, _, _ := strings.Cut(item, "=")
+		named[name] = true
+	}
+	kept := slices.DeleteFunc(singleItems(flag, defaults), func(item string) bool {
+		name, _, _ := strings.Cut(item, "=")
+		return named[name]
+	})
+	return append(kept, items...)
+}
+
+// singleItems splits the texts of a flag that may each have several items.
+func singleItems(flag string, texts []string) (items []string) {
+	if hasFlagForm(flag, flagdef.FormVariable) {
+		return slices.Clone(texts)
+	}
+	if !hasFlagForm(flag, flagdef.FormLabels) {
+		return parse.Items(strings.Join(texts, ","))
+	}
+	labels, err := parse.Labels(flag, texts)
+	if err != nil {
+		return slices.Clone(texts) // the flag reports it
+	}
+	for _, label := range labels {
+		items = append(items, label.GetKey()+"="+escapeLabel(label.GetValue()))
+	}
+	return items
+}
+
+// asFlags gives the values to the flags of a new submit command, so that both are read by the same
+// code. Warnings go to log.
+func (values jobValues) asFlags(log io.Writer) (*specflags.Submit, *cobra.Command, error) {
+	f, cmd := &specflags.Submit{}, &cobra.Command{Use: "submit"}
+	f.Register(cmd)
+	_ = cmd.Flags().Parse([]string{"--"}) // a program follows
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		value, flag := values[name], cmd.Flags().Lookup(name)
+		if flag == nil {
+			continue
+		}
+		var warnings strings.Builder
+		cmd.SetErr(&warnings)
+		for _, text := range value.texts {
+			if err := flag.Value.Set(text); err != nil {
+				return nil, nil, value.Errorf("%s %.80q: %w", name, text, err)
+			}
+			flag.Changed = true
+		}
+		if value.File != "" { // the command line has had its warnings
+			_, _ = io.WriteString(log, strings.ReplaceAll(warnings.String(), "warning: --", "warning: "+value.Prefix()))
+		}
+	}
+	cmd.SetErr(log)
+	return f, cmd, nil
+}
+
+var flagInText = regexp.MustCompile(`--([a-z][a-z-]*)`)
+
+// placeOf returns the place of the first value whose flag an error names, or else otherwise.
+func (values jobValues) placeOf(err error, otherwise parse.Place) parse.Place {
+	for _, match := range flagInText.FindAllStringSubmatch(err.Error(), -1) {
+		if value, ok := values[match[1]]; ok {
+			return value.Place
+		}
+	}
+	return otherwise
+}

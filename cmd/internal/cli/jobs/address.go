@@ -1,0 +1,75 @@
+package jobs
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func NewAddress(c *base.Globals) *cobra.Command {
+	var job string
+	var withPort bool
+	cmd := &cobra.Command{
+		Use:   "address ROLE[/REPLICA]",
+		Short: "Print the address of a role of a job",
+		Long: `Wait until a replica of a role runs, and print the address of its rank 0. The default is replica 0. A
+restart may move the replica, so ask again when a connection breaks.
+
+The command waits without a time limit unless --timeout is given. It exits with 1 if the replica will
+never run again, and with 4 after --timeout.`,
+		Example: "  muster address trainer\n  muster address trainer --job rl\n  muster address rollout/3 --job rl --port",
+		Args:    base.ExactArgs("a role or ROLE/REPLICA"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req, err := parseReplica(args[0])
+			if err != nil {
+				return err
+			}
+			if req.Job = cmp.Or(job, os.Getenv("MUSTER_JOB")); req.Job == "" {
+				return parse.Usagef("give --job: only the programs of a job have MUSTER_JOB")
+			}
+			if err := base.CheckWorlds(cmd, []string{req.Job}); err != nil {
+				return err
+			}
+			return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
+				answer, err := cluster.RoleAddress(first, req)
+				if err == nil && answer.GetAddress() == "" {
+					answer, err = cluster.WaitAddress(ctx, req.Job, req.Role, req.Replica)
+				}
+				if err != nil {
+					return err
+				}
+				text := answer.GetAddress()
+				if withPort {
+					text = net.JoinHostPort(text, fmt.Sprint(answer.GetPort()))
+				}
+				return c.Printer(cmd).Message(answer, func(t *render.Buffer) { t.Line("%s", render.OneLine(text)) })
+			})
+		},
+	}
+	flagdef.Text(cmd, &job, "job", "", "name of the job (default: MUSTER_JOB)")
+	flagdef.Bool(cmd, &withPort, "port", false, "print ADDRESS:PORT, with the MASTER_PORT of the replica")
+	return cmd
+}
+
+// parseReplica parses ROLE or ROLE/REPLICA.
+func parseReplica(arg string) (*musterv1.RoleAddressRequest, error) {
+	role, number, numbered := strings.Cut(arg, "/")
+	replica, err := strconv.ParseUint(number, 10, 32)
+	if role == "" || numbered && err != nil {
+		return nil, parse.Usagef("%q is not a replica: give a role, or a role and a number, such as rollout/3", arg)
+	}
+	return &musterv1.RoleAddressRequest{Role: role, Replica: uint32(replica)}, nil
+}

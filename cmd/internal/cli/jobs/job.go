@@ -1,0 +1,156 @@
+package jobs
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/cli/jobfile"
+	"muster/cmd/internal/cli/lookup"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func NewJob(c *base.Globals) *cobra.Command {
+	return base.Group("job", "Manage jobs of several worlds, and arrays",
+		newJobList(c), newJobGet(c), newJobWait(c), newJobStop(c), newJobScale(c), newJobRetry(c), newJobDelete(c), newJobSchema())
+}
+
+// oneJob accepts a single name of a job, which has the form of a world's.
+func oneJob(cmd *cobra.Command, args []string) error {
+	if err := base.ExactArgs("one job")(cmd, args); err != nil {
+		return err
+	}
+	return base.CheckWorlds(cmd, args)
+}
+
+func newJobList(c *base.Globals) *cobra.Command {
+	req := &musterv1.JobsRequest{}
+	var owners base.OwnerFlags
+	cmd := &cobra.Command{
+		Use:   "list",
+		Short: "List jobs",
+		Long: `List jobs, and count their replicas or tasks. 'muster submit' creates a job with -f, --array or --after.
+Otherwise it creates a single world, which 'muster world list' shows.`,
+		Example: "  muster job list\n  muster job list --mine --ended",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := owners.Check(); err != nil {
+				return err
+			}
+			list := func(cluster *client.Cluster, ctx context.Context, req *musterv1.JobsRequest) (*musterv1.JobsResponse, error) {
+				owner, err := owners.Resolve(ctx, cluster)
+				if err != nil {
+					return nil, err
+				}
+				answer, err := cluster.Jobs(ctx, req)
+				if err == nil && owner != "" {
+					answer.Jobs = slices.DeleteFunc(answer.Jobs, func(job *musterv1.JobView) bool { return job.GetOwner() != owner })
+				}
+				return answer, err
+			}
+			return base.Request(c, cmd, list, req, render.JobTable)
+		},
+	}
+	owners.Register(cmd)
+	cmd.Flag("owner").Usage = "identity whose jobs to list (default: all)"
+	cmd.Flag("mine").Usage = "list only your own jobs"
+	flagdef.Bool(cmd, &req.IncludeEnded, "ended", false, "include jobs that have ended")
+	return cmd
+}
+
+func newJobGet(c *base.Globals) *cobra.Command {
+	var tasks bool
+	cmd := &cobra.Command{
+		Use:   "get JOB",
+		Short: "Show a job with its roles and worlds",
+		Long: `Show a job with its roles and worlds. For an array, count the outcomes, and list the tasks that have
+failed by their exit codes. The name of a world shows that world.`,
+		Example: "  muster job get rl\n  muster job get sweep --tasks -o json",
+		Args:    oneJob,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
+				answer, err := cluster.Jobs(ctx, &musterv1.JobsRequest{Job: args[0]})
+				switch {
+				case err != nil:
+					return err
+				case len(answer.GetJobs()) > 0 && tasks:
+					return printTasks(ctx, c.Printer(cmd), cluster, answer.Jobs[0])
+				case len(answer.GetJobs()) > 0:
+					return printJob(ctx, c.Printer(cmd), cluster, answer)
+				case tasks:
+					return noJob(args[0])
+				}
+				if err = printWorld(ctx, c.Printer(cmd), cluster, args[0]); lookup.IsNotFound(err) {
+					return noJob(args[0])
+				}
+				return err
+			})
+		},
+	}
+	flagdef.Bool(cmd, &tasks, "tasks", false, "list each task of an array with its status and exit code instead")
+	return cmd
+}
+
+// printJob prints the one job of an answer.
+func printJob(ctx context.Context, p render.Printer, cluster *client.Cluster, answer *musterv1.JobsResponse) (err error) {
+	job := answer.Jobs[0]
+	var failed *musterv1.TasksResponse
+	if job.GetIsArray() && !p.JSON {
+		failed, err = readTasks(ctx, cluster, job, true)
+		if err != nil {
+			return err
+		}
+	}
+	return p.Message(job, func(t *render.Buffer) { render.JobDetails(t, answer.GetNowUnixMs(), job, failed.GetTasks()) })
+}
+
+func printTasks(ctx context.Context, p render.Printer, cluster *client.Cluster, job *musterv1.JobView) error {
+	if !job.GetIsArray() {
+		return parse.Usagef("job %s is not an array, so it has no tasks: omit --tasks", job.GetJob())
+	}
+	tasks, err := readTasks(ctx, cluster, job, false)
+	if err != nil {
+		return err
+	}
+	return p.Message(tasks, func(t *render.Buffer) { render.TaskTable(t, tasks) })
+}
+
+// readTasks returns all pages of an array's tasks as one.
+func readTasks(ctx context.Context, cluster *client.Cluster, job *musterv1.JobView, onlyFailed bool) (*musterv1.TasksResponse, error) {
+	all := &musterv1.TasksResponse{}
+	for req := (&musterv1.TasksRequest{Job: job.GetJob(), Generation: job.GetGeneration(), OnlyFailed: onlyFailed}); ; {
+		page, err := cluster.Tasks(ctx, req)
+		if err != nil {
+			return nil, err
+		}
+		if all.Tasks = append(all.Tasks, page.GetTasks()...); page.NextIndex == nil {
+			return all, nil
+		}
+		req.FromIndex = page.GetNextIndex()
+	}
+}
+
+func noJob(name string) error {
+	return fmt.Errorf("there is no job %s; 'muster job list --ended' lists all", name)
+}
+
+func newJobSchema() *cobra.Command {
+	return &cobra.Command{
+		Use:   "schema",
+		Short: "Print the JSON Schema of job files",
+		Long: `Print the JSON Schema of the files of 'muster submit -f', with which an editor completes and explains
+their keys. 'muster submit --dry-run' also checks the values.`,
+		Example: "  muster job schema > job.schema.json",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return render.Printer{Out: cmd.OutOrStdout(), JSON: true}.Value(jobfile.Schema(), nil)
+		},
+	}
+}

@@ -1,0 +1,87 @@
+package jobs
+
+import (
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func newJobScale(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "scale JOB [ROLE] NUMBER",
+		Short: "Change the number of replicas of a role",
+		Long: `Change the number of replicas of a role. Those with the greatest numbers are stopped first. A job of one
+role needs no ROLE. For an array, change how many tasks may run at once; 0 removes that limit.`,
+		Example: "  muster job scale rl rollout 2\n  muster job scale sweep 128",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			scale, err := parseScale(cmd, args)
+			if err != nil {
+				return err
+			}
+			req := &musterv1.ChangeJobRequest{Job: args[0], Change: &musterv1.ChangeJobRequest_Scale_{Scale: scale}}
+			return base.Request(c, cmd, (*client.Cluster).ChangeJob, req, func(t *render.Buffer, _ *musterv1.ChangeJobResponse) {
+				if scale.Role == "" {
+					t.Line("Job %s is scaled to %d.", args[0], scale.Replicas)
+				} else {
+					t.Line("Role %s of job %s is scaled to %d.", scale.Role, args[0], scale.Replicas)
+				}
+			})
+		},
+	}
+}
+
+// parseScale parses JOB NUMBER, JOB ROLE NUMBER or JOB ROLE=NUMBER.
+func parseScale(cmd *cobra.Command, args []string) (*musterv1.ChangeJobRequest_Scale, error) {
+	if len(args) < 2 || len(args) > 3 {
+		return nil, parse.Usagef("give a job, a role and a number, such as: muster job scale rl rollout 16")
+	}
+	role, number := "", args[len(args)-1]
+	if len(args) == 3 {
+		role = args[1]
+	} else if before, after, ok := strings.Cut(number, "="); ok {
+		role, number = before, after
+	}
+	replicas, err := strconv.ParseUint(number, 10, 32)
+	if err != nil {
+		return nil, parse.Usagef("%q is not a number of replicas: give one such as 16", number)
+	}
+	return &musterv1.ChangeJobRequest_Scale{Role: role, Replicas: uint32(replicas)}, base.CheckWorlds(cmd, args[:1])
+}
+
+func newJobRetry(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use:     "retry JOB",
+		Short:   "Run the failed tasks of an array again",
+		Long:    "Run the tasks of an array again that have failed or were stopped. A completed task never runs again.",
+		Example: "  muster job retry trials",
+		Args:    oneJob,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req := &musterv1.ChangeJobRequest{Job: args[0], Change: &musterv1.ChangeJobRequest_Retry_{Retry: &musterv1.ChangeJobRequest_Retry{}}}
+			return base.Request(c, cmd, (*client.Cluster).ChangeJob, req, func(t *render.Buffer, a *musterv1.ChangeJobResponse) {
+				t.Line("Job %s runs %s again.", args[0], render.Plural(a.GetAffected(), "task"))
+			})
+		},
+	}
+}
+
+func newJobDelete(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use:     "delete JOB",
+		Short:   "Delete an ended job with its worlds",
+		Example: "  muster job delete rl",
+		Args:    oneJob,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req := &musterv1.ChangeJobRequest{Job: args[0], Change: &musterv1.ChangeJobRequest_Delete_{Delete: &musterv1.ChangeJobRequest_Delete{}}}
+			return base.Request(c, cmd, (*client.Cluster).ChangeJob, req, func(t *render.Buffer, _ *musterv1.ChangeJobResponse) {
+				t.Line("Job %s is deleted.", args[0])
+			})
+		},
+	}
+}

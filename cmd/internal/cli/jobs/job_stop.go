@@ -1,0 +1,141 @@
+package jobs
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/lookup"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func newJobStop(c *base.Globals) *cobra.Command {
+	f := &stopFlags{}
+	cmd := &cobra.Command{
+		Use:   "stop JOB…",
+		Short: "Stop jobs",
+		Long: `Stop all worlds of jobs, and start no others. Their procs are asked to exit, and killed after --grace. The
+command returns as soon as the stop has begun, unless --wait is given. The name of a world stops that world.`,
+		Example: `  muster job stop rl --reason "new data" --wait`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return errors.New("give at least one job")
+			}
+			return base.CheckWorlds(cmd, args)
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req, err := f.request(args)
+			if err != nil {
+				return err
+			}
+			return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
+				s := &stopper{cmd: cmd, printer: c.Printer(cmd), cluster: cluster, request: req}
+				err := s.stopJobsOrWorlds(first)
+				if f.wait {
+					err = errors.Join(s.wait(ctx), err)
+				}
+				return err
+			})
+		},
+	}
+	f.register(cmd)
+	return cmd
+}
+
+// stopper stops the worlds and the jobs that a request names.
+type stopper struct {
+	cmd     *cobra.Command
+	printer render.Printer
+	cluster *client.Cluster
+	request *musterv1.StopRequest
+
+	// The stops that have begun.
+	worlds *musterv1.StopResponse
+	jobs   []stoppedJob
+}
+
+type stoppedJob struct {
+	name   string
+	answer *musterv1.ChangeJobResponse
+}
+
+// stopWorldsOrJobs expects the names to be those of worlds.
+func (s *stopper) stopWorldsOrJobs(ctx context.Context) (err error) {
+	if s.worlds, err = s.cluster.Stop(ctx, s.request); err != nil {
+		return err
+	}
+	s.worlds.Worlds = slices.DeleteFunc(s.worlds.Worlds, func(w *musterv1.WorldStop) bool {
+		isJob := w.GetResult() == musterv1.WorldStop_RESULT_UNKNOWN && lookup.Job(ctx, s.cluster, &musterv1.JobsRequest{Job: w.GetWorld()}) != nil
+		if isJob {
+			err = errors.Join(err, s.stopJob(ctx, w.GetWorld()))
+		}
+		return isJob
+	})
+	return errors.Join(s.print(), err, render.UnknownWorlds(s.worlds))
+}
+
+// stopJobsOrWorlds expects the names to be those of jobs.
+func (s *stopper) stopJobsOrWorlds(ctx context.Context) error {
+	var errs []error
+	others := &musterv1.StopRequest{Reason: s.request.GetReason(), ProcTimeoutNs: s.request.GetProcTimeoutNs()}
+	for _, name := range s.request.GetWorlds() {
+		if err := s.stopJob(ctx, name); lookup.IsNotFound(err) {
+			others.Worlds = append(others.Worlds, name)
+		} else {
+			errs = append(errs, err)
+		}
+	}
+	if len(others.Worlds) > 0 {
+		var err error
+		if s.worlds, err = s.cluster.Stop(ctx, others); err != nil {
+			return errors.Join(s.print(), errors.Join(errs...), err)
+		}
+		s.worlds.Worlds = slices.DeleteFunc(s.worlds.Worlds, func(w *musterv1.WorldStop) bool {
+			unknown := w.GetResult() == musterv1.WorldStop_RESULT_UNKNOWN
+			if unknown {
+				errs = append(errs, noJob(w.GetWorld()))
+			}
+			return unknown
+		})
+	}
+	return errors.Join(s.print(), errors.Join(errs...))
+}
+
+func (s *stopper) stopJob(ctx context.Context, name string) error {
+	stop := &musterv1.ChangeJobRequest_Stop{Reason: s.request.GetReason(), ProcTimeoutNs: s.request.GetProcTimeoutNs()}
+	answer, err := s.cluster.ChangeJob(ctx, &musterv1.ChangeJobRequest{Job: name, Change: &musterv1.ChangeJobRequest_Stop_{Stop: stop}})
+	if err == nil {
+		s.jobs = append(s.jobs, stoppedJob{name, answer})
+	}
+	return err
+}
+
+func (s *stopper) print() (err error) {
+	if len(s.worlds.GetWorlds()) > 0 {
+		err = s.printer.Message(s.worlds, func(t *render.Buffer) { render.StopTable(t, s.worlds) })
+	}
+	for _, job := range s.jobs {
+		err = errors.Join(err, s.printer.Message(job.answer, func(t *render.Buffer) {
+			if job.answer.GetAffected() == 0 {
+				t.Line("Job %s has nothing left to stop.", job.name)
+			} else {
+				t.Line("Stopping job %s.", job.name)
+			}
+		}))
+	}
+	return err
+}
+
+// wait waits until all that was stopped has ended, and prints the outcomes.
+func (s *stopper) wait(ctx context.Context) error {
+	err := waitStops(ctx, s.printer, s.cmd.ErrOrStderr(), s.cluster, s.worlds)
+	for _, job := range s.jobs {
+		err = errors.Join(err, waitJob(ctx, s.printer, s.cluster, job.name, job.answer.GetGeneration(), client.UntilEnded))
+	}
+	return err
+}

@@ -1,0 +1,165 @@
+package jobs
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// stopFlags are the flags that `stop` and `world stop` share.
+type stopFlags struct {
+	procTimeout time.Duration
+	reason      string
+	wait        bool
+}
+
+func (f *stopFlags) register(cmd *cobra.Command) {
+	flagdef.Duration(cmd, &f.procTimeout, "grace", 0, "time for each proc to exit before it is killed (default: the world's)")
+	flagdef.Text(cmd, &f.reason, "reason", "", "reason to show to people")
+	flagdef.Bool(cmd, &f.wait, "wait", false, "wait until all procs have ended, without a time limit unless --timeout is given")
+}
+
+func (f *stopFlags) request(worlds []string) (*musterv1.StopRequest, error) {
+	if f.procTimeout < 0 {
+		return nil, parse.Usagef("--grace %v: give a duration above 0", f.procTimeout)
+	}
+	return &musterv1.StopRequest{Worlds: worlds, ProcTimeoutNs: int64(f.procTimeout), Reason: f.reason}, nil
+}
+
+func NewStop(c *base.Globals) *cobra.Command {
+	f := &stopFlags{}
+	all := false
+	cmd := &cobra.Command{
+		Use:   "stop --all",
+		Short: "Stop all worlds and the system",
+		Long: `Stop all worlds and the system. Nothing can be created or joined until 'muster start'.
+
+To stop a single world, use 'muster world stop'.`,
+		Example: `  muster stop --all --reason "power outage" --wait`,
+		Args:    cobra.ArbitraryArgs,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if !all || len(args) > 0 {
+				return parse.Usagef("'muster stop' stops everything and needs --all; to stop one world, use 'muster world stop WORLD'")
+			}
+			req, err := f.request(nil)
+			if err != nil {
+				return err
+			}
+			req.Everything = true
+			return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
+				answer, err := cluster.Stop(first, req)
+				if err != nil {
+					return err
+				}
+				p := c.Printer(cmd)
+				stopping := answer.GetOperation() != 0
+				err = p.Message(answer, func(t *render.Buffer) {
+					if stopping {
+						t.Line("Stopping all worlds (operation %d).", answer.GetOperation())
+					} else {
+						t.Line("The system has stopped.")
+					}
+				})
+				if err != nil || !f.wait || !stopping {
+					return err
+				}
+				if err := waitStops(ctx, p, cmd.ErrOrStderr(), cluster, answer); err != nil || p.JSON {
+					return err
+				}
+				return p.Line("The system has stopped.")
+			})
+		},
+	}
+	flagdef.Bool(cmd, &all, "all", false, "confirm that everything is to be stopped (required)")
+	f.register(cmd)
+	return cmd
+}
+
+func NewStart(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "start",
+		Short: "Start the system again after 'muster stop --all'",
+		Long: `Start the system again after 'muster stop --all', without its former worlds. To start a server, use
+'muster server'.`,
+		Example: "  muster start",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return base.Request(c, cmd, (*client.Cluster).Start, &musterv1.StartRequest{}, func(t *render.Buffer, a *musterv1.StartResponse) {
+				t.Line("The system is running (execution %s).", a.GetExecutionId())
+			})
+		},
+	}
+}
+
+func newWorldStop(c *base.Globals) *cobra.Command {
+	f := &stopFlags{}
+	cmd := &cobra.Command{
+		Use:   "stop WORLD…",
+		Short: "Stop worlds",
+		Long: `Stop worlds: their procs are asked to exit, and killed after --grace. The command returns as soon
+as the stop has begun, unless --wait is given. With --wait it exits with 4 if a proc did not answer.
+The name of a job stops that job.`,
+		Example: `  muster world stop train --reason "new data" --grace 10s --wait
+  muster world stop train eval`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return errors.New("give at least one world")
+			}
+			return base.CheckWorlds(cmd, args)
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req, err := f.request(args)
+			if err != nil {
+				return err
+			}
+			return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
+				s := &stopper{cmd: cmd, printer: c.Printer(cmd), cluster: cluster, request: req}
+				err := s.stopWorldsOrJobs(first)
+				if f.wait {
+					err = errors.Join(s.wait(ctx), err)
+				}
+				return err
+			})
+		},
+	}
+	f.register(cmd)
+	return cmd
+}
+
+// waitStops waits for the stop operations of an answer and prints their outcomes.
+func waitStops(ctx context.Context, p render.Printer, warnings io.Writer, cluster *client.Cluster, answer *musterv1.StopResponse) error {
+	var unconfirmed error
+	operations := []uint64{answer.GetOperation()}
+	for _, world := range answer.GetWorlds() {
+		operations = append(operations, world.GetOperation())
+	}
+	slices.Sort(operations)
+	for _, operation := range slices.Compact(operations) {
+		if operation == 0 {
+			continue
+		}
+		stop, err := cluster.WaitStop(ctx, operation)
+		if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_NOT_FOUND {
+			continue // it ended, and its worlds have been deleted since
+		}
+		if stop != nil {
+			err = errors.Join(p.Message(stop, func(t *render.Buffer) { render.OutcomeTable(t, stop) }), err)
+		}
+		if err != nil {
+			return err
+		}
+		unconfirmed = errors.Join(unconfirmed, base.CheckConfirmed(stop, warnings))
+	}
+	return unconfirmed
+}

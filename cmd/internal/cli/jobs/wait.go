@@ -1,0 +1,169 @@
+package jobs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/cli/lookup"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func newWorldWait(c *base.Globals) *cobra.Command {
+	f := &waitFlags{}
+	cmd := &cobra.Command{
+		Use:   "wait WORLD --for live|completed|ended",
+		Short: "Wait until a world is live, completed or ended",
+		Long: `Wait until a world is live (all ranks are healthy), completed (all ranks succeeded) or ended in any
+way. '--for live' also works before the world exists; the other conditions need an existing world.
+The name of a job waits for that job.
+
+The command waits without a time limit unless --timeout is given. It exits with 1 if the condition
+can no longer become true, and with 4 after --timeout.`,
+		Example: `  muster world wait train --for live --timeout 10m
+  muster world wait train --for ended --generation 7`,
+		Args: base.OneWorld,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return f.wait(c, cmd, args[0], func(ctx context.Context, cluster *client.Cluster) (bool, error) {
+				view, err := cluster.View(ctx, &musterv1.ViewRequest{Worlds: args, IncludeEnded: true, OmitProcs: true, PageSize: 1})
+				return err == nil && len(view.GetWorlds()) == 0 && lookup.Job(ctx, cluster, &musterv1.JobsRequest{Job: args[0]}) != nil, err
+			})
+		},
+	}
+	flagdef.Choice(cmd, &f.until, "for", "", "condition to wait for: live, completed or ended (required)")
+	flagdef.Uint64(cmd, &f.generation, "generation", 0,
+		"generation to wait for, as 'world create' prints it (default: the newest, even if the world is replaced)")
+	return cmd
+}
+
+func newJobWait(c *base.Globals) *cobra.Command {
+	f := &waitFlags{}
+	cmd := &cobra.Command{
+		Use:   "wait JOB [--for live|completed|ended]",
+		Short: "Wait until a job is live, completed or ended",
+		Long: `Wait until a job is live, completed or ended in any way. The name of a world waits for that world.
+
+The command waits without a time limit unless --timeout is given. It exits with 1 if the condition
+can no longer become true, and with 4 after --timeout.`,
+		Example: "  muster job wait rl\n  muster job wait rl --for live\n  muster job wait sweep --for ended --timeout 1h",
+		Args:    oneJob,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return f.wait(c, cmd, args[0], func(ctx context.Context, cluster *client.Cluster) (bool, error) {
+				answer, err := cluster.Jobs(ctx, &musterv1.JobsRequest{Job: args[0]})
+				if err != nil || len(answer.GetJobs()) > 0 {
+					return err == nil, err
+				}
+				_, _, err = lookup.NewestWorld(ctx, cluster, &musterv1.ViewRequest{Worlds: args, IncludeEnded: true, OmitProcs: true})
+				if lookup.IsNotFound(err) {
+					err = noJob(args[0])
+				}
+				return false, err
+			})
+		},
+	}
+	flagdef.Choice(cmd, &f.until, "for", "completed", "condition to wait for: live, completed or ended")
+	flagdef.Uint64(cmd, &f.generation, "generation", 0, "generation to wait for (default: the latest)")
+	return cmd
+}
+
+type waitFlags struct {
+	until      string
+	generation uint64
+}
+
+// wait waits for a job or a world. Each command looks for its own kind first, in isJob.
+func (f *waitFlags) wait(
+	c *base.Globals, cmd *cobra.Command, name string, isJob func(context.Context, *client.Cluster) (bool, error),
+) error {
+	until, err := parse.Until(f.until)
+	if err != nil {
+		return err
+	}
+	return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
+		switch job, err := isJob(first, cluster); {
+		case err != nil:
+			return err
+		case job:
+			return waitJob(ctx, c.Printer(cmd), cluster, name, f.generation, until)
+		}
+		return waitWorld(ctx, c.Printer(cmd), cluster, name, f.generation, until)
+	})
+}
+
+// waitJob waits for a condition and prints the result, or returns why the wait has failed.
+func waitJob(ctx context.Context, p render.Printer, cluster *client.Cluster, name string, generation uint64, until client.Until) error {
+	job, err := cluster.WaitJob(ctx, name, generation, until)
+	status, why := render.ConditionText(job.GetCondition()), ""
+	if reason := job.GetCondition().GetReason(); reason != "" {
+		why = ": " + render.OneLine(reason)
+	}
+	switch _, missed := errors.AsType[*client.JobMissed](err); {
+	case missed:
+		text := fmt.Sprintf("job %s (generation %d) will not be %s: it is %s%s\n", name, job.GetGeneration(), until, status, why)
+		text += render.LastLines(job.GetFirstCause().GetExit())
+		return errors.Join(p.Message(job, func(*render.Buffer) {}), errors.New(strings.TrimRight(text, "\n")))
+	case errors.Is(err, context.DeadlineExceeded) && job != nil:
+		return base.TimeoutError(fmt.Sprintf("job %s is not %s yet: it is %s%s; see 'muster explain %[1]s'", name, until, status, why))
+	case err != nil:
+		return err
+	case why == "" || !render.JobHasEnded(job):
+		why = "."
+	}
+	return p.Message(job, func(t *render.Buffer) {
+		t.Line("Job %s is %s (generation %d)%s", name, status, job.GetGeneration(), why)
+	})
+}
+
+// waitWorld is waitJob for a world.
+func waitWorld(ctx context.Context, p render.Printer, cluster *client.Cluster, name string, generation uint64, until client.Until) error {
+	world, err := cluster.WaitWorld(ctx, name, generation, until)
+	var missed *client.Missed
+	switch {
+	case errors.As(err, &missed):
+		return errors.Join(p.Message(world, func(*render.Buffer) {}), errors.New(missedText(missed)))
+	case errors.Is(err, context.DeadlineExceeded) && world != nil:
+		return base.TimeoutError(fmt.Sprintf("world %s is not %s yet: it is %s: %s; see 'muster explain %s'",
+			world.GetWorld(), until, render.StatusText(world), render.OneLine(world.GetCondition().GetReason()), world.GetWorld()))
+	case err != nil:
+		return err
+	}
+	err = p.Message(world, func(t *render.Buffer) {
+		why := "."
+		if reason := world.GetCondition().GetReason(); render.HasEnded(world) && reason != "" {
+			why = ": " + render.OneLine(reason)
+		}
+		t.Line("World %s is %s (generation %d)%s", world.GetWorld(), render.StatusText(world), world.GetGeneration(), why)
+	})
+	if err != nil || p.JSON || until != client.UntilEnded || world.GetStop() == 0 {
+		return err
+	}
+	stop, err := cluster.ViewStop(ctx, world.GetStop())
+	if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_NOT_FOUND {
+		return nil // deleted since
+	}
+	return errors.Join(err, p.Text(func(t *render.Buffer) { render.OutcomeTable(t, stop) }))
+}
+
+// missedText returns how a world ended instead.
+func missedText(missed *client.Missed) string {
+	world := missed.World
+	text := fmt.Sprintf("world %s (generation %d) will not be %s: it is %s", world.GetWorld(), world.GetGeneration(), missed.Until, render.StatusText(world))
+	if reason := world.GetCondition().GetReason(); reason != "" {
+		text += ": " + render.OneLine(reason)
+	}
+	if cause := world.GetFirstCause(); cause != nil {
+		if sentence := render.CauseSentence(cause); !strings.Contains(text, sentence) {
+			text += "\nfirst cause: " + sentence
+		}
+		text += "\n" + render.LastLines(cause.GetExit())
+	}
+	return strings.TrimRight(text, "\n")
+}

@@ -1,0 +1,30 @@
+package jobs
+
+import (
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func newWorldDump(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "dump WORLD[/RANK]",
+		Short: "Show what the programs of a world are doing",
+		Long: `Show the processes of running ranks: their states, processor time, open files and stacks, and when each
+rank last wrote output. Python stacks need py-spy on the host. Kernel stacks need an agent with CAP_SYS_ADMIN.
+Where a stack is missing, the dump names the reason.`,
+		Example: "  muster world dump train/1",
+		Args:    base.ExactArgs("a world or WORLD/RANK"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			world, rank, err := parse.WorldOrProc(args[0])
+			if err != nil {
+				return err
+			}
+			return base.Request(c, cmd, (*client.Cluster).Dump, &musterv1.DumpRequest{World: world, Rank: rank}, render.DumpText)
+		},
+	}
+}

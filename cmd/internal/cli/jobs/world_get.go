@@ -1,0 +1,40 @@
+package jobs
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/lookup"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func newWorldGet(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use:     "get WORLD",
+		Short:   "Show the details of a world",
+		Long:    "Show the details of a world. The name of a job shows that job.",
+		Example: "  muster world get train",
+		Args:    base.OneWorld,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
+				err := printWorld(ctx, c.Printer(cmd), cluster, args[0])
+				if job := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: args[0]}); job != nil {
+					return printJob(ctx, c.Printer(cmd), cluster, job)
+				}
+				return err
+			})
+		},
+	}
+}
+
+func printWorld(ctx context.Context, p render.Printer, cluster *client.Cluster, name string) error {
+	view, world, err := lookup.World(ctx, cluster, name)
+	if err != nil {
+		return err
+	}
+	return p.Message(world, func(t *render.Buffer) { render.WorldDetails(t, view, world) })
+}

@@ -1,0 +1,51 @@
+package jobs
+
+import (
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func newWorldRestart(c *base.Globals) *cobra.Command {
+	var ranks string
+	var all bool
+	cmd := &cobra.Command{
+		Use:   "restart WORLD [--ranks R,R,… | --all]",
+		Short: "Restart ranks of a world",
+		Long: `Restart ranks of a world on the hosts that ran them, or on others if those are lost. The default is
+all ranks that have failed, expired or been stopped.
+
+Ranks that are still running are stopped first. The command does not wait for the restart.`,
+		Example: `  muster world restart eval
+  muster world restart train --ranks 3,5-7
+  muster world restart train --all`,
+		Args: base.OneWorld,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req := &musterv1.RestartRequest{World: args[0], All: all}
+			if cmd.Flags().Changed("ranks") {
+				if all {
+					return parse.Usagef("--ranks and --all exclude each other")
+				}
+				var err error
+				if req.Ranks, err = parse.Ranks("--ranks", ranks); err != nil {
+					return err
+				}
+			}
+			return base.Request(c, cmd, (*client.Cluster).Restart, req, func(t *render.Buffer, a *musterv1.RestartResponse) {
+				if a.GetRanks() == 0 {
+					t.Line("Nothing to restart: no rank of world %s that runs on a host has failed, expired or been stopped.", args[0])
+					return
+				}
+				t.Line("Restarting %s of world %s.", render.Plural(a.GetRanks(), "rank"), args[0])
+			})
+		},
+	}
+	flagdef.List(cmd, &ranks, "ranks", "", "ranks to restart, such as 3,5-7")
+	flagdef.Bool(cmd, &all, "all", false, "restart all ranks, including running ones")
+	return cmd
+}

@@ -1,0 +1,171 @@
+package jobs
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/cli/specflags"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// fieldOfFlag names the fields of Exec whose flags can ask for the default again, as --cwd "" does.
+var fieldOfFlag = map[string]string{
+	"cwd": "working_directory", "ready": "ready_join", "devices": "devices_per_proc", "master-port": "master_port", "mpi": "mpi",
+}
+
+const droppedSecrets = "the update has dropped the secret variables %s: " +
+	"the cluster follows rules of version 1, or cannot decrypt them; update again with --secret-env"
+
+type worldUpdateFlags struct {
+	program    specflags.Program
+	unset      []string
+	stopSignal string
+	time       parse.TimeLimit
+}
+
+func newWorldUpdate(c *base.Globals) *cobra.Command {
+	f := &worldUpdateFlags{}
+	cmd := &cobra.Command{
+		Use:   "update WORLD [-- PROGRAM ARGS…]",
+		Short: "Change the program of a world, its variables or its time limit",
+		Long: `Change the program of a world, or its variables. All ranks are asked to end, and start again on the
+same hosts. The world gets all its restarts again.
+
+The world keeps all that you do not name: its program, its other variables, also the secret ones, and
+the values of the other flags.
+
+--time alone changes only the time limit, and restarts nothing. The limit includes the time that the
+world has run. Only an administrator may raise it so that a waiting world with a reservation starts
+later.`,
+		Example: "  muster world update sweep -- sleep 2000\n  muster world update sweep --env LR=0.01\n  muster world update sweep --time 8h",
+		Args:    cobra.MinimumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req, err := f.request(cmd, args)
+			if err != nil {
+				return err
+			}
+			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
+				limited := ""
+				if cmd.Flags().Changed("time") { // first, so that a refusal restarts nothing
+					answer, err := cluster.SetTimeLimit(ctx, &musterv1.SetTimeLimitRequest{World: args[0], TimeLimitNs: int64(f.time)})
+					if err != nil {
+						return err
+					}
+					if limited = limitText(args[0], int64(f.time), answer.GetTimeUsedNs()); req == nil {
+						return c.Printer(cmd).Message(answer, func(t *render.Buffer) { t.WriteString(limited) })
+					}
+				}
+				specflags.WarnOfUpdate(ctx, cmd, cluster, req)
+				answer, err := updateWorld(ctx, cluster, req)
+				if err != nil && limited != "" {
+					return fmt.Errorf("the time limit is changed, but the rest has failed: %w", err)
+				} else if err != nil {
+					return err
+				}
+				if dropped := answer.GetDroppedSecrets(); len(dropped) > 0 {
+					parse.Warn(cmd.ErrOrStderr(), fmt.Sprintf(droppedSecrets, render.OneLine(strings.Join(dropped, ", "))))
+				}
+				return c.Printer(cmd).Message(answer, func(t *render.Buffer) {
+					t.WriteString(limited)
+					t.Line("World %s has a new program. Restarting %s.", args[0], render.Plural(answer.GetRanks(), "rank"))
+				})
+			})
+		},
+	}
+	f.program.Register(cmd)
+	cmd.Flags().VisitAll(func(flag *pflag.Flag) {
+		if fieldOfFlag[flag.Name] != "" {
+			flag.Usage, _, _ = strings.Cut(flag.Usage, " (default")
+			flag.Usage, flag.DefValue = flag.Usage+" (default: unchanged)", strings.TrimPrefix(flag.DefValue, "start")
+		}
+	})
+	flagdef.Words(cmd, &f.unset, "unset-env", nil, "name of a variable to remove, also a secret one; may be repeated")
+	flagdef.Text(cmd, &f.stopSignal, "stop-signal", "", "signal that asks the new program to end, such as USR1 (default: unchanged)")
+	cmd.Flags().Var(&f.time, "time", "limit of the running time over all attempts, such as 8h, or none (default: unchanged)")
+	return cmd
+}
+
+// limitText returns a line about the new time limit of a world.
+func limitText(world string, limitNs, usedNs int64) string {
+	if limitNs == 0 {
+		return fmt.Sprintf("World %s has no time limit.\n", world)
+	}
+	text := fmt.Sprintf("World %s has a time limit of %s, and has run for %s", world, render.LimitText(limitNs), render.RoughText(usedNs))
+	if usedNs >= limitNs {
+		return text + ", so it stops now.\n"
+	}
+	return text + ".\n"
+}
+
+// request returns nil if only the time limit changes.
+func (f *worldUpdateFlags) request(cmd *cobra.Command, args []string) (_ *musterv1.RestartRequest, err error) {
+	req := &musterv1.RestartRequest{World: args[0], All: true, Merge: true, UnsetVariables: f.unset}
+	given := false
+	cmd.LocalFlags().VisitAll(func(flag *pflag.Flag) {
+		given = given || flag.Changed && flag.Name != "time"
+		if field := fieldOfFlag[flag.Name]; flag.Changed && field != "" {
+			req.ResetFields = append(req.ResetFields, field) // the value of the flag follows the reset
+		}
+	})
+	switch dash := cmd.ArgsLenAtDash(); {
+	case dash == 1:
+		req.Exec, err = f.program.Exec(cmd, args[1:])
+	case dash < 0 && len(args) == 1 && given:
+		req.Exec, err = f.program.Describe(cmd, []string{""})
+	case dash < 0 && len(args) == 1 && cmd.Flags().Changed("time"):
+		return nil, base.CheckWorlds(cmd, args)
+	default:
+		err = parse.Usagef("give one world, and its new program after --, or a flag such as --env")
+	}
+	if err == nil && cmd.Flags().Changed("stop-signal") {
+		req.Exec.StopSignal, err = specflags.ParseStopSignal(f.stopSignal)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range f.unset {
+		isSet := slices.ContainsFunc(req.Exec.Variables, func(v *musterv1.Label) bool { return v.GetKey() == name })
+		if isSet || slices.ContainsFunc(req.Exec.Secrets, func(v *musterv1.SecretVariable) bool { return v.GetName() == name }) {
+			return nil, parse.Usagef("--unset-env %s: the command also sets that variable; give only one of the flags", name)
+		}
+	}
+	return req, nil
+}
+
+// updateWorld sends a request with the field merge. Rules of version 1 lack that, so for them it
+// merges the program here. It cannot keep secret variables then, since no answer has their values.
+func updateWorld(ctx context.Context, cluster *client.Cluster, req *musterv1.RestartRequest) (*musterv1.RestartResponse, error) {
+	answer, err := cluster.Restart(ctx, req)
+	if client.RefusalOf(err).GetReason() != musterv1.Reason_REASON_UNSUPPORTED {
+		return answer, err
+	}
+	view, err := cluster.View(ctx, &musterv1.ViewRequest{Worlds: []string{req.World}, OmitProcs: true})
+	if err != nil {
+		return nil, err
+	}
+	if len(view.GetWorlds()) == 0 || view.Worlds[0].GetSpec().GetExec() == nil {
+		return nil, fmt.Errorf("cannot update world %s: it does not exist, has ended, or has no program", req.World)
+	}
+	world := view.Worlds[0]
+	exec, dropped, err := fsm.MergeExec(world.Spec.Exec, req, func(*musterv1.SecretVariable) bool { return false })
+	if err != nil {
+		return nil, fmt.Errorf("world %s %w", req.World, err)
+	}
+	answer, err = cluster.Restart(ctx, &musterv1.RestartRequest{World: req.World, All: true, Exec: exec, Generation: world.Generation})
+	if err != nil {
+		return nil, err
+	}
+	answer.DroppedSecrets = dropped
+	return answer, nil
+}

@@ -1,0 +1,99 @@
+package lookup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// unknownWorld is the name of a world that a view lacks.
+type unknownWorld string
+
+func (name unknownWorld) Error() string {
+	return fmt.Sprintf("there is no world %s; 'muster world list --ended' lists all", string(name))
+}
+
+// IsNotFound reports whether err means that the cluster has nothing of a name.
+func IsNotFound(err error) bool {
+	_, unknown := errors.AsType[unknownWorld](err)
+	return unknown || client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_NOT_FOUND
+}
+
+// Job returns an answer with the one job of a request, or nil. It drops errors, such as that of
+// a server without jobs, since its callers then report the world that they have not found.
+func Job(ctx context.Context, cluster *client.Cluster, req *musterv1.JobsRequest) *musterv1.JobsResponse {
+	if answer, err := cluster.Jobs(ctx, req); err == nil && len(answer.GetJobs()) > 0 {
+		return answer
+	}
+	return nil
+}
+
+// JobInstead is Job after a call about a world has failed with err.
+func JobInstead(ctx context.Context, cluster *client.Cluster, err error, req *musterv1.JobsRequest) *musterv1.JobsResponse {
+	if !IsNotFound(err) {
+		return nil
+	}
+	return Job(ctx, cluster, req)
+}
+
+// HasOneWorld reports whether a job stands for a single world, as one of `submit --after` does.
+func HasOneWorld(job *musterv1.JobView) bool {
+	return !job.GetIsArray() && len(job.GetRoles()) == 1 && job.Roles[0].GetReplicas() == 1
+}
+
+// OnlyWorld returns the name of the world that JOB/RANK means.
+func OnlyWorld(job *musterv1.JobView) (string, error) {
+	switch {
+	case !HasOneWorld(job):
+		return "", SeveralWorlds(job)
+	case len(job.Roles[0].GetWorlds()) == 0:
+		return "", fmt.Errorf("job %s has no world now: see 'muster explain %[1]s'", job.GetJob())
+	}
+	return job.Roles[0].Worlds[0].GetWorld(), nil
+}
+
+// SeveralWorlds returns the error for a job in a place that takes one world.
+func SeveralWorlds(job *musterv1.JobView) error {
+	example := job.GetJob() + "-INDEX"
+	if !job.GetIsArray() {
+		example = job.GetJob() + "-ROLE-REPLICA"
+	}
+	return fmt.Errorf("job %s has several worlds, each with its own ranks and attempts: name one of them, as %s", job.GetJob(), example)
+}
+
+// NewestWorld is World for a request that names one world.
+func NewestWorld(
+	ctx context.Context, cluster *client.Cluster, req *musterv1.ViewRequest,
+) (*musterv1.ViewResponse, *musterv1.WorldView, error) {
+	view, err := cluster.ViewAll(ctx, req)
+	if err != nil {
+		return nil, nil, err
+	}
+	var latest *musterv1.WorldView
+	for _, world := range view.GetWorlds() {
+		if latest == nil || world.GetGeneration() > latest.GetGeneration() {
+			latest = world
+		}
+	}
+	if latest == nil {
+		return nil, nil, unknownWorld(req.Worlds[0])
+	}
+	view.Worlds = []*musterv1.WorldView{latest}
+	return view, latest, nil
+}
+
+// World returns the newest generation of a world, ended or not, with the members that have some
+// ranks, or else with all. The view contains only that world.
+func World(
+	ctx context.Context, cluster *client.Cluster, name string, ranks ...uint32,
+) (*musterv1.ViewResponse, *musterv1.WorldView, error) {
+	_, head, err := NewestWorld(ctx, cluster, &musterv1.ViewRequest{Worlds: []string{name}, IncludeEnded: true, OmitProcs: true})
+	if err != nil {
+		return nil, nil, err
+	}
+	req := &musterv1.ViewRequest{Worlds: []string{name}, Generation: head.GetGeneration(), Ranks: ranks, WithPlaces: len(ranks) == 0}
+	return NewestWorld(ctx, cluster, req)
+}

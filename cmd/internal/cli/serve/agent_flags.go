@@ -1,0 +1,85 @@
+package serve
+
+import (
+	"fmt"
+	"io"
+	"net/netip"
+	"os"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/parse"
+	"muster/transport/input"
+)
+
+// agentFlags are the flags of commands that run a host agent: host and run.
+type agentFlags struct {
+	advertise, portRange, logDir, logLevel string
+	logBytes                               int64
+	grace                                  time.Duration
+}
+
+func (f *agentFlags) register(cmd *cobra.Command, logLevel, graceUsage string) {
+	flagdef.Text(cmd, &f.advertise, "advertise", "",
+		"host name or IP address of this machine for ranks on others, without a port (default: the address that reaches the servers)")
+	flagdef.TextOf(parse.ReadPorts)(cmd, &f.portRange, "port-range", defaultPorts, "ports from which rank 0 gets its MASTER_PORT")
+	flagdef.Duration(cmd, &f.grace, "grace", 0, graceUsage)
+	flagdef.Size(cmd, &f.logBytes, "log-bytes", defaultLogBytes, "size at which the log of a rank is rotated; one older file is kept")
+	flagdef.TextOf(readLogLevel)(cmd, &f.logLevel, "log-level", logLevel, logLevelUsage)
+}
+
+const (
+	defaultPorts    = "29500-29999"
+	defaultLogBytes = 64 << 20
+)
+
+// config returns the part of an agent's configuration that these flags determine. An empty machine
+// name means the host name.
+func (f *agentFlags) config(name, machine string, servers []string, log io.Writer) (cfg agent.Config, err error) {
+	cfg = agent.Config{Name: machine, Grace: f.grace, FollowAddress: f.advertise == ""}
+	if f.grace < 0 {
+		return cfg, parse.Usagef("--grace %v: give a duration above 0, such as 2m", f.grace)
+	}
+	if f.logBytes < 0 {
+		return cfg, parse.Usagef("--log-bytes %d: give 0 or more", f.logBytes)
+	}
+	if cfg.Ports, err = agent.ParsePorts(f.portRange); err != nil {
+		return cfg, parse.Usagef("--port-range: %w", err)
+	}
+	if cfg.Logger, err = newLogger(name, f.logLevel, log); err != nil {
+		return cfg, err
+	}
+	if cfg.Name == "" {
+		if cfg.Name, err = os.Hostname(); err != nil {
+			return cfg, fmt.Errorf("read the host name of this machine: %w", err)
+		}
+	}
+	cfg.Advertise, err = advertisedAddress(f.advertise, servers)
+	if address, _ := netip.ParseAddr(cfg.Advertise); address.IsLoopback() {
+		cfg.Logger.Warn("ranks on other machines cannot reach rank 0 on this one, which has a loopback address only: give --advertise", "address", cfg.Advertise)
+	}
+	return cfg, err
+}
+
+var hostName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9_.-]{0,251}[A-Za-z0-9.])?$`)
+
+// advertisedAddress returns the host that other machines reach this one at. Ranks get it as
+// MASTER_ADDR, with a port that the agent chooses for each world.
+func advertisedAddress(advertise string, servers []string) (string, error) {
+	if advertise == "" {
+		return agent.LocalAddress(servers), nil
+	}
+	if _, err := netip.ParseAddr(advertise); err == nil || hostName.MatchString(advertise) {
+		return advertise, nil
+	}
+	if host, port, _ := input.HostPort(advertise); port == "" && (hostName.MatchString(host) || strings.Contains(host, ":")) {
+		return host, nil
+	}
+	return "", parse.Usagef("--advertise %q: give only a host name or IP address, such as 10.0.0.7, without a port; "+
+		"ports come from --port-range", advertise)
+}

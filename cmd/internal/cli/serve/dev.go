@@ -1,0 +1,134 @@
+package serve
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/daemon"
+	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/node"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+const (
+	devNodes = 3
+	// devReady is the time limit for the nodes to elect a leader, once their timeouts have passed.
+	devReady = 20 * time.Second
+	// devSlots is how many ranks the host of a development cluster runs at once.
+	devSlots = 64
+)
+
+type devFlags struct {
+	port            int
+	dataDir         string
+	logDir          string
+	logBound        logBoundFlag
+	logLevel        string
+	openMetrics     bool
+	electionTimeout time.Duration
+	settings        settingFlags
+}
+
+func NewDev(c *base.Globals) *cobra.Command {
+	f := &devFlags{}
+	cmd := &cobra.Command{
+		Use:     "dev",
+		Short:   "Run a cluster of three nodes and a host in this process, for development",
+		Example: "  muster dev",
+		Args:    cobra.NoArgs,
+		PreRunE: needsLinux,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			access, err := ownAccess(c)
+			if err != nil {
+				return err
+			}
+			return f.run(cmd.Context(), access, c.Version, cmd.OutOrStdout(), cmd.ErrOrStderr())
+		},
+	}
+	flagdef.Int(cmd, &f.port, "port", 7380, "port of the first node; the others use the next two; 0 picks free ports")
+	flagdef.Directory(cmd, &f.dataDir, "data-dir", "", "data directory (default: none, data is kept in memory)")
+	flagdef.Directory(cmd, &f.logDir, "log-dir", filepath.Join(DefaultStateDir(os.Getuid()), "logs"), "directory for the output of ranks")
+	base.DescribeDefault(cmd, "log-dir", "logs in the default --state-dir of 'muster host'")
+	f.logBound.register(cmd)
+	flagdef.TextOf(readLogLevel)(cmd, &f.logLevel, "log-level", "error", logLevelUsage)
+	flagdef.Bool(cmd, &f.openMetrics, "open-metrics", false, openMetricsUsage)
+	flagdef.Duration(cmd, &f.electionTimeout, "election-timeout", node.Profiles[0].Timeout,
+		"silence of the leader before an election; raise it on a busy machine")
+	f.settings.register(cmd)
+	return cmd
+}
+
+func (f *devFlags) run(ctx context.Context, access client.Config, version string, out, log io.Writer) error {
+	daemon.SurviveBrokenPipes()
+	settings, err := f.settings.settings()
+	if err != nil {
+		return err
+	}
+	start := time.Now()
+	cfg := node.Config{Version: version, Settings: settings, Keys: access.Keys, OpenMetrics: f.openMetrics, Timeout: f.electionTimeout}
+	if cfg.Logger, err = newLogger("", f.logLevel, log); err != nil {
+		return err
+	}
+	local, err := node.StartLocal(devNodes, f.port, f.dataDir, cfg)
+	if err != nil {
+		return err
+	}
+	defer local.Close()
+	access.Servers = local.Addresses
+	c, err := client.New(access)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	ready, cancel := context.WithTimeout(ctx, devReady+2*f.electionTimeout)
+	defer cancel()
+	leader, err := c.Cluster().FindLeader(ready)
+	if ctx.Err() != nil {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	host, err := f.host(c, local.Addresses, log)
+	if err != nil {
+		return err
+	}
+	console := "https://" + local.Addresses[0] + "/ ('muster ui' opens it and logs you in)"
+	if access.Insecure {
+		console = "http://" + local.Addresses[0] + "/"
+	}
+	fmt.Fprintf(out, "A cluster of %d nodes is ready after %v; node %s leads. Ctrl-C ends it. In another terminal:\n\n"+
+		"  export MUSTER_SERVERS=%s\n  muster world create hello --procs 2 -- sh -c 'echo hello from $RANK'\n  muster logs hello\n\nThe console is at %s\n",
+		devNodes, time.Since(start).Round(time.Millisecond), leader.GetNode(), strings.Join(local.Addresses, ","), console)
+	if len(agent.Devices()) > 0 {
+		fmt.Fprintln(out, "Give --gpus to each world that needs GPUs.")
+	}
+	return host.Run(ctx, daemon.SecondInterrupt())
+}
+
+// host returns the host agent of the cluster. It keeps nothing for a later one.
+func (f *devFlags) host(c *client.Client, servers []string, log io.Writer) (*agent.Agent, error) {
+	flags := agentFlags{advertise: "127.0.0.1", portRange: defaultPorts, logLevel: f.logLevel}
+	cfg, err := flags.config("host", "", servers, log)
+	if err != nil {
+		return nil, err
+	}
+	cfg.Client, cfg.State, cfg.AnyName = c, agent.NoStateDir(), true
+	cfg.Offer = &musterv1.HostSpec{Slots: devSlots, Devices: agent.Devices()}
+	if cfg.Output, err = f.logBound.logs(f.logDir); err != nil {
+		return nil, err
+	}
+	cfg.LogBytes, cfg.Confinement = defaultLogBytes, agent.Confinement{Enabled: true}
+	cfg.AllowExec = true
+	return agent.New(cfg)
+}

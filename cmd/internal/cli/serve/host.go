@@ -1,0 +1,326 @@
+package serve
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/daemon"
+	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+)
+
+type hostFlags struct {
+	agentFlags
+	worlds        []string
+	slots         uint32
+	devices       string
+	cpus          parse.CPUs
+	memory        parse.Memory
+	check         string
+	stay          bool
+	stateDir      string
+	uploadDir     string
+	logBound      logBoundFlag
+	limits        confinementFlags
+	keep          time.Duration
+	machine       string
+	login, user   string
+	labels        []string
+	takeOver      bool
+	noExec        bool
+	orphan        string
+	orphanTimeout time.Duration
+}
+
+func NewHost(c *base.Globals) *cobra.Command {
+	f := &hostFlags{}
+	cmd := &cobra.Command{
+		Use:   "host",
+		Short: "Make this machine a host, which runs ranks",
+		Long: `Make this machine a host of the cluster: run the agent that starts and supervises ranks on it. The
+cluster gives it work from all worlds, or with --world from some only.
+
+Ranks outlive their agent. If it crashes or is upgraded, start it again with the same --state-dir: it
+takes over the running programs, also under another name. An agent with a new --state-dir stops them
+before it starts others. SIGHUP makes an agent replace itself by the binary on disk.
+
+With --world, the agent exits when those worlds have ended, with 0 if they completed or were stopped
+and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills them at once.`,
+		Example: `  muster host
+  muster host --label rack=b --check "nvidia-smi -L"
+  muster host --machine node-a --slots 2 --advertise 10.0.0.1 --state-dir /var/lib/muster/a
+  muster host --world train`,
+		Args:    cobra.NoArgs,
+		PreRunE: needsLinux,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if f.slots == 0 && cmd.Flags().Changed("slots") {
+				return parse.Usagef("--slots 0: give at least 1; 'muster cordon' keeps new ranks from a host")
+			}
+			if f.cpus == 0 && cmd.Flags().Changed("cpus") {
+				return parse.Usagef("--cpus 0: give more, or omit the flag to offer the processors of this machine")
+			}
+			if f.memory == 0 && cmd.Flags().Changed("memory") {
+				return parse.Usagef("--memory 0: give more, or omit the flag to offer the memory of this machine")
+			}
+			return f.run(cmd.Context(), c, cmd.InOrStdin(), cmd.ErrOrStderr())
+		},
+	}
+	flagdef.Names(cmd, &f.worlds, "world", nil, "run ranks of this world only; may be repeated (default: all worlds)")
+	flagdef.Path(cmd, &f.login, "login", "",
+		"invitation of 'muster access add', its file, or -; needed once, since the agent keeps its token in --state-dir")
+	flagdef.Text(cmd, &f.user, "user", "",
+		"user that programs run as, by name or as UID:GID,GID…, for an agent of root (default: that of the agent)")
+	flagdef.Uint32(cmd, &f.slots, "slots", 0,
+		"number of ranks to run at once (default: that of the devices, else of the processors; with --world, no limit)")
+	flagdef.ListOf(parse.ReadDevices)(cmd, &f.devices, "devices", "auto", "devices to give to ranks, such as 0-3 or 0,2, or none; "+
+		"auto takes those in CUDA_VISIBLE_DEVICES, else all of NVIDIA's or AMD's")
+	cmd.Flags().Var(&f.cpus, "cpus", "processors to offer to worlds with --cpus "+
+		"(default: those of the machine or container; without --world, one less if it has more than 16)")
+	cmd.Flags().Var(&f.memory, "memory", "memory to offer to worlds with --memory, such as 500G "+
+		"(default: that of the machine or container; without --world, less 5 % and at least 256M)")
+	flagdef.Text(cmd, &f.check, "check", "", "shell command that must succeed before ranks are started; if it fails, the host is cordoned")
+	flagdef.Bool(cmd, &f.stay, "stay", false, "with --world, wait until an ended world is created again")
+	flagdef.Directory(cmd, &f.stateDir, "state-dir", DefaultStateDir(os.Getuid()),
+		"directory for the agent's identity and running ranks; one for each agent of a machine")
+	base.DescribeDefault(cmd, "state-dir",
+		"/var/lib/muster/host for root, else muster/host in XDG_STATE_HOME or ~/.local/state")
+	flagdef.Directory(cmd, &f.logDir, "log-dir", "", "directory for the output of ranks (default: STATE-DIR/logs)")
+	f.logBound.register(cmd)
+	flagdef.Directory(cmd, &f.uploadDir, "upload-dir", "", "directory on a local disk for the uploads of worlds "+
+		"(default: STATE-DIR, and /var/lib for programs of other users)")
+	f.limits.register(cmd)
+	flagdef.Duration(cmd, &f.keep, "keep", 2*time.Minute, "time that ranks run on without an agent before they are stopped")
+	flagdef.Text(cmd, &f.machine, "machine", "", "name of this host, which no other one has (default: the host name of the machine)")
+	flagdef.Labels(cmd, &f.labels, "label", nil, "label key=value of this host; may be repeated")
+	flagdef.Bool(cmd, &f.takeOver, "take-over", false, "take the name of this host even if another agent still holds it")
+	flagdef.Bool(cmd, &f.noExec, "no-exec", false, "refuse the commands of 'muster exec'")
+	flagdef.Choice(cmd, &f.orphan, "orphan", "cluster",
+		"policy for ranks when no leader can be reached: cluster (use the cluster's settings), continue, or stop")
+	flagdef.Duration(cmd, &f.orphanTimeout, "orphan-timeout", 2*time.Minute,
+		"time after the end of the lease until --orphan stop takes effect")
+	f.register(cmd, "info", "time for ranks to exit when this agent stops them by itself, as after SIGTERM; "+
+		"unlike --grace of a world, it does not apply to stops by the cluster (default: the world's)")
+	return cmd
+}
+
+func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log io.Writer) error {
+	daemon.SurviveBrokenPipes()
+	hangups := catchHangups()
+	service := daemon.TakeSystemd()
+	if _, err := f.config(nil, io.Discard); err != nil { // before an invitation is used up
+		return err
+	}
+	state, err := agent.OpenStateDir(f.stateDir)
+	if err != nil {
+		return err
+	}
+	defer state.Close()
+	loggedIn := service.Await("waiting for a leader, to log in")
+	muster, err := f.client(ctx, c, state.HasRanks(), in, log)
+	loggedIn()
+	if err != nil {
+		return err
+	}
+	defer muster.Close()
+	cfg, err := f.config(muster.Servers(), log)
+	if err != nil {
+		return err
+	}
+	cfg.State, cfg.Client, cfg.Insecure = state, muster, c.Access.Insecure
+	if err := f.separate(c, &cfg); err != nil {
+		return err
+	}
+	running, err := agent.New(cfg)
+	if err != nil {
+		return err
+	}
+	defer service.Supervise(ctx, cfg.Logger, running.Status)()
+	go replaceOnHangup(ctx, hangups, running, service, cfg.Logger)
+	return running.Run(ctx, daemon.SecondInterrupt())
+}
+
+// replacedVariable says that this agent has replaced an earlier one in its process. That one
+// ignored SIGHUP in the end, so that a second one does not end the process before catchHangups.
+const replacedVariable = "MUSTER_AGENT_REPLACED"
+
+func catchHangups() chan os.Signal {
+	hangups := make(chan os.Signal, 1)
+	if os.Getenv(replacedVariable) != "" {
+		_ = os.Unsetenv(replacedVariable) // programs inherit the rest
+		signal.Notify(hangups, syscall.SIGHUP)
+	} else {
+		daemon.Notify(hangups, syscall.SIGHUP)
+	}
+	return hangups
+}
+
+// replaceOnHangup replaces this process by the binary on disk at SIGHUP. The new agent takes over
+// the ranks of this one. After ctx has ended, the agent is leaving and stays as it is.
+func replaceOnHangup(ctx context.Context, hangups chan os.Signal, running *agent.Agent, service *daemon.Systemd, log hclog.Logger) {
+	binary, err := os.Executable() // now, since the path of a file that was replaced is gone
+	if err != nil {
+		log.Error("SIGHUP will have no effect", "error", err)
+	}
+	if signal.Ignored(syscall.SIGHUP) {
+		log.Warn("SIGHUP will not upgrade this agent: it was started with that signal ignored; start it with setsid instead of nohup")
+	}
+	for range hangups {
+		if daemon.ComesWithStop(ctx) {
+			return
+		}
+		if err := running.CheckHandover(); err != nil {
+			log.Error("not replacing this agent; it goes on", "error", err)
+			continue
+		}
+		log.Info("replacing this agent by the binary on disk", "path", binary)
+		signal.Ignore(syscall.SIGHUP)
+		running.Release()
+		err := syscall.Exec(binary, os.Args, slices.Concat(os.Environ(), service.Variables, []string{replacedVariable + "=yes"}))
+		signal.Notify(hangups, syscall.SIGHUP)
+		log.Error("replacing this agent failed; it goes on", "error", err)
+	}
+}
+
+func (f *hostFlags) config(servers []string, log io.Writer) (cfg agent.Config, err error) {
+	if err := base.CheckWorlds(nil, f.worlds); err != nil {
+		return cfg, err
+	}
+	for i, w := range f.worlds {
+		if slices.Contains(f.worlds[:i], w) {
+			return cfg, parse.Usagef("--world %s is given twice", w)
+		}
+	}
+	switch {
+	case f.stay && len(f.worlds) == 0:
+		return cfg, parse.Usagef("--stay is for a host with --world; without it a host always stays")
+	case f.keep < 0:
+		return cfg, parse.Usagef("--keep %v: give 0 or more", f.keep)
+	}
+	labels, err := parse.Labels("--label", f.labels)
+	if err != nil {
+		return cfg, err
+	}
+	if f.stateDir, err = filepath.Abs(f.stateDir); err != nil {
+		return cfg, fmt.Errorf("--state-dir: %w", err)
+	}
+	if f.logDir == "" {
+		f.logDir = filepath.Join(f.stateDir, "logs")
+	}
+	if f.logDir, err = filepath.Abs(f.logDir); err != nil {
+		return cfg, fmt.Errorf("--log-dir: %w", err)
+	}
+	if cfg, err = f.agentFlags.config("host", f.machine, servers, log); err != nil {
+		return cfg, err
+	}
+	if cfg.Output, err = f.logBound.logs(f.logDir); err != nil {
+		return cfg, err
+	}
+	if cfg.UploadDir, err = f.resolveUploadDir(cfg.Logger); err != nil {
+		return cfg, err
+	}
+	if cfg.Confinement, err = f.limits.confinement(); err != nil {
+		return cfg, err
+	}
+	cfg.LogBytes, cfg.Keep = f.logBytes, f.keep
+	cfg.AllowExec = !f.noExec
+	cfg.Offer, cfg.Check, cfg.TakeOver, cfg.Stay = f.offer(), f.check, f.takeOver, f.stay
+	if cfg.Offer.Slots > maxSlots {
+		return cfg, parse.Usagef("--slots %d: give at most %d", cfg.Offer.Slots, maxSlots)
+	}
+	if checked, err := agent.CheckDevices(cfg.Offer.Devices); err != nil {
+		return cfg, parse.Usagef("cannot offer the devices %s: %v; name others with --devices", strings.Join(cfg.Offer.Devices, ","), err)
+	} else if !checked && f.check == "" {
+		cfg.Logger.Warn("cannot verify that this machine has the devices; give a command that does with --check", "devices", strings.Join(cfg.Offer.Devices, ","))
+	}
+	if err := agent.CheckProcessors(cfg.Offer.Slots); err != nil && len(f.worlds) == 0 { // else the agent checks each place
+		cfg.Logger.Warn("the slots outnumber the allowed processors", "reason", err)
+	}
+	if _, has := agent.Capacity(); cfg.Offer.MemoryBytes > has {
+		cfg.Logger.Warn("--memory is more than this machine or container has, so the kernel may kill ranks", "has", render.MemoryText(has))
+	}
+	cfg.Labels = make(map[string]string, len(labels))
+	for _, l := range labels {
+		cfg.Labels[l.Key] = l.Value
+	}
+	cfg.OrphanTimeout, err = f.parseOrphan()
+	return cfg, err
+}
+
+// resolveUploadDir returns the value of agent.Config.UploadDir. It has no links, which their owners
+// could change later.
+func (f *hostFlags) resolveUploadDir(log hclog.Logger) (string, error) {
+	if f.uploadDir == "" {
+		return "", nil
+	}
+	dir, err := filepath.Abs(f.uploadDir)
+	if err == nil {
+		dir, err = filepath.EvalSymlinks(dir)
+	}
+	if info, missing := os.Stat(dir); err != nil || missing != nil || !info.IsDir() {
+		return "", parse.Usagef("--upload-dir %s: give a directory that exists", f.uploadDir)
+	}
+	if err := agent.CheckUploadDir(dir, f.stateDir); err != nil && os.Geteuid() == 0 {
+		log.Warn("programs of other users cannot get uploads on this host", "reason", err)
+	}
+	return dir, nil
+}
+
+// maxSlots is the greatest number of ranks that a host may run at once.
+const maxSlots = 4096
+
+// offer returns what this host offers.
+func (f *hostFlags) offer() *musterv1.HostSpec {
+	offer := &musterv1.HostSpec{Slots: f.slots, Devices: agent.ParseDevices(f.devices)}
+	offer.MilliCpus, offer.MemoryBytes = uint32(f.cpus), uint64(f.memory)
+	switch f.devices {
+	case "auto":
+		offer.Devices = agent.Devices()
+	case "none":
+		offer.Devices = nil
+	}
+	for _, world := range f.worlds {
+		offer.Worlds = append(offer.Worlds, &musterv1.ReservedWorld{World: world})
+	}
+	switch {
+	case offer.Slots != 0:
+	case len(f.worlds) > 0:
+		offer.Slots = maxSlots
+	case len(offer.Devices) > 0:
+		offer.Slots = uint32(len(offer.Devices))
+	default:
+		offer.Slots = uint32(runtime.NumCPU())
+	}
+	return offer
+}
+
+// parseOrphan returns the value of agent.Config.OrphanTimeout.
+func (f *hostFlags) parseOrphan() (time.Duration, error) {
+	switch f.orphan {
+	case "cluster":
+		return 0, nil
+	case "continue":
+		return -1, nil
+	case "stop":
+		if f.orphanTimeout <= 0 {
+			return 0, parse.Usagef("--orphan-timeout %v: give a duration above 0", f.orphanTimeout)
+		}
+		return f.orphanTimeout, nil
+	}
+	return 0, parse.Usagef("--orphan %q: give cluster, continue or stop", f.orphan)
+}

@@ -1,0 +1,155 @@
+package serve
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/atomicfile"
+	"muster/cmd/internal/cli/admin"
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/parse"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+	"muster/transport/smallfile"
+	"muster/transport/tlsconf"
+)
+
+// client returns the client of an agent. It prefers the token in the state directory, and uses
+// --login only if there is none that the cluster accepts.
+func (f *hostFlags) client(ctx context.Context, c *base.Globals, hasRanks bool, in io.Reader, log io.Writer) (*client.Client, error) {
+	c.Access.ServersFile = filepath.Join(f.stateDir, "servers")
+	own := client.Config{TokenFile: filepath.Join(f.stateDir, "token"), Insecure: c.Access.Insecure, ServersFile: c.Access.ServersFile}
+	machine, _ := os.Hostname()
+	machine = cmp.Or(f.machine, machine)
+	switch _, missing := os.Stat(own.TokenFile); {
+	case missing != nil && f.login == "":
+		return f.usersClient(c, hasRanks)
+	case missing != nil:
+		waiting := time.AfterFunc(c.Timeout, func() { fmt.Fprintln(log, "muster: not logged in yet, since no leader answers; retrying") })
+		defer waiting.Stop()
+		if _, err := admin.LogIn(ctx, c, f.login, in, machine, own.TokenFile); err != nil {
+			return nil, err
+		}
+	case f.login != "" && isRefused(ctx, c, own):
+		ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+		defer cancel()
+		if _, err := admin.LogIn(ctx, c, f.login, in, machine, own.TokenFile); err != nil { // it may have programs to take over
+			fmt.Fprintf(log, "muster: %v; trying the earlier token\n", err)
+		}
+	}
+	return c.NewClient(own)
+}
+
+// usersClient returns a client with the credential of the agent's user. Ranks belong to the
+// identity that has started them, so an agent with ranks keeps the secret although its user has
+// logged in since.
+func (f *hostFlags) usersClient(c *base.Globals, hasRanks bool) (*client.Client, error) {
+	cfg, note := c.Access, filepath.Join(f.stateDir, "secret-path")
+	if path, _ := smallfile.Read(note); hasRanks {
+		cfg.SecretFile = cmp.Or(cfg.SecretFile, path)
+	}
+	muster, err := c.NewClient(cfg)
+	if err == nil && !hasRanks {
+		_ = atomicfile.Write(note, []byte(muster.SecretFile())) // with a full disk it starts no ranks
+	}
+	return muster, err
+}
+
+// isRefused reports whether the cluster answers soon, and does not accept a credential.
+func isRefused(ctx context.Context, c *base.Globals, cfg client.Config) bool {
+	muster, err := c.NewClient(cfg)
+	if err != nil {
+		return true
+	}
+	defer muster.Close()
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	_, err = muster.Cluster().WhoAmI(ctx, &musterv1.WhoAmIRequest{})
+	return client.Denied(err) || client.Unrecognized(err)
+}
+
+// separate sets the user of the programs, and refuses to give them the secret of a cluster that
+// spans machines.
+func (f *hostFlags) separate(c *base.Globals, cfg *agent.Config) (err error) {
+	if f.user != "" {
+		if cfg.User, err = lookUpUser(f.user); err != nil {
+			return err
+		}
+	}
+	if where := exposedSecret(c, cfg); where != "" && slices.ContainsFunc(cfg.Client.Servers(), isRemote) {
+		err := fmt.Errorf("programs could read the cluster's secret in %s; as root, give a --user who cannot, or else run the agent with --login as such a user", where)
+		if !cfg.State.HasRanks() {
+			return err
+		}
+		cfg.Logger.Error("continuing only because ranks are running", "error", err)
+	}
+	if cfg.User != nil {
+		cfg.Logger.Info("programs run as another user, and cannot read the credential of this agent", "user", f.user)
+	} else {
+		cfg.Logger.Info("programs run as the user of this agent, and can read its credential; as root, --user prevents that")
+	}
+	return nil
+}
+
+// exposedSecret returns where programs could read the cluster's secret; empty if in none of the
+// usual places. Those are the agent's own, the user's file, and data directories beside that.
+func exposedSecret(c *base.Globals, cfg *agent.Config) string {
+	own, _, _ := tlsconf.FindKeyring(c.Access.SecretFile)
+	all := []*tlsconf.Keyring{own, tlsconf.FileKeyring(tlsconf.UserSecretPath())}
+	beside, _ := filepath.Glob(filepath.Join(filepath.Dir(tlsconf.UserSecretPath()), "*", "secret"))
+	for _, path := range beside {
+		all = append(all, tlsconf.FileKeyring(path))
+	}
+	for _, keys := range all {
+		var file unix.Stat_t
+		if keys.Reload() == nil && keys.Find(cfg.Client.Fingerprint()) != nil &&
+			(cfg.User == nil || unix.Stat(keys.Path(), &file) == nil && file.Uid == cfg.User.Uid) {
+			return cmp.Or(keys.Path(), "MUSTER_SECRET")
+		}
+	}
+	return ""
+}
+
+func isRemote(server string) bool {
+	host, _, _ := net.SplitHostPort(server)
+	return host != "localhost" && !net.ParseIP(host).IsLoopback()
+}
+
+// lookUpUser finds a user in /etc/passwd, or parses UID:GID,GID…. A static binary cannot query a
+// directory service.
+func lookUpUser(name string) (*agent.User, error) {
+	found := &agent.User{Name: name, Home: "/"}
+	uid, groups, _ := strings.Cut(name, ":")
+	numbers := append([]string{uid}, strings.Split(groups, ",")...)
+	if u, err := user.Lookup(name); err == nil {
+		more, _ := u.GroupIds() // without them it has fewer rights
+		found.Home, numbers = u.HomeDir, append([]string{u.Uid, u.Gid}, more...)
+	}
+	var ids []uint32
+	for _, text := range numbers {
+		n, err := strconv.ParseUint(text, 10, 32)
+		if err != nil {
+			return nil, parse.Usagef("--user %s: give a name of /etc/passwd, or numbers as UID:GID,GID…", name)
+		}
+		ids = append(ids, uint32(n))
+	}
+	if os.Getuid() != 0 || ids[0] == 0 {
+		return nil, parse.Usagef("--user %s: the agent must run as root, and the programs as another user", name)
+	}
+	found.Credential = syscall.Credential{Uid: ids[0], Gid: ids[1], Groups: ids[2:]}
+	return found, nil
+}

@@ -1,0 +1,40 @@
+package serve
+
+import (
+	"cmp"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/cli/specflags"
+	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/parse"
+)
+
+// confinementFlags determine whether a host gives its ranks control groups.
+type confinementFlags struct {
+	cgroups   string
+	processes uint32
+}
+
+func (f *confinementFlags) register(cmd *cobra.Command) {
+	flagdef.Choice(cmd, &f.cgroups, "cgroups", cmp.Or(os.Getenv("MUSTER_CGROUPS"), "auto"),
+		"use of control groups, which enforce the limits of ranks: auto (where the agent may), "+
+			"delegated (also in a group of cgroup 2 that systemd has not marked as the agent's own), or off; or set MUSTER_CGROUPS")
+	flagdef.Uint32(cmd, &f.processes, "max-processes", 0, "number of processes and threads that a rank may have if its world gives none "+
+		"(default: a quarter of what the machine allows)")
+}
+
+func (f *confinementFlags) confinement() (agent.Confinement, error) {
+	switch f.cgroups {
+	case "auto", "delegated":
+		return agent.Confinement{Enabled: true, Delegated: f.cgroups == "delegated", Processes: f.processes}, specflags.CheckMaxProcesses(f.processes)
+	case "off":
+		if f.processes != 0 {
+			return agent.Confinement{}, parse.Usagef("--max-processes needs control groups: omit it, or --cgroups off")
+		}
+		return agent.Confinement{Why: "its agent has --cgroups off"}, nil
+	}
+	return agent.Confinement{}, parse.Usagef("--cgroups %q: give auto, delegated or off", f.cgroups)
+}

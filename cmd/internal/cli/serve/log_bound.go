@@ -1,0 +1,25 @@
+package serve
+
+import (
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/parse"
+)
+
+// logBoundFlag is --log-dir-bytes of the commands that keep logs: host and dev.
+type logBoundFlag struct{ bytes int64 }
+
+func (f *logBoundFlag) register(cmd *cobra.Command) {
+	flagdef.Size(cmd, &f.bytes, "log-dir-bytes", 0, "size of all logs in --log-dir beyond which the oldest ones of ended runs are deleted "+
+		"(default: a quarter of the file system, and no more than the logs leave free)")
+}
+
+// logs returns the logs in a directory, with this bound.
+func (f *logBoundFlag) logs(dir string) (agent.Logs, error) {
+	if f.bytes < 0 {
+		return agent.Logs{}, parse.Usagef("--log-dir-bytes %d: give a size above 0, or 0 for the default", f.bytes)
+	}
+	return agent.Logs{Dir: dir, MaxBytes: f.bytes}, nil
+}

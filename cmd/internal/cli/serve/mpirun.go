@@ -1,0 +1,60 @@
+package serve
+
+import (
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/daemon"
+	"muster/cmd/internal/mpirun"
+	"muster/cmd/internal/parse"
+	"muster/transport/client"
+)
+
+// NewMpirun returns the verbs of package mpirun. Their arguments pass unchanged.
+func NewMpirun(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use: "mpirun", Short: "Start the daemons of Open MPI (for ranks with --mpirun only)", Hidden: true, DisableFlagParsing: true,
+		Example: "  muster mpirun launch rank-8 orted",
+		PersistentPreRunE: func(*cobra.Command, []string) error {
+			c.Parsed = true
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			code, err := runMpirun(c, cmd, args)
+			if err == nil && code != base.ExitDone {
+				return base.SilentExit(code)
+			}
+			return err
+		},
+	}
+}
+
+func runMpirun(c *base.Globals, cmd *cobra.Command, args []string) (code int, err error) {
+	is := func(verb string, least int) bool { return len(args) > least && args[0] == verb }
+	switch {
+	case is("launch", 2):
+		c.Access.Token = os.Getenv("MUSTER_TOKEN") // the pass, also if the program has a token of its own
+		err = c.Connect(func(cluster *client.Cluster) (err error) {
+			code, err = mpirun.Launch(cmd.Context(), cluster, args[1], strings.Join(args[2:], " "), cmd.ErrOrStderr())
+			return err
+		})
+		if signal := daemon.SignalOf(cmd.Context()); signal != 0 { // mpirun ends the launches that still wait
+			return daemon.SignalExit + int(signal), nil
+		}
+		return code, err
+	case is("deliver", 3):
+		if code, err = mpirun.Deliver(cmd.Context(), args[1], args[2], args[3:]); err == nil {
+			_, err = fmt.Fprintln(cmd.OutOrStdout(), code)
+		}
+		return base.ExitDone, err
+	case is("hold", 1):
+		return mpirun.Hold(args[1], len(args) > 2)
+	case is("rename", 2):
+		return base.ExitDone, mpirun.Rename(args[1], args[2:])
+	}
+	return 0, parse.Usagef("this command is not called by hand; use: muster submit --procs 16 --mpirun -- mpirun PROGRAM")
+}

@@ -1,0 +1,286 @@
+package serve
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/cli/specflags"
+	"muster/cmd/internal/daemon"
+	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/launch"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/slurm"
+	"muster/cmd/internal/terminal"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/tlsconf"
+)
+
+type runFlags struct {
+	agentFlags
+	tag, noTag bool
+	quietRanks string
+	tty        bool
+	allowExec  bool
+	perNode    uint32
+	nodes      parse.CountRange
+	heads      string
+	slurm      slurm.Job
+	world      string
+	replace    bool
+	onFailure  string
+	notify     string
+	start      parse.Timeout
+	eviction   parse.Timeout
+	program    specflags.Program
+	restart    specflags.Restart
+	elastic    specflags.Elastic
+	resources  specflags.Resources
+}
+
+func NewRun(c *base.Globals) *cobra.Command {
+	f := &runFlags{nodes: parse.CountRange{Min: 1, Max: 1}, eviction: parse.Timeout{AllowNever: true}}
+	cmd := &cobra.Command{
+		Use:   "run [-n N] [--nnodes M --head NODES] -- PROGRAM ARGS…",
+		Short: "Run a program as N ranks and wait for them",
+		Long: `Run a program as N ranks and wait for them. Each output line is prefixed with its rank. Rank 0 reads
+the standard input; if that is a terminal, only with --tty.
+
+To use several machines, run the same command on each, with --nnodes and --head. The head nodes
+serve the cluster of the job while it runs. With three of them, one may be lost.
+Under srun, neither flag is needed: start one task on each node, with a processor for each rank.
+With --servers, the job uses a permanent cluster; outside of Slurm it then needs --nnodes and
+--world. The ranks start once all machines have joined.
+With --nnodes MIN:MAX and --restart all, the job goes on without a lost machine, and grows when
+another one joins.
+Without --servers, all machines need your secret: a shared home directory has it, or else set
+MUSTER_SECRET to the output of 'muster secret new'.
+
+Restarts and stalled ranks are reported on standard error. --timeout limits each request to the
+cluster, and --time the job.
+
+The exit code is 0 if every rank succeeded, else that of the first rank that failed, or 93 if a
+machine was lost (3 if the heads were): then the same job may succeed on other machines. It is
+124 if the job has reached its time limit.
+Ctrl-C, SIGTERM, SIGQUIT and a closed terminal stop all ranks on all machines; pressing Ctrl-C
+twice kills those of this machine. SIGUSR1, SIGUSR2 and SIGHUP are passed on to the ranks.`,
+		Example: `  muster run -n 8 -- ./train.sh
+  muster run -n 8 --gpus 1 --time 4h --warn USR1@5m -- python3 train.py
+  muster run -n 8 --restart all --max-restarts 10 -- python3 train.py
+  muster run --nnodes 4 -n 8 --head node1,node2,node3 -- python3 train.py
+  muster run --nnodes 3:6 -n 8 --head node1,node2,node3 --restart all -- python3 train.py
+  srun -N 4 --ntasks-per-node 1 --cpus-per-task 8 muster run -n 8 -- python3 train.py`,
+		Args:    cobra.MinimumNArgs(1),
+		PreRunE: needsLinux,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if cmd.ArgsLenAtDash() != 0 {
+				return parse.Usagef("give the program after --, such as: muster run -n 2 -- ./train.sh")
+			}
+			if !cmd.Flags().Changed("servers") && f.leavesOuterCluster(c) {
+				c.Servers = ""
+			}
+			ownCluster := c.Servers == ""
+			if err := f.findNodes(cmd, ownCluster); err != nil {
+				return err
+			}
+			spec, err := f.spec(cmd, args, ownCluster)
+			if err != nil {
+				return err
+			}
+			f.warnOfFlags(cmd, spec, ownCluster)
+			return f.run(cmd, c, ownCluster, spec)
+		},
+	}
+	flags := cmd.Flags()
+	flagdef.Uint32(cmd, &f.perNode, "procs,n", 1,
+		"number of ranks on each machine; unlike in 'muster world create', not the total")
+	flagdef.CountRange(cmd, &f.nodes, "nnodes", "number of machines that run this command, or MIN:MAX; under srun, by default all that do")
+	flagdef.ListOf(parse.ReadHeads)(cmd, &f.heads, "head", "",
+		"machines that serve the job's cluster, as NAME or NAME:PORT: the first three, or the first of fewer (default: the nodes of the Slurm job)")
+	flagdef.Text(cmd, &f.world, "world", "", "name of the job, the same on all machines and not used before "+
+		"(default: from the id of the Slurm job, else from --head, else random)")
+	flagdef.Bool(cmd, &f.replace, "replace", false, "reuse the name of an ended world; give it on all machines")
+	flagdef.Choice(cmd, &f.onFailure, "on-failure", "stop", "action on the other ranks when one fails: stop or keep")
+	flagdef.Text(cmd, &f.notify, "notify", "", specflags.NotifyUsage)
+	flags.Var(&f.start, "start-timeout", "time limit for all machines to join, in each attempt (default: 10m for the heads, none for the others)")
+	flags.Var(&f.eviction, "eviction", "time that the job may be unhealthy, or its heads silent, before all ranks are stopped, or never (default 30s)")
+	flagdef.Directory(cmd, &f.logDir, "log-dir", "",
+		"directory to keep the ranks' output in, as RANK.log; earlier runs become RANK.1.log and so on (default: not kept)")
+	flagdef.Bool(cmd, &f.tag, "tag", true, "print the rank before each output line")
+	flagdef.Bool(cmd, &f.noTag, "no-tag", false, "as --tag=false")
+	flagdef.List(cmd, &f.quietRanks, "quiet-ranks", "", "ranks whose output is not printed, such as 1-7")
+	flagdef.Bool(cmd, &f.tty, "tty", false, "give rank 0 a terminal and the standard input, and print its output only")
+	flagdef.Bool(cmd, &f.allowExec, "allow-exec", false, "accept 'muster exec', which lets the operators of your team run commands as you")
+	f.register(cmd, "error", specflags.WorldGraceUsage)
+	f.program.Register(cmd)
+	f.program.RegisterStartup(cmd)
+	flags.Lookup("cwd").Usage = "working directory of the program (default: the current one)"
+	f.restart.Register(cmd)
+	f.elastic.Register(cmd)
+	f.resources.Register(cmd, "the ranks see what this command sees", "no limit")
+	return cmd
+}
+
+// leavesOuterCluster reports whether this command runs inside a rank, and MUSTER_SERVERS is only
+// that of the outer job. The pass of a rank cannot create a world there. An open cluster needs no
+// pass, so there only --head shows that the job is meant to have its own.
+func (f *runFlags) leavesOuterCluster(c *base.Globals) bool {
+	onlyPass := strings.HasPrefix(os.Getenv("MUSTER_TOKEN"), string(tlsconf.KindPass)) &&
+		os.Getenv("MUSTER_TOKEN_FILE") == "" && c.Access.CertFile == "" && c.Access.SecretFile == ""
+	return os.Getenv("MUSTER_RUN") != "" && (onlyPass || f.heads != "")
+}
+
+// spec returns the world to create.
+func (f *runFlags) spec(cmd *cobra.Command, args []string, ownCluster bool) (*musterv1.WorldSpec, error) {
+	switch {
+	case f.perNode == 0 || f.nodes.Min == 0:
+		return nil, parse.Usagef("-n and --nnodes must be at least 1")
+	case uint64(f.perNode)*uint64(f.nodes.Max) > 1<<24:
+		return nil, parse.Usagef("-n %d on %d nodes: at most %d ranks", f.perNode, f.nodes.Max, 1<<24)
+	case f.nodes.Max > 1 && f.world == "" && !ownCluster:
+		return nil, parse.Usagef("--nnodes %v needs --world: the same name on all machines, such as \"job-$SLURM_JOB_ID\"", &f.nodes)
+	case f.nodes.Max > 1 && ownCluster && f.heads == "":
+		return nil, parse.Usagef("--nnodes %v needs --head with the names of up to three of the machines, "+
+			"or --servers with a cluster that all can reach", &f.nodes)
+	case f.world == "":
+		f.world = launch.DefaultWorld(f.heads)
+	}
+	if err := base.CheckWorlds(cmd, []string{f.world}); err != nil {
+		return nil, err
+	}
+	spec := &musterv1.WorldSpec{
+		World: f.world, Shape: &musterv1.Shape{Dims: []uint32{f.perNode * f.nodes.Min}}, ProcsPerHost: f.perNode,
+		ReservedOnly: true, Notify: f.notify,
+	}
+	if f.eviction.Ns == 0 {
+		f.eviction.Ns = int64(runEviction)
+	}
+	spec.Timeouts = &musterv1.Timeouts{StartNs: f.start.Ns, EvictionNs: f.eviction.Ns, ProcTimeoutNs: int64(f.grace)}
+	var err error
+	if spec.OnFailure, err = parse.OnFailure(f.onFailure); err != nil {
+		return nil, err
+	}
+	if spec.Exec, err = f.program.Exec(cmd, args); err != nil {
+		return nil, err
+	}
+	if err := f.resources.Apply(cmd, spec); err != nil {
+		return nil, err
+	}
+	if spec.Warn != nil && spec.TimeLimitNs == 0 {
+		return nil, parse.Usagef("--warn needs --time")
+	}
+	specflags.WarnOfRun(cmd, spec)
+	if err := f.restart.Apply(spec); err != nil {
+		return nil, err
+	}
+	return spec, f.elastic.Apply(spec, "--nnodes", f.nodes, f.perNode)
+}
+
+// runEviction is how long the ranks of `muster run` wait for a machine that is silent.
+const runEviction = 30 * time.Second
+
+func (f *runFlags) run(cmd *cobra.Command, c *base.Globals, ownCluster bool, spec *musterv1.WorldSpec) (err error) {
+	daemon.SurviveBrokenPipes()
+	log := cmd.ErrOrStderr()
+	cfg := launch.Config{
+		Spec: spec, Replace: f.replace, Slurm: f.slurm, Access: c.Access, Timeout: c.Timeout, Version: c.Version, Log: log,
+		Agent: func(servers []string) (agent.Config, error) {
+			host, err := f.config("run", f.slurm.Node, servers, log)
+			host.AllowExec = f.allowExec // otherwise this host runs nothing but the program of its command line
+			return host, err
+		},
+	}
+	// Searching all output for secrets would slow it down, so such a job shares none.
+	shared := !ownCluster && len(spec.GetExec().GetSecrets()) == 0
+	if cfg.Output, err = f.output(cmd, shared); err != nil {
+		return err
+	}
+	if cfg.Access.Servers, err = c.ServerList(); err != nil {
+		return err
+	}
+	if cfg.Logger, err = newLogger("", f.logLevel, log); err != nil {
+		return err
+	}
+	if f.heads != "" {
+		cfg.Heads = strings.Split(f.heads, ",")
+		if cfg.Access, err = ownAccess(c); err != nil {
+			return err
+		}
+	} else if ownCluster && f.advertise == "" {
+		f.advertise = "127.0.0.1" // every rank is on this machine
+	}
+	return base.WithJobCode(launch.Run(cmd.Context(), cfg))
+}
+
+// output returns where the output of the ranks goes.
+func (f *runFlags) output(cmd *cobra.Command, shared bool) (_ *terminal.Output, err error) {
+	cfg := terminal.OutputConfig{
+		Stdout: cmd.OutOrStdout(), Stderr: cmd.ErrOrStderr(), Ranks: f.perNode, Tag: f.tag && !f.noTag, TTY: f.tty,
+		LogDir: f.logDir, LogBytes: f.logBytes, Shared: shared,
+	}
+	cfg.Stdin, _ = cmd.InOrStdin().(*os.File)
+	if f.quietRanks != "" {
+		if cfg.Quiet, err = parse.Ranks("--quiet-ranks", f.quietRanks); err != nil {
+			return nil, err
+		}
+	}
+	if f.logDir != "" {
+		if err := os.MkdirAll(f.logDir, 0o755); err != nil {
+			return nil, fmt.Errorf("--log-dir: %w", err)
+		}
+	}
+	return terminal.NewOutput(cfg), nil
+}
+
+// findNodes takes from Slurm what no flag gives.
+func (f *runFlags) findNodes(cmd *cobra.Command, ownCluster bool) (err error) {
+	if !ownCluster && f.heads != "" {
+		return parse.Usagef("--head makes a cluster for this job, and --servers or MUSTER_SERVERS names another one: give one of them")
+	}
+	if f.slurm, err = slurm.Environment(); err != nil {
+		return err
+	}
+	known := uint32(len(f.slurm.Nodes))
+	if known > 0 && !cmd.Flags().Changed("nnodes") {
+		f.nodes = parse.CountRange{Min: known, Max: known}
+	}
+	if ownCluster || f.nodes.Max > 1 {
+		f.world = cmp.Or(f.world, f.slurm.World)
+	}
+	if f.nodes.Max == 1 || known < f.nodes.Min || known > f.nodes.Max {
+		return nil
+	}
+	if f.slurm.Later {
+		return parse.Usagef("this process is surplus: each node runs this command once, as with 'srun --ntasks-per-node 1'")
+	}
+	if ownCluster {
+		f.heads = cmp.Or(f.heads, strings.Join(f.slurm.Nodes, ","))
+	}
+	return nil
+}
+
+// warnOfFlags names the flags of `muster run` that do nothing, or less than their names suggest.
+func (f *runFlags) warnOfFlags(cmd *cobra.Command, spec *musterv1.WorldSpec, ownCluster bool) {
+	if cmd.Flags().Changed("timeout") {
+		parse.Warn(cmd.ErrOrStderr(), "--timeout limits each request to the cluster, and not the job; for that, give --time")
+	}
+	if err := agent.CheckProcessors(f.perNode); err != nil {
+		parse.Warn(cmd.ErrOrStderr(), err.Error())
+	}
+	quiet, _ := parse.Ranks("--quiet-ranks", f.quietRanks) // its error comes later
+	ranks := f.perNode * f.nodes.Max
+	base.WarnUnused(cmd, "cert", ownCluster, "without --servers, the job has a cluster of its own")
+	base.WarnUnused(cmd, "log-bytes", f.logDir == "", "no logs are kept without --log-dir")
+	base.WarnUnused(cmd, "port-range", spec.Exec.MasterPort != 0, "--master-port names the port")
+	base.WarnUnused(cmd, "tag", f.tag && f.noTag, "--no-tag overrides it")
+	base.WarnUnused(cmd, "tag", f.tag && !f.noTag && f.tty, "--tty prints the output of rank 0 as it is")
+	base.WarnUnused(cmd, "quiet-ranks", f.tty && slices.Contains(quiet, 0), "--tty prints the output of rank 0")
+	base.WarnUnused(cmd, "quiet-ranks", len(quiet) > 0 && slices.Min(quiet) >= ranks, fmt.Sprintf("the last rank of the job is %d", ranks-1))
+}

@@ -1,0 +1,67 @@
+package serve
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/hashicorp/go-hclog"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/node"
+	"muster/raftnode/storage"
+	"muster/transport/client"
+	"muster/transport/tlsconf"
+)
+
+// nodeKeys returns the secrets of a node; nil with --insecure. A node that has never been in a
+// cluster creates the user's secret if it finds none. dataDir may be empty.
+func nodeKeys(c *base.Globals, id storage.Identity, dataDir string, log hclog.Logger) (*tlsconf.Keyring, error) {
+	if c.Access.Insecure {
+		if !id.IsSecured() {
+			log.Warn("--insecure: any caller that reaches this node can run programs on all hosts")
+			return nil, nil
+		}
+		log.Warn("ignoring --insecure, since the cluster is secured")
+	}
+	keys, explicit, err := findNodeKeys(c, dataDir)
+	if err != nil {
+		return nil, err
+	}
+	if err = keys.Reload(); errors.Is(err, fs.ErrNotExist) && !explicit && id.ClusterID == "" {
+		secret := tlsconf.NewSecret()
+		if err = tlsconf.CreatePrivate(keys.Path(), secret.Text()+"\n"); err == nil {
+			log.Info(fmt.Sprintf("created the cluster secret %v: copy %s to the other nodes before you start them", secret, keys.Path()))
+		}
+		if err == nil || errors.Is(err, fs.ErrExist) {
+			err = keys.Reload()
+		}
+	}
+	if errors.Is(err, fs.ErrPermission) {
+		return nil, fmt.Errorf("no secret: %w; give the file and its directory to the server's user with chown", err)
+	}
+	if _, ofFile := errors.AsType[*fs.PathError](err); ofFile || err == nil && keys.Current() == nil {
+		return nil, fmt.Errorf("no secret: %w; copy it from another node or run 'muster secret new', and give it with --secret-file or MUSTER_SECRET",
+			cmp.Or(err, errors.New("there is no home directory")))
+	}
+	return keys, err
+}
+
+// findNodeKeys is tlsconf.FindKeyring for a node, which may have a secret in its data directory.
+func findNodeKeys(c *base.Globals, dataDir string) (keys *tlsconf.Keyring, explicit bool, err error) {
+	path := cmp.Or(c.Access.SecretFile, os.Getenv("MUSTER_SECRET_FILE"))
+	if _, err := os.Lstat(filepath.Join(dataDir, "secret")); err == nil && dataDir != "" {
+		path = cmp.Or(path, filepath.Join(dataDir, "secret"))
+	}
+	return tlsconf.FindKeyring(path)
+}
+
+// ownAccess returns the credential of this process for a cluster that it runs itself, with the
+// user's secret.
+func ownAccess(c *base.Globals) (client.Config, error) {
+	keys, err := nodeKeys(c, storage.Identity{}, "", hclog.NewNullLogger())
+	return client.Config{Keys: keys, Insecure: keys == nil, Dial: node.DialTCP}, err
+}

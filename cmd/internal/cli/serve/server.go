@@ -1,0 +1,239 @@
+package serve
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/daemon"
+	"muster/cmd/internal/node"
+	"muster/cmd/internal/parse"
+	"muster/raftnode/storage"
+	"muster/transport/tlsconf"
+)
+
+const openMetricsUsage = "serve /metrics without a credential, also over plain HTTP"
+
+type serverFlags struct {
+	node             string
+	peers            string
+	join             string
+	cleanupDeadAfter time.Duration
+	listen           string
+	advertise        string
+	dataDir          string
+	logStore         storage.LogKind
+	tlsCert, tlsKey  string
+	clientCA         string
+	openMetrics      bool
+	newSecret        bool
+	logLevel         string
+	profile          string
+	electionTimeout  time.Duration
+	awaitRestore     bool
+	snapshotBytes    int64
+	minFree          int64
+	settings         settingFlags
+	saves            saveFlags
+}
+
+func NewServer(c *base.Globals) *cobra.Command {
+	f := &serverFlags{}
+	cmd := &cobra.Command{
+		Use:   "server",
+		Short: "Run one node of a cluster",
+		Long: `Run one node of a cluster. Start every node with the same --peers; on their first start, with empty
+data directories, they form the cluster. Without flags, the server is a cluster of its own.
+Later servers need only --join with the address of a running one. If --join names only addresses of
+--peers, all servers can have both flags: those in --peers form the cluster, and the others join it.
+
+All nodes need the same secret. The first one creates it in /var/lib/muster/secret, or for other
+users than root in ~/.local/state/muster/secret: copy that file to the other machines. A user who
+can read it has all rights; 'muster access add' invites others.
+
+The flags for timeouts and limits only seed a new cluster; later, use 'muster cluster set'.`,
+		Example: `  muster server
+  muster server --node n1 --peers n1=127.0.0.1:7380,n2=127.0.0.1:7381,n3=127.0.0.1:7382 --data-dir /var/lib/muster/n1`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd.Context(), c, cmd.ErrOrStderr()) },
+	}
+	flagdef.Text(cmd, &f.node, "node", "n1", "name of this node, as in --peers")
+	flagdef.List(cmd, &f.peers, "peers", "", "nodes that form a new cluster: n1=host:port,n2=host:port,n3=host:port (default: only this one)")
+	flagdef.List(cmd, &f.join, "join", "",
+		"addresses (host:port) of servers whose cluster this one joins, instead of forming one with --peers")
+	flagdef.DurationOrNever(cmd, &f.cleanupDeadAfter, "cleanup-dead-after", 0,
+		"silence after which a server is removed if three remain, the same on each node (default: never)")
+	flagdef.Text(cmd, &f.listen, "listen", "",
+		"address to listen on (default: this node's address in --peers, or the one that reaches --join, or "+base.DefaultServer+")")
+	flagdef.Text(cmd, &f.advertise, "advertise", "",
+		"address at which other nodes reach this one (default: its address in --peers, or --listen)")
+	flagdef.Directory(cmd, &f.dataDir, "data-dir", "", "directory for the log, votes and snapshots (default: NODE.muster)")
+	flagdef.Choice(cmd, (*string)(&f.logStore), "log-store", string(storage.Bolt),
+		"log store: boltdb, or wal, which is faster but newer; 'muster server migrate-log' converts it")
+	flagdef.Path(cmd, &f.tlsCert, "tls-cert", "",
+		"your own certificate for browsers and other external clients; changes are loaded within a second")
+	flagdef.Path(cmd, &f.tlsKey, "tls-key", "", "key of --tls-cert")
+	flagdef.Path(cmd, &f.clientCA, "client-ca", "", "authority of client certificates; see 'muster access add --certificate'")
+	flagdef.Bool(cmd, &f.openMetrics, "open-metrics", false, openMetricsUsage)
+	flagdef.Bool(cmd, &f.newSecret, "new-secret", false,
+		"accept another secret after all nodes have lost theirs; all callers must log in again")
+	flagdef.TextOf(readLogLevel)(cmd, &f.logLevel, "log-level", "info", logLevelUsage)
+	var profiles []string
+	for _, p := range node.Profiles {
+		profiles = append(profiles, fmt.Sprintf("%s (%s: %v)", p.Name, p.Distance, p.Timeout))
+	}
+	flagdef.Choice(cmd, &f.profile, "profile", node.Profiles[0].Name,
+		"distance between the nodes, which sets the default of --election-timeout: "+strings.Join(profiles, " or "))
+	flagdef.Duration(cmd, &f.electionTimeout, "election-timeout", 0,
+		"silence of the leader before an election, the same on each node (default: that of --profile)")
+	flagdef.Size(cmd, &f.snapshotBytes, "snapshot-bytes", node.DefaultSnapshotBytes,
+		"minimum log size between snapshots, in bytes or such as 64MiB")
+	flagdef.Bool(cmd, &f.awaitRestore, "await-restore", false, "refuse members and worlds in a new cluster until 'muster state restore'")
+	flagdef.Size(cmd, &f.minFree, "min-free", 0,
+		fmt.Sprintf("free disk space, such as 1G, below which a leader refuses new members and worlds "+
+			"(default: 4 times --snapshot-bytes, at least %d; -1 = no limit)", node.DefaultMinFree))
+	f.saves.register(cmd)
+	f.settings.register(cmd)
+	f.configurable(c, cmd)
+	cmd.AddCommand(newMigrateLog(c), newRecover(c))
+	return cmd
+}
+
+func (f *serverFlags) run(ctx context.Context, c *base.Globals, log io.Writer) error {
+	daemon.SurviveBrokenPipes()
+	cfg, err := f.config(c.Version, log, log)
+	if err != nil {
+		return err
+	}
+	if warning, err := storage.CheckRelease(f.dataDir); err != nil {
+		return err
+	} else if warning != "" {
+		cfg.Logger.Warn(warning)
+	}
+	if len(cfg.Join) > 0 {
+		if err := checkJoinSecret(c, f.dataDir); err != nil {
+			return err
+		}
+	}
+	hangs := make(chan string, 1)
+	cfg.DiskHangs = func(problem string) { hangs <- problem }
+	if cfg.Storage, err = storage.Open(f.dataDir, f.node, f.logStore); err != nil {
+		return node.LocateDamage(err)
+	}
+	damaged := node.WatchDamage(cfg.Storage)
+	if cfg.Keys, err = nodeKeys(c, cfg.Storage.Identity(), f.dataDir, cfg.Logger); err != nil {
+		return errors.Join(err, cfg.Storage.Close())
+	}
+	if cfg.Listener, err = net.Listen("tcp", f.listen); err != nil {
+		_ = cfg.Storage.Close()
+		return fmt.Errorf("listen: %w; is another server running there?", err)
+	}
+	daemon.RelaxTimers()
+	n, err := node.Start(cfg)
+	if err != nil {
+		return err
+	}
+	cfg.Logger.Info("listening", "node", f.node, "address", f.listen, "advertise", cfg.Advertise, "data", f.dataDir, "version", c.Version)
+	defer daemon.TakeSystemd().Supervise(ctx, cfg.Logger, n.Summary)()
+	tuning, stopTuning := context.WithCancel(context.Background())
+	var tuner sync.WaitGroup
+	tuner.Go(func() { daemon.TuneGarbage(tuning) })
+	defer tuner.Wait()
+	defer stopTuning()
+	closed := make(chan error, 1)
+	stop := context.AfterFunc(ctx, func() {
+		cfg.Logger.Info("stopping: transferring leadership and closing connections")
+		closing, cancel := context.WithTimeout(context.Background(), node.CloseTimeout)
+		defer cancel()
+		closed <- n.Close(closing)
+	})
+	defer stop()
+	select {
+	case err = <-closed:
+		return err
+	case err = <-damaged:
+		n.Abandon()
+		return node.LocateDamage(err)
+	case problem := <-hangs: // possibly during the shutdown
+		n.Abandon()
+		return base.WithCode(base.ExitDiskHangs, fmt.Errorf("the disk of %s hangs: %s; the other nodes continue; check the disk, then start this node again", f.dataDir, problem))
+	}
+}
+
+// config returns the configuration of the node. Its errors name the wrong flag.
+func (f *serverFlags) config(version string, log, warnings io.Writer) (cfg node.Config, err error) {
+	if err := f.readAddresses(&cfg, warnings); err != nil {
+		return cfg, err
+	}
+	if f.cleanupDeadAfter != 0 && f.cleanupDeadAfter < time.Minute {
+		return cfg, parse.Usagef("--cleanup-dead-after %v: give at least 1m, and more than a reboot takes", f.cleanupDeadAfter)
+	}
+	if (f.tlsCert == "") != (f.tlsKey == "") {
+		return cfg, parse.Usagef("give --tls-cert and --tls-key together")
+	}
+	var certificates *tlsconf.Own
+	if f.tlsCert != "" || f.clientCA != "" {
+		if certificates, err = tlsconf.LoadOwn(f.tlsCert, f.tlsKey, f.clientCA); err != nil {
+			return cfg, err
+		}
+	}
+	if f.logStore != storage.Bolt && f.logStore != storage.WAL {
+		return cfg, parse.Usagef("--log-store %q: give %s or %s", f.logStore, storage.Bolt, storage.WAL)
+	}
+	if f.dataDir, err = filepath.Abs(cmp.Or(f.dataDir, f.node+".muster")); err != nil {
+		return cfg, fmt.Errorf("--data-dir: %w", err)
+	}
+	logger, err := newLogger(f.node, f.logLevel, log)
+	if err != nil {
+		return cfg, err
+	}
+	settings, err := f.settings.settings()
+	if err != nil {
+		return cfg, err
+	}
+	if err := f.saves.check(); err != nil {
+		return cfg, err
+	}
+	profile, err := findProfile(f.profile)
+	if err != nil {
+		return cfg, err
+	}
+	return node.Config{
+		Name: f.node, Advertise: f.advertise, Peers: cfg.Peers, Join: cfg.Join, CleanupDeadAfter: f.cleanupDeadAfter,
+		Dial: node.DialTCP, Settings: settings, Version: version,
+		Timeout: cmp.Or(f.electionTimeout, profile.Timeout), SnapshotBytes: f.snapshotBytes, MinFree: f.minFree, AwaitRestore: f.awaitRestore,
+		Logger: logger, Own: certificates, OpenMetrics: f.openMetrics, NewSecret: f.newSecret, Saves: f.saves.Schedule,
+	}, nil
+}
+
+// checkJoinSecret keeps a server that joins from creating a secret, which no cluster would accept.
+func checkJoinSecret(c *base.Globals, dataDir string) error {
+	keys, _, err := findNodeKeys(c, dataDir)
+	if err == nil && !c.Access.Insecure && errors.Is(keys.Reload(), fs.ErrNotExist) {
+		return fmt.Errorf("--join needs the cluster's secret: copy it from a server to %s, or give --secret-file", keys.Path())
+	}
+	return nil
+}
+
+func findProfile(name string) (node.Profile, error) {
+	var names []string
+	for _, p := range node.Profiles {
+		if p.Name == name {
+			return p, nil
+		}
+		names = append(names, p.Name)
+	}
+	return node.Profile{}, parse.Usagef("--profile %q: choose one of %s", name, strings.Join(names, ", "))
+}

@@ -1,0 +1,123 @@
+package serve
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/parse"
+)
+
+// option is a flag that has been set, and the source of its value.
+type option struct {
+	Name   string `json:"name"`
+	Value  string `json:"value"`
+	Source string `json:"source"`
+}
+
+// configurable lets variables and a file set all flags of the server's command, and adds --check.
+func (f *serverFlags) configurable(c *base.Globals, cmd *cobra.Command) {
+	cmd.Long += `
+
+Each flag can also be a variable, such as MUSTER_DATA_DIR, or a line in the YAML file of --config,
+such as "data-dir: /data". Flags override variables, and variables override the file.`
+	flagdef.Path(cmd, new(string), "config", "", "YAML file with values of these flags, by their names")
+	var check bool
+	flagdef.Bool(cmd, &check, "check", false, "report what the server would do and what is wrong, without starting it")
+	serve := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		options, err := loadOptions(cmd)
+		if err != nil {
+			return &parse.UsageError{Err: err}
+		}
+		if check {
+			return f.check(c, cmd, options)
+		}
+		return serve(cmd, args)
+	}
+}
+
+// OptionFlags returns the flags of the server that variables and a file can set.
+func OptionFlags(cmd *cobra.Command) *pflag.FlagSet {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags.AddFlag(cmd.Flag("insecure"))
+	flags.AddFlag(cmd.Flag("secret-file"))
+	cmd.LocalFlags().VisitAll(func(flag *pflag.Flag) {
+		if flag.Name != "help" && flag.Name != "check" {
+			flags.AddFlag(flag)
+		}
+	})
+	return flags
+}
+
+// loadOptions sets the flags that are not on the command line from variables, else from the file.
+func loadOptions(cmd *cobra.Command) ([]option, error) {
+	flags := OptionFlags(cmd)
+	sources := map[string]string{}
+	var errs []error
+	set := func(o option) {
+		if flags.Changed(o.Name) {
+			return
+		}
+		sources[o.Name] = o.Source
+		if err := flags.Set(o.Name, o.Value); err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", o.Source, err))
+		}
+	}
+	flags.VisitAll(func(flag *pflag.Flag) {
+		sources[flag.Name] = "flag"
+		variable := "MUSTER_" + strings.ToUpper(strings.ReplaceAll(flag.Name, "-", "_"))
+		// MUSTER_INSECURE is for clients. A shell in which it was forgotten must not open a new cluster.
+		if value := os.Getenv(variable); value != "" && flag.Name != "insecure" {
+			set(option{flag.Name, value, variable})
+		}
+	})
+	if path := flags.Lookup("config").Value.String(); path != "" {
+		inFile, err := readOptions(path, flags)
+		errs = append(errs, err)
+		for _, o := range inFile {
+			set(o)
+		}
+	}
+	options := []option{}
+	flags.VisitAll(func(flag *pflag.Flag) {
+		if flag.Changed {
+			options = append(options, option{flag.Name, flag.Value.String(), sources[flag.Name]})
+		}
+	})
+	return options, errors.Join(errs...)
+}
+
+// readOptions returns the valid entries of a configuration file, and an error for all others.
+func readOptions(path string, flags *pflag.FlagSet) ([]option, error) {
+	entries, err := parse.YAMLMapping(path)
+	if err != nil {
+		return nil, fmt.Errorf("--config %s: %w", path, err)
+	}
+	var options []option
+	var errs []error
+	seen := map[string]bool{}
+	for i := 0; i+1 < len(entries); i += 2 {
+		name, source := parse.OptionName(entries[i].Value), fmt.Sprintf("%s:%d", path, entries[i].Line)
+		switch value, ok := parse.FlagText(entries[i+1]); {
+		case flags.Lookup(name) == nil || name == "config":
+			errs = append(errs, fmt.Errorf("%s: unknown option %.80q; use the name of a flag, such as data-dir", source, name))
+		case seen[name]:
+			errs = append(errs, fmt.Errorf("%s: %s is given twice", source, name))
+		case !ok && entries[i+1].Value == "~":
+			errs = append(errs, fmt.Errorf(`%s: %s: in YAML, ~ means no value; write "~" for the home directory`, source, name))
+		case !ok:
+			errs = append(errs, fmt.Errorf("%s: %s: give a value, or a list of values", source, name))
+		default:
+			options = append(options, option{name, value, source})
+		}
+		seen[name] = true
+	}
+	return options, errors.Join(errs...)
+}

@@ -1,0 +1,108 @@
+package serve
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/admin"
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/node"
+	"muster/cmd/internal/parse"
+	"muster/raftnode/storage"
+)
+
+func newMigrateLog(c *base.Globals) *cobra.Command {
+	var dir, to string
+	cmd := &cobra.Command{
+		Use:   "migrate-log",
+		Short: "Move the log of a stopped server to another store",
+		Long: `Move the log of a stopped server to another store, then start the server with the same --log-store.
+
+The nodes of a cluster may use different stores, so migrate one after the other. If the command is
+interrupted, run it again.`,
+		Example: `  muster server migrate-log --data-dir /var/lib/muster/n3 --to wal`,
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if dir == "" {
+				return parse.Usagef("--data-dir is missing: give the data directory of the stopped server")
+			}
+			if to != string(storage.Bolt) && to != string(storage.WAL) {
+				return parse.Usagef("--to %q: give %s or %s", to, storage.Bolt, storage.WAL)
+			}
+			entries, err := storage.MigrateLog(cmd.Context(), dir, storage.LogKind(to))
+			if err != nil {
+				return err
+			}
+			if entries == 0 {
+				return c.Printer(cmd).Line("The log in %s uses %s already; nothing was copied.", dir, to)
+			}
+			return c.Printer(cmd).Line("Moved %d log entries in %s to %s. Next: start the server with --log-store %s.", entries, dir, to, to)
+		},
+	}
+	flagdef.Directory(cmd, &dir, "data-dir", "", "data directory of the stopped server")
+	flagdef.Choice(cmd, &to, "to", "", "new log store: boltdb or wal")
+	return cmd
+}
+
+func newRecover(c *base.Globals) *cobra.Command {
+	var dir, file string
+	uncommitted := false
+	cmd := &cobra.Command{
+		Use:   "recover",
+		Short: "Recover a cluster from one stopped server",
+		Long: `Recover a cluster that has lost most of its servers for good. Run this on one survivor, after stopping
+it. It becomes a cluster of one with all that its log contains, and keeps a copy of the former data.
+Then start it, and add servers with --join. Programs keep running.
+
+With --save, the data directory is not changed. The file contains all changes that are known to be
+committed. --include-uncommitted adds the last log entries, which may be acknowledged or have failed.
+It also prints where the log ends. Of several survivors, choose the highest term, then the highest entry.`,
+		Example: `  muster server recover --data-dir /var/lib/muster/n3
+  muster server recover --data-dir /var/lib/muster/n3 --save recovered.state`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if dir == "" {
+				return parse.Usagef("--data-dir is missing: give the data directory of the stopped server")
+			}
+			if file == "" && cmd.Flags().Changed("save") {
+				return parse.Usagef("--save is empty: give the file to write, or -")
+			}
+			if file == "" {
+				return recoverCluster(c, cmd, dir)
+			}
+			return recoverState(c, cmd, dir, file, uncommitted)
+		},
+	}
+	flagdef.Directory(cmd, &dir, "data-dir", "", "data directory of the stopped server")
+	flagdef.Path(cmd, &file, "save", "", "state file to write instead; - is standard output")
+	flagdef.Bool(cmd, &uncommitted, "include-uncommitted", false, "with --save, include log entries that are not known to be committed")
+	return cmd
+}
+
+func recoverState(c *base.Globals, cmd *cobra.Command, dir, file string, uncommitted bool) error {
+	state, r, err := node.Recover(dir, uncommitted)
+	if err != nil {
+		return fmt.Errorf("recover the state: %w", err)
+	}
+	frozen, err := state.Freeze()
+	if err != nil {
+		return fmt.Errorf("recover the state: %w", err)
+	}
+	if err := admin.SaveState(cmd.Context(), c, cmd, file, frozen.WriteTo); err != nil {
+		return err
+	}
+	hints := cmd.ErrOrStderr()
+	fmt.Fprintf(hints, "This is the state at number %d, after log entry %d of %d.\n", state.Number(), r.Applied, r.Last)
+	fmt.Fprintf(hints, "The log ends in term %d, with entry %d.\n", r.LastTerm, r.Last)
+	if r.Last > r.Committed {
+		effect := "omitted; --include-uncommitted includes them"
+		if uncommitted {
+			effect = "included"
+		}
+		fmt.Fprintf(hints, "Log entries after %d (%d in all) are not known to be committed. They are %s.\n", r.Committed, r.Last-r.Committed, effect)
+	}
+	fmt.Fprintf(hints, "Next: keep %s, start a new cluster with empty data directories and --await-restore, then run 'muster state restore %s'.\n", dir, file)
+	return nil
+}

@@ -1,0 +1,80 @@
+package serve
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/node"
+	"muster/cmd/internal/render"
+	"muster/raftnode/storage"
+	"muster/transport/tlsconf"
+)
+
+// recoverCluster turns the data directory of a stopped server into that of a cluster of one.
+//
+// It restores the state in a new cluster, rather than rewriting Raft's configuration. The new id
+// keeps the lost servers out if they return. The new epoch makes hosts report what they run, since
+// they may have got orders that the survivor never saw.
+func recoverCluster(c *base.Globals, cmd *cobra.Command, dir string) error {
+	state, r, err := node.Recover(dir, true)
+	if err != nil {
+		return fmt.Errorf("recover the state: %w", err)
+	}
+	id, kind, err := storage.Describe(dir)
+	if err != nil {
+		return err
+	}
+	var info unix.Stat_t
+	if unix.Stat(filepath.Join(dir, "node.json"), &info) == nil && int(info.Uid) != os.Getuid() {
+		return fmt.Errorf("%s belongs to user %d, who could not read the new files: run this as that user", dir, info.Uid)
+	}
+	cfg := node.Config{Name: id.Name, Dial: node.DialTCP, Version: c.Version, Settings: state.Status().GetSettings(), MinFree: -1}
+	if security := state.Security(); security.GetSecured() {
+		if cfg.Keys, err = nodeKeys(c, id, dir, hclog.NewNullLogger()); err == nil {
+			err = cfg.CheckSecret(id)
+		}
+		if err != nil {
+			return err
+		}
+		// A new cluster would take the last secret of the file, which may not be in use yet.
+		first := cmp.Or(cfg.Keys.Find(security.Previous), cfg.Keys.Find(security.Fingerprint))
+		if first == nil {
+			return fmt.Errorf("the cluster has the secret %s: give it with --secret-file", tlsconf.Short(security.Fingerprint))
+		}
+		cfg.Keys = tlsconf.NewKeyring(first)
+	}
+	fresh, err := os.MkdirTemp(dir, "recovering-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(fresh)
+	if cfg.Storage, err = storage.Open(fresh, id.Name, kind); err == nil {
+		err = node.RestoreAlone(cmd.Context(), cfg, state)
+	}
+	if err != nil {
+		return fmt.Errorf("create the new cluster: %w; nothing was changed", err)
+	}
+	backup := filepath.Join(dir, "before-recovery-"+id.ServerID)
+	if err := storage.Replace(dir, fresh, backup); err != nil {
+		return fmt.Errorf("replace the data in %s: %w", dir, err)
+	}
+	last := "none"
+	if events := state.Events(0, 0); len(events) > 0 {
+		e := events[len(events)-1]
+		last = fmt.Sprintf("%s %s %s", time.UnixMilli(e.GetWallMs()).UTC().Format(time.RFC3339), e.GetWorld(), render.OneLine(e.GetText()))
+	}
+	return c.Printer(cmd).Line(`Node %s is now a cluster of one, with the state after its last log entry, %d.
+Its last event: %s
+May be lost: later changes, which only the other servers had.
+May have been applied: requests that got no answer, in log entries after %d.
+The former data is in %s.
+Next: start this server, then two others with empty data directories and --join. Never start the lost ones again.`, id.Name, r.Last, last, r.Committed, backup)
+}

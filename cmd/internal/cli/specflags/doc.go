@@ -1,0 +1,23 @@
+// Package specflags turns the flags that describe a world into its WorldSpec. Each group of flags
+// is a struct, whose Register declares them and whose other methods check them and fill the spec.
+//
+//	group                         commands
+//	Program                       submit, world create, run, world update
+//	Restart, Resources, Elastic   submit, world create, run
+//	World (has all of the above)  submit, world create
+//	Submit (has World)            submit
+//
+// # Adding a flag to submit
+//
+//  1. Choose the group by the commands that should get the flag. Add a field to its struct, and
+//     declare the flag in its Register with a kind of package flagdef, which selects the parser.
+//  2. Check the value and put it into the spec, in the group's Apply, Describe or Request. A flag
+//     that needs a program also goes into the list in Apply or Exec. A flag for a whole job is read
+//     in Submit.JobRequest. Package submit reads those that only change what the command does.
+//  3. The flag is now also a key of job files, at the top and in each role. If it should not be,
+//     list it in wholeJobKeys or commandLineFlags in ../jobfile/keys.go.
+//  4. Test it in a script in ../testdata/script. Then generate the reference and the schema:
+//     go test ./cmd/internal/cli -run TestReference -update
+//
+// A new field of the spec needs more, which deploy/docs/internals/checklists.md lists.
+package specflags

@@ -1,0 +1,72 @@
+package specflags
+
+import (
+	"cmp"
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/parse"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// RestartJob is the value of on-failure that only jobs have.
+const RestartJob = "restart-job"
+
+// JobRequest checks the flags that apply to a whole job. The result lacks the roles and the
+// environment. placeOf returns where a flag was written.
+func (f *Submit) JobRequest(cmd *cobra.Command, placeOf func(flag string) parse.Place) (_ *musterv1.SubmitJobRequest, err error) {
+	spec := &musterv1.JobSpec{Job: f.Name}
+	given := cmd.Flags().Changed
+	if f.world.replace && !given("name") {
+		return nil, placeOf("replace").Errorf("--replace needs --name: without it, each job gets a new name")
+	}
+	if err := base.CheckWorlds(cmd, []string{f.Name}); given("name") && err != nil {
+		return nil, placeOf("name").Errorf("--name: %w", err)
+	}
+	if given("array") {
+		if spec.Array, err = parse.Array(f.array); err != nil {
+			return nil, placeOf("array").Errorf("%w", err)
+		}
+	}
+	depend := func(flag string, names []string, anyEnd bool) error {
+		if err := base.CheckWorlds(cmd, names); err != nil {
+			return placeOf(flag).Errorf("--%s: %w", flag, err)
+		}
+		for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+			spec.After = append(spec.After, &musterv1.Dependency{Name: name, AnyEnd: anyEnd})
+		}
+		return nil
+	}
+	req := &musterv1.SubmitJobRequest{Spec: spec, Numbered: f.Name == "", ReplaceEnded: f.world.replace}
+	return req, cmp.Or(depend("after", f.after, false), depend("after-any", f.afterAny, true))
+}
+
+// TakeJobRestarts returns how often a role may restart its job, and leaves the flags of one world.
+func (f *Submit) TakeJobRestarts(cmd *cobra.Command) (uint32, error) {
+	if f.world.onFailure == RestartJob {
+		f.world.onFailure = ""
+		if f.world.restart.restart == "never" {
+			cmd.Flag("max-restarts").Changed = false // it is only the budget of the job
+		}
+		return f.world.restart.maxRestarts, nil
+	}
+	if _, err := parse.OnFailure(f.world.onFailure); err != nil {
+		return 0, fmt.Errorf("--on-failure %.80q: give stop, keep or %s", f.world.onFailure, RestartJob)
+	}
+	return 0, nil
+}
+
+// ResolvePaths makes the paths of a job file relative to its directory. That is also where programs
+// start by default. Paths from the command line stay as they are.
+func (f *Submit) ResolvePaths(dir string, isTyped func(flag string) bool) {
+	if f.Upload != "" && !isTyped("upload") && !filepath.IsAbs(f.Upload) {
+		f.Upload = filepath.Join(dir, f.Upload)
+	}
+	if f.Upload == "" && !isTyped("cwd") && !filepath.IsAbs(f.world.program.cwd) {
+		f.world.program.cwd = filepath.Join(dir, f.world.program.cwd)
+	}
+}

@@ -1,0 +1,104 @@
+package specflags
+
+import (
+	"os"
+	"path"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/parse"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// Program has the flags that describe how hosts run a program.
+type Program struct {
+	env, secrets []string
+	cwd, ready   string
+	devices      uint32
+	masterPort   uint16
+	mpi          bool
+	signalTo     signalTo
+	mpirun, jax  bool
+}
+
+func (f *Program) Register(cmd *cobra.Command) {
+	flagdef.Variables(cmd, &f.env, "env", nil, "environment variable NAME=value for the program; may be repeated")
+	flagdef.Names(cmd, &f.secrets, "secret-env", nil,
+		"name of a variable of your environment that the program gets, and that is stored encrypted; may be repeated")
+	flagdef.TextOf(parse.ReadRemoteDirectory)(cmd, &f.cwd, "cwd", "", "working directory of the program (default: that of the host agent)")
+	flagdef.Choice(cmd, &f.ready, "ready", "start", "event that makes a rank ready: start (of the program), or join (through the SDK)")
+	flagdef.Uint32(cmd, &f.devices, "devices", 0,
+		"number of GPUs for each rank, which sees only its own in CUDA_VISIBLE_DEVICES; programs for torchrun need --gpus")
+	flagdef.Uint16(cmd, &f.masterPort, "master-port", 0, "port of rank 0 for its peers (MASTER_PORT); 0 picks a free one")
+	flagdef.Bool(cmd, &f.mpi, "mpi", false, mpiUsage)
+	cmd.Flags().Var(&f.signalTo, "signal-to", signalToUsage)
+}
+
+// Exec returns the program after --, or nil if there is none.
+func (f *Program) Exec(cmd *cobra.Command, command []string) (*musterv1.Exec, error) {
+	if cmd.ArgsLenAtDash() < 0 {
+		for _, flag := range []string{"env", "secret-env", "cwd", "ready", "devices", "master-port", "signal-to", "mpi", "mpirun", "jax"} {
+			if cmd.Flags().Changed(flag) {
+				return nil, parse.Usagef("--%s needs a program: give it after --, with its arguments", flag)
+			}
+		}
+		return nil, nil
+	}
+	if len(command) == 0 || command[0] == "" {
+		return nil, parse.Usagef("give a program after --, with its arguments")
+	}
+	return f.Describe(cmd, command)
+}
+
+// Describe returns a command with the values of the flags. An update may leave its program empty.
+func (f *Program) Describe(cmd *cobra.Command, command []string) (*musterv1.Exec, error) {
+	switch {
+	case f.ready != "start" && f.ready != "join":
+		return nil, parse.Usagef("--ready %q: give start or join", f.ready)
+	case f.cwd != "" && !path.IsAbs(f.cwd):
+		return nil, parse.Usagef("--cwd %q: give an absolute path, since it applies to every host", f.cwd)
+	}
+	variables, err := parse.Variables(f.env)
+	if err != nil {
+		return nil, err
+	}
+	var secrets []*musterv1.SecretVariable
+	for _, name := range f.secrets {
+		if name == "MUSTER_TOKEN" {
+			return nil, parse.Usagef("--secret-env %s: that variable has the pass of the rank; use another name", name)
+		}
+		value, ok := os.LookupEnv(name)
+		if !ok {
+			name, _, _ = strings.Cut(name, "=")
+			return nil, parse.Usagef("--secret-env %s: export the variable, and give only its name", name)
+		}
+		secrets = append(secrets, &musterv1.SecretVariable{Name: name, Value: append([]byte{}, value...)})
+	}
+	exec := &musterv1.Exec{
+		Program: command[0], Args: command[1:], Variables: variables, Secrets: secrets, WorkingDirectory: f.cwd,
+		ReadyJoin: f.ready == "join", DevicesPerProc: f.devices, MasterPort: uint32(f.masterPort), SignalTo: musterv1.Exec_SignalTo(f.signalTo),
+		Mpirun: f.mpirun, Jax: f.jax,
+	}
+	f.applyMPI(cmd, exec)
+	warnOverridden(cmd, exec)
+	return exec, nil
+}
+
+// RegisterStartup adds the flags that `world update` lacks, since a world keeps them.
+func (f *Program) RegisterStartup(cmd *cobra.Command) {
+	flagdef.Bool(cmd, &f.mpirun, "mpirun", false,
+		"run the program only as rank 0, and hold the other ranks for the processes that Open MPI's mpirun starts from there")
+	flagdef.Bool(cmd, &f.jax, "jax", false, "set the variables with which jax.distributed.initialize() needs no arguments")
+}
+
+const mpiUsage = "start the ranks as one job of MPICH, Intel MPI or MVAPICH; scripts and mpi4py need it " +
+	"(default: if the program is linked against one)"
+
+// applyMPI sets Exec.Mpi only if --mpi was given, since hosts decide otherwise.
+func (f *Program) applyMPI(cmd *cobra.Command, exec *musterv1.Exec) {
+	if cmd.Flags().Changed("mpi") {
+		exec.Mpi = new(f.mpi)
+	}
+}

@@ -1,0 +1,106 @@
+package specflags
+
+import (
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// Resources determines what the ranks of a world get besides their slots, and for how long.
+type Resources struct {
+	gpus   uint32
+	cpus   parse.CPUs
+	memory parse.Memory
+	time   parse.TimeLimit
+	warn   string
+
+	processes uint32
+}
+
+// Register takes the defaults of --gpus and --time in words.
+func (f *Resources) Register(cmd *cobra.Command, defaultGPUs, defaultTime string) {
+	flagdef.Uint32(cmd, &f.gpus, "gpus", 0, "number of GPUs for each rank; a rank sees all GPUs of its place, "+
+		"so that LOCAL_RANK selects one as under torchrun (default: "+defaultGPUs+")")
+	cmd.Flags().Var(&f.cpus, "cpus", "processors for each rank, such as 4, 0.5 or 500m; "+
+		"a host with control groups slows the rank down to them (default: not counted, and no limit)")
+	cmd.Flags().Var(&f.memory, "memory", "memory for each rank, such as 16G; "+
+		"a host with control groups ends a rank that needs more (default: not counted, and no limit)")
+	flagdef.Uint32(cmd, &f.processes, "max-processes", 0, "number of processes and threads that each rank may have; "+
+		"a host with control groups ends a rank that needs more (default: that of the host)")
+	cmd.Flags().Var(&f.time, "time", "limit of the running time over all attempts, such as 4h or 1-12:00:00 (default: "+defaultTime+")")
+	flagdef.Text(cmd, &f.warn, "warn", "", "signal that the programs get before the time limit, and how long before it, such as USR1@5m")
+}
+
+// Apply checks the flags and adds them to the spec of a world, which has its program and shape.
+func (f *Resources) Apply(cmd *cobra.Command, spec *musterv1.WorldSpec) (err error) {
+	given := cmd.Flags().Changed
+	if spec.GetExec() == nil {
+		for _, flag := range []string{"gpus", "cpus", "memory", "max-processes", "time", "warn", "preemptible", "distinct-hosts"} {
+			if given(flag) {
+				return parse.Usagef("--%s needs a program: give it after --, with its arguments", flag)
+			}
+		}
+		return nil
+	}
+	switch {
+	case given("gpus") && given("devices"):
+		return parse.Usagef("--gpus and --devices exclude each other: give --gpus for programs that select their GPU by LOCAL_RANK, " +
+			"or --devices if each rank must see only its own")
+	case f.gpus > parse.MaxGPUs:
+		return parse.Usagef("--gpus %d: give at most %d; the number is for each rank", f.gpus, parse.MaxGPUs)
+	}
+	if err := CheckMaxProcesses(f.processes); err != nil {
+		return err
+	}
+	if given("gpus") || f.cpus != 0 || f.memory != 0 || f.processes != 0 {
+		spec.Resources = &musterv1.Resources{MilliCpus: uint32(f.cpus), MemoryBytes: uint64(f.memory), MaxProcesses: f.processes}
+	}
+	if given("gpus") {
+		spec.Resources.Gpus = new(f.gpus)
+	}
+	spec.TimeLimitNs = int64(f.time)
+	if given("warn") {
+		if spec.Warn, err = f.warning(); err != nil {
+			return err
+		}
+	}
+	noteDevices(cmd, spec)
+	return nil
+}
+
+// warning parses --warn. Without --time, the cluster compares it with the limit of the team.
+func (f *Resources) warning() (*musterv1.TimeWarning, error) {
+	name, text, found := strings.Cut(f.warn, "@")
+	if !found {
+		return nil, parse.Usagef("--warn %q: give a signal and the time before the limit, such as USR1@5m", f.warn)
+	}
+	signal := ParseSignal(name)
+	before, err := parse.Duration(text)
+	switch {
+	case signal == 0 || signal == unix.SIGKILL || signal == unix.SIGSTOP:
+		return nil, parse.Usagef("--warn %q: before the @, give a signal that a program can handle, such as USR1", f.warn)
+	case err != nil:
+		return nil, parse.Usagef("--warn %q: %w", f.warn, err)
+	case before <= 0:
+		return nil, parse.Usagef("--warn %q: after the @, give a duration above 0, such as 5m", f.warn)
+	case f.time != 0 && before >= time.Duration(f.time):
+		return nil, parse.Usagef("--warn %q: give less than the time limit of %s", f.warn, render.LimitText(int64(f.time)))
+	}
+	return &musterv1.TimeWarning{Signal: uint32(signal), BeforeNs: int64(before)}, nil
+}
+
+// CheckMaxProcesses checks the value of --max-processes, which hosts have too.
+func CheckMaxProcesses(n uint32) error {
+	if n > fsm.MaxProcesses {
+		return parse.Usagef("--max-processes %d: give at most %d", n, fsm.MaxProcesses)
+	}
+	return nil
+}

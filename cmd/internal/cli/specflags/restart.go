@@ -1,0 +1,149 @@
+package specflags
+
+import (
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+	"google.golang.org/protobuf/proto"
+
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/parse"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// Restart determines what follows when ranks fail, hosts are lost or programs hang.
+type Restart struct {
+	restart, backoff, giveUpOn string
+	maxRestarts                uint32
+	window                     time.Duration
+	replaceAfter, finishWithin time.Duration
+	hangAfter, onHang          string
+	stopSignal                 string
+	standby                    bool
+
+	set func(flag string) bool
+}
+
+func (f *Restart) Register(cmd *cobra.Command) {
+	f.set = cmd.Flags().Changed
+	flagdef.Choice(cmd, &f.restart, "restart", "never", "ranks to start again after a failure: never, rank (the failed one) or all")
+	flagdef.Uint32(cmd, &f.maxRestarts, "max-restarts", 3,
+		"failures that the job survives; lost hosts do not count, and it starts afresh when the program gets further than before")
+	flagdef.DurationOrNever(cmd, &f.window, "restart-window", 0,
+		"time for which a restart counts toward --max-restarts, such as 24h (default: no limit)")
+	flagdef.Text(cmd, &f.backoff, "backoff", "1s-5m", "first and longest pause before a restart; it doubles each time")
+	flagdef.Bool(cmd, &f.standby, "standby", false,
+		"park a second Python beside each rank, with its libraries imported, to become the rank at a restart; "+
+			"the first restart has no pause without --backoff")
+	flagdef.List(cmd, &f.giveUpOn, "give-up-on", "", "exit codes after which no restart helps, such as 2,64")
+	flagdef.Duration(cmd, &f.replaceAfter, "replace-after", 0,
+		"time to wait for a lost host before the job restarts without it, or fails (default: 0s with --restart, else 30s)")
+	flagdef.Duration(cmd, &f.finishWithin, "finish-within", 0, "time for the other ranks to complete after the first one has (default: any)")
+	flagdef.ListOf(parse.ReadHangAfter)(cmd, &f.hangAfter, "hang-after", "",
+		"time without progress after which a rank counts as hung, or auto; other times for phases, such as 5m,start=20m,save=30m")
+	flagdef.Choice(cmd, &f.onHang, "on-hang", "report", "action when a rank hangs: report or restart")
+	flagdef.Text(cmd, &f.stopSignal, "stop-signal", "TERM", "signal that asks the program to end")
+}
+
+// Apply checks the flags and adds them to the spec of a world.
+func (f *Restart) Apply(spec *musterv1.WorldSpec) error {
+	if spec.GetExec() == nil {
+		for _, flag := range []string{"restart", "max-restarts", "restart-window", "backoff", "give-up-on", "replace-after", "finish-within", "hang-after", "on-hang", "stop-signal", "standby"} {
+			if f.set(flag) {
+				return parse.Usagef("--%s needs a program: give it after --, with its arguments", flag)
+			}
+		}
+		return nil
+	}
+	var err error
+	if spec.Restart, err = f.policy(); err != nil {
+		return err
+	}
+	if f.standby {
+		if spec.Restart == nil {
+			return parse.Usagef("--standby needs --restart all or --restart rank")
+		}
+		spec.Exec.Standby, spec.Restart.FirstAtOnce = true, !f.set("backoff")
+	}
+	if spec.Hang, err = f.hang(spec.Restart); err != nil {
+		return err
+	}
+	if f.set("replace-after") {
+		if f.replaceAfter < 0 {
+			return parse.Usagef("--replace-after %v: give a duration, such as 30s", f.replaceAfter)
+		}
+		spec.ReplaceAfterNs = proto.Int64(int64(f.replaceAfter))
+	}
+	if f.set("finish-within") {
+		if f.finishWithin <= 0 {
+			return parse.Usagef("--finish-within %v: give a duration above 0, such as 60s", f.finishWithin)
+		}
+		spec.FinishWithinNs = int64(f.finishWithin)
+	}
+	if f.set("stop-signal") {
+		spec.Exec.StopSignal, err = ParseStopSignal(f.stopSignal)
+	}
+	return err
+}
+
+// ParseStopSignal parses the value of --stop-signal.
+func ParseStopSignal(text string) (uint32, error) {
+	signal := ParseSignal(text)
+	if signal == 0 || signal == unix.SIGKILL || signal == unix.SIGSTOP {
+		return 0, parse.Usagef("--stop-signal %q: give the name of a signal that a program can handle, such as TERM or USR1", text)
+	}
+	return uint32(signal), nil
+}
+
+// policy returns nil for --restart never.
+func (f *Restart) policy() (*musterv1.RestartPolicy, error) {
+	p := &musterv1.RestartPolicy{MaxRestarts: f.maxRestarts, WindowNs: int64(f.window)}
+	if f.window < 0 {
+		return nil, parse.Usagef("--restart-window %v: give a duration above 0, such as 24h, or unlimited", f.window)
+	}
+	switch f.restart {
+	case "never":
+		for _, flag := range []string{"max-restarts", "restart-window", "backoff", "give-up-on"} {
+			if f.set(flag) {
+				return nil, parse.Usagef("--%s needs --restart all or --restart rank", flag)
+			}
+		}
+		return nil, nil
+	case "rank":
+		p.Ranks = musterv1.RestartPolicy_RANKS_FAILED
+	case "all":
+		p.Ranks = musterv1.RestartPolicy_RANKS_ALL
+	default:
+		return nil, parse.Usagef("--restart %q: give never, rank or all", f.restart)
+	}
+	pause, limit, err := parse.Backoff(f.backoff)
+	if err != nil {
+		return nil, err
+	}
+	p.PauseNs, p.MaxPauseNs = int64(pause), int64(limit)
+	if p.GiveUpOn, err = parse.ExitCodes(f.giveUpOn); err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+// hang returns nil without --hang-after.
+func (f *Restart) hang(restart *musterv1.RestartPolicy) (*musterv1.HangPolicy, error) {
+	switch {
+	case f.onHang != "report" && f.onHang != "restart":
+		return nil, parse.Usagef("--on-hang %q: give report or restart", f.onHang)
+	case f.hangAfter == "" && f.set("on-hang"):
+		return nil, parse.Usagef("--on-hang needs --hang-after")
+	case f.hangAfter == "":
+		return nil, nil
+	case f.onHang == "restart" && restart == nil:
+		return nil, parse.Usagef("--on-hang restart needs --restart all or --restart rank")
+	}
+	h, err := parse.HangAfter(f.hangAfter)
+	if err != nil {
+		return nil, err
+	}
+	h.Restart = f.onHang == "restart"
+	return h, nil
+}

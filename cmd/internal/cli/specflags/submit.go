@@ -1,0 +1,144 @@
+package specflags
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/parse"
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+	"muster/transport/form"
+)
+
+// Submit has all flags of `muster submit`.
+type Submit struct {
+	world        World
+	Name, Upload string
+	Export       []string
+	Wait, DryRun bool
+
+	file, array     string
+	after, afterAny []string
+}
+
+// submitDirVariable names the directory in which a job was submitted.
+const submitDirVariable = "MUSTER_SUBMIT_DIR"
+
+func (f *Submit) Register(cmd *cobra.Command) {
+	f.world.Register(cmd)
+	flagdef.Text(cmd, &f.Name, "name", "",
+		"name of the world or job (default: that of the program, its script or the job file, with a number)")
+	flagdef.Path(cmd, &f.Upload, "upload", "",
+		"directory of which the program gets a frozen copy, without the files of .gitignore and .musterignore")
+	flagdef.Exports(cmd, &f.Export, "export", nil,
+		"variables that the program gets: ALL, NONE, or a list of NAME and NAME=value, also after ALL (default ALL)")
+	flagdef.Bool(cmd, &f.Wait, "wait", false, "print the output of the ranks until the world has ended, and exit with its code")
+	flagdef.Path(cmd, &f.file, "file,f", "", "job file in YAML or JSON, or - for standard input")
+	flagdef.List(cmd, &f.array, "array,a", "", "indexes of tasks that each run the program, such as 1,3,5-9:2, or 0-9999%64 for 64 at once")
+	flagdef.Names(cmd, &f.after, "after", nil, "job or world that must complete first; may be repeated")
+	flagdef.Names(cmd, &f.afterAny, "after-any", nil, "job or world that must end first, with any outcome; may be repeated")
+	flagdef.Bool(cmd, &f.DryRun, "dry-run", false, "check and print what would be submitted, without a cluster")
+	cmd.Flags().Lookup("cwd").Usage = "working directory of the program (default: yours, that of the job file, or the copy of --upload)"
+	cmd.Flags().Lookup("procs").Usage = "total number of procs; unlike in 'muster run', not per machine"
+	base.DescribeDefault(cmd, "procs", "1")
+	_ = cmd.Flags().MarkHidden("open") // it excludes a program, and says so
+}
+
+// Request checks the flags and arguments. The result lacks the upload.
+func (f *Submit) Request(cmd *cobra.Command, command []string) (*musterv1.UpsertWorldRequest, error) {
+	given := cmd.Flags().Changed
+	switch {
+	case cmd.ArgsLenAtDash() != 0 || len(command) == 0:
+		return nil, parse.Usagef("give the program after --, such as: muster submit --procs 2 -- python3 train.py; --name names the world")
+	case given("upload") && f.Upload == "":
+		return nil, parse.Usagef("--upload is empty: give a directory, such as .")
+	case f.world.replace && !given("name"):
+		return nil, parse.Usagef("--replace needs --name: without it, each world gets a new name")
+	case given("name"):
+		if err := base.CheckWorlds(cmd, []string{f.Name}); err != nil {
+			return nil, err
+		}
+	}
+	if !given("procs") && !given("shape") && !given("open") {
+		_ = cmd.Flags().Set("procs", "1") // a valid value
+	}
+	here, err := os.Getwd()
+	if err != nil {
+		return nil, fmt.Errorf("cannot find your working directory: %w; change to one that exists", err)
+	}
+	if !utf8.ValidString(here) {
+		return nil, fmt.Errorf("the name of your working directory %q is not UTF-8: rename it, or change to another one", here)
+	}
+	if f.Upload == "" && !filepath.IsAbs(f.world.program.cwd) {
+		f.world.program.cwd = filepath.Join(here, f.world.program.cwd)
+	}
+	req, err := f.world.Request(cmd, cmp.Or(f.Name, parse.NameOfCommand(command, fsm.MaxPrefixRunes)), command)
+	if err != nil {
+		return nil, err
+	}
+	req.Numbered = f.Name == ""
+	exec := req.Spec.Exec
+	if !slices.ContainsFunc(exec.Variables, func(v *musterv1.Label) bool { return v.Key == submitDirVariable }) {
+		exec.Variables = append(exec.Variables, &musterv1.Label{Key: submitDirVariable, Value: here})
+	}
+	req.Spec.Environment, err = ExportedEnvironment(f.Export, exec)
+	return req, err
+}
+
+// ExportedEnvironment returns the environment that --export selects; nil if it is empty.
+func ExportedEnvironment(export []string, exec *musterv1.Exec) (*musterv1.Environment, error) {
+	variables, err := parse.Export(export, os.Environ())
+	if err != nil {
+		return nil, err
+	}
+	// These are overridden, and must not return when an update removes them.
+	for _, v := range exec.GetVariables() {
+		delete(variables, v.GetKey())
+	}
+	for _, v := range exec.GetSecrets() {
+		delete(variables, v.GetName())
+	}
+	environment, err := client.NewEnvironment(variables)
+	if err != nil {
+		return nil, parse.Usagef("%v; unset such variables, or name the others with --export", err)
+	}
+	return environment, nil
+}
+
+// Check refuses an upload that is no directory, and applies the checks that a server makes before
+// it consults its state.
+func (f *Submit) Check(req *musterv1.UpsertWorldRequest) error {
+	if info, err := os.Stat(f.Upload); f.Upload != "" && (err != nil || !info.IsDir()) {
+		return parse.Usagef("--upload %.200q: there is no such directory; give one that exists", f.Upload)
+	}
+	req = proto.CloneOf(req)
+	req.Meta = &musterv1.RequestMeta{Id: make([]byte, 16)}
+	err := form.Check(req)
+	if refusal := client.RefusalOf(err); refusal != nil {
+		return parse.Usagef("%s: %s", cmp.Or(flagOfField[refusal.GetField()], refusal.GetField()), RefusalText(refusal))
+	}
+	return err
+}
+
+// flagOfField names the flags of the fields that only the checks of the servers refuse.
+var flagOfField = map[string]string{
+	"labels": "--label", "spec.on": "--on", "spec.same": "--same", "spec.notify": "--notify", "spec.shape": "--shape or --procs",
+	"spec.exec.variables": "--env", "spec.exec.secrets": "--secret-env", "spec.exec.working_directory": "--cwd",
+	"spec.exec.devices_per_proc": "--devices", "spec.exec.program": "the program", "spec.exec.args": "the command",
+}
+
+// RefusalText returns the message of a refusal without its field, which users do not know.
+func RefusalText(refusal *musterv1.Refusal) string {
+	return strings.TrimPrefix(refusal.GetMessage(), refusal.GetField()+": ")
+}

@@ -1,0 +1,118 @@
+package specflags
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/lookup"
+	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/parse"
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// noteDevices points to --gpus if ranks with --devices may share a host.
+func noteDevices(cmd *cobra.Command, spec *musterv1.WorldSpec) {
+	several := slices.ContainsFunc(spec.GetShape().GetDims(), func(dim uint32) bool { return dim > 1 }) || spec.GetElastic() != nil
+	if spec.GetExec().GetDevicesPerProc() > 0 && several && spec.GetProcsPerHost() != 1 {
+		fmt.Fprintln(cmd.ErrOrStderr(), "muster: note: with --devices, each rank sees only its own GPUs; "+
+			"programs for torchrun select theirs by LOCAL_RANK, and need --gpus")
+	}
+}
+
+// ownGPUVariables returns the flags with which a program selects its GPUs, such as
+// "--env CUDA_VISIBLE_DEVICES". With --devices it returns none, since warnOverridden covers that.
+func ownGPUVariables(exec *musterv1.Exec) (flags []string) {
+	if exec.GetDevicesPerProc() > 0 {
+		return nil
+	}
+	for _, v := range exec.GetVariables() {
+		if agent.SelectsDevices(v.GetKey()) {
+			flags = append(flags, "--env "+v.GetKey())
+		}
+	}
+	for _, v := range exec.GetSecrets() {
+		if agent.SelectsDevices(v.GetName()) {
+			flags = append(flags, "--secret-env "+v.GetName())
+		}
+	}
+	return flags
+}
+
+// warnOfGPUVariables warns of each variable with which a program would select its GPUs in vain.
+func warnOfGPUVariables(cmd *cobra.Command, exec *musterv1.Exec, why string) {
+	for _, flag := range ownGPUVariables(exec) {
+		parse.Warn(cmd.ErrOrStderr(), flag+" has no effect: "+why)
+	}
+}
+
+// setByRequest is the reason for warnOfGPUVariables if a world has asked for its GPUs.
+const setByRequest = "Muster selects the GPUs that the ranks of this world see"
+
+// hasGPUsFlag reports whether a world has --gpus, which may be 0.
+func hasGPUsFlag(spec *musterv1.WorldSpec) bool {
+	return spec.GetResources() != nil && spec.Resources.Gpus != nil
+}
+
+// WarnOfRun is warnOfGPUVariables for the world of `muster run`.
+func WarnOfRun(cmd *cobra.Command, spec *musterv1.WorldSpec) {
+	if hasGPUsFlag(spec) {
+		warnOfGPUVariables(cmd, spec.Exec, setByRequest)
+	}
+}
+
+// WarnOfNewWorld is warnOfGPUVariables for a world of the pool. Without --gpus, the result depends
+// on a setting. It ignores errors, since the request for the world reports them.
+func WarnOfNewWorld(ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, spec *musterv1.WorldSpec) {
+	switch {
+	case len(ownGPUVariables(spec.GetExec())) == 0:
+	case hasGPUsFlag(spec):
+		warnOfGPUVariables(cmd, spec.Exec, setByRequest)
+	default:
+		status, _ := cluster.Status(ctx, &musterv1.StatusRequest{Local: true})
+		if status.GetState().GetSettings().GetUnrequestedDevices() == fsm.DevicesBySlot {
+			warnOfGPUVariables(cmd, spec.Exec, "on the hosts of the pool, a rank sees only the GPUs that its world holds; give --gpus")
+		}
+	}
+}
+
+// WarnOfUpdate is warnOfGPUVariables for new variables of a world.
+func WarnOfUpdate(ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, req *musterv1.RestartRequest) {
+	if len(ownGPUVariables(req.GetExec())) == 0 {
+		return
+	}
+	_, world, _ := lookup.NewestWorld(ctx, cluster, &musterv1.ViewRequest{Worlds: []string{req.GetWorld()}, OmitProcs: true})
+	if hasGPUsFlag(world.GetSpec()) || world.GetSpec().GetExec().GetDevicesPerProc() > 0 || world.GetGpus() > 0 {
+		warnOfGPUVariables(cmd, req.GetExec(), setByRequest)
+	}
+}
+
+// warnOverridden warns of each variable of a program that its ranks will not get.
+func warnOverridden(cmd *cobra.Command, exec *musterv1.Exec) {
+	check := func(flag, name string) {
+		if agent.Overrides(exec, name) {
+			remedy := cmp.Or(variableRemedies[name], "use another name, or set it in a wrapper script")
+			parse.Warn(cmd.ErrOrStderr(), fmt.Sprintf("%s %s has no effect: Muster sets that variable for each rank; %s", flag, name, remedy))
+		}
+	}
+	for _, v := range exec.GetVariables() {
+		check("--env", v.GetKey())
+	}
+	for _, v := range exec.GetSecrets() {
+		check("--secret-env", v.GetName())
+	}
+}
+
+// variableRemedies name the flags that determine variables of a rank.
+var variableRemedies = map[string]string{
+	"MASTER_ADDR":               "give --advertise to 'muster run' or 'muster host'",
+	"MASTER_PORT":               "give --master-port",
+	"CUDA_VISIBLE_DEVICES":      "omit --devices to choose them yourself",
+	"HIP_VISIBLE_DEVICES":       "omit --devices to choose them yourself",
+	"TORCHELASTIC_MAX_RESTARTS": "give --restart and --max-restarts",
+}

@@ -1,0 +1,163 @@
+package specflags
+
+import (
+	"slices"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"google.golang.org/protobuf/proto"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/parse"
+	"muster/fsm"
+	"muster/fsm/id"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// World has all flags of `muster world create`.
+type World struct {
+	shape, onFailure, address, notify                     string
+	open, replace, preemptible, distinctHosts             bool
+	procs                                                 parse.CountRange
+	procsPerHost                                          uint32
+	priority                                              int32
+	on, needs                                             []string
+	same                                                  string
+	labels                                                []string
+	lease, report, start, eviction, delivery, procTimeout parse.Timeout
+	program                                               Program
+	restart                                               Restart
+	elastic                                               Elastic
+	resources                                             Resources
+}
+
+func (f *World) Register(cmd *cobra.Command) {
+	flagdef.Shape(cmd, &f.shape, "shape", "", "dimensions, such as 2,3; their product is the number of procs")
+	flagdef.CountRange(cmd, &f.procs, "procs",
+		"total number of procs, or MIN:MAX for as many as fit; unlike in 'muster run', not per machine")
+	base.DescribeDefault(cmd, "procs", "none")
+	flagdef.Bool(cmd, &f.open, "open", false, "accept any number of procs")
+	flagdef.Uint32(cmd, &f.procsPerHost, "procs-per-host", 0,
+		"number of ranks in each place; places share a host only if too few hosts have room "+
+			"(default: one place on each host, with few hosts and equal places if possible)")
+	flagdef.Bool(cmd, &f.distinctHosts, "distinct-hosts", false, "never put two places of the world on one host")
+	flagdef.Bool(cmd, &f.preemptible, "preemptible", false,
+		"let the world borrow beyond the amount of its team; it may be stopped for others, and then waits again")
+	flagdef.Labels(cmd, &f.on, "on", nil, "label key=value that a host must have to run the program; may be repeated")
+	flagdef.Choices(cmd, &f.needs, "needs", nil,
+		"feature, such as fencing, that the agent of a host must have to run the program; may be repeated")
+	flagdef.Text(cmd, &f.same, "same", "", "label, such as rack, that must have the same value on all hosts of the world")
+	flagdef.Int32(cmd, &f.priority, "priority", 0,
+		"which waiting world gets hosts first: the one with the greatest number; 'muster queue' shows the order")
+	flagdef.Labels(cmd, &f.labels, "label", nil, "label key=value; may be repeated")
+	flagdef.Choice(cmd, &f.onFailure, "on-failure", "",
+		"action on the other ranks when one fails: stop or keep (default: stop with a program, else keep)")
+	flagdef.Text(cmd, &f.address, "address", "", "address (scheme:rest) of procs that join without their own")
+	flagdef.Text(cmd, &f.notify, "notify", "", NotifyUsage)
+	cmd.Flags().Var(&f.lease, "lease",
+		"silence after which a proc that has joined by itself expires (default: the cluster's setting)")
+	cmd.Flags().Var(&f.report, "report-interval", "interval between heartbeats (default: the cluster's setting)")
+	cmd.Flags().Var(&f.start, "start-timeout",
+		"time limit for the world to become live, from its creation (default: the cluster's setting, from when it has hosts)")
+	f.eviction.AllowNever = true
+	cmd.Flags().Var(&f.eviction, "eviction",
+		"time that the world may be unhealthy before it is stopped, or never (default: the cluster's eviction-timeout)")
+	cmd.Flags().Var(&f.delivery, "delivery-timeout", "time limit for the delivery of an order (default: the cluster's setting)")
+	cmd.Flags().Var(&f.procTimeout, "grace", WorldGraceUsage)
+	flagdef.Bool(cmd, &f.replace, "replace", false, "replace an ended world of the same name with a new generation")
+	f.program.Register(cmd)
+	f.program.RegisterStartup(cmd)
+	f.restart.Register(cmd)
+	f.elastic.Register(cmd)
+	f.resources.Register(cmd, "as the cluster's setting unrequested-devices decides", "that of your team, else no limit")
+}
+
+// Request checks the flags and arguments. The cluster checks its own limits.
+func (f *World) Request(cmd *cobra.Command, world string, command []string) (*musterv1.UpsertWorldRequest, error) {
+	spec := &musterv1.WorldSpec{World: world, ProcsPerHost: f.procsPerHost, Address: f.address, Notify: f.notify}
+	if f.address != "" {
+		if err := id.Address(f.address).Validate(); err != nil {
+			return nil, parse.Usagef("--address: %v", err)
+		}
+	}
+	var err error
+	if spec.On, err = parse.Labels("--on", f.on); err != nil {
+		return nil, err
+	}
+	spec.Same, spec.Priority = f.same, f.priority
+	spec.Needs = slices.Compact(slices.Sorted(slices.Values(f.needs)))
+	if err := fsm.ValidateFeatures(spec.Needs); err != nil {
+		return nil, parse.Usagef("--needs: %v", err)
+	}
+	if spec.Shape, err = f.parsedShape(cmd.Flags()); err != nil {
+		return nil, err
+	}
+	if spec.Exec, err = f.program.Exec(cmd, command); err != nil {
+		return nil, err
+	}
+	if err := f.restart.Apply(spec); err != nil {
+		return nil, err
+	}
+	if err := f.resources.Apply(cmd, spec); err != nil {
+		return nil, err
+	}
+	if cmd.Flags().Changed("time") && spec.TimeLimitNs == 0 {
+		parse.Warn(cmd.ErrOrStderr(), "--time names no limit, so the world gets the default of your team if that has one")
+	}
+	spec.Preemptible, spec.DistinctHosts = f.preemptible, f.distinctHosts
+	switch {
+	case f.open && spec.Exec != nil:
+		return nil, parse.Usagef("--open cannot be used with a program: give --procs or --shape")
+	case f.open && f.procsPerHost != 0:
+		return nil, parse.Usagef("--procs-per-host cannot be used with --open")
+	case cmd.Flags().Changed("procs-per-host") && f.procsPerHost == 0:
+		return nil, parse.Usagef("--procs-per-host must be at least 1")
+	}
+	if err := f.elastic.Apply(spec, "--procs", f.procs, 1); err != nil {
+		return nil, err
+	}
+	if spec.OnFailure, err = parse.OnFailure(f.onFailure); err != nil {
+		return nil, err
+	}
+	timeouts := &musterv1.Timeouts{
+		ReportIntervalNs: f.report.Ns, LeaseNs: f.lease.Ns, StartNs: f.start.Ns, EvictionNs: f.eviction.Ns,
+		DeliveryNs: f.delivery.Ns, ProcTimeoutNs: f.procTimeout.Ns,
+	}
+	if !proto.Equal(timeouts, &musterv1.Timeouts{}) {
+		spec.Timeouts = timeouts
+	}
+	labels, err := parse.Labels("--label", f.labels)
+	if err != nil {
+		return nil, err
+	}
+	return &musterv1.UpsertWorldRequest{Spec: spec, Labels: labels, ReplaceEnded: f.replace}, nil
+}
+
+// parsedShape returns the shape from --shape, --procs or --open.
+func (f *World) parsedShape(flags *pflag.FlagSet) (*musterv1.Shape, error) {
+	shapes := 0
+	for _, flag := range []string{"shape", "procs", "open"} {
+		if flags.Changed(flag) {
+			shapes++
+		}
+	}
+	switch {
+	case shapes != 1:
+		return nil, parse.Usagef("give exactly one of --procs, --shape and --open")
+	case f.open:
+		return &musterv1.Shape{Open: true}, nil
+	case flags.Changed("shape"):
+		return parse.Shape(f.shape)
+	case f.procs.Min == 0:
+		return nil, parse.Usagef("--procs must be at least 1")
+	}
+	return &musterv1.Shape{Dims: []uint32{f.procs.Min}}, nil
+}
+
+// WorldGraceUsage describes --grace of the commands that create worlds.
+const WorldGraceUsage = "time for each proc to exit before it is killed " +
+	"(default: the cluster's setting proc-timeout, initially 30s)"
+
+// NotifyUsage describes --notify of the commands that create worlds.
+const NotifyUsage = "URL that gets the events of the world by HTTP POST"

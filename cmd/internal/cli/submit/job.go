@@ -1,0 +1,95 @@
+package submit
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/inspect"
+	"muster/cmd/internal/cli/jobfile"
+	"muster/cmd/internal/cli/specflags"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// runJob is submit for a job.
+func runJob(c *base.Globals, f *specflags.Submit, cmd *cobra.Command, command []string) error {
+	hasFile := cmd.Flags().Changed("file")
+	if len(command) > 0 && cmd.ArgsLenAtDash() != 0 || len(command) == 0 && !hasFile {
+		return parse.Usagef("give the program after --, such as: muster submit --array 0-9 -- python3 trial.py; --name names the job")
+	}
+	var log strings.Builder
+	plan, err := jobfile.Load(cmd, c.Args, command, &log)
+	if err != nil {
+		return err
+	}
+	fmt.Fprint(cmd.ErrOrStderr(), strings.Join(distinct(slices.Collect(strings.Lines(log.String()))), "")) // roles repeat warnings
+	if f.DryRun {
+		return printJob(c, plan, cmd)
+	}
+	return c.Connect(func(cluster *client.Cluster) error { return submitJob(c, plan, cmd, cluster, f.Wait) })
+}
+
+// distinct returns the texts that are not empty, each once.
+func distinct(texts []string) (kept []string) {
+	seen := map[string]bool{"": true}
+	for _, text := range texts {
+		if !seen[text] {
+			seen[text], kept = true, append(kept, text)
+		}
+	}
+	return kept
+}
+
+func submitJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *client.Cluster, wait bool) (err error) {
+	spec := p.Request.Spec
+	if spec.Environment, err = sendableEnvironment(c, p.Flags, cmd, cluster, spec.Environment); err != nil {
+		return err
+	}
+	created, err := createJob(c, p, cmd, cluster)
+	if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_WORLD_ENDED {
+		return fmt.Errorf("%w (--replace)", err)
+	}
+	if err != nil {
+		return err
+	}
+	return submission[*musterv1.JobView]{
+		noun: "job", name: created.Job, created: created, uploads: p.Uploads, wait: cluster.WaitJob, outcome: jobOutcome,
+		follow: func() error { return inspect.FollowJob(c, cmd, cluster, created.Job, created.Generation) },
+	}.report(c, cmd, wait)
+}
+
+// createJob uploads each directory once, and creates the job.
+func createJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *client.Cluster) (_ *musterv1.SubmitJobResponse, err error) {
+	uploads := map[string]*musterv1.Upload{}
+	for _, dir := range distinct(p.Uploads) {
+		if uploads[dir], err = uploadDirectory(cmd.Context(), cmd, cluster, dir); err != nil {
+			return nil, err
+		}
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), c.Timeout)
+	defer cancel()
+	for i, role := range p.Request.Spec.Roles {
+		role.World.Upload = uploads[p.Uploads[i]]
+		specflags.WarnOfNewWorld(ctx, cmd, cluster, role.World)
+	}
+	return cluster.SubmitJob(ctx, p.Request)
+}
+
+// printJob is --dry-run for a job.
+func printJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command) error {
+	spec := p.Request.Spec
+	if spec.Environment != nil {
+		spec.Environment = &musterv1.Environment{}
+	}
+	for _, role := range spec.Roles {
+		render.HideSecrets(role.World)
+	}
+	return c.Printer(cmd).Message(p.Request, func(t *render.Buffer) { render.JobPlan(t, p.Request, p.Uploads) })
+}

@@ -1,0 +1,127 @@
+package submit
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/inspect"
+	"muster/cmd/internal/cli/specflags"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func New(c *base.Globals) *cobra.Command {
+	f := &specflags.Submit{}
+	cmd := &cobra.Command{
+		Use:   "submit [--procs N] [--upload DIR] [--wait] (-f FILE | -- PROGRAM ARGS…)",
+		Short: "Run a program on the pool, in your directory and with your environment",
+		Long: `Create a world for a program, and print its name. Unlike with 'muster world create', the program starts
+in your directory and gets your environment, as with sbatch. Variables that describe your machine or
+your login stay behind, and so do those of Muster. The others are stored encrypted.
+
+If the hosts do not have your directory, --upload sends a frozen copy, and the program starts there.
+
+With --file, --array, --after or --after-any, create a job: a set of worlds with one name and one fate.
+The keys of a job file are the names of these flags, and flags override the keys at its top.
+'muster job' shows and changes jobs.
+
+With --wait, print the output of the ranks instead, and exit as 'muster run' does: with 0, the code of
+the first rank that failed, 93 if a machine was lost, or 124 at the time limit. Ctrl-C, or the end of a
+--timeout that you have given, leaves the job running.`,
+		Example: `  muster submit --procs 16 --gpus 1 --time 12h --restart all -- python3 train.py
+  muster submit --wait --upload . -- python3 eval.py
+  muster submit --name baseline --export PATH,LR=0.1 -- ./train.sh
+  muster submit --array 0-9999%64 --after prepare --dry-run -- python3 trial.py`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if slices.ContainsFunc([]string{"file", "array", "after", "after-any"}, cmd.Flags().Changed) {
+				return runJob(c, f, cmd, args)
+			}
+			req, err := f.Request(cmd, args)
+			if err != nil {
+				return err
+			}
+			if f.DryRun {
+				return printWorld(c, f, cmd, req)
+			}
+			return c.Connect(func(cluster *client.Cluster) error { return submitWorld(c, f, cmd, cluster, req) })
+		},
+	}
+	f.Register(cmd)
+	return cmd
+}
+
+func submitWorld(
+	c *base.Globals, f *specflags.Submit, cmd *cobra.Command, cluster *client.Cluster, req *musterv1.UpsertWorldRequest,
+) (err error) {
+	if req.Spec.Environment, err = sendableEnvironment(c, f, cmd, cluster, req.Spec.Environment); err != nil {
+		return err
+	}
+	created, err := createWorld(c, f, cmd, cluster, req)
+	if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_WORLD_ENDED {
+		return fmt.Errorf("%w (--replace)", err)
+	}
+	if err != nil {
+		return err
+	}
+	created.World = cmp.Or(created.World, f.Name)
+	return submission[*musterv1.WorldView]{
+		noun: "world", name: created.World, created: created, uploads: []string{f.Upload}, wait: cluster.WaitWorld, outcome: worldOutcome,
+		follow: func() error {
+			return inspect.FollowWorld(c, cmd, cluster, created.World, created.Generation, fsm.MaxSize(req.Spec))
+		},
+	}.report(c, cmd, f.Wait)
+}
+
+// sendableEnvironment returns nil for an open cluster, where variables would travel without TLS.
+func sendableEnvironment(
+	c *base.Globals, f *specflags.Submit, cmd *cobra.Command, cluster *client.Cluster, environment *musterv1.Environment,
+) (*musterv1.Environment, error) {
+	if environment == nil || !c.Access.Insecure && os.Getenv("MUSTER_INSECURE") == "" {
+		return environment, nil
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), c.Timeout)
+	defer cancel()
+	status, err := cluster.Status(ctx, &musterv1.StatusRequest{Local: true})
+	isSecured := func(n *musterv1.NodeStatus) bool { return n.GetSecurity().GetSecured() }
+	switch {
+	case err != nil || slices.ContainsFunc(status.GetNodes(), isSecured):
+		return environment, err
+	case len(f.Export) > 0:
+		return nil, fmt.Errorf("--export: %s", fsm.OpenHasNoEnvironment)
+	}
+	parse.Warn(cmd.ErrOrStderr(), "your environment stays behind: "+fsm.OpenHasNoEnvironment)
+	return nil, nil
+}
+
+// createWorld uploads the directory, and creates the world.
+func createWorld(
+	c *base.Globals, f *specflags.Submit, cmd *cobra.Command, cluster *client.Cluster, req *musterv1.UpsertWorldRequest,
+) (_ *musterv1.UpsertWorldResponse, err error) {
+	if f.Upload != "" {
+		if req.Spec.Upload, err = uploadDirectory(cmd.Context(), cmd, cluster, f.Upload); err != nil {
+			return nil, err
+		}
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), c.Timeout)
+	defer cancel()
+	specflags.WarnOfNewWorld(ctx, cmd, cluster, req.Spec)
+	return cluster.UpsertWorld(ctx, req)
+}
+
+// printWorld is --dry-run for a world.
+func printWorld(c *base.Globals, f *specflags.Submit, cmd *cobra.Command, req *musterv1.UpsertWorldRequest) error {
+	if err := f.Check(req); err != nil {
+		return err
+	}
+	render.HideSecrets(req.Spec)
+	return c.Printer(cmd).Message(req, func(t *render.Buffer) { render.WorldPlan(t, req, f.Upload) })
+}

@@ -1,0 +1,122 @@
+package submit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/render"
+	"muster/cmd/internal/terminal"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/archive"
+	"muster/transport/client"
+)
+
+// uploadDirectory stores a frozen copy of a directory in the cluster, unless that has it already.
+// ctx should have no deadline: --timeout limits each question, and a transfer goes on while it
+// makes progress.
+func uploadDirectory(ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, dir string) (*musterv1.Upload, error) {
+	find := func(hash []byte) (*musterv1.FindArchiveResponse, error) {
+		timeout, _ := time.ParseDuration(cmd.Flag("timeout").Value.String()) // the flag has checked it
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		return cluster.FindArchive(ctx, &musterv1.FindArchiveRequest{Hash: hash})
+	}
+	found, err := find(nil)
+	if err != nil {
+		return nil, err
+	}
+	listing, err := archive.Scan(ctx, dir, found.GetMaxUnpackedBytes())
+	if err != nil {
+		return nil, fmt.Errorf("--upload %s: %w", dir, err)
+	}
+	errs := cmd.ErrOrStderr()
+	packed, a, err := packListing(ctx, listing, errs)
+	if err != nil {
+		return nil, fmt.Errorf("--upload %s: %w", dir, err)
+	}
+	defer packed.Close()
+	for _, note := range listing.Notes {
+		fmt.Fprintf(errs, "muster: --upload %s: %s\n", dir, note)
+	}
+	if found, err = find(a.GetHash()); err != nil {
+		return nil, err
+	}
+	content := render.Plural(uint32(listing.Files), "file") + ", " + archive.SizeText(a.GetUnpackedBytes())
+	if found.GetStored() {
+		fmt.Fprintf(errs, "The cluster has %s already (%s).\n", dir, content)
+		return &musterv1.Upload{Hash: a.GetHash()}, nil
+	}
+	bar := newUploadBar(errs, "Uploading", a.GetBytes())
+	err = cluster.UploadArchive(ctx, a, packed, bar.show)
+	if bar.erase(); err != nil {
+		return nil, err
+	}
+	fmt.Fprintf(errs, "Uploaded %s (%s).\n", dir, content)
+	return &musterv1.Upload{Hash: a.GetHash()}, nil
+}
+
+// packListing writes an archive into a file without a name, which even a kill does not leave
+// behind.
+func packListing(ctx context.Context, listing *archive.Listing, errs io.Writer) (*os.File, *musterv1.Archive, error) {
+	const advice = "name another temporary directory in TMPDIR"
+	file, err := os.CreateTemp("", "muster-upload-")
+	if err != nil {
+		return nil, nil, fmt.Errorf("%w; %s", err, advice)
+	}
+	_ = os.Remove(file.Name())
+	bar := newUploadBar(errs, "Packing", listing.Bytes)
+	defer bar.erase()
+	a, err := listing.Pack(ctx, file, bar.show)
+	if failed, ok := errors.AsType[*fs.PathError](err); ok && failed.Path == file.Name() {
+		err = fmt.Errorf("%w; %s", err, advice)
+	}
+	if err != nil {
+		_ = file.Close()
+		return nil, nil, err
+	}
+	return file, a, nil
+}
+
+// lineInterval is the time between two lines of progress where no bar can be drawn.
+const lineInterval = 10 * time.Second
+
+// uploadBar shows how far a step has come. A quick step shows nothing.
+type uploadBar struct {
+	out        io.Writer
+	isTerminal bool
+	step       string
+	total      uint64
+	last       time.Time
+	drawn      bool
+}
+
+func newUploadBar(out io.Writer, step string, total uint64) *uploadBar {
+	return &uploadBar{out: out, isTerminal: terminal.IsTerminal(out), step: step, total: max(total, 1), last: time.Now()}
+}
+
+func (b *uploadBar) show(done int64) {
+	if since := time.Since(b.last); since < base.BarInterval || !b.isTerminal && since < lineInterval {
+		return
+	}
+	b.last, b.drawn = time.Now(), b.isTerminal
+	amount := archive.SizeText(uint64(done)) + " of " + archive.SizeText(b.total)
+	if !b.isTerminal {
+		fmt.Fprintf(b.out, "%s: %s\n", b.step, amount)
+		return
+	}
+	fmt.Fprintf(b.out, "\r%s %s %s\x1b[K", b.step, base.Bar(uint64(done), b.total), amount)
+}
+
+func (b *uploadBar) erase() {
+	if b.drawn {
+		fmt.Fprint(b.out, "\r\x1b[K")
+	}
+}

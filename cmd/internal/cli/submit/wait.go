@@ -1,0 +1,118 @@
+package submit
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/daemon"
+	"muster/cmd/internal/launch"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// A submission is a world or a job that the cluster has accepted. V is its view.
+type submission[V proto.Message] struct {
+	noun, name string
+	created    interface {
+		proto.Message
+		GetChanged() bool
+		GetGeneration() uint64
+		GetNote() string
+	}
+	uploads []string
+	// follow prints the output until the end.
+	follow  func() error
+	wait    func(ctx context.Context, name string, generation uint64, until client.Until) (V, error)
+	outcome func(V) error
+}
+
+// report prints the name for scripts, and notes for a person. With wait, it goes on to attend.
+func (s submission[V]) report(c *base.Globals, cmd *cobra.Command, wait bool) error {
+	log := cmd.ErrOrStderr()
+	switch {
+	case !s.created.GetChanged():
+		fmt.Fprintln(log, "muster:", s.noun, s.name, "exists already, so nothing new is started")
+	case wait:
+		fmt.Fprintln(log, "muster:", s.noun, s.name, "is created")
+	}
+	if note := s.created.GetNote(); note != "" {
+		fmt.Fprintln(log, "muster:", s.noun, s.name, render.OneLine(note))
+	}
+	for _, dir := range distinct(s.uploads) {
+		fmt.Fprintf(log, "muster: files that the program writes into its copy of %s stay on its host; write results to a shared file system\n",
+			render.OneLine(dir))
+	}
+	err := c.Printer(cmd).Message(s.created, func(t *render.Buffer) {
+		if !wait { // the standard output belongs to the programs
+			t.Line("%s", s.name)
+		}
+	})
+	if err != nil || !wait {
+		return err
+	}
+	return s.attend(c, cmd)
+}
+
+// attend prints the output until the submission has ended, and returns how it did.
+func (s submission[V]) attend(c *base.Globals, cmd *cobra.Command) error {
+	ctx, cancel := c.IfTimeoutGiven(cmd.Context(), cmd)
+	defer cancel()
+	cmd.SetContext(ctx)
+	var view V
+	err := s.follow()
+	if err == nil {
+		view, err = s.wait(ctx, s.name, s.created.GetGeneration(), client.UntilEnded)
+	}
+	goesOn := fmt.Sprintf("%s %s goes on: follow it with 'muster logs %[2]s -f', or stop it with 'muster %[1]s stop %[2]s'", s.noun, s.name)
+	switch signal := daemon.SignalOf(ctx); {
+	case err == nil:
+	case signal != 0:
+		return base.WithCode(daemon.SignalExit+int(signal), fmt.Errorf("no longer waiting; %s", goesOn))
+	case ctx.Err() != nil:
+		return base.TimeoutError("--timeout has passed; " + goesOn)
+	default:
+		return fmt.Errorf("wait for %s %s: %w", s.noun, s.name, err)
+	}
+	if err := c.Printer(cmd).Message(view, func(*render.Buffer) {}); err != nil {
+		return err
+	}
+	return s.outcome(view)
+}
+
+// jobOutcome returns nil for a completed job, else an error with the exit code of its first cause.
+func jobOutcome(job *musterv1.JobView) error {
+	c := job.GetCondition()
+	like := &musterv1.WorldView{Condition: &musterv1.Condition{Status: c.GetStatus(), Reason: render.OneLine(c.GetReason())}}
+	if c.GetStatus() == musterv1.Status_STATUS_FAILED { // otherwise the job has survived that cause
+		like.FirstCause = job.GetFirstCause()
+	}
+	if err := launch.Outcome(like); err != nil {
+		return base.WithJobCode(fmt.Errorf("job %s: %w", job.GetJob(), err))
+	}
+	return nil
+}
+
+// worldOutcome is jobOutcome for a world.
+func worldOutcome(world *musterv1.WorldView) error {
+	if err := launch.Outcome(world); err != nil {
+		return base.WithJobCode(&worldError{world.GetWorld(), err})
+	}
+	return nil
+}
+
+// worldError is how a world has ended. Its reason may quote a program.
+type worldError struct {
+	world string
+	err   error
+}
+
+func (e *worldError) Error() string {
+	return fmt.Sprintf("world %s: %s", e.world, render.OneLine(e.err.Error()))
+}
+
+func (e *worldError) Unwrap() error { return e.err }
