@@ -18,16 +18,17 @@ from ._stop import Stop, on_stop, stopping
 
 if TYPE_CHECKING:
     from . import api
+    from ._address import address
     from ._client import Client
     from ._job import Job
-    from ._job_set import JobSet, address
+    from ._job_set import JobSet
     from ._logs import LogLine
     from ._member import Member, join
     from ._settings import WorldSettings
 else:
     _MODULES = {
         "Client": "._client", "Job": "._job", "LogLine": "._logs", "Member": "._member", "join": "._member", "WorldSettings": "._settings",
-        "JobSet": "._job_set", "address": "._job_set",
+        "JobSet": "._job_set", "address": "._address",
     }
 
     def __getattr__(name):

@@ -7,17 +7,15 @@ import re
 import sys
 import time
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, TextIO
+from typing import TextIO
 
 from . import api
+from ._caller import Caller
 from ._errors import NotFound, Timeout
 from ._input import text
 from ._logs import LogLine, Reader, read_patiently
 from ._resources import Span, duration_ns
 from ._transport import pauses
-
-if TYPE_CHECKING:
-    from ._client import Client
 
 ENDED = {api.STATUS_COMPLETED, api.STATUS_FAILED, api.STATUS_STOPPED}
 _EXIT_OF_FAULT = {api.Cause.FAULT_HOST: 93, api.Cause.FAULT_TIME_LIMIT: 124}
@@ -36,7 +34,7 @@ class Job:
     if the world existed already.
     """
 
-    def __init__(self, client: Client, name: str, created: api.UpsertWorldResponse) -> None:
+    def __init__(self, client: Caller, name: str, created: api.UpsertWorldResponse) -> None:
         self.name, self.generation, self.note, self.changed = name, created.generation, created.note, created.changed
         self._client = client
         self._ended: api.WorldView | None = None  # the cluster drops it after a time

@@ -5,26 +5,34 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, TypeVar
+from typing import Protocol, TypeVar
 
 from . import api
+from ._caller import Caller
 from ._errors import NotFound, Timeout
 from ._job import ENDED, MAX_FOLLOWED, max_size
 from ._logs import LogLine, Reader, read_patiently, warn
 from ._transport import pauses
-
-if TYPE_CHECKING:
-    from ._job_set import JobSet
 
 _R = TypeVar("_R")
 # A search for new worlds begins with a small page, since it mostly finds none.
 _FIRST_PAGE, _LATER_PAGE = 8, 1000
 
 
+class _Source(Protocol):
+    """The part of a JobSet that its reader uses."""
+
+    name: str
+    generation: int
+    _client: Caller
+
+    def _view(self, read: Callable[[api.JobsRequest], api.JobsResponse]) -> api.JobView: ...
+
+
 class JobReader:
     """One pass over the output of a job."""
 
-    def __init__(self, job: JobSet, follow: bool, on_note: Callable[[str], object] | None, deadline: float = math.inf) -> None:
+    def __init__(self, job: _Source, follow: bool, on_note: Callable[[str], object] | None, deadline: float = math.inf) -> None:
         self._job, self._client, self._follow, self._deadline = job, job._client, follow, deadline
         self._on_note = on_note or warn
         self._newest = 0  # the greatest generation among the worlds so far

@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-import os
 import time
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, TextIO
+from typing import TextIO
 
 from . import api
-from ._errors import ConfigError, NotFound, Timeout
+from ._caller import Caller
+from ._errors import NotFound, Timeout
 from ._input import text
 from ._job import ENDED, deadline_of, exit_code, max_size, report, write
 from ._job_logs import JobReader
 from ._logs import LogLine, read_patiently
 from ._resources import Span, duration_ns
 from ._transport import pauses
-
-if TYPE_CHECKING:
-    from ._client import Client
 
 
 class JobSet:
@@ -27,7 +24,7 @@ class JobSet:
     generation, and never a later job of the same name.
     """
 
-    def __init__(self, client: Client, created: api.SubmitJobResponse) -> None:
+    def __init__(self, client: Caller, created: api.SubmitJobResponse) -> None:
         self.name, self.generation, self.note, self.changed = created.job, created.generation, created.note, created.changed
         self._client = client
 
@@ -98,7 +95,7 @@ class JobSet:
 
     def address(self, role: str, replica: int = 0, *, port: bool = False, timeout: Span | None = None) -> str:
         """Wait until a replica runs, and return the address of its rank 0, as muster.address does inside the job."""
-        return _address(self._client, self.name, role, replica, port, timeout)
+        return role_address(self._client, self.name, role, replica, port, timeout)
 
     def _change(self, request: api.ChangeJobRequest) -> api.ChangeJobResponse:
         request.job, request.generation = self.name, self.generation
@@ -129,21 +126,7 @@ def _exit_code(job: api.JobView) -> int | None:
     return exit_code(api.WorldView(condition=job.condition, first_cause=job.first_cause if has_failed else None))
 
 
-def address(role: str, replica: int = 0, *, port: bool = False, timeout: Span | None = None) -> str:
-    """Wait until a replica of this program's job runs, and return the address of its rank 0.
-
-    With port, return ADDRESS:PORT, with the MASTER_PORT of the replica. A restart may move the replica, so ask
-    again when a connection breaks. Raise Refused if it will never run again, or Timeout.
-    """
-    from ._client import Client  # which imports this module
-
-    if not (job := os.environ.get("MUSTER_JOB")):
-        raise ConfigError("cannot find the address: this program is not part of a job; use Client.job(name).address(role)")
-    with Client() as client:
-        return _address(client, job, role, replica, port, timeout)
-
-
-def _address(client: Client, job: str, role: str, replica: int, port: bool, timeout: Span | None) -> str:
+def role_address(client: Caller, job: str, role: str, replica: int, port: bool, timeout: Span | None) -> str:
     request = api.RoleAddressRequest(job=job, role=text("role", role), replica=replica)
     deadline, pause = deadline_of(timeout), pauses(0.05, 0.5)
     while not (answer := read_patiently(client._transport, request, client.timeout, deadline)).address:

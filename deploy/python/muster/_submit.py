@@ -8,18 +8,15 @@ import re
 import sys
 import warnings
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING
 
 from . import api
+from ._caller import Caller
 from ._environment import exported
 from ._errors import ConfigError, Refused
 from ._input import StrPath, text
 from ._job import Job, report
+from ._job_set import JobSet
 from ._settings import WorldSettings, to_words, upsert_request
-
-if TYPE_CHECKING:
-    from ._client import Client
-    from ._job_set import JobSet
 
 _SUBMIT_DIR = "MUSTER_SUBMIT_DIR"
 # The length of a name to which the cluster can append a number.
@@ -81,7 +78,7 @@ def name_of(command: Sequence[str]) -> str:
     return re.sub(r"^[\d-]+", "", "-".join(parts))[:MAX_PREFIX] or "job"
 
 
-def keep_environment_private(client: Client, spec: api.WorldSpec | api.JobSpec, is_requested: bool) -> None:
+def keep_environment_private(client: Caller, spec: api.WorldSpec | api.JobSpec, is_requested: bool) -> None:
     """Send no variables to an open cluster, where they would travel without TLS."""
     if not spec.HasField("environment") or not client._transport.identity._insecure:
         return
