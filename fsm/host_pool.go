@@ -20,7 +20,7 @@ type pool struct {
 	hosts   map[uint32]*host
 	byName  map[string]*host
 	byKey   map[string]*host
-	cohorts map[profile]*cohort
+	classes map[profile]*hostClass
 	// Hosts that are reserved for some worlds, by number.
 	reserved map[uint32]*host
 
@@ -43,7 +43,7 @@ func newPool() pool {
 	members.rec = &musterv1.WorldRecord{Condition: &musterv1.Condition{}}
 	return pool{
 		members: members, hosts: map[uint32]*host{}, byName: map[string]*host{}, byKey: map[string]*host{},
-		cohorts: map[profile]*cohort{}, reserved: map[uint32]*host{},
+		classes: map[profile]*hostClass{}, reserved: map[uint32]*host{},
 		open:    btree.NewBTreeGOptions(compareOpen, options),
 		waiting: btree.NewBTreeGOptions(compareWaiting, options),
 	}
@@ -67,9 +67,9 @@ type host struct {
 	places []*musterv1.PlaceRecord // that it has, in order of (world, place)
 	used   Room                    // by those places
 
-	closed     obstacle // why it takes no place of any world
-	free, size Room     // what it offers now, and would if it were idle
-	cohort     *cohort  // nil while it is withdrawn
+	closed     obstacle   // why it takes no place of any world
+	free, size Room       // what it offers now, and would if it were idle
+	class      *hostClass // nil while it is withdrawn
 }
 
 // isDraining returns false if h is nil.

@@ -13,7 +13,7 @@ func (s *State) checkHosts() error {
 	if n := s.pool.members.members.len(); n != len(s.pool.hosts) || n != len(s.pool.byName) || n != len(s.pool.byKey) {
 		return fmt.Errorf("there are %d hosts, but %d records, %d names and %d keys", n, len(s.pool.hosts), len(s.pool.byName), len(s.pool.byKey))
 	}
-	places, cohorts := 0, map[*cohort]int{}
+	places, classes := 0, map[*hostClass]int{}
 	for number, h := range sorted(s.pool.hosts) {
 		slot, member := s.lookup(h.seat())
 		if member == nil || slot != h.slot || h.rec.Number != number || s.pool.byName[member.machine()] != h || s.pool.byKey[member.key()] != h {
@@ -25,15 +25,16 @@ func (s *State) checkHosts() error {
 		if err := s.checkRoom(h); err != nil {
 			return fmt.Errorf("host %d: %w", number, err)
 		}
-		if h.closed != s.whyClosed(h) || h.cohort == nil || h.cohort != s.pool.cohorts[h.profile()] || h.isReserved() != (s.pool.reserved[number] == h) {
+		if h.closed != s.whyClosed(h) || h.class == nil || h.class != s.pool.classes[h.profile()] ||
+			h.isReserved() != (s.pool.reserved[number] == h) {
 			return fmt.Errorf("host %d is not indexed by what it offers", number)
 		}
 		places += len(h.places)
-		cohorts[h.cohort]++
+		classes[h.class]++
 	}
-	for _, c := range unsorted(nil, s.pool.cohorts) {
-		if c.hosts != cohorts[c] {
-			return errors.New("a cohort has another number of hosts than it counts")
+	for _, c := range unsorted(nil, s.pool.classes) {
+		if c.hosts != classes[c] {
+			return errors.New("a host class has another number of hosts than it counts")
 		}
 	}
 	held := map[string]Holding{}

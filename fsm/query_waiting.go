@@ -56,7 +56,7 @@ func (s *State) takeCensus(w *world, asks *demand, perHost, perOwn int) census {
 	}
 	for _, h := range w.reserved.Values() {
 		if count(h, 1, true); usesPool {
-			count(h, -1, false) // its cohort has counted it for other worlds
+			count(h, -1, false) // its host class has counted it for other worlds
 		}
 	}
 	for _, h := range s.hostsWithoutUser(w) {

@@ -12,7 +12,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A team has an amount of GPUs or slots. Its preemptible worlds may borrow beyond that, up to a
+// A team has a quota of GPUs or slots. Its preemptible worlds may borrow beyond that, up to a
 // maximum. Both are checked only when a world gets hosts, so a lower limit stops nothing that runs.
 
 const (
@@ -37,10 +37,10 @@ func (h Holding) With(w *musterv1.WorldRecord, more Room) Holding {
 
 // Limit is one of the limits of a team. The zero value is none.
 type Limit struct {
-	Unit     string // "GPU" or "slot"
-	Most     int64
-	Held     int64 // by the worlds to which it applies
-	IsAmount bool  // preemptible worlds may exceed it
+	Unit    string // "GPU" or "slot"
+	Most    int64
+	Held    int64 // by the worlds to which it applies
+	IsQuota bool  // preemptible worlds may exceed it
 }
 
 // Exceeds returns the limit that keeps one of the team's worlds from getting more room. limits may
@@ -49,11 +49,11 @@ func (h Holding) Exceeds(limits *musterv1.TeamLimits, w *musterv1.WorldRecord, m
 	if limits == nil || OnlyReserved(w.Spec) {
 		return Limit{}
 	}
-	check := func(most *uint32, held, more int64, unit string, isAmount bool) Limit {
-		if most == nil || more == 0 || held+more <= int64(*most) || isAmount && w.Spec.GetPreemptible() {
+	check := func(most *uint32, held, more int64, unit string, isQuota bool) Limit {
+		if most == nil || more == 0 || held+more <= int64(*most) || isQuota && w.Spec.GetPreemptible() {
 			return Limit{}
 		}
-		return Limit{Unit: unit, Most: int64(*most), Held: held, IsAmount: isAmount}
+		return Limit{Unit: unit, Most: int64(*most), Held: held, IsQuota: isQuota}
 	}
 	return cmp.Or(
 		check(limits.MaxGpus, h.All.GPUs, more.GPUs, "GPU", false), check(limits.MaxSlots, h.All.Slots, more.Slots, "slot", false),
@@ -92,7 +92,7 @@ func (s *State) checkTeamLimits(team string, spec *musterv1.WorldSpec) *musterv1
 		if l.Unit == "GPU" {
 			n = need.GPUs
 		}
-		if l.IsAmount {
+		if l.IsQuota {
 			remedy = "add --preemptible to borrow, or ask for fewer"
 		}
 		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "spec.shape", "world %s could never start: it needs %s, and team %s may hold %d; %s",
@@ -164,7 +164,7 @@ func checkTeamRecord(rec *musterv1.TeamRecord) error {
 	}
 	l := rec.Limits
 	isTime := func(ns int64) bool { return ns == 0 || ns >= second && ns <= year }
-	isBelow := func(most, amount *uint32) bool { return most != nil && amount != nil && *most < *amount }
+	isBelow := func(most, quota *uint32) bool { return most != nil && quota != nil && *most < *quota }
 	switch {
 	case l == nil || !fits(rec, MaxName):
 		return errBounds

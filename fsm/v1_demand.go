@@ -13,8 +13,8 @@ type countedDemand struct {
 	*demand
 
 	worlds int // that wait with it
-	// Places that hosts could take now, and could if all of them were idle, by the value of the label
-	// `same`. Reserved hosts do not count.
+	// Places that hosts could take now, and could if all of them were idle, by the value of the
+	// label `same`. Reserved hosts do not count.
 	free, size tally
 }
 
@@ -31,7 +31,7 @@ func (d *countedDemand) count(h *host, by int) {
 	}
 }
 
-// countDemandFor makes sure that w has counts. New counts take a visit of every cohort.
+// countDemandFor makes sure that w has counts. New counts take a visit of every host class.
 func (s *State) countDemandFor(w *world) {
 	if w.demand != nil || s.follows(LeaderSchedules) {
 		return

@@ -11,8 +11,9 @@ import (
 // Under rules of version 1 the state decides by itself which waiting world gets which hosts. The
 // files v1_*.go stay for old logs, and for clusters in an upgrade. Their results must not change.
 
-// maxSearched bounds the cohorts that one pass over the waiting worlds visits in vain. That happens
-// while hosts are kept for another world, and for worlds that no procs per host would let run.
+// maxSearched bounds the host classes that one pass over the waiting worlds visits in vain. That
+// happens while hosts are kept for another world, and for worlds that no procs per host would let
+// run.
 const maxSearched = 2_000
 
 // fillPlaces gives hosts to the waiting worlds that fit now, in their order. A world with a program
@@ -77,7 +78,7 @@ func (s *State) placeFrom(generation uint64) (rest uint64) {
 			if hosts := s.choose(w); len(hosts) > 0 {
 				s.fill(w, hosts)
 			} else if !isNew {
-				searched += len(s.pool.cohorts)
+				searched += len(s.pool.classes)
 				missed[w.demand] = len(w.vacant)
 			}
 		}
@@ -360,7 +361,7 @@ func (s *State) chooseProcsPerHost(spec *musterv1.WorldSpec, team string) uint32
 }
 
 // chooseAgain chooses the procs per host of w anew, if that was left open and the hosts that are
-// there cannot run it. It returns how many cohorts it has visited.
+// there cannot run it. It returns how many host classes it has visited.
 func (s *State) chooseAgain(w *world) (visited int) {
 	if !w.rec.ProcsPerHostChosen || w.places.Len() > 0 || w.supervised > 0 || !s.neverFits(w) {
 		return 0
@@ -370,5 +371,5 @@ func (s *State) chooseAgain(w *world) (visited int) {
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Spec.ProcsPerHost = n })
 		s.wait(w)
 	}
-	return len(s.pool.cohorts)
+	return len(s.pool.classes)
 }

@@ -73,9 +73,9 @@ func (p *pass) claimed(w *world) *layout {
 	if w.gang != nil {
 		return p.claimedByGang(w.gang)
 	}
-	m, l := w.Record.Claim, &layout{wish: w.vacantWish()}
+	m, l := w.Record.Claim, &layout{request: w.vacantRequest()}
 	if m.Anew {
-		l.wish = wish{anew: true, firstRanks: m.FirstRanks}
+		l.request = request{anew: true, firstRanks: m.FirstRanks}
 		for i, first := range m.FirstRanks {
 			end := fsm.Size(w.Record.Spec)
 			if i+1 < len(m.FirstRanks) {
@@ -93,7 +93,7 @@ func (p *pass) claimed(w *world) *layout {
 		if n == nil {
 			return nil
 		}
-		c, suits := p.candidate(w, n)
+		c, suits := p.feasible(w, n)
 		isOther := (i > 0 || len(w.Places) > 0) && c.value != value
 		if !suits || isOther || n.reserved && !slices.Contains(w.Reserved, number) {
 			return nil

@@ -57,12 +57,12 @@ func (p *pass) breakDeadlock(w *world, v *verdict, position int) bool {
 	}
 	defer others.set(0)
 	if others.fewest(func() bool { return p.fits(q) }) && others.gone > 0 {
-		if l := p.fit(q, w.wish()); l != nil {
+		if l := p.fit(q, w.request()); l != nil {
 			return p.giveWay(others.worlds[:others.gone], l.byNode(w))
 		}
 	}
 	others.set(0)
-	if q.room = unreserved(freeView, never); isStuck && p.fit(q, w.wholeWish()) != nil {
+	if q.room = unreserved(freeView, never); isStuck && p.fit(q, w.wholeRequest()) != nil {
 		p.postpone(w, musterv1.Postpone_HOSTS_GIVE_WAY)
 		return true
 	}

@@ -18,7 +18,8 @@
 //  1. It starts, if its team's limits (team.go) and the hosts (fit.go) have room that is not
 //     reserved.
 //  2. It keeps its hosts during a pause, and else releases them if it runs nothing.
-//  3. It preempts others (prey.go, preempt.go), or lets waiting worlds give way (deadlock.go).
+//  3. It preempts others (candidates.go, preempt.go), or lets waiting worlds give way
+//     (deadlock.go).
 //  4. It gets a reservation, unless an earlier world has one on the same hosts (reserve.go).
 //
 // An elastic world starts with as many places as fit (elastic.go). Room that is left at the end of
@@ -33,16 +34,16 @@
 //
 // # Words
 //
-// A wish is the places that a world wants. An offer is the room of one host for them, and a layout
-// gives each place a host (layout.go). A domain is the hosts that share the labels of the setting
-// topology down to some level (topology.go). A view is the room of each host under an assumption,
-// such as that some worlds have ended.
+// A request is the places that a world wants. An offer is the room of one host for them, and a
+// layout gives each place a host (layout.go). A domain is the hosts that share the labels of the
+// setting topology down to some level (topology.go). A view is the room of each host under an
+// assumption, such as that some worlds have ended.
 //
 // A reservation is room that later worlds may only use if they end in time. It lasts for one pass.
 // A claim is room that no other world may use, and is part of the state.
 //
-// Prey is the running worlds that may be preempted. A hunter is a waiting world that seeks victims,
-// and its ground is the part of the prey that it may take.
+// Candidates are the running worlds that may be preempted. A preemptor is a waiting world that
+// seeks victims among them. A candidate is eligible if that preemptor may take it.
 //
 // # Cost
 //

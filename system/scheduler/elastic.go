@@ -62,7 +62,7 @@ func (p *pass) enlarge(parts []part) []part {
 			return t.refuses(w, w.wholeLayout(nodes).total(w), fsm.Room{}, endNs) == nil
 		})
 		if len(more) > 0 {
-			p.place(w, &layout{wish: w.equalWish(len(have), len(more)), nodes: more})
+			p.place(w, &layout{request: w.equalRequest(len(have), len(more)), nodes: more})
 			parts[i].layout, left = w.wholeLayout(slices.Concat(have, more)), left-len(more)
 		}
 	}
@@ -78,7 +78,7 @@ func (w *world) mostPlaces() int {
 
 // wholeLayout is for an elastic world with one place on each of some hosts.
 func (w *world) wholeLayout(nodes []*node) *layout {
-	l := &layout{wish: w.equalWish(0, len(nodes)), nodes: nodes}
+	l := &layout{request: w.equalRequest(0, len(nodes)), nodes: nodes}
 	l.anew = true
 	return l
 }
@@ -105,7 +105,7 @@ func (p *pass) admits(w *world, n *node, value int) bool {
 	if n == nil {
 		return false
 	}
-	c, suits := p.candidate(w, n)
+	c, suits := p.feasible(w, n)
 	if n.reserved {
 		suits = suits && slices.Contains(w.Reserved, n.Record.Number)
 	} else {
@@ -135,7 +135,7 @@ func (p *pass) largest(w *world, v *verdict, kept []*node, most int, endNs int64
 // at most some.
 func (p *pass) further(q search, first, most int, allows func([]*node) bool) (nodes []*node) {
 	greatest(min(most, p.countRanks(q)/int(q.w.Record.Spec.ProcsPerHost)), func(n int) bool {
-		l := p.fit(q, q.w.equalWish(first, n))
+		l := p.fit(q, q.w.equalRequest(first, n))
 		if l == nil || !allows(l.nodes) {
 			return false
 		}
@@ -154,10 +154,10 @@ func greatest(most int, ok func(int) bool) int {
 	return sort.Search(most-1, func(i int) bool { return !ok(i + 1) })
 }
 
-// equalWish is for some places of an elastic world, from a first one on.
-func (w *world) equalWish(first, places int) wish {
+// equalRequest is for some places of an elastic world, from a first one on.
+func (w *world) equalRequest(first, places int) request {
 	each := int(w.Record.Spec.ProcsPerHost)
-	want := wish{ranks: places * each, sizes: slices.Repeat([]int{each}, places)}
+	want := request{ranks: places * each, sizes: slices.Repeat([]int{each}, places)}
 	for i := range places {
 		want.firstRanks = append(want.firstRanks, uint32((first+i)*each))
 	}

@@ -37,7 +37,7 @@ func TestElastic_StartsWithAsMuchAsFits(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newPool(t).hosts(4, 4, "a,rack=1").hosts(7, 7, "b,rack=2").hosts(8, 8, "c,rack=2").hosts(3, 3, "d,rack=2")
-			p.SetTeam("red", amount(11))
+			p.SetTeam("red", quota(11))
 			p.elastic("w", 4, c.most, c.options...)
 			p.has("w", c.want)
 			p.Run(time.Hour)
@@ -97,7 +97,7 @@ func TestElastic_LeavesRoomToWaitingWorlds(t *testing.T) {
 	p.Stop("service")
 	p.has("large", "a:4 c:4")
 
-	p.SetTeam("blue", amount(4))
+	p.SetTeam("blue", quota(4))
 	p.Stop("large")
 	p.create("first", 4, gpus(1), team("blue"))
 	p.create("second", 4, gpus(1), team("blue"))

@@ -17,7 +17,7 @@ const (
 // search is the question whether and where a world fits.
 type search struct {
 	w     *world
-	hosts []candidate // of the pool; those that are reserved for w count anyway
+	hosts []feasibleHost // of the pool; those that are reserved for w count anyway
 	room  view
 	// slack orders hosts that are otherwise alike; nil prefers the fullest.
 	slack func(*world, *node) int64
@@ -31,7 +31,7 @@ func (p *pass) fits(q search) bool {
 		return d.fits && d.places() <= maxGangPlaces
 	}
 	if !w.isPlain() {
-		return p.fit(q, w.wish()) != nil
+		return p.fit(q, w.request()) != nil
 	}
 	size, perHost := max(int(w.givenPerHost()), 1), math.MaxInt
 	if w.givenPerHost() > 0 && w.Record.Spec.DistinctHosts {
@@ -42,15 +42,15 @@ func (p *pass) fits(q search) bool {
 	for _, c := range q.hosts {
 		if ranks := q.room(c.node).Fit(w.eachOn(c.node)); ranks >= size {
 			if places[c.value] += min(ranks/size, perHost); places[c.value] >= need {
-				return w.ranks%size == 0 || p.fit(q, w.wish()) != nil // a smaller place needs room as well
+				return w.ranks%size == 0 || p.fit(q, w.request()) != nil // a smaller place needs room as well
 			}
 		}
 	}
 	return false
 }
 
-// fit returns the best layout for a wish; nil if there is none.
-func (p *pass) fit(q search, want wish) *layout {
+// fit returns the best layout for a request; nil if there is none.
+func (p *pass) fit(q search, want request) *layout {
 	if q.w.gang != nil {
 		return p.fitGang(q)
 	}
@@ -75,7 +75,7 @@ func (p *pass) fit(q search, want wish) *layout {
 }
 
 // cheapest returns the best seats among the cheapest offers that suffice.
-func (p *pass) cheapest(w *world, offers []*offer, want wish) []seat {
+func (p *pass) cheapest(w *world, offers []*offer, want request) []seat {
 	var costs []int
 	for _, o := range offers {
 		if !slices.Contains(costs, o.cost) {
@@ -104,7 +104,7 @@ func (p *pass) cheapest(w *world, offers []*offer, want wish) []seat {
 
 // offers returns those of the hosts with room for a rank, by the value of the label `same`. They
 // are valid until the next call.
-func (p *pass) offers(q search, want wish) []*offer {
+func (p *pass) offers(q search, want request) []*offer {
 	w := q.w
 	past := p.pastOf(w)
 	hosts := q.hosts
@@ -127,7 +127,7 @@ func (p *pass) offers(q search, want wish) []*offer {
 		if ranks == 0 || slices.Contains(w.lacking, c.Name) || fsm.LacksUser(w.Record, c.Record.Number) {
 			continue
 		}
-		o := offer{candidate: c, room: ranks, places: own.count}
+		o := offer{feasibleHost: c, room: ranks, places: own.count}
 		switch {
 		case c.reserved:
 			o.near = p.levels + 2

@@ -182,7 +182,7 @@ func (p *pass) choiceOfGang(w *world) *choice {
 	}
 	for i, n := range p.inOrder {
 		if suits[i] {
-			c.all = append(c.all, candidate{node: n})
+			c.all = append(c.all, feasibleHost{node: n})
 		}
 	}
 	p.choices[key] = c.complete()

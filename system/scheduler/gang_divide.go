@@ -29,18 +29,18 @@ type division struct {
 	steps  int
 }
 
-// request is what the members of a group ask for.
-type request struct {
+// groupRequest is what the members of a group ask for.
+type groupRequest struct {
 	// Each has so many places of one size, and a smaller one if rest is not 0.
 	places, size, rest int
 	// sets has their hosts, for each value of the label `same`.
-	sets    [][]candidate
+	sets    [][]feasibleHost
 	members group
 }
 
 // share is the room of one member.
 type share struct {
-	*request
+	*groupRequest
 	w        *world
 	set      int
 	portions []portion
@@ -48,7 +48,7 @@ type share struct {
 
 // portion is the ranks of a member on the host at an index of its set.
 type portion struct {
-	candidate
+	feasibleHost
 	at, ranks int
 }
 
@@ -69,7 +69,7 @@ func (p *pass) divide(q search, groups []group) *division {
 		return &division{isImpossible: true}
 	}
 	d := &division{room: q.room, taken: make([]fsm.Room, len(p.nodes))}
-	requests, isOffered := make([]*request, len(groups)), p.marks(q.hosts)
+	requests, isOffered := make([]*groupRequest, len(groups)), p.marks(q.hosts)
 	for i, members := range groups {
 		requests[i] = p.requestOf(members, p.searchFor(members[0], q, isOffered))
 		if d.isImpossible = !d.hasRoomFor(requests[i]); d.isImpossible {
@@ -80,7 +80,7 @@ func (p *pass) divide(q search, groups []group) *division {
 		d.shares, d.failed, d.steps = d.shares[:0], -1, 0
 		for _, c := range requests {
 			for _, m := range c.members {
-				d.shares = append(d.shares, share{request: c, w: m})
+				d.shares = append(d.shares, share{groupRequest: c, w: m})
 			}
 		}
 		d.fits = d.serve(0)
@@ -88,7 +88,7 @@ func (p *pass) divide(q search, groups []group) *division {
 		if d.isImpossible = !d.fits && d.steps < maxSteps; d.fits || d.isImpossible {
 			break
 		}
-		i := slices.Index(requests, d.shares[d.failed].request)
+		i := slices.Index(requests, d.shares[d.failed].groupRequest)
 		if i == 0 {
 			break
 		}
@@ -114,22 +114,22 @@ func hasEnough(q search, groups []group) bool {
 }
 
 // requestOf returns the request of a group. q is the search of its first member.
-func (p *pass) requestOf(members group, q search) *request {
+func (p *pass) requestOf(members group, q search) *groupRequest {
 	size := q.w.placeSize()
-	c := &request{places: q.w.ranks / size, size: size, rest: q.w.ranks % size, members: members}
-	offers := p.offers(q, wish{})
+	c := &groupRequest{places: q.w.ranks / size, size: size, rest: q.w.ranks % size, members: members}
+	offers := p.offers(q, request{})
 	slices.SortStableFunc(offers, func(a, b *offer) int { return cmp.Or(a.value-b.value, a.cost-b.cost) })
 	for i, o := range offers {
 		if i == 0 || o.value != offers[i-1].value {
 			c.sets = append(c.sets, nil)
 		}
-		c.sets[len(c.sets)-1] = append(c.sets[len(c.sets)-1], o.candidate)
+		c.sets[len(c.sets)-1] = append(c.sets[len(c.sets)-1], o.feasibleHost)
 	}
 	return c
 }
 
 // hasRoomFor reports whether the equal places of a group could fit if it were alone.
-func (d *division) hasRoomFor(c *request) bool {
+func (d *division) hasRoomFor(c *groupRequest) bool {
 	places := 0
 	for _, set := range c.sets {
 		for _, host := range set {
@@ -140,17 +140,17 @@ func (d *division) hasRoomFor(c *request) bool {
 }
 
 // ranksOn returns how many more ranks of w fit on a host.
-func (d *division) ranksOn(w *world, host candidate) int {
+func (d *division) ranksOn(w *world, host feasibleHost) int {
 	return d.room(host.node).Minus(d.taken[host.index]).Fit(w.eachOn(host.node))
 }
 
 // takesOnePlace reports whether w may have only one place on a host.
-func takesOnePlace(w *world, host candidate) bool {
+func takesOnePlace(w *world, host feasibleHost) bool {
 	return !w.hasFreeSizes() && (host.reserved || !fsm.MayShareHosts(w.Record))
 }
 
 // placesOn returns how many of the equal places of a share fit on a host.
-func (d *division) placesOn(s *share, host candidate) int {
+func (d *division) placesOn(s *share, host feasibleHost) int {
 	places := d.ranksOn(s.w, host) / s.size
 	if takesOnePlace(s.w, host) {
 		return min(places, 1)
@@ -173,7 +173,7 @@ func (d *division) serve(i int) bool {
 	}
 	s, from := &d.shares[i], 0
 	s.set = 0
-	if i > 0 && d.shares[i-1].request == s.request { // equal members could swap, so one order of them will do
+	if i > 0 && d.shares[i-1].groupRequest == s.groupRequest { // equal members could swap, so one order of them will do
 		s.set, from = d.shares[i-1].set, d.shares[i-1].portions[0].at
 	}
 	for ; s.set < len(s.sets) && d.step(); s.set, from = s.set+1, 0 {

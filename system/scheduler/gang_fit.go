@@ -24,7 +24,7 @@ type part struct {
 // layoutOf returns the layout of a gang; nil if it has no places, or too many.
 func layoutOf(parts []part) *layout {
 	slices.SortFunc(parts, func(a, b part) int { return cmp.Compare(a.w.generation, b.w.generation) })
-	l := &layout{wish: wish{anew: true}, parts: parts}
+	l := &layout{request: request{anew: true}, parts: parts}
 	for _, part := range parts {
 		l.nodes = append(l.nodes, part.nodes...)
 	}
@@ -93,7 +93,7 @@ func (p *pass) chooseInTurn(q search, groups []group) (parts []part, rest []grou
 		for j, m := range members {
 			var l *layout
 			if own.w = m; p.visited < limit {
-				l = p.fit(own, m.wish())
+				l = p.fit(own, m.request())
 			}
 			if l == nil {
 				return parts, append([]group{members[j:]}, groups[i+1:]...), left
@@ -107,7 +107,7 @@ func (p *pass) chooseInTurn(q search, groups []group) (parts []part, rest []grou
 }
 
 // marks returns for the index of each node whether it is among some hosts.
-func (p *pass) marks(hosts []candidate) []bool {
+func (p *pass) marks(hosts []feasibleHost) []bool {
 	marks := make([]bool, len(p.nodes))
 	for _, c := range hosts {
 		marks[c.index] = true
@@ -136,12 +136,12 @@ func (p *pass) partsIn(d *division) (parts []part) {
 		q := search{w: s.w, room: func(n *node) fsm.Room { return rooms[n] }}
 		for _, one := range s.portions {
 			if _, ok := rooms[one.node]; !ok && !one.reserved {
-				q.hosts = append(q.hosts, one.candidate)
+				q.hosts = append(q.hosts, one.feasibleHost)
 			}
 			rooms[one.node] = rooms[one.node].Plus(s.w.eachOn(one.node).Times(one.ranks))
 		}
-		slices.SortFunc(q.hosts, func(a, b candidate) int { return a.index - b.index })
-		l := p.fit(q, s.w.wish())
+		slices.SortFunc(q.hosts, func(a, b feasibleHost) int { return a.index - b.index })
+		l := p.fit(q, s.w.request())
 		if l == nil {
 			return nil
 		}

@@ -160,14 +160,14 @@ func TestGang_Preempts(t *testing.T) {
 	start := func(t *testing.T) *pool {
 		p := newPool(t).hosts(2, 2, "a", "b", "c")
 		p.StopTakes = 20 * time.Second
-		p.SetTeam("audio", amount(0))
-		p.SetTeam("vision", amount(4))
+		p.SetTeam("audio", quota(0))
+		p.SetTeam("vision", quota(4))
 		p.create("firm", 2)
 		p.create("borrows", 2, team("audio"), preemptible, priority(-1))
 		p.Run(minRun)
 		return p
 	}
-	for name, options := range map[string][]option{"by priority": nil, "within its amount": {team("vision"), priority(-2)}} {
+	for name, options := range map[string][]option{"by priority": nil, "within its quota": {team("vision"), priority(-2)}} {
 		t.Run(name, func(t *testing.T) {
 			p := start(t)
 			require.Equal(t, []string{"borrows"}, p.victims(func() { p.pair("job", 2, options...) }))

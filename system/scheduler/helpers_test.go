@@ -104,7 +104,7 @@ func restarts(ranks musterv1.RestartPolicy_Ranks, pause time.Duration) option {
 	}
 }
 
-func amount(gpus int) *musterv1.TeamLimits {
+func quota(gpus int) *musterv1.TeamLimits {
 	return &musterv1.TeamLimits{Gpus: proto.Uint32(uint32(gpus))}
 }
 

@@ -109,19 +109,19 @@ func (p *pass) nodeOf(number uint32) *node {
 	return p.byNumber[number]
 }
 
-// candidate is a host that suits a world.
-type candidate struct {
+// feasibleHost is a host that suits a world.
+type feasibleHost struct {
 	*node
 	value int // stands for the value of its label `same`
 }
 
 // choice is the hosts of the pool that suit some worlds. Full pools have few with room.
 type choice struct {
-	all               []candidate
-	withSlot, withGPU []candidate // when the pass began
-	hasSlotGPUs       bool        // a slot brings a GPU on one of them
+	all               []feasibleHost
+	withSlot, withGPU []feasibleHost // when the pass began
+	hasSlotGPUs       bool           // a slot brings a GPU on one of them
 	// uncontested are those that no world with a reservation could use, when there were so many.
-	uncontested  []candidate
+	uncontested  []feasibleHost
 	reservations int
 }
 
@@ -146,7 +146,7 @@ func (p *pass) choiceOf(w *world) *choice {
 		return c
 	}
 	nodes := p.labelled(w)
-	c := &choice{all: make([]candidate, 0, len(nodes))}
+	c := &choice{all: make([]feasibleHost, 0, len(nodes))}
 	value, suits := 0, false
 	for i, n := range nodes {
 		if i == 0 || n.look != nodes[i-1].look {
@@ -154,7 +154,7 @@ func (p *pass) choiceOf(w *world) *choice {
 			value, suits = p.valueOf(text), ok
 		}
 		if suits && n.Open && !n.reserved {
-			c.all = append(c.all, candidate{n, value})
+			c.all = append(c.all, feasibleHost{n, value})
 		}
 	}
 	p.choices[key] = c.complete()
@@ -175,7 +175,7 @@ func (c *choice) complete() *choice {
 }
 
 // withRoom returns the hosts that may have room for w now.
-func (c *choice) withRoom(w *world) []candidate {
+func (c *choice) withRoom(w *world) []feasibleHost {
 	switch {
 	case w.Anew && len(w.Places) > 0: // it may use its own room again
 		return c.all
@@ -185,13 +185,13 @@ func (c *choice) withRoom(w *world) []candidate {
 	return c.withSlot
 }
 
-// candidate reports whether a host takes work and suits w.
-func (p *pass) candidate(w *world, n *node) (candidate, bool) {
+// feasible reports whether a host takes work and suits w.
+func (p *pass) feasible(w *world, n *node) (feasibleHost, bool) {
 	value, ok := w.demand.Suits(n.Record, n.Labels)
 	if !ok || !n.Open {
-		return candidate{}, false
+		return feasibleHost{}, false
 	}
-	return candidate{n, p.valueOf(value)}, true
+	return feasibleHost{n, p.valueOf(value)}, true
 }
 
 // valueOf numbers the values of labels. The empty one is 0.
@@ -229,14 +229,14 @@ func (p *pass) labelled(w *world) []*node {
 }
 
 // reservedFor returns the hosts that are reserved for w and suit it, in their order.
-func (p *pass) reservedFor(w *world) (own []candidate) {
+func (p *pass) reservedFor(w *world) (own []feasibleHost) {
 	for _, number := range w.Reserved {
 		if n := p.nodeOf(number); n != nil && n.reserved {
-			if one, ok := p.candidate(w, n); ok {
+			if one, ok := p.feasible(w, n); ok {
 				own = append(own, one)
 			}
 		}
 	}
-	slices.SortFunc(own, func(a, b candidate) int { return a.index - b.index })
+	slices.SortFunc(own, func(a, b feasibleHost) int { return a.index - b.index })
 	return own
 }

@@ -8,8 +8,8 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// wish is the places that a world wants.
-type wish struct {
+// request is the places that a world wants.
+type request struct {
 	anew  bool // it gives up those that it has
 	ranks int
 	// The first rank and the size of each; nil if the scheduler divides the ranks.
@@ -17,30 +17,30 @@ type wish struct {
 	sizes      []int
 }
 
-// vacantWish is for the places without a host.
-func (w *world) vacantWish() wish {
-	return w.wishFor(len(w.Vacant), func(i int) uint32 { return w.Vacant[i] })
+// vacantRequest is for the places without a host.
+func (w *world) vacantRequest() request {
+	return w.requestFor(len(w.Vacant), func(i int) uint32 { return w.Vacant[i] })
 }
 
-// wholeWish is for all ranks.
-func (w *world) wholeWish() wish {
-	whole := wish{ranks: int(fsm.Size(w.Record.Spec))}
+// wholeRequest is for all ranks.
+func (w *world) wholeRequest() request {
+	whole := request{ranks: int(fsm.Size(w.Record.Spec))}
 	if !w.Record.ProcsPerHostChosen {
-		whole = w.wishFor(int(fsm.PlacesOf(w.Record)), func(i int) uint32 { return uint32(i) })
+		whole = w.requestFor(int(fsm.PlacesOf(w.Record)), func(i int) uint32 { return uint32(i) })
 	}
 	whole.anew = true
 	return whole
 }
 
-// wish is for all ranks if the world may start anew.
-func (w *world) wish() wish {
+// request is for all ranks if the world may start anew.
+func (w *world) request() request {
 	if w.Anew {
-		return w.wholeWish()
+		return w.wholeRequest()
 	}
-	return w.vacantWish()
+	return w.vacantRequest()
 }
 
-func (w *world) wishFor(places int, place func(i int) uint32) (want wish) {
+func (w *world) requestFor(places int, place func(i int) uint32) (want request) {
 	for i := range places {
 		from, to := fsm.RanksOf(w.Record, place(i))
 		want.firstRanks, want.sizes, want.ranks = append(want.firstRanks, from), append(want.sizes, int(to-from)), want.ranks+int(to-from)
@@ -50,7 +50,7 @@ func (w *world) wishFor(places int, place func(i int) uint32) (want wish) {
 
 // offer is the room of a host for one world.
 type offer struct {
-	candidate
+	feasibleHost
 	room   int // ranks that fit
 	places int // that the world has there already
 	// Preferences: offers with the least cost that suffice, then near ones, then those with little
@@ -68,11 +68,11 @@ type seat struct {
 	ranks int
 }
 
-// layout is a host for each place of a wish, in the order of the ranks.
+// layout is a host for each place of a request, in the order of the ranks.
 type layout struct {
-	wish
+	request
 	nodes []*node
-	// A gang has parts in place of a wish, by generation. Its nodes are those of all parts.
+	// A gang has parts in place of a request, by generation. Its nodes are those of all parts.
 	parts []part
 }
 
@@ -151,7 +151,7 @@ func (p *pass) rate(b *best, seats []seat, flawed bool, room int) {
 }
 
 // arrange finds seats among offers that may run a world together, and shows them to b.
-func (p *pass) arrange(b *best, offers []*offer, want wish, mayShare bool) {
+func (p *pass) arrange(b *best, offers []*offer, want request, mayShare bool) {
 	room, largest := 0, 0
 	for _, o := range offers {
 		room, largest = room+o.room, max(largest, o.room)
@@ -243,10 +243,10 @@ func (p *pass) seatUnequally(offers []*offer, ranks int) (seats []seat) {
 	return nil
 }
 
-// layOut turns seats into the places of a wish. They keep their order if their hosts have room for
-// that.
-func layOut(seats []seat, want wish) *layout {
-	l := &layout{wish: want}
+// layOut turns seats into the places of a request. They keep their order if their hosts have room
+// for that.
+func layOut(seats []seat, want request) *layout {
+	l := &layout{request: want}
 	if want.sizes == nil {
 		first := 0
 		for _, s := range seats {

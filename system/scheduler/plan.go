@@ -48,7 +48,7 @@ type pass struct {
 	byLabel     map[string]map[string][]*node
 	values      map[string]int
 	ports       map[hostPort]uint64
-	prey        *prey
+	candidates  *candidates
 	stuck       []stuckWorld
 	freed       []fsm.Room
 	offerBuffer []offer
@@ -64,8 +64,8 @@ type verdict struct {
 	refusedFromNs   int64
 	// Steps that were tried for them in vain.
 	cannotPreempt, noneGivesWay bool
-	cannotReserve               [2]bool // before and after reserve-after
-	ground                      *ground // nil unless they have tried to preempt
+	cannotReserve               [2]bool   // before and after reserve-after
+	eligible                    *eligible // nil unless they have tried to preempt
 	everFits                    *bool
 	idleRanks                   *int
 }
@@ -218,14 +218,14 @@ func (p *pass) tryToStart(w *world, v *verdict, endNs int64) *reason {
 // is as good.
 func (p *pass) bestLayout(q search) *layout {
 	w := q.w
-	l := p.fit(q, w.wish())
+	l := p.fit(q, w.request())
 	if !w.Anew || len(w.Places) == 0 || p.levels > 0 && l != nil {
 		return l
 	}
 	rec := w.Record
 	isEqual := len(rec.FirstRanks) == 0 && fsm.Size(rec.Spec)%max(rec.Spec.ProcsPerHost, 1) == 0
 	if l == nil || !rec.ProcsPerHostChosen || isEqual && int(fsm.PlacesOf(rec)) <= len(l.nodes) || slices.Min(l.sizes) < slices.Max(l.sizes) {
-		if kept := p.fit(q, w.vacantWish()); kept != nil {
+		if kept := p.fit(q, w.vacantRequest()); kept != nil {
 			return kept
 		}
 	}
@@ -279,7 +279,7 @@ func (p *pass) postpone(w *world, hosts musterv1.Postpone_Hosts) {
 
 // takeReserved gives a world without a program the hosts that are reserved for it, as they come.
 func (p *pass) takeReserved(w *world) *reason {
-	want, past := w.vacantWish(), p.pastOf(w)
+	want, past := w.vacantRequest(), p.pastOf(w)
 	l := &layout{}
 	for _, c := range p.reservedFor(w) {
 		i := len(l.nodes)

@@ -40,8 +40,8 @@ func TestPreempt_NotWithinMinRun(t *testing.T) {
 func TestPreempt_NewBorrowersDoNotRenewMinRun(t *testing.T) {
 	t.Parallel()
 	p := newPool(t).hosts(2, 2, "a")
-	p.SetTeam("audio", amount(0))
-	p.SetTeam("vision", amount(2))
+	p.SetTeam("audio", quota(0))
+	p.SetTeam("vision", quota(2))
 	p.create("first", 1, team("audio"), preemptible)
 	p.create("owner", 2, team("vision"))
 	p.Run(minRun / 2)
@@ -53,13 +53,13 @@ func TestPreempt_NewBorrowersDoNotRenewMinRun(t *testing.T) {
 	p.has("owner", "a:2")
 }
 
-func TestPreempt_BorrowersOnlyForAWorldWithinItsAmount(t *testing.T) {
+func TestPreempt_BorrowersOnlyForAWorldWithinItsQuota(t *testing.T) {
 	t.Parallel()
 	for name, want := range map[string][]string{"within": {"borrows"}, "beyond": nil, "unlimited": nil} {
 		p := newPool(t).hosts(4, 4, "a")
-		p.SetTeam("audio", amount(2))
-		p.SetTeam("within", amount(2))
-		p.SetTeam("beyond", amount(1))
+		p.SetTeam("audio", quota(2))
+		p.SetTeam("within", quota(2))
+		p.SetTeam("beyond", quota(1))
 		p.create("own", 2, team("audio"))
 		p.create("borrows", 2, team("audio"), preemptible)
 		p.Run(minRun)
@@ -67,11 +67,11 @@ func TestPreempt_BorrowersOnlyForAWorldWithinItsAmount(t *testing.T) {
 	}
 }
 
-func TestPreempt_LeavesATeamItsAmount(t *testing.T) {
+func TestPreempt_LeavesATeamItsQuota(t *testing.T) {
 	t.Parallel()
 	p := newPool(t).hosts(4, 4, "a")
-	p.SetTeam("audio", amount(3))
-	p.SetTeam("vision", amount(4))
+	p.SetTeam("audio", quota(3))
+	p.SetTeam("vision", quota(4))
 	for i := range 4 {
 		p.create(fmt.Sprint("audio-", i), 1, team("audio"), preemptible)
 	}
@@ -82,7 +82,7 @@ func TestPreempt_LeavesATeamItsAmount(t *testing.T) {
 func TestVictims_AreBorrowersThenLowThenWithLittleWork(t *testing.T) {
 	t.Parallel()
 	p := newPool(t).hosts(4, 4, "a")
-	p.SetTeam("audio", amount(0))
+	p.SetTeam("audio", quota(0))
 	p.create("borrows", 1, team("audio"), preemptible)
 	p.create("low", 1, preemptible, priority(-1))
 	p.create("old", 1, preemptible)

@@ -58,7 +58,7 @@ func (p *random) sometimes(n int, o option) option {
 
 func (p *random) minutes(most int) time.Duration { return time.Duration(1+p.IntN(most)) * time.Minute }
 
-// setTeams gives the teams amounts that refuse no world at its creation.
+// setTeams gives the teams quotas that refuse no world at its creation.
 func (p *random) setTeams() {
 	for _, name := range teams {
 		n := uint32(8 + p.IntN(3))
@@ -206,7 +206,7 @@ func TestPlan_PreemptsNeitherInVainNorInACircle(t *testing.T) {
 	t.Cleanup(func() { require.Positive(t, preemptions) })
 	eachPool(t, func(t *testing.T, p *random) {
 		for _, name := range teams {
-			p.SetTeam(name, amount(16))
+			p.SetTeam(name, quota(16))
 		}
 		awaited := map[uint64]bool{}
 		p.OnPlan = func(r *scheduler.Result, _ time.Duration) {
@@ -223,7 +223,7 @@ func TestPlan_PreemptsNeitherInVainNorInACircle(t *testing.T) {
 			p.disturb()
 		}
 		for _, name := range teams {
-			p.SetTeam(name, amount(p.IntN(6)))
+			p.SetTeam(name, quota(p.IntN(6)))
 		}
 		p.Run(5 * time.Hour)
 		require.Empty(t, awaited, "worlds have preempted others, and have not started")

@@ -27,7 +27,7 @@ func TestOrder_IsPriorityThenAgeUntilATeamIsSet(t *testing.T) {
 	p.create("old", 5, team("busy"))
 	p.create("young", 5, team("idle"))
 	require.Equal(t, []string{"old", "young", "low"}, p.queue())
-	p.SetTeam("other", amount(1))
+	p.SetTeam("other", quota(1))
 	require.Equal(t, []string{"young", "old", "low"}, p.queue())
 }
 
@@ -158,7 +158,7 @@ func TestReservation_IsNotForAWorldThatCanNeverRun(t *testing.T) {
 func TestReservation_HoldsRoomWithinTheTeam(t *testing.T) {
 	t.Parallel()
 	p := newPool(t).hosts(8, 8, "a")
-	p.SetTeam("vision", amount(4))
+	p.SetTeam("vision", quota(4))
 	p.create("runs", 2, team("vision"), limit(time.Hour))
 	p.create("big", 4, team("vision"), gpus(1))
 	p.create("long", 1, team("vision"), limit(2*time.Hour))
@@ -171,7 +171,7 @@ func TestReservation_HoldsRoomWithinTheTeam(t *testing.T) {
 func TestReservation_OutlastsBackfillThatFillsTheTeam(t *testing.T) {
 	t.Parallel()
 	p := newPool(t).hosts(4, 4, "a")
-	p.SetTeam("vision", amount(4))
+	p.SetTeam("vision", quota(4))
 	p.create("runs", 2, limit(time.Hour))
 	p.create("big", 4, team("vision"), gpus(1))
 	p.Run(time.Second)
@@ -199,7 +199,7 @@ func TestDelays_OnlyALimitInTheWayOfAReservation(t *testing.T) {
 func TestDelays_AlsoWithinATeam(t *testing.T) {
 	t.Parallel()
 	p := newPool(t).hosts(8, 8, "a")
-	p.SetTeam("vision", amount(2))
+	p.SetTeam("vision", quota(2))
 	p.create("runs", 2, team("vision"), limit(time.Hour))
 	p.create("next", 2, team("vision"), gpus(1))
 	require.True(t, p.Result.Delays(p.State.Generation("runs"), int64(2*time.Hour)))

@@ -99,7 +99,7 @@ func (p *pass) everFits(w *world, v *verdict) bool {
 func (p *pass) reserveHosts(w *world, v *verdict, isOverdue bool, teamNs int64) *reservation {
 	c := v.choice
 	if c.reservations != len(p.reservations) {
-		c.uncontested = slices.DeleteFunc(slices.Clone(c.uncontested), func(one candidate) bool { return one.contested })
+		c.uncontested = slices.DeleteFunc(slices.Clone(c.uncontested), func(one feasibleHost) bool { return one.contested })
 		c.reservations = len(p.reservations)
 	}
 	q := search{w: w, hosts: c.uncontested, room: idleView}
@@ -107,9 +107,9 @@ func (p *pass) reserveHosts(w *world, v *verdict, isOverdue bool, teamNs int64) 
 		return nil
 	}
 	r, l, spare := p.earliest(q, teamNs)
-	if g := v.ground; g != nil && len(g.young) > 0 && teamNs == 0 {
-		preemptionTakesNs := p.goneNs(g.young[0]) - p.nowNs
-		if sooner, other, left := p.afterMinRun(q, g); other != nil && (l == nil || sooner.atNs+preemptionTakesNs < r.atNs) {
+	if e := v.eligible; e != nil && len(e.young) > 0 && teamNs == 0 {
+		preemptionTakesNs := p.goneNs(e.young[0]) - p.nowNs
+		if sooner, other, left := p.afterMinRun(q, e); other != nil && (l == nil || sooner.atNs+preemptionTakesNs < r.atNs) {
 			r, l, spare = sooner, other, left
 		}
 	}
@@ -161,11 +161,11 @@ func (p *pass) earliest(q search, fromNs int64) (r *reservation, l *layout, spar
 
 // afterMinRun is earliest for a world that could preempt enough others, but for their min-run. If
 // their room went to new worlds meanwhile, it would wait for the min-run of those, and so on.
-func (p *pass) afterMinRun(q search, g *ground) (r *reservation, l *layout, spare map[*node]fsm.Room) {
-	leaving := without{p: p, worlds: slices.Concat(p.prey.ending, g.worlds, g.young)}
+func (p *pass) afterMinRun(q search, e *eligible) (r *reservation, l *layout, spare map[*node]fsm.Room) {
+	leaving := without{p: p, worlds: slices.Concat(p.candidates.ending, e.worlds, e.young)}
 	defer leaving.set(0)
 	q.room = p.freedView
-	if !leaving.fewest(func() bool { return p.fits(q) }) || leaving.gone <= len(leaving.worlds)-len(g.young) {
+	if !leaving.fewest(func() bool { return p.fits(q) }) || leaving.gone <= len(leaving.worlds)-len(e.young) {
 		return nil, nil, nil
 	}
 	l, spare = p.fitFreed(q)
@@ -175,7 +175,7 @@ func (p *pass) afterMinRun(q search, g *ground) (r *reservation, l *layout, spar
 // fitFreed returns a layout in the freed view, which may be nil, and what its hosts have left over.
 func (p *pass) fitFreed(q search) (l *layout, spare map[*node]fsm.Room) {
 	q.slack = freeRanks // it keeps little of what is free now
-	if l = p.fit(q, q.w.wish()); l == nil {
+	if l = p.fit(q, q.w.request()); l == nil {
 		return nil, nil
 	}
 	spare = l.byNode(q.w)
@@ -202,7 +202,7 @@ func (p *pass) likeliest(q search) (r *reservation, l *layout, spare map[*node]f
 	for _, worlds := range [][]*world{young, mayEnd} {
 		ending := without{p: p, worlds: worlds}
 		if ending.set(len(worlds)); p.fits(q) {
-			l = p.fit(q, w.wish())
+			l = p.fit(q, w.request())
 		}
 		if ending.set(0); l != nil {
 			return &reservation{atNs: never}, l, p.besideBlockers(w, l, worlds)

@@ -84,13 +84,13 @@ type reason struct {
 var started = &reason{kind: isPlaced}
 
 func (p *pass) lackOfRoom(q search) *reason {
-	lacksGPU := func(c candidate) bool { return q.w.eachOn(c.node).GPUs > 0 && c.free.GPUs < c.free.Slots }
+	lacksGPU := func(c feasibleHost) bool { return q.w.eachOn(c.node).GPUs > 0 && c.free.GPUs < c.free.Slots }
 	return &reason{kind: lacksRoom, ranks: p.countRanks(q), lacksSlotGPUs: q.w.demand.SlotGPUs && slices.ContainsFunc(q.hosts, lacksGPU)}
 }
 
 // countRanks returns how many ranks fit in all hosts of a search together.
 func (p *pass) countRanks(q search) (ranks int) {
-	for _, hosts := range [][]candidate{p.reservedFor(q.w), q.hosts} {
+	for _, hosts := range [][]feasibleHost{p.reservedFor(q.w), q.hosts} {
 		for _, c := range hosts {
 			ranks += q.room(c.node).Fit(q.w.eachOn(c.node))
 		}
@@ -235,7 +235,7 @@ func printEach(each fsm.Room) (text string) {
 func printLimit(w *world, why *reason) string {
 	l, team, room, needs := why.limit, w.Record.Team, why.need, "it needs"
 	if w.gang != nil {
-		if needs = "they need"; l.IsAmount {
+		if needs = "they need"; l.IsQuota {
 			room = w.gang.firmPart(room)
 		}
 	}
@@ -253,7 +253,7 @@ func printLimit(w *world, why *reason) string {
 	case l.Held == l.Most:
 		text = fmt.Sprintf("team %s holds its %s", team, most)
 	}
-	if l.IsAmount {
+	if l.IsQuota {
 		return text + "; add --preemptible to borrow"
 	}
 	return text + ", and may borrow no more"

@@ -45,32 +45,32 @@ func (t *team) take(w *world, room fsm.Room, endNs int64) {
 	}
 }
 
-// exceedsAmount reports whether a team that holds so much is above its amount in something of which
+// exceedsQuota reports whether a team that holds so much is above its quota in something of which
 // part has some. limits may be nil.
-func exceedsAmount(limits *musterv1.TeamLimits, held, part fsm.Room) bool {
+func exceedsQuota(limits *musterv1.TeamLimits, held, part fsm.Room) bool {
 	return limits != nil && (limits.Gpus != nil && part.GPUs > 0 && held.GPUs > int64(*limits.Gpus) ||
 		limits.Slots != nil && part.Slots > 0 && held.Slots > int64(*limits.Slots))
 }
 
-// standing is where a waiting world stands with the amount of its team.
+// standing is where a waiting world stands with the quota of its team.
 type standing uint8
 
 const (
-	hasNoAmount standing = iota
+	hasNoQuota standing = iota
 	isWithin
 	wouldBorrow
 )
 
 // standingOf returns the standing of a world that needs some room.
 func (t *team) standingOf(w *world, need fsm.Room) standing {
-	held := t.held.Firm // a world that is not preemptible comes first in the amount
+	held := t.held.Firm // a world that is not preemptible comes first in the quota
 	if w.Record.Spec.GetPreemptible() {
 		held = t.held.All
 	}
 	switch {
 	case t.limits == nil || t.limits.Slots == nil && (t.limits.Gpus == nil || need.GPUs == 0):
-		return hasNoAmount
-	case exceedsAmount(t.limits, held.Plus(need), need):
+		return hasNoQuota
+	case exceedsQuota(t.limits, held.Plus(need), need):
 		return wouldBorrow
 	}
 	return isWithin

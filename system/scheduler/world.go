@@ -27,8 +27,8 @@ type world struct {
 	// These are as in the record, which a pass over all worlds should not have to read.
 	chargedNs, attemptSinceNs                     int64
 	hasClaim, hasProgram, isPreemptible, isPaused bool
-	// lengthNs is how long it may hold hosts once it runs again, and endNs when it has given up those
-	// that it has. Both may be never.
+	// lengthNs is how long it may hold hosts once it runs again, and endNs when it has given up
+	// those that it has. Both may be never.
 	lengthNs, endNs int64
 
 	// Set while it waits, or if it is elastic.
@@ -66,7 +66,7 @@ func newWorld(from fsm.PoolWorld, settings *musterv1.Settings) *world {
 	w.demand, w.lacking = fsm.DemandOf(rec), fsm.Lacking(rec)
 	w.filter = unique.Make(filterOf(&w.demand))
 	if w.ranks = int(fsm.Size(spec)); len(w.Vacant) < int(fsm.PlacesOf(rec)) {
-		w.ranks = w.vacantWish().ranks
+		w.ranks = w.vacantRequest().ranks
 	}
 	if w.Anew && len(w.Places)+len(w.Reserved)+len(w.lacking)+len(rec.HostsWithoutUser) == 0 && !spec.ReservedOnly {
 		w.kind = unique.Make(kind{

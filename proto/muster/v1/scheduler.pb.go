@@ -78,10 +78,10 @@ func (Postpone_Hosts) EnumDescriptor() ([]byte, []int) {
 // for them do not count.
 type TeamLimits struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The team's amount of GPUs. Worlds that are not preemptible stay within it. Absent = no limit,
+	// The team's quota of GPUs. Worlds that are not preemptible stay within it. Absent = no limit,
 	// and no right to preempt borrowers.
 	Gpus *uint32 `protobuf:"varint,1,opt,name=gpus,proto3,oneof" json:"gpus,omitempty"`
-	// GPUs up to which preemptible worlds may borrow, the amount included. Absent = no limit.
+	// GPUs up to which preemptible worlds may borrow, the quota included. Absent = no limit.
 	MaxGpus *uint32 `protobuf:"varint,2,opt,name=max_gpus,json=maxGpus,proto3,oneof" json:"max_gpus,omitempty"`
 	// As `gpus`, for slots.
 	Slots *uint32 `protobuf:"varint,3,opt,name=slots,proto3,oneof" json:"slots,omitempty"`

@@ -2152,7 +2152,7 @@ type WorldSpec struct {
 	TimeLimitNs int64 `protobuf:"varint,202,opt,name=time_limit_ns,json=timeLimitNs,proto3" json:"time_limit_ns,omitempty"`
 	// A signal before that limit. The world needs hosts with the feature "notices".
 	Warn *TimeWarning `protobuf:"bytes,203,opt,name=warn,proto3" json:"warn,omitempty"`
-	// The world may be stopped for others, and then waits again. It may borrow beyond the amount of
+	// The world may be stopped for others, and then waits again. It may borrow beyond the quota of
 	// its team.
 	Preemptible bool `protobuf:"varint,204,opt,name=preemptible,proto3" json:"preemptible,omitempty"`
 	// No host gets two places of the world.

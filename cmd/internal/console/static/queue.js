@@ -37,17 +37,17 @@ const row = w => h("tr", { key: w.generation },
   h("td", { class: "num" }, starts(w) || dim("–")),
   h("td", { class: "reason" }, prose(w.why)));
 
-/** @param {number} [amount] @param {number} [most] */
-const share = (held = 0, amount, most) => h("span", { class: "num" },
-  amount === undefined ? count(held)
-    : [bar([["done", Math.min(held, amount)], ["lost", held - amount], ["vacant", amount - held]]), count(held), " / ", count(amount)],
-  held > (amount ?? held) && `, ${count(held - (amount ?? 0))} above its amount`, most !== undefined && dim(", at most ", count(most)));
+/** @param {number} [quota] @param {number} [most] */
+const share = (held = 0, quota, most) => h("span", { class: "num" },
+  quota === undefined ? count(held)
+    : [bar([["done", Math.min(held, quota)], ["lost", held - quota], ["vacant", quota - held]]), count(held), " / ", count(quota)],
+  held > (quota ?? held) && `, ${count(held - (quota ?? 0))} above its quota`, most !== undefined && dim(", at most ", count(most)));
 
 function teams() {
   const q = query("teams", { on: e => Boolean(e.world), every: 10_000, aside: true }, () => call("SystemService/Teams", { stale: true }));
   const list = q.data?.teams ?? [];
   return !upgradeNote(q) && card("Teams", !q.data ? pending(q) : [
-    list.length > 0 && grid("Teams", ["Team", "GPUs held / amount", "Slots held / amount", "Weight", "Default time", "Longest time"],
+    list.length > 0 && grid("Teams", ["Team", "GPUs held / quota", "Slots held / quota", "Weight", "Default time", "Longest time"],
       list.map(({ team, gpus, slots, limits: l = {} }) => {
         const time = l.defaultTimeNs ?? l.maxTimeNs;
         return [teamName(team), share(gpus, l.gpus, l.maxGpus), share(slots, l.slots, l.maxSlots), count(l.weight ?? 1),

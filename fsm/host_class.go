@@ -7,15 +7,15 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A cohort is the hosts that no world can distinguish. Rules that only count hosts visit the
-// cohorts, of which even a large pool has few, unless each host has a label of its own.
-type cohort struct {
+// A hostClass is the hosts that no world can distinguish. Rules that only count hosts visit the
+// host classes, of which even a large pool has few, unless each host has a label of its own.
+type hostClass struct {
 	profile profile
 	sample  host // a copy of one of them, without its name and places
 	hosts   int
 }
 
-// profile is what the hosts of a cohort have in common.
+// profile is what the hosts of a host class have in common.
 type profile struct {
 	team, labels  string
 	features      string
@@ -36,32 +36,32 @@ func (h *host) profile() profile {
 // offered returns the room that the agent has offered, even if the host is closed.
 func (h *host) offered() Room { return RoomOf(h.rec.Spec) }
 
-// enlist adds a host to its cohort.
+// enlist adds a host to its host class.
 func (p *pool) enlist(h *host) {
 	p.delist(h)
 	profile := h.profile()
-	if h.cohort = p.cohorts[profile]; h.cohort == nil {
+	if h.class = p.classes[profile]; h.class == nil {
 		rec := &musterv1.HostRecord{Team: h.rec.Team, Spec: h.rec.Spec}
-		h.cohort = &cohort{profile: profile, sample: host{rec: rec, labels: h.labels, closed: h.closed, free: h.free, size: h.size}}
-		p.cohorts[profile] = h.cohort
+		h.class = &hostClass{profile: profile, sample: host{rec: rec, labels: h.labels, closed: h.closed, free: h.free, size: h.size}}
+		p.classes[profile] = h.class
 	}
-	h.cohort.hosts++
+	h.class.hosts++
 }
 
-// delist removes a host from its cohort, if it has one.
+// delist removes a host from its host class, if it has one.
 func (p *pool) delist(h *host) {
-	if c := h.cohort; c != nil {
+	if c := h.class; c != nil {
 		if c.hosts--; c.hosts == 0 {
-			delete(p.cohorts, c.profile)
+			delete(p.classes, c.profile)
 		}
 	}
-	h.cohort = nil
+	h.class = nil
 }
 
-// samples yields a sample of each cohort with its number of hosts. The caller must not depend on
-// their order.
+// samples yields a sample of each host class with its number of hosts. The caller must not depend
+// on their order.
 func (p *pool) samples(yield func(*host, int) bool) {
-	for _, c := range unsorted(nil, p.cohorts) {
+	for _, c := range unsorted(nil, p.classes) {
 		if !yield(&c.sample, c.hosts) {
 			return
 		}

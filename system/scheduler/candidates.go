@@ -7,24 +7,24 @@ import (
 	"muster/fsm"
 )
 
-// A world that is within the amount of its team may preempt borrowers. Any world may preempt those
+// A world that is within the quota of its team may preempt borrowers. Any world may preempt those
 // of a lower priority, but one that would borrow only other borrowers and its own team. So no chain
 // of preemptions leads back to its first world.
 
-// prey is the running worlds that a preemption can count on.
-type prey struct {
+// candidates are the running worlds that a preemption can count on.
+type candidates struct {
 	ending []*world // their room comes free anyway
 	// Those that may be preempted: the lowest priority first, then the least work lost.
 	borrowers, others []*world
 	young             []*world // those that min-run still protects
 	// staying is what the teams hold without their worlds that end or are victims already.
-	staying map[string]fsm.Room
-	goneNs  int64 // when any victims would have ended
-	grounds map[hunter]*ground
+	staying  map[string]fsm.Room
+	goneNs   int64 // when any victims would have ended
+	eligible map[preemptor]*eligible
 }
 
-func (p *pass) findPrey() *prey {
-	found := &prey{staying: map[string]fsm.Room{}, grounds: map[hunter]*ground{}}
+func (p *pass) findCandidates() *candidates {
+	found := &candidates{staying: map[string]fsm.Room{}, eligible: map[preemptor]*eligible{}}
 	for name, held := range p.pool.held {
 		found.staying[name] = held.All
 	}
@@ -66,7 +66,7 @@ func (p *pass) findPrey() *prey {
 	})
 	slices.SortStableFunc(found.young, func(a, b *world) int { return cmp.Compare(a.Record.PlacedNs, b.Record.PlacedNs) })
 	for _, v := range order {
-		if team := v.Record.Team; exceedsAmount(p.pool.limits[team], found.staying[team], v.Held) {
+		if team := v.Record.Team; exceedsQuota(p.pool.limits[team], found.staying[team], v.Held) {
 			found.borrowers = append(found.borrowers, v.world)
 		} else {
 			found.others = append(found.others, v.world)
@@ -83,71 +83,71 @@ func (p *pass) lostWork(v *world) float64 {
 	return float64(max(v.Held.GPUs, v.Held.Slots)) * float64(p.nowNs-max(v.Record.RunningSinceNs, v.Record.SavedNs))
 }
 
-// hunter is all that decides whom a world may preempt.
-type hunter struct {
+// preemptor is all that decides whom a world may preempt.
+type preemptor struct {
 	priority int32
 	standing standing
 	team     string // only if it would borrow
 }
 
-// takes reports whether the hunter may preempt a world, which borrows or not.
-func (h hunter) takes(v *world, borrows bool) bool {
+// takes reports whether the preemptor may preempt a world, which borrows or not.
+func (by preemptor) takes(v *world, borrows bool) bool {
 	if borrows {
-		return v.priority < h.priority || h.standing == isWithin
+		return v.priority < by.priority || by.standing == isWithin
 	}
-	return v.priority < h.priority && (h.standing != wouldBorrow || v.Record.Team == h.team)
+	return v.priority < by.priority && (by.standing != wouldBorrow || v.Record.Team == by.team)
 }
 
-// ground is the worlds that a hunter may preempt. Most worlds of a long queue would not fit even
-// without all of those, and it shows that with few steps.
-type ground struct {
+// eligible is the worlds that a preemptor may preempt. Most worlds of a long queue would not fit
+// even without all of those, and it shows that with few steps.
+type eligible struct {
 	worlds []*world
-	held   map[string]fsm.Room     // by those, for each team
-	freed  []fsm.Room              // by those and the ending ones, for each node
-	hosts  map[*choice][]candidate // those that would have a slot
-	young  []*world                // it may preempt these after their min-run, in this order
+	held   map[string]fsm.Room        // by those, for each team
+	freed  []fsm.Room                 // by those and the ending ones, for each node
+	hosts  map[*choice][]feasibleHost // those that would have a slot
+	young  []*world                   // it may preempt these after their min-run, in this order
 }
 
-func (p *pass) groundOf(h hunter) *ground {
-	g := p.prey.grounds[h]
-	if g != nil {
-		return g
+func (p *pass) eligibleFor(by preemptor) *eligible {
+	e := p.candidates.eligible[by]
+	if e != nil {
+		return e
 	}
-	g = &ground{held: map[string]fsm.Room{}, hosts: map[*choice][]candidate{}}
-	p.prey.grounds[h] = g
-	for i, worlds := range [][]*world{p.prey.borrowers, p.prey.others} {
+	e = &eligible{held: map[string]fsm.Room{}, hosts: map[*choice][]feasibleHost{}}
+	p.candidates.eligible[by] = e
+	for i, worlds := range [][]*world{p.candidates.borrowers, p.candidates.others} {
 		for _, v := range worlds {
-			if h.takes(v, i == 0) {
-				g.worlds = append(g.worlds, v)
+			if by.takes(v, i == 0) {
+				e.worlds = append(e.worlds, v)
 			}
 		}
 	}
-	g.young = slices.DeleteFunc(slices.Clone(p.prey.young), func(v *world) bool {
-		return !h.takes(v, exceedsAmount(p.pool.limits[v.Record.Team], p.prey.staying[v.Record.Team], v.Held))
+	e.young = slices.DeleteFunc(slices.Clone(p.candidates.young), func(v *world) bool {
+		return !by.takes(v, exceedsQuota(p.pool.limits[v.Record.Team], p.candidates.staying[v.Record.Team], v.Held))
 	})
-	if len(g.worlds) == 0 {
-		return g
+	if len(e.worlds) == 0 {
+		return e
 	}
-	g.freed = make([]fsm.Room, len(p.nodes))
-	for _, v := range slices.Concat(g.worlds, p.prey.ending) {
-		g.held[v.Record.Team] = g.held[v.Record.Team].Plus(v.Held)
-		p.addRoom(g.freed, v, +1)
+	e.freed = make([]fsm.Room, len(p.nodes))
+	for _, v := range slices.Concat(e.worlds, p.candidates.ending) {
+		e.held[v.Record.Team] = e.held[v.Record.Team].Plus(v.Held)
+		p.addRoom(e.freed, v, +1)
 	}
-	return g
+	return e
 }
 
-func (g *ground) view(n *node) fsm.Room { return n.free.Plus(g.freed[n.index]).Min(n.size) }
+func (e *eligible) view(n *node) fsm.Room { return n.free.Plus(e.freed[n.index]).Min(n.size) }
 
 // hostsOf returns the hosts of a choice that would have room.
-func (g *ground) hostsOf(c *choice) []candidate {
-	hosts, ok := g.hosts[c]
+func (e *eligible) hostsOf(c *choice) []feasibleHost {
+	hosts, ok := e.hosts[c]
 	if !ok {
 		for _, one := range c.all {
-			if one.free.Slots+g.freed[one.index].Slots > 0 {
+			if one.free.Slots+e.freed[one.index].Slots > 0 {
 				hosts = append(hosts, one)
 			}
 		}
-		g.hosts[c] = hosts
+		e.hosts[c] = hosts
 	}
 	return hosts
 }
