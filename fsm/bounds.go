@@ -88,21 +88,6 @@ func fitLabels(labels []*musterv1.Label) bool {
 	return len(labels) <= id.MaxLabels && size <= id.MaxLabelBytes+8*id.MaxLabels // each label takes a few bytes besides its key and value
 }
 
-// ValidateShape refuses a dimension of 0, and a product that exceeds the greatest number of procs
-// in a world.
-func ValidateShape(shape *musterv1.Shape) error {
-	n := uint64(1)
-	for _, d := range shape.GetDims() {
-		if d == 0 {
-			return errors.New("a dimension is 0: each must be at least 1")
-		}
-		if n *= uint64(d); n > id.MaxProcs {
-			return fmt.Errorf("more than %d procs: the product of the dimensions must not exceed that", id.MaxProcs)
-		}
-	}
-	return nil
-}
-
 // areDrawn reports whether the state can have drawn all these numbers; 0 is allowed.
 func (s *State) areDrawn(numbers ...uint64) bool { return slices.Max(numbers) <= s.core.Number }
 

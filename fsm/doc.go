@@ -32,6 +32,7 @@
 //
 // The prefix of a file is its subject. Start at apply.go, which has the function of each command.
 //
+//	spec_*      which specs of worlds and jobs are valid, whatever the pool has
 //	world*      how worlds are created, change their status, stop and end; timers, time limits, size
 //	member_*    who joins and leaves; leases, reports, exits, progress and pending orders
 //	host_*      the pool: hosts that join, leave or are cordoned; room, places, gangs and preemption

@@ -20,22 +20,6 @@ var everyPlace = func() (all [maxPlaces]uint32) {
 	return all
 }()
 
-// checkProcsPerHost refuses a spec whose places are too large for any host, or too many.
-func checkProcsPerHost(spec *musterv1.WorldSpec) *musterv1.Outcome {
-	if n, definite := wanted(spec); definite && min(n, spec.GetProcsPerHost()) > maxPerHost {
-		return refuseField(musterv1.Reason_REASON_INVALID, "spec.procs_per_host",
-			"a host of world %s would run %d procs: at most %d", spec.GetWorld(), min(n, spec.GetProcsPerHost()), maxPerHost)
-	}
-	if n := equalPlaces(spec); spec.GetExec() != nil && n > maxPlaces {
-		return refuseField(musterv1.Reason_REASON_INVALID, "spec.procs_per_host",
-			"world %s would have %d places with %d procs each: at most %d, so put more procs on a host", spec.GetWorld(), n, spec.GetProcsPerHost(), maxPlaces)
-	}
-	if n := spec.GetExec().GetDevicesPerProc(); n > maxDevices {
-		return refuseField(musterv1.Reason_REASON_INVALID, "spec.exec.devices_per_proc", "%d: at most %d", n, maxDevices)
-	}
-	return nil
-}
-
 // hostOf returns the host that has a rank of w; nil if its place is vacant.
 func (s *State) hostOf(w *world, rank uint32) *host {
 	p, ok := w.places.Get(placeOf(w.rec, rank))

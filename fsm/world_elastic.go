@@ -45,31 +45,6 @@ func (w *world) canDoWithout(h *host) bool {
 // GrowAfterNs returns how long an elastic world that reports no saves runs before it grows.
 func GrowAfterNs(e *musterv1.Elastic) int64 { return cmp.Or(e.GetGrowAfterNs(), defaultGrowAfter) }
 
-// checkElastic refuses a range of sizes that no world can have.
-func checkElastic(spec *musterv1.WorldSpec) *musterv1.Outcome {
-	const invalid, contradicts = musterv1.Reason_REASON_INVALID, musterv1.Reason_REASON_CONTRADICTS
-	e, each := spec.GetElastic(), spec.GetProcsPerHost()
-	switch {
-	case e == nil:
-		return nil
-	case e.MinProcs == 0 || e.MinProcs >= e.MaxProcs || e.MaxProcs > id.MaxProcs:
-		return refuseField(invalid, "spec.elastic",
-			"%d to %d procs: the minimum must be at least 1, and the maximum above it and at most %d", e.MinProcs, e.MaxProcs, id.MaxProcs)
-	case e.GrowAfterNs < 0 || e.GrowAfterNs > maxTimeout:
-		return refuseField(invalid, "spec.elastic.grow_after_ns", "%v: must be 0 to %v", nanoseconds(e.GrowAfterNs), nanoseconds(maxTimeout))
-	case spec.Exec == nil || spec.Restart.GetRanks() != musterv1.RestartPolicy_RANKS_ALL:
-		return refuseField(contradicts, "spec.elastic", "all ranks start again when the size changes: give a program and --restart all")
-	case each == 0 || e.MinProcs%each != 0 || e.MaxProcs%each != 0:
-		return refuseField(contradicts, "spec.procs_per_host", "the size changes by whole places: give a number that divides %d and %d",
-			e.MinProcs, e.MaxProcs)
-	case e.MaxProcs/each > maxPlaces:
-		return refuseField(invalid, "spec.elastic", "%d places: at most %d, so put more procs on a host", e.MaxProcs/each, maxPlaces)
-	case len(spec.Shape.GetDims()) != 1 || !isInRange(spec, uint64(Size(spec))):
-		return refuseField(contradicts, "spec.shape", "an elastic world needs one dimension within its range, such as %d", e.MinProcs)
-	}
-	return nil
-}
-
 // isInRange reports whether an elastic world with a valid spec can have n ranks.
 func isInRange(spec *musterv1.WorldSpec, n uint64) bool {
 	return n >= uint64(spec.Elastic.MinProcs) && n <= uint64(spec.Elastic.MaxProcs) && n%uint64(spec.ProcsPerHost) == 0

@@ -10,17 +10,6 @@ import (
 
 const featurePMI = "pmi" // it knows Exec.Mpi
 
-// checkMPI refuses the settings that exclude PMI.
-func checkMPI(exec *musterv1.Exec, policy *musterv1.RestartPolicy) *musterv1.Outcome {
-	switch {
-	case exec.GetMpi() && policy.GetRanks() == musterv1.RestartPolicy_RANKS_FAILED:
-		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "spec.exec.mpi", "a rank of an MPI program cannot start again alone: use --restart all")
-	case exec.GetMpi() && exec.GetMpirun():
-		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "spec.exec.mpi", "it excludes mpirun: use --mpi for MPICH, and --mpirun for Open MPI")
-	}
-	return nil
-}
-
 // checkMPIUpdate refuses an update to PMI that the policy or a host of w cannot follow.
 func (s *State) checkMPIUpdate(w *world, exec *musterv1.Exec) *musterv1.Outcome {
 	if out := checkMPI(exec, w.rec.Spec.GetRestart()); out != nil || !exec.GetMpi() {

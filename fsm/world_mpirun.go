@@ -15,26 +15,6 @@ const (
 	featureJAX    = "jax"    // it knows Exec.Jax
 )
 
-// checkMpirun refuses the settings that need a program in each rank.
-func checkMpirun(spec *musterv1.WorldSpec) *musterv1.Outcome {
-	why := ""
-	switch exec := spec.GetExec(); {
-	case !exec.GetMpirun():
-		return nil
-	case spec.GetRestart().GetRanks() == musterv1.RestartPolicy_RANKS_FAILED:
-		why = "mpirun cannot replace single processes: use --restart all"
-	case spec.GetOnFailure() == musterv1.FailurePolicy_FAILURE_POLICY_KEEP:
-		why = "the held ranks would outlive a failed mpirun: omit --on-failure keep"
-	case exec.ReadyJoin:
-		why = "the held ranks never join: omit --ready join"
-	case exec.DevicesPerProc > 0:
-		why = "the processes of a place share its GPUs: use --gpus in place of --devices"
-	default:
-		return nil
-	}
-	return refuseField(musterv1.Reason_REASON_CONTRADICTS, "spec.exec.mpirun", "%s", why)
-}
-
 // checkKeptStartup refuses an update that adds mpirun or jax, for which the hosts were not chosen,
 // or that contradicts them. An update that lacks them keeps them.
 func checkKeptStartup(w *world, exec *musterv1.Exec) *musterv1.Outcome {

@@ -16,19 +16,6 @@ const (
 	maxPhaseName = 64 // bytes
 )
 
-// wanted returns how many processes a spec asks for. definite is false if the world is open or has
-// not been created yet.
-func wanted(spec *musterv1.WorldSpec) (n uint32, definite bool) {
-	if spec == nil || spec.GetShape().GetOpen() {
-		return 0, false
-	}
-	n = 1
-	for _, d := range spec.GetShape().GetDims() {
-		n *= d
-	}
-	return n, true
-}
-
 // checkSpec refuses a spec that no world can have.
 func (s *State) checkSpec(spec *musterv1.WorldSpec) *musterv1.Outcome {
 	if name := spec.GetWorld(); !fitsWorldName(name) {
