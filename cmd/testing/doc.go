@@ -6,6 +6,7 @@
 //	lint     checks the source and the manual
 //	bench    the benchmarks of the Makefile
 //	demo     "make demo"
+//	rig      measures what processes use, and prints the figures
 //	need     skips tests that lack a tool or a privilege
 //	bulk     marks tests that are too slow for the race detector
 //	testrun  selects tests for the Makefile, and reports those that were skipped

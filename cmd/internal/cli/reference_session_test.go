@@ -219,7 +219,7 @@ func (s *session) watch() {
 	s.prose("`wall_ms` is the time in Unix milliseconds. `ranks` is a packed form of `rank_list`. An event of very many ranks contains the\n" +
 		"lowest ones, and `more_ranks` counts the others.")
 	s.prose("With `--exec`, a command reads these lines, one in each run. A URL can get them, too: see\n" +
-		"[Notifications](../../guides/notifications.md).")
+		"[Notifications](../../guides/monitoring.md#post-events-to-a-url).")
 }
 
 // restart restarts a failed rank after its problem is solved.

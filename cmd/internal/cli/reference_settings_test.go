@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/cli/base"
@@ -19,13 +18,13 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// TestReference_Settings compares the tables of settings.md with the code. The text around them is
+// TestReference_Settings compares the table of settings.md with the code. The text around it is
 // not generated.
 func TestReference_Settings(t *testing.T) {
 	path := filepath.Join(referenceDir, "settings.md")
 	stored, err := os.ReadFile(path)
 	require.NoError(t, err)
-	tables := map[string]string{"settings": replicatedTable(t), "options": optionsTable(t)}
+	tables := map[string]string{"settings": replicatedTable(t)}
 	generated := regionPattern.ReplaceAllStringFunc(string(stored), func(old string) string {
 		name := regionPattern.FindStringSubmatch(old)[1]
 		require.Contains(t, tables, name)
@@ -107,17 +106,4 @@ func rangeOf(t *testing.T, s fsm.Setting) string {
 // shortened drops the zeros at the end of a duration, such as 24h0m0s.
 func shortened(value string) string {
 	return strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(value)
-}
-
-// optionsTable lists the keys of a server's configuration file that are no settings.
-func optionsTable(t *testing.T) string {
-	server, _, err := newRoot(&base.Globals{}).Find([]string{"server"})
-	require.NoError(t, err)
-	var rows [][]string
-	serve.OptionFlags(server).VisitAll(func(flag *pflag.Flag) {
-		if _, isSetting := fsm.KindOfSetting(flag.Name); !isSetting && flag.Name != "config" {
-			rows = append(rows, []string{code(flag.Name), flag.Value.Type(), defaultOf(flag), meaningOf(flag)})
-		}
-	})
-	return markdownTable([]string{"key", "type", "default", "meaning"}, rows)
 }

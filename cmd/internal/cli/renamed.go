@@ -25,7 +25,7 @@ type formerName struct {
 	advice string
 }
 
-// formerNames is also in deploy/docs/reference/renamed.md.
+// formerNames is also in deploy/docs/reference/releases.md.
 var formerNames = []formerName{
 	{command: "stop", flag: "proc-timeout", aliasOf: "grace"},
 	{command: "world create", flag: "proc-timeout", aliasOf: "grace"},

@@ -19,13 +19,20 @@ import (
 	"muster/cmd/internal/cli/base"
 )
 
-// renamedRows returns the rows of renamed.md by their names: whether each works, and its last cell.
+// renamedRows returns the former names in releases.md, each with the last cell of its row. In a row
+// with several names, a bare flag belongs to the command of the first.
 func renamedRows(t *testing.T) (working, gone map[string]string) {
-	page, err := os.ReadFile("../../../deploy/docs/reference/renamed.md")
+	page, err := os.ReadFile("../../../deploy/docs/reference/releases.md")
 	require.NoError(t, err)
 	rows := map[string]map[string]string{"yes": {}, "no": {}}
-	for _, m := range regexp.MustCompile("(?m)^\\| `([^`]+)` \\| (yes|no) \\| (.+) \\|$").FindAllStringSubmatch(string(page), -1) {
-		rows[m[2]][m[1]] = m[3]
+	for _, m := range regexp.MustCompile("(?m)^\\| `([^|]+)` \\| (yes|no) \\| (.+) \\|$").FindAllStringSubmatch(string(page), -1) {
+		command, _, _ := strings.Cut(m[1], " --")
+		for name := range strings.SplitSeq(m[1], "`, `") {
+			if strings.HasPrefix(name, "--") {
+				name = command + " " + name
+			}
+			rows[m[2]][name] = m[3]
+		}
 	}
 	return rows["yes"], rows["no"]
 }

@@ -11,7 +11,7 @@ import (
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/cli/serve"
-	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/host/hardware"
 	"muster/cmd/internal/parse"
 	"muster/transport/input"
 )
@@ -35,7 +35,7 @@ func warnOfInput(c *base.Globals, cmd *cobra.Command, args []string) {
 		input.StateHome.WarnIfRelative(serve.DefaultStateDir(os.Getuid()))
 	}
 	if offersVisibleDevices(cmd) {
-		parse.Warn(log, agent.DevicesWarning())
+		parse.Warn(log, hardware.DevicesWarning())
 	}
 }
 

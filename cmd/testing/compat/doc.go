@@ -50,5 +50,5 @@
 // First extend the guards that cannot find additions by themselves. A new command that prints JSON
 // needs a step in json_test.go. A new exit code, path of HTTP or variable that Muster reads needs a
 // case in its guard. A step must give the same keys on each run and machine, since a list never
-// changes. deploy/docs/internals/formats.md has the other steps of a release.
+// changes. deploy/docs/internals/checklists.md has the other steps of a release.
 package compat

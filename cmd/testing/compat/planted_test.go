@@ -38,13 +38,13 @@ var plants = map[string]plant{
 
 	"a renamed command":   {".go", `(Use: +)"migrate-log"`, `$1"planted"`, by("commands", `^muster server migrate-log`)},
 	"a renamed flag":      {".go", `"quiet-ranks"`, `"planted"`, by("commands", `^muster run: --quiet-ranks string$`)},
-	"a changed shorthand": {".go", `"follow", "f"`, `"follow", "F"`, by("commands", `^muster logs: -f bool$`)},
+	"a changed shorthand": {".go", `"follow,f"`, `"follow,F"`, by("commands", `^muster logs: -f bool$`)},
 	"a flag of another type": {
-		".go", `(\w+)\.BoolVar\(.*"include-uncommitted".*`, `$1.String("include-uncommitted", "", "planted")`,
+		".go", `flagdef\.Bool\(.*"include-uncommitted".*`, `cmd.Flags().String("include-uncommitted", "", "planted")`,
 		by("commands", `^muster server recover: --include-uncommitted bool$`),
 	},
 	"an alias":      {".go", `Use: +"whoami",`, `Use: "planted", Aliases: []string{"whoami"}, Hidden: true,`, nil},
-	"a hidden flag": {".go", `(\w+)\.BoolVar\(.*"take-over".*`, `$0; _ = $1.MarkHidden("take-over")`, nil},
+	"a hidden flag": {".go", `flagdef\.Bool\(.*"take-over".*`, `$0; _ = cmd.Flags().MarkHidden("take-over")`, nil},
 	"a renamed setting": {".go", `"world-events"`, `"planted-events"`, map[string]string{
 		"commands": `^muster (dev|server): --world-events uint$`,
 		"options":  `^(setting world-events|config key world-events|server variable MUSTER_WORLD_EVENTS)$`,

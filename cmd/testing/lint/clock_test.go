@@ -18,20 +18,21 @@ import (
 var wallClockReaders = []string{
 	"system/webhook/sign.go", "system/webhook/deliver.go", "cmd/internal/node/notify.go",
 	"transport/server/alarms.go", "cmd/internal/node/jobs.go", "cmd/internal/parse/times.go",
-	"cmd/testing/bench/starts.go", "cmd/internal/render/cluster.go", "cmd/internal/node/members.go", "cmd/internal/cli/server_recover.go",
+	"cmd/testing/bench/starts.go", "cmd/internal/render/cluster.go", "cmd/internal/node/members.go", "cmd/internal/cli/serve/server_recover.go",
 	"cmd/internal/node/saves/directory.go", "transport/server/services.go", "transport/server/jobs.go",
-	"cmd/internal/host/agent/recent.go", "cmd/internal/host/agent/tempdir.go", "cmd/internal/cli/logs.go",
-	"cmd/internal/host/agent/upload_cleaner.go", "transport/archive/pack.go",
-	"cmd/internal/host/agent/logs_stored.go", "cmd/internal/host/agent/notices.go", "cmd/internal/host/agent/saves.go",
+	"cmd/internal/host/logs/recent.go", "cmd/internal/host/statedir/tempdir.go", "cmd/internal/cli/inspect/logs.go",
+	"cmd/internal/host/uploads/cleaner.go", "transport/archive/pack.go",
+	"cmd/internal/host/logs/stored.go", "cmd/internal/host/agent/notices.go", "cmd/internal/host/agent/saves.go",
 	"cmd/internal/render/queue.go", "cmd/internal/node/sample_teams.go", "cmd/testing/e2e/simulation/host_files.go",
-	"cmd/internal/keeper/times.go", "cmd/internal/host/agent/excerpt.go", "system/output/hosts.go", "transport/client/output.go",
-	"system/system.go", "system/restore.go", "cmd/internal/node/node.go", "raftnode/raftnodetest/cluster.go",
+	"cmd/internal/keeper/times.go", "cmd/internal/host/logs/excerpt.go", "system/output/hosts.go", "transport/client/output.go",
+	"system/system.go", "system/restore.go", "cmd/internal/node/node.go",
 	"cmd/internal/render/format.go", "cmd/internal/render/access.go", "cmd/internal/node/web.go", "transport/server/access.go", "transport/tlsconf/secret.go",
 }
 
 // TestWallClock: only wallClockReaders use the wall clock. Everything else measures differences of
 // the monotonic clock, so a machine whose clock is an hour off works like any other.
 func TestWallClock(t *testing.T) {
+	require.Subset(t, goFiles(t), wallClockReaders)
 	for _, name := range goFiles(t) {
 		reads, err := readsWallClock(filepath.Join(root, name), nil)
 		require.NoError(t, err)

@@ -5,12 +5,13 @@
 //	environment_test.go  the manual lists every variable
 //	files_test.go        files are replaced durably
 //	frozen_test.go       the files of a release never change
+//	gates_test.go        rules name gates, and no versions
 //	imports_test.go      packages import only what the architecture allows
 //	links_test.go        links lead to existing headings, and reach every page
 //	named_pages_test.go  alerts and messages name existing pages
+//	named_tests_test.go  pages name existing tests
 //	outside_test.go      no path leaves the tree
 //	pages_test.go        the files and functions that pages name exist
-//	promises_test.go     the tests behind each promise exist
 //	prose_test.go        comments and pages are in plain English
 //	proto_test.go        no stored message has a map
 //	purity_test.go       the state machine is deterministic

@@ -13,22 +13,24 @@ func TestFiles_AreReplacedDurably(t *testing.T) {
 	texts, found := textFiles(t), map[string]int{}
 	for _, name := range goFiles(t) {
 		calls := strings.Count(texts[name], "os.Rename(") + strings.Count(texts[name], "atomicfile.WriteUnsynced(")
-		calls += strings.Count(texts[name], ", Unsynced)") + strings.Count(texts[name], ", ForProgram)") // of agent.Machine
+		calls += strings.Count(texts[name], "machine.Unsynced)") + strings.Count(texts[name], "machine.ForProgram)")
 		if calls > 0 && match("cmd/**", name) {
 			found[name] = calls
 		}
 	}
 	require.Equal(t, map[string]int{
-		in + "atomicfile/atomicfile.go":    1,
-		in + "host/agent/statedir.go":      1, // the order of a rank, which ends with its machine
-		in + "host/agent/notices.go":       2, // notices for a program, which ends with its machine
-		in + "host/agent/machine_local.go": 2, // for those two
-		in + "host/agent/mpirun.go":        1, // files for a program, which ends with its machine
-		in + "host/agent/spares.go":        1, // its directory
-		in + "host/agent/upload.go":        1, // the note of a copy, which is valid only in this boot
-		in + "host/agent/users.go":         1, // the user of a program, which ends with its machine
-		in + "host/agent/logs.go":          3, // logs, and their markers
-		in + "keeper/log.go":               1, // the rotation of a log
-		in + "keeper/times.go":             1,
+		in + "atomicfile/atomicfile.go":  1,
+		in + "host/statedir/statedir.go": 1, // the order of a rank, which ends with its machine
+		in + "host/agent/notices.go":     2, // notices for a program, which ends with its machine
+		in + "host/machine/local.go":     2, // for those two
+		in + "host/agent/mpirun.go":      1, // files for a program, which ends with its machine
+		in + "host/statedir/spares.go":   1, // its directory
+		in + "host/uploads/store.go":     1, // the note of a copy, which is valid only in this boot
+		in + "host/statedir/shared.go":   1, // the user of a program, which ends with its machine
+		in + "host/logs/logs.go":         3, // logs, and their markers
+		in + "keeper/log.go":             1, // the rotation of a log
+		in + "keeper/times.go":           1,
+
+		"cmd/testing/e2e/simulation/host_uploads.go": 2, // the model of an unpacked copy
 	}, found)
 }

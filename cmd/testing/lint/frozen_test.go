@@ -53,7 +53,7 @@ func TestReleases_FilesAreFrozen(t *testing.T) {
 	require.Empty(t, thawed(tree, frozen), "these files of a release have changed or vanished; restore them with git, and mend the code")
 	require.NoError(t, fs.WalkDir(tree, formats, func(name string, entry fs.DirEntry, err error) error {
 		if err == nil && !entry.IsDir() && !strings.Contains(frozen, "  "+name+"\n") {
-			t.Errorf("%s is in no list of checksums; see deploy/docs/internals/formats.md", name)
+			t.Errorf("%s is in no list of checksums; see deploy/docs/internals/checklists.md", name)
 		}
 		return err
 	}))
@@ -70,7 +70,7 @@ func TestReleases_AllAreFrozen(t *testing.T) {
 	for _, row := range rows {
 		for _, name := range []string{formats + "/%s.tar.gz", formats + "/agents/%s.tar.gz", "cmd/testing/compat/testdata/releases/%s"} {
 			_, err := fs.Stat(tree, fmt.Sprintf(name, row[2]))
-			require.NoError(t, err, "%s is not frozen; see deploy/docs/internals/formats.md", row[1])
+			require.NoError(t, err, "%s is not frozen; see deploy/docs/internals/checklists.md", row[1])
 		}
 	}
 }

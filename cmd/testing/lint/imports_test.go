@@ -24,7 +24,9 @@ type rule struct {
 }
 
 const (
-	in = "cmd/internal/"
+	in   = "cmd/internal/"
+	cli  = in + "cli/"
+	host = in + "host/"
 
 	cobra     = "github.com/spf13/**" // with its package of flags
 	yaml      = "go.yaml.in/yaml/v3"
@@ -50,6 +52,23 @@ var impure = []string{
 // serverParts are the packages from which node assembles a server.
 var serverParts = []string{"raftnode", "system", "transport/server", "transport/session", "transport/mux"}
 
+// equipment serves tests alone.
+var equipment = []string{
+	"cmd/testing/**", "fsm/fsmtest", "raftnode/raftnodetest", "transport/tlsconf/tlsconftest", "testing/**", "github.com/stretchr/**",
+}
+
+// command returns the rule for a package of the command line. Each may parse, call and print.
+func command(name string, more ...string) rule {
+	return rule{packages: []string{path.Join(cli, name)}, mayNot: serverParts, may: append(more,
+		cli+"flagdef", in+"parse", in+"render", in+"terminal", in+"daemon", in+"atomicfile",
+		"fsm", "fsm/id", "proto/**", "transport/**", cobra, grpc, protobuf, hclog, unix, "std")}
+}
+
+// hostPart returns the rule for a package of the agent.
+func hostPart(name string, more ...string) rule {
+	return rule{packages: []string{host + name}, may: append(more, host+"machine", in+"keeper", "proto/muster/v1", protobuf, hclog, unix, "std")}
+}
+
 // rules describes the architecture. The first rule that names a package applies to it, and each
 // package needs one.
 var rules = []rule{
@@ -58,42 +77,68 @@ var rules = []rule{
 
 	{packages: []string{"cmd/muster"}, may: []string{in + "cli", "std"}},
 	{packages: []string{"cmd/keeper"}, may: []string{in + "keeper", "std"}},
-	{packages: []string{in + "cli"}, may: []string{"*"}, mayNot: slices.Concat([]string{"cmd/testing/**"}, serverParts)},
-	{packages: []string{in + "node/**"}, may: []string{"*"}, mayNot: []string{cobra, in + "cli", in + "launch", in + "host/agent"}},
+
+	// Only the command line imports cobra, so all other code works without one.
+	command("", cli+"**", in+"bench/members", host+"hardware"),
+	command("submit", cli+"base", cli+"specflags", cli+"jobfile", cli+"inspect", in+"launch"),
+	command("jobs", cli+"base", cli+"specflags", cli+"jobfile", cli+"lookup"),
+	command("inspect", cli+"base", cli+"lookup", host+"logs", "system/webhook"),
+	command("admin", cli+"base", in+"statefile", "system/migrate", "system/webhook"),
+	command("serve", cli+"base", cli+"specflags", cli+"admin", in+"launch", in+"node/**", host+"**", in+"keeper", in+"mpirun", in+"slurm",
+		"raftnode/storage", "system/webhook"),
+	command("bench", cli+"base", in+"bench/**"),
+	command("jobfile", cli+"specflags"),
+	command("specflags", cli+"base", cli+"lookup", host+"hardware", host+"rankenv"),
+	command("base", in+"launch"),
+	command("lookup"),
+	{packages: []string{cli + "flagdef"}, may: []string{in + "parse", cobra, "std"}},
+
+	// Only node assembles a server, so that tests and commands run the same one.
+	{packages: []string{in + "node/**"}, may: []string{"*"}, mayNot: []string{cobra, cli + "**", in + "launch", host + "**"}},
 	{
 		packages: []string{in + "launch"},
 		may: []string{
-			in + "host/agent", in + "daemon", in + "node", in + "parse", in + "render", in + "slurm", in + "terminal",
+			host + "agent", host + "hardware", host + "statedir",
+			in + "daemon", in + "node", in + "parse", in + "render", in + "slurm", in + "terminal",
 			"fsm", "fsm/id", "raftnode/peers", "proto/muster/v1", "transport/client", "transport/tlsconf", grpc, protobuf, hclog, unix, "std",
 		},
 	},
+
 	// None of these imports fsm or raftnode, so an agent contains no server.
-	{
-		packages: []string{in + "host/agent"},
-		may: []string{
-			in + "keeper", in + "cgroup", in + "mpirun", in + "atomicfile", in + "parse/progress", "fsm/id", "system/output/bounds",
-			"proto/muster/v1", "transport/archive", "transport/client", "transport/smallfile", "transport/tlsconf", protobuf, hclog, unix, "std",
-			"github.com/creack/pty",
-		},
-	},
+	hostPart("agent", host+"**", in+"cgroup", in+"mpirun", in+"parse/progress", "transport/client", "transport/tlsconf", "github.com/creack/pty"),
+	hostPart("uploads", host+"logs", host+"statedir", host+"rankenv", "transport/archive", "transport/client"),
+	hostPart("logs", in+"atomicfile", "system/output/bounds", "transport/client"),
+	hostPart("stacks", host+"rankenv", "system/output/bounds"),
+	hostPart("pmi", "transport/client"),
+	hostPart("statedir", "transport/client", "transport/smallfile"),
+	hostPart("rankenv", host+"hardware", "fsm/id", "transport/tlsconf"),
+	hostPart("hardware"),
+	hostPart("machine", in+"atomicfile", "transport/archive", "transport/smallfile"),
+	{packages: []string{in + "host"}},
 	{packages: []string{in + "parse/progress"}, may: []string{"std"}},
 	{packages: []string{in + "cgroup"}, may: []string{in + "keeper", "github.com/opencontainers/cgroups/**", unix, "std"}},
 	{packages: []string{in + "mpirun"}, may: []string{in + "keeper", "proto/muster/v1", "transport/client", unix, "std"}},
+	// Each rank pays for the memory of its keeper.
 	{packages: []string{in + "keeper"}, may: []string{unix, "std"}},
 	{packages: []string{in + "parse"}, may: []string{"fsm", "fsm/id", "raftnode/peers", "proto/muster/v1", "transport/client", "transport/input", "transport/smallfile", in + "render", yaml, "std"}},
 	{packages: []string{in + "render"}, may: []string{in + "statefile", "fsm", "fsm/id", "proto/muster/v1", "system/webhook", "transport/tlsconf", protobuf, "std"}},
-	{packages: []string{in + "terminal"}, may: []string{in + "host/agent", in + "keeper", "proto/muster/v1", "github.com/creack/pty", "golang.org/x/**", "std"}},
+	{packages: []string{in + "terminal"}, may: []string{host + "logs", in + "keeper", "proto/muster/v1", "github.com/creack/pty", "golang.org/x/**", "std"}},
 	{packages: []string{in + "daemon"}, may: []string{hclog, unix, "std"}},
 	{packages: []string{in + "statefile"}, may: []string{"fsm", "fsm/id", "proto/muster/v1", protobuf, "std"}},
 	{packages: []string{in + "slurm"}, may: []string{"transport/input", "std"}},
 	{packages: []string{in + "atomicfile", in + "console", "system/output/bounds"}, may: []string{"std"}},
-	// The simulation runs servers and agents in one process.
-	{packages: []string{"cmd/testing/e2e/simulation"}, may: []string{"*"}, mayNot: slices.Concat([]string{cobra, in + "cli", in + "launch"}, serverParts)},
+
+	// These run servers and agents in one process.
+	{
+		packages: []string{"cmd/testing/e2e/inprocess", "cmd/testing/e2e/simulation"},
+		may:      []string{"*"},
+		mayNot:   slices.Concat([]string{cobra, cli + "**", in + "launch"}, serverParts),
+	},
 	// Tools and tests use the binary and the API, as users do.
 	{
 		packages: []string{"cmd/testing/**", in + "bench/**"},
 		may:      []string{"*"},
-		mayNot:   slices.Concat([]string{cobra, in + "cli", in + "launch", in + "node/**"}, serverParts),
+		mayNot:   slices.Concat([]string{cobra, cli + "**", in + "launch", in + "node/**"}, serverParts),
 	},
 
 	{packages: []string{"proto/muster/v1"}, may: []string{protobuf, "std"}}, // no gRPC: the state machine imports it
@@ -205,10 +250,15 @@ func TestImports_Rules(t *testing.T) {
 		{"cmd/muster", "muster/raftnode", false},
 		{"cmd/internal/keeper", "golang.org/x/sys/unix", true},
 		{"cmd/internal/keeper", "muster/proto/muster/v1", false},
-		{"cmd/internal/host/agent", "muster/fsm/id", true},
+		{"cmd/internal/host/rankenv", "muster/fsm/id", true},
 		{"cmd/internal/host/agent", "muster/fsm", false},
 		{"cmd/internal/host/agent", "muster/raftnode", false},
 		{"cmd/internal/host/agent", "muster/system/output", false},
+		{"cmd/internal/host/uploads", "muster/cmd/internal/host/agent", false},
+		{"cmd/internal/host/logs", "muster/cmd/internal/host/uploads", false},
+		{"cmd/internal/cli/jobs", "muster/cmd/internal/cli/admin", false},
+		{"cmd/internal/cli/admin", "muster/cmd/internal/node", false},
+		{"cmd/internal/node", "muster/cmd/internal/cli/base", false},
 		{"cmd/internal/node", "muster/transport/server", true},
 		{"cmd/internal/cli", "muster/transport/server", false},
 		{"cmd/internal/cli", "muster/raftnode", false},
@@ -302,7 +352,7 @@ func TestImports_Rules(t *testing.T) {
 func TestImports_Layers(t *testing.T) {
 	allowed := func(pkg, imported string) bool { return len(checkImports(pkg, []string{imported})) == 0 }
 	for _, pkg := range packages(t) {
-		require.Equal(t, pkg == in+"cli", allowed(pkg, "github.com/spf13/cobra"), "%s imports cobra", pkg)
+		require.Equal(t, match(cli+"**", pkg), allowed(pkg, "github.com/spf13/cobra"), "%s imports cobra", pkg)
 		require.Equal(t, pkg == "cmd/muster" || pkg == in+"cli", allowed(pkg, "muster/"+in+"cli"), "%s imports cli", pkg)
 	}
 	for _, pkg := range []string{"parse", "render", "terminal", "slurm", "daemon", "host/agent", "keeper"} {
@@ -319,6 +369,31 @@ func TestImports_AgentContainsNoServer(t *testing.T) {
 	require.Contains(t, reached, "muster/fsm/id")
 	require.NotContains(t, reached, "muster/fsm")
 	require.NotContains(t, reached, "muster/raftnode")
+}
+
+// TestImports_BinaryContainsNoEquipment reads the files for all systems. It ends at libraries,
+// since hashicorp/raft itself imports testing.
+func TestImports_BinaryContainsNoEquipment(t *testing.T) {
+	graph := map[string][]string{}
+	for _, name := range goFiles(t) {
+		imports, err := importsOf(filepath.Join(root, name), nil)
+		require.NoError(t, err)
+		graph[path.Dir(name)] = append(graph[path.Dir(name)], imports...)
+	}
+	contained := func() []string {
+		reached := []string{"cmd/muster", "cmd/keeper"}
+		for i := 0; i < len(reached); i++ {
+			for _, imported := range graph[reached[i]] {
+				if pkg := strings.TrimPrefix(imported, module+"/"); !slices.Contains(reached, pkg) {
+					reached = append(reached, pkg)
+				}
+			}
+		}
+		return slices.DeleteFunc(reached, func(pkg string) bool { return !matchAny(equipment, pkg) })
+	}
+	require.Empty(t, contained())
+	graph[in+"bench/local"] = []string{"muster/cmd/testing/need"}
+	require.Contains(t, contained(), "cmd/testing/need")
 }
 
 func TestImports_Snippet(t *testing.T) {

@@ -45,7 +45,7 @@ func newTeamSet(c *base.Globals) *cobra.Command {
 A world belongs to the team of the identity that has created it; see 'muster access add'.
 
 The worlds of a team may hold --gpus together. Preemptible worlds may borrow idle GPUs up to
---max-gpus, and give them back when another team needs its own amount. Slots work in the same way.
+--max-gpus, and give them back when another team needs its own quota. Slots work in the same way.
 Running worlds go on if you lower a limit.
 
 Once a team has limits, the queue prefers the teams and users with the least recent usage.`,

@@ -14,7 +14,7 @@ import (
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/flagdef"
-	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/host/logs"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	"muster/cmd/internal/terminal"
@@ -180,7 +180,7 @@ func (l *logsText) endLine(t *render.Buffer) {
 
 // printLocal prints the files of this machine.
 func (f *logsFlags) printLocal(ctx context.Context, out io.Writer) error {
-	l, world := agent.Logs{Dir: cmp.Or(f.logDir, filepath.Join(f.stateDir, "logs"))}, f.request.World
+	l, world := logs.Store{Dir: cmp.Or(f.logDir, filepath.Join(f.stateDir, "logs"))}, f.request.World
 	directory, err := l.Latest(world, f.request.Generation)
 	if err != nil {
 		return err
@@ -189,7 +189,7 @@ func (f *logsFlags) printLocal(ctx context.Context, out io.Writer) error {
 		ctx = l.UntilClosed(ctx, world, directory)
 	}
 	if rank := f.request.Rank; rank != nil {
-		if err := agent.Copy(ctx, terminal.Guarded(out, out), l.Path(world, directory, *rank), int(f.last), f.follow); err != nil {
+		if err := logs.Copy(ctx, terminal.Guarded(out, out), l.Path(world, directory, *rank), int(f.last), f.follow); err != nil {
 			return fmt.Errorf("%w; omit --state-dir and --log-dir if another machine ran the rank", err)
 		}
 		return nil
@@ -202,7 +202,7 @@ func (f *logsFlags) printLocal(ctx context.Context, out io.Writer) error {
 	err = copyRanks(ranks, f.follow, func(rank uint32) error {
 		s := c.Stdout(rank)
 		defer s.Close()
-		return agent.Copy(ctx, terminal.Guarded(s, out), l.Path(world, directory, rank), int(f.last), f.follow)
+		return logs.Copy(ctx, terminal.Guarded(s, out), l.Path(world, directory, rank), int(f.last), f.follow)
 	})
 	return errors.Join(err, c.Failure())
 }

@@ -13,6 +13,7 @@ import (
 
 	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/parse"
 	"muster/transport/input"
 )
@@ -38,17 +39,17 @@ const (
 	defaultLogBytes = 64 << 20
 )
 
-// config returns the part of an agent's configuration that these flags determine. An empty machine
+// config returns the part of an agent's configuration that these flags determine. An empty host
 // name means the host name.
-func (f *agentFlags) config(name, machine string, servers []string, log io.Writer) (cfg agent.Config, err error) {
-	cfg = agent.Config{Name: machine, Grace: f.grace, FollowAddress: f.advertise == ""}
+func (f *agentFlags) config(name, host string, servers []string, log io.Writer) (cfg agent.Config, err error) {
+	cfg = agent.Config{Name: host, Grace: f.grace, FollowAddress: f.advertise == ""}
 	if f.grace < 0 {
 		return cfg, parse.Usagef("--grace %v: give a duration above 0, such as 2m", f.grace)
 	}
 	if f.logBytes < 0 {
 		return cfg, parse.Usagef("--log-bytes %d: give 0 or more", f.logBytes)
 	}
-	if cfg.Ports, err = agent.ParsePorts(f.portRange); err != nil {
+	if cfg.Ports, err = machine.ParsePorts(f.portRange); err != nil {
 		return cfg, parse.Usagef("--port-range: %w", err)
 	}
 	if cfg.Logger, err = newLogger(name, f.logLevel, log); err != nil {

@@ -15,6 +15,8 @@ import (
 	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/host/hardware"
+	"muster/cmd/internal/host/statedir"
 	"muster/cmd/internal/node"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -110,7 +112,7 @@ func (f *devFlags) run(ctx context.Context, access client.Config, version string
 	fmt.Fprintf(out, "A cluster of %d nodes is ready after %v; node %s leads. Ctrl-C ends it. In another terminal:\n\n"+
 		"  export MUSTER_SERVERS=%s\n  muster world create hello --procs 2 -- sh -c 'echo hello from $RANK'\n  muster logs hello\n\nThe console is at %s\n",
 		devNodes, time.Since(start).Round(time.Millisecond), leader.GetNode(), strings.Join(local.Addresses, ","), console)
-	if len(agent.Devices()) > 0 {
+	if len(hardware.Devices()) > 0 {
 		fmt.Fprintln(out, "Give --gpus to each world that needs GPUs.")
 	}
 	return host.Run(ctx, daemon.SecondInterrupt())
@@ -123,8 +125,8 @@ func (f *devFlags) host(c *client.Client, servers []string, log io.Writer) (*age
 	if err != nil {
 		return nil, err
 	}
-	cfg.Client, cfg.State, cfg.AnyName = c, agent.NoStateDir(), true
-	cfg.Offer = &musterv1.HostSpec{Slots: devSlots, Devices: agent.Devices()}
+	cfg.Client, cfg.State, cfg.AnyName = c, statedir.None(), true
+	cfg.Offer = &musterv1.HostSpec{Slots: devSlots, Devices: hardware.Devices()}
 	if cfg.Output, err = f.logBound.logs(f.logDir); err != nil {
 		return nil, err
 	}

@@ -20,6 +20,9 @@ import (
 	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/host/hardware"
+	"muster/cmd/internal/host/statedir"
+	"muster/cmd/internal/host/uploads"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
@@ -126,7 +129,7 @@ func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log 
 	if _, err := f.config(nil, io.Discard); err != nil { // before an invitation is used up
 		return err
 	}
-	state, err := agent.OpenStateDir(f.stateDir)
+	state, err := statedir.Open(f.stateDir)
 	if err != nil {
 		return err
 	}
@@ -243,15 +246,15 @@ func (f *hostFlags) config(servers []string, log io.Writer) (cfg agent.Config, e
 	if cfg.Offer.Slots > maxSlots {
 		return cfg, parse.Usagef("--slots %d: give at most %d", cfg.Offer.Slots, maxSlots)
 	}
-	if checked, err := agent.CheckDevices(cfg.Offer.Devices); err != nil {
+	if checked, err := hardware.CheckDevices(cfg.Offer.Devices); err != nil {
 		return cfg, parse.Usagef("cannot offer the devices %s: %v; name others with --devices", strings.Join(cfg.Offer.Devices, ","), err)
 	} else if !checked && f.check == "" {
 		cfg.Logger.Warn("cannot verify that this machine has the devices; give a command that does with --check", "devices", strings.Join(cfg.Offer.Devices, ","))
 	}
-	if err := agent.CheckProcessors(cfg.Offer.Slots); err != nil && len(f.worlds) == 0 { // else the agent checks each place
+	if err := hardware.CheckProcessors(cfg.Offer.Slots); err != nil && len(f.worlds) == 0 { // else the agent checks each place
 		cfg.Logger.Warn("the slots outnumber the allowed processors", "reason", err)
 	}
-	if _, has := agent.Capacity(); cfg.Offer.MemoryBytes > has {
+	if _, has := hardware.Capacity(); cfg.Offer.MemoryBytes > has {
 		cfg.Logger.Warn("--memory is more than this machine or container has, so the kernel may kill ranks", "has", render.MemoryText(has))
 	}
 	cfg.Labels = make(map[string]string, len(labels))
@@ -275,7 +278,7 @@ func (f *hostFlags) resolveUploadDir(log hclog.Logger) (string, error) {
 	if info, missing := os.Stat(dir); err != nil || missing != nil || !info.IsDir() {
 		return "", parse.Usagef("--upload-dir %s: give a directory that exists", f.uploadDir)
 	}
-	if err := agent.CheckUploadDir(dir, f.stateDir); err != nil && os.Geteuid() == 0 {
+	if err := uploads.CheckDir(dir, f.stateDir); err != nil && os.Geteuid() == 0 {
 		log.Warn("programs of other users cannot get uploads on this host", "reason", err)
 	}
 	return dir, nil
@@ -286,11 +289,11 @@ const maxSlots = 4096
 
 // offer returns what this host offers.
 func (f *hostFlags) offer() *musterv1.HostSpec {
-	offer := &musterv1.HostSpec{Slots: f.slots, Devices: agent.ParseDevices(f.devices)}
+	offer := &musterv1.HostSpec{Slots: f.slots, Devices: hardware.ParseDevices(f.devices)}
 	offer.MilliCpus, offer.MemoryBytes = uint32(f.cpus), uint64(f.memory)
 	switch f.devices {
 	case "auto":
-		offer.Devices = agent.Devices()
+		offer.Devices = hardware.Devices()
 	case "none":
 		offer.Devices = nil
 	}

@@ -21,6 +21,7 @@ import (
 	"muster/cmd/internal/cli/admin"
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/parse"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -131,8 +132,8 @@ func isRemote(server string) bool {
 
 // lookUpUser finds a user in /etc/passwd, or parses UID:GID,GID…. A static binary cannot query a
 // directory service.
-func lookUpUser(name string) (*agent.User, error) {
-	found := &agent.User{Name: name, Home: "/"}
+func lookUpUser(name string) (*machine.User, error) {
+	found := &machine.User{Name: name, Home: "/"}
 	uid, groups, _ := strings.Cut(name, ":")
 	numbers := append([]string{uid}, strings.Split(groups, ",")...)
 	if u, err := user.Lookup(name); err == nil {

@@ -4,7 +4,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/cli/flagdef"
-	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/host/logs"
 	"muster/cmd/internal/parse"
 )
 
@@ -17,9 +17,9 @@ func (f *logBoundFlag) register(cmd *cobra.Command) {
 }
 
 // logs returns the logs in a directory, with this bound.
-func (f *logBoundFlag) logs(dir string) (agent.Logs, error) {
+func (f *logBoundFlag) logs(dir string) (logs.Store, error) {
 	if f.bytes < 0 {
-		return agent.Logs{}, parse.Usagef("--log-dir-bytes %d: give a size above 0, or 0 for the default", f.bytes)
+		return logs.Store{}, parse.Usagef("--log-dir-bytes %d: give a size above 0, or 0 for the default", f.bytes)
 	}
-	return agent.Logs{Dir: dir, MaxBytes: f.bytes}, nil
+	return logs.Store{Dir: dir, MaxBytes: f.bytes}, nil
 }

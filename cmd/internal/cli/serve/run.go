@@ -15,6 +15,7 @@ import (
 	"muster/cmd/internal/cli/specflags"
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/host/hardware"
 	"muster/cmd/internal/launch"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/slurm"
@@ -271,7 +272,7 @@ func (f *runFlags) warnOfFlags(cmd *cobra.Command, spec *musterv1.WorldSpec, own
 	if cmd.Flags().Changed("timeout") {
 		parse.Warn(cmd.ErrOrStderr(), "--timeout limits each request to the cluster, and not the job; for that, give --time")
 	}
-	if err := agent.CheckProcessors(f.perNode); err != nil {
+	if err := hardware.CheckProcessors(f.perNode); err != nil {
 		parse.Warn(cmd.ErrOrStderr(), err.Error())
 	}
 	quiet, _ := parse.Ranks("--quiet-ranks", f.quietRanks) // its error comes later

@@ -9,7 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/cli/lookup"
-	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/host/hardware"
+	"muster/cmd/internal/host/rankenv"
 	"muster/cmd/internal/parse"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
@@ -32,12 +33,12 @@ func ownGPUVariables(exec *musterv1.Exec) (flags []string) {
 		return nil
 	}
 	for _, v := range exec.GetVariables() {
-		if agent.SelectsDevices(v.GetKey()) {
+		if hardware.SelectsDevices(v.GetKey()) {
 			flags = append(flags, "--env "+v.GetKey())
 		}
 	}
 	for _, v := range exec.GetSecrets() {
-		if agent.SelectsDevices(v.GetName()) {
+		if hardware.SelectsDevices(v.GetName()) {
 			flags = append(flags, "--secret-env "+v.GetName())
 		}
 	}
@@ -95,7 +96,7 @@ func WarnOfUpdate(ctx context.Context, cmd *cobra.Command, cluster *client.Clust
 // warnOverridden warns of each variable of a program that its ranks will not get.
 func warnOverridden(cmd *cobra.Command, exec *musterv1.Exec) {
 	check := func(flag, name string) {
-		if agent.Overrides(exec, name) {
+		if rankenv.Overrides(exec, name) {
 			remedy := cmp.Or(variableRemedies[name], "use another name, or set it in a wrapper script")
 			parse.Warn(cmd.ErrOrStderr(), fmt.Sprintf("%s %s has no effect: Muster sets that variable for each rank; %s", flag, name, remedy))
 		}

@@ -43,7 +43,7 @@ func (f *World) Register(cmd *cobra.Command) {
 			"(default: one place on each host, with few hosts and equal places if possible)")
 	flagdef.Bool(cmd, &f.distinctHosts, "distinct-hosts", false, "never put two places of the world on one host")
 	flagdef.Bool(cmd, &f.preemptible, "preemptible", false,
-		"let the world borrow beyond the amount of its team; it may be stopped for others, and then waits again")
+		"let the world borrow beyond the quota of its team; it may be stopped for others, and then waits again")
 	flagdef.Labels(cmd, &f.on, "on", nil, "label key=value that a host must have to run the program; may be repeated")
 	flagdef.Choices(cmd, &f.needs, "needs", nil,
 		"feature, such as fencing, that the agent of a host must have to run the program; may be repeated")

@@ -86,5 +86,5 @@ func (all *users) ofRun(rank *client.Rank) *machine.User {
 	case all.fallback != nil && rank.Order.GetUnixUser() == "": // an older agent has started it
 		return all.fallback
 	}
-	return &machine.User{Name: "nobody", Home: "/", Credential: syscall.Credential{Uid: machine.Nobody, Gid: machine.Nobody}} // never root
+	return &machine.User{Name: "nobody", Home: "/", Credential: syscall.Credential{Uid: machine.NobodyID, Gid: machine.NobodyID}} // never root
 }

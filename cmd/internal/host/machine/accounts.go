@@ -28,8 +28,8 @@ const (
 
 	// defaultUIDMin is the first id of a person on a machine without /etc/login.defs.
 	defaultUIDMin = 1000
-	// Nobody is the id of the user and the group without rights.
-	Nobody = 65534
+	// NobodyID is the id of the user and the group without rights.
+	NobodyID = 65534
 	// From firstDynamic to 65535, ids belong to systemd's DynamicUser or stand for no user.
 	firstDynamic = 61184
 )

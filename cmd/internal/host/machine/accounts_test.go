@@ -49,7 +49,7 @@ func TestAccount_OfADirectoryService(t *testing.T) {
 
 func TestAccount_SystemUsers(t *testing.T) {
 	for defs, want := range map[string]map[uint32]bool{
-		"":                               {0: true, 999: true, 1000: false, 61184: true, Nobody: true, 1 << 16: false, 1<<32 - 2: true},
+		"":                               {0: true, 999: true, 1000: false, 61184: true, NobodyID: true, 1 << 16: false, 1<<32 - 2: true},
 		"# UID_MIN 1\nUID_MIN\t\t 500\n": {499: true, 500: false},
 		"SYS_UID_MIN 100\nUID_MIN x\n":   {999: true},
 		"UID_MIN 0":                      {0: true, 1: false},

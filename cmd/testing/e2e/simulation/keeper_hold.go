@@ -10,7 +10,7 @@ import (
 	"muster/cmd/internal/keeper"
 )
 
-// keeperHold is the agent.Program of a rankKeeper.
+// keeperHold is the machine.Program of a rankKeeper.
 type keeperHold struct {
 	keeper  *rankKeeper
 	adopted keeper.Status
@@ -86,7 +86,7 @@ func (p *keeperHold) StopNow(grace time.Duration) {
 func (p *keeperHold) Kill()                   { p.Stop(0, "") }
 func (p *keeperHold) Signal(s syscall.Signal) { p.order(keeperOrder{signal: s}) }
 
-// stray is the agent.Stray of a rankKeeper.
+// stray is the machine.Stray of a rankKeeper.
 type stray struct {
 	keeper *rankKeeper
 	finder *process

@@ -15,7 +15,7 @@ const (
 	snapshotInstalled workload.Situation = "a server installed a snapshot of the leader"
 	serverRejoined    workload.Situation = "a server rejoined with an empty disk"
 	serverReplaced    workload.Situation = "a server was replaced"
-	rulesMoved        workload.Situation = "the rules moved to version 2"
+	rulesMoved        workload.Situation = "the rules moved to the latest version"
 	fileLost          workload.Situation = "a host lost a file that was not synced"
 	programAdopted    workload.Situation = "an agent adopted a running program"
 	exitAdopted       workload.Situation = "an agent found an exit that it had missed"
