@@ -13,10 +13,14 @@
 //     declare the flag in its Register with a kind of package flagdef, which selects the parser.
 //  2. Check the value and put it into the spec, in the group's Apply, Describe or Request. A flag
 //     that needs a program also goes into the list in Apply or Exec. A flag for a whole job is read
-//     in Submit.JobRequest. Package submit reads those that only change what the command does.
+//     in Submit.JobRequest. Package submit reads those that only change what the command does,
+//     in both submitWorld and runJob.
 //  3. The flag is now also a key of job files, at the top and in each role. If it should not be,
 //     list it in wholeJobKeys or commandLineFlags in ../jobfile/keys.go.
-//  4. Test it in a script in ../testdata/script. Then generate the reference and the schema:
+//  4. Add its keyword to deploy/python/muster/_settings.py, and a case to PROGRAMS in
+//     test_settings.py. If only submit has it, list it in test_each_flag_has_a_keyword there, and
+//     add it to Client.submit if it applies.
+//  5. Test it in a script in ../testdata/script. Then generate the reference and the schema:
 //     go test ./cmd/internal/cli -run TestReference -update
 //
 // A new field of the spec needs more, which deploy/docs/internals/checklists.md lists.

@@ -21,8 +21,8 @@
 //
 // # After a crash of the agent
 //
-// Programs do not notice a crash or an upgrade, because their keepers wait for the next agent for
-// Config.Keep. That agent continues from the state directory:
+// Keepers let their programs run on for Config.Keep, but the cluster waits only for a lease. The
+// next agent continues from the state directory, as it does after an upgrade:
 //
 //	New     reads the stored orders, and adopts their keepers (agent.go)
 //	join    presents the stored key and orders, so that it is the same host (join.go)
