@@ -40,6 +40,12 @@ func (s *Session) Context() context.Context { return s.l.term.Context() }
 // Term returns the epoch and the Raft term, by which clients compare sessions.
 func (s *Session) Term() (epoch, raftTerm uint64) { return s.l.epoch, s.l.term.Number() }
 
+// MachineVersion returns the version of the rules in force.
+func (s *Session) MachineVersion() (version uint32) {
+	s.l.state.Read(func(st *fsm.State) { version = st.MachineVersion() })
+	return version
+}
+
 // Fleet returns the number of hosts, and the time that members have to reconnect after a leader
 // change.
 func (s *Session) Fleet() (hosts int, grace time.Duration) {

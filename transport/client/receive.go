@@ -64,6 +64,7 @@ func (s *session) handle(message *musterv1.SessionResponse) error {
 func (s *session) welcome(welcome *musterv1.Welcome) error {
 	m, c := s.member, s.member.client
 	c.observeNumber(welcome.GetNumber())
+	s.rules = welcome.GetMachineVersion()
 	leader := &musterv1.LeaderHint{
 		Node: welcome.GetNode(), Address: s.address, Epoch: welcome.GetEpoch(), RaftTerm: welcome.GetRaftTerm(),
 	}

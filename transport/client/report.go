@@ -152,7 +152,7 @@ func (s *session) report() {
 	}
 	if m.cfg.Usage != nil {
 		if usage := m.cfg.Usage(); usage != s.usage {
-			report.Usage, s.usage = usage, usage
+			report.Usage, s.usage = usageUnder(s.rules, usage), usage
 		}
 	}
 	m.mu.Lock()

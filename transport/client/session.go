@@ -51,6 +51,7 @@ type session struct {
 	seq     uint64
 	unacked []sentReport        // in ascending order
 	usage   *musterv1.HostUsage // the last one that was sent
+	rules   uint32              // their version; 0 before the welcome, and from servers before version 3
 
 	output chan *musterv1.HostOutput // answers to queries
 	tails  uint64                    // the seq of the last tails that were sent

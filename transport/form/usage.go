@@ -16,12 +16,21 @@ func hostUsage(u *musterv1.HostUsage) error {
 		if err := world("report.usage.worlds.world", w.GetWorld()); err != nil {
 			return err
 		}
-		if err := standbys(w.GetStandbys(), n); err != nil {
+		if err := cmp.Or(standbys(w.GetStandbys(), n), hangs(w.GetHangs(), n)); err != nil {
 			return err
 		}
 		runs += n
 	}
 	return cmp.Or(atMost("report.usage.worlds.orders", runs, maxSlots), maxBytes("report.usage.no_limits", len(u.GetNoLimits()), maxText))
+}
+
+func hangs(all []*musterv1.HostUsage_Hang, runs int) error {
+	const field, maxPath = "report.usage.worlds.hangs", 256
+	longest := 0
+	for _, h := range all {
+		longest = max(longest, len(h.GetPath()))
+	}
+	return cmp.Or(atMost(field, len(all), runs), maxBytes(field, longest, maxPath))
 }
 
 // maxStandbyText bounds each text of a Standby.

@@ -149,7 +149,7 @@ func (v *systemService) Explain(ctx context.Context, q *musterv1.ExplainRequest)
 			resp.Notes = append(slices.DeleteFunc(resp.Notes, func(vaguer string) bool { return vaguer == "it "+fsm.WaitsForTurn }), note)
 		}
 	}
-	v.s.explainStandbys(q, resp)
+	v.s.explainStarts(q, resp)
 	resp.Staleness, resp.NowUnixMs = staleness, time.Now().UnixMilli()
 	resp.Notes = append(append(resp.Notes, standstill(staleness, v.s.cfg.System)...), v.s.cfg.Node.Disk()...)
 	return resp, nil

@@ -224,6 +224,7 @@ func (s *stream) hello(ctx context.Context, h *musterv1.Hello) error {
 	epoch, raftTerm := s.session.Term()
 	s.out.put(&musterv1.SessionResponse{Body: &musterv1.SessionResponse_Welcome{Welcome: &musterv1.Welcome{
 		Epoch: epoch, RaftTerm: raftTerm, Number: number, Node: s.hub.node, Servers: s.hub.servers(), Pass: s.session.Pass(speaksFor),
+		MachineVersion: s.session.MachineVersion(),
 	}}})
 	if len(verdicts) > 0 {
 		s.out.verdicts(verdicts)

@@ -17,6 +17,9 @@
 // A keeper does not start its program after the deadline in its Spec, which is the end of the
 // host's lease. The keeper may have been frozen, and the rank may have run elsewhere.
 //
+// A start that waits for a dead mount still obeys a stop: see start_hung.go. The agent reads files
+// behind links through a keeper without a program: see reader.go.
+//
 // A program is asked to end once, by a signal to it alone or to its process group. When it has
 // ended, its descendants get that signal unless they have had it. When the grace period has ended,
 // the keeper kills them. If the keeper itself is killed, the agent finds them: see orphans.go.
@@ -29,6 +32,6 @@
 //
 // A keeper may get its program before the Spec of the run, and park it: see standby.go.
 //
-// Each rank pays for the memory of its keeper, so the package imports only the standard library and
-// x/sys. cmd/keeper is its main.
+// Each rank pays for the memory of its keeper, so the package imports only the standard library,
+// x/sys and userpath. cmd/keeper is its main.
 package keeper

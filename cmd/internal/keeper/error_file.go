@@ -3,11 +3,16 @@ package keeper
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
+	"time"
+
+	"muster/cmd/internal/userpath"
 )
 
 const errorFileVariable = "TORCHELASTIC_ERROR_FILE"
@@ -37,17 +42,57 @@ func (e errorFile) variable() string {
 	return errorFileVariable + "=" + e.path
 }
 
-// message returns the exception, or an empty text. Its form is that of torch.distributed.elastic.
-func (e errorFile) message() string {
-	const most = 1 << 20
-	file, size, err := OpenWritten(e.path, e.user)
-	if err != nil {
-		return ""
+const (
+	maxErrorFile = 1 << 20
+	// errorFilePatience is how long an exit waits for an error file behind a link.
+	errorFilePatience = 2 * time.Second
+)
+
+var errHangs = errors.New("its file system does not respond")
+
+// message returns the exception, or an empty text. If the program has failed, it may instead be why
+// the file cannot be read. hangs is true if a thread still waits for it.
+func (e errorFile) message(secrets []string, failed bool) (text string, hangs bool) {
+	file, err := e.read()
+	if err == nil && file.Size > maxErrorFile {
+		err = errors.New("it has more than 1 MiB")
 	}
-	defer file.Close()
-	text, err := io.ReadAll(io.NewSectionReader(file, 0, min(size, most)))
+	switch {
+	case err == nil:
+		text = parseException(file.End)
+	case failed && e.path != "" && !errors.Is(err, fs.ErrNotExist):
+		text = fmt.Sprintf("muster: cannot read the error file %s: %v", userpath.Describe(e.path, func(target string) string {
+			for _, secret := range secrets {
+				target = strings.ReplaceAll(target, secret, "***")
+			}
+			return target
+		}), err)
+	}
+	return text, err == errHangs
+}
+
+func (e errorFile) read() (userpath.Written, error) {
+	file, err := userpath.Peek(e.user, e.path, maxErrorFile)
+	if err != userpath.ErrElsewhere {
+		return file, err
+	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		file, err = userpath.Follow(e.user, e.path, maxErrorFile)
+	}()
+	select {
+	case <-done:
+		return file, err
+	case <-time.After(errorFilePatience):
+		return userpath.Written{}, errHangs
+	}
+}
+
+// parseException reads the form of torch.distributed.elastic.
+func parseException(text []byte) string {
 	var record struct{ Message json.RawMessage }
-	if err != nil || json.Unmarshal(text, &record) != nil {
+	if json.Unmarshal(text, &record) != nil {
 		return ""
 	}
 	var detailed struct{ Message string }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/internal/userpath"
 	"muster/cmd/testing/need"
 )
 
@@ -64,6 +65,7 @@ func TestErrorFile_OfAnotherUser(t *testing.T) {
 	for text, want := range map[string]string{
 		`echo {} >$E; rm $E; echo $RECORD >$E`:  "no data",
 		`echo $RECORD >$E.own; ln -s $E.own $E`: "no data",
+		`ln -s /proc/self/environ $E`:           "",
 		`ln -s ` + private + ` $E`:              "",
 	} {
 		require.Equal(t, want, exceptionOf(t, text, func(s *Spec) { s.User, s.SharedDir = otherUser, shared }), text)
@@ -72,6 +74,6 @@ func TestErrorFile_OfAnotherUser(t *testing.T) {
 
 	link := filepath.Join(parent, "link")
 	require.NoError(t, os.Link(private, link))
-	_, _, err = OpenWritten(link, otherUser)
-	require.ErrorIs(t, err, errForeignLink)
+	_, err = userpath.Peek(otherUser, link, 100)
+	require.ErrorContains(t, err, "a file of another user")
 }

@@ -662,6 +662,11 @@ func TestStartBy(t *testing.T) {
 		status := start(0)
 		require.True(t, status.Late && status.Ended && !status.Started, "%s: %+v", keeper, status)
 		require.NoFileExists(t, ran)
+		if p, err := Adopt(spec.Dir, "MUSTER_RUN="+dir); err == nil { // the keeper has not exited yet
+			status, err = p.Wait(nil)
+			p.Close()
+			require.True(t, err == nil && status.Late, "%s: %+v, %v", keeper, status, err)
+		}
 		_, err = Adopt(spec.Dir, "MUSTER_RUN="+dir)
 		require.ErrorContains(t, err, "never started")
 	}

@@ -6,7 +6,8 @@ import (
 	"io"
 	"os"
 	"strings"
-	"syscall"
+
+	"muster/cmd/internal/userpath"
 )
 
 // mpiFamily is a group of MPI libraries that start in the same way.
@@ -19,13 +20,10 @@ const (
 )
 
 // linkedMPI returns the family of the MPI library that a program names itself.
-func linkedMPI(path string) mpiFamily {
-	file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
-	if err != nil {
-		return noMPI
-	}
-	defer file.Close()
-	for _, library := range neededLibraries(file) {
+func linkedMPI(files userpath.FS, path string) mpiFamily {
+	var libraries []string
+	_ = files.Read(path, func(file *os.File) { libraries = neededLibraries(file) })
+	for _, library := range libraries {
 		if family := familyOf(library); family != noMPI {
 			return family
 		}

@@ -4,20 +4,22 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"strings"
+
+	"muster/cmd/internal/userpath"
 )
 
 // lookPath finds the program as a shell would, in the PATH that the program itself gets. The code
 // goes with the error.
-func lookPath(s Spec) (path string, code uint32, err error) {
+func lookPath(files userpath.FS, s Spec) (path string, code uint32, err error) {
 	if strings.Contains(s.Program, "/") {
 		path = s.Program
 		if !filepath.IsAbs(path) && s.WorkingDirectory != "" {
 			path = filepath.Join(s.WorkingDirectory, path)
 		}
-		return path, codeOf(path), checkProgram(s.Program, path)
+		code, err = checkProgram(files, s.Program, path)
+		return path, code, err
 	}
 	search := "/usr/local/bin:/usr/bin:/bin" // the default of shells
 	for _, v := range s.Env {
@@ -29,31 +31,27 @@ func lookPath(s Spec) (path string, code uint32, err error) {
 		if !filepath.IsAbs(dir) {
 			continue // found by accident, or planted
 		}
-		if path = filepath.Join(dir, s.Program); checkProgram(s.Program, path) == nil {
+		path = filepath.Join(dir, s.Program)
+		if _, err := checkProgram(files, s.Program, path); err == nil {
 			return path, 0, nil
 		}
 	}
 	return "", CodeNotFound, fmt.Errorf("program %q was not found in PATH %q of this machine", s.Program, search)
 }
 
-func codeOf(path string) uint32 {
-	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-		return CodeNotFound
-	}
-	return CodeCannotRun
-}
-
-func checkProgram(name, path string) error {
-	info, err := os.Stat(path)
+func checkProgram(files userpath.FS, name, path string) (code uint32, _ error) {
+	info, err := files.Stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("program %q was not found on this machine", name)
+		return CodeNotFound, fmt.Errorf("program %q was not found on this machine", name)
 	case err != nil:
-		return fmt.Errorf("program %q: %w", name, err)
+		return CodeCannotRun, fmt.Errorf("program %q: %w", name, err)
 	case info.IsDir():
-		return fmt.Errorf("program %q is a directory", name)
-	case !mayExecute(path):
-		return fmt.Errorf("program %q is not executable", name)
+		return CodeCannotRun, fmt.Errorf("program %q is a directory", name)
+	case !info.Mode().IsRegular():
+		return CodeCannotRun, fmt.Errorf("program %q is no regular file", name)
+	case !files.MayExecute(path):
+		return CodeCannotRun, fmt.Errorf("program %q is not executable", name)
 	}
-	return nil
+	return 0, nil
 }

@@ -55,6 +55,8 @@ type process struct {
 	parked  *parked       // nil unless a process waits to become the program
 	standby standbyFiles
 
+	starting starting
+
 	mu       sync.Mutex
 	status   Status
 	asked    bool                         // the program is asked to end
@@ -103,6 +105,10 @@ func Main() error {
 		}
 		if err != nil {
 			return fmt.Errorf("%w: %w", errNotByHand, err)
+		}
+		if spec.Read != nil {
+			go answerRead(spec, passed[0]) // so that the keeper still ends with its socket
+			continue
 		}
 		if spec.Standby.parks() {
 			waiting = park(spec, passed[0], passed[1])
@@ -166,7 +172,9 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	}
 	smallPages(0)
 	setTimerSlack(k.spec.TimerSlack)
+	k.watchStart(unlock)
 	pid, code, err := k.start()
+	resume := k.settleStart()
 	smallPages(1)
 	restore()
 	k.files.started()
@@ -183,9 +191,9 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	k.publish(func(s *Status) { s.Started, s.Program, s.Group = true, pid, k.spec.ownGroup() })
 	k.guard.watch()
 	k.oom.program = pid
-	defer k.holdClaim()()
 	k.servePMI()
-	go k.obey()
+	resume()
+	defer k.starting.unclaim()
 	done := make(chan struct{})
 	defer close(done)
 	go k.notice(signals, done)
@@ -207,7 +215,11 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	unlock()
 	k.pmi.finish()
 	lost := k.files.close()
-	reusable = k.spec.Reuse && isClosed(k.reaped) && isClosed(k.files.copied) && controlGroups() == k.groups && !stranded
+	message, hangs := exception.message(k.spec.Secrets, shellCode(syscall.WaitStatus(ended)) != 0)
+	if hangs {
+		defer k.news.Close() // a thread that outlasts SIGKILL would keep it open
+	}
+	reusable = k.spec.Reuse && !hangs && isClosed(k.reaped) && isClosed(k.files.copied) && controlGroups() == k.groups && !stranded
 	k.publish(func(s *Status) {
 		k.over = true
 		s.Ended, s.Left, s.Reusable, s.HostFault = true, left, reusable, k.reason != ""
@@ -225,7 +237,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 			s.Failure = k.reason
 		}
 		k.pmi.judge(s, k.asked)
-		s.Error = exception.message()
+		s.Error = message
 		if lost != nil {
 			s.LogError, s.Unwritten = lost.Error(), k.files.unwritten()
 		}
@@ -256,10 +268,19 @@ func (k *process) publish(change func(*Status)) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	change(&k.status)
-	if k.spec.Dir != "" && !k.status.Late {
-		_ = writeStatus(k.spec.Dir, k.status) // a disk that is full must not keep the program from ending
+	k.send(k.status)
+}
+
+// send stores a status for the next agent, and tells the present one.
+func (k *process) send(s Status) {
+	switch { // a disk that is full must not keep the program from ending
+	case k.spec.Dir == "":
+	case !s.Late:
+		_ = writeStatus(k.spec.Dir, s)
+	case k.starting.named:
+		_ = writeStatus(k.spec.Dir, Status{})
 	}
-	if err := json.NewEncoder(k.news).Encode(k.status); err != nil && k.status.Ended { // the agent has gone
+	if err := json.NewEncoder(k.news).Encode(s); err != nil && s.Ended { // the agent has gone
 		removeTemp(k.spec.TempDir)
 	}
 }

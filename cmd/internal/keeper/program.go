@@ -58,6 +58,8 @@ type Program struct {
 	control *os.File
 	onPMI   func(PMINews) // may be nil
 	standby atomic.Pointer[StandbyStatus]
+	hangs   atomic.Value // Status.Hangs
+	mute    atomic.Bool  // it was adopted before its first status, and has sent none since
 
 	groupState atomic.Int32 // see groupOpen
 
@@ -115,24 +117,19 @@ func (p *Program) connect(dir string) (news, control *os.File, err error) {
 }
 
 // Adopt takes hold of the keeper that an earlier agent started in dir, which may have ended. It
-// fails if there never was one.
+// fails if there never was one. It does not wait for a keeper that is still starting its program.
 func Adopt(dir, mark string) (*Program, error) {
 	p := &Program{mark: mark, dir: dir}
 	if err := p.open(dir); err != nil {
 		return nil, fmt.Errorf("adopt a keeper: %w", err)
 	}
 	p.reportOOMKills()
+	alive := isLocked(p.news) // first, since it may write its status and end
 	var err error
-	for alive := true; ; time.Sleep(time.Millisecond) {
-		if p.last, err = readStatus(dir); err != nil || p.last.Keeper != 0 {
-			break
-		}
-		if !alive {
-			err = errors.New("it was never started")
-			break
-		}
-		alive = isLocked(p.news) // it will write its status, or end
+	if p.last, err = readStatus(dir); err == nil && p.last.Keeper == 0 && !alive {
+		err = errors.New("it was never started")
 	}
+	p.mute.Store(p.last.Keeper == 0)
 	if err != nil {
 		p.Close()
 		return nil, fmt.Errorf("adopt a keeper: %w", err)
@@ -183,6 +180,7 @@ func (p *Program) Wait(started func()) (Status, error) {
 	news := bufio.NewReader(p.news)
 	for s := p.last; ; {
 		p.keeper.Store(int64(s.Keeper))
+		p.hangs.Store(s.Hangs)
 		if s.Started && started != nil {
 			p.standby.Store(s.Standby)
 			started()
@@ -205,6 +203,9 @@ func (p *Program) Wait(started func()) (Status, error) {
 		if errors.Is(err, os.ErrClosed) {
 			return s, err
 		}
+		if p.mute.Swap(false) && err != nil && p.wasLate() {
+			return Status{Ended: true, Late: true}, nil
+		}
 		if err != nil {
 			left := p.group.Remove()
 			left = cmp.Or(killMarked(p.mark, sessionOf(s.Keeper, witness)...), left)
@@ -216,6 +217,13 @@ func (p *Program) Wait(started func()) (Status, error) {
 	}
 }
 
+// wasLate reports whether an adopted keeper has ended without a start. The earlier agent may have
+// read its news, or have sent it only a part of the Spec.
+func (p *Program) wasLate() bool {
+	s, err := readStatus(p.dir)
+	return err == nil && s.Keeper == 0
+}
+
 // readNews reads up to the next status, and passes on news of PMI. It skips the rest of a line that
 // an earlier agent had begun to read.
 func (p *Program) readNews(news *bufio.Reader, s *Status) error {
@@ -225,6 +233,7 @@ func (p *Program) readNews(news *bufio.Reader, s *Status) error {
 			return err
 		}
 		line := newsLine{Status: *s}
+		line.Hangs = ""
 		line.Standby, line.Group = nil, nil // others read the earlier ones
 		switch {
 		case json.Unmarshal(text, &line) != nil:
@@ -266,6 +275,9 @@ func (p *Program) order(o order) {
 	line, err := json.Marshal(o)
 	if err != nil {
 		return
+	}
+	if o.Stop && p.mute.Load() {
+		time.AfterFunc(2*slowStart, p.killIfMute)
 	}
 	_, _ = p.control.Write(append(line, '\n'))
 }

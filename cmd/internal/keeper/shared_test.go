@@ -1,9 +1,7 @@
 package keeper
 
 import (
-	"io/fs"
 	"os"
-	"path/filepath"
 	"syscall"
 	"testing"
 
@@ -27,20 +25,4 @@ func TestShared_OnlyItsUserEnters(t *testing.T) {
 		require.NoError(t, os.RemoveAll(SharedRoot(dir)))
 		hold.Renew()
 	}
-}
-
-// Root would find the file, and so tell the user that it exists.
-func TestOpenWritten_FollowsLinksAsTheUser(t *testing.T) {
-	needOtherUser(t)
-	dir, err := os.MkdirTemp("", "muster-")
-	require.NoError(t, err)
-	defer os.RemoveAll(dir)
-	require.NoError(t, os.Chmod(dir, 0o755))
-	closed, link := filepath.Join(dir, "closed"), filepath.Join(dir, "link")
-	require.NoError(t, os.Mkdir(closed, 0o700))
-	require.NoError(t, os.WriteFile(filepath.Join(closed, "file"), nil, 0o644))
-	require.NoError(t, os.Symlink(filepath.Join(closed, "file"), link))
-	_, _, err = OpenWritten(link, otherUser)
-	require.ErrorIs(t, err, fs.ErrNotExist)
-	require.FileExists(t, filepath.Join(closed, "file"), "the thread is root again")
 }

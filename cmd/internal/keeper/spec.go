@@ -66,6 +66,8 @@ type Spec struct {
 	MPI *MPI `json:",omitempty"`
 	// Standby lets a process be parked for the next run, see standby.go; nil = none.
 	Standby *Standby `json:",omitempty"`
+	// Read makes this a call of a Reader, which has no other field but User.
+	Read *ReadRequest `json:",omitempty"`
 	// Tag is inherited by all processes of the program, see tagOf. Start sets it.
 	Tag uint64
 }
@@ -104,6 +106,8 @@ func splitStrings(all []byte) Strings {
 type Status struct {
 	// Keeper and Program are process ids; 0 before they run.
 	Keeper, Program int
+	// Hangs is the path for which a slow start waits.
+	Hangs string `json:",omitempty"`
 	// Started is true once the program runs.
 	Started bool
 	// Ended is true once nothing of it is left, or it could not be started.
@@ -205,6 +209,6 @@ func writeStatus(dir string, s Status) error {
 	if write() == nil {
 		return nil
 	}
-	s.Error, s.LogError, s.Left, s.Unwritten, s.Standby = "", "", "", nil, nil // they are of any length
+	s.Hangs, s.Error, s.LogError, s.Left, s.Unwritten, s.Standby = "", "", "", "", nil, nil // they are of any length
 	return write()
 }

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/userpath"
 )
 
 // With a Standby, a second keeper runs the program of a rank once more. That process prepares
@@ -70,20 +72,21 @@ type StandbyStatus struct {
 type Stamp struct{ Program, Directory string }
 
 // stampOf takes the script of a shell for a part of the program.
-func stampOf(program string, args []string, directory string) (s Stamp) {
+func stampOf(user userpath.FS, program string, args []string, directory string) (s Stamp) {
 	files := []string{program}
 	if len(args) > 0 && slices.Contains([]string{"sh", "bash", "dash", "ksh", "zsh"}, filepath.Base(program)) {
 		if files = append(files, args[0]); !filepath.IsAbs(args[0]) {
 			files[1] = filepath.Join(directory, args[0])
 		}
 	}
-	var stat unix.Stat_t
 	for _, file := range files {
-		if unix.Stat(file, &stat) == nil {
-			s.Program += fmt.Sprintln(stat.Dev, stat.Ino, stat.Size, stat.Mtim.Nano())
+		if info, err := user.Stat(file); err == nil {
+			stat := info.Sys().(*syscall.Stat_t)
+			s.Program += fmt.Sprintln(stat.Dev, stat.Ino, stat.Size, info.ModTime().UnixNano())
 		}
 	}
-	if unix.Stat(cmp.Or(directory, "."), &stat) == nil {
+	if info, err := user.Stat(cmp.Or(directory, ".")); err == nil {
+		stat := info.Sys().(*syscall.Stat_t)
 		s.Directory = fmt.Sprint(stat.Dev, stat.Ino)
 	}
 	return s

@@ -46,7 +46,7 @@ type parked struct {
 // woken or has ended. If the start fails, the result is only good for discard.
 func park(spec Spec, news, journal *os.File) *parked {
 	p := &parked{spec: spec, answer: make(chan string, 1)}
-	if err := p.start(journal); err != nil {
+	if err := p.start(news, journal); err != nil {
 		_ = json.NewEncoder(news).Encode(ParkedStatus{Ended: true, Refused: true, Note: err.Error()})
 		_ = news.Close()
 		return p
@@ -55,7 +55,7 @@ func park(spec Spec, news, journal *os.File) *parked {
 	return p
 }
 
-func (p *parked) start(journal *os.File) (err error) {
+func (p *parked) start(news, journal *os.File) (err error) {
 	k := &process{spec: p.spec, standby: standbyFiles{journal: journal}}
 	defer k.standby.close()
 	defer k.files.started()
@@ -77,6 +77,13 @@ func (p *parked) start(journal *os.File) (err error) {
 	smallPages(0)
 	defer smallPages(1)
 	setTimerSlack(p.spec.TimerSlack)
+	hung := time.AfterFunc(readyPatience, func() { // see start_hung.go
+		k.starting.mu.Lock()
+		_ = json.NewEncoder(news).Encode(ParkedStatus{Ended: true, Note: describeHang(k.starting.trace.Path())})
+		killDescendants()
+		os.Exit(0)
+	})
+	defer hung.Stop()
 	if p.pid, _, err = k.start(); err != nil {
 		return err
 	}

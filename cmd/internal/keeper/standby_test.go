@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/internal/userpath"
 )
 
 func TestIsPython(t *testing.T) {
@@ -48,7 +50,7 @@ func TestStamp_IncludesTheScriptOfAShell(t *testing.T) {
 	dir := t.TempDir()
 	stamps := func(script string) [2]Stamp {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, "run.sh"), []byte(script), 0o600))
-		return [2]Stamp{stampOf("/bin/sh", []string{"run.sh"}, dir), stampOf("/bin/cat", []string{"run.sh"}, dir)}
+		return [2]Stamp{stampOf(userpath.FS{}, "/bin/sh", []string{"run.sh"}, dir), stampOf(userpath.FS{}, "/bin/cat", []string{"run.sh"}, dir)}
 	}
 	before, after := stamps("a"), stamps("a --more")
 	require.Equal(t, "the file of the program has changed", after[0].since(before[0]))

@@ -1,13 +1,14 @@
 package keeper
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
-	"io"
 	"os"
+	"runtime/debug"
 	"strings"
 	"syscall"
+
+	"muster/cmd/internal/userpath"
 )
 
 // errLate means that Spec.StartBy has passed.
@@ -19,15 +20,19 @@ func (k *process) start() (pid int, code uint32, err error) {
 	var path, line string
 	var linked mpiFamily
 	var stamp Stamp
-	refused := asUser(s.User, func() {
-		if path, code, err = findProgram(s); err == nil {
-			line, _ = firstLine(path)
+	refused := userpath.As(s.User, &k.starting.trace, func(files userpath.FS) {
+		if path, code, err = findProgram(files, s); err != nil {
+			return
+		}
+		line = firstLine(files, path)
+		if words := strings.Fields(strings.TrimPrefix(line, "#!")); strings.HasPrefix(line, "#!") && len(words) > 0 {
+			_, _ = files.Stat(words[0]) // if execve waited for the interpreter, the trace would name the script
 		}
 		if s.MPI != nil && strings.HasPrefix(line, elfMagic) {
-			linked = linkedMPI(path)
+			linked = linkedMPI(files, path)
 		}
 		if s.Standby != nil {
-			stamp = stampOf(path, s.Args, s.WorkingDirectory)
+			stamp = stampOf(files, path, s.Args, s.WorkingDirectory)
 		}
 	})
 	if refused != nil {
@@ -63,7 +68,12 @@ func (k *process) start() (pid int, code uint32, err error) {
 	}
 	args := append([]string{s.Program}, s.Args...)
 	forkExec := func(path string, args []string) (int, error) {
+		defer k.starting.trace.Enter(path)()
+		// The runtime cannot stop this thread until the child has called execve. A collection would
+		// wait for it, with all other goroutines.
+		defer debug.SetGCPercent(debug.SetGCPercent(-1))
 		return s.Group.forkInside(attributes.Sys, func() (int, error) {
+			k.isStarting()                               // an abandoned start ends here
 			if s.StartBy != 0 && Uptime() >= s.StartBy { // last, since all steps before it may hang
 				return 0, errLate
 			}
@@ -81,20 +91,22 @@ func (k *process) start() (pid int, code uint32, err error) {
 }
 
 // findProgram checks the working directory, and then is lookPath.
-func findProgram(s Spec) (path string, code uint32, err error) {
+func findProgram(files userpath.FS, s Spec) (path string, code uint32, err error) {
 	if s.WorkingDirectory == "" {
-		return lookPath(s)
+		return lookPath(files, s)
 	}
 	const remedy = "; 'muster submit --upload' sends a directory to the hosts"
-	switch info, err := os.Stat(s.WorkingDirectory); {
-	case isMachineError(err):
-		return "", CodeCannotRun, fmt.Errorf("working directory: %w", err)
-	case errors.Is(err, os.ErrPermission) || err == nil && info.IsDir() && !mayExecute(s.WorkingDirectory):
+	switch info, err := files.Stat(s.WorkingDirectory); {
+	case errors.Is(err, os.ErrPermission) || err == nil && info.IsDir() && !files.MayExecute(s.WorkingDirectory):
 		return "", CodeCannotRun, fmt.Errorf("working directory %q is closed to the program's user on this machine"+remedy, s.WorkingDirectory)
-	case err != nil || !info.IsDir():
+	case errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ENOTDIR):
 		return "", CodeCannotRun, fmt.Errorf("working directory %q does not exist on this machine"+remedy, s.WorkingDirectory)
+	case err != nil:
+		return "", CodeCannotRun, fmt.Errorf("working directory %q: %w", s.WorkingDirectory, err)
+	case !info.IsDir():
+		return "", CodeCannotRun, fmt.Errorf("working directory %q is no directory", s.WorkingDirectory)
 	}
-	return lookPath(s)
+	return lookPath(files, s)
 }
 
 // failsWithCRLF reports whether the first line of a script ends in a way that its interpreter would
@@ -114,15 +126,12 @@ func explain(name, line string, err error) error {
 	return fmt.Errorf("program %q cannot be run: %w", name, err)
 }
 
-func firstLine(path string) (string, error) {
-	f, err := openRaw(path, os.O_RDONLY, 0)
-	if err != nil {
-		return "", err
-	}
-	defer f.Close()
-	line, err := bufio.NewReaderSize(io.LimitReader(f, 256), 256).ReadString('\n')
-	if err == nil {
-		line = line[:len(line)-1]
-	}
-	return line, err
+// firstLine is empty for a program that may be run but not read.
+func firstLine(files userpath.FS, path string) (line string) {
+	_ = files.Read(path, func(file *os.File) {
+		var start [256]byte
+		n, _ := file.ReadAt(start[:], 0)
+		line, _, _ = strings.Cut(string(start[:n]), "\n")
+	})
+	return line
 }

@@ -130,6 +130,9 @@ func (k *process) obey() {
 			if json.Unmarshal(lines.Bytes(), &o) != nil {
 				continue
 			}
+			if k.isStarting() {
+				o.OOM, o.Signal, o.PMI = 0, 0, nil // they need a program
+			}
 			if o.OOM != 0 {
 				k.oom.recount(o.OOM)
 			}
@@ -157,7 +160,10 @@ func (k *process) obey() {
 		if k.spec.Dir == "" {
 			return
 		}
-		unwatch := k.oom.watchAlone()
+		unwatch := func() {}
+		if !k.isStarting() {
+			unwatch = k.oom.watchAlone()
+		}
 		var err error
 		if control, err = os.OpenFile(filepath.Join(k.spec.Dir, controlFile), os.O_RDONLY, 0); err != nil {
 			return // the directory is gone, so no agent will come
@@ -196,6 +202,7 @@ func (k *process) hasGot(within time.Duration, signals ...syscall.Signal) (got b
 // stop asks the program to end after a delay, once, and ends everything after the grace period. A
 // later call can only shorten that.
 func (k *process) stop(grace, delay time.Duration, reason string) {
+	k.abandonStart(reason)
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	until := time.Now().Add(grace)

@@ -13,7 +13,7 @@ func TestFiles_AreReplacedDurably(t *testing.T) {
 	texts, found := textFiles(t), map[string]int{}
 	for _, name := range goFiles(t) {
 		calls := strings.Count(texts[name], "os.Rename(") + strings.Count(texts[name], "atomicfile.WriteUnsynced(")
-		calls += strings.Count(texts[name], "machine.Unsynced)") + strings.Count(texts[name], "machine.ForProgram)")
+		calls += strings.Count(texts[name], "machine.Unsynced)") + strings.Count(texts[name], "m.Put(")
 		if calls > 0 && match("cmd/**", name) {
 			found[name] = calls
 		}
@@ -22,7 +22,7 @@ func TestFiles_AreReplacedDurably(t *testing.T) {
 		in + "atomicfile/atomicfile.go":  1,
 		in + "host/statedir/statedir.go": 1, // the order of a rank, which ends with its machine
 		in + "host/agent/notices.go":     2, // notices for a program, which ends with its machine
-		in + "host/machine/local.go":     2, // for those two
+		in + "host/machine/local.go":     1, // for those two
 		in + "host/agent/mpirun.go":      1, // files for a program, which ends with its machine
 		in + "host/statedir/spares.go":   1, // its directory
 		in + "host/uploads/store.go":     1, // the note of a copy, which is valid only in this boot

@@ -66,7 +66,8 @@ func command(name string, more ...string) rule {
 
 // hostPart returns the rule for a package of the agent.
 func hostPart(name string, more ...string) rule {
-	return rule{packages: []string{host + name}, may: append(more, host+"machine", in+"keeper", "proto/muster/v1", protobuf, hclog, unix, "std")}
+	return rule{packages: []string{host + name}, may: append(more,
+		host+"machine", in+"keeper", in+"userpath", "proto/muster/v1", protobuf, hclog, unix, "std")}
 }
 
 // rules describes the architecture. The first rule that names a package applies to it, and each
@@ -119,7 +120,8 @@ var rules = []rule{
 	{packages: []string{in + "cgroup"}, may: []string{in + "keeper", "github.com/opencontainers/cgroups/**", unix, "std"}},
 	{packages: []string{in + "mpirun"}, may: []string{in + "keeper", "proto/muster/v1", "transport/client", unix, "std"}},
 	// Each rank pays for the memory of its keeper.
-	{packages: []string{in + "keeper"}, may: []string{unix, "std"}},
+	{packages: []string{in + "keeper"}, may: []string{in + "userpath", unix, "std"}},
+	{packages: []string{in + "userpath"}, may: []string{unix, "std"}},
 	{packages: []string{in + "parse"}, may: []string{"fsm", "fsm/id", "raftnode/peers", "proto/muster/v1", "transport/client", "transport/input", "transport/smallfile", in + "render", yaml, "std"}},
 	{packages: []string{in + "render"}, may: []string{in + "statefile", "fsm", "fsm/id", "proto/muster/v1", "system/webhook", "transport/tlsconf", protobuf, "std"}},
 	{packages: []string{in + "terminal"}, may: []string{host + "logs", in + "keeper", "proto/muster/v1", "github.com/creack/pty", "golang.org/x/**", "std"}},

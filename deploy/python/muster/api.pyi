@@ -2111,7 +2111,12 @@ class HostUsage(Message):
         peak_memory_bytes: t.MutableSequence[b.int]
         cpu_ns: t.MutableSequence[b.int]
         standbys: t.MutableSequence[Standby]
-        def __init__(_self, *, world: b.str | None = ..., orders: t.Iterable[b.int] | None = ..., memory_bytes: t.Iterable[b.int] | None = ..., peak_memory_bytes: t.Iterable[b.int] | None = ..., cpu_ns: t.Iterable[b.int] | None = ..., standbys: t.Iterable[Standby] | None = ...) -> None: ...
+        hangs: t.MutableSequence[HostUsage.Hang]
+        def __init__(_self, *, world: b.str | None = ..., orders: t.Iterable[b.int] | None = ..., memory_bytes: t.Iterable[b.int] | None = ..., peak_memory_bytes: t.Iterable[b.int] | None = ..., cpu_ns: t.Iterable[b.int] | None = ..., standbys: t.Iterable[Standby] | None = ..., hangs: t.Iterable[HostUsage.Hang] | None = ...) -> None: ...
+    class Hang(Message):
+        order: b.int
+        path: b.bytes
+        def __init__(_self, *, order: b.int | None = ..., path: b.bytes | None = ...) -> None: ...
     worlds: t.MutableSequence[HostUsage.World]
     no_limits: b.str
     def __init__(_self, *, worlds: t.Iterable[HostUsage.World] | None = ..., no_limits: b.str | None = ...) -> None: ...
@@ -2153,7 +2158,8 @@ class Welcome(Message):
     number: b.int
     node: b.str
     servers: t.MutableSequence[b.str]
-    def __init__(_self, *, epoch: b.int | None = ..., raft_term: b.int | None = ..., number: b.int | None = ..., node: b.str | None = ..., servers: t.Iterable[b.str] | None = ...) -> None: ...
+    machine_version: b.int
+    def __init__(_self, *, epoch: b.int | None = ..., raft_term: b.int | None = ..., number: b.int | None = ..., node: b.str | None = ..., servers: t.Iterable[b.str] | None = ..., machine_version: b.int | None = ...) -> None: ...
 
 class TeamLimits(Message):
     gpus: b.int

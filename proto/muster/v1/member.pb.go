@@ -3530,9 +3530,11 @@ type Welcome struct {
 	// handshake.
 	Servers []string `protobuf:"bytes,5,rep,name=servers,proto3" json:"servers,omitempty"`
 	// For the program of a rank: its pass under the secret in use.
-	Pass          string `protobuf:"bytes,6,opt,name=pass,proto3" json:"pass,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Pass string `protobuf:"bytes,6,opt,name=pass,proto3" json:"pass,omitempty"`
+	// The version of the rules in force. A session sends nothing unasked that needs later ones.
+	MachineVersion uint32 `protobuf:"varint,300,opt,name=machine_version,json=machineVersion,proto3" json:"machine_version,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Welcome) Reset() {
@@ -3605,6 +3607,13 @@ func (x *Welcome) GetPass() string {
 		return x.Pass
 	}
 	return ""
+}
+
+func (x *Welcome) GetMachineVersion() uint32 {
+	if x != nil {
+		return x.MachineVersion
+	}
+	return 0
 }
 
 // Notice concerns one run.
@@ -3703,7 +3712,9 @@ type HostUsage_World struct {
 	// As RankUsage.cpu_ns.
 	CpuNs []uint64 `protobuf:"varint,5,rep,packed,name=cpu_ns,json=cpuNs,proto3" json:"cpu_ns,omitempty"`
 	// As RankUsage.standby. The list is empty for a world without Exec.standby.
-	Standbys      []*Standby `protobuf:"bytes,249,rep,name=standbys,proto3" json:"standbys,omitempty"`
+	Standbys []*Standby `protobuf:"bytes,249,rep,name=standbys,proto3" json:"standbys,omitempty"`
+	// Only the runs whose start waits for a file system.
+	Hangs         []*HostUsage_Hang `protobuf:"bytes,310,rep,name=hangs,proto3" json:"hangs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3776,6 +3787,68 @@ func (x *HostUsage_World) GetCpuNs() []uint64 {
 func (x *HostUsage_World) GetStandbys() []*Standby {
 	if x != nil {
 		return x.Standbys
+	}
+	return nil
+}
+
+func (x *HostUsage_World) GetHangs() []*HostUsage_Hang {
+	if x != nil {
+		return x.Hangs
+	}
+	return nil
+}
+
+// Hang is a start that waits for a file system.
+type HostUsage_Hang struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The spawn order.
+	Order uint64 `protobuf:"varint,1,opt,name=order,proto3" json:"order,omitempty"`
+	// The first 256 bytes of the path that does not respond.
+	Path          []byte `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HostUsage_Hang) Reset() {
+	*x = HostUsage_Hang{}
+	mi := &file_muster_v1_member_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HostUsage_Hang) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HostUsage_Hang) ProtoMessage() {}
+
+func (x *HostUsage_Hang) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_member_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HostUsage_Hang.ProtoReflect.Descriptor instead.
+func (*HostUsage_Hang) Descriptor() ([]byte, []int) {
+	return file_muster_v1_member_proto_rawDescGZIP(), []int{30, 1}
+}
+
+func (x *HostUsage_Hang) GetOrder() uint64 {
+	if x != nil {
+		return x.Order
+	}
+	return 0
+}
+
+func (x *HostUsage_Hang) GetPath() []byte {
+	if x != nil {
+		return x.Path
 	}
 	return nil
 }
@@ -4037,17 +4110,21 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x05alive\x18\x02 \x03(\v2\x13.muster.v1.RankRunsR\x05alive\x12/\n" +
 	"\areports\x18\x03 \x03(\v2\x15.muster.v1.ProcReportR\areports\x12\x18\n" +
 	"\akeepers\x18\x04 \x01(\rR\akeepers\x12+\n" +
-	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.HostUsageR\x05usage\"\xab\x02\n" +
+	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.HostUsageR\x05usage\"\x8f\x03\n" +
 	"\tHostUsage\x122\n" +
 	"\x06worlds\x18\x01 \x03(\v2\x1a.muster.v1.HostUsage.WorldR\x06worlds\x12\x1b\n" +
-	"\tno_limits\x18\x02 \x01(\tR\bnoLimits\x1a\xcc\x01\n" +
+	"\tno_limits\x18\x02 \x01(\tR\bnoLimits\x1a\xfe\x01\n" +
 	"\x05World\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x16\n" +
 	"\x06orders\x18\x02 \x03(\x04R\x06orders\x12!\n" +
 	"\fmemory_bytes\x18\x03 \x03(\x04R\vmemoryBytes\x12*\n" +
 	"\x11peak_memory_bytes\x18\x04 \x03(\x04R\x0fpeakMemoryBytes\x12\x15\n" +
 	"\x06cpu_ns\x18\x05 \x03(\x04R\x05cpuNs\x12/\n" +
-	"\bstandbys\x18\xf9\x01 \x03(\v2\x12.muster.v1.StandbyR\bstandbys\"\xd9\a\n" +
+	"\bstandbys\x18\xf9\x01 \x03(\v2\x12.muster.v1.StandbyR\bstandbys\x120\n" +
+	"\x05hangs\x18\xb6\x02 \x03(\v2\x19.muster.v1.HostUsage.HangR\x05hangs\x1a0\n" +
+	"\x04Hang\x12\x14\n" +
+	"\x05order\x18\x01 \x01(\x04R\x05order\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\"\xd9\a\n" +
 	"\x0fSessionResponse\x12.\n" +
 	"\awelcome\x18\x01 \x01(\v2\x12.muster.v1.WelcomeH\x00R\awelcome\x12\x1d\n" +
 	"\tacked_seq\x18\x02 \x01(\x04H\x00R\backedSeq\x121\n" +
@@ -4076,14 +4153,15 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"ServerList\x12\x1c\n" +
 	"\taddresses\x18\x01 \x03(\tR\taddresses\":\n" +
 	"\bVerdicts\x12.\n" +
-	"\bverdicts\x18\x01 \x03(\v2\x12.muster.v1.VerdictR\bverdicts\"\x96\x01\n" +
+	"\bverdicts\x18\x01 \x03(\v2\x12.muster.v1.VerdictR\bverdicts\"\xc0\x01\n" +
 	"\aWelcome\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1b\n" +
 	"\traft_term\x18\x02 \x01(\x04R\braftTerm\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04node\x18\x04 \x01(\tR\x04node\x12\x18\n" +
 	"\aservers\x18\x05 \x03(\tR\aservers\x12\x12\n" +
-	"\x04pass\x18\x06 \x01(\tR\x04passB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"\x04pass\x18\x06 \x01(\tR\x04pass\x12(\n" +
+	"\x0fmachine_version\x18\xac\x02 \x01(\rR\x0emachineVersionB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_member_proto_rawDescOnce sync.Once
@@ -4098,7 +4176,7 @@ func file_muster_v1_member_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_member_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_muster_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_muster_v1_member_proto_goTypes = []any{
 	(Verdict_Kind)(0),       // 0: muster.v1.Verdict.Kind
 	(*JoinRequest)(nil),     // 1: muster.v1.JoinRequest
@@ -4138,92 +4216,93 @@ var file_muster_v1_member_proto_goTypes = []any{
 	(*Welcome)(nil),         // 35: muster.v1.Welcome
 	(*Notices_Notice)(nil),  // 36: muster.v1.Notices.Notice
 	(*HostUsage_World)(nil), // 37: muster.v1.HostUsage.World
-	(Role)(0),               // 38: muster.v1.Role
-	(*HostSpec)(nil),        // 39: muster.v1.HostSpec
-	(*Label)(nil),           // 40: muster.v1.Label
-	(Mode)(0),               // 41: muster.v1.Mode
-	(*ProcRef)(nil),         // 42: muster.v1.ProcRef
-	(*Timeouts)(nil),        // 43: muster.v1.Timeouts
-	(Health)(0),             // 44: muster.v1.Health
-	(*FailedActor)(nil),     // 45: muster.v1.FailedActor
-	(Status)(0),             // 46: muster.v1.Status
-	(*Exec)(nil),            // 47: muster.v1.Exec
-	(*HangPolicy)(nil),      // 48: muster.v1.HangPolicy
-	(*Resources)(nil),       // 49: muster.v1.Resources
-	(*Archive)(nil),         // 50: muster.v1.Archive
-	(*Environment)(nil),     // 51: muster.v1.Environment
-	(*Replica)(nil),         // 52: muster.v1.Replica
-	(*Exit)(nil),            // 53: muster.v1.Exit
-	(*ReservedWorld)(nil),   // 54: muster.v1.ReservedWorld
-	(*Post)(nil),            // 55: muster.v1.Post
-	(*Receipt)(nil),         // 56: muster.v1.Receipt
-	(*Interest)(nil),        // 57: muster.v1.Interest
-	(*HostOutput)(nil),      // 58: muster.v1.HostOutput
-	(*ExecReport)(nil),      // 59: muster.v1.ExecReport
-	(*PMIReport)(nil),       // 60: muster.v1.PMIReport
-	(*LeaderHint)(nil),      // 61: muster.v1.LeaderHint
-	(*Refusal)(nil),         // 62: muster.v1.Refusal
-	(*AddressUpdate)(nil),   // 63: muster.v1.AddressUpdate
-	(*OutputQuery)(nil),     // 64: muster.v1.OutputQuery
-	(*TailsReceipt)(nil),    // 65: muster.v1.TailsReceipt
-	(*ExecOrder)(nil),       // 66: muster.v1.ExecOrder
-	(*PMIReply)(nil),        // 67: muster.v1.PMIReply
-	(*Standby)(nil),         // 68: muster.v1.Standby
+	(*HostUsage_Hang)(nil),  // 38: muster.v1.HostUsage.Hang
+	(Role)(0),               // 39: muster.v1.Role
+	(*HostSpec)(nil),        // 40: muster.v1.HostSpec
+	(*Label)(nil),           // 41: muster.v1.Label
+	(Mode)(0),               // 42: muster.v1.Mode
+	(*ProcRef)(nil),         // 43: muster.v1.ProcRef
+	(*Timeouts)(nil),        // 44: muster.v1.Timeouts
+	(Health)(0),             // 45: muster.v1.Health
+	(*FailedActor)(nil),     // 46: muster.v1.FailedActor
+	(Status)(0),             // 47: muster.v1.Status
+	(*Exec)(nil),            // 48: muster.v1.Exec
+	(*HangPolicy)(nil),      // 49: muster.v1.HangPolicy
+	(*Resources)(nil),       // 50: muster.v1.Resources
+	(*Archive)(nil),         // 51: muster.v1.Archive
+	(*Environment)(nil),     // 52: muster.v1.Environment
+	(*Replica)(nil),         // 53: muster.v1.Replica
+	(*Exit)(nil),            // 54: muster.v1.Exit
+	(*ReservedWorld)(nil),   // 55: muster.v1.ReservedWorld
+	(*Post)(nil),            // 56: muster.v1.Post
+	(*Receipt)(nil),         // 57: muster.v1.Receipt
+	(*Interest)(nil),        // 58: muster.v1.Interest
+	(*HostOutput)(nil),      // 59: muster.v1.HostOutput
+	(*ExecReport)(nil),      // 60: muster.v1.ExecReport
+	(*PMIReport)(nil),       // 61: muster.v1.PMIReport
+	(*LeaderHint)(nil),      // 62: muster.v1.LeaderHint
+	(*Refusal)(nil),         // 63: muster.v1.Refusal
+	(*AddressUpdate)(nil),   // 64: muster.v1.AddressUpdate
+	(*OutputQuery)(nil),     // 65: muster.v1.OutputQuery
+	(*TailsReceipt)(nil),    // 66: muster.v1.TailsReceipt
+	(*ExecOrder)(nil),       // 67: muster.v1.ExecOrder
+	(*PMIReply)(nil),        // 68: muster.v1.PMIReply
+	(*Standby)(nil),         // 69: muster.v1.Standby
 }
 var file_muster_v1_member_proto_depIdxs = []int32{
-	38, // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
-	39, // 1: muster.v1.JoinRequest.host:type_name -> muster.v1.HostSpec
-	40, // 2: muster.v1.JoinRequest.labels:type_name -> muster.v1.Label
-	41, // 3: muster.v1.JoinRequest.mode:type_name -> muster.v1.Mode
-	42, // 4: muster.v1.JoinResponse.proc:type_name -> muster.v1.ProcRef
-	43, // 5: muster.v1.JoinResponse.timeouts:type_name -> muster.v1.Timeouts
-	42, // 6: muster.v1.LeaveRequest.proc:type_name -> muster.v1.ProcRef
-	38, // 7: muster.v1.RankRuns.role:type_name -> muster.v1.Role
-	42, // 8: muster.v1.ProcReport.proc:type_name -> muster.v1.ProcRef
-	44, // 9: muster.v1.ProcReport.health:type_name -> muster.v1.Health
-	45, // 10: muster.v1.ProcReport.failed_actors:type_name -> muster.v1.FailedActor
-	42, // 11: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
+	39, // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
+	40, // 1: muster.v1.JoinRequest.host:type_name -> muster.v1.HostSpec
+	41, // 2: muster.v1.JoinRequest.labels:type_name -> muster.v1.Label
+	42, // 3: muster.v1.JoinRequest.mode:type_name -> muster.v1.Mode
+	43, // 4: muster.v1.JoinResponse.proc:type_name -> muster.v1.ProcRef
+	44, // 5: muster.v1.JoinResponse.timeouts:type_name -> muster.v1.Timeouts
+	43, // 6: muster.v1.LeaveRequest.proc:type_name -> muster.v1.ProcRef
+	39, // 7: muster.v1.RankRuns.role:type_name -> muster.v1.Role
+	43, // 8: muster.v1.ProcReport.proc:type_name -> muster.v1.ProcRef
+	45, // 9: muster.v1.ProcReport.health:type_name -> muster.v1.Health
+	46, // 10: muster.v1.ProcReport.failed_actors:type_name -> muster.v1.FailedActor
+	43, // 11: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
 	0,  // 12: muster.v1.Verdict.kind:type_name -> muster.v1.Verdict.Kind
-	46, // 13: muster.v1.Verdict.status:type_name -> muster.v1.Status
-	42, // 14: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
+	47, // 13: muster.v1.Verdict.status:type_name -> muster.v1.Status
+	43, // 14: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
 	22, // 15: muster.v1.Order.stop:type_name -> muster.v1.StopOrder
 	9,  // 16: muster.v1.Order.spawn:type_name -> muster.v1.SpawnOrder
 	10, // 17: muster.v1.Order.stop_rank:type_name -> muster.v1.StopRankOrder
-	42, // 18: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
-	47, // 19: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
-	48, // 20: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
-	49, // 21: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
-	50, // 22: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
-	51, // 23: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
-	52, // 24: muster.v1.SpawnOrder.replica:type_name -> muster.v1.Replica
-	42, // 25: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
-	42, // 26: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
-	42, // 27: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
-	53, // 28: muster.v1.Exited.exit:type_name -> muster.v1.Exit
-	42, // 29: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
+	43, // 18: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
+	48, // 19: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
+	49, // 20: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
+	50, // 21: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
+	51, // 22: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
+	52, // 23: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
+	53, // 24: muster.v1.SpawnOrder.replica:type_name -> muster.v1.Replica
+	43, // 25: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
+	43, // 26: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
+	43, // 27: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
+	54, // 28: muster.v1.Exited.exit:type_name -> muster.v1.Exit
+	43, // 29: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
 	14, // 30: muster.v1.ProgressReport.ranks:type_name -> muster.v1.RankProgress
-	42, // 31: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
+	43, // 31: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
 	15, // 32: muster.v1.RankProgress.stall:type_name -> muster.v1.Stall
-	42, // 33: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
-	42, // 34: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
+	43, // 33: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
+	43, // 34: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
 	36, // 35: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
-	42, // 36: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
-	42, // 37: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
-	53, // 38: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
+	43, // 36: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
+	43, // 37: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
+	54, // 38: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
 	21, // 39: muster.v1.Answers.answers:type_name -> muster.v1.Answer
 	27, // 40: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
 	23, // 41: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
 	11, // 42: muster.v1.Answer.started:type_name -> muster.v1.Started
 	12, // 43: muster.v1.Answer.exited:type_name -> muster.v1.Exited
 	13, // 44: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
-	42, // 45: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
-	42, // 46: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
+	43, // 45: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
+	43, // 46: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
 	25, // 47: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
 	19, // 48: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
-	42, // 49: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
-	54, // 50: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
-	46, // 51: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
-	42, // 52: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
+	43, // 49: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
+	55, // 50: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
+	47, // 51: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
+	43, // 52: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
 	28, // 53: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
 	24, // 54: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
 	30, // 55: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
@@ -4231,14 +4310,14 @@ var file_muster_v1_member_proto_depIdxs = []int32{
 	23, // 57: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
 	11, // 58: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
 	12, // 59: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
-	55, // 60: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
-	56, // 61: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
-	57, // 62: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
+	56, // 60: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
+	57, // 61: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
+	58, // 62: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
 	13, // 63: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
 	18, // 64: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
-	58, // 65: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
-	59, // 66: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
-	60, // 67: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
+	59, // 65: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
+	60, // 66: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
+	61, // 67: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
 	5,  // 68: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
 	6,  // 69: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
 	31, // 70: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
@@ -4246,26 +4325,27 @@ var file_muster_v1_member_proto_depIdxs = []int32{
 	35, // 72: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
 	34, // 73: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
 	8,  // 74: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
-	61, // 75: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
-	62, // 76: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
-	55, // 77: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
-	56, // 78: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
-	63, // 79: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
+	62, // 75: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
+	63, // 76: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
+	56, // 77: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
+	57, // 78: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
+	64, // 79: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
 	26, // 80: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
 	16, // 81: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
 	33, // 82: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
-	64, // 83: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
-	65, // 84: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
+	65, // 83: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
+	66, // 84: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
 	17, // 85: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
-	66, // 86: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
-	67, // 87: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
+	67, // 86: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
+	68, // 87: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
 	7,  // 88: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
-	68, // 89: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
-	90, // [90:90] is the sub-list for method output_type
-	90, // [90:90] is the sub-list for method input_type
-	90, // [90:90] is the sub-list for extension type_name
-	90, // [90:90] is the sub-list for extension extendee
-	0,  // [0:90] is the sub-list for field type_name
+	69, // 89: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
+	38, // 90: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
+	91, // [91:91] is the sub-list for method output_type
+	91, // [91:91] is the sub-list for method input_type
+	91, // [91:91] is the sub-list for extension type_name
+	91, // [91:91] is the sub-list for extension extendee
+	0,  // [0:91] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_member_proto_init() }
@@ -4336,7 +4416,7 @@ func file_muster_v1_member_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_member_proto_rawDesc), len(file_muster_v1_member_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   37,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

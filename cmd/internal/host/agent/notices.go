@@ -59,7 +59,7 @@ func showPreemption(m machine.Machine, path string, notice client.Notice) error 
 		return nil
 	}
 	if !notice.Preempted {
-		return m.RemoveAll(path)
+		return m.Remove(path)
 	}
-	return m.WriteFile(path, fmt.Appendln(nil, notice.Deadline.Unix()), machine.ForProgram) // an empty file is still a notice
+	return m.Put(path, fmt.Appendln(nil, notice.Deadline.Unix())) // an empty file is still a notice
 }

@@ -80,7 +80,7 @@ func (r *run) readProgress(now time.Time) bool {
 	if p.began.IsZero() {
 		p.began = p.since
 	}
-	report, problem, ok := p.file.read(p.machine, p.path, r.credential(), r.rank.Order.GetExec())
+	report, problem, ok := r.readFile()
 	if !ok {
 		return false
 	}
@@ -223,7 +223,7 @@ func (m *monitor) poll(runs []*run, now time.Time, logOf rankLogger, search func
 		if one.follow(now, paused, logOf) && w.origin == one {
 			w.origin, w.resumed = nil, now
 		}
-		active = active || one.progress.wrote || one.rank.Order.GetHang() != nil
+		active = active || one.progress.wrote || one.progress.file.pending != nil || one.rank.Order.GetHang() != nil
 	}
 	for of, w := range m.worlds {
 		if len(w.runs) == 0 {
@@ -281,10 +281,23 @@ func (w *hang) hasUsed(part float64, one *run, now time.Time) bool {
 
 // readLast reports what a program that has ended wrote last.
 func (m *monitor) readLast(one *run) {
+	p := &one.progress
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	one.progress.ended = true
-	if one.update(time.Now()) {
+	defer p.file.close()
+	p.file.close() // a read that began before the end may lack the last step
+	progressed := one.update(time.Now())
+	p.ended = true
+	if last := p.file.pending; last != nil {
+		m.mu.Unlock()
+		select {
+		case <-last.done:
+		case <-time.After(lastPatience):
+		}
+		m.mu.Lock()
+		progressed = one.update(time.Now()) || progressed
+	}
+	if progressed {
 		one.reportProgress()
 	}
 }

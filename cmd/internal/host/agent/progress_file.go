@@ -1,52 +1,121 @@
 package agent
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"syscall"
+	"time"
 
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/rankenv"
 	parse "muster/cmd/internal/parse/progress"
-	musterv1 "muster/proto/muster/v1"
+	"muster/cmd/internal/userpath"
 )
 
-// fileWatch reads a progress file when it has changed.
+const (
+	// A file behind a link counts as unreadable after linkPatience. An exit waits lastPatience for it.
+	linkPatience, lastPatience = 5 * time.Second, time.Second
+)
+
+var (
+	errUnchanged = errors.New("it has not changed")
+	errHangs     = errors.New("its file system does not respond")
+)
+
+// fileWatch reads a progress file when it has changed. It never waits for another file system.
 type fileWatch struct {
 	stamp   machine.FileStamp // when it was read last
 	again   bool              // read it again: it may have changed within one tick of the clock that stamps files
 	missing bool              // it did not exist last time
+
+	reader  machine.Reader // nil until the file was behind a link
+	pending *linkRead      // nil unless it was last time
 }
 
-// read returns the report in a file, and why that or a part of it cannot be read. ok is false if
-// the file is unchanged, missing or empty. Programs empty or remove it before they write it.
-func (w *fileWatch) read(
-	m machine.Machine, path string, user *syscall.Credential, exec *musterv1.Exec,
-) (report parse.Report, problem string, ok bool) {
-	stamp, err := m.Stat(path, true)
-	if w.missing = err != nil; w.missing {
-		return report, "", false
-	}
-	isNew := stamp != w.stamp
-	if !isNew && !w.again {
-		return report, "", false
-	}
-	w.stamp, w.again = stamp, isNew
-	file, size, err := m.Open(path, user)
+// linkRead is one call of a reader. Its results are set when done is closed.
+type linkRead struct {
+	began time.Time
+	done  chan struct{}
+	file  userpath.Written
+	err   error
+}
+
+// readFile returns the report in the progress file, and why that or a part of it cannot be read. ok
+// is false if the file is unchanged, missing or empty. Programs empty or remove it before they
+// write it.
+func (r *run) readFile() (report parse.Report, problem string, ok bool) {
+	p := &r.progress
+	hide := func(text string) string { return rankenv.Redact(text, r.rank.Order.GetExec()) }
+	file, err := r.fetchFile()
 	if err == nil {
-		defer file.Close()
-		report, err = parse.Read(file, size)
+		report, err = parse.End(file.End, file.Size)
 	}
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
+	switch p.file.missing = errors.Is(err, fs.ErrNotExist); {
+	case p.file.missing || err == errUnchanged:
 		return report, "", false
 	case err != nil:
-		return report, err.Error(), true
+		return report, fmt.Sprintf("%v (%s)", err, userpath.Describe(p.path, hide)), true
 	case report.Unreadable != "":
-		return report, describeLine(rankenv.Redact(report.Unreadable, exec)), true
+		return report, describeLine(hide(report.Unreadable)), true
 	}
 	return report, "", report != parse.Report{}
+}
+
+func (r *run) fetchFile() (userpath.Written, error) {
+	p, w := &r.progress, &r.progress.file
+	if p.path == "" {
+		return userpath.Written{}, fs.ErrNotExist
+	}
+	file, err := p.machine.Peek(r.credential(), p.path, 0)
+	if err == userpath.ErrElsewhere {
+		return r.followLink()
+	}
+	w.close()
+	isNew := file.Stamp != w.stamp
+	if err != nil || !isNew && !w.again {
+		return file, cmp.Or(err, errUnchanged)
+	}
+	w.stamp, w.again = file.Stamp, isNew
+	return p.machine.Peek(r.credential(), p.path, parse.Window)
+}
+
+// followLink returns the result of the read that an earlier call has begun, and begins the next.
+func (r *run) followLink() (file userpath.Written, err error) {
+	p, w := &r.progress, &r.progress.file
+	if err = errUnchanged; w.pending != nil {
+		select {
+		case <-w.pending.done:
+			file, err = w.pending.file, w.pending.err
+		default:
+			if time.Since(w.pending.began) >= linkPatience {
+				err = errHangs
+			}
+			return file, err
+		}
+	}
+	if p.ended {
+		return file, err
+	}
+	if w.reader == nil {
+		w.reader = p.machine.NewReader()
+	}
+	next, reader := &linkRead{began: time.Now(), done: make(chan struct{})}, w.reader
+	w.pending = next
+	go func() {
+		defer close(next.done)
+		next.file, next.err = reader.Follow(r.credential(), p.path, parse.Window)
+	}()
+	return file, err
+}
+
+// close ends the reader, if there is one.
+func (w *fileWatch) close() {
+	if w.reader != nil {
+		w.reader.Close()
+	}
+	w.reader, w.pending = nil, nil
 }
 
 // describeLine quotes the start of a line that has no known form, so that terminals show it as

@@ -98,12 +98,14 @@ func TestProgress_ReplacedFile(t *testing.T) {
 	require.NoError(t, os.Remove(path))
 	require.NoError(t, os.Symlink(other, path))
 	f.write("2\n")
+	<-f.progress.file.pending.done
+	f.pass(time.Second)
 	require.EqualValues(t, 2, f.progress.step)
 
 	require.NoError(t, os.Remove(path))
 	require.NoError(t, unix.Mkfifo(path, 0o600))
 	f.pass(time.Second)
-	require.Equal(t, "it is no regular file", f.progress.unreadable)
+	require.Equal(t, `it is no regular file ("`+path+`")`, f.progress.unreadable)
 }
 
 func TestProgress_QuotesHarmlessly(t *testing.T) {
@@ -116,13 +118,13 @@ func TestProgress_QuotesHarmlessly(t *testing.T) {
 	}{
 		{nil, "\x1b]0;title\a \xff\u202e", `its last line is "\x1b]0;title\a \xff\u202e"`},
 		{nil, strings.Repeat("\U000e0001", 99), `its last line is "` + strings.Repeat(`\U000e0001`, 47) + `…"`},
-		{nil, strings.Repeat("x", 1<<20), "its last line has more than 8 KiB"},
+		{nil, strings.Repeat("x", 1<<20), "its last line has more than 8 KiB (\"PATH\")"},
 		{secret([]byte("hunter2")), "the key is hunter2", `its last line is "the key is ***"`},
 		{secret(nil), "the key is hunter2", "its last line has no known form"},
 	} {
 		f := newFollowed(t, c.exec)
 		f.write(c.text)
-		require.Equal(t, c.want, f.progress.unreadable)
+		require.Equal(t, c.want, strings.Replace(f.progress.unreadable, f.progress.path, "PATH", 1))
 	}
 }
 

@@ -31,7 +31,7 @@ type saves struct {
 func (s *saves) update(m machine.Machine, progressPath string, left bool, now time.Time) bool {
 	at := s.polled
 	s.polled = now
-	if info, err := m.Stat(progressPath+savesSuffix, false); err == nil && progressPath != "" {
+	if info, err := m.Peek(nil, progressPath+savesSuffix, 0); err == nil && progressPath != "" {
 		left, s.count = info.Size != s.count && info.Size > 0, info.Size
 		at = now.Add(-max(now.Sub(time.Unix(0, info.Modified)), 0)) // on the monotonic clock
 	}

@@ -17,6 +17,8 @@ const (
 	usageRest = 50
 	// maxSampled is the number of runs that a leader accepts in a report.
 	maxSampled = 4096
+	// maxHungPath is the length of a path that it accepts there, in bytes.
+	maxHungPath = 256
 )
 
 // followUsage samples what the runs use until ctx ends. The next heartbeat takes each sample along.
@@ -73,6 +75,9 @@ func sample(runs []*run) (worlds []*musterv1.HostUsage_World) {
 				w.Standbys = append(w.Standbys, &musterv1.Standby{})
 			}
 			w.Standbys = append(w.Standbys, report)
+		}
+		if path := program.Hangs(); path != "" {
+			w.Hangs = append(w.Hangs, &musterv1.HostUsage_Hang{Order: one.rank.Number, Path: []byte(path[:min(len(path), maxHungPath)])})
 		}
 		one.samples++
 		one.peak.Store(max(one.peak.Load(), used.Memory))

@@ -2,7 +2,6 @@ package machine
 
 import (
 	"context"
-	"errors"
 	"io"
 	"net"
 	"os"
@@ -14,6 +13,7 @@ import (
 
 	"muster/cmd/internal/atomicfile"
 	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/userpath"
 	"muster/transport/smallfile"
 )
 
@@ -109,17 +109,17 @@ func (*localMachine) WriteFile(path string, data []byte, mode WriteMode) error {
 		return atomicfile.Write(path, data)
 	case InPlace:
 		return atomicfile.Overwrite(path, data)
-	case Unsynced:
-		return atomicfile.WriteUnsynced(path, data)
 	}
-	file, err := atomicfile.Beside(path) // the program may have put a link at the path
-	if err != nil {
-		return err
-	}
-	defer file.Discard()
-	_, err = file.Write(data)
-	return errors.Join(err, file.Chmod(0o644), os.Rename(file.Name(), path))
+	return atomicfile.WriteUnsynced(path, data)
 }
+
+func (*localMachine) Peek(user *syscall.Credential, path string, most int64) (userpath.Written, error) {
+	return userpath.Peek(user, path, most)
+}
+
+func (*localMachine) Put(path string, data []byte) error { return userpath.Put(path, data) }
+func (*localMachine) Remove(path string) error           { return userpath.Remove(path) }
+func (*localMachine) NewReader() Reader                  { return &keeper.Reader{} }
 
 func (*localMachine) RemoveAll(path string) error { return RemoveTree(path) }
 
@@ -133,11 +133,11 @@ func (*localMachine) Stat(path string, followLink bool) (FileStamp, error) {
 }
 
 func (*localMachine) Open(path string, user *syscall.Credential) (File, int64, error) {
-	file, size, err := keeper.OpenWritten(path, user)
+	file, err := os.Open(path)
 	if err != nil {
 		return nil, 0, err
 	}
-	return file, size, nil
+	return file, 0, nil
 }
 
 func (*localMachine) Probe(dir string) error { return ProbeDir(dir) }

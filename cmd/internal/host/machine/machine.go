@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/userpath"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -28,11 +29,16 @@ type Machine interface {
 	// WriteFile replaces a file in one step.
 	WriteFile(path string, data []byte, mode WriteMode) error
 	RemoveAll(path string) error
-	// Stat and Open are for files that a program has written, which may have another user.
 	Stat(path string, followLink bool) (FileStamp, error)
 	Open(path string, user *syscall.Credential) (file File, size int64, err error)
 	// Probe returns why a directory does not take the files of a new rank.
 	Probe(dir string) error
+
+	// Peek, Put and Remove are those of package userpath, for the files in a program's directory.
+	Peek(user *syscall.Credential, path string, most int64) (userpath.Written, error)
+	Put(path string, data []byte) error
+	Remove(path string) error
+	NewReader() Reader
 
 	// Create replaces a file that is too large for WriteFile. It is not synced.
 	Create(path string) (io.WriteCloser, error)
@@ -58,6 +64,12 @@ type Program interface {
 	Close()
 }
 
+// Reader is a keeper.Reader.
+type Reader interface {
+	Follow(user *syscall.Credential, path string, most int64) (userpath.Written, error)
+	Close()
+}
+
 // Stray is a keeper.Found.
 type Stray interface {
 	Describe() keeper.Found
@@ -76,8 +88,6 @@ const (
 	Durable
 	// InPlace is Durable with the conditions of atomicfile.Overwrite.
 	InPlace
-	// ForProgram files are unsynced, and every user can read them. On a full disk they may be empty.
-	ForProgram
 )
 
 // File is a file that is open for reading.
@@ -86,13 +96,8 @@ type File interface {
 	io.Closer
 }
 
-// FileStamp changes when a file is written or replaced, even by one with the same time.
-type FileStamp struct {
-	Inode uint64
-	Size  int64
-	// Changed and Modified are the times of the inode and of the content, in Unix nanoseconds.
-	Changed, Modified int64
-}
+// FileStamp changes when a file is written or replaced.
+type FileStamp = userpath.Stamp
 
 // Generation is one life of a world.
 type Generation struct {

@@ -3,14 +3,13 @@ package progress
 import (
 	"encoding/json"
 	"errors"
-	"io"
 	"slices"
 	"strings"
 )
 
 const (
-	// window is how much of the end of a file is read, in bytes.
-	window = 8 << 10
+	// Window is how much of the end of a file is read, in bytes.
+	Window = 8 << 10
 	// maxLines is how many of the last lines are searched for a step.
 	maxLines = 16
 	// lineEnds include the characters with which progress bars return to the start of their line.
@@ -34,18 +33,12 @@ type Report struct {
 	Partial string
 }
 
-// Read reads the end of a file that has size bytes.
-func Read(file io.ReaderAt, size int64) (Report, error) {
-	from := max(size-window, 0)
-	end := make([]byte, max(size-from, 0))
-	n, err := file.ReadAt(end, from)
-	if err != nil && !errors.Is(err, io.EOF) { // the program may have truncated it since
-		return Report{}, err
-	}
-	text := string(end[:n])
-	if from > 0 && n > 0 {
+// End parses the last Window bytes of a file that has size bytes.
+func End(end []byte, size int64) (Report, error) {
+	text := string(end)
+	if size > Window && text != "" {
 		cut := strings.IndexAny(text, lineEnds+"\x00") // the first line lacks its start
-		if cut < 0 || strings.TrimSpace(text[cut:]) == "" {
+		if cut < 0 || strings.TrimSpace(strings.Trim(text[cut:], "\x00")) == "" {
 			return Report{}, ErrLongLine
 		}
 		text = text[cut:]

@@ -77,15 +77,8 @@ func TestParse_Forms(t *testing.T) {
 	}
 }
 
-// counting is a file that counts the bytes which are read.
-type counting struct {
-	*strings.Reader
-	bytes int
-}
-
-func (c *counting) ReadAt(p []byte, offset int64) (int, error) {
-	c.bytes += len(p)
-	return c.Reader.ReadAt(p, offset)
+func endOf(text string) (Report, error) {
+	return End([]byte(text[max(len(text)-Window, 0):]), int64(len(text)))
 }
 
 func TestRead_OnlyTheEnd(t *testing.T) {
@@ -100,17 +93,16 @@ func TestRead_OnlyTheEnd(t *testing.T) {
 	}{
 		"megabytes of steps":       {text: steps.String(), want: at(299_999, "")},
 		"truncated without a seek": {text: strings.Repeat("\x00", 1<<20) + "12\n", want: at(12, "")},
-		"a cut line is no step":    {text: "x" + strings.Repeat(" ", window) + "12\nsave\n", want: Report{Phase: "save"}},
+		"a cut line is no step":    {text: "x" + strings.Repeat(" ", Window) + "12\nsave\n", want: Report{Phase: "save"}},
+		"a hole":                   {text: strings.Repeat("\x00", 1<<20), err: ErrLongLine},
 		"one line":                 {text: strings.Repeat("12 ", 1<<18), err: ErrLongLine},
 		"one line with an end":     {text: "7\n" + strings.Repeat("12 ", 1<<18) + "\n", err: ErrLongLine},
 	} {
-		file := &counting{Reader: strings.NewReader(c.text)}
-		got, err := Read(file, file.Size())
+		got, err := endOf(c.text)
 		assert.ErrorIs(t, err, c.err, name)
 		assert.Equal(t, c.want, got, name)
-		assert.LessOrEqual(t, file.bytes, window, name)
 	}
-	got, err := Read(strings.NewReader(""), 1<<20)
+	got, err := End(nil, 1<<20)
 	require.NoError(t, err, "it was truncated after its size was read")
 	require.Zero(t, got)
 }
@@ -136,7 +128,7 @@ func FuzzParse(f *testing.F) {
 		}
 		require.Equal(t, at(got.Step, got.Phase), Parse(fmt.Sprintf("%d %s", got.Step, got.Phase)))
 		appended := text + "\n7 save\n"
-		read, err := Read(strings.NewReader(appended), int64(len(appended)))
+		read, err := endOf(appended)
 		require.NoError(t, err)
 		require.Equal(t, at(7, "save"), read)
 	})

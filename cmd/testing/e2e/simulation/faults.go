@@ -190,6 +190,7 @@ var hostFaults = []kind{
 	onHost(workload.DiskFull, func(h *host) func() { return h.diskFull.hold() }),
 	onHost(workload.DiskSlow, func(h *host) func() { return h.diskSlow.hold() }),
 	onHost(workload.DiskHangs, func(h *host) func() { return h.diskHangs.hold() }),
+	{"the paths of a world hang for ever", hangPaths},
 	{workload.KeeperKilled, func(s *strike) {
 		target := s.someHost()
 		if all := target.running(); len(all) > 0 {

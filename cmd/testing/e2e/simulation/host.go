@@ -24,6 +24,8 @@ type host struct {
 	machine
 	offer workload.Host
 	files files
+	// deadWorlds has the names of the worlds whose paths hang. keeperOf has all keepers by directory.
+	deadWorlds, keeperOf sync.Map
 
 	mu      sync.Mutex
 	keepers []*rankKeeper // that run
@@ -137,12 +139,10 @@ func (m *agentMachine) Start(spec keeper.Spec, _ string, _ *keeper.Files) (hostm
 func (m *agentMachine) Adopt(dir, _ string) (hostmachine.Program, error) {
 	for _, k := range m.running() {
 		if k.spec.Dir == dir && !k.dirRemoved.Load() {
-			select {
-			case <-k.published:
-			case <-m.process.alive.Done():
-			}
-			if k.current().Started && !k.current().Ended {
-				m.cluster.record.Reach(programAdopted, m.name)
+			if status := k.current(); !status.Ended {
+				if status.Started {
+					m.cluster.record.Reach(programAdopted, m.name)
+				}
 				return m.hold(k), nil
 			}
 		}

@@ -177,10 +177,8 @@ func (m *agentMachine) WriteFile(name string, data []byte, mode hostmachine.Writ
 	if path.Base(name) == "order" {
 		m.cluster.moments.pass(orderAccepted, m.name)
 	}
-	if mode != hostmachine.ForProgram { // the agent writes those under a mutex
-		if err := m.write(); err != nil {
-			return err
-		}
+	if err := m.write(); err != nil {
+		return err
 	}
 	if m.process.alive.Err() != nil {
 		return errKilled

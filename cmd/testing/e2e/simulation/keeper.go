@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"path"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -27,13 +26,10 @@ const (
 // rankKeeper does what the process of package keeper does, for a program that acts a
 // workload.Script.
 type rankKeeper struct {
-	host   *host
-	spec   keeper.Spec
-	pid    int
-	orders chan keeperOrder
-	// published is closed at its first status, or at its end.
-	published  chan struct{}
-	publishing sync.Once
+	host       *host
+	spec       keeper.Spec
+	pid        int
+	orders     chan keeperOrder
 	dirRemoved atomic.Bool
 	alive      context.Context
 	end        context.CancelFunc
@@ -54,8 +50,9 @@ type keeperOrder struct {
 }
 
 func (h *host) newKeeper(spec keeper.Spec) *rankKeeper {
-	k := &rankKeeper{host: h, spec: spec, orders: make(chan keeperOrder, 64), published: make(chan struct{}), done: make(chan struct{})}
+	k := &rankKeeper{host: h, spec: spec, orders: make(chan keeperOrder, 64), done: make(chan struct{})}
 	k.changed.L = &k.mu
+	h.keeperOf.Store(spec.Dir, k)
 	k.alive, k.end = context.WithCancel(context.Background())
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -116,7 +113,6 @@ func (k *rankKeeper) publish(status keeper.Status) {
 	defer k.mu.Unlock()
 	k.status = status
 	k.changed.Broadcast()
-	k.publishing.Do(func() { close(k.published) })
 }
 
 func (k *rankKeeper) run() {
@@ -125,7 +121,6 @@ func (k *rankKeeper) run() {
 		h.mu.Lock()
 		h.keepers = slices.DeleteFunc(h.keepers, func(other *rankKeeper) bool { return other == k })
 		h.mu.Unlock()
-		k.publishing.Do(func() { close(k.published) })
 		k.mu.Lock()
 		close(k.done)
 		k.changed.Broadcast()
@@ -133,6 +128,10 @@ func (k *rankKeeper) run() {
 	}()
 	h.cluster.moments.pass(keeperStarted, h.name)
 	if !h.awaitDisk(k.alive) { // it opens the program
+		return
+	}
+	if k.pathsHang() {
+		k.hang()
 		return
 	}
 	if h.uptime() >= k.spec.StartBy {
@@ -149,6 +148,27 @@ func (k *rankKeeper) run() {
 	if status := k.keep(signals, kill, exited); k.alive.Err() == nil {
 		k.publish(status)
 	}
+}
+
+// hang is a start that waits for a dead mount. Only a stop ends it.
+func (k *rankKeeper) hang() {
+	k.publish(keeper.Status{Hangs: k.spec.Program})
+	var o keeperOrder
+	for !o.stop {
+		var alone <-chan time.Time
+		if !k.hasAgent() {
+			alone = time.After(k.spec.Keep)
+		}
+		select {
+		case o = <-k.orders:
+		case <-alone:
+			o = keeperOrder{stop: true, reason: "its agent was away for longer than --keep"}
+		case <-k.alive.Done():
+			return
+		}
+	}
+	k.host.cluster.record.Reach(hungStartStopped, k.host.name)
+	k.publish(keeper.Abandoned(k.spec.Program, o.reason))
 }
 
 // keep carries out orders until the program has exited, and returns how it did.
@@ -211,14 +231,10 @@ func (k *rankKeeper) keep(signals chan<- syscall.Signal, kill func(), exited <-c
 
 // act runs the program, and returns its exit code as a shell would.
 func (k *rankKeeper) act(living context.Context, signals <-chan syscall.Signal) int {
-	h, env := k.host, map[string]string{}
-	for _, variable := range k.spec.Env {
-		name, value, _ := strings.Cut(variable, "=")
-		env[name] = value
-	}
+	h := k.host
 	var update func(workload.Run)
 	code, err := workload.Act(living, k.spec.Args[len(k.spec.Args)-1], workload.Process{
-		Host: h.name, Signals: signals, Getenv: func(name string) string { return env[name] },
+		Host: h.name, Signals: signals, Getenv: k.getenv,
 		WriteFile: func(name, text string) { _ = h.files.write(name, []byte(text), false) },
 		Exists: func(name string) bool {
 			_, err := h.files.get(name)

@@ -94,7 +94,7 @@ type stray struct {
 
 func (s stray) Describe() keeper.Found {
 	found := keeper.Found{Pid: s.keeper.pid, Dir: s.keeper.spec.Dir}
-	if s.keeper.current().Started {
+	if status := s.keeper.current(); status.Started || status.Hangs != "" {
 		found.Claim = s.keeper.spec.Claim
 	}
 	if s.keeper.dirRemoved.Load() {

@@ -107,10 +107,14 @@ var mutants = []mutant{
 	{"an agent keeps the files of ranks that have ended", "leftovers", "cmd/internal/host/agent/runs.go", []string{
 		"a.cfg.State.Forget(rank.Number)", "",
 	}},
+	{"an exit waits for a progress file that hangs", "progress,leftovers", "cmd/internal/host/agent/progress.go", []string{
+		"case <-time.After(lastPatience):", "",
+	}},
 }
 
 // neededFaults has the value of -having for each mutant that few kinds of faults reveal.
 var neededFaults = map[string]string{
+	"an exit waits for a progress file that hangs":  "paths of a world",
 	"an order is executed after the lease":          "for a lease",
 	"a write is acknowledged before it is synced":   "all servers lose power",
 	"an agent starts an adopted order again":        "an agent crashes",

@@ -22,6 +22,8 @@ const (
 	strayDismissed    workload.Situation = "an agent stopped a program that its state lacked"
 	startTooLate      workload.Situation = "a keeper found that the lease had ended"
 	keepRanOut        workload.Situation = "a keeper stopped a program that had no agent"
+	progressHung      workload.Situation = "an agent read a progress file on a dead mount"
+	hungStartStopped  workload.Situation = "a start on a dead mount obeyed a stop"
 	setAside          workload.Situation = "a host set itself aside"
 	faultHitAim       workload.Situation = "a fault struck during a recovery"
 )
@@ -29,7 +31,7 @@ const (
 // required are the situations that a test of many seeds must reach.
 var required = append([]workload.Situation{
 	writeLost, diskHung, snapshotInstalled, serverRejoined, serverReplaced, rulesMoved, fileLost, programAdopted, exitAdopted,
-	strayDismissed, startTooLate, keepRanOut, setAside, faultHitAim,
+	strayDismissed, startTooLate, keepRanOut, progressHung, hungStartStopped, setAside, faultHitAim,
 }, workload.Situations...)
 
 // Common situations, which only faults look for.

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
 
@@ -95,6 +96,25 @@ func Start(cfg Config) *Workload {
 func (w *Workload) Drain(host string) (reopen func()) {
 	w.admin.schedule(host, toDrain, 0)
 	return func() { w.admin.schedule(host, toOpen, 0) }
+}
+
+// WriteOff lets the owner of a world stop it at the end, in place of waiting for it to run. It is
+// for a fault that strikes this world alone. It refuses one that would count the fault as a failure
+// of its own, and those of jobs, which need each other.
+func (w *Workload) WriteOff(world string) bool {
+	h := w.admin.poolHistory
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	j, known := h.jobs[world]
+	if j.writtenOff = known && j.set == "" && j.Hang == nil && j.Restart != nil; j.writtenOff {
+		h.jobs[world] = j
+	}
+	return j.writtenOff
+}
+
+// Restart restarts all ranks of a world, as Drain drains.
+func (w *Workload) Restart(world string) {
+	_ = submit(w.admin, change{wish: toRestart, subject: world}, w.admin.admin.Cluster().Restart, &musterv1.RestartRequest{World: world, All: true})
 }
 
 // Finish is called when the last fault has ended. It gives the cluster some time to make progress,

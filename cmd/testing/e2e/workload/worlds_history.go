@@ -30,11 +30,12 @@ type poolHistory struct {
 // job is a world with a program, as its owner has asked for it.
 type job struct {
 	*musterv1.WorldSpec
-	team      string
-	set, role string // empty unless it belongs to a job
-	script    Script
-	upload    *upload // nil for none
-	created   time.Time
+	team       string
+	set, role  string // empty unless it belongs to a job
+	script     Script
+	upload     *upload // nil for none
+	created    time.Time
+	writtenOff bool // see Workload.WriteOff
 }
 
 // change is a request that may have been applied. To is zero if it had no answer: it may then take

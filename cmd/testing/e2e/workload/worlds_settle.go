@@ -95,6 +95,8 @@ func (h *poolHistory) progress(s sighting, runs []Run) (late map[string]string, 
 		switch fits := h.fits(s, w, running+completed > 0); {
 		case running > 0 && running+completed == size, makesSteps && !j.restartsRanksAlone() && running+completed+lost == size:
 			done = append(done, w)
+		case j.writtenOff:
+			done = append(done, w)
 		case j.OnFailure == musterv1.FailurePolicy_FAILURE_POLICY_KEEP && w.Condition.Status == musterv1.Status_STATUS_UNHEALTHY:
 			done = append(done, w) // it waits for its owner
 		case hostsKnown && !fits && running+completed > 0, busy > 1:

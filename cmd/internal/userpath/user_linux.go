@@ -1,20 +1,18 @@
-package keeper
+package userpath
 
 import (
 	"fmt"
 	"os"
 	"runtime"
+	"slices"
 	"sync"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 )
 
-// asUser calls f with the rights of a user, or of this process if user is nil. So root reveals
-// nothing on the user's behalf, and reaches files on NFS servers that distrust root. f must not
-// start goroutines or processes.
-//
-// Only this thread changes, and only its effective ids. So the user cannot signal or trace it.
+// asUser changes only this thread, and only its effective ids. So the user cannot signal or trace
+// it.
 func asUser(user *syscall.Credential, f func()) error {
 	if user == nil {
 		f()
@@ -75,12 +73,54 @@ func mustReturn(err error) {
 	}
 }
 
-// mayExecute reports whether the effective user may run a file, or enter a directory. Before Linux
-// 5.8, only the real user can ask. Mode bits would miss an ACL, so the start decides then.
-func mayExecute(path string) bool {
-	err := unix.Faccessat2(unix.AT_FDCWD, path, unix.X_OK, unix.AT_EACCESS)
-	if err == unix.ENOSYS || err == unix.EPERM { // the latter from a seccomp filter
-		err = unix.Access(path, unix.X_OK)
+// MayExecute reports whether the user may run a file, or enter a directory.
+func (u FS) MayExecute(path string) bool {
+	defer u.trace.Enter(path)()
+	if u.user == nil {
+		return unix.Access(path, unix.X_OK) == nil
 	}
-	return err == nil
+	if err := unix.Faccessat2(unix.AT_FDCWD, path, unix.X_OK, unix.AT_EACCESS); !isMissingCall(err) {
+		return err == nil
+	}
+	return u.seemsExecutable(path)
+}
+
+// seemsExecutable is for Linux before 5.8, where only the real user can ask. With an ACL, the bits
+// of the group are the most that any entry grants. In doubt, the start decides.
+func (u FS) seemsExecutable(path string) bool {
+	var stat unix.Stat_t
+	switch {
+	case unix.Stat(path, &stat) != nil:
+		return false
+	case stat.Mode&unix.S_IFMT == unix.S_IFDIR:
+		return unix.Stat(path+"/.", &stat) == nil
+	case stat.Uid == u.user.Uid:
+		return stat.Mode&unix.S_IXUSR != 0
+	case stat.Mode&unix.S_IXOTH != 0 || stat.Mode&unix.S_IXGRP == 0:
+		return stat.Mode&unix.S_IXOTH != 0
+	}
+	return stat.Gid == u.user.Gid || slices.Contains(u.user.Groups, stat.Gid) || u.Read(path, func(*os.File) {}) == nil
+}
+
+// isMissingCall recognizes an old kernel, and a seccomp filter that is as old.
+func isMissingCall(err error) bool { return err == unix.ENOSYS || err == unix.EPERM }
+
+// onlyPath opens a file without any effect on it.
+const onlyPath = unix.O_PATH | unix.O_CLOEXEC
+
+// openInside opens an entry of a directory, or returns ErrElsewhere. With onlyPath it may also open
+// a link itself.
+func openInside(dir int, name string, flags int) (int, error) {
+	flags |= unix.O_NOFOLLOW
+	fd, err := retry(func() (int, error) {
+		fd, err := unix.Openat2(dir, name, &unix.OpenHow{Flags: uint64(flags), Resolve: unix.RESOLVE_NO_XDEV})
+		if isMissingCall(err) {
+			return unix.Openat(dir, name, flags, 0)
+		}
+		return fd, err
+	})
+	if err == unix.EXDEV || err == unix.ELOOP {
+		err = ErrElsewhere
+	}
+	return fd, err
 }

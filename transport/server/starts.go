@@ -10,8 +10,8 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// maxStandbyNotes bounds the notes on parked processes in one explanation.
-const maxStandbyNotes = 10
+// maxStartNotes bounds the notes on starts in one explanation.
+const maxStartNotes = 10
 
 // standbyOf returns what a host has reported for a run; nil if nothing.
 func standbyOf(runs *musterv1.HostUsage_World, order uint64) *musterv1.Standby {
@@ -21,12 +21,9 @@ func standbyOf(runs *musterv1.HostUsage_World, order uint64) *musterv1.Standby {
 	return nil
 }
 
-// explainStandbys notes how the running ranks have started, and how they would start next. Ranks
-// with the same text share a note. It covers one page of fsm.State.Programs.
-func (s *Server) explainStandbys(q *musterv1.ExplainRequest, r *musterv1.ExplainResponse) {
-	if !r.GetWorld().GetSpec().GetExec().GetStandby() {
-		return
-	}
+// explainStarts notes the paths for which ranks wait, how they have started, and how they would
+// start next. Ranks with the same text share a note. It covers one page of fsm.State.Programs.
+func (s *Server) explainStarts(q *musterv1.ExplainRequest, r *musterv1.ExplainResponse) {
 	var programs []fsm.Program
 	s.local(func(st *fsm.State) {
 		if w := st.Record(fsm.AllRights(), q.GetWorld(), 0); w.GetGeneration() == r.World.GetGeneration() {
@@ -43,20 +40,29 @@ func (s *Server) explainStandbys(q *musterv1.ExplainRequest, r *musterv1.Explain
 			if runs.World != q.GetWorld() {
 				continue
 			}
-			for _, text := range standbyTexts(standbyOf(runs, p.Order)) {
+			for _, text := range append(hangTexts(runs, p.Order), standbyTexts(standbyOf(runs, p.Order))...) {
 				if ranks[text] = append(ranks[text], p.Rank); len(ranks[text]) == 1 {
 					texts = append(texts, text)
 				}
 			}
 		}
 	}
-	for _, text := range texts[:min(len(texts), maxStandbyNotes)] {
+	for _, text := range texts[:min(len(texts), maxStartNotes)] {
 		subject := "rank"
 		if len(ranks[text]) > 1 {
 			subject = "ranks"
 		}
 		r.Notes = append(r.Notes, fmt.Sprint(subject, " ", id.FormatRuns(id.AppendRuns(nil, ranks[text])), " ", text))
 	}
+}
+
+func hangTexts(runs *musterv1.HostUsage_World, order uint64) []string {
+	for _, hang := range runs.GetHangs() {
+		if hang.GetOrder() == order {
+			return []string{fmt.Sprintf("cannot start: the file system of %q does not respond; mend that mount, or stop the world", hang.GetPath())}
+		}
+	}
+	return nil
 }
 
 // standbyTexts returns the rest of each note after "rank N". s may be nil.

@@ -1,0 +1,135 @@
+package keeper
+
+import (
+	"fmt"
+	"os"
+	"sync"
+	"syscall"
+	"time"
+
+	"muster/cmd/internal/userpath"
+)
+
+// A start follows paths of the user, and waits for as long as one of them is on a dead mount. No
+// call can interrupt that. So another goroutine reports the path and takes the orders, and obeys a
+// stop by ending the keeper itself.
+
+// slowStart is the time after which a start gets that goroutine.
+const slowStart = time.Second
+
+// starting is the state of a start that may hang.
+type starting struct {
+	trace userpath.Trace
+
+	// mu is never unlocked once the start has failed or was abandoned.
+	mu      sync.Mutex
+	pending bool
+	slow    *time.Timer
+	named   bool   // the status file has a path that hangs
+	unlock  func() // see lockPortAndTemp
+	unclaim func() // nil until the keeper takes orders
+}
+
+// watchStart is called before the start, and settleStart after it.
+func (k *process) watchStart(unlock func()) {
+	s, reported := &k.starting, ""
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.pending, s.unlock = true, unlock
+	s.slow = time.AfterFunc(slowStart, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if !s.pending {
+			return
+		}
+		if path := s.trace.Path(); path != reported {
+			reported, s.named = path, true
+			k.send(Status{Keeper: os.Getpid(), Group: k.spec.ownGroup(), Hangs: path})
+		}
+		k.takeOrders()
+		s.slow.Reset(slowStart)
+	})
+}
+
+// settleStart holds orders back until resume is called, which needs a program that can get them.
+func (k *process) settleStart() (resume func()) {
+	s := &k.starting
+	s.mu.Lock()
+	s.pending = false
+	s.slow.Stop()
+	return func() {
+		k.takeOrders()
+		s.mu.Unlock()
+	}
+}
+
+// takeOrders needs starting.mu.
+func (k *process) takeOrders() {
+	if k.starting.unclaim == nil {
+		k.starting.unclaim = k.holdClaim()
+		go k.obey()
+	}
+}
+
+// isStarting never returns once the start was abandoned.
+func (k *process) isStarting() bool {
+	k.starting.mu.Lock()
+	defer k.starting.mu.Unlock()
+	return k.starting.pending
+}
+
+// abandonStart ends this process, unless the program has started. reason is that of a stop.
+func (k *process) abandonStart(reason string) {
+	s := &k.starting
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.pending {
+		return
+	}
+	status := Abandoned(s.trace.Path(), reason)
+	status.Keeper = os.Getpid()
+	k.killEverything() // a child that waits in chdir or execve
+	s.unlock()
+	s.unclaim()
+	k.send(status)
+	_ = k.news.Close() // a thread that outlasts SIGKILL would keep it open
+	k.guard.close()
+	os.Exit(0)
+}
+
+// Abandoned returns the end of a start that a stop has found waiting for a path.
+func Abandoned(path, reason string) Status {
+	if reason == "" {
+		return Status{Ended: true, Code: CodeCannotRun, Ordered: true, Failure: describeHang(path)}
+	}
+	// With a code in place of the signal, the agent would set its host aside.
+	return Status{Ended: true, Signal: uint32(syscall.SIGTERM), HostFault: true, Failure: reason + "; " + describeHang(path)}
+}
+
+func describeHang(path string) string {
+	if path == "" {
+		return "its start has not finished"
+	}
+	return fmt.Sprintf("the file system of %.200q does not respond", path)
+}
+
+// Hangs returns the path for which the start of the program waits; empty if there is none.
+func (p *Program) Hangs() string {
+	path, _ := p.hangs.Load().(string)
+	return path
+}
+
+// killIfMute ends an adopted keeper that has still sent no status. That of an older release takes
+// no orders while its start hangs.
+func (p *Program) killIfMute() {
+	news, err := p.news.Stat()
+	if err != nil || !p.mute.Load() {
+		return
+	}
+	for _, found := range Find(nil) {
+		if os.SameFile(found.news, news) && p.mute.Swap(false) {
+			_ = syscall.Kill(found.Pid, syscall.SIGKILL)
+			_ = p.news.SetReadDeadline(time.Now().Add(slowStart)) // it may not be able to close its end
+		}
+	}
+}

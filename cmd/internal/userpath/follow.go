@@ -1,0 +1,91 @@
+package userpath
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"sync/atomic"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// ErrNotRegular is the error for a directory, a FIFO, a socket or a device.
+var ErrNotRegular = errors.New("it is no regular file")
+
+// readFlags keep a FIFO or a lease from holding up an open.
+const readFlags = unix.O_RDONLY | unix.O_NONBLOCK | unix.O_NOCTTY | unix.O_CLOEXEC
+
+// Trace tells other goroutines which path one goroutine waits for. The zero value is ready for use.
+type Trace struct{ path atomic.Pointer[string] }
+
+// Enter notes a path until leave is called. t may be nil.
+func (t *Trace) Enter(path string) (leave func()) {
+	if t == nil {
+		return func() {}
+	}
+	outer := t.path.Swap(&path)
+	return func() { t.path.Store(outer) }
+}
+
+// Path returns the path of the call in progress; empty if there is none.
+func (t *Trace) Path() string {
+	if path := t.path.Load(); path != nil {
+		return *path
+	}
+	return ""
+}
+
+// FS is the files as one user sees them. It is valid only during the call of As that has made it,
+// and on that goroutine. Its errors omit the path.
+type FS struct {
+	user  *syscall.Credential
+	trace *Trace
+}
+
+// As calls f with the ids of a user, or of this process if user is nil. f must not start processes.
+// trace may be nil.
+func As(user *syscall.Credential, trace *Trace, f func(FS)) error {
+	return asUser(user, func() { f(FS{user, trace}) })
+}
+
+// Stat follows links.
+func (u FS) Stat(path string) (fs.FileInfo, error) {
+	defer u.trace.Enter(path)()
+	info, err := os.Stat(path)
+	return info, errors.Unwrap(err)
+}
+
+// Read opens a regular file for a call of read. It checks the kind first, since opening a device
+// can have effects.
+func (u FS) Read(path string, read func(*os.File)) error {
+	defer u.trace.Enter(path)()
+	if info, err := u.Stat(path); err != nil {
+		return err
+	} else if !info.Mode().IsRegular() {
+		return ErrNotRegular
+	}
+	fd, err := retry(func() (int, error) { return unix.Open(path, readFlags, 0) })
+	if err != nil {
+		return err
+	}
+	file := newFile(fd, path)
+	defer file.Close()
+	read(file)
+	return nil
+}
+
+// newFile keeps a file from Go's poller, through which it could hold up all other goroutines.
+func newFile(fd int, path string) *os.File {
+	_, _ = unix.FcntlInt(uintptr(fd), unix.F_SETFL, 0)
+	return os.NewFile(uintptr(fd), path)
+}
+
+// retry repeats a call that a signal of Go's runtime has interrupted.
+func retry(call func() (int, error)) (int, error) {
+	for {
+		if fd, err := call(); err != unix.EINTR {
+			return fd, err
+		}
+	}
+}

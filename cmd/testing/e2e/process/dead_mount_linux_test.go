@@ -1,0 +1,81 @@
+package process
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
+)
+
+// TestDeadMount_StallsNoNeighbour: each path of a user leads into a dead mount. The host goes on
+// through an upgrade, a crash and a leader change, and each of those worlds names its path.
+func TestDeadMount_StallsNoNeighbour(t *testing.T) {
+	t.Parallel()
+	c := New(t, "--lease", "20s")
+	agent := startInstalledAgent(t, c, Binary(t), "a", "--slots", "16", "--devices", "0", "--check", "true", "--user", "nobody")
+	dead := need.DeadMount(t)
+	create := func(world string, args ...string) {
+		c.succeeds(append([]string{"world", "create", world, "--procs", "1", "--gpus", "0"}, args...)...)
+	}
+	create("neighbour", "--", "sleep", "600")
+	create("progress", "--", "sh", "-c", "ln -s "+dead+"/progress $MUSTER_PROGRESS; exec sleep 600")
+	create("error", "--", "sh", "-c", "ln -s "+dead+"/error $TORCHELASTIC_ERROR_FILE; exit 3")
+	create("program", "--restart", "all", "--standby", "--", dead+"/program")
+	create("path", "--env", "PATH="+dead+"/path:/bin", "--", "true")
+	create("directory", "--gpus", "1", "--cwd", dead+"/directory", "--", "true")
+	c.wait(t, 0, "neighbour", "live")
+	incarnation := c.firstRank("neighbour").GetProc().GetIncarnation()
+	c.shows(`exited with code 3: .*`+dead+`/error": its file system does not respond`, "explain", "error")
+	c.shows(`does not respond .*a link to "`+dead+`/progress"`, "explain", "progress")
+
+	agent.reload(Binary(t))
+	agent.Kill()
+	agent.Again()
+	c.joined(agent.Program)
+	c.Leader().Kill()
+	for _, world := range []string{"program", "path", "directory"} {
+		c.shows(`rank 0 cannot start: the file system of "`+dead+"/"+world, "explain", world)
+	}
+	c.succeeds("world", "stop", "directory", "progress", "--wait", "--grace", "1h")
+	c.shows(dead+"/directory", "ps", "directory", "-o", "json")
+	create("next", "--gpus", "1", "--", "true")
+	c.wait(t, 0, "next", "completed")
+	c.wait(t, 0, "neighbour", "live")
+	require.Equal(t, incarnation, c.firstRank("neighbour").GetProc().GetIncarnation())
+	require.Zero(t, agent.Stop())
+	require.NotContains(t, agent.Log(), "cannot start ranks")
+}
+
+// TestUpgrade_OldKeeperHangsInItsStart: such a keeper has written no status, and reads no order.
+func TestUpgrade_OldKeeperHangsInItsStart(t *testing.T) {
+	t.Parallel()
+	old := oldRelease(t)
+	c := OneServer(t, "--lease", "20s")
+	agent := startInstalledAgent(t, c, old, "a", "--devices", "0", "--check", "true")
+	c.succeeds("world", "create", "stuck", "--procs", "1", "--gpus", "1", "--", need.DeadMount(t)+"/program")
+	c.Eventually("a keeper to wait for the mount", func() bool {
+		lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", agent.run.PID()))
+		for _, list := range lists {
+			children, _ := os.ReadFile(list)
+			for child := range strings.FieldsSeq(string(children)) {
+				threads, _ := filepath.Glob("/proc/" + child + "/task/*/wchan")
+				for _, thread := range threads {
+					if waitsIn, _ := os.ReadFile(thread); strings.Contains(string(waitsIn), "request") {
+						return true
+					}
+				}
+			}
+		}
+		return false
+	})
+	agent.reload(Binary(t))
+	c.succeeds("world", "stop", "stuck")
+	c.succeeds("world", "create", "next", "--procs", "1", "--gpus", "1", "--", "true")
+	c.wait(t, 0, "next", "completed")
+	require.Zero(t, agent.Stop())
+}

@@ -1,0 +1,79 @@
+package simulation
+
+import (
+	"context"
+	"path"
+	"strings"
+	"syscall"
+
+	hostmachine "muster/cmd/internal/host/machine"
+	"muster/cmd/internal/userpath"
+)
+
+// hangPaths puts the program and the progress files of a world on a dead mount of one host. It
+// notes no outage, so the checks excuse nothing that happens to the host or to its other worlds.
+func hangPaths(s *strike) {
+	target := s.someHost()
+	for _, k := range target.running() {
+		if world := k.getenv("MUSTER_WORLD"); s.users.WriteOff(world) {
+			s.record.Notef(target.name, "FAULT #%d: %s: %s", s.fault.Number, s.fault.Kind, world)
+			target.deadWorlds.Store(world, true)
+			if sleep(s.ctx, s.fault.For) {
+				s.users.Restart(world)
+			}
+			return
+		}
+	}
+}
+
+func (k *rankKeeper) getenv(name string) (value string) {
+	for _, variable := range k.spec.Env {
+		if found, ok := strings.CutPrefix(variable, name+"="); ok {
+			value = found
+		}
+	}
+	return value
+}
+
+func (k *rankKeeper) pathsHang() bool {
+	_, hang := k.host.deadWorlds.Load(k.getenv("MUSTER_WORLD"))
+	return hang
+}
+
+func (m *agentMachine) Peek(_ *syscall.Credential, name string, _ int64) (userpath.Written, error) {
+	if k, ok := m.keeperOf.Load(path.Dir(name)); ok && k.(*rankKeeper).pathsHang() {
+		return userpath.Written{}, userpath.ErrElsewhere
+	}
+	stamp, _ := m.Stat(name, false)
+	data, err := m.ReadFile(name)
+	return userpath.Written{Stamp: stamp, End: data}, err
+}
+
+// Put waits for no disk, since the agent holds a mutex.
+func (m *agentMachine) Put(name string, data []byte) error {
+	if m.process.alive.Err() != nil {
+		return errKilled
+	}
+	return m.files.write(name, data, false)
+}
+
+func (m *agentMachine) Remove(name string) error { return m.RemoveAll(name) }
+
+// deadReader is the only kind of reader, since only a dead mount lies elsewhere.
+type deadReader struct {
+	open  context.Context
+	close context.CancelFunc
+}
+
+func (m *agentMachine) NewReader() hostmachine.Reader {
+	m.cluster.record.Reach(progressHung, m.name)
+	open, cancel := context.WithCancel(m.process.alive)
+	return deadReader{open, cancel}
+}
+
+func (r deadReader) Close() { r.close() }
+
+func (r deadReader) Follow(*syscall.Credential, string, int64) (userpath.Written, error) {
+	<-r.open.Done()
+	return userpath.Written{}, r.open.Err()
+}
