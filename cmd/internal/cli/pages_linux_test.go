@@ -24,7 +24,6 @@ import (
 // playedElsewhere are the pages that have a test of their own.
 var playedElsewhere = []string{
 	"deploy/docs/guides/python.md",      // TestPythonPage
-	"deploy/docs/guides/containers.md",  // deploy.TestRelease
 	"deploy/docs/reference/commands.md", // TestReference
 }
 
