@@ -275,6 +275,14 @@ func (f *runFlags) warnOfFlags(cmd *cobra.Command, spec *musterv1.WorldSpec, own
 	if err := hardware.CheckProcessors(f.perNode); err != nil {
 		parse.Warn(cmd.ErrOrStderr(), err.Error())
 	}
+	warnOfLimit := func(flag string, given bool) {
+		if given {
+			parse.Warn(cmd.ErrOrStderr(), flag+" is not enforced: 'muster run' leaves limits to Slurm, or whatever has started it")
+		}
+	}
+	warnOfLimit("--memory", spec.GetResources().GetMemoryBytes() > 0)
+	warnOfLimit("--cpus", spec.GetResources().GetMilliCpus() > 0)
+	warnOfLimit("--max-processes", spec.GetResources().GetMaxProcesses() > 0)
 	quiet, _ := parse.Ranks("--quiet-ranks", f.quietRanks) // its error comes later
 	ranks := f.perNode * f.nodes.Max
 	base.WarnUnused(cmd, "cert", ownCluster, "without --servers, the job has a cluster of its own")
