@@ -22,6 +22,8 @@ const (
 	accountTimeout = 10 * time.Second
 	// accountValid is how long a lookup holds, so that ranks that start together share it.
 	accountValid = 2 * time.Second
+	// slowFactor times its duration is how long a slow lookup holds, so that few starts wait for one.
+	slowFactor = 10
 	// accountGrace is how long a known user outlasts the answer that there is none. getent gives that
 	// answer also while a directory service is down.
 	accountGrace = 10 * time.Minute
@@ -51,7 +53,7 @@ var errUnknownUser = errors.New("there is no user")
 
 // Accounts has the Unix users that worlds have asked for. Safe for concurrent use.
 type Accounts struct {
-	// LookUp replaces lookUpAccount in tests.
+	// LookUp replaces lookUpAccount.
 	LookUp func(ctx context.Context, name string) (*User, error)
 
 	mu     sync.Mutex
@@ -60,10 +62,11 @@ type Accounts struct {
 
 // account is the latest lookup of a name. Accounts.mu guards all but done.
 type account struct {
-	done chan struct{} // closed when the lookup has ended
-	at   time.Time     // when it did; zero before
-	user *User         // from the last lookup that had an answer
-	err  error
+	done  chan struct{} // closed when the lookup has ended
+	at    time.Time     // when it did; zero before
+	valid time.Duration // how long it holds from then on
+	user  *User         // from the last lookup that had an answer
+	err   error
 	// missedSince is when lookups began to miss a user that was known; zero if the last one did not.
 	missedSince time.Time
 }
@@ -90,7 +93,7 @@ func (c *Accounts) IsUsed() bool {
 func (c *Accounts) Refresh(ctx context.Context, name string) (*User, error) {
 	c.mu.Lock()
 	one := c.byName[name]
-	shared := one != nil && (one.at.IsZero() || time.Since(one.at) < accountValid)
+	shared := one != nil && (one.at.IsZero() || time.Since(one.at) < one.valid)
 	if !shared {
 		last := cmp.Or(one, &account{})
 		one = &account{done: make(chan struct{}), user: last.user, missedSince: last.missedSince}
@@ -98,26 +101,38 @@ func (c *Accounts) Refresh(ctx context.Context, name string) (*User, error) {
 			c.byName = map[string]*account{}
 		}
 		c.byName[name] = one
+		go c.complete(context.WithoutCancel(ctx), one, name) // the stop of one rank must not fail others
 	}
 	c.mu.Unlock()
-	if !shared {
-		lookUp := c.LookUp
-		if lookUp == nil {
-			lookUp = lookUpAccount
-		}
-		u, err := lookUp(ctx, name)
-		c.mu.Lock()
-		one.note(u, err)
-		c.mu.Unlock()
-		close(one.done)
+	select {
+	case <-one.done:
+		return one.user, one.err
+	case <-ctx.Done():
+		return nil, fmt.Errorf("look up user %s: %w (%w)", name, ErrNoAnswer, ctx.Err())
 	}
-	<-one.done
-	return one.user, one.err
+}
+
+// complete runs a lookup.
+func (c *Accounts) complete(ctx context.Context, one *account, name string) {
+	lookUp, began := c.LookUp, time.Now()
+	if lookUp == nil {
+		lookUp = lookUpAccount
+	}
+	u, err := lookUp(ctx, name)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if one.note(u, err); one.user != nil {
+		one.valid = max(one.valid, slowFactor*time.Since(began))
+	}
+	close(one.done)
 }
 
 // note stores the result of a lookup, unless that may be due to an outage.
 func (a *account) note(u *User, err error) {
-	a.at = time.Now()
+	a.at, a.valid = time.Now(), accountValid
+	if a.user == nil {
+		a.user = u // as at a login, a local user gets in during an outage
+	}
 	isMissed := errors.Is(err, errUnknownUser)
 	if isMissed && a.missedSince.IsZero() {
 		a.missedSince = a.at
@@ -130,28 +145,47 @@ func (a *account) note(u *User, err error) {
 
 // lookUpAccount finds the account of a person, and refuses those of the system.
 func lookUpAccount(ctx context.Context, name string) (*User, error) {
-	u, err := localAccount(name)
+	u, err := LocalAccount(ctx, name)
 	if u == nil && err == nil {
 		u, err = remoteAccount(ctx, name)
 	}
-	if err != nil {
+	if u == nil {
 		return nil, err
 	}
 	defs, _ := smallfile.Read("/etc/login.defs")
 	if isSystemUser(u.Uid, defs) {
 		return nil, fmt.Errorf("%s is a system user (id %d), and programs run only as the users of people", name, u.Uid)
 	}
-	return u, nil
+	return u, err
 }
 
-// localAccount reads /etc/passwd and /etc/group. It returns nil if they lack the user.
-func localAccount(name string) (*User, error) {
+// LocalAccount returns a user of /etc/passwd, or nil. A directory service may give it further
+// groups. With ErrNoAnswer, the user has only those of /etc/group.
+func LocalAccount(ctx context.Context, name string) (*User, error) {
 	found, err := user.Lookup(name)
 	if err != nil {
 		return nil, nil
 	}
-	groups, _ := found.GroupIds() // without them it has fewer rights
-	return newUser(name, found.HomeDir, append([]string{found.Uid, found.Gid}, groups...))
+	ctx, cancel := context.WithTimeout(ctx, accountTimeout)
+	defer cancel()
+	groups, outage := groupsOf(ctx, name)
+	if outage != nil {
+		groups, _ = found.GroupIds() // without them it has fewer rights
+	}
+	u, err := newUser(name, found.HomeDir, append([]string{found.Uid, found.Gid}, groups...))
+	if err != nil || errors.Is(outage, exec.ErrNotFound) {
+		return u, err
+	}
+	return u, outage
+}
+
+// groupsOf returns the ids of the groups that a user gets at a login.
+func groupsOf(ctx context.Context, name string) ([]string, error) {
+	groups, err := queryAccounts(ctx, "id", "-G", "--", name)
+	if err != nil {
+		return nil, fmt.Errorf("look up the groups of user %s: %w (id: %w)", name, ErrNoAnswer, cmp.Or(ctx.Err(), err))
+	}
+	return strings.Fields(groups), nil
 }
 
 // remoteAccount queries a directory service, such as LDAP. A static binary needs other programs for
@@ -167,9 +201,9 @@ func remoteAccount(ctx context.Context, name string) (*User, error) {
 	if err != nil {
 		return nil, fmt.Errorf("look up user %s: %w (getent: %w)", name, ErrNoAnswer, cmp.Or(ctx.Err(), err))
 	}
-	groups, err := queryAccounts(ctx, "id", "-G", "--", name)
+	groups, err := groupsOf(ctx, name)
 	if err != nil {
-		return nil, fmt.Errorf("look up the groups of user %s: %w (id: %w)", name, ErrNoAnswer, cmp.Or(ctx.Err(), err))
+		return nil, err
 	}
 	const uid, gid, home, count = 2, 3, 5, 7 // the fields of passwd(5)
 	line, _, _ := strings.Cut(entry, "\n")
@@ -177,7 +211,7 @@ func remoteAccount(ctx context.Context, name string) (*User, error) {
 	if len(fields) != count {
 		return nil, fmt.Errorf("look up user %s: getent has printed %d fields instead of %d", name, len(fields), count)
 	}
-	return newUser(name, fields[home], append([]string{fields[uid], fields[gid]}, strings.Fields(groups)...))
+	return newUser(name, fields[home], append([]string{fields[uid], fields[gid]}, groups...))
 }
 
 // queryAccounts returns the output of a command, which gets none of the agent's credentials.
