@@ -48,6 +48,7 @@ func Launch(ctx context.Context, cluster *client.Cluster, host, line string, log
 	if err != nil {
 		return 0, err
 	}
+	warnOfDirectory(log, rank)
 	machine, _ := os.Hostname()
 	start := &musterv1.ExecStart{
 		World: os.Getenv("MUSTER_WORLD"), Rank: rank, Command: [][]byte{[]byte("/bin/sh"), []byte("-c"), []byte(line)},

@@ -2,8 +2,6 @@ package mpirun
 
 import (
 	"fmt"
-	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 )
@@ -53,26 +51,4 @@ func Variables(muster, hostFile string) (required, defaults map[string]string) {
 	// Each mpirun would bind its processes to the first cores of a host, which worlds share.
 	defaults = map[string]string{"OMPI_MCA_hwloc_base_binding_policy": "none", "PRTE_MCA_hwloc_default_binding_policy": "none"}
 	return required, defaults
-}
-
-// InOwnDirectories returns the arguments with which mpirun starts each process in the directory of
-// its place. By default it uses the path of its own, and the home directory where that is missing.
-// No MCA parameter changes that. The arguments of any other program stay as they are.
-func InOwnDirectories(program string, args []string) []string {
-	name := strings.TrimSuffix(filepath.Base(program), ".openmpi")
-	namesDirectory := func(arg string) bool {
-		option, _, _ := strings.Cut(strings.TrimLeft(arg, "-"), "=")
-		return strings.HasPrefix(arg, "-") && (option == "wdir" || option == "wd")
-	}
-	if name != "mpirun" && name != "mpiexec" || slices.ContainsFunc(args, namesDirectory) {
-		return args
-	}
-	inOwn := []string{"--wdir", "/proc/self/cwd"}
-	all := slices.Clone(inOwn)
-	for _, arg := range args {
-		if all = append(all, arg); arg == ":" { // another program follows
-			all = append(all, inOwn...)
-		}
-	}
-	return all
 }
