@@ -53,3 +53,26 @@ func ShowDevices(env, agents map[string]string, order *musterv1.SpawnOrder) {
 		env[rocrVariable] = "" // some versions of HIP take an empty list of their own for all GPUs
 	}
 }
+
+// SurplusVariables are those that a host withholds from ranks with GPUs. Programs such as Ray narrow
+// CUDA's list for each worker, and a second list then contradicts or overrides it.
+type SurplusVariables []string
+
+// FindSurplusVariables returns those of this machine. oneList is the flag --one-gpu-list.
+func FindSurplusVariables(oneList bool) SurplusVariables {
+	switch {
+	case len(installedDevices()) > 0:
+		return SurplusVariables{hipVariable, rocrVariable}
+	case oneList:
+		return SurplusVariables{hipVariable}
+	}
+	return nil
+}
+
+// Of returns those of an order. A rank without GPUs needs its empty lists, or it would see all.
+func (s SurplusVariables) Of(order *musterv1.SpawnOrder) []string {
+	if len(order.GetDevices()) == 0 {
+		return nil
+	}
+	return s
+}
