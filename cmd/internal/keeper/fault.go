@@ -2,6 +2,7 @@ package keeper
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"os/signal"
 	"slices"
@@ -9,15 +10,43 @@ import (
 	"time"
 )
 
-// machineErrors are the errors of a start that any other program would get on this machine, too.
-var machineErrors = []syscall.Errno{
-	syscall.ENOMEM, syscall.EAGAIN, syscall.EMFILE, syscall.ENFILE, syscall.ENOSPC, syscall.EIO, syscall.ESTALE, syscall.ENOTCONN,
+// machineError is an error of a start that any other program would get on this machine, too.
+type machineError struct{ error }
+
+// isMachineError reports whether the machine is the reason that a start has failed. The number of
+// an error never proves that: a user's path can return any, and the user has limits of their own.
+func isMachineError(err error) bool {
+	return errors.Is(err, errGroup) || errors.As(err, &machineError{})
 }
 
-// isMachineError reports whether another machine may succeed where a start has failed.
-func isMachineError(err error) bool {
+// isShortage reports whether an error says that processes, memory or open files have run out.
+func isShortage(err error) bool {
 	var errno syscall.Errno
-	return errors.Is(err, errGroup) || errors.As(err, &errno) && slices.Contains(machineErrors, errno)
+	return errors.As(err, &errno) && slices.Contains([]syscall.Errno{syscall.EAGAIN, syscall.ENOMEM, syscall.EMFILE, syscall.ENFILE}, errno)
+}
+
+// blameShortage finds whose limit a start in a group has met, by forks without the user and the
+// program. g may be nil.
+func blameShortage(err error, g *Group) error {
+	switch {
+	case !isShortage(err):
+		return err
+	case !canFork(nil):
+		return machineError{err}
+	case !errors.Is(err, syscall.EAGAIN):
+		return err
+	case !canFork(g):
+		return fmt.Errorf("%w: the rank, or all ranks of its host together, may have no more processes; end some", err)
+	}
+	return fmt.Errorf("%w: its user may have no more processes on this machine (ulimit -u); end some", err)
+}
+
+// canFork reports whether the keeper can create a process in a group. That process ends at once,
+// since a directory is no program.
+func canFork(g *Group) bool {
+	attributes := &syscall.ProcAttr{Sys: &syscall.SysProcAttr{}}
+	_, err := g.enter(attributes.Sys, func() (int, error) { return syscall.ForkExec("/", nil, attributes) })
+	return !isShortage(err)
 }
 
 // shutDown is why a program ends when SIGTERM goes to all processes of its machine or service.

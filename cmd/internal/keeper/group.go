@@ -49,16 +49,29 @@ func (g *Group) Dirs() (dirs []string) {
 // errGroup is a fault of the machine, whatever its cause.
 var errGroup = errors.New("cannot enter its control group")
 
-// stranded is true if the thread that starts programs could not leave the group of one.
+// stranded is true if the thread that starts programs could not leave the group or keyring of one.
 var stranded bool
 
-// forkInside calls fork so that the new process is in the group from its first instruction. g may
-// be nil.
+// forkInside calls fork so that the new process is in the group, and has a keyring of its own if it
+// gets another user. g may be nil. The goroutine must be locked to its thread.
+func (g *Group) forkInside(attributes *syscall.SysProcAttr, fork func() (int, error)) (int, error) {
+	if attributes.Credential != nil {
+		leave, err := joinKeyring()
+		if err != nil {
+			return 0, err
+		}
+		defer leave()
+	}
+	pid, err := g.enter(attributes, fork)
+	return pid, blameShortage(err, g)
+}
+
+// enter calls fork so that the new process is in the group from its first instruction.
 //
 // Moving a whole process waits for a grace period of RCU, which takes milliseconds. So cgroup 2
 // creates the process in the group, and in cgroup 1 only the calling thread enters it for a moment.
 // That must not be the main thread, whose group pays for the keeper's memory and may kill for it.
-func (g *Group) forkInside(attributes *syscall.SysProcAttr, fork func() (int, error)) (int, error) {
+func (g *Group) enter(attributes *syscall.SysProcAttr, fork func() (int, error)) (int, error) {
 	if g == nil {
 		return fork()
 	}

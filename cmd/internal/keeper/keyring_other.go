@@ -1,0 +1,5 @@
+//go:build !linux
+
+package keeper
+
+func joinKeyring() (leave func(), err error) { return nil, Supported() }
