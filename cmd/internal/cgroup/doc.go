@@ -28,4 +28,8 @@ type Config struct {
 	Delegated bool
 	// Processes is the default of Limits.Processes; 0 = a quarter of what the machine allows.
 	Processes uint32
+	// Slots is the number of runs that get a reserve of processes. Unless it is 0, Runs returns how
+	// many exist.
+	Slots uint32
+	Runs  func() int
 }

@@ -24,8 +24,12 @@ func (t *Tree) Recycle(g *keeper.Group, l Limits) {
 	t.spares = append(t.spares, spare{g, l, time.Now()})
 }
 
-// Trim removes the groups of Recycle that no run has needed for a while.
-func (t *Tree) Trim() { t.trim(spareTime) }
+// Trim removes the groups of Recycle that no run has needed for a while, and withdraws the reserves
+// of slots that have become free.
+func (t *Tree) Trim() {
+	t.trim(spareTime)
+	t.adjustBound(0)
+}
 
 func (t *Tree) trim(age time.Duration) {
 	t.mu.Lock()
@@ -39,6 +43,21 @@ func (t *Tree) trim(age time.Duration) {
 	}
 }
 
+// noteFresh stores the settings of a new group, if it is the first with its limits and may become
+// a spare.
+func (t *Tree) noteFresh(g *keeper.Group, l Limits) {
+	const maxKinds = 100
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if g.Unified || g.MemoryBytes > 0 || t.fresh[l] != "" {
+		return
+	}
+	if t.fresh == nil || len(t.fresh) >= maxKinds {
+		t.fresh = map[Limits]string{}
+	}
+	t.fresh[l] = g.Settings()
+}
+
 // reuse turns a spare group into g, and reports whether it could.
 func (t *Tree) reuse(g *keeper.Group, l Limits) bool {
 	t.mu.Lock()
@@ -47,10 +66,10 @@ func (t *Tree) reuse(g *keeper.Group, l Limits) bool {
 		t.mu.Unlock()
 		return false
 	}
-	used := t.spares[i].group
+	used, fresh := t.spares[i].group, t.fresh[l]
 	t.spares = slices.Delete(t.spares, i, i+1)
 	t.mu.Unlock()
-	if used.Become(g) != nil {
+	if used.Settings() != fresh || used.Become(g) != nil {
 		used.Remove()
 		g.Remove()
 		return false

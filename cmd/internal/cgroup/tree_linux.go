@@ -23,10 +23,15 @@ type Tree struct {
 	parent keeper.Group
 	// The bounds on the processes of a run by default, and on those of all runs.
 	each, all uint32
+	// Each slot has a reserve beyond that: see reserve_linux.go.
+	slots, reserve uint32
+	runs           func() int
 
 	mu     sync.Mutex
 	locks  []*os.File
-	spares []spare // the oldest first
+	spares []spare           // the oldest first
+	fresh  map[Limits]string // the settings of a new group, which a spare one must still have
+	bound  uint32            // on the processes of all runs, with their reserves
 }
 
 // Open creates the tree of an agent, or takes over that of its predecessor. The error tells an
@@ -57,6 +62,7 @@ func openBelow(base keeper.Group, cfg Config) (*Tree, error) {
 	sweep(base)
 	most := mostProcesses(base.Pids)
 	t := &Tree{parent: below(base, treePrefix+cfg.ID), each: cmp.Or(cfg.Processes, most/4), all: most - most/4}
+	t.slots, t.reserve, t.runs = cfg.Slots, reserveOf(most, cfg.Slots), cfg.Runs
 	if err := t.claim(); err != nil {
 		t.Close()
 		return nil, err
@@ -118,7 +124,7 @@ func (t *Tree) claim() error {
 	} else if err := enableControllers(t.parent.Pids); err != nil {
 		return err
 	}
-	return cgroups.WriteFile(t.parent.Pids, "pids.max", fmt.Sprint(t.all))
+	return t.setBound(t.boundFor(0, true))
 }
 
 // lockNew creates a directory unless it exists, and takes a shared lock. Another agent may remove
@@ -170,6 +176,7 @@ func (t *Tree) named(name string, l Limits) *keeper.Group {
 
 // Create creates the group of the run with a spawn order.
 func (t *Tree) Create(order uint64, l Limits) (*keeper.Group, error) {
+	t.adjustBound(1)
 	g := t.groupOf(order, l)
 	if t.reuse(g, l) {
 		return g, nil
@@ -207,6 +214,7 @@ func (t *Tree) create(g *keeper.Group, l Limits) (*keeper.Group, error) {
 		g.Remove()
 		return nil, fmt.Errorf("create a control group: %w", err)
 	}
+	t.noteFresh(g, l)
 	return g, nil
 }
 
@@ -220,8 +228,8 @@ func makeDirs(g *keeper.Group) error {
 }
 
 // Resume takes the limits of the runs of an earlier agent, by spawn order, and removes the empty
-// groups of all others. It sets the limits again in cgroup 2: systemd before version 254 can only
-// start an agent while the controllers are disabled.
+// groups of all others. It sets the limits again in cgroup 2: the unit may have disabled the
+// controllers, so that systemd could start this agent.
 func (t *Tree) Resume(runs map[uint64]Limits) (err error) {
 	for _, dir := range t.parent.Dirs() {
 		entries, _ := os.ReadDir(dir)

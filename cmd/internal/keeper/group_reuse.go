@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"strings"
@@ -52,6 +53,21 @@ func (p *Program) admitGuest() error {
 		return errors.New("it has ended")
 	}
 	return nil
+}
+
+// Settings returns the limits of a group of cgroup 1 as one text, which changes if a program of
+// root edits one. The limit with swap cannot fall below that of memory, so it is left out.
+func (g *Group) Settings() string {
+	text := readControl(g.Pids, "pids.max")
+	for _, name := range []string{
+		"limit_in_bytes", "soft_limit_in_bytes", "kmem.limit_in_bytes", "kmem.tcp.limit_in_bytes", "swappiness", "oom_control",
+	} {
+		text += readControl(g.Memory, "memory."+name)
+	}
+	for _, name := range []string{"cfs_quota_us", "cfs_period_us", "cfs_burst_us", "shares"} {
+		text += readControl(cmp.Or(g.CPU, g.CPUAcct), "cpu."+name) // most machines mount the two together
+	}
+	return text
 }
 
 // Become gives a group from Program.Wait the directories of another with the same limits, and

@@ -38,8 +38,12 @@ func (a *Agent) openGroups() {
 	a.noLimits = cmp.Or(c.Why, "its agent uses no control groups")
 	if c.Enabled {
 		id := sha256.Sum256([]byte(a.cfg.State.Path() + "\x00" + a.cfg.State.Key())) // a copy of the directory is another agent
+		cfg := cgroup.Config{ID: hex.EncodeToString(id[:6]), Delegated: c.Delegated, Processes: c.Processes}
+		if len(a.cfg.Offer.GetWorlds()) == 0 {
+			cfg.Slots, cfg.Runs = a.cfg.Offer.GetSlots(), func() int { return len(a.all()) }
+		}
 		var err error
-		if a.groups, err = cgroup.Open(cgroup.Config{ID: hex.EncodeToString(id[:6]), Delegated: c.Delegated, Processes: c.Processes}); err != nil {
+		if a.groups, err = cgroup.Open(cfg); err != nil {
 			a.noLimits = err.Error()
 			a.log.Info("memory and processors are only counted, and ranks have no limits", "reason", err)
 		}
