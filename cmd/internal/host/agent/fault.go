@@ -18,7 +18,8 @@ import (
 //	the host was shut down, or has lost the keeper           Exit.Lost     no restart is counted
 //	the cluster has asked for the end                        Exit.Ordered  none, even after a restore
 //
-// Everything else is the fault of the program, whatever its exit code.
+// Everything else is the fault of the program, whatever its exit code. That includes the limits of
+// its user, and each error of a path that the user has named.
 
 // unfitError says why this host must not run ranks. It is a client.ErrUnfit.
 type unfitError struct{ error }
@@ -55,6 +56,9 @@ func (a *Agent) reportEnd(rank *client.Rank, status keeper.Status, lastLines str
 		a.cannotStart(rank, unwellError{errors.New(status.Failure)})
 		return
 	}
+	if status.HostFault && !status.Started && rank.Number <= a.lastOfEarlierBoot { // the keeper has left no end
+		status.Failure = rebooted + ", and " + status.Failure
+	}
 	succeeded := status.Code == 0 && status.Signal == 0 && status.Failure == ""
 	hostFault := status.HostFault || status.Failure == stoppedByAgent // older keepers lack the field
 	rank.Exited(&musterv1.Exit{
@@ -77,7 +81,9 @@ func (a *Agent) withoutEnvironment(rank *client.Rank) *musterv1.Exit {
 	return exit
 }
 
+const rebooted = "its machine was restarted"
+
 // lostWithBoot is the exit of an order that may have run in an earlier boot.
 func lostWithBoot() *musterv1.Exit {
-	return &musterv1.Exit{Failure: "its machine was started again", Lost: true}
+	return &musterv1.Exit{Failure: rebooted, Lost: true}
 }

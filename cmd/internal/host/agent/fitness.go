@@ -147,7 +147,7 @@ func (a *Agent) probe() error {
 		}
 	}
 	if a.cfg.User != nil || a.users.accounts.IsUsed() && os.Geteuid() == 0 {
-		if err := a.fitness.probe(os.TempDir(), machine.ProbeDir); err != nil {
+		if err := a.fitness.probe(os.TempDir(), probeTempDir); err != nil {
 			return fmt.Errorf("its temporary directory: %w", err)
 		}
 	}
@@ -160,6 +160,18 @@ func (a *Agent) probeKeeper() error {
 		return nil
 	}
 	return keeper.Probe()
+}
+
+// probeTempDir accepts a full directory as long as a start can make its own there, since any
+// program can fill it.
+func probeTempDir(dir string) error {
+	err := machine.ProbeDir(dir)
+	if machine.IsFull(err) {
+		if made, failed := os.MkdirTemp(dir, ".muster-probe-"); failed == nil {
+			return os.Remove(made)
+		}
+	}
+	return err
 }
 
 func probeLogDir(dir string) error {
