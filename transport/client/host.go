@@ -134,7 +134,7 @@ const maxStartsDelay = 100 * time.Millisecond
 func (h *hosting) pokeAfterStarts() {
 	starting := h.spawnsQueued > 0
 	for _, r := range h.runs {
-		starting = starting || !r.started && r.exit == nil && !r.unchecked
+		starting = starting || r.isStarting() || !r.spawned && r.exit == nil && !r.unchecked
 	}
 	switch {
 	case !starting:
@@ -214,6 +214,9 @@ func (h *hosting) take(o *musterv1.Order, round uint64) (isNew bool) {
 			h.noteStop(o)
 		}
 		lease, _ := h.member.leaseEnd()
+		if r := h.runs[o.GetStopRank().GetSpawnedBy()]; r != nil && r.startBy.IsZero() {
+			r.startBy = lease // that of an earlier process, which may have begun the start, ends no later
+		}
 		h.push(func() { h.execute(o, round, lease) })
 	}
 	return isNew

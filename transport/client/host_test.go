@@ -56,7 +56,9 @@ func (r *recorder) Resume(rank *Rank) bool {
 	r.ranks[rank.Number] = rank
 	r.mu.Unlock()
 	r.heard.add("resume %d", rank.Number)
-	rank.Started()
+	if rank.Number != r.slow {
+		rank.Started()
+	}
 	return true
 }
 

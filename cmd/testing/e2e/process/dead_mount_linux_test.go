@@ -16,7 +16,7 @@ import (
 // through an upgrade, a crash and a leader change, and each of those worlds names its path.
 func TestDeadMount_StallsNoNeighbour(t *testing.T) {
 	t.Parallel()
-	c := New(t, "--lease", "20s")
+	c := New(t, "--lease", "10s")
 	agent := startInstalledAgent(t, c, Binary(t), "a", "--slots", "16", "--devices", "0", "--check", "true", "--user", "nobody")
 	dead := need.DeadMount(t)
 	create := func(world string, args ...string) {
@@ -55,7 +55,7 @@ func TestDeadMount_StallsNoNeighbour(t *testing.T) {
 func TestUpgrade_OldKeeperHangsInItsStart(t *testing.T) {
 	t.Parallel()
 	old := oldRelease(t)
-	c := OneServer(t, "--lease", "20s")
+	c := OneServer(t, "--lease", "10s")
 	agent := startInstalledAgent(t, c, old, "a", "--devices", "0", "--check", "true")
 	c.succeeds("world", "create", "stuck", "--procs", "1", "--gpus", "1", "--", need.DeadMount(t)+"/program")
 	c.Eventually("a keeper to wait for the mount", func() bool {

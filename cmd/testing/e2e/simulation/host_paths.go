@@ -13,13 +13,16 @@ import (
 // hangPaths puts the program and the progress files of a world on a dead mount of one host. It
 // notes no outage, so the checks excuse nothing that happens to the host or to its other worlds.
 func hangPaths(s *strike) {
-	target := s.someHost()
-	for _, k := range target.running() {
+	var keepers []*rankKeeper
+	for _, h := range append([]*host{s.someHost()}, s.hosts...) {
+		keepers = append(keepers, h.running()...)
+	}
+	for _, k := range keepers {
 		if world := k.getenv("MUSTER_WORLD"); s.users.WriteOff(world) {
-			s.record.Notef(target.name, "FAULT #%d: %s: %s", s.fault.Number, s.fault.Kind, world)
-			target.deadWorlds.Store(world, true)
-			if sleep(s.ctx, s.fault.For) {
-				s.users.Restart(world)
+			s.record.Notef(k.host.name, "FAULT #%d: %s: %s", s.fault.Number, s.fault.Kind, world)
+			k.host.deadWorlds.Store(world, true)
+			if sleep(s.ctx, s.fault.For/4) {
+				s.users.Restart(world) // so that its start hangs, too
 			}
 			return
 		}
