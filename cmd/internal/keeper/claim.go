@@ -79,18 +79,45 @@ func Find(except []*Program) (all []Found) {
 			known = append(known, news)
 		}
 	}
-	processes, _ := os.ReadDir("/proc")
-	for _, process := range processes {
-		pid, err := strconv.Atoi(process.Name())
-		if err != nil || !isOwnKeeper(pid) {
-			continue
-		}
+	for _, pid := range ownKeepers() {
 		found, ok := inspect(pid)
 		if ok && !slices.ContainsFunc(known, func(news fs.FileInfo) bool { return os.SameFile(news, found.news) }) {
 			all = append(all, found)
 		}
 	}
 	return all
+}
+
+// WrittenFiles returns the files that the keepers of this user have open for writing.
+func WrittenFiles() (all []fs.FileInfo) {
+	for _, pid := range ownKeepers() {
+		for link := range openFiles(pid) {
+			if info, err := statWritten(link); err == nil {
+				all = append(all, info)
+			}
+		}
+	}
+	return all
+}
+
+// statWritten follows a link in /proc/PID/fd of a keeper, if that writes to the file. A file
+// that it only reads may be a user's, on a dead mount. The mode of the link shows how the file
+// was opened.
+func statWritten(link string) (fs.FileInfo, error) {
+	if info, err := os.Lstat(link); err != nil || info.Mode()&0o200 == 0 {
+		return nil, fs.ErrNotExist
+	}
+	return os.Stat(link)
+}
+
+func ownKeepers() (pids []int) {
+	processes, _ := os.ReadDir("/proc")
+	for _, process := range processes {
+		if pid, err := strconv.Atoi(process.Name()); err == nil && isOwnKeeper(pid) {
+			pids = append(pids, pid)
+		}
+	}
+	return pids
 }
 
 // isOwnKeeper also compares the real user, since anyone can start a set-user-ID program under any
@@ -106,7 +133,7 @@ func inspect(pid int) (f Found, ok bool) {
 	f.Pid = pid
 	for link, target := range openFiles(pid) {
 		path, removed := strings.CutSuffix(target, removedSuffix)
-		info, err := os.Stat(link)
+		info, err := statWritten(link)
 		switch {
 		case err != nil || int(info.Sys().(*syscall.Stat_t).Uid) != os.Geteuid():
 		case path == "/memfd:"+claimName && info.Mode().IsRegular():
@@ -150,7 +177,7 @@ func readClaim(link string) string {
 
 // Running reports whether the keeper still has its program, or processes that came of it.
 func (f Found) Running() bool {
-	news, err := os.Stat(f.link)
+	news, err := statWritten(f.link)
 	return err == nil && os.SameFile(news, f.news)
 }
 

@@ -30,6 +30,8 @@ func hasTag(pid int, tag uint64) bool {
 	return strings.HasPrefix(strings.TrimSpace(rest), strconv.FormatUint(tag, 10)+" ")
 }
 
+var environReader = ProcReader{Patience: time.Second}
+
 // hasVariable reports whether a process was started with a variable, given as NAME=value.
 func hasVariable(e entry, variable string) bool {
 	dirs := []string{fmt.Sprintf("/proc/%d", e.pid)}
@@ -39,10 +41,12 @@ func hasVariable(e entry, variable string) bool {
 			dirs = append(dirs, dirs[0]+"/task/"+thread.Name())
 		}
 	}
-	return slices.ContainsFunc(dirs, func(dir string) bool {
+	has := func(dir string) bool {
 		env, _ := os.ReadFile(dir + "/environ")
 		return bytes.Contains(append([]byte{0}, env...), []byte("\x00"+variable+"\x00"))
-	})
+	}
+	found, _ := ReadProc(&environReader, e.pid, func() bool { return slices.ContainsFunc(dirs, has) })
+	return found
 }
 
 // sessionOf returns the session of a killed keeper, or none. Another process gets that id sooner or

@@ -1,13 +1,11 @@
 package keeper
 
 import (
-	"bytes"
 	"fmt"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -15,10 +13,9 @@ import (
 // entry is one process of the machine's process table.
 type entry struct {
 	pid, parent, session int
-	born                 uint64        // in clock ticks; tells it from a later process with the same id
-	cpu                  time.Duration // with that of the children that it has waited for
-	exiting              bool          // its main thread is ending, or has ended
-	zombie               bool          // all its threads have ended
+	born                 uint64 // the inode of its directory, which a later process with the same id does not have
+	exiting              bool   // its main thread is ending, or has ended
+	zombie               bool   // all its threads have ended
 }
 
 // table reads /proc. It is expensive, so that only the end of a program needs it.
@@ -38,32 +35,57 @@ func table() []entry {
 	return all
 }
 
-// readEntry reads the process with a name in /proc.
+// readEntry reads the process with a name in /proc. It avoids stat, which may hang: see ProcReader.
 func readEntry(name string) (e entry, ok bool) {
 	pid, err := strconv.Atoi(name)
 	if err != nil {
 		return e, false
 	}
-	stat, _ := os.ReadFile("/proc/" + name + "/stat")
-	// The name in parentheses may hold anything. These count the fields after it, see proc(5).
-	const state, parent, session, flags, threads, born = 0, 1, 3, 6, 17, 19
-	const firstTime, tick = 11, 10 * time.Millisecond // utime, stime, cutime and cstime, in USER_HZ
-	const exiting = 0x4                               // PF_EXITING
-	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
-	if len(fields) <= born {
+	var dir unix.Stat_t
+	if unix.Stat("/proc/"+name, &dir) != nil {
 		return e, false
 	}
-	number := func(field int) uint64 {
-		n, _ := strconv.ParseUint(string(fields[field]), 10, 64)
-		return n
+	status := statusOf(pid)
+	state := status.field("State") // of the main thread, which other threads may outlive
+	if state == "" {
+		return e, false
 	}
-	// The state is that of the main thread, which other threads may outlive.
-	ended := fields[state][0] == 'Z' || fields[state][0] == 'X'
+	parent, _ := strconv.Atoi(status.field("PPid"))
+	threads, _ := strconv.Atoi(status.field("Threads"))
+	session, _ := unix.Getsid(pid)
+	ended := state[0] == 'Z' || state[0] == 'X'
 	return entry{
-		pid: pid, parent: int(number(parent)), session: int(number(session)), born: number(born),
-		exiting: number(flags)&exiting != 0, zombie: ended && number(threads) <= 1,
-		cpu: time.Duration(number(firstTime)+number(firstTime+1)+number(firstTime+2)+number(firstTime+3)) * tick,
+		pid: pid, parent: parent, session: session, born: dir.Ino, zombie: ended && threads <= 1,
+		exiting: ended || status.field("VmSize") == "", // a thread gives up its memory before its files
 	}, true
+}
+
+// procStatus is the text of /proc/PID/status; empty if the process has gone.
+type procStatus string
+
+func statusOf(pid int) procStatus {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	return procStatus(text)
+}
+
+// field returns the value of any line but the first. The kernel escapes newlines in the name.
+func (s procStatus) field(name string) string {
+	_, rest, _ := strings.Cut(string(s), "\n"+name+":")
+	value, _, _ := strings.Cut(rest, "\n")
+	return strings.TrimSpace(value)
+}
+
+// ReapInherited reaps the children that this process had before an exec, each when it ends. Call it
+// before the process starts any other.
+func ReapInherited() {
+	for _, e := range table() {
+		if e.parent != os.Getpid() {
+			continue
+		}
+		if child, err := os.FindProcess(e.pid); err == nil {
+			go func() { _, _ = child.Wait() }()
+		}
+	}
 }
 
 // ownDescendants returns the processes below this one. Where the kernel lists children, it does not
@@ -155,9 +177,6 @@ func killEach(all []entry, kill func(entry) error) string {
 
 // isKilled reports whether a process was sent SIGKILL. The signal stays pending until it is reaped.
 func isKilled(pid int) bool {
-	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	_, rest, _ := strings.Cut(string(status), "\nShdPnd:")
-	mask, _, _ := strings.Cut(rest, "\n")
-	pending, _ := strconv.ParseUint(strings.TrimSpace(mask), 16, 64)
+	pending, _ := strconv.ParseUint(statusOf(pid).field("ShdPnd"), 16, 64)
 	return pending&(1<<(unix.SIGKILL-1)) != 0
 }

@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"strconv"
@@ -30,22 +31,41 @@ func usageOf(g *Group, keeper int) Usage {
 	var sum Usage
 	if keeper != 0 {
 		for all := childrenOf(keeper); len(all) > 0; all = append(all[1:], childrenOf(all[0].pid)...) {
-			sum.Memory, sum.CPU = sum.Memory+memoryOf(all[0].pid), sum.CPU+all[0].cpu
+			sum.Memory, sum.CPU = sum.Memory+memoryOf(all[0].pid), sum.CPU+ProcessorTime(all[0].pid, true)
 		}
 	}
 	return sum
 }
 
 // memoryOf returns the Usage.Memory of a process. Pages that processes share count for each.
-func memoryOf(pid int) (bytes uint64) {
-	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	for line := range strings.Lines(string(status)) {
-		if f := strings.Fields(line); len(f) == 3 && (f[0] == "RssAnon:" || f[0] == "RssShmem:") {
-			kib, _ := strconv.ParseUint(f[1], 10, 48)
-			bytes += kib << 10
+func memoryOf(pid int) (used uint64) {
+	status := statusOf(pid)
+	for _, name := range []string{"RssAnon", "RssShmem"} {
+		kib, _ := strconv.ParseUint(strings.TrimSuffix(status.field(name), " kB"), 10, 48)
+		used += kib << 10
+	}
+	return used
+}
+
+// statReader has little patience, since one loop samples all programs.
+var statReader = ProcReader{Patience: 100 * time.Millisecond}
+
+// ProcessorTime returns the time that a process has used, optionally with the children that it has
+// waited for. It returns 0 if the process does not answer.
+func ProcessorTime(pid int, withChildren bool) (used time.Duration) {
+	stat, _ := ReadProc(&statReader, pid, func() []byte {
+		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+		return text
+	})
+	// The name in parentheses may hold anything. These count the fields after it, see proc(5).
+	const utime, stime, cstime, tick = 11, 12, 14, 10 * time.Millisecond
+	for i, field := range bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:]) {
+		if i >= utime && (i <= stime || withChildren && i <= cstime) {
+			ticks, _ := strconv.ParseInt(string(field), 10, 64)
+			used += time.Duration(ticks) * tick
 		}
 	}
-	return bytes
+	return used
 }
 
 // memory returns the Usage.Memory of the group, and its page cache.

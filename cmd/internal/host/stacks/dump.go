@@ -1,29 +1,23 @@
 package stacks
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"muster/cmd/internal/host/rankenv"
+	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/system/output/bounds"
 )
 
-const (
-	// Limits of the description of one process.
-	maxDumpFiles, maxDumpPath, maxDumpStack = 48, 256, 12 << 10
-	// clockTick is the unit of times in /proc.
-	clockTick = 10 * time.Millisecond
-)
+// Limits of the description of one process.
+const maxDumpFiles, maxDumpPath, maxDumpStack = 48, 256, 12 << 10
 
 var dumpStates = map[byte]string{'R': "running", 'S': "sleeping", 'D': "waiting for a device", 'T': "stopped by a signal", 't': "held by a debugger"}
 
@@ -47,8 +41,8 @@ func (t thread) dump(ctx context.Context, s Reader) *musterv1.RankDump_Process {
 		return strings.ToValidUTF8(text[:min(len(text), most)], "?")
 	}
 	p := &musterv1.RankDump_Process{
-		Pid: uint32(t.pid), Command: strings.ToValidUTF8(t.file("comm"), "?"), State: cmp.Or(dumpStates[t.state], "ended"),
-		CpuNs: int64(processorTime(t.pid)),
+		Pid: uint32(t.pid), Command: strings.ToValidUTF8(t.command(), "?"), State: cmp.Or(dumpStates[t.state], "ended"),
+		CpuNs: int64(keeper.ProcessorTime(t.pid, false)),
 	}
 	kernel, noKernel := t.kernelStack()
 	if _, known := rankenv.SecretLines(s.Exec); !known {
@@ -64,31 +58,27 @@ func (t thread) dump(ctx context.Context, s Reader) *musterv1.RankDump_Process {
 		}
 		p.Stack = strings.TrimPrefix(p.Stack, "\n")
 	}
-	dir, err := os.Open(t.path("fd"))
+	files, _ := readAside(t, "fd", linksIn)
+	for _, file := range files {
+		p.Files = append(p.Files, clean(file, maxDumpPath))
+	}
+	return p
+}
+
+// linksIn returns the targets of the first links in a directory. It follows none.
+func linksIn(path string) (targets []string, err error) {
+	dir, err := os.Open(path)
 	if err != nil {
-		return p
+		return nil, err
 	}
 	defer dir.Close()
 	names, _ := dir.Readdirnames(maxDumpFiles + 1)
 	for i, name := range names {
 		if i == maxDumpFiles {
-			p.Files = append(p.Files, "…")
-		} else if target, err := os.Readlink(filepath.Join(dir.Name(), name)); err == nil {
-			p.Files = append(p.Files, clean(target, maxDumpPath))
+			targets = append(targets, "…")
+		} else if target, err := os.Readlink(filepath.Join(path, name)); err == nil {
+			targets = append(targets, target)
 		}
 	}
-	return p
-}
-
-// processorTime returns the time that all threads of a process have used.
-func processorTime(pid int) time.Duration {
-	const utime, stime = 11, 12 // fields after the name
-	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-	if len(fields) <= stime {
-		return 0
-	}
-	user, _ := strconv.ParseInt(fields[utime], 10, 64)
-	kernel, _ := strconv.ParseInt(fields[stime], 10, 64)
-	return time.Duration(user+kernel) * clockTick
+	return targets, nil
 }

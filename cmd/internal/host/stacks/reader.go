@@ -14,6 +14,7 @@ import (
 
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/rankenv"
+	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -23,6 +24,10 @@ type Reader struct {
 	User *machine.User  // nil for that of the agent
 	Exec *musterv1.Exec // has the secret values
 }
+
+// spyReader leaves a py-spy behind that cannot be killed. It opens the files of the program, which
+// may be on a dead mount.
+var spyReader = keeper.ProcReader{Patience: Timeout + 250*time.Millisecond}
 
 // stack returns the stacks of a process without secret values. The error tells a person why there
 // are none.
@@ -40,8 +45,8 @@ func (s Reader) stack(ctx context.Context, pid int) (string, error) {
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &s.User.Credential}
 		allowTracing(cmd.SysProcAttr)
 	}
-	switch err := cmd.Run(); {
-	case err != nil && ctx.Err() != nil:
+	switch err, ended := keeper.ReadProc(&spyReader, pid, cmd.Run); {
+	case !ended, err != nil && ctx.Err() != nil:
 		return "", fmt.Errorf("py-spy did not answer within %v", Timeout)
 	case err != nil:
 		return "", pySpyFailure(err, rankenv.Redact(string(complaint), s.Exec), ptraceScope())

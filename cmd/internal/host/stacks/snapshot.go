@@ -62,7 +62,7 @@ func (s Reader) Describe(ctx context.Context, program Snapshot) string {
 	var python string
 	var missing error
 	for _, t := range threads {
-		fmt.Fprintf(&states, "process %d (%s) %s", t.pid, t.file("comm"), cmp.Or(stateNames[t.state], "has ended"))
+		fmt.Fprintf(&states, "process %d (%s) %s", t.pid, t.command(), cmp.Or(stateNames[t.state], "has ended"))
 		if at := t.file("wchan"); at != "" && at != "0" {
 			fmt.Fprintf(&states, " in %s", at)
 		}

@@ -1,7 +1,6 @@
 package stacks
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,9 +8,17 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
+
+	"muster/cmd/internal/keeper"
 )
 
-// thread is a thread of a program, with its state as in /proc/PID/stat.
+var (
+	procReader = keeper.ProcReader{Patience: 500 * time.Millisecond}
+	errHangs   = errors.New("the process hangs in the kernel; check the file systems that it uses")
+)
+
+// thread is a thread of a program, with its state as in /proc/PID/status.
 type thread struct {
 	pid, tid int
 	state    byte
@@ -27,9 +34,31 @@ func (t thread) path(name string) string {
 	return fmt.Sprintf("/proc/%d/task/%d/%s", t.pid, t.tid, name)
 }
 
+// readAside calls read with the path of a file that may hang together with the thread's process.
+func readAside[T any](t thread, name string, read func(path string) (T, error)) (T, error) {
+	type result struct {
+		value T
+		err   error
+	}
+	r, answered := keeper.ReadProc(&procReader, t.pid, func() (r result) {
+		r.value, r.err = read(t.path(name))
+		return r
+	})
+	if !answered {
+		r.err = errHangs
+	}
+	return r.value, r.err
+}
+
 // file returns the content of a file of the thread in /proc; empty if it cannot be read.
 func (t thread) file(name string) string {
-	text, _ := os.ReadFile(t.path(name))
+	text, _ := readAside(t, name, os.ReadFile)
+	return strings.TrimSpace(string(text))
+}
+
+// command returns the name of the thread, even if it hangs.
+func (t thread) command() string {
+	text, _ := os.ReadFile(t.path("comm"))
 	return strings.TrimSpace(string(text))
 }
 
@@ -37,7 +66,9 @@ func (t thread) isPython() bool { return t.checkPython() == nil }
 
 // checkPython returns why the thread is not known to run Python.
 func (t thread) checkPython() error {
-	switch program, err := os.Readlink(t.path("exe")); {
+	switch program, err := readAside(t, "exe", os.Readlink); {
+	case errors.Is(err, errHangs):
+		return err
 	case errors.Is(err, fs.ErrPermission):
 		return errors.New("the agent has no permission to inspect the process, or to list its files; give the agent CAP_SYS_PTRACE")
 	case err != nil:
@@ -62,11 +93,13 @@ func (t thread) pythonStack(ctx context.Context, s Reader) (string, error) {
 // kernelStack returns the stack of the thread in the kernel. If there is none, it returns the
 // reason, and the function in which the thread waits if that is known.
 func (t thread) kernelStack() (string, error) {
-	stack, err := os.ReadFile(t.path("stack"))
+	stack, err := readAside(t, "stack", os.ReadFile)
 	at := strings.TrimPrefix(t.file("wchan"), "0")
 	switch {
 	case len(stack) > 0:
 		return strings.TrimSpace(string(stack)), nil
+	case errors.Is(err, errHangs):
+		return at, err
 	case errors.Is(err, fs.ErrPermission):
 		return at, errors.New("the agent needs CAP_SYS_ADMIN and CAP_SYS_PTRACE for that")
 	case readThread(t.pid, t.tid).hasEnded():
@@ -78,8 +111,8 @@ func (t thread) kernelStack() (string, error) {
 }
 
 func readThread(pid, tid int) thread {
-	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/stat", pid, tid))
-	if _, rest, found := bytes.Cut(stat[bytes.LastIndexByte(stat, ')')+1:], []byte(" ")); found && len(rest) > 0 {
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/status", pid, tid))
+	if _, rest, found := strings.Cut(string(status), "\nState:\t"); found && len(rest) > 0 {
 		return thread{pid, tid, rest[0]}
 	}
 	return thread{pid: pid, tid: tid}

@@ -1,0 +1,77 @@
+package keeper
+
+import (
+	"strconv"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Most files of a process in /proc need one of its locks: stat, environ, stack, wchan and the
+// links. A process can hold those while it hangs on a dead mount, as when an exec closes a file
+// there on some kernels. Only status, comm, limits, children and the lists of processes and
+// threads always answer.
+
+// maxOverdue bounds the threads that the processes of one user can take from a ProcReader.
+const maxOverdue = 8
+
+// ProcReader makes calls that may hang together with a process. Safe for concurrent use.
+type ProcReader struct {
+	// Patience is how long a caller waits.
+	Patience time.Duration
+
+	mu      sync.Mutex
+	overdue map[*procCall]bool
+}
+
+type procCall struct {
+	pid int
+	uid uint32
+}
+
+// ReadProc returns the result of read, or false if that takes too long. While such a call lasts,
+// further ones for that process fail at once.
+func ReadProc[T any](r *ProcReader, pid int, read func() T) (result T, answered bool) {
+	var dir unix.Stat_t
+	_ = unix.Stat("/proc/"+strconv.Itoa(pid), &dir) // read notices if the process has ended
+	call := &procCall{pid, dir.Uid}
+	if !r.admits(call) {
+		return result, false
+	}
+	done := make(chan T, 1)
+	go func() { done <- read() }()
+	select {
+	case result = <-done:
+		return result, true
+	case <-time.After(r.Patience):
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.overdue == nil {
+		r.overdue = map[*procCall]bool{}
+	}
+	r.overdue[call] = true
+	go func() {
+		<-done
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(r.overdue, call)
+	}()
+	return result, false
+}
+
+func (r *ProcReader) admits(call *procCall) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	ofUser := 0
+	for other := range r.overdue {
+		if other.pid == call.pid {
+			return false
+		}
+		if other.uid == call.uid {
+			ofUser++
+		}
+	}
+	return ofUser < maxOverdue
+}

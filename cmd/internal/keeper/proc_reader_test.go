@@ -1,0 +1,64 @@
+package keeper
+
+import (
+	"os"
+	"os/exec"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
+)
+
+func TestReadProc_BoundsTheCallsThatHang(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const unused = 1 << 23 // no process has such an id
+		r, mount, calls := &ProcReader{Patience: time.Second}, make(chan int), make(chan int, 100)
+		read := func(pid int) bool {
+			_, answered := ReadProc(r, pid, func() int { calls <- pid; return <-mount })
+			return answered
+		}
+		require.False(t, read(unused))
+		require.False(t, read(unused))
+		require.Len(t, calls, 1)
+		for i := range 2 * maxOverdue {
+			require.False(t, read(unused+i))
+		}
+		require.Len(t, calls, maxOverdue)
+		close(mount)
+		synctest.Wait()
+		require.True(t, read(unused))
+	})
+}
+
+func TestProc_OfAProcessThatHangs(t *testing.T) {
+	t.Parallel()
+	need.WithHungProc(t, func(hang func(int)) {
+		hung := run(t, "exec sleep 600")
+		pid := hung.status().Program
+		hang(pid)
+		require.NotZero(t, hung.Usage().Memory)
+		t.Run("a neighbour ends", func(t *testing.T) { run(t, "sleep 600 & wait").killKeeper(true) })
+		require.Equal(t, []int{pid}, Processes([]*Program{hung.Program})[0])
+		hung.Kill()
+		require.EqualValues(t, syscall.SIGKILL, hung.end().Signal)
+	})
+}
+
+func TestFind_FollowsNoFileThatAKeeperReads(t *testing.T) {
+	t.Parallel()
+	file := need.NewStuckFile(t)
+	keeper := exec.CommandContext(t.Context(), need.DebianPython, "-c", `import os, sys
+os.write(os.open("/proc/self/comm", os.O_WRONLY), b"rank-keeper")
+os.fstat(os.open(sys.argv[1], os.O_RDONLY))`, file.Path)
+	require.NoError(t, keeper.Start())
+	defer func() { file.Release(); _ = keeper.Wait() }()
+	file.Await()
+	Find(nil)
+	WrittenFiles()
+	_, err := os.Readlink(file.Path)
+	require.NotErrorIs(t, err, os.ErrNotExist, "they have waited for the end of the file system")
+}
