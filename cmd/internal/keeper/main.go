@@ -71,6 +71,9 @@ type process struct {
 	used     Usage // by the processes that were reaped
 	exited   bool  // the program was reaped, so another process may have its id
 	over     bool  // nothing may be signalled, since the keeper may have another program
+
+	impatient bool          // see abandonLater
+	abandoned chan struct{} // ends the wait for the program
 }
 
 // Main is `muster keep`. It returns when nothing of a program is left, and no other one follows.
@@ -121,6 +124,7 @@ func Main() error {
 			spec: spec, news: passed[0], control: passed[1], reaped: make(chan struct{}), status: Status{Keeper: os.Getpid()},
 			got: map[syscall.Signal]time.Time{}, heard: map[syscall.Signal]time.Time{}, groups: groups, oom: newOOMJudgeOf(spec, memory, kernel),
 		}
+		k.abandoned = make(chan struct{})
 		k.parked, waiting = waiting, nil
 		if !k.run(signals, passed[2:]) {
 			return nil
@@ -305,5 +309,10 @@ func (k *process) reap(program int) unix.WaitStatus {
 			}
 		}
 	}()
-	return <-ended
+	select {
+	case status := <-ended:
+		return status
+	case <-k.abandoned:
+		return unix.WaitStatus(unix.SIGKILL)
+	}
 }

@@ -173,9 +173,6 @@ func (p *Program) Close() {
 // Wait returns when nothing of the program is left, and how it ended. It calls started once the
 // program runs. After Close it returns os.ErrClosed. Only one goroutine may wait.
 func (p *Program) Wait(started func()) (Status, error) {
-	if p.last.Keeper != 0 { // after an agent has replaced itself, its keepers are still its children
-		defer func() { go func() { _, _ = unix.Wait4(p.last.Keeper, nil, 0, nil) }() }()
-	}
 	witness := p.starter != nil || isLocked(p.news) // the keeper has not died unnoticed
 	news := bufio.NewReader(p.news)
 	for s := p.last; ; {

@@ -205,6 +205,7 @@ func (k *process) stop(grace, delay time.Duration, reason string) {
 	k.abandonStart(reason)
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	defer k.abandonLater(reason != "")
 	until := time.Now().Add(grace)
 	if k.deadline != nil && !until.Before(k.until) {
 		return

@@ -23,6 +23,7 @@ import (
 	"muster/cmd/internal/host/hardware"
 	"muster/cmd/internal/host/statedir"
 	"muster/cmd/internal/host/uploads"
+	"muster/cmd/internal/keeper"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
@@ -124,6 +125,9 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 
 func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log io.Writer) error {
 	daemon.SurviveBrokenPipes()
+	if os.Getenv(replacedVariable) != "" {
+		keeper.ReapInherited()
+	}
 	hangups := catchHangups()
 	service := daemon.TakeSystemd()
 	if _, err := f.config(nil, io.Discard); err != nil { // before an invitation is used up

@@ -100,6 +100,7 @@ type Agent struct {
 	users    users
 	checks   checks
 	standbys standbys
+	commands sync.Map // its keys are the *keeper.Program of each `muster exec`
 
 	groups   *cgroup.Tree // nil if runs get no control groups
 	noLimits string       // why

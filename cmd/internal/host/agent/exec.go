@@ -46,6 +46,8 @@ func (a *Agent) Exec(ctx context.Context, c *client.Command) *musterv1.ExecExit 
 	}
 	log := a.logOf(c.Rank).With("caller", c.Order.GetCaller())
 	log.Info("exec started")
+	a.commands.Store(program, nil)
+	defer a.commands.Delete(program)
 	defer program.Close()
 	defer streams.close()
 	defer context.AfterFunc(ctx, func() { program.StopNow(commandGrace) })()
@@ -67,6 +69,14 @@ func (a *Agent) Exec(ctx context.Context, c *client.Command) *musterv1.ExecExit 
 	}
 	streams.drain()
 	return exit
+}
+
+// stopCommands does not wait. A command that splices from a dead mount holds the lock of its
+// pipe, and a thread that reads that pipe keeps the agent from replacing itself.
+func (a *Agent) stopCommands() {
+	for program := range a.commands.Range {
+		program.(*keeper.Program).Stop(commandGrace, "the agent of its host is being replaced")
+	}
 }
 
 // startCommand starts a command beside a run, which may be nil.

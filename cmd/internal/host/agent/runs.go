@@ -229,9 +229,10 @@ func (a *Agent) prepare(ctx context.Context) {
 	}
 }
 
-// Release ends what only this agent needs, before another one replaces it in its process.
+// Release ends what only this agent needs, before another one replaces it in its process. Parked
+// processes may hang, so they end afterwards, when their sockets are closed.
 func (a *Agent) Release() {
-	a.standbys.discardAll()
+	a.stopCommands()
 	a.keepers.Release()
 }
 
@@ -247,6 +248,9 @@ func (a *Agent) watch(rank *client.Rank, program machine.Program) {
 		of: machine.GenerationOf(rank.Order), rank: rank, program: program,
 		progress: progress{machine: a.cfg.State.Machine(), path: path, phase: phaseStart, since: time.Now()},
 		grace:    time.Duration(rank.Order.GetProcTimeoutNs()), user: a.users.ofRun(rank), done: make(chan struct{}),
+	}
+	if a.adopted[rank.Number] != nil {
+		one.peak.Store(a.cfg.State.Peak(rank.Number))
 	}
 	a.addStandby(one)
 	a.mu.Lock()

@@ -94,18 +94,6 @@ func (all *standbys) dismiss(matches func(*standby) bool) {
 	})
 }
 
-// discardAll ends the processes that are parked now, and waits for them.
-func (all *standbys) discardAll() {
-	all.mu.Lock()
-	present := slices.Collect(maps.Values(all.bySeat))
-	all.mu.Unlock()
-	var discarding sync.WaitGroup
-	for _, s := range present {
-		discarding.Go(func() { s.discard(keeper.Gone) })
-	}
-	discarding.Wait()
-}
-
 // addStandby parks a process beside a run, if its world wants that.
 func (a *Agent) addStandby(one *run) {
 	program, isLocal := one.program.(*keeper.Program)

@@ -38,7 +38,7 @@ func (a *Agent) followUsage(ctx context.Context) {
 		hasNews := len(runs) != sampled || slices.ContainsFunc(runs, func(one *run) bool { return one.isChanging() })
 		if hasNews || sampled > 0 && time.Since(last) >= usageInterval {
 			last = time.Now()
-			a.usage.Store(&musterv1.HostUsage{Worlds: sample(runs), NoLimits: a.noLimits})
+			a.usage.Store(&musterv1.HostUsage{Worlds: a.sample(runs), NoLimits: a.noLimits})
 			pause = max(pause, usageRest*time.Since(last))
 		}
 	}
@@ -55,7 +55,7 @@ func countRuns(u *musterv1.HostUsage) (n int) {
 }
 
 // sample reads what some runs use, and updates their peaks.
-func sample(runs []*run) (worlds []*musterv1.HostUsage_World) {
+func (a *Agent) sample(runs []*run) (worlds []*musterv1.HostUsage_World) {
 	byName := map[string]*musterv1.HostUsage_World{}
 	for _, one := range runs[:min(len(runs), maxSampled)] {
 		program, isLocal := one.program.(*keeper.Program)
@@ -80,7 +80,10 @@ func sample(runs []*run) (worlds []*musterv1.HostUsage_World) {
 			w.Hangs = append(w.Hangs, &musterv1.HostUsage_Hang{Order: one.rank.Number, Path: []byte(path[:min(len(path), maxHungPath)])})
 		}
 		one.samples++
-		one.peak.Store(max(one.peak.Load(), used.Memory))
+		if used.Memory > one.peak.Load() {
+			one.peak.Store(used.Memory)
+			a.cfg.State.KeepPeak(one.rank.Number, used.Memory)
+		}
 		w.Orders, w.CpuNs = append(w.Orders, one.rank.Number), append(w.CpuNs, uint64(used.CPU))
 		w.MemoryBytes, w.PeakMemoryBytes = append(w.MemoryBytes, used.Memory), append(w.PeakMemoryBytes, one.peak.Load())
 	}

@@ -134,7 +134,7 @@ func TestCleaner_SparesRunningRanksAndOtherFiles(t *testing.T) {
 	locked, err := keeper.OpenLog(c.write("of-another-agent", 2, 0, "x", time.Hour), 0)
 	require.NoError(t, err)
 	defer locked.Close()
-	unlocked, err := os.Open(c.write("of-an-older-keeper", 3, 0, "x", time.Hour))
+	unlocked, err := os.OpenFile(c.write("of-an-older-keeper", 3, 0, "x", time.Hour), os.O_WRONLY, 0)
 	require.NoError(t, err)
 	defer unlocked.Close()
 	older := exec.Command("sh", "-c", "printf rank-keeper >/proc/$$/comm; echo; read never")

@@ -3,11 +3,10 @@ package logs
 import (
 	"io/fs"
 	"math"
-	"os"
-	"path/filepath"
 	"syscall"
 
 	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/keeper"
 )
 
 // leastBound is the space that logs may take of a large disk, however full it is. Deleting less
@@ -46,21 +45,12 @@ func idOf(info fs.FileInfo) fileID {
 	return fileID{uint64(stat.Dev), stat.Ino}
 }
 
-// filesOfKeepers returns the files that the keepers of this machine have open. Those of an older
+// filesOfKeepers returns the files that the keepers of this user have open. Those of an older
 // release do not lock their logs, and may belong to another agent.
 func filesOfKeepers() map[fileID]bool {
 	open := map[fileID]bool{}
-	names, _ := filepath.Glob("/proc/[0-9]*/comm")
-	for _, name := range names {
-		if comm, _ := os.ReadFile(name); string(comm) != "rank-keeper\n" {
-			continue
-		}
-		descriptors, _ := filepath.Glob(filepath.Join(filepath.Dir(name), "fd", "*"))
-		for _, fd := range descriptors {
-			if info, err := os.Stat(fd); err == nil {
-				open[idOf(info)] = true
-			}
-		}
+	for _, info := range keeper.WrittenFiles() {
+		open[idOf(info)] = true
 	}
 	return open
 }

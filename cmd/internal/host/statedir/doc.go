@@ -9,7 +9,7 @@
 //	                of earlier boots
 //	watermark       the highest order that may have started, see watermark.go
 //	ranks/ORDER/    the order of a rank, where its keeper is found, and how far its program has come;
-//	                also its user, its last warning, and whether it is to be preempted
+//	                also its user, its peak, its last warning, and whether it is to be preempted
 //	spare/          directories that are prepared for the next ranks, or left by ended ones
 //	uploads/        archives and their copies, see package uploads
 package statedir

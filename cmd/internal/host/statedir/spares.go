@@ -79,6 +79,9 @@ func (d *Dir) takeSpare() string {
 		return dir
 	}
 	dir := d.takeFirst(&d.used)
+	if dir != "" {
+		_ = unix.Unlink(filepath.Join(dir, peakFile))
+	}
 	if dir == "" || keeper.ResetDir(dir, orderFile) {
 		return dir
 	}
