@@ -47,6 +47,7 @@ func TestHosting_ConfirmsNoStopWhileItsRunIsStarting(t *testing.T) {
 func TestHosting_ConfirmsNoStopWhileAResumedRunIsStarting(t *testing.T) {
 	var heard timeline
 	r := newRecorder(&heard)
+	r.check = func(context.Context, *Rank) error { return nil }
 	r.slow, r.resumed = 700, []*musterv1.Order{spawn(700, 0, 7)}
 	hosted(t, r, []func(*fakeSession) error{spawnThen(&heard, stopRank(720, 700))}, func() {
 		require.Contains(t, heard.all(), "stop 700 in 3s: enough")

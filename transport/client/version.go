@@ -84,7 +84,8 @@ func checkVersion(ctx context.Context, conn *grpc.ClientConn, request proto.Mess
 
 // usageUnder leaves out of a host's sample what the rules of its cluster lack.
 func usageUnder(rules uint32, usage *musterv1.HostUsage) *musterv1.HostUsage {
-	if rules >= 3 {
+	const samplesNameHangs = 3
+	if rules >= samplesNameHangs {
 		return usage
 	}
 	usage = proto.CloneOf(usage)
