@@ -72,6 +72,17 @@ func fill(t *testing.T, dir string, leave int64) string {
 	}
 }
 
+// namedBytes returns the space that the files below dir take.
+func namedBytes(dir string) (sum int64) {
+	_ = filepath.Walk(dir, func(_ string, info os.FileInfo, err error) error {
+		if err == nil {
+			sum += info.Sys().(*syscall.Stat_t).Blocks * 512
+		}
+		return nil
+	})
+	return sum
+}
+
 // TestDiskFull_ReadsAndStopGoOn: the disks of all nodes fill up. Below the watermark new work is
 // refused, and what runs can be kept, read and stopped. With no byte left, the servers keep running
 // and answer stale reads. When there is space again, the cluster resumes by itself.
@@ -170,7 +181,11 @@ func TestDiskFull_OfAHost(t *testing.T) {
 	full, _ := startHost(t, c, "machine-a", "--state-dir", dir)
 	good, _ := startHost(t, c, "machine-b")
 	c.joined(full, good)
-	fill(t, dir, 0)
+	// The agent probes its disk as it joins, with a file without a name. Those blocks come free again.
+	c.Eventually("a disk that stays full", func() bool {
+		fill(t, dir, 0)
+		return namedBytes(dir) == 1<<20
+	})
 	c.create(t, "w", 2, "exit 0")
 	c.wait(t, 0, "w", "completed")
 	_, out, _ := c.Muster("hosts")
