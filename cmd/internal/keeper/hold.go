@@ -65,13 +65,13 @@ func (h *Hold) Renew() {
 		var err error
 		if d.inner {
 			_ = d.file.Close()
-			d.file, _ = openShared(h.dirs[i-1].file, d.user)
+			d.file, _ = OpenUsersDir(h.dirs[i-1].file, sharedName, d.user)
 		} else if d.temporary {
 			if d.file, err = HoldDir(d.file, d.path, d.user); err != nil {
 				return // create nothing below the directory of another user
 			}
 		} else if d.file == nil {
-			d.file, _ = lockDir(d.path, 0)
+			d.file, _ = lockDir(d.path, ".")
 		}
 	}
 }
@@ -86,8 +86,21 @@ func (h *Hold) Touch() {
 		_, _ = d.file.Seek(0, 0)
 		names, _ := d.file.Readdirnames(maxTouched)
 		for _, name := range append(names, ".") {
-			_ = unix.UtimesNanoAt(int(d.file.Fd()), name, nil, unix.AT_SYMLINK_NOFOLLOW)
+			touch(d.file, name)
 		}
+	}
+}
+
+// touch spares a file with a second name, which may be that of another user.
+func touch(dir *os.File, name string) {
+	fd, err := OpenBelow(int(dir.Fd()), name, openNameOnly)
+	if err != nil {
+		return
+	}
+	defer unix.Close(fd)
+	var stat unix.Stat_t
+	if unix.Fstat(fd, &stat) == nil && (stat.Nlink == 1 || stat.Mode&unix.S_IFMT == unix.S_IFDIR) {
+		_ = unix.UtimesNanoAt(unix.AT_FDCWD, fmt.Sprint("/proc/self/fd/", fd), nil, 0) // of a link itself, too
 	}
 }
 
@@ -121,21 +134,15 @@ func (h *Hold) keep() (release func()) {
 }
 
 // HoldDir returns the temporary directory at path, with a shared flock. held is an earlier result
-// or nil, and is closed unless it is returned. A missing directory is created, and shared with the
-// group of user if that is not nil.
+// or nil, and is closed. A missing directory is created, and shared with the group of user if that
+// is not nil.
 func HoldDir(held *os.File, path string, user *syscall.Credential) (*os.File, error) {
-	if held != nil {
-		was, _ := held.Stat()
-		if is, err := os.Lstat(path); err == nil && os.SameFile(was, is) {
-			return held, nil
-		}
-		_ = held.Close()
-	}
-	dir, err := lockDir(path, unix.O_NOFOLLOW)
+	defer held.Close()
+	dir, err := lockDir(filepath.Dir(path), filepath.Base(path))
 	missing := errors.Is(err, fs.ErrNotExist)
 	if missing {
 		_ = os.Mkdir(path, 0o700) // the agent and the keeper may both try
-		dir, err = lockDir(path, unix.O_NOFOLLOW)
+		dir, err = lockDir(filepath.Dir(path), filepath.Base(path))
 	}
 	if err != nil {
 		return nil, err
@@ -150,9 +157,14 @@ func HoldDir(held *os.File, path string, user *syscall.Credential) (*os.File, er
 	return dir, nil
 }
 
-// lockDir opens a directory, and takes a shared flock if the file system has locks.
-func lockDir(path string, flags int) (*os.File, error) {
-	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC|flags, 0)
+// lockDir opens a directory with OpenBelow, and takes a shared flock if the file system has locks.
+func lockDir(parent, name string) (*os.File, error) {
+	path := filepath.Join(parent, name)
+	fd, err := unix.Open(parent, openNameOnly|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	if err == nil {
+		defer unix.Close(fd)
+		fd, err = OpenBelow(fd, name, unix.O_DIRECTORY)
+	}
 	if err != nil {
 		return nil, &fs.PathError{Op: "open", Path: path, Err: err}
 	}

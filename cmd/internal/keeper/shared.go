@@ -8,6 +8,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/userpath"
 )
 
 // A program of another user writes its files for Muster to a directory that only its user can
@@ -15,6 +17,20 @@ import (
 // older agent has made one directory instead, and shared it with the user's group.
 
 const sharedName = "private"
+
+// TempFor returns the temporary directory of this process, or /tmp if a user may not enter that.
+// The path is absolute, since programs have other working directories. user may be nil.
+func TempFor(user *syscall.Credential) string {
+	const public = "/tmp"
+	dir, err := filepath.Abs(os.TempDir())
+	if err == nil && user != nil && dir != public {
+		_ = userpath.As(user, nil, func(userpath.FS) { _, err = os.Stat(dir + "/.") })
+	}
+	if dir == "" || errors.Is(err, fs.ErrPermission) {
+		return public
+	}
+	return dir
+}
 
 // NewSharedDir returns the path of a Spec.SharedDir in a new directory below parent. ShareDir
 // creates it.
@@ -38,25 +54,26 @@ func ShareDir(dir string, user *syscall.Credential) error {
 		return err
 	}
 	defer outer.Close()
-	inner, err := openShared(outer, user)
+	inner, err := OpenUsersDir(outer, sharedName, user)
 	if err != nil {
 		return err
 	}
 	return inner.Close()
 }
 
-// openShared opens the user's directory inside outer, and creates it if it is missing.
-func openShared(outer *os.File, user *syscall.Credential) (*os.File, error) {
-	path := filepath.Join(outer.Name(), sharedName)
-	if err := unix.Mkdirat(int(outer.Fd()), sharedName, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+// OpenUsersDir opens a user's directory inside one of the agent, and creates it if it is missing.
+// user is nil for that of this process.
+func OpenUsersDir(outer *os.File, name string, user *syscall.Credential) (*os.File, error) {
+	path := filepath.Join(outer.Name(), name)
+	if err := unix.Mkdirat(int(outer.Fd()), name, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return nil, &fs.PathError{Op: "mkdir", Path: path, Err: err}
 	}
-	fd, err := unix.Openat(int(outer.Fd()), sharedName, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC|unix.O_NOFOLLOW, 0)
+	fd, err := OpenBelow(int(outer.Fd()), name, unix.O_DIRECTORY)
 	if err != nil {
 		return nil, &fs.PathError{Op: "open", Path: path, Err: err}
 	}
 	inner := os.NewFile(uintptr(fd), path)
-	if isOwn(inner) {
+	if user != nil && isOwn(inner) {
 		if err := errors.Join(outer.Chmod(0o711), inner.Chown(int(user.Uid), int(user.Gid))); err != nil {
 			_ = inner.Close()
 			return nil, err

@@ -1,0 +1,136 @@
+package keeper
+
+import (
+	"bytes"
+	"cmp"
+	"io"
+	"os"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Without CAP_SYS_ADMIN, Linux names neither the creator of a file nor the group that pays for its
+// pages. But it counts a page that any process maps or locks in the memory.stat of that group. So
+// the keeper maps some pages of a file, and checks that a counter of its own group follows exactly.
+
+// chargeCounters are the mapped pages of cgroup 2 and 1, and the locked pages. Only the last one
+// changes while another rank still maps the file.
+var chargeCounters = []string{"file_mapped", "mapped_file", "unevictable"}
+
+const (
+	// statBatch is the number of changed pages for each processor by which memory.stat may lag.
+	statBatch = 64
+	// chargeProofs is how often in a row a counter must follow, so that chance is no explanation.
+	chargeProofs = 3
+	// With more than fewCPUs, overcoming the lag costs too much for a group that shows no files.
+	fewCPUs = 16
+)
+
+// shmFile is an open file, and the range of it that is mapped as a sample.
+type shmFile struct {
+	unix.Stat_t
+	fd             int
+	path           string
+	offset, length int64
+}
+
+// chooseSample returns false if the file has no pages. It avoids holes, which mapping would fill.
+func (f *shmFile) chooseSample() bool {
+	page, end := int64(os.Getpagesize()), f.Size
+	if f.Blocks*512 < f.Size { // else there are none, although the pages of fallocate look like holes
+		f.offset, _ = unix.Seek(f.fd, 0, unix.SEEK_DATA)
+		end, _ = unix.Seek(f.fd, f.offset, unix.SEEK_HOLE)
+	}
+	f.length = min((end-f.offset+page-1)/page, statBatch) * page
+	return f.offset >= 0 && f.length > 0
+}
+
+// charged returns the files whose samples the group pays for.
+func (s *shmSearch) charged(files []shmFile) []shmFile {
+	if len(files) == 0 || runtime.NumCPU() > fewCPUs && s.counters()["shmem"] == 0 {
+		return nil
+	}
+	slices.SortFunc(files, func(a, b shmFile) int { return cmp.Compare(b.Blocks, a.Blocks) }) // time may run out
+	for ; time.Now().Before(s.deadline); time.Sleep(time.Millisecond) {
+		if err := unix.Flock(int(s.turn.Fd()), unix.LOCK_EX|unix.LOCK_NB); err == nil {
+			defer func() { _ = unix.Flock(int(s.turn.Fd()), unix.LOCK_UN) }()
+			return s.bisect(s.bisect(files, 1, s.deadline), chargeProofs, s.deadline.Add(shmPatience/4))
+		} else if err != unix.EWOULDBLOCK {
+			break
+		}
+	}
+	return nil
+}
+
+// bisect measures many files at once, since mostly all or none are the run's.
+func (s *shmSearch) bisect(files []shmFile, needed int, deadline time.Time) []shmFile {
+	for proofs, doubts := 0, 0; len(files) > 0 && doubts < chargeProofs && time.Now().Before(deadline); {
+		switch all, none := s.measure(files); {
+		case none:
+			return nil
+		case all:
+			if proofs++; proofs == needed {
+				return files
+			}
+		case len(files) > 1:
+			return slices.Concat(s.bisect(files[:len(files)/2], needed, deadline), s.bisect(files[len(files)/2:], needed, deadline))
+		default: // other processes map and unmap the libraries that the run has read
+			proofs, doubts = 0, doubts+1
+		}
+	}
+	return nil
+}
+
+// measure reports whether a counter follows all samples, and whether no counter moves.
+func (s *shmSearch) measure(files []shmFile) (all, none bool) {
+	total := int64(0)
+	for _, f := range files {
+		total += f.length
+	}
+	read := func(mapped []shmFile) map[string]int64 {
+		for lag := int64((runtime.NumCPU() + 1) * statBatch * os.Getpagesize()); lag > 0; lag -= 2 * total {
+			mapSamples(files)() // enough changes make the kernel update its counters
+		}
+		defer mapSamples(mapped)()
+		return s.counters()
+	}
+	before, during, after := read(nil), read(files), read(nil)
+	follows := func(name string) bool { return during[name] == before[name]+total && after[name] == before[name] }
+	moves := func(name string) bool { return during[name] != before[name] || after[name] != before[name] }
+	return slices.ContainsFunc(chargeCounters, follows), !slices.ContainsFunc(chargeCounters, moves)
+}
+
+func mapSamples(files []shmFile) (unmap func()) {
+	var samples [][]byte
+	for _, f := range files {
+		if b, err := unix.Mmap(f.fd, f.offset, int(f.length), unix.PROT_READ, unix.MAP_SHARED|unix.MAP_POPULATE); err == nil {
+			_ = unix.Mlock(b) // RLIMIT_MEMLOCK may forbid it
+			samples = append(samples, b)
+		}
+	}
+	return func() {
+		for _, b := range samples {
+			_ = unix.Munlock(b)
+			_ = unix.Madvise(b, unix.MADV_WILLNEED) // else the kernel postpones the unlocking
+			_ = unix.Munmap(b)
+		}
+	}
+}
+
+// counters reads the memory.stat of the group.
+func (s *shmSearch) counters() map[string]int64 {
+	var text bytes.Buffer
+	text.Grow(8 << 10) // one read, and so one moment
+	_, _ = text.ReadFrom(io.NewSectionReader(s.stat, 0, 1<<20))
+	counters := map[string]int64{}
+	for line := range strings.Lines(text.String()) {
+		name, value, _ := strings.Cut(strings.TrimSpace(line), " ")
+		counters[name], _ = strconv.ParseInt(value, 10, 64)
+	}
+	return counters
+}
