@@ -60,21 +60,5 @@ func (*localMachine) Unpack(dir, name string, content io.Reader, a *musterv1.Arc
 	return os.Chmod(dir, 0o711) // last, so that no process of the user can have changed the tree
 }
 
-// RemoveTree is os.RemoveAll, which follows no link, also for the read-only directories that some
-// tools make.
-func RemoveTree(path string) error {
-	err := os.RemoveAll(path)
-	if !errors.Is(err, fs.ErrPermission) || os.Geteuid() == 0 { // modes do not hinder root
-		return err
-	}
-	_ = filepath.WalkDir(path, func(path string, entry fs.DirEntry, err error) error {
-		if err == nil && entry.IsDir() {
-			_ = os.Chmod(path, 0o700) // the next removal reports what is left
-		}
-		return nil
-	})
-	return os.RemoveAll(path)
-}
-
 // Space is room on a file system.
 type Space struct{ Bytes, Files int64 }

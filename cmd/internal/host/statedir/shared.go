@@ -16,15 +16,12 @@ const sharedLink = "shared"
 // Share gives the program of another user a directory, since it cannot enter the state directory.
 func (d *Dir) Share(order uint64, u *machine.User) (string, error) {
 	if dir := d.Shared(order); dir != "" { // of a start that was postponed, maybe by an agent with another user
-		if err := errors.Join(os.RemoveAll(keeper.SharedRoot(dir)), os.Remove(filepath.Join(d.RankDir(order), sharedLink))); err != nil {
+		d.Aside(dir, 0, func() { _ = removeShared(dir) })
+		if err := os.Remove(filepath.Join(d.RankDir(order), sharedLink)); err != nil {
 			return "", err
 		}
 	}
-	parent, err := filepath.Abs(os.TempDir()) // programs may have another working directory
-	if err != nil {
-		return "", err
-	}
-	dir, err := keeper.NewSharedDir(parent)
+	dir, err := keeper.NewSharedDir(keeper.TempFor(&u.Credential))
 	if err != nil {
 		return "", err
 	}

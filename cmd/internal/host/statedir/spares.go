@@ -24,7 +24,7 @@ func (d *Dir) PrepareSpares(n int) error {
 	d.used = nil
 	d.mu.Unlock()
 	for _, dir := range used {
-		_ = os.RemoveAll(dir)
+		d.removeRank(dir)
 	}
 	if err := os.Mkdir(filepath.Join(d.path, spareDir), 0o700); err != nil && !errors.Is(err, os.ErrExist) {
 		return err
@@ -59,17 +59,17 @@ func (d *Dir) useSpare(dir string, order []byte) bool {
 	return true
 }
 
-// discard removes the directory of a rank. Other ranks may be starting, so it leaves the files to
-// one of them, or to PrepareSpares.
-func (d *Dir) discard(dir string) {
+// keepForReuse leaves the directory of an ended run to the next rank, or to PrepareSpares. It
+// reports success.
+func (d *Dir) keepForReuse(dir string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	aside := filepath.Join(d.path, spareDir, randomHex(8))
-	if d.IsLocal() && len(d.used) < maxUsed && unix.Rename(dir, aside) == nil {
-		d.used = append(d.used, aside)
-	} else {
-		_ = d.machine.RemoveAll(dir)
+	aside := filepath.Join(d.path, spareDir, gonePrefix+randomHex(8))
+	if !d.IsLocal() || len(d.used) >= maxUsed || unix.Rename(dir, aside) != nil {
+		return false
 	}
+	d.used = append(d.used, aside)
+	return true
 }
 
 // takeSpare returns an empty text if there is none. A host that starts one short program after the
@@ -85,7 +85,7 @@ func (d *Dir) takeSpare() string {
 	if dir == "" || keeper.ResetDir(dir, orderFile) {
 		return dir
 	}
-	_ = d.machine.RemoveAll(dir)
+	d.removeRank(dir)
 	return ""
 }
 

@@ -19,7 +19,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"muster/cmd/internal/host/machine"
-	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 	"muster/transport/smallfile"
@@ -31,7 +30,8 @@ type Dir struct {
 	lock *os.File
 	key  string
 
-	machine machine.Machine
+	machine  machine.Machine
+	removals sync.Map // by path, a channel that is closed when a call of Aside has finished
 
 	mu     sync.Mutex
 	temp   *os.File // a locked directory for the progress of ranks, if there is no path
@@ -55,11 +55,14 @@ func Open(path string) (*Dir, error) {
 	}
 	_ = lock.Truncate(0)
 	_, _ = lock.WriteAt([]byte(strconv.Itoa(os.Getpid())+"\n"), 0)
-	_ = os.RemoveAll(filepath.Join(path, spareDir))
 	d := &Dir{path: path, lock: lock, machine: machine.Local()}
 	if d.key, err = d.readKey(); err != nil {
 		_ = lock.Close()
 		return nil, err
+	}
+	spares, _ := d.machine.ReadDir(filepath.Join(path, spareDir)) // there may be none
+	for _, name := range spares {
+		d.removeRank(filepath.Join(path, spareDir, name))
 	}
 	return d, nil
 }
@@ -88,6 +91,7 @@ func (d *Dir) IsLocal() bool { return machine.Keepers(d.machine) != nil }
 
 // Close lets another agent have the directory.
 func (d *Dir) Close() error {
+	d.AwaitRemovals()
 	if d.lock == nil {
 		return nil
 	}
@@ -207,14 +211,16 @@ func (d *Dir) Keep(rank *client.Rank) error {
 // Forget drops the order and the files of a rank.
 func (d *Dir) Forget(order uint64) {
 	if dir := d.RankDir(order); dir != "" {
-		_ = d.machine.RemoveAll(keeper.SharedRoot(d.Shared(order)))
-		d.discard(dir)
+		if d.Shared(order) != "" || !d.keepForReuse(dir) {
+			d.removeRank(dir)
+		}
 		return
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.temp != nil {
-		_ = os.RemoveAll(filepath.Join(d.temp.Name(), strconv.FormatUint(order, 10)))
+		dir := filepath.Join(d.temp.Name(), strconv.FormatUint(order, 10))
+		d.Aside(dir, 0, func() { _ = machine.RemoveTree(dir) })
 	}
 }
 
@@ -240,7 +246,7 @@ func (d *Dir) Orders() ([]*musterv1.Order, error) {
 		text, err := d.machine.ReadFile(filepath.Join(dir, orderFile))
 		order := &musterv1.Order{}
 		if errors.Is(err, fs.ErrNotExist) || err == nil && (proto.Unmarshal(text, order) != nil || !d.isOrderOf(dir, order)) {
-			_ = d.machine.RemoveAll(dir)
+			d.removeRank(dir)
 			continue
 		}
 		if err != nil {

@@ -193,7 +193,7 @@ func (s *Store) makeRoom(dir string, bytes uint64) {
 		}
 	}
 	for _, c := range s.copiesIn(dir) {
-		if time.Since(c.lastUse()) > logs.NewestGrace && isShort() && s.deleteUnused(c) {
+		if time.Since(c.lastUse()) > logs.NewestGrace && isShort() && s.deleteUnused(c) && c.complete {
 			s.cfg.Logger.Warn("deleted the copy of an upload before its logs, since the disk is nearly full", "directory", c.dir)
 		}
 	}

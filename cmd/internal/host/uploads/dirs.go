@@ -2,6 +2,8 @@ package uploads
 
 import (
 	"cmp"
+	"crypto/rand"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"io/fs"
@@ -30,7 +32,28 @@ func (s *Store) uploadDir(u *machine.User) (string, error) {
 	}
 	// The agents of a machine must not delete each other's copies.
 	own := fmt.Sprintf("muster-uploads-%08x", crc32.ChecksumIEEE([]byte(state.Path())))
+	if state.IsLocal() {
+		suffix, _ := s.machine.ReadFile(filepath.Join(state.Path(), suffixFile)) // mostly there is none
+		own += string(suffix)
+	}
 	return filepath.Join(cmp.Or(s.cfg.Dir, defaultUploadDir), own), nil
+}
+
+// suffixFile in the state directory has the end of the name of the directory below Config.Dir.
+const suffixFile = "uploads-suffix"
+
+// claimName creates the directory below Config.Dir, or chooses a name that no user can foresee if
+// one has taken the present name. createUploadDir reports all other trouble.
+func (s *Store) claimName() error {
+	if s.cfg.Dir == "" || s.cfg.State.Path() == "" || !s.cfg.State.IsLocal() {
+		return nil
+	}
+	s.naming.Lock()
+	defer s.naming.Unlock()
+	if dir, _ := s.uploadDir(nil); !errors.Is(os.Mkdir(dir, 0o700), fs.ErrExist) || s.isOwnDir(dir) {
+		return nil
+	}
+	return s.machine.WriteFile(filepath.Join(s.cfg.State.Path(), suffixFile), []byte("-"+rand.Text()[:8]), machine.Durable)
 }
 
 // uploadDirs returns the results of uploadDir that exist.

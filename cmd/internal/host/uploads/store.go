@@ -8,7 +8,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -61,6 +63,7 @@ type Store struct {
 	cfg     Config
 	machine machine.Machine
 	locks   pathLocks
+	naming  sync.Mutex // held in claimName
 
 	mu    sync.Mutex
 	users map[uint64]uint64 // the generations of the runs with an upload, by spawn order
@@ -152,6 +155,9 @@ func IsWorldFault(err error) bool { return errors.As(err, &worldFault{}) }
 
 // Provide makes the copy of an order, unless it exists.
 func (s *Store) Provide(ctx context.Context, order *musterv1.SpawnOrder, u *machine.User) error {
+	if err := s.claimName(); err != nil {
+		return err
+	}
 	dir, err := s.copyOf(order, u)
 	if err != nil {
 		return err
@@ -224,8 +230,8 @@ func (s *Store) makeCopy(ctx context.Context, dir string, order *musterv1.SpawnO
 // isUsable reports whether a copy is complete, and no crash of the machine can have damaged it.
 func (s *Store) isUsable(dir string) bool {
 	note, complete := s.readNote(dir)
-	_, err := s.machine.Stat(filepath.Join(dir, filesDir), false)
-	return complete && err == nil && (note.Synced || note.Boot == s.machine.Boot())
+	names, _ := s.machine.ReadDir(dir) // the user may have mounted something on filesDir
+	return complete && slices.Contains(names, filesDir) && (note.Synced || note.Boot == s.machine.Boot())
 }
 
 func (s *Store) readNote(dir string) (note copyNote, found bool) {
@@ -238,12 +244,25 @@ func (s *Store) writeNote(dir string, note copyNote, mode machine.WriteMode) err
 	return s.machine.WriteFile(filepath.Join(dir, copyNoteFile), text, mode)
 }
 
-// deleteCopy deletes the note first, so that a part of the copy never counts as complete.
+// deleteCopy deletes the note first, so that a part of the copy never counts as complete. The
+// rest gets another copyName, so that a new copy need not wait for it.
 func (s *Store) deleteCopy(dir string) error {
 	if err := s.machine.RemoveAll(filepath.Join(dir, copyNoteFile)); err != nil {
 		return err
 	}
-	return s.machine.RemoveAll(dir)
+	if !s.cfg.State.IsLocal() {
+		return s.machine.RemoveAll(dir)
+	}
+	const gonePrefix = "gone.0." // no world has that generation
+	if !strings.HasPrefix(filepath.Base(dir), gonePrefix) || strings.Count(filepath.Base(dir), ".") > 2 {
+		gone := filepath.Join(filepath.Dir(dir), fmt.Sprintf("%s%016x", gonePrefix, rand.Uint64()))
+		if syscall.Rename(dir, gone) != nil { // it is missing, or the disk is full
+			return s.machine.RemoveAll(dir)
+		}
+		dir = gone
+	}
+	s.cfg.State.Aside(dir, statedir.RemovalPatience, func() { _ = s.machine.RemoveAll(dir) }) // the next sweep tries again
+	return nil
 }
 
 // interruptible is a reader that fails when its context has ended.

@@ -2,6 +2,7 @@ package uploads
 
 import (
 	"bytes"
+	"context"
 	"encoding/hex"
 	"fmt"
 	"io"
@@ -235,8 +236,16 @@ func TestUpload_TheCopyBelongsToItsUser(t *testing.T) {
 	own, _ := h.uploadDir(nil)
 	require.NoError(t, os.Chown(own, 54321, -1))
 	h.order.Generation++
-	require.ErrorContains(t, h.Provide(t.Context(), h.order, h.user), "belongs to another user")
+	require.ErrorContains(t, h.createUploadDir(own, h.user), "belongs to another user")
 	h.deleteLogs()
 	h.sweep()
 	require.DirExists(t, dir, "root deletes nothing below the directory of another user")
+
+	ended, cancel := context.WithCancel(t.Context()) // it cannot download the archive again
+	cancel()
+	require.ErrorIs(t, h.Provide(ended, h.order, h.user), context.Canceled)
+	other, _ := h.uploadDir(nil)
+	require.NotEqual(t, own, other)
+	require.NoError(t, os.CopyFS(filepath.Join(other, archivesDir), os.DirFS(filepath.Dir(h.cached))))
+	require.Contains(t, h.start(), other, "a user who takes the name does not set the host aside")
 }

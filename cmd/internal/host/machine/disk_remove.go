@@ -1,0 +1,119 @@
+package machine
+
+import (
+	"cmp"
+	"crypto/rand"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/keeper"
+)
+
+// maxOpenDirs bounds the descriptors of one removal, however deep its tree is.
+const maxOpenDirs = 32
+
+// RemoveTree is os.RemoveAll for a tree that a program has written. It follows no link, enters no
+// mount, and also removes the read-only directories that some tools make. Below the directory of a
+// user, root empties only directories of that user, who could have done the same.
+//
+// It can take any time. Users must not be able to change the directories above path.
+func RemoveTree(path string) error {
+	if err := os.Remove(path); err == nil || errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	parent, err := os.OpenFile(filepath.Dir(path), unix.O_DIRECTORY, 0)
+	if err != nil {
+		return err
+	}
+	defer parent.Close()
+	if err := (level{dir: parent, trusted: os.Geteuid() != 0, removed: new(int)}).remove(filepath.Base(path)); err != nil {
+		return &fs.PathError{Op: "remove", Path: path, Err: err}
+	}
+	return nil
+}
+
+// level is a directory that RemoveTree empties.
+type level struct {
+	dir     *os.File
+	stat    unix.Stat_t
+	depth   int
+	shallow *os.File // the highest directory with the same owner, which takes those that lie too deep
+	trusted bool     // no user with fewer rights than this process can have put anything here
+	removed *int     // entries of the whole tree that were removed or moved up
+}
+
+// mayEmpty reports whether those who can write to l could empty one of its directories.
+func (l level) mayEmpty(sub *unix.Stat_t) bool {
+	switch {
+	case l.trusted:
+		return true
+	case l.stat.Uid != 0:
+		return sub.Uid == l.stat.Uid
+	}
+	return l.stat.Mode&0o022 == 0 || sub.Uid != 0 && sub.Gid == l.stat.Gid // an older agent shares it with a group
+}
+
+func (l level) remove(name string) error {
+	fd := int(l.dir.Fd())
+	err := unix.Unlinkat(fd, name, 0)
+	if err != nil {
+		err = unix.Unlinkat(fd, name, unix.AT_REMOVEDIR) // EBUSY for a mount
+	}
+	if err == unix.ENOTEMPTY || err == unix.EEXIST {
+		err = l.removeFull(name)
+	}
+	if err == nil {
+		*l.removed++
+	} else if err != unix.ENOENT {
+		return err
+	}
+	return nil
+}
+
+func (l level) removeFull(name string) error {
+	if os.Geteuid() != 0 { // modes do not hinder root
+		_ = unix.Fchmodat(int(l.dir.Fd()), name, 0o700, 0)
+	}
+	fd, err := keeper.OpenBelow(int(l.dir.Fd()), name, unix.O_DIRECTORY)
+	if err != nil {
+		return err
+	}
+	sub := l
+	sub.dir, sub.depth = os.NewFile(uintptr(fd), name), l.depth+1
+	defer sub.dir.Close()
+	switch {
+	case unix.Fstat(fd, &sub.stat) != nil || !l.mayEmpty(&sub.stat):
+		return unix.EACCES
+	case l.depth == maxOpenDirs:
+		return unix.Renameat(int(l.dir.Fd()), name, int(l.shallow.Fd()), rand.Text())
+	case l.depth == 0 || l.depth == 1 && sub.stat.Uid != l.stat.Uid:
+		sub.shallow, sub.trusted = sub.dir, l.trusted || sub.stat.Uid == 0 && sub.stat.Mode&0o077 == 0
+	}
+	for {
+		before := *l.removed
+		failed := sub.empty()
+		if err := unix.Unlinkat(int(l.dir.Fd()), name, unix.AT_REMOVEDIR); err == nil {
+			return nil
+		} else if sub.shallow != sub.dir || *l.removed == before {
+			return cmp.Or(failed, err)
+		}
+	}
+}
+
+// empty makes one pass through the directory, and returns its first error.
+func (l level) empty() (failed error) {
+	_, _ = l.dir.Seek(0, 0)
+	for {
+		names, err := l.dir.Readdirnames(1024)
+		for _, name := range names {
+			failed = cmp.Or(failed, l.remove(name))
+		}
+		if err != nil {
+			return failed
+		}
+	}
+}

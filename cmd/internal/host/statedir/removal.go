@@ -1,0 +1,86 @@
+package statedir
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/keeper"
+)
+
+// A tree that a program has written can take any time to delete. So each gets a goroutine of its
+// own. Its name stays on the disk until the end, where the next agent finds it.
+
+const (
+	// RemovalPatience is how long a chore waits for one tree, and an agent that exits for all.
+	RemovalPatience = time.Second
+	// gonePrefix begins the name of a rank's directory that is being deleted.
+	gonePrefix = "gone-"
+)
+
+// Aside calls remove in the background, and waits for it for some time. It does nothing while an
+// earlier call with the same path is at work.
+func (d *Dir) Aside(path string, patience time.Duration, remove func()) {
+	done := make(chan struct{})
+	if _, busy := d.removals.LoadOrStore(path, done); busy {
+		return
+	}
+	go func() {
+		defer close(done)
+		defer d.removals.Delete(path)
+		remove()
+	}()
+	if patience > 0 {
+		select {
+		case <-done:
+		case <-time.After(patience):
+		}
+	}
+}
+
+// AwaitRemovals gives the calls of Aside a moment to finish.
+func (d *Dir) AwaitRemovals() {
+	deadline := time.Now().Add(RemovalPatience)
+	for _, done := range d.removals.Range {
+		select {
+		case <-done.(chan struct{}):
+		case <-time.After(time.Until(deadline)):
+		}
+	}
+}
+
+// removeRank frees the name of a rank's directory, and deletes it with the one that it shares.
+func (d *Dir) removeRank(dir string) {
+	if !d.IsLocal() {
+		_ = d.machine.RemoveAll(dir)
+		return
+	}
+	patience := time.Duration(0)
+	if !strings.HasPrefix(filepath.Base(dir), gonePrefix) {
+		if gone := filepath.Join(filepath.Dir(dir), gonePrefix+randomHex(8)); unix.Rename(dir, gone) == nil {
+			dir = gone
+		} else { // the disk may be full
+			_ = os.Remove(filepath.Join(dir, orderFile))
+			patience = RemovalPatience
+		}
+	}
+	d.Aside(dir, patience, func() {
+		if shared, _ := os.Readlink(filepath.Join(dir, sharedLink)); shared == "" || removeShared(shared) == nil {
+			_ = machine.RemoveTree(dir)
+		}
+	})
+}
+
+// removeShared deletes a result of Share, unless a user has taken its name since.
+func removeShared(dir string) error {
+	held, _ := keeper.HoldDir(nil, keeper.SharedRoot(dir), nil)
+	if held == nil {
+		return nil
+	}
+	defer held.Close()
+	return machine.RemoveTree(held.Name())
+}
