@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -17,6 +18,7 @@ import (
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/pmi"
 	"muster/cmd/internal/host/rankenv"
+	"muster/cmd/internal/host/scratch"
 	"muster/cmd/internal/host/statedir"
 	"muster/cmd/internal/host/uploads"
 	"muster/cmd/internal/keeper"
@@ -94,6 +96,7 @@ type Agent struct {
 	contact contactLog
 	earlier leftovers
 	uploads *uploads.Store
+	scratch *scratch.Store // nil unless it is a host of the pool
 	pmi     pmi.Host
 	ordered atomic.Bool // it has got a spawn order
 
@@ -143,6 +146,11 @@ func New(cfg Config) (*Agent, error) {
 		}
 	}
 	a.orders, a.lastOfEarlierBoot = orders, cfg.State.LastOfEarlierBoot(orders)
+	for _, order := range orders {
+		if store, ok := cfg.Output.(logs.Store); ok && order.GetId() <= a.lastOfEarlierBoot {
+			store.DropUnwritten(order.GetSpawn())
+		}
+	}
 	a.watermark = cfg.State.ReadWatermark()
 	a.output = logs.NewTracker(cfg.Output, func(order uint64) bool { return a.run(order) != nil })
 	a.cleaner = logs.NewCleaner(a.output, cfg.State.Path(), cfg.Logger)
@@ -150,6 +158,9 @@ func New(cfg Config) (*Agent, error) {
 		State: cfg.State, Dir: cfg.UploadDir, Output: cfg.Output, Client: cfg.Client, Logger: cfg.Logger,
 		CutOff: func() bool { return a.contact.waitsFor() != "" },
 	})
+	if len(cfg.Offer.GetWorlds()) == 0 {
+		a.scratch = scratch.New(cfg.State, cfg.Logger)
+	}
 	a.openGroups()
 	return a, nil
 }
@@ -189,10 +200,13 @@ var ErrSurplus = errors.New("the world has all its hosts")
 // one has failed.
 func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 	defer a.closeGroups()
+	defer a.cfg.State.AwaitRemovals()
+	releaseScratch := a.scratch.Hold()
 	m, err := a.join(ctx, hurry)
 	if m == nil {
 		return err
 	}
+	defer releaseScratch()
 	defer a.close(hurry)
 	following, stop := context.WithCancel(ctx)
 	defer stop()
@@ -204,6 +218,7 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 	a.running.Go(func() { a.followFitness(following, m) })
 	a.running.Go(func() { a.cleaner.Run(following, m) })
 	a.running.Go(func() { a.uploads.Clean(following) })
+	a.running.Go(func() { a.scratch.Clean(following, a.output.Fates(m), a.runsWorld) })
 	surplus := make(chan struct{})
 	a.running.Go(func() { a.awaitSurplus(following, m, surplus) })
 	second := time.NewTicker(time.Second)
@@ -249,6 +264,10 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 			}
 		}
 	}
+}
+
+func (a *Agent) runsWorld(generation uint64) bool {
+	return slices.ContainsFunc(a.all(), func(one *run) bool { return one.of.Number == generation })
 }
 
 // lost returns why a membership has ended that the agent did not end.

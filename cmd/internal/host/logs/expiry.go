@@ -22,30 +22,39 @@ const (
 	fatesTimeout = 5 * time.Second
 )
 
-// askFates is client.Member.LogFates.
-type askFates func(context.Context, []*musterv1.LogFatesQuery_World) (*musterv1.LogFates, error)
+// AskFates is client.Member.LogFates.
+type AskFates func(context.Context, []*musterv1.LogFatesQuery_World) (*musterv1.LogFates, error)
 
-// followFates deletes the logs of worlds that were deleted, or whose retention has passed, until
-// ctx ends. The host asks and stores no answer, so it misses nothing while it is away.
-func (c *Cleaner) followFates(ctx context.Context, m *client.Member) {
-	ask := func(ctx context.Context, worlds []*musterv1.LogFatesQuery_World) (*musterv1.LogFates, error) {
-		c.tracker.sending.Lock()
-		defer c.tracker.sending.Unlock()
+// Fates returns an AskFates that is safe for concurrent use.
+func (k *Tracker) Fates(m *client.Member) AskFates {
+	return func(ctx context.Context, worlds []*musterv1.LogFatesQuery_World) (*musterv1.LogFates, error) {
+		k.sending.Lock()
+		defer k.sending.Unlock()
 		ctx, cancel := context.WithTimeout(ctx, fatesTimeout)
 		defer cancel()
 		return m.LogFates(ctx, worlds)
 	}
-	for asked := 0; ; asked = c.expire(ctx, ask) {
+}
+
+// FatesPause returns the pause after a round of questions about some worlds.
+func FatesPause(worlds int) time.Duration {
+	return min(fatesInterval+time.Duration(worlds)*fatesPausePerWorld, longestFatesPause)
+}
+
+// followFates deletes the logs of worlds that were deleted, or whose retention has passed, until
+// ctx ends. The host asks and stores no answer, so it misses nothing while it is away.
+func (c *Cleaner) followFates(ctx context.Context, m *client.Member) {
+	for asked := 0; ; asked = c.expire(ctx, c.tracker.Fates(m)) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(min(fatesInterval+time.Duration(asked)*fatesPausePerWorld, longestFatesPause)):
+		case <-time.After(FatesPause(asked)):
 		}
 	}
 }
 
 // expire is one round of followFates. It returns the number of worlds that it has asked about.
-func (c *Cleaner) expire(ctx context.Context, ask askFates) (asked int) {
+func (c *Cleaner) expire(ctx context.Context, ask AskFates) (asked int) {
 	if !c.hasFates() {
 		return 0
 	}

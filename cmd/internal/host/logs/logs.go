@@ -15,7 +15,10 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"muster/cmd/internal/atomicfile"
+	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -57,6 +60,9 @@ func (l Store) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, error) {
 		noteCreated(filepath.Dir(path), order.GetCreated())
 		return path, nil, nil
 	}
+	if err := l.checkName(order.GetProc().GetWorld()); err != nil {
+		return "", nil, err
+	}
 	err := os.MkdirAll(filepath.Dir(path), 0o750)
 	if latest, _ := os.ReadFile(filepath.Join(world, latestFile)); err == nil && string(latest) != generation {
 		err = atomicfile.WriteUnsynced(filepath.Join(world, latestFile), []byte(generation))
@@ -70,6 +76,24 @@ func (l Store) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, error) {
 		return "", nil, fmt.Errorf("its log: %w", err)
 	}
 	return path, nil, nil
+}
+
+// ErrNameTaken is the trouble of one world, and not of its host.
+var ErrNameTaken = errors.New("belongs to another user; give the world another name, or the host a --log-dir that only root can change")
+
+// checkName keeps root from the entry of a world if a user has made it, in a Dir such as /tmp.
+func (l Store) checkName(world string) error {
+	var top, entry unix.Stat_t
+	if os.Geteuid() != 0 || unix.Stat(l.Dir, &top) != nil || top.Mode&0o022 == 0 {
+		return nil
+	}
+	path := filepath.Join(l.Dir, world)
+	err := unix.Lstat(path, &entry)
+	squashed := entry.Uid == machine.NobodyID && entry.Mode&unix.S_IFMT == unix.S_IFDIR // by NFS
+	if err == unix.EACCES || err == nil && entry.Uid != 0 && entry.Uid != top.Uid && !squashed {
+		return fmt.Errorf("its log: %s %w", path, ErrNameTaken)
+	}
+	return nil
 }
 
 // noteCreated writes the createdFile of a directory. If two worlds with the same name and
@@ -167,6 +191,9 @@ func (l Store) LastLines(order *musterv1.SpawnOrder) string {
 
 // Close marks the logs of a world as complete.
 func (l Store) Close(world string) {
+	if l.checkName(world) != nil {
+		return
+	}
 	generation, err := l.Latest(world, 0)
 	if err != nil {
 		return

@@ -86,7 +86,7 @@ func (l Store) isGeneration(name string) bool {
 func (l Store) generations(yield func(name string) bool) {
 	worlds, _ := os.ReadDir(l.Dir) // there may be none
 	for _, world := range worlds {
-		if !world.IsDir() {
+		if !world.IsDir() || l.checkName(world.Name()) != nil {
 			continue
 		}
 		entries, _ := os.ReadDir(filepath.Join(l.Dir, world.Name()))

@@ -86,6 +86,9 @@ func (k *Tracker) pathOf(run *musterv1.OutputRun) (string, error) {
 	if !filepath.IsLocal(run.GetWorld()) || strings.Contains(run.GetWorld()+run.GetClusterId(), "/") {
 		return "", errors.New("the name of the world or cluster is malformed")
 	}
+	if err := logs.checkName(run.GetWorld()); err != nil {
+		return "", err
+	}
 	return logs.Path(run.GetWorld(), fmt.Sprintf("%d.%s", run.GetGeneration(), run.GetClusterId()), run.GetRank()), nil
 }
 

@@ -1,0 +1,147 @@
+package scratch
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"muster/cmd/internal/host/logs"
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/statedir"
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+	"muster/system/output/bounds"
+)
+
+// cleaner is the state of Store.Clean.
+type cleaner struct {
+	*Store
+	ask    logs.AskFates
+	isUsed func(generation uint64) bool
+	// settled are the keys whose fate cannot change until the cluster drops a world, or is restored.
+	settled map[string]bool
+	last    *musterv1.LogFates
+}
+
+// Clean deletes the files of worlds that have gone, until ctx ends. isUsed reports whether a
+// program of a world still runs here.
+func (s *Store) Clean(ctx context.Context, ask logs.AskFates, isUsed func(generation uint64) bool) {
+	if s == nil {
+		return
+	}
+	c := cleaner{Store: s, ask: ask, isUsed: isUsed, settled: map[string]bool{}}
+	for asked := 0; ; asked = c.round(ctx) {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(logs.FatesPause(asked)):
+		}
+	}
+}
+
+// round returns the number of worlds that it has asked about.
+func (c *cleaner) round(ctx context.Context) (asked int) {
+	keys := c.keys()
+	if len(keys) == 0 {
+		return 0
+	}
+	now, err := c.ask(ctx, nil)
+	if err != nil {
+		return 0
+	}
+	if now.GetEpoch() != c.last.GetEpoch() || now.GetLastDropped() != c.last.GetLastDropped() {
+		clear(c.settled)
+	}
+	c.last, keys = now, slices.DeleteFunc(keys, func(key string) bool { return c.settled[key] })
+	for some := range slices.Chunk(keys, bounds.MaxFates) {
+		var worlds []*musterv1.LogFatesQuery_World
+		for _, key := range some {
+			worlds = append(worlds, worldOf(key))
+		}
+		answer, err := c.ask(ctx, worlds)
+		if err != nil {
+			break
+		}
+		for i, key := range some {
+			// Unlike logs, these files need no proof of a drop: no bound would ever take them.
+			kept := answer.GetFates()[i].GetKind() == musterv1.LogFates_KIND_KEPT
+			c.settled[key] = kept || !c.isUsed(worlds[i].Generation)
+			if c.settled[key] && !kept && ctx.Err() == nil {
+				c.state.Aside(filepath.Join(c.dir, key), statedir.RemovalPatience, func() { c.remove(key) })
+			}
+		}
+	}
+	return len(keys)
+}
+
+// worldOf returns nil for a name that is no key.
+func worldOf(key string) *musterv1.LogFatesQuery_World {
+	w := &musterv1.LogFatesQuery_World{}
+	if _, err := fmt.Sscan(strings.ReplaceAll(key, ".", " "), &w.Generation, &w.Created, &w.ClusterId); err != nil {
+		return nil
+	}
+	return w
+}
+
+func (s *Store) keys() (keys []string) {
+	entries, _ := os.ReadDir(s.dir) // there may be none
+	for _, e := range entries {
+		if worldOf(e.Name()) != nil {
+			keys = append(keys, strings.TrimSuffix(e.Name(), shmSuffix))
+		}
+	}
+	return slices.Compact(keys)
+}
+
+// tempOf locks the parent of a world's TMPDIR. It returns an empty text unless that is the agent's.
+func (s *Store) tempOf(key string) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if dir, err := os.Readlink(filepath.Join(s.dir, key)); err == nil && s.hold(filepath.Dir(dir)) == nil {
+		return dir
+	}
+	return ""
+}
+
+// remove deletes the files of a world. After an error its link stays for another try.
+func (s *Store) remove(key string) {
+	link := filepath.Join(s.dir, key)
+	keeper.RemoveShm(link + shmSuffix)
+	_ = os.Remove(link + shmSuffix)
+	if err := machine.RemoveTree(s.tempOf(key)); err != nil {
+		s.log.Debug("deleting the TMPDIR of a world failed", "error", err)
+		return
+	}
+	_ = os.Remove(link)
+}
+
+// Hold locks the directories of earlier agents. Its result unlocks all, and deletes the empty ones,
+// since no agent may follow. No program must run by then.
+func (s *Store) Hold() (release func()) {
+	if s == nil {
+		return func() {}
+	}
+	go func() {
+		for _, key := range s.keys() {
+			s.tempOf(key)
+		}
+	}()
+	return func() { s.state.Aside(s.dir, 0, s.release) }
+}
+
+func (s *Store) release() {
+	for _, key := range s.keys() {
+		_ = syscall.Rmdir(s.tempOf(key))
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for path, parent := range s.parents {
+		_, _ = syscall.Rmdir(path), parent.Close()
+	}
+	clear(s.parents)
+}

@@ -1,0 +1,11 @@
+// Package scratch gives each world on a host of the pool a TMPDIR. It deletes that, and the files
+// that the world has made in /dev/shm, when the cluster no longer has the world.
+//
+//	TEMP/muster-RANDOM/NAME/   a TMPDIR, which only the user of the world can enter
+//	STATE/scratch/KEY          a link to it, where KEY is GENERATION.CREATED.CLUSTER.UID
+//	STATE/scratch/KEY.shm      the keeper.Scratch.ShmList of the world
+//
+// The parent of a TMPDIR belongs to the agent, so no user can take or replace a name in it. One
+// lock on it keeps systemd-tmpfiles from all worlds. The names are short, since the path of a Unix
+// socket has at most 107 bytes.
+package scratch

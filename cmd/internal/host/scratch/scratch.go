@@ -1,0 +1,112 @@
+package scratch
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+
+	"github.com/hashicorp/go-hclog"
+
+	"muster/cmd/internal/host/statedir"
+	"muster/cmd/internal/keeper"
+	musterv1 "muster/proto/muster/v1"
+)
+
+const shmSuffix = ".shm"
+
+// Store has the temporary files of worlds. A nil Store gives them none. Safe for concurrent use.
+type Store struct {
+	state *statedir.Dir
+	dir   string // of the links
+	log   hclog.Logger
+
+	mu      sync.Mutex
+	parents map[string]*os.File // those that are locked, by path
+}
+
+// New returns nil unless the state directory is on a disk of this machine.
+func New(state *statedir.Dir, log hclog.Logger) *Store {
+	if state.Path() == "" || !state.IsLocal() {
+		return nil
+	}
+	return &Store{state: state, dir: filepath.Join(state.Path(), "scratch"), log: log, parents: map[string]*os.File{}}
+}
+
+// Provide appends the TMPDIR of an order's world to the variables that it inherits. user is nil for
+// that of the agent. It never fails, since a program can break its own directory. That one then
+// gets the directory that all share.
+func (s *Store) Provide(env []string, order *musterv1.SpawnOrder, user *syscall.Credential) ([]string, keeper.Scratch) {
+	if s == nil {
+		return env, keeper.Scratch{}
+	}
+	if order.GetCreated() == 0 { // these servers cannot report that a world has gone
+		return append(env, "TMPDIR="+keeper.TempFor(user)), keeper.Scratch{}
+	}
+	uid := os.Geteuid()
+	if user != nil {
+		uid = int(user.Uid)
+	}
+	link := filepath.Join(s.dir, fmt.Sprintf("%d.%d.%s.%d", order.GetGeneration(), order.GetCreated(), order.GetClusterId(), uid))
+	dir, err := s.create(link, user)
+	if err != nil {
+		s.log.Warn("a world gets no TMPDIR of its own", "world", order.GetProc().GetWorld(), "error", err)
+		return append(env, "TMPDIR="+keeper.TempFor(user)), keeper.Scratch{ShmList: link + shmSuffix}
+	}
+	return append(env, "TMPDIR="+dir), keeper.Scratch{Parent: filepath.Dir(dir), ShmList: link + shmSuffix}
+}
+
+// create returns the directory of a link, and creates what is missing. The link comes first, so
+// that a crash leaves no files that the next agent would miss.
+func (s *Store) create(link string, user *syscall.Credential) (string, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	dir, err := os.Readlink(link)
+	if err != nil || s.hold(filepath.Dir(dir)) != nil { // a user may have taken its name after a reboot
+		parent, err := s.parentIn(keeper.TempFor(user))
+		if err != nil {
+			return "", err
+		}
+		if dir != "" {
+			_ = os.Remove(link)
+		}
+		dir = filepath.Join(parent, randomName(10))
+		if err = os.Symlink(dir, link); errors.Is(err, fs.ErrNotExist) {
+			err = errors.Join(os.Mkdir(s.dir, 0o700), os.Symlink(dir, link))
+		}
+		if err != nil {
+			return "", err
+		}
+	}
+	made, err := keeper.OpenUsersDir(s.parents[filepath.Dir(dir)], filepath.Base(dir), user)
+	if err != nil {
+		return "", err
+	}
+	return dir, made.Close()
+}
+
+// parentIn returns a locked directory of this agent below temp. s.mu must be held.
+func (s *Store) parentIn(temp string) (string, error) {
+	for parent := range s.parents {
+		if filepath.Dir(parent) == temp && s.hold(parent) == nil {
+			return parent, nil
+		}
+	}
+	parent := filepath.Join(temp, "muster-"+randomName(7))
+	return parent, s.hold(parent)
+}
+
+// hold locks a parent, and creates it if it is missing. s.mu must be held.
+func (s *Store) hold(parent string) (err error) {
+	if s.parents[parent], err = keeper.HoldDir(s.parents[parent], parent, nil); err != nil {
+		delete(s.parents, parent)
+	}
+	return err
+}
+
+func randomName(letters int) string { return strings.ToLower(rand.Text()[:letters]) }
