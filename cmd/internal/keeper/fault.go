@@ -45,7 +45,7 @@ func blameShortage(err error, g *Group) error {
 // since a directory is no program.
 func canFork(g *Group) bool {
 	attributes := &syscall.ProcAttr{Sys: &syscall.SysProcAttr{}}
-	_, err := g.enter(attributes.Sys, func() (int, error) { return syscall.ForkExec("/", nil, attributes) })
+	_, err := g.enter(attributes.Sys, func() (int, error) { return syscall.ForkExec("/", []string{"/"}, attributes) })
 	return !isShortage(err)
 }
 
