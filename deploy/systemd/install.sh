@@ -13,12 +13,14 @@ umask 022
 # The rename keeps a service that starts meanwhile from running half a file.
 install -D ../../muster /usr/local/bin/muster.new
 mv -f /usr/local/bin/muster.new /usr/local/bin/muster
+install -D -m 644 -t /usr/local/lib/muster keep-limits.sh
 install -D -m 644 -t /etc/systemd/system muster-server.service muster-host.service
-# Earlier versions warn of this setting. With it, ranks keep their limits while the agent restarts.
+# Earlier versions warn of this setting. With it, keep-limits.sh needs no mount.
 if [ "$(systemctl --version | sed -n '1s/^systemd \([0-9]*\).*/\1/p')" -ge 254 ]; then
 	mkdir -p /etc/systemd/system/muster-host.service.d
 	printf '[Service]\nDelegateSubgroup=agent\n' >/etc/systemd/system/muster-host.service.d/subgroup.conf
 fi
+install -D -m 644 logind.conf /etc/systemd/logind.conf.d/muster.conf
 install -D -m 644 muster.sysusers /etc/sysusers.d/muster.conf
 systemd-sysusers /etc/sysusers.d/muster.conf
 
@@ -40,5 +42,9 @@ completion bash bash-completion/completions/muster
 completion zsh zsh/site-functions/_muster
 completion fish fish/vendor_completions.d/muster.fish
 
-[ ! -d /run/systemd/system ] || systemctl daemon-reload
+if [ -d /run/systemd/system ]; then
+	systemctl daemon-reload
+	# logind reads its configuration again, and keeps its sessions.
+	! systemctl --quiet is-active systemd-logind || systemctl kill --signal HUP systemd-logind
+fi
 echo "Installed. The configuration is in /etc/muster; deploy/docs/guides/install.md has the next steps."
