@@ -301,6 +301,7 @@ func (s *State) applyTermStart(t *musterv1.TermStart, raftTerm uint64) error {
 		s.core.Phase = musterv1.Phase_PHASE_RUNNING
 	} else if upgrades {
 		s.leaveVersion1()
+		s.seedNewSettings(t.Settings)
 	}
 	s.adoptSecret(t, isNew)
 	s.beginGrace()

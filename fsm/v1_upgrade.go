@@ -29,6 +29,19 @@ func (s *State) leaveVersion1() {
 	}
 }
 
+// seedNewSettings takes the settings that version 1 lacked from the flags of the leader, as a new
+// cluster does. unrequested-devices stays, since its default would take GPUs away from programs.
+func (s *State) seedNewSettings(flags *musterv1.Settings) {
+	if !s.follows(upgradeSeedsSettings) || ValidateSettings(flags) != nil {
+		return
+	}
+	settings := proto.CloneOf(s.core.Settings)
+	settings.MinRunNs, settings.PreemptWaitNs, settings.Topology = flags.MinRunNs, flags.PreemptWaitNs, flags.Topology
+	settings.UploadLimitBytes, settings.UploadSpaceBytes = flags.UploadLimitBytes, flags.UploadSpaceBytes
+	settings.NotifyAllow = flags.NotifyAllow
+	s.core.Settings = settings
+}
+
 func refuseVersion1() *musterv1.Outcome {
 	return refuse(musterv1.Reason_REASON_UNSUPPORTED, "this requires rules of version 2; see 'muster cluster upgrade-check'")
 }

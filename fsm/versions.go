@@ -20,6 +20,7 @@ const (
 	pauseNeedsSpec       = version3
 	retriesOutlastRights = version3
 	undoneStopsAreFree   = version3
+	upgradeSeedsSettings = version3
 )
 
 // The gates of version 2, which is released and closed.

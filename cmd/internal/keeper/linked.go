@@ -14,9 +14,10 @@ import (
 type mpiFamily int
 
 const (
-	noMPI   mpiFamily = iota
-	mpich             // also Intel MPI and MVAPICH, which have its names and versions
-	openMPI           // it needs PMIx
+	noMPI     mpiFamily = iota
+	mpich               // also Intel MPI and MVAPICH, which have its names and versions
+	openMPI             // it needs PMIx
+	eitherMPI           // both have the library of the standard ABI, and mpi4py
 )
 
 // linkedMPI returns the family of the MPI library that a program names itself.
@@ -41,6 +42,8 @@ func familyOf(library string) mpiFamily {
 		return mpich
 	case name == "libmpi" && (major == "20" || major == "40"), name == "libmpi_mpifh", strings.HasPrefix(name, "libmpi_usempi"):
 		return openMPI
+	case name == "libmpi_abi":
+		return eitherMPI
 	}
 	return noMPI
 }

@@ -56,6 +56,7 @@ type process struct {
 	standby standbyFiles
 
 	starting starting
+	stuck    bool // a thread may still wait for the path in an argument
 
 	mu       sync.Mutex
 	status   Status
@@ -220,7 +221,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	k.pmi.finish()
 	lost := k.files.close()
 	message, hangs := exception.message(k.spec.Secrets, shellCode(syscall.WaitStatus(ended)) != 0)
-	if hangs {
+	if hangs = hangs || k.stuck; hangs {
 		defer k.news.Close() // a thread that outlasts SIGKILL would keep it open
 	}
 	reusable = k.spec.Reuse && !hangs && isClosed(k.reaped) && isClosed(k.files.copied) && controlGroups() == k.groups && !stranded

@@ -26,9 +26,6 @@ const (
 	pmiPatience = time.Second
 	// pmiPage bounds the keys of one PMINews, so that it fits in the smallest pipe.
 	pmiPage = 2 << 10
-
-	openMPIWarning = "this program is linked against Open MPI, so each rank runs alone as a job of size 1: " +
-		"use --mpirun, or --mpi=false to hide this warning"
 )
 
 // MPI describes a rank that may get PMI.
@@ -108,13 +105,7 @@ type pmiServer struct {
 
 // offerPMI returns the server for a program; nil if that gets no PMI.
 func offerPMI(mpi *MPI, linked mpiFamily, stderr *os.File) (*pmiServer, error) {
-	if mpi == nil {
-		return nil, nil
-	}
-	if linked == openMPI && mpi.Rank == 0 {
-		warnProgram(stderr, openMPIWarning)
-	}
-	if mpi.IfLinked && linked != mpich {
+	if mpi == nil || mpi.IfLinked && linked != mpich {
 		return nil, nil
 	}
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|socketCloseOnExec, 0)

@@ -75,9 +75,7 @@ type Stamp struct{ Program, Directory string }
 func stampOf(user userpath.FS, program string, args []string, directory string) (s Stamp) {
 	files := []string{program}
 	if len(args) > 0 && slices.Contains([]string{"sh", "bash", "dash", "ksh", "zsh"}, filepath.Base(program)) {
-		if files = append(files, args[0]); !filepath.IsAbs(args[0]) {
-			files[1] = filepath.Join(directory, args[0])
-		}
+		files = append(files, pathFrom(directory, args[0]))
 	}
 	for _, file := range files {
 		if info, err := user.Stat(file); err == nil {
@@ -130,23 +128,21 @@ func newMemoryFile(name string, content []byte) (*os.File, error) {
 	return file, nil
 }
 
-// isPython reports whether a program is the interpreter, or a script for it. A parked wrapper would
-// repeat whatever it does before it runs Python.
-func isPython(program, firstLine string) bool {
-	names := []string{program}
-	if interpreter, isScript := strings.CutPrefix(firstLine, "#!"); isScript {
-		names = append(names, strings.Fields(interpreter)...)
+// overriddenByEnv returns why a parked process cannot be woken, if that would undo the work of env.
+func overriddenByEnv(parked, next Spec) string {
+	_, names := BehindEnv(next)
+	for _, name := range names {
+		if valueOf(parked.Env, name) != valueOf(next.Env, name) {
+			return "the command overrides " + name + ", which changes with the attempt"
+		}
 	}
-	return slices.ContainsFunc(names, func(name string) bool {
-		version, ok := strings.CutPrefix(filepath.Base(name), "python")
-		return ok && strings.Trim(version, "0123456789.t") == ""
-	})
+	return ""
 }
 
 // prepareStandby wakes the parked process and returns its id, or else adds the files and variables
-// of a Standby to those of a new one. line is the first of the program's file.
-func (k *process) prepareStandby(attributes *syscall.ProcAttr, line string, stamp Stamp) (woken int, err error) {
-	s, f := k.spec.Standby, &k.standby
+// of a Standby to those of a new one.
+func (k *process) prepareStandby(attributes *syscall.ProcAttr, guessed guess) (woken int, err error) {
+	s, f, stamp := k.spec.Standby, &k.standby, guessed.stamp
 	status := &StandbyStatus{Stamp: stamp, Cold: s.Cold}
 	k.status.Standby = status
 	switch {
@@ -169,7 +165,7 @@ func (k *process) prepareStandby(attributes *syscall.ProcAttr, line string, stam
 		}
 	}
 	if k.parked != nil {
-		if status.Cold = cmp.Or(status.Unfit, stamp.since(k.parked.stamp)); status.Cold == "" {
+		if status.Cold = cmp.Or(status.Unfit, stamp.since(k.parked.stamp), overriddenByEnv(k.parked.spec, k.spec)); status.Cold == "" {
 			status.Cold, err = k.parked.wake(k.spec, &k.files, f.journal)
 		}
 		if status.Warm = status.Cold == "" && err == nil; status.Warm {
@@ -184,7 +180,7 @@ func (k *process) prepareStandby(attributes *syscall.ProcAttr, line string, stam
 		_, _ = fmt.Fprintln(k.files.stderr, "muster: cold start:", status.Cold)
 	}
 	if status.Unfit == "" {
-		f.pass(attributes, isPython(k.spec.Program, line))
+		f.pass(attributes, guessed.python)
 	}
 	return 0, nil
 }

@@ -10,16 +10,6 @@ import (
 	"muster/cmd/internal/userpath"
 )
 
-func TestIsPython(t *testing.T) {
-	for program, want := range map[[2]string]bool{
-		{"python", ""}: true, {"/opt/bin/python3.13t", ""}: true, {"./train", "#!/usr/bin/env python3"}: true,
-		{"python3", "#!/usr/bin/env bash"}: true, // a shim of pyenv
-		{"python-wrapper", ""}:             false, {"./run.sh", "#!/bin/sh"}: false, {"./run.sh", "python train.py"}: false,
-	} {
-		require.Equal(t, want, isPython(program[0], program[1]), program)
-	}
-}
-
 func TestChangedVariables(t *testing.T) {
 	require.Equal(t, "GONE\x00A=2\x00AB=\x00\x00", changedVariables([]string{"A=1", "GONE=1", "SAME=a=b"}, []string{"A=2", "AB=", "SAME=a=b"}))
 }

@@ -18,8 +18,7 @@ var errLate = errors.New("the time to start the program has passed")
 func (k *process) start() (pid int, code uint32, err error) {
 	s, f := k.spec, k.files
 	var path, line string
-	var linked mpiFamily
-	var stamp Stamp
+	var guessed guess
 	refused := userpath.As(s.User, &k.starting.trace, func(files userpath.FS) {
 		if path, code, err = findProgram(files, s); err != nil {
 			return
@@ -28,12 +27,7 @@ func (k *process) start() (pid int, code uint32, err error) {
 		if words := strings.Fields(strings.TrimPrefix(line, "#!")); strings.HasPrefix(line, "#!") && len(words) > 0 {
 			_, _ = files.Stat(words[0]) // if execve waited for the interpreter, the trace would name the script
 		}
-		if s.MPI != nil && strings.HasPrefix(line, elfMagic) {
-			linked = linkedMPI(files, path)
-		}
-		if s.Standby != nil {
-			stamp = stampOf(files, path, s.Args, s.WorkingDirectory)
-		}
+		guessed = guessProgram(files, s, path, line)
 	})
 	if refused != nil {
 		return 0, CodeCannotRun, refused
@@ -45,7 +39,8 @@ func (k *process) start() (pid int, code uint32, err error) {
 		Dir: s.WorkingDirectory, Env: s.Env, Files: []uintptr{f.stdin.Fd(), f.stdout.Fd(), f.stderr.Fd()},
 		Sys: &syscall.SysProcAttr{Setpgid: true},
 	}
-	if k.pmi, err = offerPMI(s.MPI, linked, f.stderr); err != nil {
+	k.warnOfLoneRanks(guessed.linked)
+	if k.pmi, err = offerPMI(s.MPI, guessed.linked, f.stderr); err != nil {
 		return 0, CodeCannotRun, err
 	}
 	if k.pmi != nil {
@@ -60,7 +55,7 @@ func (k *process) start() (pid int, code uint32, err error) {
 		return 0, CodeCannotRun, fmt.Errorf("program %q cannot be run: its lines end with CR LF; save it with LF alone", s.Program)
 	}
 	if s.Standby != nil {
-		if pid, err = k.prepareStandby(attributes, line, stamp); err != nil {
+		if pid, err = k.prepareStandby(attributes, guessed); err != nil {
 			return 0, CodeCannotRun, err
 		} else if pid != 0 {
 			return pid, 0, nil

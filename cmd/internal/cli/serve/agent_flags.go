@@ -13,6 +13,7 @@ import (
 
 	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/host/hardware"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/parse"
 	"muster/transport/input"
@@ -23,6 +24,7 @@ type agentFlags struct {
 	advertise, portRange, logDir, logLevel string
 	logBytes                               int64
 	grace                                  time.Duration
+	oneGPUList                             bool // only of host
 }
 
 func (f *agentFlags) register(cmd *cobra.Command, logLevel, graceUsage string) {
@@ -42,7 +44,8 @@ const (
 // config returns the part of an agent's configuration that these flags determine. An empty host
 // name means the host name.
 func (f *agentFlags) config(name, host string, servers []string, log io.Writer) (cfg agent.Config, err error) {
-	cfg = agent.Config{Name: host, Grace: f.grace, FollowAddress: f.advertise == ""}
+	cfg = agent.Config{Name: host, Grace: f.grace, FollowName: host == "", FollowAddress: f.advertise == ""}
+	cfg.Surplus = hardware.FindSurplusVariables(f.oneGPUList)
 	if f.grace < 0 {
 		return cfg, parse.Usagef("--grace %v: give a duration above 0, such as 2m", f.grace)
 	}

@@ -94,6 +94,8 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 		"number of ranks to run at once (default: that of the devices, else of the processors; with --world, no limit)")
 	flagdef.ListOf(parse.ReadDevices)(cmd, &f.devices, "devices", "auto", "devices to give to ranks, such as 0-3 or 0,2, or none; "+
 		"auto takes those in CUDA_VISIBLE_DEVICES, else all of NVIDIA's or AMD's")
+	flagdef.Bool(cmd, &f.oneGPUList, "one-gpu-list", false,
+		"list a rank's AMD GPUs only in CUDA_VISIBLE_DEVICES, and not in HIP_VISIBLE_DEVICES, so that its program can narrow the list")
 	cmd.Flags().Var(&f.cpus, "cpus", "processors to offer to worlds with --cpus "+
 		"(default: those of the machine or container; without --world, one less if it has more than 16)")
 	cmd.Flags().Var(&f.memory, "memory", "memory to offer to worlds with --memory, such as 500G "+
@@ -128,7 +130,7 @@ func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log 
 	if os.Getenv(replacedVariable) != "" {
 		keeper.ReapInherited()
 	}
-	hangups := catchHangups()
+	hangups := catchHangups(len(f.worlds) == 0)
 	service := daemon.TakeSystemd()
 	if _, err := f.config(nil, io.Discard); err != nil { // before an invitation is used up
 		return err
@@ -166,9 +168,11 @@ func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log 
 // ignored SIGHUP in the end, so that a second one does not end the process before catchHangups.
 const replacedVariable = "MUSTER_AGENT_REPLACED"
 
-func catchHangups() chan os.Signal {
+// catchHangups overrides nohup on a host of the pool, which needs the signal for its upgrades. The
+// signal never ends an agent, so that still outlives its terminal.
+func catchHangups(ofPool bool) chan os.Signal {
 	hangups := make(chan os.Signal, 1)
-	if os.Getenv(replacedVariable) != "" {
+	if ofPool || os.Getenv(replacedVariable) != "" {
 		_ = os.Unsetenv(replacedVariable) // programs inherit the rest
 		signal.Notify(hangups, syscall.SIGHUP)
 	} else {

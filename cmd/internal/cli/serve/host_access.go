@@ -130,8 +130,8 @@ func isRemote(server string) bool {
 	return host != "localhost" && !net.ParseIP(host).IsLoopback()
 }
 
-// lookUpUser finds a user in /etc/passwd, or parses UID:GID,GID…. A static binary cannot query a
-// directory service.
+// lookUpUser finds a user in /etc/passwd, or parses UID:GID,GID…. The agent adds the groups that a
+// directory service has for a name.
 func lookUpUser(name string) (*machine.User, error) {
 	found := &machine.User{Name: name, Home: "/"}
 	uid, groups, _ := strings.Cut(name, ":")

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"muster/cmd/internal/cgroup"
+	"muster/cmd/internal/host/hardware"
 	"muster/cmd/internal/host/logs"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/pmi"
@@ -57,6 +58,10 @@ type Config struct {
 	Advertise string
 	// FollowAddress replaces Advertise when the address of the machine changes.
 	FollowAddress bool
+	// FollowName means that Name is only the machine's, and yields to one that the credential has.
+	FollowName bool
+	// Surplus are the variables that ranks with GPUs do not get.
+	Surplus hardware.SurplusVariables
 	// Name of the host. With AnyName, a number is added to it if another host has the same.
 	Name     string
 	AnyName  bool
@@ -129,8 +134,9 @@ type Agent struct {
 func New(cfg Config) (*Agent, error) {
 	a := &Agent{
 		cfg: cfg, log: cfg.Logger, adopted: map[uint64]machine.Program{}, done: make(chan struct{}), runs: map[uint64]*run{},
-		users: users{state: cfg.State, fallback: cfg.User, ownOnly: cfg.OwnUser}, contact: contactLog{log: cfg.Logger},
-		ended: map[string]*musterv1.WorldEnded{}, monitor: monitor{worlds: map[machine.Generation]*hang{}},
+		users:   users{state: cfg.State, fallback: cfg.User, ownOnly: cfg.OwnUser, latest: machine.Accounts{LookUp: machine.LocalAccount}},
+		contact: contactLog{log: cfg.Logger},
+		ended:   map[string]*musterv1.WorldEnded{}, monitor: monitor{worlds: map[machine.Generation]*hang{}},
 		checks: checks{byWorld: map[machine.Generation]*checked{}},
 	}
 	a.keepers = cmp.Or(machine.Keepers(cfg.State.Machine()), &keeper.Starter{})

@@ -48,7 +48,7 @@ type checked struct {
 
 // needsCheck reports whether checkRank has anything to do for an order.
 func (a *Agent) needsCheck(order *musterv1.SpawnOrder) bool {
-	return a.cfg.Check != "" || order.GetUnixUser() != ""
+	return a.cfg.Check != "" || order.GetUnixUser() != "" || a.users.fallsBackByName(order)
 }
 
 // checkRank is the client.MemberConfig.Check of this host.
@@ -119,6 +119,7 @@ func (o *outputEnd) Write(p []byte) (int, error) {
 // checkUser refreshes the account of an order. It may wait for a directory service, so it runs
 // beside the starts of other ranks.
 func (a *Agent) checkUser(ctx context.Context, rank *client.Rank) error {
+	a.users.refreshFallback(ctx, rank.Order)
 	name := rank.Order.GetUnixUser()
 	if name == "" || a.cfg.OwnUser {
 		return nil

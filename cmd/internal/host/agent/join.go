@@ -101,8 +101,9 @@ func (a *Agent) enter(ctx context.Context, last statedir.LastJoin) (m *client.Me
 			}
 			return m, false, nil
 		case cfg.Rename && cannotRename(err):
-			if cfg.Rename = false; last.Name != "" && last.Name != cfg.Machine && len(a.orders) > 0 {
-				a.log.Warn("this host keeps its earlier name, so that its programs go on",
+			keeps := len(a.orders) > 0 || a.cfg.FollowName && client.Denied(err)
+			if cfg.Rename = false; last.Name != "" && last.Name != cfg.Machine && keeps {
+				a.log.Warn("this host keeps its earlier name, since the cluster refuses the new one",
 					"name", last.Name, "wanted", cfg.Machine, "reason", err)
 				cfg.Machine, a.cfg.Name = last.Name, last.Name
 			}

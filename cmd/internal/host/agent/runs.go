@@ -166,6 +166,7 @@ func (a *Agent) start(rank *client.Rank) (machine.Program, error) {
 		Log: log, LogBytes: a.cfg.LogBytes, Keep: a.cfg.Keep, StopSignal: stopSignal(exec), Grace: time.Duration(order.GetProcTimeoutNs()),
 	}
 	spec.Claim = a.claimOf(order)
+	spec.Env = rankenv.Delete(spec.Env, a.cfg.Surplus.Of(order)...)
 	spec.MPI = pmi.Offer(order)
 	spec.Secrets, _ = rankenv.SecretLines(exec)
 	spec.StartBy = a.cfg.State.Machine().Uptime() // read first, so that a delay makes the deadline earlier

@@ -40,7 +40,7 @@ const (
 	maxStandbyText = 256
 
 	tooSoon     = "the rank has only just started"
-	takesNoPart = "the program is not run as 'python SCRIPT' or 'python -m MODULE', and has not called standby() of an SDK"
+	takesNoPart = "the program is not run as 'python SCRIPT' or 'python -m MODULE' without a wrapper, and has not called standby() of an SDK"
 )
 
 // withheldVariables would let a parked process act as the rank that runs.

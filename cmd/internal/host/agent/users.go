@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"syscall"
 
 	"muster/cmd/internal/host/machine"
@@ -20,6 +21,21 @@ type users struct {
 	fallback *machine.User // Config.User
 	ownOnly  bool          // Config.OwnUser
 	accounts machine.Accounts
+	// latest has the fallback with its present groups. It also accepts a system user.
+	latest machine.Accounts
+}
+
+// fallsBackByName reports whether an order runs as a --user that names no groups itself.
+func (all *users) fallsBackByName(order *musterv1.SpawnOrder) bool {
+	return order.GetUnixUser() == "" && all.fallback != nil && !strings.Contains(all.fallback.Name, ":")
+}
+
+// refreshFallback looks up the groups of --user if an order needs them. The start of the agent does
+// not, since it must not wait for a directory service.
+func (all *users) refreshFallback(ctx context.Context, order *musterv1.SpawnOrder) {
+	if all.fallsBackByName(order) {
+		_, _ = all.latest.Refresh(ctx, all.fallback.Name) // else it keeps those of /etc/group
+	}
 }
 
 // noUserError says why this host cannot run programs as a Unix user. It is a client.ErrNoUser.
@@ -51,6 +67,11 @@ func (all *users) ofOrder(order *musterv1.SpawnOrder) (*machine.User, error) {
 	switch {
 	case name == "" && order.GetUnprivileged() && all.runsAsRoot():
 		return nil, errors.New("its owner has no Unix user, and this agent would run it as root; start the agent with --user")
+	case all.fallsBackByName(order):
+		if u := all.latest.Known(all.fallback.Name); u != nil && u.Uid == all.fallback.Uid {
+			return u, nil
+		}
+		return all.fallback, nil
 	case name == "" || all.ownOnly:
 		return all.fallback, nil
 	}

@@ -54,7 +54,7 @@ func ShowDevices(env, agents map[string]string, order *musterv1.SpawnOrder) {
 	}
 }
 
-// SurplusVariables are those that a host withholds from ranks with GPUs. Programs such as Ray narrow
+// SurplusVariables are withheld from ranks with GPUs. Programs such as Ray narrow
 // CUDA's list for each worker, and a second list then contradicts or overrides it.
 type SurplusVariables []string
 

@@ -57,9 +57,15 @@ func TestLauncher(t *testing.T) {
 			$M host --state-dir h 2> >(true) & $M world create w --procs 1 --cwd $PWD -- sh -c "$rank" >&2; await up .
 			kill $!; await got TERM; kill -HUP $!; touch saved; wait $!; echo $? $(cat got)`,
 			"0 TERM end"},
-		"an agent under nohup logs that it ignores SIGHUP": {`
+		"an agent under nohup replaces itself at SIGHUP": {`
 			$M server --listen $FREE --data-dir d &
-			nohup $M host --servers $FREE --state-dir h >log 2>&1 & await log 'SIGHUP will not upgrade'; await log joined; kill $!; wait $!; echo $?`,
+			nohup $M host --servers $FREE --state-dir h >log 2>&1 & await log joined; kill -HUP $!
+			until [ $(grep -c joined: log) = 2 ]; do sleep 0.1; done; kill $!; wait $!; echo $?`,
+			"0"},
+		"an agent with --world under nohup logs that it ignores SIGHUP": {`
+			$M server --listen $FREE --data-dir d &
+			nohup $M host --servers $FREE --state-dir h --world w >log 2>&1 & await log 'SIGHUP will not upgrade'
+			await log joined; kill $!; wait $!; echo $?`,
 			"0"},
 		"a reader that has paused does not prevent the end": {`
 			mkfifo out; exec 3<>out; $M run -- sh -c 'yes & sleep 1; echo up >up; wait' >out 2>&1 & await up .; kill $!; wait $!; echo $?`,

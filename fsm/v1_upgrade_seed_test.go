@@ -1,0 +1,32 @@
+package fsm_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"muster/fsm"
+	"muster/fsm/fsmtest"
+)
+
+func TestLeaveVersion1_TakesOnlyNewSettingsFromFlags(t *testing.T) {
+	flags := fsm.DefaultSettings()
+	flags.MinRunNs, flags.PreemptWaitNs, flags.Topology, flags.NotifyAllow = 1, 2, "rack", "none"
+	flags.UploadLimitBytes, flags.UploadSpaceBytes, flags.Events = 1<<20, 1<<21, 500
+	differing := func(version uint32) (names []string) {
+		m := fsmtest.NewMachine()
+		first, next := fsmtest.TermStart(nil), fsmtest.TermStart(flags)
+		first.MachineVersion, next.Voters = 1, []string{"a-1"}
+		m.StartTerm(first)
+		register(m, "a-1", "a", version)
+		m.StartTerm(next)
+		for i, inForce := range fsm.ListSettings(m.State.Status().GetSettings()) {
+			if inForce != fsm.ListSettings(flags)[i] {
+				names = append(names, inForce.Name)
+			}
+		}
+		return names
+	}
+	require.Equal(t, []string{"events", "unrequested-devices"}, differing(fsm.MachineVersion))
+	require.Len(t, differing(fsm.LeaderSchedules), 8, "released rules take none")
+}
