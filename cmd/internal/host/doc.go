@@ -2,6 +2,7 @@
 //
 //	agent     turns orders into processes, and takes them over after a crash; start here
 //	uploads   fetches and keeps the directories that were submitted with jobs
+//	scratch   gives each world a TMPDIR, and deletes its temporary files
 //	logs      stores, reads and deletes the output of ranks
 //	stacks    reads the states and stacks of processes
 //	pmi       exchanges the keys of MPI programs

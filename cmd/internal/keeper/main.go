@@ -171,6 +171,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 		k.spec.Env = append(k.spec.Env, exception.variable())
 	}
 	unlock := lockPortAndTemp(k.spec)
+	finishScratch := k.spec.Scratch.keep(k.spec)
 	restore := bequeath(k.spec.Tag)
 	if k.spec.Guest {
 		_ = writeControl("", oomScoreFile, guestScore)
@@ -209,6 +210,7 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	left := k.endRest(pid, ended)
 	breach := k.guard.enforce()
 	usage, peak := k.finalUsage(breach)
+	finishScratch()
 	var spare *Group
 	if left == "" && k.mayLeaveGroup(peak) {
 		spare = k.spec.Group

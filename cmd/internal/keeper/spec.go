@@ -42,6 +42,8 @@ type Spec struct {
 	// TempDir is removed after the program if the agent has gone. The keeper holds a shared flock on
 	// its parent. Empty = none.
 	TempDir string
+	// Scratch has the temporary files of the program's world.
+	Scratch Scratch `json:",omitzero"`
 	// Port is held for the program with PortLock; 0 = none.
 	Port uint32
 	// Claim tells other agents whose program this is, see Find; empty = none.

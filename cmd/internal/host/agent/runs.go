@@ -151,6 +151,9 @@ func (a *Agent) start(rank *client.Rank) (machine.Program, error) {
 	}
 	mark := rankenv.Mark(rank.Number, a.cfg.State.Key())
 	log, files, err := a.output.Open(order)
+	if errors.Is(err, logs.ErrNameTaken) {
+		return nil, err
+	}
 	if err != nil {
 		return nil, unwellError{err}
 	}
@@ -159,12 +162,14 @@ func (a *Agent) start(rank *client.Rank) (machine.Program, error) {
 		a.logOf(rank).Warn("rank cannot report its progress", "error", err)
 	}
 	dir := a.uploads.WorkingDirectory(order, u)
-	env := rankenv.Build(rankenv.Inherited(order, u, dir, a.cfg.Insecure), a.cfg.Client.Servers(), order, mark, progress)
+	inherited, scratch := a.scratch.Provide(rankenv.Inherited(order, u, dir, a.cfg.Insecure), order, user)
+	env := rankenv.Build(inherited, a.cfg.Client.Servers(), order, mark, progress)
 	spec := keeper.Spec{
 		Dir: a.cfg.State.RankDir(rank.Number), Program: exec.GetProgram(), Args: exec.GetArgs(), User: user, SharedDir: shared,
 		Env: a.uploads.WithVariable(env, order, u), WorkingDirectory: dir,
 		Log: log, LogBytes: a.cfg.LogBytes, Keep: a.cfg.Keep, StopSignal: stopSignal(exec), Grace: time.Duration(order.GetProcTimeoutNs()),
 	}
+	spec.Scratch = scratch
 	spec.Claim = a.claimOf(order)
 	spec.Env = rankenv.Delete(spec.Env, a.cfg.Surplus.Of(order)...)
 	spec.MPI = pmi.Offer(order)
