@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/userpath"
 )
 
 const (
@@ -93,7 +95,7 @@ func (h *Hold) Touch() {
 
 // touch spares a file with a second name, which may be that of another user.
 func touch(dir *os.File, name string) {
-	fd, err := OpenBelow(int(dir.Fd()), name, openNameOnly)
+	fd, err := userpath.OpenBelow(int(dir.Fd()), name, userpath.OnlyPath)
 	if err != nil {
 		return
 	}
@@ -160,10 +162,10 @@ func HoldDir(held *os.File, path string, user *syscall.Credential) (*os.File, er
 // lockDir opens a directory with OpenBelow, and takes a shared flock if the file system has locks.
 func lockDir(parent, name string) (*os.File, error) {
 	path := filepath.Join(parent, name)
-	fd, err := unix.Open(parent, openNameOnly|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	fd, err := unix.Open(parent, userpath.OnlyPath|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err == nil {
 		defer unix.Close(fd)
-		fd, err = OpenBelow(fd, name, unix.O_DIRECTORY)
+		fd, err = userpath.OpenBelow(fd, name, unix.O_DIRECTORY)
 	}
 	if err != nil {
 		return nil, &fs.PathError{Op: "open", Path: path, Err: err}

@@ -68,7 +68,7 @@ func OpenUsersDir(outer *os.File, name string, user *syscall.Credential) (*os.Fi
 	if err := unix.Mkdirat(int(outer.Fd()), name, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return nil, &fs.PathError{Op: "mkdir", Path: path, Err: err}
 	}
-	fd, err := OpenBelow(int(outer.Fd()), name, unix.O_DIRECTORY)
+	fd, err := userpath.OpenBelow(int(outer.Fd()), name, unix.O_DIRECTORY)
 	if err != nil {
 		return nil, &fs.PathError{Op: "open", Path: path, Err: err}
 	}

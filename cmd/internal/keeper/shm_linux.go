@@ -122,7 +122,7 @@ func (s *shmSearch) walk(dir *os.File, path string) {
 		for _, e := range entries {
 			below := filepath.Join(path, e.Name())
 			if e.IsDir() {
-				if fd, err := OpenBelow(int(dir.Fd()), e.Name(), unix.O_DIRECTORY); err == nil {
+				if fd, err := userpath.OpenBelow(int(dir.Fd()), e.Name(), unix.O_DIRECTORY); err == nil {
 					s.walk(os.NewFile(uintptr(fd), below), below)
 				}
 			} else if e.Type().IsRegular() && s.hasChanged(&self) {
@@ -142,7 +142,7 @@ func (s *shmSearch) walk(dir *os.File, path string) {
 }
 
 func (s *shmSearch) appendIfNew(files []shmFile, dir *os.File, path string) []shmFile {
-	fd, err := OpenBelow(int(dir.Fd()), filepath.Base(path), unix.O_NONBLOCK|unix.O_NOATIME)
+	fd, err := userpath.OpenBelow(int(dir.Fd()), filepath.Base(path), unix.O_NONBLOCK|unix.O_NOATIME)
 	if err != nil {
 		return files
 	}
@@ -186,12 +186,12 @@ func RemoveShm(list string) {
 }
 
 func removeUnused(top *os.File, path string, inode uint64, lastRun unix.Timespec) error {
-	dir, err := OpenBelow(int(top.Fd()), filepath.Dir(path), openNameOnly)
+	dir, err := userpath.OpenBelow(int(top.Fd()), filepath.Dir(path), userpath.OnlyPath)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(dir)
-	fd, err := OpenBelow(dir, filepath.Base(path), unix.O_NONBLOCK)
+	fd, err := userpath.OpenBelow(dir, filepath.Base(path), unix.O_NONBLOCK)
 	if err != nil {
 		return err
 	}

@@ -7,10 +7,10 @@
 // It may also lead into a dead mount, where a call never returns and may even outlast SIGKILL. That
 // divides the package in two:
 //
-//   - As and Follow may hang. Only keepers call them, which serve one run each, and hold no lock
+//   - FS and Follow may hang. Only keepers use them, which serve one run each, and hold no lock
 //     meanwhile. A Trace names the path for which they wait.
-//   - Peek, Put and Remove stay in a directory that the agent has made for a program. They follow
-//     no link, and since Linux 5.6 enter no mount, so the agent may call them.
+//   - OpenBelow, Peek, Put and Remove stay in one directory. They follow no link and enter no
+//     mount, so the agent may call them.
 //
 // cmd/testing/lint lists all other accesses to files in those packages.
 package userpath

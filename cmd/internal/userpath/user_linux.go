@@ -1,6 +1,7 @@
 package userpath
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"runtime"
@@ -105,22 +106,29 @@ func (u FS) seemsExecutable(path string) bool {
 // isMissingCall recognizes an old kernel, and a seccomp filter that is as old.
 func isMissingCall(err error) bool { return err == unix.ENOSYS || err == unix.EPERM }
 
-// onlyPath opens a file without any effect on it.
-const onlyPath = unix.O_PATH | unix.O_CLOEXEC
+// OnlyPath opens a file without any effect on it, and a link without following it.
+const OnlyPath = unix.O_PATH | unix.O_CLOEXEC
 
-// openInside opens an entry of a directory, or returns ErrElsewhere. With onlyPath it may also open
-// a link itself.
-func openInside(dir int, name string, flags int) (int, error) {
-	flags |= unix.O_NOFOLLOW
-	fd, err := retry(func() (int, error) {
-		fd, err := unix.Openat2(dir, name, &unix.OpenHow{Flags: uint64(flags), Resolve: unix.RESOLVE_NO_XDEV})
-		if isMissingCall(err) {
-			return unix.Openat(dir, name, flags, 0)
-		}
-		return fd, err
-	})
+// OpenBelow opens an entry of a directory that a user can change. For a link or a mount it returns
+// ErrElsewhere: a user can mount a file system that never answers on any file of their own.
+func OpenBelow(dir int, name string, flags int) (int, error) {
+	fd, err := retry(func() (int, error) { return openBelow(dir, name, flags|unix.O_NOFOLLOW|unix.O_CLOEXEC) })
 	if err == unix.EXDEV || err == unix.ELOOP {
 		err = ErrElsewhere
 	}
 	return fd, err
+}
+
+func openBelow(dir int, name string, flags int) (int, error) {
+	fd, err := unix.Openat2(dir, name, &unix.OpenHow{Flags: uint64(flags), Resolve: unix.RESOLVE_NO_XDEV | unix.RESOLVE_NO_SYMLINKS})
+	if !isMissingCall(err) { // since Linux 5.6
+		return fd, err
+	}
+	const cached = unix.AT_STATX_DONT_SYNC | unix.AT_SYMLINK_NOFOLLOW | unix.AT_EMPTY_PATH
+	var outer, inner unix.Statx_t
+	err = cmp.Or(unix.Statx(dir, "", cached, 0, &outer), unix.Statx(dir, name, cached, 0, &inner))
+	if err == nil && (outer.Dev_major != inner.Dev_major || outer.Dev_minor != inner.Dev_minor) {
+		return -1, unix.EXDEV
+	}
+	return unix.Openat(dir, name, flags, 0)
 }

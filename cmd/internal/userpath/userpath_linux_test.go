@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"golang.org/x/sys/unix"
 
 	"muster/cmd/testing/need"
 )
@@ -63,9 +62,6 @@ func TestMayExecute_AlsoOnOldKernels(t *testing.T) {
 
 // A user may mount something on a directory of their own.
 func TestPeek_EntersNoMount(t *testing.T) {
-	if _, err := unix.Openat2(-1, "none", &unix.OpenHow{}); isMissingCall(err) {
-		t.Skip("run it on Linux 5.6 or later")
-	}
 	path := need.DeadMount(t) + "/progress"
 	_, err := Peek(student, path, 99)
 	require.ErrorIs(t, err, ErrElsewhere)

@@ -17,8 +17,8 @@ import (
 // threads.
 var errForeignLink = errors.New("it is a link to a file of another user")
 
-// ErrElsewhere means that a link or a mount is in the way of Peek. Follow reads such a file.
-var ErrElsewhere = errors.New("it lies outside its directory")
+// ErrElsewhere means that a link or a mount is in the way. Follow reads such a file.
+var ErrElsewhere = errors.New("it is a link or a mount")
 
 // Stamp changes when a file is written or replaced, even by one with the same time.
 type Stamp struct {
@@ -45,13 +45,13 @@ func Peek(user *syscall.Credential, path string, most int64) (w Written, err err
 	defer unix.Close(dir)
 	read := func(flags int, most int64) {
 		var fd int
-		if fd, err = openInside(dir, filepath.Base(path), flags); err == nil {
+		if fd, err = OpenBelow(dir, filepath.Base(path), flags); err == nil {
 			file := newFile(fd, path)
 			defer file.Close()
 			w, err = readEnd(file, user, false, most)
 		}
 	}
-	if read(onlyPath, 0); err != nil || most == 0 {
+	if read(OnlyPath, 0); err != nil || most == 0 {
 		return w, err
 	}
 	refused := asUser(user, func() { read(readFlags, most) })
@@ -137,10 +137,10 @@ func Remove(path string) error {
 
 // openDir opens a program's directory. Its parent belongs to the agent.
 func openDir(path string) (int, error) {
-	parent, err := retry(func() (int, error) { return unix.Open(filepath.Dir(path), onlyPath|unix.O_DIRECTORY, 0) })
+	parent, err := retry(func() (int, error) { return unix.Open(filepath.Dir(path), OnlyPath|unix.O_DIRECTORY, 0) })
 	if err != nil {
 		return 0, err
 	}
 	defer unix.Close(parent)
-	return openInside(parent, filepath.Base(path), onlyPath|unix.O_DIRECTORY)
+	return OpenBelow(parent, filepath.Base(path), OnlyPath|unix.O_DIRECTORY)
 }

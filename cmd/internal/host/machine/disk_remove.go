@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"muster/cmd/internal/keeper"
+	"muster/cmd/internal/userpath"
 )
 
 // maxOpenDirs bounds the descriptors of one removal, however deep its tree is.
@@ -78,7 +78,7 @@ func (l level) removeFull(name string) error {
 	if os.Geteuid() != 0 { // modes do not hinder root
 		_ = unix.Fchmodat(int(l.dir.Fd()), name, 0o700, 0)
 	}
-	fd, err := keeper.OpenBelow(int(l.dir.Fd()), name, unix.O_DIRECTORY)
+	fd, err := userpath.OpenBelow(int(l.dir.Fd()), name, unix.O_DIRECTORY)
 	if err != nil {
 		return err
 	}

@@ -123,22 +123,13 @@ func (*localMachine) NewReader() Reader                  { return &keeper.Reader
 
 func (*localMachine) RemoveAll(path string) error { return RemoveTree(path) }
 
-func (*localMachine) Stat(path string, followLink bool) (FileStamp, error) {
-	stat, get := unix.Stat_t{}, unix.Lstat
-	if followLink {
-		get = unix.Stat
-	}
-	err := get(path, &stat)
+func (*localMachine) Stat(path string) (FileStamp, error) {
+	var stat unix.Stat_t
+	err := unix.Lstat(path, &stat)
 	return FileStamp{Inode: stat.Ino, Size: stat.Size, Changed: stat.Ctim.Nano(), Modified: stat.Mtim.Nano()}, err
 }
 
-func (*localMachine) Open(path string, user *syscall.Credential) (File, int64, error) {
-	file, err := os.Open(path)
-	if err != nil {
-		return nil, 0, err
-	}
-	return file, 0, nil
-}
+func (*localMachine) Open(path string) (File, error) { return os.Open(path) }
 
 func (*localMachine) Probe(dir string) error { return ProbeDir(dir) }
 

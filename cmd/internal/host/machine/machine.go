@@ -29,8 +29,8 @@ type Machine interface {
 	// WriteFile replaces a file in one step.
 	WriteFile(path string, data []byte, mode WriteMode) error
 	RemoveAll(path string) error
-	Stat(path string, followLink bool) (FileStamp, error)
-	Open(path string, user *syscall.Credential) (file File, size int64, err error)
+	Stat(path string) (FileStamp, error)
+	Open(path string) (File, error)
 	// Probe returns why a directory does not take the files of a new rank.
 	Probe(dir string) error
 

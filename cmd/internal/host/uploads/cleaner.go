@@ -159,7 +159,7 @@ func (s *Store) archivesIn(dir string) (all []cachedArchive) {
 	names, _ := s.machine.ReadDir(filepath.Join(dir, archivesDir)) // there may be none
 	for _, name := range names {
 		path := filepath.Join(dir, archivesDir, name)
-		if stamp, err := s.machine.Stat(path, false); err == nil && archiveName.MatchString(name) {
+		if stamp, err := s.machine.Stat(path); err == nil && archiveName.MatchString(name) {
 			all = append(all, cachedArchive{path, stamp.Size, time.Unix(0, stamp.Modified)})
 		}
 	}
@@ -244,7 +244,7 @@ func (s *Store) Probe() error {
 
 // modified returns when a path was last written; the zero time if it is missing.
 func (s *Store) modified(path string) time.Time {
-	stamp, err := s.machine.Stat(path, false)
+	stamp, err := s.machine.Stat(path)
 	if err != nil {
 		return time.Time{}
 	}

@@ -38,7 +38,7 @@ func (s *Store) openArchive(ctx context.Context, order *musterv1.SpawnOrder, cop
 		return nil, "", err
 	}
 	defer unlock()
-	if stamp, err := s.machine.Stat(path, false); err != nil || uint64(stamp.Size) != upload.GetBytes() {
+	if stamp, err := s.machine.Stat(path); err != nil || uint64(stamp.Size) != upload.GetBytes() {
 		need := upload.GetBytes()
 		if copies == own { // else the download could be in vain
 			need += upload.GetUnpackedBytes()
@@ -54,7 +54,7 @@ func (s *Store) openArchive(ctx context.Context, order *musterv1.SpawnOrder, cop
 			return nil, "", err
 		}
 	}
-	file, _, err = s.machine.Open(path, nil)
+	file, err = s.machine.Open(path)
 	return file, path, err
 }
 

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	hostmachine "muster/cmd/internal/host/machine"
@@ -199,7 +198,7 @@ func (m *agentMachine) RemoveAll(name string) error {
 	return nil
 }
 
-func (m *agentMachine) Stat(name string, _ bool) (hostmachine.FileStamp, error) {
+func (m *agentMachine) Stat(name string) (hostmachine.FileStamp, error) {
 	entry, err := m.files.get(name)
 	if err != nil {
 		return hostmachine.FileStamp{}, err
@@ -208,9 +207,9 @@ func (m *agentMachine) Stat(name string, _ bool) (hostmachine.FileStamp, error) 
 	return hostmachine.FileStamp{Inode: entry.inode, Size: int64(len(entry.data)), Changed: at, Modified: at}, nil
 }
 
-func (m *agentMachine) Open(name string, _ *syscall.Credential) (hostmachine.File, int64, error) {
+func (m *agentMachine) Open(name string) (hostmachine.File, error) {
 	data, err := m.ReadFile(name)
-	return openFile{bytes.NewReader(data)}, int64(len(data)), err
+	return openFile{bytes.NewReader(data)}, err
 }
 
 type openFile struct{ *bytes.Reader }

@@ -47,7 +47,7 @@ func (m *agentMachine) Peek(_ *syscall.Credential, name string, _ int64) (userpa
 	if k, ok := m.keeperOf.Load(path.Dir(name)); ok && k.(*rankKeeper).pathsHang() {
 		return userpath.Written{}, userpath.ErrElsewhere
 	}
-	stamp, _ := m.Stat(name, false)
+	stamp, _ := m.Stat(name)
 	data, err := m.ReadFile(name)
 	return userpath.Written{Stamp: stamp, End: data}, err
 }
