@@ -14,6 +14,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"muster/transport/input"
 )
 
 // Listing is what an archive of a directory will have.
@@ -39,7 +41,7 @@ type entry struct {
 // Scan lists a directory without the entries that .gitignore and .musterignore files name. It
 // refuses one whose files have more than limit bytes, and reads none of them.
 func Scan(ctx context.Context, dir string, limit uint64) (*Listing, error) {
-	dir, err := filepath.Abs(dir)
+	dir, err := input.Abs(dir)
 	if err == nil {
 		dir, err = filepath.EvalSymlinks(dir)
 	}

@@ -1,11 +1,13 @@
 package input
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"io/fs"
 	"os"
 	"os/user"
+	"path/filepath"
 	"strings"
 )
 
@@ -59,4 +61,42 @@ func hasContents(path string) bool {
 	defer dir.Close()
 	_, err = dir.Readdirnames(1)
 	return !errors.Is(err, io.EOF)
+}
+
+// Join returns the clean path that a path means in an absolute directory. A .. after a symbolic
+// link leads to the parent of its target, as it does for ls. Other links stay, since hosts may
+// resolve them differently. If only the result of filepath.Join exists, it is that, as it is for
+// cd.
+func Join(dir, path string) string {
+	if !filepath.IsAbs(path) {
+		path = dir + "/" + path
+	}
+	lexical, parts := filepath.Clean(path), strings.Split(path, "/")
+	joined := parts[0] + "/"
+	for _, part := range parts[1:] {
+		if part == ".." && !isSameFile(joined+"/..", filepath.Dir(joined)) {
+			target, _ := filepath.EvalSymlinks(joined) // the directory may exist only on the hosts
+			joined = cmp.Or(target, joined)
+		}
+		joined = filepath.Join(joined, part)
+	}
+	if joined != lexical && !exists(joined) && exists(lexical) {
+		return lexical
+	}
+	return joined
+}
+
+// Abs is Join for the working directory.
+func Abs(path string) (string, error) {
+	if filepath.IsAbs(path) {
+		return Join("/", path), nil
+	}
+	dir, err := os.Getwd()
+	return Join(dir, path), err
+}
+
+func isSameFile(a, b string) bool {
+	first, _ := os.Stat(a)
+	second, _ := os.Stat(b)
+	return os.SameFile(first, second)
 }

@@ -12,6 +12,7 @@ import (
 	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
 	"muster/fsm"
+	"muster/transport/input"
 	"muster/transport/smallfile"
 )
 
@@ -57,7 +58,8 @@ func readJobFile(path string, stdin io.Reader) (*jobFile, error) {
 		return file, err
 	}
 	file.stem = strings.TrimSuffix(filepath.Base(path), filepath.Ext(path))
-	if file.dir, err = filepath.Abs(filepath.Dir(path)); err != nil {
+	dir, _ := filepath.Split(path) // Dir would remove a .. together with the link before it
+	if file.dir, err = input.Abs(dir); err != nil {
 		return nil, fmt.Errorf("cannot find your working directory: %w; change to one that exists", err)
 	}
 	return file, nil

@@ -11,6 +11,7 @@ import (
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/parse"
 	musterv1 "muster/proto/muster/v1"
+	"muster/transport/input"
 )
 
 // RestartJob is the value of on-failure that only jobs have.
@@ -64,9 +65,9 @@ func (f *Submit) TakeJobRestarts(cmd *cobra.Command) (uint32, error) {
 // start by default. Paths from the command line stay as they are.
 func (f *Submit) ResolvePaths(dir string, isTyped func(flag string) bool) {
 	if f.Upload != "" && !isTyped("upload") && !filepath.IsAbs(f.Upload) {
-		f.Upload = filepath.Join(dir, f.Upload)
+		f.Upload = input.Join(dir, f.Upload)
 	}
 	if f.Upload == "" && !isTyped("cwd") && !filepath.IsAbs(f.world.program.cwd) {
-		f.world.program.cwd = filepath.Join(dir, f.world.program.cwd)
+		f.world.program.cwd = input.Join(dir, f.world.program.cwd)
 	}
 }
