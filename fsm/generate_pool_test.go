@@ -140,6 +140,9 @@ func (g *generator) poolWorld() *musterv1.UpsertWorldRequest {
 	if g.rng.IntN(2) == 0 {
 		u.Spec.ProcsPerHost = 0
 	}
+	if n := u.Spec.Shape.Dims[0]; n%2 == 0 && g.State.MachineVersion() > 2 {
+		u.Spec.Ulimits = &musterv1.Ulimits{Umask: &n}
+	}
 	if spec := u.Spec; g.rng.IntN(4) > 0 { // any host suits it, and it yields to others if it may
 		spec.On, spec.Same, spec.ReservedOnly, spec.Timeouts, spec.FinishWithinNs, spec.Upload = nil, "", false, nil, 0, nil
 		if spec.Priority = 1; spec.Preemptible {

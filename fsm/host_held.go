@@ -60,6 +60,9 @@ func (s *State) reportHeld(h *musterv1.HeldRank, byItsHost bool) *musterv1.Verdi
 	}
 	w := s.worlds[m.World]
 	slot, rec := s.lookup(m)
+	if h.Started && rec.assigned() != musterv1.Assignment_STATE_STARTED { // a hello may have the exit, too
+		s.noteUlimits(w, rec, h.Capped)
+	}
 	if h.Exit != nil {
 		s.rankEnded(w, slot, rec, h.Exit)
 		return nil

@@ -34,6 +34,9 @@ func (s *State) applySubmitJob(q *musterv1.SubmitJobRequest) *musterv1.Outcome {
 		}
 		j := s.job(spec.Job)
 		if j != nil && !j.hasEnded() {
+			for i, role := range spec.Roles[:min(len(spec.Roles), len(j.rec.Spec.Roles))] {
+				role.World = s.withUlimitsOf(j.rec.Spec.Roles[i].World, role.World)
+			}
 			return cmp.Or(checkSameJob(j, spec), s.submitted(j, false))
 		}
 		if j != nil && !q.ReplaceEnded {

@@ -83,7 +83,7 @@ func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
 		Pass: s.passOf(w, rec), ClusterId: s.core.ClusterId, Created: w.rec.Created, Upload: s.ArchiveOf(w.rec), Environment: s.environmentOf(w.rec.Spec),
 		UnixUser: w.rec.UnixUser, Unprivileged: w.rec.Unprivileged, RelaysPmi: s.follows(relaysPMI),
 		Attempt: w.rec.Attempt, MaxRestarts: w.rec.Spec.GetRestart().GetMaxRestarts(), Hang: w.rec.Spec.GetHang(),
-		OnlyDevices: onlyDevices, Resources: w.rec.Spec.Resources,
+		OnlyDevices: onlyDevices, Resources: w.rec.Spec.Resources, Ulimits: w.rec.Spec.Ulimits,
 	})
 }
 

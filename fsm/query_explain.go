@@ -39,6 +39,9 @@ func (s *State) Explain(rights Rights, q *musterv1.ExplainRequest) (r *musterv1.
 		note(r, "the mass-expiry brake is on: %d of %d agents are silent at once, so no member expires and no world is evicted "+
 			"until one lease has passed or `muster alarm release` is run", s.core.Brake.Silent, s.core.Brake.Agents)
 	}
+	if rec.UlimitsNote != "" {
+		note(r, "%s", rec.UlimitsNote)
+	}
 	if w == nil || !q.GetOneRank() {
 		s.explainRefused(r, rights, rec)
 	}

@@ -276,6 +276,7 @@ func (s *script) upsert(name string, o options) *musterv1.UpsertWorldRequest {
 	if o.has("environment") {
 		u.Spec.Environment = &musterv1.Environment{Id: hashOf(name)[:fsm.EnvironmentIDBytes], Sealed: []byte(name), Fingerprint: "aaaa"}
 	}
+	u.Spec.Ulimits = o.ulimits()
 	o.askForRoom(u.Spec)
 	u.Spec.FinishWithinNs = o.duration("finish")
 	if o.has("hang") {

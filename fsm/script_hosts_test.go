@@ -18,7 +18,8 @@ func (s *script) hostCommand(name string, args []string, o options) (*musterv1.C
 	switch name {
 	case "started", "exited":
 		order := s.order(args[0], strings.Join(args[1:], ""))
-		a := &musterv1.Answer{Body: &musterv1.Answer_Started{Started: &musterv1.Started{Proc: s.ref(args[0] + "@0"), Order: order}}}
+		started := &musterv1.Started{Proc: s.ref(args[0] + "@0"), Order: order, Capped: o.ulimits()}
+		a := &musterv1.Answer{Body: &musterv1.Answer_Started{Started: started}}
 		if name == "exited" {
 			a.Body = &musterv1.Answer_Exited{Exited: &musterv1.Exited{Proc: s.ref(args[0] + "@0"), Order: order, Exit: &musterv1.Exit{
 				Code: uint32(o.number("code", 0)), Signal: uint32(o.number("signal", 0)),
@@ -223,4 +224,12 @@ func (s *script) explain(name string) string {
 		fmt.Fprintf(&b, "note: %s\n", n)
 	}
 	return b.String()
+}
+
+// ulimits returns the limit of the option files; nil without it.
+func (o options) ulimits() *musterv1.Ulimits {
+	if !o.has("files") {
+		return nil
+	}
+	return &musterv1.Ulimits{OpenFiles: new(uint64(o.number("files", 0)))}
 }

@@ -18,6 +18,7 @@ const (
 	jobsAwaitOrders      = version3
 	lostHostNamesRefusal = version3
 	pauseNeedsSpec       = version3
+	ranksGetUlimits      = version3
 	retriesOutlastRights = version3
 	undoneStopsAreFree   = version3
 	upgradeSeedsSettings = version3

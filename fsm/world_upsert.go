@@ -159,7 +159,7 @@ func (s *State) checkUpsert(w *world, u *musterv1.UpsertWorldRequest) *musterv1.
 		if out := w.checkMembersFit(u.Spec); out != nil {
 			return out
 		}
-	} else if field := specDiffers(w.rec.Spec, asStored(u.Spec)); field != "" {
+	} else if field := specDiffers(w.rec.Spec, s.withUlimitsOf(w.rec.Spec, asStored(u.Spec))); field != "" {
 		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "spec."+field,
 			"world %s exists (generation %d) and differs in its %s: stop and replace it, or ask for the %s that it has",
 			name, w.rec.Generation, field, field)

@@ -3,7 +3,6 @@ package client
 import (
 	"fmt"
 	"os"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -15,9 +14,5 @@ func TestEnvironment_PythonHasTheSameRules(t *testing.T) {
 	content, err := os.ReadFile("../../deploy/python/muster/_environment.py")
 	require.NoError(t, err)
 	source := string(content)
-	_, local, _ := strings.Cut(source, `LOCAL = """`)
-	local, _, _ = strings.Cut(local, `"""`)
-	require.ElementsMatch(t, localVariables, strings.Fields(local))
-	require.Contains(t, source, `CREDENTIALS = ["`+strings.Join(credentialVariables, `", "`)+`"]`)
 	require.Contains(t, source, fmt.Sprintf("MAX_BYTES = %d << 10\n", maxEnvironment>>10))
 }

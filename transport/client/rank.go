@@ -27,6 +27,7 @@ type Rank struct {
 	// Guarded by host.mu.
 	refused  *musterv1.Exit // not nil if Accept or the check failed
 	started  bool
+	capped   *musterv1.Ulimits // see Started.Capped
 	exit     *musterv1.Exit
 	progress *Progress // the last one; nil = none
 	spawned  bool      // the handler was called to start it
@@ -48,7 +49,7 @@ func (r *Rank) waits() bool { return !r.spawned && r.exit == nil }
 func (r *Rank) Started() {
 	r.host.mu.Lock()
 	defer r.host.mu.Unlock()
-	r.started = true
+	r.started, r.capped = true, exceededLimits(r.Order.GetUlimits())
 	if _, noticed := r.host.notices[r.Number]; noticed {
 		r.host.notify(r)
 	}
@@ -169,7 +170,9 @@ func (h *hosting) held() (runs []*musterv1.HeldRank, orders []uint64, worlds []*
 			exit = proto.CloneOf(exit)
 			exit.LastLines = ""
 		}
-		runs = append(runs, &musterv1.HeldRank{Proc: r.proc(), Order: r.Number, Started: r.started, Exit: exit, MasterPort: r.masterPort()})
+		runs = append(runs, &musterv1.HeldRank{
+			Proc: r.proc(), Order: r.Number, Started: r.started, Exit: exit, MasterPort: r.masterPort(), Capped: r.capped,
+		})
 		orders = append(orders, r.Number)
 	}
 	return runs, orders, worlds

@@ -255,7 +255,7 @@ func (s *session) sendRanks() {
 	for _, r := range runs {
 		if r.GetStarted() && !s.runs[r.GetOrder()].GetStarted() {
 			s.sendAnswer(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Started{
-				Started: &musterv1.Started{Proc: r.GetProc(), Order: r.GetOrder()},
+				Started: &musterv1.Started{Proc: r.GetProc(), Order: r.GetOrder(), Capped: r.GetCapped()},
 			}}, nil)
 		}
 	}

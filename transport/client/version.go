@@ -40,6 +40,26 @@ func versionedStream(
 	return open(withVersion(ctx), desc, conn, method, options...)
 }
 
+// dropUlimits removes the Ulimits from a request unless some rules know them, and reports whether
+// it has changed the request. Users do not ask for them, so they must not cause a refusal.
+func dropUlimits(request proto.Message, rules uint32) (dropped bool) {
+	since, _ := version.Needed(&musterv1.WorldSpec{Ulimits: &musterv1.Ulimits{}})
+	drop := func(spec *musterv1.WorldSpec) {
+		if rules < since && spec.GetUlimits() != nil {
+			spec.Ulimits, dropped = nil, true
+		}
+	}
+	switch q := request.(type) {
+	case *musterv1.UpsertWorldRequest:
+		drop(q.GetSpec())
+	case *musterv1.SubmitJobRequest:
+		for _, role := range q.GetSpec().GetRoles() {
+			drop(role.GetWorld())
+		}
+	}
+	return dropped
+}
+
 // checkVersion returns a refusal unless a server follows the rules that a request needs. It queries
 // the server that will get the request, since an old one drops fields even when it forwards.
 func checkVersion(ctx context.Context, conn *grpc.ClientConn, request proto.Message) error {
@@ -51,6 +71,9 @@ func checkVersion(ctx context.Context, conn *grpc.ClientConn, request proto.Mess
 	if err != nil || found.GetMachineVersion() >= needed {
 		return err
 	}
+	if found.GetMachineVersion() > 0 && dropUlimits(request, found.MachineVersion) { // Status would wait for all nodes
+		return checkVersion(ctx, conn, request)
+	}
 	status, err := newCluster(conn).Status(ctx, &musterv1.StatusRequest{})
 	if err != nil {
 		return err
@@ -61,6 +84,9 @@ func checkVersion(ctx context.Context, conn *grpc.ClientConn, request proto.Mess
 			Reason: musterv1.Reason_REASON_NOT_LEADER, Leader: status.GetLeader(),
 			Message: fmt.Sprintf("the field %s requires rules of version %d, which this server does not have yet: try the leader", field, needed),
 		})
+	}
+	if dropUlimits(request, rules) {
+		return checkVersion(ctx, conn, request)
 	}
 	var old []string
 	for _, n := range status.GetNodes() {

@@ -30,6 +30,17 @@ func environment(e *musterv1.Environment) error {
 	return nil
 }
 
+// ulimits checks the umask of a submitter. Any limit is valid, since hosts cap it.
+func ulimits(spec *musterv1.WorldSpec) error {
+	switch u := spec.GetUlimits(); {
+	case u != nil && spec.Exec == nil:
+		return Invalid("spec.ulimits", "only a world with a program has a umask and limits")
+	case u.GetUmask() > 0o777:
+		return Invalid("spec.ulimits.umask", "%#o: at most 0777", u.GetUmask())
+	}
+	return nil
+}
+
 // numbered checks a request that leaves the end of the name to the cluster.
 func numbered(q *musterv1.UpsertWorldRequest) error {
 	switch n := utf8.RuneCountInString(q.GetSpec().GetWorld()); {

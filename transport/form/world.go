@@ -49,7 +49,7 @@ func upsert(q *musterv1.UpsertWorldRequest) error {
 	}
 	return cmp.Or(
 		write(q, q.GetMeta()), world("spec.world", spec.GetWorld()), shape(spec), labels("labels", q.GetLabels()),
-		timeouts(spec.GetTimeouts()), exec(spec), address("spec.address", spec.GetAddress()), upload(spec),
+		timeouts(spec.GetTimeouts()), exec(spec), address("spec.address", spec.GetAddress()), upload(spec), ulimits(spec),
 		labels("spec.on", spec.GetOn()), text("spec.same", spec.GetSame(), maxName),
 		receiver("spec.notify", spec.GetNotify()), wrap("spec.needs", fsm.ValidateFeatures(spec.GetNeeds())),
 	)

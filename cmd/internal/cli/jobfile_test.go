@@ -44,11 +44,11 @@ func jobOf(t *testing.T, text string, args ...string) *musterv1.JobSpec {
 // requireRole requires a role to have the world that submit makes of a command line.
 func requireRole(t *testing.T, role *musterv1.RoleSpec, commandLine string) {
 	t.Helper()
-	code, out, errs := muster(t, strings.Fields("submit --dry-run -o json --export NONE "+commandLine)...)
+	code, out, errs := muster(t, strings.Fields("submit --dry-run -o json "+commandLine)...)
 	require.Equal(t, base.ExitDone, code, errs)
 	want := &musterv1.UpsertWorldRequest{}
 	require.NoError(t, protojson.Unmarshal([]byte(out), want))
-	want.Spec.World, want.Numbered = "", false
+	want.Spec.World, want.Spec.Environment, want.Numbered = "", nil, false // the job has these
 	got := &musterv1.UpsertWorldRequest{Spec: role.GetWorld(), Labels: role.GetLabels()}
 	require.True(t, proto.Equal(want, got), "%v\n%v", want, got)
 }

@@ -26,8 +26,9 @@ const (
 	guestScore = "1000"
 )
 
-// Beside returns the Spec for a guest of the program: it has the user, the directory, the variables
-// and the control group of the program, and none of its files, ports and claims.
+// Beside returns the Spec for a guest of the program: it has the user, the directory, the
+// variables, the limits and the control group of the program, and none of its files, ports and
+// claims.
 func (p *Program) Beside() (Spec, error) {
 	spec, err := p.Spec()
 	if err == nil {
@@ -39,7 +40,7 @@ func (p *Program) Beside() (Spec, error) {
 	env := slices.DeleteFunc(slices.Clone(spec.Env), func(v string) bool {
 		return v == p.mark || strings.HasPrefix(v, errorFileVariable+"=")
 	})
-	return Spec{Env: env, WorkingDirectory: spec.WorkingDirectory, User: spec.User, Group: spec.Group, Guest: true}, nil
+	return Spec{Env: env, WorkingDirectory: spec.WorkingDirectory, User: spec.User, Ulimits: spec.Ulimits, Group: spec.Group, Guest: true}, nil
 }
 
 // Spec returns what the keeper runs. The caller must not change its lists.

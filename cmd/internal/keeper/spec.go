@@ -39,6 +39,8 @@ type Spec struct {
 	// User is that of the program; nil = the keeper's. The program can write to SharedDir.
 	User      *syscall.Credential
 	SharedDir string
+	// Ulimits are those of the program; nil = the agent's.
+	Ulimits *Ulimits `json:",omitempty"`
 	// TempDir is removed after the program if the agent has gone. The keeper holds a shared flock on
 	// its parent. Empty = none.
 	TempDir string

@@ -78,6 +78,7 @@ func (p *Program) Park(journal *os.File, mark string, group *Group, withheld []s
 	text, err := encodeSpec(Spec{
 		Program: rank.Program, Args: rank.Args, Env: append(env, mark), WorkingDirectory: rank.WorkingDirectory, User: rank.User,
 		Group: group, TimerSlack: rank.TimerSlack, Tag: tagOf(mark), Standby: &Standby{Hook: rank.Standby.Hook, Beside: &p.Standby().Stamp},
+		Ulimits: rank.Ulimits,
 	})
 	if err != nil {
 		return nil, err

@@ -72,6 +72,7 @@ func (k *process) start() (pid int, code uint32, err error) {
 			if s.StartBy != 0 && Uptime() >= s.StartBy { // last, since all steps before it may hang
 				return 0, errLate
 			}
+			defer s.Ulimits.lend()()
 			return syscall.ForkExec(path, args, attributes)
 		})
 	}

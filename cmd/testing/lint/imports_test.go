@@ -113,7 +113,7 @@ var rules = []rule{
 	hostPart("stacks", host+"rankenv", "system/output/bounds"),
 	hostPart("pmi", "transport/client"),
 	hostPart("statedir", "transport/client", "transport/smallfile"),
-	hostPart("rankenv", host+"hardware", "fsm/id", "transport/tlsconf"),
+	hostPart("rankenv", host+"hardware", "fsm/id", "transport/environ", "transport/tlsconf"),
 	hostPart("hardware"),
 	hostPart("machine", in+"atomicfile", "transport/archive", "transport/smallfile"),
 	{packages: []string{in + "host"}},
@@ -174,11 +174,11 @@ var rules = []rule{
 	},
 	{packages: []string{"transport/form"}, may: []string{"fsm", "fsm/id", "proto/**", "transport/rpcstatus", protobuf, "std"}},
 	// A client's binary contains no server code.
-	{packages: []string{"transport/client/**"}, may: []string{"proto/**", "fsm/id", "transport/rpcstatus", "transport/input", "transport/smallfile", "transport/tlsconf", "transport/version", grpc, protobuf, xsync, unix, "std"}},
-	{packages: []string{"transport/archive"}, may: []string{"proto/muster/v1", "transport/smallfile", "github.com/klauspost/compress/gzip", "github.com/git-pkgs/gitignore", "std"}},
+	{packages: []string{"transport/client/**"}, may: []string{"proto/**", "fsm/id", "transport/rpcstatus", "transport/environ", "transport/input", "transport/smallfile", "transport/tlsconf", "transport/version", grpc, protobuf, xsync, unix, "std"}},
+	{packages: []string{"transport/archive"}, may: []string{"proto/muster/v1", "transport/input", "transport/smallfile", "github.com/klauspost/compress/gzip", "github.com/git-pkgs/gitignore", "std"}},
 	{packages: []string{"transport/rpcstatus"}, may: []string{"proto/muster/v1", grpc, genproto, protobuf, "std"}},
 	{packages: []string{"transport/version"}, may: []string{protobuf}},
-	{packages: []string{"transport/input", "transport/smallfile"}, may: []string{"std"}},
+	{packages: []string{"transport/environ", "transport/input", "transport/smallfile"}, may: []string{"std"}},
 	{packages: []string{"transport/mux", "transport/tlsconf/**"}, may: []string{"transport/tlsconf", "transport/input", "transport/smallfile", "std"}},
 }
 

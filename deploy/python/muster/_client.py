@@ -141,6 +141,7 @@ class Client:
 
         name defaults to that of the program or its script, with a number. export selects the variables: "ALL", "NONE", or
         a list of NAME and NAME=value, also after "ALL". With wait, print the output of the ranks until the job has ended.
+        The program also gets your umask and soft limits, unless export is "NONE".
         The other keywords are those of create_world: see help(muster.WorldSettings).
 
         upload is a directory of which the program gets a frozen copy, without the files of .gitignore and .musterignore.

@@ -7,11 +7,12 @@ from typing import Any, cast
 
 from . import api
 from ._array import to_array
-from ._environment import exported
+from ._environment import export_items, exported
 from ._input import StrPath, text
 from ._settings import WorldSettings, to_words
 from ._shell import shell_command
 from ._submit import name_of, submit_request
+from ._ulimits import add_ulimits
 
 _ONLY_ROLE = "main"
 # The length of a name before its number. It leaves room for the names of the worlds.
@@ -58,7 +59,9 @@ def job_request(job: Mapping[str, Any], overrides: Mapping[str, Any]) -> tuple[a
     export = top.get("export")
     if isinstance(export, Mapping):
         export = [f"{name}={value}" for name, value in _pairs("export", export).items()]
-    if (environment := exported(export, overriding)) is not None:
+    items = export_items(export)
+    add_ulimits((role.world for role in spec.roles), items)
+    if (environment := exported(items, overriding)) is not None:
         spec.environment.CopyFrom(environment)
     return api.SubmitJobRequest(spec=spec, numbered="name" not in top, replace_ended=top.get("replace")), uploads
 

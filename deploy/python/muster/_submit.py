@@ -11,12 +11,13 @@ from collections.abc import Iterable, Sequence
 
 from . import api
 from ._caller import Caller
-from ._environment import exported
+from ._environment import export_items, exported
 from ._errors import ConfigError, Refused
 from ._input import StrPath, text
 from ._job import Job, report
 from ._job_set import JobSet
 from ._settings import WorldSettings, to_words, upsert_request
+from ._ulimits import add_ulimits
 
 _SUBMIT_DIR = "MUSTER_SUBMIT_DIR"
 # The length of a name to which the cluster can append a number.
@@ -42,13 +43,15 @@ def submit_request(
     here, cwd = text("the working directory", _working_directory()), text("cwd", settings.get("cwd") or "")
     if upload is None and not os.path.isabs(cwd):
         settings = settings.copy()
-        settings["cwd"] = os.path.normpath(os.path.join(here, cwd))
+        settings["cwd"] = _join(here, cwd)
     request = upsert_request(name_of(words) if name is None else text("name", name), words, settings)
     request.numbered = name is None
     program = request.spec.exec
     if all(variable.key != _SUBMIT_DIR for variable in program.variables):
         program.variables.append(api.Label(key=_SUBMIT_DIR, value=here))
-    if (environment := exported(export, program)) is not None:
+    items = export_items(export)
+    add_ulimits([request.spec], items)
+    if (environment := exported(items, program)) is not None:
         request.spec.environment.CopyFrom(environment)
     return request
 
@@ -62,6 +65,17 @@ def _working_directory() -> str:
         return os.getcwd()
     except OSError as error:
         raise ConfigError(f"cannot find your working directory: {error.strerror}; change to one that exists") from None
+
+
+def _join(directory: str, path: str) -> str:
+    """Let a .. after a link lead to the parent of its target, as ls does, unless only the directory of cd exists."""
+    lexical, joined = os.path.normpath(os.path.join(directory, path)), directory
+    for part in path.split("/"):
+        with contextlib.suppress(OSError):  # the directory may exist only on the hosts
+            if part == ".." and not os.path.samefile(joined + "/..", os.path.dirname(joined)):
+                joined = os.path.realpath(joined)
+        joined = os.path.normpath(os.path.join(joined, part))
+    return lexical if joined != lexical and not os.path.exists(joined) and os.path.exists(lexical) else joined
 
 
 def name_of(command: Sequence[str]) -> str:

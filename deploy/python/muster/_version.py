@@ -10,6 +10,7 @@ from typing import Any
 
 from . import api
 from ._errors import Refused
+from ._ulimits import drop_ulimits
 
 # Sent with every call: the newest version of the rules whose requests this package can make.
 METADATA = ("muster-version", "3")
@@ -34,12 +35,16 @@ def check(request: Any, call: Callable[[Any], Any]) -> None:
     Raise Refused if the cluster does not, and ConnectionError if another server may.
     """
     needed, field = max(_versions(request, ""), default=(0, ""))
-    if needed <= 1 or call(api.FindLeaderRequest()).machine_version >= needed:
+    if needed <= 1 or (rules := call(api.FindLeaderRequest()).machine_version) >= needed:
         return
+    if rules > 0 and drop_ulimits(request, rules):  # the status would wait for all nodes
+        return check(request, call)
     status = call(api.StatusRequest())
     rules, requires = status.state.machine_version, f"the field {field} requires rules of version {needed}"
     if not status.HasField("leader") or rules == 0 or rules >= needed:
         raise ConnectionError(f"{requires}, which this server does not have yet")
+    if drop_ulimits(request, rules):
+        return check(request, call)
     remedy = "begin them with 'muster cluster transfer-leader'"
     if len(status.nodes) == 1:
         remedy = "begin them by restarting the server"

@@ -226,7 +226,16 @@ class WorldSpec(Message):
     elastic: Elastic
     upload: Upload
     environment: Environment
-    def __init__(_self, *, world: b.str | None = ..., shape: Shape | None = ..., procs_per_host: b.int | None = ..., exec: Exec | None = ..., on_failure: b.int | None = ..., timeouts: Timeouts | None = ..., address: b.str | None = ..., priority: b.int | None = ..., on: t.Iterable[Label] | None = ..., same: b.str | None = ..., reserved_only: b.bool | None = ..., restart: RestartPolicy | None = ..., hang: HangPolicy | None = ..., replace_after_ns: b.int | None = ..., finish_within_ns: b.int | None = ..., notify: b.str | None = ..., needs: t.Iterable[b.str] | None = ..., resources: Resources | None = ..., time_limit_ns: b.int | None = ..., warn: TimeWarning | None = ..., preemptible: b.bool | None = ..., distinct_hosts: b.bool | None = ..., elastic: Elastic | None = ..., upload: Upload | None = ..., environment: Environment | None = ...) -> None: ...
+    ulimits: Ulimits
+    def __init__(_self, *, world: b.str | None = ..., shape: Shape | None = ..., procs_per_host: b.int | None = ..., exec: Exec | None = ..., on_failure: b.int | None = ..., timeouts: Timeouts | None = ..., address: b.str | None = ..., priority: b.int | None = ..., on: t.Iterable[Label] | None = ..., same: b.str | None = ..., reserved_only: b.bool | None = ..., restart: RestartPolicy | None = ..., hang: HangPolicy | None = ..., replace_after_ns: b.int | None = ..., finish_within_ns: b.int | None = ..., notify: b.str | None = ..., needs: t.Iterable[b.str] | None = ..., resources: Resources | None = ..., time_limit_ns: b.int | None = ..., warn: TimeWarning | None = ..., preemptible: b.bool | None = ..., distinct_hosts: b.bool | None = ..., elastic: Elastic | None = ..., upload: Upload | None = ..., environment: Environment | None = ..., ulimits: Ulimits | None = ...) -> None: ...
+
+class Ulimits(Message):
+    umask: b.int
+    stack_bytes: b.int
+    open_files: b.int
+    core_bytes: b.int
+    locked_bytes: b.int
+    def __init__(_self, *, umask: b.int | None = ..., stack_bytes: b.int | None = ..., open_files: b.int | None = ..., core_bytes: b.int | None = ..., locked_bytes: b.int | None = ...) -> None: ...
 
 class Elastic(Message):
     min_procs: b.int
@@ -1936,7 +1945,8 @@ class SpawnOrder(Message):
     upload: Archive
     environment: Environment
     replica: Replica
-    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., relays_pmi: b.bool | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ...) -> None: ...
+    ulimits: Ulimits
+    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., relays_pmi: b.bool | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ..., ulimits: Ulimits | None = ...) -> None: ...
 
 class StopRankOrder(Message):
     proc: ProcRef
@@ -1949,7 +1959,8 @@ class StopRankOrder(Message):
 class Started(Message):
     proc: ProcRef
     order: b.int
-    def __init__(_self, *, proc: ProcRef | None = ..., order: b.int | None = ...) -> None: ...
+    capped: Ulimits
+    def __init__(_self, *, proc: ProcRef | None = ..., order: b.int | None = ..., capped: Ulimits | None = ...) -> None: ...
 
 class Exited(Message):
     proc: ProcRef
@@ -2011,7 +2022,8 @@ class HeldRank(Message):
     started: b.bool
     exit: Exit
     master_port: b.int
-    def __init__(_self, *, proc: ProcRef | None = ..., order: b.int | None = ..., started: b.bool | None = ..., exit: Exit | None = ..., master_port: b.int | None = ...) -> None: ...
+    capped: Ulimits
+    def __init__(_self, *, proc: ProcRef | None = ..., order: b.int | None = ..., started: b.bool | None = ..., exit: Exit | None = ..., master_port: b.int | None = ..., capped: Ulimits | None = ...) -> None: ...
 
 class Answers(Message):
     answers: t.MutableSequence[Answer]

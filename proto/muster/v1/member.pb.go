@@ -925,7 +925,9 @@ type SpawnOrder struct {
 	// As WorldSpec.environment, with only the variables.
 	Environment *Environment `protobuf:"bytes,285,opt,name=environment,proto3" json:"environment,omitempty"`
 	// As WorldView.replica.
-	Replica       *Replica `protobuf:"bytes,290,opt,name=replica,proto3" json:"replica,omitempty"`
+	Replica *Replica `protobuf:"bytes,290,opt,name=replica,proto3" json:"replica,omitempty"`
+	// As WorldSpec.ulimits.
+	Ulimits       *Ulimits `protobuf:"bytes,310,opt,name=ulimits,proto3" json:"ulimits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1149,6 +1151,13 @@ func (x *SpawnOrder) GetReplica() *Replica {
 	return nil
 }
 
+func (x *SpawnOrder) GetUlimits() *Ulimits {
+	if x != nil {
+		return x.Ulimits
+	}
+	return nil
+}
+
 // StopRankOrder tells a host to end the program of a rank. The host responds with Exited.
 type StopRankOrder struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1237,7 +1246,9 @@ type Started struct {
 	// The rank. Its incarnation is ignored.
 	Proc *ProcRef `protobuf:"bytes,1,opt,name=proc,proto3" json:"proc,omitempty"`
 	// The spawn order.
-	Order         uint64 `protobuf:"varint,2,opt,name=order,proto3" json:"order,omitempty"`
+	Order uint64 `protobuf:"varint,2,opt,name=order,proto3" json:"order,omitempty"`
+	// The hard limits of the host that SpawnOrder.ulimits exceeds; absent if there are none.
+	Capped        *Ulimits `protobuf:"bytes,310,opt,name=capped,proto3" json:"capped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1284,6 +1295,13 @@ func (x *Started) GetOrder() uint64 {
 		return x.Order
 	}
 	return 0
+}
+
+func (x *Started) GetCapped() *Ulimits {
+	if x != nil {
+		return x.Capped
+	}
+	return nil
 }
 
 // Exited reports that the program of a rank has ended or could not be started.
@@ -1797,7 +1815,9 @@ type HeldRank struct {
 	// How the program ended. The host keeps this until it is acknowledged.
 	Exit *Exit `protobuf:"bytes,4,opt,name=exit,proto3" json:"exit,omitempty"`
 	// Host of rank 0 only: the port that it chose for the world; 0 if none.
-	MasterPort    uint32 `protobuf:"varint,5,opt,name=master_port,json=masterPort,proto3" json:"master_port,omitempty"`
+	MasterPort uint32 `protobuf:"varint,5,opt,name=master_port,json=masterPort,proto3" json:"master_port,omitempty"`
+	// As Started.capped.
+	Capped        *Ulimits `protobuf:"bytes,310,opt,name=capped,proto3" json:"capped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1865,6 +1885,13 @@ func (x *HeldRank) GetMasterPort() uint32 {
 		return x.MasterPort
 	}
 	return 0
+}
+
+func (x *HeldRank) GetCapped() *Ulimits {
+	if x != nil {
+		return x.Capped
+	}
+	return nil
 }
 
 // Answers holds responses of one session to its orders. They are applied in this order.
@@ -3929,7 +3956,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04stop\x18\x03 \x01(\v2\x14.muster.v1.StopOrderH\x00R\x04stop\x12-\n" +
 	"\x05spawn\x18\x04 \x01(\v2\x15.muster.v1.SpawnOrderH\x00R\x05spawn\x127\n" +
 	"\tstop_rank\x18\x05 \x01(\v2\x18.muster.v1.StopRankOrderH\x00R\bstopRankB\x06\n" +
-	"\x04what\"\xc6\a\n" +
+	"\x04what\"\xf5\a\n" +
 	"\n" +
 	"SpawnOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1e\n" +
@@ -3966,17 +3993,19 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\funprivileged\x18\x85\x02 \x01(\bR\funprivileged\x12+\n" +
 	"\x06upload\x18\x89\x02 \x01(\v2\x12.muster.v1.ArchiveR\x06upload\x129\n" +
 	"\venvironment\x18\x9d\x02 \x01(\v2\x16.muster.v1.EnvironmentR\venvironment\x12-\n" +
-	"\areplica\x18\xa2\x02 \x01(\v2\x12.muster.v1.ReplicaR\areplica\"\xb4\x01\n" +
+	"\areplica\x18\xa2\x02 \x01(\v2\x12.muster.v1.ReplicaR\areplica\x12-\n" +
+	"\aulimits\x18\xb6\x02 \x01(\v2\x12.muster.v1.UlimitsR\aulimits\"\xb4\x01\n" +
 	"\rStopRankOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1d\n" +
 	"\n" +
 	"spawned_by\x18\x02 \x01(\x04R\tspawnedBy\x12\x1c\n" +
 	"\toperation\x18\x03 \x01(\x04R\toperation\x12&\n" +
 	"\x0fproc_timeout_ns\x18\x04 \x01(\x03R\rprocTimeoutNs\x12\x16\n" +
-	"\x06reason\x18\x05 \x01(\tR\x06reason\"G\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\"t\n" +
 	"\aStarted\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
-	"\x05order\x18\x02 \x01(\x04R\x05order\"k\n" +
+	"\x05order\x18\x02 \x01(\x04R\x05order\x12+\n" +
+	"\x06capped\x18\xb6\x02 \x01(\v2\x12.muster.v1.UlimitsR\x06capped\"k\n" +
 	"\x06Exited\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\x04R\x05order\x12#\n" +
@@ -4023,14 +4052,15 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\tSignalled\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12&\n" +
 	"\x04host\x18\x02 \x01(\v2\x12.muster.v1.ProcRefR\x04host\x12\x16\n" +
-	"\x06orders\x18\x03 \x03(\x04R\x06orders\"\xa8\x01\n" +
+	"\x06orders\x18\x03 \x03(\x04R\x06orders\"\xd5\x01\n" +
 	"\bHeldRank\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\x04R\x05order\x12\x18\n" +
 	"\astarted\x18\x03 \x01(\bR\astarted\x12#\n" +
 	"\x04exit\x18\x04 \x01(\v2\x0f.muster.v1.ExitR\x04exit\x12\x1f\n" +
 	"\vmaster_port\x18\x05 \x01(\rR\n" +
-	"masterPort\"6\n" +
+	"masterPort\x12+\n" +
+	"\x06capped\x18\xb6\x02 \x01(\v2\x12.muster.v1.UlimitsR\x06capped\"6\n" +
 	"\aAnswers\x12+\n" +
 	"\aanswers\x18\x01 \x03(\v2\x11.muster.v1.AnswerR\aanswers\"\xb8\x02\n" +
 	"\x06Answer\x12.\n" +
@@ -4232,22 +4262,23 @@ var file_muster_v1_member_proto_goTypes = []any{
 	(*Archive)(nil),         // 51: muster.v1.Archive
 	(*Environment)(nil),     // 52: muster.v1.Environment
 	(*Replica)(nil),         // 53: muster.v1.Replica
-	(*Exit)(nil),            // 54: muster.v1.Exit
-	(*ReservedWorld)(nil),   // 55: muster.v1.ReservedWorld
-	(*Post)(nil),            // 56: muster.v1.Post
-	(*Receipt)(nil),         // 57: muster.v1.Receipt
-	(*Interest)(nil),        // 58: muster.v1.Interest
-	(*HostOutput)(nil),      // 59: muster.v1.HostOutput
-	(*ExecReport)(nil),      // 60: muster.v1.ExecReport
-	(*PMIReport)(nil),       // 61: muster.v1.PMIReport
-	(*LeaderHint)(nil),      // 62: muster.v1.LeaderHint
-	(*Refusal)(nil),         // 63: muster.v1.Refusal
-	(*AddressUpdate)(nil),   // 64: muster.v1.AddressUpdate
-	(*OutputQuery)(nil),     // 65: muster.v1.OutputQuery
-	(*TailsReceipt)(nil),    // 66: muster.v1.TailsReceipt
-	(*ExecOrder)(nil),       // 67: muster.v1.ExecOrder
-	(*PMIReply)(nil),        // 68: muster.v1.PMIReply
-	(*Standby)(nil),         // 69: muster.v1.Standby
+	(*Ulimits)(nil),         // 54: muster.v1.Ulimits
+	(*Exit)(nil),            // 55: muster.v1.Exit
+	(*ReservedWorld)(nil),   // 56: muster.v1.ReservedWorld
+	(*Post)(nil),            // 57: muster.v1.Post
+	(*Receipt)(nil),         // 58: muster.v1.Receipt
+	(*Interest)(nil),        // 59: muster.v1.Interest
+	(*HostOutput)(nil),      // 60: muster.v1.HostOutput
+	(*ExecReport)(nil),      // 61: muster.v1.ExecReport
+	(*PMIReport)(nil),       // 62: muster.v1.PMIReport
+	(*LeaderHint)(nil),      // 63: muster.v1.LeaderHint
+	(*Refusal)(nil),         // 64: muster.v1.Refusal
+	(*AddressUpdate)(nil),   // 65: muster.v1.AddressUpdate
+	(*OutputQuery)(nil),     // 66: muster.v1.OutputQuery
+	(*TailsReceipt)(nil),    // 67: muster.v1.TailsReceipt
+	(*ExecOrder)(nil),       // 68: muster.v1.ExecOrder
+	(*PMIReply)(nil),        // 69: muster.v1.PMIReply
+	(*Standby)(nil),         // 70: muster.v1.Standby
 }
 var file_muster_v1_member_proto_depIdxs = []int32{
 	39, // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
@@ -4275,77 +4306,80 @@ var file_muster_v1_member_proto_depIdxs = []int32{
 	51, // 22: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
 	52, // 23: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
 	53, // 24: muster.v1.SpawnOrder.replica:type_name -> muster.v1.Replica
-	43, // 25: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
-	43, // 26: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
-	43, // 27: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
-	54, // 28: muster.v1.Exited.exit:type_name -> muster.v1.Exit
-	43, // 29: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
-	14, // 30: muster.v1.ProgressReport.ranks:type_name -> muster.v1.RankProgress
-	43, // 31: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
-	15, // 32: muster.v1.RankProgress.stall:type_name -> muster.v1.Stall
-	43, // 33: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
-	43, // 34: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
-	36, // 35: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
-	43, // 36: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
-	43, // 37: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
-	54, // 38: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
-	21, // 39: muster.v1.Answers.answers:type_name -> muster.v1.Answer
-	27, // 40: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
-	23, // 41: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
-	11, // 42: muster.v1.Answer.started:type_name -> muster.v1.Started
-	12, // 43: muster.v1.Answer.exited:type_name -> muster.v1.Exited
-	13, // 44: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
-	43, // 45: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
-	43, // 46: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
-	25, // 47: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
-	19, // 48: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
-	43, // 49: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
-	55, // 50: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
-	47, // 51: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
-	43, // 52: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
-	28, // 53: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
-	24, // 54: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
-	30, // 55: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
-	27, // 56: muster.v1.SessionRequest.confirm:type_name -> muster.v1.Confirm
-	23, // 57: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
-	11, // 58: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
-	12, // 59: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
-	56, // 60: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
-	57, // 61: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
-	58, // 62: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
-	13, // 63: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
-	18, // 64: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
-	59, // 65: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
-	60, // 66: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
-	61, // 67: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
-	5,  // 68: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
-	6,  // 69: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
-	31, // 70: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
-	37, // 71: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
-	35, // 72: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
-	34, // 73: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
-	8,  // 74: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
-	62, // 75: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
-	63, // 76: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
-	56, // 77: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
-	57, // 78: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
-	64, // 79: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
-	26, // 80: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
-	16, // 81: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
-	33, // 82: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
-	65, // 83: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
-	66, // 84: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
-	17, // 85: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
-	67, // 86: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
-	68, // 87: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
-	7,  // 88: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
-	69, // 89: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
-	38, // 90: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
-	91, // [91:91] is the sub-list for method output_type
-	91, // [91:91] is the sub-list for method input_type
-	91, // [91:91] is the sub-list for extension type_name
-	91, // [91:91] is the sub-list for extension extendee
-	0,  // [0:91] is the sub-list for field type_name
+	54, // 25: muster.v1.SpawnOrder.ulimits:type_name -> muster.v1.Ulimits
+	43, // 26: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
+	43, // 27: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
+	54, // 28: muster.v1.Started.capped:type_name -> muster.v1.Ulimits
+	43, // 29: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
+	55, // 30: muster.v1.Exited.exit:type_name -> muster.v1.Exit
+	43, // 31: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
+	14, // 32: muster.v1.ProgressReport.ranks:type_name -> muster.v1.RankProgress
+	43, // 33: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
+	15, // 34: muster.v1.RankProgress.stall:type_name -> muster.v1.Stall
+	43, // 35: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
+	43, // 36: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
+	36, // 37: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
+	43, // 38: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
+	43, // 39: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
+	55, // 40: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
+	54, // 41: muster.v1.HeldRank.capped:type_name -> muster.v1.Ulimits
+	21, // 42: muster.v1.Answers.answers:type_name -> muster.v1.Answer
+	27, // 43: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
+	23, // 44: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
+	11, // 45: muster.v1.Answer.started:type_name -> muster.v1.Started
+	12, // 46: muster.v1.Answer.exited:type_name -> muster.v1.Exited
+	13, // 47: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
+	43, // 48: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
+	43, // 49: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
+	25, // 50: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
+	19, // 51: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
+	43, // 52: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
+	56, // 53: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
+	47, // 54: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
+	43, // 55: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
+	28, // 56: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
+	24, // 57: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
+	30, // 58: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
+	27, // 59: muster.v1.SessionRequest.confirm:type_name -> muster.v1.Confirm
+	23, // 60: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
+	11, // 61: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
+	12, // 62: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
+	57, // 63: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
+	58, // 64: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
+	59, // 65: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
+	13, // 66: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
+	18, // 67: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
+	60, // 68: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
+	61, // 69: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
+	62, // 70: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
+	5,  // 71: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
+	6,  // 72: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
+	31, // 73: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
+	37, // 74: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
+	35, // 75: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
+	34, // 76: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
+	8,  // 77: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
+	63, // 78: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
+	64, // 79: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
+	57, // 80: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
+	58, // 81: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
+	65, // 82: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
+	26, // 83: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
+	16, // 84: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
+	33, // 85: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
+	66, // 86: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
+	67, // 87: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
+	17, // 88: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
+	68, // 89: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
+	69, // 90: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
+	7,  // 91: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
+	70, // 92: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
+	38, // 93: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
+	94, // [94:94] is the sub-list for method output_type
+	94, // [94:94] is the sub-list for method input_type
+	94, // [94:94] is the sub-list for extension type_name
+	94, // [94:94] is the sub-list for extension extendee
+	0,  // [0:94] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_member_proto_init() }

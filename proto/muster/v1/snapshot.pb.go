@@ -1558,7 +1558,9 @@ type WorldRecord struct {
 	Dismissed bool `protobuf:"varint,292,opt,name=dismissed,proto3" json:"dismissed,omitempty"`
 	// Not 0: the world has not had hosts yet, and gets them together with all other living worlds
 	// that have this number, or not at all.
-	Gang          uint64 `protobuf:"varint,216,opt,name=gang,proto3" json:"gang,omitempty"`
+	Gang uint64 `protobuf:"varint,216,opt,name=gang,proto3" json:"gang,omitempty"`
+	// Which host has capped or ignored WorldSpec.ulimits, for display; at most 1 KiB.
+	UlimitsNote   string `protobuf:"bytes,310,opt,name=ulimits_note,json=ulimitsNote,proto3" json:"ulimits_note,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2046,6 +2048,13 @@ func (x *WorldRecord) GetGang() uint64 {
 		return x.Gang
 	}
 	return 0
+}
+
+func (x *WorldRecord) GetUlimitsNote() string {
+	if x != nil {
+		return x.UlimitsNote
+	}
+	return ""
 }
 
 // Preemption says that a world must make room for another one.
@@ -3502,7 +3511,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xab\x12\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xcf\x12\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -3583,7 +3592,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\areplica\x18\xa2\x02 \x01(\v2\x12.muster.v1.ReplicaR\areplica\x12\"\n" +
 	"\fawaits_roles\x18\xa3\x02 \x01(\bR\vawaitsRoles\x12\x1d\n" +
 	"\tdismissed\x18\xa4\x02 \x01(\bR\tdismissed\x12\x13\n" +
-	"\x04gang\x18\xd8\x01 \x01(\x04R\x04gang\"o\n" +
+	"\x04gang\x18\xd8\x01 \x01(\x04R\x04gang\x12\"\n" +
+	"\fulimits_note\x18\xb6\x02 \x01(\tR\vulimitsNote\"o\n" +
 	"\n" +
 	"Preemption\x12%\n" +
 	"\x0efor_generation\x18\x01 \x01(\x04R\rforGeneration\x12\x19\n" +

@@ -844,7 +844,7 @@ func (x Event_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Kind.Descriptor instead.
 func (Event_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{22, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{23, 0}
 }
 
 // Label is a key with its value. A list of labels is sorted by key and has each key once. It has at
@@ -2165,7 +2165,11 @@ type WorldSpec struct {
 	Upload *Upload `protobuf:"bytes,265,opt,name=upload,proto3" json:"upload,omitempty"`
 	// The variables of the submitter, which Exec.variables and Exec.secrets override. The world needs
 	// hosts with the feature "environment".
-	Environment   *Environment `protobuf:"bytes,285,opt,name=environment,proto3" json:"environment,omitempty"`
+	Environment *Environment `protobuf:"bytes,285,opt,name=environment,proto3" json:"environment,omitempty"`
+	// The umask and the limits of the submitter. SDKs leave them out under older rules. A repeated
+	// request may have others, and changes nothing. A host ignores them if it is reserved for worlds,
+	// or lacks the feature "ulimits".
+	Ulimits       *Ulimits `protobuf:"bytes,310,opt,name=ulimits,proto3" json:"ulimits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2375,6 +2379,97 @@ func (x *WorldSpec) GetEnvironment() *Environment {
 	return nil
 }
 
+func (x *WorldSpec) GetUlimits() *Ulimits {
+	if x != nil {
+		return x.Ulimits
+	}
+	return nil
+}
+
+// Ulimits has a umask and limits of a process. An absent field means the agent's value, and the
+// greatest number means unlimited. A host caps each soft limit at its hard one, and only lowers
+// that of core files below its own.
+type Ulimits struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The permissions that new files lack, at most 0777.
+	Umask *uint32 `protobuf:"varint,1,opt,name=umask,proto3,oneof" json:"umask,omitempty"`
+	// Size of the stack, in bytes.
+	StackBytes *uint64 `protobuf:"varint,2,opt,name=stack_bytes,json=stackBytes,proto3,oneof" json:"stack_bytes,omitempty"`
+	// Number of open files.
+	OpenFiles *uint64 `protobuf:"varint,3,opt,name=open_files,json=openFiles,proto3,oneof" json:"open_files,omitempty"`
+	// Size of a core file, in bytes.
+	CoreBytes *uint64 `protobuf:"varint,4,opt,name=core_bytes,json=coreBytes,proto3,oneof" json:"core_bytes,omitempty"`
+	// Locked memory, in bytes.
+	LockedBytes   *uint64 `protobuf:"varint,5,opt,name=locked_bytes,json=lockedBytes,proto3,oneof" json:"locked_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Ulimits) Reset() {
+	*x = Ulimits{}
+	mi := &file_muster_v1_world_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Ulimits) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Ulimits) ProtoMessage() {}
+
+func (x *Ulimits) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_world_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Ulimits.ProtoReflect.Descriptor instead.
+func (*Ulimits) Descriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *Ulimits) GetUmask() uint32 {
+	if x != nil && x.Umask != nil {
+		return *x.Umask
+	}
+	return 0
+}
+
+func (x *Ulimits) GetStackBytes() uint64 {
+	if x != nil && x.StackBytes != nil {
+		return *x.StackBytes
+	}
+	return 0
+}
+
+func (x *Ulimits) GetOpenFiles() uint64 {
+	if x != nil && x.OpenFiles != nil {
+		return *x.OpenFiles
+	}
+	return 0
+}
+
+func (x *Ulimits) GetCoreBytes() uint64 {
+	if x != nil && x.CoreBytes != nil {
+		return *x.CoreBytes
+	}
+	return 0
+}
+
+func (x *Ulimits) GetLockedBytes() uint64 {
+	if x != nil && x.LockedBytes != nil {
+		return *x.LockedBytes
+	}
+	return 0
+}
+
 // Elastic is the range of a world's size. Both ends are multiples of WorldSpec.procs_per_host. The
 // shape of a request is one dimension within the range, and has no effect.
 type Elastic struct {
@@ -2391,7 +2486,7 @@ type Elastic struct {
 
 func (x *Elastic) Reset() {
 	*x = Elastic{}
-	mi := &file_muster_v1_world_proto_msgTypes[15]
+	mi := &file_muster_v1_world_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2403,7 +2498,7 @@ func (x *Elastic) String() string {
 func (*Elastic) ProtoMessage() {}
 
 func (x *Elastic) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[15]
+	mi := &file_muster_v1_world_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2416,7 +2511,7 @@ func (x *Elastic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Elastic.ProtoReflect.Descriptor instead.
 func (*Elastic) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Elastic) GetMinProcs() uint32 {
@@ -2451,7 +2546,7 @@ type Upload struct {
 
 func (x *Upload) Reset() {
 	*x = Upload{}
-	mi := &file_muster_v1_world_proto_msgTypes[16]
+	mi := &file_muster_v1_world_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2463,7 +2558,7 @@ func (x *Upload) String() string {
 func (*Upload) ProtoMessage() {}
 
 func (x *Upload) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[16]
+	mi := &file_muster_v1_world_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2476,7 +2571,7 @@ func (x *Upload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upload.ProtoReflect.Descriptor instead.
 func (*Upload) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Upload) GetHash() []byte {
@@ -2501,7 +2596,7 @@ type Archive struct {
 
 func (x *Archive) Reset() {
 	*x = Archive{}
-	mi := &file_muster_v1_world_proto_msgTypes[17]
+	mi := &file_muster_v1_world_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2513,7 +2608,7 @@ func (x *Archive) String() string {
 func (*Archive) ProtoMessage() {}
 
 func (x *Archive) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[17]
+	mi := &file_muster_v1_world_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2526,7 +2621,7 @@ func (x *Archive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Archive.ProtoReflect.Descriptor instead.
 func (*Archive) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Archive) GetHash() []byte {
@@ -2570,7 +2665,7 @@ type Environment struct {
 
 func (x *Environment) Reset() {
 	*x = Environment{}
-	mi := &file_muster_v1_world_proto_msgTypes[18]
+	mi := &file_muster_v1_world_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2582,7 +2677,7 @@ func (x *Environment) String() string {
 func (*Environment) ProtoMessage() {}
 
 func (x *Environment) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[18]
+	mi := &file_muster_v1_world_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2595,7 +2690,7 @@ func (x *Environment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Environment.ProtoReflect.Descriptor instead.
 func (*Environment) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Environment) GetVariables() []byte {
@@ -2646,7 +2741,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_muster_v1_world_proto_msgTypes[19]
+	mi := &file_muster_v1_world_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2658,7 +2753,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[19]
+	mi := &file_muster_v1_world_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2671,7 +2766,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Resources) GetGpus() uint32 {
@@ -2715,7 +2810,7 @@ type TimeWarning struct {
 
 func (x *TimeWarning) Reset() {
 	*x = TimeWarning{}
-	mi := &file_muster_v1_world_proto_msgTypes[20]
+	mi := &file_muster_v1_world_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2727,7 +2822,7 @@ func (x *TimeWarning) String() string {
 func (*TimeWarning) ProtoMessage() {}
 
 func (x *TimeWarning) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[20]
+	mi := &file_muster_v1_world_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2740,7 +2835,7 @@ func (x *TimeWarning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeWarning.ProtoReflect.Descriptor instead.
 func (*TimeWarning) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{20}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *TimeWarning) GetSignal() uint32 {
@@ -2777,7 +2872,7 @@ type Condition struct {
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_muster_v1_world_proto_msgTypes[21]
+	mi := &file_muster_v1_world_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2789,7 +2884,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[21]
+	mi := &file_muster_v1_world_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2802,7 +2897,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{21}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Condition) GetStatus() Status {
@@ -2894,7 +2989,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_muster_v1_world_proto_msgTypes[22]
+	mi := &file_muster_v1_world_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2906,7 +3001,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[22]
+	mi := &file_muster_v1_world_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2919,7 +3014,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{22}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -3091,7 +3186,7 @@ type WorldDrop struct {
 
 func (x *WorldDrop) Reset() {
 	*x = WorldDrop{}
-	mi := &file_muster_v1_world_proto_msgTypes[23]
+	mi := &file_muster_v1_world_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3103,7 +3198,7 @@ func (x *WorldDrop) String() string {
 func (*WorldDrop) ProtoMessage() {}
 
 func (x *WorldDrop) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[23]
+	mi := &file_muster_v1_world_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3116,7 +3211,7 @@ func (x *WorldDrop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldDrop.ProtoReflect.Descriptor instead.
 func (*WorldDrop) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{23}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *WorldDrop) GetCreated() uint64 {
@@ -3161,7 +3256,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_muster_v1_world_proto_msgTypes[24]
+	mi := &file_muster_v1_world_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3173,7 +3268,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[24]
+	mi := &file_muster_v1_world_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3186,7 +3281,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{24}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Replica) GetJob() string {
@@ -3371,7 +3466,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"evictionNs\x12\x1f\n" +
 	"\vdelivery_ns\x18\x05 \x01(\x03R\n" +
 	"deliveryNs\x12&\n" +
-	"\x0fproc_timeout_ns\x18\x06 \x01(\x03R\rprocTimeoutNs\"\xf3\a\n" +
+	"\x0fproc_timeout_ns\x18\x06 \x01(\x03R\rprocTimeoutNs\"\xa2\b\n" +
 	"\tWorldSpec\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12&\n" +
 	"\x05shape\x18\x02 \x01(\v2\x10.muster.v1.ShapeR\x05shape\x12$\n" +
@@ -3399,8 +3494,23 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x0edistinct_hosts\x18\xcd\x01 \x01(\bR\rdistinctHosts\x12-\n" +
 	"\aelastic\x18\xdc\x01 \x01(\v2\x12.muster.v1.ElasticR\aelastic\x12*\n" +
 	"\x06upload\x18\x89\x02 \x01(\v2\x11.muster.v1.UploadR\x06upload\x129\n" +
-	"\venvironment\x18\x9d\x02 \x01(\v2\x16.muster.v1.EnvironmentR\venvironmentB\x13\n" +
-	"\x11_replace_after_ns\"g\n" +
+	"\venvironment\x18\x9d\x02 \x01(\v2\x16.muster.v1.EnvironmentR\venvironment\x12-\n" +
+	"\aulimits\x18\xb6\x02 \x01(\v2\x12.muster.v1.UlimitsR\aulimitsB\x13\n" +
+	"\x11_replace_after_ns\"\x83\x02\n" +
+	"\aUlimits\x12\x19\n" +
+	"\x05umask\x18\x01 \x01(\rH\x00R\x05umask\x88\x01\x01\x12$\n" +
+	"\vstack_bytes\x18\x02 \x01(\x04H\x01R\n" +
+	"stackBytes\x88\x01\x01\x12\"\n" +
+	"\n" +
+	"open_files\x18\x03 \x01(\x04H\x02R\topenFiles\x88\x01\x01\x12\"\n" +
+	"\n" +
+	"core_bytes\x18\x04 \x01(\x04H\x03R\tcoreBytes\x88\x01\x01\x12&\n" +
+	"\flocked_bytes\x18\x05 \x01(\x04H\x04R\vlockedBytes\x88\x01\x01B\b\n" +
+	"\x06_umaskB\x0e\n" +
+	"\f_stack_bytesB\r\n" +
+	"\v_open_filesB\r\n" +
+	"\v_core_bytesB\x0f\n" +
+	"\r_locked_bytes\"g\n" +
 	"\aElastic\x12\x1b\n" +
 	"\tmin_procs\x18\x01 \x01(\rR\bminProcs\x12\x1b\n" +
 	"\tmax_procs\x18\x02 \x01(\rR\bmaxProcs\x12\"\n" +
@@ -3561,7 +3671,7 @@ func file_muster_v1_world_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_muster_v1_world_proto_goTypes = []any{
 	(Role)(0),                // 0: muster.v1.Role
 	(Mode)(0),                // 1: muster.v1.Mode
@@ -3590,16 +3700,17 @@ var file_muster_v1_world_proto_goTypes = []any{
 	(*Cause)(nil),            // 24: muster.v1.Cause
 	(*Timeouts)(nil),         // 25: muster.v1.Timeouts
 	(*WorldSpec)(nil),        // 26: muster.v1.WorldSpec
-	(*Elastic)(nil),          // 27: muster.v1.Elastic
-	(*Upload)(nil),           // 28: muster.v1.Upload
-	(*Archive)(nil),          // 29: muster.v1.Archive
-	(*Environment)(nil),      // 30: muster.v1.Environment
-	(*Resources)(nil),        // 31: muster.v1.Resources
-	(*TimeWarning)(nil),      // 32: muster.v1.TimeWarning
-	(*Condition)(nil),        // 33: muster.v1.Condition
-	(*Event)(nil),            // 34: muster.v1.Event
-	(*WorldDrop)(nil),        // 35: muster.v1.WorldDrop
-	(*Replica)(nil),          // 36: muster.v1.Replica
+	(*Ulimits)(nil),          // 27: muster.v1.Ulimits
+	(*Elastic)(nil),          // 28: muster.v1.Elastic
+	(*Upload)(nil),           // 29: muster.v1.Upload
+	(*Archive)(nil),          // 30: muster.v1.Archive
+	(*Environment)(nil),      // 31: muster.v1.Environment
+	(*Resources)(nil),        // 32: muster.v1.Resources
+	(*TimeWarning)(nil),      // 33: muster.v1.TimeWarning
+	(*Condition)(nil),        // 34: muster.v1.Condition
+	(*Event)(nil),            // 35: muster.v1.Event
+	(*WorldDrop)(nil),        // 36: muster.v1.WorldDrop
+	(*Replica)(nil),          // 37: muster.v1.Replica
 }
 var file_muster_v1_world_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.ProcRef.role:type_name -> muster.v1.Role
@@ -3622,23 +3733,24 @@ var file_muster_v1_world_proto_depIdxs = []int32{
 	12, // 17: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
 	17, // 18: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
 	18, // 19: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
-	31, // 20: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
-	32, // 21: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
-	27, // 22: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
-	28, // 23: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
-	30, // 24: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
-	3,  // 25: muster.v1.Condition.status:type_name -> muster.v1.Status
-	11, // 26: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
-	0,  // 27: muster.v1.Event.role:type_name -> muster.v1.Role
-	3,  // 28: muster.v1.Event.status:type_name -> muster.v1.Status
-	2,  // 29: muster.v1.Event.health:type_name -> muster.v1.Health
-	21, // 30: muster.v1.Event.exit:type_name -> muster.v1.Exit
-	35, // 31: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
-	32, // [32:32] is the sub-list for method output_type
-	32, // [32:32] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	32, // 20: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
+	33, // 21: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
+	28, // 22: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
+	29, // 23: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
+	31, // 24: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
+	27, // 25: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
+	3,  // 26: muster.v1.Condition.status:type_name -> muster.v1.Status
+	11, // 27: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
+	0,  // 28: muster.v1.Event.role:type_name -> muster.v1.Role
+	3,  // 29: muster.v1.Event.status:type_name -> muster.v1.Status
+	2,  // 30: muster.v1.Event.health:type_name -> muster.v1.Health
+	21, // 31: muster.v1.Event.exit:type_name -> muster.v1.Exit
+	36, // 32: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
+	33, // [33:33] is the sub-list for method output_type
+	33, // [33:33] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_world_proto_init() }
@@ -3649,14 +3761,15 @@ func file_muster_v1_world_proto_init() {
 	file_muster_v1_world_proto_msgTypes[3].OneofWrappers = []any{}
 	file_muster_v1_world_proto_msgTypes[4].OneofWrappers = []any{}
 	file_muster_v1_world_proto_msgTypes[14].OneofWrappers = []any{}
-	file_muster_v1_world_proto_msgTypes[19].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[15].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[20].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_world_proto_rawDesc), len(file_muster_v1_world_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   25,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

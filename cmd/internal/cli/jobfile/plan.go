@@ -68,12 +68,14 @@ func (file *jobFile) plan(commandLine jobValues, log io.Writer) (*Plan, error) {
 	if len(roles) == 0 {
 		roles = []jobRole{{Place: file.Place, name: onlyRole}}
 	}
+	ulimits := flags.Ulimits()
 	for i := range roles {
 		roles[i].values = roles[i].values.over(defaults)
 		role, upload, err := roles[i].spec(file.dir, log)
 		if err != nil {
 			return nil, err
 		}
+		role.World.Ulimits = ulimits
 		spec.Roles, plan.Uploads = append(spec.Roles, role), append(plan.Uploads, upload)
 	}
 	spec.Job = cmp.Or(spec.Job, file.defaultName(roles))

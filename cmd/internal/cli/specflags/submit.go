@@ -19,6 +19,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 	"muster/transport/form"
+	"muster/transport/input"
 )
 
 // Submit has all flags of `muster submit`.
@@ -81,7 +82,7 @@ func (f *Submit) Request(cmd *cobra.Command, command []string) (*musterv1.Upsert
 		return nil, fmt.Errorf("the name of your working directory %q is not UTF-8: rename it, or change to another one", here)
 	}
 	if f.Upload == "" && !filepath.IsAbs(f.world.program.cwd) {
-		f.world.program.cwd = filepath.Join(here, f.world.program.cwd)
+		f.world.program.cwd = input.Join(here, f.world.program.cwd)
 	}
 	req, err := f.world.Request(cmd, cmp.Or(f.Name, parse.NameOfCommand(command, fsm.MaxPrefixRunes)), command)
 	if err != nil {
@@ -92,8 +93,17 @@ func (f *Submit) Request(cmd *cobra.Command, command []string) (*musterv1.Upsert
 	if !slices.ContainsFunc(exec.Variables, func(v *musterv1.Label) bool { return v.Key == submitDirVariable }) {
 		exec.Variables = append(exec.Variables, &musterv1.Label{Key: submitDirVariable, Value: here})
 	}
+	req.Spec.Ulimits = f.Ulimits()
 	req.Spec.Environment, err = ExportedEnvironment(f.Export, exec)
 	return req, err
+}
+
+// Ulimits returns the umask and the limits of this process; nil with --export NONE.
+func (f *Submit) Ulimits() *musterv1.Ulimits {
+	if len(f.Export) == 1 && strings.EqualFold(strings.TrimSpace(f.Export[0]), "NONE") {
+		return nil
+	}
+	return client.OwnUlimits()
 }
 
 // ExportedEnvironment returns the environment that --export selects; nil if it is empty.

@@ -26,7 +26,8 @@ func New(c *base.Globals) *cobra.Command {
 		Short: "Run a program on the pool, in your directory and with your environment",
 		Long: `Create a world for a program, and print its name. Unlike with 'muster world create', the program starts
 in your directory and gets your environment, as with sbatch. Variables that describe your machine or
-your login stay behind, and so do those of Muster. The others are stored encrypted.
+your login stay behind, and so do those of Muster. The others are stored encrypted. The program
+also gets your umask and soft limits, unless you give '--export NONE'.
 
 If the hosts do not have your directory, --upload sends a frozen copy, and the program starts there.
 

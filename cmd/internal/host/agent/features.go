@@ -20,6 +20,7 @@ var features = []string{
 	"pmi",          // it knows Exec.Mpi
 	"signal-group", // it knows Exec.SignalTo
 	"standby",      // it knows Exec.Standby
+	"ulimits",      // it knows SpawnOrder.Ulimits
 	"upload",       // it gives programs a copy of SpawnOrder.Upload
 }
 

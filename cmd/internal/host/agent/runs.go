@@ -162,7 +162,7 @@ func (a *Agent) start(rank *client.Rank) (machine.Program, error) {
 		a.logOf(rank).Warn("rank cannot report its progress", "error", err)
 	}
 	dir := a.uploads.WorkingDirectory(order, u)
-	inherited, scratch := a.scratch.Provide(rankenv.Inherited(order, u, dir, a.cfg.Insecure), order, user)
+	inherited, scratch := a.scratch.Provide(a.inherited(order, u, dir), order, user)
 	env := rankenv.Build(inherited, a.cfg.Client.Servers(), order, mark, progress)
 	spec := keeper.Spec{
 		Dir: a.cfg.State.RankDir(rank.Number), Program: exec.GetProgram(), Args: exec.GetArgs(), User: user, SharedDir: shared,
@@ -177,6 +177,7 @@ func (a *Agent) start(rank *client.Rank) (machine.Program, error) {
 	spec.StartBy = a.cfg.State.Machine().Uptime() // read first, so that a delay makes the deadline earlier
 	spec.StartBy += rank.StartWithin()
 	spec.SignalGroup = exec.GetSignalTo() == musterv1.Exec_SIGNAL_TO_GROUP
+	spec.Ulimits = a.ulimitsOf(order)
 	spec.Ranks = order.GetLocalWorldSize()
 	if spec.Dir == "" && progress != "" {
 		spec.TempDir = filepath.Dir(progress)

@@ -12,6 +12,7 @@ import (
 	"muster/cmd/internal/host/hardware"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
+	"muster/transport/environ"
 )
 
 // RunVariable names one run of one rank. Every process that comes of the program inherits it, and
@@ -31,19 +32,19 @@ const errorFileVariable = "TORCHELASTIC_ERROR_FILE"
 // Build returns what a rank's program gets: defaults, the agent's variables, the submitter's, the
 // world's, and the rank's, of which the later ones win.
 func Build(agents []string, servers []string, order *musterv1.SpawnOrder, mark, progress string) []string {
-	env := map[string]string{
+	chosen := map[string]string{
 		"PYTHONUNBUFFERED":                "1", // else prints appear when the program ends
 		"TORCH_NCCL_ASYNC_ERROR_HANDLING": "1", // as torchrun does
 		"ROLE_NAME":                       "default",
 	}
 	if order.GetLocalWorldSize() > 1 {
-		env["OMP_NUM_THREADS"] = "1" // as torchrun does, since ranks would compete for processors
+		chosen["OMP_NUM_THREADS"] = "1" // as torchrun does, since ranks would compete for processors
 	}
 	if milliCPUs := order.GetResources().GetMilliCpus(); milliCPUs > 0 {
-		env["OMP_NUM_THREADS"] = decimal(max(milliCPUs/1000, 1))
+		chosen["OMP_NUM_THREADS"] = decimal(max(milliCPUs/1000, 1))
 	}
 	inherited := inherit(agents, order)
-	maps.Copy(env, inherited)
+	env := maps.Clone(inherited)
 	maps.Copy(env, submitted(order))
 	for _, v := range order.GetExec().GetVariables() {
 		env[v.GetKey()] = v.GetValue()
@@ -53,7 +54,9 @@ func Build(agents []string, servers []string, order *musterv1.SpawnOrder, mark, 
 	}
 	hardware.ShowDevices(env, inherited, order)
 	maps.Copy(env, rankVariables(servers, order, mark, progress))
-	describeToJAX(env, order)
+	maps.DeleteFunc(chosen, func(name, _ string) bool { _, isSet := env[name]; return isSet })
+	describeToJAX(chosen, order)
+	addChosen(env, chosen, inherited[environ.ChosenVariable])
 	delete(env, errorFileVariable) // of two values, most programs would read this one
 	out := make([]string, 0, len(env))
 	for name, value := range env {
@@ -63,11 +66,23 @@ func Build(agents []string, servers []string, order *musterv1.SpawnOrder, mark, 
 	return out
 }
 
+// addChosen adds variables that must stay behind when the rank submits a job. Those of an outer
+// rank remain marked.
+func addChosen(env, chosen map[string]string, outer string) {
+	sums := strings.FieldsFunc(outer, func(r rune) bool { return r == ',' })
+	for name, value := range chosen {
+		env[name], sums = value, append(sums, environ.Checksum(name, value))
+	}
+	slices.Sort(sums)
+	env[environ.ChosenVariable] = strings.Join(slices.Compact(sums), ",")
+}
+
 // Overrides reports whether the ranks of a program get their own value of a variable, whatever the
 // world gives them.
 func Overrides(exec *musterv1.Exec, name string) bool {
 	_, own := rankVariables(nil, nil, "", "")[name]
-	return own || name == errorFileVariable || hardware.ListsDevices(name) && exec.GetDevicesPerProc() > 0
+	return own || name == errorFileVariable || name == environ.ChosenVariable ||
+		hardware.ListsDevices(name) && exec.GetDevicesPerProc() > 0
 }
 
 // rankVariables returns the variables that tell a rank its position in its job.
@@ -127,18 +142,18 @@ func PreemptedPath(progressPath string) string {
 }
 
 // attemptVariables differ between attempts, as do those of rankVariables.
-var attemptVariables = []string{errorFileVariable, "JAX_COORDINATOR_ADDRESS", "OMPI_COMM_WORLD_*", "SLURM_*"}
+var attemptVariables = environ.List{errorFileVariable, environ.ChosenVariable, "JAX_COORDINATOR_ADDRESS", "OMPI_COMM_WORLD_*", "SLURM_*"}
 
 // ChangesWithAttempt reports whether a variable may differ between two attempts of a rank.
 func ChangesWithAttempt(name string) bool {
 	_, own := rankVariables(nil, nil, "", "")[name]
-	return own || matches(attemptVariables, name)
+	return own || attemptVariables.Has(name)
 }
 
 // Delete removes variables from env, like slices.DeleteFunc. A final * stands for any text.
 func Delete(env []string, names ...string) []string {
 	return slices.DeleteFunc(env, func(v string) bool {
 		name, _, _ := strings.Cut(v, "=")
-		return matches(names, name)
+		return environ.List(names).Has(name)
 	})
 }

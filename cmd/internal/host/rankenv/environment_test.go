@@ -8,6 +8,7 @@ import (
 
 	"muster/cmd/internal/host/hardware"
 	musterv1 "muster/proto/muster/v1"
+	"muster/transport/environ"
 )
 
 func TestEnvironment(t *testing.T) {
@@ -33,6 +34,7 @@ func TestEnvironment(t *testing.T) {
 		"MASTER_ADDR=10.0.0.7",
 		"MASTER_PORT=29500",
 		"MUSTER_ATTEMPT=3",
+		"MUSTER_CHOSEN=" + environ.Checksum("OMP_NUM_THREADS", "1") + "," + environ.Checksum("ROLE_NAME", "default"),
 		"MUSTER_GENERATION=7",
 		"MUSTER_INCARNATION=42",
 		"MUSTER_PREEMPTED=/preempted",

@@ -10,6 +10,7 @@ import (
 
 	"muster/cmd/internal/host/machine"
 	musterv1 "muster/proto/muster/v1"
+	"muster/transport/environ"
 	"muster/transport/tlsconf"
 )
 
@@ -17,22 +18,16 @@ import (
 // among others, its open files, its directory. Libraries believe them, so a rank gets its own value
 // or none. Variables that describe the whole job or the machine pass unchanged.
 
-// processVariables are those that no rank inherits. A final * stands for any text.
-var processVariables = []string{
+// processVariables are those that no rank inherits. Neither does it inherit those of an MPI
+// process: it cannot reach the server of that launcher. Accelerate and DeepSpeed read RANK instead.
+var processVariables = environ.List{
 	// Shells.
 	"OLDPWD", "_",
 	// Slurm. The package slurm recognizes a rank by the absence of this one.
 	"SLURM_TASK_PID",
-	// MPI's launchers. A rank cannot reach their servers, so with its own numbers it would only
-	// pretend to be an MPI process. Accelerate and DeepSpeed read RANK instead.
-	"PMI_*", "PMIX_*", "PRTE_LAUNCHED", "HYDI_CONTROL_FD", "MPI_LOCALRANKID", "MPI_LOCALNRANKS", "MPIRUN_RANK", "MV2_COMM_WORLD_*",
-	"OMPI_COMM_WORLD_*", "OMPI_WORLD_*", "OMPI_UNIVERSE_SIZE", "OMPI_APP_CTX_NUM_PROCS", "OMPI_NUM_APP_CTX", "OMPI_FIRST_RANKS",
-	"OMPI_ARGV", "OMPI_COMMAND", "OMPI_MCA_ess", "OMPI_MCA_ess_base_*", "OMPI_MCA_orte_ess_*", "OMPI_MCA_orte_launch",
-	"OMPI_MCA_orte_hnp_uri", "OMPI_MCA_orte_local_daemon_uri",
-	// Flux, Cray's PALS and ALPS, and IBM's jsrun.
+	// Flux and Cray's PALS.
 	"FLUX_TASK_*", "FLUX_JOB_SIZE", "FLUX_PMI_LIBRARY_PATH",
 	"PALS_RANKID", "PALS_LOCAL_RANKID", "PALS_LOCAL_SIZE", "PALS_NODEID", "PALS_APID", "PALS_APINFO", "PALS_FD",
-	"ALPS_APP_PE", "JSM_NAMESPACE_*",
 	// systemd.
 	"LISTEN_PID", "LISTEN_PIDFDID", "LISTEN_FDS", "LISTEN_FDNAMES", "NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC",
 	"JOURNAL_STREAM", "INVOCATION_ID", "SYSTEMD_EXEC_PID", "MEMORY_PRESSURE_WATCH", "MEMORY_PRESSURE_WRITE",
@@ -42,19 +37,24 @@ var processVariables = []string{
 	"TORCHELASTIC_TIMER_FILE",
 }
 
-// settingVariables are exceptions from processVariables: people set them for an mpirun that their
-// program may start.
-var settingVariables = []string{"PMIX_MCA_*", "PMIX_INSTALL_PREFIX"}
-
 // bindingVariables have the processors and the memory of the agent's task. An srun below the rank,
 // or in a job that the rank submits, would take them as its options.
-var bindingVariables = []string{"SLURM_CPU_BIND*", "SLURM_MEM_BIND*"}
+var bindingVariables = environ.List{"SLURM_CPU_BIND*", "SLURM_MEM_BIND*"}
 
 // sessionVariables belong to the agent's account, so programs of another one cannot use them.
 var sessionVariables = []string{"XDG_RUNTIME_DIR", "XDG_SESSION_ID", "DBUS_SESSION_BUS_ADDRESS", "MAIL"}
 
-// credentialVariables are those that programs never inherit.
-var credentialVariables = []string{"MUSTER_TOKEN", "MUSTER_TOKEN_FILE", "MUSTER_SECRET", "MUSTER_SECRET_FILE"}
+// accountVariables name private files of an account, or the person who has switched to it. Unlike
+// environ.Login they travel with a job, which runs as its submitter.
+var accountVariables = []string{
+	"XDG_CACHE_HOME", "XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_STATE_HOME", "GNUPGHOME", "HISTFILE", "ICEAUTHORITY", "SESSION_MANAGER",
+	"DOAS_USER", "PKEXEC_UID",
+}
+
+// WithoutLogin removes the variables that describe the agent's login from env, like Delete.
+func WithoutLogin(env []string) []string {
+	return Delete(Delete(env, environ.Login...), accountVariables...)
+}
 
 // Inherited returns the variables that the program of an order gets from its agent.
 // dir is its working directory, and u is nil for the user of the agent.
@@ -72,20 +72,12 @@ func Inherited(order *musterv1.SpawnOrder, u *machine.User, dir string, insecure
 	return env
 }
 
-// matches reports whether a variable is in a list such as processVariables.
-func matches(list []string, name string) bool {
-	return slices.ContainsFunc(list, func(pattern string) bool {
-		prefix, open := strings.CutSuffix(pattern, "*")
-		return name == pattern || open && strings.HasPrefix(name, prefix)
-	})
-}
-
 // inherit returns the agent's variables as the rank of an order gets them.
 func inherit(agents []string, order *musterv1.SpawnOrder) map[string]string {
 	env := make(map[string]string, len(agents))
 	for _, v := range agents {
 		name, value, ok := strings.Cut(v, "=")
-		withheld := slices.Contains(credentialVariables, name) || matches(processVariables, name) && !matches(settingVariables, name)
+		withheld := environ.Credentials.Has(name) || processVariables.Has(name) || environ.IdentifiesMPIProcess(name)
 		if ok && name != "" && !withheld {
 			env[name] = value
 		}
@@ -118,7 +110,7 @@ func standsForBatchScript(env map[string]string, order *musterv1.SpawnOrder) boo
 // unset them, since programs such as submitit then take every rank for the only one.
 func becomeSlurmTask(env map[string]string, order *musterv1.SpawnOrder) {
 	for name := range env {
-		if matches(bindingVariables, name) {
+		if bindingVariables.Has(name) {
 			delete(env, name)
 		}
 	}

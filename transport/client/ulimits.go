@@ -1,0 +1,73 @@
+//go:build linux || darwin
+
+package client
+
+import (
+	"fmt"
+	"math"
+	"os"
+	"os/exec"
+	"strings"
+
+	"golang.org/x/sys/unix"
+	"google.golang.org/protobuf/proto"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// OwnUlimits returns the umask and the soft limits that a child of this process would get, for
+// WorldSpec.Ulimits. A request leaves them out if the cluster follows rules older than version 3.
+func OwnUlimits() *musterv1.Ulimits {
+	return &musterv1.Ulimits{
+		Umask: new(ownUmask()), StackBytes: softLimit(unix.RLIMIT_STACK), OpenFiles: softLimit(unix.RLIMIT_NOFILE),
+		CoreBytes: softLimit(unix.RLIMIT_CORE), LockedBytes: softLimit(unix.RLIMIT_MEMLOCK),
+	}
+}
+
+// ownUmask prefers /proc, since the system call changes the mask for all threads.
+func ownUmask() (mask uint32) {
+	status, _ := os.ReadFile("/proc/self/status")
+	_, text, _ := strings.Cut(string(status), "\nUmask:")
+	if _, err := fmt.Sscanf(text, "%o", &mask); err != nil {
+		mask = uint32(unix.Umask(0o077))
+		unix.Umask(int(mask))
+	}
+	return mask
+}
+
+// softLimit returns nil if the limit is unknown.
+func softLimit(resource int) *uint64 {
+	var limit unix.Rlimit
+	if unix.Getrlimit(resource, &limit) != nil {
+		return nil
+	}
+	if resource == unix.RLIMIT_NOFILE && limit.Cur != limit.Max { // Go has raised it, and restores it only in children
+		out, _ := (&exec.Cmd{Path: "/bin/sh", Args: []string{"sh", "-c", "ulimit -Sn"}, Env: []string{}}).Output()
+		if _, err := fmt.Sscan(string(out), &limit.Cur); err != nil {
+			return nil
+		}
+	}
+	if limit.Cur == unix.RLIM_INFINITY { // macOS has another number for it
+		limit.Cur = math.MaxUint64
+	}
+	return &limit.Cur
+}
+
+// exceededLimits returns the hard limits of this process that are below those wanted; nil if none.
+func exceededLimits(want *musterv1.Ulimits) *musterv1.Ulimits {
+	below := func(resource int, soft uint64) *uint64 {
+		var limit unix.Rlimit
+		if soft == 0 || unix.Getrlimit(resource, &limit) != nil || soft <= limit.Max {
+			return nil
+		}
+		return &limit.Max
+	}
+	hard := &musterv1.Ulimits{
+		StackBytes: below(unix.RLIMIT_STACK, want.GetStackBytes()), OpenFiles: below(unix.RLIMIT_NOFILE, want.GetOpenFiles()),
+		CoreBytes: below(unix.RLIMIT_CORE, want.GetCoreBytes()), LockedBytes: below(unix.RLIMIT_MEMLOCK, want.GetLockedBytes()),
+	}
+	if proto.Size(hard) == 0 {
+		return nil
+	}
+	return hard
+}
