@@ -42,7 +42,7 @@ func (s *State) endRank(w *world, slot Slot, present *record, reported *musterv1
 		exit.Failure = cmp.Or(exit.Failure, "a restore has undone the stop that it had received")
 		first.Failure, first.Ordered = exit.Failure, true
 	}
-	text := clip(describeExit(exit))
+	text := clip(s.describeEnd(w, exit))
 	rec := present.clone()
 	rec.setExit(exit)
 	switch {
@@ -143,6 +143,17 @@ func (s *State) managerLost(rec *record, what string) {
 // does not: a script that misses a tool exits with the same.
 func wasNotStarted(e *musterv1.Exit) bool {
 	return e.GetFailure() != "" && (e.GetCode() == 126 || e.GetCode() == 127)
+}
+
+// describeEnd is describeExit, and also names the host if that has asked for the end. A program
+// that saves and exits with a code of its own would otherwise seem to have failed by itself.
+func (s *State) describeEnd(w *world, e *musterv1.Exit) string {
+	text := describeExit(e)
+	if !s.follows(exitsNameTheirHost) || !e.GetLost() || e.Failure != "" || text == completedText || w.rec.Spec.GetReservedOnly() {
+		return text
+	}
+	how, _, _ := strings.Cut(text, ": ")
+	return how + " after it was stopped by its host" + text[len(how):]
 }
 
 // describeExit returns the rest of a sentence that begins with "rank 3".

@@ -15,6 +15,7 @@ func (s *State) follows(gate uint32) bool { return s.core.MachineVersion >= gate
 
 // The gates of version 3, which is open.
 const (
+	exitsNameTheirHost   = version3
 	jobsAwaitOrders      = version3
 	lostHostNamesRefusal = version3
 	pauseNeedsSpec       = version3

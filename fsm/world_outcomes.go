@@ -75,7 +75,7 @@ func (s *State) keepOutcomes(w *world) {
 		f, sinceMs := fateOf(rec), rec.extras().sinceMs
 		switch c := w.rec.FirstCause; {
 		case c.GetExit() != nil && c.Rank == rec.rank && exitKeyOf(c.Exit) == f.exit: // it is Stopped if it was blamed later
-			f.health, f.cause = musterv1.Health_HEALTH_FAILED, clip(describeExit(rec.extras().exit))
+			f.health, f.cause = musterv1.Health_HEALTH_FAILED, clip(s.describeEnd(w, rec.extras().exit))
 		case !hasBegun(rec) && rec.order == 0:
 			f.health, f.cause, sinceMs = musterv1.Health_HEALTH_STOPPED, "it was not started", s.entry.wallMs
 		case rec.isAlive() || !hasBegun(rec):
