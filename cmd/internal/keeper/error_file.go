@@ -43,6 +43,8 @@ func (e errorFile) variable() string {
 }
 
 const (
+	// UnreadError begins a Status.Error that is no exception of the program.
+	UnreadError  = "muster: cannot read the error file "
 	maxErrorFile = 1 << 20
 	// errorFilePatience is how long an exit waits for an error file behind a link.
 	errorFilePatience = 2 * time.Second
@@ -61,7 +63,7 @@ func (e errorFile) message(secrets []string, failed bool) (text string, hangs bo
 	case err == nil:
 		text = parseException(file.End)
 	case failed && e.path != "" && !errors.Is(err, fs.ErrNotExist):
-		text = fmt.Sprintf("muster: cannot read the error file %s: %v", userpath.Describe(e.path, func(target string) string {
+		text = fmt.Sprintf(UnreadError+"%s: %v", userpath.Describe(e.path, func(target string) string {
 			for _, secret := range secrets {
 				target = strings.ReplaceAll(target, secret, "***")
 			}

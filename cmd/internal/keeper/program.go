@@ -201,6 +201,7 @@ func (p *Program) Wait(started func()) (Status, error) {
 			return s, err
 		}
 		if p.mute.Swap(false) && err != nil && p.wasLate() {
+			killMarked(p.mark) // in case it was killed right after its fork
 			return Status{Ended: true, Late: true}, nil
 		}
 		if err != nil {

@@ -25,6 +25,9 @@ const (
 	shmPatience = 2 * time.Second
 	// shmBatch files are open at once, in each of at most shmDepth directories.
 	shmBatch, shmDepth = 256, 16
+	// A group that shows no such memory may still have some pages, since its counters lag. Those are
+	// worth only shmGlance entries, so that staged data delays no restart.
+	shmGlance = 2048
 	// shmLine is a line of a list: user, group, inode and the path below shmDir. Agents of later
 	// releases read it. A directory follows its files.
 	shmLine = "%d %d %d %q\n"
@@ -40,6 +43,7 @@ type shmSearch struct {
 	// turn is locked during a measurement, which other keepers of the user would disturb.
 	turn  *os.File
 	found bytes.Buffer
+	seen  int // entries
 }
 
 // watchShm precedes the start of a program. note adds the files that it has made to a list, and
@@ -113,9 +117,9 @@ func (s *shmSearch) walk(dir *os.File, path string) {
 		return // this spares restarts a walk through staged data
 	}
 	before := s.found.Len()
-	for time.Now().Before(s.deadline) {
+	for time.Now().Before(s.deadline) && (s.seen < shmGlance || s.counters()["shmem"] > 0) {
 		entries, _ := dir.ReadDir(shmBatch)
-		if len(entries) == 0 {
+		if s.seen += len(entries); len(entries) == 0 {
 			break
 		}
 		var files []shmFile

@@ -63,12 +63,12 @@ func (k *process) start() (pid int, code uint32, err error) {
 	}
 	args := append([]string{s.Program}, s.Args...)
 	forkExec := func(path string, args []string) (int, error) {
-		defer k.starting.trace.Enter(path)()
+		defer k.starting.trace.Enter(path + orInterpreter)()
 		// The runtime cannot stop this thread until the child has called execve. A collection would
 		// wait for it, with all other goroutines.
 		defer debug.SetGCPercent(debug.SetGCPercent(-1))
 		return s.Group.forkInside(attributes.Sys, func() (int, error) {
-			k.isStarting()                               // an abandoned start ends here
+			defer k.starting.beginFork()()
 			if s.StartBy != 0 && Uptime() >= s.StartBy { // last, since all steps before it may hang
 				return 0, errLate
 			}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -17,9 +18,13 @@ import (
 // slowStart is the time after which a start gets that goroutine.
 const slowStart = time.Second
 
+// orInterpreter follows the path of a program during execve, which may also wait for a loader.
+const orInterpreter = " (or its interpreter)"
+
 // starting is the state of a start that may hang.
 type starting struct {
-	trace userpath.Trace
+	trace   userpath.Trace
+	forking atomic.Bool
 
 	// mu is never unlocked once the start has failed or was abandoned.
 	mu      sync.Mutex
@@ -71,7 +76,14 @@ func (k *process) takeOrders() {
 	}
 }
 
-// isStarting never returns once the start was abandoned.
+// beginFork never returns once the start was abandoned.
+func (s *starting) beginFork() (end func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.forking.Store(true)
+	return func() { s.forking.Store(false) }
+}
+
 func (k *process) isStarting() bool {
 	k.starting.mu.Lock()
 	defer k.starting.mu.Unlock()
@@ -88,7 +100,11 @@ func (k *process) abandonStart(reason string) {
 	}
 	status := Abandoned(s.trace.Path(), reason)
 	status.Keeper = os.Getpid()
-	k.killEverything() // a child that waits in chdir or execve
+	// A child may wait in chdir or execve, or be about to appear.
+	for began := time.Now(); s.forking.Load() && k.killEverything() == "" && time.Since(began) < killPatience; {
+		time.Sleep(time.Millisecond)
+	}
+	k.killEverything()
 	s.unlock()
 	s.unclaim()
 	k.send(status)

@@ -43,7 +43,7 @@ func TestHungStart_ObeysAStop(t *testing.T) {
 			s := run(t, "", func(s *Spec) { s.Program = filepath.Join(dir, hangsIn) })
 			s.restart(func() {}) // before its first status
 			if hangsIn == "execve" {
-				hung = s.spec.Program
+				hung = s.spec.Program + orInterpreter
 			}
 			require.Eventually(t, func() bool { return s.Hangs() == hung }, patience, 5*time.Millisecond)
 			s.Signal(s.spec.StopSignal) // there is no program that could get it

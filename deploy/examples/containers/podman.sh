@@ -6,9 +6,6 @@ set -eu
 # The progress file, the error file and the notice of a preemption are in one directory.
 reports=$(dirname "$MUSTER_PROGRESS")
 
-# The world's temporary directory lasts across attempts, unlike the container's /tmp.
-[ ! -d "${TMPDIR-}" ] || [ "$TMPDIR" -ef . ] || set -- --volume "$TMPDIR:$TMPDIR" --env TMPDIR "$@"
-
 # With --mpi, the rank has a socket. podman counts the descriptors that follow standard error.
 [ -z "${PMI_FD-}" ] || set -- --preserve-fds "$((PMI_FD - 2))" "$@"
 

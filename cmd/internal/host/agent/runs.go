@@ -297,7 +297,10 @@ func (a *Agent) watch(rank *client.Rank, program machine.Program) {
 		}
 		log.Info("rank ended", "code", status.Code, "signal", status.Signal, "failure", status.Failure)
 		lines := a.output.LastLines(rank, status)
-		if status.Error != "" && !strings.Contains(lines, status.Error) {
+		if strings.HasPrefix(status.Error, keeper.UnreadError) && lines != "" { // the last line is the cause
+			at := strings.LastIndexByte(strings.TrimRight(lines, "\n"), '\n') + 1
+			lines = logs.LastLines([]byte(lines[:at]+status.Error+"\n"+lines[at:]), false)
+		} else if status.Error != "" && !strings.Contains(lines, status.Error) {
 			lines = logs.LastLines([]byte(strings.TrimPrefix(lines+"\n"+status.Error, "\n")), false)
 		}
 		a.monitor.readLast(one)

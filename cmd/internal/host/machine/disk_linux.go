@@ -28,3 +28,10 @@ func SpaceOf(dir string) (free, total Space) {
 	}
 	return of(fs.Bavail, fs.Ffree), of(fs.Blocks, fs.Files)
 }
+
+// birth returns when an open file was created, in Unix nanoseconds; 0 if that is not recorded.
+func birth(fd int) int64 {
+	var stat unix.Statx_t
+	_ = unix.Statx(fd, "", unix.AT_EMPTY_PATH, unix.STATX_BTIME, &stat)
+	return stat.Btime.Sec*1e9 + int64(stat.Btime.Nsec)
+}

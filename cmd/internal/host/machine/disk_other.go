@@ -8,3 +8,5 @@ func (*localMachine) Sync(string) error { return errors.ErrUnsupported }
 
 // SpaceOf returns zeros, since the space is unknown.
 func SpaceOf(string) (free, total Space) { return free, total }
+
+func birth(int) int64 { return 0 }

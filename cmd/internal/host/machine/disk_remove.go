@@ -17,8 +17,9 @@ import (
 const maxOpenDirs = 32
 
 // RemoveTree is os.RemoveAll for a tree that a program has written. It follows no link, enters no
-// mount, and also removes the read-only directories that some tools make. Below the directory of a
-// user, root empties only directories of that user, who could have done the same.
+// mount, and also removes the read-only directories that some tools make. It spares a directory of
+// another user that is older than the tree: no container has made that, and a user may have moved
+// it there to have root delete it.
 //
 // It can take any time. Users must not be able to change the directories above path.
 func RemoveTree(path string) error {
@@ -30,7 +31,7 @@ func RemoveTree(path string) error {
 		return err
 	}
 	defer parent.Close()
-	if err := (level{dir: parent, trusted: os.Geteuid() != 0, removed: new(int)}).remove(filepath.Base(path)); err != nil {
+	if err := (level{dir: parent, removed: new(int)}).remove(filepath.Base(path)); err != nil {
 		return &fs.PathError{Op: "remove", Path: path, Err: err}
 	}
 	return nil
@@ -42,19 +43,8 @@ type level struct {
 	stat    unix.Stat_t
 	depth   int
 	shallow *os.File // the highest directory with the same owner, which takes those that lie too deep
-	trusted bool     // no user with fewer rights than this process can have put anything here
+	born    int64    // of the whole tree, see birth
 	removed *int     // entries of the whole tree that were removed or moved up
-}
-
-// mayEmpty reports whether those who can write to l could empty one of its directories.
-func (l level) mayEmpty(sub *unix.Stat_t) bool {
-	switch {
-	case l.trusted:
-		return true
-	case l.stat.Uid != 0:
-		return sub.Uid == l.stat.Uid
-	}
-	return l.stat.Mode&0o022 == 0 || sub.Uid != 0 && sub.Gid == l.stat.Gid // an older agent shares it with a group
 }
 
 func (l level) remove(name string) error {
@@ -85,13 +75,16 @@ func (l level) removeFull(name string) error {
 	sub := l
 	sub.dir, sub.depth = os.NewFile(uintptr(fd), name), l.depth+1
 	defer sub.dir.Close()
+	if l.depth == 0 {
+		sub.born = birth(fd)
+	}
 	switch {
-	case unix.Fstat(fd, &sub.stat) != nil || !l.mayEmpty(&sub.stat):
+	case unix.Fstat(fd, &sub.stat) != nil || sub.stat.Uid != l.stat.Uid && birth(fd) < sub.born:
 		return unix.EACCES
 	case l.depth == maxOpenDirs:
 		return unix.Renameat(int(l.dir.Fd()), name, int(l.shallow.Fd()), rand.Text())
 	case l.depth == 0 || l.depth == 1 && sub.stat.Uid != l.stat.Uid:
-		sub.shallow, sub.trusted = sub.dir, l.trusted || sub.stat.Uid == 0 && sub.stat.Mode&0o077 == 0
+		sub.shallow = sub.dir
 	}
 	for {
 		before := *l.removed

@@ -11,19 +11,22 @@ import (
 	"golang.org/x/sys/unix"
 
 	"muster/cmd/internal/keeper"
+	"muster/cmd/testing/need"
 )
 
-func TestRemoveTree_TakesOnlyWhatItsUserCould(t *testing.T) {
+func TestRemoveTree_TakesOnlyWhatItsProgramHasMade(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
+	need.Command(t, "set TMPDIR to a file system with times of birth", "sh", "-c", `[ "$(stat -c %W .)" != 0 ]`)
 	runtime.LockOSThread() // the mounts end with the thread
 	if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
 		t.Skip("run it as root:", err)
 	}
 	require.NoError(t, unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
-	build := exec.Command("sh", "-ec", `mkdir -p data outer/private; touch data/file; chmod 711 outer; cd outer/private
-		mkdir own mounted others roots; touch own/file others/file roots/file; ln -s ../../data link; chmod 500 own
-		chown -R 42001 . ../../data; chown 42002 others; chown 0 roots; mount --bind ../../data mounted`)
+	build := exec.Command("sh", "-ec", `mkdir others roots; sleep 0.05 # beyond a tick of the clock that stamps files
+		mkdir -p data outer/private; mv others roots outer/private; touch data/file; chmod 711 outer; cd outer/private
+		mkdir own mounted container; touch container/file own/file others/file roots/file; ln -s ../../data link; chmod 500 own
+		chown -R 42001 . ../../data; chown 42002 others container; chown 0 roots; mount --bind ../../data mounted`)
 	build.Dir = dir
 	require.NoError(t, build.Run())
 	private := filepath.Join(dir, "outer/private")

@@ -1,6 +1,7 @@
 package scratch
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -18,6 +19,10 @@ import (
 	"muster/system/output/bounds"
 )
 
+// unknownPatience is how long files outlast a world of which the cluster has no trace. Its state
+// may be restored yet. Unlike for logs, no bound on space would ever take them.
+const unknownPatience = 7 * 24 * time.Hour
+
 // cleaner is the state of Store.Clean.
 type cleaner struct {
 	*Store
@@ -26,6 +31,7 @@ type cleaner struct {
 	// settled are the keys whose fate cannot change until the cluster drops a world, or is restored.
 	settled map[string]bool
 	last    *musterv1.LogFates
+	unknown map[string]time.Time // since when, by key
 }
 
 // Clean deletes the files of worlds that have gone, until ctx ends. isUsed reports whether a
@@ -34,7 +40,7 @@ func (s *Store) Clean(ctx context.Context, ask logs.AskFates, isUsed func(genera
 	if s == nil {
 		return
 	}
-	c := cleaner{Store: s, ask: ask, isUsed: isUsed, settled: map[string]bool{}}
+	c := cleaner{Store: s, ask: ask, isUsed: isUsed, settled: map[string]bool{}, unknown: map[string]time.Time{}}
 	for asked := 0; ; asked = c.round(ctx) {
 		select {
 		case <-ctx.Done():
@@ -68,8 +74,7 @@ func (c *cleaner) round(ctx context.Context) (asked int) {
 			break
 		}
 		for i, key := range some {
-			// Unlike logs, these files need no proof of a drop: no bound would ever take them.
-			kept := answer.GetFates()[i].GetKind() == musterv1.LogFates_KIND_KEPT
+			kept := c.keeps(key, answer.GetFates()[i].GetKind())
 			c.settled[key] = kept || !c.isUsed(worlds[i].Generation)
 			if c.settled[key] && !kept && ctx.Err() == nil {
 				c.state.Aside(filepath.Join(c.dir, key), statedir.RemovalPatience, func() { c.remove(key) })
@@ -77,6 +82,17 @@ func (c *cleaner) round(ctx context.Context) (asked int) {
 		}
 	}
 	return len(keys)
+}
+
+// keeps reports whether the files of a world stay, given its fate.
+func (c *cleaner) keeps(key string, fate musterv1.LogFates_Kind) bool {
+	since := cmp.Or(c.unknown[key], time.Now())
+	if fate == musterv1.LogFates_KIND_UNSPECIFIED && time.Since(since) < unknownPatience {
+		c.unknown[key] = since
+		return true
+	}
+	delete(c.unknown, key)
+	return fate == musterv1.LogFates_KIND_KEPT
 }
 
 // worldOf returns nil for a name that is no key.

@@ -45,12 +45,13 @@ func TestStore_NameWasTaken(t *testing.T) {
 
 func TestStore_DeletesWorldsThatHaveGone(t *testing.T) {
 	s := newStore(t)
-	const forgotten, kept, gone, dropped, running = 0, 1, 2, 3, 6 // the fate is the generation modulo 4
+	const unknown, kept, gone, dropped, running = 0, 1, 2, 3, 6 // the fate is the generation modulo 4
 	dirs := map[uint64]string{}
-	for _, generation := range []uint64{forgotten, kept, gone, dropped, running} {
+	for _, generation := range []uint64{unknown, kept, gone, dropped, running} {
 		dirs[generation] = provide(s, generation)
 	}
 	c := cleaner{Store: s, settled: map[string]bool{}, isUsed: func(generation uint64) bool { return generation == running }}
+	c.unknown = map[string]time.Time{}
 	c.ask = func(_ context.Context, worlds []*musterv1.LogFatesQuery_World) (*musterv1.LogFates, error) {
 		answer := &musterv1.LogFates{}
 		for _, w := range worlds {
@@ -59,8 +60,12 @@ func TestStore_DeletesWorldsThatHaveGone(t *testing.T) {
 		return answer, nil
 	}
 	require.Equal(t, 5, c.round(t.Context()))
-	require.Eventually(t, func() bool { return len(s.keys()) == 2 }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return len(s.keys()) == 3 }, time.Minute, time.Millisecond)
 	left, _ := filepath.Glob(os.TempDir() + "/*/*")
-	require.ElementsMatch(t, []string{dirs[kept], dirs[running]}, left)
+	require.ElementsMatch(t, []string{dirs[unknown], dirs[kept], dirs[running]}, left)
 	require.Equal(t, 1, c.round(t.Context()), "only the world that still runs is asked about again")
+
+	key := s.keys()[0]
+	c.unknown[key] = c.unknown[key].Add(-unknownPatience)
+	require.False(t, c.keeps(key, musterv1.LogFates_KIND_UNSPECIFIED))
 }

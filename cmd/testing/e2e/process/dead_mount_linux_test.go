@@ -24,13 +24,13 @@ func TestDeadMount_StallsNoNeighbour(t *testing.T) {
 	}
 	create("neighbour", "--", "sleep", "600")
 	create("progress", "--", "sh", "-c", "ln -s "+dead+"/progress $MUSTER_PROGRESS; exec sleep 600")
-	create("error", "--", "sh", "-c", "ln -s "+dead+"/error $TORCHELASTIC_ERROR_FILE; exit 3")
+	create("error", "--", "sh", "-c", "ln -s "+dead+"/error $TORCHELASTIC_ERROR_FILE; echo no data; exit 3")
 	create("program", "--restart", "all", "--standby", "--", dead+"/program")
 	create("path", "--env", "PATH="+dead+"/path:/bin", "--", "true")
 	create("directory", "--gpus", "1", "--cwd", dead+"/directory", "--", "true")
 	c.wait(t, 0, "neighbour", "live")
 	incarnation := c.firstRank("neighbour").GetProc().GetIncarnation()
-	c.shows(`exited with code 3: .*`+dead+`/error": its file system does not respond`, "explain", "error")
+	c.shows(`(?s)exited with code 3: no data.*`+dead+`/error": its file system does not respond`, "explain", "error")
 	c.shows(`does not respond .*a link to "`+dead+`/progress"`, "explain", "progress")
 
 	agent.reload(Binary(t))

@@ -42,7 +42,7 @@ func onOwnServer(t *testing.T, script string, wrapper ...string) {
 func TestPodmanScript_PassesWhatTheAgentSets(t *testing.T) {
 	t.Parallel()
 	onOwnServer(t, `unset TMPDIR; mkdir bin; echo 'printf "%s\n" "$@"' >bin/podman; chmod +x bin/podman; PATH=$PWD/bin:$PATH
-		compgen -e >before
+		{ compgen -e; echo TMPDIR; } >before # an image with another user could not enter that
 		ROCR_VISIBLE_DEVICES=0 CUDA_DEVICE_ORDER=PCI_BUS_ID $M host --state-dir h --devices 0 --cpus 1 2>log &
 		$M submit --wait --gpus 1 --cpus 1 --jax --mpi -- bash -c 'compgen -e >names; "$EXAMPLES/containers/podman.sh" image >args'
 		grep -x PMI_FD names; grep -xA1 -e --preserve-fds args | grep -x 1
