@@ -445,7 +445,7 @@ func TestHost_AskedToEnd(t *testing.T) {
 	c.wait(t, 0, "w", "live")
 	all := pids(t, c, dir, 4)
 	require.Zero(t, first.Stop())
-	require.Regexp(t, `rank [0-3] on machine-a exited with code 3: had to go`, c.wait(t, 1, "w", "completed"))
+	require.Regexp(t, `rank [0-3] on machine-a exited with code 3 after it was stopped by its host: had to go`, c.wait(t, 1, "w", "completed"))
 	code, out, errs := c.Muster("explain", "w")
 	require.Zero(t, code, errs)
 	require.Regexp(t, `why: rank [0-3] on machine-a exited with code 3\n(  \| .*\n)*  \| had to go\n`, out)
