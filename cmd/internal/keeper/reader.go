@@ -39,8 +39,8 @@ type readAnswer struct {
 func (r *Reader) Follow(user *syscall.Credential, path string, most int64) (userpath.Written, error) {
 	var a readAnswer
 	answer, err := r.ask(Spec{User: user, Read: &ReadRequest{path, most}})
-	defer answer.Close()
 	if err == nil {
+		defer answer.Close()
 		err = json.NewDecoder(answer).Decode(&a)
 	}
 	switch {
@@ -73,7 +73,7 @@ func (r *Reader) ask(spec Spec) (answer *os.File, err error) {
 	}
 	defer theirs.Close()
 	if err = r.keeper.run(text, []*os.File{theirs}); err != nil {
-		_ = r.keeper.socket.Close()
+		_, _ = r.keeper.socket.Close(), r.answer.Close()
 		r.keeper = nil
 	}
 	return r.answer, err

@@ -24,8 +24,11 @@ def add_ulimits(specs: Iterable[api.WorldSpec], export: list[str]) -> None:
         return _UNLIMITED if limit < 0 or limit == resource.RLIM_INFINITY else limit
 
     own = api.Ulimits(
-        umask=_umask(), stack_bytes=soft(resource.RLIMIT_STACK), open_files=soft(resource.RLIMIT_NOFILE),
-        core_bytes=soft(resource.RLIMIT_CORE), locked_bytes=soft(resource.RLIMIT_MEMLOCK),
+        umask=_umask(),
+        stack_bytes=soft(resource.RLIMIT_STACK),
+        open_files=soft(resource.RLIMIT_NOFILE),
+        core_bytes=soft(resource.RLIMIT_CORE),
+        locked_bytes=soft(resource.RLIMIT_MEMLOCK),
     )
     for spec in specs:
         spec.ulimits.CopyFrom(own)

@@ -16,7 +16,7 @@ class Submitter(unittest.TestCase):
     def test_ulimits_need_new_rules(self) -> None:
         for rules, export, is_sent in (3, "ALL", True), (3, "PATH", True), (3, "none", False), (2, "ALL", False):
             with self.subTest(rules=rules, export=export):
-                server = Server(self, FindLeader=lambda *_: api.FindLeaderResponse(machine_version=rules))
+                server = Server(self, FindLeader=lambda *_, rules=rules: api.FindLeaderResponse(machine_version=rules))
                 server.client().submit(["true"], export=export)
                 request = server.upserts.pop()
                 self.assertEqual(is_sent, request.spec.HasField("ulimits"))
@@ -29,9 +29,17 @@ class Submitter(unittest.TestCase):
     def test_variables_of_a_rank_stay_behind(self) -> None:
         server = Server(self)
         variables = {
-            "MUSTER_CHOSEN": ",".join(hashlib.sha256(pair).hexdigest()[:12] for pair in (b"A=stays", b"B=stays")), "A": "stays", "B": "own",
-            "PMIX_RANK": "stays", "OMPI_MCA_ess": "stays", "OMPI_FILE_LOCATION": "stays", "PMIX_MCA_gds": "own", "HFI_NO_BACKTRACE": "1",
-            "OMPI_MCA_plm_rsh_agent": "stays mpirun launch", "OMPI_MCA_ras": "stays", "PYTHONPATH": "/proc/self/fd/62:own",
+            "MUSTER_CHOSEN": ",".join(hashlib.sha256(pair).hexdigest()[:12] for pair in (b"A=stays", b"B=stays")),
+            "A": "stays",
+            "B": "own",
+            "PMIX_RANK": "stays",
+            "OMPI_MCA_ess": "stays",
+            "OMPI_FILE_LOCATION": "stays",
+            "PMIX_MCA_gds": "own",
+            "HFI_NO_BACKTRACE": "1",
+            "OMPI_MCA_plm_rsh_agent": "stays mpirun launch",
+            "OMPI_MCA_ras": "stays",
+            "PYTHONPATH": "/proc/self/fd/62:own",
         }
         with mock.patch.dict(os.environ, variables):
             server.client().submit(["true"])
