@@ -30,7 +30,7 @@ func TestDeadMount_StallsNoNeighbour(t *testing.T) {
 	create("directory", "--gpus", "1", "--cwd", dead+"/directory", "--", "true")
 	c.wait(t, 0, "neighbour", "live")
 	incarnation := c.firstRank("neighbour").GetProc().GetIncarnation()
-	c.shows(`(?s)exited with code 3: no data.*`+dead+`/error": its file system does not respond`, "explain", "error")
+	c.shows(`(?s)exited with code 3.*`+dead+`/error": its file system does not respond\s+\| no data`, "explain", "error")
 	c.shows(`does not respond .*a link to "`+dead+`/progress"`, "explain", "progress")
 
 	agent.reload(Binary(t))
