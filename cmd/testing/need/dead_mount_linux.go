@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"os"
+	"sync/atomic"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -12,6 +13,13 @@ import (
 // DeadMount returns a directory below which each call hangs until the test ends. It is worse than a
 // dead NFS server: FUSE has passed the call on, so not even SIGKILL ends the wait.
 func DeadMount(t testing.TB) string {
+	t.Helper()
+	dir, _ := WatchedDeadMount(t)
+	return dir
+}
+
+// WatchedDeadMount is DeadMount. isCalled reports whether any call hangs there.
+func WatchedDeadMount(t testing.TB) (_ string, isCalled func() bool) {
 	t.Helper()
 	const remedy = "run it as root, with FUSE (%v)"
 	device, err := unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0)
@@ -28,12 +36,13 @@ func DeadMount(t testing.TB) string {
 		t.Skipf(remedy, err)
 	}
 	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_FORCE|unix.MNT_DETACH) }) // which fails all waiting calls
-	go answerOnlyInit(device)
-	return dir
+	var called atomic.Bool
+	go answerOnlyInit(device, &called)
+	return dir, called.Load
 }
 
 // answerOnlyInit speaks the protocol of fuse(4) until the mount ends.
-func answerOnlyInit(device int) {
+func answerOnlyInit(device int, called *atomic.Bool) {
 	defer unix.Close(device)
 	const opInit, major, minor = 26, 7, 22
 	request, order := make([]byte, 1<<17), binary.NativeEndian
@@ -47,6 +56,8 @@ func answerOnlyInit(device int) {
 			order.PutUint32(answer[16:], major)
 			order.PutUint32(answer[20:], minor)
 			_, _ = unix.Write(device, answer)
+		} else if err == nil {
+			called.Store(true)
 		}
 	}
 }

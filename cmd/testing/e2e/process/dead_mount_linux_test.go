@@ -1,10 +1,6 @@
 package process
 
 import (
-	"fmt"
-	"os"
-	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -16,9 +12,9 @@ import (
 // through an upgrade, a crash and a leader change, and each of those worlds names its path.
 func TestDeadMount_StallsNoNeighbour(t *testing.T) {
 	t.Parallel()
+	dead := need.DeadMount(t)
 	c := New(t, "--lease", "10s")
 	agent := startInstalledAgent(t, c, Binary(t), "a", "--slots", "16", "--devices", "0", "--check", "true", "--user", "nobody")
-	dead := need.DeadMount(t)
 	create := func(world string, args ...string) {
 		c.succeeds(append([]string{"world", "create", world, "--procs", "1", "--gpus", "0"}, args...)...)
 	}
@@ -55,27 +51,14 @@ func TestDeadMount_StallsNoNeighbour(t *testing.T) {
 func TestUpgrade_OldKeeperHangsInItsStart(t *testing.T) {
 	t.Parallel()
 	old := oldRelease(t)
+	dead, isCalled := need.WatchedDeadMount(t)
 	c := OneServer(t, "--lease", "10s")
 	agent := startInstalledAgent(t, c, old, "a", "--devices", "0", "--check", "true")
-	c.succeeds("world", "create", "stuck", "--procs", "1", "--gpus", "1", "--", need.DeadMount(t)+"/program")
-	c.Eventually("a keeper to wait for the mount", func() bool {
-		lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", agent.run.PID()))
-		for _, list := range lists {
-			children, _ := os.ReadFile(list)
-			for child := range strings.FieldsSeq(string(children)) {
-				threads, _ := filepath.Glob("/proc/" + child + "/task/*/wchan")
-				for _, thread := range threads {
-					if waitsIn, _ := os.ReadFile(thread); strings.Contains(string(waitsIn), "request") {
-						return true
-					}
-				}
-			}
-		}
-		return false
-	})
+	c.succeeds("world", "create", "stuck", "--procs", "1", "--devices", "1", "--", dead+"/program")
+	c.Eventually("a keeper to wait for the mount", isCalled)
 	agent.reload(Binary(t))
 	c.succeeds("world", "stop", "stuck")
-	c.succeeds("world", "create", "next", "--procs", "1", "--gpus", "1", "--", "true")
+	c.succeeds("world", "create", "next", "--procs", "1", "--devices", "1", "--", "true")
 	c.wait(t, 0, "next", "completed")
 	require.Zero(t, agent.Stop())
 }
