@@ -162,6 +162,11 @@ func (s *site) requireNoLeftovers() {
 		s.Eventually("the removal of the files of all ranks of "+h.Name, func() bool {
 			ranks, err := os.ReadDir(h.dir + "/state/ranks")
 			shared, _ := filepath.Glob(h.dir + "/tmp/*/*") // the pattern is valid
+			links, _ := filepath.Glob(h.dir + "/state/scratch/*")
+			for _, link := range links { // a TMPDIR lasts as long as the record of its world
+				temp, _ := os.Readlink(link)
+				shared = slices.DeleteFunc(shared, func(dir string) bool { return dir == temp })
+			}
 			return err == nil && len(ranks)+len(shared) == 0
 		})
 		require.Zero(s.t, h.Stop())

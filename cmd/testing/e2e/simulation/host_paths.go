@@ -5,6 +5,7 @@ import (
 	"path"
 	"strings"
 	"syscall"
+	"time"
 
 	hostmachine "muster/cmd/internal/host/machine"
 	"muster/cmd/internal/userpath"
@@ -26,6 +27,9 @@ func hangPaths(s *strike) {
 			}
 			return
 		}
+	}
+	if sleep(s.ctx, time.Second) { // until such a world runs
+		hangPaths(s)
 	}
 }
 
