@@ -49,6 +49,9 @@ func (a *Agent) logOf(rank *client.Rank) hclog.Logger {
 // Accept chooses the port of rank 0, and keeps the order for a later agent.
 func (a *Agent) Accept(rank *client.Rank) error {
 	a.ordered.Store(true)
+	// A host learns only of the end of the generation that has sent its last order. The release comes
+	// last, so that the new generation gets another port.
+	defer a.cfg.Ports.ReleaseOthers(machine.GenerationOf(rank.Order))
 	a.uploads.Use(rank.Number, rank.Order)
 	// The other hosts start their ranks once this one has named a port. After that a world without a
 	// restart policy cannot move, so look for a fault now.
@@ -102,6 +105,7 @@ func (a *Agent) Spawn(rank *client.Rank) {
 
 // Resume takes over a program from an earlier agent.
 func (a *Agent) Resume(rank *client.Rank) (found bool) {
+	a.cfg.Ports.ReleaseOthers(machine.GenerationOf(rank.Order)) // see Accept
 	a.uploads.Use(rank.Number, rank.Order)
 	a.cfg.Ports.Hold(machine.GenerationOf(rank.Order), rank.Order.GetAttempt(), rank.Order.GetMasterPort())
 	program := a.adopted[rank.Number]

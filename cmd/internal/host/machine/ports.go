@@ -142,6 +142,19 @@ func (p *Ports) Release(g Generation) {
 	delete(p.taken, g)
 }
 
+// ReleaseOthers gives back the ports of the other generations of a world. Their keepers still hold
+// those that programs use.
+func (p *Ports) ReleaseOthers(g Generation) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for other, held := range p.taken {
+		if other.World == g.World && other != g {
+			held.unlock()
+			delete(p.taken, other)
+		}
+	}
+}
+
 // ReleaseAll gives back all ports.
 func (p *Ports) ReleaseAll() {
 	p.mu.Lock()

@@ -1,0 +1,34 @@
+package agent
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/stretchr/testify/require"
+
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/host/statedir"
+	"muster/cmd/testing/need"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func TestPorts_OfAWorldWhoseEndWasMissed(t *testing.T) {
+	free, err := need.FreeAddresses(1)
+	require.NoError(t, err)
+	_, port, _ := strings.Cut(free[0], ":")
+	ports, err := machine.ParsePorts(port)
+	require.NoError(t, err)
+	a, err := New(Config{State: statedir.None(), Ports: ports, Logger: hclog.NewNullLogger()})
+	require.NoError(t, err)
+	next := &client.Rank{Number: 9, Order: &musterv1.SpawnOrder{Proc: &musterv1.ProcRef{World: "w", Rank: 1}, Generation: 2}}
+	for _, take := range []func(){func() { require.NoError(t, a.Accept(next)) }, func() { a.Resume(next) }} {
+		_, err = ports.Take(machine.Generation{World: "w", Number: 1}, 1)
+		require.NoError(t, err)
+		require.Error(t, ports.Probe())
+		take()
+		require.Eventually(t, func() bool { return ports.Probe() == nil }, time.Minute, time.Millisecond)
+	}
+}
