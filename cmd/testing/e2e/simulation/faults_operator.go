@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"muster/cmd/testing/e2e/workload"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
+	"muster/system/archives"
 )
 
 // operatorPatience is how long after the last fault an operator repeats a step of a runbook.
@@ -25,6 +27,9 @@ var serverChanges = []kind{
 		_, _ = s.admin.TransferLeader(ctx, &musterv1.TransferLeaderRequest{}) // other faults may prevent it
 	}},
 	oneAtATime("a server's disk is lost", func(s *strike) {
+		if !s.awaitUploads() {
+			return
+		}
 		target := s.someServer()
 		defer s.begin(target.name, true)()
 		restart := target.powerOff()
@@ -41,6 +46,9 @@ var serverChanges = []kind{
 		}
 	}),
 	oneAtATime("a server is replaced", func(s *strike) {
+		if !s.awaitUploads() {
+			return
+		}
 		if s.wasReplaced.Swap(true) {
 			return // a client that is away meanwhile must still know one of the servers
 		}
@@ -110,6 +118,28 @@ func (s *strike) insist(what string, step func(context.Context) error) bool {
 			return false
 		}
 		time.Sleep(2 * time.Second)
+	}
+}
+
+// awaitUploads waits until the last repair is complete: each upload is on a majority again. Before
+// that, one more lost disk would be the loss of most. It returns false if the faults end first.
+func (s *strike) awaitUploads() bool {
+	for {
+		copies := map[archives.Hash]int{}
+		for _, one := range s.allServers() {
+			if store, started := one.uploads.Load().(archives.Store); started {
+				hashes, _ := store.List() // one in memory cannot fail
+				for _, hash := range hashes {
+					copies[hash]++
+				}
+			}
+		}
+		if !slices.Contains(slices.Collect(maps.Values(copies)), 1) {
+			return true
+		}
+		if !sleep(s.ctx, time.Second) {
+			return false
+		}
 	}
 }
 

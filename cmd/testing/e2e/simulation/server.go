@@ -19,6 +19,7 @@ type server struct {
 	// joins is true unless it is one of the first three.
 	joins bool
 
+	uploads   atomic.Value // the archives.Store of its latest process
 	upgraded  atomic.Bool  // it knows the rules of version 2
 	clock     atomic.Int64 // by how much its wall clock is wrong
 	diskShort gate         // less than --min-free is left
@@ -46,6 +47,7 @@ func (s *server) run(p *process) error {
 		hung(errors.New(what))
 	}
 	s.cluster.moments.pass(serverStarted, s.name)
+	s.uploads.Store(cfg.Archives)
 	n, err := node.Start(cfg)
 	if err != nil {
 		return err
