@@ -58,6 +58,9 @@ func (g *generator) submitJob() *musterv1.SubmitJobRequest {
 			break
 		}
 		role.Replicas, role.JobRestarts = g.rng.Uint32N(3), g.rng.Uint32N(3)
+		if role.JobRestarts == 2 && g.State.MachineVersion() >= 3 {
+			role.JobRestart = &musterv1.RestartPolicy{PauseNs: g.seconds(0, 1), MaxPauseNs: g.seconds(2, 4), WindowNs: g.seconds(0, 60)}
+		}
 		if g.rng.IntN(3) == 0 {
 			role.MinReplicas = proto.Uint32(g.rng.Uint32N(2))
 		}

@@ -15,7 +15,7 @@ const maxEndedParts = 1 << 15
 
 // endJobLater lets j end when it has no world left, and start no others. The first end counts.
 func (s *State) endJobLater(j *job, end *musterv1.Condition) {
-	if j.isEnding() {
+	if s.closeEpisode(j); j.isEnding() {
 		return
 	}
 	s.updateJob(j, func(rec *musterv1.JobRecord) { rec.End = end })
@@ -75,7 +75,7 @@ func (s *State) stopReplicas(worlds []*world, timeout int64, reason string) {
 func (s *State) endJob(j *job) {
 	s.setJobCondition(j, j.rec.End.Status, j.rec.End.Reason)
 	s.removeDependent(j)
-	s.updateJob(j, func(rec *musterv1.JobRecord) { rec.End, rec.Ended = nil, s.core.Number })
+	s.updateJob(j, func(rec *musterv1.JobRecord) { rec.End, rec.Episode, rec.Ended = nil, nil, s.core.Number })
 	s.jobs.addEnded(j)
 	s.resolveDependents("job", j.rec.Generation, j.rec.Condition)
 }

@@ -81,6 +81,7 @@ func (s *State) endReplica(rec *musterv1.WorldRecord) {
 	}
 	j := r.job
 	s.noteAddress(r, position, rec)
+	s.keepPast(r, rec)
 	r.worlds.Delete(position)
 	r.queued.Delete(position)
 	s.touchJob(j)
@@ -94,6 +95,8 @@ func (s *State) endReplica(rec *musterv1.WorldRecord) {
 	case j.isArray() && rec.Condition.Status == musterv1.Status_STATUS_FAILED && j.rec.FirstCause == nil:
 		s.blameReplica(j, rec)
 	case !j.isArray() && j.loss == nil && r.hasTooFew():
+		j.loss = rec
+	case j.sharesRules() && r.hasTooFew() && rec.FirstCause != nil && rec.FirstCause.Number < j.loss.FirstCause.GetNumber():
 		j.loss = rec
 	}
 }
@@ -125,7 +128,8 @@ func (s *State) settleRoles(j *job) {
 	for _, r := range j.roles {
 		s.noteProgress(r)
 	}
-	if s.startRoles(j); j.isEnding() {
+	s.startRoles(j)
+	if s.closeEpisode(j); j.isEnding() {
 		return
 	}
 	for _, r := range j.roles {
@@ -176,12 +180,12 @@ func (s *State) handleLoss(j *job, w *musterv1.WorldRecord) {
 	}
 	s.blameReplica(j, w)
 	switch most := r.spec().JobRestarts; {
+	case j.sharesRules():
+		s.judgeLoss(r, w, reason)
 	case forbidsRestart(w):
 		s.stopJob(j, failed(reason), 0)
 	case j.rec.Restarts < most:
-		s.updateJob(j, func(rec *musterv1.JobRecord) { rec.Restarts++ })
-		s.setJobCondition(j, musterv1.Status_STATUS_RESTARTING, reason)
-		s.dismiss(j.worlds(), fmt.Sprintf("job %s restarts: %s", j.name(), reason))
+		s.restartJob(j, reason)
 	case most > 0:
 		s.stopJob(j, failed(fmt.Sprintf("gave up after %s: %s", plural(j.rec.Restarts, "restart"), reason)), 0)
 	default:
@@ -198,6 +202,9 @@ func forbidsRestart(w *musterv1.WorldRecord) bool {
 
 // resetRoles lets all roles that have not completed start again. The job has no worlds.
 func (s *State) resetRoles(j *job) {
+	if j.rec.Episode != nil {
+		s.countJobRestart(j)
+	}
 	var again []int
 	for _, r := range j.roles {
 		if !r.isComplete() {
@@ -207,7 +214,7 @@ func (s *State) resetRoles(j *job) {
 	}
 	s.updateJob(j, func(rec *musterv1.JobRecord) {
 		for _, i := range again {
-			rec.Roles[i] = &musterv1.JobRecord_Role{}
+			rec.Roles[i] = &musterv1.JobRecord_Role{Past: rec.Roles[i].Past}
 		}
 	})
 }

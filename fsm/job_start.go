@@ -117,6 +117,7 @@ func (s *State) createReplica(r *role, position uint32, gang uint64) bool {
 		rec.Labels, rec.ProcsPerHostChosen, rec.Gang, rec.AwaitsRoles = labels, chosen, gang, len(r.awaitedRoles()) > 0
 	})
 	s.emitCreated(w, u.Spec)
+	s.inherit(r, w)
 	r.link(position, w)
 	return true
 }

@@ -36,6 +36,9 @@ func (s *State) applySubmitJob(q *musterv1.SubmitJobRequest) *musterv1.Outcome {
 		if j != nil && !j.hasEnded() {
 			for i, role := range spec.Roles[:min(len(spec.Roles), len(j.rec.Spec.Roles))] {
 				role.World = s.withUlimitsOf(j.rec.Spec.Roles[i].World, role.World)
+				if s.follows(jobsRestartLikeWorlds) && j.rec.Spec.Roles[i].JobRestart == nil && !j.sharesRules() {
+					role.JobRestart = nil // it was left out under the rules of that job
+				}
 			}
 			return cmp.Or(checkSameJob(j, spec), s.submitted(j, false))
 		}
@@ -235,6 +238,9 @@ func (s *State) createJob(spec *musterv1.JobSpec, awaited []*musterv1.JobRecord_
 		Condition: &musterv1.Condition{
 			Status: musterv1.Status_STATUS_PENDING, SinceNs: s.core.ClockNs, SinceUnixMs: s.entry.wallMs, Reason: "was submitted",
 		},
+	}
+	if s.follows(jobsRestartLikeWorlds) {
+		rec.Rules = s.core.MachineVersion
 	}
 	for range spec.Roles {
 		rec.Roles = append(rec.Roles, &musterv1.JobRecord_Role{})

@@ -69,13 +69,34 @@ func (s *State) checkJobRecord(rec *musterv1.JobRecord) error {
 			!slices.ContainsFunc(rec.Awaited[:i], func(other *musterv1.JobRecord_Awaited) bool { return other.Generation == a.Generation })
 	}
 	for i, role := range rec.Spec.Roles {
-		ok = ok && fits(rec.Roles[i], MaxName) && fitLabels(role.Labels) && ValidateShape(role.World.Shape) == nil &&
+		ok = ok && fits(rec.Roles[i], MaxName+proto.Size(rec.Roles[i].Past)) && fitLabels(role.Labels) && ValidateShape(role.World.Shape) == nil &&
 			s.hasArchiveOf(&musterv1.WorldRecord{Team: rec.Team, Spec: role.World})
 	}
-	if !ok {
+	if !ok || !s.fitsRestarts(rec) {
 		return errBounds
 	}
 	return nil
+}
+
+// fitsRestarts checks the parts of a job's record that concern its restarts.
+func (s *State) fitsRestarts(rec *musterv1.JobRecord) bool {
+	isSpan := func(ns, most int64) bool { return ns >= 0 && ns <= most }
+	ok := rec.Rules <= s.core.MachineVersion && len(rec.Failures) <= maxEarlierCauses
+	if e := rec.Episode; e != nil {
+		ok = ok && fits(e, 0) && int(e.Role) < len(rec.Roles) && isSpan(e.PauseNs, 2*maxTimeout) && rec.FirstCause != nil
+	}
+	for _, f := range rec.Failures {
+		ok = ok && f.Cause != nil && fits(f, 2*MaxName+2*maxText) && s.arePast(f.Cause.AtNs) && s.areDrawn(f.Cause.Number)
+	}
+	for _, r := range rec.Roles {
+		p := r.Past
+		ok = ok && proto.Size(p) <= 128+20*maxCountedOfJob/len(rec.Roles) && s.areDrawn(p.GetWarned()) &&
+			isSpan(p.GetRanNs(), maxClock) && isSpan(p.GetPauseNs(), maxTimeout) && isSpan(p.GetTimeLimitNs(), year)
+		for _, c := range p.GetCounted() {
+			ok = ok && s.arePast(c.AtNs)
+		}
+	}
+	return ok
 }
 
 func (s *State) loadJobOutcomes(part *musterv1.JobOutcomes) error {

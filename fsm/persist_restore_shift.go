@@ -22,6 +22,14 @@ func (s *State) shiftTimes(ns int64) {
 		if j.rec.FirstCause != nil {
 			shift(&j.rec.FirstCause.AtNs)
 		}
+		for _, f := range j.rec.Failures {
+			shift(&f.Cause.AtNs)
+		}
+		for _, r := range j.rec.Roles {
+			for _, c := range r.Past.GetCounted() {
+				shift(&c.AtNs)
+			}
+		}
 	}
 	for _, op := range sorted(s.stops) {
 		shift(&op.rec.DeadlineNs)

@@ -58,12 +58,18 @@ func (s *State) nextAttempt(w *world) {
 		return
 	}
 	if pause > 0 {
-		s.setCondition(w, musterv1.Status_STATUS_RESTARTING, fmt.Sprintf("attempt %d begins after a pause of %v", w.rec.Attempt, time.Duration(pause)))
-		s.timer(Timer{AtNs: w.rec.PausedUntilNs, Kind: TimerPause, ID: w.rec.Generation})
-		s.wait(w)
+		s.beginPause(w)
 		return
 	}
 	s.beginAttempt(w)
+}
+
+// beginPause lets w wait until the end of the pause that its record has.
+func (s *State) beginPause(w *world) {
+	pause := time.Duration(w.rec.PausedUntilNs - s.core.ClockNs)
+	s.setCondition(w, musterv1.Status_STATUS_RESTARTING, fmt.Sprintf("attempt %d begins after a pause of %v", w.rec.Attempt, pause))
+	s.timer(Timer{AtNs: w.rec.PausedUntilNs, Kind: TimerPause, ID: w.rec.Generation})
+	s.wait(w)
 }
 
 // isOnItsWay reports whether a host that stays is starting a rank. The program may run already, so
@@ -83,6 +89,8 @@ func (s *State) nextPause(w *world) int64 {
 	switch {
 	case cause.GetFault() == musterv1.Cause_FAULT_REQUEST || policy == nil:
 		return 0
+	case cause.GetFault() == musterv1.Cause_FAULT_PEER: // it may fail again at once, while a host is silent
+		return min(policy.PauseNs, second)
 	case cause.GetFault() != musterv1.Cause_FAULT_UNSPECIFIED:
 		return max(w.rec.PausedUntilNs-s.core.ClockNs, 0)
 	}

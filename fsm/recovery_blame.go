@@ -20,11 +20,33 @@ func (s *State) blame(w *world, cause *musterv1.Cause) {
 // began. Programs elsewhere then failed because they had lost their connection. It may save a world
 // that would have ended.
 func (s *State) blameHost(w *world, h *host, text string) {
-	c := w.rec.FirstCause
-	if c == nil || c.Fault != musterv1.Cause_FAULT_UNSPECIFIED || c.AtNs < s.lastReport.at(h.slot) {
+	causeIn := func(w *world) *musterv1.Cause {
+		return &musterv1.Cause{Rank: s.firstRankOn(w, h), Machine: h.name, Text: clip(text), Fault: musterv1.Cause_FAULT_HOST}
+	}
+	if s.followsSilence(w.rec.FirstCause, h) {
+		s.correctCause(w, h, causeIn(w))
+	}
+	r := s.sharingRole(w.rec)
+	if r == nil || w.rec.RunningSinceNs == 0 { // no program can have missed it
 		return
 	}
-	s.correctCause(w, h, &musterv1.Cause{Rank: s.firstRankOn(w, h), Machine: h.name, Text: clip(text), Fault: musterv1.Cause_FAULT_HOST})
+	for _, peer := range r.job.worlds() {
+		if peer == w {
+			continue
+		}
+		if s.refund(peer, h); peer.rec.Stop != 0 && s.followsSilence(peer.rec.FirstCause, h) {
+			s.correctCause(peer, h, causeIn(peer))
+		}
+	}
+	if s.followsSilence(r.job.rec.FirstCause, h) {
+		s.blameJobOnHost(r, w, causeIn(w))
+	}
+}
+
+// followsSilence reports whether c, which may be nil, is a failure of a program since the last
+// report of h.
+func (s *State) followsSilence(c *musterv1.Cause, h *host) bool {
+	return c != nil && c.Fault == musterv1.Cause_FAULT_UNSPECIFIED && c.AtNs >= s.lastReport.at(h.slot)
 }
 
 // blameLost corrects the cause of w's trouble: a rank ended through the fault of its host, as in a
@@ -34,16 +56,20 @@ func (s *State) blameHost(w *world, h *host, text string) {
 func (s *State) blameLost(w *world, rec *record, exit *musterv1.Exit, text string, witnessed bool) {
 	c, h := w.rec.FirstCause, s.hostOf(w, rec.rank)
 	op, i := s.openTarget(w, rec.ref())
-	if !s.follows(shutdownTakesTheBlame) || h == nil || op == nil || c.GetExit() == nil || c.Fault != musterv1.Cause_FAULT_UNSPECIFIED ||
+	if !s.follows(shutdownTakesTheBlame) || h == nil || op == nil ||
 		w.rec.Restarting == musterv1.RestartPolicy_RANKS_FAILED || s.faultOf(w, rec, exit) != musterv1.Cause_FAULT_HOST {
 		return
 	}
 	if op.targets[i].Accepted && !witnessed {
 		return // it still ran when the episode began, and nothing shows that it was ending already
 	}
-	s.correctCause(w, h, &musterv1.Cause{
-		Rank: rec.rank, Machine: rec.machine(), Exit: exit, Text: clip(text), Fault: musterv1.Cause_FAULT_HOST,
-	})
+	cause := &musterv1.Cause{Rank: rec.rank, Machine: rec.machine(), Exit: exit, Text: clip(text), Fault: musterv1.Cause_FAULT_HOST}
+	if c.GetExit() != nil && c.Fault == musterv1.Cause_FAULT_UNSPECIFIED {
+		s.correctCause(w, h, cause)
+	}
+	if r := s.sharingRole(w.rec); r != nil && r.job.rec.FirstCause.GetExit() != nil {
+		s.blameJobOnHost(r, w, proto.CloneOf(cause))
+	}
 }
 
 // blameKilled corrects the cause of w's trouble: a rank was killed, and not because the episode
@@ -67,7 +93,7 @@ func (s *State) blameKilled(w *world, rec *record, exit *musterv1.Exit, text str
 // another one shows that the program has run there. Without a restart policy it must not run again.
 func (s *State) blameProgram(w *world, rec *record, exit *musterv1.Exit) {
 	c, h := w.rec.FirstCause, s.hostOf(w, rec.rank)
-	if isMissing(c) && h != nil && w.rec.Spec.GetRestart() == nil && exit.Failure == "" {
+	if isMissing(c) && h != nil && !s.isRestarted(w.rec) && exit.Failure == "" {
 		s.correctCause(w, h, &musterv1.Cause{Rank: c.Rank, Machine: c.Machine, Exit: c.Exit, Text: c.Text})
 	}
 }

@@ -65,8 +65,15 @@ func (s *State) isLostTooOften(w *world, exit *musterv1.Exit) bool {
 	if !s.follows(repeatedLossesCount) || !failed(exit) {
 		return false
 	}
-	n := 0
-	for _, c := range w.rec.EarlierCauses {
+	n, causes := 0, slices.Clip(w.rec.EarlierCauses)
+	if r := s.sharingRole(w.rec); r != nil { // its worlds may take turns
+		for _, f := range r.job.rec.Failures {
+			if f.World != w.rec.World {
+				causes = append(causes, f.Cause)
+			}
+		}
+	}
+	for _, c := range causes {
 		if failed(c.Exit) && s.core.ClockNs-c.AtNs < lossesNs {
 			n++
 		}

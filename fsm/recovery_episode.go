@@ -48,11 +48,11 @@ func (s *State) lostDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 		return 0, false
 	}
 	w := s.byGeneration[rec.Generation]
-	if spec.GetRestart() == nil && w.hostless == 0 {
+	if !s.isRestarted(rec) && w.hostless == 0 {
 		return 0, false
 	}
 	wait := int64(keptWithoutPolicy)
-	if spec.GetRestart() != nil {
+	if s.isRestarted(rec) {
 		wait = 0
 	}
 	if spec.ReplaceAfterNs != nil {
@@ -79,6 +79,7 @@ func nextStepNs(rec *musterv1.WorldRecord) int64 {
 // beginEpisode ends what must end before the next attempt. With allFailed that is every rank that
 // still runs.
 func (s *State) beginEpisode(w *world, allFailed bool) {
+	s.blamePeer(w)
 	e := ending{world: w, end: s.judge(w), allFailed: allFailed, notBeforeNs: s.leasesEnd(w)}
 	if e.end == nil {
 		e.restarting = s.ranksToRenew(w)

@@ -55,7 +55,7 @@ func (s *State) triesElsewhere(w *world, rank uint32, exit *musterv1.Exit) bool 
 		return false
 	}
 	noneHasRun := PlacesOf(w.rec) == 1 && w.alive.all+w.completed == 0 && !w.rec.Condition.WasLive
-	mayStartAgain := w.rec.Spec.GetRestart() != nil || noneHasRun
+	mayStartAgain := s.isRestarted(w.rec) || noneHasRun
 	return mayStartAgain && (w.canDoWithout(s.hostAt(p.Host)) || s.hasOtherHost(w, p, maxEarlierCauses+1))
 }
 

@@ -27,7 +27,8 @@ func (s *State) mustMove(w *world, rank uint32) bool {
 	if s.follows(withheldDevicesMovePlace) && placed && c.GetMachine() != "" && placeOf(w.rec, c.Rank) == p.Place && s.hostAt(p.Host).withholds(p) {
 		return true
 	}
-	return w.mustLeave(s.hostOf(w, rank)) || c.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED && c.GetMachine() != "" && c.GetRank() == rank
+	ofProgram := c.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED || c.GetFault() == musterv1.Cause_FAULT_PEER
+	return w.mustLeave(s.hostOf(w, rank)) || ofProgram && c.GetMachine() != "" && c.GetRank() == rank
 }
 
 // judge returns how w ends after its first cause; nil if it starts again.

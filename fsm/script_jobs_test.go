@@ -18,6 +18,8 @@ import (
 //	       + ROLE [replicas=N min=N restarts=N after=R:live,S:completed arg=TEXT] + ROLE …
 //	job stop|retry|delete J · job scale J N [role=R]
 //
+// With restarts=instead, the restart policy of a role restarts the job instead of its worlds.
+//
 // Queries, which take as=CALLER:
 //
 //	jobs [J] · tasks J [from=N only=failed] · address J ROLE [replica=N] · programs host:a
@@ -73,6 +75,9 @@ func (s *script) submitJob(parts []string) *musterv1.SubmitJobRequest {
 		role := &musterv1.RoleSpec{
 			Name: args[0], World: u.Spec, Labels: u.Labels, Replicas: atou(o["replicas"]), MinReplicas: o.given("min"),
 			JobRestarts: atou(o["restarts"]),
+		}
+		if o["restarts"] == "instead" {
+			role.JobRestarts, role.JobRestart, u.Spec.Restart = u.Spec.Restart.MaxRestarts, u.Spec.Restart, nil
 		}
 		for _, c := range list(o["after"]) {
 			other, until, _ := strings.Cut(c, ":")
@@ -133,6 +138,9 @@ func printJob(j *musterv1.JobView) string {
 	for _, r := range j.Roles {
 		text += fmt.Sprintf("  %s of %d: %d waiting, %d running, %d completed, %d failed, %d stopped", r.Name, r.Replicas,
 			r.Waiting, r.Running, r.Completed, r.Failed, r.Stopped)
+		if r.Restarts > 0 {
+			text += fmt.Sprintf(", charged %d", r.Restarts)
+		}
 		for _, w := range r.Worlds {
 			text += fmt.Sprintf("; %s (%d) %s", w.World, w.Generation, fsm.StatusName(w.Status))
 		}

@@ -119,6 +119,12 @@ func checkRoles(spec *musterv1.JobSpec) *musterv1.Refusal {
 		if refusal := cmp.Or(checkReplicaNames(spec, role), checkConditions(spec, i), checkPlaceholders(spec, i)); refusal != nil {
 			return refusal
 		}
+		if p := proto.CloneOf(role.JobRestart); p != nil {
+			p.Ranks, p.MaxRestarts = musterv1.RestartPolicy_RANKS_ALL, role.JobRestarts
+			if out := checkRestartPolicy(&musterv1.WorldSpec{Exec: role.World.Exec, Restart: p}); out != nil {
+				return invalidJob(roleField(i, "job_restart"), "role %s: %s", role.Name, out.GetRefusal().Message)
+			}
+		}
 		if refusal := cmp.Or(checkMpirun(role.World), checkMPI(role.World.Exec, role.World.Restart)).GetRefusal(); refusal != nil {
 			BlameRole(refusal, spec, i)
 			return refusal
@@ -253,7 +259,7 @@ func checkArray(spec *musterv1.JobSpec) *musterv1.Refusal {
 		return nil
 	case len(spec.Roles) > 1:
 		return invalidJob("spec.array", "an array has one role, and this job has %d", len(spec.Roles))
-	case role.Replicas > 1 || role.MinReplicas != nil || role.JobRestarts > 0:
+	case role.Replicas > 1 || role.MinReplicas != nil || role.JobRestarts > 0 || role.JobRestart != nil:
 		return invalidJob("spec.array", "the tasks of an array are independent: it takes no replicas, min-replicas or restart-job")
 	case len(array.Ranges) == 0 || len(array.Ranges) > maxRanges:
 		return invalidJob("spec.array.ranges", "the array has %d ranges: must be 1 to %d", len(array.Ranges), maxRanges)

@@ -13,16 +13,20 @@ const (
 // follows reports whether the behaviour of a gate applies.
 func (s *State) follows(gate uint32) bool { return s.core.MachineVersion >= gate }
 
+// follows reports whether a job was created under a gate of version 3 or later.
+func (j *job) follows(gate uint32) bool { return j.rec.Rules >= gate }
+
 // The gates of version 3, which is open.
 const (
-	exitsNameTheirHost   = version3
-	jobsAwaitOrders      = version3
-	lostHostNamesRefusal = version3
-	pauseNeedsSpec       = version3
-	ranksGetUlimits      = version3
-	retriesOutlastRights = version3
-	undoneStopsAreFree   = version3
-	upgradeSeedsSettings = version3
+	exitsNameTheirHost    = version3
+	jobsAwaitOrders       = version3
+	jobsRestartLikeWorlds = version3
+	lostHostNamesRefusal  = version3
+	pauseNeedsSpec        = version3
+	ranksGetUlimits       = version3
+	retriesOutlastRights  = version3
+	undoneStopsAreFree    = version3
+	upgradeSeedsSettings  = version3
 )
 
 // The gates of version 2, which is released and closed.

@@ -180,6 +180,7 @@ class Cause(Message):
     FAULT_PREEMPTION: b.int
     FAULT_TIME_LIMIT: b.int
     FAULT_GROWTH: b.int
+    FAULT_PEER: b.int
     rank: b.int
     machine: b.str
     exit: Exit
@@ -1411,7 +1412,8 @@ class RoleSpec(Message):
     min_replicas: b.int
     after: t.MutableSequence[RoleCondition]
     job_restarts: b.int
-    def __init__(_self, *, name: b.str | None = ..., world: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., replicas: b.int | None = ..., min_replicas: b.int | None = ..., after: t.Iterable[RoleCondition] | None = ..., job_restarts: b.int | None = ...) -> None: ...
+    job_restart: RestartPolicy
+    def __init__(_self, *, name: b.str | None = ..., world: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., replicas: b.int | None = ..., min_replicas: b.int | None = ..., after: t.Iterable[RoleCondition] | None = ..., job_restarts: b.int | None = ..., job_restart: RestartPolicy | None = ...) -> None: ...
 
 class RoleCondition(Message):
     Until: _Enum
@@ -1491,7 +1493,8 @@ class RoleView(Message):
     failed: b.int
     stopped: b.int
     worlds: t.MutableSequence[ReplicaView]
-    def __init__(_self, *, name: b.str | None = ..., replicas: b.int | None = ..., waiting: b.int | None = ..., running: b.int | None = ..., completed: b.int | None = ..., failed: b.int | None = ..., stopped: b.int | None = ..., worlds: t.Iterable[ReplicaView] | None = ...) -> None: ...
+    restarts: b.int
+    def __init__(_self, *, name: b.str | None = ..., replicas: b.int | None = ..., waiting: b.int | None = ..., running: b.int | None = ..., completed: b.int | None = ..., failed: b.int | None = ..., stopped: b.int | None = ..., worlds: t.Iterable[ReplicaView] | None = ..., restarts: b.int | None = ...) -> None: ...
 
 class ReplicaView(Message):
     replica: b.int

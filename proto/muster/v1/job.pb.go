@@ -183,9 +183,13 @@ type RoleSpec struct {
 	MinReplicas *uint32 `protobuf:"varint,5,opt,name=min_replicas,json=minReplicas,proto3,oneof" json:"min_replicas,omitempty"`
 	// Roles that this one waits for.
 	After []*RoleCondition `protobuf:"bytes,6,rep,name=after,proto3" json:"after,omitempty"`
-	// If fewer replicas remain, all running roles start again, unless the job has restarted this
-	// often. Then it fails.
-	JobRestarts   uint32 `protobuf:"varint,7,opt,name=job_restarts,json=jobRestarts,proto3" json:"job_restarts,omitempty"`
+	// If fewer replicas remain, all running roles start again, unless this role has used that many
+	// restarts of the job. Then it fails. They count as for RestartPolicy.max_restarts. In a job that
+	// was created under rules 2, every restart counts for every role.
+	JobRestarts uint32 `protobuf:"varint,7,opt,name=job_restarts,json=jobRestarts,proto3" json:"job_restarts,omitempty"`
+	// Pauses, window and exit codes for those restarts; `ranks` and `max_restarts` are ignored.
+	// Absent = those of `world`, or else pauses of 1s to 5m. SDKs leave it out under older rules.
+	JobRestart    *RestartPolicy `protobuf:"bytes,320,opt,name=job_restart,json=jobRestart,proto3" json:"job_restart,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -267,6 +271,13 @@ func (x *RoleSpec) GetJobRestarts() uint32 {
 		return x.JobRestarts
 	}
 	return 0
+}
+
+func (x *RoleSpec) GetJobRestart() *RestartPolicy {
+	if x != nil {
+		return x.JobRestart
+	}
+	return nil
 }
 
 // RoleCondition is what a role waits for.
@@ -907,7 +918,9 @@ type RoleView struct {
 	// Those that were stopped, or will never start.
 	Stopped uint32 `protobuf:"varint,7,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	// The latest world of each replica that has one; of an array, only the living ones.
-	Worlds        []*ReplicaView `protobuf:"bytes,8,rep,name=worlds,proto3" json:"worlds,omitempty"`
+	Worlds []*ReplicaView `protobuf:"bytes,8,rep,name=worlds,proto3" json:"worlds,omitempty"`
+	// Restarts that counted toward RoleSpec.job_restarts when the job last restarted.
+	Restarts      uint32 `protobuf:"varint,320,opt,name=restarts,proto3" json:"restarts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -996,6 +1009,13 @@ func (x *RoleView) GetWorlds() []*ReplicaView {
 		return x.Worlds
 	}
 	return nil
+}
+
+func (x *RoleView) GetRestarts() uint32 {
+	if x != nil {
+		return x.Restarts
+	}
+	return 0
 }
 
 // ReplicaView describes the world of a replica or task.
@@ -1854,7 +1874,7 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\aprimary\x18\x03 \x03(\tR\aprimary\x12&\n" +
 	"\x05array\x18\x04 \x01(\v2\x10.muster.v1.ArrayR\x05array\x12+\n" +
 	"\x05after\x18\x05 \x03(\v2\x15.muster.v1.DependencyR\x05after\x128\n" +
-	"\venvironment\x18\x06 \x01(\v2\x16.muster.v1.EnvironmentR\venvironment\"\x9c\x02\n" +
+	"\venvironment\x18\x06 \x01(\v2\x16.muster.v1.EnvironmentR\venvironment\"\xd8\x02\n" +
 	"\bRoleSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12*\n" +
 	"\x05world\x18\x02 \x01(\v2\x14.muster.v1.WorldSpecR\x05world\x12(\n" +
@@ -1862,7 +1882,9 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\breplicas\x18\x04 \x01(\rR\breplicas\x12&\n" +
 	"\fmin_replicas\x18\x05 \x01(\rH\x00R\vminReplicas\x88\x01\x01\x12.\n" +
 	"\x05after\x18\x06 \x03(\v2\x18.muster.v1.RoleConditionR\x05after\x12!\n" +
-	"\fjob_restarts\x18\a \x01(\rR\vjobRestartsB\x0f\n" +
+	"\fjob_restarts\x18\a \x01(\rR\vjobRestarts\x12:\n" +
+	"\vjob_restart\x18\xc0\x02 \x01(\v2\x18.muster.v1.RestartPolicyR\n" +
+	"jobRestartB\x0f\n" +
 	"\r_min_replicas\"\x9e\x01\n" +
 	"\rRoleCondition\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x124\n" +
@@ -1926,7 +1948,7 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"firstCause\x12!\n" +
 	"\ffailed_world\x18\n" +
 	" \x01(\tR\vfailedWorld\x12\x19\n" +
-	"\bis_array\x18\v \x01(\bR\aisArray\"\xee\x01\n" +
+	"\bis_array\x18\v \x01(\bR\aisArray\"\x8b\x02\n" +
 	"\bRoleView\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\breplicas\x18\x02 \x01(\rR\breplicas\x12\x18\n" +
@@ -1935,7 +1957,8 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\tcompleted\x18\x05 \x01(\rR\tcompleted\x12\x16\n" +
 	"\x06failed\x18\x06 \x01(\rR\x06failed\x12\x18\n" +
 	"\astopped\x18\a \x01(\rR\astopped\x12.\n" +
-	"\x06worlds\x18\b \x03(\v2\x16.muster.v1.ReplicaViewR\x06worlds\"\x88\x01\n" +
+	"\x06worlds\x18\b \x03(\v2\x16.muster.v1.ReplicaViewR\x06worlds\x12\x1b\n" +
+	"\brestarts\x18\xc0\x02 \x01(\rR\brestarts\"\x88\x01\n" +
 	"\vReplicaView\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\rR\areplica\x12\x14\n" +
 	"\x05world\x18\x02 \x01(\tR\x05world\x12\x1e\n" +
@@ -2038,11 +2061,12 @@ var file_muster_v1_job_proto_goTypes = []any{
 	(*Environment)(nil),             // 25: muster.v1.Environment
 	(*WorldSpec)(nil),               // 26: muster.v1.WorldSpec
 	(*Label)(nil),                   // 27: muster.v1.Label
-	(*RequestMeta)(nil),             // 28: muster.v1.RequestMeta
-	(*Staleness)(nil),               // 29: muster.v1.Staleness
-	(*Condition)(nil),               // 30: muster.v1.Condition
-	(*Cause)(nil),                   // 31: muster.v1.Cause
-	(Status)(0),                     // 32: muster.v1.Status
+	(*RestartPolicy)(nil),           // 28: muster.v1.RestartPolicy
+	(*RequestMeta)(nil),             // 29: muster.v1.RequestMeta
+	(*Staleness)(nil),               // 30: muster.v1.Staleness
+	(*Condition)(nil),               // 31: muster.v1.Condition
+	(*Cause)(nil),                   // 32: muster.v1.Cause
+	(Status)(0),                     // 33: muster.v1.Status
 }
 var file_muster_v1_job_proto_depIdxs = []int32{
 	2,  // 0: muster.v1.JobSpec.roles:type_name -> muster.v1.RoleSpec
@@ -2052,30 +2076,31 @@ var file_muster_v1_job_proto_depIdxs = []int32{
 	26, // 4: muster.v1.RoleSpec.world:type_name -> muster.v1.WorldSpec
 	27, // 5: muster.v1.RoleSpec.labels:type_name -> muster.v1.Label
 	3,  // 6: muster.v1.RoleSpec.after:type_name -> muster.v1.RoleCondition
-	0,  // 7: muster.v1.RoleCondition.until:type_name -> muster.v1.RoleCondition.Until
-	19, // 8: muster.v1.Array.ranges:type_name -> muster.v1.Array.Range
-	28, // 9: muster.v1.SubmitJobRequest.meta:type_name -> muster.v1.RequestMeta
-	1,  // 10: muster.v1.SubmitJobRequest.spec:type_name -> muster.v1.JobSpec
-	10, // 11: muster.v1.JobsResponse.jobs:type_name -> muster.v1.JobView
-	29, // 12: muster.v1.JobsResponse.staleness:type_name -> muster.v1.Staleness
-	1,  // 13: muster.v1.JobView.spec:type_name -> muster.v1.JobSpec
-	30, // 14: muster.v1.JobView.condition:type_name -> muster.v1.Condition
-	11, // 15: muster.v1.JobView.roles:type_name -> muster.v1.RoleView
-	31, // 16: muster.v1.JobView.first_cause:type_name -> muster.v1.Cause
-	12, // 17: muster.v1.RoleView.worlds:type_name -> muster.v1.ReplicaView
-	32, // 18: muster.v1.ReplicaView.status:type_name -> muster.v1.Status
-	20, // 19: muster.v1.TasksResponse.tasks:type_name -> muster.v1.TasksResponse.Task
-	28, // 20: muster.v1.ChangeJobRequest.meta:type_name -> muster.v1.RequestMeta
-	21, // 21: muster.v1.ChangeJobRequest.stop:type_name -> muster.v1.ChangeJobRequest.Stop
-	22, // 22: muster.v1.ChangeJobRequest.scale:type_name -> muster.v1.ChangeJobRequest.Scale
-	23, // 23: muster.v1.ChangeJobRequest.retry:type_name -> muster.v1.ChangeJobRequest.Retry
-	24, // 24: muster.v1.ChangeJobRequest.delete:type_name -> muster.v1.ChangeJobRequest.Delete
-	32, // 25: muster.v1.TasksResponse.Task.status:type_name -> muster.v1.Status
-	26, // [26:26] is the sub-list for method output_type
-	26, // [26:26] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	28, // 7: muster.v1.RoleSpec.job_restart:type_name -> muster.v1.RestartPolicy
+	0,  // 8: muster.v1.RoleCondition.until:type_name -> muster.v1.RoleCondition.Until
+	19, // 9: muster.v1.Array.ranges:type_name -> muster.v1.Array.Range
+	29, // 10: muster.v1.SubmitJobRequest.meta:type_name -> muster.v1.RequestMeta
+	1,  // 11: muster.v1.SubmitJobRequest.spec:type_name -> muster.v1.JobSpec
+	10, // 12: muster.v1.JobsResponse.jobs:type_name -> muster.v1.JobView
+	30, // 13: muster.v1.JobsResponse.staleness:type_name -> muster.v1.Staleness
+	1,  // 14: muster.v1.JobView.spec:type_name -> muster.v1.JobSpec
+	31, // 15: muster.v1.JobView.condition:type_name -> muster.v1.Condition
+	11, // 16: muster.v1.JobView.roles:type_name -> muster.v1.RoleView
+	32, // 17: muster.v1.JobView.first_cause:type_name -> muster.v1.Cause
+	12, // 18: muster.v1.RoleView.worlds:type_name -> muster.v1.ReplicaView
+	33, // 19: muster.v1.ReplicaView.status:type_name -> muster.v1.Status
+	20, // 20: muster.v1.TasksResponse.tasks:type_name -> muster.v1.TasksResponse.Task
+	29, // 21: muster.v1.ChangeJobRequest.meta:type_name -> muster.v1.RequestMeta
+	21, // 22: muster.v1.ChangeJobRequest.stop:type_name -> muster.v1.ChangeJobRequest.Stop
+	22, // 23: muster.v1.ChangeJobRequest.scale:type_name -> muster.v1.ChangeJobRequest.Scale
+	23, // 24: muster.v1.ChangeJobRequest.retry:type_name -> muster.v1.ChangeJobRequest.Retry
+	24, // 25: muster.v1.ChangeJobRequest.delete:type_name -> muster.v1.ChangeJobRequest.Delete
+	33, // 26: muster.v1.TasksResponse.Task.status:type_name -> muster.v1.Status
+	27, // [27:27] is the sub-list for method output_type
+	27, // [27:27] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_job_proto_init() }

@@ -647,7 +647,13 @@ type JobRecord struct {
 	// As WorldRecord.owner_serial.
 	OwnerSerial uint64 `protobuf:"varint,14,opt,name=owner_serial,json=ownerSerial,proto3" json:"owner_serial,omitempty"`
 	// As WorldRecord.unprivileged.
-	Unprivileged  bool `protobuf:"varint,15,opt,name=unprivileged,proto3" json:"unprivileged,omitempty"`
+	Unprivileged bool `protobuf:"varint,15,opt,name=unprivileged,proto3" json:"unprivileged,omitempty"`
+	// Version of the rules at its creation; 0 before version 3.
+	Rules uint32 `protobuf:"varint,320,opt,name=rules,proto3" json:"rules,omitempty"`
+	// Present while the loss of a host can still correct first_cause.
+	Episode *JobRecord_Episode `protobuf:"bytes,321,opt,name=episode,proto3" json:"episode,omitempty"`
+	// The latest 16, oldest first.
+	Failures      []*JobRecord_Failure `protobuf:"bytes,322,rep,name=failures,proto3" json:"failures,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -785,6 +791,27 @@ func (x *JobRecord) GetUnprivileged() bool {
 		return x.Unprivileged
 	}
 	return false
+}
+
+func (x *JobRecord) GetRules() uint32 {
+	if x != nil {
+		return x.Rules
+	}
+	return 0
+}
+
+func (x *JobRecord) GetEpisode() *JobRecord_Episode {
+	if x != nil {
+		return x.Episode
+	}
+	return nil
+}
+
+func (x *JobRecord) GetFailures() []*JobRecord_Failure {
+	if x != nil {
+		return x.Failures
+	}
+	return nil
 }
 
 // JobOutcomes has the outcomes of up to 512 replicas or tasks. If none of them has one, there is no
@@ -3181,7 +3208,9 @@ type JobRecord_Role struct {
 	// The latest WorldRecord.master_address of its first living replica.
 	Address string `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
 	// The port at that address.
-	Port          uint32 `protobuf:"varint,4,opt,name=port,proto3" json:"port,omitempty"`
+	Port uint32 `protobuf:"varint,4,opt,name=port,proto3" json:"port,omitempty"`
+	// Outlasts restarts. Absent until a world of the role has ended, or if the job never restarts.
+	Past          *JobRecord_Past `protobuf:"bytes,320,opt,name=past,proto3" json:"past,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3244,6 +3273,259 @@ func (x *JobRecord_Role) GetPort() uint32 {
 	return 0
 }
 
+func (x *JobRecord_Role) GetPast() *JobRecord_Past {
+	if x != nil {
+		return x.Past
+	}
+	return nil
+}
+
+// Past is what a role keeps of its ended worlds.
+type JobRecord_Past struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The greatest WorldRecord.attempt.
+	Attempt uint32 `protobuf:"varint,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	// The greatest WorldRecord.ran_ns.
+	RanNs int64 `protobuf:"varint,2,opt,name=ran_ns,json=ranNs,proto3" json:"ran_ns,omitempty"`
+	// WorldSpec.time_limit_ns of that world, which a request may have changed.
+	TimeLimitNs int64 `protobuf:"varint,3,opt,name=time_limit_ns,json=timeLimitNs,proto3" json:"time_limit_ns,omitempty"`
+	// WorldRecord.warned of that world.
+	Warned uint64 `protobuf:"varint,4,opt,name=warned,proto3" json:"warned,omitempty"`
+	// The furthest step since the job last restarted.
+	Step uint64 `protobuf:"varint,5,opt,name=step,proto3" json:"step,omitempty"`
+	// The furthest step before that.
+	EarlierStep uint64 `protobuf:"varint,6,opt,name=earlier_step,json=earlierStep,proto3" json:"earlier_step,omitempty"`
+	// As WorldRecord.restarts, for restarts of the job.
+	Restarts uint32 `protobuf:"varint,7,opt,name=restarts,proto3" json:"restarts,omitempty"`
+	// As WorldRecord.counted.
+	Counted []*CountedRestart `protobuf:"bytes,8,rep,name=counted,proto3" json:"counted,omitempty"`
+	// As WorldRecord.pause_ns.
+	PauseNs       int64 `protobuf:"varint,9,opt,name=pause_ns,json=pauseNs,proto3" json:"pause_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobRecord_Past) Reset() {
+	*x = JobRecord_Past{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobRecord_Past) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobRecord_Past) ProtoMessage() {}
+
+func (x *JobRecord_Past) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobRecord_Past.ProtoReflect.Descriptor instead.
+func (*JobRecord_Past) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{3, 1}
+}
+
+func (x *JobRecord_Past) GetAttempt() uint32 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *JobRecord_Past) GetRanNs() int64 {
+	if x != nil {
+		return x.RanNs
+	}
+	return 0
+}
+
+func (x *JobRecord_Past) GetTimeLimitNs() int64 {
+	if x != nil {
+		return x.TimeLimitNs
+	}
+	return 0
+}
+
+func (x *JobRecord_Past) GetWarned() uint64 {
+	if x != nil {
+		return x.Warned
+	}
+	return 0
+}
+
+func (x *JobRecord_Past) GetStep() uint64 {
+	if x != nil {
+		return x.Step
+	}
+	return 0
+}
+
+func (x *JobRecord_Past) GetEarlierStep() uint64 {
+	if x != nil {
+		return x.EarlierStep
+	}
+	return 0
+}
+
+func (x *JobRecord_Past) GetRestarts() uint32 {
+	if x != nil {
+		return x.Restarts
+	}
+	return 0
+}
+
+func (x *JobRecord_Past) GetCounted() []*CountedRestart {
+	if x != nil {
+		return x.Counted
+	}
+	return nil
+}
+
+func (x *JobRecord_Past) GetPauseNs() int64 {
+	if x != nil {
+		return x.PauseNs
+	}
+	return 0
+}
+
+// Episode is the time in which the worlds end after a failure.
+type JobRecord_Episode struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Index of the role that pays if its program is at fault.
+	Role uint32 `protobuf:"varint,1,opt,name=role,proto3" json:"role,omitempty"`
+	// Pause of the next worlds, in nanoseconds.
+	PauseNs int64 `protobuf:"varint,2,opt,name=pause_ns,json=pauseNs,proto3" json:"pause_ns,omitempty"`
+	// WorldRecord.refusals of the failed world.
+	Refusals uint32 `protobuf:"varint,3,opt,name=refusals,proto3" json:"refusals,omitempty"`
+	// The job restarts if the cause turns out to be a host.
+	SurvivesHost  bool `protobuf:"varint,4,opt,name=survives_host,json=survivesHost,proto3" json:"survives_host,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobRecord_Episode) Reset() {
+	*x = JobRecord_Episode{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobRecord_Episode) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobRecord_Episode) ProtoMessage() {}
+
+func (x *JobRecord_Episode) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobRecord_Episode.ProtoReflect.Descriptor instead.
+func (*JobRecord_Episode) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{3, 2}
+}
+
+func (x *JobRecord_Episode) GetRole() uint32 {
+	if x != nil {
+		return x.Role
+	}
+	return 0
+}
+
+func (x *JobRecord_Episode) GetPauseNs() int64 {
+	if x != nil {
+		return x.PauseNs
+	}
+	return 0
+}
+
+func (x *JobRecord_Episode) GetRefusals() uint32 {
+	if x != nil {
+		return x.Refusals
+	}
+	return 0
+}
+
+func (x *JobRecord_Episode) GetSurvivesHost() bool {
+	if x != nil {
+		return x.SurvivesHost
+	}
+	return false
+}
+
+// Failure is the reason for a restart.
+type JobRecord_Failure struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As failed_world.
+	World string `protobuf:"bytes,1,opt,name=world,proto3" json:"world,omitempty"`
+	// As first_cause.
+	Cause         *Cause `protobuf:"bytes,2,opt,name=cause,proto3" json:"cause,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobRecord_Failure) Reset() {
+	*x = JobRecord_Failure{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobRecord_Failure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobRecord_Failure) ProtoMessage() {}
+
+func (x *JobRecord_Failure) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobRecord_Failure.ProtoReflect.Descriptor instead.
+func (*JobRecord_Failure) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{3, 3}
+}
+
+func (x *JobRecord_Failure) GetWorld() string {
+	if x != nil {
+		return x.World
+	}
+	return ""
+}
+
+func (x *JobRecord_Failure) GetCause() *Cause {
+	if x != nil {
+		return x.Cause
+	}
+	return nil
+}
+
 // Awaited is a job or a world that has not ended as the job requires.
 type JobRecord_Awaited struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3257,7 +3539,7 @@ type JobRecord_Awaited struct {
 
 func (x *JobRecord_Awaited) Reset() {
 	*x = JobRecord_Awaited{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3269,7 +3551,7 @@ func (x *JobRecord_Awaited) String() string {
 func (*JobRecord_Awaited) ProtoMessage() {}
 
 func (x *JobRecord_Awaited) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3282,7 +3564,7 @@ func (x *JobRecord_Awaited) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRecord_Awaited.ProtoReflect.Descriptor instead.
 func (*JobRecord_Awaited) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{3, 1}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{3, 4}
 }
 
 func (x *JobRecord_Awaited) GetIndex() uint32 {
@@ -3316,7 +3598,7 @@ type EndedRanks_Fate struct {
 
 func (x *EndedRanks_Fate) Reset() {
 	*x = EndedRanks_Fate{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3328,7 +3610,7 @@ func (x *EndedRanks_Fate) String() string {
 func (*EndedRanks_Fate) ProtoMessage() {}
 
 func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3415,7 +3697,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\venvironment\x18\x9d\x02 \x01(\v2\x16.muster.v1.EnvironmentH\x00R\venvironment\x12)\n" +
 	"\x03job\x18\xa2\x02 \x01(\v2\x14.muster.v1.JobRecordH\x00R\x03job\x12<\n" +
 	"\fjob_outcomes\x18\xa3\x02 \x01(\v2\x16.muster.v1.JobOutcomesH\x00R\vjobOutcomesB\x06\n" +
-	"\x04body\"\xda\x05\n" +
+	"\x04body\"\xf3\n" +
+	"\n" +
 	"\tJobRecord\x12&\n" +
 	"\x04spec\x18\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1e\n" +
 	"\n" +
@@ -3435,12 +3718,34 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x05owner\x18\f \x01(\tR\x05owner\x12\x1b\n" +
 	"\tunix_user\x18\r \x01(\tR\bunixUser\x12!\n" +
 	"\fowner_serial\x18\x0e \x01(\x04R\vownerSerial\x12\"\n" +
-	"\funprivileged\x18\x0f \x01(\bR\funprivileged\x1ai\n" +
+	"\funprivileged\x18\x0f \x01(\bR\funprivileged\x12\x15\n" +
+	"\x05rules\x18\xc0\x02 \x01(\rR\x05rules\x127\n" +
+	"\aepisode\x18\xc1\x02 \x01(\v2\x1c.muster.v1.JobRecord.EpisodeR\aepisode\x129\n" +
+	"\bfailures\x18\xc2\x02 \x03(\v2\x1c.muster.v1.JobRecord.FailureR\bfailures\x1a\x99\x01\n" +
 	"\x04Role\x12\x18\n" +
 	"\astarted\x18\x01 \x01(\bR\astarted\x12\x19\n" +
 	"\bwas_live\x18\x02 \x01(\bR\awasLive\x12\x18\n" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x12\n" +
-	"\x04port\x18\x04 \x01(\rR\x04port\x1a?\n" +
+	"\x04port\x18\x04 \x01(\rR\x04port\x12.\n" +
+	"\x04past\x18\xc0\x02 \x01(\v2\x19.muster.v1.JobRecord.PastR\x04past\x1a\x96\x02\n" +
+	"\x04Past\x12\x18\n" +
+	"\aattempt\x18\x01 \x01(\rR\aattempt\x12\x15\n" +
+	"\x06ran_ns\x18\x02 \x01(\x03R\x05ranNs\x12\"\n" +
+	"\rtime_limit_ns\x18\x03 \x01(\x03R\vtimeLimitNs\x12\x16\n" +
+	"\x06warned\x18\x04 \x01(\x04R\x06warned\x12\x12\n" +
+	"\x04step\x18\x05 \x01(\x04R\x04step\x12!\n" +
+	"\fearlier_step\x18\x06 \x01(\x04R\vearlierStep\x12\x1a\n" +
+	"\brestarts\x18\a \x01(\rR\brestarts\x123\n" +
+	"\acounted\x18\b \x03(\v2\x19.muster.v1.CountedRestartR\acounted\x12\x19\n" +
+	"\bpause_ns\x18\t \x01(\x03R\apauseNs\x1ay\n" +
+	"\aEpisode\x12\x12\n" +
+	"\x04role\x18\x01 \x01(\rR\x04role\x12\x19\n" +
+	"\bpause_ns\x18\x02 \x01(\x03R\apauseNs\x12\x1a\n" +
+	"\brefusals\x18\x03 \x01(\rR\brefusals\x12#\n" +
+	"\rsurvives_host\x18\x04 \x01(\bR\fsurvivesHost\x1aG\n" +
+	"\aFailure\x12\x14\n" +
+	"\x05world\x18\x01 \x01(\tR\x05world\x12&\n" +
+	"\x05cause\x18\x02 \x01(\v2\x10.muster.v1.CauseR\x05cause\x1a?\n" +
 	"\aAwaited\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x1e\n" +
 	"\n" +
@@ -3721,7 +4026,7 @@ func file_muster_v1_snapshot_proto_rawDescGZIP() []byte {
 	return file_muster_v1_snapshot_proto_rawDescData
 }
 
-var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_muster_v1_snapshot_proto_goTypes = []any{
 	(*SnapshotHeader)(nil),    // 0: muster.v1.SnapshotHeader
 	(*SnapshotTrailer)(nil),   // 1: muster.v1.SnapshotTrailer
@@ -3745,42 +4050,45 @@ var file_muster_v1_snapshot_proto_goTypes = []any{
 	(*StopTarget)(nil),        // 19: muster.v1.StopTarget
 	(*RequestRecord)(nil),     // 20: muster.v1.RequestRecord
 	(*JobRecord_Role)(nil),    // 21: muster.v1.JobRecord.Role
-	(*JobRecord_Awaited)(nil), // 22: muster.v1.JobRecord.Awaited
-	(*EndedRanks_Fate)(nil),   // 23: muster.v1.EndedRanks.Fate
-	(*NodeRecord)(nil),        // 24: muster.v1.NodeRecord
-	(*Event)(nil),             // 25: muster.v1.Event
-	(*HostRecord)(nil),        // 26: muster.v1.HostRecord
-	(*AccessRecord)(nil),      // 27: muster.v1.AccessRecord
-	(*BrowserRecord)(nil),     // 28: muster.v1.BrowserRecord
-	(*TeamRecord)(nil),        // 29: muster.v1.TeamRecord
-	(*Usage)(nil),             // 30: muster.v1.Usage
-	(*Environment)(nil),       // 31: muster.v1.Environment
-	(*JobSpec)(nil),           // 32: muster.v1.JobSpec
-	(*Condition)(nil),         // 33: muster.v1.Condition
-	(*Cause)(nil),             // 34: muster.v1.Cause
-	(*Archive)(nil),           // 35: muster.v1.Archive
-	(Phase)(0),                // 36: muster.v1.Phase
-	(*Settings)(nil),          // 37: muster.v1.Settings
-	(*Brake)(nil),             // 38: muster.v1.Brake
-	(*Security)(nil),          // 39: muster.v1.Security
-	(*WorldSpec)(nil),         // 40: muster.v1.WorldSpec
-	(*Timeouts)(nil),          // 41: muster.v1.Timeouts
-	(*Label)(nil),             // 42: muster.v1.Label
-	(RestartPolicy_Ranks)(0),  // 43: muster.v1.RestartPolicy.Ranks
-	(*Place)(nil),             // 44: muster.v1.Place
-	(*Replica)(nil),           // 45: muster.v1.Replica
-	(*RankProgress)(nil),      // 46: muster.v1.RankProgress
-	(*ProcRef)(nil),           // 47: muster.v1.ProcRef
-	(Mode)(0),                 // 48: muster.v1.Mode
-	(Health)(0),               // 49: muster.v1.Health
-	(*Assignment)(nil),        // 50: muster.v1.Assignment
-	(*FailedActor)(nil),       // 51: muster.v1.FailedActor
-	(Assignment_State)(0),     // 52: muster.v1.Assignment.State
-	(*Exit)(nil),              // 53: muster.v1.Exit
+	(*JobRecord_Past)(nil),    // 22: muster.v1.JobRecord.Past
+	(*JobRecord_Episode)(nil), // 23: muster.v1.JobRecord.Episode
+	(*JobRecord_Failure)(nil), // 24: muster.v1.JobRecord.Failure
+	(*JobRecord_Awaited)(nil), // 25: muster.v1.JobRecord.Awaited
+	(*EndedRanks_Fate)(nil),   // 26: muster.v1.EndedRanks.Fate
+	(*NodeRecord)(nil),        // 27: muster.v1.NodeRecord
+	(*Event)(nil),             // 28: muster.v1.Event
+	(*HostRecord)(nil),        // 29: muster.v1.HostRecord
+	(*AccessRecord)(nil),      // 30: muster.v1.AccessRecord
+	(*BrowserRecord)(nil),     // 31: muster.v1.BrowserRecord
+	(*TeamRecord)(nil),        // 32: muster.v1.TeamRecord
+	(*Usage)(nil),             // 33: muster.v1.Usage
+	(*Environment)(nil),       // 34: muster.v1.Environment
+	(*JobSpec)(nil),           // 35: muster.v1.JobSpec
+	(*Condition)(nil),         // 36: muster.v1.Condition
+	(*Cause)(nil),             // 37: muster.v1.Cause
+	(*Archive)(nil),           // 38: muster.v1.Archive
+	(Phase)(0),                // 39: muster.v1.Phase
+	(*Settings)(nil),          // 40: muster.v1.Settings
+	(*Brake)(nil),             // 41: muster.v1.Brake
+	(*Security)(nil),          // 42: muster.v1.Security
+	(*WorldSpec)(nil),         // 43: muster.v1.WorldSpec
+	(*Timeouts)(nil),          // 44: muster.v1.Timeouts
+	(*Label)(nil),             // 45: muster.v1.Label
+	(RestartPolicy_Ranks)(0),  // 46: muster.v1.RestartPolicy.Ranks
+	(*Place)(nil),             // 47: muster.v1.Place
+	(*Replica)(nil),           // 48: muster.v1.Replica
+	(*RankProgress)(nil),      // 49: muster.v1.RankProgress
+	(*ProcRef)(nil),           // 50: muster.v1.ProcRef
+	(Mode)(0),                 // 51: muster.v1.Mode
+	(Health)(0),               // 52: muster.v1.Health
+	(*Assignment)(nil),        // 53: muster.v1.Assignment
+	(*FailedActor)(nil),       // 54: muster.v1.FailedActor
+	(Assignment_State)(0),     // 55: muster.v1.Assignment.State
+	(*Exit)(nil),              // 56: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	6,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
-	24, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
+	27, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
 	9,  // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
 	17, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
 	17, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
@@ -3788,67 +4096,72 @@ var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	19, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
 	9,  // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
 	20, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
-	25, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
-	26, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
+	28, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
+	29, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
 	16, // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
-	27, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
-	25, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
-	28, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
+	30, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
+	28, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
+	31, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
 	13, // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
-	29, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
-	30, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
+	32, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
+	33, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
 	8,  // 18: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
 	5,  // 19: muster.v1.Record.archive:type_name -> muster.v1.ArchiveRecord
-	31, // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
+	34, // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
 	3,  // 21: muster.v1.Record.job:type_name -> muster.v1.JobRecord
 	4,  // 22: muster.v1.Record.job_outcomes:type_name -> muster.v1.JobOutcomes
-	32, // 23: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
-	33, // 24: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
-	33, // 25: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
+	35, // 23: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
+	36, // 24: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
+	36, // 25: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
 	21, // 26: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
-	22, // 27: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
-	34, // 28: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
-	35, // 29: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
-	36, // 30: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	37, // 31: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	38, // 32: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	39, // 33: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
-	7,  // 34: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
-	25, // 35: muster.v1.Backlog.events:type_name -> muster.v1.Event
-	40, // 36: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	41, // 37: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	42, // 38: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	33, // 39: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	34, // 40: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	34, // 41: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	33, // 42: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	14, // 43: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	43, // 44: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	12, // 45: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
-	10, // 46: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
-	44, // 47: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
-	11, // 48: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
-	45, // 49: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
-	23, // 50: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
-	46, // 51: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	47, // 52: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	42, // 53: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	48, // 54: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	49, // 55: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	41, // 56: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	50, // 57: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	51, // 58: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	15, // 59: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	47, // 60: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	47, // 61: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	49, // 62: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
-	52, // 63: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
-	53, // 64: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
-	65, // [65:65] is the sub-list for method output_type
-	65, // [65:65] is the sub-list for method input_type
-	65, // [65:65] is the sub-list for extension type_name
-	65, // [65:65] is the sub-list for extension extendee
-	0,  // [0:65] is the sub-list for field type_name
+	25, // 27: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
+	37, // 28: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
+	23, // 29: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
+	24, // 30: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
+	38, // 31: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
+	39, // 32: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	40, // 33: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	41, // 34: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	42, // 35: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	7,  // 36: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
+	28, // 37: muster.v1.Backlog.events:type_name -> muster.v1.Event
+	43, // 38: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	44, // 39: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	45, // 40: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	36, // 41: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	37, // 42: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	37, // 43: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	36, // 44: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	14, // 45: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	46, // 46: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	12, // 47: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
+	10, // 48: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
+	47, // 49: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
+	11, // 50: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
+	48, // 51: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
+	26, // 52: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	49, // 53: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	50, // 54: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	45, // 55: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	51, // 56: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	52, // 57: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	44, // 58: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	53, // 59: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	54, // 60: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	15, // 61: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	50, // 62: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	50, // 63: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	22, // 64: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
+	12, // 65: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
+	37, // 66: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
+	52, // 67: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	55, // 68: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	56, // 69: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	70, // [70:70] is the sub-list for method output_type
+	70, // [70:70] is the sub-list for method input_type
+	70, // [70:70] is the sub-list for extension type_name
+	70, // [70:70] is the sub-list for extension extendee
+	0,  // [0:70] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
@@ -3895,7 +4208,7 @@ func file_muster_v1_snapshot_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_snapshot_proto_rawDesc), len(file_muster_v1_snapshot_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   24,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

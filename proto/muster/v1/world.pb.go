@@ -633,6 +633,8 @@ const (
 	Cause_FAULT_TIME_LIMIT Cause_Fault = 201
 	// The world is elastic, and its next attempt gets more ranks.
 	Cause_FAULT_GROWTH Cause_Fault = 220
+	// The program failed after trouble in another world of its job.
+	Cause_FAULT_PEER Cause_Fault = 320
 )
 
 // Enum value maps for Cause_Fault.
@@ -645,6 +647,7 @@ var (
 		200: "FAULT_PREEMPTION",
 		201: "FAULT_TIME_LIMIT",
 		220: "FAULT_GROWTH",
+		320: "FAULT_PEER",
 	}
 	Cause_Fault_value = map[string]int32{
 		"FAULT_UNSPECIFIED": 0,
@@ -654,6 +657,7 @@ var (
 		"FAULT_PREEMPTION":  200,
 		"FAULT_TIME_LIMIT":  201,
 		"FAULT_GROWTH":      220,
+		"FAULT_PEER":        320,
 	}
 )
 
@@ -3437,7 +3441,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTATE_WARMING\x10\x01\x12\x10\n" +
-	"\fSTATE_PARKED\x10\x02\"\x97\x03\n" +
+	"\fSTATE_PARKED\x10\x02\"\xa8\x03\n" +
 	"\x05Cause\x12\x12\n" +
 	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12#\n" +
@@ -3448,7 +3452,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"at_unix_ms\x18\x06 \x01(\x03R\batUnixMs\x12,\n" +
 	"\x05fault\x18\a \x01(\x0e2\x16.muster.v1.Cause.FaultR\x05fault\x12\x16\n" +
 	"\x06caller\x18\b \x01(\tR\x06caller\x12\x16\n" +
-	"\x06number\x18\t \x01(\x04R\x06number\"\x95\x01\n" +
+	"\x06number\x18\t \x01(\x04R\x06number\"\xa6\x01\n" +
 	"\x05Fault\x12\x15\n" +
 	"\x11FAULT_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -3457,7 +3461,9 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\rFAULT_EARLIER\x10\x03\x12\x15\n" +
 	"\x10FAULT_PREEMPTION\x10\xc8\x01\x12\x15\n" +
 	"\x10FAULT_TIME_LIMIT\x10\xc9\x01\x12\x11\n" +
-	"\fFAULT_GROWTH\x10\xdc\x01\"\xd8\x01\n" +
+	"\fFAULT_GROWTH\x10\xdc\x01\x12\x0f\n" +
+	"\n" +
+	"FAULT_PEER\x10\xc0\x02\"\xd8\x01\n" +
 	"\bTimeouts\x12,\n" +
 	"\x12report_interval_ns\x18\x01 \x01(\x03R\x10reportIntervalNs\x12\x19\n" +
 	"\blease_ns\x18\x02 \x01(\x03R\aleaseNs\x12\x19\n" +
