@@ -124,7 +124,8 @@ primary: [own, both]
 	require.NoError(t, protojson.Unmarshal([]byte(`{"job": "b", "primary": ["own", "both"],
 		"after": [{"name": "y"}, {"name": "z"}, {"name": "w", "anyEnd": true}],
 		"roles": [{"name": "plain"}, {"name": "own", "after": [{"role": "plain", "until": "UNTIL_COMPLETED"}]},
-			{"name": "whole", "replicas": 3, "minReplicas": 0, "jobRestarts": 7, "after": [{"role": "own", "until": "UNTIL_LIVE"}]},
+			{"name": "whole", "replicas": 3, "minReplicas": 0, "jobRestarts": 7,
+				"jobRestart": {"pauseNs": 2000000000, "maxPauseNs": 4000000000}, "after": [{"role": "own", "until": "UNTIL_LIVE"}]},
 			{"name": "both", "jobRestarts": 3}]}`), want))
 	require.True(t, proto.Equal(want, job), "%v", job)
 }

@@ -116,7 +116,7 @@ def _over(values: Mapping[str, Any], defaults: Mapping[str, Any]) -> dict[str, A
     dropped = {_DISPLACED.get(key) for key, value in values.items() if value is not None}
     if values.get("restart", "") in ("never", None):
         restarts_job = values.get("on_failure", defaults.get("on_failure")) == "restart-job"
-        dropped |= {key for key in _OF_RESTART if key != "max_restarts" or not restarts_job}
+        dropped |= {key for key in _OF_RESTART if key == "standby" or not restarts_job}
     merged = {key: value for key, value in defaults.items() if key not in dropped} | dict(values)
     for key in values.keys() & defaults.keys():
         if isinstance(values[key], Mapping) and isinstance(defaults[key], Mapping) and key in (*_PAIRS, *_NAMES):
@@ -139,14 +139,23 @@ def _role(name: str, values: dict[str, Any], upload: StrPath | None) -> api.Role
     role.after.extend(_conditions(values.pop("after", {})))
     if misplaced := sorted(values.keys() & set(_OF_JOB)):
         raise ValueError(f"cannot use {misplaced[0]}: it applies to the whole job; move it to the top")
+    only_job = False  # the keys of restarts describe those of the job alone
     if values.get("on_failure") == "restart-job":
         del values["on_failure"]
         role.job_restarts = values.get("max_restarts", 3)
-        if values.get("restart", "never") == "never":
-            values.pop("max_restarts", None)  # it is only the budget of the job
+        if only_job := values.get("restart", "never") == "never" and not values.get("standby"):
+            values["restart"] = "all"
     command = _command(values.pop("command", ()))
     request = submit_request(command, None, upload, "NONE", cast(WorldSettings, values))  # the job has the environment
     request.spec.ClearField("world")
+    if only_job:
+        if role.job_restarts == 0 or values.keys() & {"backoff", "give_up_on", "restart_window"}:
+            role.job_restart.CopyFrom(request.spec.restart)
+            role.job_restart.ClearField("ranks")
+            role.job_restart.ClearField("max_restarts")
+        request.spec.ClearField("restart")
+        if (given := values.get("spec")) and given.HasField("restart"):
+            request.spec.restart.CopyFrom(given.restart)
     role.world.CopyFrom(request.spec)
     role.labels.extend(request.labels)
     return role

@@ -15,6 +15,17 @@ from ._ulimits import drop_ulimits
 # Sent with every call: the newest version of the rules whose requests this package can make.
 METADATA = ("muster-version", "3")
 _NUMBERS_PER_VERSION = 100
+_JOB_RESTART_SINCE = 3
+
+
+def _drop_unasked(request: object, rules: int) -> bool:
+    """Remove the fields that defaults lead to, unless some rules know them, and return whether there were any."""
+    dropped = drop_ulimits(request, rules)
+    if isinstance(request, api.SubmitJobRequest) and rules < _JOB_RESTART_SINCE:
+        for role in request.spec.roles:
+            dropped |= role.HasField("job_restart")
+            role.ClearField("job_restart")
+    return dropped
 
 
 def _versions(message: Any, path: str) -> Iterator[tuple[int, str]]:
@@ -37,13 +48,13 @@ def check(request: Any, call: Callable[[Any], Any]) -> None:
     needed, field = max(_versions(request, ""), default=(0, ""))
     if needed <= 1 or (rules := call(api.FindLeaderRequest()).machine_version) >= needed:
         return
-    if rules > 0 and drop_ulimits(request, rules):  # the status would wait for all nodes
+    if rules > 0 and _drop_unasked(request, rules):  # the status would wait for all nodes
         return check(request, call)
     status = call(api.StatusRequest())
     rules, requires = status.state.machine_version, f"the field {field} requires rules of version {needed}"
     if not status.HasField("leader") or rules == 0 or rules >= needed:
         raise ConnectionError(f"{requires}, which this server does not have yet")
-    if drop_ulimits(request, rules):
+    if _drop_unasked(request, rules):
         return check(request, call)
     remedy = "begin them with 'muster cluster transfer-leader'"
     if len(status.nodes) == 1:

@@ -32,6 +32,7 @@ JOB = {
         "prepare": {"command": "cd data && ./prepare", "restart": "never", "time": None},
         "trainer": {"command": ["python3", "train.py", 3], "shape": "2,2", "after": ["prepare"], "on-failure": "restart-job"},
         "plain": {"command": " ./solver  in.dat --lr=1\n"},
+        "whole": {"command": "a", "restart": "never", "on-failure": "restart-job", "give-up-on": [64]},
         "quoted": {"command": """# it's one\nA="b c" ./a 'd&e' $(f) 2>&1 \\\n g # h; i\n"""},
         "two": {"command": "a # it's\nb # isn't"},
         "rollout": {

@@ -122,7 +122,7 @@ func (r jobRole) spec(dir string, log io.Writer) (role *musterv1.RoleSpec, uploa
 	if err != nil {
 		return nil, "", err
 	}
-	if role.JobRestarts, err = f.TakeJobRestarts(cmd); err != nil {
+	if err := f.TakeJobRestarts(); err != nil {
 		return nil, "", values["on-failure"].Errorf("%w", err)
 	}
 	if dir != "" {
@@ -137,6 +137,7 @@ func (r jobRole) spec(dir string, log io.Writer) (role *musterv1.RoleSpec, uploa
 	}
 	role.World, role.Labels = req.Spec, req.Labels
 	role.World.World = ""
+	role.JobRestarts, role.JobRestart = f.JobRestarts()
 	return role, f.Upload, nil
 }
 

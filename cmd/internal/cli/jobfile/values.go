@@ -92,8 +92,8 @@ func (values jobValues) dropUnusedRestartKeys(own jobValues) {
 		return
 	}
 	for _, name := range restartKeys {
-		isBudgetOfJob := name == "max-restarts" && values["on-failure"].word() == specflags.RestartJob
-		if _, isOwn := own[name]; !isOwn && !isBudgetOfJob {
+		tunesJob := name != "standby" && values["on-failure"].word() == specflags.RestartJob
+		if _, isOwn := own[name]; !isOwn && !tunesJob {
 			delete(values, name)
 		}
 	}

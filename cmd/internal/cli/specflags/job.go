@@ -46,17 +46,21 @@ func (f *Submit) JobRequest(cmd *cobra.Command, placeOf func(flag string) parse.
 	return req, cmp.Or(depend("after", f.after, false), depend("after-any", f.afterAny, true))
 }
 
-// TakeJobRestarts returns how often a role may restart its job, and leaves the flags of one world.
-func (f *Submit) TakeJobRestarts(cmd *cobra.Command) (uint32, error) {
+// TakeJobRestarts notes whether a role restarts its job, and leaves the flags of one world.
+func (f *Submit) TakeJobRestarts() error {
 	if f.world.onFailure == RestartJob {
-		f.world.onFailure = ""
-		if f.world.restart.restart == "never" {
-			cmd.Flag("max-restarts").Changed = false // it is only the budget of the job
-		}
-		return f.world.restart.maxRestarts, nil
+		f.world.onFailure, f.world.restart.ofJob = "", true
 	}
 	if _, err := parse.OnFailure(f.world.onFailure); err != nil {
-		return 0, fmt.Errorf("--on-failure %.80q: give stop, keep or %s", f.world.onFailure, RestartJob)
+		return fmt.Errorf("--on-failure %.80q: give stop, keep or %s", f.world.onFailure, RestartJob)
+	}
+	return nil
+}
+
+// JobRestarts returns how often and how a role restarts its job. Call it after Request.
+func (f *Submit) JobRestarts() (uint32, *musterv1.RestartPolicy) {
+	if r := &f.world.restart; r.ofJob {
+		return r.maxRestarts, r.jobPolicy
 	}
 	return 0, nil
 }

@@ -22,6 +22,9 @@ type Restart struct {
 	stopSignal                 string
 	standby                    bool
 
+	ofJob     bool                    // a failure for good restarts the job
+	jobPolicy *musterv1.RestartPolicy // nil if the cluster can derive it
+
 	set func(flag string) bool
 }
 
@@ -60,6 +63,12 @@ func (f *Restart) Apply(spec *musterv1.WorldSpec) error {
 	if spec.Restart, err = f.policy(); err != nil {
 		return err
 	}
+	if f.ofJob && (f.maxRestarts == 0 || f.set("backoff") || f.set("give-up-on") || f.set("restart-window")) && f.restart == "never" {
+		f.jobPolicy, spec.Restart.MaxRestarts = spec.Restart, 0
+	}
+	if f.restart == "never" {
+		spec.Restart = nil
+	}
 	if f.standby {
 		if spec.Restart == nil {
 			return parse.Usagef("--standby needs --restart all or --restart rank")
@@ -96,7 +105,7 @@ func ParseStopSignal(text string) (uint32, error) {
 	return uint32(signal), nil
 }
 
-// policy returns nil for --restart never.
+// policy returns nil for --restart never, unless the job restarts instead.
 func (f *Restart) policy() (*musterv1.RestartPolicy, error) {
 	p := &musterv1.RestartPolicy{MaxRestarts: f.maxRestarts, WindowNs: int64(f.window)}
 	if f.window < 0 {
@@ -104,6 +113,9 @@ func (f *Restart) policy() (*musterv1.RestartPolicy, error) {
 	}
 	switch f.restart {
 	case "never":
+		if f.ofJob {
+			break
+		}
 		for _, flag := range []string{"max-restarts", "restart-window", "backoff", "give-up-on"} {
 			if f.set(flag) {
 				return nil, parse.Usagef("--%s needs --restart all or --restart rank", flag)
@@ -137,7 +149,7 @@ func (f *Restart) hang(restart *musterv1.RestartPolicy) (*musterv1.HangPolicy, e
 		return nil, parse.Usagef("--on-hang needs --hang-after")
 	case f.hangAfter == "":
 		return nil, nil
-	case f.onHang == "restart" && restart == nil:
+	case f.onHang == "restart" && restart == nil && !f.ofJob:
 		return nil, parse.Usagef("--on-hang restart needs --restart all or --restart rank")
 	}
 	h, err := parse.HangAfter(f.hangAfter)
