@@ -100,6 +100,8 @@ func (u *submitter) submit(living []*musterv1.JobView) {
 	u.pool.mu.Unlock()
 	ctx, cancel := patiently()
 	defer cancel()
+	found, _ := u.client.Cluster().Status(ctx, &musterv1.StatusRequest{})
+	u.sets[spec.Job].rules = found.GetState().GetMachineVersion()
 	_, err := u.client.Cluster().SubmitJob(ctx, &musterv1.SubmitJobRequest{Spec: spec})
 	u.record.Notef(spec.Job, "is submitted as {%v}; error: %v", spec, err)
 }
@@ -171,4 +173,5 @@ func (u *submitter) settle(ctx context.Context) {
 func (u *submitter) check() {
 	_ = u.client.Close()
 	u.checkRuns(u.record.Runs())
+	u.checkRestarts(u.record.Runs())
 }

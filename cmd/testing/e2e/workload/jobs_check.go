@@ -29,6 +29,8 @@ type set struct {
 	created time.Time
 	retries int // that may have been applied
 	last    *musterv1.JobView
+	rules   uint32            // the version that the cluster had reached before the submission
+	charges map[string]uint32 // the most restarts that were seen for each role and world
 }
 
 func newJobHistory(record *Record) *jobHistory {
@@ -57,6 +59,7 @@ func (h *jobHistory) see(j *musterv1.JobView, tasks []*musterv1.TasksResponse_Ta
 		}
 	}
 	h.countSituations(s.last, j)
+	s.noteCharges(j, living)
 	if s.last = j; !jobEnded(j) || s.retries > 0 || h.wasRestored(s) {
 		return
 	}
