@@ -50,6 +50,7 @@ func (j *job) view() *musterv1.JobView {
 	for _, r := range j.roles {
 		rv := &musterv1.RoleView{
 			Name: r.spec().Name, Replicas: r.size, Completed: r.tally.completed, Failed: r.tally.failed, Stopped: r.tally.stopped,
+			Restarts: r.progress().Past.GetRestarts(),
 		}
 		r.worlds.Scan(func(position uint32, w *world) bool {
 			if position < r.size && !r.queued.Contains(position) && !w.rec.AwaitsRoles {

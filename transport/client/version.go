@@ -40,9 +40,9 @@ func versionedStream(
 	return open(withVersion(ctx), desc, conn, method, options...)
 }
 
-// dropUlimits removes the Ulimits from a request unless some rules know them, and reports whether
-// it has changed the request. Users do not ask for them, so they must not cause a refusal.
-func dropUlimits(request proto.Message, rules uint32) (dropped bool) {
+// dropUnasked removes Ulimits and JobRestart from a request unless some rules know them, and
+// reports whether it has changed it. Users need not ask for them, so they must not cause a refusal.
+func dropUnasked(request proto.Message, rules uint32) (dropped bool) {
 	since, _ := version.Needed(&musterv1.WorldSpec{Ulimits: &musterv1.Ulimits{}})
 	drop := func(spec *musterv1.WorldSpec) {
 		if rules < since && spec.GetUlimits() != nil {
@@ -55,6 +55,9 @@ func dropUlimits(request proto.Message, rules uint32) (dropped bool) {
 	case *musterv1.SubmitJobRequest:
 		for _, role := range q.GetSpec().GetRoles() {
 			drop(role.GetWorld())
+			if rules < since && role.GetJobRestart() != nil { // defaults at the top of a job file lead to it
+				role.JobRestart, dropped = nil, true
+			}
 		}
 	}
 	return dropped
@@ -71,7 +74,7 @@ func checkVersion(ctx context.Context, conn *grpc.ClientConn, request proto.Mess
 	if err != nil || found.GetMachineVersion() >= needed {
 		return err
 	}
-	if found.GetMachineVersion() > 0 && dropUlimits(request, found.MachineVersion) { // Status would wait for all nodes
+	if found.GetMachineVersion() > 0 && dropUnasked(request, found.MachineVersion) { // Status would wait for all nodes
 		return checkVersion(ctx, conn, request)
 	}
 	status, err := newCluster(conn).Status(ctx, &musterv1.StatusRequest{})
@@ -85,7 +88,7 @@ func checkVersion(ctx context.Context, conn *grpc.ClientConn, request proto.Mess
 			Message: fmt.Sprintf("the field %s requires rules of version %d, which this server does not have yet: try the leader", field, needed),
 		})
 	}
-	if dropUlimits(request, rules) {
+	if dropUnasked(request, rules) {
 		return checkVersion(ctx, conn, request)
 	}
 	var old []string
