@@ -9,14 +9,14 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// A job waits for generations of other jobs and worlds. It learns of each end in the entry in which
-// that happens, so it does not matter when the other record is dropped.
+// A job waits for generations of other jobs and worlds, or for parts of jobs. It learns of each end
+// in the entry in which that happens, so it does not matter when the other record is dropped.
 
 // findDependencies returns the dependencies of a new job that have not completed. failure is why
 // the job can never start, and empty if it can.
 func (s *State) findDependencies(spec *musterv1.JobSpec) (awaited []*musterv1.JobRecord_Awaited, failure string, _ *musterv1.Outcome) {
 	for i, d := range spec.After {
-		kind, generation, condition := s.findDependency(d.Name)
+		kind, a, condition := s.findDependency(d.Name)
 		if condition == nil {
 			return nil, "", refuseField(musterv1.Reason_REASON_NOT_FOUND, fmt.Sprintf("spec.after[%d]", i),
 				"job %s cannot wait for %s: there is no such job or world, or it was deleted; check the name", spec.Job, d.Name)
@@ -27,20 +27,28 @@ func (s *State) findDependencies(spec *musterv1.JobSpec) (awaited []*musterv1.Jo
 			}
 			failure = cmp.Or(failure, whyNever(kind, d, condition))
 		}
-		awaited = append(awaited, &musterv1.JobRecord_Awaited{Index: uint32(i), Generation: generation})
+		a.Index = uint32(i)
+		awaited = append(awaited, a)
 	}
 	return awaited, failure, nil
 }
 
-// findDependency returns the job or world of a name. The condition is nil if the caller sees none.
-func (s *State) findDependency(name string) (kind string, generation uint64, _ *musterv1.Condition) {
+// findDependency returns the job, part or world of a name; nil if the caller sees none.
+func (s *State) findDependency(name string) (kind string, _ *musterv1.JobRecord_Awaited, _ *musterv1.Condition) {
 	if j := s.visibleJob(s.entry.rights, name, 0); j != nil {
-		return "job", j.rec.Generation, j.rec.Condition
+		return "job", &musterv1.JobRecord_Awaited{Generation: j.rec.Generation}, j.rec.Condition
+	}
+	if p, ok := s.visiblePart(s.entry.rights, name); ok && s.follows(jobsAwaitParts) {
+		generation := p.role.job.rec.Generation
+		if !p.exists() && s.latestRecord(name).GetReplica().GetGeneration() != generation {
+			return "", nil, nil
+		}
+		return p.kind(), &musterv1.JobRecord_Awaited{Generation: generation, IsPart: true}, s.conditionOfPart(p)
 	}
 	if rec := s.latestRecord(name); rec.GetSpec() != nil && s.sees(s.entry.rights, rec) {
-		return "world", rec.Generation, rec.Condition
+		return "world", &musterv1.JobRecord_Awaited{Generation: rec.Generation}, rec.Condition
 	}
-	return "", 0, nil
+	return "", nil, nil
 }
 
 // isFinal reports whether a status is that of an ended job or world.
@@ -65,31 +73,92 @@ func whyDependent(j *job) string {
 	return "waits for the end of " + printNames(names)
 }
 
+// dependents has the living jobs that wait for one generation, sorted by name. The key is the name
+// of the part that they wait for, or empty for the whole job or world.
+type dependents map[string][]*job
+
+// awaitedPart returns the key of a dependency of j in dependents.
+func (j *job) awaitedPart(a *musterv1.JobRecord_Awaited) string {
+	if a.IsPart {
+		return j.rec.Spec.After[a.Index].Name
+	}
+	return ""
+}
+
+// isSameWhole reports whether two dependencies mean one whole job or world.
+func isSameWhole(a, b *musterv1.JobRecord_Awaited) bool {
+	return a.Generation == b.Generation && !a.IsPart && !b.IsPart
+}
+
+// awaitsLostPart reports whether j waits for a part whose end will never be reported.
+func (s *State) awaitsLostPart(j *job, a *musterv1.JobRecord_Awaited) bool {
+	p, ok := s.partWithName(j.awaitedPart(a))
+	return a.IsPart && (!ok || p.role.job.rec.Generation != a.Generation || isFinal(s.conditionOfPart(p).Status))
+}
+
+// setDependents replaces one list in the index of dependents.
+func (s *State) setDependents(generation uint64, key string, jobs []*job) {
+	all := s.jobs.dependents
+	switch {
+	case len(jobs) == 0:
+		if delete(all[generation], key); len(all[generation]) == 0 {
+			delete(all, generation)
+		}
+	case all[generation] == nil:
+		all[generation] = dependents{key: jobs}
+	default:
+		all[generation][key] = jobs
+	}
+}
+
 // addDependent adds a living job to the index of dependents.
 func (s *State) addDependent(j *job) {
 	for _, a := range j.rec.Awaited {
-		others := s.jobs.dependents[a.Generation]
+		others := s.jobs.dependents[a.Generation][j.awaitedPart(a)]
 		i, _ := slices.BinarySearchFunc(others, j, func(a, b *job) int { return strings.Compare(a.name(), b.name()) })
-		s.jobs.dependents[a.Generation] = slices.Insert(others, i, j)
+		s.setDependents(a.Generation, j.awaitedPart(a), slices.Insert(others, i, j))
 	}
 }
 
 // removeDependent undoes addDependent.
 func (s *State) removeDependent(j *job) {
 	for _, a := range j.rec.Awaited {
-		s.jobs.dependents[a.Generation] = slices.DeleteFunc(s.jobs.dependents[a.Generation], func(other *job) bool { return other == j })
-		if len(s.jobs.dependents[a.Generation]) == 0 {
-			delete(s.jobs.dependents, a.Generation)
-		}
+		others := s.jobs.dependents[a.Generation][j.awaitedPart(a)]
+		s.setDependents(a.Generation, j.awaitedPart(a), slices.DeleteFunc(others, func(other *job) bool { return other == j }))
 	}
 }
 
 // resolveDependents reports the end of a job or world to the jobs that wait for it.
 func (s *State) resolveDependents(kind string, generation uint64, end *musterv1.Condition) {
-	dependents := s.jobs.dependents[generation]
-	delete(s.jobs.dependents, generation)
-	for _, j := range dependents {
-		i := slices.IndexFunc(j.rec.Awaited, func(a *musterv1.JobRecord_Awaited) bool { return a.Generation == generation })
+	s.reportEnd(kind, generation, "", end)
+}
+
+// resolveParts calls resolvePart for the awaited parts of a job that was just settled. A living
+// array may have very many, so putOutcome resolves each of those.
+func (s *State) resolveParts(j *job) {
+	awaited := s.jobs.dependents[j.rec.Generation]
+	if awaited == nil || j.isArray() && !j.hasEnded() {
+		return
+	}
+	for name := range sorted(awaited) {
+		if p, ok := s.partWithName(name); ok {
+			s.resolvePart(p)
+		}
+	}
+}
+
+// resolvePart reports the outcome of p to the jobs that wait for it, if that is final.
+func (s *State) resolvePart(p jobPart) {
+	if end := s.conditionOfPart(p); isFinal(end.Status) {
+		s.reportEnd(p.kind(), p.role.job.rec.Generation, p.name(), end)
+	}
+}
+
+func (s *State) reportEnd(kind string, generation uint64, key string, end *musterv1.Condition) {
+	waiting := s.jobs.dependents[generation][key]
+	s.setDependents(generation, key, nil)
+	for _, j := range waiting {
+		i := slices.IndexFunc(j.rec.Awaited, func(a *musterv1.JobRecord_Awaited) bool { return a.Generation == generation && j.awaitedPart(a) == key })
 		if d := j.rec.Spec.After[j.rec.Awaited[i].Index]; !satisfies(d, end) {
 			s.endJobLater(j, failed(whyNever(kind, d, end)))
 			continue

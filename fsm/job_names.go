@@ -27,11 +27,8 @@ func (s *State) jobWithName(name string) *job {
 	if j := s.job(name); j != nil || len(s.jobs.byStem) == 0 {
 		return j
 	}
-	stem, number, ok := cutNumber(name)
-	if r := s.jobs.byStem[stem]; ok && r != nil {
-		if _, holds := r.positionOf(number); holds {
-			return r.job
-		}
+	if p, ok := s.partWithName(name); ok {
+		return p.role.job
 	}
 	return nil
 }

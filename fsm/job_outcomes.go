@@ -82,6 +82,9 @@ func (s *State) putOutcome(r *role, position uint32, o outcome) {
 	copy(outcomes, old)
 	outcomes[i], outcomes[i+1] = o.kind, o.code
 	s.putPart(r, first, outcomes)
+	if r.job.isArray() && s.jobs.dependents[r.job.rec.Generation] != nil {
+		s.resolvePart(jobPart{r, position})
+	}
 }
 
 // clearOutcomes removes some outcomes of a role, so that their replicas or tasks wait again.
