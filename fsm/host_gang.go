@@ -49,6 +49,9 @@ func (s *State) checkTogether(places []*musterv1.Place, victims []*world) (world
 		if err != nil {
 			return nil, nil, err
 		}
+		if AwaitsRegrouping(w.rec) {
+			return nil, nil, fmt.Errorf("world %s gives way with its job", w.rec.World)
+		}
 		if worlds = append(worlds, w); p.Anew {
 			leaving = append(leaving, w)
 		}

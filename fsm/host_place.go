@@ -203,6 +203,8 @@ func (s *State) applyPostpone(p *musterv1.Postpone) *musterv1.Outcome {
 	switch {
 	case err != nil:
 		return refusePlan(err)
+	case len(p.Together) > 0 && s.follows(jobsGiveWay):
+		return s.giveWayWithJob(w, p)
 	case p.Hosts == musterv1.Postpone_HOSTS_UNSPECIFIED || w.places.Len() == 0:
 	case p.Hosts == musterv1.Postpone_HOSTS_RELEASE && s.runsNothing(w):
 		s.release(w)

@@ -137,11 +137,15 @@ func (s *State) preempt(w *world) {
 	if o := s.byGeneration[w.rec.Preemption.ForGeneration]; o != nil && (o.rec.Team == w.rec.Team || w.rec.Team == "") {
 		other = "world " + o.rec.World
 	}
-	ranks := musterv1.RestartPolicy_RANKS_ALL
+	s.yield(w, s.ranksToYield(w), "preempted for "+other)
+}
+
+// ranksToYield returns the ranks that start again after w has made room for others.
+func (s *State) ranksToYield(w *world) musterv1.RestartPolicy_Ranks {
 	if s.areIndependent(w.rec) && w.rec.Spec.FinishWithinNs == 0 { // that time would pass while the others wait
-		ranks = musterv1.RestartPolicy_RANKS_FAILED
+		return musterv1.RestartPolicy_RANKS_FAILED
 	}
-	s.yield(w, ranks, "preempted for "+other)
+	return musterv1.RestartPolicy_RANKS_ALL
 }
 
 // yield ends the attempt of w. It then gives up its hosts: see nextAttempt.
@@ -151,9 +155,11 @@ func (s *State) yield(w *world, ranks musterv1.RestartPolicy_Ranks, why string) 
 }
 
 // wasPreempted reports whether the last attempt of a preemptible world has ended for another world.
-func wasPreempted(w *musterv1.WorldRecord) bool {
+func wasPreempted(w *musterv1.WorldRecord) bool { return w.Spec.GetPreemptible() && hasYielded(w) }
+
+func hasYielded(w *musterv1.WorldRecord) bool {
 	n := len(w.EarlierCauses)
-	return w.Spec.GetPreemptible() && n > 0 && w.EarlierCauses[n-1].Fault == musterv1.Cause_FAULT_PREEMPTION
+	return n > 0 && w.EarlierCauses[n-1].Fault == musterv1.Cause_FAULT_PREEMPTION
 }
 
 // noteSave adds to the progress of a rank when it last ended a save. For agents that do not say so,

@@ -67,6 +67,7 @@ type PoolWorld struct {
 	Held Room
 	// StopsByNs is the deadline of its stop operation; 0 if it has none.
 	StopsByNs int64
+	Role      PoolRole
 
 	// Vacant has the places that want a host. The other fields are set only if there are some.
 	Vacant []uint32
@@ -109,7 +110,7 @@ func (s *State) PoolWorld(generation uint64) (_ PoolWorld, ok bool) {
 			pw.Reserved = append(pw.Reserved, h.rec.Number)
 		}
 	}
-	pw.KeepsMinimum = s.keepsMinimum(w)
+	pw.KeepsMinimum, pw.Role = s.keepsMinimum(w), s.poolRole(w)
 	if len(w.vacant) > 0 {
 		pw.MayResize = s.mayResize(w)
 		pw.Unannounced, pw.RunsNothing, pw.Anew = w.mayBePending(), s.runsNothing(w), s.mayStartAnew(w)

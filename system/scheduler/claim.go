@@ -192,7 +192,7 @@ func (p *pass) followClaim(w *world, c claim) *reason {
 	}
 	p.keep(w, c, -1)
 	switch {
-	case p.start(w, &verdict{choice: p.choiceOf(w), team: p.teamOf(w.Record.Team)}) == started: // the state spares the victims
+	case p.start(w, &verdict{choice: p.choiceOf(w), team: p.teamOf(w.Record.Team)}, false) == started: // the state spares the victims
 	case len(c.victims) == 0:
 		p.place(w, c.layout)
 	default:

@@ -69,7 +69,7 @@ func standFor(members []*world) *world {
 	w.demand, w.attemptSinceNs = fsm.Demand{Each: first.demand.Each, Team: first.Record.Team}, first.attemptSinceNs
 	for _, m := range members {
 		w.priority, w.lengthNs, w.ranks = min(w.priority, m.priority), max(w.lengthNs, m.lengthNs), w.ranks+m.ranks
-		w.hasClaim, w.Unannounced = w.hasClaim || m.hasClaim, w.Unannounced || m.Unannounced
+		w.hasClaim, w.Unannounced, w.isHeld = w.hasClaim || m.hasClaim, w.Unannounced || m.Unannounced, w.isHeld || m.isHeld
 		w.demand.Each = w.demand.Each.Min(m.demand.Each)
 		spec.Preemptible, spec.ReservedOnly = spec.Preemptible || m.isPreemptible, spec.ReservedOnly && m.Record.Spec.ReservedOnly
 		g.count(m)

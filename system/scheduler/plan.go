@@ -50,6 +50,7 @@ type pass struct {
 	ports       map[hostPort]uint64
 	candidates  *candidates
 	stuck       []stuckWorld
+	jobs        stuckJobs
 	freed       []fsm.Room
 	offerBuffer []offer
 }
@@ -64,6 +65,7 @@ type verdict struct {
 	refusedFromNs   int64
 	// Steps that were tried for them in vain.
 	cannotPreempt, noneGivesWay bool
+	noJobGivesWay               bool
 	cannotReserve               [2]bool   // before and after reserve-after
 	eligible                    *eligible // nil unless they have tried to preempt
 	everFits                    *bool
@@ -79,6 +81,7 @@ func Plan(pool *Pool, nowNs int64) *Result {
 	p := newPass(pool, nowNs)
 	p.keepGrowths()
 	p.keepClaims()
+	p.judgeStuckJobs()
 	for i := range p.queue {
 		if p.cut = p.cut || p.placed >= maxPlaced || p.placed > 0 && p.visited > maxVisited; p.cut {
 			break
@@ -86,6 +89,10 @@ func Plan(pool *Pool, nowNs int64) *Result {
 		switch waiting := &p.queue[i]; {
 		case waiting.world.hasClaim:
 			waiting.reason = p.followClaim(waiting.world, p.claims[waiting.world])
+		case waiting.world.isHeld:
+			if waiting.reason = (&reason{kind: regroups}); waiting.world.Unannounced {
+				p.postpone(waiting.world, musterv1.Postpone_HOSTS_UNSPECIFIED)
+			}
 		case !waiting.world.hasProgram:
 			waiting.reason = p.takeReserved(waiting.world)
 		default:
@@ -139,8 +146,8 @@ func (p *pass) verdictOf(w *world) *verdict {
 
 // consider decides for a world with a program, at a position in the queue.
 func (p *pass) consider(w *world, position int) *reason {
-	v := p.verdictOf(w)
-	why := p.start(w, v)
+	v, job := p.verdictOf(w), p.jobs.byPosition[position]
+	why := p.start(w, v, len(w.Places) > 0 || job != nil && job.isBlocked)
 	switch {
 	case why == started:
 		return why
@@ -159,18 +166,22 @@ func (p *pass) consider(w *world, position int) *reason {
 	if w.Unannounced {
 		p.postpone(w, musterv1.Postpone_HOSTS_UNSPECIFIED)
 	}
-	if p.breakDeadlock(w, v, position) {
+	if p.breakDeadlock(w, v, position) || p.breakJobDeadlock(w, v, position) {
 		p.cut = true
+		return why
+	}
+	if job != nil && job.isHopeless { // it would reserve the hosts of its own job
 		return why
 	}
 	return p.reserve(w, v, why)
 }
 
-// start places a world, or returns why it cannot.
-func (p *pass) start(w *world, v *verdict) *reason {
+// start places a world, or returns why it cannot. No reservation binds one that holds hosts, by
+// itself or through its job, since those would idle.
+func (p *pass) start(w *world, v *verdict, holdsHosts bool) *reason {
 	endNs := w.endFrom(p.nowNs)
-	if len(w.Places) > 0 && !w.hasClaim {
-		endNs = 0 // no reservation keeps a world from replacing a lost host, since its other hosts would idle
+	if holdsHosts {
+		endNs = 0
 	}
 	if v.refused != nil && endNs >= v.refusedFromNs {
 		return v.refused

@@ -195,9 +195,7 @@ func mostFreeFirst(w *world, n *node) int64 { return -freeRanks(w, n) }
 func (p *pass) likeliest(q search) (r *reservation, l *layout, spare map[*node]fsm.Room) {
 	w := q.w
 	mayEnd := slices.DeleteFunc(slices.Clone(p.running), func(v *world) bool { return v.generation == w.generation })
-	young := slices.DeleteFunc(slices.Clone(mayEnd), func(v *world) bool {
-		return v.endNs == never && v.Record.PlacedNs != 0 && p.nowNs-v.Record.PlacedNs > w.waitedNs(p.nowNs)/2
-	})
+	young := slices.DeleteFunc(slices.Clone(mayEnd), func(v *world) bool { return p.mayBeService(v, w) })
 	q.room, q.slack = p.freedView, mostFreeFirst
 	for _, worlds := range [][]*world{young, mayEnd} {
 		ending := without{p: p, worlds: worlds}
@@ -209,6 +207,11 @@ func (p *pass) likeliest(q search) (r *reservation, l *layout, spare map[*node]f
 		}
 	}
 	return nil, nil, nil
+}
+
+// mayBeService reports whether v has no time limit, and has run for half of the wait of w.
+func (p *pass) mayBeService(v, w *world) bool {
+	return v.endNs == never && v.Record.PlacedNs != 0 && p.nowNs-v.Record.PlacedNs > w.waitedNs(p.nowNs)/2
 }
 
 // besideBlockers returns what the hosts of a layout can spare. The world waits for some others

@@ -60,6 +60,7 @@ const (
 	isBehindInTeam // so is the room within the limits of its team
 	hasVictims
 	pauses
+	regroups
 	awaitsMore // of the hosts that are reserved for an elastic world
 	isPlaced
 )
@@ -137,6 +138,8 @@ func (r *Result) why(w *world, why *reason) string {
 		return plural(why.victims, "preempted world") + " must end first"
 	case pauses:
 		return "pauses before its next attempt"
+	case regroups:
+		return "its job has given way, and other worlds of it must stop or get their hosts first"
 	case awaitsMore:
 		return "has its least number of hosts, and waits a moment for more"
 	}
