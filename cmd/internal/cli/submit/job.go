@@ -14,6 +14,7 @@ import (
 	"muster/cmd/internal/cli/specflags"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -30,6 +31,10 @@ func runJob(c *base.Globals, f *specflags.Submit, cmd *cobra.Command, command []
 		return err
 	}
 	fmt.Fprint(cmd.ErrOrStderr(), strings.Join(distinct(slices.Collect(strings.Lines(log.String()))), "")) // roles repeat warnings
+	for _, role := range fsm.RolesAfterEnd(plan.Request.Spec) {
+		fmt.Fprintf(cmd.ErrOrStderr(), "muster: warning: role %s can never start: it waits until all primary roles have completed, "+
+			"which ends the job; add it to primary\n", role)
+	}
 	if f.DryRun {
 		return printJob(c, plan, cmd)
 	}
