@@ -77,7 +77,7 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		if q.GetEverything() {
 			return r.need(r.IsAdmin(), "stop everything", roleOperator)
 		}
-		return s.permitChange(r, "stop", q.GetWorlds()...)
+		return cmp.Or(s.permitChange(r, "stop", q.GetWorlds()...), s.permitWithdrawal(r, q.GetWorlds()))
 	case *musterv1.RestartRequest:
 		if q.GetExec() != nil && s.follows(usersOwnWorlds) {
 			return s.permitControl(r, "update", q.GetWorld())

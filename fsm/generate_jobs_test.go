@@ -74,7 +74,8 @@ func (g *generator) submitJob() *musterv1.SubmitJobRequest {
 		}
 	}
 	if g.rng.IntN(4) == 0 {
-		spec.After = []*musterv1.Dependency{{Name: g.jobName(), AnyEnd: g.rng.IntN(2) == 0}}
+		name := g.jobName() + []string{"", "", "-x-0", "-y-1", "-1"}[g.rng.IntN(5)]
+		spec.After = []*musterv1.Dependency{{Name: name, AnyEnd: g.rng.IntN(2) == 0}}
 	}
 	meta := &musterv1.RequestMeta{Id: g.bytes(), Issued: g.State.Number()}
 	return &musterv1.SubmitJobRequest{Meta: meta, Spec: spec, ReplaceEnded: g.rng.IntN(8) > 0, Numbered: g.rng.IntN(12) == 0}

@@ -143,7 +143,17 @@ func (g *generator) inventDecision() *musterv1.Command {
 		return commandOf(nil, &musterv1.Preempt{Place: &musterv1.Place{Generation: rec.Generation, Attempt: rec.Attempt}})
 	}
 	hosts := musterv1.Postpone_Hosts(g.rng.IntN(3))
-	return commandOf(nil, &musterv1.Postpone{Generation: rec.Generation, Attempt: rec.Attempt, Hosts: hosts})
+	m := &musterv1.Postpone{Generation: rec.Generation, Attempt: rec.Attempt, Hosts: hosts}
+	for _, other := range poolWorlds(g.State) {
+		switch {
+		case w.Role.Self == 0 || other.Record.Replica.GetGeneration() != rec.Replica.Generation:
+		case g.rng.IntN(4) > 0:
+			m.Together = append(m.Together, other.Record.Generation)
+		default:
+			m.Spare = append(m.Spare, other.Record.Generation)
+		}
+	}
+	return commandOf(nil, m)
 }
 
 // victims returns most of the preemptible worlds that have hosts, and sometimes another world.

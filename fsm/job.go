@@ -17,21 +17,22 @@ import (
 // jobTable has the living and the ended jobs. All but byName is derived.
 type jobTable struct {
 	byName     btree.Map[string, *job]
-	byStem     map[string]*role  // see stemOf
-	dependents map[uint64][]*job // living jobs by name, under each generation that they wait for
-	ended      []*job            // oldest end first
-	endedParts int               // number of their JobOutcomes
-	claimed    claim             // by the living jobs
+	byStem     map[string]*role      // see stemOf
+	dependents map[uint64]dependents // by the generation that they wait for
+	ended      []*job                // oldest end first
+	endedParts int                   // number of their JobOutcomes
+	claimed    claim                 // by the living jobs
 }
 
 func newJobTable() jobTable {
-	return jobTable{byStem: map[string]*role{}, dependents: map[uint64][]*job{}}
+	return jobTable{byStem: map[string]*role{}, dependents: map[uint64]dependents{}}
 }
 
 // job is the record of a job, and its roles.
 type job struct {
 	rec   *musterv1.JobRecord
 	roles []*role
+	ties  []RoleTies // of each role
 
 	// Set while a command is applied.
 	touched bool
@@ -51,6 +52,8 @@ type role struct {
 	worlds btree.Map[uint32, *world] // by position
 	queued btree.Set[uint32]         // the positions of those that wait for their first hosts
 	next   uint32                    // no smaller position is waiting
+
+	regrouping btree.Set[uint64] // the generations of the worlds that give way
 }
 
 func (j *job) name() string   { return j.rec.Spec.Job }
@@ -134,7 +137,7 @@ func (s *State) roleOf(rec *musterv1.WorldRecord) (_ *role, position uint32) {
 
 // addJob stores the record of a new job, and adds it to the indexes of names.
 func (s *State) addJob(rec *musterv1.JobRecord) *job {
-	j := &job{}
+	j := &job{ties: tiesOf(rec.Spec)}
 	for i, spec := range rec.Spec.Roles {
 		j.roles = append(j.roles, &role{job: j, index: i})
 		s.jobs.byStem[stemOf(rec.Spec, spec)] = j.roles[i]

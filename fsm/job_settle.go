@@ -29,6 +29,9 @@ func (s *State) touchJobOf(w *world) {
 // link adds a living world to the indexes of its role, or updates them.
 func (r *role) link(position uint32, w *world) {
 	r.worlds.Set(position, w)
+	if r.regrouping.Delete(w.rec.Generation); w.rec.Regrouping != 0 {
+		r.regrouping.Insert(w.rec.Generation)
+	}
 	if w.places.Len() == 0 && len(w.vacant) > 0 {
 		r.queued.Insert(position)
 	} else {
@@ -51,6 +54,8 @@ func (s *State) settleJobs() {
 		j := s.entry.jobs[0]
 		s.entry.rights, s.entry.caller = Rights{Team: j.rec.Team, Shares: s.hasTeams() && j.rec.Team != ""}, ""
 		s.settleJob(j)
+		s.regroup(j)
+		s.resolveParts(j)
 		j.touched, j.loss, s.entry.jobs = false, nil, s.entry.jobs[1:]
 	}
 	s.entry.rights, s.entry.caller, s.entry.jobs = rights, caller, nil

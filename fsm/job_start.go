@@ -139,6 +139,7 @@ func (s *State) noteProgress(r *role) {
 	})
 	if ready == r.size {
 		s.updateJob(r.job, func(rec *musterv1.JobRecord) { rec.Roles[r.index].WasLive = true })
+		s.roleChanged(r)
 	}
 }
 

@@ -66,7 +66,7 @@ func (s *State) checkJobRecord(rec *musterv1.JobRecord) error {
 		max(len(rec.Team), len(rec.Owner), len(rec.FailedWorld), len(rec.ProtoReflect().GetUnknown())) <= MaxName
 	for i, a := range rec.Awaited {
 		ok = ok && fits(a, 0) && int(a.Index) < len(rec.Spec.After) && (i == 0 || rec.Awaited[i-1].Index < a.Index) &&
-			!slices.ContainsFunc(rec.Awaited[:i], func(other *musterv1.JobRecord_Awaited) bool { return other.Generation == a.Generation })
+			!slices.ContainsFunc(rec.Awaited[:i], func(other *musterv1.JobRecord_Awaited) bool { return isSameWhole(a, other) })
 	}
 	for i, role := range rec.Spec.Roles {
 		ok = ok && fits(rec.Roles[i], MaxName+proto.Size(rec.Roles[i].Past)) && fitLabels(role.Labels) && ValidateShape(role.World.Shape) == nil &&
@@ -147,7 +147,7 @@ func (s *State) checkJobs() error {
 	}
 	for _, j := range s.jobs.byName.Values() {
 		waitsInVain := slices.ContainsFunc(j.rec.Awaited, func(a *musterv1.JobRecord_Awaited) bool {
-			return !living[a.Generation] && s.byGeneration[a.Generation] == nil
+			return !living[a.Generation] && s.byGeneration[a.Generation] == nil || s.awaitsLostPart(j, a)
 		})
 		if isBusy := j.hasWorlds() != (len(j.rec.Awaited) > 0); !j.hasEnded() && (waitsInVain || !isBusy) {
 			return fmt.Errorf("job %s is %s, but must either have worlds or wait for a living one", j.name(), StatusName(j.rec.Condition.Status))
@@ -160,7 +160,7 @@ func (s *State) checkJobs() error {
 func (s *State) agreesWithJob(w *world) bool {
 	r, position := s.roleOf(w.rec)
 	if r == nil {
-		return w.rec.Replica == nil && !w.rec.AwaitsRoles && s.jobWithName(w.rec.World) == nil
+		return w.rec.Replica == nil && !w.rec.AwaitsRoles && w.rec.Regrouping == 0 && s.jobWithName(w.rec.World) == nil
 	}
 	j := r.job
 	linked, _ := r.worlds.Get(position)

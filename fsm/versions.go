@@ -20,11 +20,14 @@ func (j *job) follows(gate uint32) bool { return j.rec.Rules >= gate }
 const (
 	exitsNameTheirHost    = version3
 	jobsAwaitOrders       = version3
+	jobsAwaitParts        = version3
+	jobsGiveWay           = version3
 	jobsRestartLikeWorlds = version3
 	lostHostNamesRefusal  = version3
 	pauseNeedsSpec        = version3
 	ranksGetUlimits       = version3
 	retriesOutlastRights  = version3
+	tasksMayBeWithdrawn   = version3
 	undoneStopsAreFree    = version3
 	upgradeSeedsSettings  = version3
 )

@@ -60,6 +60,8 @@ func (s *State) stopWorlds(names []string, generation uint64, timeout int64, rea
 		r := &musterv1.WorldStop{World: name, Result: musterv1.WorldStop_RESULT_STOPPING}
 		results = append(results, r)
 		switch w := s.worlds[name]; {
+		case w == nil && generation == 0 && s.withdrawTask(name, reason):
+			r.Result = musterv1.WorldStop_RESULT_ENDED
 		case w == nil && s.latestEnded(name) != nil, w != nil && generation != 0 && w.rec.Generation != generation:
 			r.Result = musterv1.WorldStop_RESULT_ALREADY_ENDED
 		case w == nil:

@@ -66,6 +66,10 @@ func (e explanation) world() {
 	world := e.r.GetWorld()
 	condition := world.GetCondition()
 	age := e.ago(condition.GetSinceUnixMs(), condition.GetSinceNs())
+	if world.GetGeneration() == 0 { // a task or replica without a world has no time
+		e.Line("%s: %s", world.GetWorld(), StatusText(world))
+		return
+	}
 	since := "for " + age
 	if condition.GetSinceUnixMs() > 0 {
 		since = UTCText(condition.GetSinceUnixMs(), "since 2006-01-02 15:04:05 UTC") + " (" + age + " ago)"

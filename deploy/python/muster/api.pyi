@@ -2321,4 +2321,6 @@ class Postpone(Message):
     generation: b.int
     attempt: b.int
     hosts: b.int
-    def __init__(_self, *, generation: b.int | None = ..., attempt: b.int | None = ..., hosts: b.int | None = ...) -> None: ...
+    together: t.MutableSequence[b.int]
+    spare: t.MutableSequence[b.int]
+    def __init__(_self, *, generation: b.int | None = ..., attempt: b.int | None = ..., hosts: b.int | None = ..., together: t.Iterable[b.int] | None = ..., spare: t.Iterable[b.int] | None = ...) -> None: ...

@@ -1520,7 +1520,12 @@ type Postpone struct {
 	// The attempt that waits.
 	Attempt uint32 `protobuf:"varint,2,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	// Whether it keeps its hosts.
-	Hosts         Postpone_Hosts `protobuf:"varint,3,opt,name=hosts,proto3,enum=muster.v1.Postpone_Hosts" json:"hosts,omitempty"`
+	Hosts Postpone_Hosts `protobuf:"varint,3,opt,name=hosts,proto3,enum=muster.v1.Postpone_Hosts" json:"hosts,omitempty"`
+	// Not empty: its job gives way, and `hosts` is ignored. The worlds with these generations end
+	// their attempts, which uses no restart, give up their hosts, and then wait as a gang.
+	Together []uint64 `protobuf:"varint,340,rep,packed,name=together,proto3" json:"together,omitempty"`
+	// With `together`: worlds of the job that also give up their hosts, and wait for the gang.
+	Spare         []uint64 `protobuf:"varint,341,rep,packed,name=spare,proto3" json:"spare,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1574,6 +1579,20 @@ func (x *Postpone) GetHosts() Postpone_Hosts {
 		return x.Hosts
 	}
 	return Postpone_HOSTS_UNSPECIFIED
+}
+
+func (x *Postpone) GetTogether() []uint64 {
+	if x != nil {
+		return x.Together
+	}
+	return nil
+}
+
+func (x *Postpone) GetSpare() []uint64 {
+	if x != nil {
+		return x.Spare
+	}
+	return nil
 }
 
 var File_muster_v1_scheduler_proto protoreflect.FileDescriptor
@@ -1699,13 +1718,15 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04stop\x18\x04 \x01(\x04R\x04stop\x12\x14\n" +
-	"\x05hosts\x18\x05 \x03(\rR\x05hosts\"\xbc\x01\n" +
+	"\x05hosts\x18\x05 \x03(\rR\x05hosts\"\xf0\x01\n" +
 	"\bPostpone\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
 	"generation\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12/\n" +
-	"\x05hosts\x18\x03 \x01(\x0e2\x19.muster.v1.Postpone.HostsR\x05hosts\"E\n" +
+	"\x05hosts\x18\x03 \x01(\x0e2\x19.muster.v1.Postpone.HostsR\x05hosts\x12\x1b\n" +
+	"\btogether\x18\xd4\x02 \x03(\x04R\btogether\x12\x15\n" +
+	"\x05spare\x18\xd5\x02 \x03(\x04R\x05spare\"E\n" +
 	"\x05Hosts\x12\x15\n" +
 	"\x11HOSTS_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rHOSTS_RELEASE\x10\x01\x12\x12\n" +

@@ -21,6 +21,63 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Regrouping is the state of a world whose job gives way.
+type WorldRecord_Regrouping int32
+
+const (
+	// It does not give way.
+	WorldRecord_REGROUPING_UNSPECIFIED WorldRecord_Regrouping = 0
+	// It gives up its hosts, and gets none until all that give way have stopped.
+	WorldRecord_REGROUPING_LEAVING WorldRecord_Regrouping = 1
+	// It waits in a gang with those that were leaving.
+	WorldRecord_REGROUPING_QUEUED WorldRecord_Regrouping = 2
+	// It gives up its hosts, and gets none before that gang.
+	WorldRecord_REGROUPING_SPARE WorldRecord_Regrouping = 3
+)
+
+// Enum value maps for WorldRecord_Regrouping.
+var (
+	WorldRecord_Regrouping_name = map[int32]string{
+		0: "REGROUPING_UNSPECIFIED",
+		1: "REGROUPING_LEAVING",
+		2: "REGROUPING_QUEUED",
+		3: "REGROUPING_SPARE",
+	}
+	WorldRecord_Regrouping_value = map[string]int32{
+		"REGROUPING_UNSPECIFIED": 0,
+		"REGROUPING_LEAVING":     1,
+		"REGROUPING_QUEUED":      2,
+		"REGROUPING_SPARE":       3,
+	}
+)
+
+func (x WorldRecord_Regrouping) Enum() *WorldRecord_Regrouping {
+	p := new(WorldRecord_Regrouping)
+	*p = x
+	return p
+}
+
+func (x WorldRecord_Regrouping) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (WorldRecord_Regrouping) Descriptor() protoreflect.EnumDescriptor {
+	return file_muster_v1_snapshot_proto_enumTypes[0].Descriptor()
+}
+
+func (WorldRecord_Regrouping) Type() protoreflect.EnumType {
+	return &file_muster_v1_snapshot_proto_enumTypes[0]
+}
+
+func (x WorldRecord_Regrouping) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use WorldRecord_Regrouping.Descriptor instead.
+func (WorldRecord_Regrouping) EnumDescriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{9, 0}
+}
+
 // SnapshotHeader is the first frame of a state file. Raft snapshots and saved states have the same
 // format: the magic "MUSTER01", then frames. A frame has the length of its body (4 bytes, little
 // endian), the CRC-32C of its body (4 bytes, little endian) and the body. The first body is the
@@ -1583,7 +1640,9 @@ type WorldRecord struct {
 	AwaitsRoles bool `protobuf:"varint,291,opt,name=awaits_roles,json=awaitsRoles,proto3" json:"awaits_roles,omitempty"`
 	// Its job has stopped it to restart or to shrink, so its end is not the outcome of the replica.
 	Dismissed bool `protobuf:"varint,292,opt,name=dismissed,proto3" json:"dismissed,omitempty"`
-	// Not 0: the world has not had hosts yet, and gets them together with all other living worlds
+	// See Postpone.together.
+	Regrouping WorldRecord_Regrouping `protobuf:"varint,340,opt,name=regrouping,proto3,enum=muster.v1.WorldRecord_Regrouping" json:"regrouping,omitempty"`
+	// Not 0: the world has no hosts, and gets them together with all other living worlds
 	// that have this number, or not at all.
 	Gang uint64 `protobuf:"varint,216,opt,name=gang,proto3" json:"gang,omitempty"`
 	// Which host has capped or ignored WorldSpec.ulimits, for display; at most 1 KiB.
@@ -2068,6 +2127,13 @@ func (x *WorldRecord) GetDismissed() bool {
 		return x.Dismissed
 	}
 	return false
+}
+
+func (x *WorldRecord) GetRegrouping() WorldRecord_Regrouping {
+	if x != nil {
+		return x.Regrouping
+	}
+	return WorldRecord_REGROUPING_UNSPECIFIED
 }
 
 func (x *WorldRecord) GetGang() uint64 {
@@ -3532,7 +3598,9 @@ type JobRecord_Awaited struct {
 	// Index in JobSpec.after.
 	Index uint32 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
 	// Its generation.
-	Generation    uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
+	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
+	// The name is that of a task or replica, and the generation that of its job.
+	IsPart        bool `protobuf:"varint,340,opt,name=is_part,json=isPart,proto3" json:"is_part,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3579,6 +3647,13 @@ func (x *JobRecord_Awaited) GetGeneration() uint64 {
 		return x.Generation
 	}
 	return 0
+}
+
+func (x *JobRecord_Awaited) GetIsPart() bool {
+	if x != nil {
+		return x.IsPart
+	}
+	return false
 }
 
 // Fate is how ranks have ended.
@@ -3697,8 +3772,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\venvironment\x18\x9d\x02 \x01(\v2\x16.muster.v1.EnvironmentH\x00R\venvironment\x12)\n" +
 	"\x03job\x18\xa2\x02 \x01(\v2\x14.muster.v1.JobRecordH\x00R\x03job\x12<\n" +
 	"\fjob_outcomes\x18\xa3\x02 \x01(\v2\x16.muster.v1.JobOutcomesH\x00R\vjobOutcomesB\x06\n" +
-	"\x04body\"\xf3\n" +
-	"\n" +
+	"\x04body\"\x8d\v\n" +
 	"\tJobRecord\x12&\n" +
 	"\x04spec\x18\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1e\n" +
 	"\n" +
@@ -3745,12 +3819,13 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\rsurvives_host\x18\x04 \x01(\bR\fsurvivesHost\x1aG\n" +
 	"\aFailure\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12&\n" +
-	"\x05cause\x18\x02 \x01(\v2\x10.muster.v1.CauseR\x05cause\x1a?\n" +
+	"\x05cause\x18\x02 \x01(\v2\x10.muster.v1.CauseR\x05cause\x1aY\n" +
 	"\aAwaited\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x02 \x01(\x04R\n" +
-	"generation\"e\n" +
+	"generation\x12\x18\n" +
+	"\ais_part\x18\xd4\x02 \x01(\bR\x06isPart\"e\n" +
 	"\vJobOutcomes\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\rR\x04role\x12\x14\n" +
@@ -3816,7 +3891,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xcf\x12\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\x82\x14\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -3896,9 +3971,18 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x12hosts_without_user\x18\x87\x02 \x03(\rR\x10hostsWithoutUser\x12-\n" +
 	"\areplica\x18\xa2\x02 \x01(\v2\x12.muster.v1.ReplicaR\areplica\x12\"\n" +
 	"\fawaits_roles\x18\xa3\x02 \x01(\bR\vawaitsRoles\x12\x1d\n" +
-	"\tdismissed\x18\xa4\x02 \x01(\bR\tdismissed\x12\x13\n" +
+	"\tdismissed\x18\xa4\x02 \x01(\bR\tdismissed\x12B\n" +
+	"\n" +
+	"regrouping\x18\xd4\x02 \x01(\x0e2!.muster.v1.WorldRecord.RegroupingR\n" +
+	"regrouping\x12\x13\n" +
 	"\x04gang\x18\xd8\x01 \x01(\x04R\x04gang\x12\"\n" +
-	"\fulimits_note\x18\xb6\x02 \x01(\tR\vulimitsNote\"o\n" +
+	"\fulimits_note\x18\xb6\x02 \x01(\tR\vulimitsNote\"m\n" +
+	"\n" +
+	"Regrouping\x12\x1a\n" +
+	"\x16REGROUPING_UNSPECIFIED\x10\x00\x12\x16\n" +
+	"\x12REGROUPING_LEAVING\x10\x01\x12\x15\n" +
+	"\x11REGROUPING_QUEUED\x10\x02\x12\x14\n" +
+	"\x10REGROUPING_SPARE\x10\x03\"o\n" +
 	"\n" +
 	"Preemption\x12%\n" +
 	"\x0efor_generation\x18\x01 \x01(\x04R\rforGeneration\x12\x19\n" +
@@ -4026,142 +4110,145 @@ func file_muster_v1_snapshot_proto_rawDescGZIP() []byte {
 	return file_muster_v1_snapshot_proto_rawDescData
 }
 
+var file_muster_v1_snapshot_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_muster_v1_snapshot_proto_goTypes = []any{
-	(*SnapshotHeader)(nil),    // 0: muster.v1.SnapshotHeader
-	(*SnapshotTrailer)(nil),   // 1: muster.v1.SnapshotTrailer
-	(*Record)(nil),            // 2: muster.v1.Record
-	(*JobRecord)(nil),         // 3: muster.v1.JobRecord
-	(*JobOutcomes)(nil),       // 4: muster.v1.JobOutcomes
-	(*ArchiveRecord)(nil),     // 5: muster.v1.ArchiveRecord
-	(*CoreRecord)(nil),        // 6: muster.v1.CoreRecord
-	(*NotifyLoss)(nil),        // 7: muster.v1.NotifyLoss
-	(*Backlog)(nil),           // 8: muster.v1.Backlog
-	(*WorldRecord)(nil),       // 9: muster.v1.WorldRecord
-	(*Preemption)(nil),        // 10: muster.v1.Preemption
-	(*Growth)(nil),            // 11: muster.v1.Growth
-	(*CountedRestart)(nil),    // 12: muster.v1.CountedRestart
-	(*EndedRanks)(nil),        // 13: muster.v1.EndedRanks
-	(*Stalled)(nil),           // 14: muster.v1.Stalled
-	(*Progress)(nil),          // 15: muster.v1.Progress
-	(*PlaceRecord)(nil),       // 16: muster.v1.PlaceRecord
-	(*ProcRecord)(nil),        // 17: muster.v1.ProcRecord
-	(*StopRecord)(nil),        // 18: muster.v1.StopRecord
-	(*StopTarget)(nil),        // 19: muster.v1.StopTarget
-	(*RequestRecord)(nil),     // 20: muster.v1.RequestRecord
-	(*JobRecord_Role)(nil),    // 21: muster.v1.JobRecord.Role
-	(*JobRecord_Past)(nil),    // 22: muster.v1.JobRecord.Past
-	(*JobRecord_Episode)(nil), // 23: muster.v1.JobRecord.Episode
-	(*JobRecord_Failure)(nil), // 24: muster.v1.JobRecord.Failure
-	(*JobRecord_Awaited)(nil), // 25: muster.v1.JobRecord.Awaited
-	(*EndedRanks_Fate)(nil),   // 26: muster.v1.EndedRanks.Fate
-	(*NodeRecord)(nil),        // 27: muster.v1.NodeRecord
-	(*Event)(nil),             // 28: muster.v1.Event
-	(*HostRecord)(nil),        // 29: muster.v1.HostRecord
-	(*AccessRecord)(nil),      // 30: muster.v1.AccessRecord
-	(*BrowserRecord)(nil),     // 31: muster.v1.BrowserRecord
-	(*TeamRecord)(nil),        // 32: muster.v1.TeamRecord
-	(*Usage)(nil),             // 33: muster.v1.Usage
-	(*Environment)(nil),       // 34: muster.v1.Environment
-	(*JobSpec)(nil),           // 35: muster.v1.JobSpec
-	(*Condition)(nil),         // 36: muster.v1.Condition
-	(*Cause)(nil),             // 37: muster.v1.Cause
-	(*Archive)(nil),           // 38: muster.v1.Archive
-	(Phase)(0),                // 39: muster.v1.Phase
-	(*Settings)(nil),          // 40: muster.v1.Settings
-	(*Brake)(nil),             // 41: muster.v1.Brake
-	(*Security)(nil),          // 42: muster.v1.Security
-	(*WorldSpec)(nil),         // 43: muster.v1.WorldSpec
-	(*Timeouts)(nil),          // 44: muster.v1.Timeouts
-	(*Label)(nil),             // 45: muster.v1.Label
-	(RestartPolicy_Ranks)(0),  // 46: muster.v1.RestartPolicy.Ranks
-	(*Place)(nil),             // 47: muster.v1.Place
-	(*Replica)(nil),           // 48: muster.v1.Replica
-	(*RankProgress)(nil),      // 49: muster.v1.RankProgress
-	(*ProcRef)(nil),           // 50: muster.v1.ProcRef
-	(Mode)(0),                 // 51: muster.v1.Mode
-	(Health)(0),               // 52: muster.v1.Health
-	(*Assignment)(nil),        // 53: muster.v1.Assignment
-	(*FailedActor)(nil),       // 54: muster.v1.FailedActor
-	(Assignment_State)(0),     // 55: muster.v1.Assignment.State
-	(*Exit)(nil),              // 56: muster.v1.Exit
+	(WorldRecord_Regrouping)(0), // 0: muster.v1.WorldRecord.Regrouping
+	(*SnapshotHeader)(nil),      // 1: muster.v1.SnapshotHeader
+	(*SnapshotTrailer)(nil),     // 2: muster.v1.SnapshotTrailer
+	(*Record)(nil),              // 3: muster.v1.Record
+	(*JobRecord)(nil),           // 4: muster.v1.JobRecord
+	(*JobOutcomes)(nil),         // 5: muster.v1.JobOutcomes
+	(*ArchiveRecord)(nil),       // 6: muster.v1.ArchiveRecord
+	(*CoreRecord)(nil),          // 7: muster.v1.CoreRecord
+	(*NotifyLoss)(nil),          // 8: muster.v1.NotifyLoss
+	(*Backlog)(nil),             // 9: muster.v1.Backlog
+	(*WorldRecord)(nil),         // 10: muster.v1.WorldRecord
+	(*Preemption)(nil),          // 11: muster.v1.Preemption
+	(*Growth)(nil),              // 12: muster.v1.Growth
+	(*CountedRestart)(nil),      // 13: muster.v1.CountedRestart
+	(*EndedRanks)(nil),          // 14: muster.v1.EndedRanks
+	(*Stalled)(nil),             // 15: muster.v1.Stalled
+	(*Progress)(nil),            // 16: muster.v1.Progress
+	(*PlaceRecord)(nil),         // 17: muster.v1.PlaceRecord
+	(*ProcRecord)(nil),          // 18: muster.v1.ProcRecord
+	(*StopRecord)(nil),          // 19: muster.v1.StopRecord
+	(*StopTarget)(nil),          // 20: muster.v1.StopTarget
+	(*RequestRecord)(nil),       // 21: muster.v1.RequestRecord
+	(*JobRecord_Role)(nil),      // 22: muster.v1.JobRecord.Role
+	(*JobRecord_Past)(nil),      // 23: muster.v1.JobRecord.Past
+	(*JobRecord_Episode)(nil),   // 24: muster.v1.JobRecord.Episode
+	(*JobRecord_Failure)(nil),   // 25: muster.v1.JobRecord.Failure
+	(*JobRecord_Awaited)(nil),   // 26: muster.v1.JobRecord.Awaited
+	(*EndedRanks_Fate)(nil),     // 27: muster.v1.EndedRanks.Fate
+	(*NodeRecord)(nil),          // 28: muster.v1.NodeRecord
+	(*Event)(nil),               // 29: muster.v1.Event
+	(*HostRecord)(nil),          // 30: muster.v1.HostRecord
+	(*AccessRecord)(nil),        // 31: muster.v1.AccessRecord
+	(*BrowserRecord)(nil),       // 32: muster.v1.BrowserRecord
+	(*TeamRecord)(nil),          // 33: muster.v1.TeamRecord
+	(*Usage)(nil),               // 34: muster.v1.Usage
+	(*Environment)(nil),         // 35: muster.v1.Environment
+	(*JobSpec)(nil),             // 36: muster.v1.JobSpec
+	(*Condition)(nil),           // 37: muster.v1.Condition
+	(*Cause)(nil),               // 38: muster.v1.Cause
+	(*Archive)(nil),             // 39: muster.v1.Archive
+	(Phase)(0),                  // 40: muster.v1.Phase
+	(*Settings)(nil),            // 41: muster.v1.Settings
+	(*Brake)(nil),               // 42: muster.v1.Brake
+	(*Security)(nil),            // 43: muster.v1.Security
+	(*WorldSpec)(nil),           // 44: muster.v1.WorldSpec
+	(*Timeouts)(nil),            // 45: muster.v1.Timeouts
+	(*Label)(nil),               // 46: muster.v1.Label
+	(RestartPolicy_Ranks)(0),    // 47: muster.v1.RestartPolicy.Ranks
+	(*Place)(nil),               // 48: muster.v1.Place
+	(*Replica)(nil),             // 49: muster.v1.Replica
+	(*RankProgress)(nil),        // 50: muster.v1.RankProgress
+	(*ProcRef)(nil),             // 51: muster.v1.ProcRef
+	(Mode)(0),                   // 52: muster.v1.Mode
+	(Health)(0),                 // 53: muster.v1.Health
+	(*Assignment)(nil),          // 54: muster.v1.Assignment
+	(*FailedActor)(nil),         // 55: muster.v1.FailedActor
+	(Assignment_State)(0),       // 56: muster.v1.Assignment.State
+	(*Exit)(nil),                // 57: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
-	6,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
-	27, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
-	9,  // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
-	17, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
-	17, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
-	18, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
-	19, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
-	9,  // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
-	20, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
-	28, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
-	29, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
-	16, // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
-	30, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
-	28, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
-	31, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
-	13, // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
-	32, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
-	33, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
-	8,  // 18: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
-	5,  // 19: muster.v1.Record.archive:type_name -> muster.v1.ArchiveRecord
-	34, // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
-	3,  // 21: muster.v1.Record.job:type_name -> muster.v1.JobRecord
-	4,  // 22: muster.v1.Record.job_outcomes:type_name -> muster.v1.JobOutcomes
-	35, // 23: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
-	36, // 24: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
-	36, // 25: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
-	21, // 26: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
-	25, // 27: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
-	37, // 28: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
-	23, // 29: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
-	24, // 30: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
-	38, // 31: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
-	39, // 32: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	40, // 33: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	41, // 34: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	42, // 35: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
-	7,  // 36: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
-	28, // 37: muster.v1.Backlog.events:type_name -> muster.v1.Event
-	43, // 38: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	44, // 39: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	45, // 40: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	36, // 41: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	37, // 42: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	37, // 43: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	36, // 44: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	14, // 45: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	46, // 46: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	12, // 47: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
-	10, // 48: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
-	47, // 49: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
-	11, // 50: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
-	48, // 51: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
-	26, // 52: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
-	49, // 53: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	50, // 54: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	45, // 55: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	51, // 56: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	52, // 57: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	44, // 58: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	53, // 59: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	54, // 60: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	15, // 61: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	50, // 62: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	50, // 63: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	22, // 64: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
-	12, // 65: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
-	37, // 66: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
-	52, // 67: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
-	55, // 68: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
-	56, // 69: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
-	70, // [70:70] is the sub-list for method output_type
-	70, // [70:70] is the sub-list for method input_type
-	70, // [70:70] is the sub-list for extension type_name
-	70, // [70:70] is the sub-list for extension extendee
-	0,  // [0:70] is the sub-list for field type_name
+	7,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
+	28, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
+	10, // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
+	18, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
+	18, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
+	19, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
+	20, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
+	10, // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
+	21, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
+	29, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
+	30, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
+	17, // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
+	31, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
+	29, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
+	32, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
+	14, // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
+	33, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
+	34, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
+	9,  // 18: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
+	6,  // 19: muster.v1.Record.archive:type_name -> muster.v1.ArchiveRecord
+	35, // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
+	4,  // 21: muster.v1.Record.job:type_name -> muster.v1.JobRecord
+	5,  // 22: muster.v1.Record.job_outcomes:type_name -> muster.v1.JobOutcomes
+	36, // 23: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
+	37, // 24: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
+	37, // 25: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
+	22, // 26: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
+	26, // 27: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
+	38, // 28: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
+	24, // 29: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
+	25, // 30: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
+	39, // 31: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
+	40, // 32: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	41, // 33: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	42, // 34: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	43, // 35: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	8,  // 36: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
+	29, // 37: muster.v1.Backlog.events:type_name -> muster.v1.Event
+	44, // 38: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	45, // 39: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	46, // 40: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	37, // 41: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	38, // 42: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	38, // 43: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	37, // 44: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	15, // 45: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	47, // 46: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	13, // 47: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
+	11, // 48: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
+	48, // 49: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
+	12, // 50: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
+	49, // 51: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
+	0,  // 52: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
+	27, // 53: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	50, // 54: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	51, // 55: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	46, // 56: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	52, // 57: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	53, // 58: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	45, // 59: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	54, // 60: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	55, // 61: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	16, // 62: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	51, // 63: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	51, // 64: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	23, // 65: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
+	13, // 66: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
+	38, // 67: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
+	53, // 68: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	56, // 69: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	57, // 70: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	71, // [71:71] is the sub-list for method output_type
+	71, // [71:71] is the sub-list for method input_type
+	71, // [71:71] is the sub-list for extension type_name
+	71, // [71:71] is the sub-list for extension extendee
+	0,  // [0:71] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
@@ -4207,13 +4294,14 @@ func file_muster_v1_snapshot_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_snapshot_proto_rawDesc), len(file_muster_v1_snapshot_proto_rawDesc)),
-			NumEnums:      0,
+			NumEnums:      1,
 			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_muster_v1_snapshot_proto_goTypes,
 		DependencyIndexes: file_muster_v1_snapshot_proto_depIdxs,
+		EnumInfos:         file_muster_v1_snapshot_proto_enumTypes,
 		MessageInfos:      file_muster_v1_snapshot_proto_msgTypes,
 	}.Build()
 	File_muster_v1_snapshot_proto = out.File
