@@ -228,7 +228,9 @@ class WorldSpec(Message):
     upload: Upload
     environment: Environment
     ulimits: Ulimits
-    def __init__(_self, *, world: b.str | None = ..., shape: Shape | None = ..., procs_per_host: b.int | None = ..., exec: Exec | None = ..., on_failure: b.int | None = ..., timeouts: Timeouts | None = ..., address: b.str | None = ..., priority: b.int | None = ..., on: t.Iterable[Label] | None = ..., same: b.str | None = ..., reserved_only: b.bool | None = ..., restart: RestartPolicy | None = ..., hang: HangPolicy | None = ..., replace_after_ns: b.int | None = ..., finish_within_ns: b.int | None = ..., notify: b.str | None = ..., needs: t.Iterable[b.str] | None = ..., resources: Resources | None = ..., time_limit_ns: b.int | None = ..., warn: TimeWarning | None = ..., preemptible: b.bool | None = ..., distinct_hosts: b.bool | None = ..., elastic: Elastic | None = ..., upload: Upload | None = ..., environment: Environment | None = ..., ulimits: Ulimits | None = ...) -> None: ...
+    log_file: b.str
+    requeue_at_limit: b.int
+    def __init__(_self, *, world: b.str | None = ..., shape: Shape | None = ..., procs_per_host: b.int | None = ..., exec: Exec | None = ..., on_failure: b.int | None = ..., timeouts: Timeouts | None = ..., address: b.str | None = ..., priority: b.int | None = ..., on: t.Iterable[Label] | None = ..., same: b.str | None = ..., reserved_only: b.bool | None = ..., restart: RestartPolicy | None = ..., hang: HangPolicy | None = ..., replace_after_ns: b.int | None = ..., finish_within_ns: b.int | None = ..., notify: b.str | None = ..., needs: t.Iterable[b.str] | None = ..., resources: Resources | None = ..., time_limit_ns: b.int | None = ..., warn: TimeWarning | None = ..., preemptible: b.bool | None = ..., distinct_hosts: b.bool | None = ..., elastic: Elastic | None = ..., upload: Upload | None = ..., environment: Environment | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., requeue_at_limit: b.int | None = ...) -> None: ...
 
 class Ulimits(Message):
     umask: b.int
@@ -1034,7 +1036,10 @@ class Settings(Message):
     preempt_wait_ns: b.int
     upload_limit_bytes: b.int
     upload_space_bytes: b.int
-    def __init__(_self, *, timeouts: Timeouts | None = ..., grace_ns: b.int | None = ..., orphan_stop: b.bool | None = ..., orphan_ns: b.int | None = ..., stop_margin_ns: b.int | None = ..., brake_percent: b.int | None = ..., brake_minimum: b.int | None = ..., request_window_ns: b.int | None = ..., request_table_size: b.int | None = ..., retention_ns: b.int | None = ..., ended_worlds: b.int | None = ..., events: b.int | None = ..., world_events: b.int | None = ..., reserve_after_ns: b.int | None = ..., max_host_failures: b.int | None = ..., shared_members: b.int | None = ..., notify: b.str | None = ..., notify_allow: b.str | None = ..., unrequested_devices: b.str | None = ..., topology: b.str | None = ..., min_run_ns: b.int | None = ..., preempt_wait_ns: b.int | None = ..., upload_limit_bytes: b.int | None = ..., upload_space_bytes: b.int | None = ...) -> None: ...
+    history_ns: b.int
+    max_grace_ns: b.int
+    promote_after_ns: b.int
+    def __init__(_self, *, timeouts: Timeouts | None = ..., grace_ns: b.int | None = ..., orphan_stop: b.bool | None = ..., orphan_ns: b.int | None = ..., stop_margin_ns: b.int | None = ..., brake_percent: b.int | None = ..., brake_minimum: b.int | None = ..., request_window_ns: b.int | None = ..., request_table_size: b.int | None = ..., retention_ns: b.int | None = ..., ended_worlds: b.int | None = ..., events: b.int | None = ..., world_events: b.int | None = ..., reserve_after_ns: b.int | None = ..., max_host_failures: b.int | None = ..., shared_members: b.int | None = ..., notify: b.str | None = ..., notify_allow: b.str | None = ..., unrequested_devices: b.str | None = ..., topology: b.str | None = ..., min_run_ns: b.int | None = ..., preempt_wait_ns: b.int | None = ..., upload_limit_bytes: b.int | None = ..., upload_space_bytes: b.int | None = ..., history_ns: b.int | None = ..., max_grace_ns: b.int | None = ..., promote_after_ns: b.int | None = ...) -> None: ...
 
 class FindLeaderRequest(Request[FindLeaderResponse]):
     def __init__(_self) -> None: ...
@@ -1432,7 +1437,8 @@ class Array(Message):
         def __init__(_self, *, first: b.int | None = ..., last: b.int | None = ..., step: b.int | None = ...) -> None: ...
     ranges: t.MutableSequence[Array.Range]
     at_once: b.int
-    def __init__(_self, *, ranges: t.Iterable[Array.Range] | None = ..., at_once: b.int | None = ...) -> None: ...
+    max_failed: b.int
+    def __init__(_self, *, ranges: t.Iterable[Array.Range] | None = ..., at_once: b.int | None = ..., max_failed: b.int | None = ...) -> None: ...
 
 class Dependency(Message):
     name: b.str
@@ -1558,6 +1564,81 @@ class RoleAddressResponse(Message):
     address: b.str
     port: b.int
     def __init__(_self, *, address: b.str | None = ..., port: b.int | None = ...) -> None: ...
+
+class JobSummary(Message):
+    Kind: _Enum
+    KIND_UNSPECIFIED: b.int
+    KIND_WORLD: b.int
+    KIND_ROLES: b.int
+    KIND_ARRAY: b.int
+    class Parts(Message):
+        waiting: b.int
+        running: b.int
+        completed: b.int
+        failed: b.int
+        stopped: b.int
+        def __init__(_self, *, waiting: b.int | None = ..., running: b.int | None = ..., completed: b.int | None = ..., failed: b.int | None = ..., stopped: b.int | None = ...) -> None: ...
+    job: b.str
+    generation: b.int
+    kind: b.int
+    owner: b.str
+    team: b.str
+    labels: t.MutableSequence[Label]
+    command: b.str
+    status: b.int
+    ranks: b.int
+    gpus: b.int
+    parts: JobSummary.Parts
+    submitted_unix_ms: b.int
+    started_unix_ms: b.int
+    ended_unix_ms: b.int
+    ran_ns: b.int
+    time_limit_ns: b.int
+    reason: b.str
+    hosts: b.str
+    restarts: b.int
+    step: b.int
+    gpu_seconds: b.int
+    peak_memory_bytes: b.int
+    exit_code: b.int
+    starts_by_unix_ms: b.int
+    only_history: b.bool
+    labels_cut: b.bool
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ...) -> None: ...
+
+class ListJobsRequest(Request[ListJobsResponse]):
+    mine: b.bool
+    owner: b.str
+    team: b.str
+    statuses: t.MutableSequence[b.int]
+    labels: t.MutableSequence[Label]
+    patterns: t.MutableSequence[b.str]
+    ended_within_ns: b.int
+    page_token: b.str
+    def __init__(_self, *, mine: b.bool | None = ..., owner: b.str | None = ..., team: b.str | None = ..., statuses: t.Iterable[b.int] | None = ..., labels: t.Iterable[Label] | None = ..., patterns: t.Iterable[b.str] | None = ..., ended_within_ns: b.int | None = ..., page_token: b.str | None = ...) -> None: ...
+
+class ListJobsResponse(Message):
+    jobs: t.MutableSequence[JobSummary]
+    next_page_token: b.str
+    now_unix_ms: b.int
+    def __init__(_self, *, jobs: t.Iterable[JobSummary] | None = ..., next_page_token: b.str | None = ..., now_unix_ms: b.int | None = ...) -> None: ...
+
+class FindJobRequest(Request[FindJobResponse]):
+    name: b.str
+    generation: b.int
+    def __init__(_self, *, name: b.str | None = ..., generation: b.int | None = ...) -> None: ...
+
+class FindJobResponse(Message):
+    class Part(Message):
+        world: b.str
+        generation: b.int
+        status: b.int
+        exit_code: b.int
+        def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., status: b.int | None = ..., exit_code: b.int | None = ...) -> None: ...
+    job: JobSummary
+    part: FindJobResponse.Part
+    now_unix_ms: b.int
+    def __init__(_self, *, job: JobSummary | None = ..., part: FindJobResponse.Part | None = ..., now_unix_ms: b.int | None = ...) -> None: ...
 
 class ExecRequest(Message):
     start: ExecStart
@@ -2184,7 +2265,9 @@ class TeamLimits(Message):
     weight: b.int
     default_time_ns: b.int
     max_time_ns: b.int
-    def __init__(_self, *, gpus: b.int | None = ..., max_gpus: b.int | None = ..., slots: b.int | None = ..., max_slots: b.int | None = ..., weight: b.int | None = ..., default_time_ns: b.int | None = ..., max_time_ns: b.int | None = ...) -> None: ...
+    max_gpus_per_user: b.int
+    max_slots_per_user: b.int
+    def __init__(_self, *, gpus: b.int | None = ..., max_gpus: b.int | None = ..., slots: b.int | None = ..., max_slots: b.int | None = ..., weight: b.int | None = ..., default_time_ns: b.int | None = ..., max_time_ns: b.int | None = ..., max_gpus_per_user: b.int | None = ..., max_slots_per_user: b.int | None = ...) -> None: ...
 
 class TeamRecord(Message):
     team: b.str

@@ -201,8 +201,15 @@ type Settings struct {
 	// The space for all archives on each server; 0 = 16 GiB. A team may have as much as is still
 	// free.
 	UploadSpaceBytes int64 `protobuf:"varint,266,opt,name=upload_space_bytes,json=uploadSpaceBytes,proto3" json:"upload_space_bytes,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// How long the history keeps the record of an ended job; 0 = there is no history.
+	HistoryNs int64 `protobuf:"varint,360,opt,name=history_ns,json=historyNs,proto3" json:"history_ns,omitempty"`
+	// How long a world may keep hosts after its time limit, its preemption or a drain; absent = for
+	// all of its grace.
+	MaxGraceNs *int64 `protobuf:"varint,370,opt,name=max_grace_ns,json=maxGraceNs,proto3,oneof" json:"max_grace_ns,omitempty"`
+	// How long a world waits until its age counts instead of fair share; 0 = for ever.
+	PromoteAfterNs int64 `protobuf:"varint,380,opt,name=promote_after_ns,json=promoteAfterNs,proto3" json:"promote_after_ns,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
@@ -399,6 +406,27 @@ func (x *Settings) GetUploadLimitBytes() int64 {
 func (x *Settings) GetUploadSpaceBytes() int64 {
 	if x != nil {
 		return x.UploadSpaceBytes
+	}
+	return 0
+}
+
+func (x *Settings) GetHistoryNs() int64 {
+	if x != nil {
+		return x.HistoryNs
+	}
+	return 0
+}
+
+func (x *Settings) GetMaxGraceNs() int64 {
+	if x != nil && x.MaxGraceNs != nil {
+		return *x.MaxGraceNs
+	}
+	return 0
+}
+
+func (x *Settings) GetPromoteAfterNs() int64 {
+	if x != nil {
+		return x.PromoteAfterNs
 	}
 	return 0
 }
@@ -2509,7 +2537,7 @@ var File_muster_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x17muster/v1/cluster.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x16muster/v1/reason.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\x8d\a\n" +
+	"\x17muster/v1/cluster.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x16muster/v1/reason.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\x91\b\n" +
 	"\bSettings\x12/\n" +
 	"\btimeouts\x18\x01 \x01(\v2\x13.muster.v1.TimeoutsR\btimeouts\x12\x19\n" +
 	"\bgrace_ns\x18\x02 \x01(\x03R\agraceNs\x12\x1f\n" +
@@ -2537,7 +2565,13 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"min_run_ns\x18\xca\x01 \x01(\x03R\bminRunNs\x12'\n" +
 	"\x0fpreempt_wait_ns\x18\xcb\x01 \x01(\x03R\rpreemptWaitNs\x12-\n" +
 	"\x12upload_limit_bytes\x18\x89\x02 \x01(\x03R\x10uploadLimitBytes\x12-\n" +
-	"\x12upload_space_bytes\x18\x8a\x02 \x01(\x03R\x10uploadSpaceBytes\"\x13\n" +
+	"\x12upload_space_bytes\x18\x8a\x02 \x01(\x03R\x10uploadSpaceBytes\x12\x1e\n" +
+	"\n" +
+	"history_ns\x18\xe8\x02 \x01(\x03R\thistoryNs\x12&\n" +
+	"\fmax_grace_ns\x18\xf2\x02 \x01(\x03H\x00R\n" +
+	"maxGraceNs\x88\x01\x01\x12)\n" +
+	"\x10promote_after_ns\x18\xfc\x02 \x01(\x03R\x0epromoteAfterNsB\x0f\n" +
+	"\r_max_grace_ns\"\x13\n" +
 	"\x11FindLeaderRequest\"l\n" +
 	"\x12FindLeaderResponse\x12-\n" +
 	"\x06leader\x18\x01 \x01(\v2\x15.muster.v1.LeaderHintR\x06leader\x12'\n" +
@@ -2801,6 +2835,7 @@ func file_muster_v1_cluster_proto_init() {
 	file_muster_v1_reason_proto_init()
 	file_muster_v1_system_proto_init()
 	file_muster_v1_world_proto_init()
+	file_muster_v1_cluster_proto_msgTypes[0].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -341,7 +341,9 @@ type Array struct {
 	// Ascending, without overlap; at most 4,096.
 	Ranges []*Array_Range `protobuf:"bytes,1,rep,name=ranges,proto3" json:"ranges,omitempty"`
 	// Greatest number of tasks that are worlds at once; 0 = as many as the pool can run.
-	AtOnce        uint32 `protobuf:"varint,2,opt,name=at_once,json=atOnce,proto3" json:"at_once,omitempty"`
+	AtOnce uint32 `protobuf:"varint,2,opt,name=at_once,json=atOnce,proto3" json:"at_once,omitempty"`
+	// The array is given up when this many tasks have failed; 0 = never.
+	MaxFailed     uint32 `protobuf:"varint,330,opt,name=max_failed,json=maxFailed,proto3" json:"max_failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -386,6 +388,13 @@ func (x *Array) GetRanges() []*Array_Range {
 func (x *Array) GetAtOnce() uint32 {
 	if x != nil {
 		return x.AtOnce
+	}
+	return 0
+}
+
+func (x *Array) GetMaxFailed() uint32 {
+	if x != nil {
+		return x.MaxFailed
 	}
 	return 0
 }
@@ -1893,10 +1902,12 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\x11UNTIL_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
 	"UNTIL_LIVE\x10\x01\x12\x13\n" +
-	"\x0fUNTIL_COMPLETED\x10\x02\"\x97\x01\n" +
+	"\x0fUNTIL_COMPLETED\x10\x02\"\xb7\x01\n" +
 	"\x05Array\x12.\n" +
 	"\x06ranges\x18\x01 \x03(\v2\x16.muster.v1.Array.RangeR\x06ranges\x12\x17\n" +
-	"\aat_once\x18\x02 \x01(\rR\x06atOnce\x1aE\n" +
+	"\aat_once\x18\x02 \x01(\rR\x06atOnce\x12\x1e\n" +
+	"\n" +
+	"max_failed\x18\xca\x02 \x01(\rR\tmaxFailed\x1aE\n" +
 	"\x05Range\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\rR\x05first\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\rR\x04last\x12\x12\n" +

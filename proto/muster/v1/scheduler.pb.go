@@ -92,9 +92,13 @@ type TeamLimits struct {
 	// Time limit of new worlds that name none, in nanoseconds; 0 = max_time_ns.
 	DefaultTimeNs int64 `protobuf:"varint,6,opt,name=default_time_ns,json=defaultTimeNs,proto3" json:"default_time_ns,omitempty"`
 	// The greatest time limit of a world, in nanoseconds; 0 = none.
-	MaxTimeNs     int64 `protobuf:"varint,7,opt,name=max_time_ns,json=maxTimeNs,proto3" json:"max_time_ns,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	MaxTimeNs int64 `protobuf:"varint,7,opt,name=max_time_ns,json=maxTimeNs,proto3" json:"max_time_ns,omitempty"`
+	// The most GPUs that the worlds of one owner may hold; absent = no limit.
+	MaxGpusPerUser *uint32 `protobuf:"varint,390,opt,name=max_gpus_per_user,json=maxGpusPerUser,proto3,oneof" json:"max_gpus_per_user,omitempty"`
+	// The same for slots.
+	MaxSlotsPerUser *uint32 `protobuf:"varint,391,opt,name=max_slots_per_user,json=maxSlotsPerUser,proto3,oneof" json:"max_slots_per_user,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *TeamLimits) Reset() {
@@ -172,6 +176,20 @@ func (x *TeamLimits) GetDefaultTimeNs() int64 {
 func (x *TeamLimits) GetMaxTimeNs() int64 {
 	if x != nil {
 		return x.MaxTimeNs
+	}
+	return 0
+}
+
+func (x *TeamLimits) GetMaxGpusPerUser() uint32 {
+	if x != nil && x.MaxGpusPerUser != nil {
+		return *x.MaxGpusPerUser
+	}
+	return 0
+}
+
+func (x *TeamLimits) GetMaxSlotsPerUser() uint32 {
+	if x != nil && x.MaxSlotsPerUser != nil {
+		return *x.MaxSlotsPerUser
 	}
 	return 0
 }
@@ -1599,7 +1617,7 @@ var File_muster_v1_scheduler_proto protoreflect.FileDescriptor
 
 const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\n" +
-	"\x19muster/v1/scheduler.proto\x12\tmuster.v1\x1a\x16muster/v1/system.proto\"\x90\x02\n" +
+	"\x19muster/v1/scheduler.proto\x12\tmuster.v1\x1a\x16muster/v1/system.proto\"\xa1\x03\n" +
 	"\n" +
 	"TeamLimits\x12\x17\n" +
 	"\x04gpus\x18\x01 \x01(\rH\x00R\x04gpus\x88\x01\x01\x12\x1e\n" +
@@ -1608,12 +1626,16 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\tmax_slots\x18\x04 \x01(\rH\x03R\bmaxSlots\x88\x01\x01\x12\x16\n" +
 	"\x06weight\x18\x05 \x01(\rR\x06weight\x12&\n" +
 	"\x0fdefault_time_ns\x18\x06 \x01(\x03R\rdefaultTimeNs\x12\x1e\n" +
-	"\vmax_time_ns\x18\a \x01(\x03R\tmaxTimeNsB\a\n" +
+	"\vmax_time_ns\x18\a \x01(\x03R\tmaxTimeNs\x12/\n" +
+	"\x11max_gpus_per_user\x18\x86\x03 \x01(\rH\x04R\x0emaxGpusPerUser\x88\x01\x01\x121\n" +
+	"\x12max_slots_per_user\x18\x87\x03 \x01(\rH\x05R\x0fmaxSlotsPerUser\x88\x01\x01B\a\n" +
 	"\x05_gpusB\v\n" +
 	"\t_max_gpusB\b\n" +
 	"\x06_slotsB\f\n" +
 	"\n" +
-	"_max_slots\"O\n" +
+	"_max_slotsB\x14\n" +
+	"\x12_max_gpus_per_userB\x15\n" +
+	"\x13_max_slots_per_user\"O\n" +
 	"\n" +
 	"TeamRecord\x12\x12\n" +
 	"\x04team\x18\x01 \x01(\tR\x04team\x12-\n" +

@@ -2173,9 +2173,14 @@ type WorldSpec struct {
 	// The umask and the limits of the submitter. SDKs leave them out under older rules. A repeated
 	// request may have others, and changes nothing. A host ignores them if it is reserved for worlds,
 	// or lacks the feature "ulimits".
-	Ulimits       *Ulimits `protobuf:"bytes,310,opt,name=ulimits,proto3" json:"ulimits,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Ulimits *Ulimits `protobuf:"bytes,310,opt,name=ulimits,proto3" json:"ulimits,omitempty"`
+	// Path of a file that also gets the output, relative to the rank's directory. %x is the name of
+	// the job, %j its number, %r the rank, %a the task, and %% a percent sign. Empty = none.
+	LogFile string `protobuf:"bytes,350,opt,name=log_file,json=logFile,proto3" json:"log_file,omitempty"`
+	// How often the world queues again with a fresh time limit, after it has reached that limit.
+	RequeueAtLimit uint32 `protobuf:"varint,330,opt,name=requeue_at_limit,json=requeueAtLimit,proto3" json:"requeue_at_limit,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *WorldSpec) Reset() {
@@ -2388,6 +2393,20 @@ func (x *WorldSpec) GetUlimits() *Ulimits {
 		return x.Ulimits
 	}
 	return nil
+}
+
+func (x *WorldSpec) GetLogFile() string {
+	if x != nil {
+		return x.LogFile
+	}
+	return ""
+}
+
+func (x *WorldSpec) GetRequeueAtLimit() uint32 {
+	if x != nil {
+		return x.RequeueAtLimit
+	}
+	return 0
 }
 
 // Ulimits has a umask and limits of a process. An absent field means the agent's value, and the
@@ -3472,7 +3491,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"evictionNs\x12\x1f\n" +
 	"\vdelivery_ns\x18\x05 \x01(\x03R\n" +
 	"deliveryNs\x12&\n" +
-	"\x0fproc_timeout_ns\x18\x06 \x01(\x03R\rprocTimeoutNs\"\xa2\b\n" +
+	"\x0fproc_timeout_ns\x18\x06 \x01(\x03R\rprocTimeoutNs\"\xe9\b\n" +
 	"\tWorldSpec\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12&\n" +
 	"\x05shape\x18\x02 \x01(\v2\x10.muster.v1.ShapeR\x05shape\x12$\n" +
@@ -3501,7 +3520,9 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\aelastic\x18\xdc\x01 \x01(\v2\x12.muster.v1.ElasticR\aelastic\x12*\n" +
 	"\x06upload\x18\x89\x02 \x01(\v2\x11.muster.v1.UploadR\x06upload\x129\n" +
 	"\venvironment\x18\x9d\x02 \x01(\v2\x16.muster.v1.EnvironmentR\venvironment\x12-\n" +
-	"\aulimits\x18\xb6\x02 \x01(\v2\x12.muster.v1.UlimitsR\aulimitsB\x13\n" +
+	"\aulimits\x18\xb6\x02 \x01(\v2\x12.muster.v1.UlimitsR\aulimits\x12\x1a\n" +
+	"\blog_file\x18\xde\x02 \x01(\tR\alogFile\x12)\n" +
+	"\x10requeue_at_limit\x18\xca\x02 \x01(\rR\x0erequeueAtLimitB\x13\n" +
 	"\x11_replace_after_ns\"\x83\x02\n" +
 	"\aUlimits\x12\x19\n" +
 	"\x05umask\x18\x01 \x01(\rH\x00R\x05umask\x88\x01\x01\x12$\n" +

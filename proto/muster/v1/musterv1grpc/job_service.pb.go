@@ -25,14 +25,16 @@ var File_muster_v1_job_service_proto protoreflect.FileDescriptor
 
 const file_muster_v1_job_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1bmuster/v1/job_service.proto\x12\tmuster.v1\x1a\x13muster/v1/job.proto2\xdf\x02\n" +
+	"\x1bmuster/v1/job_service.proto\x12\tmuster.v1\x1a\x13muster/v1/job.proto\x1a\x1bmuster/v1/job_summary.proto2\xe6\x03\n" +
 	"\n" +
 	"JobService\x12F\n" +
 	"\tSubmitJob\x12\x1b.muster.v1.SubmitJobRequest\x1a\x1c.muster.v1.SubmitJobResponse\x12F\n" +
 	"\tChangeJob\x12\x1b.muster.v1.ChangeJobRequest\x1a\x1c.muster.v1.ChangeJobResponse\x127\n" +
 	"\x04Jobs\x12\x16.muster.v1.JobsRequest\x1a\x17.muster.v1.JobsResponse\x12:\n" +
 	"\x05Tasks\x12\x17.muster.v1.TasksRequest\x1a\x18.muster.v1.TasksResponse\x12L\n" +
-	"\vRoleAddress\x12\x1d.muster.v1.RoleAddressRequest\x1a\x1e.muster.v1.RoleAddressResponseB2Z0muster/proto/muster/v1/musterv1grpc;musterv1grpcb\x06proto3"
+	"\vRoleAddress\x12\x1d.muster.v1.RoleAddressRequest\x1a\x1e.muster.v1.RoleAddressResponse\x12C\n" +
+	"\bListJobs\x12\x1a.muster.v1.ListJobsRequest\x1a\x1b.muster.v1.ListJobsResponse\x12@\n" +
+	"\aFindJob\x12\x19.muster.v1.FindJobRequest\x1a\x1a.muster.v1.FindJobResponseB2Z0muster/proto/muster/v1/musterv1grpc;musterv1grpcb\x06proto3"
 
 var file_muster_v1_job_service_proto_goTypes = []any{
 	(*v1.SubmitJobRequest)(nil),    // 0: muster.v1.SubmitJobRequest
@@ -40,28 +42,36 @@ var file_muster_v1_job_service_proto_goTypes = []any{
 	(*v1.JobsRequest)(nil),         // 2: muster.v1.JobsRequest
 	(*v1.TasksRequest)(nil),        // 3: muster.v1.TasksRequest
 	(*v1.RoleAddressRequest)(nil),  // 4: muster.v1.RoleAddressRequest
-	(*v1.SubmitJobResponse)(nil),   // 5: muster.v1.SubmitJobResponse
-	(*v1.ChangeJobResponse)(nil),   // 6: muster.v1.ChangeJobResponse
-	(*v1.JobsResponse)(nil),        // 7: muster.v1.JobsResponse
-	(*v1.TasksResponse)(nil),       // 8: muster.v1.TasksResponse
-	(*v1.RoleAddressResponse)(nil), // 9: muster.v1.RoleAddressResponse
+	(*v1.ListJobsRequest)(nil),     // 5: muster.v1.ListJobsRequest
+	(*v1.FindJobRequest)(nil),      // 6: muster.v1.FindJobRequest
+	(*v1.SubmitJobResponse)(nil),   // 7: muster.v1.SubmitJobResponse
+	(*v1.ChangeJobResponse)(nil),   // 8: muster.v1.ChangeJobResponse
+	(*v1.JobsResponse)(nil),        // 9: muster.v1.JobsResponse
+	(*v1.TasksResponse)(nil),       // 10: muster.v1.TasksResponse
+	(*v1.RoleAddressResponse)(nil), // 11: muster.v1.RoleAddressResponse
+	(*v1.ListJobsResponse)(nil),    // 12: muster.v1.ListJobsResponse
+	(*v1.FindJobResponse)(nil),     // 13: muster.v1.FindJobResponse
 }
 var file_muster_v1_job_service_proto_depIdxs = []int32{
-	0, // 0: muster.v1.JobService.SubmitJob:input_type -> muster.v1.SubmitJobRequest
-	1, // 1: muster.v1.JobService.ChangeJob:input_type -> muster.v1.ChangeJobRequest
-	2, // 2: muster.v1.JobService.Jobs:input_type -> muster.v1.JobsRequest
-	3, // 3: muster.v1.JobService.Tasks:input_type -> muster.v1.TasksRequest
-	4, // 4: muster.v1.JobService.RoleAddress:input_type -> muster.v1.RoleAddressRequest
-	5, // 5: muster.v1.JobService.SubmitJob:output_type -> muster.v1.SubmitJobResponse
-	6, // 6: muster.v1.JobService.ChangeJob:output_type -> muster.v1.ChangeJobResponse
-	7, // 7: muster.v1.JobService.Jobs:output_type -> muster.v1.JobsResponse
-	8, // 8: muster.v1.JobService.Tasks:output_type -> muster.v1.TasksResponse
-	9, // 9: muster.v1.JobService.RoleAddress:output_type -> muster.v1.RoleAddressResponse
-	5, // [5:10] is the sub-list for method output_type
-	0, // [0:5] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	0,  // 0: muster.v1.JobService.SubmitJob:input_type -> muster.v1.SubmitJobRequest
+	1,  // 1: muster.v1.JobService.ChangeJob:input_type -> muster.v1.ChangeJobRequest
+	2,  // 2: muster.v1.JobService.Jobs:input_type -> muster.v1.JobsRequest
+	3,  // 3: muster.v1.JobService.Tasks:input_type -> muster.v1.TasksRequest
+	4,  // 4: muster.v1.JobService.RoleAddress:input_type -> muster.v1.RoleAddressRequest
+	5,  // 5: muster.v1.JobService.ListJobs:input_type -> muster.v1.ListJobsRequest
+	6,  // 6: muster.v1.JobService.FindJob:input_type -> muster.v1.FindJobRequest
+	7,  // 7: muster.v1.JobService.SubmitJob:output_type -> muster.v1.SubmitJobResponse
+	8,  // 8: muster.v1.JobService.ChangeJob:output_type -> muster.v1.ChangeJobResponse
+	9,  // 9: muster.v1.JobService.Jobs:output_type -> muster.v1.JobsResponse
+	10, // 10: muster.v1.JobService.Tasks:output_type -> muster.v1.TasksResponse
+	11, // 11: muster.v1.JobService.RoleAddress:output_type -> muster.v1.RoleAddressResponse
+	12, // 12: muster.v1.JobService.ListJobs:output_type -> muster.v1.ListJobsResponse
+	13, // 13: muster.v1.JobService.FindJob:output_type -> muster.v1.FindJobResponse
+	7,  // [7:14] is the sub-list for method output_type
+	0,  // [0:7] is the sub-list for method input_type
+	0,  // [0:0] is the sub-list for extension type_name
+	0,  // [0:0] is the sub-list for extension extendee
+	0,  // [0:0] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_job_service_proto_init() }

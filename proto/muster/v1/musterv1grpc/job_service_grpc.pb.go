@@ -25,6 +25,8 @@ const (
 	JobService_Jobs_FullMethodName        = "/muster.v1.JobService/Jobs"
 	JobService_Tasks_FullMethodName       = "/muster.v1.JobService/Tasks"
 	JobService_RoleAddress_FullMethodName = "/muster.v1.JobService/RoleAddress"
+	JobService_ListJobs_FullMethodName    = "/muster.v1.JobService/ListJobs"
+	JobService_FindJob_FullMethodName     = "/muster.v1.JobService/FindJob"
 )
 
 // JobServiceClient is the client API for JobService service.
@@ -44,6 +46,10 @@ type JobServiceClient interface {
 	Tasks(ctx context.Context, in *v1.TasksRequest, opts ...grpc.CallOption) (*v1.TasksResponse, error)
 	// RoleAddress returns where a role listens.
 	RoleAddress(ctx context.Context, in *v1.RoleAddressRequest, opts ...grpc.CallOption) (*v1.RoleAddressResponse, error)
+	// ListJobs reads summaries of jobs of all kinds page by page, also from the history.
+	ListJobs(ctx context.Context, in *v1.ListJobsRequest, opts ...grpc.CallOption) (*v1.ListJobsResponse, error)
+	// FindJob returns the job that a name means.
+	FindJob(ctx context.Context, in *v1.FindJobRequest, opts ...grpc.CallOption) (*v1.FindJobResponse, error)
 }
 
 type jobServiceClient struct {
@@ -104,6 +110,26 @@ func (c *jobServiceClient) RoleAddress(ctx context.Context, in *v1.RoleAddressRe
 	return out, nil
 }
 
+func (c *jobServiceClient) ListJobs(ctx context.Context, in *v1.ListJobsRequest, opts ...grpc.CallOption) (*v1.ListJobsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.ListJobsResponse)
+	err := c.cc.Invoke(ctx, JobService_ListJobs_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *jobServiceClient) FindJob(ctx context.Context, in *v1.FindJobRequest, opts ...grpc.CallOption) (*v1.FindJobResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.FindJobResponse)
+	err := c.cc.Invoke(ctx, JobService_FindJob_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // JobServiceServer is the server API for JobService service.
 // All implementations must embed UnimplementedJobServiceServer
 // for forward compatibility.
@@ -121,6 +147,10 @@ type JobServiceServer interface {
 	Tasks(context.Context, *v1.TasksRequest) (*v1.TasksResponse, error)
 	// RoleAddress returns where a role listens.
 	RoleAddress(context.Context, *v1.RoleAddressRequest) (*v1.RoleAddressResponse, error)
+	// ListJobs reads summaries of jobs of all kinds page by page, also from the history.
+	ListJobs(context.Context, *v1.ListJobsRequest) (*v1.ListJobsResponse, error)
+	// FindJob returns the job that a name means.
+	FindJob(context.Context, *v1.FindJobRequest) (*v1.FindJobResponse, error)
 	mustEmbedUnimplementedJobServiceServer()
 }
 
@@ -145,6 +175,12 @@ func (UnimplementedJobServiceServer) Tasks(context.Context, *v1.TasksRequest) (*
 }
 func (UnimplementedJobServiceServer) RoleAddress(context.Context, *v1.RoleAddressRequest) (*v1.RoleAddressResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RoleAddress not implemented")
+}
+func (UnimplementedJobServiceServer) ListJobs(context.Context, *v1.ListJobsRequest) (*v1.ListJobsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListJobs not implemented")
+}
+func (UnimplementedJobServiceServer) FindJob(context.Context, *v1.FindJobRequest) (*v1.FindJobResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method FindJob not implemented")
 }
 func (UnimplementedJobServiceServer) mustEmbedUnimplementedJobServiceServer() {}
 func (UnimplementedJobServiceServer) testEmbeddedByValue()                    {}
@@ -257,6 +293,42 @@ func _JobService_RoleAddress_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
+func _JobService_ListJobs_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.ListJobsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(JobServiceServer).ListJobs(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: JobService_ListJobs_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(JobServiceServer).ListJobs(ctx, req.(*v1.ListJobsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _JobService_FindJob_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.FindJobRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(JobServiceServer).FindJob(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: JobService_FindJob_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(JobServiceServer).FindJob(ctx, req.(*v1.FindJobRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // JobService_ServiceDesc is the grpc.ServiceDesc for JobService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -283,6 +355,14 @@ var JobService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RoleAddress",
 			Handler:    _JobService_RoleAddress_Handler,
+		},
+		{
+			MethodName: "ListJobs",
+			Handler:    _JobService_ListJobs_Handler,
+		},
+		{
+			MethodName: "FindJob",
+			Handler:    _JobService_FindJob_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
