@@ -59,6 +59,7 @@ func needsOf(spec *musterv1.WorldSpec) []string {
 	add(spec.GetExec().GetMpi(), featurePMI)
 	add(spec.GetWarn() != nil, featureNotices)
 	add(spec.GetUpload() != nil, featureUpload)
+	add(spec.GetLogFile() != "", featureLogFile)
 	add(spec.GetEnvironment() != nil, featureEnvironment)
 	add(spec.GetResources() != nil && spec.Resources.Gpus != nil, featureGPUs)
 	return needs

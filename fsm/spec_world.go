@@ -42,6 +42,9 @@ func (s *State) checkSpec(spec *musterv1.WorldSpec) *musterv1.Outcome {
 	if out := cmp.Or(checkStandby(spec.GetExec(), spec.GetRestart()), checkMPI(spec.GetExec(), spec.GetRestart())); out != nil {
 		return out
 	}
+	if spec.GetRequeueAtLimit() > 0 && spec.TimeLimitNs == 0 {
+		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "spec.requeue_at_limit", "there is no time limit to requeue at: add --time")
+	}
 	if spec.GetExec() != nil {
 		return checkProcsPerHost(spec)
 	}

@@ -22,13 +22,25 @@ func (s *State) requestedName(u *musterv1.UpsertWorldRequest) string {
 	if !u.GetNumbered() || u.Again || u.LabelsOnly || !s.follows(numbersWorlds) {
 		return prefix
 	}
+	var after *string
+	if s.follows(numbersGoAnywhere) {
+		after = u.AfterNumber
+	}
 	for i := range uint64(maxNameTries) {
-		name := fmt.Sprintf("%s-%d", prefix, s.core.Generation+1+i)
+		name := NumberedName(prefix, fmt.Sprint(s.core.Generation+1+i), after)
 		if _, taken := s.ownerOf(name); !taken && s.worlds[name] == nil {
 			return name
 		}
 	}
-	return fmt.Sprintf("%s-%d", prefix, s.core.Number)
+	return NumberedName(prefix, fmt.Sprint(s.core.Number), after)
+}
+
+// NumberedName returns the name for a numbered request, whose AfterNumber may be nil.
+func NumberedName(prefix, number string, after *string) string {
+	if after == nil {
+		return prefix + "-" + number
+	}
+	return prefix + number + *after
 }
 
 // createNumbered is upsert under a name that no world has.

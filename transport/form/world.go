@@ -29,7 +29,7 @@ var variableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 
 func upsert(q *musterv1.UpsertWorldRequest) error {
 	spec := q.GetSpec()
-	if err := cmp.Or(numbered(q), environment(spec.GetEnvironment())); err != nil {
+	if err := cmp.Or(numbered(q), afterNumber(spec.GetWorld(), q.Numbered, q.AfterNumber), environment(spec.GetEnvironment())); err != nil {
 		return err
 	}
 	if q.GetAgain() {
@@ -50,7 +50,7 @@ func upsert(q *musterv1.UpsertWorldRequest) error {
 	return cmp.Or(
 		write(q, q.GetMeta()), world("spec.world", spec.GetWorld()), shape(spec), labels("labels", q.GetLabels()),
 		timeouts(spec.GetTimeouts()), exec(spec), address("spec.address", spec.GetAddress()), upload(spec), ulimits(spec),
-		labels("spec.on", spec.GetOn()), text("spec.same", spec.GetSame(), maxName),
+		labels("spec.on", spec.GetOn()), text("spec.same", spec.GetSame(), maxName), logFile(spec),
 		receiver("spec.notify", spec.GetNotify()), wrap("spec.needs", fsm.ValidateFeatures(spec.GetNeeds())),
 	)
 }

@@ -35,6 +35,7 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 		add(r.MaxProcesses != 0, "Max processes", strconv.Itoa(int(r.MaxProcesses)))
 	}
 	add(spec.TimeLimitNs != 0, "Time limit", LimitText(spec.TimeLimitNs))
+	add(spec.RequeueAtLimit != 0, "Requeue at limit", "up to "+Plural(spec.RequeueAtLimit, "time"))
 	add(spec.Warn != nil, "Warn", fsm.SignalName(spec.Warn.GetSignal())+", "+LimitText(spec.Warn.GetBeforeNs())+" before the limit")
 	add(spec.Elastic != nil, "Grow after", time.Duration(fsm.GrowAfterNs(spec.Elastic)).String())
 	add(spec.Preemptible, "Preemptible", "yes")
@@ -55,6 +56,7 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 	add(len(spec.Needs) > 0, "Needs", strings.Join(spec.Needs, ", "))
 	add(spec.Notify != "", "Notify", receiverText(spec.Notify))
 	add(spec.Upload != nil, "Upload", fmt.Sprintf("archive %.6x", spec.Upload.GetHash()))
+	add(spec.LogFile != "", "Log file", spec.LogFile)
 	add(spec.Ulimits != nil, "Ulimits", fsm.PrintUlimits(spec.Ulimits))
 	add(spec.Environment != nil, "Environment", "that of its submitter, encrypted")
 	for _, v := range exec.GetSecrets() {

@@ -42,7 +42,7 @@ var (
 	// commandLineFlags are the flags of submit that are no keys.
 	commandLineFlags = []string{"dry-run", "file", "wait"}
 	// wholeJobKeys are no defaults for roles. The key "after" of a role has another meaning.
-	wholeJobKeys = []string{"after", "after-any", "array", "export", "name", "primary", "replace", "roles"}
+	wholeJobKeys = []string{"after", "after-any", "array", "export", "max-failed", "name", "primary", "replace", "roles"}
 )
 
 // topKeys returns the keys at the top of a job file. Each flag of submit is one.
@@ -93,6 +93,7 @@ var foreignKeys = map[string]string{
 	"args": "command", "cmd": "command", "entrypoint": "command", "run": "command", "script": "command",
 	"chdir": "cwd", "workdir": "cwd", "working-dir": "cwd", "depends-on": "after", "dependency": "after",
 	"environment": "env", "mem": "memory", "ntasks": "procs", "services": "roles", "tasks": "roles", "timeout": "time",
+	"output": "log-file",
 }
 
 // unknown returns the error for an item whose key is not among these.

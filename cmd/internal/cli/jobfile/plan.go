@@ -18,6 +18,8 @@ import (
 	"muster/cmd/internal/parse"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+	"muster/transport/form"
 )
 
 // onlyRole is the name of the role of a job that names none.
@@ -76,14 +78,19 @@ func (file *jobFile) plan(commandLine jobValues, log io.Writer) (*Plan, error) {
 			return nil, err
 		}
 		role.World.Ulimits = ulimits
+		request.KeepJobRestart = request.KeepJobRestart || role.JobRestart != nil && roles[i].values.asksForPolicy()
 		spec.Roles, plan.Uploads = append(spec.Roles, role), append(plan.Uploads, upload)
 	}
 	spec.Job = cmp.Or(spec.Job, file.defaultName(roles))
 	named := proto.CloneOf(spec)
 	if plan.Request.Numbered {
-		named.Job += "-1" // the least that the cluster adds
+		named.Job = fsm.NumberedName(spec.Job, "1", request.AfterNumber) // the least that the cluster adds
 	}
-	if refusal := fsm.ValidateJob(named); refusal != nil {
+	refusal := fsm.ValidateJob(named)
+	if refusal == nil {
+		refusal = client.RefusalOf(form.LogFilesOfJob(spec))
+	}
+	if refusal != nil {
 		return nil, placeOfField(refusal.GetField(), top, roles, file.Place).Errorf("%s", specflags.RefusalText(refusal))
 	}
 	var overriding *musterv1.Exec // a variable that one role overrides is still there for the others
@@ -198,7 +205,7 @@ var roleStates = map[string]musterv1.RoleCondition_Until{
 }
 
 // jobField matches the field of a refusal, with the index of its role.
-var jobField = regexp.MustCompile(`^spec\.(?:roles\[(\d+)\]\.(?:world\.exec\.)?)?(\w+)`)
+var jobField = regexp.MustCompile(`^spec\.(?:roles\[(\d+)\]\.(?:world\.(?:exec\.)?)?)?(\w+)`)
 
 // keyOfField has the fields of a job whose keys have other names.
 var keyOfField = map[string]string{"job": "name", "args": "command", "variables": "env"}

@@ -22,6 +22,8 @@ type jobValue struct {
 	texts []string
 	// isRemoved is true for null, which removes a default.
 	isRemoved bool
+	// isUnasked is true for a default for restarts of ranks that restart-job has taken over.
+	isUnasked bool
 }
 
 // word returns the value of a choice.
@@ -95,8 +97,20 @@ func (values jobValues) dropUnusedRestartKeys(own jobValues) {
 		tunesJob := name != "standby" && values["on-failure"].word() == specflags.RestartJob
 		if _, isOwn := own[name]; !isOwn && !tunesJob {
 			delete(values, name)
+		} else if value, ok := values[name]; ok && !isOwn {
+			value.isUnasked = true
+			values[name] = value
 		}
 	}
+}
+
+// asksForPolicy reports whether a role with restart-job has keys that were written for it. Older
+// rules must refuse those, and may only ignore the others.
+func (values jobValues) asksForPolicy() bool {
+	return slices.ContainsFunc([]string{"backoff", "give-up-on", "restart-window"}, func(name string) bool {
+		value, ok := values[name]
+		return ok && !value.isUnasked
+	})
 }
 
 // addItems returns the items of a repeated flag after those defaults that have other names.

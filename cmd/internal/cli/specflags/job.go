@@ -17,21 +17,27 @@ import (
 // RestartJob is the value of on-failure that only jobs have.
 const RestartJob = "restart-job"
 
+const maxFailedNeedsArray = "--max-failed needs --array: it counts failed tasks"
+
 // JobRequest checks the flags that apply to a whole job. The result lacks the roles and the
 // environment. placeOf returns where a flag was written.
 func (f *Submit) JobRequest(cmd *cobra.Command, placeOf func(flag string) parse.Place) (_ *musterv1.SubmitJobRequest, err error) {
-	spec := &musterv1.JobSpec{Job: f.Name}
+	spec := &musterv1.JobSpec{}
+	req := &musterv1.SubmitJobRequest{Spec: spec, ReplaceEnded: f.world.replace}
 	given := cmd.Flags().Changed
 	if f.world.replace && !given("name") {
 		return nil, placeOf("replace").Errorf("--replace needs --name: without it, each job gets a new name")
 	}
-	if err := base.CheckWorlds(cmd, []string{f.Name}); given("name") && err != nil {
+	if spec.Job, req.Numbered, req.AfterNumber, err = f.splitName(cmd); err != nil {
 		return nil, placeOf("name").Errorf("--name: %w", err)
 	}
 	if given("array") {
 		if spec.Array, err = parse.Array(f.array); err != nil {
 			return nil, placeOf("array").Errorf("%w", err)
 		}
+		spec.Array.MaxFailed = f.maxFailed
+	} else if given("max-failed") {
+		return nil, placeOf("max-failed").Errorf(maxFailedNeedsArray)
 	}
 	depend := func(flag string, names []string, anyEnd bool) error {
 		if err := base.CheckWorlds(cmd, names); err != nil {
@@ -42,7 +48,6 @@ func (f *Submit) JobRequest(cmd *cobra.Command, placeOf func(flag string) parse.
 		}
 		return nil
 	}
-	req := &musterv1.SubmitJobRequest{Spec: spec, Numbered: f.Name == "", ReplaceEnded: f.world.replace}
 	return req, cmp.Or(depend("after", f.after, false), depend("after-any", f.afterAny, true))
 }
 

@@ -29,8 +29,10 @@ type Submit struct {
 	Export       []string
 	Wait, DryRun bool
 
-	file, array     string
-	after, afterAny []string
+	file, array         string
+	after, afterAny     []string
+	logFile             string
+	requeues, maxFailed uint32
 }
 
 // submitDirVariable names the directory in which a job was submitted.
@@ -39,7 +41,7 @@ const submitDirVariable = "MUSTER_SUBMIT_DIR"
 func (f *Submit) Register(cmd *cobra.Command) {
 	f.world.Register(cmd)
 	flagdef.Text(cmd, &f.Name, "name", "",
-		"name of the world or job (default: that of the program, its script or the job file, with a number)")
+		"name of the job, in which %j stands for its number (default: that of the program, its script or the job file, with a number)")
 	flagdef.Path(cmd, &f.Upload, "upload", "",
 		"directory of which the program gets a frozen copy, without the files of .gitignore and .musterignore")
 	flagdef.Exports(cmd, &f.Export, "export", nil,
@@ -49,6 +51,10 @@ func (f *Submit) Register(cmd *cobra.Command) {
 	flagdef.List(cmd, &f.array, "array,a", "", "indexes of tasks that each run the program, such as 1,3,5-9:2, or 0-9999%64 for 64 at once")
 	flagdef.Names(cmd, &f.after, "after", nil, "job or world that must complete first; may be repeated")
 	flagdef.Names(cmd, &f.afterAny, "after-any", nil, "job or world that must end first, with any outcome; may be repeated")
+	flagdef.Path(cmd, &f.logFile, "log-file", "",
+		"file on the host that also gets the output, such as logs/%x-%r.out: %x is the name, %j the number, %r the rank, %a the task")
+	flagdef.Uint32(cmd, &f.requeues, "requeue-at-limit", 0, "number of times that the job queues again at its time limit, with a fresh one")
+	flagdef.Uint32(cmd, &f.maxFailed, "max-failed", 0, "number of failed tasks after which an array is given up (default: no limit)")
 	flagdef.Bool(cmd, &f.DryRun, "dry-run", false, "check and print what would be submitted, without a cluster")
 	cmd.Flags().Lookup("cwd").Usage = "working directory of the program (default: yours, that of the job file, or the copy of --upload)"
 	cmd.Flags().Lookup("procs").Usage = "total number of procs; unlike in 'muster run', not per machine"
@@ -66,10 +72,14 @@ func (f *Submit) Request(cmd *cobra.Command, command []string) (*musterv1.Upsert
 		return nil, parse.Usagef("--upload is empty: give a directory, such as .")
 	case f.world.replace && !given("name"):
 		return nil, parse.Usagef("--replace needs --name: without it, each world gets a new name")
-	case given("name"):
-		if err := base.CheckWorlds(cmd, []string{f.Name}); err != nil {
-			return nil, err
-		}
+	case given("log-file") && f.logFile == "":
+		return nil, parse.Usagef("--log-file is empty: give a file, such as logs/%%x-%%r.out")
+	case given("max-failed"):
+		return nil, parse.Usagef(maxFailedNeedsArray)
+	}
+	name, numbered, afterNumber, err := f.splitName(cmd)
+	if err != nil {
+		return nil, err
 	}
 	if !given("procs") && !given("shape") && !given("open") {
 		_ = cmd.Flags().Set("procs", "1") // a valid value
@@ -84,11 +94,13 @@ func (f *Submit) Request(cmd *cobra.Command, command []string) (*musterv1.Upsert
 	if f.Upload == "" && !filepath.IsAbs(f.world.program.cwd) {
 		f.world.program.cwd = input.Join(here, f.world.program.cwd)
 	}
-	req, err := f.world.Request(cmd, cmp.Or(f.Name, parse.NameOfCommand(command, fsm.MaxPrefixRunes)), command)
+	req, err := f.world.Request(cmd, cmp.Or(name, parse.NameOfCommand(command, fsm.MaxPrefixRunes)), command)
 	if err != nil {
 		return nil, err
 	}
-	req.Numbered = f.Name == ""
+	req.Numbered, req.AfterNumber = numbered, afterNumber
+	req.Spec.LogFile, req.Spec.RequeueAtLimit = f.logFile, f.requeues
+	f.warnOfLogFile(cmd, req.Spec)
 	exec := req.Spec.Exec
 	if !slices.ContainsFunc(exec.Variables, func(v *musterv1.Label) bool { return v.Key == submitDirVariable }) {
 		exec.Variables = append(exec.Variables, &musterv1.Label{Key: submitDirVariable, Value: here})
@@ -96,6 +108,43 @@ func (f *Submit) Request(cmd *cobra.Command, command []string) (*musterv1.Upsert
 	req.Spec.Ulimits = f.Ulimits()
 	req.Spec.Environment, err = ExportedEnvironment(f.Export, exec)
 	return req, err
+}
+
+// splitName returns --name as a request has it. A final "-%j" needs no afterNumber, which older
+// clusters would refuse.
+func (f *Submit) splitName(cmd *cobra.Command) (name string, numbered bool, afterNumber *string, err error) {
+	name, after, numbered := strings.Cut(f.Name, "%j")
+	if stem, ok := strings.CutSuffix(name, "-"); numbered && ok && after == "" {
+		name = stem
+	} else if numbered {
+		afterNumber = &after
+	}
+	switch {
+	case !cmd.Flags().Changed("name"):
+		return "", true, nil, nil
+	case strings.Contains(name+after, "%"):
+		err = parse.Usagef("the name %.80q has a %% that means nothing: use only %%j for the number, and only once", f.Name)
+	case numbered && name == "":
+		err = parse.Usagef("the name %.80q would not begin with a letter: put a word before the number, such as train-%%j", f.Name)
+	case numbered && f.world.replace:
+		err = parse.Usagef("--replace needs a name without %%j: with it, each job gets a new name")
+	case numbered && utf8.RuneCountInString(name+after) > fsm.MaxPrefixRunes:
+		err = parse.Usagef("the name %.80q is too long: give at most %d characters besides %%j", f.Name, fsm.MaxPrefixRunes)
+	default:
+		err = base.CheckWorlds(cmd, []string{strings.Replace(f.Name, "%j", "1", 1)})
+	}
+	return name, numbered, afterNumber, err
+}
+
+// warnOfLogFile warns of output that may not be where the user expects it.
+func (f *Submit) warnOfLogFile(cmd *cobra.Command, spec *musterv1.WorldSpec) {
+	if fsm.SharesLogFile(spec) && spec.ProcsPerHost == 0 {
+		parse.Warn(cmd.ErrOrStderr(), "--log-file: ranks on another host than rank 0 write to FILE.HOST, since two hosts cannot append "+
+			"to one file; add %r for the rank, or keep the ranks together with --procs-per-host")
+	}
+	if f.logFile != "" && !filepath.IsAbs(f.logFile) && spec.Exec.WorkingDirectory == "" {
+		parse.Warn(cmd.ErrOrStderr(), "--log-file lies in the host's copy of --upload, and is deleted with it; give an absolute path to keep it")
+	}
 }
 
 // Ulimits returns the umask and the limits of this process; nil with --export NONE.
@@ -146,6 +195,7 @@ var flagOfField = map[string]string{
 	"labels": "--label", "spec.on": "--on", "spec.same": "--same", "spec.notify": "--notify", "spec.shape": "--shape or --procs",
 	"spec.exec.variables": "--env", "spec.exec.secrets": "--secret-env", "spec.exec.working_directory": "--cwd",
 	"spec.exec.devices_per_proc": "--devices", "spec.exec.program": "the program", "spec.exec.args": "the command",
+	"spec.log_file": "--log-file",
 }
 
 // RefusalText returns the message of a refusal without its field, which users do not know.
