@@ -132,7 +132,7 @@ func (s *State) checkWorldRecord(w *musterv1.WorldRecord) error {
 		s.arePast(w.AttemptSinceNs, w.Condition.SinceNs, w.LostSinceNs, w.StepNs, w.CompletedSinceNs) && s.isDeadline(w.PausedUntilNs) &&
 		min(w.PauseNs, w.StepTimeNs) >= 0 && max(w.PauseNs, w.StepTimeNs) <= maxTimeout &&
 		min(w.LostNs, w.StartUsedNs) >= 0 && w.LostNs <= maxClock && w.StartUsedNs <= maxTimeout
-	ok = ok && len(w.UlimitsNote) <= maxText
+	ok = ok && len(w.UlimitsNote) <= maxText && len(w.LogFileNote) <= maxText
 	ok = ok && len(w.Counted) <= maxCounted && s.fitsScheduling(w) && s.fitsUser(w) && s.hasArchiveOf(w) && fits(w.Replica, 2*MaxName)
 	ok = ok && s.fitsElastic(w)
 	for _, r := range w.Counted {

@@ -63,6 +63,7 @@ func (s *State) reportHeld(h *musterv1.HeldRank, byItsHost bool) *musterv1.Verdi
 	if h.Started && rec.assigned() != musterv1.Assignment_STATE_STARTED { // a hello may have the exit, too
 		s.noteUlimits(w, rec, h.Capped)
 	}
+	s.noteLogFile(w, rec, h.LogFileError)
 	if h.Exit != nil {
 		s.rankEnded(w, slot, rec, h.Exit)
 		return nil

@@ -124,5 +124,7 @@ func (s *State) takenWithPrefix(prefix string, needs func(name string) bool) (fo
 
 // requestedJobName returns the name of the job that a request is about.
 func (s *State) requestedJobName(q *musterv1.SubmitJobRequest) string {
-	return s.requestedName(&musterv1.UpsertWorldRequest{Spec: &musterv1.WorldSpec{World: q.GetSpec().GetJob()}, Numbered: q.GetNumbered()})
+	return s.requestedName(&musterv1.UpsertWorldRequest{
+		Spec: &musterv1.WorldSpec{World: q.GetSpec().GetJob()}, Numbered: q.GetNumbered(), AfterNumber: q.AfterNumber,
+	})
 }

@@ -267,6 +267,7 @@ func (s *State) applyAnswers(a *musterv1.Answers) *musterv1.Outcome {
 			s.applyStopResult(b.StopResult)
 		case *musterv1.Answer_Started:
 			rank := &musterv1.HeldRank{Proc: b.Started.GetProc(), Order: b.Started.GetOrder(), Started: true, Capped: b.Started.GetCapped()}
+			rank.LogFileError = b.Started.GetLogFileError()
 			verdicts.add(s.reportHeld(rank, s.isHost(answer.Host, rank.Proc, rank.Order)))
 		case *musterv1.Answer_Exited:
 			exit := b.Exited.GetExit()

@@ -42,6 +42,9 @@ func (s *State) Explain(rights Rights, q *musterv1.ExplainRequest) (r *musterv1.
 	if rec.UlimitsNote != "" {
 		note(r, "%s", rec.UlimitsNote)
 	}
+	if rec.LogFileNote != "" {
+		note(r, "%s", rec.LogFileNote)
+	}
 	if w == nil || !q.GetOneRank() {
 		s.explainRefused(r, rights, rec)
 	}

@@ -24,8 +24,10 @@ const (
 	jobsGiveWay           = version3
 	jobsRestartLikeWorlds = version3
 	lostHostNamesRefusal  = version3
+	numbersGoAnywhere     = version3
 	pauseNeedsSpec        = version3
 	ranksGetUlimits       = version3
+	ranksWriteLogFiles    = version3
 	retriesOutlastRights  = version3
 	tasksMayBeWithdrawn   = version3
 	undoneStopsAreFree    = version3

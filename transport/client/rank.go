@@ -28,6 +28,7 @@ type Rank struct {
 	refused  *musterv1.Exit // not nil if Accept or the check failed
 	started  bool
 	capped   *musterv1.Ulimits // see Started.Capped
+	logError string            // see Started.LogFileError
 	exit     *musterv1.Exit
 	progress *Progress // the last one; nil = none
 	spawned  bool      // the handler was called to start it
@@ -53,6 +54,16 @@ func (r *Rank) Started() {
 	if _, noticed := r.host.notices[r.Number]; noticed {
 		r.host.notify(r)
 	}
+	r.host.pokeAfterStarts()
+}
+
+// LogFileFailed reports why the log file of the order cannot be written. Only the first call
+// counts. It does not block.
+func (r *Rank) LogFileFailed(why string) {
+	const maxBytes = 128 // what a leader accepts
+	r.host.mu.Lock()
+	defer r.host.mu.Unlock()
+	r.logError = cmp.Or(r.logError, strings.ToValidUTF8(why[:min(len(why), maxBytes)], ""))
 	r.host.pokeAfterStarts()
 }
 
@@ -172,6 +183,7 @@ func (h *hosting) held() (runs []*musterv1.HeldRank, orders []uint64, worlds []*
 		}
 		runs = append(runs, &musterv1.HeldRank{
 			Proc: r.proc(), Order: r.Number, Started: r.started, Exit: exit, MasterPort: r.masterPort(), Capped: r.capped,
+			LogFileError: r.logError,
 		})
 		orders = append(orders, r.Number)
 	}

@@ -253,9 +253,9 @@ func (s *session) sendRanks() {
 	}
 	runs, _, _ := h.held()
 	for _, r := range runs {
-		if r.GetStarted() && !s.runs[r.GetOrder()].GetStarted() {
+		if sent := s.runs[r.GetOrder()]; r.GetStarted() && (!sent.GetStarted() || sent.LogFileError != r.LogFileError) {
 			s.sendAnswer(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Started{
-				Started: &musterv1.Started{Proc: r.GetProc(), Order: r.GetOrder(), Capped: r.GetCapped()},
+				Started: &musterv1.Started{Proc: r.GetProc(), Order: r.GetOrder(), Capped: r.GetCapped(), LogFileError: r.LogFileError},
 			}}, nil)
 		}
 	}

@@ -55,7 +55,7 @@ func dropUnasked(request proto.Message, rules uint32) (dropped bool) {
 	case *musterv1.SubmitJobRequest:
 		for _, role := range q.GetSpec().GetRoles() {
 			drop(role.GetWorld())
-			if rules < since && role.GetJobRestart() != nil { // defaults at the top of a job file lead to it
+			if rules < since && role.GetJobRestart() != nil && !q.KeepJobRestart { // defaults at the top of a job file lead to it
 				role.JobRestart, dropped = nil, true
 			}
 		}

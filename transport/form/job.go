@@ -67,5 +67,5 @@ func submitJob(q *musterv1.SubmitJobRequest) error {
 			return rpcstatus.Error(refusal)
 		}
 	}
-	return nil
+	return cmp.Or(afterNumber(spec.Job, q.Numbered, q.AfterNumber), LogFilesOfJob(spec))
 }

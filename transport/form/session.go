@@ -44,7 +44,8 @@ func session(m *musterv1.SessionRequest) error {
 	case *musterv1.SessionRequest_StopResult:
 		return member("stop_result.proc", body.StopResult.GetProc())
 	case *musterv1.SessionRequest_Started:
-		return heldRank("started", body.Started.GetProc(), body.Started.GetOrder())
+		return cmp.Or(heldRank("started", body.Started.GetProc(), body.Started.GetOrder()),
+			text("started.log_file_error", body.Started.GetLogFileError(), fsm.MaxLogFileError))
 	case *musterv1.SessionRequest_Exited:
 		if body.Exited.GetExit() == nil {
 			return Invalid("exited.exit", "is missing: report how the program ended")
@@ -145,6 +146,7 @@ func hello(h *musterv1.Hello) error {
 	for _, r := range h.GetRanks() {
 		if err := cmp.Or(
 			heldRank("hello.ranks", r.GetProc(), r.GetOrder()), exit("hello.ranks.exit", r.GetExit()), atMost("hello.ranks.master_port", r.GetMasterPort(), maxPort),
+			text("hello.ranks.log_file_error", r.GetLogFileError(), fsm.MaxLogFileError),
 		); err != nil {
 			return err
 		}

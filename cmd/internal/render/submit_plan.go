@@ -13,7 +13,8 @@ import (
 
 // WorldPlan describes a world that would be submitted.
 func WorldPlan(t *Buffer, req *musterv1.UpsertWorldRequest, upload string) {
-	plannedPairs(t, append([][2]string{{"World", plannedName(req.Spec.World, req.Numbered)}}, settingPairs(req.Spec, req.Labels, upload)...))
+	name := plannedName(req.Spec.World, req.Numbered, req.AfterNumber)
+	plannedPairs(t, append([][2]string{{"World", name}}, settingPairs(req.Spec, req.Labels, upload)...))
 }
 
 // JobPlan describes a job that would be submitted. uploads has a directory for each role, which may
@@ -21,9 +22,10 @@ func WorldPlan(t *Buffer, req *musterv1.UpsertWorldRequest, upload string) {
 func JobPlan(t *Buffer, req *musterv1.SubmitJobRequest, uploads []string) {
 	spec := req.Spec
 	pairs := [][2]string{
-		{"Job", plannedName(spec.Job, req.Numbered)},
+		{"Job", plannedName(spec.Job, req.Numbered, req.AfterNumber)},
 		{"Array", arrayText(spec.Array)},
 		{"Tasks", unlessZero(fsm.TasksOf(spec.Array))},
+		{"Max failed", unlessZero(spec.Array.GetMaxFailed())},
 		{"After", dependenciesText(spec)},
 		{"Primary", strings.Join(spec.Primary, ", ")},
 	}
@@ -39,9 +41,9 @@ func plannedPairs(t *Buffer, pairs [][2]string) {
 	t.Pairs(slices.DeleteFunc(pairs, func(pair [2]string) bool { return pair[1] == "" })...)
 }
 
-func plannedName(name string, numbered bool) string {
+func plannedName(name string, numbered bool, afterNumber *string) string {
 	if numbered {
-		return name + "-NUMBER"
+		return fsm.NumberedName(name, "NUMBER", afterNumber)
 	}
 	return name
 }
@@ -57,6 +59,7 @@ func plannedRole(role *musterv1.RoleSpec) [][2]string {
 	}
 	return [][2]string{
 		{"Role", role.Name}, {"Replicas", replicas}, {"After", strings.Join(conditions, ", ")}, {"Job restarts", unlessZero(role.JobRestarts)},
+		{"Job policy", pausesText(role.JobRestart)},
 	}
 }
 

@@ -19,7 +19,15 @@ func restartText(world *musterv1.WorldView) string {
 	if p.GetRanks() == musterv1.RestartPolicy_RANKS_FAILED {
 		ranks = "failed ranks"
 	}
-	text := fmt.Sprintf("%s, %d of %d used, pauses of %v to %v", ranks, world.GetRestarts(), p.GetMaxRestarts(), time.Duration(p.GetPauseNs()), time.Duration(p.GetMaxPauseNs()))
+	return fmt.Sprintf("%s, %d of %d used, %s", ranks, world.GetRestarts(), p.GetMaxRestarts(), pausesText(p))
+}
+
+// pausesText describes a policy without its ranks and its budget; empty for nil.
+func pausesText(p *musterv1.RestartPolicy) string {
+	if p == nil {
+		return ""
+	}
+	text := fmt.Sprintf("pauses of %v to %v", time.Duration(p.GetPauseNs()), time.Duration(p.GetMaxPauseNs()))
 	if p.GetFirstAtOnce() {
 		text += " from the second on"
 	}

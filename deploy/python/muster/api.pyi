@@ -369,7 +369,8 @@ class UpsertWorldRequest(Request[UpsertWorldResponse]):
     ended_generation: b.int
     labels_only: b.bool
     numbered: b.bool
-    def __init__(_self, *, meta: RequestMeta | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., replace_ended: b.bool | None = ..., again: b.bool | None = ..., ended_generation: b.int | None = ..., labels_only: b.bool | None = ..., numbered: b.bool | None = ...) -> None: ...
+    after_number: b.str
+    def __init__(_self, *, meta: RequestMeta | None = ..., spec: WorldSpec | None = ..., labels: t.Iterable[Label] | None = ..., label_revision: b.int | None = ..., replace_ended: b.bool | None = ..., again: b.bool | None = ..., ended_generation: b.int | None = ..., labels_only: b.bool | None = ..., numbered: b.bool | None = ..., after_number: b.str | None = ...) -> None: ...
 
 class UpsertWorldResponse(Message):
     generation: b.int
@@ -1450,7 +1451,9 @@ class SubmitJobRequest(Request[SubmitJobResponse]):
     spec: JobSpec
     numbered: b.bool
     replace_ended: b.bool
-    def __init__(_self, *, meta: RequestMeta | None = ..., spec: JobSpec | None = ..., numbered: b.bool | None = ..., replace_ended: b.bool | None = ...) -> None: ...
+    after_number: b.str
+    keep_job_restart: b.bool
+    def __init__(_self, *, meta: RequestMeta | None = ..., spec: JobSpec | None = ..., numbered: b.bool | None = ..., replace_ended: b.bool | None = ..., after_number: b.str | None = ..., keep_job_restart: b.bool | None = ...) -> None: ...
 
 class SubmitJobResponse(Message):
     job: b.str
@@ -2030,7 +2033,9 @@ class SpawnOrder(Message):
     environment: Environment
     replica: Replica
     ulimits: Ulimits
-    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., relays_pmi: b.bool | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ..., ulimits: Ulimits | None = ...) -> None: ...
+    log_file: b.str
+    shares_log_file: b.bool
+    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., relays_pmi: b.bool | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., shares_log_file: b.bool | None = ...) -> None: ...
 
 class StopRankOrder(Message):
     proc: ProcRef
@@ -2044,7 +2049,8 @@ class Started(Message):
     proc: ProcRef
     order: b.int
     capped: Ulimits
-    def __init__(_self, *, proc: ProcRef | None = ..., order: b.int | None = ..., capped: Ulimits | None = ...) -> None: ...
+    log_file_error: b.str
+    def __init__(_self, *, proc: ProcRef | None = ..., order: b.int | None = ..., capped: Ulimits | None = ..., log_file_error: b.str | None = ...) -> None: ...
 
 class Exited(Message):
     proc: ProcRef
@@ -2107,7 +2113,8 @@ class HeldRank(Message):
     exit: Exit
     master_port: b.int
     capped: Ulimits
-    def __init__(_self, *, proc: ProcRef | None = ..., order: b.int | None = ..., started: b.bool | None = ..., exit: Exit | None = ..., master_port: b.int | None = ..., capped: Ulimits | None = ...) -> None: ...
+    log_file_error: b.str
+    def __init__(_self, *, proc: ProcRef | None = ..., order: b.int | None = ..., started: b.bool | None = ..., exit: Exit | None = ..., master_port: b.int | None = ..., capped: Ulimits | None = ..., log_file_error: b.str | None = ...) -> None: ...
 
 class Answers(Message):
     answers: t.MutableSequence[Answer]

@@ -464,9 +464,13 @@ type SubmitJobRequest struct {
 	// As UpsertWorldRequest.numbered.
 	Numbered bool `protobuf:"varint,2,opt,name=numbered,proto3" json:"numbered,omitempty"`
 	// If the job has ended, create a new generation.
-	ReplaceEnded  bool `protobuf:"varint,3,opt,name=replace_ended,json=replaceEnded,proto3" json:"replace_ended,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ReplaceEnded bool `protobuf:"varint,3,opt,name=replace_ended,json=replaceEnded,proto3" json:"replace_ended,omitempty"`
+	// As UpsertWorldRequest.after_number.
+	AfterNumber *string `protobuf:"bytes,350,opt,name=after_number,json=afterNumber,proto3,oneof" json:"after_number,omitempty"`
+	// The user has asked for RoleSpec.job_restart, so SDKs keep it, and older rules refuse the job.
+	KeepJobRestart bool `protobuf:"varint,351,opt,name=keep_job_restart,json=keepJobRestart,proto3" json:"keep_job_restart,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *SubmitJobRequest) Reset() {
@@ -523,6 +527,20 @@ func (x *SubmitJobRequest) GetNumbered() bool {
 func (x *SubmitJobRequest) GetReplaceEnded() bool {
 	if x != nil {
 		return x.ReplaceEnded
+	}
+	return false
+}
+
+func (x *SubmitJobRequest) GetAfterNumber() string {
+	if x != nil && x.AfterNumber != nil {
+		return *x.AfterNumber
+	}
+	return ""
+}
+
+func (x *SubmitJobRequest) GetKeepJobRestart() bool {
+	if x != nil {
+		return x.KeepJobRestart
 	}
 	return false
 }
@@ -1915,12 +1933,15 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\n" +
 	"Dependency\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
-	"\aany_end\x18\x02 \x01(\bR\x06anyEnd\"\xa8\x01\n" +
+	"\aany_end\x18\x02 \x01(\bR\x06anyEnd\"\x8d\x02\n" +
 	"\x10SubmitJobRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12'\n" +
 	"\x04spec\x18\xc8\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1a\n" +
 	"\bnumbered\x18\x02 \x01(\bR\bnumbered\x12#\n" +
-	"\rreplace_ended\x18\x03 \x01(\bR\freplaceEnded\"\x8b\x01\n" +
+	"\rreplace_ended\x18\x03 \x01(\bR\freplaceEnded\x12'\n" +
+	"\fafter_number\x18\xde\x02 \x01(\tH\x00R\vafterNumber\x88\x01\x01\x12)\n" +
+	"\x10keep_job_restart\x18\xdf\x02 \x01(\bR\x0ekeepJobRestartB\x0f\n" +
+	"\r_after_number\"\x8b\x01\n" +
 	"\x11SubmitJobResponse\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
 	"\n" +
@@ -2122,6 +2143,7 @@ func file_muster_v1_job_proto_init() {
 	file_muster_v1_system_proto_init()
 	file_muster_v1_world_proto_init()
 	file_muster_v1_job_proto_msgTypes[1].OneofWrappers = []any{}
+	file_muster_v1_job_proto_msgTypes[5].OneofWrappers = []any{}
 	file_muster_v1_job_proto_msgTypes[13].OneofWrappers = []any{}
 	file_muster_v1_job_proto_msgTypes[14].OneofWrappers = []any{
 		(*ChangeJobRequest_Stop_)(nil),

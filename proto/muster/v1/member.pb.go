@@ -927,7 +927,11 @@ type SpawnOrder struct {
 	// As WorldView.replica.
 	Replica *Replica `protobuf:"bytes,290,opt,name=replica,proto3" json:"replica,omitempty"`
 	// As WorldSpec.ulimits.
-	Ulimits       *Ulimits `protobuf:"bytes,310,opt,name=ulimits,proto3" json:"ulimits,omitempty"`
+	Ulimits *Ulimits `protobuf:"bytes,310,opt,name=ulimits,proto3" json:"ulimits,omitempty"`
+	// The path that WorldSpec.log_file means for this rank.
+	LogFile string `protobuf:"bytes,350,opt,name=log_file,json=logFile,proto3" json:"log_file,omitempty"`
+	// Other ranks may write to that file too.
+	SharesLogFile bool `protobuf:"varint,351,opt,name=shares_log_file,json=sharesLogFile,proto3" json:"shares_log_file,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1158,6 +1162,20 @@ func (x *SpawnOrder) GetUlimits() *Ulimits {
 	return nil
 }
 
+func (x *SpawnOrder) GetLogFile() string {
+	if x != nil {
+		return x.LogFile
+	}
+	return ""
+}
+
+func (x *SpawnOrder) GetSharesLogFile() bool {
+	if x != nil {
+		return x.SharesLogFile
+	}
+	return false
+}
+
 // StopRankOrder tells a host to end the program of a rank. The host responds with Exited.
 type StopRankOrder struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1248,7 +1266,10 @@ type Started struct {
 	// The spawn order.
 	Order uint64 `protobuf:"varint,2,opt,name=order,proto3" json:"order,omitempty"`
 	// The hard limits of the host that SpawnOrder.ulimits exceeds; absent if there are none.
-	Capped        *Ulimits `protobuf:"bytes,310,opt,name=capped,proto3" json:"capped,omitempty"`
+	Capped *Ulimits `protobuf:"bytes,310,opt,name=capped,proto3" json:"capped,omitempty"`
+	// Why SpawnOrder.log_file could not be written; at most 128 bytes. If that happens later, the
+	// host sends this message again.
+	LogFileError  string `protobuf:"bytes,350,opt,name=log_file_error,json=logFileError,proto3" json:"log_file_error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1302,6 +1323,13 @@ func (x *Started) GetCapped() *Ulimits {
 		return x.Capped
 	}
 	return nil
+}
+
+func (x *Started) GetLogFileError() string {
+	if x != nil {
+		return x.LogFileError
+	}
+	return ""
 }
 
 // Exited reports that the program of a rank has ended or could not be started.
@@ -1817,7 +1845,9 @@ type HeldRank struct {
 	// Host of rank 0 only: the port that it chose for the world; 0 if none.
 	MasterPort uint32 `protobuf:"varint,5,opt,name=master_port,json=masterPort,proto3" json:"master_port,omitempty"`
 	// As Started.capped.
-	Capped        *Ulimits `protobuf:"bytes,310,opt,name=capped,proto3" json:"capped,omitempty"`
+	Capped *Ulimits `protobuf:"bytes,310,opt,name=capped,proto3" json:"capped,omitempty"`
+	// As Started.log_file_error.
+	LogFileError  string `protobuf:"bytes,350,opt,name=log_file_error,json=logFileError,proto3" json:"log_file_error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1892,6 +1922,13 @@ func (x *HeldRank) GetCapped() *Ulimits {
 		return x.Capped
 	}
 	return nil
+}
+
+func (x *HeldRank) GetLogFileError() string {
+	if x != nil {
+		return x.LogFileError
+	}
+	return ""
 }
 
 // Answers holds responses of one session to its orders. They are applied in this order.
@@ -3956,7 +3993,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04stop\x18\x03 \x01(\v2\x14.muster.v1.StopOrderH\x00R\x04stop\x12-\n" +
 	"\x05spawn\x18\x04 \x01(\v2\x15.muster.v1.SpawnOrderH\x00R\x05spawn\x127\n" +
 	"\tstop_rank\x18\x05 \x01(\v2\x18.muster.v1.StopRankOrderH\x00R\bstopRankB\x06\n" +
-	"\x04what\"\xf5\a\n" +
+	"\x04what\"\xba\b\n" +
 	"\n" +
 	"SpawnOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1e\n" +
@@ -3994,18 +4031,21 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x06upload\x18\x89\x02 \x01(\v2\x12.muster.v1.ArchiveR\x06upload\x129\n" +
 	"\venvironment\x18\x9d\x02 \x01(\v2\x16.muster.v1.EnvironmentR\venvironment\x12-\n" +
 	"\areplica\x18\xa2\x02 \x01(\v2\x12.muster.v1.ReplicaR\areplica\x12-\n" +
-	"\aulimits\x18\xb6\x02 \x01(\v2\x12.muster.v1.UlimitsR\aulimits\"\xb4\x01\n" +
+	"\aulimits\x18\xb6\x02 \x01(\v2\x12.muster.v1.UlimitsR\aulimits\x12\x1a\n" +
+	"\blog_file\x18\xde\x02 \x01(\tR\alogFile\x12'\n" +
+	"\x0fshares_log_file\x18\xdf\x02 \x01(\bR\rsharesLogFile\"\xb4\x01\n" +
 	"\rStopRankOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1d\n" +
 	"\n" +
 	"spawned_by\x18\x02 \x01(\x04R\tspawnedBy\x12\x1c\n" +
 	"\toperation\x18\x03 \x01(\x04R\toperation\x12&\n" +
 	"\x0fproc_timeout_ns\x18\x04 \x01(\x03R\rprocTimeoutNs\x12\x16\n" +
-	"\x06reason\x18\x05 \x01(\tR\x06reason\"t\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\"\x9b\x01\n" +
 	"\aStarted\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\x04R\x05order\x12+\n" +
-	"\x06capped\x18\xb6\x02 \x01(\v2\x12.muster.v1.UlimitsR\x06capped\"k\n" +
+	"\x06capped\x18\xb6\x02 \x01(\v2\x12.muster.v1.UlimitsR\x06capped\x12%\n" +
+	"\x0elog_file_error\x18\xde\x02 \x01(\tR\flogFileError\"k\n" +
 	"\x06Exited\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\x04R\x05order\x12#\n" +
@@ -4052,7 +4092,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\tSignalled\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12&\n" +
 	"\x04host\x18\x02 \x01(\v2\x12.muster.v1.ProcRefR\x04host\x12\x16\n" +
-	"\x06orders\x18\x03 \x03(\x04R\x06orders\"\xd5\x01\n" +
+	"\x06orders\x18\x03 \x03(\x04R\x06orders\"\xfc\x01\n" +
 	"\bHeldRank\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\x04R\x05order\x12\x18\n" +
@@ -4060,7 +4100,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04exit\x18\x04 \x01(\v2\x0f.muster.v1.ExitR\x04exit\x12\x1f\n" +
 	"\vmaster_port\x18\x05 \x01(\rR\n" +
 	"masterPort\x12+\n" +
-	"\x06capped\x18\xb6\x02 \x01(\v2\x12.muster.v1.UlimitsR\x06capped\"6\n" +
+	"\x06capped\x18\xb6\x02 \x01(\v2\x12.muster.v1.UlimitsR\x06capped\x12%\n" +
+	"\x0elog_file_error\x18\xde\x02 \x01(\tR\flogFileError\"6\n" +
 	"\aAnswers\x12+\n" +
 	"\aanswers\x18\x01 \x03(\v2\x11.muster.v1.AnswerR\aanswers\"\xb8\x02\n" +
 	"\x06Answer\x12.\n" +

@@ -1646,7 +1646,9 @@ type WorldRecord struct {
 	// that have this number, or not at all.
 	Gang uint64 `protobuf:"varint,216,opt,name=gang,proto3" json:"gang,omitempty"`
 	// Which host has capped or ignored WorldSpec.ulimits, for display; at most 1 KiB.
-	UlimitsNote   string `protobuf:"bytes,310,opt,name=ulimits_note,json=ulimitsNote,proto3" json:"ulimits_note,omitempty"`
+	UlimitsNote string `protobuf:"bytes,310,opt,name=ulimits_note,json=ulimitsNote,proto3" json:"ulimits_note,omitempty"`
+	// Which rank could not write WorldSpec.log_file, for display; at most 1 KiB.
+	LogFileNote   string `protobuf:"bytes,350,opt,name=log_file_note,json=logFileNote,proto3" json:"log_file_note,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2146,6 +2148,13 @@ func (x *WorldRecord) GetGang() uint64 {
 func (x *WorldRecord) GetUlimitsNote() string {
 	if x != nil {
 		return x.UlimitsNote
+	}
+	return ""
+}
+
+func (x *WorldRecord) GetLogFileNote() string {
+	if x != nil {
+		return x.LogFileNote
 	}
 	return ""
 }
@@ -3891,7 +3900,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\x82\x14\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xa7\x14\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -3976,7 +3985,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"regrouping\x18\xd4\x02 \x01(\x0e2!.muster.v1.WorldRecord.RegroupingR\n" +
 	"regrouping\x12\x13\n" +
 	"\x04gang\x18\xd8\x01 \x01(\x04R\x04gang\x12\"\n" +
-	"\fulimits_note\x18\xb6\x02 \x01(\tR\vulimitsNote\"m\n" +
+	"\fulimits_note\x18\xb6\x02 \x01(\tR\vulimitsNote\x12#\n" +
+	"\rlog_file_note\x18\xde\x02 \x01(\tR\vlogFileNote\"m\n" +
 	"\n" +
 	"Regrouping\x12\x1a\n" +
 	"\x16REGROUPING_UNSPECIFIED\x10\x00\x12\x16\n" +

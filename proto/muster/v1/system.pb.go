@@ -280,7 +280,10 @@ type UpsertWorldRequest struct {
 	LabelsOnly bool `protobuf:"varint,255,opt,name=labels_only,json=labelsOnly,proto3" json:"labels_only,omitempty"`
 	// Create a new world in any case. The cluster appends "-" and a number to `spec.world`, which has
 	// at most 42 runes.
-	Numbered      bool `protobuf:"varint,285,opt,name=numbered,proto3" json:"numbered,omitempty"`
+	Numbered bool `protobuf:"varint,285,opt,name=numbered,proto3" json:"numbered,omitempty"`
+	// With `numbered`, present: the name is `spec.world`, the number and this text, with nothing
+	// between them. Both texts together have at most 42 runes.
+	AfterNumber   *string `protobuf:"bytes,350,opt,name=after_number,json=afterNumber,proto3,oneof" json:"after_number,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -376,6 +379,13 @@ func (x *UpsertWorldRequest) GetNumbered() bool {
 		return x.Numbered
 	}
 	return false
+}
+
+func (x *UpsertWorldRequest) GetAfterNumber() string {
+	if x != nil && x.AfterNumber != nil {
+		return *x.AfterNumber
+	}
+	return ""
 }
 
 // UpsertWorldResponse describes the world after the request.
@@ -3751,7 +3761,7 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x16muster/v1/system.proto\x12\tmuster.v1\x1a\x15muster/v1/world.proto\"5\n" +
 	"\vRequestMeta\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
-	"\x06issued\x18\x02 \x01(\x04R\x06issued\"\xe0\x02\n" +
+	"\x06issued\x18\x02 \x01(\x04R\x06issued\"\x9a\x03\n" +
 	"\x12UpsertWorldRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12(\n" +
 	"\x04spec\x18\x02 \x01(\v2\x14.muster.v1.WorldSpecR\x04spec\x12(\n" +
@@ -3762,7 +3772,9 @@ const file_muster_v1_system_proto_rawDesc = "" +
 	"\x10ended_generation\x18\a \x01(\x04R\x0fendedGeneration\x12 \n" +
 	"\vlabels_only\x18\xff\x01 \x01(\bR\n" +
 	"labelsOnly\x12\x1b\n" +
-	"\bnumbered\x18\x9d\x02 \x01(\bR\bnumbered\"\xed\x01\n" +
+	"\bnumbered\x18\x9d\x02 \x01(\bR\bnumbered\x12'\n" +
+	"\fafter_number\x18\xde\x02 \x01(\tH\x00R\vafterNumber\x88\x01\x01B\x0f\n" +
+	"\r_after_number\"\xed\x01\n" +
 	"\x13UpsertWorldResponse\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -4225,6 +4237,7 @@ func file_muster_v1_system_proto_init() {
 		return
 	}
 	file_muster_v1_world_proto_init()
+	file_muster_v1_system_proto_msgTypes[1].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

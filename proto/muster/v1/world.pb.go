@@ -2175,7 +2175,8 @@ type WorldSpec struct {
 	// or lacks the feature "ulimits".
 	Ulimits *Ulimits `protobuf:"bytes,310,opt,name=ulimits,proto3" json:"ulimits,omitempty"`
 	// Path of a file that also gets the output, relative to the rank's directory. %x is the name of
-	// the job, %j its number, %r the rank, %a the task, and %% a percent sign. Empty = none.
+	// the job, or of the replica if the job has several. %j is the job's generation, %r the rank, %a
+	// the number of the task or replica, and %% a percent sign. Empty = none.
 	LogFile string `protobuf:"bytes,350,opt,name=log_file,json=logFile,proto3" json:"log_file,omitempty"`
 	// How often the world queues again with a fresh time limit, after it has reached that limit.
 	RequeueAtLimit uint32 `protobuf:"varint,330,opt,name=requeue_at_limit,json=requeueAtLimit,proto3" json:"requeue_at_limit,omitempty"`
