@@ -3,15 +3,12 @@ package fsm_test
 import (
 	"bytes"
 	"fmt"
-	"slices"
 	"time"
 
 	"muster/fsm"
 	"muster/fsm/fsmtest"
 	musterv1 "muster/proto/muster/v1"
 )
-
-var settingsOfVersion2 = []string{"notify-allow", "unrequested-devices", "topology", "min-run", "preempt-wait", "upload-limit", "upload-space"}
 
 // servesTheHonest returns an error unless the state can be saved and loaded, and a client that
 // follows the protocol can then change all settings back, create a world, join it and report.
@@ -41,7 +38,7 @@ func servesTheHonest(s *fsm.State) error {
 	number := m.State.Number()
 	back := &musterv1.SetRequest{Meta: &musterv1.RequestMeta{Id: []byte("an honest setter"), Issued: number}}
 	for _, setting := range fsm.ListSettings(fsm.DefaultSettings()) {
-		if !slices.Contains(settingsOfVersion2, setting.Name) || read.MachineVersion() > 1 {
+		if fsm.VersionOfSetting(setting.Name) <= max(read.MachineVersion(), 1) {
 			back.Changes = append(back.Changes, &musterv1.SettingChange{Name: setting.Name, Value: setting.Value})
 		}
 		if setting.Name == "unrequested-devices" && read.MachineVersion() > 1 {

@@ -354,7 +354,7 @@ func (s *script) print(a fsm.Applied) string {
 			for _, one := range fsm.ListSettings(o.Set.Settings) {
 				if one.Kind == fsm.SettingURL {
 					fmt.Fprintf(&b, "%s %s\n", one.Name, one)
-				} else if !slices.Contains(settingsOfVersion2, one.Name) {
+				} else if fsm.VersionOfSetting(one.Name) == 1 {
 					fmt.Fprintf(&b, "%s %d\n", one.Name, one.Value)
 				}
 			}

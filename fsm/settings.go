@@ -72,7 +72,7 @@ type SettingKind uint8
 
 // Kinds of settings.
 const (
-	SettingDuration SettingKind = iota // nanoseconds; an eviction timeout may be Never
+	SettingDuration SettingKind = iota // nanoseconds; an eviction timeout and max-grace may be Never
 	SettingCount
 	SettingSwitch // 0 or 1
 	SettingURL    // text, may be empty
@@ -172,6 +172,7 @@ var settings = slices.Concat(timeouts, []settable{
 	{name: "topology", since: LeaderSchedules, listKind: SettingKeys, list: func(s *musterv1.Settings) *string { return &s.Topology }},
 	{name: "min-run", since: LeaderSchedules, most: year, duration: func(s *musterv1.Settings) *int64 { return &s.MinRunNs }},
 	{name: "preempt-wait", since: LeaderSchedules, most: day, duration: func(s *musterv1.Settings) *int64 { return &s.PreemptWaitNs }},
+	{name: MaxGraceSetting, since: BoundsHolding, most: day},
 	{
 		name: "upload-limit", since: StoresUploads, least: 1 << 10, most: maxUploadLimit, unset: defaultUploadLimit,
 		size: func(s *musterv1.Settings) *int64 { return &s.UploadLimitBytes },
@@ -187,7 +188,7 @@ const maxList = 2048
 
 func (t settable) kind() SettingKind {
 	switch {
-	case t.duration != nil:
+	case t.duration != nil || t.name == MaxGraceSetting:
 		return SettingDuration
 	case t.count != nil:
 		return SettingCount
@@ -206,7 +207,11 @@ func (t settable) of(s *musterv1.Settings) Setting {
 	one := Setting{Name: t.name, Kind: t.kind()}
 	switch one.Kind {
 	case SettingDuration:
-		one.Value = *t.duration(s)
+		if t.name == MaxGraceSetting {
+			one.Value, _ = MaxGrace(s)
+		} else {
+			one.Value = *t.duration(s)
+		}
 	case SettingCount:
 		one.Value = int64(*t.count(s))
 	case SettingSize:
@@ -270,6 +275,8 @@ func applyChange(s *musterv1.Settings, c *musterv1.SettingChange, version uint32
 	}
 	t := known[i]
 	switch kind := t.kind(); {
+	case name == MaxGraceSetting:
+		s.MaxGraceNs = &value
 	case kind == SettingDuration:
 		*t.duration(s) = value
 	case kind == SettingCount && value >= 0 && value <= math.MaxUint32:
@@ -325,6 +332,8 @@ func checkRanges(s *musterv1.Settings, settings []settable) error {
 		}
 		if t.name == evictionTimeout {
 			orNever = ", or -1ns for never"
+		} else if t.name == MaxGraceSetting {
+			orNever = ", or never"
 		}
 		if one.Kind == SettingSwitch || one.Value >= t.least && one.Value <= t.most || orNever != "" && one.Value == Never {
 			continue

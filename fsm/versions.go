@@ -18,6 +18,7 @@ func (j *job) follows(gate uint32) bool { return j.rec.Rules >= gate }
 
 // The gates of version 3, which is open.
 const (
+	BoundsHolding         = version3
 	exitsNameTheirHost    = version3
 	jobsAwaitOrders       = version3
 	jobsAwaitParts        = version3

@@ -143,6 +143,7 @@ type Node struct {
 func Start(cfg Config) (*Node, error) {
 	if cfg.Settings == nil {
 		cfg.Settings = fsm.DefaultSettings()
+		cfg.Settings.MaxGraceNs = new(fsm.Never)
 	}
 	if err := fsm.ValidateSettings(cfg.Settings); err != nil {
 		return nil, fmt.Errorf("settings: %w", err)

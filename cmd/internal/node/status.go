@@ -163,6 +163,9 @@ func differences(flags, state *musterv1.Settings, rules uint32) []string {
 	if state.UnrequestedDevices == "" {
 		flags.UnrequestedDevices = ""
 	}
+	if flags.GetMaxGraceNs() == fsm.ServerMaxGrace || rules < fsm.BoundsHolding {
+		flags.MaxGraceNs = state.MaxGraceNs
+	}
 	if rules < fsm.LeaderSchedules {
 		flags.Topology, flags.MinRunNs, flags.PreemptWaitNs = state.Topology, state.MinRunNs, state.PreemptWaitNs
 		flags.UploadLimitBytes, flags.UploadSpaceBytes = 0, 0

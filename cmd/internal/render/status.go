@@ -42,6 +42,10 @@ func Status(t *Buffer, status *musterv1.StatusResponse) {
 		t.Line("\nNote: a world without --gpus or --devices sees all GPUs of its hosts, also those that other worlds hold.\n" +
 			"To keep new worlds apart, run 'muster cluster set unrequested-devices=slot'.")
 	}
+	if lacksMaxGrace(status.GetState()) {
+		t.Line("\nNote: with a long --grace or --backoff, a world keeps its hosts beyond time limits, preemptions and drains.\n" +
+			"To bound that, run 'muster cluster set max-grace=15m'. With max-grace=never it stays, without this note.")
+	}
 	if len(status.GetAlarms()) > 0 {
 		t.Line("\nAlarms:")
 	}
@@ -54,6 +58,12 @@ func Status(t *Buffer, status *musterv1.StatusResponse) {
 func sharesGPUs(state *musterv1.StateStatus) bool {
 	seesAll := state.GetSettings() != nil && state.Settings.UnrequestedDevices != fsm.DevicesBySlot
 	return seesAll && state.GetMachineVersion() >= fsm.LeaderSchedules && state.GetPool().GetGpus() > 0
+}
+
+// lacksMaxGrace reports whether a cluster could have a max-grace, and never chose one.
+func lacksMaxGrace(state *musterv1.StateStatus) bool {
+	isUnset := state.GetSettings() != nil && state.Settings.MaxGraceNs == nil
+	return isUnset && state.GetMachineVersion() >= fsm.BoundsHolding
 }
 
 // accessText describes the least protected node that has answered.

@@ -1752,7 +1752,8 @@ class Scheduling(Message):
     since_unix_ms: b.int
     caller: b.str
     for_failures: b.bool
-    def __init__(_self, *, state: b.int | None = ..., reason: b.str | None = ..., since_ns: b.int | None = ..., since_unix_ms: b.int | None = ..., caller: b.str | None = ..., for_failures: b.bool | None = ...) -> None: ...
+    grace_ns: b.int
+    def __init__(_self, *, state: b.int | None = ..., reason: b.str | None = ..., since_ns: b.int | None = ..., since_unix_ms: b.int | None = ..., caller: b.str | None = ..., for_failures: b.bool | None = ..., grace_ns: b.int | None = ...) -> None: ...
 
 class HostRecord(Message):
     number: b.int
@@ -1762,7 +1763,8 @@ class HostRecord(Message):
     owner: b.str
     team: b.str
     unwell: b.str
-    def __init__(_self, *, number: b.int | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., failures: t.Iterable[HostFailure] | None = ..., owner: b.str | None = ..., team: b.str | None = ..., unwell: b.str | None = ...) -> None: ...
+    survivors: t.MutableSequence[Survivor]
+    def __init__(_self, *, number: b.int | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., failures: t.Iterable[HostFailure] | None = ..., owner: b.str | None = ..., team: b.str | None = ..., unwell: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ...) -> None: ...
 
 class HostFailure(Message):
     world: b.str
@@ -1812,7 +1814,8 @@ class HostView(Message):
     used_milli_cpus: b.int
     used_memory_bytes: b.int
     no_limits: b.str
-    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ..., used_milli_cpus: b.int | None = ..., used_memory_bytes: b.int | None = ..., no_limits: b.str | None = ...) -> None: ...
+    survivors: t.MutableSequence[Survivor]
+    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ..., used_milli_cpus: b.int | None = ..., used_memory_bytes: b.int | None = ..., no_limits: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ...) -> None: ...
 
 class HostedPlace(Message):
     world: b.str
@@ -1836,6 +1839,13 @@ class ScheduleHostResponse(Message):
     worlds: t.MutableSequence[b.str]
     number: b.int
     def __init__(_self, *, scheduling: Scheduling | None = ..., operation: b.int | None = ..., worlds: t.Iterable[b.str] | None = ..., number: b.int | None = ...) -> None: ...
+
+class Survivor(Message):
+    world: b.str
+    rank: b.int
+    devices: t.MutableSequence[b.str]
+    pids: t.MutableSequence[b.int]
+    def __init__(_self, *, world: b.str | None = ..., rank: b.int | None = ..., devices: t.Iterable[b.str] | None = ..., pids: t.Iterable[b.int] | None = ...) -> None: ...
 
 class PMIReport(Message):
     host: ProcRef
@@ -1991,11 +2001,20 @@ class Verdict(Message):
     KIND_ENDED: b.int
     KIND_UNKNOWN: b.int
     KIND_REJOIN: b.int
+    KIND_VACATED: b.int
+    class Vacated(Message):
+        generation: b.int
+        first_rank: b.int
+        ranks: b.int
+        number: b.int
+        def __init__(_self, *, generation: b.int | None = ..., first_rank: b.int | None = ..., ranks: b.int | None = ..., number: b.int | None = ...) -> None: ...
     proc: ProcRef
     kind: b.int
     status: b.int
     held_order: b.int
-    def __init__(_self, *, proc: ProcRef | None = ..., kind: b.int | None = ..., status: b.int | None = ..., held_order: b.int | None = ...) -> None: ...
+    within_ns: b.int
+    vacated: Verdict.Vacated
+    def __init__(_self, *, proc: ProcRef | None = ..., kind: b.int | None = ..., status: b.int | None = ..., held_order: b.int | None = ..., within_ns: b.int | None = ..., vacated: Verdict.Vacated | None = ...) -> None: ...
 
 class Order(Message):
     id: b.int
@@ -2160,7 +2179,8 @@ class HelloMember(Message):
     address: b.str
     milli_cpus: b.int
     memory_bytes: b.int
-    def __init__(_self, *, proc: ProcRef | None = ..., nonce: b.bytes | None = ..., highest_order: b.int | None = ..., held: t.Iterable[b.int] | None = ..., again: b.bool | None = ..., worlds: t.Iterable[ReservedWorld] | None = ..., features: t.Iterable[b.str] | None = ..., unwell: b.str | None = ..., address: b.str | None = ..., milli_cpus: b.int | None = ..., memory_bytes: b.int | None = ...) -> None: ...
+    survivors: t.MutableSequence[Survivor]
+    def __init__(_self, *, proc: ProcRef | None = ..., nonce: b.bytes | None = ..., highest_order: b.int | None = ..., held: t.Iterable[b.int] | None = ..., again: b.bool | None = ..., worlds: t.Iterable[ReservedWorld] | None = ..., features: t.Iterable[b.str] | None = ..., unwell: b.str | None = ..., address: b.str | None = ..., milli_cpus: b.int | None = ..., memory_bytes: b.int | None = ..., survivors: t.Iterable[Survivor] | None = ...) -> None: ...
 
 class WorldEnded(Message):
     world: b.str

@@ -203,8 +203,8 @@ type Settings struct {
 	UploadSpaceBytes int64 `protobuf:"varint,266,opt,name=upload_space_bytes,json=uploadSpaceBytes,proto3" json:"upload_space_bytes,omitempty"`
 	// How long the history keeps the record of an ended job; 0 = there is no history.
 	HistoryNs int64 `protobuf:"varint,360,opt,name=history_ns,json=historyNs,proto3" json:"history_ns,omitempty"`
-	// How long a world may keep hosts after its time limit, its preemption or a drain; absent = for
-	// all of its grace.
+	// How long a world may keep hosts after its time limit, its preemption or a drain; absent or -1
+	// = for all of its grace. It is absent in a cluster from older rules, until it is set.
 	MaxGraceNs *int64 `protobuf:"varint,370,opt,name=max_grace_ns,json=maxGraceNs,proto3,oneof" json:"max_grace_ns,omitempty"`
 	// How long a world waits until its age counts instead of fair share; 0 = for ever.
 	PromoteAfterNs int64 `protobuf:"varint,380,opt,name=promote_after_ns,json=promoteAfterNs,proto3" json:"promote_after_ns,omitempty"`

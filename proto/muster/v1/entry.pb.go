@@ -2025,7 +2025,11 @@ type Due struct {
 	// Generations of preempted worlds whose time to save is over.
 	Preemptions []uint64 `protobuf:"varint,202,rep,packed,name=preemptions,proto3" json:"preemptions,omitempty"`
 	// Generations of elastic worlds that no longer wait for a first save before they grow.
-	Growths       []uint64 `protobuf:"varint,220,rep,packed,name=growths,proto3" json:"growths,omitempty"`
+	Growths []uint64 `protobuf:"varint,220,rep,packed,name=growths,proto3" json:"growths,omitempty"`
+	// Generations of worlds whose ranks have outlasted WorldRecord.give_up_ns.
+	Overstays []uint64 `protobuf:"varint,370,rep,packed,name=overstays,proto3" json:"overstays,omitempty"`
+	// Generations of worlds that have been idle on their hosts for max-grace.
+	Idle          []uint64 `protobuf:"varint,371,rep,packed,name=idle,proto3" json:"idle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2154,6 +2158,20 @@ func (x *Due) GetPreemptions() []uint64 {
 func (x *Due) GetGrowths() []uint64 {
 	if x != nil {
 		return x.Growths
+	}
+	return nil
+}
+
+func (x *Due) GetOverstays() []uint64 {
+	if x != nil {
+		return x.Overstays
+	}
+	return nil
+}
+
+func (x *Due) GetIdle() []uint64 {
+	if x != nil {
+		return x.Idle
 	}
 	return nil
 }
@@ -2719,7 +2737,7 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\x06agents\x18\x02 \x01(\rR\x06agents\x12\x16\n" +
 	"\x06silent\x18\x03 \x01(\rR\x06silent\"2\n" +
 	"\x06Expire\x12(\n" +
-	"\x05procs\x18\x01 \x03(\v2\x12.muster.v1.ProcRefR\x05procs\"\xce\x03\n" +
+	"\x05procs\x18\x01 \x03(\v2\x12.muster.v1.ProcRefR\x05procs\"\x82\x04\n" +
 	"\x03Due\x12-\n" +
 	"\x06starts\x18\x01 \x03(\v2\x15.muster.v1.WorldSinceR\x06starts\x123\n" +
 	"\tevictions\x18\x02 \x03(\v2\x15.muster.v1.WorldSinceR\tevictions\x12\x14\n" +
@@ -2738,7 +2756,9 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"timeLimits\x12\x1b\n" +
 	"\bwarnings\x18\xc9\x01 \x03(\x04R\bwarnings\x12!\n" +
 	"\vpreemptions\x18\xca\x01 \x03(\x04R\vpreemptions\x12\x19\n" +
-	"\agrowths\x18\xdc\x01 \x03(\x04R\agrowths\"G\n" +
+	"\agrowths\x18\xdc\x01 \x03(\x04R\agrowths\x12\x1d\n" +
+	"\toverstays\x18\xf2\x02 \x03(\x04R\toverstays\x12\x13\n" +
+	"\x04idle\x18\xf3\x02 \x03(\x04R\x04idle\"G\n" +
 	"\n" +
 	"WorldSince\x12\x1e\n" +
 	"\n" +

@@ -236,7 +236,9 @@ type Scheduling struct {
 	// The caller that asked for it, see Command.caller.
 	Caller string `protobuf:"bytes,5,opt,name=caller,proto3" json:"caller,omitempty"`
 	// Whether Settings.max_host_failures has cordoned the host.
-	ForFailures   bool `protobuf:"varint,6,opt,name=for_failures,json=forFailures,proto3" json:"for_failures,omitempty"`
+	ForFailures bool `protobuf:"varint,6,opt,name=for_failures,json=forFailures,proto3" json:"for_failures,omitempty"`
+	// For a drain with a grace of its own: when that ends, in nanoseconds after since_ns.
+	GraceNs       int64 `protobuf:"varint,370,opt,name=grace_ns,json=graceNs,proto3" json:"grace_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -313,6 +315,13 @@ func (x *Scheduling) GetForFailures() bool {
 	return false
 }
 
+func (x *Scheduling) GetGraceNs() int64 {
+	if x != nil {
+		return x.GraceNs
+	}
+	return 0
+}
+
 // HostRecord has what a host's ProcRecord has no field for.
 type HostRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -330,7 +339,9 @@ type HostRecord struct {
 	// The team whose worlds it runs; empty = those of all.
 	Team string `protobuf:"bytes,6,opt,name=team,proto3" json:"team,omitempty"`
 	// Why its agent has set it aside, see HelloMember.unwell; empty if it has not.
-	Unwell        string `protobuf:"bytes,7,opt,name=unwell,proto3" json:"unwell,omitempty"`
+	Unwell string `protobuf:"bytes,7,opt,name=unwell,proto3" json:"unwell,omitempty"`
+	// As its last hello has named them.
+	Survivors     []*Survivor `protobuf:"bytes,370,rep,name=survivors,proto3" json:"survivors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -412,6 +423,13 @@ func (x *HostRecord) GetUnwell() string {
 		return x.Unwell
 	}
 	return ""
+}
+
+func (x *HostRecord) GetSurvivors() []*Survivor {
+	if x != nil {
+		return x.Survivors
+	}
+	return nil
 }
 
 // HostFailure is one time that a world's trouble began on a host.
@@ -739,7 +757,9 @@ type HostView struct {
 	// Bytes of memory that its places have asked for.
 	UsedMemoryBytes uint64 `protobuf:"varint,18,opt,name=used_memory_bytes,json=usedMemoryBytes,proto3" json:"used_memory_bytes,omitempty"`
 	// As HostUsage.no_limits. Only the leader has it, while the host is connected.
-	NoLimits      string `protobuf:"bytes,280,opt,name=no_limits,json=noLimits,proto3" json:"no_limits,omitempty"`
+	NoLimits string `protobuf:"bytes,280,opt,name=no_limits,json=noLimits,proto3" json:"no_limits,omitempty"`
+	// The runs that SIGKILL has not ended. They count in used_slots and used_devices.
+	Survivors     []*Survivor `protobuf:"bytes,370,rep,name=survivors,proto3" json:"survivors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -905,6 +925,13 @@ func (x *HostView) GetNoLimits() string {
 		return x.NoLimits
 	}
 	return ""
+}
+
+func (x *HostView) GetSurvivors() []*Survivor {
+	if x != nil {
+		return x.Survivors
+	}
+	return nil
 }
 
 // HostedPlace is a place of a world that a host has.
@@ -1144,6 +1171,80 @@ func (x *ScheduleHostResponse) GetNumber() uint64 {
 	return 0
 }
 
+// Survivor is a run of a rank with processes that SIGKILL has not ended. It keeps a slot and its
+// devices.
+type Survivor struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// World id; empty if the caller may not know it.
+	World string `protobuf:"bytes,1,opt,name=world,proto3" json:"world,omitempty"`
+	// The rank.
+	Rank uint32 `protobuf:"varint,2,opt,name=rank,proto3" json:"rank,omitempty"`
+	// Its devices.
+	Devices []string `protobuf:"bytes,3,rep,name=devices,proto3" json:"devices,omitempty"`
+	// The ids of its first processes.
+	Pids          []uint32 `protobuf:"varint,4,rep,packed,name=pids,proto3" json:"pids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Survivor) Reset() {
+	*x = Survivor{}
+	mi := &file_muster_v1_host_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Survivor) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Survivor) ProtoMessage() {}
+
+func (x *Survivor) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_host_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Survivor.ProtoReflect.Descriptor instead.
+func (*Survivor) Descriptor() ([]byte, []int) {
+	return file_muster_v1_host_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *Survivor) GetWorld() string {
+	if x != nil {
+		return x.World
+	}
+	return ""
+}
+
+func (x *Survivor) GetRank() uint32 {
+	if x != nil {
+		return x.Rank
+	}
+	return 0
+}
+
+func (x *Survivor) GetDevices() []string {
+	if x != nil {
+		return x.Devices
+	}
+	return nil
+}
+
+func (x *Survivor) GetPids() []uint32 {
+	if x != nil {
+		return x.Pids
+	}
+	return nil
+}
+
 var File_muster_v1_host_proto protoreflect.FileDescriptor
 
 const file_muster_v1_host_proto_rawDesc = "" +
@@ -1161,7 +1262,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x02 \x01(\x04R\n" +
-	"generation\"\x99\x02\n" +
+	"generation\"\xb5\x02\n" +
 	"\n" +
 	"Scheduling\x121\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1b.muster.v1.Scheduling.StateR\x05state\x12\x16\n" +
@@ -1169,11 +1270,12 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\bsince_ns\x18\x03 \x01(\x03R\asinceNs\x12\"\n" +
 	"\rsince_unix_ms\x18\x04 \x01(\x03R\vsinceUnixMs\x12\x16\n" +
 	"\x06caller\x18\x05 \x01(\tR\x06caller\x12!\n" +
-	"\ffor_failures\x18\x06 \x01(\bR\vforFailures\"F\n" +
+	"\ffor_failures\x18\x06 \x01(\bR\vforFailures\x12\x1a\n" +
+	"\bgrace_ns\x18\xf2\x02 \x01(\x03R\agraceNs\"F\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eSTATE_CORDONED\x10\x01\x12\x12\n" +
-	"\x0eSTATE_DRAINING\x10\x02\"\xfa\x01\n" +
+	"\x0eSTATE_DRAINING\x10\x02\"\xae\x02\n" +
 	"\n" +
 	"HostRecord\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12'\n" +
@@ -1184,7 +1286,8 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\bfailures\x18\x04 \x03(\v2\x16.muster.v1.HostFailureR\bfailures\x12\x14\n" +
 	"\x05owner\x18\x05 \x01(\tR\x05owner\x12\x12\n" +
 	"\x04team\x18\x06 \x01(\tR\x04team\x12\x16\n" +
-	"\x06unwell\x18\a \x01(\tR\x06unwell\"\x88\x01\n" +
+	"\x06unwell\x18\a \x01(\tR\x06unwell\x122\n" +
+	"\tsurvivors\x18\xf2\x02 \x03(\v2\x13.muster.v1.SurvivorR\tsurvivors\"\x88\x01\n" +
 	"\vHostFailure\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x13\n" +
@@ -1209,7 +1312,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x19\n" +
 	"\bclock_ns\x18\x04 \x01(\x03R\aclockNs\x122\n" +
 	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
-	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\xb9\x05\n" +
+	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\xed\x05\n" +
 	"\bHostView\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -1233,7 +1336,8 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x06unwell\x18\x10 \x01(\tR\x06unwell\x12&\n" +
 	"\x0fused_milli_cpus\x18\x11 \x01(\x04R\rusedMilliCpus\x12*\n" +
 	"\x11used_memory_bytes\x18\x12 \x01(\x04R\x0fusedMemoryBytes\x12\x1c\n" +
-	"\tno_limits\x18\x98\x02 \x01(\tR\bnoLimits\"\x89\x01\n" +
+	"\tno_limits\x18\x98\x02 \x01(\tR\bnoLimits\x122\n" +
+	"\tsurvivors\x18\xf2\x02 \x03(\v2\x13.muster.v1.SurvivorR\tsurvivors\"\x89\x01\n" +
 	"\vHostedPlace\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1d\n" +
 	"\n" +
@@ -1253,7 +1357,12 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"scheduling\x12\x1c\n" +
 	"\toperation\x18\x02 \x01(\x04R\toperation\x12\x16\n" +
 	"\x06worlds\x18\x03 \x03(\tR\x06worlds\x12\x16\n" +
-	"\x06number\x18\x04 \x01(\x04R\x06numberB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
+	"\x06number\x18\x04 \x01(\x04R\x06number\"b\n" +
+	"\bSurvivor\x12\x14\n" +
+	"\x05world\x18\x01 \x01(\tR\x05world\x12\x12\n" +
+	"\x04rank\x18\x02 \x01(\rR\x04rank\x12\x18\n" +
+	"\adevices\x18\x03 \x03(\tR\adevices\x12\x12\n" +
+	"\x04pids\x18\x04 \x03(\rR\x04pidsB!Z\x1fmuster/proto/muster/v1;musterv1b\x06proto3"
 
 var (
 	file_muster_v1_host_proto_rawDescOnce sync.Once
@@ -1268,7 +1377,7 @@ func file_muster_v1_host_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_host_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_muster_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_muster_v1_host_proto_goTypes = []any{
 	(Scheduling_State)(0),        // 0: muster.v1.Scheduling.State
 	(*HostSpec)(nil),             // 1: muster.v1.HostSpec
@@ -1282,11 +1391,12 @@ var file_muster_v1_host_proto_goTypes = []any{
 	(*HostedPlace)(nil),          // 9: muster.v1.HostedPlace
 	(*ScheduleHostRequest)(nil),  // 10: muster.v1.ScheduleHostRequest
 	(*ScheduleHostResponse)(nil), // 11: muster.v1.ScheduleHostResponse
-	(*Label)(nil),                // 12: muster.v1.Label
-	(*Staleness)(nil),            // 13: muster.v1.Staleness
-	(*ProcRef)(nil),              // 14: muster.v1.ProcRef
-	(Health)(0),                  // 15: muster.v1.Health
-	(*RequestMeta)(nil),          // 16: muster.v1.RequestMeta
+	(*Survivor)(nil),             // 12: muster.v1.Survivor
+	(*Label)(nil),                // 13: muster.v1.Label
+	(*Staleness)(nil),            // 14: muster.v1.Staleness
+	(*ProcRef)(nil),              // 15: muster.v1.ProcRef
+	(Health)(0),                  // 16: muster.v1.Health
+	(*RequestMeta)(nil),          // 17: muster.v1.RequestMeta
 }
 var file_muster_v1_host_proto_depIdxs = []int32{
 	2,  // 0: muster.v1.HostSpec.worlds:type_name -> muster.v1.ReservedWorld
@@ -1294,24 +1404,26 @@ var file_muster_v1_host_proto_depIdxs = []int32{
 	1,  // 2: muster.v1.HostRecord.spec:type_name -> muster.v1.HostSpec
 	3,  // 3: muster.v1.HostRecord.scheduling:type_name -> muster.v1.Scheduling
 	5,  // 4: muster.v1.HostRecord.failures:type_name -> muster.v1.HostFailure
-	12, // 5: muster.v1.HostsRequest.labels:type_name -> muster.v1.Label
-	8,  // 6: muster.v1.HostsResponse.hosts:type_name -> muster.v1.HostView
-	13, // 7: muster.v1.HostsResponse.staleness:type_name -> muster.v1.Staleness
-	14, // 8: muster.v1.HostView.proc:type_name -> muster.v1.ProcRef
-	15, // 9: muster.v1.HostView.health:type_name -> muster.v1.Health
-	12, // 10: muster.v1.HostView.labels:type_name -> muster.v1.Label
-	1,  // 11: muster.v1.HostView.spec:type_name -> muster.v1.HostSpec
-	3,  // 12: muster.v1.HostView.scheduling:type_name -> muster.v1.Scheduling
-	9,  // 13: muster.v1.HostView.places:type_name -> muster.v1.HostedPlace
-	5,  // 14: muster.v1.HostView.failures:type_name -> muster.v1.HostFailure
-	16, // 15: muster.v1.ScheduleHostRequest.meta:type_name -> muster.v1.RequestMeta
-	0,  // 16: muster.v1.ScheduleHostRequest.state:type_name -> muster.v1.Scheduling.State
-	3,  // 17: muster.v1.ScheduleHostResponse.scheduling:type_name -> muster.v1.Scheduling
-	18, // [18:18] is the sub-list for method output_type
-	18, // [18:18] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	12, // 5: muster.v1.HostRecord.survivors:type_name -> muster.v1.Survivor
+	13, // 6: muster.v1.HostsRequest.labels:type_name -> muster.v1.Label
+	8,  // 7: muster.v1.HostsResponse.hosts:type_name -> muster.v1.HostView
+	14, // 8: muster.v1.HostsResponse.staleness:type_name -> muster.v1.Staleness
+	15, // 9: muster.v1.HostView.proc:type_name -> muster.v1.ProcRef
+	16, // 10: muster.v1.HostView.health:type_name -> muster.v1.Health
+	13, // 11: muster.v1.HostView.labels:type_name -> muster.v1.Label
+	1,  // 12: muster.v1.HostView.spec:type_name -> muster.v1.HostSpec
+	3,  // 13: muster.v1.HostView.scheduling:type_name -> muster.v1.Scheduling
+	9,  // 14: muster.v1.HostView.places:type_name -> muster.v1.HostedPlace
+	5,  // 15: muster.v1.HostView.failures:type_name -> muster.v1.HostFailure
+	12, // 16: muster.v1.HostView.survivors:type_name -> muster.v1.Survivor
+	17, // 17: muster.v1.ScheduleHostRequest.meta:type_name -> muster.v1.RequestMeta
+	0,  // 18: muster.v1.ScheduleHostRequest.state:type_name -> muster.v1.Scheduling.State
+	3,  // 19: muster.v1.ScheduleHostResponse.scheduling:type_name -> muster.v1.Scheduling
+	20, // [20:20] is the sub-list for method output_type
+	20, // [20:20] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_host_proto_init() }
@@ -1327,7 +1439,7 @@ func file_muster_v1_host_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_host_proto_rawDesc), len(file_muster_v1_host_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   11,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

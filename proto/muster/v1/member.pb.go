@@ -38,17 +38,20 @@ const (
 	Verdict_KIND_UNKNOWN Verdict_Kind = 4
 	// The state was restored: send a hello with all members, then join again.
 	Verdict_KIND_REJOIN Verdict_Kind = 5
+	// To a host: it no longer has the place `vacated`, and must end what still runs there.
+	Verdict_KIND_VACATED Verdict_Kind = 370
 )
 
 // Enum value maps for Verdict_Kind.
 var (
 	Verdict_Kind_name = map[int32]string{
-		0: "KIND_UNSPECIFIED",
-		1: "KIND_EXPIRED",
-		2: "KIND_SUPERSEDED",
-		3: "KIND_ENDED",
-		4: "KIND_UNKNOWN",
-		5: "KIND_REJOIN",
+		0:   "KIND_UNSPECIFIED",
+		1:   "KIND_EXPIRED",
+		2:   "KIND_SUPERSEDED",
+		3:   "KIND_ENDED",
+		4:   "KIND_UNKNOWN",
+		5:   "KIND_REJOIN",
+		370: "KIND_VACATED",
 	}
 	Verdict_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED": 0,
@@ -57,6 +60,7 @@ var (
 		"KIND_ENDED":       3,
 		"KIND_UNKNOWN":     4,
 		"KIND_REJOIN":      5,
+		"KIND_VACATED":     370,
 	}
 )
 
@@ -678,7 +682,12 @@ type Verdict struct {
 	Status Status `protobuf:"varint,3,opt,name=status,proto3,enum=muster.v1.Status" json:"status,omitempty"`
 	// Not 0: the verdict is for the host that runs the rank under this spawn order. `proc` has no
 	// incarnation.
-	HeldOrder     uint64 `protobuf:"varint,4,opt,name=held_order,json=heldOrder,proto3" json:"held_order,omitempty"`
+	HeldOrder uint64 `protobuf:"varint,4,opt,name=held_order,json=heldOrder,proto3" json:"held_order,omitempty"`
+	// For runs on a host of the pool: the most time that they have left, whatever their grace, in
+	// nanoseconds; 0 = no bound.
+	WithinNs int64 `protobuf:"varint,370,opt,name=within_ns,json=withinNs,proto3" json:"within_ns,omitempty"`
+	// For KIND_VACATED.
+	Vacated       *Verdict_Vacated `protobuf:"bytes,371,opt,name=vacated,proto3" json:"vacated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -739,6 +748,20 @@ func (x *Verdict) GetHeldOrder() uint64 {
 		return x.HeldOrder
 	}
 	return 0
+}
+
+func (x *Verdict) GetWithinNs() int64 {
+	if x != nil {
+		return x.WithinNs
+	}
+	return 0
+}
+
+func (x *Verdict) GetVacated() *Verdict_Vacated {
+	if x != nil {
+		return x.Vacated
+	}
+	return nil
 }
 
 // Order is an instruction to a member. A member receives its orders in ascending order of their
@@ -2357,7 +2380,9 @@ type HelloMember struct {
 	// Hosts only: HostSpec.milli_cpus again, for the same reason as `features`.
 	MilliCpus uint32 `protobuf:"varint,200,opt,name=milli_cpus,json=milliCpus,proto3" json:"milli_cpus,omitempty"`
 	// Hosts only: HostSpec.memory_bytes again.
-	MemoryBytes   uint64 `protobuf:"varint,201,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	MemoryBytes uint64 `protobuf:"varint,201,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	// Of a host: the runs that SIGKILL has not ended.
+	Survivors     []*Survivor `protobuf:"bytes,370,rep,name=survivors,proto3" json:"survivors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2467,6 +2492,13 @@ func (x *HelloMember) GetMemoryBytes() uint64 {
 		return x.MemoryBytes
 	}
 	return 0
+}
+
+func (x *HelloMember) GetSurvivors() []*Survivor {
+	if x != nil {
+		return x.Survivors
+	}
+	return nil
 }
 
 // WorldEnded tells a host that a world has ended. The host must end all programs of that world.
@@ -3680,6 +3712,79 @@ func (x *Welcome) GetMachineVersion() uint32 {
 	return 0
 }
 
+// Vacated names the runs of a place.
+type Verdict_Vacated struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Generation of the world.
+	Generation uint64 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
+	// The first rank.
+	FirstRank uint32 `protobuf:"varint,2,opt,name=first_rank,json=firstRank,proto3" json:"first_rank,omitempty"`
+	// The number of ranks.
+	Ranks uint32 `protobuf:"varint,3,opt,name=ranks,proto3" json:"ranks,omitempty"`
+	// The state's number. Runs with greater spawn orders belong to a later place.
+	Number        uint64 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Verdict_Vacated) Reset() {
+	*x = Verdict_Vacated{}
+	mi := &file_muster_v1_member_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Verdict_Vacated) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Verdict_Vacated) ProtoMessage() {}
+
+func (x *Verdict_Vacated) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_member_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Verdict_Vacated.ProtoReflect.Descriptor instead.
+func (*Verdict_Vacated) Descriptor() ([]byte, []int) {
+	return file_muster_v1_member_proto_rawDescGZIP(), []int{6, 0}
+}
+
+func (x *Verdict_Vacated) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *Verdict_Vacated) GetFirstRank() uint32 {
+	if x != nil {
+		return x.FirstRank
+	}
+	return 0
+}
+
+func (x *Verdict_Vacated) GetRanks() uint32 {
+	if x != nil {
+		return x.Ranks
+	}
+	return 0
+}
+
+func (x *Verdict_Vacated) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
 // Notice concerns one run.
 type Notices_Notice struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3699,7 +3804,7 @@ type Notices_Notice struct {
 
 func (x *Notices_Notice) Reset() {
 	*x = Notices_Notice{}
-	mi := &file_muster_v1_member_proto_msgTypes[35]
+	mi := &file_muster_v1_member_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3711,7 +3816,7 @@ func (x *Notices_Notice) String() string {
 func (*Notices_Notice) ProtoMessage() {}
 
 func (x *Notices_Notice) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[35]
+	mi := &file_muster_v1_member_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3785,7 +3890,7 @@ type HostUsage_World struct {
 
 func (x *HostUsage_World) Reset() {
 	*x = HostUsage_World{}
-	mi := &file_muster_v1_member_proto_msgTypes[36]
+	mi := &file_muster_v1_member_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3797,7 +3902,7 @@ func (x *HostUsage_World) String() string {
 func (*HostUsage_World) ProtoMessage() {}
 
 func (x *HostUsage_World) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[36]
+	mi := &file_muster_v1_member_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3875,7 +3980,7 @@ type HostUsage_Hang struct {
 
 func (x *HostUsage_Hang) Reset() {
 	*x = HostUsage_Hang{}
-	mi := &file_muster_v1_member_proto_msgTypes[37]
+	mi := &file_muster_v1_member_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3887,7 +3992,7 @@ func (x *HostUsage_Hang) String() string {
 func (*HostUsage_Hang) ProtoMessage() {}
 
 func (x *HostUsage_Hang) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_member_proto_msgTypes[37]
+	mi := &file_muster_v1_member_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3972,13 +4077,23 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"held_order\x18\x02 \x01(\x04R\theldOrder\x12)\n" +
 	"\x06health\x18\x03 \x01(\x0e2\x11.muster.v1.HealthR\x06health\x12\x14\n" +
 	"\x05cause\x18\x04 \x01(\tR\x05cause\x12;\n" +
-	"\rfailed_actors\x18\x05 \x03(\v2\x16.muster.v1.FailedActorR\ffailedActors\"\xa0\x02\n" +
+	"\rfailed_actors\x18\x05 \x03(\v2\x16.muster.v1.FailedActorR\ffailedActors\"\x81\x04\n" +
 	"\aVerdict\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12+\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x17.muster.v1.Verdict.KindR\x04kind\x12)\n" +
 	"\x06status\x18\x03 \x01(\x0e2\x11.muster.v1.StatusR\x06status\x12\x1d\n" +
 	"\n" +
-	"held_order\x18\x04 \x01(\x04R\theldOrder\"v\n" +
+	"held_order\x18\x04 \x01(\x04R\theldOrder\x12\x1c\n" +
+	"\twithin_ns\x18\xf2\x02 \x01(\x03R\bwithinNs\x125\n" +
+	"\avacated\x18\xf3\x02 \x01(\v2\x1a.muster.v1.Verdict.VacatedR\avacated\x1av\n" +
+	"\aVacated\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x01 \x01(\x04R\n" +
+	"generation\x12\x1d\n" +
+	"\n" +
+	"first_rank\x18\x02 \x01(\rR\tfirstRank\x12\x14\n" +
+	"\x05ranks\x18\x03 \x01(\rR\x05ranks\x12\x16\n" +
+	"\x06number\x18\x04 \x01(\x04R\x06number\"\x89\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fKIND_EXPIRED\x10\x01\x12\x13\n" +
@@ -3986,7 +4101,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\n" +
 	"KIND_ENDED\x10\x03\x12\x10\n" +
 	"\fKIND_UNKNOWN\x10\x04\x12\x0f\n" +
-	"\vKIND_REJOIN\x10\x05\"\xdb\x01\n" +
+	"\vKIND_REJOIN\x10\x05\x12\x11\n" +
+	"\fKIND_VACATED\x10\xf2\x02\"\xdb\x01\n" +
 	"\x05Order\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12&\n" +
 	"\x04proc\x18\x02 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12*\n" +
@@ -4126,7 +4242,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x05Hello\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x120\n" +
 	"\amembers\x18\x02 \x03(\v2\x16.muster.v1.HelloMemberR\amembers\x12)\n" +
-	"\x05ranks\x18\x03 \x03(\v2\x13.muster.v1.HeldRankR\x05ranks\"\xdf\x02\n" +
+	"\x05ranks\x18\x03 \x03(\v2\x13.muster.v1.HeldRankR\x05ranks\"\x93\x03\n" +
 	"\vHelloMember\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12#\n" +
@@ -4139,7 +4255,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\aaddress\x18\xe2\x01 \x01(\tR\aaddress\x12\x1e\n" +
 	"\n" +
 	"milli_cpus\x18\xc8\x01 \x01(\rR\tmilliCpus\x12\"\n" +
-	"\fmemory_bytes\x18\xc9\x01 \x01(\x04R\vmemoryBytes\"\x8e\x01\n" +
+	"\fmemory_bytes\x18\xc9\x01 \x01(\x04R\vmemoryBytes\x122\n" +
+	"\tsurvivors\x18\xf2\x02 \x03(\v2\x13.muster.v1.SurvivorR\tsurvivors\"\x8e\x01\n" +
 	"\n" +
 	"WorldEnded\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
@@ -4247,7 +4364,7 @@ func file_muster_v1_member_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_member_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
+var file_muster_v1_member_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_muster_v1_member_proto_goTypes = []any{
 	(Verdict_Kind)(0),       // 0: muster.v1.Verdict.Kind
 	(*JoinRequest)(nil),     // 1: muster.v1.JoinRequest
@@ -4285,142 +4402,146 @@ var file_muster_v1_member_proto_goTypes = []any{
 	(*ServerList)(nil),      // 33: muster.v1.ServerList
 	(*Verdicts)(nil),        // 34: muster.v1.Verdicts
 	(*Welcome)(nil),         // 35: muster.v1.Welcome
-	(*Notices_Notice)(nil),  // 36: muster.v1.Notices.Notice
-	(*HostUsage_World)(nil), // 37: muster.v1.HostUsage.World
-	(*HostUsage_Hang)(nil),  // 38: muster.v1.HostUsage.Hang
-	(Role)(0),               // 39: muster.v1.Role
-	(*HostSpec)(nil),        // 40: muster.v1.HostSpec
-	(*Label)(nil),           // 41: muster.v1.Label
-	(Mode)(0),               // 42: muster.v1.Mode
-	(*ProcRef)(nil),         // 43: muster.v1.ProcRef
-	(*Timeouts)(nil),        // 44: muster.v1.Timeouts
-	(Health)(0),             // 45: muster.v1.Health
-	(*FailedActor)(nil),     // 46: muster.v1.FailedActor
-	(Status)(0),             // 47: muster.v1.Status
-	(*Exec)(nil),            // 48: muster.v1.Exec
-	(*HangPolicy)(nil),      // 49: muster.v1.HangPolicy
-	(*Resources)(nil),       // 50: muster.v1.Resources
-	(*Archive)(nil),         // 51: muster.v1.Archive
-	(*Environment)(nil),     // 52: muster.v1.Environment
-	(*Replica)(nil),         // 53: muster.v1.Replica
-	(*Ulimits)(nil),         // 54: muster.v1.Ulimits
-	(*Exit)(nil),            // 55: muster.v1.Exit
-	(*ReservedWorld)(nil),   // 56: muster.v1.ReservedWorld
-	(*Post)(nil),            // 57: muster.v1.Post
-	(*Receipt)(nil),         // 58: muster.v1.Receipt
-	(*Interest)(nil),        // 59: muster.v1.Interest
-	(*HostOutput)(nil),      // 60: muster.v1.HostOutput
-	(*ExecReport)(nil),      // 61: muster.v1.ExecReport
-	(*PMIReport)(nil),       // 62: muster.v1.PMIReport
-	(*LeaderHint)(nil),      // 63: muster.v1.LeaderHint
-	(*Refusal)(nil),         // 64: muster.v1.Refusal
-	(*AddressUpdate)(nil),   // 65: muster.v1.AddressUpdate
-	(*OutputQuery)(nil),     // 66: muster.v1.OutputQuery
-	(*TailsReceipt)(nil),    // 67: muster.v1.TailsReceipt
-	(*ExecOrder)(nil),       // 68: muster.v1.ExecOrder
-	(*PMIReply)(nil),        // 69: muster.v1.PMIReply
-	(*Standby)(nil),         // 70: muster.v1.Standby
+	(*Verdict_Vacated)(nil), // 36: muster.v1.Verdict.Vacated
+	(*Notices_Notice)(nil),  // 37: muster.v1.Notices.Notice
+	(*HostUsage_World)(nil), // 38: muster.v1.HostUsage.World
+	(*HostUsage_Hang)(nil),  // 39: muster.v1.HostUsage.Hang
+	(Role)(0),               // 40: muster.v1.Role
+	(*HostSpec)(nil),        // 41: muster.v1.HostSpec
+	(*Label)(nil),           // 42: muster.v1.Label
+	(Mode)(0),               // 43: muster.v1.Mode
+	(*ProcRef)(nil),         // 44: muster.v1.ProcRef
+	(*Timeouts)(nil),        // 45: muster.v1.Timeouts
+	(Health)(0),             // 46: muster.v1.Health
+	(*FailedActor)(nil),     // 47: muster.v1.FailedActor
+	(Status)(0),             // 48: muster.v1.Status
+	(*Exec)(nil),            // 49: muster.v1.Exec
+	(*HangPolicy)(nil),      // 50: muster.v1.HangPolicy
+	(*Resources)(nil),       // 51: muster.v1.Resources
+	(*Archive)(nil),         // 52: muster.v1.Archive
+	(*Environment)(nil),     // 53: muster.v1.Environment
+	(*Replica)(nil),         // 54: muster.v1.Replica
+	(*Ulimits)(nil),         // 55: muster.v1.Ulimits
+	(*Exit)(nil),            // 56: muster.v1.Exit
+	(*ReservedWorld)(nil),   // 57: muster.v1.ReservedWorld
+	(*Survivor)(nil),        // 58: muster.v1.Survivor
+	(*Post)(nil),            // 59: muster.v1.Post
+	(*Receipt)(nil),         // 60: muster.v1.Receipt
+	(*Interest)(nil),        // 61: muster.v1.Interest
+	(*HostOutput)(nil),      // 62: muster.v1.HostOutput
+	(*ExecReport)(nil),      // 63: muster.v1.ExecReport
+	(*PMIReport)(nil),       // 64: muster.v1.PMIReport
+	(*LeaderHint)(nil),      // 65: muster.v1.LeaderHint
+	(*Refusal)(nil),         // 66: muster.v1.Refusal
+	(*AddressUpdate)(nil),   // 67: muster.v1.AddressUpdate
+	(*OutputQuery)(nil),     // 68: muster.v1.OutputQuery
+	(*TailsReceipt)(nil),    // 69: muster.v1.TailsReceipt
+	(*ExecOrder)(nil),       // 70: muster.v1.ExecOrder
+	(*PMIReply)(nil),        // 71: muster.v1.PMIReply
+	(*Standby)(nil),         // 72: muster.v1.Standby
 }
 var file_muster_v1_member_proto_depIdxs = []int32{
-	39, // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
-	40, // 1: muster.v1.JoinRequest.host:type_name -> muster.v1.HostSpec
-	41, // 2: muster.v1.JoinRequest.labels:type_name -> muster.v1.Label
-	42, // 3: muster.v1.JoinRequest.mode:type_name -> muster.v1.Mode
-	43, // 4: muster.v1.JoinResponse.proc:type_name -> muster.v1.ProcRef
-	44, // 5: muster.v1.JoinResponse.timeouts:type_name -> muster.v1.Timeouts
-	43, // 6: muster.v1.LeaveRequest.proc:type_name -> muster.v1.ProcRef
-	39, // 7: muster.v1.RankRuns.role:type_name -> muster.v1.Role
-	43, // 8: muster.v1.ProcReport.proc:type_name -> muster.v1.ProcRef
-	45, // 9: muster.v1.ProcReport.health:type_name -> muster.v1.Health
-	46, // 10: muster.v1.ProcReport.failed_actors:type_name -> muster.v1.FailedActor
-	43, // 11: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
+	40, // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
+	41, // 1: muster.v1.JoinRequest.host:type_name -> muster.v1.HostSpec
+	42, // 2: muster.v1.JoinRequest.labels:type_name -> muster.v1.Label
+	43, // 3: muster.v1.JoinRequest.mode:type_name -> muster.v1.Mode
+	44, // 4: muster.v1.JoinResponse.proc:type_name -> muster.v1.ProcRef
+	45, // 5: muster.v1.JoinResponse.timeouts:type_name -> muster.v1.Timeouts
+	44, // 6: muster.v1.LeaveRequest.proc:type_name -> muster.v1.ProcRef
+	40, // 7: muster.v1.RankRuns.role:type_name -> muster.v1.Role
+	44, // 8: muster.v1.ProcReport.proc:type_name -> muster.v1.ProcRef
+	46, // 9: muster.v1.ProcReport.health:type_name -> muster.v1.Health
+	47, // 10: muster.v1.ProcReport.failed_actors:type_name -> muster.v1.FailedActor
+	44, // 11: muster.v1.Verdict.proc:type_name -> muster.v1.ProcRef
 	0,  // 12: muster.v1.Verdict.kind:type_name -> muster.v1.Verdict.Kind
-	47, // 13: muster.v1.Verdict.status:type_name -> muster.v1.Status
-	43, // 14: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
-	22, // 15: muster.v1.Order.stop:type_name -> muster.v1.StopOrder
-	9,  // 16: muster.v1.Order.spawn:type_name -> muster.v1.SpawnOrder
-	10, // 17: muster.v1.Order.stop_rank:type_name -> muster.v1.StopRankOrder
-	43, // 18: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
-	48, // 19: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
-	49, // 20: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
-	50, // 21: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
-	51, // 22: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
-	52, // 23: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
-	53, // 24: muster.v1.SpawnOrder.replica:type_name -> muster.v1.Replica
-	54, // 25: muster.v1.SpawnOrder.ulimits:type_name -> muster.v1.Ulimits
-	43, // 26: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
-	43, // 27: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
-	54, // 28: muster.v1.Started.capped:type_name -> muster.v1.Ulimits
-	43, // 29: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
-	55, // 30: muster.v1.Exited.exit:type_name -> muster.v1.Exit
-	43, // 31: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
-	14, // 32: muster.v1.ProgressReport.ranks:type_name -> muster.v1.RankProgress
-	43, // 33: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
-	15, // 34: muster.v1.RankProgress.stall:type_name -> muster.v1.Stall
-	43, // 35: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
-	43, // 36: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
-	36, // 37: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
-	43, // 38: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
-	43, // 39: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
-	55, // 40: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
-	54, // 41: muster.v1.HeldRank.capped:type_name -> muster.v1.Ulimits
-	21, // 42: muster.v1.Answers.answers:type_name -> muster.v1.Answer
-	27, // 43: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
-	23, // 44: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
-	11, // 45: muster.v1.Answer.started:type_name -> muster.v1.Started
-	12, // 46: muster.v1.Answer.exited:type_name -> muster.v1.Exited
-	13, // 47: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
-	43, // 48: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
-	43, // 49: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
-	25, // 50: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
-	19, // 51: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
-	43, // 52: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
-	56, // 53: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
-	47, // 54: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
-	43, // 55: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
-	28, // 56: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
-	24, // 57: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
-	30, // 58: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
-	27, // 59: muster.v1.SessionRequest.confirm:type_name -> muster.v1.Confirm
-	23, // 60: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
-	11, // 61: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
-	12, // 62: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
-	57, // 63: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
-	58, // 64: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
-	59, // 65: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
-	13, // 66: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
-	18, // 67: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
-	60, // 68: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
-	61, // 69: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
-	62, // 70: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
-	5,  // 71: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
-	6,  // 72: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
-	31, // 73: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
-	37, // 74: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
-	35, // 75: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
-	34, // 76: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
-	8,  // 77: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
-	63, // 78: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
-	64, // 79: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
-	57, // 80: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
-	58, // 81: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
-	65, // 82: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
-	26, // 83: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
-	16, // 84: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
-	33, // 85: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
-	66, // 86: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
-	67, // 87: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
-	17, // 88: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
-	68, // 89: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
-	69, // 90: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
-	7,  // 91: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
-	70, // 92: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
-	38, // 93: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
-	94, // [94:94] is the sub-list for method output_type
-	94, // [94:94] is the sub-list for method input_type
-	94, // [94:94] is the sub-list for extension type_name
-	94, // [94:94] is the sub-list for extension extendee
-	0,  // [0:94] is the sub-list for field type_name
+	48, // 13: muster.v1.Verdict.status:type_name -> muster.v1.Status
+	36, // 14: muster.v1.Verdict.vacated:type_name -> muster.v1.Verdict.Vacated
+	44, // 15: muster.v1.Order.proc:type_name -> muster.v1.ProcRef
+	22, // 16: muster.v1.Order.stop:type_name -> muster.v1.StopOrder
+	9,  // 17: muster.v1.Order.spawn:type_name -> muster.v1.SpawnOrder
+	10, // 18: muster.v1.Order.stop_rank:type_name -> muster.v1.StopRankOrder
+	44, // 19: muster.v1.SpawnOrder.proc:type_name -> muster.v1.ProcRef
+	49, // 20: muster.v1.SpawnOrder.exec:type_name -> muster.v1.Exec
+	50, // 21: muster.v1.SpawnOrder.hang:type_name -> muster.v1.HangPolicy
+	51, // 22: muster.v1.SpawnOrder.resources:type_name -> muster.v1.Resources
+	52, // 23: muster.v1.SpawnOrder.upload:type_name -> muster.v1.Archive
+	53, // 24: muster.v1.SpawnOrder.environment:type_name -> muster.v1.Environment
+	54, // 25: muster.v1.SpawnOrder.replica:type_name -> muster.v1.Replica
+	55, // 26: muster.v1.SpawnOrder.ulimits:type_name -> muster.v1.Ulimits
+	44, // 27: muster.v1.StopRankOrder.proc:type_name -> muster.v1.ProcRef
+	44, // 28: muster.v1.Started.proc:type_name -> muster.v1.ProcRef
+	55, // 29: muster.v1.Started.capped:type_name -> muster.v1.Ulimits
+	44, // 30: muster.v1.Exited.proc:type_name -> muster.v1.ProcRef
+	56, // 31: muster.v1.Exited.exit:type_name -> muster.v1.Exit
+	44, // 32: muster.v1.ProgressReport.host:type_name -> muster.v1.ProcRef
+	14, // 33: muster.v1.ProgressReport.ranks:type_name -> muster.v1.RankProgress
+	44, // 34: muster.v1.RankProgress.proc:type_name -> muster.v1.ProcRef
+	15, // 35: muster.v1.RankProgress.stall:type_name -> muster.v1.Stall
+	44, // 36: muster.v1.RankSignal.host:type_name -> muster.v1.ProcRef
+	44, // 37: muster.v1.Notices.host:type_name -> muster.v1.ProcRef
+	37, // 38: muster.v1.Notices.runs:type_name -> muster.v1.Notices.Notice
+	44, // 39: muster.v1.Signalled.host:type_name -> muster.v1.ProcRef
+	44, // 40: muster.v1.HeldRank.proc:type_name -> muster.v1.ProcRef
+	56, // 41: muster.v1.HeldRank.exit:type_name -> muster.v1.Exit
+	55, // 42: muster.v1.HeldRank.capped:type_name -> muster.v1.Ulimits
+	21, // 43: muster.v1.Answers.answers:type_name -> muster.v1.Answer
+	27, // 44: muster.v1.Answer.confirm:type_name -> muster.v1.Confirm
+	23, // 45: muster.v1.Answer.stop_result:type_name -> muster.v1.StopResult
+	11, // 46: muster.v1.Answer.started:type_name -> muster.v1.Started
+	12, // 47: muster.v1.Answer.exited:type_name -> muster.v1.Exited
+	13, // 48: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
+	44, // 49: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
+	44, // 50: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
+	25, // 51: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
+	19, // 52: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
+	44, // 53: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
+	57, // 54: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
+	58, // 55: muster.v1.HelloMember.survivors:type_name -> muster.v1.Survivor
+	48, // 56: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
+	44, // 57: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
+	28, // 58: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
+	24, // 59: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
+	30, // 60: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
+	27, // 61: muster.v1.SessionRequest.confirm:type_name -> muster.v1.Confirm
+	23, // 62: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
+	11, // 63: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
+	12, // 64: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
+	59, // 65: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
+	60, // 66: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
+	61, // 67: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
+	13, // 68: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
+	18, // 69: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
+	62, // 70: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
+	63, // 71: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
+	64, // 72: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
+	5,  // 73: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
+	6,  // 74: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
+	31, // 75: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
+	38, // 76: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
+	35, // 77: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
+	34, // 78: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
+	8,  // 79: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
+	65, // 80: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
+	66, // 81: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
+	59, // 82: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
+	60, // 83: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
+	67, // 84: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
+	26, // 85: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
+	16, // 86: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
+	33, // 87: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
+	68, // 88: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
+	69, // 89: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
+	17, // 90: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
+	70, // 91: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
+	71, // 92: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
+	7,  // 93: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
+	72, // 94: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
+	39, // 95: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
+	96, // [96:96] is the sub-list for method output_type
+	96, // [96:96] is the sub-list for method input_type
+	96, // [96:96] is the sub-list for extension type_name
+	96, // [96:96] is the sub-list for extension extendee
+	0,  // [0:96] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_member_proto_init() }
@@ -4491,7 +4612,7 @@ func file_muster_v1_member_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_member_proto_rawDesc), len(file_muster_v1_member_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   38,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

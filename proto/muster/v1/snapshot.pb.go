@@ -1648,7 +1648,17 @@ type WorldRecord struct {
 	// Which host has capped or ignored WorldSpec.ulimits, for display; at most 1 KiB.
 	UlimitsNote string `protobuf:"bytes,310,opt,name=ulimits_note,json=ulimitsNote,proto3" json:"ulimits_note,omitempty"`
 	// Which rank could not write WorldSpec.log_file, for display; at most 1 KiB.
-	LogFileNote   string `protobuf:"bytes,350,opt,name=log_file_note,json=logFileNote,proto3" json:"log_file_note,omitempty"`
+	LogFileNote string `protobuf:"bytes,350,opt,name=log_file_note,json=logFileNote,proto3" json:"log_file_note,omitempty"`
+	// Clock at which the ranks of its present stop are killed, whatever their grace; 0 = no bound.
+	LeaveByNs int64 `protobuf:"varint,370,opt,name=leave_by_ns,json=leaveByNs,proto3" json:"leave_by_ns,omitempty"`
+	// With leave_by_ns: clock at which the stop no longer waits for them.
+	GiveUpNs int64 `protobuf:"varint,371,opt,name=give_up_ns,json=giveUpNs,proto3" json:"give_up_ns,omitempty"`
+	// Clock from which it counts as idle on its hosts; 0 if it runs, or has none.
+	IdleSinceNs int64 `protobuf:"varint,372,opt,name=idle_since_ns,json=idleSinceNs,proto3" json:"idle_since_ns,omitempty"`
+	// How long it was idle on its present hosts before that, in nanoseconds.
+	IdledNs int64 `protobuf:"varint,373,opt,name=idled_ns,json=idledNs,proto3" json:"idled_ns,omitempty"`
+	// The last attempt that had to pause, or wait for other roles, without hosts.
+	RestedAttempt uint32 `protobuf:"varint,374,opt,name=rested_attempt,json=restedAttempt,proto3" json:"rested_attempt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2157,6 +2167,41 @@ func (x *WorldRecord) GetLogFileNote() string {
 		return x.LogFileNote
 	}
 	return ""
+}
+
+func (x *WorldRecord) GetLeaveByNs() int64 {
+	if x != nil {
+		return x.LeaveByNs
+	}
+	return 0
+}
+
+func (x *WorldRecord) GetGiveUpNs() int64 {
+	if x != nil {
+		return x.GiveUpNs
+	}
+	return 0
+}
+
+func (x *WorldRecord) GetIdleSinceNs() int64 {
+	if x != nil {
+		return x.IdleSinceNs
+	}
+	return 0
+}
+
+func (x *WorldRecord) GetIdledNs() int64 {
+	if x != nil {
+		return x.IdledNs
+	}
+	return 0
+}
+
+func (x *WorldRecord) GetRestedAttempt() uint32 {
+	if x != nil {
+		return x.RestedAttempt
+	}
+	return 0
 }
 
 // Preemption says that a world must make room for another one.
@@ -3900,7 +3945,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xa7\x14\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xd0\x15\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -3986,7 +4031,13 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"regrouping\x12\x13\n" +
 	"\x04gang\x18\xd8\x01 \x01(\x04R\x04gang\x12\"\n" +
 	"\fulimits_note\x18\xb6\x02 \x01(\tR\vulimitsNote\x12#\n" +
-	"\rlog_file_note\x18\xde\x02 \x01(\tR\vlogFileNote\"m\n" +
+	"\rlog_file_note\x18\xde\x02 \x01(\tR\vlogFileNote\x12\x1f\n" +
+	"\vleave_by_ns\x18\xf2\x02 \x01(\x03R\tleaveByNs\x12\x1d\n" +
+	"\n" +
+	"give_up_ns\x18\xf3\x02 \x01(\x03R\bgiveUpNs\x12#\n" +
+	"\ridle_since_ns\x18\xf4\x02 \x01(\x03R\vidleSinceNs\x12\x1a\n" +
+	"\bidled_ns\x18\xf5\x02 \x01(\x03R\aidledNs\x12&\n" +
+	"\x0erested_attempt\x18\xf6\x02 \x01(\rR\rrestedAttempt\"m\n" +
 	"\n" +
 	"Regrouping\x12\x1a\n" +
 	"\x16REGROUPING_UNSPECIFIED\x10\x00\x12\x16\n" +

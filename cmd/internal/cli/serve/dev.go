@@ -18,6 +18,7 @@ import (
 	"muster/cmd/internal/host/hardware"
 	"muster/cmd/internal/host/statedir"
 	"muster/cmd/internal/node"
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -66,7 +67,7 @@ func NewDev(c *base.Globals) *cobra.Command {
 	flagdef.Bool(cmd, &f.openMetrics, "open-metrics", false, openMetricsUsage)
 	flagdef.Duration(cmd, &f.electionTimeout, "election-timeout", node.Profiles[0].Timeout,
 		"silence of the leader before an election; raise it on a busy machine")
-	f.settings.register(cmd)
+	f.settings.register(cmd, fsm.Never)
 	return cmd
 }
 

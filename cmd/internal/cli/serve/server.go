@@ -20,6 +20,7 @@ import (
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/node"
 	"muster/cmd/internal/parse"
+	"muster/fsm"
 	"muster/raftnode/storage"
 	"muster/transport/tlsconf"
 )
@@ -105,7 +106,7 @@ The flags for timeouts and limits only seed a new cluster; later, use 'muster cl
 		fmt.Sprintf("free disk space, such as 1G, below which a leader refuses new members and worlds "+
 			"(default: 4 times --snapshot-bytes, at least %d; -1 = no limit)", node.DefaultMinFree))
 	f.saves.register(cmd)
-	f.settings.register(cmd)
+	f.settings.register(cmd, fsm.ServerMaxGrace)
 	f.configurable(c, cmd)
 	cmd.AddCommand(newMigrateLog(c), newRecover(c))
 	return cmd

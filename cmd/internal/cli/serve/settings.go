@@ -40,6 +40,7 @@ var settingUsage = map[string]string{
 	"topology":     "keys of the labels that keep the ranks of a world close together, from the widest domain on, such as zone,rack; or none",
 	"min-run":      "time that a world runs before it may be preempted",
 	"preempt-wait": "time that a preempted world may take to finish its next save",
+	"max-grace":    "time that a world may keep hosts after its time limit, its preemption or a drain, or while it runs nothing; or never",
 	"upload-limit": "greatest size of the files in one uploaded directory",
 	"upload-space": "space for all uploads on each server, compressed; each team may have as much as is still free",
 }
@@ -70,8 +71,10 @@ func (f *settingFlag) Type() string {
 // settingFlags are the settings that a server proposes for a new cluster.
 type settingFlags []*settingFlag
 
-func (f *settingFlags) register(cmd *cobra.Command) {
-	for _, s := range fsm.ListSettings(fsm.DefaultSettings()) {
+func (f *settingFlags) register(cmd *cobra.Command, maxGraceNs int64) {
+	defaults := fsm.DefaultSettings()
+	defaults.MaxGraceNs = &maxGraceNs
+	for _, s := range fsm.ListSettings(defaults) {
 		one := &settingFlag{s}
 		*f = append(*f, one)
 		flag := cmd.Flags().VarPF(one, s.Name, "", settingUsage[s.Name])

@@ -15,11 +15,13 @@ import (
 // Every setting has a flag with a description, and the flags have the default values.
 func TestSettingFlags_CoverAllSettings(t *testing.T) {
 	f, cmd := &settingFlags{}, &cobra.Command{}
-	f.register(cmd)
+	f.register(cmd, fsm.ServerMaxGrace)
 	flags := cmd.Flags()
 	got, err := f.settings()
 	require.NoError(t, err)
-	require.True(t, proto.Equal(fsm.DefaultSettings(), got))
+	want := fsm.DefaultSettings()
+	want.MaxGraceNs = new(int64(15 * time.Minute))
+	require.True(t, proto.Equal(want, got))
 	for _, s := range fsm.ListSettings(got) {
 		flag := flags.Lookup(s.Name)
 		require.NotNil(t, flag, s.Name)
