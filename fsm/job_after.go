@@ -48,6 +48,9 @@ func (s *State) findDependency(name string) (kind string, _ *musterv1.JobRecord_
 	if rec := s.latestRecord(name); rec.GetSpec() != nil && s.sees(s.entry.rights, rec) {
 		return "world", &musterv1.JobRecord_Awaited{Generation: rec.Generation}, rec.Condition
 	}
+	if p := s.findPast(s.entry.rights, name, 0); p != nil {
+		return "job", &musterv1.JobRecord_Awaited{Generation: p.generation}, p.condition()
+	}
 	return "", nil, nil
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/tidwall/btree"
 	"google.golang.org/protobuf/proto"
 
 	musterv1 "muster/proto/muster/v1"
@@ -14,9 +15,11 @@ import (
 type frozenJobs struct {
 	jobs  []*musterv1.JobRecord
 	parts []*musterv1.JobOutcomes
+	past  *btree.BTreeG[*pastJob]
 }
 
 func (s *State) freezeJobs() (f frozenJobs) {
+	f.past = s.history.byEnd.Copy()
 	for _, j := range s.jobs.byName.Values() {
 		f.jobs = append(f.jobs, j.rec)
 		for _, r := range j.roles {
@@ -32,6 +35,9 @@ func (f frozenJobs) write(w *fileWriter) {
 	}
 	for _, part := range f.parts {
 		w.record(&musterv1.Record{Body: &musterv1.Record_JobOutcomes{JobOutcomes: part}})
+	}
+	for p := range f.past.Scan {
+		w.record(p.record())
 	}
 }
 
@@ -72,7 +78,7 @@ func (s *State) checkJobRecord(rec *musterv1.JobRecord) error {
 		ok = ok && fits(rec.Roles[i], MaxName+proto.Size(rec.Roles[i].Past)) && fitLabels(role.Labels) && ValidateShape(role.World.Shape) == nil &&
 			s.hasArchiveOf(&musterv1.WorldRecord{Team: rec.Team, Spec: role.World})
 	}
-	if !ok || !s.fitsRestarts(rec) {
+	if !ok || !s.fitsRestarts(rec) || !fitsTotals(rec.Totals) {
 		return errBounds
 	}
 	return nil

@@ -129,6 +129,7 @@ const (
 	environmentKind kind = 285
 	jobKind         kind = 290
 	jobOutcomesKind kind = 291
+	pastJobKind     kind = 360
 )
 
 // recordKey identifies a record and orders a file. Kinds without a name or a number leave it empty.
@@ -185,6 +186,8 @@ func keyOf(r *musterv1.Record) recordKey {
 		return recordKey{kind: jobKind, name: b.Job.Spec.GetJob()}
 	case *musterv1.Record_JobOutcomes:
 		return recordKey{jobOutcomesKind, b.JobOutcomes.Job, uint64(b.JobOutcomes.Role), uint64(b.JobOutcomes.First)}
+	case *musterv1.Record_PastJob:
+		return recordKey{kind: pastJobKind, first: b.PastJob.Ended}
 	case *musterv1.Record_Team:
 		return recordKey{kind: teamKind, name: b.Team.Team}
 	case *musterv1.Record_Usage: // the name comes first in the order, so it has all three parts
@@ -287,6 +290,8 @@ func (l *loader) load(r *musterv1.Record) error {
 		return s.loadJob(b.Job)
 	case *musterv1.Record_JobOutcomes:
 		return s.loadJobOutcomes(b.JobOutcomes)
+	case *musterv1.Record_PastJob:
+		return s.loadPast(b.PastJob)
 	case *musterv1.Record_Team:
 		if checkTeamRecord(b.Team) != nil || s.teams.Len() == maxTeams {
 			return fmt.Errorf("%w: the limits of a team: %w", ErrStateFile, errBounds)

@@ -31,6 +31,9 @@ func (s *State) shiftTimes(ns int64) {
 			}
 		}
 	}
+	for p := range s.history.byEnd.Scan {
+		shift(&p.endedNs)
+	}
 	for _, op := range sorted(s.stops) {
 		shift(&op.rec.DeadlineNs)
 		if op.rec.Done {

@@ -74,7 +74,12 @@ func (s *State) charge(w *world) {
 	for u := range s.calendar().uncharged(w.rec, w.held) {
 		s.recordUsage(u)
 	}
-	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.ChargedNs = now })
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
+		if s.follows(jobsLeaveHistory) {
+			rec.Totals = s.totalsOf(rec, w.held)
+		}
+		rec.ChargedNs = now
+	})
 }
 
 // recordUsage adds u to the record of its day, team and owner.

@@ -22,8 +22,10 @@ func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 	s.dropClaim(w)
 	s.dropGrowth(w)
 	s.charge(w)
+	totals := s.closeTotals(w)
 	s.setCondition(w, status, reason)
 	rec := proto.CloneOf(w.rec)
+	rec.Totals = totals
 	rec.Ended, rec.Preemption, rec.FormerHosts, rec.HostsWithoutUser = s.core.Number, nil, nil, nil
 	s.stopClock(rec)
 	s.dropWorld(w)
@@ -101,8 +103,14 @@ func (s *State) dropSurplusEnded() {
 	}
 }
 
-// dropEnded drops the i-th record of an ended world, and its events.
+// dropEnded moves the i-th ended world to the history.
 func (s *State) dropEnded(i int) {
+	s.recordWorld(s.ended[i])
+	s.deleteEnded(i)
+}
+
+// deleteEnded drops the i-th record of an ended world, and its events.
+func (s *State) deleteEnded(i int) {
 	rec := s.ended[i]
 	s.ended = slices.Delete(s.ended, i, i+1)
 	s.countEnded(rec, -1)
@@ -177,10 +185,10 @@ func (s *State) applyDeleteWorld(q *musterv1.DeleteWorldRequest) *musterv1.Outco
 			return refuse(musterv1.Reason_REASON_CONTRADICTS, "world %s is %s: stop it first, and delete it when it has ended", name,
 				StatusName(w.rec.Condition.Status))
 		}
-		n := uint32(0)
+		n := s.deletePast(name, true)
 		for i := len(s.ended) - 1; i >= 0; i-- {
 			if r := s.entry.rights; s.ended[i].World == name && r.covers(s.ended[i].Team) && r.mayChange(s.ended[i]) {
-				s.dropEnded(i)
+				s.deleteEnded(i)
 				n++
 			}
 		}

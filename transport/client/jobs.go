@@ -1,8 +1,11 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
@@ -46,6 +49,38 @@ func (c *Cluster) Jobs(ctx context.Context, req *musterv1.JobsRequest) (*musterv
 			return all, nil
 		}
 	}
+}
+
+// ListJobs reads all pages of a listing, and returns them as one. The living jobs come first, in
+// the order of their submission. The others follow, the latest end first.
+func (c *Cluster) ListJobs(ctx context.Context, req *musterv1.ListJobsRequest) (*musterv1.ListJobsResponse, error) {
+	req = cmp.Or(proto.CloneOf(req), &musterv1.ListJobsRequest{})
+	living := map[uint64]*musterv1.JobSummary{}
+	var ended []*musterv1.JobSummary
+	for {
+		page, err := do(ctx, c.client, call{op: "list jobs", read: true}, rpc(newJobs, jobService.ListJobs, req))
+		if err != nil {
+			return nil, err
+		}
+		for _, job := range page.GetJobs() {
+			if job.GetEndedUnixMs() == 0 {
+				living[job.GetGeneration()] = job
+				continue
+			}
+			delete(living, job.GetGeneration()) // it may have ended between two pages
+			ended = append(ended, job)
+		}
+		if req.PageToken = page.GetNextPageToken(); req.PageToken == "" {
+			byAge := func(a, b *musterv1.JobSummary) int { return cmp.Compare(a.GetGeneration(), b.GetGeneration()) }
+			page.Jobs = append(slices.SortedFunc(maps.Values(living), byAge), ended...)
+			return page, nil
+		}
+	}
+}
+
+// FindJob returns the job of a name or a number, and the task or replica if the name means one.
+func (c *Cluster) FindJob(ctx context.Context, req *musterv1.FindJobRequest) (*musterv1.FindJobResponse, error) {
+	return do(ctx, c.client, call{op: "find job", read: true}, rpc(newJobs, jobService.FindJob, req))
 }
 
 // Tasks reads one page of the outcomes of an array. The next page begins at NextIndex.

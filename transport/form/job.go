@@ -2,6 +2,7 @@ package form
 
 import (
 	"cmp"
+	"strconv"
 	"unicode/utf8"
 
 	"google.golang.org/protobuf/proto"
@@ -10,6 +11,9 @@ import (
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/rpcstatus"
 )
+
+// maxPatterns bounds the time for which a listing compares one name.
+const maxPatterns = 100
 
 // jobRequest checks a request of JobService.
 func jobRequest(m proto.Message) error {
@@ -27,12 +31,30 @@ func jobRequest(m proto.Message) error {
 			return Invalid("generation", "is that of one job: name the job")
 		}
 		return cmp.Or(optionalJob(q.GetJob()), text("page_token", q.GetPageToken(), maxName))
+	case *musterv1.ListJobsRequest:
+		return listJobs(q)
+	case *musterv1.FindJobRequest:
+		if _, err := strconv.ParseUint(q.GetName(), 10, 64); err != nil || len(q.Name) > maxName {
+			return world("name", q.GetName())
+		}
 	case *musterv1.TasksRequest:
 		return world("job", q.GetJob())
 	case *musterv1.RoleAddressRequest:
 		return cmp.Or(world("job", q.GetJob()), text("role", q.GetRole(), maxName))
 	}
 	return nil
+}
+
+func listJobs(q *musterv1.ListJobsRequest) error {
+	if q.GetEndedWithinNs() < 0 {
+		return Invalid("ended_within_ns", "is negative: use 0 for only the living jobs")
+	}
+	err := cmp.Or(size(q), text("owner", q.GetOwner(), maxName), text("team", q.GetTeam(), maxName), labels("labels", q.GetLabels()),
+		atMost("statuses", len(q.GetStatuses()), maxKinds), atMost("patterns", len(q.GetPatterns()), maxPatterns))
+	for _, pattern := range q.GetPatterns() {
+		err = cmp.Or(err, text("patterns", pattern, maxName))
+	}
+	return err
 }
 
 func optionalJob(name string) error {

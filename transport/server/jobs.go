@@ -55,6 +55,35 @@ func (v *jobService) RoleAddress(ctx context.Context, q *musterv1.RoleAddressReq
 	return query(ctx, v.s, q, (*fsm.State).RoleAddress)
 }
 
+func (v *jobService) ListJobs(ctx context.Context, q *musterv1.ListJobsRequest) (*musterv1.ListJobsResponse, error) {
+	var rights fsm.Rights
+	if _, err := v.s.read(ctx, q, func(_ *fsm.State, r fsm.Rights) { rights = r }); err != nil {
+		return nil, err
+	}
+	list, refusal := fsm.NewJobList(q, time.Now().UnixMilli())
+	if refusal != nil {
+		return nil, rpcstatus.Error(refusal)
+	}
+	for more := true; more && ctx.Err() == nil; {
+		v.s.local(func(st *fsm.State) { more = st.ListJobs(rights, list) })
+	}
+	v.s.cfg.System.ExplainJobs(ctx, list.Queued)
+	return list.Answer(), nil
+}
+
+func (v *jobService) FindJob(ctx context.Context, q *musterv1.FindJobRequest) (*musterv1.FindJobResponse, error) {
+	resp, err := query(ctx, v.s, q, (*fsm.State).FindJob)
+	if err != nil {
+		return nil, err
+	}
+	var queued uint64
+	if v.s.local(func(st *fsm.State) { queued = st.QueuedWorld(resp.Job) }); queued != 0 {
+		v.s.cfg.System.ExplainJobs(ctx, map[uint64]*musterv1.JobSummary{queued: resp.Job})
+	}
+	resp.NowUnixMs = time.Now().UnixMilli()
+	return resp, nil
+}
+
 // query serves a read that the state answers or refuses.
 func query[Q proto.Message, A any](
 	ctx context.Context, s *Server, q Q, read func(*fsm.State, fsm.Rights, Q) (A, *musterv1.Refusal),
