@@ -106,7 +106,8 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		return s.permitSubmitJob(r, q)
 	case *musterv1.ChangeJobRequest:
 		return s.permitChangeJob(r, q)
-	case *musterv1.JobsRequest, *musterv1.TasksRequest, *musterv1.RoleAddressRequest: // they omit what the caller may not see
+	case *musterv1.JobsRequest, *musterv1.TasksRequest, *musterv1.RoleAddressRequest,
+		*musterv1.ListJobsRequest, *musterv1.FindJobRequest: // they omit what the caller may not see
 		return r.need(r.Role != 0, "read jobs", roleReader)
 
 	case *musterv1.JoinRequest:

@@ -102,6 +102,7 @@ func (s *State) Apply(index, raftTerm uint64, e *musterv1.Entry) (Applied, error
 		s.dropOldRequests()
 		s.dropOldArchives(before)
 		s.dropOldJobs()
+		s.dropOldHistory()
 		outcomes = s.applyCommands(e)
 	}
 	s.digest = s.entry.digest.end(s, outcomes)

@@ -134,7 +134,7 @@ func (s *State) checkWorldRecord(w *musterv1.WorldRecord) error {
 		min(w.LostNs, w.StartUsedNs) >= 0 && w.LostNs <= maxClock && w.StartUsedNs <= maxTimeout
 	ok = ok && len(w.UlimitsNote) <= maxText && len(w.LogFileNote) <= maxText
 	ok = ok && len(w.Counted) <= maxCounted && s.fitsScheduling(w) && s.fitsUser(w) && s.hasArchiveOf(w) && fits(w.Replica, 2*MaxName)
-	ok = ok && s.fitsElastic(w)
+	ok = ok && s.fitsElastic(w) && fitsTotals(w.Totals)
 	for _, r := range w.Counted {
 		ok = ok && fits(r, 0) && s.arePast(r.AtNs)
 	}

@@ -37,6 +37,7 @@
 //	member_*    who joins and leaves; leases, reports, exits, progress and pending orders
 //	host_*      the pool: hosts that join, leave or are cordoned; room, places, gangs and preemption
 //	job*        jobs of several worlds: roles, arrays, dependencies, their names and their end
+//	history*    the totals and summaries of jobs, and the records that outlast them
 //	team_*      the limits of teams, and their usage
 //	archive*    the records of uploaded directories: who may use them, their space and their end
 //	recovery_*  what follows a failure: its cause, the episode, the policy, the next attempt

@@ -18,7 +18,7 @@ func (s *State) applyChangeJob(q *musterv1.ChangeJobRequest) *musterv1.Outcome {
 		case !s.follows(runsJobs):
 			return refuseVersion1()
 		case j == nil:
-			return refuseNoJob(q.GetJob())
+			return s.changePastJob(q)
 		case q.Generation != 0 && q.Generation != j.rec.Generation:
 			return refuse(musterv1.Reason_REASON_CONTRADICTS, "job %s is generation %d now, not %d; check it first",
 				j.name(), j.rec.Generation, q.Generation)
@@ -175,6 +175,7 @@ func (s *State) retryTasks(j *job) (affected uint32, _ *musterv1.Outcome) {
 		s.jobs.removeEnded(j)
 	}
 	s.updateJob(j, func(rec *musterv1.JobRecord) {
+		s.reopenTotals(rec)
 		rec.Ended, rec.FirstCause, rec.FailedWorld = 0, nil, ""
 		if s.entry.rights.Role == roleUser && rec.UnixUser == "" { // the owner may have been an operator at first
 			rec.Unprivileged = true
@@ -210,5 +211,6 @@ func (s *State) deleteJob(j *job) (affected uint32, _ *musterv1.Outcome) {
 		}
 	}
 	s.dropJob(j, "was deleted")
+	s.deletePast(j.name(), false)
 	return affected, nil
 }

@@ -97,6 +97,7 @@ func (t *jobTable) removeEnded(j *job) {
 
 // dropJob drops the record of an ended job, and frees its names. Its worlds keep their records.
 func (s *State) dropJob(j *job, why string) {
+	s.recordJob(j)
 	s.jobs.removeEnded(j)
 	s.jobs.byName.Delete(j.name())
 	for _, r := range j.roles {

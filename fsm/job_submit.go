@@ -233,7 +233,7 @@ func (s *State) createJob(spec *musterv1.JobSpec, awaited []*musterv1.JobRecord_
 	s.entry.rights.sign(signed)
 	s.core.Generation++
 	rec := &musterv1.JobRecord{
-		Spec: spec, Generation: s.core.Generation, Awaited: awaited, Team: s.entry.rights.Team,
+		Spec: spec, Generation: s.core.Generation, Awaited: awaited, Team: s.entry.rights.Team, Totals: s.newTotals(),
 		Owner: signed.Owner, UnixUser: signed.UnixUser, OwnerSerial: signed.OwnerSerial, Unprivileged: signed.Unprivileged,
 		Condition: &musterv1.Condition{
 			Status: musterv1.Status_STATUS_PENDING, SinceNs: s.core.ClockNs, SinceUnixMs: s.entry.wallMs, Reason: "was submitted",

@@ -34,6 +34,7 @@ func (s *State) endRank(w *world, slot Slot, present *record, reported *musterv1
 	first := clipExit(reported, maxLines) // stored if this is the first cause of the world's trouble; it has more lines
 	exit := clipExit(reported, maxText)
 	exit.Usage = s.keptUsage(reported)
+	s.notePeak(w, exit.Usage)
 	if refused && s.follows(unwellHostsAreSetAside) {
 		first.Lost, first.Unwell, exit.Lost = true, true, true
 	}

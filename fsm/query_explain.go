@@ -25,7 +25,7 @@ const (
 func (s *State) Explain(rights Rights, q *musterv1.ExplainRequest) (r *musterv1.ExplainResponse, next uint32) {
 	w, rec := s.worlds[q.GetWorld()], s.latestRecord(q.GetWorld())
 	if rec == nil {
-		return s.explainPart(rights, q), 0
+		return cmp.Or(s.explainPart(rights, q), s.explainPast(rights, q)), 0
 	}
 	r = &musterv1.ExplainResponse{ClockNs: s.core.ClockNs, Number: s.core.Number, World: s.noted(rights, rec).view()}
 	if !q.GetOmitEvents() {

@@ -33,6 +33,7 @@ type State struct {
 	environments btree.Map[string, environment] // by id
 	outcomes     outcomeTable
 	jobs         jobTable
+	history      historyTable
 	requests     requestTable
 	events       eventLog
 	backlogs     []*musterv1.Backlog                        // by generation
@@ -86,6 +87,7 @@ func New() *State {
 		outcomes:     outcomeTable{worlds: map[uint64]worldOutcomes{}},
 		pool:         newPool(),
 		jobs:         newJobTable(),
+		history:      newHistoryTable(),
 		held:         map[string]Holding{},
 		requests:     newRequestTable(),
 		events:       newEventLog(),

@@ -23,6 +23,7 @@ const (
 	jobsAwaitOrders       = version3
 	jobsAwaitParts        = version3
 	jobsGiveWay           = version3
+	jobsLeaveHistory      = version3
 	jobsRestartLikeWorlds = version3
 	lostHostNamesRefusal  = version3
 	numbersGoAnywhere     = version3

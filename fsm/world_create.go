@@ -81,6 +81,7 @@ func (s *State) specify(w *world, spec *musterv1.WorldSpec) {
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 		rec.Spec, rec.Attempt = asStored(spec), 1
 		rec.AttemptSinceNs = s.core.ClockNs
+		rec.Totals = s.newTotals()
 		if s.follows(usersOwnWorlds) {
 			s.entry.rights.sign(rec)
 		}

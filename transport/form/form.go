@@ -81,7 +81,8 @@ func Check(m proto.Message) error {
 	case *musterv1.FindArchiveRequest, *musterv1.DownloadArchiveRequest, *musterv1.HeldArchivesRequest, *musterv1.CopyArchiveRequest,
 		*musterv1.ReadArchiveRequest, *musterv1.CommitArchiveRequest:
 		return archiveRequest(m)
-	case *musterv1.SubmitJobRequest, *musterv1.ChangeJobRequest, *musterv1.JobsRequest, *musterv1.TasksRequest, *musterv1.RoleAddressRequest:
+	case *musterv1.SubmitJobRequest, *musterv1.ChangeJobRequest, *musterv1.JobsRequest, *musterv1.TasksRequest, *musterv1.RoleAddressRequest,
+		*musterv1.ListJobsRequest, *musterv1.FindJobRequest:
 		return jobRequest(m)
 	case *musterv1.JoinRequest:
 		return join(m)

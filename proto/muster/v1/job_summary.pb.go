@@ -109,7 +109,7 @@ type JobSummary struct {
 	StartedUnixMs int64 `protobuf:"varint,13,opt,name=started_unix_ms,json=startedUnixMs,proto3" json:"started_unix_ms,omitempty"`
 	// When it has ended; 0 = it lives.
 	EndedUnixMs int64 `protobuf:"varint,14,opt,name=ended_unix_ms,json=endedUnixMs,proto3" json:"ended_unix_ms,omitempty"`
-	// How long it has run.
+	// How long it has run; of an array or a job of roles, the time since its start.
 	RanNs int64 `protobuf:"varint,15,opt,name=ran_ns,json=ranNs,proto3" json:"ran_ns,omitempty"`
 	// Its time limit; of an array, that of each task. 0 = none.
 	TimeLimitNs int64 `protobuf:"varint,16,opt,name=time_limit_ns,json=timeLimitNs,proto3" json:"time_limit_ns,omitempty"`
@@ -352,7 +352,7 @@ func (x *JobSummary) GetLabelsCut() bool {
 // ListJobsRequest selects the jobs that meet all its conditions, of those that the caller may read.
 type ListJobsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Only those of the caller.
+	// Only those of the caller. Callers without an identity share the jobs that have no owner.
 	Mine bool `protobuf:"varint,1,opt,name=mine,proto3" json:"mine,omitempty"`
 	// Only those of this owner.
 	Owner string `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
@@ -461,7 +461,8 @@ func (x *ListJobsRequest) GetPageToken() string {
 // ListJobsResponse is one page of jobs: the living ones first, then those that have ended last.
 type ListJobsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The jobs. A page may be empty although more follow.
+	// The jobs. A page may be empty although more follow. A job that ends meanwhile can be on two
+	// pages, with the same generation.
 	Jobs []*JobSummary `protobuf:"bytes,1,rep,name=jobs,proto3" json:"jobs,omitempty"`
 	// Not empty: more pages follow.
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`

@@ -75,7 +75,7 @@ func (x WorldRecord_Regrouping) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use WorldRecord_Regrouping.Descriptor instead.
 func (WorldRecord_Regrouping) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{9, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{11, 0}
 }
 
 // SnapshotHeader is the first frame of a state file. Raft snapshots and saved states have the same
@@ -258,6 +258,7 @@ type Record struct {
 	//	*Record_Environment
 	//	*Record_Job
 	//	*Record_JobOutcomes
+	//	*Record_PastJob
 	Body          isRecord_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -507,6 +508,15 @@ func (x *Record) GetJobOutcomes() *JobOutcomes {
 	return nil
 }
 
+func (x *Record) GetPastJob() *PastJob {
+	if x != nil {
+		if x, ok := x.Body.(*Record_PastJob); ok {
+			return x.PastJob
+		}
+	}
+	return nil
+}
+
 type isRecord_Body interface {
 	isRecord_Body()
 }
@@ -626,6 +636,11 @@ type Record_JobOutcomes struct {
 	JobOutcomes *JobOutcomes `protobuf:"bytes,291,opt,name=job_outcomes,json=jobOutcomes,proto3,oneof"`
 }
 
+type Record_PastJob struct {
+	// Key: number at the end.
+	PastJob *PastJob `protobuf:"bytes,360,opt,name=past_job,json=pastJob,proto3,oneof"`
+}
+
 func (*Record_Core) isRecord_Body() {}
 
 func (*Record_Node) isRecord_Body() {}
@@ -672,6 +687,181 @@ func (*Record_Job) isRecord_Body() {}
 
 func (*Record_JobOutcomes) isRecord_Body() {}
 
+func (*Record_PastJob) isRecord_Body() {}
+
+// PastJob is a record of the history: all that is left of a forgotten job.
+type PastJob struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Number at its end.
+	Ended uint64 `protobuf:"varint,1,opt,name=ended,proto3" json:"ended,omitempty"`
+	// Clock at its end, nanoseconds.
+	EndedNs int64 `protobuf:"varint,2,opt,name=ended_ns,json=endedNs,proto3" json:"ended_ns,omitempty"`
+	// The encoded JobSummary.
+	Summary       []byte `protobuf:"bytes,3,opt,name=summary,proto3" json:"summary,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PastJob) Reset() {
+	*x = PastJob{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PastJob) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PastJob) ProtoMessage() {}
+
+func (x *PastJob) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PastJob.ProtoReflect.Descriptor instead.
+func (*PastJob) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *PastJob) GetEnded() uint64 {
+	if x != nil {
+		return x.Ended
+	}
+	return 0
+}
+
+func (x *PastJob) GetEndedNs() int64 {
+	if x != nil {
+		return x.EndedNs
+	}
+	return 0
+}
+
+func (x *PastJob) GetSummary() []byte {
+	if x != nil {
+		return x.Summary
+	}
+	return nil
+}
+
+// Totals sums up all attempts of a world, or all ended worlds of a job.
+type Totals struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As JobSummary.submitted_unix_ms.
+	SubmittedUnixMs int64 `protobuf:"varint,1,opt,name=submitted_unix_ms,json=submittedUnixMs,proto3" json:"submitted_unix_ms,omitempty"`
+	// As JobSummary.started_unix_ms.
+	StartedUnixMs int64 `protobuf:"varint,2,opt,name=started_unix_ms,json=startedUnixMs,proto3" json:"started_unix_ms,omitempty"`
+	// As Usage.gpu_ms, up to WorldRecord.charged_ns.
+	GpuMs uint64 `protobuf:"varint,3,opt,name=gpu_ms,json=gpuMs,proto3" json:"gpu_ms,omitempty"`
+	// As JobSummary.peak_memory_bytes.
+	PeakMemoryBytes uint64 `protobuf:"varint,4,opt,name=peak_memory_bytes,json=peakMemoryBytes,proto3" json:"peak_memory_bytes,omitempty"`
+	// As JobSummary.restarts.
+	Restarts uint32 `protobuf:"varint,5,opt,name=restarts,proto3" json:"restarts,omitempty"`
+	// Names of the hosts at the end, sorted; at most 2 KiB.
+	Hosts []string `protobuf:"bytes,6,rep,name=hosts,proto3" json:"hosts,omitempty"`
+	// Further hosts did not fit.
+	MoreHosts bool `protobuf:"varint,7,opt,name=more_hosts,json=moreHosts,proto3" json:"more_hosts,omitempty"`
+	// Time between the ends of an array and its retries, in milliseconds.
+	IdleMs        int64 `protobuf:"varint,8,opt,name=idle_ms,json=idleMs,proto3" json:"idle_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Totals) Reset() {
+	*x = Totals{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Totals) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Totals) ProtoMessage() {}
+
+func (x *Totals) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Totals.ProtoReflect.Descriptor instead.
+func (*Totals) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Totals) GetSubmittedUnixMs() int64 {
+	if x != nil {
+		return x.SubmittedUnixMs
+	}
+	return 0
+}
+
+func (x *Totals) GetStartedUnixMs() int64 {
+	if x != nil {
+		return x.StartedUnixMs
+	}
+	return 0
+}
+
+func (x *Totals) GetGpuMs() uint64 {
+	if x != nil {
+		return x.GpuMs
+	}
+	return 0
+}
+
+func (x *Totals) GetPeakMemoryBytes() uint64 {
+	if x != nil {
+		return x.PeakMemoryBytes
+	}
+	return 0
+}
+
+func (x *Totals) GetRestarts() uint32 {
+	if x != nil {
+		return x.Restarts
+	}
+	return 0
+}
+
+func (x *Totals) GetHosts() []string {
+	if x != nil {
+		return x.Hosts
+	}
+	return nil
+}
+
+func (x *Totals) GetMoreHosts() bool {
+	if x != nil {
+		return x.MoreHosts
+	}
+	return false
+}
+
+func (x *Totals) GetIdleMs() int64 {
+	if x != nil {
+		return x.IdleMs
+	}
+	return 0
+}
+
 // JobRecord is a living or ended job. Its worlds name it in WorldRecord.replica.
 type JobRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -705,6 +895,8 @@ type JobRecord struct {
 	OwnerSerial uint64 `protobuf:"varint,14,opt,name=owner_serial,json=ownerSerial,proto3" json:"owner_serial,omitempty"`
 	// As WorldRecord.unprivileged.
 	Unprivileged bool `protobuf:"varint,15,opt,name=unprivileged,proto3" json:"unprivileged,omitempty"`
+	// Absent before version 3.
+	Totals *Totals `protobuf:"bytes,360,opt,name=totals,proto3" json:"totals,omitempty"`
 	// Version of the rules at its creation; 0 before version 3.
 	Rules uint32 `protobuf:"varint,320,opt,name=rules,proto3" json:"rules,omitempty"`
 	// Present while the loss of a host can still correct first_cause.
@@ -717,7 +909,7 @@ type JobRecord struct {
 
 func (x *JobRecord) Reset() {
 	*x = JobRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[3]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -729,7 +921,7 @@ func (x *JobRecord) String() string {
 func (*JobRecord) ProtoMessage() {}
 
 func (x *JobRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[3]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -742,7 +934,7 @@ func (x *JobRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRecord.ProtoReflect.Descriptor instead.
 func (*JobRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{3}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *JobRecord) GetSpec() *JobSpec {
@@ -850,6 +1042,13 @@ func (x *JobRecord) GetUnprivileged() bool {
 	return false
 }
 
+func (x *JobRecord) GetTotals() *Totals {
+	if x != nil {
+		return x.Totals
+	}
+	return nil
+}
+
 func (x *JobRecord) GetRules() uint32 {
 	if x != nil {
 		return x.Rules
@@ -891,7 +1090,7 @@ type JobOutcomes struct {
 
 func (x *JobOutcomes) Reset() {
 	*x = JobOutcomes{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[4]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -903,7 +1102,7 @@ func (x *JobOutcomes) String() string {
 func (*JobOutcomes) ProtoMessage() {}
 
 func (x *JobOutcomes) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[4]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -916,7 +1115,7 @@ func (x *JobOutcomes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobOutcomes.ProtoReflect.Descriptor instead.
 func (*JobOutcomes) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{4}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *JobOutcomes) GetJob() string {
@@ -967,7 +1166,7 @@ type ArchiveRecord struct {
 
 func (x *ArchiveRecord) Reset() {
 	*x = ArchiveRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -979,7 +1178,7 @@ func (x *ArchiveRecord) String() string {
 func (*ArchiveRecord) ProtoMessage() {}
 
 func (x *ArchiveRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[5]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -992,7 +1191,7 @@ func (x *ArchiveRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveRecord.ProtoReflect.Descriptor instead.
 func (*ArchiveRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{5}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ArchiveRecord) GetTeam() string {
@@ -1098,7 +1297,7 @@ type CoreRecord struct {
 
 func (x *CoreRecord) Reset() {
 	*x = CoreRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1110,7 +1309,7 @@ func (x *CoreRecord) String() string {
 func (*CoreRecord) ProtoMessage() {}
 
 func (x *CoreRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1123,7 +1322,7 @@ func (x *CoreRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CoreRecord.ProtoReflect.Descriptor instead.
 func (*CoreRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{6}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CoreRecord) GetClusterId() string {
@@ -1339,7 +1538,7 @@ type NotifyLoss struct {
 
 func (x *NotifyLoss) Reset() {
 	*x = NotifyLoss{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1351,7 +1550,7 @@ func (x *NotifyLoss) String() string {
 func (*NotifyLoss) ProtoMessage() {}
 
 func (x *NotifyLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1364,7 +1563,7 @@ func (x *NotifyLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotifyLoss.ProtoReflect.Descriptor instead.
 func (*NotifyLoss) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{7}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *NotifyLoss) GetEvents() uint64 {
@@ -1420,7 +1619,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1432,7 +1631,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1445,7 +1644,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{8}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Backlog) GetGeneration() uint64 {
@@ -1640,6 +1839,8 @@ type WorldRecord struct {
 	AwaitsRoles bool `protobuf:"varint,291,opt,name=awaits_roles,json=awaitsRoles,proto3" json:"awaits_roles,omitempty"`
 	// Its job has stopped it to restart or to shrink, so its end is not the outcome of the replica.
 	Dismissed bool `protobuf:"varint,292,opt,name=dismissed,proto3" json:"dismissed,omitempty"`
+	// Absent before version 3.
+	Totals *Totals `protobuf:"bytes,360,opt,name=totals,proto3" json:"totals,omitempty"`
 	// See Postpone.together.
 	Regrouping WorldRecord_Regrouping `protobuf:"varint,340,opt,name=regrouping,proto3,enum=muster.v1.WorldRecord_Regrouping" json:"regrouping,omitempty"`
 	// Not 0: the world has no hosts, and gets them together with all other living worlds
@@ -1665,7 +1866,7 @@ type WorldRecord struct {
 
 func (x *WorldRecord) Reset() {
 	*x = WorldRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1677,7 +1878,7 @@ func (x *WorldRecord) String() string {
 func (*WorldRecord) ProtoMessage() {}
 
 func (x *WorldRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1690,7 +1891,7 @@ func (x *WorldRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldRecord.ProtoReflect.Descriptor instead.
 func (*WorldRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{9}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *WorldRecord) GetWorld() string {
@@ -2141,6 +2342,13 @@ func (x *WorldRecord) GetDismissed() bool {
 	return false
 }
 
+func (x *WorldRecord) GetTotals() *Totals {
+	if x != nil {
+		return x.Totals
+	}
+	return nil
+}
+
 func (x *WorldRecord) GetRegrouping() WorldRecord_Regrouping {
 	if x != nil {
 		return x.Regrouping
@@ -2219,7 +2427,7 @@ type Preemption struct {
 
 func (x *Preemption) Reset() {
 	*x = Preemption{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2231,7 +2439,7 @@ func (x *Preemption) String() string {
 func (*Preemption) ProtoMessage() {}
 
 func (x *Preemption) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2244,7 +2452,7 @@ func (x *Preemption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Preemption.ProtoReflect.Descriptor instead.
 func (*Preemption) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{10}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Preemption) GetForGeneration() uint64 {
@@ -2283,7 +2491,7 @@ type Growth struct {
 
 func (x *Growth) Reset() {
 	*x = Growth{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2295,7 +2503,7 @@ func (x *Growth) String() string {
 func (*Growth) ProtoMessage() {}
 
 func (x *Growth) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2308,7 +2516,7 @@ func (x *Growth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Growth.ProtoReflect.Descriptor instead.
 func (*Growth) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Growth) GetHosts() []uint32 {
@@ -2347,7 +2555,7 @@ type CountedRestart struct {
 
 func (x *CountedRestart) Reset() {
 	*x = CountedRestart{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2359,7 +2567,7 @@ func (x *CountedRestart) String() string {
 func (*CountedRestart) ProtoMessage() {}
 
 func (x *CountedRestart) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2372,7 +2580,7 @@ func (x *CountedRestart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountedRestart.ProtoReflect.Descriptor instead.
 func (*CountedRestart) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *CountedRestart) GetAtNs() int64 {
@@ -2423,7 +2631,7 @@ type EndedRanks struct {
 
 func (x *EndedRanks) Reset() {
 	*x = EndedRanks{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2435,7 +2643,7 @@ func (x *EndedRanks) String() string {
 func (*EndedRanks) ProtoMessage() {}
 
 func (x *EndedRanks) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2448,7 +2656,7 @@ func (x *EndedRanks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedRanks.ProtoReflect.Descriptor instead.
 func (*EndedRanks) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *EndedRanks) GetGeneration() uint64 {
@@ -2524,7 +2732,7 @@ type Stalled struct {
 
 func (x *Stalled) Reset() {
 	*x = Stalled{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2536,7 +2744,7 @@ func (x *Stalled) String() string {
 func (*Stalled) ProtoMessage() {}
 
 func (x *Stalled) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2549,7 +2757,7 @@ func (x *Stalled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stalled.ProtoReflect.Descriptor instead.
 func (*Stalled) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Stalled) GetProgress() *RankProgress {
@@ -2603,7 +2811,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2615,7 +2823,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2628,7 +2836,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Progress) GetStep() uint64 {
@@ -2697,7 +2905,7 @@ type PlaceRecord struct {
 
 func (x *PlaceRecord) Reset() {
 	*x = PlaceRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2709,7 +2917,7 @@ func (x *PlaceRecord) String() string {
 func (*PlaceRecord) ProtoMessage() {}
 
 func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2722,7 +2930,7 @@ func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceRecord.ProtoReflect.Descriptor instead.
 func (*PlaceRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PlaceRecord) GetWorld() string {
@@ -2801,7 +3009,7 @@ type ProcRecord struct {
 
 func (x *ProcRecord) Reset() {
 	*x = ProcRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2813,7 +3021,7 @@ func (x *ProcRecord) String() string {
 func (*ProcRecord) ProtoMessage() {}
 
 func (x *ProcRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2826,7 +3034,7 @@ func (x *ProcRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcRecord.ProtoReflect.Descriptor instead.
 func (*ProcRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ProcRecord) GetProc() *ProcRef {
@@ -2987,7 +3195,7 @@ type StopRecord struct {
 
 func (x *StopRecord) Reset() {
 	*x = StopRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2999,7 +3207,7 @@ func (x *StopRecord) String() string {
 func (*StopRecord) ProtoMessage() {}
 
 func (x *StopRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3012,7 +3220,7 @@ func (x *StopRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopRecord.ProtoReflect.Descriptor instead.
 func (*StopRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *StopRecord) GetOperation() uint64 {
@@ -3108,7 +3316,7 @@ type StopTarget struct {
 
 func (x *StopTarget) Reset() {
 	*x = StopTarget{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3120,7 +3328,7 @@ func (x *StopTarget) String() string {
 func (*StopTarget) ProtoMessage() {}
 
 func (x *StopTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3133,7 +3341,7 @@ func (x *StopTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopTarget.ProtoReflect.Descriptor instead.
 func (*StopTarget) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *StopTarget) GetOperation() uint64 {
@@ -3248,7 +3456,7 @@ type RequestRecord struct {
 
 func (x *RequestRecord) Reset() {
 	*x = RequestRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3260,7 +3468,7 @@ func (x *RequestRecord) String() string {
 func (*RequestRecord) ProtoMessage() {}
 
 func (x *RequestRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3273,7 +3481,7 @@ func (x *RequestRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestRecord.ProtoReflect.Descriptor instead.
 func (*RequestRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{20}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RequestRecord) GetId() []byte {
@@ -3337,7 +3545,7 @@ type JobRecord_Role struct {
 
 func (x *JobRecord_Role) Reset() {
 	*x = JobRecord_Role{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3349,7 +3557,7 @@ func (x *JobRecord_Role) String() string {
 func (*JobRecord_Role) ProtoMessage() {}
 
 func (x *JobRecord_Role) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3362,7 +3570,7 @@ func (x *JobRecord_Role) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRecord_Role.ProtoReflect.Descriptor instead.
 func (*JobRecord_Role) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{3, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{5, 0}
 }
 
 func (x *JobRecord_Role) GetStarted() bool {
@@ -3427,7 +3635,7 @@ type JobRecord_Past struct {
 
 func (x *JobRecord_Past) Reset() {
 	*x = JobRecord_Past{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3439,7 +3647,7 @@ func (x *JobRecord_Past) String() string {
 func (*JobRecord_Past) ProtoMessage() {}
 
 func (x *JobRecord_Past) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3452,7 +3660,7 @@ func (x *JobRecord_Past) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRecord_Past.ProtoReflect.Descriptor instead.
 func (*JobRecord_Past) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{3, 1}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{5, 1}
 }
 
 func (x *JobRecord_Past) GetAttempt() uint32 {
@@ -3535,7 +3743,7 @@ type JobRecord_Episode struct {
 
 func (x *JobRecord_Episode) Reset() {
 	*x = JobRecord_Episode{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3547,7 +3755,7 @@ func (x *JobRecord_Episode) String() string {
 func (*JobRecord_Episode) ProtoMessage() {}
 
 func (x *JobRecord_Episode) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3560,7 +3768,7 @@ func (x *JobRecord_Episode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRecord_Episode.ProtoReflect.Descriptor instead.
 func (*JobRecord_Episode) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{3, 2}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{5, 2}
 }
 
 func (x *JobRecord_Episode) GetRole() uint32 {
@@ -3604,7 +3812,7 @@ type JobRecord_Failure struct {
 
 func (x *JobRecord_Failure) Reset() {
 	*x = JobRecord_Failure{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3616,7 +3824,7 @@ func (x *JobRecord_Failure) String() string {
 func (*JobRecord_Failure) ProtoMessage() {}
 
 func (x *JobRecord_Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3629,7 +3837,7 @@ func (x *JobRecord_Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRecord_Failure.ProtoReflect.Descriptor instead.
 func (*JobRecord_Failure) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{3, 3}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{5, 3}
 }
 
 func (x *JobRecord_Failure) GetWorld() string {
@@ -3661,7 +3869,7 @@ type JobRecord_Awaited struct {
 
 func (x *JobRecord_Awaited) Reset() {
 	*x = JobRecord_Awaited{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3673,7 +3881,7 @@ func (x *JobRecord_Awaited) String() string {
 func (*JobRecord_Awaited) ProtoMessage() {}
 
 func (x *JobRecord_Awaited) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3686,7 +3894,7 @@ func (x *JobRecord_Awaited) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRecord_Awaited.ProtoReflect.Descriptor instead.
 func (*JobRecord_Awaited) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{3, 4}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{5, 4}
 }
 
 func (x *JobRecord_Awaited) GetIndex() uint32 {
@@ -3727,7 +3935,7 @@ type EndedRanks_Fate struct {
 
 func (x *EndedRanks_Fate) Reset() {
 	*x = EndedRanks_Fate{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3739,7 +3947,7 @@ func (x *EndedRanks_Fate) String() string {
 func (*EndedRanks_Fate) ProtoMessage() {}
 
 func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3752,7 +3960,7 @@ func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedRanks_Fate.ProtoReflect.Descriptor instead.
 func (*EndedRanks_Fate) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{15, 0}
 }
 
 func (x *EndedRanks_Fate) GetHealth() Health {
@@ -3798,7 +4006,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bclock_ns\x18\x06 \x01(\x03R\aclockNs\"9\n" +
 	"\x0fSnapshotTrailer\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x10\n" +
-	"\x03sum\x18\x02 \x01(\fR\x03sum\"\x84\t\n" +
+	"\x03sum\x18\x02 \x01(\fR\x03sum\"\xb6\t\n" +
 	"\x06Record\x12+\n" +
 	"\x04core\x18\x01 \x01(\v2\x15.muster.v1.CoreRecordH\x00R\x04core\x12+\n" +
 	"\x04node\x18\x02 \x01(\v2\x15.muster.v1.NodeRecordH\x00R\x04node\x12.\n" +
@@ -3825,8 +4033,23 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\aarchive\x18\x89\x02 \x01(\v2\x18.muster.v1.ArchiveRecordH\x00R\aarchive\x12;\n" +
 	"\venvironment\x18\x9d\x02 \x01(\v2\x16.muster.v1.EnvironmentH\x00R\venvironment\x12)\n" +
 	"\x03job\x18\xa2\x02 \x01(\v2\x14.muster.v1.JobRecordH\x00R\x03job\x12<\n" +
-	"\fjob_outcomes\x18\xa3\x02 \x01(\v2\x16.muster.v1.JobOutcomesH\x00R\vjobOutcomesB\x06\n" +
-	"\x04body\"\x8d\v\n" +
+	"\fjob_outcomes\x18\xa3\x02 \x01(\v2\x16.muster.v1.JobOutcomesH\x00R\vjobOutcomes\x120\n" +
+	"\bpast_job\x18\xe8\x02 \x01(\v2\x12.muster.v1.PastJobH\x00R\apastJobB\x06\n" +
+	"\x04body\"T\n" +
+	"\aPastJob\x12\x14\n" +
+	"\x05ended\x18\x01 \x01(\x04R\x05ended\x12\x19\n" +
+	"\bended_ns\x18\x02 \x01(\x03R\aendedNs\x12\x18\n" +
+	"\asummary\x18\x03 \x01(\fR\asummary\"\x89\x02\n" +
+	"\x06Totals\x12*\n" +
+	"\x11submitted_unix_ms\x18\x01 \x01(\x03R\x0fsubmittedUnixMs\x12&\n" +
+	"\x0fstarted_unix_ms\x18\x02 \x01(\x03R\rstartedUnixMs\x12\x15\n" +
+	"\x06gpu_ms\x18\x03 \x01(\x04R\x05gpuMs\x12*\n" +
+	"\x11peak_memory_bytes\x18\x04 \x01(\x04R\x0fpeakMemoryBytes\x12\x1a\n" +
+	"\brestarts\x18\x05 \x01(\rR\brestarts\x12\x14\n" +
+	"\x05hosts\x18\x06 \x03(\tR\x05hosts\x12\x1d\n" +
+	"\n" +
+	"more_hosts\x18\a \x01(\bR\tmoreHosts\x12\x17\n" +
+	"\aidle_ms\x18\b \x01(\x03R\x06idleMs\"\xb9\v\n" +
 	"\tJobRecord\x12&\n" +
 	"\x04spec\x18\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1e\n" +
 	"\n" +
@@ -3846,7 +4069,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x05owner\x18\f \x01(\tR\x05owner\x12\x1b\n" +
 	"\tunix_user\x18\r \x01(\tR\bunixUser\x12!\n" +
 	"\fowner_serial\x18\x0e \x01(\x04R\vownerSerial\x12\"\n" +
-	"\funprivileged\x18\x0f \x01(\bR\funprivileged\x12\x15\n" +
+	"\funprivileged\x18\x0f \x01(\bR\funprivileged\x12*\n" +
+	"\x06totals\x18\xe8\x02 \x01(\v2\x11.muster.v1.TotalsR\x06totals\x12\x15\n" +
 	"\x05rules\x18\xc0\x02 \x01(\rR\x05rules\x127\n" +
 	"\aepisode\x18\xc1\x02 \x01(\v2\x1c.muster.v1.JobRecord.EpisodeR\aepisode\x129\n" +
 	"\bfailures\x18\xc2\x02 \x03(\v2\x1c.muster.v1.JobRecord.FailureR\bfailures\x1a\x99\x01\n" +
@@ -3945,7 +4169,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xd0\x15\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xfc\x15\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -4025,7 +4249,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x12hosts_without_user\x18\x87\x02 \x03(\rR\x10hostsWithoutUser\x12-\n" +
 	"\areplica\x18\xa2\x02 \x01(\v2\x12.muster.v1.ReplicaR\areplica\x12\"\n" +
 	"\fawaits_roles\x18\xa3\x02 \x01(\bR\vawaitsRoles\x12\x1d\n" +
-	"\tdismissed\x18\xa4\x02 \x01(\bR\tdismissed\x12B\n" +
+	"\tdismissed\x18\xa4\x02 \x01(\bR\tdismissed\x12*\n" +
+	"\x06totals\x18\xe8\x02 \x01(\v2\x11.muster.v1.TotalsR\x06totals\x12B\n" +
 	"\n" +
 	"regrouping\x18\xd4\x02 \x01(\x0e2!.muster.v1.WorldRecord.RegroupingR\n" +
 	"regrouping\x12\x13\n" +
@@ -4172,144 +4397,149 @@ func file_muster_v1_snapshot_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_snapshot_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_muster_v1_snapshot_proto_goTypes = []any{
 	(WorldRecord_Regrouping)(0), // 0: muster.v1.WorldRecord.Regrouping
 	(*SnapshotHeader)(nil),      // 1: muster.v1.SnapshotHeader
 	(*SnapshotTrailer)(nil),     // 2: muster.v1.SnapshotTrailer
 	(*Record)(nil),              // 3: muster.v1.Record
-	(*JobRecord)(nil),           // 4: muster.v1.JobRecord
-	(*JobOutcomes)(nil),         // 5: muster.v1.JobOutcomes
-	(*ArchiveRecord)(nil),       // 6: muster.v1.ArchiveRecord
-	(*CoreRecord)(nil),          // 7: muster.v1.CoreRecord
-	(*NotifyLoss)(nil),          // 8: muster.v1.NotifyLoss
-	(*Backlog)(nil),             // 9: muster.v1.Backlog
-	(*WorldRecord)(nil),         // 10: muster.v1.WorldRecord
-	(*Preemption)(nil),          // 11: muster.v1.Preemption
-	(*Growth)(nil),              // 12: muster.v1.Growth
-	(*CountedRestart)(nil),      // 13: muster.v1.CountedRestart
-	(*EndedRanks)(nil),          // 14: muster.v1.EndedRanks
-	(*Stalled)(nil),             // 15: muster.v1.Stalled
-	(*Progress)(nil),            // 16: muster.v1.Progress
-	(*PlaceRecord)(nil),         // 17: muster.v1.PlaceRecord
-	(*ProcRecord)(nil),          // 18: muster.v1.ProcRecord
-	(*StopRecord)(nil),          // 19: muster.v1.StopRecord
-	(*StopTarget)(nil),          // 20: muster.v1.StopTarget
-	(*RequestRecord)(nil),       // 21: muster.v1.RequestRecord
-	(*JobRecord_Role)(nil),      // 22: muster.v1.JobRecord.Role
-	(*JobRecord_Past)(nil),      // 23: muster.v1.JobRecord.Past
-	(*JobRecord_Episode)(nil),   // 24: muster.v1.JobRecord.Episode
-	(*JobRecord_Failure)(nil),   // 25: muster.v1.JobRecord.Failure
-	(*JobRecord_Awaited)(nil),   // 26: muster.v1.JobRecord.Awaited
-	(*EndedRanks_Fate)(nil),     // 27: muster.v1.EndedRanks.Fate
-	(*NodeRecord)(nil),          // 28: muster.v1.NodeRecord
-	(*Event)(nil),               // 29: muster.v1.Event
-	(*HostRecord)(nil),          // 30: muster.v1.HostRecord
-	(*AccessRecord)(nil),        // 31: muster.v1.AccessRecord
-	(*BrowserRecord)(nil),       // 32: muster.v1.BrowserRecord
-	(*TeamRecord)(nil),          // 33: muster.v1.TeamRecord
-	(*Usage)(nil),               // 34: muster.v1.Usage
-	(*Environment)(nil),         // 35: muster.v1.Environment
-	(*JobSpec)(nil),             // 36: muster.v1.JobSpec
-	(*Condition)(nil),           // 37: muster.v1.Condition
-	(*Cause)(nil),               // 38: muster.v1.Cause
-	(*Archive)(nil),             // 39: muster.v1.Archive
-	(Phase)(0),                  // 40: muster.v1.Phase
-	(*Settings)(nil),            // 41: muster.v1.Settings
-	(*Brake)(nil),               // 42: muster.v1.Brake
-	(*Security)(nil),            // 43: muster.v1.Security
-	(*WorldSpec)(nil),           // 44: muster.v1.WorldSpec
-	(*Timeouts)(nil),            // 45: muster.v1.Timeouts
-	(*Label)(nil),               // 46: muster.v1.Label
-	(RestartPolicy_Ranks)(0),    // 47: muster.v1.RestartPolicy.Ranks
-	(*Place)(nil),               // 48: muster.v1.Place
-	(*Replica)(nil),             // 49: muster.v1.Replica
-	(*RankProgress)(nil),        // 50: muster.v1.RankProgress
-	(*ProcRef)(nil),             // 51: muster.v1.ProcRef
-	(Mode)(0),                   // 52: muster.v1.Mode
-	(Health)(0),                 // 53: muster.v1.Health
-	(*Assignment)(nil),          // 54: muster.v1.Assignment
-	(*FailedActor)(nil),         // 55: muster.v1.FailedActor
-	(Assignment_State)(0),       // 56: muster.v1.Assignment.State
-	(*Exit)(nil),                // 57: muster.v1.Exit
+	(*PastJob)(nil),             // 4: muster.v1.PastJob
+	(*Totals)(nil),              // 5: muster.v1.Totals
+	(*JobRecord)(nil),           // 6: muster.v1.JobRecord
+	(*JobOutcomes)(nil),         // 7: muster.v1.JobOutcomes
+	(*ArchiveRecord)(nil),       // 8: muster.v1.ArchiveRecord
+	(*CoreRecord)(nil),          // 9: muster.v1.CoreRecord
+	(*NotifyLoss)(nil),          // 10: muster.v1.NotifyLoss
+	(*Backlog)(nil),             // 11: muster.v1.Backlog
+	(*WorldRecord)(nil),         // 12: muster.v1.WorldRecord
+	(*Preemption)(nil),          // 13: muster.v1.Preemption
+	(*Growth)(nil),              // 14: muster.v1.Growth
+	(*CountedRestart)(nil),      // 15: muster.v1.CountedRestart
+	(*EndedRanks)(nil),          // 16: muster.v1.EndedRanks
+	(*Stalled)(nil),             // 17: muster.v1.Stalled
+	(*Progress)(nil),            // 18: muster.v1.Progress
+	(*PlaceRecord)(nil),         // 19: muster.v1.PlaceRecord
+	(*ProcRecord)(nil),          // 20: muster.v1.ProcRecord
+	(*StopRecord)(nil),          // 21: muster.v1.StopRecord
+	(*StopTarget)(nil),          // 22: muster.v1.StopTarget
+	(*RequestRecord)(nil),       // 23: muster.v1.RequestRecord
+	(*JobRecord_Role)(nil),      // 24: muster.v1.JobRecord.Role
+	(*JobRecord_Past)(nil),      // 25: muster.v1.JobRecord.Past
+	(*JobRecord_Episode)(nil),   // 26: muster.v1.JobRecord.Episode
+	(*JobRecord_Failure)(nil),   // 27: muster.v1.JobRecord.Failure
+	(*JobRecord_Awaited)(nil),   // 28: muster.v1.JobRecord.Awaited
+	(*EndedRanks_Fate)(nil),     // 29: muster.v1.EndedRanks.Fate
+	(*NodeRecord)(nil),          // 30: muster.v1.NodeRecord
+	(*Event)(nil),               // 31: muster.v1.Event
+	(*HostRecord)(nil),          // 32: muster.v1.HostRecord
+	(*AccessRecord)(nil),        // 33: muster.v1.AccessRecord
+	(*BrowserRecord)(nil),       // 34: muster.v1.BrowserRecord
+	(*TeamRecord)(nil),          // 35: muster.v1.TeamRecord
+	(*Usage)(nil),               // 36: muster.v1.Usage
+	(*Environment)(nil),         // 37: muster.v1.Environment
+	(*JobSpec)(nil),             // 38: muster.v1.JobSpec
+	(*Condition)(nil),           // 39: muster.v1.Condition
+	(*Cause)(nil),               // 40: muster.v1.Cause
+	(*Archive)(nil),             // 41: muster.v1.Archive
+	(Phase)(0),                  // 42: muster.v1.Phase
+	(*Settings)(nil),            // 43: muster.v1.Settings
+	(*Brake)(nil),               // 44: muster.v1.Brake
+	(*Security)(nil),            // 45: muster.v1.Security
+	(*WorldSpec)(nil),           // 46: muster.v1.WorldSpec
+	(*Timeouts)(nil),            // 47: muster.v1.Timeouts
+	(*Label)(nil),               // 48: muster.v1.Label
+	(RestartPolicy_Ranks)(0),    // 49: muster.v1.RestartPolicy.Ranks
+	(*Place)(nil),               // 50: muster.v1.Place
+	(*Replica)(nil),             // 51: muster.v1.Replica
+	(*RankProgress)(nil),        // 52: muster.v1.RankProgress
+	(*ProcRef)(nil),             // 53: muster.v1.ProcRef
+	(Mode)(0),                   // 54: muster.v1.Mode
+	(Health)(0),                 // 55: muster.v1.Health
+	(*Assignment)(nil),          // 56: muster.v1.Assignment
+	(*FailedActor)(nil),         // 57: muster.v1.FailedActor
+	(Assignment_State)(0),       // 58: muster.v1.Assignment.State
+	(*Exit)(nil),                // 59: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
-	7,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
-	28, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
-	10, // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
-	18, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
-	18, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
-	19, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
-	20, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
-	10, // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
-	21, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
-	29, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
-	30, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
-	17, // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
-	31, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
-	29, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
-	32, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
-	14, // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
-	33, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
-	34, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
-	9,  // 18: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
-	6,  // 19: muster.v1.Record.archive:type_name -> muster.v1.ArchiveRecord
-	35, // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
-	4,  // 21: muster.v1.Record.job:type_name -> muster.v1.JobRecord
-	5,  // 22: muster.v1.Record.job_outcomes:type_name -> muster.v1.JobOutcomes
-	36, // 23: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
-	37, // 24: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
-	37, // 25: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
-	22, // 26: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
-	26, // 27: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
-	38, // 28: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
-	24, // 29: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
-	25, // 30: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
-	39, // 31: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
-	40, // 32: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	41, // 33: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	42, // 34: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	43, // 35: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
-	8,  // 36: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
-	29, // 37: muster.v1.Backlog.events:type_name -> muster.v1.Event
-	44, // 38: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	45, // 39: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	46, // 40: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	37, // 41: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	38, // 42: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	38, // 43: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	37, // 44: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	15, // 45: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	47, // 46: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	13, // 47: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
-	11, // 48: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
-	48, // 49: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
-	12, // 50: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
-	49, // 51: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
-	0,  // 52: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
-	27, // 53: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
-	50, // 54: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	51, // 55: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	46, // 56: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	52, // 57: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	53, // 58: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	45, // 59: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	54, // 60: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	55, // 61: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	16, // 62: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	51, // 63: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	51, // 64: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	23, // 65: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
-	13, // 66: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
-	38, // 67: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
-	53, // 68: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
-	56, // 69: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
-	57, // 70: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
-	71, // [71:71] is the sub-list for method output_type
-	71, // [71:71] is the sub-list for method input_type
-	71, // [71:71] is the sub-list for extension type_name
-	71, // [71:71] is the sub-list for extension extendee
-	0,  // [0:71] is the sub-list for field type_name
+	9,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
+	30, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
+	12, // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
+	20, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
+	20, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
+	21, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
+	22, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
+	12, // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
+	23, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
+	31, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
+	32, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
+	19, // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
+	33, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
+	31, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
+	34, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
+	16, // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
+	35, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
+	36, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
+	11, // 18: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
+	8,  // 19: muster.v1.Record.archive:type_name -> muster.v1.ArchiveRecord
+	37, // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
+	6,  // 21: muster.v1.Record.job:type_name -> muster.v1.JobRecord
+	7,  // 22: muster.v1.Record.job_outcomes:type_name -> muster.v1.JobOutcomes
+	4,  // 23: muster.v1.Record.past_job:type_name -> muster.v1.PastJob
+	38, // 24: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
+	39, // 25: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
+	39, // 26: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
+	24, // 27: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
+	28, // 28: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
+	40, // 29: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
+	5,  // 30: muster.v1.JobRecord.totals:type_name -> muster.v1.Totals
+	26, // 31: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
+	27, // 32: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
+	41, // 33: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
+	42, // 34: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	43, // 35: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	44, // 36: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	45, // 37: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	10, // 38: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
+	31, // 39: muster.v1.Backlog.events:type_name -> muster.v1.Event
+	46, // 40: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	47, // 41: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	48, // 42: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	39, // 43: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	40, // 44: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	40, // 45: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	39, // 46: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	17, // 47: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	49, // 48: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	15, // 49: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
+	13, // 50: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
+	50, // 51: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
+	14, // 52: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
+	51, // 53: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
+	5,  // 54: muster.v1.WorldRecord.totals:type_name -> muster.v1.Totals
+	0,  // 55: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
+	29, // 56: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	52, // 57: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	53, // 58: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	48, // 59: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	54, // 60: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	55, // 61: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	47, // 62: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	56, // 63: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	57, // 64: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	18, // 65: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	53, // 66: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	53, // 67: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	25, // 68: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
+	15, // 69: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
+	40, // 70: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
+	55, // 71: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	58, // 72: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	59, // 73: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	74, // [74:74] is the sub-list for method output_type
+	74, // [74:74] is the sub-list for method input_type
+	74, // [74:74] is the sub-list for extension type_name
+	74, // [74:74] is the sub-list for extension extendee
+	0,  // [0:74] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
@@ -4349,6 +4579,7 @@ func file_muster_v1_snapshot_proto_init() {
 		(*Record_Environment)(nil),
 		(*Record_Job)(nil),
 		(*Record_JobOutcomes)(nil),
+		(*Record_PastJob)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -4356,7 +4587,7 @@ func file_muster_v1_snapshot_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_snapshot_proto_rawDesc), len(file_muster_v1_snapshot_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   27,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
