@@ -45,6 +45,14 @@ func (p *pass) fitsIn(w *world, room view) bool {
 	return p.fits(search{w: w, hosts: p.choiceOf(w).all, room: room})
 }
 
+// mayOvertake reports whether j, which may be nil, may take reserved room. A reservation without a
+// time may wait for the hosts of j itself. One with a time does not, so that promise is kept.
+func (j *stuckJob) mayOvertake(v *verdict) bool {
+	hasTime := func(r *reservation) bool { return r != nil && r.atNs != never }
+	return j != nil && j.isBlocked && !hasTime(v.team.kept) &&
+		!slices.ContainsFunc(v.choice.all, func(one feasibleHost) bool { return hasTime(one.kept) })
+}
+
 // breakJobDeadlock lets jobs give way for w, which does not fit. It reports whether any does.
 func (p *pass) breakJobDeadlock(w *world, v *verdict, position int) bool {
 	own := p.jobs.byPosition[position]
@@ -60,17 +68,24 @@ func (p *pass) breakJobDeadlock(w *world, v *verdict, position int) bool {
 		return false
 	}
 	v.noJobGivesWay = true
-	isBlocked := own != nil && own.isBlocked
 	room := unreserved(p.freedView, w.endFrom(p.nowNs))
-	if isBlocked || len(w.Places) > 0 {
+	if own.mayOvertake(v) || len(w.Places) > 0 {
 		room = p.freedView
 	}
 	// Programs without a restart policy lose their work, so they end only if nothing else can help.
-	isDeadlock := (isBlocked || len(w.Places) > 0) && !p.fitsWithout(w, room, p.endingByThemselves(w))
-	jobs := slices.DeleteFunc(slices.Clone(p.jobs.mayYield), func(j *stuckJob) bool {
-		return j == own || j.position < position && !j.isHopeless || !isDeadlock && !j.expectsRestarts()
-	})
-	for _, j := range p.fewestJobs(w, room, jobs) {
+	isBlocked := own != nil && own.isBlocked || len(w.Places) > 0 && !fsm.MakesProgress(w.Record, p.nowNs)
+	isDeadlock := isBlocked && !p.fitsWithout(w, p.freedView, p.endingByThemselves(w))
+	var jobs, lastResort []*stuckJob
+	for _, j := range p.jobs.mayYield {
+		switch {
+		case j == own || j.position < position && !j.isHopeless:
+		case j.expectsRestarts():
+			jobs = append(jobs, j)
+		case isDeadlock:
+			lastResort = append(lastResort, j)
+		}
+	}
+	for _, j := range p.fewestJobs(w, room, append(jobs, lastResort...)) {
 		p.regroup(j, j.together, j.spare)
 	}
 	return len(p.commands) > 0
