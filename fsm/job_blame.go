@@ -23,6 +23,11 @@ type trouble struct {
 	cause *musterv1.Cause
 }
 
+// troubleOf returns the trouble of a world. Its role is nil unless its job shares the rules.
+func (s *State) troubleOf(w *musterv1.WorldRecord) trouble {
+	return trouble{s.sharingRole(w), w, w.FirstCause}
+}
+
 func (t trouble) String() string {
 	if t.cause.Fault == musterv1.Cause_FAULT_UNSPECIFIED || t.cause.Fault == musterv1.Cause_FAULT_TIME_LIMIT {
 		return fmt.Sprintf("world %s failed: %s", t.world.World, t.cause.Text)
@@ -39,8 +44,8 @@ func (s *State) firstTrouble(loss trouble) (first trouble, _ *musterv1.RestartPo
 			return w.rec.FirstCause == nil || w.rec.Dismissed || w.rec.EndAsked || w.rec.End == nil && w.hostless == 0
 		})
 		for _, w := range failing {
-			if c := w.rec.FirstCause; !r.canSpare(uint32(len(failing))) && c.Number < first.cause.Number {
-				first = trouble{r, w.rec, c}
+			if t := s.troubleOf(w.rec); !r.canSpare(uint32(len(failing))) && t.precedes(first) {
+				first = t
 			}
 		}
 	}
@@ -48,11 +53,19 @@ func (s *State) firstTrouble(loss trouble) (first trouble, _ *musterv1.RestartPo
 	if first.cause.Fault != musterv1.Cause_FAULT_UNSPECIFIED {
 		return first, cmp.Or(policy, loss.role.jobPolicy())
 	}
-	if t := s.troubleBefore(first, policy); t != first && (policy != nil || t.role.restartsJob()) {
-		// New worlds have new budgets, so a peer that heals by itself must pay here.
-		return t, cmp.Or(t.role.jobPolicy(), t.world.Spec.Restart, policy)
+	if t := s.troubleBefore(first, policy); t != first && t.policyAfter(policy) != nil {
+		return t, t.policyAfter(policy)
 	}
 	return first, policy
+}
+
+// policyAfter returns the policy by which t restarts its job, if it has brought down a role with
+// some policy. New worlds have new budgets, so a world that heals by itself must pay here.
+func (t trouble) policyAfter(policy *musterv1.RestartPolicy) *musterv1.RestartPolicy {
+	if policy == nil {
+		return t.role.jobPolicy()
+	}
+	return cmp.Or(t.role.jobPolicy(), t.world.Spec.Restart, policy)
 }
 
 // mayFollowPeer reports whether a cause can be the result of a broken connection.
@@ -69,7 +82,7 @@ func (s *State) troubleBefore(t trouble, policy *musterv1.RestartPolicy) trouble
 	}
 	first, needed, begun := t, t.role.upstream(0), max(t.world.Created, t.world.AttemptNumber)
 	consider := func(r *role, w *musterv1.WorldRecord, c *musterv1.Cause) {
-		if c.GetNumber() <= begun || c.Number >= first.cause.Number || c.AtNs < t.world.AttemptSinceNs || w == t.world || isMissing(c) {
+		if c.GetNumber() <= begun || c.AtNs < t.world.AttemptSinceNs || w == t.world || isMissing(c) || !(trouble{r, w, c}).precedes(first) {
 			return
 		}
 		lostHosts := c.Fault == musterv1.Cause_FAULT_HOST || c.Fault == musterv1.Cause_FAULT_PREEMPTION
@@ -106,9 +119,11 @@ func (r *role) upstream(set uint64) uint64 {
 	return set
 }
 
+func (r *role) needs(other *role) bool { return r.upstream(0)&(1<<other.index) != 0 }
+
 // blamePeer spares the restarts of w if another world of its job explains its failure.
 func (s *State) blamePeer(w *world) {
-	t, policy := trouble{s.sharingRole(w.rec), w.rec, w.rec.FirstCause}, w.rec.Spec.GetRestart()
+	t, policy := s.troubleOf(w.rec), w.rec.Spec.GetRestart()
 	if t.role == nil || policy == nil || !mayFollowPeer(t.cause, policy) || !s.needsSilentHost(t.role) && s.troubleBefore(t, policy) == t {
 		return
 	}
@@ -138,11 +153,10 @@ func (s *State) clearHost(w *musterv1.WorldRecord, c *musterv1.Cause) {
 	}
 }
 
-// refund takes back the restarts that w has used while a host of its job was silent. It did not
-// wait for that host as for one of its own.
-func (s *State) refund(w *world, h *host) {
+// refund takes back the restarts that w has used for failures that began elsewhere in its job.
+func (s *State) refund(w *world, isResult func(*musterv1.Cause) bool) {
 	for i, c := range w.rec.EarlierCauses {
-		if w.rec.Restarts > 0 && s.followsSilence(c, h) && c.Number > w.rec.Created && mayFollowPeer(c, nil) {
+		if w.rec.Restarts > 0 && isResult(c) && c.Number > w.rec.Created && mayFollowPeer(c, nil) {
 			s.clearHost(w.rec, c)
 			s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 				rec.EarlierCauses[i].Fault = musterv1.Cause_FAULT_PEER

@@ -68,6 +68,17 @@ func (r *role) asWorld(policy *musterv1.RestartPolicy, cause *musterv1.Cause) *w
 	return &world{rec: rec}
 }
 
+// recountedView returns the view of j without the restarts that have left their window.
+func (s *State) recountedView(j *job) *musterv1.JobView {
+	v := j.view()
+	for i, r := range j.roles {
+		if len(r.progress().Past.GetCounted()) > 0 && !j.hasEnded() {
+			v.Roles[i].Restarts = s.restartsUsed(r.asWorld(cmp.Or(r.jobPolicy(), r.spec().World.Restart), nil))
+		}
+	}
+	return v
+}
+
 // keepPast adds a world that has ended to the past of its role, if the job can restart.
 func (s *State) keepPast(r *role, w *musterv1.WorldRecord) {
 	if !r.job.sharesRules() || !slices.ContainsFunc(r.job.roles, (*role).restartsJob) {
@@ -75,7 +86,9 @@ func (s *State) keepPast(r *role, w *musterv1.WorldRecord) {
 	}
 	past := cmp.Or(proto.CloneOf(r.progress().Past), &musterv1.JobRecord_Past{})
 	past.Attempt, past.Step = max(past.Attempt, w.Attempt), max(past.Step, w.Step, w.EarlierStep)
-	if w.RanNs >= past.RanNs {
+	if w.Requeues < r.job.rec.Requeues { // its time was about to begin afresh
+		past.TimeLimitNs = w.Spec.TimeLimitNs
+	} else if w.RanNs >= past.RanNs {
 		past.RanNs, past.TimeLimitNs, past.Warned = w.RanNs, w.Spec.TimeLimitNs, w.Warned
 	}
 	if !proto.Equal(past, r.progress().Past) {
@@ -85,12 +98,18 @@ func (s *State) keepPast(r *role, w *musterv1.WorldRecord) {
 
 // judgeLoss ends or restarts a job whose role has too few replicas since a world has failed.
 func (s *State) judgeLoss(lost *role, w *musterv1.WorldRecord, reason string) {
-	j := lost.job
-	t, policy := s.firstTrouble(trouble{lost, w, j.rec.FirstCause})
+	loss := trouble{lost, w, lost.job.rec.FirstCause}
+	t, policy := s.firstTrouble(loss)
 	if t.world != w {
 		reason = t.String()
-		s.clearHost(w, j.rec.FirstCause)
+		s.clearHost(w, loss.cause)
 	}
+	s.judgeTrouble(t, loss, policy, reason)
+}
+
+// judgeTrouble ends or restarts a job by a policy, which may be nil. t has led to the loss.
+func (s *State) judgeTrouble(t, loss trouble, policy *musterv1.RestartPolicy, reason string) {
+	j, lost, w := t.role.job, loss.role, loss.world
 	named := proto.CloneOf(t.cause)
 	named.Text = reason
 	all := t.role.asWorld(policy, named)
@@ -163,6 +182,9 @@ func (s *State) inherit(r *role, w *world) {
 		rec.RanNs, rec.Warned = past.RanNs, past.Warned
 		if rec.Spec.TimeLimitNs = past.TimeLimitNs; past.TimeLimitNs <= rec.Spec.Warn.GetBeforeNs() {
 			rec.Spec.Warn = nil
+		}
+		if past.TimeLimitNs == 0 {
+			rec.Spec.RequeueAtLimit = 0
 		}
 		for _, f := range j.Failures {
 			if f.World == rec.World {

@@ -34,14 +34,16 @@ func TestJob_RestartsLikeAWorld(t *testing.T) {
 		"missing program": {[]string{missing, missing, missing}, "Failed in attempt 3, charged 0"},
 		"give-up-on":      {[]string{crash, "+1s", "obey, exited W/0 code=64"}, "Failed in attempt 2, charged 1"},
 		"time limit":      {[]string{"obey, +40m", crash, "+1s", "obey, +20m, obey"}, "Failed in attempt 2, charged 1"},
+		"requeue":         {[]string{"obey, +40m", crash, "+1s", "obey, +20m, obey", "+59m", "+1m, obey"}, "Failed in attempt 3, charged 1"},
 		"window":          {[]string{crash, "+1s", crash, "+2s", "obey, +55m, " + crash}, "Restarting in attempt 4, charged 1"},
 		"progress":        {[]string{crash, "+1s", crash, "+2s", "obey, progress W/0 step=5, " + crash}, "Restarting in attempt 4, charged 1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			world := fatesOf(t, "upsert W exec", c.steps)
+			requeue := map[string]string{"requeue": " requeue=1"}[name]
+			world := fatesOf(t, "upsert W exec"+requeue, c.steps)
 			require.Contains(t, world[len(world)-1], c.want)
-			require.Equal(t, world, fatesOf(t, "submit j + r restarts=instead", c.steps))
+			require.Equal(t, world, fatesOf(t, "submit j + r restarts=instead"+requeue, c.steps))
 		})
 	}
 }
@@ -79,6 +81,10 @@ func fatesOf(t *testing.T, create string, steps []string) (fates []string) {
 		charged, causes := w.Restarts, []string{w.FirstCause.GetText()}
 		for _, j := range s.State.Jobs(fsm.AllRights(), &musterv1.JobsRequest{IncludeEnded: true}).Jobs {
 			charged += j.Roles[0].Restarts
+			if w.Condition.Status == musterv1.Status_STATUS_FAILED {
+				require.Equal(t, w.Condition.Status, j.Condition.Status)
+				require.Equal(t, w.FirstCause.Text, j.FirstCause.Text)
+			}
 		}
 		for _, c := range w.EarlierCauses {
 			causes = append(causes, c.Text)

@@ -101,7 +101,7 @@ func (s *State) endReplica(rec *musterv1.WorldRecord) {
 		s.blameReplica(j, rec)
 	case !j.isArray() && j.loss == nil && r.hasTooFew():
 		j.loss = rec
-	case j.sharesRules() && r.hasTooFew() && rec.FirstCause != nil && rec.FirstCause.Number < j.loss.FirstCause.GetNumber():
+	case j.sharesRules() && r.hasTooFew() && rec.FirstCause != nil && j.loss.FirstCause != nil && s.troubleOf(rec).precedes(s.troubleOf(j.loss)):
 		j.loss = rec
 	}
 }
@@ -133,6 +133,7 @@ func (s *State) settleRoles(j *job) {
 	for _, r := range j.roles {
 		s.noteProgress(r)
 	}
+	s.followRequeue(j)
 	s.startRoles(j)
 	if s.closeEpisode(j); j.isEnding() {
 		return
@@ -256,6 +257,10 @@ func (s *State) settleArray(j *job) {
 	r := j.roles[0]
 	if r.isOver() {
 		s.endJobLater(j, r.endOfArray())
+		return
+	}
+	if most := j.rec.Spec.Array.MaxFailed; j.follows(arraysGiveUp) && most > 0 && r.tally.failed >= most {
+		s.stopJob(j, failed("gave up after "+r.endOfArray().Reason), 0)
 		return
 	}
 	for s.mayQueueTask(r) {

@@ -114,6 +114,7 @@ func (s *State) createReplica(r *role, position uint32, gang uint64) bool {
 			Job: j.Spec.Job, Generation: j.Generation, Role: r.spec().Name, Number: number, Replicas: r.size, IsTask: r.job.isArray(),
 		}
 		rec.Owner, rec.UnixUser, rec.OwnerSerial, rec.Unprivileged = j.Owner, j.UnixUser, j.OwnerSerial, j.Unprivileged
+		rec.Requeues = j.Requeues
 		rec.Labels, rec.ProcsPerHostChosen, rec.Gang, rec.AwaitsRoles = labels, chosen, gang, len(r.awaitedRoles()) > 0
 	})
 	s.emitCreated(w, u.Spec)

@@ -30,11 +30,12 @@ func (s *State) blameHost(w *world, h *host, text string) {
 	if r == nil || w.rec.RunningSinceNs == 0 { // no program can have missed it
 		return
 	}
+	isResult := func(c *musterv1.Cause) bool { return s.followsSilence(c, h) }
 	for _, peer := range r.job.worlds() {
 		if peer == w {
 			continue
 		}
-		if s.refund(peer, h); peer.rec.Stop != 0 && s.followsSilence(peer.rec.FirstCause, h) {
+		if s.refund(peer, isResult); peer.rec.Stop != 0 && isResult(peer.rec.FirstCause) {
 			s.correctCause(peer, h, causeIn(peer))
 		}
 	}
@@ -74,19 +75,23 @@ func (s *State) blameLost(w *world, rec *record, exit *musterv1.Exit, text strin
 
 // blameKilled corrects the cause of w's trouble: a rank was killed, and not because the episode
 // asked it to end. Programs elsewhere then failed because they had lost their connection, and only
-// their hosts were faster to report it.
-func (s *State) blameKilled(w *world, rec *record, exit *musterv1.Exit, text string) {
+// their hosts were faster to report it. Those may belong to other worlds of its job.
+func (s *State) blameKilled(w *world, rec *record, exit *musterv1.Exit, text string, ordered bool) {
 	c, h := w.rec.FirstCause, s.hostOf(w, rec.rank)
 	op, i := s.openTarget(w, rec.ref())
-	if h == nil || op == nil || !wasKilled(exit) || w.rec.Restarting == musterv1.RestartPolicy_RANKS_FAILED ||
-		c.GetFault() != musterv1.Cause_FAULT_UNSPECIFIED || c.GetExit().GetCode() == 0 || wasKilled(c.Exit) {
+	if h == nil || op == nil || w.rec.Restarting == musterv1.RestartPolicy_RANKS_FAILED {
 		return
 	}
 	const killed = 128 + 9
 	if t := op.targets[i]; t.Accepted && (exitCode(exit) != killed || s.core.ClockNs >= t.DueNs+s.timeoutOf(op, i, w)) {
 		return // it crashed while it ended, or its host killed it because it did not
 	}
-	s.correctCause(w, h, &musterv1.Cause{Rank: rec.rank, Machine: rec.machine(), Exit: exit, Text: clip(text)})
+	if wasKilled(exit) && c.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED && c.GetExit().GetCode() != 0 && !wasKilled(c.Exit) {
+		s.correctCause(w, h, &musterv1.Cause{Rank: rec.rank, Machine: rec.machine(), Exit: exit, Text: clip(text)})
+	}
+	if wasKilled(exit) || !ordered && exitCode(exit) < 128 { // a released agent does not report what was ordered
+		s.blameJobOnCrash(w, rec, exit, text)
+	}
 }
 
 // blameProgram corrects the cause of w's trouble: a rank could not be started, but the exit of
@@ -107,15 +112,17 @@ func wasKilled(exit *musterv1.Exit) bool {
 	return false
 }
 
-// correctCause replaces the first cause of w's trouble by another one, which lies on host h. It
-// decides anew how w goes on, unless somebody has asked for its end.
+// correctCause replaces the first cause of w's trouble by another one, which lies on host h, if any.
+// It decides anew how w goes on, unless somebody has asked for its end.
 func (s *State) correctCause(w *world, h *host, cause *musterv1.Cause) {
 	c := w.rec.FirstCause
 	follows := w.rec.Stop != 0 && !w.rec.EndAsked && (w.rec.End == nil || proto.Equal(w.rec.End, s.judge(w)))
 	if other := s.hostOf(w, c.Rank); other != nil && other != h {
 		s.withdrawFailure(other, w, c.AtNs)
 	}
-	s.noteFailure(h, w, cause)
+	if h != nil {
+		s.noteFailure(h, w, cause)
+	}
 	cause.AtNs, cause.AtUnixMs, cause.Number = c.AtNs, c.AtUnixMs, c.Number
 	s.blame(w, cause)
 	if !follows {

@@ -79,7 +79,11 @@ func nextStepNs(rec *musterv1.WorldRecord) int64 {
 // beginEpisode ends what must end before the next attempt. With allFailed that is every rank that
 // still runs.
 func (s *State) beginEpisode(w *world, allFailed bool) {
+	if s.requeueWarned(w) {
+		return
+	}
 	s.blamePeer(w)
+	s.excuseDependents(w)
 	e := ending{world: w, end: s.judge(w), allFailed: allFailed, notBeforeNs: s.leasesEnd(w)}
 	if e.end == nil {
 		e.restarting = s.ranksToRenew(w)
