@@ -55,6 +55,9 @@ func (g *generator) submitJob() *musterv1.SubmitJobRequest {
 		role := &musterv1.RoleSpec{Name: name, World: world}
 		if spec.Roles = append(spec.Roles, role); isArray {
 			spec.Array = &musterv1.Array{Ranges: []*musterv1.Array_Range{{Last: g.rng.Uint32N(7), Step: g.rng.Uint32N(3)}}, AtOnce: g.rng.Uint32N(3)}
+			if g.State.MachineVersion() >= 3 {
+				spec.Array.MaxFailed = uint32(g.State.Number() % 3)
+			}
 			break
 		}
 		role.Replicas, role.JobRestarts = g.rng.Uint32N(3), g.rng.Uint32N(3)

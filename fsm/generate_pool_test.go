@@ -167,6 +167,9 @@ func (g *generator) askForRoom(spec *musterv1.WorldSpec) {
 	}
 	if g.rng.IntN(3) == 0 {
 		spec.TimeLimitNs = g.seconds(5, 60)
+		if g.State.MachineVersion() >= 3 {
+			spec.RequeueAtLimit = uint32(g.State.Number() % 3)
+		}
 		if g.rng.IntN(2) == 0 {
 			spec.Warn = &musterv1.TimeWarning{Signal: 10, BeforeNs: g.seconds(1, 10)}
 		}

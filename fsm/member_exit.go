@@ -51,7 +51,7 @@ func (s *State) endRank(w *world, slot Slot, present *record, reported *musterv1
 	case s.isStopTarget(w, rec):
 		what := fmt.Sprintf("rank %d on %s %s", rec.rank, rec.machine(), text)
 		s.blameLost(w, rec, first, what, witnessed)
-		s.blameKilled(w, rec, first, what)
+		s.blameKilled(w, rec, first, what, reported.GetOrdered())
 		s.blameProgram(w, rec, first)
 		rec.setHealth(musterv1.Health_HEALTH_STOPPED, s.stops[w.rec.Stop].rec.Reason)
 		text = stoppedText(text)

@@ -35,7 +35,7 @@ func (s *State) Jobs(r Rights, q *musterv1.JobsRequest) *musterv1.JobsResponse {
 		for _, role := range j.roles {
 			cost += worldCost + role.worlds.Len()
 		}
-		page.Jobs = append(page.Jobs, j.view())
+		page.Jobs = append(page.Jobs, s.recountedView(j))
 		return true
 	})
 	return page
@@ -69,7 +69,7 @@ func (j *job) view() *musterv1.JobView {
 }
 
 func (s *State) viewJobInFull(rights Rights, j *job) *musterv1.JobView {
-	v := j.view()
+	v := s.recountedView(j)
 	v.Spec = proto.CloneOf(j.rec.Spec)
 	if v.Spec.Environment != nil {
 		v.Spec.Environment = &musterv1.Environment{}

@@ -39,7 +39,7 @@ func (s *State) nextAttempt(w *world) {
 		rec.FirstCause = nil
 	})
 	s.renewRanks(w, ranks)
-	yields := all && w.rec.Preemption != nil || cause.GetFault() == musterv1.Cause_FAULT_PREEMPTION
+	yields := s.takeNewTurn(w, cause) || all && w.rec.Preemption != nil || cause.GetFault() == musterv1.Cause_FAULT_PREEMPTION
 	if yields {
 		s.release(w)
 		s.setPreemption(w, nil)

@@ -60,7 +60,7 @@ func (s *script) submitJob(parts []string) *musterv1.SubmitJobRequest {
 		spec.After = append(spec.After, &musterv1.Dependency{Name: name, AnyEnd: anyEnd})
 	}
 	if o.has("array") {
-		spec.Array = &musterv1.Array{AtOnce: atou(o["atonce"])}
+		spec.Array = &musterv1.Array{AtOnce: atou(o["atonce"]), MaxFailed: atou(o["maxfailed"])}
 	}
 	for _, r := range list(o["array"]) {
 		r, step, _ := strings.Cut(r, ":")

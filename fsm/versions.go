@@ -18,6 +18,7 @@ func (j *job) follows(gate uint32) bool { return j.rec.Rules >= gate }
 
 // The gates of version 3, which is open.
 const (
+	arraysGiveUp          = version3
 	BoundsHolding         = version3
 	exitsNameTheirHost    = version3
 	jobsAwaitOrders       = version3
@@ -25,6 +26,7 @@ const (
 	jobsGiveWay           = version3
 	jobsLeaveHistory      = version3
 	jobsRestartLikeWorlds = version3
+	limitsRequeue         = version3
 	lostHostNamesRefusal  = version3
 	numbersGoAnywhere     = version3
 	pauseNeedsSpec        = version3

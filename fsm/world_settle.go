@@ -150,7 +150,7 @@ func isInTrouble(rec *musterv1.WorldRecord, status musterv1.Status) bool {
 		return true
 	case musterv1.Status_STATUS_RESTARTING:
 		return rec.InTrouble || fault != musterv1.Cause_FAULT_REQUEST && fault != musterv1.Cause_FAULT_PREEMPTION &&
-			fault != musterv1.Cause_FAULT_GROWTH
+			fault != musterv1.Cause_FAULT_GROWTH && fault != musterv1.Cause_FAULT_TIME_LIMIT
 	case musterv1.Status_STATUS_STOPPING:
 		return rec.InTrouble || rec.End.GetStatus() == musterv1.Status_STATUS_FAILED && fault != musterv1.Cause_FAULT_TIME_LIMIT
 	case musterv1.Status_STATUS_PENDING, musterv1.Status_STATUS_STARTING:

@@ -77,9 +77,12 @@ func (s *State) warn(w *world) {
 	s.announceNotices(w)
 }
 
-// endAtTimeLimit stops w, which will be Failed.
+// endAtTimeLimit stops w, which will be Failed unless it is requeued.
 func (s *State) endAtTimeLimit(w *world) {
 	reason := fmt.Sprintf("reached its time limit of %v", nanoseconds(w.rec.Spec.TimeLimitNs))
+	if s.requeue(w, reason) {
+		return
+	}
 	s.blame(w, s.newCause(musterv1.Cause_FAULT_TIME_LIMIT, reason))
 	s.beginStop(endAll([]*world{w}, &musterv1.Condition{Status: musterv1.Status_STATUS_FAILED, Reason: reason}), false, 0, reason)
 }
@@ -97,7 +100,7 @@ func (s *State) applySetTimeLimit(q *musterv1.SetTimeLimitRequest) *musterv1.Out
 			text := fmt.Sprintf("its time limit is %v now", nanoseconds(limit))
 			s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 				if rec.Spec.TimeLimitNs = limit; limit == 0 {
-					rec.Spec.Warn, text = nil, "it has no time limit now"
+					rec.Spec.Warn, rec.Spec.RequeueAtLimit, text = nil, 0, "it has no time limit now"
 				}
 				if limit == 0 || used < limit-rec.Spec.GetWarn().GetBeforeNs() {
 					rec.Warned = 0

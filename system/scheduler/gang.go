@@ -62,6 +62,7 @@ func standFor(members []*world) *world {
 	g := &gang{members: members, groups: groupsOf(members)}
 	spec := &musterv1.WorldSpec{Exec: first.Record.Spec.Exec, ReservedOnly: true}
 	w := &world{gang: g, generation: first.generation, priority: first.priority, account: first.account, hasProgram: true, endNs: never}
+	w.turn = first.turn
 	w.Record = &musterv1.WorldRecord{
 		Generation: first.generation, Attempt: first.Record.Attempt, AttemptSinceNs: first.Record.AttemptSinceNs,
 		Team: first.Record.Team, Spec: spec,

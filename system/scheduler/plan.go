@@ -147,7 +147,7 @@ func (p *pass) verdictOf(w *world) *verdict {
 // consider decides for a world with a program, at a position in the queue.
 func (p *pass) consider(w *world, position int) *reason {
 	v, job := p.verdictOf(w), p.jobs.byPosition[position]
-	why := p.start(w, v, len(w.Places) > 0 || job != nil && job.isBlocked)
+	why := p.start(w, v, len(w.Places) > 0 || job.mayOvertake(v))
 	switch {
 	case why == started:
 		return why

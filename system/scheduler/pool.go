@@ -168,5 +168,5 @@ func compareEnds(a, b *world) int {
 }
 
 func compareWaiting(a, b *world) int {
-	return cmp.Or(cmp.Compare(b.priority, a.priority), cmp.Compare(a.generation, b.generation))
+	return cmp.Or(cmp.Compare(b.priority, a.priority), cmp.Compare(a.turn, b.turn), cmp.Compare(a.generation, b.generation))
 }

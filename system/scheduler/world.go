@@ -22,6 +22,7 @@ const (
 type world struct {
 	fsm.PoolWorld
 	generation uint64
+	turn       uint64 // see fsm.TurnOf
 	priority   int32
 	account    int // see usage
 	// These are as in the record, which a pass over all worlds should not have to read.
@@ -60,7 +61,7 @@ func newWorld(from fsm.PoolWorld, settings *musterv1.Settings) *world {
 	w := &world{PoolWorld: from, generation: rec.Generation, priority: spec.GetPriority(), hasClaim: rec.Claim != nil}
 	w.hasProgram, w.isPreemptible = spec.GetExec() != nil, spec.GetPreemptible() && !fsm.OnlyReserved(spec)
 	w.chargedNs, w.attemptSinceNs, w.isPaused = rec.ChargedNs, rec.AttemptSinceNs, rec.PausedUntilNs != 0
-	w.isHeld = fsm.AwaitsRegrouping(rec)
+	w.isHeld, w.turn = fsm.AwaitsRegrouping(rec), fsm.TurnOf(rec)
 	w.lengthNs = lengthOf(rec, spec.GetTimeLimitNs(), settings)
 	w.endNs = w.endWith(w.lengthNs)
 	if len(w.Vacant) == 0 && spec.GetElastic() == nil {

@@ -40,6 +40,8 @@ func StatusText(world *musterv1.WorldView) string {
 		return "Restarting (" + attempt + "making room for another world)"
 	case condition.GetStatus() == musterv1.Status_STATUS_RESTARTING && world.GetFirstCause().GetFault() == musterv1.Cause_FAULT_GROWTH:
 		return "Restarting (" + attempt + "growing)"
+	case condition.GetStatus() == musterv1.Status_STATUS_RESTARTING && world.GetFirstCause().GetFault() == musterv1.Cause_FAULT_TIME_LIMIT:
+		return "Restarting (" + attempt + "requeued at its time limit)"
 	case condition.GetStatus() == musterv1.Status_STATUS_RESTARTING:
 		return fmt.Sprintf("Restarting (%s%d of %d restarts used)", attempt, world.GetRestarts(), world.GetSpec().GetRestart().GetMaxRestarts())
 	case condition.GetStatus() == musterv1.Status_STATUS_STARTING:

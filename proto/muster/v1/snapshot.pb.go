@@ -902,7 +902,9 @@ type JobRecord struct {
 	// Present while the loss of a host can still correct first_cause.
 	Episode *JobRecord_Episode `protobuf:"bytes,321,opt,name=episode,proto3" json:"episode,omitempty"`
 	// The latest 16, oldest first.
-	Failures      []*JobRecord_Failure `protobuf:"bytes,322,rep,name=failures,proto3" json:"failures,omitempty"`
+	Failures []*JobRecord_Failure `protobuf:"bytes,322,rep,name=failures,proto3" json:"failures,omitempty"`
+	// How often its roles were requeued together. A world with a lower count has yet to follow.
+	Requeues      uint32 `protobuf:"varint,330,opt,name=requeues,proto3" json:"requeues,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1068,6 +1070,13 @@ func (x *JobRecord) GetFailures() []*JobRecord_Failure {
 		return x.Failures
 	}
 	return nil
+}
+
+func (x *JobRecord) GetRequeues() uint32 {
+	if x != nil {
+		return x.Requeues
+	}
+	return 0
 }
 
 // JobOutcomes has the outcomes of up to 512 replicas or tasks. If none of them has one, there is no
@@ -1860,6 +1869,10 @@ type WorldRecord struct {
 	IdledNs int64 `protobuf:"varint,373,opt,name=idled_ns,json=idledNs,proto3" json:"idled_ns,omitempty"`
 	// The last attempt that had to pause, or wait for other roles, without hosts.
 	RestedAttempt uint32 `protobuf:"varint,374,opt,name=rested_attempt,json=restedAttempt,proto3" json:"rested_attempt,omitempty"`
+	// How much of WorldSpec.requeue_at_limit it has used.
+	Requeues uint32 `protobuf:"varint,330,opt,name=requeues,proto3" json:"requeues,omitempty"`
+	// The generation that was drawn at its last requeue, for its place in the queue; 0 before that.
+	Turn          uint64 `protobuf:"varint,331,opt,name=turn,proto3" json:"turn,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2408,6 +2421,20 @@ func (x *WorldRecord) GetIdledNs() int64 {
 func (x *WorldRecord) GetRestedAttempt() uint32 {
 	if x != nil {
 		return x.RestedAttempt
+	}
+	return 0
+}
+
+func (x *WorldRecord) GetRequeues() uint32 {
+	if x != nil {
+		return x.Requeues
+	}
+	return 0
+}
+
+func (x *WorldRecord) GetTurn() uint64 {
+	if x != nil {
+		return x.Turn
 	}
 	return 0
 }
@@ -4049,7 +4076,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x05hosts\x18\x06 \x03(\tR\x05hosts\x12\x1d\n" +
 	"\n" +
 	"more_hosts\x18\a \x01(\bR\tmoreHosts\x12\x17\n" +
-	"\aidle_ms\x18\b \x01(\x03R\x06idleMs\"\xb9\v\n" +
+	"\aidle_ms\x18\b \x01(\x03R\x06idleMs\"\xd6\v\n" +
 	"\tJobRecord\x12&\n" +
 	"\x04spec\x18\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1e\n" +
 	"\n" +
@@ -4073,7 +4100,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x06totals\x18\xe8\x02 \x01(\v2\x11.muster.v1.TotalsR\x06totals\x12\x15\n" +
 	"\x05rules\x18\xc0\x02 \x01(\rR\x05rules\x127\n" +
 	"\aepisode\x18\xc1\x02 \x01(\v2\x1c.muster.v1.JobRecord.EpisodeR\aepisode\x129\n" +
-	"\bfailures\x18\xc2\x02 \x03(\v2\x1c.muster.v1.JobRecord.FailureR\bfailures\x1a\x99\x01\n" +
+	"\bfailures\x18\xc2\x02 \x03(\v2\x1c.muster.v1.JobRecord.FailureR\bfailures\x12\x1b\n" +
+	"\brequeues\x18\xca\x02 \x01(\rR\brequeues\x1a\x99\x01\n" +
 	"\x04Role\x12\x18\n" +
 	"\astarted\x18\x01 \x01(\bR\astarted\x12\x19\n" +
 	"\bwas_live\x18\x02 \x01(\bR\awasLive\x12\x18\n" +
@@ -4169,7 +4197,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xfc\x15\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xae\x16\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -4262,7 +4290,9 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"give_up_ns\x18\xf3\x02 \x01(\x03R\bgiveUpNs\x12#\n" +
 	"\ridle_since_ns\x18\xf4\x02 \x01(\x03R\vidleSinceNs\x12\x1a\n" +
 	"\bidled_ns\x18\xf5\x02 \x01(\x03R\aidledNs\x12&\n" +
-	"\x0erested_attempt\x18\xf6\x02 \x01(\rR\rrestedAttempt\"m\n" +
+	"\x0erested_attempt\x18\xf6\x02 \x01(\rR\rrestedAttempt\x12\x1b\n" +
+	"\brequeues\x18\xca\x02 \x01(\rR\brequeues\x12\x13\n" +
+	"\x04turn\x18\xcb\x02 \x01(\x04R\x04turn\"m\n" +
 	"\n" +
 	"Regrouping\x12\x1a\n" +
 	"\x16REGROUPING_UNSPECIFIED\x10\x00\x12\x16\n" +
