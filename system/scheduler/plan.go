@@ -105,7 +105,7 @@ func Plan(pool *Pool, nowNs int64) *Result {
 	if pool.inGangs > 0 {
 		queue = listMembers(queue)
 	}
-	return &Result{Commands: p.commands, Queue: queue, Fair: pool.isFair(), Cut: p.cut, NowNs: nowNs, pass: p}
+	return &Result{Commands: p.commands, Queue: queue, Fair: pool.isFair(), Cut: p.cut, NowNs: nowNs, DueNs: never, pass: p}
 }
 
 func newPass(pool *Pool, nowNs int64) *pass {

@@ -23,6 +23,8 @@ type Result struct {
 	Cut bool
 	// NowNs is the time of the plan.
 	NowNs int64
+	// DueNs is when a waiting world must preempt to start in time. It is only set with a Queue.
+	DueNs int64
 
 	mu   sync.Mutex // for pass, which finds some reasons only when they are read
 	pass *pass

@@ -46,10 +46,10 @@ func measureDecisions(ctx context.Context, seed uint64, hosts, changes int) (too
 	var started []string
 	p.Manual, p.Interval, p.StopTakes, p.OnStart = true, time.Hour, stopTakes, func(world string) { started = append(started, world) }
 	addHosts(p, hosts)
-	setTeams(p, hosts)
+	defaults.setTeams(p, hosts)
 	created := 0
 	create := func() {
-		j := newJob(r, created, min(hosts, 1000)*gpusPerHost)
+		j := defaults.newJob(r, created, min(hosts, 1000)*gpusPerHost)
 		j.limit += longestJob // no world ends by itself
 		created++
 		p.Create(j.team, j.user, variedSpec(r, j))

@@ -53,6 +53,7 @@ type replayed struct {
 	preemptions       int
 	lost, loading     float64 // GPU hours of victims: since their last saves, and to load those
 	completed         int     // the others have reached their limits
+	*fsmtest.Audit
 }
 
 // running is a job during a replay.
@@ -88,9 +89,10 @@ func addHosts(p *fsmtest.Pool, hosts int) {
 	}
 }
 
-func setTeams(p *fsmtest.Pool, hosts int) {
-	for _, t := range teams {
-		p.SetTeam(t.name, &musterv1.TeamLimits{Gpus: proto.Uint32(uint32(t.share * float64(hosts*gpusPerHost))), Weight: uint32(100 * t.share)})
+func (a assumed) setTeams(p *fsmtest.Pool, hosts int) {
+	for team := range a.teams {
+		quota := uint32(a.share(team) * float64(hosts*gpusPerHost))
+		p.SetTeam(teamName(team), &musterv1.TeamLimits{Gpus: &quota, Weight: uint32(a.teams - team)})
 	}
 }
 
@@ -102,18 +104,20 @@ func (j job) spec() *musterv1.WorldSpec {
 	}
 }
 
-func (how policy) replay(ctx context.Context, trace []job, hosts int) (replayed, error) {
+func (how policy) replay(ctx context.Context, trace []job, hosts int, a assumed) (replayed, error) {
 	settings := fsm.DefaultSettings()
 	if settings.Topology = "zone,rack"; !how.awaitsSaves {
 		settings.PreemptWaitNs = 0
 	}
-	settings.EndedWorlds = 0 // to keep them would only slow the replay down
+	settings.MaxGraceNs = &settings.Timeouts.ProcTimeoutNs // the least that cuts no grace
+	settings.EndedWorlds = 0                               // to keep them would only slow the replay down
 	p := fsmtest.NewPool(settings)
 	r := &replay{policy: how, pool: p, jobs: map[string]*running{}}
 	if addHosts(p, hosts); !how.inOrder {
-		setTeams(p, hosts)
+		a.setTeams(p, hosts)
 	}
 	p.StopTakes, p.OnStart, p.OnStop, p.OnPlan = stopTakes, r.started, r.stopped, r.planned
+	r.Audit = fsmtest.NewAudit(p)
 	startNs := p.ClockNs
 	r.waits, r.endNs = make([]time.Duration, len(trace)), startNs+int64(trace[len(trace)-1].arrives)
 	for i := 0; r.ended < len(trace); i++ {

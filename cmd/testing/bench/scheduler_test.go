@@ -10,10 +10,10 @@ import (
 func TestReplay_WaitingForSavesLosesLess(t *testing.T) {
 	t.Parallel()
 	const hosts = 10
-	trace := newTrace(1, 200, hosts*gpusPerHost, 2)
+	trace := defaults.newTrace(1, 200, hosts*gpusPerHost, 2)
 	var results []replayed
 	for _, how := range policies {
-		r, err := how.replay(t.Context(), trace, hosts)
+		r, err := how.replay(t.Context(), trace, hosts, defaults)
 		require.NoError(t, err)
 		require.Greater(t, r.completed, len(trace)*9/10, how.name)
 		require.Equal(t, how.inOrder, r.preemptions == 0, how.name)
@@ -25,7 +25,7 @@ func TestReplay_WaitingForSavesLosesLess(t *testing.T) {
 
 func TestScheduler_PrintsEachFigure(t *testing.T) {
 	t.Parallel()
-	cfg, out := &schedulerConfig{seed: 1, jobs: 20, hosts: 10, changes: 10, load: 1, pools: "20"}, &strings.Builder{}
+	cfg, out := &schedulerConfig{seed: 1, jobs: 20, hosts: 10, changes: 10, load: 1, pools: "20", assumed: defaults}, &strings.Builder{}
 	require.NoError(t, cfg.printDecisions(t.Context(), out))
 	require.NoError(t, cfg.printReplays(t.Context(), out))
 	require.Regexp(t, `(?m)^20( +[0-9.-]+){4}$`, out.String())
