@@ -31,6 +31,7 @@ HOSTS ?=
 SAVES ?=
 SCALE ?=
 SCHEDULER ?=
+TRACE ?=
 UPLOAD ?=
 SOAK ?= 10m
 
@@ -272,8 +273,8 @@ bench-storm: build ## kill the leader of 4,096 to 65,536 hosts: at most 10 minut
 bench-saves: build ## measure scheduled saves of 1,000,000 procs, and how soon a new server votes: 4 minutes
 	go run ./cmd/testing/bench saves $(SAVES)
 
-bench-scheduler: ## replay 20,000 jobs on 1,000 hosts in virtual time, and time decisions for 10,000 hosts: 7 minutes
-	go run ./cmd/testing/bench scheduler $(SCHEDULER)
+bench-scheduler: ## replay the CSV file TRACE in virtual time; or 20,000 random jobs, and time plans for 10,000 hosts: 7 minutes
+	go run ./cmd/testing/bench scheduler $(if $(TRACE),-trace '$(TRACE)') $(SCHEDULER)
 
 soak: benchmarks ## check that the leader stays under full load for SOAK (10m)
 	.build/bench soak -duration $(SOAK)

@@ -157,6 +157,7 @@ func (s *State) checkWorldRecord(w *musterv1.WorldRecord) error {
 func (s *State) fitsScheduling(w *musterv1.WorldRecord) bool {
 	claim, p := w.Claim, w.Preemption
 	return len(w.Owner) <= MaxName && hasValidLayout(w) && len(w.FormerHosts) <= maxFormerHosts && checkResources(w.Spec) == nil &&
+		len(w.Lenders) <= MaxLenders &&
 		s.arePast(w.PlacedNs, w.ChargedNs, w.RunningSinceNs, w.SavedNs, p.GetSinceNs()) && w.RanNs >= 0 && w.RanNs <= maxClock &&
 		s.areDrawn(w.Warned) && w.Turn <= s.core.Generation && s.isDeadline(p.GetDeadlineNs()) && fits(p, 0) &&
 		len(claim.GetHosts()) == len(claim.GetFirstRanks()) && len(claim.GetHosts()) <= MaxClaimed && fits(claim, 7*MaxClaimed)

@@ -149,7 +149,7 @@ func (g *generator) set() *musterv1.SetRequest {
 		{Name: "unrequested-devices", List: []string{"slot", "all", "some"}[g.rng.IntN(3)]},
 		{Name: "topology", List: []string{"", "zone", "zone,rack", "zone,zone"}[g.rng.IntN(4)]},
 		{Name: "upload-limit", Value: g.rng.Int64N(16 << 10)}, {Name: "upload-space", Value: g.rng.Int64N(8 << 10)},
-		{Name: "min-run", Value: seconds(0, 20)}, {Name: "preempt-wait", Value: seconds(0, 30)},
+		{Name: "min-run", Value: seconds(0, 20)}, {Name: "preempt-wait", Value: seconds(0, 30)}, {Name: "promote-after", Value: seconds(1, 60)},
 	}
 	q := &musterv1.SetRequest{Meta: g.meta()}
 	for range 1 + g.rng.IntN(2) {

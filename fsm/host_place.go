@@ -38,6 +38,7 @@ func (s *State) applyPlace(p *musterv1.Place) *musterv1.Outcome {
 
 // place applies a Place that checkPlace has accepted.
 func (s *State) place(w *world, p *musterv1.Place, hosts []*host) {
+	s.noteLenders(w, p)
 	if p.Anew {
 		for _, old := range w.places.Values() {
 			s.vacate(w, old)

@@ -24,6 +24,9 @@ func (s *State) applyPreempt(p *musterv1.Preempt) *musterv1.Outcome {
 	if err != nil {
 		return refusePlan(err)
 	}
+	if p.Recall && s.StoresLoans() {
+		return s.recall(w, p)
+	}
 	if len(p.Place.Hosts) == 0 {
 		s.dropClaims(w)
 		return &musterv1.Outcome{}
@@ -35,6 +38,11 @@ func (s *State) applyPreempt(p *musterv1.Preempt) *musterv1.Outcome {
 	if err != nil {
 		return refusePlan(err)
 	}
+	return s.markVictims(w, victims)
+}
+
+// markVictims gives some worlds notice that they must make room for w.
+func (s *State) markVictims(w *world, victims []*world) *musterv1.Outcome {
 	wait := s.core.Settings.GetPreemptWaitNs()
 	for _, v := range victims {
 		s.setPreemption(v, &musterv1.Preemption{ForGeneration: w.rec.Generation, SinceNs: s.core.ClockNs, DeadlineNs: s.core.ClockNs + wait})
@@ -78,10 +86,10 @@ func (s *State) keepRoom(w *world, p *musterv1.Place) {
 
 // dropClaim ends the claim of w, if it has one, and spares its victims that still run.
 func (s *State) dropClaim(w *world) {
-	if w.rec.Claim == nil {
+	if w.rec.Claim == nil && !w.rec.Recalls {
 		return
 	}
-	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Claim = nil })
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Claim, rec.Recalls = nil, false })
 	for _, generation := range s.pool.victims.Keys() {
 		if v := s.byGeneration[generation]; v.rec.Preemption.ForGeneration == w.rec.Generation {
 			s.setPreemption(v, nil)

@@ -30,6 +30,9 @@ const (
 	year   = 365 * day
 )
 
+// DefaultPromoteAfterNs applies while promote-after is not set, so also under older rules.
+const DefaultPromoteAfterNs = day
+
 // DefaultSettings returns the settings of a new cluster.
 func DefaultSettings() *musterv1.Settings {
 	return &musterv1.Settings{
@@ -125,7 +128,7 @@ type settable struct {
 	url         func(*musterv1.Settings) *string
 	list        func(*musterv1.Settings) *string
 	size        func(*musterv1.Settings) *int64
-	unset       int64       // with size: the value that 0 stands for
+	unset       int64       // with size or duration: the value that 0 stands for
 	listKind    SettingKind // with list
 	since       uint32      // the version of the rules that has added it; 0 for the first
 }
@@ -181,6 +184,10 @@ var settings = slices.Concat(timeouts, []settable{
 		name: "upload-space", since: StoresUploads, least: 1 << 10, most: 1 << 40, unset: defaultUploadSpace,
 		size: func(s *musterv1.Settings) *int64 { return &s.UploadSpaceBytes },
 	},
+	{
+		name: "promote-after", since: worldsArePromoted, least: second, most: year, unset: DefaultPromoteAfterNs,
+		duration: func(s *musterv1.Settings) *int64 { return &s.PromoteAfterNs },
+	},
 })
 
 // maxList limits a SettingList, in bytes.
@@ -210,7 +217,7 @@ func (t settable) of(s *musterv1.Settings) Setting {
 		if t.name == MaxGraceSetting {
 			one.Value, _ = MaxGrace(s)
 		} else {
-			one.Value = *t.duration(s)
+			one.Value = cmp.Or(*t.duration(s), t.unset)
 		}
 	case SettingCount:
 		one.Value = int64(*t.count(s))
@@ -277,6 +284,10 @@ func applyChange(s *musterv1.Settings, c *musterv1.SettingChange, version uint32
 	switch kind := t.kind(); {
 	case name == MaxGraceSetting:
 		s.MaxGraceNs = &value
+	case kind == SettingDuration && value == t.unset:
+		*t.duration(s) = 0
+	case kind == SettingDuration && value == 0:
+		return fmt.Errorf("%s 0s: must be %v to %v", name, nanoseconds(t.least), nanoseconds(t.most))
 	case kind == SettingDuration:
 		*t.duration(s) = value
 	case kind == SettingCount && value >= 0 && value <= math.MaxUint32:

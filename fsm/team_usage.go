@@ -36,6 +36,8 @@ func compareUsage(a, b *musterv1.Usage) int {
 func addUsage(sum, more *musterv1.Usage) {
 	sum.GpuMs += more.GpuMs
 	sum.SlotMs += more.SlotMs
+	sum.CpuMs += more.CpuMs
+	sum.MemoryGibMs += more.MemoryGibMs
 	sum.LostGpuMs += more.LostGpuMs
 	sum.LostSlotMs += more.LostSlotMs
 }
@@ -54,6 +56,7 @@ func (c calendar) uncharged(rec *musterv1.WorldRecord, held Room) iter.Seq[*must
 				ms = min(left, end-today*DayMs)
 			}
 			u := &musterv1.Usage{Day: uint32(today), Team: rec.Team, Owner: rec.Owner, GpuMs: uint64(held.GPUs * ms), SlotMs: uint64(held.Slots * ms)}
+			u.CpuMs, u.MemoryGibMs = uint64(held.MilliCPUs*ms)/1000, uint64((held.Memory>>20)*ms)>>10
 			if rec.InTrouble {
 				u.LostGpuMs, u.LostSlotMs = u.GpuMs, u.SlotMs
 			}
@@ -72,6 +75,9 @@ func (s *State) charge(w *world) {
 		return
 	}
 	for u := range s.calendar().uncharged(w.rec, w.held) {
+		if !s.follows(usageHasFourShares) {
+			u.CpuMs, u.MemoryGibMs = 0, 0
+		}
 		s.recordUsage(u)
 	}
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {

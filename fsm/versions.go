@@ -32,10 +32,13 @@ const (
 	pauseNeedsSpec        = version3
 	ranksGetUlimits       = version3
 	ranksWriteLogFiles    = version3
+	reservedRoomIsLent    = version3
 	retriesOutlastRights  = version3
 	tasksMayBeWithdrawn   = version3
 	undoneStopsAreFree    = version3
 	upgradeSeedsSettings  = version3
+	usageHasFourShares    = version3
+	worldsArePromoted     = version3
 )
 
 // The gates of version 2, which is released and closed.

@@ -155,7 +155,7 @@ func (p *Pool) Run(d time.Duration) {
 	for endNs := p.ClockNs + int64(d); ; {
 		nextNs, last := endNs+1, len(p.agenda)-1
 		if len(p.Result.Queue) > 0 {
-			nextNs = max(p.Result.NowNs+int64(p.Interval), p.ClockNs)
+			nextNs = max(min(p.Result.NowNs+int64(p.Interval), p.Result.DueNs), p.ClockNs)
 		}
 		switch {
 		case last >= 0 && p.agenda[last].atNs <= min(nextNs, endNs):

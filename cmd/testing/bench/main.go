@@ -60,13 +60,6 @@ func main() {
 	saves.StringVar(&v.dir, "dir", "", "directory for the saves (default: on the disk of the logs)")
 	saves.DurationVar(&v.every, "every", 15*time.Second, "interval of the saves")
 	var q schedulerConfig
-	scheduling := flag.NewFlagSet("scheduler", flag.ExitOnError)
-	scheduling.Uint64Var(&q.seed, "seed", 1, "seed of the jobs")
-	scheduling.IntVar(&q.jobs, "jobs", 20_000, "jobs of the trace; 0 replays none")
-	scheduling.IntVar(&q.hosts, "hosts", 1000, "hosts of 8 GPUs that run the trace")
-	scheduling.Float64Var(&q.load, "load", 1.1, "GPU hours that arrive, as a multiple of those of the pool")
-	scheduling.StringVar(&q.pools, "pools", "1000,2500,10000", "numbers of hosts, and of waiting worlds, with which decisions are timed")
-	scheduling.IntVar(&q.changes, "changes", 300, "timed changes of each pool; 0 times none")
 	u := uploadConfig{}
 	uploading := flag.NewFlagSet("upload", flag.ExitOnError)
 	uploading.IntVar(&u.rounds, "rounds", 10, "submits of each kind with small files")
@@ -88,7 +81,7 @@ func main() {
 		"jobs":      {jobs, j.run},
 		"saves":     {saves, v.run},
 		"scale":     {scale, s.run},
-		"scheduler": {scheduling, q.run},
+		"scheduler": {q.flags(), q.run},
 		"soak":      {soaking, func(ctx context.Context) error { return soak(ctx, *soakFor) }},
 		"storm":     {large.flags(), large.run},
 		"upload":    {uploading, u.run},

@@ -2380,7 +2380,9 @@ class Usage(Message):
     slot_ms: b.int
     lost_gpu_ms: b.int
     lost_slot_ms: b.int
-    def __init__(_self, *, day: b.int | None = ..., team: b.str | None = ..., owner: b.str | None = ..., gpu_ms: b.int | None = ..., slot_ms: b.int | None = ..., lost_gpu_ms: b.int | None = ..., lost_slot_ms: b.int | None = ...) -> None: ...
+    cpu_ms: b.int
+    memory_gib_ms: b.int
+    def __init__(_self, *, day: b.int | None = ..., team: b.str | None = ..., owner: b.str | None = ..., gpu_ms: b.int | None = ..., slot_ms: b.int | None = ..., lost_gpu_ms: b.int | None = ..., lost_slot_ms: b.int | None = ..., cpu_ms: b.int | None = ..., memory_gib_ms: b.int | None = ...) -> None: ...
 
 class UsageRequest(Request[UsageResponse]):
     since_unix_ms: b.int
@@ -2403,7 +2405,8 @@ class Place(Message):
     first_ranks: t.MutableSequence[b.int]
     hosts: t.MutableSequence[b.int]
     anew: b.bool
-    def __init__(_self, *, generation: b.int | None = ..., attempt: b.int | None = ..., number: b.int | None = ..., first_ranks: t.Iterable[b.int] | None = ..., hosts: t.Iterable[b.int] | None = ..., anew: b.bool | None = ...) -> None: ...
+    lenders: t.MutableSequence[b.int]
+    def __init__(_self, *, generation: b.int | None = ..., attempt: b.int | None = ..., number: b.int | None = ..., first_ranks: t.Iterable[b.int] | None = ..., hosts: t.Iterable[b.int] | None = ..., anew: b.bool | None = ..., lenders: t.Iterable[b.int] | None = ...) -> None: ...
 
 class PlaceGang(Message):
     places: t.MutableSequence[Place]
@@ -2413,7 +2416,8 @@ class Preempt(Message):
     place: Place
     victims: t.MutableSequence[b.int]
     others: t.MutableSequence[Place]
-    def __init__(_self, *, place: Place | None = ..., victims: t.Iterable[b.int] | None = ..., others: t.Iterable[Place] | None = ...) -> None: ...
+    recall: b.bool
+    def __init__(_self, *, place: Place | None = ..., victims: t.Iterable[b.int] | None = ..., others: t.Iterable[Place] | None = ..., recall: b.bool | None = ...) -> None: ...
 
 class Grow(Message):
     generation: b.int

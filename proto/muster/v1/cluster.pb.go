@@ -206,7 +206,7 @@ type Settings struct {
 	// How long a world may keep hosts after its time limit, its preemption or a drain; absent or -1
 	// = for all of its grace. It is absent in a cluster from older rules, until it is set.
 	MaxGraceNs *int64 `protobuf:"varint,370,opt,name=max_grace_ns,json=maxGraceNs,proto3,oneof" json:"max_grace_ns,omitempty"`
-	// How long a world waits until its age counts instead of fair share; 0 = for ever.
+	// How long a world waits until its age counts instead of fair share; 0 = 24 hours.
 	PromoteAfterNs int64 `protobuf:"varint,380,opt,name=promote_after_ns,json=promoteAfterNs,proto3" json:"promote_after_ns,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache

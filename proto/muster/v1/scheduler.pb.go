@@ -1007,7 +1007,11 @@ type Usage struct {
 	// The part of gpu_ms that was lost to failures, see WorldView.lost_ns.
 	LostGpuMs uint64 `protobuf:"varint,6,opt,name=lost_gpu_ms,json=lostGpuMs,proto3" json:"lost_gpu_ms,omitempty"`
 	// The same of slot_ms.
-	LostSlotMs    uint64 `protobuf:"varint,7,opt,name=lost_slot_ms,json=lostSlotMs,proto3" json:"lost_slot_ms,omitempty"`
+	LostSlotMs uint64 `protobuf:"varint,7,opt,name=lost_slot_ms,json=lostSlotMs,proto3" json:"lost_slot_ms,omitempty"`
+	// Requested processors times milliseconds. Rules before version 3 have not recorded it.
+	CpuMs uint64 `protobuf:"varint,380,opt,name=cpu_ms,json=cpuMs,proto3" json:"cpu_ms,omitempty"`
+	// The same for GiB of requested memory.
+	MemoryGibMs   uint64 `protobuf:"varint,381,opt,name=memory_gib_ms,json=memoryGibMs,proto3" json:"memory_gib_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1087,6 +1091,20 @@ func (x *Usage) GetLostGpuMs() uint64 {
 func (x *Usage) GetLostSlotMs() uint64 {
 	if x != nil {
 		return x.LostSlotMs
+	}
+	return 0
+}
+
+func (x *Usage) GetCpuMs() uint64 {
+	if x != nil {
+		return x.CpuMs
+	}
+	return 0
+}
+
+func (x *Usage) GetMemoryGibMs() uint64 {
+	if x != nil {
+		return x.MemoryGibMs
 	}
 	return 0
 }
@@ -1255,7 +1273,10 @@ type Place struct {
 	Hosts []uint32 `protobuf:"varint,5,rep,packed,name=hosts,proto3" json:"hosts,omitempty"`
 	// The world runs nothing. It gives up the places that it has, and its ranks are divided anew. An
 	// elastic world gets the size that the places have together.
-	Anew          bool `protobuf:"varint,6,opt,name=anew,proto3" json:"anew,omitempty"`
+	Anew bool `protobuf:"varint,6,opt,name=anew,proto3" json:"anew,omitempty"`
+	// Generations of the waiting worlds whose reserved room it uses, and which may preempt it for
+	// that; at most 8.
+	Lenders       []uint64 `protobuf:"varint,380,rep,packed,name=lenders,proto3" json:"lenders,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1332,6 +1353,13 @@ func (x *Place) GetAnew() bool {
 	return false
 }
 
+func (x *Place) GetLenders() []uint64 {
+	if x != nil {
+		return x.Lenders
+	}
+	return nil
+}
+
 // PlaceGang gives hosts to all waiting worlds that have the same WorldRecord.gang, or to none. They
 // are ordinary worlds from then on, so a retry is refused.
 type PlaceGang struct {
@@ -1390,7 +1418,10 @@ type Preempt struct {
 	Victims []uint64 `protobuf:"varint,2,rep,packed,name=victims,proto3" json:"victims,omitempty"`
 	// If the world is the first of a gang: where the others will run, as in PlaceGang. The limit of
 	// places is for all together.
-	Others        []*Place `protobuf:"bytes,216,rep,name=others,proto3" json:"others,omitempty"`
+	Others []*Place `protobuf:"bytes,216,rep,name=others,proto3" json:"others,omitempty"`
+	// The victims only return the room that the world has lent them. It gets no claim, and `place`
+	// only names it.
+	Recall        bool `protobuf:"varint,380,opt,name=recall,proto3" json:"recall,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1444,6 +1475,13 @@ func (x *Preempt) GetOthers() []*Place {
 		return x.Others
 	}
 	return nil
+}
+
+func (x *Preempt) GetRecall() bool {
+	if x != nil {
+		return x.Recall
+	}
+	return false
 }
 
 // Grow replaces the room that is kept for the next attempt of an elastic world. A retry changes
@@ -1697,7 +1735,7 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\breserved\x18\n" +
 	" \x01(\bR\breserved\x12)\n" +
 	"\x11starts_by_unix_ms\x18\v \x01(\x03R\x0estartsByUnixMs\x12\x10\n" +
-	"\x03why\x18\f \x01(\tR\x03why\"\xb5\x01\n" +
+	"\x03why\x18\f \x01(\tR\x03why\"\xf2\x01\n" +
 	"\x05Usage\x12\x10\n" +
 	"\x03day\x18\x01 \x01(\rR\x03day\x12\x12\n" +
 	"\x04team\x18\x02 \x01(\tR\x04team\x12\x14\n" +
@@ -1706,7 +1744,9 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\aslot_ms\x18\x05 \x01(\x04R\x06slotMs\x12\x1e\n" +
 	"\vlost_gpu_ms\x18\x06 \x01(\x04R\tlostGpuMs\x12 \n" +
 	"\flost_slot_ms\x18\a \x01(\x04R\n" +
-	"lostSlotMs\"\\\n" +
+	"lostSlotMs\x12\x16\n" +
+	"\x06cpu_ms\x18\xfc\x02 \x01(\x04R\x05cpuMs\x12#\n" +
+	"\rmemory_gib_ms\x18\xfd\x02 \x01(\x04R\vmemoryGibMs\"\\\n" +
 	"\fUsageRequest\x12\"\n" +
 	"\rsince_unix_ms\x18\x01 \x01(\x03R\vsinceUnixMs\x12\x12\n" +
 	"\x04team\x18\x02 \x01(\tR\x04team\x12\x14\n" +
@@ -1716,7 +1756,7 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\x04days\x18\x02 \x03(\v2\x10.muster.v1.UsageR\x04days\x12\x1c\n" +
 	"\ttruncated\x18\x03 \x01(\bR\ttruncated\x12\x16\n" +
 	"\x06number\x18\x04 \x01(\x04R\x06number\x122\n" +
-	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\xa4\x01\n" +
+	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\xbf\x01\n" +
 	"\x05Place\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
@@ -1726,13 +1766,15 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\vfirst_ranks\x18\x04 \x03(\rR\n" +
 	"firstRanks\x12\x14\n" +
 	"\x05hosts\x18\x05 \x03(\rR\x05hosts\x12\x12\n" +
-	"\x04anew\x18\x06 \x01(\bR\x04anew\"5\n" +
+	"\x04anew\x18\x06 \x01(\bR\x04anew\x12\x19\n" +
+	"\alenders\x18\xfc\x02 \x03(\x04R\alenders\"5\n" +
 	"\tPlaceGang\x12(\n" +
-	"\x06places\x18\x01 \x03(\v2\x10.muster.v1.PlaceR\x06places\"v\n" +
+	"\x06places\x18\x01 \x03(\v2\x10.muster.v1.PlaceR\x06places\"\x8f\x01\n" +
 	"\aPreempt\x12&\n" +
 	"\x05place\x18\x01 \x01(\v2\x10.muster.v1.PlaceR\x05place\x12\x18\n" +
 	"\avictims\x18\x02 \x03(\x04R\avictims\x12)\n" +
-	"\x06others\x18\xd8\x01 \x03(\v2\x10.muster.v1.PlaceR\x06others\"\x82\x01\n" +
+	"\x06others\x18\xd8\x01 \x03(\v2\x10.muster.v1.PlaceR\x06others\x12\x17\n" +
+	"\x06recall\x18\xfc\x02 \x01(\bR\x06recall\"\x82\x01\n" +
 	"\x04Grow\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +

@@ -1832,6 +1832,10 @@ type WorldRecord struct {
 	// The room that is kept for it while it waits: that of its victims, or of a host on which it has
 	// failed, in case there is no other.
 	Claim *Place `protobuf:"bytes,211,opt,name=claim,proto3" json:"claim,omitempty"`
+	// As Place.lenders, of its present or last hosts.
+	Lenders []uint64 `protobuf:"varint,380,rep,packed,name=lenders,proto3" json:"lenders,omitempty"`
+	// It waits, and has recalled loans. So it may have victims without a claim.
+	Recalls bool `protobuf:"varint,381,opt,name=recalls,proto3" json:"recalls,omitempty"`
 	// Absent unless it is elastic, and room is kept for more ranks.
 	Growth *Growth `protobuf:"bytes,220,opt,name=growth,proto3" json:"growth,omitempty"`
 	// As WorldView.unix_user: that of its owner at its creation.
@@ -2297,6 +2301,20 @@ func (x *WorldRecord) GetClaim() *Place {
 		return x.Claim
 	}
 	return nil
+}
+
+func (x *WorldRecord) GetLenders() []uint64 {
+	if x != nil {
+		return x.Lenders
+	}
+	return nil
+}
+
+func (x *WorldRecord) GetRecalls() bool {
+	if x != nil {
+		return x.Recalls
+	}
+	return false
 }
 
 func (x *WorldRecord) GetGrowth() *Growth {
@@ -4197,7 +4215,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xae\x16\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xe4\x16\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -4269,7 +4287,9 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"preemption\x18\xd2\x01 \x01(\v2\x15.muster.v1.PreemptionR\n" +
 	"preemption\x12'\n" +
-	"\x05claim\x18\xd3\x01 \x01(\v2\x10.muster.v1.PlaceR\x05claim\x12*\n" +
+	"\x05claim\x18\xd3\x01 \x01(\v2\x10.muster.v1.PlaceR\x05claim\x12\x19\n" +
+	"\alenders\x18\xfc\x02 \x03(\x04R\alenders\x12\x19\n" +
+	"\arecalls\x18\xfd\x02 \x01(\bR\arecalls\x12*\n" +
 	"\x06growth\x18\xdc\x01 \x01(\v2\x11.muster.v1.GrowthR\x06growth\x12\x1c\n" +
 	"\tunix_user\x18\x84\x02 \x01(\tR\bunixUser\x12\"\n" +
 	"\fowner_serial\x18\x85\x02 \x01(\x04R\vownerSerial\x12#\n" +

@@ -37,12 +37,13 @@ var settingUsage = map[string]string{
 
 	"unrequested-devices": "GPUs of new worlds without --gpus or --devices: slot (that of each slot, on hosts with one slot for each GPU; " +
 		"else none) or all (also those of other worlds)",
-	"topology":     "keys of the labels that keep the ranks of a world close together, from the widest domain on, such as zone,rack; or none",
-	"min-run":      "time that a world runs before it may be preempted",
-	"preempt-wait": "time that a preempted world may take to finish its next save",
-	"max-grace":    "time that a world may keep hosts after its time limit, its preemption or a drain, or while it runs nothing; or never",
-	"upload-limit": "greatest size of the files in one uploaded directory",
-	"upload-space": "space for all uploads on each server, compressed; each team may have as much as is still free",
+	"topology":      "keys of the labels that keep the ranks of a world close together, from the widest domain on, such as zone,rack; or none",
+	"min-run":       "time that a world runs before it may be preempted",
+	"preempt-wait":  "time that a preempted world may take to finish its next save",
+	"max-grace":     "time that a world may keep hosts after its time limit, its preemption or a drain, or while it runs nothing; or never",
+	"promote-after": "time that a world waits until its age counts instead of fair share",
+	"upload-limit":  "greatest size of the files in one uploaded directory",
+	"upload-space":  "space for all uploads on each server, compressed; each team may have as much as is still free",
 }
 
 // settingFlag is the flag of one cluster setting.

@@ -22,6 +22,7 @@ const mutantSeeds = "1-1000"
 type mutant struct {
 	name string
 	// checks are those of which one must catch it. A panic or a complaint in a log does not count.
+	// It may instead name a test that must fail, as in "system/scheduler.TestPlan_GivesNothingTwice".
 	checks string
 	file   string
 	// edits are pairs of a text that the file has once, and its replacement.
@@ -170,6 +171,13 @@ func TestMutants_AreCaught(t *testing.T) {
 	need.Long(t, "sim-mutants")
 	for _, m := range mutants {
 		t.Run(m.name, func(t *testing.T) {
+			if dir, test, ok := strings.Cut(m.checks, "."); ok {
+				output, _ := exec.CommandContext(t.Context(), "go", "test", m.overlay(t), "-vet=off", "-run=^"+test+"$", "muster/"+dir).CombinedOutput()
+				require.Contains(t, string(output), "--- FAIL: "+test)
+				require.NotContains(t, string(output), "panic: ")
+				fmt.Printf("%s: caught by %s\n", m.name, test)
+				return
+			}
 			output, err := exec.CommandContext(t.Context(), "go", "test", m.overlay(t), "-vet=off", "-v", "-count=1", "-timeout=0",
 				"-run=^TestSeeds$", ".", "-seeds", mutantSeeds, "-expect", m.checks, "-having", neededFaults[m.name],
 				fmt.Sprint("-workers=", *workers)).CombinedOutput()
