@@ -22,6 +22,7 @@ type profile struct {
 	reserved      bool
 	closed        obstacle
 	offered, free Room
+	allowance     int64
 }
 
 func (h *host) profile() profile {
@@ -30,11 +31,11 @@ func (h *host) profile() profile {
 		labels = strconv.AppendQuote(strconv.AppendQuote(labels, l.Key), l.Value)
 	}
 	features := strings.Join(h.rec.Spec.GetFeatures(), " ")
-	return profile{h.rec.Team, string(labels), features, h.isReserved(), h.closed, h.offered(), h.free}
+	return profile{h.rec.Team, string(labels), features, h.isReserved(), h.closed, h.offered(), h.free, h.allowance}
 }
 
-// offered returns the room that the agent has offered, even if the host is closed.
-func (h *host) offered() Room { return RoomOf(h.rec.Spec) }
+// offered returns the room that the agent has offered and the allowance, even if the host is closed.
+func (h *host) offered() Room { return RoomOf(h.rec.Spec).Plus(Room{Slots: h.allowance}) }
 
 // enlist adds a host to its host class.
 func (p *pool) enlist(h *host) {
@@ -42,7 +43,8 @@ func (p *pool) enlist(h *host) {
 	profile := h.profile()
 	if h.class = p.classes[profile]; h.class == nil {
 		rec := &musterv1.HostRecord{Team: h.rec.Team, Spec: h.rec.Spec}
-		h.class = &hostClass{profile: profile, sample: host{rec: rec, labels: h.labels, closed: h.closed, free: h.free, size: h.size}}
+		sample := host{rec: rec, labels: h.labels, closed: h.closed, free: h.free, size: h.size, allowance: h.allowance}
+		h.class = &hostClass{profile: profile, sample: sample}
 		p.classes[profile] = h.class
 	}
 	h.class.hosts++

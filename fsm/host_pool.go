@@ -69,6 +69,7 @@ type host struct {
 
 	closed     obstacle   // why it takes no place of any world
 	free, size Room       // what it offers now, and would if it were idle
+	allowance  int64      // of those slots; see host_allowance.go
 	class      *hostClass // nil while it is withdrawn
 }
 
@@ -128,6 +129,7 @@ func (s *State) addHost(rec *musterv1.HostRecord) *host {
 	slot, _ := s.pool.members.members.at(rec.Number)
 	member := s.recs.at(slot)
 	h := &host{rec: rec, slot: slot, name: member.machine(), labels: member.labels()}
+	h.allowance = s.allowanceOf(h)
 	s.pool.hosts[rec.Number], s.pool.byName[h.name], s.pool.byKey[member.key()] = h, h, h
 	for _, r := range rec.Spec.GetWorlds() {
 		s.pool.reserved[rec.Number] = h
@@ -180,7 +182,7 @@ func (s *State) withdraw(h *host) {
 // host would offer less when idle: then a world may no longer fit for which other hosts were kept.
 func (s *State) offer(h *host) {
 	before, size := h.free, h.size
-	h.free, h.size = Room{}, Room{}
+	h.free, h.size, h.allowance = Room{}, Room{}, s.allowanceOf(h)
 	if h.closed = s.whyClosed(h); h.closed == noObstacle {
 		h.size, h.free = h.offered(), h.unused().Max(Room{})
 	}

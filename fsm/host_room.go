@@ -79,17 +79,22 @@ type Demand struct {
 	// Each is the room of one rank.
 	Each Room
 	// SlotGPUs adds a GPU to that on hosts of the pool that have one for each slot.
-	SlotGPUs   bool
-	On         []*musterv1.Label
-	Needs      []string // features
-	Same, Team string
+	SlotGPUs bool
+	// SeesAllGPUs is true if its ranks hold no GPUs, but may use all of their hosts.
+	SeesAllGPUs bool
+	On          []*musterv1.Label
+	Needs       []string // features
+	Same, Team  string
 }
 
 // DemandOf returns what a world asks of each host.
 func DemandOf(rec *musterv1.WorldRecord) Demand {
 	spec := rec.Spec
 	needs := withUserFeature(needsOf(spec), rec)
-	return Demand{Each: roomOfRank(spec), SlotGPUs: rec.SlotGpus, On: spec.GetOn(), Needs: needs, Same: spec.GetSame(), Team: rec.Team}
+	return Demand{
+		Each: roomOfRank(spec), SlotGPUs: rec.SlotGpus, SeesAllGPUs: !rec.SlotGpus && !namesGPUs(spec),
+		On: spec.GetOn(), Needs: needs, Same: spec.GetSame(), Team: rec.Team,
+	}
 }
 
 // roomOfRank returns what a spec names for each rank.
@@ -101,10 +106,15 @@ func roomOfRank(spec *musterv1.WorldSpec) Room {
 // EachOn returns the room of one rank on a host.
 func (d *Demand) EachOn(host *musterv1.HostSpec) Room {
 	each := d.Each
-	if d.SlotGPUs && len(host.Devices) == int(host.Slots) && len(host.Worlds) == 0 {
+	if d.SlotGPUs && hasSlotGPUs(host) {
 		each.GPUs = 1
 	}
 	return each
+}
+
+// hasSlotGPUs reports whether a host is in the pool, and has one GPU for each slot.
+func hasSlotGPUs(host *musterv1.HostSpec) bool {
+	return len(host.Devices) == int(host.Slots) && len(host.Worlds) == 0
 }
 
 // Suits reports whether a host serves the team and has the labels and features, and returns the

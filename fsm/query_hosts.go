@@ -113,10 +113,11 @@ func (s *State) viewHost(r Rights, h *host) *musterv1.HostView {
 	rec := s.hostRecord(h)
 	v := &musterv1.HostView{
 		Proc: rec.ref(), Name: h.name, Health: rec.health, Address: rec.address(), Labels: h.labels,
-		Spec: h.rec.Spec, Scheduling: h.rec.Scheduling, UsedSlots: uint32(h.used.Slots), ReportAgeNs: s.core.ClockNs - s.lastReport.at(h.slot),
+		Spec: h.rec.Spec, Scheduling: h.rec.Scheduling, ReportAgeNs: s.core.ClockNs - s.lastReport.at(h.slot),
 		Failures: s.recentFailures(h), Team: h.rec.Team, ReportUnixMs: s.calendar().unixMs(s.lastReport.at(h.slot)), Unwell: h.rec.Unwell,
 		UsedMilliCpus: uint64(h.used.MilliCPUs), UsedMemoryBytes: uint64(h.used.Memory),
 	}
+	v.UsedSlots = uint32(h.used.Slots - s.usedAllowance(h))
 	v.Cause, _ = s.describeLoss(h)
 	for i, f := range v.Failures {
 		if v.Failures[i] = (&musterv1.HostFailure{AtNs: f.AtNs, AtUnixMs: f.AtUnixMs}); r.covers(h.rec.Team) {

@@ -19,7 +19,7 @@ func demandOf(w *world) *demand {
 }
 
 // places returns how many places fit in some room of a host.
-func (d *demand) places(h *host, r Room) int { return r.Fit(d.EachOn(h.rec.Spec)) / d.ranks }
+func (d *demand) places(h *host, r Room) int { return d.ranksIn(h, r) / d.ranks }
 
 // census counts the hosts that a waiting world could have, in places.
 type census struct {
@@ -43,7 +43,7 @@ func (s *State) takeCensus(w *world, asks *demand, perHost, perOwn int) census {
 		} else {
 			c.fit[value] += hosts * min(asks.places(h, h.free), perHost)
 		}
-		c.largest = max(c.largest, h.offered().Slots)
+		c.largest = max(c.largest, asks.slotsOf(h))
 		if suits && !h.isReserved() {
 			c.idle[value] += hosts * min(asks.places(h, h.offered()), perHost)
 		}
@@ -186,7 +186,7 @@ func (d *demand) obstacleOf(h *host, suits, own bool) obstacle {
 			i = len(d.On)
 		}
 		return lacksLabel + obstacle(i)
-	case h.size.Slots < need.Slots:
+	case d.slotsOf(h) < need.Slots:
 		return hasFewSlots
 	case h.size.GPUs < need.GPUs:
 		return hasFewDevices

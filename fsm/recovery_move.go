@@ -64,7 +64,7 @@ func (s *State) triesElsewhere(w *world, rank uint32, exit *musterv1.Exit) bool 
 func (s *State) hasOtherHost(w *world, p *musterv1.PlaceRecord, failures int) (found bool) {
 	present, asks, lacking := s.hostAt(p.Host), DemandOf(w.rec), Lacking(w.rec)
 	room := roomOfPlace(w.rec, p)
-	if present.isReserved() || s.held[w.rec.Team].With(w.rec, room.Times(-1)).Exceeds(s.limitsOf(w.rec.Team), w.rec, room) != (Limit{}) {
+	if present.isReserved() || s.holdingOf(w.rec.Team).With(w.rec, room.Times(-1)).Exceeds(s.limitsOf(w.rec.Team), w.rec, room) != (Limit{}) {
 		return false // after a limit was lowered, its team could not have the room again
 	}
 	from, to := RanksOf(w.rec, p.Place)
@@ -72,7 +72,7 @@ func (s *State) hasOtherHost(w *world, p *musterv1.PlaceRecord, failures int) (f
 	visited := 0
 	s.pool.open.Ascend(&host{free: Room{Slots: int64(to - from)}}, func(h *host) bool {
 		v, suits := asks.suits(h)
-		found = suits && (v == value || w.places.Len() == 1) && h.free.Fit(asks.EachOn(h.rec.Spec)) >= int(to-from) &&
+		found = suits && (v == value || w.places.Len() == 1) && asks.ranksIn(h, h.free) >= int(to-from) &&
 			!s.hasPlaceOf(h, w) && !slices.Contains(lacking, h.name) && FailuresOn(w.rec, h.name) < failures && !LacksUser(w.rec, h.rec.Number)
 		visited++
 		return !found && visited < maxLookedAt

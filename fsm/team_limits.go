@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -22,7 +23,10 @@ const (
 )
 
 // Holding is what the worlds of a team hold: all of them, and those that are not preemptible.
-type Holding struct{ All, Firm Room }
+type Holding struct {
+	All, Firm Room
+	owners    *ownerRooms // see ByOwner
+}
 
 // With returns the holding after one of the team's worlds has got more room, or less.
 func (h Holding) With(w *musterv1.WorldRecord, more Room) Holding {
@@ -31,6 +35,9 @@ func (h Holding) With(w *musterv1.WorldRecord, more Room) Holding {
 	}
 	if h.All = h.All.Plus(more); !w.Spec.GetPreemptible() {
 		h.Firm = h.Firm.Plus(more)
+	}
+	if h.owners != nil {
+		h.owners = &ownerRooms{owner: w.Owner, more: more, earlier: h.owners}
 	}
 	return h
 }
@@ -41,10 +48,19 @@ type Limit struct {
 	Most    int64
 	Held    int64 // by the worlds to which it applies
 	IsQuota bool  // preemptible worlds may exceed it
+	PerUser bool  // it applies to the worlds of each owner
+}
+
+// Holder names those in a team to whom the limit applies.
+func (l Limit) Holder(team string) string {
+	if l.PerUser {
+		return "each user of team " + team
+	}
+	return "team " + team
 }
 
 // Exceeds returns the limit that keeps one of the team's worlds from getting more room. limits may
-// be nil.
+// be nil. The owner's limit comes first, since neither borrowing nor room in the team would help.
 func (h Holding) Exceeds(limits *musterv1.TeamLimits, w *musterv1.WorldRecord, more Room) Limit {
 	if limits == nil || OnlyReserved(w.Spec) {
 		return Limit{}
@@ -55,6 +71,15 @@ func (h Holding) Exceeds(limits *musterv1.TeamLimits, w *musterv1.WorldRecord, m
 		}
 		return Limit{Unit: unit, Most: int64(*most), Held: held, IsQuota: isQuota}
 	}
+	if LimitsUsers(limits) {
+		own := h.owners.of(w.Owner)
+		l := cmp.Or(check(limits.MaxGpusPerUser, own.GPUs, more.GPUs, "GPU", false),
+			check(limits.MaxSlotsPerUser, own.Slots, more.Slots, "slot", false))
+		if l != (Limit{}) {
+			l.PerUser = true
+			return l
+		}
+	}
 	return cmp.Or(
 		check(limits.MaxGpus, h.All.GPUs, more.GPUs, "GPU", false), check(limits.MaxSlots, h.All.Slots, more.Slots, "slot", false),
 		check(limits.Gpus, h.Firm.GPUs, more.GPUs, "GPU", true), check(limits.Slots, h.Firm.Slots, more.Slots, "slot", true))
@@ -63,6 +88,7 @@ func (h Holding) Exceeds(limits *musterv1.TeamLimits, w *musterv1.WorldRecord, m
 // hold counts that w has got more room, or less.
 func (s *State) hold(w *world, more Room) {
 	w.held = w.held.Plus(more)
+	s.owned.Add(w.rec, more)
 	team := w.rec.Team
 	if s.held[team] = s.held[team].With(w.rec, more); s.held[team] == (Holding{}) {
 		delete(s.held, team)
@@ -95,8 +121,8 @@ func (s *State) checkTeamLimits(team string, spec *musterv1.WorldSpec) *musterv1
 		if l.IsQuota {
 			remedy = "add --preemptible to borrow, or ask for fewer"
 		}
-		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "spec.shape", "world %s could never start: it needs %s, and team %s may hold %d; %s",
-			spec.World, plural(uint32(n), l.Unit), team, l.Most, remedy)
+		return refuseField(musterv1.Reason_REASON_CONTRADICTS, "spec.shape", "world %s could never start: it needs %s, and %s may hold %d; %s",
+			spec.World, plural(uint32(n), l.Unit), l.Holder(team), l.Most, remedy)
 	}
 	return s.checkTeamTime("spec.time_limit_ns", team, spec, spec.GetTimeLimitNs())
 }
@@ -118,8 +144,10 @@ func (s *State) applySetTeam(q *musterv1.SetTeamRequest) *musterv1.Outcome {
 			return refuseVersion1()
 		}
 		present, exists := s.teams.Get(q.GetTeam())
-		rec, err := mergeTeam(present, q)
+		rec, err := s.mergeTeam(present, q)
 		switch {
+		case LimitsUsers(q.GetLimits()) && !s.follows(usersHaveLimits):
+			return refuseVersion2()
 		case err != nil:
 			return refuseField(musterv1.Reason_REASON_INVALID, "limits", "%v", err)
 		case q.GetRemove() && !exists:
@@ -141,13 +169,17 @@ func (s *State) applySetTeam(q *musterv1.SetTeamRequest) *musterv1.Outcome {
 	})
 }
 
+func refuseVersion2() *musterv1.Outcome {
+	return refuse(musterv1.Reason_REASON_UNSUPPORTED, "this requires rules of version 3; see 'muster cluster upgrade-check'")
+}
+
 // mergeTeam returns the record of a team after a request. present may be nil.
-func mergeTeam(present *musterv1.TeamRecord, q *musterv1.SetTeamRequest) (*musterv1.TeamRecord, error) {
+func (s *State) mergeTeam(present *musterv1.TeamRecord, q *musterv1.SetTeamRequest) (*musterv1.TeamRecord, error) {
 	limits := &musterv1.TeamLimits{}
 	proto.Merge(limits, present.GetLimits())
 	for _, name := range q.GetResetFields() {
 		f := limits.ProtoReflect().Descriptor().Fields().ByName(protoreflect.Name(name))
-		if f == nil {
+		if f == nil || strings.HasSuffix(name, "_per_user") && !s.follows(usersHaveLimits) {
 			return nil, fmt.Errorf("there is no limit %+.80q to clear", name)
 		}
 		limits.ProtoReflect().Clear(f)
@@ -172,6 +204,10 @@ func checkTeamRecord(rec *musterv1.TeamRecord) error {
 		return fmt.Errorf("max-gpus %d is below gpus %d: the maximum includes the amount", *l.MaxGpus, *l.Gpus)
 	case isBelow(l.MaxSlots, l.Slots):
 		return fmt.Errorf("max-slots %d is below slots %d: the maximum includes the amount", *l.MaxSlots, *l.Slots)
+	case isBelow(l.MaxGpus, l.MaxGpusPerUser):
+		return fmt.Errorf("max-gpus-per-user %d exceeds the team's max-gpus %d: change one of them", *l.MaxGpusPerUser, *l.MaxGpus)
+	case isBelow(l.MaxSlots, l.MaxSlotsPerUser):
+		return fmt.Errorf("max-slots-per-user %d exceeds the team's max-slots %d: change one of them", *l.MaxSlotsPerUser, *l.MaxSlots)
 	case l.Weight > MaxWeight:
 		return fmt.Errorf("weight %d: at most %d", l.Weight, MaxWeight)
 	case !isTime(l.DefaultTimeNs) || !isTime(l.MaxTimeNs):

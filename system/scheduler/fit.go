@@ -20,11 +20,13 @@ type search struct {
 	hosts []feasibleHost // of the pool; those that are reserved for w count anyway
 	room  view
 	// slack orders hosts that are otherwise alike; nil prefers the fullest.
-	slack func(*world, *node) int64
+	slack      func(*world, *node) int64
+	restraints restraints
 }
 
 // fits reports whether there is a layout. For most worlds it only counts.
 func (p *pass) fits(q search) bool {
+	q = p.restrain(q)
 	w := q.w
 	if w.gang != nil {
 		d := p.divide(q, w.gang.groups)
@@ -40,7 +42,7 @@ func (p *pass) fits(q search) bool {
 	need := w.ranks / size
 	places := make([]int, len(p.values)+1)
 	for _, c := range q.hosts {
-		if ranks := q.room(c.node).Fit(w.eachOn(c.node)); ranks >= size {
+		if ranks := q.restraints.ranksIn(w, c.node, q.room(c.node)); ranks >= size {
 			if places[c.value] += min(ranks/size, perHost); places[c.value] >= need {
 				return w.ranks%size == 0 || p.fit(q, w.request()) != nil // a smaller place needs room as well
 			}
@@ -51,7 +53,7 @@ func (p *pass) fits(q search) bool {
 
 // fit returns the best layout for a request; nil if there is none.
 func (p *pass) fit(q search, want request) *layout {
-	if q.w.gang != nil {
+	if q = p.restrain(q); q.w.gang != nil {
 		return p.fitGang(q)
 	}
 	offers := p.offers(q, want)
@@ -96,7 +98,7 @@ func (p *pass) cheapest(w *world, offers []*offer, want request) []seat {
 			p.arrange(&b, some[from:to], want, fsm.MayShareHosts(w.Record))
 		}
 		if b.seats != nil {
-			return b.seats
+			return p.leaveGPUHosts(w, b.seats, some, want)
 		}
 	}
 	return nil
@@ -123,8 +125,8 @@ func (p *pass) offers(q search, want request) []*offer {
 				continue
 			}
 		}
-		ranks := room.Fit(w.eachOn(c.node))
-		if ranks == 0 || slices.Contains(w.lacking, c.Name) || fsm.LacksUser(w.Record, c.Record.Number) {
+		ranks := q.restraints.ranksIn(w, c.node, room)
+		if ranks == 0 || fsm.LacksUser(w.Record, c.Record.Number) {
 			continue
 		}
 		o := offer{feasibleHost: c, room: ranks, places: own.count}

@@ -120,6 +120,7 @@ type choice struct {
 	all               []feasibleHost
 	withSlot, withGPU []feasibleHost // when the pass began
 	hasSlotGPUs       bool           // a slot brings a GPU on one of them
+	hasLooseGPUs      bool           // one of them has GPUs that its slots do not bring
 	// uncontested are those that no world with a reservation could use, when there were so many.
 	uncontested  []feasibleHost
 	reservations int
@@ -165,7 +166,9 @@ func (p *pass) choiceOf(w *world) *choice {
 func (c *choice) complete() *choice {
 	c.uncontested = c.all
 	for _, one := range c.all {
-		if c.hasSlotGPUs = c.hasSlotGPUs || one.size.GPUs == one.size.Slots; one.Free.Slots > 0 {
+		bySlot := one.size.GPUs == one.size.Slots-one.Allowance
+		c.hasSlotGPUs, c.hasLooseGPUs = c.hasSlotGPUs || bySlot, c.hasLooseGPUs || !bySlot && one.size.GPUs > 0
+		if one.Free.Slots > 0 {
 			if c.withSlot = append(c.withSlot, one); one.Free.GPUs > 0 {
 				c.withGPU = append(c.withGPU, one)
 			}

@@ -2,7 +2,9 @@ package render
 
 import (
 	"fmt"
+	"slices"
 
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -18,21 +20,30 @@ func Teams(t *Buffer, answer *musterv1.TeamsResponse) {
 	TeamTable(t, answer.GetTeams()...)
 }
 
-// TeamTable writes a row for each team.
+// TeamTable writes a row for each team. The limits per user have columns only if a team has some.
 func TeamTable(t *Buffer, teams ...*musterv1.TeamView) {
 	var rows [][]string
+	header := "TEAM HELD-GPUS GPUS MAX-GPUS HELD-SLOTS SLOTS MAX-SLOTS WEIGHT DEFAULT-TIME MAX-TIME"
+	perUser := slices.ContainsFunc(teams, func(team *musterv1.TeamView) bool { return fsm.LimitsUsers(team.GetLimits()) })
+	if perUser {
+		header += " MAX-GPUS-PER-USER MAX-SLOTS-PER-USER"
+	}
 	for _, team := range teams {
 		l := team.GetLimits()
 		if l == nil {
 			l = &musterv1.TeamLimits{}
 		}
-		rows = append(rows, []string{
+		row := []string{
 			team.GetTeam(), fmt.Sprint(team.GetGpus()), amountText(l.Gpus), amountText(l.MaxGpus),
 			fmt.Sprint(team.GetSlots()), amountText(l.Slots), amountText(l.MaxSlots),
 			fmt.Sprint(max(l.Weight, 1)), LimitText(l.DefaultTimeNs), LimitText(l.MaxTimeNs),
-		})
+		}
+		if perUser {
+			row = append(row, amountText(l.MaxGpusPerUser), amountText(l.MaxSlotsPerUser))
+		}
+		rows = append(rows, row)
 	}
-	t.Table("TEAM HELD-GPUS GPUS MAX-GPUS HELD-SLOTS SLOTS MAX-SLOTS WEIGHT DEFAULT-TIME MAX-TIME", rows)
+	t.Table(header, rows)
 }
 
 // amountText is empty for no limit.

@@ -32,12 +32,14 @@ func oneTeam(cmd *cobra.Command, args []string) error {
 
 type teamFlags struct {
 	gpus, maxGPUs, slots, maxSlots, weight parse.Amount
+	userGPUs, userSlots                    parse.Amount
 	defaultTime, maxTime                   parse.TimeLimit
 }
 
 func newTeamSet(c *base.Globals) *cobra.Command {
 	count := parse.Amount{Most: math.MaxUint32}
 	f := &teamFlags{gpus: count, maxGPUs: count, slots: count, maxSlots: count, weight: parse.Amount{Least: 1, Most: fsm.MaxWeight}}
+	f.userGPUs, f.userSlots = count, count
 	cmd := &cobra.Command{
 		Use:   "set TEAM",
 		Short: "Change the limits of a team",
@@ -46,6 +48,7 @@ A world belongs to the team of the identity that has created it; see 'muster acc
 
 The worlds of a team may hold --gpus together. Preemptible worlds may borrow idle GPUs up to
 --max-gpus, and give them back when another team needs its own quota. Slots work in the same way.
+The worlds of one user may hold --max-gpus-per-user together, preemptible or not.
 Running worlds go on if you lower a limit.
 
 Once a team has limits, the queue prefers the teams and users with the least recent usage.`,
@@ -74,6 +77,8 @@ Once a team has limits, the queue prefers the teams and users with the least rec
 	flags.Var(&f.maxGPUs, "max-gpus", "GPUs that they may hold together, the borrowed ones included (default: unchanged)")
 	flags.Var(&f.slots, "slots", "as --gpus, for slots (default: unchanged)")
 	flags.Var(&f.maxSlots, "max-slots", "as --max-gpus, for slots (default: unchanged)")
+	flags.Var(&f.userGPUs, "max-gpus-per-user", "GPUs that the worlds of one user may hold together (default: unchanged)")
+	flags.Var(&f.userSlots, "max-slots-per-user", "as --max-gpus-per-user, for slots (default: unchanged)")
 	flags.Var(&f.weight, "weight", "share of the team in the fair order of the queue (default: unchanged, at first 1)")
 	flags.Var(&f.defaultTime, "default-time", "time limit of new worlds without --time (default: unchanged, at first --max-time)")
 	flags.Var(&f.maxTime, "max-time", "greatest time limit of a world (default: unchanged)")
@@ -84,7 +89,7 @@ Once a team has limits, the queue prefers the teams and users with the least rec
 func (f *teamFlags) request(cmd *cobra.Command, team string) (*musterv1.SetTeamRequest, error) {
 	req := &musterv1.SetTeamRequest{Team: team, Limits: &musterv1.TeamLimits{
 		Gpus: f.gpus.Value, MaxGpus: f.maxGPUs.Value, Slots: f.slots.Value, MaxSlots: f.maxSlots.Value,
-		DefaultTimeNs: int64(f.defaultTime), MaxTimeNs: int64(f.maxTime),
+		DefaultTimeNs: int64(f.defaultTime), MaxTimeNs: int64(f.maxTime), MaxGpusPerUser: f.userGPUs.Value, MaxSlotsPerUser: f.userSlots.Value,
 	}}
 	if f.weight.Value != nil {
 		req.Limits.Weight = *f.weight.Value

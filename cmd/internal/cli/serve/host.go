@@ -26,6 +26,7 @@ import (
 	"muster/cmd/internal/keeper"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -91,7 +92,8 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 	flagdef.Text(cmd, &f.user, "user", "",
 		"user that programs run as, by name or as UID:GID,GID…, for an agent of root (default: that of the agent)")
 	flagdef.Uint32(cmd, &f.slots, "slots", 0,
-		"number of ranks to run at once (default: that of the devices, else of the processors; with --world, no limit)")
+		"number of ranks to run at once (default: that of the devices, not counting ranks with --gpus 0; "+
+			"without devices that of the processors; with --world, no limit)")
 	flagdef.ListOf(parse.ReadDevices)(cmd, &f.devices, "devices", "auto", "devices to give to ranks, such as 0-3 or 0,2, or none; "+
 		"auto takes those in CUDA_VISIBLE_DEVICES, else all of NVIDIA's or AMD's")
 	flagdef.Bool(cmd, &f.oneGPUList, "one-gpu-list", false,
@@ -313,7 +315,7 @@ func (f *hostFlags) offer() *musterv1.HostSpec {
 	case len(f.worlds) > 0:
 		offer.Slots = maxSlots
 	case len(offer.Devices) > 0:
-		offer.Slots = uint32(len(offer.Devices))
+		offer.Slots, offer.Features = uint32(len(offer.Devices)), []string{fsm.FeatureDefaultSlots}
 	default:
 		offer.Slots = uint32(runtime.NumCPU())
 	}
