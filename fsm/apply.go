@@ -304,6 +304,7 @@ func (s *State) applyTermStart(t *musterv1.TermStart, raftTerm uint64) error {
 		s.leaveVersion1()
 		s.seedNewSettings(t.Settings)
 	}
+	s.reviewAllowances()
 	s.adoptSecret(t, isNew)
 	s.beginGrace()
 	s.core.BareTermStarts++

@@ -60,7 +60,7 @@ func (s *State) checkTogether(places []*musterv1.Place, victims []*world) (world
 	if gang := s.gangOf(worlds[0]); !slices.Equal(gang, worlds) {
 		return nil, nil, fmt.Errorf("it must name exactly the gang of world %s, which has %s", first.World, plural(uint32(len(gang)), "world"))
 	}
-	b := balance{more: s.freedBy(leaving), held: s.held[first.Team]}
+	b := balance{more: s.freedBy(leaving), held: s.holdingOf(first.Team)}
 	for _, v := range leaving {
 		if v.rec.Team == first.Team {
 			b.held = b.held.With(v.rec, v.held.Times(-1))

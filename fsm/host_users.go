@@ -73,7 +73,7 @@ func (s *State) fitsOtherHosts(w *world) bool {
 	asks, ranks := DemandOf(w.rec), 0
 	for _, h := range unsorted(nil, s.pool.hosts) {
 		if _, suits := asks.suits(h); suits && h.admits(w.rec) && h.closed != isLostHost && !LacksUser(w.rec, h.rec.Number) {
-			ranks += h.offered().Fit(asks.EachOn(h.rec.Spec))
+			ranks += asks.ranksIn(h, h.offered())
 		}
 	}
 	return ranks >= int(minSize(w.rec.Spec))

@@ -205,7 +205,7 @@ func (s *State) checkStages(team string, spec *musterv1.JobSpec) *musterv1.Outco
 
 // checkRolesFit is checkStages for one set of roles.
 func (s *State) checkRolesFit(team string, spec *musterv1.JobSpec, roles uint64) *musterv1.Outcome {
-	var held Holding
+	held := Holding{}.ByOwner(nil)
 	var names []string
 	for i, role := range spec.Roles {
 		if roles&(1<<i) == 0 {
@@ -219,8 +219,8 @@ func (s *State) checkRolesFit(team string, spec *musterv1.JobSpec, roles uint64)
 				n = need.GPUs
 			}
 			return refuseField(musterv1.Reason_REASON_CONTRADICTS, roleField(i, "replicas"),
-				"job %s could never start: the replicas of %s run together and need %d %ss, and team %s may hold %d; ask for fewer",
-				spec.Job, printNames(names), l.Held+n, l.Unit, team, l.Most)
+				"job %s could never start: the replicas of %s run together and need %d %ss, and %s may hold %d; ask for fewer",
+				spec.Job, printNames(names), l.Held+n, l.Unit, l.Holder(team), l.Most)
 		}
 		held = held.With(w, need)
 	}

@@ -25,7 +25,7 @@ func (s *State) checkHosts() error {
 		if err := s.checkRoom(h); err != nil {
 			return fmt.Errorf("host %d: %w", number, err)
 		}
-		if h.closed != s.whyClosed(h) || h.class == nil || h.class != s.pool.classes[h.profile()] ||
+		if h.closed != s.whyClosed(h) || h.allowance != s.allowanceOf(h) || h.class == nil || h.class != s.pool.classes[h.profile()] ||
 			h.isReserved() != (s.pool.reserved[number] == h) {
 			return fmt.Errorf("host %d is not indexed by what it offers", number)
 		}

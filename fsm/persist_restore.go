@@ -142,6 +142,7 @@ func (s *State) applyRestoreCommit(c *musterv1.RestoreCommit) *musterv1.Outcome 
 	s.adopt(file, t.begin.UnixMicros)
 	s.entry.digest.sum.Write(c.GetTrailer().GetSum())
 	s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_RESTORED, Text: "the state was restored from a file"})
+	s.reviewAllowances()
 	s.removeRevokedHosts()
 	out := &musterv1.Outcome{Body: &musterv1.Outcome_Restore{Restore: &musterv1.RestoreStateResponse{
 		Number: s.core.Epoch, Worlds: uint32(len(s.worlds)), Procs: uint32(s.recs.len() - len(s.free) - len(s.pool.hosts)),

@@ -48,6 +48,8 @@ type PoolHost struct {
 	Open bool
 	// Free is negative where the host has joined again with less than its places hold.
 	Free Room
+	// Allowance is the slots that it has beyond those in its record. Free includes them.
+	Allowance int64
 }
 
 // PoolHost returns the host of a number; ok is false if there is none.
@@ -56,7 +58,7 @@ func (s *State) PoolHost(number uint32) (_ PoolHost, ok bool) {
 	if h == nil {
 		return PoolHost{}, false
 	}
-	return PoolHost{Record: h.rec, Name: h.name, Labels: h.labels, Open: h.closed == noObstacle, Free: h.unused()}, true
+	return PoolHost{Record: h.rec, Name: h.name, Labels: h.labels, Open: h.closed == noObstacle, Free: h.unused(), Allowance: h.allowance}, true
 }
 
 // PoolWorld is a world that has hosts or wants some. Nothing in it changes.

@@ -440,6 +440,7 @@ func (s *State) applySet(q *musterv1.SetRequest) *musterv1.Outcome {
 		if !proto.Equal(changed, s.core.Settings) {
 			s.beginNotify(s.core.Settings)
 			s.core.Settings, s.entry.effects.Pool.Rules = changed, true
+			s.reviewAllowances()
 			for _, rec := range s.ended {
 				s.armTimer(TimerRetention, rec)
 			}

@@ -22,6 +22,7 @@ type State struct {
 	pool         pool
 	teams        btree.Map[string, *musterv1.TeamRecord] // that have limits
 	held         map[string]Holding                      // derived: by team, none that is zero
+	owned        Owned                                   // derived
 	usage        []*musterv1.Usage                       // in the order of compareUsage
 	detached     map[id.Seat]*record
 	inOrder      *btree.BTreeG[id.Seat] // the Detached members, in order
@@ -89,6 +90,7 @@ func New() *State {
 		jobs:         newJobTable(),
 		history:      newHistoryTable(),
 		held:         map[string]Holding{},
+		owned:        Owned{},
 		requests:     newRequestTable(),
 		events:       newEventLog(),
 		access:       newAccessTable(),

@@ -21,6 +21,7 @@ const (
 	arraysGiveUp          = version3
 	BoundsHolding         = version3
 	exitsNameTheirHost    = version3
+	hostsHaveAllowances   = version3
 	jobsAwaitOrders       = version3
 	jobsAwaitParts        = version3
 	jobsGiveWay           = version3
@@ -38,6 +39,7 @@ const (
 	undoneStopsAreFree    = version3
 	upgradeSeedsSettings  = version3
 	usageHasFourShares    = version3
+	usersHaveLimits       = version3
 	worldsArePromoted     = version3
 )
 

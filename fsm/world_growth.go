@@ -75,7 +75,7 @@ func (s *State) checkGrow(w *world, g *musterv1.Grow) error {
 		return fmt.Errorf("world %s cannot grow by %d places", w.rec.World, len(g.Hosts))
 	}
 	sizes := slices.Repeat([]int{int(w.rec.Spec.ProcsPerHost)}, len(g.Hosts))
-	_, err := s.checkHostsOf(w, &musterv1.Place{Number: g.Number, Hosts: g.Hosts}, sizes, &balance{s.freedBy(nil), s.held[w.rec.Team]})
+	_, err := s.checkHostsOf(w, &musterv1.Place{Number: g.Number, Hosts: g.Hosts}, sizes, &balance{s.freedBy(nil), s.holdingOf(w.rec.Team)})
 	return err
 }
 
@@ -145,7 +145,7 @@ func (s *State) takeGrowth(w *world) {
 	for i := range p.Hosts {
 		p.FirstRanks = append(p.FirstRanks, uint32(i)*w.rec.Spec.ProcsPerHost)
 	}
-	without := &balance{s.freedBy([]*world{w}), s.held[w.rec.Team].With(w.rec, w.held.Times(-1))}
+	without := &balance{s.freedBy([]*world{w}), s.holdingOf(w.rec.Team).With(w.rec, w.held.Times(-1))}
 	if hosts, err := s.checkPlace(w, p, without); err == nil && len(hosts) >= int(PlacesOf(w.rec)) {
 		s.place(w, p, hosts)
 	}

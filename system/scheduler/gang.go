@@ -65,7 +65,7 @@ func standFor(members []*world) *world {
 	w.turn = first.turn
 	w.Record = &musterv1.WorldRecord{
 		Generation: first.generation, Attempt: first.Record.Attempt, AttemptSinceNs: first.Record.AttemptSinceNs,
-		Team: first.Record.Team, Spec: spec,
+		Team: first.Record.Team, Owner: first.Record.Owner, Spec: spec,
 	}
 	w.demand, w.attemptSinceNs = fsm.Demand{Each: first.demand.Each, Team: first.Record.Team}, first.attemptSinceNs
 	for _, m := range members {
@@ -144,18 +144,22 @@ func (g *gang) keys() (unique.Handle[string], unique.Handle[kind]) {
 // much if only some slots of both sorts of members bring GPUs.
 func (g *gang) firmPart(room fsm.Room) fsm.Room { return room.Minus(g.mayBorrow).Min(g.mostFirm) }
 
-// The limits of a team treat the two parts of a gang like these worlds.
+// The limits of a team treat the two parts of a gang like worlds with these specs.
 var (
-	firmWorld      = &musterv1.WorldRecord{Spec: &musterv1.WorldSpec{Exec: &musterv1.Exec{}}}
-	borrowingWorld = &musterv1.WorldRecord{Spec: &musterv1.WorldSpec{Exec: &musterv1.Exec{}, Preemptible: true}}
+	firmSpec      = &musterv1.WorldSpec{Exec: &musterv1.Exec{}}
+	borrowingSpec = &musterv1.WorldSpec{Exec: &musterv1.Exec{}, Preemptible: true}
 )
+
+func (w *world) recordWith(spec *musterv1.WorldSpec) *musterv1.WorldRecord {
+	return &musterv1.WorldRecord{Owner: w.Record.Owner, Spec: spec}
+}
 
 // exceeds is Holding.Exceeds for a world or a gang.
 func (w *world) exceeds(limits *musterv1.TeamLimits, held fsm.Holding, room fsm.Room) fsm.Limit {
 	if w.gang == nil {
 		return held.Exceeds(limits, w.Record, room)
 	}
-	return cmp.Or(held.Exceeds(limits, borrowingWorld, room), held.Exceeds(limits, firmWorld, w.gang.firmPart(room)))
+	return cmp.Or(held.Exceeds(limits, w.recordWith(borrowingSpec), room), held.Exceeds(limits, w.recordWith(firmSpec), w.gang.firmPart(room)))
 }
 
 // addTo is Holding.With for a world or a gang.
@@ -163,7 +167,8 @@ func (w *world) addTo(held fsm.Holding, room fsm.Room) fsm.Holding {
 	if w.gang == nil {
 		return held.With(w.Record, room)
 	}
-	return fsm.Holding{All: held.All.Plus(room), Firm: held.Firm.Plus(w.gang.firmPart(room))}
+	firm := w.gang.firmPart(room)
+	return held.With(w.recordWith(firmSpec), firm).With(w.recordWith(borrowingSpec), room.Minus(firm))
 }
 
 // choiceOfGang returns the hosts of the pool that suit any member.

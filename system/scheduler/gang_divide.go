@@ -23,6 +23,8 @@ type division struct {
 	fits, isImpossible bool
 	shares             []share
 
+	restraints restraints
+
 	room   view
 	taken  []fsm.Room // by the index of the node
 	failed int        // the last share that has not fitted; -1 if none
@@ -68,7 +70,8 @@ func (p *pass) divide(q search, groups []group) *division {
 	if !hasEnough(q, groups) {
 		return &division{isImpossible: true}
 	}
-	d := &division{room: q.room, taken: make([]fsm.Room, len(p.nodes))}
+	q = p.restrain(q)
+	d := &division{room: q.room, restraints: q.restraints, taken: make([]fsm.Room, len(p.nodes))}
 	requests, isOffered := make([]*groupRequest, len(groups)), p.marks(q.hosts)
 	for i, members := range groups {
 		requests[i] = p.requestOf(members, p.searchFor(members[0], q, isOffered))
@@ -141,7 +144,7 @@ func (d *division) hasRoomFor(c *groupRequest) bool {
 
 // ranksOn returns how many more ranks of w fit on a host.
 func (d *division) ranksOn(w *world, host feasibleHost) int {
-	return d.room(host.node).Minus(d.taken[host.index]).Fit(w.eachOn(host.node))
+	return d.restraints.ranksIn(w, host.node, d.room(host.node).Minus(d.taken[host.index]))
 }
 
 // takesOnePlace reports whether w may have only one place on a host.

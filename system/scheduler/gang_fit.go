@@ -133,10 +133,11 @@ func (p *pass) partsIn(d *division) (parts []part) {
 	}
 	for _, s := range d.shares {
 		rooms := map[*node]fsm.Room{}
-		q := search{w: s.w, room: func(n *node) fsm.Room { return rooms[n] }}
+		q := search{w: s.w, room: func(n *node) fsm.Room { return rooms[n] }, restraints: unrestrained}
 		for _, one := range s.portions {
 			if _, ok := rooms[one.node]; !ok && !one.reserved {
 				q.hosts = append(q.hosts, one.feasibleHost)
+				rooms[one.node] = fsm.Room{Slots: s.w.demand.ClosedSlots(fsm.Room{}, one.Allowance)}
 			}
 			rooms[one.node] = rooms[one.node].Plus(s.w.eachOn(one.node).Times(one.ranks))
 		}

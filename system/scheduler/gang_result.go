@@ -36,7 +36,7 @@ func listMembers(queue []Waiting) (listed []Waiting) {
 func (r *Result) whyTogether(why *reason) string {
 	t := why.together
 	t.once.Do(func() {
-		if t.text = fmt.Sprintf("%d worlds start together: ", len(t.w.gang.members)); why.kind == lacksRoom {
+		if t.text = fmt.Sprintf("%d worlds start together: ", len(t.w.gang.members)); why.kind == lacksRoom && why.restraints == 0 {
 			t.text += r.whyNoRoom(t.w, why)
 		} else {
 			t.text += r.why(t.w, why)

@@ -47,7 +47,7 @@ func TestPlaces_InAnIdlePool(t *testing.T) {
 
 func TestPlaces_GPUHostsComeLast(t *testing.T) {
 	t.Parallel()
-	p := newPool(t).hosts(2, 2, "a").hosts(8, 0, "b")
+	p := newPool(t).hosts(3, 2, "a").hosts(8, 0, "b")
 	p.create("first", 2, gpus(0))
 	p.has("first", "b:2")
 	p.create("second", 6)

@@ -53,12 +53,15 @@ type pass struct {
 	jobs        stuckJobs
 	freed       []fsm.Room
 	offerBuffer []offer
+	restraints  map[restraintKey]restraints
 }
 
 // verdict is what a pass knows about the worlds of one kind.
 type verdict struct {
 	choice *choice
 	team   *team
+	// variants has the verdicts of those that differ; see variantOf.
+	variants map[variant]*verdict
 	// noRoom is set if they do not fit in the free room. refused is set if those that end at
 	// refusedFromNs or later may not have it.
 	noRoom, refused *reason
@@ -141,7 +144,7 @@ func (p *pass) verdictOf(w *world) *verdict {
 			p.kinds[w.kind] = v
 		}
 	}
-	return v
+	return p.variantOf(w, v)
 }
 
 // consider decides for a world with a program, at a position in the queue.

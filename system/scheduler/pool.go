@@ -32,6 +32,7 @@ type Pool struct {
 	inGangs int      // how many of those are in a gang
 	growing []*world // see ifGrowing; by compareWaiting
 	held    map[string]fsm.Holding
+	owned   fsm.Owned
 	usage   usage
 
 	changed bool
@@ -39,7 +40,7 @@ type Pool struct {
 
 // NewPool returns an empty Pool.
 func NewPool() *Pool {
-	return &Pool{hosts: map[uint32]*host{}, worlds: map[uint64]*world{}, held: map[string]fsm.Holding{}, usage: newUsage()}
+	return &Pool{hosts: map[uint32]*host{}, worlds: map[uint64]*world{}, held: map[string]fsm.Holding{}, owned: fsm.Owned{}, usage: newUsage()}
 }
 
 // Everything returns the changes that fill an empty Pool from a state.
@@ -140,6 +141,7 @@ func (p *Pool) hold(w *world, by int) {
 	if w == nil {
 		return
 	}
+	p.owned.Add(w.Record, w.Held.Times(by))
 	team := w.Record.Team
 	if p.held[team] = p.held[team].With(w.Record, w.Held.Times(by)); p.held[team] == (fsm.Holding{}) {
 		delete(p.held, team)

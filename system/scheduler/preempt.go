@@ -44,6 +44,9 @@ func (p *pass) preempt(w *world, v *verdict, why *reason) []*world {
 		s.q.hosts = e.hostsOf(v.choice)
 	}
 	t := *v.team
+	if why.limit.PerUser && slices.ContainsFunc(e.worlds, w.hasOwnerOf) {
+		t.held = t.held.ByOwner(nil) // the search finds out whether those suffice
+	}
 	if t.held.All = t.held.All.Minus(e.held[w.Record.Team]); t.refuses(w, w.need(), fsm.Room{}, s.endNs) != nil || !p.fits(s.q) {
 		return nil
 	}

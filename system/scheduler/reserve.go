@@ -47,6 +47,10 @@ func (p *pass) reserve(w *world, v *verdict, why *reason) *reason {
 	switch {
 	case why.kind == lacksRoom:
 		r = p.reserveHosts(w, v, isOverdue, 0)
+	case why.limit.PerUser:
+		if isOverdue && p.everFits(w, v) {
+			v.team.keepForOwner(w, why.need)
+		}
 	case why.kind == overLimit && v.team.kept == nil && p.everFits(w, v):
 		r = p.awaitTeam(w, v, why.need, isOverdue)
 	}
@@ -55,6 +59,9 @@ func (p *pass) reserve(w *world, v *verdict, why *reason) *reason {
 	}
 	reserved := *why
 	reserved.isReserved, reserved.startsNs = true, r.atNs
+	if _, isSure := p.restraintsToReserve(w); !isSure {
+		reserved.startsNs = never
+	}
 	if r.preempts {
 		reserved.startsNs, reserved.awaitsMinRun = never, true
 	}
@@ -66,7 +73,7 @@ func (p *pass) reserve(w *world, v *verdict, why *reason) *reason {
 // reservation if only worlds that have started during its wait are in its way.
 func (p *pass) awaitTeam(w *world, v *verdict, need fsm.Room, isOverdue bool) *reservation {
 	t := v.team
-	if t.kept != nil {
+	if t.kept != nil || w.exceeds(t.limits, t.held, need).PerUser {
 		return nil
 	}
 	if p.reserveInTeam(w, t, need, nil, isOverdue); t.kept == nil || t.kept.atNs == never {
@@ -103,7 +110,10 @@ func (p *pass) reserveHosts(w *world, v *verdict, isOverdue bool, teamNs int64) 
 		c.reservations = len(p.reservations)
 	}
 	q := search{w: w, hosts: c.uncontested, room: idleView}
-	if len(p.reservations) == maxReservations || len(q.hosts) == 0 || !p.fits(q) {
+	if len(p.reservations) == maxReservations || len(q.hosts) == 0 {
+		return nil
+	}
+	if q.restraints, _ = p.restraintsToReserve(w); !p.fits(q) {
 		return nil
 	}
 	r, l, spare := p.earliest(q, teamNs)

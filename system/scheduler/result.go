@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -50,7 +51,7 @@ func (w Waiting) Reservation() (startsByNs int64, ok bool) {
 
 // LacksHosts reports whether hosts alone are why the world waits, which the state can explain.
 func (w Waiting) LacksHosts() bool {
-	return w.reason == nil || w.reason.kind == lacksRoom && w.reason.together == nil
+	return w.reason == nil || w.reason.kind == lacksRoom && w.reason.together == nil && w.reason.restraints == 0
 }
 
 type reasonKind uint8
@@ -60,6 +61,7 @@ const (
 	overLimit
 	isBehind       // the free room is reserved
 	isBehindInTeam // so is the room within the limits of its team
+	isBehindOwn    // or within those of its owner
 	hasVictims
 	pauses
 	regroups
@@ -80,6 +82,8 @@ type reason struct {
 	need          fsm.Room  // with overLimit
 	victims       int       // with hasVictims
 
+	restraints restraints // with lacksRoom: not 0 if only these keep it from the free room
+
 	together *together // nil unless the world is in a gang
 }
 
@@ -87,15 +91,19 @@ type reason struct {
 var started = &reason{kind: isPlaced}
 
 func (p *pass) lackOfRoom(q search) *reason {
+	if by := p.whyRestrained(q); by != 0 {
+		return &reason{kind: lacksRoom, restraints: by}
+	}
 	lacksGPU := func(c feasibleHost) bool { return q.w.eachOn(c.node).GPUs > 0 && c.free.GPUs < c.free.Slots }
 	return &reason{kind: lacksRoom, ranks: p.countRanks(q), lacksSlotGPUs: q.w.demand.SlotGPUs && slices.ContainsFunc(q.hosts, lacksGPU)}
 }
 
 // countRanks returns how many ranks fit in all hosts of a search together.
 func (p *pass) countRanks(q search) (ranks int) {
+	q = p.restrain(q)
 	for _, hosts := range [][]feasibleHost{p.reservedFor(q.w), q.hosts} {
 		for _, c := range hosts {
-			ranks += q.room(c.node).Fit(q.w.eachOn(c.node))
+			ranks += q.restraints.ranksIn(q.w, c.node, q.room(c.node))
 		}
 	}
 	return ranks
@@ -136,6 +144,8 @@ func (r *Result) why(w *world, why *reason) string {
 		return "the free room is reserved for an earlier world" + printBackfill(w)
 	case isBehindInTeam:
 		return fmt.Sprintf("the room of team %s is reserved for an earlier world of it", w.Record.Team) + printBackfill(w)
+	case isBehindOwn:
+		return "the room within the limit per user is kept for an earlier world of " + w.Record.Owner
 	case hasVictims:
 		return plural(why.victims, "preempted world") + " must end first"
 	case pauses:
@@ -144,6 +154,9 @@ func (r *Result) why(w *world, why *reason) string {
 		return "its job has given way, and other worlds of it must stop or get their hosts first"
 	case awaitsMore:
 		return "has its least number of hosts, and waits a moment for more"
+	}
+	if why.restraints != 0 {
+		return why.restraints.String() + printReservation(why)
 	}
 	if text := r.whyNever(w); text != "" {
 		return text
@@ -197,6 +210,8 @@ func (r *Result) whyNever(w *world) string {
 	switch ranks := *v.idleRanks; {
 	case len(v.choice.all) == 0:
 		return "no open host suits it; see `muster explain " + w.Record.World + "`"
+	case len(w.lacking) > 0:
+		return "its program or directory is missing on " + strings.Join(w.lacking, " and ") + ", and no other open host can run it"
 	case ranks == 0:
 		return "no host has " + printEach(w.demand.Each)
 	case ranks < w.ranks:
@@ -247,6 +262,9 @@ func printLimit(w *world, why *reason) string {
 	need := room.Slots
 	if l.Unit == "GPU" {
 		need = room.GPUs
+	}
+	if l.PerUser {
+		return printUserLimit(w, l, needs, need)
 	}
 	most := plural(int(l.Most), l.Unit)
 	text := fmt.Sprintf("team %s holds %d of its %s", team, l.Held, most)

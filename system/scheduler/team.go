@@ -14,11 +14,13 @@ type team struct {
 	// time, with that world.
 	kept *reservation
 	then fsm.Holding
+
+	keptFor map[string]fsm.Room // by owner; see keepForOwner
 }
 
 func (p *pass) teamOf(name string) *team {
 	if p.teams[name] == nil {
-		p.teams[name] = &team{limits: p.pool.limits[name], held: p.pool.held[name]}
+		p.teams[name] = &team{limits: p.pool.limits[name], held: p.pool.holdingOf(name)}
 	}
 	return p.teams[name]
 }
@@ -31,6 +33,9 @@ func (t *team) refuses(w *world, room, instead fsm.Room, endNs int64) *reason {
 	}
 	if limit := w.exceeds(t.limits, t.held.With(w.Record, instead.Times(-1)), room); limit != (fsm.Limit{}) {
 		return &reason{kind: overLimit, limit: limit, need: room}
+	}
+	if endNs != 0 && t.isKeptFromOwner(w, room) {
+		return &reason{kind: isBehindOwn}
 	}
 	if t.kept != nil && endNs != 0 && !t.kept.outlasts(endNs) && w.exceeds(t.limits, t.then, room) != (fsm.Limit{}) {
 		return &reason{kind: isBehindInTeam}
