@@ -15,36 +15,13 @@ import (
 )
 
 func newJobStop(c *base.Globals) *cobra.Command {
-	f := &stopFlags{}
-	cmd := &cobra.Command{
+	return stopByName(c, "job", (*stopper).stopJobsOrWorlds, &cobra.Command{
 		Use:   "stop JOB…",
 		Short: "Stop jobs",
 		Long: `Stop all worlds of jobs, and start no others. Their procs are asked to exit, and killed after --grace. The
 command returns as soon as the stop has begun, unless --wait is given. The name of a world stops that world.`,
 		Example: `  muster job stop rl --reason "new data" --wait`,
-		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 0 {
-				return errors.New("give at least one job")
-			}
-			return base.CheckWorlds(cmd, args)
-		},
-		RunE: func(cmd *cobra.Command, args []string) error {
-			req, err := f.request(args)
-			if err != nil {
-				return err
-			}
-			return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
-				s := &stopper{cmd: cmd, printer: c.Printer(cmd), cluster: cluster, request: req}
-				err := s.stopJobsOrWorlds(first)
-				if f.wait {
-					err = errors.Join(s.wait(ctx), err)
-				}
-				return err
-			})
-		},
-	}
-	f.register(cmd)
-	return cmd
+	})
 }
 
 // stopper stops the worlds and the jobs that a request names.

@@ -17,7 +17,7 @@ import (
 	"muster/transport/client"
 )
 
-// stopFlags are the flags that `stop` and `world stop` share.
+// stopFlags are the flags of all commands that stop something.
 type stopFlags struct {
 	procTimeout time.Duration
 	reason      string
@@ -45,7 +45,7 @@ func NewStop(c *base.Globals) *cobra.Command {
 		Short: "Stop all worlds and the system",
 		Long: `Stop all worlds and the system. Nothing can be created or joined until 'muster start'.
 
-To stop a single world, use 'muster world stop'.`,
+To stop a single job, use 'muster cancel'.`,
 		Example: `  muster stop --all --reason "power outage" --wait`,
 		Args:    cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -103,8 +103,7 @@ func NewStart(c *base.Globals) *cobra.Command {
 }
 
 func newWorldStop(c *base.Globals) *cobra.Command {
-	f := &stopFlags{}
-	cmd := &cobra.Command{
+	return stopByName(c, "world", (*stopper).stopWorldsOrJobs, &cobra.Command{
 		Use:   "stop WORLD…",
 		Short: "Stop worlds",
 		Long: `Stop worlds: their procs are asked to exit, and killed after --grace. The command returns as soon
@@ -112,28 +111,33 @@ as the stop has begun, unless --wait is given. With --wait it exits with 4 if a 
 The name of a job stops that job.`,
 		Example: `  muster world stop train --reason "new data" --grace 10s --wait
   muster world stop train eval`,
-		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 0 {
-				return errors.New("give at least one world")
-			}
-			return base.CheckWorlds(cmd, args)
-		},
-		RunE: func(cmd *cobra.Command, args []string) error {
-			req, err := f.request(args)
-			if err != nil {
-				return err
-			}
-			return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
-				s := &stopper{cmd: cmd, printer: c.Printer(cmd), cluster: cluster, request: req}
-				err := s.stopWorldsOrJobs(first)
-				if f.wait {
-					err = errors.Join(s.wait(ctx), err)
-				}
-				return err
-			})
-		},
-	}
+	})
+}
+
+// stopByName completes a command that stops what its arguments name.
+func stopByName(c *base.Globals, noun string, stop func(*stopper, context.Context) error, cmd *cobra.Command) *cobra.Command {
+	f := &stopFlags{}
 	f.register(cmd)
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if len(args) == 0 {
+			return errors.New("give at least one " + noun)
+		}
+		return base.CheckWorlds(cmd, args)
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		req, err := f.request(args)
+		if err != nil {
+			return err
+		}
+		return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
+			s := &stopper{cmd: cmd, printer: c.Printer(cmd), cluster: cluster, request: req}
+			err := stop(s, first)
+			if f.wait {
+				err = errors.Join(s.wait(ctx), err)
+			}
+			return err
+		})
+	}
 	return cmd
 }
 
