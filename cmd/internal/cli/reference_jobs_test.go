@@ -41,3 +41,24 @@ func (s *session) operateJobs() {
 	s.runs("muster job wait trials")
 	s.hidden(func() { s.runs("muster job delete trials") })
 }
+
+// anyJob records the commands that take a job of any kind. It leaves only their history behind.
+func (s *session) anyJob() {
+	s.command("wait")
+	s.runs("muster submit --name hello --time 1h -- test -e input 2>/dev/null")
+	s.exits(1, "muster wait hello")
+	s.command("jobs")
+	s.runs("muster submit --name hello-later --array 1-100 --after train -- ./train.sh 2>/dev/null")
+	s.runs("muster jobs 'hello*'")
+	s.command("cancel")
+	s.runs("muster cancel hello-later-7")
+	s.runs("muster cancel hello-later")
+	s.command("again")
+	s.runs("touch input")
+	s.runs("muster again hello")
+	s.runs("muster wait hello")
+	s.hidden(func() {
+		s.runs("muster job delete hello-later")
+		s.runs("muster world delete hello")
+	})
+}

@@ -19,7 +19,10 @@ func newRoot(c *base.Globals) *cobra.Command {
 		Short: "Run and supervise groups of ranked processes",
 		Long: `Muster runs and supervises groups of ranked processes across machines.
 
-A world is such a group, for example one training job. Its processes (procs) have ranks 0 to N-1.
+Begin with 'muster login' and 'muster submit -- PROGRAM'. Then 'muster jobs' lists your jobs, 'muster logs'
+prints their output, 'muster explain' shows why one waits or has failed, and 'muster cancel' stops it.
+
+A world is the group of processes (procs) inside a job, with ranks 0 to N-1.
 A host is a machine that runs some of them; all hosts are the pool.
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout, 5 disk hangs.`,
@@ -50,9 +53,10 @@ Exit codes: 0 success, 1 failure, 2 usage error, 3 no server answered, 4 timeout
 	}
 	c.Register(root)
 	addSection(root, "Jobs",
-		serve.NewRun(c), submit.New(c), jobs.NewWorld(c), jobs.NewJob(c), inspect.NewPs(c), inspect.NewLogs(c),
-		inspect.NewExec(c), inspect.NewExplain(c), inspect.NewView(c), inspect.NewWatch(c), jobs.NewAddress(c), admin.NewUI(c))
+		submit.New(c), inspect.NewJobs(c), inspect.NewLogs(c), inspect.NewExplain(c), inspect.NewPs(c), inspect.NewExec(c),
+		jobs.NewWait(c), jobs.NewCancel(c), jobs.NewAgain(c), serve.NewRun(c), admin.NewUI(c))
 	addSection(root, "Sharing", admin.NewQueue(c), admin.NewUsage(c), admin.NewTeam(c))
+	addSection(root, "Worlds and roles", jobs.NewWorld(c), jobs.NewJob(c), inspect.NewView(c), inspect.NewWatch(c), jobs.NewAddress(c))
 	addSection(root, "Hosts",
 		serve.NewHost(c), admin.NewHosts(c), admin.NewSchedule(c, "cordon"), admin.NewSchedule(c, "uncordon"), admin.NewSchedule(c, "drain"))
 	addSection(root, "Servers", serve.NewServer(c), serve.NewDev(c), admin.NewHealth(c))

@@ -76,6 +76,9 @@ func JobDetails(t *Buffer, nowUnixMs int64, job *musterv1.JobView, failed []*mus
 	if job.GetRestarts() > 0 {
 		optional("Restarts", fmt.Sprint(job.GetRestarts()))
 	}
+	for i, role := range spec.GetRoles()[:min(len(spec.GetRoles()), len(job.GetRoles()))] {
+		optional("Restart of "+role.Name, roleRestartText(role, job.Roles[i].Restarts, job.Restarts))
+	}
 	optional("First cause", jobCauseText(job))
 	t.Pairs(pairs...)
 	t.Line("")
@@ -88,6 +91,25 @@ func JobDetails(t *Buffer, nowUnixMs int64, job *musterv1.JobView, failed []*mus
 	if lines := LastLines(job.GetFirstCause().GetExit()); lines != "" {
 		t.Line("\nLast output of %s/%d:\n%s", OneLine(job.GetFailedWorld()), job.GetFirstCause().GetRank(), strings.TrimSuffix(lines, "\n"))
 	}
+}
+
+// roleRestartText returns what a failure of a role restarts, and how; empty if nothing.
+func roleRestartText(role *musterv1.RoleSpec, used, ofJob uint32) string {
+	var policies []string
+	if p := role.GetWorld().GetRestart(); p != nil {
+		policies = append(policies, fmt.Sprintf("%s ranks, up to %s, %s",
+			strings.ToLower(EnumText(p.Ranks, "RANKS_")), Plural(p.MaxRestarts, "time"), pausesText(p)))
+	}
+	switch budget := fmt.Sprintf("the whole job, %d of %d used", used, role.JobRestarts); {
+	case role.JobRestart != nil:
+		policies = append(policies, budget+", "+pausesText(role.JobRestart))
+	case role.JobRestarts == 0:
+	case used == 0 && ofJob > 0: // under rules 2 a role has no count of its own
+		policies = append(policies, "the whole job, up to "+Plural(role.JobRestarts, "time"))
+	default:
+		policies = append(policies, budget)
+	}
+	return strings.Join(policies, "; then ")
 }
 
 // jobCauseText returns the first cause of a job with its world; empty if there is none.

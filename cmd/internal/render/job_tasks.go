@@ -19,6 +19,15 @@ func TaskTable(t *Buffer, answer *musterv1.TasksResponse) {
 	t.Table("INDEX STATUS CODE", rows)
 }
 
+// PartDetails is WorldDetails for a task or replica that has no world now.
+func PartDetails(t *Buffer, part *musterv1.ExplainResponse) {
+	w := part.GetWorld()
+	plannedPairs(t, [][2]string{
+		{"World", w.GetWorld()}, {"Status", StatusText(w)}, {"Reason", w.GetCondition().GetReason()},
+		{"Owner", w.GetOwner()}, {"Team", w.GetTeam()}, {"Note", strings.Join(part.GetNotes(), "; ")},
+	})
+}
+
 func taskCode(task *musterv1.TasksResponse_Task) string {
 	if task.Code == nil {
 		return ""

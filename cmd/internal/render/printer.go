@@ -21,8 +21,11 @@ func (t *Buffer) Line(format string, args ...any) {
 
 // Table writes a header, whose words are the column names, and rows. Empty cells show as "-".
 func (t *Buffer) Table(header string, rows [][]string) {
+	t.columns(append([][]string{strings.Split(header, " ")}, rows...))
+}
+
+func (t *Buffer) columns(rows [][]string) {
 	w := tabwriter.NewWriter(t, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, strings.ReplaceAll(header, " ", "\t"))
 	for _, row := range rows {
 		cells := make([]string, len(row))
 		for i, cell := range row {

@@ -90,6 +90,7 @@ func addExitCodesOfJobs(found surface, c *site) {
 	exits("submit --wait: a rank exits with 17", "submit --wait -- sh -c", "exit 17")
 	exits("submit --wait: a task exits with 17", "submit --wait --array 0 -- sh -c", "exit 17")
 	exits("submit --wait: the time limit is reached", "submit --wait --time 1s -- sleep 600")
+	addExitCodesOfAnyJob(found, c)
 	attend := func(name, line string) *local.Process {
 		p := c.start(name, line+" -- sh -c", "echo begun; exec sleep 600")
 		require.True(c.t, eventually(func() bool { return strings.Contains(c.read(name+".log"), "begun") }), c.read(name+".log"))

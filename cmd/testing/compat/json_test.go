@@ -92,6 +92,7 @@ func observeJSON(t *testing.T, p product, _ []string) surface {
 	o.roles()
 	o.liveWorld()
 	o.sharing()
+	o.anyJob()
 	o.access()
 	o.files()
 	o.show("bench joins", "--callers 1 --duration 100ms")
@@ -224,10 +225,7 @@ func (o tour) sharing() {
 	o.show("world update", "queued --time 2h")
 	o.show("queue", "")
 	o.show("usage", "")
-	header, _, _ := strings.Cut(o.must("usage -o csv"), "\n")
-	for i, column := range strings.Split(strings.TrimSpace(header), ",") {
-		o.found.add("muster usage -o csv: column %d is %s", i+1, column)
-	}
+	o.showColumns("usage")
 	o.must("world stop queued --wait")
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/cli/lookup"
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
@@ -30,15 +31,17 @@ type execFlags struct {
 func NewExec(c *base.Globals) *cobra.Command {
 	f := &execFlags{start: &musterv1.ExecStart{}}
 	cmd := &cobra.Command{
-		Use:   "exec WORLD[/RANK] [-t] -- PROGRAM ARGS…",
+		Use:   "exec JOB[/RANK] [-t] -- PROGRAM ARGS…",
 		Short: "Run a command beside a rank",
-		Long: `Run a command beside a rank, with its user, directory, environment and limits. WORLD alone means rank 0.
+		Long: `Run a command beside a rank, with its user, directory, environment and limits. JOB alone means rank 0.
 With -t and no command, run the shell of that user. The command ends with this one, with its rank,
 and when the leader changes. The history of the world records the program, but not its arguments.
 
 The exit code is that of the command, or 128 plus the signal that ended it. With --all, it is that
 of the lowest rank whose command failed. It is 93 if the command lost its rank, its host or the leader.
-Muster's own errors begin with "muster:". --timeout limits the start and, if given, the whole command.`,
+Muster's own errors begin with "muster:". --timeout limits the start and, if given, the whole command.
+
+` + lookup.TargetHelp,
 		Example: `  muster exec train/3 -- nvidia-smi
   muster exec train/1 -- printenv RANK LR
   muster exec train -t
@@ -50,7 +53,7 @@ Muster's own errors begin with "muster:". --timeout limits the start and, if giv
 				return err
 			}
 			return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
-				running, err := cluster.Exec(first, f.start)
+				running, err := f.begin(first, cluster)
 				if err != nil {
 					return err
 				}
@@ -73,7 +76,7 @@ func (f *execFlags) parse(cmd *cobra.Command, args []string) error {
 	if dash := cmd.ArgsLenAtDash(); dash != 1 && (dash >= 0 || len(args) > 1) {
 		return parse.Usagef("give one world or WORLD/RANK, and the program after --, such as: muster exec train/3 -- nvidia-smi")
 	}
-	world, rank, err := parse.WorldOrProc(args[0])
+	world, rank, err := lookup.ParseTarget(args[0])
 	switch {
 	case err != nil:
 		return err
@@ -101,6 +104,23 @@ func (f *execFlags) parse(cmd *cobra.Command, args []string) error {
 		}
 	}
 	return nil
+}
+
+// begin starts the command in the world that the request names, or in the only one of that job.
+func (f *execFlags) begin(ctx context.Context, cluster *client.Cluster) (_ *client.Exec, err error) {
+	q := f.start
+	if q.World, err = lookup.FullName(ctx, cluster, q.World); err != nil {
+		return nil, err
+	}
+	running, err := cluster.Exec(ctx, q)
+	found := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: q.World})
+	if found == nil {
+		return running, lookup.OrAbsent(ctx, cluster, err, q.World, 0)
+	}
+	if q.World, err = lookup.OnlyWorld(found.Jobs[0]); err != nil {
+		return nil, err
+	}
+	return cluster.Exec(ctx, q)
 }
 
 // attach connects the standard files of this process to a running exec, and returns how that has

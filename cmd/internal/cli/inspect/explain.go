@@ -9,7 +9,6 @@ import (
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/cli/lookup"
-	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -18,13 +17,17 @@ import (
 func NewExplain(c *base.Globals) *cobra.Command {
 	var stale bool
 	cmd := &cobra.Command{
-		Use:   "explain WORLD | WORLD/RANK | JOB",
-		Short: "Explain the status of a world, proc or job, and what happens next",
+		Use:   "explain JOB[/RANK]",
+		Short: "Explain the status of a job or rank, and what happens next",
+		Long: `Explain the status of a job or rank, and what happens next. Of a job that ended long ago, show its record
+in the history.
+
+` + lookup.TargetHelp,
 		Example: `  muster explain train
   muster explain train/3 -o json`,
-		Args: base.ExactArgs("one world, or world/rank"),
+		Args: base.ExactArgs("one job, or JOB/RANK"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			world, rank, err := parse.WorldOrProc(args[0])
+			world, rank, err := lookup.ParseTarget(args[0])
 			if err != nil {
 				return err
 			}
@@ -33,11 +36,16 @@ func NewExplain(c *base.Globals) *cobra.Command {
 				req.Rank = *rank
 			}
 			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
-				err := explainWorld(ctx, c.Printer(cmd), cluster, req)
-				found := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: world, Stale: stale})
-				switch {
-				case found == nil:
+				if req.World, err = lookup.FullName(ctx, cluster, req.World); err != nil {
 					return err
+				}
+				err := explainWorld(ctx, c.Printer(cmd), cluster, req)
+				found := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: req.World, Stale: stale})
+				switch {
+				case found == nil && stale: // OrAbsent would wait for a leader
+					return err
+				case found == nil:
+					return lookup.OrAbsent(ctx, cluster, err, req.World, 0)
 				case rank == nil:
 					return explainJob(ctx, c.Printer(cmd), cluster, found, stale)
 				}
@@ -56,6 +64,12 @@ func explainWorld(ctx context.Context, p render.Printer, cluster *client.Cluster
 	answer, err := cluster.Explain(ctx, req)
 	if err != nil {
 		return err
+	}
+	if w := answer.GetWorld(); w.GetSpec() == nil && render.HasEnded(w) && !req.Stale { // the history has more than this answer
+		found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: req.World, Generation: w.Generation})
+		if found.GetJob().GetOnlyHistory() {
+			return p.Message(answer, func(t *render.Buffer) { render.HistoryRecord(t, found.Job) })
+		}
 	}
 	return p.Message(answer, func(t *render.Buffer) { render.Explanation(t, req, answer) })
 }

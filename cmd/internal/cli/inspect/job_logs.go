@@ -3,6 +3,7 @@ package inspect
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -36,6 +37,13 @@ func (f *logsFlags) printWorldOrJob(c *base.Globals, cmd *cobra.Command, cluster
 	defer cancel()
 	found := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: q.World, Generation: q.Generation})
 	if found == nil {
+		err = lookup.OrAbsent(ctx, cluster, err, q.World, q.Generation)
+		if absent, ok := errors.AsType[*lookup.Absent](err); ok && absent.Waits() {
+			return f.printAtItsTurn(c, cmd, cluster, absent)
+		}
+		if q.Cursor == nil && client.RefusalOf(err).GetField() == "world" && lookup.IsNotFound(err) {
+			return f.printRemote(c, cmd, cluster) // the turn of a task may have come between the two calls
+		}
 		return err
 	}
 	job := found.Jobs[0]
@@ -51,6 +59,31 @@ func (f *logsFlags) printWorldOrJob(c *base.Globals, cmd *cobra.Command, cluster
 	}
 	logs := &jobLogs{c: c, cmd: cmd, cluster: cluster, follow: f.follow, name: job.GetJob(), generation: job.GetGeneration(), template: q}
 	return logs.print()
+}
+
+// printAtItsTurn reports that a task or replica has no output yet. A reader that follows waits.
+func (f *logsFlags) printAtItsTurn(c *base.Globals, cmd *cobra.Command, cluster *client.Cluster, part *lookup.Absent) (err error) {
+	fmt.Fprintln(cmd.ErrOrStderr(), "muster:", part)
+	if !f.follow {
+		return c.Printer(cmd).Message(&musterv1.LogsResponse{}, func(*render.Buffer) {})
+	}
+	req := &musterv1.FindJobRequest{Name: f.request.World, Generation: part.Found.Job.GetGeneration()}
+	for ctx := cmd.Context(); part.Found.Part.GetGeneration() == 0; {
+		if !part.Waits() {
+			return part
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(logsPause):
+		}
+		if part.Found, err = cluster.FindJob(ctx, req); ctx.Err() != nil {
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
+	f.patient, f.request.Generation, f.request.LastLines = true, part.Found.Part.Generation, nil
+	return f.printRemote(c, cmd, cluster)
 }
 
 // jobLogs prints the output of the worlds of a job.

@@ -14,6 +14,7 @@ import (
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/cli/lookup"
 	"muster/cmd/internal/host/logs"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
@@ -39,23 +40,25 @@ func NewLogs(c *base.Globals) *cobra.Command {
 	q := &musterv1.LogsRequest{}
 	f := &logsFlags{request: q}
 	cmd := &cobra.Command{
-		Use:   "logs WORLD[/RANK] | JOB",
-		Short: "Print the output of ranks",
-		Long: `Print the output of one rank, or of all ranks of a world. Their hosts send it through the cluster.
+		Use:   "logs JOB[/RANK]",
+		Short: "Print the output of a job",
+		Long: `Print the output of one rank, or of all ranks of a job. Their hosts send it through the cluster.
 If a host has gone, the servers still have the last output of its ranks.
 
-For a job, print the output of all its worlds. A line begins with [ROLE-REPLICA/RANK], or in an array
-with [INDEX/RANK]. --follow includes the worlds that start later.
+In a job of roles a line begins with [ROLE-REPLICA/RANK], and in an array with [INDEX/RANK]. --follow
+includes the parts that start later, and waits for the turn of a task.
 
-With --state-dir or --log-dir, read the files of this machine instead. That needs no cluster.`,
+With --state-dir or --log-dir, read the files of this machine instead. That needs no cluster.
+
+` + lookup.TargetHelp,
 		Example: `  muster logs train -n 1
   muster logs train/3 -f
   muster logs train/3 --attempt 1
   muster logs train --around-failure
   muster logs train/1 --state-dir /var/lib/muster/host`,
-		Args: base.ExactArgs("a world or WORLD/RANK"),
+		Args: base.ExactArgs("one job, or JOB/RANK"),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if q.World, q.Rank, err = parse.WorldOrProc(args[0]); err != nil {
+			if q.World, q.Rank, err = lookup.ParseTarget(args[0]); err != nil {
 				return err
 			}
 			if f.at != "" {
@@ -73,12 +76,19 @@ With --state-dir or --log-dir, read the files of this machine instead. That need
 				return parse.Usagef("--attempt, --at and --around-failure need the cluster: omit --state-dir and --log-dir")
 			case q.AroundFailure && (f.follow || f.last >= 0):
 				return parse.Usagef("--around-failure selects the lines itself: omit --follow and --lines")
+			case local && lookup.IsNumber(q.World):
+				return parse.Usagef("only the cluster can look up the number %s: give the full name", q.World)
 			case local:
 				return f.printLocal(cmd.Context(), cmd.OutOrStdout())
 			case f.last >= 0:
 				q.LastLines = new(uint32(f.last))
 			}
-			return c.Connect(func(cluster *client.Cluster) error { return f.printWorldOrJob(c, cmd, cluster) })
+			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
+				if q.World, err = lookup.FullName(ctx, cluster, q.World); err != nil {
+					return err
+				}
+				return f.printWorldOrJob(c, cmd, cluster)
+			})
 		},
 	}
 	flagdef.Bool(cmd, &f.follow, "follow,f", false, "continue with new output, also of later attempts, until the world has ended")

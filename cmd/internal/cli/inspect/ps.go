@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -9,7 +10,6 @@ import (
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/lookup"
-	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
@@ -17,27 +17,36 @@ import (
 
 func NewPs(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
-		Use:   "ps WORLD | WORLD/RANK | JOB",
-		Short: "List the procs of a world, or how they ended",
-		Long: `List the procs of a world, or how they ended. For ranks that hosts run, MEMORY is what all processes of
+		Use:   "ps JOB[/RANK]",
+		Short: "List the ranks of a job, or how they ended",
+		Long: `List the ranks of a job, or how they ended. For ranks that hosts run, MEMORY is what all processes of
 the rank use now, without the page cache. PEAK is the most that they have used, and CPU is their processor
 time. The numbers of a running rank are a few seconds old. With --standby, START is warm or cold, and STANDBY
 is the process that is parked for the next start. Its memory is a part of MEMORY.
 
-For a job, list the procs of all its worlds; for an array, those of the tasks that are worlds now.`,
+Of an array, list the ranks of the tasks whose turn has come and that have not ended.
+
+` + lookup.TargetHelp,
 		Example: `  muster ps train
   muster ps train/0 -o json`,
-		Args: base.ExactArgs("one world, or world/rank"),
+		Args: base.ExactArgs("one job, or JOB/RANK"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			name, rank, err := parse.WorldOrProc(args[0])
+			name, rank, err := lookup.ParseTarget(args[0])
 			if err != nil {
 				return err
 			}
 			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
+				if name, err = lookup.FullName(ctx, cluster, name); err != nil {
+					return err
+				}
 				err := printProcs(ctx, c.Printer(cmd), cluster, name, rank)
 				found := lookup.JobInstead(ctx, cluster, err, &musterv1.JobsRequest{Job: name})
 				switch {
 				case found == nil:
+					err = lookup.OrAbsent(ctx, cluster, err, name, 0)
+					if absent, ok := errors.AsType[*lookup.Absent](err); ok && rank == nil && !absent.Found.Job.GetOnlyHistory() {
+						return c.Printer(cmd).Message(&musterv1.ViewResponse{}, func(t *render.Buffer) { t.Line("%v", absent) })
+					}
 					return err
 				case rank == nil:
 					return printJobProcs(ctx, c.Printer(cmd), cluster, found.Jobs[0])

@@ -37,7 +37,7 @@ func newJobList(c *base.Globals) *cobra.Command {
 		Use:   "list",
 		Short: "List jobs",
 		Long: `List jobs, and count their replicas or tasks. 'muster submit' creates a job with -f, --array or --after.
-Otherwise it creates a single world, which 'muster world list' shows.`,
+Otherwise it creates a single world, which 'muster world list' shows. 'muster jobs' shows both kinds.`,
 		Example: "  muster job list\n  muster job list --mine --ended",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -55,14 +55,11 @@ func newWorldList(c *base.Globals) *cobra.Command {
 }
 
 // parseListFlags adds --status and --order to a request.
-func parseListFlags(req *musterv1.ViewRequest, statuses []string, order string) error {
-	for _, text := range statuses {
-		status := musterv1.Status_value["STATUS_"+strings.ToUpper(strings.ReplaceAll(text, "-", "_"))]
-		if status == 0 {
-			return parse.Usagef("--status %q: give awaiting-creation, pending, starting, live, unhealthy, restarting, stopping, completed, failed or stopped", text)
-		}
-		req.Statuses, req.IncludeEnded = append(req.Statuses, musterv1.Status(status)), true
+func parseListFlags(req *musterv1.ViewRequest, statuses []string, order string) (err error) {
+	if req.Statuses, err = parse.Statuses(statuses); err != nil {
+		return err
 	}
+	req.IncludeEnded = req.IncludeEnded || len(statuses) > 0
 	req.Order = musterv1.ViewRequest_Order(musterv1.ViewRequest_Order_value["ORDER_"+strings.ToUpper(order)])
 	if req.Order == musterv1.ViewRequest_ORDER_UNSPECIFIED && order != "name" {
 		return parse.Usagef("--order %q: give name, newest or trouble", order)

@@ -33,6 +33,12 @@ func newWorldGet(c *base.Globals) *cobra.Command {
 
 func printWorld(ctx context.Context, p render.Printer, cluster *client.Cluster, name string) error {
 	view, world, err := lookup.World(ctx, cluster, name)
+	if lookup.IsNotFound(err) { // it may be a task or replica that has no world now
+		req := &musterv1.ExplainRequest{World: name, OmitEvents: true}
+		if part, err := cluster.Explain(ctx, req); err == nil && part.World.GetGeneration() == 0 {
+			return p.Message(part.World, func(t *render.Buffer) { render.PartDetails(t, part) })
+		}
+	}
 	if err != nil {
 		return err
 	}

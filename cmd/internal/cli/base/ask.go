@@ -1,0 +1,25 @@
+package base
+
+import (
+	"bufio"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+// Ask prints a question, and returns the line that the user types.
+func Ask(cmd *cobra.Command, question string) (string, error) {
+	fmt.Fprint(cmd.ErrOrStderr(), question)
+	answers := make(chan string, 1)
+	go func() { // after an interrupt, it ends with the process
+		line, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n')
+		answers <- strings.TrimSpace(line)
+	}()
+	select {
+	case <-cmd.Context().Done():
+		return "", cmd.Context().Err()
+	case answer := <-answers:
+		return answer, nil
+	}
+}

@@ -1,0 +1,152 @@
+package inspect
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/cli/lookup"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	"muster/cmd/internal/terminal"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// jobsPause is the time between two reads of `jobs --watch`.
+const jobsPause = time.Second
+
+type jobsFlags struct {
+	request          *musterv1.ListJobsRequest
+	statuses, labels []string
+	since            string
+	all, watch       bool
+}
+
+func NewJobs(c *base.Globals) *cobra.Command {
+	f := &jobsFlags{request: &musterv1.ListJobsRequest{}}
+	cmd := &cobra.Command{
+		Use:   "jobs [JOB | PATTERN …]",
+		Short: "List your jobs",
+		Long: `List your jobs that wait or run, and those that have ended in the last hour. An array or a job of roles
+takes one line. Names, numbers and patterns such as 'sweep-*' narrow the list.
+
+-o json and -o csv also have each job's command, times, exit code, GPU time and peak memory.`,
+		Example: `  muster jobs
+  muster jobs 'hello*'
+  muster jobs --all --status pending --watch
+  muster jobs --team vision --since 30d -o csv > jobs.csv`,
+		Args:        func(_ *cobra.Command, args []string) error { return lookup.CheckJobs(args, true) },
+		Annotations: map[string]string{base.PrintsCSV: "yes"},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := f.parse(c); err != nil {
+				return err
+			}
+			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
+				for _, arg := range args {
+					pattern, err := lookup.FullName(ctx, cluster, arg)
+					if err != nil {
+						return err
+					}
+					f.request.Patterns = append(f.request.Patterns, pattern)
+				}
+				switch answer, err := cluster.ListJobs(ctx, f.request); {
+				case err != nil:
+					return lookup.IfTooOld(err, "'muster world list' and 'muster job list'")
+				case f.watch:
+					return f.follow(c, cmd, cluster, answer)
+				case c.Output == "csv":
+					return render.SummariesCSV(cmd.OutOrStdout(), answer)
+				default:
+					return c.Printer(cmd).Message(answer, func(t *render.Buffer) { t.WriteString(f.table(answer)) })
+				}
+			})
+		},
+	}
+	flagdef.Bool(cmd, &f.all, "all,a", false, "list the jobs of all owners that you may see")
+	flagdef.Text(cmd, &f.request.Owner, "owner", "", "identity whose jobs to list instead of yours")
+	flagdef.Text(cmd, &f.request.Team, "team", "", "team whose jobs to list instead of yours")
+	flagdef.Choices(cmd, &f.statuses, "status", nil, "statuses of the jobs to list, such as pending,failed (default: all)")
+	flagdef.Labels(cmd, &f.labels, "label", nil, "label key=value that the jobs must have; may be repeated")
+	flagdef.Text(cmd, &f.since, "since", "1h", "period whose ended jobs are listed, such as 30d, or its first day, or all")
+	flagdef.Bool(cmd, &f.watch, "watch,w", false, "keep the list current, until Ctrl-C or the end of a --timeout that you give")
+	return cmd
+}
+
+// parse completes the request.
+func (f *jobsFlags) parse(c *base.Globals) error {
+	q, now := f.request, time.Now()
+	since, err := parse.Since(f.since, now)
+	if err != nil {
+		return parse.Usagef("--since %q: %w", f.since, err)
+	}
+	if f.watch && c.Output == "csv" {
+		return parse.Usagef("--watch prints many lists, and CSV holds one: omit --watch, or give -o json")
+	}
+	q.Mine, q.EndedWithinNs = !f.all && q.Owner == "" && q.Team == "", (now.UnixMilli()-since)*int64(time.Millisecond)
+	if q.Statuses, err = parse.Statuses(f.statuses); err != nil {
+		return err
+	}
+	q.Labels, err = parse.Labels("--label", f.labels)
+	return err
+}
+
+func (f *jobsFlags) table(answer *musterv1.ListJobsResponse) string {
+	t := &render.Buffer{}
+	switch {
+	case len(answer.GetJobs()) > 0:
+		render.Summaries(t, answer, !f.request.Mine)
+	case f.request.Mine:
+		t.Line("No jobs of yours to list. --since adds older ones, and --all those of others.")
+	default:
+		t.Line("No jobs to list. --since adds older ones.")
+	}
+	return t.String()
+}
+
+// follow prints the list whenever its table changes. It waits through outages, with a warning.
+func (f *jobsFlags) follow(c *base.Globals, cmd *cobra.Command, cluster *client.Cluster, answer *musterv1.ListJobsResponse) error {
+	defer startFollowing(c, cmd)()
+	for ctx, shown := cmd.Context(), ""; ; {
+		if text := asScreen(f.table(answer), terminal.Size(cmd.OutOrStdout())); text != shown {
+			shown = text
+			if err := c.Printer(cmd).Message(answer, func(t *render.Buffer) { t.WriteString(text) }); err != nil {
+				return err
+			}
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(jobsPause):
+		}
+		late := time.AfterFunc(c.Timeout, func() { parse.Warn(cmd.ErrOrStderr(), "the list is outdated: the cluster does not answer") })
+		next, err := cluster.ListJobs(ctx, f.request)
+		if answer = next; !late.Stop() {
+			shown = ""
+		}
+		if ctx.Err() != nil {
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
+}
+
+// asScreen returns a text that replaces the content of a terminal and fits it. Without a terminal,
+// an empty line separates it from the next text.
+func asScreen(text string, size *musterv1.WindowSize) string {
+	const erase, cutLines, wrapLines = "\x1b[H\x1b[J", "\x1b[?7l", "\x1b[?7h"
+	lines, room := slices.Collect(strings.Lines(text)), int(size.GetRows())-1
+	if room < 1 {
+		return text + "\n"
+	}
+	if len(lines) > room {
+		lines = append(lines[:room-1], fmt.Sprintf("and %d more\n", len(lines)-room+1))
+	}
+	return erase + cutLines + strings.Join(lines, "") + wrapLines
+}

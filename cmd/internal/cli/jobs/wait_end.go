@@ -1,0 +1,77 @@
+package jobs
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/lookup"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+func NewWait(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "wait JOB…",
+		Short: "Wait until jobs have ended, and exit as they did",
+		Long: `Wait until all of some jobs or tasks have ended, and print how they did. A number stands for the job whose
+name ends with it.
+
+The exit code is 0 if all have completed. Otherwise it is that of the first one in your list that has not,
+as with 'muster submit --wait': the code of its failed rank, 93 if a machine was lost, 124 at its time
+limit, or 1 if it was canceled. It is 4 after a --timeout that you give. That and Ctrl-C stop no job.`,
+		Example: "  muster wait hello\n  muster wait train-41 sweep-42-7 43 --timeout 1h",
+		Args:    func(_ *cobra.Command, args []string) error { return lookup.CheckJobs(args, false) },
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return parse.Usagef("give at least one job; 'muster jobs' lists yours")
+			}
+			return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
+				jobs, err := findAll(first, cluster, args)
+				if err != nil {
+					return lookup.IfTooOld(err, "'muster job wait'")
+				}
+				failure, err := waitAll(ctx, c.Printer(cmd), cluster, jobs)
+				return cmp.Or(err, failure)
+			})
+		},
+	}
+}
+
+// findAll returns what some names or numbers mean. It fails if any of them is unknown.
+func findAll(ctx context.Context, cluster *client.Cluster, names []string) (jobs []*musterv1.FindJobResponse, _ error) {
+	for _, name := range names {
+		found, err := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name})
+		if err != nil {
+			return nil, err
+		}
+		jobs = append(jobs, found)
+	}
+	return jobs, nil
+}
+
+// waitAll prints the end of each job. failure has the exit code of the first that has not
+// completed.
+func waitAll(ctx context.Context, p render.Printer, cluster *client.Cluster, jobs []*musterv1.FindJobResponse) (failure, err error) {
+	for _, found := range jobs {
+		if found, err = cluster.WaitEnd(ctx, found); errors.Is(err, context.DeadlineExceeded) {
+			return nil, base.TimeoutError("--timeout has passed; " + render.FoundSentence(found))
+		} else if err != nil {
+			return nil, err
+		}
+		if err := p.Message(found, func(t *render.Buffer) { t.Line("%s", render.FoundSentence(found)) }); err != nil {
+			return nil, err
+		}
+		if code, _ := client.FoundOutcome(found); code != 0 && failure == nil {
+			failure = base.WithCode(int(code),
+				fmt.Errorf("%s has not completed; see 'muster explain %s'", render.FoundSubject(found), client.FoundName(found)))
+		}
+	}
+	return failure, nil
+}

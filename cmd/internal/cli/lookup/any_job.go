@@ -1,0 +1,99 @@
+package lookup
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	"muster/fsm/id"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// IsNumber reports whether an argument is the bare number of a numbered name. No name has that
+// form.
+func IsNumber(arg string) bool { return arg != "" && strings.Trim(arg, "0123456789") == "" }
+
+// IsPattern reports whether an argument has wildcards.
+func IsPattern(arg string) bool { return strings.ContainsAny(arg, "*?[") }
+
+// CheckJobs accepts names and numbers, and patterns if a command takes those.
+func CheckJobs(args []string, takesPatterns bool) error {
+	for _, arg := range args {
+		if takesPatterns && IsPattern(arg) {
+			if _, err := path.Match(arg, ""); err != nil {
+				return parse.Usagef("the pattern %.80q is malformed: use *, ? and sets such as [0-9]", arg)
+			}
+		} else if !IsNumber(arg) && id.WorldID(arg).Validate() != nil {
+			return parse.Usagef("%.80q is not the name or number of a job; 'muster jobs' lists yours", arg)
+		}
+	}
+	return nil
+}
+
+// TargetHelp ends the help of the commands that use ParseTarget.
+const TargetHelp = "JOB is a job, the number at the end of its name, a task such as sweep-42-7, or any other world."
+
+// ParseTarget parses JOB or JOB/RANK. The job may be a number: see FullName.
+func ParseTarget(arg string) (name string, rank *uint32, err error) {
+	if number, _, _ := strings.Cut(arg, "/"); IsNumber(number) {
+		if _, rank, err = parse.WorldOrProc("job" + arg[len(number):]); err != nil {
+			err = parse.Usagef("%.80q names no rank: give one such as %.20s/0", arg, number)
+		}
+		return number, rank, err
+	}
+	return parse.WorldOrProc(arg)
+}
+
+// FullName returns the name that a number stands for. A name needs no call, so it also works with
+// older servers.
+func FullName(ctx context.Context, cluster *client.Cluster, arg string) (string, error) {
+	if !IsNumber(arg) {
+		return arg, nil
+	}
+	found, err := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: arg})
+	return client.FoundName(found), IfTooOld(err, "the full name")
+}
+
+// IfTooOld replaces the error of servers that lack FindJob and ListJobs, and names a substitute.
+func IfTooOld(err error, substitute string) error {
+	if status.Code(err) == codes.Unimplemented {
+		return fmt.Errorf("cannot look up jobs: the servers are too old for that; upgrade them, or use %s", substitute)
+	}
+	return err
+}
+
+// Absent is the error for a name that has no world, although the cluster knows it. That is a job
+// in the history, or a task or replica before its turn or after its world is forgotten.
+type Absent struct{ Found *musterv1.FindJobResponse }
+
+// Waits reports whether it may still get a world.
+func (a *Absent) Waits() bool {
+	_, ended := client.FoundOutcome(a.Found)
+	return !ended && !a.Found.Job.GetOnlyHistory()
+}
+
+func (a *Absent) Error() string {
+	if a.Waits() {
+		return fmt.Sprintf("%s waits for its turn; see 'muster explain %s'", render.FoundSubject(a.Found), a.Found.Job.GetJob())
+	}
+	return fmt.Sprintf("%s; the cluster keeps no ranks or output of it: see 'muster explain %s'",
+		render.FoundSentence(a.Found), client.FoundName(a.Found))
+}
+
+// OrAbsent returns an *Absent if that is why a call has not found a name, and otherwise err.
+func OrAbsent(ctx context.Context, cluster *client.Cluster, err error, name string, generation uint64) error {
+	if IsNotFound(err) {
+		found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name, Generation: generation}) // older servers lack it
+		if found.GetJob().GetOnlyHistory() || found.GetPart() != nil && found.Part.Generation == 0 {
+			return &Absent{found}
+		}
+	}
+	return err
+}

@@ -1,0 +1,130 @@
+package render
+
+import (
+	"encoding/csv"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// Summaries lists jobs of all kinds, one in each row.
+func Summaries(t *Buffer, answer *musterv1.ListJobsResponse, withOwners bool) {
+	rows := [][]string{{"JOB", "OWNER", "STATUS", "GPUS", "PARTS", "RAN", "LIMIT", "WHERE OR WHY"}}
+	for _, job := range answer.GetJobs() {
+		rows = append(rows, []string{
+			job.Job, job.Owner, EnumText(job.Status, "STATUS_"), unlessZero(job.Gpus), partsText(job), ranText(job),
+			LimitText(job.TimeLimitNs), whereOrWhy(job, answer.NowUnixMs),
+		})
+	}
+	if !withOwners {
+		for i, row := range rows {
+			rows[i] = slices.Delete(row, 1, 2)
+		}
+	}
+	t.columns(rows)
+}
+
+// textIf returns a text, or an empty one for a fact that does not apply.
+func textIf(applies bool, text string) string {
+	if applies {
+		return text
+	}
+	return ""
+}
+
+// joinGiven joins the texts that are not empty.
+func joinGiven(separator string, texts ...string) string {
+	return strings.Join(slices.DeleteFunc(texts, func(text string) bool { return text == "" }), separator)
+}
+
+// partsText counts the tasks or replicas of a job, or its ranks if those are all one group.
+func partsText(job *musterv1.JobSummary) string {
+	p := job.GetParts()
+	if p == nil || job.Kind != musterv1.JobSummary_KIND_ARRAY && p.Running+p.Waiting+p.Completed+p.Failed+p.Stopped == 1 {
+		return textIf(job.Ranks > 0, Plural(job.Ranks, "rank"))
+	}
+	count := func(n uint32, state string) string { return textIf(n > 0, fmt.Sprint(n, " ", state)) }
+	return joinGiven(", ",
+		count(p.Running, "run"), count(p.Waiting, "wait"), count(p.Completed, "done"), count(p.Failed, "failed"), count(p.Stopped, "stopped"))
+}
+
+func ranText(job *musterv1.JobSummary) string {
+	return textIf(job.StartedUnixMs != 0 || job.RanNs > 0, RoughText(job.RanNs))
+}
+
+// whereOrWhy returns the hosts of a job that is well, and the reason of any other.
+func whereOrWhy(job *musterv1.JobSummary, nowUnixMs int64) string {
+	text := job.Reason
+	if job.Status == musterv1.Status_STATUS_LIVE || job.Status == musterv1.Status_STATUS_COMPLETED {
+		text = joinGiven("; ", job.Hosts, textIf(job.Step != nil, fmt.Sprint("step ", job.GetStep())))
+	}
+	return joinGiven("; ", textIf(job.StartsByUnixMs != 0, "starts "+startsText(job.StartsByUnixMs, time.UnixMilli(nowUnixMs))),
+		text, textIf(job.Restarts > 0, Plural(job.Restarts, "restart")))
+}
+
+func summaryLabels(job *musterv1.JobSummary) string {
+	return joinGiven(",", LabelsText(job.Labels), textIf(job.LabelsCut, "..."))
+}
+
+// SummariesCSV writes jobs for spreadsheets. Scripts count the columns, so add new ones at the end.
+func SummariesCSV(out io.Writer, answer *musterv1.ListJobsResponse) error {
+	w := csv.NewWriter(out) // it keeps the error of a write
+	_ = w.Write(strings.Fields(`job generation owner team status exit_code ranks gpus waiting running completed failed stopped
+		submitted started ended ran_seconds limit_seconds restarts gpu_hours peak_memory_bytes hosts labels command reason`))
+	at := func(unixMs int64) string { return textIf(unixMs != 0, UTCText(unixMs, time.RFC3339)) }
+	for _, j := range answer.GetJobs() {
+		var row []string
+		for _, cell := range []any{
+			j.Job, j.Generation, j.Owner, j.Team, EnumText(j.Status, "STATUS_"), textIf(j.EndedUnixMs != 0, fmt.Sprint(j.ExitCode)),
+			j.Ranks, j.Gpus, j.Parts.GetWaiting(), j.Parts.GetRunning(), j.Parts.GetCompleted(), j.Parts.GetFailed(), j.Parts.GetStopped(),
+			at(j.SubmittedUnixMs), at(j.StartedUnixMs), at(j.EndedUnixMs), j.RanNs / int64(time.Second), j.TimeLimitNs / int64(time.Second),
+			j.Restarts, inHours(1000*j.GpuSeconds, 6), j.PeakMemoryBytes, j.Hosts, summaryLabels(j), j.Command, j.Reason,
+		} {
+			text := fmt.Sprint(cell)
+			row = append(row, textIf(text != "", withoutFormula(OneLine(text))))
+		}
+		_ = w.Write(row)
+	}
+	w.Flush()
+	return w.Error()
+}
+
+// HistoryRecord describes a job of which only its record in the history is left.
+func HistoryRecord(t *Buffer, job *musterv1.JobSummary) {
+	at := func(unixMs int64) string { return textIf(unixMs != 0, UTCText(unixMs, "2006-01-02 15:04:05 UTC")) }
+	t.Line("job %s, generation %d: %s since %s", job.Job, job.Generation, EnumText(job.Status, "STATUS_"), at(job.EndedUnixMs))
+	t.Line("why: %s\nnote: only its record in the history is left\n", OneLine(job.Reason))
+	plannedPairs(t, [][2]string{
+		{"Owner", job.Owner}, {"Team", job.Team}, {"Labels", summaryLabels(job)}, {"Program", job.Command},
+		{"Parts", partsText(job)}, {"GPUs", unlessZero(job.Gpus)}, {"Hosts", job.Hosts},
+		{"Submitted", at(job.SubmittedUnixMs)}, {"Started", at(job.StartedUnixMs)}, {"Ran", ranText(job)},
+		{"Time limit", LimitText(job.TimeLimitNs)}, {"Restarts", unlessZero(job.Restarts)}, {"Exit code", fmt.Sprint(job.ExitCode)},
+		{"GPU hours", textIf(job.GpuSeconds > 0, hoursText(1000*job.GpuSeconds))},
+		{"Peak memory", textIf(job.PeakMemoryBytes > 0, MemoryText(job.PeakMemoryBytes))},
+	})
+}
+
+// FoundSubject returns, for example, "job sweep" or "task sweep-7".
+func FoundSubject(found *musterv1.FindJobResponse) string {
+	switch {
+	case found.Part == nil:
+		return "job " + found.Job.GetJob()
+	case found.Job.GetKind() == musterv1.JobSummary_KIND_ARRAY:
+		return "task " + found.Part.World
+	}
+	return "replica " + found.Part.World
+}
+
+// FoundSentence returns the status of a job, task or replica, such as "task sweep-7 is Pending".
+func FoundSentence(found *musterv1.FindJobResponse) string {
+	status, why := found.Job.GetStatus(), found.Job.GetReason()
+	if p := found.Part; p != nil {
+		status, why = p.Status, textIf(p.Status == musterv1.Status_STATUS_FAILED, fmt.Sprint("exit code ", p.ExitCode))
+	}
+	why = textIf(status != musterv1.Status_STATUS_COMPLETED, why)
+	return OneLine(joinGiven(": ", FoundSubject(found)+" is "+EnumText(status, "STATUS_"), why))
+}
