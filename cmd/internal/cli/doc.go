@@ -5,8 +5,8 @@
 // These packages have the commands:
 //
 //	submit     submit
-//	jobs       world, job, stop, start, address
-//	inspect    ps, view, explain, watch, logs, exec
+//	jobs       wait, cancel, again, world, job, stop, start, address
+//	inspect    jobs, ps, view, explain, watch, logs, exec
 //	admin      cluster, state, hosts, team, queue, access, login and the like
 //	serve      server, host, dev, run, keep, mpirun
 //	bench      bench

@@ -306,7 +306,7 @@ func TestRun_UsageErrors(t *testing.T) {
 		"stop train":                                        "'muster world stop WORLD'",
 		"stop --all train":                                  "'muster world stop WORLD'",
 		"start train":                                       "unknown command \"train\"",
-		"explain":                                           "give one world, or world/rank",
+		"explain":                                           "give one job, or JOB/RANK",
 		"explain a/x":                                       "a/x",
 		"world stop":                                        "give at least one world",
 		"world stop ok in/valid":                            "in/valid",

@@ -1,12 +1,10 @@
 package admin
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -71,19 +69,10 @@ func confirmRestore(c *base.Globals, cmd *cobra.Command, in io.Reader, adopt boo
 	if err := planRestore(c, cmd, in, adopt, render.Printer{Out: cmd.ErrOrStderr()}); err != nil {
 		return err
 	}
-	fmt.Fprint(cmd.ErrOrStderr(), "\nRestore? Type yes: ")
-	answers := make(chan string, 1)
-	go func() { // after an interrupt, it ends with the process
-		line, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n')
-		answers <- strings.TrimSpace(line)
-	}()
-	select {
-	case <-cmd.Context().Done():
-		return cmd.Context().Err()
-	case answer := <-answers:
-		if answer != "yes" {
-			return errors.New("the restore was not confirmed; nothing was changed")
-		}
+	if answer, err := base.Ask(cmd, "\nRestore? Type yes: "); err != nil {
+		return err
+	} else if answer != "yes" {
+		return errors.New("the restore was not confirmed; nothing was changed")
 	}
 	_, err := file.Seek(0, io.SeekStart)
 	return err
