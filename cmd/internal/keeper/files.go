@@ -11,9 +11,10 @@ type files struct {
 	stdin, stdout, stderr *os.File
 	terminal              bool
 
-	unread []*os.File    // what the agent reads; drained when it has gone, or the program would hang
-	copied chan struct{} // closed when the log has all output
-	log    *rotatingFile
+	unread  []*os.File    // what the agent reads; drained when it has gone, or the program would hang
+	copied  chan struct{} // closed when the log has all output
+	log     *rotatingFile
+	logCopy *logCopy // nil without Spec.LogFile
 }
 
 // logBuffer is for the output of one program after the other.
@@ -40,10 +41,14 @@ func (f *files) open(s Spec, passed []*os.File) error {
 		_ = write.Chown(int(s.User.Uid), -1) // else the program cannot open /dev/stdout
 	}
 	f.stdout, f.stderr, f.log, f.copied = write, write, log, make(chan struct{})
+	var to io.Writer = log
+	if f.logCopy = newLogCopy(s); f.logCopy != nil {
+		to = io.MultiWriter(log, f.logCopy)
+	}
 	go func() {
 		defer close(f.copied)
 		defer read.Close()
-		out := newRedactor(log, s.Secrets)
+		out := newRedactor(to, s.Secrets)
 		defer out.flush()
 		_, _ = io.CopyBuffer(out, struct{ io.Reader }{read}, logBuffer[:])
 	}()
@@ -83,6 +88,7 @@ func (f *files) close() error {
 	if f.log == nil {
 		return nil
 	}
+	f.logCopy.hurry()
 	select {
 	case <-f.copied:
 	case <-time.After(time.Second):

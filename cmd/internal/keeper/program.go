@@ -61,6 +61,8 @@ type Program struct {
 	hangs   atomic.Value // Status.Hangs
 	mute    atomic.Bool  // it was adopted before its first status, and has sent none since
 
+	onLogFileError func(why string) // may be nil
+
 	groupState atomic.Int32 // see groupOpen
 
 	starter *Starter
@@ -182,6 +184,9 @@ func (p *Program) Wait(started func()) (Status, error) {
 			p.standby.Store(s.Standby)
 			started()
 			started = nil
+		}
+		if s.LogFileError != "" && p.onLogFileError != nil {
+			p.onLogFileError(s.LogFileError)
 		}
 		if s.Reusable {
 			p.keeper.Store(0)

@@ -28,7 +28,9 @@ type Spec struct {
 	// Log.1 when it has LogBytes; 0 = never.
 	Log      string
 	LogBytes int64
-	// Secrets are replaced with *** in Log. The longest comes first.
+	// LogFile needs Log; nil = none.
+	LogFile *LogFile `json:",omitempty"`
+	// Secrets are replaced with *** in Log and LogFile. The longest comes first.
 	Secrets Strings `json:",omitempty"`
 	// Terminal says that Files are one terminal, which becomes the program's own. Start sets it.
 	Terminal bool
@@ -133,6 +135,8 @@ type Status struct {
 	LogError string
 	// Unwritten comes with LogError, except from the keeper of an older release.
 	Unwritten *Unwritten `json:",omitempty"`
+	// LogFileError is the first reason why Spec.LogFile could not be written.
+	LogFileError string `json:",omitempty"`
 	// Left names processes that could not be killed.
 	Left string
 	// Late is true if Spec.StartBy had passed. Dir then looks as if it never had a keeper, and can be

@@ -1,5 +1,6 @@
 // Package userpath is the only way in which an agent or a keeper touches a path that a user has
-// named or can replace: a program, an entry of PATH, a working directory, a progress or error file.
+// named or can replace: a program, an entry of PATH, a working directory, a progress, error or log
+// file.
 //
 // Such a path is followed with the ids of its user. So root shows no user a file that they cannot
 // read, and reaches homes on NFS servers that squash root.

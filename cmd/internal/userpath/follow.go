@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"sync/atomic"
 	"syscall"
 
@@ -73,6 +74,26 @@ func (u FS) Read(path string, read func(*os.File)) error {
 	defer file.Close()
 	read(file)
 	return nil
+}
+
+// Append opens a regular file for writes at its end. It creates the file and its directories if
+// they are missing. Write to it during a call of As, or the user's disk quota may not apply.
+func (u FS) Append(path string) (*os.File, error) {
+	defer u.trace.Enter(path)()
+	dir, _ := filepath.Split(path) // Dir would remove a .. together with the link before it
+	if info, err := u.Stat(path); err == nil && !info.Mode().IsRegular() {
+		return nil, ErrNotRegular
+	} else if errors.Is(err, fs.ErrNotExist) && dir != "" {
+		if err := os.MkdirAll(dir, 0o777); err != nil {
+			return nil, errors.Unwrap(err)
+		}
+	}
+	fd, err := retry(func() (int, error) { return unix.Open(path, readFlags|unix.O_WRONLY|unix.O_APPEND|unix.O_CREAT, 0o666) })
+	if err != nil {
+		return nil, err
+	}
+	_ = unix.SetNonblock(fd, false) // as newFile does, which would also clear O_APPEND
+	return os.NewFile(uintptr(fd), path), nil
 }
 
 // newFile keeps a file from Go's poller, through which it could hold up all other goroutines.

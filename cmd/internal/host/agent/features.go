@@ -15,6 +15,7 @@ var features = []string{
 	"fencing",      // it acts on an order only while its lease is valid by its own clock
 	"gpus",         // it knows SpawnOrder.OnlyDevices, and the ranks of a place may share their devices
 	"jax",          // it knows Exec.Jax
+	"log-file",     // it knows SpawnOrder.LogFile
 	featureMpirun,  // it knows Exec.Mpirun and ExecSpawn.Launch
 	"notices",      // it passes Notices on to programs, and reports the end of their saves
 	"pmi",          // it knows Exec.Mpi

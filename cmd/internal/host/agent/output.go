@@ -3,10 +3,12 @@ package agent
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/stacks"
+	"muster/cmd/internal/keeper"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -67,4 +69,20 @@ func (a *Agent) laterRuns(rank *client.Rank) (n uint32) {
 		}
 	}
 	return n
+}
+
+// logFileOf returns nil if an order has no log file. An agent that runs only its own program lets
+// no order write to its files.
+func (a *Agent) logFileOf(order *musterv1.SpawnOrder) *keeper.LogFile {
+	if order.GetLogFile() == "" || a.cfg.Exec != nil {
+		return nil
+	}
+	file := &keeper.LogFile{Path: order.LogFile}
+	if order.SharesLogFile {
+		file.Tag = fmt.Sprintf("[%d] ", order.Proc.GetRank())
+	}
+	if !order.SharesLogFile || order.Attempt > 1 { // else earlier lines may be those of other ranks
+		file.Heading = fmt.Sprintf("attempt %d of %s begins at %s", order.Attempt, order.Proc.GetWorld(), time.Now().Format(time.RFC3339))
+	}
+	return file
 }

@@ -181,7 +181,7 @@ func (a *Agent) start(rank *client.Rank) (machine.Program, error) {
 	spec.StartBy = a.cfg.State.Machine().Uptime() // read first, so that a delay makes the deadline earlier
 	spec.StartBy += rank.StartWithin()
 	spec.SignalGroup = exec.GetSignalTo() == musterv1.Exec_SIGNAL_TO_GROUP
-	spec.Ulimits = a.ulimitsOf(order)
+	spec.Ulimits, spec.LogFile = a.ulimitsOf(order), a.logFileOf(order)
 	spec.Ranks = order.GetLocalWorldSize()
 	if spec.Dir == "" && progress != "" {
 		spec.TempDir = filepath.Dir(progress)
@@ -269,6 +269,9 @@ func (a *Agent) watch(rank *client.Rank, program machine.Program) {
 	a.mu.Unlock()
 	log := a.logOf(rank)
 	a.output.Track(rank, a.laterRuns(rank))
+	if local, ok := program.(*keeper.Program); ok {
+		local.OnLogFileError(rank.LogFileFailed)
+	}
 	endPMI := a.pmi.Relay(rank, program)
 	a.running.Go(func() {
 		defer close(one.done)
