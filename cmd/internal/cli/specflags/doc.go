@@ -14,7 +14,7 @@
 //  2. Check the value and put it into the spec, in the group's Apply, Describe or Request. A flag
 //     that needs a program also goes into the list in Apply or Exec. A flag for a whole job is read
 //     in Submit.JobRequest. Package submit reads those that only change what the command does,
-//     in both submitWorld and runJob.
+//     in both submitWorld and runJob. Give the flag a group in ../submit/help.go.
 //  3. The flag is now also a key of job files, at the top and in each role. If it should not be,
 //     list it in wholeJobKeys or commandLineFlags in ../jobfile/keys.go.
 //  4. Add its keyword to deploy/python/muster/_settings.py, and a case to PROGRAMS in

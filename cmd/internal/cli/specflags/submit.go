@@ -46,11 +46,11 @@ func (f *Submit) Register(cmd *cobra.Command) {
 		"directory of which the program gets a frozen copy, without the files of .gitignore and .musterignore")
 	flagdef.Exports(cmd, &f.Export, "export", nil,
 		"variables that the program gets: ALL, NONE, or a list of NAME and NAME=value, also after ALL (default ALL)")
-	flagdef.Bool(cmd, &f.Wait, "wait", false, "print the output of the ranks until the world has ended, and exit with its code")
+	flagdef.Bool(cmd, &f.Wait, "wait", false, "print the output of the ranks until the job has ended, and exit with its code")
 	flagdef.Path(cmd, &f.file, "file,f", "", "job file in YAML or JSON, or - for standard input")
 	flagdef.List(cmd, &f.array, "array,a", "", "indexes of tasks that each run the program, such as 1,3,5-9:2, or 0-9999%64 for 64 at once")
-	flagdef.Names(cmd, &f.after, "after", nil, "job or world that must complete first; may be repeated")
-	flagdef.Names(cmd, &f.afterAny, "after-any", nil, "job or world that must end first, with any outcome; may be repeated")
+	flagdef.Names(cmd, &f.after, "after", nil, "job or task that must complete first; may be repeated")
+	flagdef.Names(cmd, &f.afterAny, "after-any", nil, "job or task that must end first, with any outcome; may be repeated")
 	flagdef.Path(cmd, &f.logFile, "log-file", "",
 		"file on the host that also gets the output, such as logs/%x-%r.out: %x is the name, %j the number, %r the rank, %a the task")
 	flagdef.Uint32(cmd, &f.requeues, "requeue-at-limit", 0, "number of times that the job queues again at its time limit, with a fresh one")
@@ -94,7 +94,11 @@ func (f *Submit) Request(cmd *cobra.Command, command []string) (*musterv1.Upsert
 	if f.Upload == "" && !filepath.IsAbs(f.world.program.cwd) {
 		f.world.program.cwd = input.Join(here, f.world.program.cwd)
 	}
-	req, err := f.world.Request(cmd, cmp.Or(name, parse.NameOfCommand(command, fsm.MaxPrefixRunes)), command)
+	name = cmp.Or(name, parse.NameOfCommand(command, fsm.MaxPrefixRunes))
+	if command, err = f.runnable(cmd.ErrOrStderr(), command); err != nil {
+		return nil, err
+	}
+	req, err := f.world.Request(cmd, name, command)
 	if err != nil {
 		return nil, err
 	}

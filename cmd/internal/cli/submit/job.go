@@ -22,11 +22,11 @@ import (
 // runJob is submit for a job.
 func runJob(c *base.Globals, f *specflags.Submit, cmd *cobra.Command, command []string) error {
 	hasFile := cmd.Flags().Changed("file")
-	if len(command) > 0 && cmd.ArgsLenAtDash() != 0 || len(command) == 0 && !hasFile {
+	if len(command) == 0 && !hasFile {
 		return parse.Usagef("give the program after --, such as: muster submit --array 0-9 -- python3 trial.py; --name names the job")
 	}
 	var log strings.Builder
-	plan, err := jobfile.Load(cmd, c.Args, command, &log)
+	plan, err := jobfile.Load(cmd, c.Args[:len(c.Args)-len(command)], command, &log)
 	if err != nil {
 		return err
 	}
@@ -58,11 +58,8 @@ func submitJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *cl
 		return err
 	}
 	created, err := createJob(c, p, cmd, cluster)
-	if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_WORLD_ENDED {
-		return fmt.Errorf("%w (--replace)", err)
-	}
 	if err != nil {
-		return err
+		return withFlag(err)
 	}
 	return submission[*musterv1.JobView]{
 		noun: "job", name: created.Job, created: created, uploads: p.Uploads, wait: cluster.WaitJob, outcome: jobOutcome,

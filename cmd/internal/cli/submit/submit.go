@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -22,18 +23,20 @@ import (
 func New(c *base.Globals) *cobra.Command {
 	f := &specflags.Submit{}
 	cmd := &cobra.Command{
-		Use:   "submit [--procs N] [--upload DIR] [--wait] (-f FILE | -- PROGRAM ARGS…)",
+		Use:   "submit [flags] (SCRIPT ARGS… | -f FILE | -- PROGRAM ARGS…)",
 		Short: "Run a program on the pool, in your directory and with your environment",
-		Long: `Create a world for a program, and print its name. Unlike with 'muster world create', the program starts
-in your directory and gets your environment, as with sbatch. Variables that describe your machine or
-your login stay behind, and so do those of Muster. The others are stored encrypted. The program
-also gets your umask and soft limits, unless you give '--export NONE'.
+		Long: `Queue a job, and print its name. As with sbatch, the program starts in your directory and gets your
+environment. Variables that describe your machine or your login stay behind, and so do those of
+Muster. The others are stored encrypted. The program also gets your umask and soft limits, unless
+you give '--export NONE'.
+
+A script needs no '--' before it, and no run bit. All words after it are its own arguments. Its
+lines with '#SBATCH' have no effect, and submit prints the flags that mean the same.
 
 If the hosts do not have your directory, --upload sends a frozen copy, and the program starts there.
 
-With --file, --array, --after or --after-any, create a job: a set of worlds with one name and one fate.
 The keys of a job file are the names of these flags, and flags override the keys at its top.
-'muster job' shows and changes jobs.
+'muster jobs' lists your jobs, and 'muster cancel' stops them.
 
 With --wait, print the output of the ranks instead, and exit as 'muster run' does: with 0, the code of
 the first rank that failed, 93 if a machine was lost, or 124 at the time limit. Ctrl-C, or the end of a
@@ -42,13 +45,23 @@ the first rank that failed, 93 if a machine was lost, or 124 at the time limit. 
   muster submit --wait --upload . -- python3 eval.py
   muster submit --name baseline --export PATH,LR=0.1 -- ./train.sh
   muster submit --array 0-9999%64 --after prepare --dry-run -- python3 trial.py`,
-		RunE: func(cmd *cobra.Command, args []string) error {
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if len(args) > 0 && cmd.ArgsLenAtDash() != 0 {
+				if args, err = f.TakeScript(cmd, args); err != nil {
+					return err
+				}
+			}
 			if slices.ContainsFunc([]string{"file", "array", "after", "after-any"}, cmd.Flags().Changed) {
 				return runJob(c, f, cmd, args)
 			}
 			req, err := f.Request(cmd, args)
 			if err != nil {
 				return err
+			}
+			if cmd.Flags().Changed("log-file") { // a server would name the field instead of the flag
+				if err := f.Check(req); err != nil {
+					return err
+				}
 			}
 			if f.DryRun {
 				return printWorld(c, f, cmd, req)
@@ -57,6 +70,10 @@ the first rank that failed, 93 if a machine was lost, or 124 at the time limit. 
 		},
 	}
 	f.Register(cmd)
+	cmd.Flags().SetInterspersed(false) // the flags after a script are its own
+	cmd.SetHelpFunc(func(cmd *cobra.Command, _ []string) {
+		printHelp(cmd, slices.Contains(c.Args, "-h") && !slices.Contains(c.Args, "--help"))
+	})
 	return cmd
 }
 
@@ -67,11 +84,8 @@ func submitWorld(
 		return err
 	}
 	created, err := createWorld(c, f, cmd, cluster, req)
-	if client.RefusalOf(err).GetReason() == musterv1.Reason_REASON_WORLD_ENDED {
-		return fmt.Errorf("%w (--replace)", err)
-	}
 	if err != nil {
-		return err
+		return withFlag(err)
 	}
 	created.World = cmp.Or(created.World, f.Name)
 	return submission[*musterv1.WorldView]{
@@ -80,6 +94,26 @@ func submitWorld(
 			return inspect.FollowWorld(c, cmd, cluster, created.World, created.Generation, fsm.MaxSize(req.Spec))
 		},
 	}.report(c, cmd, f.Wait)
+}
+
+// newerSettings has the words of users for the fields that older clusters refuse.
+var newerSettings = map[string]string{
+	"log_file": "--log-file", "requeue_at_limit": "--requeue-at-limit", "max_failed": "--max-failed",
+	"after_number": "a name with %j other than NAME-%j", "job_restart": "backoff, give-up-on or restart-window with restart-job",
+}
+
+// withFlag adds to a refusal the flag that has caused it, or that avoids it.
+func withFlag(err error) error {
+	refusal := client.RefusalOf(err)
+	if refusal.GetReason() == musterv1.Reason_REASON_WORLD_ENDED {
+		return fmt.Errorf("%w (--replace)", err)
+	}
+	for field, words := range newerSettings {
+		if refusal.GetReason() == musterv1.Reason_REASON_UNSUPPORTED && strings.HasSuffix(refusal.Field, field) {
+			return fmt.Errorf("cannot use %s: %w", words, err)
+		}
+	}
+	return err
 }
 
 // sendableEnvironment returns nil for an open cluster, where variables would travel without TLS.

@@ -1,0 +1,76 @@
+package process
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
+)
+
+func TestLogFiles(t *testing.T) {
+	t.Parallel()
+	c := New(t)
+	host, _ := startHost(t, c, "a")
+	t.Cleanup(func() { host.Stop() })
+	c.joined(host)
+
+	t.Run("of scripts, tasks, uploads and attempts", func(t *testing.T) {
+		out := c.inShell(t, t.TempDir(), `export KEY=opensesame; mkdir code
+			echo 'echo $KEY $1 $MUSTER_ARRAY_INDEX; [ $RANK.$MUSTER_ATTEMPT != 1.1 ]' >code/job.sh
+			submit() { muster submit --wait --secret-env KEY "$@" >/dev/null 2>&1; }
+			submit --name 'a%j-b' --log-file 'logs/%x.%j' code/job.sh --lr
+			submit --name 's%j' --array 4,5 --upload code --log-file "$PWD/logs/%x.%a" job.sh
+			submit --procs 2 --restart rank --backoff 1ms --log-file logs/shared code/job.sh
+			cd logs; grep '' *`)
+		require.Contains(t, out, "a1-b.1:*** --lr\ns2.4:*** 4\ns2.5:*** 5\n")
+		require.Contains(t, out, "shared:[0] ***")
+		require.Regexp(t, `(?s)\[1\] \*\*\*.*\[1\] \[muster: attempt 2 of job-\d+ begins.*\[1\] \*\*\*`, out)
+		c.in(t).shows(`Log file: +logs/%x.%j`, "world", "get", "a1-b")
+	})
+
+	t.Run("explain names a bad path during and after the run", func(t *testing.T) {
+		c, dir := c.in(t), t.TempDir()
+		c.must("submit", "--name", "short", "--wait", "--log-file", dir, "--", "true")
+		require.Contains(t, c.must("explain", "short"), "rank 0 on a could not write its log file "+dir+": it is no regular file")
+		c.must("submit", "--name", "long", "--log-file", need.DeadMount(t)+"/out", "--", "sh", "-c", "echo kept; exec sleep 600")
+		c.Eventually("the note", func() bool {
+			return strings.Contains(c.must("explain", "long"), "/out: its file system does not respond")
+		})
+		c.logsShow("kept", "long")
+		c.must("world", "stop", "long", "--wait")
+	})
+
+	t.Run("of a parked process", func(t *testing.T) {
+		needPython(t)
+		c, dir := c.in(t), t.TempDir()
+		c.inShell(t, dir, `echo 'import signal; print("runs", flush=True); signal.pause()' >train.py
+			muster submit --name warm --restart all --standby --log-file out -- `+need.DebianPython+` train.py`)
+		c.Eventually("the standby", func() bool { return strings.Contains(c.must("explain", "warm"), "can start warm") })
+		c.must("world", "restart", "warm", "--all")
+		c.Eventually("a warm attempt", func() bool {
+			text, _ := os.ReadFile(dir + "/out")
+			return strings.HasSuffix(string(text), "]\nruns\n") && strings.Contains(c.must("explain", "warm"), "started warm")
+		})
+	})
+}
+
+func TestUpgrade_OldRulesIgnoreNoSettingOfSubmit(t *testing.T) {
+	t.Parallel()
+	c := releasedCluster(t)
+	if c.rulesInForce() != 2 {
+		t.Skip("it needs a release of version 2: make test-upgrade FROM=v1.1.0")
+	}
+	for command, want := range map[string]string{
+		"--name a-%j -- true":    `^a-\d+`,
+		"--name a-%j-b -- true":  "cannot use a name with %j",
+		"--log-file out -- true": "cannot use --log-file",
+		"-f - <<<'{command: ls, on-failure: restart-job, give-up-on: 2}'":               "cannot use backoff, give-up-on",
+		"-f - <<<'{command: ls, roles: {a: {on-failure: restart-job, backoff: 2s}}}'":   "cannot use backoff, give-up-on",
+		"-f - <<<'{command: ls, give-up-on: 2, roles: {a: {on-failure: restart-job}}}'": `^job-\d+`,
+	} {
+		require.Regexp(t, "(?m)"+want, c.inShell(t, t.TempDir(), "muster submit "+command+" 2>&1 || true"), command)
+	}
+}
