@@ -79,7 +79,11 @@ func (g *generator) work(p *musterv1.ProcView) *musterv1.Answer {
 	case a.GetState() == musterv1.Assignment_STATE_ACCEPTED && n < 8:
 		return exited(p.Proc, a.Order, &musterv1.Exit{Code: 127, Failure: "no such program", NoUser: n < 4})
 	case a.GetState() == musterv1.Assignment_STATE_ACCEPTED:
-		return &musterv1.Answer{Body: &musterv1.Answer_Started{Started: &musterv1.Started{Proc: p.Proc, Order: a.Order}}}
+		started := &musterv1.Started{Proc: p.Proc, Order: a.Order}
+		if n < 40 && g.State.MachineVersion() > 2 {
+			started.LogFileError = "permission denied"
+		}
+		return &musterv1.Answer{Body: &musterv1.Answer_Started{Started: started}}
 	case a.GetState() != musterv1.Assignment_STATE_STARTED:
 	case g.endsSoon(p):
 		return exited(p.Proc, a.Order, &musterv1.Exit{})
@@ -100,7 +104,7 @@ func (g *generator) poolCommand() *musterv1.Command {
 	switch n := g.rng.IntN(100); {
 	case n < 4 || len(g.hosts()) < 3:
 		j := g.hostJoin()
-		j.Issued, j.Host.Features = g.State.Number(), slices.Clone(allFeatures)
+		j.Issued, j.Host.Features = g.State.Number(), slices.Sorted(slices.Values(append([]string{"log-file"}, allFeatures...)))
 		j.Host.MilliCpus, j.Host.MemoryBytes = j.Host.MilliCpus+2000, j.Host.MemoryBytes+4<<30
 		return commandOf(nil, j)
 	case n < 16:
@@ -142,6 +146,9 @@ func (g *generator) poolWorld() *musterv1.UpsertWorldRequest {
 	}
 	if n := u.Spec.Shape.Dims[0]; n%2 == 0 && g.State.MachineVersion() > 2 {
 		u.Spec.Ulimits = &musterv1.Ulimits{Umask: &n}
+		if n == 2 {
+			u.Spec.LogFile = "%x-%j.out"
+		}
 	}
 	if spec := u.Spec; g.rng.IntN(4) > 0 { // any host suits it, and it yields to others if it may
 		spec.On, spec.Same, spec.ReservedOnly, spec.Timeouts, spec.FinishWithinNs, spec.Upload = nil, "", false, nil, 0, nil

@@ -88,6 +88,9 @@ func (g *generator) upsert() *musterv1.UpsertWorldRequest {
 			g.askForRoom(u.Spec)
 			g.askForUpload(u.Spec)
 			u.Numbered = !u.Again && g.rng.IntN(30) == 0
+			if u.Numbered && u.ReplaceEnded && g.State.MachineVersion() > 2 {
+				u.AfterNumber = new("x")
+			}
 		}
 	}
 	if g.rng.IntN(5) == 0 {

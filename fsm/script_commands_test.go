@@ -277,6 +277,7 @@ func (s *script) upsert(name string, o options) *musterv1.UpsertWorldRequest {
 		u.Spec.Environment = &musterv1.Environment{Id: hashOf(name)[:fsm.EnvironmentIDBytes], Sealed: []byte(name), Fingerprint: "aaaa"}
 	}
 	u.Spec.Ulimits = o.ulimits()
+	u.Spec.LogFile = o["log"]
 	o.askForRoom(u.Spec)
 	u.Spec.FinishWithinNs = o.duration("finish")
 	if o.has("hang") {

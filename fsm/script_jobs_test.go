@@ -119,6 +119,9 @@ func (s *script) jobQuery(words []string) (printed string, ok bool) {
 				for _, v := range spawn.Exec.Variables {
 					fmt.Fprintf(&b, " %s=%s", v.Key, v.Value)
 				}
+				if spawn.LogFile != "" {
+					fmt.Fprintf(&b, " >> %s", spawn.LogFile)
+				}
 				if spawn.UnixUser != "" || spawn.Environment != nil {
 					fmt.Fprintf(&b, ", as %q in the environment %q", spawn.UnixUser, spawn.Environment.GetSealed())
 				}

@@ -89,7 +89,7 @@ var rules = []rule{
 		"raftnode/storage", "system/webhook"),
 	command("bench", cli+"base", in+"bench/**"),
 	command("jobfile", cli+"specflags"),
-	command("specflags", cli+"base", cli+"lookup", host+"hardware", host+"rankenv"),
+	command("specflags", cli+"base", cli+"lookup", host+"hardware", host+"rankenv", in+"slurm"),
 	command("base", in+"launch"),
 	command("lookup"),
 	{packages: []string{cli + "flagdef"}, may: []string{in + "parse", cobra, "std"}},
