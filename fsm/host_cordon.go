@@ -66,10 +66,11 @@ func (s *State) setScheduling(h *host, state musterv1.Scheduling_State, reason, 
 // a restart policy start again on other hosts.
 func (s *State) drain(h *host, q *musterv1.ScheduleHostRequest) (operation uint64, names []string) {
 	s.vacateIdle(h)
+	s.grantGrace(h, q.GetProcTimeoutNs())
 	var endings []ending
 	for _, p := range h.places {
 		w := s.worlds[p.World]
-		if w.rec.Stop != 0 || len(names) > 0 && names[len(names)-1] == p.World {
+		if s.cutStop(w); w.rec.Stop != 0 || len(names) > 0 && names[len(names)-1] == p.World {
 			continue
 		}
 		names = append(names, p.World)
@@ -79,6 +80,19 @@ func (s *State) drain(h *host, q *musterv1.ScheduleHostRequest) (operation uint6
 		return 0, nil
 	}
 	return s.beginStop(endings, false, q.GetProcTimeoutNs(), endings[0].world.rec.FirstCause.Text), names
+}
+
+// grantGrace stores the grace of a drain, if it has one. The operator of a team cannot exceed
+// max-grace, since the worlds on its host may have other hosts, too.
+func (s *State) grantGrace(h *host, graceNs int64) {
+	if graceNs == 0 || !s.follows(BoundsHolding) {
+		return
+	}
+	graceNs += s.core.ClockNs - h.rec.Scheduling.SinceNs
+	if most := s.strayGrace(); most != 0 && !s.entry.rights.covers("") {
+		graceNs = min(graceNs, most)
+	}
+	s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Scheduling.GraceNs = min(graceNs, maxClock) })
 }
 
 // vacateIdle takes the places from a host in which all programs have ended.

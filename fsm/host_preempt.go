@@ -50,6 +50,7 @@ func (s *State) markVictims(w *world, victims []*world) *musterv1.Outcome {
 			s.emitWorld(v, musterv1.Event_KIND_PREEMPTION, fmt.Sprintf("it is preempted after its next save, or in %v", nanoseconds(wait)))
 		}
 		s.armTimer(TimerPreemption, v.rec)
+		s.cutStop(v)
 		s.touch(v)
 	}
 	return &musterv1.Outcome{}

@@ -46,7 +46,11 @@ func (s *State) nextAttempt(w *world) {
 	}
 	s.leaveClosedHosts(w)
 	s.leaveFailingHost(w, cause)
+	if w.rec.LeaveByNs != 0 { // not earlier: see endStrays
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.LeaveByNs, rec.GiveUpNs = 0, 0 })
+	}
 	s.armTimeLimit(w)
+	s.armTimer(TimerIdle, w.rec)
 	s.armTimer(TimerPreemption, w.rec)
 	if all || yields && !s.outlivesMaster(w) {
 		s.setMaster(w, nil, 0)
@@ -70,6 +74,7 @@ func (s *State) beginPause(w *world) {
 	s.setCondition(w, musterv1.Status_STATUS_RESTARTING, fmt.Sprintf("attempt %d begins after a pause of %v", w.rec.Attempt, pause))
 	s.timer(Timer{AtNs: w.rec.PausedUntilNs, Kind: TimerPause, ID: w.rec.Generation})
 	s.wait(w)
+	s.restThrough(w, int64(pause))
 }
 
 // isOnItsWay reports whether a host that stays is starting a rank. The program may run already, so

@@ -154,6 +154,7 @@ func (s *State) targetRest(op *stop, w *world) {
 	deadline := s.core.ClockNs + s.procTimeout(op.rec.ProcTimeoutNs, w) + s.core.Settings.GetStopMarginNs()
 	if op.left > before && deadline > op.rec.DeadlineNs {
 		s.moveDeadline(op, deadline, op.rec.ProcTimeoutNs)
+		s.cutStop(w)
 	}
 }
 
@@ -209,6 +210,9 @@ func (s *State) beginStop(endings []ending, everything bool, timeout int64, reas
 	}
 	s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_STOP_BEGUN, Text: fmt.Sprintf("operation %d: %s", rec.Operation, reason)})
 	s.timer(Timer{AtNs: rec.DeadlineNs, Kind: TimerStop, ID: rec.Operation})
+	for _, e := range endings {
+		s.cutStop(e.world)
+	}
 	return rec.Operation
 }
 

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -17,8 +18,8 @@ func (s *State) hastenWorld(op *stop, w *world, timeout int64, forAll bool) {
 		s.hasten(op, timeout)
 		return
 	}
-	for _, slot := range w.members.from(0) {
-		if i, ok := op.index[s.recs.at(slot).seat()]; ok && !op.targets[i].Done && timeout < s.timeoutOf(op, i, w) {
+	for _, i := range s.openTargets(op, w) {
+		if timeout < s.timeoutOf(op, i, w) {
 			s.updateTarget(op, i, func(t *musterv1.StopTarget) { t.ProcTimeoutNs = timeout })
 			if op.targets[i].Order != 0 {
 				s.scheduleStop(op, i)
@@ -29,17 +30,25 @@ func (s *State) hastenWorld(op *stop, w *world, timeout int64, forAll bool) {
 
 // awaitsUnhosted reports whether an operation waits for a member of w that no host stops.
 func (s *State) awaitsUnhosted(op *stop, w *world) bool {
+	return slices.ContainsFunc(s.openTargets(op, w), func(i int) bool { return op.targets[i].Via == nil })
+}
+
+// openTargets returns the positions of the members of w that an operation waits for.
+func (s *State) openTargets(op *stop, w *world) (open []int) {
 	for _, slot := range w.members.from(0) {
-		if i, ok := op.index[s.recs.at(slot).seat()]; ok && !op.targets[i].Done && op.targets[i].Via == nil {
-			return true
+		if i, ok := op.index[s.recs.at(slot).seat()]; ok && !op.targets[i].Done {
+			open = append(open, i)
 		}
 	}
-	return false
+	return open
 }
 
 // timeoutOf returns how long a target has to stop. w is as for procTimeout.
 func (s *State) timeoutOf(op *stop, i int, w *world) int64 {
 	timeout := s.procTimeout(op.rec.ProcTimeoutNs, w)
+	if w != nil && w.rec.LeaveByNs != 0 {
+		timeout = min(timeout, max(w.rec.LeaveByNs-op.targets[i].DueNs, 1)) // members take 0 for their default
+	}
 	return min(timeout, cmp.Or(op.targets[i].ProcTimeoutNs, timeout))
 }
 

@@ -16,6 +16,9 @@ func (s *State) keepTime(w *world) {
 	}
 	placed := w.places.Len() > 0
 	runs := placed && (w.alive.all > 0 || w.rec.PausedUntilNs == 0 && len(w.vacant) == 0 && !w.rec.AwaitsRoles)
+	_, isBounded := s.maxGraceOf(w.rec)
+	runs = runs || isBounded && placed && !s.runsNothing(w) // a program computes even if it never joins
+	s.keepIdleTime(w, isBounded && placed && !runs)
 	if placed == (w.rec.PlacedNs != 0) && runs == (w.rec.RunningSinceNs != 0) {
 		return
 	}
@@ -107,6 +110,7 @@ func (s *State) applySetTimeLimit(q *musterv1.SetTimeLimitRequest) *musterv1.Out
 				}
 			})
 			s.armTimeLimit(w)
+			s.cutStop(w)
 			s.emitWorld(w, musterv1.Event_KIND_TIME_LIMIT, text)
 		}
 		answer := &musterv1.SetTimeLimitResponse{TimeUsedNs: used, Number: s.core.Number}

@@ -201,6 +201,26 @@ func init() {
 			}
 			return worldTimes{&rec.Condition.SinceNs, &rec.Growth.SinceNs}
 		},
+	}, {
+		kind:     TimerOverstay,
+		brake:    ignoresBrake,
+		field:    generationField(func(d *musterv1.Due) *[]uint64 { return &d.Overstays }),
+		deadline: (*State).overstayDeadline,
+		act:      onLiving((*State).giveUpRanks),
+		explain:  fixedText("it loses its hosts, whatever its grace, because of a time limit, a preemption or a drain"),
+		shift: func(rec *musterv1.WorldRecord) worldTimes {
+			return worldTimes{ifSet(&rec.LeaveByNs), ifSet(&rec.GiveUpNs)}
+		},
+	}, {
+		kind:     TimerIdle,
+		brake:    ignoresBrake,
+		field:    generationField(func(d *musterv1.Due) *[]uint64 { return &d.Idle }),
+		deadline: (*State).idleDeadline,
+		act:      onLiving((*State).rest),
+		explain:  fixedText("it gives up its hosts unless it runs by then, because of the cluster's max-grace"),
+		shift: func(rec *musterv1.WorldRecord) worldTimes {
+			return worldTimes{ifSet(&rec.IdleSinceNs)}
+		},
 	}}
 }
 

@@ -59,7 +59,7 @@ func TestWorldTimers_CoverDue(t *testing.T) {
 func TestWorldTimers_ShiftEveryTime(t *testing.T) {
 	const by = 1000
 	durations := []string{
-		"spec", "timeouts", "pause_ns", "step_time_ns", "lost_ns", "start_used_ns", "stalled.progress", "ran_ns",
+		"spec", "timeouts", "pause_ns", "step_time_ns", "lost_ns", "start_used_ns", "stalled.progress", "ran_ns", "idled_ns",
 		"first_cause.exit.usage", "earlier_causes.exit.usage",
 	}
 	unused := []string{"end.since_ns"} // a world gets that time when it ends

@@ -1,0 +1,27 @@
+package specflags
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/parse"
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// warnOfLongGrace warns if the cluster may cut the grace that a world asks for.
+func warnOfLongGrace(ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, spec *musterv1.WorldSpec) {
+	grace := spec.GetTimeouts().GetProcTimeoutNs()
+	if grace == 0 || fsm.OnlyReserved(spec) {
+		return
+	}
+	status, _ := cluster.Status(ctx, &musterv1.StatusRequest{Local: true})
+	if most, ok := fsm.MaxGrace(status.GetState().GetSettings()); ok && grace > most {
+		parse.Warn(cmd.ErrOrStderr(), fmt.Sprintf("--grace %v is cut to the cluster's max-grace of %v at a time limit, a preemption or a drain",
+			time.Duration(grace), time.Duration(most)))
+	}
+}

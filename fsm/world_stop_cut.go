@@ -1,0 +1,123 @@
+package fsm
+
+import (
+	"math"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// A world leaves its hosts max-grace after its time limit, its preemption or a drain. That time
+// follows from those events and not from the stop, so no further stop gains anything. It is stored
+// in the world, since an operation may wait for other worlds, too.
+
+const unbounded = int64(math.MaxInt64)
+
+// maxGraceOf returns the max-grace of a world. One that has only hosts of its own has none.
+func (s *State) maxGraceOf(rec *musterv1.WorldRecord) (ns int64, ok bool) {
+	ns, ok = MaxGrace(s.core.Settings)
+	return ns, ok && s.follows(BoundsHolding) && !OnlyReserved(rec.Spec)
+}
+
+// leaveBy returns when the ranks of w, which stops, must have ended. The grace of a drain replaces
+// max-grace.
+func (s *State) leaveBy(w *world) int64 {
+	now, since, granted := s.core.ClockNs, unbounded, unbounded
+	w.places.Scan(func(_ uint32, p *musterv1.PlaceRecord) bool {
+		if h := s.hostAt(p.Host); h.rec.Scheduling.GetGraceNs() != 0 {
+			granted = min(granted, h.rec.Scheduling.SinceNs+h.rec.Scheduling.GraceNs)
+		} else if h.isDraining() {
+			since = min(since, h.rec.Scheduling.SinceNs)
+		}
+		return true
+	})
+	if limit := w.rec.Spec.GetTimeLimitNs(); limit != 0 {
+		since = min(since, now+limit-TimeUsed(w.rec, now))
+	}
+	if w.rec.Preemption != nil && w.rec.Spec.GetPreemptible() {
+		since = min(since, now, w.rec.Preemption.DeadlineNs)
+	}
+	if most, ok := s.maxGraceOf(w.rec); ok && granted == unbounded && since != unbounded {
+		return since + most
+	}
+	return granted
+}
+
+// cutStop shortens the stop of w, if it has one, to the time that it may keep its hosts. Call it
+// whenever that time may have become earlier.
+func (s *State) cutStop(w *world) {
+	op, now := s.stops[w.rec.Stop], s.core.ClockNs
+	if op == nil || op.rec.Done || !s.follows(BoundsHolding) {
+		return
+	}
+	most, _ := s.maxGraceOf(w.rec)
+	by := max(s.leaveBy(w), now)
+	isFarOff := by > op.rec.DeadlineNs+most // even for endStrays
+	if isFarOff || w.rec.LeaveByNs != 0 && by >= w.rec.LeaveByNs {
+		return
+	}
+	for _, i := range s.openTargets(op, w) {
+		if t := op.targets[i]; t.Order != 0 && t.DueNs+s.timeoutOf(op, i, w) > by {
+			s.scheduleStop(op, i)
+		}
+	}
+	giveUp := by
+	if s.mayRunAgain(w, w.rec.End) { // see mayStillStart
+		giveUp = max(by, s.leasesEnd(w))
+	}
+	giveUp += s.core.Settings.GetStopMarginNs()
+	s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.LeaveByNs, rec.GiveUpNs = nonZero(by), nonZero(giveUp) })
+	if op.open[w.rec.Generation] == op.left && giveUp < op.rec.DeadlineNs {
+		s.moveDeadline(op, giveUp, op.rec.ProcTimeoutNs)
+	}
+	s.armTimer(TimerOverstay, w.rec)
+}
+
+// overstayDeadline returns when a stop gives up a world, even if it goes on for others.
+func (s *State) overstayDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
+	return rec.GiveUpNs, rec.GiveUpNs != 0 && rec.Stop != 0
+}
+
+// giveUpRanks is stopTimedOut for one world.
+func (s *State) giveUpRanks(w *world) {
+	op := s.stops[w.rec.Stop]
+	for _, i := range s.openTargets(op, w) {
+		s.expectReport(op, i)
+		s.finishTarget(op, w, i, OutcomeNoAnswer)
+	}
+	s.touch(w)
+}
+
+// endStrays bounds the programs that a host still runs in a place that it loses. No stop order
+// reaches the host for a run that a restart has replaced, or for one that has claimed its rank.
+func (s *State) endStrays(w *world, p *musterv1.PlaceRecord, h *host) {
+	within, ok := s.maxGraceOf(w.rec)
+	if !ok || w.rec.Stop == 0 && w.isComplete() && w.rec.Timeouts.ProcTimeoutNs <= within {
+		return
+	}
+	if left := w.rec.LeaveByNs - s.core.ClockNs; w.rec.LeaveByNs != 0 && (left < within || h.rec.Scheduling.GetGraceNs() != 0) {
+		within = left
+	}
+	from, to := RanksOf(w.rec, p.Place)
+	s.entry.effects.Verdicts = append(s.entry.effects.Verdicts, &musterv1.Verdict{
+		Proc: s.hostRecord(h).ref(), Kind: musterv1.Verdict_KIND_VACATED, WithinNs: max(within, 1),
+		Vacated: &musterv1.Verdict_Vacated{Generation: w.rec.Generation, FirstRank: from, Ranks: to - from, Number: s.core.Number},
+	})
+}
+
+// strayGrace returns Verdict.WithinNs for a run that the state no longer counts. Its host may have
+// missed the verdict of endStrays.
+func (s *State) strayGrace() int64 {
+	if most, ok := MaxGrace(s.core.Settings); ok && s.follows(BoundsHolding) {
+		return max(most, 1)
+	}
+	return 0
+}
+
+// applyMaxGrace applies a new max-grace to the worlds that have hosts.
+func (s *State) applyMaxGrace() {
+	for _, w := range s.worldsFrom("") {
+		s.keepTime(w)
+		s.cutStop(w)
+		s.armTimer(TimerIdle, w.rec)
+	}
+}
