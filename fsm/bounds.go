@@ -135,6 +135,7 @@ func (s *State) checkWorldRecord(w *musterv1.WorldRecord) error {
 	ok = ok && len(w.UlimitsNote) <= maxText && len(w.LogFileNote) <= maxText
 	ok = ok && len(w.Counted) <= maxCounted && s.fitsScheduling(w) && s.fitsUser(w) && s.hasArchiveOf(w) && fits(w.Replica, 2*MaxName)
 	ok = ok && s.fitsElastic(w) && fitsTotals(w.Totals)
+	ok = ok && s.isDeadline(w.LeaveByNs) && s.isDeadline(w.GiveUpNs) && s.arePast(w.IdleSinceNs) && w.IdledNs >= 0 && w.IdledNs <= maxTimeout
 	for _, r := range w.Counted {
 		ok = ok && fits(r, 0) && s.arePast(r.AtNs)
 	}
@@ -181,6 +182,7 @@ func (s *State) checkHostRecord(rec *musterv1.HostRecord) error {
 		max(len(rec.ProtoReflect().GetUnknown()), len(rec.Owner), len(rec.Team)) <= MaxName
 	ok = ok && ValidateFeatures(rec.Spec.GetFeatures()) == nil && len(rec.Unwell) <= maxText
 	ok = ok && rec.Spec.GetMilliCpus() <= MaxMilliCPUs && rec.Spec.GetMemoryBytes() <= MaxMemory
+	ok = ok && rec.Scheduling.GetGraceNs() >= 0 && rec.Scheduling.GetGraceNs() <= maxClock
 	for _, f := range rec.Failures {
 		ok = ok && fits(f, maxText+MaxName) && s.arePast(f.AtNs)
 	}

@@ -152,6 +152,7 @@ func (g *generator) set() *musterv1.SetRequest {
 		{Name: "unrequested-devices", List: []string{"slot", "all", "some"}[g.rng.IntN(3)]},
 		{Name: "topology", List: []string{"", "zone", "zone,rack", "zone,zone"}[g.rng.IntN(4)]},
 		{Name: "upload-limit", Value: g.rng.Int64N(16 << 10)}, {Name: "upload-space", Value: g.rng.Int64N(8 << 10)},
+		{Name: "max-grace", Value: seconds(0, 3)}, {Name: "max-grace", Value: []int64{-1, seconds(0, 30)}[g.rng.IntN(2)]},
 		{Name: "min-run", Value: seconds(0, 20)}, {Name: "preempt-wait", Value: seconds(0, 30)}, {Name: "promote-after", Value: seconds(1, 60)},
 	}
 	q := &musterv1.SetRequest{Meta: g.meta()}

@@ -52,6 +52,9 @@ func (s *State) checkTogether(places []*musterv1.Place, victims []*world) (world
 		if AwaitsRegrouping(w.rec) {
 			return nil, nil, fmt.Errorf("world %s gives way with its job", w.rec.World)
 		}
+		if Rests(w.rec) {
+			return nil, nil, fmt.Errorf("world %s would run nothing", w.rec.World)
+		}
 		if worlds = append(worlds, w); p.Anew {
 			leaving = append(leaving, w)
 		}

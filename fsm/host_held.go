@@ -29,7 +29,7 @@ func (s *State) HeldVerdict(p *musterv1.ProcRef, order uint64) *musterv1.Verdict
 	default:
 		v.Status = s.worlds[m.World].status()
 	}
-	v.Proc, v.HeldOrder = m.Ref(0), order
+	v.Proc, v.HeldOrder, v.WithinNs = m.Ref(0), order, s.strayGrace()
 	return v
 }
 

@@ -237,6 +237,7 @@ func (s *State) vacate(w *world, rec *musterv1.PlaceRecord) {
 	s.offer(h)
 	s.entry.digest.dropped("place", rec)
 	s.entry.effects.Vacated = append(s.entry.effects.Vacated, Vacated{w.rec.Generation, s.hostRecord(h).ref()})
+	s.endStrays(w, rec, h)
 	s.forgetLater(h)
 }
 

@@ -107,6 +107,9 @@ func (s *State) PoolWorld(generation uint64) (_ PoolWorld, ok bool) {
 	if op := s.stops[w.rec.Stop]; op != nil {
 		pw.StopsByNs = op.rec.DeadlineNs
 	}
+	if at, isCut := s.overstayDeadline(w.rec); isCut {
+		pw.StopsByNs = min(pw.StopsByNs, at)
+	}
 	if len(w.vacant) > 0 || w.rec.Spec.GetElastic() != nil {
 		for _, h := range w.reserved.Values() {
 			pw.Reserved = append(pw.Reserved, h.rec.Number)

@@ -448,6 +448,9 @@ func (s *State) applySet(q *musterv1.SetRequest) *musterv1.Outcome {
 				s.forgetLater(h)
 			}
 			s.graceTimers()
+			if slices.Contains(names, MaxGraceSetting) {
+				s.applyMaxGrace()
+			}
 			s.emit(&musterv1.Event{Kind: musterv1.Event_KIND_SETTINGS, Text: "changed: " + strings.Join(names, ", ")})
 			s.dropSurplusEnded()
 			s.resizeEvents()

@@ -28,6 +28,8 @@ const (
 	TimerTimeLimit                   // a world's time limit; ID = generation
 	TimerPreemption                  // the time for a preempted world to save; ID = generation
 	TimerGrowth                      // the time for an elastic world to save for the first time; ID = generation
+	TimerOverstay                    // the end of a stop that was cut for one of its worlds; ID = generation
+	TimerIdle                        // the time for which a world may keep hosts without running; ID = generation
 
 	timerKinds // the number of kinds
 )

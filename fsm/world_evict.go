@@ -10,7 +10,7 @@ import (
 // unless it was created with a start timeout: that includes the wait, but not after a preemption.
 func (s *State) startDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	since := rec.Condition.SinceNs - rec.StartUsedNs
-	given := rec.Spec.GetTimeouts().GetStartNs() != 0 && !wasPreempted(rec) && !s.gaveWay(rec) && rec.Requeues == 0
+	given := rec.Spec.GetTimeouts().GetStartNs() != 0 && !wasPreempted(rec) && !s.gaveWay(rec) && !hasRested(rec) && rec.Requeues == 0
 	if given {
 		since = rec.AttemptSinceNs
 	}

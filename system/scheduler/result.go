@@ -151,6 +151,11 @@ func (r *Result) why(w *world, why *reason) string {
 	case pauses:
 		return "pauses before its next attempt"
 	case regroups:
+		if fsm.Rests(w.Record) && w.isPaused {
+			return "pauses before its next attempt"
+		} else if fsm.Rests(w.Record) {
+			return "gets hosts again when the roles that it waits for are live"
+		}
 		return "its job has given way, and other worlds of it must stop or get their hosts first"
 	case awaitsMore:
 		return "has its least number of hosts, and waits a moment for more"

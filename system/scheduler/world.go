@@ -28,7 +28,7 @@ type world struct {
 	// These are as in the record, which a pass over all worlds should not have to read.
 	chargedNs, attemptSinceNs                     int64
 	hasClaim, hasProgram, isPreemptible, isPaused bool
-	// isHeld is true while it may get no hosts, since its job gives way.
+	// isHeld is true while it may get no hosts, since its job gives way or it rests.
 	isHeld bool
 	// lengthNs is how long it may hold hosts once it runs again, and endNs when it has given up
 	// those that it has. Both may be never.
@@ -61,7 +61,7 @@ func newWorld(from fsm.PoolWorld, settings *musterv1.Settings) *world {
 	w := &world{PoolWorld: from, generation: rec.Generation, priority: spec.GetPriority(), hasClaim: rec.Claim != nil}
 	w.hasProgram, w.isPreemptible = spec.GetExec() != nil, spec.GetPreemptible() && !fsm.OnlyReserved(spec)
 	w.chargedNs, w.attemptSinceNs, w.isPaused = rec.ChargedNs, rec.AttemptSinceNs, rec.PausedUntilNs != 0
-	w.isHeld, w.turn = fsm.AwaitsRegrouping(rec), fsm.TurnOf(rec)
+	w.isHeld, w.turn = fsm.AwaitsRegrouping(rec) || fsm.Rests(rec) && len(w.Vacant) > 0, fsm.TurnOf(rec)
 	w.lengthNs = lengthOf(rec, spec.GetTimeLimitNs(), settings)
 	w.endNs = w.endWith(w.lengthNs)
 	if len(w.Vacant) == 0 && spec.GetElastic() == nil {

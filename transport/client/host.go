@@ -393,7 +393,7 @@ func (h *hosting) verdict(v *musterv1.Verdict) {
 		reason = "the cluster does not know this run: it is new, its state was restored, or the world was deleted"
 	}
 	if r := h.runs[v.GetHeldOrder()]; r != nil {
-		h.endUnordered(r, reason)
+		h.endWithin(r, time.Duration(v.GetWithinNs()), reason)
 	}
 }
 

@@ -136,6 +136,8 @@ func (s *session) verdicts(verdicts *musterv1.Verdicts) error {
 		}
 		stopped := m.stopped()
 		switch kind := verdict.GetKind(); {
+		case kind == musterv1.Verdict_KIND_VACATED && m.host != nil:
+			m.host.vacated(verdict)
 		case kind == musterv1.Verdict_KIND_EXPIRED && stopped == nil:
 			return errExpired
 		case kind == musterv1.Verdict_KIND_REJOIN && stopped == nil:

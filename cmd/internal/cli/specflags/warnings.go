@@ -70,6 +70,7 @@ func WarnOfRun(cmd *cobra.Command, spec *musterv1.WorldSpec) {
 // WarnOfNewWorld is warnOfGPUVariables for a world of the pool. Without --gpus, the result depends
 // on a setting. It ignores errors, since the request for the world reports them.
 func WarnOfNewWorld(ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, spec *musterv1.WorldSpec) {
+	warnOfLongGrace(ctx, cmd, cluster, spec)
 	switch {
 	case len(ownGPUVariables(spec.GetExec())) == 0:
 	case hasGPUsFlag(spec):
