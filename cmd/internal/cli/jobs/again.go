@@ -32,7 +32,7 @@ run the tasks again that have failed or were canceled. A job that is only in the
 				}
 				repeated, err := cluster.RepeatJob(ctx, found)
 				if err != nil {
-					return err
+					return aboutJob(err, found)
 				}
 				result := struct {
 					Job        string `json:"job"`

@@ -208,7 +208,7 @@ func (f *canceler) cancelOne(found *musterv1.FindJobResponse) (canceled bool, er
 	if f.pending && found.Job.GetStatus() != musterv1.Status_STATUS_PENDING {
 		text = "Not canceled: %s is no longer Pending."
 	} else if canceled, err = f.cluster.CancelJob(ctx, found, how); err != nil {
-		return false, err
+		return false, aboutJob(err, found)
 	} else if canceled {
 		text = "Canceled %s."
 	}

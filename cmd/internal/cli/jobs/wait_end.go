@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -15,6 +17,10 @@ import (
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
+
+// watchedAtOnce is the number of jobs that are read concurrently. The cluster could forget one
+// while the command waits for another.
+const watchedAtOnce = 64
 
 func NewWait(c *base.Globals) *cobra.Command {
 	return &cobra.Command{
@@ -56,11 +62,29 @@ func findAll(ctx context.Context, cluster *client.Cluster, names []string) (jobs
 	return jobs, nil
 }
 
+// aboutJob rewords a final refusal that calls a job or a task a world.
+func aboutJob(err error, found *musterv1.FindJobResponse) error {
+	if client.RefusalOf(err) == nil || base.ExitCode(err) != base.ExitFailed || errors.Is(err, context.Canceled) {
+		return err
+	}
+	return errors.New(strings.ReplaceAll(err.Error(), "world "+client.FoundName(found), render.FoundSubject(found)))
+}
+
 // waitAll prints the end of each job. failure has the exit code of the first that has not
 // completed.
 func waitAll(ctx context.Context, p render.Printer, cluster *client.Cluster, jobs []*musterv1.FindJobResponse) (failure, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var ends []func() (*musterv1.FindJobResponse, error)
 	for _, found := range jobs {
-		if found, err = cluster.WaitEnd(ctx, found); errors.Is(err, context.DeadlineExceeded) {
+		end := sync.OnceValues(func() (*musterv1.FindJobResponse, error) { return cluster.WaitEnd(ctx, found) })
+		if ends = append(ends, end); len(ends) <= watchedAtOnce {
+			go func() { _, _ = end() }()
+		}
+	}
+	for _, end := range ends {
+		found, err := end()
+		if errors.Is(err, context.DeadlineExceeded) {
 			return nil, base.TimeoutError("--timeout has passed; " + render.FoundSentence(found))
 		} else if err != nil {
 			return nil, err
