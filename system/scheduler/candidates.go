@@ -9,7 +9,8 @@ import (
 
 // A world that is within the quota of its team may preempt borrowers. Any world may preempt those
 // of a lower priority, but one that would borrow only other borrowers and its own team. So no chain
-// of preemptions leads back to its first world.
+// of preemptions leads back to its first world. The world within its quota may also preempt those
+// that block its GPUs without using any, and a lender its loans, which have overtaken it.
 
 // candidates are the running worlds that a preemption can count on.
 type candidates struct {
@@ -37,7 +38,7 @@ func (p *pass) findCandidates() *candidates {
 	var order []ranked
 	for _, v := range p.pool.running {
 		switch rec := v.Record; {
-		case rec.End != nil || rec.Preemption != nil:
+		case p.isEnding(v) || rec.Preemption != nil:
 			if fsm.OnlyReserved(rec.Spec) {
 				continue
 			}
@@ -85,13 +86,23 @@ func (p *pass) lostWork(v *world) float64 {
 
 // preemptor is all that decides whom a world may preempt.
 type preemptor struct {
-	priority int32
-	standing standing
-	team     string // only if it would borrow
+	priority  int32
+	standing  standing
+	team      string // only if it would borrow
+	needsGPUs bool
+	lender    *world // the world itself, if it has loans
 }
 
-// takes reports whether the preemptor may preempt a world, which borrows or not.
-func (by preemptor) takes(v *world, borrows bool) bool {
+// takes reports whether a preemptor may preempt a world, which borrows or not.
+func (p *pass) takes(by preemptor, v *world, borrows bool) bool {
+	if v.isLoanOf(by.lender) {
+		return true
+	}
+	if by.standing == isWithin && by.needsGPUs && v.Held.GPUs == 0 && v.priority <= by.priority {
+		if limits := p.pool.limits[v.Record.Team]; limits == nil || limits.Slots == nil { // no quota covers it
+			return true
+		}
+	}
 	if borrows {
 		return v.priority < by.priority || by.standing == isWithin
 	}
@@ -102,10 +113,10 @@ func (by preemptor) takes(v *world, borrows bool) bool {
 // even without all of those, and it shows that with few steps.
 type eligible struct {
 	worlds []*world
-	held   map[string]fsm.Room        // by those, for each team
-	freed  []fsm.Room                 // by those and the ending ones, for each node
-	hosts  map[*choice][]feasibleHost // those that would have a slot
 	young  []*world                   // it may preempt these after their min-run, in this order
+	held   map[string]fsm.Room        // by those, for each team
+	freed  []fsm.Room                 // by those and the leaving ones, for each node
+	hosts  map[*choice][]feasibleHost // those that would have a slot
 }
 
 func (p *pass) eligibleFor(by preemptor) *eligible {
@@ -117,19 +128,19 @@ func (p *pass) eligibleFor(by preemptor) *eligible {
 	p.candidates.eligible[by] = e
 	for i, worlds := range [][]*world{p.candidates.borrowers, p.candidates.others} {
 		for _, v := range worlds {
-			if by.takes(v, i == 0) {
+			if p.takes(by, v, i == 0) {
 				e.worlds = append(e.worlds, v)
 			}
 		}
 	}
 	e.young = slices.DeleteFunc(slices.Clone(p.candidates.young), func(v *world) bool {
-		return !by.takes(v, exceedsQuota(p.pool.limits[v.Record.Team], p.candidates.staying[v.Record.Team], v.Held))
+		return !p.takes(by, v, exceedsQuota(p.pool.limits[v.Record.Team], p.candidates.staying[v.Record.Team], v.Held))
 	})
-	if len(e.worlds) == 0 {
+	if len(e.worlds)+len(e.young) == 0 {
 		return e
 	}
 	e.freed = make([]fsm.Room, len(p.nodes))
-	for _, v := range slices.Concat(e.worlds, p.candidates.ending) {
+	for _, v := range slices.Concat(e.worlds, e.young, p.candidates.ending, p.victims) {
 		e.held[v.Record.Team] = e.held[v.Record.Team].Plus(v.Held)
 		p.addRoom(e.freed, v, +1)
 	}

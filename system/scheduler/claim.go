@@ -22,7 +22,7 @@ func (p *pass) keepClaims() {
 	var victims map[uint64][]*world
 	var expected []*world
 	for _, w := range p.entries {
-		if !w.hasClaim {
+		if !w.hasClaim && !p.pool.worlds[w.generation].Record.Recalls {
 			continue
 		}
 		if victims == nil {
@@ -32,6 +32,10 @@ func (p *pass) keepClaims() {
 					victims[by.ForGeneration] = append(victims[by.ForGeneration], v)
 				}
 			}
+		}
+		if !w.hasClaim {
+			expected = append(expected, p.expectVictims(victims[w.generation], map[*node]fsm.Room{})...)
+			continue
 		}
 		c := claim{layout: p.claimed(w), victims: victims[w.generation]}
 		switch {
@@ -151,8 +155,16 @@ func (p *pass) measure(w *world, c *claim) bool {
 // expect returns what follows a claim, so that reservations can count on it. Its victims end, and
 // return the room that it does not need. Then its world runs.
 func (p *pass) expect(w *world, c claim) (running []*world) {
-	needs := c.layout.byNode(w)
-	for _, v := range c.victims {
+	running, startsNs := p.expectVictims(c.victims, c.layout.byNode(w)), p.awaits(c.victims).startsNs
+	for _, part := range c.layout.partsOf(w) {
+		running = append(running, part.w.running(part.layout, startsNs))
+	}
+	return running
+}
+
+// expectVictims returns victims with their ends, and without the room that a claim needs.
+func (p *pass) expectVictims(victims []*world, needs map[*node]fsm.Room) (running []*world) {
+	for _, v := range victims {
 		rest := *v
 		rest.endNs, rest.Places = p.goneNs(v), slices.Clone(v.Places)
 		for i, place := range rest.Places {
@@ -161,10 +173,6 @@ func (p *pass) expect(w *world, c claim) (running []*world) {
 			rest.Places[i].Room, needs[n] = place.Room.Minus(needed), needs[n].Minus(needed)
 		}
 		running, p.victims = append(running, &rest), append(p.victims, &rest)
-	}
-	startsNs := p.awaits(c.victims).startsNs
-	for _, part := range c.layout.partsOf(w) {
-		running = append(running, part.w.running(part.layout, startsNs))
 	}
 	return running
 }
@@ -214,14 +222,34 @@ func (p *pass) awaits(victims []*world) *reason {
 	return why
 }
 
-// goneNs returns when a victim has ended at the latest, or a world that becomes one now.
+// goneNs returns when a victim has ended at the latest, or a world that becomes one as soon as it
+// may.
 func (p *pass) goneNs(v *world) int64 {
-	if v.StopsByNs != 0 && (v.Record.Preemption != nil || v.Record.End != nil) {
+	switch by := v.Record.Preemption; {
+	case v.StopsByNs != 0 && (by != nil || p.isEnding(v)):
 		return v.StopsByNs
+	case by != nil:
+		return by.DeadlineNs + v.stopNs
 	}
-	stopsNs := p.nowNs + p.settings.GetPreemptWaitNs()
-	if v.Record.Preemption != nil {
-		stopsNs = v.Record.Preemption.DeadlineNs
+	return p.protectedNs(v) + p.yieldNs(v)
+}
+
+// protectedNs returns until when min-run protects a world, and at least the present time.
+func (p *pass) protectedNs(v *world) int64 {
+	if p.isEnding(v) {
+		return p.nowNs
 	}
-	return stopsNs + v.Record.Timeouts.GetProcTimeoutNs() + p.settings.GetStopMarginNs()
+	return max(p.nowNs, v.Record.PlacedNs+p.settings.GetMinRunNs())
+}
+
+// yieldNs returns how long a world may keep its hosts once it is preempted.
+func (p *pass) yieldNs(v *world) int64 { return p.settings.GetPreemptWaitNs() + v.stopNs }
+
+// isEnding reports whether v stops for good, and a preemption would not make that quicker.
+func (p *pass) isEnding(v *world) bool {
+	if v.Record.End == nil {
+		return false
+	}
+	_, cutsGrace := fsm.MaxGrace(p.settings)
+	return !cutsGrace || v.StopsByNs <= p.nowNs+p.yieldNs(v)
 }

@@ -16,10 +16,11 @@
 // its victims (claim.go). Each other world does the first of these that it can (plan.go):
 //
 //  1. It starts, if its team's limits (team.go) and the hosts (fit.go) have room that is not
-//     reserved.
+//     reserved. A preemptible world may also get a loan of reserved room (loan.go).
 //  2. It keeps its hosts during a pause, and else releases them if it runs nothing.
 //  3. It preempts others (candidates.go, preempt.go), or lets waiting worlds and jobs give way
-//     (deadlock.go, deadlock_jobs.go).
+//     (deadlock.go, deadlock_jobs.go). If it is too early or vain to preempt, it keeps the room
+//     that it will soon have (prospect.go).
 //  4. It gets a reservation, unless an earlier world has one on the same hosts (reserve.go).
 //
 // An elastic world starts with as many places as fit (elastic.go). Room that is left at the end of

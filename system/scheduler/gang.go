@@ -71,10 +71,11 @@ func standFor(members []*world) *world {
 	for _, m := range members {
 		w.priority, w.lengthNs, w.ranks = min(w.priority, m.priority), max(w.lengthNs, m.lengthNs), w.ranks+m.ranks
 		w.hasClaim, w.Unannounced, w.isHeld = w.hasClaim || m.hasClaim, w.Unannounced || m.Unannounced, w.isHeld || m.isHeld
-		w.demand.Each = w.demand.Each.Min(m.demand.Each)
+		w.demand.Each, w.stopNs = w.demand.Each.Min(m.demand.Each), max(w.stopNs, m.stopNs)
 		spec.Preemptible, spec.ReservedOnly = spec.Preemptible || m.isPreemptible, spec.ReservedOnly && m.Record.Spec.ReservedOnly
 		g.count(m)
 	}
+	w.mayBorrow, w.isPreemptible = spec.Preemptible, !slices.ContainsFunc(members, func(m *world) bool { return !m.isPreemptible })
 	w.filter, w.kind = g.keys()
 	return w
 }

@@ -26,7 +26,7 @@ func listMembers(queue []Waiting) (listed []Waiting) {
 			why.together, entry.reason = &together{w: entry.world}, &why
 		}
 		for _, m := range entry.world.gang.members {
-			listed = append(listed, Waiting{m, entry.reason})
+			listed = append(listed, Waiting{world: m, reason: entry.reason})
 		}
 	}
 	return listed

@@ -59,7 +59,7 @@ func TestGang_BackfillsOnlyIfAllEndInTime(t *testing.T) {
 	p.create("first", 2, limit(time.Hour))
 	p.create("large", 4)
 	p.gang(newRequest("short", 1, limit(time.Minute)), newRequest("long", 1, limit(2*time.Hour)))
-	p.waits("short", "2 worlds start together: the free room is reserved for an earlier world")
+	p.waits("short", "2 worlds start together: the free room is reserved for an earlier world; with --preemptible it may use that room meanwhile")
 	p.pair("quick", 1, limit(time.Minute))
 	require.Equal(t, []string{"large", "short", "long"}, p.queue())
 }

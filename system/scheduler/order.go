@@ -31,10 +31,34 @@ type recordKey struct {
 	account int
 }
 
-// account has GPUs and slots times milliseconds. Each earlier day counts less.
+// account has amounts times milliseconds. Each earlier day counts less.
 type account struct {
-	team        string
-	gpus, slots float64
+	team string
+	used amounts
+}
+
+// amounts are GPUs, slots, processors and GiB of memory.
+type amounts [4]float64
+
+func amountsOf(r fsm.Room) amounts {
+	return amounts{float64(r.GPUs), float64(r.Slots), float64(r.MilliCPUs) / 1000, float64(r.Memory) / (1 << 30)}
+}
+
+func (a amounts) plus(more amounts, times float64) amounts {
+	for i := range a {
+		a[i] += times * more[i]
+	}
+	return a
+}
+
+// shareOf returns the greatest of the four shares.
+func (a amounts) shareOf(size fsm.Room) (share float64) {
+	for i, all := range amountsOf(size) {
+		if all > 0 {
+			share = max(share, a[i]/all)
+		}
+	}
+	return share
 }
 
 func newUsage() usage {
@@ -57,7 +81,7 @@ func (p *Pool) AddUsage(records []*musterv1.Usage, wallMs int64) {
 	if today := uint32(max(wallMs, 0) / fsm.DayMs); today != u.today {
 		u.today = today
 		for i := range u.accounts {
-			u.accounts[i].gpus, u.accounts[i].slots = 0, 0
+			u.accounts[i].used = amounts{}
 		}
 		for key, r := range u.records {
 			if u.count(key, r, +1); key.day+usageDays < today {
@@ -80,55 +104,75 @@ func (p *Pool) AddUsage(records []*musterv1.Usage, wallMs int64) {
 func (u *usage) count(key recordKey, r *musterv1.Usage, by float64) {
 	if key.day <= u.today+1 && key.day+usageDays >= u.today {
 		weight := by * math.Exp2((float64(key.day)-float64(u.today))/halfLifeDays)
-		u.accounts[key.account].gpus += weight * float64(r.GetGpuMs())
-		u.accounts[key.account].slots += weight * float64(r.GetSlotMs())
+		used := amounts{float64(r.GetGpuMs()), float64(r.GetSlotMs()), float64(r.GetCpuMs()), float64(r.GetMemoryGibMs())}
+		u.accounts[key.account].used = u.accounts[key.account].used.plus(used, weight)
 	}
 }
 
 // isFair reports whether the order is by usage.
 func (p *Pool) isFair() bool { return len(p.limits) > 0 }
 
-// order returns the queue of some entries. size is that of all hosts.
-func (p *Pool) order(entries []*world, nowNs int64, size fsm.Room) []Waiting {
-	queue := make([]Waiting, len(entries))
-	if !p.isFair() {
+// isPromoted reports whether w has waited so long that only its age counts.
+func (p *pass) isPromoted(w *world) bool {
+	return w.waitedNs(p.nowNs) >= cmp.Or(p.settings.GetPromoteAfterNs(), fsm.DefaultPromoteAfterNs)
+}
+
+// usesQuota reports whether w would start within the quota of its team. A world that is not
+// preemptible never starts otherwise, so it keeps its turn while its team is full.
+func (p *pass) usesQuota(w *world) bool {
+	t := p.teamOf(w.demand.Team)
+	if w.hasClaim { // the team's holding includes that
+		t = &team{limits: t.limits, held: p.pool.held[w.demand.Team]}
+	}
+	standing := t.standingOf(w, p.likelyNeed(w))
+	return standing == isWithin || standing == wouldBorrow && !w.mayBorrow
+}
+
+// order returns the queue. Within a priority, worlds that use their quota come first. In both
+// parts the promoted go by age, and then the others by usage.
+func (p *pass) order() []Waiting {
+	entries, queue := p.entries, make([]Waiting, len(p.entries))
+	if !p.pool.isFair() {
 		for i, w := range entries {
 			queue[i].world = w
 		}
 		return queue
 	}
-	// Numbers sort several times faster than worlds. Each has the turn, and then the index.
-	turns, keys := p.turns(nowNs, size), make([]uint64, len(entries))
+	// Numbers sort several times faster than worlds. Each has the part, the turn, and the index.
+	const lacksQuota, firstTurn = 1 << 63, 1 << 30
+	turns, keys := p.pool.turns(p.nowNs, p.size), make([]uint64, len(entries))
 	for from, to := 0, 0; from < len(keys); from = to {
 		for ; to < len(keys) && entries[to].priority == entries[from].priority; to++ {
-			keys[to] = uint64(turns[entries[to].account])<<32 | uint64(to)
+			w := entries[to]
+			turn := firstTurn + int64(turns[w.account])
+			if p.isPromoted(w) {
+				turn = max(firstTurn-1-(p.nowNs/int64(time.Second)-w.attemptSinceNs/int64(time.Second)), 0)
+			}
+			if keys[to] = uint64(turn)<<32 | uint64(to); !p.usesQuota(w) {
+				keys[to] |= lacksQuota
+			}
 		}
 		slices.Sort(keys[from:to])
 	}
 	for i, key := range keys {
-		queue[i].world = entries[uint32(key)]
+		queue[i] = Waiting{world: entries[uint32(key)], usesQuota: key < lacksQuota}
 	}
 	return queue
 }
 
-// turns returns a number for each account, which is less for those that have used less. Usage is
-// the greater of the shares of the pool's GPUs and of its slots.
+// turns returns a number for each account, which is less for those that have used less.
 func (p *Pool) turns(nowNs int64, size fsm.Room) []int {
 	const meanLifeMs = float64(halfLifeDays*fsm.DayMs) / math.Ln2
 	accounts := slices.Clone(p.usage.accounts)
 	for _, w := range p.running {
 		if since := w.chargedNs; since != 0 {
 			ms := -meanLifeMs * math.Expm1(-float64(max(nowNs-since, 0))/float64(time.Millisecond)/meanLifeMs)
-			accounts[w.account].gpus += ms * float64(w.Held.GPUs)
-			accounts[w.account].slots += ms * float64(w.Held.Slots)
+			accounts[w.account].used = accounts[w.account].used.plus(amountsOf(w.Held), ms)
 		}
 	}
-	share := func(a account) float64 {
-		return max(a.gpus/float64(max(size.GPUs, 1)), a.slots/float64(max(size.Slots, 1)))
-	}
-	teams := map[string]account{}
+	teams := map[string]amounts{}
 	for _, a := range accounts {
-		teams[a.team] = account{gpus: teams[a.team].gpus + a.gpus, slots: teams[a.team].slots + a.slots}
+		teams[a.team] = teams[a.team].plus(a.used, 1)
 	}
 	type score struct {
 		team, owner float64
@@ -136,7 +180,7 @@ func (p *Pool) turns(nowNs int64, size fsm.Room) []int {
 	}
 	scores := make([]score, len(accounts))
 	for i, a := range accounts {
-		scores[i] = score{share(teams[a.team]) / float64(max(p.limits[a.team].GetWeight(), 1)), share(a), i}
+		scores[i] = score{teams[a.team].shareOf(size) / float64(max(p.limits[a.team].GetWeight(), 1)), a.used.shareOf(size), i}
 	}
 	compare := func(a, b score) int { return cmp.Or(cmp.Compare(a.team, b.team), cmp.Compare(a.owner, b.owner)) }
 	slices.SortFunc(scores, compare)

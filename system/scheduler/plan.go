@@ -23,6 +23,7 @@ type pass struct {
 	settings *musterv1.Settings
 	levels   int // of the topology
 
+	size      fsm.Room // of all hosts
 	nodes     []node
 	inOrder   []*node
 	byNumber  []*node
@@ -40,6 +41,8 @@ type pass struct {
 	placed, postponed, visited int
 	cut                        bool // the rest of the queue is left to the next pass
 	reservations               []*reservation
+	prospects                  int   // among those
+	dueNs                      int64 // see Result
 	needs                      needs
 
 	// Caches and buffers.
@@ -49,6 +52,7 @@ type pass struct {
 	values      map[string]int
 	ports       map[hostPort]uint64
 	candidates  *candidates
+	loans       map[uint64][]*world // by lender
 	stuck       []stuckWorld
 	jobs        stuckJobs
 	freed       []fsm.Room
@@ -63,14 +67,13 @@ type verdict struct {
 	// variants has the verdicts of those that differ; see variantOf.
 	variants map[variant]*verdict
 	// noRoom is set if they do not fit in the free room. refused is set if those that end at
-	// refusedFromNs or later may not have it.
-	noRoom, refused *reason
-	refusedFromNs   int64
+	// refusedFromNs or later, and need refusedStopNs or more to stop, may not have it.
+	noRoom, refused              *reason
+	refusedFromNs, refusedStopNs int64
 	// Steps that were tried for them in vain.
 	cannotPreempt, noneGivesWay bool
 	noJobGivesWay               bool
-	cannotReserve               [2]bool   // before and after reserve-after
-	eligible                    *eligible // nil unless they have tried to preempt
+	cannotReserve               [2]bool // before and after reserve-after
 	everFits                    *bool
 	idleRanks                   *int
 }
@@ -84,6 +87,7 @@ func Plan(pool *Pool, nowNs int64) *Result {
 	p := newPass(pool, nowNs)
 	p.keepGrowths()
 	p.keepClaims()
+	p.queue = p.order()
 	p.judgeStuckJobs()
 	for i := range p.queue {
 		if p.cut = p.cut || p.placed >= maxPlaced || p.placed > 0 && p.visited > maxVisited; p.cut {
@@ -98,6 +102,8 @@ func Plan(pool *Pool, nowNs int64) *Result {
 			}
 		case !waiting.world.hasProgram:
 			waiting.reason = p.takeReserved(waiting.world)
+		case p.placed > 0 && waiting.usesQuota && !p.usesQuota(waiting.world): // the next pass has another order
+			p.cut = true
 		default:
 			waiting.reason = p.consider(waiting.world, i)
 		}
@@ -108,31 +114,29 @@ func Plan(pool *Pool, nowNs int64) *Result {
 	if pool.inGangs > 0 {
 		queue = listMembers(queue)
 	}
-	return &Result{Commands: p.commands, Queue: queue, Fair: pool.isFair(), Cut: p.cut, NowNs: nowNs, DueNs: never, pass: p}
+	return &Result{Commands: p.commands, Queue: queue, Fair: pool.isFair(), Cut: p.cut, NowNs: nowNs, DueNs: p.dueNs, pass: p}
 }
 
 func newPass(pool *Pool, nowNs int64) *pass {
 	p := &pass{
-		nowNs: nowNs, number: pool.Number, settings: pool.settings, levels: len(pool.topology), pool: pool,
+		nowNs: nowNs, number: pool.Number, settings: pool.settings, levels: len(pool.topology), pool: pool, dueNs: never,
 		nodes: make([]node, len(pool.inOrder)), inOrder: make([]*node, len(pool.inOrder)), running: slices.Clone(pool.running),
 		ownsHosts: map[string]bool{}, teams: map[string]*team{}, kinds: map[unique.Handle[kind]]*verdict{}, choices: map[choiceKey]*choice{},
 		byLabel: map[string]map[string][]*node{}, values: map[string]int{},
 	}
-	var size fsm.Room
 	for i, h := range pool.inOrder {
 		p.nodes[i] = node{host: h, index: i, free: h.Free}
 		number := int(h.Record.Number)
 		if number >= len(p.byNumber) {
 			p.byNumber = append(p.byNumber, make([]*node, max(number+1, len(p.nodes))-len(p.byNumber))...)
 		}
-		p.inOrder[i], p.byNumber[number], size = &p.nodes[i], &p.nodes[i], size.Plus(h.size)
+		p.inOrder[i], p.byNumber[number], p.size = &p.nodes[i], &p.nodes[i], p.size.Plus(h.size)
 		if h.Record.Team != "" {
 			p.ownsHosts[h.Record.Team] = true
 		}
 	}
 	p.numberDomains()
 	p.entries = pool.entries()
-	p.queue = pool.order(p.entries, nowNs, size)
 	return p
 }
 
@@ -162,12 +166,16 @@ func (p *pass) consider(w *world, position int) *reason {
 		p.postpone(w, musterv1.Postpone_HOSTS_RELEASE)
 		return why
 	}
-	if victims := p.preempt(w, v, why); victims != nil {
+	victims, prospect := p.preempt(w, v, why)
+	if victims != nil {
 		p.cut = true // the next pass sees the claim
 		return p.awaits(victims)
 	}
 	if w.Unannounced {
 		p.postpone(w, musterv1.Postpone_HOSTS_UNSPECIFIED)
+	}
+	if prospect != nil {
+		return p.keepProspect(w, v, prospect, why)
 	}
 	if p.breakDeadlock(w, v, position) || p.breakJobDeadlock(w, v, position) {
 		p.cut = true
@@ -186,14 +194,14 @@ func (p *pass) start(w *world, v *verdict, holdsHosts bool) *reason {
 	if holdsHosts {
 		endNs = 0
 	}
-	if v.refused != nil && endNs >= v.refusedFromNs {
+	if v.refused != nil && endNs >= v.refusedFromNs && w.stopNs >= v.refusedStopNs {
 		return v.refused
 	}
 	why := p.tryToStart(w, v, endNs)
 	if why != started {
-		v.refused, v.refusedFromNs = why, endNs
+		v.refused, v.refusedFromNs, v.refusedStopNs = why, endNs, w.stopNs
 		if why.kind == lacksRoom || why.kind == overLimit {
-			v.refusedFromNs = 0
+			v.refusedFromNs, v.refusedStopNs = 0, 0
 		}
 	}
 	return why
@@ -214,8 +222,11 @@ func (p *pass) tryToStart(w *world, v *verdict, endNs int64) *reason {
 		return v.noRoom
 	}
 	q.room = unreserved(freeView, endNs)
-	if len(p.reservations) > 0 && !p.fits(q) {
-		return &reason{kind: isBehind}
+	needsLoan := len(p.reservations) > 0 && !p.fits(q)
+	if needsLoan {
+		if q.room = p.withLoans(w, endNs); !w.isPreemptible || !p.fits(q) {
+			return &reason{kind: isBehind}
+		}
 	}
 	l := p.bestLayout(q)
 	if l == nil {
@@ -224,7 +235,12 @@ func (p *pass) tryToStart(w *world, v *verdict, endNs int64) *reason {
 	if why := v.team.refuses(w, l.total(w), l.givesUp(w), endNs); why != nil { // its slots have brought GPUs
 		return why
 	}
+	var lenders []uint64
+	if needsLoan {
+		lenders = lendersOf(w, l, endNs)
+	}
 	p.place(w, l)
+	noteLenders(p.commands[len(p.commands)-1], lenders)
 	return started
 }
 

@@ -21,6 +21,7 @@ type Pool struct {
 
 	settings *musterv1.Settings
 	topology []string
+	lends    bool // the rules allow loans
 	limits   map[string]*musterv1.TeamLimits
 
 	hosts   map[uint32]*host
@@ -57,6 +58,7 @@ func (p *Pool) Update(s *fsm.State, c *fsm.PoolChanges) (more bool) {
 		p.SetRules(s.Settings(), s.TeamRecords())
 		c.Rules = false
 	}
+	p.lends = s.StoresLoans()
 	cost := 0
 	for ; len(c.Hosts) > 0 && cost < pageCost; c.Hosts = c.Hosts[1:] {
 		h, _ := s.PoolHost(c.Hosts[0])

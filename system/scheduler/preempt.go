@@ -18,11 +18,12 @@ type victimSearch struct {
 	endNs int64 // of the world, if it waits for victims
 }
 
-// preempt makes room for a world that waits for a reason, if it then fits. It returns the victims;
-// else nil.
-func (p *pass) preempt(w *world, v *verdict, why *reason) []*world {
-	if v.cannotPreempt || why.limit.IsQuota || fsm.OnlyReserved(w.Record.Spec) { // no victim counts toward that limit
-		return nil
+// preempt makes room for a world that waits for a reason, if it then fits. It returns the victims,
+// or a prospect, or neither.
+func (p *pass) preempt(w *world, v *verdict, why *reason) ([]*world, *reservation) {
+	hasLoans := len(p.loansOf(w)) > 0
+	if v.cannotPreempt && !hasLoans || why.limit.IsQuota || fsm.OnlyReserved(w.Record.Spec) { // no victim counts toward that limit
+		return nil, nil
 	}
 	v.cannotPreempt = true
 	if p.candidates == nil {
@@ -35,11 +36,14 @@ func (p *pass) preempt(w *world, v *verdict, why *reason) []*world {
 	if s.standing = v.team.standingOf(w, s.need); s.standing == wouldBorrow {
 		s.preemptor.team = w.Record.Team
 	}
-	e := p.eligibleFor(s.preemptor)
-	if v.eligible = e; len(e.worlds) == 0 {
-		return nil
+	if s.needsGPUs = s.need.GPUs > 0; hasLoans {
+		s.lender = w
 	}
-	s.q = search{w: w, hosts: v.choice.all, room: unreserved(e.view, s.endNs)}
+	e := p.eligibleFor(s.preemptor)
+	if len(e.worlds)+len(e.young) == 0 {
+		return nil, nil
+	}
+	s.q = search{w: w, hosts: v.choice.all, room: e.view}
 	if len(w.Places) == 0 {
 		s.q.hosts = e.hostsOf(v.choice)
 	}
@@ -48,12 +52,12 @@ func (p *pass) preempt(w *world, v *verdict, why *reason) []*world {
 		t.held = t.held.ByOwner(nil) // the search finds out whether those suffice
 	}
 	if t.held.All = t.held.All.Minus(e.held[w.Record.Team]); t.refuses(w, w.need(), fsm.Room{}, s.endNs) != nil || !p.fits(s.q) {
-		return nil
+		return nil, nil
 	}
 	s.q.room, s.q.slack = unreserved(p.freedView, s.endNs), mostFreeFirst
-	victims, l := s.best(e.worlds)
+	victims, l, prospect := s.decide(e)
 	if l == nil {
-		return nil
+		return nil, prospect
 	}
 	places := p.messages(l.partsOf(w))
 	m := &musterv1.Preempt{Place: places[0], Others: places[1:]}
@@ -62,7 +66,41 @@ func (p *pass) preempt(w *world, v *verdict, why *reason) []*world {
 	}
 	slices.Sort(m.Victims)
 	p.commands = append(p.commands, &musterv1.Command{Body: &musterv1.Command_Preempt{Preempt: m}})
-	return victims
+	return victims, nil
+}
+
+// decide returns victims with the layout that they make room for, or a prospect, or neither.
+func (s *victimSearch) decide(e *eligible) (victims []*world, l *layout, prospect *reservation) {
+	w := s.q.w
+	if s.team.standingOf(w, s.need.Plus(s.team.promised)) != s.standing { // earlier worlds will use the quota
+		return nil, nil, nil
+	}
+	old, young := s.useful(e)
+	if victims, l = s.best(old); l == nil && len(young) > 0 && s.prospects < maxProspects {
+		victims, l, _ = s.among(append(old, young...))
+	}
+	fromNs, goneNs, ends := s.nowNs, s.nowNs, s.limitedFor(w)
+	if l == nil {
+		goneNs = s.awaits(s.victims).startsNs
+	}
+	for _, v := range victims {
+		fromNs = max(fromNs, s.protectedNs(v))
+	}
+	for _, v := range victims {
+		if goneNs = max(goneNs, s.goneNs(v)); !s.isEnding(v) {
+			goneNs = max(goneNs, fromNs+s.yieldNs(v))
+		}
+		if fromNs == s.nowNs && v.isLoanOf(w) { // a claim is surer than a recall
+			ends = s.limited()
+		}
+	}
+	switch prospect = s.awaitEnds(ends, goneNs); {
+	case prospect != nil || !slices.ContainsFunc(victims, func(v *world) bool { return !s.isEnding(v) }):
+		return nil, nil, prospect
+	case fromNs > s.nowNs:
+		return nil, nil, s.awaitMinRun(victims, l, fromNs)
+	}
+	return victims, l, nil
 }
 
 // likelyNeed returns the room that w needs, with the GPUs that its slots may bring.
@@ -84,11 +122,7 @@ func (p *pass) likelyNeed(w *world) (need fsm.Room) {
 // best returns few victims, and the layout that they make room for; nil if there is none. It tries
 // those that lose the least work first. If that takes several, it also tries large ones first, but
 // none for being larger than the world needs.
-func (s *victimSearch) best(worlds []*world) (victims []*world, l *layout) {
-	if s.fitsSoon() {
-		return nil, nil
-	}
-	byWork := slices.DeleteFunc(slices.Clone(worlds), s.isUseless)
+func (s *victimSearch) best(byWork []*world) (victims []*world, l *layout) {
 	victims, l, possible := s.among(byWork)
 	if !possible || len(victims) == 1 {
 		return victims, l
@@ -109,17 +143,26 @@ func (s *victimSearch) best(worlds []*world) (victims []*world, l *layout) {
 	return victims, l
 }
 
-// isUseless reports whether the end of v would give the world neither a host nor room in its team.
-func (s *victimSearch) isUseless(v *world) bool {
+// useful returns the eligible worlds whose end could give the world a host, or room in its team. It
+// narrows the search to such hosts.
+func (s *victimSearch) useful(e *eligible) (old, young []*world) {
 	w := s.q.w
-	return v == w || v.Record.Team != w.Record.Team && !slices.ContainsFunc(v.Places, func(place fsm.PoolPlace) bool {
-		n := s.nodeOf(place.Host)
-		if n == nil {
-			return false
-		}
-		_, ok := s.feasible(w, n)
-		return ok
-	})
+	if w.gang == nil && w.isPlain() {
+		least := cmp.Or(w.ranks%w.placeSize(), w.placeSize())
+		s.q.hosts = slices.DeleteFunc(slices.Clone(s.q.hosts), func(c feasibleHost) bool { return e.view(c.node).Fit(w.eachOn(c.node)) < least })
+	}
+	isOffered, isLimited := s.marks(s.q.hosts), !s.teamAllows(nil, s.need)
+	isUseless := func(v *world) bool {
+		return v == w || !(isLimited && v.Record.Team == w.Record.Team) && !slices.ContainsFunc(v.Places, func(place fsm.PoolPlace) bool {
+			n := s.nodeOf(place.Host)
+			return n != nil && (isOffered[n.index] || n.reserved)
+		})
+	}
+	return slices.DeleteFunc(slices.Clone(e.worlds), isUseless), slices.DeleteFunc(slices.Clone(e.young), isUseless)
+}
+
+func youngestFirst(a, b *world) int {
+	return cmp.Or(cmp.Compare(b.Record.PlacedNs, a.Record.PlacedNs), cmp.Compare(b.generation, a.generation))
 }
 
 // allowed returns those of some worlds that may be preempted: first borrowers, then the others,
@@ -131,7 +174,7 @@ func (s *victimSearch) allowed(worlds []*world, inTurn bool) []*world {
 		team := v.Record.Team
 		borrows := exceedsQuota(s.pool.limits[team], s.candidates.staying[team].Minus(gone[team]), v.Held)
 		switch {
-		case !s.takes(v, borrows):
+		case !s.takes(s.preemptor, v, borrows):
 		case borrows:
 			if borrowers = append(borrowers, v); inTurn {
 				gone[team] = gone[team].Plus(v.Held)
@@ -141,16 +184,6 @@ func (s *victimSearch) allowed(worlds []*world, inTurn bool) []*world {
 		}
 	}
 	return append(borrowers, others...)
-}
-
-// fitsSoon reports whether the world fits once those have gone that are leaving already.
-func (s *victimSearch) fitsSoon() bool {
-	ending := without{p: s.pass, worlds: slices.Concat(s.candidates.ending, s.victims)}
-	ending.set(len(ending.worlds))
-	defer ending.set(0)
-	q := s.q
-	q.hosts = s.choiceOf(q.w).all
-	return s.teamAllows(ending.worlds, q.w.need()) && s.fits(q)
 }
 
 // teamAllows reports whether the world may have some room when some worlds have gone.
@@ -174,17 +207,52 @@ func (s *victimSearch) among(worlds []*world) (victims []*world, l *layout, poss
 	if victims, l = s.least(worlds); l == nil {
 		return nil, nil, false
 	}
-	chosen := slices.DeleteFunc(slices.Clone(victims), func(v *world) bool { return v.Record.End != nil })
+	chosen := slices.DeleteFunc(slices.Clone(victims), s.isEnding)
 	slices.SortStableFunc(chosen, func(a, b *world) int { return compareRooms(a.Held, b.Held) })
 	if len(s.allowed(chosen, true)) < len(chosen) {
 		victims, l = s.least(s.allowed(worlds, true))
 	}
+	if l == nil { // those that have taken their teams above the quota
+		victims, l = s.least(s.allowed(slices.SortedFunc(slices.Values(worlds), youngestFirst), true))
+	}
 	return victims, l, true
 }
 
-// least lets worlds go in their order until the world fits, and then spares each that its layout
-// does not need.
+// least returns victims among the first of some worlds, and none without which the world would fit.
 func (s *victimSearch) least(worlds []*world) (victims []*world, l *layout) {
+	victims, l = s.inTheWay(worlds)
+	needed := slices.DeleteFunc(slices.Clone(victims), s.isEnding)
+	all := len(needed)
+	if all < 2 {
+		return victims, l
+	}
+	leaving := without{p: s.pass, worlds: slices.Concat(s.candidates.ending, needed)}
+	leaving.set(len(leaving.worlds))
+	q := s.q
+	if len(q.w.Places) == 0 {
+		q.hosts = slices.DeleteFunc(slices.Clone(q.hosts), func(c feasibleHost) bool { return !q.room(c.node).Covers(q.w.demand.Each) })
+	}
+	needed = slices.DeleteFunc(needed, func(v *world) bool { // another layout may do without it
+		if s.leave(v, -1); s.fits(q) {
+			if others := slices.DeleteFunc(slices.Clone(leaving.worlds), v.is); s.teamAllows(others, l.total(q.w)) {
+				leaving.worlds, leaving.gone = others, len(others)
+				return true
+			}
+		}
+		s.leave(v, +1)
+		return false
+	})
+	if leaving.set(0); len(needed) < all {
+		if fewer, other := s.inTheWay(needed); other != nil {
+			return fewer, other
+		}
+	}
+	return victims, l
+}
+
+// inTheWay lets worlds go in their order until the world fits, and then spares each that its layout
+// does not need.
+func (s *victimSearch) inTheWay(worlds []*world) (victims []*world, l *layout) {
 	w := s.q.w
 	leaving := without{p: s.pass, worlds: slices.Concat(s.candidates.ending, worlds)}
 	defer leaving.set(0)
@@ -217,7 +285,7 @@ func (s *victimSearch) least(worlds []*world) (victims []*world, l *layout) {
 			victims = append(victims, v)
 		}
 	}
-	if !s.teamAllows(victims, total) || !slices.ContainsFunc(victims, func(v *world) bool { return v.Record.End == nil }) {
+	if !s.teamAllows(victims, total) {
 		return nil, nil
 	}
 	return victims, l

@@ -14,7 +14,7 @@ import (
 
 // maxReservations bounds the reservations of hosts. Further ones are for parts of the pool that the
 // earlier worlds cannot use.
-const maxReservations = 8
+const maxReservations = fsm.MaxLenders
 
 // reservation is room that is kept for a world.
 type reservation struct {
@@ -22,20 +22,55 @@ type reservation struct {
 	atNs int64
 	// ending are the running worlds that have ended by then.
 	ending []*world
-	// preempts is set if the world can only choose its victims at that time, and starts later.
-	preempts bool
+	// victims is set if the world can only preempt those at that time, and starts later.
+	victims []*world
+	// guessNs stands in for a time that is never: worlds whose limits end by then may use the room.
+	guessNs int64
+
+	// These are only set for hosts.
+	layout *layout
+	spare  map[*node]fsm.Room // what the hosts of the layout have left over at that time
+	lender uint64             // the generation of the world; 0 if the room is not lent
+	under  *reservation       // in node.kept: the earlier one on the same host
 }
 
-// outlasts reports whether a world that ends at a time is surely gone when the room is needed. 0
-// is the end of a world that no reservation binds.
+// outlasts reports whether a world that ends at a time is gone when the room is needed. 0 is the
+// end of a world that no reservation binds.
 func (r *reservation) outlasts(endNs int64) bool {
-	return endNs == 0 || r.atNs != never && endNs <= r.atNs
+	return (endNs <= r.guessNs || r.atNs != never && endNs <= r.atNs) && (r.under == nil || r.under.outlasts(endNs))
+}
+
+// countsOn reports whether the room of v may be part of a reservation, which may be nil.
+func (r *reservation) countsOn(v *world) bool {
+	return r != nil && (r.victims == nil && (v.endNs <= r.atNs || len(v.lenders) > 0 && slices.ContainsFunc(r.ending, v.is)) ||
+		slices.ContainsFunc(r.victims, v.is) || r.under.countsOn(v))
+}
+
+func (v *world) is(o *world) bool { return v.generation == o.generation }
+
+// addSpare lets reserved hosts spare the room of a world that leaves unexpectedly, or with by = -1
+// takes it back.
+func (p *pass) addSpare(v *world, by int) {
+	for _, place := range v.Places {
+		if n := p.nodeOf(place.Host); n != nil && n.kept != nil && !n.kept.countsOn(v) {
+			n.spare = n.spare.Plus(place.Room.Times(by))
+		}
+	}
+}
+
+// guessFor estimates the start of a world that waits for others without limits: it will wait as
+// long again. So backfill at most doubles its wait. A promoted world takes no such risk.
+func (p *pass) guessFor(w *world) int64 {
+	if p.isPromoted(w) {
+		return 0
+	}
+	return p.nowNs + w.waitedNs(p.nowNs)
 }
 
 // reserve keeps room for a world that waits for a reason, if it is the first. It returns the reason
 // with what it has decided.
 func (p *pass) reserve(w *world, v *verdict, why *reason) *reason {
-	isOverdue, tried := p.isOverdue(w), &v.cannotReserve[0]
+	isOverdue, tried := p.isOverdue(w) || p.isPromoted(w), &v.cannotReserve[0]
 	if isOverdue {
 		tried = &v.cannotReserve[1]
 	}
@@ -57,12 +92,16 @@ func (p *pass) reserve(w *world, v *verdict, why *reason) *reason {
 	if r == nil {
 		return why
 	}
+	return p.withReservation(w, why, r)
+}
+
+func (p *pass) withReservation(w *world, why *reason, r *reservation) *reason {
 	reserved := *why
 	reserved.isReserved, reserved.startsNs = true, r.atNs
 	if _, isSure := p.restraintsToReserve(w); !isSure {
 		reserved.startsNs = never
 	}
-	if r.preempts {
+	if r.victims != nil {
 		reserved.startsNs, reserved.awaitsMinRun = never, true
 	}
 	return &reserved
@@ -110,37 +149,45 @@ func (p *pass) reserveHosts(w *world, v *verdict, isOverdue bool, teamNs int64) 
 		c.reservations = len(p.reservations)
 	}
 	q := search{w: w, hosts: c.uncontested, room: idleView}
-	if len(p.reservations) == maxReservations || len(q.hosts) == 0 {
+	if len(p.reservations)-p.prospects == maxReservations || len(q.hosts) == 0 {
 		return nil
 	}
 	if q.restraints, _ = p.restraintsToReserve(w); !p.fits(q) {
 		return nil
 	}
-	r, l, spare := p.earliest(q, teamNs)
-	if e := v.eligible; e != nil && len(e.young) > 0 && teamNs == 0 {
-		preemptionTakesNs := p.goneNs(e.young[0]) - p.nowNs
-		if sooner, other, left := p.afterMinRun(q, e); other != nil && (l == nil || sooner.atNs+preemptionTakesNs < r.atNs) {
-			r, l, spare = sooner, other, left
-		}
+	q.room = p.freedView
+	r := p.earliest(q, p.limitedFor(w), teamNs, func([]*world) bool { return true })
+	if r == nil && isOverdue {
+		r = p.likeliest(q)
 	}
-	if l == nil && isOverdue {
-		r, l, spare = p.likeliest(q)
-	}
-	if l == nil {
+	if r == nil {
 		return nil
 	}
-	if why := v.team.refuses(w, l.total(w), l.givesUp(w), 0); why != nil && teamNs == 0 { // its slots would bring GPUs
+	if why := v.team.refuses(w, r.layout.total(w), r.layout.givesUp(w), 0); why != nil && teamNs == 0 { // its slots would bring GPUs
 		return p.awaitTeam(w, v, why.need, isOverdue)
 	}
-	p.reserveInTeam(w, v.team, l.total(w), r, isOverdue)
-	for n, room := range spare {
-		n.kept, n.spare = r, room
+	if p.pool.lends {
+		r.lender = w.generation
 	}
+	p.keepReserved(w, v.team, r, isOverdue)
 	for _, one := range q.hosts {
 		one.contested = one.contested || one.size.Fit(w.eachOn(one.node)) > 0
 	}
-	p.reservations = append(p.reservations, r)
 	return r
+}
+
+// keepReserved keeps the room of a reservation from later worlds, on its hosts and in its team.
+func (p *pass) keepReserved(w *world, t *team, r *reservation, isOverdue bool) {
+	if r.victims == nil {
+		p.recall(w, r)
+	}
+	p.reserveInTeam(w, t, r.layout.total(w), r, isOverdue)
+	for n, room := range r.spare {
+		kept := *r
+		kept.under = n.kept
+		n.kept, n.spare, n.contested = &kept, room, true
+	}
+	p.reservations = append(p.reservations, r)
 }
 
 // limited returns the running worlds whose ends are known, earliest first.
@@ -149,50 +196,36 @@ func (p *pass) limited() []*world {
 	return p.running[:n]
 }
 
-// earliest returns the layout that is free first by the limits of running worlds, from a time on,
-// and what its hosts have left over then. The layout is nil if those limits never make room.
-func (p *pass) earliest(q search, fromNs int64) (r *reservation, l *layout, spare map[*node]fsm.Room) {
-	ending := without{p: p, worlds: p.limited()}
+// earliest returns the room that is free first, from a time on, as some worlds end in their order;
+// nil if they never make room. allows must also hold for those that have ended.
+func (p *pass) earliest(q search, worlds []*world, fromNs int64, allows func(gone []*world) bool) *reservation {
+	ending := without{p: p, worlds: worlds}
 	defer ending.set(0)
-	q.room = p.freedView
-	if len(ending.worlds) == 0 || !ending.fewest(func() bool { return p.fits(q) }) || ending.gone == 0 && fromNs == 0 {
-		return nil, nil, nil
+	if len(worlds) == 0 || !ending.fewest(func() bool { return allows(worlds[:ending.gone]) && p.fits(q) }) || ending.gone == 0 && fromNs == 0 {
+		return nil
 	}
 	atNs := max(fromNs, p.nowNs)
 	if ending.gone > 0 {
-		atNs = max(atNs, ending.worlds[ending.gone-1].endNs)
+		atNs = max(atNs, worlds[ending.gone-1].endNs)
 	}
-	for ending.gone < len(ending.worlds) && ending.worlds[ending.gone].endNs <= atNs {
+	for ending.gone < len(worlds) && worlds[ending.gone].endNs <= atNs {
 		ending.set(ending.gone + 1)
 	}
-	l, spare = p.fitFreed(q)
-	return &reservation{atNs: atNs, ending: slices.Clone(ending.worlds[:ending.gone])}, l, spare
-}
-
-// afterMinRun is earliest for a world that could preempt enough others, but for their min-run. If
-// their room went to new worlds meanwhile, it would wait for the min-run of those, and so on.
-func (p *pass) afterMinRun(q search, e *eligible) (r *reservation, l *layout, spare map[*node]fsm.Room) {
-	leaving := without{p: p, worlds: slices.Concat(p.candidates.ending, e.worlds, e.young)}
-	defer leaving.set(0)
-	q.room = p.freedView
-	if !leaving.fewest(func() bool { return p.fits(q) }) || leaving.gone <= len(leaving.worlds)-len(e.young) {
-		return nil, nil, nil
-	}
-	l, spare = p.fitFreed(q)
-	return &reservation{atNs: leaving.worlds[leaving.gone-1].Record.PlacedNs + p.settings.GetMinRunNs(), preempts: true}, l, spare
-}
-
-// fitFreed returns a layout in the freed view, which may be nil, and what its hosts have left over.
-func (p *pass) fitFreed(q search) (l *layout, spare map[*node]fsm.Room) {
 	q.slack = freeRanks // it keeps little of what is free now
-	if l = p.fit(q, q.w.request()); l == nil {
-		return nil, nil
+	l := p.fit(q, q.w.request())
+	if l == nil {
+		return nil
 	}
-	spare = l.byNode(q.w)
+	return &reservation{atNs: atNs, ending: slices.Clone(worlds[:ending.gone]), layout: l, spare: p.spareBeside(q.w, l)}
+}
+
+// spareBeside returns what the hosts of a layout have left over in the freed view.
+func (p *pass) spareBeside(w *world, l *layout) map[*node]fsm.Room {
+	spare := l.byNode(w)
 	for n, room := range spare {
-		spare[n] = p.freedView(n).Minus(room)
+		spare[n] = unreserved(p.freedView, never)(n).Minus(room)
 	}
-	return l, spare
+	return spare
 }
 
 func freeRanks(w *world, n *node) int64 { return int64(n.free.Fit(w.eachOn(n))) }
@@ -202,26 +235,32 @@ func mostFreeFirst(w *world, n *node) int64 { return -freeRanks(w, n) }
 // likeliest is earliest where the ends are unknown. It takes the hosts with the most free room, so
 // its choice only changes for a better one. But if it can, it avoids worlds that have run for half
 // of its wait: they may be services, and as the wait grows no other worlds are that old.
-func (p *pass) likeliest(q search) (r *reservation, l *layout, spare map[*node]fsm.Room) {
-	w := q.w
+func (p *pass) likeliest(q search) *reservation {
+	w, soon := q.w, make([]fsm.Room, len(p.nodes))
+	for _, v := range p.limitedFor(w) { // loans and backfill must not drive it to other hosts
+		if v.isLoanOf(w) || v.endNs <= p.nowNs+w.waitedNs(p.nowNs) {
+			p.addRoom(soon, v, +1)
+		}
+	}
 	mayEnd := slices.DeleteFunc(slices.Clone(p.running), func(v *world) bool { return v.generation == w.generation })
 	young := slices.DeleteFunc(slices.Clone(mayEnd), func(v *world) bool { return p.mayBeService(v, w) })
-	q.room, q.slack = p.freedView, mostFreeFirst
+	q.slack = func(w *world, n *node) int64 { return -int64(n.free.Plus(soon[n.index]).Fit(w.eachOn(n))) }
+	var l *layout
 	for _, worlds := range [][]*world{young, mayEnd} {
 		ending := without{p: p, worlds: worlds}
 		if ending.set(len(worlds)); p.fits(q) {
 			l = p.fit(q, w.request())
 		}
 		if ending.set(0); l != nil {
-			return &reservation{atNs: never}, l, p.besideBlockers(w, l, worlds)
+			return &reservation{atNs: never, guessNs: p.guessFor(w), layout: l, spare: p.besideBlockers(w, l, worlds)}
 		}
 	}
-	return nil, nil, nil
+	return nil
 }
 
 // mayBeService reports whether v has no time limit, and has run for half of the wait of w.
 func (p *pass) mayBeService(v, w *world) bool {
-	return v.endNs == never && v.Record.PlacedNs != 0 && p.nowNs-v.Record.PlacedNs > w.waitedNs(p.nowNs)/2
+	return v.endNs == never && !v.isLoanOf(w) && v.Record.PlacedNs != 0 && p.nowNs-v.Record.PlacedNs > w.waitedNs(p.nowNs)/2
 }
 
 // besideBlockers returns what the hosts of a layout can spare. The world waits for some others
@@ -281,6 +320,7 @@ func (p *pass) reserveInTeam(w *world, t *team, need fsm.Room, r *reservation, i
 		if kept.ending, then = nil, t.held; !isOverdue {
 			return
 		}
+		kept.guessNs = p.guessFor(w)
 	}
 	t.kept, t.then = kept, w.addTo(then, need)
 }
@@ -293,7 +333,8 @@ func (r *Result) Delays(generation uint64, limitNs int64) bool {
 	}
 	outlives := func(kept *reservation) *world {
 		for _, w := range kept.ending {
-			if w.generation == generation && w.Record.Preemption == nil && w.endWith(lengthOf(w.Record, limitNs, p.settings)) > kept.atNs {
+			if w.generation == generation && w.Record.Preemption == nil && !slices.Contains(w.lenders, kept.lender) &&
+				w.endWith(lengthOf(w.Record, limitNs, p.settings)) > kept.atNs {
 				return w
 			}
 		}
@@ -302,7 +343,7 @@ func (r *Result) Delays(generation uint64, limitNs int64) bool {
 	for _, kept := range p.reservations {
 		if w := outlives(kept); w != nil && slices.ContainsFunc(w.Places, func(place fsm.PoolPlace) bool {
 			n := p.nodeOf(place.Host)
-			return n != nil && n.kept == kept && !n.spare.Covers(place.Room)
+			return n != nil && slices.Contains(kept.layout.nodes, n) && !n.spare.Covers(place.Room)
 		}) {
 			return true
 		}

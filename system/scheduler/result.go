@@ -33,8 +33,9 @@ type Result struct {
 
 // Waiting is a world in the queue.
 type Waiting struct {
-	world  *world
-	reason *reason // nil if the pass was cut before it
+	world     *world
+	reason    *reason // nil if the pass was cut before it
+	usesQuota bool    // when the pass began
 }
 
 // Record returns the record of the world.
@@ -51,7 +52,7 @@ func (w Waiting) Reservation() (startsByNs int64, ok bool) {
 
 // LacksHosts reports whether hosts alone are why the world waits, which the state can explain.
 func (w Waiting) LacksHosts() bool {
-	return w.reason == nil || w.reason.kind == lacksRoom && w.reason.together == nil && w.reason.restraints == 0
+	return w.reason == nil || w.reason.kind == lacksRoom && !w.reason.awaitsMinRun && w.reason.together == nil && w.reason.restraints == 0
 }
 
 type reasonKind uint8
@@ -139,11 +140,11 @@ func (r *Result) Why(i int) string {
 func (r *Result) why(w *world, why *reason) string {
 	switch why.kind {
 	case overLimit:
-		return printLimit(w, why)
+		return r.whyLimited(w, why)
 	case isBehind:
-		return "the free room is reserved for an earlier world" + printBackfill(w)
+		return "the free room is reserved for an earlier world" + r.adviseBackfill(w)
 	case isBehindInTeam:
-		return fmt.Sprintf("the room of team %s is reserved for an earlier world of it", w.Record.Team) + printBackfill(w)
+		return fmt.Sprintf("the room of team %s is reserved for an earlier world of it", w.Record.Team) + r.adviseBackfill(w)
 	case isBehindOwn:
 		return "the room within the limit per user is kept for an earlier world of " + w.Record.Owner
 	case hasVictims:
@@ -184,13 +185,6 @@ func printReservation(why *reason) (text string) {
 		text += "; min-run still protects worlds that it may preempt"
 	}
 	return text
-}
-
-func printBackfill(w *world) string {
-	if w.lengthNs == never {
-		return "; with a --time it may fit in before"
-	}
-	return ""
 }
 
 // whyNever says why even idle hosts could not run w; empty if they could.
@@ -257,7 +251,7 @@ func printEach(each fsm.Room) (text string) {
 	return cmp.Or(text, "a slot")
 }
 
-func printLimit(w *world, why *reason) string {
+func (r *Result) whyLimited(w *world, why *reason) string {
 	l, team, room, needs := why.limit, w.Record.Team, why.need, "it needs"
 	if w.gang != nil {
 		if needs = "they need"; l.IsQuota {
@@ -282,7 +276,7 @@ func printLimit(w *world, why *reason) string {
 		text = fmt.Sprintf("team %s holds its %s", team, most)
 	}
 	if l.IsQuota {
-		return text + "; add --preemptible to borrow"
+		return text + r.adviseBorrowing(w)
 	}
 	return text + ", and may borrow no more"
 }

@@ -9,6 +9,8 @@ import (
 type team struct {
 	limits *musterv1.TeamLimits // may be nil
 	held   fsm.Holding          // with what this pass has given it, and its claims
+	// promised is the room of its prospects.
+	promised fsm.Room
 
 	// kept is the reservation of its first world that has one. then is what the team holds at that
 	// time, with that world.
@@ -69,7 +71,7 @@ const (
 // standingOf returns the standing of a world that needs some room.
 func (t *team) standingOf(w *world, need fsm.Room) standing {
 	held := t.held.Firm // a world that is not preemptible comes first in the quota
-	if w.Record.Spec.GetPreemptible() {
+	if w.mayBorrow {
 		held = t.held.All
 	}
 	switch {

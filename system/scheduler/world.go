@@ -33,6 +33,11 @@ type world struct {
 	// lengthNs is how long it may hold hosts once it runs again, and endNs when it has given up
 	// those that it has. Both may be never.
 	lengthNs, endNs int64
+	// stopNs is how long it may take to stop at its time limit or for another world.
+	stopNs int64
+	// mayBorrow is isPreemptible, but for a gang one such member suffices.
+	mayBorrow bool
+	lenders   []uint64
 
 	// Set while it waits, or if it is elastic.
 	demand  fsm.Demand
@@ -62,6 +67,7 @@ func newWorld(from fsm.PoolWorld, settings *musterv1.Settings) *world {
 	w.hasProgram, w.isPreemptible = spec.GetExec() != nil, spec.GetPreemptible() && !fsm.OnlyReserved(spec)
 	w.chargedNs, w.attemptSinceNs, w.isPaused = rec.ChargedNs, rec.AttemptSinceNs, rec.PausedUntilNs != 0
 	w.isHeld, w.turn = fsm.AwaitsRegrouping(rec) || fsm.Rests(rec) && len(w.Vacant) > 0, fsm.TurnOf(rec)
+	w.stopNs, w.mayBorrow, w.lenders = fsm.GrantedGrace(rec, settings)+settings.GetStopMarginNs(), w.isPreemptible, rec.Lenders
 	w.lengthNs = lengthOf(rec, spec.GetTimeLimitNs(), settings)
 	w.endNs = w.endWith(w.lengthNs)
 	if len(w.Vacant) == 0 && spec.GetElastic() == nil {
@@ -112,7 +118,7 @@ func lengthOf(rec *musterv1.WorldRecord, limitNs int64, settings *musterv1.Setti
 	if pause > 0 {
 		pauses += min(left, mostPausesNs/pause+1) * pause
 	}
-	return max(limitNs-rec.RanNs, 0) + min(pauses, mostPausesNs) + rec.Timeouts.GetProcTimeoutNs() + settings.GetStopMarginNs()
+	return max(limitNs-rec.RanNs, 0) + min(pauses, mostPausesNs) + fsm.GrantedGrace(rec, settings) + settings.GetStopMarginNs()
 }
 
 // endWith returns when the world has given up its hosts, if it has that length.

@@ -1,0 +1,38 @@
+package scheduler
+
+import "slices"
+
+// A world that could preempt others may have to wait a little: for their min-run, or for time
+// limits that make a preemption vain. It then gets a prospect: a short reservation, even on hosts
+// that earlier worlds could use. Otherwise new borrowers would take the room, and renew min-run.
+
+// maxProspects bounds the prospects of a pass.
+const maxProspects = 32
+
+// awaitEnds returns the first room that some worlds leave by a time; nil if that is too little.
+// They are in the order of their ends.
+func (s *victimSearch) awaitEnds(worlds []*world, byNs int64) *reservation {
+	if i := slices.IndexFunc(worlds, func(v *world) bool { return v.endNs > byNs }); i >= 0 {
+		worlds = worlds[:i]
+	}
+	q := s.q
+	q.hosts = s.choiceOf(q.w).all
+	return s.earliest(q, worlds, 0, func(gone []*world) bool { return s.teamAllows(gone, q.w.need()) })
+}
+
+// awaitMinRun returns the room of some victims, which it may preempt at a time.
+func (s *victimSearch) awaitMinRun(victims []*world, l *layout, atNs int64) *reservation {
+	leaving := without{p: s.pass, worlds: victims}
+	leaving.set(len(victims))
+	defer leaving.set(0)
+	s.dueNs = min(s.dueNs, atNs)
+	return &reservation{atNs: atNs, victims: victims, layout: l, spare: s.spareBeside(s.q.w, l)}
+}
+
+// keepProspect keeps the room of a prospect, and returns the reason why w waits.
+func (p *pass) keepProspect(w *world, v *verdict, r *reservation, why *reason) *reason {
+	p.prospects, v.team.promised = p.prospects+1, v.team.promised.Plus(r.layout.total(w))
+	v.cannotPreempt = p.prospects >= maxProspects // the next of its kind needs other room
+	p.keepReserved(w, v.team, r, false)
+	return p.withReservation(w, why, r)
+}
