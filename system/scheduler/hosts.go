@@ -49,6 +49,7 @@ func (p *pass) leave(w *world, by int) {
 		p.freed = make([]fsm.Room, len(p.nodes))
 	}
 	p.addRoom(p.freed, w, by)
+	p.addSpare(w, by)
 }
 
 // addRoom adds the places of a world to a room for each node.

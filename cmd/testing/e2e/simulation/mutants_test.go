@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -29,7 +30,7 @@ type mutant struct {
 	edits []string
 }
 
-var mutants = []mutant{
+var mutants = slices.Concat(planMutants, []mutant{
 	{"an order is executed after the lease", "fencing", "transport/client/lease.go", []string{
 		"return m.lease, m.client.now().Before(m.lease)", "return m.lease.Add(time.Hour), true",
 	}},
@@ -111,7 +112,7 @@ var mutants = []mutant{
 	{"an exit waits for a progress file that hangs", "progress,leftovers", "cmd/internal/host/agent/progress.go", []string{
 		"case <-time.After(lastPatience):", "",
 	}},
-}
+})
 
 // neededFaults has the value of -having for each mutant that few kinds of faults reveal.
 var neededFaults = map[string]string{
