@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -14,6 +15,8 @@ import (
 // job may take them.
 
 const (
+	// defaultHistoryNs applies while the setting history is unset, as after an upgrade.
+	defaultHistoryNs = 90 * day
 	// MaxHistory bounds the records of the history.
 	MaxHistory = 200_000
 	// maxExpired is how many records one entry drops for their age. Readers skip the others.
@@ -32,7 +35,7 @@ func isSubmitted(rec *musterv1.WorldRecord) bool { return rec.Spec != nil && rec
 
 // keepsHistoryOf reports whether an ended job is recent enough for the history.
 func (s *State) keepsHistoryOf(h jobHead) bool {
-	return s.follows(jobsLeaveHistory) && s.core.ClockNs-h.endedNs < s.core.Settings.GetHistoryNs()
+	return s.follows(jobsLeaveHistory) && s.core.ClockNs-h.endedNs < cmp.Or(s.core.Settings.GetHistoryNs(), defaultHistoryNs)
 }
 
 // recordWorld adds an ended world to the history, unless it is part of a job.
@@ -108,8 +111,12 @@ func (s *State) deletePast(name string, ofWorlds bool) (n uint32) {
 // changePastJob answers a change of a job that the state has forgotten. Only a deletion succeeds.
 func (s *State) changePastJob(q *musterv1.ChangeJobRequest) *musterv1.Outcome {
 	p := s.findPast(s.entry.rights, q.GetJob(), 0)
-	if p == nil || q.GetDelete() == nil || q.Generation != 0 && q.Generation != p.generation || s.deletePast(p.name, false) == 0 {
+	if p == nil || p.kind == musterv1.JobSummary_KIND_WORLD || q.Generation != 0 && q.Generation != p.generation {
 		return refuseNoJob(q.GetJob())
+	}
+	if q.GetDelete() == nil || s.deletePast(p.name, false) == 0 {
+		return refuseField(musterv1.Reason_REASON_NOT_FOUND, "job",
+			"there is no job %s: only its record in the history is left, which its owner may delete", p.name)
 	}
 	answer := &musterv1.ChangeJobResponse{Generation: p.generation, Number: s.core.Number}
 	return &musterv1.Outcome{Body: &musterv1.Outcome_ChangeJob{ChangeJob: answer}}

@@ -50,7 +50,8 @@ func (s *State) summarizeWorld(rec *musterv1.WorldRecord) (v *musterv1.JobSummar
 		v = newSummary(headOfWorld(rec), rec.Spec, s.totalsOf(rec, Room{}))
 	}
 	ranks, gpus := sizeOfSpec(rec.Spec)
-	v.Ranks, v.Gpus, v.Labels, v.RanNs = cmp.Or(ranks, v.Ranks), cmp.Or(v.Gpus, gpus), rec.Labels, TimeUsed(rec, s.core.ClockNs)
+	v.Ranks, v.Gpus, v.Labels = cmp.Or(ranks, v.Ranks), cmp.Or(v.Gpus, rec.Totals.GetGpus(), gpus), rec.Labels
+	v.RanNs = rec.Totals.GetEarlierRanNs() + TimeUsed(rec, s.core.ClockNs)
 	v.Reason, v.ExitCode = rec.Condition.Reason, ExitCodeOf(v.Status, rec.FirstCause)
 	if hasFailedOf(rec.Condition, rec.FirstCause) {
 		v.Reason = rec.FirstCause.Text

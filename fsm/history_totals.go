@@ -36,7 +36,7 @@ func (s *State) totalsOf(rec *musterv1.WorldRecord, held Room) *musterv1.Totals 
 	for u := range s.calendar().uncharged(rec, held) {
 		t.GpuMs += u.GpuMs
 	}
-	t.Restarts = max(rec.Attempt, 1) - 1
+	t.Restarts, t.Gpus = max(rec.Attempt, 1)-1, max(t.Gpus, uint32(held.GPUs))
 	return t
 }
 
@@ -76,6 +76,12 @@ func (s *State) notePeak(w *world, usage *musterv1.RankUsage) {
 			rec.Totals.PeakMemoryBytes = usage.PeakMemoryBytes
 		})
 	}
+}
+
+// keepRunTime keeps the time that a world has run, which a requeue is about to reset.
+func (s *State) keepRunTime(rec *musterv1.WorldRecord) {
+	rec.Totals = s.totalsOf(rec, Room{})
+	rec.Totals.EarlierRanNs += TimeUsed(rec, s.core.ClockNs)
 }
 
 // closeTotals returns the totals of a world that ends now, and adds them to those of its job.

@@ -46,7 +46,7 @@ func fitRanges(s *musterv1.Settings, settings []settable) {
 	for _, t := range settings {
 		value := t.of(s).Value
 		switch fitted := min(max(value, t.least), t.most); {
-		case t.name == evictionTimeout && value == Never:
+		case fitted == value, t.name == evictionTimeout && value == Never:
 		case t.duration != nil:
 			*t.duration(s) = fitted
 		case t.count != nil:

@@ -26,7 +26,7 @@ type Change struct {
 const KindIdentity = "identity"
 
 // Diff returns the changes that lead from a to b. It ignores what changes by itself: clocks,
-// reports, progress, usage and events. It also ignores the cluster's id and servers.
+// reports, progress, usage, history and events. It also ignores the cluster's id and servers.
 func Diff(a, b *Summary) []Change {
 	changes := []Change{}
 	changed := func(kind, name, detail string) {

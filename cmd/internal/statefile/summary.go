@@ -30,6 +30,8 @@ type Summary struct {
 	Uploads uint32
 	// UsageDays is the number of days for which usage is recorded.
 	UsageDays uint32
+	// PastJobs is the number of records in the history.
+	PastJobs uint32
 
 	usageDay  uint32 // of the latest record of usage; they are sorted by day
 	detached  members
@@ -120,6 +122,8 @@ func (s *Summary) add(record *musterv1.Record) {
 		s.Jobs[r.Job.Spec.Job] = &Job{JobRecord: r.Job}
 	case *musterv1.Record_JobOutcomes:
 		s.Jobs[r.JobOutcomes.Job].add(r.JobOutcomes)
+	case *musterv1.Record_PastJob:
+		s.PastJobs++
 	case *musterv1.Record_Archive:
 		s.Uploads++
 	case *musterv1.Record_Usage:
