@@ -146,7 +146,7 @@ func (g *generator) set() *musterv1.SetRequest {
 		{Name: "ended-worlds", Value: int64(g.rng.IntN(4))}, {Name: "events", Value: int64(90 + g.rng.IntN(40))},
 		{Name: "world-events", Value: int64(g.rng.IntN(9))}, {Name: "orphan-stop", Value: int64(g.rng.IntN(3))}, {Name: "no-such-setting"},
 		{Name: "grace", Value: seconds(0, 4)}, {Name: "reserve-after", Value: seconds(0, 100)},
-		{Name: "max-host-failures", Value: int64(g.rng.IntN(4))},
+		{Name: "max-host-failures", Value: int64(g.rng.IntN(4))}, {Name: "history", Value: seconds(0, 300)},
 		{Name: "notify", Text: []string{"", "http://receiver/", "https://other/", "receiver"}[g.rng.IntN(4)]},
 		{Name: "notify-allow", List: "receiver,10.0.0.0/8"},
 		{Name: "unrequested-devices", List: []string{"slot", "all", "some"}[g.rng.IntN(3)]},

@@ -26,6 +26,9 @@ func (s *script) hostCommand(name string, args []string, o options) (*musterv1.C
 				Failure: strings.ReplaceAll(o["failure"], "_", " "), LastLines: strings.ReplaceAll(o["lines"], "_", " "),
 				Unfit: o.has("unfit"), Unwell: o.has("unwell"), Lost: o.has("hostfault"), NoUser: o.has("nouser"), Ordered: o.has("ordered"),
 			}}}
+			if o.has("peak") { // in MiB
+				a.GetExited().Exit.Usage = &musterv1.RankUsage{PeakMemoryBytes: o.number("peak", 0) << 20}
+			}
 		}
 		answers := s.Answers(a)
 		if o.has("by") {

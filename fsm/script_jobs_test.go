@@ -100,6 +100,8 @@ func (s *script) jobQuery(words []string) (printed string, ok bool) {
 			b.WriteString(printJob(j))
 		}
 		return cmp.Or(b.String(), "none"), true
+	case "list", "find":
+		return s.listQuery(rights, words[0], args, o), true
 	case "tasks":
 		page, refusal := s.State.Tasks(rights, &musterv1.TasksRequest{Job: args[0], FromIndex: atou(o["from"]), OnlyFailed: o.has("only")})
 		for _, t := range page.GetTasks() {

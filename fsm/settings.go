@@ -188,7 +188,14 @@ var settings = slices.Concat(timeouts, []settable{
 		name: "promote-after", since: worldsArePromoted, least: second, most: year, unset: DefaultPromoteAfterNs,
 		duration: func(s *musterv1.Settings) *int64 { return &s.PromoteAfterNs },
 	},
+	{
+		name: "history", since: jobsLeaveHistory, most: 10 * year, unset: defaultHistoryNs,
+		duration: func(s *musterv1.Settings) *int64 { return &s.HistoryNs },
+	},
 })
+
+// chosenZero stores a duration of 0 in a field whose 0 stands for the default.
+const chosenZero = math.MinInt64
 
 // maxList limits a SettingList, in bytes.
 const maxList = 2048
@@ -216,7 +223,7 @@ func (t settable) of(s *musterv1.Settings) Setting {
 	case SettingDuration:
 		if t.name == MaxGraceSetting {
 			one.Value, _ = MaxGrace(s)
-		} else {
+		} else if t.unset == 0 || *t.duration(s) != chosenZero {
 			one.Value = cmp.Or(*t.duration(s), t.unset)
 		}
 	case SettingCount:
@@ -286,6 +293,8 @@ func applyChange(s *musterv1.Settings, c *musterv1.SettingChange, version uint32
 		s.MaxGraceNs = &value
 	case kind == SettingDuration && value == t.unset:
 		*t.duration(s) = 0
+	case kind == SettingDuration && value == 0 && t.least == 0:
+		*t.duration(s) = chosenZero
 	case kind == SettingDuration && value == 0:
 		return fmt.Errorf("%s 0s: must be %v to %v", name, nanoseconds(t.least), nanoseconds(t.most))
 	case kind == SettingDuration:

@@ -58,7 +58,7 @@ func TestValidateSettings_Ranges(t *testing.T) {
 		"request-table": "1000 to 1048576", "retention": "0s to 8760h0m0s", "ended-worlds": "0 to 10000", "events": "100 to 100000",
 		"world-events": "1 to 1000", "reserve-after": "0s to 8760h0m0s", "shared-members": "2 to 1073741824", "max-host-failures": "0 to 16",
 		"min-run": "0s to 8760h0m0s", "preempt-wait": "0s to 24h0m0s",
-		"max-grace": "0s to 24h0m0s", "promote-after": "1s to 8760h0m0s", "upload-limit": "1KiB to 4GiB", "upload-space": "1KiB to 1TiB",
+		"max-grace": "0s to 24h0m0s", "history": "0s to 87600h0m0s", "promote-after": "1s to 8760h0m0s", "upload-limit": "1KiB to 4GiB", "upload-space": "1KiB to 1TiB",
 	}
 	for _, setting := range fsm.ListSettings(fsm.DefaultSettings()) {
 		if setting.Kind != fsm.SettingDuration && setting.Kind != fsm.SettingCount && setting.Kind != fsm.SettingSize {

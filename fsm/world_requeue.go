@@ -57,6 +57,7 @@ func (s *State) takeNewTurn(w *world, cause *musterv1.Cause) bool {
 	s.core.Generation++
 	s.updateWorld(w, func(rec *musterv1.WorldRecord) {
 		rec.Requeues, rec.Turn = max(rec.Requeues+1, s.jobRequeues(rec)), s.core.Generation
+		s.keepRunTime(rec)
 		rec.RanNs, rec.RunningSinceNs, rec.Warned = 0, 0, 0
 	})
 	return true

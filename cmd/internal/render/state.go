@@ -53,6 +53,9 @@ func Summary(t *Buffer, s *statefile.Summary) {
 	if len(s.Jobs) > 0 {
 		pairs = append(pairs, [2]string{"Jobs", fmt.Sprintf("%d, with the ended ones", len(s.Jobs))})
 	}
+	if s.PastJobs > 0 {
+		pairs = append(pairs, [2]string{"History", Plural(s.PastJobs, "earlier job")})
+	}
 	if s.Uploads > 0 {
 		pairs = append(pairs, [2]string{"Uploads", fmt.Sprintf("%d, whose content is not in the file", s.Uploads)})
 	}

@@ -201,7 +201,7 @@ type Settings struct {
 	// The space for all archives on each server; 0 = 16 GiB. A team may have as much as is still
 	// free.
 	UploadSpaceBytes int64 `protobuf:"varint,266,opt,name=upload_space_bytes,json=uploadSpaceBytes,proto3" json:"upload_space_bytes,omitempty"`
-	// How long the history keeps the record of an ended job; 0 = there is no history.
+	// How long the history keeps the record of an ended job; 0 = 90 days, negative = not at all.
 	HistoryNs int64 `protobuf:"varint,360,opt,name=history_ns,json=historyNs,proto3" json:"history_ns,omitempty"`
 	// How long a world may keep hosts after its time limit, its preemption or a drain; absent or -1
 	// = for all of its grace. It is absent in a cluster from older rules, until it is set.

@@ -99,7 +99,8 @@ type JobSummary struct {
 	Status Status `protobuf:"varint,8,opt,name=status,proto3,enum=muster.v1.Status" json:"status,omitempty"`
 	// Number of ranks; of an array, those of one task.
 	Ranks uint32 `protobuf:"varint,9,opt,name=ranks,proto3" json:"ranks,omitempty"`
-	// The GPUs that it holds, or else those that it asks for; an array asks for those of one task.
+	// The GPUs that it holds or, as a world, has held. Else those that it asks for; an array asks for
+	// those of one task.
 	Gpus uint32 `protobuf:"varint,10,opt,name=gpus,proto3" json:"gpus,omitempty"`
 	// Absent for KIND_WORLD.
 	Parts *JobSummary_Parts `protobuf:"bytes,11,opt,name=parts,proto3" json:"parts,omitempty"`

@@ -771,7 +771,11 @@ type Totals struct {
 	// Further hosts did not fit.
 	MoreHosts bool `protobuf:"varint,7,opt,name=more_hosts,json=moreHosts,proto3" json:"more_hosts,omitempty"`
 	// Time between the ends of an array and its retries, in milliseconds.
-	IdleMs        int64 `protobuf:"varint,8,opt,name=idle_ms,json=idleMs,proto3" json:"idle_ms,omitempty"`
+	IdleMs int64 `protobuf:"varint,8,opt,name=idle_ms,json=idleMs,proto3" json:"idle_ms,omitempty"`
+	// How long a world ran before its last requeue, in nanoseconds.
+	EarlierRanNs int64 `protobuf:"varint,9,opt,name=earlier_ran_ns,json=earlierRanNs,proto3" json:"earlier_ran_ns,omitempty"`
+	// The most GPUs that a world has held.
+	Gpus          uint32 `protobuf:"varint,10,opt,name=gpus,proto3" json:"gpus,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -858,6 +862,20 @@ func (x *Totals) GetMoreHosts() bool {
 func (x *Totals) GetIdleMs() int64 {
 	if x != nil {
 		return x.IdleMs
+	}
+	return 0
+}
+
+func (x *Totals) GetEarlierRanNs() int64 {
+	if x != nil {
+		return x.EarlierRanNs
+	}
+	return 0
+}
+
+func (x *Totals) GetGpus() uint32 {
+	if x != nil {
+		return x.Gpus
 	}
 	return 0
 }
@@ -4084,7 +4102,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\aPastJob\x12\x14\n" +
 	"\x05ended\x18\x01 \x01(\x04R\x05ended\x12\x19\n" +
 	"\bended_ns\x18\x02 \x01(\x03R\aendedNs\x12\x18\n" +
-	"\asummary\x18\x03 \x01(\fR\asummary\"\x89\x02\n" +
+	"\asummary\x18\x03 \x01(\fR\asummary\"\xc3\x02\n" +
 	"\x06Totals\x12*\n" +
 	"\x11submitted_unix_ms\x18\x01 \x01(\x03R\x0fsubmittedUnixMs\x12&\n" +
 	"\x0fstarted_unix_ms\x18\x02 \x01(\x03R\rstartedUnixMs\x12\x15\n" +
@@ -4094,7 +4112,10 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x05hosts\x18\x06 \x03(\tR\x05hosts\x12\x1d\n" +
 	"\n" +
 	"more_hosts\x18\a \x01(\bR\tmoreHosts\x12\x17\n" +
-	"\aidle_ms\x18\b \x01(\x03R\x06idleMs\"\xd6\v\n" +
+	"\aidle_ms\x18\b \x01(\x03R\x06idleMs\x12$\n" +
+	"\x0eearlier_ran_ns\x18\t \x01(\x03R\fearlierRanNs\x12\x12\n" +
+	"\x04gpus\x18\n" +
+	" \x01(\rR\x04gpus\"\xd6\v\n" +
 	"\tJobRecord\x12&\n" +
 	"\x04spec\x18\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1e\n" +
 	"\n" +

@@ -30,6 +30,7 @@ var settingUsage = map[string]string{
 	"request-table":     "number of request ids that are remembered",
 	"retention":         "time that ended worlds and lost hosts stay readable",
 	"ended-worlds":      "number of ended worlds that stay readable",
+	"history":           "time that a short record of each ended job stays, or 0 for none",
 	"events":            "number of events that the cluster keeps",
 	"world-events":      "number of events that each world keeps",
 	"notify":            "URL that gets all events by HTTP POST, or none",
