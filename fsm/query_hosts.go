@@ -30,6 +30,7 @@ func (s *State) Hosts(rights Rights, q *musterv1.HostsRequest) (*musterv1.HostsR
 	if err != nil {
 		return nil, fmt.Errorf("page_token %.80q: take it from the next_page_token of the page before", q.GetPageToken())
 	}
+	avoiders := s.avoiders(rights)
 	wants := func(h *host) bool {
 		return rights.seesHost(h) && strings.Contains(h.name, q.GetNameContains()) && hasLabels(h.labels, q.GetLabels()) &&
 			(!q.GetInTrouble() || h.closed != noObstacle || len(s.recentFailures(h)) > 0)
@@ -37,7 +38,7 @@ func (s *State) Hosts(rights Rights, q *musterv1.HostsRequest) (*musterv1.HostsR
 	if len(q.GetHosts()) > 0 {
 		for _, name := range q.Hosts {
 			if h := s.pool.byName[name]; h != nil && wants(h) {
-				r.Hosts = append(r.Hosts, s.viewHost(rights, h))
+				r.Hosts = append(r.Hosts, s.viewHost(rights, h, avoiders))
 			}
 		}
 		return r, nil
@@ -45,7 +46,7 @@ func (s *State) Hosts(rights Rights, q *musterv1.HostsRequest) (*musterv1.HostsR
 	if q.GetWorld() != "" {
 		for _, h := range sorted(s.hostsOf(s.worlds[q.World])) {
 			if len(r.Hosts) < MaxPage && wants(h) {
-				r.Hosts = append(r.Hosts, s.viewHost(rights, h))
+				r.Hosts = append(r.Hosts, s.viewHost(rights, h, avoiders))
 			}
 		}
 		return r, nil
@@ -59,7 +60,7 @@ func (s *State) Hosts(rights Rights, q *musterv1.HostsRequest) (*musterv1.HostsR
 		if cost -= 1 + len(q.GetLabels()); !wants(s.hostAt(number)) {
 			continue
 		}
-		view := s.viewHost(rights, s.hostAt(number))
+		view := s.viewHost(rights, s.hostAt(number), avoiders)
 		r.Hosts = append(r.Hosts, view)
 		left--
 		cost -= worldCost + worldCost*len(view.Places)
@@ -109,7 +110,7 @@ func (s *State) Programs(world string, from uint32) (programs []Program, next ui
 }
 
 // viewHost omits the places and failures of other teams' worlds.
-func (s *State) viewHost(r Rights, h *host) *musterv1.HostView {
+func (s *State) viewHost(r Rights, h *host, avoiders map[string][]string) *musterv1.HostView {
 	rec := s.hostRecord(h)
 	v := &musterv1.HostView{
 		Proc: rec.ref(), Name: h.name, Health: rec.health, Address: rec.address(), Labels: h.labels,
@@ -117,7 +118,8 @@ func (s *State) viewHost(r Rights, h *host) *musterv1.HostView {
 		Failures: s.recentFailures(h), Team: h.rec.Team, ReportUnixMs: s.calendar().unixMs(s.lastReport.at(h.slot)), Unwell: h.rec.Unwell,
 		UsedMilliCpus: uint64(h.used.MilliCPUs), UsedMemoryBytes: uint64(h.used.Memory),
 	}
-	v.UsedSlots = uint32(h.used.Slots - s.usedAllowance(h))
+	v.Allowance, v.UsedAllowance, v.AvoidedBy = uint32(h.allowance), uint32(s.usedAllowance(h)), avoiders[h.name]
+	v.UsedSlots = uint32(h.used.Slots) - v.UsedAllowance
 	v.Cause, _ = s.describeLoss(h)
 	for i, f := range v.Failures {
 		if v.Failures[i] = (&musterv1.HostFailure{AtNs: f.AtNs, AtUnixMs: f.AtUnixMs}); r.covers(h.rec.Team) {

@@ -59,11 +59,15 @@ func (s *State) takeCensus(w *world, asks *demand, perHost, perOwn int) census {
 			count(h, -1, false) // its host class has counted it for other worlds
 		}
 	}
-	for _, h := range s.hostsWithoutUser(w) {
-		count(h, -1, h.isReserved())
-		c.hosts++
-		c.obstacles[lacksUnixUser]++
+	exclude := func(hosts []*host, o obstacle) {
+		for _, h := range hosts {
+			count(h, -1, h.isReserved())
+			c.hosts++
+			c.obstacles[o]++
+		}
 	}
+	exclude(s.hostsWithoutUser(w), lacksUnixUser)
+	exclude(s.hostsWithoutPath(w), lacksPath)
 	return c
 }
 
@@ -152,6 +156,7 @@ const (
 	isLostHost
 	isReservedHost
 	lacksUnixUser
+	lacksPath
 	lacksFeature
 	lacksLabel = lacksFeature + 2*maxFeatures // its settings add some to those that a world names
 )
@@ -223,6 +228,8 @@ func (d *demand) printObstacle(o obstacle) string {
 		return "with less than " + PrintMemory(need.Memory) + " of memory"
 	case isBusy:
 		return "busy"
+	case lacksPath:
+		return "without its program or directory"
 	case lacksUnixUser:
 		return "without its Unix user"
 	}

@@ -8,7 +8,8 @@ import (
 
 // A world restarts on the hosts that it has, without the scheduler. But its trouble may lie in one
 // of them although the host cannot tell. So after two failures there, or if the program is missing
-// there, the world gives that host up if another one has room.
+// there, the world gives that host up if another one has room. In the second case it also waits for
+// a busy one.
 
 const (
 	// FailuresToMove is the number of a world's failures on a host after which it prefers another.
@@ -56,7 +57,60 @@ func (s *State) triesElsewhere(w *world, rank uint32, exit *musterv1.Exit) bool 
 	}
 	noneHasRun := PlacesOf(w.rec) == 1 && w.alive.all+w.completed == 0 && !w.rec.Condition.WasLive
 	mayStartAgain := s.isRestarted(w.rec) || noneHasRun
-	return mayStartAgain && (w.canDoWithout(s.hostAt(p.Host)) || s.hasOtherHost(w, p, maxEarlierCauses+1))
+	return mayStartAgain &&
+		(w.canDoWithout(s.hostAt(p.Host)) || s.hasOtherHost(w, p, maxEarlierCauses+1) || s.mayAwaitOtherHost(w, p))
+}
+
+// mayAwaitOtherHost reports whether the open hosts of the pool, once they are idle, could run w
+// without the host of one of its places.
+func (s *State) mayAwaitOtherHost(w *world, p *musterv1.PlaceRecord) bool {
+	present, asks := s.hostAt(p.Host), DemandOf(w.rec)
+	isOverLimit := Holding{}.Exceeds(s.limitsOf(w.rec.Team), w.rec, w.held) != Limit{}
+	if !s.follows(missingPathsAwaitHosts) || present.isReserved() || isOverLimit {
+		return false
+	}
+	value, _ := asks.suits(present)
+	from, to := RanksOf(w.rec, p.Place)
+	size, need, mayShare := int(to-from), int(PlacesOf(w.rec)), MayShareHosts(w.rec)
+	if w.rec.ProcsPerHostChosen && need == 1 && w.completed == 0 && asks.Same == "" { // its ranks may be divided anew
+		size, need, mayShare = 1, size, true
+	}
+	placesOn := func(h *host) int {
+		if v, suits := asks.suits(h); !suits || h.isReserved() || v != value && w.places.Len() > 1 {
+			return 0
+		}
+		n := asks.ranksIn(h, h.size) / size
+		if !mayShare {
+			return min(n, 1)
+		}
+		return n
+	}
+	places := 0
+	for h, hosts := range s.pool.samples {
+		places += hosts * placesOn(h)
+	}
+	unfit := append(s.hostsWithoutUser(w), s.hostsWithoutPath(w)...)
+	if !slices.Contains(unfit, present) {
+		unfit = append(unfit, present)
+	}
+	for _, h := range unfit {
+		places -= placesOn(h)
+	}
+	return places >= need
+}
+
+// hostsWithoutPath returns the hosts of Lacking that w could otherwise have.
+func (s *State) hostsWithoutPath(w *world) (hosts []*host) {
+	if !s.follows(missingPathsAwaitHosts) {
+		return nil
+	}
+	for _, name := range Lacking(w.rec) {
+		h := s.pool.byName[name]
+		if h != nil && h.serves(w.rec.Team) && h.admits(w.rec) && !LacksUser(w.rec, h.rec.Number) && !slices.Contains(hosts, h) {
+			hosts = append(hosts, h)
+		}
+	}
+	return hosts
 }
 
 // hasOtherHost reports whether a host of the pool could take a place instead now, and has seen

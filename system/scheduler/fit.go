@@ -167,7 +167,7 @@ type ownPlaces struct {
 func (p *pass) pastOf(w *world) past {
 	rec := w.Record
 	a := past{wantsGPUs: w.demand.Each.GPUs+w.Held.GPUs > 0}
-	if len(w.Places)+len(rec.FormerHosts)+len(rec.EarlierCauses) == 0 {
+	if len(w.Places)+len(rec.FormerHosts)+len(rec.EarlierCauses)+len(w.Suspects.Hosts) == 0 {
 		return a
 	}
 	a.places, a.known, a.failures = map[*node]ownPlaces{}, map[[2]int]bool{}, map[string]int{}
@@ -191,6 +191,9 @@ func (p *pass) pastOf(w *world) past {
 			know(n)
 			a.wantsGPUs = a.wantsGPUs || w.eachOn(n).GPUs > 0
 		}
+	}
+	for _, name := range w.Suspects.Hosts {
+		a.failures[name] = costOfFailures
 	}
 	for i, c := range rec.EarlierCauses {
 		if fsm.FailuresOn(rec, c.Machine) >= fsm.FailuresToMove {

@@ -9,9 +9,8 @@ import (
 	"muster/fsm"
 )
 
-// A restraint keeps a world from room that the state would give it. No world waits for ever because
-// of one: it is lifted if the world could not fit otherwise even in an idle pool, or has waited for
-// promote-after.
+// A restraint keeps a world from room that the state would give it. It is lifted if the world
+// could not fit otherwise even in an idle pool.
 
 // restraints is a set. In a search, 0 stands for those that apply to its world.
 type restraints uint8
@@ -20,11 +19,13 @@ const (
 	// unrestrained is part of every set.
 	unrestrained restraints = 1 << iota
 	// sparesGPUs makes ranks without GPUs leave each free GPU a slot, and its share of the host's
-	// processors and memory.
+	// processors and memory. It ends after promote-after, since other hosts may never become free.
 	sparesGPUs
 	// needsSureRoom adds that they use nothing of a GPU host but its allowance. The rest shrinks when
 	// a GPU becomes free, so a reservation cannot count on it.
 	needsSureRoom
+	// avoidsSuspects keeps a task from the hosts that its array avoids. It is the last to be lifted.
+	avoidsSuspects
 )
 
 // longestRestraint replaces promote-after where that is off.
@@ -33,12 +34,13 @@ const longestRestraint = 24 * time.Hour
 // variant is what distinguishes the verdicts of worlds of one kind.
 type variant struct {
 	owner      string // if the team limits users
+	array      uint64 // see avoidingArray
 	restraints restraints
 }
 
 // variantOf returns the verdict for w, given that of its kind.
 func (p *pass) variantOf(w *world, v *verdict) *verdict {
-	key := variant{restraints: p.wantedRestraints(w)}
+	key := variant{array: w.avoidingArray(), restraints: p.wantedRestraints(w)}
 	if fsm.LimitsUsers(v.team.limits) {
 		key.owner = w.Record.Owner
 	}
@@ -54,25 +56,38 @@ func (p *pass) variantOf(w *world, v *verdict) *verdict {
 	return v.variants[key]
 }
 
-// wantedRestraints returns those that apply to w if the pool is large enough. A world that lacks
-// only some hosts has none, since its other hosts would idle.
+// avoidingArray returns the generation of the array of w if that avoids hosts; else 0.
+func (w *world) avoidingArray() uint64 {
+	if !w.Suspects.AreAvoided {
+		return 0
+	}
+	return w.Record.Replica.GetGeneration()
+}
+
+// wantedRestraints returns those that apply to w if the pool is large enough.
 func (p *pass) wantedRestraints(w *world) restraints {
 	wanted := unrestrained
-	if w.demand.Each.GPUs == 0 && !w.demand.SeesAllGPUs {
+	if w.Suspects.AreAvoided {
+		wanted |= avoidsSuspects
+	}
+	if w.demand.Each.GPUs == 0 && !w.demand.SeesAllGPUs && !p.isUrgent(w) {
 		wanted |= sparesGPUs
 	}
-	if wanted == unrestrained || len(w.Vacant) == 0 && w.gang == nil {
-		return wanted
-	}
-	if len(w.Places) > 0 && !w.MayResize || w.waitedNs(p.nowNs) >= cmp.Or(p.settings.GetPromoteAfterNs(), int64(longestRestraint)) {
-		return unrestrained
-	}
 	return wanted
+}
+
+// isUrgent reports whether w has waited for very long, or waits while its other hosts idle.
+func (p *pass) isUrgent(w *world) bool {
+	if len(w.Vacant) == 0 && w.gang == nil { // it only grows
+		return false
+	}
+	return len(w.Places) > 0 && !w.MayResize || w.waitedNs(p.nowNs) >= cmp.Or(p.settings.GetPromoteAfterNs(), int64(longestRestraint))
 }
 
 type restraintKey struct {
 	kind       unique.Handle[kind]
 	generation uint64 // of a world without a kind
+	array      uint64
 	isGang     bool
 	wanted     restraints
 }
@@ -86,7 +101,7 @@ func (p *pass) restrain(q search) search {
 	if q.restraints = p.wantedRestraints(w); q.restraints == unrestrained {
 		return q
 	}
-	key := restraintKey{kind: w.kind, wanted: q.restraints}
+	key := restraintKey{kind: w.kind, array: w.avoidingArray(), wanted: q.restraints}
 	if !w.isPlain() {
 		key.generation, key.isGang = w.generation, w.gang != nil
 	}
@@ -138,7 +153,7 @@ func (p *pass) restraintsToReserve(w *world) (_ restraints, isSure bool) {
 // ranksIn returns how many ranks of w may use some room of a host.
 func (r restraints) ranksIn(w *world, n *node, room fsm.Room) int {
 	each := w.eachOn(n)
-	if len(w.lacking) > 0 && slices.Contains(w.lacking, n.Name) {
+	if len(w.lacking) > 0 && slices.Contains(w.lacking, n.Name) || r&avoidsSuspects != 0 && slices.Contains(w.Suspects.Hosts, n.Name) {
 		return 0
 	}
 	if each.GPUs > 0 || n.size.GPUs == 0 {
@@ -159,17 +174,23 @@ func (w *world) idlesGPUsOf(n *node) bool {
 	return n.size.GPUs > 0 && !n.reserved && !w.demand.SeesAllGPUs && w.eachOn(n).GPUs == 0
 }
 
-// whyRestrained returns the restraints without which a search that has failed would find room.
+// whyRestrained returns the restraint because of which a search has failed; 0 if it lacks room.
 func (p *pass) whyRestrained(q search) restraints {
 	all := p.restrain(q).restraints
 	if q.restraints = unrestrained; all == unrestrained || !p.fits(q) {
 		return 0
 	}
-	return all
+	if q.restraints = all &^ sparesGPUs; all&avoidsSuspects != 0 && !p.fits(q) {
+		return avoidsSuspects
+	}
+	return sparesGPUs
 }
 
-// String says why a world does not get free room.
-func (r restraints) String() string {
+// describe says why a world does not get free room.
+func (r restraints) describe(w *world) string {
+	if r == avoidsSuspects {
+		return "its array " + fsm.DescribeAvoided(w.Suspects.Hosts)
+	}
 	return "the free room is kept for ranks that use the GPUs of its hosts"
 }
 

@@ -21,12 +21,16 @@ func HostTable(t *Buffer, answer *musterv1.HostsResponse) {
 		if n := len(h.GetSpec().GetDevices()); n > 0 {
 			devices = fmt.Sprintf("%d/%d", len(h.GetUsedDevices()), n)
 		}
+		slots := fmt.Sprintf("%d/%d", h.GetUsedSlots(), h.GetSpec().GetSlots())
+		if n := h.GetUsedAllowance(); n > 0 {
+			slots += fmt.Sprintf("+%d/%d", n, h.GetAllowance())
+		}
 		state := hostState(h)
 		if h.GetTeam() != "" {
 			state += " (team " + h.GetTeam() + ")"
 		}
 		rows = append(rows, []string{
-			h.GetName(), state, fmt.Sprintf("%d/%d", h.GetUsedSlots(), h.GetSpec().GetSlots()), devices, LabelsText(h.GetLabels()),
+			h.GetName(), state, slots, devices, LabelsText(h.GetLabels()),
 			HostWorlds(h), strconv.Itoa(len(h.GetFailures())), agoText(answer.GetNowUnixMs(), h.GetReportUnixMs(), h.GetReportAgeNs()), hostReason(h),
 			shareText(h.GetUsedMilliCpus(), uint64(h.GetSpec().GetMilliCpus()), CPUsText),
 			shareText(h.GetUsedMemoryBytes(), h.GetSpec().GetMemoryBytes(), MemoryText), hostOwners(h), limitsText(h),
@@ -69,6 +73,9 @@ func hostReason(h *musterv1.HostView) string {
 	}
 	if h.GetUnwell() != "" {
 		reason = strings.TrimSuffix(h.GetUnwell()+"; "+reason, "; ")
+	}
+	if arrays := h.GetAvoidedBy(); len(arrays) > 0 {
+		reason = strings.TrimPrefix(reason+"; avoided by "+strings.Join(arrays, ", ")+", whose tasks only fail here", "; ")
 	}
 	return reason
 }

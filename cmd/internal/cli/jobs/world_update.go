@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"google.golang.org/protobuf/proto"
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/flagdef"
@@ -32,13 +33,14 @@ type worldUpdateFlags struct {
 	unset      []string
 	stopSignal string
 	time       parse.TimeLimit
+	priority   int32
 }
 
 func newWorldUpdate(c *base.Globals) *cobra.Command {
 	f := &worldUpdateFlags{}
 	cmd := &cobra.Command{
 		Use:   "update WORLD [-- PROGRAM ARGS…]",
-		Short: "Change the program of a world, its variables or its time limit",
+		Short: "Change the program of a world, its variables, its time limit or its priority",
 		Long: `Change the program of a world, or its variables. All ranks are asked to end, and start again on the
 same hosts. The world gets all its restarts again.
 
@@ -47,7 +49,10 @@ the values of the other flags.
 
 --time alone changes only the time limit, and restarts nothing. The limit includes the time that the
 world has run. Only an administrator may raise it so that a waiting world with a reservation starts
-later.`,
+later.
+
+--priority restarts nothing either. With the name of an array or a job of roles, it changes all of its
+present and future worlds. Only an administrator may raise a priority above 0.`,
 		Example: "  muster world update sweep -- sleep 2000\n  muster world update sweep --env LR=0.01\n  muster world update sweep --time 8h",
 		Args:    cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -56,28 +61,23 @@ later.`,
 				return err
 			}
 			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
-				limited := ""
-				if cmd.Flags().Changed("time") { // first, so that a refusal restarts nothing
-					answer, err := cluster.SetTimeLimit(ctx, &musterv1.SetTimeLimitRequest{World: args[0], TimeLimitNs: int64(f.time)})
-					if err != nil {
-						return err
-					}
-					if limited = limitText(args[0], int64(f.time), answer.GetTimeUsedNs()); req == nil {
-						return c.Printer(cmd).Message(answer, func(t *render.Buffer) { t.WriteString(limited) })
-					}
+				done, err := f.updateInPlace(ctx, cmd.Flags(), cluster, args[0]) // first, so that a refusal restarts nothing
+				if err != nil {
+					return err
+				}
+				if req == nil {
+					return c.Printer(cmd).Message(done.answer, func(t *render.Buffer) { t.WriteString(done.text) })
 				}
 				specflags.WarnOfUpdate(ctx, cmd, cluster, req)
 				answer, err := updateWorld(ctx, cluster, req)
-				if err != nil && limited != "" {
-					return fmt.Errorf("the time limit is changed, but the rest has failed: %w", err)
-				} else if err != nil {
-					return err
+				if err != nil {
+					return done.explain(err)
 				}
 				if dropped := answer.GetDroppedSecrets(); len(dropped) > 0 {
 					parse.Warn(cmd.ErrOrStderr(), fmt.Sprintf(droppedSecrets, render.OneLine(strings.Join(dropped, ", "))))
 				}
 				return c.Printer(cmd).Message(answer, func(t *render.Buffer) {
-					t.WriteString(limited)
+					t.WriteString(done.text)
 					t.Line("World %s has a new program. Restarting %s.", args[0], render.Plural(answer.GetRanks(), "rank"))
 				})
 			})
@@ -93,7 +93,50 @@ later.`,
 	flagdef.Words(cmd, &f.unset, "unset-env", nil, "name of a variable to remove, also a secret one; may be repeated")
 	flagdef.Text(cmd, &f.stopSignal, "stop-signal", "", "signal that asks the new program to end, such as USR1 (default: unchanged)")
 	cmd.Flags().Var(&f.time, "time", "limit of the running time over all attempts, such as 8h, or none (default: unchanged)")
+	flagdef.Int32(cmd, &f.priority, "priority", 0, "priority in the queue and for preemption, higher first (default: unchanged)")
 	return cmd
+}
+
+// updated is the changes that a command has made so far.
+type updated struct {
+	subject, text string
+	answer        proto.Message // of the first
+}
+
+// explain adds to an error what has changed nevertheless.
+func (u updated) explain(err error) error {
+	if u.subject == "" {
+		return err
+	}
+	return fmt.Errorf("%s changed, but the rest has failed: %w", u.subject, err)
+}
+
+// updateInPlace makes the changes that restart nothing.
+func (f *worldUpdateFlags) updateInPlace(ctx context.Context, flags *pflag.FlagSet, cluster *client.Cluster, name string) (updated, error) {
+	var done updated
+	if flags.Changed("time") {
+		answer, err := cluster.SetTimeLimit(ctx, &musterv1.SetTimeLimitRequest{World: name, TimeLimitNs: int64(f.time)})
+		if err != nil {
+			return done, err
+		}
+		done = updated{"the time limit is", limitText(name, int64(f.time), answer.GetTimeUsedNs()), answer}
+	}
+	if !flags.Changed("priority") {
+		return done, nil
+	}
+	answer, err := cluster.SetPriority(ctx, &musterv1.SetPriorityRequest{Name: name, Priority: f.priority})
+	if err != nil {
+		return done, done.explain(err)
+	}
+	noun := "World"
+	if answer.GetIsJob() {
+		noun = "Job"
+	}
+	text := fmt.Sprintf("%s %s has priority %d.\n", noun, name, f.priority)
+	if done.answer != nil {
+		return updated{"the time limit and the priority are", done.text + text, done.answer}, nil
+	}
+	return updated{"the priority is", text, answer}, nil
 }
 
 // limitText returns a line about the new time limit of a world.
@@ -108,12 +151,12 @@ func limitText(world string, limitNs, usedNs int64) string {
 	return text + ".\n"
 }
 
-// request returns nil if only the time limit changes.
+// request returns nil if nothing restarts.
 func (f *worldUpdateFlags) request(cmd *cobra.Command, args []string) (_ *musterv1.RestartRequest, err error) {
 	req := &musterv1.RestartRequest{World: args[0], All: true, Merge: true, UnsetVariables: f.unset}
 	given := false
 	cmd.LocalFlags().VisitAll(func(flag *pflag.Flag) {
-		given = given || flag.Changed && flag.Name != "time"
+		given = given || flag.Changed && flag.Name != "time" && flag.Name != "priority"
 		if field := fieldOfFlag[flag.Name]; flag.Changed && field != "" {
 			req.ResetFields = append(req.ResetFields, field) // the value of the flag follows the reset
 		}
@@ -123,7 +166,7 @@ func (f *worldUpdateFlags) request(cmd *cobra.Command, args []string) (_ *muster
 		req.Exec, err = f.program.Exec(cmd, args[1:])
 	case dash < 0 && len(args) == 1 && given:
 		req.Exec, err = f.program.Describe(cmd, []string{""})
-	case dash < 0 && len(args) == 1 && cmd.Flags().Changed("time"):
+	case dash < 0 && len(args) == 1 && (cmd.Flags().Changed("time") || cmd.Flags().Changed("priority")):
 		return nil, base.CheckWorlds(cmd, args)
 	default:
 		err = parse.Usagef("give one world, and its new program after --, or a flag such as --env")

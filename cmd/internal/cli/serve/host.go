@@ -261,6 +261,7 @@ func (f *hostFlags) config(servers []string, log io.Writer) (cfg agent.Config, e
 	} else if !checked && f.check == "" {
 		cfg.Logger.Warn("cannot verify that this machine has the devices; give a command that does with --check", "devices", strings.Join(cfg.Offer.Devices, ","))
 	}
+	cfg.Allowance = fsm.Allowance(hardware.WithCapacity(cfg.Offer))
 	if err := hardware.CheckProcessors(cfg.Offer.Slots); err != nil && len(f.worlds) == 0 { // else the agent checks each place
 		cfg.Logger.Warn("the slots outnumber the allowed processors", "reason", err)
 	}
