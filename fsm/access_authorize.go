@@ -85,6 +85,8 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		return s.permitChange(r, "restart", q.GetWorld())
 	case *musterv1.SetTimeLimitRequest:
 		return s.permitChange(r, "update", q.GetWorld())
+	case *musterv1.SetPriorityRequest:
+		return s.permitSetPriority(r, q)
 	case *musterv1.SetTeamRequest:
 		return r.need(r.IsAdmin(), "change the limits of a team", roleOperator)
 	case *musterv1.SignalRequest:

@@ -258,6 +258,8 @@ func (s *State) applyCommand(c *musterv1.Command) *musterv1.Outcome {
 		return s.applyKeepArchive(c.KeepArchive)
 	case *musterv1.Command_SetTeam:
 		return s.applySetTeam(c.SetTeam)
+	case *musterv1.Command_SetPriority:
+		return s.applySetPriority(c.SetPriority)
 	case *musterv1.Command_SetTimeLimit:
 		return s.applySetTimeLimit(c.SetTimeLimit)
 	case *musterv1.Command_Exec:

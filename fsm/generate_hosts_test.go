@@ -99,7 +99,9 @@ func (g *generator) hostJoin() *musterv1.JoinRequest {
 	return j
 }
 
-var allFeatures = []string{"exec", "f", "g", "gpus", "jax", "mpirun", "notices", "pmi", "signal-group", "standby", "unix-users", "unprivileged", "upload"}
+var allFeatures = []string{
+	"default-slots", "exec", "f", "g", "gpus", "jax", "mpirun", "notices", "pmi", "signal-group", "standby", "unix-users", "unprivileged", "upload",
+}
 
 // features returns those of a host. Most hosts have all.
 func (g *generator) features() []string {

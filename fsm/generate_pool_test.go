@@ -185,8 +185,12 @@ func (g *generator) askForRoom(spec *musterv1.WorldSpec) {
 
 func (g *generator) seconds(from, n int) int64 { return int64(from+g.rng.IntN(n)) * int64(time.Second) }
 
-// limitCommand changes the limits of a team, or the time limit of a world.
+// limitCommand changes the limits of a team, a priority, or the time limit of a world.
 func (g *generator) limitCommand() *musterv1.Command {
+	if g.rng.IntN(4) == 0 {
+		name := []string{g.poolName(), g.jobName()}[g.rng.IntN(2)]
+		return commandOf(nil, &musterv1.SetPriorityRequest{Meta: g.meta(), Name: name, Priority: g.rng.Int32N(4) - 2})
+	}
 	if g.rng.IntN(2) == 0 {
 		q := &musterv1.SetTimeLimitRequest{Meta: g.meta(), World: g.poolName(), TimeLimitNs: g.seconds(0, 2) * g.rng.Int64N(90)}
 		if g.rng.IntN(8) == 0 {
@@ -199,6 +203,9 @@ func (g *generator) limitCommand() *musterv1.Command {
 		if g.rng.IntN(3) == 0 {
 			*limit = proto.Uint32(uint32(i) + g.rng.Uint32N(7))
 		}
+	}
+	if g.rng.IntN(6) == 0 {
+		q.Limits.MaxGpusPerUser, q.Limits.MaxSlotsPerUser = proto.Uint32(g.rng.Uint32N(4)), proto.Uint32(2+g.rng.Uint32N(5))
 	}
 	switch g.rng.IntN(12) {
 	case 0:

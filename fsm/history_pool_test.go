@@ -77,7 +77,7 @@ func (l *ledger) checkEffects(before *ledger, named fsm.PoolChanges) error {
 // since both can shrink. State.Check finds a device that is given twice.
 func (l *ledger) checkPlaces(before *ledger, s *fsm.State, e *musterv1.Entry) error {
 	mayShrink := func(c *musterv1.Command) bool {
-		return c.GetJoin().GetHost() != nil || c.GetHello() != nil || c.GetSetTeam() != nil
+		return c.GetJoin().GetHost() != nil || c.GetHello() != nil || c.GetSetTeam() != nil || c.GetSet() != nil
 	}
 	if slices.ContainsFunc(e.Commands[1:], mayShrink) {
 		return nil
@@ -99,7 +99,7 @@ func (l *ledger) checkPlaces(before *ledger, s *fsm.State, e *musterv1.Entry) er
 			}
 			gained = gained.Plus(p.Room)
 			left := fsm.RoomOf(l.hosts[p.Host].Record.Spec).Minus(onHost[p.Host])
-			if left.Slots < 0 || p.Room.MilliCPUs > 0 && left.MilliCPUs < 0 || p.Room.Memory > 0 && left.Memory < 0 {
+			if left.Slots+l.hosts[p.Host].Allowance < 0 || p.Room.MilliCPUs > 0 && left.MilliCPUs < 0 || p.Room.Memory > 0 && left.Memory < 0 {
 				return fmt.Errorf("world %s got a place on host %d, which has %+v left", w.Record.World, p.Host, left)
 			}
 		}

@@ -71,6 +71,7 @@ func (r *role) asWorld(policy *musterv1.RestartPolicy, cause *musterv1.Cause) *w
 // recountedView returns the view of j without the restarts that have left their window.
 func (s *State) recountedView(j *job) *musterv1.JobView {
 	v := j.view()
+	v.AvoidedHosts = s.avoidedHosts(j)
 	for i, r := range j.roles {
 		if len(r.progress().Past.GetCounted()) > 0 && !j.hasEnded() {
 			v.Roles[i].Restarts = s.restartsUsed(r.asWorld(cmp.Or(r.jobPolicy(), r.spec().World.Restart), nil))

@@ -54,6 +54,7 @@ func (s *State) settleJobs() {
 		j := s.entry.jobs[0]
 		s.entry.rights, s.entry.caller = Rights{Team: j.rec.Team, Shares: s.hasTeams() && j.rec.Team != ""}, ""
 		s.settleJob(j)
+		s.suspectsChanged(j)
 		s.regroup(j)
 		s.resolveParts(j)
 		j.touched, j.loss, s.entry.jobs = false, nil, s.entry.jobs[1:]

@@ -78,7 +78,7 @@ func (s *State) checkJobRecord(rec *musterv1.JobRecord) error {
 		ok = ok && fits(rec.Roles[i], MaxName+proto.Size(rec.Roles[i].Past)) && fitLabels(role.Labels) && ValidateShape(role.World.Shape) == nil &&
 			s.hasArchiveOf(&musterv1.WorldRecord{Team: rec.Team, Spec: role.World})
 	}
-	if !ok || !s.fitsRestarts(rec) || !fitsTotals(rec.Totals) {
+	if !ok || !s.fitsRestarts(rec) || !fitsTaskHosts(rec.TaskHosts) || !fitsTotals(rec.Totals) {
 		return errBounds
 	}
 	return nil

@@ -82,6 +82,8 @@ type PoolWorld struct {
 	RunsNothing, Anew bool
 	// MayResize is true if such a Place may also have any size in its range.
 	MayResize bool
+	// Suspects is set for a task without hosts.
+	Suspects Suspects
 	// KeepsMinimum is true for an elastic world whose job will need room for further roles beside it.
 	// Unlike the fields above, it is also set if no place is vacant.
 	KeepsMinimum bool
@@ -117,7 +119,7 @@ func (s *State) PoolWorld(generation uint64) (_ PoolWorld, ok bool) {
 	}
 	pw.KeepsMinimum, pw.Role = s.keepsMinimum(w), s.poolRole(w)
 	if len(w.vacant) > 0 {
-		pw.MayResize = s.mayResize(w)
+		pw.MayResize, pw.Suspects = s.mayResize(w), s.suspectsOf(w)
 		pw.Unannounced, pw.RunsNothing, pw.Anew = w.mayBePending(), s.runsNothing(w), s.mayStartAnew(w)
 	}
 	return pw, true

@@ -143,11 +143,15 @@ func (s *script) schedulerCommand(name string, args []string, o options) proto.M
 	case "limit":
 		limit, _ := time.ParseDuration(args[1])
 		return &musterv1.SetTimeLimitRequest{Meta: s.meta(o), World: args[0], TimeLimitNs: int64(limit)}
+	case "priority":
+		n, _ := strconv.ParseInt(args[1], 10, 32)
+		return &musterv1.SetPriorityRequest{Meta: s.meta(o), Name: args[0], Priority: int32(n), Generation: o.number("generation", 0)}
 	case "team":
 		q := &musterv1.SetTeamRequest{Meta: s.meta(o), Team: args[0], ResetFields: list(o["reset"]), Remove: o.has("remove")}
 		if !q.Remove {
 			q.Limits = &musterv1.TeamLimits{
 				Gpus: o.given("gpus"), MaxGpus: o.given("max-gpus"), Slots: o.given("slots"), MaxSlots: o.given("max-slots"),
+				MaxGpusPerUser: o.given("user-gpus"), MaxSlotsPerUser: o.given("user-slots"),
 				Weight: uint32(o.number("weight", 0)), DefaultTimeNs: o.duration("default-time"), MaxTimeNs: o.duration("max-time"),
 			}
 		}

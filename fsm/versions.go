@@ -18,29 +18,32 @@ func (j *job) follows(gate uint32) bool { return j.rec.Rules >= gate }
 
 // The gates of version 3, which is open.
 const (
-	arraysGiveUp          = version3
-	BoundsHolding         = version3
-	exitsNameTheirHost    = version3
-	hostsHaveAllowances   = version3
-	jobsAwaitOrders       = version3
-	jobsAwaitParts        = version3
-	jobsGiveWay           = version3
-	jobsLeaveHistory      = version3
-	jobsRestartLikeWorlds = version3
-	limitsRequeue         = version3
-	lostHostNamesRefusal  = version3
-	numbersGoAnywhere     = version3
-	pauseNeedsSpec        = version3
-	ranksGetUlimits       = version3
-	ranksWriteLogFiles    = version3
-	reservedRoomIsLent    = version3
-	retriesOutlastRights  = version3
-	tasksMayBeWithdrawn   = version3
-	undoneStopsAreFree    = version3
-	upgradeSeedsSettings  = version3
-	usageHasFourShares    = version3
-	usersHaveLimits       = version3
-	worldsArePromoted     = version3
+	arraysAvoidBadHosts    = version3
+	arraysGiveUp           = version3
+	BoundsHolding          = version3
+	exitsNameTheirHost     = version3
+	hostsHaveAllowances    = version3
+	jobsAwaitOrders        = version3
+	jobsAwaitParts         = version3
+	jobsGiveWay            = version3
+	jobsLeaveHistory       = version3
+	jobsRestartLikeWorlds  = version3
+	limitsRequeue          = version3
+	lostHostNamesRefusal   = version3
+	missingPathsAwaitHosts = version3
+	numbersGoAnywhere      = version3
+	pauseNeedsSpec         = version3
+	prioritiesChange       = version3
+	ranksGetUlimits        = version3
+	ranksWriteLogFiles     = version3
+	reservedRoomIsLent     = version3
+	retriesOutlastRights   = version3
+	tasksMayBeWithdrawn    = version3
+	undoneStopsAreFree     = version3
+	upgradeSeedsSettings   = version3
+	usageHasFourShares     = version3
+	usersHaveLimits        = version3
+	worldsArePromoted      = version3
 )
 
 // The gates of version 2, which is released and closed.

@@ -12,6 +12,7 @@ import (
 // a while.
 func (s *State) endWorld(w *world, status musterv1.Status, reason string) {
 	s.cordonOffender(w)
+	s.noteTaskHosts(w, status)
 	s.keepOutcomes(w)
 	for _, slot := range w.members.from(0) {
 		s.verdict(s.recs.at(slot).ref(), musterv1.Verdict_KIND_ENDED, status)

@@ -162,7 +162,7 @@ func (r *Result) why(w *world, why *reason) string {
 		return "has its least number of hosts, and waits a moment for more"
 	}
 	if why.restraints != 0 {
-		return why.restraints.String() + printReservation(why)
+		return why.restraints.describe(w) + printReservation(why)
 	}
 	if text := r.whyNever(w); text != "" {
 		return text

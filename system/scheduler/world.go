@@ -201,5 +201,6 @@ func (w *world) runsAs(o *world) bool {
 	if w == nil || o == nil {
 		return w == o
 	}
-	return len(w.Vacant)+len(o.Vacant) == 0 && w.endNs == o.endNs && (w.Record.Preemption == nil) == (o.Record.Preemption == nil)
+	return len(w.Vacant)+len(o.Vacant) == 0 && w.endNs == o.endNs && w.priority == o.priority &&
+		(w.Record.Preemption == nil) == (o.Record.Preemption == nil)
 }

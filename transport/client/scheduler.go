@@ -51,3 +51,9 @@ func (c *Cluster) SetTimeLimit(ctx context.Context, req *musterv1.SetTimeLimitRe
 	req = proto.CloneOf(req)
 	return write(ctx, c, "set time limit", &req.Meta, rpc(newSystem, systemService.SetTimeLimit, req))
 }
+
+// SetPriority changes the priority of a world, or of a job as a whole, without a restart.
+func (c *Cluster) SetPriority(ctx context.Context, req *musterv1.SetPriorityRequest) (*musterv1.SetPriorityResponse, error) {
+	req = proto.CloneOf(req)
+	return write(ctx, c, "set priority", &req.Meta, rpc(newSystem, systemService.SetPriority, req))
+}

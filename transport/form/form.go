@@ -76,6 +76,8 @@ func Check(m proto.Message) error {
 			return Invalid("team", "name a team, and either change its limits or remove them")
 		}
 		return cmp.Or(write(m, m.GetMeta()), text("team", m.GetTeam(), maxName))
+	case *musterv1.SetPriorityRequest:
+		return cmp.Or(write(m, m.GetMeta()), world("name", m.GetName()))
 	case *musterv1.SetTimeLimitRequest:
 		return cmp.Or(write(m, m.GetMeta()), world("world", m.GetWorld()))
 	case *musterv1.FindArchiveRequest, *musterv1.DownloadArchiveRequest, *musterv1.HeldArchivesRequest, *musterv1.CopyArchiveRequest,

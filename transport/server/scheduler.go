@@ -75,3 +75,7 @@ func (v *systemService) SetTimeLimit(ctx context.Context, q *musterv1.SetTimeLim
 	}
 	return apply(ctx, v.s, &musterv1.Command{Body: &musterv1.Command_SetTimeLimit{SetTimeLimit: q}}, (*musterv1.Outcome).GetSetTimeLimit)
 }
+
+func (v *systemService) SetPriority(ctx context.Context, q *musterv1.SetPriorityRequest) (*musterv1.SetPriorityResponse, error) {
+	return apply(ctx, v.s, &musterv1.Command{Body: &musterv1.Command_SetPriority{SetPriority: q}}, (*musterv1.Outcome).GetSetPriority)
+}

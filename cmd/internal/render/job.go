@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -194,6 +195,9 @@ func JobExplanation(t *Buffer, answer *musterv1.JobsResponse, worlds []*musterv1
 	if cause := jobCauseText(job); cause != "" {
 		t.Line("first cause: %s", cause)
 		t.WriteString(LastLines(job.GetFirstCause().GetExit()))
+	}
+	if hosts := job.GetAvoidedHosts(); len(hosts) > 0 {
+		t.Line("note: it %s", OneLine(fsm.DescribeAvoided(hosts)))
 	}
 	if age := StalenessText(answer.GetStaleness()); age != "" {
 		t.Line("note: %s", age)

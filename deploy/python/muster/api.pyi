@@ -315,6 +315,7 @@ class Event(Message):
     KIND_SIZE: b.int
     KIND_EXEC: b.int
     KIND_JOB: b.int
+    KIND_PRIORITY: b.int
     number: b.int
     kind: b.int
     clock_ns: b.int
@@ -1491,7 +1492,8 @@ class JobView(Message):
     first_cause: Cause
     failed_world: b.str
     is_array: b.bool
-    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., spec: JobSpec | None = ..., condition: Condition | None = ..., roles: t.Iterable[RoleView] | None = ..., team: b.str | None = ..., owner: b.str | None = ..., restarts: b.int | None = ..., first_cause: Cause | None = ..., failed_world: b.str | None = ..., is_array: b.bool | None = ...) -> None: ...
+    avoided_hosts: t.MutableSequence[b.str]
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., spec: JobSpec | None = ..., condition: Condition | None = ..., roles: t.Iterable[RoleView] | None = ..., team: b.str | None = ..., owner: b.str | None = ..., restarts: b.int | None = ..., first_cause: Cause | None = ..., failed_world: b.str | None = ..., is_array: b.bool | None = ..., avoided_hosts: t.Iterable[b.str] | None = ...) -> None: ...
 
 class RoleView(Message):
     name: b.str
@@ -1815,7 +1817,10 @@ class HostView(Message):
     used_memory_bytes: b.int
     no_limits: b.str
     survivors: t.MutableSequence[Survivor]
-    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ..., used_milli_cpus: b.int | None = ..., used_memory_bytes: b.int | None = ..., no_limits: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ...) -> None: ...
+    allowance: b.int
+    used_allowance: b.int
+    avoided_by: t.MutableSequence[b.str]
+    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ..., used_milli_cpus: b.int | None = ..., used_memory_bytes: b.int | None = ..., no_limits: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., allowance: b.int | None = ..., used_allowance: b.int | None = ..., avoided_by: t.Iterable[b.str] | None = ...) -> None: ...
 
 class HostedPlace(Message):
     world: b.str
@@ -2342,6 +2347,18 @@ class SetTimeLimitResponse(Message):
     time_used_ns: b.int
     number: b.int
     def __init__(_self, *, time_used_ns: b.int | None = ..., number: b.int | None = ...) -> None: ...
+
+class SetPriorityRequest(Request[SetPriorityResponse]):
+    meta: RequestMeta
+    name: b.str
+    generation: b.int
+    priority: b.int
+    def __init__(_self, *, meta: RequestMeta | None = ..., name: b.str | None = ..., generation: b.int | None = ..., priority: b.int | None = ...) -> None: ...
+
+class SetPriorityResponse(Message):
+    is_job: b.bool
+    number: b.int
+    def __init__(_self, *, is_job: b.bool | None = ..., number: b.int | None = ...) -> None: ...
 
 class QueueRequest(Request[QueueResponse]):
     page_size: b.int

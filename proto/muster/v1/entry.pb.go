@@ -179,6 +179,7 @@ type Command struct {
 	//	*Command_Exec
 	//	*Command_SubmitJob
 	//	*Command_ChangeJob
+	//	*Command_SetPriority
 	Body isCommand_Body `protobuf_oneof:"body"`
 	// Absent if the cluster acts by itself.
 	Caller        *Caller `protobuf:"bytes,35,opt,name=caller,proto3" json:"caller,omitempty"`
@@ -628,6 +629,15 @@ func (x *Command) GetChangeJob() *ChangeJobRequest {
 	return nil
 }
 
+func (x *Command) GetSetPriority() *SetPriorityRequest {
+	if x != nil {
+		if x, ok := x.Body.(*Command_SetPriority); ok {
+			return x.SetPriority
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetCaller() *Caller {
 	if x != nil {
 		return x.Caller
@@ -864,6 +874,11 @@ type Command_ChangeJob struct {
 	ChangeJob *ChangeJobRequest `protobuf:"bytes,291,opt,name=change_job,json=changeJob,proto3,oneof"`
 }
 
+type Command_SetPriority struct {
+	// Changes a priority. A retry has the same request id.
+	SetPriority *SetPriorityRequest `protobuf:"bytes,390,opt,name=set_priority,json=setPriority,proto3,oneof"`
+}
+
 func (*Command_TermStart) isCommand_Body() {}
 
 func (*Command_Tick) isCommand_Body() {}
@@ -954,6 +969,8 @@ func (*Command_SubmitJob) isCommand_Body() {}
 
 func (*Command_ChangeJob) isCommand_Body() {}
 
+func (*Command_SetPriority) isCommand_Body() {}
+
 // Outcome is the result of one command, or a refusal. The request table keeps it.
 type Outcome struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -982,6 +999,7 @@ type Outcome struct {
 	//	*Outcome_SetTimeLimit
 	//	*Outcome_SubmitJob
 	//	*Outcome_ChangeJob
+	//	*Outcome_SetPriority
 	Body          isOutcome_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1213,6 +1231,15 @@ func (x *Outcome) GetChangeJob() *ChangeJobResponse {
 	return nil
 }
 
+func (x *Outcome) GetSetPriority() *SetPriorityResponse {
+	if x != nil {
+		if x, ok := x.Body.(*Outcome_SetPriority); ok {
+			return x.SetPriority
+		}
+	}
+	return nil
+}
+
 type isOutcome_Body interface {
 	isOutcome_Body()
 }
@@ -1322,6 +1349,11 @@ type Outcome_ChangeJob struct {
 	ChangeJob *ChangeJobResponse `protobuf:"bytes,291,opt,name=change_job,json=changeJob,proto3,oneof"`
 }
 
+type Outcome_SetPriority struct {
+	// Of a SetPriorityRequest.
+	SetPriority *SetPriorityResponse `protobuf:"bytes,390,opt,name=set_priority,json=setPriority,proto3,oneof"`
+}
+
 func (*Outcome_Refusal) isOutcome_Body() {}
 
 func (*Outcome_Join) isOutcome_Body() {}
@@ -1363,6 +1395,8 @@ func (*Outcome_SetTimeLimit) isOutcome_Body() {}
 func (*Outcome_SubmitJob) isOutcome_Body() {}
 
 func (*Outcome_ChangeJob) isOutcome_Body() {}
+
+func (*Outcome_SetPriority) isOutcome_Body() {}
 
 // TermStart is the first entry of a leadership term, and the first after a restore.
 type TermStart struct {
@@ -2613,7 +2647,7 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\bstamp_ns\x18\x04 \x01(\x03R\astampNs\x12\x17\n" +
 	"\awall_ms\x18\x05 \x01(\x03R\x06wallMs\x12\x1c\n" +
 	"\tcommitted\x18\x06 \x01(\x04R\tcommitted\x12.\n" +
-	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\xd2\x13\n" +
+	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\x97\x14\n" +
 	"\aCommand\x125\n" +
 	"\n" +
 	"term_start\x18\x01 \x01(\v2\x14.muster.v1.TermStartH\x00R\ttermStart\x12%\n" +
@@ -2665,9 +2699,11 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\n" +
 	"submit_job\x18\xa2\x02 \x01(\v2\x1b.muster.v1.SubmitJobRequestH\x00R\tsubmitJob\x12=\n" +
 	"\n" +
-	"change_job\x18\xa3\x02 \x01(\v2\x1b.muster.v1.ChangeJobRequestH\x00R\tchangeJob\x12)\n" +
+	"change_job\x18\xa3\x02 \x01(\v2\x1b.muster.v1.ChangeJobRequestH\x00R\tchangeJob\x12C\n" +
+	"\fset_priority\x18\x86\x03 \x01(\v2\x1d.muster.v1.SetPriorityRequestH\x00R\vsetPriority\x12)\n" +
 	"\x06caller\x18# \x01(\v2\x11.muster.v1.CallerR\x06callerB\x06\n" +
-	"\x04body\"\xc1\t\n" +
+	"\x04body\"\x87\n" +
+	"\n" +
 	"\aOutcome\x12.\n" +
 	"\arefusal\x18\x01 \x01(\v2\x12.muster.v1.RefusalH\x00R\arefusal\x12-\n" +
 	"\x04join\x18\x02 \x01(\v2\x17.muster.v1.JoinResponseH\x00R\x04join\x120\n" +
@@ -2692,7 +2728,8 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\n" +
 	"submit_job\x18\xa2\x02 \x01(\v2\x1c.muster.v1.SubmitJobResponseH\x00R\tsubmitJob\x12>\n" +
 	"\n" +
-	"change_job\x18\xa3\x02 \x01(\v2\x1c.muster.v1.ChangeJobResponseH\x00R\tchangeJobB\x06\n" +
+	"change_job\x18\xa3\x02 \x01(\v2\x1c.muster.v1.ChangeJobResponseH\x00R\tchangeJob\x12D\n" +
+	"\fset_priority\x18\x86\x03 \x01(\v2\x1e.muster.v1.SetPriorityResponseH\x00R\vsetPriorityB\x06\n" +
 	"\x04body\"\xd4\x02\n" +
 	"\tTermStart\x12\x1b\n" +
 	"\tserver_id\x18\x01 \x01(\tR\bserverId\x12\x16\n" +
@@ -2858,40 +2895,42 @@ var file_muster_v1_entry_proto_goTypes = []any{
 	(*ExecRecord)(nil),           // 48: muster.v1.ExecRecord
 	(*SubmitJobRequest)(nil),     // 49: muster.v1.SubmitJobRequest
 	(*ChangeJobRequest)(nil),     // 50: muster.v1.ChangeJobRequest
-	(*Caller)(nil),               // 51: muster.v1.Caller
-	(*Refusal)(nil),              // 52: muster.v1.Refusal
-	(*JoinResponse)(nil),         // 53: muster.v1.JoinResponse
-	(*LeaveResponse)(nil),        // 54: muster.v1.LeaveResponse
-	(*UpsertWorldResponse)(nil),  // 55: muster.v1.UpsertWorldResponse
-	(*StopResponse)(nil),         // 56: muster.v1.StopResponse
-	(*RestartResponse)(nil),      // 57: muster.v1.RestartResponse
-	(*DeleteWorldResponse)(nil),  // 58: muster.v1.DeleteWorldResponse
-	(*StartResponse)(nil),        // 59: muster.v1.StartResponse
-	(*SetResponse)(nil),          // 60: muster.v1.SetResponse
-	(*ReleaseAlarmResponse)(nil), // 61: muster.v1.ReleaseAlarmResponse
-	(*Verdicts)(nil),             // 62: muster.v1.Verdicts
-	(*RestoreStateResponse)(nil), // 63: muster.v1.RestoreStateResponse
-	(*ScheduleHostResponse)(nil), // 64: muster.v1.ScheduleHostResponse
-	(*InviteResponse)(nil),       // 65: muster.v1.InviteResponse
-	(*TakeResponse)(nil),         // 66: muster.v1.TakeResponse
-	(*RevokeResponse)(nil),       // 67: muster.v1.RevokeResponse
-	(*Security)(nil),             // 68: muster.v1.Security
-	(*SetTeamResponse)(nil),      // 69: muster.v1.SetTeamResponse
-	(*SetTimeLimitResponse)(nil), // 70: muster.v1.SetTimeLimitResponse
-	(*SubmitJobResponse)(nil),    // 71: muster.v1.SubmitJobResponse
-	(*ChangeJobResponse)(nil),    // 72: muster.v1.ChangeJobResponse
-	(*Settings)(nil),             // 73: muster.v1.Settings
-	(*Archive)(nil),              // 74: muster.v1.Archive
-	(*ProcReport)(nil),           // 75: muster.v1.ProcReport
-	(*RankRuns)(nil),             // 76: muster.v1.RankRuns
-	(*ProcRef)(nil),              // 77: muster.v1.ProcRef
-	(Brake_State)(0),             // 78: muster.v1.Brake.State
-	(*RequestMeta)(nil),          // 79: muster.v1.RequestMeta
-	(*SnapshotHeader)(nil),       // 80: muster.v1.SnapshotHeader
-	(*SnapshotTrailer)(nil),      // 81: muster.v1.SnapshotTrailer
-	(*NodeRecord)(nil),           // 82: muster.v1.NodeRecord
-	(*SecretVariable)(nil),       // 83: muster.v1.SecretVariable
-	(*Environment)(nil),          // 84: muster.v1.Environment
+	(*SetPriorityRequest)(nil),   // 51: muster.v1.SetPriorityRequest
+	(*Caller)(nil),               // 52: muster.v1.Caller
+	(*Refusal)(nil),              // 53: muster.v1.Refusal
+	(*JoinResponse)(nil),         // 54: muster.v1.JoinResponse
+	(*LeaveResponse)(nil),        // 55: muster.v1.LeaveResponse
+	(*UpsertWorldResponse)(nil),  // 56: muster.v1.UpsertWorldResponse
+	(*StopResponse)(nil),         // 57: muster.v1.StopResponse
+	(*RestartResponse)(nil),      // 58: muster.v1.RestartResponse
+	(*DeleteWorldResponse)(nil),  // 59: muster.v1.DeleteWorldResponse
+	(*StartResponse)(nil),        // 60: muster.v1.StartResponse
+	(*SetResponse)(nil),          // 61: muster.v1.SetResponse
+	(*ReleaseAlarmResponse)(nil), // 62: muster.v1.ReleaseAlarmResponse
+	(*Verdicts)(nil),             // 63: muster.v1.Verdicts
+	(*RestoreStateResponse)(nil), // 64: muster.v1.RestoreStateResponse
+	(*ScheduleHostResponse)(nil), // 65: muster.v1.ScheduleHostResponse
+	(*InviteResponse)(nil),       // 66: muster.v1.InviteResponse
+	(*TakeResponse)(nil),         // 67: muster.v1.TakeResponse
+	(*RevokeResponse)(nil),       // 68: muster.v1.RevokeResponse
+	(*Security)(nil),             // 69: muster.v1.Security
+	(*SetTeamResponse)(nil),      // 70: muster.v1.SetTeamResponse
+	(*SetTimeLimitResponse)(nil), // 71: muster.v1.SetTimeLimitResponse
+	(*SubmitJobResponse)(nil),    // 72: muster.v1.SubmitJobResponse
+	(*ChangeJobResponse)(nil),    // 73: muster.v1.ChangeJobResponse
+	(*SetPriorityResponse)(nil),  // 74: muster.v1.SetPriorityResponse
+	(*Settings)(nil),             // 75: muster.v1.Settings
+	(*Archive)(nil),              // 76: muster.v1.Archive
+	(*ProcReport)(nil),           // 77: muster.v1.ProcReport
+	(*RankRuns)(nil),             // 78: muster.v1.RankRuns
+	(*ProcRef)(nil),              // 79: muster.v1.ProcRef
+	(Brake_State)(0),             // 80: muster.v1.Brake.State
+	(*RequestMeta)(nil),          // 81: muster.v1.RequestMeta
+	(*SnapshotHeader)(nil),       // 82: muster.v1.SnapshotHeader
+	(*SnapshotTrailer)(nil),      // 83: muster.v1.SnapshotTrailer
+	(*NodeRecord)(nil),           // 84: muster.v1.NodeRecord
+	(*SecretVariable)(nil),       // 85: muster.v1.SecretVariable
+	(*Environment)(nil),          // 86: muster.v1.Environment
 }
 var file_muster_v1_entry_proto_depIdxs = []int32{
 	1,  // 0: muster.v1.Entry.commands:type_name -> muster.v1.Command
@@ -2940,52 +2979,54 @@ var file_muster_v1_entry_proto_depIdxs = []int32{
 	48, // 43: muster.v1.Command.exec:type_name -> muster.v1.ExecRecord
 	49, // 44: muster.v1.Command.submit_job:type_name -> muster.v1.SubmitJobRequest
 	50, // 45: muster.v1.Command.change_job:type_name -> muster.v1.ChangeJobRequest
-	51, // 46: muster.v1.Command.caller:type_name -> muster.v1.Caller
-	52, // 47: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
-	53, // 48: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
-	54, // 49: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
-	55, // 50: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
-	56, // 51: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
-	57, // 52: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
-	58, // 53: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
-	59, // 54: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
-	60, // 55: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
-	61, // 56: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
-	62, // 57: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
-	63, // 58: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
-	64, // 59: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
-	65, // 60: muster.v1.Outcome.invite:type_name -> muster.v1.InviteResponse
-	66, // 61: muster.v1.Outcome.take:type_name -> muster.v1.TakeResponse
-	67, // 62: muster.v1.Outcome.revoke:type_name -> muster.v1.RevokeResponse
-	68, // 63: muster.v1.Outcome.security:type_name -> muster.v1.Security
-	69, // 64: muster.v1.Outcome.set_team:type_name -> muster.v1.SetTeamResponse
-	70, // 65: muster.v1.Outcome.set_time_limit:type_name -> muster.v1.SetTimeLimitResponse
-	71, // 66: muster.v1.Outcome.submit_job:type_name -> muster.v1.SubmitJobResponse
-	72, // 67: muster.v1.Outcome.change_job:type_name -> muster.v1.ChangeJobResponse
-	73, // 68: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
-	74, // 69: muster.v1.KeepArchive.archive:type_name -> muster.v1.Archive
-	7,  // 70: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
-	75, // 71: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
-	76, // 72: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
-	9,  // 73: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
-	77, // 74: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
-	78, // 75: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
-	77, // 76: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
-	14, // 77: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
-	14, // 78: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
-	77, // 79: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
-	79, // 80: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
-	80, // 81: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
-	81, // 82: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
-	82, // 83: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
-	83, // 84: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
-	83, // 85: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
-	84, // 86: muster.v1.Reseal.environment:type_name -> muster.v1.Environment
-	87, // [87:87] is the sub-list for method output_type
-	87, // [87:87] is the sub-list for method input_type
-	87, // [87:87] is the sub-list for extension type_name
-	87, // [87:87] is the sub-list for extension extendee
-	0,  // [0:87] is the sub-list for field type_name
+	51, // 46: muster.v1.Command.set_priority:type_name -> muster.v1.SetPriorityRequest
+	52, // 47: muster.v1.Command.caller:type_name -> muster.v1.Caller
+	53, // 48: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
+	54, // 49: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
+	55, // 50: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
+	56, // 51: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
+	57, // 52: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
+	58, // 53: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
+	59, // 54: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
+	60, // 55: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
+	61, // 56: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
+	62, // 57: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
+	63, // 58: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
+	64, // 59: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
+	65, // 60: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
+	66, // 61: muster.v1.Outcome.invite:type_name -> muster.v1.InviteResponse
+	67, // 62: muster.v1.Outcome.take:type_name -> muster.v1.TakeResponse
+	68, // 63: muster.v1.Outcome.revoke:type_name -> muster.v1.RevokeResponse
+	69, // 64: muster.v1.Outcome.security:type_name -> muster.v1.Security
+	70, // 65: muster.v1.Outcome.set_team:type_name -> muster.v1.SetTeamResponse
+	71, // 66: muster.v1.Outcome.set_time_limit:type_name -> muster.v1.SetTimeLimitResponse
+	72, // 67: muster.v1.Outcome.submit_job:type_name -> muster.v1.SubmitJobResponse
+	73, // 68: muster.v1.Outcome.change_job:type_name -> muster.v1.ChangeJobResponse
+	74, // 69: muster.v1.Outcome.set_priority:type_name -> muster.v1.SetPriorityResponse
+	75, // 70: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
+	76, // 71: muster.v1.KeepArchive.archive:type_name -> muster.v1.Archive
+	7,  // 72: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
+	77, // 73: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
+	78, // 74: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
+	9,  // 75: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
+	79, // 76: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
+	80, // 77: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
+	79, // 78: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
+	14, // 79: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
+	14, // 80: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
+	79, // 81: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
+	81, // 82: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
+	82, // 83: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
+	83, // 84: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
+	84, // 85: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
+	85, // 86: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
+	85, // 87: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
+	86, // 88: muster.v1.Reseal.environment:type_name -> muster.v1.Environment
+	89, // [89:89] is the sub-list for method output_type
+	89, // [89:89] is the sub-list for method input_type
+	89, // [89:89] is the sub-list for extension type_name
+	89, // [89:89] is the sub-list for extension extendee
+	0,  // [0:89] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_entry_proto_init() }
@@ -3050,6 +3091,7 @@ func file_muster_v1_entry_proto_init() {
 		(*Command_Exec)(nil),
 		(*Command_SubmitJob)(nil),
 		(*Command_ChangeJob)(nil),
+		(*Command_SetPriority)(nil),
 	}
 	file_muster_v1_entry_proto_msgTypes[2].OneofWrappers = []any{
 		(*Outcome_Refusal)(nil),
@@ -3073,6 +3115,7 @@ func file_muster_v1_entry_proto_init() {
 		(*Outcome_SetTimeLimit)(nil),
 		(*Outcome_SubmitJob)(nil),
 		(*Outcome_ChangeJob)(nil),
+		(*Outcome_SetPriority)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

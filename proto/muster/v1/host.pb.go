@@ -759,7 +759,13 @@ type HostView struct {
 	// As HostUsage.no_limits. Only the leader has it, while the host is connected.
 	NoLimits string `protobuf:"bytes,280,opt,name=no_limits,json=noLimits,proto3" json:"no_limits,omitempty"`
 	// The runs that SIGKILL has not ended. They count in used_slots and used_devices.
-	Survivors     []*Survivor `protobuf:"bytes,370,rep,name=survivors,proto3" json:"survivors,omitempty"`
+	Survivors []*Survivor `protobuf:"bytes,370,rep,name=survivors,proto3" json:"survivors,omitempty"`
+	// Number of ranks without GPUs that it can run beside its slots.
+	Allowance uint32 `protobuf:"varint,390,opt,name=allowance,proto3" json:"allowance,omitempty"`
+	// Number of such ranks that it has. used_slots does not count them.
+	UsedAllowance uint32 `protobuf:"varint,391,opt,name=used_allowance,json=usedAllowance,proto3" json:"used_allowance,omitempty"`
+	// Living arrays that have it among JobView.avoided_hosts; at most 8.
+	AvoidedBy     []string `protobuf:"bytes,392,rep,name=avoided_by,json=avoidedBy,proto3" json:"avoided_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -930,6 +936,27 @@ func (x *HostView) GetNoLimits() string {
 func (x *HostView) GetSurvivors() []*Survivor {
 	if x != nil {
 		return x.Survivors
+	}
+	return nil
+}
+
+func (x *HostView) GetAllowance() uint32 {
+	if x != nil {
+		return x.Allowance
+	}
+	return 0
+}
+
+func (x *HostView) GetUsedAllowance() uint32 {
+	if x != nil {
+		return x.UsedAllowance
+	}
+	return 0
+}
+
+func (x *HostView) GetAvoidedBy() []string {
+	if x != nil {
+		return x.AvoidedBy
 	}
 	return nil
 }
@@ -1312,7 +1339,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x19\n" +
 	"\bclock_ns\x18\x04 \x01(\x03R\aclockNs\x122\n" +
 	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
-	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\xed\x05\n" +
+	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\xd4\x06\n" +
 	"\bHostView\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -1337,7 +1364,11 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x0fused_milli_cpus\x18\x11 \x01(\x04R\rusedMilliCpus\x12*\n" +
 	"\x11used_memory_bytes\x18\x12 \x01(\x04R\x0fusedMemoryBytes\x12\x1c\n" +
 	"\tno_limits\x18\x98\x02 \x01(\tR\bnoLimits\x122\n" +
-	"\tsurvivors\x18\xf2\x02 \x03(\v2\x13.muster.v1.SurvivorR\tsurvivors\"\x89\x01\n" +
+	"\tsurvivors\x18\xf2\x02 \x03(\v2\x13.muster.v1.SurvivorR\tsurvivors\x12\x1d\n" +
+	"\tallowance\x18\x86\x03 \x01(\rR\tallowance\x12&\n" +
+	"\x0eused_allowance\x18\x87\x03 \x01(\rR\rusedAllowance\x12\x1e\n" +
+	"\n" +
+	"avoided_by\x18\x88\x03 \x03(\tR\tavoidedBy\"\x89\x01\n" +
 	"\vHostedPlace\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1d\n" +
 	"\n" +

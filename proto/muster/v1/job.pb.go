@@ -815,7 +815,9 @@ type JobView struct {
 	// The world of that failure.
 	FailedWorld string `protobuf:"bytes,10,opt,name=failed_world,json=failedWorld,proto3" json:"failed_world,omitempty"`
 	// Whether the job is an array.
-	IsArray       bool `protobuf:"varint,11,opt,name=is_array,json=isArray,proto3" json:"is_array,omitempty"`
+	IsArray bool `protobuf:"varint,11,opt,name=is_array,json=isArray,proto3" json:"is_array,omitempty"`
+	// Hosts that an array avoids, since its tasks only fail there; at most 64.
+	AvoidedHosts  []string `protobuf:"bytes,390,rep,name=avoided_hosts,json=avoidedHosts,proto3" json:"avoided_hosts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -925,6 +927,13 @@ func (x *JobView) GetIsArray() bool {
 		return x.IsArray
 	}
 	return false
+}
+
+func (x *JobView) GetAvoidedHosts() []string {
+	if x != nil {
+		return x.AvoidedHosts
+	}
+	return nil
 }
 
 // RoleView describes a role, and counts its replicas or tasks.
@@ -1964,7 +1973,7 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x1e\n" +
 	"\vnow_unix_ms\x18\x04 \x01(\x03R\tnowUnixMs\x122\n" +
-	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\xf9\x02\n" +
+	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\x9f\x03\n" +
 	"\aJobView\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
 	"\n" +
@@ -1980,7 +1989,8 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"firstCause\x12!\n" +
 	"\ffailed_world\x18\n" +
 	" \x01(\tR\vfailedWorld\x12\x19\n" +
-	"\bis_array\x18\v \x01(\bR\aisArray\"\x8b\x02\n" +
+	"\bis_array\x18\v \x01(\bR\aisArray\x12$\n" +
+	"\ravoided_hosts\x18\x86\x03 \x03(\tR\favoidedHosts\"\x8b\x02\n" +
 	"\bRoleView\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\breplicas\x18\x02 \x01(\rR\breplicas\x12\x18\n" +

@@ -71,7 +71,7 @@ func (x Postpone_Hosts) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Postpone_Hosts.Descriptor instead.
 func (Postpone_Hosts) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{19, 0}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{21, 0}
 }
 
 // TeamLimits is what the worlds of a team may hold together. Worlds that only run on hosts reserved
@@ -697,6 +697,135 @@ func (x *SetTimeLimitResponse) GetNumber() uint64 {
 	return 0
 }
 
+// SetPriorityRequest changes WorldSpec.priority without a restart. Only an administrator may raise
+// it above 0.
+type SetPriorityRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Required.
+	Meta *RequestMeta `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`
+	// A living world or task, or a job with all its present and future worlds.
+	Name string `protobuf:"bytes,390,opt,name=name,proto3" json:"name,omitempty"`
+	// Not 0: the request is refused if that world or job has another generation.
+	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
+	// The new priority.
+	Priority      int32 `protobuf:"varint,3,opt,name=priority,proto3" json:"priority,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetPriorityRequest) Reset() {
+	*x = SetPriorityRequest{}
+	mi := &file_muster_v1_scheduler_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetPriorityRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetPriorityRequest) ProtoMessage() {}
+
+func (x *SetPriorityRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_scheduler_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetPriorityRequest.ProtoReflect.Descriptor instead.
+func (*SetPriorityRequest) Descriptor() ([]byte, []int) {
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *SetPriorityRequest) GetMeta() *RequestMeta {
+	if x != nil {
+		return x.Meta
+	}
+	return nil
+}
+
+func (x *SetPriorityRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetPriorityRequest) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *SetPriorityRequest) GetPriority() int32 {
+	if x != nil {
+		return x.Priority
+	}
+	return 0
+}
+
+// SetPriorityResponse reports the change.
+type SetPriorityResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name is that of a job.
+	IsJob bool `protobuf:"varint,1,opt,name=is_job,json=isJob,proto3" json:"is_job,omitempty"`
+	// The state's number after this request.
+	Number        uint64 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetPriorityResponse) Reset() {
+	*x = SetPriorityResponse{}
+	mi := &file_muster_v1_scheduler_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetPriorityResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetPriorityResponse) ProtoMessage() {}
+
+func (x *SetPriorityResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_scheduler_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetPriorityResponse.ProtoReflect.Descriptor instead.
+func (*SetPriorityResponse) Descriptor() ([]byte, []int) {
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *SetPriorityResponse) GetIsJob() bool {
+	if x != nil {
+		return x.IsJob
+	}
+	return false
+}
+
+func (x *SetPriorityResponse) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
 // QueueRequest reads the worlds that wait for hosts. Only the leader knows their order, and only
 // under rules of version 2.
 type QueueRequest struct {
@@ -713,7 +842,7 @@ type QueueRequest struct {
 
 func (x *QueueRequest) Reset() {
 	*x = QueueRequest{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[9]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -725,7 +854,7 @@ func (x *QueueRequest) String() string {
 func (*QueueRequest) ProtoMessage() {}
 
 func (x *QueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[9]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -738,7 +867,7 @@ func (x *QueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueRequest.ProtoReflect.Descriptor instead.
 func (*QueueRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{9}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *QueueRequest) GetPageSize() uint32 {
@@ -781,7 +910,7 @@ type QueueResponse struct {
 
 func (x *QueueResponse) Reset() {
 	*x = QueueResponse{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[10]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -793,7 +922,7 @@ func (x *QueueResponse) String() string {
 func (*QueueResponse) ProtoMessage() {}
 
 func (x *QueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[10]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -806,7 +935,7 @@ func (x *QueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueResponse.ProtoReflect.Descriptor instead.
 func (*QueueResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{10}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *QueueResponse) GetWorlds() []*QueuedWorld {
@@ -878,7 +1007,7 @@ type QueuedWorld struct {
 
 func (x *QueuedWorld) Reset() {
 	*x = QueuedWorld{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[11]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -890,7 +1019,7 @@ func (x *QueuedWorld) String() string {
 func (*QueuedWorld) ProtoMessage() {}
 
 func (x *QueuedWorld) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[11]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -903,7 +1032,7 @@ func (x *QueuedWorld) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuedWorld.ProtoReflect.Descriptor instead.
 func (*QueuedWorld) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *QueuedWorld) GetPosition() uint32 {
@@ -1018,7 +1147,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[12]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1030,7 +1159,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[12]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1043,7 +1172,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Usage) GetDay() uint32 {
@@ -1124,7 +1253,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[13]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1136,7 +1265,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[13]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1149,7 +1278,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *UsageRequest) GetSinceUnixMs() int64 {
@@ -1192,7 +1321,7 @@ type UsageResponse struct {
 
 func (x *UsageResponse) Reset() {
 	*x = UsageResponse{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[14]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1204,7 +1333,7 @@ func (x *UsageResponse) String() string {
 func (*UsageResponse) ProtoMessage() {}
 
 func (x *UsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[14]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1217,7 +1346,7 @@ func (x *UsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageResponse.ProtoReflect.Descriptor instead.
 func (*UsageResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *UsageResponse) GetTotals() []*Usage {
@@ -1283,7 +1412,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[15]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1295,7 +1424,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[15]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1308,7 +1437,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Place) GetGeneration() uint64 {
@@ -1372,7 +1501,7 @@ type PlaceGang struct {
 
 func (x *PlaceGang) Reset() {
 	*x = PlaceGang{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1384,7 +1513,7 @@ func (x *PlaceGang) String() string {
 func (*PlaceGang) ProtoMessage() {}
 
 func (x *PlaceGang) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1397,7 +1526,7 @@ func (x *PlaceGang) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceGang.ProtoReflect.Descriptor instead.
 func (*PlaceGang) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PlaceGang) GetPlaces() []*Place {
@@ -1428,7 +1557,7 @@ type Preempt struct {
 
 func (x *Preempt) Reset() {
 	*x = Preempt{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1440,7 +1569,7 @@ func (x *Preempt) String() string {
 func (*Preempt) ProtoMessage() {}
 
 func (x *Preempt) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1453,7 +1582,7 @@ func (x *Preempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Preempt.ProtoReflect.Descriptor instead.
 func (*Preempt) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Preempt) GetPlace() *Place {
@@ -1505,7 +1634,7 @@ type Grow struct {
 
 func (x *Grow) Reset() {
 	*x = Grow{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1517,7 +1646,7 @@ func (x *Grow) String() string {
 func (*Grow) ProtoMessage() {}
 
 func (x *Grow) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1530,7 +1659,7 @@ func (x *Grow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grow.ProtoReflect.Descriptor instead.
 func (*Grow) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Grow) GetGeneration() uint64 {
@@ -1588,7 +1717,7 @@ type Postpone struct {
 
 func (x *Postpone) Reset() {
 	*x = Postpone{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[19]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1600,7 +1729,7 @@ func (x *Postpone) String() string {
 func (*Postpone) ProtoMessage() {}
 
 func (x *Postpone) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[19]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1613,7 +1742,7 @@ func (x *Postpone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Postpone.ProtoReflect.Descriptor instead.
 func (*Postpone) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Postpone) GetGeneration() uint64 {
@@ -1708,6 +1837,16 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\x14SetTimeLimitResponse\x12 \n" +
 	"\ftime_used_ns\x18\x01 \x01(\x03R\n" +
 	"timeUsedNs\x12\x16\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\"\x91\x01\n" +
+	"\x12SetPriorityRequest\x12*\n" +
+	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x13\n" +
+	"\x04name\x18\x86\x03 \x01(\tR\x04name\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x02 \x01(\x04R\n" +
+	"generation\x12\x1a\n" +
+	"\bpriority\x18\x03 \x01(\x05R\bpriority\"D\n" +
+	"\x13SetPriorityResponse\x12\x15\n" +
+	"\x06is_job\x18\x01 \x01(\bR\x05isJob\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\"b\n" +
 	"\fQueueRequest\x12\x1b\n" +
 	"\tpage_size\x18\x01 \x01(\rR\bpageSize\x12\x1d\n" +
@@ -1809,7 +1948,7 @@ func file_muster_v1_scheduler_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_scheduler_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_muster_v1_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_muster_v1_scheduler_proto_goTypes = []any{
 	(Postpone_Hosts)(0),          // 0: muster.v1.Postpone.Hosts
 	(*TeamLimits)(nil),           // 1: muster.v1.TeamLimits
@@ -1821,42 +1960,45 @@ var file_muster_v1_scheduler_proto_goTypes = []any{
 	(*TeamView)(nil),             // 7: muster.v1.TeamView
 	(*SetTimeLimitRequest)(nil),  // 8: muster.v1.SetTimeLimitRequest
 	(*SetTimeLimitResponse)(nil), // 9: muster.v1.SetTimeLimitResponse
-	(*QueueRequest)(nil),         // 10: muster.v1.QueueRequest
-	(*QueueResponse)(nil),        // 11: muster.v1.QueueResponse
-	(*QueuedWorld)(nil),          // 12: muster.v1.QueuedWorld
-	(*Usage)(nil),                // 13: muster.v1.Usage
-	(*UsageRequest)(nil),         // 14: muster.v1.UsageRequest
-	(*UsageResponse)(nil),        // 15: muster.v1.UsageResponse
-	(*Place)(nil),                // 16: muster.v1.Place
-	(*PlaceGang)(nil),            // 17: muster.v1.PlaceGang
-	(*Preempt)(nil),              // 18: muster.v1.Preempt
-	(*Grow)(nil),                 // 19: muster.v1.Grow
-	(*Postpone)(nil),             // 20: muster.v1.Postpone
-	(*RequestMeta)(nil),          // 21: muster.v1.RequestMeta
-	(*Staleness)(nil),            // 22: muster.v1.Staleness
+	(*SetPriorityRequest)(nil),   // 10: muster.v1.SetPriorityRequest
+	(*SetPriorityResponse)(nil),  // 11: muster.v1.SetPriorityResponse
+	(*QueueRequest)(nil),         // 12: muster.v1.QueueRequest
+	(*QueueResponse)(nil),        // 13: muster.v1.QueueResponse
+	(*QueuedWorld)(nil),          // 14: muster.v1.QueuedWorld
+	(*Usage)(nil),                // 15: muster.v1.Usage
+	(*UsageRequest)(nil),         // 16: muster.v1.UsageRequest
+	(*UsageResponse)(nil),        // 17: muster.v1.UsageResponse
+	(*Place)(nil),                // 18: muster.v1.Place
+	(*PlaceGang)(nil),            // 19: muster.v1.PlaceGang
+	(*Preempt)(nil),              // 20: muster.v1.Preempt
+	(*Grow)(nil),                 // 21: muster.v1.Grow
+	(*Postpone)(nil),             // 22: muster.v1.Postpone
+	(*RequestMeta)(nil),          // 23: muster.v1.RequestMeta
+	(*Staleness)(nil),            // 24: muster.v1.Staleness
 }
 var file_muster_v1_scheduler_proto_depIdxs = []int32{
 	1,  // 0: muster.v1.TeamRecord.limits:type_name -> muster.v1.TeamLimits
-	21, // 1: muster.v1.SetTeamRequest.meta:type_name -> muster.v1.RequestMeta
+	23, // 1: muster.v1.SetTeamRequest.meta:type_name -> muster.v1.RequestMeta
 	1,  // 2: muster.v1.SetTeamRequest.limits:type_name -> muster.v1.TeamLimits
 	7,  // 3: muster.v1.SetTeamResponse.team:type_name -> muster.v1.TeamView
 	7,  // 4: muster.v1.TeamsResponse.teams:type_name -> muster.v1.TeamView
-	22, // 5: muster.v1.TeamsResponse.staleness:type_name -> muster.v1.Staleness
+	24, // 5: muster.v1.TeamsResponse.staleness:type_name -> muster.v1.Staleness
 	1,  // 6: muster.v1.TeamView.limits:type_name -> muster.v1.TeamLimits
-	21, // 7: muster.v1.SetTimeLimitRequest.meta:type_name -> muster.v1.RequestMeta
-	12, // 8: muster.v1.QueueResponse.worlds:type_name -> muster.v1.QueuedWorld
-	13, // 9: muster.v1.UsageResponse.totals:type_name -> muster.v1.Usage
-	13, // 10: muster.v1.UsageResponse.days:type_name -> muster.v1.Usage
-	22, // 11: muster.v1.UsageResponse.staleness:type_name -> muster.v1.Staleness
-	16, // 12: muster.v1.PlaceGang.places:type_name -> muster.v1.Place
-	16, // 13: muster.v1.Preempt.place:type_name -> muster.v1.Place
-	16, // 14: muster.v1.Preempt.others:type_name -> muster.v1.Place
-	0,  // 15: muster.v1.Postpone.hosts:type_name -> muster.v1.Postpone.Hosts
-	16, // [16:16] is the sub-list for method output_type
-	16, // [16:16] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	23, // 7: muster.v1.SetTimeLimitRequest.meta:type_name -> muster.v1.RequestMeta
+	23, // 8: muster.v1.SetPriorityRequest.meta:type_name -> muster.v1.RequestMeta
+	14, // 9: muster.v1.QueueResponse.worlds:type_name -> muster.v1.QueuedWorld
+	15, // 10: muster.v1.UsageResponse.totals:type_name -> muster.v1.Usage
+	15, // 11: muster.v1.UsageResponse.days:type_name -> muster.v1.Usage
+	24, // 12: muster.v1.UsageResponse.staleness:type_name -> muster.v1.Staleness
+	18, // 13: muster.v1.PlaceGang.places:type_name -> muster.v1.Place
+	18, // 14: muster.v1.Preempt.place:type_name -> muster.v1.Place
+	18, // 15: muster.v1.Preempt.others:type_name -> muster.v1.Place
+	0,  // 16: muster.v1.Postpone.hosts:type_name -> muster.v1.Postpone.Hosts
+	17, // [17:17] is the sub-list for method output_type
+	17, // [17:17] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_scheduler_proto_init() }
@@ -1872,7 +2014,7 @@ func file_muster_v1_scheduler_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_scheduler_proto_rawDesc), len(file_muster_v1_scheduler_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   20,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

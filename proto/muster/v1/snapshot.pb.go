@@ -75,7 +75,7 @@ func (x WorldRecord_Regrouping) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use WorldRecord_Regrouping.Descriptor instead.
 func (WorldRecord_Regrouping) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{11, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{12, 0}
 }
 
 // SnapshotHeader is the first frame of a state file. Raft snapshots and saved states have the same
@@ -922,7 +922,9 @@ type JobRecord struct {
 	// The latest 16, oldest first.
 	Failures []*JobRecord_Failure `protobuf:"bytes,322,rep,name=failures,proto3" json:"failures,omitempty"`
 	// How often its roles were requeued together. A world with a lower count has yet to follow.
-	Requeues      uint32 `protobuf:"varint,330,opt,name=requeues,proto3" json:"requeues,omitempty"`
+	Requeues uint32 `protobuf:"varint,330,opt,name=requeues,proto3" json:"requeues,omitempty"`
+	// Of an array; absent until a task has ended on a host.
+	TaskHosts     *TaskHosts `protobuf:"bytes,390,opt,name=task_hosts,json=taskHosts,proto3" json:"task_hosts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1097,6 +1099,68 @@ func (x *JobRecord) GetRequeues() uint32 {
 	return 0
 }
 
+func (x *JobRecord) GetTaskHosts() *TaskHosts {
+	if x != nil {
+		return x.TaskHosts
+	}
+	return nil
+}
+
+// TaskHosts records how the tasks of an array have ended on each host.
+type TaskHosts struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Bit n%8 of byte n/8 is set if a task has completed on the host with number n.
+	Completed []byte `protobuf:"bytes,1,opt,name=completed,proto3" json:"completed,omitempty"`
+	// At most 64, those with the most tasks first.
+	Failing       []*TaskHosts_Failing `protobuf:"bytes,2,rep,name=failing,proto3" json:"failing,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TaskHosts) Reset() {
+	*x = TaskHosts{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TaskHosts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TaskHosts) ProtoMessage() {}
+
+func (x *TaskHosts) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TaskHosts.ProtoReflect.Descriptor instead.
+func (*TaskHosts) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *TaskHosts) GetCompleted() []byte {
+	if x != nil {
+		return x.Completed
+	}
+	return nil
+}
+
+func (x *TaskHosts) GetFailing() []*TaskHosts_Failing {
+	if x != nil {
+		return x.Failing
+	}
+	return nil
+}
+
 // JobOutcomes has the outcomes of up to 512 replicas or tasks. If none of them has one, there is no
 // record.
 type JobOutcomes struct {
@@ -1117,7 +1181,7 @@ type JobOutcomes struct {
 
 func (x *JobOutcomes) Reset() {
 	*x = JobOutcomes{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1129,7 +1193,7 @@ func (x *JobOutcomes) String() string {
 func (*JobOutcomes) ProtoMessage() {}
 
 func (x *JobOutcomes) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[6]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1142,7 +1206,7 @@ func (x *JobOutcomes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobOutcomes.ProtoReflect.Descriptor instead.
 func (*JobOutcomes) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{6}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *JobOutcomes) GetJob() string {
@@ -1193,7 +1257,7 @@ type ArchiveRecord struct {
 
 func (x *ArchiveRecord) Reset() {
 	*x = ArchiveRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1205,7 +1269,7 @@ func (x *ArchiveRecord) String() string {
 func (*ArchiveRecord) ProtoMessage() {}
 
 func (x *ArchiveRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[7]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1218,7 +1282,7 @@ func (x *ArchiveRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveRecord.ProtoReflect.Descriptor instead.
 func (*ArchiveRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{7}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ArchiveRecord) GetTeam() string {
@@ -1324,7 +1388,7 @@ type CoreRecord struct {
 
 func (x *CoreRecord) Reset() {
 	*x = CoreRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1336,7 +1400,7 @@ func (x *CoreRecord) String() string {
 func (*CoreRecord) ProtoMessage() {}
 
 func (x *CoreRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[8]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1349,7 +1413,7 @@ func (x *CoreRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CoreRecord.ProtoReflect.Descriptor instead.
 func (*CoreRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{8}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CoreRecord) GetClusterId() string {
@@ -1565,7 +1629,7 @@ type NotifyLoss struct {
 
 func (x *NotifyLoss) Reset() {
 	*x = NotifyLoss{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1577,7 +1641,7 @@ func (x *NotifyLoss) String() string {
 func (*NotifyLoss) ProtoMessage() {}
 
 func (x *NotifyLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[9]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1590,7 +1654,7 @@ func (x *NotifyLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotifyLoss.ProtoReflect.Descriptor instead.
 func (*NotifyLoss) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{9}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *NotifyLoss) GetEvents() uint64 {
@@ -1646,7 +1710,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1658,7 +1722,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[10]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1671,7 +1735,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{10}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Backlog) GetGeneration() uint64 {
@@ -1901,7 +1965,7 @@ type WorldRecord struct {
 
 func (x *WorldRecord) Reset() {
 	*x = WorldRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1913,7 +1977,7 @@ func (x *WorldRecord) String() string {
 func (*WorldRecord) ProtoMessage() {}
 
 func (x *WorldRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[11]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1926,7 +1990,7 @@ func (x *WorldRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldRecord.ProtoReflect.Descriptor instead.
 func (*WorldRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *WorldRecord) GetWorld() string {
@@ -2490,7 +2554,7 @@ type Preemption struct {
 
 func (x *Preemption) Reset() {
 	*x = Preemption{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2502,7 +2566,7 @@ func (x *Preemption) String() string {
 func (*Preemption) ProtoMessage() {}
 
 func (x *Preemption) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[12]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2515,7 +2579,7 @@ func (x *Preemption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Preemption.ProtoReflect.Descriptor instead.
 func (*Preemption) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Preemption) GetForGeneration() uint64 {
@@ -2554,7 +2618,7 @@ type Growth struct {
 
 func (x *Growth) Reset() {
 	*x = Growth{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2566,7 +2630,7 @@ func (x *Growth) String() string {
 func (*Growth) ProtoMessage() {}
 
 func (x *Growth) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2579,7 +2643,7 @@ func (x *Growth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Growth.ProtoReflect.Descriptor instead.
 func (*Growth) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Growth) GetHosts() []uint32 {
@@ -2618,7 +2682,7 @@ type CountedRestart struct {
 
 func (x *CountedRestart) Reset() {
 	*x = CountedRestart{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2630,7 +2694,7 @@ func (x *CountedRestart) String() string {
 func (*CountedRestart) ProtoMessage() {}
 
 func (x *CountedRestart) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2643,7 +2707,7 @@ func (x *CountedRestart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountedRestart.ProtoReflect.Descriptor instead.
 func (*CountedRestart) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CountedRestart) GetAtNs() int64 {
@@ -2694,7 +2758,7 @@ type EndedRanks struct {
 
 func (x *EndedRanks) Reset() {
 	*x = EndedRanks{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2706,7 +2770,7 @@ func (x *EndedRanks) String() string {
 func (*EndedRanks) ProtoMessage() {}
 
 func (x *EndedRanks) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2719,7 +2783,7 @@ func (x *EndedRanks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedRanks.ProtoReflect.Descriptor instead.
 func (*EndedRanks) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *EndedRanks) GetGeneration() uint64 {
@@ -2795,7 +2859,7 @@ type Stalled struct {
 
 func (x *Stalled) Reset() {
 	*x = Stalled{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2807,7 +2871,7 @@ func (x *Stalled) String() string {
 func (*Stalled) ProtoMessage() {}
 
 func (x *Stalled) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2820,7 +2884,7 @@ func (x *Stalled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stalled.ProtoReflect.Descriptor instead.
 func (*Stalled) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Stalled) GetProgress() *RankProgress {
@@ -2874,7 +2938,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2886,7 +2950,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2899,7 +2963,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Progress) GetStep() uint64 {
@@ -2968,7 +3032,7 @@ type PlaceRecord struct {
 
 func (x *PlaceRecord) Reset() {
 	*x = PlaceRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2980,7 +3044,7 @@ func (x *PlaceRecord) String() string {
 func (*PlaceRecord) ProtoMessage() {}
 
 func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2993,7 +3057,7 @@ func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceRecord.ProtoReflect.Descriptor instead.
 func (*PlaceRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PlaceRecord) GetWorld() string {
@@ -3072,7 +3136,7 @@ type ProcRecord struct {
 
 func (x *ProcRecord) Reset() {
 	*x = ProcRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3084,7 +3148,7 @@ func (x *ProcRecord) String() string {
 func (*ProcRecord) ProtoMessage() {}
 
 func (x *ProcRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3097,7 +3161,7 @@ func (x *ProcRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcRecord.ProtoReflect.Descriptor instead.
 func (*ProcRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ProcRecord) GetProc() *ProcRef {
@@ -3258,7 +3322,7 @@ type StopRecord struct {
 
 func (x *StopRecord) Reset() {
 	*x = StopRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3270,7 +3334,7 @@ func (x *StopRecord) String() string {
 func (*StopRecord) ProtoMessage() {}
 
 func (x *StopRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3283,7 +3347,7 @@ func (x *StopRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopRecord.ProtoReflect.Descriptor instead.
 func (*StopRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{20}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *StopRecord) GetOperation() uint64 {
@@ -3379,7 +3443,7 @@ type StopTarget struct {
 
 func (x *StopTarget) Reset() {
 	*x = StopTarget{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3391,7 +3455,7 @@ func (x *StopTarget) String() string {
 func (*StopTarget) ProtoMessage() {}
 
 func (x *StopTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3404,7 +3468,7 @@ func (x *StopTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopTarget.ProtoReflect.Descriptor instead.
 func (*StopTarget) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{21}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *StopTarget) GetOperation() uint64 {
@@ -3519,7 +3583,7 @@ type RequestRecord struct {
 
 func (x *RequestRecord) Reset() {
 	*x = RequestRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3531,7 +3595,7 @@ func (x *RequestRecord) String() string {
 func (*RequestRecord) ProtoMessage() {}
 
 func (x *RequestRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3544,7 +3608,7 @@ func (x *RequestRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestRecord.ProtoReflect.Descriptor instead.
 func (*RequestRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{22}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RequestRecord) GetId() []byte {
@@ -3608,7 +3672,7 @@ type JobRecord_Role struct {
 
 func (x *JobRecord_Role) Reset() {
 	*x = JobRecord_Role{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3620,7 +3684,7 @@ func (x *JobRecord_Role) String() string {
 func (*JobRecord_Role) ProtoMessage() {}
 
 func (x *JobRecord_Role) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3698,7 +3762,7 @@ type JobRecord_Past struct {
 
 func (x *JobRecord_Past) Reset() {
 	*x = JobRecord_Past{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3710,7 +3774,7 @@ func (x *JobRecord_Past) String() string {
 func (*JobRecord_Past) ProtoMessage() {}
 
 func (x *JobRecord_Past) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3806,7 +3870,7 @@ type JobRecord_Episode struct {
 
 func (x *JobRecord_Episode) Reset() {
 	*x = JobRecord_Episode{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3818,7 +3882,7 @@ func (x *JobRecord_Episode) String() string {
 func (*JobRecord_Episode) ProtoMessage() {}
 
 func (x *JobRecord_Episode) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3875,7 +3939,7 @@ type JobRecord_Failure struct {
 
 func (x *JobRecord_Failure) Reset() {
 	*x = JobRecord_Failure{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3887,7 +3951,7 @@ func (x *JobRecord_Failure) String() string {
 func (*JobRecord_Failure) ProtoMessage() {}
 
 func (x *JobRecord_Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3932,7 +3996,7 @@ type JobRecord_Awaited struct {
 
 func (x *JobRecord_Awaited) Reset() {
 	*x = JobRecord_Awaited{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3944,7 +4008,7 @@ func (x *JobRecord_Awaited) String() string {
 func (*JobRecord_Awaited) ProtoMessage() {}
 
 func (x *JobRecord_Awaited) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3981,6 +4045,61 @@ func (x *JobRecord_Awaited) GetIsPart() bool {
 	return false
 }
 
+// Failing is a host on which tasks have failed, and none has completed.
+type TaskHosts_Failing struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the host.
+	Host string `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
+	// Number of those tasks, counted up to 3.
+	Tasks         uint32 `protobuf:"varint,2,opt,name=tasks,proto3" json:"tasks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TaskHosts_Failing) Reset() {
+	*x = TaskHosts_Failing{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TaskHosts_Failing) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TaskHosts_Failing) ProtoMessage() {}
+
+func (x *TaskHosts_Failing) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TaskHosts_Failing.ProtoReflect.Descriptor instead.
+func (*TaskHosts_Failing) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{6, 0}
+}
+
+func (x *TaskHosts_Failing) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *TaskHosts_Failing) GetTasks() uint32 {
+	if x != nil {
+		return x.Tasks
+	}
+	return 0
+}
+
 // Fate is how ranks have ended.
 type EndedRanks_Fate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3998,7 +4117,7 @@ type EndedRanks_Fate struct {
 
 func (x *EndedRanks_Fate) Reset() {
 	*x = EndedRanks_Fate{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4010,7 +4129,7 @@ func (x *EndedRanks_Fate) String() string {
 func (*EndedRanks_Fate) ProtoMessage() {}
 
 func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4023,7 +4142,7 @@ func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedRanks_Fate.ProtoReflect.Descriptor instead.
 func (*EndedRanks_Fate) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{15, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{16, 0}
 }
 
 func (x *EndedRanks_Fate) GetHealth() Health {
@@ -4115,7 +4234,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\aidle_ms\x18\b \x01(\x03R\x06idleMs\x12$\n" +
 	"\x0eearlier_ran_ns\x18\t \x01(\x03R\fearlierRanNs\x12\x12\n" +
 	"\x04gpus\x18\n" +
-	" \x01(\rR\x04gpus\"\xd6\v\n" +
+	" \x01(\rR\x04gpus\"\x8c\f\n" +
 	"\tJobRecord\x12&\n" +
 	"\x04spec\x18\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1e\n" +
 	"\n" +
@@ -4140,7 +4259,9 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x05rules\x18\xc0\x02 \x01(\rR\x05rules\x127\n" +
 	"\aepisode\x18\xc1\x02 \x01(\v2\x1c.muster.v1.JobRecord.EpisodeR\aepisode\x129\n" +
 	"\bfailures\x18\xc2\x02 \x03(\v2\x1c.muster.v1.JobRecord.FailureR\bfailures\x12\x1b\n" +
-	"\brequeues\x18\xca\x02 \x01(\rR\brequeues\x1a\x99\x01\n" +
+	"\brequeues\x18\xca\x02 \x01(\rR\brequeues\x124\n" +
+	"\n" +
+	"task_hosts\x18\x86\x03 \x01(\v2\x14.muster.v1.TaskHostsR\ttaskHosts\x1a\x99\x01\n" +
 	"\x04Role\x12\x18\n" +
 	"\astarted\x18\x01 \x01(\bR\astarted\x12\x19\n" +
 	"\bwas_live\x18\x02 \x01(\bR\awasLive\x12\x18\n" +
@@ -4170,7 +4291,13 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\x02 \x01(\x04R\n" +
 	"generation\x12\x18\n" +
-	"\ais_part\x18\xd4\x02 \x01(\bR\x06isPart\"e\n" +
+	"\ais_part\x18\xd4\x02 \x01(\bR\x06isPart\"\x96\x01\n" +
+	"\tTaskHosts\x12\x1c\n" +
+	"\tcompleted\x18\x01 \x01(\fR\tcompleted\x126\n" +
+	"\afailing\x18\x02 \x03(\v2\x1c.muster.v1.TaskHosts.FailingR\afailing\x1a3\n" +
+	"\aFailing\x12\x12\n" +
+	"\x04host\x18\x01 \x01(\tR\x04host\x12\x14\n" +
+	"\x05tasks\x18\x02 \x01(\rR\x05tasks\"e\n" +
 	"\vJobOutcomes\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\rR\x04role\x12\x14\n" +
@@ -4468,7 +4595,7 @@ func file_muster_v1_snapshot_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_snapshot_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_muster_v1_snapshot_proto_goTypes = []any{
 	(WorldRecord_Regrouping)(0), // 0: muster.v1.WorldRecord.Regrouping
 	(*SnapshotHeader)(nil),      // 1: muster.v1.SnapshotHeader
@@ -4477,140 +4604,144 @@ var file_muster_v1_snapshot_proto_goTypes = []any{
 	(*PastJob)(nil),             // 4: muster.v1.PastJob
 	(*Totals)(nil),              // 5: muster.v1.Totals
 	(*JobRecord)(nil),           // 6: muster.v1.JobRecord
-	(*JobOutcomes)(nil),         // 7: muster.v1.JobOutcomes
-	(*ArchiveRecord)(nil),       // 8: muster.v1.ArchiveRecord
-	(*CoreRecord)(nil),          // 9: muster.v1.CoreRecord
-	(*NotifyLoss)(nil),          // 10: muster.v1.NotifyLoss
-	(*Backlog)(nil),             // 11: muster.v1.Backlog
-	(*WorldRecord)(nil),         // 12: muster.v1.WorldRecord
-	(*Preemption)(nil),          // 13: muster.v1.Preemption
-	(*Growth)(nil),              // 14: muster.v1.Growth
-	(*CountedRestart)(nil),      // 15: muster.v1.CountedRestart
-	(*EndedRanks)(nil),          // 16: muster.v1.EndedRanks
-	(*Stalled)(nil),             // 17: muster.v1.Stalled
-	(*Progress)(nil),            // 18: muster.v1.Progress
-	(*PlaceRecord)(nil),         // 19: muster.v1.PlaceRecord
-	(*ProcRecord)(nil),          // 20: muster.v1.ProcRecord
-	(*StopRecord)(nil),          // 21: muster.v1.StopRecord
-	(*StopTarget)(nil),          // 22: muster.v1.StopTarget
-	(*RequestRecord)(nil),       // 23: muster.v1.RequestRecord
-	(*JobRecord_Role)(nil),      // 24: muster.v1.JobRecord.Role
-	(*JobRecord_Past)(nil),      // 25: muster.v1.JobRecord.Past
-	(*JobRecord_Episode)(nil),   // 26: muster.v1.JobRecord.Episode
-	(*JobRecord_Failure)(nil),   // 27: muster.v1.JobRecord.Failure
-	(*JobRecord_Awaited)(nil),   // 28: muster.v1.JobRecord.Awaited
-	(*EndedRanks_Fate)(nil),     // 29: muster.v1.EndedRanks.Fate
-	(*NodeRecord)(nil),          // 30: muster.v1.NodeRecord
-	(*Event)(nil),               // 31: muster.v1.Event
-	(*HostRecord)(nil),          // 32: muster.v1.HostRecord
-	(*AccessRecord)(nil),        // 33: muster.v1.AccessRecord
-	(*BrowserRecord)(nil),       // 34: muster.v1.BrowserRecord
-	(*TeamRecord)(nil),          // 35: muster.v1.TeamRecord
-	(*Usage)(nil),               // 36: muster.v1.Usage
-	(*Environment)(nil),         // 37: muster.v1.Environment
-	(*JobSpec)(nil),             // 38: muster.v1.JobSpec
-	(*Condition)(nil),           // 39: muster.v1.Condition
-	(*Cause)(nil),               // 40: muster.v1.Cause
-	(*Archive)(nil),             // 41: muster.v1.Archive
-	(Phase)(0),                  // 42: muster.v1.Phase
-	(*Settings)(nil),            // 43: muster.v1.Settings
-	(*Brake)(nil),               // 44: muster.v1.Brake
-	(*Security)(nil),            // 45: muster.v1.Security
-	(*WorldSpec)(nil),           // 46: muster.v1.WorldSpec
-	(*Timeouts)(nil),            // 47: muster.v1.Timeouts
-	(*Label)(nil),               // 48: muster.v1.Label
-	(RestartPolicy_Ranks)(0),    // 49: muster.v1.RestartPolicy.Ranks
-	(*Place)(nil),               // 50: muster.v1.Place
-	(*Replica)(nil),             // 51: muster.v1.Replica
-	(*RankProgress)(nil),        // 52: muster.v1.RankProgress
-	(*ProcRef)(nil),             // 53: muster.v1.ProcRef
-	(Mode)(0),                   // 54: muster.v1.Mode
-	(Health)(0),                 // 55: muster.v1.Health
-	(*Assignment)(nil),          // 56: muster.v1.Assignment
-	(*FailedActor)(nil),         // 57: muster.v1.FailedActor
-	(Assignment_State)(0),       // 58: muster.v1.Assignment.State
-	(*Exit)(nil),                // 59: muster.v1.Exit
+	(*TaskHosts)(nil),           // 7: muster.v1.TaskHosts
+	(*JobOutcomes)(nil),         // 8: muster.v1.JobOutcomes
+	(*ArchiveRecord)(nil),       // 9: muster.v1.ArchiveRecord
+	(*CoreRecord)(nil),          // 10: muster.v1.CoreRecord
+	(*NotifyLoss)(nil),          // 11: muster.v1.NotifyLoss
+	(*Backlog)(nil),             // 12: muster.v1.Backlog
+	(*WorldRecord)(nil),         // 13: muster.v1.WorldRecord
+	(*Preemption)(nil),          // 14: muster.v1.Preemption
+	(*Growth)(nil),              // 15: muster.v1.Growth
+	(*CountedRestart)(nil),      // 16: muster.v1.CountedRestart
+	(*EndedRanks)(nil),          // 17: muster.v1.EndedRanks
+	(*Stalled)(nil),             // 18: muster.v1.Stalled
+	(*Progress)(nil),            // 19: muster.v1.Progress
+	(*PlaceRecord)(nil),         // 20: muster.v1.PlaceRecord
+	(*ProcRecord)(nil),          // 21: muster.v1.ProcRecord
+	(*StopRecord)(nil),          // 22: muster.v1.StopRecord
+	(*StopTarget)(nil),          // 23: muster.v1.StopTarget
+	(*RequestRecord)(nil),       // 24: muster.v1.RequestRecord
+	(*JobRecord_Role)(nil),      // 25: muster.v1.JobRecord.Role
+	(*JobRecord_Past)(nil),      // 26: muster.v1.JobRecord.Past
+	(*JobRecord_Episode)(nil),   // 27: muster.v1.JobRecord.Episode
+	(*JobRecord_Failure)(nil),   // 28: muster.v1.JobRecord.Failure
+	(*JobRecord_Awaited)(nil),   // 29: muster.v1.JobRecord.Awaited
+	(*TaskHosts_Failing)(nil),   // 30: muster.v1.TaskHosts.Failing
+	(*EndedRanks_Fate)(nil),     // 31: muster.v1.EndedRanks.Fate
+	(*NodeRecord)(nil),          // 32: muster.v1.NodeRecord
+	(*Event)(nil),               // 33: muster.v1.Event
+	(*HostRecord)(nil),          // 34: muster.v1.HostRecord
+	(*AccessRecord)(nil),        // 35: muster.v1.AccessRecord
+	(*BrowserRecord)(nil),       // 36: muster.v1.BrowserRecord
+	(*TeamRecord)(nil),          // 37: muster.v1.TeamRecord
+	(*Usage)(nil),               // 38: muster.v1.Usage
+	(*Environment)(nil),         // 39: muster.v1.Environment
+	(*JobSpec)(nil),             // 40: muster.v1.JobSpec
+	(*Condition)(nil),           // 41: muster.v1.Condition
+	(*Cause)(nil),               // 42: muster.v1.Cause
+	(*Archive)(nil),             // 43: muster.v1.Archive
+	(Phase)(0),                  // 44: muster.v1.Phase
+	(*Settings)(nil),            // 45: muster.v1.Settings
+	(*Brake)(nil),               // 46: muster.v1.Brake
+	(*Security)(nil),            // 47: muster.v1.Security
+	(*WorldSpec)(nil),           // 48: muster.v1.WorldSpec
+	(*Timeouts)(nil),            // 49: muster.v1.Timeouts
+	(*Label)(nil),               // 50: muster.v1.Label
+	(RestartPolicy_Ranks)(0),    // 51: muster.v1.RestartPolicy.Ranks
+	(*Place)(nil),               // 52: muster.v1.Place
+	(*Replica)(nil),             // 53: muster.v1.Replica
+	(*RankProgress)(nil),        // 54: muster.v1.RankProgress
+	(*ProcRef)(nil),             // 55: muster.v1.ProcRef
+	(Mode)(0),                   // 56: muster.v1.Mode
+	(Health)(0),                 // 57: muster.v1.Health
+	(*Assignment)(nil),          // 58: muster.v1.Assignment
+	(*FailedActor)(nil),         // 59: muster.v1.FailedActor
+	(Assignment_State)(0),       // 60: muster.v1.Assignment.State
+	(*Exit)(nil),                // 61: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
-	9,  // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
-	30, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
-	12, // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
-	20, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
-	20, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
-	21, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
-	22, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
-	12, // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
-	23, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
-	31, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
-	32, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
-	19, // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
-	33, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
-	31, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
-	34, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
-	16, // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
-	35, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
-	36, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
-	11, // 18: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
-	8,  // 19: muster.v1.Record.archive:type_name -> muster.v1.ArchiveRecord
-	37, // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
+	10, // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
+	32, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
+	13, // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
+	21, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
+	21, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
+	22, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
+	23, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
+	13, // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
+	24, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
+	33, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
+	34, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
+	20, // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
+	35, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
+	33, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
+	36, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
+	17, // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
+	37, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
+	38, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
+	12, // 18: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
+	9,  // 19: muster.v1.Record.archive:type_name -> muster.v1.ArchiveRecord
+	39, // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
 	6,  // 21: muster.v1.Record.job:type_name -> muster.v1.JobRecord
-	7,  // 22: muster.v1.Record.job_outcomes:type_name -> muster.v1.JobOutcomes
+	8,  // 22: muster.v1.Record.job_outcomes:type_name -> muster.v1.JobOutcomes
 	4,  // 23: muster.v1.Record.past_job:type_name -> muster.v1.PastJob
-	38, // 24: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
-	39, // 25: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
-	39, // 26: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
-	24, // 27: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
-	28, // 28: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
-	40, // 29: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
+	40, // 24: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
+	41, // 25: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
+	41, // 26: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
+	25, // 27: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
+	29, // 28: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
+	42, // 29: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
 	5,  // 30: muster.v1.JobRecord.totals:type_name -> muster.v1.Totals
-	26, // 31: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
-	27, // 32: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
-	41, // 33: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
-	42, // 34: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	43, // 35: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	44, // 36: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	45, // 37: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
-	10, // 38: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
-	31, // 39: muster.v1.Backlog.events:type_name -> muster.v1.Event
-	46, // 40: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	47, // 41: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	48, // 42: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	39, // 43: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	40, // 44: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	40, // 45: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	39, // 46: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	17, // 47: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	49, // 48: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	15, // 49: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
-	13, // 50: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
-	50, // 51: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
-	14, // 52: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
-	51, // 53: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
-	5,  // 54: muster.v1.WorldRecord.totals:type_name -> muster.v1.Totals
-	0,  // 55: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
-	29, // 56: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
-	52, // 57: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	53, // 58: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	48, // 59: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	54, // 60: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	55, // 61: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	47, // 62: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	56, // 63: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	57, // 64: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	18, // 65: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	53, // 66: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	53, // 67: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	25, // 68: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
-	15, // 69: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
-	40, // 70: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
-	55, // 71: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
-	58, // 72: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
-	59, // 73: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
-	74, // [74:74] is the sub-list for method output_type
-	74, // [74:74] is the sub-list for method input_type
-	74, // [74:74] is the sub-list for extension type_name
-	74, // [74:74] is the sub-list for extension extendee
-	0,  // [0:74] is the sub-list for field type_name
+	27, // 31: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
+	28, // 32: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
+	7,  // 33: muster.v1.JobRecord.task_hosts:type_name -> muster.v1.TaskHosts
+	30, // 34: muster.v1.TaskHosts.failing:type_name -> muster.v1.TaskHosts.Failing
+	43, // 35: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
+	44, // 36: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	45, // 37: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	46, // 38: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	47, // 39: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	11, // 40: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
+	33, // 41: muster.v1.Backlog.events:type_name -> muster.v1.Event
+	48, // 42: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	49, // 43: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	50, // 44: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	41, // 45: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	42, // 46: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	42, // 47: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	41, // 48: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	18, // 49: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	51, // 50: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	16, // 51: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
+	14, // 52: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
+	52, // 53: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
+	15, // 54: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
+	53, // 55: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
+	5,  // 56: muster.v1.WorldRecord.totals:type_name -> muster.v1.Totals
+	0,  // 57: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
+	31, // 58: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	54, // 59: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	55, // 60: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	50, // 61: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	56, // 62: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	57, // 63: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	49, // 64: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	58, // 65: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	59, // 66: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	19, // 67: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	55, // 68: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	55, // 69: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	26, // 70: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
+	16, // 71: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
+	42, // 72: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
+	57, // 73: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	60, // 74: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	61, // 75: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	76, // [76:76] is the sub-list for method output_type
+	76, // [76:76] is the sub-list for method input_type
+	76, // [76:76] is the sub-list for extension type_name
+	76, // [76:76] is the sub-list for extension extendee
+	0,  // [0:76] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
@@ -4658,7 +4789,7 @@ func file_muster_v1_snapshot_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_snapshot_proto_rawDesc), len(file_muster_v1_snapshot_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   29,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

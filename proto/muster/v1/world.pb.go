@@ -754,6 +754,8 @@ const (
 	// A job was submitted, changed or forgotten, or has a new status. The event has no world, and
 	// the generation of the job.
 	Event_KIND_JOB Event_Kind = 290
+	// The priority of a world was changed.
+	Event_KIND_PRIORITY Event_Kind = 390
 )
 
 // Enum value maps for Event_Kind.
@@ -789,6 +791,7 @@ var (
 		220: "KIND_SIZE",
 		275: "KIND_EXEC",
 		290: "KIND_JOB",
+		390: "KIND_PRIORITY",
 	}
 	Event_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":     0,
@@ -821,6 +824,7 @@ var (
 		"KIND_SIZE":            220,
 		"KIND_EXEC":            275,
 		"KIND_JOB":             290,
+		"KIND_PRIORITY":        390,
 	}
 )
 
@@ -3569,7 +3573,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\bsince_ns\x18\x02 \x01(\x03R\asinceNs\x12\"\n" +
 	"\rsince_unix_ms\x18\x03 \x01(\x03R\vsinceUnixMs\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x19\n" +
-	"\bwas_live\x18\x05 \x01(\bR\awasLive\"\x85\n" +
+	"\bwas_live\x18\x05 \x01(\bR\awasLive\"\x99\n" +
 	"\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12)\n" +
@@ -3597,7 +3601,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\bposition\x18\x13 \x01(\x04R\bposition\x12%\n" +
 	"\x0eworld_position\x18\x14 \x01(\x04R\rworldPosition\x12)\n" +
 	"\x04drop\x18\xd7\x01 \x01(\v2\x14.muster.v1.WorldDropR\x04drop\x12\x11\n" +
-	"\x03job\x18\xa2\x02 \x01(\tR\x03job\"\xdf\x04\n" +
+	"\x03job\x18\xa2\x02 \x01(\tR\x03job\"\xf3\x04\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12KIND_WORLD_CREATED\x10\x01\x12\x15\n" +
@@ -3632,7 +3636,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x0fKIND_TIME_LIMIT\x10\xc9\x01\x12\x0e\n" +
 	"\tKIND_SIZE\x10\xdc\x01\x12\x0e\n" +
 	"\tKIND_EXEC\x10\x93\x02\x12\r\n" +
-	"\bKIND_JOB\x10\xa2\x02\"Z\n" +
+	"\bKIND_JOB\x10\xa2\x02\x12\x12\n" +
+	"\rKIND_PRIORITY\x10\x86\x03\"Z\n" +
 	"\tWorldDrop\x12\x18\n" +
 	"\acreated\x18\x01 \x01(\x04R\acreated\x12\x1c\n" +
 	"\tdisplaced\x18\x02 \x01(\bR\tdisplaced\x12\x15\n" +

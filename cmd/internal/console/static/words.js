@@ -62,7 +62,7 @@ export const ended = w => isFinal(statusOf(w));
 export function hostLook(host) {
   if (host.health !== "HEALTH_ALIVE") return RANK.lost;
   if (host.scheduling?.state === "STATE_CORDONED") return look("hurt", "square", "Cordoned");
-  if (host.scheduling?.state === "STATE_DRAINING") return look("hurt", "half", host.usedSlots ? "Draining" : "Drained");
+  if (host.scheduling?.state === "STATE_DRAINING") return look("hurt", "half", host.usedSlots || host.usedAllowance ? "Draining" : "Drained");
   return host.unwell ? look("hurt", "square", "Set aside") : RANK.alive;
 }
 

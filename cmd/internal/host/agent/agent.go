@@ -43,6 +43,8 @@ type Config struct {
 	// Offer is what the host offers, and the worlds that it is reserved for. Processors and
 	// memory that it leaves at 0 are those of the machine, less a reserve on a host of the pool.
 	Offer *musterv1.HostSpec
+	// Allowance is the number of ranks without GPUs that it may get beside its slots.
+	Allowance uint32
 	// Hosts is the number of hosts of the only world that this one is reserved for; another one is
 	// surplus. 0 = it may be a spare.
 	Hosts int

@@ -40,7 +40,8 @@ func (a *Agent) openGroups() {
 		id := sha256.Sum256([]byte(a.cfg.State.Path() + "\x00" + a.cfg.State.Key())) // a copy of the directory is another agent
 		cfg := cgroup.Config{ID: hex.EncodeToString(id[:6]), Delegated: c.Delegated, Processes: c.Processes}
 		if len(a.cfg.Offer.GetWorlds()) == 0 {
-			cfg.Slots, cfg.Runs = a.cfg.Offer.GetSlots(), func() int { return len(a.all()) }
+			slots := a.cfg.Offer.GetSlots() // all of a large allowance would make each reserve too small
+			cfg.Slots, cfg.Runs = slots+min(a.cfg.Allowance, slots), func() int { return len(a.all()) }
 		}
 		var err error
 		if a.groups, err = cgroup.Open(cfg); err != nil {

@@ -37,7 +37,7 @@ var ofJobs = []metric{
 
 	perHost("muster_host_up", "1 while a host is alive.", func(h Host) int { return int(oneIf(h.Health == musterv1.Health_HEALTH_ALIVE)) }),
 	perHost("muster_host_slots", "Ranks that a host can run at once.", func(h Host) int { return int(h.Spec.GetSlots()) }),
-	perHost("muster_host_ranks", "Ranks that are placed on a host.", func(h Host) int { return int(h.UsedSlots) }),
+	perHost("muster_host_ranks", "Ranks that are placed on a host.", func(h Host) int { return int(h.UsedSlots + h.UsedAllowance) }),
 	perHost("muster_host_devices", "Devices of a host.", func(h Host) int { return len(h.Spec.GetDevices()) }),
 	perHost("muster_host_used_devices", "Devices of a host that ranks have.", func(h Host) int { return len(h.UsedDevices) }),
 	perHost("muster_host_keepers", "Keepers of a host, with those that wait for a rank.", func(h Host) int { return int(h.Keepers) }),

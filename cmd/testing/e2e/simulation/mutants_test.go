@@ -56,6 +56,12 @@ var mutants = slices.Concat(planMutants, []mutant{
 		"!h.unused().Plus(more[number]).Covers(need)", "false",
 		"b.held.Exceeds(s.limitsOf(w.rec.Team), w.rec, total) != (Limit{})", "false",
 	}},
+	{"a free GPU loses its share", "system/scheduler.TestPlan_FreeGPUsKeepTheirShare", "system/scheduler/restraint.go", []string{
+		"r&sparesGPUs != 0 && room.GPUs > 0", "r&sparesGPUs != 0 && room.GPUs > 1",
+	}},
+	{"a user's limit forgets parts of a plan", "system/scheduler.TestPlan_NoUserExceedsTheLimit", "fsm/team_owners.go", []string{
+		"room = room.Plus(o.more)", "room = room.Plus(o.more.Min(Room{}))",
+	}},
 	{"a device is freed before its process has ended", "devices", "transport/client/rank.go", []string{
 		" || other.competesWith(r)", "",
 	}},

@@ -25,7 +25,7 @@ var File_muster_v1_system_service_proto protoreflect.FileDescriptor
 
 const file_muster_v1_system_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1emuster/v1/system_service.proto\x12\tmuster.v1\x1a\x14muster/v1/exec.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/output.proto\x1a\x19muster/v1/scheduler.proto\x1a\x16muster/v1/system.proto2\xfd\v\n" +
+	"\x1emuster/v1/system_service.proto\x12\tmuster.v1\x1a\x14muster/v1/exec.proto\x1a\x14muster/v1/host.proto\x1a\x16muster/v1/output.proto\x1a\x19muster/v1/scheduler.proto\x1a\x16muster/v1/system.proto2\xcb\f\n" +
 	"\rSystemService\x12L\n" +
 	"\vUpsertWorld\x12\x1d.muster.v1.UpsertWorldRequest\x1a\x1e.muster.v1.UpsertWorldResponse\x127\n" +
 	"\x04Stop\x12\x16.muster.v1.StopRequest\x1a\x17.muster.v1.StopResponse\x127\n" +
@@ -49,7 +49,8 @@ const file_muster_v1_system_service_proto_rawDesc = "" +
 	"\x05Usage\x12\x17.muster.v1.UsageRequest\x1a\x18.muster.v1.UsageResponse\x12:\n" +
 	"\x05Teams\x12\x17.muster.v1.TeamsRequest\x1a\x18.muster.v1.TeamsResponse\x12@\n" +
 	"\aSetTeam\x12\x19.muster.v1.SetTeamRequest\x1a\x1a.muster.v1.SetTeamResponse\x12O\n" +
-	"\fSetTimeLimit\x12\x1e.muster.v1.SetTimeLimitRequest\x1a\x1f.muster.v1.SetTimeLimitResponseB2Z0muster/proto/muster/v1/musterv1grpc;musterv1grpcb\x06proto3"
+	"\fSetTimeLimit\x12\x1e.muster.v1.SetTimeLimitRequest\x1a\x1f.muster.v1.SetTimeLimitResponse\x12L\n" +
+	"\vSetPriority\x12\x1d.muster.v1.SetPriorityRequest\x1a\x1e.muster.v1.SetPriorityResponseB2Z0muster/proto/muster/v1/musterv1grpc;musterv1grpcb\x06proto3"
 
 var file_muster_v1_system_service_proto_goTypes = []any{
 	(*v1.UpsertWorldRequest)(nil),       // 0: muster.v1.UpsertWorldRequest
@@ -75,29 +76,31 @@ var file_muster_v1_system_service_proto_goTypes = []any{
 	(*v1.TeamsRequest)(nil),             // 20: muster.v1.TeamsRequest
 	(*v1.SetTeamRequest)(nil),           // 21: muster.v1.SetTeamRequest
 	(*v1.SetTimeLimitRequest)(nil),      // 22: muster.v1.SetTimeLimitRequest
-	(*v1.UpsertWorldResponse)(nil),      // 23: muster.v1.UpsertWorldResponse
-	(*v1.StopResponse)(nil),             // 24: muster.v1.StopResponse
-	(*v1.ViewResponse)(nil),             // 25: muster.v1.ViewResponse
-	(*v1.RanksResponse)(nil),            // 26: muster.v1.RanksResponse
-	(*v1.WorldSupervisionResponse)(nil), // 27: muster.v1.WorldSupervisionResponse
-	(*v1.RestartResponse)(nil),          // 28: muster.v1.RestartResponse
-	(*v1.SignalResponse)(nil),           // 29: muster.v1.SignalResponse
-	(*v1.LogsResponse)(nil),             // 30: muster.v1.LogsResponse
-	(*v1.DumpResponse)(nil),             // 31: muster.v1.DumpResponse
-	(*v1.ExecResponse)(nil),             // 32: muster.v1.ExecResponse
-	(*v1.DeleteWorldResponse)(nil),      // 33: muster.v1.DeleteWorldResponse
-	(*v1.StartResponse)(nil),            // 34: muster.v1.StartResponse
-	(*v1.WatchResponse)(nil),            // 35: muster.v1.WatchResponse
-	(*v1.HistoryResponse)(nil),          // 36: muster.v1.HistoryResponse
-	(*v1.ViewStopResponse)(nil),         // 37: muster.v1.ViewStopResponse
-	(*v1.HostsResponse)(nil),            // 38: muster.v1.HostsResponse
-	(*v1.ScheduleHostResponse)(nil),     // 39: muster.v1.ScheduleHostResponse
-	(*v1.ExplainResponse)(nil),          // 40: muster.v1.ExplainResponse
-	(*v1.QueueResponse)(nil),            // 41: muster.v1.QueueResponse
-	(*v1.UsageResponse)(nil),            // 42: muster.v1.UsageResponse
-	(*v1.TeamsResponse)(nil),            // 43: muster.v1.TeamsResponse
-	(*v1.SetTeamResponse)(nil),          // 44: muster.v1.SetTeamResponse
-	(*v1.SetTimeLimitResponse)(nil),     // 45: muster.v1.SetTimeLimitResponse
+	(*v1.SetPriorityRequest)(nil),       // 23: muster.v1.SetPriorityRequest
+	(*v1.UpsertWorldResponse)(nil),      // 24: muster.v1.UpsertWorldResponse
+	(*v1.StopResponse)(nil),             // 25: muster.v1.StopResponse
+	(*v1.ViewResponse)(nil),             // 26: muster.v1.ViewResponse
+	(*v1.RanksResponse)(nil),            // 27: muster.v1.RanksResponse
+	(*v1.WorldSupervisionResponse)(nil), // 28: muster.v1.WorldSupervisionResponse
+	(*v1.RestartResponse)(nil),          // 29: muster.v1.RestartResponse
+	(*v1.SignalResponse)(nil),           // 30: muster.v1.SignalResponse
+	(*v1.LogsResponse)(nil),             // 31: muster.v1.LogsResponse
+	(*v1.DumpResponse)(nil),             // 32: muster.v1.DumpResponse
+	(*v1.ExecResponse)(nil),             // 33: muster.v1.ExecResponse
+	(*v1.DeleteWorldResponse)(nil),      // 34: muster.v1.DeleteWorldResponse
+	(*v1.StartResponse)(nil),            // 35: muster.v1.StartResponse
+	(*v1.WatchResponse)(nil),            // 36: muster.v1.WatchResponse
+	(*v1.HistoryResponse)(nil),          // 37: muster.v1.HistoryResponse
+	(*v1.ViewStopResponse)(nil),         // 38: muster.v1.ViewStopResponse
+	(*v1.HostsResponse)(nil),            // 39: muster.v1.HostsResponse
+	(*v1.ScheduleHostResponse)(nil),     // 40: muster.v1.ScheduleHostResponse
+	(*v1.ExplainResponse)(nil),          // 41: muster.v1.ExplainResponse
+	(*v1.QueueResponse)(nil),            // 42: muster.v1.QueueResponse
+	(*v1.UsageResponse)(nil),            // 43: muster.v1.UsageResponse
+	(*v1.TeamsResponse)(nil),            // 44: muster.v1.TeamsResponse
+	(*v1.SetTeamResponse)(nil),          // 45: muster.v1.SetTeamResponse
+	(*v1.SetTimeLimitResponse)(nil),     // 46: muster.v1.SetTimeLimitResponse
+	(*v1.SetPriorityResponse)(nil),      // 47: muster.v1.SetPriorityResponse
 }
 var file_muster_v1_system_service_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.SystemService.UpsertWorld:input_type -> muster.v1.UpsertWorldRequest
@@ -123,31 +126,33 @@ var file_muster_v1_system_service_proto_depIdxs = []int32{
 	20, // 20: muster.v1.SystemService.Teams:input_type -> muster.v1.TeamsRequest
 	21, // 21: muster.v1.SystemService.SetTeam:input_type -> muster.v1.SetTeamRequest
 	22, // 22: muster.v1.SystemService.SetTimeLimit:input_type -> muster.v1.SetTimeLimitRequest
-	23, // 23: muster.v1.SystemService.UpsertWorld:output_type -> muster.v1.UpsertWorldResponse
-	24, // 24: muster.v1.SystemService.Stop:output_type -> muster.v1.StopResponse
-	25, // 25: muster.v1.SystemService.View:output_type -> muster.v1.ViewResponse
-	26, // 26: muster.v1.SystemService.Ranks:output_type -> muster.v1.RanksResponse
-	27, // 27: muster.v1.SystemService.WorldSupervision:output_type -> muster.v1.WorldSupervisionResponse
-	28, // 28: muster.v1.SystemService.Restart:output_type -> muster.v1.RestartResponse
-	29, // 29: muster.v1.SystemService.Signal:output_type -> muster.v1.SignalResponse
-	30, // 30: muster.v1.SystemService.Logs:output_type -> muster.v1.LogsResponse
-	31, // 31: muster.v1.SystemService.Dump:output_type -> muster.v1.DumpResponse
-	32, // 32: muster.v1.SystemService.Exec:output_type -> muster.v1.ExecResponse
-	33, // 33: muster.v1.SystemService.DeleteWorld:output_type -> muster.v1.DeleteWorldResponse
-	34, // 34: muster.v1.SystemService.Start:output_type -> muster.v1.StartResponse
-	35, // 35: muster.v1.SystemService.Watch:output_type -> muster.v1.WatchResponse
-	36, // 36: muster.v1.SystemService.History:output_type -> muster.v1.HistoryResponse
-	37, // 37: muster.v1.SystemService.ViewStop:output_type -> muster.v1.ViewStopResponse
-	38, // 38: muster.v1.SystemService.Hosts:output_type -> muster.v1.HostsResponse
-	39, // 39: muster.v1.SystemService.ScheduleHost:output_type -> muster.v1.ScheduleHostResponse
-	40, // 40: muster.v1.SystemService.Explain:output_type -> muster.v1.ExplainResponse
-	41, // 41: muster.v1.SystemService.Queue:output_type -> muster.v1.QueueResponse
-	42, // 42: muster.v1.SystemService.Usage:output_type -> muster.v1.UsageResponse
-	43, // 43: muster.v1.SystemService.Teams:output_type -> muster.v1.TeamsResponse
-	44, // 44: muster.v1.SystemService.SetTeam:output_type -> muster.v1.SetTeamResponse
-	45, // 45: muster.v1.SystemService.SetTimeLimit:output_type -> muster.v1.SetTimeLimitResponse
-	23, // [23:46] is the sub-list for method output_type
-	0,  // [0:23] is the sub-list for method input_type
+	23, // 23: muster.v1.SystemService.SetPriority:input_type -> muster.v1.SetPriorityRequest
+	24, // 24: muster.v1.SystemService.UpsertWorld:output_type -> muster.v1.UpsertWorldResponse
+	25, // 25: muster.v1.SystemService.Stop:output_type -> muster.v1.StopResponse
+	26, // 26: muster.v1.SystemService.View:output_type -> muster.v1.ViewResponse
+	27, // 27: muster.v1.SystemService.Ranks:output_type -> muster.v1.RanksResponse
+	28, // 28: muster.v1.SystemService.WorldSupervision:output_type -> muster.v1.WorldSupervisionResponse
+	29, // 29: muster.v1.SystemService.Restart:output_type -> muster.v1.RestartResponse
+	30, // 30: muster.v1.SystemService.Signal:output_type -> muster.v1.SignalResponse
+	31, // 31: muster.v1.SystemService.Logs:output_type -> muster.v1.LogsResponse
+	32, // 32: muster.v1.SystemService.Dump:output_type -> muster.v1.DumpResponse
+	33, // 33: muster.v1.SystemService.Exec:output_type -> muster.v1.ExecResponse
+	34, // 34: muster.v1.SystemService.DeleteWorld:output_type -> muster.v1.DeleteWorldResponse
+	35, // 35: muster.v1.SystemService.Start:output_type -> muster.v1.StartResponse
+	36, // 36: muster.v1.SystemService.Watch:output_type -> muster.v1.WatchResponse
+	37, // 37: muster.v1.SystemService.History:output_type -> muster.v1.HistoryResponse
+	38, // 38: muster.v1.SystemService.ViewStop:output_type -> muster.v1.ViewStopResponse
+	39, // 39: muster.v1.SystemService.Hosts:output_type -> muster.v1.HostsResponse
+	40, // 40: muster.v1.SystemService.ScheduleHost:output_type -> muster.v1.ScheduleHostResponse
+	41, // 41: muster.v1.SystemService.Explain:output_type -> muster.v1.ExplainResponse
+	42, // 42: muster.v1.SystemService.Queue:output_type -> muster.v1.QueueResponse
+	43, // 43: muster.v1.SystemService.Usage:output_type -> muster.v1.UsageResponse
+	44, // 44: muster.v1.SystemService.Teams:output_type -> muster.v1.TeamsResponse
+	45, // 45: muster.v1.SystemService.SetTeam:output_type -> muster.v1.SetTeamResponse
+	46, // 46: muster.v1.SystemService.SetTimeLimit:output_type -> muster.v1.SetTimeLimitResponse
+	47, // 47: muster.v1.SystemService.SetPriority:output_type -> muster.v1.SetPriorityResponse
+	24, // [24:48] is the sub-list for method output_type
+	0,  // [0:24] is the sub-list for method input_type
 	0,  // [0:0] is the sub-list for extension type_name
 	0,  // [0:0] is the sub-list for extension extendee
 	0,  // [0:0] is the sub-list for field type_name

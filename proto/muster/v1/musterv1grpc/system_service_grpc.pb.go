@@ -43,6 +43,7 @@ const (
 	SystemService_Teams_FullMethodName            = "/muster.v1.SystemService/Teams"
 	SystemService_SetTeam_FullMethodName          = "/muster.v1.SystemService/SetTeam"
 	SystemService_SetTimeLimit_FullMethodName     = "/muster.v1.SystemService/SetTimeLimit"
+	SystemService_SetPriority_FullMethodName      = "/muster.v1.SystemService/SetPriority"
 )
 
 // SystemServiceClient is the client API for SystemService service.
@@ -101,6 +102,8 @@ type SystemServiceClient interface {
 	SetTeam(ctx context.Context, in *v1.SetTeamRequest, opts ...grpc.CallOption) (*v1.SetTeamResponse, error)
 	// SetTimeLimit changes the time limit of a world, without a restart.
 	SetTimeLimit(ctx context.Context, in *v1.SetTimeLimitRequest, opts ...grpc.CallOption) (*v1.SetTimeLimitResponse, error)
+	// SetPriority changes the priority of a world or job, without a restart.
+	SetPriority(ctx context.Context, in *v1.SetPriorityRequest, opts ...grpc.CallOption) (*v1.SetPriorityResponse, error)
 }
 
 type systemServiceClient struct {
@@ -353,6 +356,16 @@ func (c *systemServiceClient) SetTimeLimit(ctx context.Context, in *v1.SetTimeLi
 	return out, nil
 }
 
+func (c *systemServiceClient) SetPriority(ctx context.Context, in *v1.SetPriorityRequest, opts ...grpc.CallOption) (*v1.SetPriorityResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(v1.SetPriorityResponse)
+	err := c.cc.Invoke(ctx, SystemService_SetPriority_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // SystemServiceServer is the server API for SystemService service.
 // All implementations must embed UnimplementedSystemServiceServer
 // for forward compatibility.
@@ -409,6 +422,8 @@ type SystemServiceServer interface {
 	SetTeam(context.Context, *v1.SetTeamRequest) (*v1.SetTeamResponse, error)
 	// SetTimeLimit changes the time limit of a world, without a restart.
 	SetTimeLimit(context.Context, *v1.SetTimeLimitRequest) (*v1.SetTimeLimitResponse, error)
+	// SetPriority changes the priority of a world or job, without a restart.
+	SetPriority(context.Context, *v1.SetPriorityRequest) (*v1.SetPriorityResponse, error)
 	mustEmbedUnimplementedSystemServiceServer()
 }
 
@@ -487,6 +502,9 @@ func (UnimplementedSystemServiceServer) SetTeam(context.Context, *v1.SetTeamRequ
 }
 func (UnimplementedSystemServiceServer) SetTimeLimit(context.Context, *v1.SetTimeLimitRequest) (*v1.SetTimeLimitResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetTimeLimit not implemented")
+}
+func (UnimplementedSystemServiceServer) SetPriority(context.Context, *v1.SetPriorityRequest) (*v1.SetPriorityResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetPriority not implemented")
 }
 func (UnimplementedSystemServiceServer) mustEmbedUnimplementedSystemServiceServer() {}
 func (UnimplementedSystemServiceServer) testEmbeddedByValue()                       {}
@@ -905,6 +923,24 @@ func _SystemService_SetTimeLimit_Handler(srv interface{}, ctx context.Context, d
 	return interceptor(ctx, in, info, handler)
 }
 
+func _SystemService_SetPriority_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(v1.SetPriorityRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SystemServiceServer).SetPriority(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: SystemService_SetPriority_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SystemServiceServer).SetPriority(ctx, req.(*v1.SetPriorityRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // SystemService_ServiceDesc is the grpc.ServiceDesc for SystemService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -995,6 +1031,10 @@ var SystemService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SetTimeLimit",
 			Handler:    _SystemService_SetTimeLimit_Handler,
+		},
+		{
+			MethodName: "SetPriority",
+			Handler:    _SystemService_SetPriority_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{
