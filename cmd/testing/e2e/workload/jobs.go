@@ -85,12 +85,32 @@ func (u *submitter) draw(name string) *musterv1.JobSpec {
 	return &musterv1.JobSpec{Job: name, Primary: []string{primaryRole}, Roles: []*musterv1.RoleSpec{u.role("prepare", 1), trainer, rollout}}
 }
 
+// constrain may add what interrupts all roles without a failure.
+func (u *submitter) constrain(spec *musterv1.JobSpec) {
+	preemptible, limited := u.percent(30), u.percent(30)
+	for _, role := range spec.Roles {
+		if preemptible {
+			role.World.Preemptible, role.World.Priority = true, -1
+		}
+		if limited {
+			role.World.TimeLimitNs, role.World.RequeueAtLimit = int64(3500*time.Millisecond), 1
+		}
+	}
+}
+
 func (u *submitter) submit(living []*musterv1.JobView) {
 	spec := u.draw(fmt.Sprint(setPrefix, len(u.sets)+1))
 	if len(living) > 0 && u.percent(30) {
 		spec.After = []*musterv1.Dependency{{Name: living[0].Job, AnyEnd: u.percent(50)}}
 	}
-	u.sets[spec.Job] = &set{JobSpec: spec, created: time.Now()}
+	ctx, cancel := patiently()
+	defer cancel()
+	found, _ := u.client.Cluster().Status(ctx, &musterv1.StatusRequest{})
+	rules := found.GetState().GetMachineVersion()
+	if rules >= sharedRules {
+		u.constrain(spec)
+	}
+	u.sets[spec.Job] = &set{JobSpec: spec, created: time.Now(), rules: rules}
 	u.pool.mu.Lock()
 	for _, role := range spec.Roles {
 		for number := range max(fsm.TasksOf(spec.Array), mostRollouts) {
@@ -98,10 +118,6 @@ func (u *submitter) submit(living []*musterv1.JobView) {
 		}
 	}
 	u.pool.mu.Unlock()
-	ctx, cancel := patiently()
-	defer cancel()
-	found, _ := u.client.Cluster().Status(ctx, &musterv1.StatusRequest{})
-	u.sets[spec.Job].rules = found.GetState().GetMachineVersion()
 	_, err := u.client.Cluster().SubmitJob(ctx, &musterv1.SubmitJobRequest{Spec: spec})
 	u.record.Notef(spec.Job, "is submitted as {%v}; error: %v", spec, err)
 }

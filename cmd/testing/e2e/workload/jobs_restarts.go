@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -29,10 +30,10 @@ func (s *set) noteCharges(j *musterv1.JobView, living []*musterv1.WorldView) {
 }
 
 // checkRestarts checks that only its own crashes use the restarts of a role or of its worlds.
-func (h *jobHistory) checkRestarts(runs []Run) {
-	for _, name := range slices.Sorted(maps.Keys(h.sets)) {
-		s := h.sets[name]
-		if s.Array != nil || s.rules < sharedRules {
+func (u *submitter) checkRestarts(runs []Run) {
+	for _, name := range slices.Sorted(maps.Keys(u.sets)) {
+		s := u.sets[name]
+		if s.rules < sharedRules { // released rules keep their faults
 			continue
 		}
 		crashes := map[string]uint32{}
@@ -44,16 +45,35 @@ func (h *jobHistory) checkRestarts(runs []Run) {
 		}
 		for _, payer := range slices.Sorted(maps.Keys(s.charges)) {
 			if used := s.charges[payer]; used > crashes[payer] {
-				h.record.Failf(Restarts, time.Now(), []string{name}, "%s of job %s has used %d restarts after %d failures of its programs",
+				u.record.Failf(Restarts, time.Now(), []string{name}, "%s of job %s has used %d restarts after %d failures of its programs",
 					payer, name, used, crashes[payer])
 			}
 		}
-		role, end := s.roleOf(s.last.GetFailedWorld()), s.last.GetCondition()
-		if end.GetStatus() == musterv1.Status_STATUS_FAILED && role.GetJobRestarts() > 0 && crashes[role.Name] <= role.JobRestarts {
-			h.record.Failf(Restarts, time.Now(), []string{name}, "job %s has given up after %d failures of %s, with %d restarts: %s",
-				name, crashes[role.Name], role.Name, role.JobRestarts, end.Reason)
+		if check, text := u.judgeEnd(s, crashes, runs); text != "" {
+			u.record.Failf(check, time.Now(), []string{name}, "job %s %s: %s", name, text, s.last.Condition.Reason)
 		}
 	}
+}
+
+// judgeEnd returns what is wrong with the end of a job, as poolHistory.judge does for a world.
+func (u *submitter) judgeEnd(s *set, crashes map[string]uint32, runs []Run) (_ Check, text string) {
+	role, life := s.roleOf(s.last.GetFailedWorld()), Span{s.created.Add(-u.pool.lease), time.Now()}
+	budget := max(role.GetJobRestarts(), role.GetWorld().GetRestart().GetMaxRestarts())
+	switch status, n := s.last.GetCondition().GetStatus(), crashes[role.GetName()]; {
+	case status == musterv1.Status_STATUS_STOPPED && len(u.pool.asked(s.Job, life, toStop)) == 0:
+		return Outcome, "has stopped without a request"
+	case status != musterv1.Status_STATUS_FAILED:
+	case role == nil && len(s.After) > 0: // the job that it has waited for has failed
+	case s.last.FirstCause.GetFault() == musterv1.Cause_FAULT_TIME_LIMIT:
+		if role.World.TimeLimitNs == 0 {
+			return Outcome, "has no time limit"
+		}
+	case budget > 0 && n <= budget:
+		return Restarts, fmt.Sprintf("has given up after %d failures of %s, with %d restarts", n, role.Name, budget)
+	case n == 0 && !u.pool.jobLostHost(s.Job, runs, life):
+		return Outcome, "has failed, but neither its programs nor its hosts have"
+	}
+	return "", ""
 }
 
 // roleOf returns the role of a world; nil if there is none.
