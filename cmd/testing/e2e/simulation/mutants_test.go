@@ -69,6 +69,12 @@ var mutants = slices.Concat(planMutants, []mutant{
 		"counts := cause.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED",
 		`counts := cause.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED || cause.GetMachine() != ""`,
 	}},
+	{"every role pays for a restart of its job", "restarts", "fsm/job_restart.go", []string{
+		"&musterv1.Cause{Fault: musterv1.Cause_FAULT_PEER}", "&musterv1.Cause{}",
+	}},
+	{"roles that have left their hosts together never queue again", "progress", "fsm/host_regroup.go", []string{
+		"case !isStopping && ", "case false && !isStopping && ",
+	}},
 	{"a stop that a restore has undone is counted as a restart", "restarts", "fsm/recovery_cause.go", []string{
 		"case exit.GetOrdered():", "case false:",
 	}},

@@ -63,19 +63,24 @@ func (h *poolHistory) jobHasCause(run Run, runs []Run, span Span) bool {
 		decides := other.End == Crashed || other.End == Completed && h.jobs[other.World].role == primaryRole
 		return other.Job == run.Job && decides && Span{other.To, other.To}.Overlaps(widened(span, 0, leeway))
 	}
+	return len(h.asked(run.Job, span, toStop, toScale)) > 0 ||
+		h.jobs[run.World].role != taskRole && (slices.ContainsFunc(runs, ended) || h.jobLostHost(run.Job, runs, span))
+}
+
+// jobLostHost reports whether a fault or a drain has struck a host of a job in a span.
+func (h *poolHistory) jobLostHost(name string, runs []Run, span Span) bool {
 	var hosts []string
 	for _, other := range runs {
-		if other.Job == run.Job {
+		if other.Job == name {
 			hosts = append(hosts, other.Host)
 		}
 	}
 	for e := range h.events.seen() { // a world can fail without a run
-		if h.jobs[e.World].set == run.Job {
+		if h.jobs[e.World].set == name {
 			hosts = append(hosts, h.hostsIn(e)...)
 		}
 	}
-	return len(h.asked(run.Job, span, toStop, toScale)) > 0 ||
-		h.jobs[run.World].role != taskRole && (slices.ContainsFunc(runs, ended) || h.disturbed(span, hosts...) || len(h.drains(hosts, span)) > 0)
+	return h.disturbed(span, hosts...) || len(h.drains(hosts, span)) > 0
 }
 
 // isOutOfTime reports whether the world of a run may have reached a time limit at its signal.
@@ -90,6 +95,7 @@ func (h *poolHistory) isOutOfTime(run Run) bool {
 func (h *poolHistory) followsPolicy(run Run, runs []Run) bool {
 	j := h.jobs[run.World]
 	return j.Preemptible && h.wasStoppedAs(run, runs, "preempted") || j.Elastic != nil && h.wasStoppedAs(run, runs, "it grows from") ||
+		j.Preemptible && j.set != "" && h.wasStoppedAs(run, runs, "it gives up its hosts, since its job") ||
 		j.Timeouts.StartNs != 0 && h.wasStoppedAs(run, runs, "evicted: not Live within")
 }
 
