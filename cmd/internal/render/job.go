@@ -74,6 +74,7 @@ func JobDetails(t *Buffer, nowUnixMs int64, job *musterv1.JobView, failed []*mus
 	optional("After", dependenciesText(spec))
 	optional("Primary", strings.Join(spec.GetPrimary(), ", "))
 	optional("Array", arrayText(spec.GetArray()))
+	optional("Max failed", unlessZero(spec.GetArray().GetMaxFailed()))
 	if job.GetRestarts() > 0 {
 		optional("Restarts", fmt.Sprint(job.GetRestarts()))
 	}

@@ -62,8 +62,7 @@ func whereOrWhy(job *musterv1.JobSummary, nowUnixMs int64) string {
 	if job.Status == musterv1.Status_STATUS_LIVE || job.Status == musterv1.Status_STATUS_COMPLETED {
 		text = joinGiven("; ", job.Hosts, textIf(job.Step != nil, fmt.Sprint("step ", job.GetStep())))
 	}
-	return joinGiven("; ", textIf(job.StartsByUnixMs != 0, "starts "+startsText(job.StartsByUnixMs, time.UnixMilli(nowUnixMs))),
-		text, textIf(job.Restarts > 0, Plural(job.Restarts, "restart")))
+	return joinGiven("; ", startsByText(job.StartsByUnixMs, nowUnixMs), text, textIf(job.Restarts > 0, Plural(job.Restarts, "restart")))
 }
 
 func summaryLabels(job *musterv1.JobSummary) string {
