@@ -1,15 +1,41 @@
 package cli
 
 import (
+	"context"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 
 	"muster/cmd/internal/cli/base"
+	musterv1 "muster/proto/muster/v1"
+	"muster/proto/muster/v1/musterv1grpc"
 )
 
-// The fake lacks FindJob and ListJobs, as released servers do.
+// fakeJobs answers every name and every selection with one completed job.
+type fakeJobs struct {
+	musterv1grpc.UnimplementedJobServiceServer
+}
+
+var completedJob = &musterv1.JobSummary{Job: "train", Kind: musterv1.JobSummary_KIND_WORLD, Status: musterv1.Status_STATUS_COMPLETED}
+
+func (fakeJobs) FindJob(context.Context, *musterv1.FindJobRequest) (*musterv1.FindJobResponse, error) {
+	return &musterv1.FindJobResponse{Job: completedJob}, nil
+}
+
+func (fakeJobs) ListJobs(context.Context, *musterv1.ListJobsRequest) (*musterv1.ListJobsResponse, error) {
+	return &musterv1.ListJobsResponse{Jobs: []*musterv1.JobSummary{completedJob}}, nil
+}
+
+// A job that has left the queue between the listing and its turn is not canceled.
+func TestCancel_PendingIsCheckedAgain(t *testing.T) {
+	t.Parallel()
+	code, out, errs := muster(t, "cancel", "--pending", "--servers", (&fake{hasJobs: true}).serve(t))
+	assert.Equal(t, base.ExitDone, code, errs)
+	assert.Equal(t, "Not canceled: job train is no longer Pending.\n", out)
+}
+
+// This fake lacks FindJob and ListJobs, as released servers do.
 func TestAnyJob_OlderServers(t *testing.T) {
 	t.Parallel()
 	address := (&fake{}).serve(t)

@@ -43,6 +43,8 @@ type fake struct {
 	drains    atomic.Int32 // reads of hosts during a drain
 	// ended is the status of the world for clients that wait for it; 0 means that it has not ended.
 	ended musterv1.Status
+	// hasJobs adds fakeJobs.
+	hasJobs bool
 }
 
 func (f *fake) UpsertWorld(_ context.Context, req *musterv1.UpsertWorldRequest) (*musterv1.UpsertWorldResponse, error) {
@@ -205,6 +207,9 @@ func (f *fake) serve(t *testing.T) (address string) {
 	server := grpc.NewServer()
 	musterv1grpc.RegisterSystemServiceServer(server, f)
 	musterv1grpc.RegisterClusterServiceServer(server, f)
+	if f.hasJobs {
+		musterv1grpc.RegisterJobServiceServer(server, fakeJobs{})
+	}
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(port.GRPC()) })
 	t.Cleanup(func() {
@@ -450,7 +455,7 @@ func TestRun_Commands(t *testing.T) {
 // The examples of all help texts are valid. Those of commands that start processes, change access
 // or members, or need a real state are only parsed.
 func TestExamples_AreValid(t *testing.T) {
-	f := &fake{ended: musterv1.Status_STATUS_COMPLETED}
+	f := &fake{ended: musterv1.Status_STATUS_COMPLETED, hasJobs: true}
 	address := f.serve(t)
 	t.Chdir(t.TempDir())
 	require.NoError(t, os.WriteFile("muster.state", []byte("MUSTER01"), 0o600))
@@ -472,7 +477,7 @@ func TestExamples_AreValid(t *testing.T) {
 			require.NoError(t, cmd.ValidateArgs(cmd.Flags().Args()), example)
 			continue
 		}
-		if args[0] == "watch" {
+		if args[0] == "watch" || slices.Contains(args, "--watch") {
 			args = slices.Insert(args, end, "--timeout", "3s") // would run until Ctrl-C
 		}
 		code, _, errs := muster(t, slices.Insert(args, end, "--servers", address)...)

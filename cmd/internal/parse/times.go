@@ -109,6 +109,12 @@ func ReadTime(text string) (clean, warning string, err error) {
 	return t.UTC().Format(time.RFC3339Nano), warning, err
 }
 
+// Period is Since for a caller that needs the length of the period.
+func Period(text string, now time.Time) (time.Duration, error) {
+	since, err := Since(text, now)
+	return time.Duration(now.UnixMilli()-since) * time.Millisecond, err
+}
+
 // Since parses the beginning of a period that lasts until now: its length, a time, or all. It
 // returns Unix milliseconds, and 0 for all.
 func Since(text string, now time.Time) (int64, error) {

@@ -81,15 +81,15 @@ takes one line. Names, numbers and patterns such as 'sweep-*' narrow the list.
 
 // parse completes the request.
 func (f *jobsFlags) parse(c *base.Globals) error {
-	q, now := f.request, time.Now()
-	since, err := parse.Since(f.since, now)
+	q := f.request
+	period, err := parse.Period(f.since, time.Now())
 	if err != nil {
 		return parse.Usagef("--since %q: %w", f.since, err)
 	}
 	if f.watch && c.Output == "csv" {
 		return parse.Usagef("--watch prints many lists, and CSV holds one: omit --watch, or give -o json")
 	}
-	q.Mine, q.EndedWithinNs = !f.all && q.Owner == "" && q.Team == "", (now.UnixMilli()-since)*int64(time.Millisecond)
+	q.Mine, q.EndedWithinNs = !f.all && q.Owner == "" && q.Team == "", int64(period)
 	if q.Statuses, err = parse.Statuses(f.statuses); err != nil {
 		return err
 	}
