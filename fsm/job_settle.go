@@ -102,7 +102,8 @@ func (s *State) endReplica(rec *musterv1.WorldRecord) {
 		s.blameReplica(j, rec)
 	case !j.isArray() && j.loss == nil && r.hasTooFew():
 		j.loss = rec
-	case j.sharesRules() && r.hasTooFew() && rec.FirstCause != nil && j.loss.FirstCause != nil && s.troubleOf(rec).precedes(s.troubleOf(j.loss)):
+	case j.sharesRules() && r.hasTooFew() && rec.FirstCause != nil && j.loss.FirstCause != nil &&
+		s.troubleOf(rec).precedes(s.troubleOf(j.loss)):
 		j.loss = rec
 	}
 }

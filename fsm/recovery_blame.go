@@ -112,7 +112,7 @@ func wasKilled(exit *musterv1.Exit) bool {
 	return false
 }
 
-// correctCause replaces the first cause of w's trouble by another one, which lies on host h, if any.
+// correctCause replaces the first cause of w by one that lies on host h, which may be nil.
 // It decides anew how w goes on, unless somebody has asked for its end.
 func (s *State) correctCause(w *world, h *host, cause *musterv1.Cause) {
 	c := w.rec.FirstCause
