@@ -14,7 +14,7 @@ import (
 const FeatureDefaultSlots = "default-slots"
 
 // Allowance returns how many ranks without GPUs a host may run beside its slots: one for each
-// processor. It is at least the number of slots, so that a world which fits in those also fits here.
+// processor. It is at least the number of slots, so a world that fits in those also fits here.
 func Allowance(spec *musterv1.HostSpec) uint32 {
 	if !hasSlotGPUs(spec) || !slices.Contains(spec.Features, FeatureDefaultSlots) {
 		return 0

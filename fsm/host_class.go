@@ -34,7 +34,7 @@ func (h *host) profile() profile {
 	return profile{h.rec.Team, string(labels), features, h.isReserved(), h.closed, h.offered(), h.free, h.allowance}
 }
 
-// offered returns the room that the agent has offered and the allowance, even if the host is closed.
+// offered returns the agent's offer and the allowance, even if the host is closed.
 func (h *host) offered() Room { return RoomOf(h.rec.Spec).Plus(Room{Slots: h.allowance}) }
 
 // enlist adds a host to its host class.

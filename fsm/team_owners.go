@@ -26,8 +26,8 @@ func (o Owned) Add(w *musterv1.WorldRecord, more Room) {
 	}
 }
 
-// ownerRooms is the room of each owner of a team, as a list of changes that ends with a map. Callers
-// derive many holdings from one, and so need not copy that map.
+// ownerRooms is the room of each owner of a team, as a list of changes that ends with a map.
+// Callers derive many holdings from one, and so need not copy that map.
 type ownerRooms struct {
 	owner   string
 	more    Room
