@@ -71,7 +71,8 @@ func (s *State) summarizeJob(j *job) *musterv1.JobSummary {
 		held += uint32(w.held.GPUs)
 	}
 	v := newSummary(j.head(), first.World, t)
-	v.Labels, v.Reason, v.Restarts, v.Parts = first.Labels, j.rec.Condition.Reason, max(v.Restarts, j.rec.Restarts), &musterv1.JobSummary_Parts{}
+	v.Labels, v.Reason, v.Restarts = first.Labels, j.rec.Condition.Reason, max(v.Restarts, j.rec.Restarts)
+	v.Parts = &musterv1.JobSummary_Parts{}
 	for i, r := range j.view().Roles {
 		p, role := v.Parts, j.roles[i].spec()
 		p.Waiting, p.Running = p.Waiting+r.Waiting, p.Running+r.Running

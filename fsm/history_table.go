@@ -56,7 +56,8 @@ func (p *pastJob) summary() *musterv1.JobSummary {
 }
 
 func (p *pastJob) record() *musterv1.Record {
-	return &musterv1.Record{Body: &musterv1.Record_PastJob{PastJob: &musterv1.PastJob{Ended: p.ended, EndedNs: p.endedNs, Summary: p.encoded}}}
+	rec := &musterv1.PastJob{Ended: p.ended, EndedNs: p.endedNs, Summary: p.encoded}
+	return &musterv1.Record{Body: &musterv1.Record_PastJob{PastJob: rec}}
 }
 
 // historyTable has the records of the history. All but byEnd is derived.

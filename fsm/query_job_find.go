@@ -123,7 +123,8 @@ func (s *State) explainPast(rights Rights, q *musterv1.ExplainRequest) *musterv1
 	}
 	v := p.summary()
 	r := &musterv1.ExplainResponse{ClockNs: s.core.ClockNs, Number: s.core.Number, World: &musterv1.WorldView{
-		World: p.name, Generation: p.generation, Team: p.team, Owner: p.owner, Labels: v.Labels, Condition: p.condition(), TimeUsedNs: v.RanNs,
+		World: p.name, Generation: p.generation, Team: p.team, Owner: p.owner, Labels: v.Labels,
+		Condition: p.condition(), TimeUsedNs: v.RanNs,
 	}}
 	note(r, "only its record in the history is left; `muster jobs --since` lists it")
 	return r

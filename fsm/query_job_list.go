@@ -77,7 +77,8 @@ func (s *State) ListJobs(r Rights, l *JobList) (more bool) {
 
 // Answer returns the page. It needs no lock.
 func (l *JobList) Answer() *musterv1.ListJobsResponse {
-	page := &musterv1.ListJobsResponse{NowUnixMs: l.nowMs, Jobs: slices.DeleteFunc(l.jobs, func(v *musterv1.JobSummary) bool { return v == nil })}
+	page := &musterv1.ListJobsResponse{NowUnixMs: l.nowMs}
+	page.Jobs = slices.DeleteFunc(l.jobs, func(v *musterv1.JobSummary) bool { return v == nil })
 	if l.section < listSections {
 		page.NextPageToken = cursor{section: l.section, world: l.name, generation: l.number}.String()
 	}

@@ -26,7 +26,8 @@ func (s *script) listQuery(rights fsm.Rights, verb string, args []string, o opti
 	}
 	since, _ := time.ParseDuration(o["since"])
 	q := &musterv1.ListJobsRequest{
-		Patterns: args, EndedWithinNs: int64(since), Mine: o.has("mine"), Owner: o["owner"], Team: o["team"], Labels: s.upsert("", o).Labels,
+		Patterns: args, EndedWithinNs: int64(since), Mine: o.has("mine"), Owner: o["owner"], Team: o["team"],
+		Labels: s.upsert("", o).Labels,
 	}
 	for _, name := range list(o["status"]) {
 		q.Statuses = append(q.Statuses, musterv1.Status(musterv1.Status_value["STATUS_"+strings.ToUpper(name)]))
@@ -63,10 +64,12 @@ func printSummary(v *musterv1.JobSummary) string {
 		return time.Duration(ms-v.SubmittedUnixMs) * time.Millisecond
 	}
 	text := fmt.Sprintf("%s (%d) %s, code %d: %s\n", v.Job, v.Generation, fsm.StatusName(v.Status), v.ExitCode, v.Reason)
-	text += fmt.Sprintf("  %s: %d ranks, %d GPUs on %q; start %v, end %v, ran %v; %d restarts, %d GPU seconds, peak %d MiB\n", v.Command, v.Ranks,
-		v.Gpus, v.Hosts, after(v.StartedUnixMs), after(v.EndedUnixMs), time.Duration(v.RanNs), v.Restarts, v.GpuSeconds, v.PeakMemoryBytes>>20)
+	text += fmt.Sprintf("  %s: %d ranks, %d GPUs on %q; start %v, end %v, ran %v; %d restarts, %d GPU seconds, peak %d MiB\n",
+		v.Command, v.Ranks, v.Gpus, v.Hosts, after(v.StartedUnixMs), after(v.EndedUnixMs), time.Duration(v.RanNs),
+		v.Restarts, v.GpuSeconds, v.PeakMemoryBytes>>20)
 	if p := v.Parts; p != nil {
-		text += fmt.Sprintf("  %d waiting, %d running, %d completed, %d failed, %d stopped\n", p.Waiting, p.Running, p.Completed, p.Failed, p.Stopped)
+		text += fmt.Sprintf("  %d waiting, %d running, %d completed, %d failed, %d stopped\n",
+			p.Waiting, p.Running, p.Completed, p.Failed, p.Stopped)
 	}
 	if v.OnlyHistory {
 		text += "  only in the history"

@@ -1,9 +1,9 @@
 package process
 
 import (
+	"bytes"
+	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -22,12 +22,17 @@ func BenchmarkJobsCommand(b *testing.B) {
 	p := fsmtest.NewPool(fsm.DefaultSettings())
 	p.Manual = true
 	for i := range 10_000 {
-		p.Create("", ownerOf(i), &musterv1.WorldSpec{World: fmt.Sprint("train-", i), Shape: &musterv1.Shape{}, Exec: &musterv1.Exec{Program: "true"}})
+		spec := &musterv1.WorldSpec{World: fmt.Sprint("train-", i), Shape: &musterv1.Shape{}, Exec: &musterv1.Exec{Program: "true"}}
+		p.Create("", ownerOf(i), spec)
 	}
-	file := filepath.Join(b.TempDir(), "state")
-	require.NoError(b, os.WriteFile(file, fsmtest.WithHistory(p.State, fsm.MaxHistory, time.Now().UnixMilli(), ownerOf), 0o600))
+	file := fsmtest.WithHistory(p.State, fsm.MaxHistory, time.Now().UnixMilli(), ownerOf)
 	c := New(b)
-	c.succeeds("state", "restore", file, "--yes", "--timeout", "5m")
+	ctx, cancel := context.WithTimeout(b.Context(), 5*time.Minute)
+	defer cancel()
+	began := time.Now()
+	_, err := c.client.Cluster().RestoreState(ctx, bytes.NewReader(file), false)
+	require.NoError(b, err)
+	b.Logf("the restore took %v", time.Since(began))
 	for _, flags := range []string{"--owner user7", "--owner user7 --since 30d", "--all"} {
 		args := append([]string{"jobs"}, strings.Fields(flags)...)
 		rows := strings.Count(c.succeeds(args...), "\n") - 1
