@@ -47,7 +47,7 @@ func (s *State) logFileOf(w *world, rank uint32) string {
 }
 
 // noteLogFile stores why a rank could not write its log file. The first such rank stands for its
-// attempt. The note outlasts the world, since users often miss the file only then.
+// attempt, and for its job. The note outlasts the world, since users often miss the file only then.
 func (s *State) noteLogFile(w *world, rec *record, why string) {
 	if why == "" || !s.follows(ranksWriteLogFiles) || w.rec.Spec.GetLogFile() == "" {
 		return
@@ -56,5 +56,8 @@ func (s *State) noteLogFile(w *world, rec *record, why string) {
 		text := fmt.Sprintf("rank %d on %s could not write its log file %s: %s; `muster logs` has the output",
 			rec.rank, rec.machine(), clipTo(s.logFileOf(w, rec.rank), maxText/2), clipTo(why, MaxLogFileError))
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.LogFileNote = clip(attempt + text) })
+		if r, _ := s.roleOf(w.rec); r != nil && r.job.rec.LogFileNote == "" {
+			s.updateJob(r.job, func(rec *musterv1.JobRecord) { rec.LogFileNote = clip(w.rec.World + ": " + text) })
+		}
 	}
 }

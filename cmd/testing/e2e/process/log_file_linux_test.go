@@ -35,6 +35,8 @@ func TestLogFiles(t *testing.T) {
 		c, dir := c.in(t), t.TempDir()
 		c.must("submit", "--name", "short", "--wait", "--log-file", dir, "--", "true")
 		require.Contains(t, c.must("explain", "short"), "rank 0 on a could not write its log file "+dir+": it is no regular file")
+		c.must("submit", "--name", "tasks", "--array", "0-1", "--wait", "--log-file", os.DevNull+"/%a", "--", "true")
+		c.shows(`note: tasks-\d: rank 0 on a could not write its log file`, "explain", "tasks")
 		c.must("submit", "--name", "long", "--log-file", need.DeadMount(t)+"/out", "--", "sh", "-c", "echo kept; exec sleep 600")
 		c.Eventually("the note", func() bool {
 			return strings.Contains(c.must("explain", "long"), "/out: its file system does not respond")
