@@ -69,6 +69,7 @@ func (s *State) checkJobRecord(rec *musterv1.JobRecord) error {
 		s.arePast(rec.Condition.SinceNs, cause.GetAtNs()) && isFinal(rec.Condition.Status) == (rec.Ended != 0) &&
 		(rec.End == nil || isFinal(rec.End.Status)) && fits(rec.Condition, maxText) && fits(rec.End, maxText) &&
 		fits(cause, MaxName+2*maxText+maxLines) && (rec.UnixUser == "" || IsUnixUser(rec.UnixUser)) &&
+		len(rec.LogFileNote) <= maxText &&
 		max(len(rec.Team), len(rec.Owner), len(rec.FailedWorld), len(rec.ProtoReflect().GetUnknown())) <= MaxName
 	for i, a := range rec.Awaited {
 		ok = ok && fits(a, 0) && int(a.Index) < len(rec.Spec.After) && (i == 0 || rec.Awaited[i-1].Index < a.Index) &&

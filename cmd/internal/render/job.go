@@ -200,6 +200,9 @@ func JobExplanation(t *Buffer, answer *musterv1.JobsResponse, worlds []*musterv1
 	if hosts := job.GetAvoidedHosts(); len(hosts) > 0 {
 		t.Line("note: it %s", OneLine(fsm.DescribeAvoided(hosts)))
 	}
+	if note := job.GetLogFileNote(); note != "" {
+		t.Line("note: %s", OneLine(note))
+	}
 	if age := StalenessText(answer.GetStaleness()); age != "" {
 		t.Line("note: %s", age)
 	}

@@ -1493,7 +1493,8 @@ class JobView(Message):
     failed_world: b.str
     is_array: b.bool
     avoided_hosts: t.MutableSequence[b.str]
-    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., spec: JobSpec | None = ..., condition: Condition | None = ..., roles: t.Iterable[RoleView] | None = ..., team: b.str | None = ..., owner: b.str | None = ..., restarts: b.int | None = ..., first_cause: Cause | None = ..., failed_world: b.str | None = ..., is_array: b.bool | None = ..., avoided_hosts: t.Iterable[b.str] | None = ...) -> None: ...
+    log_file_note: b.str
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., spec: JobSpec | None = ..., condition: Condition | None = ..., roles: t.Iterable[RoleView] | None = ..., team: b.str | None = ..., owner: b.str | None = ..., restarts: b.int | None = ..., first_cause: Cause | None = ..., failed_world: b.str | None = ..., is_array: b.bool | None = ..., avoided_hosts: t.Iterable[b.str] | None = ..., log_file_note: b.str | None = ...) -> None: ...
 
 class RoleView(Message):
     name: b.str

@@ -924,7 +924,9 @@ type JobRecord struct {
 	// How often its roles were requeued together. A world with a lower count has yet to follow.
 	Requeues uint32 `protobuf:"varint,330,opt,name=requeues,proto3" json:"requeues,omitempty"`
 	// Of an array; absent until a task has ended on a host.
-	TaskHosts     *TaskHosts `protobuf:"bytes,390,opt,name=task_hosts,json=taskHosts,proto3" json:"task_hosts,omitempty"`
+	TaskHosts *TaskHosts `protobuf:"bytes,390,opt,name=task_hosts,json=taskHosts,proto3" json:"task_hosts,omitempty"`
+	// As JobView.log_file_note; at most 1 KiB.
+	LogFileNote   string `protobuf:"bytes,350,opt,name=log_file_note,json=logFileNote,proto3" json:"log_file_note,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1104,6 +1106,13 @@ func (x *JobRecord) GetTaskHosts() *TaskHosts {
 		return x.TaskHosts
 	}
 	return nil
+}
+
+func (x *JobRecord) GetLogFileNote() string {
+	if x != nil {
+		return x.LogFileNote
+	}
+	return ""
 }
 
 // TaskHosts records how the tasks of an array have ended on each host.
@@ -4234,7 +4243,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\aidle_ms\x18\b \x01(\x03R\x06idleMs\x12$\n" +
 	"\x0eearlier_ran_ns\x18\t \x01(\x03R\fearlierRanNs\x12\x12\n" +
 	"\x04gpus\x18\n" +
-	" \x01(\rR\x04gpus\"\x8c\f\n" +
+	" \x01(\rR\x04gpus\"\xb1\f\n" +
 	"\tJobRecord\x12&\n" +
 	"\x04spec\x18\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1e\n" +
 	"\n" +
@@ -4261,7 +4270,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bfailures\x18\xc2\x02 \x03(\v2\x1c.muster.v1.JobRecord.FailureR\bfailures\x12\x1b\n" +
 	"\brequeues\x18\xca\x02 \x01(\rR\brequeues\x124\n" +
 	"\n" +
-	"task_hosts\x18\x86\x03 \x01(\v2\x14.muster.v1.TaskHostsR\ttaskHosts\x1a\x99\x01\n" +
+	"task_hosts\x18\x86\x03 \x01(\v2\x14.muster.v1.TaskHostsR\ttaskHosts\x12#\n" +
+	"\rlog_file_note\x18\xde\x02 \x01(\tR\vlogFileNote\x1a\x99\x01\n" +
 	"\x04Role\x12\x18\n" +
 	"\astarted\x18\x01 \x01(\bR\astarted\x12\x19\n" +
 	"\bwas_live\x18\x02 \x01(\bR\awasLive\x12\x18\n" +
