@@ -91,3 +91,17 @@ func TestUserLimit_BoundsGrowth(t *testing.T) {
 	p.Run(3 * growAfter)
 	require.EqualValues(t, 8, p.World("w").Held.GPUs)
 }
+
+func TestUserLimit_PreemptsOnlyThatUser(t *testing.T) {
+	t.Parallel()
+	p := poolWithUserLimit(t, 4)
+	p.create("other", 2, gpus(1), asBob, preemptible, priority(-2))
+	p.create("own", 4, gpus(1), asAnn, preemptible, priority(-1))
+	p.Run(minRun)
+	require.Equal(t, []string{"own"}, p.victims(func() {
+		p.create("urgent", 4, gpus(1), asAnn)
+		p.create("next", 4, gpus(1), asAnn)
+		p.Run(time.Hour)
+	}))
+	require.True(t, p.Runs("urgent"))
+}
