@@ -59,8 +59,8 @@ var mutants = slices.Concat(planMutants, []mutant{
 	{"a free GPU loses its share", "system/scheduler.TestPlan_FreeGPUsKeepTheirShare", "system/scheduler/restraint.go", []string{
 		"r&sparesGPUs != 0 && room.GPUs > 0", "r&sparesGPUs != 0 && room.GPUs > 1",
 	}},
-	{"a user's limit forgets parts of a plan", "system/scheduler.TestPlan_NoUserExceedsTheLimit", "fsm/team_owners.go", []string{
-		"room = room.Plus(o.more)", "room = room.Plus(o.more.Min(Room{}))",
+	{"a user's limit forgets a GPU", "system/scheduler.TestPlan_NoUserExceedsTheLimit", "fsm/team_limits.go", []string{
+		"own.GPUs, more.GPUs", "own.GPUs-1, more.GPUs",
 	}},
 	{"a device is freed before its process has ended", "devices", "transport/client/rank.go", []string{
 		" || other.competesWith(r)", "",
