@@ -22,13 +22,14 @@ var mediaTypes = map[string]string{".html": "text/html", ".css": "text/css", ".j
 // acceptsGzip matches an Accept-Encoding that gives gzip a weight above 0.
 var acceptsGzip = regexp.MustCompile(`\bgzip *($|,|; *q=[0.]*[1-9])`)
 
-// commentLines matches the comments of a script that have their lines to themselves.
-var commentLines = regexp.MustCompile(`(?m)^ *(//.*|/\*\*([^*]|\*+[^*/])*\*+/)$`)
+// padding matches the comments of a script that have their lines to themselves, the types within
+// lines, and indentation. No string in a script may span lines.
+var padding = regexp.MustCompile(`(?m)^ *(//.*|/\*\*([^*]|\*+[^*/])*\*+/)$|/\*\* @type [^*\n]*\*/ |^ +`)
 
-// withoutComments removes most comments, which hold the types and so make up much of a script. The
-// lines keep their numbers, for the errors that a browser reports.
+// withoutComments removes indentation and most comments, which hold the types and so make up much
+// of a script. The lines keep their numbers, for the errors that a browser reports.
 func withoutComments(script []byte) []byte {
-	return commentLines.ReplaceAllFunc(script, func(comment []byte) []byte {
+	return padding.ReplaceAllFunc(script, func(comment []byte) []byte {
 		return bytes.Repeat([]byte("\n"), bytes.Count(comment, []byte("\n")))
 	})
 }

@@ -35,8 +35,8 @@ func TestHandler(t *testing.T) {
 
 func TestWithoutComments(t *testing.T) {
 	t.Parallel()
-	const code = "/** @type {A} */ a;\nb = \"//\"; /** c */\n"
-	require.Equal(t, "\n"+code+"\n\n\nd\n", string(withoutComments([]byte("// one\n"+code+"  /**\n   * two\n   */\nd\n"))))
+	const code = "a;\nb = \"//\"; /** c */\n"
+	require.Equal(t, "\n"+code+"\n\n\nd\n", string(withoutComments([]byte("// one\n  /** @type {A} */ "+code+"  /**\n   * two\n   */\nd\n"))))
 }
 
 // TestFiles checks that one round of small requests loads the console, and that it never parses

@@ -15,9 +15,10 @@ import { Usage } from "./usage.js";
 import { worldLook } from "./words.js";
 import { WorldPage } from "./world.js";
 
+const HOME = "#/jobs";
 const TABS = [
-  { page: "", name: "Fleet", view: Fleet, badge: () => needy().length },
   { page: "jobs", name: "Jobs", view: Jobs, badge: () => 0 },
+  { page: "", name: "Fleet", view: Fleet, badge: () => needy().length },
   { page: "queue", name: "Queue", view: Queue, badge: () => 0 },
   { page: "usage", name: "Usage", view: Usage, badge: () => 0 },
   { page: "hosts", name: "Hosts", view: Hosts, badge: () => status().data?.state?.pool?.lost ?? 0 },
@@ -43,10 +44,10 @@ function banner() {
 }
 
 function frame() {
-  const { page } = route(), tab = TABS.find(t => t.page === page) ?? TABS[0], stranger = feed.locked && !fleet().data, { name } = me();
+  const { page } = route(), tab = TABS.find(t => t.page === page) ?? TABS[1], stranger = feed.locked && !fleet().data, { name } = me();
   return [
     h("nav", { class: "top" }, h("div", null,
-      h("a", { class: "mark", href: "#/" }, h("span", { class: "logo " + (stranger ? "done" : worst()) }, Array.from({ length: 9 }, () => h("i", null))), "muster"),
+      h("a", { class: "mark", href: HOME }, h("span", { class: "logo " + (stranger ? "done" : worst()) }, Array.from({ length: 9 }, () => h("i", null))), "muster"),
       !stranger && h("div", { class: "tabs" }, TABS.map(t =>
         h("a", { href: "#/" + t.page, "aria-current": t === tab && "page" }, t.name, t.badge() > 0 && h("span", { class: "badge fill failed" }, t.badge())))),
       !stranger && h("button", { class: "search", onClick: find }, sign({ sign: "find" }), h("span", null, "Find"), h("kbd", null, "/")),
@@ -73,9 +74,9 @@ function markTab() {
 let shown = route();
 
 function draw() {
-  if (route().page === "login") {
+  if (!location.hash || route().page === "login") {
     const code = route().name;
-    history.replaceState(null, "", "#/");
+    history.replaceState(null, "", HOME);
     if (code) logIn(code);
   }
   const before = shown, root = document.documentElement;
@@ -94,7 +95,7 @@ function help() {
   set({
     dialog: () => dialog("Keys", h("h2", null, "Keys"), facts([
       ["/", "Find a world, rank, machine or label"],
-      ["g, then f j q u h e c", "Go to Fleet, Jobs, Queue, Usage, Hosts, Events or Cluster"],
+      ["g, then j f q u h e c", "Go to Jobs, Fleet, Queue, Usage, Hosts, Events or Cluster"],
       ["j k Enter", "Move through a list, and open an entry"],
       ["n p", "Select the next or previous rank in trouble"],
       ["← ↑ → ↓", "Move among the squares of the ranks"],
@@ -126,7 +127,7 @@ function onKey(e) {
   lastKey = e.key;
   if (tab) go("#/" + tab.page);
   else if (link) go(link);
-  else if (e.key === "Escape") go(rank >= 0 ? rankLink() : name && page !== "w" ? "#/" + page : "#/");
+  else if (e.key === "Escape") go(rank >= 0 ? rankLink() : page === "w" ? "#/" : name ? "#/" + page : HOME);
   else if (e.key === "/") find();
   else if (e.key === "?") help();
   else if (e.key === "t") toggleTheme();

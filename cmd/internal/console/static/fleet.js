@@ -1,4 +1,4 @@
-// The first page: the worlds that need attention, and then all of them.
+// The worlds that need attention, and then all of them.
 import { now } from "./api.js";
 import { members } from "./members.js";
 import { bar, chip, copy, dim, filter, head, labels, link, next, notes, pending, sign, state, table } from "./parts.js";

@@ -2,12 +2,11 @@
 import { call } from "./api.js";
 import { bar, card, copy, dim, grid, head, link, notes, pending, prose, table } from "./parts.js";
 import { h } from "./preact.js";
-import { PAGE, me, query, status } from "./source.js";
+import { PAGE, hasLeader, me, query, status } from "./source.js";
 import { worldLink } from "./state.js";
 import { capital, count, duration, plural, teamName, timeText } from "./words.js";
 
 const hasOldRules = () => status().data?.state?.machineVersion === 1;
-const hasLeader = () => Boolean(status().data?.leader?.node);
 
 /** Explains the absence of the scheduler, if that is why a query fails. @param {{error?: {code: string}}} q */
 export const upgradeNote = q => q.error?.code === "unimplemented" &&
@@ -37,11 +36,12 @@ const row = w => h("tr", { key: w.generation },
   h("td", { class: "num" }, starts(w) || dim("–")),
   h("td", { class: "reason" }, prose(w.why)));
 
-/** @param {number} [quota] @param {number} [most] */
-const share = (held = 0, quota, most) => h("span", { class: "num" },
+/** @param {number} [quota] @param {number} [most] @param {number} [perUser] */
+const share = (held = 0, quota, most, perUser) => h("span", { class: "num" },
   quota === undefined ? count(held)
     : [bar([["done", Math.min(held, quota)], ["lost", held - quota], ["vacant", quota - held]]), count(held), " / ", count(quota)],
-  held > (quota ?? held) && `, ${count(held - (quota ?? 0))} above its quota`, most !== undefined && dim(", at most ", count(most)));
+  held > (quota ?? held) && `, ${count(held - (quota ?? 0))} above its quota`, most !== undefined && dim(", at most ", count(most)),
+  perUser !== undefined && dim(", ", count(perUser), " per user"));
 
 function teams() {
   const q = query("teams", { on: e => Boolean(e.world), every: 10_000, aside: true }, () => call("SystemService/Teams", { stale: true }));
@@ -50,8 +50,8 @@ function teams() {
     list.length > 0 && grid("Teams", ["Team", "GPUs held / quota", "Slots held / quota", "Weight", "Default time", "Longest time"],
       list.map(({ team, gpus, slots, limits: l = {} }) => {
         const time = l.defaultTimeNs ?? l.maxTimeNs;
-        return [teamName(team), share(gpus, l.gpus, l.maxGpus), share(slots, l.slots, l.maxSlots), count(l.weight ?? 1),
-          time && duration(time), l.maxTimeNs && duration(l.maxTimeNs)];
+        return [teamName(team), share(gpus, l.gpus, l.maxGpus, l.maxGpusPerUser), share(slots, l.slots, l.maxSlots, l.maxSlotsPerUser),
+          count(l.weight ?? 1), time && duration(time), l.maxTimeNs && duration(l.maxTimeNs)];
       })),
     !list.some(t => t.limits) && [notes(["No limits are set."]), me().mayChangeCluster && copy("muster team set TEAM --gpus 64 --max-gpus 128")],
   ]);

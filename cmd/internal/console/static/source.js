@@ -182,6 +182,7 @@ export const mayChange = w => me().mayChangeWorlds || me().mayCreateWorlds && is
 export const mayRunAgain = w => mayChange(w) && (isMine(w) || !w.owner || !w.unixUser && !w.spec?.environment);
 
 export const status = () => query("status", { every: 4000, on: e => !e.world && !e.job, hidden: true }, () => call("ClusterService/Status", {}));
+export const hasLeader = () => Boolean(status().data?.leader?.node);
 
 /** @typedef {Methods["SystemService/View"][0]} WorldFilter */
 /** @typedef {{list: World[], more: boolean, number?: string}} Worlds */

@@ -97,7 +97,7 @@ export function go(link) {
 }
 
 export const worldLink = (name = "", generation = "") => "#/w/" + encodeURIComponent(name) + (generation && "@" + generation);
-export const jobLink = (name = "") => "#/jobs/" + encodeURIComponent(name);
+export const jobLink = (name = "", generation = "") => "#/jobs/" + encodeURIComponent(name) + (generation && "@" + generation);
 export const hostLink = (name = "") => "#/hosts/" + encodeURIComponent(name);
 
 /** Returns the address of a rank of the open world, or of that world. */

@@ -4,6 +4,7 @@ import type * as access from "api/access_pb";
 import type * as cluster from "api/cluster_pb";
 import type * as host from "api/host_pb";
 import type * as job from "api/job_pb";
+import type * as summary from "api/job_summary_pb";
 import type * as output from "api/output_pb";
 import type * as scheduler from "api/scheduler_pb";
 import type * as system from "api/system_pb";
@@ -15,6 +16,8 @@ declare global {
   type Host = host.HostViewJson;
   type Job = job.JobViewJson;
   type Role = job.RoleViewJson;
+  type Summary = summary.JobSummaryJson;
+  type Parts = summary.JobSummary_PartsJson;
   type Queued = scheduler.QueuedWorldJson;
   type Usage = scheduler.UsageJson;
   type Server = cluster.NodeStatusJson;
@@ -36,7 +39,9 @@ declare global {
     "ClusterService/Status": [cluster.StatusRequestJson, cluster.StatusResponseJson];
     "ClusterService/TransferLeader": [cluster.TransferLeaderRequestJson, cluster.TransferLeaderResponseJson];
     "JobService/ChangeJob": [job.ChangeJobRequestJson, job.ChangeJobResponseJson];
+    "JobService/FindJob": [summary.FindJobRequestJson, summary.FindJobResponseJson];
     "JobService/Jobs": [job.JobsRequestJson, job.JobsResponseJson];
+    "JobService/ListJobs": [summary.ListJobsRequestJson, summary.ListJobsResponseJson];
     "JobService/Tasks": [job.TasksRequestJson, job.TasksResponseJson];
     "SystemService/Dump": [output.DumpRequestJson, output.DumpResponseJson];
     "SystemService/Explain": [system.ExplainRequestJson, system.ExplainResponseJson];

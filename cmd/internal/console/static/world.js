@@ -11,6 +11,7 @@ import { machine, rankCard } from "./rank.js";
 import { Roll } from "./roll.js";
 import { about, mayChange, mayRunAgain, me, query, readWorlds, troubledProcs, worldEvents } from "./source.js";
 import { jobLink, option, rankLink, route, worldLink } from "./state.js";
+import { record } from "./summary.js";
 import { worldTimeline } from "./timeline.js";
 import {
   bytes, capital, causeOf, causeText, count, duration, ended, labelText, limit, plain, plural, procCause, processors, program, rankLook,
@@ -152,6 +153,7 @@ function specification(w) {
   return card("Specification", facts([
     ["Program", exec && h("code", null, program(w))],
     ["Directory", exec?.workingDirectory],
+    ["Log file", w.spec?.logFile],
     ["Environment", exec?.variables?.map(v => h("p", { class: "mono" }, v.value ? labelText(v) : v.key))],
     ["Secrets", exec?.secrets?.map(secret => secret.name).join(", ")],
     ["Shape", shape && (shape.open ? "open" : shape.dims?.join(" × ") ?? "1")],
@@ -161,6 +163,7 @@ function specification(w) {
     ["Standby", exec?.standby && (restart?.firstAtOnce ? "yes, and the first restart has no pause" : "yes")],
     ["Timeouts", `lease ${limit(t.leaseNs)}, start ${limit(t.startNs)}, eviction ${limit(t.evictionNs)}, grace ${limit(t.procTimeoutNs)}`],
     ["Time limit", timeLimitNs && `${duration(w.timeUsedNs)} of ${limit(timeLimitNs)} used`],
+    ["At the limit", w.spec?.requeueAtLimit && `It queues again, up to ${plural(w.spec.requeueAtLimit, "time")}`],
     ["Warning", warn && `Signal ${SIGNALS[warn.signal ?? 0] ?? warn.signal}, ${limit(warn.beforeNs)} before the limit`],
     ["Owner", w.owner],
     ["Unix user", w.unixUser],
@@ -175,7 +178,8 @@ export function WorldPage() {
   const runs = history.data?.list ?? [], run = runs.find(w => !generation || w.generation === generation);
   if (!run) {
     if (!history.data) return [head(world), pending(history)];
-    return head(`There is no world ${world}${generation && "@" + generation}.`, "It was never created, or its retention has passed. ", h("a", { href: "#/" }, "Show all worlds"));
+    return record(world, generation) || head(`There is no world ${world}${generation && "@" + generation}.`,
+      "It was never created, or its retention has passed. ", h("a", { href: "#/" }, "Show all worlds"));
   }
   // Progress causes no event, so the explanation is polled.
   const explained = ended(run) ? undefined

@@ -42,6 +42,8 @@ func TestOutage(t *testing.T) {
 		p.keep("no-leader")
 		p.visit("#/queue")
 		p.see("main", "Only a leader has the order", "No limits are set")
+		p.visit("#/jobs")
+		p.see(".lead", "needs a leader")
 		p.visit("#/usage")
 		p.see("main", "No world has held hosts")
 		p.visit("#/w/before")

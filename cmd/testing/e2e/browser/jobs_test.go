@@ -8,9 +8,8 @@ func TestJobs(t *testing.T) {
 	axe := readAxe(t)
 	play(t, func(s *stage) {
 		s.host("gpu-a", 3)
-		p := s.logIn(axe)
-		p.visit("#/jobs")
-		p.see("h1", "0 active jobs")
+		p := s.enter(axe)
+		p.see("main", "My jobs", "No job matches")
 		s.muster("submit --name sweep --array 0-2 --export NONE --cwd", s.Dir, "--", "./train")
 		p.see(".jobs tr", "sweep", "3 running")
 		p.click(".jobs a", "sweep")

@@ -267,7 +267,7 @@ func TestAccessibility(t *testing.T) {
 	play(t, func(s *stage) {
 		s.train("--on-failure keep")
 		s.cue("train.3.fail", traceback)
-		p := s.open(s.url(""), axe)
+		p := s.open(s.url("#/"), axe)
 		p.see("h1", "Log in")
 		p.accessible("login")
 		p.enterToken(s.muster("access add ada --role operator --lasting"))
@@ -359,7 +359,9 @@ func TestHostileText(t *testing.T) {
 		p.see(".need code", markup)
 		for _, screen := range []func(){p.laptop, p.phone} {
 			screen()
-			for i, fragment := range []string{"#/", "#/w/__proto__", "#/w/__proto__/1", "#/events", "#/hosts", "#/hosts/" + url.QueryEscape(host)} {
+			for i, fragment := range []string{
+				"#/", "#/jobs", "#/w/__proto__", "#/w/__proto__/1", "#/events", "#/hosts", "#/hosts/" + url.QueryEscape(host),
+			} {
 				p.visit(fragment)
 				p.see("main", markup)
 				p.until(`!document.body.querySelector("img, script, u, a:not([href^='#/'])") && !/[\0\x1b\u202e]/.test(document.body.textContent)`)

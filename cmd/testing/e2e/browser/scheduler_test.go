@@ -13,7 +13,11 @@ import (
 
 // member adds an operator of a team, and returns a stage whose commands act as that one.
 func (s *stage) member(name, team string) *stage {
-	token := s.muster("access add --role operator --lasting --team", team, name)
+	return s.as(s.muster("access add --role operator --lasting --team", team, name))
+}
+
+// as returns a stage whose commands use a token.
+func (s *stage) as(token string) *stage {
 	group := &local.Group{Env: append(slices.Clone(s.Env), "MUSTER_TOKEN="+token)}
 	return &stage{Cluster: &cluster.Cluster{Group: group, Muster: s.Muster}, t: s.t, ctx: s.ctx}
 }

@@ -187,11 +187,18 @@ func poll(done func() bool) bool {
 // url returns the address of a page on the first server.
 func (s *stage) url(fragment string) string { return "https://" + s.Addresses[0] + "/" + fragment }
 
-// logIn opens the link of `muster ui` on the first server.
-func (s *stage) logIn(scripts ...string) *tab {
+// enter opens the link of `muster ui` on the first server.
+func (s *stage) enter(scripts ...string) *tab {
 	_, fragment, _ := strings.Cut(s.muster("ui --print"), "#")
 	p := s.open(s.url("#"+fragment), scripts...)
 	p.see(".account", "")
-	p.at("#/")
+	p.at("#/jobs")
+	return p
+}
+
+// logIn enters, and goes to the page Fleet.
+func (s *stage) logIn(scripts ...string) *tab {
+	p := s.enter(scripts...)
+	p.visit("#/")
 	return p
 }
