@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from . import api
     from ._address import address
     from ._client import Client
+    from ._handle import JobHandle
     from ._job import Job
     from ._job_set import JobSet
     from ._logs import LogLine
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
 else:
     _MODULES = {
         "Client": "._client", "Job": "._job", "LogLine": "._logs", "Member": "._member", "join": "._member", "WorldSettings": "._settings",
-        "JobSet": "._job_set", "address": "._address",
+        "JobHandle": "._handle", "JobSet": "._job_set", "address": "._address",
     }
 
     def __getattr__(name):
@@ -43,6 +44,6 @@ else:
 __all__ = [
     "attempt", "generation", "hosted", "incarnation", "local_rank", "local_world_size", "master", "node_rank", "rank", "world", "world_size",
     "phase", "preempted", "progress", "standby", "Stop", "on_stop", "stopping", "api", "Client", "Member", "join",
-    "Job", "JobSet", "LogLine", "address", "UploadError", "WorldSettings",
+    "Job", "JobHandle", "JobSet", "LogLine", "address", "UploadError", "WorldSettings",
     "ConfigError", "Denied", "Ended", "Error", "EventsLost", "NotFound", "Refused", "Timeout", "Unavailable", "Untrusted", "WorldEnded",
 ]

@@ -14,14 +14,16 @@ from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar, cast, overlo
 from . import _submit, _update, api
 from ._array import Indexes
 from ._errors import EventsLost, NotFound, Refused, Timeout, Unavailable, WorldEnded
+from ._find import FoundJob, to_statuses
+from ._handle import ENDED, JobHandle
 from ._identity import Identity, split
 from ._input import Duration, StrPath, addresses, local_path, seconds, text
-from ._job import ENDED, Job
+from ._job import Job
 from ._job_set import JobSet
 from ._job_spec import job_request
 from ._logs import LogLine, Reader
 from ._resources import Span, limit_ns, since_ms
-from ._settings import MoreSettings, Procs, WorldSettings, to_exec, to_labels, to_words, upsert_request
+from ._settings import MoreSettings, Procs, SubmitSettings, WorldSettings, to_exec, to_labels, to_words, upsert_request
 from ._transport import FAILURES, FIRST_ATTEMPT, Transport, pauses
 from ._upload import Progress, upload_directory
 
@@ -29,7 +31,7 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack  # typing has it from Python 3.11 on
 
 _R = TypeVar("_R")
-_After: TypeAlias = "str | Job | JobSet | Iterable[str | Job | JobSet]"
+_After: TypeAlias = "str | JobHandle | Iterable[str | JobHandle]"
 _UNTIL = {"live": {api.STATUS_LIVE, api.STATUS_COMPLETED}, "completed": {api.STATUS_COMPLETED}, "ended": ENDED}
 # Seconds that a watch stays with a server that is silent, or whose clock stands still.
 _STANDSTILL = 3.0
@@ -86,7 +88,7 @@ class Client:
             self.call(api.ViewRequest(worlds=["_"], omit_procs=True))
         return cast(_R, self._transport.call(request, self.timeout))
 
-    def _pages(self, request: api.ViewRequest | api.HostsRequest | api.QueueRequest | api.JobsRequest) -> Iterator[Any]:
+    def _pages(self, request: api.ViewRequest | api.HostsRequest | api.QueueRequest | api.JobsRequest | api.ListJobsRequest) -> Iterator[Any]:
         while True:
             yield (page := self._transport.call(request, self.timeout))
             if not page.next_page_token:
@@ -120,7 +122,7 @@ class Client:
     def submit(
         self, command: Sequence[StrPath], *, name: str | None = None, upload: StrPath | None = None,
         export: str | Iterable[str] | None = None, wait: bool = False, on_progress: Progress | None = None,
-        **settings: Unpack[WorldSettings],
+        **settings: Unpack[SubmitSettings],
     ) -> Job: ...
 
     @overload
@@ -128,20 +130,22 @@ class Client:
         self, command: Sequence[StrPath], *, name: str | None = None, upload: StrPath | None = None,
         export: str | Iterable[str] | None = None, wait: bool = False, on_progress: Progress | None = None,
         array: Indexes = ..., at_once: int | None = ..., after: _After = ..., after_any: _After = ...,
-        **settings: Unpack[WorldSettings],
+        max_failed: int | None = ..., **settings: Unpack[SubmitSettings],
     ) -> JobSet: ...
 
     def submit(
         self, command: Sequence[StrPath], *, name: str | None = None, upload: StrPath | None = None,
         export: str | Iterable[str] | None = None, wait: bool = False, on_progress: Progress | None = None,
         array: Indexes | None = None, at_once: int | None = None, after: _After | None = None, after_any: _After | None = None,
-        **settings: Unpack[WorldSettings],
+        max_failed: int | None = None, **settings: Unpack[SubmitSettings],
     ) -> Job | JobSet:
         """Run a program on the pool, in this process's directory and with its environment, as `muster submit` does.
 
         name defaults to that of the program or its script, with a number. export selects the variables: "ALL", "NONE", or
         a list of NAME and NAME=value, also after "ALL". With wait, print the output of the ranks until the job has ended.
         The program also gets your umask and soft limits, unless export is "NONE".
+        In name, %j stands for the job's number. log_file, such as "logs/%x-%r.out", also gets the output: %x is the name, %j the
+        number, %r the rank and %a the task. requeue_at_limit is how often the job queues again at its time limit.
         The other keywords are those of create_world: see help(muster.WorldSettings).
 
         upload is a directory of which the program gets a frozen copy, without the files of .gitignore and .musterignore.
@@ -149,9 +153,10 @@ class Client:
         is "pack" or "send", the bytes that are done, and their total.
 
         array, such as range(100) or "0-99%8", runs the program once for each index, and at_once limits how many run together.
+        max_failed gives the array up after that many failed tasks.
         after waits until jobs or worlds have completed, and after_any for any end. With one of these, the result is a JobSet.
         """
-        of_job = {"array": array, "at_once": at_once, "after": after, "after_any": after_any}
+        of_job = {"array": array, "at_once": at_once, "max_failed": max_failed, "after": after, "after_any": after_any}
         if any(value is not None for value in of_job.values()):
             keys = {**settings, **of_job, "command": to_words(command), "name": name, "upload": upload, "export": export}
             return self.submit_job(keys, wait=wait, on_progress=on_progress)
@@ -183,8 +188,51 @@ class Client:
             _submit.attend(submitted)
         return submitted
 
+    def list_jobs(
+        self, *patterns: str, all: bool = False, owner: str = "", team: str = "", status: str | Iterable[str] = (),
+        labels: Mapping[str, StrPath] | None = None, since: date | Span | None = "1h",
+    ) -> list[api.JobSummary]:
+        """Return your jobs of all kinds, as `muster jobs` does. all, owner and team select those of others.
+
+        Patterns such as "sweep-*", status such as "failed", and labels narrow the list. It has the jobs that have
+        ended since a date, a datetime or a duration before now, also from the history. None leaves out all ended ones.
+        """
+        request = api.ListJobsRequest(
+            mine=not (all or owner or team), owner=text("owner", owner), team=text("team", team), statuses=to_statuses(status),
+            labels=to_labels(labels), patterns=[text("patterns", pattern) for pattern in patterns],
+        )
+        if since is not None:
+            request.ended_within_ns = max(time.time_ns() - (0 if since == "all" else since_ms(since)) * 10**6, 0)
+        return list({job.generation: job for page in self._pages(request) for job in page.jobs}.values())
+
+    def find_job(self, name: str | int, *, generation: int = 0) -> JobHandle:
+        """Return a job of any kind, a task or a replica, also from the history. A number stands for the name that has it."""
+        found = self.call(api.FindJobRequest(name=text("name", str(name)), generation=generation))
+        return FoundJob(self, found.part.world or found.job.job, found.job.generation)
+
+    def cancel_jobs(
+        self, *patterns: str, pending: bool = False, labels: Mapping[str, StrPath] | None = None, owner: str | None = None,
+        reason: str = "", grace: Span = 0,
+    ) -> list[JobHandle]:
+        """Cancel a selection of your own jobs, or of those of owner, and return them. The pattern "*" selects all.
+
+        If a pattern matches no job that waits or runs, raise NotFound and cancel nothing.
+        """
+        if owner == "" or not (patterns or pending or labels or owner):
+            raise ValueError("cannot cancel: the selection or the owner is empty; give a pattern, pending, labels or owner")
+        jobs: dict[int, JobHandle] = {}
+        for pattern in patterns or ["*"]:
+            matches = self.list_jobs(pattern, owner=owner or "", status="pending" if pending else (), labels=labels, since=None)
+            if not matches and pattern != "*":
+                why = f"{pattern!r:.80} matches no selected job of {owner or 'yours'} that waits or runs"
+                raise NotFound(f"nothing was canceled: {why}; see list_jobs(all=True)", api.REASON_NOT_FOUND)
+            jobs |= {job.generation: FoundJob(self, job.job, job.generation) for job in matches}
+        # The newest go first, or they could start on the hosts that the others free.
+        due = (job for _, job in sorted(jobs.items(), reverse=True) if not pending or job.summary().status == api.STATUS_PENDING)
+        return [job for job in due if job.cancel(reason=reason, grace=grace)]
+
     def jobs(self, *, ended: bool = False) -> list[api.JobView]:
-        """Return the jobs of roles and the arrays, without their specs and worlds. ended includes ended ones."""
+        """Return the jobs of roles and the arrays, without their specs and worlds. ended includes ended ones. See list_jobs."""
         return [view for page in self._pages(api.JobsRequest(include_ended=ended)) for view in page.jobs]
 
     def job(self, name: str) -> JobSet:
@@ -359,6 +407,7 @@ class Client:
     def set_team(
         self, team: str, *, gpus: int | None = None, max_gpus: int | None = None, slots: int | None = None, max_slots: int | None = None,
         weight: int | None = None, default_time: Span | None = None, max_time: Span | None = None, reset: Sequence[str] = (),
+        max_gpus_per_user: int | None = None, max_slots_per_user: int | None = None,
     ) -> api.SetTeamResponse:
         """Change the limits of a team, as an operator without a team. The team keeps all that are not given.
 
@@ -370,6 +419,7 @@ class Client:
             raise ValueError("cannot set the team: the weight is 0; give at least 1")
         limits = api.TeamLimits(
             gpus=gpus, max_gpus=max_gpus, slots=slots, max_slots=max_slots, weight=weight,
+            max_gpus_per_user=max_gpus_per_user, max_slots_per_user=max_slots_per_user,
             default_time_ns=limit_ns("default_time", default_time), max_time_ns=limit_ns("max_time", max_time),
         )
         fields = [name + "_ns" if name.endswith("_time") else name for name in reset]

@@ -12,12 +12,12 @@ from typing import TextIO
 from . import api
 from ._caller import Caller
 from ._errors import NotFound, Timeout
+from ._handle import ENDED, JobHandle
 from ._input import text
 from ._logs import LogLine, Reader, read_patiently
 from ._resources import Span, duration_ns
 from ._transport import pauses
 
-ENDED = {api.STATUS_COMPLETED, api.STATUS_FAILED, api.STATUS_STOPPED}
 _EXIT_OF_FAULT = {api.Cause.FAULT_HOST: 93, api.Cause.FAULT_TIME_LIMIT: 124}
 _EXIT_BY_SIGNAL = 128
 # The number of ranks whose output the cluster can follow at once.
@@ -26,7 +26,7 @@ MAX_FOLLOWED = 1024
 _CONTROL = re.compile(r"(?!\x1b\[[\d;:]*[mKA])[\x00-\x07\x0b\x0c\x0e-\x1f\x7f-\x9f]")
 
 
-class Job:
+class Job(JobHandle):
     """A world that Client.submit has created. It runs on if this object or this process ends.
 
     name is that of the world. The methods concern only its generation, and never a later world of
@@ -93,7 +93,7 @@ class Job:
         return self._client.call(request)
 
     def _view(self, read: Callable[[api.ViewRequest], api.ViewResponse]) -> api.WorldView:
-        if self._ended is not None:
+        if self._ended is not None and self._ended.generation == self.generation:  # again() copies the handle
             return self._ended
         views = read(api.ViewRequest(worlds=[self.name], generation=self.generation, include_ended=True, omit_procs=True)).worlds
         if not views:

@@ -10,7 +10,8 @@ from typing import Protocol, TypeVar
 from . import api
 from ._caller import Caller
 from ._errors import NotFound, Timeout
-from ._job import ENDED, MAX_FOLLOWED, max_size
+from ._handle import ENDED
+from ._job import MAX_FOLLOWED, max_size
 from ._logs import LogLine, Reader, read_patiently, warn
 from ._transport import pauses
 

@@ -9,15 +9,16 @@ from typing import TextIO
 from . import api
 from ._caller import Caller
 from ._errors import NotFound, Timeout
+from ._handle import ENDED, JobHandle
 from ._input import text
-from ._job import ENDED, deadline_of, exit_code, max_size, report, write
+from ._job import deadline_of, exit_code, max_size, report, write
 from ._job_logs import JobReader
 from ._logs import LogLine, read_patiently
 from ._resources import Span, duration_ns
 from ._transport import pauses
 
 
-class JobSet:
+class JobSet(JobHandle):
     """A job of roles, an array, or a job that waits for others. It runs on if this object or this process ends.
 
     It has the members of Job, and those that only several worlds need. The methods concern only its

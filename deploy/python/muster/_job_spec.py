@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Mapping
 from typing import Any, cast
 
@@ -9,21 +10,22 @@ from . import api
 from ._array import to_array
 from ._environment import export_items, exported
 from ._input import StrPath, text
-from ._settings import WorldSettings, to_words
+from ._settings import SubmitSettings, to_words
 from ._shell import shell_command
-from ._submit import name_of, submit_request
+from ._submit import name_of, place_number, submit_request, to_count
 from ._ulimits import add_ulimits
 
 _ONLY_ROLE = "main"
 # The length of a name before its number. It leaves room for the names of the worlds.
 _MAX_PREFIX = 24
 # These keys are no defaults for roles. The key "after" of a role has another meaning.
-_OF_JOB = "after", "after_any", "array", "at_once", "export", "name", "primary", "replace", "roles"
+_OF_JOB = "after", "after_any", "array", "at_once", "export", "max_failed", "name", "primary", "replace", "roles"
 # A role adds to the items of these defaults.
 _PAIRS, _NAMES = ("env", "labels", "on"), ("needs", "secret_env")
 # A key replaces this default besides its own.
 _DISPLACED = {"procs": "shape", "shape": "procs", "gpus": "devices", "devices": "gpus"}
 _OF_RESTART = "backoff", "give_up_on", "max_restarts", "on_hang", "restart_window", "standby"
+_OF_POLICY = {"backoff", "give_up_on", "restart_window"}
 _UNTIL = {"live": api.RoleCondition.UNTIL_LIVE, "completed": api.RoleCondition.UNTIL_COMPLETED}
 
 
@@ -32,23 +34,26 @@ def job_request(job: Mapping[str, Any], overrides: Mapping[str, Any]) -> tuple[a
     top = _over(_keys("the job", overrides), _over(_keys("the job", job), {}))
     if top.get("replace") and "name" not in top:
         raise ValueError("cannot use replace: without a name, each job gets a new one; give a name")
-    if "at_once" in top and "array" not in top:
-        raise ValueError("cannot use at_once: it needs an array")
+    for key in "at_once", "max_failed":
+        if key in top and "array" not in top:
+            raise ValueError(f"cannot use {key}: it needs an array")
     roles = top.get("roles", {_ONLY_ROLE: {}})
     if not isinstance(roles, Mapping) or not roles:
         raise ValueError("cannot use roles: give a mapping from names to roles, such as {'trainer': {'command': 'python3 train.py'}}")
     spec = api.JobSpec(primary=_names("primary", top.get("primary", ())))
     if "array" in top:
         spec.array.CopyFrom(to_array(top["array"], top.get("at_once")))
+        spec.array.max_failed = to_count("max_failed", top.get("max_failed"))
     for key in "after", "after_any":
         spec.after.extend([api.Dependency(name=name, any_end=key == "after_any") for name in sorted(set(_names(key, top.get(key, ()))))])
     defaults = {key: value for key, value in top.items() if key not in _OF_JOB}
-    uploads = []
+    uploads, keeps_policy = [], False
     for name, given in roles.items():
         try:
             values = _over(_keys("the role", given or {}), defaults)
             uploads.append(values.pop("upload", None))
             spec.roles.append(_role(text("roles", name), values, uploads[-1]))
+            keeps_policy |= spec.roles[-1].HasField("job_restart") and _asks_for_policy(values, given or {}, overrides, job)
         except (TypeError, ValueError) as error:
             if "roles" in top:
                 error.args = (f"role {name!r:.80}: {error}",)
@@ -63,7 +68,31 @@ def job_request(job: Mapping[str, Any], overrides: Mapping[str, Any]) -> tuple[a
     add_ulimits((role.world for role in spec.roles), items)
     if (environment := exported(items, overriding)) is not None:
         spec.environment.CopyFrom(environment)
-    return api.SubmitJobRequest(spec=spec, numbered="name" not in top, replace_ended=top.get("replace")), uploads
+    request = api.SubmitJobRequest(spec=spec, numbered="name" not in top, replace_ended=top.get("replace"), keep_job_restart=keeps_policy)
+    request.spec.job = place_number(request, spec.job)
+    _warn_of_late_roles(spec)
+    return request, uploads
+
+
+def _asks_for_policy(values: Mapping[str, Any], *levels: Mapping[str, Any]) -> bool:
+    """Report whether a role has keys that were written for restart-job. Older rules may ignore only inherited ones."""
+    for level in levels:  # the innermost first
+        keys = _keys("the job", level).keys()
+        if keys & values.keys() & _OF_POLICY:
+            return True
+        if keys & {"restart", "on_failure"}:
+            break
+    return False
+
+
+def _warn_of_late_roles(spec: api.JobSpec) -> None:
+    completed = {role.name: {c.role for c in role.after if c.until == _UNTIL["completed"]} for role in spec.roles}
+    for role in list(spec.roles) * len(spec.roles):  # each pass follows all chains one step further
+        completed[role.name].update(*(completed.get(c.role, ()) for c in role.after))
+    for name, before in completed.items():
+        if spec.primary and before.issuperset(spec.primary):
+            why = "it waits until all primary roles have completed, which ends the job"
+            warnings.warn(f"role {name} can never start: {why}; add it to primary", RuntimeWarning, stacklevel=4)
 
 
 def _default_name(top: Mapping[str, Any]) -> str:
@@ -146,10 +175,10 @@ def _role(name: str, values: dict[str, Any], upload: StrPath | None) -> api.Role
         if only_job := values.get("restart", "never") == "never" and not values.get("standby"):
             values["restart"] = "all"
     command = _command(values.pop("command", ()))
-    request = submit_request(command, None, upload, "NONE", cast(WorldSettings, values))  # the job has the environment
+    request = submit_request(command, None, upload, "NONE", cast(SubmitSettings, values))  # the job has the environment
     request.spec.ClearField("world")
     if only_job:
-        if role.job_restarts == 0 or values.keys() & {"backoff", "give_up_on", "restart_window"}:
+        if role.job_restarts == 0 or values.keys() & _OF_POLICY:
             role.job_restart.CopyFrom(request.spec.restart)
             role.job_restart.ClearField("ranks")
             role.job_restart.ClearField("max_restarts")

@@ -94,6 +94,13 @@ class WorldSettings(MoreSettings, total=False):
     spec: api.WorldSpec | None
 
 
+class SubmitSettings(WorldSettings, total=False):
+    """The keywords of Client.submit, and of a role."""
+
+    log_file: StrPath | None
+    requeue_at_limit: int | None
+
+
 _OF_COMMAND = "env", "secret_env", "cwd", "devices", "ready", "master_port", "stop_signal", "signal_to", "mpi", "mpirun", "jax", "standby"
 _OF_PROGRAM = "hang_after", "replace_after", "finish_within"
 _OF_RESTART = "max_restarts", "restart_window", "backoff", "give_up_on"
@@ -167,7 +174,9 @@ def to_words(command: Sequence[StrPath]) -> list[str]:
 
 def _check_keywords(settings: WorldSettings) -> None:
     for keyword in settings.keys() - WorldSettings.__annotations__.keys():
-        similar = difflib.get_close_matches(keyword, WorldSettings.__annotations__, 1)
+        if keyword in SubmitSettings.__annotations__:
+            raise TypeError(f"cannot use the keyword {keyword!r}: only a job has it; use submit")
+        similar = difflib.get_close_matches(keyword, SubmitSettings.__annotations__, 1)
         advice = f"did you mean {similar[0]!r}?" if similar else "see help(muster.WorldSettings)"
         raise TypeError(f"cannot use the keyword {keyword!r}: a world has no such setting; {advice}")
 

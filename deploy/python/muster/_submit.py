@@ -13,10 +13,10 @@ from . import api
 from ._caller import Caller
 from ._environment import export_items, exported
 from ._errors import ConfigError, Refused
-from ._input import StrPath, text
+from ._input import StrPath, local_path, text
 from ._job import Job, report
 from ._job_set import JobSet
-from ._settings import WorldSettings, to_words, upsert_request
+from ._settings import SubmitSettings, to_words, upsert_request
 from ._ulimits import add_ulimits
 
 _SUBMIT_DIR = "MUSTER_SUBMIT_DIR"
@@ -28,7 +28,7 @@ _OPEN = "an open cluster cannot encrypt your environment; secure it, or give exp
 
 
 def submit_request(
-    command: Sequence[StrPath], name: str | None, upload: StrPath | None, export: str | Iterable[str] | None, settings: WorldSettings
+    command: Sequence[StrPath], name: str | None, upload: StrPath | None, export: str | Iterable[str] | None, settings: SubmitSettings
 ) -> api.UpsertWorldRequest:
     """Return the request that `muster submit` sends, but without the upload."""
     words = to_words(command)
@@ -40,12 +40,18 @@ def submit_request(
         raise ValueError("cannot use replace: without a name, each world gets a new one; give a name")
     if settings.get("open"):
         raise ValueError("cannot use open: it excludes a program; give procs or shape")
+    settings = settings.copy()
+    log_file, requeues = settings.pop("log_file", None), settings.pop("requeue_at_limit", None)
+    if log_file == "":
+        raise ValueError("cannot use log_file: it is empty; give a file, such as 'logs/%x-%r.out'")
     here, cwd = text("the working directory", _working_directory()), text("cwd", settings.get("cwd") or "")
     if upload is None and not os.path.isabs(cwd):
-        settings = settings.copy()
         settings["cwd"] = _join(here, cwd)
     request = upsert_request(name_of(words) if name is None else text("name", name), words, settings)
     request.numbered = name is None
+    request.spec.world = place_number(request, request.spec.world)
+    request.spec.log_file = request.spec.log_file or text("log_file", local_path(log_file or ""))
+    request.spec.requeue_at_limit = request.spec.requeue_at_limit or to_count("requeue_at_limit", requeues)
     program = request.spec.exec
     if all(variable.key != _SUBMIT_DIR for variable in program.variables):
         program.variables.append(api.Label(key=_SUBMIT_DIR, value=here))
@@ -54,6 +60,28 @@ def submit_request(
     if (environment := exported(items, program)) is not None:
         request.spec.environment.CopyFrom(environment)
     return request
+
+
+def to_count(keyword: str, given: int | None) -> int:
+    if given is not None and not (isinstance(given, int) and 0 <= given < 1 << 32):
+        raise ValueError(f"cannot use {keyword}: {given!r:.80} is not a count; give a whole number, such as 3")
+    return given or 0
+
+
+def place_number(request: api.UpsertWorldRequest | api.SubmitJobRequest, name: str) -> str:
+    """Ask for a number in place of %j, and return the name for the request's spec."""
+    head, has_number, tail = name.partition("%j")
+    if not has_number:
+        return name
+    if not head or "%" in head + tail:
+        raise ValueError(f"cannot use name: {name!r:.80} needs a word and then one %j; give one such as 'train-%j'")
+    if request.replace_ended:
+        raise ValueError("cannot use replace: with %j, each job gets a new name; remove one of them")
+    request.numbered = True
+    if head.endswith("-") and not tail:  # older clusters know this form
+        return head[:-1]
+    request.after_number = tail
+    return head
 
 
 def _working_directory() -> str:

@@ -45,8 +45,8 @@ _SERVERS, _FORMER_SERVERS = "muster-servers", "muster-former-servers"
 _ADDRESS = re.compile(r"[\w.:%\[\]-]{1,255}:\d{1,5}", re.ASCII)
 _READS = {
     name + "Request" for name in
-    "Explain FindArchive FindLeader History Hosts Jobs List Logs Queue RoleAddress Status Tasks Teams Usage View ViewStop WhoAmI "
-    "WorldSupervision".split()
+    "Explain FindArchive FindJob FindLeader History Hosts Jobs List ListJobs Logs Queue RoleAddress Status Tasks Teams Usage View "
+    "ViewStop WhoAmI WorldSupervision".split()
 }
 _BUSY = {api.REASON_FULL, api.REASON_DISK, api.REASON_RESTORING}
 _TRANSIENT = {"UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED", "ABORTED"}

@@ -21,7 +21,7 @@ _JOB_RESTART_SINCE = 3
 def _drop_unasked(request: object, rules: int) -> bool:
     """Remove the fields that defaults lead to, unless some rules know them, and return whether there were any."""
     dropped = drop_ulimits(request, rules)
-    if isinstance(request, api.SubmitJobRequest) and rules < _JOB_RESTART_SINCE:
+    if isinstance(request, api.SubmitJobRequest) and rules < _JOB_RESTART_SINCE and not request.keep_job_restart:
         for role in request.spec.roles:
             dropped |= role.HasField("job_restart")
             role.ClearField("job_restart")

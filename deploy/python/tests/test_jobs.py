@@ -47,13 +47,15 @@ JOB = {
 
 
 class Requests(unittest.TestCase):
+    rules = 3
+
     def setUp(self) -> None:
         def submit(request: api.SubmitJobRequest, _: Any) -> api.SubmitJobResponse:
             request.ClearField("meta")
             self.server.upserts.append(request)
             return api.SubmitJobResponse(job=request.spec.job, generation=1, changed=True)
 
-        self.server = Server(self, SubmitJob=submit)
+        self.server = Server(self, SubmitJob=submit, FindLeader=lambda *_: api.FindLeaderResponse(machine_version=self.rules))
         self.client = self.server.client()
 
     def test_same_request_as_a_file(self) -> None:
@@ -63,11 +65,32 @@ class Requests(unittest.TestCase):
         self.client.submit_job(JOB, priority=3)
         self.assertEqual(self.server.upserts.pop(), self.server.command("submit", "-f", str(file), "--priority", "3"))
 
+    def test_older_rules_ignore_only_an_inherited_policy(self) -> None:
+        self.rules = 2
+        status = api.StatusResponse(leader={"node": "n1"}, state={"machine_version": 2})
+        self.server.answers["Status"] = lambda *_: status
+        role = {"command": "a", "restart": "never", "on-failure": "restart-job"}
+        self.client.submit_job(export="NONE", restart="all", backoff=5, roles={"a": role})
+        self.assertFalse(self.server.upserts.pop().spec.roles[0].HasField("job_restart"))
+        with self.assertRaisesRegex(muster.Refused, "requires rules of version 3"):
+            self.client.submit_job(export="NONE", roles={"a": {**role, "backoff": 5}})
+
+    def test_role_that_can_never_start(self) -> None:
+        roles = {"plot": {"after": {"score": "live"}}, "score": {"after": "train"}, "watch": {"after": {"train": "live"}}, "train": {}}
+        with self.assertWarnsRegex(RuntimeWarning, "can never start") as caught:
+            self.client.submit_job(command="a", primary="train", roles=roles)
+        self.assertEqual(["plot", "score"], [str(warning.message).split()[1] for warning in caught.warnings])
+        self.assertEqual(__file__, caught.filename)
+
     def test_same_request_as_the_flags(self) -> None:
         cases: list[tuple[list[str], dict[str, Any]]] = [
             (["--array", "0-99%8"], {"array": range(100), "at_once": 8}),
             (["--array", "9,1-7:2,20,21%2", "--gpus", "1"], {"array": "9,1-7:2,20,21%2", "gpus": 1}),
             (["--after", "b,a", "--after-any", "c"], {"after": ["b", "a"], "after_any": "c"}),
+            (["--name", "a-%j", "--log-file", "~/%x.out"], {"name": "a-%j", "log_file": Path("~/%x.out")}),
+            (["--name", "a%j", "--time", "1h", "--requeue-at-limit", "2"], {"name": "a%j", "time": "1h", "requeue_at_limit": 2}),
+            (["--name", "a-%j-b", "--array", "0-9", "--max-failed", "2"], {"name": "a-%j-b", "array": range(10), "max_failed": 2}),
+            (["--array", "0-9", "--log-file", "%a.out"], {"array": range(10), "log_file": "%a.out"}),
         ]
         for flags, keywords in cases:
             with self.subTest(flags=flags):
@@ -85,6 +108,11 @@ class Requests(unittest.TestCase):
             "role 'a': .* did you mean 'procs'": {"roles": {"a": {"prcs": 2}}},
             "role 'a': .* move it to the top": {"roles": {"a": {"primary": "a"}}},
             "'up' is not a state": {"roles": {"a": {"after": {"b": "up"}}}},
+            "max_failed: it needs an array": {"max-failed": 2},
+            "requeue_at_limit: -1 is not a count": {"requeue-at-limit": -1},
+            "log_file: it is empty": {"log-file": ""},
+            "one %j": {"name": "a%j%j"},
+            "each job gets a new name": {"name": "a-%j", "replace": True},
             "given twice": {"min-replicas": 1, "min_replicas": 1},
             "False as text": {"env": {"DEBUG": False}},
             "there is no program": {"command": " "},

@@ -62,7 +62,7 @@ def keyword(flag: str) -> str:
 
 
 def flags_of(*command: str) -> set[str]:
-    own = cli(*command, "--help").partition("\nFlags:")[2].partition("\n\n")[0]
+    own = cli(*command, "--help").partition("\nGlobal")[0]
     return set(re.findall(r"(?m)^ {2}(?:-\w, | {4})--([\w-]+)", own)) - {"help"}
 
 
@@ -75,6 +75,7 @@ class Settings(unittest.TestCase):
         compared = set(re.findall(r"--([\w-]+)", " ".join([*PROGRAMS, *WITHOUT_PROGRAM])))
         self.assertEqual(flags, compared, "add the flag to PROGRAMS")
         flags |= {"file", "array", "after", "after-any", "dry-run"}  # these describe jobs, or submit nothing
+        flags |= {"log-file", "requeue-at-limit", "max-failed"}  # test_jobs.py compares these
         self.assertEqual({"name", "upload", "export", "wait"}, flags_of("submit") - flags, "add the keyword to Client.submit")
 
     def test_same_request_as_the_command(self) -> None:

@@ -1,0 +1,77 @@
+"""Listing, finding, waiting for, canceling and repeating jobs of any kind."""
+
+import io
+import unittest
+from pathlib import Path
+
+from fake import directory
+from harness import PATIENCE, eventually, operator, token
+
+import muster
+from muster import api
+
+NOWHERE = {"rack": "none"}
+
+
+class Handles(unittest.TestCase):
+    def test_both_kinds(self) -> None:
+        for kind in {}, {"array": [4], "max_failed": 1}:
+            with self.subTest(kind):
+                fixed = Path(directory(self), "fixed")
+                log = fixed.with_name("log")
+                job = operator.submit(["sh", "-c", f"echo hello; test -e {fixed} || exit 7"], name="both-%j", log_file=log, **kind)
+                found, output = operator.find_job(int(job.name.removeprefix("both-"))), io.StringIO()
+                self.assertEqual((7, 7), (found.wait(PATIENCE, output=output), job.wait(PATIENCE)))
+                self.assertRegex(output.getvalue(), r"^(\[4/0\] )?hello\n$")
+                self.assertEqual(["hello"], [str(line) for line in found.logs()])
+                eventually(lambda log=log: log.exists() and "hello" in log.read_text())
+                self.assertEqual([job.summary()], operator.list_jobs(job.name, status="Failed"))
+                self.assertEqual([], operator.list_jobs(job.name, since=None))
+                self.assertFalse(job.cancel())
+                fixed.touch()
+                self.assertEqual(0, job.again().wait(PATIENCE))
+                self.assertEqual(0 if kind else 7, found.exit_code())
+
+    def test_tasks(self) -> None:
+        first = operator.submit(["true"], on=NOWHERE)
+        array = operator.submit(["sh", "-c", "echo task; exit $MUSTER_ARRAY_INDEX"], array=[3, 4, 5], after_any=first)
+        canceled, last = operator.find_job(array.name + "-4"), operator.find_job(array.name + "-5")
+        self.assertEqual((None, []), (last.exit_code(), list(last.logs())))
+        self.assertRaises(muster.Timeout, last.wait, 0.01)
+        self.assertRaisesRegex(muster.Refused, "has not ended", first.again)
+        self.assertTrue(canceled.cancel() and first.cancel())
+        self.assertEqual(["task"], [str(line) for line in last.logs(follow=True)])
+        self.assertEqual((1, 5), (canceled.wait(PATIENCE), last.wait(output=io.StringIO())))
+        self.assertRaisesRegex(muster.Refused, "only a part", last.again)
+
+    def test_history(self) -> None:
+        job = operator.submit_job(command=["sh", "-c", "exit 9"])
+        job.wait(PATIENCE)
+        operator.submit_job(command="true", name=job.name, replace=True).wait(PATIENCE)
+        found = operator.find_job(job.name, generation=job.generation)
+        self.assertEqual(9, found.wait(PATIENCE, output=io.StringIO()))
+        self.assertEqual([True], [past.only_history for past in operator.list_jobs(job.name, status="failed", since="all")])
+        self.assertRaisesRegex(muster.Refused, "history", found.again)
+        self.assertRaises(muster.NotFound, found.logs)
+        self.assertRaises(muster.NotFound, operator.find_job, "never-submitted")
+
+    def test_selection(self) -> None:
+        with muster.Client(token=token("colleague", "operator")) as colleague:
+            colleague.submit(["true"], name="pick-other", on=NOWHERE)
+        operator.submit(["true"], name="pick-one", on=NOWHERE, labels={"a": "b"})
+        roles = operator.submit_job(command="true", name="pick-roles", on=NOWHERE)
+        self.assertEqual(3, len(operator.list_jobs("pick-*", all=True)))
+        self.assertEqual(["pick-one"], [job.job for job in operator.list_jobs("pick-*", labels={"a": "b"})])
+        self.assertRaisesRegex(ValueError, "'bad' is unknown", operator.list_jobs, status="live,bad")
+        self.assertRaises(ValueError, operator.cancel_jobs, labels={})
+        self.assertRaises(muster.NotFound, operator.cancel_jobs, "pick-one", "pick-oth*")
+        self.assertEqual(["pick-roles", "pick-one"], [job.name for job in operator.cancel_jobs("pick-*", pending=True)])
+        self.assertEqual((1, api.STATUS_STOPPED), (roles.wait(PATIENCE), roles.summary().status))
+        self.assertRaisesRegex(muster.Refused, "replace=True", roles.again)
+        self.assertEqual(["pick-other"], [job.name for job in operator.cancel_jobs(owner="colleague")])
+
+    def test_limits_per_user(self) -> None:
+        self.addCleanup(operator.delete_team, "per-user")
+        operator.set_team("per-user", max_gpus_per_user=0, max_slots_per_user=4)
+        operator.set_team("per-user", reset=["max_slots_per_user"])
+        self.assertIn(api.TeamLimits(max_gpus_per_user=0), [team.limits for team in operator.teams()])
