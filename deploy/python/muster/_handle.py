@@ -84,6 +84,12 @@ class JobHandle(ABC):
             why = "it has roles or dependencies; submit it with replace=True"
         raise Refused(f"cannot run {self.name} again: {why}", api.REASON_CONTRADICTS)
 
+    def set_priority(self, priority: int) -> None:
+        """Change the priority without a restart. Only an administrator may raise it above 0."""
+        found = self._find()
+        generation = found.part.generation if found.HasField("part") else self.generation
+        self._client.call(api.SetPriorityRequest(name=self.name, generation=generation, priority=priority))
+
     def _find(self) -> api.FindJobResponse:
         return self._client.call(api.FindJobRequest(name=self.name, generation=self.generation))
 

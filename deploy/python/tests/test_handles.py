@@ -70,6 +70,16 @@ class Handles(unittest.TestCase):
         self.assertRaisesRegex(muster.Refused, "replace=True", roles.again)
         self.assertEqual(["pick-other"], [job.name for job in operator.cancel_jobs(owner="colleague")])
 
+    def test_priority(self) -> None:
+        single, array = operator.submit(["true"], on=NOWHERE), operator.submit(["true"], array=[0, 1], on=NOWHERE)
+        for job in single, array:
+            self.addCleanup(job.cancel)
+            job.set_priority(-2)
+        eventually(lambda: array.view().roles[0].worlds)
+        operator.find_job(array.name + "-0").set_priority(-3)
+        specs = single.view().spec, array.view().spec.roles[0].world, operator.world(array.name + "-0").spec
+        self.assertEqual([-2, -2, -3], [spec.priority for spec in specs])
+
     def test_limits_per_user(self) -> None:
         self.addCleanup(operator.delete_team, "per-user")
         operator.set_team("per-user", max_gpus_per_user=0, max_slots_per_user=4)
