@@ -1,11 +1,13 @@
 package process
 
 import (
-	"errors"
-	"strings"
 	"syscall"
+	"errors"
+	"os"
+	"strings"
+	"path/filepath"
 	"testing"
-	"time"
+	"fmt"
 
 	"github.com/stretchr/testify/require"
 
@@ -28,6 +30,7 @@ silent = socket.socketpair()
 print(os.getpid(), file=open(sys.argv[1] + "/0.pid", "w"), flush=True)
 signal.sigwait([signal.SIGUSR1])
 os.write(1, b"x")
+os.mkdir(sys.argv[1] + "/written")
 os.splice(silent[0].fileno(), 1, 1)`
 	dir := t.TempDir()
 	startExec(t, c, nil, "w/0", "--", need.DebianPython, "-c", command, dir)
@@ -35,7 +38,11 @@ os.splice(silent[0].fileno(), 1, 1)`
 	keeper := parent(t, pid)
 	a.Signal(syscall.SIGSTOP)
 	require.NoError(t, syscall.Kill(pid, syscall.SIGUSR1))
-	time.Sleep(300 * time.Millisecond) // if that is too short, the test only checks less
+	c.Eventually("the command to sleep in splice", func() bool {
+		_, err := os.Stat(filepath.Join(dir, "written"))
+		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+		return err == nil && strings.Contains(string(status), "(sleeping)")
+	})
 	a.Signal(syscall.SIGCONT)
 	a.Signal(syscall.SIGHUP)
 	c.Eventually("the agent to replace itself", func() bool { return strings.Contains(a.Log(), "rank goes on") })
