@@ -30,6 +30,8 @@ func (g *generator) jobCommand() *musterv1.Command {
 		q.Change = &musterv1.ChangeJobRequest_Stop_{Stop: &musterv1.ChangeJobRequest_Stop{ProcTimeoutNs: g.seconds(0, 3)}}
 	case n < 14:
 		q.Change = &musterv1.ChangeJobRequest_Scale_{Scale: &musterv1.ChangeJobRequest_Scale{Role: "x", Replicas: g.rng.Uint32N(4)}}
+	case n < 16 && g.rng.IntN(4) == 0:
+		q.Change = &musterv1.ChangeJobRequest_Again_{Again: &musterv1.ChangeJobRequest_Again{}}
 	case n < 16:
 		q.Change = &musterv1.ChangeJobRequest_Retry_{Retry: &musterv1.ChangeJobRequest_Retry{}}
 	case n < 17:

@@ -3,7 +3,6 @@ package fsm
 import (
 	"cmp"
 	"fmt"
-	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -39,21 +38,22 @@ func (s *State) keepsHistoryOf(h jobHead) bool {
 }
 
 // recordWorld adds an ended world to the history, unless it is part of a job.
-func (s *State) recordWorld(rec *musterv1.WorldRecord) {
+func (s *State) recordWorld(rec *musterv1.WorldRecord, deleted bool) {
 	if h := headOfWorld(rec); isSubmitted(rec) && s.keepsHistoryOf(h) {
-		s.putPast(h, s.summarizeWorld(rec))
+		s.putPast(h, s.summarizeWorld(rec), deleted)
 	}
 }
 
 // recordJob adds an ended job to the history.
-func (s *State) recordJob(j *job) {
+func (s *State) recordJob(j *job, deleted bool) {
 	if s.keepsHistoryOf(j.head()) {
-		s.putPast(j.head(), s.summarizeJob(j))
+		s.putPast(j.head(), s.summarizeJob(j), deleted)
 	}
 }
 
-func (s *State) putPast(h jobHead, v *musterv1.JobSummary) {
+func (s *State) putPast(h jobHead, v *musterv1.JobSummary, deleted bool) {
 	shorten(v)
+	v.Deleted = deleted
 	encoded, err := deterministic.Marshal(v)
 	p := &pastJob{h, encoded}
 	if err != nil || !s.fitsPast(p) || !s.history.add(p) { // only an altered state file leads here
@@ -95,39 +95,13 @@ func (s *State) dropOldHistory() {
 	}
 }
 
-// deletePast drops the records of a name that the caller may change: those of worlds, or those of
-// the other kinds. It takes all generations, or else a dependency would find an earlier one.
-func (s *State) deletePast(name string, ofWorlds bool) (n uint32) {
-	for _, p := range slices.Collect(s.history.named(name)) {
-		r, isWorld := s.entry.rights, p.kind == musterv1.JobSummary_KIND_WORLD
-		if isWorld == ofWorlds && r.covers(p.team) && r.mayChange(&musterv1.WorldRecord{Owner: p.owner, Team: p.team}) {
-			s.dropPast(p)
-			n++
-		}
-	}
-	return n
-}
-
-// changePastJob answers a change of a job that the state has forgotten. Only a deletion succeeds.
-func (s *State) changePastJob(q *musterv1.ChangeJobRequest) *musterv1.Outcome {
-	p := s.findPast(s.entry.rights, q.GetJob(), 0)
-	if p == nil || p.kind == musterv1.JobSummary_KIND_WORLD || q.Generation != 0 && q.Generation != p.generation {
-		return refuseNoJob(q.GetJob())
-	}
-	if q.GetDelete() == nil || s.deletePast(p.name, false) == 0 {
-		return refuseField(musterv1.Reason_REASON_NOT_FOUND, "job",
-			"there is no job %s: only its record in the history is left, which its owner may delete", p.name)
-	}
-	answer := &musterv1.ChangeJobResponse{Generation: p.generation, Number: s.core.Number}
-	return &musterv1.Outcome{Body: &musterv1.Outcome_ChangeJob{ChangeJob: answer}}
-}
-
 // seesPast reports whether a caller may read a record, which may be nil.
 func (s *State) seesPast(r Rights, p *pastJob) bool {
 	return p != nil && s.keepsHistoryOf(p.jobHead) && r.seesJob(p.team, p.generation)
 }
 
-// findPast returns a record that the caller may read, or nil. Generation 0 means the latest.
+// findPast returns a record that the caller may read, or nil. Generation 0 means the latest,
+// unless that was deleted.
 func (s *State) findPast(r Rights, name string, generation uint64) *pastJob {
 	if p := s.history.byGeneration[generation]; s.seesPast(r, p) && p.name == name {
 		return p
@@ -137,9 +111,13 @@ func (s *State) findPast(r Rights, name string, generation uint64) *pastJob {
 		if visited++; generation != 0 || visited > maxPastVisits {
 			break
 		}
-		if s.seesPast(r, p) {
-			return p
+		if !s.seesPast(r, p) {
+			continue
 		}
+		if p.summary().Deleted {
+			break
+		}
+		return p
 	}
 	return nil
 }

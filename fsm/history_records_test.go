@@ -60,7 +60,7 @@ func TestJobHistory_ASnapshotDoesNotChange(t *testing.T) {
 	require.NoError(t, err)
 	p.Create("", "", oneRank("w"))
 	p.Stop("w")
-	p.Do(commandOf(nil, &musterv1.DeleteWorldRequest{Meta: p.Meta(), World: "past-7"}))
+	require.True(t, summaryOf(p.State, "w").GetOnlyHistory())
 	var after bytes.Buffer
 	_, err = frozen.WriteTo(&after)
 	require.NoError(t, err)

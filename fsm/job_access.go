@@ -79,7 +79,7 @@ func (s *State) permitChangeJob(r Rights, q *musterv1.ChangeJobRequest) *musterv
 		return nil
 	case !r.seesJob(j.rec.Team, j.rec.Generation):
 		return refuseNoJob(q.GetJob()).GetRefusal()
-	case q.GetRetry() != nil: // as for a world that runs again
+	case q.GetRetry() != nil || q.GetAgain() != nil: // as for a world that runs again
 		return aboutJob(cmp.Or(r.permitOwn("retry", j.asWorld()), r.permitPrivate("retry", j.asWorld())))
 	}
 	return aboutJob(r.permitOwn("change", j.asWorld()))

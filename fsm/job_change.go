@@ -10,7 +10,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// applyChangeJob stops, scales, retries or deletes a job.
+// applyChangeJob stops, scales, retries, repeats or deletes a job.
 func (s *State) applyChangeJob(q *musterv1.ChangeJobRequest) *musterv1.Outcome {
 	return s.once(q.GetMeta(), q, func() *musterv1.Outcome {
 		j := s.job(q.GetJob())
@@ -18,7 +18,7 @@ func (s *State) applyChangeJob(q *musterv1.ChangeJobRequest) *musterv1.Outcome {
 		case !s.follows(runsJobs):
 			return refuseVersion1()
 		case j == nil:
-			return s.changePastJob(q)
+			return refuseNoJob(q.GetJob())
 		case q.Generation != 0 && q.Generation != j.rec.Generation:
 			return refuse(musterv1.Reason_REASON_CONTRADICTS, "job %s is generation %d now, not %d; check it first",
 				j.name(), j.rec.Generation, q.Generation)
@@ -27,6 +27,7 @@ func (s *State) applyChangeJob(q *musterv1.ChangeJobRequest) *musterv1.Outcome {
 		if out != nil {
 			return out
 		}
+		j = cmp.Or(s.job(q.Job), j) // it may have a successor now
 		s.settle()
 		answer := &musterv1.ChangeJobResponse{Generation: j.rec.Generation, Affected: affected, Number: s.core.Number}
 		return &musterv1.Outcome{Body: &musterv1.Outcome_ChangeJob{ChangeJob: answer}}
@@ -47,6 +48,10 @@ func (s *State) changeJob(j *job, q *musterv1.ChangeJobRequest) (affected uint32
 		return s.retryTasks(j)
 	case *musterv1.ChangeJobRequest_Delete_:
 		return s.deleteJob(j)
+	case *musterv1.ChangeJobRequest_Again_:
+		if s.follows(jobsRunAgain) {
+			return 0, s.runJobAgain(j)
+		}
 	}
 	return 0, refuseField(musterv1.Reason_REASON_INVALID, "change", "the request has no change: set stop, scale, retry or delete")
 }
@@ -155,6 +160,8 @@ func (s *State) retryTasks(j *job) (affected uint32, _ *musterv1.Outcome) {
 		return 0, refuse(musterv1.Reason_REASON_CONTRADICTS, "cannot retry job %s: it is no array; submit it again", j.name())
 	case j.rec.End != nil:
 		return 0, refuseEnding(j, "retry")
+	case j.hasEnded() && len(j.rec.Awaited) > 0 && s.follows(jobsRunAgain): // no task has run
+		return r.size, s.runJobAgain(j)
 	case j.hasEnded() && len(j.rec.Awaited) > 0:
 		return 0, refuse(musterv1.Reason_REASON_CONTRADICTS, "cannot retry job %s: it ended while it waited for others; submit it again",
 			j.name())
@@ -187,15 +194,20 @@ func (s *State) retryTasks(j *job) (affected uint32, _ *musterv1.Outcome) {
 	return affected, nil
 }
 
-// checkRetry refuses an array whose tasks could not run as they were submitted.
+// checkRetry refuses a job whose worlds could not run as they were submitted.
 func (s *State) checkRetry(j *job) *musterv1.Outcome {
-	u, _ := s.upsertOfRole(j.rec.Team, j.rec.Spec, j.roles[0].spec())
-	isLost := slices.ContainsFunc(u.Spec.Exec.Secrets, func(v *musterv1.SecretVariable) bool { return !s.canDecrypt(v) })
-	if isLost || u.Spec.Environment != nil && !s.hasSecret(s.environmentOf(u.Spec).GetFingerprint()) {
-		return refuse(musterv1.Reason_REASON_CONTRADICTS,
-			"cannot retry job %s: the cluster is open, or can no longer decrypt its variables; submit it again", j.name())
+	for _, r := range j.roles {
+		u, _ := s.upsertOfRole(j.rec.Team, j.rec.Spec, r.spec())
+		isLost := slices.ContainsFunc(u.Spec.Exec.Secrets, func(v *musterv1.SecretVariable) bool { return !s.canDecrypt(v) })
+		if isLost || u.Spec.Environment != nil && !s.hasSecret(s.environmentOf(u.Spec).GetFingerprint()) {
+			return refuse(musterv1.Reason_REASON_CONTRADICTS,
+				"cannot retry job %s: the cluster is open, or can no longer decrypt its variables; submit it again", j.name())
+		}
+		if out := s.checkTeamLimits(j.rec.Team, u.Spec); out != nil {
+			return out
+		}
 	}
-	return s.checkTeamLimits(j.rec.Team, u.Spec)
+	return nil
 }
 
 // deleteJob affects the worlds whose records it drops.
@@ -210,7 +222,6 @@ func (s *State) deleteJob(j *job) (affected uint32, _ *musterv1.Outcome) {
 			affected++
 		}
 	}
-	s.dropJob(j, "was deleted")
-	s.deletePast(j.name(), false)
+	s.dropJob(j, wasDeleted)
 	return affected, nil
 }

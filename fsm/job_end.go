@@ -95,9 +95,11 @@ func (t *jobTable) removeEnded(j *job) {
 	t.ended, t.endedParts = slices.DeleteFunc(t.ended, func(other *job) bool { return other == j }), t.endedParts-j.parts()
 }
 
+const wasDeleted = "was deleted"
+
 // dropJob drops the record of an ended job, and frees its names. Its worlds keep their records.
 func (s *State) dropJob(j *job, why string) {
-	s.recordJob(j)
+	s.recordJob(j, why == wasDeleted)
 	s.jobs.removeEnded(j)
 	s.jobs.byName.Delete(j.name())
 	for _, r := range j.roles {

@@ -54,10 +54,9 @@ func (s *State) applySubmitJob(q *musterv1.SubmitJobRequest) *musterv1.Outcome {
 		if j != nil {
 			s.dropJob(j, "was replaced")
 		}
-		j = s.createJob(spec, awaited)
-		if failure != "" {
-			s.endJobLater(j, failed(failure))
-		}
+		signed := &musterv1.WorldRecord{Spec: &musterv1.WorldSpec{Exec: spec.Roles[0].World.Exec, Environment: spec.Environment}}
+		s.entry.rights.sign(signed)
+		j = s.createJob(spec, signed, awaited, failure)
 		s.settle()
 		return s.submitted(j, true)
 	})
@@ -228,9 +227,10 @@ func (s *State) checkRolesFit(team string, spec *musterv1.JobSpec, roles uint64)
 }
 
 // createJob adds a job of the caller. Its worlds are created when it is settled.
-func (s *State) createJob(spec *musterv1.JobSpec, awaited []*musterv1.JobRecord_Awaited) *job {
-	signed := &musterv1.WorldRecord{Spec: &musterv1.WorldSpec{Exec: spec.Roles[0].World.Exec, Environment: spec.Environment}}
-	s.entry.rights.sign(signed)
+// createJob adds a job with the owner of signed. awaited and failure come from findDependencies.
+func (s *State) createJob(
+	spec *musterv1.JobSpec, signed *musterv1.WorldRecord, awaited []*musterv1.JobRecord_Awaited, failure string,
+) *job {
 	s.core.Generation++
 	rec := &musterv1.JobRecord{
 		Spec: spec, Generation: s.core.Generation, Awaited: awaited, Team: s.entry.rights.Team, Totals: s.newTotals(),
@@ -249,6 +249,9 @@ func (s *State) createJob(spec *musterv1.JobSpec, awaited []*musterv1.JobRecord_
 	s.addDependent(j)
 	s.emitJob(j, 0, rec.Condition.Reason)
 	s.touchJob(j)
+	if failure != "" {
+		s.endJobLater(j, failed(failure))
+	}
 	return j
 }
 

@@ -39,6 +39,8 @@ func (s *script) jobCommand(words []string) proto.Message {
 		q.Change = &musterv1.ChangeJobRequest_Stop_{Stop: &musterv1.ChangeJobRequest_Stop{Reason: o["reason"]}}
 	case "scale":
 		q.Change = &musterv1.ChangeJobRequest_Scale_{Scale: &musterv1.ChangeJobRequest_Scale{Role: o["role"], Replicas: atou(args[2])}}
+	case "repeat":
+		q.Change = &musterv1.ChangeJobRequest_Again_{Again: &musterv1.ChangeJobRequest_Again{}}
 	case "retry":
 		q.Change = &musterv1.ChangeJobRequest_Retry_{Retry: &musterv1.ChangeJobRequest_Retry{}}
 	case "delete":

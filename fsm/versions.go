@@ -28,6 +28,7 @@ const (
 	jobsGiveWay            = version3
 	jobsLeaveHistory       = version3
 	jobsRestartLikeWorlds  = version3
+	jobsRunAgain           = version3
 	limitsRequeue          = version3
 	lostHostNamesRefusal   = version3
 	missingPathsAwaitHosts = version3

@@ -106,7 +106,7 @@ func (s *State) dropSurplusEnded() {
 
 // dropEnded moves the i-th ended world to the history.
 func (s *State) dropEnded(i int) {
-	s.recordWorld(s.ended[i])
+	s.recordWorld(s.ended[i], false)
 	s.deleteEnded(i)
 }
 
@@ -186,9 +186,10 @@ func (s *State) applyDeleteWorld(q *musterv1.DeleteWorldRequest) *musterv1.Outco
 			return refuse(musterv1.Reason_REASON_CONTRADICTS, "world %s is %s: stop it first, and delete it when it has ended", name,
 				StatusName(w.rec.Condition.Status))
 		}
-		n := s.deletePast(name, true)
+		n := uint32(0)
 		for i := len(s.ended) - 1; i >= 0; i-- {
 			if r := s.entry.rights; s.ended[i].World == name && r.covers(s.ended[i].Team) && r.mayChange(s.ended[i]) {
+				s.recordWorld(s.ended[i], true)
 				s.deleteEnded(i)
 				n++
 			}

@@ -18,7 +18,8 @@ func GrowsState(s *fsm.State, c *musterv1.Command) bool {
 	case *musterv1.Command_SubmitJob:
 		return !s.Answered(b.SubmitJob.GetMeta())
 	case *musterv1.Command_ChangeJob:
-		return (b.ChangeJob.GetScale() != nil || b.ChangeJob.GetRetry() != nil) && !s.Answered(b.ChangeJob.GetMeta())
+		q := b.ChangeJob
+		return (q.GetScale() != nil || q.GetRetry() != nil || q.GetAgain() != nil) && !s.Answered(q.GetMeta())
 	case *musterv1.Command_Restart:
 		return !s.Answered(b.Restart.GetMeta())
 	case *musterv1.Command_Start:

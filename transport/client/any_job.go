@@ -113,7 +113,9 @@ func (c *Cluster) RepeatJob(ctx context.Context, found *musterv1.FindJobResponse
 		answer, err := write(ctx, c, "run again", &req.Meta, rpc(newSystem, systemService.UpsertWorld, req))
 		return Repeated{Generation: answer.GetGeneration()}, err
 	default:
-		why = "it has roles or dependencies; repeat its 'muster submit' with --replace"
+		again := &musterv1.ChangeJobRequest_Again_{Again: &musterv1.ChangeJobRequest_Again{}}
+		answer, err := c.ChangeJob(ctx, &musterv1.ChangeJobRequest{Job: job.Job, Generation: job.Generation, Change: again})
+		return Repeated{Generation: answer.GetGeneration()}, err
 	}
 	return Repeated{}, fmt.Errorf("cannot run %s again: %s", FoundName(found), why)
 }

@@ -1543,6 +1543,8 @@ class ChangeJobRequest(Request[ChangeJobResponse]):
         def __init__(_self, *, role: b.str | None = ..., replicas: b.int | None = ...) -> None: ...
     class Retry(Message):
         def __init__(_self) -> None: ...
+    class Again(Message):
+        def __init__(_self) -> None: ...
     class Delete(Message):
         def __init__(_self) -> None: ...
     meta: RequestMeta
@@ -1552,7 +1554,8 @@ class ChangeJobRequest(Request[ChangeJobResponse]):
     scale: ChangeJobRequest.Scale
     retry: ChangeJobRequest.Retry
     delete: ChangeJobRequest.Delete
-    def __init__(_self, *, meta: RequestMeta | None = ..., job: b.str | None = ..., generation: b.int | None = ..., stop: ChangeJobRequest.Stop | None = ..., scale: ChangeJobRequest.Scale | None = ..., retry: ChangeJobRequest.Retry | None = ..., delete: ChangeJobRequest.Delete | None = ...) -> None: ...
+    again: ChangeJobRequest.Again
+    def __init__(_self, *, meta: RequestMeta | None = ..., job: b.str | None = ..., generation: b.int | None = ..., stop: ChangeJobRequest.Stop | None = ..., scale: ChangeJobRequest.Scale | None = ..., retry: ChangeJobRequest.Retry | None = ..., delete: ChangeJobRequest.Delete | None = ..., again: ChangeJobRequest.Again | None = ...) -> None: ...
 
 class ChangeJobResponse(Message):
     generation: b.int
@@ -1610,7 +1613,8 @@ class JobSummary(Message):
     starts_by_unix_ms: b.int
     only_history: b.bool
     labels_cut: b.bool
-    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ...) -> None: ...
+    deleted: b.bool
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ...) -> None: ...
 
 class ListJobsRequest(Request[ListJobsResponse]):
     mine: b.bool

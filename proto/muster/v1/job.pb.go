@@ -1281,6 +1281,7 @@ type ChangeJobRequest struct {
 	//	*ChangeJobRequest_Scale_
 	//	*ChangeJobRequest_Retry_
 	//	*ChangeJobRequest_Delete_
+	//	*ChangeJobRequest_Again_
 	Change        isChangeJobRequest_Change `protobuf_oneof:"change"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1380,6 +1381,15 @@ func (x *ChangeJobRequest) GetDelete() *ChangeJobRequest_Delete {
 	return nil
 }
 
+func (x *ChangeJobRequest) GetAgain() *ChangeJobRequest_Again {
+	if x != nil {
+		if x, ok := x.Change.(*ChangeJobRequest_Again_); ok {
+			return x.Again
+		}
+	}
+	return nil
+}
+
 type isChangeJobRequest_Change interface {
 	isChangeJobRequest_Change()
 }
@@ -1404,6 +1414,11 @@ type ChangeJobRequest_Delete_ struct {
 	Delete *ChangeJobRequest_Delete `protobuf:"bytes,6,opt,name=delete,proto3,oneof"`
 }
 
+type ChangeJobRequest_Again_ struct {
+	// Run the whole job again.
+	Again *ChangeJobRequest_Again `protobuf:"bytes,360,opt,name=again,proto3,oneof"`
+}
+
 func (*ChangeJobRequest_Stop_) isChangeJobRequest_Change() {}
 
 func (*ChangeJobRequest_Scale_) isChangeJobRequest_Change() {}
@@ -1411,6 +1426,8 @@ func (*ChangeJobRequest_Scale_) isChangeJobRequest_Change() {}
 func (*ChangeJobRequest_Retry_) isChangeJobRequest_Change() {}
 
 func (*ChangeJobRequest_Delete_) isChangeJobRequest_Change() {}
+
+func (*ChangeJobRequest_Again_) isChangeJobRequest_Change() {}
 
 // ChangeJobResponse means that the change has begun.
 type ChangeJobResponse struct {
@@ -1871,6 +1888,43 @@ func (*ChangeJobRequest_Retry) Descriptor() ([]byte, []int) {
 	return file_muster_v1_job_proto_rawDescGZIP(), []int{14, 2}
 }
 
+// Again replaces an ended job by a new generation with the same spec and owner.
+type ChangeJobRequest_Again struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeJobRequest_Again) Reset() {
+	*x = ChangeJobRequest_Again{}
+	mi := &file_muster_v1_job_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeJobRequest_Again) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeJobRequest_Again) ProtoMessage() {}
+
+func (x *ChangeJobRequest_Again) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_job_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeJobRequest_Again.ProtoReflect.Descriptor instead.
+func (*ChangeJobRequest_Again) Descriptor() ([]byte, []int) {
+	return file_muster_v1_job_proto_rawDescGZIP(), []int{14, 3}
+}
+
 // Delete deletes an ended job with its worlds.
 type ChangeJobRequest_Delete struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1880,7 +1934,7 @@ type ChangeJobRequest_Delete struct {
 
 func (x *ChangeJobRequest_Delete) Reset() {
 	*x = ChangeJobRequest_Delete{}
-	mi := &file_muster_v1_job_proto_msgTypes[23]
+	mi := &file_muster_v1_job_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1892,7 +1946,7 @@ func (x *ChangeJobRequest_Delete) String() string {
 func (*ChangeJobRequest_Delete) ProtoMessage() {}
 
 func (x *ChangeJobRequest_Delete) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_job_proto_msgTypes[23]
+	mi := &file_muster_v1_job_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1905,7 +1959,7 @@ func (x *ChangeJobRequest_Delete) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeJobRequest_Delete.ProtoReflect.Descriptor instead.
 func (*ChangeJobRequest_Delete) Descriptor() ([]byte, []int) {
-	return file_muster_v1_job_proto_rawDescGZIP(), []int{14, 3}
+	return file_muster_v1_job_proto_rawDescGZIP(), []int{14, 4}
 }
 
 var File_muster_v1_job_proto protoreflect.FileDescriptor
@@ -2036,7 +2090,7 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\x06status\x18\x02 \x01(\x0e2\x11.muster.v1.StatusR\x06status\x12\x17\n" +
 	"\x04code\x18\x03 \x01(\rH\x00R\x04code\x88\x01\x01B\a\n" +
 	"\x05_codeB\r\n" +
-	"\v_next_index\"\xfb\x03\n" +
+	"\v_next_index\"\xc0\x04\n" +
 	"\x10ChangeJobRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x11\n" +
 	"\x03job\x18\xc8\x01 \x01(\tR\x03job\x12\x1e\n" +
@@ -2046,14 +2100,16 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\x04stop\x18\x03 \x01(\v2 .muster.v1.ChangeJobRequest.StopH\x00R\x04stop\x129\n" +
 	"\x05scale\x18\x04 \x01(\v2!.muster.v1.ChangeJobRequest.ScaleH\x00R\x05scale\x129\n" +
 	"\x05retry\x18\x05 \x01(\v2!.muster.v1.ChangeJobRequest.RetryH\x00R\x05retry\x12<\n" +
-	"\x06delete\x18\x06 \x01(\v2\".muster.v1.ChangeJobRequest.DeleteH\x00R\x06delete\x1aF\n" +
+	"\x06delete\x18\x06 \x01(\v2\".muster.v1.ChangeJobRequest.DeleteH\x00R\x06delete\x12:\n" +
+	"\x05again\x18\xe8\x02 \x01(\v2!.muster.v1.ChangeJobRequest.AgainH\x00R\x05again\x1aF\n" +
 	"\x04Stop\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12&\n" +
 	"\x0fproc_timeout_ns\x18\x02 \x01(\x03R\rprocTimeoutNs\x1a7\n" +
 	"\x05Scale\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x1a\n" +
 	"\breplicas\x18\x02 \x01(\rR\breplicas\x1a\a\n" +
-	"\x05Retry\x1a\b\n" +
+	"\x05Retry\x1a\a\n" +
+	"\x05Again\x1a\b\n" +
 	"\x06DeleteB\b\n" +
 	"\x06change\"g\n" +
 	"\x11ChangeJobResponse\x12\x1e\n" +
@@ -2083,7 +2139,7 @@ func file_muster_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_muster_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_muster_v1_job_proto_goTypes = []any{
 	(RoleCondition_Until)(0),        // 0: muster.v1.RoleCondition.Until
 	(*JobSpec)(nil),                 // 1: muster.v1.JobSpec
@@ -2109,50 +2165,52 @@ var file_muster_v1_job_proto_goTypes = []any{
 	(*ChangeJobRequest_Stop)(nil),   // 21: muster.v1.ChangeJobRequest.Stop
 	(*ChangeJobRequest_Scale)(nil),  // 22: muster.v1.ChangeJobRequest.Scale
 	(*ChangeJobRequest_Retry)(nil),  // 23: muster.v1.ChangeJobRequest.Retry
-	(*ChangeJobRequest_Delete)(nil), // 24: muster.v1.ChangeJobRequest.Delete
-	(*Environment)(nil),             // 25: muster.v1.Environment
-	(*WorldSpec)(nil),               // 26: muster.v1.WorldSpec
-	(*Label)(nil),                   // 27: muster.v1.Label
-	(*RestartPolicy)(nil),           // 28: muster.v1.RestartPolicy
-	(*RequestMeta)(nil),             // 29: muster.v1.RequestMeta
-	(*Staleness)(nil),               // 30: muster.v1.Staleness
-	(*Condition)(nil),               // 31: muster.v1.Condition
-	(*Cause)(nil),                   // 32: muster.v1.Cause
-	(Status)(0),                     // 33: muster.v1.Status
+	(*ChangeJobRequest_Again)(nil),  // 24: muster.v1.ChangeJobRequest.Again
+	(*ChangeJobRequest_Delete)(nil), // 25: muster.v1.ChangeJobRequest.Delete
+	(*Environment)(nil),             // 26: muster.v1.Environment
+	(*WorldSpec)(nil),               // 27: muster.v1.WorldSpec
+	(*Label)(nil),                   // 28: muster.v1.Label
+	(*RestartPolicy)(nil),           // 29: muster.v1.RestartPolicy
+	(*RequestMeta)(nil),             // 30: muster.v1.RequestMeta
+	(*Staleness)(nil),               // 31: muster.v1.Staleness
+	(*Condition)(nil),               // 32: muster.v1.Condition
+	(*Cause)(nil),                   // 33: muster.v1.Cause
+	(Status)(0),                     // 34: muster.v1.Status
 }
 var file_muster_v1_job_proto_depIdxs = []int32{
 	2,  // 0: muster.v1.JobSpec.roles:type_name -> muster.v1.RoleSpec
 	4,  // 1: muster.v1.JobSpec.array:type_name -> muster.v1.Array
 	5,  // 2: muster.v1.JobSpec.after:type_name -> muster.v1.Dependency
-	25, // 3: muster.v1.JobSpec.environment:type_name -> muster.v1.Environment
-	26, // 4: muster.v1.RoleSpec.world:type_name -> muster.v1.WorldSpec
-	27, // 5: muster.v1.RoleSpec.labels:type_name -> muster.v1.Label
+	26, // 3: muster.v1.JobSpec.environment:type_name -> muster.v1.Environment
+	27, // 4: muster.v1.RoleSpec.world:type_name -> muster.v1.WorldSpec
+	28, // 5: muster.v1.RoleSpec.labels:type_name -> muster.v1.Label
 	3,  // 6: muster.v1.RoleSpec.after:type_name -> muster.v1.RoleCondition
-	28, // 7: muster.v1.RoleSpec.job_restart:type_name -> muster.v1.RestartPolicy
+	29, // 7: muster.v1.RoleSpec.job_restart:type_name -> muster.v1.RestartPolicy
 	0,  // 8: muster.v1.RoleCondition.until:type_name -> muster.v1.RoleCondition.Until
 	19, // 9: muster.v1.Array.ranges:type_name -> muster.v1.Array.Range
-	29, // 10: muster.v1.SubmitJobRequest.meta:type_name -> muster.v1.RequestMeta
+	30, // 10: muster.v1.SubmitJobRequest.meta:type_name -> muster.v1.RequestMeta
 	1,  // 11: muster.v1.SubmitJobRequest.spec:type_name -> muster.v1.JobSpec
 	10, // 12: muster.v1.JobsResponse.jobs:type_name -> muster.v1.JobView
-	30, // 13: muster.v1.JobsResponse.staleness:type_name -> muster.v1.Staleness
+	31, // 13: muster.v1.JobsResponse.staleness:type_name -> muster.v1.Staleness
 	1,  // 14: muster.v1.JobView.spec:type_name -> muster.v1.JobSpec
-	31, // 15: muster.v1.JobView.condition:type_name -> muster.v1.Condition
+	32, // 15: muster.v1.JobView.condition:type_name -> muster.v1.Condition
 	11, // 16: muster.v1.JobView.roles:type_name -> muster.v1.RoleView
-	32, // 17: muster.v1.JobView.first_cause:type_name -> muster.v1.Cause
+	33, // 17: muster.v1.JobView.first_cause:type_name -> muster.v1.Cause
 	12, // 18: muster.v1.RoleView.worlds:type_name -> muster.v1.ReplicaView
-	33, // 19: muster.v1.ReplicaView.status:type_name -> muster.v1.Status
+	34, // 19: muster.v1.ReplicaView.status:type_name -> muster.v1.Status
 	20, // 20: muster.v1.TasksResponse.tasks:type_name -> muster.v1.TasksResponse.Task
-	29, // 21: muster.v1.ChangeJobRequest.meta:type_name -> muster.v1.RequestMeta
+	30, // 21: muster.v1.ChangeJobRequest.meta:type_name -> muster.v1.RequestMeta
 	21, // 22: muster.v1.ChangeJobRequest.stop:type_name -> muster.v1.ChangeJobRequest.Stop
 	22, // 23: muster.v1.ChangeJobRequest.scale:type_name -> muster.v1.ChangeJobRequest.Scale
 	23, // 24: muster.v1.ChangeJobRequest.retry:type_name -> muster.v1.ChangeJobRequest.Retry
-	24, // 25: muster.v1.ChangeJobRequest.delete:type_name -> muster.v1.ChangeJobRequest.Delete
-	33, // 26: muster.v1.TasksResponse.Task.status:type_name -> muster.v1.Status
-	27, // [27:27] is the sub-list for method output_type
-	27, // [27:27] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	25, // 25: muster.v1.ChangeJobRequest.delete:type_name -> muster.v1.ChangeJobRequest.Delete
+	24, // 26: muster.v1.ChangeJobRequest.again:type_name -> muster.v1.ChangeJobRequest.Again
+	34, // 27: muster.v1.TasksResponse.Task.status:type_name -> muster.v1.Status
+	28, // [28:28] is the sub-list for method output_type
+	28, // [28:28] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_job_proto_init() }
@@ -2170,6 +2228,7 @@ func file_muster_v1_job_proto_init() {
 		(*ChangeJobRequest_Scale_)(nil),
 		(*ChangeJobRequest_Retry_)(nil),
 		(*ChangeJobRequest_Delete_)(nil),
+		(*ChangeJobRequest_Again_)(nil),
 	}
 	file_muster_v1_job_proto_msgTypes[19].OneofWrappers = []any{}
 	type x struct{}
@@ -2178,7 +2237,7 @@ func file_muster_v1_job_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_job_proto_rawDesc), len(file_muster_v1_job_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   24,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

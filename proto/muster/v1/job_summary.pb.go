@@ -133,7 +133,9 @@ type JobSummary struct {
 	// Nothing but this record is left of it.
 	OnlyHistory bool `protobuf:"varint,25,opt,name=only_history,json=onlyHistory,proto3" json:"only_history,omitempty"`
 	// Labels were left out to fit the record. A text that was cut ends with "...".
-	LabelsCut     bool `protobuf:"varint,26,opt,name=labels_cut,json=labelsCut,proto3" json:"labels_cut,omitempty"`
+	LabelsCut bool `protobuf:"varint,26,opt,name=labels_cut,json=labelsCut,proto3" json:"labels_cut,omitempty"`
+	// The job was deleted. Listings still have its record, but its name no longer means it.
+	Deleted       bool `protobuf:"varint,27,opt,name=deleted,proto3" json:"deleted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -346,6 +348,13 @@ func (x *JobSummary) GetOnlyHistory() bool {
 func (x *JobSummary) GetLabelsCut() bool {
 	if x != nil {
 		return x.LabelsCut
+	}
+	return false
+}
+
+func (x *JobSummary) GetDeleted() bool {
+	if x != nil {
+		return x.Deleted
 	}
 	return false
 }
@@ -803,7 +812,7 @@ var File_muster_v1_job_summary_proto protoreflect.FileDescriptor
 
 const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\n" +
-	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x15muster/v1/world.proto\"\xb6\b\n" +
+	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x15muster/v1/world.proto\"\xd0\b\n" +
 	"\n" +
 	"JobSummary\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
@@ -836,7 +845,8 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\x11starts_by_unix_ms\x18\x18 \x01(\x03R\x0estartsByUnixMs\x12!\n" +
 	"\fonly_history\x18\x19 \x01(\bR\vonlyHistory\x12\x1d\n" +
 	"\n" +
-	"labels_cut\x18\x1a \x01(\bR\tlabelsCut\x1a\x8b\x01\n" +
+	"labels_cut\x18\x1a \x01(\bR\tlabelsCut\x12\x18\n" +
+	"\adeleted\x18\x1b \x01(\bR\adeleted\x1a\x8b\x01\n" +
 	"\x05Parts\x12\x18\n" +
 	"\awaiting\x18\x01 \x01(\rR\awaiting\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\rR\arunning\x12\x1c\n" +
