@@ -190,6 +190,8 @@ func (s *Session) Check(a *musterv1.Answer) error {
 		return s.checkRank(a, body.Exited.GetProc(), body.Exited.GetOrder())
 	case *musterv1.Answer_Progress:
 		return s.checkOwn(body.Progress.GetHost()) // the state checks the ranks
+	case *musterv1.Answer_Gpus:
+		return s.checkOwn(body.Gpus.GetHost())
 	}
 	return nil
 }

@@ -53,6 +53,8 @@ func session(m *musterv1.SessionRequest) error {
 		return cmp.Or(heldRank("exited", body.Exited.GetProc(), body.Exited.GetOrder()), exit("exited.exit", body.Exited.GetExit()))
 	case *musterv1.SessionRequest_Progress:
 		return progress(body.Progress)
+	case *musterv1.SessionRequest_Gpus:
+		return cmp.Or(member("gpus.host", body.Gpus.GetHost()), wrap("gpus", fsm.ValidateGPUReport(body.Gpus)))
 	case *musterv1.SessionRequest_Signalled:
 		return cmp.Or(member("signalled.host", body.Signalled.GetHost()), atMost("signalled.orders", len(body.Signalled.GetOrders()), maxHeld))
 	case *musterv1.SessionRequest_Output:
