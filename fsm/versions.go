@@ -22,6 +22,7 @@ const (
 	arraysGiveUp           = version3
 	BoundsHolding          = version3
 	exitsNameTheirHost     = version3
+	gpusFail               = version3
 	hostsHaveAllowances    = version3
 	jobsAwaitOrders        = version3
 	jobsAwaitParts         = version3

@@ -51,6 +51,7 @@ type hosting struct {
 	member  *Member
 	wake    chan struct{} // there are tasks
 	output  outputLane
+	gpus    gpuLane
 	// commands counts the calls of ExecHandler.Exec that have not returned.
 	commands atomic.Int32
 

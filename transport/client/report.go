@@ -260,6 +260,7 @@ func (s *session) sendRanks() {
 		}
 	}
 	s.sendAnnounced()
+	s.sendGPUs(runs)
 	s.sendProgress(false) // after an exit it would not count
 	for _, r := range runs {
 		if r.GetExit() != nil && s.runs[r.GetOrder()].GetExit() == nil {

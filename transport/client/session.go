@@ -68,6 +68,7 @@ type session struct {
 	runs        map[uint64]*musterv1.HeldRank // the state of each run, by spawn order
 	progress    map[uint64]*Progress          // of each run, by spawn order
 	progressing bool                          // a regular report of progress is not committed yet
+	gpus        gpuPace
 }
 
 // session opens a session and runs it until it ends. welcome reports whether the server accepted
@@ -189,6 +190,7 @@ func (s *session) run(ctx context.Context) error {
 				return errLost // other sessions with this server may still work
 			}
 			report.Reset(c.untilReport(interval))
+			s.gpus.refill()
 			s.sendNews()
 			s.sendProgress(true)
 			s.report()
@@ -231,6 +233,7 @@ func (s *session) hello() {
 		if why := m.Unwell(); why != nil {
 			self.Unwell = shortCause(why)
 		}
+		m.host.gpus.deferExits(hello.Ranks)
 		s.setRuns(hello.Ranks)
 	}
 	s.confirmed = self.GetHighestOrder()

@@ -39,6 +39,8 @@ func answerOf(m *musterv1.SessionRequest) *musterv1.Answer {
 		return &musterv1.Answer{Body: &musterv1.Answer_Exited{Exited: body.Exited}}
 	case *musterv1.SessionRequest_Progress:
 		return &musterv1.Answer{Body: &musterv1.Answer_Progress{Progress: body.Progress}}
+	case *musterv1.SessionRequest_Gpus:
+		return &musterv1.Answer{Body: &musterv1.Answer_Gpus{Gpus: body.Gpus}}
 	}
 	return nil
 }

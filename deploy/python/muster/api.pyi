@@ -14,6 +14,43 @@ class _Enum:
 
 _methods: dict[str, tuple[str, t.Any]]
 _Status: t.Any
+
+class GPU(Message):
+    device: b.str
+    uuid: b.str
+    pci_address: b.str
+    model: b.str
+    outsider: b.str
+    avoided: b.bool
+    def __init__(_self, *, device: b.str | None = ..., uuid: b.str | None = ..., pci_address: b.str | None = ..., model: b.str | None = ..., outsider: b.str | None = ..., avoided: b.bool | None = ...) -> None: ...
+
+class GPUNews(Message):
+    Kind: _Enum
+    KIND_UNSPECIFIED: b.int
+    KIND_XID: b.int
+    KIND_SWITCH: b.int
+    KIND_NEEDS_RESET: b.int
+    KIND_NEEDS_REBOOT: b.int
+    KIND_NEEDS_REPAIR: b.int
+    KIND_LOST: b.int
+    KIND_WAS_RESET: b.int
+    KIND_PRESENT: b.int
+    device: b.str
+    kind: b.int
+    xid: b.int
+    within_ns: b.int
+    age_ns: b.int
+    seq: b.int
+    def __init__(_self, *, device: b.str | None = ..., kind: b.int | None = ..., xid: b.int | None = ..., within_ns: b.int | None = ..., age_ns: b.int | None = ..., seq: b.int | None = ...) -> None: ...
+
+class GPUFault(Message):
+    host: b.str
+    device: b.str
+    kind: b.int
+    xid: b.int
+    at_ns: b.int
+    at_unix_ms: b.int
+    def __init__(_self, *, host: b.str | None = ..., device: b.str | None = ..., kind: b.int | None = ..., xid: b.int | None = ..., at_ns: b.int | None = ..., at_unix_ms: b.int | None = ...) -> None: ...
 Role: _Enum
 ROLE_UNSPECIFIED: b.int
 ROLE_WORKER: b.int
@@ -190,7 +227,8 @@ class Cause(Message):
     fault: b.int
     caller: b.str
     number: b.int
-    def __init__(_self, *, rank: b.int | None = ..., machine: b.str | None = ..., exit: Exit | None = ..., text: b.str | None = ..., at_ns: b.int | None = ..., at_unix_ms: b.int | None = ..., fault: b.int | None = ..., caller: b.str | None = ..., number: b.int | None = ...) -> None: ...
+    gpu: GPUFault
+    def __init__(_self, *, rank: b.int | None = ..., machine: b.str | None = ..., exit: Exit | None = ..., text: b.str | None = ..., at_ns: b.int | None = ..., at_unix_ms: b.int | None = ..., fault: b.int | None = ..., caller: b.str | None = ..., number: b.int | None = ..., gpu: GPUFault | None = ...) -> None: ...
 
 class Timeouts(Message):
     report_interval_ns: b.int
@@ -316,6 +354,7 @@ class Event(Message):
     KIND_EXEC: b.int
     KIND_JOB: b.int
     KIND_PRIORITY: b.int
+    KIND_GPU: b.int
     number: b.int
     kind: b.int
     clock_ns: b.int
@@ -1041,7 +1080,8 @@ class Settings(Message):
     history_ns: b.int
     max_grace_ns: b.int
     promote_after_ns: b.int
-    def __init__(_self, *, timeouts: Timeouts | None = ..., grace_ns: b.int | None = ..., orphan_stop: b.bool | None = ..., orphan_ns: b.int | None = ..., stop_margin_ns: b.int | None = ..., brake_percent: b.int | None = ..., brake_minimum: b.int | None = ..., request_window_ns: b.int | None = ..., request_table_size: b.int | None = ..., retention_ns: b.int | None = ..., ended_worlds: b.int | None = ..., events: b.int | None = ..., world_events: b.int | None = ..., reserve_after_ns: b.int | None = ..., max_host_failures: b.int | None = ..., shared_members: b.int | None = ..., notify: b.str | None = ..., notify_allow: b.str | None = ..., unrequested_devices: b.str | None = ..., topology: b.str | None = ..., min_run_ns: b.int | None = ..., preempt_wait_ns: b.int | None = ..., upload_limit_bytes: b.int | None = ..., upload_space_bytes: b.int | None = ..., history_ns: b.int | None = ..., max_grace_ns: b.int | None = ..., promote_after_ns: b.int | None = ...) -> None: ...
+    xid_classes: b.str
+    def __init__(_self, *, timeouts: Timeouts | None = ..., grace_ns: b.int | None = ..., orphan_stop: b.bool | None = ..., orphan_ns: b.int | None = ..., stop_margin_ns: b.int | None = ..., brake_percent: b.int | None = ..., brake_minimum: b.int | None = ..., request_window_ns: b.int | None = ..., request_table_size: b.int | None = ..., retention_ns: b.int | None = ..., ended_worlds: b.int | None = ..., events: b.int | None = ..., world_events: b.int | None = ..., reserve_after_ns: b.int | None = ..., max_host_failures: b.int | None = ..., shared_members: b.int | None = ..., notify: b.str | None = ..., notify_allow: b.str | None = ..., unrequested_devices: b.str | None = ..., topology: b.str | None = ..., min_run_ns: b.int | None = ..., preempt_wait_ns: b.int | None = ..., upload_limit_bytes: b.int | None = ..., upload_space_bytes: b.int | None = ..., history_ns: b.int | None = ..., max_grace_ns: b.int | None = ..., promote_after_ns: b.int | None = ..., xid_classes: b.str | None = ...) -> None: ...
 
 class FindLeaderRequest(Request[FindLeaderResponse]):
     def __init__(_self) -> None: ...
@@ -1771,7 +1811,32 @@ class HostRecord(Message):
     team: b.str
     unwell: b.str
     survivors: t.MutableSequence[Survivor]
-    def __init__(_self, *, number: b.int | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., failures: t.Iterable[HostFailure] | None = ..., owner: b.str | None = ..., team: b.str | None = ..., unwell: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ...) -> None: ...
+    gpus: t.MutableSequence[GPUState]
+    gpu_stream: b.int
+    gpu_seq: b.int
+    def __init__(_self, *, number: b.int | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., failures: t.Iterable[HostFailure] | None = ..., owner: b.str | None = ..., team: b.str | None = ..., unwell: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., gpus: t.Iterable[GPUState] | None = ..., gpu_stream: b.int | None = ..., gpu_seq: b.int | None = ...) -> None: ...
+
+class GPUState(Message):
+    gpu: GPU
+    out: GPUFault
+    boot: b.str
+    needs_operator: b.bool
+    cordon: Scheduling
+    faults: b.int
+    failed_ns: b.int
+    returned_ns: b.int
+    noted_xids: t.MutableSequence[b.int]
+    noted_ns: b.int
+    why_out: b.str
+    def __init__(_self, *, gpu: GPU | None = ..., out: GPUFault | None = ..., boot: b.str | None = ..., needs_operator: b.bool | None = ..., cordon: Scheduling | None = ..., faults: b.int | None = ..., failed_ns: b.int | None = ..., returned_ns: b.int | None = ..., noted_xids: t.Iterable[b.int] | None = ..., noted_ns: b.int | None = ..., why_out: b.str | None = ...) -> None: ...
+
+class GPUReport(Message):
+    host: ProcRef
+    boot: b.str
+    gpus: t.MutableSequence[GPU]
+    stream: b.int
+    news: t.MutableSequence[GPUNews]
+    def __init__(_self, *, host: ProcRef | None = ..., boot: b.str | None = ..., gpus: t.Iterable[GPU] | None = ..., stream: b.int | None = ..., news: t.Iterable[GPUNews] | None = ...) -> None: ...
 
 class HostFailure(Message):
     world: b.str
@@ -1779,7 +1844,8 @@ class HostFailure(Message):
     at_ns: b.int
     at_unix_ms: b.int
     signature: b.int
-    def __init__(_self, *, world: b.str | None = ..., text: b.str | None = ..., at_ns: b.int | None = ..., at_unix_ms: b.int | None = ..., signature: b.int | None = ...) -> None: ...
+    device_bits: b.int
+    def __init__(_self, *, world: b.str | None = ..., text: b.str | None = ..., at_ns: b.int | None = ..., at_unix_ms: b.int | None = ..., signature: b.int | None = ..., device_bits: b.int | None = ...) -> None: ...
 
 class HostsRequest(Request[HostsResponse]):
     hosts: t.MutableSequence[b.str]
@@ -1825,7 +1891,8 @@ class HostView(Message):
     allowance: b.int
     used_allowance: b.int
     avoided_by: t.MutableSequence[b.str]
-    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ..., used_milli_cpus: b.int | None = ..., used_memory_bytes: b.int | None = ..., no_limits: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., allowance: b.int | None = ..., used_allowance: b.int | None = ..., avoided_by: t.Iterable[b.str] | None = ...) -> None: ...
+    gpus: t.MutableSequence[GPUState]
+    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ..., used_milli_cpus: b.int | None = ..., used_memory_bytes: b.int | None = ..., no_limits: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., allowance: b.int | None = ..., used_allowance: b.int | None = ..., avoided_by: t.Iterable[b.str] | None = ..., gpus: t.Iterable[GPUState] | None = ...) -> None: ...
 
 class HostedPlace(Message):
     world: b.str
@@ -1841,7 +1908,8 @@ class ScheduleHostRequest(Request[ScheduleHostResponse]):
     state: b.int
     reason: b.str
     proc_timeout_ns: b.int
-    def __init__(_self, *, meta: RequestMeta | None = ..., host: b.str | None = ..., state: b.int | None = ..., reason: b.str | None = ..., proc_timeout_ns: b.int | None = ...) -> None: ...
+    gpus: t.MutableSequence[b.str]
+    def __init__(_self, *, meta: RequestMeta | None = ..., host: b.str | None = ..., state: b.int | None = ..., reason: b.str | None = ..., proc_timeout_ns: b.int | None = ..., gpus: t.Iterable[b.str] | None = ...) -> None: ...
 
 class ScheduleHostResponse(Message):
     scheduling: Scheduling
@@ -2155,8 +2223,9 @@ class Answer(Message):
     started: Started
     exited: Exited
     progress: ProgressReport
+    gpus: GPUReport
     host: ProcRef
-    def __init__(_self, *, confirm: Confirm | None = ..., stop_result: StopResult | None = ..., started: Started | None = ..., exited: Exited | None = ..., progress: ProgressReport | None = ..., host: ProcRef | None = ...) -> None: ...
+    def __init__(_self, *, confirm: Confirm | None = ..., stop_result: StopResult | None = ..., started: Started | None = ..., exited: Exited | None = ..., progress: ProgressReport | None = ..., gpus: GPUReport | None = ..., host: ProcRef | None = ...) -> None: ...
 
 class StopOrder(Message):
     operation: b.int
@@ -2226,7 +2295,8 @@ class SessionRequest(Message):
     output: HostOutput
     exec: ExecReport
     pmi: PMIReport
-    def __init__(_self, *, hello: Hello | None = ..., report: SessionReport | None = ..., confirm: Confirm | None = ..., stop_result: StopResult | None = ..., started: Started | None = ..., exited: Exited | None = ..., post: Post | None = ..., receipt: Receipt | None = ..., interest: Interest | None = ..., progress: ProgressReport | None = ..., signalled: Signalled | None = ..., output: HostOutput | None = ..., exec: ExecReport | None = ..., pmi: PMIReport | None = ...) -> None: ...
+    gpus: GPUReport
+    def __init__(_self, *, hello: Hello | None = ..., report: SessionReport | None = ..., confirm: Confirm | None = ..., stop_result: StopResult | None = ..., started: Started | None = ..., exited: Exited | None = ..., post: Post | None = ..., receipt: Receipt | None = ..., interest: Interest | None = ..., progress: ProgressReport | None = ..., signalled: Signalled | None = ..., output: HostOutput | None = ..., exec: ExecReport | None = ..., pmi: PMIReport | None = ..., gpus: GPUReport | None = ...) -> None: ...
 
 class SessionReport(Message):
     seq: b.int

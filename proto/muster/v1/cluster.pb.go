@@ -208,8 +208,10 @@ type Settings struct {
 	MaxGraceNs *int64 `protobuf:"varint,370,opt,name=max_grace_ns,json=maxGraceNs,proto3,oneof" json:"max_grace_ns,omitempty"`
 	// How long a world waits until its age counts instead of fair share; 0 = 24 hours.
 	PromoteAfterNs int64 `protobuf:"varint,380,opt,name=promote_after_ns,json=promoteAfterNs,proto3" json:"promote_after_ns,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Xids with another class than the built-in one, such as "109=reset,74=application".
+	XidClasses    string `protobuf:"bytes,311,opt,name=xid_classes,json=xidClasses,proto3" json:"xid_classes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
@@ -429,6 +431,13 @@ func (x *Settings) GetPromoteAfterNs() int64 {
 		return x.PromoteAfterNs
 	}
 	return 0
+}
+
+func (x *Settings) GetXidClasses() string {
+	if x != nil {
+		return x.XidClasses
+	}
+	return ""
 }
 
 // FindLeaderRequest asks a node for the leader.
@@ -2537,7 +2546,7 @@ var File_muster_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_muster_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x17muster/v1/cluster.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x16muster/v1/reason.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\x91\b\n" +
+	"\x17muster/v1/cluster.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x16muster/v1/reason.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xb3\b\n" +
 	"\bSettings\x12/\n" +
 	"\btimeouts\x18\x01 \x01(\v2\x13.muster.v1.TimeoutsR\btimeouts\x12\x19\n" +
 	"\bgrace_ns\x18\x02 \x01(\x03R\agraceNs\x12\x1f\n" +
@@ -2570,7 +2579,9 @@ const file_muster_v1_cluster_proto_rawDesc = "" +
 	"history_ns\x18\xe8\x02 \x01(\x03R\thistoryNs\x12&\n" +
 	"\fmax_grace_ns\x18\xf2\x02 \x01(\x03H\x00R\n" +
 	"maxGraceNs\x88\x01\x01\x12)\n" +
-	"\x10promote_after_ns\x18\xfc\x02 \x01(\x03R\x0epromoteAfterNsB\x0f\n" +
+	"\x10promote_after_ns\x18\xfc\x02 \x01(\x03R\x0epromoteAfterNs\x12 \n" +
+	"\vxid_classes\x18\xb7\x02 \x01(\tR\n" +
+	"xidClassesB\x0f\n" +
 	"\r_max_grace_ns\"\x13\n" +
 	"\x11FindLeaderRequest\"l\n" +
 	"\x12FindLeaderResponse\x12-\n" +

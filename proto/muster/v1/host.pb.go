@@ -341,7 +341,13 @@ type HostRecord struct {
 	// Why its agent has set it aside, see HelloMember.unwell; empty if it has not.
 	Unwell string `protobuf:"bytes,7,opt,name=unwell,proto3" json:"unwell,omitempty"`
 	// As its last hello has named them.
-	Survivors     []*Survivor `protobuf:"bytes,370,rep,name=survivors,proto3" json:"survivors,omitempty"`
+	Survivors []*Survivor `protobuf:"bytes,370,rep,name=survivors,proto3" json:"survivors,omitempty"`
+	// The GPUs that its agent has described, or that had trouble; at most 128.
+	Gpus []*GPUState `protobuf:"bytes,311,rep,name=gpus,proto3" json:"gpus,omitempty"`
+	// GPUReport.stream of the last report.
+	GpuStream uint64 `protobuf:"fixed64,312,opt,name=gpu_stream,json=gpuStream,proto3" json:"gpu_stream,omitempty"`
+	// The last GPUNews.seq of that stream that was applied.
+	GpuSeq        uint64 `protobuf:"varint,313,opt,name=gpu_seq,json=gpuSeq,proto3" json:"gpu_seq,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -432,6 +438,245 @@ func (x *HostRecord) GetSurvivors() []*Survivor {
 	return nil
 }
 
+func (x *HostRecord) GetGpus() []*GPUState {
+	if x != nil {
+		return x.Gpus
+	}
+	return nil
+}
+
+func (x *HostRecord) GetGpuStream() uint64 {
+	if x != nil {
+		return x.GpuStream
+	}
+	return 0
+}
+
+func (x *HostRecord) GetGpuSeq() uint64 {
+	if x != nil {
+		return x.GpuSeq
+	}
+	return 0
+}
+
+// GPUState is what the cluster knows of a GPU.
+type GPUState struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As its agent has described it; at least its name.
+	Gpu *GPU `protobuf:"bytes,1,opt,name=gpu,proto3" json:"gpu,omitempty"`
+	// The fault that keeps it out; absent if there is none.
+	Out *GPUFault `protobuf:"bytes,2,opt,name=out,proto3" json:"out,omitempty"`
+	// GPUReport.boot at that fault.
+	Boot string `protobuf:"bytes,3,opt,name=boot,proto3" json:"boot,omitempty"`
+	// That fault is its second in a week, so only an operator returns it.
+	NeedsOperator bool `protobuf:"varint,4,opt,name=needs_operator,json=needsOperator,proto3" json:"needs_operator,omitempty"`
+	// Absent unless an operator has cordoned it. The reason has at most 128 bytes.
+	Cordon *Scheduling `protobuf:"bytes,5,opt,name=cordon,proto3" json:"cordon,omitempty"`
+	// How often a fault has taken it out.
+	Faults uint32 `protobuf:"varint,6,opt,name=faults,proto3" json:"faults,omitempty"`
+	// Cluster clock at the last fault that it has returned from, nanoseconds; 0 if there is none.
+	FailedNs int64 `protobuf:"varint,7,opt,name=failed_ns,json=failedNs,proto3" json:"failed_ns,omitempty"`
+	// Cluster clock at which an operator last returned it, nanoseconds.
+	ReturnedNs int64 `protobuf:"varint,8,opt,name=returned_ns,json=returnedNs,proto3" json:"returned_ns,omitempty"`
+	// Unknown Xids that had an event since noted_ns; at most 4.
+	NotedXids []uint32 `protobuf:"varint,9,rep,packed,name=noted_xids,json=notedXids,proto3" json:"noted_xids,omitempty"`
+	// Cluster clock at the first of those events, nanoseconds.
+	NotedNs int64 `protobuf:"varint,10,opt,name=noted_ns,json=notedNs,proto3" json:"noted_ns,omitempty"`
+	// Views only: why no rank gets it, and what to do; empty if it is in service.
+	WhyOut        string `protobuf:"bytes,11,opt,name=why_out,json=whyOut,proto3" json:"why_out,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GPUState) Reset() {
+	*x = GPUState{}
+	mi := &file_muster_v1_host_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GPUState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GPUState) ProtoMessage() {}
+
+func (x *GPUState) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_host_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GPUState.ProtoReflect.Descriptor instead.
+func (*GPUState) Descriptor() ([]byte, []int) {
+	return file_muster_v1_host_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *GPUState) GetGpu() *GPU {
+	if x != nil {
+		return x.Gpu
+	}
+	return nil
+}
+
+func (x *GPUState) GetOut() *GPUFault {
+	if x != nil {
+		return x.Out
+	}
+	return nil
+}
+
+func (x *GPUState) GetBoot() string {
+	if x != nil {
+		return x.Boot
+	}
+	return ""
+}
+
+func (x *GPUState) GetNeedsOperator() bool {
+	if x != nil {
+		return x.NeedsOperator
+	}
+	return false
+}
+
+func (x *GPUState) GetCordon() *Scheduling {
+	if x != nil {
+		return x.Cordon
+	}
+	return nil
+}
+
+func (x *GPUState) GetFaults() uint32 {
+	if x != nil {
+		return x.Faults
+	}
+	return 0
+}
+
+func (x *GPUState) GetFailedNs() int64 {
+	if x != nil {
+		return x.FailedNs
+	}
+	return 0
+}
+
+func (x *GPUState) GetReturnedNs() int64 {
+	if x != nil {
+		return x.ReturnedNs
+	}
+	return 0
+}
+
+func (x *GPUState) GetNotedXids() []uint32 {
+	if x != nil {
+		return x.NotedXids
+	}
+	return nil
+}
+
+func (x *GPUState) GetNotedNs() int64 {
+	if x != nil {
+		return x.NotedNs
+	}
+	return 0
+}
+
+func (x *GPUState) GetWhyOut() string {
+	if x != nil {
+		return x.WhyOut
+	}
+	return ""
+}
+
+// GPUReport is what a host reports of its GPUs. Repeating it is harmless.
+type GPUReport struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The host, with its incarnation.
+	Host *ProcRef `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
+	// Identifies the present boot of the machine; at most 64 bytes.
+	Boot string `protobuf:"bytes,2,opt,name=boot,proto3" json:"boot,omitempty"`
+	// All its GPUs, at most 128; empty = as before.
+	Gpus []*GPU `protobuf:"bytes,3,rep,name=gpus,proto3" json:"gpus,omitempty"`
+	// Drawn by each process of the agent.
+	Stream uint64 `protobuf:"fixed64,4,opt,name=stream,proto3" json:"stream,omitempty"`
+	// At most 128, oldest first.
+	News          []*GPUNews `protobuf:"bytes,5,rep,name=news,proto3" json:"news,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GPUReport) Reset() {
+	*x = GPUReport{}
+	mi := &file_muster_v1_host_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GPUReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GPUReport) ProtoMessage() {}
+
+func (x *GPUReport) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_host_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GPUReport.ProtoReflect.Descriptor instead.
+func (*GPUReport) Descriptor() ([]byte, []int) {
+	return file_muster_v1_host_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *GPUReport) GetHost() *ProcRef {
+	if x != nil {
+		return x.Host
+	}
+	return nil
+}
+
+func (x *GPUReport) GetBoot() string {
+	if x != nil {
+		return x.Boot
+	}
+	return ""
+}
+
+func (x *GPUReport) GetGpus() []*GPU {
+	if x != nil {
+		return x.Gpus
+	}
+	return nil
+}
+
+func (x *GPUReport) GetStream() uint64 {
+	if x != nil {
+		return x.Stream
+	}
+	return 0
+}
+
+func (x *GPUReport) GetNews() []*GPUNews {
+	if x != nil {
+		return x.News
+	}
+	return nil
+}
+
 // HostFailure is one time that a world's trouble began on a host.
 type HostFailure struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -445,14 +690,16 @@ type HostFailure struct {
 	AtUnixMs int64 `protobuf:"varint,4,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"`
 	// Equal for failures of the same program that look alike; 0 if the host was at fault. Views omit
 	// it.
-	Signature     uint64 `protobuf:"fixed64,5,opt,name=signature,proto3" json:"signature,omitempty"`
+	Signature uint64 `protobuf:"fixed64,5,opt,name=signature,proto3" json:"signature,omitempty"`
+	// Bit n is set if the world had the nth of HostSpec.devices. Views omit it.
+	DeviceBits    uint64 `protobuf:"varint,311,opt,name=device_bits,json=deviceBits,proto3" json:"device_bits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HostFailure) Reset() {
 	*x = HostFailure{}
-	mi := &file_muster_v1_host_proto_msgTypes[4]
+	mi := &file_muster_v1_host_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -464,7 +711,7 @@ func (x *HostFailure) String() string {
 func (*HostFailure) ProtoMessage() {}
 
 func (x *HostFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_host_proto_msgTypes[4]
+	mi := &file_muster_v1_host_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -477,7 +724,7 @@ func (x *HostFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostFailure.ProtoReflect.Descriptor instead.
 func (*HostFailure) Descriptor() ([]byte, []int) {
-	return file_muster_v1_host_proto_rawDescGZIP(), []int{4}
+	return file_muster_v1_host_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *HostFailure) GetWorld() string {
@@ -515,6 +762,13 @@ func (x *HostFailure) GetSignature() uint64 {
 	return 0
 }
 
+func (x *HostFailure) GetDeviceBits() uint64 {
+	if x != nil {
+		return x.DeviceBits
+	}
+	return 0
+}
+
 // HostsRequest reads hosts.
 type HostsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -541,7 +795,7 @@ type HostsRequest struct {
 
 func (x *HostsRequest) Reset() {
 	*x = HostsRequest{}
-	mi := &file_muster_v1_host_proto_msgTypes[5]
+	mi := &file_muster_v1_host_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -553,7 +807,7 @@ func (x *HostsRequest) String() string {
 func (*HostsRequest) ProtoMessage() {}
 
 func (x *HostsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_host_proto_msgTypes[5]
+	mi := &file_muster_v1_host_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -566,7 +820,7 @@ func (x *HostsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostsRequest.ProtoReflect.Descriptor instead.
 func (*HostsRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_host_proto_rawDescGZIP(), []int{5}
+	return file_muster_v1_host_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *HostsRequest) GetHosts() []string {
@@ -646,7 +900,7 @@ type HostsResponse struct {
 
 func (x *HostsResponse) Reset() {
 	*x = HostsResponse{}
-	mi := &file_muster_v1_host_proto_msgTypes[6]
+	mi := &file_muster_v1_host_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -658,7 +912,7 @@ func (x *HostsResponse) String() string {
 func (*HostsResponse) ProtoMessage() {}
 
 func (x *HostsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_host_proto_msgTypes[6]
+	mi := &file_muster_v1_host_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -671,7 +925,7 @@ func (x *HostsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostsResponse.ProtoReflect.Descriptor instead.
 func (*HostsResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_host_proto_rawDescGZIP(), []int{6}
+	return file_muster_v1_host_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *HostsResponse) GetHosts() []*HostView {
@@ -765,14 +1019,16 @@ type HostView struct {
 	// Number of such ranks that it has. used_slots does not count them.
 	UsedAllowance uint32 `protobuf:"varint,391,opt,name=used_allowance,json=usedAllowance,proto3" json:"used_allowance,omitempty"`
 	// Living arrays that have it among JobView.avoided_hosts; at most 8.
-	AvoidedBy     []string `protobuf:"bytes,392,rep,name=avoided_by,json=avoidedBy,proto3" json:"avoided_by,omitempty"`
+	AvoidedBy []string `protobuf:"bytes,392,rep,name=avoided_by,json=avoidedBy,proto3" json:"avoided_by,omitempty"`
+	// As HostRecord.gpus.
+	Gpus          []*GPUState `protobuf:"bytes,311,rep,name=gpus,proto3" json:"gpus,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HostView) Reset() {
 	*x = HostView{}
-	mi := &file_muster_v1_host_proto_msgTypes[7]
+	mi := &file_muster_v1_host_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -784,7 +1040,7 @@ func (x *HostView) String() string {
 func (*HostView) ProtoMessage() {}
 
 func (x *HostView) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_host_proto_msgTypes[7]
+	mi := &file_muster_v1_host_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -797,7 +1053,7 @@ func (x *HostView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostView.ProtoReflect.Descriptor instead.
 func (*HostView) Descriptor() ([]byte, []int) {
-	return file_muster_v1_host_proto_rawDescGZIP(), []int{7}
+	return file_muster_v1_host_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *HostView) GetProc() *ProcRef {
@@ -961,6 +1217,13 @@ func (x *HostView) GetAvoidedBy() []string {
 	return nil
 }
 
+func (x *HostView) GetGpus() []*GPUState {
+	if x != nil {
+		return x.Gpus
+	}
+	return nil
+}
+
 // HostedPlace is a place of a world that a host has.
 type HostedPlace struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -980,7 +1243,7 @@ type HostedPlace struct {
 
 func (x *HostedPlace) Reset() {
 	*x = HostedPlace{}
-	mi := &file_muster_v1_host_proto_msgTypes[8]
+	mi := &file_muster_v1_host_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -992,7 +1255,7 @@ func (x *HostedPlace) String() string {
 func (*HostedPlace) ProtoMessage() {}
 
 func (x *HostedPlace) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_host_proto_msgTypes[8]
+	mi := &file_muster_v1_host_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1005,7 +1268,7 @@ func (x *HostedPlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostedPlace.ProtoReflect.Descriptor instead.
 func (*HostedPlace) Descriptor() ([]byte, []int) {
-	return file_muster_v1_host_proto_rawDescGZIP(), []int{8}
+	return file_muster_v1_host_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *HostedPlace) GetWorld() string {
@@ -1056,13 +1319,15 @@ type ScheduleHostRequest struct {
 	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	// With STATE_DRAINING: time for each proc to end, in nanoseconds; 0 = as its world has it.
 	ProcTimeoutNs int64 `protobuf:"varint,5,opt,name=proc_timeout_ns,json=procTimeoutNs,proto3" json:"proc_timeout_ns,omitempty"`
+	// Cordon or open only these of HostSpec.devices. Opening also ends a fault.
+	Gpus          []string `protobuf:"bytes,311,rep,name=gpus,proto3" json:"gpus,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ScheduleHostRequest) Reset() {
 	*x = ScheduleHostRequest{}
-	mi := &file_muster_v1_host_proto_msgTypes[9]
+	mi := &file_muster_v1_host_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1074,7 +1339,7 @@ func (x *ScheduleHostRequest) String() string {
 func (*ScheduleHostRequest) ProtoMessage() {}
 
 func (x *ScheduleHostRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_host_proto_msgTypes[9]
+	mi := &file_muster_v1_host_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1087,7 +1352,7 @@ func (x *ScheduleHostRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleHostRequest.ProtoReflect.Descriptor instead.
 func (*ScheduleHostRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_host_proto_rawDescGZIP(), []int{9}
+	return file_muster_v1_host_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ScheduleHostRequest) GetMeta() *RequestMeta {
@@ -1125,6 +1390,13 @@ func (x *ScheduleHostRequest) GetProcTimeoutNs() int64 {
 	return 0
 }
 
+func (x *ScheduleHostRequest) GetGpus() []string {
+	if x != nil {
+		return x.Gpus
+	}
+	return nil
+}
+
 // ScheduleHostResponse reports what was done.
 type ScheduleHostResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1142,7 +1414,7 @@ type ScheduleHostResponse struct {
 
 func (x *ScheduleHostResponse) Reset() {
 	*x = ScheduleHostResponse{}
-	mi := &file_muster_v1_host_proto_msgTypes[10]
+	mi := &file_muster_v1_host_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1154,7 +1426,7 @@ func (x *ScheduleHostResponse) String() string {
 func (*ScheduleHostResponse) ProtoMessage() {}
 
 func (x *ScheduleHostResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_host_proto_msgTypes[10]
+	mi := &file_muster_v1_host_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1167,7 +1439,7 @@ func (x *ScheduleHostResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleHostResponse.ProtoReflect.Descriptor instead.
 func (*ScheduleHostResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_host_proto_rawDescGZIP(), []int{10}
+	return file_muster_v1_host_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ScheduleHostResponse) GetScheduling() *Scheduling {
@@ -1216,7 +1488,7 @@ type Survivor struct {
 
 func (x *Survivor) Reset() {
 	*x = Survivor{}
-	mi := &file_muster_v1_host_proto_msgTypes[11]
+	mi := &file_muster_v1_host_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1228,7 +1500,7 @@ func (x *Survivor) String() string {
 func (*Survivor) ProtoMessage() {}
 
 func (x *Survivor) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_host_proto_msgTypes[11]
+	mi := &file_muster_v1_host_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1241,7 +1513,7 @@ func (x *Survivor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Survivor.ProtoReflect.Descriptor instead.
 func (*Survivor) Descriptor() ([]byte, []int) {
-	return file_muster_v1_host_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_host_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Survivor) GetWorld() string {
@@ -1276,7 +1548,7 @@ var File_muster_v1_host_proto protoreflect.FileDescriptor
 
 const file_muster_v1_host_proto_rawDesc = "" +
 	"\n" +
-	"\x14muster/v1/host.proto\x12\tmuster.v1\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xca\x01\n" +
+	"\x14muster/v1/host.proto\x12\tmuster.v1\x1a\x13muster/v1/gpu.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xca\x01\n" +
 	"\bHostSpec\x12\x14\n" +
 	"\x05slots\x18\x01 \x01(\rR\x05slots\x12\x18\n" +
 	"\adevices\x18\x02 \x03(\tR\adevices\x120\n" +
@@ -1302,7 +1574,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eSTATE_CORDONED\x10\x01\x12\x12\n" +
-	"\x0eSTATE_DRAINING\x10\x02\"\xae\x02\n" +
+	"\x0eSTATE_DRAINING\x10\x02\"\x92\x03\n" +
 	"\n" +
 	"HostRecord\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12'\n" +
@@ -1314,14 +1586,41 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x05owner\x18\x05 \x01(\tR\x05owner\x12\x12\n" +
 	"\x04team\x18\x06 \x01(\tR\x04team\x12\x16\n" +
 	"\x06unwell\x18\a \x01(\tR\x06unwell\x122\n" +
-	"\tsurvivors\x18\xf2\x02 \x03(\v2\x13.muster.v1.SurvivorR\tsurvivors\"\x88\x01\n" +
+	"\tsurvivors\x18\xf2\x02 \x03(\v2\x13.muster.v1.SurvivorR\tsurvivors\x12(\n" +
+	"\x04gpus\x18\xb7\x02 \x03(\v2\x13.muster.v1.GPUStateR\x04gpus\x12\x1e\n" +
+	"\n" +
+	"gpu_stream\x18\xb8\x02 \x01(\x06R\tgpuStream\x12\x18\n" +
+	"\agpu_seq\x18\xb9\x02 \x01(\x04R\x06gpuSeq\"\xe6\x02\n" +
+	"\bGPUState\x12 \n" +
+	"\x03gpu\x18\x01 \x01(\v2\x0e.muster.v1.GPUR\x03gpu\x12%\n" +
+	"\x03out\x18\x02 \x01(\v2\x13.muster.v1.GPUFaultR\x03out\x12\x12\n" +
+	"\x04boot\x18\x03 \x01(\tR\x04boot\x12%\n" +
+	"\x0eneeds_operator\x18\x04 \x01(\bR\rneedsOperator\x12-\n" +
+	"\x06cordon\x18\x05 \x01(\v2\x15.muster.v1.SchedulingR\x06cordon\x12\x16\n" +
+	"\x06faults\x18\x06 \x01(\rR\x06faults\x12\x1b\n" +
+	"\tfailed_ns\x18\a \x01(\x03R\bfailedNs\x12\x1f\n" +
+	"\vreturned_ns\x18\b \x01(\x03R\n" +
+	"returnedNs\x12\x1d\n" +
+	"\n" +
+	"noted_xids\x18\t \x03(\rR\tnotedXids\x12\x19\n" +
+	"\bnoted_ns\x18\n" +
+	" \x01(\x03R\anotedNs\x12\x17\n" +
+	"\awhy_out\x18\v \x01(\tR\x06whyOut\"\xab\x01\n" +
+	"\tGPUReport\x12&\n" +
+	"\x04host\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04host\x12\x12\n" +
+	"\x04boot\x18\x02 \x01(\tR\x04boot\x12\"\n" +
+	"\x04gpus\x18\x03 \x03(\v2\x0e.muster.v1.GPUR\x04gpus\x12\x16\n" +
+	"\x06stream\x18\x04 \x01(\x06R\x06stream\x12&\n" +
+	"\x04news\x18\x05 \x03(\v2\x12.muster.v1.GPUNewsR\x04news\"\xaa\x01\n" +
 	"\vHostFailure\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x13\n" +
 	"\x05at_ns\x18\x03 \x01(\x03R\x04atNs\x12\x1c\n" +
 	"\n" +
 	"at_unix_ms\x18\x04 \x01(\x03R\batUnixMs\x12\x1c\n" +
-	"\tsignature\x18\x05 \x01(\x06R\tsignature\"\xfa\x01\n" +
+	"\tsignature\x18\x05 \x01(\x06R\tsignature\x12 \n" +
+	"\vdevice_bits\x18\xb7\x02 \x01(\x04R\n" +
+	"deviceBits\"\xfa\x01\n" +
 	"\fHostsRequest\x12\x14\n" +
 	"\x05hosts\x18\x01 \x03(\tR\x05hosts\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
@@ -1339,7 +1638,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x19\n" +
 	"\bclock_ns\x18\x04 \x01(\x03R\aclockNs\x122\n" +
 	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
-	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\xd4\x06\n" +
+	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\xfe\x06\n" +
 	"\bHostView\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -1368,20 +1667,22 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\tallowance\x18\x86\x03 \x01(\rR\tallowance\x12&\n" +
 	"\x0eused_allowance\x18\x87\x03 \x01(\rR\rusedAllowance\x12\x1e\n" +
 	"\n" +
-	"avoided_by\x18\x88\x03 \x03(\tR\tavoidedBy\"\x89\x01\n" +
+	"avoided_by\x18\x88\x03 \x03(\tR\tavoidedBy\x12(\n" +
+	"\x04gpus\x18\xb7\x02 \x03(\v2\x13.muster.v1.GPUStateR\x04gpus\"\x89\x01\n" +
 	"\vHostedPlace\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1d\n" +
 	"\n" +
 	"first_rank\x18\x02 \x01(\rR\tfirstRank\x12\x14\n" +
 	"\x05ranks\x18\x03 \x01(\rR\x05ranks\x12\x18\n" +
 	"\adevices\x18\x04 \x03(\tR\adevices\x12\x15\n" +
-	"\x05owner\x18\x84\x02 \x01(\tR\x05owner\"\xc8\x01\n" +
+	"\x05owner\x18\x84\x02 \x01(\tR\x05owner\"\xdd\x01\n" +
 	"\x13ScheduleHostRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x121\n" +
 	"\x05state\x18\x03 \x01(\x0e2\x1b.muster.v1.Scheduling.StateR\x05state\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12&\n" +
-	"\x0fproc_timeout_ns\x18\x05 \x01(\x03R\rprocTimeoutNs\"\x9b\x01\n" +
+	"\x0fproc_timeout_ns\x18\x05 \x01(\x03R\rprocTimeoutNs\x12\x13\n" +
+	"\x04gpus\x18\xb7\x02 \x03(\tR\x04gpus\"\x9b\x01\n" +
 	"\x14ScheduleHostResponse\x125\n" +
 	"\n" +
 	"scheduling\x18\x01 \x01(\v2\x15.muster.v1.SchedulingR\n" +
@@ -1408,53 +1709,66 @@ func file_muster_v1_host_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_host_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_muster_v1_host_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_muster_v1_host_proto_goTypes = []any{
 	(Scheduling_State)(0),        // 0: muster.v1.Scheduling.State
 	(*HostSpec)(nil),             // 1: muster.v1.HostSpec
 	(*ReservedWorld)(nil),        // 2: muster.v1.ReservedWorld
 	(*Scheduling)(nil),           // 3: muster.v1.Scheduling
 	(*HostRecord)(nil),           // 4: muster.v1.HostRecord
-	(*HostFailure)(nil),          // 5: muster.v1.HostFailure
-	(*HostsRequest)(nil),         // 6: muster.v1.HostsRequest
-	(*HostsResponse)(nil),        // 7: muster.v1.HostsResponse
-	(*HostView)(nil),             // 8: muster.v1.HostView
-	(*HostedPlace)(nil),          // 9: muster.v1.HostedPlace
-	(*ScheduleHostRequest)(nil),  // 10: muster.v1.ScheduleHostRequest
-	(*ScheduleHostResponse)(nil), // 11: muster.v1.ScheduleHostResponse
-	(*Survivor)(nil),             // 12: muster.v1.Survivor
-	(*Label)(nil),                // 13: muster.v1.Label
-	(*Staleness)(nil),            // 14: muster.v1.Staleness
-	(*ProcRef)(nil),              // 15: muster.v1.ProcRef
-	(Health)(0),                  // 16: muster.v1.Health
-	(*RequestMeta)(nil),          // 17: muster.v1.RequestMeta
+	(*GPUState)(nil),             // 5: muster.v1.GPUState
+	(*GPUReport)(nil),            // 6: muster.v1.GPUReport
+	(*HostFailure)(nil),          // 7: muster.v1.HostFailure
+	(*HostsRequest)(nil),         // 8: muster.v1.HostsRequest
+	(*HostsResponse)(nil),        // 9: muster.v1.HostsResponse
+	(*HostView)(nil),             // 10: muster.v1.HostView
+	(*HostedPlace)(nil),          // 11: muster.v1.HostedPlace
+	(*ScheduleHostRequest)(nil),  // 12: muster.v1.ScheduleHostRequest
+	(*ScheduleHostResponse)(nil), // 13: muster.v1.ScheduleHostResponse
+	(*Survivor)(nil),             // 14: muster.v1.Survivor
+	(*GPU)(nil),                  // 15: muster.v1.GPU
+	(*GPUFault)(nil),             // 16: muster.v1.GPUFault
+	(*ProcRef)(nil),              // 17: muster.v1.ProcRef
+	(*GPUNews)(nil),              // 18: muster.v1.GPUNews
+	(*Label)(nil),                // 19: muster.v1.Label
+	(*Staleness)(nil),            // 20: muster.v1.Staleness
+	(Health)(0),                  // 21: muster.v1.Health
+	(*RequestMeta)(nil),          // 22: muster.v1.RequestMeta
 }
 var file_muster_v1_host_proto_depIdxs = []int32{
 	2,  // 0: muster.v1.HostSpec.worlds:type_name -> muster.v1.ReservedWorld
 	0,  // 1: muster.v1.Scheduling.state:type_name -> muster.v1.Scheduling.State
 	1,  // 2: muster.v1.HostRecord.spec:type_name -> muster.v1.HostSpec
 	3,  // 3: muster.v1.HostRecord.scheduling:type_name -> muster.v1.Scheduling
-	5,  // 4: muster.v1.HostRecord.failures:type_name -> muster.v1.HostFailure
-	12, // 5: muster.v1.HostRecord.survivors:type_name -> muster.v1.Survivor
-	13, // 6: muster.v1.HostsRequest.labels:type_name -> muster.v1.Label
-	8,  // 7: muster.v1.HostsResponse.hosts:type_name -> muster.v1.HostView
-	14, // 8: muster.v1.HostsResponse.staleness:type_name -> muster.v1.Staleness
-	15, // 9: muster.v1.HostView.proc:type_name -> muster.v1.ProcRef
-	16, // 10: muster.v1.HostView.health:type_name -> muster.v1.Health
-	13, // 11: muster.v1.HostView.labels:type_name -> muster.v1.Label
-	1,  // 12: muster.v1.HostView.spec:type_name -> muster.v1.HostSpec
-	3,  // 13: muster.v1.HostView.scheduling:type_name -> muster.v1.Scheduling
-	9,  // 14: muster.v1.HostView.places:type_name -> muster.v1.HostedPlace
-	5,  // 15: muster.v1.HostView.failures:type_name -> muster.v1.HostFailure
-	12, // 16: muster.v1.HostView.survivors:type_name -> muster.v1.Survivor
-	17, // 17: muster.v1.ScheduleHostRequest.meta:type_name -> muster.v1.RequestMeta
-	0,  // 18: muster.v1.ScheduleHostRequest.state:type_name -> muster.v1.Scheduling.State
-	3,  // 19: muster.v1.ScheduleHostResponse.scheduling:type_name -> muster.v1.Scheduling
-	20, // [20:20] is the sub-list for method output_type
-	20, // [20:20] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	7,  // 4: muster.v1.HostRecord.failures:type_name -> muster.v1.HostFailure
+	14, // 5: muster.v1.HostRecord.survivors:type_name -> muster.v1.Survivor
+	5,  // 6: muster.v1.HostRecord.gpus:type_name -> muster.v1.GPUState
+	15, // 7: muster.v1.GPUState.gpu:type_name -> muster.v1.GPU
+	16, // 8: muster.v1.GPUState.out:type_name -> muster.v1.GPUFault
+	3,  // 9: muster.v1.GPUState.cordon:type_name -> muster.v1.Scheduling
+	17, // 10: muster.v1.GPUReport.host:type_name -> muster.v1.ProcRef
+	15, // 11: muster.v1.GPUReport.gpus:type_name -> muster.v1.GPU
+	18, // 12: muster.v1.GPUReport.news:type_name -> muster.v1.GPUNews
+	19, // 13: muster.v1.HostsRequest.labels:type_name -> muster.v1.Label
+	10, // 14: muster.v1.HostsResponse.hosts:type_name -> muster.v1.HostView
+	20, // 15: muster.v1.HostsResponse.staleness:type_name -> muster.v1.Staleness
+	17, // 16: muster.v1.HostView.proc:type_name -> muster.v1.ProcRef
+	21, // 17: muster.v1.HostView.health:type_name -> muster.v1.Health
+	19, // 18: muster.v1.HostView.labels:type_name -> muster.v1.Label
+	1,  // 19: muster.v1.HostView.spec:type_name -> muster.v1.HostSpec
+	3,  // 20: muster.v1.HostView.scheduling:type_name -> muster.v1.Scheduling
+	11, // 21: muster.v1.HostView.places:type_name -> muster.v1.HostedPlace
+	7,  // 22: muster.v1.HostView.failures:type_name -> muster.v1.HostFailure
+	14, // 23: muster.v1.HostView.survivors:type_name -> muster.v1.Survivor
+	5,  // 24: muster.v1.HostView.gpus:type_name -> muster.v1.GPUState
+	22, // 25: muster.v1.ScheduleHostRequest.meta:type_name -> muster.v1.RequestMeta
+	0,  // 26: muster.v1.ScheduleHostRequest.state:type_name -> muster.v1.Scheduling.State
+	3,  // 27: muster.v1.ScheduleHostResponse.scheduling:type_name -> muster.v1.Scheduling
+	28, // [28:28] is the sub-list for method output_type
+	28, // [28:28] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_host_proto_init() }
@@ -1462,6 +1776,7 @@ func file_muster_v1_host_proto_init() {
 	if File_muster_v1_host_proto != nil {
 		return
 	}
+	file_muster_v1_gpu_proto_init()
 	file_muster_v1_system_proto_init()
 	file_muster_v1_world_proto_init()
 	type x struct{}
@@ -1470,7 +1785,7 @@ func file_muster_v1_host_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_host_proto_rawDesc), len(file_muster_v1_host_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   12,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -2012,6 +2012,7 @@ type Answer struct {
 	//	*Answer_Started
 	//	*Answer_Exited
 	//	*Answer_Progress
+	//	*Answer_Gpus
 	Body isAnswer_Body `protobuf_oneof:"body"`
 	// Set by the leader, with `started` and `exited`: the host that runs the rank. The session has
 	// proven to be that host.
@@ -2102,6 +2103,15 @@ func (x *Answer) GetProgress() *ProgressReport {
 	return nil
 }
 
+func (x *Answer) GetGpus() *GPUReport {
+	if x != nil {
+		if x, ok := x.Body.(*Answer_Gpus); ok {
+			return x.Gpus
+		}
+	}
+	return nil
+}
+
 func (x *Answer) GetHost() *ProcRef {
 	if x != nil {
 		return x.Host
@@ -2138,6 +2148,11 @@ type Answer_Progress struct {
 	Progress *ProgressReport `protobuf:"bytes,5,opt,name=progress,proto3,oneof"`
 }
 
+type Answer_Gpus struct {
+	// What a host has observed of its GPUs.
+	Gpus *GPUReport `protobuf:"bytes,311,opt,name=gpus,proto3,oneof"`
+}
+
 func (*Answer_Confirm) isAnswer_Body() {}
 
 func (*Answer_StopResult) isAnswer_Body() {}
@@ -2147,6 +2162,8 @@ func (*Answer_Started) isAnswer_Body() {}
 func (*Answer_Exited) isAnswer_Body() {}
 
 func (*Answer_Progress) isAnswer_Body() {}
+
+func (*Answer_Gpus) isAnswer_Body() {}
 
 // StopOrder tells a member to end.
 type StopOrder struct {
@@ -2725,6 +2742,7 @@ type SessionRequest struct {
 	//	*SessionRequest_Output
 	//	*SessionRequest_Exec
 	//	*SessionRequest_Pmi
+	//	*SessionRequest_Gpus
 	Body          isSessionRequest_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2893,6 +2911,15 @@ func (x *SessionRequest) GetPmi() *PMIReport {
 	return nil
 }
 
+func (x *SessionRequest) GetGpus() *GPUReport {
+	if x != nil {
+		if x, ok := x.Body.(*SessionRequest_Gpus); ok {
+			return x.Gpus
+		}
+	}
+	return nil
+}
+
 type isSessionRequest_Body interface {
 	isSessionRequest_Body()
 }
@@ -2967,6 +2994,11 @@ type SessionRequest_Pmi struct {
 	Pmi *PMIReport `protobuf:"bytes,243,opt,name=pmi,proto3,oneof"`
 }
 
+type SessionRequest_Gpus struct {
+	// From a host: what it has observed of its GPUs. Requires rules of version 3.
+	Gpus *GPUReport `protobuf:"bytes,311,opt,name=gpus,proto3,oneof"`
+}
+
 func (*SessionRequest_Hello) isSessionRequest_Body() {}
 
 func (*SessionRequest_Report) isSessionRequest_Body() {}
@@ -2994,6 +3026,8 @@ func (*SessionRequest_Output) isSessionRequest_Body() {}
 func (*SessionRequest_Exec) isSessionRequest_Body() {}
 
 func (*SessionRequest_Pmi) isSessionRequest_Body() {}
+
+func (*SessionRequest_Gpus) isSessionRequest_Body() {}
 
 // SessionReport reports many members in one message.
 type SessionReport struct {
@@ -4219,14 +4253,15 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x06capped\x18\xb6\x02 \x01(\v2\x12.muster.v1.UlimitsR\x06capped\x12%\n" +
 	"\x0elog_file_error\x18\xde\x02 \x01(\tR\flogFileError\"6\n" +
 	"\aAnswers\x12+\n" +
-	"\aanswers\x18\x01 \x03(\v2\x11.muster.v1.AnswerR\aanswers\"\xb8\x02\n" +
+	"\aanswers\x18\x01 \x03(\v2\x11.muster.v1.AnswerR\aanswers\"\xe5\x02\n" +
 	"\x06Answer\x12.\n" +
 	"\aconfirm\x18\x01 \x01(\v2\x12.muster.v1.ConfirmH\x00R\aconfirm\x128\n" +
 	"\vstop_result\x18\x02 \x01(\v2\x15.muster.v1.StopResultH\x00R\n" +
 	"stopResult\x12.\n" +
 	"\astarted\x18\x03 \x01(\v2\x12.muster.v1.StartedH\x00R\astarted\x12+\n" +
 	"\x06exited\x18\x04 \x01(\v2\x11.muster.v1.ExitedH\x00R\x06exited\x127\n" +
-	"\bprogress\x18\x05 \x01(\v2\x19.muster.v1.ProgressReportH\x00R\bprogress\x12&\n" +
+	"\bprogress\x18\x05 \x01(\v2\x19.muster.v1.ProgressReportH\x00R\bprogress\x12+\n" +
+	"\x04gpus\x18\xb7\x02 \x01(\v2\x14.muster.v1.GPUReportH\x00R\x04gpus\x12&\n" +
 	"\x04host\x18\x06 \x01(\v2\x12.muster.v1.ProcRefR\x04hostB\x06\n" +
 	"\x04body\"i\n" +
 	"\tStopOrder\x12\x1c\n" +
@@ -4274,7 +4309,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"MasterPort\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\x04R\x05order\x12\x12\n" +
-	"\x04port\x18\x03 \x01(\rR\x04port\"\xc0\x05\n" +
+	"\x04port\x18\x03 \x01(\rR\x04port\"\xed\x05\n" +
 	"\x0eSessionRequest\x12(\n" +
 	"\x05hello\x18\x01 \x01(\v2\x10.muster.v1.HelloH\x00R\x05hello\x122\n" +
 	"\x06report\x18\x02 \x01(\v2\x18.muster.v1.SessionReportH\x00R\x06report\x12.\n" +
@@ -4291,7 +4326,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\tsignalled\x18\v \x01(\v2\x14.muster.v1.SignalledH\x00R\tsignalled\x12/\n" +
 	"\x06output\x18\f \x01(\v2\x15.muster.v1.HostOutputH\x00R\x06output\x12,\n" +
 	"\x04exec\x18\x93\x02 \x01(\v2\x15.muster.v1.ExecReportH\x00R\x04exec\x12)\n" +
-	"\x03pmi\x18\xf3\x01 \x01(\v2\x14.muster.v1.PMIReportH\x00R\x03pmiB\x06\n" +
+	"\x03pmi\x18\xf3\x01 \x01(\v2\x14.muster.v1.PMIReportH\x00R\x03pmi\x12+\n" +
+	"\x04gpus\x18\xb7\x02 \x01(\v2\x14.muster.v1.GPUReportH\x00R\x04gpusB\x06\n" +
 	"\x04body\"\xc4\x01\n" +
 	"\rSessionReport\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12)\n" +
@@ -4423,22 +4459,23 @@ var file_muster_v1_member_proto_goTypes = []any{
 	(*Replica)(nil),         // 54: muster.v1.Replica
 	(*Ulimits)(nil),         // 55: muster.v1.Ulimits
 	(*Exit)(nil),            // 56: muster.v1.Exit
-	(*ReservedWorld)(nil),   // 57: muster.v1.ReservedWorld
-	(*Survivor)(nil),        // 58: muster.v1.Survivor
-	(*Post)(nil),            // 59: muster.v1.Post
-	(*Receipt)(nil),         // 60: muster.v1.Receipt
-	(*Interest)(nil),        // 61: muster.v1.Interest
-	(*HostOutput)(nil),      // 62: muster.v1.HostOutput
-	(*ExecReport)(nil),      // 63: muster.v1.ExecReport
-	(*PMIReport)(nil),       // 64: muster.v1.PMIReport
-	(*LeaderHint)(nil),      // 65: muster.v1.LeaderHint
-	(*Refusal)(nil),         // 66: muster.v1.Refusal
-	(*AddressUpdate)(nil),   // 67: muster.v1.AddressUpdate
-	(*OutputQuery)(nil),     // 68: muster.v1.OutputQuery
-	(*TailsReceipt)(nil),    // 69: muster.v1.TailsReceipt
-	(*ExecOrder)(nil),       // 70: muster.v1.ExecOrder
-	(*PMIReply)(nil),        // 71: muster.v1.PMIReply
-	(*Standby)(nil),         // 72: muster.v1.Standby
+	(*GPUReport)(nil),       // 57: muster.v1.GPUReport
+	(*ReservedWorld)(nil),   // 58: muster.v1.ReservedWorld
+	(*Survivor)(nil),        // 59: muster.v1.Survivor
+	(*Post)(nil),            // 60: muster.v1.Post
+	(*Receipt)(nil),         // 61: muster.v1.Receipt
+	(*Interest)(nil),        // 62: muster.v1.Interest
+	(*HostOutput)(nil),      // 63: muster.v1.HostOutput
+	(*ExecReport)(nil),      // 64: muster.v1.ExecReport
+	(*PMIReport)(nil),       // 65: muster.v1.PMIReport
+	(*LeaderHint)(nil),      // 66: muster.v1.LeaderHint
+	(*Refusal)(nil),         // 67: muster.v1.Refusal
+	(*AddressUpdate)(nil),   // 68: muster.v1.AddressUpdate
+	(*OutputQuery)(nil),     // 69: muster.v1.OutputQuery
+	(*TailsReceipt)(nil),    // 70: muster.v1.TailsReceipt
+	(*ExecOrder)(nil),       // 71: muster.v1.ExecOrder
+	(*PMIReply)(nil),        // 72: muster.v1.PMIReply
+	(*Standby)(nil),         // 73: muster.v1.Standby
 }
 var file_muster_v1_member_proto_depIdxs = []int32{
 	40, // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
@@ -4490,58 +4527,60 @@ var file_muster_v1_member_proto_depIdxs = []int32{
 	11, // 46: muster.v1.Answer.started:type_name -> muster.v1.Started
 	12, // 47: muster.v1.Answer.exited:type_name -> muster.v1.Exited
 	13, // 48: muster.v1.Answer.progress:type_name -> muster.v1.ProgressReport
-	44, // 49: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
-	44, // 50: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
-	25, // 51: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
-	19, // 52: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
-	44, // 53: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
-	57, // 54: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
-	58, // 55: muster.v1.HelloMember.survivors:type_name -> muster.v1.Survivor
-	48, // 56: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
-	44, // 57: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
-	28, // 58: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
-	24, // 59: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
-	30, // 60: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
-	27, // 61: muster.v1.SessionRequest.confirm:type_name -> muster.v1.Confirm
-	23, // 62: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
-	11, // 63: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
-	12, // 64: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
-	59, // 65: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
-	60, // 66: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
-	61, // 67: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
-	13, // 68: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
-	18, // 69: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
-	62, // 70: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
-	63, // 71: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
-	64, // 72: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
-	5,  // 73: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
-	6,  // 74: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
-	31, // 75: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
-	38, // 76: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
-	35, // 77: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
-	34, // 78: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
-	8,  // 79: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
-	65, // 80: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
-	66, // 81: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
-	59, // 82: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
-	60, // 83: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
-	67, // 84: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
-	26, // 85: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
-	16, // 86: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
-	33, // 87: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
-	68, // 88: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
-	69, // 89: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
-	17, // 90: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
-	70, // 91: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
-	71, // 92: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
-	7,  // 93: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
-	72, // 94: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
-	39, // 95: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
-	96, // [96:96] is the sub-list for method output_type
-	96, // [96:96] is the sub-list for method input_type
-	96, // [96:96] is the sub-list for extension type_name
-	96, // [96:96] is the sub-list for extension extendee
-	0,  // [0:96] is the sub-list for field type_name
+	57, // 49: muster.v1.Answer.gpus:type_name -> muster.v1.GPUReport
+	44, // 50: muster.v1.Answer.host:type_name -> muster.v1.ProcRef
+	44, // 51: muster.v1.StopResult.proc:type_name -> muster.v1.ProcRef
+	25, // 52: muster.v1.Hello.members:type_name -> muster.v1.HelloMember
+	19, // 53: muster.v1.Hello.ranks:type_name -> muster.v1.HeldRank
+	44, // 54: muster.v1.HelloMember.proc:type_name -> muster.v1.ProcRef
+	58, // 55: muster.v1.HelloMember.worlds:type_name -> muster.v1.ReservedWorld
+	59, // 56: muster.v1.HelloMember.survivors:type_name -> muster.v1.Survivor
+	48, // 57: muster.v1.WorldEnded.status:type_name -> muster.v1.Status
+	44, // 58: muster.v1.Confirm.proc:type_name -> muster.v1.ProcRef
+	28, // 59: muster.v1.Confirm.master_ports:type_name -> muster.v1.MasterPort
+	24, // 60: muster.v1.SessionRequest.hello:type_name -> muster.v1.Hello
+	30, // 61: muster.v1.SessionRequest.report:type_name -> muster.v1.SessionReport
+	27, // 62: muster.v1.SessionRequest.confirm:type_name -> muster.v1.Confirm
+	23, // 63: muster.v1.SessionRequest.stop_result:type_name -> muster.v1.StopResult
+	11, // 64: muster.v1.SessionRequest.started:type_name -> muster.v1.Started
+	12, // 65: muster.v1.SessionRequest.exited:type_name -> muster.v1.Exited
+	60, // 66: muster.v1.SessionRequest.post:type_name -> muster.v1.Post
+	61, // 67: muster.v1.SessionRequest.receipt:type_name -> muster.v1.Receipt
+	62, // 68: muster.v1.SessionRequest.interest:type_name -> muster.v1.Interest
+	13, // 69: muster.v1.SessionRequest.progress:type_name -> muster.v1.ProgressReport
+	18, // 70: muster.v1.SessionRequest.signalled:type_name -> muster.v1.Signalled
+	63, // 71: muster.v1.SessionRequest.output:type_name -> muster.v1.HostOutput
+	64, // 72: muster.v1.SessionRequest.exec:type_name -> muster.v1.ExecReport
+	65, // 73: muster.v1.SessionRequest.pmi:type_name -> muster.v1.PMIReport
+	57, // 74: muster.v1.SessionRequest.gpus:type_name -> muster.v1.GPUReport
+	5,  // 75: muster.v1.SessionReport.alive:type_name -> muster.v1.RankRuns
+	6,  // 76: muster.v1.SessionReport.reports:type_name -> muster.v1.ProcReport
+	31, // 77: muster.v1.SessionReport.usage:type_name -> muster.v1.HostUsage
+	38, // 78: muster.v1.HostUsage.worlds:type_name -> muster.v1.HostUsage.World
+	35, // 79: muster.v1.SessionResponse.welcome:type_name -> muster.v1.Welcome
+	34, // 80: muster.v1.SessionResponse.verdicts:type_name -> muster.v1.Verdicts
+	8,  // 81: muster.v1.SessionResponse.order:type_name -> muster.v1.Order
+	66, // 82: muster.v1.SessionResponse.redirect:type_name -> muster.v1.LeaderHint
+	67, // 83: muster.v1.SessionResponse.refused:type_name -> muster.v1.Refusal
+	60, // 84: muster.v1.SessionResponse.post:type_name -> muster.v1.Post
+	61, // 85: muster.v1.SessionResponse.receipt:type_name -> muster.v1.Receipt
+	68, // 86: muster.v1.SessionResponse.address:type_name -> muster.v1.AddressUpdate
+	26, // 87: muster.v1.SessionResponse.world_ended:type_name -> muster.v1.WorldEnded
+	16, // 88: muster.v1.SessionResponse.signal:type_name -> muster.v1.RankSignal
+	33, // 89: muster.v1.SessionResponse.servers:type_name -> muster.v1.ServerList
+	69, // 90: muster.v1.SessionResponse.output_query:type_name -> muster.v1.OutputQuery
+	70, // 91: muster.v1.SessionResponse.tails_receipt:type_name -> muster.v1.TailsReceipt
+	17, // 92: muster.v1.SessionResponse.notices:type_name -> muster.v1.Notices
+	71, // 93: muster.v1.SessionResponse.exec:type_name -> muster.v1.ExecOrder
+	72, // 94: muster.v1.SessionResponse.pmi:type_name -> muster.v1.PMIReply
+	7,  // 95: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
+	73, // 96: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
+	39, // 97: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
+	98, // [98:98] is the sub-list for method output_type
+	98, // [98:98] is the sub-list for method input_type
+	98, // [98:98] is the sub-list for extension type_name
+	98, // [98:98] is the sub-list for extension extendee
+	0,  // [0:98] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_member_proto_init() }
@@ -4569,6 +4608,7 @@ func file_muster_v1_member_proto_init() {
 		(*Answer_Started)(nil),
 		(*Answer_Exited)(nil),
 		(*Answer_Progress)(nil),
+		(*Answer_Gpus)(nil),
 	}
 	file_muster_v1_member_proto_msgTypes[28].OneofWrappers = []any{
 		(*SessionRequest_Hello)(nil),
@@ -4585,6 +4625,7 @@ func file_muster_v1_member_proto_init() {
 		(*SessionRequest_Output)(nil),
 		(*SessionRequest_Exec)(nil),
 		(*SessionRequest_Pmi)(nil),
+		(*SessionRequest_Gpus)(nil),
 	}
 	file_muster_v1_member_proto_msgTypes[31].OneofWrappers = []any{
 		(*SessionResponse_Welcome)(nil),

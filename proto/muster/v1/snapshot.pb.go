@@ -926,7 +926,9 @@ type JobRecord struct {
 	// Of an array; absent until a task has ended on a host.
 	TaskHosts *TaskHosts `protobuf:"bytes,390,opt,name=task_hosts,json=taskHosts,proto3" json:"task_hosts,omitempty"`
 	// As JobView.log_file_note; at most 1 KiB.
-	LogFileNote   string `protobuf:"bytes,350,opt,name=log_file_note,json=logFileNote,proto3" json:"log_file_note,omitempty"`
+	LogFileNote string `protobuf:"bytes,350,opt,name=log_file_note,json=logFileNote,proto3" json:"log_file_note,omitempty"`
+	// As WorldRecord.gpu_strikes, for all its worlds.
+	GpuStrikes    []*GPUFault `protobuf:"bytes,311,rep,name=gpu_strikes,json=gpuStrikes,proto3" json:"gpu_strikes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1113,6 +1115,13 @@ func (x *JobRecord) GetLogFileNote() string {
 		return x.LogFileNote
 	}
 	return ""
+}
+
+func (x *JobRecord) GetGpuStrikes() []*GPUFault {
+	if x != nil {
+		return x.GpuStrikes
+	}
+	return nil
 }
 
 // TaskHosts records how the tasks of an array have ended on each host.
@@ -1967,7 +1976,11 @@ type WorldRecord struct {
 	// How much of WorldSpec.requeue_at_limit it has used.
 	Requeues uint32 `protobuf:"varint,330,opt,name=requeues,proto3" json:"requeues,omitempty"`
 	// The generation that was drawn at its last requeue, for its place in the queue; 0 before that.
-	Turn          uint64 `protobuf:"varint,331,opt,name=turn,proto3" json:"turn,omitempty"`
+	Turn uint64 `protobuf:"varint,331,opt,name=turn,proto3" json:"turn,omitempty"`
+	// A fault of one of its GPUs in this attempt, which explains a failure that follows.
+	GpuCause *Cause `protobuf:"bytes,311,opt,name=gpu_cause,json=gpuCause,proto3" json:"gpu_cause,omitempty"`
+	// The latest 16 Xids that would take its GPUs out, unless it belongs to a job.
+	GpuStrikes    []*GPUFault `protobuf:"bytes,312,rep,name=gpu_strikes,json=gpuStrikes,proto3" json:"gpu_strikes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2546,6 +2559,20 @@ func (x *WorldRecord) GetTurn() uint64 {
 		return x.Turn
 	}
 	return 0
+}
+
+func (x *WorldRecord) GetGpuCause() *Cause {
+	if x != nil {
+		return x.GpuCause
+	}
+	return nil
+}
+
+func (x *WorldRecord) GetGpuStrikes() []*GPUFault {
+	if x != nil {
+		return x.GpuStrikes
+	}
+	return nil
 }
 
 // Preemption says that a world must make room for another one.
@@ -4186,7 +4213,7 @@ var File_muster_v1_snapshot_proto protoreflect.FileDescriptor
 
 const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x18muster/v1/snapshot.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x17muster/v1/cluster.proto\x1a\x14muster/v1/host.proto\x1a\x13muster/v1/job.proto\x1a\x16muster/v1/member.proto\x1a\x19muster/v1/scheduler.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xa8\x01\n" +
+	"\x18muster/v1/snapshot.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\x1a\x17muster/v1/cluster.proto\x1a\x13muster/v1/gpu.proto\x1a\x14muster/v1/host.proto\x1a\x13muster/v1/job.proto\x1a\x16muster/v1/member.proto\x1a\x19muster/v1/scheduler.proto\x1a\x16muster/v1/system.proto\x1a\x15muster/v1/world.proto\"\xa8\x01\n" +
 	"\x0eSnapshotHeader\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1d\n" +
 	"\n" +
@@ -4243,7 +4270,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\aidle_ms\x18\b \x01(\x03R\x06idleMs\x12$\n" +
 	"\x0eearlier_ran_ns\x18\t \x01(\x03R\fearlierRanNs\x12\x12\n" +
 	"\x04gpus\x18\n" +
-	" \x01(\rR\x04gpus\"\xb1\f\n" +
+	" \x01(\rR\x04gpus\"\xe8\f\n" +
 	"\tJobRecord\x12&\n" +
 	"\x04spec\x18\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1e\n" +
 	"\n" +
@@ -4271,7 +4298,9 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\brequeues\x18\xca\x02 \x01(\rR\brequeues\x124\n" +
 	"\n" +
 	"task_hosts\x18\x86\x03 \x01(\v2\x14.muster.v1.TaskHostsR\ttaskHosts\x12#\n" +
-	"\rlog_file_note\x18\xde\x02 \x01(\tR\vlogFileNote\x1a\x99\x01\n" +
+	"\rlog_file_note\x18\xde\x02 \x01(\tR\vlogFileNote\x125\n" +
+	"\vgpu_strikes\x18\xb7\x02 \x03(\v2\x13.muster.v1.GPUFaultR\n" +
+	"gpuStrikes\x1a\x99\x01\n" +
 	"\x04Role\x12\x18\n" +
 	"\astarted\x18\x01 \x01(\bR\astarted\x12\x19\n" +
 	"\bwas_live\x18\x02 \x01(\bR\awasLive\x12\x18\n" +
@@ -4373,7 +4402,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xe4\x16\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xcb\x17\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -4470,7 +4499,10 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bidled_ns\x18\xf5\x02 \x01(\x03R\aidledNs\x12&\n" +
 	"\x0erested_attempt\x18\xf6\x02 \x01(\rR\rrestedAttempt\x12\x1b\n" +
 	"\brequeues\x18\xca\x02 \x01(\rR\brequeues\x12\x13\n" +
-	"\x04turn\x18\xcb\x02 \x01(\x04R\x04turn\"m\n" +
+	"\x04turn\x18\xcb\x02 \x01(\x04R\x04turn\x12.\n" +
+	"\tgpu_cause\x18\xb7\x02 \x01(\v2\x10.muster.v1.CauseR\bgpuCause\x125\n" +
+	"\vgpu_strikes\x18\xb8\x02 \x03(\v2\x13.muster.v1.GPUFaultR\n" +
+	"gpuStrikes\"m\n" +
 	"\n" +
 	"Regrouping\x12\x1a\n" +
 	"\x16REGROUPING_UNSPECIFIED\x10\x00\x12\x16\n" +
@@ -4650,25 +4682,26 @@ var file_muster_v1_snapshot_proto_goTypes = []any{
 	(*JobSpec)(nil),             // 40: muster.v1.JobSpec
 	(*Condition)(nil),           // 41: muster.v1.Condition
 	(*Cause)(nil),               // 42: muster.v1.Cause
-	(*Archive)(nil),             // 43: muster.v1.Archive
-	(Phase)(0),                  // 44: muster.v1.Phase
-	(*Settings)(nil),            // 45: muster.v1.Settings
-	(*Brake)(nil),               // 46: muster.v1.Brake
-	(*Security)(nil),            // 47: muster.v1.Security
-	(*WorldSpec)(nil),           // 48: muster.v1.WorldSpec
-	(*Timeouts)(nil),            // 49: muster.v1.Timeouts
-	(*Label)(nil),               // 50: muster.v1.Label
-	(RestartPolicy_Ranks)(0),    // 51: muster.v1.RestartPolicy.Ranks
-	(*Place)(nil),               // 52: muster.v1.Place
-	(*Replica)(nil),             // 53: muster.v1.Replica
-	(*RankProgress)(nil),        // 54: muster.v1.RankProgress
-	(*ProcRef)(nil),             // 55: muster.v1.ProcRef
-	(Mode)(0),                   // 56: muster.v1.Mode
-	(Health)(0),                 // 57: muster.v1.Health
-	(*Assignment)(nil),          // 58: muster.v1.Assignment
-	(*FailedActor)(nil),         // 59: muster.v1.FailedActor
-	(Assignment_State)(0),       // 60: muster.v1.Assignment.State
-	(*Exit)(nil),                // 61: muster.v1.Exit
+	(*GPUFault)(nil),            // 43: muster.v1.GPUFault
+	(*Archive)(nil),             // 44: muster.v1.Archive
+	(Phase)(0),                  // 45: muster.v1.Phase
+	(*Settings)(nil),            // 46: muster.v1.Settings
+	(*Brake)(nil),               // 47: muster.v1.Brake
+	(*Security)(nil),            // 48: muster.v1.Security
+	(*WorldSpec)(nil),           // 49: muster.v1.WorldSpec
+	(*Timeouts)(nil),            // 50: muster.v1.Timeouts
+	(*Label)(nil),               // 51: muster.v1.Label
+	(RestartPolicy_Ranks)(0),    // 52: muster.v1.RestartPolicy.Ranks
+	(*Place)(nil),               // 53: muster.v1.Place
+	(*Replica)(nil),             // 54: muster.v1.Replica
+	(*RankProgress)(nil),        // 55: muster.v1.RankProgress
+	(*ProcRef)(nil),             // 56: muster.v1.ProcRef
+	(Mode)(0),                   // 57: muster.v1.Mode
+	(Health)(0),                 // 58: muster.v1.Health
+	(*Assignment)(nil),          // 59: muster.v1.Assignment
+	(*FailedActor)(nil),         // 60: muster.v1.FailedActor
+	(Assignment_State)(0),       // 61: muster.v1.Assignment.State
+	(*Exit)(nil),                // 62: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	10, // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
@@ -4705,53 +4738,56 @@ var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	27, // 31: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
 	28, // 32: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
 	7,  // 33: muster.v1.JobRecord.task_hosts:type_name -> muster.v1.TaskHosts
-	30, // 34: muster.v1.TaskHosts.failing:type_name -> muster.v1.TaskHosts.Failing
-	43, // 35: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
-	44, // 36: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	45, // 37: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	46, // 38: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	47, // 39: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
-	11, // 40: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
-	33, // 41: muster.v1.Backlog.events:type_name -> muster.v1.Event
-	48, // 42: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	49, // 43: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	50, // 44: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	41, // 45: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	42, // 46: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	42, // 47: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	41, // 48: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	18, // 49: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	51, // 50: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	16, // 51: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
-	14, // 52: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
-	52, // 53: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
-	15, // 54: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
-	53, // 55: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
-	5,  // 56: muster.v1.WorldRecord.totals:type_name -> muster.v1.Totals
-	0,  // 57: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
-	31, // 58: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
-	54, // 59: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	55, // 60: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	50, // 61: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	56, // 62: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	57, // 63: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	49, // 64: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	58, // 65: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	59, // 66: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	19, // 67: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	55, // 68: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	55, // 69: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	26, // 70: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
-	16, // 71: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
-	42, // 72: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
-	57, // 73: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
-	60, // 74: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
-	61, // 75: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
-	76, // [76:76] is the sub-list for method output_type
-	76, // [76:76] is the sub-list for method input_type
-	76, // [76:76] is the sub-list for extension type_name
-	76, // [76:76] is the sub-list for extension extendee
-	0,  // [0:76] is the sub-list for field type_name
+	43, // 34: muster.v1.JobRecord.gpu_strikes:type_name -> muster.v1.GPUFault
+	30, // 35: muster.v1.TaskHosts.failing:type_name -> muster.v1.TaskHosts.Failing
+	44, // 36: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
+	45, // 37: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	46, // 38: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	47, // 39: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	48, // 40: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	11, // 41: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
+	33, // 42: muster.v1.Backlog.events:type_name -> muster.v1.Event
+	49, // 43: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	50, // 44: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	51, // 45: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	41, // 46: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	42, // 47: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	42, // 48: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	41, // 49: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	18, // 50: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	52, // 51: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	16, // 52: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
+	14, // 53: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
+	53, // 54: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
+	15, // 55: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
+	54, // 56: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
+	5,  // 57: muster.v1.WorldRecord.totals:type_name -> muster.v1.Totals
+	0,  // 58: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
+	42, // 59: muster.v1.WorldRecord.gpu_cause:type_name -> muster.v1.Cause
+	43, // 60: muster.v1.WorldRecord.gpu_strikes:type_name -> muster.v1.GPUFault
+	31, // 61: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	55, // 62: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	56, // 63: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	51, // 64: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	57, // 65: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	58, // 66: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	50, // 67: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	59, // 68: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	60, // 69: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	19, // 70: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	56, // 71: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	56, // 72: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	26, // 73: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
+	16, // 74: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
+	42, // 75: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
+	58, // 76: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	61, // 77: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	62, // 78: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	79, // [79:79] is the sub-list for method output_type
+	79, // [79:79] is the sub-list for method input_type
+	79, // [79:79] is the sub-list for extension type_name
+	79, // [79:79] is the sub-list for extension extendee
+	0,  // [0:79] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
@@ -4761,6 +4797,7 @@ func file_muster_v1_snapshot_proto_init() {
 	}
 	file_muster_v1_access_proto_init()
 	file_muster_v1_cluster_proto_init()
+	file_muster_v1_gpu_proto_init()
 	file_muster_v1_host_proto_init()
 	file_muster_v1_job_proto_init()
 	file_muster_v1_member_proto_init()

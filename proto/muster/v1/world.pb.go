@@ -756,6 +756,8 @@ const (
 	Event_KIND_JOB Event_Kind = 290
 	// The priority of a world was changed.
 	Event_KIND_PRIORITY Event_Kind = 390
+	// A GPU has a fault, is out, or has returned.
+	Event_KIND_GPU Event_Kind = 311
 )
 
 // Enum value maps for Event_Kind.
@@ -792,6 +794,7 @@ var (
 		275: "KIND_EXEC",
 		290: "KIND_JOB",
 		390: "KIND_PRIORITY",
+		311: "KIND_GPU",
 	}
 	Event_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":     0,
@@ -825,6 +828,7 @@ var (
 		"KIND_EXEC":            275,
 		"KIND_JOB":             290,
 		"KIND_PRIORITY":        390,
+		"KIND_GPU":             311,
 	}
 )
 
@@ -1919,7 +1923,9 @@ type Cause struct {
 	// With FAULT_REQUEST: the caller, if it has a name.
 	Caller string `protobuf:"bytes,8,opt,name=caller,proto3" json:"caller,omitempty"`
 	// Number of the state at that moment; 0 if unknown. Runs with greater spawn orders came later.
-	Number        uint64 `protobuf:"varint,9,opt,name=number,proto3" json:"number,omitempty"`
+	Number uint64 `protobuf:"varint,9,opt,name=number,proto3" json:"number,omitempty"`
+	// The fault of a GPU that explains it. With FAULT_UNSPECIFIED the program has provoked that.
+	Gpu           *GPUFault `protobuf:"bytes,311,opt,name=gpu,proto3" json:"gpu,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2015,6 +2021,13 @@ func (x *Cause) GetNumber() uint64 {
 		return x.Number
 	}
 	return 0
+}
+
+func (x *Cause) GetGpu() *GPUFault {
+	if x != nil {
+		return x.Gpu
+	}
+	return nil
 }
 
 // Timeouts of a world, in nanoseconds of cluster time. When the world is created, the cluster's
@@ -3358,7 +3371,7 @@ var File_muster_v1_world_proto protoreflect.FileDescriptor
 
 const file_muster_v1_world_proto_rawDesc = "" +
 	"\n" +
-	"\x15muster/v1/world.proto\x12\tmuster.v1\"/\n" +
+	"\x15muster/v1/world.proto\x12\tmuster.v1\x1a\x13muster/v1/gpu.proto\"/\n" +
 	"\x05Label\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\"z\n" +
@@ -3465,7 +3478,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rSTATE_WARMING\x10\x01\x12\x10\n" +
-	"\fSTATE_PARKED\x10\x02\"\xa8\x03\n" +
+	"\fSTATE_PARKED\x10\x02\"\xd0\x03\n" +
 	"\x05Cause\x12\x12\n" +
 	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12#\n" +
@@ -3476,7 +3489,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"at_unix_ms\x18\x06 \x01(\x03R\batUnixMs\x12,\n" +
 	"\x05fault\x18\a \x01(\x0e2\x16.muster.v1.Cause.FaultR\x05fault\x12\x16\n" +
 	"\x06caller\x18\b \x01(\tR\x06caller\x12\x16\n" +
-	"\x06number\x18\t \x01(\x04R\x06number\"\xa6\x01\n" +
+	"\x06number\x18\t \x01(\x04R\x06number\x12&\n" +
+	"\x03gpu\x18\xb7\x02 \x01(\v2\x13.muster.v1.GPUFaultR\x03gpu\"\xa6\x01\n" +
 	"\x05Fault\x12\x15\n" +
 	"\x11FAULT_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -3573,7 +3587,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\bsince_ns\x18\x02 \x01(\x03R\asinceNs\x12\"\n" +
 	"\rsince_unix_ms\x18\x03 \x01(\x03R\vsinceUnixMs\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x19\n" +
-	"\bwas_live\x18\x05 \x01(\bR\awasLive\"\x99\n" +
+	"\bwas_live\x18\x05 \x01(\bR\awasLive\"\xa8\n" +
 	"\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12)\n" +
@@ -3601,7 +3615,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\bposition\x18\x13 \x01(\x04R\bposition\x12%\n" +
 	"\x0eworld_position\x18\x14 \x01(\x04R\rworldPosition\x12)\n" +
 	"\x04drop\x18\xd7\x01 \x01(\v2\x14.muster.v1.WorldDropR\x04drop\x12\x11\n" +
-	"\x03job\x18\xa2\x02 \x01(\tR\x03job\"\xf3\x04\n" +
+	"\x03job\x18\xa2\x02 \x01(\tR\x03job\"\x82\x05\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12KIND_WORLD_CREATED\x10\x01\x12\x15\n" +
@@ -3637,7 +3651,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\tKIND_SIZE\x10\xdc\x01\x12\x0e\n" +
 	"\tKIND_EXEC\x10\x93\x02\x12\r\n" +
 	"\bKIND_JOB\x10\xa2\x02\x12\x12\n" +
-	"\rKIND_PRIORITY\x10\x86\x03\"Z\n" +
+	"\rKIND_PRIORITY\x10\x86\x03\x12\r\n" +
+	"\bKIND_GPU\x10\xb7\x02\"Z\n" +
 	"\tWorldDrop\x12\x18\n" +
 	"\acreated\x18\x01 \x01(\x04R\acreated\x12\x1c\n" +
 	"\tdisplaced\x18\x02 \x01(\bR\tdisplaced\x12\x15\n" +
@@ -3744,6 +3759,7 @@ var file_muster_v1_world_proto_goTypes = []any{
 	(*Event)(nil),            // 35: muster.v1.Event
 	(*WorldDrop)(nil),        // 36: muster.v1.WorldDrop
 	(*Replica)(nil),          // 37: muster.v1.Replica
+	(*GPUFault)(nil),         // 38: muster.v1.GPUFault
 }
 var file_muster_v1_world_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.ProcRef.role:type_name -> muster.v1.Role
@@ -3759,31 +3775,32 @@ var file_muster_v1_world_proto_depIdxs = []int32{
 	9,  // 10: muster.v1.Standby.state:type_name -> muster.v1.Standby.State
 	21, // 11: muster.v1.Cause.exit:type_name -> muster.v1.Exit
 	10, // 12: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
-	14, // 13: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
-	15, // 14: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
-	5,  // 15: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
-	25, // 16: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
-	12, // 17: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
-	17, // 18: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
-	18, // 19: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
-	32, // 20: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
-	33, // 21: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
-	28, // 22: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
-	29, // 23: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
-	31, // 24: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
-	27, // 25: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
-	3,  // 26: muster.v1.Condition.status:type_name -> muster.v1.Status
-	11, // 27: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
-	0,  // 28: muster.v1.Event.role:type_name -> muster.v1.Role
-	3,  // 29: muster.v1.Event.status:type_name -> muster.v1.Status
-	2,  // 30: muster.v1.Event.health:type_name -> muster.v1.Health
-	21, // 31: muster.v1.Event.exit:type_name -> muster.v1.Exit
-	36, // 32: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
-	33, // [33:33] is the sub-list for method output_type
-	33, // [33:33] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	38, // 13: muster.v1.Cause.gpu:type_name -> muster.v1.GPUFault
+	14, // 14: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
+	15, // 15: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
+	5,  // 16: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
+	25, // 17: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
+	12, // 18: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
+	17, // 19: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
+	18, // 20: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
+	32, // 21: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
+	33, // 22: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
+	28, // 23: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
+	29, // 24: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
+	31, // 25: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
+	27, // 26: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
+	3,  // 27: muster.v1.Condition.status:type_name -> muster.v1.Status
+	11, // 28: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
+	0,  // 29: muster.v1.Event.role:type_name -> muster.v1.Role
+	3,  // 30: muster.v1.Event.status:type_name -> muster.v1.Status
+	2,  // 31: muster.v1.Event.health:type_name -> muster.v1.Health
+	21, // 32: muster.v1.Event.exit:type_name -> muster.v1.Exit
+	36, // 33: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
+	34, // [34:34] is the sub-list for method output_type
+	34, // [34:34] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_world_proto_init() }
@@ -3791,6 +3808,7 @@ func file_muster_v1_world_proto_init() {
 	if File_muster_v1_world_proto != nil {
 		return
 	}
+	file_muster_v1_gpu_proto_init()
 	file_muster_v1_world_proto_msgTypes[3].OneofWrappers = []any{}
 	file_muster_v1_world_proto_msgTypes[4].OneofWrappers = []any{}
 	file_muster_v1_world_proto_msgTypes[14].OneofWrappers = []any{}
