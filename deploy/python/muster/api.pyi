@@ -1828,7 +1828,9 @@ class GPUState(Message):
     noted_xids: t.MutableSequence[b.int]
     noted_ns: b.int
     why_out: b.str
-    def __init__(_self, *, gpu: GPU | None = ..., out: GPUFault | None = ..., boot: b.str | None = ..., needs_operator: b.bool | None = ..., cordon: Scheduling | None = ..., faults: b.int | None = ..., failed_ns: b.int | None = ..., returned_ns: b.int | None = ..., noted_xids: t.Iterable[b.int] | None = ..., noted_ns: b.int | None = ..., why_out: b.str | None = ...) -> None: ...
+    left_by: b.int
+    left_ns: b.int
+    def __init__(_self, *, gpu: GPU | None = ..., out: GPUFault | None = ..., boot: b.str | None = ..., needs_operator: b.bool | None = ..., cordon: Scheduling | None = ..., faults: b.int | None = ..., failed_ns: b.int | None = ..., returned_ns: b.int | None = ..., noted_xids: t.Iterable[b.int] | None = ..., noted_ns: b.int | None = ..., why_out: b.str | None = ..., left_by: b.int | None = ..., left_ns: b.int | None = ...) -> None: ...
 
 class GPUReport(Message):
     host: ProcRef
@@ -1844,8 +1846,7 @@ class HostFailure(Message):
     at_ns: b.int
     at_unix_ms: b.int
     signature: b.int
-    device_bits: b.int
-    def __init__(_self, *, world: b.str | None = ..., text: b.str | None = ..., at_ns: b.int | None = ..., at_unix_ms: b.int | None = ..., signature: b.int | None = ..., device_bits: b.int | None = ...) -> None: ...
+    def __init__(_self, *, world: b.str | None = ..., text: b.str | None = ..., at_ns: b.int | None = ..., at_unix_ms: b.int | None = ..., signature: b.int | None = ...) -> None: ...
 
 class HostsRequest(Request[HostsResponse]):
     hosts: t.MutableSequence[b.str]

@@ -284,7 +284,7 @@ func (x *GPUNews) GetSeq() uint64 {
 // GPUFault is a fault that the cluster has recorded.
 type GPUFault struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name of the host.
+	// Name of the host; empty inside a Cause or a GPUState, which have their own.
 	Host string `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
 	// Name of the GPU in HostSpec.devices.
 	Device string `protobuf:"bytes,2,opt,name=device,proto3" json:"device,omitempty"`
@@ -292,7 +292,7 @@ type GPUFault struct {
 	Kind GPUNews_Kind `protobuf:"varint,3,opt,name=kind,proto3,enum=muster.v1.GPUNews_Kind" json:"kind,omitempty"`
 	// As GPUNews.xid.
 	Xid uint32 `protobuf:"varint,4,opt,name=xid,proto3" json:"xid,omitempty"`
-	// Cluster clock at its report, nanoseconds.
+	// Cluster clock at its report, nanoseconds; 0 inside a Cause.
 	AtNs int64 `protobuf:"varint,5,opt,name=at_ns,json=atNs,proto3" json:"at_ns,omitempty"`
 	// The same moment in Unix milliseconds, for display.
 	AtUnixMs      int64 `protobuf:"varint,6,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"`

@@ -459,7 +459,8 @@ func (x *HostRecord) GetGpuSeq() uint64 {
 	return 0
 }
 
-// GPUState is what the cluster knows of a GPU.
+// GPUState is what the cluster knows of a GPU. Views omit the boot, and the fields from failed_ns
+// on except why_out.
 type GPUState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// As its agent has described it; at least its name.
@@ -483,7 +484,11 @@ type GPUState struct {
 	// Cluster clock at the first of those events, nanoseconds.
 	NotedNs int64 `protobuf:"varint,10,opt,name=noted_ns,json=notedNs,proto3" json:"noted_ns,omitempty"`
 	// Views only: why no rank gets it, and what to do; empty if it is in service.
-	WhyOut        string `protobuf:"bytes,11,opt,name=why_out,json=whyOut,proto3" json:"why_out,omitempty"`
+	WhyOut string `protobuf:"bytes,11,opt,name=why_out,json=whyOut,proto3" json:"why_out,omitempty"`
+	// Generation of the last world that has left it in trouble.
+	LeftBy uint64 `protobuf:"varint,12,opt,name=left_by,json=leftBy,proto3" json:"left_by,omitempty"`
+	// Cluster clock at that moment, nanoseconds.
+	LeftNs        int64 `protobuf:"varint,13,opt,name=left_ns,json=leftNs,proto3" json:"left_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -595,6 +600,20 @@ func (x *GPUState) GetWhyOut() string {
 	return ""
 }
 
+func (x *GPUState) GetLeftBy() uint64 {
+	if x != nil {
+		return x.LeftBy
+	}
+	return 0
+}
+
+func (x *GPUState) GetLeftNs() int64 {
+	if x != nil {
+		return x.LeftNs
+	}
+	return 0
+}
+
 // GPUReport is what a host reports of its GPUs. Repeating it is harmless.
 type GPUReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -690,9 +709,7 @@ type HostFailure struct {
 	AtUnixMs int64 `protobuf:"varint,4,opt,name=at_unix_ms,json=atUnixMs,proto3" json:"at_unix_ms,omitempty"`
 	// Equal for failures of the same program that look alike; 0 if the host was at fault. Views omit
 	// it.
-	Signature uint64 `protobuf:"fixed64,5,opt,name=signature,proto3" json:"signature,omitempty"`
-	// Bit n is set if the world had the nth of HostSpec.devices. Views omit it.
-	DeviceBits    uint64 `protobuf:"varint,311,opt,name=device_bits,json=deviceBits,proto3" json:"device_bits,omitempty"`
+	Signature     uint64 `protobuf:"fixed64,5,opt,name=signature,proto3" json:"signature,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -758,13 +775,6 @@ func (x *HostFailure) GetAtUnixMs() int64 {
 func (x *HostFailure) GetSignature() uint64 {
 	if x != nil {
 		return x.Signature
-	}
-	return 0
-}
-
-func (x *HostFailure) GetDeviceBits() uint64 {
-	if x != nil {
-		return x.DeviceBits
 	}
 	return 0
 }
@@ -1590,7 +1600,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x04gpus\x18\xb7\x02 \x03(\v2\x13.muster.v1.GPUStateR\x04gpus\x12\x1e\n" +
 	"\n" +
 	"gpu_stream\x18\xb8\x02 \x01(\x06R\tgpuStream\x12\x18\n" +
-	"\agpu_seq\x18\xb9\x02 \x01(\x04R\x06gpuSeq\"\xe6\x02\n" +
+	"\agpu_seq\x18\xb9\x02 \x01(\x04R\x06gpuSeq\"\x98\x03\n" +
 	"\bGPUState\x12 \n" +
 	"\x03gpu\x18\x01 \x01(\v2\x0e.muster.v1.GPUR\x03gpu\x12%\n" +
 	"\x03out\x18\x02 \x01(\v2\x13.muster.v1.GPUFaultR\x03out\x12\x12\n" +
@@ -1605,22 +1615,22 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"noted_xids\x18\t \x03(\rR\tnotedXids\x12\x19\n" +
 	"\bnoted_ns\x18\n" +
 	" \x01(\x03R\anotedNs\x12\x17\n" +
-	"\awhy_out\x18\v \x01(\tR\x06whyOut\"\xab\x01\n" +
+	"\awhy_out\x18\v \x01(\tR\x06whyOut\x12\x17\n" +
+	"\aleft_by\x18\f \x01(\x04R\x06leftBy\x12\x17\n" +
+	"\aleft_ns\x18\r \x01(\x03R\x06leftNs\"\xab\x01\n" +
 	"\tGPUReport\x12&\n" +
 	"\x04host\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04host\x12\x12\n" +
 	"\x04boot\x18\x02 \x01(\tR\x04boot\x12\"\n" +
 	"\x04gpus\x18\x03 \x03(\v2\x0e.muster.v1.GPUR\x04gpus\x12\x16\n" +
 	"\x06stream\x18\x04 \x01(\x06R\x06stream\x12&\n" +
-	"\x04news\x18\x05 \x03(\v2\x12.muster.v1.GPUNewsR\x04news\"\xaa\x01\n" +
+	"\x04news\x18\x05 \x03(\v2\x12.muster.v1.GPUNewsR\x04news\"\x88\x01\n" +
 	"\vHostFailure\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x13\n" +
 	"\x05at_ns\x18\x03 \x01(\x03R\x04atNs\x12\x1c\n" +
 	"\n" +
 	"at_unix_ms\x18\x04 \x01(\x03R\batUnixMs\x12\x1c\n" +
-	"\tsignature\x18\x05 \x01(\x06R\tsignature\x12 \n" +
-	"\vdevice_bits\x18\xb7\x02 \x01(\x04R\n" +
-	"deviceBits\"\xfa\x01\n" +
+	"\tsignature\x18\x05 \x01(\x06R\tsignature\"\xfa\x01\n" +
 	"\fHostsRequest\x12\x14\n" +
 	"\x05hosts\x18\x01 \x03(\tR\x05hosts\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
