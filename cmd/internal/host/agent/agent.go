@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"muster/cmd/internal/cgroup"
+	"muster/cmd/internal/host/gpu"
 	"muster/cmd/internal/host/hardware"
 	"muster/cmd/internal/host/logs"
 	"muster/cmd/internal/host/machine"
@@ -56,6 +57,10 @@ type Config struct {
 	Stay bool
 	// Check is a shell command that must succeed before ranks are started; empty = none.
 	Check string
+	// CheckEvery is the time between two checks of an idle host; 0 = never.
+	CheckEvery time.Duration
+	// GPUs says how the devices are observed.
+	GPUs gpu.Options
 	// Advertise is the host name or address at which other machines reach this one.
 	Advertise string
 	// FollowAddress replaces Advertise when the address of the machine changes.
@@ -104,6 +109,7 @@ type Agent struct {
 	earlier leftovers
 	uploads *uploads.Store
 	scratch *scratch.Store // nil unless it is a host of the pool
+	gpus    *gpu.Monitor   // nil without GPUs
 	pmi     pmi.Host
 	ordered atomic.Bool // it has got a spawn order
 
@@ -145,6 +151,9 @@ func New(cfg Config) (*Agent, error) {
 	cfg.Ports.UseMachine(cfg.State.Machine())
 	orders, err := cfg.State.Orders()
 	if err != nil {
+		return nil, err
+	}
+	if err := a.openGPUs(); err != nil {
 		return nil, err
 	}
 	for _, order := range orders {
@@ -208,6 +217,7 @@ var ErrSurplus = errors.New("the world has all its hosts")
 // one has failed.
 func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 	defer a.closeGroups()
+	defer a.gpus.Close()
 	defer a.cfg.State.AwaitRemovals()
 	releaseScratch := a.scratch.Hold()
 	m, err := a.join(ctx, hurry)
@@ -224,6 +234,8 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 	a.running.Go(func() { a.followUsage(following) })
 	a.running.Go(func() { a.prepare(following) })
 	a.running.Go(func() { a.followFitness(following, m) })
+	a.running.Go(func() { a.checkWhileIdle(following) })
+	a.running.Go(func() { a.gpus.Run(following, m) })
 	a.running.Go(func() { a.cleaner.Run(following, m) })
 	a.running.Go(func() { a.uploads.Clean(following) })
 	a.running.Go(func() { a.scratch.Clean(following, a.output.Fates(m), a.runsWorld) })

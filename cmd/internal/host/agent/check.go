@@ -30,6 +30,8 @@ const (
 type checks struct {
 	mu      sync.Mutex
 	byWorld map[machine.Generation]*checked
+	begun   int   // checks for ranks
+	idle    error // of the last check of the idle host
 }
 
 func (all *checks) forget(of machine.Generation) {
@@ -70,6 +72,7 @@ func (all *checks) check(ctx context.Context, command string, rank *client.Rank,
 		all.byWorld[machine.GenerationOf(rank.Order)] = c
 	}
 	c.ranks[number] = true
+	all.begun++
 	all.mu.Unlock()
 	if !shared {
 		if c.err = runCheck(ctx, command); c.err != nil && ctx.Err() == nil {
@@ -82,6 +85,33 @@ func (all *checks) check(ctx context.Context, command string, rank *client.Rank,
 	}
 	<-c.done
 	return c.err
+}
+
+// checkWhileIdle runs the check periodically until ctx ends. followFitness acts on the result.
+func (a *Agent) checkWhileIdle(ctx context.Context) {
+	for a.cfg.CheckEvery > 0 {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(a.cfg.CheckEvery):
+		}
+		begun, failed := a.checks.state()
+		if len(a.all()) > 0 && failed == nil {
+			continue
+		}
+		err := runCheck(ctx, a.cfg.Check)
+		a.checks.mu.Lock()
+		if a.checks.begun == begun && ctx.Err() == nil { // else a new rank may have disturbed it
+			a.checks.idle = err
+		}
+		a.checks.mu.Unlock()
+	}
+}
+
+func (all *checks) state() (begun int, idle error) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	return all.begun, all.idle
 }
 
 func runCheck(ctx context.Context, command string) error {

@@ -60,6 +60,9 @@ func (a *Agent) reportEnd(rank *client.Rank, status keeper.Status, lastLines str
 		status.Failure = rebooted + ", and " + status.Failure
 	}
 	succeeded := status.Code == 0 && status.Signal == 0 && status.Failure == ""
+	if !succeeded && !status.Ordered {
+		a.gpus.CatchUp()
+	}
 	hostFault := status.HostFault || status.Failure == stoppedByAgent // older keepers lack the field
 	rank.Exited(&musterv1.Exit{
 		Code: status.Code, Signal: status.Signal, Failure: status.Failure, LastLines: lastLines, Lost: hostFault && !succeeded,

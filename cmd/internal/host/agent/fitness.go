@@ -82,7 +82,9 @@ func (a *Agent) followFitness(ctx context.Context, m *client.Member) {
 		was := m.Unwell()
 		refused, settled := a.fitness.settle()
 		a.releasePorts(refused)
-		if settled && (was != nil || time.Since(probed) >= probeInterval) {
+		if _, failed := a.checks.state(); failed != nil {
+			a.setUnwell(m, was, failed)
+		} else if settled && (was != nil || time.Since(probed) >= probeInterval) {
 			probed = time.Now()
 			err := a.probe()
 			if machine.IsFull(err) {

@@ -19,21 +19,44 @@ func amdDevices() (devices []string) {
 	if listed, ok := os.LookupEnv(rocrVariable); ok {
 		return numbered(len(visibleDevices(listed)))
 	}
-	for i, simds := range amdGPUs() {
-		if simds > integratedSIMDs {
+	for i, gpu := range amdGPUs() {
+		if gpu.simds > integratedSIMDs {
 			devices = append(devices, strconv.Itoa(i))
 		}
 	}
 	return devices
 }
 
-// amdGPUs returns the number of SIMD units of each GPU of AMD's driver that this process may open.
+// AMDRenderNodes returns the names in /dev/dri of AMD's GPUs, as HIP numbers them. The list ends
+// before a GPU that the runtime selects by its UUID.
+func AMDRenderNodes() (nodes []string) {
+	gpus := amdGPUs()
+	visible := numbered(len(gpus))
+	if listed, ok := os.LookupEnv(rocrVariable); ok {
+		visible = visibleDevices(listed)
+	}
+	for _, device := range visible {
+		i, err := strconv.Atoi(device)
+		if err != nil || i >= len(gpus) {
+			break
+		}
+		nodes = append(nodes, gpus[i].render)
+	}
+	return nodes
+}
+
+type amdGPU struct {
+	simds  int    // number of SIMD units
+	render string // name of its node
+}
+
+// amdGPUs returns each GPU of AMD's driver that this process may open.
 // ROCm skips the others, too: the driver lists all GPUs of the machine, also in a container.
-func amdGPUs() (simds []int) {
+func amdGPUs() (gpus []amdGPU) {
 	for node := 0; ; node++ {
 		dir := filepath.Join(amdRoot, "sys/class/kfd/kfd/topology/nodes", strconv.Itoa(node))
 		if _, err := os.Stat(dir); err != nil {
-			return simds
+			return gpus
 		}
 		text, _ := os.ReadFile(filepath.Join(dir, "properties")) // a control group may deny it
 		properties := map[string]string{}
@@ -45,9 +68,10 @@ func amdGPUs() (simds []int) {
 		if count == 0 {
 			continue
 		}
-		if device, err := os.OpenFile(filepath.Join(amdRoot, "dev/dri/renderD"+properties["drm_render_minor"]), os.O_RDWR, 0); err == nil {
+		render := "renderD" + properties["drm_render_minor"]
+		if device, err := os.OpenFile(filepath.Join(amdRoot, "dev/dri", render), os.O_RDWR, 0); err == nil {
 			_ = device.Close()
-			simds = append(simds, count)
+			gpus = append(gpus, amdGPU{count, render})
 		}
 	}
 }

@@ -1,0 +1,49 @@
+package serve
+
+import (
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/host/gpu"
+	"muster/cmd/internal/parse"
+)
+
+// leastInterval bounds the flags that start a process periodically.
+const leastInterval = 10 * time.Millisecond
+
+func (f *agentFlags) registerGPUs(cmd *cobra.Command) {
+	flagdef.Path(cmd, &f.gpus.KernelLog, "kernel-log", "", "file or FIFO with the kernel's records, which show faults of GPUs (default: /dev/kmsg)")
+	flagdef.Duration(cmd, &f.gpus.Poll, "gpu-poll", gpu.DefaultPoll, "time between two readings of the use and health of GPUs, or 0 for none")
+}
+
+func (f *agentFlags) gpuOptions() (gpu.Options, error) {
+	if f.gpus.Poll != 0 && f.gpus.Poll < leastInterval {
+		return f.gpus, parse.Usagef("--gpu-poll %v: give at least %v, or 0 for no readings", f.gpus.Poll, leastInterval)
+	}
+	if path := f.gpus.KernelLog; path != "" {
+		if err := gpu.CheckLog(path); err != nil {
+			return f.gpus, parse.Usagef("--kernel-log %s: %w; give a readable file or FIFO, or /dev/null for no log", path, err)
+		}
+	}
+	return f.gpus, nil
+}
+
+func (f *hostFlags) registerHealth(cmd *cobra.Command) {
+	flagdef.Bool(cmd, &f.gpus.AvoidBusy, "avoid-busy-gpus", false, "give no rank a GPU while a process from outside Muster holds its memory")
+	flagdef.Duration(cmd, &f.checkEvery, "check-every", 0,
+		"time between two runs of --check while the host is idle; after a failure it gets no ranks until one passes (default: never)")
+}
+
+func (f *hostFlags) checkHealth() error {
+	switch {
+	case f.checkEvery != 0 && f.checkEvery < leastInterval:
+		return parse.Usagef("--check-every %v: give at least %v, such as 10m", f.checkEvery, leastInterval)
+	case f.checkEvery != 0 && f.check == "":
+		return parse.Usagef("--check-every needs --check with the command to run")
+	case f.gpus.AvoidBusy && f.gpus.Poll == 0:
+		return parse.Usagef("--avoid-busy-gpus needs a --gpu-poll above 0")
+	}
+	return nil
+}

@@ -1,0 +1,51 @@
+package agent
+
+import (
+	"context"
+	"slices"
+
+	"muster/cmd/internal/host/gpu"
+	"muster/cmd/internal/keeper"
+)
+
+// openGPUs takes the inventory of the GPUs, and adds their model to the labels.
+func (a *Agent) openGPUs() (err error) {
+	state := a.cfg.State
+	if !state.IsLocal() || len(a.cfg.Offer.GetDevices()) == 0 {
+		return nil
+	}
+	cfg := gpu.Config{
+		Options: a.cfg.GPUs, Devices: a.cfg.Offer.GetDevices(), Boot: state.Machine().Boot(),
+		Check: a.checkHost, Held: a.heldDevices, Processes: a.rankProcesses, Logger: a.log,
+	}
+	if state.Path() != "" {
+		cfg.Stored, cfg.Store = state.GPUs(), state.KeepGPUs
+	}
+	a.gpus, err = gpu.Open(cfg)
+	a.cfg.Labels = a.gpus.WithLabel(a.cfg.Labels)
+	return err
+}
+
+func (a *Agent) checkHost(ctx context.Context) error {
+	if a.cfg.Check == "" {
+		return nil
+	}
+	return runCheck(ctx, a.cfg.Check)
+}
+
+func (a *Agent) heldDevices() (devices []string) {
+	for _, one := range a.all() {
+		devices = append(devices, one.rank.Order.GetDevices()...)
+	}
+	return devices
+}
+
+func (a *Agent) rankProcesses() []int {
+	var programs []*keeper.Program
+	for _, one := range a.all() {
+		if program, isLocal := one.program.(*keeper.Program); isLocal {
+			programs = append(programs, program)
+		}
+	}
+	return slices.Concat(keeper.Processes(programs)...)
+}

@@ -1,0 +1,32 @@
+package gpu
+
+import "path/filepath"
+
+// readAMD reads the GPUs with some render nodes from sysfs.
+func readAMD(nodes []string) (a answer) {
+	for index, node := range nodes {
+		dir, err := filepath.EvalSymlinks(filepath.Join(root, "sys/class/drm", node, "device"))
+		if err != nil {
+			a.readings = append(a.readings, lostReading(identity{Index: index}))
+			continue
+		}
+		r := reading{errors: Unknown, signs: signs{listing: sound}}
+		r.identity = identity{
+			Index: index, Address: parseAddress(filepath.Base(dir)), Model: name(readText(dir, "product_name")),
+			Node: filepath.Join(root, "dev/dri", node), AMD: true,
+		}
+		if unique := name(readText(dir, "unique_id")); unique != "" {
+			r.UUID = "GPU-" + unique
+		}
+		r.Busy = percent(readText(dir, "gpu_busy_percent"))
+		r.MemoryUsed, r.MemoryTotal = number(readText(dir, "mem_info_vram_used")), number(readText(dir, "mem_info_vram_total"))
+		blocks, _ := filepath.Glob(filepath.Join(dir, "ras/*_err_count"))
+		for _, block := range blocks {
+			if n := number(readPairs(block)["ue"]); n != Unknown {
+				r.errors = max(r.errors, 0) + n
+			}
+		}
+		a.readings = append(a.readings, r)
+	}
+	return a
+}

@@ -1,0 +1,12 @@
+// Package gpu observes the GPUs of a machine. It reports what it sees, and the cluster decides what
+// that means for a GPU and for its job.
+//
+//	monitor.go     the Monitor, and what it stores for the next agent
+//	inventory.go   which GPU a device is
+//	kernel_log.go  follows the kernel's log, whose records record.go parses
+//	poll.go        turns the readings of smi.go and amd.go into faults and returns
+//	outsiders.go   finds processes that Muster has not started
+//
+// A driver with a failed GPU may block its callers for ever. So one goroutine makes all such calls,
+// and holds no lock meanwhile.
+package gpu

@@ -1,0 +1,254 @@
+package gpu
+
+import (
+	"cmp"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"muster/fsm/id"
+)
+
+const (
+	orderVariable, busOrder = "CUDA_DEVICE_ORDER", "PCI_BUS_ID"
+	modelLabel              = "gpu"
+	// maxCards bounds the inventory, and maxText each of its texts in bytes.
+	maxCards, maxText = 128, 64
+)
+
+// root is the directory that has dev, proc and sys. Tests change it.
+var root = "/"
+
+// identity is what does not change about a GPU until a reboot.
+type identity struct {
+	Index       int    // in the order of the bus, or of HIP
+	Address     string // such as 0000:9b:00
+	UUID, Model string // may be empty
+	Node        string // empty if only nvidia-smi knows the GPU
+	AMD         bool
+}
+
+// card is a GPU. The next agent gets its exported fields.
+type card struct {
+	identity
+	Signs    signs // of faults that have not ended
+	Errors   int64 // uncorrected ones, at the last reading
+	Due      kind  // good news that awaits the check
+	Outsider string
+	Shifted  bool // CUDA may have another number for it
+
+	sample Sample
+	listed bool      // the driver has shown it to this agent
+	faults int       // counts its bad news
+	given  time.Time // to a rank, most recently
+}
+
+// nvidiaNodes returns the device nodes of NVIDIA's GPUs, by their numbers.
+func nvidiaNodes() []string {
+	nodes, _ := filepath.Glob(filepath.Join(root, "dev/nvidia[0-9]*"))
+	slices.SortStableFunc(nodes, func(a, b string) int { return len(a) - len(b) })
+	return nodes
+}
+
+// Nodes returns the device nodes of all GPUs of the machine.
+func Nodes() []string {
+	render, _ := filepath.Glob(filepath.Join(root, "dev/dri/renderD*"))
+	return append(nvidiaNodes(), render...)
+}
+
+// nvidiaCards returns the GPUs of NVIDIA's driver that this process may open. CUDA numbers only
+// those, but the driver also lists the others in a container or a job of Slurm.
+func nvidiaCards() (all []identity) {
+	files, _ := filepath.Glob(filepath.Join(root, "proc/driver/nvidia/gpus/*/information"))
+	for _, file := range files {
+		facts := readPairs(file)
+		node := filepath.Join(root, "dev/nvidia"+facts["Device Minor"])
+		if unix.Access(node, unix.R_OK) == nil && facts["GPU Excluded"] != "Yes" {
+			address := parseAddress(filepath.Base(filepath.Dir(file)))
+			all = append(all, identity{Index: len(all), Address: address, UUID: name(facts["GPU UUID"]), Model: name(facts["Model"]), Node: node})
+		}
+	}
+	return all
+}
+
+func readText(path ...string) string {
+	text, _ := os.ReadFile(filepath.Join(path...))
+	return strings.TrimSpace(string(text))
+}
+
+// readPairs reads a file with lines such as "key: value".
+func readPairs(path string) map[string]string {
+	pairs := map[string]string{}
+	for line := range strings.Lines(readText(path)) {
+		key, value, _ := strings.Cut(line, ":")
+		pairs[key] = strings.TrimSpace(value)
+	}
+	return pairs
+}
+
+// name returns a model or UUID; empty if the driver has printed a placeholder or no text.
+func name(text string) string {
+	odd := func(r rune) bool { return printable(r) == '?' || r == '[' }
+	if text == "N/A" || text == "Unknown" || len(text) > maxText || strings.ContainsFunc(text, odd) {
+		return ""
+	}
+	return text
+}
+
+// learn adds a GPU to the inventory, or completes its entry.
+func (m *Monitor) learn(found identity) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if c := m.cardAt(found.Address); c != nil {
+		c.UUID, c.Model = cmp.Or(c.UUID, found.UUID), cmp.Or(c.Model, found.Model)
+	} else if found.Address != "" && found.Index >= 0 && found.Index < maxCards && m.cardNumbered(found.Index) == nil {
+		m.state.Cards = append(m.state.Cards, &card{identity: found, Errors: Unknown, Due: present})
+		m.changed.send()
+	}
+	if !m.knowsOrder() && slices.ContainsFunc(m.cfg.Devices, isNumber) {
+		m.warn("cannot map faults to the numbers of GPUs, since this machine has several models; start the agent with " +
+			orderVariable + "=" + busOrder)
+	}
+}
+
+// find returns the only card that matches, or nil. It and the next five need m.mu.
+func (m *Monitor) find(matches func(*card) bool) *card {
+	if i := slices.IndexFunc(m.state.Cards, matches); i >= 0 && !slices.ContainsFunc(m.state.Cards[i+1:], matches) {
+		return m.state.Cards[i]
+	}
+	return nil
+}
+
+func (m *Monitor) cardAt(address string) *card {
+	return m.find(func(c *card) bool { return c.Address == address })
+}
+
+func (m *Monitor) cardNumbered(index int) *card {
+	return m.find(func(c *card) bool { return c.Index == index })
+}
+
+// cardOf returns the GPU that CUDA means by a device; nil if that is uncertain.
+func (m *Monitor) cardOf(device string) *card {
+	if index, err := strconv.Atoi(device); err == nil && m.knowsOrder() {
+		return m.cardNumbered(index)
+	}
+	return m.find(func(c *card) bool { return strings.HasPrefix(device, "GPU-") && strings.HasPrefix(c.UUID, device) })
+}
+
+// offered yields each device of the host whose GPU is known.
+func (m *Monitor) offered(yield func(string, *card) bool) {
+	for _, device := range m.cfg.Devices {
+		if c := m.cardOf(device); c != nil && !yield(device, c) {
+			return
+		}
+	}
+}
+
+// knowsOrder reports whether ranks number the GPUs as the inventory does. By default CUDA puts the
+// fastest model first.
+func (m *Monitor) knowsOrder() bool {
+	model := ""
+	for _, c := range m.state.Cards {
+		if model = cmp.Or(model, c.Model); c.Model != model && c.Model != "" && !c.AMD {
+			return os.Getenv(orderVariable) == busOrder
+		}
+	}
+	return true
+}
+
+func isNumber(text string) bool {
+	_, err := strconv.ParseUint(text, 10, 31)
+	return err == nil
+}
+
+// Node returns the device node of a device, if that is certain.
+func (m *Monitor) Node(device string) (path string, ok bool) {
+	if m == nil {
+		return "", false
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if c := m.cardOf(device); c != nil && c.Node != "" {
+		return c.Node, true
+	}
+	_, noDriver := os.Stat(filepath.Join(root, "proc/driver/nvidia/gpus"))
+	if nodes := nvidiaNodes(); noDriver != nil && m.knowsOrder() && isNumber(device) && number(device) < int64(len(nodes)) {
+		return nodes[number(device)], true
+	}
+	return "", false
+}
+
+// WithLabel returns the labels of an operator with the model of the devices, if they have only one.
+func (m *Monitor) WithLabel(labels map[string]string) map[string]string {
+	if m == nil {
+		return labels
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var models []string
+	for _, c := range m.offered {
+		models = append(models, shortModel(c.Model))
+	}
+	if len(models) == 0 { // such as instances of MIG
+		for _, c := range m.state.Cards {
+			models = append(models, shortModel(c.Model))
+		}
+	}
+	if models = slices.Compact(slices.DeleteFunc(models, func(s string) bool { return s == "" })); len(models) != 1 {
+		return labels
+	}
+	all, size := map[string]string{modelLabel: models[0]}, 0
+	maps.Copy(all, labels)
+	for key, value := range all {
+		size += len(key) + len(value)
+	}
+	if len(all) > id.MaxLabels || size > id.MaxLabelBytes {
+		return labels
+	}
+	return all
+}
+
+// shortModel returns a model as people name it, such as H100 or RTX-4090.
+func shortModel(model string) string {
+	brands := []string{"NVIDIA", "Tesla", "GeForce", "AMD", "Instinct", "Radeon"}
+	words := strings.FieldsFunc(model, func(r rune) bool { return strings.ContainsRune(" -,", r) })
+	words = slices.DeleteFunc(words, func(word string) bool { return slices.Contains(brands, word) })
+	if len(words) > 0 && strings.ContainsAny(words[0], "0123456789") {
+		return words[0]
+	}
+	return strings.Join(words, "-")
+}
+
+// Give returns the variables of a new rank, changed so that CUDA and the inventory agree on its
+// devices. CUDA skips a failed GPU when it counts, so later ones are then named by their UUIDs.
+func (m *Monitor) Give(env, devices []string) []string {
+	if m == nil {
+		return env
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var uuids []string
+	var numbered, shifted bool
+	for _, device := range devices {
+		c := m.cardOf(device)
+		if c == nil || c.AMD {
+			return env
+		}
+		c.given = time.Now()
+		uuids, numbered, shifted = append(uuids, c.UUID), numbered || isNumber(device), shifted || c.Shifted
+	}
+	const list = "CUDA_VISIBLE_DEVICES="
+	if i := slices.Index(env, list+strings.Join(devices, ",")); i >= 0 && shifted && !slices.Contains(uuids, "") {
+		env[i] = list + strings.Join(uuids, ",")
+	}
+	if numbered && !slices.ContainsFunc(env, func(v string) bool { return strings.HasPrefix(v, orderVariable+"=") }) {
+		env = append(env, orderVariable+"="+busOrder)
+	}
+	return env
+}

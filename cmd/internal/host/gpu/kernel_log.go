@@ -1,0 +1,245 @@
+package gpu
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+const (
+	// logPause is the time between two passes over the log. Each has at most maxReads reads.
+	logPause, maxReads = 20 * time.Millisecond, 1 << 14
+	// maxRecord is the size of the kernel's longest record.
+	maxRecord = 8 << 10
+	// tailBytes is how much of a file shows whether it was replaced.
+	tailBytes = 256
+	// lookBack is the age up to which a record counts for a new agent. After an older one the GPU may
+	// have been reset, and a poll finds a fault that lasts.
+	lookBack = time.Hour
+	// catchUpWait bounds the delay of an exit.
+	catchUpWait = time.Second
+)
+
+// position is how far a log was handled.
+type position struct {
+	Seq    uint64 // of the last record
+	Sum    uint32 // of that record
+	Offset int64  // in a regular file
+	Tail   []byte // the bytes before Offset
+}
+
+// kernelLog reads lines from /dev/kmsg, a FIFO or a regular file.
+type kernelLog struct {
+	path     string
+	fd       int           // -1 for a regular file, which is opened for each pass
+	isKernel bool          // its records have true times
+	opened   time.Duration // uptime
+
+	mu          sync.Mutex
+	closed      bool
+	at, earlier position // of this agent, and of the one before it
+	line        []byte   // that is incomplete
+	buffer      [maxRecord]byte
+}
+
+// CheckLog returns an error if a path cannot be Options.KernelLog.
+func CheckLog(path string) error {
+	var s unix.Stat_t
+	if err := cmp.Or(unix.Stat(path, &s), unix.Access(path, unix.R_OK)); err != nil {
+		return err
+	}
+	isKernel := s.Mode&unix.S_IFMT == unix.S_IFCHR && uint64(s.Rdev) == unix.Mkdev(1, 11)
+	if form := s.Mode & unix.S_IFMT; form != unix.S_IFREG && form != unix.S_IFIFO && !isKernel && path != os.DevNull {
+		return errors.New("it is no regular file")
+	}
+	return nil
+}
+
+func openNonblocking(path string) (int, error) {
+	return unix.Open(path, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+}
+
+// openLog sets m.log. It fails only for a log that the operator has named.
+func (m *Monitor) openLog() (err error) {
+	l := &kernelLog{path: cmp.Or(m.cfg.KernelLog, filepath.Join(root, "dev/kmsg")), opened: uptime(), at: m.state.Log, earlier: m.state.Log}
+	if l.path == os.DevNull {
+		return nil
+	}
+	if l.fd, err = openNonblocking(l.path); err != nil && m.cfg.KernelLog != "" {
+		return fmt.Errorf("--kernel-log %s: %w", l.path, err)
+	} else if err != nil {
+		m.warn("cannot read the kernel's log, so only nvidia-smi shows faults of GPUs; grant CAP_SYSLOG, or give --kernel-log", "error", err)
+		return nil
+	}
+	if m.cfg.Store == nil {
+		l.at.Offset, _ = unix.Seek(l.fd, 0, unix.SEEK_END)
+	}
+	var s unix.Stat_t
+	if _ = unix.Fstat(l.fd, &s); s.Mode&unix.S_IFMT == unix.S_IFREG {
+		if m.cfg.Store == nil {
+			l.at.Tail = tailOf(l.fd, l.at.Offset)
+		}
+		_ = unix.Close(l.fd)
+		l.fd = -1
+	}
+	l.isKernel, m.log = s.Mode&unix.S_IFMT == unix.S_IFCHR, l
+	return nil
+}
+
+// uptime is the clock of the kernel's records, which omits suspends.
+func uptime() time.Duration {
+	var t unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &t)
+	return time.Duration(t.Nano())
+}
+
+func tailOf(fd int, offset int64) []byte {
+	tail := make([]byte, min(max(offset, 0), tailBytes))
+	n, _ := unix.Pread(fd, tail, offset-int64(len(tail)))
+	return tail[:max(n, 0)]
+}
+
+// followLog handles new records until ctx ends.
+func (m *Monitor) followLog(ctx context.Context) {
+	l := m.log
+	if l == nil {
+		return
+	}
+	for goesOn := await(ctx, m.attached); goesOn; goesOn = await(ctx, time.After(logPause)) {
+		if l.fd >= 0 {
+			_, _ = unix.Poll([]unix.PollFd{{Fd: int32(l.fd), Events: unix.POLLIN}}, 1000)
+		}
+		m.readLog()
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.closed = true
+	_ = unix.Close(l.fd)
+}
+
+// CatchUp looks for a fault that explains the failure of a rank. It reports the rest of the log,
+// and asks for a poll without waiting for it.
+func (m *Monitor) CatchUp() {
+	if m == nil {
+		return
+	}
+	m.hurry.send()
+	ctx, cancel := context.WithTimeout(context.Background(), catchUpWait)
+	go func() {
+		defer cancel()
+		if m.log != nil && await(ctx, m.attached) {
+			m.readLog()
+		}
+	}()
+	<-ctx.Done()
+}
+
+// readLog makes one pass over the log.
+func (m *Monitor) readLog() {
+	l := m.log
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.closed {
+		return
+	}
+	before := l.at
+	if l.fd >= 0 {
+		m.readLines(func(p []byte) (int, error) { return unix.Read(l.fd, p) })
+	} else if fd, err := openNonblocking(l.path); err == nil {
+		m.readFile(fd)
+		_ = unix.Close(fd)
+	}
+	if l.at.Sum != before.Sum || l.at.Offset != before.Offset {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.state.Log = l.at
+		m.changed.send()
+	}
+}
+
+// readFile continues in a regular file, or begins again if its content was replaced.
+func (m *Monitor) readFile(fd int) {
+	l := m.log
+	if l.at.Offset > 0 && bytes.Equal(tailOf(fd, l.at.Offset), l.at.Tail) {
+		l.earlier = position{} // the rest is new, whatever its numbers
+	} else {
+		l.at.Offset, l.at.Tail, l.line = 0, nil, nil
+	}
+	m.readLines(func(p []byte) (int, error) {
+		n, err := unix.Pread(fd, p, l.at.Offset)
+		if n > 0 {
+			tail := slices.Concat(l.at.Tail, p[:n])
+			l.at.Offset, l.at.Tail = l.at.Offset+int64(n), tail[max(0, len(tail)-tailBytes):]
+		}
+		return n, err
+	})
+}
+
+// readLines handles the lines that are ready. It drops the end of one that is too long.
+func (m *Monitor) readLines(read func([]byte) (int, error)) {
+	l := m.log
+	for range maxReads {
+		n, err := read(l.buffer[:])
+		if errors.Is(err, unix.EPIPE) {
+			m.warn("the kernel's log has overflowed, so a fault of a GPU may show only in nvidia-smi")
+			m.hurry.send()
+			continue
+		}
+		if n <= 0 {
+			return
+		}
+		for part := range bytes.Lines(l.buffer[:n]) {
+			l.line = append(l.line, part[:min(len(part), maxRecord-len(l.line))]...)
+			if part[len(part)-1] == '\n' {
+				m.handleLine(string(l.line))
+				l.line = l.line[:0]
+			}
+		}
+	}
+}
+
+func (m *Monitor) handleLine(line string) {
+	l := m.log
+	r, ok := parseRecord(line)
+	if !ok || r.seq < l.earlier.Seq || r.seq == l.earlier.Seq && r.sum == l.earlier.Sum {
+		return
+	}
+	l.at.Seq, l.at.Sum = r.seq, r.sum
+	var age time.Duration
+	if l.isKernel && r.uptime < l.opened {
+		age = uptime() - r.uptime
+	}
+	if age <= lookBack {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.handleRecord(r, age)
+	}
+}
+
+// handleRecord reports a record. m.mu must be held.
+func (m *Monitor) handleRecord(r record, age time.Duration) {
+	switch c := m.cardAt(r.address); {
+	case r.kind == switchFault:
+		m.cluster.ReportGPU(&musterv1.GPUNews{Kind: r.kind, Xid: r.xid, WithinNs: int64(age)})
+	case c == nil:
+		m.warn("the kernel's log has an Xid of a GPU that this agent does not know", "address", r.address, "xid", r.xid)
+		m.unknown = slices.DeleteFunc(m.unknown, func(o record) bool { return o.address == r.address && o.xid == r.xid })
+		m.unknown = append(m.unknown[max(0, len(m.unknown)-maxCards):], r)
+	case r.kind == sound:
+		c.Due = wasReset
+		m.hurry.send()
+	default:
+		m.fault(c, r.kind, r.xid, age)
+	}
+}

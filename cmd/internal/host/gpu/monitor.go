@@ -1,0 +1,221 @@
+package gpu
+
+import (
+	"context"
+	"encoding/json"
+	"os/exec"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"muster/cmd/internal/host/hardware"
+	musterv1 "muster/proto/muster/v1"
+)
+
+const (
+	// inventoryWait bounds the wait for the first inventory of a boot. The join needs its label.
+	inventoryWait = 2 * time.Second
+	// storePause is the least time between two calls of Config.Store.
+	storePause = 100 * time.Millisecond
+)
+
+// Options are the choices of an operator.
+type Options struct {
+	// KernelLog is a file or FIFO that replaces the kernel's log; empty = none.
+	KernelLog string
+	// Poll is the time between two readings of all GPUs; 0 = never.
+	Poll time.Duration
+	// AvoidBusy takes a free GPU out while a process from outside holds its memory.
+	AvoidBusy bool
+}
+
+// Config describes the host of a Monitor.
+type Config struct {
+	Options
+	Devices []string // that the host offers
+	Boot    string   // changes when the machine starts again
+	// Store keeps a text, which the next agent passes as Stored. It is nil for a host that lives for
+	// one job. Such a host ignores earlier records and outsiders.
+	Store  func([]byte) error
+	Stored []byte
+	// Check must succeed before a GPU returns.
+	Check func(context.Context) error
+	// Held returns the devices of the ranks that run, and Processes returns their processes.
+	Held      func() []string
+	Processes func() []int
+	Logger    hclog.Logger
+}
+
+// Cluster receives the observations. It is a *client.Member.
+type Cluster interface {
+	SetGPUs(boot string, gpus []*musterv1.GPU)
+	ReportGPU(*musterv1.GPUNews)
+	FlushGPUs(context.Context) error
+}
+
+// state is what the next agent continues from.
+type state struct {
+	Boot  string
+	Cards []*card // none is removed, so a number keeps its meaning when a GPU vanishes
+	Log   position
+}
+
+// Monitor observes the GPUs of a host. It is safe for concurrent use. A host without GPUs has a nil
+// Monitor, which all exported methods accept.
+type Monitor struct {
+	cfg            Config
+	smi            smi
+	log            *kernelLog // nil if it cannot be read
+	cancel         context.CancelFunc
+	cluster        Cluster
+	attached       chan struct{} // closed when cluster is set
+	changed, hurry wakeup        // of Run and of followDriver
+	warned         sync.Map      // the keys are messages
+
+	mu      sync.Mutex
+	state   state
+	unknown []record // the latest whose addresses no card has yet
+}
+
+// Open takes the inventory. The caller must call Close.
+func Open(cfg Config) (*Monitor, error) {
+	if len(cfg.Devices) == 0 {
+		return nil, nil
+	}
+	_, missing := exec.LookPath(smiProgram)
+	var amd []string
+	if len(nvidiaNodes()) == 0 {
+		if amd = hardware.AMDRenderNodes(); len(amd) == 0 && missing != nil && cfg.KernelLog == "" {
+			return nil, nil
+		}
+	}
+	m := newMonitor(cfg)
+	if len(amd) == 0 {
+		if err := m.openLog(); err != nil {
+			return nil, err
+		}
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	m.cancel = cancel
+	known := make(wakeup, 1)
+	if len(m.state.Cards) > 0 {
+		known.send()
+	}
+	go m.followDriver(ctx, amd, known)
+	go m.followLog(ctx)
+	select {
+	case <-known:
+	case <-time.After(inventoryWait):
+		m.warn("the driver is slow to list the GPUs, so this host lacks the label gpu until its agent restarts; give it with --label")
+	}
+	return m, nil
+}
+
+func newMonitor(cfg Config) *Monitor {
+	m := &Monitor{cfg: cfg, attached: make(chan struct{}), changed: make(wakeup, 1), hurry: make(wakeup, 1)}
+	m.smi.timeout = 10 * min(max(cfg.Poll, time.Second), 6*time.Second)
+	if json.Unmarshal(cfg.Stored, &m.state) != nil || slices.Contains(m.state.Cards, nil) {
+		m.state = state{}
+	}
+	if m.state.Boot != cfg.Boot { // only a file keeps its records through a reboot
+		m.state = state{Boot: cfg.Boot, Log: position{Offset: m.state.Log.Offset, Tail: m.state.Log.Tail}}
+	}
+	return m
+}
+
+// Run reports to a cluster until ctx ends. It stores only what the cluster has committed, so the
+// next agent reports the rest.
+func (m *Monitor) Run(ctx context.Context, cluster Cluster) {
+	if m == nil {
+		return
+	}
+	text := m.encode()
+	m.cluster = cluster
+	m.describe()
+	close(m.attached)
+	for m.cfg.Store != nil {
+		if err := m.cfg.Store(text); err != nil {
+			m.warn("storing the state of the GPUs failed, so the next agent may report their faults again", "error", err)
+		}
+		if !await(ctx, time.After(storePause)) || !await(ctx, m.changed) {
+			return
+		}
+		if text = m.encode(); cluster.FlushGPUs(ctx) != nil {
+			return
+		}
+	}
+}
+
+func (m *Monitor) encode() []byte {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	text, _ := json.Marshal(m.state) // cannot fail
+	return text
+}
+
+// Release kills a running nvidia-smi, which would otherwise outlive the agent.
+func (m *Monitor) Release() {
+	if m != nil {
+		_ = m.smi.kill()
+	}
+}
+
+// Close ends the observation without waiting for the driver.
+func (m *Monitor) Close() {
+	if m != nil {
+		m.cancel()
+		m.Release()
+	}
+}
+
+// describe passes the inventory to the cluster.
+func (m *Monitor) describe() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var all []*musterv1.GPU
+	for device, c := range m.offered {
+		all = append(all, &musterv1.GPU{
+			Device: device, Uuid: c.UUID, PciAddress: c.Address + ".0", Model: c.Model,
+			Outsider: c.Outsider, Avoided: m.cfg.AvoidBusy && c.Outsider != "",
+		})
+	}
+	m.cluster.SetGPUs(m.cfg.Boot, all)
+}
+
+// report passes news of a card to the cluster, if the host offers it. m.mu must be held.
+func (m *Monitor) report(of *card, k kind, xid uint32, within time.Duration) {
+	for device, c := range m.offered {
+		if c == of {
+			m.cluster.ReportGPU(&musterv1.GPUNews{Device: device, Kind: k, Xid: xid, WithinNs: int64(within)})
+		}
+	}
+	m.changed.send()
+}
+
+// warn logs each message once, since most would repeat with each poll or record.
+func (m *Monitor) warn(message string, args ...any) {
+	if _, again := m.warned.LoadOrStore(message, nil); !again {
+		m.cfg.Logger.Warn(message, args...)
+	}
+}
+
+// wakeup is a channel with room for one signal.
+type wakeup chan struct{}
+
+func (w wakeup) send() {
+	select {
+	case w <- struct{}{}:
+	default:
+	}
+}
+
+// await receives from a channel, and reports whether ctx goes on.
+func await[T any](ctx context.Context, c <-chan T) bool {
+	select {
+	case <-c:
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}

@@ -1,0 +1,104 @@
+package gpu
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// process is one that holds memory of a GPU.
+type process struct {
+	uuid string
+	pid  int
+	name string
+}
+
+// findOutsiders names a process from outside Muster for each free GPU that has one. If the query
+// fails, the names stay.
+func (m *Monitor) findOutsiders(ctx context.Context, hasSMI bool) {
+	began, held := time.Now(), m.cfg.Held()
+	var found []process
+	if hasSMI && slices.ContainsFunc(m.cfg.Devices, func(device string) bool { return !slices.Contains(held, device) }) {
+		var err error
+		if found, err = m.queryOutsiders(ctx); err != nil {
+			return
+		}
+	}
+	held = append(held, m.cfg.Held()...)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for device, c := range m.offered {
+		outsider, i := "", slices.IndexFunc(found, func(p process) bool { return p.uuid == c.UUID })
+		if i >= 0 && !slices.Contains(held, device) && c.given.Before(began) {
+			outsider = fmt.Sprintf("%s (pid %d)", cmp.Or(found[i].name, "a process"), found[i].pid)
+		}
+		if outsider != c.Outsider {
+			c.Outsider = outsider
+			m.changed.send()
+		}
+	}
+}
+
+// queryOutsiders asks for names in a second query, since a name with a line break could invent a
+// process on another GPU.
+func (m *Monitor) queryOutsiders(ctx context.Context) ([]process, error) {
+	const query = "--query-compute-apps=gpu_uuid,pid"
+	out, err := m.smi.run(ctx, query)
+	found := parseProcesses(out)
+	if len(found) == 0 {
+		return nil, err
+	}
+	own := m.cfg.Processes()
+	if found = slices.DeleteFunc(found, func(p process) bool { return slices.Contains(own, p.pid) || isDescendant(p.pid) }); len(found) == 0 {
+		return nil, err
+	}
+	out, _ = m.smi.run(ctx, query+",process_name,used_gpu_memory")
+	names := map[int]string{}
+	for _, p := range parseProcesses(out) {
+		names[p.pid] = p.name
+	}
+	for i := range found {
+		found[i].name = names[found[i].pid]
+	}
+	return found, nil
+}
+
+// isDescendant reports whether a process comes of this one, as the check of the host does.
+func isDescendant(pid int) bool {
+	for depth := 0; pid > 1 && depth < 32; depth++ {
+		if pid = int(number(readPairs(fmt.Sprintf("/proc/%d/status", pid))["PPid"])); pid == os.Getpid() {
+			return true
+		}
+	}
+	return false
+}
+
+// parseProcesses reads lines with a UUID, a pid, and perhaps a name and a size. It sorts by pid.
+func parseProcesses(out string) (all []process) {
+	for line := range strings.Lines(out) {
+		uuid, rest, _ := strings.Cut(line, ",")
+		pid, rest, _ := strings.Cut(rest, ",")
+		if pid = strings.TrimSpace(pid); name(uuid) == "" || !isNumber(pid) {
+			continue
+		}
+		if size := strings.LastIndexByte(rest, ','); size >= 0 {
+			rest = rest[:size]
+		}
+		_, program := filepath.Split(strings.TrimSpace(strings.TrimSuffix(rest, "[N/A]")))
+		all = append(all, process{uuid, int(number(pid)), strings.Map(printable, program[:min(len(program), 40)])})
+	}
+	slices.SortStableFunc(all, func(a, b process) int { return a.pid - b.pid })
+	return all
+}
+
+func printable(r rune) rune {
+	if r < ' ' || r > '~' {
+		return '?'
+	}
+	return r
+}

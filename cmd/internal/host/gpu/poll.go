@@ -1,0 +1,237 @@
+package gpu
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"os/exec"
+	"slices"
+	"time"
+)
+
+const (
+	// Unknown stands for a number that the driver has not given.
+	Unknown = -1
+	// DefaultPoll is the usual Options.Poll.
+	DefaultPoll = 30 * time.Second
+	// leastPause is the time between two polls if failures of ranks ask for them.
+	leastPause = time.Second
+	// A sample holds for freshPolls polls, and at least for leastFresh.
+	freshPolls, leastFresh = 3, 5 * time.Second
+)
+
+// Sample is the use of a GPU. Each number may be Unknown.
+type Sample struct {
+	At                      time.Time
+	Busy                    int64 // per cent
+	MemoryUsed, MemoryTotal int64 // bytes
+}
+
+// signs has what each field shows of a GPU's health. A field without a value is absent, so it
+// neither begins nor ends a fault.
+type signs map[string]kind
+
+// listing is the key of signs for the line as a whole.
+const listing = "listing"
+
+// reading is what a poll shows of one GPU.
+type reading struct {
+	identity
+	Sample
+	signs  signs
+	errors int64 // uncorrected ones since the last reset
+}
+
+func lostReading(of identity) reading {
+	return reading{of, Sample{Busy: Unknown, MemoryUsed: Unknown, MemoryTotal: Unknown}, signs{listing: lost}, Unknown}
+}
+
+// answer is the result of a poll.
+type answer struct {
+	readings []reading
+	complete bool // each GPU without a reading is lost
+	lacksOne bool // some GPU is lost, and the list may have ended there
+}
+
+// Sample returns the last sample of a device, if that is fresh.
+func (m *Monitor) Sample(device string) (s Sample, ok bool) {
+	if m == nil {
+		return s, false
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if c := m.cardOf(device); c != nil && time.Since(c.sample.At) <= max(freshPolls*m.cfg.Poll, leastFresh) {
+		return c.sample, true
+	}
+	return s, false
+}
+
+// followDriver polls until ctx ends. It signals known once it has an inventory, or has found none.
+func (m *Monitor) followDriver(ctx context.Context, amd []string, known wakeup) {
+	var installed answer // replaces the answer of a poll that is off or impossible
+	found := nvidiaCards()
+	for _, r := range readAMD(amd).readings {
+		found = append(found, r.identity)
+	}
+	for _, one := range found {
+		m.learn(one)
+		r := lostReading(one)
+		r.signs = nil
+		installed.readings = append(installed.readings, r)
+	}
+	if len(found) > 0 && found[0].Model != "" {
+		known.send()
+	}
+	for {
+		a, usedSMI := m.poll(ctx, amd, installed)
+		for _, r := range a.readings {
+			m.learn(r.identity)
+		}
+		if known.send(); !await(ctx, m.attached) {
+			return
+		}
+		m.apply(a)
+		m.describe()
+		if m.cfg.Store != nil {
+			m.findOutsiders(ctx, usedSMI)
+			m.describe()
+			m.returnSound(ctx)
+		}
+		if !m.pause(ctx) {
+			return
+		}
+	}
+}
+
+func (m *Monitor) poll(ctx context.Context, amd []string, installed answer) (_ answer, usedSMI bool) {
+	switch {
+	case m.cfg.Poll == 0:
+		return installed, false
+	case len(amd) > 0:
+		return readAMD(amd), false
+	}
+	a, err := m.smi.read(ctx, allFields)
+	if errors.Is(err, exec.ErrNotFound) {
+		m.warn("nvidia-smi is not in PATH, so the use of the GPUs and some of their faults are unknown")
+		return installed, false
+	}
+	if err != nil && ctx.Err() == nil {
+		m.warn("nvidia-smi has failed; the agent keeps polling, and does not log this again", "error", err)
+	}
+	return a, true
+}
+
+// pause waits for the next poll, and reports whether ctx goes on.
+func (m *Monitor) pause(ctx context.Context) bool {
+	interval := m.cfg.Poll
+	if interval == 0 {
+		interval = DefaultPoll // a check may have to be repeated
+	}
+	due, cancel := context.WithTimeout(ctx, interval)
+	defer cancel()
+	await(due, time.After(leastPause))
+	await(due, m.hurry)
+	return ctx.Err() == nil
+}
+
+// apply reports what has changed since the last poll.
+func (m *Monitor) apply(a answer) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	early := m.unknown
+	m.unknown = nil
+	for _, r := range early {
+		m.handleRecord(r, 0)
+	}
+	missing := slices.Clone(m.state.Cards)
+	for _, r := range a.readings {
+		c := m.cardAt(r.Address)
+		if r.Address == "" {
+			c = m.find(func(c *card) bool { return c.Index == r.Index && !c.Shifted })
+		}
+		if i := slices.Index(missing, c); i >= 0 {
+			missing = slices.Delete(missing, i, i+1)
+			m.update(c, r)
+		}
+	}
+	if a.complete || a.lacksOne && len(missing) == 1 {
+		for _, c := range missing {
+			m.update(c, lostReading(c.identity))
+		}
+	}
+}
+
+// update applies a reading to its card. m.mu must be held.
+func (m *Monitor) update(c *card, r reading) {
+	var within time.Duration
+	if c.listed {
+		within = time.Since(c.sample.At)
+	}
+	r.At = time.Now()
+	c.sample, c.listed, c.Shifted = r.Sample, true, c.Shifted || r.Index != Unknown && r.Index != c.Index
+	if r.errors != Unknown && r.errors != c.Errors {
+		// A driver that gives verdicts may have contained the error.
+		if _, judged := r.signs[verdictField]; !judged && c.Errors != Unknown && r.errors > c.Errors {
+			r.signs[errorsField] = needsReset
+		} else if r.errors == 0 && c.Errors > 0 {
+			r.signs[errorsField], c.Due = sound, wasReset
+		}
+		c.Errors = r.errors
+		m.changed.send()
+	}
+	before := c.Signs
+	c.Signs = signs{}
+	maps.Copy(c.Signs, before)
+	for _, field := range slices.Sorted(maps.Keys(r.signs)) {
+		if k := r.signs[field]; k == sound {
+			delete(c.Signs, field)
+		} else if c.Signs[field] = k; k != before[field] {
+			m.fault(c, k, 0, within)
+		}
+	}
+	if len(before) > 0 && len(c.Signs) == 0 {
+		c.Due = wasReset
+	}
+}
+
+// fault reports bad news, which outdates an earlier reset. m.mu must be held.
+func (m *Monitor) fault(c *card, k kind, xid uint32, within time.Duration) {
+	if c.faults++; c.Due == wasReset {
+		c.Due = present
+	}
+	if c.Node != "" && !c.AMD && (k != loggedXid || xid == xidOffTheBus) {
+		for _, other := range m.state.Cards {
+			other.Shifted = other.Shifted || other.Index > c.Index
+		}
+	}
+	m.report(c, k, xid, within)
+}
+
+// returnSound reports the good news that is due, if the host passes its check.
+func (m *Monitor) returnSound(ctx context.Context) {
+	faults := map[*card]int{}
+	m.mu.Lock()
+	for _, c := range m.offered {
+		if c.Due != sound && c.listed && len(c.Signs) == 0 {
+			faults[c] = c.faults
+		}
+	}
+	m.mu.Unlock()
+	if len(faults) == 0 {
+		return
+	}
+	if err := m.cfg.Check(ctx); err != nil {
+		if ctx.Err() == nil {
+			m.warn("no GPU returns from a fault until the check passes", "error", err)
+		}
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, c := range m.offered {
+		if before, checked := faults[c]; checked && c.faults == before && c.Due != sound {
+			m.report(c, c.Due, 0, 0)
+			c.Due = sound
+		}
+	}
+}

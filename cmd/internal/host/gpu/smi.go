@@ -1,0 +1,166 @@
+package gpu
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"muster/cmd/internal/host/machine"
+)
+
+const (
+	smiProgram = "nvidia-smi"
+	// smiLostCode is its exit code if a GPU has become inaccessible.
+	smiLostCode = 15
+
+	errorsField  = "ecc.errors.uncorrected.volatile.total"
+	pendingField = "remapped_rows.pending"
+	failureField = "remapped_rows.failure"
+	verdictField = "gpu_recovery_action"
+)
+
+var (
+	// Every driver has basicFields. One that lacks a field refuses the whole query.
+	basicFields = []string{"index", "uuid", "pci.bus_id", "name", "utilization.gpu", "memory.used", "memory.total"}
+	allFields   = append(slices.Clip(basicFields), errorsField, pendingField, failureField, verdictField)
+
+	matchRefused = pattern(`"([\w.]+)" is not a valid field`)
+	matchLost    = pattern(`^Unable to determine the device handle for (?i:GPU) ?(?:(\d{1,3}): )?(?:` + addressExpr +
+		`: )?(?:Unknown Error|GPU is lost)`)
+)
+
+// smi runs nvidia-smi. Only kill is safe for concurrent use.
+type smi struct {
+	timeout time.Duration
+	refused []string     // fields
+	pid     atomic.Int64 // 0 unless it runs
+}
+
+// run returns the output of a query. It waits for a process that outlives SIGKILL, so that no
+// second one is started.
+func (s *smi) run(ctx context.Context, query string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
+	var out machine.ToolOutput
+	cmd := exec.CommandContext(ctx, smiProgram, query, "--format=csv,noheader,nounits")
+	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &out, &out, time.Second
+	cmd.SysProcAttr, cmd.Cancel = &syscall.SysProcAttr{Setpgid: true}, s.kill
+	if err := cmd.Start(); err != nil {
+		return "", err
+	}
+	s.pid.Store(int64(cmd.Process.Pid))
+	defer s.pid.Store(0)
+	err := cmd.Wait()
+	if ctx.Err() != nil {
+		return "", fmt.Errorf("it did not end within %v", s.timeout)
+	}
+	return string(out), err
+}
+
+func (s *smi) kill() error {
+	if pid := s.pid.Load(); pid != 0 {
+		return syscall.Kill(-int(pid), syscall.SIGKILL)
+	}
+	return nil
+}
+
+// read queries all GPUs. The answer may have readings despite an error.
+func (s *smi) read(ctx context.Context, fields []string) (answer, error) {
+	fields = slices.DeleteFunc(slices.Clone(fields), func(f string) bool { return slices.Contains(s.refused, f) })
+	out, err := s.run(ctx, "--query-gpu="+strings.Join(fields, ","))
+	if found := matchRefused(out); found != nil && slices.Contains(fields, found[1]) {
+		s.refused = append(s.refused, found[1])
+		return s.read(ctx, fields)
+	}
+	a := parseAnswer(out, fields)
+	exit, exited := errors.AsType[*exec.ExitError](err)
+	a.lacksOne = a.complete && exited && exit.ExitCode() == smiLostCode
+	a.complete = a.complete && err == nil
+	switch {
+	case len(a.readings) == 0 && len(fields) > len(basicFields) && (err == nil || exited && exit.ExitCode() != smiLostCode):
+		return s.read(ctx, basicFields)
+	case exited:
+		err = fmt.Errorf("%w: %.200q", err, out)
+	case err == nil && !a.complete:
+		err = fmt.Errorf("unexpected output %.200q", out)
+	}
+	return a, err
+}
+
+// parseAnswer reads the output of a query for some fields, and skips lines that it cannot read.
+func parseAnswer(out string, fields []string) (a answer) {
+	garbled := false
+	for line := range strings.Lines(out) {
+		if r, ok := parseReading(line, fields); ok && len(a.readings) < maxCards {
+			a.readings = append(a.readings, r)
+		} else if strings.TrimSpace(line) != "" && !strings.HasPrefix(line, "WARNING:") {
+			garbled = true
+		}
+	}
+	a.complete = !garbled && len(a.readings) > 0 && strings.HasSuffix(out, "\n")
+	return a
+}
+
+func parseReading(line string, fields []string) (r reading, ok bool) {
+	if found := matchLost(line); found != nil {
+		return lostReading(identity{Index: int(number(found[1])), Address: parseAddress(found[2])}), true
+	}
+	values, v := strings.SplitN(line, ",", len(fields)+1), map[string]string{}
+	if len(values) != len(fields) {
+		return r, false
+	}
+	for i, field := range fields {
+		v[field] = strings.TrimSpace(values[i])
+	}
+	r.identity = identity{Index: int(number(v["index"])), Address: parseAddress(v["pci.bus_id"]), UUID: name(v["uuid"]), Model: name(v["name"])}
+	if strings.Contains(line, "GPU is lost") {
+		return lostReading(r.identity), true
+	}
+	r.Sample = Sample{Busy: percent(v["utilization.gpu"]), MemoryUsed: mebibytes(v["memory.used"]), MemoryTotal: mebibytes(v["memory.total"])}
+	r.errors, r.signs = number(v[errorsField]), signs{listing: sound}
+	if strings.Contains(line, "GPU requires reset") {
+		r.signs[listing] = needsReset
+	}
+	if verdict, known := parseVerdict(v[verdictField]); known {
+		r.signs[verdictField] = verdict
+	}
+	for field, k := range (signs{pendingField: needsReset, failureField: needsRepair}) {
+		switch v[field] {
+		case "Yes", "1":
+			r.signs[field] = k
+		case "No", "0":
+			r.signs[field] = sound
+		}
+	}
+	return r, r.Address != "" || r.signs[listing] != sound
+}
+
+// number returns the number before an optional unit, or Unknown.
+func number(text string) int64 {
+	digits, _, _ := strings.Cut(text, " ")
+	if n, err := strconv.ParseUint(digits, 10, 63); err == nil {
+		return int64(n)
+	}
+	return Unknown
+}
+
+func percent(text string) int64 {
+	if n := number(text); n <= 100 {
+		return n
+	}
+	return Unknown
+}
+
+func mebibytes(text string) int64 {
+	if n := number(text); n >= 0 && n < 1<<30 {
+		return n << 20
+	}
+	return Unknown
+}
