@@ -7,6 +7,7 @@
 //	bench    the benchmarks of the Makefile
 //	demo     "make demo"
 //	rig      measures what processes use, and prints the figures
+//	fakegpu  stands in for nvidia-smi and the kernel's log
 //	need     skips tests that lack a tool or a privilege
 //	bulk     marks tests that are too slow for the race detector
 //	testrun  selects tests for the Makefile, and reports those that were skipped

@@ -8,6 +8,7 @@
 //	pmi       exchanges the keys of MPI programs
 //	statedir  stores what the next agent needs
 //	rankenv   computes the variables of a rank
+//	gpu       observes the use and the faults of GPUs
 //	hardware  finds processors, memory and GPUs
 //	machine   is the operating system, which the simulation replaces
 //

@@ -114,6 +114,7 @@ var rules = []rule{
 	hostPart("pmi", "transport/client"),
 	hostPart("statedir", "transport/client", "transport/smallfile"),
 	hostPart("rankenv", host+"hardware", "fsm/id", "transport/environ", "transport/tlsconf"),
+	hostPart("gpu", host+"hardware", "fsm/id"),
 	hostPart("hardware"),
 	hostPart("machine", in+"atomicfile", "transport/archive", "transport/smallfile"),
 	{packages: []string{in + "host"}},

@@ -13,6 +13,7 @@ import (
 
 	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/host/gpu"
 	"muster/cmd/internal/host/hardware"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/parse"
@@ -25,6 +26,7 @@ type agentFlags struct {
 	logBytes                               int64
 	grace                                  time.Duration
 	oneGPUList                             bool // only of host
+	gpus                                   gpu.Options
 }
 
 func (f *agentFlags) register(cmd *cobra.Command, logLevel, graceUsage string) {
@@ -34,6 +36,7 @@ func (f *agentFlags) register(cmd *cobra.Command, logLevel, graceUsage string) {
 	flagdef.Duration(cmd, &f.grace, "grace", 0, graceUsage)
 	flagdef.Size(cmd, &f.logBytes, "log-bytes", defaultLogBytes, "size at which the log of a rank is rotated; one older file is kept")
 	flagdef.TextOf(readLogLevel)(cmd, &f.logLevel, "log-level", logLevel, logLevelUsage)
+	f.registerGPUs(cmd)
 }
 
 const (
@@ -51,6 +54,9 @@ func (f *agentFlags) config(name, host string, servers []string, log io.Writer) 
 	}
 	if f.logBytes < 0 {
 		return cfg, parse.Usagef("--log-bytes %d: give 0 or more", f.logBytes)
+	}
+	if cfg.GPUs, err = f.gpuOptions(); err != nil {
+		return cfg, err
 	}
 	if cfg.Ports, err = machine.ParsePorts(f.portRange); err != nil {
 		return cfg, parse.Usagef("--port-range: %w", err)

@@ -38,6 +38,7 @@ type hostFlags struct {
 	cpus          parse.CPUs
 	memory        parse.Memory
 	check         string
+	checkEvery    time.Duration
 	stay          bool
 	stateDir      string
 	uploadDir     string
@@ -103,6 +104,7 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 	cmd.Flags().Var(&f.memory, "memory", "memory to offer to worlds with --memory, such as 500G "+
 		"(default: that of the machine or container; without --world, less 5 % and at least 256M)")
 	flagdef.Text(cmd, &f.check, "check", "", "shell command that must succeed before ranks are started; if it fails, the host is cordoned")
+	f.registerHealth(cmd)
 	flagdef.Bool(cmd, &f.stay, "stay", false, "with --world, wait until an ended world is created again")
 	flagdef.Directory(cmd, &f.stateDir, "state-dir", DefaultStateDir(os.Getuid()),
 		"directory for the agent's identity and running ranks; one for each agent of a machine")
@@ -225,6 +227,9 @@ func (f *hostFlags) config(servers []string, log io.Writer) (cfg agent.Config, e
 	case f.keep < 0:
 		return cfg, parse.Usagef("--keep %v: give 0 or more", f.keep)
 	}
+	if err := f.checkHealth(); err != nil {
+		return cfg, err
+	}
 	labels, err := parse.Labels("--label", f.labels)
 	if err != nil {
 		return cfg, err
@@ -251,7 +256,7 @@ func (f *hostFlags) config(servers []string, log io.Writer) (cfg agent.Config, e
 		return cfg, err
 	}
 	cfg.LogBytes, cfg.Keep = f.logBytes, f.keep
-	cfg.AllowExec = !f.noExec
+	cfg.AllowExec, cfg.CheckEvery = !f.noExec, f.checkEvery
 	cfg.Offer, cfg.Check, cfg.TakeOver, cfg.Stay = f.offer(), f.check, f.takeOver, f.stay
 	if cfg.Offer.Slots > maxSlots {
 		return cfg, parse.Usagef("--slots %d: give at most %d", cfg.Offer.Slots, maxSlots)

@@ -175,7 +175,7 @@ func (a *Agent) start(rank *client.Rank) (machine.Program, error) {
 	}
 	spec.Scratch = scratch
 	spec.Claim = a.claimOf(order)
-	spec.Env = rankenv.Delete(spec.Env, a.cfg.Surplus.Of(order)...)
+	spec.Env = a.gpus.Give(rankenv.Delete(spec.Env, a.cfg.Surplus.Of(order)...), order.GetDevices())
 	spec.MPI = pmi.Offer(order)
 	spec.Secrets, _ = rankenv.SecretLines(exec)
 	spec.StartBy = a.cfg.State.Machine().Uptime() // read first, so that a delay makes the deadline earlier
@@ -244,6 +244,7 @@ func (a *Agent) prepare(ctx context.Context) {
 // processes may hang, so they end afterwards, when their sockets are closed.
 func (a *Agent) Release() {
 	a.stopCommands()
+	a.gpus.Release()
 	a.keepers.Release()
 }
 
