@@ -19,13 +19,14 @@ type candidates struct {
 	borrowers, others []*world
 	young             []*world // those that min-run still protects
 	// staying is what the teams hold without their worlds that end or are victims already.
-	staying  map[string]fsm.Room
-	goneNs   int64 // when any victims would have ended
-	eligible map[preemptor]*eligible
+	staying   map[string]fsm.Room
+	goneNs    int64 // when any victims would have ended
+	soonestNs int64 // when the quickest of them would
+	eligible  map[preemptor]*eligible
 }
 
 func (p *pass) findCandidates() *candidates {
-	found := &candidates{staying: map[string]fsm.Room{}, eligible: map[preemptor]*eligible{}}
+	found := &candidates{soonestNs: never, staying: map[string]fsm.Room{}, eligible: map[preemptor]*eligible{}}
 	for name, held := range p.pool.held {
 		found.staying[name] = held.All
 	}
@@ -47,12 +48,13 @@ func (p *pass) findCandidates() *candidates {
 			}
 		case !v.isPreemptible || v.hasClaim:
 		case p.nowNs-rec.PlacedNs < p.settings.GetMinRunNs():
-			found.young = append(found.young, v)
+			found.young, found.soonestNs = append(found.young, v), min(found.soonestNs, p.goneNs(v))
 		default:
 			r := ranked{world: v, priority: v.priority, lost: p.lostWork(v)}
 			if r.lost > 0 && (rec.SavedNs == 0 || p.settings.GetPreemptWaitNs() == 0) {
 				r.unsaved = 1
 			}
+			found.soonestNs = min(found.soonestNs, p.goneNs(v))
 			order, found.goneNs = append(order, r), max(found.goneNs, p.goneNs(v))
 		}
 	}

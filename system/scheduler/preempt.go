@@ -36,7 +36,8 @@ func (p *pass) preempt(w *world, v *verdict, why *reason) ([]*world, *reservatio
 	if s.standing = v.team.standingOf(w, s.need); s.standing == wouldBorrow {
 		s.preemptor.team = w.Record.Team
 	}
-	if s.needsGPUs = s.need.GPUs > 0; hasLoans {
+	// A borrower only recalls its loans. With a claim it would overtake worlds within their quota.
+	if s.needsGPUs = s.need.GPUs > 0; hasLoans && s.standing != wouldBorrow {
 		s.lender = w
 	}
 	e := p.eligibleFor(s.preemptor)
@@ -75,14 +76,17 @@ func (s *victimSearch) decide(e *eligible) (victims []*world, l *layout, prospec
 	if s.team.standingOf(w, s.need.Plus(s.team.promised)) != s.standing { // earlier worlds will use the quota
 		return nil, nil, nil
 	}
+	if prospect = s.awaitEnds(s.limited(), s.candidates.soonestNs); prospect != nil {
+		return nil, nil, prospect
+	}
 	old, young := s.useful(e)
-	if victims, l = s.best(old); l == nil && len(young) > 0 && s.prospects < maxProspects {
+	if victims, l = s.best(old); l == nil && len(young) > 0 && s.prospects < maxMinRunProspects {
 		victims, l, _ = s.among(append(old, young...))
 	}
-	fromNs, goneNs, ends := s.nowNs, s.nowNs, s.limitedFor(w)
 	if l == nil {
-		goneNs = s.awaits(s.victims).startsNs
+		return nil, nil, nil
 	}
+	fromNs, goneNs, ends := s.nowNs, s.nowNs, s.limitedFor(w)
 	for _, v := range victims {
 		fromNs = max(fromNs, s.protectedNs(v))
 	}
@@ -90,7 +94,7 @@ func (s *victimSearch) decide(e *eligible) (victims []*world, l *layout, prospec
 		if goneNs = max(goneNs, s.goneNs(v)); !s.isEnding(v) {
 			goneNs = max(goneNs, fromNs+s.yieldNs(v))
 		}
-		if fromNs == s.nowNs && v.isLoanOf(w) { // a claim is surer than a recall
+		if fromNs == s.nowNs && v.isLoanOf(s.lender) { // a claim is surer than a recall
 			ends = s.limited()
 		}
 	}

@@ -237,6 +237,10 @@ func (p *random) checkVictims(m *musterv1.Preempt) {
 	for _, generation := range m.Victims {
 		v, _ := p.State.PoolWorld(generation)
 		require.GreaterOrEqual(p.t, time.Duration(p.ClockNs-v.Record.PlacedNs), minRun)
+		if m.Recall { // it has no claim
+			require.Contains(p.t, v.Record.Lenders, m.Place.Generation)
+			continue
+		}
 		require.True(p.t, slices.ContainsFunc(v.Places, func(place fsm.PoolPlace) bool { return slices.Contains(m.Place.Hosts, place.Host) }))
 	}
 }

@@ -6,8 +6,9 @@ import "slices"
 // limits that make a preemption vain. It then gets a prospect: a short reservation, even on hosts
 // that earlier worlds could use. Otherwise new borrowers would take the room, and renew min-run.
 
-// maxProspects bounds the prospects of a pass.
-const maxProspects = 32
+// maxProspects bounds the prospects of a pass. Only the first few may wait for min-run, since each
+// of those takes a search for victims.
+const maxProspects, maxMinRunProspects = 512, 32
 
 // awaitEnds returns the first room that some worlds leave by a time; nil if that is too little.
 // They are in the order of their ends.
@@ -16,9 +17,32 @@ func (s *victimSearch) awaitEnds(worlds []*world, byNs int64) *reservation {
 		worlds = worlds[:i]
 	}
 	q := s.q
-	q.hosts = s.choiceOf(q.w).all
+	q.hosts = s.hostsAfter(worlds)
+	q.restraints, _ = s.restraintsToReserve(q.w)
 	return s.earliest(q, worlds, 0, func(gone []*world) bool { return s.teamAllows(gone, q.w.need()) })
 }
+
+// hostsAfter returns the hosts that may have room for the world once some others have gone. In a
+// full pool those are few.
+func (s *victimSearch) hostsAfter(worlds []*world) []feasibleHost {
+	c := s.choiceOf(s.q.w)
+	hosts := slices.Clone(c.withRoom(s.q.w))
+	isListed := s.marks(hosts)
+	for _, v := range worlds {
+		for _, place := range v.Places {
+			if n := s.nodeOf(place.Host); n != nil && !isListed[n.index] {
+				isListed[n.index] = true
+				if i, ok := slices.BinarySearchFunc(c.all, feasibleHost{node: n}, byIndex); ok {
+					hosts = append(hosts, c.all[i])
+				}
+			}
+		}
+	}
+	slices.SortFunc(hosts, byIndex)
+	return hosts
+}
+
+func byIndex(a, b feasibleHost) int { return a.index - b.index }
 
 // awaitMinRun returns the room of some victims, which it may preempt at a time.
 func (s *victimSearch) awaitMinRun(victims []*world, l *layout, atNs int64) *reservation {
