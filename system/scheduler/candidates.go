@@ -20,13 +20,15 @@ type candidates struct {
 	young             []*world // those that min-run still protects
 	// staying is what the teams hold without their worlds that end or are victims already.
 	staying   map[string]fsm.Room
-	goneNs    int64 // when any victims would have ended
-	soonestNs int64 // when the quickest of them would
+	goneNs    int64                          // when any victims would have ended
+	soonestNs int64                          // when the quickest of them would
+	soonFree  map[sizedChoice][]feasibleHost // hosts that may have room by then
 	eligible  map[preemptor]*eligible
 }
 
 func (p *pass) findCandidates() *candidates {
 	found := &candidates{soonestNs: never, staying: map[string]fsm.Room{}, eligible: map[preemptor]*eligible{}}
+	found.soonFree = map[sizedChoice][]feasibleHost{}
 	for name, held := range p.pool.held {
 		found.staying[name] = held.All
 	}

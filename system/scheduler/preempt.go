@@ -76,7 +76,7 @@ func (s *victimSearch) decide(e *eligible) (victims []*world, l *layout, prospec
 	if s.team.standingOf(w, s.need.Plus(s.team.promised)) != s.standing { // earlier worlds will use the quota
 		return nil, nil, nil
 	}
-	if prospect = s.awaitEnds(s.limited(), s.candidates.soonestNs); prospect != nil {
+	if prospect = s.awaitSoonest(); prospect != nil {
 		return nil, nil, prospect
 	}
 	old, young := s.useful(e)
@@ -98,7 +98,8 @@ func (s *victimSearch) decide(e *eligible) (victims []*world, l *layout, prospec
 			ends = s.limited()
 		}
 	}
-	switch prospect = s.awaitEnds(ends, goneNs); {
+	ends = endingBy(ends, goneNs)
+	switch prospect = s.awaitEnds(ends, s.hostsAfter(ends)); {
 	case prospect != nil || !slices.ContainsFunc(victims, func(v *world) bool { return !s.isEnding(v) }):
 		return nil, nil, prospect
 	case fromNs > s.nowNs:

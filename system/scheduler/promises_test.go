@@ -102,7 +102,7 @@ func TestPlan_LendsReservedRoomAndGetsItBack(t *testing.T) {
 		p.Run(reserveAfter)
 		for left := takes - reserveAfter; left > 0 && held < 12; left = time.Duration(endNs - p.ClockNs) {
 			require.False(t, p.Runs(p.add(1)))
-			small := p.add(1, preemptible)
+			small := p.add(1, preemptible, grace(p.minutes(90)))
 			require.Equal(t, !isLimited || left > minRun+preemptWait+time.Second, p.Runs(small), "%v before the end", left)
 			held++
 			p.Run(min(left, p.minutes(8)))
@@ -281,4 +281,20 @@ func TestWhy_AdvisesNoBorrowingInAFullPool(t *testing.T) {
 	p.create("runs", 2, team("audio"))
 	p.create("next", 1, gpus(1), team("audio"))
 	p.waits("next", "team audio holds its 2 GPUs")
+}
+
+// Each victim makes room for several worlds, and the others do not wait for its end.
+func TestPreempt_AtOnceForManySmallWorlds(t *testing.T) {
+	t.Parallel()
+	p := newPool(t).hosts(4, 4, "a", "b", "c", "d")
+	p.StopTakes = time.Second
+	for i := range 4 {
+		p.create(fmt.Sprint("large-", i), 4, preemptible)
+	}
+	p.Run(minRun)
+	require.Len(t, p.victims(func() {
+		for i := range 12 {
+			p.create(fmt.Sprint("small-", i), 1, priority(1))
+		}
+	}), 3)
 }

@@ -20,7 +20,7 @@ var planMutants = []mutant{
 		"if p.isPromoted(w) {", "if false {",
 	}},
 	{"a world preempts just before a time limit", planTest + "NeedsEachVictim", "system/scheduler/prospect.go", []string{
-		"v.endNs > byNs", "v.endNs > s.nowNs",
+		"v.endNs > byNs", "true",
 	}},
 	{"victims are spared for one layout only", planTest + "NeedsEachVictim", "system/scheduler/preempt.go", []string{
 		"if all < 2 {", "if all >= 0 {",
