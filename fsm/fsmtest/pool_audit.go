@@ -25,9 +25,10 @@ type Audit struct {
 	// promise covered their preemptor, unless it has lent them the room.
 	Late, Needless []string
 
-	pool   *Pool
-	quotas map[string]int64
-	sizes  []int64 // GPUs, by number of the host
+	pool    *Pool
+	quotas  map[string]int64
+	sizes   []int64  // GPUs, by number of the host
+	started []uint64 // since the scheduler was last at rest
 	// These are by generation.
 	placed              map[uint64][]uint64 // with the covered worlds that it has overtaken
 	withinNs, coveredNs map[uint64]int64    // since when
@@ -58,7 +59,7 @@ func NewAudit(p *Pool) *Audit {
 func (a *Audit) observe(r *scheduler.Result) {
 	for _, c := range r.Commands {
 		if m := c.GetPlace(); m != nil {
-			a.placed[m.Generation] = nil
+			a.placed[m.Generation], a.started = nil, append(a.started, m.Generation)
 		}
 		for _, victim := range c.GetPreempt().GetVictims() {
 			if by := c.GetPreempt().Place.Generation; slices.Contains(a.placed[victim], by) {
@@ -81,7 +82,7 @@ func (a *Audit) observe(r *scheduler.Result) {
 		}
 		a.LongestCovered = max(a.LongestCovered, waited)
 	}
-	a.withinNs, a.coveredNs = within, covered
+	a.withinNs, a.coveredNs, a.started = within, covered, nil
 }
 
 // judge returns since when the waiting worlds are within their quotas, and covered.
@@ -153,7 +154,7 @@ func (a *Audit) withoutBorrowers() (room []int64, held map[string]fsm.Holding, f
 	})
 	for _, w := range running {
 		if rec := w.Record; rec.Spec.Preemptible && staying[rec.Team] > a.quotas[rec.Team] {
-			if staying[rec.Team] -= w.Held.GPUs; rec.PlacedNs == a.pool.ClockNs {
+			if staying[rec.Team] -= w.Held.GPUs; slices.Contains(a.started, rec.Generation) {
 				fresh = append(fresh, rec)
 			}
 			continue

@@ -117,29 +117,56 @@ func (p *pass) isPromoted(w *world) bool {
 	return w.waitedNs(p.nowNs) >= cmp.Or(p.settings.GetPromoteAfterNs(), fsm.DefaultPromoteAfterNs)
 }
 
-// usesQuota reports whether w would start within the quota of its team. A world that is not
-// preemptible never starts otherwise, so it keeps its turn while its team is full.
-func (p *pass) usesQuota(w *world) bool {
-	t := p.teamOf(w.demand.Team)
+// tier is a part of the queue within a priority.
+type tier uint8
+
+const (
+	usesQuota tier = iota
+	// losesQuota is for a preemptible world whose quota waiting worlds of its team are about to take.
+	losesQuota
+	lacksQuota
+)
+
+// tierOf returns the tier of w. A world that is not preemptible only ever starts within the quota,
+// so it keeps its turn while its team is full.
+func (p *pass) tierOf(w *world) tier {
+	t, need := *p.teamOf(w.demand.Team), p.likelyNeed(w)
 	if w.hasClaim { // the team's holding includes that
-		t = &team{limits: t.limits, held: p.pool.held[w.demand.Team]}
+		t.held = p.pool.held[w.demand.Team]
 	}
-	standing := t.standingOf(w, p.likelyNeed(w))
-	return standing == isWithin || standing == wouldBorrow && !w.mayBorrow
+	switch standing := t.standingOf(w, need); {
+	case standing == hasNoQuota || standing == wouldBorrow && w.mayBorrow:
+		return lacksQuota
+	case w.mayBorrow && exceedsQuota(t.limits, t.held.All.Minus(t.held.Firm).Plus(t.firmSoon).Plus(need), need):
+		return losesQuota
+	}
+	return usesQuota
 }
 
-// order returns the queue. Within a priority, worlds that use their quota come first. In both
-// parts the promoted go by age, and then the others by usage.
+// countFirm sets firmSoon of the teams.
+func (p *pass) countFirm() {
+	for _, w := range p.entries {
+		if !w.mayBorrow && !w.hasClaim {
+			t, need := p.teamOf(w.demand.Team), p.likelyNeed(w)
+			if more := t.firmSoon.Max(t.held.Firm).Plus(need); !exceedsQuota(t.limits, more, need) {
+				t.firmSoon = more
+			}
+		}
+	}
+}
+
+// order returns the queue. In each tier the promoted go by age, and then the others by usage.
 func (p *pass) order() []Waiting {
 	entries, queue := p.entries, make([]Waiting, len(p.entries))
 	if !p.pool.isFair() {
 		for i, w := range entries {
-			queue[i].world = w
+			queue[i] = Waiting{world: w, tier: lacksQuota}
 		}
 		return queue
 	}
-	// Numbers sort several times faster than worlds. Each has the part, the turn, and the index.
-	const lacksQuota, firstTurn = 1 << 63, 1 << 30
+	// Numbers sort several times faster than worlds. Each has the tier, the turn, and the index.
+	const firstTurn = 1 << 29
+	p.countFirm()
 	turns, keys := p.pool.turns(p.nowNs, p.size), make([]uint64, len(entries))
 	for from, to := 0, 0; from < len(keys); from = to {
 		for ; to < len(keys) && entries[to].priority == entries[from].priority; to++ {
@@ -148,14 +175,12 @@ func (p *pass) order() []Waiting {
 			if p.isPromoted(w) {
 				turn = max(firstTurn-1-(p.nowNs/int64(time.Second)-w.attemptSinceNs/int64(time.Second)), 0)
 			}
-			if keys[to] = uint64(turn)<<32 | uint64(to); !p.usesQuota(w) {
-				keys[to] |= lacksQuota
-			}
+			keys[to] = uint64(p.tierOf(w))<<62 | uint64(turn)<<32 | uint64(to)
 		}
 		slices.Sort(keys[from:to])
 	}
 	for i, key := range keys {
-		queue[i] = Waiting{world: entries[uint32(key)], usesQuota: key < lacksQuota}
+		queue[i] = Waiting{world: entries[uint32(key)], tier: tier(key >> 62)}
 	}
 	return queue
 }

@@ -102,7 +102,7 @@ func Plan(pool *Pool, nowNs int64) *Result {
 			}
 		case !waiting.world.hasProgram:
 			waiting.reason = p.takeReserved(waiting.world)
-		case p.placed > 0 && waiting.usesQuota && !p.usesQuota(waiting.world): // the next pass has another order
+		case p.placed > 0 && waiting.tier < lacksQuota && p.tierOf(waiting.world) > waiting.tier: // the next pass has another order
 			p.cut = true
 		default:
 			waiting.reason = p.consider(waiting.world, i)

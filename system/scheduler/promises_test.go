@@ -298,3 +298,16 @@ func TestPreempt_AtOnceForManySmallWorlds(t *testing.T) {
 		}
 	}), 3)
 }
+
+func TestOrder_StartsNoWorldThatIsAboutToBorrow(t *testing.T) {
+	t.Parallel()
+	p := newPool(t).hosts(2, 2, "a")
+	p.SetTeam("audio", quota(1))
+	p.SetTeam("vision", quota(1))
+	p.create("runs", 2)
+	p.create("yields", 1, team("audio"), preemptible)
+	p.create("firm", 1, team("audio"))
+	p.create("owner", 1, team("vision"))
+	p.Exit("runs", 0)
+	require.Equal(t, []string{"yields"}, p.queue())
+}

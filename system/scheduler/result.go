@@ -33,9 +33,9 @@ type Result struct {
 
 // Waiting is a world in the queue.
 type Waiting struct {
-	world     *world
-	reason    *reason // nil if the pass was cut before it
-	usesQuota bool    // when the pass began
+	world  *world
+	reason *reason // nil if the pass was cut before it
+	tier   tier    // when the pass began
 }
 
 // Record returns the record of the world.

@@ -11,6 +11,8 @@ type team struct {
 	held   fsm.Holding          // with what this pass has given it, and its claims
 	// promised is the room of its prospects.
 	promised fsm.Room
+	// firmSoon is held.Firm with the waiting worlds that its quota allows; zero if there are none.
+	firmSoon fsm.Room
 
 	// kept is the reservation of its first world that has one. then is what the team holds at that
 	// time, with that world.

@@ -5,7 +5,7 @@ const planTest = "system/scheduler.TestPlan_"
 // planMutants break the promises of the scheduler.
 var planMutants = []mutant{
 	{"a borrower goes before a world within its quota", planTest + "GivesATeamItsQuota", "system/scheduler/order.go", []string{
-		"return standing == isWithin || standing == wouldBorrow && !w.mayBorrow", "return standing == hasNoQuota",
+		"case standing == hasNoQuota ||", "case true ||",
 	}},
 	{"no world is promoted", planTest + "PromotesAHeavyUser", "system/scheduler/order.go", []string{
 		"if p.isPromoted(w) {", "if false {",
