@@ -69,7 +69,11 @@ func (g *generator) decision() *musterv1.Command {
 	}
 	switch body := c.Body.(type) {
 	case *musterv1.Command_Place:
-		g.mutatePlace(body.Place)
+		if g.rng.IntN(4) == 0 {
+			body.Place.Lenders = g.victims()
+		} else {
+			g.mutatePlace(body.Place)
+		}
 	case *musterv1.Command_PlaceGang:
 		places := body.PlaceGang.Places
 		if at := g.rng.IntN(len(places)); g.rng.IntN(2) == 0 {
@@ -81,7 +85,7 @@ func (g *generator) decision() *musterv1.Command {
 		if g.rng.IntN(2) == 0 {
 			g.mutatePlace(body.Preempt.Place)
 		} else {
-			body.Preempt.Victims = g.victims()
+			body.Preempt.Victims, body.Preempt.Recall = g.victims(), g.rng.IntN(3) == 0
 		}
 	case *musterv1.Command_Grow:
 		body.Grow.Hosts = append(body.Grow.Hosts[:g.rng.IntN(len(body.Grow.Hosts)+1)], g.rng.Uint32N(6))
