@@ -231,7 +231,7 @@ func (m *Monitor) handleLine(line string) {
 func (m *Monitor) handleRecord(r record, age time.Duration) {
 	switch c := m.cardAt(r.address); {
 	case r.kind == switchFault:
-		m.cluster.ReportGPU(&musterv1.GPUNews{Kind: r.kind, Xid: r.xid, WithinNs: int64(age)})
+		m.send(&musterv1.GPUNews{Kind: r.kind, Xid: r.xid, WithinNs: int64(age)})
 	case c == nil:
 		m.warn("the kernel's log has an Xid of a GPU that this agent does not know", "address", r.address, "xid", r.xid)
 		m.unknown = slices.DeleteFunc(m.unknown, func(o record) bool { return o.address == r.address && o.xid == r.xid })

@@ -1,10 +1,13 @@
 package gpu
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"os/exec"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -19,6 +22,8 @@ const (
 	inventoryWait = 2 * time.Second
 	// storePause is the least time between two calls of Config.Store.
 	storePause = 100 * time.Millisecond
+	// maxLogged is the number of faults that are logged in a minute.
+	maxLogged = 16
 )
 
 // Options are the choices of an operator.
@@ -74,9 +79,11 @@ type Monitor struct {
 	changed, hurry wakeup        // of Run and of followDriver
 	warned         sync.Map      // the keys are messages
 
-	mu      sync.Mutex
-	state   state
-	unknown []record // the latest whose addresses no card has yet
+	mu          sync.Mutex
+	state       state
+	unknown     []record // the latest whose addresses no card has yet
+	logged      []string // faults since loggedSince
+	loggedSince time.Time
 }
 
 // Open takes the inventory. The caller must call Close.
@@ -188,10 +195,27 @@ func (m *Monitor) describe() {
 func (m *Monitor) report(of *card, k kind, xid uint32, within time.Duration) {
 	for device, c := range m.offered {
 		if c == of {
-			m.cluster.ReportGPU(&musterv1.GPUNews{Device: device, Kind: k, Xid: xid, WithinNs: int64(within)})
+			m.send(&musterv1.GPUNews{Device: device, Kind: k, Xid: xid, WithinNs: int64(within)})
 		}
 	}
 	m.changed.send()
+}
+
+// send reports news. It also logs a fault, since a job that hangs shows no cause, and older rules
+// get no reports. m.mu must be held.
+func (m *Monitor) send(n *musterv1.GPUNews) {
+	m.cluster.ReportGPU(n)
+	if time.Since(m.loggedSince) > time.Minute {
+		m.logged, m.loggedSince = nil, time.Now()
+	}
+	what := strings.ToLower(strings.TrimPrefix(n.Kind.String(), "KIND_"))
+	if n.Xid != 0 {
+		what += fmt.Sprint(" ", n.Xid)
+	}
+	if n.Kind != present && n.Kind != wasReset && len(m.logged) < maxLogged && !slices.Contains(m.logged, n.Device+what) {
+		m.logged = append(m.logged, n.Device+what)
+		m.cfg.Logger.Error("the driver reports trouble with a GPU", "gpu", cmp.Or(n.Device, "all"), "report", what)
+	}
 }
 
 // warn logs each message once, since most would repeat with each poll or record.

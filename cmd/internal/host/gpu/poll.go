@@ -90,13 +90,7 @@ func (m *Monitor) followDriver(ctx context.Context, amd []string, known wakeup) 
 		if known.send(); !await(ctx, m.attached) {
 			return
 		}
-		m.apply(a)
-		m.describe()
-		if m.cfg.Store != nil {
-			m.findOutsiders(ctx, usedSMI)
-			m.describe()
-			m.returnSound(ctx)
-		}
+		m.conclude(ctx, a, usedSMI)
 		if !m.pause(ctx) {
 			return
 		}
@@ -119,6 +113,17 @@ func (m *Monitor) poll(ctx context.Context, amd []string, installed answer) (_ a
 		m.warn("nvidia-smi has failed; the agent keeps polling, and does not log this again", "error", err)
 	}
 	return a, true
+}
+
+// conclude acts on the answer of a poll. The faults come first, since the rest may hang.
+func (m *Monitor) conclude(ctx context.Context, a answer, usedSMI bool) {
+	m.apply(a)
+	m.describe()
+	if m.cfg.Store != nil {
+		m.findOutsiders(ctx, usedSMI)
+		m.describe()
+		m.returnSound(ctx)
+	}
 }
 
 // pause waits for the next poll, and reports whether ctx goes on.
@@ -166,6 +171,8 @@ func (m *Monitor) update(c *card, r reading) {
 	var within time.Duration
 	if c.listed {
 		within = time.Since(c.sample.At)
+	} else if m.cfg.Store == nil { // a GPU can work for months with these, so they explain no failure
+		c.Signs = signs{pendingField: r.signs[pendingField], failureField: r.signs[failureField]}
 	}
 	r.At = time.Now()
 	c.sample, c.listed, c.Shifted = r.Sample, true, c.Shifted || r.Index != Unknown && r.Index != c.Index
