@@ -28,6 +28,8 @@ const (
 	millisecond = second / 1000
 )
 
+func dayOf(unixMs int64) uint32 { return uint32(min(max(unixMs, 0), int64(maxSeed/1000)) / DayMs) }
+
 func compareUsage(a, b *musterv1.Usage) int {
 	return cmp.Or(cmp.Compare(a.Day, b.Day), strings.Compare(a.Team, b.Team), strings.Compare(a.Owner, b.Owner))
 }
@@ -40,6 +42,8 @@ func addUsage(sum, more *musterv1.Usage) {
 	sum.MemoryGibMs += more.MemoryGibMs
 	sum.LostGpuMs += more.LostGpuMs
 	sum.LostSlotMs += more.LostSlotMs
+	sum.SampledGpuMs += more.SampledGpuMs
+	sum.BusyGpuMs += more.BusyGpuMs
 }
 
 // uncharged yields what a world that holds some room has used since it was last charged, from the
@@ -150,7 +154,7 @@ type holder struct {
 
 // Usage collects the usage that a request asks for.
 func (s *State) Usage(r Rights, q *musterv1.UsageRequest) *UsageReport {
-	from := uint32(min(max(q.GetSinceUnixMs(), 0), int64(maxSeed/1000)) / DayMs)
+	from := dayOf(q.GetSinceUnixMs())
 	u := &UsageReport{rights: r, team: q.GetTeam(), from: from, number: s.core.Number, calendar: s.calendar(), recorded: s.RecordedUsage(from)}
 	for _, w := range unsorted(nil, s.worlds) {
 		if w.held.Slots > 0 {

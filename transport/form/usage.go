@@ -16,12 +16,25 @@ func hostUsage(u *musterv1.HostUsage) error {
 		if err := world("report.usage.worlds.world", w.GetWorld()); err != nil {
 			return err
 		}
-		if err := cmp.Or(standbys(w.GetStandbys(), n), hangs(w.GetHangs(), n)); err != nil {
+		if err := cmp.Or(standbys(w.GetStandbys(), n), hangs(w.GetHangs(), n), gpuUsage(w.GetGpus(), n)); err != nil {
 			return err
 		}
 		runs += n
 	}
 	return cmp.Or(atMost("report.usage.worlds.orders", runs, maxSlots), maxBytes("report.usage.no_limits", len(u.GetNoLimits()), maxText))
+}
+
+func gpuUsage(all []*musterv1.GPUUsage, runs int) error {
+	const field = "report.usage.worlds.gpus"
+	if len(all) != 0 && len(all) != runs {
+		return Invalid(field, "its length differs from that of orders: give one element for each run, or none")
+	}
+	for _, u := range all {
+		if u.GetBusyPercent() > 100 || u.GetIdleNs() < 0 {
+			return Invalid(field, "a value is out of range: give a busy_percent up to 100, and no negative idle_ns")
+		}
+	}
+	return nil
 }
 
 func hangs(all []*musterv1.HostUsage_Hang, runs int) error {

@@ -3,6 +3,8 @@ package server
 import (
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -23,6 +25,9 @@ func (s *Server) addUsage(view *musterv1.ViewResponse) {
 			if i := slices.Index(runs.GetOrders(), p.Assignment.Order); i >= 0 {
 				p.Usage = &musterv1.RankUsage{MemoryBytes: runs.MemoryBytes[i], PeakMemoryBytes: runs.PeakMemoryBytes[i], CpuNs: runs.CpuNs[i]}
 				p.Usage.Standby = standbyOf(runs, p.Assignment.Order)
+				if len(runs.Gpus) > 0 && proto.Size(runs.Gpus[i]) > 0 {
+					p.Usage.Gpus = runs.Gpus[i]
+				}
 			}
 		}
 	}

@@ -62,7 +62,12 @@ func whereOrWhy(job *musterv1.JobSummary, nowUnixMs int64) string {
 	if job.Status == musterv1.Status_STATUS_LIVE || job.Status == musterv1.Status_STATUS_COMPLETED {
 		text = joinGiven("; ", job.Hosts, textIf(job.Step != nil, fmt.Sprint("step ", job.GetStep())))
 	}
-	return joinGiven("; ", startsByText(job.StartsByUnixMs, nowUnixMs), text, textIf(job.Restarts > 0, Plural(job.Restarts, "restart")))
+	return joinGiven("; ", startsByText(job.StartsByUnixMs, nowUnixMs), idleText(job), text, textIf(job.Restarts > 0, Plural(job.Restarts, "restart")))
+}
+
+func idleText(job *musterv1.JobSummary) string {
+	part := textIf(job.IdleGpus < job.Gpus, fmt.Sprintf("%d of %d ", job.IdleGpus, job.Gpus))
+	return textIf(job.IdleGpus > 0, part+"GPUs idle for "+RoughText(job.GpusIdleNs))
 }
 
 func summaryLabels(job *musterv1.JobSummary) string {
@@ -73,7 +78,7 @@ func summaryLabels(job *musterv1.JobSummary) string {
 func SummariesCSV(out io.Writer, answer *musterv1.ListJobsResponse) error {
 	w := csv.NewWriter(out) // it keeps the error of a write
 	_ = w.Write(strings.Fields(`job generation owner team status exit_code ranks gpus waiting running completed failed stopped
-		submitted started ended ran_seconds limit_seconds restarts gpu_hours peak_memory_bytes hosts labels command reason`))
+		submitted started ended ran_seconds limit_seconds restarts gpu_hours peak_memory_bytes hosts labels command reason idle_gpus`))
 	at := func(unixMs int64) string { return textIf(unixMs != 0, UTCText(unixMs, time.RFC3339)) }
 	for _, j := range answer.GetJobs() {
 		var row []string
@@ -81,7 +86,7 @@ func SummariesCSV(out io.Writer, answer *musterv1.ListJobsResponse) error {
 			j.Job, j.Generation, j.Owner, j.Team, EnumText(j.Status, "STATUS_"), textIf(j.EndedUnixMs != 0, fmt.Sprint(j.ExitCode)),
 			j.Ranks, j.Gpus, j.Parts.GetWaiting(), j.Parts.GetRunning(), j.Parts.GetCompleted(), j.Parts.GetFailed(), j.Parts.GetStopped(),
 			at(j.SubmittedUnixMs), at(j.StartedUnixMs), at(j.EndedUnixMs), j.RanNs / int64(time.Second), j.TimeLimitNs / int64(time.Second),
-			j.Restarts, inHours(1000*j.GpuSeconds, 6), j.PeakMemoryBytes, j.Hosts, summaryLabels(j), j.Command, j.Reason,
+			j.Restarts, inHours(1000*j.GpuSeconds, 6), j.PeakMemoryBytes, j.Hosts, summaryLabels(j), j.Command, j.Reason, j.IdleGpus,
 		} {
 			text := fmt.Sprint(cell)
 			row = append(row, textIf(text != "", withoutFormula(OneLine(text))))

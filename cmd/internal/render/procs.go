@@ -25,6 +25,9 @@ func ProcTable(t *Buffer, view *musterv1.ViewResponse, world *musterv1.WorldView
 			rows[i] = append(rows[i], owner)
 		}
 	}
+	if hasGPUUsage(world) {
+		header, rows = header+gpuUsageHeader, withGPUUsage(rows, world)
+	}
 	t.Table(header, rows)
 }
 

@@ -2,6 +2,7 @@ package render
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"time"
 
@@ -21,6 +22,25 @@ func usageColumns(proc *musterv1.ProcView) []string {
 		present = MemoryText(u.MemoryBytes)
 	}
 	return []string{present, MemoryText(u.PeakMemoryBytes), cpuTimeText(u.CpuNs)}
+}
+
+const gpuUsageHeader = " GPU-BUSY GPU-MEMORY"
+
+func hasGPUUsage(world *musterv1.WorldView) bool {
+	return slices.ContainsFunc(world.GetProcs(), func(p *musterv1.ProcView) bool { return p.GetUsage().GetGpus() != nil })
+}
+
+// withGPUUsage adds the columns of gpuUsageHeader to the procRows of a world.
+func withGPUUsage(rows [][]string, world *musterv1.WorldView) [][]string {
+	for i := range rows {
+		u := &musterv1.GPUUsage{}
+		if i < len(world.GetProcs()) {
+			u = cmp.Or(world.Procs[i].GetUsage().GetGpus(), u)
+		}
+		rows[i] = append(rows[i], textIf(u.BusyPercent != nil, fmt.Sprint(u.GetBusyPercent(), "%")),
+			textIf(u.TotalMemoryBytes > 0, MemoryText(u.MemoryBytes)+"/"+MemoryText(u.TotalMemoryBytes)))
+	}
+	return rows
 }
 
 func cpuTimeText(ns uint64) string {

@@ -2,7 +2,9 @@ package render
 
 import (
 	"encoding/csv"
+	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -28,19 +30,24 @@ func Usage(t *Buffer, req *musterv1.UsageRequest, answer *musterv1.UsageResponse
 	}
 	var rows [][]string
 	var gpuMs, slotMs uint64
+	sampled := slices.ContainsFunc(answer.GetTotals(), func(u *musterv1.Usage) bool { return u.GetSampledGpuMs() > 0 })
 	for _, u := range answer.GetTotals() {
-		rows = append(rows, usageRow(u, func(name string) string { return name }, hoursText))
+		row := usageRow(u, func(name string) string { return name }, hoursText)
+		if sampled {
+			row = append(row, busyText(u, "%.0f%%"))
+		}
+		rows = append(rows, row)
 		gpuMs, slotMs = gpuMs+u.GetGpuMs(), slotMs+u.GetSlotMs()
 	}
-	t.Table("TEAM OWNER GPU-HOURS SLOT-HOURS LOST-GPU-HOURS LOST-SLOT-HOURS", rows)
+	t.Table("TEAM OWNER GPU-HOURS SLOT-HOURS LOST-GPU-HOURS LOST-SLOT-HOURS"+textIf(sampled, " GPU-BUSY"), rows)
 	t.Line("\nTotal%s: %s GPU hours and %s slot hours.", since, hoursText(gpuMs), hoursText(slotMs))
 }
 
 // UsageCSV writes the table of Usage for spreadsheets.
 func UsageCSV(out io.Writer, answer *musterv1.UsageResponse) error {
-	rows := [][]string{{"team", "owner", "gpu_hours", "slot_hours", "lost_gpu_hours", "lost_slot_hours"}}
+	rows := [][]string{{"team", "owner", "gpu_hours", "slot_hours", "lost_gpu_hours", "lost_slot_hours", "gpu_busy_percent"}}
 	for _, u := range answer.GetTotals() {
-		rows = append(rows, usageRow(u, withoutFormula, func(ms uint64) string { return inHours(ms, 6) }))
+		rows = append(rows, append(usageRow(u, withoutFormula, func(ms uint64) string { return inHours(ms, 6) }), busyText(u, "%.1f")))
 	}
 	return csv.NewWriter(out).WriteAll(rows)
 }
@@ -49,6 +56,11 @@ func usageRow(u *musterv1.Usage, name func(string) string, hours func(ms uint64)
 	return []string{
 		name(u.GetTeam()), name(u.GetOwner()), hours(u.GetGpuMs()), hours(u.GetSlotMs()), hours(u.GetLostGpuMs()), hours(u.GetLostSlotMs()),
 	}
+}
+
+// busyText formats the busy share of GPUs in per cent. It is empty without samples.
+func busyText(u *musterv1.Usage, format string) string {
+	return textIf(u.GetSampledGpuMs() > 0, fmt.Sprintf(format, 100*float64(u.GetBusyGpuMs())/float64(u.GetSampledGpuMs())))
 }
 
 // withoutFormula puts an apostrophe before a text that a spreadsheet would evaluate.
