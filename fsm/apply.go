@@ -252,6 +252,8 @@ func (s *State) applyCommand(c *musterv1.Command) *musterv1.Outcome {
 		return s.applyPreempt(c.Preempt)
 	case *musterv1.Command_Grow:
 		return s.applyGrow(c.Grow)
+	case *musterv1.Command_GpuFindings:
+		return s.applyGPUFindings(c.GpuFindings)
 	case *musterv1.Command_Postpone:
 		return s.applyPostpone(c.Postpone)
 	case *musterv1.Command_KeepArchive:

@@ -123,6 +123,8 @@ func (g *generator) poolCommand() *musterv1.Command {
 		return g.execCommand()
 	case n < 88:
 		return g.decision()
+	case n < 90:
+		return g.gpuFindings()
 	}
 	if c := g.obeyAsHost(); c != nil {
 		return c
@@ -212,6 +214,8 @@ func (g *generator) limitCommand() *musterv1.Command {
 		q.Limits, q.Remove = nil, true
 	case 1:
 		q.Limits.DefaultTimeNs = g.seconds(20, 60)
+	case 10, 11:
+		q.Limits.StopIdleAfterNs = g.seconds(0, 3600)
 	case 2:
 		q.Limits.MaxTimeNs = g.seconds(40, 60)
 	case 3, 4:

@@ -34,7 +34,7 @@ func (s *State) applyWhileStaged(c *musterv1.Command) (out *musterv1.Outcome, ha
 		return &musterv1.Outcome{}, true
 	case *musterv1.Command_NodeStart, *musterv1.Command_Answers, *musterv1.Command_Notified, *musterv1.Command_Reseal,
 		*musterv1.Command_Place, *musterv1.Command_PlaceGang, *musterv1.Command_Preempt, *musterv1.Command_Postpone,
-		*musterv1.Command_Grow:
+		*musterv1.Command_Grow, *musterv1.Command_GpuFindings:
 	default:
 		s.draw() // every client request draws a number
 	}

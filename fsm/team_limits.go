@@ -146,7 +146,7 @@ func (s *State) applySetTeam(q *musterv1.SetTeamRequest) *musterv1.Outcome {
 		present, exists := s.teams.Get(q.GetTeam())
 		rec, err := s.mergeTeam(present, q)
 		switch {
-		case LimitsUsers(q.GetLimits()) && !s.follows(usersHaveLimits):
+		case LimitsUsers(q.GetLimits()) && !s.follows(usersHaveLimits), q.GetLimits().GetStopIdleAfterNs() != 0 && !s.follows(usageHasBusyGPUs):
 			return refuseVersion2()
 		case err != nil:
 			return refuseField(musterv1.Reason_REASON_INVALID, "limits", "%v", err)
@@ -179,7 +179,8 @@ func (s *State) mergeTeam(present *musterv1.TeamRecord, q *musterv1.SetTeamReque
 	proto.Merge(limits, present.GetLimits())
 	for _, name := range q.GetResetFields() {
 		f := limits.ProtoReflect().Descriptor().Fields().ByName(protoreflect.Name(name))
-		if f == nil || strings.HasSuffix(name, "_per_user") && !s.follows(usersHaveLimits) {
+		if f == nil || strings.HasSuffix(name, "_per_user") && !s.follows(usersHaveLimits) ||
+			name == "stop_idle_after_ns" && !s.follows(usageHasBusyGPUs) {
 			return nil, fmt.Errorf("there is no limit %+.80q to clear", name)
 		}
 		limits.ProtoReflect().Clear(f)
@@ -212,6 +213,8 @@ func checkTeamRecord(rec *musterv1.TeamRecord) error {
 		return fmt.Errorf("weight %d: at most %d", l.Weight, MaxWeight)
 	case !isTime(l.DefaultTimeNs) || !isTime(l.MaxTimeNs):
 		return fmt.Errorf("default-time %v, max-time %v: must be 1s to 365 days", nanoseconds(l.DefaultTimeNs), nanoseconds(l.MaxTimeNs))
+	case !isTime(l.StopIdleAfterNs):
+		return fmt.Errorf("stop-idle-after %v: must be 1s to 365 days", nanoseconds(l.StopIdleAfterNs))
 	case l.MaxTimeNs != 0 && l.DefaultTimeNs > l.MaxTimeNs:
 		return fmt.Errorf("default-time %v exceeds max-time %v: change both", nanoseconds(l.DefaultTimeNs), nanoseconds(l.MaxTimeNs))
 	}

@@ -43,6 +43,7 @@ const (
 	tasksMayBeWithdrawn    = version3
 	undoneStopsAreFree     = version3
 	upgradeSeedsSettings   = version3
+	usageHasBusyGPUs       = version3
 	usageHasFourShares     = version3
 	usersHaveLimits        = version3
 	worldsArePromoted      = version3

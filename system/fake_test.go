@@ -127,6 +127,7 @@ type fakeSessions struct {
 	posts    []*musterv1.Post
 	updates  []*musterv1.AddressUpdate
 	attached map[id.Member]bool
+	usage    map[uint32]*musterv1.HostUsage // by host
 }
 
 func (s *fakeSessions) SendOrders(_ *musterv1.ProcRef, orders []*musterv1.Order) {

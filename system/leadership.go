@@ -76,6 +76,8 @@ type leadership struct {
 	brake     brakeWatch   // belongs to watch
 	lateHosts atomic.Int64 // since the last check of the deadlines
 
+	idleJobs atomic.Pointer[fsm.IdleJobs] // of the last survey of GPUs
+
 	mu           sync.Mutex
 	observations []observation
 	lastSeal     time.Time
@@ -148,6 +150,7 @@ func (l *leadership) run() {
 	g.Go(func() error { l.pmi.Run(ctx); return nil })
 	if l.schedules {
 		g.Go(func() error { l.schedule(ctx); return nil })
+		g.Go(func() error { l.followGPUs(ctx); return nil })
 	}
 	_ = g.Wait()
 }

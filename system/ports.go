@@ -96,6 +96,8 @@ type Sessions interface {
 	SendAddress(*musterv1.AddressUpdate)
 	// Caller returns the caller of the stream that speaks for this incarnation, or nil.
 	Caller(*musterv1.ProcRef) *musterv1.Caller
+	// Usage returns what a host has last reported of its programs, or nil.
+	Usage(host *musterv1.ProcRef) *musterv1.HostUsage
 	// Attached reports whether a stream speaks for this incarnation.
 	Attached(*musterv1.ProcRef) bool
 }

@@ -68,7 +68,9 @@ func (v *jobService) ListJobs(ctx context.Context, q *musterv1.ListJobsRequest) 
 		v.s.local(func(st *fsm.State) { more = st.ListJobs(rights, list) })
 	}
 	v.s.cfg.System.ExplainJobs(ctx, list.Queued)
-	return list.Answer(), nil
+	resp := list.Answer()
+	v.s.cfg.System.MarkIdle(resp.Jobs...)
+	return resp, nil
 }
 
 func (v *jobService) FindJob(ctx context.Context, q *musterv1.FindJobRequest) (*musterv1.FindJobResponse, error) {
@@ -80,6 +82,7 @@ func (v *jobService) FindJob(ctx context.Context, q *musterv1.FindJobRequest) (*
 	if v.s.local(func(st *fsm.State) { queued = st.QueuedWorld(resp.Job) }); queued != 0 {
 		v.s.cfg.System.ExplainJobs(ctx, map[uint64]*musterv1.JobSummary{queued: resp.Job})
 	}
+	v.s.cfg.System.MarkIdle(resp.Job)
 	resp.NowUnixMs = time.Now().UnixMilli()
 	return resp, nil
 }

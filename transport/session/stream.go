@@ -39,7 +39,7 @@ type stream struct {
 	end     context.CancelFunc
 	greeted atomic.Bool   // a hello was applied
 	keepers atomic.Uint32 // of the last report
-	usage   atomic.Pointer[musterv1.HostUsage]
+	usage   atomic.Pointer[sample]
 	execs   atomic.Pointer[execs.Session]
 	ended   <-chan struct{}
 

@@ -221,10 +221,15 @@ func JobProcTable(t *Buffer, view *musterv1.ViewResponse) {
 	if standby {
 		header += standbyHeader
 	}
+	gpus := slices.ContainsFunc(view.GetWorlds(), hasGPUUsage)
+	header += textIf(gpus, gpuUsageHeader)
 	for _, world := range view.GetWorlds() {
 		own := procRows(view, world, true)
 		if standby {
 			own = withStandby(own, world)
+		}
+		if gpus {
+			own = withGPUUsage(own, world)
 		}
 		for _, row := range own {
 			rows = append(rows, append([]string{world.GetWorld()}, row...))

@@ -20,7 +20,7 @@ func Teams(t *Buffer, answer *musterv1.TeamsResponse) {
 	TeamTable(t, answer.GetTeams()...)
 }
 
-// TeamTable writes a row for each team. The limits per user have columns only if a team has some.
+// TeamTable writes a row for each team. The rarer limits have columns only if a team has some.
 func TeamTable(t *Buffer, teams ...*musterv1.TeamView) {
 	var rows [][]string
 	header := "TEAM HELD-GPUS GPUS MAX-GPUS HELD-SLOTS SLOTS MAX-SLOTS WEIGHT DEFAULT-TIME MAX-TIME"
@@ -28,6 +28,8 @@ func TeamTable(t *Buffer, teams ...*musterv1.TeamView) {
 	if perUser {
 		header += " MAX-GPUS-PER-USER MAX-SLOTS-PER-USER"
 	}
+	stopsIdle := slices.ContainsFunc(teams, func(team *musterv1.TeamView) bool { return team.GetLimits().GetStopIdleAfterNs() != 0 })
+	header += textIf(stopsIdle, " STOP-IDLE-AFTER")
 	for _, team := range teams {
 		l := team.GetLimits()
 		if l == nil {
@@ -40,6 +42,9 @@ func TeamTable(t *Buffer, teams ...*musterv1.TeamView) {
 		}
 		if perUser {
 			row = append(row, amountText(l.MaxGpusPerUser), amountText(l.MaxSlotsPerUser))
+		}
+		if stopsIdle {
+			row = append(row, LimitText(l.StopIdleAfterNs))
 		}
 		rows = append(rows, row)
 	}

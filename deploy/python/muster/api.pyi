@@ -193,7 +193,15 @@ class RankUsage(Message):
     peak_memory_bytes: b.int
     cpu_ns: b.int
     standby: Standby
-    def __init__(_self, *, memory_bytes: b.int | None = ..., peak_memory_bytes: b.int | None = ..., cpu_ns: b.int | None = ..., standby: Standby | None = ...) -> None: ...
+    gpus: GPUUsage
+    def __init__(_self, *, memory_bytes: b.int | None = ..., peak_memory_bytes: b.int | None = ..., cpu_ns: b.int | None = ..., standby: Standby | None = ..., gpus: GPUUsage | None = ...) -> None: ...
+
+class GPUUsage(Message):
+    busy_percent: b.int
+    memory_bytes: b.int
+    total_memory_bytes: b.int
+    idle_ns: b.int
+    def __init__(_self, *, busy_percent: b.int | None = ..., memory_bytes: b.int | None = ..., total_memory_bytes: b.int | None = ..., idle_ns: b.int | None = ...) -> None: ...
 
 class Standby(Message):
     State: _Enum
@@ -350,6 +358,7 @@ class Event(Message):
     KIND_LEADER: b.int
     KIND_PREEMPTION: b.int
     KIND_TIME_LIMIT: b.int
+    KIND_IDLE: b.int
     KIND_SIZE: b.int
     KIND_EXEC: b.int
     KIND_JOB: b.int
@@ -1654,7 +1663,9 @@ class JobSummary(Message):
     only_history: b.bool
     labels_cut: b.bool
     deleted: b.bool
-    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ...) -> None: ...
+    idle_gpus: b.int
+    gpus_idle_ns: b.int
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ..., idle_gpus: b.int | None = ..., gpus_idle_ns: b.int | None = ...) -> None: ...
 
 class ListJobsRequest(Request[ListJobsResponse]):
     mine: b.bool
@@ -2316,7 +2327,8 @@ class HostUsage(Message):
         cpu_ns: t.MutableSequence[b.int]
         standbys: t.MutableSequence[Standby]
         hangs: t.MutableSequence[HostUsage.Hang]
-        def __init__(_self, *, world: b.str | None = ..., orders: t.Iterable[b.int] | None = ..., memory_bytes: t.Iterable[b.int] | None = ..., peak_memory_bytes: t.Iterable[b.int] | None = ..., cpu_ns: t.Iterable[b.int] | None = ..., standbys: t.Iterable[Standby] | None = ..., hangs: t.Iterable[HostUsage.Hang] | None = ...) -> None: ...
+        gpus: t.MutableSequence[GPUUsage]
+        def __init__(_self, *, world: b.str | None = ..., orders: t.Iterable[b.int] | None = ..., memory_bytes: t.Iterable[b.int] | None = ..., peak_memory_bytes: t.Iterable[b.int] | None = ..., cpu_ns: t.Iterable[b.int] | None = ..., standbys: t.Iterable[Standby] | None = ..., hangs: t.Iterable[HostUsage.Hang] | None = ..., gpus: t.Iterable[GPUUsage] | None = ...) -> None: ...
     class Hang(Message):
         order: b.int
         path: b.bytes
@@ -2375,7 +2387,8 @@ class TeamLimits(Message):
     max_time_ns: b.int
     max_gpus_per_user: b.int
     max_slots_per_user: b.int
-    def __init__(_self, *, gpus: b.int | None = ..., max_gpus: b.int | None = ..., slots: b.int | None = ..., max_slots: b.int | None = ..., weight: b.int | None = ..., default_time_ns: b.int | None = ..., max_time_ns: b.int | None = ..., max_gpus_per_user: b.int | None = ..., max_slots_per_user: b.int | None = ...) -> None: ...
+    stop_idle_after_ns: b.int
+    def __init__(_self, *, gpus: b.int | None = ..., max_gpus: b.int | None = ..., slots: b.int | None = ..., max_slots: b.int | None = ..., weight: b.int | None = ..., default_time_ns: b.int | None = ..., max_time_ns: b.int | None = ..., max_gpus_per_user: b.int | None = ..., max_slots_per_user: b.int | None = ..., stop_idle_after_ns: b.int | None = ...) -> None: ...
 
 class TeamRecord(Message):
     team: b.str
@@ -2475,7 +2488,19 @@ class Usage(Message):
     lost_slot_ms: b.int
     cpu_ms: b.int
     memory_gib_ms: b.int
-    def __init__(_self, *, day: b.int | None = ..., team: b.str | None = ..., owner: b.str | None = ..., gpu_ms: b.int | None = ..., slot_ms: b.int | None = ..., lost_gpu_ms: b.int | None = ..., lost_slot_ms: b.int | None = ..., cpu_ms: b.int | None = ..., memory_gib_ms: b.int | None = ...) -> None: ...
+    sampled_gpu_ms: b.int
+    busy_gpu_ms: b.int
+    def __init__(_self, *, day: b.int | None = ..., team: b.str | None = ..., owner: b.str | None = ..., gpu_ms: b.int | None = ..., slot_ms: b.int | None = ..., lost_gpu_ms: b.int | None = ..., lost_slot_ms: b.int | None = ..., cpu_ms: b.int | None = ..., memory_gib_ms: b.int | None = ..., sampled_gpu_ms: b.int | None = ..., busy_gpu_ms: b.int | None = ...) -> None: ...
+
+class GPUFindings(Message):
+    class Idle(Message):
+        generation: b.int
+        idle_ns: b.int
+        def __init__(_self, *, generation: b.int | None = ..., idle_ns: b.int | None = ...) -> None: ...
+    number: b.int
+    idle: t.MutableSequence[GPUFindings.Idle]
+    sums: t.MutableSequence[Usage]
+    def __init__(_self, *, number: b.int | None = ..., idle: t.Iterable[GPUFindings.Idle] | None = ..., sums: t.Iterable[Usage] | None = ...) -> None: ...
 
 class UsageRequest(Request[UsageResponse]):
     since_unix_ms: b.int

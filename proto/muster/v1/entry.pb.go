@@ -175,6 +175,7 @@ type Command struct {
 	//	*Command_SetTimeLimit
 	//	*Command_PlaceGang
 	//	*Command_Grow
+	//	*Command_GpuFindings
 	//	*Command_KeepArchive
 	//	*Command_Exec
 	//	*Command_SubmitJob
@@ -593,6 +594,15 @@ func (x *Command) GetGrow() *Grow {
 	return nil
 }
 
+func (x *Command) GetGpuFindings() *GPUFindings {
+	if x != nil {
+		if x, ok := x.Body.(*Command_GpuFindings); ok {
+			return x.GpuFindings
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetKeepArchive() *KeepArchive {
 	if x != nil {
 		if x, ok := x.Body.(*Command_KeepArchive); ok {
@@ -854,6 +864,11 @@ type Command_Grow struct {
 	Grow *Grow `protobuf:"bytes,220,opt,name=grow,proto3,oneof"`
 }
 
+type Command_GpuFindings struct {
+	// Records the use of GPUs, and acts on idle ones.
+	GpuFindings *GPUFindings `protobuf:"bytes,341,opt,name=gpu_findings,json=gpuFindings,proto3,oneof"`
+}
+
 type Command_KeepArchive struct {
 	// Records an archive.
 	KeepArchive *KeepArchive `protobuf:"bytes,265,opt,name=keep_archive,json=keepArchive,proto3,oneof"`
@@ -960,6 +975,8 @@ func (*Command_SetTimeLimit) isCommand_Body() {}
 func (*Command_PlaceGang) isCommand_Body() {}
 
 func (*Command_Grow) isCommand_Body() {}
+
+func (*Command_GpuFindings) isCommand_Body() {}
 
 func (*Command_KeepArchive) isCommand_Body() {}
 
@@ -2647,7 +2664,7 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\bstamp_ns\x18\x04 \x01(\x03R\astampNs\x12\x17\n" +
 	"\awall_ms\x18\x05 \x01(\x03R\x06wallMs\x12\x1c\n" +
 	"\tcommitted\x18\x06 \x01(\x04R\tcommitted\x12.\n" +
-	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\x97\x14\n" +
+	"\bcommands\x18\a \x03(\v2\x12.muster.v1.CommandR\bcommands\"\xd5\x14\n" +
 	"\aCommand\x125\n" +
 	"\n" +
 	"term_start\x18\x01 \x01(\v2\x14.muster.v1.TermStartH\x00R\ttermStart\x12%\n" +
@@ -2694,6 +2711,7 @@ const file_muster_v1_entry_proto_rawDesc = "" +
 	"\n" +
 	"place_gang\x18\xd8\x01 \x01(\v2\x14.muster.v1.PlaceGangH\x00R\tplaceGang\x12&\n" +
 	"\x04grow\x18\xdc\x01 \x01(\v2\x0f.muster.v1.GrowH\x00R\x04grow\x12<\n" +
+	"\fgpu_findings\x18\xd5\x02 \x01(\v2\x16.muster.v1.GPUFindingsH\x00R\vgpuFindings\x12<\n" +
 	"\fkeep_archive\x18\x89\x02 \x01(\v2\x16.muster.v1.KeepArchiveH\x00R\vkeepArchive\x12,\n" +
 	"\x04exec\x18\x93\x02 \x01(\v2\x15.muster.v1.ExecRecordH\x00R\x04exec\x12=\n" +
 	"\n" +
@@ -2892,45 +2910,46 @@ var file_muster_v1_entry_proto_goTypes = []any{
 	(*SetTimeLimitRequest)(nil),  // 45: muster.v1.SetTimeLimitRequest
 	(*PlaceGang)(nil),            // 46: muster.v1.PlaceGang
 	(*Grow)(nil),                 // 47: muster.v1.Grow
-	(*ExecRecord)(nil),           // 48: muster.v1.ExecRecord
-	(*SubmitJobRequest)(nil),     // 49: muster.v1.SubmitJobRequest
-	(*ChangeJobRequest)(nil),     // 50: muster.v1.ChangeJobRequest
-	(*SetPriorityRequest)(nil),   // 51: muster.v1.SetPriorityRequest
-	(*Caller)(nil),               // 52: muster.v1.Caller
-	(*Refusal)(nil),              // 53: muster.v1.Refusal
-	(*JoinResponse)(nil),         // 54: muster.v1.JoinResponse
-	(*LeaveResponse)(nil),        // 55: muster.v1.LeaveResponse
-	(*UpsertWorldResponse)(nil),  // 56: muster.v1.UpsertWorldResponse
-	(*StopResponse)(nil),         // 57: muster.v1.StopResponse
-	(*RestartResponse)(nil),      // 58: muster.v1.RestartResponse
-	(*DeleteWorldResponse)(nil),  // 59: muster.v1.DeleteWorldResponse
-	(*StartResponse)(nil),        // 60: muster.v1.StartResponse
-	(*SetResponse)(nil),          // 61: muster.v1.SetResponse
-	(*ReleaseAlarmResponse)(nil), // 62: muster.v1.ReleaseAlarmResponse
-	(*Verdicts)(nil),             // 63: muster.v1.Verdicts
-	(*RestoreStateResponse)(nil), // 64: muster.v1.RestoreStateResponse
-	(*ScheduleHostResponse)(nil), // 65: muster.v1.ScheduleHostResponse
-	(*InviteResponse)(nil),       // 66: muster.v1.InviteResponse
-	(*TakeResponse)(nil),         // 67: muster.v1.TakeResponse
-	(*RevokeResponse)(nil),       // 68: muster.v1.RevokeResponse
-	(*Security)(nil),             // 69: muster.v1.Security
-	(*SetTeamResponse)(nil),      // 70: muster.v1.SetTeamResponse
-	(*SetTimeLimitResponse)(nil), // 71: muster.v1.SetTimeLimitResponse
-	(*SubmitJobResponse)(nil),    // 72: muster.v1.SubmitJobResponse
-	(*ChangeJobResponse)(nil),    // 73: muster.v1.ChangeJobResponse
-	(*SetPriorityResponse)(nil),  // 74: muster.v1.SetPriorityResponse
-	(*Settings)(nil),             // 75: muster.v1.Settings
-	(*Archive)(nil),              // 76: muster.v1.Archive
-	(*ProcReport)(nil),           // 77: muster.v1.ProcReport
-	(*RankRuns)(nil),             // 78: muster.v1.RankRuns
-	(*ProcRef)(nil),              // 79: muster.v1.ProcRef
-	(Brake_State)(0),             // 80: muster.v1.Brake.State
-	(*RequestMeta)(nil),          // 81: muster.v1.RequestMeta
-	(*SnapshotHeader)(nil),       // 82: muster.v1.SnapshotHeader
-	(*SnapshotTrailer)(nil),      // 83: muster.v1.SnapshotTrailer
-	(*NodeRecord)(nil),           // 84: muster.v1.NodeRecord
-	(*SecretVariable)(nil),       // 85: muster.v1.SecretVariable
-	(*Environment)(nil),          // 86: muster.v1.Environment
+	(*GPUFindings)(nil),          // 48: muster.v1.GPUFindings
+	(*ExecRecord)(nil),           // 49: muster.v1.ExecRecord
+	(*SubmitJobRequest)(nil),     // 50: muster.v1.SubmitJobRequest
+	(*ChangeJobRequest)(nil),     // 51: muster.v1.ChangeJobRequest
+	(*SetPriorityRequest)(nil),   // 52: muster.v1.SetPriorityRequest
+	(*Caller)(nil),               // 53: muster.v1.Caller
+	(*Refusal)(nil),              // 54: muster.v1.Refusal
+	(*JoinResponse)(nil),         // 55: muster.v1.JoinResponse
+	(*LeaveResponse)(nil),        // 56: muster.v1.LeaveResponse
+	(*UpsertWorldResponse)(nil),  // 57: muster.v1.UpsertWorldResponse
+	(*StopResponse)(nil),         // 58: muster.v1.StopResponse
+	(*RestartResponse)(nil),      // 59: muster.v1.RestartResponse
+	(*DeleteWorldResponse)(nil),  // 60: muster.v1.DeleteWorldResponse
+	(*StartResponse)(nil),        // 61: muster.v1.StartResponse
+	(*SetResponse)(nil),          // 62: muster.v1.SetResponse
+	(*ReleaseAlarmResponse)(nil), // 63: muster.v1.ReleaseAlarmResponse
+	(*Verdicts)(nil),             // 64: muster.v1.Verdicts
+	(*RestoreStateResponse)(nil), // 65: muster.v1.RestoreStateResponse
+	(*ScheduleHostResponse)(nil), // 66: muster.v1.ScheduleHostResponse
+	(*InviteResponse)(nil),       // 67: muster.v1.InviteResponse
+	(*TakeResponse)(nil),         // 68: muster.v1.TakeResponse
+	(*RevokeResponse)(nil),       // 69: muster.v1.RevokeResponse
+	(*Security)(nil),             // 70: muster.v1.Security
+	(*SetTeamResponse)(nil),      // 71: muster.v1.SetTeamResponse
+	(*SetTimeLimitResponse)(nil), // 72: muster.v1.SetTimeLimitResponse
+	(*SubmitJobResponse)(nil),    // 73: muster.v1.SubmitJobResponse
+	(*ChangeJobResponse)(nil),    // 74: muster.v1.ChangeJobResponse
+	(*SetPriorityResponse)(nil),  // 75: muster.v1.SetPriorityResponse
+	(*Settings)(nil),             // 76: muster.v1.Settings
+	(*Archive)(nil),              // 77: muster.v1.Archive
+	(*ProcReport)(nil),           // 78: muster.v1.ProcReport
+	(*RankRuns)(nil),             // 79: muster.v1.RankRuns
+	(*ProcRef)(nil),              // 80: muster.v1.ProcRef
+	(Brake_State)(0),             // 81: muster.v1.Brake.State
+	(*RequestMeta)(nil),          // 82: muster.v1.RequestMeta
+	(*SnapshotHeader)(nil),       // 83: muster.v1.SnapshotHeader
+	(*SnapshotTrailer)(nil),      // 84: muster.v1.SnapshotTrailer
+	(*NodeRecord)(nil),           // 85: muster.v1.NodeRecord
+	(*SecretVariable)(nil),       // 86: muster.v1.SecretVariable
+	(*Environment)(nil),          // 87: muster.v1.Environment
 }
 var file_muster_v1_entry_proto_depIdxs = []int32{
 	1,  // 0: muster.v1.Entry.commands:type_name -> muster.v1.Command
@@ -2975,58 +2994,59 @@ var file_muster_v1_entry_proto_depIdxs = []int32{
 	45, // 39: muster.v1.Command.set_time_limit:type_name -> muster.v1.SetTimeLimitRequest
 	46, // 40: muster.v1.Command.place_gang:type_name -> muster.v1.PlaceGang
 	47, // 41: muster.v1.Command.grow:type_name -> muster.v1.Grow
-	4,  // 42: muster.v1.Command.keep_archive:type_name -> muster.v1.KeepArchive
-	48, // 43: muster.v1.Command.exec:type_name -> muster.v1.ExecRecord
-	49, // 44: muster.v1.Command.submit_job:type_name -> muster.v1.SubmitJobRequest
-	50, // 45: muster.v1.Command.change_job:type_name -> muster.v1.ChangeJobRequest
-	51, // 46: muster.v1.Command.set_priority:type_name -> muster.v1.SetPriorityRequest
-	52, // 47: muster.v1.Command.caller:type_name -> muster.v1.Caller
-	53, // 48: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
-	54, // 49: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
-	55, // 50: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
-	56, // 51: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
-	57, // 52: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
-	58, // 53: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
-	59, // 54: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
-	60, // 55: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
-	61, // 56: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
-	62, // 57: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
-	63, // 58: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
-	64, // 59: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
-	65, // 60: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
-	66, // 61: muster.v1.Outcome.invite:type_name -> muster.v1.InviteResponse
-	67, // 62: muster.v1.Outcome.take:type_name -> muster.v1.TakeResponse
-	68, // 63: muster.v1.Outcome.revoke:type_name -> muster.v1.RevokeResponse
-	69, // 64: muster.v1.Outcome.security:type_name -> muster.v1.Security
-	70, // 65: muster.v1.Outcome.set_team:type_name -> muster.v1.SetTeamResponse
-	71, // 66: muster.v1.Outcome.set_time_limit:type_name -> muster.v1.SetTimeLimitResponse
-	72, // 67: muster.v1.Outcome.submit_job:type_name -> muster.v1.SubmitJobResponse
-	73, // 68: muster.v1.Outcome.change_job:type_name -> muster.v1.ChangeJobResponse
-	74, // 69: muster.v1.Outcome.set_priority:type_name -> muster.v1.SetPriorityResponse
-	75, // 70: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
-	76, // 71: muster.v1.KeepArchive.archive:type_name -> muster.v1.Archive
-	7,  // 72: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
-	77, // 73: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
-	78, // 74: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
-	9,  // 75: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
-	79, // 76: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
-	80, // 77: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
-	79, // 78: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
-	14, // 79: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
-	14, // 80: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
-	79, // 81: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
-	81, // 82: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
-	82, // 83: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
-	83, // 84: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
-	84, // 85: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
-	85, // 86: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
-	85, // 87: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
-	86, // 88: muster.v1.Reseal.environment:type_name -> muster.v1.Environment
-	89, // [89:89] is the sub-list for method output_type
-	89, // [89:89] is the sub-list for method input_type
-	89, // [89:89] is the sub-list for extension type_name
-	89, // [89:89] is the sub-list for extension extendee
-	0,  // [0:89] is the sub-list for field type_name
+	48, // 42: muster.v1.Command.gpu_findings:type_name -> muster.v1.GPUFindings
+	4,  // 43: muster.v1.Command.keep_archive:type_name -> muster.v1.KeepArchive
+	49, // 44: muster.v1.Command.exec:type_name -> muster.v1.ExecRecord
+	50, // 45: muster.v1.Command.submit_job:type_name -> muster.v1.SubmitJobRequest
+	51, // 46: muster.v1.Command.change_job:type_name -> muster.v1.ChangeJobRequest
+	52, // 47: muster.v1.Command.set_priority:type_name -> muster.v1.SetPriorityRequest
+	53, // 48: muster.v1.Command.caller:type_name -> muster.v1.Caller
+	54, // 49: muster.v1.Outcome.refusal:type_name -> muster.v1.Refusal
+	55, // 50: muster.v1.Outcome.join:type_name -> muster.v1.JoinResponse
+	56, // 51: muster.v1.Outcome.leave:type_name -> muster.v1.LeaveResponse
+	57, // 52: muster.v1.Outcome.upsert_world:type_name -> muster.v1.UpsertWorldResponse
+	58, // 53: muster.v1.Outcome.stop:type_name -> muster.v1.StopResponse
+	59, // 54: muster.v1.Outcome.restart:type_name -> muster.v1.RestartResponse
+	60, // 55: muster.v1.Outcome.delete_world:type_name -> muster.v1.DeleteWorldResponse
+	61, // 56: muster.v1.Outcome.start:type_name -> muster.v1.StartResponse
+	62, // 57: muster.v1.Outcome.set:type_name -> muster.v1.SetResponse
+	63, // 58: muster.v1.Outcome.release_alarm:type_name -> muster.v1.ReleaseAlarmResponse
+	64, // 59: muster.v1.Outcome.verdicts:type_name -> muster.v1.Verdicts
+	65, // 60: muster.v1.Outcome.restore:type_name -> muster.v1.RestoreStateResponse
+	66, // 61: muster.v1.Outcome.schedule_host:type_name -> muster.v1.ScheduleHostResponse
+	67, // 62: muster.v1.Outcome.invite:type_name -> muster.v1.InviteResponse
+	68, // 63: muster.v1.Outcome.take:type_name -> muster.v1.TakeResponse
+	69, // 64: muster.v1.Outcome.revoke:type_name -> muster.v1.RevokeResponse
+	70, // 65: muster.v1.Outcome.security:type_name -> muster.v1.Security
+	71, // 66: muster.v1.Outcome.set_team:type_name -> muster.v1.SetTeamResponse
+	72, // 67: muster.v1.Outcome.set_time_limit:type_name -> muster.v1.SetTimeLimitResponse
+	73, // 68: muster.v1.Outcome.submit_job:type_name -> muster.v1.SubmitJobResponse
+	74, // 69: muster.v1.Outcome.change_job:type_name -> muster.v1.ChangeJobResponse
+	75, // 70: muster.v1.Outcome.set_priority:type_name -> muster.v1.SetPriorityResponse
+	76, // 71: muster.v1.TermStart.settings:type_name -> muster.v1.Settings
+	77, // 72: muster.v1.KeepArchive.archive:type_name -> muster.v1.Archive
+	7,  // 73: muster.v1.ReportBatch.groups:type_name -> muster.v1.ReportGroup
+	78, // 74: muster.v1.ReportBatch.reports:type_name -> muster.v1.ProcReport
+	79, // 75: muster.v1.ReportGroup.ranks:type_name -> muster.v1.RankRuns
+	9,  // 76: muster.v1.Undeliverable.orders:type_name -> muster.v1.OverdueOrder
+	80, // 77: muster.v1.OverdueOrder.proc:type_name -> muster.v1.ProcRef
+	81, // 78: muster.v1.BrakeChange.to:type_name -> muster.v1.Brake.State
+	80, // 79: muster.v1.Expire.procs:type_name -> muster.v1.ProcRef
+	14, // 80: muster.v1.Due.starts:type_name -> muster.v1.WorldSince
+	14, // 81: muster.v1.Due.evictions:type_name -> muster.v1.WorldSince
+	80, // 82: muster.v1.Due.detached:type_name -> muster.v1.ProcRef
+	82, // 83: muster.v1.RestoreBegin.meta:type_name -> muster.v1.RequestMeta
+	83, // 84: muster.v1.RestoreBegin.header:type_name -> muster.v1.SnapshotHeader
+	84, // 85: muster.v1.RestoreCommit.trailer:type_name -> muster.v1.SnapshotTrailer
+	85, // 86: muster.v1.NodeStart.node:type_name -> muster.v1.NodeRecord
+	86, // 87: muster.v1.Reseal.before:type_name -> muster.v1.SecretVariable
+	86, // 88: muster.v1.Reseal.after:type_name -> muster.v1.SecretVariable
+	87, // 89: muster.v1.Reseal.environment:type_name -> muster.v1.Environment
+	90, // [90:90] is the sub-list for method output_type
+	90, // [90:90] is the sub-list for method input_type
+	90, // [90:90] is the sub-list for extension type_name
+	90, // [90:90] is the sub-list for extension extendee
+	0,  // [0:90] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_entry_proto_init() }
@@ -3087,6 +3107,7 @@ func file_muster_v1_entry_proto_init() {
 		(*Command_SetTimeLimit)(nil),
 		(*Command_PlaceGang)(nil),
 		(*Command_Grow)(nil),
+		(*Command_GpuFindings)(nil),
 		(*Command_KeepArchive)(nil),
 		(*Command_Exec)(nil),
 		(*Command_SubmitJob)(nil),

@@ -135,7 +135,11 @@ type JobSummary struct {
 	// Labels were left out to fit the record. A text that was cut ends with "...".
 	LabelsCut bool `protobuf:"varint,26,opt,name=labels_cut,json=labelsCut,proto3" json:"labels_cut,omitempty"`
 	// The job was deleted. Listings still have its record, but its name no longer means it.
-	Deleted       bool `protobuf:"varint,27,opt,name=deleted,proto3" json:"deleted,omitempty"`
+	Deleted bool `protobuf:"varint,27,opt,name=deleted,proto3" json:"deleted,omitempty"`
+	// Its GPUs, if all have been idle for 30 minutes; of an array, those of such tasks.
+	IdleGpus uint32 `protobuf:"varint,341,opt,name=idle_gpus,json=idleGpus,proto3" json:"idle_gpus,omitempty"`
+	// For how long all of those have been idle.
+	GpusIdleNs    int64 `protobuf:"varint,342,opt,name=gpus_idle_ns,json=gpusIdleNs,proto3" json:"gpus_idle_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -357,6 +361,20 @@ func (x *JobSummary) GetDeleted() bool {
 		return x.Deleted
 	}
 	return false
+}
+
+func (x *JobSummary) GetIdleGpus() uint32 {
+	if x != nil {
+		return x.IdleGpus
+	}
+	return 0
+}
+
+func (x *JobSummary) GetGpusIdleNs() int64 {
+	if x != nil {
+		return x.GpusIdleNs
+	}
+	return 0
 }
 
 // ListJobsRequest selects the jobs that meet all its conditions, of those that the caller may read.
@@ -812,7 +830,7 @@ var File_muster_v1_job_summary_proto protoreflect.FileDescriptor
 
 const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\n" +
-	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x15muster/v1/world.proto\"\xd0\b\n" +
+	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x15muster/v1/world.proto\"\x91\t\n" +
 	"\n" +
 	"JobSummary\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
@@ -846,7 +864,10 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\fonly_history\x18\x19 \x01(\bR\vonlyHistory\x12\x1d\n" +
 	"\n" +
 	"labels_cut\x18\x1a \x01(\bR\tlabelsCut\x12\x18\n" +
-	"\adeleted\x18\x1b \x01(\bR\adeleted\x1a\x8b\x01\n" +
+	"\adeleted\x18\x1b \x01(\bR\adeleted\x12\x1c\n" +
+	"\tidle_gpus\x18\xd5\x02 \x01(\rR\bidleGpus\x12!\n" +
+	"\fgpus_idle_ns\x18\xd6\x02 \x01(\x03R\n" +
+	"gpusIdleNs\x1a\x8b\x01\n" +
 	"\x05Parts\x12\x18\n" +
 	"\awaiting\x18\x01 \x01(\rR\awaiting\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\rR\arunning\x12\x1c\n" +

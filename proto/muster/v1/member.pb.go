@@ -3917,7 +3917,9 @@ type HostUsage_World struct {
 	// As RankUsage.standby. The list is empty for a world without Exec.standby.
 	Standbys []*Standby `protobuf:"bytes,249,rep,name=standbys,proto3" json:"standbys,omitempty"`
 	// Only the runs whose start waits for a file system.
-	Hangs         []*HostUsage_Hang `protobuf:"bytes,310,rep,name=hangs,proto3" json:"hangs,omitempty"`
+	Hangs []*HostUsage_Hang `protobuf:"bytes,310,rep,name=hangs,proto3" json:"hangs,omitempty"`
+	// As RankUsage.gpus, with an empty element for a run without a sample. The list may be empty.
+	Gpus          []*GPUUsage `protobuf:"bytes,341,rep,name=gpus,proto3" json:"gpus,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3997,6 +3999,13 @@ func (x *HostUsage_World) GetStandbys() []*Standby {
 func (x *HostUsage_World) GetHangs() []*HostUsage_Hang {
 	if x != nil {
 		return x.Hangs
+	}
+	return nil
+}
+
+func (x *HostUsage_World) GetGpus() []*GPUUsage {
+	if x != nil {
+		return x.Gpus
 	}
 	return nil
 }
@@ -4334,10 +4343,10 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x05alive\x18\x02 \x03(\v2\x13.muster.v1.RankRunsR\x05alive\x12/\n" +
 	"\areports\x18\x03 \x03(\v2\x15.muster.v1.ProcReportR\areports\x12\x18\n" +
 	"\akeepers\x18\x04 \x01(\rR\akeepers\x12+\n" +
-	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.HostUsageR\x05usage\"\x8f\x03\n" +
+	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.HostUsageR\x05usage\"\xb9\x03\n" +
 	"\tHostUsage\x122\n" +
 	"\x06worlds\x18\x01 \x03(\v2\x1a.muster.v1.HostUsage.WorldR\x06worlds\x12\x1b\n" +
-	"\tno_limits\x18\x02 \x01(\tR\bnoLimits\x1a\xfe\x01\n" +
+	"\tno_limits\x18\x02 \x01(\tR\bnoLimits\x1a\xa8\x02\n" +
 	"\x05World\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x16\n" +
 	"\x06orders\x18\x02 \x03(\x04R\x06orders\x12!\n" +
@@ -4345,7 +4354,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x11peak_memory_bytes\x18\x04 \x03(\x04R\x0fpeakMemoryBytes\x12\x15\n" +
 	"\x06cpu_ns\x18\x05 \x03(\x04R\x05cpuNs\x12/\n" +
 	"\bstandbys\x18\xf9\x01 \x03(\v2\x12.muster.v1.StandbyR\bstandbys\x120\n" +
-	"\x05hangs\x18\xb6\x02 \x03(\v2\x19.muster.v1.HostUsage.HangR\x05hangs\x1a0\n" +
+	"\x05hangs\x18\xb6\x02 \x03(\v2\x19.muster.v1.HostUsage.HangR\x05hangs\x12(\n" +
+	"\x04gpus\x18\xd5\x02 \x03(\v2\x13.muster.v1.GPUUsageR\x04gpus\x1a0\n" +
 	"\x04Hang\x12\x14\n" +
 	"\x05order\x18\x01 \x01(\x04R\x05order\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\"\xd9\a\n" +
@@ -4476,6 +4486,7 @@ var file_muster_v1_member_proto_goTypes = []any{
 	(*ExecOrder)(nil),       // 71: muster.v1.ExecOrder
 	(*PMIReply)(nil),        // 72: muster.v1.PMIReply
 	(*Standby)(nil),         // 73: muster.v1.Standby
+	(*GPUUsage)(nil),        // 74: muster.v1.GPUUsage
 }
 var file_muster_v1_member_proto_depIdxs = []int32{
 	40, // 0: muster.v1.JoinRequest.role:type_name -> muster.v1.Role
@@ -4576,11 +4587,12 @@ var file_muster_v1_member_proto_depIdxs = []int32{
 	7,  // 95: muster.v1.Verdicts.verdicts:type_name -> muster.v1.Verdict
 	73, // 96: muster.v1.HostUsage.World.standbys:type_name -> muster.v1.Standby
 	39, // 97: muster.v1.HostUsage.World.hangs:type_name -> muster.v1.HostUsage.Hang
-	98, // [98:98] is the sub-list for method output_type
-	98, // [98:98] is the sub-list for method input_type
-	98, // [98:98] is the sub-list for extension type_name
-	98, // [98:98] is the sub-list for extension extendee
-	0,  // [0:98] is the sub-list for field type_name
+	74, // 98: muster.v1.HostUsage.World.gpus:type_name -> muster.v1.GPUUsage
+	99, // [99:99] is the sub-list for method output_type
+	99, // [99:99] is the sub-list for method input_type
+	99, // [99:99] is the sub-list for extension type_name
+	99, // [99:99] is the sub-list for extension extendee
+	0,  // [0:99] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_member_proto_init() }

@@ -71,7 +71,7 @@ func (x Postpone_Hosts) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Postpone_Hosts.Descriptor instead.
 func (Postpone_Hosts) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{21, 0}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{22, 0}
 }
 
 // TeamLimits is what the worlds of a team may hold together. Worlds that only run on hosts reserved
@@ -97,6 +97,8 @@ type TeamLimits struct {
 	MaxGpusPerUser *uint32 `protobuf:"varint,390,opt,name=max_gpus_per_user,json=maxGpusPerUser,proto3,oneof" json:"max_gpus_per_user,omitempty"`
 	// The same for slots.
 	MaxSlotsPerUser *uint32 `protobuf:"varint,391,opt,name=max_slots_per_user,json=maxSlotsPerUser,proto3,oneof" json:"max_slots_per_user,omitempty"`
+	// A job or task is stopped when all its GPUs have been idle for so many nanoseconds; 0 = never.
+	StopIdleAfterNs int64 `protobuf:"varint,341,opt,name=stop_idle_after_ns,json=stopIdleAfterNs,proto3" json:"stop_idle_after_ns,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -190,6 +192,13 @@ func (x *TeamLimits) GetMaxGpusPerUser() uint32 {
 func (x *TeamLimits) GetMaxSlotsPerUser() uint32 {
 	if x != nil && x.MaxSlotsPerUser != nil {
 		return *x.MaxSlotsPerUser
+	}
+	return 0
+}
+
+func (x *TeamLimits) GetStopIdleAfterNs() int64 {
+	if x != nil {
+		return x.StopIdleAfterNs
 	}
 	return 0
 }
@@ -1140,7 +1149,11 @@ type Usage struct {
 	// Requested processors times milliseconds. Rules before version 3 have not recorded it.
 	CpuMs uint64 `protobuf:"varint,380,opt,name=cpu_ms,json=cpuMs,proto3" json:"cpu_ms,omitempty"`
 	// The same for GiB of requested memory.
-	MemoryGibMs   uint64 `protobuf:"varint,381,opt,name=memory_gib_ms,json=memoryGibMs,proto3" json:"memory_gib_ms,omitempty"`
+	MemoryGibMs uint64 `protobuf:"varint,381,opt,name=memory_gib_ms,json=memoryGibMs,proto3" json:"memory_gib_ms,omitempty"`
+	// GPUs times the milliseconds for which their use was sampled.
+	SampledGpuMs uint64 `protobuf:"varint,341,opt,name=sampled_gpu_ms,json=sampledGpuMs,proto3" json:"sampled_gpu_ms,omitempty"`
+	// The part of sampled_gpu_ms in which they computed.
+	BusyGpuMs     uint64 `protobuf:"varint,342,opt,name=busy_gpu_ms,json=busyGpuMs,proto3" json:"busy_gpu_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1238,6 +1251,84 @@ func (x *Usage) GetMemoryGibMs() uint64 {
 	return 0
 }
 
+func (x *Usage) GetSampledGpuMs() uint64 {
+	if x != nil {
+		return x.SampledGpuMs
+	}
+	return 0
+}
+
+func (x *Usage) GetBusyGpuMs() uint64 {
+	if x != nil {
+		return x.BusyGpuMs
+	}
+	return 0
+}
+
+// GPUFindings is what the leader has concluded from samples of GPUs. It is never retried.
+type GPUFindings struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The state's number before the samples were read. An attempt that began later is not idle.
+	Number uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	// Those that are due for their event, or for their stop.
+	Idle []*GPUFindings_Idle `protobuf:"bytes,2,rep,name=idle,proto3" json:"idle,omitempty"`
+	// The sampled and the busy time of teams and owners since the last findings.
+	Sums          []*Usage `protobuf:"bytes,3,rep,name=sums,proto3" json:"sums,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GPUFindings) Reset() {
+	*x = GPUFindings{}
+	mi := &file_muster_v1_scheduler_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GPUFindings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GPUFindings) ProtoMessage() {}
+
+func (x *GPUFindings) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_scheduler_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GPUFindings.ProtoReflect.Descriptor instead.
+func (*GPUFindings) Descriptor() ([]byte, []int) {
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *GPUFindings) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *GPUFindings) GetIdle() []*GPUFindings_Idle {
+	if x != nil {
+		return x.Idle
+	}
+	return nil
+}
+
+func (x *GPUFindings) GetSums() []*Usage {
+	if x != nil {
+		return x.Sums
+	}
+	return nil
+}
+
 // UsageRequest reads the usage of the teams that the caller may see, up to this moment.
 type UsageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1253,7 +1344,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[15]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1265,7 +1356,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[15]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1278,7 +1369,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *UsageRequest) GetSinceUnixMs() int64 {
@@ -1321,7 +1412,7 @@ type UsageResponse struct {
 
 func (x *UsageResponse) Reset() {
 	*x = UsageResponse{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1333,7 +1424,7 @@ func (x *UsageResponse) String() string {
 func (*UsageResponse) ProtoMessage() {}
 
 func (x *UsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[16]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1346,7 +1437,7 @@ func (x *UsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageResponse.ProtoReflect.Descriptor instead.
 func (*UsageResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *UsageResponse) GetTotals() []*Usage {
@@ -1412,7 +1503,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1424,7 +1515,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[17]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1437,7 +1528,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Place) GetGeneration() uint64 {
@@ -1501,7 +1592,7 @@ type PlaceGang struct {
 
 func (x *PlaceGang) Reset() {
 	*x = PlaceGang{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1513,7 +1604,7 @@ func (x *PlaceGang) String() string {
 func (*PlaceGang) ProtoMessage() {}
 
 func (x *PlaceGang) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[18]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1526,7 +1617,7 @@ func (x *PlaceGang) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceGang.ProtoReflect.Descriptor instead.
 func (*PlaceGang) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PlaceGang) GetPlaces() []*Place {
@@ -1557,7 +1648,7 @@ type Preempt struct {
 
 func (x *Preempt) Reset() {
 	*x = Preempt{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[19]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1569,7 +1660,7 @@ func (x *Preempt) String() string {
 func (*Preempt) ProtoMessage() {}
 
 func (x *Preempt) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[19]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1582,7 +1673,7 @@ func (x *Preempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Preempt.ProtoReflect.Descriptor instead.
 func (*Preempt) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Preempt) GetPlace() *Place {
@@ -1634,7 +1725,7 @@ type Grow struct {
 
 func (x *Grow) Reset() {
 	*x = Grow{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[20]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1646,7 +1737,7 @@ func (x *Grow) String() string {
 func (*Grow) ProtoMessage() {}
 
 func (x *Grow) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[20]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1659,7 +1750,7 @@ func (x *Grow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grow.ProtoReflect.Descriptor instead.
 func (*Grow) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{20}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Grow) GetGeneration() uint64 {
@@ -1717,7 +1808,7 @@ type Postpone struct {
 
 func (x *Postpone) Reset() {
 	*x = Postpone{}
-	mi := &file_muster_v1_scheduler_proto_msgTypes[21]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1729,7 +1820,7 @@ func (x *Postpone) String() string {
 func (*Postpone) ProtoMessage() {}
 
 func (x *Postpone) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_scheduler_proto_msgTypes[21]
+	mi := &file_muster_v1_scheduler_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1742,7 +1833,7 @@ func (x *Postpone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Postpone.ProtoReflect.Descriptor instead.
 func (*Postpone) Descriptor() ([]byte, []int) {
-	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{21}
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Postpone) GetGeneration() uint64 {
@@ -1780,11 +1871,66 @@ func (x *Postpone) GetSpare() []uint64 {
 	return nil
 }
 
+// Idle is a world whose GPUs are all idle. A replica stands for its whole job.
+type GPUFindings_Idle struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Generation of the world.
+	Generation uint64 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
+	// For how long, in nanoseconds.
+	IdleNs        int64 `protobuf:"varint,2,opt,name=idle_ns,json=idleNs,proto3" json:"idle_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GPUFindings_Idle) Reset() {
+	*x = GPUFindings_Idle{}
+	mi := &file_muster_v1_scheduler_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GPUFindings_Idle) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GPUFindings_Idle) ProtoMessage() {}
+
+func (x *GPUFindings_Idle) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_scheduler_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GPUFindings_Idle.ProtoReflect.Descriptor instead.
+func (*GPUFindings_Idle) Descriptor() ([]byte, []int) {
+	return file_muster_v1_scheduler_proto_rawDescGZIP(), []int{15, 0}
+}
+
+func (x *GPUFindings_Idle) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *GPUFindings_Idle) GetIdleNs() int64 {
+	if x != nil {
+		return x.IdleNs
+	}
+	return 0
+}
+
 var File_muster_v1_scheduler_proto protoreflect.FileDescriptor
 
 const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\n" +
-	"\x19muster/v1/scheduler.proto\x12\tmuster.v1\x1a\x16muster/v1/system.proto\"\xa1\x03\n" +
+	"\x19muster/v1/scheduler.proto\x12\tmuster.v1\x1a\x16muster/v1/system.proto\"\xcf\x03\n" +
 	"\n" +
 	"TeamLimits\x12\x17\n" +
 	"\x04gpus\x18\x01 \x01(\rH\x00R\x04gpus\x88\x01\x01\x12\x1e\n" +
@@ -1795,7 +1941,8 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\x0fdefault_time_ns\x18\x06 \x01(\x03R\rdefaultTimeNs\x12\x1e\n" +
 	"\vmax_time_ns\x18\a \x01(\x03R\tmaxTimeNs\x12/\n" +
 	"\x11max_gpus_per_user\x18\x86\x03 \x01(\rH\x04R\x0emaxGpusPerUser\x88\x01\x01\x121\n" +
-	"\x12max_slots_per_user\x18\x87\x03 \x01(\rH\x05R\x0fmaxSlotsPerUser\x88\x01\x01B\a\n" +
+	"\x12max_slots_per_user\x18\x87\x03 \x01(\rH\x05R\x0fmaxSlotsPerUser\x88\x01\x01\x12,\n" +
+	"\x12stop_idle_after_ns\x18\xd5\x02 \x01(\x03R\x0fstopIdleAfterNsB\a\n" +
 	"\x05_gpusB\v\n" +
 	"\t_max_gpusB\b\n" +
 	"\x06_slotsB\f\n" +
@@ -1874,7 +2021,7 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\breserved\x18\n" +
 	" \x01(\bR\breserved\x12)\n" +
 	"\x11starts_by_unix_ms\x18\v \x01(\x03R\x0estartsByUnixMs\x12\x10\n" +
-	"\x03why\x18\f \x01(\tR\x03why\"\xf2\x01\n" +
+	"\x03why\x18\f \x01(\tR\x03why\"\xba\x02\n" +
 	"\x05Usage\x12\x10\n" +
 	"\x03day\x18\x01 \x01(\rR\x03day\x12\x12\n" +
 	"\x04team\x18\x02 \x01(\tR\x04team\x12\x14\n" +
@@ -1885,7 +2032,18 @@ const file_muster_v1_scheduler_proto_rawDesc = "" +
 	"\flost_slot_ms\x18\a \x01(\x04R\n" +
 	"lostSlotMs\x12\x16\n" +
 	"\x06cpu_ms\x18\xfc\x02 \x01(\x04R\x05cpuMs\x12#\n" +
-	"\rmemory_gib_ms\x18\xfd\x02 \x01(\x04R\vmemoryGibMs\"\\\n" +
+	"\rmemory_gib_ms\x18\xfd\x02 \x01(\x04R\vmemoryGibMs\x12%\n" +
+	"\x0esampled_gpu_ms\x18\xd5\x02 \x01(\x04R\fsampledGpuMs\x12\x1f\n" +
+	"\vbusy_gpu_ms\x18\xd6\x02 \x01(\x04R\tbusyGpuMs\"\xbd\x01\n" +
+	"\vGPUFindings\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12/\n" +
+	"\x04idle\x18\x02 \x03(\v2\x1b.muster.v1.GPUFindings.IdleR\x04idle\x12$\n" +
+	"\x04sums\x18\x03 \x03(\v2\x10.muster.v1.UsageR\x04sums\x1a?\n" +
+	"\x04Idle\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x01 \x01(\x04R\n" +
+	"generation\x12\x17\n" +
+	"\aidle_ns\x18\x02 \x01(\x03R\x06idleNs\"\\\n" +
 	"\fUsageRequest\x12\"\n" +
 	"\rsince_unix_ms\x18\x01 \x01(\x03R\vsinceUnixMs\x12\x12\n" +
 	"\x04team\x18\x02 \x01(\tR\x04team\x12\x14\n" +
@@ -1948,7 +2106,7 @@ func file_muster_v1_scheduler_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_scheduler_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_muster_v1_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_muster_v1_scheduler_proto_goTypes = []any{
 	(Postpone_Hosts)(0),          // 0: muster.v1.Postpone.Hosts
 	(*TeamLimits)(nil),           // 1: muster.v1.TeamLimits
@@ -1966,39 +2124,43 @@ var file_muster_v1_scheduler_proto_goTypes = []any{
 	(*QueueResponse)(nil),        // 13: muster.v1.QueueResponse
 	(*QueuedWorld)(nil),          // 14: muster.v1.QueuedWorld
 	(*Usage)(nil),                // 15: muster.v1.Usage
-	(*UsageRequest)(nil),         // 16: muster.v1.UsageRequest
-	(*UsageResponse)(nil),        // 17: muster.v1.UsageResponse
-	(*Place)(nil),                // 18: muster.v1.Place
-	(*PlaceGang)(nil),            // 19: muster.v1.PlaceGang
-	(*Preempt)(nil),              // 20: muster.v1.Preempt
-	(*Grow)(nil),                 // 21: muster.v1.Grow
-	(*Postpone)(nil),             // 22: muster.v1.Postpone
-	(*RequestMeta)(nil),          // 23: muster.v1.RequestMeta
-	(*Staleness)(nil),            // 24: muster.v1.Staleness
+	(*GPUFindings)(nil),          // 16: muster.v1.GPUFindings
+	(*UsageRequest)(nil),         // 17: muster.v1.UsageRequest
+	(*UsageResponse)(nil),        // 18: muster.v1.UsageResponse
+	(*Place)(nil),                // 19: muster.v1.Place
+	(*PlaceGang)(nil),            // 20: muster.v1.PlaceGang
+	(*Preempt)(nil),              // 21: muster.v1.Preempt
+	(*Grow)(nil),                 // 22: muster.v1.Grow
+	(*Postpone)(nil),             // 23: muster.v1.Postpone
+	(*GPUFindings_Idle)(nil),     // 24: muster.v1.GPUFindings.Idle
+	(*RequestMeta)(nil),          // 25: muster.v1.RequestMeta
+	(*Staleness)(nil),            // 26: muster.v1.Staleness
 }
 var file_muster_v1_scheduler_proto_depIdxs = []int32{
 	1,  // 0: muster.v1.TeamRecord.limits:type_name -> muster.v1.TeamLimits
-	23, // 1: muster.v1.SetTeamRequest.meta:type_name -> muster.v1.RequestMeta
+	25, // 1: muster.v1.SetTeamRequest.meta:type_name -> muster.v1.RequestMeta
 	1,  // 2: muster.v1.SetTeamRequest.limits:type_name -> muster.v1.TeamLimits
 	7,  // 3: muster.v1.SetTeamResponse.team:type_name -> muster.v1.TeamView
 	7,  // 4: muster.v1.TeamsResponse.teams:type_name -> muster.v1.TeamView
-	24, // 5: muster.v1.TeamsResponse.staleness:type_name -> muster.v1.Staleness
+	26, // 5: muster.v1.TeamsResponse.staleness:type_name -> muster.v1.Staleness
 	1,  // 6: muster.v1.TeamView.limits:type_name -> muster.v1.TeamLimits
-	23, // 7: muster.v1.SetTimeLimitRequest.meta:type_name -> muster.v1.RequestMeta
-	23, // 8: muster.v1.SetPriorityRequest.meta:type_name -> muster.v1.RequestMeta
+	25, // 7: muster.v1.SetTimeLimitRequest.meta:type_name -> muster.v1.RequestMeta
+	25, // 8: muster.v1.SetPriorityRequest.meta:type_name -> muster.v1.RequestMeta
 	14, // 9: muster.v1.QueueResponse.worlds:type_name -> muster.v1.QueuedWorld
-	15, // 10: muster.v1.UsageResponse.totals:type_name -> muster.v1.Usage
-	15, // 11: muster.v1.UsageResponse.days:type_name -> muster.v1.Usage
-	24, // 12: muster.v1.UsageResponse.staleness:type_name -> muster.v1.Staleness
-	18, // 13: muster.v1.PlaceGang.places:type_name -> muster.v1.Place
-	18, // 14: muster.v1.Preempt.place:type_name -> muster.v1.Place
-	18, // 15: muster.v1.Preempt.others:type_name -> muster.v1.Place
-	0,  // 16: muster.v1.Postpone.hosts:type_name -> muster.v1.Postpone.Hosts
-	17, // [17:17] is the sub-list for method output_type
-	17, // [17:17] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	24, // 10: muster.v1.GPUFindings.idle:type_name -> muster.v1.GPUFindings.Idle
+	15, // 11: muster.v1.GPUFindings.sums:type_name -> muster.v1.Usage
+	15, // 12: muster.v1.UsageResponse.totals:type_name -> muster.v1.Usage
+	15, // 13: muster.v1.UsageResponse.days:type_name -> muster.v1.Usage
+	26, // 14: muster.v1.UsageResponse.staleness:type_name -> muster.v1.Staleness
+	19, // 15: muster.v1.PlaceGang.places:type_name -> muster.v1.Place
+	19, // 16: muster.v1.Preempt.place:type_name -> muster.v1.Place
+	19, // 17: muster.v1.Preempt.others:type_name -> muster.v1.Place
+	0,  // 18: muster.v1.Postpone.hosts:type_name -> muster.v1.Postpone.Hosts
+	19, // [19:19] is the sub-list for method output_type
+	19, // [19:19] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_scheduler_proto_init() }
@@ -2014,7 +2176,7 @@ func file_muster_v1_scheduler_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_scheduler_proto_rawDesc), len(file_muster_v1_scheduler_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   22,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

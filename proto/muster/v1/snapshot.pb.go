@@ -925,6 +925,8 @@ type JobRecord struct {
 	Requeues uint32 `protobuf:"varint,330,opt,name=requeues,proto3" json:"requeues,omitempty"`
 	// Of an array; absent until a task has ended on a host.
 	TaskHosts *TaskHosts `protobuf:"bytes,390,opt,name=task_hosts,json=taskHosts,proto3" json:"task_hosts,omitempty"`
+	// As WorldRecord.idle_reported, for all its worlds.
+	IdleReported bool `protobuf:"varint,342,opt,name=idle_reported,json=idleReported,proto3" json:"idle_reported,omitempty"`
 	// As JobView.log_file_note; at most 1 KiB.
 	LogFileNote string `protobuf:"bytes,350,opt,name=log_file_note,json=logFileNote,proto3" json:"log_file_note,omitempty"`
 	// As WorldRecord.gpu_strikes, for all its worlds.
@@ -1108,6 +1110,13 @@ func (x *JobRecord) GetTaskHosts() *TaskHosts {
 		return x.TaskHosts
 	}
 	return nil
+}
+
+func (x *JobRecord) GetIdleReported() bool {
+	if x != nil {
+		return x.IdleReported
+	}
+	return false
 }
 
 func (x *JobRecord) GetLogFileNote() string {
@@ -1878,6 +1887,8 @@ type WorldRecord struct {
 	UnreadableAttempt uint32 `protobuf:"varint,230,opt,name=unreadable_attempt,json=unreadableAttempt,proto3" json:"unreadable_attempt,omitempty"`
 	// The last attempt with an event about a first step that is overdue.
 	NoStepAttempt uint32 `protobuf:"varint,231,opt,name=no_step_attempt,json=noStepAttempt,proto3" json:"no_step_attempt,omitempty"`
+	// It has had its event about idle GPUs.
+	IdleReported bool `protobuf:"varint,342,opt,name=idle_reported,json=idleReported,proto3" json:"idle_reported,omitempty"`
 	// World position of the last event that the receiver of WorldSpec.notify has confirmed.
 	Notified uint64 `protobuf:"varint,29,opt,name=notified,proto3" json:"notified,omitempty"`
 	// As CoreRecord.notify_skipped, for that receiver.
@@ -2223,6 +2234,13 @@ func (x *WorldRecord) GetNoStepAttempt() uint32 {
 		return x.NoStepAttempt
 	}
 	return 0
+}
+
+func (x *WorldRecord) GetIdleReported() bool {
+	if x != nil {
+		return x.IdleReported
+	}
+	return false
 }
 
 func (x *WorldRecord) GetNotified() uint64 {
@@ -4270,7 +4288,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\aidle_ms\x18\b \x01(\x03R\x06idleMs\x12$\n" +
 	"\x0eearlier_ran_ns\x18\t \x01(\x03R\fearlierRanNs\x12\x12\n" +
 	"\x04gpus\x18\n" +
-	" \x01(\rR\x04gpus\"\xe8\f\n" +
+	" \x01(\rR\x04gpus\"\x8e\r\n" +
 	"\tJobRecord\x12&\n" +
 	"\x04spec\x18\x01 \x01(\v2\x12.muster.v1.JobSpecR\x04spec\x12\x1e\n" +
 	"\n" +
@@ -4297,7 +4315,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bfailures\x18\xc2\x02 \x03(\v2\x1c.muster.v1.JobRecord.FailureR\bfailures\x12\x1b\n" +
 	"\brequeues\x18\xca\x02 \x01(\rR\brequeues\x124\n" +
 	"\n" +
-	"task_hosts\x18\x86\x03 \x01(\v2\x14.muster.v1.TaskHostsR\ttaskHosts\x12#\n" +
+	"task_hosts\x18\x86\x03 \x01(\v2\x14.muster.v1.TaskHostsR\ttaskHosts\x12$\n" +
+	"\ridle_reported\x18\xd6\x02 \x01(\bR\fidleReported\x12#\n" +
 	"\rlog_file_note\x18\xde\x02 \x01(\tR\vlogFileNote\x125\n" +
 	"\vgpu_strikes\x18\xb7\x02 \x03(\v2\x13.muster.v1.GPUFaultR\n" +
 	"gpuStrikes\x1a\x99\x01\n" +
@@ -4402,7 +4421,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xcb\x17\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xf1\x17\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -4439,7 +4458,8 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\fearlier_step\x18\x1b \x01(\x04R\vearlierStep\x12,\n" +
 	"\astalled\x18\x1c \x01(\v2\x12.muster.v1.StalledR\astalled\x12.\n" +
 	"\x12unreadable_attempt\x18\xe6\x01 \x01(\rR\x11unreadableAttempt\x12'\n" +
-	"\x0fno_step_attempt\x18\xe7\x01 \x01(\rR\rnoStepAttempt\x12\x1a\n" +
+	"\x0fno_step_attempt\x18\xe7\x01 \x01(\rR\rnoStepAttempt\x12$\n" +
+	"\ridle_reported\x18\xd6\x02 \x01(\bR\fidleReported\x12\x1a\n" +
 	"\bnotified\x18\x1d \x01(\x04R\bnotified\x12&\n" +
 	"\x0enotify_skipped\x18\xf0\x01 \x01(\x04R\rnotifySkipped\x12 \n" +
 	"\fstep_time_ns\x18\x1e \x01(\x03R\n" +

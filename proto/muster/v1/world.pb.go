@@ -612,7 +612,7 @@ func (x Standby_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Standby_State.Descriptor instead.
 func (Standby_State) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{11, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{12, 0}
 }
 
 // Fault determines whether the restart that follows is counted.
@@ -685,7 +685,7 @@ func (x Cause_Fault) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Cause_Fault.Descriptor instead.
 func (Cause_Fault) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{12, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{13, 0}
 }
 
 // Kind of the event.
@@ -747,6 +747,8 @@ const (
 	Event_KIND_PREEMPTION Event_Kind = 200
 	// The time limit of a world is near, or was changed.
 	Event_KIND_TIME_LIMIT Event_Kind = 201
+	// All GPUs of a job or task have been idle for 30 minutes. A job gets this once.
+	Event_KIND_IDLE Event_Kind = 341
 	// The size of an elastic world has changed, is to change, or no longer is.
 	Event_KIND_SIZE Event_Kind = 220
 	// A caller runs a command beside ranks.
@@ -790,6 +792,7 @@ var (
 		24:  "KIND_LEADER",
 		200: "KIND_PREEMPTION",
 		201: "KIND_TIME_LIMIT",
+		341: "KIND_IDLE",
 		220: "KIND_SIZE",
 		275: "KIND_EXEC",
 		290: "KIND_JOB",
@@ -824,6 +827,7 @@ var (
 		"KIND_LEADER":          24,
 		"KIND_PREEMPTION":      200,
 		"KIND_TIME_LIMIT":      201,
+		"KIND_IDLE":            341,
 		"KIND_SIZE":            220,
 		"KIND_EXEC":            275,
 		"KIND_JOB":             290,
@@ -856,7 +860,7 @@ func (x Event_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Event_Kind.Descriptor instead.
 func (Event_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{23, 0}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{24, 0}
 }
 
 // Label is a key with its value. A list of labels is sorted by key and has each key once. It has at
@@ -1749,7 +1753,9 @@ type RankUsage struct {
 	// Processor time, in nanoseconds.
 	CpuNs uint64 `protobuf:"varint,3,opt,name=cpu_ns,json=cpuNs,proto3" json:"cpu_ns,omitempty"`
 	// Only while the rank runs, and with Exec.standby. Its memory is a part of memory_bytes.
-	Standby       *Standby `protobuf:"bytes,249,opt,name=standby,proto3" json:"standby,omitempty"`
+	Standby *Standby `protobuf:"bytes,249,opt,name=standby,proto3" json:"standby,omitempty"`
+	// Only while the rank runs, and its host has a recent sample of each of its GPUs.
+	Gpus          *GPUUsage `protobuf:"bytes,341,opt,name=gpus,proto3" json:"gpus,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1812,6 +1818,86 @@ func (x *RankUsage) GetStandby() *Standby {
 	return nil
 }
 
+func (x *RankUsage) GetGpus() *GPUUsage {
+	if x != nil {
+		return x.Gpus
+	}
+	return nil
+}
+
+// GPUUsage is the last sample of the GPUs that a rank sees. The ranks of a place may share theirs.
+type GPUUsage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The share of the time in which they computed, as their mean; absent = unknown.
+	BusyPercent *uint32 `protobuf:"varint,1,opt,name=busy_percent,json=busyPercent,proto3,oneof" json:"busy_percent,omitempty"`
+	// Their memory in use, in bytes.
+	MemoryBytes uint64 `protobuf:"varint,2,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	// All their memory; 0 = both numbers are unknown.
+	TotalMemoryBytes uint64 `protobuf:"varint,3,opt,name=total_memory_bytes,json=totalMemoryBytes,proto3" json:"total_memory_bytes,omitempty"`
+	// For how long each sample of this run has shown all of them at 0 %, in nanoseconds.
+	IdleNs        int64 `protobuf:"varint,4,opt,name=idle_ns,json=idleNs,proto3" json:"idle_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GPUUsage) Reset() {
+	*x = GPUUsage{}
+	mi := &file_muster_v1_world_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GPUUsage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GPUUsage) ProtoMessage() {}
+
+func (x *GPUUsage) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_world_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GPUUsage.ProtoReflect.Descriptor instead.
+func (*GPUUsage) Descriptor() ([]byte, []int) {
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *GPUUsage) GetBusyPercent() uint32 {
+	if x != nil && x.BusyPercent != nil {
+		return *x.BusyPercent
+	}
+	return 0
+}
+
+func (x *GPUUsage) GetMemoryBytes() uint64 {
+	if x != nil {
+		return x.MemoryBytes
+	}
+	return 0
+}
+
+func (x *GPUUsage) GetTotalMemoryBytes() uint64 {
+	if x != nil {
+		return x.TotalMemoryBytes
+	}
+	return 0
+}
+
+func (x *GPUUsage) GetIdleNs() int64 {
+	if x != nil {
+		return x.IdleNs
+	}
+	return 0
+}
+
 // Standby describes how a run has started, and the process that is parked for the next one.
 type Standby struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1833,7 +1919,7 @@ type Standby struct {
 
 func (x *Standby) Reset() {
 	*x = Standby{}
-	mi := &file_muster_v1_world_proto_msgTypes[11]
+	mi := &file_muster_v1_world_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1845,7 +1931,7 @@ func (x *Standby) String() string {
 func (*Standby) ProtoMessage() {}
 
 func (x *Standby) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[11]
+	mi := &file_muster_v1_world_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1858,7 +1944,7 @@ func (x *Standby) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Standby.ProtoReflect.Descriptor instead.
 func (*Standby) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Standby) GetState() Standby_State {
@@ -1932,7 +2018,7 @@ type Cause struct {
 
 func (x *Cause) Reset() {
 	*x = Cause{}
-	mi := &file_muster_v1_world_proto_msgTypes[12]
+	mi := &file_muster_v1_world_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1944,7 +2030,7 @@ func (x *Cause) String() string {
 func (*Cause) ProtoMessage() {}
 
 func (x *Cause) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[12]
+	mi := &file_muster_v1_world_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1957,7 +2043,7 @@ func (x *Cause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cause.ProtoReflect.Descriptor instead.
 func (*Cause) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{12}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Cause) GetRank() uint32 {
@@ -2052,7 +2138,7 @@ type Timeouts struct {
 
 func (x *Timeouts) Reset() {
 	*x = Timeouts{}
-	mi := &file_muster_v1_world_proto_msgTypes[13]
+	mi := &file_muster_v1_world_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2064,7 +2150,7 @@ func (x *Timeouts) String() string {
 func (*Timeouts) ProtoMessage() {}
 
 func (x *Timeouts) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[13]
+	mi := &file_muster_v1_world_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2077,7 +2163,7 @@ func (x *Timeouts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timeouts.ProtoReflect.Descriptor instead.
 func (*Timeouts) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Timeouts) GetReportIntervalNs() int64 {
@@ -2203,7 +2289,7 @@ type WorldSpec struct {
 
 func (x *WorldSpec) Reset() {
 	*x = WorldSpec{}
-	mi := &file_muster_v1_world_proto_msgTypes[14]
+	mi := &file_muster_v1_world_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2215,7 +2301,7 @@ func (x *WorldSpec) String() string {
 func (*WorldSpec) ProtoMessage() {}
 
 func (x *WorldSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[14]
+	mi := &file_muster_v1_world_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2228,7 +2314,7 @@ func (x *WorldSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldSpec.ProtoReflect.Descriptor instead.
 func (*WorldSpec) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *WorldSpec) GetWorld() string {
@@ -2448,7 +2534,7 @@ type Ulimits struct {
 
 func (x *Ulimits) Reset() {
 	*x = Ulimits{}
-	mi := &file_muster_v1_world_proto_msgTypes[15]
+	mi := &file_muster_v1_world_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2460,7 +2546,7 @@ func (x *Ulimits) String() string {
 func (*Ulimits) ProtoMessage() {}
 
 func (x *Ulimits) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[15]
+	mi := &file_muster_v1_world_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2473,7 +2559,7 @@ func (x *Ulimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ulimits.ProtoReflect.Descriptor instead.
 func (*Ulimits) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Ulimits) GetUmask() uint32 {
@@ -2527,7 +2613,7 @@ type Elastic struct {
 
 func (x *Elastic) Reset() {
 	*x = Elastic{}
-	mi := &file_muster_v1_world_proto_msgTypes[16]
+	mi := &file_muster_v1_world_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2539,7 +2625,7 @@ func (x *Elastic) String() string {
 func (*Elastic) ProtoMessage() {}
 
 func (x *Elastic) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[16]
+	mi := &file_muster_v1_world_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2552,7 +2638,7 @@ func (x *Elastic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Elastic.ProtoReflect.Descriptor instead.
 func (*Elastic) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Elastic) GetMinProcs() uint32 {
@@ -2587,7 +2673,7 @@ type Upload struct {
 
 func (x *Upload) Reset() {
 	*x = Upload{}
-	mi := &file_muster_v1_world_proto_msgTypes[17]
+	mi := &file_muster_v1_world_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2599,7 +2685,7 @@ func (x *Upload) String() string {
 func (*Upload) ProtoMessage() {}
 
 func (x *Upload) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[17]
+	mi := &file_muster_v1_world_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2612,7 +2698,7 @@ func (x *Upload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Upload.ProtoReflect.Descriptor instead.
 func (*Upload) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Upload) GetHash() []byte {
@@ -2637,7 +2723,7 @@ type Archive struct {
 
 func (x *Archive) Reset() {
 	*x = Archive{}
-	mi := &file_muster_v1_world_proto_msgTypes[18]
+	mi := &file_muster_v1_world_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2649,7 +2735,7 @@ func (x *Archive) String() string {
 func (*Archive) ProtoMessage() {}
 
 func (x *Archive) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[18]
+	mi := &file_muster_v1_world_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2662,7 +2748,7 @@ func (x *Archive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Archive.ProtoReflect.Descriptor instead.
 func (*Archive) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Archive) GetHash() []byte {
@@ -2706,7 +2792,7 @@ type Environment struct {
 
 func (x *Environment) Reset() {
 	*x = Environment{}
-	mi := &file_muster_v1_world_proto_msgTypes[19]
+	mi := &file_muster_v1_world_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2718,7 +2804,7 @@ func (x *Environment) String() string {
 func (*Environment) ProtoMessage() {}
 
 func (x *Environment) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[19]
+	mi := &file_muster_v1_world_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2731,7 +2817,7 @@ func (x *Environment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Environment.ProtoReflect.Descriptor instead.
 func (*Environment) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Environment) GetVariables() []byte {
@@ -2782,7 +2868,7 @@ type Resources struct {
 
 func (x *Resources) Reset() {
 	*x = Resources{}
-	mi := &file_muster_v1_world_proto_msgTypes[20]
+	mi := &file_muster_v1_world_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2794,7 +2880,7 @@ func (x *Resources) String() string {
 func (*Resources) ProtoMessage() {}
 
 func (x *Resources) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[20]
+	mi := &file_muster_v1_world_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2807,7 +2893,7 @@ func (x *Resources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resources.ProtoReflect.Descriptor instead.
 func (*Resources) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{20}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Resources) GetGpus() uint32 {
@@ -2851,7 +2937,7 @@ type TimeWarning struct {
 
 func (x *TimeWarning) Reset() {
 	*x = TimeWarning{}
-	mi := &file_muster_v1_world_proto_msgTypes[21]
+	mi := &file_muster_v1_world_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2863,7 +2949,7 @@ func (x *TimeWarning) String() string {
 func (*TimeWarning) ProtoMessage() {}
 
 func (x *TimeWarning) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[21]
+	mi := &file_muster_v1_world_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2876,7 +2962,7 @@ func (x *TimeWarning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeWarning.ProtoReflect.Descriptor instead.
 func (*TimeWarning) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{21}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *TimeWarning) GetSignal() uint32 {
@@ -2913,7 +2999,7 @@ type Condition struct {
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_muster_v1_world_proto_msgTypes[22]
+	mi := &file_muster_v1_world_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2925,7 +3011,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[22]
+	mi := &file_muster_v1_world_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2938,7 +3024,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{22}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Condition) GetStatus() Status {
@@ -3030,7 +3116,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_muster_v1_world_proto_msgTypes[23]
+	mi := &file_muster_v1_world_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3042,7 +3128,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[23]
+	mi := &file_muster_v1_world_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3055,7 +3141,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{23}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -3227,7 +3313,7 @@ type WorldDrop struct {
 
 func (x *WorldDrop) Reset() {
 	*x = WorldDrop{}
-	mi := &file_muster_v1_world_proto_msgTypes[24]
+	mi := &file_muster_v1_world_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3239,7 +3325,7 @@ func (x *WorldDrop) String() string {
 func (*WorldDrop) ProtoMessage() {}
 
 func (x *WorldDrop) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[24]
+	mi := &file_muster_v1_world_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3252,7 +3338,7 @@ func (x *WorldDrop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorldDrop.ProtoReflect.Descriptor instead.
 func (*WorldDrop) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{24}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *WorldDrop) GetCreated() uint64 {
@@ -3297,7 +3383,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_muster_v1_world_proto_msgTypes[25]
+	mi := &file_muster_v1_world_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3309,7 +3395,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_world_proto_msgTypes[25]
+	mi := &file_muster_v1_world_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3322,7 +3408,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_muster_v1_world_proto_rawDescGZIP(), []int{25}
+	return file_muster_v1_world_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Replica) GetJob() string {
@@ -3461,12 +3547,19 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\x06unwell\x18\a \x01(\bR\x06unwell\x12\x18\n" +
 	"\ano_user\x18\x84\x02 \x01(\bR\x06noUser\x12+\n" +
 	"\x05usage\x18\x98\x02 \x01(\v2\x14.muster.v1.RankUsageR\x05usage\x12\x19\n" +
-	"\aordered\x18\xac\x02 \x01(\bR\aordered\"\xa0\x01\n" +
+	"\aordered\x18\xac\x02 \x01(\bR\aordered\"\xca\x01\n" +
 	"\tRankUsage\x12!\n" +
 	"\fmemory_bytes\x18\x01 \x01(\x04R\vmemoryBytes\x12*\n" +
 	"\x11peak_memory_bytes\x18\x02 \x01(\x04R\x0fpeakMemoryBytes\x12\x15\n" +
 	"\x06cpu_ns\x18\x03 \x01(\x04R\x05cpuNs\x12-\n" +
-	"\astandby\x18\xf9\x01 \x01(\v2\x12.muster.v1.StandbyR\astandby\"\x8b\x02\n" +
+	"\astandby\x18\xf9\x01 \x01(\v2\x12.muster.v1.StandbyR\astandby\x12(\n" +
+	"\x04gpus\x18\xd5\x02 \x01(\v2\x13.muster.v1.GPUUsageR\x04gpus\"\xad\x01\n" +
+	"\bGPUUsage\x12&\n" +
+	"\fbusy_percent\x18\x01 \x01(\rH\x00R\vbusyPercent\x88\x01\x01\x12!\n" +
+	"\fmemory_bytes\x18\x02 \x01(\x04R\vmemoryBytes\x12,\n" +
+	"\x12total_memory_bytes\x18\x03 \x01(\x04R\x10totalMemoryBytes\x12\x17\n" +
+	"\aidle_ns\x18\x04 \x01(\x03R\x06idleNsB\x0f\n" +
+	"\r_busy_percent\"\x8b\x02\n" +
 	"\aStandby\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.muster.v1.Standby.StateR\x05state\x12\x10\n" +
 	"\x03pid\x18\x02 \x01(\rR\x03pid\x12!\n" +
@@ -3587,7 +3680,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\bsince_ns\x18\x02 \x01(\x03R\asinceNs\x12\"\n" +
 	"\rsince_unix_ms\x18\x03 \x01(\x03R\vsinceUnixMs\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x19\n" +
-	"\bwas_live\x18\x05 \x01(\bR\awasLive\"\xa8\n" +
+	"\bwas_live\x18\x05 \x01(\bR\awasLive\"\xb8\n" +
 	"\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12)\n" +
@@ -3615,7 +3708,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\bposition\x18\x13 \x01(\x04R\bposition\x12%\n" +
 	"\x0eworld_position\x18\x14 \x01(\x04R\rworldPosition\x12)\n" +
 	"\x04drop\x18\xd7\x01 \x01(\v2\x14.muster.v1.WorldDropR\x04drop\x12\x11\n" +
-	"\x03job\x18\xa2\x02 \x01(\tR\x03job\"\x82\x05\n" +
+	"\x03job\x18\xa2\x02 \x01(\tR\x03job\"\x92\x05\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12KIND_WORLD_CREATED\x10\x01\x12\x15\n" +
@@ -3648,6 +3741,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\vKIND_LEADER\x10\x18\x12\x14\n" +
 	"\x0fKIND_PREEMPTION\x10\xc8\x01\x12\x14\n" +
 	"\x0fKIND_TIME_LIMIT\x10\xc9\x01\x12\x0e\n" +
+	"\tKIND_IDLE\x10\xd5\x02\x12\x0e\n" +
 	"\tKIND_SIZE\x10\xdc\x01\x12\x0e\n" +
 	"\tKIND_EXEC\x10\x93\x02\x12\r\n" +
 	"\bKIND_JOB\x10\xa2\x02\x12\x12\n" +
@@ -3719,7 +3813,7 @@ func file_muster_v1_world_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_world_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_muster_v1_world_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_muster_v1_world_proto_goTypes = []any{
 	(Role)(0),                // 0: muster.v1.Role
 	(Mode)(0),                // 1: muster.v1.Mode
@@ -3744,22 +3838,23 @@ var file_muster_v1_world_proto_goTypes = []any{
 	(*Assignment)(nil),       // 20: muster.v1.Assignment
 	(*Exit)(nil),             // 21: muster.v1.Exit
 	(*RankUsage)(nil),        // 22: muster.v1.RankUsage
-	(*Standby)(nil),          // 23: muster.v1.Standby
-	(*Cause)(nil),            // 24: muster.v1.Cause
-	(*Timeouts)(nil),         // 25: muster.v1.Timeouts
-	(*WorldSpec)(nil),        // 26: muster.v1.WorldSpec
-	(*Ulimits)(nil),          // 27: muster.v1.Ulimits
-	(*Elastic)(nil),          // 28: muster.v1.Elastic
-	(*Upload)(nil),           // 29: muster.v1.Upload
-	(*Archive)(nil),          // 30: muster.v1.Archive
-	(*Environment)(nil),      // 31: muster.v1.Environment
-	(*Resources)(nil),        // 32: muster.v1.Resources
-	(*TimeWarning)(nil),      // 33: muster.v1.TimeWarning
-	(*Condition)(nil),        // 34: muster.v1.Condition
-	(*Event)(nil),            // 35: muster.v1.Event
-	(*WorldDrop)(nil),        // 36: muster.v1.WorldDrop
-	(*Replica)(nil),          // 37: muster.v1.Replica
-	(*GPUFault)(nil),         // 38: muster.v1.GPUFault
+	(*GPUUsage)(nil),         // 23: muster.v1.GPUUsage
+	(*Standby)(nil),          // 24: muster.v1.Standby
+	(*Cause)(nil),            // 25: muster.v1.Cause
+	(*Timeouts)(nil),         // 26: muster.v1.Timeouts
+	(*WorldSpec)(nil),        // 27: muster.v1.WorldSpec
+	(*Ulimits)(nil),          // 28: muster.v1.Ulimits
+	(*Elastic)(nil),          // 29: muster.v1.Elastic
+	(*Upload)(nil),           // 30: muster.v1.Upload
+	(*Archive)(nil),          // 31: muster.v1.Archive
+	(*Environment)(nil),      // 32: muster.v1.Environment
+	(*Resources)(nil),        // 33: muster.v1.Resources
+	(*TimeWarning)(nil),      // 34: muster.v1.TimeWarning
+	(*Condition)(nil),        // 35: muster.v1.Condition
+	(*Event)(nil),            // 36: muster.v1.Event
+	(*WorldDrop)(nil),        // 37: muster.v1.WorldDrop
+	(*Replica)(nil),          // 38: muster.v1.Replica
+	(*GPUFault)(nil),         // 39: muster.v1.GPUFault
 }
 var file_muster_v1_world_proto_depIdxs = []int32{
 	0,  // 0: muster.v1.ProcRef.role:type_name -> muster.v1.Role
@@ -3771,36 +3866,37 @@ var file_muster_v1_world_proto_depIdxs = []int32{
 	8,  // 6: muster.v1.Assignment.state:type_name -> muster.v1.Assignment.State
 	21, // 7: muster.v1.Assignment.exit:type_name -> muster.v1.Exit
 	22, // 8: muster.v1.Exit.usage:type_name -> muster.v1.RankUsage
-	23, // 9: muster.v1.RankUsage.standby:type_name -> muster.v1.Standby
-	9,  // 10: muster.v1.Standby.state:type_name -> muster.v1.Standby.State
-	21, // 11: muster.v1.Cause.exit:type_name -> muster.v1.Exit
-	10, // 12: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
-	38, // 13: muster.v1.Cause.gpu:type_name -> muster.v1.GPUFault
-	14, // 14: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
-	15, // 15: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
-	5,  // 16: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
-	25, // 17: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
-	12, // 18: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
-	17, // 19: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
-	18, // 20: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
-	32, // 21: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
-	33, // 22: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
-	28, // 23: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
-	29, // 24: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
-	31, // 25: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
-	27, // 26: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
-	3,  // 27: muster.v1.Condition.status:type_name -> muster.v1.Status
-	11, // 28: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
-	0,  // 29: muster.v1.Event.role:type_name -> muster.v1.Role
-	3,  // 30: muster.v1.Event.status:type_name -> muster.v1.Status
-	2,  // 31: muster.v1.Event.health:type_name -> muster.v1.Health
-	21, // 32: muster.v1.Event.exit:type_name -> muster.v1.Exit
-	36, // 33: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
-	34, // [34:34] is the sub-list for method output_type
-	34, // [34:34] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	24, // 9: muster.v1.RankUsage.standby:type_name -> muster.v1.Standby
+	23, // 10: muster.v1.RankUsage.gpus:type_name -> muster.v1.GPUUsage
+	9,  // 11: muster.v1.Standby.state:type_name -> muster.v1.Standby.State
+	21, // 12: muster.v1.Cause.exit:type_name -> muster.v1.Exit
+	10, // 13: muster.v1.Cause.fault:type_name -> muster.v1.Cause.Fault
+	39, // 14: muster.v1.Cause.gpu:type_name -> muster.v1.GPUFault
+	14, // 15: muster.v1.WorldSpec.shape:type_name -> muster.v1.Shape
+	15, // 16: muster.v1.WorldSpec.exec:type_name -> muster.v1.Exec
+	5,  // 17: muster.v1.WorldSpec.on_failure:type_name -> muster.v1.FailurePolicy
+	26, // 18: muster.v1.WorldSpec.timeouts:type_name -> muster.v1.Timeouts
+	12, // 19: muster.v1.WorldSpec.on:type_name -> muster.v1.Label
+	17, // 20: muster.v1.WorldSpec.restart:type_name -> muster.v1.RestartPolicy
+	18, // 21: muster.v1.WorldSpec.hang:type_name -> muster.v1.HangPolicy
+	33, // 22: muster.v1.WorldSpec.resources:type_name -> muster.v1.Resources
+	34, // 23: muster.v1.WorldSpec.warn:type_name -> muster.v1.TimeWarning
+	29, // 24: muster.v1.WorldSpec.elastic:type_name -> muster.v1.Elastic
+	30, // 25: muster.v1.WorldSpec.upload:type_name -> muster.v1.Upload
+	32, // 26: muster.v1.WorldSpec.environment:type_name -> muster.v1.Environment
+	28, // 27: muster.v1.WorldSpec.ulimits:type_name -> muster.v1.Ulimits
+	3,  // 28: muster.v1.Condition.status:type_name -> muster.v1.Status
+	11, // 29: muster.v1.Event.kind:type_name -> muster.v1.Event.Kind
+	0,  // 30: muster.v1.Event.role:type_name -> muster.v1.Role
+	3,  // 31: muster.v1.Event.status:type_name -> muster.v1.Status
+	2,  // 32: muster.v1.Event.health:type_name -> muster.v1.Health
+	21, // 33: muster.v1.Event.exit:type_name -> muster.v1.Exit
+	37, // 34: muster.v1.Event.drop:type_name -> muster.v1.WorldDrop
+	35, // [35:35] is the sub-list for method output_type
+	35, // [35:35] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_world_proto_init() }
@@ -3811,16 +3907,17 @@ func file_muster_v1_world_proto_init() {
 	file_muster_v1_gpu_proto_init()
 	file_muster_v1_world_proto_msgTypes[3].OneofWrappers = []any{}
 	file_muster_v1_world_proto_msgTypes[4].OneofWrappers = []any{}
-	file_muster_v1_world_proto_msgTypes[14].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[11].OneofWrappers = []any{}
 	file_muster_v1_world_proto_msgTypes[15].OneofWrappers = []any{}
-	file_muster_v1_world_proto_msgTypes[20].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[16].OneofWrappers = []any{}
+	file_muster_v1_world_proto_msgTypes[21].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_world_proto_rawDesc), len(file_muster_v1_world_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   26,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

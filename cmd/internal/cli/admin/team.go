@@ -33,7 +33,7 @@ func oneTeam(cmd *cobra.Command, args []string) error {
 type teamFlags struct {
 	gpus, maxGPUs, slots, maxSlots, weight parse.Amount
 	userGPUs, userSlots                    parse.Amount
-	defaultTime, maxTime                   parse.TimeLimit
+	defaultTime, maxTime, stopIdleAfter    parse.TimeLimit
 }
 
 func newTeamSet(c *base.Globals) *cobra.Command {
@@ -50,6 +50,9 @@ The worlds of a team may hold --gpus together. Preemptible worlds may borrow idl
 --max-gpus, and give them back when another team needs its own quota. Slots work in the same way.
 The worlds of one user may hold --max-gpus-per-user together, preemptible or not.
 Running worlds go on if you lower a limit.
+
+--stop-idle-after stops a job once all its GPUs have been at 0 % for that long, also one that runs
+already. Each task of an array counts alone. A GPU whose use is unknown is never idle.
 
 Once a team has limits, the queue prefers the teams and users with the least recent usage.`,
 		Example: `  muster team set vision --gpus 64 --max-gpus 128 --weight 2 --default-time 12h --max-time 7d
@@ -82,6 +85,7 @@ Once a team has limits, the queue prefers the teams and users with the least rec
 	flags.Var(&f.weight, "weight", "share of the team in the fair order of the queue (default: unchanged, at first 1)")
 	flags.Var(&f.defaultTime, "default-time", "time limit of new worlds without --time (default: unchanged, at first --max-time)")
 	flags.Var(&f.maxTime, "max-time", "greatest time limit of a world (default: unchanged)")
+	flags.Var(&f.stopIdleAfter, "stop-idle-after", "time after which a job with only idle GPUs is stopped (default: unchanged, at first none)")
 	return cmd
 }
 
@@ -90,11 +94,12 @@ func (f *teamFlags) request(cmd *cobra.Command, team string) (*musterv1.SetTeamR
 	req := &musterv1.SetTeamRequest{Team: team, Limits: &musterv1.TeamLimits{
 		Gpus: f.gpus.Value, MaxGpus: f.maxGPUs.Value, Slots: f.slots.Value, MaxSlots: f.maxSlots.Value,
 		DefaultTimeNs: int64(f.defaultTime), MaxTimeNs: int64(f.maxTime), MaxGpusPerUser: f.userGPUs.Value, MaxSlotsPerUser: f.userSlots.Value,
+		StopIdleAfterNs: int64(f.stopIdleAfter),
 	}}
 	if f.weight.Value != nil {
 		req.Limits.Weight = *f.weight.Value
 	}
-	fieldOf := strings.NewReplacer("-time", "_time_ns", "-", "_").Replace
+	fieldOf := strings.NewReplacer("-time", "_time_ns", "-after", "_after_ns", "-", "_").Replace
 	cmd.LocalFlags().VisitAll(func(flag *pflag.Flag) {
 		if flag.Changed && flag.Name != "help" {
 			req.ResetFields = append(req.ResetFields, fieldOf(flag.Name))
