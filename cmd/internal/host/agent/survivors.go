@@ -1,0 +1,77 @@
+package agent
+
+import (
+	"sync"
+	"time"
+
+	"muster/cmd/internal/host/machine"
+	"muster/cmd/internal/keeper"
+	"muster/transport/client"
+)
+
+// dyingTime is how long a process may take to end after SIGKILL. It is less than the default
+// stop-margin, so the cluster learns of a survivor before it gives its devices away.
+const dyingTime = 3 * time.Second
+
+// survivors are the runs with processes that SIGKILL has not ended. Their orders stay in the state
+// directory, so that the next agent finds them again.
+type survivors struct {
+	mu        sync.Mutex
+	forgotten map[uint64]bool // has each by spawn order; true once the cluster knows its exit
+}
+
+// postponeForget reports whether a run survives. If so, it is forgotten when that ends.
+func (s *survivors) postponeForget(order uint64) (survives bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if _, survives = s.forgotten[order]; survives {
+		s.forgotten[order] = true
+	}
+	return survives
+}
+
+// expectEnd looks for survivors of a run that has not ended after some time.
+func (a *Agent) expectEnd(one *run, within time.Duration) {
+	select {
+	case <-one.done:
+	case <-time.After(within):
+		a.followSurvivors(one.rank, machine.Processes(one.program)[0])
+	}
+}
+
+// followSurvivors reports those processes of a run that were killed, until they have ended.
+func (a *Agent) followSurvivors(rank *client.Rank, pids []int) {
+	if pids = keeper.Survivors(pids); len(pids) == 0 {
+		return
+	}
+	s := &a.survivors
+	s.mu.Lock()
+	_, isKnown := s.forgotten[rank.Number]
+	if s.forgotten == nil {
+		s.forgotten = map[uint64]bool{}
+	}
+	if !isKnown {
+		s.forgotten[rank.Number] = false
+	}
+	s.mu.Unlock()
+	if isKnown {
+		return
+	}
+	a.logOf(rank).Error("SIGKILL has not ended some processes, so they keep their slot and devices", "processes", pids)
+	rank.Survives(pids)
+	go func() {
+		for ; len(pids) > 0; pids = keeper.Survivors(pids) {
+			if time.Sleep(time.Second); a.isClosed() {
+				return
+			}
+		}
+		rank.Survives(nil)
+		s.mu.Lock()
+		forget := s.forgotten[rank.Number]
+		delete(s.forgotten, rank.Number)
+		s.mu.Unlock()
+		if forget {
+			a.Forget(rank)
+		}
+	}()
+}
