@@ -50,16 +50,25 @@ type cluster struct {
 
 // execute runs a plan. It must be called in a synctest bubble, and leaves the cluster running.
 func execute(p plan) *workload.Record {
-	c := newCluster(p.Seed)
+	setup := newSetup(p.Seed)
+	if p.Greedy {
+		setup = setup.forGreedy()
+	}
+	c := newCluster(p.Seed, setup)
 	go c.compareReplicas()
 	if !eventually(leaderTime, func() bool { return c.leader() != nil }) {
 		c.record.Failf(workload.Progress, time.Now(), nil, "a new cluster has no leader after %v", leaderTime)
 		return c.record
 	}
-	c.users = workload.Start(workload.Config{
+	users := workload.Config{
 		Seed: p.Seed, Record: c.record, Connect: c.connect, Hosts: c.setup.hosts, Lease: lease, Program: []string{"act"}, Restores: c.setup.restores,
 		ConnectAs: c.connectAs(), Uploads: true,
-	})
+	}
+	if p.Greedy {
+		c.executeGreedy(p, users)
+		return c.record
+	}
+	c.users = workload.Start(users)
 	striking, cancel := context.WithTimeout(context.Background(), faultTime)
 	defer cancel()
 	var faults sync.WaitGroup
@@ -76,9 +85,9 @@ func execute(p plan) *workload.Record {
 	return c.record
 }
 
-func newCluster(seed uint64) *cluster {
+func newCluster(seed uint64, setup setup) *cluster {
 	c := &cluster{
-		setup: newSetup(seed), record: workload.NewRecord(), chance: &chance{random: rand.New(rand.NewPCG(seed, chanceStream))},
+		setup: setup, record: workload.NewRecord(), chance: &chance{random: rand.New(rand.NewPCG(seed, chanceStream))},
 		secret: tlsconf.NewSecret(), changing: make(chan struct{}, 1), network: raftnodetest.NewNetwork(),
 	}
 	c.network.Unbounded, c.record.OnReach = true, c.moments.pass

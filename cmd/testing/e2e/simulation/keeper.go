@@ -234,7 +234,7 @@ func (k *rankKeeper) act(living context.Context, signals <-chan syscall.Signal) 
 	h := k.host
 	var update func(workload.Run)
 	code, err := workload.Act(living, k.spec.Args[len(k.spec.Args)-1], workload.Process{
-		Host: h.name, Signals: signals, Getenv: k.getenv,
+		Host: h.name, Signals: signals, Getenv: k.getenv, ConnectAs: h.cluster.connectAs(),
 		WriteFile: func(name, text string) { _ = h.files.write(name, []byte(text), false) },
 		Exists: func(name string) bool {
 			_, err := h.files.get(name)

@@ -32,6 +32,8 @@ const (
 type plan struct {
 	Seed   uint64
 	Faults []fault
+	// Greedy is true for a plan of newGreedyPlan.
+	Greedy bool
 }
 
 // fault is one entry of a plan. Its effect does not depend on the others, so a plan can be shrunk.

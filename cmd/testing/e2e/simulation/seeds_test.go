@@ -24,7 +24,7 @@ import (
 var (
 	seedsFlag = flag.String("seeds", "1-2", "a range such as 1-100 or 7-7, or a number of fresh seeds")
 	only      = flag.String("faults", "", "keep only the faults with these numbers, such as 2,5; \"none\" keeps none")
-	having    = flag.String("having", "", "skip the seeds without a fault whose kind has this text")
+	having    = flag.String("having", "", "skip the seeds without a fault whose kind has this text; or \"greedy\"")
 	workers   = flag.Int("workers", runtime.NumCPU(), "runs at a time")
 	budget    = flag.Duration("budget", 0, "begin no run after this time")
 	shrinks   = flag.Int("shrink", 1, "shrink the plans of this many failures")
@@ -32,6 +32,9 @@ var (
 	guarded   = flag.Bool("guarded", false, "fail with too few seeds to demand the rare situations")
 	expected  = flag.String("expect", "", "for mutants: pass as soon as one of these checks fails, and only then")
 )
+
+// onlyGreedy, as the value of -having, keeps only the run of greedy users of each fourth seed.
+const onlyGreedy = "greedy"
 
 // manySeeds is the number of seeds that must reach all required situations.
 const manySeeds = 100
@@ -50,6 +53,10 @@ func TestSeeds(t *testing.T) {
 	for range *workers {
 		running.Go(func() {
 			for seed := range seeds {
+				if seed%4 == 1 && (*having == "" || *having == onlyGreedy) {
+					p := keepFaults(newGreedyPlan(seed), *only)
+					sum.add(p, runPlan(p))
+				}
 				p := keepFaults(newPlan(seed), *only)
 				if *having == "" || slices.ContainsFunc(p.Faults, func(f fault) bool { return strings.Contains(f.Kind, *having) }) {
 					sum.add(p, runPlan(p))
@@ -79,7 +86,7 @@ func TestSeeds(t *testing.T) {
 		t.Errorf("only %d seeds have run: the rare situations are demanded from %d on; run that many", sum.runs, manySeeds)
 	}
 	for _, situation := range required {
-		if sum.runs >= manySeeds && sum.reached[situation] == 0 {
+		if sum.runs >= manySeeds && *having != onlyGreedy && sum.reached[situation] == 0 {
 			t.Errorf("no seed has reached the situation %q", situation)
 		}
 	}
@@ -124,7 +131,10 @@ type summary struct {
 func (s *summary) add(p plan, r result) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.runs++; s.reached == nil {
+	if !p.Greedy || *having == onlyGreedy {
+		s.runs++
+	}
+	if s.reached == nil {
 		s.reached = map[workload.Situation]int{}
 	}
 	s.simulated, s.used = s.simulated+r.Simulated, s.used+r.Used

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"syscall"
 	"time"
+
+	"muster/transport/client"
 )
 
 // Script is what the programs of a world do. It is their last argument, as JSON.
@@ -27,6 +29,8 @@ type Script struct {
 	// Deaf programs ignore SIGTERM. The others exit Linger after it.
 	Deaf   bool
 	Linger time.Duration
+	// Claims lets programs join as their ranks. They then confirm a stop, and go on running.
+	Claims bool `json:",omitempty"`
 }
 
 // Trouble is a failure of a program's own; empty for none.
@@ -52,6 +56,8 @@ type Process struct {
 	Exists    func(path string) bool
 	// ReadFile returns a file of the working directory; empty if it is missing. It may be nil.
 	ReadFile func(name string) string
+	// ConnectAs is that of Config. Only Script.Claims needs it.
+	ConnectAs func(machine, token string) *client.Client
 	// Report gets the run when it begins, and after each change. It may miss the end of a process
 	// that is killed.
 	Report func(Run)
@@ -68,6 +74,13 @@ func Act(ctx context.Context, argument string, p Process) (code int, err error) 
 	}
 	a.run.Code = p.readCode()
 	p.Report(a.run)
+	if a.script.Claims {
+		pass := p.Getenv("MUSTER_TOKEN")
+		c := p.ConnectAs(p.Host, pass)
+		defer c.Close()
+		// The run may have been replaced already.
+		_, _ = c.Join(ctx, client.MemberConfig{World: a.run.World, Generation: a.run.Generation, Rank: a.run.Rank, Machine: p.Host, Pass: pass})
+	}
 	a.run.End = a.steps(ctx)
 	a.run.To = time.Now()
 	p.Report(a.run)
