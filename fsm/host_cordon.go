@@ -68,9 +68,12 @@ func (s *State) drain(h *host, q *musterv1.ScheduleHostRequest) (operation uint6
 	s.vacateIdle(h)
 	s.grantGrace(h, q.GetProcTimeoutNs())
 	var endings []ending
-	for _, p := range h.places {
+	for i, p := range h.places {
+		if i > 0 && h.places[i-1].World == p.World {
+			continue
+		}
 		w := s.worlds[p.World]
-		if s.cutStop(w); w.rec.Stop != 0 || len(names) > 0 && names[len(names)-1] == p.World {
+		if s.cutStop(w); w.rec.Stop != 0 {
 			continue
 		}
 		names = append(names, p.World)

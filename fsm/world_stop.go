@@ -154,8 +154,8 @@ func (s *State) targetRest(op *stop, w *world) {
 	deadline := s.core.ClockNs + s.procTimeout(op.rec.ProcTimeoutNs, w) + s.core.Settings.GetStopMarginNs()
 	if op.left > before && deadline > op.rec.DeadlineNs {
 		s.moveDeadline(op, deadline, op.rec.ProcTimeoutNs)
-		s.cutStop(w)
 	}
+	s.cutStop(w)
 }
 
 // beginStop begins an operation that stops worlds, or everything, and returns its number.

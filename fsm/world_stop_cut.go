@@ -2,7 +2,9 @@ package fsm
 
 import (
 	"math"
+	"slices"
 
+	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -49,6 +51,7 @@ func (s *State) cutStop(w *world) {
 	if op == nil || op.rec.Done || !s.follows(BoundsHolding) {
 		return
 	}
+	defer func() { s.armTimer(TimerOverstay, w.rec) }() // also for targets that were added
 	most, _ := s.maxGraceOf(w.rec)
 	by := max(s.leaveBy(w), now)
 	isFarOff := by > op.rec.DeadlineNs+most // even for endStrays
@@ -69,22 +72,45 @@ func (s *State) cutStop(w *world) {
 	if op.open[w.rec.Generation] == op.left && giveUp < op.rec.DeadlineNs {
 		s.moveDeadline(op, giveUp, op.rec.ProcTimeoutNs)
 	}
-	s.armTimer(TimerOverstay, w.rec)
 }
 
-// overstayDeadline returns when a stop gives up a world, even if it goes on for others.
+// overstayDeadline returns when the stop of a world that was cut takes its next step.
 func (s *State) overstayDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
-	return rec.GiveUpNs, rec.GiveUpNs != 0 && rec.Stop != 0
+	if rec.GiveUpNs == 0 || rec.Stop == 0 {
+		return 0, false
+	}
+	if len(s.claimedTargets(s.byGeneration[rec.Generation])) > 0 {
+		return rec.LeaveByNs, true
+	}
+	return rec.GiveUpNs, true
 }
 
-// giveUpRanks is stopTimedOut for one world.
-func (s *State) giveUpRanks(w *world) {
+// claimedTargets returns the open targets of w that got the order in place of their hosts, if it
+// has a max-grace.
+func (s *State) claimedTargets(w *world) []int {
 	op := s.stops[w.rec.Stop]
+	_, isBounded := s.maxGraceOf(w.rec)
+	return slices.DeleteFunc(s.openTargets(op, w), func(i int) bool {
+		_, rec := s.lookup(id.SeatOf(op.targets[i].Proc))
+		return !isBounded || op.targets[i].Via != nil || !rec.isHosted() || s.hostOf(w, rec.rank) == nil
+	})
+}
+
+// endOverstay lets hosts kill the programs that had to stop by themselves. After GiveUpNs it is
+// stopTimedOut for one world.
+func (s *State) endOverstay(w *world) {
+	op, claimed := s.stops[w.rec.Stop], s.claimedTargets(w)
+	for _, i := range claimed {
+		s.stopThroughHost(op, w, i)
+	}
+	if s.touch(w); s.core.ClockNs <= w.rec.GiveUpNs {
+		s.armTimer(TimerOverstay, w.rec)
+		return
+	}
 	for _, i := range s.openTargets(op, w) {
 		s.expectReport(op, i)
 		s.finishTarget(op, w, i, OutcomeNoAnswer)
 	}
-	s.touch(w)
 }
 
 // endStrays bounds the programs that a host still runs in a place that it loses. No stop order

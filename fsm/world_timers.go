@@ -206,7 +206,7 @@ func init() {
 		brake:    ignoresBrake,
 		field:    generationField(func(d *musterv1.Due) *[]uint64 { return &d.Overstays }),
 		deadline: (*State).overstayDeadline,
-		act:      onLiving((*State).giveUpRanks),
+		act:      onLiving((*State).endOverstay),
 		explain:  fixedText("it loses its hosts, whatever its grace, because of a time limit, a preemption or a drain"),
 		shift: func(rec *musterv1.WorldRecord) worldTimes {
 			return worldTimes{ifSet(&rec.LeaveByNs), ifSet(&rec.GiveUpNs)}

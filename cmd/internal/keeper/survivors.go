@@ -5,14 +5,25 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"golang.org/x/sys/unix"
 )
 
 // Survivors returns those of some processes that were sent SIGKILL and have not ended.
 func Survivors(pids []int) []int {
 	return slices.DeleteFunc(slices.Clone(pids), func(pid int) bool {
 		e, ok := readEntry(strconv.Itoa(pid))
-		return !ok || e.zombie || !isKilled(pid)
+		return !ok || e.zombie || !isDying(e)
 	})
+}
+
+// isDying also knows a process that an earlier signal or an exit has doomed, so that the kernel has
+// dropped the SIGKILL. A main thread may end before the others in a healthy process.
+func isDying(e entry) bool {
+	status := statusOf(e.pid)
+	shared, _ := strconv.ParseUint(status.field("ShdPnd"), 16, 64)
+	own, _ := strconv.ParseUint(status.field("SigPnd"), 16, 64)
+	return (shared|own)&(1<<(unix.SIGKILL-1)) != 0 || e.exiting && (shared != 0 || !strings.HasPrefix(status.field("State"), "Z"))
 }
 
 // LeftProcesses returns the ids in Left. Keepers of all releases write that text with killEach.

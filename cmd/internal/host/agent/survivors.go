@@ -41,7 +41,7 @@ func (a *Agent) expectEnd(one *run, within time.Duration) {
 
 // followSurvivors reports those processes of a run that were killed, until they have ended.
 func (a *Agent) followSurvivors(rank *client.Rank, pids []int) {
-	if pids = keeper.Survivors(pids); len(pids) == 0 {
+	if pids = keeper.Survivors(pids); len(pids) == 0 || rank.Number <= a.lastOfEarlierBoot {
 		return
 	}
 	s := &a.survivors

@@ -100,7 +100,8 @@ func (d *duel) submitHog(name string, why pressure) hog {
 }
 
 func stopJobWithin(name string, grace time.Duration) *musterv1.ChangeJobRequest {
-	return &musterv1.ChangeJobRequest{Job: name, Change: &musterv1.ChangeJobRequest_Stop_{Stop: &musterv1.ChangeJobRequest_Stop{ProcTimeoutNs: int64(grace)}}}
+	stop := &musterv1.ChangeJobRequest_Stop{ProcTimeoutNs: int64(grace)}
+	return &musterv1.ChangeJobRequest{Job: name, Change: &musterv1.ChangeJobRequest_Stop_{Stop: stop}}
 }
 
 // trick returns a function that sends a request, which the cluster may refuse.
@@ -119,6 +120,7 @@ func (d *duel) tricks(draw dice, h hog) []func() {
 		trick(d, h, c.Restart, &musterv1.RestartRequest{World: w, Ranks: []uint32{0}}),
 		trick(d, h, c.Restart, &musterv1.RestartRequest{World: w, All: true, Merge: true, Exec: execOf(d.cfg, draw.greedyScript())}),
 		trick(d, h, c.SetTimeLimit, &musterv1.SetTimeLimitRequest{World: w, TimeLimitNs: drawOne(draw, 0, year, int64(greedyMaxTime))}),
+		trick(d, h, c.SetPriority, &musterv1.SetPriorityRequest{Name: h.name, Priority: drawOne[int32](draw, -1, 0)}),
 		trick(d, h, c.DeleteWorld, &musterv1.DeleteWorldRequest{World: w}),
 	}
 	if !h.isJob {
