@@ -183,6 +183,7 @@ func (s *State) checkHostRecord(rec *musterv1.HostRecord) error {
 	ok = ok && ValidateFeatures(rec.Spec.GetFeatures()) == nil && len(rec.Unwell) <= maxText
 	ok = ok && rec.Spec.GetMilliCpus() <= MaxMilliCPUs && rec.Spec.GetMemoryBytes() <= MaxMemory
 	ok = ok && rec.Scheduling.GetGraceNs() >= 0 && rec.Scheduling.GetGraceNs() <= maxClock
+	ok = ok && len(fittingSurvivors(rec.Survivors)) == len(rec.Survivors)
 	for _, f := range rec.Failures {
 		ok = ok && fits(f, maxText+MaxName) && s.arePast(f.AtNs)
 	}

@@ -211,6 +211,8 @@ func (g *generator) hostHello() *musterv1.Hello {
 	m.Features, m.MilliCpus, m.MemoryBytes = g.features(), 1000*g.rng.Uint32N(5), g.rng.Uint64N(8)<<30
 	if g.rng.IntN(5) == 0 {
 		m.Unwell = "the disk is full"
+	} else if g.rng.IntN(10) == 0 {
+		m.Survivors = []*musterv1.Survivor{{World: "w", Devices: []string{"0"}, Pids: []uint32{7}}}
 	}
 	m.HighestOrder = g.issued()
 	m.Address = []string{"", "tcp:h:1", "tcp:h:2"}[m.HighestOrder%3]

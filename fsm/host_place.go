@@ -152,7 +152,7 @@ func (s *State) freedBy(worlds []*world) map[uint32]Room {
 		for _, p := range w.places.Values() {
 			room := roomOfPlace(w.rec, p)
 			for _, device := range p.Devices {
-				if !slices.Contains(s.hostAt(p.Host).rec.Spec.Devices, device) {
+				if !s.hostAt(p.Host).offersDevice(device) {
 					room.GPUs--
 				}
 			}

@@ -41,14 +41,14 @@ func (s *State) stillFits(w *world, p *musterv1.PlaceRecord) bool {
 			return other.Host == p.Host
 		})
 	}
-	left, each := h.offered().Minus(h.used), asks.Each
+	left, each := h.offered().Minus(h.used).Minus(h.survivorRoom()), asks.Each
 	isOverfull := left.Slots < 0 || left.MilliCPUs < 0 && each.MilliCPUs > 0 || left.Memory < 0 && each.Memory > 0
 	return suits && value == common && !isOverfull && h.admits(w.rec) && !h.withholds(p) && !LacksUser(w.rec, p.Host)
 }
 
 // withholds reports whether the host no longer offers a device of one of its places.
 func (h *host) withholds(p *musterv1.PlaceRecord) bool {
-	return slices.ContainsFunc(p.Devices, func(device string) bool { return !slices.Contains(h.rec.Spec.Devices, device) })
+	return slices.ContainsFunc(p.Devices, func(device string) bool { return !h.offersDevice(device) })
 }
 
 // presentValue returns the value of the label `same` of the hosts that w has; ok is false if it has

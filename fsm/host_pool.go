@@ -96,14 +96,15 @@ func (h *host) seat() id.Seat { return id.Host(h.rec.Number) }
 // freeDevices returns the devices that no place has, in the order of the agent.
 func (h *host) freeDevices() []string {
 	return slices.DeleteFunc(slices.Clone(h.rec.Spec.GetDevices()), func(device string) bool {
-		return slices.ContainsFunc(h.places, func(p *musterv1.PlaceRecord) bool { return slices.Contains(p.Devices, device) })
+		return h.survivorHas(device) ||
+			slices.ContainsFunc(h.places, func(p *musterv1.PlaceRecord) bool { return slices.Contains(p.Devices, device) })
 	})
 }
 
 // unused returns the room that no place has, even if the host is closed. It is negative where the
 // host has joined again with less.
 func (h *host) unused() Room {
-	room := h.offered().Minus(h.used)
+	room := h.offered().Minus(h.used).Minus(h.survivorRoom())
 	room.GPUs = int64(len(h.freeDevices()))
 	return room
 }

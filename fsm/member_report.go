@@ -224,6 +224,7 @@ func (s *State) applyHello(h *musterv1.Hello) *musterv1.Outcome {
 			s.failLostRanks(hm)
 			s.declareFeatures(hm)
 			s.noteUnwell(hm)
+			s.noteSurvivors(hm)
 			s.declareAddress(hm)
 		}
 	}

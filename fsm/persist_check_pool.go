@@ -81,7 +81,7 @@ func (s *State) checkRoom(h *host) error {
 		}
 	}
 	open := s.recs.at(h.slot).isAlive() && h.rec.Scheduling.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED && h.rec.Unwell == ""
-	if used != h.used || open != (h.size.Slots > 0) || open && h.free.Slots != max(h.size.Slots-used.Slots, 0) {
+	if used != h.used || open != (h.size.Slots > 0) || open && h.free.Slots != max(h.size.Slots-used.Slots-h.survivorRoom().Slots, 0) {
 		return fmt.Errorf("it has %d slots in use, counted %d; %d of %d are free, open: %t",
 			used.Slots, h.used.Slots, h.free.Slots, h.size.Slots, open)
 	}

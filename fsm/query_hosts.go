@@ -145,6 +145,7 @@ func (s *State) viewHost(r Rights, h *host, avoiders map[string][]string) *muste
 		}
 		v.UsedDevices = append(v.UsedDevices, p.Devices...)
 	}
+	viewSurvivors(r, h, v)
 	slices.Sort(v.UsedDevices)
 	return v
 }

@@ -109,7 +109,7 @@ func (s *State) PoolWorld(generation uint64) (_ PoolWorld, ok bool) {
 	if op := s.stops[w.rec.Stop]; op != nil {
 		pw.StopsByNs = op.rec.DeadlineNs
 	}
-	if at, isCut := s.overstayDeadline(w.rec); isCut {
+	if at := w.rec.GiveUpNs; at != 0 {
 		pw.StopsByNs = min(pw.StopsByNs, at)
 	}
 	if len(w.vacant) > 0 || w.rec.Spec.GetElastic() != nil {

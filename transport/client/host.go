@@ -67,13 +67,15 @@ type hosting struct {
 	spawnsQueued int  // spawn orders among the tasks
 	delayed      bool // a timer of pokeAfterStarts runs
 	unwell       error
-	notices      map[uint64]Notice // by spawn order; nil until a leader has sent some
+	survivors    map[uint64]*musterv1.Survivor // by spawn order
+	notices      map[uint64]Notice             // by spawn order; nil until a leader has sent some
 }
 
 func newHosting(m *Member, handler HostHandler) *hosting {
 	return &hosting{
 		handler: handler, member: m, wake: make(chan struct{}, 1), told: make(chan struct{}),
 		runs: map[uint64]*Rank{}, stops: map[uint64]receivedStop{}, worlds: map[string]uint64{},
+		survivors: map[uint64]*musterv1.Survivor{},
 	}
 }
 
@@ -335,6 +337,7 @@ const startedAgain = "the rank, or another one with its devices, is started"
 // exit calls spawn again: until then no other host may get the rank.
 func (h *hosting) spawn(r *Rank) {
 	h.mu.Lock()
+	h.avoidSurvivors(r)
 	ready := len(h.before(r)) == 0 && !h.hasStop(r) && h.mayStart(r)
 	if ready && r.refused != nil {
 		h.exited(r, r.refused)

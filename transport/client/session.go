@@ -230,6 +230,7 @@ func (s *session) hello() {
 		hello.Ranks, self.Held, self.Worlds = m.host.held()
 		self.Features, self.Address = m.cfg.Offer.GetFeatures(), m.presentAddress()
 		self.MilliCpus, self.MemoryBytes = m.cfg.Offer.GetMilliCpus(), m.cfg.Offer.GetMemoryBytes()
+		self.Survivors = m.host.listSurvivors()
 		if why := m.Unwell(); why != nil {
 			self.Unwell = shortCause(why)
 		}

@@ -163,6 +163,7 @@ func helloMember(m *musterv1.HelloMember) error {
 	if err := cmp.Or(
 		member("hello.members.proc", m.GetProc()), atMost("hello.members.held", len(m.GetHeld()), maxHeld),
 		atMost("hello.members.worlds", len(m.GetWorlds()), maxHeld), wrap("hello.members.features", fsm.ValidateFeatures(m.GetFeatures())),
+		atMost("hello.members.survivors", len(m.GetSurvivors()), maxHeld),
 		maxBytes("hello.members.unwell", len(m.GetUnwell()), maxText),
 		address("hello.members.address", m.GetAddress()),
 	); err != nil {

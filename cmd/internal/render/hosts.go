@@ -71,6 +71,9 @@ func hostReason(h *musterv1.HostView) string {
 	if caller := h.GetScheduling().GetCaller(); caller != "" {
 		reason = strings.TrimSpace(reason + " (by " + caller + ")")
 	}
+	if len(h.GetSurvivors()) > 0 {
+		reason = strings.TrimSuffix(survivorsText(h.Survivors)+"; "+reason, "; ")
+	}
 	if h.GetUnwell() != "" {
 		reason = strings.TrimSuffix(h.GetUnwell()+"; "+reason, "; ")
 	}

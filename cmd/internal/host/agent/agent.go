@@ -96,22 +96,23 @@ type Config struct {
 
 // Agent is a host of the pool. It implements client.HostHandler.
 type Agent struct {
-	cfg     Config
-	log     hclog.Logger
-	orders  []*musterv1.Order // of the agent before it
-	adopted map[uint64]machine.Program
-	done    chan struct{} // closed when all worlds that the host is reserved for have ended
-	monitor monitor
-	fitness fitness
-	keepers *keeper.Starter // those that are ready ahead of time
-	cleaner *logs.Cleaner   // nil if the output goes to no logs.Store
-	contact contactLog
-	earlier leftovers
-	uploads *uploads.Store
-	scratch *scratch.Store // nil unless it is a host of the pool
-	gpus    *gpu.Monitor   // nil without GPUs
-	pmi     pmi.Host
-	ordered atomic.Bool // it has got a spawn order
+	cfg       Config
+	log       hclog.Logger
+	orders    []*musterv1.Order // of the agent before it
+	adopted   map[uint64]machine.Program
+	done      chan struct{} // closed when all worlds that the host is reserved for have ended
+	monitor   monitor
+	fitness   fitness
+	keepers   *keeper.Starter // those that are ready ahead of time
+	cleaner   *logs.Cleaner   // nil if the output goes to no logs.Store
+	contact   contactLog
+	earlier   leftovers
+	survivors survivors
+	uploads   *uploads.Store
+	scratch   *scratch.Store // nil unless it is a host of the pool
+	gpus      *gpu.Monitor   // nil without GPUs
+	pmi       pmi.Host
+	ordered   atomic.Bool // it has got a spawn order
 
 	users    users
 	checks   checks

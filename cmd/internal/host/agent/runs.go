@@ -77,6 +77,9 @@ func (a *Agent) Accept(rank *client.Rank) error {
 
 // Forget drops the order, since the cluster knows how the rank ended.
 func (a *Agent) Forget(rank *client.Rank) {
+	if a.survivors.postponeForget(rank.Number) {
+		return
+	}
 	a.uploads.Release(rank.Number)
 	a.cfg.State.Forget(rank.Number)
 }
@@ -263,6 +266,7 @@ func (a *Agent) watch(rank *client.Rank, program machine.Program) {
 	}
 	if a.adopted[rank.Number] != nil {
 		one.peak.Store(a.cfg.State.Peak(rank.Number))
+		go a.expectEnd(one, time.Second) // it may have been killed under the earlier agent
 	}
 	a.addStandby(one)
 	a.mu.Lock()
@@ -296,6 +300,9 @@ func (a *Agent) watch(rank *client.Rank, program machine.Program) {
 		}
 		if status.Left != "" {
 			log.Error("a rank left processes that this agent may not end: end them by hand", "left", status.Left)
+		}
+		if status.Started {
+			a.followSurvivors(rank, status.LeftProcesses())
 		}
 		if status.LogError != "" {
 			log.Error("the log of a rank is incomplete", "error", status.LogError)
@@ -345,6 +352,7 @@ func (a *Agent) StopRank(rank *client.Rank, timeout time.Duration, reason string
 		one.program.Stop(timeout, "") // the cluster knows why
 	} else {
 		one.program.StopNow(timeout)
+		go a.expectEnd(one, timeout+dyingTime)
 	}
 }
 
