@@ -65,13 +65,15 @@ func TestReference_LeastValues(t *testing.T) {
 
 func replicatedTable(t *testing.T) string {
 	var rows [][]string
-	for _, s := range fsm.ListSettings(fsm.DefaultSettings()) {
+	defaults := fsm.DefaultSettings()
+	defaults.MaxGraceNs = new(fsm.ServerMaxGrace)
+	for _, s := range fsm.ListSettings(defaults) {
 		rows = append(rows, []string{code(s.Name), shortened(s.String()), rangeOf(t, s), markdown(serve.NewServer(&base.Globals{}).Flag(s.Name).Usage)})
 	}
 	return markdownTable([]string{"setting", "default", "range", "meaning"}, rows)
 }
 
-var refusedRange = regexp.MustCompile(`: must be (\S+) to ([^\s,]+)(, or .* never)?$`)
+var refusedRange = regexp.MustCompile(`: must be (\S+) to ([^\s,]+)(, or .*never)?$`)
 
 // rangeOf returns the range that the state machine names when it refuses a value that is too large.
 func rangeOf(t *testing.T, s fsm.Setting) string {

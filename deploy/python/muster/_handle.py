@@ -71,8 +71,7 @@ class JobHandle(ABC):
         elif found.HasField("part"):
             why = f"it is only a part of a job; use job {found.job.job}"
         elif found.job.kind == api.JobSummary.KIND_ARRAY:
-            self._client.call(api.ChangeJobRequest(job=self.name, generation=self.generation, retry=api.ChangeJobRequest.Retry()))
-            return self
+            return self._repeat(api.ChangeJobRequest(retry=api.ChangeJobRequest.Retry()))
         elif outcome(found) is None:
             why = "it has not ended; wait for it, or cancel it"
         elif found.job.kind == api.JobSummary.KIND_WORLD:
@@ -81,7 +80,7 @@ class JobHandle(ABC):
             later.generation, later.note, later.changed = created.generation, created.note, created.changed
             return later
         else:
-            why = "it has roles or dependencies; submit it with replace=True"
+            return self._repeat(api.ChangeJobRequest(again=api.ChangeJobRequest.Again()))
         raise Refused(f"cannot run {self.name} again: {why}", api.REASON_CONTRADICTS)
 
     def set_priority(self, priority: int) -> None:
@@ -89,6 +88,12 @@ class JobHandle(ABC):
         found = self._find()
         generation = found.part.generation if found.HasField("part") else self.generation
         self._client.call(api.SetPriorityRequest(name=self.name, generation=generation, priority=priority))
+
+    def _repeat(self: _Self, request: api.ChangeJobRequest) -> _Self:
+        request.job, request.generation = self.name, self.generation
+        later = copy.copy(self)
+        later.generation = self._client.call(request).generation
+        return later
 
     def _find(self) -> api.FindJobResponse:
         return self._client.call(api.FindJobRequest(name=self.name, generation=self.generation))

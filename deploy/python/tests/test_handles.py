@@ -67,7 +67,7 @@ class Handles(unittest.TestCase):
         self.assertRaises(muster.NotFound, operator.cancel_jobs, "pick-one", "pick-oth*")
         self.assertEqual(["pick-roles", "pick-one"], [job.name for job in operator.cancel_jobs("pick-*", pending=True)])
         self.assertEqual((1, api.STATUS_STOPPED), (roles.wait(PATIENCE), roles.summary().status))
-        self.assertRaisesRegex(muster.Refused, "replace=True", roles.again)
+        self.assertTrue(roles.again().cancel())
         self.assertEqual(["pick-other"], [job.name for job in operator.cancel_jobs(owner="colleague")])
 
     def test_priority(self) -> None:
