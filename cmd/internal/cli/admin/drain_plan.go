@@ -1,0 +1,85 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// extendDrain adds --by and --state-dir to the command drain, which sends req.
+func extendDrain(c *base.Globals, cmd *cobra.Command, req *musterv1.ScheduleHostRequest) {
+	var by time.Duration
+	var stateDir string
+	cmd.Long += `
+
+With --by, the command cordons the host and returns at once. The drain begins after that time, unless
+uncordon or cordon withdraws it. Until then all worlds go on, but one with --restart that reports saves
+moves at the end of its next save. It stays if its time limit ends before the drain.`
+	cmd.Example += "\n  muster drain node-c --by 4h\n  muster drain --state-dir /var/lib/muster-host --by 90s"
+	flagdef.Duration(cmd, &by, "by", 0, "time for worlds to finish or to save before the drain begins")
+	flagdef.Directory(cmd, &stateDir, "state-dir", "", "state directory of an agent on this machine, "+
+		"to drain its host with its credential; HOST is then optional")
+	oneHost, drain := cmd.Args, cmd.RunE
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if stateDir != "" && len(args) == 0 {
+			return nil
+		}
+		return oneHost(cmd, args)
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if req.ByNs = int64(by); by < 0 || by > 365*24*time.Hour {
+			return parse.Usagef("--by %v: give 0 to a year", by)
+		}
+		if stateDir != "" {
+			c.Access = AgentAccess(stateDir, c.Access.Insecure)
+		}
+		if len(args) == 0 {
+			if args, err = ownHost(c, cmd); err != nil {
+				return fmt.Errorf("cannot find the host of %s, whose agent must have joined with --login: %w", stateDir, err)
+			}
+		}
+		return drain(cmd, args)
+	}
+}
+
+// AgentAccess returns the credential and the servers that an agent keeps in its state directory.
+func AgentAccess(stateDir string, insecure bool) client.Config {
+	return client.Config{TokenFile: filepath.Join(stateDir, "token"), ServersFile: filepath.Join(stateDir, "servers"), Insecure: insecure}
+}
+
+// ownHost returns the name of the only host that the credential of an agent can list.
+func ownHost(c *base.Globals, cmd *cobra.Command) (args []string, err error) {
+	err = c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
+		answer, err := cluster.Hosts(ctx, &musterv1.HostsRequest{})
+		if err != nil {
+			return err
+		}
+		if len(answer.GetHosts()) != 1 {
+			return fmt.Errorf("its credential lists %d hosts; name the host", len(answer.GetHosts()))
+		}
+		args = []string{answer.Hosts[0].GetName()}
+		return nil
+	})
+	return args, err
+}
+
+// printPlan prints the answer to drain --by.
+func printPlan(p render.Printer, host string, answer *musterv1.ScheduleHostResponse) error {
+	return p.Message(answer, func(t *render.Buffer) {
+		if answer.GetScheduling().GetDrainByNs() != 0 {
+			t.Line("Host %s is cordoned, and its drain begins in %v.", host, time.Duration(answer.GetDrainInNs()))
+		} else {
+			t.Line("Host %s is draining already.", host)
+		}
+	})
+}
