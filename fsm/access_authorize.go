@@ -99,6 +99,9 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		return s.permitChange(r, "delete", q.GetWorld())
 	case *musterv1.ScheduleHostRequest:
 		h := s.pool.byName[q.GetHost()]
+		if s.drainsItself(r, h, q) {
+			return nil
+		}
 		if h != nil && r.has(roleOperator) && !r.seesHost(h) {
 			return refuseNoHost(q.GetHost()).GetRefusal()
 		}

@@ -133,6 +133,7 @@ func (s *State) checkWorldRecord(w *musterv1.WorldRecord) error {
 		min(w.PauseNs, w.StepTimeNs) >= 0 && max(w.PauseNs, w.StepTimeNs) <= maxTimeout &&
 		min(w.LostNs, w.StartUsedNs) >= 0 && w.LostNs <= maxClock && w.StartUsedNs <= maxTimeout
 	ok = ok && len(w.UlimitsNote) <= maxText && len(w.LogFileNote) <= maxText
+	ok = ok && s.fitsMove(w.Move)
 	ok = ok && len(w.Counted) <= maxCounted && s.fitsScheduling(w) && s.fitsUser(w) && s.hasArchiveOf(w) && fits(w.Replica, 2*MaxName)
 	ok = ok && s.fitsElastic(w) && fitsTotals(w.Totals)
 	ok = ok && s.isDeadline(w.LeaveByNs) && s.isDeadline(w.GiveUpNs) && s.arePast(w.IdleSinceNs) && w.IdledNs >= 0 && w.IdledNs <= maxTimeout
@@ -182,7 +183,7 @@ func (s *State) checkHostRecord(rec *musterv1.HostRecord) error {
 		max(len(rec.ProtoReflect().GetUnknown()), len(rec.Owner), len(rec.Team)) <= MaxName
 	ok = ok && ValidateFeatures(rec.Spec.GetFeatures()) == nil && len(rec.Unwell) <= maxText
 	ok = ok && rec.Spec.GetMilliCpus() <= MaxMilliCPUs && rec.Spec.GetMemoryBytes() <= MaxMemory
-	ok = ok && rec.Scheduling.GetGraceNs() >= 0 && rec.Scheduling.GetGraceNs() <= maxClock
+	ok = ok && rec.Scheduling.GetGraceNs() >= 0 && rec.Scheduling.GetGraceNs() <= maxClock && fitsDrainPlan(rec.Scheduling)
 	ok = ok && len(fittingSurvivors(rec.Survivors)) == len(rec.Survivors)
 	for _, f := range rec.Failures {
 		ok = ok && fits(f, maxText+MaxName) && s.arePast(f.AtNs)

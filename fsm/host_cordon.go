@@ -22,8 +22,11 @@ func (s *State) applyScheduleHost(q *musterv1.ScheduleHostRequest) *musterv1.Out
 			return refuseField(musterv1.Reason_REASON_INVALID, "proc_timeout_ns", "%v, or state %v: must be 0 to %v, and a state that exists",
 				nanoseconds(timeout), q.GetState(), nanoseconds(maxTimeout))
 		}
+		if q.GetByNs() != 0 && s.follows(drainsMayBePlanned) {
+			return s.planDrain(h, q)
+		}
 		answer := &musterv1.ScheduleHostResponse{}
-		if h.rec.Scheduling.GetState() != q.GetState() || h.rec.Scheduling.GetReason() != clip(q.GetReason()) {
+		if h.rec.Scheduling.GetState() != q.GetState() || h.rec.Scheduling.GetReason() != clip(q.GetReason()) || h.awaitsDrain() {
 			s.setScheduling(h, q.GetState(), q.GetReason(), s.entry.caller)
 		}
 		if q.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED && len(h.rec.Failures) > 0 {
@@ -47,15 +50,22 @@ func refuseNoHost(name string) *musterv1.Outcome {
 
 // setScheduling opens or closes a host. caller is empty if a rule does that.
 func (s *State) setScheduling(h *host, state musterv1.Scheduling_State, reason, caller string) {
+	s.putScheduling(h, &musterv1.Scheduling{State: state, Reason: reason, Caller: caller})
+}
+
+// putScheduling completes c, and stores it.
+func (s *State) putScheduling(h *host, c *musterv1.Scheduling) {
+	reason := c.Reason
+	c.Reason, c.SinceNs, c.SinceUnixMs = clip(reason), s.core.ClockNs, s.entry.wallMs
 	s.withdraw(h)
-	s.updateHost(h, func(rec *musterv1.HostRecord) {
-		rec.Scheduling = &musterv1.Scheduling{
-			State: state, Reason: clip(reason), SinceNs: s.core.ClockNs, SinceUnixMs: s.entry.wallMs, Caller: caller,
-		}
-	})
+	s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Scheduling = c })
 	s.offer(h)
 	s.forgetLater(h)
-	text := SchedulingName(state)
+	s.reviewMoves(h)
+	text := SchedulingName(c.State)
+	if h.awaitsDrain() {
+		text += fmt.Sprintf(", and is drained in %v", s.drainIn(h))
+	}
 	if reason != "" {
 		text += ": " + reason
 	}
@@ -85,16 +95,12 @@ func (s *State) drain(h *host, q *musterv1.ScheduleHostRequest) (operation uint6
 	return s.beginStop(endings, false, q.GetProcTimeoutNs(), endings[0].world.rec.FirstCause.Text), names
 }
 
-// grantGrace stores the grace of a drain, if it has one. The operator of a team cannot exceed
-// max-grace, since the worlds on its host may have other hosts, too.
+// grantGrace stores the grace of a drain, if it has one.
 func (s *State) grantGrace(h *host, graceNs int64) {
 	if graceNs == 0 || !s.follows(BoundsHolding) {
 		return
 	}
-	graceNs += s.core.ClockNs - h.rec.Scheduling.SinceNs
-	if most := s.strayGrace(); most != 0 && !s.entry.rights.covers("") {
-		graceNs = min(graceNs, most)
-	}
+	graceNs = s.allowedGrace(graceNs + s.core.ClockNs - h.rec.Scheduling.SinceNs)
 	s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Scheduling.GraceNs = min(graceNs, maxClock) })
 }
 

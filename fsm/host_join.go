@@ -54,7 +54,7 @@ func (s *State) renamedHost(j *musterv1.JoinRequest) *host {
 func (s *State) renameHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 	if replaced := s.pool.byName[j.Machine]; replaced != nil {
 		s.removeHost(replaced, "was replaced by host "+h.name)
-		if closed := replaced.rec.Scheduling; closed.GetState() != musterv1.Scheduling_STATE_UNSPECIFIED && !h.isDraining() {
+		if closed := replaced.rec.Scheduling; closed.GetState() != musterv1.Scheduling_STATE_UNSPECIFIED && !h.isDraining() && !h.awaitsDrain() {
 			s.setScheduling(h, musterv1.Scheduling_STATE_CORDONED, closed.Reason, closed.Caller)
 		}
 	}
@@ -182,6 +182,7 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 		now.places, now.used = h.places, h.used
 	}
 	s.putHost(now, hostRec)
+	s.armDrain(now)
 	s.emitHost(now, musterv1.Event_KIND_PROC_JOINED, "joined")
 	for _, r := range j.Host.Worlds {
 		s.reserve(now, r)

@@ -18,7 +18,7 @@ func (s *State) Notices(p *musterv1.ProcRef) *musterv1.Notices {
 	var all *musterv1.Notices
 	for _, place := range h.places {
 		w := s.worlds[place.World].rec
-		if !w.Spec.GetPreemptible() && w.Spec.GetWarn() == nil {
+		if !w.Spec.GetPreemptible() && w.Spec.GetWarn() == nil && w.Move == nil {
 			continue
 		}
 		if all == nil {
@@ -36,12 +36,13 @@ func (s *State) Notices(p *musterv1.ProcRef) *musterv1.Notices {
 // appendNotice appends the notice of a run, if it has one. A program that began after the warning
 // gets none: it may not handle the signal yet.
 func (s *State) appendNotice(to []*musterv1.Notices_Notice, w *musterv1.WorldRecord, order uint64) []*musterv1.Notices_Notice {
-	if w.Preemption == nil && order > w.Warned {
+	deadline, preempted := noticeDeadline(w)
+	if !preempted && order > w.Warned {
 		return to
 	}
 	n := &musterv1.Notices_Notice{Order: order}
-	if w.Preemption != nil {
-		n.Preempted, n.PreemptedInNs = true, max(w.Preemption.DeadlineNs-s.core.ClockNs, 0)
+	if preempted {
+		n.Preempted, n.PreemptedInNs = true, max(deadline-s.core.ClockNs, 0)
 	}
 	if order <= w.Warned {
 		n.Warning, n.WarnSignal = w.Warned, w.Spec.GetWarn().GetSignal()

@@ -133,7 +133,7 @@ func (s *State) missesPeers(w *world, exit *musterv1.Exit) bool {
 // mustLeave reports whether the ranks of w on a host must move in its episode. h may be nil.
 func (w *world) mustLeave(h *host) bool {
 	c := w.rec.FirstCause
-	return h.isDraining() || h != nil && (c.GetExit().GetUnwell() || isMissing(c)) && c.Machine == h.name
+	return h.isDraining() || w.movesFrom(h) || h != nil && (c.GetExit().GetUnwell() || isMissing(c)) && c.Machine == h.name
 }
 
 // orderRefused orders a host again to start what it has refused of a place, now that it has started

@@ -84,7 +84,7 @@ func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
 		UnixUser: w.rec.UnixUser, Unprivileged: w.rec.Unprivileged, RelaysPmi: s.follows(relaysPMI),
 		Attempt: w.rec.Attempt, MaxRestarts: w.rec.Spec.GetRestart().GetMaxRestarts(), Hang: w.rec.Spec.GetHang(),
 		OnlyDevices: onlyDevices, Resources: w.rec.Spec.Resources, Ulimits: w.rec.Spec.Ulimits,
-		LogFile: s.logFileOf(w, rec.rank), SharesLogFile: SharesLogFile(w.rec.Spec),
+		LogFile: s.logFileOf(w, rec.rank), SharesLogFile: SharesLogFile(w.rec.Spec), PlaceDevices: s.fencedDevices(w, place),
 	})
 }
 

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"slices"
 
 	musterv1 "muster/proto/muster/v1"
@@ -88,7 +89,10 @@ func shiftWorld(rec *musterv1.WorldRecord, ns int64) {
 			}
 		}
 	}
-	for _, t := range []*int64{ifSet(&rec.PlacedNs), ifSet(&rec.ChargedNs), ifSet(&rec.SavedNs)} {
+	move := cmp.Or(rec.Move, &musterv1.PlannedMove{})
+	for _, t := range []*int64{
+		ifSet(&rec.PlacedNs), ifSet(&rec.ChargedNs), ifSet(&rec.SavedNs), ifSet(&move.DeadlineNs), ifSet(&move.NoticeNs),
+	} {
 		if t != nil {
 			*t = nonZero(shifted(*t, ns))
 		}

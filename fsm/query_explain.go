@@ -119,6 +119,7 @@ func (s *State) explainWorld(r *musterv1.ExplainResponse, w *world) (next uint32
 	}
 	r.Next = s.nextActions(w.rec)
 	s.explainRestart(r, w)
+	s.explainDrain(r, w)
 	explainRequeues(r, w.rec)
 	s.explainWarnings(r, w)
 	s.explainWaiting(r, w)

@@ -121,6 +121,7 @@ func (s *State) viewHost(r Rights, h *host, avoiders map[string][]string) *muste
 	v.Allowance, v.UsedAllowance, v.AvoidedBy = uint32(h.allowance), uint32(s.usedAllowance(h)), avoiders[h.name]
 	v.UsedSlots = uint32(h.used.Slots) - v.UsedAllowance
 	v.Cause, _ = s.describeLoss(h)
+	v.DrainInNs = int64(s.drainIn(h))
 	for i, f := range v.Failures {
 		if v.Failures[i] = (&musterv1.HostFailure{AtNs: f.AtNs, AtUnixMs: f.AtUnixMs}); r.covers(h.rec.Team) {
 			v.Failures[i].World, v.Failures[i].Text = f.World, f.Text

@@ -30,6 +30,7 @@ const (
 	TimerGrowth                      // the time for an elastic world to save for the first time; ID = generation
 	TimerOverstay                    // the end of a stop that was cut for one of its worlds; ID = generation
 	TimerIdle                        // the time for which a world may keep hosts without running; ID = generation
+	TimerDrain                       // a planned drain; ID = the host's number
 
 	timerKinds // the number of kinds
 )
@@ -119,6 +120,11 @@ func (s *State) OtherTimers() iter.Seq[Timer] {
 				return
 			}
 		}
+		for number, h := range sorted(s.pool.hosts) {
+			if h.awaitsDrain() && !s.yieldTimer(Timer{Kind: TimerDrain, ID: uint64(number)}, yield) {
+				return
+			}
+		}
 		for _, rec := range s.ended {
 			if !s.yieldWorldTimers(rec, true, yield) {
 				return
@@ -200,6 +206,8 @@ func (s *State) Deadline(t Timer) (atNs int64, ok bool) {
 		return s.expiryDeadline(rec, s.lastReport.at(t.Slot)), hasLease(rec)
 	case TimerPlacement:
 		return 0, s.core.PlaceFrom == t.ID && s.byGeneration[t.ID] != nil && !s.follows(LeaderSchedules)
+	case TimerDrain:
+		return s.hostAt(uint32(t.ID)).drainAt()
 	case TimerStop:
 		if op := s.stops[t.ID]; op != nil && !op.rec.Done {
 			return s.withGrace(op.rec.DeadlineNs), true
@@ -235,6 +243,8 @@ func (s *State) Observe(passed []Timer) (expire *musterv1.Expire, due *musterv1.
 			expire.Procs = append(expire.Procs, s.recs.at(t.Slot).ref())
 		case TimerPlacement:
 			due.PlaceFrom = t.ID
+		case TimerDrain:
+			due.Drains = append(due.Drains, uint32(t.ID))
 		case TimerStop:
 			due.Stops = append(due.Stops, t.ID)
 		case TimerDelivery:

@@ -9,6 +9,7 @@ import (
 // since.
 func (s *State) applyDue(d *musterv1.Due) *musterv1.Outcome {
 	s.applyWorldTimers(d, false)
+	s.beginDueDrains(d.Drains)
 	for _, operation := range d.Stops {
 		if s.isDue(TimerStop, operation) {
 			s.stopTimedOut(s.stops[operation])

@@ -21,8 +21,10 @@ const (
 	arraysAvoidBadHosts    = version3
 	arraysGiveUp           = version3
 	BoundsHolding          = version3
+	drainsMayBePlanned     = version3
 	exitsNameTheirHost     = version3
 	gpusFail               = version3
+	hostsDrainThemselves   = version3
 	hostsHaveAllowances    = version3
 	jobsAwaitOrders        = version3
 	jobsAwaitParts         = version3

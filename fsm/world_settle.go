@@ -66,6 +66,7 @@ func (s *State) settleWorld(w *world) {
 	s.heal(w)
 	s.limitFinish(w)
 	s.settlePreemption(w)
+	s.settleMove(w)
 	s.settleSize(w)
 	switch {
 	case w.rec.Stop != 0:

@@ -111,6 +111,7 @@ func (s *State) applySetTimeLimit(q *musterv1.SetTimeLimitRequest) *musterv1.Out
 			})
 			s.armTimeLimit(w)
 			s.cutStop(w)
+			s.reviewMove(w)
 			s.emitWorld(w, musterv1.Event_KIND_TIME_LIMIT, text)
 		}
 		answer := &musterv1.SetTimeLimitResponse{TimeUsedNs: used, Number: s.core.Number}

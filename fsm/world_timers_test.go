@@ -15,7 +15,7 @@ import (
 
 // Each kind of timer has one complete row, unless it belongs to something other than a world.
 func TestWorldTimers_HaveCompleteRows(t *testing.T) {
-	kinds := []TimerKind{TimerMember, TimerDelivery, TimerStop, TimerPlacement}
+	kinds := []TimerKind{TimerMember, TimerDelivery, TimerStop, TimerPlacement, TimerDrain}
 	rec := fillMessage(t, &musterv1.WorldRecord{})
 	for _, row := range worldTimers {
 		kinds = append(kinds, row.kind)
@@ -40,7 +40,7 @@ func TestWorldTimers_HaveCompleteRows(t *testing.T) {
 func TestWorldTimers_CoverDue(t *testing.T) {
 	s := New()
 	s.addWorld("w", 1, &world{rec: fillMessage(t, &musterv1.WorldRecord{})})
-	used := []string{"stops", "detached", "place_from"}
+	used := []string{"stops", "detached", "place_from", "drains"}
 	for _, row := range worldTimers {
 		_, due, _ := s.Observe([]Timer{{Kind: row.kind, ID: 1}})
 		for name := range singleFields(due) {

@@ -129,7 +129,7 @@ func (c *Cluster) ReleaseAlarm(ctx context.Context, req *musterv1.ReleaseAlarmRe
 }
 
 // ScheduleHost cordons, drains or opens a host. It does not wait for the worlds that a drain stops:
-// see WaitStop.
+// see WaitStop. With ByNs, it plans the drain for later. The token of a host may drain that host.
 func (c *Cluster) ScheduleHost(ctx context.Context, req *musterv1.ScheduleHostRequest) (*musterv1.ScheduleHostResponse, error) {
 	req = proto.CloneOf(req)
 	return write(ctx, c, "schedule host", &req.Meta, rpc(newSystem, systemService.ScheduleHost, req))

@@ -187,6 +187,9 @@ func scheduleHost(q *musterv1.ScheduleHostRequest) error {
 	if timeout := time.Duration(q.GetProcTimeoutNs()); timeout < 0 || timeout > maxProcTimeout {
 		return Invalid("proc_timeout_ns", "%v: must be 0 to a year", timeout)
 	}
+	if by := time.Duration(q.GetByNs()); by < 0 || by > maxProcTimeout || by != 0 && q.GetState() != musterv1.Scheduling_STATE_DRAINING {
+		return Invalid("by_ns", "%v: must be 0 to a year, and is only for a drain", by)
+	}
 	if q.GetHost() == "" {
 		return Invalid("host", "is empty: name a host of the pool")
 	}

@@ -49,8 +49,11 @@ func hostState(h *musterv1.HostView) string {
 	default:
 		states = append(states, "lost")
 	}
-	if state := h.GetScheduling().GetState(); state == musterv1.Scheduling_STATE_DRAINING && len(h.GetPlaces()) == 0 {
+	planned := h.GetScheduling().GetDrainByNs() != 0
+	if state := h.GetScheduling().GetState(); (planned || state == musterv1.Scheduling_STATE_DRAINING) && len(h.GetPlaces()) == 0 {
 		states = append(states, "drained")
+	} else if planned {
+		states = append(states, "cordoned, drain in "+ageText(h.GetDrainInNs()))
 	} else if state != musterv1.Scheduling_STATE_UNSPECIFIED {
 		states = append(states, fsm.SchedulingName(state))
 	}

@@ -1811,7 +1811,9 @@ class Scheduling(Message):
     caller: b.str
     for_failures: b.bool
     grace_ns: b.int
-    def __init__(_self, *, state: b.int | None = ..., reason: b.str | None = ..., since_ns: b.int | None = ..., since_unix_ms: b.int | None = ..., caller: b.str | None = ..., for_failures: b.bool | None = ..., grace_ns: b.int | None = ...) -> None: ...
+    drain_by_ns: b.int
+    drain_grace_ns: b.int
+    def __init__(_self, *, state: b.int | None = ..., reason: b.str | None = ..., since_ns: b.int | None = ..., since_unix_ms: b.int | None = ..., caller: b.str | None = ..., for_failures: b.bool | None = ..., grace_ns: b.int | None = ..., drain_by_ns: b.int | None = ..., drain_grace_ns: b.int | None = ...) -> None: ...
 
 class HostRecord(Message):
     number: b.int
@@ -1904,7 +1906,8 @@ class HostView(Message):
     used_allowance: b.int
     avoided_by: t.MutableSequence[b.str]
     gpus: t.MutableSequence[GPUState]
-    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ..., used_milli_cpus: b.int | None = ..., used_memory_bytes: b.int | None = ..., no_limits: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., allowance: b.int | None = ..., used_allowance: b.int | None = ..., avoided_by: t.Iterable[b.str] | None = ..., gpus: t.Iterable[GPUState] | None = ...) -> None: ...
+    drain_in_ns: b.int
+    def __init__(_self, *, proc: ProcRef | None = ..., name: b.str | None = ..., health: b.int | None = ..., cause: b.str | None = ..., address: b.str | None = ..., labels: t.Iterable[Label] | None = ..., spec: HostSpec | None = ..., scheduling: Scheduling | None = ..., used_slots: b.int | None = ..., used_devices: t.Iterable[b.str] | None = ..., places: t.Iterable[HostedPlace] | None = ..., failures: t.Iterable[HostFailure] | None = ..., report_age_ns: b.int | None = ..., team: b.str | None = ..., report_unix_ms: b.int | None = ..., unwell: b.str | None = ..., used_milli_cpus: b.int | None = ..., used_memory_bytes: b.int | None = ..., no_limits: b.str | None = ..., survivors: t.Iterable[Survivor] | None = ..., allowance: b.int | None = ..., used_allowance: b.int | None = ..., avoided_by: t.Iterable[b.str] | None = ..., gpus: t.Iterable[GPUState] | None = ..., drain_in_ns: b.int | None = ...) -> None: ...
 
 class HostedPlace(Message):
     world: b.str
@@ -1921,14 +1924,16 @@ class ScheduleHostRequest(Request[ScheduleHostResponse]):
     reason: b.str
     proc_timeout_ns: b.int
     gpus: t.MutableSequence[b.str]
-    def __init__(_self, *, meta: RequestMeta | None = ..., host: b.str | None = ..., state: b.int | None = ..., reason: b.str | None = ..., proc_timeout_ns: b.int | None = ..., gpus: t.Iterable[b.str] | None = ...) -> None: ...
+    by_ns: b.int
+    def __init__(_self, *, meta: RequestMeta | None = ..., host: b.str | None = ..., state: b.int | None = ..., reason: b.str | None = ..., proc_timeout_ns: b.int | None = ..., gpus: t.Iterable[b.str] | None = ..., by_ns: b.int | None = ...) -> None: ...
 
 class ScheduleHostResponse(Message):
     scheduling: Scheduling
     operation: b.int
     worlds: t.MutableSequence[b.str]
     number: b.int
-    def __init__(_self, *, scheduling: Scheduling | None = ..., operation: b.int | None = ..., worlds: t.Iterable[b.str] | None = ..., number: b.int | None = ...) -> None: ...
+    drain_in_ns: b.int
+    def __init__(_self, *, scheduling: Scheduling | None = ..., operation: b.int | None = ..., worlds: t.Iterable[b.str] | None = ..., number: b.int | None = ..., drain_in_ns: b.int | None = ...) -> None: ...
 
 class Survivor(Message):
     world: b.str
@@ -2144,7 +2149,8 @@ class SpawnOrder(Message):
     ulimits: Ulimits
     log_file: b.str
     shares_log_file: b.bool
-    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., relays_pmi: b.bool | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., shares_log_file: b.bool | None = ...) -> None: ...
+    place_devices: t.MutableSequence[b.str]
+    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., relays_pmi: b.bool | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., shares_log_file: b.bool | None = ..., place_devices: t.Iterable[b.str] | None = ...) -> None: ...
 
 class StopRankOrder(Message):
     proc: ProcRef

@@ -238,7 +238,11 @@ type Scheduling struct {
 	// Whether Settings.max_host_failures has cordoned the host.
 	ForFailures bool `protobuf:"varint,6,opt,name=for_failures,json=forFailures,proto3" json:"for_failures,omitempty"`
 	// For a drain with a grace of its own: when that ends, in nanoseconds after since_ns.
-	GraceNs       int64 `protobuf:"varint,370,opt,name=grace_ns,json=graceNs,proto3" json:"grace_ns,omitempty"`
+	GraceNs int64 `protobuf:"varint,370,opt,name=grace_ns,json=graceNs,proto3" json:"grace_ns,omitempty"`
+	// With STATE_CORDONED: when a planned drain begins, in nanoseconds after since_ns; 0 = never.
+	DrainByNs int64 `protobuf:"varint,352,opt,name=drain_by_ns,json=drainByNs,proto3" json:"drain_by_ns,omitempty"`
+	// ScheduleHostRequest.proc_timeout_ns of that drain.
+	DrainGraceNs  int64 `protobuf:"varint,353,opt,name=drain_grace_ns,json=drainGraceNs,proto3" json:"drain_grace_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -318,6 +322,20 @@ func (x *Scheduling) GetForFailures() bool {
 func (x *Scheduling) GetGraceNs() int64 {
 	if x != nil {
 		return x.GraceNs
+	}
+	return 0
+}
+
+func (x *Scheduling) GetDrainByNs() int64 {
+	if x != nil {
+		return x.DrainByNs
+	}
+	return 0
+}
+
+func (x *Scheduling) GetDrainGraceNs() int64 {
+	if x != nil {
+		return x.DrainGraceNs
 	}
 	return 0
 }
@@ -1031,7 +1049,9 @@ type HostView struct {
 	// Living arrays that have it among JobView.avoided_hosts; at most 8.
 	AvoidedBy []string `protobuf:"bytes,392,rep,name=avoided_by,json=avoidedBy,proto3" json:"avoided_by,omitempty"`
 	// As HostRecord.gpus.
-	Gpus          []*GPUState `protobuf:"bytes,311,rep,name=gpus,proto3" json:"gpus,omitempty"`
+	Gpus []*GPUState `protobuf:"bytes,311,rep,name=gpus,proto3" json:"gpus,omitempty"`
+	// Time until its planned drain begins, in nanoseconds. See Scheduling.drain_by_ns.
+	DrainInNs     int64 `protobuf:"varint,352,opt,name=drain_in_ns,json=drainInNs,proto3" json:"drain_in_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1234,6 +1254,13 @@ func (x *HostView) GetGpus() []*GPUState {
 	return nil
 }
 
+func (x *HostView) GetDrainInNs() int64 {
+	if x != nil {
+		return x.DrainInNs
+	}
+	return 0
+}
+
 // HostedPlace is a place of a world that a host has.
 type HostedPlace struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1330,7 +1357,10 @@ type ScheduleHostRequest struct {
 	// With STATE_DRAINING: time for each proc to end, in nanoseconds; 0 = as its world has it.
 	ProcTimeoutNs int64 `protobuf:"varint,5,opt,name=proc_timeout_ns,json=procTimeoutNs,proto3" json:"proc_timeout_ns,omitempty"`
 	// Cordon or open only these of HostSpec.devices. Opening also ends a fault.
-	Gpus          []string `protobuf:"bytes,311,rep,name=gpus,proto3" json:"gpus,omitempty"`
+	Gpus []string `protobuf:"bytes,311,rep,name=gpus,proto3" json:"gpus,omitempty"`
+	// With STATE_DRAINING: cordon the host now, and drain it after so many nanoseconds. Until then,
+	// worlds with a restart policy move at the end of a save. Another state withdraws the plan.
+	ByNs          int64 `protobuf:"varint,352,opt,name=by_ns,json=byNs,proto3" json:"by_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1407,6 +1437,13 @@ func (x *ScheduleHostRequest) GetGpus() []string {
 	return nil
 }
 
+func (x *ScheduleHostRequest) GetByNs() int64 {
+	if x != nil {
+		return x.ByNs
+	}
+	return 0
+}
+
 // ScheduleHostResponse reports what was done.
 type ScheduleHostResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1417,7 +1454,9 @@ type ScheduleHostResponse struct {
 	// Names of the worlds that the drain stops.
 	Worlds []string `protobuf:"bytes,3,rep,name=worlds,proto3" json:"worlds,omitempty"`
 	// The state's number after this request.
-	Number        uint64 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`
+	Number uint64 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`
+	// Time until a planned drain begins, in nanoseconds.
+	DrainInNs     int64 `protobuf:"varint,352,opt,name=drain_in_ns,json=drainInNs,proto3" json:"drain_in_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1476,6 +1515,13 @@ func (x *ScheduleHostResponse) GetWorlds() []string {
 func (x *ScheduleHostResponse) GetNumber() uint64 {
 	if x != nil {
 		return x.Number
+	}
+	return 0
+}
+
+func (x *ScheduleHostResponse) GetDrainInNs() int64 {
+	if x != nil {
+		return x.DrainInNs
 	}
 	return 0
 }
@@ -1571,7 +1617,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x02 \x01(\x04R\n" +
-	"generation\"\xb5\x02\n" +
+	"generation\"\xfd\x02\n" +
 	"\n" +
 	"Scheduling\x121\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1b.muster.v1.Scheduling.StateR\x05state\x12\x16\n" +
@@ -1580,7 +1626,9 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\rsince_unix_ms\x18\x04 \x01(\x03R\vsinceUnixMs\x12\x16\n" +
 	"\x06caller\x18\x05 \x01(\tR\x06caller\x12!\n" +
 	"\ffor_failures\x18\x06 \x01(\bR\vforFailures\x12\x1a\n" +
-	"\bgrace_ns\x18\xf2\x02 \x01(\x03R\agraceNs\"F\n" +
+	"\bgrace_ns\x18\xf2\x02 \x01(\x03R\agraceNs\x12\x1f\n" +
+	"\vdrain_by_ns\x18\xe0\x02 \x01(\x03R\tdrainByNs\x12%\n" +
+	"\x0edrain_grace_ns\x18\xe1\x02 \x01(\x03R\fdrainGraceNs\"F\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eSTATE_CORDONED\x10\x01\x12\x12\n" +
@@ -1648,7 +1696,7 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x19\n" +
 	"\bclock_ns\x18\x04 \x01(\x03R\aclockNs\x122\n" +
 	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\x12\x1e\n" +
-	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\xfe\x06\n" +
+	"\vnow_unix_ms\x18\x06 \x01(\x03R\tnowUnixMs\"\x9f\a\n" +
 	"\bHostView\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -1678,28 +1726,31 @@ const file_muster_v1_host_proto_rawDesc = "" +
 	"\x0eused_allowance\x18\x87\x03 \x01(\rR\rusedAllowance\x12\x1e\n" +
 	"\n" +
 	"avoided_by\x18\x88\x03 \x03(\tR\tavoidedBy\x12(\n" +
-	"\x04gpus\x18\xb7\x02 \x03(\v2\x13.muster.v1.GPUStateR\x04gpus\"\x89\x01\n" +
+	"\x04gpus\x18\xb7\x02 \x03(\v2\x13.muster.v1.GPUStateR\x04gpus\x12\x1f\n" +
+	"\vdrain_in_ns\x18\xe0\x02 \x01(\x03R\tdrainInNs\"\x89\x01\n" +
 	"\vHostedPlace\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1d\n" +
 	"\n" +
 	"first_rank\x18\x02 \x01(\rR\tfirstRank\x12\x14\n" +
 	"\x05ranks\x18\x03 \x01(\rR\x05ranks\x12\x18\n" +
 	"\adevices\x18\x04 \x03(\tR\adevices\x12\x15\n" +
-	"\x05owner\x18\x84\x02 \x01(\tR\x05owner\"\xdd\x01\n" +
+	"\x05owner\x18\x84\x02 \x01(\tR\x05owner\"\xf3\x01\n" +
 	"\x13ScheduleHostRequest\x12*\n" +
 	"\x04meta\x18\x01 \x01(\v2\x16.muster.v1.RequestMetaR\x04meta\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x121\n" +
 	"\x05state\x18\x03 \x01(\x0e2\x1b.muster.v1.Scheduling.StateR\x05state\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12&\n" +
 	"\x0fproc_timeout_ns\x18\x05 \x01(\x03R\rprocTimeoutNs\x12\x13\n" +
-	"\x04gpus\x18\xb7\x02 \x03(\tR\x04gpus\"\x9b\x01\n" +
+	"\x04gpus\x18\xb7\x02 \x03(\tR\x04gpus\x12\x14\n" +
+	"\x05by_ns\x18\xe0\x02 \x01(\x03R\x04byNs\"\xbc\x01\n" +
 	"\x14ScheduleHostResponse\x125\n" +
 	"\n" +
 	"scheduling\x18\x01 \x01(\v2\x15.muster.v1.SchedulingR\n" +
 	"scheduling\x12\x1c\n" +
 	"\toperation\x18\x02 \x01(\x04R\toperation\x12\x16\n" +
 	"\x06worlds\x18\x03 \x03(\tR\x06worlds\x12\x16\n" +
-	"\x06number\x18\x04 \x01(\x04R\x06number\"b\n" +
+	"\x06number\x18\x04 \x01(\x04R\x06number\x12\x1f\n" +
+	"\vdrain_in_ns\x18\xe0\x02 \x01(\x03R\tdrainInNs\"b\n" +
 	"\bSurvivor\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x12\n" +
 	"\x04rank\x18\x02 \x01(\rR\x04rank\x12\x18\n" +

@@ -1991,7 +1991,10 @@ type WorldRecord struct {
 	// A fault of one of its GPUs in this attempt, which explains a failure that follows.
 	GpuCause *Cause `protobuf:"bytes,311,opt,name=gpu_cause,json=gpuCause,proto3" json:"gpu_cause,omitempty"`
 	// The latest 16 Xids that would take its GPUs out, unless it belongs to a job.
-	GpuStrikes    []*GPUFault `protobuf:"bytes,312,rep,name=gpu_strikes,json=gpuStrikes,proto3" json:"gpu_strikes,omitempty"`
+	GpuStrikes []*GPUFault `protobuf:"bytes,312,rep,name=gpu_strikes,json=gpuStrikes,proto3" json:"gpu_strikes,omitempty"`
+	// Set once a drain was planned for a host of a world with a restart policy. It then stays, so
+	// that hosts also learn of a notice that was withdrawn.
+	Move          *PlannedMove `protobuf:"bytes,352,opt,name=move,proto3" json:"move,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2593,6 +2596,68 @@ func (x *WorldRecord) GetGpuStrikes() []*GPUFault {
 	return nil
 }
 
+func (x *WorldRecord) GetMove() *PlannedMove {
+	if x != nil {
+		return x.Move
+	}
+	return nil
+}
+
+// PlannedMove is the effect of planned drains on a world.
+type PlannedMove struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Cluster clock when the first of those drains begins, nanoseconds; 0 if there is none.
+	DeadlineNs int64 `protobuf:"varint,352,opt,name=deadline_ns,json=deadlineNs,proto3" json:"deadline_ns,omitempty"`
+	// Cluster clock when the programs got notice, nanoseconds; 0 if they have none.
+	NoticeNs      int64 `protobuf:"varint,353,opt,name=notice_ns,json=noticeNs,proto3" json:"notice_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PlannedMove) Reset() {
+	*x = PlannedMove{}
+	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlannedMove) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlannedMove) ProtoMessage() {}
+
+func (x *PlannedMove) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlannedMove.ProtoReflect.Descriptor instead.
+func (*PlannedMove) Descriptor() ([]byte, []int) {
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *PlannedMove) GetDeadlineNs() int64 {
+	if x != nil {
+		return x.DeadlineNs
+	}
+	return 0
+}
+
+func (x *PlannedMove) GetNoticeNs() int64 {
+	if x != nil {
+		return x.NoticeNs
+	}
+	return 0
+}
+
 // Preemption says that a world must make room for another one.
 type Preemption struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2608,7 +2673,7 @@ type Preemption struct {
 
 func (x *Preemption) Reset() {
 	*x = Preemption{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2620,7 +2685,7 @@ func (x *Preemption) String() string {
 func (*Preemption) ProtoMessage() {}
 
 func (x *Preemption) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[13]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2633,7 +2698,7 @@ func (x *Preemption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Preemption.ProtoReflect.Descriptor instead.
 func (*Preemption) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{13}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Preemption) GetForGeneration() uint64 {
@@ -2672,7 +2737,7 @@ type Growth struct {
 
 func (x *Growth) Reset() {
 	*x = Growth{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2684,7 +2749,7 @@ func (x *Growth) String() string {
 func (*Growth) ProtoMessage() {}
 
 func (x *Growth) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[14]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2697,7 +2762,7 @@ func (x *Growth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Growth.ProtoReflect.Descriptor instead.
 func (*Growth) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{14}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Growth) GetHosts() []uint32 {
@@ -2736,7 +2801,7 @@ type CountedRestart struct {
 
 func (x *CountedRestart) Reset() {
 	*x = CountedRestart{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2748,7 +2813,7 @@ func (x *CountedRestart) String() string {
 func (*CountedRestart) ProtoMessage() {}
 
 func (x *CountedRestart) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[15]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2761,7 +2826,7 @@ func (x *CountedRestart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountedRestart.ProtoReflect.Descriptor instead.
 func (*CountedRestart) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{15}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *CountedRestart) GetAtNs() int64 {
@@ -2812,7 +2877,7 @@ type EndedRanks struct {
 
 func (x *EndedRanks) Reset() {
 	*x = EndedRanks{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2824,7 +2889,7 @@ func (x *EndedRanks) String() string {
 func (*EndedRanks) ProtoMessage() {}
 
 func (x *EndedRanks) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[16]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2837,7 +2902,7 @@ func (x *EndedRanks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedRanks.ProtoReflect.Descriptor instead.
 func (*EndedRanks) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{16}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *EndedRanks) GetGeneration() uint64 {
@@ -2913,7 +2978,7 @@ type Stalled struct {
 
 func (x *Stalled) Reset() {
 	*x = Stalled{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2925,7 +2990,7 @@ func (x *Stalled) String() string {
 func (*Stalled) ProtoMessage() {}
 
 func (x *Stalled) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[17]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2938,7 +3003,7 @@ func (x *Stalled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Stalled.ProtoReflect.Descriptor instead.
 func (*Stalled) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{17}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Stalled) GetProgress() *RankProgress {
@@ -2992,7 +3057,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3004,7 +3069,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[18]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3017,7 +3082,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{18}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Progress) GetStep() uint64 {
@@ -3086,7 +3151,7 @@ type PlaceRecord struct {
 
 func (x *PlaceRecord) Reset() {
 	*x = PlaceRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3098,7 +3163,7 @@ func (x *PlaceRecord) String() string {
 func (*PlaceRecord) ProtoMessage() {}
 
 func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[19]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3111,7 +3176,7 @@ func (x *PlaceRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlaceRecord.ProtoReflect.Descriptor instead.
 func (*PlaceRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{19}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PlaceRecord) GetWorld() string {
@@ -3190,7 +3255,7 @@ type ProcRecord struct {
 
 func (x *ProcRecord) Reset() {
 	*x = ProcRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3202,7 +3267,7 @@ func (x *ProcRecord) String() string {
 func (*ProcRecord) ProtoMessage() {}
 
 func (x *ProcRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[20]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3215,7 +3280,7 @@ func (x *ProcRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcRecord.ProtoReflect.Descriptor instead.
 func (*ProcRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{20}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ProcRecord) GetProc() *ProcRef {
@@ -3376,7 +3441,7 @@ type StopRecord struct {
 
 func (x *StopRecord) Reset() {
 	*x = StopRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3388,7 +3453,7 @@ func (x *StopRecord) String() string {
 func (*StopRecord) ProtoMessage() {}
 
 func (x *StopRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[21]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3401,7 +3466,7 @@ func (x *StopRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopRecord.ProtoReflect.Descriptor instead.
 func (*StopRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{21}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *StopRecord) GetOperation() uint64 {
@@ -3497,7 +3562,7 @@ type StopTarget struct {
 
 func (x *StopTarget) Reset() {
 	*x = StopTarget{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3509,7 +3574,7 @@ func (x *StopTarget) String() string {
 func (*StopTarget) ProtoMessage() {}
 
 func (x *StopTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[22]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3522,7 +3587,7 @@ func (x *StopTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopTarget.ProtoReflect.Descriptor instead.
 func (*StopTarget) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{22}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *StopTarget) GetOperation() uint64 {
@@ -3637,7 +3702,7 @@ type RequestRecord struct {
 
 func (x *RequestRecord) Reset() {
 	*x = RequestRecord{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3649,7 +3714,7 @@ func (x *RequestRecord) String() string {
 func (*RequestRecord) ProtoMessage() {}
 
 func (x *RequestRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[23]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3662,7 +3727,7 @@ func (x *RequestRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestRecord.ProtoReflect.Descriptor instead.
 func (*RequestRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{23}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RequestRecord) GetId() []byte {
@@ -3726,7 +3791,7 @@ type JobRecord_Role struct {
 
 func (x *JobRecord_Role) Reset() {
 	*x = JobRecord_Role{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3738,7 +3803,7 @@ func (x *JobRecord_Role) String() string {
 func (*JobRecord_Role) ProtoMessage() {}
 
 func (x *JobRecord_Role) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[24]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3816,7 +3881,7 @@ type JobRecord_Past struct {
 
 func (x *JobRecord_Past) Reset() {
 	*x = JobRecord_Past{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3828,7 +3893,7 @@ func (x *JobRecord_Past) String() string {
 func (*JobRecord_Past) ProtoMessage() {}
 
 func (x *JobRecord_Past) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[25]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3924,7 +3989,7 @@ type JobRecord_Episode struct {
 
 func (x *JobRecord_Episode) Reset() {
 	*x = JobRecord_Episode{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3936,7 +4001,7 @@ func (x *JobRecord_Episode) String() string {
 func (*JobRecord_Episode) ProtoMessage() {}
 
 func (x *JobRecord_Episode) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[26]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3993,7 +4058,7 @@ type JobRecord_Failure struct {
 
 func (x *JobRecord_Failure) Reset() {
 	*x = JobRecord_Failure{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4005,7 +4070,7 @@ func (x *JobRecord_Failure) String() string {
 func (*JobRecord_Failure) ProtoMessage() {}
 
 func (x *JobRecord_Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[27]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4050,7 +4115,7 @@ type JobRecord_Awaited struct {
 
 func (x *JobRecord_Awaited) Reset() {
 	*x = JobRecord_Awaited{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4062,7 +4127,7 @@ func (x *JobRecord_Awaited) String() string {
 func (*JobRecord_Awaited) ProtoMessage() {}
 
 func (x *JobRecord_Awaited) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[28]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4112,7 +4177,7 @@ type TaskHosts_Failing struct {
 
 func (x *TaskHosts_Failing) Reset() {
 	*x = TaskHosts_Failing{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[29]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4124,7 +4189,7 @@ func (x *TaskHosts_Failing) String() string {
 func (*TaskHosts_Failing) ProtoMessage() {}
 
 func (x *TaskHosts_Failing) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[29]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4171,7 +4236,7 @@ type EndedRanks_Fate struct {
 
 func (x *EndedRanks_Fate) Reset() {
 	*x = EndedRanks_Fate{}
-	mi := &file_muster_v1_snapshot_proto_msgTypes[30]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4183,7 +4248,7 @@ func (x *EndedRanks_Fate) String() string {
 func (*EndedRanks_Fate) ProtoMessage() {}
 
 func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_snapshot_proto_msgTypes[30]
+	mi := &file_muster_v1_snapshot_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4196,7 +4261,7 @@ func (x *EndedRanks_Fate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndedRanks_Fate.ProtoReflect.Descriptor instead.
 func (*EndedRanks_Fate) Descriptor() ([]byte, []int) {
-	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{16, 0}
+	return file_muster_v1_snapshot_proto_rawDescGZIP(), []int{17, 0}
 }
 
 func (x *EndedRanks_Fate) GetHealth() Health {
@@ -4421,7 +4486,7 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\bnotified\x18\x05 \x01(\x04R\bnotified\x12\x18\n" +
 	"\askipped\x18\x06 \x01(\x04R\askipped\x12(\n" +
 	"\x06events\x18\a \x03(\v2\x10.muster.v1.EventR\x06events\x12*\n" +
-	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\xf1\x17\n" +
+	"\x11forgotten_unix_ms\x18\b \x01(\x03R\x0fforgottenUnixMs\"\x9e\x18\n" +
 	"\vWorldRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
 	"\n" +
@@ -4522,13 +4587,18 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x04turn\x18\xcb\x02 \x01(\x04R\x04turn\x12.\n" +
 	"\tgpu_cause\x18\xb7\x02 \x01(\v2\x10.muster.v1.CauseR\bgpuCause\x125\n" +
 	"\vgpu_strikes\x18\xb8\x02 \x03(\v2\x13.muster.v1.GPUFaultR\n" +
-	"gpuStrikes\"m\n" +
+	"gpuStrikes\x12+\n" +
+	"\x04move\x18\xe0\x02 \x01(\v2\x16.muster.v1.PlannedMoveR\x04move\"m\n" +
 	"\n" +
 	"Regrouping\x12\x1a\n" +
 	"\x16REGROUPING_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12REGROUPING_LEAVING\x10\x01\x12\x15\n" +
 	"\x11REGROUPING_QUEUED\x10\x02\x12\x14\n" +
-	"\x10REGROUPING_SPARE\x10\x03\"o\n" +
+	"\x10REGROUPING_SPARE\x10\x03\"M\n" +
+	"\vPlannedMove\x12 \n" +
+	"\vdeadline_ns\x18\xe0\x02 \x01(\x03R\n" +
+	"deadlineNs\x12\x1c\n" +
+	"\tnotice_ns\x18\xe1\x02 \x01(\x03R\bnoticeNs\"o\n" +
 	"\n" +
 	"Preemption\x12%\n" +
 	"\x0efor_generation\x18\x01 \x01(\x04R\rforGeneration\x12\x19\n" +
@@ -4657,7 +4727,7 @@ func file_muster_v1_snapshot_proto_rawDescGZIP() []byte {
 }
 
 var file_muster_v1_snapshot_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_muster_v1_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_muster_v1_snapshot_proto_goTypes = []any{
 	(WorldRecord_Regrouping)(0), // 0: muster.v1.WorldRecord.Regrouping
 	(*SnapshotHeader)(nil),      // 1: muster.v1.SnapshotHeader
@@ -4673,141 +4743,143 @@ var file_muster_v1_snapshot_proto_goTypes = []any{
 	(*NotifyLoss)(nil),          // 11: muster.v1.NotifyLoss
 	(*Backlog)(nil),             // 12: muster.v1.Backlog
 	(*WorldRecord)(nil),         // 13: muster.v1.WorldRecord
-	(*Preemption)(nil),          // 14: muster.v1.Preemption
-	(*Growth)(nil),              // 15: muster.v1.Growth
-	(*CountedRestart)(nil),      // 16: muster.v1.CountedRestart
-	(*EndedRanks)(nil),          // 17: muster.v1.EndedRanks
-	(*Stalled)(nil),             // 18: muster.v1.Stalled
-	(*Progress)(nil),            // 19: muster.v1.Progress
-	(*PlaceRecord)(nil),         // 20: muster.v1.PlaceRecord
-	(*ProcRecord)(nil),          // 21: muster.v1.ProcRecord
-	(*StopRecord)(nil),          // 22: muster.v1.StopRecord
-	(*StopTarget)(nil),          // 23: muster.v1.StopTarget
-	(*RequestRecord)(nil),       // 24: muster.v1.RequestRecord
-	(*JobRecord_Role)(nil),      // 25: muster.v1.JobRecord.Role
-	(*JobRecord_Past)(nil),      // 26: muster.v1.JobRecord.Past
-	(*JobRecord_Episode)(nil),   // 27: muster.v1.JobRecord.Episode
-	(*JobRecord_Failure)(nil),   // 28: muster.v1.JobRecord.Failure
-	(*JobRecord_Awaited)(nil),   // 29: muster.v1.JobRecord.Awaited
-	(*TaskHosts_Failing)(nil),   // 30: muster.v1.TaskHosts.Failing
-	(*EndedRanks_Fate)(nil),     // 31: muster.v1.EndedRanks.Fate
-	(*NodeRecord)(nil),          // 32: muster.v1.NodeRecord
-	(*Event)(nil),               // 33: muster.v1.Event
-	(*HostRecord)(nil),          // 34: muster.v1.HostRecord
-	(*AccessRecord)(nil),        // 35: muster.v1.AccessRecord
-	(*BrowserRecord)(nil),       // 36: muster.v1.BrowserRecord
-	(*TeamRecord)(nil),          // 37: muster.v1.TeamRecord
-	(*Usage)(nil),               // 38: muster.v1.Usage
-	(*Environment)(nil),         // 39: muster.v1.Environment
-	(*JobSpec)(nil),             // 40: muster.v1.JobSpec
-	(*Condition)(nil),           // 41: muster.v1.Condition
-	(*Cause)(nil),               // 42: muster.v1.Cause
-	(*GPUFault)(nil),            // 43: muster.v1.GPUFault
-	(*Archive)(nil),             // 44: muster.v1.Archive
-	(Phase)(0),                  // 45: muster.v1.Phase
-	(*Settings)(nil),            // 46: muster.v1.Settings
-	(*Brake)(nil),               // 47: muster.v1.Brake
-	(*Security)(nil),            // 48: muster.v1.Security
-	(*WorldSpec)(nil),           // 49: muster.v1.WorldSpec
-	(*Timeouts)(nil),            // 50: muster.v1.Timeouts
-	(*Label)(nil),               // 51: muster.v1.Label
-	(RestartPolicy_Ranks)(0),    // 52: muster.v1.RestartPolicy.Ranks
-	(*Place)(nil),               // 53: muster.v1.Place
-	(*Replica)(nil),             // 54: muster.v1.Replica
-	(*RankProgress)(nil),        // 55: muster.v1.RankProgress
-	(*ProcRef)(nil),             // 56: muster.v1.ProcRef
-	(Mode)(0),                   // 57: muster.v1.Mode
-	(Health)(0),                 // 58: muster.v1.Health
-	(*Assignment)(nil),          // 59: muster.v1.Assignment
-	(*FailedActor)(nil),         // 60: muster.v1.FailedActor
-	(Assignment_State)(0),       // 61: muster.v1.Assignment.State
-	(*Exit)(nil),                // 62: muster.v1.Exit
+	(*PlannedMove)(nil),         // 14: muster.v1.PlannedMove
+	(*Preemption)(nil),          // 15: muster.v1.Preemption
+	(*Growth)(nil),              // 16: muster.v1.Growth
+	(*CountedRestart)(nil),      // 17: muster.v1.CountedRestart
+	(*EndedRanks)(nil),          // 18: muster.v1.EndedRanks
+	(*Stalled)(nil),             // 19: muster.v1.Stalled
+	(*Progress)(nil),            // 20: muster.v1.Progress
+	(*PlaceRecord)(nil),         // 21: muster.v1.PlaceRecord
+	(*ProcRecord)(nil),          // 22: muster.v1.ProcRecord
+	(*StopRecord)(nil),          // 23: muster.v1.StopRecord
+	(*StopTarget)(nil),          // 24: muster.v1.StopTarget
+	(*RequestRecord)(nil),       // 25: muster.v1.RequestRecord
+	(*JobRecord_Role)(nil),      // 26: muster.v1.JobRecord.Role
+	(*JobRecord_Past)(nil),      // 27: muster.v1.JobRecord.Past
+	(*JobRecord_Episode)(nil),   // 28: muster.v1.JobRecord.Episode
+	(*JobRecord_Failure)(nil),   // 29: muster.v1.JobRecord.Failure
+	(*JobRecord_Awaited)(nil),   // 30: muster.v1.JobRecord.Awaited
+	(*TaskHosts_Failing)(nil),   // 31: muster.v1.TaskHosts.Failing
+	(*EndedRanks_Fate)(nil),     // 32: muster.v1.EndedRanks.Fate
+	(*NodeRecord)(nil),          // 33: muster.v1.NodeRecord
+	(*Event)(nil),               // 34: muster.v1.Event
+	(*HostRecord)(nil),          // 35: muster.v1.HostRecord
+	(*AccessRecord)(nil),        // 36: muster.v1.AccessRecord
+	(*BrowserRecord)(nil),       // 37: muster.v1.BrowserRecord
+	(*TeamRecord)(nil),          // 38: muster.v1.TeamRecord
+	(*Usage)(nil),               // 39: muster.v1.Usage
+	(*Environment)(nil),         // 40: muster.v1.Environment
+	(*JobSpec)(nil),             // 41: muster.v1.JobSpec
+	(*Condition)(nil),           // 42: muster.v1.Condition
+	(*Cause)(nil),               // 43: muster.v1.Cause
+	(*GPUFault)(nil),            // 44: muster.v1.GPUFault
+	(*Archive)(nil),             // 45: muster.v1.Archive
+	(Phase)(0),                  // 46: muster.v1.Phase
+	(*Settings)(nil),            // 47: muster.v1.Settings
+	(*Brake)(nil),               // 48: muster.v1.Brake
+	(*Security)(nil),            // 49: muster.v1.Security
+	(*WorldSpec)(nil),           // 50: muster.v1.WorldSpec
+	(*Timeouts)(nil),            // 51: muster.v1.Timeouts
+	(*Label)(nil),               // 52: muster.v1.Label
+	(RestartPolicy_Ranks)(0),    // 53: muster.v1.RestartPolicy.Ranks
+	(*Place)(nil),               // 54: muster.v1.Place
+	(*Replica)(nil),             // 55: muster.v1.Replica
+	(*RankProgress)(nil),        // 56: muster.v1.RankProgress
+	(*ProcRef)(nil),             // 57: muster.v1.ProcRef
+	(Mode)(0),                   // 58: muster.v1.Mode
+	(Health)(0),                 // 59: muster.v1.Health
+	(*Assignment)(nil),          // 60: muster.v1.Assignment
+	(*FailedActor)(nil),         // 61: muster.v1.FailedActor
+	(Assignment_State)(0),       // 62: muster.v1.Assignment.State
+	(*Exit)(nil),                // 63: muster.v1.Exit
 }
 var file_muster_v1_snapshot_proto_depIdxs = []int32{
 	10, // 0: muster.v1.Record.core:type_name -> muster.v1.CoreRecord
-	32, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
+	33, // 1: muster.v1.Record.node:type_name -> muster.v1.NodeRecord
 	13, // 2: muster.v1.Record.world:type_name -> muster.v1.WorldRecord
-	21, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
-	21, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
-	22, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
-	23, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
+	22, // 3: muster.v1.Record.proc:type_name -> muster.v1.ProcRecord
+	22, // 4: muster.v1.Record.detached:type_name -> muster.v1.ProcRecord
+	23, // 5: muster.v1.Record.stop:type_name -> muster.v1.StopRecord
+	24, // 6: muster.v1.Record.stop_target:type_name -> muster.v1.StopTarget
 	13, // 7: muster.v1.Record.ended:type_name -> muster.v1.WorldRecord
-	24, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
-	33, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
-	34, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
-	20, // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
-	35, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
-	33, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
-	36, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
-	17, // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
-	37, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
-	38, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
+	25, // 8: muster.v1.Record.request:type_name -> muster.v1.RequestRecord
+	34, // 9: muster.v1.Record.event:type_name -> muster.v1.Event
+	35, // 10: muster.v1.Record.host:type_name -> muster.v1.HostRecord
+	21, // 11: muster.v1.Record.place:type_name -> muster.v1.PlaceRecord
+	36, // 12: muster.v1.Record.access:type_name -> muster.v1.AccessRecord
+	34, // 13: muster.v1.Record.audit:type_name -> muster.v1.Event
+	37, // 14: muster.v1.Record.browser:type_name -> muster.v1.BrowserRecord
+	18, // 15: muster.v1.Record.ended_ranks:type_name -> muster.v1.EndedRanks
+	38, // 16: muster.v1.Record.team:type_name -> muster.v1.TeamRecord
+	39, // 17: muster.v1.Record.usage:type_name -> muster.v1.Usage
 	12, // 18: muster.v1.Record.backlog:type_name -> muster.v1.Backlog
 	9,  // 19: muster.v1.Record.archive:type_name -> muster.v1.ArchiveRecord
-	39, // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
+	40, // 20: muster.v1.Record.environment:type_name -> muster.v1.Environment
 	6,  // 21: muster.v1.Record.job:type_name -> muster.v1.JobRecord
 	8,  // 22: muster.v1.Record.job_outcomes:type_name -> muster.v1.JobOutcomes
 	4,  // 23: muster.v1.Record.past_job:type_name -> muster.v1.PastJob
-	40, // 24: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
-	41, // 25: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
-	41, // 26: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
-	25, // 27: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
-	29, // 28: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
-	42, // 29: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
+	41, // 24: muster.v1.JobRecord.spec:type_name -> muster.v1.JobSpec
+	42, // 25: muster.v1.JobRecord.condition:type_name -> muster.v1.Condition
+	42, // 26: muster.v1.JobRecord.end:type_name -> muster.v1.Condition
+	26, // 27: muster.v1.JobRecord.roles:type_name -> muster.v1.JobRecord.Role
+	30, // 28: muster.v1.JobRecord.awaited:type_name -> muster.v1.JobRecord.Awaited
+	43, // 29: muster.v1.JobRecord.first_cause:type_name -> muster.v1.Cause
 	5,  // 30: muster.v1.JobRecord.totals:type_name -> muster.v1.Totals
-	27, // 31: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
-	28, // 32: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
+	28, // 31: muster.v1.JobRecord.episode:type_name -> muster.v1.JobRecord.Episode
+	29, // 32: muster.v1.JobRecord.failures:type_name -> muster.v1.JobRecord.Failure
 	7,  // 33: muster.v1.JobRecord.task_hosts:type_name -> muster.v1.TaskHosts
-	43, // 34: muster.v1.JobRecord.gpu_strikes:type_name -> muster.v1.GPUFault
-	30, // 35: muster.v1.TaskHosts.failing:type_name -> muster.v1.TaskHosts.Failing
-	44, // 36: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
-	45, // 37: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
-	46, // 38: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
-	47, // 39: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
-	48, // 40: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
+	44, // 34: muster.v1.JobRecord.gpu_strikes:type_name -> muster.v1.GPUFault
+	31, // 35: muster.v1.TaskHosts.failing:type_name -> muster.v1.TaskHosts.Failing
+	45, // 36: muster.v1.ArchiveRecord.archive:type_name -> muster.v1.Archive
+	46, // 37: muster.v1.CoreRecord.phase:type_name -> muster.v1.Phase
+	47, // 38: muster.v1.CoreRecord.settings:type_name -> muster.v1.Settings
+	48, // 39: muster.v1.CoreRecord.brake:type_name -> muster.v1.Brake
+	49, // 40: muster.v1.CoreRecord.security:type_name -> muster.v1.Security
 	11, // 41: muster.v1.CoreRecord.notify_loss:type_name -> muster.v1.NotifyLoss
-	33, // 42: muster.v1.Backlog.events:type_name -> muster.v1.Event
-	49, // 43: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
-	50, // 44: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
-	51, // 45: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
-	41, // 46: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
-	42, // 47: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
-	42, // 48: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
-	41, // 49: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
-	18, // 50: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
-	52, // 51: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
-	16, // 52: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
-	14, // 53: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
-	53, // 54: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
-	15, // 55: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
-	54, // 56: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
+	34, // 42: muster.v1.Backlog.events:type_name -> muster.v1.Event
+	50, // 43: muster.v1.WorldRecord.spec:type_name -> muster.v1.WorldSpec
+	51, // 44: muster.v1.WorldRecord.timeouts:type_name -> muster.v1.Timeouts
+	52, // 45: muster.v1.WorldRecord.labels:type_name -> muster.v1.Label
+	42, // 46: muster.v1.WorldRecord.condition:type_name -> muster.v1.Condition
+	43, // 47: muster.v1.WorldRecord.first_cause:type_name -> muster.v1.Cause
+	43, // 48: muster.v1.WorldRecord.earlier_causes:type_name -> muster.v1.Cause
+	42, // 49: muster.v1.WorldRecord.end:type_name -> muster.v1.Condition
+	19, // 50: muster.v1.WorldRecord.stalled:type_name -> muster.v1.Stalled
+	53, // 51: muster.v1.WorldRecord.restarting:type_name -> muster.v1.RestartPolicy.Ranks
+	17, // 52: muster.v1.WorldRecord.counted:type_name -> muster.v1.CountedRestart
+	15, // 53: muster.v1.WorldRecord.preemption:type_name -> muster.v1.Preemption
+	54, // 54: muster.v1.WorldRecord.claim:type_name -> muster.v1.Place
+	16, // 55: muster.v1.WorldRecord.growth:type_name -> muster.v1.Growth
+	55, // 56: muster.v1.WorldRecord.replica:type_name -> muster.v1.Replica
 	5,  // 57: muster.v1.WorldRecord.totals:type_name -> muster.v1.Totals
 	0,  // 58: muster.v1.WorldRecord.regrouping:type_name -> muster.v1.WorldRecord.Regrouping
-	42, // 59: muster.v1.WorldRecord.gpu_cause:type_name -> muster.v1.Cause
-	43, // 60: muster.v1.WorldRecord.gpu_strikes:type_name -> muster.v1.GPUFault
-	31, // 61: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
-	55, // 62: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
-	56, // 63: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
-	51, // 64: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
-	57, // 65: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
-	58, // 66: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
-	50, // 67: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
-	59, // 68: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
-	60, // 69: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
-	19, // 70: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
-	56, // 71: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
-	56, // 72: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
-	26, // 73: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
-	16, // 74: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
-	42, // 75: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
-	58, // 76: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
-	61, // 77: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
-	62, // 78: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
-	79, // [79:79] is the sub-list for method output_type
-	79, // [79:79] is the sub-list for method input_type
-	79, // [79:79] is the sub-list for extension type_name
-	79, // [79:79] is the sub-list for extension extendee
-	0,  // [0:79] is the sub-list for field type_name
+	43, // 59: muster.v1.WorldRecord.gpu_cause:type_name -> muster.v1.Cause
+	44, // 60: muster.v1.WorldRecord.gpu_strikes:type_name -> muster.v1.GPUFault
+	14, // 61: muster.v1.WorldRecord.move:type_name -> muster.v1.PlannedMove
+	32, // 62: muster.v1.EndedRanks.fates:type_name -> muster.v1.EndedRanks.Fate
+	56, // 63: muster.v1.Stalled.progress:type_name -> muster.v1.RankProgress
+	57, // 64: muster.v1.ProcRecord.proc:type_name -> muster.v1.ProcRef
+	52, // 65: muster.v1.ProcRecord.labels:type_name -> muster.v1.Label
+	58, // 66: muster.v1.ProcRecord.mode:type_name -> muster.v1.Mode
+	59, // 67: muster.v1.ProcRecord.health:type_name -> muster.v1.Health
+	51, // 68: muster.v1.ProcRecord.timeouts:type_name -> muster.v1.Timeouts
+	60, // 69: muster.v1.ProcRecord.assignment:type_name -> muster.v1.Assignment
+	61, // 70: muster.v1.ProcRecord.failed_actors:type_name -> muster.v1.FailedActor
+	20, // 71: muster.v1.ProcRecord.progress:type_name -> muster.v1.Progress
+	57, // 72: muster.v1.StopTarget.proc:type_name -> muster.v1.ProcRef
+	57, // 73: muster.v1.StopTarget.via:type_name -> muster.v1.ProcRef
+	27, // 74: muster.v1.JobRecord.Role.past:type_name -> muster.v1.JobRecord.Past
+	17, // 75: muster.v1.JobRecord.Past.counted:type_name -> muster.v1.CountedRestart
+	43, // 76: muster.v1.JobRecord.Failure.cause:type_name -> muster.v1.Cause
+	59, // 77: muster.v1.EndedRanks.Fate.health:type_name -> muster.v1.Health
+	62, // 78: muster.v1.EndedRanks.Fate.state:type_name -> muster.v1.Assignment.State
+	63, // 79: muster.v1.EndedRanks.Fate.exit:type_name -> muster.v1.Exit
+	80, // [80:80] is the sub-list for method output_type
+	80, // [80:80] is the sub-list for method input_type
+	80, // [80:80] is the sub-list for extension type_name
+	80, // [80:80] is the sub-list for extension extendee
+	0,  // [0:80] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_snapshot_proto_init() }
@@ -4856,7 +4928,7 @@ func file_muster_v1_snapshot_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_snapshot_proto_rawDesc), len(file_muster_v1_snapshot_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   31,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

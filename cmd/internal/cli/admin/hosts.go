@@ -94,6 +94,9 @@ The command waits until nothing runs on the host, without a time limit unless --
 			if err != nil {
 				return err
 			}
+			if req.ByNs != 0 {
+				return printPlan(c.Printer(cmd), args[0], answer)
+			}
 			state, stopVerb, moveVerb := fsm.SchedulingName(answer.GetScheduling().GetState()), "Stopping", "Moving"
 			if req.State == musterv1.Scheduling_STATE_DRAINING && !noWait {
 				if err := waitDrained(ctx, cluster, args[0], answer.GetOperation(), cmd.ErrOrStderr()); err != nil {
@@ -113,6 +116,9 @@ The command waits until nothing runs on the host, without a time limit unless --
 				t.Line("%s", text)
 			})
 		})
+	}
+	if verb == "drain" {
+		extendDrain(c, cmd, req)
 	}
 	return cmd
 }

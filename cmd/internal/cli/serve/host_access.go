@@ -32,8 +32,8 @@ import (
 // client returns the client of an agent. It prefers the token in the state directory, and uses
 // --login only if there is none that the cluster accepts.
 func (f *hostFlags) client(ctx context.Context, c *base.Globals, hasRanks bool, in io.Reader, log io.Writer) (*client.Client, error) {
-	c.Access.ServersFile = filepath.Join(f.stateDir, "servers")
-	own := client.Config{TokenFile: filepath.Join(f.stateDir, "token"), Insecure: c.Access.Insecure, ServersFile: c.Access.ServersFile}
+	own := admin.AgentAccess(f.stateDir, c.Access.Insecure)
+	c.Access.ServersFile = own.ServersFile
 	machine, _ := os.Hostname()
 	machine = cmp.Or(f.machine, machine)
 	switch _, missing := os.Stat(own.TokenFile); {
