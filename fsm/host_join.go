@@ -157,6 +157,7 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 	hostRec := &musterv1.HostRecord{Spec: j.Host}
 	if other := s.pool.byKey[j.Key]; other != nil && other != h {
 		hostRec.Scheduling, hostRec.Failures = other.rec.Scheduling, other.rec.Failures // it stays cordoned under a new name
+		hostRec.Gpus = other.rec.Gpus
 		s.removeHost(other, "has another name now")
 	}
 	earlier, same := s.hostRecord(h), false
@@ -302,10 +303,10 @@ func (s *State) removeHost(h *host, why string) {
 }
 
 // hostLeft applies that a host leaves. One that is cordoned stays known for the retention, so that
-// it is still cordoned when it returns.
+// it is still cordoned when it returns. So does one with a GPU that is out, or was lately.
 func (s *State) hostLeft(rec *record) {
 	h := s.hostAt(rec.rank)
-	if h.rec.Scheduling.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED {
+	if h.rec.Scheduling.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED && !s.hasGPUTrouble(h) {
 		s.removeHost(h, "left")
 		return
 	}
@@ -334,7 +335,11 @@ func (s *State) forgetAt(h *host) (atNs int64, ok bool) {
 	if h.rec.Scheduling.GetState() != musterv1.Scheduling_STATE_UNSPECIFIED {
 		since = max(since, h.rec.Scheduling.SinceNs)
 	}
-	return since + s.core.Settings.GetRetentionNs(), len(h.places) == 0
+	retention := s.core.Settings.GetRetentionNs()
+	if slices.ContainsFunc(h.rec.Gpus, isBarred) { // a repair takes days
+		retention = max(retention, relapseNs)
+	}
+	return since + retention, len(h.places) == 0
 }
 
 // endRanksOf fails the ranks whose spawn orders a host had accepted, and calls pending for those

@@ -277,6 +277,8 @@ func (s *State) applyAnswers(a *musterv1.Answers) *musterv1.Outcome {
 			}
 			rank := &musterv1.HeldRank{Proc: b.Exited.GetProc(), Order: b.Exited.GetOrder(), Exit: exit}
 			verdicts.add(s.reportHeld(rank, s.isHost(answer.Host, rank.Proc, rank.Order)))
+		case *musterv1.Answer_Gpus:
+			s.reportGPUs(b.Gpus)
 		case *musterv1.Answer_Progress:
 			for _, rank := range b.Progress.GetRanks() {
 				verdicts.add(s.reportProgress(b.Progress.GetHost(), rank))

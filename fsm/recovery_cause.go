@@ -42,6 +42,7 @@ func (s *State) noteCause(w *world, rec *record, exit *musterv1.Exit, text strin
 		keepCause(wrec, wrec.FirstCause)
 		wrec.FirstCause = cause
 	})
+	s.blameGPU(w)
 }
 
 // faultOf decides whose fault it is that a rank has ended or is lost. It relies on what the host

@@ -18,6 +18,7 @@ const (
 
 // heal begins an episode if a rank of w has failed, or if it was lost and had time to return.
 func (s *State) heal(w *world) {
+	s.leaveFailedGPU(w)
 	if w.rec.Stop != 0 || !stopsOnFailure(w.rec.Spec) {
 		return
 	}
@@ -79,6 +80,7 @@ func nextStepNs(rec *musterv1.WorldRecord) int64 {
 // beginEpisode ends what must end before the next attempt. With allFailed that is every rank that
 // still runs.
 func (s *State) beginEpisode(w *world, allFailed bool) {
+	s.blameGPU(w) // for a stall
 	if s.requeueWarned(w) {
 		return
 	}

@@ -20,11 +20,14 @@ func (s *State) ranksToRenew(w *world) musterv1.RestartPolicy_Ranks {
 
 // mustMove reports whether a rank must end although the others go on: it is stalled or silent, or
 // its host is drained or unwell. So it must if a rank of its place has failed, and the host no
-// longer offers their devices.
+// longer offers their devices, or if a GPU of its place has failed.
 func (s *State) mustMove(w *world, rank uint32) bool {
 	c := w.rec.FirstCause
 	p, placed := w.places.Get(placeOf(w.rec, rank))
 	if s.follows(withheldDevicesMovePlace) && placed && c.GetMachine() != "" && placeOf(w.rec, c.Rank) == p.Place && s.hostAt(p.Host).withholds(p) {
+		return true
+	}
+	if placed && s.failedGPU(p) != nil {
 		return true
 	}
 	ofProgram := c.GetFault() == musterv1.Cause_FAULT_UNSPECIFIED || c.GetFault() == musterv1.Cause_FAULT_PEER
@@ -43,7 +46,7 @@ func (s *State) judge(w *world) *musterv1.Condition {
 	switch code := exitCode(cause.GetExit()); {
 	case isMissing(cause):
 		return nil
-	case policy == nil, cause.GetExit().GetUnwell() && !w.mayMove():
+	case policy == nil, cause.GetExit().GetUnwell() && !w.mayMove(), s.isOfKeptGPU(cause):
 	case cause.GetFault() != musterv1.Cause_FAULT_UNSPECIFIED:
 		return nil
 	case isFirst && (code == 126 || code == 127) && (wasNotStarted(cause.GetExit()) || !s.follows(onlyUnstartedGivesUpAtOnce)):

@@ -68,7 +68,8 @@ func NewSchedule(c *base.Globals, verb string) *cobra.Command {
 		cmd.Example += ` --reason "new disk"`
 	case "uncordon":
 		cmd.Short = "Give a host work again, after cordon, drain or a failed check"
-		cmd.Long = "Give a host work again, after cordon, drain or a failed check. Its failures are forgotten."
+		cmd.Long = "Give a host work again, after cordon, drain or a failed check. Its failures are forgotten.\n" +
+			"A GPU that is out returns only with --gpu."
 	case "drain":
 		req.State = musterv1.Scheduling_STATE_DRAINING
 		cmd.Short = "Move or stop the worlds on a host, and give it no new work"
@@ -81,12 +82,19 @@ The command waits until nothing runs on the host, without a time limit unless --
 		flagdef.Duration(cmd, &grace, "grace", 0, "time for each proc to exit before it is killed (default: the world's)")
 		flagdef.Bool(cmd, &noWait, "no-wait", false, "return without waiting for the ranks to end")
 	}
+	if verb != "drain" {
+		cmd.Example += "\n  muster " + verb + " node-c --gpu 3"
+		flagdef.Names(cmd, &req.Gpus, "gpu", nil, "single GPUs instead of the whole host, by their numbers or names")
+	}
 	if verb != "uncordon" {
 		flagdef.Text(cmd, &req.Reason, "reason", "", "reason to show to people")
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if grace < 0 {
 			return parse.Usagef("--grace %v: give a duration above 0", grace)
+		}
+		if cmd.Flags().Changed("gpu") && len(req.Gpus) == 0 {
+			return parse.Usagef("--gpu is empty: name a GPU, or omit the flag for the whole host")
 		}
 		req.Host, req.ProcTimeoutNs = args[0], int64(grace)
 		return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
@@ -107,6 +115,9 @@ The command waits until nothing runs on the host, without a time limit unless --
 			stopped, moved := splitDrained(ctx, cluster, answer.GetWorlds())
 			return c.Printer(cmd).Message(answer, func(t *render.Buffer) {
 				text := fmt.Sprintf("Host %s is %s.", args[0], state)
+				if gpus := strings.Join(req.Gpus, ", "); gpus != "" {
+					text = fmt.Sprintf("Host %s has GPU %s %s.", args[0], gpus, map[string]string{"cordon": "out", "uncordon": "in service"}[verb])
+				}
 				if len(stopped) > 0 {
 					text += fmt.Sprintf(" %s: %s.", stopVerb, strings.Join(stopped, ", "))
 				}

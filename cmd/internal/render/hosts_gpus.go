@@ -1,0 +1,73 @@
+package render
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// withGPUs adds the GPUs that are out, or that a process from outside holds, to a host's reason.
+// GPUs with the same trouble share a sentence.
+func withGPUs(reason string, h *musterv1.HostView, now *musterv1.HostsResponse) string {
+	var texts []string
+	devices := map[string][]string{}
+	for _, g := range h.GetGpus() {
+		if text := gpuTrouble(g, now); text != "" {
+			if devices[text] = append(devices[text], g.GetGpu().GetDevice()); !slices.Contains(texts, text) {
+				texts = append(texts, text)
+			}
+		}
+	}
+	for i, text := range texts {
+		if texts[i] = "GPU " + devices[text][0] + " is " + text; len(devices[text]) > 1 {
+			texts[i] = "GPUs " + strings.Join(devices[text], ",") + " are " + text
+		}
+	}
+	if reason != "" {
+		texts = slices.Insert(texts, 0, reason)
+	}
+	return strings.Join(texts, "; ")
+}
+
+func gpuTrouble(g *musterv1.GPUState, now *musterv1.HostsResponse) string {
+	switch outsider := g.GetGpu().GetOutsider(); {
+	case g.GetOut() != nil:
+		what, remedy, _ := strings.Cut(g.WhyOut, "; ")
+		return fmt.Sprintf("out: %s, %s ago; %s", what, agoText(now.GetNowUnixMs(), g.Out.AtUnixMs, now.GetClockNs()-g.Out.AtNs), remedy)
+	case g.GetCordon() != nil:
+		return strings.TrimSuffix("out: "+g.WhyOut+" (by "+g.Cordon.Caller+")", " (by )")
+	case g.GetWhyOut() != "":
+		return "out: held by " + outsider + " from outside Muster"
+	case outsider != "":
+		return "held by " + outsider + " from outside Muster"
+	}
+	return ""
+}
+
+// gpusOutText continues the count of a host's devices.
+func gpusOutText(h *musterv1.HostView) string {
+	if n := fsm.RoomOut(&musterv1.HostRecord{Gpus: h.GetGpus()}, h.GetSpec().GetDevices()).GPUs; n > 0 {
+		return fmt.Sprintf(" (%d out)", n)
+	}
+	return ""
+}
+
+// gpuCauseSentence is CauseSentence for a cause with the fault of a GPU.
+func gpuCauseSentence(c *musterv1.Cause) string {
+	i := strings.LastIndex(c.Text, fsm.GPUCauseSeparator+"GPU ")
+	if i < 0 {
+		return OneLine(c.Text)
+	}
+	return CauseSentence(&musterv1.Cause{Rank: c.Rank, Machine: c.Machine, Exit: c.Exit, Text: c.Text[:i]}) + OneLine(c.Text[i:])
+}
+
+// earlierSentence is CauseSentence for trouble that a world has outlived.
+func earlierSentence(c *musterv1.Cause) string {
+	if c.GetGpu() != nil && c.Fault == musterv1.Cause_FAULT_HOST {
+		return CauseSentence(c) + "; no restart was used"
+	}
+	return CauseSentence(c)
+}

@@ -1,0 +1,47 @@
+package fsm_test
+
+import (
+	"fmt"
+	"time"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// gpuCommand now and then draws a report about GPUs, or the cordon of one; else it returns nil.
+// Good news is frequent, so that the pool keeps most of its GPUs.
+func (g *generator) gpuCommand() *musterv1.Command {
+	if g.State.MachineVersion() < 3 || g.rng.IntN(12) > 0 {
+		return nil
+	}
+	hosts := g.hosts()
+	if len(hosts) == 0 {
+		return nil
+	}
+	h := hosts[g.rng.IntN(len(hosts))]
+	device := func() string { return fmt.Sprint(g.rng.IntN(len(h.Spec.Devices) + 1)) }
+	if g.rng.IntN(4) == 0 {
+		q := &musterv1.ScheduleHostRequest{Meta: g.meta(), Host: h.Name, Gpus: h.Spec.Devices}
+		if g.rng.IntN(3) == 0 {
+			q.Gpus, q.State = []string{device()}, musterv1.Scheduling_State(g.rng.IntN(3))
+		}
+		return commandOf(nil, q)
+	}
+	r := &musterv1.GPUReport{Host: h.Proc, Boot: fmt.Sprint(g.rng.IntN(2)), Stream: g.rng.Uint64N(8)}
+	if g.rng.IntN(2) == 0 {
+		shift := g.rng.IntN(2)
+		for i, name := range h.Spec.Devices {
+			r.Gpus = append(r.Gpus, &musterv1.GPU{Device: name, Uuid: fmt.Sprint(i + shift), Avoided: g.rng.IntN(20) == 0})
+		}
+	}
+	for seq := range 1 + g.rng.Uint64N(4) {
+		n := &musterv1.GPUNews{
+			Device: device(), Kind: musterv1.GPUNews_KIND_XID, Xid: []uint32{13, 63, 79, 79, 79, 200}[g.rng.IntN(6)], Seq: seq + 1,
+			WithinNs: g.rng.Int64N(int64(time.Minute)), AgeNs: g.rng.Int64N(2) * int64(time.Second),
+		}
+		if g.rng.IntN(2) == 0 {
+			n.Kind = min(musterv1.GPUNews_Kind(g.rng.IntN(14)), musterv1.GPUNews_KIND_PRESENT)
+		}
+		r.News = append(r.News, n)
+	}
+	return g.Answers(&musterv1.Answer{Body: &musterv1.Answer_Gpus{Gpus: r}})
+}

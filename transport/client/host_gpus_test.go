@@ -1,0 +1,58 @@
+package client
+
+import (
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// floodGPU reports one Xid 10,000 times within a second, then another one, and then an exit.
+func floodGPU(t *testing.T, rules uint32) (reports int32, heard []string) {
+	var count atomic.Int32
+	line := &timeline{}
+	r := newRecorder(line)
+	serve := func(s *fakeSession) error {
+		s.rules = rules
+		return s.serve(100, 2, func(m *musterv1.SessionRequest) error {
+			record(line, m)
+			for _, n := range m.GetGpus().GetNews() {
+				count.Add(1)
+				line.add("xid %d", n.Xid)
+			}
+			if m.GetHello() != nil {
+				return s.order(spawn(700, 1, 7))
+			}
+			return nil
+		})
+	}
+	hosted(t, r, []func(*fakeSession) error{serve}, func() {
+		r.mu.Lock()
+		m := r.ranks[700].host.member
+		r.mu.Unlock()
+		for range 10_000 {
+			m.ReportGPU(&musterv1.GPUNews{Kind: musterv1.GPUNews_KIND_SWITCH, Xid: 1})
+			time.Sleep(100 * time.Microsecond)
+		}
+		m.ReportGPU(&musterv1.GPUNews{Kind: musterv1.GPUNews_KIND_SWITCH, Xid: 2})
+		r.exit(700, 1)
+	})
+	return count.Load(), line.all()
+}
+
+func TestReportGPU_AFloodCostsFewReports(t *testing.T) {
+	reports, heard := floodGPU(t, gpuRules)
+	require.LessOrEqual(t, reports, int32(3*gpuBurst))
+	require.Contains(t, heard, "xid 2")
+	require.Less(t, slices.Index(heard, "xid 2"), slices.Index(heard, "exited 700: 1 0"))
+}
+
+func TestReportGPU_OlderRulesGetNothing(t *testing.T) {
+	reports, heard := floodGPU(t, gpuRules-1)
+	require.Zero(t, reports)
+	require.Contains(t, heard, "exited 700: 1 0")
+}
