@@ -109,7 +109,7 @@ func (s *State) checkCore() error {
 	if c.Number > maxNumber || c.ClockNs < 0 || c.ClockNs > maxClock || !s.isDeadline(c.GraceUntilNs) || !s.arePast(c.Brake.GetSinceNs()) ||
 		!s.areDrawn(c.Epoch, c.Generation, c.LastWorldDropped, c.LastRequestDropped, c.SystemStop, c.LastDetachedRemoval, c.LastHostRemoval, c.RestoreEpoch, c.EventsDropped) ||
 		!s.areDrawn(c.AuditDropped, c.Security.GetNumber()) ||
-		!fits(c, 7*MaxName+maxReceiver+2*maxList) {
+		!fits(c, 7*MaxName+maxReceiver+3*maxList) {
 		return fmt.Errorf("the core record: %w", errBounds)
 	}
 	return nil
@@ -135,7 +135,7 @@ func (s *State) checkWorldRecord(w *musterv1.WorldRecord) error {
 	ok = ok && len(w.UlimitsNote) <= maxText && len(w.LogFileNote) <= maxText
 	ok = ok && s.fitsMove(w.Move)
 	ok = ok && len(w.Counted) <= maxCounted && s.fitsScheduling(w) && s.fitsUser(w) && s.hasArchiveOf(w) && fits(w.Replica, 2*MaxName)
-	ok = ok && s.fitsElastic(w) && fitsTotals(w.Totals)
+	ok = ok && s.fitsElastic(w) && fitsTotals(w.Totals) && s.fitsGPUTrouble(w.GpuStrikes, w.GpuCause)
 	ok = ok && s.isDeadline(w.LeaveByNs) && s.isDeadline(w.GiveUpNs) && s.arePast(w.IdleSinceNs) && w.IdledNs >= 0 && w.IdledNs <= maxTimeout
 	for _, r := range w.Counted {
 		ok = ok && fits(r, 0) && s.arePast(r.AtNs)
@@ -181,7 +181,7 @@ func (s *State) checkMemberRecord(rec *record, lastReport int64) error {
 func (s *State) checkHostRecord(rec *musterv1.HostRecord) error {
 	ok := fits(rec.Scheduling, maxText+MaxName) && s.arePast(rec.Scheduling.GetSinceNs()) && len(rec.Failures) <= maxFailures && proto.Size(rec.Spec) <= MaxRequest/2 &&
 		max(len(rec.ProtoReflect().GetUnknown()), len(rec.Owner), len(rec.Team)) <= MaxName
-	ok = ok && ValidateFeatures(rec.Spec.GetFeatures()) == nil && len(rec.Unwell) <= maxText
+	ok = ok && ValidateFeatures(rec.Spec.GetFeatures()) == nil && len(rec.Unwell) <= maxText && s.fitsGPUs(rec.Gpus)
 	ok = ok && rec.Spec.GetMilliCpus() <= MaxMilliCPUs && rec.Spec.GetMemoryBytes() <= MaxMemory
 	ok = ok && rec.Scheduling.GetGraceNs() >= 0 && rec.Scheduling.GetGraceNs() <= maxClock && fitsDrainPlan(rec.Scheduling)
 	ok = ok && len(fittingSurvivors(rec.Survivors)) == len(rec.Survivors)

@@ -44,6 +44,7 @@ func TestBounds_LargestWorldRecord(t *testing.T) {
 	cause := func(lines int) *musterv1.Cause {
 		c := widest(t, &musterv1.Cause{})
 		c.Machine, c.Text, c.Exit.Failure, c.Exit.LastLines = text(MaxName), text(maxText), text(maxText), text(lines)
+		c.Gpu = &musterv1.GPUFault{Device: text(maxGPUText), Kind: musterv1.GPUNews_KIND_XID, Xid: math.MaxUint32}
 		return c
 	}
 	const rank, host = id.MaxProcs - 1, maxHosts - 1
@@ -53,6 +54,8 @@ func TestBounds_LargestWorldRecord(t *testing.T) {
 	w.Labels = slices.Repeat([]*musterv1.Label{{Key: "k", Value: text(id.MaxLabelBytes / id.MaxLabels)}}, id.MaxLabels)
 	w.Condition.Reason, w.End.Reason = text(maxText), text(maxText)
 	w.FirstCause, w.EarlierCauses = cause(maxLines), slices.Repeat([]*musterv1.Cause{cause(maxEarlierLines)}, maxEarlierCauses)
+	w.GpuCause = &musterv1.Cause{Text: text(4 * MaxName)}
+	w.GpuStrikes = slices.Repeat([]*musterv1.GPUFault{{Host: text(MaxName), Device: text(maxGPUText), Xid: math.MaxUint32, AtNs: -1}}, maxStrikes)
 	w.Counted = slices.Repeat([]*musterv1.CountedRestart{widest(t, &musterv1.CountedRestart{})}, maxCounted)
 	w.Stalled.ProtoReflect().SetUnknown(make([]byte, MaxName+maxPhaseName+maxLines)) // in place of its texts
 	w.FirstRanks, w.FormerHosts = slices.Repeat([]uint32{rank}, MaxUnequalPlaces), slices.Repeat([]uint32{host}, maxFormerHosts)

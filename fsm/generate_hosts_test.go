@@ -14,6 +14,9 @@ import (
 // hostCommand draws a command of a host agent or of a program that it runs.
 func (g *generator) hostCommand() *musterv1.Command {
 	g.noteRuns()
+	if c := g.gpuCommand(); c != nil {
+		return c
+	}
 	switch n := g.rng.IntN(100); {
 	case n < 24:
 		return &musterv1.Command{Body: &musterv1.Command_Join{Join: g.hostJoin()}}

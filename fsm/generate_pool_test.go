@@ -101,6 +101,9 @@ func (g *generator) work(p *musterv1.ProcView) *musterv1.Answer {
 
 // poolCommand draws a request of a team, of an administrator or of a host.
 func (g *generator) poolCommand() *musterv1.Command {
+	if c := g.gpuCommand(); c != nil {
+		return c
+	}
 	switch n := g.rng.IntN(100); {
 	case n < 4 || len(g.hosts()) < 3:
 		j := g.hostJoin()

@@ -17,12 +17,12 @@ type hostClass struct {
 
 // profile is what the hosts of a host class have in common.
 type profile struct {
-	team, labels  string
-	features      string
-	reserved      bool
-	closed        obstacle
-	offered, free Room
-	allowance     int64
+	team, labels        string
+	features            string
+	reserved            bool
+	closed              obstacle
+	offered, size, free Room
+	allowance           int64
 }
 
 func (h *host) profile() profile {
@@ -31,7 +31,7 @@ func (h *host) profile() profile {
 		labels = strconv.AppendQuote(strconv.AppendQuote(labels, l.Key), l.Value)
 	}
 	features := strings.Join(h.rec.Spec.GetFeatures(), " ")
-	return profile{h.rec.Team, string(labels), features, h.isReserved(), h.closed, h.offered(), h.free, h.allowance}
+	return profile{h.rec.Team, string(labels), features, h.isReserved(), h.closed, h.offered(), h.size, h.free, h.allowance}
 }
 
 // offered returns the agent's offer and the allowance, even if the host is closed.

@@ -25,6 +25,9 @@ func (s *State) applyScheduleHost(q *musterv1.ScheduleHostRequest) *musterv1.Out
 		if q.GetByNs() != 0 && s.follows(drainsMayBePlanned) {
 			return s.planDrain(h, q)
 		}
+		if len(q.Gpus) > 0 && s.follows(gpusFail) {
+			return s.scheduleGPUs(h, q)
+		}
 		answer := &musterv1.ScheduleHostResponse{}
 		if h.rec.Scheduling.GetState() != q.GetState() || h.rec.Scheduling.GetReason() != clip(q.GetReason()) || h.awaitsDrain() {
 			s.setScheduling(h, q.GetState(), q.GetReason(), s.entry.caller)
@@ -35,7 +38,8 @@ func (s *State) applyScheduleHost(q *musterv1.ScheduleHostRequest) *musterv1.Out
 		if q.GetState() == musterv1.Scheduling_STATE_DRAINING {
 			answer.Operation, answer.Worlds = s.drain(h, q)
 		}
-		if q.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED && s.hostRecord(h).health == musterv1.Health_HEALTH_STOPPED {
+		if q.GetState() == musterv1.Scheduling_STATE_UNSPECIFIED && s.hostRecord(h).health == musterv1.Health_HEALTH_STOPPED &&
+			!slices.ContainsFunc(h.rec.Gpus, isBarred) {
 			s.removeHost(h, "is forgotten") // it has left, and was known only because it was closed
 		}
 		s.settle()

@@ -234,6 +234,7 @@ func (s *State) vacate(w *world, rec *musterv1.PlaceRecord) {
 	}
 	h.used = h.used.Minus(room)
 	s.hold(w, room.Times(-1))
+	s.noteLeaver(w, rec, h)
 	s.offer(h)
 	s.entry.digest.dropped("place", rec)
 	s.entry.effects.Vacated = append(s.entry.effects.Vacated, Vacated{w.rec.Generation, s.hostRecord(h).ref()})

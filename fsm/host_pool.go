@@ -96,7 +96,7 @@ func (h *host) seat() id.Seat { return id.Host(h.rec.Number) }
 // freeDevices returns the devices that no place has, in the order of the agent.
 func (h *host) freeDevices() []string {
 	return slices.DeleteFunc(slices.Clone(h.rec.Spec.GetDevices()), func(device string) bool {
-		return h.survivorHas(device) ||
+		return h.survivorHas(device) || isOut(h.gpu(device)) ||
 			slices.ContainsFunc(h.places, func(p *musterv1.PlaceRecord) bool { return slices.Contains(p.Devices, device) })
 	})
 }
@@ -185,7 +185,7 @@ func (s *State) offer(h *host) {
 	before, size := h.free, h.size
 	h.free, h.size, h.allowance = Room{}, Room{}, s.allowanceOf(h)
 	if h.closed = s.whyClosed(h); h.closed == noObstacle {
-		h.size, h.free = h.offered(), h.unused().Max(Room{})
+		h.size, h.free = h.offered().Minus(h.roomOut()), h.unused().Max(Room{})
 	}
 	s.account(h, +1)
 	s.pool.enlist(h)

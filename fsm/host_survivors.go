@@ -38,9 +38,9 @@ func (s *State) noteSurvivors(hm *musterv1.HelloMember) {
 	s.offer(h)
 }
 
-// offersDevice reports whether the agent offers a device, and no survivor has it.
+// offersDevice reports whether the agent offers a device that is not out, and no survivor has it.
 func (h *host) offersDevice(device string) bool {
-	return slices.Contains(h.rec.Spec.GetDevices(), device) && !h.survivorHas(device)
+	return slices.Contains(h.rec.Spec.GetDevices(), device) && !h.survivorHas(device) && !isOut(h.gpu(device))
 }
 
 func (h *host) survivorHas(device string) bool {

@@ -35,7 +35,7 @@ func hasCompletedOn(t *musterv1.TaskHosts, host uint32) bool {
 // noteTaskHosts records the end of a world that still has its hosts, if it is a task.
 func (s *State) noteTaskHosts(w *world, status musterv1.Status) {
 	r, _ := s.roleOf(w.rec)
-	if r == nil || !r.job.isArray() || !s.follows(arraysAvoidBadHosts) {
+	if r == nil || !r.job.isArray() || !s.follows(arraysAvoidBadHosts) || isOfGPU(w.rec.FirstCause) {
 		return
 	}
 	if status == musterv1.Status_STATUS_COMPLETED {

@@ -88,7 +88,7 @@ func (s *State) checkJobRecord(rec *musterv1.JobRecord) error {
 // fitsRestarts checks the parts of a job's record that concern its restarts.
 func (s *State) fitsRestarts(rec *musterv1.JobRecord) bool {
 	isSpan := func(ns, most int64) bool { return ns >= 0 && ns <= most }
-	ok := rec.Rules <= s.core.MachineVersion && len(rec.Failures) <= maxEarlierCauses
+	ok := rec.Rules <= s.core.MachineVersion && len(rec.Failures) <= maxEarlierCauses && s.fitsGPUTrouble(rec.GpuStrikes, nil)
 	if e := rec.Episode; e != nil {
 		ok = ok && fits(e, 0) && int(e.Role) < len(rec.Roles) && isSpan(e.PauseNs, 2*maxTimeout) && rec.FirstCause != nil
 	}

@@ -20,6 +20,7 @@ func (s *State) shiftTimes(ns int64) {
 	}
 	for _, j := range s.jobs.byName.Values() {
 		shift(&j.rec.Condition.SinceNs)
+		shiftGPUTrouble(j.rec.GpuStrikes, nil, ns)
 		if j.rec.FirstCause != nil {
 			shift(&j.rec.FirstCause.AtNs)
 		}
@@ -47,6 +48,7 @@ func (s *State) shiftTimes(ns int64) {
 		}
 	}
 	for _, h := range unsorted(nil, s.pool.hosts) {
+		shiftGPUs(h.rec.Gpus, ns)
 		if h.rec.Scheduling != nil {
 			shift(&h.rec.Scheduling.SinceNs)
 		}
@@ -100,6 +102,7 @@ func shiftWorld(rec *musterv1.WorldRecord, ns int64) {
 	if rec.FirstCause != nil {
 		rec.FirstCause.AtNs = shifted(rec.FirstCause.AtNs, ns)
 	}
+	shiftGPUTrouble(rec.GpuStrikes, rec.GpuCause, ns)
 	for _, r := range rec.Counted {
 		r.AtNs = shifted(r.AtNs, ns)
 	}

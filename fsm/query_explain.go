@@ -128,6 +128,7 @@ func (s *State) explainWorld(r *musterv1.ExplainResponse, w *world) (next uint32
 	explainPlaces(r, w)
 	s.explainTopology(r, w)
 	s.explainStandby(r, w)
+	s.explainGPUs(r, w)
 	return next
 }
 

@@ -33,7 +33,7 @@ func (s *State) Hosts(rights Rights, q *musterv1.HostsRequest) (*musterv1.HostsR
 	avoiders := s.avoiders(rights)
 	wants := func(h *host) bool {
 		return rights.seesHost(h) && strings.Contains(h.name, q.GetNameContains()) && hasLabels(h.labels, q.GetLabels()) &&
-			(!q.GetInTrouble() || h.closed != noObstacle || len(s.recentFailures(h)) > 0)
+			(!q.GetInTrouble() || h.closed != noObstacle || len(s.recentFailures(h)) > 0 || h.roomOut().GPUs > 0)
 	}
 	if len(q.GetHosts()) > 0 {
 		for _, name := range q.Hosts {
@@ -120,6 +120,7 @@ func (s *State) viewHost(r Rights, h *host, avoiders map[string][]string) *muste
 	}
 	v.Allowance, v.UsedAllowance, v.AvoidedBy = uint32(h.allowance), uint32(s.usedAllowance(h)), avoiders[h.name]
 	v.UsedSlots = uint32(h.used.Slots) - v.UsedAllowance
+	v.Gpus = s.viewGPUs(r, h)
 	v.Cause, _ = s.describeLoss(h)
 	v.DrainInNs = int64(s.drainIn(h))
 	for i, f := range v.Failures {

@@ -29,7 +29,7 @@ func (s *State) PoolStatus() *musterv1.PoolStatus {
 		default:
 			p.Open++
 			if !h.isReserved() {
-				offered := RoomOf(h.rec.Spec)
+				offered := RoomOf(h.rec.Spec).Minus(h.roomOut())
 				used := h.used.Minus(Room{Slots: s.usedAllowance(h)}).Min(offered)
 				p.Slots, p.UsedSlots = p.Slots+uint64(offered.Slots), p.UsedSlots+uint64(used.Slots)
 				p.Gpus, p.UsedGpus = p.Gpus+uint64(offered.GPUs), p.UsedGpus+uint64(used.GPUs)

@@ -42,6 +42,9 @@ func (s *State) takeCensus(w *world, asks *demand, perHost, perOwn int) census {
 			c.fit[value] += hosts * min(asks.places(h, h.free), perOwn)
 		} else {
 			c.fit[value] += hosts * min(asks.places(h, h.free), perHost)
+			if asks.places(h, h.size) < asks.places(h, h.offered()) {
+				c.obstacles[hasGPUsOut] += hosts
+			}
 		}
 		c.largest = max(c.largest, asks.slotsOf(h))
 		if suits && !h.isReserved() {
@@ -148,6 +151,7 @@ const (
 	isBusy
 	hasFewSlots
 	hasFewDevices
+	hasGPUsOut
 	hasFewCPUs
 	hasLittleMemory
 	isCordoned
@@ -193,6 +197,8 @@ func (d *demand) obstacleOf(h *host, suits, own bool) obstacle {
 		return lacksLabel + obstacle(i)
 	case d.slotsOf(h) < need.Slots:
 		return hasFewSlots
+	case d.places(h, h.size) == 0 && d.places(h, h.offered()) > 0:
+		return hasGPUsOut
 	case h.size.GPUs < need.GPUs:
 		return hasFewDevices
 	case h.size.MilliCPUs < need.MilliCPUs:
@@ -222,6 +228,8 @@ func (d *demand) printObstacle(o obstacle) string {
 		return "with fewer than " + plural(uint32(need.Slots), "slot")
 	case hasFewDevices:
 		return d.printGPUs(uint32(need.GPUs))
+	case hasGPUsOut:
+		return "with GPUs out (`muster hosts` says why)"
 	case hasFewCPUs:
 		return "with fewer than " + PrintCPUs(need.MilliCPUs)
 	case hasLittleMemory:

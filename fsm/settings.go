@@ -80,7 +80,7 @@ const (
 	SettingSwitch // 0 or 1
 	SettingURL    // text, may be empty
 	SettingList   // addresses with commas between them; empty stands for any
-	SettingKeys   // keys of labels with commas between them; empty stands for none
+	SettingKeys   // keys of labels, or Xids, with commas between them; empty stands for none
 	SettingChoice // DevicesBySlot or DevicesAll
 	SettingSize   // bytes
 )
@@ -192,6 +192,7 @@ var settings = slices.Concat(timeouts, []settable{
 		name: "history", since: jobsLeaveHistory, most: 10 * year, unset: defaultHistoryNs,
 		duration: func(s *musterv1.Settings) *int64 { return &s.HistoryNs },
 	},
+	{name: xidClassesSetting, since: gpusFail, listKind: SettingKeys, list: func(s *musterv1.Settings) *string { return &s.XidClasses }},
 })
 
 // chosenZero stores a duration of 0 in a field whose 0 stands for the default.
@@ -383,6 +384,9 @@ func checkList(one Setting) error {
 	}
 	switch {
 	case one.List == "":
+	case one.Name == xidClassesSetting:
+		_, err := parseXidClasses(one.List)
+		return err
 	case one.Kind == SettingChoice && one.List != DevicesBySlot && one.List != DevicesAll:
 		return fmt.Errorf("%s %+.80q: use %s or %s", one.Name, one.List, DevicesBySlot, DevicesAll)
 	case one.Kind == SettingKeys:

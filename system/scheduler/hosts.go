@@ -167,7 +167,7 @@ func (p *pass) choiceOf(w *world) *choice {
 func (c *choice) complete() *choice {
 	c.uncontested = c.all
 	for _, one := range c.all {
-		bySlot := one.size.GPUs == one.size.Slots-one.Allowance
+		bySlot := fsm.RoomOf(one.Record.Spec).GPUs == one.size.Slots-one.Allowance
 		c.hasSlotGPUs, c.hasLooseGPUs = c.hasSlotGPUs || bySlot, c.hasLooseGPUs || !bySlot && one.size.GPUs > 0
 		if one.Free.Slots > 0 {
 			if c.withSlot = append(c.withSlot, one); one.Free.GPUs > 0 {

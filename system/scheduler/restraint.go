@@ -156,6 +156,9 @@ func (r restraints) ranksIn(w *world, n *node, room fsm.Room) int {
 	if len(w.lacking) > 0 && slices.Contains(w.lacking, n.Name) || r&avoidsSuspects != 0 && slices.Contains(w.Suspects.Hosts, n.Name) {
 		return 0
 	}
+	if fsm.FledGPU(w.Record) && fsm.HasSurvivorOf(n.Record, w.Record.World) {
+		return 0
+	}
 	if each.GPUs > 0 || n.size.GPUs == 0 {
 		return room.Fit(each)
 	}

@@ -26,6 +26,7 @@ type host struct {
 func newHost(from fsm.PoolHost, topology []string) *host {
 	h := &host{PoolHost: from, size: fsm.RoomOf(from.Record.Spec), reserved: len(from.Record.Spec.GetWorlds()) > 0}
 	h.size.Slots += from.Allowance
+	h.size = h.size.Minus(fsm.RoomOut(from.Record, from.Record.Spec.GetDevices()))
 	h.look = unique.Make(filterOf(&fsm.Demand{On: h.Labels, Needs: h.Record.Spec.GetFeatures(), Same: h.Record.Team}))
 	for _, key := range topology {
 		value, _ := fsm.LabelValue(h.Labels, key)

@@ -78,7 +78,7 @@ func newWorld(from fsm.PoolWorld, settings *musterv1.Settings) *world {
 	if w.ranks = int(fsm.Size(spec)); len(w.Vacant) < int(fsm.PlacesOf(rec)) {
 		w.ranks = w.vacantRequest().ranks
 	}
-	if w.Anew && len(w.Places)+len(w.Reserved)+len(w.lacking)+len(rec.HostsWithoutUser) == 0 && !spec.ReservedOnly {
+	if w.Anew && len(w.Places)+len(w.Reserved)+len(w.lacking)+len(rec.HostsWithoutUser) == 0 && !spec.ReservedOnly && !fsm.FledGPU(rec) {
 		w.kind = unique.Make(kind{
 			filter: w.filter, each: w.demand.Each, team: rec.Team, ranks: w.ranks, perHost: w.givenPerHost(), priority: w.priority,
 			slotGPUs: w.demand.SlotGPUs, distinct: spec.DistinctHosts, preemptible: spec.Preemptible,

@@ -186,6 +186,7 @@ type fakeSession struct {
 	musterv1grpc.MemberService_SessionServer
 	// received is closed at the end of the stream.
 	received chan *musterv1.SessionRequest
+	rules    uint32 // for the welcome
 }
 
 func (n *fakeNode) Session(stream musterv1grpc.MemberService_SessionServer) error {
@@ -209,7 +210,7 @@ func (n *fakeNode) Session(stream musterv1grpc.MemberService_SessionServer) erro
 
 func (s *fakeSession) welcome(epoch, term, number uint64) error {
 	return s.Send(&musterv1.SessionResponse{Body: &musterv1.SessionResponse_Welcome{
-		Welcome: &musterv1.Welcome{Epoch: epoch, RaftTerm: term, Number: number},
+		Welcome: &musterv1.Welcome{Epoch: epoch, RaftTerm: term, Number: number, MachineVersion: s.rules},
 	}})
 }
 
@@ -257,7 +258,7 @@ func (s *fakeSession) serve(epoch, term uint64, each func(*musterv1.SessionReque
 				if err := s.ack(report.GetSeq()); err != nil {
 					return err
 				}
-			} else if isAnswer(message) {
+			} else if isAnswer(message) || message.GetGpus() != nil {
 				answers++
 				if err := s.Send(&musterv1.SessionResponse{Body: &musterv1.SessionResponse_AppliedAnswers{AppliedAnswers: answers}}); err != nil {
 					return err

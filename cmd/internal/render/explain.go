@@ -126,7 +126,7 @@ func (e explanation) earlier() {
 		e.Line("earlier trouble:")
 	}
 	for _, cause := range causes[max(0, len(causes)-maxEarlier):] {
-		e.Line("  %s ago: %s", e.ago(cause.GetAtUnixMs(), cause.GetAtNs()), CauseSentence(cause))
+		e.Line("  %s ago: %s", e.ago(cause.GetAtUnixMs(), cause.GetAtNs()), earlierSentence(cause))
 	}
 }
 

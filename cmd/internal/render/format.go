@@ -213,6 +213,8 @@ func CauseSentence(cause *musterv1.Cause) string {
 	}
 	exit := cause.GetExit()
 	switch {
+	case cause.GetGpu() != nil:
+		return gpuCauseSentence(cause)
 	case exit.GetFailure() != "" || exit == nil:
 		return OneLine(cause.GetText())
 	case exit.GetSignal() != 0:

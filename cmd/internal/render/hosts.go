@@ -19,7 +19,7 @@ func HostTable(t *Buffer, answer *musterv1.HostsResponse) {
 	for _, h := range answer.GetHosts() {
 		devices := ""
 		if n := len(h.GetSpec().GetDevices()); n > 0 {
-			devices = fmt.Sprintf("%d/%d", len(h.GetUsedDevices()), n)
+			devices = fmt.Sprintf("%d/%d", len(h.GetUsedDevices()), n) + gpusOutText(h)
 		}
 		slots := fmt.Sprintf("%d/%d", h.GetUsedSlots(), h.GetSpec().GetSlots())
 		if n := h.GetUsedAllowance(); n > 0 {
@@ -31,7 +31,8 @@ func HostTable(t *Buffer, answer *musterv1.HostsResponse) {
 		}
 		rows = append(rows, []string{
 			h.GetName(), state, slots, devices, LabelsText(h.GetLabels()),
-			HostWorlds(h), strconv.Itoa(len(h.GetFailures())), agoText(answer.GetNowUnixMs(), h.GetReportUnixMs(), h.GetReportAgeNs()), hostReason(h),
+			HostWorlds(h), strconv.Itoa(len(h.GetFailures())), agoText(answer.GetNowUnixMs(), h.GetReportUnixMs(), h.GetReportAgeNs()),
+			withGPUs(hostReason(h), h, answer),
 			shareText(h.GetUsedMilliCpus(), uint64(h.GetSpec().GetMilliCpus()), CPUsText),
 			shareText(h.GetUsedMemoryBytes(), h.GetSpec().GetMemoryBytes(), MemoryText), hostOwners(h), limitsText(h),
 		})
