@@ -68,6 +68,18 @@ func (d *duel) greedyWorld(name string, ranks uint32, why pressure) *musterv1.Wo
 	return w
 }
 
+// idler draws a world that tries to stop its clock, which independent draws rarely achieve. It
+// pauses briefly again and again, or one rank pauses while the other computes without joining.
+func (d *duel) idler(name string) *musterv1.WorldSpec {
+	w := d.plainWorld(name, 2, Script{StepTime: 200 * time.Millisecond, Trouble: Crash, Rank: 1, Attempts: math.MaxUint32, At: 1})
+	ranks, pause := musterv1.RestartPolicy_RANKS_ALL, int64(d.maxGrace*9/10)
+	if w.Exec.ReadyJoin = d.percent(50); w.Exec.ReadyJoin {
+		ranks, pause = musterv1.RestartPolicy_RANKS_FAILED, int64(time.Hour)
+	}
+	w.Restart = &musterv1.RestartPolicy{Ranks: ranks, MaxRestarts: 1000, PauseNs: pause, MaxPauseNs: pause}
+	return w
+}
+
 // submitHog sets the limits of the greedy team, and submits a world, an array or a job of roles.
 func (d *duel) submitHog(name string, why pressure) hog {
 	limits := &musterv1.TeamLimits{Gpus: new(d.host.Slots), MaxGpus: new(d.host.Slots), MaxTimeNs: int64(greedyMaxTime)}
@@ -81,6 +93,9 @@ func (d *duel) submitHog(name string, why pressure) hog {
 	insist(d.cfg, name, d.admin.SetTeam, team)
 	if d.percent(60) {
 		w := d.greedyWorld(name, d.between(1, 2), why)
+		if why == byLimit && d.percent(40) {
+			w = d.idler(name)
+		}
 		insist(d.cfg, name, d.greedy.UpsertWorld, &musterv1.UpsertWorldRequest{Spec: w})
 		return hog{name: name, worlds: []string{name}, mayIdle: w.Restart.GetPauseNs() > 0}
 	}
