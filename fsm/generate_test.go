@@ -48,6 +48,9 @@ func newGenerator(seed uint64) *generator {
 	s.RequestWindowNs, s.RetentionNs = int64(time.Minute), int64(2*time.Minute)
 	s.Timeouts.EvictionNs, s.Timeouts.StartNs = int64(30*time.Second), int64(time.Minute)
 	s.BrakePercent, s.BrakeMinimum = 40+g.rng.Uint32N(40), 2+g.rng.Uint32N(2)
+	if seed%3 == 1 {
+		s.MaxGraceNs = new(int64(seed%8) * int64(time.Second))
+	}
 	g.obedient, g.ending = 30*g.rng.IntN(4), 1
 	if g.rng.IntN(2) == 0 {
 		g.ending = 80
