@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -36,7 +37,7 @@ func (a *Agent) followUsage(ctx context.Context) {
 		pause = quickUsageInterval
 		runs, sampled := a.all(), countRuns(a.usage.Load())
 		hasNews := len(runs) != sampled || slices.ContainsFunc(runs, func(one *run) bool { return one.isChanging() })
-		if hasNews || sampled > 0 && time.Since(last) >= usageInterval {
+		if a.watchGPUs(runs) || hasNews || sampled > 0 && time.Since(last) >= usageInterval {
 			last = time.Now()
 			a.usage.Store(&musterv1.HostUsage{Worlds: a.sample(runs), NoLimits: a.noLimits})
 			pause = max(pause, usageRest*time.Since(last))
@@ -75,6 +76,12 @@ func (a *Agent) sample(runs []*run) (worlds []*musterv1.HostUsage_World) {
 				w.Standbys = append(w.Standbys, &musterv1.Standby{})
 			}
 			w.Standbys = append(w.Standbys, report)
+		}
+		if one.gpus.usage != nil || len(w.Gpus) > 0 {
+			for len(w.Gpus) < len(w.Orders) {
+				w.Gpus = append(w.Gpus, &musterv1.GPUUsage{})
+			}
+			w.Gpus = append(w.Gpus, cmp.Or(one.gpus.usage, &musterv1.GPUUsage{}))
 		}
 		if path := program.Hangs(); path != "" {
 			w.Hangs = append(w.Hangs, &musterv1.HostUsage_Hang{Order: one.rank.Number, Path: []byte(path[:min(len(path), maxHungPath)])})

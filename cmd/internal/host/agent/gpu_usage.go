@@ -1,0 +1,74 @@
+package agent
+
+import (
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"muster/cmd/internal/host/gpu"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// maxUnwatched is the longest pause of the agent through which GPUs stay idle.
+const maxUnwatched = 30 * time.Second
+
+// gpuWatch follows the GPUs of one run.
+type gpuWatch struct {
+	from      time.Time // earlier samples do not count: they may be those of a predecessor
+	updated   time.Time
+	idleSince time.Time          // of the first idle sample; zero unless they idle
+	usage     *musterv1.GPUUsage // nil if unknown
+}
+
+// watchGPUs reports whether the GPUs of some run have new values.
+func (a *Agent) watchGPUs(runs []*run) (changed bool) {
+	for _, one := range runs {
+		before := one.gpus.usage
+		one.gpus.update(time.Now(), one.rank.Order.GetDevices(), a.gpus.Sample)
+		changed = changed || !proto.Equal(before, one.gpus.usage)
+	}
+	return changed
+}
+
+// update reads the last samples. The idle time ends with those, so it does not grow without new ones.
+func (w *gpuWatch) update(now time.Time, devices []string, sampleOf func(device string) (gpu.Sample, bool)) {
+	if now.Sub(w.updated) > maxUnwatched {
+		w.from, w.idleSince = now, time.Time{}
+	}
+	w.updated, w.usage = now, nil
+	if len(devices) == 0 {
+		return
+	}
+	sum := gpu.Sample{}
+	for _, device := range devices {
+		s, ok := sampleOf(device)
+		if !ok || s.At.Before(w.from) {
+			w.idleSince = time.Time{}
+			return
+		}
+		sum.At, sum.Busy = s.At, sumKnown(sum.Busy, min(s.Busy, 100))
+		sum.MemoryUsed, sum.MemoryTotal = sumKnown(sum.MemoryUsed, s.MemoryUsed), sumKnown(sum.MemoryTotal, s.MemoryTotal)
+	}
+	w.usage = &musterv1.GPUUsage{}
+	if min(sum.MemoryUsed, sum.MemoryTotal) >= 0 {
+		w.usage.MemoryBytes, w.usage.TotalMemoryBytes = uint64(sum.MemoryUsed), uint64(sum.MemoryTotal)
+	}
+	if n := int64(len(devices)); sum.Busy >= 0 {
+		w.usage.BusyPercent = new(uint32((sum.Busy + n - 1) / n)) // rounded up, so that only idle GPUs show 0
+	}
+	switch {
+	case sum.Busy != 0:
+		w.idleSince = time.Time{}
+	case w.idleSince.IsZero():
+		w.idleSince = sum.At
+	default:
+		w.usage.IdleNs = max(int64(sum.At.Sub(w.idleSince)), 0)
+	}
+}
+
+func sumKnown(a, b int64) int64 {
+	if min(a, b) < 0 {
+		return gpu.Unknown
+	}
+	return a + b
+}
