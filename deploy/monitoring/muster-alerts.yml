@@ -212,3 +212,23 @@ groups:
         annotations:
           summary: "A world{{ with $labels.team }} of team {{ . }}{{ end }} has waited for hosts for more than a day."
           description: "`muster queue` names the world and the reason."
+      - alert: MusterGPUFailed
+        expr: max by (job, host, gpu) (muster_host_gpu_out{reason="fault"})
+        labels: {severity: warning}
+        annotations:
+          summary: "GPU {{ $labels.gpu }} of {{ $labels.host }} is out after a fault."
+          description: "`muster hosts` names the fault and the remedy."
+          manual: deploy/docs/runbooks/gpu-failed.md
+      - alert: MusterGPUsIdle
+        expr: max by (job) (muster_idle_gpus) > 0 and max by (job) (muster_team_requested{resource="gpus"}) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Jobs hold {{ $value }} idle GPUs while others wait for GPUs."
+          description: "`muster jobs --all` marks them. See --stop-idle-after in `muster team set --help`."
+      - alert: MusterDrainIsNear
+        expr: max by (job, host) (muster_host_drain_in_seconds) < 900 and max by (job, host) (muster_host_ranks) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Host {{ $labels.host }} still has ranks, and its planned drain ends them within 15 minutes."
+          description: "`muster hosts` names their worlds. `muster cordon {{ $labels.host }}` withdraws the plan."

@@ -307,3 +307,41 @@ tests:
         eval_time: 11m
         exp_samples:
           - {labels: 'ALERTS{alertname="MusterWorldWaitsLong", alertstate="firing", severity="warning", job="muster", team="vision"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_host_gpu_out{job="muster", host="a", gpu="3", reason="fault"}', values: _x10 1x9}
+      - {series: 'muster_host_gpu_out{job="muster", host="a", gpu="4", reason="cordon"}', values: 1x19}
+    alert_rule_test:
+      - {alertname: MusterGPUFailed, eval_time: 9m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterGPUFailed", alertstate="firing"}
+        eval_time: 10m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterGPUFailed", alertstate="firing", severity="warning", job="muster", host="a", gpu="3"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_idle_gpus{job="muster"}', values: 8x50}
+      - {series: 'muster_team_requested{job="muster", team="vision", resource="gpus"}', values: 0x9 4x40}
+    alert_rule_test:
+      - {alertname: MusterGPUsIdle, eval_time: 39m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterGPUsIdle", alertstate="firing"}
+        eval_time: 40m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterGPUsIdle", alertstate="firing", severity="warning", job="muster"}', value: 1}
+
+  - interval: 1m
+    input_series:
+      - {series: 'muster_host_drain_in_seconds{job="muster", host="a"}', values: 1500-60x20}
+      - {series: 'muster_host_drain_in_seconds{job="muster", host="b"}', values: 1500-60x20}
+      - {series: 'muster_host_ranks{job="muster", host="a"}', values: 2x20}
+      - {series: 'muster_host_ranks{job="muster", host="b"}', values: 0x20}
+    alert_rule_test:
+      - {alertname: MusterDrainIsNear, eval_time: 10m, exp_alerts: []}
+    promql_expr_test:
+      - expr: ALERTS{alertname="MusterDrainIsNear", alertstate="firing"}
+        eval_time: 11m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="MusterDrainIsNear", alertstate="firing", severity="warning", job="muster", host="a"}', value: 1}

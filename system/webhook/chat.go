@@ -61,7 +61,7 @@ func chatKeysOf(message, host string) chatKeys {
 func codeBlock(message string) string { return "```\n" + message + "\n```" }
 
 // message describes events for people, with one line each. It leaves out routine events unless
-// there are no others. If the rest does not fit, it prefers the ends of worlds, then the latest.
+// there are no others. If the rest does not fit, it prefers the greatest weight, then the latest.
 func message(events []*musterv1.Event, missing uint64) string {
 	if rest := slices.DeleteFunc(slices.Clone(events), func(e *musterv1.Event) bool { return weight(e) == routine }); len(rest) > 0 {
 		events = rest
@@ -98,6 +98,7 @@ func message(events []*musterv1.Event, missing uint64) string {
 const (
 	routine = iota
 	notable
+	ofGPUs // the many events that follow a fault must not displace it
 	worldEnd
 )
 
@@ -112,6 +113,8 @@ func weight(e *musterv1.Event) int {
 	case musterv1.Event_KIND_ASSIGNED, musterv1.Event_KIND_STARTED, musterv1.Event_KIND_PROC_JOINED, musterv1.Event_KIND_STOP_BEGUN,
 		musterv1.Event_KIND_STOP_DONE, musterv1.Event_KIND_WORLD_DROPPED:
 		return routine
+	case musterv1.Event_KIND_GPU, musterv1.Event_KIND_IDLE:
+		return ofGPUs
 	case musterv1.Event_KIND_ENDED:
 		if e.Health != musterv1.Health_HEALTH_FAILED {
 			return routine
@@ -127,6 +130,8 @@ func describe(e *musterv1.Event) string {
 	switch ranks := Ranks(e); {
 	case e.Role == musterv1.Role_ROLE_HOST || e.Kind == musterv1.Event_KIND_WORLD_DROPPED:
 		return e.Text // it names its subject
+	case weight(e) == ofGPUs:
+		what = ""
 	case e.Kind == musterv1.Event_KIND_WORLD_STATUS:
 		what = fsm.StatusName(e.Status)
 	case strings.ContainsAny(ranks, "-,"):

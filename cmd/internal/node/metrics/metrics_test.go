@@ -22,6 +22,11 @@ import (
 
 // full returns a sample with a value for every metric.
 func full() *Sample {
+	hosts := map[string]Host{"h": {Keepers: 3, HostView: &musterv1.HostView{Name: "h", DrainInNs: 6e10, Gpus: []*musterv1.GPUState{
+		{Gpu: &musterv1.GPU{Device: "0"}, Faults: 1},
+		{Gpu: &musterv1.GPU{Device: "1"}, Faults: 2, Out: &musterv1.GPUFault{}, WhyOut: "Xid 79"},
+		{Gpu: &musterv1.GPU{Device: "2"}, Cordon: &musterv1.Scheduling{}, WhyOut: "cordoned"},
+	}}}}
 	return &Sample{
 		Raft: raftnode.Status{Name: "n1", ServerID: "n1-0a", ClusterID: "c", Term: 3, Servers: []raftnode.Server{{Voter: true}, {Voter: true}, {}}},
 		Log: raftnode.Stats{
@@ -37,9 +42,11 @@ func full() *Sample {
 			Phase: musterv1.Phase_PHASE_STOPPING, Unhealthy: 4, Brake: &musterv1.Brake{State: musterv1.Brake_STATE_ON},
 			Pool: &musterv1.PoolStatus{Gpus: 24, UsedGpus: 8},
 		},
-		Worlds: map[string]*musterv1.WorldView{"w": {World: "w", LostNs: 25e8}}, Hosts: map[string]Host{"h": {&musterv1.HostView{Name: "h"}, 3, Usage{}}},
+		Worlds: map[string]*musterv1.WorldView{"w": {World: "w", LostNs: 25e8}}, Hosts: hosts, Troubled: hosts,
+		GPUsOut: 2, Idle: fsm.IdleJobs{1: {GPUs: 8}, 2: {GPUs: 1}},
 		Usage: map[string]Usage{"w": Usage{}.Plus(&musterv1.HostUsage_World{
 			Orders: []uint64{1, 2}, MemoryBytes: []uint64{3, 4}, PeakMemoryBytes: []uint64{6, 5}, CpuNs: []uint64{1e9, 5e8},
+			Gpus: []*musterv1.GPUUsage{{}, {BusyPercent: new(uint32(80))}},
 		})},
 		OrdersDue: 11, Stragglers: []fsm.Straggler{{World: "w", Rank: 7, Machine: "c", StepTimeNs: 5, OthersNs: 2}},
 	}
@@ -125,6 +132,8 @@ func TestValues_ComeFromTheSample(t *testing.T) {
 		"muster_state_gpus used": 8, "muster_state_gpus free": 16, "muster_team_held gpus vision": 8,
 		"muster_scheduler_plans_total": 6, "muster_scheduler_plan_seconds_total": 0.25, "muster_scheduler_placements_total": 4,
 		"muster_scheduler_preemptions_total": 3, "muster_scheduler_refusals_total": 2,
+		"muster_state_gpus_out": 2, "muster_host_gpu_out 1 h fault": 1, "muster_host_gpu_out 2 h cordon": 1, "muster_idle_gpus": 9,
+		"muster_host_gpu_faults_total h": 3, "muster_host_drain_in_seconds h": 60, "muster_world_gpu_busy_ratio w": 0.8,
 	} {
 		value, there := got[name]
 		require.True(t, there, name)

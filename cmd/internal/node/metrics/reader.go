@@ -32,6 +32,12 @@ type Sample struct {
 	Teams  map[string]*Team
 	// Usage is that of those Worlds whose ranks run.
 	Usage map[string]Usage
+	// Troubled has the hosts in trouble, also those that Hosts has no room for.
+	Troubled map[string]Host
+	// Idle is nil except on the leader.
+	Idle fsm.IdleJobs
+	// GPUsOut counts those of all hosts.
+	GPUsOut int
 	// Alarms is the number of alarms that `muster status` shows for this node.
 	Alarms int
 	// CertificateEnd is the Unix time at which the operator's own certificate expires; 0 without one.

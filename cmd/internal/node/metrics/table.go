@@ -19,7 +19,7 @@ const (
 )
 
 // metrics lists everything that a collector reads.
-var metrics = slices.Concat(ofNode, ofRaft, ofState, ofLeader, ofScheduler, ofJobs, ofUsage, ofTeams, ofSaves, ofUploads)
+var metrics = slices.Concat(ofNode, ofRaft, ofState, ofLeader, ofScheduler, ofJobs, ofUsage, ofGPUs, ofTeams, ofSaves, ofUploads)
 
 var ofNode = []metric{
 	{"muster_node_info", gauge, []string{"node", "server_id", "cluster_id"},

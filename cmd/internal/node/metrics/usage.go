@@ -7,7 +7,10 @@ import (
 )
 
 // Usage is the sum over some running ranks.
-type Usage struct{ MemoryBytes, CPUSeconds, LargestPeakBytes float64 }
+type Usage struct {
+	MemoryBytes, CPUSeconds, LargestPeakBytes float64
+	sampledRanks, busyPercents                float64 // of their GPUs
+}
 
 // Plus returns the sum with the runs of some worlds on one host.
 func (u Usage) Plus(worlds ...*musterv1.HostUsage_World) Usage {
@@ -16,6 +19,10 @@ func (u Usage) Plus(worlds ...*musterv1.HostUsage_World) Usage {
 			u.MemoryBytes += float64(w.MemoryBytes[i])
 			u.CPUSeconds += float64(w.CpuNs[i]) / 1e9
 			u.LargestPeakBytes = max(u.LargestPeakBytes, float64(w.PeakMemoryBytes[i]))
+		}
+		for _, g := range w.Gpus {
+			u.sampledRanks += oneIf(g.BusyPercent != nil)
+			u.busyPercents += float64(g.GetBusyPercent())
 		}
 	}
 	return u
