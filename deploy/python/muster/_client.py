@@ -368,21 +368,30 @@ class Client:
         """Return the hosts of the pool."""
         return [host for page in self._pages(api.HostsRequest()) for host in page.hosts]
 
-    def cordon(self, host: str, *, reason: str = "") -> api.ScheduleHostResponse:
-        """Give a host no new work."""
-        return self._schedule(host, api.Scheduling.STATE_CORDONED, reason)
+    def cordon(self, host: str, *, reason: str = "", gpus: Sequence[int | str] | None = None) -> api.ScheduleHostResponse:
+        """Give a host, or only some of its GPUs, no new work."""
+        return self._schedule(host, api.Scheduling.STATE_CORDONED, reason, gpus=gpus)
 
-    def drain(self, host: str, *, reason: str = "", grace: Duration = 0) -> api.ScheduleHostResponse:
-        """Cordon a host, and stop or move the ranks that run there."""
-        return self._schedule(host, api.Scheduling.STATE_DRAINING, reason, grace)
+    def drain(self, host: str, *, reason: str = "", grace: Duration = 0, by: Span | None = None) -> api.ScheduleHostResponse:
+        """Cordon a host, and stop or move the ranks that run there. With by, such as "4h", they have that long to finish or save."""
+        by_ns = limit_ns("by", by)
+        if by is not None and not by_ns:  # a server would drain at once
+            raise ValueError("cannot drain the host: by is never; give a duration, or cordon it")
+        return self._schedule(host, api.Scheduling.STATE_DRAINING, reason, grace, by_ns=by_ns)
 
-    def uncordon(self, host: str) -> api.ScheduleHostResponse:
-        """Give a host new work again."""
-        return self._schedule(host, api.Scheduling.STATE_UNSPECIFIED)
+    def uncordon(self, host: str, *, gpus: Sequence[int | str] | None = None) -> api.ScheduleHostResponse:
+        """Give a host new work again, or only return some of its GPUs after a cordon or a fault."""
+        return self._schedule(host, api.Scheduling.STATE_UNSPECIFIED, gpus=gpus)
 
-    def _schedule(self, host: str, state: int, reason: str = "", grace: Duration = 0) -> api.ScheduleHostResponse:
-        host, reason = text("host", host), text("reason", reason)
-        return self.call(api.ScheduleHostRequest(host=host, state=state, reason=reason, proc_timeout_ns=_ns(grace)))
+    def _schedule(
+        self, host: str, state: int, reason: str = "", grace: Duration = 0, *, gpus: Sequence[int | str] | None = None, by_ns: int = 0,
+    ) -> api.ScheduleHostResponse:
+        if isinstance(gpus, (str, bytes, int)):
+            raise TypeError("cannot change the host: gpus is a single value; give a list, such as [3]")
+        host, reason, names = text("host", host), text("reason", reason), [text("gpus", str(gpu)) for gpu in gpus or ()]
+        if gpus is not None and not names:
+            raise ValueError("cannot change the host: gpus is empty; name a GPU, or give None for the whole host")
+        return self.call(api.ScheduleHostRequest(host=host, state=state, reason=reason, proc_timeout_ns=_ns(grace), gpus=names, by_ns=by_ns))
 
     def queue(self, *worlds: str) -> list[api.QueuedWorld]:
         """Return the worlds that wait for hosts, or some of them, in their order and with their reasons.
@@ -407,7 +416,7 @@ class Client:
     def set_team(
         self, team: str, *, gpus: int | None = None, max_gpus: int | None = None, slots: int | None = None, max_slots: int | None = None,
         weight: int | None = None, default_time: Span | None = None, max_time: Span | None = None, reset: Sequence[str] = (),
-        max_gpus_per_user: int | None = None, max_slots_per_user: int | None = None,
+        max_gpus_per_user: int | None = None, max_slots_per_user: int | None = None, stop_idle_after: Span | None = None,
     ) -> api.SetTeamResponse:
         """Change the limits of a team, as an operator without a team. The team keeps all that are not given.
 
@@ -421,8 +430,9 @@ class Client:
             gpus=gpus, max_gpus=max_gpus, slots=slots, max_slots=max_slots, weight=weight,
             max_gpus_per_user=max_gpus_per_user, max_slots_per_user=max_slots_per_user,
             default_time_ns=limit_ns("default_time", default_time), max_time_ns=limit_ns("max_time", max_time),
+            stop_idle_after_ns=limit_ns("stop_idle_after", stop_idle_after),
         )
-        fields = [name + "_ns" if name.endswith("_time") else name for name in reset]
+        fields = [name + "_ns" if name.endswith(("_time", "_after")) else name for name in reset]
         return self.call(api.SetTeamRequest(team=text("team", team), limits=limits, reset_fields=fields))
 
     def delete_team(self, team: str) -> api.SetTeamResponse:

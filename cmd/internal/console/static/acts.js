@@ -136,6 +136,15 @@ export function schedule({ name = "", places = [] }, verb) {
   });
 }
 
+/** @param {string} host @param {string} gpu */
+export const returnGPU = (host, gpu) => confirm({
+  verb: "Return",
+  target: `GPU ${gpu} of ${host}`,
+  effect: "Ranks get this GPU again, without a check that it works.",
+  command: `muster uncordon ${quote(host)} --gpu ${quote(gpu)}`,
+  send: meta => call("SystemService/ScheduleHost", { meta, host, gpus: [gpu] }),
+});
+
 export const releaseBrake = () => confirm({
   verb: "Release",
   target: "the brake",

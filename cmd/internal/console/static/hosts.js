@@ -1,10 +1,10 @@
 // The pool of hosts, and one host.
-import { schedule } from "./acts.js";
+import { schedule, returnGPU } from "./acts.js";
 import { bar, button, card, chip, copy, dim, facts, filter, head, labels, link, notes, pending, pill, state, table } from "./parts.js";
 import { h } from "./preact.js";
 import { hostFilter, hosts, me, status } from "./source.js";
 import { hostLink, option, route, worldLink } from "./state.js";
-import { bytes, capital, count, hostLook, plain, plural, processors, ranksText, since, timeText } from "./words.js";
+import { bytes, capital, count, gpusOut, hostLook, plain, plural, processors, ranksText, since, timeText } from "./words.js";
 
 /** @param {Host} host */
 const slots = ({ usedSlots = 0, spec }) => [bar([["done", usedSlots], ["vacant", (spec?.slots ?? 0) - usedSlots]]), usedSlots, " / ", spec?.slots ?? 0];
@@ -13,7 +13,16 @@ const cpus = ({ usedMilliCpus, spec }) => spec?.milliCpus && `${processors(usedM
 /** @param {Host} host */
 const memory = ({ usedMemoryBytes, spec }) => spec?.memoryBytes && `${usedMemoryBytes ? bytes(usedMemoryBytes) : 0} / ${bytes(spec.memoryBytes)}`;
 /** @param {Host} host */
-const problem = host => host.cause ?? host.unwell ?? (host.scheduling?.state && host.scheduling.reason);
+const problem = host => host.cause ?? host.unwell ?? [
+  host.scheduling?.state && host.scheduling.reason, ...gpusOut(host).slice(0, 2).map(g => `GPU ${g.gpu?.device} is out: ${plain(g.whyOut)}`),
+].filter(Boolean).join("; ");
+
+/** @param {Host} host */
+const gpus = ({ name = "", gpus }) => gpus && card("GPUs", gpus.map(({ gpu: { device = "", model, outsider } = {}, out, cordon, whyOut }) =>
+  h("p", { class: "item" }, h("b", null, "GPU ", device), " ", model && dim(model, " "),
+    whyOut ? h("span", { class: "ink hurt" }, "is out", out && " since " + timeText(out.atUnixMs), ": ", plain(whyOut))
+      : outsider && "has a process from outside: " + plain(outsider), " ",
+    me().mayScheduleHosts && (out || cordon) && button(`Return GPU ${device}…`, () => returnGPU(name, device)))));
 
 /** @param {Host} host */
 function row(host) {
@@ -21,7 +30,7 @@ function row(host) {
   return h("tr", { key: host.name },
     h("td", null, link(hostLink(host.name), host.name)),
     h("td", null, state(hostLook(host))),
-    h("td", { class: "num" }, slots(host), devices && dim(`, ${host.usedDevices?.length ?? 0} / ${devices.length} devices`)),
+    h("td", { class: "num" }, slots(host), devices && dim(`, ${host.usedDevices?.length ?? 0} / ${devices.length - gpusOut(host).length} devices`)),
     h("td", { class: "num ink failed" }, host.failures && plural(host.failures.length, "failure")),
     h("td", { class: "text" }, worlds.map(world => [link(worldLink(world), world), " "]), problem(host) && dim(problem(host))),
     h("td", { class: "labels" }, labels(host.labels?.slice(0, 4), "#/hosts")),
@@ -74,6 +83,7 @@ function one(name) {
           closed ? button("Uncordon…", () => schedule(host, "uncordon")) : button("Cordon…", () => schedule(host, "cordon")),
           closed !== "STATE_DRAINING" && button("Drain…", () => schedule(host, "drain"))))),
       h("div", { class: "stack" },
+        gpus(host),
         card("Ranks", host.places?.map(({ world, firstRank = 0, ranks = 0, devices, owner }) => h("p", { class: "item" },
           link(worldLink(world) + "/" + firstRank, world), " ", ranksText([[firstRank, firstRank + ranks]]), owner && dim(", of ", owner),
           devices && dim(", devices ", devices.join(", ")))) ?? notes(["None."])),

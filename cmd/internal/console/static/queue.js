@@ -47,11 +47,11 @@ function teams() {
   const q = query("teams", { on: e => Boolean(e.world), every: 10_000, aside: true }, () => call("SystemService/Teams", { stale: true }));
   const list = q.data?.teams ?? [];
   return !upgradeNote(q) && card("Teams", !q.data ? pending(q) : [
-    list.length > 0 && grid("Teams", ["Team", "GPUs held / quota", "Slots held / quota", "Weight", "Default time", "Longest time"],
+    list.length > 0 && grid("Teams", ["Team", "GPUs held / quota", "Slots held / quota", "Weight", "Default time", "Longest time", "Idle jobs stop after"],
       list.map(({ team, gpus, slots, limits: l = {} }) => {
         const time = l.defaultTimeNs ?? l.maxTimeNs;
         return [teamName(team), share(gpus, l.gpus, l.maxGpus, l.maxGpusPerUser), share(slots, l.slots, l.maxSlots, l.maxSlotsPerUser),
-          count(l.weight ?? 1), time && duration(time), l.maxTimeNs && duration(l.maxTimeNs)];
+          count(l.weight ?? 1), time && duration(time), l.maxTimeNs && duration(l.maxTimeNs), l.stopIdleAfterNs && duration(l.stopIdleAfterNs)];
       })),
     !list.some(t => t.limits) && [notes(["No limits are set."]), me().mayChangeCluster && copy("muster team set TEAM --gpus 64 --max-gpus 128")],
   ]);

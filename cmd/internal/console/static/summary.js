@@ -29,6 +29,10 @@ export const whereOrWhy = job => prose([
   job.restarts && plural(job.restarts, "restart"),
 ].filter(Boolean).join("; "));
 
+/** @param {Summary} job */
+const idleMark = ({ idleGpus, gpus = 0, gpusIdleNs }) => idleGpus
+  && h("b", { class: "ink hurt" }, idleGpus < gpus && `${count(idleGpus)} of ${count(gpus)} `, `GPUs idle for ${duration(gpusIdleNs)}; `);
+
 /** A later job may have the name of an ended one. @param {Summary} job */
 function linkOf(job) {
   const isLatest = !isFinal(job.status) || fleet().data?.list.some(w => w.generation === job.generation);
@@ -41,7 +45,7 @@ const row = job => h("tr", { key: job.generation },
   h("td", null, state(lookOf(job)), job.endedUnixMs && dim(` ${since(job.endedUnixMs)} ago`)),
   h("td", null, sizeOf(job)),
   h("td", { class: "num" }, job.gpus && plural(job.gpus, "GPU")),
-  h("td", { class: "reason dim" }, whereOrWhy(job)),
+  h("td", { class: "reason dim" }, idleMark(job), whereOrWhy(job)),
   h("td", { class: "num" }, job.ranNs ? duration(job.ranNs) : "–",
     job.timeLimitNs && dim(job.kind === "KIND_ARRAY" ? ", each task up to " : " of ", duration(job.timeLimitNs))),
   h("td", { class: "name" }, job.owner),

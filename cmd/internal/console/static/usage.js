@@ -17,7 +17,7 @@ const OTHERS = "other teams";
 /** The height of the tallest bar, and the room above it, in pixels. */
 const TALL = 200, TOP = 10;
 
-/** @typedef {"gpuMs" | "slotMs" | "lostGpuMs" | "lostSlotMs"} Measure */
+/** @typedef {"gpuMs" | "slotMs" | "lostGpuMs" | "lostSlotMs" | "sampledGpuMs" | "busyGpuMs"} Measure */
 
 const decimal = new Intl.NumberFormat("en", { maximumFractionDigits: 2, maximumSignificantDigits: 2, roundingPriority: "morePrecision" });
 const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
@@ -68,6 +68,9 @@ function cells(list, measure, lost) {
   return [hours(all), part > 0 && [hours(part), dim(` (${(100 * part / all).toFixed(1)}%)`)]];
 }
 
+/** @param {Usage[]} list */
+const busy = list => sum(list, "sampledGpuMs") > 0 && whole.format(100 * sum(list, "busyGpuMs") / sum(list, "sampledGpuMs")) + "%";
+
 /** @param {Methods["SystemService/Usage"][1]} usage @param {number} first @param {number} length */
 function report({ totals = [], days = [], truncated }, first, length) {
   const hasGPUs = sum(totals, "gpuMs") > 0, measure = hasGPUs && !option("of") ? "gpuMs" : "slotMs";
@@ -84,7 +87,7 @@ function report({ totals = [], days = [], truncated }, first, length) {
   const stacks = new Map([...group(days.filter(u => chosen(u) && u[measure] && (u.day ?? 0) >= first), u => u.day ?? 0)]
     .map(([day, list]) => [day, series.map(name => sum(list.filter(u => seriesOf(u) === name), measure))]));
   /** @param {Usage[]} list */
-  const numbers = list => [...cells(list, "gpuMs", "lostGpuMs"), ...cells(list, "slotMs", "lostSlotMs")];
+  const numbers = list => [...cells(list, "gpuMs", "lostGpuMs"), ...cells(list, "slotMs", "lostSlotMs"), busy(list)];
   return [
     h("section", { class: "card" },
       h("div", { class: "line" }, h("h2", null, "By day"),
@@ -93,7 +96,7 @@ function report({ totals = [], days = [], truncated }, first, length) {
       h("div", { class: "chips" }, series.map((name, i) => chip("team", name, [h("i", { class: "swatch series" + i }), name]))),
       h("details", { class: "earlier" }, h("summary", null, "Show the numbers"),
         grid("Days", ["Day", ...series], [...stacks].reverse().map(([day, stack]) => [date(day), ...stack.map(n => n > 0 && hours(n))]), "figures"))),
-    card("By team and user", grid("Usage", ["Team", "User", "GPU hours", "GPU hours lost", "Slot hours", "Slot hours lost"],
+    card("By team and user", grid("Usage", ["Team", "User", "GPU hours", "GPU hours lost", "Slot hours", "Slot hours lost", "GPUs busy"],
       teams.filter(([, list]) => chosen(list[0])).flatMap(([name, list]) => [
         ...list.length > 1 ? [[name, h("b", null, "all users"), ...numbers(list).map(n => n && h("b", null, n))]] : [],
         ...largestFirst(group(list, u => u.owner)).map(([owner, own]) => [name, owner, ...numbers(own)]),

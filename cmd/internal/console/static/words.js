@@ -59,11 +59,16 @@ export const isFinal = status => status === "STATUS_COMPLETED" || status === "ST
 export const ended = w => isFinal(statusOf(w));
 
 /** @param {Host} host */
+export const gpusOut = host => host.gpus?.filter(g => g.whyOut) ?? [];
+
+/** @param {Host} host */
 export function hostLook(host) {
   if (host.health !== "HEALTH_ALIVE") return RANK.lost;
+  if (host.drainInNs) return look("hurt", "clock", "Drains in " + duration(host.drainInNs));
   if (host.scheduling?.state === "STATE_CORDONED") return look("hurt", "square", "Cordoned");
   if (host.scheduling?.state === "STATE_DRAINING") return look("hurt", "half", host.usedSlots || host.usedAllowance ? "Draining" : "Drained");
-  return host.unwell ? look("hurt", "square", "Set aside") : RANK.alive;
+  if (host.unwell) return look("hurt", "square", "Set aside");
+  return gpusOut(host).length ? look("hurt", "bang", plural(gpusOut(host).length, "GPU") + " out") : RANK.alive;
 }
 
 /** @param {Int} ns */

@@ -1,0 +1,45 @@
+package browser
+
+import (
+	"strings"
+	"testing"
+
+	"muster/cmd/testing/fakegpu"
+)
+
+// idleJobs has what no test can wait for.
+const idleJobs = `() => ({ jobs: [8, 2].map(idleGpus => (
+	{ job: "j" + idleGpus, generation: String(idleGpus), status: "STATUS_LIVE", hosts: "gpu-a", gpus: 8, idleGpus, gpusIdleNs: "2520000000000" })) })`
+
+// TestGPUs is not parallel, since its agent inherits the PATH.
+func TestGPUs(t *testing.T) {
+	axe, gpus := readAxe(t), fakegpu.New(t, 2)
+	t.Setenv("PATH", strings.TrimPrefix(gpus.Path(), "PATH="))
+	gpus.Set(0, "utilization.gpu", "90")
+	play(t, func(s *stage) {
+		s.host("gpu-a", 2, gpus.Flags()...)
+		s.muster("world create train --procs 1 --gpus 1 -- sleep 1000")
+		s.muster("team set vision --stop-idle-after 2h")
+		p := s.enter(axe, answering("ListJobs", 200, idleJobs))
+		p.see(".jobs", "8 GPUsGPUs idle for 42m", "2 of 8 GPUs idle for 42m")
+		p.accessible("idle")
+		p.visit("#/w/train/0")
+		p.see(".rank", "GPUs busy90%", "GPU memory")
+		p.visit("#/usage")
+		p.see(".users", "GPUs busy", "90%")
+		p.visit("#/queue")
+		p.see(".grid", "Idle jobs stop after", "2h")
+
+		gpus.Xid(1, 79)
+		p.visit("#/hosts?trouble=yes")
+		p.see(".hosts", "1 GPU out", "GPU 1 is out: Xid 79")
+		p.click(".hosts a", "gpu-a")
+		p.see(".item", "H100", "is out since")
+		p.accessible("out")
+		p.keep("out")
+		p.act("Return GPU 1", "muster uncordon gpu-a --gpu 1")
+		p.see("h1", "Alive")
+		s.muster("drain gpu-a --by 4h30m")
+		p.see("h1", "Drains in 4h")
+	})
+}
