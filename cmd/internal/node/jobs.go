@@ -31,10 +31,10 @@ func (n *Node) sampleWorlds() map[string]*musterv1.WorldView {
 	}
 }
 
-// sampleHosts returns the hosts by name.
-func (n *Node) sampleHosts() map[string]metrics.Host {
+// sampleHosts returns all hosts or those in trouble, by name.
+func (n *Node) sampleHosts(inTrouble bool) map[string]metrics.Host {
 	hosts := map[string]metrics.Host{}
-	for q := (&musterv1.HostsRequest{}); len(hosts) < metrics.MaxListed; {
+	for q := (&musterv1.HostsRequest{InTrouble: inTrouble}); len(hosts) < metrics.MaxListed; {
 		var page *musterv1.HostsResponse
 		q.PageSize = uint32(metrics.MaxListed - len(hosts))
 		n.raft.Read(func() { page, _ = n.machine.state.Hosts(fsm.AllRights(), q) })

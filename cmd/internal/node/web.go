@@ -115,13 +115,14 @@ func (n *Node) sample() *metrics.Sample {
 	s.Alarms = len(alarms)
 	s.Uploads = n.archives.Stats()
 	if s.Node.GetTermPublished() {
-		s.Worlds, s.Hosts, s.Teams = n.sampleWorlds(), n.sampleHosts(), n.sampleTeams()
-		s.Usage = n.sampleUsage(s.Worlds)
+		s.Worlds, s.Hosts, s.Teams = n.sampleWorlds(), n.sampleHosts(false), n.sampleTeams()
+		s.Usage, s.Troubled, s.Idle = n.sampleUsage(s.Worlds), n.sampleHosts(true), n.system.IdleJobs()
 	}
 	if notAfter, _ := n.cfg.Own.Status(); !notAfter.IsZero() {
 		s.CertificateEnd = notAfter.Unix()
 	}
 	n.Read(func(at StateAt) { s.OrdersDue, s.Jobs = at.State.PendingOrders(), at.State.JobsByStatus() })
+	n.Read(func(at StateAt) { s.GPUsOut = at.State.GPUsOut() })
 	for from, more := "", true; more; more = from != "" { // so that the lock is held briefly
 		n.Read(func(at StateAt) {
 			var found []fsm.Straggler

@@ -34,6 +34,7 @@ type run struct {
 	warned   uint64        // the last warning that it got; only NoticeRank uses it
 	peak     atomic.Uint64 // the most memory in a sample
 	samples  int           // only followUsage uses it
+	gpus     gpuWatch      // the same
 	grace    time.Duration // the world's
 	done     chan struct{} // closed when it has ended, and the client knows how
 	standby  *standby      // nil unless its world has one
