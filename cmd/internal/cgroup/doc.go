@@ -26,6 +26,8 @@ type Config struct {
 	// Delegated means that the agent may reorganise its group of cgroup 2, even if systemd has not
 	// marked that as delegated.
 	Delegated bool
+	// Devices prepares the groups for a Fence. In cgroup 1 that costs each run one more directory.
+	Devices bool
 	// Processes is the default of Limits.Processes; 0 = a quarter of what the machine allows.
 	Processes uint32
 	// Slots is the number of runs that get a reserve of processes. Unless it is 0, Runs returns how

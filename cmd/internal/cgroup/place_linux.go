@@ -51,6 +51,9 @@ func findBase1() (base keeper.Group, err error) {
 			return base, err
 		}
 	}
+	if dir, err := cgroups.GetOwnCgroupPath("devices"); err == nil && hasThisProcess(dir) && checkWritable(dir, "tasks") == nil {
+		base.Devices = dir
+	}
 	return base, nil
 }
 
@@ -134,8 +137,10 @@ func enableControllers(dir string) error {
 
 // below returns the group with a name below another one.
 func below(g keeper.Group, name string) keeper.Group {
-	for _, dir := range []*string{&g.Memory, &g.Pids, &g.CPU, &g.CPUAcct} {
-		*dir = filepath.Join(*dir, name)
+	for _, dir := range []*string{&g.Memory, &g.Pids, &g.CPU, &g.CPUAcct, &g.Devices} {
+		if *dir != "" {
+			*dir = filepath.Join(*dir, name)
+		}
 	}
 	return g
 }

@@ -60,6 +60,9 @@ func openBelow(base keeper.Group, cfg Config) (*Tree, error) {
 		}
 	}
 	sweep(base)
+	if !cfg.Devices {
+		base.Devices = ""
+	}
 	most := mostProcesses(base.Pids)
 	t := &Tree{parent: below(base, treePrefix+cfg.ID), each: cmp.Or(cfg.Processes, most/4), all: most - most/4}
 	t.slots, t.reserve, t.runs = cfg.Slots, reserveOf(most, cfg.Slots), cfg.Runs

@@ -35,3 +35,12 @@ func (*Tree) Trim() {}
 
 // Close does nothing.
 func (*Tree) Close() {}
+
+// Fence does not exist on these systems.
+type Fence struct{}
+
+// NewFence fails.
+func (*Tree) NewFence([]string) (*Fence, error) { return nil, keeper.Supported() }
+
+// Apply fails.
+func (*Fence) Apply(*keeper.Group, []string) error { return keeper.Supported() }

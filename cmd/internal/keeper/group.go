@@ -22,6 +22,8 @@ type Group struct {
 	Unified bool
 	// The directory of each controller. CPU is empty if the run has no such limit.
 	Memory, Pids, CPU, CPUAcct string
+	// Devices is that of the controller devices of cgroup 1; empty unless the agent fences GPUs.
+	Devices string `json:",omitempty"`
 	// Home is the group of the keeper in cgroup 2. In cgroup 1 that is the parent's parent.
 	Home string `json:",omitempty"`
 	// MemoryBytes is its limit; 0 = none.
@@ -38,7 +40,7 @@ func (s Spec) ownGroup() *Group {
 
 // Dirs returns each directory of the group once, beginning with Pids.
 func (g *Group) Dirs() (dirs []string) {
-	for _, dir := range []string{g.Pids, g.Memory, g.CPUAcct, g.CPU} {
+	for _, dir := range []string{g.Pids, g.Memory, g.CPUAcct, g.CPU, g.Devices} {
 		if dir != "" && !slices.Contains(dirs, dir) {
 			dirs = append(dirs, dir)
 		}

@@ -26,6 +26,8 @@ type Confinement struct {
 	// Delegated and Processes are as in cgroup.Config.
 	Delegated bool
 	Processes uint32
+	// FenceGPUs lets each place open only its own GPUs.
+	FenceGPUs bool
 }
 
 // openGroups prepares the control groups of runs, or notes why there are none. It precedes the
@@ -38,7 +40,7 @@ func (a *Agent) openGroups() {
 	a.noLimits = cmp.Or(c.Why, "its agent uses no control groups")
 	if c.Enabled {
 		id := sha256.Sum256([]byte(a.cfg.State.Path() + "\x00" + a.cfg.State.Key())) // a copy of the directory is another agent
-		cfg := cgroup.Config{ID: hex.EncodeToString(id[:6]), Delegated: c.Delegated, Processes: c.Processes}
+		cfg := cgroup.Config{ID: hex.EncodeToString(id[:6]), Delegated: c.Delegated, Processes: c.Processes, Devices: c.FenceGPUs}
 		if len(a.cfg.Offer.GetWorlds()) == 0 {
 			slots := a.cfg.Offer.GetSlots() // all of a large allowance would make each reserve too small
 			cfg.Slots, cfg.Runs = slots+min(a.cfg.Allowance, slots), func() int { return len(a.all()) }
@@ -84,10 +86,15 @@ func (a *Agent) startInGroup(
 ) (machine.Program, error) {
 	var err error
 	if a.groups != nil {
-		if spec.Group, err = a.groups.Create(number, limitsOf(order)); err != nil {
-			files.Close()
-			return nil, err
-		}
+		spec.Group, err = a.groups.Create(number, limitsOf(order))
+	}
+	if err == nil {
+		err = a.fence.enclose(spec.Group, order)
+	}
+	if err != nil {
+		spec.Group.Remove()
+		files.Close()
+		return nil, err
 	}
 	program, err := a.cfg.State.Machine().Start(spec, mark, files)
 	if err != nil {
