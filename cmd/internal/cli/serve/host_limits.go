@@ -16,6 +16,7 @@ import (
 type confinementFlags struct {
 	cgroups   string
 	processes uint32
+	fenceGPUs bool
 }
 
 func (f *confinementFlags) register(cmd *cobra.Command) {
@@ -24,13 +25,19 @@ func (f *confinementFlags) register(cmd *cobra.Command) {
 			"delegated (also in a group of cgroup 2 that systemd has not marked as the agent's own), or off; or set MUSTER_CGROUPS")
 	flagdef.Uint32(cmd, &f.processes, "max-processes", 0, "number of processes and threads that a rank may have if its world gives none "+
 		"(default: a quarter of what the machine allows)")
+	flagdef.Bool(cmd, &f.fenceGPUs, "fence-gpus", false,
+		"let ranks open only the GPUs of their place, whose numbers then begin at 0; needs root and control groups")
 }
 
 func (f *confinementFlags) confinement() (agent.Confinement, error) {
 	switch f.cgroups {
 	case "auto", "delegated":
-		return agent.Confinement{Enabled: true, Delegated: f.cgroups == "delegated", Processes: f.processes}, specflags.CheckMaxProcesses(f.processes)
+		return agent.Confinement{Enabled: true, Delegated: f.cgroups == "delegated", Processes: f.processes, FenceGPUs: f.fenceGPUs},
+			specflags.CheckMaxProcesses(f.processes)
 	case "off":
+		if f.fenceGPUs {
+			return agent.Confinement{}, parse.Usagef("--fence-gpus needs control groups: omit it, or --cgroups off")
+		}
 		if f.processes != 0 {
 			return agent.Confinement{}, parse.Usagef("--max-processes needs control groups: omit it, or --cgroups off")
 		}

@@ -111,6 +111,7 @@ type Agent struct {
 	uploads   *uploads.Store
 	scratch   *scratch.Store // nil unless it is a host of the pool
 	gpus      *gpu.Monitor   // nil without GPUs
+	fence     *gpuFence      // nil without Confinement.FenceGPUs
 	pmi       pmi.Host
 	ordered   atomic.Bool // it has got a spawn order
 
@@ -180,6 +181,9 @@ func New(cfg Config) (*Agent, error) {
 		a.scratch = scratch.New(cfg.State, cfg.Logger)
 	}
 	a.openGroups()
+	if err := a.openFence(); err != nil {
+		return nil, err
+	}
 	return a, nil
 }
 

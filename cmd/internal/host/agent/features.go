@@ -33,6 +33,9 @@ func (a *Agent) offer() *musterv1.HostSpec {
 	if a.groups != nil {
 		offer.Features = append(offer.Features, featureLimits)
 	}
+	if a.fence != nil {
+		offer.Features = append(offer.Features, featureGPUFence)
+	}
 	slices.Sort(offer.Features)
 	return offer
 }

@@ -171,7 +171,7 @@ func (a *Agent) start(rank *client.Rank) (machine.Program, error) {
 	}
 	dir := a.uploads.WorkingDirectory(order, u)
 	inherited, scratch := a.scratch.Provide(a.inherited(order, u, dir), order, user)
-	env := rankenv.Build(inherited, a.cfg.Client.Servers(), order, mark, progress)
+	env := rankenv.Build(inherited, a.cfg.Client.Servers(), a.fence.renumber(order), mark, progress)
 	spec := keeper.Spec{
 		Dir: a.cfg.State.RankDir(rank.Number), Program: exec.GetProgram(), Args: exec.GetArgs(), User: user, SharedDir: shared,
 		Env: a.uploads.WithVariable(env, order, u), WorkingDirectory: dir,

@@ -113,7 +113,7 @@ func (a *Agent) addStandby(one *run) {
 	a.standbys.bySeat[s.seat()] = s
 	a.standbys.mu.Unlock()
 	a.running.Go(func() {
-		s.tendDuringRun(a.isClosed, a.groups)
+		s.tendDuringRun(a.isClosed, a.groups, a.fence)
 		s.tendAfterRun(a.isClosed, a.hasPlace)
 		a.standbys.dismiss(func(other *standby) bool { return other == s })
 		s.discard(keeper.Gone)
@@ -144,13 +144,13 @@ func (s *standby) pause(until <-chan struct{}) bool {
 }
 
 // tendDuringRun parks a process, and another one if that has ended by chance.
-func (s *standby) tendDuringRun(isClosed func() bool, groups *cgroup.Tree) {
+func (s *standby) tendDuringRun(isClosed func() bool, groups *cgroup.Tree, fence *gpuFence) {
 	for parks := 0; s.pause(s.run.done) && !isClosed(); {
 		switch present, mayReplace := s.check(s.program); {
 		case !mayReplace:
 			parks = maxParks
 		case !present && parks < maxParks && time.Since(s.since) >= parkAfter:
-			if s.park(groups) {
+			if s.park(groups, fence) {
 				parks++
 			}
 		}
@@ -216,7 +216,7 @@ func (s *standby) check(running *keeper.Program) (present, mayReplace bool) {
 }
 
 // park starts a process, if the program has stated that it can be parked.
-func (s *standby) park(groups *cgroup.Tree) (tried bool) {
+func (s *standby) park(groups *cgroup.Tree, fence *gpuFence) (tried bool) {
 	how := s.program.Standby()
 	if how == nil {
 		return false
@@ -237,6 +237,9 @@ func (s *standby) park(groups *cgroup.Tree) (tried bool) {
 	spec, err := s.program.Spec()
 	if err == nil && groups != nil {
 		group, err = groups.CreateStandby(name, limitsOf(s.run.rank.Order))
+	}
+	if err == nil {
+		err = fence.enclose(group, s.run.rank.Order)
 	}
 	if err == nil {
 		parked, err = s.program.Park(journal, rankenv.RunVariable+"="+name, group, withheldVariables)
