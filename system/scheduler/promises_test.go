@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
+	"muster/fsm"
 	"muster/fsm/fsmtest"
 	musterv1 "muster/proto/muster/v1"
 	"muster/system/scheduler"
@@ -147,7 +148,7 @@ func TestPlan_NeedsEachVictim(t *testing.T) {
 			var freed []int64
 			for _, name := range p.worlds {
 				w := p.World(name)
-				if lacks += w.Held.GPUs; w.Held.GPUs > 0 && w.Record.RunningSinceNs+w.Record.Spec.TimeLimitNs-w.Record.RanNs <= r.NowNs+int64(preemptWait) {
+				if lacks += w.Held.GPUs; w.Held.GPUs > 0 && w.Record.Spec.TimeLimitNs-fsm.TimeUsed(w.Record, r.NowNs) <= int64(preemptWait) {
 					soon += w.Held.GPUs
 				}
 				if slices.Contains(r.Commands[0].GetPreempt().Victims, w.Record.GetGeneration()) {
@@ -161,6 +162,8 @@ func TestPlan_NeedsEachVictim(t *testing.T) {
 			require.Positive(t, lacks, "the smallest victim is not needed")
 			preemptions++
 		}
+		p.add(9, perHost(3), preemptible, limit(time.Hour)) // it frees much, but no whole host
+		p.add(1, preemptible, limit(time.Hour))
 		for range 12 {
 			for len(p.queue()) == 0 {
 				p.add(1+p.IntN(1+p.IntN(7)), preemptible, p.sometimes(2, perHost(1)), limit(minRun+p.minutes(30)+10*time.Second))

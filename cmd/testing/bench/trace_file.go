@@ -52,7 +52,7 @@ func parseRows(r *csv.Reader, width int, at [len(columns)]int) (trace []job, _ e
 		if err != nil {
 			return nil, err
 		}
-		if strings.TrimSpace(strings.Join(row, "")) == "" {
+		if strings.TrimSpace(strings.Join(row, "")) == "" || strings.EqualFold(row[0], "total") { // spreadsheets add both
 			continue
 		}
 		line, _ := r.FieldPos(0)
@@ -66,7 +66,8 @@ func parseRows(r *csv.Reader, width int, at [len(columns)]int) (trace []job, _ e
 				return nil, fmt.Errorf("line %d has the %s %.40q; give a whole number from %.0f to %.0f", line, name, row[at[c]], least[c], most[c])
 			}
 		}
-		trace = append(trace, job{arrives: time.Duration(values[0]) * time.Second, work: time.Duration(values[1]) * time.Second, gpus: int(values[2])})
+		arrives, work := time.Duration(values[0])*time.Second, time.Duration(values[1])*time.Second
+		trace = append(trace, job{arrives: arrives, work: work, gpus: int(values[2])})
 	}
 	if len(trace) == 0 {
 		return nil, errors.New("it has no jobs below its header")

@@ -17,7 +17,7 @@ func TestParseTrace_ReadsOtherForms(t *testing.T) {
 	const plain = traceHeader + "a,10,60,1\nb,70,3600,16\n"
 	for _, text := range []string{
 		plain, strings.ReplaceAll(plain, ",", ";"), strings.ReplaceAll(plain, ",", "\t"), "\ufeff" + strings.ReplaceAll(plain, "\n", "\r\n"),
-		"Jobs of \"March\n\n" + plain + ",,,\n", "NUM_GPU, Duration, submission_time\n16,3600.0,70\n1,60,10",
+		"Jobs of \"March\n\n" + plain + ",,,\nTotal,80,3660,17\n", "NUM_GPU, Duration, submission_time\n16,3600.0,70\n1,60,10",
 	} {
 		trace, err := parseTrace(text)
 		require.NoError(t, err, text)

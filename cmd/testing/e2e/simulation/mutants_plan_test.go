@@ -16,7 +16,7 @@ var planMutants = []mutant{
 	{"a loan is recalled too late", planTest + "LendsReservedRoomAndGetsItBack", "system/scheduler/loan.go", []string{
 		"r.atNs-p.yieldNs(v)-recallLeadNs", "r.atNs",
 	}},
-	{"an estimate delays a promoted world", planTest + "BackfillsByAnEstimateUntilPromotion", "system/scheduler/reserve.go", []string{
+	{"an estimate delays a promoted world", planTest + "BackfillsByAnEstimateUntilPromotion", "system/scheduler/estimate.go", []string{
 		"if p.isPromoted(w) {", "if false {",
 	}},
 	{"a world preempts just before a time limit", planTest + "NeedsEachVictim", "system/scheduler/prospect.go", []string{
