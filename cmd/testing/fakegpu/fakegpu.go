@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/internal/atomicfile"
 )
 
 // script prints a line for each directory of a query's table, with a file for each field.
@@ -18,7 +20,7 @@ cd "${0%/*}" || exit 255
 . ./before
 table=${1%%=*} IFS=,
 for row in "${table#--query-}"/*; do
-	[ -d "$row" ] || continue
+	[ -e "$row/listed" ] || continue
 	line=
 	for field in ${1#*=}; do
 		[ -e "$row/$field" ] || { echo "Field \"$field\" is not a valid field to query."; exit 2; }
@@ -46,16 +48,16 @@ func New(t testing.TB, gpus int) *Machine {
 	err := os.WriteFile(filepath.Join(m.Dir, "nvidia-smi"), []byte(script), 0o755)
 	syscall.ForkLock.RUnlock()
 	require.NoError(t, err)
-	m.write("kmsg", "")
-	m.Before("")
+	m.create("kmsg", "")
+	m.create("before", "")
 	for i := range gpus {
 		m.Devices = append(m.Devices, strconv.Itoa(i))
 		for field, value := range map[string]string{
 			"index": strconv.Itoa(i), "uuid": UUID(i), "pci.bus_id": "0000" + strings.ToUpper(Address(i)) + ".0", "name": "NVIDIA H100 PCIe",
 			"utilization.gpu": "0", "memory.used": "0", "memory.total": "81920", "ecc.errors.uncorrected.volatile.total": "0",
-			"remapped_rows.pending": "No", "remapped_rows.failure": "No", "gpu_recovery_action": "None",
+			"remapped_rows.pending": "No", "remapped_rows.failure": "No", "gpu_recovery_action": "None", "listed": "",
 		} {
-			m.Set(i, field, value)
+			m.create(fmt.Sprintf("gpu/%d/%s", i, field), value)
 		}
 	}
 	return m
@@ -84,16 +86,17 @@ func (m *Machine) Set(gpu int, field, value string) {
 func (m *Machine) Before(commands string) { m.write("before", commands) }
 
 // Remove makes nvidia-smi omit a GPU.
-func (m *Machine) Remove(gpu int) { m.rename(fmt.Sprint("gpu/", gpu), fmt.Sprint("removed-", gpu)) }
+func (m *Machine) Remove(gpu int) { m.unlist(fmt.Sprint("gpu/", gpu)) }
 
 // Occupy lists a process on a GPU until end is called.
 func (m *Machine) Occupy(gpu, pid int, name string) (end func()) {
-	hidden, listed := fmt.Sprint("compute-apps/.", pid), fmt.Sprint("compute-apps/", pid)
-	for field, value := range map[string]string{"gpu_uuid": UUID(gpu), "pid": strconv.Itoa(pid), "process_name": name, "used_gpu_memory": "512"} {
-		m.write(hidden+"/"+field, value)
+	row := fmt.Sprint("compute-apps/", pid)
+	fields := map[string]string{"gpu_uuid": UUID(gpu), "pid": strconv.Itoa(pid), "process_name": name, "used_gpu_memory": "512"}
+	for field, value := range fields {
+		m.create(row+"/"+field, value)
 	}
-	m.rename(hidden, listed)
-	return func() { m.rename(listed, hidden) }
+	m.create(row+"/listed", "")
+	return func() { m.unlist(row) }
 }
 
 // Xid logs an Xid of a GPU.
@@ -111,12 +114,16 @@ func (m *Machine) Record(text string) {
 	require.NoError(m.t, err)
 }
 
-func (m *Machine) write(name, text string) {
+// create writes a file that nvidia-smi does not read yet.
+func (m *Machine) create(name, text string) {
 	require.NoError(m.t, os.MkdirAll(filepath.Dir(filepath.Join(m.Dir, name)), 0o755))
-	require.NoError(m.t, os.WriteFile(filepath.Join(m.Dir, name+".new"), []byte(text), 0o644))
-	m.rename(name+".new", name)
+	require.NoError(m.t, os.WriteFile(filepath.Join(m.Dir, name), []byte(text), 0o644))
 }
 
-func (m *Machine) rename(from, to string) {
-	require.NoError(m.t, os.Rename(filepath.Join(m.Dir, from), filepath.Join(m.Dir, to)))
+func (m *Machine) write(name, text string) {
+	require.NoError(m.t, atomicfile.Write(filepath.Join(m.Dir, name), []byte(text)))
+}
+
+func (m *Machine) unlist(row string) {
+	require.NoError(m.t, os.Remove(filepath.Join(m.Dir, row, "listed")))
 }

@@ -14,7 +14,8 @@ import (
 const leastInterval = 10 * time.Millisecond
 
 func (f *agentFlags) registerGPUs(cmd *cobra.Command) {
-	flagdef.Path(cmd, &f.gpus.KernelLog, "kernel-log", "", "file or FIFO with the kernel's records, which show faults of GPUs (default: /dev/kmsg)")
+	flagdef.Path(cmd, &f.gpus.KernelLog, "kernel-log", "",
+		"file or FIFO with the kernel's records, which show faults of GPUs (default: /dev/kmsg)")
 	flagdef.Duration(cmd, &f.gpus.Poll, "gpu-poll", gpu.DefaultPoll, "time between two readings of the use and health of GPUs, or 0 for none")
 }
 

@@ -155,7 +155,7 @@ func New(cfg Config) (*Agent, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := a.openGPUs(); err != nil {
+	if err := a.openGPUs(len(orders) > 0); err != nil {
 		return nil, err
 	}
 	for _, order := range orders {

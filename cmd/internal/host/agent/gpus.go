@@ -3,20 +3,28 @@ package agent
 import (
 	"context"
 	"slices"
+	"time"
 
 	"muster/cmd/internal/host/gpu"
 	"muster/cmd/internal/keeper"
 )
 
+// Only a join sets labels, so the agent waits for the inventory. The wait is short if a job is
+// waiting, or lives by the lease of this host.
+const inventoryWait, shortInventoryWait = 5 * time.Second, 2 * time.Second
+
 // openGPUs takes the inventory of the GPUs, and adds their model to the labels.
-func (a *Agent) openGPUs() (err error) {
+func (a *Agent) openGPUs(hasRanks bool) (err error) {
 	state := a.cfg.State
 	if !state.IsLocal() || len(a.cfg.Offer.GetDevices()) == 0 {
 		return nil
 	}
 	cfg := gpu.Config{
 		Options: a.cfg.GPUs, Devices: a.cfg.Offer.GetDevices(), Boot: state.Machine().Boot(),
-		Check: a.checkHost, Held: a.heldDevices, Processes: a.rankProcesses, Logger: a.log,
+		Check: a.checkHost, Held: a.heldDevices, Processes: a.rankProcesses, Logger: a.log, Wait: inventoryWait,
+	}
+	if hasRanks || state.Path() == "" {
+		cfg.Wait = shortInventoryWait
 	}
 	if state.Path() != "" {
 		cfg.Stored, cfg.Store = state.GPUs(), state.KeepGPUs

@@ -18,8 +18,6 @@ import (
 )
 
 const (
-	// inventoryWait bounds the wait for the first inventory of a boot. The join needs its label.
-	inventoryWait = 2 * time.Second
 	// storePause is the least time between two calls of Config.Store.
 	storePause = 100 * time.Millisecond
 	// maxLogged is the number of faults that are logged in a minute.
@@ -41,6 +39,8 @@ type Config struct {
 	Options
 	Devices []string // that the host offers
 	Boot    string   // changes when the machine starts again
+	// Wait bounds how long Open waits for the first inventory of a boot.
+	Wait time.Duration
 	// Store keeps a text, which the next agent passes as Stored. It is nil for a host that lives for
 	// one job. Such a host ignores earlier records and outsiders.
 	Store  func([]byte) error
@@ -114,7 +114,7 @@ func Open(cfg Config) (*Monitor, error) {
 	go m.followLog(ctx)
 	select {
 	case <-known:
-	case <-time.After(inventoryWait):
+	case <-time.After(cfg.Wait):
 		m.warn("the driver is slow to list the GPUs, so this host lacks the label gpu until its agent restarts; give it with --label")
 	}
 	return m, nil

@@ -50,7 +50,7 @@ func (r *recorder) take() string {
 
 func testConfig(devices ...string) Config {
 	return Config{
-		Options: Options{Poll: DefaultPoll}, Devices: devices, Boot: "first", Logger: hclog.NewNullLogger(),
+		Options: Options{Poll: DefaultPoll}, Devices: devices, Boot: "first", Wait: time.Minute, Logger: hclog.NewNullLogger(),
 		Store: func([]byte) error { return nil }, Check: func(context.Context) error { return nil },
 		Held: func() []string { return nil }, Processes: func() []int { return nil },
 	}
@@ -336,6 +336,20 @@ func TestOpen_WithTheDriverAlone(t *testing.T) {
 	node, _ := m.Node("0")
 	require.Equal(t, root+"/dev/nvidia7", node)
 	require.Contains(t, m.Give([]string{"CUDA_VISIBLE_DEVICES=1"}, []string{"1"}), "CUDA_VISIBLE_DEVICES="+fakegpu.UUID(2))
+}
+
+func TestOpen_GoesOnWithoutAnAnswer(t *testing.T) {
+	h := newHost(t)
+	h.Before("until [ -e answer ]; do sleep 0.01; done")
+	h.cfg.Wait, h.cfg.Store = 0, nil
+	m, err := Open(h.cfg)
+	require.NoError(t, err)
+	defer m.Close()
+	m.Run(t.Context(), &h.recorder)
+	h.Xid(1, 79)
+	m.CatchUp()
+	put(t, h.Dir+"/answer", "")
+	require.Eventually(t, func() bool { return h.take() == "1 XID 79" }, time.Minute, time.Millisecond)
 }
 
 func TestOpen_WithoutGPUs(t *testing.T) {

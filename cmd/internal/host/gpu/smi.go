@@ -119,7 +119,9 @@ func parseReading(line string, fields []string) (r reading, ok bool) {
 	for i, field := range fields {
 		v[field] = strings.TrimSpace(values[i])
 	}
-	r.identity = identity{Index: int(number(v["index"])), Address: parseAddress(v["pci.bus_id"]), UUID: name(v["uuid"]), Model: name(v["name"])}
+	r.identity = identity{
+		Index: int(number(v["index"])), Address: parseAddress(v["pci.bus_id"]), UUID: name(v["uuid"]), Model: name(v["name"]),
+	}
 	if strings.Contains(line, "GPU is lost") {
 		return lostReading(r.identity), true
 	}
