@@ -26,7 +26,7 @@ var pathCalls = map[string]int{
 	"machine/local": 6, "scratch/cleaner": 6, "scratch/scratch": 5, "statedir/peak": 1, "statedir/removal": 3, "statedir/shared": 4,
 	"statedir/spares": 8, "statedir/statedir": 3, "statedir/tempdir": 5, "uploads/dirs": 5, "uploads/store": 1, "keeper/beside": 5,
 	"keeper/lock": 2, "keeper/log": 7, "keeper/program": 7, "keeper/raw": 4, "keeper/reset": 3, "keeper/spec": 2, "keeper/stop": 1,
-	"keeper/times": 2,
+	"keeper/times": 2, "gpu/kernel_log": 4, "gpu/monitor": 1, "gpu/smi": 1,
 
 	// Files of the kernel. No link of a user's process is followed, and keeper.ReadProc reads
 	// those that can hang.
@@ -35,6 +35,7 @@ var pathCalls = map[string]int{
 	"keeper/files": 1, "keeper/group": 6, "keeper/group_reuse": 2, "keeper/guard": 2, "keeper/inherit_linux": 1,
 	"keeper/kernel_log": 2, "keeper/main": 2, "keeper/memory_limit": 5, "keeper/memory_linux": 1, "keeper/orphans": 3,
 	"keeper/proc_reader": 1, "keeper/standby_park": 1, "keeper/standby_parked": 2, "keeper/table": 6, "keeper/usage": 1,
+	"gpu/amd": 2, "gpu/inventory": 6,
 
 	// Directories that users can change, which are entered with userpath.OpenBelow alone.
 	"machine/disk_remove": 6, "keeper/hold": 2, "keeper/shared": 3, "keeper/shm_linux": 11,

@@ -15,6 +15,7 @@ import (
 	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/daemon"
 	"muster/cmd/internal/host/agent"
+	"muster/cmd/internal/host/gpu"
 	"muster/cmd/internal/host/hardware"
 	"muster/cmd/internal/host/statedir"
 	"muster/cmd/internal/node"
@@ -121,7 +122,7 @@ func (f *devFlags) run(ctx context.Context, access client.Config, version string
 
 // host returns the host agent of the cluster. It keeps nothing for a later one.
 func (f *devFlags) host(c *client.Client, servers []string, log io.Writer) (*agent.Agent, error) {
-	flags := agentFlags{advertise: "127.0.0.1", portRange: defaultPorts, logLevel: f.logLevel}
+	flags := agentFlags{advertise: "127.0.0.1", portRange: defaultPorts, logLevel: f.logLevel, gpus: gpu.Options{Poll: gpu.DefaultPoll}}
 	cfg, err := flags.config("host", "", servers, log)
 	if err != nil {
 		return nil, err
