@@ -51,7 +51,7 @@ func (s *State) summarizeWorld(rec *musterv1.WorldRecord) (v *musterv1.JobSummar
 	}
 	ranks, gpus := sizeOfSpec(rec.Spec)
 	v.Ranks, v.Gpus, v.Labels = cmp.Or(ranks, v.Ranks), cmp.Or(v.Gpus, rec.Totals.GetGpus(), gpus), rec.Labels
-	v.RanNs = rec.Totals.GetEarlierRanNs() + TimeUsed(rec, s.core.ClockNs)
+	v.RanNs = s.runTime(rec)
 	v.Reason, v.ExitCode = rec.Condition.Reason, ExitCodeOf(v.Status, rec.FirstCause)
 	if hasFailedOf(rec.Condition, rec.FirstCause) {
 		v.Reason = rec.FirstCause.Text
@@ -67,7 +67,7 @@ func (s *State) summarizeJob(j *job) *musterv1.JobSummary {
 		t.Hosts, t.MoreHosts = nil, false
 	}
 	for _, w := range worlds {
-		j.addTotals(t, s.totalsWithHosts(w))
+		j.addTotals(t, s.totalsWithHosts(w), s.runTime(w.rec))
 		held += uint32(w.held.GPUs)
 	}
 	v := newSummary(j.head(), first.World, t)
@@ -86,7 +86,7 @@ func (s *State) summarizeJob(j *job) *musterv1.JobSummary {
 			addStep(v, w.rec)
 		}
 	}
-	if v.Gpus = cmp.Or(held, v.Gpus); t.StartedUnixMs != 0 {
+	if v.Gpus, v.RanNs = cmp.Or(held, v.Gpus), t.EarlierRanNs; j.isArray() && t.StartedUnixMs != 0 {
 		v.RanNs = max(cmp.Or(v.EndedUnixMs, s.core.WallMs)-t.StartedUnixMs-t.IdleMs, 0) * millisecond
 	}
 	cause := j.rec.FirstCause

@@ -32,7 +32,21 @@ func (j *job) head() jobHead {
 	if j.isArray() {
 		h.kind = musterv1.JobSummary_KIND_ARRAY
 	}
-	return h.with(j.rec.Condition, j.rec.Ended)
+	if h = h.with(j.rec.Condition, j.rec.Ended); h.status == musterv1.Status_STATUS_LIVE && j.isWhollyQueued() {
+		h.status = musterv1.Status_STATUS_PENDING
+	}
+	return h
+}
+
+// isWhollyQueued reports whether all worlds of j wait for hosts, as they do after a preemption.
+func (j *job) isWhollyQueued() (waits bool) {
+	for _, w := range j.worlds() {
+		if w.places.Len() > 0 {
+			return false
+		}
+		waits = waits || w.rec.Condition.Status == musterv1.Status_STATUS_PENDING
+	}
+	return waits
 }
 
 func (h jobHead) with(c *musterv1.Condition, ended uint64) jobHead {

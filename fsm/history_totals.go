@@ -36,7 +36,7 @@ func (s *State) totalsOf(rec *musterv1.WorldRecord, held Room) *musterv1.Totals 
 	for u := range s.calendar().uncharged(rec, held) {
 		t.GpuMs += u.GpuMs
 	}
-	t.Restarts, t.Gpus = max(rec.Attempt, 1)-1, max(t.Gpus, uint32(held.GPUs))
+	t.Restarts, t.Gpus = max(rec.Attempt, 1+rec.Requeues)-1-rec.Requeues, max(t.Gpus, uint32(held.GPUs))
 	return t
 }
 
@@ -84,6 +84,11 @@ func (s *State) keepRunTime(rec *musterv1.WorldRecord) {
 	rec.Totals.EarlierRanNs += TimeUsed(rec, s.core.ClockNs)
 }
 
+// runTime returns how long a world has run, over all its requeues.
+func (s *State) runTime(rec *musterv1.WorldRecord) int64 {
+	return rec.Totals.GetEarlierRanNs() + TimeUsed(rec, s.core.ClockNs)
+}
+
 // closeTotals returns the totals of a world that ends now, and adds them to those of its job.
 func (s *State) closeTotals(w *world) *musterv1.Totals {
 	if !s.follows(jobsLeaveHistory) {
@@ -95,7 +100,7 @@ func (s *State) closeTotals(w *world) *musterv1.Totals {
 	}
 	if r, _ := s.roleOf(w.rec); r != nil {
 		sum := r.job.totals()
-		r.job.addTotals(sum, t)
+		r.job.addTotals(sum, t, s.runTime(w.rec))
 		s.updateJob(r.job, func(rec *musterv1.JobRecord) { rec.Totals = sum })
 	}
 	return t
@@ -107,7 +112,7 @@ func (j *job) totals() *musterv1.Totals {
 }
 
 // addTotals adds the totals of a world of j to sum.
-func (j *job) addTotals(sum, t *musterv1.Totals) {
+func (j *job) addTotals(sum, t *musterv1.Totals, ranNs int64) {
 	sum.SubmittedUnixMs = min(sum.SubmittedUnixMs, t.SubmittedUnixMs)
 	if t.StartedUnixMs != 0 {
 		sum.StartedUnixMs = min(cmp.Or(sum.StartedUnixMs, t.StartedUnixMs), t.StartedUnixMs)
@@ -116,8 +121,8 @@ func (j *job) addTotals(sum, t *musterv1.Totals) {
 	sum.PeakMemoryBytes = max(sum.PeakMemoryBytes, t.PeakMemoryBytes)
 	if j.isArray() {
 		sum.Restarts += t.Restarts
-	} else { // a replica continues the attempts of the previous one
-		sum.Restarts = max(sum.Restarts, t.Restarts)
+	} else { // a replica continues the attempts and the time of the previous one
+		sum.Restarts, sum.EarlierRanNs = max(sum.Restarts, t.Restarts), max(sum.EarlierRanNs, ranNs)
 	}
 	for _, name := range t.Hosts {
 		addHostName(sum, name)

@@ -66,7 +66,11 @@ func (s *State) permitSubmitJob(r Rights, q *musterv1.SubmitJobRequest) *musterv
 	if j := s.job(name); j != nil && !r.mayChange(j.asWorld()) {
 		return notAllowed("cannot submit job %s: the name belongs to %s; choose another name", name, cmp.Or(j.rec.Owner, "an operator"))
 	}
-	isUrgent := slices.ContainsFunc(q.GetSpec().GetRoles(), func(role *musterv1.RoleSpec) bool { return role.GetWorld().GetPriority() > 0 })
+	return r.permitPriorities(q.GetSpec())
+}
+
+func (r Rights) permitPriorities(spec *musterv1.JobSpec) *musterv1.Refusal {
+	isUrgent := slices.ContainsFunc(spec.GetRoles(), func(role *musterv1.RoleSpec) bool { return role.GetWorld().GetPriority() > 0 })
 	return r.need(!isUrgent || r.IsAdmin(), "set a priority above 0", roleOperator)
 }
 

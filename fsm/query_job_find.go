@@ -20,7 +20,9 @@ func (s *State) FindJob(r Rights, q *musterv1.FindJobRequest) (*musterv1.FindJob
 		return nil, refuseField(musterv1.Reason_REASON_CONTRADICTS, "name", "several jobs have the number %s: %s; use the whole name",
 			q.Name, printNames(names)).GetRefusal()
 	case len(names) == 1:
-		found = s.findByName(r, names[0], q.Generation)
+		if found = s.findByName(r, names[0], q.Generation); found.GetPart() != nil {
+			found = nil // a task has taken the name of a forgotten job
+		}
 	}
 	if found == nil {
 		return nil, refuseField(musterv1.Reason_REASON_NOT_FOUND, "name", "there is no job %s", q.GetName()).GetRefusal()
@@ -58,7 +60,7 @@ func (s *State) findByName(r Rights, name string, generation uint64) *musterv1.F
 func (s *State) viewPart(p jobPart) *musterv1.FindJobResponse_Part {
 	c, rec := s.conditionOfPart(p), s.latestRecord(p.name())
 	v := &musterv1.FindJobResponse_Part{World: p.name(), Status: c.Status}
-	if rec.GetReplica().GetGeneration() == p.role.job.rec.Generation {
+	if rec.GetReplica().GetGeneration() == p.role.job.rec.Generation && !(p.role.job.isArray() && p.awaitsTurn()) {
 		v.Generation = rec.Generation
 	}
 	switch {

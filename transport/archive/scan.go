@@ -100,6 +100,17 @@ func (l *Listing) walk(ctx context.Context, dir string, ig *ignores) error {
 	return ctx.Err()
 }
 
+// Omits reports whether a relative path names a regular file that the archive will lack.
+func (l *Listing) Omits(name string) bool {
+	if !filepath.IsLocal(name) {
+		return false
+	}
+	path, _ := filepath.EvalSymlinks(l.pathOf(name))
+	info, err := os.Stat(path)
+	name, _ = filepath.Rel(l.dir, path)
+	return err == nil && info.Mode().IsRegular() && !slices.ContainsFunc(l.entries, func(e entry) bool { return e.name == name })
+}
+
 func (l *Listing) pathOf(name string) string { return filepath.Join(l.dir, name) }
 
 func (l *Listing) add(name string, found fs.DirEntry) (err error) {

@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -45,7 +46,7 @@ in the history.
 				case found == nil && stale: // OrAbsent would wait for a leader
 					return err
 				case found == nil:
-					return lookup.OrAbsent(ctx, cluster, err, req.World, 0)
+					return explainAbsent(c.Printer(cmd), lookup.OrAbsent(ctx, cluster, err, req.World, 0))
 				case rank == nil:
 					return explainJob(ctx, c.Printer(cmd), cluster, found, stale)
 				}
@@ -58,6 +59,14 @@ in the history.
 	}
 	flagdef.Bool(cmd, &stale, "stale", false, base.StaleUsage)
 	return cmd
+}
+
+// explainAbsent prints a record of the history whose name another team has taken.
+func explainAbsent(p render.Printer, err error) error {
+	if absent, ok := errors.AsType[*lookup.Absent](err); ok && absent.Found.Job.GetOnlyHistory() {
+		return p.Message(absent.Found, func(t *render.Buffer) { render.HistoryRecord(t, absent.Found.Job) })
+	}
+	return err
 }
 
 func explainWorld(ctx context.Context, p render.Printer, cluster *client.Cluster, req *musterv1.ExplainRequest) error {

@@ -32,6 +32,9 @@ const (
 // printWorldOrJob prints the output of a world, or of the job that has its name.
 func (f *logsFlags) printWorldOrJob(c *base.Globals, cmd *cobra.Command, cluster *client.Cluster) error {
 	q := f.request
+	if part := f.waitingPart(c, cmd, cluster); part != nil {
+		return f.printAtItsTurn(c, cmd, cluster, part)
+	}
 	err := f.printRemote(c, cmd, cluster)
 	ctx, cancel := context.WithTimeout(cmd.Context(), c.Timeout)
 	defer cancel()
@@ -59,6 +62,22 @@ func (f *logsFlags) printWorldOrJob(c *base.Globals, cmd *cobra.Command, cluster
 	}
 	logs := &jobLogs{c: c, cmd: cmd, cluster: cluster, follow: f.follow, name: job.GetJob(), generation: job.GetGeneration(), template: q}
 	return logs.print()
+}
+
+// waitingPart returns the task that a reader follows, if that waits for its turn. After a retry,
+// its latest world still has the old failure.
+func (f *logsFlags) waitingPart(c *base.Globals, cmd *cobra.Command, cluster *client.Cluster) *lookup.Absent {
+	q := f.request
+	if !f.follow || q.Generation != 0 || !lookup.IsNumber(q.World[strings.LastIndex(q.World, "-")+1:]) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), c.Timeout)
+	defer cancel()
+	found, _ := cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: q.World}) // older servers lack it
+	if part := (&lookup.Absent{Found: found}); found.GetPart() != nil && found.Part.Generation == 0 && part.Waits() {
+		return part
+	}
+	return nil
 }
 
 // printAtItsTurn reports that a task or replica has no output yet. A reader that follows waits.

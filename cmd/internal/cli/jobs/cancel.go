@@ -42,7 +42,7 @@ func NewCancel(c *base.Globals) *cobra.Command {
 		Long: `Stop jobs or tasks, or take them out of the queue. Their programs are asked to exit, and killed after --grace.
 A number stands for the job whose name ends with it.
 
-Patterns, --mine, --pending and --label select among your own jobs, or those of --owner. If that gives
+Patterns, --mine, --pending and --label select whole jobs: your own, or those of --owner. If that gives
 more than one job, the command lists them and asks first; without a terminal it needs --yes.
 If a name is unknown or a pattern matches nothing, no job is stopped.`,
 		Example: `  muster cancel hello-later

@@ -12,6 +12,7 @@ import (
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/flagdef"
+	"muster/cmd/internal/cli/lookup"
 	"muster/cmd/internal/cli/specflags"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
@@ -61,13 +62,18 @@ present and future worlds. Only an administrator may raise a priority above 0.`,
 				return err
 			}
 			return c.Cluster(cmd, func(ctx context.Context, cluster *client.Cluster) error {
-				done, err := f.updateInPlace(ctx, cmd.Flags(), cluster, args[0]) // first, so that a refusal restarts nothing
+				job, world, err := updateTarget(ctx, cluster, args[0], req != nil || cmd.Flags().Changed("time"))
+				if err != nil {
+					return err
+				}
+				done, err := f.updateInPlace(ctx, cmd.Flags(), cluster, job, world) // first, so that a refusal restarts nothing
 				if err != nil {
 					return err
 				}
 				if req == nil {
 					return c.Printer(cmd).Message(done.answer, func(t *render.Buffer) { t.WriteString(done.text) })
 				}
+				req.World = world
 				specflags.WarnOfUpdate(ctx, cmd, cluster, req)
 				answer, err := updateWorld(ctx, cluster, req)
 				if err != nil {
@@ -78,7 +84,7 @@ present and future worlds. Only an administrator may raise a priority above 0.`,
 				}
 				return c.Printer(cmd).Message(answer, func(t *render.Buffer) {
 					t.WriteString(done.text)
-					t.Line("World %s has a new program. Restarting %s.", args[0], render.Plural(answer.GetRanks(), "rank"))
+					t.Line("World %s has a new program. Restarting %s.", world, render.Plural(answer.GetRanks(), "rank"))
 				})
 			})
 		},
@@ -97,6 +103,18 @@ present and future worlds. Only an administrator may raise a priority above 0.`,
 	return cmd
 }
 
+// updateTarget returns the full name of an argument, and the world that it means if one is needed.
+func updateTarget(ctx context.Context, cluster *client.Cluster, arg string, needsWorld bool) (name, world string, err error) {
+	if name, err = lookup.FullName(ctx, cluster, arg); err != nil || !needsWorld {
+		return name, "", err
+	}
+	if found := lookup.Job(ctx, cluster, &musterv1.JobsRequest{Job: name}); found != nil {
+		world, err = lookup.OnlyWorld(found.Jobs[0])
+		return name, world, err
+	}
+	return name, name, nil
+}
+
 // updated is the changes that a command has made so far.
 type updated struct {
 	subject, text string
@@ -112,14 +130,16 @@ func (u updated) explain(err error) error {
 }
 
 // updateInPlace makes the changes that restart nothing.
-func (f *worldUpdateFlags) updateInPlace(ctx context.Context, flags *pflag.FlagSet, cluster *client.Cluster, name string) (updated, error) {
+func (f *worldUpdateFlags) updateInPlace(
+	ctx context.Context, flags *pflag.FlagSet, cluster *client.Cluster, name, world string,
+) (updated, error) {
 	var done updated
 	if flags.Changed("time") {
-		answer, err := cluster.SetTimeLimit(ctx, &musterv1.SetTimeLimitRequest{World: name, TimeLimitNs: int64(f.time)})
+		answer, err := cluster.SetTimeLimit(ctx, &musterv1.SetTimeLimitRequest{World: world, TimeLimitNs: int64(f.time)})
 		if err != nil {
 			return done, err
 		}
-		done = updated{"the time limit is", limitText(name, int64(f.time), answer.GetTimeUsedNs()), answer}
+		done = updated{"the time limit is", limitText(world, int64(f.time), answer.GetTimeUsedNs()), answer}
 	}
 	if !flags.Changed("priority") {
 		return done, nil
@@ -167,7 +187,7 @@ func (f *worldUpdateFlags) request(cmd *cobra.Command, args []string) (_ *muster
 	case dash < 0 && len(args) == 1 && given:
 		req.Exec, err = f.program.Describe(cmd, []string{""})
 	case dash < 0 && len(args) == 1 && (cmd.Flags().Changed("time") || cmd.Flags().Changed("priority")):
-		return nil, base.CheckWorlds(cmd, args)
+		return nil, base.CheckWorlds(cmd, slices.DeleteFunc(slices.Clone(args), lookup.IsNumber))
 	default:
 		err = parse.Usagef("give one world, and its new program after --, or a flag such as --env")
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/lookup"
 	"muster/cmd/internal/parse"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/input"
@@ -40,7 +41,7 @@ func (f *Submit) JobRequest(cmd *cobra.Command, placeOf func(flag string) parse.
 		return nil, placeOf("max-failed").Errorf(maxFailedNeedsArray)
 	}
 	depend := func(flag string, names []string, anyEnd bool) error {
-		if err := base.CheckWorlds(cmd, names); err != nil {
+		if err := base.CheckWorlds(cmd, slices.DeleteFunc(slices.Clone(names), lookup.IsNumber)); err != nil {
 			return placeOf(flag).Errorf("--%s: %w", flag, err)
 		}
 		for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {

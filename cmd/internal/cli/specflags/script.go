@@ -102,6 +102,9 @@ func (f *Submit) runnable(log io.Writer, command []string) ([]string, error) {
 	case !hasShell && (!mayRun || !forShell && (hasCR || hasMark || !isNamed)):
 		command = append(prefix, command...)
 	}
+	if forShell && !hasCR && strings.Contains(head, "\r\n") && !strings.Contains(head, "\x00") {
+		parse.Warn(log, fmt.Sprintf(crlf, name))
+	}
 	if head == "" {
 		parse.Warn(log, fmt.Sprintf("%.200q is empty", name))
 	}

@@ -11,6 +11,7 @@ import (
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/inspect"
 	"muster/cmd/internal/cli/jobfile"
+	"muster/cmd/internal/cli/lookup"
 	"muster/cmd/internal/cli/specflags"
 	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
@@ -71,7 +72,8 @@ func submitJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *cl
 func createJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *client.Cluster) (_ *musterv1.SubmitJobResponse, err error) {
 	uploads := map[string]*musterv1.Upload{}
 	for _, dir := range distinct(p.Uploads) {
-		if uploads[dir], err = uploadDirectory(cmd.Context(), cmd, cluster, dir); err != nil {
+		first := p.Request.Spec.Roles[slices.Index(p.Uploads, dir)]
+		if uploads[dir], err = uploadDirectory(cmd.Context(), cmd, cluster, dir, first.World.Exec); err != nil {
 			return nil, err
 		}
 	}
@@ -80,6 +82,11 @@ func createJob(c *base.Globals, p *jobfile.Plan, cmd *cobra.Command, cluster *cl
 	for i, role := range p.Request.Spec.Roles {
 		role.World.Upload = uploads[p.Uploads[i]]
 		specflags.WarnOfNewWorld(ctx, cmd, cluster, role.World)
+	}
+	for _, d := range p.Request.Spec.After {
+		if d.Name, err = lookup.FullName(ctx, cluster, d.Name); err != nil {
+			return nil, err
+		}
 	}
 	return cluster.SubmitJob(ctx, p.Request)
 }

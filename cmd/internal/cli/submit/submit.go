@@ -106,7 +106,7 @@ var newerSettings = map[string]string{
 func withFlag(err error) error {
 	refusal := client.RefusalOf(err)
 	if refusal.GetReason() == musterv1.Reason_REASON_WORLD_ENDED {
-		return fmt.Errorf("%w (--replace)", err)
+		return fmt.Errorf("%w (--replace); 'muster again' repeats it, and %%j in --name numbers each job", err)
 	}
 	for field, words := range newerSettings {
 		if refusal.GetReason() == musterv1.Reason_REASON_UNSUPPORTED && strings.HasSuffix(refusal.Field, field) {
@@ -142,7 +142,7 @@ func createWorld(
 	c *base.Globals, f *specflags.Submit, cmd *cobra.Command, cluster *client.Cluster, req *musterv1.UpsertWorldRequest,
 ) (_ *musterv1.UpsertWorldResponse, err error) {
 	if f.Upload != "" {
-		if req.Spec.Upload, err = uploadDirectory(cmd.Context(), cmd, cluster, f.Upload); err != nil {
+		if req.Spec.Upload, err = uploadDirectory(cmd.Context(), cmd, cluster, f.Upload, req.Spec.Exec); err != nil {
 			return nil, err
 		}
 	}

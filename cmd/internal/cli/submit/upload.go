@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/parse"
 	"muster/cmd/internal/render"
 	"muster/cmd/internal/terminal"
 	musterv1 "muster/proto/muster/v1"
@@ -22,7 +23,9 @@ import (
 // uploadDirectory stores a frozen copy of a directory in the cluster, unless that has it already.
 // ctx should have no deadline: --timeout limits each question, and a transfer goes on while it
 // makes progress.
-func uploadDirectory(ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, dir string) (*musterv1.Upload, error) {
+func uploadDirectory(
+	ctx context.Context, cmd *cobra.Command, cluster *client.Cluster, dir string, program *musterv1.Exec,
+) (*musterv1.Upload, error) {
 	find := func(hash []byte) (*musterv1.FindArchiveResponse, error) {
 		timeout, _ := time.ParseDuration(cmd.Flag("timeout").Value.String()) // the flag has checked it
 		ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -38,6 +41,11 @@ func uploadDirectory(ctx context.Context, cmd *cobra.Command, cluster *client.Cl
 		return nil, fmt.Errorf("--upload %s: %w", dir, err)
 	}
 	errs := cmd.ErrOrStderr()
+	for _, word := range append([]string{program.GetProgram()}, program.GetArgs()...) {
+		if program.GetWorkingDirectory() == "" && listing.Omits(word) {
+			parse.Warn(errs, fmt.Sprintf("the command names %.200q, which --upload leaves behind; bring it back with ! in .musterignore", word))
+		}
+	}
 	packed, a, err := packListing(ctx, listing, errs)
 	if err != nil {
 		return nil, fmt.Errorf("--upload %s: %w", dir, err)
