@@ -2158,7 +2158,7 @@ type Answer_Progress struct {
 }
 
 type Answer_Gpus struct {
-	// What a host has observed of its GPUs.
+	// The observations of a host about its GPUs.
 	Gpus *GPUReport `protobuf:"bytes,311,opt,name=gpus,proto3,oneof"`
 }
 
