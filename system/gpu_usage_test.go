@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"fmt"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -229,6 +230,7 @@ func BenchmarkGPUSamples(b *testing.B) {
 		report := &musterv1.SessionReport{Seq: 1, Usage: u}
 		sent[host], _ = proto.Marshal(&musterv1.SessionRequest{Body: &musterv1.SessionRequest_Report{Report: report}})
 	}
+	before := processorTime(b)
 	for b.Loop() {
 		for host, bytes := range sent {
 			q := &musterv1.SessionRequest{}
@@ -241,6 +243,13 @@ func BenchmarkGPUSamples(b *testing.B) {
 			require.Equal(b, jobs, len(p.leader.surveyGPUs().Idle))
 		}
 	}
-	b.ReportMetric(b.Elapsed().Seconds()/float64(b.N)/interval.Seconds(), "cores")
+	b.ReportMetric((processorTime(b)-before).Seconds()/float64(b.N)/interval.Seconds(), "cores")
 	b.ReportMetric(float64(len(sent[0])), "B/sample")
+}
+
+// processorTime includes the garbage collector.
+func processorTime(t testing.TB) time.Duration {
+	var used syscall.Rusage
+	require.NoError(t, syscall.Getrusage(syscall.RUSAGE_SELF, &used))
+	return time.Duration(used.Utime.Nano() + used.Stime.Nano())
 }
