@@ -2,7 +2,8 @@ package fsm_test
 
 import musterv1 "muster/proto/muster/v1"
 
-// gpuFindings draws sums for owners that have held hosts, and calls some worlds idle, whatever they do.
+// gpuFindings draws sums for owners that have held hosts, and calls some worlds idle, whatever they
+// do.
 func (g *generator) gpuFindings() *musterv1.Command {
 	f := &musterv1.GPUFindings{Number: g.issued()}
 	for _, u := range g.State.RecordedUsage(0) {

@@ -10,8 +10,8 @@ import (
 // surveyStep is the number of hosts or jobs that one call of SurveyGPUs visits.
 const surveyStep = 200
 
-// GPUSurvey joins the samples of all hosts with the ranks that the state has there. So a host speaks
-// only for its own runs.
+// GPUSurvey joins the samples of all hosts with the ranks that the state has there. So a host
+// speaks only for its own runs.
 type GPUSurvey struct {
 	// Number and Due are as in GPUFindings.
 	Number uint64
@@ -89,8 +89,8 @@ func (s *State) surveyHost(v *GPUSurvey, h *host) {
 	}
 }
 
-// surveyPlace adds the load of a place, and returns for how long its ranks have been idle. It passes
-// over those that have completed, and returns maxClock if all have.
+// surveyPlace adds the load of a place, and returns for how long its ranks have been idle. It
+// passes over those that have completed, and returns maxClock if all have.
 func (s *State) surveyPlace(v *GPUSurvey, w *world, p *musterv1.PlaceRecord, runs *musterv1.HostUsage_World) (idleNs int64) {
 	from, to := RanksOf(w.rec, p.Place)
 	owner, each := GPUOwner{w.rec.Team, w.rec.Owner}, float64(len(p.Devices))/float64(to-from)

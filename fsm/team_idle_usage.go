@@ -7,9 +7,9 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-// Hosts measure for how long the GPUs of each run have been idle, so a new leader loses nothing. The
-// leader joins their samples in a GPUSurvey, and logs only its findings. The roles of a job wait for
-// each other, so they idle together or not at all. Each task of an array stands alone.
+// Hosts measure for how long the GPUs of each run have been idle, so a new leader loses nothing.
+// The leader joins their samples in a GPUSurvey, and logs only its findings. The roles of a job
+// wait for each other, so they idle together or not at all. Each task of an array stands alone.
 
 // reportIdleAfter is how long GPUs idle before their job is marked, and gets its event.
 const reportIdleAfter = 30 * 60 * second
@@ -22,8 +22,8 @@ func (s *State) jobAbove(w *world) *job {
 	return nil
 }
 
-// steadyGPUs counts the GPUs that idle together with those of w. It returns 0 if one of their worlds
-// stops, or has begun an attempt after a number.
+// steadyGPUs counts the GPUs that idle together with those of w. It returns 0 if one of their
+// worlds stops, or has begun an attempt after a number.
 func (s *State) steadyGPUs(w *world, number uint64) (gpus int64) {
 	worlds := []*world{w}
 	if j := s.jobAbove(w); j != nil && !j.isArray() {
@@ -75,7 +75,8 @@ func (s *State) applyGPUFindings(f *musterv1.GPUFindings) *musterv1.Outcome {
 	return &musterv1.Outcome{}
 }
 
-// reportIdle emits the event for a world even if it concerns a job, since only worlds have receivers.
+// reportIdle emits the event for a world even if it concerns a job, since only worlds have
+// receivers.
 func (s *State) reportIdle(w *world) {
 	subject := "its GPUs"
 	if j := s.jobAbove(w); j == nil {

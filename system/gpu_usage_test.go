@@ -214,8 +214,9 @@ func TestGPUSums_ReachTheLogWithoutUnknownValues(t *testing.T) {
 	})
 }
 
-// BenchmarkGPUSamples reports the share of a core that the samples of 10,000 hosts with 8 idle ranks
-// cost a leader. Each host sends one every 5 seconds. The heartbeats that carry them do not count.
+// BenchmarkGPUSamples reports the share of a core that the samples of 10,000 hosts with 8 idle
+// ranks cost a leader. Each host sends one every 5 seconds. The heartbeats that carry them do not
+// count.
 func BenchmarkGPUSamples(b *testing.B) {
 	const hosts, jobs, interval = 10_000, 1000, 5 * time.Second
 	p := newGPUPool(b, hosts)

@@ -19,5 +19,6 @@ func TestMessage_KeepsTheFaultOfAGPUAmongItsEffects(t *testing.T) {
 	for range 2 * maxLines {
 		events = append(events, &musterv1.Event{Kind: musterv1.Event_KIND_RESTARTED, World: "train"})
 	}
-	require.Equal(t, []string{events[0].Text, "train: " + events[1].Text, "shell: " + events[2].Text}, strings.Split(message(events, 0), "\n")[:3])
+	want := []string{events[0].Text, "train: " + events[1].Text, "shell: " + events[2].Text}
+	require.Equal(t, want, strings.Split(message(events, 0), "\n")[:3])
 }

@@ -30,7 +30,8 @@ func (a *Agent) watchGPUs(runs []*run) (changed bool) {
 	return changed
 }
 
-// update reads the last samples. The idle time ends with those, so it does not grow without new ones.
+// update reads the last samples. The idle time ends with those, so it does not grow without new
+// ones.
 func (w *gpuWatch) update(now time.Time, devices []string, sampleOf func(device string) (gpu.Sample, bool)) {
 	if now.Sub(w.updated) > maxUnwatched {
 		w.from, w.idleSince = now, time.Time{}
