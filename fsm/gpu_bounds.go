@@ -18,7 +18,8 @@ const (
 
 // ValidateGPUReport checks the sizes in a report.
 func ValidateGPUReport(r *musterv1.GPUReport) error {
-	if max(len(r.GetGpus()), len(r.GetNews())) > maxGPUs || len(r.GetBoot()) > maxGPUText || slices.ContainsFunc(r.GetGpus(), isOversized) ||
+	if max(len(r.GetGpus()), len(r.GetNews())) > maxGPUs || len(r.GetBoot()) > maxGPUText ||
+		slices.ContainsFunc(r.GetGpus(), isOversized) ||
 		slices.ContainsFunc(r.GetNews(), func(n *musterv1.GPUNews) bool { return len(n.GetDevice()) > maxGPUText }) {
 		return fmt.Errorf("too large: at most %d GPUs and news, with texts of %d bytes", maxGPUs, maxGPUText)
 	}
@@ -73,7 +74,5 @@ func shiftGPUTrouble(strikes []*musterv1.GPUFault, c *musterv1.Cause, ns int64) 
 	for _, f := range strikes {
 		f.AtNs = nonZero(shifted(f.AtNs, ns))
 	}
-	if c != nil {
-		c.AtNs = shifted(c.AtNs, ns)
-	}
+	shiftCause(c, ns)
 }

@@ -125,7 +125,8 @@ func (s *State) scheduleGPUs(h *host, q *musterv1.ScheduleHostRequest) *musterv1
 		}
 	}
 	now := &musterv1.Scheduling{
-		State: q.State, Reason: clipTo(q.Reason, maxGPUReason), SinceNs: s.core.ClockNs, SinceUnixMs: s.entry.wallMs, Caller: s.entry.caller,
+		State: q.State, Reason: clipTo(q.Reason, maxGPUReason),
+		SinceNs: s.core.ClockNs, SinceUnixMs: s.entry.wallMs, Caller: s.entry.caller,
 	}
 	for _, device := range devices {
 		s.updateGPU(h, device, func(g *musterv1.GPUState) {

@@ -42,7 +42,8 @@ func (s *State) strike(w *musterv1.WorldRecord, h *host, f *musterv1.GPUFault) (
 			slices.ContainsFunc(strikes, func(old *musterv1.GPUFault) bool { return isHere(old) && convicting(strikes, old.Xid) != nil })
 	}
 	strikes = slices.DeleteFunc(strikes, func(old *musterv1.GPUFault) bool { return isHere(old) && old.Xid == f.Xid })
-	strikes = append(strikes[max(0, len(strikes)-maxStrikes+1):], &musterv1.GPUFault{Host: h.name, Device: f.Device, Xid: f.Xid, AtNs: f.AtNs})
+	strikes = append(strikes[max(0, len(strikes)-maxStrikes+1):],
+		&musterv1.GPUFault{Host: h.name, Device: f.Device, Xid: f.Xid, AtNs: f.AtNs})
 	if r, _ := s.roleOf(w); r != nil {
 		s.updateJob(r.job, func(rec *musterv1.JobRecord) { rec.GpuStrikes = strikes })
 	} else {

@@ -31,26 +31,30 @@ var gpuStories = map[string]string{
 	"a late Xid of the application": trains + ", exited w/0 code=1, gpu a 0 31, ? used 1, ? (Xid 31)",
 	"its own Xid stays charged":     trains + ", gpu a 0 13, exited w/0 code=1, gpu a 0 79, +1m, ? w Live #2 used 1 on a[1]",
 	"an unknown Xid":                trains + ", gpu a 0 200, gpu a 0 200, gpu a 0 63, obey, ? w Live #1, ! out:, ? 2 events",
-	"the setting":                   trains + ", classes 79=ignore,109=repair, gpu a 0 79, ! out:, gpu a 0 109, gpu a 0 was_reset, ? a/0 out: Xid 109; repair",
+	"the setting": trains + ", classes 79=ignore,109=repair, gpu a 0 79, ! out:, gpu a 0 109, " +
+		"gpu a 0 was_reset, ? a/0 out: Xid 109; repair",
 	"no policy": "upsert w shape=1 exec gpus=1, obey, gpu a 0 79, +1h, ? w Live #1, ? may hang, exited w/0 code=1, " +
 		"? w Failed, ? HOST " + offTheBus,
 	"no policy and no failure": "upsert w shape=1 exec gpus=1, obey, gpu a 0 79, exited w/0, ? w Completed",
 	"a switch":                 trains + ", " + hostB + ", gpu a - switch, obey, ? w Live #2 used 0 on b[0], ? a/0 out, ? a/3 out",
-	"a task":                   "submit j array=0-1 + t shape=1 gpus=1 restart=all, obey, gpu a 1 79, obey, ? j-0 Live #1, ? j-1 Live #2 used 0 on a[2]",
-	"a job of roles":           roles + ", gpu a 0 79, obey, obey, ? j-r-0 Live #2, ? j-s-0 Live #2, ? job Live used 0, ! a[0]",
+	"a task": "submit j array=0-1 + t shape=1 gpus=1 restart=all, obey, gpu a 1 79, obey, " +
+		"? j-0 Live #1, ? j-1 Live #2 used 0 on a[2]",
+	"a job of roles": roles + ", gpu a 0 79, obey, obey, ? j-r-0 Live #2, ? j-s-0 Live #2, ? job Live used 0, ! a[0]",
 	"an elastic world": "upsert w shape=2 per=1 exec gpus=1 restart=all elastic=2:4, obey, ? a[3], gpu a 1 79, obey, " +
 		"? w Live #2 used 0 on a[0] a[2] a[3]",
 	"single ranks": "upsert w shape=3 per=1 exec port=7000 gpus=1 restart=failed, obey, " + hostB + ", gpu a 1 79, gpu a 2 48, obey, " +
 		"? w Live #3 used 0 on a[0], ! a[1], ! a[2], ! 0 restarted",
-	"a standby":                "upsert w shape=1 exec gpus=1 restart=all standby=yes, obey, gpu a 0 79, obey, ? w Live #2 used 0 on a[1]",
-	"a fault in a pause":       trains + ", exited w/0 code=1, +20s, gpu a 0 79, +1m, ? w Live #2 used 1 on a[1]",
-	"late, in the pause":       trains + ", exited w/0 code=1, +2s, gpu a 0 79, +1ms, ? w Live #2 used 0 on a[1], ? HOST GPU 0, ! failures",
-	"late, from a poll":        trains + ", exited w/0 code=1, +35s, gpu a 0 lost within=30s, obey, ? w Live #3 used 0 on a[1]",
-	"late, while it gives up":  "upsert w shape=2 exec gpus=1 restart=all max=0, obey, exited w/0 code=1, gpu a 1 79, obey, ? w Live #2 used 0",
+	"a standby":          "upsert w shape=1 exec gpus=1 restart=all standby=yes, obey, gpu a 0 79, obey, ? w Live #2 used 0 on a[1]",
+	"a fault in a pause": trains + ", exited w/0 code=1, +20s, gpu a 0 79, +1m, ? w Live #2 used 1 on a[1]",
+	"late, in the pause": trains + ", exited w/0 code=1, +2s, gpu a 0 79, +1ms, ? w Live #2 used 0 on a[1], ? HOST GPU 0, ! failures",
+	"late, from a poll":  trains + ", exited w/0 code=1, +35s, gpu a 0 lost within=30s, obey, ? w Live #3 used 0 on a[1]",
+	"late, while it gives up": "upsert w shape=2 exec gpus=1 restart=all max=0, obey, exited w/0 code=1, " +
+		"gpu a 1 79, obey, ? w Live #2 used 0",
 	"late, after its end":      "upsert w shape=1 exec gpus=1, obey, exited w/0 code=1, +1s, gpu a 0 79, ? w Failed, ? HOST " + offTheBus,
 	"late, while a job stops":  roles + ", exited j-r-0/0 code=1, gpu a 0 79, obey, obey, ? job Live used 0",
 	"late, after a job's stop": roles + ", exited j-r-0/0 code=1, obey, ? job Pending used 1, gpu a 0 79, +1ms, ? job Live used 0, ! a[0]",
-	"a program provokes it": trains + ", gpu a 0 119, obey, gpu a 1 119, obey, ? a/1 out, gpu a 2 119, obey, +1m, ? w Live #4 used 1, ! out:, " +
+	"a program provokes it": trains + ", gpu a 0 119, obey, gpu a 1 119, obey, ? a/1 out, gpu a 2 119, obey, +1m, " +
+		"? w Live #4 used 1, ! out:, " +
 		"gpu a 2 119, obey, +2m, gpu a 2 119, obey, ? w Failed, ! out:",
 	"on all its GPUs": "upsert w shape=4 per=4 exec gpus=1 restart=all max=5, obey, gpu a 0 119, obey, gpu a 1 119, gpu a 2 119, " +
 		"gpu a 3 119, +1m, ? w Live, ! out:",
@@ -64,13 +68,16 @@ var gpuStories = map[string]string{
 		"gpu a 0 was_reset, gpu a 0 present boot=3, ? twice in a week, return a 0, ! out:, +200h, gpu a 0 48, gpu a 0 was_reset, ! out:",
 	"news counts once": "+1m, gpu a 0 79 seq=900, return a 0, gpu a 0 79 seq=900, gpu a 0 79 seq=901 age=1s, ! out:",
 	"a cordon":         trains + ", close a 0, obey, ? w Live #1, ? a/0 out: cordoned, exited w/0 code=1, +1m, ? w Live #2 used 1 on a[1]",
-	"it stays out": "gpu a 0 79, term, " + hostA + " resumes, leave host:a, cordon a, open a, +48h, " + hostA + " key=new, ? a/0 out, save A, " +
+	"it stays out": "gpu a 0 79, term, " + hostA + " resumes, leave host:a, cordon a, open a, +48h, " +
+		"" + hostA + " key=new, ? a/0 out, save A, " +
 		"return a 0, +1h, restore A, " + hostA + " key=new, " + trains + ", ? on a[1]",
 	"it follows its UUID": "gpu a 2 79, cards a A C D, ? a/1 out, ! a/2 out",
 	"an outsider":         "cards a A B C D busy, " + trains + ", ? on a[1], cards a A B C D, ! out:",
-	"no preemption for a GPU that is out": "set min-run:0s, upsert v shape=2 exec gpus=1 preemptible, upsert x shape=2 exec gpus=1, obey, " +
+	"no preemption for a GPU that is out": "set min-run:0s, upsert v shape=2 exec gpus=1 preemptible, " +
+		"upsert x shape=2 exec gpus=1, obey, " +
 		"close a 0, upsert u shape=1 exec gpus=2 priority=5, +1h, ? v Live #1",
-	"a reserved host": "join host:b slots=1 devices=0 only=w, upsert w shape=1 exec reserved restart=all max=1, obey, gpu b 0 79, ! out:, " +
+	"a reserved host": "join host:b slots=1 devices=0 only=w, upsert w shape=1 exec reserved restart=all max=1, " +
+		"obey, gpu b 0 79, ! out:, " +
 		"exited w/0 code=1, +1m, ? w Live #2 used 1, exited w/0 code=1, ? w Failed, ? HOST GPU 0 of b",
 }
 
@@ -96,8 +103,8 @@ func TestGPUs_OlderRulesIgnoreFaults(t *testing.T) {
 }
 
 func playGPUs(t *testing.T, story string) {
-	s := &script{Machine: fsmtest.NewMachine(), present: map[string]*musterv1.ProcRef{}, names: map[uint32]string{}, saved: map[string]*file{}}
-	s.Manual = true
+	s := &script{Machine: fsmtest.NewMachine(), present: map[string]*musterv1.ProcRef{}, names: map[uint32]string{}}
+	s.Manual, s.saved = true, map[string]*file{}
 	for i, step := range strings.Split(story, ", ") {
 		lines := []string{step}
 		if passed, err := time.ParseDuration(step); err == nil {
@@ -124,7 +131,8 @@ func (s *script) gpuCommand(words []string) *musterv1.Command {
 	r := &musterv1.GPUReport{Boot: o["boot"]}
 	switch words[0] {
 	case "gpu":
-		n := &musterv1.GPUNews{Device: args[1], Seq: o.number("seq", uint64(len(s.Log))), WithinNs: o.duration("within"), AgeNs: o.duration("age")}
+		n := &musterv1.GPUNews{Device: args[1], Seq: o.number("seq", uint64(len(s.Log)))}
+		n.WithinNs, n.AgeNs = o.duration("within"), o.duration("age")
 		if n.Kind = musterv1.GPUNews_Kind(musterv1.GPUNews_Kind_value["KIND_"+strings.ToUpper(args[2])]); n.Kind == 0 {
 			n.Kind, n.Xid = musterv1.GPUNews_KIND_XID, atou(args[2])
 		}
@@ -141,7 +149,8 @@ func (s *script) gpuCommand(words []string) *musterv1.Command {
 		state := map[string]musterv1.Scheduling_State{"close": musterv1.Scheduling_STATE_CORDONED}[words[0]]
 		return commandOf(nil, &musterv1.ScheduleHostRequest{Meta: s.meta(o), Host: args[0], Gpus: args[1:], State: state})
 	case "classes":
-		return commandOf(nil, &musterv1.SetRequest{Meta: s.meta(o), Changes: []*musterv1.SettingChange{{Name: "xid-classes", List: words[1]}}})
+		changes := []*musterv1.SettingChange{{Name: "xid-classes", List: words[1]}}
+		return commandOf(nil, &musterv1.SetRequest{Meta: s.meta(o), Changes: changes})
 	case "survivor":
 		hello := s.hello([]string{"host:" + args[0]}, options{"features": "gpus"})
 		hello.Members[0].Survivors = []*musterv1.Survivor{{World: args[1], Devices: []string{"0"}}}

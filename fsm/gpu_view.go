@@ -42,7 +42,8 @@ func (s *State) whyOut(g *musterv1.GPUState) string {
 // viewGPUs omits what only the rules need, and the processes on hosts of others.
 func (s *State) viewGPUs(r Rights, h *host) (views []*musterv1.GPUState) {
 	for _, g := range h.rec.Gpus {
-		v := &musterv1.GPUState{Gpu: g.Gpu, Out: g.Out, NeedsOperator: g.NeedsOperator, Cordon: g.Cordon, Faults: g.Faults, WhyOut: s.whyOut(g)}
+		v := &musterv1.GPUState{Gpu: g.Gpu, Out: g.Out, NeedsOperator: g.NeedsOperator, Cordon: g.Cordon, Faults: g.Faults}
+		v.WhyOut = s.whyOut(g)
 		if g.Gpu.Outsider != "" && !r.covers(h.rec.Team) {
 			v.Gpu = proto.CloneOf(g.Gpu)
 			v.Gpu.Outsider = "a process"
