@@ -99,14 +99,22 @@ func shiftWorld(rec *musterv1.WorldRecord, ns int64) {
 			*t = nonZero(shifted(*t, ns))
 		}
 	}
-	if rec.FirstCause != nil {
-		rec.FirstCause.AtNs = shifted(rec.FirstCause.AtNs, ns)
-	}
+	shiftCause(rec.FirstCause, ns)
 	shiftGPUTrouble(rec.GpuStrikes, rec.GpuCause, ns)
 	for _, r := range rec.Counted {
 		r.AtNs = shifted(r.AtNs, ns)
 	}
 	for _, c := range rec.EarlierCauses {
-		c.AtNs = shifted(c.AtNs, ns)
+		shiftCause(c, ns)
+	}
+}
+
+// shiftCause adds ns to the times of a cause, which may be nil.
+func shiftCause(c *musterv1.Cause, ns int64) {
+	if c == nil {
+		return
+	}
+	if c.AtNs = shifted(c.AtNs, ns); c.Gpu.GetAtNs() != 0 {
+		c.Gpu.AtNs = shifted(c.Gpu.AtNs, ns)
 	}
 }

@@ -61,6 +61,8 @@ type Config struct {
 	CheckEvery time.Duration
 	// GPUs says how the devices are observed.
 	GPUs gpu.Options
+	// OnJoin gets the membership, through which a simulation reports its GPUs. It may be nil.
+	OnJoin func(*client.Member)
 	// Advertise is the host name or address at which other machines reach this one.
 	Advertise string
 	// FollowAddress replaces Advertise when the address of the machine changes.
@@ -231,6 +233,9 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 	}
 	defer releaseScratch()
 	defer a.close(hurry)
+	if a.cfg.OnJoin != nil {
+		a.cfg.OnJoin(m)
+	}
 	following, stop := context.WithCancel(ctx)
 	defer stop()
 	a.running.Go(func() { a.endLeftovers(following) })

@@ -53,6 +53,8 @@ func execute(p plan) *workload.Record {
 	setup := newSetup(p.Seed)
 	if p.Greedy {
 		setup = setup.forGreedy()
+	} else if p.GPUs {
+		setup = setup.forGPUs()
 	}
 	c := newCluster(p.Seed, setup)
 	go c.compareReplicas()
@@ -66,6 +68,10 @@ func execute(p plan) *workload.Record {
 	}
 	if p.Greedy {
 		c.executeGreedy(p, users)
+		return c.record
+	}
+	if p.GPUs {
+		c.executeGPUs(p, users)
 		return c.record
 	}
 	c.users = workload.Start(users)

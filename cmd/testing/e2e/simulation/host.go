@@ -6,6 +6,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"muster/cmd/internal/keeper"
 	"muster/cmd/testing/e2e/workload"
 	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
 )
 
 const stateDir = "/simulated/state"
@@ -22,8 +24,9 @@ const stateDir = "/simulated/state"
 // host is a machine that runs an agent, with its files, keepers and ports.
 type host struct {
 	machine
-	offer workload.Host
-	files files
+	offer  workload.Host
+	files  files
+	member atomic.Pointer[client.Member] // of its last agent
 	// deadWorlds has the names of the worlds whose paths hang. keeperOf has all keepers by directory.
 	deadWorlds, keeperOf sync.Map
 
@@ -54,7 +57,7 @@ func (h *host) run(p *process) error {
 	a, err := agent.New(agent.Config{
 		Client: cl, Insecure: !c.setup.secured, Name: h.name, Advertise: h.name, Labels: h.offer.Labels, State: state, Ports: ports,
 		Offer:  &musterv1.HostSpec{Slots: h.offer.Slots, Devices: h.offer.Devices, MilliCpus: 8000, MemoryBytes: 64 << 30},
-		Output: noOutput{}, Keep: keep, Logger: c.logger(h.name, p, h.read),
+		Output: noOutput{}, Keep: keep, Logger: c.logger(h.name, p, h.read), OnJoin: h.joined,
 	})
 	if err != nil {
 		return err

@@ -201,7 +201,9 @@ func (k *rankKeeper) keep(signals chan<- syscall.Signal, kill func(), exited <-c
 		}
 		select {
 		case o := <-k.orders:
-			if o.signal != 0 {
+			if o.signal == syscall.SIGKILL {
+				kill()
+			} else if o.signal != 0 {
 				send(o.signal)
 			}
 			if o.stop {

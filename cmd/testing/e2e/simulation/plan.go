@@ -34,6 +34,8 @@ type plan struct {
 	Faults []fault
 	// Greedy is true for a plan of newGreedyPlan.
 	Greedy bool
+	// GPUs is true for a plan of newGPUPlan.
+	GPUs bool
 }
 
 // fault is one entry of a plan. Its effect does not depend on the others, so a plan can be shrunk.

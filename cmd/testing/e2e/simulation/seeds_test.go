@@ -24,7 +24,7 @@ import (
 var (
 	seedsFlag = flag.String("seeds", "1-2", "a range such as 1-100 or 7-7, or a number of fresh seeds")
 	only      = flag.String("faults", "", "keep only the faults with these numbers, such as 2,5; \"none\" keeps none")
-	having    = flag.String("having", "", "skip the seeds without a fault whose kind has this text; or \"greedy\"")
+	having    = flag.String("having", "", "skip the seeds without a fault whose kind has this text; or \"greedy\", or \"gpus\"")
 	workers   = flag.Int("workers", runtime.NumCPU(), "runs at a time")
 	budget    = flag.Duration("budget", 0, "begin no run after this time")
 	shrinks   = flag.Int("shrink", 1, "shrink the plans of this many failures")
@@ -57,6 +57,10 @@ func TestSeeds(t *testing.T) {
 					p := keepFaults(newGreedyPlan(seed), *only)
 					sum.add(p, runPlan(p))
 				}
+				if seed%4 == 2 && (*having == "" || *having == onlyGPUs) {
+					p := keepFaults(newGPUPlan(seed), *only)
+					sum.add(p, runPlan(p))
+				}
 				p := keepFaults(newPlan(seed), *only)
 				if *having == "" || slices.ContainsFunc(p.Faults, func(f fault) bool { return strings.Contains(f.Kind, *having) }) {
 					sum.add(p, runPlan(p))
@@ -86,7 +90,7 @@ func TestSeeds(t *testing.T) {
 		t.Errorf("only %d seeds have run: the rare situations are demanded from %d on; run that many", sum.runs, manySeeds)
 	}
 	for _, situation := range required {
-		if sum.runs >= manySeeds && *having != onlyGreedy && sum.reached[situation] == 0 {
+		if sum.runs >= manySeeds && *having != onlyGreedy && *having != onlyGPUs && sum.reached[situation] == 0 {
 			t.Errorf("no seed has reached the situation %q", situation)
 		}
 	}
@@ -131,7 +135,7 @@ type summary struct {
 func (s *summary) add(p plan, r result) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !p.Greedy || *having == onlyGreedy {
+	if !p.Greedy && !p.GPUs || *having == onlyGreedy || *having == onlyGPUs {
 		s.runs++
 	}
 	if s.reached == nil {
