@@ -45,8 +45,8 @@ func (s *State) drainsItself(r Rights, h *host, q *musterv1.ScheduleHostRequest)
 // planDrain applies a request with a deadline. It does not postpone a drain that has begun. Only an
 // operator postpones a planned one, so a script on the host may repeat its request.
 func (s *State) planDrain(h *host, q *musterv1.ScheduleHostRequest) *musterv1.Outcome {
-	if q.ByNs < 0 || q.ByNs > maxTimeout || q.State != musterv1.Scheduling_STATE_DRAINING {
-		return refuseField(musterv1.Reason_REASON_INVALID, "by_ns", "%v: must be 0 to %v, and is only for a drain",
+	if q.ByNs < 0 || q.ByNs > maxTimeout || q.State != musterv1.Scheduling_STATE_DRAINING || len(q.Gpus) > 0 {
+		return refuseField(musterv1.Reason_REASON_INVALID, "by_ns", "%v: must be 0 to %v, and is only for the drain of a host",
 			nanoseconds(q.ByNs), nanoseconds(maxTimeout))
 	}
 	at, planned := h.drainAt()

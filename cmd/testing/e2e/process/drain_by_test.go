@@ -22,7 +22,7 @@ done`
 	c.create(t, "once", 2, "sleep 600")
 	c.wait(t, 0, "train", "live")
 	c.wait(t, 0, "once", "live")
-	b, _ := startHost(t, c, "b")
+	b, other := startHost(t, c, "b", "--login", c.must("access", "add", "b", "--role", "host"))
 	c.joined(b)
 	t.Cleanup(func() { b.Stop() })
 
@@ -52,5 +52,6 @@ done`
 	c.must("drain", self, "--by", "2s")
 	leader.Kill()
 	c.Eventually("the drain", func() bool { _, out, _ := c.Muster("hosts", "a"); return strings.Contains(out, "drained") })
+	require.NotContains(t, c.must("drain", "--state-dir", string(other), "--no-wait"), "Stopping", "train only moves")
 	require.Contains(t, c.must("drain", self), "Host a is drained.")
 }
