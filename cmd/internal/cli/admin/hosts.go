@@ -152,7 +152,7 @@ func splitDrained(ctx context.Context, cluster *client.Cluster, worlds []string)
 	for _, name := range worlds {
 		if latest[name].GetSpec().GetRestart() != nil {
 			moved = append(moved, name)
-		} else {
+		} else if latest[name] != nil { // the credential of a host cannot read worlds
 			stopped = append(stopped, name)
 		}
 	}
