@@ -81,7 +81,7 @@ var rules = []rule{
 
 	// Only the command line imports cobra, so all other code works without one.
 	command("", cli+"**", in+"bench/members", host+"hardware"),
-	command("submit", cli+"base", cli+"specflags", cli+"jobfile", cli+"inspect", in+"launch"),
+	command("submit", cli+"base", cli+"specflags", cli+"jobfile", cli+"inspect", cli+"lookup", in+"launch"),
 	command("jobs", cli+"base", cli+"specflags", cli+"jobfile", cli+"lookup"),
 	command("inspect", cli+"base", cli+"lookup", host+"logs", "system/webhook"),
 	command("admin", cli+"base", in+"statefile", "system/migrate", "system/webhook"),
