@@ -94,7 +94,13 @@ func (l *ledger) checkPlaces(before *ledger, s *fsm.State, e *musterv1.Entry) er
 	for generation, w := range l.worlds {
 		var gained fsm.Room
 		for _, p := range w.Places {
-			if slices.Contains(before.worlds[generation].Places, p) {
+			isKept := func(old fsm.PoolPlace) bool {
+				if !proto.Equal(before.hosts[p.Host].Record, l.hosts[p.Host].Record) {
+					old.Room.GPUs = p.Room.GPUs // it omits those that are out
+				}
+				return old == p
+			}
+			if slices.ContainsFunc(before.worlds[generation].Places, isKept) {
 				continue
 			}
 			gained = gained.Plus(p.Room)

@@ -44,6 +44,7 @@ const (
 	retriesOutlastRights   = version3
 	tasksMayBeWithdrawn    = version3
 	undoneStopsAreFree     = version3
+	untakenGrowthIsKept    = version3
 	upgradeSeedsSettings   = version3
 	usageHasBusyGPUs       = version3
 	usageHasFourShares     = version3

@@ -109,7 +109,11 @@ func (s *State) settleGrowth(w *world) {
 		s.dropGrowth(w)
 	case w.rec.Stop != 0:
 	case len(w.vacant) > 0 || s.mayResize(w): // such as during a pause
-		s.takeGrowth(w)
+		size, hasAll := Size(w.rec.Spec), len(w.vacant) == 0
+		if s.takeGrowth(w); hasAll && Size(w.rec.Spec) == size && s.follows(untakenGrowthIsKept) {
+			// Its present hosts take no places anew. The scheduler would offer the room again at once.
+			s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Growth = g })
+		}
 	case w.rec.Condition.Status != musterv1.Status_STATUS_LIVE || !w.isLive() || w.completed > 0:
 	case (w.rec.SavedNs != 0 || g.Overdue) && !s.awaitsSaveAfter(w, g.SinceNs):
 		why := fmt.Sprintf("it grows from %d to %d ranks", Size(w.rec.Spec), growsTo(w.rec))
