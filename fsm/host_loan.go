@@ -24,11 +24,11 @@ func (s *State) noteLenders(w *world, p *musterv1.Place) {
 }
 
 // recall preempts worlds in the room of w. It makes no claim, since the rest of that room is held
-// until time limits end.
+// until time limits end. w may have inherited their loans from another lender.
 func (s *State) recall(w *world, p *musterv1.Preempt) *musterv1.Outcome {
 	victims, err := s.checkVictims(w, p)
-	if slices.ContainsFunc(victims, func(v *world) bool { return !slices.Contains(v.rec.Lenders, w.rec.Generation) }) {
-		err = errors.New("a victim has no loan from the world")
+	if slices.ContainsFunc(victims, func(v *world) bool { return len(v.rec.Lenders) == 0 }) {
+		err = errors.New("a victim has no loan")
 	}
 	if err != nil {
 		return refusePlan(err)

@@ -23,9 +23,10 @@ const (
 // Suspects is the hosts on which the tasks of an array only fail.
 type Suspects struct {
 	Hosts []string
-	// AreAvoided is true if tasks run or have completed elsewhere. Otherwise the program may be at
-	// fault, and these hosts only come last.
-	AreAvoided bool
+	// These say what its tasks do on other hosts. Without either, the program may be at fault.
+	RunsElsewhere, CompletedElsewhere bool
+	// OnlySinceNs is the time of the first failure if all were on one host; else 0.
+	OnlySinceNs int64
 }
 
 func hasCompletedOn(t *musterv1.TaskHosts, host uint32) bool {
@@ -103,21 +104,36 @@ func (j *job) suspectHosts() (hosts []string) {
 	return hosts
 }
 
-// avoidedHosts returns the suspects of an array if they are avoided. A running task counts, since a
-// bad host can fail all others before the first one completes.
+// forgetFailingHosts gives each host a new chance, since the cause may have been mended.
+func (s *State) forgetFailingHosts(j *job) {
+	if len(j.rec.TaskHosts.GetFailing()) > 0 {
+		s.updateTaskHosts(j, func(t *musterv1.TaskHosts) { t.Failing = nil })
+	}
+}
+
+// suspectsOfArray also looks for a running task, since a bad host can fail all others before the
+// first one completes.
+func (s *State) suspectsOfArray(j *job) (found Suspects) {
+	if found.Hosts = j.suspectHosts(); len(found.Hosts) == 0 {
+		return found
+	}
+	if found.CompletedElsewhere = len(j.rec.TaskHosts.Completed) > 0; len(j.rec.TaskHosts.Failing) == 1 {
+		found.OnlySinceNs = nonZero(j.rec.FirstCause.GetAtNs())
+	}
+	j.roles[0].worlds.Scan(func(_ uint32, w *world) bool {
+		_, p, isPlaced := w.places.Min()
+		found.RunsElsewhere = isPlaced && !slices.Contains(found.Hosts, s.hostAt(p.Host).name)
+		return !found.RunsElsewhere
+	})
+	return found
+}
+
+// avoidedHosts returns the suspects of an array whose tasks do better elsewhere.
 func (s *State) avoidedHosts(j *job) []string {
-	hosts, isElsewhere := j.suspectHosts(), len(j.rec.TaskHosts.GetCompleted()) > 0
-	if len(hosts) > 0 && !isElsewhere {
-		j.roles[0].worlds.Scan(func(_ uint32, w *world) bool {
-			_, p, isPlaced := w.places.Min()
-			isElsewhere = isPlaced && !slices.Contains(hosts, s.hostAt(p.Host).name)
-			return !isElsewhere
-		})
+	if found := s.suspectsOfArray(j); found.RunsElsewhere || found.CompletedElsewhere {
+		return found.Hosts
 	}
-	if !isElsewhere {
-		return nil
-	}
-	return hosts
+	return nil
 }
 
 // suspectsOf returns those of the array of a task that has no host.
@@ -126,7 +142,7 @@ func (s *State) suspectsOf(w *world) Suspects {
 	if r == nil || w.places.Len() > 0 {
 		return Suspects{}
 	}
-	return Suspects{r.job.suspectHosts(), len(s.avoidedHosts(r.job)) > 0}
+	return s.suspectsOfArray(r.job)
 }
 
 // avoiders returns the living arrays that a reader may see, by the hosts that they avoid.

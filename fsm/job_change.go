@@ -188,6 +188,7 @@ func (s *State) retryTasks(j *job) (affected uint32, _ *musterv1.Outcome) {
 			rec.Unprivileged = true
 		}
 	})
+	s.forgetFailingHosts(j)
 	s.clearOutcomes(r, func(_ uint32, kind byte) bool { return kind != outcomeCompleted })
 	s.emitJob(j, 0, fmt.Sprintf("runs %s again", plural(affected, "task")))
 	s.touchJob(j)

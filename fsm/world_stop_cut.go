@@ -32,16 +32,22 @@ func (s *State) leaveBy(w *world) int64 {
 		}
 		return true
 	})
+	due := unbounded
 	if limit := w.rec.Spec.GetTimeLimitNs(); limit != 0 {
-		since = min(since, now+limit-TimeUsed(w.rec, now))
+		due = now + limit - TimeUsed(w.rec, now)
 	}
 	if w.rec.Preemption != nil && w.rec.Spec.GetPreemptible() {
-		since = min(since, now, w.rec.Preemption.DeadlineNs)
+		due = min(due, now, w.rec.Preemption.DeadlineNs)
 	}
-	if most, ok := s.maxGraceOf(w.rec); ok && granted == unbounded && since != unbounded {
-		return since + most
+	most, ok := s.maxGraceOf(w.rec)
+	if since = min(since, due); !ok || granted != unbounded || since == unbounded {
+		return granted
 	}
-	return granted
+	// Promised starts count on the world's own grace, so a stop that asks for more cannot move them.
+	if own := s.procTimeout(0, w); due != unbounded && s.stops[w.rec.Stop].rec.ProcTimeoutNs > own {
+		return min(since+most, max(due, now)+own)
+	}
+	return since + most
 }
 
 // cutStop shortens the stop of w, if it has one, to the time that it may keep its hosts. Call it

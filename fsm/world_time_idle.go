@@ -45,9 +45,16 @@ func (s *State) idleDeadline(rec *musterv1.WorldRecord) (atNs int64, ok bool) {
 	return rec.IdleSinceNs + most - rec.IdledNs, ok && rec.IdleSinceNs != 0 && rec.Stop == 0
 }
 
+// PausesLeft returns for how long in all a world may keep its hosts through further pauses, once it
+// has run for some time. Beyond longPause it must have run as long as it idles, so a program that
+// only fails soon rests, and a long run keeps its hosts through a restart.
+func PausesLeft(w *musterv1.WorldRecord, maxGraceNs, ranNs int64) int64 {
+	return min(maxGraceNs, max(longPause, ranNs)) - w.IdledNs
+}
+
 // restThrough lets w rest at once if it could not keep its hosts until the end of a pause.
 func (s *State) restThrough(w *world, pauseNs int64) {
-	if most, ok := s.maxGraceOf(w.rec); ok && pauseNs > min(most-w.rec.IdledNs, longPause) {
+	if most, ok := s.maxGraceOf(w.rec); ok && pauseNs > min(PausesLeft(w.rec, most, TimeUsed(w.rec, s.core.ClockNs)), longPause) {
 		s.rest(w)
 	}
 }

@@ -15,13 +15,14 @@ type stuckJobs struct {
 	byPosition map[int]*stuckJob
 	// mayYield has those that may end their attempts, the last in the queue first.
 	mayYield []*stuckJob
+	blocked  []fsm.Room // what the blocked ones hold, for each node
 }
 
 // judgeStuckJobs finds the stuck jobs, and which of them may end their attempts.
 func (p *pass) judgeStuckJobs() {
 	for _, j := range slices.Backward(p.findStuckJobs()) {
 		if p.jobs.byPosition == nil {
-			p.jobs.byPosition = map[int]*stuckJob{}
+			p.jobs.byPosition, p.jobs.blocked = map[int]*stuckJob{}, make([]fsm.Room, len(p.nodes))
 		}
 		if p.jobs.byPosition[j.position] = j; j.works(p.nowNs) {
 			continue
@@ -30,6 +31,7 @@ func (p *pass) judgeStuckJobs() {
 		w, own := p.queue[j.position].world, make([]fsm.Room, len(p.nodes))
 		for _, other := range j.placed {
 			p.addRoom(own, other, +1)
+			p.addRoom(p.jobs.blocked, other, +1)
 		}
 		j.isHopeless = !p.fitsIn(w, func(n *node) fsm.Room { return n.size.Minus(own[n.index]) })
 		j.fitsAnew = j.isHopeless && p.fitsIn(j.asGang(p.settings), idleView)
@@ -45,12 +47,29 @@ func (p *pass) fitsIn(w *world, room view) bool {
 	return p.fits(search{w: w, hosts: p.choiceOf(w).all, room: room})
 }
 
-// mayOvertake reports whether j, which may be nil, may take reserved room. A reservation without a
-// time may wait for the hosts of j itself. One with a time does not, so that promise is kept.
-func (j *stuckJob) mayOvertake(v *verdict) bool {
+// mayOvertake reports whether j, which may be nil, may take reserved room: only if the reservation
+// would otherwise wait for it in turn. One with a time does not, so that promise is kept.
+func (p *pass) mayOvertake(j *stuckJob, v *verdict) bool {
 	hasTime := func(r *reservation) bool { return r != nil && r.atNs != never }
-	return j != nil && j.isBlocked && !hasTime(v.team.kept) &&
-		!slices.ContainsFunc(v.choice.all, func(one feasibleHost) bool { return hasTime(one.kept) })
+	if j == nil || !j.isBlocked || hasTime(v.team.kept) ||
+		slices.ContainsFunc(v.choice.all, func(one feasibleHost) bool { return hasTime(one.kept) }) {
+		return false
+	}
+	return slices.ContainsFunc(p.reservations, p.awaitsBlockedJobs) || slices.ContainsFunc(j.placed, func(w *world) bool {
+		return v.team.awaits(w) || v.team.keptFor[w.Record.Owner].awaits(w)
+	})
+}
+
+// awaitsBlockedJobs reports whether a host of r cannot do without the room of blocked jobs, or
+// lacks nothing else. They count together, since they may wait for each other.
+func (p *pass) awaitsBlockedJobs(r *reservation) bool {
+	for n, need := range r.layout.byNode(r.world) {
+		held := p.jobs.blocked[n.index]
+		if r.atNs == never && (!n.size.Minus(held).Covers(need) || !n.free.Covers(need) && n.free.Plus(held).Covers(need)) {
+			return true
+		}
+	}
+	return false
 }
 
 // breakJobDeadlock lets jobs give way for w, which does not fit. It reports whether any does.
@@ -69,7 +88,7 @@ func (p *pass) breakJobDeadlock(w *world, v *verdict, position int) bool {
 	}
 	v.noJobGivesWay = true
 	room := unreserved(p.freedView, w.endFrom(p.nowNs))
-	if own.mayOvertake(v) || len(w.Places) > 0 {
+	if p.mayOvertake(own, v) || len(w.Places) > 0 {
 		room = p.freedView
 	}
 	// Programs without a restart policy lose their work, so they end only if nothing else can help.

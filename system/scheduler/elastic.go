@@ -59,7 +59,8 @@ func (p *pass) enlarge(parts []part) []part {
 		endNs, t := w.endFrom(p.nowNs), p.teamOf(w.Record.Team)
 		q := search{w: w.running(one.layout, p.nowNs), hosts: p.choiceOf(w).withSlot, room: unreserved(freeView, endNs)}
 		more := p.further(q, len(have), min(w.mostPlaces()-len(have), left), func(nodes []*node) bool {
-			return t.refuses(w, w.wholeLayout(nodes).total(w), fsm.Room{}, endNs) == nil
+			room := w.wholeLayout(nodes).total(w)
+			return t.refuses(w, room, fsm.Room{}, endNs) == nil && !p.borrowsTooSoon(w, room)
 		})
 		if len(more) > 0 {
 			p.place(w, &layout{request: w.equalRequest(len(have), len(more)), nodes: more})
@@ -127,8 +128,25 @@ func (p *pass) largest(w *world, v *verdict, kept []*node, most int, endNs int64
 		return w.wholeLayout(kept[:n])
 	}
 	q := search{w: w, hosts: v.choice.withSlot, room: unreserved(freeView, endNs)}
-	more := p.further(q, len(kept), most-len(kept), func(more []*node) bool { return allows(slices.Concat(kept, more), endNs) })
+	more := p.further(q, len(kept), most-len(kept), func(more []*node) bool {
+		all := slices.Concat(kept, more)
+		l := w.wholeLayout(all)
+		return allows(all, endNs) && (l.ranks <= int(w.Record.Spec.Elastic.MinProcs) || !p.borrowsTooSoon(w, l.total(w).Minus(w.Held)))
+	})
 	return w.wholeLayout(slices.Concat(kept, more))
+}
+
+// borrowsTooSoon reports whether more room would take w beyond its quota, before the turn of a
+// world within its own. Only its minimum has earned its place in the queue. It can grow later.
+func (p *pass) borrowsTooSoon(w *world, more fsm.Room) bool {
+	if !w.mayBorrow || p.teamOf(w.Record.Team).standingOf(w, more) != wouldBorrow {
+		return false
+	}
+	return slices.ContainsFunc(p.queue, func(later Waiting) bool {
+		o := later.world
+		return later.reason == nil && later.tier < lacksQuota && !o.isHeld && !slices.ContainsFunc(o.members(), w.is) &&
+			p.teamOf(o.Record.Team).standingOf(o, p.likelyNeed(o)) == isWithin && p.everFits(o, p.verdictOf(o))
+	})
 }
 
 // further returns the hosts for as many places from a first one on as fit and are allowed, and for

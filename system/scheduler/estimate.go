@@ -17,13 +17,28 @@ func (p *pass) guessFor(w *world) int64 {
 	return p.nowNs + w.waitedNs(p.nowNs)
 }
 
+// openTo is unreserved for w. A quota must not depend on when the worlds of others end, so a world
+// within it passes another team's reservation without a time, until that world is promoted.
+func (p *pass) openTo(w *world, room view, endNs int64) view {
+	rest := unreserved(room, endNs)
+	if p.teamOf(w.Record.Team).standingOf(w, p.likelyNeed(w)) != isWithin {
+		return rest
+	}
+	return func(n *node) fsm.Room {
+		if r := n.kept; r != nil && r.guessNs != 0 && r.world.priority <= w.priority && r.world.Record.Team != w.Record.Team {
+			return room(n)
+		}
+		return rest(n)
+	}
+}
+
 // likeliest is earliest where the ends are unknown. It takes the hosts with the most free room, so
 // its choice only changes for a better one. But if it can, it avoids worlds that have run for half
 // of its wait: they may be services, and as the wait grows no other worlds are that old.
 func (p *pass) likeliest(q search) *reservation {
 	w, soon := q.w, make([]fsm.Room, len(p.nodes))
 	for _, v := range p.limitedFor(w) { // loans and backfill must not drive it to other hosts
-		if v.isLoanOf(w) || v.endNs <= p.nowNs+w.waitedNs(p.nowNs) {
+		if p.mayRecall(w, v) || v.endNs <= p.nowNs+w.waitedNs(p.nowNs) {
 			p.addRoom(soon, v, +1)
 		}
 	}
@@ -45,7 +60,7 @@ func (p *pass) likeliest(q search) *reservation {
 
 // mayBeService reports whether v has no time limit, and has run for half of the wait of w.
 func (p *pass) mayBeService(v, w *world) bool {
-	return v.endNs == never && !v.isLoanOf(w) && v.Record.PlacedNs != 0 && p.nowNs-v.Record.PlacedNs > w.waitedNs(p.nowNs)/2
+	return v.endNs == never && !p.mayRecall(w, v) && v.Record.PlacedNs != 0 && p.nowNs-v.Record.PlacedNs > w.waitedNs(p.nowNs)/2
 }
 
 // besideBlockers returns what the hosts of a layout can spare. The world waits for some others

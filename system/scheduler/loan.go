@@ -34,6 +34,30 @@ func (p *pass) loansOf(w *world) []*world {
 	return p.loans[w.generation]
 }
 
+// inheritLoans lets w, which is about to reserve hosts, recall the loans of others that have
+// overtaken it: their lenders may have left, or lost their turn. It spares those that their quota
+// would start again before w.
+func (p *pass) inheritLoans(w *world) {
+	loans, comesLast := p.loansOf(w), p.tierOf(w) == lacksQuota
+	for _, v := range p.pool.running {
+		if len(v.lenders) == 0 || v.isLoanOf(w) || v.is(w) || v.Record.Preemption != nil || p.isEnding(v) {
+			continue
+		}
+		t := *p.teamOf(v.Record.Team)
+		t.held = t.held.With(v.Record, v.Held.Times(-1))
+		hasOvertaken := v.priority <= w.priority && v.Record.PlacedNs >= w.attemptSinceNs && (w.turn < v.turn || p.isPromoted(w))
+		if hasOvertaken && (!comesLast || t.standingOf(v, v.Held) != isWithin) {
+			loans = append(loans, v)
+		}
+	}
+	p.loans[w.generation] = loans
+}
+
+// mayRecall reports whether v is among the loans of w.
+func (p *pass) mayRecall(w, v *world) bool {
+	return len(v.lenders) > 0 && slices.Contains(p.loansOf(w), v)
+}
+
 // withLoans is the free room for a preemptible world that ends at a time.
 func (p *pass) withLoans(w *world, endNs int64) view {
 	own, backNs := unreserved(freeView, endNs), p.nowNs+p.settings.GetMinRunNs()+p.yieldNs(w)+recallLeadNs
@@ -72,7 +96,7 @@ func (p *pass) limitedFor(w *world) []*world {
 	if len(loans) == 0 {
 		return p.limited()
 	}
-	worlds := slices.DeleteFunc(slices.Clone(p.limited()), func(v *world) bool { return v.isLoanOf(w) && slices.Contains(loans, v) })
+	worlds := slices.DeleteFunc(slices.Clone(p.limited()), func(v *world) bool { return p.mayRecall(w, v) })
 	for _, v := range loans {
 		recalled := *v
 		recalled.endNs = min(v.endNs, p.goneNs(v))

@@ -135,6 +135,7 @@ func (p *pass) tierOf(w *world) tier {
 		t.held = p.pool.held[w.demand.Team]
 	}
 	switch standing := t.standingOf(w, need); {
+	case standing == hasNoQuota && p.isPromoted(w): // else busy teams would starve it
 	case standing == hasNoQuota || standing == wouldBorrow && w.mayBorrow:
 		return lacksQuota
 	case w.mayBorrow && exceedsQuota(t.limits, t.held.All.Minus(t.held.Firm).Plus(t.firmSoon).Plus(need), need):

@@ -5,6 +5,7 @@ import (
 	"maps"
 
 	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
 )
 
 // A world that waits for the limit of its owner keeps nothing from other users: no hosts, and no
@@ -21,22 +22,17 @@ func (p *Pool) holdingOf(team string) fsm.Holding {
 func (w *world) hasOwnerOf(o *world) bool { return w.account == o.account }
 
 // keepForOwner keeps room within the owner's limit for w, if it is that owner's first world to ask.
-// Otherwise the owner's small worlds could starve a large one.
-func (t *team) keepForOwner(w *world, need fsm.Room) {
-	_, has := t.keptFor[w.Record.Owner]
-	if has || w.exceeds(t.limits, fsm.Holding{}, need) != (fsm.Limit{}) {
+// Otherwise the owner's small worlds could starve a large one. For that the owner is a team of one.
+func (p *pass) keepForOwner(w *world, t *team, need fsm.Room) {
+	if t.keptFor[w.Record.Owner] != nil || w.exceeds(t.limits, fsm.Holding{}, need) != (fsm.Limit{}) {
 		return
 	}
 	if t.keptFor == nil {
-		t.keptFor = map[string]fsm.Room{}
+		t.keptFor = map[string]*team{}
 	}
-	t.keptFor[w.Record.Owner] = need
-}
-
-// isKeptFromOwner reports whether w would take room that is kept for another world of its owner.
-func (t *team) isKeptFromOwner(w *world, room fsm.Room) bool {
-	need, has := t.keptFor[w.Record.Owner]
-	return has && w.exceeds(t.limits, w.addTo(t.held, need), room).PerUser
+	limits := &musterv1.TeamLimits{MaxGpusPerUser: t.limits.MaxGpusPerUser, MaxSlotsPerUser: t.limits.MaxSlotsPerUser}
+	t.keptFor[w.Record.Owner] = &team{limits: limits, held: t.held, isOfOwner: true}
+	p.reserveInTeam(w, t.keptFor[w.Record.Owner], need, nil, true)
 }
 
 // printUserLimit says how a need exceeds the limit of a user.

@@ -154,7 +154,7 @@ func (p *pass) verdictOf(w *world) *verdict {
 // consider decides for a world with a program, at a position in the queue.
 func (p *pass) consider(w *world, position int) *reason {
 	v, job := p.verdictOf(w), p.jobs.byPosition[position]
-	why := p.start(w, v, len(w.Places) > 0 || job.mayOvertake(v))
+	why := p.start(w, v, len(w.Places) > 0 || p.mayOvertake(job, v))
 	switch {
 	case why == started:
 		return why
@@ -225,7 +225,9 @@ func (p *pass) tryToStart(w *world, v *verdict, endNs int64) *reason {
 	needsLoan := len(p.reservations) > 0 && !p.fits(q)
 	if needsLoan {
 		if q.room = p.withLoans(w, endNs); !w.isPreemptible || !p.fits(q) {
-			return &reason{kind: isBehind}
+			if q.room, needsLoan = p.openTo(w, freeView, endNs), false; !p.fits(q) {
+				return &reason{kind: isBehind}
+			}
 		}
 	}
 	l := p.bestLayout(q)

@@ -55,9 +55,12 @@ func (p *pass) preempt(w *world, v *verdict, why *reason) ([]*world, *reservatio
 	if t.held.All = t.held.All.Minus(e.held[w.Record.Team]); t.refuses(w, w.need(), fsm.Room{}, s.endNs) != nil || !p.fits(s.q) {
 		return nil, nil
 	}
-	s.q.room, s.q.slack = unreserved(p.freedView, s.endNs), mostFreeFirst
+	s.q.room, s.q.slack = p.openTo(w, p.freedView, s.endNs), mostFreeFirst
 	victims, l, prospect := s.decide(e)
 	if l == nil {
+		if prospect == nil && len(p.reservations) > 0 {
+			why.victimsAreReserved = !p.fits(search{w: w, hosts: s.q.hosts, room: p.openTo(w, e.view, s.endNs)})
+		}
 		return nil, prospect
 	}
 	places := p.messages(l.partsOf(w))

@@ -244,7 +244,7 @@ func TestWhy_NamesWhatNoHostCanGive(t *testing.T) {
 		"no open host suits it; see `muster explain label`":                   newRequest("label", 1, on("rack=9")),
 		"even if all hosts were idle, 4 of 5 slots would be free":             newRequest("slots", 5),
 		"even idle hosts could not take its places; see `muster explain two`": newRequest("two", 2, perHost(1), distinct),
-		"room for 1 of 2 ranks is free":                                       newRequest("memory", 2, gibibytes(2)),
+		"room for 0 of 2 ranks is free":                                       newRequest("memory", 2, gibibytes(2)),
 	} {
 		p.Create("", "", r.WorldSpec)
 		p.waits(r.World, why)

@@ -18,6 +18,7 @@ const maxReservations = fsm.MaxLenders
 
 // reservation is room that is kept for a world.
 type reservation struct {
+	world *world
 	// atNs is when it can start, or never if the worlds in its way have no limit.
 	atNs int64
 	// ending are the running worlds that have ended by then.
@@ -75,7 +76,7 @@ func (p *pass) reserve(w *world, v *verdict, why *reason) *reason {
 		r = p.reserveHosts(w, v, isOverdue, 0)
 	case why.limit.PerUser:
 		if isOverdue && p.everFits(w, v) {
-			v.team.keepForOwner(w, why.need)
+			p.keepForOwner(w, v.team, why.need)
 		}
 	case why.kind == overLimit && v.team.kept == nil && p.everFits(w, v):
 		r = p.awaitTeam(w, v, why.need, isOverdue)
@@ -147,6 +148,7 @@ func (p *pass) reserveHosts(w *world, v *verdict, isOverdue bool, teamNs int64) 
 		return nil
 	}
 	q.room = p.freedView
+	p.inheritLoans(w)
 	r := p.earliest(q, p.limitedFor(w), teamNs, func([]*world) bool { return true })
 	if r == nil && isOverdue {
 		r = p.likeliest(q)
@@ -169,7 +171,7 @@ func (p *pass) reserveHosts(w *world, v *verdict, isOverdue bool, teamNs int64) 
 
 // keepReserved keeps the room of a reservation from later worlds, on its hosts and in its team.
 func (p *pass) keepReserved(w *world, t *team, r *reservation, isOverdue bool) {
-	if r.victims == nil {
+	if r.world = w; r.victims == nil {
 		p.recall(w, r)
 	}
 	p.reserveInTeam(w, t, r.layout.total(w), r, isOverdue)
@@ -236,7 +238,7 @@ func (p *pass) reserveInTeam(w *world, t *team, need fsm.Room, r *reservation, i
 	if t.limits == nil || t.kept != nil || !allows(fsm.Holding{}) {
 		return
 	}
-	kept, then := &reservation{atNs: never}, t.held
+	kept, then := &reservation{world: w, atNs: never}, t.held
 	if r != nil {
 		kept.atNs = r.atNs
 	}
@@ -245,7 +247,7 @@ func (p *pass) reserveInTeam(w *world, t *team, need fsm.Room, r *reservation, i
 		if isLater || r != nil && r.atNs == never {
 			break
 		}
-		if v.Record.Team == w.Record.Team {
+		if v.Record.Team == w.Record.Team && (!t.isOfOwner || w.hasOwnerOf(v)) {
 			kept.ending, then = append(kept.ending, v), then.With(v.Record, v.Held.Times(-1))
 			if kept.atNs == never && allows(then) {
 				kept.atNs = max(v.endNs, p.nowNs)
@@ -267,32 +269,34 @@ func (r *Result) Delays(generation uint64, limitNs int64) bool {
 	if p == nil {
 		return false
 	}
-	outlives := func(kept *reservation) *world {
-		for _, w := range kept.ending {
-			if w.generation == generation && w.Record.Preemption == nil && !slices.Contains(w.lenders, kept.lender) &&
-				w.endWith(lengthOf(w.Record, limitNs, p.settings)) > kept.atNs {
-				return w
-			}
+	i := slices.IndexFunc(p.running, func(w *world) bool { return w.generation == generation })
+	if i < 0 {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	w := p.running[i]
+	endNs := w.endWith(lengthOf(w.Record, limitNs, p.settings))
+	outlives := func(kept *reservation) bool {
+		switch {
+		case kept == nil || w.Record.Preemption != nil || slices.ContainsFunc(p.loans[kept.lender], w.is):
+			return false
+		case kept.atNs == never: // its limit may have let it start in that room
+			return w.Record.PlacedNs > kept.world.attemptSinceNs && endNs > max(w.endNs, kept.guessNs)
 		}
-		return nil
+		return endNs > kept.atNs && slices.ContainsFunc(kept.ending, w.is)
 	}
 	for _, kept := range p.reservations {
-		if w := outlives(kept); w != nil && slices.ContainsFunc(w.Places, func(place fsm.PoolPlace) bool {
+		if outlives(kept) && slices.ContainsFunc(w.Places, func(place fsm.PoolPlace) bool {
 			n := p.nodeOf(place.Host)
 			return n != nil && slices.Contains(kept.layout.nodes, n) && !n.spare.Covers(place.Room)
 		}) {
 			return true
 		}
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, t := range p.teams {
-		if t.kept == nil {
-			continue
-		}
-		if w := outlives(t.kept); w != nil && t.then.Exceeds(t.limits, w.Record, w.Held) != (fsm.Limit{}) {
-			return true
-		}
+	delays := func(t *team) bool {
+		return t != nil && outlives(t.kept) && (t.awaits(w) || t.kept.atNs != never && t.keepsFrom(w, w.Held, endNs))
 	}
-	return false
+	t := p.teams[w.Record.Team]
+	return t != nil && (delays(t) || delays(t.keptFor[w.Record.Owner]))
 }

@@ -18,7 +18,9 @@ type restraints uint8
 const (
 	// unrestrained is part of every set.
 	unrestrained restraints = 1 << iota
-	// sparesGPUs makes ranks without GPUs leave each free GPU a slot, and its share of the host's
+	// sparesWholeShares adds the other half to sparesGPUs. It is the first to be lifted.
+	sparesWholeShares
+	// sparesGPUs makes ranks without GPUs leave each free GPU a slot, and half its share of the host's
 	// processors and memory. It ends after promote-after, since other hosts may never become free.
 	sparesGPUs
 	// needsSureRoom adds that they use nothing of a GPU host but its allowance. The rest shrinks when
@@ -30,6 +32,9 @@ const (
 
 // longestRestraint replaces promote-after where that is off.
 const longestRestraint = 24 * time.Hour
+
+// longestDoubt is how long an array that has only failed, and on one host, waits for another.
+const longestDoubt = time.Hour
 
 // variant is what distinguishes the verdicts of worlds of one kind.
 type variant struct {
@@ -56,9 +61,9 @@ func (p *pass) variantOf(w *world, v *verdict) *verdict {
 	return v.variants[key]
 }
 
-// avoidingArray returns the generation of the array of w if that avoids hosts; else 0.
+// avoidingArray returns the generation of the array of w if that has suspects; else 0.
 func (w *world) avoidingArray() uint64 {
-	if !w.Suspects.AreAvoided {
+	if len(w.Suspects.Hosts) == 0 {
 		return 0
 	}
 	return w.Record.Replica.GetGeneration()
@@ -67,13 +72,21 @@ func (w *world) avoidingArray() uint64 {
 // wantedRestraints returns those that apply to w if the pool is large enough.
 func (p *pass) wantedRestraints(w *world) restraints {
 	wanted := unrestrained
-	if w.Suspects.AreAvoided {
+	if p.avoids(w) {
 		wanted |= avoidsSuspects
 	}
 	if w.demand.Each.GPUs == 0 && !w.demand.SeesAllGPUs && !p.isUrgent(w) {
-		wanted |= sparesGPUs
+		wanted |= sparesGPUs | sparesWholeShares
 	}
 	return wanted
+}
+
+// avoids reports whether w stays away from the suspects of its array. Promotion does not end that
+// while other tasks run, since most tasks of a long array wait for so long.
+func (p *pass) avoids(w *world) bool {
+	s := &w.Suspects
+	isInDoubt := s.OnlySinceNs != 0 && p.nowNs-s.OnlySinceNs < int64(longestDoubt)
+	return s.RunsElsewhere || (s.CompletedElsewhere || isInDoubt) && !p.isPromoted(w)
 }
 
 // isUrgent reports whether w has waited for very long, or waits while its other hosts idle.
@@ -119,7 +132,7 @@ func (p *pass) restrain(q search) search {
 func (p *pass) bearable(w *world, wanted restraints) restraints {
 	c := p.choiceOf(w)
 	if !c.hasLooseGPUs && (!c.hasSlotGPUs || w.demand.SlotGPUs) { // no rank would be without a GPU beside one
-		wanted &^= sparesGPUs
+		wanted &^= sparesGPUs | sparesWholeShares
 	}
 	for some := wanted; some > unrestrained; some-- {
 		if some&wanted|unrestrained == some && p.fitsAtLeast(search{w: w, hosts: c.all, room: idleView, restraints: some}) {
@@ -167,7 +180,11 @@ func (r restraints) ranksIn(w *world, n *node, room fsm.Room) int {
 	}
 	kept := fsm.Room{Slots: w.demand.ClosedSlots(room, n.Allowance)}
 	if r&sparesGPUs != 0 && room.GPUs > 0 && w.idlesGPUsOf(n) {
-		kept = fsm.Room{Slots: 1, MilliCPUs: n.size.MilliCPUs / n.size.GPUs, Memory: n.size.Memory / n.size.GPUs}.Times(int(room.GPUs))
+		parts := n.size.GPUs
+		if r&sparesWholeShares == 0 {
+			parts *= 2
+		}
+		kept = fsm.Room{Slots: 1, MilliCPUs: n.size.MilliCPUs / parts, Memory: n.size.Memory / parts}.Times(int(room.GPUs))
 	}
 	return room.Minus(kept).Fit(each)
 }

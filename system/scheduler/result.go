@@ -52,7 +52,8 @@ func (w Waiting) Reservation() (startsByNs int64, ok bool) {
 
 // LacksHosts reports whether hosts alone are why the world waits, which the state can explain.
 func (w Waiting) LacksHosts() bool {
-	return w.reason == nil || w.reason.kind == lacksRoom && !w.reason.awaitsMinRun && w.reason.together == nil && w.reason.restraints == 0
+	return w.reason == nil || w.reason.kind == lacksRoom && !w.reason.awaitsMinRun && w.reason.together == nil && w.reason.restraints == 0 &&
+		!w.reason.victimsAreReserved
 }
 
 type reasonKind uint8
@@ -84,6 +85,8 @@ type reason struct {
 	victims       int       // with hasVictims
 
 	restraints restraints // with lacksRoom: not 0 if only these keep it from the free room
+
+	victimsAreReserved bool // with lacksRoom: only reservations keep it from preempting
 
 	together *together // nil unless the world is in a gang
 }
@@ -180,6 +183,8 @@ func (r *Result) why(w *world, why *reason) string {
 func printReservation(why *reason) (text string) {
 	if why.isReserved {
 		text += "; reserved"
+	} else if why.victimsAreReserved {
+		text += "; the room of worlds that it may preempt is reserved for an earlier world"
 	}
 	if why.awaitsMinRun {
 		text += "; min-run still protects worlds that it may preempt"

@@ -19,7 +19,8 @@ type team struct {
 	kept *reservation
 	then fsm.Holding
 
-	keptFor map[string]fsm.Room // by owner; see keepForOwner
+	keptFor   map[string]*team // by owner; see keepForOwner
+	isOfOwner bool             // it is one of those
 }
 
 func (p *pass) teamOf(name string) *team {
@@ -38,13 +39,18 @@ func (t *team) refuses(w *world, room, instead fsm.Room, endNs int64) *reason {
 	if limit := w.exceeds(t.limits, t.held.With(w.Record, instead.Times(-1)), room); limit != (fsm.Limit{}) {
 		return &reason{kind: overLimit, limit: limit, need: room}
 	}
-	if endNs != 0 && t.isKeptFromOwner(w, room) {
+	if t.keptFor[w.Record.Owner].keepsFrom(w, room, endNs) {
 		return &reason{kind: isBehindOwn}
 	}
-	if t.kept != nil && endNs != 0 && !t.kept.outlasts(endNs) && w.exceeds(t.limits, t.then, room) != (fsm.Limit{}) {
+	if t.keepsFrom(w, room, endNs) {
 		return &reason{kind: isBehindInTeam}
 	}
 	return nil
+}
+
+// keepsFrom reports whether t, which may be nil, has reserved room that w wants until a time.
+func (t *team) keepsFrom(w *world, room fsm.Room, endNs int64) bool {
+	return t != nil && t.kept != nil && endNs != 0 && !t.kept.outlasts(endNs) && w.exceeds(t.limits, t.then, room) != fsm.Limit{}
 }
 
 // take counts the room of a world that ends at a time.
@@ -52,6 +58,16 @@ func (t *team) take(w *world, room fsm.Room, endNs int64) {
 	if t.held = t.held.With(w.Record, room); t.kept != nil && !t.kept.outlasts(endNs) {
 		t.then = t.then.With(w.Record, room)
 	}
+	if own := t.keptFor[w.Record.Owner]; own != nil {
+		own.take(w, room, endNs)
+	}
+}
+
+// awaits reports whether t, which may be nil, has a reservation without a time that lacks room of
+// the kind that its running world v holds.
+func (t *team) awaits(v *world) bool {
+	return t != nil && t.kept != nil && t.kept.atNs == never &&
+		t.then.With(v.Record, v.Held.Times(-1)).Exceeds(t.limits, v.Record, v.Held) != fsm.Limit{}
 }
 
 // exceedsQuota reports whether a team that holds so much is above its quota in something of which

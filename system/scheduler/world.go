@@ -118,6 +118,13 @@ func lengthOf(rec *musterv1.WorldRecord, limitNs int64, settings *musterv1.Setti
 	if pause > 0 {
 		pauses += min(left, mostPausesNs/pause+1) * pause
 	}
+	if most, ok := fsm.MaxGrace(settings); ok && !fsm.OnlyReserved(rec.Spec) {
+		kept := fsm.PausesLeft(rec, most, limitNs)
+		if rec.IdleSinceNs != 0 && rec.PausedUntilNs != 0 {
+			kept -= rec.PausedUntilNs - rec.IdleSinceNs
+		}
+		pauses = min(pauses, max(kept, 0))
+	}
 	return max(limitNs-rec.RanNs, 0) + min(pauses, mostPausesNs) + fsm.GrantedGrace(rec, settings) + settings.GetStopMarginNs()
 }
 
