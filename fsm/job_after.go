@@ -161,7 +161,9 @@ func (s *State) reportEnd(kind string, generation uint64, key string, end *muste
 	waiting := s.jobs.dependents[generation][key]
 	s.setDependents(generation, key, nil)
 	for _, j := range waiting {
-		i := slices.IndexFunc(j.rec.Awaited, func(a *musterv1.JobRecord_Awaited) bool { return a.Generation == generation && j.awaitedPart(a) == key })
+		i := slices.IndexFunc(j.rec.Awaited, func(a *musterv1.JobRecord_Awaited) bool {
+			return a.Generation == generation && j.awaitedPart(a) == key
+		})
 		if d := j.rec.Spec.After[j.rec.Awaited[i].Index]; !satisfies(d, end) {
 			s.endJobLater(j, failed(whyNever(kind, d, end)))
 			continue

@@ -76,7 +76,8 @@ func (s *State) checkJobRecord(rec *musterv1.JobRecord) error {
 			!slices.ContainsFunc(rec.Awaited[:i], func(other *musterv1.JobRecord_Awaited) bool { return isSameWhole(a, other) })
 	}
 	for i, role := range rec.Spec.Roles {
-		ok = ok && fits(rec.Roles[i], MaxName+proto.Size(rec.Roles[i].Past)) && fitLabels(role.Labels) && ValidateShape(role.World.Shape) == nil &&
+		ok = ok && fits(rec.Roles[i], MaxName+proto.Size(rec.Roles[i].Past)) &&
+			fitLabels(role.Labels) && ValidateShape(role.World.Shape) == nil &&
 			s.hasArchiveOf(&musterv1.WorldRecord{Team: rec.Team, Spec: role.World})
 	}
 	if !ok || !s.fitsRestarts(rec) || !fitsTaskHosts(rec.TaskHosts) || !fitsTotals(rec.Totals) {

@@ -58,7 +58,9 @@ func (s *State) PoolHost(number uint32) (_ PoolHost, ok bool) {
 	if h == nil {
 		return PoolHost{}, false
 	}
-	return PoolHost{Record: h.rec, Name: h.name, Labels: h.labels, Open: h.closed == noObstacle, Free: h.unused(), Allowance: h.allowance}, true
+	return PoolHost{
+		Record: h.rec, Name: h.name, Labels: h.labels, Open: h.closed == noObstacle, Free: h.unused(), Allowance: h.allowance,
+	}, true
 }
 
 // PoolWorld is a world that has hosts or wants some. Nothing in it changes.

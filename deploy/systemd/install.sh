@@ -15,10 +15,17 @@ install -D ../../muster /usr/local/bin/muster.new
 mv -f /usr/local/bin/muster.new /usr/local/bin/muster
 install -D -m 644 -t /usr/local/lib/muster keep-limits.sh
 install -D -m 644 -t /etc/systemd/system muster-server.service muster-host.service
+mkdir -p /etc/systemd/system/muster-host.service.d
 # Earlier versions warn of this setting. With it, keep-limits.sh needs no mount.
 if [ "$(systemctl --version | sed -n '1s/^systemd \([0-9]*\).*/\1/p')" -ge 254 ]; then
-	mkdir -p /etc/systemd/system/muster-host.service.d
 	printf '[Service]\nDelegateSubgroup=agent\n' >/etc/systemd/system/muster-host.service.d/subgroup.conf
+fi
+# Where the kernel's log cannot be opened, as in a container, this line would keep the service from starting.
+kernel_log=/etc/systemd/system/muster-host.service.d/kernel-log.conf
+if [ -c /dev/kmsg ] && head -c0 /dev/kmsg 2>/dev/null; then
+	printf '[Service]\nStandardInput=file:/dev/kmsg\n' >$kernel_log
+else
+	rm -f $kernel_log
 fi
 install -D -m 644 logind.conf /etc/systemd/logind.conf.d/muster.conf
 install -D -m 644 muster.sysusers /etc/sysusers.d/muster.conf

@@ -58,7 +58,8 @@ func growStack(i int) byte {
 func (s *Server) limitPages(ctx context.Context, q any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 	switch info.FullMethod {
 	case musterv1grpc.SystemService_View_FullMethodName, musterv1grpc.SystemService_Ranks_FullMethodName, musterv1grpc.SystemService_WorldSupervision_FullMethodName:
-	case musterv1grpc.JobService_Jobs_FullMethodName, musterv1grpc.JobService_Tasks_FullMethodName, musterv1grpc.JobService_ListJobs_FullMethodName:
+	case musterv1grpc.JobService_Jobs_FullMethodName, musterv1grpc.JobService_Tasks_FullMethodName,
+		musterv1grpc.JobService_ListJobs_FullMethodName:
 	default:
 		return handle(ctx, q)
 	}

@@ -121,7 +121,7 @@ func TestMergeEvents(t *testing.T) {
 func TestAges_AgreeWithDates(t *testing.T) {
 	const then, now, clock = 1_700_000_000_000, 1_700_000_600_000, int64(time.Minute)
 	world := &musterv1.WorldView{
-		Condition: &musterv1.Condition{SinceUnixMs: then}, EarlierCauses: []*musterv1.Cause{{AtUnixMs: then}},
+		Generation: 1, Condition: &musterv1.Condition{SinceUnixMs: then}, EarlierCauses: []*musterv1.Cause{{AtUnixMs: then}},
 		Procs: []*musterv1.ProcView{{Health: musterv1.Health_HEALTH_EXPIRED, ReportUnixMs: then, ReportAgeNs: clock}},
 	}
 	out, view := &render.Buffer{}, &musterv1.ViewResponse{NowUnixMs: now, ClockNs: clock, Worlds: []*musterv1.WorldView{world}}

@@ -86,6 +86,9 @@ func rangeOf(t *testing.T, s fsm.Setting) string {
 	case fsm.SettingList:
 		return "a list with commas, any, or none"
 	case fsm.SettingKeys:
+		if s.Name == "xid-classes" {
+			return "pairs with commas, or none"
+		}
 		return "up to 8 keys with commas, or none"
 	case fsm.SettingChoice:
 		return fsm.DevicesBySlot + " or " + fsm.DevicesAll

@@ -62,7 +62,8 @@ func whereOrWhy(job *musterv1.JobSummary, nowUnixMs int64) string {
 	if job.Status == musterv1.Status_STATUS_LIVE || job.Status == musterv1.Status_STATUS_COMPLETED {
 		text = joinGiven("; ", job.Hosts, textIf(job.Step != nil, fmt.Sprint("step ", job.GetStep())))
 	}
-	return joinGiven("; ", startsByText(job.StartsByUnixMs, nowUnixMs), idleText(job), text, textIf(job.Restarts > 0, Plural(job.Restarts, "restart")))
+	return joinGiven("; ", startsByText(job.StartsByUnixMs, nowUnixMs), idleText(job), text,
+		textIf(job.Restarts > 0, Plural(job.Restarts, "restart")))
 }
 
 func idleText(job *musterv1.JobSummary) string {

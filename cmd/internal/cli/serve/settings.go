@@ -43,7 +43,7 @@ var settingUsage = map[string]string{
 	"preempt-wait":  "time that a preempted world may take to finish its next save",
 	"max-grace":     "time that a world may keep hosts after its time limit, its preemption or a drain, or while it runs nothing; or never",
 	"promote-after": "time that a world waits until its age counts instead of fair share",
-	"xid-classes":   "Xids with another class, such as 109=reset: unknown, ignore, application, reset, reboot or repair",
+	"xid-classes":   "Xids with another class, such as 109=reset; a class is unknown, ignore, application, reset, reboot or repair",
 	"upload-limit":  "greatest size of the files in one uploaded directory",
 	"upload-space":  "space for all uploads on each server, compressed; each team may have as much as is still free",
 }

@@ -59,8 +59,7 @@ func CheckLog(path string) error {
 	if err := cmp.Or(unix.Stat(path, &s), unix.Access(path, unix.R_OK)); err != nil {
 		return err
 	}
-	isKernel := s.Mode&unix.S_IFMT == unix.S_IFCHR && uint64(s.Rdev) == unix.Mkdev(1, 11)
-	if form := s.Mode & unix.S_IFMT; form != unix.S_IFREG && form != unix.S_IFIFO && !isKernel && path != os.DevNull {
+	if form := s.Mode & unix.S_IFMT; form != unix.S_IFREG && form != unix.S_IFIFO && !isKmsg(&s) && path != os.DevNull {
 		return errors.New("it is no regular file")
 	}
 	return nil
@@ -70,16 +69,35 @@ func openNonblocking(path string) (int, error) {
 	return unix.Open(path, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 }
 
+func isKmsg(s *unix.Stat_t) bool {
+	return s.Mode&unix.S_IFMT == unix.S_IFCHR && uint64(s.Rdev) == unix.Mkdev(1, 11)
+}
+
+// openSource prefers the standard input, if that is the kernel's log. systemd opens it there, so
+// that the log stays closed to the rest of the service.
+func (m *Monitor) openSource(path string) (int, error) {
+	var s unix.Stat_t
+	if m.cfg.KernelLog != "" || unix.Fstat(unix.Stdin, &s) != nil || !isKmsg(&s) {
+		return openNonblocking(path)
+	}
+	_, err := unix.Seek(unix.Stdin, 0, unix.SEEK_SET) // the agent before a reload has read from it
+	if err = cmp.Or(err, unix.SetNonblock(unix.Stdin, true)); err != nil {
+		return -1, err
+	}
+	return unix.FcntlInt(uintptr(unix.Stdin), unix.F_DUPFD_CLOEXEC, 0)
+}
+
 // openLog sets m.log. It fails only for a log that the operator has named.
 func (m *Monitor) openLog() (err error) {
 	l := &kernelLog{path: cmp.Or(m.cfg.KernelLog, filepath.Join(root, "dev/kmsg")), opened: uptime(), at: m.state.Log, earlier: m.state.Log}
 	if l.path == os.DevNull {
 		return nil
 	}
-	if l.fd, err = openNonblocking(l.path); err != nil && m.cfg.KernelLog != "" {
+	if l.fd, err = m.openSource(l.path); err != nil && m.cfg.KernelLog != "" {
 		return fmt.Errorf("--kernel-log %s: %w", l.path, err)
 	} else if err != nil {
-		m.warn("cannot read the kernel's log, so only nvidia-smi shows faults of GPUs; grant CAP_SYSLOG, or give --kernel-log", "error", err)
+		m.warn("cannot read the kernel's log, so only nvidia-smi shows faults of GPUs; "+
+			"run install.sh again and restart the service, grant CAP_SYSLOG, or give --kernel-log", "error", err)
 		return nil
 	}
 	if m.cfg.Store == nil {

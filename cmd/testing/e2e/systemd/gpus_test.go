@@ -23,15 +23,17 @@ func TestGPUs_OnlyTheAgentReadsTheKernelLog(t *testing.T) {
 	m := installed(t)
 	m.withGPUs("")
 	m.await("muster hosts | grep gpu=H100")
-	m.await("ls -l /proc/" + m.agent("MainPID") + "/fd | grep /dev/kmsg")
+	// The agent follows the log through a copy of its standard input.
+	m.await("ls -l /proc/" + m.agent("MainPID") + "/fd | grep -c /dev/kmsg | grep -x 2")
 
 	r := m.start("ann", "--gpus 2 --restart all")
 	m.run("sysctl kernel.dmesg_restrict=0") // as some distributions have it
 	t.Cleanup(func() { m.run("sysctl kernel.dmesg_restrict=1") })
 	m.run(as("ann", "dmesg >/dev/null"))
-	for _, read := range []string{"head -c0 /dev/kmsg", "head -c0 /dev/muster-kmsg", "head -c0 /proc/kmsg", "dmesg --syslog"} {
+	for _, read := range []string{"head -c0 /dev/kmsg", "head -c0 /proc/" + m.agent("MainPID") + "/fd/0", "head -c0 /proc/kmsg", "dmesg --syslog"} {
 		require.Regexp(t, "^[^\n]*(denied|not permitted)$", r.output(read))
 	}
+	require.NotContains(t, m.run("ls -l /proc/"+r.pid+"/fd"), "kmsg")
 	require.Regexp(t, `^CapPrm:\s+0+$`, r.output("grep CapPrm /proc/self/status"))
 
 	// The agent has long read the line when it has started another rank.
