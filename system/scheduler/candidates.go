@@ -24,6 +24,8 @@ type candidates struct {
 	soonestNs int64                          // when the quickest of them would
 	soonFree  map[sizedChoice][]feasibleHost // hosts that may have room by then
 	eligible  map[preemptor]*eligible
+	// vainAt is 1 more than the number of reservations when a search last failed; 0 if none has.
+	vainAt int
 }
 
 func (p *pass) findCandidates() *candidates {
@@ -41,7 +43,7 @@ func (p *pass) findCandidates() *candidates {
 	var order []ranked
 	for _, v := range p.pool.running {
 		switch rec := v.Record; {
-		case p.isEnding(v) || rec.Preemption != nil:
+		case p.isEnding(v) || v.endNs == never && rec.Preemption != nil:
 			if fsm.OnlyReserved(rec.Spec) {
 				continue
 			}
@@ -49,7 +51,7 @@ func (p *pass) findCandidates() *candidates {
 				found.ending, found.goneNs = append(found.ending, v), max(found.goneNs, p.goneNs(v))
 			}
 		case !v.isPreemptible || v.hasClaim:
-		case p.nowNs-rec.PlacedNs < p.settings.GetMinRunNs():
+		case p.nowNs-v.placedNs < p.settings.GetMinRunNs():
 			found.young, found.soonestNs = append(found.young, v), min(found.soonestNs, p.goneNs(v))
 		default:
 			r := ranked{world: v, priority: v.priority, lost: p.lostWork(v)}
@@ -69,9 +71,9 @@ func (p *pass) findCandidates() *candidates {
 		}
 		return cmp.Compare(b.generation, a.generation)
 	})
-	slices.SortStableFunc(found.young, func(a, b *world) int { return cmp.Compare(a.Record.PlacedNs, b.Record.PlacedNs) })
+	slices.SortStableFunc(found.young, func(a, b *world) int { return cmp.Compare(a.placedNs, b.placedNs) })
 	for _, v := range order {
-		if team := v.Record.Team; exceedsQuota(p.pool.limits[team], found.staying[team], v.Held) {
+		if team := v.team; exceedsQuota(p.pool.limits[team], found.staying[team], v.Held) {
 			found.borrowers = append(found.borrowers, v.world)
 		} else {
 			found.others = append(found.others, v.world)
@@ -94,6 +96,7 @@ type preemptor struct {
 	standing  standing
 	team      string // only if it would borrow
 	needsGPUs bool
+	atOnce    bool   // it does not wait for min-run
 	lender    *world // the world itself, if it has loans
 }
 
@@ -103,14 +106,14 @@ func (p *pass) takes(by preemptor, v *world, borrows bool) bool {
 		return true
 	}
 	if by.standing == isWithin && by.needsGPUs && v.Held.GPUs == 0 && v.priority <= by.priority {
-		if limits := p.pool.limits[v.Record.Team]; limits == nil || limits.Slots == nil { // no quota covers it
+		if limits := p.pool.limits[v.team]; limits == nil || limits.Slots == nil { // no quota covers it
 			return true
 		}
 	}
 	if borrows {
 		return v.priority < by.priority || by.standing == isWithin
 	}
-	return v.priority < by.priority && (by.standing != wouldBorrow || v.Record.Team == by.team)
+	return v.priority < by.priority && (by.standing != wouldBorrow || v.team == by.team)
 }
 
 // eligible is the worlds that a preemptor may preempt. Most worlds of a long queue would not fit
@@ -121,6 +124,8 @@ type eligible struct {
 	held   map[string]fsm.Room        // by those, for each team
 	freed  []fsm.Room                 // by those and the leaving ones, for each node
 	hosts  map[*choice][]feasibleHost // those that would have a slot
+	spared []fsm.Room                 // the part of freed on which no reservation counted at vainAt
+	vainAt int
 }
 
 func (p *pass) eligibleFor(by preemptor) *eligible {
@@ -134,24 +139,53 @@ func (p *pass) eligibleFor(by preemptor) *eligible {
 		for _, v := range worlds {
 			if p.takes(by, v, i == 0) {
 				e.worlds = append(e.worlds, v)
+			} else if v.priority >= by.priority && by.standing != isWithin && by.lender == nil {
+				break // no later one has a lower priority
 			}
 		}
 	}
 	e.young = slices.DeleteFunc(slices.Clone(p.candidates.young), func(v *world) bool {
-		return !p.takes(by, v, exceedsQuota(p.pool.limits[v.Record.Team], p.candidates.staying[v.Record.Team], v.Held))
+		return by.atOnce || !p.takes(by, v, exceedsQuota(p.pool.limits[v.team], p.candidates.staying[v.team], v.Held))
 	})
-	if len(e.worlds)+len(e.young) == 0 {
+	if len(e.worlds)+len(e.young) == 0 && !by.atOnce {
 		return e
 	}
 	e.freed = make([]fsm.Room, len(p.nodes))
-	for _, v := range slices.Concat(e.worlds, e.young, p.candidates.ending, p.victims) {
-		e.held[v.Record.Team] = e.held[v.Record.Team].Plus(v.Held)
+	leaving := slices.Concat(e.worlds, e.young, p.candidates.ending)
+	if !by.atOnce {
+		leaving = append(leaving, p.victims...)
+	}
+	for _, v := range leaving {
+		e.held[v.team] = e.held[v.team].Plus(v.Held)
 		p.addRoom(e.freed, v, +1)
 	}
 	return e
 }
 
 func (e *eligible) view(n *node) fsm.Room { return n.free.Plus(e.freed[n.index]).Min(n.size) }
+
+// mayFit is false if a search for victims would fail. Once one has, most others of the queue would
+// too, because of min-run or reservations, and this shows it with few steps.
+func (s *victimSearch) mayFit(atOnce bool) bool {
+	w, by := s.q.w, s.preemptor
+	if by.atOnce = atOnce; s.candidates.vainAt == 0 || len(w.Places) > 0 {
+		return true
+	}
+	e := s.eligibleFor(by)
+	if e.vainAt != s.candidates.vainAt {
+		e.vainAt, e.spared = s.candidates.vainAt, append(e.spared[:0], make([]fsm.Room, len(s.nodes))...)
+		for _, v := range slices.Concat(e.worlds, e.young, s.candidates.ending) {
+			for _, place := range v.Places {
+				if n := s.nodeOf(place.Host); n != nil && !n.kept.countsOn(v) {
+					e.spared[n.index] = e.spared[n.index].Plus(place.Room)
+				}
+			}
+		}
+	}
+	open := s.openTo(w, idleView, s.endNs)
+	most := func(n *node) fsm.Room { return open(n).Plus(e.spared[n.index]).Min(e.view(n)) }
+	return s.fits(search{w: w, hosts: e.hostsOf(s.choiceOf(w)), room: most, restraints: unrestrained})
+}
 
 // hostsOf returns the hosts of a choice that would have room.
 func (e *eligible) hostsOf(c *choice) []feasibleHost {

@@ -22,7 +22,7 @@ func (p *pass) keepClaims() {
 	var victims map[uint64][]*world
 	var expected []*world
 	for _, w := range p.entries {
-		if !w.hasClaim && !p.pool.worlds[w.generation].Record.Recalls {
+		if !w.hasClaim && !w.recalls {
 			continue
 		}
 		if victims == nil {
@@ -239,7 +239,7 @@ func (p *pass) protectedNs(v *world) int64 {
 	if p.isEnding(v) {
 		return p.nowNs
 	}
-	return max(p.nowNs, v.Record.PlacedNs+p.settings.GetMinRunNs())
+	return max(p.nowNs, v.placedNs+p.settings.GetMinRunNs())
 }
 
 // yieldNs returns how long a world may keep its hosts once it is preempted.
@@ -247,7 +247,7 @@ func (p *pass) yieldNs(v *world) int64 { return p.settings.GetPreemptWaitNs() + 
 
 // isEnding reports whether v stops for good, and a preemption would not make that quicker.
 func (p *pass) isEnding(v *world) bool {
-	if v.Record.End == nil {
+	if !v.hasEnd {
 		return false
 	}
 	_, cutsGrace := fsm.MaxGrace(p.settings)

@@ -21,11 +21,11 @@ func (p *pass) guessFor(w *world) int64 {
 // within it passes another team's reservation without a time, until that world is promoted.
 func (p *pass) openTo(w *world, room view, endNs int64) view {
 	rest := unreserved(room, endNs)
-	if p.teamOf(w.Record.Team).standingOf(w, p.likelyNeed(w)) != isWithin {
+	if p.teamOf(w.team).standingOf(w, p.likelyNeed(w)) != isWithin {
 		return rest
 	}
 	return func(n *node) fsm.Room {
-		if r := n.kept; r != nil && r.guessNs != 0 && r.world.priority <= w.priority && r.world.Record.Team != w.Record.Team {
+		if r := n.kept; r != nil && r.guessNs != 0 && r.world.priority <= w.priority && r.world.team != w.team {
 			return room(n)
 		}
 		return rest(n)
@@ -60,7 +60,7 @@ func (p *pass) likeliest(q search) *reservation {
 
 // mayBeService reports whether v has no time limit, and has run for half of the wait of w.
 func (p *pass) mayBeService(v, w *world) bool {
-	return v.endNs == never && !p.mayRecall(w, v) && v.Record.PlacedNs != 0 && p.nowNs-v.Record.PlacedNs > w.waitedNs(p.nowNs)/2
+	return v.endNs == never && !p.mayRecall(w, v) && v.placedNs != 0 && p.nowNs-v.placedNs > w.waitedNs(p.nowNs)/2
 }
 
 // besideBlockers returns what the hosts of a layout can spare. The world waits for some others

@@ -35,12 +35,13 @@ func (p *pass) fits(q search) bool {
 	if !w.isPlain() {
 		return p.fit(q, w.request()) != nil
 	}
-	size, perHost := max(int(w.givenPerHost()), 1), math.MaxInt
-	if w.givenPerHost() > 0 && w.Record.Spec.DistinctHosts {
+	size, perHost := max(int(w.perHost), 1), math.MaxInt
+	if w.perHost > 0 && w.distinct {
 		perHost = 1
 	}
 	need := w.ranks / size
-	places := make([]int, len(p.values)+1)
+	p.placeBuffer = append(p.placeBuffer[:0], make([]int, len(p.values)+1)...)
+	places := p.placeBuffer
 	for _, c := range q.hosts {
 		if ranks := q.restraints.ranksIn(w, c.node, q.room(c.node)); ranks >= size {
 			if places[c.value] += min(ranks/size, perHost); places[c.value] >= need {

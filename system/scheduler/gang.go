@@ -76,13 +76,14 @@ func standFor(members []*world) *world {
 		g.count(m)
 	}
 	w.mayBorrow, w.isPreemptible = spec.Preemptible, !slices.ContainsFunc(members, func(m *world) bool { return !m.isPreemptible })
+	w.team, w.onlyReserved, w.recalls = first.team, fsm.OnlyReserved(spec), first.recalls
 	w.filter, w.kind = g.keys()
 	return w
 }
 
 // count adds what a member needs.
 func (g *gang) count(m *world) {
-	if fsm.OnlyReserved(m.Record.Spec) {
+	if m.onlyReserved {
 		return
 	}
 	need := m.need()
@@ -130,7 +131,7 @@ func (g *gang) keys() (unique.Handle[string], unique.Handle[kind]) {
 	isPlain := true
 	for _, group := range g.groups {
 		m := group[0]
-		fmt.Fprintf(&filters, "gang %t %q", fsm.OnlyReserved(m.Record.Spec), m.filter.Value())
+		fmt.Fprintf(&filters, "gang %t %q", m.onlyReserved, m.filter.Value())
 		if isPlain = isPlain && m.isPlain(); isPlain {
 			fmt.Fprintf(&kinds, "gang %d %#v", len(group), m.kind.Value())
 		}
@@ -158,9 +159,22 @@ func (w *world) recordWith(spec *musterv1.WorldSpec) *musterv1.WorldRecord {
 // exceeds is Holding.Exceeds for a world or a gang.
 func (w *world) exceeds(limits *musterv1.TeamLimits, held fsm.Holding, room fsm.Room) fsm.Limit {
 	if w.gang == nil {
-		return held.Exceeds(limits, w.Record, room)
+		return held.Exceeds(limits, w.recordFor(limits), room)
 	}
 	return cmp.Or(held.Exceeds(limits, w.recordWith(borrowingSpec), room), held.Exceeds(limits, w.recordWith(firmSpec), w.gang.firmPart(room)))
+}
+
+var firmRecord, borrowingRecord = &musterv1.WorldRecord{Spec: firmSpec}, &musterv1.WorldRecord{Spec: borrowingSpec}
+
+// recordFor returns a record that some limits treat as that of w. A shared one is quicker to read.
+func (w *world) recordFor(limits *musterv1.TeamLimits) *musterv1.WorldRecord {
+	switch {
+	case !w.hasProgram || w.onlyReserved || fsm.LimitsUsers(limits):
+		return w.Record
+	case w.isPreemptible:
+		return borrowingRecord
+	}
+	return firmRecord
 }
 
 // addTo is Holding.With for a world or a gang.

@@ -45,7 +45,7 @@ func (l *layout) partsOf(w *world) []part {
 // totalOf returns the room of some parts that counts toward the limits of their team.
 func totalOf(parts []part) (sum fsm.Room) {
 	for _, part := range parts {
-		if !fsm.OnlyReserved(part.w.Record.Spec) {
+		if !part.w.onlyReserved {
 			sum = sum.Plus(part.total(part.w))
 		}
 	}

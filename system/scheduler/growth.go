@@ -80,7 +80,7 @@ func (p *pass) noteNeeds(w *world, v *verdict) {
 	if !w.hasProgram || w.exceeds(t.limits, fsm.Holding{}, w.need()) != (fsm.Limit{}) || !p.everFits(w, v) {
 		return
 	}
-	if t.limits != nil && !fsm.OnlyReserved(w.Record.Spec) {
+	if t.limits != nil && !w.onlyReserved {
 		p.needs.teams[t] = true
 	}
 	if !w.hasClaim && t.refuses(w, w.need(), fsm.Room{}, 0) != nil { // a team at its limit keeps no hosts from others
@@ -99,7 +99,7 @@ func (p *pass) noteNeeds(w *world, v *verdict) {
 
 // isNeeded reports whether a waiting world could use the room of further places of w on some hosts.
 func (p *pass) isNeeded(w *world, nodes []*node) bool {
-	return p.needs.teams[p.teamOf(w.Record.Team)] && !fsm.OnlyReserved(w.Record.Spec) ||
+	return p.needs.teams[p.teamOf(w.Record.Team)] && !w.onlyReserved ||
 		slices.ContainsFunc(nodes, func(n *node) bool { return p.needs.hosts[n] })
 }
 

@@ -137,12 +137,12 @@ func (p *pass) choiceOf(w *world) *choice {
 	if w.gang != nil {
 		return p.choiceOfGang(w)
 	}
-	if fsm.OnlyReserved(w.Record.Spec) {
+	if w.onlyReserved {
 		return &choice{}
 	}
 	key := choiceKey{filter: w.filter}
-	if p.ownsHosts[w.demand.Team] {
-		key.team = w.demand.Team
+	if p.ownsHosts[w.team] {
+		key.team = w.team
 	}
 	if c := p.choices[key]; c != nil {
 		return c
@@ -167,8 +167,7 @@ func (p *pass) choiceOf(w *world) *choice {
 func (c *choice) complete() *choice {
 	c.uncontested = c.all
 	for _, one := range c.all {
-		bySlot := fsm.RoomOf(one.Record.Spec).GPUs == one.size.Slots-one.Allowance
-		c.hasSlotGPUs, c.hasLooseGPUs = c.hasSlotGPUs || bySlot, c.hasLooseGPUs || !bySlot && one.size.GPUs > 0
+		c.hasSlotGPUs, c.hasLooseGPUs = c.hasSlotGPUs || one.hasSlotGPUs, c.hasLooseGPUs || !one.hasSlotGPUs && one.size.GPUs > 0
 		if one.Free.Slots > 0 {
 			if c.withSlot = append(c.withSlot, one); one.Free.GPUs > 0 {
 				c.withGPU = append(c.withGPU, one)

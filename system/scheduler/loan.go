@@ -16,7 +16,7 @@ const recallLeadNs = int64(time.Second)
 
 // isLoanOf reports whether v has started in the room of a lender during its present wait.
 func (v *world) isLoanOf(lender *world) bool {
-	return lender != nil && slices.Contains(v.lenders, lender.generation) && v.Record.PlacedNs >= lender.attemptSinceNs
+	return lender != nil && slices.Contains(v.lenders, lender.generation) && v.placedNs >= lender.attemptSinceNs
 }
 
 // loansOf returns the worlds that run in the room of w, and are not leaving yet.
@@ -43,9 +43,9 @@ func (p *pass) inheritLoans(w *world) {
 		if len(v.lenders) == 0 || v.isLoanOf(w) || v.is(w) || v.Record.Preemption != nil || p.isEnding(v) {
 			continue
 		}
-		t := *p.teamOf(v.Record.Team)
+		t := *p.teamOf(v.team)
 		t.held = t.held.With(v.Record, v.Held.Times(-1))
-		hasOvertaken := v.priority <= w.priority && v.Record.PlacedNs >= w.attemptSinceNs && (w.turn < v.turn || p.isPromoted(w))
+		hasOvertaken := v.priority <= w.priority && v.placedNs >= w.attemptSinceNs && (w.turn < v.turn || p.isPromoted(w))
 		if hasOvertaken && (!comesLast || t.standingOf(v, v.Held) != isWithin) {
 			loans = append(loans, v)
 		}

@@ -130,9 +130,9 @@ const (
 // tierOf returns the tier of w. A world that is not preemptible only ever starts within the quota,
 // so it keeps its turn while its team is full.
 func (p *pass) tierOf(w *world) tier {
-	t, need := *p.teamOf(w.demand.Team), p.likelyNeed(w)
+	t, need := p.teamOf(w.team), p.likelyNeed(w)
 	if w.hasClaim { // the team's holding includes that
-		t.held = p.pool.held[w.demand.Team]
+		t = &team{limits: t.limits, held: p.pool.held[w.team], firmSoon: t.firmSoon}
 	}
 	switch standing := t.standingOf(w, need); {
 	case standing == hasNoQuota && p.isPromoted(w): // else busy teams would starve it
@@ -148,7 +148,7 @@ func (p *pass) tierOf(w *world) tier {
 func (p *pass) countFirm() {
 	for _, w := range p.entries {
 		if !w.mayBorrow && !w.hasClaim {
-			t, need := p.teamOf(w.demand.Team), p.likelyNeed(w)
+			t, need := p.teamOf(w.team), p.likelyNeed(w)
 			if more := t.firmSoon.Max(t.held.Firm).Plus(need); !exceedsQuota(t.limits, more, need) {
 				t.firmSoon = more
 			}

@@ -57,6 +57,7 @@ type pass struct {
 	jobs        stuckJobs
 	freed       []fsm.Room
 	offerBuffer []offer
+	placeBuffer []int
 	restraints  map[restraintKey]restraints
 }
 
@@ -64,7 +65,8 @@ type pass struct {
 type verdict struct {
 	choice *choice
 	team   *team
-	// variants has the verdicts of those that differ; see variantOf.
+	// variant is that of the first world. variants has the verdicts of those that differ.
+	variant  variant
 	variants map[variant]*verdict
 	// noRoom is set if they do not fit in the free room. refused is set if those that end at
 	// refusedFromNs or later, and need refusedStopNs or more to stop, may not have it.
@@ -121,22 +123,23 @@ func newPass(pool *Pool, nowNs int64) *pass {
 	p := &pass{
 		nowNs: nowNs, number: pool.Number, settings: pool.settings, levels: len(pool.topology), pool: pool, dueNs: never,
 		nodes: make([]node, len(pool.inOrder)), inOrder: make([]*node, len(pool.inOrder)), running: slices.Clone(pool.running),
-		ownsHosts: map[string]bool{}, teams: map[string]*team{}, kinds: map[unique.Handle[kind]]*verdict{}, choices: map[choiceKey]*choice{},
+		ownsHosts: map[string]bool{}, teams: map[string]*team{}, choices: map[choiceKey]*choice{},
 		byLabel: map[string]map[string][]*node{}, values: map[string]int{},
 	}
 	for i, h := range pool.inOrder {
 		p.nodes[i] = node{host: h, index: i, free: h.Free}
-		number := int(h.Record.Number)
+		number := h.number
 		if number >= len(p.byNumber) {
 			p.byNumber = append(p.byNumber, make([]*node, max(number+1, len(p.nodes))-len(p.byNumber))...)
 		}
 		p.inOrder[i], p.byNumber[number], p.size = &p.nodes[i], &p.nodes[i], p.size.Plus(h.size)
-		if h.Record.Team != "" {
+		if h.hasTeam {
 			p.ownsHosts[h.Record.Team] = true
 		}
 	}
 	p.numberDomains()
 	p.entries = pool.entries()
+	p.kinds = make(map[unique.Handle[kind]]*verdict, min(len(p.entries), len(p.nodes))/2)
 	return p
 }
 
@@ -144,7 +147,7 @@ func newPass(pool *Pool, nowNs int64) *pass {
 func (p *pass) verdictOf(w *world) *verdict {
 	v := p.kinds[w.kind]
 	if v == nil {
-		if v = (&verdict{choice: p.choiceOf(w), team: p.teamOf(w.Record.Team)}); w.isPlain() {
+		if v = (&verdict{choice: p.choiceOf(w), team: p.teamOf(w.team)}); w.isPlain() {
 			p.kinds[w.kind] = v
 		}
 	}
@@ -278,7 +281,7 @@ func (p *pass) place(w *world, l *layout) {
 			n.spare = n.spare.Minus(r)
 		}
 	})
-	p.teamOf(w.Record.Team).take(w, now.Held.Minus(l.givesUp(w)), now.endNs)
+	p.teamOf(w.team).take(w, now.Held.Minus(l.givesUp(w)), now.endNs)
 	if len(w.Places) > 0 {
 		p.cut = true // the next pass knows all of its places, and the room that it has left
 		return

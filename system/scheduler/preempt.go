@@ -22,7 +22,7 @@ type victimSearch struct {
 // or a prospect, or neither.
 func (p *pass) preempt(w *world, v *verdict, why *reason) ([]*world, *reservation) {
 	hasLoans := len(p.loansOf(w)) > 0
-	if v.cannotPreempt && !hasLoans || why.limit.IsQuota || fsm.OnlyReserved(w.Record.Spec) { // no victim counts toward that limit
+	if v.cannotPreempt && !hasLoans || why.limit.IsQuota || w.onlyReserved { // no victim counts toward that limit
 		return nil, nil
 	}
 	v.cannotPreempt = true
@@ -34,7 +34,7 @@ func (p *pass) preempt(w *world, v *verdict, why *reason) ([]*world, *reservatio
 		team: v.team, need: p.likelyNeed(w), endNs: w.endFrom(p.candidates.goneNs),
 	}
 	if s.standing = v.team.standingOf(w, s.need); s.standing == wouldBorrow {
-		s.preemptor.team = w.Record.Team
+		s.preemptor.team = w.team
 	}
 	// A borrower only recalls its loans. With a claim it would overtake worlds within their quota.
 	if s.needsGPUs = s.need.GPUs > 0; hasLoans && s.standing != wouldBorrow {
@@ -52,7 +52,7 @@ func (p *pass) preempt(w *world, v *verdict, why *reason) ([]*world, *reservatio
 	if why.limit.PerUser && slices.ContainsFunc(e.worlds, w.hasOwnerOf) {
 		t.held = t.held.ByOwner(nil) // the search finds out whether those suffice
 	}
-	if t.held.All = t.held.All.Minus(e.held[w.Record.Team]); t.refuses(w, w.need(), fsm.Room{}, s.endNs) != nil || !p.fits(s.q) {
+	if t.held.All = t.held.All.Minus(e.held[w.team]); t.refuses(w, w.need(), fsm.Room{}, s.endNs) != nil || !p.fits(s.q) {
 		return nil, nil
 	}
 	s.q.room, s.q.slack = p.openTo(w, p.freedView, s.endNs), mostFreeFirst
@@ -82,11 +82,21 @@ func (s *victimSearch) decide(e *eligible) (victims []*world, l *layout, prospec
 	if prospect = s.awaitSoonest(); prospect != nil {
 		return nil, nil, prospect
 	}
+	atOnce, mayWait := s.mayFit(true), s.prospects < maxMinRunProspects
+	if !atOnce && !(mayWait && s.mayFit(false)) {
+		return nil, nil, nil
+	}
 	old, young := s.useful(e)
-	if victims, l = s.best(old); l == nil && len(young) > 0 && s.prospects < maxMinRunProspects {
+	if atOnce {
+		if victims, l = s.best(old); l == nil {
+			s.candidates.vainAt = len(s.reservations) + 1
+		}
+	}
+	if l == nil && len(young) > 0 && mayWait {
 		victims, l, _ = s.among(append(old, young...))
 	}
 	if l == nil {
+		s.candidates.vainAt = len(s.reservations) + 1
 		return nil, nil, nil
 	}
 	fromNs, goneNs, ends := s.nowNs, s.nowNs, s.limitedFor(w)
@@ -115,7 +125,7 @@ func (s *victimSearch) decide(e *eligible) (victims []*world, l *layout, prospec
 func (p *pass) likelyNeed(w *world) (need fsm.Room) {
 	if w.gang != nil {
 		for _, m := range w.gang.members {
-			if !fsm.OnlyReserved(m.Record.Spec) {
+			if !m.onlyReserved {
 				need = need.Plus(p.likelyNeed(m))
 			}
 		}
@@ -157,11 +167,13 @@ func (s *victimSearch) useful(e *eligible) (old, young []*world) {
 	w := s.q.w
 	if w.gang == nil && w.isPlain() {
 		least := cmp.Or(w.ranks%w.placeSize(), w.placeSize())
-		s.q.hosts = slices.DeleteFunc(slices.Clone(s.q.hosts), func(c feasibleHost) bool { return e.view(c.node).Fit(w.eachOn(c.node)) < least })
+		s.q.hosts = slices.DeleteFunc(slices.Clone(s.q.hosts), func(c feasibleHost) bool {
+			return !e.view(c.node).Covers(w.eachOn(c.node).Times(least))
+		})
 	}
 	isOffered, isLimited := s.marks(s.q.hosts), !s.teamAllows(nil, s.need)
 	isUseless := func(v *world) bool {
-		return v == w || !(isLimited && v.Record.Team == w.Record.Team) && !slices.ContainsFunc(v.Places, func(place fsm.PoolPlace) bool {
+		return v == w || !(isLimited && v.team == w.team) && !slices.ContainsFunc(v.Places, func(place fsm.PoolPlace) bool {
 			n := s.nodeOf(place.Host)
 			return n != nil && (isOffered[n.index] || n.reserved)
 		})
@@ -170,7 +182,7 @@ func (s *victimSearch) useful(e *eligible) (old, young []*world) {
 }
 
 func youngestFirst(a, b *world) int {
-	return cmp.Or(cmp.Compare(b.Record.PlacedNs, a.Record.PlacedNs), cmp.Compare(b.generation, a.generation))
+	return cmp.Or(cmp.Compare(b.placedNs, a.placedNs), cmp.Compare(b.generation, a.generation))
 }
 
 // allowed returns those of some worlds that may be preempted: first borrowers, then the others,
@@ -179,7 +191,7 @@ func (s *victimSearch) allowed(worlds []*world, inTurn bool) []*world {
 	var borrowers, others []*world
 	gone := map[string]fsm.Room{}
 	for _, v := range worlds {
-		team := v.Record.Team
+		team := v.team
 		borrows := exceedsQuota(s.pool.limits[team], s.candidates.staying[team].Minus(gone[team]), v.Held)
 		switch {
 		case !s.takes(s.preemptor, v, borrows):
@@ -201,7 +213,7 @@ func (s *victimSearch) teamAllows(gone []*world, need fsm.Room) bool {
 		return true
 	}
 	for _, v := range gone {
-		if v.Record.Team == w.Record.Team {
+		if v.team == w.team {
 			t.held = t.held.With(v.Record, v.Held.Times(-1))
 		}
 	}
@@ -289,7 +301,7 @@ func (s *victimSearch) inTheWay(worlds []*world) (victims []*world, l *layout) {
 		}
 	}
 	for _, v := range slices.Backward(spared) {
-		if s.leave(v, +1); v.Record.Team == w.Record.Team && !s.teamAllows(victims, total) {
+		if s.leave(v, +1); v.team == w.team && !s.teamAllows(victims, total) {
 			victims = append(victims, v)
 		}
 	}

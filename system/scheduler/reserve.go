@@ -66,7 +66,7 @@ func (p *pass) reserve(w *world, v *verdict, why *reason) *reason {
 	if isOverdue {
 		tried = &v.cannotReserve[1]
 	}
-	if *tried || fsm.OnlyReserved(w.Record.Spec) {
+	if *tried || w.onlyReserved {
 		return why
 	}
 	*tried = true // if this one gets a reservation, the others of its kind come after it
@@ -112,8 +112,8 @@ func (p *pass) awaitTeam(w *world, v *verdict, need fsm.Room, isOverdue bool) *r
 	}
 	held := t.held
 	for _, o := range p.limited() {
-		isLater := o.Record.PlacedNs == 0 || o.Record.PlacedNs > w.Record.AttemptSinceNs // 0 if this pass has placed it
-		if isLater && o.Record.Team == w.Record.Team {
+		isLater := o.placedNs == 0 || o.placedNs > w.Record.AttemptSinceNs // 0 if this pass has placed it
+		if isLater && o.team == w.team {
 			held = held.With(o.Record, o.Held.Times(-1))
 		}
 	}
@@ -247,7 +247,7 @@ func (p *pass) reserveInTeam(w *world, t *team, need fsm.Room, r *reservation, i
 		if isLater || r != nil && r.atNs == never {
 			break
 		}
-		if v.Record.Team == w.Record.Team && (!t.isOfOwner || w.hasOwnerOf(v)) {
+		if v.team == w.team && (!t.isOfOwner || w.hasOwnerOf(v)) {
 			kept.ending, then = append(kept.ending, v), then.With(v.Record, v.Held.Times(-1))
 			if kept.atNs == never && allows(then) {
 				kept.atNs = max(v.endNs, p.nowNs)
@@ -297,6 +297,6 @@ func (r *Result) Delays(generation uint64, limitNs int64) bool {
 	delays := func(t *team) bool {
 		return t != nil && outlives(t.kept) && (t.awaits(w) || t.kept.atNs != never && t.keepsFrom(w, w.Held, endNs))
 	}
-	t := p.teams[w.Record.Team]
+	t := p.teams[w.team]
 	return t != nil && (delays(t) || delays(t.keptFor[w.Record.Owner]))
 }

@@ -49,7 +49,7 @@ func (p *pass) variantOf(w *world, v *verdict) *verdict {
 	if fsm.LimitsUsers(v.team.limits) {
 		key.owner = w.Record.Owner
 	}
-	if key == (variant{restraints: unrestrained}) {
+	if v.variant = cmp.Or(v.variant, key); key == v.variant {
 		return v
 	}
 	if v.variants == nil {
@@ -165,11 +165,14 @@ func (p *pass) restraintsToReserve(w *world) (_ restraints, isSure bool) {
 
 // ranksIn returns how many ranks of w may use some room of a host.
 func (r restraints) ranksIn(w *world, n *node, room fsm.Room) int {
+	if room.Slots <= 0 || room.GPUs < w.demand.Each.GPUs && w.demand.Each.GPUs > 0 { // most hosts of a full pool
+		return 0
+	}
 	each := w.eachOn(n)
 	if len(w.lacking) > 0 && slices.Contains(w.lacking, n.Name) || r&avoidsSuspects != 0 && slices.Contains(w.Suspects.Hosts, n.Name) {
 		return 0
 	}
-	if fsm.FledGPU(w.Record) && fsm.HasSurvivorOf(n.Record, w.Record.World) {
+	if !w.isPlain() && fsm.FledGPU(w.Record) && fsm.HasSurvivorOf(n.Record, w.Record.World) {
 		return 0
 	}
 	if each.GPUs > 0 || n.size.GPUs == 0 {

@@ -194,7 +194,7 @@ func printReservation(why *reason) (text string) {
 
 // whyNever says why even idle hosts could not run w; empty if they could.
 func (r *Result) whyNever(w *world) string {
-	if fsm.OnlyReserved(w.Record.Spec) {
+	if w.onlyReserved {
 		return "too few of the hosts that are reserved for it have room"
 	}
 	r.mu.Lock()

@@ -36,10 +36,14 @@ func (t *team) refuses(w *world, room, instead fsm.Room, endNs int64) *reason {
 	if t.limits == nil {
 		return nil
 	}
-	if limit := w.exceeds(t.limits, t.held.With(w.Record, instead.Times(-1)), room); limit != (fsm.Limit{}) {
+	held := t.held
+	if instead != (fsm.Room{}) {
+		held = held.With(w.Record, instead.Times(-1))
+	}
+	if limit := w.exceeds(t.limits, held, room); limit != (fsm.Limit{}) {
 		return &reason{kind: overLimit, limit: limit, need: room}
 	}
-	if t.keptFor[w.Record.Owner].keepsFrom(w, room, endNs) {
+	if t.keptFor != nil && t.keptFor[w.Record.Owner].keepsFrom(w, room, endNs) {
 		return &reason{kind: isBehindOwn}
 	}
 	if t.keepsFrom(w, room, endNs) {

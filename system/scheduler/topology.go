@@ -17,6 +17,9 @@ type host struct {
 	fsm.PoolHost
 	size     fsm.Room
 	reserved bool
+	// These follow from the record, which a pass over all hosts should not have to read.
+	number               int
+	hasTeam, hasSlotGPUs bool
 	// path has its value for each key of the topology. Hosts that lack a label share a domain.
 	path []string
 	// look is equal for hosts that suit the same worlds, as those of a rack often do.
@@ -27,6 +30,8 @@ func newHost(from fsm.PoolHost, topology []string) *host {
 	h := &host{PoolHost: from, size: fsm.RoomOf(from.Record.Spec), reserved: len(from.Record.Spec.GetWorlds()) > 0}
 	h.size.Slots += from.Allowance
 	h.size = h.size.Minus(fsm.RoomOut(from.Record, from.Record.Spec.GetDevices()))
+	h.number, h.hasTeam = int(h.Record.Number), h.Record.Team != ""
+	h.hasSlotGPUs = fsm.RoomOf(h.Record.Spec).GPUs == h.size.Slots-h.Allowance
 	h.look = unique.Make(filterOf(&fsm.Demand{On: h.Labels, Needs: h.Record.Spec.GetFeatures(), Same: h.Record.Team}))
 	for _, key := range topology {
 		value, _ := fsm.LabelValue(h.Labels, key)
@@ -108,6 +113,10 @@ func (p *pass) numberDomains() {
 	p.domains = make([]int32, len(p.nodes)*p.levels)
 	for i := range p.nodes {
 		same := i > 0
+		if same && p.nodes[i].look == p.nodes[i-1].look && !p.nodes[i-1].reserved { // the same labels
+			copy(p.domains[i*p.levels:], p.domains[(i-1)*p.levels:i*p.levels])
+			continue
+		}
 		for level, value := range p.nodes[i].path {
 			at := i*p.levels + level
 			if same = same && value == p.nodes[i-1].path[level]; same {

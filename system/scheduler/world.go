@@ -19,35 +19,42 @@ const (
 )
 
 // world is a world with what the scheduler derives from it. It does not change.
+//
+// A pass over all worlds mostly waits for memory. So the fields that it reads come first, and some
+// repeat what the record has.
 type world struct {
-	fsm.PoolWorld
-	generation uint64
-	turn       uint64 // see fsm.TurnOf
-	priority   int32
-	account    int // see usage
-	// These are as in the record, which a pass over all worlds should not have to read.
+	team                                          string // the worlds of a team share its bytes
+	account                                       int    // see usage
 	chargedNs, attemptSinceNs                     int64
+	priority                                      int32
 	hasClaim, hasProgram, isPreemptible, isPaused bool
+	onlyReserved, recalls, hasEnd, distinct       bool
 	// isHeld is true while it may get no hosts, since its job gives way or it rests.
 	isHeld bool
+	// mayBorrow is isPreemptible, but for a gang one such member suffices.
+	mayBorrow bool
+	// gang is nil unless this stands for all worlds of a gang, during a pass.
+	gang *gang
+
+	// Set while it waits, or if it is elastic.
+	// kind is zero if the world has hosts, reserved hosts or a past that limit its choice.
+	kind    unique.Handle[kind]
+	filter  unique.Handle[string]
+	ranks   int // without a host
+	demand  fsm.Demand
+	lacking []string // hosts on which its program is missing
+
+	generation uint64
+	turn       uint64 // see fsm.TurnOf
+	lenders    []uint64
+	perHost    uint32 // the size of its places; 0 if the scheduler chooses that
+	placedNs   int64
 	// lengthNs is how long it may hold hosts once it runs again, and endNs when it has given up
 	// those that it has. Both may be never.
 	lengthNs, endNs int64
 	// stopNs is how long it may take to stop at its time limit or for another world.
 	stopNs int64
-	// mayBorrow is isPreemptible, but for a gang one such member suffices.
-	mayBorrow bool
-	lenders   []uint64
-
-	// Set while it waits, or if it is elastic.
-	demand  fsm.Demand
-	ranks   int      // without a host
-	lacking []string // hosts on which its program is missing
-	filter  unique.Handle[string]
-	// kind is zero if the world has hosts, reserved hosts or a past that limit its choice.
-	kind unique.Handle[kind]
-	// gang is nil unless this stands for all worlds of a gang, during a pass.
-	gang *gang
+	fsm.PoolWorld
 }
 
 // kind is all that decides whether a world without hosts fits, and whom it may preempt.
@@ -68,19 +75,23 @@ func newWorld(from fsm.PoolWorld, settings *musterv1.Settings) *world {
 	w.chargedNs, w.attemptSinceNs, w.isPaused = rec.ChargedNs, rec.AttemptSinceNs, rec.PausedUntilNs != 0
 	w.isHeld, w.turn = fsm.AwaitsRegrouping(rec) || fsm.Rests(rec) && len(w.Vacant) > 0, fsm.TurnOf(rec)
 	w.stopNs, w.mayBorrow, w.lenders = fsm.GrantedGrace(rec, settings)+settings.GetStopMarginNs(), w.isPreemptible, rec.Lenders
+	w.onlyReserved, w.recalls, w.hasEnd, w.placedNs = fsm.OnlyReserved(spec), rec.Recalls, rec.End != nil, rec.PlacedNs
+	if w.team = unique.Make(rec.Team).Value(); !rec.ProcsPerHostChosen {
+		w.perHost = min(spec.GetProcsPerHost(), fsm.Size(spec))
+	}
 	w.lengthNs = lengthOf(rec, spec.GetTimeLimitNs(), settings)
 	w.endNs = w.endWith(w.lengthNs)
 	if len(w.Vacant) == 0 && spec.GetElastic() == nil {
 		return w
 	}
 	w.demand, w.lacking = fsm.DemandOf(rec), fsm.Lacking(rec)
-	w.filter = unique.Make(filterOf(&w.demand))
+	w.filter, w.distinct = unique.Make(filterOf(&w.demand)), spec.GetDistinctHosts()
 	if w.ranks = int(fsm.Size(spec)); len(w.Vacant) < int(fsm.PlacesOf(rec)) {
 		w.ranks = w.vacantRequest().ranks
 	}
 	if w.Anew && len(w.Places)+len(w.Reserved)+len(w.lacking)+len(rec.HostsWithoutUser) == 0 && !spec.ReservedOnly && !fsm.FledGPU(rec) {
 		w.kind = unique.Make(kind{
-			filter: w.filter, each: w.demand.Each, team: rec.Team, ranks: w.ranks, perHost: w.givenPerHost(), priority: w.priority,
+			filter: w.filter, each: w.demand.Each, team: rec.Team, ranks: w.ranks, perHost: w.perHost, priority: w.priority,
 			slotGPUs: w.demand.SlotGPUs, distinct: spec.DistinctHosts, preemptible: spec.Preemptible,
 		})
 	}
@@ -149,15 +160,10 @@ func (w *world) endFrom(nowNs int64) int64 {
 	if w.lengthNs == never {
 		return never
 	}
-	return max(nowNs, w.Record.PausedUntilNs) + w.lengthNs
-}
-
-// givenPerHost returns the size of its places; 0 if the scheduler chooses that.
-func (w *world) givenPerHost() uint32 {
-	if w.Record.ProcsPerHostChosen {
-		return 0
+	if w.isPaused {
+		nowNs = max(nowNs, w.Record.PausedUntilNs)
 	}
-	return min(w.Record.Spec.GetProcsPerHost(), fsm.Size(w.Record.Spec))
+	return nowNs + w.lengthNs
 }
 
 // need returns the least room that its ranks without a host need. Their slots may bring GPUs.
