@@ -95,6 +95,9 @@ func (s *State) followRequeue(j *job) {
 		if w.rec.Requeues >= j.rec.Requeues || w.rec.End != nil {
 			continue
 		}
+		if w.rec.Stop != 0 && w.places.Len() == 0 { // it follows when its stop ends
+			continue
+		}
 		switch s.awaitPeers(w); {
 		case w.rec.Stop != 0:
 		case w.places.Len() == 0:

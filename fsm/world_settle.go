@@ -35,7 +35,10 @@ func (s *State) because(w *world, what string) {
 // settle settles the worlds that have changed, and then the stops that have ended with them. A
 // command that returns a world's status or the state's number calls it first.
 func (s *State) settle() {
-	for len(s.entry.touched) > 0 || s.pool.grown || len(s.entry.jobs) > 0 {
+	for round := 0; len(s.entry.touched) > 0 || s.pool.grown || len(s.entry.jobs) > 0; round++ {
+		if round > MaxTasks { // a refusal is better than three servers that hang, also in each replay
+			panic("the worlds do not settle: two rules undo each other")
+		}
 		for _, w := range s.entry.touched {
 			s.settleWorld(w)
 		}

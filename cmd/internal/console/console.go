@@ -26,8 +26,8 @@ var acceptsGzip = regexp.MustCompile(`\bgzip *($|,|; *q=[0.]*[1-9])`)
 // lines, and indentation. No string in a script may span lines.
 var padding = regexp.MustCompile(`(?m)^ *(//.*|/\*\*([^*]|\*+[^*/])*\*+/)$|/\*\* @type [^*\n]*\*/ |^ +`)
 
-// stylePadding matches the comments and the indentation of a style sheet.
-var stylePadding = regexp.MustCompile(`(?ms)/\*.*?\*/|^ +`)
+// stylePadding matches the comments of a style sheet, and the spaces around its declarations.
+var stylePadding = regexp.MustCompile(`(?ms)/\*.*?\*/|^ +| *([;{}]) *`)
 
 // withoutComments removes indentation and most comments, which hold the types and so make up much
 // of a script. The lines keep their numbers, for the errors that a browser reports.
@@ -52,7 +52,7 @@ var files = sync.OnceValue(func() map[string]file {
 		if path.Ext(entry.Name()) == ".js" {
 			plain = withoutComments(plain)
 		} else if path.Ext(entry.Name()) == ".css" {
-			plain = stylePadding.ReplaceAll(plain, nil)
+			plain = stylePadding.ReplaceAll(plain, []byte("$1"))
 		}
 		var gzipped bytes.Buffer
 		zipper.Reset(&gzipped)

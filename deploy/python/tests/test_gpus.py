@@ -28,6 +28,8 @@ class GPUs(unittest.TestCase):
         self.addCleanup(agent.wait, PATIENCE)
         self.addCleanup(agent.terminate)
         eventually(views)
+        self.addCleanup(operator.uncordon, "gpus")  # a closed host would stay listed
+        self.addCleanup(operator.uncordon, "gpus", gpus=[1])
 
         operator.cordon("gpus", gpus=[0, "1"], reason="fan")
         operator.uncordon("gpus", gpus=[0])

@@ -32,7 +32,7 @@ func TestMaxGrace_CutsOnlyWorldsOfThePool(t *testing.T) {
 	code, _, errs := c.Muster("submit", "--name", "hog", "--grace", "24h", "--", "sh", "-c", ignoresStops)
 	require.Zero(t, code, errs)
 	require.Contains(t, errs, "--grace 24h0m0s is cut to the cluster's max-grace of 15m0s")
-	Start(t, "own", "run", "--servers", c.Addresses(), "--world", "own", "--grace", "24h", "--log-dir", t.TempDir(),
+	own := Start(t, "own", "run", "--servers", c.Addresses(), "--world", "own", "--grace", "24h", "--log-dir", t.TempDir(),
 		"--", "sh", "-c", ignoresStops)
 	c.overrun("hog")
 	c.overrun("own")
@@ -44,6 +44,7 @@ func TestMaxGrace_CutsOnlyWorldsOfThePool(t *testing.T) {
 	require.NotContains(t, c.succeeds("explain", "own"), graceIsCut)
 	require.Contains(t, c.succeeds("world", "get", "own"), "Stopping")
 	c.succeeds("world", "stop", "own", "--grace", "100ms", "--wait")
+	require.Equal(t, 124, own.Ended())
 }
 
 func TestMaxGrace_RunHasNone(t *testing.T) {
