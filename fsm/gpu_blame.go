@@ -33,7 +33,7 @@ func (s *State) gpuFailed(t gpuTrouble, boot string) {
 	}
 	var culprits []uint64
 	for _, generation := range users {
-		if isFatal && !h.isReserved() && s.strike(s.recordOfGeneration(generation), h, f) {
+		if isFatal && !h.isReserved() && s.strike(s.recordOfGeneration(generation), t) {
 			culprits, provoked = append(culprits, generation), true
 		}
 	}
@@ -54,6 +54,11 @@ func (s *State) gpuFailed(t gpuTrouble, boot string) {
 	}
 	if goesOut {
 		s.takeOut(h, f, boot)
+		for _, generation := range culprits {
+			if rec := s.recordOfGeneration(generation); rec != nil {
+				s.endCulprit(rec, cause)
+			}
+		}
 	}
 }
 
@@ -74,11 +79,13 @@ func (s *State) expectFailure(w *world, cause *musterv1.Cause, provoked bool) {
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.GpuCause = cause })
 		s.emitWorld(w, musterv1.Event_KIND_GPU, cause.Text)
 	}
+	// A verdict may be old, and about a GPU that a world without a number of them never uses.
+	mayHang := s.isOfKeptGPU(cause) && (namesGPUs(w.rec.Spec) || !isVerdict(cause.Gpu))
 	switch s.touch(w); {
 	case provoked && isOfGPU(w.rec.FirstCause):
 		s.correctCause(w, nil, proto.CloneOf(cause))
-	case provoked && w.rec.Stop == 0 && s.isRestarted(w.rec):
-		s.blame(w, cause)
+	case (provoked || mayHang) && w.rec.Stop == 0 && s.isRestarted(w.rec):
+		s.blame(w, s.chargeable(w, cause))
 		s.beginEpisode(w, false)
 	}
 }

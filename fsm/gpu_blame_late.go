@@ -44,12 +44,14 @@ func (s *State) blameGPULate(generation uint64, gpu *musterv1.Cause, sinceNs int
 		gpu = proto.CloneOf(s.chargeable(w, gpu))
 		gpu.Rank = s.firstRankOn(w, s.pool.byName[gpu.Machine])
 	}
+	first := s.firstExplained(rec, gpu)
 	isResult := func(c *musterv1.Cause) bool {
 		isStopping := w != nil && c == rec.FirstCause
 		if c.GetGpu() != nil && !isVerdict(gpu.Gpu) && !isStopping { // the log has explained it in time
 			return false
 		}
-		return c.GetAtNs() >= sinceNs && explainedBy(c, gpu) != c && (c.Machine == gpu.Machine || !s.areIndependent(rec))
+		return c.GetAtNs() >= sinceNs && c.GetNumber() >= first && explainedBy(c, gpu) != c &&
+			(c.Machine == gpu.Machine || !s.areIndependent(rec))
 	}
 	isFree := isOfGPU(gpu) && !s.isOfKeptGPU(gpu)
 	for i, c := range rec.EarlierCauses {
@@ -60,6 +62,7 @@ func (s *State) blameGPULate(generation uint64, gpu *musterv1.Cause, sinceNs int
 			if rec.EarlierCauses[i] = explainedBy(c, gpu); isFree && c.Number > rec.Created {
 				uncount(&rec.Restarts, &rec.Counted)
 			}
+			rec.Condition = reworded(rec.Condition, c, rec.EarlierCauses[i])
 		})
 		if isFree {
 			s.clearHost(rec, c)
@@ -75,9 +78,7 @@ func (s *State) blameGPULate(generation uint64, gpu *musterv1.Cause, sinceNs int
 			s.correctCause(w, nil, now)
 		} else {
 			s.updateRecord(generation, func(rec *musterv1.WorldRecord) {
-				if rec.FirstCause = now; rec.End != nil {
-					rec.End.Reason = clip(strings.Replace(rec.End.Reason, c.Text, now.Text, 1))
-				}
+				rec.FirstCause, rec.End, rec.Condition = now, reworded(rec.End, c, now), reworded(rec.Condition, c, now)
 			})
 		}
 	}
@@ -87,6 +88,36 @@ func (s *State) blameGPULate(generation uint64, gpu *musterv1.Cause, sinceNs int
 			s.blameJobOnHost(r, &world{rec: rec}, explainedBy(c, gpu))
 		}
 	}
+}
+
+// firstExplained returns the least Cause.number that a fault explains. A poll may lag behind many
+// crashes. The log does not, so its record explains only the latest of a world and of its job.
+func (s *State) firstExplained(rec *musterv1.WorldRecord, gpu *musterv1.Cause) (first uint64) {
+	var ofJob []*musterv1.Cause
+	if r := s.sharingRole(rec); r != nil {
+		for _, f := range r.job.rec.Failures {
+			ofJob = append(ofJob, f.Cause)
+		}
+		ofJob = append(ofJob, r.job.rec.FirstCause)
+	}
+	for _, causes := range [][]*musterv1.Cause{ofJob, append(slices.Clip(rec.EarlierCauses), rec.FirstCause)} {
+		var latest uint64
+		for _, c := range causes {
+			isCrash := (mayFollowPeer(c, nil) || isOfGPU(c)) && (c.Machine == gpu.Machine || !s.areIndependent(rec))
+			if gpu.Gpu.Xid != 0 && isCrash && c.Number > latest {
+				first, latest = max(first, latest+1), c.Number
+			}
+		}
+	}
+	return first
+}
+
+// reworded returns a condition, which may be nil, with the text of a corrected cause.
+func reworded(c *musterv1.Condition, was, now *musterv1.Cause) *musterv1.Condition {
+	if c = proto.CloneOf(c); c != nil && !strings.Contains(c.Reason, now.Text) {
+		c.Reason = clip(strings.Replace(c.Reason, was.Text, now.Text, 1))
+	}
+	return c
 }
 
 // refundJob takes back the restarts that a job and its worlds have used for the fault of a GPU.

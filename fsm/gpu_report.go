@@ -81,7 +81,7 @@ func (s *State) applyGPUNews(h *host, device string, n *musterv1.GPUNews, boot s
 	_, isOtherFault := otherSymptoms[n.Kind]
 	switch class := s.classOf(f); {
 	case n.Kind == musterv1.GPUNews_KIND_WAS_RESET || n.Kind == musterv1.GPUNews_KIND_PRESENT && boot != g.GetBoot():
-		if g.GetOut() != nil && !g.NeedsOperator {
+		if g.GetOut() != nil && !g.NeedsOperator && (g.Out.Kind != musterv1.GPUNews_KIND_SWITCH || boot != g.Boot) {
 			s.updateGPU(h, device, endFault)
 		}
 	case n.Kind != musterv1.GPUNews_KIND_XID && !isOtherFault, class == harmlessXid:
@@ -92,6 +92,8 @@ func (s *State) applyGPUNews(h *host, device string, n *musterv1.GPUNews, boot s
 		s.gpuFailed(gpuTrouble{h, f, seenNs, seenNs - min(max(n.WithinNs, 0), aftermathNs) - lateGPUNs}, boot)
 	case class >= needsReset && g.Boot != boot:
 		s.takeOut(h, f, boot)
+	case f.Kind == musterv1.GPUNews_KIND_SWITCH && !g.NeedsOperator: // a reset is no longer enough
+		s.updateGPU(h, device, func(g *musterv1.GPUState) { g.Out.Kind, g.Out.Xid = f.Kind, f.Xid })
 	case class == needsRepair && !g.NeedsOperator || isVerdict(f) && g.Out.Kind == musterv1.GPUNews_KIND_XID:
 		s.updateGPU(h, device, func(g *musterv1.GPUState) { // no program's guilt returns it now
 			g.Out.Kind, g.NeedsOperator = f.Kind, g.NeedsOperator || class == needsRepair

@@ -56,10 +56,23 @@ var gpuStories = map[string]string{
 	"a program provokes it": trains + ", gpu a 0 119, obey, gpu a 1 119, obey, ? a/1 out, gpu a 2 119, obey, +1m, " +
 		"? w Live #4 used 1, ! out:, " +
 		"gpu a 2 119, obey, +2m, gpu a 2 119, obey, ? w Failed, ! out:",
-	"on all its GPUs": "upsert w shape=4 per=4 exec gpus=1 restart=all max=5, obey, gpu a 0 119, obey, gpu a 1 119, gpu a 2 119, " +
-		"gpu a 3 119, +1m, ? w Live, ! out:",
-	"an array provokes it": "submit j array=0-3 + t shape=1 gpus=1, obey, gpu a 0 119, gpu a 1 119, gpu a 2 119, gpu a 3 119, ! out:, " +
-		"exited j-3/0 code=1, ! HOST",
+	"a board fails":                wide + "gpu a 0 79, gpu a 1 79, obey, gpu a 2 79, gpu a 3 79, ? a/0 out, ? a/3 out, " + hostB + ", ? w Live #2 used 0",
+	"a board fails under an array": tasks + "gpu a 0 74, gpu a 1 74, gpu a 2 74, gpu a 3 74, ? a/0 out, ? a/3 out",
+	"on all its GPUs": wide + "gpu a 0 119, gpu a 1 119, gpu a 2 119, gpu a 3 119, obey, " + hostB + ", +1s, " +
+		"gpu b 0 119, gpu b 1 119, gpu b 2 119, gpu b 3 119, obey, ? used 1, ! out:",
+	"an array provokes it": tasks + "gpu a 0 119, +11s, gpu a 1 119, +11s, gpu a 2 119, gpu a 3 119, ! out:, exited j-3/0 code=1, ! HOST",
+	"it follows a single rank": "upsert w shape=2 per=1 exec port=7000 gpus=1 restart=failed max=5, obey, +1s, gpu a 1 79, obey, +1s, " +
+		"gpu a 2 79, obey, +1s, gpu a 3 79, ! out:",
+	"verdicts follow a world": trains + ", +1s, gpu a 0 109, gpu a 0 needs_reset, obey, +1s, gpu a 1 needs_reset, obey, +1s, " +
+		"gpu a 2 needs_reset, obey, ? w Failed, ? GPUs unusable, ? a/0 out, ? a/2 out",
+	"verdicts follow an array":        tasks + "gpu a 0 lost, +11s, gpu a 1 lost, +11s, gpu a 2 lost, obey, ? job Failed",
+	"a verdict after a conviction":    trains + ", " + thrice + ", obey, gpu a 2 needs_reset, obey, ? w Failed, ? a/2 out, ! a/1 out",
+	"a relapse outlasts a conviction": "+1s, gpu a 0 48, gpu a 0 was_reset, " + trains + ", " + thrice + ", ? a/0 out, ! a/1 out",
+	"a switch needs a reboot": "gpu a 0 48, gpu a - switch, gpu a 0 was_reset, gpu a 1 was_reset, ? a/0 out, ? a/1 out, " +
+		"gpu a 0 present boot=2, ! a/0 out",
+	"a record refunds one crash": "upsert w shape=1 exec gpus=1 restart=all max=5 pause=1ms, obey, " +
+		strings.Repeat("exited w/0 code=1, +1s, ", 3) + "? used 3, gpu a 0 79, obey, ? used 2",
+	"late, the reason":             "upsert w shape=1 exec gpus=1, obey, exited w/0 code=1, +1s, gpu a 0 79, ? reason: " + offTheBus,
 	"the driver has the last word": trains + ", gpu a 0 79, gpu a 0 lost, obey, gpu a 1 79, obey, gpu a 2 79, ? a/0 out: Xid 79, ! a/1 out",
 	"strikes expire":               trains + ", gpu a 0 79, obey, gpu a 1 79, obey, +25h, gpu a 2 79, obey, ? w Live #4 used 0 on a[3]",
 	"a rank never exits": trains + ", gpu a 0 79, scheduler off, at 40s, report host:a, due all, survivor a w, scheduler on, " +
@@ -78,7 +91,7 @@ var gpuStories = map[string]string{
 		"close a 0, upsert u shape=1 exec gpus=2 priority=5, +1h, ? v Live #1",
 	"a reserved host": "join host:b slots=1 devices=0 only=w, upsert w shape=1 exec reserved restart=all max=1, " +
 		"obey, gpu b 0 79, ! out:, " +
-		"exited w/0 code=1, +1m, ? w Live #2 used 1, exited w/0 code=1, ? w Failed, ? HOST GPU 0 of b",
+		"obey, +1m, ? w Live #2 used 1, exited w/0 code=1, ? w Failed, ? HOST GPU 0 of b",
 }
 
 const (
@@ -86,6 +99,9 @@ const (
 	hostB     = "join host:b slots=4 devices=0,1,2,3 features=gpus, obey"
 	trains    = "upsert w shape=1 exec gpus=1 restart=all max=2 pause=30s, obey"
 	roles     = "submit j + r shape=1 gpus=1 restarts=2 + s shape=1 gpus=1, obey"
+	wide      = "upsert w shape=4 per=4 exec gpus=1 restart=all max=5, obey, +1s, "
+	tasks     = "submit j array=0-3 + t shape=1 gpus=1, obey, +1s, "
+	thrice    = "gpu a 0 119, obey, gpu a 1 119, obey, gpu a 2 119"
 	offTheBus = "GPU 0 of a has fallen off the bus (Xid 79)"
 )
 
@@ -185,6 +201,7 @@ func (s *script) gpuSummary() string {
 		for _, c := range append([]*musterv1.Cause{w.FirstCause}, w.EarlierCauses...) {
 			fmt.Fprintln(&b, c.GetFault(), c.GetText())
 		}
+		fmt.Fprintln(&b, "reason:", w.Condition.Reason)
 		b.WriteString(s.explain(w.World))
 	}
 	for _, j := range s.State.Jobs(fsm.AllRights(), &musterv1.JobsRequest{IncludeEnded: true}).Jobs {

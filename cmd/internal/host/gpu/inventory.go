@@ -45,6 +45,7 @@ type card struct {
 
 	sample Sample
 	listed bool      // the driver has shown it to this agent
+	inUse  bool      // a rank may have it despite its signs, so the next poll repeats them
 	faults int       // counts its bad news
 	given  time.Time // to a rank, most recently
 }
@@ -233,6 +234,7 @@ func (m *Monitor) Give(env, devices []string) []string {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.repeatSigns(devices)
 	var uuids []string
 	var numbered, shifted bool
 	for _, device := range devices {

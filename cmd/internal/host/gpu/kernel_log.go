@@ -29,6 +29,8 @@ const (
 	lookBack = time.Hour
 	// catchUpWait bounds the delay of an exit.
 	catchUpWait = time.Second
+	// briefWait bounds its wait for a poll if the log is readable, which shows most faults.
+	briefWait = 200 * time.Millisecond
 )
 
 // position is how far a log was handled.
@@ -147,17 +149,32 @@ func (m *Monitor) followLog(ctx context.Context) {
 }
 
 // CatchUp looks for a fault that explains the failure of a rank. It reports the rest of the log,
-// and asks for a poll without waiting for it.
+// and waits a moment for a new poll, unless the last one hangs.
 func (m *Monitor) CatchUp() {
 	if m == nil {
 		return
 	}
+	wait := catchUpWait
+	if m.log != nil {
+		wait = briefWait
+	}
+	m.mu.Lock()
+	m.repeatSigns(m.cfg.Devices)
+	polled := m.polled
+	if m.cfg.Poll == 0 || !m.busySince.IsZero() && time.Since(m.busySince) > wait {
+		wait = 0
+	}
+	m.mu.Unlock()
 	m.hurry.send()
 	ctx, cancel := context.WithTimeout(context.Background(), catchUpWait)
 	go func() {
 		defer cancel()
 		if m.log != nil && await(ctx, m.attached) {
 			m.readLog()
+		}
+		select {
+		case <-polled:
+		case <-time.After(wait):
 		}
 	}()
 	<-ctx.Done()

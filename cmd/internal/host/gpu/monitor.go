@@ -84,6 +84,8 @@ type Monitor struct {
 	unknown     []record // the latest whose addresses no card has yet
 	logged      []string // faults since loggedSince
 	loggedSince time.Time
+	busySince   time.Time     // of followDriver; zero in its pause
+	polled      chan struct{} // closed when the next poll to begin is applied
 }
 
 // Open takes the inventory. The caller must call Close.
@@ -122,6 +124,7 @@ func Open(cfg Config) (*Monitor, error) {
 
 func newMonitor(cfg Config) *Monitor {
 	m := &Monitor{cfg: cfg, attached: make(chan struct{}), changed: make(wakeup, 1), hurry: make(wakeup, 1)}
+	m.polled = make(chan struct{})
 	m.smi.timeout = 10 * min(max(cfg.Poll, time.Second), 6*time.Second)
 	if json.Unmarshal(cfg.Stored, &m.state) != nil || slices.Contains(m.state.Cards, nil) {
 		m.state = state{}

@@ -103,7 +103,8 @@ func (h *host) receive(a answer, usedSMI bool) {
 	for _, r := range a.readings {
 		h.learn(r.identity)
 	}
-	h.conclude(h.t.Context(), a, usedSMI)
+	h.apply(a)
+	h.conclude(h.t.Context(), usedSMI)
 }
 
 func put(t *testing.T, path, text string) {
@@ -146,8 +147,44 @@ func TestPoll_LacksAField(t *testing.T) {
 	require.EqualValues(t, 93, s.Busy)
 	h.Set(2, errorsField, "1")
 	h.reports("2 NEEDS_RESET")
+	h.Set(2, errorsField, "2")
+	h.reports("2 NEEDS_RESET")
 	h.Set(2, errorsField, "0")
 	h.reports("2 WAS_RESET")
+}
+
+func TestPoll_RepeatsTheFaultOfAGPUInUse(t *testing.T) {
+	h := polledHost(t)
+	h.Set(1, verdictField, "Reset")
+	h.reports("1 NEEDS_RESET")
+	h.Give(nil, []string{"0", "1"})
+	h.reports("1 NEEDS_RESET")
+	h.reports("")
+	h.Set(1, verdictField, "None")
+	h.Give(nil, []string{"1"})
+	h.reports("1 WAS_RESET")
+}
+
+func TestCatchUp_AwaitsAPollUnlessOneHangs(t *testing.T) {
+	root = t.TempDir()
+	dir := root + "/sys/devices/0000:c5:00.0/"
+	put(t, dir+"ras/umc_err_count", "ue: 0\n")
+	put(t, root+"/sys/class/drm/renderD129/dev", "")
+	require.NoError(t, os.Symlink(dir, root+"/sys/class/drm/renderD129/device"))
+	synctest.Test(t, func(t *testing.T) {
+		m, r := newMonitor(testConfig("0")), &recorder{}
+		go m.Run(t.Context(), r)
+		go m.followDriver(t.Context(), []string{"renderD129"}, nil)
+		synctest.Wait()
+		put(t, dir+"ras/umc_err_count", "ue: 1\n")
+		m.CatchUp()
+		require.Equal(t, "0 PRESENT, 0 NEEDS_RESET", r.take())
+
+		hung, began := newMonitor(testConfig("0")), time.Now()
+		hung.busySince = began.Add(-time.Minute)
+		hung.CatchUp()
+		require.Zero(t, time.Since(began)) // virtual
+	})
 }
 
 func TestPoll_HangsOrIsMissing(t *testing.T) {

@@ -15,7 +15,7 @@ const (
 	// DefaultPoll is the usual Options.Poll.
 	DefaultPoll = 30 * time.Second
 	// leastPause is the time between two polls if failures of ranks ask for them.
-	leastPause = time.Second
+	leastPause = 100 * time.Millisecond
 	// A sample holds for freshPolls polls, and at least for leastFresh.
 	freshPolls, leastFresh = 3, 5 * time.Second
 )
@@ -83,6 +83,10 @@ func (m *Monitor) followDriver(ctx context.Context, amd []string, known wakeup) 
 		known.send()
 	}
 	for {
+		m.mu.Lock()
+		polled := m.polled
+		m.polled, m.busySince = make(chan struct{}), time.Now()
+		m.mu.Unlock()
 		a, usedSMI := m.poll(ctx, amd, installed)
 		for _, r := range a.readings {
 			m.learn(r.identity)
@@ -90,7 +94,9 @@ func (m *Monitor) followDriver(ctx context.Context, amd []string, known wakeup) 
 		if known.send(); !await(ctx, m.attached) {
 			return
 		}
-		m.conclude(ctx, a, usedSMI)
+		m.apply(a)
+		close(polled)
+		m.conclude(ctx, usedSMI)
 		if !m.pause(ctx) {
 			return
 		}
@@ -115,9 +121,8 @@ func (m *Monitor) poll(ctx context.Context, amd []string, installed answer) (_ a
 	return a, true
 }
 
-// conclude acts on the answer of a poll. The faults come first, since the rest may hang.
-func (m *Monitor) conclude(ctx context.Context, a answer, usedSMI bool) {
-	m.apply(a)
+// conclude does the part of a poll that follows its faults, since it may hang.
+func (m *Monitor) conclude(ctx context.Context, usedSMI bool) {
 	m.describe()
 	if m.cfg.Store != nil {
 		m.findOutsiders(ctx, usedSMI)
@@ -128,6 +133,9 @@ func (m *Monitor) conclude(ctx context.Context, a answer, usedSMI bool) {
 
 // pause waits for the next poll, and reports whether ctx goes on.
 func (m *Monitor) pause(ctx context.Context) bool {
+	m.mu.Lock()
+	m.busySince = time.Time{}
+	m.mu.Unlock()
 	interval := m.cfg.Poll
 	if interval == 0 {
 		interval = DefaultPoll // a check may have to be repeated
@@ -192,12 +200,23 @@ func (m *Monitor) update(c *card, r reading) {
 	for _, field := range slices.Sorted(maps.Keys(r.signs)) {
 		if k := r.signs[field]; k == sound {
 			delete(c.Signs, field)
-		} else if c.Signs[field] = k; k != before[field] {
+		} else if c.Signs[field] = k; k != before[field] || c.inUse || field == errorsField {
 			m.fault(c, k, 0, within)
 		}
 	}
-	if len(before) > 0 && len(c.Signs) == 0 {
+	if c.inUse = false; len(before) > 0 && len(c.Signs) == 0 {
 		c.Due = wasReset
+	}
+}
+
+// repeatSigns asks for a poll that reports the lasting faults of some devices again, since an
+// operator may have returned them. m.mu must be held.
+func (m *Monitor) repeatSigns(devices []string) {
+	for _, device := range devices {
+		if c := m.cardOf(device); c != nil && len(c.Signs) > 0 && m.cfg.Store != nil {
+			c.inUse = true
+			m.hurry.send()
+		}
 	}
 }
 
