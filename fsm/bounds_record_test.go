@@ -55,7 +55,8 @@ func TestBounds_LargestWorldRecord(t *testing.T) {
 	w.Condition.Reason, w.End.Reason = text(maxText), text(maxText)
 	w.FirstCause, w.EarlierCauses = cause(maxLines), slices.Repeat([]*musterv1.Cause{cause(maxEarlierLines)}, maxEarlierCauses)
 	w.GpuCause = &musterv1.Cause{Text: text(4 * MaxName)}
-	w.GpuStrikes = slices.Repeat([]*musterv1.GPUFault{{Host: text(MaxName), Device: text(maxGPUText), Xid: math.MaxUint32, AtNs: -1}},
+	w.GpuStrikes = slices.Repeat([]*musterv1.GPUFault{{Host: text(MaxName), Device: text(maxGPUText), Xid: math.MaxUint32, AtNs: -1,
+		Kind: musterv1.GPUNews_KIND_XID, AtUnixMs: -1}},
 		maxStrikes)
 	w.Counted = slices.Repeat([]*musterv1.CountedRestart{widest(t, &musterv1.CountedRestart{})}, maxCounted)
 	w.Stalled.ProtoReflect().SetUnknown(make([]byte, MaxName+maxPhaseName+maxLines)) // in place of its texts
