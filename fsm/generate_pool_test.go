@@ -194,6 +194,9 @@ func (g *generator) seconds(from, n int) int64 { return int64(from+g.rng.IntN(n)
 func (g *generator) limitCommand() *musterv1.Command {
 	if g.rng.IntN(4) == 0 {
 		name := []string{g.poolName(), g.jobName()}[g.rng.IntN(2)]
+		if living := g.worlds(); len(living) > 0 && g.State.Number()%2 == 0 {
+			name = living[int(g.State.Number())%len(living)].World
+		}
 		return commandOf(nil, &musterv1.SetPriorityRequest{Meta: g.meta(), Name: name, Priority: g.rng.Int32N(4) - 2})
 	}
 	if g.rng.IntN(2) == 0 {

@@ -10,8 +10,8 @@ func (g *generator) gpuFindings() *musterv1.Command {
 		f.Sums = append(f.Sums, &musterv1.Usage{Team: u.Team, Owner: u.Owner, SampledGpuMs: 1000, BusyGpuMs: g.rng.Uint64N(1000)})
 	}
 	for _, w := range g.worlds() {
-		if g.rng.IntN(2) == 0 {
-			f.Idle = append(f.Idle, &musterv1.GPUFindings_Idle{Generation: w.Generation, IdleNs: g.seconds(0, 3600)})
+		if g.rng.IntN(8) > 0 {
+			f.Idle = append(f.Idle, &musterv1.GPUFindings_Idle{Generation: w.Generation, IdleNs: g.seconds(0, 36000)})
 		}
 	}
 	return commandOf(nil, f)

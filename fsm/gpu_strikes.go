@@ -15,6 +15,8 @@ import (
 const (
 	strikesToConvict, strikesNs = 3, day
 	maxStrikes                  = 16
+	// A world with more GPUs meets real faults sooner, so its strikes expire in proportion.
+	strikesGPUs = 256
 )
 
 // strikesOf returns the recent strikes of a world, or of its job.
@@ -23,7 +25,9 @@ func (s *State) strikesOf(w *musterv1.WorldRecord) []*musterv1.GPUFault {
 	if r, _ := s.roleOf(w); r != nil {
 		all = r.job.rec.GpuStrikes
 	}
-	return slices.DeleteFunc(slices.Clone(all), func(f *musterv1.GPUFault) bool { return s.core.ClockNs-f.AtNs > strikesNs })
+	_, gpus := sizeOfSpec(w.Spec)
+	lastNs := strikesNs / int64(max(gpus/strikesGPUs, 1))
+	return slices.DeleteFunc(slices.Clone(all), func(f *musterv1.GPUFault) bool { return s.core.ClockNs-f.AtNs > lastNs })
 }
 
 // areAlike reports whether two faults are the same Xid, or the same verdict from any source.

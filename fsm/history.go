@@ -136,7 +136,8 @@ func (s *State) loadPast(rec *musterv1.PastJob) error {
 	v := &musterv1.JobSummary{}
 	err := proto.Unmarshal(rec.Summary, v)
 	p := &pastJob{jobHead{v.Job, v.Owner, v.Team, v.Generation, rec.Ended, rec.EndedNs, v.EndedUnixMs, v.Kind, v.Status}, rec.Summary}
-	if err != nil || !s.follows(jobsLeaveHistory) || !s.fitsPast(p) || s.history.byEnd.Len() == MaxHistory || !s.history.add(p) {
+	fit := err == nil && len(rec.ProtoReflect().GetUnknown()) <= MaxName && s.fitsPast(p)
+	if !fit || !s.follows(jobsLeaveHistory) || s.history.byEnd.Len() == MaxHistory || !s.history.add(p) {
 		return fmt.Errorf("%w: a record of the history: %w", ErrStateFile, errBounds)
 	}
 	return nil
