@@ -143,7 +143,7 @@ func (l *ledger) checkVictims(before *ledger) error {
 	for generation, w := range l.worlds {
 		rec, was := w.Record, before.worlds[generation].Record
 		if p := rec.Preemption; p != nil && !l.forged {
-			if claimant := l.worlds[p.ForGeneration]; len(claimant.Vacant) == 0 || claimant.Record.Claim == nil {
+			if claimant := l.worlds[p.ForGeneration]; len(claimant.Vacant) == 0 || claimant.Record.Claim == nil && !claimant.Record.Recalls {
 				return fmt.Errorf("world %s is preempted for generation %d, which does not wait for it", rec.World, p.ForGeneration)
 			}
 			if !rec.Spec.GetPreemptible() && rec.End == nil {

@@ -97,7 +97,7 @@ func (s *State) regroup(j *job) {
 
 // giveUpHosts takes the hosts of w, or ends its attempt if ranks may run there.
 func (s *State) giveUpHosts(w *world) {
-	if w.rec.Claim != nil {
+	if w.rec.Claim != nil || w.rec.Recalls {
 		s.dropClaims(w)
 	}
 	switch {

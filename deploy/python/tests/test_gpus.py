@@ -22,9 +22,22 @@ class GPUs(unittest.TestCase):
             return [host for host in operator.hosts() if host.name == "gpus"]
 
         # The host is reserved, so that it gets no worlds of other tests.
-        flags = ["--machine", "gpus", "--devices", "0,1", "--world", "on-gpus", "--state-dir", str(directory(self)), "--log-level", "error"]
+        flags = [
+            "--machine",
+            "gpus",
+            "--devices",
+            "0,1",
+            "--world",
+            "on-gpus",
+            "--state-dir",
+            str(directory(self)),
+            "--log-level",
+            "error",
+        ]
         login = cli("access", "add", "gpus", "--role", "host")
-        agent = subprocess.Popen([os.environ["TEST_MUSTER"], "host", "--servers", SERVERS, "--login", login, *flags], stdout=subprocess.DEVNULL)
+        agent = subprocess.Popen(
+            [os.environ["TEST_MUSTER"], "host", "--servers", SERVERS, "--login", login, *flags], stdout=subprocess.DEVNULL
+        )
         self.addCleanup(agent.wait, PATIENCE)
         self.addCleanup(agent.terminate)
         eventually(views)

@@ -1,13 +1,13 @@
 package process
 
 import (
-	"syscall"
 	"errors"
-	"os"
-	"strings"
-	"path/filepath"
-	"testing"
 	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
 
 	"github.com/stretchr/testify/require"
 
