@@ -36,6 +36,19 @@ func (s *State) noteSurvivors(hm *musterv1.HelloMember) {
 	s.withdraw(h)
 	s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Survivors = now })
 	s.offer(h)
+	for _, p := range h.places {
+		s.worldChanged(s.worlds[p.World]) // its end frees other room
+	}
+}
+
+// withheld returns those of some devices that the end of their place does not free.
+func (h *host) withheld(devices []string) (room Room) {
+	for _, device := range devices {
+		if h.survivorHas(device) || isOut(h.gpu(device)) {
+			room.GPUs++
+		}
+	}
+	return room
 }
 
 // offersDevice reports whether the agent offers a device that is not out, and no survivor has it.

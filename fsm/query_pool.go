@@ -105,7 +105,7 @@ func (s *State) PoolWorld(generation uint64) (_ PoolWorld, ok bool) {
 	}
 	pw := PoolWorld{Record: w.rec, Places: make([]PoolPlace, 0, w.places.Len()), Held: w.held, Vacant: w.vacant}
 	w.places.Scan(func(_ uint32, p *musterv1.PlaceRecord) bool {
-		pw.Places = append(pw.Places, PoolPlace{p.Place, p.Host, roomOfPlace(w.rec, p).Minus(RoomOut(s.hostAt(p.Host).rec, p.Devices))})
+		pw.Places = append(pw.Places, PoolPlace{p.Place, p.Host, roomOfPlace(w.rec, p).Minus(s.hostAt(p.Host).withheld(p.Devices))})
 		return true
 	})
 	if op := s.stops[w.rec.Stop]; op != nil {

@@ -128,6 +128,10 @@ func (p *pass) largest(w *world, v *verdict, kept []*node, most int, endNs int64
 		return w.wholeLayout(kept[:n])
 	}
 	q := search{w: w, hosts: v.choice.withSlot, room: unreserved(freeView, endNs)}
+	if len(kept) > 0 { // a kept place may need more than it frees, such as another GPU
+		free, own, needs := q.room, p.pastOf(w).places, w.wholeLayout(kept).byNode(w)
+		q.room = func(n *node) fsm.Room { return free(n).Minus(needs[n].Minus(own[n].room).Max(fsm.Room{})) }
+	}
 	more := p.further(q, len(kept), most-len(kept), func(more []*node) bool {
 		all := slices.Concat(kept, more)
 		l := w.wholeLayout(all)

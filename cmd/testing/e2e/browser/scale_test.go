@@ -82,6 +82,7 @@ func TestLargeWorld(t *testing.T) {
 			screen()
 			began := time.Now()
 			p.do(chromedp.Navigate(s.url("")))
+			p.click("nav a", "Fleet")
 			p.seeAtOnce(".need", "Rank 11 on node-0000 exited with code 17")
 			p.seeAtOnce(".need", lastLine)
 			p.click(".need a", "climate")
