@@ -22,8 +22,8 @@ func TestManifests_EquipTheHosts(t *testing.T) {
 		require.NotNil(t, found, file)
 		require.Equal(t, want, strings.Fields(strings.NewReplacer(",", " ", "CAP_", "").Replace(found[1])), file)
 	}
-	// Only the unit has more, for the kernel's log and the fence. Engines hide what those need.
-	require.Equal(t, []string{"CapabilityBoundingSet=CAP_BPF CAP_NET_ADMIN CAP_SYSLOG"},
+	// Only the unit has more, for the fence. Engines hide what that needs.
+	require.Equal(t, []string{"CapabilityBoundingSet=CAP_BPF CAP_NET_ADMIN"},
 		regexp.MustCompile(`CapabilityBoundingSet=.*`).FindAllString(read(t, "systemd/muster-host.service"), -1)[1:])
 	require.Regexp(t, `(?s)\{name: shm, mountPath: /dev/shm\}.*name: shm\s+emptyDir: \{medium: Memory\}`, read(t, "kubernetes/hosts.yaml"))
 

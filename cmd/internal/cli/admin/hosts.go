@@ -112,7 +112,10 @@ The command waits until nothing runs on the host, without a time limit unless --
 				}
 				state, stopVerb, moveVerb = "drained", "Stopped", "Moved"
 			}
-			stopped, moved := splitDrained(ctx, cluster, answer.GetWorlds())
+			var stopped, moved []string
+			if !cmd.Flags().Changed("state-dir") { // the credential of a host cannot read which worlds move
+				stopped, moved = splitDrained(ctx, cluster, answer.GetWorlds())
+			}
 			return c.Printer(cmd).Message(answer, func(t *render.Buffer) {
 				text := fmt.Sprintf("Host %s is %s.", args[0], state)
 				if gpus := strings.Join(req.Gpus, ", "); gpus != "" {
@@ -152,7 +155,7 @@ func splitDrained(ctx context.Context, cluster *client.Cluster, worlds []string)
 	for _, name := range worlds {
 		if latest[name].GetSpec().GetRestart() != nil {
 			moved = append(moved, name)
-		} else if latest[name] != nil { // the credential of a host cannot read worlds
+		} else {
 			stopped = append(stopped, name)
 		}
 	}
