@@ -16,7 +16,9 @@ var condaPackages = map[string]string{
 	"jax":   "jax",
 	"mpich": "mpich mpi4py",
 	"ompi5": "openmpi=5 mpi4py",
-	"torch": "pytorch-cpu lightning accelerate",
+	"torch": "pytorch-cpu torchvision lightning accelerate transformers",
+
+	"submitit": "submitit grpcio protobuf pathspec",
 }
 
 var creating sync.Mutex
