@@ -143,7 +143,10 @@ func Adopt(dir, mark string) (*Program, error) {
 // isLocked reports whether a keeper holds the other end of a FIFO.
 func isLocked(fifo *os.File) (locked bool) {
 	if conn, err := fifo.SyscallConn(); err == nil {
-		_ = conn.Control(func(fd uintptr) { locked = unix.Flock(int(fd), unix.LOCK_EX|unix.LOCK_NB) != nil })
+		_ = conn.Control(func(fd uintptr) {
+			locked = unix.Flock(int(fd), unix.LOCK_EX|unix.LOCK_NB) != nil
+			_ = unix.Flock(int(fd), unix.LOCK_UN) // else this lock would pass for a keeper's, also in a child before its exec
+		})
 	}
 	return locked
 }

@@ -95,7 +95,7 @@ func TestStateDir_IgnoresTheEarlierRunOfADirectory(t *testing.T) {
 	runIn(t, d, 1, "true")
 	p, err := keeper.Adopt(d.RankDir(1), "MUSTER_RUN=spare")
 	require.NoError(t, err)
-	p.Close()
+	defer p.Close() // a child has its files between fork and exec
 	require.NoError(t, os.Rename(d.RankDir(1), d.RankDir(2)))
 	_, err = keeper.Adopt(d.RankDir(2), "MUSTER_RUN=spare")
 	require.ErrorContains(t, err, "never started")
