@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -18,6 +19,8 @@ import (
 // catchUpInterval separates two checks of how far a new server has caught up.
 const catchUpInterval = 100 * time.Millisecond
 
+var errOutdatedPlan = errors.New("the members have changed meanwhile")
+
 // reconfiguration is a leader's exclusive right to change the members.
 type reconfiguration struct {
 	n     *Node
@@ -26,6 +29,7 @@ type reconfiguration struct {
 }
 
 // reconfigure calls f when no other change is in progress and this node has proven that it leads.
+// It calls f again if the members change under it, as through a change whose caller has given up.
 func (n *Node) reconfigure(ctx context.Context, f func(*reconfiguration) error) error {
 	select {
 	case n.reconfiguring <- struct{}{}:
@@ -33,14 +37,19 @@ func (n *Node) reconfigure(ctx context.Context, f func(*reconfiguration) error) 
 	case <-ctx.Done():
 		return fmt.Errorf("another change of the members is in progress: %w", context.Cause(ctx))
 	}
-	t := n.term.Load()
-	if t == nil {
-		return ErrNotLeader
+	for {
+		t := n.term.Load()
+		if t == nil {
+			return ErrNotLeader
+		}
+		if err := t.ReadBarrier(ctx); err != nil {
+			return err
+		}
+		if err := f(&reconfiguration{n, n.raft.Load(), n.applier.configIndex.Load()}); !errors.Is(err, errOutdatedPlan) {
+			return err
+		}
+		n.sleep(catchUpInterval)
 	}
-	if err := t.ReadBarrier(ctx); err != nil {
-		return err
-	}
-	return f(&reconfiguration{n, n.raft.Load(), n.applier.configIndex.Load()})
 }
 
 func (c *reconfiguration) add(ctx context.Context, id string) error {
@@ -126,6 +135,8 @@ func (c *reconfiguration) change(ctx context.Context, verb, id string, f func() 
 	switch {
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipLost), errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		return fmt.Errorf("%s server %s: %w: %w; repeat this on the new leader, which continues", verb, id, ErrNotLeader, err)
+	case err != nil && strings.HasPrefix(err.Error(), "configuration changed since"): // Raft has no value for it
+		return errOutdatedPlan
 	case err != nil:
 		return fmt.Errorf("%s server %s: %w", verb, id, err)
 	}
@@ -173,6 +184,7 @@ func (n *Node) leaderName() string {
 
 // admit implements peers.Config.Admit.
 func (n *Node) admit(ctx context.Context, id string, accepted func()) error {
+	accepted = sync.OnceFunc(accepted)
 	return n.reconfigure(ctx, func(c *reconfiguration) error {
 		name := storage.NodeName(id)
 		switch s, taken := n.server(name); {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -245,5 +246,24 @@ func TestMembers_VoteForUnknownServer(t *testing.T) {
 		c.Restart(others[0].Name)
 		write(t, c, "after")
 		c.RequireConverged()
+	})
+}
+
+func TestMembers_PlansAgainAfterAnotherChange(t *testing.T) {
+	var meanwhile func()
+	guard := func(context.Context, []string, []string) (func(), error) {
+		meanwhile()
+		return func() {}, nil
+	}
+	inCluster(t, clusterConfig{Configure: func(cfg *raftnode.Config) { cfg.GuardRemoval = guard }}, func(t *testing.T, c *cluster) {
+		leader := c.Leader()
+		n4 := c.join("n4", leader)
+		c.Eventually("n4 to join", func() bool { return n4.Node.Status().Serving })
+		id := n4.memory.Identity().ServerID
+		meanwhile = sync.OnceFunc(func() {
+			require.NoError(t, leader.Node.Raft().AddNonvoter(raft.ServerID(id), raft.ServerAddress(id), 0, 0).Error())
+		})
+		require.NoError(t, c.remove(n4, ""))
+		require.Len(t, leader.Node.Status().Servers, 3)
 	})
 }

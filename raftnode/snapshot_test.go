@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -160,6 +161,7 @@ func TestPark_UnknownEntryFormat(t *testing.T) {
 			}
 			return true
 		})
+		synctest.Wait() // another goroutine ends the term
 		index := leader.Node.Status().AppliedIndex + 1
 		for _, m := range c.Members {
 			s := m.Node.Status()
