@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/cli/specflags"
@@ -44,7 +43,7 @@ it once, or not at all: if some have not, the command names their ranks and fail
 					return err
 				}
 				err = c.Printer(cmd).Message(answer, func(t *render.Buffer) {
-					t.Line("Sent %s to %d of %s.", unix.SignalName(signal), answer.GetDelivered(), render.Plural(answer.GetRunning(), "running rank"))
+					t.Line("Sent %s to %d of %s.", signal.Name(), answer.GetDelivered(), render.Plural(answer.GetRunning(), "running rank"))
 				})
 				if missed := answer.GetRunning() - answer.GetDelivered(); err == nil && missed > 0 {
 					ranks := id.FormatRuns(id.AppendRuns(nil, answer.GetMissed()))

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 
 	"muster/cmd/internal/cli/flagdef"
 	"muster/cmd/internal/parse"
@@ -85,7 +84,7 @@ func (f *Resources) warning() (*musterv1.TimeWarning, error) {
 	signal := ParseSignal(name)
 	before, err := parse.Duration(text)
 	switch {
-	case signal == 0 || signal == unix.SIGKILL || signal == unix.SIGSTOP:
+	case !signal.canBeCaught():
 		return nil, parse.Usagef("--warn %q: before the @, give a signal that a program can handle, such as USR1", f.warn)
 	case err != nil:
 		return nil, parse.Usagef("--warn %q: %w", f.warn, err)

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
 	"muster/cmd/internal/cli/flagdef"
@@ -99,7 +98,7 @@ func (f *Restart) Apply(spec *musterv1.WorldSpec) error {
 // ParseStopSignal parses the value of --stop-signal.
 func ParseStopSignal(text string) (uint32, error) {
 	signal := ParseSignal(text)
-	if signal == 0 || signal == unix.SIGKILL || signal == unix.SIGSTOP {
+	if !signal.canBeCaught() {
 		return 0, parse.Usagef("--stop-signal %q: give the name of a signal that a program can handle, such as TERM or USR1", text)
 	}
 	return uint32(signal), nil

@@ -3,9 +3,8 @@ package specflags
 import (
 	"errors"
 	"math"
+	"slices"
 	"strings"
-
-	"golang.org/x/sys/unix"
 
 	"muster/cmd/internal/parse"
 	musterv1 "muster/proto/muster/v1"
@@ -42,10 +41,27 @@ func (s *signalTo) String() string {
 // Type implements pflag.Value.
 func (*signalTo) Type() string { return "string" }
 
-// ParseSignal parses a name such as USR1 or sigusr1, or a number. It returns 0 for an unknown one.
-func ParseSignal(text string) unix.Signal {
-	if n, err := parse.Count(text, math.MaxUint8); err == nil {
-		text = unix.SignalName(unix.Signal(n))
+// Signal is the number of a signal on Linux, where programs run. macOS has other numbers.
+type Signal uint32
+
+// signalNames begins with signal 1.
+var signalNames = strings.Fields(`HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT
+	CHLD CONT STOP TSTP TTIN TTOU URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS`)
+
+// Name returns a name such as SIGUSR1, or an empty text for an unknown signal.
+func (s Signal) Name() string {
+	if s == 0 || int(s) > len(signalNames) {
+		return ""
 	}
-	return unix.SignalNum("SIG" + strings.TrimPrefix(strings.ToUpper(strings.TrimSpace(text)), "SIG"))
+	return "SIG" + signalNames[s-1]
+}
+
+func (s Signal) canBeCaught() bool { return s != 0 && s.Name() != "SIGKILL" && s.Name() != "SIGSTOP" }
+
+// ParseSignal parses a name such as USR1 or sigusr1, or a number. It returns 0 for an unknown one.
+func ParseSignal(text string) Signal {
+	if n, err := parse.Count(text, math.MaxUint8); err == nil {
+		text = Signal(n).Name()
+	}
+	return Signal(1 + slices.Index(signalNames, strings.TrimPrefix(strings.ToUpper(strings.TrimSpace(text)), "SIG")))
 }
