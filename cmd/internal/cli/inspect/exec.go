@@ -123,6 +123,12 @@ func (f *execFlags) begin(ctx context.Context, cluster *client.Cluster) (_ *clie
 	return cluster.Exec(ctx, q)
 }
 
+// AttachTerminal connects the terminal of this process to a command that has one, and returns how
+// that has ended.
+func AttachTerminal(ctx context.Context, cmd *cobra.Command, start *musterv1.ExecStart, running *client.Exec) error {
+	return (&execFlags{start: start, stdin: true, tty: true}).attach(ctx, cmd, running)
+}
+
 // attach connects the standard files of this process to a running exec, and returns how that has
 // ended.
 func (f *execFlags) attach(ctx context.Context, cmd *cobra.Command, running *client.Exec) error {
