@@ -27,6 +27,8 @@ const (
 	statBatch = 64
 	// chargeProofs is how often in a row a counter must follow, so that chance is no explanation.
 	chargeProofs = 3
+	// chargeDoubts is the number of disturbed measurements after which a file stays.
+	chargeDoubts = 10
 	// With more than fewCPUs, overcoming the lag costs too much for a group that shows no files.
 	fewCPUs = 16
 )
@@ -69,12 +71,14 @@ func (s *shmSearch) charged(files []shmFile) []shmFile {
 
 // bisect measures many files at once, since mostly all or none are the run's.
 func (s *shmSearch) bisect(files []shmFile, needed int, deadline time.Time) []shmFile {
-	for proofs, doubts := 0, 0; len(files) > 0 && doubts < chargeProofs && time.Now().Before(deadline); {
+	for proofs, misses, doubts := 0, 0, 0; len(files) > 0 && doubts < chargeDoubts && time.Now().Before(deadline); {
 		switch all, none := s.measure(files); {
-		case none:
-			return nil
+		case none: // also if another reader of the counters has just used up the changes that force an update
+			if proofs, misses = 0, misses+1; misses == chargeProofs {
+				return nil
+			}
 		case all:
-			if proofs++; proofs == needed {
+			if proofs, misses = proofs+1, 0; proofs == needed {
 				return files
 			}
 		case len(files) > 1:
