@@ -93,6 +93,8 @@ func (s *State) permit(r Rights, request proto.Message) *musterv1.Refusal {
 		return s.permitChange(r, "signal", q.GetWorld())
 	case *musterv1.ExecRequest:
 		return s.permitExec(r, q)
+	case *musterv1.ServeExecRequest:
+		return r.need(r.has(roleHost), "serve a command", roleHost)
 	case *musterv1.ExecRecord:
 		return s.permitControl(r, "exec into", q.GetWorld())
 	case *musterv1.DeleteWorldRequest:

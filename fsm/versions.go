@@ -22,6 +22,7 @@ const (
 	arraysGiveUp           = version3
 	BoundsHolding          = version3
 	drainsMayBePlanned     = version3
+	execsResume            = version3
 	exitsNameTheirHost     = version3
 	gpusFail               = version3
 	hostsDrainThemselves   = version3

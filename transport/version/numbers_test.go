@@ -27,6 +27,7 @@ var droppable = map[protoreflect.FullName]string{
 	"muster.v1.HelloMember.unwell":      "the host is then cordoned at its next rank, by Exit.unfit",
 	"muster.v1.ViewRequest.with_places": "the view then lists no places",
 	"muster.v1.Exit.unwell":             "the same",
+	"muster.v1.ExecStart.resumable":     "the command then ends with its call, as the answer says",
 }
 
 // numbered is a field, or a value of an enum.

@@ -1705,7 +1705,8 @@ class ExecRequest(Message):
     start: ExecStart
     input: ExecInput
     credit_for_rank: b.int
-    def __init__(_self, *, start: ExecStart | None = ..., input: ExecInput | None = ..., credit_for_rank: b.int | None = ...) -> None: ...
+    segment: ExecSegment
+    def __init__(_self, *, start: ExecStart | None = ..., input: ExecInput | None = ..., credit_for_rank: b.int | None = ..., segment: ExecSegment | None = ...) -> None: ...
 
 class ExecStart(Message):
     world: b.str
@@ -1715,7 +1716,49 @@ class ExecStart(Message):
     command: t.MutableSequence[b.bytes]
     terminal: ExecTerminal
     launch: b.str
-    def __init__(_self, *, world: b.str | None = ..., rank: b.int | None = ..., all: b.bool | None = ..., parallel: b.int | None = ..., command: t.Iterable[b.bytes] | None = ..., terminal: ExecTerminal | None = ..., launch: b.str | None = ...) -> None: ...
+    ssh: b.bool
+    resumable: b.bool
+    resume: ExecResume
+    def __init__(_self, *, world: b.str | None = ..., rank: b.int | None = ..., all: b.bool | None = ..., parallel: b.int | None = ..., command: t.Iterable[b.bytes] | None = ..., terminal: ExecTerminal | None = ..., launch: b.str | None = ..., ssh: b.bool | None = ..., resumable: b.bool | None = ..., resume: ExecResume | None = ...) -> None: ...
+
+class ExecResume(Message):
+    generation: b.int
+    open: t.MutableSequence[ExecTicket]
+    next_rank: b.int
+    end: b.bool
+    def __init__(_self, *, generation: b.int | None = ..., open: t.Iterable[ExecTicket] | None = ..., next_rank: b.int | None = ..., end: b.bool | None = ...) -> None: ...
+
+class ExecTicket(Message):
+    rank: b.int
+    key: b.bytes
+    host: b.str
+    def __init__(_self, *, rank: b.int | None = ..., key: b.bytes | None = ..., host: b.str | None = ...) -> None: ...
+
+class ExecSegment(Message):
+    rank: b.int
+    offset: b.int
+    data: b.bytes
+    consumed: b.int
+    window: b.int
+    def __init__(_self, *, rank: b.int | None = ..., offset: b.int | None = ..., data: b.bytes | None = ..., consumed: b.int | None = ..., window: b.int | None = ...) -> None: ...
+
+class ExecClaim(Message):
+    key: b.bytes
+    owner: Caller
+    world: b.str
+    generation: b.int
+    rank: b.int
+    def __init__(_self, *, key: b.bytes | None = ..., owner: Caller | None = ..., world: b.str | None = ..., generation: b.int | None = ..., rank: b.int | None = ...) -> None: ...
+
+class ServeExecRequest(Message):
+    claim: ExecClaim
+    segment: ExecSegment
+    def __init__(_self, *, claim: ExecClaim | None = ..., segment: ExecSegment | None = ...) -> None: ...
+
+class ServeExecResponse(Message):
+    connected: b.bool
+    segment: ExecSegment
+    def __init__(_self, *, connected: b.bool | None = ..., segment: ExecSegment | None = ...) -> None: ...
 
 class ExecTerminal(Message):
     term: b.str
@@ -1738,7 +1781,10 @@ class ExecResponse(Message):
     accepted: b.bool
     output: ExecOutput
     credit: b.bool
-    def __init__(_self, *, rank: b.int | None = ..., accepted: b.bool | None = ..., output: ExecOutput | None = ..., credit: b.bool | None = ...) -> None: ...
+    ticket: ExecTicket
+    segment: ExecSegment
+    generation: b.int
+    def __init__(_self, *, rank: b.int | None = ..., accepted: b.bool | None = ..., output: ExecOutput | None = ..., credit: b.bool | None = ..., ticket: ExecTicket | None = ..., segment: ExecSegment | None = ..., generation: b.int | None = ...) -> None: ...
 
 class ExecOutput(Message):
     stdout: b.bytes
@@ -1760,7 +1806,8 @@ class ExecRecord(Message):
     program: b.str
     arguments: b.int
     terminal: b.bool
-    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., rank: b.int | None = ..., program: b.str | None = ..., arguments: b.int | None = ..., terminal: b.bool | None = ...) -> None: ...
+    ssh: b.bool
+    def __init__(_self, *, world: b.str | None = ..., generation: b.int | None = ..., rank: b.int | None = ..., program: b.str | None = ..., arguments: b.int | None = ..., terminal: b.bool | None = ..., ssh: b.bool | None = ...) -> None: ...
 
 class ExecOrder(Message):
     id: b.int
@@ -1768,7 +1815,8 @@ class ExecOrder(Message):
     input: ExecInput
     credit: b.bool
     cancel: b.bool
-    def __init__(_self, *, id: b.int | None = ..., spawn: ExecSpawn | None = ..., input: ExecInput | None = ..., credit: b.bool | None = ..., cancel: b.bool | None = ...) -> None: ...
+    find: ExecClaim
+    def __init__(_self, *, id: b.int | None = ..., spawn: ExecSpawn | None = ..., input: ExecInput | None = ..., credit: b.bool | None = ..., cancel: b.bool | None = ..., find: ExecClaim | None = ...) -> None: ...
 
 class ExecSpawn(Message):
     order: b.int
@@ -1777,7 +1825,9 @@ class ExecSpawn(Message):
     caller: b.str
     no_input: b.bool
     launch: b.str
-    def __init__(_self, *, order: b.int | None = ..., command: t.Iterable[b.bytes] | None = ..., terminal: ExecTerminal | None = ..., caller: b.str | None = ..., no_input: b.bool | None = ..., launch: b.str | None = ...) -> None: ...
+    ssh: b.bool
+    claim: ExecClaim
+    def __init__(_self, *, order: b.int | None = ..., command: t.Iterable[b.bytes] | None = ..., terminal: ExecTerminal | None = ..., caller: b.str | None = ..., no_input: b.bool | None = ..., launch: b.str | None = ..., ssh: b.bool | None = ..., claim: ExecClaim | None = ...) -> None: ...
 
 class ExecReport(Message):
     id: b.int

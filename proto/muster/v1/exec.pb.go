@@ -31,6 +31,7 @@ type ExecRequest struct {
 	//	*ExecRequest_Start
 	//	*ExecRequest_Input
 	//	*ExecRequest_CreditForRank
+	//	*ExecRequest_Segment
 	Body          isExecRequest_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -100,6 +101,15 @@ func (x *ExecRequest) GetCreditForRank() uint32 {
 	return 0
 }
 
+func (x *ExecRequest) GetSegment() *ExecSegment {
+	if x != nil {
+		if x, ok := x.Body.(*ExecRequest_Segment); ok {
+			return x.Segment
+		}
+	}
+	return nil
+}
+
 type isExecRequest_Body interface {
 	isExecRequest_Body()
 }
@@ -119,11 +129,18 @@ type ExecRequest_CreditForRank struct {
 	CreditForRank uint32 `protobuf:"varint,3,opt,name=credit_for_rank,json=creditForRank,proto3,oneof"`
 }
 
+type ExecRequest_Segment struct {
+	// For a command that can resume. The first one starts it.
+	Segment *ExecSegment `protobuf:"bytes,300,opt,name=segment,proto3,oneof"`
+}
+
 func (*ExecRequest_Start) isExecRequest_Body() {}
 
 func (*ExecRequest_Input) isExecRequest_Body() {}
 
 func (*ExecRequest_CreditForRank) isExecRequest_Body() {}
+
+func (*ExecRequest_Segment) isExecRequest_Body() {}
 
 // ExecStart runs a command beside a rank, with its user, directory, environment and limits. It has
 // at most 64 KiB.
@@ -145,7 +162,14 @@ type ExecStart struct {
 	// for Exec.mpirun. It outlives the call, and has the rank's output and no input. The rank
 	// starts one command for each value, so a repeated call only waits for its exit. Only rank 0 may
 	// send this, with its pass, and the history omits it. At most 256 bytes.
-	Launch        string `protobuf:"bytes,7,opt,name=launch,proto3" json:"launch,omitempty"`
+	Launch string `protobuf:"bytes,7,opt,name=launch,proto3" json:"launch,omitempty"`
+	// The command is Muster's SSH server, on standard input and output.
+	Ssh bool `protobuf:"varint,300,opt,name=ssh,proto3" json:"ssh,omitempty"`
+	// The caller can resume. Older rules, an older host and `launch` ignore this: see
+	// ExecResponse.generation.
+	Resumable bool `protobuf:"varint,8,opt,name=resumable,proto3" json:"resumable,omitempty"`
+	// Present: the call continues one that has broken, and repeats its other fields.
+	Resume        *ExecResume `protobuf:"bytes,301,opt,name=resume,proto3" json:"resume,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -229,6 +253,508 @@ func (x *ExecStart) GetLaunch() string {
 	return ""
 }
 
+func (x *ExecStart) GetSsh() bool {
+	if x != nil {
+		return x.Ssh
+	}
+	return false
+}
+
+func (x *ExecStart) GetResumable() bool {
+	if x != nil {
+		return x.Resumable
+	}
+	return false
+}
+
+func (x *ExecStart) GetResume() *ExecResume {
+	if x != nil {
+		return x.Resume
+	}
+	return nil
+}
+
+// ExecResume is what a caller has learned from its earlier calls.
+type ExecResume struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As ExecResponse.generation.
+	Generation uint64 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
+	// The last ticket of each rank whose exit the caller has not consumed; at most 128.
+	Open []*ExecTicket `protobuf:"bytes,2,rep,name=open,proto3" json:"open,omitempty"`
+	// One more than the highest rank that has had a ticket.
+	NextRank uint32 `protobuf:"varint,3,opt,name=next_rank,json=nextRank,proto3" json:"next_rank,omitempty"`
+	// End the open commands, and start no others.
+	End           bool `protobuf:"varint,4,opt,name=end,proto3" json:"end,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExecResume) Reset() {
+	*x = ExecResume{}
+	mi := &file_muster_v1_exec_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExecResume) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExecResume) ProtoMessage() {}
+
+func (x *ExecResume) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_exec_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExecResume.ProtoReflect.Descriptor instead.
+func (*ExecResume) Descriptor() ([]byte, []int) {
+	return file_muster_v1_exec_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ExecResume) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *ExecResume) GetOpen() []*ExecTicket {
+	if x != nil {
+		return x.Open
+	}
+	return nil
+}
+
+func (x *ExecResume) GetNextRank() uint32 {
+	if x != nil {
+		return x.NextRank
+	}
+	return 0
+}
+
+func (x *ExecResume) GetEnd() bool {
+	if x != nil {
+		return x.End
+	}
+	return false
+}
+
+// ExecTicket names a command that can resume. Each rank first gets one without a key, in ascending
+// order. One with a key follows whenever the leader has connected the caller with the host: both
+// then send again what is not acknowledged.
+type ExecTicket struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The rank.
+	Rank uint32 `protobuf:"varint,1,opt,name=rank,proto3" json:"rank,omitempty"`
+	// 16 random bytes; empty = nothing has started.
+	Key []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	// Name of the host.
+	Host          string `protobuf:"bytes,3,opt,name=host,proto3" json:"host,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExecTicket) Reset() {
+	*x = ExecTicket{}
+	mi := &file_muster_v1_exec_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExecTicket) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExecTicket) ProtoMessage() {}
+
+func (x *ExecTicket) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_exec_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExecTicket.ProtoReflect.Descriptor instead.
+func (*ExecTicket) Descriptor() ([]byte, []int) {
+	return file_muster_v1_exec_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ExecTicket) GetRank() uint32 {
+	if x != nil {
+		return x.Rank
+	}
+	return 0
+}
+
+func (x *ExecTicket) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *ExecTicket) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+// ExecSegment is a part of the stream between a caller and a host. That consists of ExecInput or
+// ExecOutput messages, each after its size as a varint. The leader drops segments while the other
+// end is away. A receiver drops bytes that it has, and those after a gap.
+type ExecSegment struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The rank of the command.
+	Rank uint32 `protobuf:"varint,1,opt,name=rank,proto3" json:"rank,omitempty"`
+	// The position of `data` in the stream.
+	Offset uint64 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
+	// At most 960 KiB.
+	Data []byte `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`
+	// The sender has consumed so many bytes of the other direction.
+	Consumed uint64 `protobuf:"varint,4,opt,name=consumed,proto3" json:"consumed,omitempty"`
+	// Set by the leader: the receiver adds no message to its own stream while so many bytes of that
+	// are not consumed. 32 KiB to 4 MiB.
+	Window        uint32 `protobuf:"varint,5,opt,name=window,proto3" json:"window,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExecSegment) Reset() {
+	*x = ExecSegment{}
+	mi := &file_muster_v1_exec_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExecSegment) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExecSegment) ProtoMessage() {}
+
+func (x *ExecSegment) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_exec_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExecSegment.ProtoReflect.Descriptor instead.
+func (*ExecSegment) Descriptor() ([]byte, []int) {
+	return file_muster_v1_exec_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ExecSegment) GetRank() uint32 {
+	if x != nil {
+		return x.Rank
+	}
+	return 0
+}
+
+func (x *ExecSegment) GetOffset() uint64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *ExecSegment) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *ExecSegment) GetConsumed() uint64 {
+	if x != nil {
+		return x.Consumed
+	}
+	return 0
+}
+
+func (x *ExecSegment) GetWindow() uint32 {
+	if x != nil {
+		return x.Window
+	}
+	return 0
+}
+
+// ExecClaim is what a host keeps about a command that can resume, for the next leader.
+type ExecClaim struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As ExecTicket.key.
+	Key []byte `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// Who has started it.
+	Owner *Caller `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
+	// World id.
+	World string `protobuf:"bytes,3,opt,name=world,proto3" json:"world,omitempty"`
+	// Generation of the world.
+	Generation uint64 `protobuf:"varint,4,opt,name=generation,proto3" json:"generation,omitempty"`
+	// The rank.
+	Rank          uint32 `protobuf:"varint,5,opt,name=rank,proto3" json:"rank,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExecClaim) Reset() {
+	*x = ExecClaim{}
+	mi := &file_muster_v1_exec_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExecClaim) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExecClaim) ProtoMessage() {}
+
+func (x *ExecClaim) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_exec_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExecClaim.ProtoReflect.Descriptor instead.
+func (*ExecClaim) Descriptor() ([]byte, []int) {
+	return file_muster_v1_exec_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ExecClaim) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *ExecClaim) GetOwner() *Caller {
+	if x != nil {
+		return x.Owner
+	}
+	return nil
+}
+
+func (x *ExecClaim) GetWorld() string {
+	if x != nil {
+		return x.World
+	}
+	return ""
+}
+
+func (x *ExecClaim) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *ExecClaim) GetRank() uint32 {
+	if x != nil {
+		return x.Rank
+	}
+	return 0
+}
+
+// ServeExecRequest is a message from the host of a command that can resume.
+type ServeExecRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The content.
+	//
+	// Types that are valid to be assigned to Body:
+	//
+	//	*ServeExecRequest_Claim
+	//	*ServeExecRequest_Segment
+	Body          isServeExecRequest_Body `protobuf_oneof:"body"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServeExecRequest) Reset() {
+	*x = ServeExecRequest{}
+	mi := &file_muster_v1_exec_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServeExecRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServeExecRequest) ProtoMessage() {}
+
+func (x *ServeExecRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_exec_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServeExecRequest.ProtoReflect.Descriptor instead.
+func (*ServeExecRequest) Descriptor() ([]byte, []int) {
+	return file_muster_v1_exec_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ServeExecRequest) GetBody() isServeExecRequest_Body {
+	if x != nil {
+		return x.Body
+	}
+	return nil
+}
+
+func (x *ServeExecRequest) GetClaim() *ExecClaim {
+	if x != nil {
+		if x, ok := x.Body.(*ServeExecRequest_Claim); ok {
+			return x.Claim
+		}
+	}
+	return nil
+}
+
+func (x *ServeExecRequest) GetSegment() *ExecSegment {
+	if x != nil {
+		if x, ok := x.Body.(*ServeExecRequest_Segment); ok {
+			return x.Segment
+		}
+	}
+	return nil
+}
+
+type isServeExecRequest_Body interface {
+	isServeExecRequest_Body()
+}
+
+type ServeExecRequest_Claim struct {
+	// The first message, and no other one.
+	Claim *ExecClaim `protobuf:"bytes,1,opt,name=claim,proto3,oneof"`
+}
+
+type ServeExecRequest_Segment struct {
+	// For the caller.
+	Segment *ExecSegment `protobuf:"bytes,2,opt,name=segment,proto3,oneof"`
+}
+
+func (*ServeExecRequest_Claim) isServeExecRequest_Body() {}
+
+func (*ServeExecRequest_Segment) isServeExecRequest_Body() {}
+
+// ServeExecResponse is a message to that host. If the call ends without an error, the host ends
+// and forgets the command.
+type ServeExecResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The content.
+	//
+	// Types that are valid to be assigned to Body:
+	//
+	//	*ServeExecResponse_Connected
+	//	*ServeExecResponse_Segment
+	Body          isServeExecResponse_Body `protobuf_oneof:"body"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServeExecResponse) Reset() {
+	*x = ServeExecResponse{}
+	mi := &file_muster_v1_exec_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServeExecResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServeExecResponse) ProtoMessage() {}
+
+func (x *ServeExecResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_muster_v1_exec_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServeExecResponse.ProtoReflect.Descriptor instead.
+func (*ServeExecResponse) Descriptor() ([]byte, []int) {
+	return file_muster_v1_exec_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *ServeExecResponse) GetBody() isServeExecResponse_Body {
+	if x != nil {
+		return x.Body
+	}
+	return nil
+}
+
+func (x *ServeExecResponse) GetConnected() bool {
+	if x != nil {
+		if x, ok := x.Body.(*ServeExecResponse_Connected); ok {
+			return x.Connected
+		}
+	}
+	return false
+}
+
+func (x *ServeExecResponse) GetSegment() *ExecSegment {
+	if x != nil {
+		if x, ok := x.Body.(*ServeExecResponse_Segment); ok {
+			return x.Segment
+		}
+	}
+	return nil
+}
+
+type isServeExecResponse_Body interface {
+	isServeExecResponse_Body()
+}
+
+type ServeExecResponse_Connected struct {
+	// The caller is connected: send again what is not acknowledged.
+	Connected bool `protobuf:"varint,1,opt,name=connected,proto3,oneof"`
+}
+
+type ServeExecResponse_Segment struct {
+	// From the caller.
+	Segment *ExecSegment `protobuf:"bytes,2,opt,name=segment,proto3,oneof"`
+}
+
+func (*ServeExecResponse_Connected) isServeExecResponse_Body() {}
+
+func (*ServeExecResponse_Segment) isServeExecResponse_Body() {}
+
 // ExecTerminal describes the terminal of a command.
 type ExecTerminal struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -242,7 +768,7 @@ type ExecTerminal struct {
 
 func (x *ExecTerminal) Reset() {
 	*x = ExecTerminal{}
-	mi := &file_muster_v1_exec_proto_msgTypes[2]
+	mi := &file_muster_v1_exec_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -254,7 +780,7 @@ func (x *ExecTerminal) String() string {
 func (*ExecTerminal) ProtoMessage() {}
 
 func (x *ExecTerminal) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_exec_proto_msgTypes[2]
+	mi := &file_muster_v1_exec_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -267,7 +793,7 @@ func (x *ExecTerminal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecTerminal.ProtoReflect.Descriptor instead.
 func (*ExecTerminal) Descriptor() ([]byte, []int) {
-	return file_muster_v1_exec_proto_rawDescGZIP(), []int{2}
+	return file_muster_v1_exec_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ExecTerminal) GetTerm() string {
@@ -297,7 +823,7 @@ type WindowSize struct {
 
 func (x *WindowSize) Reset() {
 	*x = WindowSize{}
-	mi := &file_muster_v1_exec_proto_msgTypes[3]
+	mi := &file_muster_v1_exec_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -309,7 +835,7 @@ func (x *WindowSize) String() string {
 func (*WindowSize) ProtoMessage() {}
 
 func (x *WindowSize) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_exec_proto_msgTypes[3]
+	mi := &file_muster_v1_exec_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -322,7 +848,7 @@ func (x *WindowSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WindowSize.ProtoReflect.Descriptor instead.
 func (*WindowSize) Descriptor() ([]byte, []int) {
-	return file_muster_v1_exec_proto_rawDescGZIP(), []int{3}
+	return file_muster_v1_exec_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *WindowSize) GetRows() uint32 {
@@ -356,7 +882,7 @@ type ExecInput struct {
 
 func (x *ExecInput) Reset() {
 	*x = ExecInput{}
-	mi := &file_muster_v1_exec_proto_msgTypes[4]
+	mi := &file_muster_v1_exec_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -368,7 +894,7 @@ func (x *ExecInput) String() string {
 func (*ExecInput) ProtoMessage() {}
 
 func (x *ExecInput) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_exec_proto_msgTypes[4]
+	mi := &file_muster_v1_exec_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -381,7 +907,7 @@ func (x *ExecInput) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecInput.ProtoReflect.Descriptor instead.
 func (*ExecInput) Descriptor() ([]byte, []int) {
-	return file_muster_v1_exec_proto_rawDescGZIP(), []int{4}
+	return file_muster_v1_exec_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ExecInput) GetBody() isExecInput_Body {
@@ -456,14 +982,19 @@ type ExecResponse struct {
 	//	*ExecResponse_Accepted
 	//	*ExecResponse_Output
 	//	*ExecResponse_Credit
-	Body          isExecResponse_Body `protobuf_oneof:"body"`
+	//	*ExecResponse_Ticket
+	//	*ExecResponse_Segment
+	Body isExecResponse_Body `protobuf_oneof:"body"`
+	// With `accepted`: the generation of the world if the commands can resume, or else 0. Such a call
+	// also gets an empty message every second.
+	Generation    uint64 `protobuf:"varint,302,opt,name=generation,proto3" json:"generation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ExecResponse) Reset() {
 	*x = ExecResponse{}
-	mi := &file_muster_v1_exec_proto_msgTypes[5]
+	mi := &file_muster_v1_exec_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -475,7 +1006,7 @@ func (x *ExecResponse) String() string {
 func (*ExecResponse) ProtoMessage() {}
 
 func (x *ExecResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_exec_proto_msgTypes[5]
+	mi := &file_muster_v1_exec_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -488,7 +1019,7 @@ func (x *ExecResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecResponse.ProtoReflect.Descriptor instead.
 func (*ExecResponse) Descriptor() ([]byte, []int) {
-	return file_muster_v1_exec_proto_rawDescGZIP(), []int{5}
+	return file_muster_v1_exec_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ExecResponse) GetRank() uint32 {
@@ -532,6 +1063,31 @@ func (x *ExecResponse) GetCredit() bool {
 	return false
 }
 
+func (x *ExecResponse) GetTicket() *ExecTicket {
+	if x != nil {
+		if x, ok := x.Body.(*ExecResponse_Ticket); ok {
+			return x.Ticket
+		}
+	}
+	return nil
+}
+
+func (x *ExecResponse) GetSegment() *ExecSegment {
+	if x != nil {
+		if x, ok := x.Body.(*ExecResponse_Segment); ok {
+			return x.Segment
+		}
+	}
+	return nil
+}
+
+func (x *ExecResponse) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
 type isExecResponse_Body interface {
 	isExecResponse_Body()
 }
@@ -551,11 +1107,25 @@ type ExecResponse_Credit struct {
 	Credit bool `protobuf:"varint,4,opt,name=credit,proto3,oneof"`
 }
 
+type ExecResponse_Ticket struct {
+	// About a command that can resume. Its only `output` is an exit for a command that is lost.
+	Ticket *ExecTicket `protobuf:"bytes,300,opt,name=ticket,proto3,oneof"`
+}
+
+type ExecResponse_Segment struct {
+	// From such a command.
+	Segment *ExecSegment `protobuf:"bytes,301,opt,name=segment,proto3,oneof"`
+}
+
 func (*ExecResponse_Accepted) isExecResponse_Body() {}
 
 func (*ExecResponse_Output) isExecResponse_Body() {}
 
 func (*ExecResponse_Credit) isExecResponse_Body() {}
+
+func (*ExecResponse_Ticket) isExecResponse_Body() {}
+
+func (*ExecResponse_Segment) isExecResponse_Body() {}
 
 // ExecOutput is a frame of a command.
 type ExecOutput struct {
@@ -574,7 +1144,7 @@ type ExecOutput struct {
 
 func (x *ExecOutput) Reset() {
 	*x = ExecOutput{}
-	mi := &file_muster_v1_exec_proto_msgTypes[6]
+	mi := &file_muster_v1_exec_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -586,7 +1156,7 @@ func (x *ExecOutput) String() string {
 func (*ExecOutput) ProtoMessage() {}
 
 func (x *ExecOutput) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_exec_proto_msgTypes[6]
+	mi := &file_muster_v1_exec_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -599,7 +1169,7 @@ func (x *ExecOutput) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecOutput.ProtoReflect.Descriptor instead.
 func (*ExecOutput) Descriptor() ([]byte, []int) {
-	return file_muster_v1_exec_proto_rawDescGZIP(), []int{6}
+	return file_muster_v1_exec_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ExecOutput) GetBody() isExecOutput_Body {
@@ -679,7 +1249,7 @@ type ExecExit struct {
 
 func (x *ExecExit) Reset() {
 	*x = ExecExit{}
-	mi := &file_muster_v1_exec_proto_msgTypes[7]
+	mi := &file_muster_v1_exec_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -691,7 +1261,7 @@ func (x *ExecExit) String() string {
 func (*ExecExit) ProtoMessage() {}
 
 func (x *ExecExit) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_exec_proto_msgTypes[7]
+	mi := &file_muster_v1_exec_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -704,7 +1274,7 @@ func (x *ExecExit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecExit.ProtoReflect.Descriptor instead.
 func (*ExecExit) Descriptor() ([]byte, []int) {
-	return file_muster_v1_exec_proto_rawDescGZIP(), []int{7}
+	return file_muster_v1_exec_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ExecExit) GetCode() uint32 {
@@ -750,14 +1320,16 @@ type ExecRecord struct {
 	// Number of its arguments.
 	Arguments uint32 `protobuf:"varint,5,opt,name=arguments,proto3" json:"arguments,omitempty"`
 	// Whether it has a terminal.
-	Terminal      bool `protobuf:"varint,6,opt,name=terminal,proto3" json:"terminal,omitempty"`
+	Terminal bool `protobuf:"varint,6,opt,name=terminal,proto3" json:"terminal,omitempty"`
+	// As ExecStart.ssh.
+	Ssh           bool `protobuf:"varint,300,opt,name=ssh,proto3" json:"ssh,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ExecRecord) Reset() {
 	*x = ExecRecord{}
-	mi := &file_muster_v1_exec_proto_msgTypes[8]
+	mi := &file_muster_v1_exec_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -769,7 +1341,7 @@ func (x *ExecRecord) String() string {
 func (*ExecRecord) ProtoMessage() {}
 
 func (x *ExecRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_exec_proto_msgTypes[8]
+	mi := &file_muster_v1_exec_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -782,7 +1354,7 @@ func (x *ExecRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecRecord.ProtoReflect.Descriptor instead.
 func (*ExecRecord) Descriptor() ([]byte, []int) {
-	return file_muster_v1_exec_proto_rawDescGZIP(), []int{8}
+	return file_muster_v1_exec_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ExecRecord) GetWorld() string {
@@ -827,8 +1399,15 @@ func (x *ExecRecord) GetTerminal() bool {
 	return false
 }
 
+func (x *ExecRecord) GetSsh() bool {
+	if x != nil {
+		return x.Ssh
+	}
+	return false
+}
+
 // ExecOrder is a message to a host about a command. No log contains it and it is not repeated. All
-// commands of a session end with that session.
+// commands of a session end with that session, unless they can resume.
 type ExecOrder struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Identifies the command within the session.
@@ -841,6 +1420,7 @@ type ExecOrder struct {
 	//	*ExecOrder_Input
 	//	*ExecOrder_Credit
 	//	*ExecOrder_Cancel
+	//	*ExecOrder_Find
 	Body          isExecOrder_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -848,7 +1428,7 @@ type ExecOrder struct {
 
 func (x *ExecOrder) Reset() {
 	*x = ExecOrder{}
-	mi := &file_muster_v1_exec_proto_msgTypes[9]
+	mi := &file_muster_v1_exec_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -860,7 +1440,7 @@ func (x *ExecOrder) String() string {
 func (*ExecOrder) ProtoMessage() {}
 
 func (x *ExecOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_exec_proto_msgTypes[9]
+	mi := &file_muster_v1_exec_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -873,7 +1453,7 @@ func (x *ExecOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecOrder.ProtoReflect.Descriptor instead.
 func (*ExecOrder) Descriptor() ([]byte, []int) {
-	return file_muster_v1_exec_proto_rawDescGZIP(), []int{9}
+	return file_muster_v1_exec_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ExecOrder) GetId() uint64 {
@@ -926,6 +1506,15 @@ func (x *ExecOrder) GetCancel() bool {
 	return false
 }
 
+func (x *ExecOrder) GetFind() *ExecClaim {
+	if x != nil {
+		if x, ok := x.Body.(*ExecOrder_Find); ok {
+			return x.Find
+		}
+	}
+	return nil
+}
+
 type isExecOrder_Body interface {
 	isExecOrder_Body()
 }
@@ -950,6 +1539,11 @@ type ExecOrder_Cancel struct {
 	Cancel bool `protobuf:"varint,5,opt,name=cancel,proto3,oneof"`
 }
 
+type ExecOrder_Find struct {
+	// Report an exit unless the host has this command.
+	Find *ExecClaim `protobuf:"bytes,300,opt,name=find,proto3,oneof"`
+}
+
 func (*ExecOrder_Spawn) isExecOrder_Body() {}
 
 func (*ExecOrder_Input) isExecOrder_Body() {}
@@ -957,6 +1551,8 @@ func (*ExecOrder_Input) isExecOrder_Body() {}
 func (*ExecOrder_Credit) isExecOrder_Body() {}
 
 func (*ExecOrder_Cancel) isExecOrder_Body() {}
+
+func (*ExecOrder_Find) isExecOrder_Body() {}
 
 // ExecSpawn tells a host to start a command.
 type ExecSpawn struct {
@@ -972,14 +1568,19 @@ type ExecSpawn struct {
 	// The command gets no input.
 	NoInput bool `protobuf:"varint,5,opt,name=no_input,json=noInput,proto3" json:"no_input,omitempty"`
 	// As ExecStart.launch. Only hosts with the feature "mpirun" get it.
-	Launch        string `protobuf:"bytes,6,opt,name=launch,proto3" json:"launch,omitempty"`
+	Launch string `protobuf:"bytes,6,opt,name=launch,proto3" json:"launch,omitempty"`
+	// As ExecStart.ssh.
+	Ssh bool `protobuf:"varint,300,opt,name=ssh,proto3" json:"ssh,omitempty"`
+	// Present: the command can resume. The host calls ServeExec for it, and reports only a refusal in
+	// its session. Only hosts with the feature "resume" get it.
+	Claim         *ExecClaim `protobuf:"bytes,301,opt,name=claim,proto3" json:"claim,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ExecSpawn) Reset() {
 	*x = ExecSpawn{}
-	mi := &file_muster_v1_exec_proto_msgTypes[10]
+	mi := &file_muster_v1_exec_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -991,7 +1592,7 @@ func (x *ExecSpawn) String() string {
 func (*ExecSpawn) ProtoMessage() {}
 
 func (x *ExecSpawn) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_exec_proto_msgTypes[10]
+	mi := &file_muster_v1_exec_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1004,7 +1605,7 @@ func (x *ExecSpawn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecSpawn.ProtoReflect.Descriptor instead.
 func (*ExecSpawn) Descriptor() ([]byte, []int) {
-	return file_muster_v1_exec_proto_rawDescGZIP(), []int{10}
+	return file_muster_v1_exec_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ExecSpawn) GetOrder() uint64 {
@@ -1049,6 +1650,20 @@ func (x *ExecSpawn) GetLaunch() string {
 	return ""
 }
 
+func (x *ExecSpawn) GetSsh() bool {
+	if x != nil {
+		return x.Ssh
+	}
+	return false
+}
+
+func (x *ExecSpawn) GetClaim() *ExecClaim {
+	if x != nil {
+		return x.Claim
+	}
+	return nil
+}
+
 // ExecReport is a message from a host about a command.
 type ExecReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1067,7 +1682,7 @@ type ExecReport struct {
 
 func (x *ExecReport) Reset() {
 	*x = ExecReport{}
-	mi := &file_muster_v1_exec_proto_msgTypes[11]
+	mi := &file_muster_v1_exec_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1079,7 +1694,7 @@ func (x *ExecReport) String() string {
 func (*ExecReport) ProtoMessage() {}
 
 func (x *ExecReport) ProtoReflect() protoreflect.Message {
-	mi := &file_muster_v1_exec_proto_msgTypes[11]
+	mi := &file_muster_v1_exec_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1092,7 +1707,7 @@ func (x *ExecReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecReport.ProtoReflect.Descriptor instead.
 func (*ExecReport) Descriptor() ([]byte, []int) {
-	return file_muster_v1_exec_proto_rawDescGZIP(), []int{11}
+	return file_muster_v1_exec_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ExecReport) GetId() uint64 {
@@ -1149,12 +1764,13 @@ var File_muster_v1_exec_proto protoreflect.FileDescriptor
 
 const file_muster_v1_exec_proto_rawDesc = "" +
 	"\n" +
-	"\x14muster/v1/exec.proto\x12\tmuster.v1\"\x9b\x01\n" +
+	"\x14muster/v1/exec.proto\x12\tmuster.v1\x1a\x16muster/v1/access.proto\"\xd0\x01\n" +
 	"\vExecRequest\x12,\n" +
 	"\x05start\x18\x01 \x01(\v2\x14.muster.v1.ExecStartH\x00R\x05start\x12,\n" +
 	"\x05input\x18\x02 \x01(\v2\x14.muster.v1.ExecInputH\x00R\x05input\x12(\n" +
-	"\x0fcredit_for_rank\x18\x03 \x01(\rH\x00R\rcreditForRankB\x06\n" +
-	"\x04body\"\xca\x01\n" +
+	"\x0fcredit_for_rank\x18\x03 \x01(\rH\x00R\rcreditForRank\x123\n" +
+	"\asegment\x18\xac\x02 \x01(\v2\x16.muster.v1.ExecSegmentH\x00R\asegmentB\x06\n" +
+	"\x04body\"\xab\x02\n" +
 	"\tExecStart\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x12\n" +
 	"\x04rank\x18\x02 \x01(\rR\x04rank\x12\x10\n" +
@@ -1162,7 +1778,45 @@ const file_muster_v1_exec_proto_rawDesc = "" +
 	"\bparallel\x18\x04 \x01(\rR\bparallel\x12\x18\n" +
 	"\acommand\x18\x05 \x03(\fR\acommand\x123\n" +
 	"\bterminal\x18\x06 \x01(\v2\x17.muster.v1.ExecTerminalR\bterminal\x12\x16\n" +
-	"\x06launch\x18\a \x01(\tR\x06launch\"M\n" +
+	"\x06launch\x18\a \x01(\tR\x06launch\x12\x11\n" +
+	"\x03ssh\x18\xac\x02 \x01(\bR\x03ssh\x12\x1c\n" +
+	"\tresumable\x18\b \x01(\bR\tresumable\x12.\n" +
+	"\x06resume\x18\xad\x02 \x01(\v2\x15.muster.v1.ExecResumeR\x06resume\"\x86\x01\n" +
+	"\n" +
+	"ExecResume\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x01 \x01(\x04R\n" +
+	"generation\x12)\n" +
+	"\x04open\x18\x02 \x03(\v2\x15.muster.v1.ExecTicketR\x04open\x12\x1b\n" +
+	"\tnext_rank\x18\x03 \x01(\rR\bnextRank\x12\x10\n" +
+	"\x03end\x18\x04 \x01(\bR\x03end\"F\n" +
+	"\n" +
+	"ExecTicket\x12\x12\n" +
+	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\x12\x12\n" +
+	"\x04host\x18\x03 \x01(\tR\x04host\"\x81\x01\n" +
+	"\vExecSegment\x12\x12\n" +
+	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x16\n" +
+	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x12\n" +
+	"\x04data\x18\x03 \x01(\fR\x04data\x12\x1a\n" +
+	"\bconsumed\x18\x04 \x01(\x04R\bconsumed\x12\x16\n" +
+	"\x06window\x18\x05 \x01(\rR\x06window\"\x90\x01\n" +
+	"\tExecClaim\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12'\n" +
+	"\x05owner\x18\x02 \x01(\v2\x11.muster.v1.CallerR\x05owner\x12\x14\n" +
+	"\x05world\x18\x03 \x01(\tR\x05world\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x04 \x01(\x04R\n" +
+	"generation\x12\x12\n" +
+	"\x04rank\x18\x05 \x01(\rR\x04rank\"|\n" +
+	"\x10ServeExecRequest\x12,\n" +
+	"\x05claim\x18\x01 \x01(\v2\x14.muster.v1.ExecClaimH\x00R\x05claim\x122\n" +
+	"\asegment\x18\x02 \x01(\v2\x16.muster.v1.ExecSegmentH\x00R\asegmentB\x06\n" +
+	"\x04body\"o\n" +
+	"\x11ServeExecResponse\x12\x1e\n" +
+	"\tconnected\x18\x01 \x01(\bH\x00R\tconnected\x122\n" +
+	"\asegment\x18\x02 \x01(\v2\x16.muster.v1.ExecSegmentH\x00R\asegmentB\x06\n" +
+	"\x04body\"M\n" +
 	"\fExecTerminal\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\tR\x04term\x12)\n" +
 	"\x04size\x18\x02 \x01(\v2\x15.muster.v1.WindowSizeR\x04size\":\n" +
@@ -1174,12 +1828,17 @@ const file_muster_v1_exec_proto_rawDesc = "" +
 	"\x05stdin\x18\x01 \x01(\fH\x00R\x05stdin\x12\x12\n" +
 	"\x03end\x18\x02 \x01(\bH\x00R\x03end\x12+\n" +
 	"\x04size\x18\x03 \x01(\v2\x15.muster.v1.WindowSizeH\x00R\x04sizeB\x06\n" +
-	"\x04body\"\x93\x01\n" +
+	"\x04body\"\x9b\x02\n" +
 	"\fExecResponse\x12\x12\n" +
 	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x1c\n" +
 	"\baccepted\x18\x02 \x01(\bH\x00R\baccepted\x12/\n" +
 	"\x06output\x18\x03 \x01(\v2\x15.muster.v1.ExecOutputH\x00R\x06output\x12\x18\n" +
-	"\x06credit\x18\x04 \x01(\bH\x00R\x06creditB\x06\n" +
+	"\x06credit\x18\x04 \x01(\bH\x00R\x06credit\x120\n" +
+	"\x06ticket\x18\xac\x02 \x01(\v2\x15.muster.v1.ExecTicketH\x00R\x06ticket\x123\n" +
+	"\asegment\x18\xad\x02 \x01(\v2\x16.muster.v1.ExecSegmentH\x00R\asegment\x12\x1f\n" +
+	"\n" +
+	"generation\x18\xae\x02 \x01(\x04R\n" +
+	"generationB\x06\n" +
 	"\x04body\"s\n" +
 	"\n" +
 	"ExecOutput\x12\x18\n" +
@@ -1191,7 +1850,7 @@ const file_muster_v1_exec_proto_rawDesc = "" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x16\n" +
 	"\x06signal\x18\x02 \x01(\rR\x06signal\x12\x18\n" +
 	"\afailure\x18\x03 \x01(\tR\afailure\x12\x18\n" +
-	"\aaborted\x18\x04 \x01(\bR\aaborted\"\xb8\x01\n" +
+	"\aaborted\x18\x04 \x01(\bR\aaborted\"\xcb\x01\n" +
 	"\n" +
 	"ExecRecord\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12\x1e\n" +
@@ -1201,22 +1860,26 @@ const file_muster_v1_exec_proto_rawDesc = "" +
 	"\x04rank\x18\x03 \x01(\rH\x00R\x04rank\x88\x01\x01\x12\x18\n" +
 	"\aprogram\x18\x04 \x01(\tR\aprogram\x12\x1c\n" +
 	"\targuments\x18\x05 \x01(\rR\targuments\x12\x1a\n" +
-	"\bterminal\x18\x06 \x01(\bR\bterminalB\a\n" +
-	"\x05_rank\"\xb3\x01\n" +
+	"\bterminal\x18\x06 \x01(\bR\bterminal\x12\x11\n" +
+	"\x03ssh\x18\xac\x02 \x01(\bR\x03sshB\a\n" +
+	"\x05_rank\"\xe0\x01\n" +
 	"\tExecOrder\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12,\n" +
 	"\x05spawn\x18\x02 \x01(\v2\x14.muster.v1.ExecSpawnH\x00R\x05spawn\x12,\n" +
 	"\x05input\x18\x03 \x01(\v2\x14.muster.v1.ExecInputH\x00R\x05input\x12\x18\n" +
 	"\x06credit\x18\x04 \x01(\bH\x00R\x06credit\x12\x18\n" +
-	"\x06cancel\x18\x05 \x01(\bH\x00R\x06cancelB\x06\n" +
-	"\x04body\"\xbb\x01\n" +
+	"\x06cancel\x18\x05 \x01(\bH\x00R\x06cancel\x12+\n" +
+	"\x04find\x18\xac\x02 \x01(\v2\x14.muster.v1.ExecClaimH\x00R\x04findB\x06\n" +
+	"\x04body\"\xfb\x01\n" +
 	"\tExecSpawn\x12\x14\n" +
 	"\x05order\x18\x01 \x01(\x04R\x05order\x12\x18\n" +
 	"\acommand\x18\x02 \x03(\fR\acommand\x123\n" +
 	"\bterminal\x18\x03 \x01(\v2\x17.muster.v1.ExecTerminalR\bterminal\x12\x16\n" +
 	"\x06caller\x18\x04 \x01(\tR\x06caller\x12\x19\n" +
 	"\bno_input\x18\x05 \x01(\bR\anoInput\x12\x16\n" +
-	"\x06launch\x18\x06 \x01(\tR\x06launch\"o\n" +
+	"\x06launch\x18\x06 \x01(\tR\x06launch\x12\x11\n" +
+	"\x03ssh\x18\xac\x02 \x01(\bR\x03ssh\x12+\n" +
+	"\x05claim\x18\xad\x02 \x01(\v2\x14.muster.v1.ExecClaimR\x05claim\"o\n" +
 	"\n" +
 	"ExecReport\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12/\n" +
@@ -1236,38 +1899,56 @@ func file_muster_v1_exec_proto_rawDescGZIP() []byte {
 	return file_muster_v1_exec_proto_rawDescData
 }
 
-var file_muster_v1_exec_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_muster_v1_exec_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_muster_v1_exec_proto_goTypes = []any{
-	(*ExecRequest)(nil),  // 0: muster.v1.ExecRequest
-	(*ExecStart)(nil),    // 1: muster.v1.ExecStart
-	(*ExecTerminal)(nil), // 2: muster.v1.ExecTerminal
-	(*WindowSize)(nil),   // 3: muster.v1.WindowSize
-	(*ExecInput)(nil),    // 4: muster.v1.ExecInput
-	(*ExecResponse)(nil), // 5: muster.v1.ExecResponse
-	(*ExecOutput)(nil),   // 6: muster.v1.ExecOutput
-	(*ExecExit)(nil),     // 7: muster.v1.ExecExit
-	(*ExecRecord)(nil),   // 8: muster.v1.ExecRecord
-	(*ExecOrder)(nil),    // 9: muster.v1.ExecOrder
-	(*ExecSpawn)(nil),    // 10: muster.v1.ExecSpawn
-	(*ExecReport)(nil),   // 11: muster.v1.ExecReport
+	(*ExecRequest)(nil),       // 0: muster.v1.ExecRequest
+	(*ExecStart)(nil),         // 1: muster.v1.ExecStart
+	(*ExecResume)(nil),        // 2: muster.v1.ExecResume
+	(*ExecTicket)(nil),        // 3: muster.v1.ExecTicket
+	(*ExecSegment)(nil),       // 4: muster.v1.ExecSegment
+	(*ExecClaim)(nil),         // 5: muster.v1.ExecClaim
+	(*ServeExecRequest)(nil),  // 6: muster.v1.ServeExecRequest
+	(*ServeExecResponse)(nil), // 7: muster.v1.ServeExecResponse
+	(*ExecTerminal)(nil),      // 8: muster.v1.ExecTerminal
+	(*WindowSize)(nil),        // 9: muster.v1.WindowSize
+	(*ExecInput)(nil),         // 10: muster.v1.ExecInput
+	(*ExecResponse)(nil),      // 11: muster.v1.ExecResponse
+	(*ExecOutput)(nil),        // 12: muster.v1.ExecOutput
+	(*ExecExit)(nil),          // 13: muster.v1.ExecExit
+	(*ExecRecord)(nil),        // 14: muster.v1.ExecRecord
+	(*ExecOrder)(nil),         // 15: muster.v1.ExecOrder
+	(*ExecSpawn)(nil),         // 16: muster.v1.ExecSpawn
+	(*ExecReport)(nil),        // 17: muster.v1.ExecReport
+	(*Caller)(nil),            // 18: muster.v1.Caller
 }
 var file_muster_v1_exec_proto_depIdxs = []int32{
 	1,  // 0: muster.v1.ExecRequest.start:type_name -> muster.v1.ExecStart
-	4,  // 1: muster.v1.ExecRequest.input:type_name -> muster.v1.ExecInput
-	2,  // 2: muster.v1.ExecStart.terminal:type_name -> muster.v1.ExecTerminal
-	3,  // 3: muster.v1.ExecTerminal.size:type_name -> muster.v1.WindowSize
-	3,  // 4: muster.v1.ExecInput.size:type_name -> muster.v1.WindowSize
-	6,  // 5: muster.v1.ExecResponse.output:type_name -> muster.v1.ExecOutput
-	7,  // 6: muster.v1.ExecOutput.exit:type_name -> muster.v1.ExecExit
-	10, // 7: muster.v1.ExecOrder.spawn:type_name -> muster.v1.ExecSpawn
-	4,  // 8: muster.v1.ExecOrder.input:type_name -> muster.v1.ExecInput
-	2,  // 9: muster.v1.ExecSpawn.terminal:type_name -> muster.v1.ExecTerminal
-	6,  // 10: muster.v1.ExecReport.output:type_name -> muster.v1.ExecOutput
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	10, // 1: muster.v1.ExecRequest.input:type_name -> muster.v1.ExecInput
+	4,  // 2: muster.v1.ExecRequest.segment:type_name -> muster.v1.ExecSegment
+	8,  // 3: muster.v1.ExecStart.terminal:type_name -> muster.v1.ExecTerminal
+	2,  // 4: muster.v1.ExecStart.resume:type_name -> muster.v1.ExecResume
+	3,  // 5: muster.v1.ExecResume.open:type_name -> muster.v1.ExecTicket
+	18, // 6: muster.v1.ExecClaim.owner:type_name -> muster.v1.Caller
+	5,  // 7: muster.v1.ServeExecRequest.claim:type_name -> muster.v1.ExecClaim
+	4,  // 8: muster.v1.ServeExecRequest.segment:type_name -> muster.v1.ExecSegment
+	4,  // 9: muster.v1.ServeExecResponse.segment:type_name -> muster.v1.ExecSegment
+	9,  // 10: muster.v1.ExecTerminal.size:type_name -> muster.v1.WindowSize
+	9,  // 11: muster.v1.ExecInput.size:type_name -> muster.v1.WindowSize
+	12, // 12: muster.v1.ExecResponse.output:type_name -> muster.v1.ExecOutput
+	3,  // 13: muster.v1.ExecResponse.ticket:type_name -> muster.v1.ExecTicket
+	4,  // 14: muster.v1.ExecResponse.segment:type_name -> muster.v1.ExecSegment
+	13, // 15: muster.v1.ExecOutput.exit:type_name -> muster.v1.ExecExit
+	16, // 16: muster.v1.ExecOrder.spawn:type_name -> muster.v1.ExecSpawn
+	10, // 17: muster.v1.ExecOrder.input:type_name -> muster.v1.ExecInput
+	5,  // 18: muster.v1.ExecOrder.find:type_name -> muster.v1.ExecClaim
+	8,  // 19: muster.v1.ExecSpawn.terminal:type_name -> muster.v1.ExecTerminal
+	5,  // 20: muster.v1.ExecSpawn.claim:type_name -> muster.v1.ExecClaim
+	12, // 21: muster.v1.ExecReport.output:type_name -> muster.v1.ExecOutput
+	22, // [22:22] is the sub-list for method output_type
+	22, // [22:22] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_muster_v1_exec_proto_init() }
@@ -1275,34 +1956,47 @@ func file_muster_v1_exec_proto_init() {
 	if File_muster_v1_exec_proto != nil {
 		return
 	}
+	file_muster_v1_access_proto_init()
 	file_muster_v1_exec_proto_msgTypes[0].OneofWrappers = []any{
 		(*ExecRequest_Start)(nil),
 		(*ExecRequest_Input)(nil),
 		(*ExecRequest_CreditForRank)(nil),
+		(*ExecRequest_Segment)(nil),
 	}
-	file_muster_v1_exec_proto_msgTypes[4].OneofWrappers = []any{
+	file_muster_v1_exec_proto_msgTypes[6].OneofWrappers = []any{
+		(*ServeExecRequest_Claim)(nil),
+		(*ServeExecRequest_Segment)(nil),
+	}
+	file_muster_v1_exec_proto_msgTypes[7].OneofWrappers = []any{
+		(*ServeExecResponse_Connected)(nil),
+		(*ServeExecResponse_Segment)(nil),
+	}
+	file_muster_v1_exec_proto_msgTypes[10].OneofWrappers = []any{
 		(*ExecInput_Stdin)(nil),
 		(*ExecInput_End)(nil),
 		(*ExecInput_Size)(nil),
 	}
-	file_muster_v1_exec_proto_msgTypes[5].OneofWrappers = []any{
+	file_muster_v1_exec_proto_msgTypes[11].OneofWrappers = []any{
 		(*ExecResponse_Accepted)(nil),
 		(*ExecResponse_Output)(nil),
 		(*ExecResponse_Credit)(nil),
+		(*ExecResponse_Ticket)(nil),
+		(*ExecResponse_Segment)(nil),
 	}
-	file_muster_v1_exec_proto_msgTypes[6].OneofWrappers = []any{
+	file_muster_v1_exec_proto_msgTypes[12].OneofWrappers = []any{
 		(*ExecOutput_Stdout)(nil),
 		(*ExecOutput_Stderr)(nil),
 		(*ExecOutput_Exit)(nil),
 	}
-	file_muster_v1_exec_proto_msgTypes[8].OneofWrappers = []any{}
-	file_muster_v1_exec_proto_msgTypes[9].OneofWrappers = []any{
+	file_muster_v1_exec_proto_msgTypes[14].OneofWrappers = []any{}
+	file_muster_v1_exec_proto_msgTypes[15].OneofWrappers = []any{
 		(*ExecOrder_Spawn)(nil),
 		(*ExecOrder_Input)(nil),
 		(*ExecOrder_Credit)(nil),
 		(*ExecOrder_Cancel)(nil),
+		(*ExecOrder_Find)(nil),
 	}
-	file_muster_v1_exec_proto_msgTypes[11].OneofWrappers = []any{
+	file_muster_v1_exec_proto_msgTypes[17].OneofWrappers = []any{
 		(*ExecReport_Output)(nil),
 		(*ExecReport_Credit)(nil),
 	}
@@ -1312,7 +2006,7 @@ func file_muster_v1_exec_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_muster_v1_exec_proto_rawDesc), len(file_muster_v1_exec_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
