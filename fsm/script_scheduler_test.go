@@ -138,7 +138,7 @@ func (s *script) schedulerCommand(name string, args []string, o options) proto.M
 	case "exec":
 		return &musterv1.ExecRecord{
 			World: args[0], Generation: o.number("generation", 0), Rank: o.given("rank"), Program: o["program"],
-			Arguments: uint32(o.number("arguments", 0)), Terminal: o.has("terminal"),
+			Arguments: uint32(o.number("arguments", 0)), Terminal: o.has("terminal"), Ssh: o.has("ssh"),
 		}
 	case "limit":
 		limit, _ := time.ParseDuration(args[1])

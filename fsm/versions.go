@@ -23,6 +23,7 @@ const (
 	BoundsHolding          = version3
 	drainsMayBePlanned     = version3
 	execsResume            = version3
+	execServesSSH          = version3
 	exitsNameTheirHost     = version3
 	gpusFail               = version3
 	hostsDrainThemselves   = version3

@@ -53,6 +53,9 @@ func (s *State) CheckExec(q *musterv1.ExecRecord) (generation uint64, commands i
 // checkExec refuses an exec into w, which may be nil.
 func (s *State) checkExec(w *world, q *musterv1.ExecRecord) *musterv1.Outcome {
 	const contradicts = musterv1.Reason_REASON_CONTRADICTS
+	if out := s.checkSSH(w, q); out != nil {
+		return out
+	}
 	switch name := q.GetWorld(); {
 	case !s.follows(allowsExec):
 		return refuseVersion1()
@@ -144,6 +147,9 @@ func (s *State) applyExec(q *musterv1.ExecRecord) *musterv1.Outcome {
 }
 
 func execText(q *musterv1.ExecRecord) string {
+	if q.GetSsh() {
+		return "an SSH connection"
+	}
 	text := "a shell"
 	if q.GetProgram() != "" {
 		text = fmt.Sprintf("%+q", clipTo(q.GetProgram(), maxExecProgram)) // ASCII, so that no table of Unicode matters

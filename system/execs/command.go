@@ -77,7 +77,7 @@ func (c *command) execute(ctx context.Context) (*musterv1.ExecExit, error) {
 	cfg := c.call.cfg
 	spawn := &musterv1.ExecSpawn{
 		Order: target.Order, Command: cfg.Start.GetCommand(), Terminal: cfg.Start.GetTerminal(), Caller: cfg.Caller, NoInput: cfg.Start.GetAll(),
-		Launch: cfg.Start.GetLaunch(),
+		Launch: cfg.Start.GetLaunch(), Ssh: cfg.Start.GetSsh(),
 	}
 	var exit *musterv1.ExecExit
 	err := c.session.send(ctx, &musterv1.ExecOrder{Id: c.id, Body: &musterv1.ExecOrder_Spawn{Spawn: spawn}})

@@ -36,7 +36,9 @@ func execRequest(q *musterv1.ExecRequest) error {
 func execStart(q *musterv1.ExecStart) error {
 	command, terminal := q.GetCommand(), q.GetTerminal()
 	switch {
-	case len(command) == 0 && terminal == nil:
+	case q.GetSsh() && (len(command) > 0 || terminal != nil || q.GetAll() || q.GetLaunch() != ""):
+		return Invalid("start.ssh", "excludes a command, a terminal, all ranks and a launch")
+	case len(command) == 0 && terminal == nil && !q.GetSsh():
 		return Invalid("start.command", "is empty: give a program, or a terminal for a shell")
 	case len(command) > 0 && len(command[0]) == 0:
 		return Invalid("start.command", "the name of the program is empty")

@@ -56,6 +56,8 @@ func (v *systemService) Exec(stream execStream) error {
 	find := (*fsm.State).ExecTarget
 	if start.GetLaunch() != "" {
 		find = (*fsm.State).LaunchTarget
+	} else if start.GetSsh() {
+		find = (*fsm.State).SSHTarget
 	}
 	call := execs.NewCall(execs.Config{
 		Start: start, Caller: fsm.CallerName(callerOf(ctx)), Session: s.cfg.Sessions.Execs, Send: stream.Send,
@@ -162,7 +164,7 @@ func notStarted(err error) error {
 // execRecord omits the arguments, since all readers of the world see its history. It also cuts the
 // program short where a caller may have taken it for a line of a shell, such as "KEY=secret run".
 func execRecord(q *musterv1.ExecStart) *musterv1.ExecRecord {
-	r := &musterv1.ExecRecord{World: q.GetWorld(), Terminal: q.GetTerminal() != nil}
+	r := &musterv1.ExecRecord{World: q.GetWorld(), Terminal: q.GetTerminal() != nil, Ssh: q.GetSsh()}
 	if !q.GetAll() {
 		r.Rank = new(q.GetRank())
 	}

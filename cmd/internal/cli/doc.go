@@ -6,7 +6,7 @@
 //
 //	submit     submit
 //	jobs       wait, cancel, again, world, job, stop, start, address
-//	inspect    jobs, ps, view, explain, watch, logs, exec
+//	inspect    jobs, ps, view, explain, watch, logs, exec, forward, ssh-config
 //	admin      cluster, state, hosts, team, queue, access, login and the like
 //	serve      server, host, dev, run, keep, mpirun
 //	bench      bench

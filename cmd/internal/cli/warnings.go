@@ -69,7 +69,7 @@ func warnOfGlobalFlags(c *base.Globals, cmd *cobra.Command) {
 	is := func(commands ...string) bool { return slices.Contains(commands, command) }
 	given := cmd.Flags().Changed
 	serves := is("dev") || is("server") && !given("check")
-	onlyText := serves || is("host", "run", "exec", "secret new", "server migrate-log", "server recover") ||
+	onlyText := serves || is("host", "run", "exec", "forward", "ssh-config", "secret new", "server migrate-log", "server recover") ||
 		is("logs") && (given("state-dir") || given("log-dir")) || is("watch") && given("exec")
 	base.WarnUnused(cmd, "timeout", serves || is("host") && !given("login"), "the command runs until it is stopped")
 	base.WarnUnused(cmd, "timeout", is("bench joins", "bench reports", "bench failover"), "the benchmark's own flags set its length")

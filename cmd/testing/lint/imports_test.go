@@ -83,7 +83,7 @@ var rules = []rule{
 	command("", cli+"**", in+"bench/members", host+"hardware"),
 	command("submit", cli+"base", cli+"specflags", cli+"jobfile", cli+"inspect", cli+"lookup", in+"launch"),
 	command("jobs", cli+"base", cli+"specflags", cli+"jobfile", cli+"lookup"),
-	command("inspect", cli+"base", cli+"lookup", host+"logs", "system/webhook"),
+	command("inspect", cli+"base", cli+"lookup", host+"logs", "system/webhook", in+"sshd", "golang.org/x/crypto/ssh"),
 	command("admin", cli+"base", in+"statefile", "system/migrate", "system/webhook"),
 	command("serve", cli+"base", cli+"specflags", cli+"admin", in+"launch", in+"node/**", host+"**", in+"keeper", in+"mpirun", in+"slurm",
 		"raftnode/storage", "system/webhook"),
@@ -121,6 +121,7 @@ var rules = []rule{
 	{packages: []string{in + "parse/progress"}, may: []string{"std"}},
 	{packages: []string{in + "cgroup"}, may: []string{in + "keeper", "github.com/opencontainers/cgroups/**", unix, "std"}},
 	{packages: []string{in + "mpirun"}, may: []string{in + "keeper", "proto/muster/v1", "transport/client", unix, "std"}},
+	{packages: []string{in + "sshd"}, may: []string{"golang.org/x/crypto/ssh", "github.com/pkg/sftp", "github.com/creack/pty", unix, "std"}},
 	// Each rank pays for the memory of its keeper.
 	{packages: []string{in + "keeper"}, may: []string{in + "userpath", unix, "std"}},
 	{packages: []string{in + "userpath"}, may: []string{unix, "std"}},

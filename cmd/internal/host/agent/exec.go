@@ -31,10 +31,10 @@ const (
 var rankOnlyVariables = []string{"MUSTER_PROGRESS", "MUSTER_TOKEN"}
 
 // shellScript runs the shell of the present user. An account of a service has none, and gets bash.
-// getent also finds the users of LDAP.
+// getent also finds the users of LDAP. With arguments it runs those instead, and only sets SHELL.
 const shellScript = `for shell in "$( (getent passwd "$(id -u)" | cut -d: -f7) 2>/dev/null)" /bin/bash /bin/sh; do
 	case $shell in */nologin | */false) continue ;; esac
-	[ -x "$shell" ] && SHELL=$shell exec "$shell"
+	[ -x "$shell" ] && SHELL=$shell exec "${@:-$shell}"
 done`
 
 // Exec implements client.ExecHandler.
@@ -97,9 +97,12 @@ func (a *Agent) startCommand(one *run, c *client.Command) (*keeper.Program, *com
 		return nil, nil, err
 	}
 	if order.GetLaunch() != "" {
-		if order, err = a.asDelivery(one, order); err != nil {
-			return nil, nil, err
-		}
+		order, err = a.asDelivery(one, order)
+	} else if order.GetSsh() {
+		order, err = asSSHServer(one, order)
+	}
+	if err != nil {
+		return nil, nil, err
 	}
 	mark := rankenv.Mark(c.Rank.Number, rand.Text()) // after the death of its keeper, only the command is killed
 	spec = commandSpec(spec, order, mark)

@@ -20,6 +20,7 @@ var features = []string{
 	"notices",      // it passes Notices on to programs, and reports the end of their saves
 	"pmi",          // it knows Exec.Mpi
 	"signal-group", // it knows Exec.SignalTo
+	featureSSH,     // it knows ExecSpawn.Ssh; see Agent.offer
 	"standby",      // it knows Exec.Standby
 	"ulimits",      // it knows SpawnOrder.Ulimits
 	"upload",       // it gives programs a copy of SpawnOrder.Upload
@@ -29,7 +30,7 @@ var features = []string{
 func (a *Agent) offer() *musterv1.HostSpec {
 	offer := hardware.WithCapacity(a.cfg.Offer)
 	offer.Features = slices.DeleteFunc(slices.Concat(features, offer.Features, a.users.features()),
-		func(f string) bool { return f == featureExec && !a.cfg.AllowExec })
+		func(f string) bool { return (f == featureExec || f == featureSSH) && !a.cfg.AllowExec })
 	if a.groups != nil {
 		offer.Features = append(offer.Features, featureLimits)
 	}

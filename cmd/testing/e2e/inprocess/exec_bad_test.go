@@ -82,6 +82,7 @@ func malformedExecs() []badCall {
 		malformed("129 execs at a time", start(func(q *execStart) { q.All, q.Parallel = true, 129 }), "start.parallel", "at most 128"),
 		malformed("a terminal for all ranks", start(func(q *execStart) { q.All, q.Terminal = true, &musterv1.ExecTerminal{} }),
 			"start.all", "excludes"),
+		malformed("SSH with a command", start(func(q *execStart) { q.Ssh = true }), "start.ssh", "excludes"),
 		malformed("a launch in all ranks", start(func(q *execStart) { q.All, q.Launch = true, "1" }), "start.launch", "excludes"),
 		malformed("a long launch", start(func(q *execStart) { q.Launch = strings.Repeat("1", 257) }), "start.launch", "256"),
 		malformed("a huge terminal", start(func(q *execStart) { q.Terminal = &musterv1.ExecTerminal{Size: &musterv1.WindowSize{Rows: 1 << 16}} }),

@@ -1,0 +1,248 @@
+package inspect
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/crypto/ssh"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/lookup"
+	"muster/cmd/internal/daemon"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	"muster/cmd/internal/sshd"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// The pause between two attempts to reach a rank grows from the first to the second.
+const minForwardPause, maxForwardPause = 100 * time.Millisecond, 3 * time.Second
+
+func NewForward(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "forward JOB[/RANK] [LOCAL:]PORT",
+		Short: "Forward a port of this machine to a rank's machine",
+		Long: `Forward a port of 127.0.0.1 to a port on the machine of a rank. JOB alone means rank 0. LOCAL is
+PORT by default, and 0 chooses a free one. Every user of this machine can connect to it.
+
+The command needs the rights of 'muster exec'. It waits for the rank, follows it through restarts
+and moves, and exits with 0 when the job ends. --timeout, if given, limits the whole command.
+
+` + lookup.TargetHelp,
+		Example: `  muster forward train 6006
+  muster forward train/1 0:8888`,
+		Args: base.ExactArgs("a job", "a port"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			start, badTarget := sshStart(args[0])
+			local, remote, badPorts := parsePorts(args[1])
+			if err := cmp.Or(badTarget, badPorts); err != nil {
+				return err
+			}
+			listener, err := net.Listen("tcp4", fmt.Sprint("127.0.0.1:", local))
+			if errno, ok := errors.AsType[syscall.Errno](err); ok {
+				return fmt.Errorf("cannot listen on port %d here: %w; give another as LOCAL:%d, or 0:%[3]d for a free one", local, errno, remote)
+			} else if err != nil {
+				return err
+			}
+			defer listener.Close()
+			return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
+				f := &forward{
+					cluster: cluster, timeout: c.Timeout, rank: start.Rank, port: remote,
+					listener: listener, accepted: make(chan net.Conn), log: cmd.ErrOrStderr(),
+				}
+				if err := f.find(first, start.World); err != nil {
+					return err
+				}
+				return f.run(ctx)
+			})
+		},
+	}
+}
+
+func parsePorts(arg string) (local, remote uint16, _ error) {
+	here, there, both := strings.Cut(arg, ":")
+	if !both {
+		there = here
+	}
+	from, badFrom := strconv.ParseUint(here, 10, 16)
+	to, badTo := strconv.ParseUint(there, 10, 16)
+	if badFrom != nil || badTo != nil || to == 0 {
+		return 0, 0, parse.Usagef("%.80q is no port: give 1 to 65535, or LOCAL:PORT such as 8000:6006", arg)
+	}
+	return uint16(from), uint16(to), nil
+}
+
+// forward carries all its connections through one SSH server for each run of the rank.
+type forward struct {
+	cluster  *client.Cluster
+	timeout  time.Duration            // of one call
+	job      *musterv1.FindJobRequest // with the generation, since a later job may have the same name
+	rank     uint32
+	port     uint16
+	listener net.Listener
+	accepted chan net.Conn // while the rank is away, connections wait in the kernel
+	reached  bool          // the rank, at least once
+
+	mu   sync.Mutex
+	log  io.Writer
+	last string
+}
+
+// note prints a line unless it repeats the last one.
+func (f *forward) note(format string, args ...any) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if line := render.OneLine(fmt.Sprintf(format, args...)); line != f.last {
+		f.last = line
+		fmt.Fprintln(f.log, "muster:", line)
+	}
+}
+
+func (f *forward) find(ctx context.Context, name string) error {
+	found, err := f.cluster.FindJob(ctx, &musterv1.FindJobRequest{Name: name})
+	if status.Code(err) == codes.Unimplemented {
+		return errNoSSH
+	} else if err != nil {
+		return err
+	}
+	f.job = &musterv1.FindJobRequest{Name: client.FoundName(found), Generation: found.GetJob().GetGeneration()}
+	if _, ended := client.FoundOutcome(found); ended {
+		return fmt.Errorf("%s has ended; see 'muster logs %[1]s'", f.job.Name)
+	}
+	if job := lookup.Job(ctx, f.cluster, &musterv1.JobsRequest{Job: f.job.Name}); job != nil && !lookup.HasOneWorld(job.Jobs[0]) {
+		return lookup.SeveralWorlds(job.Jobs[0])
+	}
+	return nil
+}
+
+// run follows the rank until its job ends.
+func (f *forward) run(ctx context.Context) error {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	go f.accept(ctx)
+	for pause := minForwardPause; ; pause = min(2*pause, maxForwardPause) {
+		began := time.Now()
+		err := f.serve(ctx)
+		if f.isFinal(err) {
+			return err
+		}
+		if time.Since(began) > maxForwardPause {
+			pause = minForwardPause
+		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return fmt.Errorf("forward: %w", ctx.Err())
+		}
+		found, failed := f.cluster.FindJob(ctx, f.job) // it waits for servers that are away
+		if _, ended := client.FoundOutcome(found); ended || lookup.IsNotFound(failed) {
+			f.note("%s has ended", f.job.Name)
+			return nil
+		}
+		if ctx.Err() == nil {
+			f.note("the forward waits: %s", strings.TrimPrefix(err.Error(), "exec: "))
+		}
+	}
+}
+
+// isFinal reports whether waiting cannot mend an error.
+func (f *forward) isFinal(err error) bool {
+	switch refusal := client.RefusalOf(err); refusal.GetReason() {
+	case musterv1.Reason_REASON_NOT_ALLOWED, musterv1.Reason_REASON_UNKNOWN_CALLER, musterv1.Reason_REASON_UNSUPPORTED,
+		musterv1.Reason_REASON_INVALID:
+		return true
+	case musterv1.Reason_REASON_NOT_FOUND:
+		return refusal.Field == "rank" && !f.reached // an elastic world may grow again
+	case musterv1.Reason_REASON_CONTRADICTS:
+		return refusal.Field == "ssh"
+	}
+	return errors.Is(err, errNoSSH) || errors.Is(err, errServerFailed)
+}
+
+func (f *forward) accept(ctx context.Context) {
+	for {
+		conn, err := f.listener.Accept()
+		if errors.Is(err, net.ErrClosed) {
+			return
+		} else if err != nil {
+			f.note("%v; close some connections", err)
+			time.Sleep(minForwardPause)
+			continue
+		}
+		select {
+		case f.accepted <- conn:
+		case <-ctx.Done():
+			_ = conn.Close()
+		}
+	}
+}
+
+var errServerFailed = errors.New("the SSH server beside the rank has failed")
+
+// serve forwards connections to the present run of the rank, and returns why that has ended.
+func (f *forward) serve(ctx context.Context) error {
+	first, cancel := context.WithTimeout(ctx, f.timeout)
+	defer cancel()
+	start := &musterv1.ExecStart{World: f.job.Name, Rank: f.rank, Ssh: true}
+	running, err := beginSSH(first, f.cluster, start)
+	if err != nil {
+		return err
+	}
+	defer running.Close()
+	in, out := io.Pipe()
+	defer in.Close()
+	ended := make(chan error, 1)
+	go func() {
+		defer out.Close()
+		err := printOneRank(ctx, running, start.World, out, io.Discard)
+		code, own := errors.AsType[base.SilentExit](err)
+		if own && code < daemon.SignalExit || base.ExitCode(err) > base.ExitHostFault {
+			err = fmt.Errorf("%w (%v); 'muster ssh-proxy %s.%d' shows why", errServerFailed, err, start.World, f.rank)
+		}
+		ended <- cmp.Or(err, io.ErrUnexpectedEOF)
+	}()
+	// The cluster has authenticated the host.
+	conn, channels, requests, err := ssh.NewClientConn(sshd.Conn(in, running), "",
+		&ssh.ClientConfig{HostKeyCallback: ssh.InsecureIgnoreHostKey()})
+	if err != nil {
+		_ = running.CloseInput()
+		return <-ended
+	}
+	server := ssh.NewClient(conn, channels, requests) // which refuses all that the server asks for
+	f.reached = true
+	f.announce(first, start.World)
+	for {
+		select {
+		case err := <-ended:
+			return err
+		case local := <-f.accepted:
+			go func() {
+				defer local.Close()
+				if refusal, ok := errors.AsType[*ssh.OpenChannelError](sshd.Forward(server, local, f.port)); ok {
+					f.note("%.500s", refusal.Message)
+				}
+			}()
+		}
+	}
+}
+
+func (f *forward) announce(ctx context.Context, world string) {
+	where := ""
+	if _, view, _ := lookup.World(ctx, f.cluster, world, f.rank); len(view.GetProcs()) > 0 {
+		where = ", on " + view.Procs[0].GetMachine()
+	}
+	f.note("http://%s leads to port %d beside rank %d of %s%s", f.listener.Addr(), f.port, f.rank, f.job.Name, where)
+}

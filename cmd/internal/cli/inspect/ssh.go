@@ -1,0 +1,157 @@
+package inspect
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"unicode"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/lookup"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/sshd"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+// sshStanza passes on %n, since ssh turns %h into lower case. A shell reads that name, and only a
+// quotation mark could end its quoting, so the stanza excludes such names. The first line is empty
+// because the user's file may lack its last line end.
+const sshStanza = `
+# Jobs of Muster, as JOB.muster or JOB.RANK.muster. The cluster authenticates both ends.
+Host *.muster "!*'*"
+    ProxyCommand %s ssh-proxy -- '%%n'
+    StrictHostKeyChecking no
+    UserKnownHostsFile /dev/null
+    LogLevel ERROR
+    Ciphers aes128-gcm@openssh.com
+`
+
+func NewSSHConfig(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use:   "ssh-config",
+		Short: "Print the configuration with which ssh reaches jobs",
+		Long: `Print the configuration with which ssh, scp, sftp, rsync and editors reach jobs. Then JOB.muster is
+rank 0 of a job, and JOB.3.muster is rank 3. The connection has the rights of 'muster exec', and
+needs no key, no sshd and no route to the host.
+
+The configuration has the path of this binary, and any servers and credential files that you give now.`,
+		Example: `  muster ssh-config >> ~/.ssh/config
+  muster ssh-config > jobs.conf`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			command, err := proxyCommand(c, cmd)
+			if err == nil {
+				_, err = fmt.Fprintf(cmd.OutOrStdout(), sshStanza, command)
+			}
+			return err
+		},
+	}
+}
+
+// proxyCommand needs neither PATH nor MUSTER_SERVERS, which an editor often lacks.
+func proxyCommand(c *base.Globals, cmd *cobra.Command) (string, error) {
+	if _, err := c.ServerList(); err != nil {
+		return "", err
+	}
+	self, err := exec.LookPath(os.Args[0]) // a link outlasts an upgrade, and its target may not
+	if err != nil {
+		self, err = os.Executable()
+	}
+	var words []string
+	for _, file := range [][2]string{
+		{"", self}, {"--secret-file=", c.Access.SecretFile},
+		{"--cert=", c.Access.CertFile}, {"--key=", c.Access.KeyFile}, {"--ca=", c.Access.CAFile},
+	} {
+		if file[1] != "" {
+			path, failed := filepath.Abs(file[1])
+			words, err = append(words, file[0]+path), cmp.Or(err, failed)
+		}
+	}
+	if c.Servers != "" {
+		words = append(words, "--servers="+c.Servers)
+	}
+	if c.Access.Insecure {
+		words = append(words, "--insecure")
+	}
+	plain := regexp.MustCompile(`^[\w/.,:=-]+$`)
+	for i, word := range words {
+		if strings.ContainsFunc(word, unicode.IsControl) {
+			return "", parse.Usagef("%.80q has a control character, which ssh cannot read: remove it", word)
+		}
+		if !plain.MatchString(word) {
+			words[i] = "'" + strings.NewReplacer("'", `'\''`, "%", "%%").Replace(word) + "'"
+		}
+	}
+	return strings.Join(words, " "), err
+}
+
+// NewSSHProxy is named in users' files, so its form must stay although it is hidden.
+func NewSSHProxy(c *base.Globals) *cobra.Command {
+	return &cobra.Command{
+		Use: "ssh-proxy HOST", Short: "Connect ssh to a job (see ssh-config)", Hidden: true, Args: base.ExactArgs("one host"),
+		Example: "  muster ssh-proxy train.3.muster",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			start, err := sshStart(strings.Replace(strings.TrimSuffix(args[0], ".muster"), ".", "/", 1))
+			if err != nil {
+				return fmt.Errorf("the host %.80q names no job: give JOB.muster or JOB.RANK.muster; 'muster jobs' lists yours", args[0])
+			}
+			return c.Wait(cmd, func(ctx, first context.Context, cluster *client.Cluster) error {
+				running, err := beginSSH(first, cluster, start)
+				if err != nil {
+					return err
+				}
+				defer running.Close()
+				ends := []os.Signal{syscall.SIGPIPE}
+				if !signal.Ignored(syscall.SIGHUP) { // ssh sends it at its end
+					ends = append(ends, syscall.SIGHUP)
+				}
+				ctx, stop := signal.NotifyContext(ctx, ends...)
+				defer stop()
+				signal.Ignore(syscall.SIGINT) // sftp keeps its connection after Ctrl-C
+				err = (&execFlags{start: start, stdin: true}).attach(ctx, cmd, running)
+				if errors.Is(ctx.Err(), context.Canceled) {
+					return nil
+				}
+				return err
+			})
+		},
+	}
+}
+
+// sshStart returns the request for the SSH server beside JOB or JOB/RANK.
+func sshStart(target string) (*musterv1.ExecStart, error) {
+	world, rank, err := lookup.ParseTarget(target)
+	return &musterv1.ExecStart{World: world, Rank: *cmp.Or(rank, new(uint32)), Ssh: true}, err
+}
+
+var errNoSSH = errors.New("the servers are too old for SSH and forwarded ports: upgrade them; see 'muster cluster upgrade-check'")
+
+func beginSSH(ctx context.Context, cluster *client.Cluster, start *musterv1.ExecStart) (*client.Exec, error) {
+	running, err := (&execFlags{start: start}).begin(ctx, cluster)
+	if client.RefusalOf(err).GetField() == "start.command" { // they have dropped the field, and miss a program
+		err = errNoSSH
+	}
+	return running, err
+}
+
+func NewSSHServer() *cobra.Command {
+	return &cobra.Command{
+		Use: "ssh-server", Short: "Serve SSH on the standard input and output (for host agents only)", Hidden: true, Args: cobra.NoArgs,
+		Example: "  muster ssh-server",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			signal.Reset(syscall.SIGTERM) // its keeper ends the processes that it leaves
+			return sshd.Serve(sshd.Conn(os.Stdin, os.Stdout), cmp.Or(os.Getenv("SHELL"), "/bin/sh"), cmd.ErrOrStderr())
+		},
+	}
+}

@@ -1,0 +1,139 @@
+package sshd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+)
+
+const dialTimeout = 10 * time.Second
+
+// portRequest is the content of a channel of the type direct-tcpip (RFC 4254).
+type portRequest struct {
+	Host       string
+	Port       uint32
+	Origin     string
+	OriginPort uint32
+}
+
+// Forward joins a connection of the client's machine to a port at any address of the server's.
+func Forward(server ssh.Conn, local net.Conn, port uint16) error {
+	channel, requests, err := server.OpenChannel("direct-tcpip", ssh.Marshal(portRequest{Host: "0.0.0.0", Port: uint32(port)}))
+	if err == nil {
+		join(channel, requests, local)
+	}
+	return err
+}
+
+// serveConnection joins a channel to a socket, or returns why it must be refused.
+func serveConnection(request ssh.NewChannel) (err error) {
+	var port portRequest
+	var socket struct {
+		Path string
+		Rest []byte `ssh:"rest"`
+	}
+	var conn net.Conn
+	dial := (&net.Dialer{Timeout: dialTimeout}).Dial
+	switch kind, data := request.ChannelType(), request.ExtraData(); {
+	case kind == "direct-tcpip" && ssh.Unmarshal(data, &port) == nil && port.Port <= math.MaxUint16:
+		name, _ := os.Hostname()
+		conn, err = machine{name, ownAddresses, dial}.connect(port.Host, uint16(port.Port))
+	case kind == "direct-streamlocal@openssh.com" && ssh.Unmarshal(data, &socket) == nil:
+		conn, err = dial("unix", socket.Path)
+	default:
+		err = fmt.Errorf("the request for a channel of the type %.40q is unknown or malformed", kind)
+	}
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	if channel, requests, err := request.Accept(); err == nil {
+		join(channel, requests, conn)
+	}
+	return nil
+}
+
+// machine is the only one that connections may reach.
+type machine struct {
+	name      string
+	addresses func() []netip.Addr // other than loopback
+	dial      func(network, address string) (net.Conn, error)
+}
+
+// connect resolves no name, so no name server can lead it elsewhere.
+func (m machine) connect(host string, port uint16) (net.Conn, error) {
+	candidates := []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}
+	ip, _ := netip.ParseAddr(host)
+	switch ip = ip.Unmap(); {
+	case strings.EqualFold(host, "localhost"):
+	case ip.IsUnspecified() || strings.EqualFold(host, m.name):
+		candidates = append(candidates, m.addresses()...)
+	case ip.IsLoopback() || slices.Contains(m.addresses(), ip):
+		candidates = []netip.Addr{ip}
+	default:
+		return nil, fmt.Errorf("cannot connect to %.80q: a forward reaches only the rank's machine; use localhost", host)
+	}
+	var first error
+	for _, ip := range candidates {
+		conn, err := m.dial("tcp", netip.AddrPortFrom(ip, port).String())
+		if err == nil {
+			return conn, nil
+		}
+		first = cmp.Or(first, err)
+	}
+	if errors.Is(first, syscall.ECONNREFUSED) {
+		return nil, fmt.Errorf("no program listens on port %d beside the rank: start it, or check the port", port)
+	}
+	return nil, first
+}
+
+// ownAddresses omits interfaces that are down. Kubernetes gives one of those the addresses of its
+// services, which lead to other machines.
+func ownAddresses() (own []netip.Addr) {
+	interfaces, _ := net.Interfaces()
+	for _, each := range interfaces {
+		if each.Flags&net.FlagUp == 0 {
+			continue
+		}
+		addresses, _ := each.Addrs()
+		for _, address := range addresses {
+			if prefix, _ := netip.ParsePrefix(address.String()); prefix.Addr().IsGlobalUnicast() {
+				own = append(own, prefix.Addr())
+			}
+		}
+	}
+	return own
+}
+
+// join copies in both directions, each of which ends by itself. The caller closes conn.
+func join(channel ssh.Channel, requests <-chan *ssh.Request, conn net.Conn) {
+	defer channel.Close()
+	done := make(chan struct{}, 2)
+	go func() {
+		ssh.DiscardRequests(requests) // until the peer closes the channel, and so reads no more
+		done <- struct{}{}
+	}()
+	go func() {
+		if _, err := io.Copy(channel, conn); err != nil {
+			_ = channel.Close()
+		}
+		_ = channel.CloseWrite()
+		done <- struct{}{}
+	}()
+	_, _ = io.Copy(conn, channel)
+	if half, ok := conn.(interface{ CloseWrite() error }); ok {
+		_ = half.CloseWrite()
+	}
+	<-done
+}

@@ -1,0 +1,75 @@
+package sshd
+
+import (
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+)
+
+const (
+	// OpenSSH reports that its output is closed only to a server whose name begins like its own.
+	// Without that, `ssh HOST yes | head` never ends.
+	version = "SSH-2.0-OpenSSH_compatible_Muster"
+	// maxChannels bounds the sessions and forwarded connections, each of which may buffer 2 MiB.
+	maxChannels = 512
+)
+
+// Serve serves a client until it disconnects. shell runs its commands. log gets a line for each
+// refused channel, since ssh hides those together with its warning about the unknown key.
+func Serve(conn net.Conn, shell string, log io.Writer) error {
+	_, private, err := ed25519.GenerateKey(nil)
+	if err != nil {
+		return err
+	}
+	key, err := ssh.NewSignerFromKey(private)
+	if err != nil {
+		return err
+	}
+	cfg := &ssh.ServerConfig{NoClientAuth: true, ServerVersion: version}
+	cfg.AddHostKey(key)
+	_, channels, requests, err := ssh.NewServerConn(conn, cfg)
+	if err != nil {
+		return fmt.Errorf("the SSH handshake failed: %w", err)
+	}
+	go ssh.DiscardRequests(requests) // its refusal also answers keepalives
+	refuse := func(request ssh.NewChannel, reason ssh.RejectionReason, err error) {
+		fmt.Fprintf(log, "muster: %v\r\n", err) // the client's terminal may be raw
+		_ = request.Reject(reason, err.Error())
+	}
+	open := make(chan struct{}, maxChannels)
+	for request := range channels {
+		if len(open) == cap(open) {
+			refuse(request, ssh.ResourceShortage, fmt.Errorf("%d sessions and connections are open: close some", maxChannels))
+			continue
+		}
+		open <- struct{}{}
+		go func() {
+			defer func() { <-open }()
+			if request.ChannelType() == "session" {
+				serveSession(request, shell)
+			} else if err := serveConnection(request); err != nil {
+				refuse(request, ssh.ConnectionFailed, err)
+			}
+		}()
+	}
+	return nil
+}
+
+// Conn makes a connection for package ssh from its two directions. It has no deadlines.
+func Conn(in io.ReadCloser, out io.Writer) net.Conn { return stream{in, out} }
+
+type stream struct {
+	io.ReadCloser
+	io.Writer
+}
+
+func (stream) LocalAddr() net.Addr              { return &net.UnixAddr{} }
+func (stream) RemoteAddr() net.Addr             { return &net.UnixAddr{} }
+func (stream) SetDeadline(time.Time) error      { return errors.ErrUnsupported }
+func (stream) SetReadDeadline(time.Time) error  { return errors.ErrUnsupported }
+func (stream) SetWriteDeadline(time.Time) error { return errors.ErrUnsupported }

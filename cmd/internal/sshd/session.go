@@ -1,0 +1,149 @@
+package sshd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"syscall"
+
+	"github.com/pkg/sftp"
+	"golang.org/x/crypto/ssh"
+)
+
+const (
+	maxVariables = 128 // that a client adds to a session
+	// The exit codes are those of a shell.
+	codeCannotRun, codeSignal = 126, 128
+)
+
+// session is a channel that runs one command, shell or SFTP server.
+type session struct {
+	channel  ssh.Channel
+	shell    string
+	env      []string
+	terminal *terminal // nil unless the client has requested one
+	// reading ends when the client takes no more output.
+	reading     context.Context
+	stopReading context.CancelFunc
+	// run is set once. It returns the exit code after it has sent all output.
+	run func() (code int, err error)
+}
+
+func serveSession(request ssh.NewChannel, shell string) {
+	channel, requests, err := request.Accept()
+	if err != nil {
+		return
+	}
+	s := &session{channel: channel, shell: shell}
+	s.reading, s.stopReading = context.WithCancel(context.Background())
+	defer s.stopReading()
+	for request := range requests {
+		idle := s.run == nil
+		_ = request.Reply(s.handle(request.Type, request.Payload), nil)
+		if idle && s.run != nil {
+			go func() { s.exit(s.run()) }()
+		}
+	}
+	if s.terminal != nil && s.run == nil {
+		s.terminal.close()
+	}
+}
+
+// handle reports whether it has accepted a request.
+func (s *session) handle(kind string, payload []byte) bool {
+	is := func(name string, content any) bool { return kind == name && ssh.Unmarshal(payload, content) == nil }
+	var size windowSize
+	var pty terminalRequest
+	var variable struct{ Name, Value string }
+	var argument struct{ Text string }
+	switch {
+	case is("window-change", &size) && s.terminal != nil:
+		s.terminal.resize(size.Rows, size.Columns)
+	case kind == "eow@openssh.com":
+		s.stopReading()
+	case s.run != nil:
+		return false
+	case is("pty-req", &pty) && s.terminal == nil:
+		s.terminal, _ = openTerminal(pty) // the protocol has no place for the reason
+		return s.terminal != nil
+	case is("env", &variable) && len(s.env) < maxVariables && !strings.ContainsRune(variable.Name+variable.Value, 0):
+		s.env = append(s.env, variable.Name+"="+variable.Value)
+	case kind == "shell": // no login shell, whose profile would replace the rank's PATH
+		s.run = func() (int, error) { return s.runShell() }
+	case is("exec", &argument):
+		s.run = func() (int, error) { return s.runShell("-c", argument.Text) }
+	case is("subsystem", &argument) && argument.Text == "sftp" && s.terminal == nil:
+		s.run = s.runSFTP
+	default:
+		return false
+	}
+	return true
+}
+
+// exit sends the code before the end of the output. A client whose input has ended responds to that
+// end by closing the channel, and package ssh then sends nothing more.
+func (s *session) exit(code int, err error) {
+	if err != nil {
+		fmt.Fprintf(s.channel.Stderr(), "muster: %v\n", err)
+	}
+	_, _ = s.channel.SendRequest("exit-status", false, ssh.Marshal(struct{ Code uint32 }{uint32(code)}))
+	_ = s.channel.Close()
+}
+
+func (s *session) runShell(args ...string) (code int, err error) {
+	cmd := exec.Command(s.shell, args...)
+	cmd.Env, cmd.SysProcAttr = append(os.Environ(), s.env...), &syscall.SysProcAttr{Setsid: true}
+	if s.terminal != nil {
+		err = s.terminal.run(s.reading, cmd, s.channel)
+	} else {
+		err = s.runWithPipes(cmd)
+	}
+	if cmd.ProcessState == nil {
+		return codeCannotRun, fmt.Errorf("cannot start the shell: %w", err)
+	}
+	if status := cmd.ProcessState.Sys().(syscall.WaitStatus); status.Signaled() {
+		return codeSignal + int(status.Signal()), nil
+	}
+	return cmd.ProcessState.ExitCode(), nil
+}
+
+// runWithPipes also waits for the output of the processes that the command leaves, as sshd does.
+func (s *session) runWithPipes(cmd *exec.Cmd) error {
+	stdin, inErr := cmd.StdinPipe()
+	stdout, outErr := cmd.StdoutPipe()
+	stderr, errErr := cmd.StderrPipe()
+	cmd.Err = errors.Join(cmd.Err, inErr, outErr, errErr) // so that Start closes the other pipes
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	defer context.AfterFunc(s.reading, func() { _ = stdout.Close() })()
+	go func() {
+		_, _ = io.Copy(stdin, s.channel)
+		_ = stdin.Close()
+	}()
+	send := func(to io.Writer, from io.ReadCloser) {
+		_, _ = io.Copy(to, from)
+		_ = from.Close()
+	}
+	var output sync.WaitGroup
+	output.Go(func() { send(s.channel.Stderr(), stderr) })
+	send(s.channel, stdout)
+	output.Wait()
+	return cmd.Wait()
+}
+
+func (s *session) runSFTP() (code int, err error) {
+	server, err := sftp.NewServer(s.channel) // it closes the channel only after an error
+	if err == nil {
+		err = server.Serve()
+	}
+	if err != nil {
+		return 1, fmt.Errorf("sftp: %w", err)
+	}
+	return 0, nil
+}
