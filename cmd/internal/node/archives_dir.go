@@ -42,7 +42,7 @@ func (d archiveDir) Create() (archives.Draft, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &archiveDraft{dir: d, file: f}, nil
+	return &archiveDraft{Writer: paced.NewWriter(f), dir: d, file: f}, nil
 }
 
 func (d archiveDir) Open(h archives.Hash) (archives.Content, error) {
@@ -83,23 +83,20 @@ func (d archiveDir) List() (hashes []archives.Hash, _ error) {
 
 // archiveDraft syncs after each piece, so that no sync of the log waits for more than that.
 type archiveDraft struct {
-	dir      archiveDir
-	file     atomicfile.File
-	unsynced int
+	*paced.Writer
+	dir  archiveDir
+	file atomicfile.File
 }
 
-func (d *archiveDraft) Write(b []byte) (int, error) {
-	n, err := d.file.Write(b)
-	if d.unsynced += n; err != nil || d.unsynced < paced.PieceBytes {
-		return n, err
+func (d *archiveDraft) Commit(h archives.Hash) error {
+	if err := d.Flush(); err != nil {
+		return err
 	}
-	d.unsynced = 0
-	return n, d.file.Sync()
+	return d.file.Commit(d.dir.pathOf(h))
 }
-
-func (d *archiveDraft) Commit(h archives.Hash) error { return d.file.Commit(d.dir.pathOf(h)) }
 
 func (d *archiveDraft) Discard() {
+	_ = d.Wait()
 	_ = d.file.Close()
 	_ = paced.Remove(context.Background(), d.file.Name()) // after Commit there is no such file
 }

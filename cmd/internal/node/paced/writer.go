@@ -1,0 +1,60 @@
+package paced
+
+import "io"
+
+// File is what a Writer needs of an os.File.
+type File interface {
+	io.Writer
+	Sync() error
+}
+
+// Writer writes and syncs a file piece by piece. The disk takes one piece while the caller fills
+// the next one in memory, so the file never has more than one that is not synced.
+type Writer struct {
+	file           File
+	filling, spare []byte
+	stored         chan error // the result for spare; nil unless that is in flight
+	err            error
+}
+
+// NewWriter returns a Writer that appends to a file.
+func NewWriter(file File) *Writer { return &Writer{file: file} }
+
+// Write may return the error of an earlier piece. After an error all calls fail.
+func (w *Writer) Write(b []byte) (n int, _ error) {
+	for n < len(b) && w.err == nil {
+		more := min(len(b)-n, PieceBytes-len(w.filling))
+		w.filling = append(w.filling, b[n:n+more]...)
+		if n += more; len(w.filling) == PieceBytes && w.Wait() == nil {
+			w.filling, w.spare, w.stored = w.spare[:0], w.filling, make(chan error, 1)
+			go w.storeSpare()
+		}
+	}
+	return n, w.err
+}
+
+func (w *Writer) storeSpare() {
+	_, err := w.file.Write(w.spare)
+	if err == nil {
+		err = w.file.Sync()
+	}
+	w.stored <- err
+}
+
+// Wait returns when no piece is in flight, with the first error.
+func (w *Writer) Wait() error {
+	if w.stored != nil {
+		w.err = <-w.stored
+		w.stored = nil
+	}
+	return w.err
+}
+
+// Flush writes the rest, which the caller must sync.
+func (w *Writer) Flush() error {
+	if w.Wait() == nil {
+		_, w.err = w.file.Write(w.filling)
+		w.filling = w.filling[:0]
+	}
+	return w.err
+}
