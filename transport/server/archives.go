@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	// downloadPiece is the size of the parts in which an archive is sent. For a message above 32 KiB,
-	// gRPC takes a buffer of 1 MiB.
-	downloadPiece = 31 << 10
+	// downloadPiece is the size of the parts in which an archive is sent. Each wakes several
+	// goroutines at both ends. Two for every transfer of a node must stay well below maxUnread.
+	downloadPiece = 256 << 10
 	// maxMissingNames bounds the worlds that the answer to a restore names.
 	maxMissingNames = 20
 )

@@ -66,12 +66,15 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 	if !ok {
 		return c.CodecV2.Marshal(v)
 	}
-	b, err := c.CodecV2.Marshal(m.message)
-	if err != nil || mem.IsBelowBufferPoolingThreshold(b.Len()) { // a small response costs less than its stream
-		return b, err
+	message, ok := m.message.(proto.Message)
+	if !ok {
+		return nil, fmt.Errorf("encode a response: %T is not a protobuf message", m.message)
 	}
-	defer b.Free()
-	exact := b.Materialize() // a pooled buffer may be thirty times as large as its content
+	// A buffer of gRPC's pool may be thirty times as large as its content.
+	exact, err := proto.Marshal(message)
+	if err != nil || mem.IsBelowBufferPoolingThreshold(len(exact)) { // a small response costs less than its stream
+		return mem.BufferSlice{mem.SliceBuffer(exact)}, err
+	}
 	m.to.s.unread.add(m.to, len(exact))
 	return mem.BufferSlice{mem.NewBuffer(&exact, writtenPool{conn: m.to})}, nil
 }

@@ -46,8 +46,9 @@ const (
 	minPing        = 5 * time.Second
 	idlePing       = 10 * time.Second
 	pingTimeout    = 3 * time.Second
-	connBuffer     = 8 << 10 // per connection and direction; there may be tens of thousands
-	maxStreams     = 1 << 12 // per connection
+	readBuffer     = 8 << 10  // per connection; there may be tens of thousands
+	writeBuffer    = 16 << 10 // a full record of TLS; a connection has one only while it writes
+	maxStreams     = 1 << 12  // per connection
 	// The windows have a fixed size: to adapt them, gRPC would send a ping after nearly every message
 	// of a quiet connection. A report of 64 procs has 100 bytes, so thousands fit. gRPC extends the
 	// window for a larger message.
@@ -201,7 +202,7 @@ func (s *Server) newGRPC() *grpc.Server {
 		grpc.ConnectionTimeout(connectTimeout),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: minPing, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: idlePing, Timeout: pingTimeout}),
-		grpc.ReadBufferSize(connBuffer), grpc.WriteBufferSize(connBuffer),
+		grpc.ReadBufferSize(readBuffer), grpc.WriteBufferSize(writeBuffer),
 		grpc.InitialWindowSize(streamWindow), grpc.InitialConnWindowSize(connWindow),
 		grpc.MaxConcurrentStreams(maxStreams),
 	)
