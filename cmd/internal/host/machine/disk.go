@@ -34,12 +34,27 @@ func ProbeDir(dir string) error {
 // IsFull reports whether a disk or a quota is full.
 func IsFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
-func (*localMachine) Create(path string) (io.WriteCloser, error) {
+func (m *localMachine) Create(path string) (io.WriteCloser, error) {
 	_ = os.Remove(path) // a reader may still have it open
-	return os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	return createdFile{file, &m.writeback}, nil
 }
 
-func (*localMachine) Unpack(dir, name string, content io.Reader, a *musterv1.Archive, u *User) error {
+// createdFile begins its writeback when it is closed.
+type createdFile struct {
+	*os.File
+	writeback *writeback
+}
+
+func (f createdFile) Close() error {
+	f.writeback.add(f.Name())
+	return f.File.Close()
+}
+
+func (m *localMachine) Unpack(dir, name string, content io.Reader, a *musterv1.Archive, u *User) error {
 	if err := cmp.Or(os.Mkdir(dir, 0o700), os.Mkdir(filepath.Join(dir, name), 0o700)); err != nil {
 		return err
 	}
@@ -48,13 +63,17 @@ func (*localMachine) Unpack(dir, name string, content io.Reader, a *musterv1.Arc
 		return err
 	}
 	defer root.Close()
-	if err := archive.Unpack(content, a, root); err != nil || !u.IsOther() {
+	if err := archive.Unpack(content, a, root); err != nil {
 		return err
 	}
 	err = filepath.WalkDir(root.Name(), func(path string, _ fs.DirEntry, err error) error {
+		m.writeback.add(path)
+		if !u.IsOther() {
+			return nil
+		}
 		return cmp.Or(err, os.Lchown(path, int(u.Uid), int(u.Gid)))
 	})
-	if err != nil {
+	if err != nil || !u.IsOther() {
 		return err
 	}
 	return os.Chmod(dir, 0o711) // last, so that no process of the user can have changed the tree

@@ -6,12 +6,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func (*localMachine) Sync(dir string) error {
+// writeRange returns when the disk has a part of a file. A later sync of the file system still
+// reports a failure.
+func writeRange(file *os.File, offset, bytes int64) error {
+	return unix.SyncFileRange(int(file.Fd()), offset, bytes, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT)
+}
+
+func (m *localMachine) Sync(dir string) error {
 	f, err := os.Open(dir)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
+	m.writeback.wait()
 	return unix.Syncfs(int(f.Fd()))
 }
 

@@ -2,7 +2,12 @@
 
 package machine
 
-import "errors"
+import (
+	"errors"
+	"os"
+)
+
+func writeRange(*os.File, int64, int64) error { return errors.ErrUnsupported }
 
 func (*localMachine) Sync(string) error { return errors.ErrUnsupported }
 

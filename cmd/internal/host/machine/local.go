@@ -18,7 +18,7 @@ import (
 )
 
 // Local returns the machine on which this process runs.
-func Local() Machine { return &localMachine{} }
+func Local() Machine { return &localMachine{writeback: writeback{write: writeRange}} }
 
 // Keepers returns the starter of a Local machine, and nil for any other.
 func Keepers(m Machine) *keeper.Starter {
@@ -28,7 +28,10 @@ func Keepers(m Machine) *keeper.Starter {
 	return nil
 }
 
-type localMachine struct{ keepers keeper.Starter }
+type localMachine struct {
+	keepers   keeper.Starter
+	writeback writeback
+}
 
 func (m *localMachine) Start(spec keeper.Spec, mark string, files *keeper.Files) (Program, error) {
 	return AsProgram(m.keepers.Start(spec, mark, files))

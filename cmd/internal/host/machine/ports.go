@@ -43,7 +43,7 @@ func ParsePorts(text string) (*Ports, error) {
 	if err1 != nil || err2 != nil || from == 0 || to < from {
 		return nil, fmt.Errorf("port range %q: give two ports, such as 29500-29999", text)
 	}
-	return &Ports{from: int(from), to: int(to), machine: &localMachine{}, taken: map[Generation]port{}}, nil
+	return &Ports{from: int(from), to: int(to), machine: Local(), taken: map[Generation]port{}}, nil
 }
 
 // UseMachine replaces the local machine. It precedes all other calls.

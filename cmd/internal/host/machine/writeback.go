@@ -1,0 +1,84 @@
+package machine
+
+import (
+	"os"
+	"sync"
+	"syscall"
+	"time"
+)
+
+const (
+	// writebackPiece is how much goes to the disk at once. Smaller files are left to the next sync.
+	writebackPiece = 512 << 10
+	// After each piece the disk rests for as long as it has worked, and writebackPause more.
+	writebackPause = 2 * time.Millisecond
+	// maxWritebacks bounds the open files. Further ones are left to the next sync.
+	maxWritebacks = 256
+	// writebackPatience is how long a sync waits for the pieces.
+	writebackPatience = 5 * time.Second
+)
+
+// writeback moves large new files to the disk in the background, piece by piece. A sync would
+// write them at once, and a server's log on the same disk would wait for all of it. It promises
+// nothing, so it leaves errors to that sync. Safe for concurrent use.
+type writeback struct {
+	write func(file *os.File, offset, bytes int64) error
+
+	mu    sync.Mutex
+	files int
+	last  chan struct{} // closed when all files so far are done; nil before the first
+}
+
+// add opens a file at once. The caller must not have let any user reach its path yet.
+func (w *writeback) add(path string) {
+	info, err := os.Lstat(path)
+	if err != nil || !info.Mode().IsRegular() || info.Size() < writebackPiece {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.files == maxWritebacks {
+		return
+	}
+	file, err := os.Open(path) // a program that is open for writing cannot run
+	if err != nil {
+		return
+	}
+	before, done := w.last, make(chan struct{})
+	w.files, w.last = w.files+1, done
+	go func() {
+		defer close(done)
+		if before != nil {
+			<-before
+		}
+		w.drain(file, info.Size())
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.files--
+	}()
+}
+
+// drain writes a file unless it is deleted meanwhile, and closes it.
+func (w *writeback) drain(file *os.File, size int64) {
+	defer file.Close()
+	for offset := int64(0); offset < size; offset += writebackPiece {
+		began := time.Now()
+		if info, err := file.Stat(); err != nil || info.Sys().(*syscall.Stat_t).Nlink == 0 || w.write(file, offset, writebackPiece) != nil {
+			return
+		}
+		time.Sleep(time.Since(began) + writebackPause)
+	}
+}
+
+// wait returns when the files so far are written, or after writebackPatience.
+func (w *writeback) wait() {
+	w.mu.Lock()
+	last := w.last
+	w.mu.Unlock()
+	if last != nil {
+		select {
+		case <-last:
+		case <-time.After(writebackPatience):
+		}
+	}
+}
