@@ -21,6 +21,14 @@ import (
 	"muster/cmd/testing/rig"
 )
 
+const (
+	// otherCopies are the copies of an upload beside those of the servers: the submitter's archive,
+	// the host's archive, and the files that it unpacks.
+	otherCopies = 3
+	// syncedWithin is the time after which an agent has synced a new copy.
+	syncedWithin = 15 * time.Second
+)
+
 // uploadConfig is for the measurement of `muster submit --upload`.
 type uploadConfig struct {
 	rounds, files int
@@ -111,17 +119,44 @@ func (cfg *uploadConfig) measureLarge(ctx context.Context, c *cluster.Cluster, m
 	took, err := submitUpload(ctx, c, dir, func(pid int) {
 		memory = [][]string{{"PROCESS", "BEFORE", "PEAK"}, {"", "MiB", "MiB"}, {"submit", "", rig.Number(memoryOf(pid, "VmHWM"))}}
 	})
-	if err := cmp.Or(err, writes.Flow(ctx, time.Now())); err != nil {
+	if err := cmp.Or(err, writes.Flow(ctx, time.Now().Add(syncedWithin))); err != nil {
+		return err
+	}
+	stop()
+	afterwards := latencies(writes, load.Span{Start: idle.End.Add(took), End: time.Now()})
+	copies := len(c.Servers) + otherCopies
+	floor, err := copyAndSync(ctx, filepath.Join(dir, "weights"), copies)
+	if err != nil {
 		return err
 	}
 	for i, pid := range pids {
 		memory = append(memory, []string{names[i], rig.Number(before[i]), rig.Number(memoryOf(pid, "VmHWM"))})
 	}
 	during, without := latencies(writes, load.Span{Start: idle.End, End: idle.End.Add(took)}), latencies(writes, idle)
-	fmt.Printf("\n%d MiB: the first line after %v. Writes took up to %s ms meanwhile (p99 %s), and up to %s ms before.\n",
-		cfg.bytes>>20, took.Round(time.Millisecond), rig.Number(during.Max), rig.Number(during.P99), rig.Number(without.Max))
+	fmt.Printf("\n%d MiB: the first line after %v. A cp and sync of each of its %d copies took %v: the ratio is %.2f.\n\n",
+		cfg.bytes>>20, took.Round(time.Millisecond), copies, floor.Round(time.Millisecond), took.Seconds()/floor.Seconds())
+	row := func(name string, s load.Summary) []string {
+		return []string{name, rig.Number(s.P50), rig.Number(s.P99), rig.Number(s.Max)}
+	}
+	rig.Table(os.Stdout, [][]string{
+		{"OTHER WRITES", "p50 ms", "p99 ms", "max ms"},
+		row("before", without), row("until the first line", during), row("while the host syncs", afterwards),
+	})
+	fmt.Println()
 	rig.Table(os.Stdout, memory)
 	return nil
+}
+
+// copyAndSync returns the time for some durable copies of a file, one after the other.
+func copyAndSync(ctx context.Context, path string, copies int) (time.Duration, error) {
+	start := time.Now()
+	for i := range copies {
+		cmd := exec.CommandContext(ctx, "sh", "-c", `cp --reflink=never "$0" "$1" && sync "$1"`, path, fmt.Sprint(path, i))
+		if out, err := cmd.CombinedOutput(); err != nil {
+			return 0, fmt.Errorf("cp and sync: %w: %s", err, out)
+		}
+	}
+	return time.Since(start), nil
 }
 
 func writeRandom(dir string, size int64) error {
