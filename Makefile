@@ -245,9 +245,12 @@ failover: benchmarks ## measure leader changes, and those of etcd: 15 minutes, o
 
 # The environment is that of need.Conda. Without it and micromamba, the benchmark uses the torch of python3.
 HEAL_TORCH = $(or $(MUSTER_TEST_CONDA),$(or $(filter /%,$(XDG_CACHE_HOME)),$(HOME)/.cache)/muster-test-conda)/torch
-heal: benchmarks ## measure how soon jobs run again after failures, also with PyTorch and torchrun: 15 minutes, or HEAL (100) percent of that
+.PHONY: heal-torch
+heal-torch:
 	@[ -x '$(HEAL_TORCH)/bin/python' ] || ! command -v micromamba >/dev/null || micromamba create --quiet --yes --prefix '$(HEAL_TORCH)' \
 		--override-channels --channel conda-forge python=3.12 pytorch-cpu torchvision lightning accelerate transformers
+
+heal: benchmarks heal-torch ## measure how soon jobs run again after failures, also with PyTorch and torchrun: 15 minutes, or HEAL (100) percent of that
 	PATH='$(HEAL_TORCH)/bin':"$$PATH" .build/bench heal -percent $(HEAL)
 
 bench: benchmarks ## compare joins, heartbeats and watches with etcd: 6 minutes

@@ -14,7 +14,7 @@ OLD_MEMBERS := $(sort $(foreach from,$(FROM),$(call released_tree,$(from))/membe
 EARLIER_BINARY := $(call released_tree,$(EARLIER))/muster
 TEST_UPGRADE = MUSTER_LONG=1 MUSTER_TEST_BINARY='$(CURDIR)/muster' go test -vet=off -count=1 -run '^TestUpgrade_' ./cmd/testing/e2e/process
 
-.PHONY: test-upgrade formats
+.PHONY: test-upgrade bench-release formats
 
 test-upgrade: build $(OLD_MEMBERS) $(EARLIER_BINARY) ## test upgrades from each release, or from FROM; it builds them from the git history
 	@[ -n '$(FROM)' ] || { echo "cannot test an upgrade: FROM is empty; give a release or a revision" >&2; exit 1; }
@@ -22,6 +22,11 @@ test-upgrade: build $(OLD_MEMBERS) $(EARLIER_BINARY) ## test upgrades from each 
 	$(foreach from,$(FROM),echo '== from $(from)'; MUSTER_OLD_BINARY='$(call released_tree,$(from))/muster' $(TEST_UPGRADE) || code=1;) \
 	echo '== from $(EARLIER)'; MUSTER_EARLIER_BINARY='$(EARLIER_BINARY)' $(TEST_UPGRADE); \
 	exit $$code
+
+# The table begins with the last release.
+LAST_BINARY := $(call released_tree,$(firstword $(FROM)))/muster
+bench-release: build $(LAST_BINARY) heal-torch ## compare the speed of this tree with the last release, or with FROM: 7 minutes
+	PATH='$(HEAL_TORCH)/bin':"$$PATH" go run ./cmd/testing/bench release -release '$(LAST_BINARY)' $(BENCH)
 
 $(OLD_MEMBERS): %/member: %/muster
 	cd '$(@D)' && go build -buildvcs=false -ldflags "-s -w" -o member ./deploy/member

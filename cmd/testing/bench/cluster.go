@@ -19,7 +19,14 @@ import (
 func onCluster(ctx context.Context, limit time.Duration, flags []string,
 	do func(context.Context, *cluster.Cluster, *members.Client) error,
 ) error {
-	return cluster.Run(ctx, muster, limit, func(ctx context.Context, c *cluster.Cluster) error {
+	return onClusterOf(ctx, muster, limit, flags, do)
+}
+
+// onClusterOf is onCluster with another binary.
+func onClusterOf(ctx context.Context, binary string, limit time.Duration, flags []string,
+	do func(context.Context, *cluster.Cluster, *members.Client) error,
+) error {
+	return cluster.Run(ctx, binary, limit, func(ctx context.Context, c *cluster.Cluster) error {
 		c.Flags, c.Insecure = flags, slices.Contains(flags, "--insecure")
 		if err := c.Start(ctx); err != nil {
 			return err

@@ -91,7 +91,7 @@ func (c *compareConfig) run(ctx context.Context) error {
 				stores = append([]string{openStore}, stores...)
 			}
 			for _, store := range stores {
-				if err := measure(b.name+", "+store, func() (load.Result, error) { return c.muster(ctx, b, store) }); err != nil {
+				if err := measure(b.name+", "+store, func() (load.Result, error) { return c.muster(ctx, muster, b, store) }); err != nil {
 					return err
 				}
 			}
@@ -136,8 +136,9 @@ func (c *compareConfig) run(ctx context.Context) error {
 }
 
 // muster runs a benchmark on three new servers.
-func (c *compareConfig) muster(ctx context.Context, b benchmark, store string) (result load.Result, err error) {
-	err = onCluster(ctx, 10*time.Minute, strings.Fields("--log-store "+store), func(ctx context.Context, servers *cluster.Cluster, m *members.Client) error {
+func (c *compareConfig) muster(ctx context.Context, binary string, b benchmark, store string) (result load.Result, err error) {
+	flags := strings.Fields("--log-store " + store)
+	err = onClusterOf(ctx, binary, 10*time.Minute, flags, func(ctx context.Context, servers *cluster.Cluster, m *members.Client) error {
 		result, err = b.measure(m, ctx, load.Callers{Number: b.callers, Duration: c.duration, CPU: func(ctx context.Context) (float64, error) {
 			usage, err := rig.ReadUsage(ctx, servers.URLs()...)
 			return usage.CPU, err

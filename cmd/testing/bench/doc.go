@@ -1,7 +1,8 @@
 // Command bench measures Muster and compares it with etcd, on clusters that it starts on this
 // machine. "make bench", "make failover", "make heal", "make bench-hosts", "make bench-jobs", "make
-// bench-saves", "make bench-scale", "make bench-scheduler", "make bench-storm", "make bench-upload"
-// and "make soak" run it. The page deploy/docs/reference/benchmarks.md explains the figures.
+// bench-release", "make bench-saves", "make bench-scale", "make bench-scheduler", "make
+// bench-storm", "make bench-upload" and "make soak" run it. The page
+// deploy/docs/reference/benchmarks.md explains the figures.
 //
 // It runs from the top of the tree, where it finds ./muster and .build/etcd. It touches only the
 // processes that it starts, their ports and temporary directories. The loads are below

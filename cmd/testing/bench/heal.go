@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"muster/cmd/testing/bench/heal"
 	"muster/cmd/testing/rig"
@@ -28,11 +29,17 @@ var healings = []struct {
 	{"training-torchrun", "the same with torchrun", 10, heal.TrainingTorchrun, true},
 	{"import", "python3 -c 'import torch'", 10, heal.ImportTorch, true},
 	{"thousand", "a rank of 1,000 is killed", 5, heal.Thousand, false},
+	{"xargs", "xargs runs 1,000 shells", 5, thousandShells, false},
 	{"host", "a host is killed, one is spare: after the lease", 50, heal.Host, false},
 	{"leader", "the leader is killed, too", 100, heal.Leader, false},
 	{"leader-hang", "the same while a rank hangs", 20, heal.LeaderOfHang, false},
 	{"leader-thousand", "the same with 1,000 ranks", 10, heal.LeaderOfThousand, false},
 	{"stopped", "SIGSTOP for a rank: named after --hang-after", 20, heal.Stopped, false},
+}
+
+// thousandShells is the floor of heal.Thousand.
+func thousandShells(ctx context.Context, _ string, rounds int) (heal.Result, error) {
+	return heal.Measure(rounds, func() (time.Duration, error) { return runXargs(ctx, batch{jobs: 1000, file: os.DevNull}) })
 }
 
 // measureHealing prints a table, and the same as JSON in the last line. It measures the failures
@@ -42,8 +49,12 @@ func measureHealing(ctx context.Context, percent int, only string) error {
 	results := map[string]heal.Result{}
 	torch := heal.TorchVersion(ctx)
 	var broken []error
+	names := strings.Split(only, ",")
+	if slices.Contains(names, "thousand") {
+		names = append(names, "xargs")
+	}
 	for _, h := range healings {
-		if only != "" && !slices.Contains(strings.Split(only, ","), h.name) {
+		if only != "" && !slices.Contains(names, h.name) {
 			continue
 		}
 		if h.needsTorch && torch == "" {
@@ -62,6 +73,9 @@ func measureHealing(ctx context.Context, percent int, only string) error {
 		})
 	}
 	rig.Table(os.Stdout, rows)
+	if ranks, shells := results["thousand"].P50, results["xargs"].P50; ranks > 0 && shells > 0 {
+		fmt.Printf("the restart of 1,000 ranks takes %s times as long as xargs\n", rig.Number(ranks/shells))
+	}
 	if torch == "" {
 		fmt.Println("python3 has no torch (Debian: python3-torch)")
 	} else {

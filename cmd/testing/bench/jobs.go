@@ -99,7 +99,9 @@ func (cfg *jobsConfig) launchers() ([]launcher, error) {
 		}
 		sizes = append(sizes, n)
 	}
-	all := []launcher{{"xargs", sizes, runXargs}, {"array", sizes, cfg.onPool(runArray)}, {"worlds", sizes, cfg.onPool(runWorlds)}}
+	all := []launcher{
+		{"xargs", sizes, runXargs}, {"array", sizes, cfg.onPool(muster, runArray)}, {"worlds", sizes, cfg.onPool(muster, runWorlds)},
+	}
 	if err := checkSlurm(); err != nil && cfg.slurm > 0 {
 		fmt.Fprintln(os.Stderr, "Slurm is left out:", err)
 	} else if cfg.slurm > 0 {
@@ -188,10 +190,10 @@ func runXargs(ctx context.Context, b batch) (time.Duration, error) {
 type submitter func(context.Context, *client.Cluster, batch) (ended func() (bool, error), err error)
 
 // onPool gives each batch new servers and agents.
-func (cfg *jobsConfig) onPool(submit submitter) func(context.Context, batch) (time.Duration, error) {
+func (cfg *jobsConfig) onPool(binary string, submit submitter) func(context.Context, batch) (time.Duration, error) {
 	return func(ctx context.Context, b batch) (took time.Duration, err error) {
 		defaults := []string{"--report-interval", "2s", "--lease", "10s"}
-		err = onCluster(ctx, jobsLimit, defaults, func(ctx context.Context, c *cluster.Cluster, m *members.Client) error {
+		err = onClusterOf(ctx, binary, jobsLimit, defaults, func(ctx context.Context, c *cluster.Cluster, m *members.Client) error {
 			return cfg.withAgents(ctx, c, jobHosts, func() error {
 				if err := load.Sleep(ctx, idleTime); err != nil {
 					return err

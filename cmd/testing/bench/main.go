@@ -67,6 +67,7 @@ func main() {
 	uploading.Int64Var(&u.bytes, "bytes", 200<<20, "size of the large upload")
 	var j jobsConfig
 	jobs := j.flags()
+	var r releaseConfig
 	soaking := flag.NewFlagSet("soak", flag.ExitOnError)
 	soakFor := soaking.Duration("duration", 10*time.Minute, "duration of the load")
 
@@ -79,6 +80,7 @@ func main() {
 		"heal":      {healing, func(ctx context.Context) error { return measureHealing(ctx, *healPercent, *healOnly) }},
 		"hosts":     {hosts, h.run},
 		"jobs":      {jobs, j.run},
+		"release":   {r.flags(), r.run},
 		"saves":     {saves, v.run},
 		"scale":     {scale, s.run},
 		"scheduler": {q.flags(), q.run},
@@ -87,7 +89,7 @@ func main() {
 		"upload":    {uploading, u.run},
 	}
 	if len(os.Args) < 2 || commands[os.Args[1]].run == nil {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|failover|heal|hosts|jobs|saves|scale|scheduler|soak|storm|upload [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|failover|heal|hosts|jobs|release|saves|scale|scheduler|soak|storm|upload [flags]")
 		os.Exit(2)
 	}
 	command := commands[os.Args[1]]

@@ -40,8 +40,8 @@ type Result struct {
 	Load string `json:"load"`
 }
 
-// measure calls a function repeatedly, and summarizes the times that it returns.
-func measure(rounds int, one func() (time.Duration, error)) (Result, error) {
+// Measure calls a function repeatedly, and summarizes the times that it returns.
+func Measure(rounds int, one func() (time.Duration, error)) (Result, error) {
 	text, _ := os.ReadFile("/proc/loadavg") // it is only for readers
 	busy, _, _ := strings.Cut(string(text), " ")
 	var took []time.Duration
@@ -61,7 +61,7 @@ func measure(rounds int, one func() (time.Duration, error)) (Result, error) {
 // Rank kills a program of a job with 8 ranks.
 func Rank(ctx context.Context, muster string, rounds int) (r Result, err error) {
 	return r, onCluster(ctx, muster, hosts, 0, perHost, restarted(sleeper), func(ctx context.Context, j *job) (err error) {
-		r, err = measure(rounds, func() (time.Duration, error) { return j.heal(ctx, 1, j.killOne) })
+		r, err = Measure(rounds, func() (time.Duration, error) { return j.heal(ctx, 1, j.killOne) })
 		return err
 	})
 }
@@ -69,7 +69,7 @@ func Rank(ctx context.Context, muster string, rounds int) (r Result, err error) 
 // Thousand kills a program of a job with 1,000 ranks on 10 hosts.
 func Thousand(ctx context.Context, muster string, rounds int) (r Result, err error) {
 	return r, onCluster(ctx, muster, 10, 0, 100, restarted(sleeper), func(ctx context.Context, j *job) (err error) {
-		r, err = measure(rounds, func() (time.Duration, error) { return j.heal(ctx, 1, j.killOne) })
+		r, err = Measure(rounds, func() (time.Duration, error) { return j.heal(ctx, 1, j.killOne) })
 		return err
 	})
 }
@@ -77,7 +77,7 @@ func Thousand(ctx context.Context, muster string, rounds int) (r Result, err err
 // Host kills a host with its ranks. Another one is spare. The times are without the lease.
 func Host(ctx context.Context, muster string, rounds int) (r Result, err error) {
 	return r, onCluster(ctx, muster, hosts, 1, perHost, restarted(sleeper), func(ctx context.Context, j *job) (err error) {
-		r, err = measure(rounds, func() (time.Duration, error) { return j.replaceHost(ctx, func() error { return nil }) })
+		r, err = Measure(rounds, func() (time.Duration, error) { return j.replaceHost(ctx, func() error { return nil }) })
 		return err
 	})
 }
@@ -102,7 +102,7 @@ func (j *job) replaceHost(ctx context.Context, meanwhile func() error) (time.Dur
 func Leader(ctx context.Context, muster string, rounds int) (r Result, err error) {
 	return r, onCluster(ctx, muster, hosts, 1, perHost, restarted(sleeper), func(ctx context.Context, j *job) (err error) {
 		round := 0
-		r, err = measure(rounds, func() (took time.Duration, err error) {
+		r, err = Measure(rounds, func() (took time.Duration, err error) {
 			return j.withoutLeader(ctx, func(killLeader func(after time.Duration) error) (time.Duration, error) {
 				if round++; round%4 == 0 {
 					return j.replaceHost(ctx, func() error { return killLeader(cluster.Lease - healing/2) })
@@ -121,7 +121,7 @@ func LeaderOfHang(ctx context.Context, muster string, rounds int) (r Result, err
 	spec := restarted(stepper)
 	spec.Hang = &musterv1.HangPolicy{AfterNs: int64(hangAfter), Restart: true}
 	return r, onCluster(ctx, muster, hosts, 0, perHost, spec, func(ctx context.Context, j *job) (err error) {
-		r, err = measure(rounds, func() (time.Duration, error) {
+		r, err = Measure(rounds, func() (time.Duration, error) {
 			return j.withoutLeader(ctx, func(killLeader func(after time.Duration) error) (time.Duration, error) {
 				if err := load.Sleep(ctx, time.Second); err != nil { // all make steps
 					return 0, err
@@ -138,7 +138,7 @@ func LeaderOfHang(ctx context.Context, muster string, rounds int) (r Result, err
 // job heals.
 func LeaderOfThousand(ctx context.Context, muster string, rounds int) (r Result, err error) {
 	return r, onCluster(ctx, muster, 10, 0, 100, restarted(sleeper), func(ctx context.Context, j *job) (err error) {
-		r, err = measure(rounds, func() (time.Duration, error) {
+		r, err = Measure(rounds, func() (time.Duration, error) {
 			return j.withoutLeader(ctx, func(killLeader func(after time.Duration) error) (time.Duration, error) {
 				return j.heal(ctx, 1, func() error { return errors.Join(j.killOne(), killLeader(rand.N(healingThousand))) })
 			})
@@ -182,7 +182,7 @@ func Stopped(ctx context.Context, muster string, rounds int) (r Result, err erro
 				return nil
 			})
 		}()
-		r, err = measure(rounds, func() (time.Duration, error) { return j.hang(ctx, named) })
+		r, err = Measure(rounds, func() (time.Duration, error) { return j.hang(ctx, named) })
 		return err
 	})
 }

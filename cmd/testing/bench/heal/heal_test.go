@@ -12,7 +12,7 @@ import (
 
 func TestMeasure_CountsHangsApartFromTheTimes(t *testing.T) {
 	round := 0
-	r, err := measure(4, func() (time.Duration, error) {
+	r, err := Measure(4, func() (time.Duration, error) {
 		round++
 		if round == 2 {
 			return Deadline, errHung
@@ -24,6 +24,6 @@ func TestMeasure_CountsHangsApartFromTheTimes(t *testing.T) {
 	require.Equal(t, 1, r.Hung)
 	require.Equal(t, load.Summary{P50: 3000, P99: 4000, Max: 4000}, r.Summary)
 
-	_, err = measure(4, func() (time.Duration, error) { return 0, errors.New("rank 1 runs twice") })
+	_, err = Measure(4, func() (time.Duration, error) { return 0, errors.New("rank 1 runs twice") })
 	require.EqualError(t, err, "round 1: rank 1 runs twice")
 }

@@ -14,7 +14,7 @@ func TrainingStandby(ctx context.Context, muster string, rounds int) (r Result, 
 	spec := restarted(trainer)
 	spec.Exec.Program, spec.Exec.Standby = python, true
 	return r, onCluster(ctx, muster, 1, 0, trainers, spec, func(ctx context.Context, j *job) (err error) {
-		r, err = measure(rounds, func() (time.Duration, error) {
+		r, err = Measure(rounds, func() (time.Duration, error) {
 			if err := j.awaitParked(ctx); err != nil {
 				return 0, err
 			}

@@ -37,7 +37,7 @@ func TorchVersion(ctx context.Context) string {
 
 // Torchrun does the same as Rank with two agents of torchrun.
 func Torchrun(ctx context.Context, _ string, rounds int) (Result, error) {
-	return measure(rounds, func() (time.Duration, error) {
+	return Measure(rounds, func() (time.Duration, error) {
 		return killUnderTorchrun(ctx, hosts, perHost, "sh", sleeper)
 	})
 }

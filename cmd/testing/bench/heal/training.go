@@ -46,7 +46,7 @@ while True:
 func Training(ctx context.Context, muster string, rounds int) (Result, error) {
 	spec := restarted(trainer)
 	spec.Exec.Program = python
-	return measure(rounds, func() (took time.Duration, err error) {
+	return Measure(rounds, func() (took time.Duration, err error) {
 		err = onCluster(ctx, muster, 1, 0, trainers, spec, func(ctx context.Context, j *job) (err error) {
 			took, err = j.heal(ctx, 1, j.killOne)
 			return err
@@ -57,14 +57,14 @@ func Training(ctx context.Context, muster string, rounds int) (Result, error) {
 
 // TrainingTorchrun does the same as Training with one agent of torchrun.
 func TrainingTorchrun(ctx context.Context, _ string, rounds int) (Result, error) {
-	return measure(rounds, func() (time.Duration, error) {
+	return Measure(rounds, func() (time.Duration, error) {
 		return killUnderTorchrun(ctx, 1, trainers, python, trainer)
 	})
 }
 
 // ImportTorch measures a Python that only imports torch, from its start until its end.
 func ImportTorch(ctx context.Context, _ string, rounds int) (Result, error) {
-	return measure(rounds, func() (time.Duration, error) {
+	return Measure(rounds, func() (time.Duration, error) {
 		begun := time.Now()
 		err := exec.CommandContext(ctx, python, "-c", "import torch").Run()
 		return time.Since(begun), err
