@@ -65,7 +65,7 @@ type hosting struct {
 	// round counts the calls of dropOrders. Only a session of the present round has valid orders.
 	round        uint64
 	spawnsQueued int  // spawn orders among the tasks
-	delayed      bool // a timer of pokeAfterStarts runs
+	delayed      bool // a timer of pokeOrDelay runs
 	unwell       error
 	survivors    map[uint64]*musterv1.Survivor // by spawn order
 	notices      map[uint64]Notice             // by spawn order; nil until a leader has sent some
@@ -129,8 +129,13 @@ func (h *hosting) hasUnconfirmed() bool {
 
 func (h *hosting) poke() { h.member.poke() }
 
-// maxStartsDelay limits how long pokeAfterStarts waits.
-const maxStartsDelay = 100 * time.Millisecond
+const (
+	// maxStartsDelay limits how long pokeAfterStarts and pokeAfterStops wait.
+	maxStartsDelay = 100 * time.Millisecond
+	// crowdDelay replaces it while more than crowd starts are queued. A world needs all its starts,
+	// and a large one has many such hosts. It is less than half the least delivery-timeout.
+	crowd, crowdDelay = 16, 400 * time.Millisecond
+)
 
 // pokeAfterStarts is poke for an accepted order, a start or a successful exit. It waits while other
 // ranks are starting, so that their reports share log entries. h.mu must be held.
@@ -139,12 +144,21 @@ func (h *hosting) pokeAfterStarts() {
 	for _, r := range h.runs {
 		starting = starting || r.isStarting() || !r.spawned && r.exit == nil && !r.unchecked
 	}
+	h.pokeOrDelay(starting)
+}
+
+// pokeOrDelay pokes now, or after a delay if more news will follow. h.mu must be held.
+func (h *hosting) pokeOrDelay(more bool) {
 	switch {
-	case !starting:
+	case !more:
 		h.poke()
 	case !h.delayed:
 		h.delayed = true
-		time.AfterFunc(maxStartsDelay, func() {
+		delay := maxStartsDelay
+		if h.spawnsQueued > crowd {
+			delay = crowdDelay
+		}
+		time.AfterFunc(delay, func() {
 			h.mu.Lock()
 			defer h.mu.Unlock()
 			h.delayed = false
@@ -277,16 +291,19 @@ func (h *hosting) execute(order *musterv1.Order, round uint64, lease time.Time) 
 		h.accept(order.GetId(), spawn, round, lease)
 		return
 	}
+	var r *Rank
 	if stop := order.GetStopRank(); stop != nil {
 		h.mu.Lock()
-		r := h.runs[stop.GetSpawnedBy()]
+		r = h.runs[stop.GetSpawnedBy()]
 		h.mu.Unlock()
 		if r != nil {
 			h.end(r, time.Duration(stop.GetProcTimeoutNs()), stop.GetReason())
 		}
 	}
 	h.member.accept(order.GetId()) // not earlier: nobody would repeat the order to the next agent
-	h.poke()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.pokeAfterStops(r)
 }
 
 // accept takes a spawn order: from then on the rank is held, whatever comes of it.

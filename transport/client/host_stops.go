@@ -36,3 +36,16 @@ func (h *hosting) hasStop(r *Rank) bool {
 func (r *Rank) isStarting() bool {
 	return r.spawned && !r.started && r.exit == nil && r.host.member.client.now().Before(r.startBy)
 }
+
+// pokeAfterStops is poke for an order that has stopped r, or for the exit that follows. It waits
+// while ranks of that world are stopping here: the cluster needs the last exit, and a log entry for
+// each would only delay that. r may be nil. h.mu must be held.
+func (h *hosting) pokeAfterStops(r *Rank) {
+	for _, other := range h.runs {
+		if r != nil && other.exit == nil && h.hasStop(other) && other.Order.GetProc().GetWorld() == r.Order.GetProc().GetWorld() {
+			h.pokeOrDelay(true)
+			return
+		}
+	}
+	h.poke()
+}

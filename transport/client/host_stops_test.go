@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -93,4 +94,43 @@ func TestHosting_SpawnsNoRunWhoseStopIsQueued(t *testing.T) {
 
 func TestHosting_AsksAgainForAnOrderThatHasOutlastedItsLease(t *testing.T) {
 	require.Regexp(t, "hello highest=700.*spawn 700", strings.Join(acceptSlowly(t, time.Minute), "; "))
+}
+
+func TestHosting_OrderedExitsOfAWorldShareAReport(t *testing.T) {
+	var heard timeline
+	r, other := newRecorder(&heard), spawn(703, 0, 7)
+	other.GetSpawn().Proc.World = "other"
+	session := func(s *fakeSession) error {
+		return s.serve(100, 2, func(message *musterv1.SessionRequest) error {
+			if message.GetHello() != nil {
+				return errors.Join(s.order(spawn(700, 0, 7)), s.order(spawn(701, 1, 7)), s.order(spawn(702, 2, 7)), s.order(other))
+			}
+			if message.GetStarted().GetOrder() == 703 {
+				return errors.Join(s.order(stopRank(720, 700)), s.order(stopRank(721, 701)), s.order(stopRank(723, 703)))
+			}
+			return nil
+		})
+	}
+	exit := func(order uint64, want time.Duration, why string) func() {
+		return func() {
+			began := time.Now()
+			r.exit(order, 143)
+			require.NoError(t, r.ranks[order].host.member.FlushExits(context.Background()))
+			require.Equal(t, want, time.Since(began), why)
+		}
+	}
+	hosted(t, r, []func(*fakeSession) error{session},
+		exit(702, 0, "a failure is urgent"),
+		exit(700, maxStartsDelay, "it waits for 701, but not for ever"),
+		exit(701, 0, "the last one waits for no other world"))
+}
+
+func TestHosting_ReportsLessOftenWhileManyStartsAreQueued(t *testing.T) {
+	var many []*musterv1.Order
+	for rank := range uint32(40 + crowd) {
+		many = append(many, spawn(701+uint64(rank), 1+rank, 7))
+	}
+	heard := strings.Join(acceptSlowly(t, 21*time.Millisecond, many...), "\n")
+	require.Contains(t, heard, "started 756")
+	require.LessOrEqual(t, strings.Count(heard, "confirm"), 7, "with maxStartsDelay there would be 12")
 }

@@ -91,9 +91,12 @@ func (h *hosting) exited(r *Rank, exit *musterv1.Exit) {
 			h.push(func() { h.spawn(next) })
 		}
 	}
-	if exit.GetCode() == 0 && exit.GetSignal() == 0 && exit.GetFailure() == "" && !r.stopping {
+	switch {
+	case r.stopping:
+		h.pokeAfterStops(r)
+	case exit.GetCode() == 0 && exit.GetSignal() == 0 && exit.GetFailure() == "":
 		h.pokeAfterStarts()
-	} else {
+	default:
 		h.poke()
 	}
 }
