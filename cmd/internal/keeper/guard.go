@@ -37,6 +37,8 @@ type guard struct {
 	settled             bool   // later events change nothing
 	closed              bool   // another run may have the directories
 	wake                int    // an eventfd that ends the watch; 0 while there is none
+
+	delay *time.Timer // begins the watch; nil before the program has started
 }
 
 // newGuard must be called before the program starts. It returns nil without a group.
@@ -191,7 +193,9 @@ func (g *guard) watch() {
 	if g == nil {
 		return
 	}
-	time.AfterFunc(guardDelay, func() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.delay = time.AfterFunc(guardDelay, func() {
 		wake, err := newEventFD()
 		if err != nil {
 			return // the end of the program still gets its verdict
@@ -276,6 +280,9 @@ func (g *guard) end(remove func() (left string)) (left string) {
 	defer g.mu.Unlock()
 	if g.settled, g.closed = true, true; g.wake != 0 {
 		_, _ = unix.Write(g.wake, binary.NativeEndian.AppendUint64(nil, 1))
+	}
+	if g.delay != nil {
+		g.delay.Stop()
 	}
 	left = remove()
 	for _, fd := range g.descriptors {

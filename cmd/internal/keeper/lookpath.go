@@ -32,7 +32,7 @@ func lookPath(files userpath.FS, s Spec) (path string, code uint32, err error) {
 			continue // found by accident, or planted
 		}
 		path = filepath.Join(dir, s.Program)
-		if _, err := checkProgram(files, s.Program, path); err == nil {
+		if info, err := files.Stat(path); err == nil && info.Mode().IsRegular() && files.MayExecute(path) {
 			return path, 0, nil
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
-	"runtime/debug"
 	"strconv"
 	"sync"
 	"syscall"
@@ -34,8 +33,9 @@ const (
 	// killPatience bounds the wait for processes that were killed: some hang in the kernel, others
 	// belong to another user.
 	killPatience = 10 * time.Second
-	// runsWithoutGC is how many programs that end during their startup may leave their garbage.
-	runsWithoutGC = 8
+	// startupGCPercent applies until then. It allows a heap of 2 MB, so that a keeper of short
+	// programs seldom collects.
+	startupGCPercent = 50
 )
 
 // errNotByHand is the answer to a person who calls the verb.
@@ -90,6 +90,8 @@ func Main() error {
 	// Signals are caught and not ignored, since the program would inherit that.
 	signals := make(chan os.Signal, 16)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGPIPE)
+	// This spares holdClaim the first Notify and the last Stop, which wait for another thread.
+	signal.Notify(make(chan os.Signal, 1), dismissSignal)
 	if err := becomeReaper(); err != nil {
 		return fmt.Errorf("keep: become the reaper of what the program leaves: %w", err)
 	}
@@ -102,7 +104,7 @@ func Main() error {
 	kernel := openKernelLog()
 	var waiting *parked
 	defer func() { waiting.discard() }()
-	for runs := 1; ; runs++ {
+	for {
 		spec, passed, err := receive(socket)
 		if errors.Is(err, io.EOF) {
 			return nil
@@ -131,9 +133,6 @@ func Main() error {
 			return nil
 		}
 		_ = k.news.Close()
-		if runs == runsWithoutGC {
-			debug.SetGCPercent(gcPercent)
-		}
 	}
 }
 
@@ -233,7 +232,9 @@ func (k *process) run(signals <-chan os.Signal, passed []*os.File) (reusable boo
 	}
 	reusable = k.spec.Reuse && !hangs && isClosed(k.reaped) && isClosed(k.files.copied) && controlGroups() == k.groups && !stranded
 	k.publish(func(s *Status) {
-		k.over = true
+		if k.over = true; k.deadline != nil {
+			k.deadline.Stop()
+		}
 		s.Ended, s.Left, s.Reusable, s.HostFault = true, left, reusable, k.reason != ""
 		s.Ordered = k.asked && k.reason == ""
 		if ended.Signaled() {

@@ -159,7 +159,7 @@ func (p *Program) open(dir string) (err error) {
 	if p.news, err = os.OpenFile(filepath.Join(dir, newsFile), os.O_RDONLY|syscall.O_NONBLOCK, 0); err != nil {
 		return err
 	}
-	if p.control, err = os.OpenFile(filepath.Join(dir, controlFile), os.O_RDWR, 0); err != nil {
+	if p.control, err = os.OpenFile(filepath.Join(dir, controlFile), os.O_RDWR|syscall.O_NONBLOCK, 0); err != nil {
 		_ = p.news.Close()
 	}
 	return err

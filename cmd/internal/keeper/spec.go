@@ -34,7 +34,7 @@ type Spec struct {
 	Secrets Strings `json:",omitempty"`
 	// Terminal says that Files are one terminal, which becomes the program's own. Start sets it.
 	Terminal bool
-	// TimerSlack is the agent's, which the program inherits. Start sets it.
+	// TimerSlack is that of the agent's launcher, which the program inherits. Start sets it.
 	TimerSlack time.Duration
 	// Reuse lets the keeper wait for another Spec afterwards. Start sets it.
 	Reuse bool

@@ -66,7 +66,8 @@ func (k *process) start() (pid int, code uint32, err error) {
 		defer k.starting.trace.Enter(path + orInterpreter)()
 		// The runtime cannot stop this thread until the child has called execve. A collection would
 		// wait for it, with all other goroutines.
-		defer debug.SetGCPercent(debug.SetGCPercent(-1))
+		debug.SetGCPercent(-1)
+		defer debug.SetGCPercent(startupGCPercent)
 		return s.Group.forkInside(attributes.Sys, func() (int, error) {
 			defer k.starting.beginFork()()
 			if s.StartBy != 0 && Uptime() >= s.StartBy { // last, since all steps before it may hang

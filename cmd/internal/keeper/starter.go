@@ -19,6 +19,9 @@ const quietTime = time.Second
 // surplusTime is how long keepers whose programs have ended wait for the restart of their world.
 const surplusTime = 10 * time.Second
 
+// inheritedSlack is the timer slack with which this process began. An agent relaxes its own.
+var inheritedSlack = timerSlack()
+
 // Starter starts keepers, also ahead of time: a program starts sooner if its keeper waits for it.
 // The zero value has none ready. Safe for concurrent use.
 type Starter struct {
@@ -129,7 +132,7 @@ func (s *Starter) start(first *idle, spec Spec, mark string, files *Files) (_ *P
 	s.mu.Lock()
 	spec.Reuse = s.reuse && files == nil
 	s.mu.Unlock()
-	spec.TimerSlack, spec.Tag = timerSlack(), tagOf(mark)
+	spec.TimerSlack, spec.Tag = inheritedSlack, tagOf(mark)
 	p := &Program{mark: mark, starter: s, spec: &spec}
 	p.group = spec.ownGroup()
 	news, control, err := p.connect(spec.Dir)

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 )
@@ -33,6 +35,27 @@ func table() []entry {
 		}
 	}
 	return all
+}
+
+// sharedTable serves all callers that wait with one reading. On a machine that is too busy to stop
+// its ranks in time, the agent would else read the table for each of them.
+type sharedTable struct {
+	readings atomic.Uint64 // that have begun
+	mu       sync.Mutex
+	last     []entry
+}
+
+var processTable sharedTable
+
+// get returns a reading that has begun after the call. The caller must not change it.
+func (t *sharedTable) get(read func() []entry) []entry {
+	before := t.readings.Load()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.readings.CompareAndSwap(before, before+1) {
+		t.last = read()
+	}
+	return t.last
 }
 
 // readEntry reads the process with a name in /proc. It avoids stat, which may hang: see ProcReader.
@@ -120,7 +143,7 @@ func childrenOf(pid int) (children []entry) {
 // descendants returns the processes below each of some others, parents before their children.
 func descendants(of ...int) [][]entry {
 	children := map[int][]entry{}
-	for _, e := range table() {
+	for _, e := range processTable.get(table) {
 		children[e.parent] = append(children[e.parent], e)
 	}
 	delete(children, 0) // of the kernel; a keeper that has not reported yet has none
