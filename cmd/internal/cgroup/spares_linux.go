@@ -7,8 +7,9 @@ import (
 	"muster/cmd/internal/keeper"
 )
 
-// spareTime is how long the group of an ended run waits for another run.
-const spareTime = time.Second
+// spareTime is how long the group of an ended run waits for another run. The restart of a large
+// world takes seconds.
+const spareTime = 4 * time.Second
 
 // spare is a group that keeper.Program.Wait has returned.
 type spare struct {

@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// A garbage collection competes with Raft for the processors and can delay heartbeats. Servers
-// therefore collect less often: a small heap may grow to five times its live size, a large one by
-// maxGarbage or to double its size.
+// A garbage collection competes with Raft and with starts, and can delay heartbeats. Servers
+// and agents therefore collect less often: a small heap may grow to five times its live size, a
+// large one by maxGarbage or to double its size.
 const (
 	maxGarbage = 512 << 20 // bytes
 	minPercent = 100

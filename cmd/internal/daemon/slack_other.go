@@ -2,4 +2,4 @@
 
 package daemon
 
-func RelaxTimers() {}
+func RelaxTimers() (restore func()) { return func() {} }

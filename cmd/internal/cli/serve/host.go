@@ -159,12 +159,19 @@ func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log 
 	if err := f.separate(c, &cfg); err != nil {
 		return err
 	}
+	restoreTimers := daemon.RelaxTimers() // before any thread can hang on a mount
 	running, err := agent.New(cfg)
 	if err != nil {
 		return err
 	}
 	defer service.Supervise(ctx, cfg.Logger, running.Status)()
-	go replaceOnHangup(ctx, hangups, running, service, cfg.Logger)
+	go daemon.TuneGarbage(ctx)
+	go func() {
+		runtime.LockOSThread() // the next agent and its programs inherit the timer slack of this thread
+		defer runtime.UnlockOSThread()
+		restoreTimers()
+		replaceOnHangup(ctx, hangups, running, service, cfg.Logger)
+	}()
 	return running.Run(ctx, daemon.SecondInterrupt())
 }
 

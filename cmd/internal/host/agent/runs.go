@@ -56,7 +56,8 @@ func (a *Agent) Accept(rank *client.Rank) error {
 	a.uploads.Use(rank.Number, rank.Order)
 	// The other hosts start their ranks once this one has named a port. After that a world without a
 	// restart policy cannot move, so look for a fault now.
-	if rank.Order.GetMasterPort() == 0 && rank.Order.GetPlaces() > 1 && !a.isClosed() {
+	named := rank.Order.GetMasterPort() != 0 || a.cfg.Ports.Has(machine.GenerationOf(rank.Order), rank.Order.GetAttempt())
+	if !named && rank.Order.GetPlaces() > 1 && !a.isClosed() {
 		if err := a.probe(); err != nil {
 			return a.blameHost(rank, err)
 		}

@@ -51,13 +51,16 @@ const (
 	runsSuffix = ".runs"
 )
 
+// createOnce opens a new file. O_NONBLOCK spares package os four system calls.
+const createOnce = os.O_WRONLY | os.O_CREATE | os.O_EXCL | syscall.O_NONBLOCK
+
 // Open returns the file for a rank that is about to start.
 func (l Store) Open(order *musterv1.SpawnOrder) (string, *keeper.Files, error) {
 	world := filepath.Join(l.Dir, order.GetProc().GetWorld())
 	generation := fmt.Sprintf("%d.%s", order.GetGeneration(), order.GetClusterId())
 	path := l.Path(order.GetProc().GetWorld(), generation, order.GetProc().GetRank())
 	if os.Mkdir(world, 0o750) == nil && os.Mkdir(filepath.Dir(path), 0o750) == nil { // there are no earlier logs
-		noteCreated(filepath.Dir(path), order.GetCreated())
+		writeCreated(filepath.Dir(path), order.GetCreated())
 		return path, nil, nil
 	}
 	if err := l.checkName(order.GetProc().GetWorld()); err != nil {
@@ -106,13 +109,22 @@ func noteCreated(dir string, created uint64) {
 	case len(known) > 0:
 		_ = os.Truncate(path, 0)
 	default:
-		f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o640)
-		if err != nil {
-			return
-		}
-		if _, err := f.WriteString(text); errors.Join(err, f.Close()) != nil {
-			_ = os.Remove(path) // the next call tries again
-		}
+		writeCreated(dir, created)
+	}
+}
+
+// writeCreated is noteCreated for a directory without that file.
+func writeCreated(dir string, created uint64) {
+	if created == 0 {
+		return
+	}
+	path := filepath.Join(dir, createdFile)
+	f, err := os.OpenFile(path, createOnce, 0o640)
+	if err != nil {
+		return
+	}
+	if _, err := fmt.Fprintln(f, created); errors.Join(err, f.Close()) != nil {
+		_ = os.Remove(path) // the next call tries again
 	}
 }
 
@@ -151,13 +163,28 @@ func earlierLog(path string, serial uint32) string {
 	return fmt.Sprintf("%s.%d.log", strings.TrimSuffix(path, ".log"), serial)
 }
 
-// serialOf returns the number of the latest run of a rank on this machine, from 1.
+// serialOf returns the number of the latest run of a rank on this machine, from 1. Each restart
+// needs it, so it searches by halves. The steps do not depend on the deleted runs: a gap that it
+// has once passed never comes up again.
 func serialOf(path string) uint32 {
-	for serial := deletedRuns(path) + 1; ; serial++ {
-		if _, err := os.Stat(earlierLog(path, serial)); err != nil {
-			return serial
+	deleted := deletedRuns(path)
+	isPast := func(serial uint32) bool {
+		if serial <= deleted {
+			return true
+		}
+		_, err := os.Stat(earlierLog(path, serial))
+		return err == nil
+	}
+	var past uint32
+	for next := uint32(1); next != 0 && isPast(next); next *= 2 {
+		past = next
+	}
+	for step := past / 2; step > 0; step /= 2 {
+		if isPast(past + step) {
+			past += step
 		}
 	}
+	return past + 1
 }
 
 func runsFile(path string) string { return strings.TrimSuffix(path, ".log") + runsSuffix }
@@ -198,7 +225,7 @@ func (l Store) Close(world string) {
 	if err != nil {
 		return
 	}
-	if f, err := os.OpenFile(filepath.Join(l.Dir, world, generation, endedFile), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600); err == nil {
+	if f, err := os.OpenFile(filepath.Join(l.Dir, world, generation, endedFile), createOnce, 0o600); err == nil {
 		_ = f.Close()
 	}
 }

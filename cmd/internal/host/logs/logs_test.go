@@ -241,3 +241,21 @@ func TestLogs_FollowedUntilTheEnd(t *testing.T) {
 	require.Equal(t, "a\n", follow())
 	require.Equal(t, "a\n", follow(), "the second attempt ends, too, and not at once")
 }
+
+// The cleaner deletes the oldest runs, and a person any.
+func TestSerialOf_CountsEachRunDespiteDeletions(t *testing.T) {
+	path := filepath.Join(t.TempDir(), logName(0))
+	for serial := uint32(1); serial <= 140; serial++ {
+		require.NoError(t, setAside(path))
+		require.NoError(t, os.WriteFile(path, nil, 0o600))
+		require.Equal(t, serial, serialOf(path))
+		if serial%7 == 0 {
+			require.NoError(t, os.Remove(earlierLog(path, serial-3)))
+		}
+		(&tracked{path: path, run: &musterv1.OutputRun{Serial: serial}}).restoreNotes(0)
+		if serial > 20 {
+			require.NoError(t, noteDeleted(path, serial-20))
+			require.NoError(t, os.RemoveAll(earlierLog(path, serial-20)))
+		}
+	}
+}

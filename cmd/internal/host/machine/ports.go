@@ -75,6 +75,14 @@ func (p *Ports) Take(g Generation, attempt uint32) (uint32, error) {
 	return next.number, nil
 }
 
+// Has reports whether an attempt has its port.
+func (p *Ports) Has(g Generation, attempt uint32) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	held, ok := p.taken[g]
+	return ok && held.attempt >= attempt
+}
+
 func (p *Ports) noneFree() error {
 	return fmt.Errorf("no port of %d-%d is free for rank 0 on this machine: give the agent another --port-range, "+
 		"or the world a --master-port", p.from, p.to)

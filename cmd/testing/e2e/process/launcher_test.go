@@ -62,6 +62,12 @@ func TestLauncher(t *testing.T) {
 			nohup $M host --servers $FREE --state-dir h >log 2>&1 & await log joined; kill -HUP $!
 			until [ $(grep -c joined: log) = 2 ]; do sleep 0.1; done; kill $!; wait $!; echo $?`,
 			"0"},
+		"programs have the timer slack of the agent's launcher, also after SIGHUP": {`
+			$M server --listen $FREE --data-dir d & export MUSTER_SERVERS=$FREE; echo 70000 >/proc/self/timerslack_ns
+			slack() { $M world create $1 --procs 1 --cwd $PWD -- sh -c "cat /proc/self/timerslack_ns >$1" >&2; await $1 .; cat $1; }
+			$M host --state-dir h >log 2>&1 & slack before; kill -HUP $!
+			until [ $(grep -c joined: log) = 2 ]; do sleep 0.1; done; slack after; kill $!; wait $!`,
+			"70000 70000"},
 		"an agent with --world under nohup logs that it ignores SIGHUP": {`
 			$M server --listen $FREE --data-dir d &
 			nohup $M host --servers $FREE --state-dir h --world w >log 2>&1 & await log 'SIGHUP will not upgrade'
