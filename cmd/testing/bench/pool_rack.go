@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"runtime/debug"
 	"slices"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -51,6 +52,13 @@ type rackConfig struct {
 // each time once the leader has acknowledged a later message of every host.
 type rack struct {
 	questions, answers *os.File
+	used               rackUsage // the last answer
+}
+
+// rackUsage is what a rack has used since its start.
+type rackUsage struct {
+	Handshakes int64
+	CPU        time.Duration
 }
 
 func startRack(g *local.Group, cfg rackConfig) (*rack, error) {
@@ -68,7 +76,7 @@ func startRack(g *local.Group, cfg rackConfig) (*rack, error) {
 		return nil, errors.Join(err, questions.Close())
 	}
 	defer output.Close()
-	r, cmd := &rack{questions, answers}, exec.Command(self, rackCommand)
+	r, cmd := &rack{questions: questions, answers: answers}, exec.Command(self, rackCommand)
 	cmd.Stdin, cmd.ExtraFiles = input, []*os.File{output}
 	if _, err = g.Start(fmt.Sprint("rack-", cfg.From/rackClients), cmd); err == nil {
 		err = json.NewEncoder(questions).Encode(cfg)
@@ -87,7 +95,7 @@ func (r *rack) awaitReports(ctx context.Context, after time.Time) error {
 	defer context.AfterFunc(ctx, r.close)()
 	err := json.NewEncoder(r.questions).Encode(after)
 	if err == nil {
-		_, err = r.answers.Read(make([]byte, 1))
+		err = json.NewDecoder(r.answers).Decode(&r.used)
 	}
 	if err != nil {
 		return fmt.Errorf("wait for the reports of all hosts: %w", errors.Join(context.Cause(ctx), err))
@@ -103,7 +111,8 @@ func serveRack(ctx context.Context) error {
 	if err := questions.Decode(&cfg); err != nil {
 		return err
 	}
-	hosts, err := cfg.join(ctx)
+	var handshakes atomic.Int64
+	hosts, err := cfg.join(ctx, &handshakes)
 	if err != nil {
 		return err
 	}
@@ -122,21 +131,32 @@ func serveRack(ctx context.Context) error {
 				away = away[1:]
 			}
 		}
-		if _, err := answers.Write([]byte{'\n'}); err != nil {
+		var own syscall.Rusage
+		if err := syscall.Getrusage(syscall.RUSAGE_SELF, &own); err != nil {
+			return err
+		}
+		used := rackUsage{handshakes.Load(), time.Duration(own.Utime.Nano() + own.Stime.Nano())}
+		if err := json.NewEncoder(answers).Encode(used); err != nil {
 			return err
 		}
 	}
 }
 
 // join adds the hosts to the pool. Each has a session of its own.
-func (cfg rackConfig) join(ctx context.Context) ([]*client.Member, error) {
+func (cfg rackConfig) join(ctx context.Context, handshakes *atomic.Int64) ([]*client.Member, error) {
 	hosts := make([]*client.Member, cfg.Hosts)
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(min(joiningClients*max(cfg.Hosts/cfg.Clients, 1), joiningHosts))
 	for i := cfg.From; i < cfg.To; i++ {
 		// Each client has its own address, as a machine has. One address would run short of ports.
 		dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, byte(1+i>>16), byte(i>>8), byte(i))}}
-		dial := func(ctx context.Context, to string) (net.Conn, error) { return dialer.DialContext(ctx, "tcp", to) }
+		dial := func(ctx context.Context, to string) (net.Conn, error) {
+			conn, err := dialer.DialContext(ctx, "tcp", to)
+			if err == nil {
+				handshakes.Add(1)
+			}
+			return conn, err
+		}
 		conn, err := client.New(client.Config{Servers: cfg.Servers, Token: cfg.Token, Dial: dial})
 		if err != nil {
 			return nil, err

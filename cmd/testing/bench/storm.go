@@ -42,7 +42,7 @@ func (cfg *stormConfig) flags() *flag.FlagSet {
 	f.IntVar(&cfg.busy, "busy", stormWorld, "hosts that run ranks")
 	f.IntVar(&cfg.slots, "slots", 1, "ranks on each of those")
 	f.DurationVar(&cfg.interval, "interval", 10*time.Second, "report interval")
-	f.DurationVar(&cfg.lease, "lease", 0, "lease of the hosts; 0 = 30s, and 2m for more than 32,768 or more than 1,024 connections")
+	f.DurationVar(&cfg.lease, "lease", 0, "lease of the hosts; 0 = 30s, and 2m for more than 32,768")
 	f.DurationVar(&cfg.election, "election-timeout", 2*time.Second, "election timeout; long, as the hosts share this machine")
 	f.DurationVar(&cfg.quiet, "quiet", 5*time.Second, "how long the pool is measured before the kill")
 	f.DurationVar(&cfg.within, "within", 10*time.Minute, "time limit for each pool")
@@ -54,7 +54,7 @@ type stormPool struct{ hosts, clients int }
 
 // lease is long enough for two cores. Hosts pause for at most a quarter of it between attempts.
 func (p stormPool) lease() time.Duration {
-	if p.hosts > 32768 || p.clients > 1024 {
+	if p.hosts > 32768 {
 		return 2 * time.Minute
 	}
 	return 30 * time.Second
@@ -84,6 +84,7 @@ type stormResult struct {
 	back, doomed     time.Duration // from the kill until all hosts are back, and until doomedHost is lost
 	elections        uint64        // since the cluster began
 	expired          int           // of healthy hosts, since the cluster began
+	cost             stormCost     // from the kill until all hosts are back
 }
 
 // run measures each pool in a new cluster. It fails if a healthy host expires.
@@ -93,7 +94,7 @@ func (cfg *stormConfig) run(ctx context.Context) error {
 		return err
 	}
 	rows := [][]string{{"HOSTS", "CONNECTIONS", "CORES", "LEADER MiB", "FOLLOWER MiB", "NEXT LEADER MiB", "ALL BACK s", "DEAD HOST LOST s",
-		"ELECTIONS", "FALSE EXPIRIES"}}
+		"ELECTIONS", "FALSE EXPIRIES", "CALLS/HOST", "HANDSHAKES/HOST", "HOSTS CPU s", "SERVERS CPU s"}}
 	var failed error
 	for _, pool := range pools {
 		var r stormResult
@@ -106,6 +107,8 @@ func (cfg *stormConfig) run(ctx context.Context) error {
 				fmt.Sprint(pool.hosts), fmt.Sprint(pool.clients), rig.Number(r.cores), rig.Number(r.leader / (1 << 20)),
 				rig.Number(r.follower / (1 << 20)), rig.Number(r.successor / (1 << 20)), rig.Number(r.back.Seconds()),
 				rig.Number(r.doomed.Seconds()), fmt.Sprint(r.elections), fmt.Sprint(r.expired),
+				fmt.Sprintf("%.2f", r.cost.calls/float64(pool.hosts)), fmt.Sprintf("%.2f", r.cost.handshakes/float64(pool.hosts)),
+				rig.Number(r.cost.hostsCPU), rig.Number(r.cost.serversCPU),
 			})
 		}
 		if err == nil && r.expired > 0 {
@@ -155,6 +158,10 @@ func (cfg *stormConfig) measure(ctx context.Context, c *cluster.Cluster, pool st
 	if err != nil {
 		return r, err
 	}
+	before, err := s.costAt(ctx, s.began, leader)
+	if err != nil {
+		return r, err
+	}
 
 	s.logf("the leader is killed; it had %.0f MiB, and the servers used %.2f cores", r.leader/(1<<20), r.cores)
 	killed := time.Now()
@@ -164,8 +171,8 @@ func (cfg *stormConfig) measure(ctx context.Context, c *cluster.Cluster, pool st
 	dead := time.Now() // later acknowledgements are those of another leader
 	group, waiting := errgroup.WithContext(ctx)
 	group.Go(func() error {
-		err := s.awaitReports(waiting, dead)
-		r.back = time.Since(killed)
+		after, err := s.costAt(waiting, dead, leader)
+		r.back, r.cost = after.at.Sub(killed), after.since(before)
 		if err == nil {
 			s.logf("all hosts are back")
 		}

@@ -22,6 +22,8 @@ func TestStorm_LosesOnlyTheDeadHost(t *testing.T) {
 		require.Positive(t, r.elections)
 		require.Positive(t, r.back)
 		require.Positive(t, r.successor)
+		require.GreaterOrEqual(t, r.cost.calls, 39.0, "a session for each host that lives")
+		require.Positive(t, r.cost.hostsCPU)
 		return nil
 	}))
 }
