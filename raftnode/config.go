@@ -31,7 +31,7 @@ type Config struct {
 	TermStart func() *musterv1.TermStart
 
 	// Timeout of heartbeats, elections and the leader's lease. If a leader's machine vanishes, another
-	// leader follows after about twice the timeout, or four times at worst. A timeout that is shorter
+	// leader follows soon after the timeout, or after four at worst. A timeout that is shorter
 	// than the pauses of a machine causes needless elections.
 	Timeout time.Duration
 

@@ -15,7 +15,7 @@
 //   - seal builds and sends the entries of a Term.
 //   - One goroutine per entry in flight waits for its outcomes.
 //   - At most one per Term proves leadership for all readers.
-//   - failover detects a crashed leader before Raft's timers do.
+//   - failover detects a crashed or silent leader before Raft's timers do.
 //   - compareDigests finds nodes whose states diverge.
 //   - runAutopilot checks the health of the servers during a Term, and adjusts their votes.
 //   - takeSnapshots triggers snapshots by the size of the log.

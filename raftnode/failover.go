@@ -22,8 +22,9 @@ import (
 // voters that suspect the leader at the same time do not compete: the one with the shorter log, or
 // with equal logs the greater id, yields.
 //
-// This detects crashed processes only. A machine that lost power or a network that is cut refuses
-// no connection. There, and whenever the voters disagree, Raft's timers decide.
+// A leader that hangs or is cut off refuses no connection. A voter suspects it after one timeout of
+// silence, unless it answers a probe. By then its own lease has ended, so it is due to step down.
+// If it answers, and whenever the voters disagree, Raft's timers decide.
 
 const (
 	// preVoteInterval separates two rounds of pre-votes. The first interval is shorter, because the
@@ -36,11 +37,16 @@ const (
 	// closed resets the first probe, so the second follows at once, and others after exitInterval.
 	exitTimeout  = 250 * time.Millisecond
 	exitInterval = 2 * time.Millisecond
+	// probeShare is the last part of the timeout, in which a silent leader may answer a probe.
+	probeShare = 2
+	// stepDownTime extends the probe, so that a leader that is cut off steps down first. Raft checks
+	// its lease at most every 10 ms.
+	stepDownTime = 15 * time.Millisecond
 	// electionTimeout limits handing Raft the order to stand for election.
 	electionTimeout = 100 * time.Millisecond
 )
 
-// failover replaces a crashed leader without waiting for Raft's timers. Its run goroutine alone
+// failover replaces a lost leader without waiting for Raft's timers. Its run goroutine alone
 // suspects leaders and requests pre-votes; other goroutines answer the pre-votes of other voters.
 type failover struct {
 	n           *Node
@@ -59,11 +65,12 @@ type process struct {
 	id     uint64
 }
 
-// suspicion is that the leader of a term has crashed.
+// suspicion is that the leader of a term has crashed, hangs or is cut off.
 type suspicion struct {
 	leader string // server id
 	term   uint64
 	since  time.Time
+	silent bool // its process may still run
 }
 
 func (s suspicion) same(o suspicion) bool { return s.leader == o.leader && s.term == o.term }
@@ -96,10 +103,14 @@ func (f *failover) disconnected(server string, id uint64) {
 	}
 }
 
-// run examines closed connections until the node stops.
+// run examines closed connections and silence until the node stops.
 func (f *failover) run() {
+	silence := time.NewTimer(0)
+	defer silence.Stop()
 	for {
 		select {
+		case <-silence.C:
+			silence.Reset(f.examineSilence())
 		case p := <-f.disconnects:
 			f.examine(p)
 		case <-f.n.ctx.Done():
@@ -108,8 +119,7 @@ func (f *failover) run() {
 	}
 }
 
-// examine suspects the leader if it closed the connection and its process has exited. Then it
-// requests pre-votes until a leader is found, by itself or by Raft.
+// examine suspects the leader if it closed the connection and its process has exited.
 func (f *failover) examine(p process) {
 	r := f.n.raft.Load()
 	_, leader := r.LeaderWithID()
@@ -118,12 +128,46 @@ func (f *failover) examine(p process) {
 		return
 	}
 	f.n.logger.Info("the leader's process has exited: asking the other voters", "leader", s.leader, "term", s.term)
+	f.campaign(r, s, "has crashed")
+}
+
+// examineSilence suspects a leader that sends nothing for a timeout. It returns the time until the
+// next check. A check that comes late gives the probe its full time, since this node or the whole
+// machine may have been paused.
+func (f *failover) examineSilence() time.Duration {
+	r, probe := f.n.raft.Load(), f.n.cfg.Timeout/probeShare
+	usual := f.n.cfg.Timeout - probe
+	_, leader := r.LeaderWithID()
+	s := suspicion{leader: string(leader), term: r.CurrentTerm(), since: r.LastContact(), silent: true}
+	if left := time.Until(s.since.Add(usual)); left > 0 {
+		return left
+	}
+	if s.leader != "" && f.isOpen(r, s) && !f.answers(s.leader, probe+stepDownTime) && f.isOpen(r, s) {
+		f.n.logger.Info("the leader is silent: asking the other voters", "leader", s.leader, "term", s.term)
+		f.campaign(r, s, "is silent")
+	}
+	return usual
+}
+
+// answers reports whether a server answers a probe in time. Otherwise it takes all that time.
+func (f *failover) answers(server string, limit time.Duration) bool {
+	ctx, cancel := context.WithTimeout(f.n.ctx, limit)
+	defer cancel()
+	if w, err := f.n.network.ProbeLatest(ctx, storage.NodeName(server)); err == nil && w.GetServerId() == server {
+		return true
+	}
+	<-ctx.Done()
+	return false
+}
+
+// campaign requests pre-votes until a leader is found, by this node or by Raft.
+func (f *failover) campaign(r *engine, s suspicion, what string) {
 	f.suspect(&s)
 	defer f.suspect(nil)
 	for interval := firstPreVoteInterval; f.isOpen(r, s) && f.n.ctx.Err() == nil; interval = min(2*interval, preVoteInterval) {
 		round := time.Now()
 		if f.mayStand(s, false) && f.hasMajority(r, s) && f.isOpen(r, s) && f.mayStand(s, true) {
-			f.stand(r, "a majority agrees that the leader has crashed")
+			f.stand(r, "a majority agrees that the leader "+what)
 			return
 		}
 		select {
@@ -258,6 +302,9 @@ func (f *failover) answerPreVote(q *raft.RequestPreVoteRequest) (granted, ok boo
 	if r.CurrentTerm() != s.term || r.State() != raft.Follower || !slices.Contains(f.n.voters(), candidate) {
 		return false, false
 	}
+	if s.silent && r.LastContact().After(s.since) { // the leader is back
+		return false, false
+	}
 	if f.granted.candidate != candidate && f.granted.binds(s.term) {
 		return false, true
 	}
@@ -279,6 +326,13 @@ func (f *failover) answerPreVote(q *raft.RequestPreVoteRequest) (granted, ok boo
 		signal(f.agreed) // that voter would now grant the pre-vote of this one
 	}
 	return granted, true
+}
+
+// hasPromised reports whether answerPreVote has just granted the pre-vote for this vote.
+func (f *failover) hasPromised(q *raft.RequestVoteRequest) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.granted.candidate == string(q.ID) && f.granted.binds(q.Term-1)
 }
 
 // sleep returns after d, or when the node stops.

@@ -113,7 +113,8 @@ func Start(cfg Config) (*Node, error) {
 		Listener: cfg.Listener, Dial: cfg.Dial, Verify: cfg.Verify, Logger: n.logger.Named("peers"),
 		Indexes: n.indexes, Members: n.members, Digests: n.applier.digests.encode, Adopted: func() { signal(n.adopted) },
 		Voters: n.voters, Leader: n.leaderName, Impaired: n.impaired, Admit: n.admit,
-		Disconnected: n.failover.disconnected, PreVote: n.failover.answerPreVote, Heartbeat: cfg.Timeout / heartbeatsPerTimeout,
+		Disconnected: n.failover.disconnected, PreVote: n.failover.answerPreVote, Promised: n.failover.hasPromised,
+		Heartbeat: cfg.Timeout / heartbeatsPerTimeout,
 	})
 	n.applier.onMembers = n.network.MembersChanged
 	n.network.Start()

@@ -57,6 +57,8 @@ type Config struct {
 	Disconnected func(server string, process uint64)
 	// PreVote answers a request in place of Raft. If ok is false, Raft answers it.
 	PreVote func(*raft.RequestPreVoteRequest) (granted, ok bool)
+	// Promised reports whether PreVote has granted the request that preceded this one.
+	Promised func(*raft.RequestVoteRequest) bool
 
 	// Heartbeat is the interval of heartbeats to followers that respond; 0: Raft's own.
 	Heartbeat time.Duration

@@ -122,6 +122,9 @@ func (t *Transport) intercept(rpc raft.RPC) bool {
 			rpc.Respond(&raft.RequestVoteResponse{RPCHeader: t.Header(), Term: q.Term}, nil)
 			return true
 		}
+		if t.network.cfg.Promised(q) {
+			q.LeadershipTransfer = true // Raft then skips the check that it has no leader, and only that
+		}
 		if t.network.isNewVoter(q.ID, position{q.LastLogIndex, q.LastLogTerm}) {
 			q.ID = nil // Raft then skips the check of the configuration, and only that
 		}
