@@ -109,6 +109,8 @@ type Client struct {
 	number    atomic.Uint64 // the greatest in any answer
 	reconnect spread
 	impatient atomic.Bool // see declarePatience
+	hurried   atomic.Bool // a member is not very patient
+	mayGuess  atomic.Bool // see guessLeader
 	created   time.Time
 	searches  singleflight.Group
 	suspended func() time.Duration // machineSuspended, except in tests

@@ -133,6 +133,8 @@ type search struct {
 	rest time.Duration
 	// headStart is the time by which the last leader is queried before the others.
 	headStart time.Duration
+	// follower, if not empty, gets the head start instead. A leader that it names counts as confirmed.
+	follower string
 	// untilNewer ends the search when a server names a leader that is newer than the known one.
 	untilNewer bool
 	// objections is the time that the other servers have to name a newer leader after one has
@@ -171,8 +173,8 @@ func (c *Client) findLeader(ctx context.Context, s search) (best *musterv1.Leade
 		}
 	}
 	pause := time.Duration(0)
-	if last := c.leader.newest().GetAddress(); last != "" && s.headStart > 0 {
-		query(last, 0)
+	if first := cmp.Or(s.follower, c.leader.newest().GetAddress()); first != "" && s.headStart > 0 {
+		query(first, 0)
 		pause = jitter(s.headStart)
 	}
 	for _, server := range c.servers.all() {
@@ -202,6 +204,9 @@ func (c *Client) findLeader(ctx context.Context, s search) (best *musterv1.Leade
 		if best == nil || compareLeaders(reply.leader, best) > 0 || corrects(reply.leader, best) {
 			best = reply.leader
 			c.leader.witness.Store(&reply.server)
+		}
+		if reply.server == s.follower {
+			return best, true
 		}
 		own, known := queried[best.GetAddress()]
 		confirmed = own != nil && compareLeaders(own, best) == 0 && !corrects(own, best)

@@ -244,9 +244,12 @@ func (m *Member) runSessions() error {
 	failures := 0
 	for attempt := 1; ; attempt++ {
 		searched := time.Now()
-		address := m.nextAddress(attempt)
+		ctx, address := m.client.guessLeader(m.ctx)
+		if address == "" {
+			address = m.nextAddress(attempt)
+		}
 		began := time.Now()
-		welcome, err := m.session(address)
+		welcome, err := m.session(ctx, address)
 		if time.Since(began) > longestPause {
 			pause.reset()
 		}
@@ -275,7 +278,7 @@ func (m *Member) runSessions() error {
 			m.client.leader.setSuspect(address, true)
 			wait = pause.take()
 		}
-		failed := !referred || time.Since(searched) > maxSilence // a slow referral shows overload, too
+		failed := !referred || time.Since(searched) > m.client.silenceLimit() // a slow referral shows overload, too
 		if welcome && time.Since(began) > patientMargin {
 			failures = 0
 		} else if failed {

@@ -17,16 +17,26 @@ import (
 // be patient. It must be enough to notice a hung leader, to find the next, and to wait for a turn.
 const patientMargin = 8 * time.Second
 
+// veryPatientMargin is that time for rpcstatus.VeryPatient. Orders must be able to wait as long.
+const veryPatientMargin = 20 * time.Second
+
 // declarePatience returns the context for a session of a member with these timeouts. The members of
 // a client share its connections, so one with a short lease ends the patience of all.
 func (c *Client) declarePatience(ctx context.Context, t *musterv1.Timeouts) context.Context {
-	if time.Duration(t.GetLeaseNs()-t.GetReportIntervalNs()) < patientMargin {
+	margin := time.Duration(t.GetLeaseNs() - t.GetReportIntervalNs())
+	if min(margin, time.Duration(t.GetDeliveryNs())) < veryPatientMargin {
+		c.hurried.Store(true)
+	}
+	if margin < patientMargin {
 		c.impatient.Store(true)
 	}
-	if c.impatient.Load() {
+	switch {
+	case c.impatient.Load():
 		return ctx
+	case c.hurried.Load():
+		return metadata.AppendToOutgoingContext(ctx, rpcstatus.PatientKey, "1")
 	}
-	return metadata.AppendToOutgoingContext(ctx, rpcstatus.PatientKey, "1")
+	return metadata.AppendToOutgoingContext(ctx, rpcstatus.PatientKey, rpcstatus.VeryPatient)
 }
 
 // patience returns the time that members add to their waits for a server. It is 0 unless the last
@@ -35,7 +45,11 @@ func (c *Client) patience() time.Duration {
 	if c.impatient.Load() {
 		return 0
 	}
-	return 2 * (rpcstatus.FrameInterval(c.reconnect.announced()) - rpcstatus.MinFrameInterval)
+	interval := rpcstatus.FrameInterval(c.reconnect.announced())
+	if !c.hurried.Load() {
+		interval = rpcstatus.LongFrameInterval(c.reconnect.announced())
+	}
+	return 2 * (interval - rpcstatus.MinFrameInterval)
 }
 
 const (
@@ -71,9 +85,13 @@ func (c *Client) returnPause(t *musterv1.Timeouts, left time.Duration, failures 
 // silenceLimit returns how long a connection with sessions may receive nothing.
 func (c *Client) silenceLimit() time.Duration { return maxSilence + c.patience() }
 
+// maxSearchPatience is short, since a search may wait that long for a leader that hangs.
+const maxSearchPatience = 2 * time.Second
+
 // memberSearch returns how members search for the leader.
 func (c *Client) memberSearch() search {
 	s := newestLeader
-	s.timeout, s.rest = s.timeout+c.patience(), s.rest+c.patience()
+	patience := min(c.patience(), maxSearchPatience)
+	s.timeout, s.rest = s.timeout+patience, s.rest+patience
 	return s
 }

@@ -82,6 +82,7 @@ func TestReturnPause_GrowsWithinTheLease(t *testing.T) {
 		var longest time.Duration
 		for range 1000 {
 			c := &Client{servers: &servers{}}
+			c.hurried.Store(true)
 			c.reconnect.setWindow(tt.returnMs)
 			c.servers.redialMs.Store(tt.redialMs)
 			longest = max(longest, c.returnPause(timeouts, tt.left, tt.failures))

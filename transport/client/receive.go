@@ -74,6 +74,7 @@ func (s *session) welcome(welcome *musterv1.Welcome) error {
 	c.leader.observe(leader)
 	c.leader.setSuspect(s.address, false)
 	s.leader = leader
+	c.mayGuess.Store(true)
 	c.identity.renewPass(welcome.GetPass())
 	c.standBy(welcome.GetServers())
 	// A member that has expired gets a welcome, too. The verdict follows it.

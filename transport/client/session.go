@@ -73,15 +73,15 @@ type session struct {
 
 // session opens a session and runs it until it ends. welcome reports whether the server accepted
 // it.
-func (m *Member) session(address string) (welcome bool, err error) {
+func (m *Member) session(ctx context.Context, address string) (welcome bool, err error) {
 	if address == "" {
 		return false, errLost
 	}
-	conn, err := m.client.servers.connect(m.ctx, address)
+	conn, err := m.client.servers.connect(ctx, address)
 	if err != nil {
 		return false, err
 	}
-	ctx, cancel := context.WithCancel(m.ctx)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := newMembers(conn).Session(m.client.declarePatience(ctx, m.Timeouts()))
 	if err != nil {
@@ -163,11 +163,11 @@ func (s *session) run(ctx context.Context) error {
 			if silences++; s.leader == nil || silences >= maxSilences {
 				return errLost
 			}
-			leader := s.leader
+			leader, first := s.leader, silences == 1
 			s.goroutines.Go(func() {
-				newest, confirmed := c.findLeaderShared(ctx, c.memberSearch())
+				still := c.stillLeads(ctx, leader, first)
 				select {
-				case leads <- confirmed && compareLeaders(newest, leader) == 0:
+				case leads <- still:
 				case <-ctx.Done():
 				}
 			})

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
 
 	musterv1 "muster/proto/muster/v1"
@@ -30,18 +31,39 @@ func (c *Client) standBy(addresses []string) {
 
 func (c *Client) keepConnected(address string) {
 	for sleep(c.ctx, jitter(firstRedial)+c.servers.redialPause()) == nil && c.servers.continueStandby(address) {
-		conn, err := c.servers.connect(c.ctx, address)
-		if err != nil {
+		conn := c.servers.awaitConnection(c.ctx, address)
+		if conn == nil {
 			continue
 		}
 		// A server closes a connection that shows no credential.
 		ctx, cancel := context.WithTimeout(c.ctx, firstAttempt)
-		_, err = newCluster(conn).FindLeader(ctx, &musterv1.FindLeaderRequest{})
+		_, err := newCluster(conn).FindLeader(ctx, &musterv1.FindLeaderRequest{})
 		if cancel(); Denied(err) {
 			return
 		}
 		conn.WaitForStateChange(c.ctx, connectivity.Ready)
 	}
+}
+
+// awaitConnection waits while gRPC dials a server again and again. If the caller paused instead,
+// the server might close the new connection before it has shown a credential. The result is nil if
+// the connection was dropped or replaced.
+func (s *servers) awaitConnection(ctx context.Context, address string) (conn *grpc.ClientConn) {
+	s.mu.Lock()
+	if server := s.byAddress[address]; server != nil {
+		conn = server.conn
+	}
+	s.mu.Unlock()
+	if conn == nil {
+		return nil
+	}
+	conn.Connect()
+	for state := conn.GetState(); state != connectivity.Ready; state = conn.GetState() {
+		if state == connectivity.Shutdown || !conn.WaitForStateChange(ctx, state) || conn.GetState() == connectivity.Idle {
+			return nil
+		}
+	}
+	return conn
 }
 
 // beginStandby returns true once for each known server.

@@ -24,6 +24,9 @@ const (
 	returnCost = 150 * time.Microsecond
 	// redialCost is the time that a returning node gets for the handshake of each session.
 	redialCost = 600 * time.Microsecond
+	// connectionCost takes its place for sessions with connections of their own, which share no
+	// packet (make bench-storm). A fleet beyond maxConnectionCosts needs larger servers anyway.
+	connectionCost, maxConnectionCosts = 3 * time.Millisecond, 12 * time.Second
 	// minReturnLimit is the least upper bound of the return time, for clusters with a shorter grace.
 	minReturnLimit = time.Second
 )
@@ -31,20 +34,18 @@ const (
 // frame returns the message that is sent when nothing else is. It contains the time over which
 // clients spread their return after a leader change. That time is at most one grace, because the
 // next leader expires absent members after the grace. Clients with lease to spare may take longer.
-func frame(streams int, grace time.Duration) *musterv1.SessionResponse {
+func frame(streams, connections int, grace time.Duration) *musterv1.SessionResponse {
 	within := min(time.Duration(streams)*returnCost, max(grace, minReturnLimit))
-	return &musterv1.SessionResponse{ReturnWithinMs: uint32(within.Milliseconds()), RedialWithinMs: uint32((time.Duration(streams) * redialCost).Milliseconds())}
+	redial := max(time.Duration(streams)*redialCost, min(time.Duration(connections)*connectionCost, maxConnectionCosts))
+	return &musterv1.SessionResponse{ReturnWithinMs: uint32(within.Milliseconds()), RedialWithinMs: uint32(redial.Milliseconds())}
 }
 
 // frame returns the present frame. Hosts count before they have returned to a new leader.
 func (s *stream) frame() *musterv1.SessionResponse {
 	hosts, grace := s.session.Fleet()
-	return frame(max(s.hub.Open(), hosts), grace)
-}
-
-// intervalAfter returns the time for which a patient client waits after a frame.
-func intervalAfter(frame *musterv1.SessionResponse) time.Duration {
-	return rpcstatus.FrameInterval(time.Duration(frame.ReturnWithinMs) * time.Millisecond)
+	s.hub.mu.Lock()
+	defer s.hub.mu.Unlock()
+	return frame(max(len(s.hub.streams), hosts), len(s.hub.connections), grace)
 }
 
 // connection sends frames on the streams that share a client connection. The client accepts a
@@ -56,8 +57,9 @@ type connection struct {
 
 	mu        sync.Mutex
 	streams   []*stream
-	impatient int           // of streams
-	announced time.Duration // intervalAfter the last frame; 0 before the first
+	impatient int                       // of streams
+	hurried   int                       // of streams: all but the very patient
+	announced *musterv1.SessionResponse // the last frame; nil before the first
 	turn      int
 	due       *time.Timer
 }
@@ -80,12 +82,33 @@ func (c *connection) add(s *stream) {
 		c.began = time.Now()
 		c.due = time.AfterFunc(frameInterval, c.sendFrame)
 	}
-	if s.patient {
-		return
-	}
-	if c.impatient++; c.impatient == 1 && c.announced > frameInterval {
+	before := c.intervalAfter(c.announced)
+	if c.count(s, 1); c.intervalAfter(c.announced) < before {
 		c.due.Reset(frameInterval)
 	}
+}
+
+// count adds n to the counts that include a stream. Called with mu held.
+func (c *connection) count(s *stream, n int) {
+	if !s.patient {
+		c.impatient += n
+	}
+	if !s.veryPatient {
+		c.hurried += n
+	}
+}
+
+// intervalAfter returns the time for which the least patient stream waits after a frame, which may
+// be nil. Called with mu held.
+func (c *connection) intervalAfter(frame *musterv1.SessionResponse) time.Duration {
+	within := time.Duration(frame.GetReturnWithinMs()) * time.Millisecond
+	switch {
+	case c.impatient > 0:
+		return frameInterval
+	case c.hurried > 0:
+		return rpcstatus.FrameInterval(within)
+	}
+	return rpcstatus.LongFrameInterval(within)
 }
 
 // remove reports whether no stream is left. The caller must then drop the connection.
@@ -95,9 +118,7 @@ func (c *connection) remove(s *stream) (last bool) {
 	if i := slices.Index(c.streams, s); i >= 0 {
 		c.streams[i] = c.streams[len(c.streams)-1]
 		c.streams = c.streams[:len(c.streams)-1]
-		if !s.patient {
-			c.impatient--
-		}
+		c.count(s, -1)
 	}
 	if len(c.streams) > 0 {
 		return false
@@ -113,24 +134,21 @@ func (c *connection) wrote() { c.lastWrite.Store(int64(time.Since(c.began))) }
 func (c *connection) announce(frame *musterv1.SessionResponse) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.announced = intervalAfter(frame)
+	c.announced = frame
 }
 
 // sendFrame requests a frame on the next stream, unless a message was sent within the interval. It
 // also requests one to announce another interval.
 func (c *connection) sendFrame() {
-	wanted := c.wantedInterval()
+	next := c.nextFrame()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.streams) == 0 {
 		return
 	}
 	now := time.Now()
-	interval, changes := frameInterval, false
-	if c.impatient == 0 {
-		announced := max(c.announced, frameInterval)
-		interval, changes = min(announced, wanted), announced != wanted
-	}
+	announced, wanted := c.intervalAfter(c.announced), c.intervalAfter(next)
+	interval, changes := min(announced, wanted), announced != wanted
 	left := roundToStep(now, interval-(now.Sub(c.began)-time.Duration(c.lastWrite.Load())))
 	if left <= 0 || changes {
 		c.turn++
@@ -140,16 +158,16 @@ func (c *connection) sendFrame() {
 	c.due.Reset(left)
 }
 
-// wantedInterval returns the interval that suits the client and the present size of the fleet.
-func (c *connection) wantedInterval() time.Duration {
+// nextFrame returns the frame for the present size of the fleet; nil if no interval depends on it.
+func (c *connection) nextFrame() *musterv1.SessionResponse {
 	c.mu.Lock()
 	if c.impatient > 0 || len(c.streams) == 0 {
 		c.mu.Unlock()
-		return frameInterval
+		return nil
 	}
 	s := c.streams[0]
 	c.mu.Unlock() // the locks of the hub and the state come before this one
-	return intervalAfter(s.frame())
+	return s.frame()
 }
 
 // roundToStep shortens a delay so that it ends at a multiple of frameStep.

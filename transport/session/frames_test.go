@@ -54,7 +54,7 @@ func TestConnection_TakesTurns(t *testing.T) {
 // TestFrame_Return: the return time grows with the number of streams, up to the grace.
 func TestFrame_Return(t *testing.T) {
 	within := func(streams int, grace time.Duration) time.Duration {
-		return time.Duration(frame(streams, grace).ReturnWithinMs) * time.Millisecond
+		return time.Duration(frame(streams, 1, grace).ReturnWithinMs) * time.Millisecond
 	}
 	const grace = 2 * time.Second
 	require.Zero(t, within(1, grace))
@@ -72,4 +72,10 @@ func TestHub_ForgetsConnections(t *testing.T) {
 	h.leave(first)
 	h.leave(second)
 	require.Empty(t, h.connections)
+}
+
+func TestFrame_GivesOwnConnectionsMoreTime(t *testing.T) {
+	require.EqualValues(t, 2457, frame(4096, 256, time.Second).RedialWithinMs)
+	require.EqualValues(t, 12000, frame(4096, 4096, time.Second).RedialWithinMs)
+	require.EqualValues(t, 19660, frame(32768, 32768, time.Second).RedialWithinMs)
 }

@@ -82,7 +82,15 @@ func TestConnection_SlowsDownForPatientClients(t *testing.T) {
 		fleet(2000)
 		_, last = pauses()
 		require.Equal(t, 500*time.Millisecond, last)
+
+		very := &stream{hub: hub, session: first.session, out: newOutbox(&budget{}), grpc: client, patient: true, veryPatient: true, conn: c}
+		c.add(very)
+		longest, _ = pauses()
+		require.Equal(t, 500*time.Millisecond, longest, "the least patient stream counts")
 		c.remove(c.streams[0])
+		_, last = pauses()
+		require.Equal(t, 1500*time.Millisecond, last)
+		c.remove(very)
 		hub.leave(first)
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -32,7 +33,6 @@ type stream struct {
 	caller  *musterv1.Caller
 	grpc    grpc.BidiStreamingServer[musterv1.SessionRequest, musterv1.SessionResponse]
 	out     *outbox
-	patient bool        // see rpcstatus.PatientKey
 	conn    *connection // set by Hub.enter
 	session *system.Session
 	apply   func(context.Context, *musterv1.Answers) (*musterv1.Outcome, error) // session.Answer
@@ -43,6 +43,8 @@ type stream struct {
 	execs   atomic.Pointer[execs.Session]
 	ended   <-chan struct{}
 
+	patient, veryPatient bool // see rpcstatus.PatientKey
+
 	members []id.Member // guarded by hub.mu
 }
 
@@ -50,8 +52,10 @@ type stream struct {
 // node does not lead, Serve redirects the client to the leader.
 func (h *Hub) Serve(caller *musterv1.Caller, g grpc.BidiStreamingServer[musterv1.SessionRequest, musterv1.SessionResponse]) error {
 	s := &stream{hub: h, caller: caller, grpc: g, out: newOutbox(&h.relayed)}
-	s.patient = len(metadata.ValueFromIncomingContext(g.Context(), rpcstatus.PatientKey)) > 0
+	patience := metadata.ValueFromIncomingContext(g.Context(), rpcstatus.PatientKey)
+	s.patient, s.veryPatient = len(patience) > 0, slices.Contains(patience, rpcstatus.VeryPatient)
 	defer s.out.close()
+	h.awaitSuccessor(g.Context())
 	session, err := h.sys.Attach(caller, s.out.ackReports, s.out.verdicts)
 	if errors.Is(err, system.ErrUnbuilt) {
 		return rpcstatus.New(musterv1.Reason_REASON_NOT_SERVING, "%v", err)
