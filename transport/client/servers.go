@@ -157,8 +157,8 @@ func (s *servers) add(address string) error {
 }
 
 // newConn returns a connection that is dialled when it is first used.
-func (s *servers) newConn(address string) (*grpc.ClientConn, error) {
-	return grpc.NewClient(scheme+address, s.options...)
+func (s *servers) newConn(address string, more ...grpc.DialOption) (*grpc.ClientConn, error) {
+	return grpc.NewClient(scheme+address, slices.Concat(s.options, more)...)
 }
 
 func (s *servers) all() []string {

@@ -23,6 +23,8 @@ const (
 	transferStall = time.Minute
 	// replicationTimeout is how long an upload waits for the servers to copy it among themselves.
 	replicationTimeout = 6 * time.Minute
+	// transferBuffer lets each write fill its records of TLS.
+	transferBuffer = 64 << 10
 )
 
 var errStalled = errors.New("the server has stopped to respond")
@@ -114,7 +116,7 @@ func (t *transfer) order() []string {
 }
 
 func (t *transfer) attempt(ctx context.Context, address string, send func(context.Context, grpc.ClientConnInterface) error) error {
-	conn, err := t.client.servers.newConn(address)
+	conn, err := t.client.servers.newConn(address, grpc.WithWriteBufferSize(transferBuffer))
 	if err != nil {
 		return err
 	}
