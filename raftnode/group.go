@@ -84,7 +84,7 @@ func (t *Term) nextGroup() (group []*proposal, size int, ok bool) {
 	if t.paused || t.ended != nil {
 		return nil, 0, false
 	}
-	if t.held = len(t.queue) < t.proposalsInFlight() && t.queueBytes < maxProposals; t.held {
+	if t.held = (len(t.queue) < t.proposalsInFlight() || t.awaitsCrowd()) && t.queueBytes < maxProposals; t.held {
 		return nil, 0, false
 	}
 	n := 0
@@ -95,7 +95,7 @@ func (t *Term) nextGroup() (group []*proposal, size int, ok bool) {
 	group = t.queue[:n:n]
 	t.queue = t.queue[n:]
 	t.queueBytes -= size
-	t.building = true
+	t.building, t.crowd = true, crowd{}
 	if len(t.queue) > 0 {
 		t.Poke()
 	} else {
@@ -129,6 +129,7 @@ func (t *Term) finishBuilding(p *pendingEntry) {
 // release frees the slot of an entry that is no longer in flight.
 func (t *Term) release(p *pendingEntry) {
 	t.mu.Lock()
+	t.expectCrowd(p)
 	t.pending = slices.DeleteFunc(t.pending, func(q *pendingEntry) bool { return q == p })
 	t.checkIdle()
 	held := t.held

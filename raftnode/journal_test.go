@@ -38,7 +38,7 @@ func (j *journal) Apply(_, term uint64, e *musterv1.Entry) ([]*musterv1.Outcome,
 		return []*musterv1.Outcome{{}}, false, nil
 	}
 	for _, c := range e.GetCommands() {
-		if c.GetRestoreAbort() == nil || j.unknown != "" && textOf(c) == j.unknown {
+		if c.GetRestoreAbort() == nil && c.GetJoin() == nil || j.unknown != "" && textOf(c) == j.unknown {
 			return nil, false, errUnknownCommand
 		}
 	}
