@@ -80,7 +80,7 @@ func (c *compareConfig) run(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
-		fmt.Fprintf(os.Stderr, "%s: %.0f/s, p50 %.2f ms, %.0f µs of CPU each\n", name, result.PerSecond, result.P50, result.CPU)
+		fmt.Fprintf(os.Stderr, "%s: %.0f/s, p50 %.2f ms, %.1f µs of CPU each\n", name, result.PerSecond, result.P50, result.CPU)
 		results[name] = append(results[name], result)
 		return nil
 	}
