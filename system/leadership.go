@@ -70,6 +70,7 @@ type leadership struct {
 	collector *collector
 	notifier  *webhook.Notifier
 	absent    *absentees
+	attended  attendance
 	signals   signals
 	waiting   share.Table  // bytes of proposals
 	lanes     share.Lanes  // by team
@@ -151,6 +152,7 @@ func (l *leadership) run() {
 	if l.schedules {
 		g.Go(func() error { l.schedule(ctx); return nil })
 		g.Go(func() error { l.followGPUs(ctx); return nil })
+		g.Go(func() error { l.stopAbandoned(ctx); return nil })
 	}
 	_ = g.Wait()
 }

@@ -49,6 +49,9 @@ func (s *System) Queue(ctx context.Context, rights fsm.Rights, q *musterv1.Queue
 			r.NextPageToken = strconv.Itoa(i)
 			break
 		}
+		if rec := plan.Queue[i].Record(); len(names) > 0 && rec.Owner == rights.Owner() {
+			l.attended.renew(rec.Generation)
+		}
 		r.Worlds = append(r.Worlds, plan.View(i, nowNs, r.NowUnixMs))
 	}
 	return r, nil
