@@ -83,7 +83,7 @@ func script(t *testing.T, page string) string {
 			out += text
 		case "sh background":
 			out += "{ " + strings.TrimSpace(text) + "; } >background.log 2>&1 &\n"
-		case "sh example", "go", "python", "json", "yaml", "text", "mermaid":
+		case "sh example", "python example", "go", "python", "json", "yaml", "text", "mermaid":
 		case "console":
 			command, want := "", ""
 			for line := range strings.Lines(text) {

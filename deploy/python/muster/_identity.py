@@ -15,7 +15,6 @@ import ssl
 import sys
 import tempfile
 import threading
-import warnings
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -23,6 +22,7 @@ import grpc
 
 from . import _input
 from ._errors import ConfigError, Untrusted
+from ._input import config_path
 
 _SERVER_NAME = "muster"
 _LOGIN = re.compile(r"(m[tp]1-)([0-9a-v]{26})([0-9a-v]{52}(?:\.[!-?A-~]+)?)(?:@(.*))?")
@@ -76,26 +76,6 @@ def _has_login() -> bool:
         return bool(_logins(config_path("logins")))
     except ConfigError:
         return False
-
-
-def config_path(name: str) -> str:
-    """Return the path of a file that the client shares with the command line.
-
-    A relative XDG_CONFIG_HOME is ignored. Earlier releases used it, so a file that exists there stays in use.
-    """
-    if sys.platform == "darwin":
-        return os.path.expanduser("~/Library/Application Support/muster/" + name)
-    base = os.environ.get("XDG_CONFIG_HOME", "")
-    if base and os.path.exists(path := os.path.join(base, "muster", name)):
-        if name == "logins" and not os.path.isabs(path):  # other files are only hints
-            warnings.warn(
-                f"XDG_CONFIG_HOME is relative, so {path} is found only from this directory; set it to an absolute path",
-                RuntimeWarning,
-                stacklevel=1,
-            )
-        return path
-    base = os.path.expanduser(re.sub(r"^\$(HOME|\{HOME\})(?=/|$)", "~", base))
-    return os.path.join(base if os.path.isabs(base) else os.path.expanduser("~/.config"), "muster", name)
 
 
 def _element(der: bytes, tag: int) -> tuple[bytes, bytes]:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import re
 import stat
+import sys
+import warnings
 from collections.abc import Iterable
 from datetime import timedelta
 from typing import TypeAlias, cast
@@ -107,3 +109,23 @@ def is_pipe(path: StrPath) -> bool:
     except OSError:
         return False
     return stat.S_ISFIFO(mode) or stat.S_ISCHR(mode)
+
+
+def config_path(name: str) -> str:
+    """Return the path of a file that the client shares with the command line.
+
+    A relative XDG_CONFIG_HOME is ignored. Earlier releases used it, so a file that exists there stays in use.
+    """
+    if sys.platform == "darwin":
+        return os.path.expanduser("~/Library/Application Support/muster/" + name)
+    base = os.environ.get("XDG_CONFIG_HOME", "")
+    if base and os.path.exists(path := os.path.join(base, "muster", name)):
+        if name == "logins" and not os.path.isabs(path):  # other files are only hints
+            warnings.warn(
+                f"XDG_CONFIG_HOME is relative, so {path} is found only from this directory; set it to an absolute path",
+                RuntimeWarning,
+                stacklevel=1,
+            )
+        return path
+    base = os.path.expanduser(re.sub(r"^\$(HOME|\{HOME\})(?=/|$)", "~", base))
+    return os.path.join(base if os.path.isabs(base) else os.path.expanduser("~/.config"), "muster", name)

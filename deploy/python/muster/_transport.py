@@ -22,7 +22,7 @@ from google.protobuf.message import DecodeError
 
 from . import _input, _version, api
 from ._errors import ConfigError, Denied, Error, NotFound, Refused, Unavailable, Untrusted
-from ._identity import Identity, config_path, split
+from ._identity import Identity, split
 
 # The errors of one attempt.
 FAILURES = (grpc.RpcError, OSError, Untrusted)
@@ -122,7 +122,7 @@ class ServersFile:
 
     def __init__(self, configured: list[str]) -> None:
         key = ",".join(configured)
-        self._head, self._path = key + "\n", Path(config_path("servers/" + hashlib.sha256(key.encode()).hexdigest()[:16]))
+        self._head, self._path = key + "\n", Path(_input.config_path("servers/" + hashlib.sha256(key.encode()).hexdigest()[:16]))
         self.servers: list[str] = []
         with contextlib.suppress(ConfigError):  # they are only hints
             if (text := _input.read(self._path)).startswith(self._head):

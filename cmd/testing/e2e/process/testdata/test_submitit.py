@@ -1,0 +1,189 @@
+"""TestSubmitit runs this with a login, and two hosts of two slots."""
+
+import ctypes
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+import unittest
+from pathlib import Path
+
+import submitit
+from submitit.core.utils import FailedJobError
+
+import muster
+
+PATIENCE = 90
+cluster = muster.Client()
+
+
+def eventually(condition):
+    deadline = time.monotonic() + PATIENCE
+    while not condition():
+        assert time.monotonic() < deadline, cluster.list_jobs()
+        time.sleep(0.2)
+
+
+def hang():
+    """Block in native code, where no signal handler of Python runs."""
+    mutex = ctypes.create_string_buffer(64)
+    while True:
+        ctypes.PyDLL(None).pthread_mutex_lock(mutex)
+
+
+class Training(submitit.helpers.Checkpointable):
+    """Runs until it has made some checkpoints."""
+
+    saves = 0
+
+    def __call__(self, wanted):
+        print("running after", self.saves)
+        while self.saves < wanted:
+            time.sleep(0.1) if muster.rank() == 0 else hang()
+        return self.saves
+
+    def checkpoint(self, wanted):
+        self.saves += 1
+        return super().checkpoint(wanted)
+
+
+class Declining(Training):
+    def checkpoint(self, wanted):
+        return None
+
+
+def executor(requeues=3, options=None, **parameters):
+    made = submitit.AutoExecutor("my logs/%j", cluster="muster", muster_max_num_timeout=requeues)
+    made.update_parameters(muster_options={"grace": "5m", **(options or {})}, **parameters)  # no test may wait for the grace
+    return made
+
+
+def await_run(job, saves=0):
+    eventually(lambda: (job.stdout() or "").count(f"running after {saves}") == job.num_tasks)
+
+
+def results(job):
+    eventually(job.done)
+    return job.results()
+
+
+def end(job):
+    eventually(lambda: job.watcher.is_done(job.job_id, "force"))
+    return job.state
+
+
+class Submitit(unittest.TestCase):
+    def tearDown(self):
+        for job in cluster.cancel_jobs("*", grace=1):
+            job.wait(PATIENCE)
+
+    def test_result(self):
+        job = executor(name="my_run 1", mem_gb=0.5, timeout_min=7).submit(lambda a: (a, submitit.JobEnvironment().job_id), 3)
+        self.assertEqual(results(job), [(3, job.job_id)])
+        self.assertEqual(end(job), "COMPLETED")
+        spec = cluster.wait(job.job_id, "ended").spec
+        self.assertEqual((spec.resources.memory_bytes, spec.time_limit_ns), (2**29, 420e9))
+        later = executor(options={"after": job.job_id, "at_once": 2}).submit(abs, -1)
+        self.assertEqual((results(later), end(later)), ([1], "COMPLETED"))
+
+    def test_exception(self):
+        job = executor().submit(divmod, 1, 0)
+        self.assertRaisesRegex(FailedJobError, "ZeroDivisionError", results, job)
+        self.assertEqual(end(job), "FAILED")
+        self.assertIn("ZeroDivisionError", job.stderr())
+        self.assertIn("ZeroDivisionError", cluster.wait(job.job_id, "ended").first_cause.exit.last_lines)
+
+    def test_array(self):
+        jobs = executor(name="sweep", options={"at_once": 1}).map_array(Training(), [1, 1, 0])
+        await_run(jobs[0])
+        self.assertEqual([job.get_info()["State"] for job in jobs], ["RUNNING", "PENDING", "PENDING"])
+        self.assertEqual([job.kind for job in cluster.list_jobs("sweep-*")], [muster.api.JobSummary.KIND_ARRAY])
+        jobs[1].cancel()
+        jobs[0].cancel()
+        self.assertEqual([end(job) for job in jobs], ["CANCELLED", "CANCELLED", "COMPLETED"])
+        self.assertEqual(results(jobs[2]), [0])
+
+    def test_cancel(self):
+        job = executor(tasks_per_node=2).submit(Training(), 1)
+        await_run(job)
+        job.cancel()
+        self.assertEqual((end(job), job.submission().function.saves), ("CANCELLED", 0))
+
+    def test_preemption(self):
+        pairs = executor(requeues=0, timeout_min=600, tasks_per_node=2, options={"preemptible": True})  # a short job would be spared
+        with pairs.batch():
+            job, declining = pairs.submit(Training(), 1), pairs.submit(Declining(), 1)
+        await_run(job)
+        await_run(declining)
+        self.assertEqual(cluster.submit(["true"], procs=4, priority=1).wait(PATIENCE), 0)
+        self.assertEqual(results(job), [1, 1])
+        self.assertRaisesRegex(FailedJobError, "returned None", results, declining)
+        self.assertEqual((end(declining), declining.task(0).stdout().count("running after")), ("FAILED", 1))
+
+    def test_drain(self):
+        job = executor(requeues=0).submit(Training(), 1)
+        await_run(job)
+        cluster.drain(host := cluster.procs(job.job_id)[0].machine)
+        self.addCleanup(cluster.uncordon, host)
+        self.assertEqual(results(job), [1])
+
+    def test_time_limit(self):
+        brief = executor(requeues=1, options={"warn": "USR2@285s"})
+        endless, plain = brief.submit(Training(), 9), brief.submit(time.sleep, 1000)
+        brief.update_parameters(tasks_per_node=2)
+        self.assertEqual(results(brief.submit(Training(), 1)), [1, 1])
+        self.assertRaisesRegex(FailedJobError, "not checkpointable", results, plain)
+        self.assertRaisesRegex(FailedJobError, "too many times", results, endless)
+        worlds = [cluster.wait(job.job_id, "ended", timeout=PATIENCE) for job in (plain, endless)]
+        self.assertEqual([world.attempt for world in worlds], [1, 2])
+
+    def test_several_tasks(self):
+        def describe():
+            env = submitit.JobEnvironment()
+            return env.global_rank, env.node, env.local_rank, env.num_tasks, len(env.hostnames)
+
+        job = executor(nodes=2, tasks_per_node=2).submit(describe)
+        self.assertEqual(results(job), [(rank, rank // 2, rank % 2, 4, 2) for rank in range(4)])
+        for job in executor(tasks_per_node=2).map_array(lambda bad: 1 / 0 if muster.rank() == bad else hang(), [0, 1]):
+            self.assertRaisesRegex(FailedJobError, "ZeroDivisionError", results, job)
+
+    def test_outage(self):
+        job = executor().submit(Training(), 1)
+        await_run(job)
+        servers = [int(pid) for pid in os.environ["TEST_SERVER_PIDS"].split()]
+        for pid in servers:
+            os.kill(pid, signal.SIGSTOP)
+        try:
+            with self.assertLogs("submitit", "WARNING"):
+                self.assertFalse(job.done(force_check=True))
+        finally:
+            for pid in servers:
+                os.kill(pid, signal.SIGCONT)
+        eventually(lambda: job.get_info().get("State") == "RUNNING")
+
+    def test_bad_input(self):
+        self.assertRaisesRegex(ValueError, "evenly", executor(gpus_per_node=3, tasks_per_node=2).submit, abs, 1)
+        self.assertRaisesRegex(ValueError, "procs in muster_options", executor(options={"procs": 2}).submit, abs, 1)
+        self.assertRaisesRegex(TypeError, "pickle", executor().submit, list, (i for i in "ab"))
+        self.assertEqual(cluster.list_jobs(since=None), [])
+
+    def test_affinity(self):
+        program = "import submitit, sys; e = submitit.AutoExecutor('.'); e.update_parameters(time=9); "
+        program += "print(e.cluster, e.parameters.get('time'), 'grpc' in sys.modules)"
+        with tempfile.TemporaryDirectory() as empty:
+
+            def chosen(**env):
+                command = [sys.executable, "-W", "ignore", "-c", program]
+                return subprocess.check_output(command, env={**os.environ, "PATH": empty, **env}, text=True).strip()
+
+            self.assertEqual(chosen(), "muster None False")
+            self.assertEqual(chosen(XDG_CONFIG_HOME=empty), "local None False")
+            self.assertEqual(chosen(MUSTER_TOKEN="mp1-pass"), "local None False")
+            Path(empty, "srun").touch(0o755)
+            self.assertEqual(chosen(), "slurm 9 False")
+
+
+if __name__ == "__main__":
+    unittest.main()
