@@ -4,7 +4,7 @@
 //
 // These packages have the commands:
 //
-//	submit     submit
+//	submit     submit, shell
 //	jobs       wait, cancel, again, world, job, stop, start, address
 //	inspect    jobs, ps, view, explain, watch, logs, exec, forward, ssh-config
 //	admin      cluster, state, hosts, team, queue, access, login and the like

@@ -50,3 +50,8 @@ func startsText(unixMs int64, now time.Time) string {
 	}
 	return at.Format(layout)
 }
+
+// WaitText returns why a world waits and, if that is known, when it starts.
+func WaitText(w *musterv1.QueuedWorld, nowUnixMs int64) string {
+	return joinGiven("; ", OneLine(w.GetWhy()), startsByText(w.GetStartsByUnixMs(), nowUnixMs))
+}

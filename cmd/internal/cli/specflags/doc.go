@@ -5,7 +5,7 @@
 //	Program                       submit, world create, run, world update
 //	Restart, Resources, Elastic   submit, world create, run
 //	World (has all of the above)  submit, world create
-//	Submit (has World)            submit
+//	Submit (has World)            submit, shell
 //
 // # Adding a flag to submit
 //
@@ -14,7 +14,8 @@
 //  2. Check the value and put it into the spec, in the group's Apply, Describe or Request. A flag
 //     that needs a program also goes into the list in Apply or Exec. A flag for a whole job is read
 //     in Submit.JobRequest. Package submit reads those that only change what the command does,
-//     in both submitWorld and runJob. Give the flag a group in ../submit/help.go.
+//     in both submitWorld and runJob. Give the flag a group in ../submit/help.go. If it does not
+//     apply to a shell, list it in batchFlags in ../submit/shell.go.
 //  3. The flag is now also a key of job files, at the top and in each role. If it should not be,
 //     list it in wholeJobKeys or commandLineFlags in ../jobfile/keys.go.
 //  4. Add its keyword to deploy/python/muster/_settings.py, and a case to PROGRAMS in

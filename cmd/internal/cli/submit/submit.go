@@ -83,7 +83,7 @@ func submitWorld(
 	if req.Spec.Environment, err = sendableEnvironment(c, f, cmd, cluster, req.Spec.Environment); err != nil {
 		return err
 	}
-	created, err := createWorld(c, f, cmd, cluster, req)
+	created, err := createWorld(cmd.Context(), c, f, cmd, cluster, req)
 	if err != nil {
 		return withFlag(err)
 	}
@@ -137,16 +137,16 @@ func sendableEnvironment(
 	return nil, nil
 }
 
-// createWorld uploads the directory, and creates the world.
+// createWorld uploads the directory, and creates the world. ctx applies only to the latter.
 func createWorld(
-	c *base.Globals, f *specflags.Submit, cmd *cobra.Command, cluster *client.Cluster, req *musterv1.UpsertWorldRequest,
+	ctx context.Context, c *base.Globals, f *specflags.Submit, cmd *cobra.Command, cluster *client.Cluster, req *musterv1.UpsertWorldRequest,
 ) (_ *musterv1.UpsertWorldResponse, err error) {
 	if f.Upload != "" {
 		if req.Spec.Upload, err = uploadDirectory(cmd.Context(), cmd, cluster, f.Upload, req.Spec.Exec); err != nil {
 			return nil, err
 		}
 	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), c.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	specflags.WarnOfNewWorld(ctx, cmd, cluster, req.Spec)
 	return cluster.UpsertWorld(ctx, req)

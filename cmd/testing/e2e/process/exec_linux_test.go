@@ -96,6 +96,12 @@ type window struct {
 
 func startInWindow(t *testing.T, c *Cluster, args ...string) *window {
 	t.Helper()
+	return startWindow(t, c, func(*exec.Cmd) {}, args...)
+}
+
+// startWindow is startInWindow for a command that prepare changes.
+func startWindow(t *testing.T, c *Cluster, prepare func(*exec.Cmd), args ...string) *window {
+	t.Helper()
 	ours, theirs, err := pty.Open()
 	if err != nil {
 		t.Skip("no pseudo-terminals:", err)
@@ -108,6 +114,7 @@ func startInWindow(t *testing.T, c *Cluster, args ...string) *window {
 	w.caller = startExec(t, c, func(cmd *exec.Cmd) {
 		cmd.Stdin, cmd.Stdout, cmd.Env = theirs, theirs, append(os.Environ(), "TERM=vt100")
 		cmd.SysProcAttr.Setpgid, cmd.SysProcAttr.Setsid, cmd.SysProcAttr.Setctty = false, true, true
+		prepare(cmd)
 	}, args...)
 	return w
 }

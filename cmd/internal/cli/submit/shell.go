@@ -1,0 +1,150 @@
+package submit
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/specflags"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/terminal"
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+const (
+	defaultShellTime = 8 * time.Hour
+	featureExec      = "exec"
+)
+
+// batchFlags are the flags of submit that shell refuses.
+var batchFlags = strings.Fields(`file array after after-any max-failed wait log-file warn requeue-at-limit grow-after finish-within
+	restart max-restarts restart-window backoff give-up-on standby on-failure hang-after on-hang stop-signal signal-to
+	open ready address mpi mpirun`)
+
+func NewShell(c *base.Globals) *cobra.Command {
+	f := &specflags.Submit{}
+	cmd := &cobra.Command{
+		Use:   "shell [flags]",
+		Short: "Open a shell on the pool, in your directory and with your environment",
+		Long: `Queue a job, and open a shell beside its rank 0. That is your $SHELL if the host has it. The job ends
+with the shell, with Ctrl-C during the wait, or about a minute after this command was cut off. You get
+a warning five minutes before the time limit. A --timeout that you give limits the wait.
+
+The exit code is that of the shell, 124 at the time limit, or 93 if the job has ended otherwise, for
+example by a preemption. The job does not queue again.`,
+		Example: `  muster shell --gpus 1 --time 2h
+  muster shell --cpus 8 --memory 32G --dry-run | grep proc:`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req, err := shellRequest(f, cmd, args)
+			switch {
+			case err != nil:
+				return err
+			case f.DryRun:
+				return printWorld(c, f, cmd, req)
+			case !terminal.IsTerminal(cmd.InOrStdin()):
+				return base.WithCode(base.ExitUsage, errors.New(
+					"cannot open a shell: the input is no terminal; use 'ssh -t', or in a script 'muster submit --wait -- PROGRAM'"))
+			}
+			base.WarnUnused(cmd, "output", c.Output == "json", "the command prints only text")
+			return c.Connect(func(cluster *client.Cluster) error {
+				return (&shell{c: c, cmd: cmd, cluster: cluster}).run(f, req)
+			})
+		},
+	}
+	f.Register(cmd)
+	for _, name := range batchFlags {
+		cmd.Flag(name).Hidden = true
+	}
+	cmd.Flag("name").Usage = "name of the job, in which %j stands for its number (default: shell-%j)"
+	cmd.Flag("cwd").Usage = "working directory of the shell (default: yours, or the copy of --upload)"
+	cmd.Flag("time").Usage = "limit of the running time, such as 4h or 1-12:00:00 (default: that of your team, else 8h)"
+	cmd.Flag("preemptible").Usage = "let the job borrow beyond the quota of its team; it may be ended for others"
+	return cmd
+}
+
+// shellRequest checks the flags, and returns a request that still lacks its real program.
+func shellRequest(f *specflags.Submit, cmd *cobra.Command, args []string) (*musterv1.UpsertWorldRequest, error) {
+	flags := cmd.Flags()
+	switch i := slices.IndexFunc(batchFlags, flags.Changed); {
+	case len(args) > 0:
+		return nil, parse.Usagef("shell takes no arguments: run a program with 'muster submit --wait', or enter a job with 'muster exec JOB -t'")
+	case i >= 0:
+		return nil, parse.Usagef("--%s does not apply to a shell: omit it, or use 'muster submit'", batchFlags[i])
+	case strings.Contains(cmd.Flag("procs").Value.String(), ":"):
+		return nil, parse.Usagef("--procs: a shell cannot change its size; give one number")
+	}
+	if err := flags.Parse([]string{"--needs", featureExec, "--label", fsm.AttendedLabel + "=shell", "--"}); err != nil {
+		return nil, err
+	}
+	return f.Request(cmd, []string{"shell"}) // the default name follows from it
+}
+
+// create submits the world. A signal does not interrupt the request, since only its answer has the
+// name by which the world can be stopped.
+func (s *shell) create(f *specflags.Submit, req *musterv1.UpsertWorldRequest) (err error) {
+	ctx, cancel := context.WithTimeout(s.cmd.Context(), s.c.Timeout)
+	defer cancel()
+	if err := s.checkHosts(ctx); err != nil {
+		return err
+	}
+	if !s.cmd.Flags().Changed("time") {
+		if req.Spec.TimeLimitNs, err = s.defaultTime(ctx); err != nil {
+			return err
+		}
+	}
+	if req.Spec.Environment, err = sendableEnvironment(s.c, f, s.cmd, s.cluster, req.Spec.Environment); err != nil {
+		return err
+	}
+	hold(req.Spec)
+	created, err := createWorld(context.WithoutCancel(ctx), s.c, f, s.cmd, s.cluster, req)
+	if err != nil {
+		return withFlag(err)
+	}
+	s.name, s.generation = cmp.Or(created.World, f.Name), created.Generation
+	if !created.Changed {
+		return fmt.Errorf("cannot open a shell: job %s exists; enter it with 'muster exec %[1]s -t', or give another --name", s.name)
+	}
+	return nil
+}
+
+// checkHosts refuses a pool whose hosts all refuse exec. An empty pool may still get others.
+func (s *shell) checkHosts(ctx context.Context) error {
+	accepts := func(h *musterv1.HostView) bool { return slices.Contains(h.GetSpec().GetFeatures(), featureExec) }
+	var refusal error
+	for q := (&musterv1.HostsRequest{PageSize: 50}); ; {
+		page, err := s.cluster.Hosts(ctx, q)
+		if err != nil || slices.ContainsFunc(page.Hosts, accepts) {
+			return err
+		}
+		if len(page.Hosts) > 0 {
+			refusal = errors.New("cannot open a shell: all hosts refuse exec, as with --no-exec; use 'muster submit', or ask an operator")
+		}
+		if q.PageToken = page.NextPageToken; q.PageToken == "" {
+			return refusal
+		}
+	}
+}
+
+// defaultTime returns 0 if the caller's team has a limit, which the cluster then applies.
+func (s *shell) defaultTime(ctx context.Context) (int64, error) {
+	me, err := s.cluster.WhoAmI(ctx, &musterv1.WhoAmIRequest{})
+	if err != nil {
+		return 0, err
+	}
+	teams, err := s.cluster.Teams(ctx, &musterv1.TeamsRequest{})
+	for _, team := range teams.GetTeams() {
+		if team.Team == me.GetGrant().GetTeam() && cmp.Or(team.Limits.GetDefaultTimeNs(), team.Limits.GetMaxTimeNs()) != 0 {
+			return 0, nil
+		}
+	}
+	return int64(defaultShellTime), err
+}

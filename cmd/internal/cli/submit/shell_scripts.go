@@ -1,0 +1,55 @@
+package submit
+
+import (
+	"time"
+
+	"muster/fsm"
+	musterv1 "muster/proto/muster/v1"
+)
+
+// The shell is an exec beside rank 0, whose program only holds the room. A FIFO in the directory of
+// the run ties them together: the shell's parent is its one lasting writer, and the rank reads it
+// to its end. So the job ends on its host, whatever happens to the caller.
+
+// makeFIFO begins both scripts, since either may be first. Of the variables that name the directory
+// of the run, an exec has only this one.
+const makeFIFO = `: "${MUSTER_PREEMPTED:?the host has no directory for this run}"
+set -- "${MUSTER_PREEMPTED%/*}/shell" "$@"
+command -p mkfifo -m 600 "$1" 2>/dev/null
+`
+
+// holdScript is the program of the ranks. A brief writer ends the wait for a shell that never
+// comes. The last pauses let a shell save its history, before the end of the rank kills it.
+const holdScript = `PATH=/usr/bin:/bin:$PATH
+[ "$RANK" = 0 ] || exec sleep 2147483647
+` + makeFIFO + `{ sleep 60; : >"$1"; } &
+exec <"$1"
+read -r parent || { echo "its caller has not come"; exit; }
+trap 'kill -HUP "$parent"; sleep 1; exit 143' TERM
+while read -r line; do ending=$line; done
+trap - TERM
+[ "$ending" = exited ] || { echo "its caller has gone"; sleep 1; }`
+
+// enterScript runs the shell that its argument names, or else that of the account. The shell does
+// not inherit the FIFO, so its background processes cannot keep the job alive.
+const enterScript = makeFIFO + `[ -p "$1" ] || { echo "muster: cannot create $1; ask an operator to check this host"; exit 93; }
+exec 3>"$1"
+echo $$ >&3
+trap : INT QUIT
+for SHELL in "$2" "$( (getent passwd "$(id -u)" | cut -d: -f7) 2>/dev/null)" /bin/bash /bin/sh; do
+	case $SHELL in */nologin | */false) continue ;; esac
+	[ -f "$SHELL" ] && [ -x "$SHELL" ] && break
+done
+export SHELL
+("$SHELL") 3>&-
+code=$?
+echo exited >&3
+exit $code`
+
+// hold makes holdScript the program of a world. Its first words are for lists of jobs.
+func hold(spec *musterv1.WorldSpec) {
+	spec.Exec.Program, spec.Exec.Args = "/bin/sh", []string{"-c", ": muster shell\n" + holdScript}
+	if fsm.MaxSize(spec) > 1 { // the other ranks never end by themselves
+		spec.FinishWithinNs = int64(5 * time.Second)
+	}
+}

@@ -1,0 +1,214 @@
+package submit
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"muster/cmd/internal/cli/base"
+	"muster/cmd/internal/cli/inspect"
+	"muster/cmd/internal/cli/specflags"
+	"muster/cmd/internal/daemon"
+	"muster/cmd/internal/parse"
+	"muster/cmd/internal/render"
+	"muster/cmd/internal/terminal"
+	musterv1 "muster/proto/muster/v1"
+	"muster/transport/client"
+)
+
+const (
+	shellWarning = 5 * time.Minute
+	// endPatience is how long the cluster may take to learn why a shell has ended.
+	endPatience = 3 * time.Second
+	// reasonInterval is the least time between two lines on why a shell waits.
+	reasonInterval = 30 * time.Second
+)
+
+// A shell is one run of `muster shell`.
+type shell struct {
+	c          *base.Globals
+	cmd        *cobra.Command
+	cluster    *client.Cluster
+	name       string
+	generation uint64
+}
+
+func (s *shell) run(f *specflags.Submit, req *musterv1.UpsertWorldRequest) error {
+	ctx, cancel := signal.NotifyContext(s.cmd.Context(), syscall.SIGHUP) // the window was closed
+	defer cancel()
+	s.cmd.SetContext(ctx)
+	if err := s.create(f, req); err != nil {
+		return err
+	}
+	defer s.stop()
+	err := s.attend(ctx)
+	if ctx.Err() != nil && daemon.SignalOf(ctx) == 0 {
+		return base.SilentExit(daemon.SignalExit + int(syscall.SIGHUP))
+	}
+	return err
+}
+
+// attend waits for the job, and connects the terminal until the shell has ended.
+func (s *shell) attend(ctx context.Context) error {
+	start := &musterv1.ExecStart{
+		World:    s.name,
+		Command:  [][]byte{[]byte("/bin/sh"), []byte("-c"), []byte(enterScript), []byte("muster"), []byte(os.Getenv("SHELL"))},
+		Terminal: &musterv1.ExecTerminal{Term: strings.ToValidUTF8(os.Getenv("TERM"), "")},
+	}
+	running, attempt, err := s.enter(ctx, start)
+	if err != nil {
+		return err
+	}
+	attached, detach := context.WithCancel(ctx)
+	var warner sync.WaitGroup
+	warner.Go(func() { s.warnOfLimit(attached) })
+	err = inspect.AttachTerminal(ctx, s.cmd, start, running)
+	detach()
+	warner.Wait()
+	running.Close()
+	if cause := s.awaitEnd(ctx, attempt); cause != nil && err != nil {
+		fmt.Fprintln(s.cmd.OutOrStdout()) // after the prompt
+		return cause
+	}
+	return err
+}
+
+// poll calls done with the world and its rank 0 until that returns true, also through outages. It
+// is quick at first, since an idle pool starts a job within milliseconds.
+func (s *shell) poll(ctx context.Context, done func(*musterv1.WorldView, *musterv1.ProcView) bool) error {
+	q := &musterv1.ViewRequest{Worlds: []string{s.name}, Generation: s.generation, IncludeEnded: true, Ranks: []uint32{0}}
+	for began := time.Now(); ; {
+		view, err := s.cluster.View(ctx, q)
+		if err != nil {
+			return err
+		}
+		if len(view.Worlds) == 0 {
+			return fmt.Errorf("job %s is gone: it was deleted, or a state without it was restored", s.name)
+		}
+		if world := view.Worlds[0]; done(world, cmp.Or(world.Procs...)) {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(min(10*time.Millisecond+time.Since(began)/10, 2*time.Second)):
+		}
+	}
+}
+
+// enter waits until rank 0 runs, and starts the shell there. It repeats a start that has failed, as
+// during an election, since the wait may have taken hours. A shell without a caller does no harm.
+func (s *shell) enter(ctx context.Context, start *musterv1.ExecStart) (running *client.Exec, attempt uint32, failure error) {
+	ctx, cancel := s.c.IfTimeoutGiven(ctx, s.cmd)
+	defer cancel()
+	explain := s.explainer(ctx)
+	err := s.poll(ctx, func(world *musterv1.WorldView, rank *musterv1.ProcView) bool {
+		status := world.GetCondition().GetStatus()
+		switch {
+		case isEnding(world) || status == musterv1.Status_STATUS_COMPLETED:
+			failure = cmp.Or(failure, s.ended(world))
+			return true
+		case rank.GetAssignment().GetState() != musterv1.Assignment_STATE_STARTED || status == musterv1.Status_STATUS_RESTARTING:
+			explain()
+			return false
+		}
+		call, cancel := context.WithTimeout(ctx, s.c.Timeout)
+		defer cancel()
+		start.Terminal.Size, attempt = terminal.Size(s.cmd.OutOrStdout(), s.cmd.InOrStdin()), world.Attempt
+		if running, failure = s.cluster.Exec(call, start); failure == nil {
+			fmt.Fprintf(s.cmd.ErrOrStderr(), "muster: %s runs on %s\n", s.name, render.OneLine(rank.Machine))
+		}
+		return failure == nil || client.RefusalOf(failure).GetReason() == musterv1.Reason_REASON_FULL
+	})
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = base.TimeoutError(s.name + " has not started within --timeout; ask for less, or wait longer")
+	}
+	return running, attempt, cmp.Or(err, failure)
+}
+
+// explainer returns a function that prints why the job waits, if that is news. Its queries also
+// keep the job in the queue: see fsm.AttendedLabel.
+func (s *shell) explainer(ctx context.Context) func() {
+	var shown string
+	var shownAt time.Time
+	return func() {
+		queue, _ := s.cluster.Queue(ctx, &musterv1.QueueRequest{Worlds: []string{s.name}}) // poll reports a lasting error
+		for _, waiting := range queue.GetWorlds() {
+			if why := render.WaitText(waiting, queue.NowUnixMs); why != shown && time.Since(shownAt) > reasonInterval {
+				fmt.Fprintf(s.cmd.ErrOrStderr(), "muster: %s waits: %s\n", s.name, why)
+				shown, shownAt = why, time.Now()
+			}
+		}
+	}
+}
+
+// warnOfLimit prints a line whenever the time limit, which may change, has come near.
+func (s *shell) warnOfLimit(ctx context.Context) {
+	var warnedOf int64
+	_ = s.poll(ctx, func(world *musterv1.WorldView, _ *musterv1.ProcView) bool { // the exec reports errors
+		limit := world.GetSpec().GetTimeLimitNs()
+		if left := time.Duration(limit - world.TimeUsedNs); limit != warnedOf && left > 0 && left <= shellWarning {
+			warnedOf = limit
+			fmt.Fprintf(s.cmd.ErrOrStderr(), "\r\nmuster: %s reaches its time limit in %v; "+
+				"save your work, or run 'muster world update %[1]s --time LIMIT'\r\n", s.name, left.Round(time.Second))
+		}
+		return false
+	})
+}
+
+// awaitEnd lets rank 0 complete after the shell. If the job has ended first, it returns why.
+func (s *shell) awaitEnd(ctx context.Context, attempt uint32) (cause error) {
+	ctx, cancel := context.WithTimeout(ctx, endPatience)
+	defer cancel()
+	_ = s.poll(ctx, func(world *musterv1.WorldView, rank *musterv1.ProcView) bool { // without an answer, the exec's outcome stands
+		if rank.GetHealth() == musterv1.Health_HEALTH_COMPLETED {
+			return true
+		}
+		if isEnding(world) || world.FirstCause != nil || world.Attempt != attempt {
+			cause = s.ended(world)
+		}
+		return cause != nil
+	})
+	return cause
+}
+
+func isEnding(world *musterv1.WorldView) bool {
+	status := world.GetCondition().GetStatus()
+	return status == musterv1.Status_STATUS_STOPPING || status == musterv1.Status_STATUS_STOPPED || status == musterv1.Status_STATUS_FAILED
+}
+
+// ended returns the error for a job that has ended before its shell.
+func (s *shell) ended(world *musterv1.WorldView) error {
+	cause := world.FirstCause
+	if n := len(world.EarlierCauses); cause == nil && n > 0 && !isEnding(world) {
+		cause = world.EarlierCauses[n-1]
+	}
+	code, advice := base.ExitHostFault, "see 'muster explain "+s.name+"'"
+	switch cause.GetFault() {
+	case musterv1.Cause_FAULT_TIME_LIMIT:
+		code, advice = base.ExitTimeLimit, "give the next shell more --time"
+	case musterv1.Cause_FAULT_PREEMPTION:
+		advice = "a shell without --preemptible keeps its room"
+	}
+	why := render.OneLine(cmp.Or(cause.GetText(), world.GetCondition().GetReason()))
+	return base.WithCode(code, fmt.Errorf("%s has ended: %s; %s", s.name, why, advice))
+}
+
+// stop ends the job at once. Without that, its host or the leader does so later.
+func (s *shell) stop() {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.cmd.Context()), endPatience)
+	defer cancel()
+	_, err := s.cluster.Stop(ctx, &musterv1.StopRequest{Worlds: []string{s.name}, Generation: s.generation, Reason: "its caller has left"})
+	if err != nil {
+		parse.Warn(s.cmd.ErrOrStderr(), fmt.Sprintf("%s will end by itself: %v", s.name, err))
+	}
+}
