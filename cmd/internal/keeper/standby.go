@@ -27,11 +27,11 @@ import (
 //	channelFD  only if it is parked: a socket to its keeper
 //	hookFD     a zip archive at the head of PYTHONPATH, with which Python does all this by itself
 //
-// This is the dialogue on the socket. Programs contain the SDK of any release, so it cannot change.
+// This is the dialogue on the socket. Programs contain the SDK of any release, so it can only grow.
 //
-//	program  "ready NOTE\n" or "busy\n", at any time
+//	program  "ready NOTE\n" or "busy\n", at any time, or "again REASON\n" to be replaced
 //	keeper   the changed variables: "NAME=value\0" or "NAME\0" for each, and then "\0"
-//	program  "yes\n", or at any time "no REASON\n"
+//	program  "yes\n", or at any time "no REASON\n". With "yes whole\n", none of its output may be lost
 //	keeper   one byte, with standard input, output and error, and the journal of the new run
 
 const (

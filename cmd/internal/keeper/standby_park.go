@@ -2,6 +2,7 @@ package keeper
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -20,6 +21,8 @@ import (
 const (
 	// A parked process has readyPatience to answer, or busyPatience if it is in a late import.
 	readyPatience, busyPatience = 5 * time.Second, time.Second
+	// lastWordsPatience bounds the wait for the unread lines of a process that has ended.
+	lastWordsPatience = 100 * time.Millisecond
 	// parkedNice leaves a tenth of a busy processor. With less, the imports would take many minutes.
 	parkedNice = 10
 	// maxHeldOutput bounds each stream that a parked process passes on to its run.
@@ -112,10 +115,14 @@ func (p *parked) listen(news *os.File) {
 			p.patience.CompareAndSwap(int64(readyPatience), int64(busyPatience))
 			status.Ready = false
 		case "yes":
-			p.answer <- ""
+			if rest == "whole" && (p.stdout.isCut.Load() || p.stderr.isCut.Load()) {
+				p.answer <- fmt.Sprintf("the program prints more than %d KiB during its imports", maxHeldOutput>>10)
+			} else {
+				p.answer <- ""
+			}
 			return
 		default:
-			status.Ended, status.Refused, status.Note = true, true, rest
+			status.Ended, status.Refused, status.Note = true, word != "again", rest
 		}
 	}
 	if status.Note == "" {
@@ -130,7 +137,11 @@ func (p *parked) listen(news *os.File) {
 func (p *parked) wake(s Spec, f *files, journal *os.File) (cold string, err error) {
 	const warming = "the parked process was not ready yet"
 	if p.pid == 0 || p.isGone() {
-		return Gone, nil
+		select {
+		case cold = <-p.answer: // it may have given a reason
+		case <-time.After(lastWordsPatience):
+		}
+		return cmp.Or(cold, Gone), nil
 	}
 	patience := time.Duration(p.patience.Load())
 	if patience == 0 {
@@ -164,7 +175,7 @@ func (p *parked) wake(s Spec, f *files, journal *os.File) (cold string, err erro
 	if err := unix.Sendmsg(p.channelFD, []byte{0}, rights, nil, unix.MSG_NOSIGNAL); err != nil {
 		return Gone, nil
 	}
-	_ = p.channel.Close()
+	time.AfterFunc(time.Second, func() { _ = p.channel.Close() }) // see _hang_up in the hook
 	return "", nil
 }
 
@@ -225,6 +236,7 @@ type heldOutput struct {
 	held  []byte
 	to    *os.File // nil before release
 	ended bool
+	isCut atomic.Bool
 }
 
 // open returns the end of a pipe for the process.
@@ -253,6 +265,7 @@ func (h *heldOutput) Write(text []byte) (int, error) {
 	if h.to != nil {
 		_, _ = h.to.Write(text)
 	} else {
+		h.isCut.CompareAndSwap(false, len(h.held)+len(text) > maxHeldOutput)
 		h.held = append(h.held, text[:min(len(text), maxHeldOutput-len(h.held))]...)
 	}
 	return len(text), nil

@@ -65,8 +65,8 @@ func (p *Program) Journal() (*os.File, error) {
 }
 
 // Park starts a second process of the program, with its Journal. That gets a mark and a group of
-// its own, and lacks the variables with some names.
-func (p *Program) Park(journal *os.File, mark string, group *Group, withheld []string) (*Parked, error) {
+// its own, and lacks the variables with some names. The hook may be newer than the program's.
+func (p *Program) Park(journal *os.File, hook []byte, mark string, group *Group, withheld []string) (*Parked, error) {
 	rank, err := p.Spec()
 	if err != nil {
 		return nil, err
@@ -77,7 +77,7 @@ func (p *Program) Park(journal *os.File, mark string, group *Group, withheld []s
 	})
 	text, err := encodeSpec(Spec{
 		Program: rank.Program, Args: rank.Args, Env: append(env, mark), WorkingDirectory: rank.WorkingDirectory, User: rank.User,
-		Group: group, TimerSlack: rank.TimerSlack, Tag: tagOf(mark), Standby: &Standby{Hook: rank.Standby.Hook, Beside: &p.Standby().Stamp},
+		Group: group, TimerSlack: rank.TimerSlack, Tag: tagOf(mark), Standby: &Standby{Hook: hook, Beside: &p.Standby().Stamp},
 		Ulimits: rank.Ulimits,
 	})
 	if err != nil {

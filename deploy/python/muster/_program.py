@@ -86,7 +86,7 @@ def standby() -> bool:
     In a rank it returns False at once. Its host then runs the program a second time, up to this
     call, which returns True when that process has become the rank. So the code before the call must
     be harmless beside the running rank: it may import and load, but not write, connect or use a GPU.
-    Without the call, only installed libraries are imported ahead of time.
+    Without the call, that process waits after the imports, or before its first effect.
     """
     hook = sys.modules.get("_muster_standby")  # the host has put it there
     return bool(hook and hook.standby())

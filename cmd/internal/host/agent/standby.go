@@ -30,7 +30,7 @@ const (
 	// standbyInterval is how often the memory and the state of a parked process are checked.
 	standbyInterval = 250 * time.Millisecond
 	// maxParks bounds the processes that are parked for one run, one after the other. Each library
-	// that must be left out costs one.
+	// or file before which they learn to wait costs one.
 	maxParks = 32
 	// A process whose run has ended stays while its rank has a place here. The agent checks that after
 	// firstPlaceCheck, and then ever less often. Without an answer the process stays for
@@ -242,7 +242,7 @@ func (s *standby) park(groups *cgroup.Tree, fence *gpuFence) (tried bool) {
 		err = fence.enclose(group, s.run.rank.Order)
 	}
 	if err == nil {
-		parked, err = s.program.Park(journal, rankenv.RunVariable+"="+name, group, withheldVariables)
+		parked, err = s.program.Park(journal, parkedHook(), rankenv.RunVariable+"="+name, group, withheldVariables)
 	}
 	if err != nil {
 		group.Remove()

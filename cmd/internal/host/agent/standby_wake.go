@@ -3,7 +3,7 @@ package agent
 import (
 	"archive/zip"
 	"bytes"
-	_ "embed"
+	"embed"
 	"reflect"
 	"slices"
 	"strings"
@@ -25,18 +25,29 @@ const (
 	firstPatience = time.Second
 )
 
-//go:embed standby_hook.py
-var hookSource []byte
+//go:embed standby_*.py
+var hookSources embed.FS
 
-// hook returns the keeper.Standby.Hook. It is not compressed, since a Python may lack zlib.
-var hook = sync.OnceValue(func() []byte {
+// rankHook and parkedHook return a keeper.Standby.Hook. Each start carries the smaller one.
+var (
+	rankHook   = sync.OnceValue(func() []byte { return hookOf("hook", "rank") })
+	parkedHook = sync.OnceValue(func() []byte { return hookOf("early", "hook", "rank", "parked", "lines", "guard", "inputs", "watch") })
+)
+
+// hookOf archives some hookSources. It does not compress them, since a Python may lack zlib.
+func hookOf(parts ...string) []byte {
 	var archive bytes.Buffer // so no step can fail
 	w := zip.NewWriter(&archive)
-	file, _ := w.CreateHeader(&zip.FileHeader{Name: "sitecustomize.py", Method: zip.Store})
-	_, _ = file.Write(hookSource)
+	imported := strings.NewReplacer("standby_hook", "sitecustomize", "standby_early", "encodings")
+	for _, part := range parts {
+		name := "standby_" + part + ".py"
+		source, _ := hookSources.ReadFile(name)
+		file, _ := w.CreateHeader(&zip.FileHeader{Name: imported.Replace(name), Method: zip.Store})
+		_, _ = file.Write(source)
+	}
 	_ = w.Close()
 	return archive.Bytes()
-})
+}
 
 // startOrWake is startInGroup, unless a parked process can become the program.
 func (a *Agent) startOrWake(
@@ -47,7 +58,7 @@ func (a *Agent) startOrWake(
 	}
 	at := seat{machine.GenerationOf(order), order.GetProc().GetRank()}
 	parked, cold := a.takeParked(at, order, spec)
-	spec.Standby = &keeper.Standby{Hook: hook(), Cold: cold}
+	spec.Standby = &keeper.Standby{Hook: rankHook(), Cold: cold}
 	if parked == nil {
 		return a.startInGroup(number, order, spec, mark, files)
 	}

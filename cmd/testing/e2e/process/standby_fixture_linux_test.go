@@ -57,8 +57,8 @@ func startStandbyHost(t *testing.T, c *Cluster, flags ...string) *Program {
 	return agent
 }
 
-// newStandbyWorld writes some files. Those below site-packages are installed libraries, and note
-// each process that imports them.
+// newStandbyWorld writes some files. Those below site-packages are installed libraries, and stay
+// open in each process that imports them.
 func newStandbyWorld(t *testing.T, c *Cluster, name string, files map[string]string) *standbyWorld {
 	dir, err := os.MkdirTemp("", "standby-") // every user can reach it
 	require.NoError(t, err)
@@ -67,7 +67,7 @@ func newStandbyWorld(t *testing.T, c *Cluster, name string, files map[string]str
 	w := &standbyWorld{c, t, name, dir}
 	for path, text := range files {
 		if strings.HasPrefix(path, "site-packages/") {
-			text = "import os\n" + text + "\nopen(f'imported-{__name__}-{os.getpid()}', 'w').close()\n"
+			text = "import os\n" + text + "\nos.open(__file__, os.O_RDONLY)\n"
 		}
 		w.write(path, text)
 	}
@@ -141,8 +141,11 @@ func (w *standbyWorld) parked(rank int, libraries ...string) (pid int) {
 }
 
 func (w *standbyWorld) hasImported(pid int, library string) bool {
-	_, err := os.Stat(fmt.Sprintf("%s/imported-%s-%d", w.dir, library, pid))
-	return err == nil
+	links, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
+	return slices.ContainsFunc(links, func(link string) bool {
+		target, _ := os.Readlink(link)
+		return strings.HasSuffix(strings.Replace(target, "/__init__", "", 1), "/"+strings.ReplaceAll(library, ".", "/")+".py")
+	})
 }
 
 // restartsWarm kills rank 0 in an attempt, and requires that its parked process replaces it.

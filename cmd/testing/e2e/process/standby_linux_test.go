@@ -34,11 +34,11 @@ func (w *standbyWorld) describe(rank, attempt int) (d description) {
 
 func describingFiles(t *testing.T) map[string]string {
 	return map[string]string{
-		"describe.py": standbyTestdata(t, "describe.py"),
-		"mine.py":     "import os\nopen(f'imported-mine-{os.getpid()}', 'w').close()",
-		// It goes through all variables, as tqdm does.
+		"describe.py":           standbyTestdata(t, "describe.py"),
+		"mine.py":               "",
+		"site-packages/tqdm.py": `OWN = {name: value for name, value in os.environ.items() if name.startswith("TQDM_")}`,
 		"site-packages/early.py": `print("early is imported")
-OWN = {name: value for name, value in os.environ.items() if name.startswith("EARLY_")}
+import tqdm
 SETTING = os.environ["SETTING"]
 os.environ["FROM_LIBRARY"] = "set by the library"`,
 		"site-packages/late.py": "", "site-packages/probed.py": "", "site-packages/sitecustomize.py": "import sys\nsys.customized = True",
@@ -55,9 +55,9 @@ func TestStandby_WarmIsAsCold(t *testing.T) {
 	module := newStandbyWorld(t, c, "module", describingFiles(t)).create("--give-up-on 17 -- python -B -m describe one")
 	for _, w := range []*standbyWorld{module, script} {
 		last := map[*standbyWorld]int{script: 1}[w]
-		cold, _, parked := w.describe(last, 1), w.parked(0, "late"), w.parked(last, "early", "late")
+		cold, _, parked := w.describe(last, 1), w.parked(0, "early"), w.parked(last, "early")
 		require.Empty(t, cold.Imported)
-		require.False(t, w.hasImported(parked, "mine"), "it has imported code of the program")
+		require.False(t, w.hasImported(parked, "late"), "it has run past an effect")
 		require.Regexp(t, fmt.Sprintf(`START +STANDBY(?s:.*) cold +(parked|warming) \(pid %d, [\d.]+M\)`, parked), c.must("ps", w.name))
 		w.explains("can start warm: a process is parked")
 		score, _ := os.ReadFile(fmt.Sprintf("/proc/%d/oom_score_adj", parked))
@@ -67,7 +67,7 @@ func TestStandby_WarmIsAsCold(t *testing.T) {
 		require.NoError(t, syscall.Kill(cold.Pid, syscall.SIGKILL))
 		warm := w.describe(last, 2)
 		require.Equal(t, parked, warm.Pid)
-		require.Equal(t, []string{"early", "late"}, warm.Imported)
+		require.Empty(t, warm.Imported)
 		require.Equal(t, cold.Same, warm.Same)
 		require.Equal(t, map[string][]string{"fork": {"__main__", "2"}, "spawn": {"__mp_main__", "2"}}, warm.Workers)
 		require.Equal(t, "1", warm.Variables["TORCHELASTIC_RESTART_COUNT"])
@@ -84,9 +84,9 @@ func TestStandby_WarmIsAsCold(t *testing.T) {
 	require.Len(t, starts, 4, agent.Log())
 	require.Equal(t, []string{"0", "1"}, []string{starts[2][1], starts[3][1]}, "rank 0 wakes first")
 
-	// A warm rank imports nothing, and yet the next process knows the libraries.
+	// A warm rank repeats no import, and yet the next process knows the libraries.
 	script.explains("ranks 0-1 started warm")
-	next := []int{script.parked(0, "early", "late"), script.parked(1, "early", "late"), module.parked(0, "early", "late")}
+	next := []int{script.parked(0, "early"), script.parked(1, "early"), module.parked(0, "early")}
 	c.must("world", "signal", "script", "USR1")
 	require.Contains(t, c.wait(t, 1, "script", "completed"), "exited with code 17")
 	c.must("world", "stop", "module")
@@ -111,7 +111,7 @@ func TestStandby_StartsCold(t *testing.T) {
 	t.Parallel()
 	needPython(t)
 	c := OneServer(t)
-	startStandbyHost(t, c, "--slots", "16")
+	startStandbyHost(t, c, "--slots", "20")
 	restart := func(w *standbyWorld) { c.must("world", "restart", w.name, "--all") }
 	after := func(change func(w *standbyWorld)) func(*standbyWorld) {
 		return func(w *standbyWorld) { change(w); restart(w) }
@@ -127,13 +127,18 @@ func TestStandby_StartsCold(t *testing.T) {
 		change               func(*standbyWorld)
 		reason               string
 	}{
-		{"reads", `int(os.getenv("TORCHELASTIC_RESTART_COUNT"))`, "", restart, "was read during the imports: TORCHELASTIC_RESTART_COUNT"},
-		{"keeps", `KEPT = {k: v for k, v in os.environ.items() if k == "MUSTER_ATTEMPT"}`, "", restart, "imports: MUSTER_ATTEMPT"},
-		{"picks", `[int(os.environ[k]) for k in os.environ if k == "MASTER_PORT"]`, "", restart, "imports: MASTER_PORT"},
+		{"keeps", "import tqdm.keeps", "", restart, "was read during the imports: MUSTER_ATTEMPT"},
+		{"picks", "import tqdm.picks", "", restart, "imports: MASTER_PORT"},
+		{"reads", `os.path.exists("settings")`, "", writes("settings", ""), "settings has changed"},
+		{"prints", `print("a line\n" * 5000)`, "", restart, "prints more than 32 KiB"},
 		{"edited", "", "", writes("main.py", importsLibrary+"\n"), "main.py has changed"},
 		{"upgraded", "", "", writes("site-packages/library.py", ""), "library.py has changed"},
+		{"watched", "import ctypes", "", after(func(w *standbyWorld) {
+			require.NoError(t, os.Link(w.dir+"/site-packages/library.py", w.dir+"/link"))
+			w.write("link", "")
+		}), "library.py has changed"},
 		{"installed", "", "", writes("site-packages/other-1.0.dist-info/RECORD", ""), "other-1.0.dist-info was installed or removed"},
-		{"shadowed", "", "", writes("library.py", ""), "the program has a module library of its own"},
+		{"shadowed", "", "", writes("library.py", ""), "library.py was installed or removed"},
 		{"variable", "", "", updates("--env", "OMP_NUM_THREADS=7"), "the variable OMP_NUM_THREADS has changed"},
 		{"arguments", "", "", updates("--", need.DebianPython, "main.py", "more"), "the program or its arguments have changed"},
 		{"directory", "", "", after(func(w *standbyWorld) {
@@ -141,16 +146,18 @@ func TestStandby_StartsCold(t *testing.T) {
 			w.write("main.py", importsLibrary)
 			w.write("library.py", "")
 		}), "the working directory was replaced"},
-		{"gone", "", "--backoff 5m", after(func(w *standbyWorld) {
+		{"gone", "", "--backoff 50s", after(func(w *standbyWorld) { // a longer pause would give up the host
 			parked := w.parked(0)
 			require.NoError(t, syscall.Kill(w.pid(1), syscall.SIGKILL))
-			w.explains("after a pause of 5m")
+			w.explains("after a pause of 50s")
 			require.NoError(t, syscall.Kill(parked, syscall.SIGKILL))
 		}), "the parked process is gone"},
 	}
 	var worlds []*standbyWorld
 	for _, one := range cases {
 		files := map[string]string{"main.py": importsLibrary, "site-packages/library.py": one.library}
+		files["site-packages/tqdm/keeps.py"] = `KEPT = {k: v for k, v in os.environ.items() if k == "MUSTER_ATTEMPT"}`
+		files["site-packages/tqdm/picks.py"] = `[int(os.environ[k]) for k in os.environ if k == "MASTER_PORT"]`
 		worlds = append(worlds, newStandbyWorld(t, c, one.name, files).create(one.flags+" -- python main.py"))
 	}
 	other := newStandbyWorld(t, c, "other", map[string]string{"run.sh": "echo >>runs; exec sleep 1000"}).create("-- sh run.sh")
@@ -191,20 +198,15 @@ func TestStandby_OnAHost(t *testing.T) {
 	self, err := os.Executable()
 	require.NoError(t, err)
 
-	// A file in /dev/shm stands for the device, and is only there while a process has it open.
-	gpu := fmt.Sprintf("/dev/shm/nvidia-of-test-%d-", os.Getpid())
-	picky := newStandbyWorld(t, c, "picky", map[string]string{
-		"more/extra.py": "", "site-packages/optional.py": "try:\n import extra\nexcept ImportError:\n pass",
-		"main.py": "import sys; sys.path.append('more'); import eager, plugin, optional" + importsLibrary, "mine.py": "import os\nopen(f'imported-mine-{os.getpid()}', 'w').close()",
-		"site-packages/eager.py":  fmt.Sprintf("GPU = open(f'%s{os.getpid()}', 'w')\nos.remove(GPU.name)", gpu),
-		"site-packages/plugin.py": "import mine", "site-packages/library.py": "",
-	}).create("-- python main.py")
+	plain := newStandbyWorld(t, c, "plain", map[string]string{"main.py": importsLibrary, "site-packages/library.py": ""})
+	plain.create("-- python main.py")
 	inGo := newStandbyWorld(t, c, "in-go", nil).create("-- " + self + " call-standby")
 	inPython := newStandbyWorld(t, c, "in-python", map[string]string{"run.sh": "exec " + need.DebianPython + " -B main.py", "main.py": `
 import os, signal, sys
 sys.path.append("` + sdk + `")
 import muster
-open(f"imported-main-{os.getpid()}", "w").close()
+open("exempt", "w").close()
+os.open(__file__, os.O_RDONLY)
 print("parked:", muster.standby(), "attempt", muster.attempt(), "is process", os.getpid())
 muster.progress(40 + muster.attempt())
 signal.pause()`}).create("-- sh run.sh")
@@ -215,17 +217,6 @@ signal.signal(signal.SIGUSR1, lambda *_: held.append(b'x' * (40 << 20)) or print
 while True: signal.pause()`}
 	memory := newStandbyWorld(t, c, "memory", grows).create("--memory 90M -- python main.py")
 
-	t.Run("it leaves out libraries that open a GPU or import the program", func(t *testing.T) {
-		w := picky.on(t)
-		parked := w.parked(0, "library")
-		w.eventually("it leaves out eager, which opens /dev/shm/nvidia.*; it leaves out plugin, which imports mine of the program", "explain", w.name)
-		w.explains("it leaves out optional, which imports extra of the program")
-		require.False(t, w.hasImported(parked, "eager"))
-		importers, _ := filepath.Glob(w.dir + "/imported-mine-*")
-		require.Len(t, importers, 1)
-		w.restartsWarm(1, "library")
-		require.True(t, w.hasImported(parked, "eager"))
-	})
 	t.Run("the Go SDK", func(t *testing.T) {
 		w := inGo.on(t)
 		w.restartsWarm(1)
@@ -254,15 +245,16 @@ while True: signal.pause()`}
 	})
 
 	// The next agent adopts a rank that was parked, and parks another process beside it.
-	rank, parked := picky.pid(2), picky.parked(0, "library")
+	plain.restartsWarm(1, "library")
+	rank, parked := plain.pid(2), plain.parked(0, "library")
 	agent.Kill()
 	requireGone(t, c, []int{parked})
 	agent.Again()
 	c.joined(agent)
 	require.True(t, alive(rank))
-	picky.restartsWarm(2, "library")
+	plain.restartsWarm(2, "library")
 
-	all := []int{picky.parked(0), inGo.parked(0), inPython.parked(0)}
+	all := []int{plain.parked(0), inGo.parked(0), inPython.parked(0)}
 	c.must("drain", "a")
 	requireGone(t, c, all)
 	require.Zero(t, agent.Stop())
@@ -288,16 +280,16 @@ func TestStandby_AsAnotherUser(t *testing.T) {
 	require.False(t, alive(parked))
 }
 
+// notesParking is a library that finds the socket which only a parked process has.
+const notesParking = `warm = os.path.exists("/proc/self/fd/61")`
+
 func TestStandby_Run(t *testing.T) {
 	t.Parallel()
 	needPython(t)
-	w := newStandbyWorld(t, nil, "", map[string]string{"site-packages/library.py": "", "main.py": `
-import glob, os, sys, time
-warm = "library" in sys.modules
-import library
-while not warm and len(glob.glob("imported-library-*")) < 2 * int(os.environ["MUSTER_ATTEMPT"]):
-    time.sleep(0.05)
-time.sleep(0 if warm else 0.5)
+	w := newStandbyWorld(t, nil, "", map[string]string{"site-packages/library.py": notesParking, "main.py": `
+import os, sys, time
+from library import warm
+time.sleep(0 if warm else 2 * int(os.environ["MUSTER_ATTEMPT"]))
 print("warm", warm, file=sys.stderr)
 sys.exit(9 if warm else 1)`})
 	p := Start(t, "run", "run", "--standby", "--restart", "all", "--give-up-on", "9", "--cwd", w.dir,
@@ -355,7 +347,7 @@ func TestStandby_PyTorch(t *testing.T) {
 
 func TestStandby_Frameworks(t *testing.T) {
 	python := filepath.Join(need.Conda(t, "torch"), "bin", "python")
-	for _, framework := range []string{"torch", "lightning", "accelerate"} {
+	for _, framework := range []string{"torch", "lightning", "accelerate", "torchvision", "transformers"} {
 		t.Run(framework, func(t *testing.T) { requireEqualLosses(t, python, framework, 2) })
 	}
 }
@@ -366,7 +358,7 @@ func requireEqualLosses(t *testing.T, python, framework string, ranks int) {
 	c.patience = 3 * time.Minute // the imports leave a busy machine to others
 	startStandbyHost(t, c)
 	w := newStandbyWorld(t, c, "w", map[string]string{
-		"train.py": strings.Replace(standbyTestdata(t, "train.py"), "\nprint(", "\nimport last\nprint(", 1), "site-packages/last.py": "",
+		"train.py": standbyTestdata(t, "train.py"), "site-packages/last.py": notesParking,
 	}).create(fmt.Sprintf("--procs %d --max-restarts 0 -- %s train.py %s", ranks, python, framework))
 	losses := func(attempt int, warm string) (byRank []string) {
 		for i := range ranks {
@@ -378,10 +370,12 @@ func requireEqualLosses(t *testing.T, python, framework string, ranks int) {
 		return byRank
 	}
 	first := losses(1, "False")
+	time.Sleep(3 * time.Second) // no event tells that a report is newer than the last lazy import
 	for rank := range ranks {
 		w.parked(rank, "last")
 	}
 	t.Log(c.must("ps", "w"))
+	require.NotRegexp(t, "its imports wait|it leaves out", c.must("explain", "w"))
 	c.must("world", "restart", "w", "--all")
 	afterWarm := losses(2, "True")
 	c.must("world", "update", "w", "--env", "FORCES=a cold start")

@@ -8,7 +8,6 @@ import sys
 import traceback
 
 were_imported = [name for name in ("early", "late", "mine", "probed") if name in sys.modules]
-first_variables = dict(os.environ)
 os.environ["SETTING"] = "set by the program"
 
 
@@ -22,6 +21,7 @@ def main():
     import early
     import mine
 
+    first_variables = dict(os.environ)
     importlib.util.find_spec("probed")
     seen = {
         "argv": sys.argv,
@@ -34,7 +34,7 @@ def main():
         "files": sorted(os.listdir("/proc/self/fd")),
         "priority": [os.nice(0), open("/proc/self/oom_score_adj").read()],
         "library": [early.SETTING, os.environ["FROM_LIBRARY"], mine.__name__, sys.customized],
-        "names": sorted(first_variables.keys() - {"FROM_LIBRARY"}),
+        "names": sorted(first_variables.keys()),
         "search": os.environ["PYTHONPATH"],
     }
     workers = {}

@@ -1,12 +1,27 @@
-"""Trains with PyTorch, Lightning or Accelerate. Each later attempt resumes from the first one's checkpoint."""
+"""Trains with the framework that its argument names. Each later attempt resumes from the first one's checkpoint."""
 
 import os
 import signal
 import sys
+import time
+import warnings
 
-was_warm = "torch" in sys.modules
+began = time.time()
+os.environ["HF_HUB_OFFLINE"] = "1"
+warnings.filterwarnings("ignore")
 
 import torch  # noqa: E402
+
+if sys.argv[1] == "accelerate":
+    from accelerate import Accelerator
+elif sys.argv[1] == "lightning":
+    import lightning
+elif sys.argv[1] == "torchvision":
+    import torchvision
+elif sys.argv[1] == "transformers":
+    from transformers import BertConfig, BertForMaskedLM, Trainer, TrainingArguments
+
+from last import warm as was_warm  # noqa: E402
 
 CHECKPOINT = "checkpoint"
 resumes = os.environ["MUSTER_ATTEMPT"] != "1"
@@ -36,9 +51,23 @@ def with_torch():
         torch.save(network.state_dict(), CHECKPOINT)
 
 
-def with_accelerate():
-    from accelerate import Accelerator
+def with_torchvision():
+    network[0] = torchvision.ops.MLP(8, [8, 8])
+    with_torch()
 
+
+def with_transformers():
+    model = BertForMaskedLM(BertConfig(vocab_size=16, hidden_size=8, num_hidden_layers=1, num_attention_heads=1, intermediate_size=8))
+    if resumes:
+        model = BertForMaskedLM.from_pretrained(CHECKPOINT)
+    arguments = TrainingArguments("out", use_cpu=True, max_steps=4, save_strategy="no", disable_tqdm=True, ddp_backend="gloo")
+    trainer = Trainer(model, arguments, train_dataset=[{"input_ids": row, "labels": row} for row in torch.randint(16, (64, 4))])
+    losses.append(trainer.train().training_loss.hex())
+    if not resumes:
+        trainer.save_model(CHECKPOINT)
+
+
+def with_accelerate():
     accelerator = Accelerator(cpu=True)
     assert accelerator.num_processes == 2
     model, optimizer, batches = accelerator.prepare(network, torch.optim.Adam(network.parameters()), data)
@@ -53,8 +82,6 @@ def with_accelerate():
 
 
 def with_lightning():
-    import lightning
-
     class Model(lightning.LightningModule):
         def __init__(self):
             super().__init__()

@@ -1,0 +1,119 @@
+package process
+
+import (
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
+)
+
+// likeTorch generates a module at its import, and imports a part of itself late.
+const likeTorch = `import sys, tempfile
+directory = tempfile.TemporaryDirectory()
+sys.path.append(directory.name)
+open(directory.name + "/generated.py", "w").close()
+import generated
+def save(): pass
+def step(): import torch.lazy`
+
+// TestStandby_HowFarItRuns has a program for each kind of first lines. All start warm.
+func TestStandby_HowFarItRuns(t *testing.T) {
+	t.Parallel()
+	needPython(t)
+	c := OneServer(t)
+	startStandbyHost(t, c, "--slots", "16")
+	// A file in /dev/shm stands for the device. Native code opens it.
+	const opensGPU = "import ctypes\npath = b'/dev/shm/nvidia-of-test-%d' % os.getpid()\nc = ctypes.CDLL(None)\nc.creat(path, 0)\nc.unlink(path)"
+	cases := []struct{ name, above, below, imports, omits, note string }{
+		{name: "settings", above: "t0 = time.time()\nos.environ['A'] = 'b'\nos.environ.setdefault('MASTER_PORT', '1')", imports: "library"},
+		{name: "thread", above: "import threading\nthreading.Thread(target=lambda: __import__('other')).start()", imports: "library", omits: "other"},
+		{name: "writes", above: "open('log', 'w')", omits: "library", note: "its imports wait at main.py:2, which writes /"},
+		{name: "gpu", above: "import other, eager", imports: "other", omits: "eager", note: "imports eager, and that opens /dev/shm/nvidia"},
+		{name: "native", above: "import torch\ntorch.save()", imports: "torch", omits: "library", note: "which calls torch.save"},
+		{name: "lazy", above: "import torch", below: "torch.step()", imports: "torch.lazy"},
+		{name: "lazy-set", above: "import torch", below: "torch.save(); os.environ['MODE'] = 'a'; torch.step()", omits: "torch.lazy",
+			note: "it leaves out torch.lazy, which reads MODE before the program has set it"},
+		{name: "saves", above: "import other\nos.path.exists('saved')", below: "while True: open('saved', 'a').write('.'); time.sleep(0.1)",
+			imports: "other", omits: "library", note: "changes while the rank runs"},
+	}
+	var worlds []*standbyWorld
+	for _, one := range cases {
+		worlds = append(worlds, newStandbyWorld(t, c, one.name, map[string]string{
+			"main.py": "import os, time\n" + one.above + strings.Replace(importsLibrary, "signal.pause", one.below+"\nsignal.pause", 1),
+
+			"site-packages/library.py": "", "site-packages/other.py": "", "site-packages/eager.py": opensGPU,
+			"site-packages/torch/__init__.py": likeTorch, "site-packages/torch/lazy.py": "os.getenv('MODE')",
+		}).create("-- python main.py"))
+	}
+	for i, one := range cases {
+		t.Run(one.name, func(t *testing.T) {
+			w := worlds[i].on(t)
+			w.explains(one.note)
+			require.False(t, w.hasImported(w.parked(0, strings.Fields(one.imports)...), one.omits))
+			w.restartsWarm(1)
+			if rank := w.pid(2); one.omits != "" {
+				c.Eventually("the rest of the imports", func() bool { return w.hasImported(rank, one.omits) })
+			}
+		})
+	}
+}
+
+func TestStandby_GuardsPthFiles(t *testing.T) {
+	t.Parallel()
+	needPython(t)
+	c := OneServer(t)
+	startStandbyHost(t, c)
+	w := newStandbyWorld(t, c, "w", map[string]string{"main.py": importsLibrary, "library.py": ""})
+	site, err := exec.Command("env", "PYTHONUSERBASE=base", need.DebianPython, "-m", "site", "--user-site").Output()
+	require.NoError(t, err)
+	w.write(filepath.Join(strings.TrimSpace(string(site)), "early.pth"), "import os; os.system('echo run >>runs')\n")
+	w.create("--env PYTHONUSERBASE=" + w.dir + "/base -- python main.py").explains("which calls os.system")
+	require.Len(t, readWords(w.dir, "runs"), 1)
+	w.restartsWarm(1)
+	require.Len(t, readWords(w.dir, "runs"), 2)
+}
+
+// TestStandby_Preempted: a warm rank gets its signal, and later starts are warm again.
+func TestStandby_Preempted(t *testing.T) {
+	t.Parallel()
+	needPython(t)
+	c := OneServer(t, "--min-run", "1s", "--preempt-wait", "1s")
+	startStandbyHost(t, c, "--slots", "1")
+	w := newStandbyWorld(t, c, "w", map[string]string{"site-packages/library.py": "", "main.py": `
+import signal
+signal.signal(signal.SIGTERM, lambda *_: print("preempted in", os.environ["MUSTER_ATTEMPT"]))` + importsLibrary})
+	w.create("--preemptible -- python main.py").restartsWarm(1, "library")
+	parked := w.parked(0, "library")
+	c.create(t, "urgent", 1, "sleep 600", "--priority", "10")
+	w.eventually("preempted in 2", "logs", "w/0")
+	requireGone(t, c, []int{parked})
+	c.must("world", "stop", "urgent")
+	w.restartsWarm(3, "library")
+}
+
+// TestUpgrade_Standby: the new agent parks a guarded process beside a rank of the release.
+func TestUpgrade_Standby(t *testing.T) {
+	t.Parallel()
+	needPython(t)
+	old := oldRelease(t)
+	if help, _ := exec.Command(old, "world", "create", "--help").CombinedOutput(); !strings.Contains(string(help), "--standby") {
+		t.Skip("it needs a release with --standby: make test-upgrade FROM=v1.1.0")
+	}
+	c := OneServer(t, "--lease", "10s")
+	agent := startInstalledAgent(t, c, old, "a")
+	w := newStandbyWorld(t, c, "w", map[string]string{
+		"main.py": "import library, late" + importsLibrary, "site-packages/library.py": "", "site-packages/late.py": "open('log', 'w')",
+	}).create("-- python main.py")
+	parked := w.parked(0, "library")
+	agent.reload(Binary(t))
+	requireGone(t, c, []int{parked})
+	w.explains("its imports wait at late.py:2, which writes")
+	c.must("world", "restart", "w", "--all")
+	w.eventually("started (warm|cold: the variable TMPDIR has changed)", "explain", "w") // v1.1.0 sets none
+	w.restartsWarm(2, "library")
+	require.Zero(t, agent.Stop())
+}
