@@ -96,12 +96,12 @@ func TestAuthorize_MethodsOfEachRole(t *testing.T) {
 	ofMethods, _ := allRequests(t)
 	for role, want := range map[musterv1.Grant_Role]string{
 		musterv1.Grant_ROLE_READER: reads + "Hosts OpenBrowser Queue Usage Teams",
-		musterv1.Grant_ROLE_HOST:   reads + "Hosts Session DownloadArchive",
+		musterv1.Grant_ROLE_HOST:   reads + "Hosts Session ServeExec DownloadArchive",
 		musterv1.Grant_ROLE_PROC:   reads + "Session Join Leave",
 		musterv1.Grant_ROLE_USER: reads + "Hosts OpenBrowser Queue Usage Teams Session Leave " +
 			"FindArchive UploadArchive DownloadArchive UpsertWorld Stop Restart Signal DeleteWorld SubmitJob ChangeJob SetTimeLimit SetPriority Exec",
 		musterv1.Grant_ROLE_OPERATOR: reads + "Hosts Session Join Leave UpsertWorld Stop Restart Signal DeleteWorld ScheduleHost " +
-			"FindArchive UploadArchive DownloadArchive " +
+			"FindArchive UploadArchive DownloadArchive ServeExec " +
 			"Invite List Revoke OpenBrowser Queue Usage Teams SubmitJob ChangeJob SetTimeLimit SetPriority Exec",
 	} {
 		name := fsm.RoleName(role)

@@ -42,6 +42,13 @@ func NewNetwork() *Network {
 	return &Network{sockets: map[string]*Sockets{}, listeners: map[string]*listener{}, conns: map[*conn]struct{}{}}
 }
 
+// SetUnbounded sets Unbounded after the first dial.
+func (n *Network) SetUnbounded() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.Unbounded = true
+}
+
 // SetDelay sets how long data takes over a sound link. A dial takes twice as long.
 func (n *Network) SetDelay(d time.Duration) {
 	n.mu.Lock()

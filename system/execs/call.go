@@ -32,15 +32,13 @@ type Config struct {
 type Call struct {
 	cfg Config
 
-	sending sync.Mutex
-	failed  error // of Send
-
 	mu       sync.Mutex
 	requests map[uint32]*inbox[*musterv1.ExecRequest] // by rank
 }
 
 // NewCall returns a Call that has not started a command yet.
 func NewCall(cfg Config) *Call {
+	cfg.Send = inTurn(cfg.Send)
 	c := &Call{cfg: cfg, requests: map[uint32]*inbox[*musterv1.ExecRequest]{}}
 	if !cfg.Start.GetAll() {
 		c.open(cfg.Start.GetRank()) // input may arrive before the command starts
@@ -93,15 +91,24 @@ func (c *Call) close(rank uint32) {
 	delete(c.requests, rank)
 }
 
-// send keeps the first error: once the caller has failed to read, no other command may wait for it.
 func (c *Call) send(ctx context.Context, r *musterv1.ExecResponse) error {
-	c.sending.Lock()
-	defer c.sending.Unlock()
-	if c.failed == nil && ctx.Err() != nil {
+	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if c.failed == nil {
-		c.failed = c.cfg.Send(r)
+	return c.cfg.Send(r)
+}
+
+// inTurn makes send safe for concurrent use. It keeps the first error: once the peer has failed to
+// read, no other command may wait for it.
+func inTurn[M any](send func(M) error) func(M) error {
+	failure := make(chan error, 1)
+	failure <- nil
+	return func(m M) error {
+		err := <-failure
+		if err == nil {
+			err = send(m)
+		}
+		failure <- err
+		return err
 	}
-	return c.failed
 }

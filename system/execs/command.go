@@ -74,11 +74,7 @@ func (c *command) execute(ctx context.Context) (*musterv1.ExecExit, error) {
 	var reports *inbox[*musterv1.ExecReport]
 	c.id, reports = c.session.open()
 	defer c.session.close(c.id)
-	cfg := c.call.cfg
-	spawn := &musterv1.ExecSpawn{
-		Order: target.Order, Command: cfg.Start.GetCommand(), Terminal: cfg.Start.GetTerminal(), Caller: cfg.Caller, NoInput: cfg.Start.GetAll(),
-		Launch: cfg.Start.GetLaunch(), Ssh: cfg.Start.GetSsh(),
-	}
+	spawn := c.call.cfg.spawn(target)
 	var exit *musterv1.ExecExit
 	err := c.session.send(ctx, &musterv1.ExecOrder{Id: c.id, Body: &musterv1.ExecOrder_Spawn{Spawn: spawn}})
 	for exit == nil && err == nil {
@@ -95,6 +91,13 @@ func (c *command) execute(ctx context.Context) (*musterv1.ExecExit, error) {
 		return aborted("host %s has broken the rules of flow control", target.Machine), nil
 	}
 	return exit, err
+}
+
+func (cfg Config) spawn(target fsm.ExecTarget) *musterv1.ExecSpawn {
+	return &musterv1.ExecSpawn{
+		Order: target.Order, Command: cfg.Start.GetCommand(), Terminal: cfg.Start.GetTerminal(), Caller: cfg.Caller, NoInput: cfg.Start.GetAll(),
+		Launch: cfg.Start.GetLaunch(), Ssh: cfg.Start.GetSsh(),
+	}
 }
 
 // findHost sets the session, unless the target has a problem or its host does not return in time.

@@ -7,6 +7,13 @@
 //
 // Credits go from end to end: the relay only passes them on, and checks that neither side sends
 // more than it may. So it holds a bounded number of frames, and a side that stops reading blocks
-// only its own commands. Nothing is stored or repeated. A command ends with its call or its
-// session, and both end with the leadership term.
+// only its own commands. Such a command ends with its call or its session, and both end with the
+// leadership term. That is the way of mpirun's launches, and of older callers and hosts.
+//
+// All other commands can resume: see Resumable. Their caller and host keep all state, and each
+// calls whoever leads. Links pairs the two calls and passes on segments without reading them. The
+// host's call has a connection apart from its session, so no report or order waits behind data.
+//
+// A host starts such a command only at the first segment of its caller, who by then has its key. A
+// caller without a key may therefore ask again, and one with a key never does: nothing runs twice.
 package execs

@@ -88,9 +88,6 @@ func (b *inbox[M]) put(m M) {
 	select {
 	case b.messages <- m:
 	default:
-		select {
-		case b.overflowed <- struct{}{}:
-		default:
-		}
+		poke(b.overflowed)
 	}
 }

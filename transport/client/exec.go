@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
@@ -31,7 +32,12 @@ var ErrExecEnded = errors.New("the exec has ended")
 
 // Exec is a command that runs beside a rank, or one beside each rank. One goroutine may call Next,
 // while others send input.
+//
+// It goes on after a change of the leader, a reload of the agent, or up to a minute without a
+// network, unless the cluster or a host is of an older release.
 type Exec struct {
+	resuming *resumingExec // if it is not nil, the other fields are unused
+
 	stream  musterv1grpc.SystemService_ExecClient
 	cancel  context.CancelFunc
 	sending sync.Mutex
@@ -47,44 +53,62 @@ func (c *Cluster) Exec(ctx context.Context, start *musterv1.ExecStart) (*Exec, e
 	if c.client.leader.address() == "" {
 		_, _ = c.client.findLeader(ctx, anyLeader) // a server that hangs would use up the only attempt
 	}
-	return do(ctx, c.client, call{op: "exec", once: true, unlimited: true},
-		func(ctx context.Context, conn grpc.ClientConnInterface) (*Exec, error) {
-			running, cancel := context.WithCancel(c.client.ctx)
-			stop := context.AfterFunc(ctx, cancel)
-			stream, err := startExec(running, conn, start)
-			if !stop() && err == nil {
-				err = status.FromContextError(ctx.Err()).Err()
-			}
-			if err != nil {
-				cancel()
-				return nil, err
-			}
-			e := &Exec{
-				stream: stream, cancel: cancel, unacked: make(chan struct{}, execWindow), ended: make(chan struct{}),
-				frames: make(chan *musterv1.ExecResponse, MaxExecParallel*(execWindow+1)),
-			}
-			go e.receive()
-			return e, nil
+	start = proto.CloneOf(start)
+	if start != nil {
+		start.Resumable = true
+	}
+	first, err := do(ctx, c.client, call{op: "exec", once: true, unlimited: true},
+		func(ctx context.Context, conn grpc.ClientConnInterface) (*execCall, error) {
+			return c.client.callExec(ctx, conn, start)
 		})
+	if err != nil {
+		return nil, err
+	}
+	if first.generation != 0 {
+		return &Exec{resuming: newResumingExec(c.client, start, first)}, nil
+	}
+	e := &Exec{
+		stream: first.stream, cancel: first.cancel, unacked: make(chan struct{}, execWindow), ended: make(chan struct{}),
+		frames: make(chan *musterv1.ExecResponse, MaxExecParallel*(execWindow+1)),
+	}
+	go e.receive()
+	return e, nil
 }
 
-// startExec returns a stream whose exec the leader has accepted.
-func startExec(ctx context.Context, conn grpc.ClientConnInterface, q *musterv1.ExecStart) (musterv1grpc.SystemService_ExecClient, error) {
-	stream, err := newSystem(conn).Exec(ctx)
+// execCall is a call that the leader has accepted.
+type execCall struct {
+	stream     musterv1grpc.SystemService_ExecClient
+	cancel     context.CancelFunc
+	generation uint64 // as in ExecResponse
+}
+
+// callExec returns a call that outlives ctx.
+func (c *Client) callExec(ctx context.Context, conn grpc.ClientConnInterface, q *musterv1.ExecStart) (_ *execCall, err error) {
+	running, cancel := context.WithCancel(c.ctx)
+	stop := context.AfterFunc(ctx, cancel)
+	defer func() {
+		if !stop() && err == nil {
+			err = status.FromContextError(ctx.Err()).Err()
+		}
+		if err != nil {
+			cancel()
+		}
+	}()
+	stream, err := newSystem(conn).Exec(running)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotConnected, err)
 	}
 	if err := stream.Send(&musterv1.ExecRequest{Body: &musterv1.ExecRequest_Start{Start: q}}); err != nil && !errors.Is(err, io.EOF) {
 		return nil, &final{err: err}
 	}
-	_, err = stream.Recv()
+	accepted, err := stream.Recv()
 	switch refusal := rpcstatus.Refusal(err); {
-	case refusal.GetReason() == musterv1.Reason_REASON_FULL: // other commands may run for days
+	case refusal.GetReason() == musterv1.Reason_REASON_FULL && q.GetResume() == nil: // other commands may run for days
 		return nil, &final{err: err}
 	case refusal == nil && status.Code(err) == codes.Unimplemented:
 		return nil, rpcstatus.New(musterv1.Reason_REASON_UNSUPPORTED, "the server is of an older release; see 'muster cluster upgrade-check'")
 	}
-	return stream, err
+	return &execCall{stream, cancel, accepted.GetGeneration()}, err
 }
 
 // receive always reads, so that a caller that does not call Next holds up no server.
@@ -124,6 +148,9 @@ func execError(err error) error {
 // After all of these, the error is io.EOF. Any other error of the cluster has ended the commands.
 // They block while nobody calls Next.
 func (e *Exec) Next(ctx context.Context) (rank uint32, output *musterv1.ExecOutput, err error) {
+	if e.resuming != nil {
+		return e.resuming.next(ctx)
+	}
 	select {
 	case r, more := <-e.frames:
 		if !more {
@@ -159,6 +186,9 @@ func (e *Exec) Resize(size *musterv1.WindowSize) error {
 }
 
 func (e *Exec) input(frame *musterv1.ExecInput) error {
+	if e.resuming != nil {
+		return e.resuming.input.write(frame)
+	}
 	select {
 	case e.unacked <- struct{}{}:
 		return e.send(&musterv1.ExecRequest{Body: &musterv1.ExecRequest_Input{Input: frame}})
@@ -176,8 +206,13 @@ func (e *Exec) send(q *musterv1.ExecRequest) error {
 	return nil
 }
 
-// Close ends the commands that still run, with all their processes. It does not wait for that.
+// Close ends the commands that still run, with all their processes. It does not wait for that, and
+// at most two seconds for a leader to hear of it.
 func (e *Exec) Close() {
+	if e.resuming != nil {
+		e.resuming.close()
+		return
+	}
 	e.cancel()
 	<-e.ended
 }

@@ -52,8 +52,9 @@ type hosting struct {
 	wake    chan struct{} // there are tasks
 	output  outputLane
 	gpus    gpuLane
-	// commands counts the calls of ExecHandler.Exec that have not returned.
+	// commands counts those that run, or whose output is kept.
 	commands atomic.Int32
+	kept     keptCommands
 
 	mu     sync.Mutex
 	runs   map[uint64]*Rank        // by spawn order, until the cluster knows that they have exited

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,11 +8,13 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	musterv1 "muster/proto/muster/v1"
 )
 
 // ExecHandler is a HostHandler that runs commands beside its ranks. Its host gets them only if it
-// offers the feature "exec".
+// offers the feature "exec". With "resume" they outlast its session.
 type ExecHandler interface {
 	// Exec runs a command, and returns when it has ended and its output is written. It must end the
 	// command when ctx ends: then the caller or the session has gone. Each call has a goroutine of its
@@ -26,10 +27,15 @@ const maxCommands = 256
 
 // Command is what a caller wants to run beside a rank. Safe for concurrent use.
 type Command struct {
-	// Rank was running when the command arrived.
+	// Rank was running when the command arrived. It may be nil with Inherited.
 	Rank *Rank
 	// Order describes the command. It must not be changed.
 	Order *musterv1.ExecSpawn
+	// Inherited is what an earlier process has saved of the command, which then runs already: see
+	// Member.FreezeCommands.
+	Inherited []byte
+
+	kept *keptCommand // nil unless it can resume
 
 	id      uint64
 	ctx     context.Context
@@ -37,6 +43,7 @@ type Command struct {
 	startBy time.Time // by Client.now
 	reports chan<- *musterv1.ExecReport
 	input   chan *musterv1.ExecInput
+	reading chan struct{} // has an element during Input
 	unacked chan struct{} // one element for each frame of output that is in flight
 }
 
@@ -46,6 +53,22 @@ func (c *Command) StartWithin() time.Duration { return c.startBy.Sub(c.Rank.host
 // Input waits for the next frame from the caller, who is blocked while nobody calls it. The error
 // means that the command has ended, or must end.
 func (c *Command) Input() (*musterv1.ExecInput, error) {
+	c.reading <- struct{}{}
+	defer func() { <-c.reading }()
+	frame, err := c.Peek()
+	if err == nil {
+		c.Step(c.Consume)
+	}
+	return frame, err
+}
+
+// Peek is Input, but a later process gets the frame again unless Consume was called. Only one
+// goroutine may use the two, in turn.
+func (c *Command) Peek() (*musterv1.ExecInput, error) {
+	if c.kept != nil {
+		frame := &musterv1.ExecInput{}
+		return frame, c.kept.stream.await(frame)
+	}
 	select {
 	case frame := <-c.input:
 		return frame, c.report(&musterv1.ExecReport{Body: &musterv1.ExecReport_Credit{Credit: true}})
@@ -68,22 +91,32 @@ type commandOutput struct {
 
 func (o commandOutput) Write(p []byte) (n int, err error) {
 	for data := range slices.Chunk(p, maxExecFrame) {
-		select {
-		case o.unacked <- struct{}{}:
-		case <-o.ctx.Done():
-			return n, ErrExecEnded
+		if err := o.AwaitRoom(); err != nil {
+			return n, err
 		}
-		data = bytes.Clone(data)
-		frame := &musterv1.ExecOutput{Body: &musterv1.ExecOutput_Stdout{Stdout: data}}
-		if o.stderr {
-			frame.Body = &musterv1.ExecOutput_Stderr{Stderr: data}
-		}
-		if err := o.report(&musterv1.ExecReport{Body: &musterv1.ExecReport_Output{Output: frame}}); err != nil {
+		if o.Step(func() { err = o.Put(data, o.stderr) }); err != nil {
 			return n, err
 		}
 		n += len(data)
 	}
 	return n, nil
+}
+
+// Put sends at most 16 KiB of output. Call it after AwaitRoom, and within Step.
+func (c *Command) Put(data []byte, stderr bool) error {
+	frame := &musterv1.ExecOutput{Body: &musterv1.ExecOutput_Stdout{Stdout: data}}
+	if stderr {
+		frame.Body = &musterv1.ExecOutput_Stderr{Stderr: data}
+	}
+	if c.kept != nil {
+		return c.kept.stream.put(frame)
+	}
+	select {
+	case c.unacked <- struct{}{}:
+		return c.report(&musterv1.ExecReport{Body: &musterv1.ExecReport_Output{Output: proto.CloneOf(frame)}})
+	case <-c.ctx.Done():
+		return ErrExecEnded
+	}
 }
 
 // report waits for the session, which takes one report at a time between its other work.
@@ -113,6 +146,10 @@ func (s *session) exec(o *musterv1.ExecOrder) {
 	c := s.commands[o.GetId()]
 	switch {
 	case s.member.host == nil:
+	case o.GetFind() != nil && !s.member.host.kept.has(o.GetFind()):
+		const lost = "its host no longer has the command: the agent has restarted, or the caller was away for too long"
+		s.sendExecReport(exitReport(o.GetId(), &musterv1.ExecExit{Aborted: true, Failure: lost}))
+	case o.GetSpawn().GetClaim() != nil && s.member.host.kept.has(o.GetSpawn().GetClaim()): // from an earlier session
 	case c == nil && o.GetSpawn() != nil:
 		if err := s.spawnCommand(o.GetId(), o.GetSpawn()); err != nil {
 			s.sendExecReport(exitReport(o.GetId(), &musterv1.ExecExit{Aborted: true, Failure: err.Error()}))
@@ -143,9 +180,12 @@ func (s *session) spawnCommand(id uint64, order *musterv1.ExecSpawn) error {
 		return errors.New("it has ended")
 	case h.commands.Load() >= maxCommands:
 		return fmt.Errorf("its host runs %d commands already; try again later", maxCommands)
+	case order.GetClaim() != nil:
+		h.keep(&Command{Rank: rank, Order: order}, frozenCommand{})
+		return nil
 	}
 	c := &Command{
-		Rank: rank, Order: order, id: id, reports: s.execReports,
+		Rank: rank, Order: order, id: id, reports: s.execReports, reading: make(chan struct{}, 1),
 		input: make(chan *musterv1.ExecInput, execWindow), unacked: make(chan struct{}, execWindow),
 	}
 	c.ctx, c.cancel = context.WithCancel(s.stream.Context())

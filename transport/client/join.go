@@ -72,6 +72,8 @@ type MemberConfig struct {
 	// Resumed are the orders that HostHandler.Accept was called with and Forget was not, in earlier
 	// processes of this host. nil: the host keeps none, so its ranks have ended with it.
 	Resumed []*musterv1.Order
+	// Commands is the result of Member.FreezeCommands in the process before this one; nil = none.
+	Commands []byte
 	// Pass with which a program that a host has started claims its rank; MUSTER_TOKEN has it.
 	Pass string
 	// OnRejoin is called after the member has joined again as a new incarnation. It must return soon

@@ -61,6 +61,7 @@ func newMember(c *Client, cfg MemberConfig, handlers map[listening]MessageHandle
 			m.host.worlds[w.GetWorld()] = w.GetGeneration()
 		}
 		m.highest = m.host.resume(cfg.Resumed)
+		m.host.inherit(cfg.Commands)
 		m.handlers.Go(func() { m.host.loop(m.ctx) })
 	}
 	m.setMembership(first)

@@ -75,6 +75,9 @@ func (s *session) welcome(welcome *musterv1.Welcome) error {
 	c.leader.setSuspect(s.address, false)
 	s.leader = leader
 	c.mayGuess.Store(true)
+	if m.host != nil {
+		m.host.kept.follow(s)
+	}
 	c.identity.renewPass(welcome.GetPass())
 	c.standBy(welcome.GetServers())
 	// A member that has expired gets a welcome, too. The verdict follows it.

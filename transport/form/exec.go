@@ -16,12 +16,16 @@ const (
 	maxExecStart    = 64 << 10
 	maxExecFrame    = 16 << 10
 	maxExecParallel = 128
+	maxExecSegment  = 960 << 10
+	maxExecKey      = 16
 )
 
 func execRequest(q *musterv1.ExecRequest) error {
 	switch body := q.GetBody().(type) {
 	case *musterv1.ExecRequest_Start:
-		return execStart(body.Start)
+		return cmp.Or(execStart(body.Start), execResume(body.Start))
+	case *musterv1.ExecRequest_Segment:
+		return execSegment(body.Segment)
 	case *musterv1.ExecRequest_Input:
 		if body.Input.GetBody() == nil {
 			return Invalid("input", "has nothing that this version knows")
@@ -54,10 +58,50 @@ func execStart(q *musterv1.ExecStart) error {
 		return Invalid("start.launch", "has a byte 0, which no program can get")
 	}
 	return cmp.Or(
-		maxBytes("start", proto.Size(q), maxExecStart), world("start.world", q.GetWorld()), rank("start.rank", q.GetRank()),
+		maxBytes("start", sizeAsGiven(q), maxExecStart), world("start.world", q.GetWorld()), rank("start.rank", q.GetRank()),
 		atMost("start.parallel", q.GetParallel(), maxExecParallel), text("start.launch", q.GetLaunch(), maxName),
 		text("start.terminal.term", terminal.GetTerm(), maxName), windowSize("start.terminal.size", terminal.GetSize()),
 	)
+}
+
+// sizeAsGiven leaves out what a client adds by itself.
+func sizeAsGiven(q *musterv1.ExecStart) int {
+	return proto.Size(q) - proto.Size(&musterv1.ExecStart{Resumable: q.GetResumable(), Resume: q.GetResume()})
+}
+
+func execResume(q *musterv1.ExecStart) error {
+	r := q.GetResume()
+	switch {
+	case r == nil:
+		return nil
+	case q.GetLaunch() != "" || r.GetGeneration() == 0:
+		return Invalid("start.resume", "needs a generation, and excludes a launch")
+	case !q.GetAll() && (r.GetMore() || len(r.GetOpen()) != 1 || r.GetOpen()[0].GetRank() != q.GetRank()):
+		return Invalid("start.resume", "must have only the ticket of start.rank")
+	}
+	for i, t := range r.GetOpen() {
+		if i >= maxExecParallel || t.GetRank() >= r.GetNextRank() || i > 0 && t.GetRank() <= r.GetOpen()[i-1].GetRank() {
+			return Invalid("start.resume.open", "must have at most %d ranks, which ascend and are below next_rank", maxExecParallel)
+		}
+		if len(t.GetKey()) > maxExecKey || len(t.GetHost()) > maxText {
+			return Invalid("start.resume.open", "has a ticket that no leader has given")
+		}
+	}
+	return nil
+}
+
+func execSegment(s *musterv1.ExecSegment) error {
+	return maxBytes("segment.data", len(s.GetData()), maxExecSegment)
+}
+
+func serveExecRequest(q *musterv1.ServeExecRequest) error {
+	switch body := q.GetBody().(type) {
+	case *musterv1.ServeExecRequest_Claim:
+		return cmp.Or(maxBytes("claim", proto.Size(body.Claim), maxExecFrame), world("claim.world", body.Claim.GetWorld()))
+	case *musterv1.ServeExecRequest_Segment:
+		return execSegment(body.Segment)
+	}
+	return Invalid("body", "has nothing that this version knows")
 }
 
 func windowSize(field string, s *musterv1.WindowSize) error {

@@ -2,6 +2,7 @@ package server
 
 import (
 	"net"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -44,6 +45,7 @@ type conn struct {
 	s      *Server
 	remote *remote
 	closed atomic.Bool
+	hungUp atomic.Bool // the client has closed it first
 	last   recognized
 
 	wrong    atomic.Int32 // calls without a valid credential
@@ -74,6 +76,7 @@ func (c *conn) RemoteAddr() net.Addr { return c.remote }
 
 func (c *conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
+	c.noteHangUp(err)
 	if c.received(b[:n], time.Now()) {
 		c.s.cfg.Limited(LimitArrival)
 		_ = c.Close()
@@ -83,6 +86,7 @@ func (c *conn) Read(b []byte) (int, error) {
 
 func (c *conn) Write(b []byte) (int, error) {
 	n, err := c.Conn.Write(b)
+	c.noteHangUp(err)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for b = b[:n]; len(b) > 0; {
@@ -93,6 +97,12 @@ func (c *conn) Write(b []byte) (int, error) {
 	}
 	c.charge()
 	return n, err
+}
+
+func (c *conn) noteHangUp(err error) {
+	if err != nil && !c.closed.Load() && !os.IsTimeout(err) {
+		c.hungUp.Store(true)
+	}
 }
 
 func (c *conn) Close() error {

@@ -10,9 +10,11 @@ import (
 	"iter"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
@@ -37,57 +39,114 @@ func (v *systemService) Exec(stream execStream) error {
 	s := v.s
 	ctx, end := context.WithCancelCause(stream.Context())
 	defer end(nil)
-	messages := receiveExec(ctx, stream, end)
-	first, err := awaitExecStart(ctx, messages)
+	var resumable atomic.Pointer[execs.Resumable]
+	messages := receiveExec(ctx, stream.Recv, end, func(segment *musterv1.ExecSegment) error {
+		if call := resumable.Load(); call != nil {
+			return call.Pass(segment)
+		}
+		return form.Invalid("segment", "is only for a command with a ticket")
+	})
+	first, err := awaitFirst(ctx, messages, "start", (*musterv1.ExecRequest).GetStart)
 	if err != nil {
 		return err
 	}
 	term, start := s.cfg.System.TermContext(), first.GetStart()
-	generation, parallel, release, err := s.admitExec(ctx, first)
-	if err == errNotLeading {
-		return (&clusterService{s: s}).notLeader()
+	e := &execCall{s: s, stream: stream, term: term, end: end, first: first, messages: messages, call: &resumable}
+	if start.GetResume() != nil {
+		return s.execError(e.resume(ctx))
 	}
+	generation, parallel, release, err := s.admitExec(ctx, first)
 	if err != nil {
-		return cmp.Or(context.Cause(ctx), err) // a later message may have been malformed
+		return cmp.Or(context.Cause(ctx), s.execError(err)) // a later message may have been malformed
 	}
 	defer release()
-	defer context.AfterFunc(term, func() { end(errExecTerm) })()
-	defer context.AfterFunc(s.stopping, func() { end(errExecTerm) })()
-	find := (*fsm.State).ExecTarget
-	if start.GetLaunch() != "" {
-		find = (*fsm.State).LaunchTarget
-	} else if start.GetSsh() {
-		find = (*fsm.State).SSHTarget
+	var resumes bool
+	s.local(func(st *fsm.State) { resumes = st.ExecResumes(generation, start) })
+	if resumes {
+		return s.execError(e.begin(ctx, generation, parallel))
 	}
-	call := execs.NewCall(execs.Config{
-		Start: start, Caller: fsm.CallerName(callerOf(ctx)), Session: s.cfg.Sessions.Execs, Send: stream.Send,
-		Target: func(rank uint32) (target fsm.ExecTarget) {
-			s.local(func(st *fsm.State) { target = find(st, generation, rank) })
-			return target
-		},
-	})
+	defer s.untilTermEnds(term, func() { end(errExecTerm) })()
+	call := execs.NewCall(e.config(ctx, generation))
 	if err := stream.Send(&musterv1.ExecResponse{Body: &musterv1.ExecResponse_Accepted{Accepted: true}}); err != nil {
 		return err
 	}
-	go func() { end(s.followExec(ctx, first, messages, call)) }()
-	err = call.Run(ctx, s.execRanks(generation, start), parallel)
-	if errors.Is(err, execs.ErrCredit) {
+	go func() { end(s.followExec(ctx, first, messages, call.Receive)) }()
+	return s.execError(call.Run(ctx, s.execRanks(generation, start), parallel))
+}
+
+// execCall is a call of Exec whose first message has arrived.
+type execCall struct {
+	s        *Server
+	stream   execStream
+	term     context.Context
+	end      context.CancelCauseFunc
+	first    *musterv1.ExecRequest
+	messages <-chan *musterv1.ExecRequest
+	call     *atomic.Pointer[execs.Resumable] // gets the segments
+}
+
+func (e *execCall) config(ctx context.Context, generation uint64) execs.Config {
+	find := (*fsm.State).ExecTarget
+	if e.first.GetStart().GetLaunch() != "" {
+		find = (*fsm.State).LaunchTarget
+	} else if e.first.GetStart().GetSsh() {
+		find = (*fsm.State).SSHTarget
+	}
+	return execs.Config{
+		Start: e.first.GetStart(), Caller: fsm.CallerName(callerOf(ctx)), Session: e.s.cfg.Sessions.Execs, Send: e.stream.Send,
+		Target: func(rank uint32) (target fsm.ExecTarget) {
+			e.s.local(func(st *fsm.State) { target = find(st, generation, rank) })
+			return target
+		},
+	}
+}
+
+// untilTermEnds calls end when the term ends or the server stops, unless stop was called.
+func (s *Server) untilTermEnds(term context.Context, end func()) (stop func()) {
+	ofTerm, ofServer := context.AfterFunc(term, end), context.AfterFunc(s.stopping, end)
+	return func() { _, _ = ofTerm(), ofServer() }
+}
+
+// execError returns the status for the end of a call.
+func (s *Server) execError(err error) error {
+	switch err {
+	case execs.ErrOver:
+		return nil
+	case errNotLeading:
+		return (&clusterService{s: s}).notLeader()
+	case execs.ErrCredit:
 		return form.Invalid("credit", "%v", err)
+	case execs.ErrAgain, execs.ErrHeld:
+		return rpcstatus.New(musterv1.Reason_REASON_DROPPED, "%v: call again", err)
 	}
 	return err
 }
 
+// execMessage is from a caller or a host.
+type execMessage interface {
+	proto.Message
+	GetSegment() *musterv1.ExecSegment
+}
+
 // receiveExec passes on well-formed messages until the handler returns. Anything else ends the
 // call, and so does a caller that closes its side, since it can return no more credits.
-func receiveExec(ctx context.Context, stream execStream, end context.CancelCauseFunc) <-chan *musterv1.ExecRequest {
-	messages := make(chan *musterv1.ExecRequest)
+// Segments go to pass, and nothing more is read meanwhile.
+func receiveExec[M execMessage](
+	ctx context.Context, receive func() (M, error), end context.CancelCauseFunc, pass func(*musterv1.ExecSegment) error,
+) <-chan M {
+	messages := make(chan M)
 	go func() {
 		for {
-			q, err := stream.Recv()
+			q, err := receive()
 			if errors.Is(err, io.EOF) {
 				err = form.Invalid("body", "the caller has closed its side: keep it open to return credits")
 			} else if err == nil {
 				err = form.Check(q)
+			}
+			if err == nil && q.GetSegment() != nil {
+				if err = pass(q.GetSegment()); err == nil {
+					continue
+				}
 			}
 			if err != nil {
 				end(err)
@@ -103,15 +162,16 @@ func receiveExec(ctx context.Context, stream execStream, end context.CancelCause
 	return messages
 }
 
-func awaitExecStart(ctx context.Context, messages <-chan *musterv1.ExecRequest) (*musterv1.ExecRequest, error) {
+// awaitFirst returns the first message, which must have a field.
+func awaitFirst[M, F any](ctx context.Context, messages <-chan *M, name string, field func(*M) *F) (*M, error) {
 	select {
 	case q := <-messages:
-		if q.GetStart() == nil {
-			return nil, form.Invalid("start", "must be the first message")
+		if field(q) == nil {
+			return nil, form.Invalid(name, "must be the first message")
 		}
 		return q, nil
 	case <-time.After(execStartTimeout):
-		return nil, form.Invalid("start", "none has arrived within %v", execStartTimeout)
+		return nil, form.Invalid(name, "none has arrived within %v", execStartTimeout)
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
@@ -136,21 +196,31 @@ func (s *Server) admitExec(ctx context.Context, q *musterv1.ExecRequest) (genera
 		return 0, 0, nil, notStarted(cmp.Or(err, rpcstatus.Error(refusal)))
 	}
 	parallel = min(parallel, cmp.Or(int(q.GetStart().GetParallel()), execs.DefaultParallel))
-	caller := callerOf(ctx)
-	name := fmt.Sprint(caller.GetKind(), cmp.Or(fsm.CallerName(caller), caller.GetAddress())) // callers of an open cluster have no names
-	if release, err = s.execs.Take(name, rights, parallel); err != nil {
-		s.cfg.Limited(LimitStreams)
-		return 0, 0, nil, rpcstatus.New(musterv1.Reason_REASON_FULL, "%v", err)
+	if release, err = s.takeExecs(callerOf(ctx), rights, parallel); err != nil {
+		return 0, 0, nil, err
 	}
 	if isLaunch { // it is part of the program, and one for each host would displace the history
 		return record.Generation, parallel, release, nil
 	}
-	command := &musterv1.Command{Body: &musterv1.Command_Exec{Exec: record}}
-	if _, err := apply(ctx, s, command, (*musterv1.Outcome).GetRefusal); err != nil {
+	if err := s.recordExec(ctx, record); err != nil {
 		release()
-		return 0, 0, nil, notStarted(err)
+		return 0, 0, nil, err
 	}
 	return record.Generation, parallel, release, nil
+}
+
+func (s *Server) takeExecs(caller *musterv1.Caller, rights fsm.Rights, n int) (release func(), err error) {
+	name := fmt.Sprint(caller.GetKind(), cmp.Or(fsm.CallerName(caller), caller.GetAddress())) // callers of an open cluster have no names
+	if release, err = s.execs.Take(name, rights, n); err != nil {
+		s.cfg.Limited(LimitStreams)
+		return nil, rpcstatus.New(musterv1.Reason_REASON_FULL, "%v", err)
+	}
+	return release, nil
+}
+
+func (s *Server) recordExec(ctx context.Context, record *musterv1.ExecRecord) error {
+	_, err := apply(ctx, s, &musterv1.Command{Body: &musterv1.Command_Exec{Exec: record}}, (*musterv1.Outcome).GetRefusal)
+	return notStarted(err)
 }
 
 // notStarted lets the caller retry if only the fate of the event is unknown.
@@ -180,7 +250,7 @@ func execRecord(q *musterv1.ExecStart) *musterv1.ExecRecord {
 
 // followExec passes on the later messages of a caller, and returns why the call must end.
 func (s *Server) followExec(
-	ctx context.Context, first *musterv1.ExecRequest, messages <-chan *musterv1.ExecRequest, call *execs.Call,
+	ctx context.Context, first *musterv1.ExecRequest, messages <-chan *musterv1.ExecRequest, receive func(*musterv1.ExecRequest),
 ) error {
 	check := time.NewTicker(execCheckInterval)
 	defer check.Stop()
@@ -193,7 +263,7 @@ func (s *Server) followExec(
 			case q.GetInput() != nil && first.GetStart().GetAll():
 				return form.Invalid("input", "commands beside all ranks get none")
 			}
-			call.Receive(q)
+			receive(q)
 		case <-check.C:
 			if _, refusal := s.authorize(ctx, first); refusal != nil {
 				return rpcstatus.Error(refusal)
@@ -210,7 +280,7 @@ func (s *Server) execRanks(generation uint64, q *musterv1.ExecStart) iter.Seq[ui
 		return slices.Values([]uint32{q.GetRank()})
 	}
 	return func(yield func(uint32) bool) {
-		for from, more := uint32(0), true; more; more = from != 0 {
+		for from, more := q.GetResume().GetNextRank(), true; more; more = from != 0 {
 			var ranks []uint32
 			s.local(func(st *fsm.State) { ranks, from = st.ExecRanks(generation, from) })
 			for _, rank := range ranks {

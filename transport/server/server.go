@@ -159,6 +159,7 @@ type Server struct {
 	readers          share.Lanes // of pages, by caller
 	streams          openStreams
 	execs            execs.Limits
+	links            execs.Links
 	refusals         refusals
 	queries          leaderQueries
 	alarms, rotation AlarmClock

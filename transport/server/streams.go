@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -105,11 +104,19 @@ func (s *limitedStream) RecvMsg(m any) error {
 	if s.single {
 		return s.client.receive(s.ServerStream.RecvMsg, m)
 	}
+	s.leaveTurn()
+	err := s.ServerStream.RecvMsg(&streamMessage{m, s})
+	if q, ok := m.(interface{ GetSegment() *musterv1.ExecSegment }); ok && q.GetSegment() != nil {
+		s.leaveTurn() // it is flat, and no hello must wait for its reader
+	}
+	return err
+}
+
+func (s *limitedStream) leaveTurn() {
 	if s.endTurn != nil {
 		s.endTurn()
 		s.endTurn = nil
 	}
-	return s.ServerStream.RecvMsg(&streamMessage{m, s})
 }
 
 // waitTurn waits until a large message may be decoded. Until then its bytes count as unfinished.
@@ -124,7 +131,11 @@ func (s *limitedStream) waitTurn(bytes int) error {
 	case <-s.Context().Done():
 		return s.Context().Err()
 	}
-	s.endTurn = sync.OnceFunc(func() { <-s.s.large })
-	context.AfterFunc(s.Context(), s.endTurn)
+	stop := context.AfterFunc(s.Context(), func() { <-s.s.large })
+	s.endTurn = func() {
+		if stop() {
+			<-s.s.large
+		}
+	}
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -42,6 +43,20 @@ func (p *Program) Beside() (Spec, error) {
 	})
 	return Spec{Env: env, WorkingDirectory: spec.WorkingDirectory, User: spec.User, Ulimits: spec.Ulimits, Group: spec.Group, Guest: true}, nil
 }
+
+// Pipes returns the agent's ends of the pipes of a guest. The guest goes on while they are open, so
+// an agent that replaces itself passes them on, for Inherit.
+func (p *Program) Pipes() (news, control *os.File) { return p.news, p.control }
+
+// Inherit takes hold of a guest by its Pipes.
+func Inherit(news, control *os.File, mark string) *Program {
+	p := &Program{mark: mark, news: news, control: control, starter: &Starter{}}
+	p.reportOOMKills()
+	return p
+}
+
+// WaitOn is Wait with a reader of all news of a guest, also those that earlier agents have read.
+func (p *Program) WaitOn(news io.Reader) (Status, error) { return p.wait(news, nil) }
 
 // Spec returns what the keeper runs. The caller must not change its lists.
 func (p *Program) Spec() (Spec, error) {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -177,9 +178,11 @@ func (p *Program) Close() {
 
 // Wait returns when nothing of the program is left, and how it ended. It calls started once the
 // program runs. After Close it returns os.ErrClosed. Only one goroutine may wait.
-func (p *Program) Wait(started func()) (Status, error) {
+func (p *Program) Wait(started func()) (Status, error) { return p.wait(p.news, started) }
+
+func (p *Program) wait(from io.Reader, started func()) (Status, error) {
 	witness := p.starter != nil || isLocked(p.news) // the keeper has not died unnoticed
-	news := bufio.NewReader(p.news)
+	news := bufio.NewReader(from)
 	for s := p.last; ; {
 		p.keeper.Store(int64(s.Keeper))
 		p.hangs.Store(s.Hangs)

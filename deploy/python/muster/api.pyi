@@ -1726,13 +1726,15 @@ class ExecResume(Message):
     open: t.MutableSequence[ExecTicket]
     next_rank: b.int
     end: b.bool
-    def __init__(_self, *, generation: b.int | None = ..., open: t.Iterable[ExecTicket] | None = ..., next_rank: b.int | None = ..., end: b.bool | None = ...) -> None: ...
+    more: b.bool
+    def __init__(_self, *, generation: b.int | None = ..., open: t.Iterable[ExecTicket] | None = ..., next_rank: b.int | None = ..., end: b.bool | None = ..., more: b.bool | None = ...) -> None: ...
 
 class ExecTicket(Message):
     rank: b.int
     key: b.bytes
     host: b.str
-    def __init__(_self, *, rank: b.int | None = ..., key: b.bytes | None = ..., host: b.str | None = ...) -> None: ...
+    last: b.bool
+    def __init__(_self, *, rank: b.int | None = ..., key: b.bytes | None = ..., host: b.str | None = ..., last: b.bool | None = ...) -> None: ...
 
 class ExecSegment(Message):
     rank: b.int

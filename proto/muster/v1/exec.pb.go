@@ -279,12 +279,14 @@ type ExecResume struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// As ExecResponse.generation.
 	Generation uint64 `protobuf:"varint,1,opt,name=generation,proto3" json:"generation,omitempty"`
-	// The last ticket of each rank whose exit the caller has not consumed; at most 128.
+	// The last ticket of each rank whose exit the caller has not consumed, in ascending order.
 	Open []*ExecTicket `protobuf:"bytes,2,rep,name=open,proto3" json:"open,omitempty"`
 	// One more than the highest rank that has had a ticket.
 	NextRank uint32 `protobuf:"varint,3,opt,name=next_rank,json=nextRank,proto3" json:"next_rank,omitempty"`
 	// End the open commands, and start no others.
-	End           bool `protobuf:"varint,4,opt,name=end,proto3" json:"end,omitempty"`
+	End bool `protobuf:"varint,4,opt,name=end,proto3" json:"end,omitempty"`
+	// With ExecStart.all: no ticket has been the last one.
+	More          bool `protobuf:"varint,5,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -347,6 +349,13 @@ func (x *ExecResume) GetEnd() bool {
 	return false
 }
 
+func (x *ExecResume) GetMore() bool {
+	if x != nil {
+		return x.More
+	}
+	return false
+}
+
 // ExecTicket names a command that can resume. Each rank first gets one without a key, in ascending
 // order. One with a key follows whenever the leader has connected the caller with the host: both
 // then send again what is not acknowledged.
@@ -357,7 +366,9 @@ type ExecTicket struct {
 	// 16 random bytes; empty = nothing has started.
 	Key []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
 	// Name of the host.
-	Host          string `protobuf:"bytes,3,opt,name=host,proto3" json:"host,omitempty"`
+	Host string `protobuf:"bytes,3,opt,name=host,proto3" json:"host,omitempty"`
+	// No higher rank follows.
+	Last          bool `protobuf:"varint,4,opt,name=last,proto3" json:"last,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -411,6 +422,13 @@ func (x *ExecTicket) GetHost() string {
 		return x.Host
 	}
 	return ""
+}
+
+func (x *ExecTicket) GetLast() bool {
+	if x != nil {
+		return x.Last
+	}
+	return false
 }
 
 // ExecSegment is a part of the stream between a caller and a host. That consists of ExecInput or
@@ -503,7 +521,7 @@ type ExecClaim struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// As ExecTicket.key.
 	Key []byte `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	// Who has started it.
+	// The caller that has started it.
 	Owner *Caller `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
 	// World id.
 	World string `protobuf:"bytes,3,opt,name=world,proto3" json:"world,omitempty"`
@@ -1781,7 +1799,7 @@ const file_muster_v1_exec_proto_rawDesc = "" +
 	"\x06launch\x18\a \x01(\tR\x06launch\x12\x11\n" +
 	"\x03ssh\x18\xac\x02 \x01(\bR\x03ssh\x12\x1c\n" +
 	"\tresumable\x18\b \x01(\bR\tresumable\x12.\n" +
-	"\x06resume\x18\xad\x02 \x01(\v2\x15.muster.v1.ExecResumeR\x06resume\"\x86\x01\n" +
+	"\x06resume\x18\xad\x02 \x01(\v2\x15.muster.v1.ExecResumeR\x06resume\"\x9a\x01\n" +
 	"\n" +
 	"ExecResume\x12\x1e\n" +
 	"\n" +
@@ -1789,12 +1807,14 @@ const file_muster_v1_exec_proto_rawDesc = "" +
 	"generation\x12)\n" +
 	"\x04open\x18\x02 \x03(\v2\x15.muster.v1.ExecTicketR\x04open\x12\x1b\n" +
 	"\tnext_rank\x18\x03 \x01(\rR\bnextRank\x12\x10\n" +
-	"\x03end\x18\x04 \x01(\bR\x03end\"F\n" +
+	"\x03end\x18\x04 \x01(\bR\x03end\x12\x12\n" +
+	"\x04more\x18\x05 \x01(\bR\x04more\"Z\n" +
 	"\n" +
 	"ExecTicket\x12\x12\n" +
 	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x12\n" +
-	"\x04host\x18\x03 \x01(\tR\x04host\"\x81\x01\n" +
+	"\x04host\x18\x03 \x01(\tR\x04host\x12\x12\n" +
+	"\x04last\x18\x04 \x01(\bR\x04last\"\x81\x01\n" +
 	"\vExecSegment\x12\x12\n" +
 	"\x04rank\x18\x01 \x01(\rR\x04rank\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x12\n" +

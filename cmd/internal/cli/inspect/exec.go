@@ -34,11 +34,12 @@ func NewExec(c *base.Globals) *cobra.Command {
 		Use:   "exec JOB[/RANK] [-t] -- PROGRAM ARGS…",
 		Short: "Run a command beside a rank",
 		Long: `Run a command beside a rank, with its user, directory, environment and limits. JOB alone means rank 0.
-With -t and no command, run the shell of that user. The command ends with this one, with its rank,
-and when the leader changes. The history of the world records the program, but not its arguments.
+With -t and no command, run the shell of that user. The command ends with this one and with its rank.
+It outlasts a change of the leader, a reload of the agent and a minute without a network.
+The history of the world records the program, but not its arguments.
 
 The exit code is that of the command, or 128 plus the signal that ended it. With --all, it is that
-of the lowest rank whose command failed. It is 93 if the command lost its rank, its host or the leader.
+of the lowest rank whose command failed. It is 93 if the command lost its rank, its host or the cluster.
 Muster's own errors begin with "muster:". --timeout limits the start and, if given, the whole command.
 
 ` + lookup.TargetHelp,

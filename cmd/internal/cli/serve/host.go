@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"runtime"
@@ -120,6 +121,8 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 	flagdef.Labels(cmd, &f.labels, "label", nil, "label key=value of this host; may be repeated")
 	flagdef.Bool(cmd, &f.takeOver, "take-over", false, "take the name of this host even if another agent still holds it")
 	flagdef.Bool(cmd, &f.noExec, "no-exec", false, "refuse the commands of 'muster exec'")
+	cmd.Flags().Bool(inheritsFlag, false, "")
+	_ = cmd.Flags().MarkHidden(inheritsFlag)
 	flagdef.Choice(cmd, &f.orphan, "orphan", "cluster",
 		"policy for ranks when no leader can be reached: cluster (use the cluster's settings), continue, or stop")
 	flagdef.Duration(cmd, &f.orphanTimeout, "orphan-timeout", 2*time.Minute,
@@ -131,6 +134,7 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 
 func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log io.Writer) error {
 	daemon.SurviveBrokenPipes()
+	inherited := agent.Inherit()
 	if os.Getenv(replacedVariable) != "" {
 		keeper.ReapInherited()
 	}
@@ -155,7 +159,7 @@ func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log 
 	if err != nil {
 		return err
 	}
-	cfg.State, cfg.Client, cfg.Insecure = state, muster, c.Access.Insecure
+	cfg.State, cfg.Client, cfg.Insecure, cfg.Inherited = state, muster, c.Access.Insecure, inherited
 	if err := f.separate(c, &cfg); err != nil {
 		return err
 	}
@@ -213,10 +217,22 @@ func replaceOnHangup(ctx context.Context, hangups chan os.Signal, running *agent
 		log.Info("replacing this agent by the binary on disk", "path", binary)
 		signal.Ignore(syscall.SIGHUP)
 		running.Release()
-		err := syscall.Exec(binary, os.Args, slices.Concat(os.Environ(), service.Variables, []string{replacedVariable + "=yes"}))
+		commands, takeBack := running.Bequeath(func() bool { return inheritsCommands(ctx, binary) })
+		err := syscall.Exec(binary, os.Args, slices.Concat(os.Environ(), service.Variables, commands, []string{replacedVariable + "=yes"}))
+		takeBack()
 		signal.Notify(hangups, syscall.SIGHUP)
 		log.Error("replacing this agent failed; it goes on", "error", err)
 	}
+}
+
+// inheritsFlag has no effect. A binary that accepts it calls agent.Inherit. An older one would keep
+// the files of commands open for ever, and leak them to the programs of other users.
+const inheritsFlag = "inherits-commands"
+
+func inheritsCommands(ctx context.Context, binary string) bool {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	return exec.CommandContext(ctx, binary, "host", "--"+inheritsFlag, "--help").Run() == nil
 }
 
 func (f *hostFlags) config(servers []string, log io.Writer) (cfg agent.Config, err error) {

@@ -53,6 +53,8 @@ type Config struct {
 	Exec *musterv1.Exec
 	// AllowExec lets callers run commands beside the ranks, as their user.
 	AllowExec bool
+	// Inherited are the commands of the agent that this one has replaced. It may be nil.
+	Inherited *Inheritance
 	// Stay keeps the host in the pool when the worlds that it is reserved for have ended.
 	Stay bool
 	// Check is a shell command that must succeed before ranks are started; empty = none.
@@ -120,7 +122,8 @@ type Agent struct {
 	users    users
 	checks   checks
 	standbys standbys
-	commands sync.Map // its keys are the *keeper.Program of each `muster exec`
+	commands sync.Map                      // the *command of each *client.Command that has started
+	member   atomic.Pointer[client.Member] // nil before the join
 
 	groups   *cgroup.Tree // nil if runs get no control groups
 	noLimits string       // why
@@ -233,6 +236,7 @@ func (a *Agent) Run(ctx context.Context, hurry <-chan struct{}) error {
 	}
 	defer releaseScratch()
 	defer a.close(hurry)
+	a.member.Store(m)
 	if a.cfg.OnJoin != nil {
 		a.cfg.OnJoin(m)
 	}

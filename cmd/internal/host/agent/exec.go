@@ -1,13 +1,17 @@
 package agent
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"syscall"
 	"time"
+
+	"github.com/hashicorp/go-hclog"
 
 	"muster/cmd/internal/host/rankenv"
 	"muster/cmd/internal/keeper"
@@ -16,7 +20,8 @@ import (
 )
 
 // A command of `muster exec` runs below a keeper of its own, without a directory. So it ends with
-// the agent, with all its processes, and nothing that it does counts as an act of the rank.
+// the agent, with all its processes, and nothing that it does counts as an act of the rank. Only
+// an agent that replaces itself passes it on: see exec_reload.go.
 
 const (
 	featureExec = "exec"
@@ -37,17 +42,32 @@ const shellScript = `for shell in "$( (getent passwd "$(id -u)" | cut -d: -f7) 2
 	[ -x "$shell" ] && SHELL=$shell exec "${@:-$shell}"
 done`
 
+// command is one that has started. It changes only within a client.Command.Step.
+type command struct {
+	program *keeper.Program
+	streams *commandStreams
+	mark    string
+	news    []byte // all that was read from its keeper
+}
+
 // Exec implements client.ExecHandler.
 func (a *Agent) Exec(ctx context.Context, c *client.Command) *musterv1.ExecExit {
-	one := a.run(c.Rank.Number)
-	program, streams, err := a.startCommand(one, c)
+	one, log := a.run(c.Order.GetOrder()), a.log
+	rankEnded := make(chan struct{})
+	if one == nil {
+		close(rankEnded)
+	} else if simulated, ok := one.program.(client.ExecHandler); ok {
+		return simulated.Exec(ctx, c)
+	} else {
+		rankEnded, log = one.done, a.logOf(one.rank)
+	}
+	log = log.With("caller", c.Order.GetCaller())
+	running, err := a.openCommand(one, c, log)
 	if err != nil {
 		return &musterv1.ExecExit{Aborted: true, Failure: err.Error()}
 	}
-	log := a.logOf(c.Rank).With("caller", c.Order.GetCaller())
-	log.Info("exec started")
-	a.commands.Store(program, nil)
-	defer a.commands.Delete(program)
+	program, streams := running.program, running.streams
+	defer a.commands.Delete(c)
 	defer program.Close()
 	defer streams.close()
 	defer context.AfterFunc(ctx, func() { program.StopNow(commandGrace) })()
@@ -55,46 +75,57 @@ func (a *Agent) Exec(ctx context.Context, c *client.Command) *musterv1.ExecExit 
 	ended := make(chan struct{})
 	go func() {
 		select {
-		case <-one.done:
+		case <-rankEnded:
 			program.Kill() // the next run may need its devices
 		case <-ended:
 		}
 	}()
-	status, _ := program.Wait(nil) // it fails only after Close
+	status, _ := program.WaitOn(io.MultiReader(bytes.NewReader(running.news), newsReader{running, c})) // it fails only after Close
 	close(ended)
-	exit := commandExit(status, one)
+	exit := commandExit(status, rankEnded)
 	log.Info("exec ended", "code", status.Code, "signal", status.Signal, "failure", exit.GetFailure())
 	if status.Left != "" {
 		log.Error("an exec left processes that this agent may not end: end them by hand", "left", status.Left)
 	}
 	streams.drain()
+	c.Finish(exit) // while the next agent could still get its files
 	return exit
 }
 
-// stopCommands does not wait. A command that splices from a dead mount holds the lock of its
-// pipe, and a thread that reads that pipe keeps the agent from replacing itself.
-func (a *Agent) stopCommands() {
-	for program := range a.commands.Range {
-		program.(*keeper.Program).Stop(commandGrace, "the agent of its host is being replaced")
-	}
+// openCommand starts a command, or takes it over from the agent before this one.
+func (a *Agent) openCommand(one *run, c *client.Command, log hclog.Logger) (running *command, err error) {
+	c.Step(func() {
+		message := "exec started"
+		if c.Inherited != nil {
+			message = "exec goes on"
+			running, err = a.cfg.Inherited.command(c)
+		} else {
+			running, err = a.startCommand(one, c)
+		}
+		if err == nil {
+			log.Info(message)
+			a.commands.Store(c, running)
+		}
+	})
+	return running, err
 }
 
 // startCommand starts a command beside a run, which may be nil.
-func (a *Agent) startCommand(one *run, c *client.Command) (*keeper.Program, *commandStreams, error) {
+func (a *Agent) startCommand(one *run, c *client.Command) (*command, error) {
 	order := c.Order
 	if !a.cfg.AllowExec && order.GetLaunch() == "" {
-		return nil, nil, errors.New("its host refuses exec")
+		return nil, errors.New("its host refuses exec")
 	}
 	if one == nil {
-		return nil, nil, errors.New("it has ended")
+		return nil, errors.New("it has ended")
 	}
 	rank, local := one.program.(*keeper.Program)
 	if !local {
-		return nil, nil, errors.New("its host cannot run commands")
+		return nil, errors.New("its host cannot run commands")
 	}
 	spec, err := rank.Beside()
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if order.GetLaunch() != "" {
 		order, err = a.asDelivery(one, order)
@@ -102,7 +133,7 @@ func (a *Agent) startCommand(one *run, c *client.Command) (*keeper.Program, *com
 		order, err = asSSHServer(one, order)
 	}
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	mark := rankenv.Mark(c.Rank.Number, rand.Text()) // after the death of its keeper, only the command is killed
 	spec = commandSpec(spec, order, mark)
@@ -110,14 +141,14 @@ func (a *Agent) startCommand(one *run, c *client.Command) (*keeper.Program, *com
 	spec.StartBy += c.StartWithin()
 	streams, files, err := openCommandStreams(order, spec.User)
 	if err != nil {
-		return nil, nil, fmt.Errorf("open the files of the command: %w", err)
+		return nil, fmt.Errorf("open the files of the command: %w", err)
 	}
 	program, err := new(keeper.Starter).Start(spec, mark, files) // the keepers that are ready are for ranks
 	if err != nil {
 		streams.close()
-		return nil, nil, fmt.Errorf("start a keeper: %w", err)
+		return nil, fmt.Errorf("start a keeper: %w", err)
 	}
-	return program, streams, nil
+	return &command{program: program, streams: streams, mark: mark}, nil
 }
 
 // commandSpec completes the Spec of a guest.
@@ -139,14 +170,14 @@ func commandSpec(spec keeper.Spec, order *musterv1.ExecSpawn, mark string) keepe
 }
 
 // commandExit tells the command's own end from one that its rank or its host has caused.
-func commandExit(status keeper.Status, beside *run) *musterv1.ExecExit {
+func commandExit(status keeper.Status, rankEnded <-chan struct{}) *musterv1.ExecExit {
 	if status.Signal == uint32(syscall.SIGKILL) || !status.Started {
 		delay := newsAfterFailure
 		if status.Started && !status.HostFault {
 			delay = newsAfterKill
 		}
 		select {
-		case <-beside.done:
+		case <-rankEnded:
 			return &musterv1.ExecExit{Aborted: true, Failure: "the rank has ended, and the command with it"}
 		case <-time.After(delay):
 		}

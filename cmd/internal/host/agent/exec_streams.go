@@ -2,6 +2,7 @@ package agent
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"io"
 	"os"
@@ -27,9 +28,16 @@ const drainTimeout = 2 * time.Second
 type commandStreams struct {
 	stdin, stdout, stderr *os.File // a terminal is the first two, and has no stderr
 	null                  *os.File // see openPipes
+	input                 inputPosition
 
 	copying sync.WaitGroup // of the output
 	ended   atomic.Bool    // the command has ended
+}
+
+// inputPosition is how far the input of a command has come.
+type inputPosition struct {
+	Written    int // of the frame that is not consumed yet
+	WithinLine bool
 }
 
 // openCommandStreams also returns the ends of the command, which belong to its user. Otherwise it
@@ -101,9 +109,9 @@ func (s *commandStreams) resize(size *musterv1.WindowSize) {
 // relay starts to copy input and output.
 func (s *commandStreams) relay(c *client.Command) {
 	go s.copyInput(c) // until the handler has returned
-	s.copying.Go(func() { s.copyOutput(c.Stdout(), s.stdout) })
+	s.copying.Go(func() { s.copyOutput(c, s.stdout) })
 	if !s.isTerminal() {
-		s.copying.Go(func() { s.copyOutput(c.Stderr(), s.stderr) })
+		s.copying.Go(func() { s.copyOutput(c, s.stderr) })
 	}
 }
 
@@ -111,45 +119,78 @@ func (s *commandStreams) relay(c *client.Command) {
 // reading.
 func (s *commandStreams) copyInput(c *client.Command) {
 	const endOfInput = "\x04" // Ctrl-D; within a line, the first one only ends that
-	withinLine := false
 	for {
-		frame, err := c.Input()
+		frame, err := c.Peek()
+		data := frame.GetStdin()
 		switch {
 		case err != nil:
 		case frame.GetSize() != nil:
 			s.resize(frame.GetSize())
 		case frame.GetEnd() && !s.isTerminal():
-			err = s.stdin.Close()
-		case frame.GetEnd() && withinLine:
-			_, err = s.stdin.WriteString(endOfInput + endOfInput)
+			c.Step(func() { err = s.stdin.Close() })
+		case frame.GetEnd() && s.input.WithinLine:
+			data = []byte(endOfInput + endOfInput)
 		case frame.GetEnd():
-			_, err = s.stdin.WriteString(endOfInput)
-		default:
-			withinLine = !bytes.HasSuffix(frame.GetStdin(), []byte("\n"))
-			_, err = s.stdin.Write(frame.GetStdin())
+			data = []byte(endOfInput)
+		}
+		for err == nil && s.input.Written < len(data) {
+			err = step(c, s.stdin, syscall.RawConn.Write, func(fd int) error {
+				n, err := unix.Write(fd, data[s.input.Written:])
+				s.input.Written += max(n, 0)
+				return err
+			})
 		}
 		if err != nil {
 			return
 		}
+		c.Step(func() {
+			if s.input.Written = 0; frame.GetStdin() != nil {
+				s.input.WithinLine = !bytes.HasSuffix(data, []byte("\n"))
+			}
+			c.Consume()
+		})
 	}
 }
 
 // copyOutput discards the output once the caller has gone, so that the command can end in order.
-func (s *commandStreams) copyOutput(to io.Writer, from *os.File) {
+func (s *commandStreams) copyOutput(c *client.Command, from *os.File) {
 	buffer := make([]byte, 16<<10)
-	for gone := false; !gone || !s.ended.Load(); {
+	for c.AwaitRoom() == nil || !s.ended.Load() {
 		if s.ended.Load() {
 			_ = from.SetReadDeadline(time.Now().Add(drainTimeout)) // anew, since the caller may have paused for long
 		}
-		n, err := from.Read(buffer) // a terminal fails when no process has it open
-		if err != nil {
-			return
-		}
-		if !gone {
-			_, err = to.Write(buffer[:n])
-			gone = err != nil
+		if _, err := readStep(c, from, buffer, func(data []byte) { _ = c.Put(data, from == s.stderr) }); err != nil {
+			return // a terminal fails when no process has it open
 		}
 	}
+}
+
+// step calls try as a step of a command, once a file is ready. It waits outside the step, so a
+// reload finds each byte either in the file or in the state of the command.
+func step(c *client.Command, file *os.File, await func(syscall.RawConn, func(uintptr) bool) error, try func(fd int) error) error {
+	conn, err := file.SyscallConn()
+	if err != nil {
+		return err
+	}
+	waitErr := await(conn, func(fd uintptr) bool {
+		for err = unix.EINTR; err == unix.EINTR; {
+			c.Step(func() { err = try(int(fd)) })
+		}
+		return err != unix.EAGAIN
+	})
+	return cmp.Or(waitErr, err)
+}
+
+// readStep reads from a file, and calls keep in the same step.
+func readStep(c *client.Command, from *os.File, buffer []byte, keep func([]byte)) (n int, err error) {
+	err = step(c, from, syscall.RawConn.Read, func(fd int) (err error) {
+		if n, err = unix.Read(fd, buffer); n <= 0 {
+			return cmp.Or(err, io.EOF)
+		}
+		keep(buffer[:n])
+		return nil
+	})
+	return max(n, 0), err
 }
 
 // drain waits until the caller has the output of a command that has ended, or has gone.

@@ -77,7 +77,7 @@ func (a *Agent) enter(ctx context.Context, last statedir.LastJoin) (m *client.Me
 		Keepers: func() int { return len(a.all()) + a.keepers.Ready() },
 		Host:    cautious{a}, Offer: a.offer(),
 		Resumed: append([]*musterv1.Order{}, a.orders...), OnRejoin: a.joined, Check: a.checkRank, NeedsCheck: a.needsCheck,
-		Fetch: a.fetch, Usage: a.usage.Load,
+		Fetch: a.fetch, Usage: a.usage.Load, Commands: a.cfg.Inherited.take(),
 		Rename: a.cfg.State.IsOriginal(last) || a.hasKeepers(), // only a copy of the directory must not take its host along
 	}
 	logged, began := "", time.Now()

@@ -248,7 +248,6 @@ func (a *Agent) prepare(ctx context.Context) {
 // Release ends what only this agent needs, before another one replaces it in its process. Parked
 // processes may hang, so they end afterwards, when their sockets are closed.
 func (a *Agent) Release() {
-	a.stopCommands()
 	a.gpus.Release()
 	a.keepers.Release()
 }

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -15,16 +17,17 @@ import (
 )
 
 // execHost is an Agent that runs these commands: "cat" copies its input, "flood" writes without
-// end, "sleep" does nothing, and any other one prints its rank and exits with it.
+// end, "sleep" does nothing, "late" ends after 20 seconds, and any other one
+// prints its rank and exits with it.
 type execHost struct {
 	*Agent
 	started, running, written atomic.Int64
 }
 
-func joinExecHost(t *testing.T, c *Cluster, name string) *execHost {
+func joinExecHost(t *testing.T, c *Cluster, name string, features ...string) *execHost {
 	t.Helper()
 	h := &execHost{Agent: NewAgent()}
-	h.Offer.Features = []string{"environment", "exec", "unprivileged"}
+	h.Offer.Features = slices.Concat([]string{"environment", "exec"}, features, []string{"unprivileged"})
 	cfg := h.Config(name)
 	cfg.Host = h
 	h.Member = JoinWith(t, c.ClientAt(name), cfg)
@@ -45,6 +48,10 @@ func (h *execHost) Exec(ctx context.Context, c *client.Command) *musterv1.ExecEx
 			n, _ := c.Stdout().Write(data)
 			h.written.Add(int64(n))
 		}
+	case "late":
+		time.Sleep(20 * time.Second)
+		fmt.Fprint(c.Stdout(), "late")
+		return &musterv1.ExecExit{Code: 7}
 	case "sleep":
 		<-ctx.Done()
 	default:

@@ -46,6 +46,9 @@ os.splice(silent[0].fileno(), 1, 1)`
 	a.Signal(syscall.SIGCONT)
 	a.Signal(syscall.SIGHUP)
 	c.Eventually("the agent to replace itself", func() bool { return strings.Contains(a.Log(), "rank goes on") })
+	if c.awaitExec("w"); strings.Contains(a.Log(), "exec goes on") { // the reload came before the read
+		require.NoError(t, syscall.Kill(pid, syscall.SIGKILL))
+	}
 	c.Eventually("the keeper of the command to be reaped", func() bool { return errors.Is(syscall.Kill(keeper, 0), syscall.ESRCH) })
 }
 

@@ -5,6 +5,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -138,6 +140,22 @@ func TestPeople(t *testing.T) {
 			return strings.Contains(ann.must(t, "world", "get", "first", "-o", "json"), `"step": "77"`)
 		})
 		require.Equal(t, isAnn, ann.must(t, "exec", "first", "--", "sh", "-c", whoAmI))
+	})
+
+	t.Run("a command of a user outlasts a reload", func(t *testing.T) {
+		joins, dir := strings.Count(shared.Log(), " joined: "), p.public
+		var calling sync.WaitGroup
+		defer calling.Wait()
+		calling.Go(func() {
+			const script = `touch $0/entered; until [ -e $0/reloaded ]; do sleep 0.05; done; `
+			if _, out, errs := ann.muster(t, "exec", "first", "--", "sh", "-c", script+whoAmI, dir); out != isAnn {
+				t.Errorf("it has printed %q %s", out, errs)
+			}
+		})
+		p.Eventually("the command", func() bool { return syscall.Access(filepath.Join(dir, "entered"), 0) == nil })
+		shared.Signal(syscall.SIGHUP)
+		p.Eventually("the reload", func() bool { return strings.Count(shared.Log(), " joined: ") > joins })
+		touch(t, dir, "reloaded")
 	})
 
 	t.Run("hosts lack a user", func(t *testing.T) {

@@ -41,6 +41,7 @@ type cluster struct {
 	changing    chan struct{}
 	wasReplaced atomic.Bool // some server, so the first ones are no longer the peers
 	hostIsGone  atomic.Bool // one will never return
+	commands    sync.Map    // the names of those that have started
 
 	mu      sync.Mutex
 	servers []*server // without those that were removed
@@ -77,7 +78,8 @@ func execute(p plan) *workload.Record {
 	c.users = workload.Start(users)
 	striking, cancel := context.WithTimeout(context.Background(), faultTime)
 	defer cancel()
-	var faults sync.WaitGroup
+	var faults, calling sync.WaitGroup
+	calling.Go(func() { c.carryStreams(striking, p.Seed) })
 	for _, f := range p.Faults {
 		faults.Go(func() { c.strike(striking, f) })
 	}
@@ -86,6 +88,7 @@ func execute(p plan) *workload.Record {
 	faults.Wait() // an operator may still be changing servers
 	c.record.Notef("", "the faults have ended")
 	c.users.Finish(progressTime)
+	calling.Wait()
 	c.checkLeftovers()
 	c.checkConverged()
 	return c.record

@@ -57,7 +57,7 @@ func (h *host) run(p *process) error {
 	a, err := agent.New(agent.Config{
 		Client: cl, Insecure: !c.setup.secured, Name: h.name, Advertise: h.name, Labels: h.offer.Labels, State: state, Ports: ports,
 		Offer:  &musterv1.HostSpec{Slots: h.offer.Slots, Devices: h.offer.Devices, MilliCpus: 8000, MemoryBytes: 64 << 30},
-		Output: noOutput{}, Keep: keep, Logger: c.logger(h.name, p, h.read), OnJoin: h.joined,
+		Output: noOutput{}, Keep: keep, Logger: c.logger(h.name, p, h.read), OnJoin: h.joined, AllowExec: true,
 	})
 	if err != nil {
 		return err

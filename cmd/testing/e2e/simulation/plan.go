@@ -26,6 +26,7 @@ const (
 	setupStream = 1<<32 + iota
 	faultStream
 	chanceStream
+	execStream
 )
 
 // plan is one run. The seed also decides the setup and the workload.

@@ -31,7 +31,7 @@ const (
 // required are the situations that a test of many seeds must reach.
 var required = append([]workload.Situation{
 	writeLost, diskHung, snapshotInstalled, serverRejoined, serverReplaced, rulesMoved, fileLost, programAdopted, exitAdopted,
-	strayDismissed, startTooLate, keepRanOut, progressHung, hungStartStopped, setAside, faultHitAim,
+	strayDismissed, startTooLate, keepRanOut, progressHung, hungStartStopped, setAside, faultHitAim, streamResumed,
 }, workload.Situations...)
 
 // Common situations, which only faults look for.

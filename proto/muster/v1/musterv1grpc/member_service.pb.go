@@ -25,29 +25,34 @@ var File_muster_v1_member_service_proto protoreflect.FileDescriptor
 
 const file_muster_v1_member_service_proto_rawDesc = "" +
 	"\n" +
-	"\x1emuster/v1/member_service.proto\x12\tmuster.v1\x1a\x16muster/v1/member.proto2\xca\x01\n" +
+	"\x1emuster/v1/member_service.proto\x12\tmuster.v1\x1a\x14muster/v1/exec.proto\x1a\x16muster/v1/member.proto2\x96\x02\n" +
 	"\rMemberService\x127\n" +
 	"\x04Join\x12\x16.muster.v1.JoinRequest\x1a\x17.muster.v1.JoinResponse\x12:\n" +
 	"\x05Leave\x12\x17.muster.v1.LeaveRequest\x1a\x18.muster.v1.LeaveResponse\x12D\n" +
-	"\aSession\x12\x19.muster.v1.SessionRequest\x1a\x1a.muster.v1.SessionResponse(\x010\x01B2Z0muster/proto/muster/v1/musterv1grpc;musterv1grpcb\x06proto3"
+	"\aSession\x12\x19.muster.v1.SessionRequest\x1a\x1a.muster.v1.SessionResponse(\x010\x01\x12J\n" +
+	"\tServeExec\x12\x1b.muster.v1.ServeExecRequest\x1a\x1c.muster.v1.ServeExecResponse(\x010\x01B2Z0muster/proto/muster/v1/musterv1grpc;musterv1grpcb\x06proto3"
 
 var file_muster_v1_member_service_proto_goTypes = []any{
-	(*v1.JoinRequest)(nil),     // 0: muster.v1.JoinRequest
-	(*v1.LeaveRequest)(nil),    // 1: muster.v1.LeaveRequest
-	(*v1.SessionRequest)(nil),  // 2: muster.v1.SessionRequest
-	(*v1.JoinResponse)(nil),    // 3: muster.v1.JoinResponse
-	(*v1.LeaveResponse)(nil),   // 4: muster.v1.LeaveResponse
-	(*v1.SessionResponse)(nil), // 5: muster.v1.SessionResponse
+	(*v1.JoinRequest)(nil),       // 0: muster.v1.JoinRequest
+	(*v1.LeaveRequest)(nil),      // 1: muster.v1.LeaveRequest
+	(*v1.SessionRequest)(nil),    // 2: muster.v1.SessionRequest
+	(*v1.ServeExecRequest)(nil),  // 3: muster.v1.ServeExecRequest
+	(*v1.JoinResponse)(nil),      // 4: muster.v1.JoinResponse
+	(*v1.LeaveResponse)(nil),     // 5: muster.v1.LeaveResponse
+	(*v1.SessionResponse)(nil),   // 6: muster.v1.SessionResponse
+	(*v1.ServeExecResponse)(nil), // 7: muster.v1.ServeExecResponse
 }
 var file_muster_v1_member_service_proto_depIdxs = []int32{
 	0, // 0: muster.v1.MemberService.Join:input_type -> muster.v1.JoinRequest
 	1, // 1: muster.v1.MemberService.Leave:input_type -> muster.v1.LeaveRequest
 	2, // 2: muster.v1.MemberService.Session:input_type -> muster.v1.SessionRequest
-	3, // 3: muster.v1.MemberService.Join:output_type -> muster.v1.JoinResponse
-	4, // 4: muster.v1.MemberService.Leave:output_type -> muster.v1.LeaveResponse
-	5, // 5: muster.v1.MemberService.Session:output_type -> muster.v1.SessionResponse
-	3, // [3:6] is the sub-list for method output_type
-	0, // [0:3] is the sub-list for method input_type
+	3, // 3: muster.v1.MemberService.ServeExec:input_type -> muster.v1.ServeExecRequest
+	4, // 4: muster.v1.MemberService.Join:output_type -> muster.v1.JoinResponse
+	5, // 5: muster.v1.MemberService.Leave:output_type -> muster.v1.LeaveResponse
+	6, // 6: muster.v1.MemberService.Session:output_type -> muster.v1.SessionResponse
+	7, // 7: muster.v1.MemberService.ServeExec:output_type -> muster.v1.ServeExecResponse
+	4, // [4:8] is the sub-list for method output_type
+	0, // [0:4] is the sub-list for method input_type
 	0, // [0:0] is the sub-list for extension type_name
 	0, // [0:0] is the sub-list for extension extendee
 	0, // [0:0] is the sub-list for field type_name

@@ -20,9 +20,10 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	MemberService_Join_FullMethodName    = "/muster.v1.MemberService/Join"
-	MemberService_Leave_FullMethodName   = "/muster.v1.MemberService/Leave"
-	MemberService_Session_FullMethodName = "/muster.v1.MemberService/Session"
+	MemberService_Join_FullMethodName      = "/muster.v1.MemberService/Join"
+	MemberService_Leave_FullMethodName     = "/muster.v1.MemberService/Leave"
+	MemberService_Session_FullMethodName   = "/muster.v1.MemberService/Session"
+	MemberService_ServeExec_FullMethodName = "/muster.v1.MemberService/ServeExec"
 )
 
 // MemberServiceClient is the client API for MemberService service.
@@ -38,6 +39,9 @@ type MemberServiceClient interface {
 	// Session carries reports to the leader, and orders and verdicts back. Other nodes respond with a
 	// redirect.
 	Session(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[v1.SessionRequest, v1.SessionResponse], error)
+	// ServeExec carries a command that can resume. Its host calls each leader while it has the
+	// command, on a connection apart from its session.
+	ServeExec(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[v1.ServeExecRequest, v1.ServeExecResponse], error)
 }
 
 type memberServiceClient struct {
@@ -81,6 +85,19 @@ func (c *memberServiceClient) Session(ctx context.Context, opts ...grpc.CallOpti
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type MemberService_SessionClient = grpc.BidiStreamingClient[v1.SessionRequest, v1.SessionResponse]
 
+func (c *memberServiceClient) ServeExec(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[v1.ServeExecRequest, v1.ServeExecResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &MemberService_ServiceDesc.Streams[1], MemberService_ServeExec_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[v1.ServeExecRequest, v1.ServeExecResponse]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type MemberService_ServeExecClient = grpc.BidiStreamingClient[v1.ServeExecRequest, v1.ServeExecResponse]
+
 // MemberServiceServer is the server API for MemberService service.
 // All implementations must embed UnimplementedMemberServiceServer
 // for forward compatibility.
@@ -94,6 +111,9 @@ type MemberServiceServer interface {
 	// Session carries reports to the leader, and orders and verdicts back. Other nodes respond with a
 	// redirect.
 	Session(grpc.BidiStreamingServer[v1.SessionRequest, v1.SessionResponse]) error
+	// ServeExec carries a command that can resume. Its host calls each leader while it has the
+	// command, on a connection apart from its session.
+	ServeExec(grpc.BidiStreamingServer[v1.ServeExecRequest, v1.ServeExecResponse]) error
 	mustEmbedUnimplementedMemberServiceServer()
 }
 
@@ -112,6 +132,9 @@ func (UnimplementedMemberServiceServer) Leave(context.Context, *v1.LeaveRequest)
 }
 func (UnimplementedMemberServiceServer) Session(grpc.BidiStreamingServer[v1.SessionRequest, v1.SessionResponse]) error {
 	return status.Error(codes.Unimplemented, "method Session not implemented")
+}
+func (UnimplementedMemberServiceServer) ServeExec(grpc.BidiStreamingServer[v1.ServeExecRequest, v1.ServeExecResponse]) error {
+	return status.Error(codes.Unimplemented, "method ServeExec not implemented")
 }
 func (UnimplementedMemberServiceServer) mustEmbedUnimplementedMemberServiceServer() {}
 func (UnimplementedMemberServiceServer) testEmbeddedByValue()                       {}
@@ -177,6 +200,13 @@ func _MemberService_Session_Handler(srv interface{}, stream grpc.ServerStream) e
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type MemberService_SessionServer = grpc.BidiStreamingServer[v1.SessionRequest, v1.SessionResponse]
 
+func _MemberService_ServeExec_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(MemberServiceServer).ServeExec(&grpc.GenericServerStream[v1.ServeExecRequest, v1.ServeExecResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type MemberService_ServeExecServer = grpc.BidiStreamingServer[v1.ServeExecRequest, v1.ServeExecResponse]
+
 // MemberService_ServiceDesc is the grpc.ServiceDesc for MemberService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -197,6 +227,12 @@ var MemberService_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Session",
 			Handler:       _MemberService_Session_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "ServeExec",
+			Handler:       _MemberService_ServeExec_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
 		},

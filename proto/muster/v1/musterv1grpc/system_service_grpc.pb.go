@@ -72,7 +72,7 @@ type SystemServiceClient interface {
 	// Dump reads the stacks and open files of programs that hosts run.
 	Dump(ctx context.Context, in *v1.DumpRequest, opts ...grpc.CallOption) (*v1.DumpResponse, error)
 	// Exec runs a command beside one rank or all of them. Only the leader serves it. The commands end
-	// with the call.
+	// with the call, unless they can resume.
 	Exec(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[v1.ExecRequest, v1.ExecResponse], error)
 	// DeleteWorld deletes an ended world.
 	DeleteWorld(ctx context.Context, in *v1.DeleteWorldRequest, opts ...grpc.CallOption) (*v1.DeleteWorldResponse, error)
@@ -392,7 +392,7 @@ type SystemServiceServer interface {
 	// Dump reads the stacks and open files of programs that hosts run.
 	Dump(context.Context, *v1.DumpRequest) (*v1.DumpResponse, error)
 	// Exec runs a command beside one rank or all of them. Only the leader serves it. The commands end
-	// with the call.
+	// with the call, unless they can resume.
 	Exec(grpc.BidiStreamingServer[v1.ExecRequest, v1.ExecResponse]) error
 	// DeleteWorld deletes an ended world.
 	DeleteWorld(context.Context, *v1.DeleteWorldRequest) (*v1.DeleteWorldResponse, error)

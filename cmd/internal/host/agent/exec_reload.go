@@ -1,0 +1,195 @@
+package agent
+
+import (
+	"encoding/json"
+	"errors"
+	"io"
+	"math"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"muster/cmd/internal/keeper"
+	"muster/transport/client"
+)
+
+// An agent that replaces itself leaves the files of its commands open, so their keepers notice
+// nothing. If the next agent fails, the files close with it, which ends the commands.
+
+const (
+	// commandsVariable lists the descriptors. The first has the result of FreezeCommands.
+	commandsVariable = "MUSTER_AGENT_COMMANDS"
+	// inheritTimeout ends the commands of an agent that does not join.
+	inheritTimeout = time.Minute
+)
+
+// savedCommand is a client.Command.Inherited. Later releases read it.
+type savedCommand struct {
+	// Files are the descriptors of news, control, stdin, stdout and stderr; 0 = closed.
+	Files [5]int
+	Mark  string
+	News  []byte
+	Input inputPosition
+}
+
+// newsReader keeps what it reads from the keeper of a command.
+type newsReader struct {
+	*command
+	of *client.Command
+}
+
+func (r newsReader) Read(p []byte) (int, error) {
+	news, _ := r.program.Pipes()
+	return readStep(r.of, news, p, func(data []byte) { r.news = append(r.news, data...) })
+}
+
+// Bequeath freezes the commands, and returns the variables by which the next agent in this process
+// finds them. inherits reports whether that one will; otherwise they end when it starts. If it does
+// not start, they go on after takeBack.
+func (a *Agent) Bequeath(inherits func() bool) (variables []string, takeBack func()) {
+	m := a.member.Load()
+	if m == nil {
+		return nil, func() {}
+	}
+	var descriptors []int
+	frozen := map[any]bool{}
+	state, thaw := m.FreezeCommands(func(c *client.Command) ([]byte, bool) {
+		frozen[c] = true
+		running, started := a.commands.Load(c)
+		if !started {
+			return nil, c.Inherited == nil
+		}
+		saved, own, ok := running.(*command).save()
+		descriptors = append(descriptors, own...)
+		return saved, ok
+	})
+	// A command that splices from a dead mount holds the lock of its pipe, and a thread that reads
+	// that pipe keeps the agent from replacing itself.
+	for c, running := range a.commands.Range {
+		if !frozen[c] {
+			running.(*command).program.Stop(commandGrace, "the agent of its host is being replaced")
+		}
+	}
+	if state == nil || !inherits() {
+		return nil, thaw
+	}
+	file, err := a.unnamedFile(state)
+	if err != nil {
+		a.log.Warn("the commands of 'muster exec' end with this agent", "error", err)
+		return nil, thaw
+	}
+	descriptors = append([]int{int(file.Fd())}, descriptors...)
+	syscall.ForkLock.RLock() // no child must get them
+	var list []string
+	for _, fd := range descriptors {
+		_, _ = unix.FcntlInt(uintptr(fd), unix.F_SETFD, 0) // it is open
+		list = append(list, strconv.Itoa(fd))
+	}
+	return []string{commandsVariable + "=" + strings.Join(list, " ")}, func() {
+		for _, fd := range descriptors {
+			unix.CloseOnExec(fd)
+		}
+		syscall.ForkLock.RUnlock()
+		_ = file.Close()
+		thaw()
+	}
+}
+
+// save also returns the descriptors of a frozen command. They close only after a further step.
+func (c *command) save() (state []byte, descriptors []int, ok bool) {
+	saved := savedCommand{Mark: c.mark, News: c.news, Input: c.streams.input}
+	news, control := c.program.Pipes()
+	files := []*os.File{news, control, c.streams.stdin, c.streams.stdout, c.streams.stderr}
+	if c.streams.isTerminal() {
+		files = files[:3]
+	}
+	for i, file := range files {
+		if conn, err := file.SyscallConn(); err == nil { // Fd would make it blocking
+			_ = conn.Control(func(fd uintptr) { saved.Files[i], descriptors = int(fd), append(descriptors, int(fd)) })
+		}
+	}
+	state, err := json.Marshal(saved)
+	return state, descriptors, err == nil
+}
+
+func (a *Agent) unnamedFile(content []byte) (*os.File, error) {
+	file, err := os.CreateTemp(a.cfg.State.Path(), "commands")
+	if err != nil {
+		return nil, err
+	}
+	if err = os.Remove(file.Name()); err == nil {
+		_, err = file.Write(content)
+	}
+	if err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	return file, nil
+}
+
+// Inheritance is what Bequeath has left in this process.
+type Inheritance struct {
+	state []byte
+	files sync.Map // by descriptor, until a command takes them
+}
+
+// Inherit must be called before the process starts another one.
+func Inherit() *Inheritance {
+	in, list := &Inheritance{}, os.Getenv(commandsVariable)
+	_ = os.Unsetenv(commandsVariable)
+	for i, word := range strings.Fields(list) {
+		fd, err := strconv.Atoi(word)
+		if err != nil || fd <= syscall.Stderr {
+			break
+		}
+		unix.CloseOnExec(fd)
+		file := os.NewFile(uintptr(fd), "command")
+		if i == 0 {
+			in.state, _ = io.ReadAll(io.NewSectionReader(file, 0, math.MaxInt64)) // a part of it is not valid
+			_ = file.Close()
+			continue
+		}
+		in.files.Store(fd, file)
+		time.AfterFunc(inheritTimeout, func() { closeFiles(in.file(fd)) })
+	}
+	return in
+}
+
+// take returns the state once. in may be nil.
+func (in *Inheritance) take() (state []byte) {
+	if in != nil {
+		state, in.state = in.state, nil
+	}
+	return state
+}
+
+// file returns a file once, and then nil.
+func (in *Inheritance) file(fd int) *os.File {
+	found, _ := in.files.LoadAndDelete(fd)
+	file, _ := found.(*os.File)
+	return file
+}
+
+func (in *Inheritance) command(c *client.Command) (*command, error) {
+	var saved savedCommand
+	err := json.Unmarshal(c.Inherited, &saved)
+	var files [len(saved.Files)]*os.File
+	for i, fd := range saved.Files {
+		if files[i] = in.file(fd); files[i] == nil && fd != 0 {
+			err = errors.New("the new agent of its host has found no leader in time")
+		}
+	}
+	if err != nil {
+		closeFiles(files[:]...)
+		return nil, err
+	}
+	streams := &commandStreams{stdin: files[2], stdout: files[3], stderr: files[4], input: saved.Input}
+	if streams.isTerminal() {
+		streams.stdout = streams.stdin
+	}
+	return &command{keeper.Inherit(files[0], files[1], saved.Mark), streams, saved.Mark, saved.News}, nil
+}
