@@ -1,12 +1,15 @@
 package sshd
 
 import (
+	"cmp"
 	"crypto/ed25519"
-	"errors"
 	"fmt"
 	"io"
 	"net"
-	"time"
+	"os"
+	"runtime"
+	"runtime/debug"
+	"syscall"
 
 	"golang.org/x/crypto/ssh"
 )
@@ -19,9 +22,21 @@ const (
 	maxChannels = 512
 )
 
-// Serve serves a client until it disconnects. shell runs its commands. log gets a line for each
+// Main serves the standard input and output of this process, with the shell in SHELL.
+func Main() error {
+	// A packet passes through several goroutines, which is cheaper on one thread. Threads also count
+	// towards the rank's limit on processes. Each packet is garbage, and little else is on the heap.
+	runtime.GOMAXPROCS(1)
+	debug.SetGCPercent(400)
+	if err := cmp.Or(syscall.SetNonblock(0, true), syscall.SetNonblock(1, true)); err != nil {
+		return err
+	}
+	return serve(Conn(os.NewFile(0, "input"), os.NewFile(1, "output")), cmp.Or(os.Getenv("SHELL"), "/bin/sh"), os.Stderr)
+}
+
+// serve serves a client until it disconnects. shell runs its commands. log gets a line for each
 // refused channel, since ssh hides those together with its warning about the unknown key.
-func Serve(conn net.Conn, shell string, log io.Writer) error {
+func serve(conn net.Conn, shell string, log io.Writer) error {
 	_, private, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		return err
@@ -59,17 +74,3 @@ func Serve(conn net.Conn, shell string, log io.Writer) error {
 	}
 	return nil
 }
-
-// Conn makes a connection for package ssh from its two directions. It has no deadlines.
-func Conn(in io.ReadCloser, out io.Writer) net.Conn { return stream{in, out} }
-
-type stream struct {
-	io.ReadCloser
-	io.Writer
-}
-
-func (stream) LocalAddr() net.Addr              { return &net.UnixAddr{} }
-func (stream) RemoteAddr() net.Addr             { return &net.UnixAddr{} }
-func (stream) SetDeadline(time.Time) error      { return errors.ErrUnsupported }
-func (stream) SetReadDeadline(time.Time) error  { return errors.ErrUnsupported }
-func (stream) SetWriteDeadline(time.Time) error { return errors.ErrUnsupported }

@@ -40,7 +40,7 @@ func TestServe_BadRequests(t *testing.T) {
 	require.NoError(t, err)
 	defer serverOut.Close()
 	ended := make(chan error)
-	go func() { ended <- Serve(Conn(serverIn, serverOut), "/no/shell", io.Discard) }()
+	go func() { ended <- serve(Conn(serverIn, serverOut), "/no/shell", io.Discard) }()
 	conn, channels, requests, err := ssh.NewClientConn(Conn(clientIn, clientOut), "",
 		&ssh.ClientConfig{HostKeyCallback: ssh.InsecureIgnoreHostKey()})
 	require.NoError(t, err)

@@ -208,8 +208,7 @@ func (f *forward) serve(ctx context.Context) error {
 	go func() {
 		defer out.Close()
 		err := printOneRank(ctx, running, start.World, out, io.Discard)
-		code, own := errors.AsType[base.SilentExit](err)
-		if own && code < daemon.SignalExit || base.ExitCode(err) > base.ExitHostFault {
+		if code, own := errors.AsType[base.SilentExit](err); own && code < daemon.SignalExit {
 			err = fmt.Errorf("%w (%v); 'muster ssh-proxy %s.%d' shows why", errServerFailed, err, start.World, f.rank)
 		}
 		ended <- cmp.Or(err, io.ErrUnexpectedEOF)
@@ -221,7 +220,9 @@ func (f *forward) serve(ctx context.Context) error {
 		_ = running.CloseInput()
 		return <-ended
 	}
-	server := ssh.NewClient(conn, channels, requests) // which refuses all that the server asks for
+	// The client refuses all that the server asks for. If it fails, the server must end, too.
+	server := ssh.NewClient(conn, channels, requests)
+	go func() { _, _ = server.Wait(), running.CloseInput() }()
 	f.reached = true
 	f.announce(first, start.World)
 	for {

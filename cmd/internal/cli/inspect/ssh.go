@@ -50,7 +50,7 @@ The configuration has the path of this binary, and any servers and credential fi
   muster ssh-config > jobs.conf`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			command, err := proxyCommand(c, cmd)
+			command, err := proxyCommand(c)
 			if err == nil {
 				_, err = fmt.Fprintf(cmd.OutOrStdout(), sshStanza, command)
 			}
@@ -60,7 +60,7 @@ The configuration has the path of this binary, and any servers and credential fi
 }
 
 // proxyCommand needs neither PATH nor MUSTER_SERVERS, which an editor often lacks.
-func proxyCommand(c *base.Globals, cmd *cobra.Command) (string, error) {
+func proxyCommand(c *base.Globals) (string, error) {
 	if _, err := c.ServerList(); err != nil {
 		return "", err
 	}
@@ -149,9 +149,9 @@ func NewSSHServer() *cobra.Command {
 	return &cobra.Command{
 		Use: "ssh-server", Short: "Serve SSH on the standard input and output (for host agents only)", Hidden: true, Args: cobra.NoArgs,
 		Example: "  muster ssh-server",
-		RunE: func(cmd *cobra.Command, _ []string) error {
+		RunE: func(*cobra.Command, []string) error {
 			signal.Reset(syscall.SIGTERM) // its keeper ends the processes that it leaves
-			return sshd.Serve(sshd.Conn(os.Stdin, os.Stdout), cmp.Or(os.Getenv("SHELL"), "/bin/sh"), cmd.ErrOrStderr())
+			return sshd.Main()
 		},
 	}
 }

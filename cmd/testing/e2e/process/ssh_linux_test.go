@@ -195,7 +195,10 @@ func TestSSH(t *testing.T) {
 		socks, err := proxy.SOCKS5("tcp", free[2], nil, proxy.Direct)
 		require.NoError(t, err)
 		requireChecksum(t, socks, "127.0.0.1:"+port)
-		l.start(t, "ssh -W localhost:"+closedPort(t)+" W.muster").ends(255, "forwarding failed")
+		if conn, err := socks.Dial("tcp", "localhost:"+closedPort(t)); err == nil { // ssh may confirm it before it tries
+			defer conn.Close()
+		}
+		c.in(t).Eventually("the reason", func() bool { return strings.HasPrefix(e.errs.String(), "muster: no program listens on port") })
 	})
 	t.Run("ends a command whose reader has gone", func(t *testing.T) {
 		l.prints(t, "mkfifo open; ssh W.muster yes <>open | head -n 1", "y")
