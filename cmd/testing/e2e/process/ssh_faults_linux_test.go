@@ -1,0 +1,82 @@
+package process
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/net/proxy"
+
+	"muster/cmd/testing/need"
+)
+
+// TestSSH_OutlivesLeaders kills three leaders during one rsync, of 1 GiB with MUSTER_LONG=1. A
+// shell and a forward are open meanwhile.
+func TestSSH_OutlivesLeaders(t *testing.T) {
+	t.Parallel()
+	size := int64(16 << 20)
+	if os.Getenv("MUSTER_LONG") != "" {
+		size = 1 << 30
+	}
+	c, there := New(t, "--lease", "10s"), DiskDir(t)
+	l := newLaptop(t, c)
+	startHost(t, c, "a")
+	c.create(t, "w", 2, "exec sleep 1000", "--cwd", there, "--env", "HOME="+there)
+	c.wait(t, 0, "w", "live")
+	source, target := filepath.Join(there, "source"), filepath.Join(there, "target")
+	writeNoise(t, source, size)
+	copied := func() int64 {
+		if info, err := os.Stat(target); err == nil {
+			return info.Size()
+		}
+		return 0
+	}
+	shell := l.window(t, "exec ssh w.muster")
+	shell.press("kept=40; echo =$kept\n")
+	shell.shows("=40")
+	forward := Start(t, "forward", "forward", "--servers", c.Addresses(), "w", "0:"+serveChecksums(t, "tcp", "127.0.0.1:0"))
+	address, leader := c.forwardsTo(forward, "a"), c.Leader()
+
+	rsync := l.start(t, fmt.Sprintf("exec rsync --inplace --bwlimit %d '%s' w.muster:target", size>>10/6, source))
+	for kills := range 3 {
+		goal := copied() + size/16
+		c.Eventually("progress of rsync", func() bool { return copied() >= goal })
+		leader.Kill()
+		require.NoError(t, rsync.Process.Signal(syscall.SIGSTOP)) // or it might finish while the server returns
+		require.Less(t, copied(), size)
+		shell.press("echo =$((kept += 1))\r")
+		shell.shows(fmt.Sprint("=", 41+kills))
+		leader.Again()
+		c.WaitReady()
+		leader = c.Leader()
+		require.NoError(t, rsync.Process.Signal(syscall.SIGCONT))
+	}
+	for before := copied(); before < size; before = copied() {
+		c.Eventually("progress of rsync", func() bool { return copied() > before })
+	}
+	rsync.ends(0, "^$")
+	l.prints(t, fmt.Sprintf("cmp '%s' '%s'", source, target), "")
+	shell.press("exit $kept\r")
+	shell.ends(43, "")
+	requireChecksum(t, proxy.Direct, address)
+	require.NotContains(t, forward.Log(), "waits")
+}
+
+// TestForward_LeavesALostHost: a frozen agent closes no connection.
+func TestForward_LeavesALostHost(t *testing.T) {
+	t.Parallel()
+	need.Long(t, "test-ways")
+	c := OneServer(t, "--lease", "5s")
+	a, _ := startHost(t, c, "a")
+	c.create(t, "w", 2, "exec sleep 1000", "--restart", "all")
+	forward := Start(t, "forward", "forward", "--servers", c.Addresses(), "w", "0:"+serveChecksums(t, "tcp", "127.0.0.1:0"))
+	c.forwardsTo(forward, "a")
+	b, _ := startHost(t, c, "b")
+	c.joined(b)
+	a.Signal(syscall.SIGSTOP)
+	defer a.Signal(syscall.SIGCONT)
+	requireChecksum(t, proxy.Direct, c.forwardsTo(forward, "b"))
+}
