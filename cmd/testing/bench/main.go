@@ -23,6 +23,7 @@ func main() {
 		return
 	}
 	var large stormConfig
+	var w ways
 	var c compareConfig
 	var s scaleConfig
 	compare := flag.NewFlagSet("compare", flag.ExitOnError)
@@ -87,9 +88,10 @@ func main() {
 		"soak":      {soaking, func(ctx context.Context) error { return soak(ctx, *soakFor) }},
 		"storm":     {large.flags(), large.run},
 		"upload":    {uploading, u.run},
+		"ways":      {w.flags(), w.run},
 	}
 	if len(os.Args) < 2 || commands[os.Args[1]].run == nil {
-		fmt.Fprintln(os.Stderr, "usage: bench compare|failover|heal|hosts|jobs|release|saves|scale|scheduler|soak|storm|upload [flags]")
+		fmt.Fprintln(os.Stderr, "usage: bench compare|failover|heal|hosts|jobs|release|saves|scale|scheduler|soak|storm|upload|ways [flags]")
 		os.Exit(2)
 	}
 	command := commands[os.Args[1]]
