@@ -13,6 +13,11 @@ import (
 	"muster/cmd/testing/need"
 )
 
+// gatedSSH waits for a file after each of three parts of its input, so that no copy ends too early.
+const gatedSSH = `mkfifo input; exec 3<&0
+{ for n in 0 1 2; do stdbuf -o0 head -c %d; until [ -e gate$n ]; do sleep 0.05; done; done; cat; } <&3 >input &
+exec ssh -F config "$@" <input`
+
 // TestSSH_OutlivesLeaders kills three leaders during one rsync, of 1 GiB with MUSTER_LONG=1. A
 // shell and a forward are open meanwhile.
 func TestSSH_OutlivesLeaders(t *testing.T) {
@@ -40,23 +45,25 @@ func TestSSH_OutlivesLeaders(t *testing.T) {
 	forward := Start(t, "forward", "forward", "--servers", c.Addresses(), "w", "0:"+serveChecksums(t, "tcp", "127.0.0.1:0"))
 	address, leader := c.forwardsTo(forward, "a"), c.Leader()
 
-	rsync := l.start(t, fmt.Sprintf("exec rsync --inplace --bwlimit %d '%s' w.muster:target", size>>10/6, source))
-	for kills := range 3 {
-		goal := copied() + size/16
-		c.Eventually("progress of rsync", func() bool { return copied() >= goal })
+	require.NoError(t, os.WriteFile(filepath.Join(l.dir, "gated"), fmt.Appendf(nil, gatedSSH, size/4), 0o600))
+	rsync := l.start(t, fmt.Sprintf("exec rsync --inplace --blocking-io -e 'sh gated' '%s' w.muster:target", source))
+	defer func() { t.Logf("messages of rsync: %q", &rsync.errs) }()
+	reaches := func(goal int64) {
+		for before := copied(); before < goal; before = copied() {
+			c.Eventually(fmt.Sprint("rsync to get beyond byte ", before), func() bool { return copied() > before })
+		}
+	}
+	for kills := range int64(3) {
+		reaches(kills*size/4 + size/64)
 		leader.Kill()
-		require.NoError(t, rsync.Process.Signal(syscall.SIGSTOP)) // or it might finish while the server returns
-		require.Less(t, copied(), size)
 		shell.press("echo =$((kept += 1))\r")
 		shell.shows(fmt.Sprint("=", 41+kills))
 		leader.Again()
 		c.WaitReady()
 		leader = c.Leader()
-		require.NoError(t, rsync.Process.Signal(syscall.SIGCONT))
+		touch(t, l.dir, fmt.Sprint("gate", kills))
 	}
-	for before := copied(); before < size; before = copied() {
-		c.Eventually("progress of rsync", func() bool { return copied() > before })
-	}
+	reaches(size)
 	rsync.ends(0, "^$")
 	l.prints(t, fmt.Sprintf("cmp '%s' '%s'", source, target), "")
 	shell.press("exit $kept\r")
