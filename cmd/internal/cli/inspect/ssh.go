@@ -112,13 +112,13 @@ func NewSSHProxy(c *base.Globals) *cobra.Command {
 					return err
 				}
 				defer running.Close()
-				ends := []os.Signal{syscall.SIGPIPE}
 				if !signal.Ignored(syscall.SIGHUP) { // ssh sends it at its end
-					ends = append(ends, syscall.SIGHUP)
+					var stop context.CancelFunc
+					ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
+					defer stop()
 				}
-				ctx, stop := signal.NotifyContext(ctx, ends...)
-				defer stop()
-				signal.Ignore(syscall.SIGINT) // sftp keeps its connection after Ctrl-C
+				// sftp keeps its connection after Ctrl-C, and a write to a dead leader also raises SIGPIPE.
+				signal.Ignore(syscall.SIGINT, syscall.SIGPIPE)
 				err = (&execFlags{start: start, stdin: true}).attach(ctx, cmd, running)
 				if errors.Is(ctx.Err(), context.Canceled) {
 					return nil
