@@ -96,8 +96,7 @@ func (w *ways) startSSHD(ctx context.Context) error {
 		return fmt.Errorf("%w; install openssh-server", err)
 	}
 	return w.Await(ctx, "sshd", func(ctx context.Context) (bool, error) {
-		err := w.call(ctx, "ssh", "-Fssh.conf", "sshd", "true")
-		return err == nil, err
+		return w.call(ctx, "ssh", "-Fssh.conf", "sshd", "true") == nil, nil
 	})
 }
 
