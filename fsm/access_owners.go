@@ -8,8 +8,8 @@ import (
 )
 
 // A world belongs to the identity that created it. Users change only their own worlds, and
-// operators all of their team. But a world with a Unix user or a submitted environment is private:
-// only its owner chooses what runs in it.
+// operators all of their team. But only its owner chooses what runs in a world with a Unix user or
+// a submitted environment.
 
 // MayCreateWorlds reports whether the caller is a user or an operator.
 func (r Rights) MayCreateWorlds() bool { return r.has(roleUser) }
@@ -35,7 +35,7 @@ func (r Rights) sign(rec *musterv1.WorldRecord) {
 		rec.UnixUser = r.UnixUser
 	default:
 		rec.Unprivileged = r.Role == roleUser
-		if rec.Spec.GetEnvironment() != nil {
+		if rec.Spec.GetEnvironment() != nil || rec.Spec.Private {
 			rec.OwnerSerial = r.record.GetCredential().GetSerial()
 		}
 	}
@@ -76,7 +76,9 @@ func (s *State) permitName(r Rights, q *musterv1.UpsertWorldRequest) *musterv1.R
 	case rec.GetSpec() == nil || !r.covers(rec.Team): // the rules between teams decide
 		return nil
 	case q.GetAgain():
-		return cmp.Or(r.permitOwn("rerun", rec), r.permitPrivate("rerun", rec))
+		return cmp.Or(r.permitOwn("rerun", rec), r.permitActAs("rerun", rec))
+	case rec.Ended == 0 && !q.GetLabelsOnly() && r.PermitPrivate("create", rec) != nil: // the answer would confirm a guess of its spec
+		return privateName("create world", rec)
 	case q.GetLabelsOnly() || rec.Ended == 0 && len(q.GetLabels()) > 0:
 		return r.permitOwn("change", rec)
 	case r.Role == roleUser && !r.ownsWorld(rec):
@@ -89,7 +91,7 @@ func (s *State) permitName(r Rights, q *musterv1.UpsertWorldRequest) *musterv1.R
 // it, replace it, or run it again.
 func (s *State) permitControl(r Rights, verb, world string) *musterv1.Refusal {
 	rec := s.latestRecord(world)
-	if refusal := cmp.Or(s.permitChange(r, verb, world), r.permitPrivate(verb, rec)); refusal != nil {
+	if refusal := cmp.Or(s.permitChange(r, verb, world), r.permitActAs(verb, rec)); refusal != nil {
 		return refusal
 	}
 	if r.Role == roleUser && rec.GetSpec().GetExec() != nil && rec.UnixUser == "" && !rec.Unprivileged {
@@ -98,11 +100,12 @@ func (s *State) permitControl(r Rights, verb, world string) *musterv1.Refusal {
 	return nil
 }
 
-// permitPrivate refuses all but the owner of a private world. rec may be nil.
+// permitActAs refuses all but the owner of a world with a Unix user or a submitted environment,
+// and the callers that may not read a private one. rec may be nil.
 //
 // An operator can get any name of its team, by a new invitation for it. So the name alone proves
 // nothing: the caller must also have the Unix user, or else the token that created the world.
-func (r Rights) permitPrivate(verb string, rec *musterv1.WorldRecord) *musterv1.Refusal {
+func (r Rights) permitActAs(verb string, rec *musterv1.WorldRecord) *musterv1.Refusal {
 	const cannot = "cannot %s world %s: "
 	switch {
 	case rec.GetOwner() == "" || rec.UnixUser == "" && rec.Spec.GetEnvironment() == nil:
@@ -115,7 +118,7 @@ func (r Rights) permitPrivate(verb string, rec *musterv1.WorldRecord) *musterv1.
 	case rec.UnixUser == "" && rec.OwnerSerial != r.record.GetCredential().GetSerial():
 		return notAllowed(cannot+"its environment was submitted with an earlier token of %s; submit it again", verb, rec.World, rec.Owner)
 	}
-	return nil
+	return r.PermitPrivate(verb, rec)
 }
 
 // mayBeRank reports whether the caller's role lets it join any world.

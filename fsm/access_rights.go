@@ -35,9 +35,10 @@ type Rights struct {
 	// host.
 	Single bool
 
-	caller *musterv1.Caller
-	record *musterv1.AccessRecord // of an identity or invitation
-	job    uint64                 // generation of the job of a pass; 0 if it has none
+	caller     *musterv1.Caller
+	record     *musterv1.AccessRecord // of an identity or invitation
+	generation uint64                 // of the world of a pass
+	job        uint64                 // generation of the job of a pass; 0 if it has none
 }
 
 // AllRights returns the rights of a process that reads its own state.
@@ -148,7 +149,7 @@ func (s *State) SessionRightsOf(c *musterv1.Caller) (Rights, *musterv1.Refusal) 
 			return Rights{}, unknownCaller(true, "the pass of %s is no longer valid: that run is over", CallerName(c))
 		}
 		r.Role, r.Team, r.World, r.Single = roleProc, s.worlds[c.Name].rec.Team, c.Name, true
-		r.job = s.worlds[c.Name].rec.Replica.GetGeneration()
+		r.generation, r.job = s.worlds[c.Name].rec.Generation, s.worlds[c.Name].rec.Replica.GetGeneration()
 	default:
 		if s.core.Security.GetSecured() {
 			return Rights{}, unknownCaller(false, "this cluster is secured; ask an operator to run 'muster access add YOU', then run 'muster login'")

@@ -73,7 +73,7 @@ func (s *State) permitDownload(r Rights, q *musterv1.DownloadArchiveRequest) *mu
 	case rec == nil || !r.has(roleUser) || !s.sees(r, rec):
 		return noWorld(q.World)
 	default:
-		return cmp.Or(r.permitOwn(verb, rec), r.permitPrivate(verb, rec))
+		return cmp.Or(r.permitOwn(verb, rec), r.permitActAs(verb, rec))
 	}
 }
 

@@ -107,7 +107,7 @@ func (g *generator) poolCommand() *musterv1.Command {
 	switch n := g.rng.IntN(100); {
 	case n < 4 || len(g.hosts()) < 3:
 		j := g.hostJoin()
-		j.Issued, j.Host.Features = g.State.Number(), slices.Sorted(slices.Values(append([]string{"log-file"}, allFeatures...)))
+		j.Issued, j.Host.Features = g.State.Number(), slices.Sorted(slices.Values(append([]string{"log-file", "private"}, allFeatures...)))
 		j.Host.MilliCpus, j.Host.MemoryBytes = j.Host.MilliCpus+2000, j.Host.MemoryBytes+4<<30
 		return commandOf(nil, j)
 	case n < 16:
@@ -149,6 +149,7 @@ func (g *generator) poolWorld() *musterv1.UpsertWorldRequest {
 	if g.rng.IntN(2) == 0 {
 		u.Spec.ProcsPerHost = 0
 	}
+	u.Spec.Private = g.drawsPrivate()
 	if n := u.Spec.Shape.Dims[0]; n%2 == 0 && g.State.MachineVersion() > 2 {
 		u.Spec.Ulimits = &musterv1.Ulimits{Umask: &n}
 		if n == 2 {

@@ -40,22 +40,25 @@ func (s *State) keepsHistoryOf(h jobHead) bool {
 // recordWorld adds an ended world to the history, unless it is part of a job.
 func (s *State) recordWorld(rec *musterv1.WorldRecord, deleted bool) {
 	if h := headOfWorld(rec); isSubmitted(rec) && s.keepsHistoryOf(h) {
-		s.putPast(h, s.summarizeWorld(rec), deleted)
+		s.putPast(h, s.summarizeWorld(rec), rec, deleted)
 	}
 }
 
 // recordJob adds an ended job to the history.
 func (s *State) recordJob(j *job, deleted bool) {
 	if s.keepsHistoryOf(j.head()) {
-		s.putPast(j.head(), s.summarizeJob(j), deleted)
+		s.putPast(j.head(), s.summarizeJob(j), j.asWorld(), deleted)
 	}
 }
 
-func (s *State) putPast(h jobHead, v *musterv1.JobSummary, deleted bool) {
+func (s *State) putPast(h jobHead, v *musterv1.JobSummary, signed *musterv1.WorldRecord, deleted bool) {
 	shorten(v)
 	v.Deleted = deleted
 	encoded, err := deterministic.Marshal(v)
-	p := &pastJob{h, encoded}
+	p := &pastJob{h, encoded, nil}
+	if v.Private {
+		p.private = &ownerProof{signed.UnixUser, signed.OwnerSerial}
+	}
 	if err != nil || !s.fitsPast(p) || !s.history.add(p) { // only an altered state file leads here
 		return
 	}
@@ -128,14 +131,17 @@ func (p *pastJob) condition() *musterv1.Condition {
 
 func (s *State) fitsPast(p *pastJob) bool {
 	return fitsWorldName(p.name) && len(p.encoded) <= maxPastBytes && isFinal(p.status) && min(p.ended, p.generation) > 0 &&
-		s.areDrawn(p.ended, p.generation) && s.arePast(p.endedNs)
+		s.areDrawn(p.ended, p.generation) && s.arePast(p.endedNs) && (p.private == nil || s.fitsUser(p.asWorld()))
 }
 
 // loadPast adds a record of a file.
 func (s *State) loadPast(rec *musterv1.PastJob) error {
 	v := &musterv1.JobSummary{}
 	err := proto.Unmarshal(rec.Summary, v)
-	p := &pastJob{jobHead{v.Job, v.Owner, v.Team, v.Generation, rec.Ended, rec.EndedNs, v.EndedUnixMs, v.Kind, v.Status}, rec.Summary}
+	p := &pastJob{jobHead{v.Job, v.Owner, v.Team, v.Generation, rec.Ended, rec.EndedNs, v.EndedUnixMs, v.Kind, v.Status}, rec.Summary, nil}
+	if v.Private {
+		p.private = &ownerProof{rec.UnixUser, rec.OwnerSerial}
+	}
 	fit := err == nil && len(rec.ProtoReflect().GetUnknown()) <= MaxName && s.fitsPast(p)
 	if !fit || !s.follows(jobsLeaveHistory) || s.history.byEnd.Len() == MaxHistory || !s.history.add(p) {
 		return fmt.Errorf("%w: a record of the history: %w", ErrStateFile, errBounds)

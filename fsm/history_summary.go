@@ -38,6 +38,7 @@ func newSummary(h jobHead, spec *musterv1.WorldSpec, t *musterv1.Totals) *muster
 		Job: h.name, Generation: h.generation, Kind: h.kind, Owner: h.owner, Team: h.team, Status: h.status, EndedUnixMs: h.endedMs,
 		Command: printCommand(spec.GetExec()), TimeLimitNs: spec.GetTimeLimitNs(), Hosts: foldHosts(t), Restarts: t.Restarts,
 		SubmittedUnixMs: t.SubmittedUnixMs, StartedUnixMs: t.StartedUnixMs, GpuSeconds: t.GpuMs / 1000, PeakMemoryBytes: t.PeakMemoryBytes,
+		Private: spec.GetPrivate(),
 	}
 }
 

@@ -61,6 +61,24 @@ func (h jobHead) with(c *musterv1.Condition, ended uint64) jobHead {
 type pastJob struct {
 	jobHead
 	encoded []byte
+	private *ownerProof // nil unless the job is private
+}
+
+// ownerProof is what an owner must have besides its name; see permitActAs.
+type ownerProof struct {
+	unixUser string
+	serial   uint64
+}
+
+// asWorld returns what the rules about owners read of a private job; nil for any other.
+func (p *pastJob) asWorld() *musterv1.WorldRecord {
+	if p.private == nil {
+		return nil
+	}
+	return &musterv1.WorldRecord{
+		World: p.name, Team: p.team, Owner: p.owner, UnixUser: p.private.unixUser, OwnerSerial: p.private.serial,
+		Spec: &musterv1.WorldSpec{Private: true},
+	}
 }
 
 func (p *pastJob) summary() *musterv1.JobSummary {
@@ -71,6 +89,9 @@ func (p *pastJob) summary() *musterv1.JobSummary {
 
 func (p *pastJob) record() *musterv1.Record {
 	rec := &musterv1.PastJob{Ended: p.ended, EndedNs: p.endedNs, Summary: p.encoded}
+	if p.private != nil {
+		rec.UnixUser, rec.OwnerSerial = p.private.unixUser, p.private.serial
+	}
 	return &musterv1.Record{Body: &musterv1.Record_PastJob{PastJob: rec}}
 }
 

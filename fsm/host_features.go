@@ -60,6 +60,7 @@ func needsOf(spec *musterv1.WorldSpec) []string {
 	add(spec.GetWarn() != nil, featureNotices)
 	add(spec.GetUpload() != nil, featureUpload)
 	add(spec.GetLogFile() != "", featureLogFile)
+	add(spec.GetPrivate(), featurePrivate)
 	add(spec.GetEnvironment() != nil, featureEnvironment)
 	add(spec.GetResources() != nil && spec.Resources.Gpus != nil, featureGPUs)
 	return needs

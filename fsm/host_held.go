@@ -86,9 +86,9 @@ func (s *State) exitedLate(h *musterv1.HeldRank) {
 	if op == nil {
 		return
 	}
-	exit := clipExit(h.Exit, maxText)
+	exit := clipExit(asReported(w, h.Exit), maxText)
 	exit.Usage = s.keptUsage(h.Exit)
-	text := stoppedText(describeExit(exit))
+	text := stoppedText(describeExit(quotable(w, exit)))
 	machine := s.hostAt(op.targets[i].Via.Rank).name
 	s.reportedLate(op, i, text)
 	s.correctOutcome(w, m.Rank, exit)

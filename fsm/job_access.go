@@ -43,7 +43,7 @@ func (s *State) isInJobOfPass(r Rights, generation uint64) bool {
 func (j *job) asWorld() *musterv1.WorldRecord {
 	return &musterv1.WorldRecord{
 		World: j.name(), Team: j.rec.Team, Owner: j.rec.Owner, UnixUser: j.rec.UnixUser, OwnerSerial: j.rec.OwnerSerial,
-		Spec: &musterv1.WorldSpec{Environment: j.rec.Spec.Environment},
+		Spec: &musterv1.WorldSpec{Environment: j.rec.Spec.Environment, Private: j.isPrivate()},
 	}
 }
 
@@ -66,6 +66,9 @@ func (s *State) permitSubmitJob(r Rights, q *musterv1.SubmitJobRequest) *musterv
 	if j := s.job(name); j != nil && !r.mayChange(j.asWorld()) {
 		return notAllowed("cannot submit job %s: the name belongs to %s; choose another name", name, cmp.Or(j.rec.Owner, "an operator"))
 	}
+	if j := s.job(name); j != nil && !j.hasEnded() && r.PermitPrivate("submit", j.asWorld()) != nil { // as in permitName
+		return privateName("submit job", j.asWorld())
+	}
 	return r.permitPriorities(q.GetSpec())
 }
 
@@ -84,7 +87,7 @@ func (s *State) permitChangeJob(r Rights, q *musterv1.ChangeJobRequest) *musterv
 	case !r.seesJob(j.rec.Team, j.rec.Generation):
 		return refuseNoJob(q.GetJob()).GetRefusal()
 	case q.GetRetry() != nil || q.GetAgain() != nil: // as for a world that runs again
-		return aboutJob(cmp.Or(r.permitOwn("retry", j.asWorld()), r.permitPrivate("retry", j.asWorld())))
+		return aboutJob(cmp.Or(r.permitOwn("retry", j.asWorld()), r.permitActAs("retry", j.asWorld())))
 	}
 	return aboutJob(r.permitOwn("change", j.asWorld()))
 }

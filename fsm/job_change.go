@@ -204,7 +204,7 @@ func (s *State) checkRetry(j *job) *musterv1.Outcome {
 			return refuse(musterv1.Reason_REASON_CONTRADICTS,
 				"cannot retry job %s: the cluster is open, or can no longer decrypt its variables; submit it again", j.name())
 		}
-		if out := s.checkTeamLimits(j.rec.Team, u.Spec); out != nil {
+		if out := cmp.Or(s.checkPrivate(u.Spec), s.checkTeamLimits(j.rec.Team, u.Spec)); out != nil {
 			return out
 		}
 	}

@@ -54,7 +54,8 @@ func (s *State) applySubmitJob(q *musterv1.SubmitJobRequest) *musterv1.Outcome {
 		if j != nil {
 			s.dropJob(j, "was replaced")
 		}
-		signed := &musterv1.WorldRecord{Spec: &musterv1.WorldSpec{Exec: spec.Roles[0].World.Exec, Environment: spec.Environment}}
+		first := spec.Roles[0].World
+		signed := &musterv1.WorldRecord{Spec: &musterv1.WorldSpec{Exec: first.Exec, Environment: spec.Environment, Private: first.Private}}
 		s.entry.rights.sign(signed)
 		j = s.createJob(spec, signed, awaited, failure)
 		s.settle()
@@ -91,7 +92,7 @@ func (s *State) checkJobSpec(spec *musterv1.JobSpec, environment *musterv1.Envir
 	team := s.entry.rights.Team
 	for i, role := range spec.Roles {
 		u, _ := s.upsertOfRole(team, spec, role)
-		out := cmp.Or(s.checkSpec(u.Spec), s.checkUploader(u.Spec), s.checkSecrets(u.Spec.Exec))
+		out := cmp.Or(s.checkSpec(u.Spec), s.checkUploader(u.Spec), s.checkSecrets(u.Spec.Exec), s.checkPrivate(u.Spec))
 		if out == nil { // these rely on a valid shape
 			_, out = withLabels(u.Spec.World, nil, role.Labels)
 			out = cmp.Or(out, s.checkTeamLimits(team, u.Spec))

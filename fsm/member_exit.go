@@ -14,7 +14,7 @@ const completedText = "completed"
 // rankEnded applies the end of a program that a host ran. A program that its world has asked to
 // stop is Stopped, whatever its exit code.
 func (s *State) rankEnded(w *world, slot Slot, present *record, reported *musterv1.Exit) {
-	s.endRank(w, slot, present, reported, true)
+	s.endRank(w, slot, present, asReported(w.rec, reported), true)
 }
 
 // rankVanished applies that a host no longer has a program, and has not reported its end.
@@ -111,7 +111,7 @@ func (s *State) memberEnded(w *world, slot Slot, present *record, r *musterv1.Pr
 		rec.setHealth(musterv1.Health_HEALTH_STOPPED, s.stops[w.rec.Stop].rec.Reason)
 	case failed:
 		if text = "failed"; r.Cause != "" {
-			text = clip("failed: " + r.Cause)
+			text = clip("failed: " + w.quoteReason(r.Cause))
 		}
 		rec.setHealth(musterv1.Health_HEALTH_FAILED, text)
 	default:
@@ -149,7 +149,7 @@ func wasNotStarted(e *musterv1.Exit) bool {
 // describeEnd is describeExit, and also names the host if that has asked for the end. A program
 // that saves and exits with a code of its own would otherwise seem to have failed by itself.
 func (s *State) describeEnd(w *world, e *musterv1.Exit) string {
-	text := describeExit(e)
+	text := describeExit(quotable(w.rec, e))
 	if !s.follows(exitsNameTheirHost) || !e.GetLost() || e.Failure != "" || text == completedText || w.rec.Spec.GetReservedOnly() {
 		return text
 	}

@@ -85,6 +85,7 @@ func (s *State) spawnOrder(w *world, rec *record) *musterv1.SpawnOrder {
 		Attempt: w.rec.Attempt, MaxRestarts: w.rec.Spec.GetRestart().GetMaxRestarts(), Hang: w.rec.Spec.GetHang(),
 		OnlyDevices: onlyDevices, Resources: w.rec.Spec.Resources, Ulimits: w.rec.Spec.Ulimits,
 		LogFile: s.logFileOf(w, rec.rank), SharesLogFile: SharesLogFile(w.rec.Spec), PlaceDevices: s.fencedDevices(w, place),
+		Private: w.isPrivate(),
 	})
 }
 

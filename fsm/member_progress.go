@@ -36,8 +36,8 @@ func (s *State) reportProgress(host *musterv1.ProcRef, p *musterv1.RankProgress)
 		Step: p.Step, Phase: clipTo(p.Phase, maxPhaseName), AtNs: s.core.ClockNs - min(max(p.AgeNs, 0), maxTimeout),
 		StepTimeNs: min(max(p.StepTimeNs, 0), maxTimeout),
 	}
-	s.addWarnings(now, p)
 	w := s.worlds[m.World]
+	s.addWarnings(w, now, p)
 	s.noteSave(w, rec, now, p)
 	rec = rec.clone()
 	rec.setProgress(now)
@@ -115,7 +115,7 @@ func (s *State) nameStalled(w *world) {
 	}
 	stalled.Named = true
 	s.updateWorld(w, func(wrec *musterv1.WorldRecord) { wrec.Stalled = stalled })
-	text := describeStall(stalled, s.core.ClockNs)
+	text := w.describeStall(stalled, s.core.ClockNs)
 	s.emitMember(w, musterv1.Event_KIND_STALLED, rec, fmt.Sprintf("on %s: %s", rec.machine(), text))
 	if w.rec.Spec.GetHang().GetRestart() && w.rec.Stop == 0 {
 		what := clip(fmt.Sprintf("rank %d on %s %s", rec.rank, rec.machine(), text))
@@ -148,13 +148,13 @@ func (s *State) phaseEnds(w *world) (atNs int64) {
 }
 
 // describeStall returns the rest of a sentence that begins with "rank 3 on b".
-func describeStall(stalled *musterv1.Stalled, nowNs int64) string {
+func (w *world) describeStall(stalled *musterv1.Stalled, nowNs int64) string {
 	p := stalled.Progress
 	text := fmt.Sprintf("has made no progress for %v, since step %d", time.Duration(nowNs-stalled.SinceNs).Round(time.Second), p.Step)
 	if p.Phase != "" {
 		text += fmt.Sprintf(" (phase %s)", p.Phase)
 	}
-	if state, _, _ := strings.Cut(p.Stall.Stack, "\n"); state != "" {
+	if state, _, _ := strings.Cut(p.Stall.Stack, "\n"); state != "" && !w.isPrivate() {
 		text += ": " + state
 	}
 	return text

@@ -22,11 +22,11 @@ const (
 )
 
 // addWarnings copies the warnings of a host's report to the progress that is stored.
-func (s *State) addWarnings(now *musterv1.Progress, p *musterv1.RankProgress) {
+func (s *State) addWarnings(w *world, now *musterv1.Progress, p *musterv1.RankProgress) {
 	if !s.follows(progressHasWarnings) {
 		return
 	}
-	now.Unreadable = clipTo(p.Unreadable, MaxUnreadable)
+	now.Unreadable = clipTo(w.quoteReason(p.Unreadable), MaxUnreadable)
 	if p.NoStepNs > 0 {
 		now.NoStepSinceNs = nonZero(s.core.ClockNs - min(p.NoStepNs, maxTimeout))
 	}

@@ -183,7 +183,7 @@ func (s *State) actorsFailed(w *world, slot Slot, rec *record, failed []*musterv
 	rec.setFailedActors(actors, count)
 	s.replaceMember(w, slot, rec)
 	if first != nil {
-		text := fmt.Sprintf("actor %s[%d] failed: %s", first.Actor, first.Pid, first.Cause)
+		text := fmt.Sprintf("actor %s[%d] failed: %s", first.Actor, first.Pid, w.quoteReason(first.Cause))
 		s.emitMember(w, musterv1.Event_KIND_ACTOR_FAILED, rec, text)
 		what := fmt.Sprintf("rank %d: %s", rec.rank, text)
 		s.noteCause(w, rec, nil, what)

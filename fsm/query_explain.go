@@ -176,7 +176,7 @@ func (s *State) explainRestart(r *musterv1.ExplainResponse, w *world) {
 	}
 	if stalled := w.rec.Stalled; stalled.GetNamed() {
 		if _, rec := s.lookup(id.SeatOf(stalled.Progress.Proc)); rec != nil {
-			note(r, "rank %d on %s %s", rec.rank, rec.machine(), describeStall(stalled, s.core.ClockNs))
+			note(r, "rank %d on %s %s", rec.rank, rec.machine(), w.describeStall(stalled, s.core.ClockNs))
 		}
 	}
 	for _, straggler := range s.stragglersOf(w) {

@@ -46,7 +46,7 @@ func (j *job) view() *musterv1.JobView {
 	v := &musterv1.JobView{
 		Job: j.name(), Generation: j.rec.Generation, Condition: j.rec.Condition, Team: j.rec.Team, Owner: j.rec.Owner,
 		Restarts: j.rec.Restarts, FirstCause: j.rec.FirstCause, FailedWorld: j.rec.FailedWorld, IsArray: j.isArray(),
-		LogFileNote: j.rec.LogFileNote,
+		LogFileNote: j.rec.LogFileNote, Private: j.isPrivate(),
 	}
 	for _, r := range j.roles {
 		rv := &musterv1.RoleView{

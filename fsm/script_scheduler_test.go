@@ -191,7 +191,7 @@ func (s *script) parsePlace(args []string, o options) *musterv1.Place {
 // askForRoom adds the options that only rules of version 2 know to a spec.
 func (o options) askForRoom(spec *musterv1.WorldSpec) {
 	spec.TimeLimitNs, spec.Preemptible, spec.DistinctHosts = o.duration("time"), o.has("preemptible"), o.has("distinct")
-	spec.RequeueAtLimit = uint32(o.number("requeue", 0))
+	spec.RequeueAtLimit, spec.Private = uint32(o.number("requeue", 0)), o.has("private")
 	if o.has("gpus") || o.has("cpus") || o.has("memory") {
 		spec.Resources = &musterv1.Resources{
 			Gpus: o.given("gpus"), MilliCpus: 1000 * uint32(o.number("cpus", 0)), MemoryBytes: o.number("memory", 0) << 30,

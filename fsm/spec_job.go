@@ -41,7 +41,7 @@ func ValidateJob(spec *musterv1.JobSpec) *musterv1.Refusal {
 		return invalidJob("spec.roles", "the job has %d roles: must be 1 to %d", n, MaxRoles)
 	}
 	for _, check := range []func(*musterv1.JobSpec) *musterv1.Refusal{
-		checkRoleNames, checkArray, checkRoles, checkCircles, checkPrimary, checkDependencyNames,
+		checkRoleNames, checkArray, checkRoles, checkPrivateRoles, checkCircles, checkPrimary, checkDependencyNames,
 	} {
 		if refusal := check(spec); refusal != nil {
 			return refusal

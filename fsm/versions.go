@@ -52,6 +52,7 @@ const (
 	usageHasFourShares     = version3
 	usersHaveLimits        = version3
 	worldsArePromoted      = version3
+	worldsMayBePrivate     = version3
 )
 
 // The gates of version 2, which is released and closed.

@@ -43,6 +43,9 @@ func (s *State) runAgain(name string, generation uint64) *musterv1.Outcome {
 	if w = s.worlds[name]; out.GetRefusal() == nil && w != nil && old.Unprivileged && w.rec.UnixUser == "" {
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Unprivileged = true }) // also if an operator has asked
 	}
+	if out.GetRefusal() == nil && w != nil && w.isPrivate() && !own.ownsWorld(old) { // or its owner could not read it
+		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.Owner, rec.OwnerSerial = old.Owner, old.OwnerSerial })
+	}
 	return out
 }
 

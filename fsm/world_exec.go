@@ -139,16 +139,19 @@ func (s *State) applyExec(q *musterv1.ExecRecord) *musterv1.Outcome {
 		return out
 	}
 	if q.Rank == nil {
-		s.emitWorld(w, musterv1.Event_KIND_EXEC, execText(q)+", beside all ranks")
+		s.emitWorld(w, musterv1.Event_KIND_EXEC, w.execText(q)+", beside all ranks")
 	} else {
-		s.emitMembers(w, musterv1.Event_KIND_EXEC, musterv1.Role_ROLE_WORKER, []uint32{q.GetRank()}, execText(q))
+		s.emitMembers(w, musterv1.Event_KIND_EXEC, musterv1.Role_ROLE_WORKER, []uint32{q.GetRank()}, w.execText(q))
 	}
 	return &musterv1.Outcome{}
 }
 
-func execText(q *musterv1.ExecRecord) string {
+func (w *world) execText(q *musterv1.ExecRecord) string {
 	if q.GetSsh() {
 		return "an SSH connection"
+	}
+	if w.isPrivate() {
+		return "a private command"
 	}
 	text := "a shell"
 	if q.GetProgram() != "" {

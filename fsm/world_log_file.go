@@ -53,8 +53,12 @@ func (s *State) noteLogFile(w *world, rec *record, why string) {
 		return
 	}
 	if attempt := fmt.Sprintf("in attempt %d, ", w.rec.Attempt); !strings.HasPrefix(w.rec.LogFileNote, attempt) {
+		path := clipTo(s.logFileOf(w, rec.rank), maxText/2)
+		if w.isPrivate() {
+			path = privateText
+		}
 		text := fmt.Sprintf("rank %d on %s could not write its log file %s: %s; `muster logs` has the output",
-			rec.rank, rec.machine(), clipTo(s.logFileOf(w, rec.rank), maxText/2), clipTo(why, MaxLogFileError))
+			rec.rank, rec.machine(), path, clipTo(w.quoteReason(why), MaxLogFileError))
 		s.updateWorld(w, func(rec *musterv1.WorldRecord) { rec.LogFileNote = clip(attempt + text) })
 		if r, _ := s.roleOf(w.rec); r != nil && r.job.rec.LogFileNote == "" {
 			s.updateJob(r.job, func(rec *musterv1.JobRecord) { rec.LogFileNote = clip(w.rec.World + ": " + text) })

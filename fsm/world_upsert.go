@@ -65,6 +65,9 @@ func (s *State) upsert(u *musterv1.UpsertWorldRequest) *musterv1.Outcome {
 		return out
 	}
 	specified := w == nil || w.rec.Spec == nil
+	if out := s.checkPrivate(spec); specified && out != nil {
+		return out
+	}
 	if specified && spec.GetExec() != nil {
 		if out := cmp.Or(s.checkMemberShare(hostedRanks(spec)), s.checkTeamLimits(team, spec), s.checkUploadTeam(team, spec)); out != nil {
 			return out

@@ -316,7 +316,7 @@ func (h *hosting) accept(number uint64, order *musterv1.SpawnOrder, round uint64
 	h.spawnsQueued--
 	h.member.accept(number)
 	if r.unchecked = err == nil && h.needsCheck(r); err != nil {
-		r.refused = h.refusal(err)
+		r.refused = h.refusal(r, err)
 	}
 	r.portDue = r.masterPort() != 0
 	// The last hello may have lacked this run. Or a slow disk has held it up, and the cluster has

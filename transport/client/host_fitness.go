@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	musterv1 "muster/proto/muster/v1"
 )
@@ -52,16 +53,19 @@ func (h *hosting) setUnwell(why error) {
 func (r *Rank) CannotStart(err error) {
 	r.host.mu.Lock()
 	defer r.host.mu.Unlock()
-	r.host.exited(r, r.host.refusal(err))
+	r.host.exited(r, r.host.refusal(r, err))
 }
 
 // couldNotStart is the exit code that shells use for a program that cannot be run.
 const couldNotStart = 127
 
 // refusal returns the exit of a run that is not started. h.mu must be held.
-func (h *hosting) refusal(err error) *musterv1.Exit {
+func (h *hosting) refusal(r *Rank, err error) *musterv1.Exit {
 	exit := &musterv1.Exit{Code: couldNotStart, Failure: err.Error(), Unfit: errors.Is(err, ErrUnfit), NoUser: errors.Is(err, ErrNoUser)}
 	if errors.Is(err, ErrUnwell) {
+		if r.Order.GetPrivate() { // all readers of the host see this reason, which may name the job's files
+			err = fmt.Errorf("%w: the start of a private job has failed; see the log of its agent", ErrUnwell)
+		}
 		h.setUnwell(err)
 		// Version 1 knows only Unfit, with which the world of a reserved host would wait for ever.
 		exit.Unwell, exit.Unfit = true, len(h.member.cfg.Offer.GetWorlds()) == 0
@@ -120,7 +124,7 @@ func (h *hosting) checkFirst(r *Rank) bool {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		if r.unchecked = false; err != nil {
-			r.refused = h.refusal(err)
+			r.refused = h.refusal(r, err)
 		}
 		r.portDue = r.masterPort() != 0
 		h.poke() // its order can be confirmed now

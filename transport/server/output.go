@@ -67,7 +67,11 @@ type outputRequest interface {
 // beginOutput returns the world of a request, and waits for the caller's turn. These calls wait for
 // hosts, so they do not share the turns of pages.
 func (s *Server) beginOutput(ctx context.Context, q outputRequest, generation uint64) (world *musterv1.WorldRecord, leave func(), err error) {
-	if _, err := s.read(ctx, q, func(st *fsm.State, r fsm.Rights) { world = st.Record(r, q.GetWorld(), generation) }); err != nil {
+	world, err = query(ctx, s, q, func(st *fsm.State, r fsm.Rights, q outputRequest) (*musterv1.WorldRecord, *musterv1.Refusal) {
+		rec := st.Record(r, q.GetWorld(), generation) // a cursor may name another generation than the request
+		return rec, r.PermitPrivate("read the output or stacks of", rec)
+	})
+	if err != nil {
 		return nil, nil, err
 	}
 	switch {

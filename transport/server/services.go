@@ -129,7 +129,11 @@ func (v *systemService) ViewStop(ctx context.Context, q *musterv1.ViewStopReques
 func (v *systemService) Explain(ctx context.Context, q *musterv1.ExplainRequest) (*musterv1.ExplainResponse, error) {
 	var resp *musterv1.ExplainResponse
 	var next uint32
-	staleness, err := v.s.read(ctx, q, func(st *fsm.State, r fsm.Rights) { resp, next = st.Explain(r, q) })
+	var isHidden bool
+	staleness, err := v.s.read(ctx, q, func(st *fsm.State, r fsm.Rights) {
+		resp, next = st.Explain(r, q)
+		isHidden = r.PermitPrivate("read", st.Record(r, q.GetWorld(), 0)) != nil
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -149,7 +153,9 @@ func (v *systemService) Explain(ctx context.Context, q *musterv1.ExplainRequest)
 			resp.Notes = append(slices.DeleteFunc(resp.Notes, func(vaguer string) bool { return vaguer == "it "+fsm.WaitsForTurn }), note)
 		}
 	}
-	v.s.explainStarts(q, resp)
+	if !isHidden { // these notes name paths and modules
+		v.s.explainStarts(q, resp)
+	}
 	resp.Staleness, resp.NowUnixMs = staleness, time.Now().UnixMilli()
 	resp.Notes = append(append(resp.Notes, standstill(staleness, v.s.cfg.System)...), v.s.cfg.Node.Disk()...)
 	return resp, nil

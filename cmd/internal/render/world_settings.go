@@ -56,6 +56,7 @@ func optionalPairs(spec *musterv1.WorldSpec) [][2]string {
 	add(len(spec.Needs) > 0, "Needs", strings.Join(spec.Needs, ", "))
 	add(spec.Notify != "", "Notify", receiverText(spec.Notify))
 	add(spec.Upload != nil, "Upload", fmt.Sprintf("archive %.6x", spec.Upload.GetHash()))
+	add(spec.Private, "Private", "yes")
 	add(spec.LogFile != "", "Log file", spec.LogFile)
 	add(spec.Ulimits != nil, "Ulimits", fsm.PrintUlimits(spec.Ulimits))
 	add(spec.Environment != nil, "Environment", "that of its submitter, encrypted")

@@ -12,14 +12,14 @@ from ._environment import export_items, exported
 from ._input import StrPath, text
 from ._settings import SubmitSettings, to_words
 from ._shell import shell_command
-from ._submit import name_of, place_number, submit_request, to_count
+from ._submit import PRIVATE_NAME, name_of, place_number, submit_request, to_count
 from ._ulimits import add_ulimits
 
 _ONLY_ROLE = "main"
 # The length of a name before its number. It leaves room for the names of the worlds.
 _MAX_PREFIX = 24
 # These keys are no defaults for roles. The key "after" of a role has another meaning.
-_OF_JOB = "after", "after_any", "array", "at_once", "export", "max_failed", "name", "primary", "replace", "roles"
+_OF_JOB = "after", "after_any", "array", "at_once", "export", "max_failed", "name", "primary", "private", "replace", "roles"
 # A role adds to the items of these defaults.
 _PAIRS, _NAMES = ("env", "labels", "on"), ("needs", "secret_env")
 # A key replaces this default besides its own.
@@ -53,12 +53,14 @@ def job_request(job: Mapping[str, Any], overrides: Mapping[str, Any]) -> tuple[a
             values = _over(_keys("the role", given or {}), defaults)
             uploads.append(values.pop("upload", None))
             spec.roles.append(_role(text("roles", name), values, uploads[-1]))
+            if top.get("private"):
+                spec.roles[-1].world.private = True
             keeps_policy |= spec.roles[-1].HasField("job_restart") and _asks_for_policy(values, given or {}, overrides, job)
         except (TypeError, ValueError) as error:
             if "roles" in top:
                 error.args = (f"role {name!r:.80}: {error}",)
             raise
-    spec.job = text("name", top["name"]) if "name" in top else _default_name(top)
+    spec.job = text("name", top["name"]) if "name" in top else PRIVATE_NAME if spec.roles[0].world.private else _default_name(top)
     # A variable that one role overrides is still there for the others.
     overriding = spec.roles[0].world.exec if len(roles) == 1 else api.Exec()
     export = top.get("export")

@@ -27,6 +27,7 @@ class MoreSettings(TypedDict, total=False):
     open: bool
     distinct_hosts: bool
     preemptible: bool
+    private: bool
     needs: Iterable[str] | str | None
     same: str | None
     gpus: int | None
@@ -120,6 +121,7 @@ def upsert_request(world: str, command: Sequence[StrPath], settings: WorldSettin
         procs_per_host=settings.get("procs_per_host"),
         distinct_hosts=settings.get("distinct_hosts"),
         preemptible=settings.get("preemptible"),
+        private=settings.get("private"),
         priority=settings.get("priority"),
         on=to_labels(settings.get("on"), "on"),
         needs=sorted({text("needs", feature) for feature in _items(settings.get("needs") or "")}),

@@ -22,6 +22,8 @@ from ._ulimits import add_ulimits
 _SUBMIT_DIR = "MUSTER_SUBMIT_DIR"
 # The length of a name to which the cluster can append a number.
 MAX_PREFIX = 42
+# The default name of a private job, since the usual one is part of its command.
+PRIVATE_NAME = "private"
 # These mark the argument of an interpreter that names the job.
 SCRIPT_ENDINGS = ".py", ".sh", ".jl", ".R", ".r", ".js", ".rb", ".pl", ".lua", ".ipynb"
 _OPEN = "an open cluster cannot encrypt your environment; secure it, or give export='NONE' and use env"
@@ -47,7 +49,9 @@ def submit_request(
     here, cwd = text("the working directory", _working_directory()), text("cwd", settings.get("cwd") or "")
     if upload is None and not os.path.isabs(cwd):
         settings["cwd"] = _join(here, cwd)
-    request = upsert_request(name_of(words) if name is None else text("name", name), words, settings)
+    is_private = settings.get("private") or (settings.get("spec") or api.WorldSpec()).private
+    default_name = PRIVATE_NAME if is_private else name_of(words)
+    request = upsert_request(default_name if name is None else text("name", name), words, settings)
     request.numbered = name is None
     request.spec.world = place_number(request, request.spec.world)
     request.spec.log_file = request.spec.log_file or text("log_file", local_path(log_file or ""))

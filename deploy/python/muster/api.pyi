@@ -276,7 +276,8 @@ class WorldSpec(Message):
     ulimits: Ulimits
     log_file: b.str
     requeue_at_limit: b.int
-    def __init__(_self, *, world: b.str | None = ..., shape: Shape | None = ..., procs_per_host: b.int | None = ..., exec: Exec | None = ..., on_failure: b.int | None = ..., timeouts: Timeouts | None = ..., address: b.str | None = ..., priority: b.int | None = ..., on: t.Iterable[Label] | None = ..., same: b.str | None = ..., reserved_only: b.bool | None = ..., restart: RestartPolicy | None = ..., hang: HangPolicy | None = ..., replace_after_ns: b.int | None = ..., finish_within_ns: b.int | None = ..., notify: b.str | None = ..., needs: t.Iterable[b.str] | None = ..., resources: Resources | None = ..., time_limit_ns: b.int | None = ..., warn: TimeWarning | None = ..., preemptible: b.bool | None = ..., distinct_hosts: b.bool | None = ..., elastic: Elastic | None = ..., upload: Upload | None = ..., environment: Environment | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., requeue_at_limit: b.int | None = ...) -> None: ...
+    private: b.bool
+    def __init__(_self, *, world: b.str | None = ..., shape: Shape | None = ..., procs_per_host: b.int | None = ..., exec: Exec | None = ..., on_failure: b.int | None = ..., timeouts: Timeouts | None = ..., address: b.str | None = ..., priority: b.int | None = ..., on: t.Iterable[Label] | None = ..., same: b.str | None = ..., reserved_only: b.bool | None = ..., restart: RestartPolicy | None = ..., hang: HangPolicy | None = ..., replace_after_ns: b.int | None = ..., finish_within_ns: b.int | None = ..., notify: b.str | None = ..., needs: t.Iterable[b.str] | None = ..., resources: Resources | None = ..., time_limit_ns: b.int | None = ..., warn: TimeWarning | None = ..., preemptible: b.bool | None = ..., distinct_hosts: b.bool | None = ..., elastic: Elastic | None = ..., upload: Upload | None = ..., environment: Environment | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., requeue_at_limit: b.int | None = ..., private: b.bool | None = ...) -> None: ...
 
 class Ulimits(Message):
     umask: b.int
@@ -1543,7 +1544,8 @@ class JobView(Message):
     is_array: b.bool
     avoided_hosts: t.MutableSequence[b.str]
     log_file_note: b.str
-    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., spec: JobSpec | None = ..., condition: Condition | None = ..., roles: t.Iterable[RoleView] | None = ..., team: b.str | None = ..., owner: b.str | None = ..., restarts: b.int | None = ..., first_cause: Cause | None = ..., failed_world: b.str | None = ..., is_array: b.bool | None = ..., avoided_hosts: t.Iterable[b.str] | None = ..., log_file_note: b.str | None = ...) -> None: ...
+    private: b.bool
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., spec: JobSpec | None = ..., condition: Condition | None = ..., roles: t.Iterable[RoleView] | None = ..., team: b.str | None = ..., owner: b.str | None = ..., restarts: b.int | None = ..., first_cause: Cause | None = ..., failed_world: b.str | None = ..., is_array: b.bool | None = ..., avoided_hosts: t.Iterable[b.str] | None = ..., log_file_note: b.str | None = ..., private: b.bool | None = ...) -> None: ...
 
 class RoleView(Message):
     name: b.str
@@ -1665,7 +1667,8 @@ class JobSummary(Message):
     deleted: b.bool
     idle_gpus: b.int
     gpus_idle_ns: b.int
-    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ..., idle_gpus: b.int | None = ..., gpus_idle_ns: b.int | None = ...) -> None: ...
+    private: b.bool
+    def __init__(_self, *, job: b.str | None = ..., generation: b.int | None = ..., kind: b.int | None = ..., owner: b.str | None = ..., team: b.str | None = ..., labels: t.Iterable[Label] | None = ..., command: b.str | None = ..., status: b.int | None = ..., ranks: b.int | None = ..., gpus: b.int | None = ..., parts: JobSummary.Parts | None = ..., submitted_unix_ms: b.int | None = ..., started_unix_ms: b.int | None = ..., ended_unix_ms: b.int | None = ..., ran_ns: b.int | None = ..., time_limit_ns: b.int | None = ..., reason: b.str | None = ..., hosts: b.str | None = ..., restarts: b.int | None = ..., step: b.int | None = ..., gpu_seconds: b.int | None = ..., peak_memory_bytes: b.int | None = ..., exit_code: b.int | None = ..., starts_by_unix_ms: b.int | None = ..., only_history: b.bool | None = ..., labels_cut: b.bool | None = ..., deleted: b.bool | None = ..., idle_gpus: b.int | None = ..., gpus_idle_ns: b.int | None = ..., private: b.bool | None = ...) -> None: ...
 
 class ListJobsRequest(Request[ListJobsResponse]):
     mine: b.bool
@@ -2202,7 +2205,8 @@ class SpawnOrder(Message):
     log_file: b.str
     shares_log_file: b.bool
     place_devices: t.MutableSequence[b.str]
-    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., relays_pmi: b.bool | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., shares_log_file: b.bool | None = ..., place_devices: t.Iterable[b.str] | None = ...) -> None: ...
+    private: b.bool
+    def __init__(_self, *, proc: ProcRef | None = ..., generation: b.int | None = ..., exec: Exec | None = ..., world_size: b.int | None = ..., local_rank: b.int | None = ..., local_world_size: b.int | None = ..., place: b.int | None = ..., places: b.int | None = ..., master_address: b.str | None = ..., master_port: b.int | None = ..., proc_timeout_ns: b.int | None = ..., cluster_id: b.str | None = ..., devices: t.Iterable[b.str] | None = ..., attempt: b.int | None = ..., max_restarts: b.int | None = ..., hang: HangPolicy | None = ..., created: b.int | None = ..., only_devices: b.bool | None = ..., resources: Resources | None = ..., relays_pmi: b.bool | None = ..., mpirun_slots: t.Iterable[b.int] | None = ..., unix_user: b.str | None = ..., unprivileged: b.bool | None = ..., upload: Archive | None = ..., environment: Environment | None = ..., replica: Replica | None = ..., ulimits: Ulimits | None = ..., log_file: b.str | None = ..., shares_log_file: b.bool | None = ..., place_devices: t.Iterable[b.str] | None = ..., private: b.bool | None = ...) -> None: ...
 
 class StopRankOrder(Message):
     proc: ProcRef

@@ -90,6 +90,8 @@ class Requests(unittest.TestCase):
             (["--name", "a-%j", "--log-file", "~/%x.out"], {"name": "a-%j", "log_file": Path("~/%x.out")}),
             (["--name", "a%j", "--time", "1h", "--requeue-at-limit", "2"], {"name": "a%j", "time": "1h", "requeue_at_limit": 2}),
             (["--name", "a-%j-b", "--array", "0-9", "--max-failed", "2"], {"name": "a-%j-b", "array": range(10), "max_failed": 2}),
+            (["--private"], {"private": True}),
+            (["--array", "0-9", "--private"], {"array": range(10), "private": True}),
             (["--array", "0-9", "--log-file", "%a.out"], {"array": range(10), "log_file": "%a.out"}),
         ]
         for flags, keywords in cases:

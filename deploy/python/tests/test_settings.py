@@ -22,6 +22,7 @@ PROGRAMS: dict[str, dict[str, Any]] = {
     "--procs 1 --restart rank": dict(restart="rank"),
     "--procs 1 --restart all --standby": dict(restart="all", standby=True),
     "--procs 1 --restart all --standby --backoff 1s-5m": dict(restart="all", standby=True, backoff="1s-5m"),
+    "--procs 1 --private": dict(private=True),
     "--procs 1 --mpi": dict(mpi=True),
     "--procs 1 --mpi=false": dict(mpi=False),
     "--procs 4 --procs-per-host 2 --distinct-hosts --preemptible --priority -3 --on no=host --needs gpus,fencing --same rack "
@@ -79,7 +80,7 @@ class Settings(unittest.TestCase):
         self.assertEqual({"name", "upload", "export", "wait"}, flags_of("submit") - flags, "add the keyword to Client.submit")
 
     def test_same_request_as_the_command(self) -> None:
-        server = Server(self)
+        server = Server(self, FindLeader=lambda *_: api.FindLeaderResponse(machine_version=3))
         client = server.client()
         cases = [(shlex.split(flags), ["a", "b"], keywords) for flags, keywords in PROGRAMS.items()]
         cases += [(shlex.split(flags), [], keywords) for flags, keywords in WITHOUT_PROGRAM.items()]

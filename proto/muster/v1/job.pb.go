@@ -819,7 +819,9 @@ type JobView struct {
 	// Hosts that an array avoids, since its tasks only fail there; at most 64.
 	AvoidedHosts []string `protobuf:"bytes,390,rep,name=avoided_hosts,json=avoidedHosts,proto3" json:"avoided_hosts,omitempty"`
 	// The first rank that could not write WorldSpec.log_file, and why; for display.
-	LogFileNote   string `protobuf:"bytes,350,opt,name=log_file_note,json=logFileNote,proto3" json:"log_file_note,omitempty"`
+	LogFileNote string `protobuf:"bytes,350,opt,name=log_file_note,json=logFileNote,proto3" json:"log_file_note,omitempty"`
+	// As WorldSpec.private, which all its roles have or none.
+	Private       bool `protobuf:"varint,345,opt,name=private,proto3" json:"private,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -943,6 +945,13 @@ func (x *JobView) GetLogFileNote() string {
 		return x.LogFileNote
 	}
 	return ""
+}
+
+func (x *JobView) GetPrivate() bool {
+	if x != nil {
+		return x.Private
+	}
+	return false
 }
 
 // RoleView describes a role, and counts its replicas or tasks.
@@ -2036,7 +2045,7 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x1e\n" +
 	"\vnow_unix_ms\x18\x04 \x01(\x03R\tnowUnixMs\x122\n" +
-	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\xc4\x03\n" +
+	"\tstaleness\x18\x05 \x01(\v2\x14.muster.v1.StalenessR\tstaleness\"\xdf\x03\n" +
 	"\aJobView\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
 	"\n" +
@@ -2054,7 +2063,8 @@ const file_muster_v1_job_proto_rawDesc = "" +
 	" \x01(\tR\vfailedWorld\x12\x19\n" +
 	"\bis_array\x18\v \x01(\bR\aisArray\x12$\n" +
 	"\ravoided_hosts\x18\x86\x03 \x03(\tR\favoidedHosts\x12#\n" +
-	"\rlog_file_note\x18\xde\x02 \x01(\tR\vlogFileNote\"\x8b\x02\n" +
+	"\rlog_file_note\x18\xde\x02 \x01(\tR\vlogFileNote\x12\x19\n" +
+	"\aprivate\x18\xd9\x02 \x01(\bR\aprivate\"\x8b\x02\n" +
 	"\bRoleView\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\breplicas\x18\x02 \x01(\rR\breplicas\x12\x18\n" +

@@ -139,7 +139,9 @@ type JobSummary struct {
 	// Its GPUs, if all have been idle for 30 minutes; of an array, those of such tasks.
 	IdleGpus uint32 `protobuf:"varint,341,opt,name=idle_gpus,json=idleGpus,proto3" json:"idle_gpus,omitempty"`
 	// For how long all of those have been idle.
-	GpusIdleNs    int64 `protobuf:"varint,342,opt,name=gpus_idle_ns,json=gpusIdleNs,proto3" json:"gpus_idle_ns,omitempty"`
+	GpusIdleNs int64 `protobuf:"varint,342,opt,name=gpus_idle_ns,json=gpusIdleNs,proto3" json:"gpus_idle_ns,omitempty"`
+	// As WorldSpec.private.
+	Private       bool `protobuf:"varint,345,opt,name=private,proto3" json:"private,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -375,6 +377,13 @@ func (x *JobSummary) GetGpusIdleNs() int64 {
 		return x.GpusIdleNs
 	}
 	return 0
+}
+
+func (x *JobSummary) GetPrivate() bool {
+	if x != nil {
+		return x.Private
+	}
+	return false
 }
 
 // ListJobsRequest selects the jobs that meet all its conditions, of those that the caller may read.
@@ -830,7 +839,7 @@ var File_muster_v1_job_summary_proto protoreflect.FileDescriptor
 
 const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\n" +
-	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x15muster/v1/world.proto\"\x91\t\n" +
+	"\x1bmuster/v1/job_summary.proto\x12\tmuster.v1\x1a\x15muster/v1/world.proto\"\xac\t\n" +
 	"\n" +
 	"JobSummary\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x1e\n" +
@@ -867,7 +876,8 @@ const file_muster_v1_job_summary_proto_rawDesc = "" +
 	"\adeleted\x18\x1b \x01(\bR\adeleted\x12\x1c\n" +
 	"\tidle_gpus\x18\xd5\x02 \x01(\rR\bidleGpus\x12!\n" +
 	"\fgpus_idle_ns\x18\xd6\x02 \x01(\x03R\n" +
-	"gpusIdleNs\x1a\x8b\x01\n" +
+	"gpusIdleNs\x12\x19\n" +
+	"\aprivate\x18\xd9\x02 \x01(\bR\aprivate\x1a\x8b\x01\n" +
 	"\x05Parts\x12\x18\n" +
 	"\awaiting\x18\x01 \x01(\rR\awaiting\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\rR\arunning\x12\x1c\n" +

@@ -956,7 +956,9 @@ type SpawnOrder struct {
 	// Other ranks may write to that file too.
 	SharesLogFile bool `protobuf:"varint,351,opt,name=shares_log_file,json=sharesLogFile,proto3" json:"shares_log_file,omitempty"`
 	// With Exec.devices_per_proc, for an agent with the feature gpu-fence: all devices of the place.
-	PlaceDevices  []string `protobuf:"bytes,352,rep,name=place_devices,json=placeDevices,proto3" json:"place_devices,omitempty"`
+	PlaceDevices []string `protobuf:"bytes,352,rep,name=place_devices,json=placeDevices,proto3" json:"place_devices,omitempty"`
+	// As WorldSpec.private. HelloMember.unwell must not quote why this run could not start.
+	Private       bool `protobuf:"varint,345,opt,name=private,proto3" json:"private,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1206,6 +1208,13 @@ func (x *SpawnOrder) GetPlaceDevices() []string {
 		return x.PlaceDevices
 	}
 	return nil
+}
+
+func (x *SpawnOrder) GetPrivate() bool {
+	if x != nil {
+		return x.Private
+	}
+	return false
 }
 
 // StopRankOrder tells a host to end the program of a rank. The host responds with Exited.
@@ -4161,7 +4170,7 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\x04stop\x18\x03 \x01(\v2\x14.muster.v1.StopOrderH\x00R\x04stop\x12-\n" +
 	"\x05spawn\x18\x04 \x01(\v2\x15.muster.v1.SpawnOrderH\x00R\x05spawn\x127\n" +
 	"\tstop_rank\x18\x05 \x01(\v2\x18.muster.v1.StopRankOrderH\x00R\bstopRankB\x06\n" +
-	"\x04what\"\xe0\b\n" +
+	"\x04what\"\xfb\b\n" +
 	"\n" +
 	"SpawnOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1e\n" +
@@ -4202,7 +4211,8 @@ const file_muster_v1_member_proto_rawDesc = "" +
 	"\aulimits\x18\xb6\x02 \x01(\v2\x12.muster.v1.UlimitsR\aulimits\x12\x1a\n" +
 	"\blog_file\x18\xde\x02 \x01(\tR\alogFile\x12'\n" +
 	"\x0fshares_log_file\x18\xdf\x02 \x01(\bR\rsharesLogFile\x12$\n" +
-	"\rplace_devices\x18\xe0\x02 \x03(\tR\fplaceDevices\"\xb4\x01\n" +
+	"\rplace_devices\x18\xe0\x02 \x03(\tR\fplaceDevices\x12\x19\n" +
+	"\aprivate\x18\xd9\x02 \x01(\bR\aprivate\"\xb4\x01\n" +
 	"\rStopRankOrder\x12&\n" +
 	"\x04proc\x18\x01 \x01(\v2\x12.muster.v1.ProcRefR\x04proc\x12\x1d\n" +
 	"\n" +

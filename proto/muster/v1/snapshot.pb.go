@@ -697,7 +697,11 @@ type PastJob struct {
 	// Clock at its end, nanoseconds.
 	EndedNs int64 `protobuf:"varint,2,opt,name=ended_ns,json=endedNs,proto3" json:"ended_ns,omitempty"`
 	// The encoded JobSummary.
-	Summary       []byte `protobuf:"bytes,3,opt,name=summary,proto3" json:"summary,omitempty"`
+	Summary []byte `protobuf:"bytes,3,opt,name=summary,proto3" json:"summary,omitempty"`
+	// Of a private job: as WorldRecord.unix_user.
+	UnixUser string `protobuf:"bytes,345,opt,name=unix_user,json=unixUser,proto3" json:"unix_user,omitempty"`
+	// Of a private job: as WorldRecord.owner_serial.
+	OwnerSerial   uint64 `protobuf:"varint,346,opt,name=owner_serial,json=ownerSerial,proto3" json:"owner_serial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -751,6 +755,20 @@ func (x *PastJob) GetSummary() []byte {
 		return x.Summary
 	}
 	return nil
+}
+
+func (x *PastJob) GetUnixUser() string {
+	if x != nil {
+		return x.UnixUser
+	}
+	return ""
+}
+
+func (x *PastJob) GetOwnerSerial() uint64 {
+	if x != nil {
+		return x.OwnerSerial
+	}
+	return 0
 }
 
 // Totals sums up all attempts of a world, or all ended worlds of a job.
@@ -1951,7 +1969,8 @@ type WorldRecord struct {
 	Growth *Growth `protobuf:"bytes,220,opt,name=growth,proto3" json:"growth,omitempty"`
 	// As WorldView.unix_user: that of its owner at its creation.
 	UnixUser string `protobuf:"bytes,260,opt,name=unix_user,json=unixUser,proto3" json:"unix_user,omitempty"`
-	// With an environment and no Unix user: Credential.serial of the token that has created it.
+	// If it is private or has an environment, and has no Unix user: Credential.serial of the token
+	// that has created it.
 	OwnerSerial uint64 `protobuf:"varint,261,opt,name=owner_serial,json=ownerSerial,proto3" json:"owner_serial,omitempty"`
 	// Its program is that of a user without a Unix user, and must not run as root.
 	Unprivileged bool `protobuf:"varint,262,opt,name=unprivileged,proto3" json:"unprivileged,omitempty"`
@@ -4336,11 +4355,13 @@ const file_muster_v1_snapshot_proto_rawDesc = "" +
 	"\x03job\x18\xa2\x02 \x01(\v2\x14.muster.v1.JobRecordH\x00R\x03job\x12<\n" +
 	"\fjob_outcomes\x18\xa3\x02 \x01(\v2\x16.muster.v1.JobOutcomesH\x00R\vjobOutcomes\x120\n" +
 	"\bpast_job\x18\xe8\x02 \x01(\v2\x12.muster.v1.PastJobH\x00R\apastJobB\x06\n" +
-	"\x04body\"T\n" +
+	"\x04body\"\x96\x01\n" +
 	"\aPastJob\x12\x14\n" +
 	"\x05ended\x18\x01 \x01(\x04R\x05ended\x12\x19\n" +
 	"\bended_ns\x18\x02 \x01(\x03R\aendedNs\x12\x18\n" +
-	"\asummary\x18\x03 \x01(\fR\asummary\"\xc3\x02\n" +
+	"\asummary\x18\x03 \x01(\fR\asummary\x12\x1c\n" +
+	"\tunix_user\x18\xd9\x02 \x01(\tR\bunixUser\x12\"\n" +
+	"\fowner_serial\x18\xda\x02 \x01(\x04R\vownerSerial\"\xc3\x02\n" +
 	"\x06Totals\x12*\n" +
 	"\x11submitted_unix_ms\x18\x01 \x01(\x03R\x0fsubmittedUnixMs\x12&\n" +
 	"\x0fstarted_unix_ms\x18\x02 \x01(\x03R\rstartedUnixMs\x12\x15\n" +

@@ -2283,8 +2283,13 @@ type WorldSpec struct {
 	LogFile string `protobuf:"bytes,350,opt,name=log_file,json=logFile,proto3" json:"log_file,omitempty"`
 	// How often the world queues again with a fresh time limit, after it has reached that limit.
 	RequeueAtLimit uint32 `protobuf:"varint,330,opt,name=requeue_at_limit,json=requeueAtLimit,proto3" json:"requeue_at_limit,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Only its owner, its own ranks and administrators get its output, its stacks, its upload, the
+	// texts of `exec` and `log_file`, Exit.last_lines and FailedActor.cause. Others see the program
+	// "(private)". Events and reasons quote none of these, and Exit.failure moves to the last lines.
+	// It needs a program, a secured cluster, and hosts with the feature "private".
+	Private       bool `protobuf:"varint,345,opt,name=private,proto3" json:"private,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WorldSpec) Reset() {
@@ -2511,6 +2516,13 @@ func (x *WorldSpec) GetRequeueAtLimit() uint32 {
 		return x.RequeueAtLimit
 	}
 	return 0
+}
+
+func (x *WorldSpec) GetPrivate() bool {
+	if x != nil {
+		return x.Private
+	}
+	return false
 }
 
 // Ulimits has a umask and limits of a process. An absent field means the agent's value, and the
@@ -3603,7 +3615,7 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"evictionNs\x12\x1f\n" +
 	"\vdelivery_ns\x18\x05 \x01(\x03R\n" +
 	"deliveryNs\x12&\n" +
-	"\x0fproc_timeout_ns\x18\x06 \x01(\x03R\rprocTimeoutNs\"\xe9\b\n" +
+	"\x0fproc_timeout_ns\x18\x06 \x01(\x03R\rprocTimeoutNs\"\x84\t\n" +
 	"\tWorldSpec\x12\x14\n" +
 	"\x05world\x18\x01 \x01(\tR\x05world\x12&\n" +
 	"\x05shape\x18\x02 \x01(\v2\x10.muster.v1.ShapeR\x05shape\x12$\n" +
@@ -3634,7 +3646,8 @@ const file_muster_v1_world_proto_rawDesc = "" +
 	"\venvironment\x18\x9d\x02 \x01(\v2\x16.muster.v1.EnvironmentR\venvironment\x12-\n" +
 	"\aulimits\x18\xb6\x02 \x01(\v2\x12.muster.v1.UlimitsR\aulimits\x12\x1a\n" +
 	"\blog_file\x18\xde\x02 \x01(\tR\alogFile\x12)\n" +
-	"\x10requeue_at_limit\x18\xca\x02 \x01(\rR\x0erequeueAtLimitB\x13\n" +
+	"\x10requeue_at_limit\x18\xca\x02 \x01(\rR\x0erequeueAtLimit\x12\x19\n" +
+	"\aprivate\x18\xd9\x02 \x01(\bR\aprivateB\x13\n" +
 	"\x11_replace_after_ns\"\x83\x02\n" +
 	"\aUlimits\x12\x19\n" +
 	"\x05umask\x18\x01 \x01(\rH\x00R\x05umask\x88\x01\x01\x12$\n" +

@@ -42,7 +42,7 @@ var (
 	// commandLineFlags are the flags of submit that are no keys.
 	commandLineFlags = []string{"dry-run", "file", "wait"}
 	// wholeJobKeys are no defaults for roles. The key "after" of a role has another meaning.
-	wholeJobKeys = []string{"after", "after-any", "array", "export", "max-failed", "name", "primary", "replace", "roles"}
+	wholeJobKeys = []string{"after", "after-any", "array", "export", "max-failed", "name", "primary", "private", "replace", "roles"}
 )
 
 // topKeys returns the keys at the top of a job file. Each flag of submit is one.

@@ -77,9 +77,12 @@ func (file *jobFile) plan(commandLine jobValues, log io.Writer) (*Plan, error) {
 		if err != nil {
 			return nil, err
 		}
-		role.World.Ulimits = ulimits
+		role.World.Ulimits, role.World.Private = ulimits, flags.IsPrivate()
 		request.KeepJobRestart = request.KeepJobRestart || role.JobRestart != nil && roles[i].values.asksForPolicy()
 		spec.Roles, plan.Uploads = append(spec.Roles, role), append(plan.Uploads, upload)
+	}
+	if flags.IsPrivate() {
+		spec.Job = cmp.Or(spec.Job, specflags.PrivateName)
 	}
 	spec.Job = cmp.Or(spec.Job, file.defaultName(roles))
 	named := proto.CloneOf(spec)

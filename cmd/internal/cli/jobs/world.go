@@ -93,7 +93,7 @@ func newWorldLabel(c *base.Globals) *cobra.Command {
 					return nil, fmt.Errorf("world %s has not been created yet: label it with 'muster world create %s --label …'", name, name)
 				}
 				req := &musterv1.UpsertWorldRequest{Spec: world.GetSpec(), Labels: labels, LabelRevision: revision}
-				if fsm.HasCiphertexts(req.Spec) { // a view omits them; other worlds need no new rules
+				if fsm.HasCiphertexts(req.Spec) || req.Spec.Private { // a view omits parts; other worlds need no new rules
 					req.Spec, req.LabelsOnly = &musterv1.WorldSpec{World: name}, true
 				}
 				return cluster.UpsertWorld(ctx, req)

@@ -52,6 +52,9 @@ func (f *Submit) JobRequest(cmd *cobra.Command, placeOf func(flag string) parse.
 	return req, cmp.Or(depend("after", f.after, false), depend("after-any", f.afterAny, true))
 }
 
+// IsPrivate returns --private, which applies to all roles of a job.
+func (f *Submit) IsPrivate() bool { return f.world.private }
+
 // TakeJobRestarts notes whether a role restarts its job, and leaves the flags of one world.
 func (f *Submit) TakeJobRestarts() error {
 	if f.world.onFailure == RestartJob {

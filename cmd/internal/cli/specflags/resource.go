@@ -42,7 +42,7 @@ func (f *Resources) Register(cmd *cobra.Command, defaultGPUs, defaultTime string
 func (f *Resources) Apply(cmd *cobra.Command, spec *musterv1.WorldSpec) (err error) {
 	given := cmd.Flags().Changed
 	if spec.GetExec() == nil {
-		for _, flag := range []string{"gpus", "cpus", "memory", "max-processes", "time", "warn", "preemptible", "distinct-hosts"} {
+		for _, flag := range []string{"gpus", "cpus", "memory", "max-processes", "time", "warn", "preemptible", "distinct-hosts", "private"} {
 			if given(flag) {
 				return parse.Usagef("--%s needs a program: give it after --, with its arguments", flag)
 			}

@@ -35,6 +35,9 @@ type Submit struct {
 	requeues, maxFailed uint32
 }
 
+// PrivateName is the default name of a private job, since the usual one is part of its command.
+const PrivateName = "private"
+
 // submitDirVariable names the directory in which a job was submitted.
 const submitDirVariable = "MUSTER_SUBMIT_DIR"
 
@@ -93,6 +96,9 @@ func (f *Submit) Request(cmd *cobra.Command, command []string) (*musterv1.Upsert
 	}
 	if f.Upload == "" && !filepath.IsAbs(f.world.program.cwd) {
 		f.world.program.cwd = input.Join(here, f.world.program.cwd)
+	}
+	if f.world.private {
+		name = cmp.Or(name, PrivateName)
 	}
 	name = cmp.Or(name, parse.NameOfCommand(command, fsm.MaxPrefixRunes))
 	if command, err = f.runnable(cmd.ErrOrStderr(), command); err != nil {

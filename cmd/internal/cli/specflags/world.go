@@ -18,7 +18,7 @@ import (
 // World has all flags of `muster world create`.
 type World struct {
 	shape, onFailure, address, notify                     string
-	open, replace, preemptible, distinctHosts             bool
+	open, replace, preemptible, distinctHosts, private    bool
 	procs                                                 parse.CountRange
 	procsPerHost                                          uint32
 	priority                                              int32
@@ -44,6 +44,8 @@ func (f *World) Register(cmd *cobra.Command) {
 	flagdef.Bool(cmd, &f.distinctHosts, "distinct-hosts", false, "never put two places of the world on one host")
 	flagdef.Bool(cmd, &f.preemptible, "preemptible", false,
 		"let the world borrow beyond the quota of its team; it may be stopped for others, and then waits again")
+	flagdef.Bool(cmd, &f.private, "private", false,
+		"show the output, stacks, command line and variables only to you and administrators, not to your team")
 	flagdef.Labels(cmd, &f.on, "on", nil, "label key=value that a host must have to run the program; may be repeated")
 	flagdef.Choices(cmd, &f.needs, "needs", nil,
 		"feature, such as fencing, that the agent of a host must have to run the program; may be repeated")
@@ -105,7 +107,7 @@ func (f *World) Request(cmd *cobra.Command, world string, command []string) (*mu
 	if cmd.Flags().Changed("time") && spec.TimeLimitNs == 0 {
 		parse.Warn(cmd.ErrOrStderr(), "--time names no limit, so the world gets the default of your team if that has one")
 	}
-	spec.Preemptible, spec.DistinctHosts = f.preemptible, f.distinctHosts
+	spec.Preemptible, spec.DistinctHosts, spec.Private = f.preemptible, f.distinctHosts, f.private
 	switch {
 	case f.open && spec.Exec != nil:
 		return nil, parse.Usagef("--open cannot be used with a program: give --procs or --shape")

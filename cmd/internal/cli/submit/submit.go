@@ -98,7 +98,7 @@ func submitWorld(
 
 // newerSettings has the words of users for the fields that older clusters refuse.
 var newerSettings = map[string]string{
-	"log_file": "--log-file", "requeue_at_limit": "--requeue-at-limit", "max_failed": "--max-failed",
+	"log_file": "--log-file", "requeue_at_limit": "--requeue-at-limit", "max_failed": "--max-failed", "private": "--private",
 	"after_number": "a name with %j other than NAME-%j", "job_restart": "backoff, give-up-on or restart-window with restart-job",
 }
 

@@ -3,6 +3,7 @@ package submit
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
@@ -88,10 +89,11 @@ func (s submission[V]) attend(c *base.Globals, cmd *cobra.Command) error {
 func jobOutcome(job *musterv1.JobView) error {
 	c := job.GetCondition()
 	like := &musterv1.WorldView{Condition: &musterv1.Condition{Status: c.GetStatus(), Reason: render.OneLine(c.GetReason())}}
+	like.Spec = &musterv1.WorldSpec{Private: job.GetPrivate()}
 	if c.GetStatus() == musterv1.Status_STATUS_FAILED { // otherwise the job has survived that cause
 		like.FirstCause = job.GetFirstCause()
 	}
-	if err := launch.Outcome(like); err != nil {
+	if err := outcome(like); err != nil {
 		return base.WithJobCode(fmt.Errorf("job %s: %w", job.GetJob(), err))
 	}
 	return nil
@@ -99,10 +101,21 @@ func jobOutcome(job *musterv1.JobView) error {
 
 // worldOutcome is jobOutcome for a world.
 func worldOutcome(world *musterv1.WorldView) error {
-	if err := launch.Outcome(world); err != nil {
+	if err := outcome(world); err != nil {
 		return base.WithJobCode(&worldError{world.GetWorld(), err})
 	}
 	return nil
+}
+
+// outcome adds to launch.Outcome the failure of a private world, which only its last line has.
+func outcome(world *musterv1.WorldView) error {
+	err, exit := launch.Outcome(world), world.GetFirstCause().GetExit()
+	lines := exit.GetLastLines()
+	why, isFailure := strings.CutPrefix(lines[strings.LastIndexByte(lines, '\n')+1:], "muster: ")
+	if err != nil && world.GetSpec().GetPrivate() && isFailure {
+		return fmt.Errorf("%w: %s", err, render.OneLine(why))
+	}
+	return err
 }
 
 // worldError is how a world has ended. Its reason may quote a program.

@@ -76,7 +76,7 @@ class Tail {
       this.last = rest;
     }
     if (this.last.more && !request.aroundFailure) {
-      this.raw += "\n[The rank writes too fast for this page, which skips to its last lines.]\n";
+      this.raw += "\n[The rank writes too fast for this page: its last lines follow.]\n";
       this.last = {};
     }
     return this;
@@ -107,7 +107,7 @@ export function stacks({ world }, rank) {
     (q.error || !q.data) && pending(q),
     notes(q.data?.notes),
     h("div", { class: "line spread" },
-      dim(dump && (dump.lastOutputUnixMs ? `Last output before this dump: ${timeText(dump.lastOutputUnixMs)}` : "No output so far.")),
+      dim(dump && (dump.lastOutputUnixMs ? `Last output: ${timeText(dump.lastOutputUnixMs)}` : "No output so far.")),
       button("Dump again", () => q.busy || q.refresh())),
     dump?.processes?.map(p => h("div", { key: p.pid, class: "process" },
       h("p", null, h("b", { class: "mono" }, p.command), dim(` pid ${p.pid}, ${p.state}, processor time ${duration(p.cpuNs)}`)),

@@ -132,7 +132,7 @@ function placement(w, m, explained) {
     ["Hosts", machines.length ? h("ul", { class: "places" }, machines.map(({ name, runs }) => h("li", null, machine(w, name), " ", dim(ranksText(runs)))))
       : m && !waits && size(m.runs("missing")) < m.n ? "Select a rank to see its host" : "None"],
     ["Ranks per host", !waits && sizes.length > 1 ? `${sizes[0]} to ${sizes.at(-1)}` : spec.procsPerHost],
-    ["Distinct hosts", spec.distinctHosts && "No two places share a host"],
+    ["Distinct hosts", spec.distinctHosts && "Yes"],
     ["GPUs", [gpus !== undefined && gpus + " per rank", w.gpus && count(w.gpus) + " held"].filter(Boolean).join(", ")],
     ["Devices", spec.exec.devicesPerProc && spec.exec.devicesPerProc + " per rank"],
     ["Processors", milliCpus && processors(milliCpus) + " per rank"],
@@ -152,6 +152,7 @@ function specification(w) {
   const stops = onFailure ? onFailure === "FAILURE_POLICY_STOP" : exec;
   return card("Specification", facts([
     ["Program", exec && h("code", null, program(w))],
+    ["Private", w.spec?.private && "Yes"],
     ["Directory", exec?.workingDirectory],
     ["Log file", w.spec?.logFile],
     ["Environment", exec?.variables?.map(v => h("p", { class: "mono" }, v.value ? labelText(v) : v.key))],

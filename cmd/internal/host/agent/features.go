@@ -19,6 +19,7 @@ var features = []string{
 	featureMpirun,  // it knows Exec.Mpirun and ExecSpawn.Launch
 	"notices",      // it passes Notices on to programs, and reports the end of their saves
 	"pmi",          // it knows Exec.Mpi
+	"private",      // it knows SpawnOrder.Private
 	"resume",       // it knows ExecSpawn.Claim
 	"signal-group", // it knows Exec.SignalTo
 	featureSSH,     // it knows ExecSpawn.Ssh; see Agent.offer

@@ -68,6 +68,8 @@ func TestUpgrade_OldRulesIgnoreNoSettingOfSubmit(t *testing.T) {
 	for command, want := range map[string]string{
 		"--name a-%j -- true":    `^a-\d+`,
 		"--name a-%j-b -- true":  "cannot use a name with %j",
+		"--private -- true":      "cannot use --private",
+		"--private -a 1 -- true": "cannot use --private",
 		"--log-file out -- true": "cannot use --log-file",
 		"-f - <<<'{command: ls, on-failure: restart-job, give-up-on: 2}'":               "cannot use backoff, give-up-on",
 		"-f - <<<'{command: ls, roles: {a: {on-failure: restart-job, backoff: 2s}}}'":   "cannot use backoff, give-up-on",

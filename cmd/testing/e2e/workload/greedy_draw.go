@@ -40,6 +40,7 @@ func (d dice) greedyScript() Script {
 // greedyWorld draws extreme values for all that concerns the time of a world.
 func (d *duel) greedyWorld(name string, ranks uint32, why pressure) *musterv1.WorldSpec {
 	w := d.plainWorld(name, ranks, d.greedyScript())
+	w.Private = why == byPreemption // the roles of a job must agree
 	w.Timeouts = &musterv1.Timeouts{ProcTimeoutNs: drawOne(d.dice, day, day, int64(time.Second/10)), StartNs: year, EvictionNs: fsm.Never}
 	w.Preemptible, w.Exec.ReadyJoin, w.ReplaceAfterNs = why == byPreemption, d.percent(25), new(day)
 	w.Exec.StopSignal, w.FinishWithinNs = drawOne(d.dice, 0, harmlessSignal), drawOne(d.dice, 0, day)
