@@ -221,7 +221,8 @@ func (c *byteCounter) Write(p []byte) (int, error) {
 
 // startStream connects, and copies in both directions from the end of gate to that of ctx.
 func (w *ways) startStream(ctx, gate context.Context, copied io.Writer, ended *atomic.Int64) error {
-	cmd := w.command(ctx, "ssh", "-Fssh.conf", waysJob, "echo; exec cat")
+	// Real callers have their own machines. Here they would starve the servers to fill their buffers.
+	cmd := w.command(ctx, "nice", "-n19", "ssh", "-Fssh.conf", waysJob, "echo; exec cat")
 	in, noInput := cmd.StdinPipe()
 	out, noOutput := cmd.StdoutPipe()
 	if err := cmp.Or(noInput, noOutput, cmd.Start()); err != nil {
