@@ -137,7 +137,8 @@ func (f *execFlags) attach(ctx context.Context, cmd *cobra.Command, running *cli
 	fatal := make(chan os.Signal, 1)
 	if f.tty {
 		// These signals must not end the process before it has restored its terminal.
-		daemon.Notify(fatal, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGPIPE)
+		daemon.Notify(fatal, syscall.SIGHUP, syscall.SIGQUIT)
+		daemon.SurviveBrokenPipes() // a write to a dead leader raises SIGPIPE, too
 		defer signal.Stop(fatal)
 		if f.stdin {
 			defer terminal.MakeRaw(in)()

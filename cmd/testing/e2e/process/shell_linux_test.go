@@ -150,3 +150,28 @@ func TestShell_CallerIsKilled(t *testing.T) {
 	patient.ends(130, "interrupted")
 	agent.Stop()
 }
+
+// TestShell_SurvivesLeaders kills one leader during the wait, and three under the open shell.
+func TestShell_SurvivesLeaders(t *testing.T) {
+	t.Parallel()
+	c := New(t, "--lease", "10s")
+	withoutLeader := func(do func()) {
+		leader := c.Leader()
+		leader.Kill()
+		do()
+		leader.Start()
+		c.WaitReady()
+	}
+	w := startShell(t, c, person{}, "--name", "steady")
+	w.notes("waits")
+	var agent *Program
+	withoutLeader(func() { agent, _ = startHost(t, c, "a") })
+	w.answers(c, "n=0; echo kills=$n", "kills=0")
+	for _, want := range []string{"kills=1", "kills=2", "kills=3"} {
+		withoutLeader(func() { w.answers(c, "n=$((n + 1)); echo kills=$n", want) })
+	}
+	w.press("exit $n\r")
+	w.ends(3, "")
+	c.wait(t, 0, "steady", "completed")
+	agent.Stop()
+}
