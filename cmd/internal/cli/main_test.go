@@ -460,7 +460,7 @@ func TestExamples_AreValid(t *testing.T) {
 	t.Chdir(t.TempDir())
 	require.NoError(t, os.WriteFile("muster.state", []byte("MUSTER01"), 0o600))
 	for _, example := range examples(newRoot(&base.Globals{})) {
-		example, _, _ = strings.Cut(example, " > ")
+		example, _, _ = strings.Cut(strings.Replace(example, " >> ", " > ", 1), " > ")
 		args := splitQuoted(example)
 		args = args[slices.Index(args, "muster")+1:] // a launcher such as srun may come first
 		end := slices.Index(args, "--")              // the rest belongs to a program
