@@ -481,9 +481,11 @@ func TestExamples_AreValid(t *testing.T) {
 			args = slices.Insert(args, end, "--timeout", "3s") // would run until Ctrl-C
 		}
 		code, _, errs := muster(t, slices.Insert(args, end, "--servers", address)...)
-		if args[0] == "forward" { // it needs a living job, and those of this server have ended
+		// This server has no living job, and no exec. No SSH client is on the standard input.
+		refusals := map[string]string{"forward": "has ended", "ssh-proxy": "older release", "ssh-server": "handshake failed"}
+		if refusal := refusals[args[0]]; refusal != "" {
 			require.Equal(t, 1, code, example)
-			require.Contains(t, errs, "has ended", example)
+			require.Contains(t, errs, refusal, example)
 			continue
 		}
 		require.Equal(t, base.ExitDone, code, "%s: %s", example, errs)
