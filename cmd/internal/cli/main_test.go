@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -480,9 +481,16 @@ func TestExamples_AreValid(t *testing.T) {
 		if args[0] == "watch" || slices.Contains(args, "--watch") {
 			args = slices.Insert(args, end, "--timeout", "3s") // would run until Ctrl-C
 		}
+		if args[0] == "ssh-server" { // it takes over the descriptors of its process
+			server := exec.CommandContext(t.Context(), "muster", args...)
+			out, _ := server.CombinedOutput()
+			require.Equal(t, 1, server.ProcessState.ExitCode(), example)
+			require.Contains(t, string(out), "handshake failed", "no client is on its input")
+			continue
+		}
 		code, _, errs := muster(t, slices.Insert(args, end, "--servers", address)...)
-		// This server has no living job, and no exec. No SSH client is on the standard input.
-		refusals := map[string]string{"forward": "has ended", "ssh-proxy": "older release", "ssh-server": "handshake failed"}
+		// This server has no living job, and no exec.
+		refusals := map[string]string{"forward": "has ended", "ssh-proxy": "older release"}
 		if refusal := refusals[args[0]]; refusal != "" {
 			require.Equal(t, 1, code, example)
 			require.Contains(t, errs, refusal, example)
