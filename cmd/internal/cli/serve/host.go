@@ -121,7 +121,7 @@ and 1 if one failed. SIGTERM or Ctrl-C stops its ranks first; Ctrl-C twice kills
 	flagdef.Labels(cmd, &f.labels, "label", nil, "label key=value of this host; may be repeated")
 	flagdef.Bool(cmd, &f.takeOver, "take-over", false, "take the name of this host even if another agent still holds it")
 	flagdef.Bool(cmd, &f.noExec, "no-exec", false, "refuse the commands of 'muster exec'")
-	cmd.Flags().Bool(inheritsFlag, false, "")
+	flagdef.Bool(cmd, new(bool), inheritsFlag, false, "")
 	_ = cmd.Flags().MarkHidden(inheritsFlag)
 	flagdef.Choice(cmd, &f.orphan, "orphan", "cluster",
 		"policy for ranks when no leader can be reached: cluster (use the cluster's settings), continue, or stop")
