@@ -35,7 +35,7 @@ func Main() error {
 }
 
 // serve serves a client until it disconnects. shell runs its commands. log gets a line for each
-// refused channel, since ssh hides those together with its warning about the unknown key.
+// refused channel or -R, since ssh hides those together with its warning about the unknown key.
 func serve(conn net.Conn, shell string, log io.Writer) error {
 	_, private, err := ed25519.GenerateKey(nil)
 	if err != nil {
@@ -51,9 +51,17 @@ func serve(conn net.Conn, shell string, log io.Writer) error {
 	if err != nil {
 		return fmt.Errorf("the SSH handshake failed: %w", err)
 	}
-	go ssh.DiscardRequests(requests) // its refusal also answers keepalives
+	note := func(what any) { fmt.Fprintf(log, "muster: %v\r\n", what) } // the client's terminal may be raw
+	go func() {
+		for request := range requests {
+			if request.Type == "tcpip-forward" || request.Type == "streamlocal-forward@openssh.com" {
+				note("cannot listen beside the rank: forwards lead only into a job; omit -R and RemoteForward")
+			}
+			_ = request.Reply(false, nil) // a refusal also answers keepalives
+		}
+	}()
 	refuse := func(request ssh.NewChannel, reason ssh.RejectionReason, err error) {
-		fmt.Fprintf(log, "muster: %v\r\n", err) // the client's terminal may be raw
+		note(err)
 		_ = request.Reject(reason, err.Error())
 	}
 	open := make(chan struct{}, maxChannels)

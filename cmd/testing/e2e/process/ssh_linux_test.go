@@ -200,6 +200,10 @@ func TestSSH(t *testing.T) {
 		}
 		c.in(t).Eventually("the reason", func() bool { return strings.HasPrefix(e.errs.String(), "muster: no program listens on port") })
 	})
+	t.Run("says that it does not listen", func(t *testing.T) {
+		e := l.start(t, "ssh -N -R 0:localhost:"+closedPort(t)+" W.muster")
+		c.in(t).Eventually("the reason", func() bool { return strings.Contains(e.errs.String(), "omit -R") })
+	})
 	t.Run("ends a command whose reader has gone", func(t *testing.T) {
 		l.prints(t, "mkfifo open; ssh W.muster yes <>open | head -n 1", "y")
 	})
@@ -224,6 +228,7 @@ func TestSSH(t *testing.T) {
 			c.wait(t, 0, world, "live")
 			l.prints(t, "ssh root@"+host+".muster printenv MUSTER_WORLD", world)
 		}
+		l.refused(t, "rl.muster", "name one of them, as rl-ROLE-REPLICA")
 		l.refused(t, "sweep.muster", "name one of them, as sweep-INDEX")
 		c.refuses("name one of them", "forward", "rl", "0:"+closedPort(t))
 		l.refused(t, "w.muster", "there is no world w")
