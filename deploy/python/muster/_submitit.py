@@ -94,6 +94,13 @@ class MusterJob(core.Job[Any]):
             raise error
         return super().results()
 
+    def _get_outcome_and_result(self) -> Any:
+        """submitit points to its logs, which lack causes such as a failed start or a limit of memory."""
+        try:
+            return super()._get_outcome_and_result()
+        except utils.UncompletedJobError as error:
+            raise utils.UncompletedJobError(f"{error}\nFor the cause, see 'muster explain {self.job_id.replace('_', '-')}'") from None
+
 
 class MusterExecutor(core.Executor):
     """Runs functions on a pool whose hosts share folder and this Python with you.

@@ -11,7 +11,7 @@ import unittest
 from pathlib import Path
 
 import submitit
-from submitit.core.utils import FailedJobError
+from submitit.core.utils import FailedJobError, UncompletedJobError
 
 import muster
 
@@ -94,6 +94,11 @@ class Submitit(unittest.TestCase):
         self.assertEqual(end(job), "FAILED")
         self.assertIn("ZeroDivisionError", job.stderr())
         self.assertIn("ZeroDivisionError", cluster.wait(job.job_id, "ended").first_cause.exit.last_lines)
+
+    def test_failed_start(self):
+        job = executor(options={"cwd": "/no/such/directory"}).map_array(abs, [1, 2])[1]
+        job._results_timeout_s = 0  # submitit would wait for a slow file system
+        self.assertRaisesRegex(UncompletedJobError, r"muster explain submitit-\d+-1'", results, job)
 
     def test_array(self):
         jobs = executor(name="sweep", options={"at_once": 1}).map_array(Training(), [1, 1, 0])
