@@ -37,10 +37,17 @@ func closedPort(t *testing.T) string {
 // forwardsTo waits until the last line of a forward names a host, and returns its local address.
 func (c *Cluster) forwardsTo(forward *Program, host string) string {
 	c.t.Helper()
-	line := regexp.MustCompile(`muster: http://(127\.0\.0\.1:\d+) leads to port \d+ beside rank \d of w, on ` + host + `\n$`)
+	line := regexp.MustCompile(`muster: http://(127\.0\.0\.1:\d+) leads to port \d+ beside rank \d of w\S*, on ` + host + `\n$`)
 	var found []string
 	c.Eventually("a forward to "+host, func() bool { found = line.FindStringSubmatch(forward.Log()); return found != nil })
 	return found[1]
+}
+
+// forwardWaits waits until the last line of a forward says that it has no rank.
+func (c *Cluster) forwardWaits(forward *Program) {
+	c.t.Helper()
+	line := regexp.MustCompile(`muster: the forward waits: .*\n$`)
+	c.Eventually("a forward that waits", func() bool { return line.MatchString(forward.Log()) })
 }
 
 func TestForward(t *testing.T) {

@@ -105,7 +105,7 @@ func TestShell(t *testing.T) {
 	agent.Stop()
 }
 
-// TestShell_AsUnixUser also has the limit of a team, and a shell that the host lacks.
+// TestShell_AsUnixUser also has --private, the limit of a team, and a shell that the host lacks.
 func TestShell_AsUnixUser(t *testing.T) {
 	t.Parallel()
 	p := newPeoplePool(t)
@@ -113,9 +113,11 @@ func TestShell_AsUnixUser(t *testing.T) {
 	ann := p.add(t, "ann", "--role", "user", "--unix-user", "ann")
 	ann.env = append(ann.env, "SHELL=/opt/no/fish")
 	p.must("team", "set", "vision", "--default-time", "11h")
-	w := startShell(t, p.Cluster, ann, "--name", "hers")
+	w := startShell(t, p.Cluster, ann, "--name", "hers", "--private", "--env", "A=xyzzy")
 	w.answers(p.Cluster, "echo $(id -un) $SHELL $HOME", "ann /bin/sh "+p.home("ann"))
 	p.shows("11h", "world", "get", "hers")
+	require.Contains(t, ann.must(t, "world", "get", "hers"), "xyzzy")
+	require.NotContains(t, p.add(t, "olga", "--role", "operator").must(t, "world", "get", "hers"), "xyzzy")
 	w.press("exit\r")
 	w.ends(0, "")
 	p.wait(t, 0, "hers", "completed")

@@ -87,3 +87,58 @@ func TestForward_LeavesALostHost(t *testing.T) {
 	defer a.Signal(syscall.SIGCONT)
 	requireChecksum(t, proxy.Direct, c.forwardsTo(forward, "b"))
 }
+
+// TestSSH_PreemptedTask: a connection ends with its rank, and a forward waits for the next one.
+func TestSSH_PreemptedTask(t *testing.T) {
+	t.Parallel()
+	need.Long(t, "test-ways")
+	c := OneServer(t, "--lease", "10s", "--min-run", "1s")
+	l := newLaptop(t, c)
+	startHost(t, c, "a")
+	c.must("submit", "--name", "w", "--array", "0-1%1", "--preemptible", "--", "sleep", "1000")
+	forward := Start(t, "forward", "forward", "--servers", c.Addresses(), "w-1", "0:"+serveChecksums(t, "tcp", "127.0.0.1:0"))
+	c.forwardWaits(forward)
+	l.refused(t, "w-1.muster", "waits for its turn")
+	c.must("cancel", "w-0")
+	c.forwardsTo(forward, "a")
+	open := l.start(t, "ssh w-1.muster 'echo up; sleep 1000'")
+	c.Eventually("the session", func() bool { return open.out.String() == "up\n" })
+
+	c.create(t, "urgent", 2, "exec sleep 1000", "--priority", "1")
+	open.ends(255, "^muster: .*has ended")
+	c.forwardWaits(forward)
+	c.must("cancel", "urgent")
+	requireChecksum(t, proxy.Direct, c.forwardsTo(forward, "a"))
+	l.prints(t, "ssh w-1.muster printenv MUSTER_ARRAY_INDEX", "1")
+	c.must("cancel", "w-1")
+	require.Zero(t, forward.Ended())
+}
+
+// TestForward_FollowsAJobThatRestarts: the replica's world has failed, and the next one has to wait
+// until the other role has stopped.
+func TestForward_FollowsAJobThatRestarts(t *testing.T) {
+	t.Parallel()
+	need.Long(t, "test-ways")
+	c, dir := OneServer(t, "--lease", "10s"), t.TempDir()
+	l := newLaptop(t, c)
+	startHost(t, c, "a")
+	const file = `name: w
+on-failure: restart-job
+grace: 5m
+roles:
+  fails: {command: "until test -e ready && rm fail; do sleep 0.1; done; exit 3"}
+  slow: {command: "trap 'until test -e stop; do sleep 0.1; done; exit' TERM; touch ready; sleep 1000 & wait"}
+`
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "job.yaml"), []byte(file), 0o600))
+	c.must("submit", "-f", filepath.Join(dir, "job.yaml"), "--cwd", dir)
+	forward := Start(t, "forward", "forward", "--servers", c.Addresses(), "w-fails-0", "0:"+serveChecksums(t, "tcp", "127.0.0.1:0"))
+	c.forwardsTo(forward, "a")
+	touch(t, dir, "fail")
+	c.shows("Restarting", "job", "get", "w")
+	l.refused(t, "w-fails-0.muster", "; see 'muster ")
+	c.forwardWaits(forward)
+	touch(t, dir, "stop")
+	requireChecksum(t, proxy.Direct, c.forwardsTo(forward, "a"))
+	c.must("cancel", "w")
+	require.Zero(t, forward.Ended())
+}
