@@ -9,7 +9,7 @@ import os
 import sys
 from _thread import get_ident
 
-from standby_inputs import identity_of, link_of, names_in, version_of
+from standby_inputs import content_of, identity_of, link_of, names_in, version_of
 from standby_rank import FRAMEWORKS, callers, is_standard, module_of, program
 
 TYPE_CHECKING = False
@@ -29,7 +29,8 @@ EFFECTS = (
 SILENT_EFFECTS = (
     "os.mkfifo os.mknod os.nice os.setpriority os.getpriority os.setsid os.setpgid os.setpgrp os.closerange os.statvfs os._exit "
     "_signal.alarm _signal.setitimer _signal.pause faulthandler.dump_traceback_later _posixshmem.shm_open _posixshmem.shm_unlink "
-    "_dbm.open _gdbm.open readline.write_history_file readline.read_history_file sys.settrace sys.setprofile"
+    "_dbm.open _gdbm.open readline.write_history_file readline.read_history_file sys.settrace sys.setprofile "
+    "_signal.siginterrupt _thread.start_new"
 ).split()
 THREADS = "_thread.start_new_thread _thread.start_joinable_thread threading._start_new_thread threading._start_joinable_thread".split()
 # The audit events that change a file, with the positions of each path and of its dir_fd.
@@ -44,8 +45,13 @@ FINDERS = ("_frozen_importlib", "importlib._bootstrap", "importlib.metadata", "i
 # Frameworks run these commands to describe the machine.
 QUERIES = ("uname", "lscpu", "ldconfig", "nvidia-smi", "rocm-smi", "rocminfo")
 ENDLESS_FILES = ("/dev/null", "/dev/zero", "/dev/random", "/dev/urandom")
+# These entries of /proc show the running rank, as do those of other processes.
+SHOW_THE_RANK = ("net", "locks", "meminfo", "loadavg")
 # A program that reads a larger file, or more files, has begun its work.
 MAX_BYTES, MAX_FILES = 16 << 20, 256
+
+signals: Any = __import__("_signal")
+set_handler, exit_now = signals.signal, os._exit
 
 
 def absolute(path: Any, dir_fd: int | None = None) -> str:
@@ -67,6 +73,11 @@ def standard_callers() -> list[str]:
             break
         found.append(f"{module_of(frame)}.{frame.f_code.co_name}")
     return found
+
+
+def shows_the_rank(path: str) -> bool:
+    entry = path.split("/")[2]
+    return entry in SHOW_THE_RANK or (entry.isdigit() and entry not in ("1", str(os.getpid())))
 
 
 class Wrapper:
@@ -125,20 +136,34 @@ class Guard:
         def audit(event: str, args: tuple[Any, ...]) -> None:  # it cannot be removed, so it must be cheap
             if event in events and (handler := events.get(event)):
                 self.check(handler, event, *args)
+            elif event == "os.putenv":
+                self._parked.before_set(*args)
 
         for name in list(sys.modules):
             self.wrap(name)
         for method in "read", "readall", "readinto":
             self._wrap(getattr(sys.stdin.buffer, "raw", sys.stdin.buffer), method, self._effect, "sys.stdin.read")
+        signals.signal = self._set_handler
         sys.addaudithook(audit)
         self._thread = get_ident()
 
     def end(self) -> None:
-        self._thread = None
+        main, self._thread = self._thread, None
         self._events.clear()
         for owner, name, wrapper in reversed(self._wrapped):
             if getattr(owner, name, None) is wrapper:
                 setattr(owner, name, wrapper.__wrapped__)
+        signals.signal = set_handler
+        for number in range(1, signals.NSIG):
+            if isinstance(handler := signals.getsignal(number), Wrapper) and get_ident() == main:
+                set_handler(number, handler.__wrapped__)
+
+    def _set_handler(self, number: int, handler: Any) -> Any:
+        """Slurm and pkill signal this process, too. Its handler would save an empty model, or make the next attempt stop."""
+        if callable(handler) and not isinstance(handler, Wrapper) and handler is not signals.default_int_handler:
+            handler = Wrapper(handler, lambda *args: None if self._thread is None else exit_now(0))
+        earlier = set_handler(number, handler)
+        return earlier.__wrapped__ if isinstance(earlier, Wrapper) else earlier
 
     def check(self, handler: Callable[..., None], /, *args: Any, **keywords: Any) -> None:
         """Call a handler, unless the hook itself is acting. No error may reach the program, which would go on unguarded."""
@@ -219,6 +244,8 @@ class Guard:
             self._parked.refuse(f"{path} is read during the imports")
         elif os.path.isfile(path) and (os.path.getsize(path) < MAX_BYTES or not self._parked.lines.is_watching):
             self._read(path, identity_of)
+            if (path, identity_of) in self._files.data and not path.startswith(program.libraries):
+                self._files.note_data(path, content_of)
         elif os.path.exists(path):
             self._parked.wait(f"opens {path}")
         else:
@@ -249,7 +276,7 @@ class Guard:
             if "/__init__." not in path or not path.endswith(".so") or os.path.exists(path):  # the listing covers the others
                 self._files.note_code(path)
         elif path.startswith(("/proc/", "/sys/")):
-            if parked.lines.is_watching:
+            if parked.lines.is_watching or (shows_the_rank(path) and program.acting_library() not in FRAMEWORKS):
                 parked.wait(f"reads {path}")
         elif path in parked.skipped:
             parked.wait(f"reads {path}, and that {parked.skipped[path]}")

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 # The endings of the entries by which a package counts as installed.
 INSTALLED = ("-info", ".pth", ".egg", ".egg-link")
+COMPARED_BYTES = 64 << 10
 
 
 def version_of(path: str) -> object:
@@ -34,6 +35,15 @@ def identity_of(path: str, follows: bool = True) -> object:
     except (OSError, ValueError):
         return None
     return (found.st_ino, found.st_mode) if S_ISDIR(found.st_mode) else (found.st_ino, found.st_size, found.st_ctime_ns)
+
+
+def content_of(path: str) -> object:
+    """Return identity_of, and the first bytes. Writes through mmap change no time, and NFS asks its server only at an open."""
+    try:
+        with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0) as file:
+            return hash(file.read(COMPARED_BYTES)), identity_of(path)
+    except OSError:
+        return identity_of(path)
 
 
 def link_of(path: str) -> object:
@@ -85,6 +95,9 @@ class Files:
         """Prepare for a quick call of change."""
         if self._settled == self._extent():
             return
+        with open("/proc/self/maps", "rb") as maps:  # the loader opens shared libraries without an event
+            for path in {line[line.find(b"/") : -1] for line in maps if b".so" in line}:
+                self.note_code(os.fsdecode(path))
         self.watch.reset()
         settled, covers = self._extent(), self.watch.covers
         self._unwatched = (

@@ -22,16 +22,18 @@ if TYPE_CHECKING:
 
 CLOCKS = frozenset(
     "time time_ns monotonic monotonic_ns perf_counter perf_counter_ns clock_gettime clock_gettime_ns times "
-    "localtime gmtime ctime asctime strftime now utcnow today".split()
+    "localtime gmtime ctime asctime strftime now utcnow today generate_time_safe".split()
 )
 WAITS = frozenset("sleep select poll accept listen recv sigwait sigtimedwait sigwaitinfo".split())
+# The tracing changes the results of the first two, and the others read files without an event.
+UNSAFE = frozenset("gettrace getprofile load_cert_chain load_verify_locations".split())
 # Functions with these names only change settings of the process, also in native code.
 SETTINGS = frozenset(
     "filterwarnings simplefilter getLogger get_logger setLevel set_verbosity set_verbosity_error set_verbosity_info seed manual_seed "
     "use device set_default_dtype set_num_threads set_printoptions set_float32_matmul_precision".split()
 )
 # With these a line can reach a global variable without naming it.
-INDIRECT = frozenset(("*", "globals", "locals", "vars", "eval", "exec", "__dict__"))
+INDIRECT = frozenset(("*", "globals", "locals", "vars", "eval", "exec", "dir", "getmembers", "__dict__"))
 # A program that takes more lines and calls has begun its work.
 MAX_STEPS = 200_000
 
@@ -44,6 +46,7 @@ class Line:
         self.calls: list[list[str]] = []  # dotted names, except for decorators and SETTINGS
         self.loads: set[str] = set()
         self.words: set[str] = set()
+        self.sets: set[object] = set()  # names of os.environ
 
     def lone_call(self, kind: type) -> Any:
         """Return the call that is the value of the only statement, if that is of some kind."""
@@ -55,6 +58,16 @@ def dotted(node: Any) -> list[str]:
     if isinstance(node, ast.Attribute):
         return [*dotted(node.value), node.attr]
     return dotted(node.value) if isinstance(node, ast.Subscript) else [getattr(node, "id", "")]
+
+
+def variables_set_by(node: Any) -> list[object]:
+    if isinstance(node, ast.Subscript):
+        key = vars(node.slice)["value"] if type(node.slice).__name__ == "Index" else node.slice  # Python 3.8
+        return [getattr(key, "value", None)] if dotted(node)[-1] == "environ" and not isinstance(node.ctx, ast.Load) else []
+    if dotted(node.func)[-2:] not in (["environ", "setdefault"], ["environ", "update"], ["environ", "pop"]):
+        return []
+    keys = [key for first in node.args[:1] for key in getattr(first, "keys", [first])]
+    return [*(getattr(key, "value", None) for key in keys), *(keyword.arg for keyword in node.keywords)]
 
 
 def parse(path: str) -> dict[int, Line]:
@@ -73,6 +86,8 @@ def parse(path: str) -> dict[int, Line]:
         node, field, number = due.pop()
         number = number if isinstance(node, ast.alias) else getattr(node, "lineno", number)
         line = lines.setdefault(number, Line())
+        if isinstance(node, (ast.Subscript, ast.Call)):
+            line.sets.update(variables_set_by(node))
         if isinstance(node, str):
             line.words.add(node)
         elif isinstance(node, list):
@@ -91,6 +106,8 @@ class Lines:
     def __init__(self, parked: Parked) -> None:
         self._parked, self._steps = parked, 0
         self._sources: dict[str, dict[int, Line]] = {}
+        # The variables that some line of the program sets, whether or not it runs in this attempt.
+        self.may_set: set[object] = set()
         self.is_watching = self._has_ended = False
         # The packages that have native code, or drive it.
         self.native = {"ctypes", *FRAMEWORKS}
@@ -193,11 +210,13 @@ class Lines:
         if path not in self._sources:
             try:
                 self._sources[path] = parse(path)
+                self.may_set.update(*(line.sets for line in self._sources[path].values()))
             except (OSError, SyntaxError, ValueError):
                 wait("has no source")
         line = self._line_of(frame)
         self._count_step()
-        if self._clocks and line.words & (INDIRECT | self._clocks.keys()):
+        hides_clock = "partial" in line.words and line.words & CLOCKS  # its calls cause no event
+        if hides_clock or (self._clocks and line.words & (INDIRECT | self._clocks.keys())):
             wait("uses the time")
         # Imports, definitions and settings cost nothing, and belong before the lazy imports.
         if line.calls or not all(isinstance(frame.f_globals.get(name, sys), type(sys)) for name in line.loads):
@@ -233,6 +252,8 @@ class Lines:
             name, module = function.__name__, function.__module__ or type(function.__self__).__module__
             if name in WAITS:
                 wait("waits")
+            elif name in UNSAFE or (name == "locals" and program.owns(frame)):  # each traced line updates that dictionary
+                wait("calls " + name)
             elif name in CLOCKS and not self._defer_clock(frame, function):
                 wait("reads the clock")
         if top_of(module) in self.native:
@@ -246,7 +267,7 @@ class Lines:
         if not call or call.args or call.keywords or len(line.calls) != 1 or frame.f_locals is not frame.f_globals:
             return False
         targets = line.statements[0].targets
-        if [type(target) for target in targets] != [ast.Name]:
+        if [type(target) for target in targets] != [ast.Name] or module_of(frame) not in ("__main__", self.importing()):
             return False
         self._clocks[targets[0].id] = frame.f_globals, clock
         return True

@@ -8,13 +8,28 @@ import sys
 from select import select
 
 from standby_guard import Guard
-from standby_inputs import Files, Variables
+from standby_inputs import Files, Variables, content_of
 from standby_lines import Lines
-from standby_rank import EVER_NEW, FRAMEWORKS, JOURNAL, Rank, callers, is_standard, observer, program, record, stamp_of, top_of, variables
+from standby_rank import (
+    EVER_NEW,
+    FRAMEWORKS,
+    JOURNAL,
+    Rank,
+    callers,
+    is_standard,
+    observer,
+    program,
+    record,
+    settings,
+    stamp_of,
+    top_of,
+    variables,
+)
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import NoReturn
+    from collections.abc import Callable
+    from typing import Any, NoReturn
 
 CHANNEL = 61
 # The names of the files through which a process uses a GPU.
@@ -39,6 +54,15 @@ def open_gpu() -> str:
     return ""
 
 
+def random_states() -> dict[str, object]:
+    readers: dict[str, Callable[[Any], object]] = {
+        "random": lambda module: module.getstate(),
+        "numpy.random": lambda module: repr(module.get_state(legacy=False)),
+        "torch.random": lambda module: module.get_rng_state().tolist(),
+    }
+    return {name: read(sys.modules[name]) for name, read in readers.items() if name in sys.modules}
+
+
 class Parked:
     def __init__(self) -> None:
         self._socket, self._pid = _socket.socket(fileno=CHANNEL), os.getpid()
@@ -56,6 +80,8 @@ class Parked:
         # The lazy import in progress, and the variables that the rank had changed by then.
         self._ahead = ""
         self._changed: dict[str, bytes | None] = {}
+        # The variables that lazy imports have read, each with the first of them.
+        self._read_ahead: dict[str, str] = {}
         self._imported = set(sys.modules)
         self.files, self.lines = Files(), Lines(self)
         self.guard, self._variables = Guard(self), Variables(self._before_read, self._is_picking)
@@ -68,6 +94,8 @@ class Parked:
             self.refuse("the command is a wrapper")
         observer.notice, observer.miss = self._notice, self._seek
         sys.meta_path.insert(0, observer)
+        if os.path.isfile(program.script):
+            self.files.note_data(program.script, content_of)
         self.lines.begin()
         if self.has_call:
             self._run_to_call()
@@ -172,10 +200,13 @@ class Parked:
         is_skipped = any(f"{name}.".startswith(f"{skipped}.") for skipped in self.skipped)
         if name in sys.modules or by not in sys.modules or is_skipped:
             return
+        then = {key: os.fsencode(value) if is_set else None for key, is_set, value in (v.partition("=") for v in changed)}
+        for key, value in settings().items():
+            if then.get(key) not in (None, os.fsencode(value)):
+                self.skipped[name] = f"follows a change of {key}"
+                return
         self._report("busy")
-        self._changed = {key: os.fsencode(value) if is_set else None for key, is_set, value in (v.partition("=") for v in changed)}
-        random_state = getattr(sys.modules.get("random"), "getstate", lambda: None)
-        self._ahead, before, was_watching = name, random_state(), self.lines.is_watching
+        self._ahead, self._changed, before, was_watching = name, then, random_states(), self.lines.is_watching
         self.lines.watch(False)
         self.guard.is_checking = False
         try:
@@ -184,7 +215,7 @@ class Parked:
             pass  # the program gets the error from its own import
         self.guard.is_checking = True
         self.lines.watch(was_watching)
-        if random_state() != before:
+        if not before.items() <= random_states().items():
             self.skip(name, "draws random numbers")
         self.after_import(name)
         self._ahead, self._changed = "", {}
@@ -218,13 +249,23 @@ class Parked:
     def _before_read(self, name: str) -> bool:
         if name in EVER_NEW and name.encode() in variables and self.lines.ignores_value():
             return False
-        if name in self._changed and self._changed[name] != variables.get(os.fsencode(name)):
+        if self._ahead:
+            self._read_ahead.setdefault(name, self._ahead)
+        is_unset = self._ahead and name in self.lines.may_set and name not in self._variables.written
+        if is_unset or (name in self._changed and self._changed[name] != variables.get(os.fsencode(name))):
             self.guard.check(self.wait, f"reads {name} before the program has set it")
         elif name in EVER_NEW and name not in self._variables.written:
             self.guard.check(self.wait, f"reads {name}")
         elif self.lines.is_watching:
             self.guard.check(self.wait)
         return True
+
+    def before_set(self, key: bytes, value: bytes) -> None:
+        """Warn of a setting that neither the rank before nor the source has announced. It is too late for a cold start."""
+        name = os.fsdecode(key)
+        if name in self._read_ahead and not self._ahead and value != variables.get(key) and program.acting_library() not in FRAMEWORKS:
+            module = self._read_ahead.pop(name, "")
+            os.write(2, os.fsencode(f"muster: warm start: {module} has already read {name}; set it above your imports\n"))
 
     def _is_picking(self) -> bool:
         return self.has_call or program.acting_library() in SCANNERS or self.guard.is_standard_query()

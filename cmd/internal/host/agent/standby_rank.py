@@ -43,6 +43,20 @@ def changes_since(earlier: dict[bytes, bytes]) -> dict[bytes, bytes | None]:
     return {} if now == earlier else {name: now.get(name) for name in {*now, *earlier} if now.get(name) != earlier.get(name)}
 
 
+def settings() -> dict[str, str]:
+    """Return the state that late imports keep, apart from variables. The keys have spaces, unlike those of variables."""
+    native = sys.modules.get("torch._C")
+    try:
+        directory = os.getcwd()
+    except OSError:
+        directory = ""
+    return {
+        "the working directory": directory,
+        "the standard error": str(sys.stderr is sys.__stderr__),
+        "the default dtype": str(getattr(native, "get_default_dtype", lambda: "torch.float32")()),
+    }
+
+
 def callers(frame: FrameType | None) -> Iterator[FrameType]:
     """Yield a frame and those that have called it, except for the hook's."""
     while frame:
@@ -141,7 +155,7 @@ def record(kind: str, *fields: str | bytes) -> bytes:
     """Return a line of the journal. After an upgrade, the rank that writes it may be of an older release.
 
     import NAME                  an installed module that the program imports
-    lazy NAME BY [VARIABLE...]   one that a framework imports late, with the variables changed until then
+    lazy NAME BY [VARIABLE...]   one that a framework imports late, with the variables changed until then, and the settings
     own NAME FILE STAMP          a module of the program
     skip NAME WHY                a module or file before which a parked process must wait
     has NAME...                  its variables of EVER_NEW, some of which a parked process lacks
@@ -188,7 +202,7 @@ class Rank:
             by = program.acting_library()
             if by in FRAMEWORKS and (top_of(name) in FRAMEWORKS or is_standard(path)):
                 changes = (key if value is None else key + b"=" + value for key, value in changes_since(self._variables).items())
-                self._write(record("lazy", name, by, *sorted(changes)))
+                self._write(record("lazy", name, by, *sorted(changes), *map("=".join, settings().items())))
             elif not by and not is_standard(path):
                 self._write(record("import", name))
 

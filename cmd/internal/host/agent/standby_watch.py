@@ -6,13 +6,15 @@ import os
 import sys
 from select import select
 
-from standby_rank import program, variables
+from standby_rank import STANDARD, program, variables
 
 # ext4, XFS, Btrfs, ZFS, tmpfs and overlayfs. On others, another machine may change a file unreported.
 LOCAL_FILE_SYSTEMS = (0xEF53, 0x58465342, 0x9123683E, 0x2FC12FC1, 0x01021994, 0x794C7630)
 ALL_CHANGES = 0xFCE
 # The ranks need inotify, too. So only this many parked processes of a world use it, and half of the watches.
 MAX_WATCHERS = 8
+# The shared libraries of an environment lie beside its standard library.
+SHARED = os.path.dirname(STANDARD[:-1]) + "/"
 
 
 class Watch:
@@ -41,8 +43,9 @@ class Watch:
 
     def covers(self, path: str) -> bool:
         """Watch a path, and report whether each change below its directory of libraries will be an event."""
-        if path not in self._covered and self.fd >= 0 and len(self._covered) < self._limit and (path + "/").startswith(program.libraries):
-            is_reached = path + "/" in program.libraries or (self.covers(os.path.dirname(path)) and not os.path.islink(path))
+        roots = (*program.libraries, SHARED)
+        if path not in self._covered and self.fd >= 0 and len(self._covered) < self._limit and (path + "/").startswith(roots):
+            is_reached = path + "/" in roots or (self.covers(os.path.dirname(path)) and not os.path.islink(path))
             self._covered[path] = is_reached and (not os.path.exists(path) or self._add(os.fsencode(path)))
         return self._covered.get(path, False)
 

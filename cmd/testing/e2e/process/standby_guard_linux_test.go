@@ -1,6 +1,7 @@
 package process
 
 import (
+	"fmt"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -93,6 +94,31 @@ signal.signal(signal.SIGTERM, lambda *_: print("preempted in", os.environ["MUSTE
 	requireGone(t, c, []int{parked})
 	c.must("world", "stop", "urgent")
 	w.restartsWarm(3, "library")
+}
+
+// TestStandby_InJobsAcrossLeaders parks processes under one leader, and wakes them under the next.
+func TestStandby_InJobsAcrossLeaders(t *testing.T) {
+	t.Parallel()
+	needPython(t)
+	c := New(t)
+	startStandbyHost(t, c, "--slots", "4")
+	files := newStandbyWorld(t, c, "", map[string]string{"main.py": importsLibrary, "site-packages/library.py": ""})
+	role := fmt.Sprintf(`{standby: true, restart: all, report-interval: 200ms, cwd: %s, env: {PYTHONPATH: site-packages}, command: [%s, main.py]}`,
+		files.dir, need.DebianPython)
+	files.write("job.yaml", fmt.Sprintf("name: job\nroles: {first: %s, second: %[1]s}", role))
+	c.must("submit", "-f", files.dir+"/job.yaml")
+	c.must("submit", "--name", "array", "--array", "0-1", "--restart", "rank", "--standby", "--report-interval", "200ms", "--cwd", files.dir,
+		"--env", "PYTHONPATH=site-packages", "--", need.DebianPython, "main.py")
+	parked := map[*standbyWorld]int{}
+	for _, name := range []string{"array-0", "array-1", "job-first-0", "job-second-0"} {
+		w := &standbyWorld{c, t, name, files.dir}
+		parked[w] = w.parked(0, "library")
+	}
+	c.Leader().Kill()
+	for w, pid := range parked {
+		w.restartsWarm(1, "library")
+		require.Equal(t, pid, w.pid(2))
+	}
 }
 
 // TestUpgrade_Standby: the new agent parks a guarded process beside a rank of the release.

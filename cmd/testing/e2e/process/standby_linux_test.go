@@ -130,6 +130,8 @@ func TestStandby_StartsCold(t *testing.T) {
 		{"keeps", "import tqdm.keeps", "", restart, "was read during the imports: MUSTER_ATTEMPT"},
 		{"picks", "import tqdm.picks", "", restart, "imports: MASTER_PORT"},
 		{"reads", `os.path.exists("settings")`, "", writes("settings", ""), "settings has changed"},
+		{"calls", "os.open(__file__, 0); os.getenv('MASTER_PORT'); os.sys.modules['_muster_standby'].standby()", "", restart,
+			`was read before standby\(\): MASTER_PORT`},
 		{"prints", `print("a line\n" * 5000)`, "", restart, "prints more than 32 KiB"},
 		{"edited", "", "", writes("main.py", importsLibrary+"\n"), "main.py has changed"},
 		{"upgraded", "", "", writes("site-packages/library.py", ""), "library.py has changed"},
@@ -352,13 +354,20 @@ func TestStandby_Frameworks(t *testing.T) {
 	}
 }
 
+// endsLazily poses as a part of PyTorch, so that a test can wait for the last lazy import.
+const endsLazily = `
+import torch
+torch.__path__.append(os.path.dirname(__file__))
+__name__ = "torch.last"
+def finish(): import torch.finished`
+
 // requireEqualLosses resumes a training from one checkpoint after a warm and after a cold start.
 func requireEqualLosses(t *testing.T, python, framework string, ranks int) {
 	c := OneServer(t)
 	c.patience = 3 * time.Minute // the imports leave a busy machine to others
 	startStandbyHost(t, c)
 	w := newStandbyWorld(t, c, "w", map[string]string{
-		"train.py": standbyTestdata(t, "train.py"), "site-packages/last.py": notesParking,
+		"train.py": standbyTestdata(t, "train.py"), "site-packages/last.py": notesParking + endsLazily, "site-packages/finished.py": "",
 	}).create(fmt.Sprintf("--procs %d --max-restarts 0 -- %s train.py %s", ranks, python, framework))
 	losses := func(attempt int, warm string) (byRank []string) {
 		for i := range ranks {
@@ -370,9 +379,12 @@ func requireEqualLosses(t *testing.T, python, framework string, ranks int) {
 		return byRank
 	}
 	first := losses(1, "False")
-	time.Sleep(3 * time.Second) // no event tells that a report is newer than the last lazy import
 	for rank := range ranks {
-		w.parked(rank, "last")
+		parked := w.parked(rank, "last", "finished")
+		c.Eventually("the parked process waits", func() bool { // the report may be older than that import
+			stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", parked))
+			return strings.Contains(string(stat), ") S ")
+		})
 	}
 	t.Log(c.must("ps", "w"))
 	require.NotRegexp(t, "its imports wait|it leaves out", c.must("explain", "w"))

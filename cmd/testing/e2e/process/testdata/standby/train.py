@@ -21,7 +21,7 @@ elif sys.argv[1] == "torchvision":
 elif sys.argv[1] == "transformers":
     from transformers import BertConfig, BertForMaskedLM, Trainer, TrainingArguments
 
-from last import warm as was_warm  # noqa: E402
+import last  # noqa: E402
 
 CHECKPOINT = "checkpoint"
 resumes = os.environ["MUSTER_ATTEMPT"] != "1"
@@ -102,6 +102,7 @@ def with_lightning():
 
 
 globals()["with_" + sys.argv[1]]()
-print(f"\nlosses {' '.join(losses)} in attempt {os.environ['MUSTER_ATTEMPT']}, warm {was_warm}")
+last.finish()
+print(f"\nlosses {' '.join(losses)} in attempt {os.environ['MUSTER_ATTEMPT']}, warm {last.warm}")
 signal.signal(signal.SIGTERM, signal.SIG_DFL)
 signal.pause()
