@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,18 +19,20 @@ import (
 // probation is how long a disk that refused a write must accept writes before its node may lead.
 const probation = 10 * time.Second
 
-// disk is a log in memory whose writes can hang or fail.
+// disk is a log in memory whose writes can be slow, hang or fail.
 type disk struct {
 	*raft.InmemStore
 	mu      sync.Mutex
 	hangs   chan struct{} // closed when writes continue; nil while they do not hang
 	refuses error
+	takes   atomic.Int64 // nanoseconds for each write
 }
 
 func (d *disk) write(do func() error) error {
 	d.mu.Lock()
 	hangs, refuses := d.hangs, d.refuses
 	d.mu.Unlock()
+	time.Sleep(time.Duration(d.takes.Load()))
 	if hangs != nil {
 		<-hangs
 	}

@@ -102,3 +102,52 @@ func TestSilence_OneVoterSuspects_OneElection(t *testing.T) {
 	}
 	require.GreaterOrEqual(t, single, 19, "the timers of both may end at once")
 }
+
+func slowDown(disks map[string]*disk, write time.Duration) {
+	for _, d := range disks {
+		d.takes.Store(int64(write))
+	}
+}
+
+// Neither heartbeats nor the answers to probes may wait for a disk.
+func TestSilence_SlowDisks_NoElection(t *testing.T) {
+	onDisks(t, 3, func(t *testing.T, c *cluster, disks map[string]*disk, _ *hangReports) {
+		leader, others := settled(t, c)
+		term := leader.Term().Number()
+		for _, timeouts := range []time.Duration{1, 3, 7} { // the fence closes after 10
+			slowDown(disks, timeouts*raftnode.DefaultTimeout)
+			for _, m := range append(others, leader) {
+				outcome := propose(leader, "slowly")
+				time.Sleep(timeouts * raftnode.DefaultTimeout * 3 / 4)
+				time.AfterFunc(raftnode.DefaultTimeout*3/5, hang(c, m)) // long enough for a probe
+				require.NoError(t, <-outcome)
+			}
+		}
+		slowDown(disks, 0)
+		c.RequireConverged()
+		require.Equal(t, term, c.Leader().Term().Number())
+	})
+}
+
+// The leader falls silent at each stage of a write.
+func TestSilence_SlowDisks_LeaderIsReplaced(t *testing.T) {
+	const slow = raftnode.DefaultTimeout / 10
+	var pauses []time.Duration
+	for stage := range time.Duration(15) {
+		onDisks(t, 3, func(t *testing.T, c *cluster, disks map[string]*disk, _ *hangReports) {
+			old, others := settled(t, c)
+			slowDown(disks, slow)
+			propose(old, "under way")
+			time.Sleep(stage * slow / 5)
+			mend, began := hang(c, old), time.Now()
+			c.Eventually("another leader", func() bool { return slices.ContainsFunc(others, leads) })
+			pauses = append(pauses, time.Since(began))
+			mend()
+			write(t, c, "after")
+			slowDown(disks, 0)
+			c.RequireConverged()
+		})
+	}
+	slices.Sort(pauses)
+	require.Less(t, pauses[len(pauses)/3], raftnode.DefaultTimeout*5/4+6*slow, "a candidate and its voter write at most three times each")
+}
