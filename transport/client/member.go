@@ -245,7 +245,7 @@ func (m *Member) runSessions() error {
 	failures := 0
 	for attempt := 1; ; attempt++ {
 		searched := time.Now()
-		ctx, address := m.client.guessLeader(m.ctx)
+		ctx, address := m.client.guessLeader(m.ctx, time.Until(m.Lease()))
 		if address == "" {
 			address = m.nextAddress(attempt)
 		}

@@ -85,6 +85,13 @@ func (c *Client) returnPause(t *musterv1.Timeouts, left time.Duration, failures 
 // silenceLimit returns how long a connection with sessions may receive nothing.
 func (c *Client) silenceLimit() time.Duration { return maxSilence + c.patience() }
 
+// leaseEndsInSilence reports whether a very patient member cannot afford one more silence. Its
+// maxSilences take longer than veryPatientMargin.
+func (m *Member) leaseEndsInSilence() bool {
+	left := time.Until(m.Lease())
+	return !m.client.hurried.Load() && left > 0 && left < m.client.silenceLimit()
+}
+
 // maxSearchPatience is short, since a search may wait that long for a leader that hangs.
 const maxSearchPatience = 2 * time.Second
 

@@ -160,7 +160,7 @@ func (s *session) run(ctx context.Context) error {
 			if last := s.received.at(); last != lastReceived {
 				silences, lastReceived = 0, last
 			}
-			if silences++; s.leader == nil || silences >= maxSilences {
+			if silences++; s.leader == nil || silences >= maxSilences || silences == maxSilences-1 && s.member.leaseEndsInSilence() {
 				return errLost
 			}
 			leader, first := s.leader, silences == 1

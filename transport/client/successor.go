@@ -44,7 +44,7 @@ func (s *servers) isConnected(address string) bool {
 // guessLeader returns the context and the address for a session that needs no search. If the
 // connection to the leader has broken, the successor accepts or redirects it after the election. A
 // client guesses once after a welcome: for its other members, a shared search is cheaper.
-func (c *Client) guessLeader(ctx context.Context) (_ context.Context, address string) {
+func (c *Client) guessLeader(ctx context.Context, leaseLeft time.Duration) (_ context.Context, address string) {
 	last := c.leader.newest()
 	if !c.inCrowd() {
 		return ctx, ""
@@ -57,6 +57,9 @@ func (c *Client) guessLeader(ctx context.Context) (_ context.Context, address st
 		term++
 	}
 	wait := c.silenceLimit() * 2 / 3 // the rest is for the welcome
+	if leaseLeft > 0 {
+		wait = min(wait, leaseLeft/4) // if only this connection has broken, no election stops the cluster's clock
+	}
 	return metadata.AppendToOutgoingContext(ctx, rpcstatus.SuccessorKey, fmt.Sprint(term, wait.Milliseconds())), address
 }
 

@@ -1,26 +1,28 @@
 package client
 
 import (
+	"fmt"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc/metadata"
 
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/rpcstatus"
 )
 
-// silentFleet returns three nodes. n1 admits a member with a lease of 30 s, announces a fleet of
+// silentFleet returns three nodes. n1 admits a member with that lease, announces a fleet of
 // 4,096, and sends nothing more. The counter has its sessions.
-func silentFleet(t *testing.T) (*fakes, *atomic.Int64) {
+func silentFleet(t *testing.T, lease time.Duration) (*fakes, *atomic.Int64) {
 	all := []string{"n1", "n2", "n3"}
 	f, sessions := newFakes(t, all...), &atomic.Int64{}
 	f.lead("n1", 100, 2, all...)
 	f.nodes["n1"].join = func(req *musterv1.JoinRequest) (*musterv1.JoinResponse, error) {
 		answer := joined(req, 501)
-		answer.Timeouts.LeaseNs, answer.Timeouts.DeliveryNs = int64(30*time.Second), int64(30*time.Second)
+		answer.Timeouts.LeaseNs, answer.Timeouts.DeliveryNs = int64(lease), int64(30*time.Second)
 		return answer, nil
 	}
 	f.nodes["n1"].session = func(s *fakeSession) error {
@@ -47,7 +49,7 @@ func (n *fakeNode) awaitsSession() <-chan time.Time {
 
 func TestMember_AsksOneFollowerAboutABusyLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, sessions := silentFleet(t)
+		f, sessions := silentFleet(t, 30*time.Second)
 		joinW(t, f.client(t, "n1"), MemberConfig{})
 		asked := func(within time.Duration) []int64 {
 			time.Sleep(within)
@@ -63,7 +65,7 @@ func TestMember_AsksOneFollowerAboutABusyLeader(t *testing.T) {
 
 func TestMember_LeavesAHungLeaderAndAHungFollower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, _ := silentFleet(t)
+		f, _ := silentFleet(t, 30*time.Second)
 		opened, began := f.nodes["n3"].awaitsSession(), time.Now()
 		joinW(t, f.client(t, "n1"), MemberConfig{})
 		time.Sleep(2 * time.Second)
@@ -77,7 +79,7 @@ func TestMember_LeavesAHungLeaderAndAHungFollower(t *testing.T) {
 // Older servers do not wait for the election.
 func TestMember_SearchesAfterARefusedGuess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, _ := silentFleet(t)
+		f, _ := silentFleet(t, 30*time.Second)
 		opened := f.nodes["n3"].awaitsSession()
 		f.nodes["n2"].session = func(*fakeSession) error {
 			f.lead("n3", 100, 3, "n3")
@@ -89,6 +91,28 @@ func TestMember_SearchesAfterARefusedGuess(t *testing.T) {
 		time.Sleep(veryPatientMargin / 2)
 		require.Len(t, opened, 1)
 	})
+}
+
+// The leader lives, so the cluster's clock runs.
+func TestMember_ReturnsWithinTheShortestVeryPatientLease(t *testing.T) {
+	for i := range 10 {
+		synctest.Test(t, func(t *testing.T) {
+			f, sessions := silentFleet(t, veryPatientMargin+defaultInterval)
+			f.nodes["n2"].session = func(s *fakeSession) error {
+				var term, wait int
+				_, _ = fmt.Sscan(metadata.ValueFromIncomingContext(s.Context(), rpcstatus.SuccessorKey)[0], &term, &wait)
+				_ = sleep(s.Context(), time.Duration(wait)*time.Millisecond)
+				return rpcstatus.New(musterv1.Reason_REASON_NOT_LEADER, "n1 still leads")
+			}
+			m, breaks := joinW(t, f.client(t, "n1"), MemberConfig{}), i > 0
+			const left = 3500 * time.Millisecond
+			if time.Sleep(time.Until(m.Lease()) - left); breaks {
+				f.network.Reset("n1")
+			}
+			time.Sleep(left)
+			require.EqualValues(t, 2, sessions.Load(), "the stream is stuck; its connection breaks: %v", breaks)
+		})
+	}
 }
 
 // A server closes a connection that shows no credential within seconds.
