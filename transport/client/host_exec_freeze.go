@@ -44,8 +44,7 @@ func (c *Command) Consume() {
 // Finish is the last step of a command: it gives the exit that the handler is about to return.
 func (c *Command) Finish(exit *musterv1.ExecExit) {
 	c.Step(func() {
-		if c.kept != nil && !c.kept.finished && c.ctx.Err() == nil { // its caller must not take a cancellation for its own end
-			c.kept.finished = true
+		if c.kept != nil && c.ctx.Err() == nil && !c.kept.finished.Swap(true) { // its caller must not take a cancellation for its own end
 			_ = c.kept.stream.put(exitReport(0, exit).GetOutput())
 		}
 	})
@@ -97,13 +96,13 @@ func (m *Member) FreezeCommands(save func(*Command) ([]byte, bool)) (state []byt
 
 func (c *Command) freeze(save func(*Command) ([]byte, bool)) (f frozenCommand, ok bool) {
 	order, err := proto.Marshal(c.Order)
-	if ok = err == nil && c.ctx.Err() == nil; ok && !c.kept.finished {
+	if ok = err == nil && c.ctx.Err() == nil; ok && !c.kept.finished.Load() {
 		f.Handler, ok = save(c)
 	}
 	s := c.kept.stream
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f.Order, f.Output, f.Acked, f.Consumed, f.Finished = order, bytes.Clone(s.out.Bytes()), s.acked, s.consumed, c.kept.finished
+	f.Order, f.Output, f.Acked, f.Consumed, f.Finished = order, bytes.Clone(s.out.Bytes()), s.acked, s.consumed, c.kept.finished.Load()
 	return f, ok
 }
 

@@ -5,11 +5,14 @@ import (
 	"errors"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	musterv1 "muster/proto/muster/v1"
+	"muster/transport/rpcstatus"
 )
 
 // keptCommands are those of a host that can resume. The zero value has none.
@@ -25,7 +28,8 @@ type keptCommand struct {
 	heard    chan struct{} // has an element after a segment of the caller
 	rerouted chan struct{}
 	steps    sync.RWMutex // held for writing while the command is frozen
-	finished bool         // the stream has the exit
+	finished atomic.Bool  // the stream has the exit
+	begun    bool         // it may have started; belongs to the goroutine of serve
 }
 
 // execRoute leads to the leader of a session. Its connection is its own, so that no report or order
@@ -68,7 +72,8 @@ func (h *hosting) keep(c *Command, from frozenCommand) {
 	stream, key := newExecStream(make(chan struct{}, 1)), string(c.Order.GetClaim().GetKey())
 	stream.out.Write(from.Output)
 	stream.acked, stream.sent, stream.consumed = from.Acked, from.Acked, from.Consumed
-	c.kept = &keptCommand{stream: stream, heard: make(chan struct{}, 1), rerouted: make(chan struct{}, 1), finished: from.Finished}
+	c.kept = &keptCommand{stream: stream, heard: make(chan struct{}, 1), rerouted: make(chan struct{}, 1), begun: from.Handler != nil}
+	c.kept.finished.Store(from.Finished)
 	c.reading, c.Inherited = make(chan struct{}, 1), from.Handler
 	c.ctx, c.cancel = context.WithCancel(h.member.ctx)
 	h.kept.mu.Lock()
@@ -148,6 +153,9 @@ func (r *execRoute) call(c *Command, away *time.Timer) (connected bool, err erro
 	defer sending.Wait()
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer cancel()
+	if !c.kept.begun || c.kept.finished.Load() {
+		ctx = metadata.AppendToOutgoingContext(ctx, rpcstatus.IdleKey, "1")
+	}
 	call, err := newMembers(conn).ServeExec(ctx)
 	if err != nil {
 		return false, err
@@ -171,6 +179,7 @@ func (r *execRoute) call(c *Command, away *time.Timer) (connected bool, err erro
 		switch m, err = call.Recv(); {
 		case m.GetSegment() != nil:
 			err = stream.receive(m.GetSegment())
+			c.kept.begun = true
 			nudge(c.kept.heard)
 		case m.GetConnected():
 			if stream.rewind(); !connected {

@@ -209,9 +209,13 @@ func (s *Server) admitExec(ctx context.Context, q *musterv1.ExecRequest) (genera
 	return record.Generation, parallel, release, nil
 }
 
+// execAccount names a caller in the limits. Those of an open cluster have only addresses.
+func execAccount(caller *musterv1.Caller) string {
+	return fmt.Sprint(caller.GetKind(), cmp.Or(fsm.CallerName(caller), caller.GetAddress()))
+}
+
 func (s *Server) takeExecs(caller *musterv1.Caller, rights fsm.Rights, n int) (release func(), err error) {
-	name := fmt.Sprint(caller.GetKind(), cmp.Or(fsm.CallerName(caller), caller.GetAddress())) // callers of an open cluster have no names
-	if release, err = s.execs.Take(name, rights, n); err != nil {
+	if release, err = s.execs.Take(execAccount(caller), rights, n); err != nil {
 		s.cfg.Limited(LimitStreams)
 		return nil, rpcstatus.New(musterv1.Reason_REASON_FULL, "%v", err)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
@@ -140,7 +141,7 @@ func (v *memberService) ServeExec(stream grpc.BidiStreamingServer[musterv1.Serve
 		if !allowed {
 			break
 		}
-		if host.Count(func() (func(), error) { return s.takeExecs(payer, rights, 1) }) != nil {
+		if host.Count(func() (func(), error) { return s.takeKept(ctx, payer, rights) }) != nil {
 			uncounted++
 		}
 		select {
@@ -152,6 +153,17 @@ func (v *memberService) ServeExec(stream grpc.BidiStreamingServer[musterv1.Serve
 		}
 	}
 	return nil // which ends the command
+}
+
+// takeKept counts a command without a caller. Idle ones first use an account of their own: a caller
+// that lacks the key, or has consumed the exit, never frees their places and needs new ones.
+func (s *Server) takeKept(ctx context.Context, payer *musterv1.Caller, rights fsm.Rights) (release func(), err error) {
+	if len(metadata.ValueFromIncomingContext(ctx, rpcstatus.IdleKey)) > 0 {
+		if release, err := s.execs.Take("idle "+execAccount(payer), rights, 1); err == nil {
+			return release, nil
+		}
+	}
+	return s.takeExecs(payer, rights, 1)
 }
 
 // checkClaim reports whether the owner of a command may still run it, and for whose limits it

@@ -154,6 +154,50 @@ func TestResume_CommandsWithoutACallerCount(t *testing.T) {
 	})
 }
 
+// After a gap, hosts keep commands whose key the caller never got, or whose exit it has consumed.
+func TestResume_LeftoversTakeNoPlaces(t *testing.T) {
+	for _, consumed := range []bool{false, true} {
+		t.Run(fmt.Sprint("consumed ", consumed), func(t *testing.T) {
+			LongBubble(t, nil, func(t *testing.T, c *Cluster) {
+				const parallel, ranks = client.MaxExecParallel, client.MaxExecParallel + 8
+				c.Network.SetUnbounded()
+				for i := range ranks / 8 {
+					joinExecHost(t, c, fmt.Sprint("h", i), "resume")
+				}
+				cl := c.ClientAt("laptop")
+				c.LiveGang(t, cl, "w", ranks, 8, nil)
+				c.Network.SetDelay(time.Millisecond)
+				e, exits := startExec(t, cl, execOfAll("w", parallel, "ls")), 0
+				readExits := func(n int) {
+					for exits < n {
+						_, frame, err := e.Next(Soon(t))
+						require.NoError(t, err)
+						if require.Empty(t, frame.GetExit().GetFailure()); frame.GetExit() != nil {
+							exits++
+						}
+					}
+				}
+				if consumed {
+					time.Sleep(time.Second)
+				}
+				mend := unplug(c)
+				if time.Sleep(time.Second); consumed {
+					readExits(parallel)
+				}
+				c.ReplaceLeader()
+				time.Sleep(5 * time.Second)
+				c.Network.Reset("laptop") // what was under way is lost
+				mend()
+				began := time.Now()
+				readExits(ranks)
+				require.Less(t, time.Since(began), 15*time.Second)
+				e.Close()
+				require.Len(t, runExec(t, cl, execOfAll("w", parallel, "ls")), ranks)
+			})
+		})
+	}
+}
+
 func TestResume_OutputOutlastsItsWorld(t *testing.T) {
 	OneNode(t, nil, func(t *testing.T, c *Cluster) {
 		cl, a := c.ClientAt("laptop"), joinExecHost(t, c, "a", "resume")
