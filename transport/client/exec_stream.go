@@ -27,6 +27,8 @@ const (
 	maxRecord = maxExecFrame + 16
 	// Fewer consumed bytes than minAck are not worth a segment, and maxAck do not wait for more.
 	minAck, maxAck = 8 << 10, 256 << 10
+	// maxSpare is the unused memory that a buffer may keep for longer than windowLife.
+	maxSpare = 128 << 10
 )
 
 var errStreamBroken = errors.New("the other end of the command has broken the rules of its stream")
@@ -39,6 +41,7 @@ type execStream struct {
 	mu      sync.Mutex
 	changed sync.Cond
 	closed  bool
+	trims   bool // a timer of trimSoon runs
 
 	out         bytes.Buffer // what the other end has not consumed
 	acked, sent uint64       // the positions of out, and of the next segment
@@ -95,6 +98,7 @@ func (s *execStream) put(frame proto.Message) error {
 		return ErrExecEnded
 	}
 	_, err := protodelim.MarshalTo(&s.out, frame)
+	s.trimSoon()
 	nudge(s.due)
 	return err
 }
@@ -152,6 +156,7 @@ func (s *execStream) receive(segment *musterv1.ExecSegment) error {
 	if known := end - segment.GetOffset(); segment.GetOffset() <= end && known < uint64(len(data)) {
 		s.in.Write(data[known:])
 	}
+	s.trimSoon()
 	s.changed.Broadcast()
 	return nil
 }
@@ -194,7 +199,29 @@ func (s *execStream) consume() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.consumed, s.peeked = s.consumed+uint64(len(s.in.Next(s.peeked))), 0
+	s.trimSoon()
 	if s.owesAck() {
 		nudge(s.due)
 	}
 }
+
+// trimSoon frees what a burst has left. Otherwise each stream would keep several times its largest
+// window. Called with mu held.
+func (s *execStream) trimSoon() {
+	if s.trims || !hasSpare(&s.in) && !hasSpare(&s.out) {
+		return
+	}
+	s.trims = true
+	time.AfterFunc(windowLife, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.trims = false
+		for _, b := range []*bytes.Buffer{&s.in, &s.out} {
+			if hasSpare(b) {
+				*b = *bytes.NewBuffer(append([]byte(nil), b.Bytes()...))
+			}
+		}
+	})
+}
+
+func hasSpare(b *bytes.Buffer) bool { return b.Cap()-b.Len() > maxSpare }

@@ -11,9 +11,11 @@ import (
 
 // A garbage collection competes with Raft and with starts, and can delay heartbeats. Servers
 // and agents therefore collect less often: a small heap may grow to five times its live size, a
-// large one by maxGarbage or to double its size.
+// large one by some bytes of garbage or to double its size.
 const (
-	maxGarbage = 512 << 20 // bytes
+	// ServerGarbage and AgentGarbage are those bytes. The memory of a host is for its ranks.
+	ServerGarbage, AgentGarbage = 512 << 20, 32 << 20
+
 	minPercent = 100
 	maxPercent = 400
 
@@ -23,7 +25,7 @@ const (
 )
 
 // garbagePercent returns the GOGC value for a heap with this many live bytes.
-func garbagePercent(live uint64) int {
+func garbagePercent(live, maxGarbage uint64) int {
 	if live == 0 {
 		return maxPercent
 	}
@@ -31,12 +33,12 @@ func garbagePercent(live uint64) int {
 }
 
 // TuneGarbage adapts GOGC after each collection until ctx ends, unless the environment sets GOGC.
-func TuneGarbage(ctx context.Context) {
+func TuneGarbage(ctx context.Context, maxGarbage uint64) {
 	if _, set := os.LookupEnv("GOGC"); set {
 		return
 	}
 	for ctx.Err() == nil {
-		if percent := garbagePercent(runtimeMetric("/gc/heap/live:bytes")); percent != int(runtimeMetric("/gc/gogc:percent")) {
+		if percent := garbagePercent(runtimeMetric("/gc/heap/live:bytes"), maxGarbage); percent != int(runtimeMetric("/gc/gogc:percent")) {
 			debug.SetGCPercent(percent) // stops all goroutines
 		}
 		if !awaitCollection(ctx, quietAfter) {

@@ -169,7 +169,7 @@ func (f *hostFlags) run(ctx context.Context, c *base.Globals, in io.Reader, log 
 		return err
 	}
 	defer service.Supervise(ctx, cfg.Logger, running.Status)()
-	go daemon.TuneGarbage(ctx)
+	go daemon.TuneGarbage(ctx, daemon.AgentGarbage)
 	go func() {
 		runtime.LockOSThread() // the next agent and its programs inherit the timer slack of this thread
 		defer runtime.UnlockOSThread()

@@ -150,7 +150,7 @@ func (f *serverFlags) run(ctx context.Context, c *base.Globals, log io.Writer) e
 	defer daemon.TakeSystemd().Supervise(ctx, cfg.Logger, n.Summary)()
 	tuning, stopTuning := context.WithCancel(context.Background())
 	var tuner sync.WaitGroup
-	tuner.Go(func() { daemon.TuneGarbage(tuning) })
+	tuner.Go(func() { daemon.TuneGarbage(tuning, daemon.ServerGarbage) })
 	defer tuner.Wait()
 	defer stopTuning()
 	closed := make(chan error, 1)
