@@ -48,6 +48,19 @@ func (p *Program) Beside() (Spec, error) {
 // an agent that replaces itself passes them on, for Inherit.
 func (p *Program) Pipes() (news, control *os.File) { return p.news, p.control }
 
+// FileInMemory returns a file without a path, which needs no disk.
+func FileInMemory(name string, content []byte) (*os.File, error) {
+	fd, err := memoryFile(name)
+	if err != nil {
+		return nil, err
+	}
+	file := os.NewFile(uintptr(fd), name)
+	if _, err := file.Write(content); err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	return file, nil
+}
+
 // Inherit takes hold of a guest by its Pipes.
 func Inherit(news, control *os.File, mark string) *Program {
 	p := &Program{mark: mark, news: news, control: control, starter: &Starter{}}

@@ -33,17 +33,13 @@ var smallKeeper = sync.OnceValue(func() string {
 	if err != nil {
 		return ""
 	}
-	fd, err := memoryFile("rank-keeper")
+	file, err := FileInMemory("rank-keeper", program)
 	if err != nil {
 		return ""
 	}
-	file := os.NewFile(uintptr(fd), "rank-keeper")
 	defer file.Close()
-	if _, err := file.Write(program); err != nil {
-		return ""
-	}
 	// The number must not be among those that a keeper gets. Nothing closes it.
-	high, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 100)
+	high, err := unix.FcntlInt(file.Fd(), unix.F_DUPFD_CLOEXEC, 100)
 	if err != nil {
 		return ""
 	}

@@ -58,11 +58,16 @@ func (p *Program) admitGuest() error {
 // Settings returns the limits of a group of cgroup 1 as one text, which changes if a program of
 // root edits one. The limit with swap cannot fall below that of memory, so it is left out.
 func (g *Group) Settings() string {
-	cpu := cmp.Or(g.CPU, g.CPUAcct) // most machines mount the two together
-	return readControl(g.Pids, "pids.max") +
-		readControls(g.Memory, "memory.limit_in_bytes", "memory.soft_limit_in_bytes", "memory.kmem.limit_in_bytes",
-			"memory.kmem.tcp.limit_in_bytes", "memory.swappiness", "memory.oom_control") +
-		readControls(cpu, "cpu.cfs_quota_us", "cpu.cfs_period_us", "cpu.cfs_burst_us", "cpu.shares")
+	text := readControl(g.Pids, "pids.max")
+	for _, name := range []string{
+		"limit_in_bytes", "soft_limit_in_bytes", "kmem.limit_in_bytes", "kmem.tcp.limit_in_bytes", "swappiness", "oom_control",
+	} {
+		text += readControl(g.Memory, "memory."+name)
+	}
+	for _, name := range []string{"cfs_quota_us", "cfs_period_us", "cfs_burst_us", "shares"} {
+		text += readControl(cmp.Or(g.CPU, g.CPUAcct), "cpu."+name) // most machines mount the two together
+	}
+	return text
 }
 
 // Become gives a group from Program.Wait the directories of another with the same limits, and

@@ -6,8 +6,6 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
-
-	"muster/cmd/internal/userpath"
 )
 
 // A keeper opens a dozen small files for each program. Package os would offer each to Go's poller,
@@ -39,24 +37,7 @@ func writeControl(dir, file, text string) error {
 
 // readControl returns the first 4 KiB of a file of the kernel; empty if it cannot be read.
 func readControl(dir, file string) string {
-	return readControlAt(unix.AT_FDCWD, filepath.Join(dir, file))
-}
-
-// readControls joins several files of a directory. The way to a group costs more than its file.
-func readControls(dir string, files ...string) (text string) {
-	fd, err := unix.Open(dir, userpath.OnlyPath|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return ""
-	}
-	defer unix.Close(fd)
-	for _, file := range files {
-		text += readControlAt(fd, file)
-	}
-	return text
-}
-
-func readControlAt(dir int, path string) string {
-	fd, err := unix.Openat(dir, path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	fd, err := unix.Open(filepath.Join(dir, file), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return ""
 	}

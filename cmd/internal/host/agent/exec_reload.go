@@ -78,7 +78,7 @@ func (a *Agent) Bequeath(inherits func() bool) (variables []string, takeBack fun
 	if state == nil || !inherits() {
 		return nil, thaw
 	}
-	file, err := a.unnamedFile(state)
+	file, err := keeper.FileInMemory("commands", state)
 	if err != nil {
 		a.log.Warn("the commands of 'muster exec' end with this agent", "error", err)
 		return nil, thaw
@@ -115,20 +115,6 @@ func (c *command) save() (state []byte, descriptors []int, ok bool) {
 	}
 	state, err := json.Marshal(saved)
 	return state, descriptors, err == nil
-}
-
-func (a *Agent) unnamedFile(content []byte) (*os.File, error) {
-	file, err := os.CreateTemp(a.cfg.State.Path(), "commands")
-	if err != nil {
-		return nil, err
-	}
-	if err = os.Remove(file.Name()); err == nil {
-		_, err = file.Write(content)
-	}
-	if err != nil {
-		return nil, errors.Join(err, file.Close())
-	}
-	return file, nil
 }
 
 // Inheritance is what Bequeath has left in this process.

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"syscall"
 
+	"golang.org/x/sys/unix"
+
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/archive"
 )
@@ -50,7 +52,10 @@ type createdFile struct {
 }
 
 func (f createdFile) Close() error {
-	f.writeback.add(f.Name())
+	f.writeback.add(f.Stat, func() (*os.File, error) {
+		fd, err := unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, 0)
+		return os.NewFile(uintptr(fd), f.Name()), err
+	})
 	return f.File.Close()
 }
 
@@ -66,8 +71,10 @@ func (m *localMachine) Unpack(dir, name string, content io.Reader, a *musterv1.A
 	if err := archive.Unpack(content, a, root); err != nil {
 		return err
 	}
-	err = filepath.WalkDir(root.Name(), func(path string, _ fs.DirEntry, err error) error {
-		m.writeback.add(path)
+	err = filepath.WalkDir(root.Name(), func(path string, entry fs.DirEntry, err error) error {
+		if err == nil {
+			m.writeback.add(entry.Info, func() (*os.File, error) { return root.Open("." + path[len(root.Name()):]) })
+		}
 		if !u.IsOther() {
 			return nil
 		}

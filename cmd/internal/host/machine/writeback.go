@@ -29,9 +29,9 @@ type writeback struct {
 	last  chan struct{} // closed when all files so far are done; nil before the first
 }
 
-// add opens a file at once. The caller must not have let any user reach its path yet.
-func (w *writeback) add(path string) {
-	info, err := os.Lstat(path)
+// add opens a file at once, if it is large.
+func (w *writeback) add(stat func() (os.FileInfo, error), open func() (*os.File, error)) {
+	info, err := stat()
 	if err != nil || !info.Mode().IsRegular() || info.Size() < writebackPiece {
 		return
 	}
@@ -40,7 +40,7 @@ func (w *writeback) add(path string) {
 	if w.files == maxWritebacks {
 		return
 	}
-	file, err := os.Open(path) // a program that is open for writing cannot run
+	file, err := open()
 	if err != nil {
 		return
 	}

@@ -56,6 +56,7 @@ func TestWriteback_TakesLargeFilesInPiecesAfterTheStart(t *testing.T) {
 
 func TestWriteback_IsBoundedOnADiskThatHangs(t *testing.T) {
 	path := fileOfSize(t, t.TempDir(), "large", writebackPiece)
+	stat, open := func() (os.FileInfo, error) { return os.Stat(path) }, func() (*os.File, error) { return os.Open(path) }
 	synctest.Test(t, func(t *testing.T) {
 		written, mended, began := 0, make(chan struct{}), time.Now()
 		w := &writeback{write: func(*os.File, int64, int64) error {
@@ -64,14 +65,14 @@ func TestWriteback_IsBoundedOnADiskThatHangs(t *testing.T) {
 			return os.ErrInvalid
 		}}
 		for range maxWritebacks + 1 {
-			w.add(path)
+			w.add(stat, open)
 		}
 		w.wait()
 		require.Equal(t, writebackPatience, time.Since(began))
 		close(mended)
 		w.wait()
 		require.Equal(t, maxWritebacks, written)
-		w.add(path)
+		w.add(stat, open)
 		w.wait()
 		require.Equal(t, maxWritebacks+1, written)
 	})
