@@ -113,6 +113,7 @@ func TestHosting_OrderedExitsOfAWorldShareAReport(t *testing.T) {
 	}
 	exit := func(order uint64, want time.Duration, why string) func() {
 		return func() {
+			time.Sleep(testInterval / 10) // a regular report is due at some steps, and would take the exit along
 			began := time.Now()
 			r.exit(order, 143)
 			require.NoError(t, r.ranks[order].host.member.FlushExits(context.Background()))
