@@ -46,8 +46,7 @@ func (s *Server) forward(ctx context.Context, req any, info *grpc.UnaryServerInf
 	}
 	self := s.cfg.Node.Name()
 	if hint == nil {
-		status, _, _ := s.cfg.Node.Status()
-		problem := status.GetProblem()
+		problem := s.cfg.Node.Problem()
 		if problem != "" {
 			problem = " (" + problem + ")"
 		}

@@ -68,12 +68,9 @@ func (n *Node) checkAlarms() (*musterv1.NodeStatus, *musterv1.StateStatus, []*mu
 	s := &musterv1.NodeStatus{
 		Name: n.cfg.Name, ServerId: r.ServerID, Address: n.cfg.Advertise, Role: role(r), RaftTerm: r.Term,
 		LastIndex: r.LastIndex, CommitIndex: r.CommitIndex, SnapshotIndex: r.SnapshotIndex,
-		LastContactMs: r.LastContact.Milliseconds(), Version: n.cfg.Version, TermPublished: leading, Problem: r.Problem,
+		LastContactMs: r.LastContact.Milliseconds(), Version: n.cfg.Version, TermPublished: leading, Problem: n.Problem(),
 		DiskFreeBytes: n.raft.Space().Free, LogWriteP99Ns: int64(n.metrics.StoredP99()), StartedUnixMs: n.startedMs,
 		Sessions: uint32(n.hub.Open()), MachineVersion: n.cfg.Rules, Security: n.security(), Fingerprints: n.cfg.Keys.Fingerprints(),
-	}
-	if err := n.system.Unbuilt(); err != nil && s.Problem == "" {
-		s.Problem = err.Error()
 	}
 	var state *musterv1.StateStatus
 	n.Read(func(at StateAt) { // under one lock, since digests are compared at equal indexes
@@ -90,6 +87,15 @@ func (n *Node) checkAlarms() (*musterv1.NodeStatus, *musterv1.StateStatus, []*mu
 		s.FlagsDiffer = differences(n.cfg.Settings, state.Settings, state.MachineVersion)
 	}
 	return s, state, n.alarmClock.Date(n.alarms(s, state))
+}
+
+// Problem returns why this node does not work as it should, or nothing. It does not read the state.
+func (n *Node) Problem() string {
+	problem := n.raft.Status().Problem
+	if err := n.system.Unbuilt(); err != nil && problem == "" {
+		return err.Error()
+	}
+	return problem
 }
 
 // Staleness returns the possible age of the state that this node has applied.
