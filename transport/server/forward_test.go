@@ -18,7 +18,7 @@ func (leaderlessNode) Leader() *musterv1.LeaderHint { return nil }
 func (leaderlessNode) Elected() bool                { return false }
 func (leaderlessNode) Problem() string              { return "its disk hangs" }
 
-// If each retry of each host visited all hosts, the servers would have no time left to elect a leader.
+// If each retry of each host visited all hosts, the servers would have no time to elect a leader.
 func TestForward_RefusesWithoutReadingTheState(t *testing.T) {
 	s := &Server{cfg: Config{Node: leaderlessNode{}}}
 	_, err := s.forward(t.Context(), &musterv1.JoinRequest{}, nil, func(context.Context, any) (any, error) {

@@ -87,9 +87,10 @@ type Node interface {
 	Leader() *musterv1.LeaderHint
 	// Elected reports whether this node is Raft's leader. Its term may not be published yet.
 	Elected() bool
-	// Status returns the status of this node, a summary of its state, and alarms. It visits every host.
+	// Status returns the status of this node, a summary of its state, and alarms.
+	// It visits every host.
 	Status() (*musterv1.NodeStatus, *musterv1.StateStatus, []*musterv1.Alarm)
-	// Problem is that of Status, at a cost that a whole pool without a leader may cause with each retry.
+	// Problem is that of Status, and cheap enough for each retry of each host.
 	Problem() string
 	// Staleness returns the greatest age of the state that this node has applied.
 	Staleness() *musterv1.Staleness
