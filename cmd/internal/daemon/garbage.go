@@ -11,9 +11,9 @@ import (
 
 // A garbage collection competes with Raft and with starts, and can delay heartbeats. Servers
 // and agents therefore collect less often: a small heap may grow to five times its live size, a
-// large one by some bytes of garbage or to double its size.
+// large one by a fixed allowance or to double its size.
 const (
-	// ServerGarbage and AgentGarbage are those bytes. The memory of a host is for its ranks.
+	// ServerGarbage and AgentGarbage are that allowance, in bytes. A host's memory is for its ranks.
 	ServerGarbage, AgentGarbage = 512 << 20, 32 << 20
 
 	minPercent = 100
