@@ -148,6 +148,11 @@ func (f *execFlags) attach(ctx context.Context, cmd *cobra.Command, running *cli
 	if !f.start.All {
 		go f.sendInput(running, in) // a read cannot be canceled, so it ends with the process
 	}
+	if !f.tty && !terminal.IsTerminal(out) && terminal.IsTerminal(errs) { // a script gets only the command's own errors
+		out = watchWrites(out, func() {
+			fmt.Fprintln(errs, "muster: the output has not been read for a minute, which holds the command up: read on, or end its reader")
+		})
+	}
 	done := make(chan error, 1)
 	go func() { // so that a reader that has paused does not delay a signal
 		switch {

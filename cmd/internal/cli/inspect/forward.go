@@ -232,7 +232,10 @@ func (f *forward) serve(ctx context.Context) error {
 		case local := <-f.accepted:
 			go func() {
 				defer local.Close()
-				if refusal, ok := errors.AsType[*ssh.OpenChannelError](sshd.Forward(server, local, f.port)); ok {
+				watched := watchedConn{local, watchWrites(local, func() {
+					f.note("the client at %s has not read for a minute, which holds its connection up: resume or close it", local.RemoteAddr())
+				})}
+				if refusal, ok := errors.AsType[*ssh.OpenChannelError](sshd.Forward(server, watched, f.port)); ok {
 					f.note("%.500s", refusal.Message)
 				}
 			}()
