@@ -58,20 +58,16 @@ func (s *shmSearch) charged(files []shmFile) []shmFile {
 		return nil
 	}
 	slices.SortFunc(files, func(a, b shmFile) int { return cmp.Compare(b.Blocks, a.Blocks) }) // time may run out
-	for ; time.Now().Before(s.deadline); time.Sleep(time.Millisecond) {
-		if err := unix.Flock(int(s.turn.Fd()), unix.LOCK_EX|unix.LOCK_NB); err == nil {
-			defer func() { _ = unix.Flock(int(s.turn.Fd()), unix.LOCK_UN) }()
-			return s.bisect(s.bisect(files, 1, s.deadline), chargeProofs, s.deadline.Add(shmPatience/4))
-		} else if err != unix.EWOULDBLOCK {
-			break
-		}
+	if !s.budget.lock(int(s.turn.Fd())) {
+		return nil
 	}
-	return nil
+	defer func() { _ = unix.Flock(int(s.turn.Fd()), unix.LOCK_UN) }()
+	return s.bisect(s.bisect(files, 1, shmPatience), chargeProofs, shmLastProofs)
 }
 
 // bisect measures many files at once, since mostly all or none are the run's.
-func (s *shmSearch) bisect(files []shmFile, needed int, deadline time.Time) []shmFile {
-	for proofs, misses, doubts := 0, 0, 0; len(files) > 0 && doubts < chargeDoubts && time.Now().Before(deadline); {
+func (s *shmSearch) bisect(files []shmFile, needed int, limit time.Duration) []shmFile {
+	for proofs, misses, doubts := 0, 0, 0; len(files) > 0 && doubts < chargeDoubts && s.budget.allows(limit); {
 		switch all, none := s.measure(files); {
 		case none: // also if another reader of the counters has just used up the changes that force an update
 			if proofs, misses = 0, misses+1; misses == chargeProofs {
@@ -82,7 +78,7 @@ func (s *shmSearch) bisect(files []shmFile, needed int, deadline time.Time) []sh
 				return files
 			}
 		case len(files) > 1:
-			return slices.Concat(s.bisect(files[:len(files)/2], needed, deadline), s.bisect(files[len(files)/2:], needed, deadline))
+			return slices.Concat(s.bisect(files[:len(files)/2], needed, limit), s.bisect(files[len(files)/2:], needed, limit))
 		default: // other processes map and unmap the libraries that the run has read
 			proofs, doubts = 0, doubts+1
 		}

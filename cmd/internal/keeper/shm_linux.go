@@ -21,8 +21,6 @@ import (
 
 const (
 	shmDir = "/dev/shm"
-	// shmPatience bounds how long the search delays the report of an exit.
-	shmPatience = 2 * time.Second
 	// shmBatch files are open at once, in each of at most shmDepth directories.
 	shmBatch, shmDepth = 256, 16
 	// A group that shows no such memory may still have some pages, since its counters lag. Those are
@@ -35,11 +33,11 @@ const (
 
 // shmSearch finds the files of one run.
 type shmSearch struct {
-	group    *Group
-	stat     *os.File // its memory.stat
-	uid      uint32
-	start    unix.Stat_t // of a file that was made just before the run
-	deadline time.Time
+	group  *Group
+	stat   *os.File // its memory.stat
+	uid    uint32
+	start  unix.Stat_t // of a file that was made just before the run
+	budget shmBudget
 	// turn is locked during a measurement, which other keepers of the user would disturb.
 	turn  *os.File
 	found bytes.Buffer
@@ -57,7 +55,7 @@ func watchShm(spec Spec, list string) (note func()) {
 		s.uid = spec.User.Uid
 	}
 	return func() {
-		s.deadline = time.Now().Add(shmPatience)
+		s.budget = newShmBudget()
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
@@ -65,7 +63,7 @@ func watchShm(spec Spec, list string) (note func()) {
 		}()
 		select {
 		case <-done:
-		case <-time.After(2 * shmPatience):
+		case <-time.After(shmHung):
 		}
 	}
 }
@@ -117,7 +115,7 @@ func (s *shmSearch) walk(dir *os.File, path string) {
 		return // this spares restarts a walk through staged data
 	}
 	before := s.found.Len()
-	for time.Now().Before(s.deadline) && (s.seen < shmGlance || s.counters()["shmem"] > 0) {
+	for s.budget.allows(shmPatience) && (s.seen < shmGlance || s.counters()["shmem"] > 0) {
 		entries, _ := dir.ReadDir(shmBatch)
 		if s.seen += len(entries); len(entries) == 0 {
 			break

@@ -1,0 +1,53 @@
+package keeper
+
+import (
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// shmPatience is how long the search in /dev/shm may delay the report of an exit.
+	shmPatience = 2 * time.Second
+	// shmLastProofs is when it stops to confirm the files that it has found by then.
+	shmLastProofs = shmPatience * 5 / 4
+	// shmStretch is the factor by which both may grow on a host whose processors are overloaded.
+	shmStretch = 4
+	// shmHung is when the keeper stops waiting for a search that is stuck in a system call.
+	shmHung = shmStretch*shmLastProofs + shmPatience
+)
+
+// shmBudget bounds a search. By the clock alone, a keeper that mostly waits for a processor would
+// give up before it has found the first file, and the busiest hosts would lose the most memory.
+type shmBudget struct {
+	began time.Time
+	cpu   time.Duration // that the keeper had used by then
+	spent bool
+}
+
+func newShmBudget() shmBudget { return shmBudget{began: time.Now(), cpu: ownCPUTime()} }
+
+// allows reports whether the search may go on: until limit, and beyond it until the keeper has run
+// for a part of that time.
+func (b *shmBudget) allows(limit time.Duration) bool {
+	passed := time.Since(b.began)
+	return !b.spent && (passed < limit || passed < limit*shmStretch && ownCPUTime()-b.cpu < limit/shmStretch)
+}
+
+// lock takes the lock of a file. A wait for other keepers is never stretched, and ends the search
+// if it is in vain, since all ranks of a host may be waiting.
+func (b *shmBudget) lock(fd int) bool {
+	for ; b.allows(shmPatience); time.Sleep(time.Millisecond) {
+		if err := unix.Flock(fd, unix.LOCK_EX|unix.LOCK_NB); err != unix.EWOULDBLOCK {
+			return err == nil
+		}
+		b.spent = time.Since(b.began) >= shmPatience
+	}
+	return false
+}
+
+func ownCPUTime() time.Duration {
+	var used unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &used) // without it, the clock bounds the search
+	return time.Duration(used.Nano())
+}
