@@ -11,7 +11,6 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/pkg/sftp"
 	"golang.org/x/crypto/ssh"
 )
 
@@ -135,15 +134,4 @@ func (s *session) runWithPipes(cmd *exec.Cmd) error {
 	send(s.channel, stdout)
 	output.Wait()
 	return cmd.Wait()
-}
-
-func (s *session) runSFTP() (code int, err error) {
-	server, err := sftp.NewServer(s.channel) // it closes the channel only after an error
-	if err == nil {
-		err = server.Serve()
-	}
-	if err != nil {
-		return 1, fmt.Errorf("sftp: %w", err)
-	}
-	return 0, nil
 }

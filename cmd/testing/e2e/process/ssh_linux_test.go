@@ -176,6 +176,7 @@ func TestSSH(t *testing.T) {
 			l.prints(t, fmt.Sprintf(`%s data W.muster:up; %[1]s W.muster:up down; cmp data down; rm down "$THERE/up"`, tool), "")
 		}
 		l.prints(t, `printf '@%s\n' 'mkdir d' 'put data d/a' 'rename d/a d/b' 'get d/b' 'ls -1 d' | sftp -b - W.muster; cmp data b`, "d/b")
+		l.prints(t, `printf '@%s\n' 'mkdir d/e' 'ln -s e d/l' '-rmdir d/b' '-rmdir d/l' 'rmdir d/e' 'ls -1 d' | sftp -b - W.muster 2>/dev/null`, "d/b\nd/l")
 		l.prints(t, `mkdir -m 700 closed; cp data closed; scp -r closed W.muster:; cd "$THERE"; stat -c %a closed; ls closed`, "700\ndata")
 		l.start(t, "scp W.muster:none .").ends(1, "No such file")
 	})
