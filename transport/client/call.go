@@ -19,6 +19,9 @@ const (
 	// If a server has not answered a call after firstHang, the client polls for another leader,
 	// and again after at most longestHang.
 	firstHang, longestHang = 100 * time.Millisecond, 200 * time.Millisecond
+	// A client that knows no leader may write through a follower. It gives that forwardPatience,
+	// since the outcome of an attempt that it leaves is unknown.
+	forwardPatience = time.Second
 	// Pauses between attempts. A new leader is often elected within milliseconds, so the first
 	// poll for it comes early.
 	firstPause, longestPause = 20 * time.Millisecond, 150 * time.Millisecond
@@ -128,6 +131,7 @@ func do[A any](ctx context.Context, c *Client, call call, send attempt[A]) (A, e
 }
 
 func try[A any](ctx context.Context, a *attempts, send attempt[A]) (answer A, err error) {
+	var blindWrite atomic.Bool
 	if !a.call.unlimited {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, a.limit)
@@ -137,7 +141,7 @@ func try[A any](ctx context.Context, a *attempts, send attempt[A]) (answer A, er
 			forwardsTo = a.client.leader.newest().GetAddress()
 		}
 		hangs := time.AfterFunc(firstHang, func() {
-			if a.client.awaitOtherLeader(ctx, address, forwardsTo) {
+			if a.client.awaitOtherLeader(ctx, address, forwardsTo, &blindWrite) {
 				a.abandoned.Store(number)
 				cancel()
 			}
@@ -149,6 +153,7 @@ func try[A any](ctx context.Context, a *attempts, send attempt[A]) (answer A, er
 		return answer, err
 	}
 	a.connected = true
+	blindWrite.Store(!a.call.read && a.client.leader.newest() == nil)
 	answer, err = send(ctx, conn)
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		a.limit = min(2*a.limit, longestAttempt)

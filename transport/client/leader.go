@@ -249,16 +249,20 @@ func (c *Client) findLeaderShared(ctx context.Context, s search) (best *musterv1
 // awaitOtherLeader polls while a call waits for the server at an address. It reports true when
 // another one leads: a successor is elected long before the call to a hung leader times out.
 // forwardsTo is the leader to which that server may have passed the call; it may be empty.
-func (c *Client) awaitOtherLeader(ctx context.Context, address, forwardsTo string) bool {
+// blindWrite means that the call is a write that was sent before any leader was known.
+func (c *Client) awaitOtherLeader(ctx context.Context, address, forwardsTo string, blindWrite *atomic.Bool) bool {
+	var first string
 	for began := time.Now(); ; {
 		if best, confirmed := c.findLeaderShared(ctx, poll); confirmed && best.GetAddress() != address {
 			c.leader.setSuspect(best.GetAddress(), false)
 		}
-		if leader := c.leader.address(); leader != "" && (leader != address || leader != cmp.Or(forwardsTo, address)) {
+		leader, waited := c.leader.address(), firstHang+time.Since(began)
+		first = cmp.Or(first, leader)
+		forwarding := blindWrite.Load() && leader == first && waited < forwardPatience
+		if leader != "" && !forwarding && (leader != address || leader != cmp.Or(forwardsTo, address)) {
 			return true
 		}
 		// A quarter of the time that the call has waited, so that polling adds at most that much.
-		waited := firstHang + time.Since(began)
 		if sleep(ctx, jitter(min(waited/4, longestHang))) != nil {
 			return false
 		}
