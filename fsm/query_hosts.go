@@ -22,6 +22,20 @@ const (
 // HostCount returns the number of hosts, including lost ones.
 func (s *State) HostCount() int { return len(s.pool.hosts) }
 
+// LiveHosts counts the hosts that are not lost, and those of them that have been silent for longer
+// than their report interval.
+func (s *State) LiveHosts() (live, overdue int) {
+	for _, h := range unsorted(nil, s.pool.hosts) {
+		if rec := s.hostRecord(h); rec.isAlive() {
+			live++
+			if s.core.ClockNs-s.lastReport.at(h.slot) > rec.timeouts.GetReportIntervalNs() {
+				overdue++
+			}
+		}
+	}
+	return live, overdue
+}
+
 // Hosts returns a page of hosts, in order of their numbers. Its cost is bounded, since its caller
 // holds a lock.
 func (s *State) Hosts(rights Rights, q *musterv1.HostsRequest) (*musterv1.HostsResponse, error) {

@@ -100,3 +100,42 @@ func TestBusyLeader_OnlyLateHostsHoldTheClock(t *testing.T) {
 		require.Equal(t, lateHostHold, l.clock.Uncharged(), "one silence counts once")
 	})
 }
+
+// TestBriefTerms_ExpireOnlyTheDead: each leader falls before the pool has returned to it, and the
+// same hosts are always first. So none that gets through is late. The brake is off.
+func TestBriefTerms_ExpireOnlyTheDead(t *testing.T) {
+	// Many dead hosts delay their expiry by a lease, and a single one does not.
+	for dead, seconds := range map[int]int{1: 3, 150: 6} {
+		synctest.Test(t, func(t *testing.T) {
+			settings := fsm.DefaultSettings()
+			settings.Timeouts.LeaseNs, settings.Timeouts.ReportIntervalNs = int64(3*time.Second), int64(time.Second)
+			settings.GraceNs, settings.BrakePercent = int64(time.Second), 100
+			f, _, sys := newFake(t, settings)
+			f.lead()
+			hosts := make([]*musterv1.ProcRef, 250)
+			for i := range hosts {
+				hosts[i] = f.host(t, fmt.Sprint("host-", i))
+			}
+			term := func(returning []*musterv1.ProcRef, seconds int) {
+				f.nextTerm()
+				l, sessions := f.lead(), make([]*Session, len(returning))
+				f.checks(l, time.Second/2) // until they notice
+				for i, host := range returning {
+					sessions[i], _, _ = open(t, f, host)
+				}
+				for range seconds {
+					for i, s := range sessions {
+						require.NoError(t, s.Report(heartbeatOf(returning[i])))
+					}
+					f.checks(l, time.Second)
+				}
+			}
+			for range 8 {
+				term(hosts[:100], 1)
+			}
+			require.Zero(t, sys.Stats().Expired, "after four times the lease")
+			term(hosts[:len(hosts)-dead], seconds)
+			require.EqualValues(t, dead, sys.Stats().Expired)
+		})
+	}
+}

@@ -71,6 +71,7 @@ type leadership struct {
 	notifier  *webhook.Notifier
 	absent    *absentees
 	attended  attendance
+	returns   returns
 	signals   signals
 	waiting   share.Table  // bytes of proposals
 	lanes     share.Lanes  // by team
@@ -105,6 +106,7 @@ func (l *leadership) build() {
 	l.state.Read(func(s *fsm.State) {
 		l.epoch, l.number, startNs = s.Epoch(), s.Number(), s.ClockNs()
 		l.failed, l.schedules = s.BareTermStarts(), s.Schedules()
+		l.returns.begin(s, l.now())
 		l.collector.maxDelay = time.Duration(s.ShortestLeaseNs() / delayShare)
 	})
 	l.clock = clock.New(startNs, l.now, l.term.OldestInFlight)
@@ -185,6 +187,9 @@ func (l *leadership) watch(ctx context.Context) {
 // it checked.
 func (l *leadership) observe() int {
 	l.clock.Hold(time.Duration(l.lateHosts.Swap(0)) * lateHostHold)
+	if l.returns.awaited(l.now()) {
+		l.clock.Hold(clock.MaxHold)
+	}
 	now := l.clock.NowNs()
 	due := l.timers.Due(now)
 	if len(due) == 0 {

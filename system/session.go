@@ -66,6 +66,7 @@ func (s *Session) Hello(ctx context.Context, h *musterv1.Hello) (verdicts []*mus
 	s.l.state.Read(func(st *fsm.State) { number = st.Number() })
 	speaksFor = accepted(h, verdicts)
 	s.l.absent.remove(speaksFor)
+	s.l.returns.count(speaksFor)
 	s.l.routes.Remove(speaksFor) // the client repeats its interests
 	s.reporter = s.l.collector.newReporter(speaksFor, s.acked, s.verdicts)
 	return verdicts, speaksFor, number, nil
