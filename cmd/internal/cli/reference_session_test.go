@@ -118,7 +118,7 @@ func serverLine(name string) string {
 	return "muster server --node " + name + " --peers n1=127.0.0.1:7380,n2=127.0.0.1:7381,n3=127.0.0.1:7382 --data-dir /var/lib/muster/" + name
 }
 
-// lead waits until a node leads. It restarts any other leader, which transfers leadership.
+// lead makes a node the leader, once all have the same state.
 func (s *session) lead(name string) {
 	leads := regexp.MustCompile(`(?m)^(n\d) +leader `)
 	for deadline := time.Now().Add(scriptTimeout); ; time.Sleep(50 * time.Millisecond) {
@@ -129,8 +129,8 @@ func (s *session) lead(name string) {
 		}
 		require.True(s.t, time.Now().Before(deadline), "waited for %s to lead\n%s", name, out)
 		if leader != nil && settled(out) {
-			require.Zero(s.t, s.servers[leader[1]].Stop())
-			s.servers[leader[1]], _ = s.launch(serverLine(leader[1]), listening, "--election-timeout", "2s")
+			code, out := s.shell("muster cluster transfer-leader " + name)
+			require.Zero(s.t, code, out)
 		}
 	}
 }
