@@ -251,14 +251,16 @@ func (c *Client) findLeaderShared(ctx context.Context, s search) (best *musterv1
 // forwardsTo is the leader to which that server may have passed the call; it may be empty.
 // blindWrite means that the call is a write that was sent before any leader was known.
 func (c *Client) awaitOtherLeader(ctx context.Context, address, forwardsTo string, blindWrite *atomic.Bool) bool {
-	var first string
 	for began := time.Now(); ; {
 		if best, confirmed := c.findLeaderShared(ctx, poll); confirmed && best.GetAddress() != address {
 			c.leader.setSuspect(best.GetAddress(), false)
 		}
 		leader, waited := c.leader.address(), firstHang+time.Since(began)
-		first = cmp.Or(first, leader)
-		forwarding := blindWrite.Load() && leader == first && waited < forwardPatience
+		forwarding := false
+		if blindWrite.Load() {
+			forwardsTo = cmp.Or(forwardsTo, leader)
+			forwarding = leader == forwardsTo && waited < forwardPatience
+		}
 		if leader != "" && !forwarding && (leader != address || leader != cmp.Or(forwardsTo, address)) {
 			return true
 		}

@@ -261,11 +261,13 @@ func TestCall_HungAttemptMovesToTheLeader(t *testing.T) {
 func TestCall_WriteWaitsForAFollowerThatForwards(t *testing.T) {
 	for name, test := range map[string]struct {
 		takes, elected, within time.Duration
+		successor              string
 		unknown                bool
 	}{
 		"slow":           {takes: 900 * time.Millisecond, elected: time.Hour, within: 900 * time.Millisecond},
 		"it hangs":       {takes: time.Hour, elected: time.Hour, within: 1400 * time.Millisecond, unknown: true},
-		"another leader": {takes: time.Hour, elected: 300 * time.Millisecond, within: 500 * time.Millisecond, unknown: true},
+		"another leader": {takes: time.Hour, elected: 300 * time.Millisecond, successor: "n3", within: 500 * time.Millisecond, unknown: true},
+		"it is elected":  {takes: time.Hour, elected: 300 * time.Millisecond, successor: "n1", within: 500 * time.Millisecond, unknown: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -273,13 +275,13 @@ func TestCall_WriteWaitsForAFollowerThatForwards(t *testing.T) {
 				f.lead("n2", 1, 1, "n1", "n2", "n3")
 				for address, node := range f.nodes {
 					node.upsert = func(*musterv1.UpsertWorldRequest) (*musterv1.UpsertWorldResponse, error) {
-						if address == "n1" {
+						if address == "n1" && node.known().GetAddress() != "n1" {
 							_ = sleep(t.Context(), test.takes)
 						}
 						return nil, rpcstatus.New(musterv1.Reason_REASON_INVALID, "no")
 					}
 				}
-				defer time.AfterFunc(test.elected, func() { f.lead("n3", 1, 2, "n1", "n3") }).Stop()
+				defer time.AfterFunc(test.elected, func() { f.lead(test.successor, 1, 2, "n1", "n3") }).Stop()
 				c, began := f.client(t, "n1"), time.Now()
 				c.observeNumber(1)
 				_, err := c.Cluster().UpsertWorld(t.Context(), upsert("a"))
