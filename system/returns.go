@@ -36,4 +36,5 @@ func (r *returns) count(members []*musterv1.HelloMember) {
 	}
 }
 
+// awaited reports whether cluster time still waits for the pool.
 func (r *returns) awaited(now time.Time) bool { return r.away.Load() > fewAway && now.Before(r.until) }

@@ -9,7 +9,7 @@ import (
 const (
 	// shmPatience is how long the search in /dev/shm may delay the report of an exit.
 	shmPatience = 2 * time.Second
-	// shmLastProofs is when it stops to confirm the files that it has found by then.
+	// shmLastProofs is a later limit, which leaves time to confirm the files that were found.
 	shmLastProofs = shmPatience * 5 / 4
 	// shmStretch is the factor by which both may grow on a host whose processors are overloaded.
 	shmStretch = 4
@@ -22,7 +22,7 @@ const (
 type shmBudget struct {
 	began time.Time
 	cpu   time.Duration // that the keeper had used by then
-	spent bool
+	spent bool          // other keepers have held the lock for too long
 }
 
 func newShmBudget() shmBudget { return shmBudget{began: time.Now(), cpu: ownCPUTime()} }

@@ -23,6 +23,7 @@ func (s *session) runSFTP() (code int, err error) {
 	return 0, nil
 }
 
+// sftpRmdir is the packet type SSH_FXP_RMDIR.
 const sftpRmdir = 15
 
 // strictRmdir appends a slash to the path of each request to remove a directory. Package sftp
