@@ -110,7 +110,8 @@ sleep 2; echo "I went on"`)
 		require.Less(t, time.Since(began), 8*time.Second, "it waited for the programs' time to end")
 	})
 	t.Run("killed itself", func(t *testing.T) {
-		p := start("-n", "2", "--", "sh", "-c", family)
+		const grace = 3 * time.Second // the daemons use all of it, so it must be far below patience
+		p := start("-n", "2", "--grace", grace.String(), "--", "sh", "-c", family)
 		var all []int
 		require.Eventually(t, func() bool {
 			all = nil
@@ -124,10 +125,10 @@ sleep 2; echo "I went on"`)
 			}
 			return len(all) == 6
 		}, patience, 10*time.Millisecond)
+		killed := time.Now()
 		p.Kill()
-		for _, pid := range all {
-			require.Eventually(t, func() bool { return !alive(pid) }, patience, 10*time.Millisecond, "process %d is left", pid)
-		}
+		require.Eventually(t, func() bool { return !slices.ContainsFunc(all, alive) }, patience-grace, 10*time.Millisecond, "one of %v is left", all)
+		require.GreaterOrEqual(t, time.Since(killed), grace, "the daemons were killed before their grace period had ended")
 	})
 }
 
