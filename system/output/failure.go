@@ -25,6 +25,7 @@ const (
 // requested attempt, or else the latest first cause up to the requested time. It returns nil if
 // there is none.
 func (s *Service) AroundFailure(ctx context.Context, w *musterv1.WorldRecord, q *musterv1.LogsRequest) *musterv1.LogsResponse {
+	s.awaitRecovery(ctx, w)
 	cause := s.causeOf(w, q.Attempt, momentOf(w, q.AtUnixMs))
 	if cause == nil {
 		return nil

@@ -61,6 +61,9 @@ type piece struct {
 func (s *Service) Logs(ctx context.Context, w *musterv1.WorldRecord, q *musterv1.LogsRequest, c *musterv1.LogsCursor) *musterv1.LogsResponse {
 	c.Generation = w.Generation
 	c.Open = c.Open || w.Ended == 0 && q.AtUnixMs == 0 && (q.Attempt == 0 || q.Attempt == w.Attempt)
+	if !c.Open {
+		s.awaitRecovery(ctx, w)
+	}
 	p := &page{Service: s, world: w, request: q, cursor: c, began: time.Now()}
 	more := p.fill(ctx)
 	r := &musterv1.LogsResponse{Chunks: p.chunks, Notes: p.notes.sentences(), More: more, Ended: !more && !c.Open}

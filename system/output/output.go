@@ -17,6 +17,7 @@ import (
 	"context"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -56,6 +57,7 @@ type Service struct {
 	store *store
 	lanes share.Lanes   // of queries, by host
 	wake  chan struct{} // the backlog is not empty
+	term  atomic.Pointer[termStart]
 
 	mu           sync.Mutex
 	lastQuery    uint64

@@ -42,21 +42,41 @@ var (
 type outputLane struct {
 	queries atomic.Int32
 
-	mu        sync.Mutex
-	announced []*musterv1.Excerpt
-	seq       uint64
-	tails     []*musterv1.Excerpt
-	fates     *musterv1.LogFatesQuery // in place of tails
-	receipt   chan *musterv1.TailsReceipt
+	mu      sync.Mutex
+	seq     uint64
+	tails   []*musterv1.Excerpt
+	fates   *musterv1.LogFatesQuery // in place of tails
+	receipt chan *musterv1.TailsReceipt
 }
 
 // AnnounceOutput reports that a run has written size bytes. Call it before Exited, so that a reader
 // that has seen the exit finds the output.
 func (r *Rank) AnnounceOutput(run *musterv1.OutputRun, size int64) {
-	o := &r.host.output
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.announced = append(o.announced, &musterv1.Excerpt{Run: run, Size: size})
+	r.host.mu.Lock()
+	defer r.host.mu.Unlock()
+	r.announced = &musterv1.Excerpt{Run: run, Size: size}
+}
+
+// announcementOf returns the announcement that must precede the exit of a run, or nil.
+func (h *hosting) announcementOf(run *musterv1.HeldRank) *musterv1.Excerpt {
+	if run.Exit == nil {
+		return nil
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if r := h.runs[run.Order]; r != nil {
+		return r.announced
+	}
+	return nil
+}
+
+// deferAnnounced removes from a hello the exits that must follow an announcement.
+func (h *hosting) deferAnnounced(runs []*musterv1.HeldRank) {
+	for _, r := range runs {
+		if r.Started && h.announcementOf(r) != nil {
+			r.Exit = nil
+		}
+	}
 }
 
 // SendTails sends the new output of a host's programs, at most 48 KiB, and waits until the servers
@@ -141,12 +161,14 @@ func (s *session) query(q *musterv1.OutputQuery) {
 	}()
 }
 
-func (s *session) sendAnnounced() {
-	o := &s.member.host.output
-	o.mu.Lock()
-	announced := o.announced
-	o.announced = nil
-	o.mu.Unlock()
+// sendAnnounced announces the output of the runs whose exits this session is about to send.
+func (s *session) sendAnnounced(runs []*musterv1.HeldRank) {
+	var announced []*musterv1.Excerpt
+	for _, r := range runs {
+		if e := s.member.host.announcementOf(r); e != nil && s.runs[r.Order].GetExit() == nil {
+			announced = append(announced, e)
+		}
+	}
 	for some := range slices.Chunk(announced, 32) { // each has less than 1 KiB
 		s.sendHostOutput(&musterv1.HostOutput{Tails: some})
 	}

@@ -41,6 +41,7 @@ type Rank struct {
 	// does not know the port of the run yet.
 	unchecked, portDue bool
 	endFetch           *context.CancelFunc // set when the check begins; a func would not be comparable
+	announced          *musterv1.Excerpt   // see AnnounceOutput
 }
 
 // waits reports whether the run has still to be spawned. host.mu must be held.

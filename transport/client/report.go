@@ -259,7 +259,7 @@ func (s *session) sendRanks() {
 			}}, nil)
 		}
 	}
-	s.sendAnnounced()
+	s.sendAnnounced(runs)
 	s.sendGPUs(runs)
 	s.sendProgress(false) // after an exit it would not count
 	for _, r := range runs {

@@ -235,6 +235,7 @@ func (s *session) hello() {
 			self.Unwell = shortCause(why)
 		}
 		m.host.gpus.deferExits(hello.Ranks)
+		m.host.deferAnnounced(hello.Ranks)
 		s.setRuns(hello.Ranks)
 	}
 	s.confirmed = self.GetHighestOrder()

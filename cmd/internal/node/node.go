@@ -251,6 +251,7 @@ func (n *Node) lead(ctx context.Context) {
 			n.mu.Lock()
 			n.leading = t
 			n.mu.Unlock()
+			n.output.BeginTerm()
 			n.wait.Go(func() { n.output.CatchUp(t.Context(), n.server) })
 			n.system.Lead(term{t, n.metrics.Refused, n.declines})
 		}

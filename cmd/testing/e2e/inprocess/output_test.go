@@ -51,14 +51,18 @@ func (w *writer) Query(_ context.Context, q *musterv1.OutputQuery) (*musterv1.Ho
 func (w *writer) write(t *testing.T, r *client.Rank, text string) {
 	text = w.text(r.Number) + text
 	w.logs.Store(r.Number, text)
-	o, from := r.Order, max(len(text)-100, 0)
+	from := max(len(text)-100, 0)
 	require.NoError(t, w.Member.SendTails(Soon(t), []*musterv1.Excerpt{{
-		Run: &musterv1.OutputRun{
-			World: o.Proc.World, Generation: o.Generation, Rank: o.Proc.Rank, Order: r.Number, Attempt: o.Attempt, Pass: o.Pass,
-			BeganUnixMs: time.Now().Add(-w.lag).UnixMilli(),
-		},
-		Offset: int64(from), Data: []byte(text[from:]), Size: int64(len(text)),
+		Run: w.outputRun(r), Offset: int64(from), Data: []byte(text[from:]), Size: int64(len(text)),
 	}}))
+}
+
+func (w *writer) outputRun(r *client.Rank) *musterv1.OutputRun {
+	o := r.Order
+	return &musterv1.OutputRun{
+		World: o.Proc.World, Generation: o.Generation, Rank: o.Proc.Rank, Order: r.Number, Attempt: o.Attempt, Pass: o.Pass,
+		BeganUnixMs: time.Now().Add(-w.lag).UnixMilli(),
+	}
 }
 
 // readRound reads pages until there are no more, and advances the cursor.
