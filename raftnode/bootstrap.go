@@ -63,6 +63,9 @@ func (n *Node) hasCluster() (bool, error) {
 func (n *Node) tryBootstrap() error {
 	answers, silent := n.probeAll()
 	own := n.storage.Identity().ClusterID
+	if found, err := n.hasCluster(); found || err != nil {
+		return err // a cluster has taken this node in while it asked
+	}
 	if problem := existingCluster(n.cfg.Name, own, answers); problem != "" {
 		n.setState(RoleWaiting, problem)
 		return nil

@@ -99,6 +99,25 @@ func TestBootstrap_ContinuesAfterACrash(t *testing.T) {
 	}
 }
 
+// The cluster takes n3 in while that still asks the others.
+func TestBootstrap_SlowNodeGetsNoAdviceToRejoin(t *testing.T) {
+	var book logbook
+	configure := func(rc *raftnode.Config) {
+		if dial := rc.Dial; rc.Name == "n3" {
+			book.configure(rc)
+			rc.Dial = func(ctx context.Context, address string) (net.Conn, error) {
+				time.Sleep(500 * time.Millisecond) // virtual
+				return dial(ctx, address)
+			}
+		}
+	}
+	inCluster(t, clusterConfig{Configure: configure}, func(t *testing.T, c *cluster) {
+		write(t, c, "first")
+		c.RequireConverged()
+		require.Empty(t, book.with("muster cluster rejoin"))
+	})
+}
+
 func TestBootstrap_WaitsForEveryNode(t *testing.T) {
 	inCluster(t, clusterConfig{}, func(t *testing.T, c *cluster) {
 		// Two of three nodes are a majority, but n3 might belong to a cluster.
