@@ -14,8 +14,9 @@ const (
 	// The agent samples the usage of its runs every usageInterval, and every quickUsageInterval during
 	// the first quickSamples of a run.
 	usageInterval, quickUsageInterval, quickSamples = 5 * time.Second, time.Second, 10
-	// usageRest is how many times longer than a sample the pause after it is, at least.
-	usageRest = 50
+	// usageRest is how many times longer than a sample the pause after it is, up to maxUsagePause.
+	// Without that bound, one stall of the machine would freeze the usage for minutes.
+	usageRest, maxUsagePause = 50, 10 * time.Second
 	// maxSampled is the number of runs that a leader accepts in a report.
 	maxSampled = 4096
 	// maxHungPath is the length of a path that it accepts there, in bytes.
@@ -40,9 +41,13 @@ func (a *Agent) followUsage(ctx context.Context) {
 		if a.watchGPUs(runs) || hasNews || sampled > 0 && time.Since(last) >= usageInterval {
 			last = time.Now()
 			a.usage.Store(&musterv1.HostUsage{Worlds: a.sample(runs), NoLimits: a.noLimits})
-			pause = max(pause, usageRest*time.Since(last))
+			pause = pauseAfterSample(time.Since(last))
 		}
 	}
+}
+
+func pauseAfterSample(took time.Duration) time.Duration {
+	return min(max(quickUsageInterval, usageRest*took), maxUsagePause)
 }
 
 // isChanging reports whether a run is sampled often. Users wait for its parked process to be ready.
