@@ -1,8 +1,10 @@
 package statedir
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 	"time"
 
@@ -49,6 +51,16 @@ func runIn(t *testing.T, d *Dir, order uint64, script string) {
 	require.Eventually(t, func() bool { return !p.Kept() }, time.Minute, time.Millisecond)
 	p.Close()
 	require.Eventually(t, func() bool { return !local.Runs(status.Keeper) }, time.Minute, time.Millisecond)
+	// The child of a parallel test has the files of this process between its fork and its exec.
+	for _, fifo := range []string{"news", "control"} {
+		require.Eventually(t, func() bool { return !hasReader(filepath.Join(spec.Dir, fifo)) }, time.Minute, time.Millisecond)
+	}
+}
+
+func hasReader(fifo string) bool {
+	file, err := os.OpenFile(fifo, os.O_WRONLY|syscall.O_NONBLOCK, 0)
+	_ = file.Close()
+	return !errors.Is(err, syscall.ENXIO)
 }
 
 // The next run gets the directory of an ended one, but nothing that was in it.
