@@ -101,8 +101,11 @@ func dev(t *testing.T) (servers string) {
 	var out, errs lockedBuffer
 	var code int
 	var running sync.WaitGroup
-	// The nodes share this process with all other tests, which can stall it for a second.
-	args := []string{"dev", "--port", "0", "--log-dir", t.TempDir(), "--open-metrics", "--election-timeout", "3s"}
+	// The nodes share this process with all other tests, which can stall it for seconds. The leader
+	// must outlast each stall that a command does, since an election would use up the rest of the
+	// command's time.
+	const election = 10 * time.Second
+	args := []string{"dev", "--port", "0", "--log-dir", t.TempDir(), "--open-metrics", "--election-timeout", election.String()}
 	running.Go(func() { code = run(ctx, args, nil, &out, &errs) })
 	t.Cleanup(func() {
 		stop()
@@ -118,7 +121,7 @@ func dev(t *testing.T) (servers string) {
 
 The console is at https://.*
 $`)
-	require.Eventually(t, func() bool { return line.MatchString(out.String()) }, scriptTimeout, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return line.MatchString(out.String()) }, 2*election+scriptTimeout, 10*time.Millisecond)
 	return line.FindStringSubmatch(out.String())[1]
 }
 
