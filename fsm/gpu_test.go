@@ -118,7 +118,7 @@ func TestGPUs_OlderRulesIgnoreFaults(t *testing.T) {
 	playGPUs(t, "term version=2, "+hostA+", "+trains+", gpu a 0 79, obey, ? w Live #1, ! out:")
 }
 
-func playGPUs(t *testing.T, story string) {
+func playGPUs(t *testing.T, story string) *fsmtest.Machine {
 	s := &script{Machine: fsmtest.NewMachine(), present: map[string]*musterv1.ProcRef{}, names: map[uint32]string{}}
 	s.Manual, s.saved = true, map[string]*file{}
 	for i, step := range strings.Split(story, ", ") {
@@ -140,6 +140,7 @@ func playGPUs(t *testing.T, story string) {
 		}
 		require.NoError(t, s.roundTrip(), step)
 	}
+	return s.Machine
 }
 
 func (s *script) gpuCommand(words []string) *musterv1.Command {

@@ -28,7 +28,7 @@ const goldenDir = "testdata/golden"
 //	NAME.state   the state after the last entry
 //	NAME.digest  its digest
 //
-// MUSTER_GOLDEN=v3 writes v3.zip. Do that once, for a release.
+// MUSTER_GOLDEN=v4 writes v4.zip. Do that once, for a release.
 func TestGolden(t *testing.T) {
 	if name := os.Getenv("MUSTER_GOLDEN"); name != "" {
 		writeGoldens(t, filepath.Join(goldenDir, name+".zip"))
@@ -114,7 +114,28 @@ func traceEntry(s *fsm.State, effects fsm.Effects) string {
 			line += fmt.Sprintf(" unplaced=%d", w.Generation)
 		}
 	}
+	if worlds := view.GetWorlds(); len(worlds) > 0 && resumesExecs(s, worlds[0].Generation) {
+		line += " resumes"
+	}
+	if surveysGPUs(s) {
+		line += " surveys"
+	}
 	return line
+}
+
+func resumesExecs(s *fsm.State, generation uint64) bool {
+	return s.ExecResumes(generation, &musterv1.ExecStart{Resumable: true})
+}
+
+// surveysGPUs reports whether the leader would read the use of GPUs from any host.
+func surveysGPUs(s *fsm.State) (reads bool) {
+	survey := s.NewGPUSurvey(func(*musterv1.ProcRef) *musterv1.HostUsage {
+		reads = true
+		return nil
+	})
+	for !reads && s.SurveyGPUs(survey) {
+	}
+	return reads
 }
 
 func digestLine(s *fsm.State) string {

@@ -45,6 +45,9 @@ func writeGoldens(t *testing.T, path string) {
 	for rules := range uint32(fsm.MachineVersion) {
 		writeGolden(t, archive, fmt.Sprint("rebuilt_from_", rules+1), rebuiltFrom(t, rules+1))
 	}
+	writeGolden(t, archive, "growth_on_closed_host", playGPUs(t, growthOnClosedHost).Log)
+	writeGolden(t, archive, "upgrade_with_flags", leaveVersion1(fsm.MachineVersion).Log)
+	writeGolden(t, archive, "paused_without_spec", pausedWithoutSpec(t))
 	require.NoError(t, archive.Close())
 	require.NoError(t, os.WriteFile(path, packed.Bytes(), 0o644))
 }
@@ -93,5 +96,30 @@ func rebuiltFrom(t *testing.T, rules uint32) []fsmtest.Logged {
 	require.NoError(t, err)
 	s.ClockNs += int64(time.Minute)
 	s.Apply(commandOf(nil, &musterv1.Due{PlaceFrom: generation}))
+	return s.Log
+}
+
+// pausedWithoutSpec returns the log of a cluster that restores an edited file. In that file, a world
+// that awaits its creation has a pause, and the log ends after that pause.
+func pausedWithoutSpec(t *testing.T) []fsmtest.Logged {
+	s := &script{Machine: fsmtest.NewMachine(), present: map[string]*musterv1.ProcRef{}, saved: map[string]*file{}}
+	for _, line := range []string{"term", "join w/0", "save edited"} {
+		_, err := s.line(line)
+		require.NoError(t, err, line)
+	}
+	edited := s.saved["edited"]
+	for i, encoded := range edited.records {
+		record := &musterv1.Record{}
+		require.NoError(t, proto.Unmarshal(encoded, record))
+		if world := record.GetWorld(); world != nil {
+			world.PausedUntilNs = int64(time.Second)
+			edited.records[i] = marshal(record)
+		}
+	}
+	edited.records, edited.header, edited.trailer = fsmtest.Records(fsmtest.File(edited.records))
+	_, err := s.restore("edited")
+	require.NoError(t, err)
+	s.ClockNs += int64(2 * time.Second)
+	s.Apply(commandOf(nil, &musterv1.Due{Restarts: []uint64{s.State.Generation("w")}}))
 	return s.Log
 }
