@@ -1,13 +1,14 @@
 package fsm
 
 // MachineVersion is the newest version of the rules that this binary knows.
-const MachineVersion = version3
+const MachineVersion = version4
 
 // Only this file names a version. Other code names a gate: a behaviour, whose value is the version
 // that has introduced it.
 const (
 	version2 = 2
 	version3 = 3
+	version4 = 4
 )
 
 // follows reports whether the behaviour of a gate applies.
@@ -16,7 +17,10 @@ func (s *State) follows(gate uint32) bool { return s.core.MachineVersion >= gate
 // follows reports whether a job was created under a gate of version 3 or later.
 func (j *job) follows(gate uint32) bool { return j.rec.Rules >= gate }
 
-// The gates of version 3, which is open.
+// The gates of version 4, which is open.
+const ()
+
+// The gates of version 3, which is released and closed.
 const (
 	arraysAvoidBadHosts    = version3
 	arraysGiveUp           = version3

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -14,6 +15,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
 	"muster/raftnode/raftnodetest"
+	"muster/transport/version"
 )
 
 // mixedNode is a server of a cluster with the leader "new", and a follower "old" with a binary of
@@ -113,7 +115,8 @@ func TestVersion_IsSentWithCallsAndStreams(t *testing.T) {
 		require.NoError(t, err)
 		_, err = stream.Recv()
 		require.NoError(t, err)
-		require.Equal(t, []string{"3", "3"}, append(nodes["old"].versions, nodes["new"].versions...))
+		current := strconv.Itoa(version.Current)
+		require.Equal(t, []string{current, current}, append(nodes["old"].versions, nodes["new"].versions...))
 	})
 }
 
