@@ -49,6 +49,11 @@ type Limit struct {
 	Held    int64 // by the worlds to which it applies
 	IsQuota bool  // preemptible worlds may exceed it
 	PerUser bool  // it applies to the worlds of each owner
+
+	// IsAmount equals IsQuota in each limit that Exceeds returns.
+	//
+	// Deprecated: Use IsQuota.
+	IsAmount bool
 }
 
 // Holder names those in a team to whom the limit applies.
@@ -69,7 +74,7 @@ func (h Holding) Exceeds(limits *musterv1.TeamLimits, w *musterv1.WorldRecord, m
 		if most == nil || more == 0 || held+more <= int64(*most) || isQuota && w.Spec.GetPreemptible() {
 			return Limit{}
 		}
-		return Limit{Unit: unit, Most: int64(*most), Held: held, IsQuota: isQuota}
+		return Limit{Unit: unit, Most: int64(*most), Held: held, IsQuota: isQuota, IsAmount: isQuota}
 	}
 	if LimitsUsers(limits) {
 		own := h.owners.of(w.Owner)

@@ -56,6 +56,15 @@ func (n *Network) SetDelay(d time.Duration) {
 	n.delay = d
 }
 
+// Delay returns the delay that SetDelay has set, without those of faults.
+//
+// Deprecated: Keep the value that you give to SetDelay.
+func (n *Network) Delay() time.Duration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.delay
+}
+
 // Impair adds a fault. Faults may overlap.
 func (n *Network) Impair(f Fault) (mend func()) { return n.add(&f) }
 

@@ -1,0 +1,22 @@
+package fsm
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	musterv1 "muster/proto/muster/v1"
+)
+
+// Programs for v1.1.0 read IsAmount to learn whether preemptible worlds may exceed a limit.
+func TestExceeds_SetsIsAmount(t *testing.T) {
+	one := new(uint32(1))
+	for limits, want := range map[*musterv1.TeamLimits]bool{
+		{Gpus: one}: true, {Slots: one}: true,
+		{MaxGpus: one}: false, {MaxSlots: one}: false, {MaxGpusPerUser: one}: false,
+	} {
+		limit := Holding{}.Exceeds(limits, &musterv1.WorldRecord{Owner: "ann"}, Room{GPUs: 2, Slots: 2})
+		require.EqualValues(t, 1, limit.Most, "%v", limits)
+		require.Equal(t, want, limit.IsAmount, "%v", limits)
+	}
+}
