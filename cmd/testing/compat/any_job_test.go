@@ -2,9 +2,6 @@ package compat
 
 import "strings"
 
-// takesAnyJob reports whether the binary has jobs, wait, cancel and again, which v1.1.0 lacks.
-func (c *site) takesAnyJob() bool { return c.run("jobs").code != usageError }
-
 // showColumns adds the columns that a command prints with -o csv.
 func (o tour) showColumns(name string) {
 	header, _, _ := strings.Cut(o.must(name+" -o csv"), "\n")
@@ -14,9 +11,6 @@ func (o tour) showColumns(name string) {
 }
 
 func (o tour) anyJob() {
-	if !o.takesAnyJob() {
-		return
-	}
 	o.must("submit --name any --array 0 --label a=b --on no=host -- true")
 	o.show("jobs", "any")
 	o.showColumns("jobs")
@@ -25,12 +19,13 @@ func (o tour) anyJob() {
 	o.show("again", "any")
 	o.must("cancel any --wait")
 	o.must("job delete any")
+	o.show("jobs", "any") // from the history
+	o.show("shell --dry-run", "--gpus 1 --private")
+	o.show("submit --dry-run", "--private --log-file %x.out --time 1h --requeue-at-limit 1 -- true")
+	o.showJob("submit --dry-run", "--array 0-1 --max-failed 1 -- true")
 }
 
 func addExitCodesOfAnyJob(found surface, c *site) {
-	if !c.takesAnyJob() {
-		return
-	}
 	exits := func(meaning, line string) { found.add("%s: %d", meaning, c.run(line).code) }
 	c.must("submit --name fails -- sh -c", "exit 17")
 	c.must("submit --name any-a --on no=host -- true")

@@ -61,6 +61,7 @@ func observeExitCodes(t *testing.T, p product, _ []string) surface {
 	c.must("drain --grace 1s", field(t, c.must("hosts -o json"), "hosts", "name"))
 	found.add("run: a machine is at fault: %d", exitCode(t, drained))
 	addExitCodesOfJobs(found, c)
+	addExitCodesOfGPUs(found, c)
 	return found
 }
 
@@ -90,7 +91,10 @@ func addExitCodesOfJobs(found surface, c *site) {
 	exits("submit --wait: a rank exits with 17", "submit --wait -- sh -c", "exit 17")
 	exits("submit --wait: a task exits with 17", "submit --wait --array 0 -- sh -c", "exit 17")
 	exits("submit --wait: the time limit is reached", "submit --wait --time 1s -- sleep 600")
+	exits("submit --wait: an array is given up", "submit --wait --array 0-1%1 --max-failed 1 -- sh -c", "exit 17")
+	exits("submit --wait: the last time limit is reached", "submit --wait --time 1s --requeue-at-limit 1 -- sleep 600")
 	addExitCodesOfAnyJob(found, c)
+	addExitCodesOfWaysIn(found, c)
 	attend := func(name, line string) *local.Process {
 		p := c.start(name, line+" -- sh -c", "echo begun; exec sleep 600")
 		require.True(c.t, eventually(func() bool { return strings.Contains(c.read(name+".log"), "begun") }), c.read(name+".log"))

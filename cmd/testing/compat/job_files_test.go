@@ -56,7 +56,9 @@ func addValues(found surface, path string, value any) {
 	switch value := value.(type) {
 	case map[string]any:
 		for key, inner := range value {
-			addValues(found, path+"."+key, inner)
+			if key != "ulimits" { // the submitter's, which no file has
+				addValues(found, path+"."+key, inner)
+			}
 		}
 	case []any:
 		for i, inner := range value {

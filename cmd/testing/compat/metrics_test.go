@@ -17,6 +17,11 @@ var (
 	enumerations = []string{"copies", "limit", "phase", "reason", "resource", "role", "state", "suffrage", "use"}
 	// standardMetrics stand for the collectors of the client library, which owns their names.
 	standardMetrics = []string{"go_goroutines", "go_gc_heap_live_bytes", "process_cpu_seconds_total"}
+	// lateMetrics appear only after reports of hosts, so the guard waits for them.
+	lateMetrics = []string{
+		"muster_state_straggler_ratio gauge", "muster_world_memory_bytes gauge", "muster_world_gpu_busy_ratio gauge",
+		"muster_host_drain_in_seconds gauge", `muster_host_gpu_out{reason="fault"}`, `muster_host_gpu_out{reason="cordon"}`,
+	}
 )
 
 // straggling makes rank 1 slow and far behind, since only a straggler has the last of the series.
@@ -31,6 +36,7 @@ func observeMetrics(t *testing.T, p product, _ []string) surface {
 	token := strings.TrimSpace(c.must("access add ann --role operator --team vision --lasting"))
 	c.with("MUSTER_TOKEN="+token).must("world create job --procs 2 --grace 1s -- sh -c", straggling)
 	c.await("world wait job --for live")
+	c.startTroubledHost()
 	eventually(func() bool {
 		for _, address := range c.addresses {
 			status, text := request(t, http.MethodGet, "http://"+address+"/metrics", "")
@@ -44,7 +50,7 @@ func observeMetrics(t *testing.T, p product, _ []string) surface {
 				}
 			}
 		}
-		return found["muster_state_straggler_ratio gauge"] && found["muster_world_memory_bytes gauge"]
+		return !slices.ContainsFunc(lateMetrics, func(entry string) bool { return !found[entry] })
 	})
 	return found
 }

@@ -17,13 +17,18 @@ var varying = []string{
 	"MASTER_PORT", "MUSTER_GENERATION", "MUSTER_INCARNATION", "MUSTER_NUMBER", "MUSTER_PROC_ID", "MUSTER_PROGRESS", "MUSTER_RUN",
 	"MUSTER_SERVERS", "MUSTER_TEXT", "MUSTER_TOKEN", "TORCHELASTIC_ERROR_FILE", "MUSTER_PREEMPTED", "MUSTER_SUBMIT_DIR",
 	"MUSTER_UPLOAD_DIR", "PMI_FD", "JAX_COORDINATOR_ADDRESS", "OMPI_MCA_orte_default_hostfile", "PRTE_MCA_prte_default_hostfile",
-	"OMPI_MCA_plm_rsh_agent", "PRTE_MCA_plm_ssh_agent",
+	"OMPI_MCA_plm_rsh_agent", "PRTE_MCA_plm_ssh_agent", "TMPDIR",
 }
+
+// unpromised are the variables that a shell sets, and one that the manual calls internal.
+var unpromised = []string{"PWD", "OLDPWD", "SHLVL", "_", "MUSTER_CHOSEN"}
 
 func observeVariables(t *testing.T, p product, _ []string) surface {
 	found, c := surface{}, startCluster(t, p, 1, "")
 	open := startCluster(t, p, 1, "--insecure")
 	addVariablesSet(found, c)
+	addVariablesOfShell(found, c)
+	addVariablesOfGPUHost(found, c)
 	addVariablesOfClients(found, c, open)
 	addVariablesOfMachines(found, c)
 	addVariablesOfSDK(found, open, p.member(t))
@@ -35,10 +40,11 @@ func addVariablesSet(found surface, c *site) {
 	add := func(receiver, file string) {
 		for _, line := range lines(c.read(file)) {
 			name, _, _ := strings.Cut(line, "=")
+			isInheritedTemp := line == "TMPDIR="+os.TempDir()
 			switch {
-			case slices.Contains(varying, name):
+			case slices.Contains(varying, name) && !isInheritedTemp:
 				found.add("%s gets %s", receiver, name)
-			case !slices.Contains(c.env, line) && !slices.Contains([]string{"PWD", "OLDPWD", "SHLVL", "_"}, name): // the shell's
+			case !slices.Contains(c.env, line) && !slices.Contains(unpromised, name):
 				found.add("%s gets %s", receiver, line)
 			}
 		}
