@@ -32,6 +32,8 @@ import (
 //	rooted              that of an agent with the cluster's secret
 //	shared              from v1.1.0 on, that of an agent that runs a teamWork
 //	teams               the files of keepAnswers for that work
+//	pool                from v1.2.0 on, the state directory of an agent that runs a poolWork
+//	pools               the token of that work
 //	config              XDG_CONFIG_HOME of the user ann, with her login
 //	ci.token            a file for MUSTER_TOKEN_FILE
 //
@@ -147,6 +149,9 @@ func TestFormats_WriteAgents(t *testing.T) {
 			return !strings.Contains(string(note), `"Synced":true`)
 		})
 	})
+	pool := newPoolWork(t, a.Cluster, "pool", a.path("pools"))
+	poolAgent := pool.startHost(Binary(t), dir, "--keep", "2m")
+	pool.begin(Binary(t))
 	var ending []int
 	for _, host := range archivedHosts {
 		a.launch(host, "rotated", "completed", fmt.Sprintf("echo %s; sleep 1; echo %s", rotatedLines[0], rotatedLines[1]))
@@ -172,8 +177,14 @@ func TestFormats_WriteAgents(t *testing.T) {
 	require.Contains(t, printed(t, exec.Command(Binary(t), "whoami")), "ann") // stores the other servers
 
 	shared.Kill()
+	poolAgent.Kill()
 	keepAnswers(work)
 	a.asRoot("state", "save", a.path("saved.state"))
+	keepRecords(t, a.path("saved.state"))
+	for _, name := range []string{"gpus", "boot", "watermark", "joined", "scratch"} {
+		_, err := os.Stat(a.path("pool/" + name))
+		require.NoError(t, err, "the archive lacks a kind of file")
+	}
 	a.RequireConverged()
 	for _, s := range a.Servers {
 		require.Zero(t, s.Stop())
@@ -186,6 +197,7 @@ func TestFormats_WriteAgents(t *testing.T) {
 	}
 	a.start(a.Servers...)
 	require.Zero(t, a.startAgent("shared", teamHost...).Stop()) // ends its programs
+	require.Zero(t, pool.startHost(Binary(t), dir).Stop())
 }
 
 // printed runs a command that must succeed, and returns its standard output.
@@ -213,9 +225,15 @@ func TestFormats_AgentsOfAllReleases(t *testing.T) {
 		a := openAgentArchive(t, dir)
 		a.start(a.Servers[1:]...)
 		a.asRoot("state", "diff", a.path("saved.state"))
+		requireRecords(t, a.path("saved.state"))
 		for _, w := range archivedWork(t, a.Cluster, a.path("teams")) {
 			agent := a.startAgent("shared", teamHost...)
 			w.finish(2, "used")
+			require.Zero(t, agent.Stop())
+		}
+		for _, w := range archivedPoolWork(t, a.Cluster, a.path("pools")) {
+			agent := w.startHost(Binary(t), dir)
+			w.finish()
 			require.Zero(t, agent.Stop())
 		}
 		for _, host := range archivedHosts {

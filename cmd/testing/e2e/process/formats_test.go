@@ -23,7 +23,8 @@ import (
 var release = flag.String("release", "", "write the archives of this release below testdata/formats")
 
 // An archive of a release has a secret, and for each log store a data directory with a state file.
-// From v1.1.0 on, STORE.teams has the files of keepAnswers.
+// From v1.1.0 on, STORE.teams has the files of keepAnswers. From v1.2.0 on, STORE.pools has the
+// tokens of poolWork, and STORE.state.records is the file of keepRecords.
 const archives = "testdata/formats"
 
 var logStores = []string{"boltdb", "wal"}
@@ -110,7 +111,7 @@ func TestFormats_WriteServers(t *testing.T) {
 	require.NoError(t, tlsconf.WritePrivate(filepath.Join(dir, "secret"), tlsconf.NewSecret().Text()))
 	for _, store := range logStores {
 		c, run := archived(t, dir, store)
-		agent := startArchivedHost(t, c)
+		agents := []*Program{startArchivedHost(t, c)}
 		work := func(part string) teamWork {
 			for _, w := range [][2]string{{"live", "exec sleep 600"}, {"completed", "true"}, {"ended", "exit 17"}} {
 				run("world", "create", part+"-"+w[0], "--procs", "2", "--label", "part="+part, "--cwd", "/", "--", "sh", "-c", w[1])
@@ -119,6 +120,9 @@ func TestFormats_WriteServers(t *testing.T) {
 			run("access", "add", part, "--role", "reader")
 			w := teamWork{c, t, part, filepath.Join(dir, store+".teams")}
 			w.begin(Binary(t))
+			pool := newPoolWork(t, c, part+"-pool", filepath.Join(dir, store+".pools"))
+			agents = append(agents, pool.startHost(Binary(t), t.TempDir(), "--keep", "100ms"))
+			pool.begin(Binary(t))
 			return w
 		}
 		snapshotBytes := func() float64 { return c.Servers[0].metric("muster_state_bytes") }
@@ -132,11 +136,14 @@ func TestFormats_WriteServers(t *testing.T) {
 		inLog := work("log")
 		run("cordon", "machine-a")
 		run("cluster", "set", "retention=48h")
-		agent.Kill()
+		for _, agent := range agents {
+			agent.Kill()
+		}
 		keepAnswers(inSnapshot)
 		keepAnswers(inLog)
 		require.Equal(t, before, snapshotBytes(), "a second snapshot has the work of the log; raise --snapshot-bytes")
 		run("state", "save", filepath.Join(dir, store+".state"))
+		keepRecords(t, filepath.Join(dir, store+".state"))
 		require.Zero(t, c.Servers[0].Stop())
 	}
 	pack(t, dir, archives)
@@ -151,7 +158,9 @@ func TestFormats_OfAllReleases(t *testing.T) {
 			c, run := archived(t, dir, store)
 			saved := filepath.Join(dir, store+".state")
 			run("state", "diff", saved)
-			teams := filepath.Join(dir, store+".teams")
+			requireRecords(t, saved)
+			teams, pools := filepath.Join(dir, store+".teams"), filepath.Join(dir, store+".pools")
+			archivedPoolWork(t, c, pools)
 			for _, w := range archivedWork(t, c, teams) {
 				w.administer("team delete TEAM")
 				w.run("job stop TEAM-after")
@@ -167,6 +176,11 @@ func TestFormats_OfAllReleases(t *testing.T) {
 				for _, w := range work {
 					w.finish(2, "new")
 				}
+				require.Zero(t, agent.Stop())
+			}
+			for _, w := range archivedPoolWork(t, c, pools) {
+				agent := w.startHost(Binary(t), t.TempDir(), "--keep", "100ms", "--take-over")
+				w.finish()
 				require.Zero(t, agent.Stop())
 			}
 			require.Zero(t, c.Servers[0].Stop())
