@@ -120,14 +120,14 @@ func TestExec_EndsWithAPreemptionAfterAReload(t *testing.T) {
 	requireGone(t, c, processes)
 }
 
-// TestUpgrade_Exec: if any party is of the release, a command ends with the leader.
+// TestUpgrade_Exec: if any party is of v1.1.0, a command ends with the leader.
 func TestUpgrade_Exec(t *testing.T) {
 	t.Parallel()
 	old := oldRelease(t)
 	if !hasJobs(t) {
 		t.Skip("the release has no exec")
 	}
-	c := releasedCluster(t)
+	c := clusterBeforeVersion3(t)
 	a := startInstalledAgent(t, c, Binary(t), "a")
 	c.create(t, "w", 1, "exec sleep 1000")
 	endsAt := func(binary, says string, event func()) {

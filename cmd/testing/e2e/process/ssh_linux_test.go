@@ -306,7 +306,7 @@ func TestSSH_People(t *testing.T) {
 
 func TestUpgrade_SSH(t *testing.T) {
 	t.Parallel()
-	c, port := releasedCluster(t), closedPort(t)
+	c, port := clusterBeforeVersion3(t), closedPort(t)
 	l, agent := newLaptop(t, c), startInstalledAgent(t, c, oldRelease(t), "a")
 	c.create(t, "w", 2, "exec sleep 1000", "--restart", "all")
 	c.wait(t, 0, "w", "live")

@@ -80,7 +80,7 @@ func TestSubmitter(t *testing.T) {
 // TestUpgrade_Ulimits: they stay behind until the rules move, and an old agent still runs the job.
 func TestUpgrade_Ulimits(t *testing.T) {
 	t.Parallel()
-	c, dir := releasedCluster(t), t.TempDir()
+	c, dir := clusterBeforeVersion3(t), t.TempDir()
 	agent := startInstalledAgent(t, c, oldRelease(t), "a")
 	create := func(name, program string, args ...string) (stored string) {
 		ulimits := client.OwnUlimits()

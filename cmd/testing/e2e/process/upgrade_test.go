@@ -73,6 +73,20 @@ func clusterOfVersion1(t *testing.T) *Cluster {
 	return releasedCluster(t)
 }
 
+// clusterBeforeVersion3 is releasedCluster for tests of the step to rules of version 3.
+func clusterBeforeVersion3(t *testing.T) *Cluster {
+	if hasVersion3(t) {
+		t.Skip("it needs a release before version 3: make test-upgrade FROM=v1.1.0")
+	}
+	return releasedCluster(t)
+}
+
+// hasVersion3 reports whether the release has SSH, ulimits, resumed commands and all of a poolWork,
+// as all from v1.2.0 on.
+func hasVersion3(t *testing.T) bool {
+	return strings.Contains(printed(t, exec.Command(oldRelease(t), "--help")), "\n  ssh-config ")
+}
+
 // hasJobs reports whether the release has submit, jobs, teams and uploads, as all from v1.1.0 on.
 func hasJobs(t *testing.T) bool {
 	return strings.Contains(printed(t, exec.Command(oldRelease(t), "--help")), "\n  submit ")
