@@ -6,7 +6,8 @@
 // TestCompatible takes the tree of each release from the git history, and runs two tools:
 //
 //	protocol  buf breaking on proto/, for calls and stored records: wire, JSON names, generated code
-//	sdk       apidiff on fsm/id and on transport's client, rpcstatus and tlsconf
+//	go        apidiff on every importable package outside cmd and deploy, which it finds by itself;
+//	          only the constants that name the newest version of the rules may change
 //
 // # Lists
 //
@@ -35,7 +36,9 @@
 //
 // The JSON list has the keys that a small cluster shows. The protocol comparison holds all other
 // keys of protobuf messages, and the names of enum values. Exit code 5 needs a disk that hangs; see
-// process.TestDiskHangs_ServerEnds. Text for people, and the defaults of flags, are in no list.
+// process.TestDiskHangs_ServerEnds. The codes 93 and 124 of "shell" depend on how soon the cluster
+// learns of an end; see process.TestShell. The plugin for submitit needs that package, so only its
+// own tests hold it. Text for people, and the defaults of flags, are in no list.
 //
 // Some stored bytes do not come from generated code, so buf cannot see them:
 //
@@ -49,6 +52,8 @@
 //
 // First extend the guards that cannot find additions by themselves. A new command that prints JSON
 // needs a step in json_test.go. A new exit code, path of HTTP or variable that Muster reads needs a
-// case in its guard. A step must give the same keys on each run and machine, since a list never
-// changes. deploy/docs/internals/checklists.md has the other steps of a release.
+// case in its guard, and a new key of job files a new file in testdata/jobs.
+//
+// A step must give the same keys on each run and machine, since a list never changes.
+// deploy/docs/internals/checklists.md has the other steps of a release.
 package compat

@@ -31,10 +31,18 @@ var plants = map[string]plant{
 	"a removed method":   {".proto", `rpc Explain\(.*`, ``, by("protocol", `RPC "Explain"`)},
 	"a new field":        {".proto", `message HostSpec \{`, `$0 string planted = 998;`, nil},
 
-	"a function of client":    {".go", `\bLoginsPath\b`, `PlantedPath`, by("sdk", `transport/client: LoginsPath: removed`)},
-	"a function of id":        {".go", `\bFormatRuns\b`, `PlantedRuns`, by("sdk", `fsm/id: FormatRuns: removed`)},
-	"a function of rpcstatus": {".go", `\bDefinite\b`, `Planted`, by("sdk", `rpcstatus: Definite: removed`)},
-	"a function of tlsconf":   {".go", `\bUserSecretPath\b`, `PlantedPath`, by("sdk", `tlsconf: UserSecretPath: removed`)},
+	"a function of client":    {".go", `\bLoginsPath\b`, `PlantedPath`, by("go", `transport/client\.LoginsPath: removed`)},
+	"a function of id":        {".go", `\bFormatRuns\b`, `PlantedRuns`, by("go", `fsm/id\.FormatRuns: removed`)},
+	"a function of rpcstatus": {".go", `\bDefinite\b`, `Planted`, by("go", `rpcstatus\.Definite: removed`)},
+	"a function of tlsconf":   {".go", `\bUserSecretPath\b`, `PlantedPath`, by("go", `tlsconf\.UserSecretPath: removed`)},
+	"a field of fsm":          {".go", `\bIsAmount\b`, `Planted`, by("go", `fsm\.Limit\.IsAmount: removed`)},
+	"a method of raftnodetest": {
+		".go", `(Network\) )Delay\(`, `${1}Planted(`, by("go", `raftnodetest\.\(\*Network\)\.Delay: removed`),
+	},
+	"a constant of fsm": {".go", `MaxLenders = 8`, `MaxLenders = 9`, by("go", `fsm\.MaxLenders: value changed`)},
+	"a package": {
+		".go", `(?s)^.*\bpackage tlsconftest\n`, "//go:build planted\n\n$0", by("go", `package muster/transport/tlsconf/tlsconftest: removed`),
+	},
 
 	"a renamed command":   {".go", `(Use: +)"migrate-log"`, `$1"planted"`, by("commands", `^muster server migrate-log`)},
 	"a renamed flag":      {".go", `"quiet-ranks"`, `"planted"`, by("commands", `^muster run: --quiet-ranks string$`)},
@@ -58,7 +66,9 @@ var plants = map[string]plant{
 		".go", `(?s)(EmitDefaultValues: true)(\}.{0,200}prefixes\[)`, `$1, UseProtoNames: true$2`, by("json", `^muster state inspect: .*[A-Z]`),
 	},
 
-	"a changed exit code": {".go", `(?m)(xit\w+ += )93$`, `${1}94`, by("exit-codes", `: 93$`)},
+	"a changed exit code": {".go", `(?m)(xit\w+ += )93$`, `${1}94`, map[string]string{
+		"exit-codes": `: 93$`, "go": `fsm\.ExitHostFault: value changed`,
+	}},
 
 	"a dropped variable":    {".go", `"ROLE_RANK":.*`, ``, by("variables", ` gets ROLE_RANK=`)},
 	"another value":         {".go", `("GROUP_RANK": +).*`, `$1"0",`, by("variables", `^rank 5 of 2x3 .*gets GROUP_RANK=1$`)},
@@ -79,23 +89,40 @@ var plants = map[string]plant{
 
 	// v1.0.0 has none of these, so only the lists and the tree of v1.1.0 can show them.
 	"a field of jobs":     {".proto", `uint32 at_once = 2;`, `uint32 at_once = 999;`, by("protocol", `"at_once" on message "Array"`)},
-	"a function for jobs": {".go", `\bWaitAddress\b`, `PlantedAddress`, by("sdk", `WaitAddress: removed`)},
+	"a function for jobs": {".go", `\bWaitAddress\b`, `PlantedAddress`, by("go", `WaitAddress: removed`)},
 	"a flag of exec":      {".go", `"parallel"`, `"planted"`, by("commands", `^muster exec: --parallel `)},
 	"a setting of preemption": {".go", `"preempt-wait"`, `"planted-wait"`, map[string]string{
 		"commands": `^muster (dev|server): --preempt-wait duration$`,
 		"options":  `^(setting preempt-wait|config key preempt-wait|server variable MUSTER_PREEMPT_WAIT)$`,
 	}},
-	"a key of a job's logs":    {".go", `json:"page"`, `json:"planted"`, by("json", `^muster (logs|submit --wait) of a job: \.page`)},
-	"a column of usage":        {".go", `"lost_gpu_hours"`, `"planted"`, by("json", `column 5 is lost_gpu_hours$`)},
-	"the code of a time limit": {".go", `(?m)(xit\w+ += )124$`, `${1}125`, by("exit-codes", `the time limit is reached: 124$`)},
-	"a variable of arrays":     {".go", `"MUSTER_ARRAY_INDEX"`, `"PLANTED"`, by("variables", `gets MUSTER_ARRAY_INDEX=7$`)},
-	"a metric of teams":        {".go", `"muster_team_amount"`, `"muster_team_planted"`, by("metrics", `^muster_team_amount`)},
-	"a method for uploads":     {".go", `(Service\) )HeldArchives\(`, `${1}Planted(`, by("routes", `ArchiveService/HeldArchives$`)},
-	"a key of job files":       {".go", `commandLineFlags = \[\]string\{`, `$0"notify", `, by("job-files", `^(top|role) key notify$`)},
+	"a key of a job's logs": {".go", `json:"page"`, `json:"planted"`, by("json", `^muster (logs|submit --wait) of a job: \.page`)},
+	"a column of usage":     {".go", `"lost_gpu_hours"`, `"planted"`, by("json", `column 5 is lost_gpu_hours$`)},
+	"the code of a time limit": {".go", `(?m)(xit\w+ += )124$`, `${1}125`, map[string]string{
+		"exit-codes": `time limit is reached: 124$`, "go": `fsm\.ExitTimeLimit: value changed`,
+	}},
+	"a variable of arrays": {".go", `"MUSTER_ARRAY_INDEX"`, `"PLANTED"`, by("variables", `gets MUSTER_ARRAY_INDEX=7$`)},
+	"a metric of teams":    {".go", `"muster_team_amount"`, `"muster_team_planted"`, by("metrics", `^muster_team_amount`)},
+	"a method for uploads": {".go", `(Service\) )HeldArchives\(`, `${1}Planted(`, by("routes", `ArchiveService/HeldArchives$`)},
+	"a key of job files":   {".go", `commandLineFlags = \[\]string\{`, `$0"notify", `, by("job-files", `^(top|role) key notify$`)},
 	"a meaning in job files": {".go", `role.MinReplicas, err =`, `_, err =`, map[string]string{
 		"job-files": `\.minReplicas = 2$`, "json": `\.minReplicas number$`,
 	}},
 	"a Python name for jobs": {".py", `\bsubmit_job\b`, `planted_job`, by("python", `^muster\.Client\.submit_job`)},
+
+	// Only v1.2.0 has these.
+	"a field of the history": {".proto", `PastJob past_job = 360;`, `PastJob past_job = 999;`, by("protocol", `"past_job" on message "Record"`)},
+	"a function of environ":  {".go", `\bIdentifiesMPIProcess\b`, `Planted`, by("go", `environ\.IdentifiesMPIProcess: removed`)},
+	"a flag for GPUs":        {".go", `"avoid-busy-gpus"`, `"planted-gpus"`, by("commands", `: --avoid-busy-gpus bool$`)},
+	"the setting of promotion": {".go", `"promote-after"`, `"planted-after"`, map[string]string{
+		"commands": `^muster (dev|server): --promote-after duration$`,
+		"options":  `^(setting promote-after|config key promote-after|server variable MUSTER_PROMOTE_AFTER)$`,
+	}},
+	"a column for GPUs":       {".go", `"gpu_busy_percent"`, `"planted"`, by("json", `column 7 is gpu_busy_percent$`)},
+	"the code of a shell":     {".go", `(?s)ExitUsage(, errors.New\(\s+"cannot open a shell)`, `ExitTimeout$1`, by("exit-codes", `no terminal: 2$`)},
+	"the order of GPUs":       {".go", `"PCI_BUS_ID"`, `"PLANTED"`, by("variables", `CUDA_DEVICE_ORDER=PCI_BUS_ID$`)},
+	"a metric of GPUs":        {".go", `"muster_host_gpu_faults_total"`, `"muster_planted_total"`, by("metrics", `^muster_host_gpu_faults_total`)},
+	"the meaning of log-file": {".go", `f\.logFile, f\.requeues`, `"", f.requeues`, by("job-files", `\.logFile = `)},
+	"a Python name of v1.2.0": {".py", `\bcancel_jobs\b`, `planted_jobs`, by("python", `^muster\.Client\.cancel_jobs`)},
 }
 
 // TestPlantedBreaks builds one copy of the tree with all plants. Each guard must name its breaks,

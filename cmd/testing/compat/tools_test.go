@@ -2,11 +2,9 @@ package compat
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -14,9 +12,6 @@ import (
 
 // toolsVariable names the directory of buf and apidiff. "make check-compat" sets it.
 const toolsVariable = "MUSTER_COMPAT_TOOLS"
-
-// sdk are the Go packages that users import, apart from the generated ones.
-var sdk = []string{"muster/fsm/id", "muster/transport/client", "muster/transport/rpcstatus", "muster/transport/tlsconf"}
 
 func toolsDir(t *testing.T) string {
 	dir := os.Getenv(toolsVariable)
@@ -35,7 +30,7 @@ type comparison struct {
 
 var comparisons = []comparison{
 	{"protocol", protocolChanges, "restore each number, name and type; mark a field as deprecated, and add its successor under a new number"},
-	{"sdk", sdkChanges, "restore each declaration; mark it as deprecated, and add its successor under a new name"},
+	{"go", goChanges, "restore each package and declaration; mark it as deprecated, and add its successor under a new name"},
 }
 
 // check returns a failure for each release with which the product is incompatible.
@@ -75,16 +70,4 @@ func protocolChanges(t *testing.T, released, source string) []string {
 	}
 	require.NoError(t, err, "buf breaking: %s", out)
 	return nil
-}
-
-// sdkChanges reads the output of apidiff, which exits with 0 whatever it finds.
-func sdkChanges(t *testing.T, released, source string) (changes []string) {
-	apidiff, old := filepath.Join(toolsDir(t), "apidiff"), filepath.Join(t.TempDir(), "old")
-	for _, pkg := range sdk {
-		tool(t, released, apidiff, "-w", old, pkg)
-		for _, line := range lines(tool(t, source, apidiff, "-incompatible", old, pkg)) {
-			changes = append(changes, fmt.Sprintf("%s: %s", pkg, strings.TrimPrefix(line, "- ")))
-		}
-	}
-	return changes
 }
