@@ -99,8 +99,8 @@ func rebuiltFrom(t *testing.T, rules uint32) []fsmtest.Logged {
 	return s.Log
 }
 
-// pausedWithoutSpec returns the log of a cluster that restores an edited file. In that file, a world
-// that awaits its creation has a pause, and the log ends after that pause.
+// pausedWithoutSpec returns the log of a cluster that restores an edited file. In that file, a
+// world that awaits its creation has a pause, and the log ends after that pause.
 func pausedWithoutSpec(t *testing.T) []fsmtest.Logged {
 	s := &script{Machine: fsmtest.NewMachine(), present: map[string]*musterv1.ProcRef{}, saved: map[string]*file{}}
 	for _, line := range []string{"term", "join w/0", "save edited"} {

@@ -34,8 +34,8 @@ func goChanges(t *testing.T, released, source string) (changes []string) {
 	return changes
 }
 
-// promisedPart returns a copy of a module without unpromisedDirs, so that apidiff finds the promised
-// packages by itself. It leaves out those below a directory "internal".
+// promisedPart returns a copy of a module without unpromisedDirs, so that apidiff finds the
+// promised packages by itself. apidiff skips those below a directory "internal".
 func promisedPart(t *testing.T, tree string) string {
 	dir := t.TempDir()
 	entries, err := os.ReadDir(tree)

@@ -31,7 +31,7 @@ func (c *site) awaitText(text, line string) {
 	eventually(func() bool { return strings.Contains(c.run(line).out, text) })
 }
 
-// startTroubledHost starts a host with a busy GPU, a failed one, a cordoned one and a planned drain.
+// startTroubledHost starts a host with a planned drain. Its GPUs are busy, failed and cordoned.
 func (c *site) startTroubledHost() *local.Process {
 	gpus, agent := c.startGPUHost(3)
 	gpus.Xid(1, fallenOffTheBus)

@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/assert"
 )
 
-// forUsers are the packages that other modules can import, apart from those in cmd and deploy. Each
-// release promises all their exported names for ever, so add only a package that is meant for users.
+// forUsers are the packages that other modules can import, apart from those in cmd and deploy.
+// Each release promises all their exported names, so add only a package that is meant for users.
 var forUsers = []string{
 	"fsm", "fsm/fsmtest", "fsm/id",
 	"proto/earlier", "proto/muster/v1", "proto/muster/v1/musterv1grpc",

@@ -202,7 +202,7 @@ func keepRecords(t *testing.T, file string) {
 	require.NoError(t, os.WriteFile(file+".records", []byte(text), 0o600))
 }
 
-// requireRecords checks that this binary reads each value of a state file that the release has read.
+// requireRecords checks that this binary reads each value that the release has printed.
 func requireRecords(t *testing.T, file string) {
 	if isOlderThanPoolWork(t) {
 		return

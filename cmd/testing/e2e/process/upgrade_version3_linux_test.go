@@ -37,7 +37,7 @@ func TestUpgrade_PoolWork(t *testing.T) {
 	require.Zero(t, agent.Stop())
 }
 
-// TestUpgrade_WaysInStayOpen: a command of the release outlasts each step, and SSH works after each.
+// TestUpgrade_WaysInStayOpen: SSH and a command of the release work after each step.
 func TestUpgrade_WaysInStayOpen(t *testing.T) {
 	t.Parallel()
 	old, c := oldRelease(t), clusterFromVersion3(t)
