@@ -22,7 +22,8 @@
 //
 // A program is asked to end once, by a signal to it alone or to its process group. When it has
 // ended, its descendants get that signal unless they have had it. When the grace period has ended,
-// the keeper kills them. If the keeper itself is killed, the agent finds them: see orphans.go.
+// the keeper kills them. If the keeper itself is killed, the agent finds them: see orphans.go. A
+// user may send the same signal without a stop: see pass.go.
 //
 // With a Group the program starts in that control group, and the keeper stays outside. The keeper
 // ends a run that breaches a limit, and removes the group after the run: see guard.go. It may leave

@@ -23,7 +23,8 @@ const (
 	broadcastWindow = 30 * time.Second
 	// broadcastDelay is how long the keeper waits for such a signal before it sends one of its own.
 	broadcastDelay = 100 * time.Millisecond
-	// echoWindow is within what a signal to pass on, which the keeper got itself, is the same one.
+	// echoWindow is how long a signal to the keeper itself explains an order to pass the same one
+	// on, or the end of the program.
 	echoWindow = time.Second
 	// leftoverGrace is the least time that processes which outlive the program have to end.
 	leftoverGrace = 2 * time.Second
@@ -66,7 +67,7 @@ type process struct {
 	reason   string                       // why it is asked; empty if nobody needs to know
 	got      map[syscall.Signal]time.Time // by the keeper itself, and not yet matched with an order
 	heard    map[syscall.Signal]time.Time // by the keeper itself
-	passed   time.Time                    // when an order last sent the stop signal to the program's group
+	passed   *passedSignal                // the last one; nil if there was none
 	deadline *time.Timer
 	until    time.Time
 	used     Usage // by the processes that were reaped

@@ -276,6 +276,10 @@ func (p *Program) Kill() { p.Stop(0, "") }
 // Signal sends a signal to the program, or with Spec.SignalGroup to its process group.
 func (p *Program) Signal(s syscall.Signal) { p.order(order{Signal: s}) }
 
+// Warn is Signal for the warning of a time limit. A program that was asked to end with the same
+// signal does not get it.
+func (p *Program) Warn(s syscall.Signal) { p.order(order{Signal: s, Warning: true}) }
+
 // reportOOMKills tells the keeper of each kill for want of memory, until Close.
 func (p *Program) reportOOMKills() { oomWatch.add(p, func(news oomNews) { p.order(order{OOM: news}) }) }
 

@@ -167,6 +167,8 @@ type order struct {
 	Grace  time.Duration  `json:",omitempty"` // for Stop
 	Reason string         `json:",omitempty"` // for Stop
 	OOM    oomNews        `json:",omitempty"` // the kernel has killed a process for want of memory
+	// Warning marks a Signal that announces a stop. An older keeper passes it on like any other.
+	Warning bool `json:",omitempty"`
 	// SendSpec requests the Spec, see Program.Beside.
 	SendSpec bool `json:",omitempty"`
 	// PMI concerns the PMI of the program.

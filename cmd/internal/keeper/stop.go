@@ -70,10 +70,10 @@ func (k *process) noteExit(ended unix.WaitStatus) (reached reach, saving bool) {
 	switch {
 	case slices.ContainsFunc(same, lately):
 		return reachedAll, true
-	case time.Since(k.passed) < echoWindow:
-		return max(reached, reachedGroup), true
+	case k.reachedByPassed() == reachedGroup:
+		return max(k.reached, reachedGroup), true
 	}
-	return reached, lately(syscall.SIGTERM)
+	return k.reached, lately(syscall.SIGTERM)
 }
 
 // diedOf reports whether a signal has ended a program, or the child of a script.
@@ -137,7 +137,7 @@ func (k *process) obey() {
 				k.oom.recount(o.OOM)
 			}
 			if o.Signal != 0 {
-				time.AfterFunc(broadcastDelay, func() { k.pass(o.Signal) })
+				time.AfterFunc(broadcastDelay, k.acceptSignal(o))
 			}
 			if o.PMI != nil {
 				k.pmi.obey(*o.PMI)
@@ -187,13 +187,11 @@ func (k *process) notice(signals <-chan os.Signal, done <-chan struct{}) {
 	}
 }
 
-// hasGot reports whether one of these signals went to the keeper itself within a time, and forgets
-// them.
-func (k *process) hasGot(within time.Duration, signals ...syscall.Signal) (got bool) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
+// takeGot reports whether one of these signals went to the keeper itself since a time, and forgets
+// them. The caller holds k.mu.
+func (k *process) takeGot(since time.Time, signals ...syscall.Signal) (got bool) {
 	for _, s := range signals {
-		got = got || time.Since(k.got[s]) < within
+		got = got || k.got[s].After(since)
 		delete(k.got, s)
 	}
 	return got
@@ -233,13 +231,17 @@ func (k *process) stopSignals() []syscall.Signal {
 	return []syscall.Signal{k.spec.StopSignal}
 }
 
+// ask sends the signal of a stop, unless another one stands in for it: see pass.go.
 func (k *process) ask() {
-	broadcast := k.hasGot(broadcastWindow, k.stopSignals()...)
 	k.unlessOver(func() {
 		k.sent = true
+		broadcast := k.takeGot(time.Now().Add(-broadcastWindow), k.stopSignals()...)
+		passed := k.reachedByPassed()
 		switch {
 		case broadcast:
 			k.reached = reachedAll
+		case passed != reachedNone:
+			k.reached = passed
 		case !k.exited:
 			k.reached = k.signal(k.spec.StopSignal)
 		}
@@ -267,16 +269,4 @@ func obeys(s Status, asked syscall.Signal) bool {
 		return s.Signal == uint32(asked) || s.Signal == uint32(syscall.SIGKILL)
 	}
 	return s.Code == 0 || s.Code == 128+uint32(asked)
-}
-
-// pass passes a signal on, unless its sender has reached the program, too.
-func (k *process) pass(s syscall.Signal) {
-	if k.hasGot(echoWindow, s) {
-		return
-	}
-	k.unlessOver(func() {
-		if k.signal(s) == reachedGroup && s == k.spec.StopSignal {
-			k.passed = time.Now()
-		}
-	})
 }

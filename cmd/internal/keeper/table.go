@@ -199,7 +199,11 @@ func killEach(all []entry, kill func(entry) error) string {
 }
 
 // isKilled reports whether a process was sent SIGKILL. The signal stays pending until it is reaped.
-func isKilled(pid int) bool {
+func isKilled(pid int) bool { return isPending(pid, unix.SIGKILL) }
+
+// isPending reports whether a process has yet to receive a signal that was sent to it. A fatal one
+// stays pending while the process dies.
+func isPending(pid int, s unix.Signal) bool {
 	pending, _ := strconv.ParseUint(statusOf(pid).field("ShdPnd"), 16, 64)
-	return pending&(1<<(unix.SIGKILL-1)) != 0
+	return pending&(1<<(s-1)) != 0
 }

@@ -50,7 +50,7 @@ func (a *Agent) warn(one *run, notice client.Notice) {
 		}
 	}
 	a.logOf(one.rank).Info("rank is warned of its time limit", "signal", notice.Signal)
-	one.program.Signal(notice.Signal)
+	one.program.Warn(notice.Signal)
 }
 
 // showPreemption writes the deadline of a preemption to a file, or removes that file.

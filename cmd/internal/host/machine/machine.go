@@ -61,6 +61,7 @@ type Program interface {
 	StopNow(grace time.Duration)
 	Kill()
 	Signal(syscall.Signal)
+	Warn(syscall.Signal)
 	Close()
 }
 

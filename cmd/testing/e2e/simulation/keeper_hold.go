@@ -85,6 +85,7 @@ func (p *keeperHold) StopNow(grace time.Duration) {
 
 func (p *keeperHold) Kill()                   { p.Stop(0, "") }
 func (p *keeperHold) Signal(s syscall.Signal) { p.order(keeperOrder{signal: s}) }
+func (p *keeperHold) Warn(s syscall.Signal)   { p.Signal(s) }
 
 // stray is the machine.Stray of a rankKeeper.
 type stray struct {

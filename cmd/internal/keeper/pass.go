@@ -1,0 +1,92 @@
+package keeper
+
+import (
+	"errors"
+	"strconv"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// The stop signal has three causes: a stop, an order to pass that signal on, and the end of the
+// program. A repeat may end a process that is saving, but a program that took the first signal for
+// a checkpoint still needs its stop. The keeper decides by the order of events, which a stall of
+// its own does not change:
+//
+//   - A stop sends the signal once. It also stands for orders to pass it on that arrived before.
+//   - A stop sends it after a passed one only if the program has received that one and still runs.
+//   - After a stop, a warning is obsolete. A user's signal is a new request, and is passed on.
+//   - After the end of the program only endRest sends it, to the processes that have not had it.
+//   - A passed signal counts until the keeper finds the program running a whole grace period later.
+//
+// Windows of time apply only to outsiders such as systemd, whose signals to the program the keeper
+// can only infer from those to itself: see broadcastWindow.
+
+// passedSignal is a stop signal that an order has sent while the program ran.
+type passedSignal struct {
+	reached  reach
+	outlived bool // the program still ran a grace period later, so it has gone on with its work
+}
+
+// acceptSignal notes the state in which an order to pass a signal on has arrived. Its result passes
+// the signal on, unless an outsider or a stop has made that unnecessary.
+func (k *process) acceptSignal(o order) (pass func()) {
+	arrived := time.Now()
+	k.mu.Lock()
+	followsStop := k.sent
+	k.mu.Unlock()
+	return func() {
+		k.unlessOver(func() {
+			isStopSignal := o.Signal == k.spec.StopSignal
+			isNewRequest := followsStop && !o.Warning
+			if isStopSignal && k.asked && !isNewRequest {
+				return
+			}
+			if k.takeGot(arrived.Add(-echoWindow), o.Signal) {
+				return // its sender has reached the program, too
+			}
+			if isStopSignal {
+				k.passStopSignal()
+			} else {
+				k.signal(o.Signal)
+			}
+		})
+	}
+}
+
+// passStopSignal sends the stop signal without a stop, and records that. The caller holds k.mu.
+func (k *process) passStopSignal() {
+	if k.hasEnded() {
+		return
+	}
+	passed := &passedSignal{reached: k.signal(k.spec.StopSignal)}
+	k.passed = passed
+	time.AfterFunc(max(k.spec.Grace, leftoverGrace), func() {
+		k.unlessOver(func() { passed.outlived = !k.hasEnded() })
+	})
+}
+
+// reachedByPassed returns the processes for which a passed signal stands in for that of a stop. The
+// caller holds k.mu.
+func (k *process) reachedByPassed() reach {
+	if k.passed == nil || k.passed.outlived {
+		return reachedNone
+	}
+	if k.hasEnded() || isPending(k.status.Program, k.spec.StopSignal) {
+		return k.passed.reached
+	}
+	return reachedNone
+}
+
+// hasEnded reports whether the program has ended, even if the keeper has yet to notice that. The
+// caller holds k.mu.
+func (k *process) hasEnded() bool {
+	if k.exited {
+		return true
+	}
+	if e, ok := readEntry(strconv.Itoa(k.status.Program)); ok {
+		return e.zombie
+	}
+	return errors.Is(unix.Kill(k.status.Program, 0), syscall.ESRCH)
+}
