@@ -195,6 +195,7 @@ func (s *State) admitHost(h *host, j *musterv1.JoinRequest) *musterv1.Outcome {
 		s.hostRestarted(now)
 	}
 	s.offer(now)
+	s.offeredDevicesChanged(now)
 	s.leaveUnfit(now.places)
 	return s.joined(0, rec)
 }

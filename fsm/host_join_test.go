@@ -36,3 +36,26 @@ func TestHostJoin_NameAndAddressNeedVersion2(t *testing.T) {
 		require.Equal(t, want, []string{address, host().GetName()})
 	}
 }
+
+// TestHostJoin_NamesTheWorldsThatFreeOtherRoom: the scheduler reads a world again only if an entry
+// names it. Scripts cannot show that, since each of their plans starts from a new copy of the pool.
+func TestHostJoin_NamesTheWorldsThatFreeOtherRoom(t *testing.T) {
+	p := fsmtest.NewPool(nil)
+	p.AddHost("a", fsmtest.GPUHost(1, 1))
+	p.AddHost("b", fsmtest.GPUHost(1, 1))
+	p.Create("", "", &musterv1.WorldSpec{
+		World: "w", Shape: &musterv1.Shape{Dims: []uint32{2}}, ProcsPerHost: 1,
+		Exec: &musterv1.Exec{Program: "p", DevicesPerProc: 1},
+	})
+	// A return of the host of rank 0 would change the record of the world anyway.
+	second, _ := p.State.PoolHost(p.World("w").Places[1].Host)
+	for _, gpus := range []int{0, 1} {
+		applied := p.Append(p.Seal(commandOf(nil, &musterv1.JoinRequest{
+			Role: musterv1.Role_ROLE_HOST, Key: second.Name, Machine: second.Name, Address: "tcp:b",
+			Host: fsmtest.GPUHost(1, gpus), Nonce: p.Meta().Id, Issued: p.State.Number(), Resumes: true,
+		})))
+		require.Nil(t, applied.Outcomes[0].GetRefusal())
+		require.EqualValues(t, gpus, p.World("w").Places[1].Room.GPUs)
+		require.Contains(t, applied.Effects.Pool.Worlds, p.State.Generation("w"))
+	}
+}

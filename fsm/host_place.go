@@ -150,13 +150,7 @@ func (s *State) freedBy(worlds []*world) map[uint32]Room {
 	freed := map[uint32]Room{}
 	for _, w := range worlds {
 		for _, p := range w.places.Values() {
-			room := roomOfPlace(w.rec, p)
-			for _, device := range p.Devices {
-				if !s.hostAt(p.Host).offersDevice(device) {
-					room.GPUs--
-				}
-			}
-			freed[p.Host] = freed[p.Host].Plus(room)
+			freed[p.Host] = freed[p.Host].Plus(s.roomFreedBy(w, p))
 		}
 	}
 	return freed

@@ -36,15 +36,26 @@ func (s *State) noteSurvivors(hm *musterv1.HelloMember) {
 	s.withdraw(h)
 	s.updateHost(h, func(rec *musterv1.HostRecord) { rec.Survivors = now })
 	s.offer(h)
+	s.offeredDevicesChanged(h)
+}
+
+// offeredDevicesChanged notes for the scheduler that the worlds of a host may free other room now.
+func (s *State) offeredDevicesChanged(h *host) {
 	for _, p := range h.places {
-		s.worldChanged(s.worlds[p.World]) // its end frees other room
+		s.worldChanged(s.worlds[p.World])
 	}
+}
+
+// roomFreedBy returns the room that the host of a place gets back when the place ends. The state
+// and the scheduler both count with it, so they agree on what a preemption gains.
+func (s *State) roomFreedBy(w *world, p *musterv1.PlaceRecord) Room {
+	return roomOfPlace(w.rec, p).Minus(s.hostAt(p.Host).withheld(p.Devices))
 }
 
 // withheld returns those of some devices that the end of their place does not free.
 func (h *host) withheld(devices []string) (room Room) {
 	for _, device := range devices {
-		if h.survivorHas(device) || isOut(h.gpu(device)) {
+		if !h.offersDevice(device) {
 			room.GPUs++
 		}
 	}

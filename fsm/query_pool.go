@@ -67,7 +67,7 @@ func (s *State) PoolHost(number uint32) (_ PoolHost, ok bool) {
 type PoolWorld struct {
 	Record *musterv1.WorldRecord
 	Places []PoolPlace
-	// Held is the sum of its places.
+	// Held is all that its places hold, whether or not their end frees it.
 	Held Room
 	// StopsByNs is the deadline of its stop operation; 0 if it has none.
 	StopsByNs int64
@@ -94,7 +94,8 @@ type PoolWorld struct {
 // PoolPlace is a place that has a host.
 type PoolPlace struct {
 	Place, Host uint32
-	Room        Room
+	// Room is what its end frees. That excludes the GPUs which its host no longer offers.
+	Room Room
 }
 
 // PoolWorld returns the world of a generation; ok is false unless it has hosts or wants some.
@@ -105,7 +106,7 @@ func (s *State) PoolWorld(generation uint64) (_ PoolWorld, ok bool) {
 	}
 	pw := PoolWorld{Record: w.rec, Places: make([]PoolPlace, 0, w.places.Len()), Held: w.held, Vacant: w.vacant}
 	w.places.Scan(func(_ uint32, p *musterv1.PlaceRecord) bool {
-		pw.Places = append(pw.Places, PoolPlace{p.Place, p.Host, roomOfPlace(w.rec, p).Minus(s.hostAt(p.Host).withheld(p.Devices))})
+		pw.Places = append(pw.Places, PoolPlace{p.Place, p.Host, s.roomFreedBy(w, p)})
 		return true
 	})
 	if op := s.stops[w.rec.Stop]; op != nil {
