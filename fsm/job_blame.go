@@ -51,7 +51,12 @@ func (s *State) firstTrouble(loss trouble) (first trouble, _ *musterv1.RestartPo
 	}
 	policy := first.role.jobPolicy()
 	if first.cause.Fault != musterv1.Cause_FAULT_UNSPECIFIED {
-		return first, cmp.Or(policy, loss.role.jobPolicy())
+		policy = cmp.Or(policy, loss.role.jobPolicy())
+		isHealing := first != loss && first.world.End == nil
+		if policy == nil && isHealing && first.role.job.outlivesHosts() {
+			policy = first.world.Spec.Restart
+		}
+		return first, policy
 	}
 	if t := s.troubleBefore(first, policy); t != first && t.policyAfter(policy) != nil {
 		return t, t.policyAfter(policy)
@@ -180,7 +185,8 @@ func (s *State) blameJobOnHost(r *role, w *world, cause *musterv1.Cause) {
 			rec.End = failed(reason)
 		}
 	})
-	if j.isEnding() && (j.rec.Episode.SurvivesHost || r.restartsJob()) {
+	survives := j.rec.Episode.SurvivesHost || r.restartsJob() || j.outlivesHosts()
+	if j.isEnding() && survives {
 		s.restartJob(j, reason)
 	} else {
 		s.setJobCondition(j, j.rec.Condition.Status, reason)

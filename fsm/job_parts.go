@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"fmt"
-	"slices"
 
 	musterv1 "muster/proto/muster/v1"
 )
@@ -56,7 +55,12 @@ func (p jobPart) awaitsTurn() bool {
 
 // mayRunAgain reports whether a restart of the job could still discard the outcomes of r.
 func (r *role) mayRunAgain() bool {
-	return !r.job.hasEnded() && !r.isComplete() && slices.ContainsFunc(r.job.roles, (*role).restartsJob)
+	j := r.job
+	if j.hasEnded() || r.isComplete() {
+		return false
+	}
+	mayBlameHost := j.rec.Episode != nil
+	return j.asksForRestarts() || mayBlameHost && j.outlivesHosts()
 }
 
 // conditionOfPart returns the final outcome of p, or Pending until it has one.

@@ -32,6 +32,26 @@ func (s *State) sharingRole(rec *musterv1.WorldRecord) *role {
 
 func (r *role) restartsJob() bool { return r.spec().JobRestarts > 0 || r.spec().JobRestart != nil }
 
+// asksForRestarts reports whether any role of j restarts it.
+func (j *job) asksForRestarts() bool { return slices.ContainsFunc(j.roles, (*role).restartsJob) }
+
+// outlivesHosts reports whether j may restart after the fault of a host, even if no role asks for
+// restarts of the job. Its worlds would have outlived that fault, had it been known in time.
+func (j *job) outlivesHosts() bool {
+	return j.follows(jobsOutliveHosts) && !slices.ContainsFunc(j.roles, (*role).preventsRestart)
+}
+
+// preventsRestart reports whether a restart of the job would defy the spec of r, or a caller that
+// has stopped its replicas.
+func (r *role) preventsRestart() bool {
+	if !r.progress().Started || r.isComplete() {
+		return false
+	}
+	runsOnce := r.spec().World.Restart == nil && !r.restartsJob()
+	wasStopped := r.size < r.least()+r.tally.stopped
+	return runsOnce || wasStopped
+}
+
 // isRestarted reports whether a world runs again after a failure, by itself or with its job.
 func (s *State) isRestarted(rec *musterv1.WorldRecord) bool {
 	r := s.sharingRole(rec)
@@ -82,7 +102,9 @@ func (s *State) recountedView(j *job) *musterv1.JobView {
 
 // keepPast adds a world that has ended to the past of its role, if the job can restart.
 func (s *State) keepPast(r *role, w *musterv1.WorldRecord) {
-	if !r.job.sharesRules() || !slices.ContainsFunc(r.job.roles, (*role).restartsJob) {
+	mayOutliveHost := r.job.follows(jobsOutliveHosts) && r.spec().World.Restart != nil
+	mayRestart := mayOutliveHost || r.job.asksForRestarts()
+	if !r.job.sharesRules() || !mayRestart {
 		return
 	}
 	past := cmp.Or(proto.CloneOf(r.progress().Past), &musterv1.JobRecord_Past{})

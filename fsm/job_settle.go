@@ -213,10 +213,15 @@ func (s *State) resetRoles(j *job) {
 	if j.rec.Episode != nil {
 		s.countJobRestart(j)
 	}
+	// A job that asks for no restarts has only outlived a host, which excuses nothing but failures.
+	clearsAll := j.asksForRestarts()
+	clears := func(_ uint32, kind byte) bool {
+		return clearsAll || kind != outcomeCompleted && kind != outcomeStopped
+	}
 	var again []int
 	for _, r := range j.roles {
 		if !r.isComplete() {
-			s.clearOutcomes(r, func(uint32, byte) bool { return true })
+			s.clearOutcomes(r, clears)
 			again = append(again, r.index)
 		}
 	}

@@ -82,7 +82,7 @@ func (s *State) poolRole(w *world) PoolRole {
 		return PoolRole{}
 	}
 	pr := PoolRole{RoleTies: r.job.ties[r.index], Needed: MaxReplicas, WasLive: r.progress().WasLive}
-	pr.Restarts = w.rec.Spec.GetRestart() != nil || slices.ContainsFunc(r.job.roles, (*role).restartsJob)
+	pr.Restarts = w.rec.Spec.GetRestart() != nil || r.job.asksForRestarts()
 	if pr.WasLive && r.spec().MinReplicas != nil {
 		pr.Needed = r.least()
 	}

@@ -18,7 +18,9 @@ func (s *State) follows(gate uint32) bool { return s.core.MachineVersion >= gate
 func (j *job) follows(gate uint32) bool { return j.rec.Rules >= gate }
 
 // The gates of version 4, which is open.
-const ()
+const (
+	jobsOutliveHosts = version4
+)
 
 // The gates of version 3, which is released and closed.
 const (
