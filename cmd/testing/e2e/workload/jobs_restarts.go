@@ -68,12 +68,28 @@ func (u *submitter) judgeEnd(s *set, crashes map[string]uint32, runs []Run) (_ C
 		if role.World.TimeLimitNs == 0 {
 			return Outcome, "has no time limit"
 		}
-	case budget > 0 && n <= budget:
+	case budget > 0 && n <= budget && !s.blamesHostForOtherRole(role):
 		return Restarts, fmt.Sprintf("has given up after %d failures of %s, with %d restarts", n, role.Name, budget)
 	case n == 0 && !u.pool.jobLostHost(s.Job, runs, life):
 		return Outcome, "has failed, but neither its programs nor its hosts have"
 	}
 	return "", ""
+}
+
+// blamesHostForOtherRole reports whether a job names a host of one role, and has ended because
+// another role has failed that must not run again. The restarts of the first cannot save that job,
+// unless they are restarts of the whole job.
+func (s *set) blamesHostForOtherRole(blamed *musterv1.RoleSpec) bool {
+	if s.last.FirstCause.GetFault() != musterv1.Cause_FAULT_HOST || blamed.JobRestarts > 0 {
+		return false
+	}
+	for i, role := range s.Roles {
+		runsOnce := role.World.Restart == nil && role.JobRestarts == 0
+		if runsOnce && s.last.Roles[i].Failed > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // roleOf returns the role of a world; nil if there is none.

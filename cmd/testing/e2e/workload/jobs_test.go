@@ -45,3 +45,32 @@ func TestJobChecks(t *testing.T) {
 		require.Equal(t, c.want, got, name)
 	}
 }
+
+func TestJobChecks_OnlyARoleWithoutRestartsExcusesAnEndOverAHost(t *testing.T) {
+	const host, program = musterv1.Cause_FAULT_HOST, musterv1.Cause_FAULT_UNSPECIFIED
+	policy := &musterv1.RestartPolicy{MaxRestarts: 1}
+	for name, c := range map[string]struct {
+		fault              musterv1.Cause_Fault
+		trainerPolicy      *musterv1.RestartPolicy
+		failedTrainers     uint32
+		rolloutJobRestarts uint32
+		isExcused          bool
+	}{
+		"the trainer must not run again": {fault: host, failedTrainers: 1, isExcused: true},
+		"it may run again":               {fault: host, failedTrainers: 1, trainerPolicy: policy},
+		"it has not failed":              {fault: host},
+		"the rollout restarts the job":   {fault: host, failedTrainers: 1, rolloutJobRestarts: 1},
+		"the cause is no host":           {fault: program, failedTrainers: 1},
+	} {
+		trainer := &musterv1.RoleSpec{World: &musterv1.WorldSpec{Restart: c.trainerPolicy}}
+		rollout := &musterv1.RoleSpec{World: &musterv1.WorldSpec{Restart: policy}, JobRestarts: c.rolloutJobRestarts}
+		s := &set{
+			JobSpec: &musterv1.JobSpec{Roles: []*musterv1.RoleSpec{trainer, rollout}},
+			last: &musterv1.JobView{
+				FirstCause: &musterv1.Cause{Fault: c.fault},
+				Roles:      []*musterv1.RoleView{{Failed: c.failedTrainers}, {}},
+			},
+		}
+		require.Equal(t, c.isExcused, s.blamesHostForOtherRole(rollout), name)
+	}
+}
