@@ -12,6 +12,7 @@ import (
 )
 
 func TestStop_ByTheHostLeavesAProgramThatCannotBeKilled(t *testing.T) {
+	need.RealTime(t) // it mounts a file system
 	t.Parallel()
 	file := need.NewStuckFile(t)
 	defer file.Release()

@@ -21,6 +21,7 @@ func exceptionOf(t *testing.T, text string, change ...func(*Spec)) string {
 }
 
 func TestErrorFile_MayBeReplaced(t *testing.T) {
+	need.RealTime(t) // errorFilePatience bounds a read through a link
 	t.Parallel()
 	for text, want := range map[string]string{
 		`test ! -e $E`:                              "",
@@ -39,11 +40,13 @@ func TestErrorFile_MayBeReplaced(t *testing.T) {
 }
 
 func TestErrorFile_WithoutADirectory(t *testing.T) {
+	need.RealTime(t) // errorFilePatience bounds a read through a link
 	t.Parallel()
 	require.Equal(t, "no data", exceptionOf(t, `echo $RECORD >$E`, func(s *Spec) { s.Dir = "" }))
 }
 
 func TestErrorFile_InAPIDNamespace(t *testing.T) {
+	need.RealTime(t) // it mounts a file system
 	need.Command(t, "allow user namespaces", "unshare", "-rpf", "--mount-proc", "true")
 	t.Parallel()
 	temp := filepath.Join(t.TempDir(), "agent", "7")
@@ -53,6 +56,7 @@ func TestErrorFile_InAPIDNamespace(t *testing.T) {
 
 // The keeper is root, so it could read the private file for the program.
 func TestErrorFile_OfAnotherUser(t *testing.T) {
+	need.RealTime(t) // errorFilePatience bounds a read through a link
 	needOtherUser(t)
 	t.Parallel()
 	parent, err := os.MkdirTemp("", "muster-")

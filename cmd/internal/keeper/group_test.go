@@ -11,6 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"muster/cmd/testing/need"
 )
 
 // fakeGroup returns a group of cgroup 2 with 64 MiB, beside two others. Names are relative to it.
@@ -97,6 +99,7 @@ func realGroup2(t *testing.T) *Group {
 }
 
 func TestGroup_HasTheProgramAndItsGuest(t *testing.T) {
+	need.RealTime(t) // it creates control groups
 	t.Parallel()
 	g := realGroup2(t)
 	const report = `grep ^0:: /proc/$$/cgroup >$DIR/own; grep ^0:: /proc/$PPID/cgroup >$DIR/keeper; `
@@ -123,6 +126,7 @@ func TestGroup_HasTheProgramAndItsGuest(t *testing.T) {
 
 // The process has neither the tag, nor the variable, nor the session, nor a parent of the run.
 func TestGroup_EndsWhatHidesFromAnAdopter(t *testing.T) {
+	need.RealTime(t) // it creates control groups
 	t.Parallel()
 	g := realGroup2(t)
 	s := run(t, `(env -i setsid prlimit --locks=1: sh -c "echo \$\$ >$DIR/hidden; exec sleep 600" &); exec sleep 600`,

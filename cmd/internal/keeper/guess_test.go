@@ -86,6 +86,7 @@ func TestWrappedMPI(t *testing.T) {
 }
 
 func TestLoneRanks_GetOneWarning(t *testing.T) {
+	need.RealTime(t) // wrappedPatience bounds the search
 	t.Parallel()
 	set := withPrograms(t)
 	output := func(line string, mpi MPI) string {
@@ -108,6 +109,7 @@ func TestOverriddenByEnv(t *testing.T) {
 }
 
 func TestArgumentOnADeadMount_HoldsUpNoProgram(t *testing.T) {
+	need.RealTime(t) // it mounts a file system
 	t.Parallel()
 	dead := need.DeadMount(t)
 	s := run(t, "echo ran "+dead+"/data", func(s *Spec) { s.MPI = &MPI{IfLinked: true, Size: 2} })

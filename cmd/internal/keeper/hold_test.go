@@ -27,7 +27,7 @@ func TestHold_StopsTmpfilesWithoutAnAgent(t *testing.T) {
 	used, unused := filepath.Join(temp, "used"), filepath.Join(temp, "unused")
 	require.NoError(t, os.Mkdir(used, 0o700))
 	require.NoError(t, os.Mkdir(unused, 0o700))
-	s := run(t, `echo 7 >`+used+`/progress; echo up >$DIR/up; exec sleep 60`, func(s *Spec) { s.SharedDir = used })
+	s := run(t, `echo 7 >`+used+`/progress; echo up >$DIR/up; exec sleep 600`, func(s *Spec) { s.SharedDir = used })
 	s.file("up")
 	s.Close()
 	rule := filepath.Join(t.TempDir(), "age.conf")

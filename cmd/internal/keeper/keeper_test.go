@@ -17,6 +17,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"muster/cmd/testing/need"
 )
 
 // The test binary is the keeper, too.
@@ -34,7 +36,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-const patience = 30 * time.Second
+const patience = need.Patience
 
 // script is a program of a test, with its directory.
 type script struct {
@@ -53,7 +55,7 @@ func run(t *testing.T, text string, change ...func(*Spec)) *script {
 	s := &script{t: t, mark: "MUSTER_RUN=" + filepath.Base(filepath.Dir(dir)) + strconv.Itoa(os.Getpid())}
 	s.spec = Spec{
 		Dir: filepath.Join(dir, "rank"), Program: "sh", Args: []string{"-c", text}, Env: append(os.Environ(), s.mark, "DIR="+dir),
-		Log: filepath.Join(dir, "log"), Keep: time.Minute, StopSignal: syscall.SIGTERM, Grace: time.Minute,
+		Log: filepath.Join(dir, "log"), Keep: patience, StopSignal: syscall.SIGTERM, Grace: patience,
 	}
 	for _, f := range change {
 		f(&s.spec)
@@ -61,8 +63,18 @@ func run(t *testing.T, text string, change ...func(*Spec)) *script {
 	p, err := new(Starter).Start(s.spec, s.mark, nil)
 	require.NoError(t, err)
 	s.take(p)
-	t.Cleanup(func() { killMarked(s.mark) })
+	t.Cleanup(s.cleanUp)
 	return s
+}
+
+// cleanUp ends the program, and waits until its keeper has stopped writing to the directory.
+func (s *script) cleanUp() {
+	s.Kill()
+	killMarked(s.mark)
+	require.Eventually(s.t, func() bool {
+		status, err := readStatus(s.spec.Dir)
+		return err != nil || !status.Started || status.Ended || !runs(status.Keeper)
+	}, patience, 5*time.Millisecond)
 }
 
 func (s *script) take(p *Program) {
@@ -96,15 +108,22 @@ func (s *script) end() Status {
 	}
 }
 
-// status is that of a program that has been started. Signals to the process 0 would reach this
-// test.
-func (s *script) status() Status {
+// awaitStart waits until the keeper has reported the start. Before that, a slow keeper would take a
+// stop for that of a start that hangs.
+func (s *script) awaitStart() {
 	s.t.Helper()
 	select {
 	case <-s.started:
 	case <-time.After(patience):
 		require.Fail(s.t, "the program was not started")
 	}
+}
+
+// status is that of a program that has been started. Signals to the process 0 would reach this
+// test.
+func (s *script) status() Status {
+	s.t.Helper()
+	s.awaitStart()
 	status, err := readStatus(s.spec.Dir)
 	require.NoError(s.t, err)
 	require.NotZero(s.t, status.Keeper)
@@ -115,6 +134,7 @@ func (s *script) status() Status {
 // file waits until the script has written a file in $DIR.
 func (s *script) file(name string) string {
 	s.t.Helper()
+	s.awaitStart()
 	var text string
 	require.Eventually(s.t, func() bool {
 		b, err := os.ReadFile(filepath.Join(filepath.Dir(s.spec.Dir), name))
@@ -245,6 +265,7 @@ func TestProgram_KeepIsBounded(t *testing.T) {
 // The signal goes to the program alone, and once, also when its whole group gets one at the same
 // time.
 func TestProgram_IsAskedOnce(t *testing.T) {
+	need.RealTime(t) // signals of outsiders count for a window of time
 	const text = `trap 'echo asked >>$DIR/asked' TERM
 sh -c 'trap "echo child >>$DIR/asked; exit" TERM; echo $$ >$DIR/up; while :; do sleep 0.01; done' &
 while [ ! -s $DIR/end ]; do sleep 0.01; done; exit`
@@ -277,6 +298,7 @@ while [ ! -s $DIR/end ]; do sleep 0.01; done; exit`
 
 // A script dies of the signal. Its child is asked once, and has the grace period.
 func TestProgram_BelowAScript(t *testing.T) {
+	need.RealTime(t) // signals of outsiders count for a window of time
 	const child = `sh -c 'trap "echo asked >>$DIR/asked" TERM; echo up >$DIR/up; while [ ! -s $DIR/asked ]; do sleep 0.01; done
 sleep 2.5 || echo twice >>$DIR/asked; echo saved >>$DIR/asked' & wait`
 	for name, test := range map[string]struct {
@@ -310,7 +332,7 @@ func TestProgram_HoldsPortAndDirectory(t *testing.T) {
 	port := uint32(os.Getpid()) << 16 // no other process uses that name
 	temp := filepath.Join(t.TempDir(), "agent", "rank")
 	require.NoError(t, os.MkdirAll(temp, 0o700))
-	s := run(t, `exec sleep 60`, func(s *Spec) { s.Port, s.TempDir, s.Keep, s.Dir = port, temp, 0, "" })
+	s := run(t, `exec sleep 600`, func(s *Spec) { s.Port, s.TempDir, s.Keep, s.Dir = port, temp, 0, "" })
 	<-s.started
 	_, err := net.Listen("unix", PortLock(s.spec.Port))
 	require.ErrorIs(t, err, syscall.EADDRINUSE)
@@ -323,6 +345,7 @@ func TestProgram_HoldsPortAndDirectory(t *testing.T) {
 
 // On a busy machine it may take several attempts to be faster than Stop can be.
 func TestProgram_StopNow(t *testing.T) {
+	need.RealTime(t) // it measures a duration
 	took := broadcastDelay
 	for began := time.Now(); took >= broadcastDelay && time.Since(began) < patience; {
 		s := run(t, `exec sleep 60`)
@@ -347,6 +370,7 @@ func TestProgram_StopSignal(t *testing.T) {
 }
 
 func TestProgram_GracePeriod(t *testing.T) {
+	need.RealTime(t) // killPatience bounds the wait for the killed
 	s := run(t, `trap '' TERM; setsid sh -c 'trap "" TERM; echo $$ >$DIR/daemon; while :; do sleep 0.01; done' & while :; do sleep 0.01; done`)
 	daemon := s.file("daemon")
 	s.Stop(50*time.Millisecond, "")
@@ -355,6 +379,7 @@ func TestProgram_GracePeriod(t *testing.T) {
 }
 
 func TestProgram_Signal(t *testing.T) {
+	need.RealTime(t) // signals of outsiders count for a window of time
 	for name, broadcast := range map[string]bool{"by the agent": false, "with its group": true} {
 		t.Run(name, func(t *testing.T) {
 			s := run(t, `trap 'echo heard >>$DIR/heard' USR1; trap 'exit 5' USR2; echo up >$DIR/up; while :; do sleep 0.01; done`)
@@ -378,6 +403,9 @@ func TestProgram_Signal(t *testing.T) {
 func TestProgram_IsStopped(t *testing.T) {
 	s := run(t, `trap 'exit 6' TERM; echo up >$DIR/up; kill -STOP $$; while :; do sleep 0.01; done`)
 	s.file("up")
+	program := s.status().Program
+	isStopped := func() bool { return strings.Contains(statusOf(program).field("State"), "stop") }
+	require.Eventually(t, isStopped, patience, 5*time.Millisecond)
 	s.Stop(patience, "")
 	require.EqualValues(t, 6, s.end().Code)
 }
@@ -403,6 +431,7 @@ func TestProgram_StatusOnFullDisk(t *testing.T) {
 
 // A keeper that is killed takes its program with it. The agent ends what is left, and nothing else.
 func TestProgram_KeeperIsKilled(t *testing.T) {
+	need.RealTime(t) // killPatience bounds the wait for the killed
 	for _, agentToo := range []bool{false, true} {
 		s := run(t, `setsid sleep 1000 & echo $! >$DIR/daemon; sleep 1000`)
 		other := exec.Command("sleep", "1000")
@@ -425,6 +454,7 @@ func TestProgram_KeeperIsKilled(t *testing.T) {
 }
 
 func TestProgram_ForksForEver(t *testing.T) {
+	need.RealTime(t) // killPatience bounds the wait for the killed
 	s := run(t, `trap '' TERM; while :; do (setsid sleep 1000 & echo $! >>$DIR/pids); sleep 0.005; done`)
 	s.file("pids")
 	s.Stop(100*time.Millisecond, "")
@@ -484,6 +514,9 @@ func TestFiles_AgentDies(t *testing.T) {
 	}, mark, &Files{stdin, stdout, stderr, out, errs})
 	require.NoError(t, err)
 	t.Cleanup(func() { killMarked(mark) })
+	s := &script{t: t}
+	s.take(p)
+	s.awaitStart()
 	line := make([]byte, 3)
 	_, err = io.ReadFull(out, line)
 	require.NoError(t, err)
@@ -522,6 +555,7 @@ func TestProgram_LeavesItsException(t *testing.T) {
 
 // Each rank has a keeper, so a host with many ranks needs the small one.
 func TestAlone_IsSmall(t *testing.T) {
+	need.RealTime(t) // it builds a keeper, and waits for its memory to shrink
 	path := filepath.Join(t.TempDir(), "keeper")
 	build := exec.Command("go", "build", "-tags", "alone", "-o", path, "muster/cmd/keeper")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
@@ -551,6 +585,7 @@ func TestAlone_IsSmall(t *testing.T) {
 
 // A program gets a keeper that is ready, unless it was killed.
 func TestStarter_Prepare(t *testing.T) {
+	need.RealTime(t) // it must be faster than quietTime
 	var s Starter
 	require.NoError(t, s.Prepare(3))
 	t.Cleanup(s.Release)
@@ -618,7 +653,7 @@ func TestStarter_ReusesKeepers(t *testing.T) {
 	}
 	first, files := run("ls /proc/self/fd; exit 3", func(*Program) {})
 	require.EqualValues(t, 3, first.Code)
-	stopped, _ := run("exec sleep 100", func(p *Program) { p.StopNow(200 * time.Millisecond) })
+	stopped, _ := run("exec sleep 600", func(p *Program) { p.StopNow(200 * time.Millisecond) })
 	require.Equal(t, first.Keeper, stopped.Keeper)
 	require.NotZero(t, stopped.Signal)
 	last, log := run("sleep 0.4; ls /proc/self/fd", func(*Program) {}) // outlasts that grace
@@ -627,6 +662,7 @@ func TestStarter_ReusesKeepers(t *testing.T) {
 	_, log = run("cat /proc/self/timerslack_ns", func(*Program) {})
 	require.Equal(t, fmt.Sprintln(timerSlack().Nanoseconds()), log)
 
+	s.used = time.Now().Add(patience) // a stall must not make the keeper a surplus
 	require.NoError(t, s.Prepare(0))
 	require.Len(t, s.ready, 1)
 	surplus := s.ready[0]

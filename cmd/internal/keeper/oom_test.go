@@ -14,6 +14,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"muster/cmd/testing/need"
 )
 
 const mockGroups = "mock-cgroup"
@@ -63,6 +65,7 @@ func setCount(t *testing.T, kills int) {
 }
 
 func TestOOM_OfTheProgram(t *testing.T) {
+	need.RealTime(t) // a kill counts for oomWindow
 	withMockGroups(t, container, func() {
 		for i, c := range []struct{ end, want string }{
 			{"kill -KILL $$", containerIsFull},
@@ -78,6 +81,7 @@ func TestOOM_OfTheProgram(t *testing.T) {
 
 // The verdict does not depend on how long the other processes of the program take to end.
 func TestOOM_WithLeftovers(t *testing.T) {
+	need.RealTime(t) // a kill counts for oomWindow
 	withMockGroups(t, container, func() {
 		require.Equal(t, containerIsFull, run(t, `trap '' TERM; sleep 600 & `+count(1)+`; kill -KILL $$`).end().Failure)
 	})
@@ -97,6 +101,7 @@ func TestOOM_NotAfterTheGrace(t *testing.T) {
 
 // A busy machine may need longer to notice the other kill, so the test repeats with longer pauses.
 func TestOOM_NotOfALaterKill(t *testing.T) {
+	need.RealTime(t) // a kill counts for oomWindow
 	for name, c := range map[string]struct {
 		pause       time.Duration
 		rank, agent bool
@@ -135,6 +140,7 @@ func TestOOM_NotOfALaterKill(t *testing.T) {
 
 // A victim with much memory takes long to end. Here it stays a zombie for longer than oomWindow.
 func TestOOM_OfASlowDeath(t *testing.T) {
+	need.RealTime(t) // a kill counts for oomWindow
 	withMockGroups(t, container, func() {
 		program := exec.Command("sleep", "600")
 		require.NoError(t, program.Start())
@@ -224,6 +230,7 @@ func TestMemoryLimit(t *testing.T) {
 
 // The kernel kills one of two ranks in a real control group. Then the keeper kills the other one.
 func TestProgram_OutOfMemory(t *testing.T) {
+	need.RealTime(t) // it creates control groups
 	group := filepath.Join(memoryGroup(), "muster-"+strconv.Itoa(os.Getpid()))
 	if err := os.Mkdir(group, 0o755); err != nil {
 		t.Skip("run it as root, with the right to create control groups:", err)
@@ -264,7 +271,10 @@ func TestProgram_IsPreferredAsVictim(t *testing.T) {
 	keepers := map[int]bool{}
 	for range 2 {
 		log := filepath.Join(t.TempDir(), "log")
-		p, err := starter.Start(Spec{Program: "sh", Args: []string{"-c", "cat " + oomScoreFile + " & wait"}, Log: log}, "MUSTER_RUN="+log, nil)
+		spec := Spec{Program: "sh", Args: []string{"-c", "cat " + oomScoreFile + " & wait"}, Log: log}
+		// Without a directory, a slow read of the error file would retire the keeper.
+		spec.Dir = filepath.Join(t.TempDir(), "rank")
+		p, err := starter.Start(spec, "MUSTER_RUN="+log, nil)
 		require.NoError(t, err)
 		status, err := p.Wait(nil)
 		require.NoError(t, err)

@@ -51,6 +51,7 @@ func needTags(t *testing.T) {
 
 // Each child keeps only one thing by which it is known. A keeper of an older release sets no tag.
 func TestOrphans_AreKilled(t *testing.T) {
+	need.RealTime(t) // killPatience bounds the wait for the killed
 	needTags(t)
 	const child = ` sh -c "echo \$\$ >$DIR/child; exec sleep 600"`
 	const untagged, bare = "prlimit --locks=unlimited ", "env -i PATH=$PATH "
@@ -118,6 +119,7 @@ func TestOrphans_NotOfOtherRanks(t *testing.T) {
 
 // The ranks of a nested `muster run` have marks of their own, and may fork while their keeper dies.
 func TestOrphans_OfASessionWhoseLeaderHasEnded(t *testing.T) {
+	need.RealTime(t) // environReader has a timeout
 	t.Parallel()
 	mark := "MUSTER_RUN=" + t.TempDir()
 	leader := exec.Command("sh", "-c", `echo; read go; unset MUSTER_RUN; sh -c 'echo $$; exec sleep 600 >&-' &`)
@@ -155,6 +157,7 @@ func TestOrphans_AreNamed(t *testing.T) {
 }
 
 func TestProgram_WithoutItsMainThread(t *testing.T) {
+	need.RealTime(t) // killPatience bounds the wait for the killed
 	needTags(t)
 	need.Command(t, "install python3", need.DebianPython, "-c", "import ctypes")
 	const program = need.DebianPython + ` -c '

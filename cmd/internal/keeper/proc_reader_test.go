@@ -35,6 +35,7 @@ func TestReadProc_BoundsTheCallsThatHang(t *testing.T) {
 }
 
 func TestProc_OfAProcessThatHangs(t *testing.T) {
+	need.RealTime(t) // it mounts a file system
 	t.Parallel()
 	need.WithHungProc(t, func(hang func(int)) {
 		hung := run(t, "exec sleep 600")
@@ -49,6 +50,7 @@ func TestProc_OfAProcessThatHangs(t *testing.T) {
 }
 
 func TestFind_FollowsNoFileThatAKeeperReads(t *testing.T) {
+	need.RealTime(t) // it mounts a file system
 	t.Parallel()
 	file := need.NewStuckFile(t)
 	keeper := exec.CommandContext(t.Context(), need.DebianPython, "-c", `import os, sys

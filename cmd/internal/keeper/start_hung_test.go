@@ -33,6 +33,7 @@ func TestBadFiles_GetACauseWithTheirPath(t *testing.T) {
 }
 
 func TestHungStart_ObeysAStop(t *testing.T) {
+	need.RealTime(t) // it mounts a file system
 	t.Parallel()
 	// The keeper checks one interpreter itself. Only execve finds the interpreter of that.
 	for _, hangsIn := range []string{"stat", "execve"} {
@@ -57,6 +58,7 @@ func TestHungStart_ObeysAStop(t *testing.T) {
 
 // A FUSE mount that ends fails its calls, so the search goes on with the next entry of PATH.
 func TestHungStart_WhenTheMountReturns(t *testing.T) {
+	need.RealTime(t) // it mounts a file system
 	t.Parallel()
 	dead := need.DeadMount(t)
 	start := func(startBy time.Duration) *script {

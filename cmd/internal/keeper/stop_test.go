@@ -7,6 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"muster/cmd/testing/need"
 )
 
 // trainer notes each signal in $DIR/heard, and runs until there is a file $DIR/end.
@@ -26,6 +28,7 @@ func (s *script) heardOnly(want string, status Status) {
 }
 
 func TestStop_ChildrenGetTheSignalOnce(t *testing.T) {
+	need.RealTime(t) // signals of outsiders count for a window of time
 	const dies, traps = trainer + " & wait", "trap 'exit 3' TERM USR1; " + trainer + " & wait"
 	const fails = trainer + " & until [ -e $DIR/fail ]; do sleep 0.02; done"
 	stop := func(s *script) { s.StopNow(patience) }
@@ -77,6 +80,7 @@ func TestStop_BehindATrap(t *testing.T) {
 }
 
 func TestStop_ChildrenThatGoOnAreKilled(t *testing.T) {
+	need.RealTime(t) // killPatience bounds the wait for the killed
 	for name, signal := range map[string]syscall.Signal{"ignored after &": syscall.SIGINT, "only a checkpoint": syscall.SIGUSR1} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
