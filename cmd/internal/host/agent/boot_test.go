@@ -8,6 +8,7 @@ import (
 
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/statedir"
+	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -28,6 +29,7 @@ func inBoot(t *testing.T, dir *statedir.Dir, boot string) *statedir.Dir {
 
 // The leader has not heard of the order, so it sends it again.
 func TestAgent_StartsNoOrderOfAnEarlierBoot(t *testing.T) {
+	need.RealTime(t) // the agent has a lease and timeouts
 	dir := openStateDir(t)
 	inBoot(t, dir, "an earlier one").LastOfEarlierBoot(nil)
 	if dir.Machine().Boot() == "" {
@@ -43,6 +45,7 @@ func TestAgent_StartsNoOrderOfAnEarlierBoot(t *testing.T) {
 
 // The second agent finds no file of the rank, and the leader repeats its order.
 func TestAgent_RunsNoOrderAgainAfterALossOfPower(t *testing.T) {
+	need.RealTime(t) // the agent has a lease and timeouts
 	dir := openStateDir(t)
 	t.Run("before", func(t *testing.T) {
 		_, agent := startAgent(t, inBoot(t, dir, "first"), nil, "sleep 60")

@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"os"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/host/statedir"
 	"muster/cmd/internal/keeper"
+	"muster/cmd/testing/need"
 )
 
 // The test binary is the keeper of the programs that the tests run.
@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-const patience = 30 * time.Second
+const patience = need.Patience
 
 func openStateDir(t *testing.T) *statedir.Dir {
 	t.Helper()

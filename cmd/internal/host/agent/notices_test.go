@@ -13,6 +13,7 @@ import (
 
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/statedir"
+	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -25,6 +26,7 @@ func (l *leader) notify(runs ...*musterv1.Notices_Notice) {
 
 // A script sees a preemption come and go, and gets each warning once.
 func TestNotices_ReachTheProgram(t *testing.T) {
+	need.RealTime(t) // the agent has a lease and timeouts
 	t.Run("with a state directory", func(t *testing.T) { testNotices(t, openStateDir(t)) })
 	t.Run("without one", func(t *testing.T) { testNotices(t, statedir.None()) })
 }

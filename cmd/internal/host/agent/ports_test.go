@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -32,29 +33,32 @@ func TestPorts_OfAWorldWhoseEndWasMissed(t *testing.T) {
 		require.NoError(t, err)
 		require.Error(t, ports.Probe())
 		take()
-		require.Eventually(t, func() bool { return ports.Probe() == nil }, time.Minute, time.Millisecond)
+		require.Eventually(t, func() bool { return ports.Probe() == nil }, patience, time.Millisecond)
 	}
 }
 
 func TestPorts_OfEachAttemptFollowOneProbe(t *testing.T) {
-	free, err := need.FreeAddresses(1)
-	require.NoError(t, err)
-	_, port, _ := strings.Cut(free[0], ":")
-	ports, err := machine.ParsePorts(port)
-	require.NoError(t, err)
-	defer ports.ReleaseAll()
-	dir := filepath.Join(t.TempDir(), "logs")
-	a, err := New(Config{State: statedir.None(), Ports: ports, Output: logs.Store{Dir: dir}, Logger: hclog.NewNullLogger()})
-	require.NoError(t, err)
-	accept := func(attempt, rank uint32) error {
-		return a.Accept(&client.Rank{Order: &musterv1.SpawnOrder{
-			Proc: &musterv1.ProcRef{World: "w", Rank: rank}, Attempt: attempt, Places: 2, Exec: &musterv1.Exec{},
-		}})
-	}
-	require.NoError(t, accept(1, 0))
-	require.NoError(t, os.Remove(dir))
-	require.NoError(t, os.WriteFile(dir, nil, 0o600))
-	require.NoError(t, accept(1, 1), "the port is named, so the start finds the fault")
-	require.ErrorContains(t, accept(2, 0), "its --log-dir")
-	require.ErrorContains(t, accept(2, 1), "its --log-dir")
+	// Virtual time stands still while a probe writes, so no timeout can expire.
+	synctest.Test(t, func(t *testing.T) {
+		free, err := need.FreeAddresses(1)
+		require.NoError(t, err)
+		_, port, _ := strings.Cut(free[0], ":")
+		ports, err := machine.ParsePorts(port)
+		require.NoError(t, err)
+		defer ports.ReleaseAll()
+		dir := filepath.Join(t.TempDir(), "logs")
+		a, err := New(Config{State: statedir.None(), Ports: ports, Output: logs.Store{Dir: dir}, Logger: hclog.NewNullLogger()})
+		require.NoError(t, err)
+		accept := func(attempt, rank uint32) error {
+			return a.Accept(&client.Rank{Order: &musterv1.SpawnOrder{
+				Proc: &musterv1.ProcRef{World: "w", Rank: rank}, Attempt: attempt, Places: 2, Exec: &musterv1.Exec{},
+			}})
+		}
+		require.NoError(t, accept(1, 0))
+		require.NoError(t, os.Remove(dir))
+		require.NoError(t, os.WriteFile(dir, nil, 0o600))
+		require.NoError(t, accept(1, 1), "the port is named, so the start finds the fault")
+		require.ErrorContains(t, accept(2, 0), "its --log-dir")
+		require.ErrorContains(t, accept(2, 1), "its --log-dir")
+	})
 }

@@ -12,6 +12,7 @@ import (
 
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/statedir"
+	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -166,6 +167,7 @@ func TestProgress_FirstStepIsOverdue(t *testing.T) {
 
 // A cleaner that ignores locks has deleted the directories of `muster run`.
 func TestHolds_DirectoryIsMadeAgain(t *testing.T) {
+	need.RealTime(t) // the agent has a lease and timeouts
 	temp, signal := t.TempDir(), filepath.Join(t.TempDir(), "go")
 	t.Setenv("TMPDIR", temp)
 	l, _ := startAgent(t, statedir.None(), nil,

@@ -15,6 +15,7 @@ import (
 
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/statedir"
+	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -79,6 +80,7 @@ func TestProgress_Measure(t *testing.T) {
 // Programs that overwrite their file, or replace it, are followed. Their last step arrives before
 // they count as ended. While nothing changes, nothing is sent.
 func TestProgress_IsReported(t *testing.T) {
+	need.RealTime(t) // the agent has a lease and timeouts
 	t.Run("with a state directory", func(t *testing.T) { testIsReported(t, openStateDir(t)) })
 	t.Run("without one", func(t *testing.T) { testIsReported(t, statedir.None()) })
 }
@@ -118,6 +120,7 @@ func testIsReported(t *testing.T, state *statedir.Dir) {
 // The rank that was stopped by a signal is named, and not those that wait for it, although it may
 // have done more steps. It is named once, in time, and no longer when it goes on.
 func TestStall_NamesTheOrigin(t *testing.T) {
+	need.RealTime(t) // the agent has a lease and timeouts
 	t.Parallel()
 	const after = 3 * time.Second // longer than the pauses of a busy machine
 	dir := t.TempDir()
@@ -156,6 +159,7 @@ func TestStall_NamesTheOrigin(t *testing.T) {
 
 // A program that never reports anything is judged only in the phase start.
 func TestStall_Start(t *testing.T) {
+	need.RealTime(t) // the agent has a lease and timeouts
 	t.Parallel()
 	hang := &musterv1.HangPolicy{AfterNs: int64(time.Hour), Phases: []*musterv1.PhaseLimit{{Phase: "start", AfterNs: int64(3 * time.Second)}}}
 	l, _ := startAgent(t, openStateDir(t), hang, `echo 7 >$MUSTER_PROGRESS; sleep 1000`, `sleep 1000`)

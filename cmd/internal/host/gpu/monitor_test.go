@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/testing/fakegpu"
+	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -50,13 +51,14 @@ func (r *recorder) take() string {
 
 func testConfig(devices ...string) Config {
 	return Config{
-		Options: Options{Poll: DefaultPoll}, Devices: devices, Boot: "first", Wait: time.Minute, Logger: hclog.NewNullLogger(),
+		Options: Options{Poll: DefaultPoll}, Devices: devices, Boot: "first", Wait: need.Patience, Logger: hclog.NewNullLogger(),
 		Store: func([]byte) error { return nil }, Check: func(context.Context) error { return nil },
 		Held: func() []string { return nil }, Processes: func() []int { return nil },
 	}
 }
 
-// host has three GPUs, and a Monitor without goroutines.
+// host has three GPUs, and a Monitor without goroutines. Tests that poll it run in virtual time,
+// which stands still while nvidia-smi runs, so that no timeout can expire.
 type host struct {
 	*Monitor
 	*fakegpu.Machine
@@ -113,56 +115,62 @@ func put(t *testing.T, path, text string) {
 }
 
 func TestPoll_BadOutput(t *testing.T) {
-	const unable = "echo Unable to determine the device handle for GPU"
-	for commands, want := range map[string]string{
-		"exit 15": "", "exit 0": "", "kill -9 $$": "", "echo No devices were found; exit 6": "", "head -c 3000000 /dev/zero; exit": "",
+	synctest.Test(t, func(t *testing.T) {
+		const unable = "echo Unable to determine the device handle for GPU"
+		for commands, want := range map[string]string{
+			"exit 15": "", "exit 0": "", "kill -9 $$": "", "echo No devices were found; exit 6": "", "head -c 3000000 /dev/zero; exit": "",
 
-		"printf '" + soundLine + "1, GPU-'; exit":                    "",
-		"printf '" + soundLine + "'; exit 15":                        "",
-		"printf '" + soundLine + "'; exit":                           "1 LOST, 2 LOST",
-		"rm -rf gpu/1; trap 'exit 15' 0":                             "1 LOST",
-		unable + " 0000:1B:00.0: GPU is lost.; exit 15":              "1 LOST",
-		unable + "0000:1C:00.0: Unknown Error; exit 255":             "2 LOST",
-		unable + "1: Unknown Error; exit 255":                        "1 LOST",
-		unable + "1: 0000:1B:00.0: Insufficient Permissions; exit 4": "",
-	} {
-		t.Log(commands)
-		h := polledHost(t)
-		h.Before(commands)
-		h.reports(want)
-		h.reports("")
-		require.Len(t, h.gpus, 3)
-	}
+			"printf '" + soundLine + "1, GPU-'; exit":                    "",
+			"printf '" + soundLine + "'; exit 15":                        "",
+			"printf '" + soundLine + "'; exit":                           "1 LOST, 2 LOST",
+			"rm -rf gpu/1; trap 'exit 15' 0":                             "1 LOST",
+			unable + " 0000:1B:00.0: GPU is lost.; exit 15":              "1 LOST",
+			unable + "0000:1C:00.0: Unknown Error; exit 255":             "2 LOST",
+			unable + "1: Unknown Error; exit 255":                        "1 LOST",
+			unable + "1: 0000:1B:00.0: Insufficient Permissions; exit 4": "",
+		} {
+			t.Log(commands)
+			h := polledHost(t)
+			h.Before(commands)
+			h.reports(want)
+			h.reports("")
+			require.Len(t, h.gpus, 3)
+		}
+	})
 }
 
 func TestPoll_LacksAField(t *testing.T) {
-	h := newHost(t)
-	h.Before("case $1 in *ecc*) exit 2;; esac")
-	h.reports(allPresent)
-	h.Before("rm -f gpu/0/" + verdictField)
-	h.Set(1, pendingField, "Yes")
-	h.Set(2, "utilization.gpu", "93")
-	h.reports("1 NEEDS_RESET")
-	s, _ := h.Sample("2")
-	require.EqualValues(t, 93, s.Busy)
-	h.Set(2, errorsField, "1")
-	h.reports("2 NEEDS_RESET")
-	h.Set(2, errorsField, "2")
-	h.reports("2 NEEDS_RESET")
-	h.Set(2, errorsField, "0")
-	h.reports("2 WAS_RESET")
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost(t)
+		h.Before("case $1 in *ecc*) exit 2;; esac")
+		h.reports(allPresent)
+		h.Before("rm -f gpu/0/" + verdictField)
+		h.Set(1, pendingField, "Yes")
+		h.Set(2, "utilization.gpu", "93")
+		h.reports("1 NEEDS_RESET")
+		s, _ := h.Sample("2")
+		require.EqualValues(t, 93, s.Busy)
+		h.Set(2, errorsField, "1")
+		h.reports("2 NEEDS_RESET")
+		h.Set(2, errorsField, "2")
+		h.reports("2 NEEDS_RESET")
+		h.Set(2, errorsField, "0")
+		h.reports("2 WAS_RESET")
+	})
 }
 
 func TestPoll_RepeatsTheFaultOfAGPUInUse(t *testing.T) {
-	h := polledHost(t)
-	h.Set(1, verdictField, "Reset")
-	h.reports("1 NEEDS_RESET")
-	h.Give(nil, []string{"0", "1"})
-	h.reports("1 NEEDS_RESET")
-	h.reports("")
-	h.Set(1, verdictField, "None")
-	h.Give(nil, []string{"1"})
-	h.reports("1 WAS_RESET")
+	synctest.Test(t, func(t *testing.T) {
+		h := polledHost(t)
+		h.Set(1, verdictField, "Reset")
+		h.reports("1 NEEDS_RESET")
+		h.Give(nil, []string{"0", "1"})
+		h.reports("1 NEEDS_RESET")
+		h.reports("")
+		h.Set(1, verdictField, "None")
+		h.Give(nil, []string{"1"})
+		h.reports("1 WAS_RESET")
+	})
 }
 
 func TestCatchUp_AwaitsAPollUnlessOneHangs(t *testing.T) {
@@ -188,6 +196,7 @@ func TestCatchUp_AwaitsAPollUnlessOneHangs(t *testing.T) {
 }
 
 func TestPoll_HangsOrIsMissing(t *testing.T) {
+	need.RealTime(t) // nvidia-smi must time out once, and not before
 	h := polledHost(t)
 	h.Before("sleep 1000")
 	h.smi.timeout = 10 * time.Millisecond
@@ -201,101 +210,113 @@ func TestPoll_HangsOrIsMissing(t *testing.T) {
 }
 
 func TestPoll_NumbersOutliveAGPU(t *testing.T) {
-	h := polledHost(t)
-	h.Remove(1)
-	h.Set(2, "index", "1")
-	h.restart()
-	h.Xid(2, 13)
-	h.reports("2 XID 13, 1 LOST")
-	require.Contains(t, h.Give([]string{"CUDA_VISIBLE_DEVICES=0"}, []string{"0"}), "CUDA_VISIBLE_DEVICES=0")
-	require.Contains(t, h.Give([]string{"CUDA_VISIBLE_DEVICES=2"}, []string{"2"}), "CUDA_VISIBLE_DEVICES="+fakegpu.UUID(2))
+	synctest.Test(t, func(t *testing.T) {
+		h := polledHost(t)
+		h.Remove(1)
+		h.Set(2, "index", "1")
+		h.restart()
+		h.Xid(2, 13)
+		h.reports("2 XID 13, 1 LOST")
+		require.Contains(t, h.Give([]string{"CUDA_VISIBLE_DEVICES=0"}, []string{"0"}), "CUDA_VISIBLE_DEVICES=0")
+		require.Contains(t, h.Give([]string{"CUDA_VISIBLE_DEVICES=2"}, []string{"2"}), "CUDA_VISIBLE_DEVICES="+fakegpu.UUID(2))
+	})
 }
 
 func TestReturn_NeedsTheDriverAndTheCheck(t *testing.T) {
-	h := polledHost(t)
-	h.Record(verdictText + "0x1 (GPU Reset Required)")
-	h.Set(1, verdictField, "Reset")
-	h.reports("0 NEEDS_RESET 154, 1 NEEDS_RESET")
-	h.Set(1, verdictField, "[Unknown Error]")
-	h.reports("")
-	h.Set(1, verdictField, "None")
-	h.Record(verdictText + "0x0 (None)")
-	passes := h.cfg.Check
-	h.cfg.Check = func(context.Context) error { return errors.New("no") }
-	h.reports("")
-	h.cfg.Check = passes
-	h.restart()
-	h.reports("0 WAS_RESET, 1 WAS_RESET")
+	synctest.Test(t, func(t *testing.T) {
+		h := polledHost(t)
+		h.Record(verdictText + "0x1 (GPU Reset Required)")
+		h.Set(1, verdictField, "Reset")
+		h.reports("0 NEEDS_RESET 154, 1 NEEDS_RESET")
+		h.Set(1, verdictField, "[Unknown Error]")
+		h.reports("")
+		h.Set(1, verdictField, "None")
+		h.Record(verdictText + "0x0 (None)")
+		passes := h.cfg.Check
+		h.cfg.Check = func(context.Context) error { return errors.New("no") }
+		h.reports("")
+		h.cfg.Check = passes
+		h.restart()
+		h.reports("0 WAS_RESET, 1 WAS_RESET")
 
-	h.Record(verdictText + "0x0 (None)")
-	h.cfg.Check = func(context.Context) error { h.Xid(0, 48); h.readLog(); return nil }
-	h.reports("0 XID 48") // a fault during the check outdates the reset
+		h.Record(verdictText + "0x0 (None)")
+		h.cfg.Check = func(context.Context) error { h.Xid(0, 48); h.readLog(); return nil }
+		h.reports("0 XID 48") // a fault during the check outdates the reset
 
-	h.cfg.Boot, h.cfg.Check = "second", passes
-	h.Set(2, failureField, "Yes")
-	h.restart()
-	h.reports("2 NEEDS_REPAIR, 0 PRESENT, 1 PRESENT")
+		h.cfg.Boot, h.cfg.Check = "second", passes
+		h.Set(2, failureField, "Yes")
+		h.restart()
+		h.reports("2 NEEDS_REPAIR, 0 PRESENT, 1 PRESENT")
+	})
 }
 
 func TestLog_File(t *testing.T) {
-	h := newHost(t)
-	h.Xid(1, 31) // before the inventory
-	h.Xid(9, 79)
-	h.reports("1 XID 31, " + allPresent)
-	h.Record(strings.Repeat("x", 3*maxRecord) + "4,9,9,-;" + fatalText)
-	h.Xid(2, 48)
-	h.restart()
-	h.reports("2 XID 48")
-	put(t, h.Log, "4,1,1,-;NVRM: Xid (PCI:0000:1a:00): 7")
-	h.reports("")
-	put(t, h.Log, "4,1,1,-;"+fatalText+"\n")
-	h.reports("0 XID 79")
-	require.NoError(t, os.Remove(h.Log))
-	h.reports("")
-	put(t, h.Log, "4,1,1,-;NVRM: Xid (PCI:0000:1b:00): 79, gone\n")
-	h.reports("1 XID 79")
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost(t)
+		h.Xid(1, 31) // before the inventory
+		h.Xid(9, 79)
+		h.reports("1 XID 31, " + allPresent)
+		h.Record(strings.Repeat("x", 3*maxRecord) + "4,9,9,-;" + fatalText)
+		h.Xid(2, 48)
+		h.restart()
+		h.reports("2 XID 48")
+		put(t, h.Log, "4,1,1,-;NVRM: Xid (PCI:0000:1a:00): 7")
+		h.reports("")
+		put(t, h.Log, "4,1,1,-;"+fatalText+"\n")
+		h.reports("0 XID 79")
+		require.NoError(t, os.Remove(h.Log))
+		h.reports("")
+		put(t, h.Log, "4,1,1,-;NVRM: Xid (PCI:0000:1b:00): 79, gone\n")
+		h.reports("1 XID 79")
+	})
 }
 
 func TestLog_FIFOThatRepeatsTheBoot(t *testing.T) {
-	h := polledHost(t)
-	h.cfg.KernelLog = filepath.Join(h.Dir, "fifo")
-	require.NoError(t, syscall.Mkfifo(h.cfg.KernelLog, 0o600))
-	for xid := 11; xid <= 13; xid++ {
-		h.restart()
-		h.Xid(0, xid)
-		put(t, h.cfg.KernelLog, readText(h.Log)+"\n")
-		h.reports(fmt.Sprint("0 XID ", xid))
-	}
+	synctest.Test(t, func(t *testing.T) {
+		h := polledHost(t)
+		h.cfg.KernelLog = filepath.Join(h.Dir, "fifo")
+		require.NoError(t, syscall.Mkfifo(h.cfg.KernelLog, 0o600))
+		for xid := 11; xid <= 13; xid++ {
+			h.restart()
+			h.Xid(0, xid)
+			put(t, h.cfg.KernelLog, readText(h.Log)+"\n")
+			h.reports(fmt.Sprint("0 XID ", xid))
+		}
+	})
 }
 
 func TestLog_Overflows(t *testing.T) {
-	h, reads := polledHost(t), 0
-	h.readLines(func(p []byte) (int, error) {
-		switch reads++; {
-		case reads == 1:
-			return -1, syscall.EPIPE
-		case reads == 2:
-			return copy(p, "4,1,1,-;"+fatalText+"\n"), nil
-		case reads < 1000:
-			return copy(p, fmt.Sprintf("4,1,1,-;NVRM: Xid (PCI:%04x:00:00): 79,\n", reads)), nil
-		}
-		return -1, syscall.EAGAIN
+	synctest.Test(t, func(t *testing.T) {
+		h, reads := polledHost(t), 0
+		h.readLines(func(p []byte) (int, error) {
+			switch reads++; {
+			case reads == 1:
+				return -1, syscall.EPIPE
+			case reads == 2:
+				return copy(p, "4,1,1,-;"+fatalText+"\n"), nil
+			case reads < 1000:
+				return copy(p, fmt.Sprintf("4,1,1,-;NVRM: Xid (PCI:%04x:00:00): 79,\n", reads)), nil
+			}
+			return -1, syscall.EAGAIN
+		})
+		require.Len(t, h.hurry, 1)
+		require.LessOrEqual(t, len(h.unknown), maxCards+1)
+		h.reports("0 XID 79")
 	})
-	require.Len(t, h.hurry, 1)
-	require.LessOrEqual(t, len(h.unknown), maxCards+1)
-	h.reports("0 XID 79")
 }
 
 func TestHostOfOneJob_IgnoresThePast(t *testing.T) {
-	h := newHost(t)
-	h.Xid(0, 79)
-	h.Set(0, pendingField, "Yes")
-	h.cfg.Store = nil
-	h.restart()
-	h.reports("")
-	h.Xid(1, 48)
-	h.Set(1, pendingField, "Yes")
-	h.reports("1 XID 48, 1 NEEDS_RESET")
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost(t)
+		h.Xid(0, 79)
+		h.Set(0, pendingField, "Yes")
+		h.cfg.Store = nil
+		h.restart()
+		h.reports("")
+		h.Xid(1, 48)
+		h.Set(1, pendingField, "Yes")
+		h.reports("1 XID 48, 1 NEEDS_RESET")
+	})
 }
 
 func TestRun_StoresOnlyWhatIsCommitted(t *testing.T) {
@@ -314,44 +335,50 @@ func TestRun_StoresOnlyWhatIsCommitted(t *testing.T) {
 }
 
 func TestOutsiders(t *testing.T) {
-	const pid = 1 << 23 // above those of real processes
-	h := polledHost(t)
-	h.cfg.Held, h.cfg.Processes = func() []string { return []string{"0"} }, func() []int { return []int{pid + 1} }
-	h.Occupy(0, pid, "on a GPU of a rank")
-	h.Occupy(1, pid+1, "of a rank")
-	end := h.Occupy(2, pid+2, "/opt/a,\x1b[2Jb")
-	h.Before("case $1 in *process_name*) echo " + fakegpu.UUID(1) + ", 7, the second line of a name, 1;; esac")
-	h.reports("")
-	require.Equal(t, "||a,?[2Jb (pid 8388610)", h.gpus[0].Outsider+"|"+h.gpus[1].Outsider+"|"+h.gpus[2].Outsider)
-	require.False(t, h.gpus[2].Avoided)
-	end()
-	h.reports("")
-	require.Empty(t, h.gpus[2].Outsider)
+	synctest.Test(t, func(t *testing.T) {
+		const pid = 1 << 23 // above those of real processes
+		h := polledHost(t)
+		h.cfg.Held, h.cfg.Processes = func() []string { return []string{"0"} }, func() []int { return []int{pid + 1} }
+		h.Occupy(0, pid, "on a GPU of a rank")
+		h.Occupy(1, pid+1, "of a rank")
+		end := h.Occupy(2, pid+2, "/opt/a,\x1b[2Jb")
+		h.Before("case $1 in *process_name*) echo " + fakegpu.UUID(1) + ", 7, the second line of a name, 1;; esac")
+		h.reports("")
+		require.Equal(t, "||a,?[2Jb (pid 8388610)", h.gpus[0].Outsider+"|"+h.gpus[1].Outsider+"|"+h.gpus[2].Outsider)
+		require.False(t, h.gpus[2].Avoided)
+		end()
+		h.reports("")
+		require.Empty(t, h.gpus[2].Outsider)
+	})
 }
 
 func TestInventory_OneModel(t *testing.T) {
-	h := polledHost(t)
-	require.Equal(t, map[string]string{"gpu": "H100", "rack": "b"}, h.WithLabel(map[string]string{"rack": "b"}))
-	require.Equal(t, "own", h.WithLabel(map[string]string{"gpu": "own"})["gpu"])
-	require.Len(t, h.WithLabel(map[string]string{"full": strings.Repeat("x", 4090)}), 1)
-	require.Equal(t, []string{"CUDA_DEVICE_ORDER=PCI_BUS_ID"}, h.Give(nil, []string{"1"}))
-	require.Len(t, h.Give([]string{"CUDA_DEVICE_ORDER=FASTEST_FIRST"}, []string{"1"}), 1)
-	require.Empty(t, h.Give(nil, nil))
+	synctest.Test(t, func(t *testing.T) {
+		h := polledHost(t)
+		require.Equal(t, map[string]string{"gpu": "H100", "rack": "b"}, h.WithLabel(map[string]string{"rack": "b"}))
+		require.Equal(t, "own", h.WithLabel(map[string]string{"gpu": "own"})["gpu"])
+		require.Len(t, h.WithLabel(map[string]string{"full": strings.Repeat("x", 4090)}), 1)
+		require.Equal(t, []string{"CUDA_DEVICE_ORDER=PCI_BUS_ID"}, h.Give(nil, []string{"1"}))
+		require.Len(t, h.Give([]string{"CUDA_DEVICE_ORDER=FASTEST_FIRST"}, []string{"1"}), 1)
+		require.Empty(t, h.Give(nil, nil))
+	})
 }
 
 func TestInventory_SeveralModels(t *testing.T) {
-	h, log := newHost(t), &strings.Builder{}
-	h.cfg.Logger = hclog.New(&hclog.LoggerOptions{Output: log})
-	h.Set(1, "name", "Tesla T4")
-	h.reports("")
-	require.Equal(t, 1, strings.Count(log.String(), "CUDA_DEVICE_ORDER=PCI_BUS_ID"))
-	require.Empty(t, h.Give(nil, []string{"0"}))
-	require.Empty(t, h.WithLabel(nil))
-	h.cfg.Devices[2] = "GPU-00000002"
-	h.Xid(0, 79)
-	h.reports("GPU-00000002 PRESENT")
-	t.Setenv(orderVariable, busOrder)
-	h.reports("0 PRESENT, 1 PRESENT")
+	synctest.Test(t, func(t *testing.T) {
+		h, log := newHost(t), &strings.Builder{}
+		h.cfg.Logger = hclog.New(&hclog.LoggerOptions{Output: log})
+		h.Set(1, "name", "Tesla T4")
+		h.reports("")
+		require.Equal(t, 1, strings.Count(log.String(), "CUDA_DEVICE_ORDER=PCI_BUS_ID"))
+		require.Empty(t, h.Give(nil, []string{"0"}))
+		require.Empty(t, h.WithLabel(nil))
+		h.cfg.Devices[2] = "GPU-00000002"
+		h.Xid(0, 79)
+		h.reports("GPU-00000002 PRESENT")
+		t.Setenv(orderVariable, busOrder)
+		h.reports("0 PRESENT, 1 PRESENT")
+	})
 }
 
 func TestOpen_WithTheDriverAlone(t *testing.T) {
@@ -369,7 +396,7 @@ func TestOpen_WithTheDriverAlone(t *testing.T) {
 	defer m.Close()
 	m.Run(t.Context(), r)
 	fake.Xid(1, 79)
-	require.Eventually(t, func() bool { return r.take() == "0 XID 79" }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return r.take() == "0 XID 79" }, need.Patience, time.Millisecond)
 	node, _ := m.Node("0")
 	require.Equal(t, root+"/dev/nvidia7", node)
 	require.Contains(t, m.Give([]string{"CUDA_VISIBLE_DEVICES=1"}, []string{"1"}), "CUDA_VISIBLE_DEVICES="+fakegpu.UUID(2))
@@ -386,7 +413,7 @@ func TestOpen_GoesOnWithoutAnAnswer(t *testing.T) {
 	h.Xid(1, 79)
 	m.CatchUp()
 	put(t, h.Dir+"/answer", "")
-	require.Eventually(t, func() bool { return h.take() == "1 XID 79" }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return h.take() == "1 XID 79" }, need.Patience, time.Millisecond)
 }
 
 func TestOpen_WithoutGPUs(t *testing.T) {

@@ -14,10 +14,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/keeper"
+	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 )
 
-const patience = 30 * time.Second
+const patience = need.Patience
 
 func TestLastLinesOf(t *testing.T) {
 	numbered := func(from, to int) string {

@@ -31,19 +31,22 @@ func TestAccount_OfADirectoryService(t *testing.T) {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\n"+script+"\n"), 0o700))
 	}
 	t.Setenv("PATH", dir)
-	u, err := lookUpAccount(t.Context(), "remote-ann")
-	require.NoError(t, err)
-	require.Equal(t, &User{"remote-ann", "/net/ann", syscall.Credential{Uid: 70001, Gid: 70000, Groups: []uint32{70000, 70100}}}, u)
-	for name, want := range map[string]string{
-		"root": "system user", "remote-root": "system user", "remote-none": "invalid id", "remote-short": "2 fields",
-		"remote-broken": ErrNoAnswer.Error(), "remote-other": "there is no user remote-other",
-	} {
-		_, err := lookUpAccount(t.Context(), name)
-		require.ErrorContains(t, err, want, name)
-	}
+	// Virtual time stands still while a command runs, so no timeout can expire.
+	synctest.Test(t, func(t *testing.T) {
+		u, err := lookUpAccount(t.Context(), "remote-ann")
+		require.NoError(t, err)
+		require.Equal(t, &User{"remote-ann", "/net/ann", syscall.Credential{Uid: 70001, Gid: 70000, Groups: []uint32{70000, 70100}}}, u)
+		for name, want := range map[string]string{
+			"root": "system user", "remote-root": "system user", "remote-none": "invalid id", "remote-short": "2 fields",
+			"remote-broken": ErrNoAnswer.Error(), "remote-other": "there is no user remote-other",
+		} {
+			_, err := lookUpAccount(t.Context(), name)
+			require.ErrorContains(t, err, want, name)
+		}
+	})
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	_, err = lookUpAccount(ctx, "remote-slow")
+	_, err := lookUpAccount(ctx, "remote-slow")
 	require.ErrorIs(t, err, ErrNoAnswer)
 }
 

@@ -15,6 +15,7 @@ import (
 )
 
 func TestRemoveTree_TakesOnlyWhatItsProgramHasMade(t *testing.T) {
+	need.RealTime(t) // it mounts a file system
 	t.Parallel()
 	dir := t.TempDir()
 	need.Command(t, "set TMPDIR to a file system with times of birth", "sh", "-c", `[ "$(stat -c %W .)" != 0 ]`)

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/host/statedir"
+	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -60,7 +61,7 @@ func TestStore_DeletesWorldsThatHaveGone(t *testing.T) {
 		return answer, nil
 	}
 	require.Equal(t, 5, c.round(t.Context()))
-	require.Eventually(t, func() bool { return len(s.keys()) == 3 }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return len(s.keys()) == 3 }, need.Patience, time.Millisecond)
 	left, _ := filepath.Glob(os.TempDir() + "/*/*")
 	require.ElementsMatch(t, []string{dirs[unknown], dirs[kept], dirs[running]}, left)
 	require.Equal(t, 1, c.round(t.Context()), "only the world that still runs is asked about again")

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -20,7 +21,7 @@ import (
 	musterv1 "muster/proto/muster/v1"
 )
 
-const patience = 30 * time.Second
+const patience = need.Patience
 
 func startProcess(t *testing.T, command ...string) int {
 	t.Helper()
@@ -38,23 +39,26 @@ func fakePySpy(t *testing.T, script string) {
 }
 
 func TestDump_SaysWhyItHasNoStack(t *testing.T) {
-	need.Command(t, "install python3", need.DebianPython, "-c", "import time")
-	threads := threadsOf([]int{startProcess(t, "sleep", "600"), startProcess(t, need.DebianPython, "-c", "import time; time.sleep(600)")})
-	sleep, python := threads[0], threads[1]
-	s := Reader{Exec: &musterv1.Exec{Secrets: []*musterv1.SecretVariable{{Name: "KEY", Value: []byte("hunter2")}}}}
-	require.Contains(t, sleep.dump(t.Context(), s).Stack, "(no Python stack: the program is not Python)")
-	if _, err := os.ReadFile(sleep.path("stack")); errors.Is(err, os.ErrPermission) {
-		require.Contains(t, sleep.dump(t.Context(), s).Stack, "(no kernel stack: the agent needs CAP_SYS_ADMIN")
-	}
+	// Virtual time stands still while py-spy runs, so no timeout can expire.
+	synctest.Test(t, func(t *testing.T) {
+		need.Command(t, "install python3", need.DebianPython, "-c", "import time")
+		threads := threadsOf([]int{startProcess(t, "sleep", "600"), startProcess(t, need.DebianPython, "-c", "import time; time.sleep(600)")})
+		sleep, python := threads[0], threads[1]
+		s := Reader{Exec: &musterv1.Exec{Secrets: []*musterv1.SecretVariable{{Name: "KEY", Value: []byte("hunter2")}}}}
+		require.Contains(t, sleep.dump(t.Context(), s).Stack, "(no Python stack: the program is not Python)")
+		if _, err := os.ReadFile(sleep.path("stack")); errors.Is(err, os.ErrPermission) {
+			require.Contains(t, sleep.dump(t.Context(), s).Stack, "(no kernel stack: the agent needs CAP_SYS_ADMIN")
+		}
 
-	t.Setenv("PATH", t.TempDir())
-	require.Contains(t, python.dump(t.Context(), s).Stack, "(no Python stack: py-spy is not in the PATH of the agent; install it")
-	require.Contains(t, s.Describe(t.Context(), Snapshot{threads: threads}), "(no Python stack: py-spy is not in the PATH",
-		"the report of a stall")
-	fakePySpy(t, "echo Error: no interpreter in hunter2 >&2; echo more >&2; exit 1")
-	require.Contains(t, python.dump(t.Context(), s).Stack, "(no Python stack: py-spy failed: Error: no interpreter in ***)")
-	fakePySpy(t, "echo train.py")
-	require.Equal(t, "train.py\n", python.dump(t.Context(), s).Stack)
+		t.Setenv("PATH", t.TempDir())
+		require.Contains(t, python.dump(t.Context(), s).Stack, "(no Python stack: py-spy is not in the PATH of the agent; install it")
+		require.Contains(t, s.Describe(t.Context(), Snapshot{threads: threads}), "(no Python stack: py-spy is not in the PATH",
+			"the report of a stall")
+		fakePySpy(t, "echo Error: no interpreter in hunter2 >&2; echo more >&2; exit 1")
+		require.Contains(t, python.dump(t.Context(), s).Stack, "(no Python stack: py-spy failed: Error: no interpreter in ***)")
+		fakePySpy(t, "echo train.py")
+		require.Equal(t, "train.py\n", python.dump(t.Context(), s).Stack)
+	})
 }
 
 func TestSpyFailure(t *testing.T) {
@@ -78,6 +82,7 @@ func TestSpyFailure(t *testing.T) {
 }
 
 func TestDump_WithoutTheMainThread(t *testing.T) {
+	need.RealTime(t) // py-spy and reads of /proc have timeouts
 	need.Command(t, "install python3", need.DebianPython, "-c", "import ctypes")
 	pid := startProcess(t, need.DebianPython, "-c", `import ctypes, threading, time
 threading.Thread(target=time.sleep, args=(600,)).start()
@@ -98,6 +103,8 @@ ctypes.CDLL(None).pthread_exit(None)`)
 
 // TestDump_Python: the stack comes from py-spy, without secret values.
 func TestDump_Python(t *testing.T) {
+	need.RealTime(t) // py-spy and reads of /proc have timeouts
+
 	need.Command(t, "install python3", "python3", "-c", "import time") // it may be a shim without a Python
 	python := exec.CommandContext(t.Context(), "python3", "-c", "import time; time.sleep(100)")
 	require.NoError(t, python.Start())
@@ -123,7 +130,7 @@ func TestDump_Python(t *testing.T) {
 	}
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
 		require.Regexp(c, "sleep|select|poll", main.dump(t.Context(), Reader{}).Stack)
-	}, time.Minute, 10*time.Millisecond)
+	}, patience, 10*time.Millisecond)
 }
 
 func TestSpy_HasOnlyTheRightsOfTheProgram(t *testing.T) {
@@ -144,13 +151,14 @@ func TestSpy_HasOnlyTheRightsOfTheProgram(t *testing.T) {
 		t.Skip("run it as an ordinary user, or as root with CAP_SETUID and CAP_SYS_PTRACE:", err)
 	}
 	var stack string
-	require.Eventually(t, func() bool { stack, _ = s.stack(t.Context(), 1); return stack != "" }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { stack, _ = s.stack(t.Context(), 1); return stack != "" }, patience, time.Millisecond)
 	require.Equal(t, fmt.Sprintln(uid), strings.TrimRight(stack, "\x00"))
 	require.Equal(t, machine.MaxToolOutput, len(stack))
 }
 
 // A Python program is described by py-spy if the host has it and it answers in time.
 func TestDescribe_Python(t *testing.T) {
+	need.RealTime(t) // py-spy and reads of /proc have timeouts
 	dir := t.TempDir()
 	sleep, err := exec.LookPath("sleep")
 	require.NoError(t, err)
@@ -168,7 +176,7 @@ func TestDescribe_Python(t *testing.T) {
 	require.Eventually(t, func() bool {
 		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		return strings.Contains(string(stat), "(python3) S")
-	}, 30*time.Second, time.Millisecond)
+	}, patience, time.Millisecond)
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 	for _, c := range []struct{ spy, want, not string }{
 		{`echo "train (train.py:3) $*"`, "train (train.py:3) dump --nonblocking --pid " + strconv.Itoa(pid), "kernel stack"},

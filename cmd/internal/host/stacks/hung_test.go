@@ -10,6 +10,7 @@ import (
 )
 
 func TestDump_OfAProcessThatHangs(t *testing.T) {
+	need.RealTime(t) // it mounts a file system
 	need.WithHungProc(t, func(hang func(int)) {
 		pids := []int{startProcess(t, "sleep", "600"), startProcess(t, "sleep", "600")}
 		hang(pids[0])
@@ -22,6 +23,7 @@ func TestDump_OfAProcessThatHangs(t *testing.T) {
 }
 
 func TestSpy_ThatCannotBeKilled(t *testing.T) {
+	need.RealTime(t) // it mounts a file system
 	file := need.NewStuckFile(t)
 	defer file.Release()
 	pid := startProcess(t, "sleep", "600")

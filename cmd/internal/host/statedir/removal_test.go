@@ -10,11 +10,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/host/machine"
+	"muster/cmd/testing/need"
 )
 
-// The removal of a rank's files hangs, and its agent exits meanwhile.
+// The removal of a rank's files hangs, and its agent exits meanwhile. The test is not parallel,
+// since the child of another test would hold the lock between its fork and its exec.
 func TestStateDir_NextAgentFinishesARemoval(t *testing.T) {
-	t.Parallel()
 	d := openStateDir(t)
 	require.NoError(t, os.Mkdir(d.RankDir(1), 0o700))
 	shared, err := d.Share(1, &machine.User{Credential: syscall.Credential{Uid: uint32(os.Geteuid()), Gid: uint32(os.Getegid())}})
@@ -30,6 +31,6 @@ func TestStateDir_NextAgentFinishesARemoval(t *testing.T) {
 	require.NoError(t, err)
 	defer next.Close()
 	require.False(t, next.HasRanks())
-	require.Eventually(t, func() bool { return syscall.Access(gone, 0) != nil }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return syscall.Access(gone, 0) != nil }, need.Patience, time.Millisecond)
 	require.NoDirExists(t, filepath.Dir(shared))
 }

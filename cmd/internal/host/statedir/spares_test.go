@@ -12,6 +12,7 @@ import (
 
 	"muster/cmd/internal/bench/local"
 	"muster/cmd/internal/keeper"
+	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -48,12 +49,12 @@ func runIn(t *testing.T, d *Dir, order uint64, script string) {
 	status, err := p.Wait(nil)
 	require.NoError(t, err)
 	require.Equal(t, keeper.Status{Started: true}, keeper.Status{Started: status.Started, Code: status.Code, Failure: status.Failure})
-	require.Eventually(t, func() bool { return !p.Kept() }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return !p.Kept() }, need.Patience, time.Millisecond)
 	p.Close()
-	require.Eventually(t, func() bool { return !local.Runs(status.Keeper) }, time.Minute, time.Millisecond)
+	require.Eventually(t, func() bool { return !local.Runs(status.Keeper) }, need.Patience, time.Millisecond)
 	// The child of a parallel test has the files of this process between its fork and its exec.
 	for _, fifo := range []string{"news", "control"} {
-		require.Eventually(t, func() bool { return !hasReader(filepath.Join(spec.Dir, fifo)) }, time.Minute, time.Millisecond)
+		require.Eventually(t, func() bool { return !hasReader(filepath.Join(spec.Dir, fifo)) }, need.Patience, time.Millisecond)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -22,11 +23,13 @@ import (
 	"muster/cmd/internal/host/logs"
 	"muster/cmd/internal/host/machine"
 	"muster/cmd/internal/host/statedir"
+	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/archive"
 )
 
 // uploadHost is a store whose cache has the archive of its order, so that it needs no cluster.
+// Tests that delete a copy run in virtual time, in which the store waits for each removal.
 type uploadHost struct {
 	*Store
 	user   *machine.User
@@ -120,73 +123,81 @@ func TestUpload_EachWorldHasOneCopy(t *testing.T) {
 }
 
 func TestUpload_ACrashLeavesNoDoubtfulCopyInUse(t *testing.T) {
-	h := newUploadHost(t, "")
-	m := h.changeMachine()
-	dir := h.start()
-	written := filepath.Join(dir, "checkpoint")
-	survives := func(crash func()) bool {
-		require.NoError(t, os.WriteFile(written, nil, 0o600))
-		crash()
-		h.start()
-		_, err := os.Stat(written)
-		return err == nil
-	}
-	require.True(t, survives(func() {}), "the next attempt")
-	require.False(t, survives(func() { _ = os.Truncate(filepath.Join(filepath.Dir(dir), copyNoteFile), 0) }), "a kill while it unpacks")
-	require.False(t, survives(func() { m.boot = "second"; h.sweep() }), "a loss of power before the sync")
-	require.True(t, survives(func() { h.sweep(); m.boot = "third" }), "a loss of power after it")
+	synctest.Test(t, func(t *testing.T) {
+		h := newUploadHost(t, "")
+		m := h.changeMachine()
+		dir := h.start()
+		written := filepath.Join(dir, "checkpoint")
+		survives := func(crash func()) bool {
+			require.NoError(t, os.WriteFile(written, nil, 0o600))
+			crash()
+			h.start()
+			_, err := os.Stat(written)
+			return err == nil
+		}
+		require.True(t, survives(func() {}), "the next attempt")
+		require.False(t, survives(func() { _ = os.Truncate(filepath.Join(filepath.Dir(dir), copyNoteFile), 0) }), "a kill while it unpacks")
+		require.False(t, survives(func() { m.boot = "second"; h.sweep() }), "a loss of power before the sync")
+		require.True(t, survives(func() { h.sweep(); m.boot = "third" }), "a loss of power after it")
+	})
 }
 
 func TestUpload_AFullDiskLeavesNothing(t *testing.T) {
-	h := newUploadHost(t, "")
-	h.changeMachine().full = true
-	require.ErrorIs(t, h.Provide(t.Context(), h.order, nil), syscall.ENOSPC)
-	require.NoDirExists(t, filepath.Dir(h.WorkingDirectory(h.order, h.user)))
-	require.NoFileExists(t, h.cached)
+	synctest.Test(t, func(t *testing.T) {
+		h := newUploadHost(t, "")
+		h.changeMachine().full = true
+		require.ErrorIs(t, h.Provide(t.Context(), h.order, nil), syscall.ENOSPC)
+		require.NoDirExists(t, filepath.Dir(h.WorkingDirectory(h.order, h.user)))
+		require.NoFileExists(t, h.cached)
+	})
 }
 
 func TestUpload_CopiesGoWithTheirLogs(t *testing.T) {
-	h := newUploadHost(t, "")
-	dir, outside := h.start(), t.TempDir()
-	h.changeMachine()
-	require.NoError(t, os.WriteFile(filepath.Join(outside, "kept"), nil, 0o600))
-	require.NoError(t, os.MkdirAll(filepath.Join(dir, "cache", "module"), 0o700))
-	require.NoError(t, os.Symlink(outside, filepath.Join(dir, "cache", "planted")))
-	require.NoError(t, os.Chmod(filepath.Join(dir, "cache"), 0o500))
-	h.sweep()
-	require.DirExists(t, dir)
+	synctest.Test(t, func(t *testing.T) {
+		h := newUploadHost(t, "")
+		dir, outside := h.start(), t.TempDir()
+		h.changeMachine()
+		require.NoError(t, os.WriteFile(filepath.Join(outside, "kept"), nil, 0o600))
+		require.NoError(t, os.MkdirAll(filepath.Join(dir, "cache", "module"), 0o700))
+		require.NoError(t, os.Symlink(outside, filepath.Join(dir, "cache", "planted")))
+		require.NoError(t, os.Chmod(filepath.Join(dir, "cache"), 0o500))
+		h.sweep()
+		require.DirExists(t, dir)
 
-	h.Use(1, h.order)
-	h.deleteLogs()
-	h.sweep()
-	require.DirExists(t, dir, "a run needs it")
-	h.Release(1)
-	h.sweep()
-	require.NoDirExists(t, filepath.Dir(dir))
-	require.FileExists(t, filepath.Join(outside, "kept"))
+		h.Use(1, h.order)
+		h.deleteLogs()
+		h.sweep()
+		require.DirExists(t, dir, "a run needs it")
+		h.Release(1)
+		h.sweep()
+		require.NoDirExists(t, filepath.Dir(dir))
+		require.FileExists(t, filepath.Join(outside, "kept"))
+	})
 }
 
 func TestUpload_OldCopiesMakeRoom(t *testing.T) {
-	h := newUploadHost(t, "")
-	var dirs []string
-	for generation := range uint64(3) {
-		h.order.Generation = generation + 1
-		dirs = append(dirs, h.start())
-		if generation == 0 {
-			h.Use(1, h.order)
+	synctest.Test(t, func(t *testing.T) {
+		h := newUploadHost(t, "")
+		var dirs []string
+		for generation := range uint64(3) {
+			h.order.Generation = generation + 1
+			dirs = append(dirs, h.start())
+			if generation == 0 {
+				h.Use(1, h.order)
+			}
 		}
-	}
-	for i, dir := range dirs[:2] {
-		logs := filepath.Join(h.cfg.Output.(logs.Store).Dir, "train", fmt.Sprintf("%d.%s", i+1, h.order.GetClusterId()))
-		for _, path := range []string{logs, filepath.Join(filepath.Dir(dir), copyNoteFile)} {
-			require.NoError(t, os.Chtimes(path, time.Time{}, time.Now().Add(-time.Hour)))
+		for i, dir := range dirs[:2] {
+			logs := filepath.Join(h.cfg.Output.(logs.Store).Dir, "train", fmt.Sprintf("%d.%s", i+1, h.order.GetClusterId()))
+			for _, path := range []string{logs, filepath.Join(filepath.Dir(dir), copyNoteFile)} {
+				require.NoError(t, os.Chtimes(path, time.Time{}, time.Now().Add(-time.Hour)))
+			}
 		}
-	}
-	own, _ := h.uploadDir(nil)
-	require.ErrorIs(t, h.needSpace(own, 1<<62+1), syscall.ENOSPC)
-	require.DirExists(t, dirs[0], "it is in use")
-	require.NoDirExists(t, dirs[1])
-	require.DirExists(t, dirs[2], "its owner may still want the results")
+		own, _ := h.uploadDir(nil)
+		require.ErrorIs(t, h.needSpace(own, 1<<62+1), syscall.ENOSPC)
+		require.DirExists(t, dirs[0], "it is in use")
+		require.NoDirExists(t, dirs[1])
+		require.DirExists(t, dirs[2], "its owner may still want the results")
+	})
 }
 
 func TestUpload_TheCacheIsBounded(t *testing.T) {
@@ -210,6 +221,7 @@ func TestUpload_TheCacheIsBounded(t *testing.T) {
 }
 
 func TestUpload_TheCopyBelongsToItsUser(t *testing.T) {
+	need.RealTime(t) // it writes to /tmp
 	if os.Geteuid() != 0 {
 		t.Skip("only root can give files to another user: run the test as root")
 	}
