@@ -89,11 +89,23 @@ func (f *files) close() error {
 		return nil
 	}
 	f.logCopy.hurry()
-	select {
-	case <-f.copied:
-	case <-time.After(time.Second):
-	}
+	f.awaitCopy()
 	return f.log.Close()
+}
+
+// copyPatience bounds the wait for the last output of a program, in steps of copyStep.
+const copyPatience, copyStep = time.Second, 50 * time.Millisecond
+
+// awaitCopy waits for the end of the output. It counts steps, so that a stall of the keeper uses up
+// only one of them.
+func (f *files) awaitCopy() {
+	for range copyPatience / copyStep {
+		select {
+		case <-f.copied:
+			return
+		case <-time.After(copyStep):
+		}
+	}
 }
 
 // unwritten returns the output that the log lacks after close; nil if the log had no error.
