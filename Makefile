@@ -16,6 +16,9 @@ HISTORIES ?= 10000
 SEED ?= 0
 ROUNDS ?= 1
 
+# Any value runs "make test-real" with the race detector.
+RACED ?=
+
 # The seeds of "make sim": a range such as 7-7, or a number of fresh ones. SIM has its other flags.
 SEEDS ?= 1-100
 RACED_SEEDS ?= 1-8
@@ -86,93 +89,80 @@ dist: build ## build the archives of a release for PLATFORMS in .build/dist, and
 keeper:
 	go build -tags alone -ldflags "-s -w" -o cmd/internal/keeper/binary/rank-keeper ./cmd/keeper
 
+PACKAGES := go list ./... | sed 's/^muster/./'
+# lint runs vet.
+GO_TEST := go test -vet=off
 # Muster has no unsafe pointers to check, and Raft's codec and the arithmetic of TLS share nothing. "make test-long" leaves none of these out.
 RACE := -race -gcflags=all=-d=checkptr=0 -gcflags=github.com/hashicorp/go-msgpack/...=-race=false -gcflags=crypto/internal/fips140/...=-race=false
-# By default, the race detector sleeps for a second at the end of each process. lint runs vet.
-TEST_RACE = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test $(RACE) -vet=off -timeout 20m
+# By default, the race detector sleeps for a second at the end of each process.
+TEST_RACE = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GO_TEST) $(RACE)
 
-# Only "go test -json" names the skipped tests. REPORT prints its output in the usual form, and collects those tests in SKIPPED.
-SKIPPED := .build/skipped
-REPORT := -json | $(TESTRUN) report $(SKIPPED)
+# MUSTER_TEST_MACHINE changes with the user and the installed tools, and invalidates the cached results of tests that need tools.
+TEST_ENV = MUSTER_TEST_BINARY='$(CURDIR)/muster' \
+	MUSTER_TEST_MACHINE="$$(id -u; IFS=:; stat -Lc %Y $$PATH /usr/lib/python3/dist-packages 2>/dev/null)"
+# Only "go test -json" names the skipped tests. REPORT prints its output in the usual form, and lists those tests in a file.
+REPORT = -json | $(TESTRUN) report .build/$@.skipped
 
-# with_skips makes some targets, and then lists the skipped tests, also after a failure. MUSTER_TEST_MACHINE changes with the user and
-# the installed tools, and invalidates the cached results of tests that need tools.
-define with_skips
-@: >$(SKIPPED); code=0; \
-export MUSTER_TEST_MACHINE="$$(id -u; IFS=:; stat -Lc %Y $$PATH /usr/lib/python3/dist-packages 2>/dev/null)"; \
-$(MAKE) --no-print-directory -j2 $(1) || code=$$?; \
-echo; echo "Skipped tests: $$(wc -l <$(SKIPPED))"; sort $(SKIPPED) | sed 's/^/  /'; \
-exit $$code
-endef
+# These come first, so that the other packages fill the time beside them.
+LONGEST := ./cmd/testing/e2e/inprocess ./fsm ./raftnode
 
-# Tests that only compute fill the time in which others wait for processes.
-test: build $(TESTRUN) ## run all tests, and list the skipped ones; the race detector watches single packages and real processes
-	$(call with_skips,test-waiting test-plain)
+# The time limit only ends a test that hangs.
+test: build $(TESTRUN) ## run the tests that pass however slow the machine is: four minutes
+	@$(TEST_ENV) $(GO_TEST) -timeout 3h $(LONGEST) ./... $(REPORT)
 
-.PHONY: test-guarded test-guarded-run test-install test-bare
-test-guarded: build $(TESTRUN) ## run only the tests that can skip, and list those that do
-	$(call with_skips,test-guarded-run)
+# With -p 1, go neither tests nor compiles another package meanwhile.
+.PHONY: test-real
+test-real: build $(TESTRUN) ## run the tests that need real time, on an idle machine; RACED=1 adds the race detector: ten minutes
+	@selection=$$($(TESTRUN) real $$($(PACKAGES))); \
+	MUSTER_REAL_TIME=1 $(TEST_ENV) $(if $(RACED),$(TEST_RACE),$(GO_TEST)) -p 1 -timeout 30m $$selection $(REPORT)
 
-test-guarded-run:
+.PHONY: test-guarded test-install test-bare test-bare-user
+test-guarded: build $(TESTRUN) ## run only the tests that need a tool or a privilege, with the race detector
 	@selection=$$($(TESTRUN) guarded $$($(PACKAGES))); \
-	MUSTER_TEST_BINARY='$(CURDIR)/muster' $(TEST_RACE) -p 4 $$selection $(REPORT)
+	MUSTER_REAL_TIME=1 $(TEST_ENV) $(TEST_RACE) -p 1 -timeout 30m $$selection $(REPORT)
 
 test-install: ## check that the binaries of "make install" and "make dist", from a clone of HEAD, run a job
 	MUSTER_LONG=1 go test -vet=off -v -count=1 -run '^TestInstall_' ./deploy
 
-# A Python without modules is what misleads guards, so one of the two runs keeps it.
-test-bare: test-bare-user ## run test-guarded and test-install with only the tools that the README lists; needs root and Debian
-	.ci/bare --python make --no-print-directory test-guarded
+# A Python without modules is what misleads guards, so one of the runs keeps it.
+test-bare: test-bare-user ## run test, test-install and test-guarded with only the tools that the README lists; needs root and Debian
+	.ci/bare --cc --python make --no-print-directory test-guarded
 
-.PHONY: test-bare-user
 test-bare-user:
-	.ci/bare --user nobody make --no-print-directory test-guarded test-install
+	.ci/bare --user nobody make --no-print-directory test test-install
+	.ci/bare --cc --user nobody make --no-print-directory test-guarded
 
-# The state machine starts no goroutine and takes no lock, which lint checks. So its own tests need no race detector.
-PLAIN := ./cmd/testing/e2e/inprocess ./cmd/testing/e2e/simulation ./fsm ./cmd/testing/lint
-PACKAGES := go list ./... | sed 's/^muster/./'
-RACED := $(PACKAGES) | grep -vxF $(addprefix -e ,$(PLAIN))
+# The state machine starts no goroutine and takes no lock, which lint checks, so its own tests need no race detector. The simulation has
+# "make sim-race". The clusters of inprocess take six times as long with the detector, so their tests run in two halves.
+NOT_IN_RACE_REST := ./fsm ./cmd/testing/lint ./cmd/testing/e2e/simulation ./cmd/testing/e2e/inprocess
+# In virtual time, two processors can fire timers at once, and the detector then crashes on a check of its own (golang/go#78156).
+# It needs no second processor to find races.
+ON_ONE_PROCESSOR := -cpu 1 -timeout 1h
 
-.PHONY: test-waiting test-plain test-race test-race-first test-race-second
-# The longest packages come first.
-test-waiting: $(TESTRUN)
-	MUSTER_TEST_BINARY='$(CURDIR)/muster' $(TEST_RACE) -p $$(($$(nproc) + 1)) \
-		./cmd/testing/e2e/process ./cmd/internal/cli ./raftnode ./cmd/testing/bench \
-		$$($(RACED)) $(REPORT)
-
-# The first step runs the tests that test-waiting skips because of their bulk (cmd/testing/bulk).
-test-plain: $(TESTRUN)
-	@selection=$$($(TESTRUN) bulk $$($(RACED))); go test -vet=off -timeout 20m $$selection $(REPORT)
-	GOGC=400 nice -n 5 go test -vet=off -timeout 20m $(PLAIN) $(REPORT)
-
-# Clusters in virtual time take six times as long with the race detector. They use one processor, so their tests run in two halves.
-test-race: keeper ## run the tests of whole clusters again, with the race detector
-	@$(MAKE) --no-print-directory -j2 test-race-first test-race-second
+.PHONY: test-race test-race-first test-race-second test-race-rest
+test-race: build $(TESTRUN) ## run the tests of "make test" with the race detector; needs a C compiler
+	@$(MAKE) --no-print-directory -j3 test-race-first test-race-second test-race-rest
 
 test-race-first:
-	$(TEST_RACE) -run '^Test[A-M]' ./cmd/testing/e2e/inprocess
+	@$(TEST_RACE) $(ON_ONE_PROCESSOR) -run '^Test[A-M]' ./cmd/testing/e2e/inprocess $(REPORT)
 
 test-race-second:
-	$(TEST_RACE) -skip '^Test[A-M]' ./cmd/testing/e2e/inprocess
+	@$(TEST_RACE) $(ON_ONE_PROCESSOR) -skip '^Test[A-M]' ./cmd/testing/e2e/inprocess $(REPORT)
+
+test-race-rest:
+	@$(TEST_ENV) $(TEST_RACE) $(ON_ONE_PROCESSOR) $$($(PACKAGES) | grep -vxF $(addprefix -e ,$(NOT_IN_RACE_REST))) $(REPORT)
 
 test-long: build $(TESTRUN) ## run all tests, also those that take minutes
-	$(call with_skips,test-long-run)
+	CGO_ENABLED=1 MUSTER_LONG=1 go test -race -count=1 -p 1 -timeout 60m ./... $(REPORT)
 	MUSTER_LONG=1 go test -count=1 -timeout 10m -run '^TestReconnectStorm_10000Sessions$$' ./cmd/testing/e2e/process
 	@$(MAKE) --no-print-directory test-upgrade
 	MUSTER_LONG=1 $(MAKE) --no-print-directory test-browser
 
-.PHONY: test-long-run
-test-long-run:
-	CGO_ENABLED=1 MUSTER_LONG=1 go test -race -count=1 -timeout 60m ./... $(REPORT)
-
 # The tests that it leaves out have targets of their own. One package runs at a time, since many of these tests fill the machine.
-.PHONY: test-long-only test-long-only-run
+.PHONY: test-long-only
 test-long-only: build $(TESTRUN) ## run only the tests that take minutes or have a long form, without the race detector
-	$(call with_skips,test-long-only-run)
-
-test-long-only-run:
 	@selection=$$($(TESTRUN) long $$($(PACKAGES))); \
-	MUSTER_LONG=1 MUSTER_TEST_BINARY='$(CURDIR)/muster' go test -vet=off -count=1 -p 1 -timeout 60m \
+	MUSTER_LONG=1 $(TEST_ENV) $(GO_TEST) -count=1 -p 1 -timeout 60m \
 		-skip '^Test(Mutants_|Gates_|Torture|Upgrade_|Install_)' $$selection $(REPORT)
 
 # The last step bypasses the test cache, because these tests read every file of the tree.
@@ -227,10 +217,10 @@ check-console: $(BUF) $(NODE_TOOLS) ## check the types of the console against th
 	$(NODE_TOOLS)/.bin/tsc --project .ci/tools/ui
 
 test-browser: build $(NODE_TOOLS) ## test the console in Chromium, and keep pictures in .build/console; needs npm
-	cd cmd/testing/e2e/browser && go test -v -count=1 -parallel 3 -timeout 15m
+	cd cmd/testing/e2e/browser && MUSTER_REAL_TIME=1 go test -v -count=1 -parallel 3 -timeout 15m
 
 console-pictures: build ## make the pictures of deploy/docs/guides/console.md again
-	cd cmd/testing/e2e/browser && go test -count=1 -run '^TestPictures$$' -pictures $(CURDIR)/deploy/docs/guides/console
+	cd cmd/testing/e2e/browser && MUSTER_REAL_TIME=1 go test -count=1 -run '^TestPictures$$' -pictures $(CURDIR)/deploy/docs/guides/console
 
 demo: build ## show a job, a killed leader, a job that heals itself and a restore, with real processes: half a minute
 	go build -o .build/ ./cmd/testing/demo ./deploy/wordcount ./deploy/member ./deploy/examples/train
@@ -317,16 +307,15 @@ check-gates: ## check that a golden log depends on each use of a released gate: 
 histories: ## test HISTORIES (10,000) random histories of 200 log entries
 	GOGC=400 go test -vet=off -count=1 -timeout 80m -run '^TestHistories$$' ./fsm -histories $(HISTORIES)
 
-# Sometimes go test reports the end of the fuzz time as a failure, "context deadline exceeded". Then the test runs once more.
+# Sometimes go test reports the regular end of the fuzz time as a failure. It prints that message only if no input has failed.
+FUZZ_TIME_ENDED := ^ *context deadline exceeded$$
 fuzz: ## run every fuzz test for FUZZTIME (30s), one after the other
 	@mkdir -p .build; \
 	grep -roE --include='*_test.go' '^func Fuzz\w*' $$(ls -d */) | sed -E 's|(.*)/.*:func|./\1|' | grep -E '$(FUZZ)' | \
 	while read -r package test; do \
 		echo "== $$package $$test"; \
-		for try in 1 2; do \
-			if go test -vet=off -run '^$$' -fuzz "^$$test\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 20x "$$package" </dev/null | tee .build/fuzz.log; then break; fi; \
-			if [ $$try = 2 ] || ! grep -q '^ *context deadline exceeded$$' .build/fuzz.log; then exit 1; fi; \
-		done; \
+		go test -vet=off -run '^$$' -fuzz "^$$test\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 20x "$$package" </dev/null | tee .build/fuzz.log || \
+			grep -q '$(FUZZ_TIME_ENDED)' .build/fuzz.log; \
 	done
 
 clean: cluster-stop ## remove everything that these targets created, also the data of "make cluster"
@@ -335,7 +324,7 @@ clean: cluster-stop ## remove everything that these targets created, also the da
 # The targets that compare this tree with the releases.
 include $(wildcard .ci/*.mk)
 
-$(TESTRUN): $(wildcard cmd/testing/testrun/*.go cmd/testing/bulk/*.go)
+$(TESTRUN): $(wildcard cmd/testing/testrun/*.go cmd/testing/bulk/*.go cmd/testing/need/*.go)
 	go build -o $@ ./cmd/testing/testrun
 
 # The tools have modfiles of their own, so that Muster does not depend on them.

@@ -56,6 +56,6 @@ formats: $(RELEASE_BINARY) ## keep the files that the release RELEASE stores, an
 	@for file in $(NEW_ARCHIVES) $(NEW_CHECKSUMS); do \
 		if [ -e $$file ]; then echo "$$file exists: the files of a release are never made again; give another RELEASE" >&2; exit 1; fi; \
 	done
-	MUSTER_TEST_BINARY='$(RELEASE_BINARY)' go test -vet=off -count=1 -run '^TestFormats_' ./cmd/testing/e2e/process -release $(RELEASE_COMMIT) || \
+	MUSTER_REAL_TIME=1 MUSTER_TEST_BINARY='$(RELEASE_BINARY)' go test -vet=off -count=1 -run '^TestFormats_' ./cmd/testing/e2e/process -release $(RELEASE_COMMIT) || \
 		{ rm -f $(NEW_ARCHIVES); exit 1; }
 	sha256sum $(NEW_ARCHIVES) $$(find */ -path '*/testdata/golden/*' -type f | LC_ALL=C sort) $(LISTS) >$(NEW_CHECKSUMS)

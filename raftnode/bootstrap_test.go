@@ -11,12 +11,14 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 	"muster/raftnode"
 	"muster/raftnode/raftnodetest"
 )
 
 func TestWipedNode_DoesNotVote(t *testing.T) {
+	need.RealTime(t)
 	d := newDirs(t)
 	c := d.cluster(t, 3)
 	defer c.Close()
@@ -41,6 +43,7 @@ func TestWipedNode_DoesNotVote(t *testing.T) {
 }
 
 func TestTwoWipedNodes_NoSecondCluster(t *testing.T) {
+	need.RealTime(t)
 	d := newDirs(t)
 	c := d.cluster(t, 3)
 	defer c.Close()
@@ -67,6 +70,7 @@ func TestTwoWipedNodes_NoSecondCluster(t *testing.T) {
 }
 
 func TestBootstrap_ContinuesAfterACrash(t *testing.T) {
+	need.RealTime(t)
 	crash := errors.New("crash")
 	d := newDirs(t)
 	d.configure = func(rc *raftnode.Config) {
@@ -163,6 +167,7 @@ func TestBootstrap_ReportsAWrongPeer(t *testing.T) {
 }
 
 func TestRestart_OfAllNodesKeepsTheState(t *testing.T) {
+	need.RealTime(t)
 	d := newDirs(t)
 	d.snapshotBytes = 32 << 10
 	c := d.cluster(t, 3)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/testing/need"
 	"muster/raftnode"
 	"muster/raftnode/storage"
 )
@@ -27,6 +28,7 @@ func restart(c *cluster) {
 // The log in segments survives difficult cases: a follower receives a snapshot, so its log begins
 // after it; a former leader deletes uncommitted entries; and nodes restart after each of these.
 func TestWAL_KeepsTheLog(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	dirs := newDirs(t)
 	dirs.configure = slowTimeout
@@ -69,6 +71,7 @@ func TestWAL_KeepsTheLog(t *testing.T) {
 
 // Each node in turn moves its log into the other store and keeps all entries, there and back.
 func TestMigrateLog_NodeByNode(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	dirs := newDirs(t)
 	dirs.configure = slowTimeout

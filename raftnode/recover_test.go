@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/testing/need"
 	"muster/raftnode"
 	"muster/raftnode/storage"
 )
@@ -52,6 +53,7 @@ func recovered(t *testing.T, dir string, uncommitted bool) ([]string, storage.Re
 // Its data directory yields what was committed, and that entry only on request. Nothing in the
 // directory changes.
 func TestRecover(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	for _, kind := range []storage.LogKind{storage.Bolt, storage.WAL} {
 		t.Run(string(kind), func(t *testing.T) {
@@ -97,6 +99,7 @@ func TestRecover(t *testing.T) {
 
 // An older snapshot suffices if the log contains all entries since, and only then.
 func TestRecover_DamagedSnapshot(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	for trailing, complete := range map[uint64]bool{1 << 20: true, 1: false} {
 		dirs := newDirs(t)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/testing/need"
 	"muster/raftnode"
 )
 
@@ -82,6 +83,7 @@ func TestStats_ObserverCountsEveryEntry(t *testing.T) {
 }
 
 func TestStats_Sizes(t *testing.T) {
+	need.RealTime(t)
 	dirs := newDirs(t)
 	dirs.snapshotBytes = 32 << 10
 	c := dirs.cluster(t, 1)

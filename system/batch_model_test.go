@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
@@ -180,7 +181,9 @@ func TestBatch_AgainstModel(t *testing.T) {
 		seeds = 500
 	}
 	for seed := range seeds {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { againstModel(t, rand.New(rand.NewPCG(seed, 7)), seen) })
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { againstModel(t, rand.New(rand.NewPCG(seed, 7)), seen) })
+		})
 	}
 	t.Log(seen)
 	for _, what := range []string{"workers", "hosts", "ranks of hosts", "ranks of others", "conflicts", "known", "verdicts by name", "verdicts on packed", "several in flight", "failed"} {

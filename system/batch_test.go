@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -64,21 +65,23 @@ func TestCollector_AllocatesNothingPerRank(t *testing.T) {
 	bulk.SkipIfRaced(t)
 	for _, interleaved := range []bool{false, true} {
 		t.Run(fmt.Sprintf("interleaved %t", interleaved), func(t *testing.T) {
-			allocations := func(sessions, ranks int) float64 {
-				fl := newFleet(t, sessions, ranks, interleaved)
-				for range 3 {
-					e := fl.round()
-					require.Equal(t, []byte(id.AppendRuns(nil, upTo(sessions*ranks))), e.Commands[0].GetReport().Groups[0].Ranks.Runs)
+			synctest.Test(t, func(t *testing.T) {
+				allocations := func(sessions, ranks int) float64 {
+					fl := newFleet(t, sessions, ranks, interleaved)
+					for range 3 {
+						e := fl.round()
+						require.Equal(t, []byte(id.AppendRuns(nil, upTo(sessions*ranks))), e.Commands[0].GetReport().Groups[0].Ranks.Runs)
+					}
+					n := testing.AllocsPerRun(100, func() { fl.round() })
+					require.Len(t, fl.l.collector.spare, 1)
+					require.LessOrEqual(t, cap(fl.l.collector.spare[0].heartbeats), 4*sessions*ranks)
+					return n
 				}
-				n := testing.AllocsPerRun(100, func() { fl.round() })
-				require.Len(t, fl.l.collector.spare, 1)
-				require.LessOrEqual(t, cap(fl.l.collector.spare[0].heartbeats), 4*sessions*ranks)
-				return n
-			}
-			few, many := allocations(8, 8), allocations(64, 64)
-			t.Logf("%.0f allocations for an entry of 64 ranks, %.0f of 4096", few, many)
-			require.LessOrEqual(t, many, few+1)
-			require.Less(t, many, 32.0)
+				few, many := allocations(8, 8), allocations(64, 64)
+				t.Logf("%.0f allocations for an entry of 64 ranks, %.0f of 4096", few, many)
+				require.LessOrEqual(t, many, few+1)
+				require.Less(t, many, 32.0)
+			})
 		})
 	}
 }

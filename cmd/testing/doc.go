@@ -8,7 +8,7 @@
 //	demo     "make demo"
 //	rig      measures what processes use, and prints the figures
 //	fakegpu  stands in for nvidia-smi and the kernel's log
-//	need     skips tests that lack a tool or a privilege
+//	need     skips tests that lack a tool, a privilege or real time
 //	bulk     marks tests that are too slow for the race detector
 //	testrun  selects tests for the Makefile, and reports those that were skipped
 //

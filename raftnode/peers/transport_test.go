@@ -9,6 +9,7 @@ import (
 	"net"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -63,50 +64,52 @@ func (s bareStreams) Dial(address raft.ServerAddress, _ time.Duration) (net.Conn
 // TestTransport_ImplausibleTermInResponse: Raft would adopt the greatest term, so it does not
 // receive the response.
 func TestTransport_ImplausibleTermInResponse(t *testing.T) {
-	network := raftnodetest.NewNetwork()
-	server := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: bareStreams{network.Listen("n2"), network}, Logger: hclog.NewNullLogger(),
-	})
-	defer server.Close()
-	go func() {
-		for {
-			var rpc raft.RPC
-			select {
-			case rpc = <-server.Consumer():
-			case <-t.Context().Done():
-				return
+	synctest.Test(t, func(t *testing.T) {
+		network := raftnodetest.NewNetwork()
+		server := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+			Stream: bareStreams{network.Listen("n2"), network}, Logger: hclog.NewNullLogger(),
+		})
+		defer server.Close()
+		go func() {
+			for {
+				var rpc raft.RPC
+				select {
+				case rpc = <-server.Consumer():
+				case <-t.Context().Done():
+					return
+				}
+				if rpc.Reader != nil {
+					_, _ = io.Copy(io.Discard, rpc.Reader)
+				}
+				switch rpc.Command.(type) {
+				case *raft.RequestVoteRequest:
+					rpc.Respond(&raft.RequestVoteResponse{Term: math.MaxUint64}, nil)
+				case *raft.RequestPreVoteRequest:
+					rpc.Respond(&raft.RequestPreVoteResponse{Term: math.MaxUint64}, nil)
+				case *raft.AppendEntriesRequest:
+					rpc.Respond(&raft.AppendEntriesResponse{Term: math.MaxUint64}, nil)
+				case *raft.InstallSnapshotRequest:
+					rpc.Respond(&raft.InstallSnapshotResponse{Term: math.MaxUint64}, nil)
+				}
 			}
-			if rpc.Reader != nil {
-				_, _ = io.Copy(io.Discard, rpc.Reader)
-			}
-			switch rpc.Command.(type) {
-			case *raft.RequestVoteRequest:
-				rpc.Respond(&raft.RequestVoteResponse{Term: math.MaxUint64}, nil)
-			case *raft.RequestPreVoteRequest:
-				rpc.Respond(&raft.RequestPreVoteResponse{Term: math.MaxUint64}, nil)
-			case *raft.AppendEntriesRequest:
-				rpc.Respond(&raft.AppendEntriesResponse{Term: math.MaxUint64}, nil)
-			case *raft.InstallSnapshotRequest:
-				rpc.Respond(&raft.InstallSnapshotResponse{Term: math.MaxUint64}, nil)
-			}
+		}()
+		trans := newTransport(newTestNetwork(t), bareStreams{network.Listen("n1"), network})
+		defer trans.Close()
+		trans.network.cfg.Voters = func() []string { return []string{string(trans.LocalAddr())} }
+		for name, err := range map[string]error{
+			"vote":     trans.RequestVote("n2", "n2", &raft.RequestVoteRequest{Term: 1}, &raft.RequestVoteResponse{}),
+			"pre-vote": trans.RequestPreVote("n2", "n2", &raft.RequestPreVoteRequest{Term: 1}, &raft.RequestPreVoteResponse{}),
+			"entries":  trans.AppendEntries("n2", "n2", &raft.AppendEntriesRequest{Term: 1}, &raft.AppendEntriesResponse{}),
+			"snapshot": trans.InstallSnapshot("n2", "n2", &raft.InstallSnapshotRequest{Term: 1, SnapshotVersion: 1, Size: 5},
+				&raft.InstallSnapshotResponse{}, bytes.NewReader([]byte("state"))),
+		} {
+			require.ErrorContains(t, err, "implausible", name)
 		}
-	}()
-	trans := newTransport(newTestNetwork(t), bareStreams{network.Listen("n1"), network})
-	defer trans.Close()
-	trans.network.cfg.Voters = func() []string { return []string{string(trans.LocalAddr())} }
-	for name, err := range map[string]error{
-		"vote":     trans.RequestVote("n2", "n2", &raft.RequestVoteRequest{Term: 1}, &raft.RequestVoteResponse{}),
-		"pre-vote": trans.RequestPreVote("n2", "n2", &raft.RequestPreVoteRequest{Term: 1}, &raft.RequestPreVoteResponse{}),
-		"entries":  trans.AppendEntries("n2", "n2", &raft.AppendEntriesRequest{Term: 1}, &raft.AppendEntriesResponse{}),
-		"snapshot": trans.InstallSnapshot("n2", "n2", &raft.InstallSnapshotRequest{Term: 1, SnapshotVersion: 1, Size: 5},
-			&raft.InstallSnapshotResponse{}, bytes.NewReader([]byte("state"))),
-	} {
-		require.ErrorContains(t, err, "implausible", name)
-	}
-	p, err := trans.AppendEntriesPipeline("n2", "n2")
-	require.NoError(t, err)
-	_, err = p.AppendEntries(&raft.AppendEntriesRequest{Term: 1}, &raft.AppendEntriesResponse{})
-	require.NoError(t, err)
-	require.Zero(t, (<-p.Consumer()).Response().Term)
-	require.NoError(t, p.Close())
+		p, err := trans.AppendEntriesPipeline("n2", "n2")
+		require.NoError(t, err)
+		_, err = p.AppendEntries(&raft.AppendEntriesRequest{Term: 1}, &raft.AppendEntriesResponse{})
+		require.NoError(t, err)
+		require.Zero(t, (<-p.Consumer()).Response().Term)
+		require.NoError(t, p.Close())
+	})
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/testing/need"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -65,6 +66,7 @@ func FuzzParseAllowed(f *testing.F) {
 
 // The receiver listens on 127.0.0.1, which is also the address of localhost.
 func TestPost_ChecksTheDialledAddress(t *testing.T) {
+	need.RealTime(t)
 	var posts atomic.Int32
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		if posts.Add(1); q.URL.Path == "/moved" {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/testing/need"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -171,6 +172,7 @@ func TestDeliver_FlakyReceiverKeepsItsTexts(t *testing.T) {
 }
 
 func TestIsAmbiguous_NoAnswer(t *testing.T) {
+	need.RealTime(t)
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
 	defer server.Close()
 	post := func() error {

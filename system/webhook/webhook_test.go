@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/testing/need"
 	"muster/fsm"
 	"muster/fsm/id"
 	musterv1 "muster/proto/muster/v1"
@@ -161,6 +162,7 @@ func TestRun_URLChanges(t *testing.T) {
 
 // TestPost posts to a real server: which answers count as accepted, and what it gets.
 func TestPost(t *testing.T) {
+	need.RealTime(t)
 	var got string
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /accepts", func(w http.ResponseWriter, q *http.Request) {

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"muster/cmd/testing/need"
 	"muster/transport/client"
 )
 
@@ -30,6 +31,7 @@ func TestMain(m *testing.M) {
 		train()
 		return
 	}
+	need.RealTimeExamples()
 	m.Run()
 	_ = os.RemoveAll(buildDir)
 }

@@ -6,11 +6,14 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 // A dead server is dialled rarely while others are reachable, at once when another server names
 // it as the leader, and in each attempt while no server is reachable.
 func TestServers_Redials(t *testing.T) {
+	need.RealTime(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakes(t, "n1", "n2")
 		alive := f.nodes["n2"]
@@ -54,6 +57,7 @@ func TestServers_Redials(t *testing.T) {
 // If the named leader refuses connections, the attempt fails without waiting for the redial
 // timeout.
 func TestServers_RedialRefused(t *testing.T) {
+	need.RealTime(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakes(t, "n1")
 		c := f.client(t, "n1", "n2")

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
+	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
 	"muster/raftnode/raftnodetest"
@@ -106,6 +107,7 @@ func TestVersion_NothingNewGoesThroughAnOldServer(t *testing.T) {
 }
 
 func TestVersion_IsSentWithCallsAndStreams(t *testing.T) {
+	need.RealTime(t)
 	synctest.Test(t, func(t *testing.T) {
 		nodes, c := mixedCluster(t, 1)
 		require.NoError(t, createNeeding(t, c, "w"))

@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/testing/need"
 	"muster/raftnode/raftnodetest"
 	"muster/transport/mux"
 	"muster/transport/tlsconf"
@@ -243,6 +244,7 @@ func TestMux_CloseEndsEverything(t *testing.T) {
 }
 
 func TestMux_OverTCP(t *testing.T) {
+	need.RealTime(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	m := mux.New(l, tlsconf.Server{}, func(string) {})

@@ -101,12 +101,12 @@ func TestConn_UnfinishedRequests(t *testing.T) {
 		}, callCost + 55 + small, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
-			sent := clientBytes(t, tt.write)
+			sent, now := clientBytes(t, tt.write), time.Now()
 			for _, piece := range []int{len(sent), 1, 7, 4096} {
 				c, _ := testConn(1 << 20)
 				for rest := sent; len(rest) > 0; {
 					n := min(piece, len(rest))
-					require.False(t, c.received(rest[:n], time.Now()))
+					require.False(t, c.received(rest[:n], now))
 					rest = rest[n:]
 				}
 				require.Equal(t, tt.want, c.s.unfinished.total, "in pieces of %d bytes", piece)

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/keeper"
+	"muster/cmd/testing/need"
 )
 
 func TestReserve_IsOnlyForSlotsInUse(t *testing.T) {
@@ -42,6 +43,7 @@ func TestReserve_IsOnlyForSlotsInUse(t *testing.T) {
 }
 
 func TestSpares_PassNoEditedLimitOn(t *testing.T) {
+	need.RealTime(t)
 	h, limits := newHost(t), Limits{MilliCPUs: 500}
 	for file, dirOf := range map[string]func(*keeper.Group) string{
 		"pids.max":              func(g *keeper.Group) string { return g.Pids },
@@ -64,6 +66,7 @@ func TestSpares_PassNoEditedLimitOn(t *testing.T) {
 }
 
 func TestStart_BlamesNoHostForTheProcessesOfRanks(t *testing.T) {
+	need.RealTime(t)
 	h := &host{T: t, tree: openReal(t, t.Name())}
 	require.NoError(t, h.tree.setBound(0))
 	_, _, status := h.run(Limits{}, "true", nil)

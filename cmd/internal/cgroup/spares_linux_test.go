@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"muster/cmd/internal/keeper"
+	"muster/cmd/testing/need"
 )
 
 // host runs scripts in real groups of cgroup 1, as an agent does.
@@ -80,6 +81,7 @@ func requireGone(t *testing.T, g *keeper.Group) {
 }
 
 func TestSpares_ServeTheNextRunWithTheSameLimits(t *testing.T) {
+	need.RealTime(t)
 	h := newHost(t)
 	first, inode, busy := h.small(Limits{}, `i=0; while [ $i -lt 100000 ]; do i=$((i+1)); done`)
 	require.Greater(t, busy.Usage.CPU, 10*time.Millisecond)
@@ -105,6 +107,7 @@ func TestSpares_ServeTheNextRunWithTheSameLimits(t *testing.T) {
 }
 
 func TestSpares_AreRemovedInTime(t *testing.T) {
+	need.RealTime(t)
 	h := newHost(t)
 	g, _, _ := h.small(Limits{}, "true")
 	require.Eventually(t, func() bool {
@@ -120,6 +123,7 @@ func TestSpares_AreRemovedInTime(t *testing.T) {
 }
 
 func TestSpares_AreOnlyGroupsAsGoodAsNew(t *testing.T) {
+	need.RealTime(t)
 	h := newHost(t)
 	sendGuest := func(p *keeper.Program) {
 		_, err := p.Beside()

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"muster/cmd/internal/keeper"
+	"muster/cmd/testing/need"
 )
 
 // The test binary is the keeper, too.
@@ -146,6 +147,7 @@ func openReal(t testing.TB, name string) *Tree {
 }
 
 func TestSweep_RemovesOnlyStaleTrees(t *testing.T) {
+	need.RealTime(t)
 	living, dead := openReal(t, "living"), openReal(t, "dead")
 	kept, err := living.Create(1, Limits{})
 	require.NoError(t, err)

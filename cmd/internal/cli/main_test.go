@@ -21,6 +21,7 @@ import (
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/internal/parse"
+	"muster/cmd/testing/need"
 	"muster/fsm"
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
@@ -221,8 +222,16 @@ func (f *fake) serve(t *testing.T) (address string) {
 	return listener.Addr().String()
 }
 
-// muster runs a command line.
+// muster runs a command line. If that names servers but no --timeout, it waits for them longer than
+// by default, so that a slow machine cannot fail it.
 func muster(t *testing.T, args ...string) (code int, out, errs string) {
+	has := func(flag string) bool {
+		return slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, flag) })
+	}
+	namesServers := has("--servers") || os.Getenv("MUSTER_SERVERS") != ""
+	if namesServers && !has("--timeout") {
+		args = slices.Concat([]string{"--timeout=" + need.Patience.String()}, args)
+	}
 	var stdout, stderr bytes.Buffer
 	code = run(t.Context(), args, strings.NewReader("a file from standard input"), &stdout, &stderr)
 	return code, stdout.String(), stderr.String()
@@ -234,7 +243,7 @@ func requireTimeout(t *testing.T, text string, args ...string) {
 	t.Helper()
 	var code int
 	var errs string
-	for timeout := shortTimeout; timeout < scriptTimeout && !strings.Contains(errs, text); timeout *= 2 {
+	for timeout := shortTimeout; timeout < need.Patience && !strings.Contains(errs, text); timeout *= 2 {
 		code, _, errs = muster(t, append(args, "--timeout", timeout.String())...)
 		require.Contains(t, []int{base.ExitTimeout, base.ExitNoAnswer}, code, errs)
 	}
@@ -338,6 +347,7 @@ func TestRun_UsageErrors(t *testing.T) {
 }
 
 func TestRun_NoServerAnswers(t *testing.T) {
+	need.RealTime(t)
 	code, out, errs := muster(t, "status", "--servers", "127.0.0.1:1", "--timeout", "300ms")
 	require.Equal(t, base.ExitNoAnswer, code)
 	require.Empty(t, out)
@@ -456,6 +466,7 @@ func TestRun_Commands(t *testing.T) {
 // The examples of all help texts are valid. Those of commands that start processes, change access
 // or members, or need a real state are only parsed.
 func TestExamples_AreValid(t *testing.T) {
+	need.RealTime(t)
 	f := &fake{ended: musterv1.Status_STATUS_COMPLETED, hasJobs: true}
 	address := f.serve(t)
 	t.Chdir(t.TempDir())

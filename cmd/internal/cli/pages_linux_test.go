@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"muster/cmd/testing/e2e/process"
+	"muster/cmd/testing/need"
 )
 
 // playedElsewhere are the pages that have a test of their own.
@@ -174,6 +175,7 @@ func checkout(t *testing.T, root, dir string) {
 // TestPages_Play runs the commands of the README and of the documents as a reader would, each page
 // from top to bottom.
 func TestPages_Play(t *testing.T) {
+	need.RealTime(t)
 	if script := os.Getenv(insideVariable); script != "" {
 		fmt.Fprintln(os.Stderr, become(script)) // it returns only if it fails
 		os.Exit(1)

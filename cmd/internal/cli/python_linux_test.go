@@ -39,6 +39,7 @@ func pythonPage(t *testing.T, dir string) string {
 
 // TestPythonPage builds the wheel, and plays python.md with it.
 func TestPythonPage(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	dir := pythonCheckout(t, "python3-grpcio, python3-protobuf, python3-wheel and python3-setuptools 61 or later",
 		"grpc, google.protobuf.message, wheel, setuptools.config.pyprojecttoml")

@@ -15,6 +15,7 @@ import (
 
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/testing/e2e/process"
+	"muster/cmd/testing/need"
 )
 
 var referenceDir = filepath.Join("..", "..", "..", "deploy", "docs", "reference")
@@ -34,6 +35,7 @@ func TestReference_Commands(t *testing.T) {
 // TestReference_Session runs every command with real processes, and compares the output with the
 // examples of the pages.
 func TestReference_Session(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	if runtime.GOOS != "linux" {
 		t.Skip("run it on Linux, as hosts do")

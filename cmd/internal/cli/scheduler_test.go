@@ -81,7 +81,7 @@ func TestScheduler_OnOldServers(t *testing.T) {
 		"queue", "usage", "team list", "team set a --gpus 1", "team delete a", "world update w --time 1h",
 		"world create w --procs 1 --gpus 0 -- p",
 	} {
-		code, _, errs := muster(t, strings.Fields("--insecure --timeout 1m --servers "+listener.Addr().String()+" "+line)...)
+		code, _, errs := muster(t, strings.Fields("--insecure --servers "+listener.Addr().String()+" "+line)...)
 		require.Equal(t, base.ExitFailed, code, "%s: %s", line, errs)
 		require.Contains(t, errs, "requires rules of version 2", line)
 	}

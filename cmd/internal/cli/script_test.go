@@ -26,6 +26,7 @@ import (
 	"muster/cmd/internal/bench/scratch"
 	"muster/cmd/internal/cli/base"
 	"muster/cmd/testing/e2e/process"
+	"muster/cmd/testing/need"
 	"muster/transport/client"
 )
 
@@ -57,6 +58,7 @@ const shortTimeout = 300 * time.Millisecond
 // own worlds. Scripts that change more than that start a server at $OWN; $OTHER and $THIRD are
 // free, too.
 func TestScripts(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	servers := dev(t)
 	crew(t, servers)

@@ -12,6 +12,7 @@ import (
 
 // TestSlurm runs the job scripts of deploy/examples/slurm in a real Slurm.
 func TestSlurm(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	if os.Geteuid() != 0 {
 		t.Skip("run it as root, with Slurm")

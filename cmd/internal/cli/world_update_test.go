@@ -50,7 +50,7 @@ func TestWorldUpdate_UnderRulesOfVersion1(t *testing.T) {
 	go func() { _ = server.Serve(listener) }()
 	defer server.Stop()
 
-	code, _, errs := muster(t, "--servers", listener.Addr().String(), "--insecure", "--timeout", "1m",
+	code, _, errs := muster(t, "--servers", listener.Addr().String(), "--insecure",
 		"world", "update", "w", "--unset-env", "B", "--master-port", "0", "--", "new")
 	require.Zero(t, code, errs)
 	require.Contains(t, errs, "has dropped the secret variables KEY")

@@ -8,6 +8,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 // TestSystemd_HungServiceStarvesTheWatchdog also checks that such a service can still exit.
@@ -23,7 +25,7 @@ func TestSystemd_HungServiceStarvesTheWatchdog(t *testing.T) {
 	status <- "fine"
 	status <- "two\nlines"
 	for _, want := range []string{"READY=1", "WATCHDOG=1\nSTATUS=fine", "WATCHDOG=1\nSTATUS=two lines", ""} {
-		wait, message := time.Minute, make([]byte, 100)
+		wait, message := need.Patience, make([]byte, 100)
 		if want == "" {
 			wait = 100 * time.Millisecond
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 	"muster/transport/tlsconf"
@@ -15,6 +16,7 @@ import (
 // TestLocal_OtherPorts: a cluster of `muster dev --data-dir` keeps its worlds when its ports
 // change.
 func TestLocal_OtherPorts(t *testing.T) {
+	need.RealTime(t)
 	dir, keys := t.TempDir(), tlsconf.NewKeyring(tlsconf.NewSecret())
 	for _, world := range []string{"first", "second"} {
 		local, err := StartLocal(3, 0, dir, Config{Keys: keys})

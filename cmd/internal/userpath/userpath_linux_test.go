@@ -26,6 +26,7 @@ func prepared(t *testing.T, script string) string {
 }
 
 func TestWritten_HasOnlyTheRightsOfItsUser(t *testing.T) {
+	need.RealTime(t)
 	dir := prepared(t, `echo secret >moved; chmod 600 moved; mkdir -m 700 closed; touch closed/file public
 		echo 123456 >own; chown 4101 own; ln -s own link`)
 	_, err := Peek(student, dir+"moved", 99)
@@ -43,6 +44,7 @@ func TestWritten_HasOnlyTheRightsOfItsUser(t *testing.T) {
 }
 
 func TestMayExecute_AlsoOnOldKernels(t *testing.T) {
+	need.RealTime(t)
 	dir := prepared(t, `mkdir -m 700 home closed; touch own all root staff team data; chmod 700 own root; chmod 755 all
 		chmod 750 staff team; chown 4101 home own; chgrp 4102 team`)
 	var asked, guessed []string
@@ -62,6 +64,7 @@ func TestMayExecute_AlsoOnOldKernels(t *testing.T) {
 
 // A user may mount something on a directory of their own.
 func TestPeek_EntersNoMount(t *testing.T) {
+	need.RealTime(t)
 	path := need.DeadMount(t) + "/progress"
 	_, err := Peek(student, path, 99)
 	require.ErrorIs(t, err, ErrElsewhere)

@@ -39,6 +39,7 @@ func run(t *testing.T, test func(ctx context.Context, c *cluster.Cluster, m *mem
 }
 
 func TestMembers_LeaveNothingBehind(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	run(t, func(ctx context.Context, c *cluster.Cluster, m *members.Client) {
 		callers := load.Callers{Number: 8, Duration: 300 * time.Millisecond}
@@ -59,6 +60,7 @@ func TestMembers_LeaveNothingBehind(t *testing.T) {
 
 // A report only counts if the log has it, however few members a message names.
 func TestReports_AreLogged(t *testing.T) {
+	need.RealTime(t)
 	run(t, func(ctx context.Context, _ *cluster.Cluster, m *members.Client) {
 		const sessions, procs = 8, 16
 		result, err := members.Reports(procs, 5)(m, ctx, load.Callers{Number: sessions, Duration: 4 * time.Second})
@@ -82,6 +84,7 @@ func TestReports_AreLogged(t *testing.T) {
 
 // A fleet of 300 procs loses 30, and the benchmark sees each of them expire after its lease.
 func TestFleet_CountsTheDead(t *testing.T) {
+	need.RealTime(t)
 	cfg := &scaleConfig{sessions: 6, interval: 500 * time.Millisecond, lease: 4 * time.Second, duration: 2 * time.Second, die: 0.1}
 	run(t, func(ctx context.Context, c *cluster.Cluster, m *members.Client) {
 		s, err := cfg.fleet(ctx, c, m, 300)
@@ -96,6 +99,7 @@ func TestFleet_CountsTheDead(t *testing.T) {
 }
 
 func TestHosts_RunEveryRank(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	cfg := &hostsConfig{hosts: 20, slots: 4, connections: 2, duration: time.Second}
 	run(t, func(ctx context.Context, c *cluster.Cluster, m *members.Client) {
@@ -115,6 +119,7 @@ func TestHosts_RunEveryRank(t *testing.T) {
 
 // Each function also fails if a rank is missing, runs twice, or if its world restarts once more.
 func TestHeal_MeasuresEachFailure(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	for name, measure := range map[string]func(context.Context, string, int) (heal.Result, error){
 		"rank": heal.Rank, "host": heal.Host, "leader": heal.Leader, "stopped": heal.Stopped,
@@ -144,6 +149,7 @@ func TestHeal_MeasuresTraining(t *testing.T) {
 }
 
 func TestLeaderChange_CostsOnlyTime(t *testing.T) {
+	need.RealTime(t)
 	for mode, changes := range map[string]int{"kill": 1, "transfer": 1, "rolling": 3} {
 		t.Run(mode, func(t *testing.T) {
 			r, err := failover.Run(t.Context(), failover.Config{Muster: process.Binary(t), Mode: mode, Trials: 1, Progress: t.Output()})

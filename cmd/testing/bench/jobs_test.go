@@ -16,6 +16,7 @@ import (
 // The array has more tasks than the pool has slots, so some get the keepers and the directories of
 // others.
 func TestJobs_RunOnceEach(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	run(t, func(ctx context.Context, c *cluster.Cluster, m *members.Client) {
 		require.NoError(t, new(jobsConfig).withAgents(ctx, c, 1, func() error {

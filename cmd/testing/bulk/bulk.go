@@ -1,5 +1,5 @@
 // Package bulk marks tests that need so much data, or so many connections, that the race detector
-// makes them too slow for "make test". That target runs them without the detector, and
+// makes them too slow for "make test-race". "make test" runs them without the detector, and
 // "make test-long" runs them with it.
 package bulk
 

@@ -1,5 +1,5 @@
 // Package compat checks that a program written against a release works with this tree. It contains
-// only tests. "make check-compat" runs all of them, and "make test" runs TestNothingVanishes.
+// only tests. "make check-compat" runs all of them, and "make test-real" runs TestNothingVanishes.
 //
 // # Comparisons
 //

@@ -21,7 +21,8 @@ func observePython(t *testing.T, p product, _ []string) surface {
 	return found
 }
 
-// python returns a Python with the dependencies of the package. Only "make test" may do without.
+// python returns a Python with the dependencies of the package. Only "make test-real" may do
+// without one.
 func python(t *testing.T) string {
 	for _, program := range []string{"/usr/bin/python3", "python3"} {
 		if exec.Command(program, "-I", "-c", "import grpc, google.protobuf.descriptor_pool").Run() == nil {

@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 var freeze = flag.String("freeze", "", "commit of a new release, whose lists TestFreeze writes")
@@ -77,6 +79,7 @@ func (g guard) check(t *testing.T, p product) (failures []*failure) {
 }
 
 func TestNothingVanishes(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	for _, g := range guards {
 		t.Run(g.name, func(t *testing.T) {

@@ -1,4 +1,4 @@
-// Package need skips tests that lack an optional tool or a privilege.
+// Package need skips tests that lack an optional tool, a privilege or real time.
 package need
 
 import (

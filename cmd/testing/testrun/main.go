@@ -1,9 +1,9 @@
-// Testrun supports "make test" and "make test-bare".
+// Testrun supports the targets of the Makefile that run tests.
 //
-//	testrun report FILE     prints the output of "go test -json" as plain "go test" does, and
-//	                        appends the skipped tests to FILE
-//	testrun guarded DIR...  prints the arguments of "go test" that select the tests that can skip
-//	testrun bulk DIR...     prints those that select the tests that package bulk marks
+//	testrun report FILE     prints the output of "go test -json" as plain "go test" does, then a
+//	                        summary, and writes the skipped tests to FILE
+//	testrun real DIR...     prints the arguments of "go test" that select the tests of real time
+//	testrun guarded DIR...  prints those that select the tests that need a tool or a privilege
 //	testrun long DIR...     prints those that select the tests that depend on MUSTER_LONG
 package main
 
@@ -23,17 +23,22 @@ func main() {
 func run(args []string) error {
 	switch {
 	case len(args) == 2 && args[0] == "report":
-		skips, err := os.OpenFile(args[1], os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
-		if err != nil {
-			return err
-		}
-		return errors.Join(report(os.Stdin, os.Stdout, skips), skips.Close())
+		return reportAndSummarize(args[1])
+	case len(args) >= 2 && args[0] == "real":
+		return printSelection(os.Stdout, args[1:], realTimeMarks)
 	case len(args) >= 2 && args[0] == "guarded":
 		return printSelection(os.Stdout, args[1:], guards)
-	case len(args) >= 2 && args[0] == "bulk":
-		return printSelection(os.Stdout, args[1:], bulkMarks)
 	case len(args) >= 2 && args[0] == "long":
 		return printSelection(os.Stdout, args[1:], longMarks)
 	}
-	return errors.New("usage: testrun report FILE | guarded DIR [DIR...] | bulk DIR [DIR...] | long DIR [DIR...]")
+	return errors.New("usage: testrun report FILE | real DIR [DIR...] | guarded DIR [DIR...] | long DIR [DIR...]")
+}
+
+func reportAndSummarize(skipsFile string) error {
+	skips, err := os.Create(skipsFile)
+	if err != nil {
+		return err
+	}
+	counted, err := report(os.Stdin, os.Stdout, skips)
+	return errors.Join(err, skips.Close(), counted.summarize(os.Stdout, skipsFile))
 }

@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"muster/cmd/testing/bulk"
+	"muster/cmd/testing/need"
 )
 
 // event is a line of "go test -json". Test is empty if the event is about the whole package.
@@ -34,58 +35,104 @@ var (
 // results is the output of one package, by test.
 type results map[string]*strings.Builder
 
-// report prints one line for each package that passes, and for each that fails the output of its
-// failed and unfinished tests. It writes one line to skips for each skipped test, unless package
-// bulk has skipped it.
-func report(in io.Reader, out, skips io.Writer) error {
-	packages := map[string]results{}
-	var errs error
-	write := func(w io.Writer, text string) {
-		_, err := io.WriteString(w, text)
-		errs = cmp.Or(errs, err)
-	}
+// reporter prints one line for each package that passes, and for each that fails the output of its
+// failed and unfinished tests. It writes one line to skips for each skipped test, unless another
+// target of the Makefile runs that test for certain.
+type reporter struct {
+	out, skips io.Writer
+	packages   map[string]results // those that have not ended
+	tally      tally
+	err        error // of the first write that has failed
+}
+
+// report reads the events of "go test -json" to their end.
+func report(in io.Reader, out, skips io.Writer) (tally, error) {
+	r := &reporter{out: out, skips: skips, packages: map[string]results{}}
 	lines := bufio.NewScanner(in)
 	lines.Buffer(nil, 64<<20)
 	for lines.Scan() {
 		var e event
 		if json.Unmarshal(lines.Bytes(), &e) != nil {
-			write(out, lines.Text()+"\n")
+			r.write(out, lines.Text()+"\n")
 			continue
 		}
-		if e.Package == "" { // the compiler's messages
-			write(out, e.Output)
-			continue
-		}
-		r := packages[e.Package]
-		if r == nil {
-			r = results{}
-			packages[e.Package] = r
-		}
-		ended := e.Action == "pass" || e.Action == "skip"
-		switch {
-		case e.Action == "output":
-			r.add(e.Test, e.Output)
-		case e.Test == "" && e.Action == "fail":
-			write(out, r.all())
-			delete(packages, e.Package)
-		case e.Test == "" && ended:
-			write(out, lastLine(r.text("")))
-			delete(packages, e.Package)
-		case ended:
-			text := r.text(e.Test)
-			if e.Action == "skip" && reason(text) != bulk.Reason {
-				write(skips, fmt.Sprintf("%s.%s: %s\n", path.Base(e.Package), e.Test, reason(text)))
-			}
-			// Output of the whole process counts as that of whichever test printed last.
-			if !unindented.MatchString(text) {
-				delete(r, e.Test)
-			}
+		r.handle(e)
+	}
+	for _, unfinished := range r.packages { // "go test" was interrupted
+		r.write(out, unfinished.all())
+	}
+	return r.tally, errors.Join(r.err, lines.Err())
+}
+
+func (r *reporter) write(w io.Writer, text string) {
+	_, err := io.WriteString(w, text)
+	r.err = cmp.Or(r.err, err)
+}
+
+func (r *reporter) handle(e event) {
+	if e.Package == "" { // the compiler's messages
+		r.write(r.out, e.Output)
+		return
+	}
+	if r.packages[e.Package] == nil {
+		r.packages[e.Package] = results{}
+	}
+	ended := e.Action == "pass" || e.Action == "skip" || e.Action == "fail"
+	switch {
+	case e.Action == "output":
+		r.packages[e.Package].add(e.Test, e.Output)
+	case ended && e.Test == "":
+		r.endPackage(e)
+	case ended:
+		r.endTest(e)
+	}
+}
+
+// endPackage prints nothing for a package without tests, whose action is "skip".
+func (r *reporter) endPackage(e event) {
+	output := r.packages[e.Package]
+	delete(r.packages, e.Package)
+	switch e.Action {
+	case "pass":
+		r.write(r.out, lastLine(output.text("")))
+	case "fail":
+		text := output.all()
+		r.write(r.out, text)
+		if !failure.MatchString(text) {
+			r.tally.failed = append(r.tally.failed, e.Package)
 		}
 	}
-	for _, r := range packages { // "go test" was interrupted
-		write(out, r.all())
+}
+
+func (r *reporter) endTest(e event) {
+	output := r.packages[e.Package]
+	text := output.text(e.Test)
+	name := path.Base(e.Package) + "." + e.Test
+	isSubtest := strings.Contains(e.Test, "/")
+	switch {
+	case e.Action == "skip":
+		r.noteSkip(name, reason(text))
+	case e.Action == "pass" && !isSubtest:
+		r.tally.passed++
+	case e.Action == "fail" && !isSubtest:
+		r.tally.failed = append(r.tally.failed, name)
 	}
-	return errors.Join(errs, lines.Err())
+	// Output of the whole process counts as that of whichever test printed last.
+	mayExplainFailure := e.Action == "fail" || unindented.MatchString(text)
+	if !mayExplainFailure {
+		delete(output, e.Test)
+	}
+}
+
+func (r *reporter) noteSkip(name, reason string) {
+	switch reason {
+	case bulk.Reason:
+	case need.RealTimeReason:
+		r.tally.realTime++
+	default:
+		r.tally.listed++
+		r.write(r.skips, fmt.Sprintf("%s: %s\n", name, reason))
+	}
 }
 
 func (r results) add(test, output string) {

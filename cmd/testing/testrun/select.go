@@ -14,10 +14,13 @@ import (
 // These lists have the form of the result of calls.
 var (
 	// guards can skip a test. A script of testscript can skip, too.
-	guards    = []string{".Skip", ".Skipf", ".SkipNow", "need.", "testscript."}
-	bulkMarks = []string{"bulk."}
-	longMarks = []string{".Long", ".Conda", `"MUSTER_LONG"`}
+	guards        = []string{".Skip", ".Skipf", ".SkipNow", "need.", "testscript."}
+	realTimeMarks = []string{".RealTime", examplesMark}
+	longMarks     = []string{".Long", ".Conda", `"MUSTER_LONG"`}
 )
+
+// examplesMark in TestMain stands for a mark in each example of its package.
+const examplesMark = ".RealTimeExamples"
 
 // printSelection prints, one on each line, the arguments of "go test" that select the tests of
 // some packages that call one of callees.
@@ -73,6 +76,9 @@ func testsThatCall(dir string, callees []string) (tests []string, err error) {
 		}
 	}
 	tests = slices.DeleteFunc(skipping, func(name string) bool { return !strings.HasPrefix(name, "Test") })
+	if slices.Contains(callees, examplesMark) && len(callers[examplesMark]) > 0 {
+		tests = append(tests, "Example.*")
+	}
 	slices.Sort(tests)
 	return tests, nil
 }
@@ -93,7 +99,9 @@ func calls(f *ast.FuncDecl) (names []string) {
 				names = append(names, used.Name)
 			case *ast.SelectorExpr:
 				names = append(names, "."+used.Sel.Name)
-				if x, ok := used.X.(*ast.Ident); ok && used == call.Fun {
+				// The mark of real time is in package need, but it guards against no missing tool.
+				isMark := slices.Contains(realTimeMarks, "."+used.Sel.Name)
+				if x, ok := used.X.(*ast.Ident); ok && used == call.Fun && !isMark {
 					names = append(names, x.Name+".")
 				}
 			}

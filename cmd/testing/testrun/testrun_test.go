@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/testing/bulk"
+	"muster/cmd/testing/need"
 )
 
 // module writes a module with one file of tests for each package.
@@ -30,7 +31,9 @@ func reported(t *testing.T, dir string) (out, skips string) {
 	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOFLAGS=-buildvcs=false", "CGO_ENABLED=0", "GOWORK=off")
 	events, _ := cmd.CombinedOutput() // some samples fail
 	var printed, skipped strings.Builder
-	require.NoError(t, report(strings.NewReader(string(events)), &printed, &skipped))
+	counted, err := report(strings.NewReader(string(events)), &printed, &skipped)
+	require.NoError(t, err)
+	require.NoError(t, counted.summarize(&printed, "FILE"))
 	return printed.String(), skipped.String()
 }
 
@@ -42,16 +45,22 @@ func TestReport_ListsSkipsAlsoFromTheCache(t *testing.T) {
 		func TestSub(t *testing.T) { t.Run("b", func(t *testing.T) { t.Parallel(); t.Skip("install b") }) }
 		func TestLogsLater(t *testing.T) { defer t.Log("WORK=$WORK"); defer t.Log("bye"); t.Skip("install c") }
 		func TestBulk(t *testing.T) { t.Skip("` + bulk.Reason + `") }
+		func TestReal(t *testing.T) { t.Skip("` + need.RealTimeReason + `") }
 		func TestSilent(t *testing.T) { t.SkipNow() }`})
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "untested.go"), []byte("package untested"), 0o600))
+	const summary = `
+Passed: 2
+Left to "make test-real": 1
+Skipped as long, or for lack of a tool or privilege: 4 \(see FILE\)
+`
 	for _, result := range []string{`\S+`, `\(cached\)`} {
 		out, skips := reported(t, dir)
-		require.Regexp(t, "^ok  \tsample/good\t"+result+"\n$", out)
+		require.Regexp(t, "^ok  \tsample/good\t"+result+"\n"+summary+"$", out)
 		require.Equal(t, "good.TestPlain: install a\ngood.TestSub/b: install b\ngood.TestLogsLater: install c; bye\n"+
 			"good.TestSilent: the test gives no reason\n", skips)
 	}
 }
 
-// .ci/run looks for these lines at the left margin.
 func TestReport_KeepsWhatExplainsAFailure(t *testing.T) {
 	t.Parallel()
 	out, skips := reported(t, module(t, map[string]string{
@@ -77,6 +86,16 @@ func TestReport_KeepsWhatExplainsAFailure(t *testing.T) {
 	require.NotRegexp(t, "chatter|=== |--- PASS", out)
 	require.Equal(t, 3, strings.Count(out, "FAIL\t"), out)
 	require.Equal(t, "fails.TestSkips: install a\n", skips)
+	require.Contains(t, lastLine(out), "FAILED: 4 (")
+	for _, name := range []string{"fails.TestScript", "fails.TestFails", "sample/ends", "sample/broken"} {
+		require.Contains(t, lastLine(out), name)
+	}
+}
+
+func TestSummary_NamesOnlyTheFirstFailures(t *testing.T) {
+	var out strings.Builder
+	require.NoError(t, tally{failed: strings.Fields("a b c d e f g")}.summarize(&out, "FILE"))
+	require.Equal(t, "\nPassed: 0\nFAILED: 7 (a, b, c, d, e, …)\n", out.String())
 }
 
 func TestGuarded(t *testing.T) {
@@ -89,6 +108,7 @@ func TestGuarded(t *testing.T) {
 			func TestPassed(t *testing.T) { t.Run("a", inner) }
 			func TestUnguarded(t *testing.T) { mount() }
 			func TestBulk(t *testing.T) { bulk.SkipIfRaced(t) }
+			func TestReal(t *testing.T) { need.RealTime(t) }
 			func outer(t *testing.T) { outer(t); inner(t) }
 			func inner(t *testing.T) { need.Command(t, "install a", "a") }
 			func (s stage) mount() { s.t.SkipNow() }`,
@@ -98,10 +118,20 @@ func TestGuarded(t *testing.T) {
 	require.NoError(t, printSelection(&out, []string{"./plain", "./some"}, guards))
 	require.Equal(t, "-run=^(TestDirect|TestHelper|TestMethod|TestPassed)$\n./some\n", out.String())
 	require.Error(t, printSelection(&out, []string{"./plain"}, guards))
+}
 
-	out.Reset()
-	require.NoError(t, printSelection(&out, []string{"./plain", "./some"}, bulkMarks))
-	require.Equal(t, "-run=^(TestBulk)$\n./some\n", out.String())
+func TestRealTime(t *testing.T) {
+	t.Chdir(module(t, map[string]string{
+		"plain": `func TestGuarded(t *testing.T) { need.Command(t, "install a", "a") }`,
+		"some": `
+			func TestMarked(t *testing.T) { need.RealTime(t) }
+			func TestPartly(t *testing.T) { t.Run("a", func(t *testing.T) { need.RealTime(t) }) }
+			func TestPatient(t *testing.T) { wait(need.Patience) }`,
+		"examples": `func TestMain(m *testing.M) { need.RealTimeExamples(); m.Run() }`,
+	}))
+	var out strings.Builder
+	require.NoError(t, printSelection(&out, []string{"./plain", "./some", "./examples"}, realTimeMarks))
+	require.Equal(t, "-run=^(TestMarked|TestPartly|Example.*|TestMain)$\n./some\n./examples\n", out.String())
 }
 
 func TestLong(t *testing.T) {

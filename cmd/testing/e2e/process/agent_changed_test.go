@@ -41,6 +41,7 @@ func queueAfter(t *testing.T, c *Cluster, pid int) {
 func (p *Program) againWith(flags ...string) { p.start(slices.Concat(p.args, flags)) }
 
 func TestHost_StateDirectoryIsLost(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	for name, tc := range map[string]struct{ emptied, other, frozen bool }{
 		"new":              {other: true},
@@ -79,6 +80,7 @@ func TestHost_StateDirectoryIsLost(t *testing.T) {
 // TestHost_SharesItsMachine: the programs of another host and of another cluster have lost their
 // agents. They neither end, nor hold up a rank with the same device.
 func TestHost_SharesItsMachine(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c, other := OneServer(t), OneServer(t)
 	var left []int
@@ -98,6 +100,7 @@ func TestHost_SharesItsMachine(t *testing.T) {
 
 // TestHost_StopsARankThatWaits: the program of the earlier agent takes its whole grace period.
 func TestHost_StopsARankThatWaits(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	first, _ := startHost(t, c, "a")
@@ -117,6 +120,7 @@ func TestHost_StopsARankThatWaits(t *testing.T) {
 }
 
 func TestHost_RefusedStartEndsNothing(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t, "--lease", "1m", "--delivery-timeout", "1m")
 	agent, _ := startHost(t, c, "a", withDevice...)
@@ -149,6 +153,7 @@ func TestHost_RefusedStartEndsNothing(t *testing.T) {
 // TestHost_InterruptedWithWrongServers: an agent that has not joined ends programs only if the
 // servers that it waits for are their own.
 func TestHost_InterruptedWithWrongServers(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c, gone := OneServer(t), OneServer(t)
 	agent, _ := startHost(t, c, "a", withDevice...)
@@ -163,6 +168,7 @@ func TestHost_InterruptedWithWrongServers(t *testing.T) {
 }
 
 func TestHost_Renamed(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	for want, bound := range map[string]bool{"b": false, "a": true} {
 		t.Run(want, func(t *testing.T) {
@@ -199,6 +205,7 @@ func TestHost_Renamed(t *testing.T) {
 }
 
 func TestHost_NewAddress(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	need.Command(t, "install iproute2, and allow user namespaces", "unshare", "-rnpf", "--mount-proc", "ip", "link", "set", "lo", "up")
 	const script = `set -e; m=$0
@@ -219,6 +226,7 @@ for world in long next; do $m world wait $world --for completed --timeout 30s >&
 }
 
 func TestSystemd_HostWaitsForItsLogin(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	invitation := c.must("access", "add", "a", "--role", "host")
@@ -235,6 +243,7 @@ func TestSystemd_HostWaitsForItsLogin(t *testing.T) {
 
 // TestUpgrade_StateDirectoryIsLost: the keeper of the release runs out its --keep.
 func TestUpgrade_StateDirectoryIsLost(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	old := oldRelease(t)
 	for name, emptied := range map[string]bool{"new": false, "emptied": true} {
@@ -260,6 +269,7 @@ func TestUpgrade_StateDirectoryIsLost(t *testing.T) {
 
 // TestUpgrade_RenamedUnderOldRules: the host keeps its name, and so its program.
 func TestUpgrade_RenamedUnderOldRules(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := clusterOfVersion1(t)
 	agent, _ := startHost(t, c, "a", withDevice...)

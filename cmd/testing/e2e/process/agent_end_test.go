@@ -8,12 +8,15 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 // TestHost_CopiedStateDirectory: a machine is a copy of another one, with the state directory of
 // its agent. Under another name its agent is refused. Under the same name it replaces the original
 // agent, which ends, since the two would otherwise take turns for ever.
 func TestHost_CopiedStateDirectory(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	first, dir := startHost(t, c, "machine-a")
@@ -42,6 +45,7 @@ func TestHost_CopiedStateDirectory(t *testing.T) {
 // TestHost_ReturnsAfterItsWorldHasEnded: a machine hangs until its world is evicted. When it is
 // back, its agent ends what is left of the world.
 func TestHost_ReturnsAfterItsWorldHasEnded(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	pooled, _ := startHost(t, c, "machine-a")

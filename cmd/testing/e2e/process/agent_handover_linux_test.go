@@ -15,6 +15,7 @@ import (
 )
 
 func TestHost_ReloadReapsCommands(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	needPython(t)
 	c := OneServer(t)
@@ -54,6 +55,7 @@ os.splice(silent[0].fileno(), 1, 1)`
 
 // Three processes make the peak, since the kernel itself remembers that of the largest one.
 func TestHost_PeakSurvivesACrash(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	needPython(t)
 	c := OneServer(t)

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 // lost waits until the lease of a host has ended.
@@ -20,6 +22,7 @@ func (c *Cluster) lost(machine string) {
 // TestHost_AgentIsKilledDuringAStop: the next agent reports how the ranks ended, also those that
 // ended while there was no agent.
 func TestHost_AgentIsKilledDuringAStop(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	agent, _ := startHost(t, c, "machine-a")
@@ -50,6 +53,7 @@ echo $$ > $DIR/$RANK.pid; while :; do sleep 0.1; done`)
 // TestHost_AgentIsDeadBeforeAStop: the world ends without the host, and the next agent adds how the
 // ranks ended.
 func TestHost_AgentIsDeadBeforeAStop(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	for name, lost := range map[string]bool{"lease runs": false, "lease has ended": true} {
 		t.Run(name, func(t *testing.T) {
@@ -83,6 +87,7 @@ echo $$ > $DIR/$RANK.pid; while ! [ -e $DIR/$RANK.end ]; do sleep 0.05; done; ex
 // and gives it a new incarnation when the lease of the host has ended. The first one ends before
 // the next one starts.
 func TestHost_AgentIsKilledBeforeItReportsAStart(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	cut := t.TempDir()
@@ -121,6 +126,7 @@ while :; do sleep 0.1; done`, "--grace", "20s")
 // TestHost_ClusterIsNew: a cluster was built from nothing at the addresses of another one. It does
 // not know the ranks that hosts still run, so they are asked to end, with their grace.
 func TestHost_ClusterIsNew(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	agent, _ := startHost(t, c, "machine-a")
@@ -148,6 +154,7 @@ echo $$ > $DIR/$RANK.pid; while :; do sleep 0.1; done`, "--grace", "20s")
 // TestHost_NeitherAgentNorLeader: ranks end while there is no agent and no server. The agent is
 // back first. It reports how they ended, and why, if they had to because there was no agent.
 func TestHost_NeitherAgentNorLeader(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
 	keeps, _ := startHost(t, c, "machine-a")
@@ -191,6 +198,7 @@ echo "the data are bad"; exit 7`, "--on-failure", "keep", "--eviction", "never")
 // TestHost_LeavesWithoutALeader: the agent is asked to end while no server is there, and cannot
 // report how its ranks ended. The next agent does.
 func TestHost_LeavesWithoutALeader(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	for name, joined := range map[string]bool{"joined": true, "not joined yet": false} {
 		t.Run(name, func(t *testing.T) {
@@ -228,6 +236,7 @@ func TestHost_LeavesWithoutALeader(t *testing.T) {
 // TestHost_AgentIsKilledDuringARestart: the next agent starts the rank again when the earlier run
 // has ended, and not before.
 func TestHost_AgentIsKilledDuringARestart(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	agent, _ := startHost(t, c, "machine-a")

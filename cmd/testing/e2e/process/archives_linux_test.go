@@ -72,6 +72,7 @@ func (a archiveFile) isOn(s *Server) bool {
 // TestArchives_OnDisks follows an archive through a full disk, the loss of the server that took it,
 // damage, and the recovery from a single data directory.
 func TestArchives_OnDisks(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t, "--min-free", "16MiB")
 	taker, second, third := c.Servers[0], c.Servers[1], c.Servers[2]
@@ -105,6 +106,7 @@ func TestArchives_OnDisks(t *testing.T) {
 }
 
 func TestArchives_FullDisk(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	dir := mount(t, "tmpfs", "tmpfs", "size=32m")
 	c := newCluster(t, 1, dir, []string{"--min-free", "16MiB"})

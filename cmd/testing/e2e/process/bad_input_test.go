@@ -8,11 +8,14 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 // TestBadInput_WhatCannotBeStarted: the agent, explain and wait give the same reason for a program
 // that cannot be started. An agent without --stay ends with exit code 1.
 func TestBadInput_WhatCannotBeStarted(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	busy, err := net.Listen("tcp", ":0")
 	require.NoError(t, err)
@@ -50,6 +53,7 @@ func TestBadInput_WhatCannotBeStarted(t *testing.T) {
 // TestBadInput_AgentForAWorldThatIsStopping: an agent that is only there for a world that is
 // stopping runs nothing, and ends with it.
 func TestBadInput_AgentForAWorldThatIsStopping(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	agent, _ := startHost(t, c, "machine-a", "--world", "w")

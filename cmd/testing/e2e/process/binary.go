@@ -52,9 +52,12 @@ func build(path, program string, flags ...string) error {
 var binaryDir string
 
 // Binary is the path of the muster program, built at the first call. A package whose tests use it
-// has Main in its TestMain.
+// has Main in its TestMain. The program has timeouts, so those tests need real time.
 func Binary(t testing.TB) string {
 	t.Helper()
+	if _, isTest := t.(*testing.T); isTest && !need.HasRealTime() {
+		t.Fatal("a slow machine can fail a test that runs muster: begin it with need.RealTime(t)")
+	}
 	path, err := built()
 	if err != nil {
 		t.Fatal(err)
@@ -113,7 +116,9 @@ func Main(m interface{ Run() int }) int {
 	catchIgnoredSignals()
 	temp, err := moveTemp()
 	defer os.RemoveAll(temp)
-	defer cgroup.Sweep() // of agents that the tests have killed
+	if need.HasRealTime() {
+		defer cgroup.Sweep() // of agents that the tests have killed
+	}
 	if err == nil {
 		state := filepath.Join(temp, "state") // so that tests do not touch the user's secret
 		config, _ := os.UserConfigDir()

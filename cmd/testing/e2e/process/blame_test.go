@@ -8,11 +8,14 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 // TestBlame_HostCannotStart: the host is set aside with an alarm, its jobs run elsewhere without a
 // restart, and it returns by itself.
 func TestBlame_HostCannotStart(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
 	logs := filepath.Join(t.TempDir(), "logs")
@@ -42,6 +45,7 @@ func TestBlame_HostCannotStart(t *testing.T) {
 // TestBlame_RefusedWorldHoldsNoPort: a host returns although the world that it has refused got its
 // only port. After the drain of that host, the world is named as moved.
 func TestBlame_RefusedWorldHoldsNoPort(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	logs := t.TempDir()
@@ -60,6 +64,7 @@ func TestBlame_RefusedWorldHoldsNoPort(t *testing.T) {
 
 // TestBlame_HostFindsItsFault: no job has to meet a full disk first.
 func TestBlame_HostFindsItsFault(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	disk := mount(t, "none", "tmpfs", "size=256k")
 	ballast := fill(t, disk, 0)
@@ -74,6 +79,7 @@ func TestBlame_HostFindsItsFault(t *testing.T) {
 
 // TestBlame_NoRestartIsUsed: the job has no restart to use, and survives what its host does to it.
 func TestBlame_NoRestartIsUsed(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	agent, _ := startHost(t, c, "machine-a")
@@ -107,6 +113,7 @@ while :; do sleep 0.05; done`, "--restart", "all", "--max-restarts", "0")
 
 // TestBlame_SlowCheck: other worlds start and stop while the check for one of them runs.
 func TestBlame_SlowCheck(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	files := t.TempDir()
@@ -132,6 +139,7 @@ func TestBlame_SlowCheck(t *testing.T) {
 
 // TestBlame_StopTimesOut: a stop that a frozen agent did not carry out is not reported as done.
 func TestBlame_StopTimesOut(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t, "--stop-margin", "1s", "--lease", "1m", "--delivery-timeout", "1m")
 	agent, _ := startHost(t, c, "machine-a")
@@ -149,6 +157,7 @@ func TestBlame_StopTimesOut(t *testing.T) {
 
 // TestBlame_RunFailsAtOnce: muster run has no other machine, so it uses none of its restarts.
 func TestBlame_RunFailsAtOnce(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	logs := t.TempDir()
 	require.NoError(t, os.MkdirAll(filepath.Join(logs, "0.log"), 0o700))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 	"muster/system/clock"
 	"muster/transport/client"
@@ -44,6 +45,7 @@ func withheld(t *testing.T) func() time.Duration {
 // itself is subtracted. One good window is enough, since a faulty clock loses in each. If the
 // machine withholds 0.5 percent or more in all of them, the test is skipped.
 func TestClock_BusyLoops_LosesUnder1Percent(t *testing.T) {
+	need.RealTime(t)
 	window, limit := 4*time.Second, time.Minute
 	if os.Getenv("MUSTER_LONG") != "" {
 		window, limit = time.Minute, 3*time.Minute

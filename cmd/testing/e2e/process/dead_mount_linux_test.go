@@ -11,6 +11,7 @@ import (
 // TestDeadMount_StallsNoNeighbour: each path of a user leads into a dead mount. The host goes on
 // through an upgrade, a crash and a leader change, and each of those worlds names its path.
 func TestDeadMount_StallsNoNeighbour(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	dead := need.DeadMount(t)
 	c := New(t, "--lease", "10s")
@@ -49,6 +50,7 @@ func TestDeadMount_StallsNoNeighbour(t *testing.T) {
 
 // TestUpgrade_OldKeeperHangsInItsStart: such a keeper has written no status, and reads no order.
 func TestUpgrade_OldKeeperHangsInItsStart(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	old := oldRelease(t)
 	dead, isCalled := need.WatchedDeadMount(t)

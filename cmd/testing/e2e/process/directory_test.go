@@ -7,12 +7,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/bench/scratch"
+	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 )
 
 // TestWipedNode_Rejoins: status prints the command with which a node that lost its disk becomes a
 // voter again.
 func TestWipedNode_Rejoins(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
 	c.succeeds("world", "create", "before", "--procs", "2")
@@ -54,6 +56,7 @@ func TestWipedNode_Rejoins(t *testing.T) {
 // TestDataDirectory_OfAnotherNodeOrCluster: a server with the data directory of another node does
 // not start. One with the directory of another cluster is refused, and costs no election.
 func TestDataDirectory_OfAnotherNodeOrCluster(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t, "--election-timeout", "3s")
 	n1, n2, n3 := c.Servers[0], c.Servers[1], c.Servers[2]

@@ -87,6 +87,7 @@ func namedBytes(dir string) (sum int64) {
 // refused, and what runs can be kept, read and stopped. With no byte left, the servers keep running
 // and answer stale reads. When there is space again, the cluster resumes by itself.
 func TestDiskFull_ReadsAndStopGoOn(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	dir := mount(t, "tmpfs", "tmpfs", "size=64m")
 	c := NewIn(t, dir, "--min-free", "16777216", "--snapshot-bytes", "20000")
@@ -175,6 +176,7 @@ func TestDiskFull_ReadsAndStopGoOn(t *testing.T) {
 // TestDiskFull_OfAHost: a host whose state directory is full is set aside, and another one takes
 // its place.
 func TestDiskFull_OfAHost(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	dir := mount(t, "tmpfs", "tmpfs", "size=1m")
 	c := OneServer(t)
@@ -195,6 +197,7 @@ func TestDiskFull_OfAHost(t *testing.T) {
 }
 
 func TestDiskReadOnly_OfAHost(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	dir := mount(t, "tmpfs", "tmpfs", "size=1m")
 	require.NoError(t, syscall.Mount("", dir, "", syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
@@ -205,7 +208,10 @@ func TestDiskReadOnly_OfAHost(t *testing.T) {
 
 // TestDiskHangs_ServerEnds: the leader's disk hangs. The others elect a leader, and the server ends
 // with its own exit code. After a restart it catches up.
-func TestDiskHangs_ServerEnds(t *testing.T) { diskHangs(t, false) }
+func TestDiskHangs_ServerEnds(t *testing.T) {
+	need.RealTime(t)
+	diskHangs(t, false)
+}
 
 // TestDiskHangs_AskedToStop: the same with a leader that is asked to stop meanwhile. Only make
 // test-long runs it.

@@ -5,9 +5,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 func TestDrainBy_AHostPlansItsOwnDrain(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
 	a, state := startHost(t, c, "a", "--slots", "4", "--login", c.must("access", "add", "a", "--role", "host"))

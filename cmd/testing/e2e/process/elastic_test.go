@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 // elasticScript reports its size, and runs until the file done exists.
@@ -19,6 +21,7 @@ func finishElastic(t *testing.T, dir string) {
 
 // TestElastic_Pool: a world without restarts to spare loses a host, and grows when that returns.
 func TestElastic_Pool(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
 	a, _ := startHost(t, c, "a")
@@ -57,6 +60,7 @@ func TestElastic_Pool(t *testing.T) {
 
 // TestElastic_Run: `muster run` grows when a machine is late, and goes on when one is lost.
 func TestElastic_Run(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	newJob := func(t *testing.T, nodes int, flags ...string) (_ *slurmJob, dir string) {
 		dir = t.TempDir()

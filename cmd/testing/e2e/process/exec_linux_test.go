@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"muster/cmd/internal/bench/local"
+	"muster/cmd/testing/need"
 )
 
 // caller is a `muster exec` whose files the test chooses.
@@ -139,6 +140,7 @@ func (w *window) press(keys string) {
 // TestExec runs commands beside ranks, and ends them in each way. Until the last case, the ranks
 // must notice nothing.
 func TestExec(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t, "--lease", "10s")
 	a, _ := startHost(t, c, "a")
@@ -245,6 +247,7 @@ func TestExec(t *testing.T) {
 
 // TestExec_IntoRun: the host of `muster run` has the account of a person, so it needs permission.
 func TestExec_IntoRun(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	closed := Start(t, "closed", "run", "--servers", c.Addresses(), "--world", "closed", "--", "sleep", "1000")

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 // openCounter opens a shell. count requires that its variable has seen each call once.
@@ -59,6 +61,7 @@ func startEcho(t *testing.T, c *Cluster, target string) (finish func()) {
 }
 
 func TestExec_Resumes(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t, "--lease", "10s")
 	a := startInstalledAgent(t, c, Binary(t), "a", "--slots", "3")
@@ -108,6 +111,7 @@ func TestExec_Resumes(t *testing.T) {
 }
 
 func TestExec_EndsWithAPreemptionAfterAReload(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t, "--lease", "10s", "--min-run", "1ms")
 	a := startInstalledAgent(t, c, Binary(t), "a", "--devices", "0,1")
@@ -122,6 +126,7 @@ func TestExec_EndsWithAPreemptionAfterAReload(t *testing.T) {
 
 // TestUpgrade_Exec: if any party is of v1.1.0, a command ends with the leader.
 func TestUpgrade_Exec(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	old := oldRelease(t)
 	if !hasJobs(t) {

@@ -127,6 +127,7 @@ var rotatedLines = []string{strings.Repeat("a", 60), strings.Repeat("b", 60)}
 
 // TestFormats_WriteAgents is a part of "make formats".
 func TestFormats_WriteAgents(t *testing.T) {
+	need.RealTime(t)
 	if *release == "" {
 		t.Skip("it writes the archive of a new release: make formats RELEASE=NUMBER")
 	}
@@ -220,6 +221,7 @@ func grpcPython(t *testing.T) string {
 // TestFormats_AgentsOfAllReleases: an agent of this binary continues in the state directory of each
 // release, after a crash of its machine. It finds the cluster although its only server is down.
 func TestFormats_AgentsOfAllReleases(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	forEachArchive(t, agentArchives, func(t *testing.T, dir string) {
 		a := openAgentArchive(t, dir)
@@ -261,6 +263,7 @@ func TestFormats_AgentsOfAllReleases(t *testing.T) {
 // TestFormats_LoginsOfAllReleases: each kind of client uses the login and the token file of each
 // release. The only server of the login is down, so they also need the list of the others.
 func TestFormats_LoginsOfAllReleases(t *testing.T) {
+	need.RealTime(t)
 	source, err := filepath.Abs("../../../../deploy/python")
 	require.NoError(t, err)
 	const inPython = "import muster; print(muster.Client().call(muster.api.WhoAmIRequest()).name)"

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/bench/scratch"
+	"muster/cmd/testing/need"
 	"muster/fsm"
 	"muster/raftnode/storage"
 	"muster/transport/client"
@@ -104,6 +105,7 @@ func startArchivedHost(t *testing.T, c *Cluster) *Program {
 // TestFormats_WriteServers is a part of "make formats". Both the snapshot and the log after it get
 // each kind of work.
 func TestFormats_WriteServers(t *testing.T) {
+	need.RealTime(t)
 	if *release == "" {
 		t.Skip("it writes the archive of a new release: make formats RELEASE=NUMBER")
 	}
@@ -152,6 +154,7 @@ func TestFormats_WriteServers(t *testing.T) {
 // TestFormats_OfAllReleases: this binary reaches the saved state from the data directory of each
 // release, and restores its state file. Then a new agent finishes the work of the teams.
 func TestFormats_OfAllReleases(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	forEachArchive(t, archives, func(t *testing.T, dir string) {
 		for _, store := range logStores {
@@ -190,6 +193,7 @@ func TestFormats_OfAllReleases(t *testing.T) {
 
 // TestFormats_NewerRulesAreRefused is the short version of TestUpgrade_RulesMove.
 func TestFormats_NewerRulesAreRefused(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	s := NewServer(t, "n1", "127.0.0.1:0")
 	store, err := storage.Open(s.Dir, s.Name, storage.Bolt)

@@ -13,6 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/net/proxy"
 	"golang.org/x/sys/unix"
+
+	"muster/cmd/testing/need"
 )
 
 // closedPort returns a port that the test holds at all addresses, without listening.
@@ -51,6 +53,7 @@ func (c *Cluster) forwardWaits(forward *Program) {
 }
 
 func TestForward(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c, port := OneServer(t, "--lease", "10s"), serveChecksums(t, "tcp", "127.0.0.1:0")
 	prints := func(p *Program, text string) {

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 // noteRun is a program that notes each of its runs.
@@ -29,6 +31,7 @@ func (c *Cluster) logs(p *Program, text string) {
 // TestFrozen_DuringTheCheck: the agent is frozen between the order and the start, and another host
 // completes the rank.
 func TestFrozen_DuringTheCheck(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	gate := t.TempDir()
@@ -86,6 +89,7 @@ func awaitAccepted(c *Cluster, state hostDir) {
 
 // TestFrozen_Keeper: a keeper has its order, and wakes after the lease under which it got that.
 func TestFrozen_Keeper(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	const postponed = "the rank was not started within a lease"
 	t.Run("the world has ended", func(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/testing/fakegpu"
+	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -81,6 +82,7 @@ func (r gpuRig) restartAgent() {
 }
 
 func TestGPUFault_AJobOutlivesIt(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	r := newGPURig(New(t), fakegpu.New(t, 4))
 	r.hang("neighbour", "--restart", "all")
@@ -126,6 +128,7 @@ func TestGPUFault_AJobOutlivesIt(t *testing.T) {
 }
 
 func TestGPUFault_PollsAndChecks(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	gpus := fakegpu.New(t, 3)
 	sick := filepath.Join(gpus.Dir, "sick")
@@ -148,6 +151,7 @@ func TestGPUFault_PollsAndChecks(t *testing.T) {
 }
 
 func TestGPUFault_AFloodWhileTheToolHangs(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	r := newGPURig(OneServer(t), fakegpu.New(t, 2))
 	r.hang("train", "--restart", "all")
@@ -171,6 +175,7 @@ func TestGPUFault_AFloodWhileTheToolHangs(t *testing.T) {
 }
 
 func TestGPUFault_OneProgramCannotTakeAllOut(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	r := newGPURig(OneServer(t), fakegpu.New(t, 4))
 	r.hang("train", "--restart", "all", "--max-restarts", "1", "--backoff", "10ms")
@@ -183,6 +188,7 @@ func TestGPUFault_OneProgramCannotTakeAllOut(t *testing.T) {
 }
 
 func TestGPUFault_UnderRun(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	for xid, code := range map[int]int{79: 93, 13: 7} {
 		gpus := fakegpu.New(t, 2)
@@ -195,6 +201,7 @@ func TestGPUFault_UnderRun(t *testing.T) {
 }
 
 func TestGPUFault_BadFlags(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	for flags, want := range map[string]string{
 		"--kernel-log /": "no regular file", "--kernel-log /no/such": "no such file", "--gpu-poll 1ms": "at least",

@@ -19,6 +19,7 @@ for node in null:3 urandom:9 nvidia0:5 nvidia1:7 nvidia2:8; do mknod -m 666 /dev
 )
 
 func TestFence_APlaceOpensOnlyItsGPUs(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	need.Command(t, "run it as root, with cgroup 1 and without NVIDIA's driver", "unshare", "--mount", "sh", "-c",
 		"test -w /sys/fs/cgroup/devices/tasks -a ! -e /proc/driver/nvidia && "+ownDev)
@@ -71,6 +72,7 @@ func TestFence_APlaceOpensOnlyItsGPUs(t *testing.T) {
 }
 
 func TestFence_IsRefusedWhereItCannotWork(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	for text, flag := range map[string]string{"needs control groups": "--cgroups=off", "cannot fence the GPUs": "--devices=unknown"} {

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/testing/fakegpu"
+	"muster/cmd/testing/need"
 	"muster/cmd/testing/rig"
 )
 
@@ -24,6 +25,7 @@ func (r gpuRig) awaitMetric(series string, want float64) {
 
 // TestGPUUse follows a busy task, an idle one and one without values through a change of leader.
 func TestGPUUse(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	gpus := fakegpu.New(t, 3)
 	gpus.Set(0, "utilization.gpu", "90")
@@ -47,6 +49,7 @@ func TestGPUUse(t *testing.T) {
 }
 
 func TestGPUFault_ReachesMetricsAndWebhooks(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	var fault, drain atomic.Bool
 	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, q *http.Request) {
@@ -66,6 +69,7 @@ func TestGPUFault_ReachesMetricsAndWebhooks(t *testing.T) {
 }
 
 func TestUpgrade_SamplesOfGPUsAwaitTheRules(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := releasedCluster(t)
 	if c.rulesInForce() != 2 {

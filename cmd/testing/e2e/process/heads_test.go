@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/bench/scratch"
+	"muster/cmd/testing/need"
 )
 
 // jobs counts the jobs of this process, so that each has an id of its own.
@@ -62,6 +63,7 @@ func requireText(t *testing.T, p *Program, text string, count int) {
 
 // TestRun_Heads: several nodes need no cluster but the one that their job brings.
 func TestRun_Heads(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	t.Run("completes", func(t *testing.T) {
 		text := ""
@@ -113,6 +115,7 @@ func TestRun_Heads(t *testing.T) {
 
 // TestRun_HeadIsKilled: the others end with the reason, whatever the lost node was.
 func TestRun_HeadIsKilled(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	t.Run("the leader of three", func(t *testing.T) {
 		t.Parallel()
@@ -153,6 +156,7 @@ func TestRun_HeadIsKilled(t *testing.T) {
 // TestRun_NodesThatDoNotFit: a job names the nodes that it waits for, and each node learns why it
 // has no part.
 func TestRun_NodesThatDoNotFit(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	for _, missing := range []int{3, 4} { // a head, and another node
 		t.Run(fmt.Sprintf("node %d is late", missing), func(t *testing.T) {

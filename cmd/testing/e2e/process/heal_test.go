@@ -131,6 +131,7 @@ func (w *training) requireDone(t *testing.T, attempts, restarts uint32) {
 
 // TestHeal_RanksAndLeader: a training finishes with the right result, whichever process fails.
 func TestHeal_RanksAndLeader(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	healRanksAndLeader(t, trainScript(t), "2s")
 }
@@ -194,6 +195,7 @@ func killMachine(t *testing.T, agent *Program, ranks ...int) {
 // TestHeal_Host: a machine dies in the middle of a training, and a spare one takes its ranks. That
 // does not count as a restart. The machine returns, and runs nothing twice.
 func TestHeal_Host(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	healHost(t, trainScript(t))
 }
@@ -221,6 +223,7 @@ func healHost(t *testing.T, script string) {
 // TestHeal_Agent: an agent is away for longer than its lease, but its ranks still make steps. They
 // are left alone, although there is a spare host.
 func TestHeal_Agent(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
 	a, _ := startHost(t, c, "machine-a")
@@ -257,6 +260,7 @@ func TestHeal_PyTorch(t *testing.T) {
 // TestHeal_NoPolicy: without a restart policy, a world fails soon after it has lost a host, and the
 // reason names the host.
 func TestHeal_NoPolicy(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	script := trainScript(t)
@@ -282,6 +286,7 @@ func TestHeal_NoPolicy(t *testing.T) {
 // TestHeal_Run: `muster run` has the same policies. Its exit code tells scripts whether a machine
 // was at fault.
 func TestHeal_Run(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	script := trainScript(t)

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 // hostDir is what an agent of a test has.
@@ -106,6 +108,7 @@ wait
 
 // TestPrograms: programs misbehave on two agents.
 func TestPrograms(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t, "--stop-margin", "5s")
 	a, dirA := startHost(t, c, "machine-a")
@@ -212,6 +215,7 @@ while :; do sleep 0.1; done`, "--grace", "20s")
 // TestHost_LogIsIncomplete: the exit code of the agent says so. A folder is where the log would be
 // rotated to, which stands for a disk that fails.
 func TestHost_LogIsIncomplete(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	a, _ := startHost(t, c, "machine-a", "--world", "w", "--log-bytes", "100")
@@ -224,6 +228,7 @@ echo one; until [ -s "$log" ]; do sleep 0.05; done; seq 1000`)
 
 // TestWorldSignal: a signal reaches the programs, and not the processes that they have started.
 func TestWorldSignal(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	agent, _ := startHost(t, c, "machine-a", "--world", "w")
@@ -276,6 +281,7 @@ func children(t *testing.T, pid int) (pids []int) {
 // TestHost_AgentIsReplaced: an agent is killed, and replaces itself at SIGHUP. Its ranks keep their
 // processes, and one that ends meanwhile is reported by the next agent.
 func TestHost_AgentIsReplaced(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	a, dirA := startHost(t, c, "machine-a", "--slots", "4")
@@ -326,6 +332,7 @@ echo "rank $RANK ends"`, "--procs-per-host", "3")
 // TestHost_TwoAgentsWithOneName: a second agent of the same name is refused while the first one
 // lives, and replaces it with --take-over.
 func TestHost_TwoAgentsWithOneName(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	first, _ := startHost(t, c, "machine-a")
@@ -353,6 +360,7 @@ func TestHost_TwoAgentsWithOneName(t *testing.T) {
 // TestHost_FailsItsCheck: a host that cannot run ranks is cordoned with the reason, and another one
 // takes its place. It gets work again when an operator says so.
 func TestHost_FailsItsCheck(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	mended := filepath.Join(t.TempDir(), "mended")
@@ -380,6 +388,7 @@ func TestHost_FailsItsCheck(t *testing.T) {
 
 // TestHost_IsLost: a machine dies. An operator restarts its ranks, and another host runs them.
 func TestHost_IsLost(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	dies, _ := startHost(t, c, "machine-a", "--keep", "500ms")
@@ -411,6 +420,7 @@ func TestHost_IsLost(t *testing.T) {
 // TestHost_OfOneWorld: an agent with --world ends with its world, unless it has --stay. It runs no
 // other world.
 func TestHost_OfOneWorld(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	agent, _ := startHost(t, c, "machine-a", "--world", "w")
@@ -436,6 +446,7 @@ func TestHost_OfOneWorld(t *testing.T) {
 // TestHost_AskedToEnd: an agent that is asked to end stops its programs, reports how they ended,
 // and leaves. The cluster does not have to wait for its lease.
 func TestHost_AskedToEnd(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	first, _ := startHost(t, c, "machine-a")
@@ -467,6 +478,7 @@ func TestHost_AskedToEnd(t *testing.T) {
 // TestHost_Orphans: programs end if there is no cluster for too long and the settings say so,
 // unless their agent has --orphan continue.
 func TestHost_Orphans(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t, "--orphan-stop", "--orphan-timeout", "5s")
 	goesOn, _ := startHost(t, c, "machine-a", "--orphan", "continue")

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 // twoRoles notes the attempts of each role. The trainer fails at SIGUSR1, and completes at SIGUSR2.
@@ -31,6 +33,7 @@ func wordsIn(dir, name string) string {
 // TestUpgrade_JobsKeepTheirRules: no program of a job restarts during the upgrade. Afterwards the
 // job restarts as under the release, while the same file gives a new job the new rules.
 func TestUpgrade_JobsKeepTheirRules(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	old, c := oldRelease(t), releasedCluster(t)
 	if c.rulesInForce() != 2 {
@@ -68,6 +71,7 @@ func TestUpgrade_JobsKeepTheirRules(t *testing.T) {
 }
 
 func TestJob_IsRequeuedOrGivenUp(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c, dir := New(t), t.TempDir()
 	startHost(t, c, "a")

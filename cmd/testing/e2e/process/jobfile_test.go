@@ -54,6 +54,7 @@ primary: [trainer]
 `
 
 func TestJobFiles(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
 	a, _ := startHost(t, c, "a", "--slots", "8")

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 	"muster/raftnode/storage"
 	"muster/transport/client"
@@ -21,6 +22,7 @@ import (
 // the nodes have equal states, with either log store. MUSTER_LONG=1 makes more than fifty kills
 // with each.
 func TestKillAnyNode_NoAcknowledgedRequestLost(t *testing.T) {
+	need.RealTime(t)
 	for store, rounds := range map[storage.LogKind]int{storage.Bolt: 11, storage.WAL: 5} {
 		if os.Getenv("MUSTER_LONG") != "" {
 			rounds = 45

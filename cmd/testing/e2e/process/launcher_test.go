@@ -12,6 +12,7 @@ import (
 
 	"muster/cmd/internal/bench/local"
 	"muster/cmd/internal/bench/scratch"
+	"muster/cmd/testing/need"
 )
 
 // launcherPrelude gives the scripts a rank that notes signals in the file "got". After SIGTERM it
@@ -38,6 +39,7 @@ func TestIgnoredSignals_AreNotInherited(t *testing.T) {
 
 // TestLauncher runs scripts that treat Muster as other programs do, and compares their output.
 func TestLauncher(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	for name, test := range map[string]struct{ script, want string }{
 		"USR1 is passed during the grace period, and HUP is not": {`

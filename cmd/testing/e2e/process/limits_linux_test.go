@@ -13,6 +13,7 @@ import (
 	"github.com/opencontainers/cgroups"
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/testing/need"
 	"muster/cmd/testing/rig"
 	musterv1 "muster/proto/muster/v1"
 )
@@ -113,6 +114,7 @@ const (
 )
 
 func TestLimits(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	cage := newCage(t)
 	c := New(t)
@@ -184,6 +186,7 @@ func isInMemory(dir string) bool {
 }
 
 func TestLimits_OnlyCounted(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	agent, _ := startHost(t, c, "a", "--cgroups", "off")

@@ -11,6 +11,7 @@ import (
 )
 
 func TestLogFiles(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
 	host, _ := startHost(t, c, "a")
@@ -60,6 +61,7 @@ func TestLogFiles(t *testing.T) {
 }
 
 func TestUpgrade_OldRulesIgnoreNoSettingOfSubmit(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := releasedCluster(t)
 	if c.rulesInForce() != 2 {

@@ -9,6 +9,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 const awaitFile = `await() { until [ -e $DIR/$1 ]; do sleep 0.05; done; }; `
@@ -24,6 +26,7 @@ func (c *Cluster) logsShow(want string, args ...string) {
 
 // TestLogs_GoWithTheirWorld: the world is deleted while its host is away, and the server restarts.
 func TestLogs_GoWithTheirWorld(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	a, state := startHost(t, c, "a")
@@ -51,6 +54,7 @@ func TestLogs_GoWithTheirWorld(t *testing.T) {
 }
 
 func TestLogs_FollowedAfterTheirDeletion(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	_, state := startHost(t, c, "a")
@@ -67,6 +71,7 @@ func TestLogs_FollowedAfterTheirDeletion(t *testing.T) {
 
 // TestLogs_DiskIsFull: the disk is full twice, the second time until the rank fails.
 func TestLogs_DiskIsFull(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	disk := mount(t, "tmpfs", "tmpfs", "size=512k")
 	c := OneServer(t)
@@ -99,6 +104,7 @@ await again; seq 200000; echo the reason; exit 3`)
 
 // TestLogs_DoNotFillADisk: with default settings, the older of two large logs goes.
 func TestLogs_DoNotFillADisk(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	disk := mount(t, "tmpfs", "tmpfs", "size=4m")
 	c := OneServer(t)
@@ -117,6 +123,7 @@ func TestLogs_DoNotFillADisk(t *testing.T) {
 }
 
 func TestLogs_OfRunOnAFullDisk(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	disk := mount(t, "tmpfs", "tmpfs", "size=64k")
 	run := Start(t, "run", "run", "--log-dir", disk, "--quiet-ranks", "0", "--", "sh", "-c", "seq 100000; echo the reason")

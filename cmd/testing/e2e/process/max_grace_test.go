@@ -25,6 +25,7 @@ func (c *Cluster) overrun(world string) {
 }
 
 func TestMaxGrace_CutsOnlyWorldsOfThePool(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t, "--lease", "10s")
 	require.NotContains(t, c.succeeds("status"), "max-grace")
@@ -48,6 +49,7 @@ func TestMaxGrace_CutsOnlyWorldsOfThePool(t *testing.T) {
 }
 
 func TestMaxGrace_RunHasNone(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	run := Start(t, "run", "run", "--", Binary(t), "status", "-o", "json")
 	require.Zero(t, run.Ended(), run.Log())
@@ -55,6 +57,7 @@ func TestMaxGrace_RunHasNone(t *testing.T) {
 }
 
 func TestUpgrade_CutsNoGraceUntilMaxGraceIsSet(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	old, c := oldRelease(t), releasedCluster(t)
 	if c.rulesInForce() != fsm.BoundsHolding-1 {
@@ -77,6 +80,7 @@ func TestUpgrade_CutsNoGraceUntilMaxGraceIsSet(t *testing.T) {
 
 // TestSurvivor_KeepsItsSlotAndGPU: the program or its child hangs in the kernel.
 func TestSurvivor_KeepsItsSlotAndGPU(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	for name, script := range map[string]string{"program": `test -e "$0"`, "child": `test -e "$0" & wait`} {
 		t.Run(name, func(t *testing.T) {

@@ -17,12 +17,14 @@ import (
 	"muster/cmd/internal/bench/cluster"
 	"muster/cmd/internal/bench/netns"
 	"muster/cmd/internal/bench/scratch"
+	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
 
 // TestMembers changes the servers under a job. Each has a network namespace, where that is allowed.
 func TestMembers(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	if netns.Current() == nil && netns.Enter(t.Context(), 1, exec.Command("true")) == nil {
 		again := exec.Command("env", binaryVariable+"="+Binary(t), os.Args[0], "-test.run=^TestMembers$", "-test.timeout=5m")

@@ -3,11 +3,13 @@ package process
 import (
 	"testing"
 
+	"muster/cmd/testing/need"
 	"muster/cmd/testing/rig"
 	musterv1 "muster/proto/muster/v1"
 )
 
 func TestMetrics_OfJobsAndHosts(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
 	host, _ := startHost(t, c, "a", "--devices", "g0,g1")

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 )
 
@@ -45,6 +46,7 @@ func requireEarlierDirectory(t *testing.T, node, dir string) {
 }
 
 func TestEarlierRelease_DataDirectories(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	archive, err := zip.OpenReader(earlierDirectories)
 	require.NoError(t, err)
@@ -58,6 +60,7 @@ func TestEarlierRelease_DataDirectories(t *testing.T) {
 }
 
 func TestEarlierRelease_StateFiles(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	require.Regexp(t, `(?s)^`+conversionNote+`.*intact: 5 worlds with 3 procs`, c.succeeds("state", "verify", earlierStateFile))
@@ -177,6 +180,7 @@ func (c earlierCluster) fill(dir string) {
 
 // TestUpgrade_From5adcc2c follows runbooks/migrate.md.
 func TestUpgrade_From5adcc2c(t *testing.T) {
+	need.RealTime(t)
 	binary := os.Getenv("MUSTER_EARLIER_BINARY")
 	if binary == "" {
 		t.Skip("make test-upgrade: it builds the binary of the earlier release")

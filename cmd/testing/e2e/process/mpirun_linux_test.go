@@ -19,6 +19,7 @@ const fakeMpirun = `on() { $OMPI_MCA_plm_rsh_agent "$@"; }; `
 
 // TestMpirun has three hosts on one machine, of which the last two refuse exec.
 func TestMpirun(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t, "--lease", "10s")
 	a, _ := startHost(t, c, "a")
@@ -109,6 +110,7 @@ func TestMpirun(t *testing.T) {
 
 // TestMpirun_InRun: the host of `muster run` accepts the launches of its own program, and no exec.
 func TestMpirun_InRun(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t, "--insecure")
 	var machines []*Program
@@ -123,6 +125,7 @@ func TestMpirun_InRun(t *testing.T) {
 
 // TestMpirun_AsUnixUser: other users cannot reach the binary of a test, nor its state directory.
 func TestMpirun_AsUnixUser(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	p := newPeoplePool(t)
 	p.host(t, "a", []string{"ann"})

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/testing/need"
 	"muster/transport/tlsconf"
 )
 
@@ -27,6 +28,7 @@ func runNotifying(t *testing.T, secret, url string) string {
 // TestRun_NotifyUndelivered: a job does not wait for a long Retry-After, and reports what its
 // receiver has missed.
 func TestRun_NotifyUndelivered(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	var posts atomic.Int32
 	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
@@ -48,6 +50,7 @@ func TestRun_NotifyUndelivered(t *testing.T) {
 // TestNotify_Signed: the key that the command prints verifies the posts of a cluster, and of a job
 // without one.
 func TestNotify_Signed(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	var key atomic.Value
 	var ends atomic.Int32

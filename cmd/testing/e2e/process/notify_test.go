@@ -9,10 +9,13 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 // TestRun_Notify: the cluster of a job lives until a slow receiver has got the end of the job.
 func TestRun_Notify(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	for name, nodes := range map[string]int{"one node": 1, "three heads": 3} {
 		t.Run(name, func(t *testing.T) {

@@ -11,10 +11,13 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 // TestOutput reads a world through the command line while it loses a rank, a machine and servers.
 func TestOutput(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
 	a, dirA := startHost(t, c, "a", "--log-bytes", "400000")

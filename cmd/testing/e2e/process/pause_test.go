@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -19,6 +20,7 @@ import (
 // resumes, it follows, and no member has expired. Then all three servers hang for as long, and
 // again no member expires.
 func TestPausedLeader_ExpiresNobody(t *testing.T) {
+	need.RealTime(t)
 	c := New(t, quickElections, "--report-interval", "250ms", "--lease", "3s", "--grace", "1s")
 	const longer = 3500 * time.Millisecond // than a lease
 	l := newLoad(0, c.Client(), new(atomic.Int64), rand.Uint64())

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 // neighbour publishes where its files and its process are, and then follows the file step.
@@ -39,6 +41,7 @@ echo end`
 
 // TestPeople: users share a host whose agent is root.
 func TestPeople(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	p := newPeoplePool(t)
 	shared := p.host(t, "shared", []string{"ann", "bob", "olga", "backup"}, "--user", "nobody", "--upload-dir", p.homes)

@@ -70,6 +70,7 @@ func startThreeHosts(t *testing.T, c *Cluster) (agents []*Program) {
 }
 
 func TestMPI_SurvivesLeaderRankAndAgents(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	program := compileAllreduce(t, "mpicc.mpich", "mpich and libmpich-dev")
 	c := New(t, "--lease", "10s") // ranks spin, and a killed agent must return within it
@@ -106,6 +107,7 @@ func TestMPI_SurvivesLeaderRankAndAgents(t *testing.T) {
 }
 
 func TestMPI_Run(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	program := compileAllreduce(t, "mpicc.mpich", "mpich and libmpich-dev")
 	run := func(t *testing.T, args ...string) (dir mpiDir, code int, log string) {
@@ -144,6 +146,7 @@ init() { pmi cmd=init pmi_version=1 pmi_subversion=1; pmi cmd=get_my_kvsname; kv
 
 // TestPMI_Clients needs no MPI.
 func TestPMI_Clients(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t, "--lease", "10s")
 	for _, name := range []string{"a", "b"} {

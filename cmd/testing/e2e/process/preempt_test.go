@@ -122,6 +122,7 @@ func (v victim) requireResumed(t *testing.T) {
 }
 
 func TestPreempt_LosesNoStep(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	need.Command(t, "install python3", need.DebianPython, "-c", "pass")
 	source, err := filepath.Abs("../../../../deploy/python")
@@ -136,6 +137,7 @@ func TestPreempt_LosesNoStep(t *testing.T) {
 
 // One leader dies while the victim saves, and the next one while it stops.
 func TestPreempt_LeadersAreKilled(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t, preemptionFlags...)
 	agent, _ := startHost(t, c, "a")
@@ -162,6 +164,7 @@ func TestPreempt_LeadersAreKilled(t *testing.T) {
 
 // A preemption is withdrawn while the agent is away. The next agent tells the program.
 func TestPreempt_IsWithdrawn(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t, preemptionFlags...)
 	agent, _ := startHost(t, c, "a")

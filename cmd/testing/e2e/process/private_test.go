@@ -7,9 +7,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 func TestPeople_PrivateJobs(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	p := newPeoplePool(t)
 	p.host(t, "a", []string{"ann"})

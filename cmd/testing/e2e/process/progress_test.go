@@ -5,10 +5,13 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 // Neither a slow start nor an unreadable progress file ends a rank, and explain reports both.
 func TestProgress_WarnsAndKillsNobody(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	host, _ := startHost(t, c, "a")

@@ -25,6 +25,7 @@ import (
 // TestPython runs deploy/python/tests against a secured cluster with a host. MUSTER_PYTHON selects
 // another Python than Debian's. The tests print the fault that they need, and wait for a line.
 func TestPython(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	python := cmp.Or(os.Getenv("MUSTER_PYTHON"), need.DebianPython)
 	need.Command(t, "install python3-grpcio and python3-protobuf", python, "-c", "import grpc, google.protobuf.message")

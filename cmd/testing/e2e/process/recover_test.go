@@ -10,12 +10,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/bench/scratch"
+	"muster/cmd/testing/need"
 	"muster/transport/tlsconf"
 )
 
 // TestTwoDisksLost: an operator recovers a cluster that lost two of three disks, and a program
 // keeps running.
 func TestTwoDisksLost(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
 	startHost(t, c, "machine-a", "--world", "w")
@@ -65,6 +67,7 @@ func TestTwoDisksLost(t *testing.T) {
 }
 
 func TestRecover_DuringARotation(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	secret := filepath.Join(t.TempDir(), "secret")
 	require.NoError(t, tlsconf.WritePrivate(secret, tlsconf.NewSecret().Text()+"\n"))

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 // loseAll replaces the servers by empty ones, with further flags.
@@ -34,6 +36,7 @@ func hostWithProgram(t *testing.T, c *Cluster, name string, flags ...string) (ag
 // TestRefused_AfterARestore: no program ends while the cluster awaits its restore. The host that
 // the file lacks logs that, also after a restart, and the remedy that it names ends its programs.
 func TestRefused_AfterARestore(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
 	invite := func(name string) string { return c.must("access", "add", name, "--role", "host") }
@@ -69,6 +72,7 @@ func TestRefused_AfterARestore(t *testing.T) {
 
 // TestRefused_ByAnotherCluster: servers with another secret have the addresses now.
 func TestRefused_ByAnotherCluster(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	root, ofRoot := hostWithProgram(t, c, "root-host")
@@ -88,6 +92,7 @@ func TestRefused_ByAnotherCluster(t *testing.T) {
 
 // TestRefused_Revoked: a refusal that is final ends the agent and its programs, with the reason.
 func TestRefused_Revoked(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	agent, pid := hostWithProgram(t, c, "a", "--login", c.must("access", "add", "a", "--role", "host"))

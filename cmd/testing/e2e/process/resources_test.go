@@ -6,10 +6,13 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 // Two worlds on one host see disjoint GPUs, and a third one sees none.
 func TestResources_GPUsAreDisjoint(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
 	agent, _ := startHost(t, c, "a", "--slots", "6", "--devices", "g0,g1,g2,g3,g4", "--check", "true", "--cpus", "7", "--memory", "64M")
@@ -32,6 +35,7 @@ exec sleep 1000`, flags...)
 
 // The ranks of a place share their GPUs, so one that starts again must not displace the others.
 func TestResources_RankRestartsAlone(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
 	agent, _ := startHost(t, c, "a", "--devices", "g0,g1", "--check", "true")
@@ -47,6 +51,7 @@ exec sleep 1000`, "--gpus", "1", "--restart", "rank", "--backoff", "10ms")
 
 // A node with too few GPUs ends a job that waits for it, but none that runs.
 func TestResources_SmallNodeEndsTheJob(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	start := func(j *slurmJob, node int, gpus string) *Program {
 		return j.startCommand(node, "CUDA_VISIBLE_DEVICES="+gpus, Binary(j.t), "run", "-n", "2", "--gpus", "1", "--",
@@ -91,6 +96,7 @@ func TestResources_SmallNodeEndsTheJob(t *testing.T) {
 }
 
 func TestResources_TimeLimit(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
 	agent, _ := startHost(t, c, "a", "--slots", "3")

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 // slowly needs three seconds to end, and longer while DIR/hold exists. It leaves notes below DIR:
@@ -29,6 +31,7 @@ func lines(dir, name string) (counts [4]int) {
 // TestRestart_OfProgramsThatEndSlowly: a restart asks running programs to end and gives them their
 // time. The next run starts afterwards, however many restarts come meanwhile.
 func TestRestart_OfProgramsThatEndSlowly(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
 	a, _ := startHost(t, c, "machine-a", "--world", "w")

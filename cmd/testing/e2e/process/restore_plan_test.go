@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/statefile"
+	"muster/cmd/testing/need"
 	"muster/transport/client"
 )
 
@@ -78,6 +79,7 @@ func (c *Cluster) plan(t *testing.T, file string) (plan restorePlan, byWorld map
 
 // TestRestorePlan_AgreesWithWhatHappens: jobs of each policy go on in several ways after a save.
 func TestRestorePlan_AgreesWithWhatHappens(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t, "--lease", "10s")
 	agent, _ := startHost(t, c, "a", "--slots", "64")
@@ -180,6 +182,7 @@ func TestRestorePlan_AgreesWithWhatHappens(t *testing.T) {
 // TestRestorePlan_NothingIsLeft: no host or process is there to report that a world has ended. It
 // does not stay Live all the same.
 func TestRestorePlan_NothingIsLeft(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	agent, _ := startHost(t, c, "a", "--slots", "4")
@@ -212,6 +215,7 @@ func TestRestorePlan_NothingIsLeft(t *testing.T) {
 
 // TestRestorePlan_WorldEndsInTheFile: the cluster is behind the file after an earlier restore.
 func TestRestorePlan_WorldEndsInTheFile(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t, "--lease", "10s")
 	agent, _ := startHost(t, c, "a", "--slots", "4")
@@ -246,6 +250,7 @@ func TestRestorePlan_WorldEndsInTheFile(t *testing.T) {
 
 // TestRestorePlan_OnAnEmptyCluster: the plan names both possibilities for each job.
 func TestRestorePlan_OnAnEmptyCluster(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t, "--lease", "10s")
 	agent, _ := startHost(t, c, "a", "--slots", "8")

@@ -6,11 +6,14 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 // TestRestore_UndoneStopUsesNoRestart: programs are saving their work when a restore undoes their
 // stop. Only their keepers still know of it, since the agent and the leader are killed, too.
 func TestRestore_UndoneStopUsesNoRestart(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t, "--lease", "10s")
 	agent, _ := startHost(t, c, "a", "--slots", "4")

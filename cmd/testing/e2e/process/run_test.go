@@ -23,6 +23,7 @@ import (
 // TestRun_FirstProcess: the first process of a container with a terminal gets Ctrl-C, and so does
 // its group. That counts as one.
 func TestRun_FirstProcess(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	namespace := []string{"--user", "--map-root-user", "--fork", "--pid", "--mount-proc"}
 	need.Command(t, "run it where unshare may create user namespaces", slices.Concat([]string{"unshare"}, namespace, []string{"true"})...)
@@ -44,6 +45,7 @@ func TestRun_FirstProcess(t *testing.T) {
 }
 
 func TestRun_AClusterOfItsOwn(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	dir := t.TempDir()
 	start := func(args ...string) *Program {
@@ -133,6 +135,7 @@ sleep 2; echo "I went on"`)
 }
 
 func TestRun_OnSeveralNodes(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
 	run := func(t *testing.T, world, script string, flags ...string) (nodes [2]*Program) {
@@ -219,6 +222,7 @@ func TestRun_OnSeveralNodes(t *testing.T) {
 // TestRun_Again: a requeued job keeps its name. Its second run says that it needs --replace, and
 // then each of its nodes takes part once.
 func TestRun_Again(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	run := func(t *testing.T, script string, flags ...string) (nodes [2]*Program) {
@@ -290,6 +294,7 @@ func TestRun_Again(t *testing.T) {
 // TestRun_StateWasRestored: a run whose world is not in a restored state ends with the reason, also
 // while it waits for other nodes. So does an agent, unless it has --stay.
 func TestRun_StateWasRestored(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	file := filepath.Join(t.TempDir(), "state")

@@ -16,6 +16,7 @@ import (
 
 // TestRun_ReportsRestarts: each machine names each failure once.
 func TestRun_ReportsRestarts(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	requireOnce := func(t *testing.T, p *Program, patterns ...string) {
 		t.Helper()
@@ -44,6 +45,7 @@ func TestRun_ReportsRestarts(t *testing.T) {
 }
 
 func TestRun_ReportsStalls(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	p := Start(t, "run", "run", "--hang-after", "500ms", "--", "sh", "-c", `echo 4 >$MUSTER_PROGRESS; exec sleep 1000`)
 	requireText(t, p, "since step 4", 1)
@@ -54,6 +56,7 @@ func TestRun_ReportsStalls(t *testing.T) {
 // TestRun_InsideARank: the inner job has a cluster of its own, and other commands reach the outer
 // one.
 func TestRun_InsideARank(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	script := Binary(t) + ` run -n 2 -- sh -c 'echo "inner $RANK/$WORLD_SIZE"' && ` + Binary(t) + ` world get "$MUSTER_WORLD"`
 	t.Run("below srun", func(t *testing.T) {
@@ -78,6 +81,7 @@ func TestRun_InsideARank(t *testing.T) {
 // TestRun_RanksFollowSlurmsNodes: JAX looks for rank 0 on the first node, whose name need not come
 // first in the alphabet.
 func TestRun_RanksFollowSlurmsNodes(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	j := newSlurmJob(t, 2)
 	var all []*Program
@@ -92,6 +96,7 @@ func TestRun_RanksFollowSlurmsNodes(t *testing.T) {
 }
 
 func TestRun_HeadPortOfAnOutgoingConnection(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -105,6 +110,7 @@ func TestRun_HeadPortOfAnOutgoingConnection(t *testing.T) {
 }
 
 func TestRanksOutnumberProcessors(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	need.Command(t, "install util-linux, and allow processor 0", "taskset", "-c", "0", "true")
 	if runtime.NumCPU() == 1 {

@@ -61,6 +61,7 @@ func startJob(t *testing.T, c *Cluster) (finish func()) {
 
 // TestRunbook_AllLost follows runbooks/all-lost.md. Before that, saves fail for a while.
 func TestRunbook_AllLost(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "saves")
 	require.NoError(t, os.WriteFile(dir, nil, 0o600))
@@ -126,6 +127,7 @@ func spoil(t *testing.T, path, text string) {
 
 // TestRunbook_DamagedFiles follows runbooks/damaged-files.md, for a snapshot and for the log.
 func TestRunbook_DamagedFiles(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t, "--snapshot-bytes", "3000")
 	n2 := c.Servers[1]
@@ -159,6 +161,7 @@ func TestRunbook_DamagedFiles(t *testing.T) {
 
 // TestDamagedLog_IsNotReplicated: a leader that reads a damaged entry for a follower ends instead.
 func TestDamagedLog_IsNotReplicated(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
 	leader := c.Leader()
@@ -183,6 +186,7 @@ func TestDamagedLog_IsNotReplicated(t *testing.T) {
 
 // TestRunbook_NetworkCut follows runbooks/network-cut.md, with a network namespace for each server.
 func TestRunbook_NetworkCut(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	need.Command(t, "install iproute2", "ip", "-V")
 	need.Command(t, "run it as root, with the right to create namespaces",

@@ -18,6 +18,7 @@ import (
 // The agent has the capabilities of its unit, a /dev/shm and a /tmp of its own, and a TMPDIR that
 // is closed to its user. It is killed while the world runs.
 func TestScratch_GoesWithItsWorld(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	need.Command(t, "run it as root", "unshare", "--mount", "setpriv", "--reuid=nobody", "true")
 	need.Command(t, "install systemd", "systemd-tmpfiles", "--version")

@@ -40,6 +40,7 @@ func underLoad(t *testing.T, id int, cl *client.Client) (end func()) {
 }
 
 func TestSecure_RollingWithoutAFailedRequest(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t, "--insecure")
 	require.Contains(t, c.must("status", "--insecure"), "the cluster is open")
@@ -91,6 +92,7 @@ func TestSecure_RollingWithoutAFailedRequest(t *testing.T) {
 }
 
 func TestRotate_UnderLoad(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	dir := t.TempDir()
 	secret, token := filepath.Join(dir, "secret"), filepath.Join(dir, "token")
@@ -129,6 +131,7 @@ func TestRotate_UnderLoad(t *testing.T) {
 
 // TestSecret_LostOnAllNodes: the log is kept, and identities and secret variables are not.
 func TestSecret_LostOnAllNodes(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
 	c.must("access", "add", "ann", "--role", "operator")
@@ -154,6 +157,7 @@ func TestSecret_LostOnAllNodes(t *testing.T) {
 // TestFlood_CostsNoElection replays one greeting as fast as this machine can. Each costs the leader
 // half a handshake.
 func TestFlood_CostsNoElection(t *testing.T) {
+	need.RealTime(t)
 	c := New(t)
 	leader, term := c.Leader(), c.leadingTerm()
 	m, err := c.client.Join(t.Context(), client.MemberConfig{World: "w"})
@@ -190,6 +194,7 @@ func TestFlood_CostsNoElection(t *testing.T) {
 // TestAttacks_OnTheMachine: a program, as another user, finds no credential but its pass, in no
 // variable, file or argument.
 func TestAttacks_OnTheMachine(t *testing.T) {
+	need.RealTime(t)
 	need.Command(t, "run it as root, on a machine with the user nobody",
 		"setpriv", "--reuid=nobody", "--clear-groups", "test", "-x", os.TempDir())
 	t.Parallel()

@@ -36,6 +36,7 @@ func (w *window) notes(pattern string) {
 }
 
 func TestShell(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t, "--lease", "10s", "--min-run", "1s")
 	me := person{dir: t.TempDir(), env: []string{"LR=0.1"}}
@@ -107,6 +108,7 @@ func TestShell(t *testing.T) {
 
 // TestShell_AsUnixUser also has --private, the limit of a team, and a shell that the host lacks.
 func TestShell_AsUnixUser(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	p := newPeoplePool(t)
 	p.host(t, "a", []string{"ann"})
@@ -155,6 +157,7 @@ func TestShell_CallerIsKilled(t *testing.T) {
 
 // TestShell_SurvivesLeaders kills one leader during the wait, and three under the open shell.
 func TestShell_SurvivesLeaders(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t, "--lease", "10s")
 	withoutLeader := func(do func()) {

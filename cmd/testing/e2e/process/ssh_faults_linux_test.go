@@ -21,6 +21,7 @@ exec ssh -F config "$@" <input`
 // TestSSH_OutlivesLeaders kills three leaders during one rsync, of 1 GiB with MUSTER_LONG=1. A
 // shell and a forward are open meanwhile.
 func TestSSH_OutlivesLeaders(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	size := int64(16 << 20)
 	if os.Getenv("MUSTER_LONG") != "" {

@@ -142,6 +142,7 @@ func requireChecksum(t *testing.T, via proxy.Dialer, address string) {
 }
 
 func TestSSH(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c, there := OneServer(t, "--lease", "10s"), t.TempDir()
 	l := newLaptop(t, c, "THERE="+there)
@@ -261,6 +262,7 @@ func TestSSH(t *testing.T) {
 // TestSSH_People: the server has the rank's user, who cannot read the agent's binary, and admits
 // only the owner.
 func TestSSH_People(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	p, port := newPeoplePool(t), serveChecksums(t, "tcp", "127.0.0.1:0")
 	ann := p.add(t, "ann", "--role", "user", "--unix-user", "ann")
@@ -305,6 +307,7 @@ func TestSSH_People(t *testing.T) {
 }
 
 func TestUpgrade_SSH(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c, port := clusterBeforeVersion3(t), closedPort(t)
 	l, agent := newLaptop(t, c), startInstalledAgent(t, c, oldRelease(t), "a")

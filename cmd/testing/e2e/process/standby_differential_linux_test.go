@@ -123,6 +123,7 @@ func (w *standbyWorld) outcome(attempt int) map[string]string {
 }
 
 func TestStandby_Differential(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	requireWarmEqualsCold(t, 0, len(loudStatements))
 }

@@ -23,6 +23,7 @@ def step(): import torch.lazy`
 
 // TestStandby_HowFarItRuns has a program for each kind of first lines. All start warm.
 func TestStandby_HowFarItRuns(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	needPython(t)
 	c := OneServer(t)
@@ -64,6 +65,7 @@ func TestStandby_HowFarItRuns(t *testing.T) {
 }
 
 func TestStandby_GuardsPthFiles(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	needPython(t)
 	c := OneServer(t)
@@ -80,6 +82,7 @@ func TestStandby_GuardsPthFiles(t *testing.T) {
 
 // TestStandby_Preempted: a warm rank gets its signal, and later starts are warm again.
 func TestStandby_Preempted(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	needPython(t)
 	c := OneServer(t, "--min-run", "1s", "--preempt-wait", "1s")
@@ -98,6 +101,7 @@ signal.signal(signal.SIGTERM, lambda *_: print("preempted in", os.environ["MUSTE
 
 // TestStandby_InJobsAcrossLeaders parks processes under one leader, and wakes them under the next.
 func TestStandby_InJobsAcrossLeaders(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	needPython(t)
 	c := New(t)
@@ -123,6 +127,7 @@ func TestStandby_InJobsAcrossLeaders(t *testing.T) {
 
 // TestUpgrade_Standby: the new agent parks a guarded process beside a rank of the release.
 func TestUpgrade_Standby(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	needPython(t)
 	old := oldRelease(t)

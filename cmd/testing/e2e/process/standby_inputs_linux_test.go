@@ -8,11 +8,14 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 // TestStandby_HiddenInputs has programs that depend on something which no plain read reveals.
 // Each must find in its second attempt what a cold start finds.
 func TestStandby_HiddenInputs(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	needPython(t)
 	c := OneServer(t)

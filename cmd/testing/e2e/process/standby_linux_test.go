@@ -47,6 +47,7 @@ os.environ["FROM_LIBRARY"] = "set by the library"`,
 
 // TestStandby_WarmIsAsCold compares what a program sees after both kinds of start.
 func TestStandby_WarmIsAsCold(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	needPython(t)
 	c := New(t)
@@ -108,6 +109,7 @@ func requireNiced(t *testing.T, parked, rank int) {
 
 // TestStandby_StartsCold has a world for each reason. They wait for their processes side by side.
 func TestStandby_StartsCold(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	needPython(t)
 	c := OneServer(t)
@@ -191,6 +193,7 @@ func TestStandby_StartsCold(t *testing.T) {
 
 // TestStandby_OnAHost: parked processes meet the SDKs, limits, and the life of their agent.
 func TestStandby_OnAHost(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	needPython(t)
 	c := OneServer(t)
@@ -263,6 +266,7 @@ while True: signal.pause()`}
 }
 
 func TestStandby_AsAnotherUser(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	needPython(t)
 	if os.Geteuid() != 0 {
@@ -286,6 +290,7 @@ func TestStandby_AsAnotherUser(t *testing.T) {
 const notesParking = `warm = os.path.exists("/proc/self/fd/61")`
 
 func TestStandby_Run(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	needPython(t)
 	w := newStandbyWorld(t, nil, "", map[string]string{"site-packages/library.py": notesParking, "main.py": `
@@ -302,6 +307,7 @@ sys.exit(9 if warm else 1)`})
 
 // TestStandby_NotOnATerminal restarts the rank until its agent has had the time to park a process.
 func TestStandby_NotOnATerminal(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	needPython(t)
 	w := newStandbyWorld(t, nil, "", map[string]string{"main.py": `
@@ -318,6 +324,7 @@ sys.exit(1)`})
 
 // TestStandby_HostIsShortOfMemory: the rank has no limit, and fills its agent's cage to 96 %.
 func TestStandby_HostIsShortOfMemory(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	needPython(t)
 	cage, c := newCage(t), OneServer(t)
@@ -342,6 +349,7 @@ signal.signal(signal.SIGUSR1, fill)` + importsLibrary}).create("-- python main.p
 }
 
 func TestStandby_PyTorch(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	need.Command(t, "install python3-torch", need.DebianPython, "-c", "import importlib.util as u; assert u.find_spec('torch')")
 	requireEqualLosses(t, need.DebianPython, "torch", 1) // each rank costs four imports

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 	"muster/transport/client"
 )
@@ -30,6 +31,7 @@ var raced bool
 // reach the next leader, none expires, and there is exactly one election. MUSTER_LONG=1 without the
 // race detector makes it 10,000 sessions.
 func TestReconnectStorm_10000Sessions(t *testing.T) {
+	need.RealTime(t)
 	sessions := 1000
 	if raced {
 		sessions = 256 // on a busy machine, more would overload this process before the kill

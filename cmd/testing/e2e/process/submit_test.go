@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 // shell is the directory and the variables of a person who submits jobs.
@@ -44,6 +46,7 @@ func (s shell) exits(want int, args ...string) (out, errs string) {
 }
 
 func TestSubmit(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
 	agent, state := startHost(t, c, "a")
@@ -129,6 +132,7 @@ func TestSubmit(t *testing.T) {
 }
 
 func TestSubmit_SendsNoEnvironmentToAnOpenCluster(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t, "--insecure")
 	s := shell{t, c.Addresses(), t.TempDir(), []string{"MUSTER_INSECURE=1"}}

@@ -24,6 +24,7 @@ func (c *Cluster) inShell(t *testing.T, dir, script string) string {
 }
 
 func TestSubmitter(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	const (
 		submitter, submitters = "umask 077; ulimit -Ss 16384 -Sn 900 -Sc 8 -Sl 64; ", "0077 16384 900 8 64"
@@ -79,6 +80,7 @@ func TestSubmitter(t *testing.T) {
 
 // TestUpgrade_Ulimits: they stay behind until the rules move, and an old agent still runs the job.
 func TestUpgrade_Ulimits(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c, dir := clusterBeforeVersion3(t), t.TempDir()
 	agent := startInstalledAgent(t, c, oldRelease(t), "a")

@@ -40,6 +40,7 @@ func onOwnServer(t *testing.T, script string, wrapper ...string) {
 
 // TestPodmanScript_PassesWhatTheAgentSets replaces podman by a script that prints its arguments.
 func TestPodmanScript_PassesWhatTheAgentSets(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	onOwnServer(t, `unset TMPDIR; mkdir bin; echo 'printf "%s\n" "$@"' >bin/podman; chmod +x bin/podman; PATH=$PWD/bin:$PATH
 		{ compgen -e; echo TMPDIR; } >before # an image with another user could not enter that
@@ -51,6 +52,7 @@ func TestPodmanScript_PassesWhatTheAgentSets(t *testing.T) {
 }
 
 func TestHost_OneGPUList(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	onOwnServer(t, `HIP_VISIBLE_DEVICES=0 $M host --state-dir h --devices 0 --one-gpu-list 2>log &
 		lists='test "${CUDA_VISIBLE_DEVICES-unset}/${HIP_VISIBLE_DEVICES-unset}" = $0'
@@ -59,6 +61,7 @@ func TestHost_OneGPUList(t *testing.T) {
 }
 
 func TestHost_UserHasTheGroupsOfTheNameService(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	if os.Geteuid() != 0 {
 		t.Skip("run it as root")
@@ -69,6 +72,7 @@ func TestHost_UserHasTheGroupsOfTheNameService(t *testing.T) {
 }
 
 func TestHost_WithALoginSurvivesARename(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	need.Command(t, "run it as root", "unshare", "--uts", "hostname", "before")
 	onOwnServer(t, `hostname before; $M access add pool --role host >invitation
@@ -80,6 +84,7 @@ func TestHost_WithALoginSurvivesARename(t *testing.T) {
 }
 
 func TestMpirun_InAScriptWarnsOfItsDirectory(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	need.Command(t, "install openmpi-bin", "mpirun.openmpi", "--version")
 	onOwnServer(t, `export OMPI_ALLOW_RUN_AS_ROOT=1 OMPI_ALLOW_RUN_AS_ROOT_CONFIRM=1 OMPI_MCA_oob_tcp_if_include=lo

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"muster/cmd/internal/bench/scratch"
+	"muster/cmd/testing/need"
 
 	"github.com/stretchr/testify/require"
 )
@@ -36,6 +37,7 @@ func startService(t *testing.T, args ...string) (p *Program, await func(text str
 }
 
 func TestSystemd_NeedsNoQuorum(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	at, err := scratch.FreeAddresses(3)
 	require.NoError(t, err)
@@ -58,6 +60,7 @@ func TestSystemd_NeedsNoQuorum(t *testing.T) {
 }
 
 func TestSystemd_ReloadedHost(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	agent, await := startService(t, "host", "--state-dir", t.TempDir(), "--slots", "4", "--servers", c.Addresses())

@@ -12,12 +12,14 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	"muster/cmd/testing/need"
 	"muster/transport/client"
 )
 
 // TestServer_SIGTERM_HandsOver: a leader that is asked to end transfers its leadership first. No
 // request fails, and no member joins again.
 func TestServer_SIGTERM_HandsOver(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
 	stop, end := context.WithCancel(context.Background())
@@ -71,6 +73,7 @@ func TestServer_SIGTERM_HandsOver(t *testing.T) {
 // TestTransferLeader_BesideAFrozenServer: the first follower by name is frozen. A transfer to it
 // fails with the reason, and one without a name chooses the other follower.
 func TestTransferLeader_BesideAFrozenServer(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t, "--election-timeout", "1s") // an election would end the leadership by itself
 	leader := c.Leader()

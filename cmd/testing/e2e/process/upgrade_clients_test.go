@@ -15,12 +15,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/bench/local"
+	"muster/cmd/testing/need"
 	"muster/transport/tlsconf"
 )
 
 // TestUpgrade_OldClients: the agent, the command line and both SDKs of the release work with
 // servers of this binary, before and after the rules move.
 func TestUpgrade_OldClients(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	for _, rules := range []string{"old rules", "new rules"} {
 		t.Run(rules, func(t *testing.T) {
@@ -44,6 +46,7 @@ func TestUpgrade_OldClients(t *testing.T) {
 // TestUpgrade_OldServers: the agent, the command line and both SDKs of this tree work with servers
 // of the release. So none of them may send unasked what needs newer rules.
 func TestUpgrade_OldServers(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c, member := releasedCluster(t), filepath.Join(t.TempDir(), "member")
 	require.NoError(t, build(member, "muster/deploy/member"))

@@ -8,11 +8,14 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 // TestUpgrade_NewFieldsInTheLog: a new leader logs fields that an old follower does not know, from
 // the reports of a new agent and from its own posts. Rules of version 1 must ignore them all.
 func TestUpgrade_NewFieldsInTheLog(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := clusterOfVersion1(t)
 	leader := c.Leader()

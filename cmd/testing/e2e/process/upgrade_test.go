@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"muster/cmd/internal/bench/cluster"
+	"muster/cmd/testing/need"
 	"muster/fsm"
 	"muster/transport/client"
 )
@@ -199,6 +200,7 @@ func startWork(t *testing.T, c *Cluster) (finish func()) {
 // TestUpgrade_FromTheLastRelease: a job runs while its servers and its host go from the
 // release to this binary, and back.
 func TestUpgrade_FromTheLastRelease(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	old, c := oldRelease(t), releasedCluster(t)
 	agent := startInstalledAgent(t, c, old, "machine-a", teamHost...)
@@ -218,6 +220,7 @@ func TestUpgrade_FromTheLastRelease(t *testing.T) {
 // TestUpgrade_RulesMove: a job runs through the whole upgrade. A server can go back until the rules
 // have moved. Then it is refused.
 func TestUpgrade_RulesMove(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	old, c := oldRelease(t), releasedCluster(t)
 	rules := c.rulesInForce()
@@ -248,6 +251,7 @@ func TestUpgrade_RulesMove(t *testing.T) {
 // TestUpgrade_NewAgentTakesOverOldKeepers: the programs keep their process ids and their output,
 // get signals, and end with their exit codes.
 func TestUpgrade_NewAgentTakesOverOldKeepers(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	old := oldRelease(t)
 	const script = `trap 'echo signal in $$' USR1; trap 'echo stopped in $$; exit' TERM

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"muster/cmd/testing/need"
 	"muster/transport/tlsconf"
 )
 
@@ -19,6 +20,7 @@ func clusterFromVersion3(t *testing.T) *Cluster {
 
 // TestUpgrade_PoolWork: the work of the release goes through the whole upgrade, and then completes.
 func TestUpgrade_PoolWork(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	old, c := oldRelease(t), clusterFromVersion3(t)
 	c.access.SecretFile = tlsconf.UserSecretPath()
@@ -39,6 +41,7 @@ func TestUpgrade_PoolWork(t *testing.T) {
 
 // TestUpgrade_WaysInStayOpen: SSH and a command of the release work after each step.
 func TestUpgrade_WaysInStayOpen(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	old, c := oldRelease(t), clusterFromVersion3(t)
 	l, agent := newLaptop(t, c), startInstalledAgent(t, c, old, "a")

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"muster/cmd/testing/need"
 	musterv1 "muster/proto/muster/v1"
 	"muster/proto/muster/v1/musterv1grpc"
 	"muster/transport/client"
@@ -39,6 +40,7 @@ func uncheckedConn(t *testing.T, s *Server) *grpc.ClientConn {
 // TestUpgrade_NewRequests: a world that needs a feature is refused until the rules have moved. Then
 // it only gets agents that have the feature, also one that was upgraded before the servers.
 func TestUpgrade_NewRequests(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := clusterOfVersion1(t)
 	old := startInstalledAgent(t, c, oldRelease(t), "old")
@@ -86,6 +88,7 @@ func TestUpgrade_NewRequests(t *testing.T) {
 
 // TestTTL_CountsWhileServersAreDown: with real servers, which lose their clocks.
 func TestTTL_CountsWhileServersAreDown(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	const ttl = 4 * time.Second
 	c := New(t)

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"muster/cmd/testing/need"
 )
 
 // withProject returns a shell in a new directory with one script, train.sh.
@@ -33,6 +35,7 @@ func (s shell) upload(name string, flags ...string) string {
 }
 
 func TestUpload(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := OneServer(t)
 	agent, state := startHost(t, c, "a")
@@ -97,6 +100,7 @@ func TestUpload(t *testing.T) {
 }
 
 func TestUpload_NextAttemptRunsTheFrozenCode(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
 	first, _ := startHost(t, c, "a")
@@ -119,6 +123,7 @@ func TestUpload_NextAttemptRunsTheFrozenCode(t *testing.T) {
 }
 
 func TestUpload_OutlivesTheServerThatTookIt(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	c := New(t)
 	leader := c.Leader()
@@ -136,6 +141,7 @@ func TestUpload_OutlivesTheServerThatTookIt(t *testing.T) {
 }
 
 func TestUpload_FullDiskAtTheHost(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	for what, options := range map[string]string{"bytes": "size=1m", "inodes": "size=8m,nr_inodes=8"} {
 		t.Run(what, func(t *testing.T) {
