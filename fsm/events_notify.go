@@ -55,12 +55,22 @@ type Notice struct {
 	Position uint64
 	// Later is the number of events that follow already.
 	Later int
+
+	// Missing is the number of events that the receiver will never get.
+	//
+	// Deprecated: Add Skipped and Dropped.
+	Missing uint64
+	// More reports whether events follow already.
+	//
+	// Deprecated: Use Later.
+	More bool
 }
 
 // Cut leaves at most limit events in the notice. The limit must be positive.
 func (n *Notice) Cut(limit int) {
 	if rest := len(n.Events) - limit; rest > 0 {
 		n.Events, n.Later = n.Events[:limit], n.Later+rest
+		n.More = true
 	}
 	n.Position = lastPosition(n.Events, n.Generation)
 }
@@ -120,6 +130,7 @@ func (s *State) NextNotice(generation uint64) *Notice {
 		n.Events = append(n.Events, e)
 	}
 	n.Position, n.Later = lastPosition(n.Events, generation), len(events)-len(n.Events)
+	n.Missing, n.More = n.Skipped+n.Dropped, n.Later > 0
 	return n
 }
 

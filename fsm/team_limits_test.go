@@ -11,11 +11,12 @@ import (
 // Programs for v1.1.0 read IsAmount to learn whether preemptible worlds may exceed a limit.
 func TestExceeds_SetsIsAmount(t *testing.T) {
 	one := new(uint32(1))
+	spec := &musterv1.WorldSpec{Exec: &musterv1.Exec{Program: "p"}}
 	for limits, want := range map[*musterv1.TeamLimits]bool{
 		{Gpus: one}: true, {Slots: one}: true,
 		{MaxGpus: one}: false, {MaxSlots: one}: false, {MaxGpusPerUser: one}: false,
 	} {
-		limit := Holding{}.Exceeds(limits, &musterv1.WorldRecord{Owner: "ann"}, Room{GPUs: 2, Slots: 2})
+		limit := Holding{}.Exceeds(limits, &musterv1.WorldRecord{Owner: "ann", Spec: spec}, Room{GPUs: 2, Slots: 2})
 		require.EqualValues(t, 1, limit.Most, "%v", limits)
 		require.Equal(t, want, limit.IsAmount, "%v", limits)
 	}

@@ -92,6 +92,9 @@ func TestStats_Sizes(t *testing.T) {
 	before := c.Leader().Node.Stats()
 	require.Positive(t, before.LogBytes)
 	require.Positive(t, before.FreshLogBytes)
+	require.Positive(t, before.Space.Free)
+	//lint:ignore SA1019 programs for v1.0.0 read it
+	require.Equal(t, before.Space.Free, before.FreeBytes)
 	require.Zero(t, before.SnapshotBytes, "there is no snapshot")
 	fill(t, c, 0)
 	after := c.Leader().Node.Stats()

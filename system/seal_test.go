@@ -180,3 +180,15 @@ func TestObserve_RoundIsOneEvent(t *testing.T) {
 		require.Equal(t, 1, events)
 	})
 }
+
+// Programs for v1.0.0 call Grace.
+func TestSession_GraceIsTheSetting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		settings := fsm.DefaultSettings()
+		settings.GraceNs = int64(3 * time.Second)
+		f, _, _ := newFake(t, settings)
+		f.lead()
+		s, _, _ := open(t, f)
+		require.Equal(t, 3*time.Second, s.Grace())
+	})
+}
