@@ -7,7 +7,7 @@
 //
 //	protocol  buf breaking on proto/, for calls and stored records: wire, JSON names, generated code
 //	go        apidiff on every importable package outside cmd and deploy, which it finds by itself;
-//	          only the constants that name the newest version of the rules may change
+//	          go_names_test.go has the few differences that break no promise
 //
 // # Lists
 //

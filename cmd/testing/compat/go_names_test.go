@@ -17,6 +17,35 @@ var unpromisedDirs = []string{"cmd", "deploy"}
 // raisedVersion matches the report of a constant whose meaning is "the newest version".
 var raisedVersion = regexp.MustCompile(`^\./(fsm\.MachineVersion|transport/version\.Current): value changed from \d+ to \d+$`)
 
+// newCall matches the report of a new method in a client that protoc generates. Each new call of
+// the API causes one.
+var newCall = regexp.MustCompile(`^\./proto/muster/v1/musterv1grpc\.\w+ServiceClient\.\w+: added$`)
+
+// conflicts has the reports in which two releases contradict each other, so that no tree can suit
+// both. The later release wins, and the comparison with it still holds these names. The list is
+// closed: a later release cannot add a conflict, since it has passed this guard.
+var conflicts = []string{
+	// v1.1.0 differs from v1.0.0.
+	"./system.Keys.OpenEnvironment: added",
+	"./system.Sessions.SendNotices: added",
+	"./system/webhook.New: changed from func(Source, net/http.RoundTripper, *Counts, github.com/hashicorp/go-hclog.Logger) *Notifier " +
+		"to func(Source, Poster, *Counts, github.com/hashicorp/go-hclog.Logger) *Notifier",
+	"./transport/server.(*Server).AuthorizeMetrics: changed from func(*muster/transport/mux.Remote, string) *muster/proto/muster/v1.Refusal " +
+		"to func(context.Context, *muster/transport/mux.Remote, string) *muster/proto/muster/v1.Refusal",
+	"./transport/server.Node.Replayed: removed",
+	"./transport/server.Sessions.Execs: added",
+	"./transport/server.Sessions.Usage: added",
+	// v1.2.0 differs from v1.1.0.
+	`./proto/earlier.Release: value changed from "5adcc2c" to "v0.1.0"`,
+	"./system.Sessions.Usage: added",
+	"./transport/server.Node.Problem: added",
+}
+
+// isBreak reports whether a change that apidiff calls incompatible breaks the promise.
+func isBreak(change string) bool {
+	return !raisedVersion.MatchString(change) && !newCall.MatchString(change) && !slices.Contains(conflicts, change)
+}
+
 // goChanges compares all importable packages of two trees. It reads the output of apidiff, which
 // exits with 0 whatever it finds.
 func goChanges(t *testing.T, released, source string) (changes []string) {
@@ -27,7 +56,7 @@ func goChanges(t *testing.T, released, source string) (changes []string) {
 		return file
 	}
 	for _, line := range lines(tool(t, source, apidiff, "-m", "-incompatible", export(released), export(source))) {
-		if change := strings.TrimPrefix(line, "- "); !raisedVersion.MatchString(change) {
+		if change := strings.TrimPrefix(line, "- "); isBreak(change) {
 			changes = append(changes, change)
 		}
 	}
