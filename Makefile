@@ -104,11 +104,11 @@ TEST_ENV = MUSTER_TEST_BINARY='$(CURDIR)/muster' \
 REPORT = -json | $(TESTRUN) report .build/$@.skipped
 
 # These come first, so that the other packages fill the time beside them.
-LONGEST := ./cmd/testing/e2e/inprocess ./fsm ./raftnode
+LONGEST := ./cmd/testing/e2e/inprocess ./fsm ./raftnode ./cmd/testing/lint ./transport/client
 
-# The time limit only ends a test that hangs.
-test: build $(TESTRUN) ## run the tests that pass however slow the machine is: four minutes
-	@$(TEST_ENV) $(GO_TEST) -timeout 3h $(LONGEST) ./... $(REPORT)
+# Rare garbage collections speed up the compiler, the linker and the tests. The time limit only ends a test that hangs.
+test: build $(TESTRUN) ## run the tests that pass however slow the machine is
+	@GOGC=400 $(TEST_ENV) $(GO_TEST) -timeout 3h $(LONGEST) ./... $(REPORT)
 
 # With -p 1, go neither tests nor compiles another package meanwhile.
 .PHONY: test-real
@@ -300,8 +300,8 @@ sim-mutants: ## check that the simulation catches each of some faults that are p
 	cd cmd/testing/e2e/simulation && MUSTER_LONG=1 go test -vet=off -count=1 -timeout 0 -run '^TestMutants_AreCaught' $(SIM)
 
 .PHONY: check-gates
-check-gates: ## check that a golden log depends on each use of a released gate: one minute
-	MUSTER_LONG=1 go test -vet=off -count=1 -run '^TestGates_' ./fsm
+check-gates: ## check that a golden log depends on each use of a released gate: three minutes
+	MUSTER_LONG=1 go test -vet=off -count=1 -timeout 1h -run '^TestGates_' ./fsm
 
 # Histories allocate much and keep little, so a rare garbage collection saves time.
 histories: ## test HISTORIES (10,000) random histories of 200 log entries

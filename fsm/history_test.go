@@ -21,7 +21,7 @@ import (
 )
 
 var (
-	histories = flag.Int("histories", 100, "number of histories to draw")
+	histories = flag.Int("histories", 25, `number of histories to draw; "make histories" draws more`)
 	firstSeed = flag.Int64("from", 0, "seed of the first history, to go on after one that has failed")
 	oneSeed   = flag.Int64("seed", -1, "seed of a single history to draw")
 )
