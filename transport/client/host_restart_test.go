@@ -98,6 +98,29 @@ func TestHosting_RanksOfAPlaceShareDevices(t *testing.T) {
 	require.Less(t, index(all, "they end"), index(all, "spawn 720 port 7"))
 }
 
+// A host that was lost can get its place back with other devices. A rank then has the device that
+// its neighbour of the earlier attempt still uses.
+func TestHosting_OwnDevicesAreNotSharedWithinAPlace(t *testing.T) {
+	for name, perProc := range map[string][2]uint32{"both": {1, 1}, "the older run": {1, 0}, "the next run": {0, 1}} {
+		t.Run(name, func(t *testing.T) {
+			var events timeline
+			r := newRecorder(&events)
+			onDevice2 := func(attempt uint32, number uint64, rank uint32) *musterv1.Order {
+				o := spawn(number, rank, 7)
+				o.GetSpawn().LocalRank, o.GetSpawn().LocalWorldSize = rank, 2
+				o.GetSpawn().Attempt, o.GetSpawn().Devices = attempt, []string{"2"}
+				o.GetSpawn().Exec = &musterv1.Exec{Program: "p", DevicesPerProc: perProc[attempt-1]}
+				return o
+			}
+			hosted(t, r, []func(*fakeSession) error{orders(&events, onDevice2(1, 700, 1), onDevice2(2, 710, 0))},
+				func() { events.add("its program ends"); r.exit(700, 0) })
+			all := events.all()
+			require.Contains(t, all, "stop 700 in 5s: "+startedAgain)
+			require.Less(t, index(all, "its program ends"), index(all, "spawn 710 port 7"))
+		})
+	}
+}
+
 // A run that must end is stopped, once, even if the verdict is repeated before the order to restart
 // the rank arrives.
 func TestHosting_Verdicts(t *testing.T) {

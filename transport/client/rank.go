@@ -135,7 +135,8 @@ func (r *Rank) competesWith(other *Rank) bool {
 	a, b := r.Order, other.Order
 	samePlace := a.GetProc().GetWorld() == b.GetProc().GetWorld() && a.GetGeneration() == b.GetGeneration() &&
 		a.GetCreated() == b.GetCreated() && firstRank(a) == firstRank(b) && a.GetLocalWorldSize() == b.GetLocalWorldSize()
-	if samePlace && slices.Equal(a.GetDevices(), b.GetDevices()) {
+	seeAllDevices := a.GetExec().GetDevicesPerProc() == 0 && b.GetExec().GetDevicesPerProc() == 0
+	if samePlace && seeAllDevices && slices.Equal(a.GetDevices(), b.GetDevices()) {
 		return false
 	}
 	return slices.ContainsFunc(a.GetDevices(), func(d string) bool { return slices.Contains(b.GetDevices(), d) })
