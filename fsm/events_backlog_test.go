@@ -100,10 +100,8 @@ func TestBacklog_KeepsTheLastEvents(t *testing.T) {
 // requireDeprecatedFields checks what programs for v1.0.0 read of a notice, also after Cut.
 func requireDeprecatedFields(t *testing.T, n fsm.Notice) {
 	for range 2 {
-		//lint:ignore SA1019 this tests the deprecated fields
-		missing, more := n.Missing, n.More
-		require.Equal(t, n.Skipped+n.Dropped, missing)
-		require.Equal(t, n.Later > 0, more)
+		require.Equal(t, n.Skipped+n.Dropped, n.Missing)
+		require.Equal(t, n.Later > 0, n.More)
 		n.Cut(1)
 	}
 }
