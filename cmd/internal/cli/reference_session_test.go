@@ -74,7 +74,7 @@ func (s *session) local() {
 		"name, for example after a requeue, add `--replace` on all machines.")
 
 	s.command("dev")
-	dev, output := s.launch("muster dev", `^A cluster of 3 nodes(.*\n)+The console .*$`, "--port", s.port())
+	dev, output := s.launch("muster dev", `^A cluster of 3 nodes(.*\n)+The console .*$`, "--port", s.port(), "--log-dir", s.t.TempDir())
 	s.record("muster dev", output)
 	require.Zero(s.t, dev.Stop())
 }
