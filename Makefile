@@ -139,8 +139,10 @@ NOT_IN_RACE_REST := ./fsm ./cmd/testing/lint ./cmd/testing/e2e/simulation ./cmd/
 # It needs no second processor to find races.
 ON_ONE_PROCESSOR := -cpu 1 -timeout 1h
 
+# The first line runs no test. It compiles what the three runs would otherwise each compile at the same time.
 .PHONY: test-race test-race-first test-race-second test-race-rest
 test-race: build $(TESTRUN) ## run the tests of "make test" with the race detector; needs a C compiler
+	@$(TEST_RACE) -run '^$$' ./cmd/testing/e2e/inprocess >/dev/null
 	@$(MAKE) --no-print-directory -j3 test-race-first test-race-second test-race-rest
 
 test-race-first:
