@@ -46,7 +46,7 @@ await() {
 	done
 	echo "waited too long for: $*"
 	squeue
-	tail -n 12 $(ls -t "$slurm"/../jobs/*.out) "$slurm"/slurm*.log
+	tail -n 40 $(ls -t "$slurm"/../jobs/*.out) "$slurm"/slurm*.log
 	return 1
 }
 idle() { [ "$(sinfo -h -t idle -o %D 2>/dev/null)" = "$1" ]; }
@@ -124,10 +124,13 @@ await idle 4
 report requeue.sh
 
 export CHECKPOINTS=limit
-job=$(STEPS=1000 sbatch --parsable --time 1 --signal USR1@45 --output limit.out time-limit.sh)
+# Slurm may send the signal up to a minute early, and so even before the ranks have started. The
+# limit is therefore short only while the first run is at work. That run can end only by the signal.
+job=$(STEPS=1000 sbatch --parsable --time 10 --signal USR1@45 --output limit.out time-limit.sh)
 await printed 8 'starts at step 0' limit.out
+scontrol update JobId="$job" TimeLimit=1
 await state "$job" PD
-# The first run can end only by the signal, and the second must end before it, however slow the machine is.
+scontrol update JobId="$job" TimeLimit=10
 for rank in {0..7}; do echo 999 >limit/$rank; done
 again "$job"
 await printed 8 'starts at step 999' limit.out
