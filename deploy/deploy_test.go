@@ -31,6 +31,7 @@ func run(t *testing.T, input string, command ...string) string {
 }
 
 func TestUnits(t *testing.T) {
+	need.RealTime(t)
 	t.Parallel()
 	probe := filepath.Join(t.TempDir(), "probe.service")
 	require.NoError(t, os.WriteFile(probe, []byte("[Service]\nExecStart=/bin/true\n"), 0o644))
