@@ -99,9 +99,9 @@ func calls(f *ast.FuncDecl) (names []string) {
 				names = append(names, used.Name)
 			case *ast.SelectorExpr:
 				names = append(names, "."+used.Sel.Name)
-				// The mark of real time is in package need, but it guards against no missing tool.
-				isMark := slices.Contains(realTimeMarks, "."+used.Sel.Name)
-				if x, ok := used.X.(*ast.Ident); ok && used == call.Fun && !isMark {
+				// These functions are in package need, but they guard against no missing tool.
+				isAboutRealTime := strings.Contains(used.Sel.Name, "RealTime")
+				if x, ok := used.X.(*ast.Ident); ok && used == call.Fun && !isAboutRealTime {
 					names = append(names, x.Name+".")
 				}
 			}

@@ -108,7 +108,7 @@ func TestGuarded(t *testing.T) {
 			func TestPassed(t *testing.T) { t.Run("a", inner) }
 			func TestUnguarded(t *testing.T) { mount() }
 			func TestBulk(t *testing.T) { bulk.SkipIfRaced(t) }
-			func TestReal(t *testing.T) { need.RealTime(t) }
+			func TestReal(t *testing.T) { need.RealTime(t); _ = need.HasRealTime() }
 			func outer(t *testing.T) { outer(t); inner(t) }
 			func inner(t *testing.T) { need.Command(t, "install a", "a") }
 			func (s stage) mount() { s.t.SkipNow() }`,
