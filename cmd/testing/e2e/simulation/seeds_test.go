@@ -81,7 +81,7 @@ func TestSeeds(t *testing.T) {
 	}
 	fmt.Print(sum.String())
 	for i, f := range sum.failures {
-		t.Errorf("seed %d: %v", f.plan.Seed, f.violation)
+		t.Errorf("seed %d: %v\n%s", f.plan.Seed, f.violation, lastLines(f.timeline))
 		if i < *shrinks {
 			fmt.Print(explain(f.plan, f.violation.Check, runPlan))
 		}
@@ -120,6 +120,16 @@ func keepFaults(p plan, numbers string) plan {
 type failure struct {
 	plan      plan
 	violation workload.Violation
+	timeline  string
+}
+
+// lastLines shortens a timeline for the end of the output. A failure may not occur again, and a CI
+// may keep neither its file nor the earlier output.
+func lastLines(timeline string) string {
+	const most = 12
+	lines := slices.Collect(strings.Lines(timeline))
+	lines = slices.DeleteFunc(lines, func(line string) bool { return strings.Contains(line, "VIOLATION ") })
+	return strings.Join(lines[max(0, len(lines)-most):], "")
 }
 
 // summary is that of some runs. Safe for concurrent use.
@@ -150,11 +160,11 @@ func (s *summary) add(p plan, r result) {
 	}
 	for _, v := range r.Violations {
 		if s.caught == nil && slices.Contains(strings.Split(*expected, ","), string(v.Check)) {
-			s.caught = &failure{p, v}
+			s.caught = &failure{plan: p, violation: v}
 		}
 	}
 	if r.failed() {
-		s.failures = append(s.failures, failure{p, r.Violations[0]})
+		s.failures = append(s.failures, failure{p, r.Violations[0], r.Timeline})
 		fmt.Printf("seed %d fails: %v\n", p.Seed, r.Violations[0])
 	}
 	if r.failed() && *expected == "" {

@@ -13,7 +13,7 @@ import (
 func (h *poolHistory) checkPool(runs []Run) {
 	for i, s := range h.sightings {
 		for _, host := range s.hosts {
-			text := cmp.Or(h.checkRoom(host), h.checkWishes(s, host), h.checkFreed(s, host, runs))
+			text := cmp.Or(h.checkRoom(host), h.checkWishes(s, host))
 			if text == "" && i > 0 {
 				text = h.checkTeams(h.sightings[i-1], s, host)
 			}
@@ -23,6 +23,12 @@ func (h *poolHistory) checkPool(runs []Run) {
 					subjects = append(subjects, p.World, h.jobs[p.World].team)
 				}
 				h.record.Failf(Devices, s.To, subjects, "host %s %s; its places are %v", host.Name, text, host.Places)
+				return
+			}
+			if run, found := h.lostItsDevices(s, host, runs); found {
+				h.record.Failf(Devices, s.To, []string{run.World, host.Name},
+					"host %s gives away the devices %v of %v, which still runs at %s (%s); its places are %v",
+					host.Name, run.Devices, run, h.record.Since(s.To), h.record.lifeOf(run), host.Places)
 				return
 			}
 		}
@@ -70,11 +76,11 @@ func (h *poolHistory) checkWishes(s sighting, view *musterv1.HostView) string {
 	return ""
 }
 
-// checkFreed is checkRoom for the devices that processes still have. The cluster gives those away
+// lostItsDevices returns a run whose devices a host has given to another world. The cluster does so
 // only if it does not hear of the process, or does not wait for it: a stop waits neither for a rank
 // whose start is on its way, nor for one that a restart has replaced. Under rules of version 1, a
 // stop during a drain may not wait either.
-func (h *poolHistory) checkFreed(s sighting, view *musterv1.HostView, runs []Run) string {
+func (h *poolHistory) lostItsDevices(s sighting, view *musterv1.HostView, runs []Run) (_ Run, found bool) {
 	for _, run := range runs {
 		if run.Host != view.Name || !run.From.Before(s.From) || !run.To.IsZero() && run.To.Before(s.To.Add(leeway+h.stall)) {
 			continue
@@ -85,10 +91,10 @@ func (h *poolHistory) checkFreed(s sighting, view *musterv1.HostView, runs []Run
 		since := Span{run.From.Add(-h.lease), s.To}
 		if taken && (run.Signaled.IsZero() || run.Signaled.Sub(run.From) > leeway+h.stall) && !h.disturbed(since, run.Host, "") &&
 			len(h.asked(run.World, since, toRestart)) == 0 && !h.drainedUnderOldRules(run, since) {
-			return fmt.Sprintf("gives away the devices %v of %v, which still runs", run.Devices, run)
+			return run, true
 		}
 	}
-	return ""
+	return Run{}, false
 }
 
 // checkTeams is checkRoom for the limits of teams. A lower limit stops nothing, so only a world

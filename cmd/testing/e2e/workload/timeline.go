@@ -25,6 +25,18 @@ func (r *Record) WholeTimeline() string { return r.format(r.sortedNotes()) }
 // Since returns a time as the timeline shows it.
 func (r *Record) Since(at time.Time) string { return fmt.Sprintf("%.3fs", at.Sub(r.Began).Seconds()) }
 
+// lifeOf returns the times of a run, as the timeline shows them.
+func (r *Record) lifeOf(run Run) string {
+	text := "started at " + r.Since(run.From)
+	if !run.Signaled.IsZero() {
+		text += ", signaled at " + r.Since(run.Signaled)
+	}
+	if !run.To.IsZero() {
+		text += fmt.Sprintf(", %s at %s", run.End, r.Since(run.To))
+	}
+	return text
+}
+
 func (r *Record) sortedNotes() []Note {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -77,6 +77,16 @@ func (s *poolStory) ask(c change, at float64) {
 	s.changes = append(s.changes, c)
 }
 
+// stopDuringDrain drains another host of job-1 until 32 s, and stops the world at 30 s.
+func (s *poolStory) stopDuringDrain(killedAt float64) {
+	s.job.Restart.Ranks = musterv1.RestartPolicy_RANKS_FAILED
+	s.notePlaced(1, "h2")
+	s.ask(change{wish: toDrain, subject: "h2", grace: 4 * time.Second}, 28)
+	s.ask(change{wish: toStop, subject: "job-1", generation: 1}, 30)
+	s.first.Signaled = second(30)
+	s.end(Killed, killedAt)
+}
+
 func (s *poolStory) strike(host string, from, to float64) {
 	s.record.outages = append(s.record.outages, Outage{Span{second(from), second(to)}, host, "fault"})
 }
@@ -184,6 +194,11 @@ func TestPoolChecks_TellBadFromGood(t *testing.T) {
 			s.first.Signaled = second(30)
 			s.end(Killed, 32)
 		}, func(s *poolStory) { s.changes[0].grace = 2 * time.Second }},
+		{Outcome, "its grace is 4s", func(s *poolStory) { s.stopDuringDrain(31) }, func(s *poolStory) { s.end(Killed, 32) }},
+		{Outcome, "its grace is 4s", func(s *poolStory) {
+			s.stopDuringDrain(32)
+			s.job.Restart.Ranks = musterv1.RestartPolicy_RANKS_ALL
+		}, func(s *poolStory) { s.job.Restart.Ranks = musterv1.RestartPolicy_RANKS_FAILED }},
 	} {
 		t.Run(c.text, func(t *testing.T) {
 			s := newPoolStory()
